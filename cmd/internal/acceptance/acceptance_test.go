@@ -42,7 +42,7 @@ var (
 	logs       = flag.String("logs", "", "directory for the logs of the agents")
 	roundTrip  = flag.Duration("round-trip", 40*time.Millisecond, "round-trip time between hosts whose members change")
 	orders     = flag.Uint64("orders", 30, "in how many random orders the steps of a change are done")
-	firstSeed  = flag.Uint64("seed", 0, "seed for the first order, the moments of kills, and flapping (default random)")
+	firstSeed  = flag.Uint64("seed", 0, "seed for the first order, the moments of kills, and flapping (default: TEST_SEED, or the time)")
 	kills      = flag.Int("kills", 30, "how many restarts are interrupted by kill -9")
 	jobFor     = flag.Duration("job-for", time.Minute, "how long the jobs of TestUpgrade run")
 	awayFor    = flag.Duration("away-for", ttl*6/10, "how long the agent of TestRestartSlowly is stopped")
@@ -63,8 +63,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// check runs a test in parallel with others, because it mostly waits. The test is retried if it
-// fails while the machine is stalling.
+// check runs a test in parallel with others, because it mostly waits. The test is retried if only
+// assertions about timing fail while the machine is stalling.
 func check(t *testing.T, f func(t testing.TB)) {
 	t.Helper()
 	t.Parallel()
@@ -81,22 +81,12 @@ func expect(t testing.TB, ok bool, format string, args ...any) {
 	t.Logf("ok   "+format, args...)
 }
 
-// always is like expect, for properties that must hold even on a stalling machine.
-func always(t testing.TB, ok bool, format string, args ...any) {
-	t.Helper()
-	if !ok {
-		stall.Broken(t, "FAIL "+format, args...)
-		return
-	}
-	t.Logf("ok   "+format, args...)
-}
-
 // expectHigherToken checks that a later holder has a token, and that it is higher.
 func expectHigherToken(t testing.TB, before, next uint64) {
 	t.Helper()
-	always(t, next == 0 || next > before, "tokens rise: %d, then %d", before, next)
+	expect(t, next == 0 || next > before, "tokens rise: %d, then %d", before, next)
 	if next == 0 {
-		t.Error("FAIL the later holder has no token")
+		stall.Timing(t).Error("FAIL the later holder did not receive its token in time")
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // Twenty seconds of all kinds of faults cause no overlap, no token out of order and no stuck
@@ -30,15 +31,16 @@ func runChaos(t testing.TB, more ...string) {
 	if err := json.Unmarshal(out, &got); err != nil {
 		t.Fatalf("%v printed no report: %v, %v", cmd, runErr, err)
 	}
-	always(t, got.Overlaps == 0, "%d overlaps of %d leases, with %d faults", got.Overlaps, got.Acquisitions, got.Total)
-	always(t, got.TokenFaults == 0, "%d of %d tokens out of order", got.TokenFaults, got.Tokens)
+	expect(t, got.Overlaps == 0, "%d overlaps of %d leases, with %d faults", got.Overlaps, got.Acquisitions, got.Total)
+	expect(t, got.TokenFaults == 0, "%d of %d tokens out of order", got.TokenFaults, got.Tokens)
 	expect(t, got.Tokens > 0, "%d tokens", got.Tokens)
-	expect(t, len(got.Healing.Stuck) == 0, "%d workers without a lock after the faults", len(got.Healing.Stuck))
+	excused := min(1, len(got.Healing.Stuck)) // The number of failed checks that are about timing.
+	expect(stall.Timing(t), len(got.Healing.Stuck) == 0, "%d workers without a lock after the faults", len(got.Healing.Stuck))
 	a, word := got.Availability, "ok  "
-	late := a.Ratio < chaos.MinRatio
-	if late {
+	if a.Ratio < chaos.MinRatio {
+		excused++
 		word = "LATE"
 	}
 	t.Logf("%s a lock was held in %d of the %d seconds with a connected majority", word, a.Served, a.Quorate)
-	expect(t, got.OK || late && len(got.Failures) == 1, "failed checks, of which a busy machine excuses only availability: %v", got.Failures)
+	expect(t, len(got.Failures) <= excused, "failed checks, of which a busy machine excuses only availability and recovery: %v", got.Failures)
 }

@@ -205,8 +205,11 @@ func (p *program) wait() int {
 func (p *program) want(status int) {
 	p.t.Helper()
 	got := p.wait()
-	expect(p.t, got == status, "%v: exit %d, want %d: %q", p, got, status, p.output())
+	expect(p.reporter(), got == status, "%v: exit %d, want %d: %q", p, got, status, p.output())
 }
+
+// reporter returns the t for an unexpected exit status. The program must have exited.
+func (p *program) reporter() testing.TB { return fleet.Reporter(p.t, p.Status()) }
 
 // output returns everything that the program has written. The program must have exited.
 func (p *program) output() string { return strings.TrimSpace(p.out.String() + p.Stderr()) }
@@ -216,7 +219,7 @@ func (p *program) holds(since time.Time) {
 	p.t.Helper()
 	select {
 	case <-p.over:
-		p.t.Errorf("FAIL the holder exited with %d: %s", p.Status(), p.Stderr())
+		p.reporter().Errorf("FAIL the holder exited with %d: %s", p.Status(), p.Stderr())
 	default:
 		p.t.Logf("ok   the held lock is still held %.1f s after", time.Since(since).Seconds())
 	}

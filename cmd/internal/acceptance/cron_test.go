@@ -17,6 +17,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/internal/testseed"
 )
 
 const (
@@ -44,7 +45,7 @@ func TestCron(t *testing.T) {
 		t.Skip(err)
 	}
 	t.Parallel()
-	seed := cmp.Or(*firstSeed, rand.Uint64())
+	seed := cmp.Or(*firstSeed, testseed.New(t))
 	t.Logf("     replay: .ci/acceptance -run 'TestCron$' -ticks %d -seed %d", *ticks, seed)
 	c := startCronHosts(t, rand.New(rand.NewPCG(seed, 0)))
 	first, runs := time.Now().Truncate(time.Minute).Add(time.Minute), 0

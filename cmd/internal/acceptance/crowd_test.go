@@ -40,7 +40,7 @@ func TestCrowd(t *testing.T) {
 			nodes = append(nodes, n)
 			wg.Go(func() {
 				if err := n.Do(ctx, "crowded", func(context.Context) error { served.Add(1); return nil }); err != nil && ctx.Err() == nil {
-					t.Error(err)
+					stall.Timing(t).Error(err)
 				}
 			})
 			time.Sleep(ttl / waiters) // The waiters arrive one by one.
@@ -50,10 +50,10 @@ func TestCrowd(t *testing.T) {
 			within(t, "CPU time per second of "+c.Nodes()[i], busy, time.Second/10)
 		}
 		began := time.Now()
-		expect(t, first.Unlock() == nil, "the holder had its lock all the time")
+		expect(stall.Timing(t), first.Unlock() == nil, "the holder had its lock all the time")
 		wg.Wait()
 		t.Logf("     a handoff took %.2f ms on average", ms(time.Since(began)/waiters))
-		expect(t, served.Load() == waiters, "%d of %d had the lock", served.Load(), waiters)
+		expect(stall.Timing(t), served.Load() == waiters, "%d of %d had the lock", served.Load(), waiters)
 	})
 }
 

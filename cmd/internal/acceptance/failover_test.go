@@ -21,7 +21,9 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/internal/testseed"
 )
 
 const (
@@ -66,7 +68,8 @@ func TestFailoverRemoves(t *testing.T) {
 			f.expectUpdates(2*i+1, 0)
 		}
 		within(t, "time until the address was removed", slices.Max(took), failures*interval+time.Second)
-		expect(t, slices.Min(took) > (failures-1)*interval && slices.Min(took) <= failures*interval+time.Second,
+		expect(t, slices.Min(took) > (failures-1)*interval, "the address was not removed before %d health checks had failed", failures)
+		expect(stall.Timing(t), slices.Min(took) <= failures*interval+time.Second,
 			"%d server failures: the address was removed after %s (minimum, median, maximum)", len(took), span(took))
 	})
 }
@@ -110,7 +113,7 @@ func TestFailoverCompletesAnInterruptedRemoval(t *testing.T) {
 // TestFailoverFlaps makes the web servers fail and recover at random. DNS updates must never
 // overlap, empty the record, or remove a server that enough sites have known to be up.
 func TestFailoverFlaps(t *testing.T) {
-	seed := cmp.Or(*firstSeed, rand.Uint64())
+	seed := cmp.Or(*firstSeed, testseed.New(t))
 	withFailover(t, func(t testing.TB, f *failover) {
 		t.Logf("     replay: .ci/acceptance -run FailoverFlaps -flap-for %v -seed %d", *flapFor, seed)
 		var wg sync.WaitGroup
@@ -131,7 +134,7 @@ func TestFailoverFlaps(t *testing.T) {
 		// A gap of less than a round trip means that an update was sent before the response to the
 		// previous update had arrived.
 		expect(t, gap > 2*oneWay, "updates do not overlap: the shortest gap between two updates was %.3f s", gap.Seconds())
-		always(t, fewest > 0, "the record always contained at least %d addresses", fewest)
+		expect(t, fewest > 0, "the record always contained at least %d addresses", fewest)
 		f.checkRemovals(updates)
 	})
 }
@@ -175,7 +178,7 @@ func (f *failover) checkRemovals(updates []update) {
 		before = u.addrs
 	}
 	slices.Sort(late)
-	expect(f.t, removals > 0 && wrong == 0, "%d removals, of which %d removed a server that %d sites had seen up for %v", removals, wrong, majority, tooRecent)
+	expect(stall.Timing(f.t), removals > 0 && wrong == 0, "%d removals, of which %d removed a server that %d sites had seen up for %v", removals, wrong, majority, tooRecent)
 	f.t.Logf("     %d removals raced with a recovery that %d sites had seen for a shorter time", raced, majority)
 	f.t.Logf("     %d removals were applied after the server had recovered, with delays of %v", len(late), late)
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // hold starts a command that holds a lock until it receives SIGTERM, and waits until it runs. The
@@ -43,6 +44,12 @@ func startContest(t testing.TB, ticks int, wrapper ...string) *contest {
 	c.holder = c.hold("n1", "job", c.journal, wrapper...)
 	c.waiter = c.lock("n7", "job", c.journal.worker("waiter", ticks)...)
 	time.Sleep(2 * time.Second) // Let the lease reach its steady state.
+	if c.journal.has("waiter", 0) {
+		c.holder.wait()
+		count := overlaps(c.journal.entries(t))
+		expect(t, count == 0, "the waiter started before the fault, overlaps %d", count)
+		c.holder.reporter().Fatalf("FAIL the holder exited before the fault: %s", c.holder.output())
+	}
 	return c
 }
 
@@ -53,7 +60,7 @@ func (c *contest) expectFailover(since time.Time) {
 	c.holder.want(70)
 	end, next := c.turns()
 	expect(c.t, overlaps(c.journal.entries(c.t)) == 0, "last line of the holder's command %.3f s before the waiter's first", next.at.Sub(end.at).Seconds())
-	expect(c.t, c.holder.ended.Before(next.at), "the holder's lock ended %.3f s before the waiter had it", next.at.Sub(c.holder.ended).Seconds())
+	expect(stall.Timing(c.t), c.holder.ended.Before(next.at), "the holder's lock ended %.3f s before the waiter had it", next.at.Sub(c.holder.ended).Seconds())
 	within(c.t, "next holder after the fault", next.at.Sub(since), bound)
 }
 
@@ -66,7 +73,7 @@ func (c *contest) turns() (end, next entry) {
 	entries := c.journal.entries(c.t)
 	held, waited := by(entries, "holder"), by(entries, "waiter")
 	if len(waited) == 0 {
-		c.t.Fatal("the waiter never had the lock")
+		c.waiter.reporter().Fatal("the waiter never had the lock")
 	}
 	end, next = held[len(held)-1], waited[0]
 	expectHigherToken(c.t, end.token, next.token)
@@ -153,7 +160,7 @@ func TestStopAllWithAnotherProcessGroup(t *testing.T) {
 		c.holder.want(70)
 		c.waiter.want(0)
 		refused, accepted := lateWrites(c.journal.entries(t), "holder")
-		always(t, accepted == 0, "late writes: %d accepted", accepted)
+		expect(t, accepted == 0, "late writes: %d accepted", accepted)
 		expect(t, refused > 0, "late writes: %d refused by the token", refused)
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 const (
@@ -187,7 +188,7 @@ func (j *jobs) expectSafe() {
 	for _, ofLock := range byLock {
 		violations += j.countViolations(ofLock)
 	}
-	always(j.c.t, violations == 0, "%d leases: %d with an overlap or a token that did not rise", len(held), violations)
+	expect(j.c.t, violations == 0, "%d leases: %d with an overlap or a token that did not rise", len(held), violations)
 }
 
 // countViolations checks the sorted jobs of one lock, and logs the first violation.
@@ -226,11 +227,11 @@ func (j *jobs) expectUndisturbed() {
 			short = append(short, r)
 		}
 	}
-	expect(t, failed == 0, "%d locks lost or refused, beside %d jobs of agents that were stopped", failed, excused)
+	expect(stall.Timing(t), failed == 0, "%d locks lost or refused, beside %d jobs of agents that were stopped", failed, excused)
 	slices.SortFunc(short, func(a, b job) int { return cmp.Compare(a.asked, b.asked) })
 	rate := float64(len(short)) / (short[len(short)-1].asked - short[0].asked).Seconds()
 	wait := func(r job) time.Duration { return cmp.Or(r.began, r.end) - r.asked }
 	slices.SortFunc(short, func(a, b job) int { return cmp.Compare(wait(b), wait(a)) })
-	expect(t, wait(short[0]) < longestWait, "%.1f locks a second; median wait %.3f s, longest %.3f s, bound %v: %s",
+	expect(stall.Timing(t), wait(short[0]) < longestWait, "%.1f locks a second; median wait %.3f s, longest %.3f s, bound %v: %s",
 		rate, wait(short[len(short)/2]).Seconds(), wait(short[0]).Seconds(), longestWait, j.describe(short[0]))
 }

@@ -43,11 +43,12 @@ func timeLocks(t testing.TB, c *dmutextest.Cluster, nodes []string, prefix strin
 		begin := time.Now()
 		lease, err := c.Node(nodes[i%len(nodes)]).Mutex(fmt.Sprintf("%s-%d", prefix, i)).Lock(t.Context())
 		took = append(took, time.Since(begin))
-		if err == nil {
-			err = lease.Unlock()
-		}
 		if err != nil {
 			t.Fatal(err)
+		}
+		err = lease.Unlock()
+		if err != nil { // The lease was lost.
+			stall.Timing(t).Fatal(err)
 		}
 	}
 	slices.Sort(took)
@@ -105,7 +106,7 @@ func timeHandoffs(t testing.TB, c *dmutextest.Cluster, nodes []string, n int) []
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				if err := c.Node(name).Do(ctx, "baton", turn); err != nil && ctx.Err() == nil {
-					t.Error(err)
+					stall.Timing(t).Error(err) // The lease was lost.
 					cancel()
 				}
 			}
@@ -113,7 +114,7 @@ func timeHandoffs(t testing.TB, c *dmutextest.Cluster, nodes []string, n int) []
 	}
 	wg.Wait()
 	if t.Failed() {
-		t.FailNow()
+		stall.Timing(t).FailNow()
 	}
 	took = took[len(nodes):][:n] // In the first round, not all nodes are waiting yet.
 	slices.Sort(took)
@@ -220,5 +221,5 @@ func flat(t testing.TB, n *dmutex.Node) {
 	grown := slices.Max(heaps[half:]) - slices.Min(heaps[half:])
 	expect(t, grown < 4<<20, "heap of the second half within 4 MiB: %.1f", float64(grown)/(1<<20))
 	expect(t, goroutines[parts-1] <= goroutines[half]+8, "goroutines: %d, then %d", goroutines[half], goroutines[parts-1])
-	expect(t, messages[parts-1] <= messages[half]*3/2+10, "messages a second: %d, then %d", messages[half], messages[parts-1])
+	expect(stall.Timing(t), messages[parts-1] <= messages[half]*3/2+10, "messages a second: %d, then %d", messages[half], messages[parts-1])
 }

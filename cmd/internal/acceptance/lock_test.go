@@ -29,7 +29,9 @@ func TestExclusion(t *testing.T) {
 			}
 		}
 		expect(t, overlaps(entries) == 0, "%d lines of ten commands, %d overlaps", len(entries), overlaps(entries))
-		expect(t, words == 20, "%d in and out, want 20", words)
+		if !t.Failed() { // A command that has lost its lock may lack its last line.
+			expect(t, words == 20, "%d in and out, want 20", words)
+		}
 	})
 }
 
@@ -39,7 +41,7 @@ func TestStatus(t *testing.T) {
 		c := start(t, fleet.Config{Members: fleet.Names(3), Others: []string{"nobody"}}) // The agent "nobody" is never started.
 		holder := c.hold("n1", "held", newJournal(t))
 		defer func() { _ = holder.Signal(syscall.SIGTERM) }()
-		c.refusedAtOnce("n2", "held")
+		c.lock("n2", "held", "--try", "--", "true").want(75)
 		c.lock("n2", "held", "--wait", "2s", "--", "true").want(75)
 		c.lock("n2", "free", "--", "sh", "-c", "exit 7").want(7)
 		c.lock("n2", "free", "--", "no-such-command").want(127)
@@ -51,20 +53,4 @@ func TestStatus(t *testing.T) {
 		c.lock("n2", "free", "--wait", "3s", "--", "true").want(69)
 		holder.want(70)
 	})
-}
-
-// refusedAtOnce expects status 75 from "dmutex lock --try". On a busy machine the members may reply
-// too late, so a few attempts may report a missing quorum instead.
-func (c *cluster) refusedAtOnce(agent, name string) {
-	c.t.Helper()
-	const tries = 10
-	for range tries - 1 {
-		lock := c.lock(agent, name, "--try", "--", "true")
-		if lock.wait() != 69 {
-			lock.want(75)
-			return
-		}
-		c.t.Logf("     %v: exit 69; %s", lock, lock.output())
-	}
-	c.lock(agent, name, "--try", "--", "true").want(75)
 }

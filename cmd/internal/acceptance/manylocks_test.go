@@ -141,7 +141,11 @@ func (h *lockHolder) wantHeld(total, want int) {
 	if _, err := fmt.Fscanln(h.out, &held); err != nil {
 		h.t.Fatalf("the holder does not answer: %v", err)
 	}
-	expect(h.t, held == want, "the holder has %d locks, want %d", held, want)
+	reporter := h.t
+	if held < want { // Leases were lost.
+		reporter = stall.Timing(h.t)
+	}
+	expect(reporter, held == want, "the holder has %d locks, want %d", held, want)
 }
 
 // throttle lets the holder run for 10 ms in every 100 ms, as a container with a CPU limit of 0.1

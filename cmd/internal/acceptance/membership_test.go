@@ -164,7 +164,7 @@ func TestRecover(t *testing.T) {
 		s.jobs.contend(s.ttl/4, "h1", "h2", "h3", "h6")
 		s.jobs.awaitMore(0, "h3")
 		time.Sleep(5 * s.ttl)
-		always(t, s.jobs.holds(list...) == 0, "new peers and a bootstrap: %d locks, and %d in the majority", s.jobs.holds(list...), s.jobs.holds(gone...))
+		expect(t, s.jobs.holds(list...) == 0, "new peers and a bootstrap: %d locks, and %d in the majority", s.jobs.holds(list...), s.jobs.holds(gone...))
 		s.awaitMembers("h1", "dmutex recover")
 		before := s.token("h3")
 		s.kill(gone...)

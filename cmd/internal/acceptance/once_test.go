@@ -44,8 +44,8 @@ func (j *onceJob) ask(hosts ...string) (programs []*program) {
 func (j *onceJob) expectRuns(want int, programs ...*program) {
 	j.c.t.Helper()
 	for _, p := range programs {
-		if p.wait() != 0 {
-			p.want(0)
+		if p.wait() != 0 { // A job that has failed may run again, so the count would mean nothing.
+			p.reporter().Fatalf("FAIL %v: exit %d, want 0: %q", p, p.Status(), p.output())
 		}
 	}
 	got := len(j.journal.entries(j.c.t))

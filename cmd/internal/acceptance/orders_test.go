@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/internal/testseed"
 )
 
 // step is something that an operator or the network does.
@@ -23,7 +25,7 @@ func inOrders(t *testing.T, f func(t testing.TB, r *rand.Rand)) {
 	t.Helper()
 	needsHosts(t)
 	t.Parallel()
-	test, first := t.Name(), cmp.Or(*firstSeed, uint64(rand.Uint32()))
+	test, first := t.Name(), cmp.Or(*firstSeed, testseed.New(t))
 	for seed := first; seed < first+*orders; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			check(t, func(t testing.TB) {

@@ -65,7 +65,7 @@ func TestOutageEndsAtOnce(t *testing.T) {
 					lease, command := (&cluster{Fleet: hosts.Fleet, t: t}).firstLocks(down)
 					leases, commands = append(leases, lease), append(commands, command)
 					if max(lease, command) > 500*time.Millisecond {
-						t.Errorf("FAIL a lease after %v, a command after %v", lease, command)
+						stall.Timing(t).Errorf("FAIL a lease after %v, a command after %v", lease, command)
 					}
 				})
 			}
@@ -86,7 +86,7 @@ func (c *cluster) firstLocks(down time.Duration) (lease, command time.Duration) 
 	defer c.acquire("n1", "lease").Release()
 	lease = time.Since(healed)
 	if p.wait() != 0 {
-		c.t.Fatalf("%v: %s", p, p.output())
+		p.reporter().Fatalf("%v: %s", p, p.output())
 	}
 	return lease, j.entries(c.t)[0].at.Sub(healed)
 }
@@ -109,7 +109,7 @@ func countLosses(t *testing.T, what string, run func(t testing.TB) losses) {
 		stall.Try(t, func(t testing.TB) {
 			lost := run(t)
 			if lost != (losses{}) {
-				t.Errorf("FAIL lost: %+v", lost)
+				stall.Timing(t).Errorf("FAIL lost: %+v", lost)
 			}
 			runs, leases, commands = runs+1, leases+lost.leases, commands+lost.commands
 		})

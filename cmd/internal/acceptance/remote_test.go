@@ -163,7 +163,7 @@ func TestRemoteGuardActsAlone(t *testing.T) {
 				}
 				began := expectHandoff(t, j)
 				within(t, "from the signal to the waiter's command", began.Sub(sent), bound)
-				always(t, began.Sub(sent) > ttl/2, "the agent waited for the lease to expire")
+				expect(t, began.Sub(sent) > ttl/2, "the agent waited for the lease to expire")
 			})
 		})
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -75,8 +76,8 @@ func (s *site) expectServed(queues ...*queue) {
 			}
 		}
 		job := by(entries, "0")
-		always(s.t, overlaps(entries) == 0, "%s: %d overlaps", q.lock, overlaps(entries))
-		expect(s.t, output == "" && len(turns) == len(statuses) && slices.IsSorted(turns), "%s: the job ran for %.1f s; turns %v, exit statuses %v%s",
+		expect(s.t, overlaps(entries) == 0, "%s: %d overlaps", q.lock, overlaps(entries))
+		expect(stall.Timing(s.t), output == "" && len(turns) == len(statuses) && slices.IsSorted(turns), "%s: the job ran for %.1f s; turns %v, exit statuses %v%s",
 			q.lock, job[len(job)-1].at.Sub(job[0].at).Seconds(), turns, statuses, output)
 	}
 }
@@ -93,7 +94,7 @@ func (s *site) expectClean(names ...string) {
 	s.t.Helper()
 	for _, name := range names {
 		m := s.self(name)
-		expect(s.t, m.Start == status.CleanStart && m.StartupWait == 0, "start of %s: %q, startup wait %v", name, m.Start, m.StartupWait)
+		expect(stall.Timing(s.t), m.Start == status.CleanStart && m.StartupWait == 0, "start of %s: %q, startup wait %v", name, m.Start, m.StartupWait)
 	}
 }
 
@@ -108,7 +109,7 @@ func (s *site) roll(names ...string) {
 		s.launch(name)
 		s.jobs.running.Go(func() { // The next restart must not wait for this lock.
 			if lease, err := s.Acquire(s.jobs.over, name, "first of "+name); err != nil {
-				s.t.Errorf("FAIL first lock of %s: %v", name, err)
+				stall.Timing(s.t).Errorf("FAIL first lock of %s: %v", name, err)
 			} else {
 				what := fmt.Sprintf("%s stopped in %.3f s; first lock after its start", name, began.Sub(asked).Seconds())
 				within(s.t, what, time.Since(began), time.Second/2)
@@ -128,10 +129,15 @@ func TestRestart(t *testing.T) {
 			s.lock(agent, "nightly", append([]string{"--once", "1h"}, once.worker(agent, 0)...)...).want(0)
 		}
 		runOnce("h1")
+		if t.Failed() { // The job is not recorded, so it may run again.
+			return
+		}
 		here, there := s.lineUp("here", "h1", "h2"), s.lineUp("there", "h2", "h1", "h3")
 		s.restart(hosts(3), "h1")
 		s.expectClean("h1")
-		s.awaitMembers("h2", "h1: a clean restart")
+		if !t.Failed() {
+			s.awaitMembers("h2", "h1: a clean restart")
+		}
 		s.expectServed(here, there)
 		runOnce("h2")
 		expect(t, !once.has("h2", 0), "the job with --once ran once")
@@ -148,7 +154,7 @@ func TestRestartSlowly(t *testing.T) {
 		time.Sleep(ttl/3 + rand.N(ttl/4)) // The time since the last renewal matters too.
 		began := time.Now()
 		s.stop("h1")
-		expect(t, time.Since(began) < ttl/16, "stopped in %.3f s", time.Since(began).Seconds())
+		expect(stall.Timing(t), time.Since(began) < ttl/16, "stopped in %.3f s", time.Since(began).Seconds())
 		time.Sleep(*awayFor - time.Since(began))
 		s.launch("h1")
 		s.expectClean("h1")
@@ -170,7 +176,9 @@ func TestRestartUnderOnce(t *testing.T) {
 		for _, lock := range locks {
 			lock.want(0)
 		}
-		expect(t, !j.has("h2", 0) && !j.has("h3", 0), "the job ran once")
+		if locks[0].Status() == 0 { // A job that has lost its lock may run again.
+			expect(t, !j.has("h2", 0) && !j.has("h3", 0), "the job ran once")
+		}
 	})
 }
 

@@ -235,7 +235,7 @@ func (s *site) token(name string) uint64 {
 	p.wait()
 	token, err := strconv.ParseUint(strings.TrimSpace(p.out.String()), 10, 64)
 	if err != nil {
-		s.t.Fatalf("FAIL no fencing token at %s: %s", name, p.output())
+		p.reporter().Fatalf("FAIL no fencing token at %s: %s", name, p.output())
 	}
 	return token
 }

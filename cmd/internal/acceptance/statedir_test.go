@@ -22,6 +22,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/internal/testseed"
 )
 
 // The states of the checkpoint file.
@@ -58,7 +59,7 @@ func (s *site) expectStartupWait(host, words string) {
 	s.t.Helper()
 	node, err := s.Status(s.t.Context(), host)
 	s.must(err)
-	always(s.t, node.Start != status.CleanStart, "start of %s: %q", host, node.Start)
+	expect(s.t, node.Start != status.CleanStart, "start of %s: %q", host, node.Start)
 	waits := node.Membership.Role == status.RoleLearner || s.self(host).StartupWait > 0
 	expect(s.t, waits && strings.Contains(node.Start, words), "it waits: %t, and should report %q", waits, words)
 }
@@ -136,11 +137,14 @@ func (k *killer) try(way int) (outcome string) {
 	left := k.checkpointState(host)
 	k.launch(host)
 	start := k.self(host).Start
-	always(k.t, k.checkpointState(host) != wholeFile && (left == wholeFile || start != status.CleanStart),
+	expect(k.t, k.checkpointState(host) != wholeFile && (left == wholeFile || start != status.CleanStart),
 		"%s, ended %s, left %s; the next start: %q, which leaves %s", host, cmp.Or(where, "by itself"), left, start, k.checkpointState(host))
 	time.Sleep(k.ttl * 3 / 2) // If the job has lost its lock, the first waiter starts by then.
 	statuses, entries := q.end(k.t)
-	expect(k.t, overlaps(entries) == 0 && slices.Equal(statuses[1:], []int{0, 0, 0}), "%d overlaps, exit statuses %v", overlaps(entries), statuses)
+	expect(k.t, overlaps(entries) == 0, "%d overlaps", overlaps(entries))
+	for _, waiter := range q.programs[1:] {
+		waiter.want(0)
+	}
 	k.awaitReadyz(host)
 	if where == "" {
 		return ""
@@ -152,7 +156,7 @@ func (k *killer) try(way int) (outcome string) {
 // checkpoint could still be used again.
 func TestCrashInRestart(t *testing.T) {
 	alone(t, func(t testing.TB) {
-		seed := cmp.Or(*firstSeed, uint64(rand.Uint32()))
+		seed := cmp.Or(*firstSeed, testseed.New(t))
 		t.Logf("     replay: .ci/acceptance -run CrashInRestart -seed %d", seed)
 		k := &killer{random: rand.New(rand.NewPCG(seed, 0))}
 		k.site = startSite(t, setup{ttl: 2 * shortTTL, roundTrip: *roundTrip}, hosts(5))

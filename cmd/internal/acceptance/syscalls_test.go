@@ -75,7 +75,7 @@ func killAfterCall(t testing.TB, call int) bool {
 	s.must(err)
 	found, _ := strconv.ParseInt(string(value.Data), 10, 64)
 	written := victim.written.Load()
-	always(t, found == written || found == written+1, "the value is %d, and %d was acknowledged", found, written)
+	expect(t, found == written || found == written+1, "the value is %d, and %d was acknowledged", found, written)
 	s.jobs.expectSafe()
 	return true
 }

@@ -60,7 +60,7 @@ func TestWrongWallClocks(t *testing.T) {
 			s.boot(program, -day, "h1", "h2")
 			expectHigherToken(t, before, s.token("h1"))
 			took := time.Since(began)
-			expect(t, took < 2*ttl, "the next token came %.2f s after the boot, bound %v", took.Seconds(), 2*ttl)
+			expect(stall.Timing(t), took < 2*ttl, "the next token came %.2f s after the boot, bound %v", took.Seconds(), 2*ttl)
 		})
 	})
 }

@@ -55,7 +55,7 @@ func (c *cluster) lockAll(name, when string) {
 	for _, member := range c.Nodes() {
 		begin := time.Now()
 		status := c.lock(member, name, "--", "true").wait()
-		expect(c.t, status == 0, "lock through %s %s: exit %d after %.3f s", member, when, status, time.Since(begin).Seconds())
+		expect(fleet.Reporter(c.t, status), status == 0, "lock through %s %s: exit %d after %.3f s", member, when, status, time.Since(begin).Seconds())
 	}
 }
 
