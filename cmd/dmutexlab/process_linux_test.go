@@ -53,15 +53,35 @@ func runJSON(t testing.TB, cmd *exec.Cmd) (report chaos.Report, status int) {
 	return report, cmd.ProcessState.ExitCode()
 }
 
+// wantProgress checks that the workers have acquired locks in time. It returns how many of the
+// report's failures are due to a lack of progress.
+func wantProgress(t testing.TB, r chaos.Report) (failures int) {
+	t.Helper()
+	if r.Acquisitions == 0 || r.Tokens == 0 {
+		failures++
+	}
+	if len(r.Healing.Stuck) != 0 {
+		failures++
+	}
+	if failures > 0 {
+		stall.Timing(t).Errorf("want leases, tokens and no stuck worker, got %+v", r)
+	}
+	return failures
+}
+
 func TestDemoPasses(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		r, status := runJSON(t, lab(t, "demo", "--json", "--nodes", "3", "--for", "6s"))
 		if r.Overlaps != 0 || r.TokenFaults != 0 {
-			stall.Broken(t, "want no overlap and no token out of order, got %+v", r)
+			t.Errorf("want no overlap and no token out of order, got %+v", r)
 		}
-		if status != 0 || !r.OK || r.Nodes != 3 || r.Faults[chaos.Kill] != 2 || r.Handoffs < 6 {
-			t.Errorf("status %d, report %+v; want a pass with two kills and at least six handoffs", status, r)
+		slow := wantProgress(t, r)
+		if len(r.Failures) != slow || (status == 0) != r.OK || r.Nodes != 3 {
+			t.Errorf("status %d, report %+v; want a pass with three nodes", status, r)
+		}
+		if r.Faults[chaos.Kill] != 2 || r.Handoffs < 6 {
+			stall.Timing(t).Errorf("want two kills and at least six handoffs in the time of the demo, got %+v", r)
 		}
 	})
 }
@@ -72,10 +92,11 @@ func TestChaosFindsNoViolation(t *testing.T) {
 		svg := filepath.Join(t.TempDir(), "run.svg")
 		r, status := runJSON(t, lab(t, "chaos", "--json", "--nodes", "3", "--for", "8s", "--seed", "1", "--svg", svg))
 		if r.Overlaps != 0 || r.TokenFaults != 0 {
-			stall.Broken(t, "want no overlap and no token out of order, got %+v", r)
+			t.Errorf("want no overlap and no token out of order, got %+v", r)
 		}
-		if len(r.Healing.Stuck) != 0 || r.Acquisitions == 0 || r.Tokens == 0 || r.Total < 10 {
-			t.Errorf("want leases, tokens, no stuck worker and at least 10 faults, got %+v", r)
+		wantProgress(t, r)
+		if r.Total < 10 {
+			stall.Timing(t).Errorf("want at least 10 faults in the time of the run, got %+v", r)
 		}
 		if l := r.Leaks; l.Old.Bytes == 0 || l.Old.Goroutines == 0 || l.Old.Descriptors == 0 || l.Fresh.Goroutines == 0 {
 			t.Errorf("the resources were not measured: %+v", l)
@@ -102,6 +123,9 @@ func TestMutantAgentsFail(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), program, strings.Fields(args+" --nodes 3 --json")...)
 			cmd.Env = append(os.Environ(), "MUTANT=ManyGrants")
 			r, status := runJSON(t, cmd)
+			if r.Overlaps == 0 && r.Acquisitions < 20 {
+				stall.Timing(t).Fatalf("%s: only %d leases in the time of the run, and no overlap", args, r.Acquisitions)
+			}
 			if r.OK || status != exitFailure || r.Overlaps == 0 || !strings.Contains(strings.Join(r.Failures, " "), "overlaps") {
 				t.Errorf("%s: status %d, %d overlaps, failures %v; want a failure because of overlaps", args, status, r.Overlaps, r.Failures)
 			}
@@ -182,27 +206,25 @@ func TestDemoLeavesNoAgentBehind(t *testing.T) {
 	}{{syscall.SIGINT, 130}, {syscall.SIGTERM, 130}, {syscall.SIGKILL, -1}} {
 		t.Run(tc.sig.String(), func(t *testing.T) {
 			t.Parallel()
-			stall.Try(t, func(t testing.TB) {
-				cmd := lab(t, "demo", "--nodes", "3", "--for", "60s")
-				cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-				startAndAwait(t, cmd, "holds the lock")
-				children := childrenOf(t, cmd.Process.Pid)
-				if len(children) != 3 {
-					t.Errorf("the demo has the children %v, want 3", children)
-				}
-				pid := cmd.Process.Pid
-				if tc.sig == syscall.SIGINT {
-					pid = -pid // A terminal interrupts the whole process group.
-				}
-				if err := syscall.Kill(pid, tc.sig); err != nil {
-					t.Fatal(err)
-				}
-				_ = cmd.Wait() // The exit status is checked below.
-				if got := cmd.ProcessState.ExitCode(); got != tc.status {
-					t.Errorf("exit status %d, want %d", got, tc.status)
-				}
-				awaitDeath(t, children)
-			})
+			cmd := lab(t, "demo", "--nodes", "3", "--for", "60s")
+			cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+			startAndAwait(t, cmd, "holds the lock")
+			children := childrenOf(t, cmd.Process.Pid)
+			if len(children) != 3 {
+				t.Errorf("the demo has the children %v, want 3", children)
+			}
+			pid := cmd.Process.Pid
+			if tc.sig == syscall.SIGINT {
+				pid = -pid // A terminal interrupts the whole process group.
+			}
+			if err := syscall.Kill(pid, tc.sig); err != nil {
+				t.Fatal(err)
+			}
+			_ = cmd.Wait() // The exit status is checked below.
+			if got := cmd.ProcessState.ExitCode(); got != tc.status {
+				t.Errorf("exit status %d, want %d", got, tc.status)
+			}
+			awaitDeath(t, children)
 		})
 	}
 }

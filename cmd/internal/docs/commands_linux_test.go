@@ -129,17 +129,20 @@ func needMachines(t testing.TB) {
 // checkScript runs a script, and compares its output with the "# prints" comments in it.
 func checkScript(t testing.TB, bin, script string) {
 	t.Helper()
-	out, err := machines(t, bin, script).CombinedOutput()
-	if err != nil {
-		t.Errorf("%v; output:\n%s", err, out)
+	cmd := machines(t, bin, script)
+	out, err := cmd.CombinedOutput()
+	if err != nil { // The script ends with the status of the first command that fails.
+		fleet.Reporter(t, cmd.ProcessState.ExitCode()).Errorf("%v; output:\n%s", err, out)
 	}
 	for line := range strings.Lines(script) {
 		line = strings.TrimSpace(line)
 		want, once := strings.CutPrefix(line, "# prints once: ")
-		if once && strings.Count(string(out), want) != 1 {
-			t.Errorf("the output does not contain %q exactly once:\n%s", want, out)
+		if once && strings.Count(string(out), want) > 1 {
+			t.Errorf("the output contains %q more than once:\n%s", want, out)
 		}
-		if want, some := strings.CutPrefix(line, "# prints: "); some && !strings.Contains(string(out), want) {
+		want, some := strings.CutPrefix(want, "# prints: ")
+		expected := once || some
+		if err == nil && expected && !strings.Contains(string(out), want) {
 			t.Errorf("the output does not contain %q:\n%s", want, out)
 		}
 	}

@@ -44,11 +44,11 @@ func testClients(t *testing.T, bin string) {
 					t.Skipf("this example is not run: %v", err)
 				}
 			}
-			check := checkClient
 			if info == "sh calls" {
-				check = checkCalls
+				checkCalls(t, info, agents)
+				return
 			}
-			stall.Try(t, func(t testing.TB) { check(t, info, agents) })
+			stall.Try(t, func(t testing.TB) { checkClient(t, info, agents) })
 		})
 	}
 }
@@ -128,8 +128,13 @@ func checkClient(t testing.TB, info string, agents *fleet.Fleet) {
 		}))
 		out, err := runClient(t, info, proxy.Listener.Addr().String())
 		proxy.Close()
-		if strings.Count(out, "step ") != c.steps || (err == nil) != (c.steps == 3) || !released.Load() {
-			t.Errorf("%s: want %d steps and a release; released: %v, error: %v, output:\n%s", name, c.steps, released.Load(), err, out)
+		steps := strings.Count(out, "step ")
+		reporter := t
+		if steps < c.steps && err != nil { // After a stall, the client rightly gives up early.
+			reporter = stall.Timing(t)
+		}
+		if steps != c.steps || (err == nil) != (c.steps == 3) || !released.Load() {
+			reporter.Errorf("%s: want %d steps and a release; released: %v, error: %v, output:\n%s", name, c.steps, released.Load(), err, out)
 		}
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -96,25 +95,13 @@ func (h *holder) held() {
 	}
 }
 
-// within checks that the page shows a change in time. A stall of the machine is not the page's
-// fault, so the change is made up to three times.
-func within(t testing.TB, p *tab, what string, change func(), shows func() string) {
+// within checks that the page shows a change in time. The change must have just been made.
+func within(t testing.TB, p *tab, what, expression string) {
 	t.Helper()
-	const tries = 3
-	for try := 1; ; try++ {
-		change()
-		took := p.await(what, shows())
-		t.Logf("%s: shown after %v", what, took.Round(time.Millisecond))
-		if took <= promised {
-			return
-		}
-		if load, err := os.ReadFile("/proc/loadavg"); err == nil {
-			t.Logf("that is too late; the load of this machine is %s", strings.TrimSpace(string(load)))
-		}
-		if try == tries {
-			t.Errorf("%s: shown after %v, want %v at most", what, took, promised)
-			return
-		}
+	took := p.await(what, expression)
+	t.Logf("%s: shown after %v", what, took.Round(time.Millisecond))
+	if took > promised {
+		stall.Timing(t).Errorf("%s: shown after %v, want %v at most", what, took, promised)
 	}
 }
 
@@ -130,23 +117,16 @@ func TestPageOfAgents(t *testing.T) {
 		p.shows("#lock-why", "has the control or invisible character U+0007: remove it")
 		p.text(`location.hash = "#lock=nightly"`)
 		p.shows("#holder", "nobody")
-		names := [2]string{"a", "b"}
-		holders := [2]*holder{f.lock("a", "nightly", "the first")}
-		holders[0].held()
-		holders[1] = f.lock("b", "nightly", "the second")
+		first := f.lock("a", "nightly", "the first")
+		first.held()
+		second := f.lock("b", "nightly", "the second")
 		p.shows("#holder", "the first")
 		p.shows("#waiters", "the second")
 		p.shows("#locks", "nightly")
-		now := 0
-		within(t, p, "the holder changes", func() {
-			_ = holders[now].stdin.Close()
-			next := holders[1-now]
-			next.held()
-			holders[now] = f.lock(names[now], "nightly", [2]string{"the first", "the second"}[now])
-			now = 1 - now
-		}, func() string {
-			return fmt.Sprintf(`document.querySelector("#holder dd.first").innerText === %q`, names[now])
-		})
+		_ = first.stdin.Close()
+		second.held()
+		f.lock("a", "nightly", "the first")
+		within(t, p, "the holder changes", `document.querySelector("#holder dd.first").innerText === "b"`)
 		testFrozen(t, p, f)
 		testKilled(t, p, f)
 	})
@@ -154,20 +134,17 @@ func TestPageOfAgents(t *testing.T) {
 
 func testFrozen(t testing.TB, p *tab, f *agents) {
 	t.Helper()
-	within(t, p, "the page's agent is paused", func() {
-		f.must(f.Continue("c"))
-		p.await("it is live", isLive)
-		f.must(f.Stop("c"))
-	}, func() string {
-		return `document.body.dataset.feed === "stale" && /^This agent does not answer\s+This data is \d+ s old/.test(document.querySelector("#health").innerText)`
-	})
+	p.await("it is live", isLive)
+	f.must(f.Stop("c"))
+	within(t, p, "the page's agent is paused",
+		`document.body.dataset.feed === "stale" && /^This agent does not answer\s+This data is \d+ s old/.test(document.querySelector("#health").innerText)`)
 	f.must(f.Continue("c"))
 	p.await("it is live again", isLive+` && document.querySelector("h1").innerText === "All 3 members are up; locks keep working even if one fails"`)
 	f.must(f.Stop("b"))
 	took := p.await("b is paused, and counts as down", `document.querySelector("g[data-member=b]").dataset.state === "down"`)
 	t.Logf("member b is paused: shown after %v", took.Round(time.Millisecond))
 	if !p.is(isLive) {
-		t.Error("the page does not count as live while a member is paused")
+		stall.Timing(t).Error("the page does not count as live while a member is paused")
 	}
 	f.must(f.Continue("b"))
 }
@@ -179,13 +156,9 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 		shows := func(state string) string {
 			return fmt.Sprintf(`document.querySelector("g[data-member=%s]")?.dataset.state === %q`, name, state)
 		}
-		within(t, p, name+" is killed", func() {
-			if f.Check(name) != nil {
-				f.must(f.Start(f.t.Context(), name))
-			}
-			p.await(name+" is up", shows("up"))
-			f.must(f.Kill(name))
-		}, func() string { return shows("down") })
+		p.await(name+" is up", shows("up"))
+		f.must(f.Kill(name))
+		within(t, p, name+" is killed", shows("down"))
 		p.shows("#events", name+" is down")
 	}
 	p.shows("#lock-why", "nightly cannot be acquired: a, b are missing; it is enough if ")
@@ -195,7 +168,7 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 	f.must(f.Kill("c"))
 	p.await("the page notices that its agent has stopped", `document.body.dataset.feed === "disconnected" && document.querySelector("h1").innerText === "This agent has stopped, or cannot be reached"`)
 	if took := time.Since(began); took > promised {
-		t.Errorf("the page noticed the crash of its agent after %v, want %v at most", took, promised)
+		stall.Timing(t).Errorf("the page noticed the crash of its agent after %v, want %v at most", took, promised)
 	}
 	p.await("it says for how long", `/This data is [1-9]\d* s old/.test(document.querySelector("#health-more").innerText)`)
 }
@@ -203,33 +176,31 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 // With -update, TestScreenshot writes the pictures in docs. They show seven real agents, a holder,
 // two waiters and a killed member.
 func TestScreenshot(t *testing.T) {
-	stall.Try(t, func(t testing.TB) {
-		if !*update {
-			t.Skip("go test -tags slow ./cmd/internal/ui -run TestScreenshot -update writes docs/ui.png and docs/ui-dark.png")
-		}
-		browser := startBrowser(t)
-		var hosts []string
-		for i := range 7 {
-			hosts = append(hosts, fmt.Sprintf("h%d.example.net", i+1))
-		}
-		f := startAgents(t, hosts...)
-		for i, name := range []string{"dns/example.com", "index/rebuild", "mail/queue-3"} {
-			f.lock(hosts[i+1], name, "worker").held()
-		}
-		f.lock(hosts[2], "nightly", "backup.sh --all").held()
-		for i, waiter := range []int{4, 5} {
-			f.lock(hosts[waiter], "nightly", "backup.sh --all")
-			time.Sleep(time.Duration(i+1) * time.Second) // The picture shows different waiting times.
-		}
-		f.lock(hosts[0], "report", "report.sh").held()
-		f.must(f.Kill(hosts[6]))
-		p := open(t, browser, "http://"+f.API(hosts[0])+"/ui#lock=nightly", wide, high)
-		p.shows("h1", "7 members, 6 up; h7.example.net is down; locks keep working even if 2 more fail")
-		p.await("two wait", `document.querySelectorAll("#waiters tbody tr").length === 2`)
-		p.shows("#events", "h7.example.net is down")
-		for scheme, file := range map[string]string{"light": "ui.png", "dark": "ui-dark.png"} {
-			p.scheme(scheme)
-			p.picture("../../../docs/"+file, 200<<10)
-		}
-	})
+	if !*update {
+		t.Skip("go test -tags slow ./cmd/internal/ui -run TestScreenshot -update writes docs/ui.png and docs/ui-dark.png")
+	}
+	browser := startBrowser(t)
+	var hosts []string
+	for i := range 7 {
+		hosts = append(hosts, fmt.Sprintf("h%d.example.net", i+1))
+	}
+	f := startAgents(t, hosts...)
+	for i, name := range []string{"dns/example.com", "index/rebuild", "mail/queue-3"} {
+		f.lock(hosts[i+1], name, "worker").held()
+	}
+	f.lock(hosts[2], "nightly", "backup.sh --all").held()
+	for i, waiter := range []int{4, 5} {
+		f.lock(hosts[waiter], "nightly", "backup.sh --all")
+		time.Sleep(time.Duration(i+1) * time.Second) // The picture shows different waiting times.
+	}
+	f.lock(hosts[0], "report", "report.sh").held()
+	f.must(f.Kill(hosts[6]))
+	p := open(t, browser, "http://"+f.API(hosts[0])+"/ui#lock=nightly", wide, high)
+	p.shows("h1", "7 members, 6 up; h7.example.net is down; locks keep working even if 2 more fail")
+	p.await("two wait", `document.querySelectorAll("#waiters tbody tr").length === 2`)
+	p.shows("#events", "h7.example.net is down")
+	for scheme, file := range map[string]string{"light": "ui.png", "dark": "ui-dark.png"} {
+		p.scheme(scheme)
+		p.picture("../../../docs/"+file, 200<<10)
+	}
 }

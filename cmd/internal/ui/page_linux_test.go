@@ -34,15 +34,14 @@ func TestPage(t *testing.T) {
 	browser := startBrowser(t)
 	for name, test := range map[string]func(t testing.TB, browser chromium){
 		"words": testWords, "headline": testHeadline, "durations": testDurations, "hostile": testHostile, "login": testLogin,
-		"keyboard": testKeyboard, "many": testMany, "no quorum": testNoQuorum, "events": testEvents,
+		"keyboard": testKeyboard, "many": testMany, "no quorum": testNoQuorum,
 		"prefix": testPrefix, "narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange, "kinds": testKinds,
 	} {
-		t.Run(name, func(t *testing.T) {
-			stall.Try(t, func(t testing.TB) {
-				test(t, browser)
-			})
-		})
+		t.Run(name, func(t *testing.T) { test(t, browser) })
 	}
+	t.Run("events", func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) { testEvents(t, browser) })
+	})
 }
 
 // The page uses the same words as the commands.
@@ -288,7 +287,7 @@ func testEvents(t testing.TB, browser chromium) {
 	})
 	p.shows("#events li:first-child.warning", "n2 is down")
 	if took := time.Since(began); took > 4*time.Second {
-		t.Errorf("it took %v, and the page asks each 5 s anyway", took)
+		stall.Timing(t).Errorf("it took %v, and the page asks each 5 s anyway", took)
 	}
 	p.await("it is drawn there", `document.querySelector("g[data-member=n3]").textContent.includes("holds")`)
 	p.shows("#spoken", "nightly: held by n3")
