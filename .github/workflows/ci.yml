@@ -23,13 +23,14 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          # .ci/run skips the linters that are not built, and the tests that need root.
+          # .ci/run builds golangci-lint itself. It skips actionlint if that is not built, and without
+          # root it skips the tests that need root.
           - name: tests
             command: |
-              make bin/golangci-lint bin/actionlint
+              make bin/actionlint
               sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
           - name: nested modules
-            command: make modules
+            command: TEST_SEED=$(.ci/seed) make modules
           - name: vulnerabilities
             command: REQUIRE_VULNDB=1 make vuln
     steps:
