@@ -244,8 +244,12 @@ func TestSecondSignalEndsTheAgentAtOnce(t *testing.T) {
 		agent.signal(syscall.SIGTERM) // This signal counts as part of the first one.
 		poll.Until(t, patience, "a while", func() bool { return time.Since(first) > 600*time.Millisecond })
 		select {
-		case status := <-agent.exit: // A stall can separate the two signals.
-			stall.Timing(t).Fatalf("the agent has ended with status %d by a signal that came together with the first", status)
+		case status := <-agent.exit:
+			if status != exitFailure {
+				t.Fatalf("the agent has ended with status %d while a command runs", status)
+			}
+			// A stall can separate the two signals.
+			stall.Timing(t).Fatal("the agent was ended by a signal that came together with the first")
 		default:
 		}
 		agent.signal(syscall.SIGTERM)

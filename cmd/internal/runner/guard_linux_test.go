@@ -34,8 +34,11 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 			poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
 			s.wantNotBefore(Now(), deadline-2*s.grace)
 			poll.Until(t, patience, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
-			if at := Now(); at < deadline {
-				t.Errorf("the guard went %v before the deadline", deadline-at)
+			switch early := deadline - Now(); {
+			case early > s.grace/2:
+				t.Errorf("the guard went %v before the deadline", early)
+			case early > 0: // The kernel kills a guard that is half a grace period late.
+				stall.Timing(t).Errorf("the guard was late, and went %v before the deadline", early)
 			}
 			s.signal(syscall.SIGCONT)
 			s.want(0, true)
