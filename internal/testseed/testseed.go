@@ -11,8 +11,8 @@ import (
 // variable fixes the seed. .ci/run derives its value from the commit.
 const variable = "TEST_SEED"
 
-// New returns the value of the environment variable TEST_SEED. If the variable is empty, New derives
-// a seed from the clock. The test must print the seed and a command that replays it.
+// New returns the value of the environment variable TEST_SEED. If the variable is empty, New
+// derives a seed from the clock. The test must print the seed and a command that replays it.
 func New(t testing.TB) uint64 {
 	t.Helper()
 	text := os.Getenv(variable)
