@@ -66,7 +66,8 @@ func (w *monitor) run() {
 		}
 		now := time.Now()
 		m.add(now.Sub(last))
-		if last = now; stopped {
+		last = now
+		if stopped {
 			w.worst <- m.worst
 			return
 		}
@@ -89,5 +90,6 @@ func (m *meter) add(took time.Duration) {
 	m.sum += late - m.late[m.next]
 	m.late[m.next] = late
 	m.next = (m.next + 1) % window
-	m.worst.second, m.worst.pause = max(m.worst.second, m.sum), max(m.worst.pause, late)
+	m.worst.second = max(m.worst.second, m.sum)
+	m.worst.pause = max(m.worst.pause, late)
 }

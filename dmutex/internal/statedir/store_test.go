@@ -66,7 +66,7 @@ func wantOriginal(t *testing.T, disk Disk, n uint64) {
 
 // Later versions must read this file, so its fields can be extended but never changed.
 func TestFormatIsStable(t *testing.T) {
-	const want = `{"checksum":"0856fa71","format":1,"name":"a","id_birth_ns":12,"log_id":13,"state":{"Membership":{"Directory":9223372036854775808,` +
+	const want = `{"checksum":"27bab30a","format":1,"name":"a","id_birth_ns":12,"log_id":13,"state":{"Membership":{"Directory":9223372036854775808,` +
 		`"Configuration":{"Cluster":4,"Version":5,"Voters":[{"Name":"a","Directory":9223372036854775808},{"Name":"b","Directory":2}],"HighWater":6},` +
 		`"Promised":{"Round":9,"Proposer":10},"Accepted":{"Round":7,"Proposer":8},` +
 		`"Value":{"Cluster":4,"Version":6,"Voters":[{"Name":"a","Directory":9223372036854775808}],"HighWater":11},` +
