@@ -157,7 +157,7 @@ linters:
     rules:
       - path: _test\.go
         linters: [funlen, gochecknoglobals, exhaustive, errcheck, unparam, containedctx, forbidigo]
-      - path: (cmd/.*|example)/main\.go
+      - path: (cmd/.*|example|overlay)/main\.go
         linters: [forbidigo]
       # Only the solvers use the claims. The translator refuses any other function that is unused.
       - path: node/spec/proof\.go

@@ -52,7 +52,8 @@ func TestJobThatHangsRunsOnceMore(t *testing.T) {
 			if len(runs) != 2 {
 				t.Errorf("after the outcome %v, the job ran at %v, want twice", outcome, runs)
 			}
-			// The holder does not wait, and the three calls of the last tick wait for only 10 seconds.
+			// The holder does not wait, and the three calls of the last tick wait for only 10
+			// seconds.
 			if got := strings.Count(s.log.String(), "check whether the holder hangs"); got != 25*3-1 {
 				t.Errorf("got %d warnings, want one for each call that waited for longer than the window", got)
 			}
