@@ -372,7 +372,9 @@ func TestReadyMemberAcceptsTokens(t *testing.T) {
 		for began := time.Now(); s.at("a").Ready() != nil && time.Since(began) < 2*lanTTL; {
 			time.Sleep(time.Millisecond)
 		}
-		if !statusOf(s.at("a")).AcceptsTokens {
+		var accepts bool
+		s.at("a").step(func(l *loop) { accepts = l.core.Report(l.now, "", "").AcceptsTokens })
+		if !accepts {
 			t.Error("the member does not accept tokens yet")
 		}
 	})

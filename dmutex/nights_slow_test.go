@@ -127,7 +127,7 @@ func TestOnceEachNight(t *testing.T) {
 					then(n, <-n.done)
 					n.finished.Wait()
 					if got := n.success.Load(); got != 1 {
-						t.Errorf("seed %d: the job succeeded %d times (begun %d times, took %v), want once; replay: go test ./dmutex -run '%s' -nights %d",
+						t.Errorf("seed %d: the job succeeded %d times (begun %d times, took %v), want once; replay: go test -tags slow ./dmutex -run '%s' -nights %d",
 							seed, got, n.begun.Load(), n.job, t.Name(), seed+1)
 					}
 				})

@@ -218,7 +218,7 @@ func (n *Node) saveState(core *node.Node, saved *checkpoint) {
 				Kind: EventWarning,
 				Err:  err,
 				Message: "cannot write a checkpoint: this node's leases end at their deadlines, " +
-					"and its next start has a startup wait",
+					"and after its next start it grants nothing until the startup wait ends",
 			})
 		}
 	}

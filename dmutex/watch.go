@@ -139,7 +139,7 @@ func (w watcher) put(state *watchState) {
 	w <- state
 }
 
-// watchState is what the core has reported about a watched lock. It is immutable.
+// watchState is the core's report about a watched lock. It is immutable.
 type watchState struct {
 	at       node.Instant // when the core reported the state
 	holders  []node.WaitReport
@@ -171,10 +171,10 @@ func (l *loop) watch(name string, w watcher) error {
 		}
 		l.watches[name] = &watch{watchers: make(map[watcher]bool)}
 	}
-	existing := l.watches[name]
-	existing.watchers[w] = true
-	if existing.latest != nil {
-		w.put(existing.latest)
+	shared := l.watches[name]
+	shared.watchers[w] = true
+	if shared.latest != nil {
+		w.put(shared.latest)
 	}
 	return nil
 }
@@ -187,25 +187,25 @@ func (l *loop) unwatch(name string, w watcher) {
 
 // linger keeps the watch of a lock for [proxy.WatchLinger] from now, even without watchers.
 func (l *loop) linger(name string) {
-	existing := l.watches[name]
-	if existing.linger != nil {
-		existing.linger.Stop()
+	shared := l.watches[name]
+	if shared.linger != nil {
+		shared.linger.Stop()
 	}
 	var timer *time.Timer
 	timer = time.AfterFunc(proxy.WatchLinger, func() {
 		l.node.step(func(l *loop) {
-			if existing.linger == timer { // A timer may fire just before it is replaced.
-				existing.linger = nil
+			if shared.linger == timer { // A timer may fire just before it is replaced.
+				shared.linger = nil
 				l.endUnusedWatch(name)
 			}
 		})
 	})
-	existing.linger = timer
+	shared.linger = timer
 }
 
 // endUnusedWatch ends the core's watch of a lock, unless it has a watcher or lingers.
 func (l *loop) endUnusedWatch(name string) {
-	if existing := l.watches[name]; len(existing.watchers) == 0 && existing.linger == nil {
+	if shared := l.watches[name]; len(shared.watchers) == 0 && shared.linger == nil {
 		delete(l.watches, name)
 		l.core.Unwatch(l.now, name)
 	}
@@ -213,15 +213,15 @@ func (l *loop) endUnusedWatch(name string) {
 
 // holdersChanged passes the new state of a lock to its watchers.
 func (l *loop) holdersChanged(e *node.Event) {
-	existing := l.watches[e.Lock]
-	if existing == nil {
+	shared := l.watches[e.Lock]
+	if shared == nil {
 		return
 	}
-	existing.latest = &watchState{at: l.now, holders: e.Holders}
+	shared.latest = &watchState{at: l.now, holders: e.Holders}
 	if e.Failure != "" {
-		existing.latest.noQuorum = l.node.noQuorum(e, l.membershipStatus(), nil)
+		shared.latest.noQuorum = l.node.noQuorum(e, l.membershipStatus(), nil)
 	}
-	for w := range existing.watchers {
-		w.put(existing.latest)
+	for w := range shared.watchers {
+		w.put(shared.latest)
 	}
 }

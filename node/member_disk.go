@@ -84,7 +84,7 @@ func (n *Node) Written(now Instant, ok bool) {
 		n.membership.Written(d.writingMembership)
 		n.followMembership()
 	}
-	if n.starting && n.now >= n.startup.at { // The startup wait was waiting for this write.
+	if n.starting && n.now >= n.startup.at { // Only this write delayed the first grant.
 		n.timers.set(&n.startup, n.now)
 	}
 }

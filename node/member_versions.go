@@ -37,7 +37,7 @@ func (mb *member) nameLatestVersion() {
 }
 
 // settled reports whether this member is a voter, and none of its replies counts under an earlier
-// version any more (R39). After a crash, the startup wait is that wait.
+// version any more (R39). After a crash, the startup wait ensures this.
 func (mb *member) settled() bool {
 	return mb.isVoter && !mb.starting && mb.named == mb.latest().Version && mb.now >= mb.settledAt
 }

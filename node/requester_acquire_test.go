@@ -45,7 +45,7 @@ func TestR16_RequestIsRepeatedAtOnceToANewSessionOrIncarnation(t *testing.T) {
 	s.none(s.out, "b", MsgRequest)
 }
 
-// A requester repeats its Request at once when a member that refused it leaves startup wait.
+// A requester repeats its Request at once when a member that refused it ends its startup wait.
 func TestR16_RequestIsRepeatedAtOnceAfterAStartupWait(t *testing.T) {
 	s := newClient(t, 1, nil)
 	s.lock(1, CallOptions{})

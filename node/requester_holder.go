@@ -39,23 +39,36 @@ func (rq *requester) workHolding(r *request) {
 		rq.notifyAcquired(r, until)
 	}
 	rq.callers.notifyWaiters(r)
-	all := quorum.All(len(rq.peers))
 	r.byMajority = r.byMajority || d.tree <= rq.now
 	rq.heartbeat.updateVoteRequest(r, up)
-	late := d.votes < rq.now.Add(rq.timing.voteMargin)
-	switch {
-	case r.targets == all:
-	case r.wantsVotes, r.local.wantsAllGrants(), late, rq.changing(), rq.drainingSince != 0,
-		rq.reliesOnPredecessor(r), rq.tokens.needsGrants(r), rq.now >= r.heldSince.Add(rq.timing.askAll):
-		r.targets = all // R24
-		rq.stats.Repairs++
-	case !r.targets.Minus(up).Empty():
-		rq.chooseTargets(r, up) // R24
-		rq.stats.Repairs++
-	}
+	rq.repairQuorum(r, d, up)
 	rq.sendRequests(r)
 	rq.tokens.workCommit(r)
 	rq.scheduleHolder(r, until, d.votes)
+}
+
+// repairQuorum selects more members for a holder to request grants from, if it needs them (R24).
+func (rq *requester) repairQuorum(r *request, d deadlines, up quorum.Set) {
+	all := quorum.All(len(rq.peers))
+	switch {
+	case r.targets == all:
+		return
+	case rq.needsAllGrants(r, d):
+		r.targets = all
+	case !r.targets.Minus(up).Empty():
+		rq.chooseTargets(r, up)
+	default:
+		return
+	}
+	rq.stats.Repairs++
+}
+
+// needsAllGrants reports whether it is time for a holder to request grants from all members (R24).
+func (rq *requester) needsAllGrants(r *request, d deadlines) bool {
+	votesExpire := d.votes < rq.now.Add(rq.timing.voteMargin)
+	atRisk := votesExpire || r.wantsVotes || rq.changing() || rq.drainingSince != 0 || rq.reliesOnPredecessor(r)
+	heldLong := rq.now >= r.heldSince.Add(rq.timing.askAll)
+	return atRisk || heldLong || r.local.wantsAllGrants() || rq.tokens.needsGrants(r)
 }
 
 // wantsAllGrants reports whether the holder requests grants from all members at once. A holder of a

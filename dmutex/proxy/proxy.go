@@ -55,8 +55,8 @@ type Node interface {
 	// holders, in the caller's goroutine.
 	//
 	// The errors are those of dmutex.Node.Watch, and the cause of ctx if ctx ends while the call
-	// blocks. The call shares the watch of the lock with all other callers. That watch counts toward
-	// the node's limit until [WatchLinger] after the last call.
+	// blocks. The call shares the watch of the lock with all other callers. That watch counts
+	// toward the node's limit until [WatchLinger] after the last call.
 	AwaitHolders(ctx context.Context, lock string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error)
 
 	// Suspends reports whether closing the node saves the calls that have a ticket. That requires

@@ -12,8 +12,8 @@ import (
 
 // AcquireRequest is the body of POST /v1/locks/{name}/acquire. Every field is optional.
 type AcquireRequest struct {
-	// WaitMS is how long the request may wait in the queue, at most a day. With zero, the call fails
-	// as soon as the lock is known to be busy.
+	// WaitMS is how long the request may wait in the queue, at most a day. With zero, the call
+	// fails as soon as the lock is known to be busy.
 	WaitMS int64 `json:"wait_ms,omitempty"`
 	// TTLMS is how long each renewal keeps the lease, from 100 milliseconds to an hour. The default
 	// is the cluster's lease TTL.
@@ -38,8 +38,8 @@ type AcquireRequest struct {
 	// Brief declares that the lock will be held only for a moment. The agent then sends fewer
 	// messages, and may cache the lock.
 	Brief bool `json:"brief,omitempty"`
-	// BootID is the content of /proc/sys/kernel/random/boot_id on the caller's machine. If it equals
-	// the agent's, responses include [LeaseResponse.DeadlineNS].
+	// BootID is the content of /proc/sys/kernel/random/boot_id on the caller's machine. If it
+	// equals the agent's, responses include [LeaseResponse.DeadlineNS].
 	BootID string `json:"boot_id,omitempty"`
 	// Process is the calling process, which the agent then observes. It requires BootID.
 	Process Process `json:"process,omitzero"`
@@ -51,8 +51,8 @@ type Process struct {
 	PID int `json:"pid"`
 	// Start is field 22 of /proc/PID/stat. It distinguishes processes that have the same ID.
 	Start uint64 `json:"start"`
-	// Namespace is the inode number of /proc/self/ns/pid. An agent in another PID namespace does not
-	// watch the process. Only [AcquireRequest.Process] needs it.
+	// Namespace is the inode number of /proc/self/ns/pid. An agent in another PID namespace does
+	// not watch the process. Only [AcquireRequest.Process] needs it.
 	Namespace uint64 `json:"namespace,omitempty"`
 }
 
@@ -214,7 +214,8 @@ type DoneRequest struct {
 // ForgetRequest is the body of POST /v1/locks/{name}/forget, which deletes the record of a job's
 // last success.
 type ForgetRequest struct {
-	// WaitMS is how long the agent waits for the job's lock, at most a day. The default is 5 seconds.
+	// WaitMS is how long the agent waits for the job's lock, at most a day. The default is 5
+	// seconds.
 	WaitMS int64 `json:"wait_ms,omitempty"`
 }
 

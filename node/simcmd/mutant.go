@@ -15,7 +15,7 @@ import (
 // errNotInstrumented reports that the command needs a mutant, which this build does not contain.
 var errNotInstrumented = errors.New("this build contains no mutants")
 
-// checkMutant returns an error if this build cannot run with the named mutant. The name may be empty.
+// checkMutant returns an error if this build cannot run with the named mutant, if there is one.
 func checkMutant(name string) error {
 	if name == "" {
 		return nil
@@ -30,18 +30,16 @@ func checkMutant(name string) error {
 }
 
 // runInstrumented builds dmutexlab with the mutants, and runs the command in that build. It returns
-// the exit status.
-func runInstrumented(ctx context.Context, args []string, stdout, stderr io.Writer) int {
+// the exit status, and an error if the program could not report its own failure.
+func runInstrumented(ctx context.Context, args []string, stdout, stderr io.Writer) (int, error) {
 	dir, err := os.MkdirTemp("", "dmutexlab")
 	if err != nil {
-		fmt.Fprintln(stderr, "dmutexlab sim:", err)
-		return 1
+		return 1, err
 	}
 	defer os.RemoveAll(dir)
 	program, err := buildInstrumented(ctx, dir)
 	if err != nil {
-		fmt.Fprintln(stderr, "dmutexlab sim:", err)
-		return 1
+		return 1, err
 	}
 	cmd := exec.CommandContext(ctx, program, append([]string{"sim"}, args...)...)
 	cmd.Stdout = stdout
@@ -49,10 +47,9 @@ func runInstrumented(ctx context.Context, args []string, stdout, stderr io.Write
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // It prints a summary.
 	err = cmd.Run()
 	if cmd.ProcessState == nil || !cmd.ProcessState.Exited() {
-		fmt.Fprintln(stderr, "dmutexlab sim:", err)
-		return 1
+		return 1, err
 	}
-	return cmd.ProcessState.ExitCode()
+	return cmd.ProcessState.ExitCode(), nil
 }
 
 // buildInstrumented builds dmutexlab with the mutants in dir, and returns the path of the program.

@@ -36,16 +36,19 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 	err := root.ExecuteContext(ctx)
+	status := 64
 	switch {
 	case err == nil:
 		return 0
-	case errors.Is(err, errNotInstrumented):
-		return runInstrumented(ctx, args, stdout, stderr)
 	case errors.Is(err, errFailed) || ctx.Err() != nil:
 		return 1
+	case errors.Is(err, errNotInstrumented):
+		status, err = runInstrumented(ctx, args, stdout, stderr)
 	}
-	fmt.Fprintln(stderr, "dmutexlab sim:", err)
-	return 64
+	if err != nil {
+		fmt.Fprintln(stderr, "dmutexlab sim:", err)
+	}
+	return status
 }
 
 // errFailed reports that a guarantee was violated. The details have already been printed.

@@ -177,7 +177,11 @@ func (a *attempt) SkipNow() {
 }
 
 // Skip implements [testing.TB].
-func (a *attempt) Skip(args ...any) { a.Helper(); a.Log(args...); a.SkipNow() }
+func (a *attempt) Skip(args ...any) {
+	a.Helper()
+	a.Log(args...)
+	a.SkipNow()
+}
 
 // Skipf implements [testing.TB].
 func (a *attempt) Skipf(format string, args ...any) {

@@ -40,14 +40,14 @@ func Try(t *testing.T, f func(t testing.TB)) {
 func try(t testing.TB, f func(t testing.TB), measure func() (end func() lateness)) {
 	t.Helper()
 	log := os.Getenv(logVariable)
-	least := time.Duration(math.MaxInt64)
+	shortestPause := time.Duration(math.MaxInt64)
 	for number := 1; ; number++ {
 		end := measure()
 		result := run(t, f)
 		late := end()
-		least = min(least, late.pause)
+		shortestPause = min(shortestPause, late.pause)
 		summary := fmt.Sprintf("attempt %d failed with %s; %v", number, result.describe(), late)
-		switch decide(result, late.second, least, number) {
+		switch decide(result, late.second, shortestPause, number) {
 		case passed:
 			t.Log(late)
 			return
@@ -57,7 +57,7 @@ func try(t testing.TB, f func(t testing.TB), measure func() (end func() lateness
 			t.SkipNow()
 		case inconclusive:
 			report(t, log, "no verdict", summary)
-			t.Skipf("the machine paused for at least %v in every attempt", least)
+			t.Skipf("the machine paused for at least %v in every attempt", shortestPause)
 		case failed:
 			t.Fatalf("attempt %d failed; %v", number, late)
 		}
@@ -96,9 +96,9 @@ const (
 )
 
 // decide returns what Try does after the attempt with the given number. late is how long the
-// machine stalled during this attempt. least is the shortest of the longest pauses of all attempts
-// so far.
-func decide(o outcome, late, least time.Duration, number int) verdict {
+// machine stalled during this attempt. shortestPause is the minimum, over all attempts so far,
+// of each attempt's longest pause.
+func decide(o outcome, late, shortestPause time.Duration, number int) verdict {
 	switch {
 	case !o.failed() && o.skipped:
 		return skipped
@@ -110,7 +110,7 @@ func decide(o outcome, late, least time.Duration, number int) verdict {
 		return failed
 	case number < maxAttempts:
 		return retry
-	case least >= longPause:
+	case shortestPause >= longPause:
 		return inconclusive
 	}
 	return failed

@@ -84,8 +84,8 @@ func (s *operators) awaitChange(list []string, deadline moment) {
 	}
 }
 
-// ready reports whether the startup wait of every machine that is switched on has been over for long
-// enough that the other nodes know it.
+// ready reports whether every running machine has ended its startup wait, and the other nodes know
+// it.
 func (s *operators) ready() bool {
 	wait := s.opt.TTL*node.Duration(million+s.opt.Drift)/node.Duration(million-s.opt.Drift) + s.opt.TTL/2
 	return !slices.ContainsFunc(s.procs, func(p *process) bool {

@@ -1,7 +1,8 @@
 // Command overlay prepares a build in which every node has one mutant. It writes the edited source
 // into a directory, and prints the argument for the flag -overlay of the go command:
 //
-//	go build -overlay "$(go run ./node/internal/mutant/overlay ManyGrants "$(mktemp -d)")" ./cmd/dmutex
+//	overlay=$(go run ./node/internal/mutant/overlay ManyGrants "$(mktemp -d)")
+//	go build -overlay "$overlay" ./cmd/dmutex
 package main
 
 import (
@@ -23,7 +24,7 @@ func main() {
 
 func write(args []string) (string, error) {
 	if len(args) != 2 {
-		return "", errors.New("give the name of a mutant, and a directory")
+		return "", errors.New("usage: overlay MUTANT DIRECTORY")
 	}
 	if err := mutant.Check(args[0]); err != nil {
 		return "", err

@@ -31,8 +31,8 @@ func scenario(t *testing.T, name string) Scenario {
 	return Scenario{}
 }
 
-// rerunWithMutant runs the test in the instrumented build if -mutant needs that, and reports whether
-// it did.
+// rerunWithMutant runs the test in the instrumented build if -mutant needs that, and reports
+// whether it did.
 func rerunWithMutant(t *testing.T) bool {
 	t.Helper()
 	if *mutantFlag == "" {
