@@ -30,8 +30,8 @@ type Options struct {
 	// Settings that all nodes must share, such as LeaseTTL, must be equal for all names.
 	Config func(name string) dmutex.Config
 	// NoStateDirs runs the members without state directories, and therefore with a fixed list of
-	// members. Otherwise, each member whose Config has no StateDir gets a state directory in
-	// memory, which survives Kill and Restart.
+	// members, and without fencing tokens and values. Otherwise, each member whose Config has no
+	// StateDir gets a state directory in memory, which survives Kill and Restart.
 	NoStateDirs bool
 	// ClockOffsets says how far the wall clock of each named node is ahead. Wall clocks affect only
 	// jobs and the expiry of values. The caller must not change the map while the cluster runs.

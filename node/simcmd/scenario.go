@@ -39,12 +39,14 @@ func newScenarioCommand() *cobra.Command {
   dmutexlab sim scenario deadline
   dmutexlab sim scenario deaf --mutant
   dmutexlab sim scenario handoff --restart client0@800 --downtime 500ms`,
-		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
+			switch len(args) {
+			case 0:
 				return listScenarios(cmd.OutOrStdout())
+			case 1:
+				return f.play(cmd.OutOrStdout(), args[0])
 			}
-			return f.play(cmd.OutOrStdout(), args[0])
+			return errors.New("give only one scenario; to name a mutant, write --mutant=NAME")
 		},
 	}
 	flags := cmd.Flags()

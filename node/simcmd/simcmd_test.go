@@ -138,6 +138,7 @@ func TestScenarioIsDrawn(t *testing.T) {
 		{[]string{"scenario", "deadline"}, "LOST call 1 lock0: partitioned", 0},
 		{[]string{"scenario", "handoff", "--mutant"}, "leave out --mutant", 64},
 		{[]string{"scenario", "handoff", "--mutant=Nothing"}, "unknown mutant", 64},
+		{[]string{"scenario", "handoff", "--mutant", "ManyGrants"}, "write --mutant=NAME", 64},
 		{[]string{"scenario", "handoff", "--restart", "m01@100"}, "RESUMES FROM ITS CHECKPOINT", 0},
 		{[]string{"scenario", "handoff", "--crash", "m01@100", "--downtime", "500ms"}, "CRASHES", 0},
 		{[]string{"scenario", "handoff", "--crash", "m07@100"}, "give one of the nodes m00,", 64},

@@ -2,7 +2,7 @@
 // into a directory, and prints the argument for the flag -overlay of the go command:
 //
 //	overlay=$(go run ./node/internal/mutant/overlay ManyGrants "$(mktemp -d)")
-//	go build -overlay "$overlay" ./cmd/dmutex
+//	go build -overlay "$overlay" -o bin/dmutex-mutant ./cmd/dmutex
 package main
 
 import (
