@@ -17,7 +17,7 @@ const (
 	// removes.
 	checkpointFile = "checkpoint.json"
 	// checkpointFormat increases only when older versions must not use the file.
-	checkpointFormat = 2
+	checkpointFormat = 3
 	// maxSavedGrants bounds the size of a checkpoint, because a restart has to be fast.
 	maxSavedGrants = 10_000
 )

@@ -139,8 +139,8 @@ func edited(old, with string) checkpointFault {
 func checkpointFaults() map[string]checkpointFault {
 	return map[string]checkpointFault{
 		"":                     edited(`"node":{`, `"later":[1],"node":{"Later":{},`),
-		"later version":        edited(`"format":2`, `"format":3`),
-		"earlier version":      edited(`"format":2`, `"format":1`),
+		"later version":        edited(`"format":3`, `"format":4`),
+		"earlier version":      edited(`"format":3`, `"format":2`),
 		"before the last boot": edited(`"clock":"`, `"clock":"0`),
 		"incomplete":           func(_ *site, path string, text []byte) error { return os.Truncate(path, int64(len(text)/2)) },
 		"too long":             func(s *site, _ string, _ []byte) error { s.do("wait"); return nil },

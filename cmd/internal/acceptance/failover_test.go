@@ -178,6 +178,7 @@ func (f *failover) checkRemovals(updates []update) {
 		before = u.addrs
 	}
 	slices.Sort(late)
+	// This is a bound on time: a site that stalls between its last check and its update exceeds it.
 	expect(stall.Timing(f.t), removals > 0 && wrong == 0, "%d removals, of which %d removed a server that %d sites had seen up for %v", removals, wrong, majority, tooRecent)
 	f.t.Logf("     %d removals raced with a recovery that %d sites had seen for a shorter time", raced, majority)
 	f.t.Logf("     %d removals were applied after the server had recovered, with delays of %v", len(late), late)

@@ -177,14 +177,13 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			if r.opts.requireToken {
 				return agentError(err)
 			}
+			r.warnOfEmptyToken(lease, err.Error())
 			return nil
 		case !errors.Is(err, context.DeadlineExceeded) || lease.mustStop():
 			return lease.notStarted()
 		case lease.agentWasAwayWithin(patience): // The agent was unavailable, so wait for the token once more.
 		case !r.opts.requireToken:
-			if console.IsTerminal(r.files.err) { // Cron would mail this warning, and most commands need no token.
-				r.printf("no fencing token for %s yet: %s; DMUTEX_TOKEN is empty (--require-token waits for one)", lease.Name(), tokenAdvice)
-			}
+			r.warnOfEmptyToken(lease, tokenAdvice+" (--require-token waits for one)")
 			return nil
 		case r.opts.try, r.opts.wait != nil && r.waitLeft() == 0:
 			return &exitError{status: exitUnavailable, err: fmt.Errorf("no fencing token for %s yet: %s", lease.Name(), tokenAdvice)}
@@ -192,6 +191,14 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			reported = true
 			r.printf("holding %s, waiting for its fencing token: %s", lease.Name(), tokenAdvice)
 		}
+	}
+}
+
+// warnOfEmptyToken explains on a terminal why the command starts without a fencing token. Cron
+// would mail this warning, and most commands need no token.
+func (r *lockRun) warnOfEmptyToken(lease *commandLease, reason string) {
+	if console.IsTerminal(r.files.err) {
+		r.printf("no fencing token for %s, so DMUTEX_TOKEN is empty: %s", lease.Name(), console.Escape(reason))
 	}
 }
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/stall"
@@ -22,6 +23,10 @@ func TestLockWorksWithoutTokens(t *testing.T) {
 		p := launch(t, address, "lock", "a", "--", "sh", "-c", `echo "token: $DMUTEX_TOKEN."`)
 		p.wantLine("token: .")
 		p.want(0)
+
+		if text := atTerminal(t, address, "lock", "a", "--", "true"); !strings.Contains(text, "DMUTEX_TOKEN is empty: members have no state directory") {
+			t.Errorf("a terminal shows %q, want the reason for the empty token", text)
+		}
 
 		p = launch(t, address, "lock", "a", "--require-token", "--", "true")
 		p.want(exitUnavailable)

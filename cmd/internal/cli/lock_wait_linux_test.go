@@ -119,7 +119,7 @@ func TestWaitForARequiredTokenIsLimited(t *testing.T) {
 		if text := p.stderr.String(); text != "" { // Cron would mail any output.
 			t.Errorf("it wrote %q though the command may need no token", text)
 		}
-		if text := atTerminal(t, address, "lock", "a", "--", "true"); !strings.Contains(text, "no fencing token for a yet: ") || !strings.Contains(text, "DMUTEX_TOKEN is empty") {
+		if text := atTerminal(t, address, "lock", "a", "--", "true"); !strings.Contains(text, "no fencing token for a, so: ") || !strings.Contains(text, "DMUTEX_TOKEN is empty") {
 			t.Errorf("at a terminal it wrote %q, want that there is no token", text)
 		}
 		for _, how := range [][]string{{"--try"}, {"--wait", "6s"}} {

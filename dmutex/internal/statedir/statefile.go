@@ -23,7 +23,7 @@ const (
 
 // format increases only when older versions must not use the state file. Every format starts with
 // the same checksum line, and has the field "format".
-const format = 1
+const format = 2
 
 // ErrRefused marks a state file or a log that a node must not use.
 var ErrRefused = errors.New("cannot use the file")

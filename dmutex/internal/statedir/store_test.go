@@ -66,7 +66,7 @@ func wantOriginal(t *testing.T, disk Disk, n uint64) {
 
 // Later versions must read this file, so its fields can be extended but never changed.
 func TestFormatIsStable(t *testing.T) {
-	const want = `{"checksum":"27bab30a","format":1,"name":"a","id_birth_ns":12,"log_id":13,"state":{"Membership":{"Directory":9223372036854775808,` +
+	const want = `{"checksum":"184673a9","format":2,"name":"a","id_birth_ns":12,"log_id":13,"state":{"Membership":{"Directory":9223372036854775808,` +
 		`"Configuration":{"Cluster":4,"Version":5,"Voters":[{"Name":"a","Directory":9223372036854775808},{"Name":"b","Directory":2}],"HighWater":6},` +
 		`"Promised":{"Round":9,"Proposer":10},"Accepted":{"Round":7,"Proposer":8},` +
 		`"Value":{"Cluster":4,"Version":6,"Voters":[{"Name":"a","Directory":9223372036854775808}],"HighWater":11},` +
@@ -105,11 +105,11 @@ func TestDamagedOrForeignFileIsRefused(t *testing.T) {
 	}
 	refused("zeros", make([]byte, len(text)), remedy)
 	refused("an invalid state", resealed(text, `"Name": "b"`, `"Name": "a"`), remedy)
-	refused("no format", resealed(text, `"format": 1,`, ""), remedy)
-	refused("a later format", resealed(text, `"format": 1`, `"format": 2, "name": 7`), "run the later version")
+	refused("no format", resealed(text, `"format": 2,`, ""), remedy)
+	refused("a later format", resealed(text, `"format": 2`, `"format": 3, "name": 7`), "run the later version")
 	refused("another node", resealed(text, `"name": "a"`, `"name": "z"`), `belongs to the node "z"`)
 
-	_ = disk.Write(StateFile, resealed(text, `"format": 1`, `"format": 1, "later": [1]`), true)
+	_ = disk.Write(StateFile, resealed(text, `"format": 2`, `"format": 2, "later": [1]`), true)
 	wantOriginal(t, disk, 1) // An unknown field is no reason to refuse.
 }
 
