@@ -98,6 +98,22 @@ var lockAttacks = []attack{
 		c.EndSession(c.link(1, x), 1)
 		c.acquire(y, 1, 2)
 	}},
+	{"R19: the granting members are a tree quorum", 3, twoHolders, holdBySingleGrant},
+	{"assumeTreeQuorumsIntersect", 3, twoHolders, func(c *cluster) {
+		if c.waived == "assumeTreeQuorumsIntersect" {
+			c.IsTreeQuorum = func(_ Version, q Quorum) bool { return q != 0 }
+		}
+		holdBySingleGrant(c)
+	}},
+	{"R19: each member of the tree quorum grants", 3, twoHolders, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.answer(y, VoteTree, 1, 2)
+		c.begin(y, c.leaseOn(y, of(1, 2), of(1, 2)))
+	}},
+	{"R19: a majority grants or votes for the tree", 5, twoHolders, func(c *cluster) {
+		c.acquire(x, 3, 4)
+		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
+	}},
 	{"R25: the callers of one requester take turns", 3, twoHolders, func(c *cluster) {
 		c.acquire(x, 0, 1)
 		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
@@ -223,6 +239,14 @@ var shareAttacks = []attack{
 }
 
 var attacks = slices.Concat(lockAttacks, shareAttacks, versionAttacks, earlyAttacks)
+
+// holdBySingleGrant lets y begin a lease beside that of x, with one grant and one further vote.
+func holdBySingleGrant(c *cluster) {
+	c.acquire(x, 0, 1)
+	c.give(y, VoteTree, 2)
+	c.answer(y, VoteTree, 1)
+	c.begin(y, c.leaseOn(y, of(2), of(1, 2)))
+}
 
 // overtakeProposal lets a majority accept the token 1 from x. Before x learns that, y acquires the
 // lock, commits the token 2 and releases the lock.
