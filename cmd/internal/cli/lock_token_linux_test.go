@@ -9,16 +9,30 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
+// startEmbeddedMember starts a cluster with the single member n01 in this process.
+func startEmbeddedMember(t testing.TB, opts dmutextest.Options) *dmutextest.Cluster {
+	t.Helper()
+	opts.Nodes = 1
+	opts.Config = func(string) dmutex.Config {
+		cfg := dmutex.DefaultLANConfig()
+		cfg.LeaseTTL = testTTL
+		return cfg
+	}
+	return dmutextest.New(t, opts)
+}
+
+// startClientOf starts an agent as a client of that cluster, and returns the address of its API.
+func startClientOf(t testing.TB, cluster *dmutextest.Cluster) string {
+	t.Helper()
+	_, address := startAgent(t, "--name", "app", "--client", "--peers", "n01="+cluster.Node("n01").Status().Addr)
+	return address
+}
+
 // An agent can be the client of embedded members that have no state directories.
 func TestLockWorksWithoutTokens(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		cluster := dmutextest.New(t, dmutextest.Options{Nodes: 1, NoStateDirs: true, Config: func(string) dmutex.Config {
-			cfg := dmutex.DefaultLANConfig()
-			cfg.LeaseTTL = testTTL
-			return cfg
-		}})
-		_, address := startAgent(t, "--name", "c", "--client", "--peers", "n01="+cluster.Node("n01").Status().Addr)
+		address := startClientOf(t, startEmbeddedMember(t, dmutextest.Options{NoStateDirs: true}))
 
 		p := launch(t, address, "lock", "a", "--", "sh", "-c", `echo "token: $DMUTEX_TOKEN."`)
 		p.wantLine("token: .")

@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"context"
 	"io"
 	"net"
 	"os"
@@ -15,7 +14,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
 // A suspended waiter that is granted the lock must not block others. When it is continued, it
@@ -96,30 +95,25 @@ func TestLimitedWaitEndsThoughTheAgentHangs(t *testing.T) {
 	})
 }
 
-// Members without state directories grant locks while one of them has never started, but they issue
-// no tokens. The agent is their client.
+// After a crash, a member with a full disk grants locks, but it accepts no tokens. The agent is its
+// client.
 func TestWaitForARequiredTokenIsLimited(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		peers := freeAddresses(t, 3)
-		for _, peer := range peers[:2] {
-			cfg := dmutex.DefaultLANConfig()
-			cfg.Name, cfg.LeaseTTL = peer, testTTL
-			cfg.Peers, _ = dmutex.ParsePeers(peers) // Start rejects an empty list.
-			member, err := dmutex.Start(cfg)
-			if err != nil {
-				stall.Excuse(t, "a member does not start: %v", err)
-			}
-			t.Cleanup(func() { _ = member.Close(context.Background()) })
+		cluster := startEmbeddedMember(t, dmutextest.Options{})
+		cluster.SetDiskFull("n01", true)
+		cluster.Kill("n01")
+		if _, err := cluster.Restart("n01"); err != nil {
+			t.Fatal(err)
 		}
-		_, address := startAgent(t, "--peers", strings.Join(peers, ","), "--client", "--name", "app")
+		address := startClientOf(t, cluster)
 		p := launch(t, address, "lock", "a", "--wait", "20s", "--", "sh", "-c", `echo "token:$DMUTEX_TOKEN"`)
 		p.wantLine("token:")
 		p.want(0)
 		if text := p.stderr.String(); text != "" { // Cron would mail any output.
 			t.Errorf("it wrote %q though the command may need no token", text)
 		}
-		if text := atTerminal(t, address, "lock", "a", "--", "true"); !strings.Contains(text, "no fencing token for a, so: ") || !strings.Contains(text, "DMUTEX_TOKEN is empty") {
+		if text := atTerminal(t, address, "lock", "a", "--", "true"); !strings.Contains(text, "no fencing token for a, so DMUTEX_TOKEN is empty: a majority") {
 			t.Errorf("at a terminal it wrote %q, want that there is no token", text)
 		}
 		for _, how := range [][]string{{"--try"}, {"--wait", "6s"}} {
