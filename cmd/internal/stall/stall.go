@@ -18,7 +18,12 @@ const (
 // other processes have had about d in which to run when Sleep returns. An assertion that they have
 // acted by then therefore needs no retry.
 func Sleep(d time.Duration) {
-	for left := d; left > 0; left -= tick {
+	SleepUntil(d, func() bool { return false })
+}
+
+// SleepUntil is like [Sleep], but returns as soon as done reports true.
+func SleepUntil(d time.Duration, done func() bool) {
+	for left := d; left > 0 && !done(); left -= tick {
 		time.Sleep(min(left, tick))
 	}
 }

@@ -66,6 +66,17 @@ func TestSleepLastsItsDurationWithoutAStall(t *testing.T) {
 	})
 }
 
+func TestSleepUntilReturnsWhenItsConditionHolds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const want = 3 * tick
+		began := time.Now()
+		SleepUntil(time.Hour, func() bool { return time.Since(began) >= want })
+		if took := time.Since(began); took != want {
+			t.Errorf("slept for %v, want %v", took, want)
+		}
+	})
+}
+
 func TestRepeatOverlapsItsRuns(t *testing.T) {
 	var started atomic.Int32
 	all := make(chan struct{})
