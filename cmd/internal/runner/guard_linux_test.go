@@ -46,6 +46,21 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 	})
 }
 
+// Only the guard can kill a process outside the command's group while the supervisor is stopped.
+// The long grace period keeps the kernel's timer from killing a guard that a stall has delayed.
+func TestGuardKillsAllProcessesOfAStoppedSupervisor(t *testing.T) {
+	t.Parallel()
+	stall.Repeat(t, func(t *testing.T) {
+		s, pids := startStubborn(t, subjectOptions{grace: hugeGrace})
+		killAt := Now() + 700*time.Millisecond
+		s.setDeadline(killAt + s.grace)
+		stall.Sleep(300 * time.Millisecond) // The supervisor passes the deadline to the guard.
+		s.signal(syscall.SIGSTOP)
+		time.Sleep(killAt - Now())
+		s.wantKilled("SIGKILL was due", pids...)
+	})
+}
+
 // stubbornGroup is a command with a child in its group. It prints the IDs of both processes.
 const stubbornGroup = `trap '' TERM; sleep 1000 & echo $!; echo $$; wait`
 
@@ -81,7 +96,7 @@ func TestKernelKillsTheGroupIfTheGuardDiesBesideAStoppedSupervisor(t *testing.T)
 		if err := unix.Kill(g.Guard, unix.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		poll.Until(t, patience, "the command's child is dead", func() bool { return !runs(child) })
+		s.wantKilled("the guard's death", child)
 	})
 }
 
@@ -189,23 +204,15 @@ func TestGuardOutlivesSignals(t *testing.T) {
 func TestSupervisorKillsAllProcessesOfADeadGuard(t *testing.T) {
 	t.Parallel()
 	stall.Repeat(t, func(t *testing.T) {
-		exe, err := os.Executable()
-		if err != nil {
-			t.Fatal(err)
-		}
-		s := start(t, subjectOptions{}, "sh", "-c", `trap '' TERM
-`+modeVariable+`=`+modeEscape+` `+exe+` &
-echo $$
-while :; do sleep 1000; done`)
-		pids := []int{s.number(), s.number()}
+		s, pids := startStubborn(t, subjectOptions{grace: hugeGrace})
 		if err := syscall.Kill(s.group().Guard, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
+		s.wantKilled("the guard's death", pids...)
 		o := s.want(137, false)
 		if !strings.Contains(o.err, ErrGuardGone.Error()) {
 			t.Errorf("got %+v, want %q", o, ErrGuardGone)
 		}
-		s.wantDead("the result", pids...)
 	})
 }
 

@@ -171,16 +171,62 @@ func TestInterruptKeyEndsAScript(t *testing.T) {
 func TestLossWhileSuspendedIsSeenFirst(t *testing.T) {
 	t.Parallel()
 	stall.Repeat(t, func(t *testing.T) {
-		s := startCatcher(t, subjectOptions{attr: &syscall.SysProcAttr{Setpgid: true}}, "CONT")
+		s := startCatcher(t, subjectOptions{grace: hugeGrace, attr: &syscall.SysProcAttr{Setpgid: true}}, "CONT")
 		s.signal(unix.SIGTSTP)
 		poll.Until(t, patience, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
 		s.send("lost")
 		s.signal(unix.SIGCONT)
+		s.wantKilled("the loss", s.group().ID)
 		s.want(0, true)
 		if line := s.line(); line != "" {
 			t.Errorf("the command went on: %q", line)
 		}
 	})
+}
+
+// Another program continues the command of a suspended job, while the supervisor stays stopped.
+func TestContinuedCommandOfASuspendedJobIsKilled(t *testing.T) {
+	t.Parallel()
+	for name, scenario := range map[string]func(s *subject, g Group){
+		"before the deadline": func(s *subject, g Group) {
+			_ = unix.Kill(g.ID, unix.SIGCONT)
+			s.expireAt(s.deadline, g.ID)
+		},
+		"after the deadline": func(s *subject, g Group) {
+			time.Sleep(s.deadline + testGrace/2 - Now())
+			_ = unix.Kill(g.ID, unix.SIGCONT)
+			s.wantKilled("the deadline", g.ID)
+		},
+		"beside a stopped guard": func(s *subject, g Group) {
+			stall.Sleep(100 * time.Millisecond) // The guard learns of the suspension.
+			_ = unix.Kill(g.Guard, unix.SIGSTOP)
+			_ = unix.Kill(g.ID, unix.SIGCONT)
+			time.Sleep(2 * time.Second) // The kernel's timer is due by now. See guard.lastResort.
+			s.wantKilled("the kernel's timer", g.ID)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			stall.Repeat(t, func(t *testing.T) {
+				stall.Try(t, func(t testing.TB) { scenario(suspendUnderShortLease(t)) })
+			})
+		})
+	}
+}
+
+// suspendUnderShortLease starts a job whose lease is never renewed, and suspends the job.
+func suspendUnderShortLease(t testing.TB) (*subject, Group) {
+	t.Helper()
+	o := subjectOptions{grace: longGrace, lease: 1400 * time.Millisecond, attr: &syscall.SysProcAttr{Setpgid: true}}
+	s := start(t, o, "sh", "-c", `echo up; exec sleep 1000`)
+	s.wantLine("up")
+	g := s.group()
+	s.signal(unix.SIGTSTP)
+	poll.Until(t, patience, "the job is suspended or over", func() bool { return isStopped(s.cmd.Process.Pid) || !runs(g.ID) })
+	if Now() >= s.deadline-2*s.grace {
+		stall.Timing(t).Fatal("the termination began before the test had suspended the job")
+	}
+	return s, g
 }
 
 // The shell continues the job and the supervisor continues the command, but the command sees only
@@ -288,8 +334,8 @@ func TestSupervisorWithoutAConnectionIsWokenAgain(t *testing.T) {
 		poll.Until(t, patience, "the guard has woken the supervisor", func() bool { return !isStopped(j.supervisor) })
 		_ = unix.Kill(j.supervisor, unix.SIGSTOP)
 		j.send("lost")
+		j.wantKilled("the loss", j.command)
 		j.want(0, true)
-		j.wantDead("the result", j.command)
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -33,6 +34,8 @@ type subject struct {
 	seen    atomic.Int64 // The command's group, once it is known.
 	guard   atomic.Int64
 	grace   time.Duration
+	// deadline is the latest deadline that the test has set.
+	deadline time.Duration
 	// expiring is set if a deadline is so close that a stall can end the command prematurely.
 	expiring bool
 }
@@ -53,6 +56,10 @@ const (
 	testGrace = 200 * time.Millisecond
 	longGrace = 400 * time.Millisecond // It leaves a busy machine time to kill several processes.
 	patience  = 20 * time.Second       // It limits waits for certain events, and measures nothing.
+	// atOnce is how long a busy machine may take for a kill that is due immediately.
+	atOnce = 1500 * time.Millisecond
+	// hugeGrace is so long that a kill which is one grace period late cannot pass as immediate.
+	hugeGrace = time.Minute
 )
 
 // start runs a command under a lease in a new supervisor process.
@@ -147,6 +154,7 @@ func (s *subject) end() {
 func (s *subject) send(line string) { _, _ = fmt.Fprintln(s.control, line) }
 
 func (s *subject) setDeadline(d time.Duration) {
+	s.deadline = d
 	s.expiring = s.expiring || d < Now()+patience
 	s.send(fmt.Sprintf("deadline %d", d))
 }
@@ -173,6 +181,14 @@ func (s *subject) wantDead(event string, pids ...int) {
 			_ = unix.Kill(pid, unix.SIGKILL)
 		}
 	}
+}
+
+// wantKilled checks that an event kills the processes immediately. The check is final. It must
+// precede the wait for the result, because that wait would hide a late kill.
+func (s *subject) wantKilled(event string, pids ...int) {
+	s.t.Helper()
+	stall.SleepUntil(atOnce, func() bool { return !slices.ContainsFunc(pids, runs) })
+	s.wantDead(event, pids...)
 }
 
 // wantNotBefore checks that the command has not ended too early.

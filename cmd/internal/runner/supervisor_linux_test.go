@@ -136,6 +136,40 @@ func TestGrandchildIsWaitedForWhenTheLockIsLost(t *testing.T) {
 	})
 }
 
+// The caller releases the lock when Run returns. A grandchild must be dead by then, even if the
+// command was terminated under a healthy lease.
+func TestGrandchildIsWaitedForUnderAHealthyLease(t *testing.T) {
+	t.Parallel()
+	t.Run("drain", func(t *testing.T) {
+		t.Parallel()
+		stall.Repeat(t, func(t *testing.T) {
+			s := start(t, subjectOptions{}, "sh", "-c", stubbornChild)
+			g, child := s.group(), s.number()
+			s.send("closing")
+			poll.Until(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
+			stall.Sleep(100 * time.Millisecond) // A supervisor that does not wait has returned by now.
+			lost := Now()
+			s.send("lost")
+			s.wantKilled("the loss", child)
+			s.wantNotBefore(s.want(0, true).at, lost)
+		})
+	})
+	t.Run("limit", func(t *testing.T) {
+		t.Parallel()
+		stall.Repeat(t, func(t *testing.T) {
+			stall.Try(t, func(t testing.TB) {
+				limit := Now() + 600*time.Millisecond
+				s := start(t, subjectOptions{limit: limit}, "sh", "-c", stubbornChild)
+				s.expiring = true // A stall can delay the command's start beyond the limit.
+				child := s.number()
+				time.Sleep(limit + s.grace - Now())
+				s.wantKilled("the limit and one grace period", child)
+				s.wantNotBefore(s.result().at, limit+s.grace)
+			})
+		})
+	})
+}
+
 func TestBackgroundProcessesOutliveANormalExit(t *testing.T) {
 	t.Parallel()
 	s := start(t, subjectOptions{}, "sh", "-c", `sleep 100 >/dev/null 2>&1 & echo $!; exit 6`)
@@ -202,14 +236,22 @@ func TestRenewalAfterTermComesTooLate(t *testing.T) {
 	})
 }
 
+// startStubborn starts a command with a child in another session. SIGTERM terminates neither
+// process, because the command ignores it and the child is outside the group. startStubborn returns
+// the IDs of both processes.
+func startStubborn(t testing.TB, o subjectOptions) (*subject, []int) {
+	t.Helper()
+	s := start(t, o, "sh", "-c", `trap '' TERM; `+modeVariable+`=`+modeEscape+` "$0" & echo $$; exec sleep 1000`, os.Args[0])
+	return s, []int{s.number(), s.number()}
+}
+
 func TestLossKillsAtOnce(t *testing.T) {
 	t.Parallel()
 	stall.Repeat(t, func(t *testing.T) {
-		s := startCatcher(t, subjectOptions{}, "TERM")
-		g := s.group()
+		s, pids := startStubborn(t, subjectOptions{grace: hugeGrace})
 		s.send("lost")
+		s.wantKilled("the loss", pids...)
 		s.want(0, true)
-		s.wantDead("the result", g.ID)
 	})
 }
 
