@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -42,6 +44,22 @@ func startHolders(t testing.TB, api string, n int, script string) []holder {
 	return holders
 }
 
+// startHoldersOfThree starts stall.Runs commands, each under three locks. The holder's own lock is
+// neither the first nor the last of them. The grace period is so long that a kill after it cannot
+// pass as immediate, so the agent must have longTTL.
+func startHoldersOfThree(t testing.TB, api, script string) []holder {
+	t.Helper()
+	var holders []holder
+	for i := range stall.Runs {
+		n := strconv.Itoa(i)
+		h := holder{lock: "b" + n, launched: time.Now()}
+		h.process = launchJob(t, api, "lock", "a"+n, h.lock, "c"+n, "--grace", "10s", "--", "sh", "-c", script)
+		h.pid = h.number()
+		holders = append(holders, h)
+	}
+	return holders
+}
+
 // wantDead checks that the command has not outlived an event, and kills it otherwise.
 func (h holder) wantDead(event string) {
 	h.t.Helper()
@@ -74,6 +92,20 @@ func (h holder) force(api string) {
 	status, _, text := run(h.t, "unlock", "--force", "--yes", h.lock, "--api", api)
 	if status != exitOK {
 		h.t.Fatalf("unlock --force %s: status %d: %s", h.lock, status, text)
+	}
+}
+
+// wantKilledByForce checks that the commands are killed immediately after a forced unlock, and that
+// each "dmutex lock" reports the loss. The check of the commands is final.
+func wantKilledByForce(t testing.TB, holders []holder) {
+	t.Helper()
+	const atOnce = 2 * time.Second // A busy machine may take this long to kill all commands.
+	stall.SleepUntil(atOnce, func() bool { return !slices.ContainsFunc(holders, func(h holder) bool { return runs(h.pid) }) })
+	for _, h := range holders {
+		h.wantDead("the forced unlock")
+	}
+	for _, h := range holders {
+		h.wantLost()
 	}
 }
 
@@ -186,13 +218,15 @@ func TestStoppedLockKillsItsCommand(t *testing.T) {
 	})
 }
 
+// The loss of any one lock kills the command, without a grace period.
 func TestForcedUnlockEndsTheCommand(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
-	for _, h := range startHolders(t, api, stall.Runs, stubborn) {
+	holders := startHoldersOfThree(t, api, stubborn)
+	for _, h := range holders {
 		h.force(api)
-		h.wantLost()
 	}
+	wantKilledByForce(t, holders)
 }
 
 // A suspended job that has lost its lock must be killed. Otherwise a SIGCONT would run it alongside
@@ -201,14 +235,12 @@ func TestForcedUnlockEndsASuspendedJob(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	// A shell that is forking cannot be stopped until its child runs, so the command must not fork.
-	holders := startHolders(t, api, stall.Runs, sleeper)
+	holders := startHoldersOfThree(t, api, sleeper)
 	for _, h := range holders {
 		h.suspend()
 		h.force(api)
 	}
-	for _, h := range holders {
-		h.wantLost()
-	}
+	wantKilledByForce(t, holders)
 }
 
 // An agent without a state directory asks the commands to exit, and its waiters move to the next

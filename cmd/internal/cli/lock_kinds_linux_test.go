@@ -20,6 +20,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // holdWith starts "dmutex lock" with the given arguments. Its command prints the expansion of text,
@@ -137,6 +138,34 @@ func TestCommandEndsByTheEarliestDeadline(t *testing.T) {
 			wantDeadAfterTTL(t, []holder{h}, acquired.Load().(time.Time))
 			h.wantLost()
 			p.wantMessage("lost b (")
+		})
+	})
+}
+
+// A fake agent grants and renews all locks, but refuses to register the command for b.
+func TestCommandNeedsItsRegistrationForEveryLock(t *testing.T) {
+	t.Parallel()
+	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		switch {
+		case r.URL.Path == "/v1/locks/b/watch" && strings.Contains(string(body), "guard"):
+			w.WriteHeader(http.StatusBadRequest)
+			fmt.Fprintf(w, `{"code":%q}`, client.CodeBadRequest)
+			return
+		case path.Base(r.URL.Path) == "watch" && !strings.Contains(string(body), "guard"):
+			time.Sleep(testTTL / 16)
+		}
+		fmt.Fprint(w, `{"id":"1","ttl_ms":60000,"valid_ms":60000,"token":"1"}`)
+	}))
+	defer agent.Close()
+	stall.Repeat(t, func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			p := launch(t, agent.Listener.Addr().String(), "lock", "a", "b", "c", "--", "echo", "ran")
+			if line := p.line(); line != "" {
+				t.Fatalf("the command ran and printed %q", line)
+			}
+			p.want(exitUnavailable)
+			p.wantMessage("could not be registered")
 		})
 	})
 }

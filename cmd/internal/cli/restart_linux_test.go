@@ -69,9 +69,7 @@ func TestSuspendedJobOutlivesARestart(t *testing.T) {
 			poll.Until(t, patience, "the job is suspended again", h.suspended)
 			h.force(address)
 		}
-		for _, h := range holders {
-			h.wantLost()
-		}
+		wantKilledByForce(t, holders)
 	})
 }
 
