@@ -46,7 +46,7 @@ func run(t testing.TB, dir, name string, args ...string) string {
 }
 
 // testGoProgram runs the README's program. The first process must log which members it is waiting
-// for. When the second process has started, the two must take turns.
+// for. When all three have started, they must take turns, and two must continue without the third.
 func testGoProgram(t *testing.T) {
 	needMachines(t)
 	programs := slices.DeleteFunc(blocks(t), func(b block) bool { return b.file != "README.md" || b.info != "go" })
@@ -59,10 +59,14 @@ func testGoProgram(t *testing.T) {
 	}
 	run(t, root, "go", "build", "-o", filepath.Join(dir, "app"), filepath.Join(dir, "main.go"))
 	checkScript(t, dir, `
-app a > a 2>&1 &
+app a >> a 2>&1 &
 until grep "no answer from b, c" a; do sleep 0.1; done
 # prints: no answer from b, c
-app b > b 2>&1 &
+app b >> b 2>&1 &
+app c >> c 2>&1 &
+until grep "a holds the lock" a && grep "b holds the lock" b && grep "c holds the lock" c; do sleep 0.1; done
+kill $!
+truncate --size 0 a b
 until grep "a holds the lock" a && grep "b holds the lock" b; do sleep 0.1; done
 `)
 }
