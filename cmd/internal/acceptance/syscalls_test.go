@@ -118,14 +118,26 @@ func (v *victim) follow(trace *bufio.Scanner) {
 		switch event = strings.TrimSpace(event); {
 		case v.isKilled():
 		case strings.HasPrefix(event, "--- SIGSTOP"):
-			signal := syscall.SIGCONT
 			if v.calls.Add(1) == v.killAt {
-				signal = syscall.SIGKILL
+				killWithTracer(thread)
+			} else {
+				_ = syscall.Kill(thread, syscall.SIGCONT)
 			}
-			_ = syscall.Kill(thread, signal)
 		case strings.Contains(event, v.StateDir("h3")):
 			v.lastCall.Store(new(strings.ReplaceAll(event, v.StateDir("h3"), "STATE")))
 		}
+	}
+}
+
+// killWithTracer kills the process of a thread, and then strace. If strace survived, it could wait
+// forever for the main thread while it keeps the other threads from exiting.
+func killWithTracer(thread int) {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", thread))
+	_ = syscall.Kill(thread, syscall.SIGKILL)
+	_, field, _ := strings.Cut(string(status), "TracerPid:")
+	var tracer int
+	if _, err := fmt.Sscan(field, &tracer); err == nil && tracer > 0 {
+		_ = syscall.Kill(tracer, syscall.SIGKILL)
 	}
 }
 
