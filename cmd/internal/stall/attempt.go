@@ -32,11 +32,9 @@ func Excuse(t testing.TB, format string, args ...any) {
 		t.Fatalf(format, args...)
 		return
 	}
-	message := fmt.Sprintf(format, args...)
-	a.Log(message)
+	a.logFailure(fmt.Sprintf(format, args...))
 	a.mu.Lock()
 	a.excused = true
-	a.messages = append(a.messages, message)
 	a.mu.Unlock()
 	runtime.Goexit()
 }
@@ -103,6 +101,15 @@ func (a *attempt) cleanUp() {
 	f()
 }
 
+// logFailure logs the message of a failure, and adds it to the outcome.
+func (a *attempt) logFailure(message string) {
+	a.Helper()
+	a.Log(message)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.messages = append(a.messages, message)
+}
+
 // Cleanup implements [testing.TB].
 func (a *attempt) Cleanup(f func()) {
 	a.mu.Lock()
@@ -140,11 +147,7 @@ func (a *attempt) FailNow() {
 // Error implements [testing.TB].
 func (a *attempt) Error(args ...any) {
 	a.Helper()
-	message := strings.TrimSuffix(fmt.Sprintln(args...), "\n")
-	a.Log(message)
-	a.mu.Lock()
-	a.messages = append(a.messages, message)
-	a.mu.Unlock()
+	a.logFailure(strings.TrimSuffix(fmt.Sprintln(args...), "\n"))
 	a.Fail()
 }
 
