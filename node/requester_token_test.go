@@ -90,15 +90,22 @@ func TestR27_NextLeaseNeedsAHigherToken(t *testing.T) {
 	}
 }
 
-// A token is committed only while the lock is held and the replies of a majority are all still
-// valid.
-func TestR27_OnlyFreshAnswersCount(t *testing.T) {
-	s := newHolder(t)
+// newProposer returns a holder that has proposed the token 1, which only a has accepted so far.
+func newProposer(tb testing.TB) *solo {
+	tb.Helper()
+	s := newHolder(tb)
 	s.waitWith(oneT/2, "a", "b", "c")
 	s.grant("c", 1)
 	s.n.RequestToken(s.now, 1)
 	s.take()
 	s.committed("a", 1, 1, true)
+	return s
+}
+
+// A token is committed only while the lock is held and the replies of a majority are all still
+// valid.
+func TestR27_OnlyFreshAnswersCount(t *testing.T) {
+	s := newProposer(t)
 	out := s.waitWith(oneT, "b", "c") // a is partitioned.
 	if m := to(out, "c", MsgCommit); len(m) == 0 || m[0].Token != 1 {
 		t.Fatalf("want the token proposed to c in place of a, got %v", shows(out))
@@ -116,12 +123,7 @@ func TestR27_OnlyFreshAnswersCount(t *testing.T) {
 // An acceptance does not count after the member has ended the session in which it accepted the
 // token.
 func TestR27_ReplyOfAnEarlierSessionDoesNotCount(t *testing.T) {
-	s := newHolder(t)
-	s.waitWith(oneT/2, "a", "b", "c")
-	s.grant("c", 1)
-	s.n.RequestToken(s.now, 1)
-	s.take()
-	s.committed("a", 1, 1, true)
+	s := newProposer(t)
 	s.sessions["a"] = 2
 	s.ack("a")
 	s.committed("b", 1, 1, true)
