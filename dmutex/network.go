@@ -56,7 +56,7 @@ func (w *network) open() error {
 		return err
 	}
 	w.transport = transport.NewTCP(transport.TCPConfig{
-		Name: cfg.Name, Cluster: cfg.Cluster, Peers: cfg.addresses(), Port: w.port, Seed: cfg.hooks.Seed,
+		Name: cfg.Name, Cluster: cfg.Cluster, Peers: cfg.addresses(), Port: w.port, Dial: cfg.hooks.Dial, Seed: cfg.hooks.Seed,
 		Resolver: w.resolver, TLS: cfg.credentials(), Watch: w.refused, Limits: connectionLimits(cfg.LeaseTTL),
 	})
 	if err := w.transport.Start(w); err != nil {
@@ -125,6 +125,7 @@ func (w *network) listen(addr string, saved addrcache.Cache) (err error) {
 		Watch:  w.refused,
 		Failed: w.node.monitor.acceptFailed,
 		Lookup: cfg.hooks.Lookup,
+		Listen: cfg.hooks.Listen,
 	}
 	if known := saved.ListenAddr(context.Background(), addr, cfg.hooks.Lookup, cfg.LeaseTTL/32); known != addr {
 		if w.port, err = transport.Listen(known, portConfig); err == nil {

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/transport"
 )
 
@@ -91,7 +92,7 @@ func TestFailedStartReturnsWhileMessagesArrive(t *testing.T) {
 		cfg := DefaultLANConfig()
 		cfg.Name, cfg.Peers = "a", []Peer{{"a", "a:1"}}
 		cfg.hooks.Transport = &flooded{delivered: make(chan struct{})}
-		cfg.hooks.NewMutex = newPausable
+		cfg.hooks.NewMutex = testbed.NewMutex
 		if _, err := Start(cfg); !errors.Is(err, errNoStart) {
 			t.Errorf("Start: %v, want %v", err, errNoStart)
 		}

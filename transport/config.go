@@ -1,6 +1,9 @@
 package transport
 
 import (
+	"context"
+	"net"
+	"net/netip"
 	"time"
 
 	"github.com/treequorum/dmutex/transport/mtls"
@@ -22,6 +25,8 @@ type TCPConfig struct {
 	// Port accepts inbound connections. The caller closes it after the transport. If it is nil, the
 	// node is a client and accepts no connections.
 	Port *Port
+	// Dial opens an outbound connection. If it is nil, [DialTCP] is used.
+	Dial func(ctx context.Context, to netip.AddrPort) (net.Conn, error)
 	// Seed seeds the jitter of reconnects. Nodes should use different seeds, so that they do not
 	// all dial a restarted peer at the same time.
 	Seed uint64

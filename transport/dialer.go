@@ -169,7 +169,7 @@ func (d *dialer) backoff() time.Duration {
 func (d *dialer) dial() (*link, error) {
 	t := d.t
 	t.count.add(&t.count.Dials, 1)
-	conn, err := t.cfg.Resolver.Dial(d.ctx, d.addr, t.limits.Dial, t.connect)
+	conn, err := t.cfg.Resolver.Dial(d.ctx, d.addr, t.limits.Dial, t.cfg.Dial)
 	if err != nil {
 		return nil, fmt.Errorf("transport: dial peer %q: %w", d.name, err)
 	}

@@ -145,9 +145,9 @@ func (f *tcpFabric) start(t *testing.T, name string, client bool, h Handler) Tra
 		f.mu.Unlock()
 	}
 	tr := NewTCP(cfg)
-	tr.connect = f.dialLoopback
+	tr.cfg.Dial = f.dialLoopback
 	if f.dial != nil {
-		tr.connect = f.dial
+		tr.cfg.Dial = f.dial
 	}
 	if err := tr.Start(h); err != nil {
 		t.Fatal(err)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -27,12 +26,11 @@ const (
 
 // TCP is the transport of real clusters. The package documentation describes its connections.
 type TCP struct {
-	cfg     TCPConfig
-	limits  Limits
-	connect func(ctx context.Context, to netip.AddrPort) (net.Conn, error) // DialTCP, except in tests
-	own     hello
-	count   counters
-	wg      sync.WaitGroup
+	cfg    TCPConfig
+	limits Limits
+	own    hello
+	count  counters
+	wg     sync.WaitGroup
 
 	closing chan struct{}   // closed when Close starts; queues are then flushed
 	ctx     context.Context //nolint:containedctx // It lasts as long as the transport.
@@ -51,8 +49,11 @@ var _ Transport = (*TCP)(nil)
 
 // NewTCP returns a transport that is idle until Start is called. It copies cfg.
 func NewTCP(cfg TCPConfig) *TCP {
+	if cfg.Dial == nil {
+		cfg.Dial = DialTCP
+	}
 	t := &TCP{
-		cfg: cfg, limits: cfg.Limits.withDefaults(), connect: DialTCP,
+		cfg: cfg, limits: cfg.Limits.withDefaults(),
 		addrs:   maps.Clone(cfg.Peers),
 		own:     hello{version: node.ProtocolVersion, role: roleMember, cluster: cfg.Cluster, name: cfg.Name},
 		closing: make(chan struct{}),

@@ -18,7 +18,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/logfield"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 // agent is a running node with its HTTP API.
@@ -27,7 +26,7 @@ type agent struct {
 	log       *logrus.Entry
 	node      *dmutex.Node
 	server    *api.Server
-	listener  *net.TCPListener
+	listener  net.Listener
 	stops     chan os.Signal // receives SIGINT and SIGTERM
 	temporary bool           // whether the state directory is removed when the agent stops
 }
@@ -40,14 +39,14 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 	// With --dev it is not caught, so that closing the terminal ends the agent.
 	hangups := make(chan os.Signal, 1)
 	if !opts.Dev {
-		signal.Notify(hangups, syscall.SIGHUP)
+		OrLocal(opts.Host).Notify(hangups, syscall.SIGHUP)
 		defer signal.Stop(hangups)
 	}
 	c, err := load(ctx, opts)
 	if err != nil {
 		return &ConfigError{err}
 	}
-	runner.SurviveBrokenPipes()
+	c.Host.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // A closed stderr must not kill the agent.
 	log, closeLog := newAsyncLogger(c, stderr)
 	defer closeLog()
 	a := &agent{config: c, log: log.WithField(logfield.Node, c.node.Name), stops: make(chan os.Signal, 2)}
@@ -89,8 +88,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	// Starting the node removes its checkpoint file, and only a clean shutdown writes a new one. So
 	// SIGINT and SIGTERM must be caught from here on.
-	signal.Notify(a.stops, os.Interrupt, syscall.SIGTERM)
-	if a.node, err = dmutex.Start(c.node); err != nil {
+	c.Host.Notify(a.stops, os.Interrupt, syscall.SIGTERM)
+	if a.node, err = c.Host.Start(c.node); err != nil {
 		_ = a.listener.Close()
 		return fmt.Errorf("cannot start: %w", c.attribute(err))
 	}
@@ -101,7 +100,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	a.server = api.NewServer(api.ServerConfig{
 		Node: a.node, Locks: locks, TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
-		Clock: proxy.Now, BootID: runner.BootID(), Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
+		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns,
+		Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
 		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node), History: events.entries,
 	})
 	a.logWarnings()

@@ -79,7 +79,7 @@ func (c *config) completeAPI(ctx context.Context) error {
 
 // listenAPI opens the port of the API. It waits for a slow name server only if the IP address that
 // the previous agent saved cannot be used.
-func (c *config) listenAPI(ctx context.Context) (*net.TCPListener, error) {
+func (c *config) listenAPI(ctx context.Context) (net.Listener, error) {
 	if saved := c.savedAPI(ctx); saved != c.api {
 		if listener, err := c.listenAt(saved); err == nil {
 			return listener, nil
@@ -88,12 +88,12 @@ func (c *config) listenAPI(ctx context.Context) (*net.TCPListener, error) {
 	return c.listenAt(c.api)
 }
 
-func (c *config) listenAt(addr string) (*net.TCPListener, error) {
+func (c *config) listenAt(addr string) (net.Listener, error) {
 	resolved, err := resolveAPI(addr, c.tokens != nil)
 	if err != nil {
 		return nil, err
 	}
-	listener, err := net.ListenTCP("tcp", resolved)
+	listener, err := c.Host.Listen("tcp", resolved.String())
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return nil, fmt.Errorf("the API address %s is taken, perhaps by another agent: stop that process, or choose another address with --api", addr)

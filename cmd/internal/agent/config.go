@@ -27,6 +27,8 @@ type Options struct {
 	File string
 	// Dev runs a standalone node that needs no configuration.
 	Dev bool
+	// Host is the machine on which the agent runs. If it is nil, that is the local machine.
+	Host Host
 }
 
 // ConfigError reports that an agent cannot start until its settings are corrected.
@@ -82,6 +84,7 @@ func load(ctx context.Context, opts Options) (*config, error) {
 func read(opts Options) (*config, error) {
 	c := defaultConfig()
 	c.Options = opts
+	c.Host = OrLocal(opts.Host)
 	c.reloadStamp = fingerprint([]string{opts.File})
 	file, err := readFile(opts.File)
 	c.unreadable = file == nil
@@ -93,6 +96,7 @@ func read(opts Options) (*config, error) {
 		c.parsed[setting.Name] = setting.Value.String()
 	})
 	c.reloadStamp += fingerprint([]string{c.tokenFile})
+	c.Host.Configure(&c.node)
 	return c, errors.Join(errs...)
 }
 

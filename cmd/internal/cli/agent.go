@@ -65,7 +65,7 @@ The exit status is 64 if the settings are invalid, 69 if the host to listen on c
 resolved, and 1 if the agent has to stop for another reason.`
 
 func newAgentCommand(streams Streams) *cobra.Command {
-	var opts agent.Options
+	opts := agent.Options{Host: streams.Host}
 	var check, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "agent --peers LIST --keys DIR --state DIR",

@@ -14,13 +14,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
-	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
 // apiAccess holds the addresses and the credentials with which a command reaches its agents.
 type apiAccess struct {
+	host      agent.Host // The local machine if it is nil.
 	addr      string
 	tokenFile string
 	caFile    string
@@ -31,7 +31,8 @@ type apiAccess struct {
 }
 
 // define adds the flags.
-func (a *apiAccess) define(flags *pflag.FlagSet) {
+func (a *apiAccess) define(flags *pflag.FlagSet, host agent.Host) {
+	a.host = host
 	flags.StringVar(&a.addr, "api", "", "address of the agent's HTTP API, as host:port or https://host:port; "+
 		"separate several agents by commas; also DMUTEX_API; default "+client.DefaultAddr)
 	flags.StringVar(&a.tokenFile, agent.TokenFileFlag, "",
@@ -86,7 +87,10 @@ func (a *apiAccess) loadCredentials() error {
 // client returns the client of the agents.
 func (a *apiAccess) client() *client.Client {
 	if a.shared == nil {
-		a.shared = client.New(client.Config{Addr: a.addr, TLS: a.tls, Token: a.token, Clock: runner.Now, BootID: runner.BootID()})
+		host := agent.OrLocal(a.host)
+		a.shared = client.New(client.Config{
+			Addr: a.addr, TLS: a.tls, Token: a.token, Dial: host.Dial, Clock: host.Now, BootID: host.BootID(),
+		})
 	}
 	return a.shared
 }

@@ -286,9 +286,3 @@ func TestHelpOfUnlockSaysThatItKills(t *testing.T) {
 		}
 	}
 }
-
-// Run is like execute, but ignores the signal with which the program would die.
-func Run(ctx context.Context, args []string, streams Streams) int {
-	status, _ := execute(ctx, args, streams)
-	return status
-}

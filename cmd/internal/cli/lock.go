@@ -183,7 +183,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.Var((*daysValue)(&o.once), "once", "skip CMD if a run that was requested within this time, such as 12h or 3d, has succeeded on any machine")
 	flags.Var((*daysValue)(&o.maxHold), "max-hold", "terminate CMD after this time, such as 2h, and exit with 124; SIGKILL follows SIGTERM after --grace")
 	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit status if another caller holds the lock, in case CMD itself uses 75; 0 also suppresses the message")
-	o.agent.define(flags)
+	o.agent.define(flags, streams.Host)
 	cmd.InitDefaultHelpFlag()
 	help := flags.Lookup("help")
 	help.Value = lockHelpFlag{help.Value, flags}

@@ -66,7 +66,7 @@ func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra
 	flags.SortFlags = false
 	flags.BoolVar(&q.json, "json", false, "print the agent's response as one line of JSON")
 	flags.BoolVar(&q.watch, "watch", false, "keep the output up to date until interrupted")
-	q.agent.define(flags)
+	q.agent.define(flags, streams.Host)
 	return cmd
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 )
@@ -17,6 +18,8 @@ import (
 type Streams struct {
 	In       *os.File
 	Out, Err io.Writer
+	// Host is the machine on which the command runs. If it is nil, that is the local machine.
+	Host agent.Host
 }
 
 // Main runs the program with the arguments and the standard streams of this process, and returns
@@ -25,6 +28,12 @@ type Streams struct {
 func Main() int {
 	status, death := execute(context.Background(), os.Args[1:], Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
 	runner.Die(death)
+	return status
+}
+
+// Run runs one command, and returns its exit status. Unlike [Main], it never raises a signal.
+func Run(ctx context.Context, args []string, streams Streams) int {
+	status, _ := execute(ctx, args, streams)
 	return status
 }
 

@@ -76,7 +76,7 @@ The exit status is 0 if the lease was ended, 1 if the lock is free, has another 
 	flags.BoolVar(&o.all, "all", false, "end the leases of all readers, or of all slots of a semaphore")
 	flags.BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
 	flags.StringVar(&o.who, "as", "", "who ends the lease and why, at most 128 bytes; default USER@HOST")
-	o.agent.define(flags)
+	o.agent.define(flags, streams.Host)
 	return cmd
 }
 

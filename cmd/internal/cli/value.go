@@ -90,7 +90,7 @@ func newValueCommand(streams Streams) *cobra.Command {
 	flags.BoolVar(&o.delete, "delete", false, "delete the value")
 	flags.StringVar(&o.expected, "if", "", "succeed only if the value is this `TEXT`; '' means that there is no value")
 	o.wait = defineLockWait(flags)
-	o.agent.define(flags)
+	o.agent.define(flags, streams.Host)
 	return cmd
 }
 

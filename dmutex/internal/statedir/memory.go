@@ -2,6 +2,7 @@ package statedir
 
 import (
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"path"
 	"slices"
@@ -12,18 +13,20 @@ import (
 // MemoryPath is the path that a [Memory] shows in messages.
 const MemoryPath = "(memory)"
 
-// Memory is a [Disk] in memory, for tests. Its methods never block, and every write is durable at
-// once. The zero value is an empty directory.
+// Memory is a [Disk] in memory, for tests. Its methods never block. The zero value is an empty
+// directory.
 type Memory struct {
-	mu     sync.Mutex
-	files  map[string]memoryFile
-	full   bool
-	locked bool
+	mu      sync.Mutex
+	files   map[string]*memoryFile
+	durable map[string]*memoryFile // The names as of the last Sync.
+	full    bool
+	locked  bool
 }
 
 type memoryFile struct {
-	text  []byte
-	birth int64
+	text   []byte
+	synced []byte // The content that survives a power failure.
+	birth  int64
 }
 
 // SetFull fills the disk, or frees it. On a full disk, Write, Append and Check fail.
@@ -38,6 +41,29 @@ func (m *Memory) Wipe() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	clear(m.files)
+	clear(m.durable)
+}
+
+// AfterPowerFailure returns the directory that a power failure would leave now. Each file has lost
+// the content that was not synced. A name is as of now if persisted returns true for it, and as of
+// the last Sync otherwise.
+func (m *Memory) AfterPowerFailure(persisted func(name string) bool) *Memory {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	after := &Memory{files: make(map[string]*memoryFile), full: m.full}
+	for _, version := range []map[string]*memoryFile{m.files, m.durable} {
+		for name := range version {
+			f := m.durable[name]
+			if persisted(name) {
+				f = m.files[name]
+			}
+			if f != nil {
+				after.files[name] = &memoryFile{text: slices.Clone(f.synced), synced: f.synced, birth: f.birth}
+			}
+		}
+	}
+	after.durable = maps.Clone(after.files)
+	return after
 }
 
 // Copy returns another directory with copies of all files.
@@ -48,15 +74,16 @@ func (m *Memory) Copy() *Memory {
 	for name, f := range m.files {
 		other.put(name, f.text)
 	}
+	other.durable = maps.Clone(other.files)
 	return other
 }
 
 // put creates a file. Its birth time is random, because virtual time would repeat it.
 func (m *Memory) put(name string, text []byte) {
 	if m.files == nil {
-		m.files = make(map[string]memoryFile)
+		m.files = make(map[string]*memoryFile)
 	}
-	m.files[name] = memoryFile{text: slices.Clone(text), birth: rand.Int64() | 1}
+	m.files[name] = &memoryFile{text: slices.Clone(text), synced: text, birth: rand.Int64() | 1}
 }
 
 func (m *Memory) fail(op, name string, err error) error {
@@ -64,7 +91,7 @@ func (m *Memory) fail(op, name string, err error) error {
 }
 
 // withFile calls use with the mutex held, or returns an error if the file does not exist.
-func (m *Memory) withFile(op, name string, use func(memoryFile)) error {
+func (m *Memory) withFile(op, name string, use func(*memoryFile)) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f, ok := m.files[name]
@@ -105,13 +132,13 @@ func (m *Memory) Check() error {
 
 // Stat implements [Disk].
 func (m *Memory) Stat(name string) (info FileInfo, err error) {
-	err = m.withFile("stat", name, func(f memoryFile) { info = FileInfo{Birth: f.birth, Private: true} })
+	err = m.withFile("stat", name, func(f *memoryFile) { info = FileInfo{Birth: f.birth, Private: true} })
 	return info, err
 }
 
 // Read implements [Disk].
 func (m *Memory) Read(name string) (text []byte, err error) {
-	err = m.withFile("open", name, func(f memoryFile) { text = slices.Clone(f.text) })
+	err = m.withFile("open", name, func(f *memoryFile) { text = slices.Clone(f.text) })
 	return text, err
 }
 
@@ -127,11 +154,16 @@ func (m *Memory) Create(name string, _ fs.FileMode) error {
 }
 
 // Write implements [Disk].
-func (m *Memory) Write(name string, text []byte, _ bool) error {
+func (m *Memory) Write(name string, text []byte, sync bool) error {
 	if err := m.Check(); err != nil {
 		return err
 	}
-	return m.withFile("open", name, func(f memoryFile) { m.files[name] = memoryFile{slices.Clone(text), f.birth} })
+	return m.withFile("open", name, func(f *memoryFile) {
+		f.text = slices.Clone(text)
+		if sync {
+			f.synced = f.text
+		}
+	})
 }
 
 // Append implements [Disk].
@@ -139,12 +171,15 @@ func (m *Memory) Append(name string, text []byte) error {
 	if err := m.Check(); err != nil {
 		return err
 	}
-	return m.withFile("open", name, func(f memoryFile) { m.files[name] = memoryFile{append(f.text, text...), f.birth} })
+	return m.withFile("open", name, func(f *memoryFile) {
+		f.text = append(f.text, text...)
+		f.synced = f.text
+	})
 }
 
 // Rename implements [Disk].
 func (m *Memory) Rename(from, to string) error {
-	return m.withFile("rename", from, func(f memoryFile) {
+	return m.withFile("rename", from, func(f *memoryFile) {
 		delete(m.files, from)
 		m.files[to] = f
 	})
@@ -152,8 +187,13 @@ func (m *Memory) Rename(from, to string) error {
 
 // Remove implements [Disk].
 func (m *Memory) Remove(name string) error {
-	return m.withFile("remove", name, func(memoryFile) { delete(m.files, name) })
+	return m.withFile("remove", name, func(*memoryFile) { delete(m.files, name) })
 }
 
 // Sync implements [Disk].
-func (m *Memory) Sync() error { return nil }
+func (m *Memory) Sync() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.durable = maps.Clone(m.files)
+	return nil
+}

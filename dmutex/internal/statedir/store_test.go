@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -222,17 +221,14 @@ func TestCopyKeepsAllButTheDirectoryID(t *testing.T) {
 
 var errCrashed = errors.New("crashed")
 
-// crashing is a disk whose process dies after a number of operations. It remembers what a power
-// failure could then leave behind.
+// crashing is a disk whose process dies after a number of operations.
 type crashing struct {
 	*Memory
-	left    int                   // The operations until the crash.
-	durable map[string]memoryFile // The names as of the last Sync.
-	synced  map[int64][]byte      // The durable content of each file, by its birth time.
+	left int // The operations until the crash.
 }
 
 func newCrashing() *crashing {
-	return &crashing{Memory: new(Memory), left: 1 << 30, synced: make(map[int64][]byte)}
+	return &crashing{Memory: new(Memory), left: 1 << 30}
 }
 
 func (d *crashing) do(operation func() error) error {
@@ -255,7 +251,7 @@ func (d *crashing) Remove(name string) error {
 }
 
 func (d *crashing) Sync() error {
-	return d.do(func() error { d.durable = maps.Clone(d.files); return nil })
+	return d.do(d.Memory.Sync)
 }
 
 // Write has two or three operations: half of the text, all of it, and the sync.
@@ -264,14 +260,15 @@ func (d *crashing) Write(name string, text []byte, sync bool) error {
 	if err := d.do(func() error { return d.Memory.Write(name, text, false) }); err != nil || !sync {
 		return err
 	}
-	return d.do(func() error { d.synced[d.files[name].birth] = text; return nil })
+	return d.do(func() error { return d.Memory.Write(name, text, true) })
 }
 
 // Append has three operations: half of the text, the rest, and the sync.
 func (d *crashing) Append(name string, text []byte) error {
-	_ = d.do(func() error { return d.Memory.Append(name, text[:len(text)/2]) })
-	_ = d.do(func() error { return d.Memory.Append(name, text[len(text)/2:]) })
-	return d.do(func() error { d.synced[d.files[name].birth] = d.files[name].text; return nil })
+	old, _ := d.Read(name)
+	_ = d.do(func() error { return d.Memory.Write(name, slices.Concat(old, text[:len(text)/2]), false) })
+	_ = d.do(func() error { return d.Memory.Write(name, slices.Concat(old, text), false) })
+	return d.do(func() error { return d.Memory.Append(name, nil) })
 }
 
 // afterPowerFailure returns every directory that a power failure can leave. Each name is as of the
@@ -280,13 +277,10 @@ func (d *crashing) afterPowerFailure() []*Memory {
 	names := []string{StateFile, IDFile, LogFile, StateFile + nextSuffix}
 	var all []*Memory
 	for choice := range 1 << len(names) {
-		m := &Memory{files: make(map[string]memoryFile)}
-		for i, name := range names {
-			if f, ok := []map[string]memoryFile{d.durable, d.files}[choice>>i&1][name]; ok {
-				m.files[name] = memoryFile{text: d.synced[f.birth], birth: f.birth}
-			}
-		}
-		all = append(all, m)
+		all = append(all, d.AfterPowerFailure(func(name string) bool {
+			i := slices.Index(names, name)
+			return i >= 0 && choice>>i&1 == 1
+		}))
 	}
 	return all
 }

@@ -24,11 +24,13 @@ type Counters struct{ Bytes, Packets, Dropped, Delayed, Flipped uint64 }
 // Blocked reports whether no traffic gets through.
 func (l *Link) Blocked() bool { return l.Cut || l.Loss >= 1 }
 
+// FirstRetransmission is the minimum retransmission timeout of Linux.
+const FirstRetransmission = 200 * time.Millisecond
+
 // Constants of the TCP model.
 const (
-	firstRetransmission = 200 * time.Millisecond // The minimum retransmission timeout of Linux.
-	maxRetransmissions  = 6
-	packetBytes         = 1460 // The TCP payload of an Ethernet frame.
+	maxRetransmissions = 6
+	packetBytes        = 1460 // The TCP payload of an Ethernet frame.
 )
 
 // Direction holds the Link and the counters of one ordered pair of nodes. Its methods are safe for
@@ -92,7 +94,7 @@ func (d *Direction) Delivered(bytes int) {
 func (d *Direction) Chunk(data []byte, now time.Time) (due time.Time, changed <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.link.Flip > 0 && d.rng.Float64() < d.link.Flip {
+	if len(data) > 0 && d.draw(d.link.Flip) {
 		d.flipped.Add(1)
 		bit := d.rng.IntN(8 * len(data))
 		data[bit/8] ^= 1 << (bit % 8)
@@ -161,7 +163,7 @@ func (d *Direction) drawRetransmissions(bytes int) time.Duration {
 	var late time.Duration
 	for left := bytes; left > 0; left -= packetBytes {
 		var delay time.Duration
-		timeout := firstRetransmission
+		timeout := FirstRetransmission
 		for try := 0; try < maxRetransmissions && d.rng.Float64() < d.link.Loss; try++ {
 			delay += timeout
 			timeout *= 2

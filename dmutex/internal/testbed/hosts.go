@@ -12,6 +12,18 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
 )
 
+// Uptime is the first reading of a simulated clock. The clock of a real host does not start at zero
+// either.
+const Uptime = time.Hour
+
+// NewMutex returns a mutex that lets virtual time advance while a goroutine waits for it.
+func NewMutex() sync.Locker { return make(channelMutex, 1) }
+
+type channelMutex chan struct{}
+
+func (m channelMutex) Lock()   { m <- struct{}{} }
+func (m channelMutex) Unlock() { <-m }
+
 // Node is the part of dmutex.Node that [Hosts] needs.
 type Node interface {
 	Close(context.Context) error
@@ -64,8 +76,7 @@ func (h *Hosts[N]) Start(name string, start func(testhook.Hooks) (N, error)) (N,
 
 // now is the clock of the nodes on an in-memory network. It is virtual inside a synctest bubble.
 func (h *Hosts[N]) now() time.Duration {
-	const uptime = time.Hour // The clock of a real host does not start at zero either.
-	return uptime + time.Since(h.epoch) + time.Duration(h.ahead.Load())
+	return Uptime + time.Since(h.epoch) + time.Duration(h.ahead.Load())
 }
 
 // AdvanceClocks makes the clocks of all nodes on an in-memory network jump forward, as if all hosts

@@ -1,0 +1,64 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"os"
+	"os/signal"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/transport/fdlimit"
+)
+
+// Host provides the network, the clock and the signals of the machine on which a command runs. The
+// dmutex program uses the local machine, and a simulation passes a machine in virtual time.
+type Host interface {
+	// Listen is like [net.Listen].
+	Listen(network, address string) (net.Listener, error)
+	// Dial is like [net.Dialer.DialContext].
+	Dial(ctx context.Context, network, address string) (net.Conn, error)
+	// MaxConns returns the number of connections that the API may keep open.
+	MaxConns() int
+	// Now reads the clock on which leases expire.
+	Now() time.Duration
+	// BootID identifies the clock of Now. It is empty if other processes cannot read that clock.
+	BootID() string
+	// Notify is like [signal.Notify].
+	Notify(c chan<- os.Signal, signals ...os.Signal)
+	// Configure makes the configuration of a node refer to the disk, the network and the clock of
+	// this host.
+	Configure(cfg *dmutex.Config)
+	// Start is like [dmutex.Start].
+	Start(cfg dmutex.Config) (*dmutex.Node, error)
+}
+
+// OrLocal returns h, or the local machine if h is nil.
+func OrLocal(h Host) Host { return cmp.Or[Host](h, localHost{}) }
+
+// localHost is the machine on which this process runs.
+type localHost struct{}
+
+func (localHost) Listen(network, address string) (net.Listener, error) {
+	return net.Listen(network, address)
+}
+
+func (localHost) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, network, address)
+}
+
+func (localHost) MaxConns() int { return fdlimit.API() }
+
+func (localHost) Now() time.Duration { return proxy.Now() }
+
+func (localHost) BootID() string { return runner.BootID() }
+
+func (localHost) Notify(c chan<- os.Signal, signals ...os.Signal) { signal.Notify(c, signals...) }
+
+// Configure does nothing, because a configuration refers to this machine by default.
+func (localHost) Configure(*dmutex.Config) {}
+
+func (localHost) Start(cfg dmutex.Config) (*dmutex.Node, error) { return dmutex.Start(cfg) }

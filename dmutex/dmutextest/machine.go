@@ -1,0 +1,239 @@
+package dmutextest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/dmutex/internal/testhook"
+	"github.com/treequorum/dmutex/transport/async"
+)
+
+// errKilled is the error of all I/O that the goroutines of a killed process still attempt.
+var errKilled = errors.New("dmutextest: the process was killed")
+
+// Machine is a host on a [TCPNetwork]. It has an IP address, a clock, a disk and processes.
+type Machine struct {
+	// ClockRate is the number of seconds by which the clock of Now advances in a second. It is 1 at
+	// first. Set it before the first process starts.
+	ClockRate float64
+	// Limits lowers the limits of the machine's nodes. Set it before the first process starts.
+	Limits Limits
+
+	net   *TCPNetwork
+	name  string
+	ip    netip.Addr
+	epoch time.Time
+
+	// The network's mutex guards the remaining fields.
+	off       bool
+	processes []*Process // The processes that have not been killed.
+	rng       *rand.Rand
+	files     *statedir.Memory
+	disk      Disk
+	repaired  chan struct{} // Closed and replaced when disk changes.
+}
+
+// Limits are limits of a node that a short test could not reach otherwise. A zero field selects the
+// limit of a real node.
+type Limits struct {
+	Calls  int // The calls that wait for a lock or hold one.
+	Queue  int // The waiting requests for one lock at a member.
+	Values int // The values that a member stores.
+	Tokens int // The fencing tokens that a member reserves with one write.
+}
+
+func newMachine(n *TCPNetwork, name string, ip netip.Addr) *Machine {
+	return &Machine{
+		ClockRate: 1, net: n, name: name, ip: ip, epoch: time.Now(),
+		rng:   rand.New(rand.NewPCG(n.seed, uint64(len(n.machines)))), //nolint:gosec // The faults must be repeatable.
+		files: new(statedir.Memory), repaired: make(chan struct{}),
+	}
+}
+
+// Addr returns the machine's IP address with a port, as "IP:port".
+func (m *Machine) Addr(port uint16) string { return netip.AddrPortFrom(m.ip, port).String() }
+
+// Now reads the clock on which the leases of this machine expire.
+func (m *Machine) Now() time.Duration { return m.clockAt(time.Now()) }
+
+func (m *Machine) clockAt(t time.Time) time.Duration {
+	return testbed.Uptime + time.Duration(float64(t.Sub(m.epoch))*m.ClockRate)
+}
+
+// Start returns a new process. It turns the machine on if necessary.
+func (m *Machine) Start() *Process {
+	n := m.net
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.started++
+	p := &Process{machine: m, seed: n.seed<<16 + n.started, killed: make(chan struct{})}
+	m.off = false
+	m.processes = append(m.processes, p)
+	return p
+}
+
+// PowerOff kills all processes as a power failure does. Their peers are not notified, and the disk
+// loses whatever was not synced.
+func (m *Machine) PowerOff() {
+	m.net.mu.Lock()
+	defer m.net.mu.Unlock()
+	m.off = true
+	for c := range m.net.sockets {
+		if c.process.machine == m {
+			c.vanish()
+		}
+	}
+	for _, p := range slices.Clone(m.processes) {
+		p.kill()
+	}
+	persisted := m.rng.IntN(2) == 0
+	m.files = m.files.AfterPowerFailure(func(string) bool { return persisted })
+}
+
+// Process is the view that one program has of its [Machine]. The program's goroutines are the
+// caller's, and they must perform all I/O through the Process.
+type Process struct {
+	machine  *Machine
+	seed     uint64
+	killed   chan struct{}
+	pausedAt atomic.Pointer[time.Time] // It is nil unless the process is paused.
+
+	// The network's mutex guards the remaining fields.
+	resumed  chan struct{} // Closed at the end of the current pause.
+	handlers map[os.Signal]chan<- os.Signal
+}
+
+// Configure makes a node use the network, the clocks and the disk of this process. It keeps the
+// state directory on the machine's disk if cfg.StateDir is not empty. A process runs one node.
+func (p *Process) Configure(cfg *dmutex.Config) {
+	hooks := testhook.Hooks{
+		Now: p.Now, Wall: p.wall, Seed: p.seed, Crash: p.killed, NewMutex: testbed.NewMutex, Listen: p.Listen,
+		Dial: func(ctx context.Context, to netip.AddrPort) (net.Conn, error) { return p.Dial(ctx, "tcp", to.String()) },
+	}
+	limits := p.machine.Limits
+	hooks.Limits.Calls = limits.Calls
+	hooks.Limits.Queue = limits.Queue
+	hooks.Limits.Values = limits.Values
+	hooks.Limits.TokenReserve = limits.Tokens
+	if cfg.StateDir != "" {
+		hooks.Disk = p.openDisk()
+	}
+	cfg.Hook(hooks)
+}
+
+// Now is like [Machine.Now], but the clock seems to stand still while the process is paused.
+func (p *Process) Now() time.Duration { return p.machine.clockAt(p.wall()) }
+
+func (p *Process) wall() time.Time { return *cmp.Or(p.pausedAt.Load(), new(time.Now())) }
+
+// BootID returns the ID that all processes with the same clock share.
+func (p *Process) BootID() string { return p.machine.name }
+
+// Sockets returns the number of connections that the process has not closed.
+func (p *Process) Sockets() (open int) {
+	p.eachSocket(func(c *socket) {
+		if !c.closed {
+			open++
+		}
+	})
+	return open
+}
+
+// eachSocket calls f for the sockets of the process, with the network's mutex held.
+func (p *Process) eachSocket(f func(*socket)) {
+	n := p.machine.net
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.sockets {
+		if c.process == p {
+			f(c)
+		}
+	}
+}
+
+// Notify is like [os/signal.Notify], with one channel for each signal.
+func (p *Process) Notify(c chan<- os.Signal, signals ...os.Signal) {
+	p.machine.net.mu.Lock()
+	defer p.machine.net.mu.Unlock()
+	if p.handlers == nil {
+		p.handlers = make(map[os.Signal]chan<- os.Signal)
+	}
+	for _, sig := range signals {
+		p.handlers[sig] = c
+	}
+}
+
+// Signal sends a signal to the process. A signal for which Notify was not called kills it.
+func (p *Process) Signal(sig os.Signal) {
+	p.machine.net.mu.Lock()
+	defer p.machine.net.mu.Unlock()
+	if p.handlers[sig] == nil {
+		p.kill()
+	}
+	select {
+	case p.handlers[sig] <- sig:
+	default:
+	}
+}
+
+// Kill ends the process as kill -9 does. Its sockets are closed, its node stops, and all further I/O
+// fails. Kill does not wait for the goroutines of the program.
+func (p *Process) Kill() { p.Signal(os.Kill) }
+
+// Killed returns a channel that is closed when the process is killed.
+func (p *Process) Killed() <-chan struct{} { return p.killed }
+
+func (p *Process) isKilled() bool { return async.IsClosed(p.killed) }
+
+// kill implements Kill. The caller must hold the network's mutex.
+func (p *Process) kill() {
+	if p.isKilled() {
+		return
+	}
+	close(p.killed)
+	m := p.machine
+	m.processes = slices.DeleteFunc(m.processes, func(other *Process) bool { return other == p })
+	p.pausedAt.Store(nil)
+	for _, l := range m.net.listeners {
+		if l.process == p {
+			l.close()
+		}
+	}
+	for c := range m.net.sockets {
+		if c.process == p {
+			c.close()
+		}
+	}
+}
+
+// Pause stops the process as SIGSTOP does, until the returned function is called. Pauses must not
+// overlap. Goroutines cannot be stopped, so timers still fire. But the clocks stand still, nothing
+// is read, and nothing that is written leaves the process.
+func (p *Process) Pause() (resume func()) {
+	resumed := make(chan struct{})
+	p.machine.net.mu.Lock()
+	defer p.machine.net.mu.Unlock()
+	p.resumed = resumed
+	p.pausedAt.Store(new(time.Now()))
+	return func() {
+		p.pausedAt.Store(nil)
+		close(resumed)
+		p.eachSocket(func(c *socket) {
+			c.transmit()
+			async.Signal(c.changed)
+		})
+	}
+}
+
+func (p *Process) isPaused() bool { return p.pausedAt.Load() != nil }
