@@ -1,0 +1,223 @@
+//go:build linux
+
+package stack
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/cli"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+const (
+	peerPort = 7946
+	apiPort  = 7980
+	// restartDelay is how long the service manager waits before it restarts an agent that has failed.
+	restartDelay = time.Second
+)
+
+// agent is a machine that runs "dmutex agent" as a service.
+type agent struct {
+	*world
+
+	name    string
+	machine *dmutextest.Machine
+	current atomic.Pointer[process]
+	// control is held by a fault that stops or pauses the agent. No process starts meanwhile.
+	control chan struct{}
+	retired chan struct{}
+}
+
+// process is one run of the dmutex command. It implements agent.Host.
+type process struct {
+	*dmutextest.Process
+
+	agent    *agent
+	started  time.Time
+	node     atomic.Pointer[dmutex.Node]
+	stopping atomic.Bool // The simulation has told the process to end.
+	exited   chan struct{}
+	status   int // The exit status, once exited is closed.
+}
+
+func newAgent(w *world, name string) *agent {
+	a := &agent{world: w, name: name, machine: w.net.Machine(name), control: make(chan struct{}, 1), retired: make(chan struct{})}
+	a.machine.ClockRate = w.clockRate(name)
+	if w.enables("small limits") {
+		a.machine.Limits = dmutextest.Limits{Calls: 8, Queue: 2, Tokens: 4}
+	}
+	a.setDisk(dmutextest.Disk{})
+	return a
+}
+
+// setDisk sets the faults of the disk. Its latency is at least that of a working disk.
+func (a *agent) setDisk(d dmutextest.Disk) {
+	d.Latency = max(d.Latency, a.dice("disk", a.name).between(100*time.Microsecond, 5*time.Millisecond))
+	a.machine.SetDisk(d)
+}
+
+func (a *agent) isClient() bool { return !slices.Contains(a.members, a.name) }
+
+func (a *agent) addr() string { return a.machine.Addr(apiPort) }
+
+// configure writes the agent's configuration file.
+func (a *agent) configure(peers, bootstrap []string) {
+	var addrs []string
+	for _, name := range peers {
+		addrs = append(addrs, name+"="+a.net.Machine(name).Addr(peerPort))
+	}
+	text := fmt.Sprintf("name = %q\npeers = %q\napi = %q\napi-token-file = %q\nstate = %q\n",
+		a.name, strings.Join(addrs, ","), a.addr(), a.path("token"), a.path("absent/state"))
+	if a.isClient() {
+		text += "client = true\n"
+	} else {
+		text += fmt.Sprintf("bootstrap = %q\n", strings.Join(bootstrap, ","))
+	}
+	if a.enables("tls") {
+		text += fmt.Sprintf("keys = %q\n", a.path("keys/"+a.name))
+	} else {
+		text += "insecure = true\n"
+	}
+	a.writeFile(a.name+".toml", text)
+}
+
+// reload changes the agent's peers.
+func (a *agent) reload(peers []string) {
+	a.configure(peers, nil)
+	a.current.Load().Signal(syscall.SIGHUP)
+}
+
+// supervise keeps the agent running, as systemd does.
+func (a *agent) supervise() {
+	for {
+		select {
+		case a.control <- struct{}{}:
+		case <-a.retired:
+			return
+		}
+		p := a.newProcess()
+		a.current.Store(p)
+		a.notef("%s starts", a.name)
+		go p.run(logWriter{p}, "agent", "--config", a.path(a.name+".toml"))
+		time.Sleep(time.Microsecond) // The process installs its signal handlers.
+		<-a.control
+		<-p.exited
+		a.notef("%s has exited with %d", a.name, p.status)
+		if !p.stopping.Load() {
+			a.checkFailedStart(p)
+			time.Sleep(restartDelay)
+		}
+	}
+}
+
+// checkFailedStart checks that an agent exits by itself only if it cannot start on a broken disk.
+func (a *agent) checkFailedStart(p *process) {
+	if p.status != 1 || p.node.Load() != nil || !a.nemesis.hasBrokenDisk(a) {
+		a.foundf("agent: it exits by itself", "%s, with the status %d", a.name, p.status)
+	}
+}
+
+func (a *agent) isStarting() bool {
+	p := a.current.Load()
+	return p == nil || p.node.Load() == nil || p.node.Load().Ready() != nil
+}
+
+// signal sends a signal that ends the current process, and waits until the process has exited. The
+// caller must hold a.control.
+func (a *agent) signal(sig os.Signal) *process {
+	p := a.current.Load()
+	p.stopping.Store(true)
+	p.Signal(sig)
+	select {
+	case <-p.exited:
+	case <-time.After(stopTimeout):
+		if p.node.Load() != nil { // An agent that waits for its disk at the start holds nothing.
+			a.foundf("agent: it does not stop", "%s, %v after %v", a.name, stopTimeout, sig)
+		}
+		p.Kill()
+		<-p.exited
+	}
+	return p
+}
+
+// stopTimeout is longer than an agent may take to drain and to close its node.
+const stopTimeout = 45 * time.Second
+
+// retire stops the agent for good. It has no callers, so it must stop quickly and cleanly.
+func (a *agent) retire() {
+	a.control <- struct{}{}
+	close(a.retired)
+	began := time.Now()
+	if p := a.signal(os.Interrupt); p.status != 0 || time.Since(began) > ttl {
+		a.foundf("conservation: an idle agent does not stop cleanly", "%s: the status is %d after %v", a.name, p.status, time.Since(began))
+	}
+}
+
+func (a *agent) newProcess() *process {
+	return &process{Process: a.machine.Start(), agent: a, started: time.Now(), exited: make(chan struct{})}
+}
+
+// run runs the dmutex command in the process. The output goes to out.
+func (p *process) run(out io.Writer, args ...string) {
+	p.status = cli.Run(p.agent.ctx, args, cli.Streams{Out: out, Err: out, Host: p})
+	p.Kill()
+	close(p.exited)
+}
+
+// command runs the dmutex command on the agent's machine, and returns its status and its output.
+func (a *agent) command(args ...string) (status int, output string) {
+	var out strings.Builder
+	p := a.newProcess()
+	p.run(&out, append(args, "--api", a.addr(), "--api-token-file", a.path("token"))...)
+	return p.status, out.String()
+}
+
+// MaxConns implements agent.Host.
+func (p *process) MaxConns() int { return maxConns }
+
+// Start implements agent.Host.
+func (p *process) Start(cfg dmutex.Config) (*dmutex.Node, error) {
+	record := cfg.OnEvent
+	cfg.OnEvent = func(e dmutex.Event) {
+		if !p.isDead() {
+			p.agent.leases.observe(e)
+		}
+		record(e)
+	}
+	n, err := dmutex.Start(cfg)
+	p.node.Store(n)
+	return n, err
+}
+
+func (p *process) isDead() bool { return isClosed(p.Killed()) }
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// logWriter copies the log of a living process to the trace.
+type logWriter struct{ process *process }
+
+func (l logWriter) Write(line []byte) (int, error) {
+	if !l.process.isDead() {
+		text := strings.TrimSpace(string(line))
+		if _, rest, ok := strings.Cut(text, " level="); ok {
+			text = rest
+		}
+		l.process.agent.notef("%s logs %s", l.process.agent.name, text)
+	}
+	return len(line), nil
+}

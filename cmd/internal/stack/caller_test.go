@@ -1,0 +1,182 @@
+//go:build linux
+
+package stack
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+// caller is a program with one thread. It gives each call a random timeout, and carries on with its
+// lease after a call has failed.
+type caller struct {
+	*world
+	dice
+
+	name     string
+	machine  *dmutextest.Machine
+	process  *dmutextest.Process
+	addrs    []string // The addresses of its agents, or of their proxy.
+	agentAt  map[string]*agent
+	client   *client.Client
+	patience time.Duration // The longest timeout of a call.
+	steps    int           // The most steps under one lease.
+	serial   int
+	seen     map[string]string // The latest value of each lock that the caller has seen.
+}
+
+// newCaller returns a caller on the machine of its only agent, or on a machine of its own.
+func newCaller(w *world, name string) *caller {
+	c := &caller{world: w, dice: w.dice("caller", name), name: name, agentAt: map[string]*agent{}, seen: map[string]string{}}
+	c.patience = c.between(200*time.Millisecond, 2*ttl)
+	c.steps = pick(w.dice("steps"), 3, 10, 30)
+	c.machine = w.net.Machine(name)
+	c.machine.ClockRate = w.clockRate(name)
+	local := c.oneIn(4)
+	proxied := !local && w.enables("proxy") && c.oneIn(2)
+	for _, i := range c.Perm(len(w.agents))[:1+c.IntN(3)] {
+		addr := w.agents[i].addr()
+		if proxied {
+			addr = w.proxy.addr(i)
+		}
+		c.addrs = append(c.addrs, addr)
+		c.agentAt[addr] = w.agents[i]
+		if local {
+			c.machine = w.agents[i].machine
+			break
+		}
+	}
+	w.notef("%s uses %v, local %v, clock rate %v", name, c.addrs, local, c.machine.ClockRate)
+	return c
+}
+
+// start starts a new process of the caller.
+func (c *caller) start() {
+	c.process = c.machine.Start()
+	c.client = client.New(client.Config{
+		Addr: strings.Join(c.addrs, ","), Token: apiToken, Dial: c.process.Dial, Clock: c.machine.Now, BootID: c.process.BootID(),
+	})
+}
+
+// work runs workloads until the end.
+func (c *caller) work(end time.Time) {
+	enabled := slices.DeleteFunc(workloads(), func(l workload) bool { return !c.enables(l.name) })
+	enabled = append(enabled, workload{"hot", holdHot})
+	c.start()
+	for time.Now().Before(end) {
+		time.Sleep(c.between(10*time.Millisecond, time.Second))
+		if isClosed(c.process.Killed()) {
+			c.start()
+		}
+		pick(c.dice, enabled...).run(c)
+	}
+	c.client.Close()
+}
+
+// unique returns a text that no caller uses again.
+func (c *caller) unique() string {
+	c.serial++
+	return fmt.Sprintf("%s.%d", c.name, c.serial)
+}
+
+// call calls f with a random timeout, and checks what all calls have in common.
+func (c *caller) call(what string, f func(context.Context) error) error {
+	const grace = 5 * time.Second // A failed call may still withdraw or release what it has acquired.
+	timeout := c.between(c.patience/10, c.patience)
+	ctx, cancel := context.WithTimeout(c.ctx, timeout)
+	defer cancel()
+	began := time.Now()
+	err := f(ctx)
+	took := time.Since(began)
+	c.notef("%s %s: %s after %.6f", c.name, what, outcomeOf(err), took.Seconds())
+	if took > timeout+grace {
+		c.foundf("calls: a call outlasts its context", "%s %s: %v instead of %v", c.name, what, took, timeout)
+	}
+	if code := client.CodeOf(err); code == client.CodeInternal || code == client.CodeBadRequest || code == client.CodeUnauthorized {
+		c.foundf("calls: a valid call gets "+string(code), "%s %s: %v", c.name, what, err)
+	}
+	return err
+}
+
+func outcomeOf(err error) string {
+	if err == nil {
+		return "ok"
+	}
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		return cmp.Or(string(e.Reason), string(e.Code))
+	}
+	return err.Error()
+}
+
+// options returns the options of a call for an exclusive lease.
+func (c *caller) options() client.Options {
+	return client.Options{Label: c.name, Brief: c.oneIn(2), PrefetchToken: c.oneIn(2)}
+}
+
+// lock acquires a lock in a random way. It returns nil if that fails.
+func (c *caller) lock(name string, opts client.Options) (h *holding, lease *client.Lease) {
+	lock := c.client.Lock
+	switch c.IntN(4) {
+	case 0:
+		lock = c.client.TryLock
+	case 1:
+		opts.MaxWait = c.between(10*time.Millisecond, 2*ttl)
+	}
+	err := c.call(fmt.Sprintf("locks %s (shared %v)", name, opts.Shared), func(ctx context.Context) (err error) {
+		lease, err = lock(ctx, name, opts)
+		return err
+	})
+	if err != nil {
+		return nil, nil
+	}
+	return c.adopt(lease, opts), lease
+}
+
+// adopt shows a new lease to the checkers.
+func (c *caller) adopt(lease *client.Lease, opts client.Options) *holding {
+	h := c.leases.begin(&holding{
+		caller: c, agent: c.agentAt[lease.Agent()], name: lease.Name(), id: lease.ID(), slot: lease.Slot(),
+		shared: opts.Shared, limit: opts.Limit, remaining: lease.Remaining,
+	})
+	process := c.process
+	context.AfterFunc(lease.Context(), func() {
+		if cause := context.Cause(lease.Context()); errors.Is(cause, client.ErrLost) && !isClosed(process.Killed()) {
+			c.leases.checkLoss(h, cause)
+		}
+	})
+	return h
+}
+
+// hold takes random steps under a lease, and then releases it.
+func (c *caller) hold(h *holding, lease *client.Lease, step func()) {
+	if h == nil {
+		return
+	}
+	for steps := c.IntN(c.steps); steps > 0 && lease.Remaining() > 0; steps-- {
+		time.Sleep(c.between(time.Millisecond, 300*time.Millisecond))
+		switch roll := c.IntN(20); {
+		case roll == 0 || h.shared:
+			time.Sleep(c.between(10*time.Millisecond, ttl))
+		case roll == 1 && h.slot == 0:
+			c.checkLeader(h)
+		case roll <= 4 || step == nil:
+			_ = c.call("fetches the token of "+h.name, func(ctx context.Context) error {
+				token, err := lease.Token(ctx)
+				c.leases.checkToken(h, token, err)
+				return err
+			})
+		default:
+			step()
+		}
+	}
+	h.releasing.Store(true)
+	_ = c.call("unlocks "+h.name, lease.Unlock)
+}

@@ -1,0 +1,95 @@
+//go:build linux
+
+package stack
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+const (
+	// maxConns is the limit of the API's connections.
+	maxConns = 48
+	// pollingCallers is the number of callers that fit into those connections.
+	pollingCallers = maxConns * 2 / 3
+)
+
+// gauges returns the metrics that are zero in a cluster without callers.
+func gauges() []string {
+	return []string{
+		"dmutex_leases", "dmutex_waiting_callers", "dmutex_watches", "dmutex_requests", "dmutex_queued_requests", "dmutex_locks",
+	}
+}
+
+// checkConservation checks that a healed cluster without callers has got everything back. It reads
+// the gauges first, because a request could free what the check is meant to find.
+func (w *world) checkConservation() {
+	w.eachAgent(func(a *agent) {
+		sockets := a.current.Load().Sockets()
+		metrics := a.scrape()
+		for _, name := range gauges() {
+			if value, ok := metrics[name]; !ok || value != 0 {
+				w.foundf("conservation: "+name+" is not zero", "%s has %v", a.name, value)
+			}
+		}
+		if peers := metrics["dmutex_transport_connections"]; float64(sockets) != peers || int(peers) > 2*len(w.agents) {
+			w.foundf("conservation: connections remain", "%s has %d sockets, and %v connections to peers", a.name, sockets, peers)
+		}
+	})
+	if !w.enables("small limits") {
+		w.agents[0].checkCapacity()
+	}
+}
+
+// scrape returns the agent's metrics. It adds up the series of each metric.
+func (a *agent) scrape() map[string]float64 {
+	_, text := a.get("/metrics")
+	metrics := make(map[string]float64)
+	for line := range strings.Lines(text) {
+		fields := strings.Fields(line)
+		name, _, _ := strings.Cut(fields[0], "{")
+		value, _ := strconv.ParseFloat(fields[len(fields)-1], 64)
+		metrics[name] += value
+	}
+	return metrics
+}
+
+// get sends a GET request from the agent's machine. The status is zero if there is no response.
+func (a *agent) get(path string) (int, string) {
+	ctx, cancel := context.WithTimeout(a.ctx, ttl)
+	defer cancel()
+	p := a.machine.Start()
+	defer p.Kill()
+	code, text, _ := plainClient{process: p, addr: a.addr()}.do(ctx, http.MethodGet, path, nil, nil)
+	return code, string(text)
+}
+
+// checkCapacity checks that the agent admits exactly as many callers as a new one does.
+func (a *agent) checkCapacity() {
+	p := plainClient{process: a.machine.Start(), addr: a.addr()}
+	defer p.process.Kill()
+	results := make(chan error)
+	for i := range pollingCallers + 1 {
+		go func() {
+			request := status.AcquireRequest{Secret: apiToken, WaitMS: ttl.Milliseconds(), PollMS: ttl.Milliseconds(), TTLMS: 1000, Brief: true}
+			results <- p.call(a.ctx, http.MethodPost, fmt.Sprint("capacity", i), "acquire", nil, request, &struct{}{})
+		}()
+	}
+	refused := 0
+	for range pollingCallers + 1 {
+		if client.CodeOf(<-results) == client.CodeOverloaded {
+			refused++
+		}
+	}
+	if refused != 1 {
+		a.foundf("conservation: the capacity of an agent has changed", "%s refuses %d callers instead of 1", a.name, refused)
+	}
+	time.Sleep(ttl) // The leases expire.
+}

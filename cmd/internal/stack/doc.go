@@ -1,0 +1,24 @@
+// Package stack has only tests. They simulate the whole stack in virtual time: callers, net/http,
+// the dmutex command, its agents, the transport and the state directories, on the machines of a
+// dmutextest.TCPNetwork. Only the supervision of commands by "dmutex lock" is left out.
+//
+// A run has four phases, which world_test.go lists. Each seed enables a random half of the faults
+// and of the workloads, because a fault that is always present hides others.
+//
+// To test a new feature, add an entry to one of these tables:
+//
+//   - workloads in workloads_test.go: what callers do
+//   - faults in faults_test.go: what happens to them meanwhile
+//   - probes in status_test.go: what must work whenever the status is "passing"
+//   - gauges in conservation_test.go: what must return to zero
+//
+// The checkers have no excuses. Each one states a promise of the documentation.
+//
+// To run many seeds, or to repeat one:
+//
+//	go test ./cmd/internal/stack -timeout 0 -seeds 1000
+//	TEST_SEED=17 go test ./cmd/internal/stack -seeds 1 -count 20
+//
+// A seed fixes the choices of all actors, but not the order of goroutines. A repetition is therefore
+// similar but not exact, and a failed run prints its trace.
+package stack

@@ -1,0 +1,183 @@
+//go:build linux
+
+package stack
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+// holding is a caller's belief that it holds a lock.
+type holding struct {
+	caller      *caller
+	agent       *agent
+	name, id    string
+	slot, limit int
+	shared      bool
+	remaining   func() time.Duration // It returns how much longer the caller counts on the lock.
+
+	releasing atomic.Bool // The caller has stopped its work.
+	forced    atomic.Bool // The node has ended the lease for an operator.
+	token     uint64      // It is guarded by the checker's mutex.
+}
+
+// believes reports whether the caller may be working under a lease that no operator has ended.
+func (h *holding) believes() bool {
+	return !h.releasing.Load() && !h.forced.Load() && h.remaining() > 0
+}
+
+// leaseChecker checks exclusion, deadlines and fencing tokens as callers see them.
+type leaseChecker struct {
+	*world
+
+	mu       sync.Mutex
+	holdings map[string][]*holding   // By the name of the lock, in the order in which they began.
+	acquired map[string]time.Time    // When the node acquired each lease, by its ID.
+	ended    map[string]dmutex.Event // The end of each lease at its node, by its ID.
+	forces   map[string]int          // The calls of ForceUnlock in progress, by the name of the lock.
+	forcedAt map[string]time.Time    // When the latest of those calls returned.
+}
+
+func (k *leaseChecker) lock() (unlock func()) {
+	k.mu.Lock()
+	if k.holdings == nil {
+		k.holdings = make(map[string][]*holding)
+		k.acquired = make(map[string]time.Time)
+		k.ended = make(map[string]dmutex.Event)
+		k.forces = make(map[string]int)
+		k.forcedAt = make(map[string]time.Time)
+	}
+	return k.mu.Unlock
+}
+
+// begin checks that no other caller believes that it holds the lock. It returns h.
+func (k *leaseChecker) begin(h *holding) *holding {
+	defer k.lock()()
+	k.notef("%s holds %s as %s for %v", h.caller.name, h.name, h.id, h.remaining())
+	if e, ok := k.ended[h.id]; ok {
+		k.checkEnd(h, e)
+	}
+	if h.slot < min(1, h.limit) || h.slot > h.limit {
+		k.foundf("exclusion: a slot is out of range", "%s has the slot %d of %d", h.caller.name, h.slot, h.limit)
+	}
+	for _, other := range k.holdings[h.name] {
+		conflicts := h.slot == other.slot && !(h.shared && other.shared)
+		if conflicts && h.believes() && other.believes() {
+			k.foundf("exclusion: two holders", "%s: %s and %s, for another %v", h.name, h.caller.name, other.caller.name, other.remaining())
+		}
+	}
+	k.holdings[h.name] = append(k.holdings[h.name], h)
+	return h
+}
+
+// observe receives the events of all nodes.
+func (k *leaseChecker) observe(e dmutex.Event) {
+	defer k.lock()()
+	switch e.Kind { //nolint:exhaustive // The other events do not concern leases.
+	case dmutex.EventAcquired:
+		k.acquired[e.LeaseID] = time.Now()
+	case dmutex.EventReleased, dmutex.EventLost:
+		k.notef("the lease %s of %s is %s %s", e.LeaseID, e.Lock, e.Kind, e.Reason)
+		k.ended[e.LeaseID] = e
+		k.checkForced(e)
+		for _, h := range k.holdings[e.Lock] {
+			if h.id == e.LeaseID {
+				k.checkEnd(h, e)
+			}
+		}
+	}
+}
+
+// checkEnd checks that a caller counts on no more time than its agent and its node do. Two holders
+// need a rival at the right moment, so this check is far more sensitive.
+func (k *leaseChecker) checkEnd(h *holding, e dmutex.Event) {
+	h.forced.Store(e.Reason == string(dmutex.LossForced))
+	if h.believes() {
+		k.foundf("exclusion: a caller counts on a lease that has ended", "%s counts on %s for another %v, but it is %s %s",
+			h.caller.name, h.name, h.remaining(), e.Kind, e.Reason)
+	}
+}
+
+// checkForced checks that a forced unlock hits no lease that began after the call had returned.
+func (k *leaseChecker) checkForced(e dmutex.Event) {
+	late := k.forces[e.Lock] == 0 && k.acquired[e.LeaseID].After(k.forcedAt[e.Lock])
+	if e.Reason == string(dmutex.LossForced) && late {
+		k.foundf("calls: an abandoned forced unlock ends a later lease", "%s by %s", e.LeaseID, e.By)
+	}
+}
+
+// beginForce notes a call of ForceUnlock. The caller must call end when that call has returned.
+func (k *leaseChecker) beginForce(name string) (end func()) {
+	defer k.lock()()
+	k.forces[name]++
+	return func() {
+		defer k.lock()()
+		k.forces[name]--
+		k.forcedAt[name] = time.Now()
+	}
+}
+
+// latest returns the latest holding of a lock, or nil.
+func (k *leaseChecker) latest(name string) *holding {
+	defer k.lock()()
+	if all := k.holdings[name]; len(all) > 0 {
+		return all[len(all)-1]
+	}
+	return nil
+}
+
+// checkToken checks that tokens rise in the order in which the nodes acquired the leases.
+func (k *leaseChecker) checkToken(h *holding, token uint64, err error) {
+	if err != nil {
+		return
+	}
+	defer k.lock()()
+	if token == 0 || h.token != 0 && h.token != token {
+		k.foundf("exclusion: a token changes", "%s: %d after %d", h.id, token, h.token)
+	}
+	h.token = token
+	for _, other := range k.holdings[h.name] {
+		earlier := k.acquired[other.id].Before(k.acquired[h.id])
+		if other != h && other.token != 0 && other.slot == h.slot && (other.token == token || earlier != (other.token < token)) {
+			k.foundf("exclusion: a token does not rise", "%s has %d, and %s has %d", other.id, other.token, h.id, token)
+		}
+	}
+}
+
+// checkLoss checks that a caller that renews its lease loses it only through a hazard or an operator.
+func (k *leaseChecker) checkLoss(h *holding, cause error) {
+	k.notef("%s has lost %s: %v", h.caller.name, h.name, cause)
+	e, _ := errors.AsType[*client.Error](cause)
+	forced := e.Reason == client.ReasonForced || h.forced.Load()
+	if !forced && !k.nemesis.endangers(h.caller.name, h.agent.name) {
+		k.foundf("liveness: a lease is lost without a hazard", "%s has lost %s: %v", h.caller.name, h.id, cause)
+	}
+}
+
+// isServed reports whether the agent's process that has acquired the lease still runs.
+func (k *leaseChecker) isServed(h *holding) bool {
+	defer k.lock()()
+	p := h.agent.current.Load()
+	return !p.stopping.Load() && p.started.Before(k.acquired[h.id])
+}
+
+// checkLeader checks that /leaderz is 200 throughout an exclusive lease.
+func (c *caller) checkLeader(h *holding) {
+	addr := c.addrs[slices.IndexFunc(c.addrs, func(addr string) bool { return c.agentAt[addr] == h.agent })]
+	_ = c.call("asks for the leader of "+h.name, func(ctx context.Context) error {
+		code, _, err := plainClient{process: c.process, addr: addr}.do(ctx, http.MethodGet, "/leaderz?lock="+url.QueryEscape(h.name), nil, nil)
+		if code == http.StatusServiceUnavailable && h.believes() && c.leases.isServed(h) {
+			c.foundf("status: /leaderz denies a lease", "%s at %s", h.id, h.agent.name)
+		}
+		return err
+	})
+}

@@ -1,0 +1,188 @@
+//go:build linux
+
+package stack
+
+import (
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+// faults returns all kinds of faults. A fault that may cost a lease declares a hazard. Under all
+// other faults, no lease may be lost.
+func faults() []fault {
+	const outage, repair = 2 * ttl, 20 * ttl
+	return []fault{
+		{name: "stall a caller", inject: stallCaller, longest: outage},
+		{name: "stall an agent", inject: stallAgent, longest: outage},
+		{name: "packet loss", inject: losePackets, longest: 2 * outage, flaky: true},
+		{name: "reset", inject: resetConnections, longest: ttl, flaky: true},
+		{name: "firewall", inject: forgetConnections, longest: ttl / 2, flaky: true},
+		{name: "partition", inject: partition, longest: outage},
+		{name: "isolate", inject: isolate, longest: outage},
+		{name: "full disk", inject: diskFault(dmutextest.Disk{Full: true}), longest: repair},
+		{name: "hanging disk", inject: diskFault(dmutextest.Disk{Hangs: true}), longest: repair},
+		{name: "slow disk", inject: diskFault(dmutextest.Disk{Latency: ttl / 6}), longest: outage, flaky: true},
+		{name: "disk errors", inject: diskFault(dmutextest.Disk{Errors: 0.2}), longest: outage, flaky: true},
+		{name: "pause", inject: pause, longest: outage},
+		{name: "crash", inject: stopWith(os.Kill), longest: outage},
+		{name: "drain", inject: stopWith(os.Interrupt), longest: outage},
+		{name: "restart", inject: restart, longest: ttl / 6, flaky: true},
+		{name: "power failure", inject: powerOff, longest: outage},
+		{name: "wipe", inject: wipe, longest: outage},
+		{name: "remove a member", inject: removeMember, longest: 2 * outage},
+	}
+}
+
+// nodesBesides returns the names of the other agents.
+func (w *world) nodesBesides(a *agent) (names []string) {
+	for _, other := range w.agents {
+		if other != a {
+			names = append(names, other.name)
+		}
+	}
+	return names
+}
+
+func remoteMachines() []string { return append(numbered("c", callerCount), "proxy") }
+
+// stallCaller cuts a caller's machine from all agents. A caller on an agent's machine is not affected.
+func stallCaller(in *incident) func() {
+	return in.endanger(in.caller.name, in.cut(in.caller.name, append(in.nodesBesides(nil), "proxy")))
+}
+
+// stallAgent cuts an agent from all callers on other machines.
+func stallAgent(in *incident) func() {
+	return in.endanger(in.agent.name, in.cut(in.agent.name, remoteMachines()))
+}
+
+func partition(in *incident) func() {
+	return in.endanger("", in.cut(in.agent.name, []string{in.other.name}))
+}
+
+func isolate(in *incident) func() {
+	return in.endanger("", in.cut(in.agent.name, in.nodesBesides(in.agent)))
+}
+
+func losePackets(in *incident) func() {
+	in.announce(in.agent.name)
+	set := func(loss float64) {
+		for _, other := range append(in.nodesBesides(in.agent), remoteMachines()...) {
+			in.changeLink(in.agent.name, other, func(l *dmutextest.Link) { l.Loss = loss })
+			in.changeLink(other, in.agent.name, func(l *dmutextest.Link) { l.Loss = loss })
+		}
+	}
+	set(pick(in.dice, 0.03, 0.2))
+	return in.endanger("", func() { set(0) })
+}
+
+// resetConnections resets all connections of an agent's machine twice.
+func resetConnections(in *incident) func() {
+	in.announce(in.agent.name)
+	reset := func() {
+		for _, other := range append(in.nodesBesides(in.agent), remoteMachines()...) {
+			in.net.Break(in.agent.name, other)
+			in.net.Break(other, in.agent.name)
+		}
+	}
+	reset()
+	return reset
+}
+
+// forgetConnections drops an agent's packets to the other nodes, and then resets the connections.
+// Whatever the agent has sent meanwhile is lost for good.
+func forgetConnections(in *incident) func() {
+	others := in.nodesBesides(in.agent)
+	heal := in.cut(in.agent.name, others)
+	return in.endanger("", func() {
+		for _, other := range others {
+			in.net.Break(in.agent.name, other)
+			in.net.Break(other, in.agent.name)
+		}
+		heal()
+	})
+}
+
+func diskFault(d dmutextest.Disk) func(*incident) func() {
+	return func(in *incident) func() { return in.breakDisk(d) }
+}
+
+func pause(in *incident) func() {
+	release := in.takeControl()
+	if release == nil {
+		return nil
+	}
+	in.announce(in.agent.name)
+	resume := in.agent.current.Load().Pause()
+	return in.endanger("", func() {
+		resume()
+		release()
+	})
+}
+
+// stopAgent calls stop, which ends the agent's process. The next process starts after the incident.
+func (in *incident) stopAgent(stop func()) func() {
+	release := in.takeControl()
+	if release == nil {
+		return nil
+	}
+	in.announce(in.agent.name)
+	undo := in.endanger("", release)
+	stop()
+	return undo
+}
+
+func stopWith(sig os.Signal) func(*incident) func() {
+	return func(in *incident) func() { return in.stopAgent(func() { in.agent.signal(sig) }) }
+}
+
+// restart is a clean restart. It costs no lease if the disk works and the other members are up.
+func restart(in *incident) func() {
+	release := in.takeControl()
+	if release == nil {
+		return nil
+	}
+	in.announce(in.agent.name)
+	undo := in.nemesis.watchRestart(in, release)
+	if p := in.agent.signal(syscall.SIGTERM); p.status != 0 && p.node.Load() != nil && !in.nemesis.endangers() {
+		in.foundf("agent: a clean restart fails", "%s exits with %d", in.agent.name, p.status)
+	}
+	return undo
+}
+
+func powerOff(in *incident) func() {
+	return in.stopAgent(func() {
+		in.agent.current.Load().stopping.Store(true)
+		in.agent.machine.PowerOff()
+		in.agent.signal(os.Kill)
+	})
+}
+
+func wipe(in *incident) func() {
+	if !in.mayLoseMember() {
+		return nil
+	}
+	return in.stopAgent(func() {
+		in.agent.signal(os.Kill)
+		in.agent.machine.Wipe()
+	})
+}
+
+// removeMember takes a member out of the peers of all agents, one after the other.
+func removeMember(in *incident) func() {
+	if !in.mayLoseMember() {
+		return nil
+	}
+	in.announce(in.agent.name)
+	reloadAll := func(peers []string) {
+		for _, i := range in.Perm(len(in.agents)) {
+			in.agents[i].reload(peers)
+			time.Sleep(in.between(time.Millisecond, ttl/4))
+		}
+	}
+	reloadAll(slices.DeleteFunc(slices.Clone(in.members), func(name string) bool { return name == in.agent.name }))
+	return func() { reloadAll(in.members) }
+}

@@ -1,0 +1,241 @@
+//go:build linux
+
+package stack
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+// fault is one kind of fault.
+type fault struct {
+	name string
+	// inject starts the fault. It returns the function that ends the fault, or nil if the fault is
+	// not possible now. Both functions may block.
+	inject func(in *incident) (undo func())
+	// longest is the longest time for which the fault lasts, unless it is frozen.
+	longest time.Duration
+	// flaky faults have no stable state, so they are never frozen.
+	flaky bool
+}
+
+// incident is one occurrence of a fault. The fault chooses which of the victims it affects.
+type incident struct {
+	*world
+	dice
+
+	kind         string
+	agent, other *agent // Two different agents.
+	caller       *caller
+	lasts        time.Duration // It is virtualTimeLimit if the fault will be frozen.
+}
+
+// nemesis is the state of the faults.
+type nemesis struct {
+	active sync.WaitGroup // The incidents that have not been undone.
+	healed chan struct{}
+
+	mu        sync.Mutex
+	cuts      map[[2]string]int // The number of incidents that cut each direction.
+	disks     map[*agent]bool   // The disks that have a fault now.
+	hazards   []*hazard
+	restarted time.Time // The beginning of the latest clean restart.
+	changed   bool      // A member has lost its disk, or has been removed.
+}
+
+// injectFaults starts incidents until the end. It returns when the remaining ones are frozen.
+func (w *world) injectFaults(end time.Time) {
+	w.nemesis.healed = make(chan struct{})
+	w.nemesis.cuts = make(map[[2]string]int)
+	w.nemesis.disks = make(map[*agent]bool)
+	enabled := slices.DeleteFunc(faults(), func(f fault) bool { return !w.enables(f.name) })
+	d := w.dice("faults")
+	pace := d.between(time.Second, 8*time.Second)
+	var changing sync.WaitGroup
+	for time.Now().Before(end) && len(enabled) > 0 {
+		f := pick(d, enabled...)
+		in := w.newIncident(d.fork(), f, end)
+		changing.Add(1)
+		w.nemesis.active.Go(func() { in.run(f, sync.OnceFunc(changing.Done)) })
+		time.Sleep(min(d.between(pace/20, pace), time.Until(end)))
+	}
+	changing.Wait()
+}
+
+func (w *world) newIncident(d dice, f fault, end time.Time) *incident {
+	order := d.Perm(len(w.agents))
+	in := &incident{
+		world: w, dice: d, kind: f.name, agent: w.agents[order[0]], other: w.agents[order[1]],
+		caller: pick(d, w.callers...), lasts: d.between(50*time.Millisecond, f.longest),
+	}
+	isLate := time.Until(end) < max(in.lasts, workTime/4)
+	if isLate && !f.flaky {
+		in.lasts = virtualTimeLimit
+	}
+	return in
+}
+
+// run injects and undoes the fault. It calls stable when the fault has ended or is frozen.
+func (in *incident) run(f fault, stable func()) {
+	defer stable()
+	undo := f.inject(in)
+	if undo == nil {
+		return
+	}
+	if in.lasts == virtualTimeLimit {
+		stable()
+		<-in.nemesis.healed
+	} else {
+		time.Sleep(in.lasts)
+	}
+	in.notef("END %s", in.kind)
+	undo()
+}
+
+func (w *world) heal() {
+	close(w.nemesis.healed)
+	w.nemesis.active.Wait()
+}
+
+// announce notes the start of the incident.
+func (in *incident) announce(victims ...any) {
+	in.notef("FAULT %s %v for %v", in.kind, victims, in.lasts)
+}
+
+// cut partitions a machine from others, in one direction or in both.
+func (in *incident) cut(machine string, others []string) (undo func()) {
+	var directions [][2]string
+	mode := pick(in.dice, "to", "from", "both", "both")
+	for _, other := range others {
+		if mode != "from" {
+			directions = append(directions, [2]string{machine, other})
+		}
+		if mode != "to" {
+			directions = append(directions, [2]string{other, machine})
+		}
+	}
+	in.announce(machine, mode, others)
+	count := func(delta int) {
+		for _, ends := range directions {
+			in.changeLink(ends[0], ends[1], func(l *dmutextest.Link) {
+				in.nemesis.cuts[ends] += delta
+				l.Cut = in.nemesis.cuts[ends] > 0
+			})
+		}
+	}
+	count(1)
+	return func() { count(-1) }
+}
+
+// changeLink calls change with the mutex of the nemesis held.
+func (w *world) changeLink(from, to string, change func(*dmutextest.Link)) {
+	w.nemesis.mu.Lock()
+	defer w.nemesis.mu.Unlock()
+	link := w.net.Link(from, to)
+	change(&link)
+	w.net.Set(from, to, link)
+}
+
+// breakDisk gives the agent's disk a fault, unless it has one.
+func (in *incident) breakDisk(d dmutextest.Disk) (undo func()) {
+	n := &in.nemesis
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.disks[in.agent] {
+		return nil
+	}
+	if time.Since(n.restarted) < ttl { // The restart may no longer be clean.
+		n.hazards = append(n.hazards, &hazard{end: time.Now().Add(in.lasts)})
+	}
+	in.announce(in.agent.name)
+	n.disks[in.agent] = true
+	in.agent.setDisk(d)
+	return func() {
+		in.agent.setDisk(dmutextest.Disk{})
+		time.Sleep(ttl / 4) // An operation that the fault has affected may still be in progress.
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		delete(n.disks, in.agent)
+	}
+}
+
+func (n *nemesis) hasBrokenDisk(a *agent) bool { return slices.Contains(n.brokenDisks(), a) }
+
+func (n *nemesis) brokenDisks() []*agent {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Collect(maps.Keys(n.disks))
+}
+
+// takeControl reserves the agent's process for this incident, unless another one has done so.
+func (in *incident) takeControl() (release func()) {
+	select {
+	case in.agent.control <- struct{}{}:
+		return func() { <-in.agent.control }
+	default:
+		return nil
+	}
+}
+
+// mayLoseMember reports whether a majority remains if a member is wiped or removed. That happens
+// once in a run.
+func (in *incident) mayLoseMember() bool {
+	in.nemesis.mu.Lock()
+	defer in.nemesis.mu.Unlock()
+	if in.nemesis.changed || in.agent.isClient() {
+		return false
+	}
+	in.nemesis.changed = true
+	return true
+}
+
+// hazard is a period in which the documentation admits that leases are lost.
+type hazard struct {
+	machine string    // The machine whose leases are at risk, or empty for all machines.
+	end     time.Time // It is zero while the period lasts.
+}
+
+// aftermath is how long after a hazard a lease can still be lost through it.
+const aftermath = 2 * ttl
+
+// endanger starts a hazard, and returns a function that calls undo and then ends the hazard.
+func (in *incident) endanger(machine string, undo func()) func() {
+	n := &in.nemesis
+	h := &hazard{machine: machine}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.hazards = append(n.hazards, h)
+	return func() {
+		undo()
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		h.end = time.Now()
+	}
+}
+
+// endangers reports whether a hazard puts the leases of one of the machines at risk now.
+func (n *nemesis) endangers(machines ...string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.ContainsFunc(n.hazards, func(h *hazard) bool {
+		recent := h.end.IsZero() || time.Since(h.end) < aftermath
+		return recent && (h.machine == "" || slices.Contains(machines, h.machine))
+	})
+}
+
+// watchRestart declares a hazard if a clean restart coincides with another restart or with a broken
+// disk. It returns a function that calls undo.
+func (n *nemesis) watchRestart(in *incident, undo func()) func() {
+	n.mu.Lock()
+	overlaps := time.Since(n.restarted) < ttl || len(n.disks) > 0
+	n.restarted = time.Now()
+	n.mu.Unlock()
+	if overlaps {
+		return in.endanger("", undo)
+	}
+	return undo
+}

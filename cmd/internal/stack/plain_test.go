@@ -1,0 +1,166 @@
+//go:build linux
+
+package stack
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// plainClient uses the HTTP API as curl does, with one connection for each call. It shares no code
+// with package client.
+type plainClient struct {
+	process   *dmutextest.Process
+	addr      string
+	halfClose bool // It shuts down its sending side after each request.
+}
+
+// do sends a request, and returns the status and the body of the response.
+func (p plainClient) do(ctx context.Context, method, path string, header http.Header, body any) (int, []byte, error) {
+	var text []byte
+	if body != nil {
+		text, _ = json.Marshal(body)
+	}
+	request, _ := http.NewRequest(method, "http://"+p.addr+path, bytes.NewReader(text))
+	if header != nil {
+		request.Header = header
+	}
+	request.Header.Set("Authorization", "Bearer "+apiToken)
+	conn, err := p.process.Dial(ctx, "tcp", p.addr)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	if err := request.Write(conn); err != nil {
+		return 0, nil, err
+	}
+	if p.halfClose {
+		_ = conn.(interface{ CloseWrite() error }).CloseWrite()
+	}
+	return readResponse(conn)
+}
+
+func readResponse(conn net.Conn) (int, []byte, error) {
+	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	return response.StatusCode, text, err
+}
+
+// call makes one call for a lock, and decodes its result or its error.
+func (p plainClient) call(ctx context.Context, method, name, call string, header http.Header, body, result any) error {
+	code, text, err := p.do(ctx, method, "/v1/locks/"+url.PathEscape(name)+"/"+call, header, body)
+	if err != nil {
+		return err
+	}
+	if code == http.StatusOK {
+		return json.Unmarshal(text, result)
+	}
+	failure := new(client.Error)
+	if err := json.Unmarshal(text, failure); err != nil {
+		return fmt.Errorf("status %d: %q", code, text)
+	}
+	return failure
+}
+
+// plainLease is a lease of a caller that follows docs/HTTP.md.
+type plainLease struct {
+	plainClient
+
+	caller   *caller
+	name     string
+	secret   string
+	sequence int
+	deadline atomic.Int64 // A reading of the caller's clock.
+}
+
+func (l *plainLease) remaining() time.Duration {
+	return max(0, time.Duration(l.deadline.Load())-l.caller.machine.Now())
+}
+
+// extend makes an acquire or a renew call, and computes the deadline by the documented rule.
+func (l *plainLease) extend(call string, body any) (response status.LeaseResponse, err error) {
+	err = l.caller.call(fmt.Sprintf("posts %s of %s (half-close %v)", call, l.name, l.halfClose), func(ctx context.Context) error {
+		sent := l.caller.machine.Now()
+		err := l.call(ctx, http.MethodPost, l.name, call, nil, body, &response)
+		if err == nil {
+			l.deadline.Store(max(l.deadline.Load(), int64(sent+time.Duration(response.ValidMS)*time.Millisecond)))
+		}
+		return err
+	})
+	return response, err
+}
+
+// value reads the value, or writes it if body is not nil.
+func (l *plainLease) value(ctx context.Context, method string, body any) (v status.Value, err error) {
+	l.sequence++
+	header := http.Header{"Lease-Secret": {l.secret}, "Lease-Sequence": {strconv.Itoa(l.sequence)}}
+	err = l.call(ctx, method, l.name, "value", header, body, &v)
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Value != nil {
+		v = *e.Value
+	}
+	return v, err
+}
+
+func (l *plainLease) read(ctx context.Context) (status.Value, error) {
+	return l.value(ctx, http.MethodGet, nil)
+}
+
+func (l *plainLease) write(ctx context.Context, w client.Write) (status.Value, error) {
+	body := map[string][]byte{"data": append([]byte{}, w.Data...)}
+	if w.Compare {
+		body["if_data"] = append([]byte{}, w.If...)
+	}
+	return l.value(ctx, http.MethodPut, body)
+}
+
+// holdOverPlainHTTP lets the agent choose the secret. It renews only now and then, and sometimes
+// forgets to release the lock.
+func holdOverPlainHTTP(c *caller) {
+	l := &plainLease{plainClient: plainClient{c.process, pick(c.dice, c.addrs...), c.oneIn(3)}, caller: c, name: c.hotName()}
+	acquired, err := l.extend("acquire", map[string]any{
+		"wait_ms": pick(c.dice, 0, 2000), "ttl_ms": c.between(100*time.Millisecond, 2*ttl).Milliseconds(), "token": c.oneIn(2),
+	})
+	if err != nil {
+		return
+	}
+	l.secret = acquired.Secret
+	secret := map[string]string{"secret": l.secret}
+	h := c.leases.begin(&holding{caller: c, agent: c.agentAt[l.addr], name: l.name, id: acquired.ID, remaining: l.remaining})
+	if acquired.Token != 0 {
+		c.leases.checkToken(h, acquired.Token, nil)
+	}
+	for range c.IntN(c.steps) {
+		time.Sleep(c.between(time.Millisecond, 300*time.Millisecond))
+		if c.oneIn(2) {
+			c.useValue(l.name, l.read, l.write)
+		} else if _, err := l.extend("renew", secret); errors.Is(err, client.ErrLost) {
+			break
+		}
+	}
+	if !c.oneIn(4) {
+		h.releasing.Store(true)
+		_ = c.call("posts release of "+l.name, func(ctx context.Context) error {
+			return l.call(ctx, http.MethodPost, l.name, "release", nil, secret, &struct{}{})
+		})
+	}
+}

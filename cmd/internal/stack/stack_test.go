@@ -1,0 +1,63 @@
+//go:build linux
+
+package stack
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"runtime/debug"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/node/testseed"
+)
+
+var (
+	seeds     = flag.Uint64("seeds", 4, "the number of consecutive seeds to run")
+	omit      = flag.String("omit", "", "the faults, workloads and variants to omit, separated by commas")
+	showTrace = flag.Bool("show-trace", false, "print the trace even if a run finds nothing")
+)
+
+// realTimeLimit ends a run in which virtual time stands still. A run takes about a second.
+const realTimeLimit = 2 * time.Minute
+
+func TestWholeStack(t *testing.T) {
+	first := testseed.New(t)
+	for seed := first; seed < first+*seeds; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			runSeed(t, seed)
+		})
+	}
+}
+
+// runSeed runs one simulation, and reports its findings. It also reports a run that never ends.
+func runSeed(t *testing.T, seed uint64) {
+	tr := &trace{seed: seed}
+	watchdog := time.AfterFunc(realTimeLimit, func() { tr.abort("virtual time stands still") })
+	defer watchdog.Stop()
+	defer func() {
+		if p := recover(); p != nil { // The bubble panics if a goroutine remains.
+			tr.abort(p)
+		}
+		if findings := tr.summary(); findings != "" {
+			t.Errorf("%s\n%s", tr, findings)
+		} else if *showTrace {
+			t.Log(tr)
+		}
+	}()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		defer time.AfterFunc(virtualTimeLimit, func() { tr.abort("the run does not end") }).Stop()
+		newWorld(t, tr, dir).run()
+	})
+}
+
+// abort ends the test binary with the trace and the stacks of all goroutines.
+func (tr *trace) abort(reason any) {
+	fmt.Fprintf(os.Stderr, "%s\n%s\n", tr, tr.summary())
+	debug.SetTraceback("all")
+	panic(fmt.Sprintf("%v; %s", reason, tr.replay()))
+}

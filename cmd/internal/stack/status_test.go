@@ -1,0 +1,172 @@
+//go:build linux
+
+package stack
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// exitUnavailable is the exit status for a missing quorum, a missing agent or missing storage.
+const exitUnavailable = 69
+
+// probe is something that must work under a lease whenever the status is "passing".
+type probe struct {
+	name string
+	run  func(ctx context.Context, a *agent, c *client.Client, lease *client.Lease) error
+}
+
+func probes() []probe {
+	return []probe{{"token", probeToken}, {"value", probeValue}, {"job", probeJob}, {"watch", probeWatch}}
+}
+
+// report is what an operator learns from one agent.
+type report struct {
+	status.Cluster
+
+	exit  int  // The exit status of "dmutex status".
+	ready bool // Whether /readyz is 200.
+}
+
+// checkStatus checks that what each agent reports in a stable state is true. It collects all
+// reports first, so that they owe nothing to the probes.
+func (w *world) checkStatus(healed bool) {
+	var reports sync.Map
+	w.eachAgent(func(a *agent) { reports.Store(a, a.report()) })
+	w.eachAgent(func(a *agent) {
+		r, _ := reports.Load(a)
+		a.checkReport(r.(*report), healed)
+	})
+}
+
+func (a *agent) report() *report {
+	r := new(report)
+	var output string
+	r.exit, output = a.command("status", "--json")
+	_ = json.NewDecoder(strings.NewReader(output)).Decode(&r.Cluster) // An agent that is down has no health.
+	code, _ := a.get("/readyz")
+	r.ready = code == http.StatusOK
+	return r
+}
+
+func (a *agent) checkReport(r *report, healed bool) {
+	failed, err := a.probe()
+	a.notef("%s is %q, ready %v, exit %d, and %s fails (%v): %s %q", a.name, r.Health, r.ready, r.exit, failed, err, r.Summary, r.Warnings)
+	found := func(kind string) { a.foundf("status: "+kind, "%s says %q; %s: %v", a.name, r.Summary, failed, err) }
+	locks := failed != "lock"
+	claimsLocks := r.Health == status.HealthPassing || r.Health == status.HealthWarning
+	switch {
+	case claimsLocks && !locks, r.Health == status.HealthPassing && err != nil:
+		found(fmt.Sprintf("%s, but a %s fails", r.Health, failed))
+	case !claimsLocks && locks:
+		found("critical, but a lock works")
+	case healed && (r.Health != status.HealthPassing || !r.ready):
+		found("a healed cluster is not passing and ready")
+	}
+	if r.ready && !locks {
+		found("ready, but a lock fails")
+	}
+	if r.exit != map[bool]int{false: exitUnavailable}[claimsLocks] {
+		found(fmt.Sprintf("the health is %q, but the exit status is %d", r.Health, r.exit))
+	}
+	for _, m := range r.Members {
+		if m.State == status.StateStarting {
+			found("a member is starting for good")
+		}
+	}
+	if r.Health == status.HealthPassing {
+		a.checkCommands()
+	}
+}
+
+// probe returns the first thing that fails at the agent, with its error.
+func (a *agent) probe() (failed string, err error) {
+	p := a.machine.Start()
+	defer p.Kill()
+	c := client.New(client.Config{Addr: a.addr(), Token: apiToken, Dial: p.Dial, Clock: p.Now})
+	ctx, cancel := context.WithTimeout(a.ctx, 3*ttl)
+	defer cancel()
+	lease, err := c.Lock(ctx, "probe-"+a.name, client.Options{MaxWait: 2 * ttl, Label: "probe"})
+	if err != nil {
+		return "lock", err
+	}
+	defer func() { _ = lease.Unlock(a.ctx) }()
+	for _, probe := range probes() {
+		if err := probe.run(ctx, a, c, lease); err != nil {
+			return probe.name, err
+		}
+	}
+	return "nothing", nil
+}
+
+func probeToken(ctx context.Context, _ *agent, _ *client.Client, lease *client.Lease) error {
+	_, err := lease.Token(ctx)
+	return err
+}
+
+func probeValue(ctx context.Context, _ *agent, c *client.Client, lease *client.Lease) error {
+	if _, err := lease.SetValue(ctx, client.Write{Data: []byte(lease.ID())}); err != nil {
+		return err
+	}
+	v, err := c.PeekValue(ctx, lease.Name())
+	if err == nil && string(v.Data) != lease.ID() {
+		return fmt.Errorf("the value is %q", v.Data)
+	}
+	return err
+}
+
+func probeJob(ctx context.Context, _ *agent, _ *client.Client, lease *client.Lease) error {
+	now := time.Now()
+	if err := lease.RecordJob(ctx, time.Hour, status.Job{Asked: now, Began: now, Ended: now}); err != nil {
+		return err
+	}
+	check, err := lease.CheckJob(ctx, time.Hour, now, time.Now())
+	if check.Due {
+		return errors.New("the job is due after its success")
+	}
+	return err
+}
+
+func probeWatch(ctx context.Context, a *agent, c *client.Client, lease *client.Lease) error {
+	if code, text := a.get("/leaderz?lock=" + lease.Name()); code != http.StatusOK {
+		return fmt.Errorf("/leaderz is %d: %s", code, text)
+	}
+	for holders := range c.Watch(ctx, lease.Name()) {
+		if len(holders) == 1 && holders[0].Label == "probe" {
+			return nil
+		}
+	}
+	return errors.New("the holder does not appear")
+}
+
+// checkCommands checks the exit statuses and the output of commands in a cluster that is passing.
+func (a *agent) checkCommands() {
+	name := "probe-" + a.name
+	for _, step := range []struct {
+		args   []string
+		exit   int
+		output string
+	}{
+		{[]string{"value", name, "--set", "1"}, 0, ""},
+		{[]string{"value", name, "--if", "0", "--set", "2"}, 1, "1\n"},
+		{[]string{"value", name, "--if", "1"}, 0, ""},
+		{[]string{"jobs", "--forget", name}, 0, name},
+		{[]string{"unlock", name, "--force", "--yes", "--as", "probe"}, 1, "nobody holds"},
+	} {
+		if exit, output := a.command(step.args...); exit != step.exit || !strings.Contains(output, step.output) {
+			a.foundf("status: passing, but a command fails", "%s: %v exits with %d: %s", a.name, step.args, exit, output)
+		}
+	}
+	if code, _ := a.get("/leaderz?lock=" + name); code != http.StatusServiceUnavailable {
+		a.foundf("status: /leaderz claims a free lock", "%s: %d", a.name, code)
+	}
+}

@@ -1,0 +1,101 @@
+//go:build linux
+
+package stack
+
+import (
+	"fmt"
+	"hash/fnv"
+	"io"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// maxTraceLines limits the memory of a run in which something loops.
+const maxTraceLines = 20_000
+
+// trace records what happens in one run, and what the checkers find.
+type trace struct {
+	seed uint64
+
+	mu       sync.Mutex
+	began    time.Time
+	lines    []string
+	findings map[string]string // The first finding of each kind.
+}
+
+func (tr *trace) notef(format string, args ...any) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	if len(tr.lines) < maxTraceLines {
+		tr.lines = append(tr.lines, fmt.Sprintf("%10.6f ", time.Since(tr.began).Seconds())+fmt.Sprintf(format, args...))
+	}
+}
+
+// foundf records a broken promise. The kind is the same for all seeds.
+func (tr *trace) foundf(kind, format string, args ...any) {
+	detail := fmt.Sprintf(format, args...)
+	tr.notef("FOUND %s: %s", kind, detail)
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	if tr.findings == nil {
+		tr.findings = make(map[string]string)
+	}
+	if tr.findings[kind] == "" {
+		tr.findings[kind] = fmt.Sprintf("at %.6f: %s", time.Since(tr.began).Seconds(), detail)
+	}
+}
+
+func (tr *trace) String() string {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	return "trace:\n" + strings.Join(tr.lines, "\n")
+}
+
+// summary lists the findings. It is empty if there are none.
+func (tr *trace) summary() string {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	if len(tr.findings) == 0 {
+		return ""
+	}
+	var b strings.Builder
+	for _, kind := range slices.Sorted(maps.Keys(tr.findings)) {
+		fmt.Fprintf(&b, "seed %d found [%s] %s\n", tr.seed, kind, tr.findings[kind])
+	}
+	return b.String() + tr.replay()
+}
+
+func (tr *trace) replay() string {
+	return fmt.Sprintf("repeat it with: TEST_SEED=%d go test ./cmd/internal/stack -run WholeStack -seeds 1 -count 20", tr.seed)
+}
+
+// dice is the random source of one actor, whose choices thus do not depend on other goroutines.
+type dice struct{ *rand.Rand }
+
+func (tr *trace) dice(actor ...any) dice {
+	h := fnv.New64a()
+	_, _ = io.WriteString(h, fmt.Sprintln(actor...))
+	return dice{rand.New(rand.NewPCG(tr.seed, h.Sum64()))}
+}
+
+// enables reports whether the seed enables a fault, a workload or a variant of the setup.
+func (tr *trace) enables(feature string) bool {
+	return tr.dice("enables", feature).oneIn(2) && !slices.Contains(strings.Split(*omit, ","), feature)
+}
+
+// between returns a duration whose logarithm is uniformly distributed.
+func (d dice) between(low, high time.Duration) time.Duration {
+	return time.Duration(float64(low) * math.Pow(float64(high)/float64(low), d.Float64()))
+}
+
+func (d dice) oneIn(n int) bool { return d.IntN(n) == 0 }
+
+// fork returns a source for another goroutine.
+func (d dice) fork() dice { return dice{rand.New(rand.NewPCG(d.Uint64(), d.Uint64()))} }
+
+func pick[T any](d dice, list ...T) T { return list[d.IntN(len(list))] }

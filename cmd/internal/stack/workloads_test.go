@@ -1,0 +1,218 @@
+//go:build linux
+
+package stack
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// workload is something that a caller does, from acquiring its locks to releasing them.
+type workload struct {
+	name string
+	run  func(*caller)
+}
+
+// workloads returns the workloads that a seed can enable in addition to holdHot.
+func workloads() []workload {
+	return []workload{
+		{"unique names", holdUnique},
+		{"readers", holdShared},
+		{"slots", holdSlot},
+		{"several locks", holdSeveral},
+		{"values without a lease", useValueWithoutLease},
+		{"expiring values", useExpiringValue},
+		{"jobs", runJob},
+		{"forced unlocks", forceUnlock},
+		{"watch", watch},
+		{"caller crashes", crashWhileHolding},
+		{"plain HTTP", holdOverPlainHTTP},
+	}
+}
+
+// hotNames returns the locks for which all callers compete.
+func hotNames() []string { return []string{"hot1", "hot2", "hot/3"} }
+
+func (c *caller) hotName() string { return pick(c.dice, hotNames()...) }
+
+func holdHot(c *caller) {
+	h, lease := c.lock(c.hotName(), c.options())
+	c.hold(h, lease, func() { c.useValue(h.name, lease.Value, lease.SetValue) })
+}
+
+// holdUnique uses names that never recur, so that no later request frees what it leaves behind.
+func holdUnique(c *caller) {
+	for range 1 + c.IntN(5) {
+		h, lease := c.lock(c.unique(), c.options())
+		c.hold(h, lease, nil)
+	}
+}
+
+func holdShared(c *caller) {
+	opts := c.options()
+	opts.Shared = true
+	h, lease := c.lock(c.hotName(), opts)
+	c.hold(h, lease, nil)
+}
+
+func holdSlot(c *caller) {
+	opts := c.options()
+	opts.Limit = 2
+	h, lease := c.lock("pool", opts)
+	c.hold(h, lease, nil)
+}
+
+func holdSeveral(c *caller) {
+	opts := c.options()
+	locks := map[string]client.Options{c.hotName(): opts, c.hotName(): opts, c.unique(): opts}
+	var leases client.Leases
+	var held []*holding
+	_ = c.call(fmt.Sprint("locks several: ", len(locks)), func(ctx context.Context) (err error) {
+		leases, err = c.client.LockAll(ctx, locks)
+		return err
+	})
+	for _, lease := range leases {
+		held = append(held, c.adopt(lease, opts))
+	}
+	for i, lease := range leases {
+		c.hold(held[i], lease, nil)
+	}
+}
+
+func useValueWithoutLease(c *caller) {
+	name := c.hotName()
+	if c.oneIn(3) {
+		c.peek(name)
+		return
+	}
+	c.useValue(name,
+		func(ctx context.Context) (status.Value, error) { return c.client.Value(ctx, name, ttl) },
+		func(ctx context.Context, w client.Write) (status.Value, error) {
+			return c.client.SetValue(ctx, name, w, ttl)
+		})
+}
+
+// useValue reads, writes or deletes the value of a lock, often with a comparison.
+func (c *caller) useValue(
+	name string, read func(context.Context) (status.Value, error), write func(context.Context, client.Write) (status.Value, error),
+) {
+	op := &operation{}
+	if !c.oneIn(3) {
+		op.write = &client.Write{Data: []byte(c.unique()), Compare: c.oneIn(3), If: []byte(c.seen[name])}
+		if name == "hot2" && c.oneIn(5) {
+			op.write.Data = nil
+		}
+	}
+	err := c.record(name, op, func(ctx context.Context) (string, error) {
+		var v status.Value
+		var err error
+		if op.write == nil {
+			v, err = read(ctx)
+		} else {
+			v, err = write(ctx, *op.write)
+		}
+		return string(v.Data), err
+	})
+	if err == nil {
+		c.seen[name] = op.got
+	}
+}
+
+// useExpiringValue checks that a value lasts for its TTL, and no longer.
+func useExpiringValue(c *caller) {
+	const slack = ttl / 3 // The members' time is estimated with clocks that drift.
+	name := "expiring/" + c.name
+	w := client.Write{Data: []byte(c.unique()), TTL: c.between(ttl/3, ttl)}
+	earliest := time.Now().Add(w.TTL - slack)
+	if c.call("writes "+name, func(ctx context.Context) error {
+		_, err := c.client.SetValue(ctx, name, w, ttl)
+		return err
+	}) != nil {
+		return
+	}
+	latest := time.Now().Add(w.TTL + slack)
+	time.Sleep(c.between(w.TTL/10, w.TTL+2*slack))
+	_ = c.call("reads "+name, func(ctx context.Context) error {
+		mustBeGone := time.Now().After(latest)
+		v, err := c.client.Value(ctx, name, ttl)
+		mayBeGone := time.Now().After(earliest)
+		gone := len(v.Data) == 0
+		right := gone && mayBeGone || string(v.Data) == string(w.Data) && !mustBeGone
+		if err == nil && !right {
+			c.foundf("values: a value does not last for its TTL", "%s is %q, after %q was written for %v", name, v.Data, w.Data, w.TTL)
+		}
+		return err
+	})
+}
+
+// runJob checks, records and forgets a job. The checker treats the record as a value, whose data is
+// the time at which the run was requested.
+func runJob(c *caller) {
+	const window = time.Hour
+	name := pick(c.dice, "job1", "job2")
+	if c.oneIn(4) {
+		_ = c.record(name, &operation{write: &client.Write{}}, func(ctx context.Context) (string, error) {
+			return "", c.client.ForgetJob(ctx, name, ttl)
+		})
+		return
+	}
+	h, lease := c.lock(name, c.options())
+	c.hold(h, lease, func() {
+		asked := time.Now()
+		if c.oneIn(2) {
+			_ = c.record(name, &operation{}, func(ctx context.Context) (string, error) {
+				check, err := lease.CheckJob(ctx, window, asked, asked)
+				if check.Due {
+					return "", err
+				}
+				return check.Last.Asked.UTC().Format(time.RFC3339Nano), err
+			})
+			return
+		}
+		data := asked.UTC().Format(time.RFC3339Nano)
+		_ = c.record(name, &operation{write: &client.Write{Data: []byte(data)}}, func(ctx context.Context) (string, error) {
+			return data, lease.RecordJob(ctx, window, status.Job{Asked: asked, Began: asked, Ended: asked})
+		})
+	})
+}
+
+// forceUnlock ends a lease that it has chosen, or whichever holds the lock during the call.
+func forceUnlock(c *caller) {
+	name := c.hotName()
+	var id string
+	if h := c.leases.latest(name); h != nil && c.oneIn(2) {
+		id = h.id
+	}
+	defer c.leases.beginForce(name)()
+	_ = c.call(fmt.Sprintf("forces %s %q", name, id), func(ctx context.Context) error {
+		_, err := c.client.ForceUnlock(ctx, name, id, c.name)
+		return err
+	})
+}
+
+// watch follows the holders of a lock for a while.
+func watch(c *caller) {
+	name := c.hotName()
+	_ = c.call("watches "+name, func(ctx context.Context) error {
+		for holders := range c.client.Watch(ctx, name) {
+			if len(holders) > 1 && !holders[0].Shared {
+				c.foundf("watch: it shows two exclusive holders", "%s: %+v", name, holders)
+			}
+		}
+		return nil
+	})
+}
+
+// crashWhileHolding kills the caller. Its work may go on until its deadline, as a child process would.
+func crashWhileHolding(c *caller) {
+	if h, lease := c.lock(c.hotName(), c.options()); h != nil {
+		time.Sleep(c.between(time.Millisecond, ttl))
+		c.notef("%s crashes", c.name)
+		c.process.Kill()
+		<-lease.Context().Done()
+	}
+}

@@ -1,0 +1,181 @@
+//go:build linux
+
+package stack
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+const (
+	ttl         = 3 * time.Second // The default lease TTL.
+	callerCount = 6
+	apiToken    = "0123456789abcdef0123456789abcdef"
+
+	// workTime is how long callers work while faults come and go.
+	workTime = 20 * time.Second
+	// settleTime is how long a state must last to count as stable.
+	settleTime = 5 * ttl
+	// healTime exceeds the time for which TCP can delay data.
+	healTime = 30 * time.Second
+	// virtualTimeLimit ends a run in which a call never returns.
+	virtualTimeLimit = 15 * time.Minute
+)
+
+// world is one run of the simulation.
+type world struct {
+	*trace
+
+	t       *testing.T
+	ctx     context.Context //nolint:containedctx // It lasts as long as the run.
+	dir     string          // The directory of the configuration files.
+	net     *dmutextest.TCPNetwork
+	members []string
+	agents  []*agent // The members, and sometimes a client node.
+	callers []*caller
+	proxy   *proxy
+
+	nemesis nemesis
+	leases  leaseChecker
+	values  valueChecker
+}
+
+// run goes through the phases of a simulation.
+func (w *world) run() {
+	defer w.stop()
+	if !w.boot() {
+		return
+	}
+
+	w.notef("PHASE callers work while faults come and go")
+	end := time.Now().Add(workTime)
+	var callers sync.WaitGroup
+	for _, c := range w.callers {
+		callers.Go(func() { c.work(end) })
+	}
+	w.injectFaults(end)
+	callers.Wait()
+
+	w.notef("PHASE the remaining faults are frozen")
+	time.Sleep(settleTime)
+	w.checkStatus(false)
+
+	w.notef("PHASE all faults are healed")
+	w.heal()
+	time.Sleep(healTime)
+	w.checkConservation()
+	w.checkStatus(true)
+	w.checkValues()
+}
+
+func newWorld(t *testing.T, tr *trace, dir string) *world {
+	tr.began = time.Now()
+	w := &world{trace: tr, t: t, ctx: t.Context(), dir: dir}
+	w.leases.world = w
+	d := w.dice("world")
+	w.members = numbered("n", pick(d, 3, 3, 5))
+	nodes := slices.Clone(w.members)
+	if w.enables("client node") {
+		nodes = append(nodes, "client")
+	}
+	callers := numbered("c", callerCount)
+	w.net = dmutextest.NewTCPNetwork(w.seed, slices.Concat(nodes, callers, []string{"proxy"})...)
+	delay := d.between(100*time.Microsecond, 30*time.Millisecond)
+	w.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: delay, Jitter: delay / 2} })
+	for _, name := range nodes {
+		w.agents = append(w.agents, newAgent(w, name))
+	}
+	w.proxy = newProxy(w)
+	for _, name := range callers {
+		w.callers = append(w.callers, newCaller(w, name))
+	}
+	w.notef("nodes %v, delay %v", nodes, delay)
+	return w
+}
+
+func numbered(prefix string, n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprint(prefix, i+1))
+	}
+	return names
+}
+
+// clockRate returns the rate of a machine's clock. The extremes are the default of max-clock-drift.
+func (w *world) clockRate(machine string) float64 {
+	if !w.enables("drift") {
+		return 1
+	}
+	return pick(w.dice("clock", machine), 0.9, 1, 1.1)
+}
+
+// boot founds the cluster, and reports whether all agents have become ready.
+func (w *world) boot() bool {
+	w.writeFile("token", apiToken)
+	if w.enables("tls") {
+		w.makeCertificates()
+	}
+	for _, a := range w.agents {
+		a.configure(w.members, w.members)
+		go a.supervise()
+	}
+	for deadline := time.Now().Add(4 * ttl); slices.ContainsFunc(w.agents, (*agent).isStarting); {
+		if time.Now().After(deadline) {
+			w.foundf("liveness: a new cluster does not become ready", "after %v", 4*ttl)
+			return false
+		}
+		time.Sleep(ttl / 8)
+	}
+	for _, a := range w.agents {
+		a.reload(w.members)
+	}
+	return true
+}
+
+func (w *world) makeCertificates() {
+	cfg := keygen.Config{Dir: w.path("keys"), Days: 365, Now: time.Now()}
+	for _, a := range w.agents {
+		cfg.Nodes = append(cfg.Nodes, keygen.Node{Member: !a.isClient(), Name: a.name})
+	}
+	if _, err := keygen.Make(cfg); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) path(name string) string { return filepath.Join(w.dir, name) }
+
+// writeFile replaces a file atomically, because an agent may be reading it.
+func (w *world) writeFile(name, text string) {
+	err := os.WriteFile(w.path(name+".next"), []byte(text), 0o600)
+	if err == nil {
+		err = os.Rename(w.path(name+".next"), w.path(name))
+	}
+	if err != nil {
+		w.t.Error(err)
+	}
+}
+
+// eachAgent calls f for all agents at the same time, and waits for the calls.
+func (w *world) eachAgent(f func(*agent)) {
+	var calls sync.WaitGroup
+	for _, a := range w.agents {
+		calls.Go(func() { f(a) })
+	}
+	calls.Wait()
+}
+
+// stop ends all processes. The bubble fails if a goroutine remains afterward.
+func (w *world) stop() {
+	w.notef("PHASE the agents stop")
+	w.eachAgent((*agent).retire)
+	w.proxy.process.Kill()
+	time.Sleep(time.Minute)
+}
