@@ -10,6 +10,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node/value"
 )
 
 // This file implements the interfaces of packages proxy and meter. They give the agent, and
@@ -175,4 +176,9 @@ func (l proxyLease) CheckJob(ctx context.Context, window time.Duration, asked, n
 // RecordJob implements proxy.Lease.
 func (l proxyLease) RecordJob(ctx context.Context, window time.Duration, run status.Job) error {
 	return l.recordJob(ctx, window, run)
+}
+
+// ForgetJob implements proxy.Lease.
+func (l proxyLease) ForgetJob(ctx context.Context) error {
+	return l.update(ctx, value.SpaceJob, func(Value) Value { return Value{} })
 }

@@ -111,19 +111,12 @@ func lockPath(name string) string {
 
 // callLease makes one call of the lease protocol.
 func (c *Client) callLease(ctx context.Context, to agent, name, call string, body, result any, timeout time.Duration) error {
-	request, err := c.newRequest(to, http.MethodPost, lockPath(name)+"/"+call, body)
-	if err != nil {
-		return err
-	}
-	// All lease calls are idempotent. This header is not sent. It lets the transport repeat the
-	// request if the agent has just closed an idle connection.
-	request.Header["Idempotency-Key"] = nil
-	return c.send(ctx, to, request, result, timeout)
+	return c.doAt(ctx, to, http.MethodPost, lockPath(name)+"/"+call, body, result, timeout)
 }
 
-// readyAgent returns the agent for a call that belongs to no lease. Such a call is sent only once,
-// because it may be a write. If there are several agents, readyAgent therefore probes them until
-// one is ready. If no agent is ready, it prefers one that has responded.
+// readyAgent returns the agent for a call that belongs to no lease. Such a call is sent only once.
+// If there are several agents, readyAgent therefore probes them until one is ready.
+// If no agent is ready, it prefers one that has responded.
 func (c *Client) readyAgent(ctx context.Context) (agent, error) {
 	to, err := c.agents.choose(ctx, dialTimeout)
 	if err != nil || !c.agents.hasSeveral() {
@@ -131,7 +124,7 @@ func (c *Client) readyAgent(ctx context.Context) (agent, error) {
 	}
 	// The 503 response of /readyz has no code, so it counts as a fault of the agent.
 	to, err = c.agents.tryEach(ctx, func(to agent) error {
-		return c.doAt(ctx, to, http.MethodGet, "/readyz", "", nil, &struct{}{}, probeTimeout)
+		return c.doAt(ctx, to, http.MethodGet, "/readyz", nil, &struct{}{}, probeTimeout)
 	})
 	if failure, ok := errors.AsType[*UnreachableError](err); ok && failure.Timeout == 0 && !errors.Is(err, errUnexpectedResponse) {
 		return to, err // The call would fail in the same way, and its error would describe only one agent.
@@ -145,18 +138,14 @@ func (c *Client) do(ctx context.Context, method, target string, body, result any
 	if err != nil {
 		return err
 	}
-	return c.doAt(ctx, to, method, target, "", body, result, timeout)
+	return c.doAt(ctx, to, method, target, body, result, timeout)
 }
 
-// doAt sends one request to an agent and decodes the response. If secret is not empty, the request
-// refers to the lease with that secret.
-func (c *Client) doAt(ctx context.Context, to agent, method, target, secret string, body, result any, timeout time.Duration) error {
+// doAt sends one request to an agent and decodes the response.
+func (c *Client) doAt(ctx context.Context, to agent, method, target string, body, result any, timeout time.Duration) error {
 	request, err := c.newRequest(to, method, target, body)
 	if err != nil {
 		return err
-	}
-	if secret != "" {
-		request.Header.Set("Lease-Secret", secret)
 	}
 	return c.send(ctx, to, request, result, timeout)
 }
@@ -177,6 +166,9 @@ func (c *Client) newRequest(to agent, method, target string, body any) (*http.Re
 	request.URL.Scheme = to.scheme
 	request.URL.Host = to.ipPort
 	request.Host = to.hostPort
+	// No call takes effect twice. This header is not sent. It lets the transport repeat the request
+	// if the agent has just closed an idle connection.
+	request.Header["Idempotency-Key"] = nil
 	if c.cfg.Token != "" {
 		request.Header.Set("Authorization", "Bearer "+c.cfg.Token)
 	}

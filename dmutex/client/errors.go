@@ -38,6 +38,7 @@ const (
 	CodeBusy             Code = "busy"              // Another caller holds the lock or is ahead in its queue.
 	CodeNotHeld          Code = "not_held"          // The lease has ended, or nobody holds the lock.
 	CodeMismatch         Code = "value_mismatch"    // A compare-and-swap found other data.
+	CodeOutOfOrder       Code = "out_of_order"      // A write arrived twice, or after a later call.
 	CodeNoStorage        Code = "no_storage"        // Too few members have a working state directory.
 	CodeClockSkew        Code = "clock_skew"        // The wall clocks of the caller or the members disagree.
 	CodeNoQuorum         Code = "no_quorum"         // Too few members respond.

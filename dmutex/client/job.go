@@ -18,8 +18,8 @@ import (
 // an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the
 // lease has ended.
 func (l *Lease) CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (check status.JobCheck, err error) {
-	request := status.DueRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: asked, Now: now}
-	err = l.callAcrossRestarts(ctx, "due", request, &check, l.storageTimeout())
+	request := status.DueRequest{WindowMS: ceilMS(window), Asked: asked, Now: now}
+	err = l.callJob(ctx, "due", request, &check)
 	return check, err
 }
 
@@ -27,8 +27,19 @@ func (l *Lease) CheckJob(ctx context.Context, window time.Duration, asked, now t
 // uses only the three times of run. Call it before [Lease.Unlock]. After an error, another caller
 // may run the job again. RecordJob blocks and fails like [Lease.CheckJob].
 func (l *Lease) RecordJob(ctx context.Context, window time.Duration, run status.Job) error {
-	request := status.DoneRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: run.Asked, Began: run.Began, Ended: run.Ended}
-	return l.callAcrossRestarts(ctx, "done", request, &struct{}{}, l.storageTimeout())
+	request := status.DoneRequest{WindowMS: ceilMS(window), Asked: run.Asked, Began: run.Began, Ended: run.Ended}
+	return l.callJob(ctx, "done", request, &struct{}{})
+}
+
+// callJob makes a storage call that is safe to repeat.
+func (l *Lease) callJob(ctx context.Context, call string, body, result any) error {
+	send := func() error { return l.callStorage(ctx, http.MethodPost, call, body, result) }
+	return l.acrossRestarts(ctx, func() error {
+		if err := send(); CodeOf(err) != CodeOutOfOrder {
+			return err
+		}
+		return send() // The request has arrived twice, and the response to the first copy is lost.
+	})
 }
 
 // Job returns the last success of the named job, or the zero Job if the job has no record. It
@@ -50,7 +61,5 @@ func (c *Client) Jobs(ctx context.Context, prefix string) (status.JobList, error
 // ForgetJob deletes the record of a job's last success, so that the job is due again. It needs the
 // job's lock, and waits and fails like [Client.Value]. It is not an error if there is no record.
 func (c *Client) ForgetJob(ctx context.Context, name string, wait time.Duration) error {
-	waitMS, timeout := lockWait(wait)
-	request := status.ForgetRequest{WaitMS: waitMS}
-	return c.do(ctx, http.MethodPost, lockPath(name)+"/forget", request, &struct{}{}, timeout)
+	return c.underLock(ctx, name, wait, func(l *Lease) error { return l.callJob(ctx, "forget", struct{}{}, &struct{}{}) })
 }

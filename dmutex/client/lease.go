@@ -32,6 +32,9 @@ type Lease struct {
 	stopRenewing context.CancelFunc
 	draining     chan struct{}
 
+	storing  chan struct{} // It holds an element while a storage call runs.
+	sequence uint64        // The number of the latest storage call. It is guarded by storing.
+
 	mu       sync.Mutex
 	deadline time.Duration
 	expiry   *time.Timer // It fires at the deadline. It is nil if the lease is supervised.
@@ -41,9 +44,10 @@ type Lease struct {
 
 func newLease(a *acquisition, response *status.LeaseResponse) *Lease {
 	return &Lease{
-		client: a.client, agent: a.agent, name: a.name, id: response.ID, slot: response.Slot, secret: a.secret,
+		client: a.client, agent: a.agent, name: a.name, id: response.ID, slot: response.Slot, secret: response.Secret,
 		ttl: time.Duration(response.TTLMS) * time.Millisecond, resumable: response.Resumable,
 		supervised: a.opts.Process != status.Process{}, onRenewal: a.opts.OnRenewal, draining: make(chan struct{}),
+		storing: make(chan struct{}, 1),
 	}
 }
 
@@ -54,7 +58,9 @@ func (l *Lease) start(ctx context.Context) {
 	renewing, stop := context.WithCancel(values)
 	l.stopRenewing = stop
 	if !l.supervised {
-		l.expiry = time.AfterFunc(l.deadline-l.client.cfg.Clock(), l.checkDeadline)
+		l.mu.Lock()
+		l.expiry = time.AfterFunc(l.deadline-l.client.cfg.Clock(), l.expire)
+		l.mu.Unlock()
 	}
 	go l.keepRenewing(renewing)
 }
@@ -105,6 +111,16 @@ func (l *Lease) Remaining() time.Duration {
 }
 
 func (l *Lease) untilDeadline() time.Duration { return l.Deadline() - l.client.cfg.Clock() }
+
+// expire runs when the timer fires. The timer does not follow Config.Clock, so it may be early.
+func (l *Lease) expire() {
+	l.checkDeadline()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.ctx.Err() == nil {
+		l.expiry.Reset(l.deadline - l.client.cfg.Clock())
+	}
+}
 
 // checkDeadline ends the lease if its deadline has passed.
 func (l *Lease) checkDeadline() {
@@ -175,7 +191,9 @@ func (l *Lease) release(ctx context.Context, request status.ReleaseRequest) erro
 	l.cancel(ErrUnlocked)
 	defer l.stopRenewing() // Renewals continue meanwhile, because they report a loss.
 	request.Secret = l.secret
-	err := l.callAcrossRestarts(ctx, "release", request, &struct{}{}, releaseTimeout)
+	err := l.acrossRestarts(ctx, func() error {
+		return l.client.callLease(ctx, l.agent, l.name, "release", request, &struct{}{}, releaseTimeout)
+	})
 	switch cause := context.Cause(l.ctx); {
 	case !errors.Is(cause, ErrUnlocked):
 		return cause
@@ -185,10 +203,10 @@ func (l *Lease) release(ctx context.Context, request status.ReleaseRequest) erro
 	return err
 }
 
-// callAcrossRestarts repeats a call for as long as a restarted agent could still hold the lease.
-func (l *Lease) callAcrossRestarts(ctx context.Context, call string, request, result any, timeout time.Duration) error {
+// acrossRestarts repeats a call for as long as a restarted agent could still hold the lease.
+func (l *Lease) acrossRestarts(ctx context.Context, call func() error) error {
 	for {
-		err := l.client.callLease(ctx, l.agent, l.name, call, request, result, timeout)
+		err := call()
 		unreachable, _ := errors.AsType[*UnreachableError](err)
 		disconnected := unreachable != nil && unreachable.Timeout == 0
 		restarting := disconnected || CodeOf(err) == CodeClosed

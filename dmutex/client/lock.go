@@ -97,12 +97,13 @@ func (c *Client) TryLock(ctx context.Context, name string, opts Options) (*Lease
 // acquisition is one call of Lock or TryLock. It repeats the acquire call with the same secret, by
 // which the agent recognizes the request.
 type acquisition struct {
-	client *Client
-	name   string
-	opts   Options
-	try    bool
-	secret string
-	start  time.Time // MaxWait counts from this time.
+	client  *Client
+	name    string
+	opts    Options
+	try     bool
+	hurried bool // Like TryLock, the acquisition does not wait long for an unavailable agent.
+	secret  string
+	start   time.Time // MaxWait counts from this time.
 
 	agent  agent     // The agent that has the request, or zero before the first call.
 	pinned bool      // LockAll holds earlier locks at this agent, so the request must stay there.
@@ -148,7 +149,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	if response.ID == "" || response.TTLMS <= 0 {
+	if response.Secret == "" || response.TTLMS <= 0 {
 		return nil, &UnreachableError{Addr: a.agent.String(), Err: errors.New("the response is not a lease")}
 	}
 	lease := newLease(a, &response)
@@ -280,7 +281,7 @@ func (a *acquisition) mayRetry(err error) bool {
 		return true
 	case !isTemporary(err):
 		return false
-	case a.try:
+	case a.try || a.hurried:
 		return elapsed < tryPatience && CodeOf(err) != CodeOverloaded
 	case a.opts.MaxWait > 0:
 		return elapsed < a.opts.MaxWait

@@ -112,10 +112,6 @@ func (l *Lease) renew(ctx context.Context, request status.WatchRequest) (respons
 	sent := l.client.cfg.Clock()
 	err = l.client.callLease(ctx, l.agent, l.name, "watch", request, response, timeout)
 	l.checkDeadline()
-	if err == nil && response.ID != l.id {
-		// A delayed acquire call has created another lease after the agent forgot this one.
-		err = &Error{Code: CodeNotHeld, Reason: ReasonUnknown, Message: "the agent no longer has this lease"}
-	}
 	if err == nil {
 		return response, l.update(response, sent), nil
 	}

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -20,9 +19,6 @@ const (
 	MaxRetention = 3650 * 24 * time.Hour
 )
 
-// maxTTL is the longest lease TTL that a cluster can have.
-const maxTTL = 5 * time.Minute
-
 // Write describes a change of a lock's value. The zero Write deletes the value.
 type Write struct {
 	// Data is the new data, at most 1,024 bytes. Empty data deletes the value.
@@ -35,9 +31,9 @@ type Write struct {
 	If []byte
 }
 
-func (w *Write) request(waitMS int64) *status.WriteRequest {
+func (w *Write) request() *status.WriteRequest {
 	// The slices must not be nil, because nil means a missing field.
-	r := &status.WriteRequest{Data: append([]byte{}, w.Data...), TTLMS: ceilMS(w.TTL), WaitMS: waitMS}
+	r := &status.WriteRequest{Data: append([]byte{}, w.Data...), TTLMS: ceilMS(w.TTL)}
 	if w.Compare {
 		r.IfData = append([]byte{}, w.If...)
 	}
@@ -54,14 +50,15 @@ func (c *Client) PeekValue(ctx context.Context, name string) (status.Value, erro
 }
 
 // Value acquires a lock, reads its value, and releases the lock. It waits for the lock for at most
-// wait. If wait is zero, it waits until ctx is done, but no longer than a day.
+// wait. If wait is zero, it waits until ctx is done.
 //
-// Value does not retry. Its error is an [*Error], an [*UnreachableError], or the cause of ctx. The
+// If the agent is unavailable, Value retries for one second. Its error is an [*Error], an [*UnreachableError], or the cause of ctx. The
 // error matches [ErrBusy] if another caller held the lock for the whole wait.
 func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v status.Value, err error) {
-	waitMS, timeout := lockWait(wait)
-	target := lockPath(name) + "/value?settled=true&wait_ms=" + strconv.FormatInt(waitMS, 10)
-	err = c.do(ctx, http.MethodGet, target, nil, &v, timeout)
+	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
+		v, err = l.Value(ctx)
+		return err
+	})
 	return v, err
 }
 
@@ -70,42 +67,60 @@ func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v 
 //
 // If a compare-and-swap finds other data, the error matches [ErrMismatch], and SetValue returns the
 // present value. After ErrMismatch or [ErrBusy], nothing has changed. After any other error the
-// write may have happened, and a call of Value shows whether it did.
+// write may have happened, and a call of Value shows whether it did. That outcome is final.
 func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.Duration) (v status.Value, err error) {
-	waitMS, timeout := lockWait(wait)
-	err = c.do(ctx, http.MethodPut, lockPath(name)+"/value", w.request(waitMS), &v, timeout)
-	return presentValue(v, err), err
+	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
+		v, err = l.SetValue(ctx, w)
+		return err
+	})
+	return v, err
+}
+
+// underLock acquires a lock, calls work, and releases the lock.
+func (c *Client) underLock(ctx context.Context, name string, wait time.Duration, work func(*Lease) error) error {
+	opts := Options{Label: "value", MaxWait: wait, Brief: true}
+	lease, err := (&acquisition{client: c, name: name, opts: opts, hurried: true, start: time.Now()}).run(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lease.Unlock(context.WithoutCancel(ctx)) }() // If this fails, the lease expires.
+	return work(lease)
 }
 
 // Value returns the value of the lock. It blocks for five lease TTLs at most and does not retry.
 // Its error is an [*Error], an [*UnreachableError], or the cause of ctx. The error matches
 // [ErrLost] if the lease has ended. For a shared lease or a slot it has [CodeBadRequest]; use
-// [Client.PeekValue] instead.
+// [Client.PeekValue] instead. The calls of one lease that use its value or its job run one at a time.
 func (l *Lease) Value(ctx context.Context) (v status.Value, err error) {
-	err = l.client.doAt(ctx, l.agent, http.MethodGet, lockPath(l.name)+"/value", l.secret, nil, &v, l.storageTimeout())
+	err = l.callStorage(ctx, http.MethodGet, "value", nil, &v)
 	return v, err
 }
 
 // SetValue is like [Client.SetValue], but uses this lease and does not release it. It blocks and
 // fails like [Lease.Value].
 func (l *Lease) SetValue(ctx context.Context, w Write) (v status.Value, err error) {
-	err = l.client.doAt(ctx, l.agent, http.MethodPut, lockPath(l.name)+"/value", l.secret, w.request(0), &v, l.storageTimeout())
-	return presentValue(v, err), err
-}
-
-func (l *Lease) storageTimeout() time.Duration { return StorageTTLs*l.ttl + responseSlack }
-
-// lockWait returns the field wait_ms and the timeout of a call for which the agent acquires a lock.
-// The client does not know the lease TTL, so the timeout allows for the longest one.
-func lockWait(wait time.Duration) (waitMS int64, timeout time.Duration) {
-	wait = min(cmp.Or(max(wait, 0), maxWait), maxWait)
-	return ceilMS(wait), wait + StorageTTLs*maxTTL
-}
-
-// presentValue returns the value that a failed compare-and-swap has found, and otherwise v.
-func presentValue(v status.Value, err error) status.Value {
+	err = l.callStorage(ctx, http.MethodPut, "value", w.request(), &v)
 	if e, ok := errors.AsType[*Error](err); ok && e.Value != nil {
-		return *e.Value
+		v = *e.Value
 	}
-	return v
+	return v, err
+}
+
+// callStorage makes one call that reads or writes the value or the job record. The calls of a lease
+// run one at a time and are numbered, so the agent ignores an abandoned write that arrives late.
+func (l *Lease) callStorage(ctx context.Context, method, call string, body, result any) error {
+	request, err := l.client.newRequest(l.agent, method, lockPath(l.name)+"/"+call, body)
+	if err != nil {
+		return err
+	}
+	select {
+	case l.storing <- struct{}{}:
+		defer func() { <-l.storing }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	l.sequence++
+	request.Header.Set("Lease-Secret", l.secret)
+	request.Header.Set("Lease-Sequence", strconv.FormatUint(l.sequence, 10))
+	return l.client.send(ctx, l.agent, request, result, StorageTTLs*l.ttl+responseSlack)
 }

@@ -37,7 +37,7 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Hold
 			var response status.HoldersResponse
 			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d", lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
 			_, err := c.agents.tryEach(ctx, func(to agent) error {
-				return c.doAt(ctx, to, http.MethodGet, target, "", nil, &response, c.pollTimeout())
+				return c.doAt(ctx, to, http.MethodGet, target, nil, &response, c.pollTimeout())
 			})
 			final := err != nil && !isTemporary(err) && CodeOf(err) != CodeNoQuorum
 			changed := response.Index != index || (err != nil) != failed

@@ -14,8 +14,6 @@ import (
 )
 
 const (
-	// minDelay is the delay of a zero Link. Without it, a loop of calls would stop virtual time.
-	minDelay = 20 * time.Microsecond
 	// firstSYNTimeout is the time until a lost SYN is retransmitted. It doubles with each loss.
 	firstSYNTimeout = time.Second
 	// acceptBacklog is the number of connections that may wait for Accept.
@@ -103,7 +101,7 @@ func (r route) isOpen() bool {
 // arrival returns the time at which data that is sent now arrives. It may flip a bit of the data.
 func (r route) arrival(data []byte) time.Time {
 	due, _ := r.Chunk(data, time.Now())
-	return due.Add(minDelay)
+	return due
 }
 
 // roundTrip returns the time that a handshake takes, and reports whether it gets through.

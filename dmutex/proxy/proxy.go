@@ -147,6 +147,10 @@ type Lease interface {
 	// uses the node's name if run.Host is empty. It may be repeated, also on a claimed lease. Every
 	// error matches dmutex.ErrNotMarked, and wraps an error of dmutex.Lease.Update.
 	RecordJob(ctx context.Context, window time.Duration, run status.Job) error
+
+	// ForgetJob deletes the record of the job's last success. Its errors are those of
+	// dmutex.Lease.Update.
+	ForgetJob(ctx context.Context) error
 }
 
 // Unclaimed is a lease of the previous process whose caller has not returned yet.

@@ -26,7 +26,7 @@ type AcquireRequest struct {
 	Limit int `json:"limit,omitempty"`
 	// Token requires a fencing token in the response. The call fails if the members issue none.
 	Token bool `json:"token,omitempty"`
-	// Secret identifies the request and its lease, in at least 16 random bytes. A caller that
+	// Secret identifies the request, in at least 16 random characters other than "~". A caller that
 	// chooses the secret can safely repeat the call. By default the agent chooses it.
 	Secret string `json:"secret,omitempty"`
 	// PollMS is the time after which the agent responds with 202 if the request is still queued.
@@ -85,7 +85,8 @@ type Command struct {
 
 // LeaseResponse is the response to a successful acquire, renew or watch call.
 type LeaseResponse struct {
-	// Secret identifies the lease in later calls. Only the response to acquire includes it.
+	// Secret identifies the lease in later calls. It differs from [AcquireRequest.Secret]. Only the
+	// response to acquire includes it.
 	Secret string `json:"secret,omitempty"`
 	// ID is the ID of the lease, as it appears in logs and in "dmutex locks".
 	ID string `json:"id"`
@@ -134,7 +135,7 @@ type ReleaseResponse struct {
 type ForceRequest struct {
 	// Who identifies the operator and the motive, in 1 to 128 bytes.
 	Who string `json:"who"`
-	// LeaseID is the lease to end. If it is empty, the current lease ends.
+	// LeaseID is the lease to end, as in [Holder.LeaseID].
 	LeaseID string `json:"lease_id"`
 }
 
@@ -165,9 +166,6 @@ type WriteRequest struct {
 	TTLMS int64 `json:"ttl_ms,omitempty"`
 	// IfData makes the write a compare-and-swap, unless it is nil.
 	IfData ExpectedData `json:"if_data,omitzero"`
-	// WaitMS is how long the agent waits for the lock if the call names no lease, at most a day.
-	// The default is 5 seconds.
-	WaitMS int64 `json:"wait_ms,omitempty"`
 }
 
 // ExpectedData is the data that a compare-and-swap expects. An empty slice that is not nil expects
@@ -186,8 +184,6 @@ func (d *ExpectedData) UnmarshalJSON(text []byte) error {
 // DueRequest is the body of POST /v1/locks/{name}/due. The response is a [JobCheck]. The times are
 // readings of the caller's wall clock.
 type DueRequest struct {
-	// Secret identifies the lease of the job's lock.
-	Secret string `json:"secret"`
 	// WindowMS is how long a success suppresses further runs, from 1 millisecond to ten years.
 	WindowMS int64 `json:"window_ms"`
 	// Asked is when the run was requested, before it waited for the lock.
@@ -199,8 +195,6 @@ type DueRequest struct {
 // DoneRequest is the body of POST /v1/locks/{name}/done, which records a successful run of a job.
 // The times are readings of the caller's wall clock.
 type DoneRequest struct {
-	// Secret identifies the lease of the job's lock.
-	Secret string `json:"secret"`
 	// WindowMS is how long a success suppresses further runs, from 1 millisecond to ten years.
 	WindowMS int64 `json:"window_ms"`
 	// Asked is when the run was requested, before it waited for the lock.
@@ -209,14 +203,6 @@ type DoneRequest struct {
 	Began time.Time `json:"began"`
 	// Ended is when the run ended.
 	Ended time.Time `json:"ended"`
-}
-
-// ForgetRequest is the body of POST /v1/locks/{name}/forget, which deletes the record of a job's
-// last success.
-type ForgetRequest struct {
-	// WaitMS is how long the agent waits for the job's lock, at most a day. The default is 5
-	// seconds.
-	WaitMS int64 `json:"wait_ms,omitempty"`
 }
 
 // JobList is the response to GET /v1/jobs.

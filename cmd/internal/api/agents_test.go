@@ -28,7 +28,7 @@ type pair struct {
 	t         *testing.T
 	cluster   *dmutextest.Cluster
 	servers   map[string]*Server
-	listeners map[string]*pipeListener
+	listeners map[string]*testListener
 	client    *client.Client
 
 	mu      sync.Mutex
@@ -47,7 +47,7 @@ func withPair(t *testing.T, f func(t *testing.T, p *pair)) {
 func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pair)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p := &pair{t: t, servers: map[string]*Server{}, listeners: map[string]*pipeListener{}, answer: []string{firstAgent, secondAgent}}
+		p := &pair{t: t, servers: map[string]*Server{}, listeners: map[string]*testListener{}, answer: []string{firstAgent, secondAgent}}
 		began, log := time.Now(), logrus.New()
 		log.SetOutput(io.Discard)
 		p.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3, Config: func(string) dmutex.Config {
@@ -56,7 +56,7 @@ func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pai
 			return cfg
 		}})
 		for addr, name := range map[string]string{firstAgent: "n01", secondAgent: "n02"} {
-			node, listener := p.cluster.Node(name), newPipeListener()
+			node, listener := p.cluster.Node(name), newTestListener()
 			server := NewServer(ServerConfig{
 				Node: node, Locks: node.Proxy(), TTL: ttl, Drift: 0.1, Log: log, Tokens: []string{testToken}, AnyHost: true,
 				Clock: func() time.Duration { return time.Hour + time.Since(began) },

@@ -33,6 +33,8 @@ func validateAcquire(r *status.AcquireRequest) error {
 		return badRequest("ttl_ms is %d: use %d to %d milliseconds, or omit it", r.TTLMS, minTTLMS, maxTTLMS)
 	case r.Secret != "" && len(r.Secret) < minSecretBytes:
 		return badRequest("the secret is too short: use at least %d random characters, or omit it", minSecretBytes)
+	case namesLease(r.Secret):
+		return badRequest("the secret contains %q, like that of a lease: choose a new secret without that character", secretSeparator)
 	case r.PollMS != 0 && r.Secret == "":
 		return badRequest("poll_ms requires a secret, by which the agent recognizes the repeated call")
 	case r.Limit < 0 || r.Limit > dmutex.MaxLimit:

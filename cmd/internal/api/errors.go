@@ -72,10 +72,6 @@ func badRequest(format string, args ...any) *client.Error {
 	return &client.Error{Code: client.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
 }
 
-func errNotAcquired() error {
-	return badRequest("the lock has not been acquired yet: repeat the acquire call until it returns 200")
-}
-
 func errMembersTooSlow() error {
 	return &client.Error{Code: client.CodeNoQuorum, Message: `too few members responded in time: try again, and check "dmutex members"`}
 }
@@ -121,7 +117,7 @@ func statusOf(err error) int {
 		return http.StatusUnauthorized
 	case client.CodeForbidden, client.CodePermissionDenied:
 		return http.StatusForbidden
-	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch:
+	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch, client.CodeOutOfOrder:
 		return http.StatusConflict
 	case client.CodeInternal:
 		return http.StatusInternalServerError

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 
@@ -11,11 +10,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// validateForce only checks that the field who names the operator. The node checks the contents of
-// both fields.
+// validateForce only checks that both fields are present. The node checks their contents.
 func validateForce(r *status.ForceRequest) error {
-	if r.Who == "" {
+	switch {
+	case r.Who == "":
 		return badRequest("who is missing: name the person or the program that forces the unlock")
+	case r.LeaseID == "": // A delayed request would end whichever lease holds the lock by then.
+		return badRequest("lease_id is missing: take it from the holders in GET %s", lockPattern)
 	}
 	return nil
 }
@@ -35,7 +36,7 @@ func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
 		outcome = ErrorOf(err).Message
 	}
 	s.cfg.Log.WithFields(logrus.Fields{
-		logfield.Audit: true, logfield.Lock: name, logfield.Holder: forced.Node, logfield.LeaseID: cmp.Or(forced.LeaseID, request.LeaseID),
+		logfield.Audit: true, logfield.Lock: name, logfield.Holder: forced.Node, logfield.LeaseID: request.LeaseID,
 		logfield.Who: request.Who, logfield.From: r.RemoteAddr, logfield.Outcome: outcome,
 	}).Warn("an operator requested a forced unlock")
 	if err != nil {

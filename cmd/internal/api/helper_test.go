@@ -19,6 +19,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -28,43 +29,23 @@ const (
 	testBoot = "boot-1"
 )
 
-// pipeListener provides in-memory connections, so that a test can run in virtual time.
-type pipeListener struct {
-	conns chan net.Conn
-	done  chan struct{}
-	once  sync.Once
+// testListener is a listener on a machine of its own, in virtual time.
+type testListener struct {
+	net.Listener
+
+	process *dmutextest.Process
 }
 
-func newPipeListener() *pipeListener {
-	return &pipeListener{conns: make(chan net.Conn), done: make(chan struct{})}
+func newTestListener() *testListener {
+	machine := dmutextest.NewTCPNetwork(1, "agent").Machine("agent")
+	process := machine.Start()
+	listener, _ := process.Listen("tcp", machine.Addr(7980)) // The port is free.
+	return &testListener{listener, process}
 }
 
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.done:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipeListener) Close() error {
-	l.once.Do(func() { close(l.done) })
-	return nil
-}
-
-func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 7980} }
-
-func (l *pipeListener) dial(ctx context.Context, _, _ string) (net.Conn, error) {
-	here, there := net.Pipe()
-	select {
-	case l.conns <- there:
-		return here, nil
-	case <-l.done:
-		return nil, errors.New("nobody listens")
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+// dial connects to the listener from the same machine, whatever the address is.
+func (l *testListener) dial(ctx context.Context, network, _ string) (net.Conn, error) {
+	return l.process.Dial(ctx, network, l.Addr().String())
 }
 
 // fakeNode is a node with scripted status. The tests of leases use a real cluster instead.
@@ -138,7 +119,7 @@ type world struct {
 	began    time.Time
 	node     *fakeNode
 	server   *Server
-	listener *pipeListener
+	listener *testListener
 	client   *client.Client
 }
 
@@ -148,7 +129,7 @@ func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		log := logrus.New()
 		log.SetOutput(io.Discard)
-		w := &world{t: t, began: time.Now(), node: &fakeNode{}, listener: newPipeListener()}
+		w := &world{t: t, began: time.Now(), node: &fakeNode{}, listener: newTestListener()}
 		w.server = NewServer(ServerConfig{
 			Node: w.node, Locks: w.node, TTL: testTTL, Clock: w.clock, MaxLeases: maxLeases, Log: log,
 			History: func() []status.HistoryEntry { return []status.HistoryEntry{{Text: "b is up"}, {Text: "b is down"}} },

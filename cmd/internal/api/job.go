@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/apitoken"
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -19,21 +18,19 @@ import (
 // lease.
 
 func validateDue(r *status.DueRequest) error {
-	return errors.Join(validateJob(r.Secret, r.WindowMS, r.Asked), validateTime("now", r.Now))
+	return errors.Join(validateJob(r.WindowMS, r.Asked), validateTime("now", r.Now))
 }
 
 func validateDone(r *status.DoneRequest) error {
-	return errors.Join(validateJob(r.Secret, r.WindowMS, r.Asked), validateTime("began", r.Began), validateTime("ended", r.Ended))
+	return errors.Join(validateJob(r.WindowMS, r.Asked), validateTime("began", r.Began), validateTime("ended", r.Ended))
 }
 
-func validateForget(r *status.ForgetRequest) error { return validateWait("wait_ms", r.WaitMS) }
-
 // validateJob validates the fields that the calls due and done share.
-func validateJob(secret string, windowMS int64, asked time.Time) error {
+func validateJob(windowMS int64, asked time.Time) error {
 	if windowMS < 1 || windowMS > maxRetentionMS {
 		return badRequest("window_ms is %d: use 1 to %d milliseconds", windowMS, maxRetentionMS)
 	}
-	return errors.Join(validateSecret(secret), validateTime("asked", asked))
+	return validateTime("asked", asked)
 }
 
 func validateTime(field string, t time.Time) error {
@@ -46,12 +43,8 @@ func validateTime(field string, t time.Time) error {
 // due serves POST /v1/locks/{name}/due. It logs a skipped run, because "dmutex lock" prints
 // nothing under cron. The log line has no field for the lock, because the agent's history omits
 // informational lines that have one.
-func (s *Server) due(ctx context.Context, name string, request *status.DueRequest) (any, error) {
-	var check status.JobCheck
-	err := s.underLease(ctx, name, request.Secret, func(ctx context.Context, held proxy.Lease) (err error) {
-		check, err = held.CheckJob(ctx, milliseconds(request.WindowMS), request.Asked, request.Now)
-		return err
-	})
+func (s *Server) due(ctx context.Context, name string, held proxy.Lease, request *status.DueRequest) (any, error) {
+	check, err := held.CheckJob(ctx, milliseconds(request.WindowMS), request.Asked, request.Now)
 	if err != nil {
 		return nil, err
 	}
@@ -62,17 +55,14 @@ func (s *Server) due(ctx context.Context, name string, request *status.DueReques
 }
 
 // done serves POST /v1/locks/{name}/done.
-func (s *Server) done(ctx context.Context, name string, request *status.DoneRequest) (any, error) {
-	return struct{}{}, s.underLease(ctx, name, request.Secret, func(ctx context.Context, held proxy.Lease) error {
-		return held.RecordJob(ctx, milliseconds(request.WindowMS), status.Job{Asked: request.Asked, Began: request.Began, Ended: request.Ended})
-	})
+func (*Server) done(ctx context.Context, _ string, held proxy.Lease, request *status.DoneRequest) (any, error) {
+	run := status.Job{Asked: request.Asked, Began: request.Began, Ended: request.Ended}
+	return struct{}{}, held.RecordJob(ctx, milliseconds(request.WindowMS), run)
 }
 
 // forget serves POST /v1/locks/{name}/forget.
-func (s *Server) forget(ctx context.Context, name string, request *status.ForgetRequest) (any, error) {
-	err := s.underLock(ctx, request.WaitMS, func(ctx context.Context, opts ...dmutex.Option) error {
-		return s.cfg.Node.ForgetJob(ctx, name, opts...)
-	})
+func (s *Server) forget(ctx context.Context, name string, held proxy.Lease, _ *struct{}) (any, error) {
+	err := held.ForgetJob(ctx)
 	if err == nil {
 		s.cfg.Log.Infof("%s is due again, because a caller deleted the record of its last success", name)
 	}

@@ -165,7 +165,8 @@ func (s *site) lockAll(locks map[string]client.Options) <-chan client.Leases {
 
 func (s *site) force(name string) {
 	s.t.Helper()
-	if _, err := s.client.ForceUnlock(s.t.Context(), name, "", "ann"); err != nil {
+	lock, _ := s.client.InspectLock(s.t.Context(), name)
+	if _, err := s.client.ForceUnlock(s.t.Context(), name, lock.Holders[0].LeaseID, "ann"); err != nil {
 		s.t.Error(err)
 	}
 	sleep(testTTL / 10)

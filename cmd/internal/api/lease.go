@@ -17,9 +17,10 @@ import (
 // lock, holds it, and ends. It is independent of any connection, and needs no goroutine once it
 // holds the lock. expiry.go has the rule that decides how long it lasts.
 type lease struct {
-	server *Server
-	name   string // The name of the lock.
-	ticket string // The key in the lease table: a hash of the lock's name and the caller's secret.
+	server  *Server
+	name    string        // The name of the lock.
+	ticket  string        // The key in the lease table: a hash of the lock's name and the caller's secret.
+	storing chan struct{} // It holds an element while a storage call runs.
 
 	mu        sync.Mutex
 	terms     terms
@@ -70,6 +71,8 @@ type terms struct {
 	InitStart uint64 `json:"init_start,omitempty"`
 	// Token is the fencing token, or zero if it has not been fetched.
 	Token uint64 `json:"token,omitempty"`
+	// Sequence is the highest sequence number of a storage call so far.
+	Sequence uint64 `json:"sequence,omitempty"`
 }
 
 // startWaiting requests the lock in the background. The caller must hold l.mu.

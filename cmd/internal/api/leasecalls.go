@@ -93,7 +93,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 	}
 	l.extend(l.shortTTL())
 	response := l.report()
-	response.Secret = secret
+	response.Secret = secret + l.secretSuffix()
 	return response, nil
 }
 
@@ -127,7 +127,7 @@ func (s *Server) openAndLockLease(from caller, name, secret string, request *sta
 }
 
 func (s *Server) newLease(name, ticket string, t terms) *lease {
-	return &lease{server: s, name: name, ticket: ticket, terms: t, changed: make(chan struct{})}
+	return &lease{server: s, name: name, ticket: ticket, terms: t, storing: make(chan struct{}, 1), changed: make(chan struct{})}
 }
 
 // awaitToken waits for the fencing token if the acquire call asks for one. If a required token does
@@ -191,6 +191,9 @@ func (s *Server) watch(ctx context.Context, name string, request *status.WatchRe
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.scheduleCheck()
+	if err := l.checkSecret(request.Secret); err != nil {
+		return nil, err
+	}
 	if request.Token && l.terms.Shared {
 		return nil, errSharedToken()
 	}
@@ -229,8 +232,6 @@ func (l *lease) renew() error {
 	switch {
 	case l.ended != nil:
 		return l.ended
-	case !l.reported:
-		return errNotAcquired()
 	case l.server.drainIsOver():
 		return errClosing()
 	case l.server.isDraining():
@@ -241,14 +242,18 @@ func (l *lease) renew() error {
 	return nil
 }
 
-// release serves POST /v1/locks/{name}/release.
+// release serves POST /v1/locks/{name}/release. It also accepts the secret of a request, whose caller
+// may not know yet whether the lock has been acquired.
 func (s *Server) release(_ context.Context, name string, request *status.ReleaseRequest) (any, error) {
-	l, err := s.leases.find(ticketOf(name, request.Secret))
+	l, err := s.leases.withdraw(ticketOf(name, request.Secret))
 	if err != nil {
 		return nil, err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if err := l.checkSecret(request.Secret); err != nil && namesLease(request.Secret) {
+		return nil, err
+	}
 	if !l.unlock(client.ReasonReleased, request.GaveUp) {
 		return nil, cmp.Or(l.ended, errClosing())
 	}

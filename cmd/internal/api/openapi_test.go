@@ -103,7 +103,7 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		"/release": {&status.ReleaseRequest{}, &status.ReleaseResponse{}},
 		"/due":     {&status.DueRequest{}, &status.JobCheck{}},
 		"/done":    {&status.DoneRequest{}, &struct{}{}},
-		"/forget":  {&status.ForgetRequest{}, &struct{}{}},
+		"/forget":  {&struct{}{}, &struct{}{}},
 	} {
 		checkSchema(t, spec.call(suffix, "requestBody", "content", "application/json", "schema"), bodies[0])
 		for status := range spec.call(suffix, "responses") {

@@ -107,6 +107,7 @@ func NewServer(cfg ServerConfig) *Server {
 	s.SetTokens(cfg.Tokens...)
 	s.http = &http.Server{
 		Handler:           s.Handler(),
+		ConnContext:       withConn,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
@@ -123,7 +124,8 @@ func (s *Server) SetTokens(tokens ...string) { s.auth.setTokens(tokens) }
 
 // Handler returns the handler of all requests.
 func (s *Server) Handler() http.Handler {
-	return limitBody(checkOrigin(http.HandlerFunc(s.dispatch), func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }))
+	anyHost := func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }
+	return limitBody(allowHalfClose(checkOrigin(http.HandlerFunc(s.dispatch), anyHost)))
 }
 
 // limitBody sets a deadline for reading the body of every request. net/http reads whatever a

@@ -34,7 +34,7 @@ type site struct {
 	spec      specPart
 	processes *fakeProcesses
 	server    *Server
-	listener  atomic.Pointer[pipeListener]
+	listener  atomic.Pointer[testListener]
 	client    *client.Client
 }
 
@@ -76,7 +76,7 @@ func (s *site) serve() {
 	server, listener := NewServer(ServerConfig{
 		Node: node, Locks: node.Proxy(), TTL: testTTL, Drift: 0.1, Log: log, Tokens: s.tokens,
 		Clock: func() time.Duration { return s.clock() + time.Duration(s.stalled.Load()) }, BootID: testBoot, Processes: s.processes,
-	}), newPipeListener()
+	}), newTestListener()
 	s.server = server
 	s.listener.Store(listener)
 	go func() { _ = server.Serve(listener) }()

@@ -34,8 +34,6 @@ type Node interface {
 	Inspect(ctx context.Context, lock string) (status.Cluster, error)
 	InspectLock(ctx context.Context, name string) (status.Lock, error)
 	ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error)
-	Update(ctx context.Context, name string, f func(dmutex.Value) dmutex.Value, opts ...dmutex.Option) error
-	ForgetJob(ctx context.Context, name string, opts ...dmutex.Option) error
 	PeekValue(ctx context.Context, name string) (dmutex.Value, error)
 	Job(ctx context.Context, name string) (status.Job, error)
 	Jobs(ctx context.Context) ([]status.Job, error)

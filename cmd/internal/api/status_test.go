@@ -35,7 +35,7 @@ func TestForce(t *testing.T) {
 		}
 		for code, want := range map[client.Code]int{client.CodeNotHeld: 409, client.CodeHolderSilent: 504, client.CodeInvalidName: 400, client.CodeClosed: 503} {
 			w.node.forceErr = &client.Error{Code: code}
-			if status, body := w.raw(post("x/force", `{"who":"ann"}`)); status != want {
+			if status, body := w.raw(post("x/force", `{"who":"ann","lease_id":"1.2.3.4"}`)); status != want {
 				t.Errorf("%s: %d %s, want %d", code, status, body, want)
 			}
 		}

@@ -1,8 +1,6 @@
 package api
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"maps"
 	"slices"
@@ -41,13 +39,6 @@ func newLeaseTable(limits func() limits, log logrus.FieldLogger) *leaseTable {
 	}
 }
 
-// ticketOf returns the key of a lease, called its ticket. The ticket is a hash, because the node
-// writes it to a file and it must not reveal the caller's secret.
-func ticketOf(name, secret string) string {
-	sum := sha256.Sum256([]byte(name + "\x00" + secret))
-	return hex.EncodeToString(sum[:])
-}
-
 // find returns the active lease with this key (see ticketOf), or the reason why there is none.
 func (t *leaseTable) find(ticket string) (*lease, error) {
 	t.mu.Lock()
@@ -58,10 +49,18 @@ func (t *leaseTable) find(ticket string) (*lease, error) {
 	if err := t.ended[ticket]; err != nil {
 		return nil, err
 	}
-	return nil, &client.Error{
-		Code: client.CodeNotHeld, Reason: client.ReasonUnknown,
-		Message: "this agent has no such lease: it has ended, or the secret belongs to another lock or another agent",
+	return nil, errUnknownLease()
+}
+
+// withdraw is like find. If the ticket is unknown, its acquire call may still be on its way, so the
+// table refuses that call from now on.
+func (t *leaseTable) withdraw(ticket string) (*lease, error) {
+	t.mu.Lock()
+	if t.active[ticket] == nil && t.ended[ticket] == nil {
+		t.remember(ticket, errUnknownLease())
 	}
+	t.mu.Unlock()
+	return t.find(ticket)
 }
 
 // admit adds l to the table and returns it. If an active lease has the same lock name and secret,
@@ -135,11 +134,15 @@ func (t *leaseTable) retire(l *lease, remember bool) {
 	if t.closed && len(t.active) == 0 {
 		close(t.empty)
 	}
-	if !remember {
-		return
+	if remember {
+		t.remember(l.ticket, l.ended)
 	}
-	t.ended[l.ticket] = l.ended
-	t.endedOrder = append(t.endedOrder, l.ticket)
+}
+
+// remember stores the response to all further calls with a ticket. The caller must hold t.mu.
+func (t *leaseTable) remember(ticket string, response *client.Error) {
+	t.ended[ticket] = response
+	t.endedOrder = append(t.endedOrder, ticket)
 	if len(t.endedOrder) > maxEnded {
 		delete(t.ended, t.endedOrder[0])
 		t.endedOrder = t.endedOrder[1:]

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -121,23 +120,13 @@ func TestValuesNeedAQuorum(t *testing.T) {
 	})
 }
 
-// stuckNode is a node whose members never confirm a write.
-type stuckNode struct{ *fakeNode }
-
-func (stuckNode) Update(ctx context.Context, _ string, _ func(dmutex.Value) dmutex.Value, _ ...dmutex.Option) error {
-	<-ctx.Done()
-	return errors.Join(ctx.Err(), context.Cause(ctx))
-}
-
 // The code busy would promise that nothing has changed.
 func TestUnconfirmedWriteIsNotReportedAsBusy(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		synctest.Wait() // The server reads its configuration when it starts.
-		w.server.cfg.Node = stuckNode{w.node}
-		if _, err := w.client.SetValue(t.Context(), "x", swap("", "a"), time.Second); client.CodeOf(err) != client.CodeNoQuorum {
-			t.Errorf("got %v, want the code %s", err, client.CodeNoQuorum)
-		}
-	})
+	timedOut, cancel := withStorageTimeout(t.Context(), 0)
+	defer cancel()
+	if code := ErrorOf(errors.Join(timedOut.Err(), context.Cause(timedOut))).Code; code != client.CodeNoQuorum {
+		t.Errorf("got the code %s, want %s", code, client.CodeNoQuorum)
+	}
 }
 
 func TestBadValueRequestsChangeNothing(t *testing.T) {
@@ -147,23 +136,22 @@ func TestBadValueRequestsChangeNothing(t *testing.T) {
 	}
 	inWorld(t, 0, func(t *testing.T, w *world) { // The fake node panics if a request reaches its values.
 		for request, want := range map[string]string{
-			put("x/value", ""):                                 "data is missing",
-			put("x/value", `{"data":"not base64"}`):            "strings in base64",
-			put("x/value", `{"data":41}`):                      "data has the wrong type",
-			post("x/due", `{"window_ms":"1"}`):                 "the field window_ms has the wrong type: use an integer",
-			put("x/value", `41`):                               "wait_ms), not a JSON number",
-			post("x/value", `{"data":"YQ=="}`):                 "use PUT",
-			put("x/value", `{"data":`+string(tooLarge)+`}`):    "at most 1024",
-			put("x/value", `{"data":"YQ==","ttl_ms":-1}`):      "ttl_ms is -1",
-			put("x/value", `{"data":"YQ==","if":"YQ=="}`):      "if_data",
-			put("x/value", `{"data":"YQ==","if_data":null}`):   "if_data is null",
-			put("x", `{"data":""}`):                            "/value",
-			put("value", `{"data":""}`):                        "/value",
-			get(locksPath + "x/value?setled=true"):             "settled=true",
-			get(locksPath + "x/value?settled=true&wait_ms=-1"): "wait_ms is -1",
-			post("x/due", "{"+ownSecret+"}"):                   "window_ms",
+			put("x/value", ""):                               "data is missing",
+			put("x/value", `{"data":"not base64"}`):          "strings in base64",
+			put("x/value", `{"data":41}`):                    "data has the wrong type",
+			post("x/due", `{"window_ms":"1"}`):               "the field window_ms has the wrong type: use an integer",
+			put("x/value", `41`):                             "if_data), not a JSON number",
+			post("x/value", `{"data":"YQ=="}`):               "use PUT",
+			put("x/value", `{"data":`+string(tooLarge)+`}`):  "at most 1024",
+			put("x/value", `{"data":"YQ==","ttl_ms":-1}`):    "ttl_ms is -1",
+			put("x/value", `{"data":"YQ==","if":"YQ=="}`):    "if_data",
+			put("x/value", `{"data":"YQ==","if_data":null}`): "if_data is null",
+			put("x", `{"data":""}`):                          "/value",
+			put("value", `{"data":""}`):                      "/value",
+			get(locksPath + "x/value?settled=true"):          "Lease-Secret",
+			post("x/due", "{}"):                              "window_ms",
 
-			post("x/done", "{"+ownSecret+`,"window_ms":1000,"asked":"2026-03-04T03:00:00Z"}`): "began is missing",
+			post("x/done", `{"window_ms":1000,"asked":"2026-03-04T03:00:00Z"}`): "began is missing",
 		} {
 			if status, body := w.raw(request); status/100 != 4 || !strings.Contains(body, want) {
 				t.Errorf("%.120q: got %d %s, want a refusal with %q", request, status, body, want)

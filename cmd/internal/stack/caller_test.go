@@ -144,7 +144,7 @@ func (c *caller) lock(name string, opts client.Options) (h *holding, lease *clie
 func (c *caller) adopt(lease *client.Lease, opts client.Options) *holding {
 	h := c.leases.begin(&holding{
 		caller: c, agent: c.agentAt[lease.Agent()], name: lease.Name(), id: lease.ID(), slot: lease.Slot(),
-		shared: opts.Shared, limit: opts.Limit, remaining: lease.Remaining,
+		shared: opts.Shared, brief: opts.Brief, limit: opts.Limit, remaining: lease.Remaining,
 	})
 	process := c.process
 	context.AfterFunc(lease.Context(), func() {

@@ -18,12 +18,12 @@ import (
 
 // holding is a caller's belief that it holds a lock.
 type holding struct {
-	caller      *caller
-	agent       *agent
-	name, id    string
-	slot, limit int
-	shared      bool
-	remaining   func() time.Duration // It returns how much longer the caller counts on the lock.
+	caller        *caller
+	agent         *agent
+	name, id      string
+	slot, limit   int
+	shared, brief bool
+	remaining     func() time.Duration // It returns how much longer the caller counts on the lock.
 
 	releasing atomic.Bool // The caller has stopped its work.
 	forced    atomic.Bool // The node has ended the lease for an operator.
@@ -158,7 +158,11 @@ func (k *leaseChecker) checkLoss(h *holding, cause error) {
 	k.notef("%s has lost %s: %v", h.caller.name, h.name, cause)
 	e, _ := errors.AsType[*client.Error](cause)
 	forced := e.Reason == client.ReasonForced || h.forced.Load()
-	if !forced && !k.nemesis.endangers(h.caller.name, h.agent.name) {
+	survives := 1
+	if h.brief { // A new lease without WithLongHold may not survive any outage.
+		survives = 0
+	}
+	if !forced && k.nemesis.danger(h.caller.name, h.agent.name) <= survives {
 		k.foundf("liveness: a lease is lost without a hazard", "%s has lost %s: %v", h.caller.name, h.id, cause)
 	}
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// faults returns all kinds of faults. A fault that may cost a lease declares a hazard. Under all
-// other faults, no lease may be lost.
+// faults returns all kinds of faults. Each one declares the hazard that it is for leases.
 func faults() []fault {
 	const outage, repair = 2 * ttl, 20 * ttl
 	return []fault{
 		{name: "stall a caller", inject: stallCaller, longest: outage},
 		{name: "stall an agent", inject: stallAgent, longest: outage},
+		{name: "stall all callers", inject: stallAllCallers, longest: shortOutage, flaky: true},
 		{name: "packet loss", inject: losePackets, longest: 2 * outage, flaky: true},
 		{name: "reset", inject: resetConnections, longest: ttl, flaky: true},
 		{name: "firewall", inject: forgetConnections, longest: ttl / 2, flaky: true},
@@ -51,20 +51,33 @@ func remoteMachines() []string { return append(numbered("c", callerCount), "prox
 
 // stallCaller cuts a caller's machine from all agents. A caller on an agent's machine is not affected.
 func stallCaller(in *incident) func() {
-	return in.endanger(in.caller.name, in.cut(in.caller.name, append(in.nodesBesides(nil), "proxy")))
+	return in.outage(in.caller.name, in.cut(in.caller.name, append(in.nodesBesides(nil), "proxy")))
 }
 
 // stallAgent cuts an agent from all callers on other machines.
 func stallAgent(in *incident) func() {
-	return in.endanger(in.agent.name, in.cut(in.agent.name, remoteMachines()))
+	return in.outage(in.agent.name, in.cut(in.agent.name, remoteMachines()))
+}
+
+// stallAllCallers delays the requests of all callers on other machines.
+func stallAllCallers(in *incident) func() {
+	var undos []func()
+	for _, a := range in.agents {
+		undos = append(undos, in.cut(a.name, remoteMachines()))
+	}
+	return in.outage("", func() {
+		for _, undo := range undos {
+			undo()
+		}
+	})
 }
 
 func partition(in *incident) func() {
-	return in.endanger("", in.cut(in.agent.name, []string{in.other.name}))
+	return in.outage("", in.cut(in.agent.name, []string{in.other.name}))
 }
 
 func isolate(in *incident) func() {
-	return in.endanger("", in.cut(in.agent.name, in.nodesBesides(in.agent)))
+	return in.outage("", in.cut(in.agent.name, in.nodesBesides(in.agent)))
 }
 
 func losePackets(in *incident) func() {
@@ -76,7 +89,7 @@ func losePackets(in *incident) func() {
 		}
 	}
 	set(pick(in.dice, 0.03, 0.2))
-	return in.endanger("", func() { set(0) })
+	return in.endanger(hazard{}, func() { set(0) })
 }
 
 // resetConnections resets all connections of an agent's machine twice.
@@ -89,7 +102,7 @@ func resetConnections(in *incident) func() {
 		}
 	}
 	reset()
-	return reset
+	return in.endanger(hazard{mild: true}, reset)
 }
 
 // forgetConnections drops an agent's packets to the other nodes, and then resets the connections.
@@ -97,7 +110,7 @@ func resetConnections(in *incident) func() {
 func forgetConnections(in *incident) func() {
 	others := in.nodesBesides(in.agent)
 	heal := in.cut(in.agent.name, others)
-	return in.endanger("", func() {
+	return in.outage("", func() {
 		for _, other := range others {
 			in.net.Break(in.agent.name, other)
 			in.net.Break(other, in.agent.name)
@@ -107,7 +120,12 @@ func forgetConnections(in *incident) func() {
 }
 
 func diskFault(d dmutextest.Disk) func(*incident) func() {
-	return func(in *incident) func() { return in.breakDisk(d) }
+	return func(in *incident) func() {
+		if repair := in.breakDisk(d); repair != nil {
+			return in.endanger(hazard{mild: true}, repair)
+		}
+		return nil
+	}
 }
 
 func pause(in *incident) func() {
@@ -117,7 +135,7 @@ func pause(in *incident) func() {
 	}
 	in.announce(in.agent.name)
 	resume := in.agent.current.Load().Pause()
-	return in.endanger("", func() {
+	return in.outage("", func() {
 		resume()
 		release()
 	})
@@ -130,7 +148,7 @@ func (in *incident) stopAgent(stop func()) func() {
 		return nil
 	}
 	in.announce(in.agent.name)
-	undo := in.endanger("", release)
+	undo := in.endanger(hazard{}, release)
 	stop()
 	return undo
 }
@@ -146,8 +164,8 @@ func restart(in *incident) func() {
 		return nil
 	}
 	in.announce(in.agent.name)
-	undo := in.nemesis.watchRestart(in, release)
-	if p := in.agent.signal(syscall.SIGTERM); p.status != 0 && p.node.Load() != nil && !in.nemesis.endangers() {
+	undo := in.endanger(hazard{mild: true}, release)
+	if p := in.agent.signal(syscall.SIGTERM); p.status != 0 && p.node.Load() != nil && in.nemesis.danger() < 2 {
 		in.foundf("agent: a clean restart fails", "%s exits with %d", in.agent.name, p.status)
 	}
 	return undo
@@ -183,6 +201,7 @@ func removeMember(in *incident) func() {
 			time.Sleep(in.between(time.Millisecond, ttl/4))
 		}
 	}
+	undo := in.endanger(hazard{mild: true}, func() { reloadAll(in.members) })
 	reloadAll(slices.DeleteFunc(slices.Clone(in.members), func(name string) bool { return name == in.agent.name }))
-	return func() { reloadAll(in.members) }
+	return undo
 }

@@ -39,12 +39,11 @@ type nemesis struct {
 	active sync.WaitGroup // The incidents that have not been undone.
 	healed chan struct{}
 
-	mu        sync.Mutex
-	cuts      map[[2]string]int // The number of incidents that cut each direction.
-	disks     map[*agent]bool   // The disks that have a fault now.
-	hazards   []*hazard
-	restarted time.Time // The beginning of the latest clean restart.
-	changed   bool      // A member has lost its disk, or has been removed.
+	mu      sync.Mutex
+	cuts    map[[2]string]int // The number of incidents that cut each direction.
+	disks   map[*agent]bool   // The disks that have a fault now.
+	hazards []*hazard
+	changed bool // A member has lost its disk, or has been removed.
 }
 
 // injectFaults starts incidents until the end. It returns when the remaining ones are frozen.
@@ -148,9 +147,6 @@ func (in *incident) breakDisk(d dmutextest.Disk) (undo func()) {
 	if n.disks[in.agent] {
 		return nil
 	}
-	if time.Since(n.restarted) < ttl { // The restart may no longer be clean.
-		n.hazards = append(n.hazards, &hazard{end: time.Now().Add(in.lasts)})
-	}
 	in.announce(in.agent.name)
 	n.disks[in.agent] = true
 	in.agent.setDisk(d)
@@ -193,22 +189,27 @@ func (in *incident) mayLoseMember() bool {
 	return true
 }
 
-// hazard is a period in which the documentation admits that leases are lost.
+// hazard is a period in which a fault may cost leases. A holder survives one mild hazard.
 type hazard struct {
-	machine string    // The machine whose leases are at risk, or empty for all machines.
+	machine string // The machine whose leases are at risk, or empty for all machines.
+	mild    bool
 	end     time.Time // It is zero while the period lasts.
 }
 
-// aftermath is how long after a hazard a lease can still be lost through it.
-const aftermath = 2 * ttl
+const (
+	// shortOutage is the longest outage that is mild. A holder survives 1.5 s, including the backoff
+	// of TCP.
+	shortOutage = 1300 * time.Millisecond
+	// aftermath is how long after a hazard a lease can still be lost through it.
+	aftermath = 2 * ttl
+)
 
 // endanger starts a hazard, and returns a function that calls undo and then ends the hazard.
-func (in *incident) endanger(machine string, undo func()) func() {
+func (in *incident) endanger(h hazard, undo func()) func() {
 	n := &in.nemesis
-	h := &hazard{machine: machine}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.hazards = append(n.hazards, h)
+	n.hazards = append(n.hazards, &h)
 	return func() {
 		undo()
 		n.mu.Lock()
@@ -217,25 +218,25 @@ func (in *incident) endanger(machine string, undo func()) func() {
 	}
 }
 
-// endangers reports whether a hazard puts the leases of one of the machines at risk now.
-func (n *nemesis) endangers(machines ...string) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return slices.ContainsFunc(n.hazards, func(h *hazard) bool {
-		recent := h.end.IsZero() || time.Since(h.end) < aftermath
-		return recent && (h.machine == "" || slices.Contains(machines, h.machine))
-	})
+// outage starts the hazard of an interruption that lasts as long as the incident.
+func (in *incident) outage(machine string, undo func()) func() {
+	return in.endanger(hazard{machine: machine, mild: in.lasts < shortOutage}, undo)
 }
 
-// watchRestart declares a hazard if a clean restart coincides with another restart or with a broken
-// disk. It returns a function that calls undo.
-func (n *nemesis) watchRestart(in *incident, undo func()) func() {
+// danger rates the recent hazards for the given machines: 0 for none, 1 for a mild one, and more if
+// the documentation admits a loss.
+func (n *nemesis) danger(machines ...string) (level int) {
 	n.mu.Lock()
-	overlaps := time.Since(n.restarted) < ttl || len(n.disks) > 0
-	n.restarted = time.Now()
-	n.mu.Unlock()
-	if overlaps {
-		return in.endanger("", undo)
+	defer n.mu.Unlock()
+	for _, h := range n.hazards {
+		recent := h.end.IsZero() || time.Since(h.end) < aftermath
+		switch {
+		case !recent || h.machine != "" && !slices.Contains(machines, h.machine):
+		case h.mild:
+			level++
+		default:
+			level += 2
+		}
 	}
-	return undo
+	return level
 }

@@ -180,7 +180,7 @@ func runJob(c *caller) {
 	})
 }
 
-// forceUnlock ends a lease that it has chosen, or whichever holds the lock during the call.
+// forceUnlock ends an earlier lease, or one that an inspection shows.
 func forceUnlock(c *caller) {
 	name := c.hotName()
 	var id string
@@ -189,6 +189,13 @@ func forceUnlock(c *caller) {
 	}
 	defer c.leases.beginForce(name)()
 	_ = c.call(fmt.Sprintf("forces %s %q", name, id), func(ctx context.Context) error {
+		if id == "" {
+			lock, err := c.client.InspectLock(ctx, name)
+			if len(lock.Holders) == 0 {
+				return err
+			}
+			id = lock.Holders[0].LeaseID
+		}
 		_, err := c.client.ForceUnlock(ctx, name, id, c.name)
 		return err
 	})

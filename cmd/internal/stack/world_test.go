@@ -19,6 +19,7 @@ import (
 const (
 	ttl         = 3 * time.Second // The default lease TTL.
 	callerCount = 6
+	clientNode  = "edge" // The name of the node that is not a member.
 	apiToken    = "0123456789abcdef0123456789abcdef"
 
 	// workTime is how long callers work while faults come and go.
@@ -85,7 +86,7 @@ func newWorld(t *testing.T, tr *trace, dir string) *world {
 	w.members = numbered("n", pick(d, 3, 3, 5))
 	nodes := slices.Clone(w.members)
 	if w.enables("client node") {
-		nodes = append(nodes, "client")
+		nodes = append(nodes, clientNode)
 	}
 	callers := numbered("c", callerCount)
 	w.net = dmutextest.NewTCPNetwork(w.seed, slices.Concat(nodes, callers, []string{"proxy"})...)

@@ -1,0 +1,128 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/proxy"
+)
+
+// This file orders the storage calls, which read or write the value or the job record of a lock
+// under a lease. A request can arrive long after its caller has abandoned it, and a proxy can repeat
+// it. The lease keeps such a write from following the calls of the next holder, and a sequence
+// number keeps it from following the later calls of the same lease.
+
+// These headers are part of every storage call. A GET has no body, and a URL may end up in a log.
+const (
+	secretHeader   = "Lease-Secret"
+	sequenceHeader = "Lease-Sequence"
+)
+
+// access says whether a storage call may change anything.
+type access bool
+
+const (
+	reads  access = false
+	writes access = true
+)
+
+// storageFunc serves a storage call whose body is valid, and returns the body of the response.
+type storageFunc[B any] func(ctx context.Context, name string, held proxy.Lease, body *B) (any, error)
+
+// withStorage returns the handler of a storage call.
+func withStorage[B any](s *Server, mode access, validate func(*B) error, call storageFunc[B]) handler {
+	return func(w http.ResponseWriter, r *http.Request, name string) {
+		serveCall(w, r, name, new(B), validate, func(ctx context.Context, name string, body *B) (any, error) {
+			return s.inOrder(ctx, name, r.Header, mode, func(ctx context.Context, held proxy.Lease) (any, error) {
+				return call(ctx, name, held, body)
+			})
+		})
+	}
+}
+
+// validateNothing is the validation of a body without fields.
+func validateNothing(*struct{}) error { return nil }
+
+func parseStorageHeader(header http.Header) (secret string, sequence uint64, err error) {
+	secret = header.Get(secretHeader)
+	if secret == "" {
+		return "", 0, badRequest("this call needs a lease: acquire the lock, and send the secret of the response in the header %s", secretHeader)
+	}
+	sequence, err = strconv.ParseUint(header.Get(sequenceHeader), 10, 64)
+	if err != nil || sequence == 0 {
+		return "", 0, badRequest("this call needs the header %s: send 1 in the first call under a lease, and a higher number in each further one",
+			sequenceHeader)
+	}
+	return secret, sequence, nil
+}
+
+// inOrder calls work with the lease that the header names, unless the call is a write that another
+// call has overtaken. The calls of one lease run one at a time. inOrder does not renew the lease.
+func (s *Server) inOrder(
+	ctx context.Context, name string, header http.Header, mode access, work func(context.Context, proxy.Lease) (any, error),
+) (any, error) {
+	secret, sequence, err := parseStorageHeader(header)
+	if err != nil {
+		return nil, err
+	}
+	l, err := s.leases.find(ticketOf(name, secret))
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := withStorageTimeout(ctx, client.StorageTTLs*s.cfg.TTL)
+	defer cancel()
+	select {
+	case l.storing <- struct{}{}:
+		defer func() { <-l.storing }()
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	held, err := l.advance(secret, sequence, mode)
+	if err != nil {
+		return nil, err
+	}
+	result, err := work(ctx, held)
+	if err != nil {
+		return nil, l.explain(err)
+	}
+	return result, nil
+}
+
+// advance records the sequence number of a storage call, and returns the node's lease. A late read
+// does no harm, so only a write is refused.
+func (l *lease) advance(secret string, sequence uint64, mode access) (proxy.Lease, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.checkSecret(secret); err != nil {
+		return nil, err
+	}
+	if mode == writes && sequence <= l.terms.Sequence {
+		return nil, &client.Error{Code: client.CodeOutOfOrder, Message: fmt.Sprintf(
+			"this write was ignored, because its %s %d is not above the %d of an earlier request: read to see whether a copy of it took effect",
+			sequenceHeader, sequence, l.terms.Sequence)}
+	}
+	l.terms.Sequence = max(l.terms.Sequence, sequence)
+	l.saveIfStopping()
+	return l.held, nil
+}
+
+// explain returns the reason why the lease has ended, or err if it has not.
+func (l *lease) explain(err error) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sync()
+	if l.ended != nil {
+		return l.ended
+	}
+	return err
+}
+
+// withStorageTimeout limits a read or a write. A plain timeout would be reported as "busy", which
+// tells the caller that nothing has changed.
+func withStorageTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, timeout, errMembersTooSlow())
+}
