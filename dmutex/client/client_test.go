@@ -117,20 +117,24 @@ func TestLockBacksOffFromAnOverloadedAgentAndOutlastsItsRestart(t *testing.T) {
 	})
 }
 
-func TestResponseAboutAnotherLeaseRenewsNothing(t *testing.T) {
+// The agent has forgotten the lease, so no renewal checks the deadline any more.
+func TestLeaseEndsByAClockThatIsSlowerThanTheTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := scripted(func(n int32) string {
 			if n == 1 {
-				return responseText(200, `{"id":"a","valid_ms":2000,"ttl_ms":3000}`)
+				return responseText(200, `{"secret":"a","valid_ms":2000,"ttl_ms":3000}`)
 			}
-			return responseText(200, `{"id":"b","valid_ms":2000,"ttl_ms":3000}`)
+			return responseText(409, `{"code":"not_held","reason":"unknown"}`)
 		})
+		began := time.Now()
+		c.cfg.Clock = func() time.Duration { return time.Since(began) / 2 }
 		lease, err := c.Lock(t.Context(), "x", Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if time.Sleep(2 * time.Second); !errors.Is(context.Cause(lease.Context()), ErrLost) {
-			t.Errorf("the lease has %v left, want it lost", lease.Remaining())
+		ctx := lease.Context()
+		if time.Sleep(4*time.Second + time.Millisecond); !errors.Is(context.Cause(ctx), ErrLost) {
+			t.Error("the context of the lease has outlasted its deadline")
 		}
 	})
 }

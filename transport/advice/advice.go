@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io/fs"
 	"net"
+	"slices"
 	"strings"
 	"syscall"
 )
@@ -100,4 +101,13 @@ func forFile(err error) string {
 		return "give this user access to that path and to the directories above it"
 	}
 	return ""
+}
+
+// IsTemporary reports whether err is a failure or a shortage of the machine, which can end without
+// a change of the settings.
+func IsTemporary(err error) bool {
+	return slices.ContainsFunc([]syscall.Errno{
+		syscall.EIO, syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EROFS,
+		syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS,
+	}, func(errno syscall.Errno) bool { return is(err, errno) })
 }

@@ -39,7 +39,7 @@ func TestForce(t *testing.T) {
 				t.Errorf("%s: %d %s, want %d", code, status, body, want)
 			}
 		}
-		for body, want := range map[string]int{``: 400, `{"whom":1}`: 400, `{"who":"` + strings.Repeat("a", maxBodyBytes) + `"}`: 413} {
+		for body, want := range map[string]int{``: 400, `{"who":"ann"}`: 400, `{"whom":1}`: 400, `{"who":"` + strings.Repeat("a", maxBodyBytes) + `"}`: 413} {
 			if status, text := w.raw(post("x/force", body)); status != want {
 				t.Errorf("%.20q: %d %s, want %d", body, status, text, want)
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // The program's own exit statuses follow sysexits.h and the conventions of shells. "dmutex lock"
@@ -70,7 +71,7 @@ func exitOf(err error) *exitError {
 	if exit, ok := errors.AsType[*exitError](err); ok {
 		return exit
 	}
-	if _, ok := errors.AsType[*agent.ConfigError](err); ok {
+	if _, ok := errors.AsType[*agent.ConfigError](err); ok && !advice.IsTemporary(err) { // systemd gives up after exitUsage.
 		return &exitError{status: exitUsage, err: err}
 	}
 	if _, ok := errors.AsType[*net.DNSError](err); ok { // The name may resolve at the next attempt.

@@ -63,6 +63,7 @@ func (k *leaseChecker) lock() (unlock func()) {
 func (k *leaseChecker) begin(h *holding) *holding {
 	defer k.lock()()
 	k.notef("%s holds %s as %s for %v", h.caller.name, h.name, h.id, h.remaining())
+	k.noteAcquired(h.id)
 	if e, ok := k.ended[h.id]; ok {
 		k.checkEnd(h, e)
 	}
@@ -84,7 +85,7 @@ func (k *leaseChecker) observe(e dmutex.Event) {
 	defer k.lock()()
 	switch e.Kind { //nolint:exhaustive // The other events do not concern leases.
 	case dmutex.EventAcquired:
-		k.acquired[e.LeaseID] = time.Now()
+		k.noteAcquired(e.LeaseID)
 	case dmutex.EventReleased, dmutex.EventLost:
 		k.notef("the lease %s of %s is %s %s", e.LeaseID, e.Lock, e.Kind, e.Reason)
 		k.ended[e.LeaseID] = e
@@ -94,6 +95,13 @@ func (k *leaseChecker) observe(e dmutex.Event) {
 				k.checkEnd(h, e)
 			}
 		}
+	}
+}
+
+// noteAcquired records the first news of a lease. A local caller can be faster than the event.
+func (k *leaseChecker) noteAcquired(id string) {
+	if k.acquired[id].IsZero() {
+		k.acquired[id] = time.Now()
 	}
 }
 
