@@ -1,0 +1,75 @@
+//go:build linux
+
+package stack
+
+import (
+	"encoding/json"
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var slipSeeds = flag.String("slip-seeds", "", "the number of seeds within which the simulation must catch each slip")
+
+// slip is a deliberate bug outside the core.
+type slip struct{ name, file, right, wrong string }
+
+func slips() []slip {
+	const api, client = "cmd/internal/api/", "dmutex/client/"
+	return []slip{
+		{"the client counts from the response", client + "renew.go", "return sent + time.Duration", "return received + time.Duration"},
+		{"the agent ignores the node's deadline", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "deadline = l.terms.Expires"},
+		{"the agent ignores its own TTL", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "_ = deadline"},
+		{"the agent ignores drift", api + "lease.go", " * (1 - cfg.Drift) / (1 + cfg.Drift))", ")"},
+		{"an unwanted lock is kept", api + "lease.go", "_ = held.Unlock() // The caller has given up", "_ = held //"},
+		{"an abandoned acquire never expires", api + "leasecalls.go", "Clock() + l.server.cfg.TTL/4", "Clock() + time.Hour"},
+		{"an update takes an earlier result", "dmutex/value.go", "if q.outstanding { // The previous", "if false { //"},
+		{"a late write is accepted", api + "storage.go", "mode == writes && sequence <= l.terms.Sequence", "false"},
+		{"a repeated write is accepted", api + "storage.go", "sequence <= l.terms.Sequence", "sequence < l.terms.Sequence"},
+		{"a half-close cancels the call", api + "halfclose.go", "if !p.probe() {", "if close(p.probed); true {"},
+		{"a reserved connection leaks", api + "table.go", "if l.terms.Polls {\n\t\tt.conns--", "if l.terms.Polls && l.reported {\n\t\tt.conns--"},
+		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
+	}
+}
+
+// TestSlips tests the simulation. Without the flag -slip-seeds, it only checks that the slips apply.
+func TestSlips(t *testing.T) {
+	for _, s := range slips() {
+		t.Run(s.name, func(t *testing.T) {
+			overlay := s.writeOverlay(t)
+			if *slipSeeds == "" {
+				return
+			}
+			run := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlay, "-vet=off", "-v", "-run", "WholeStack", ".", "-seeds", *slipSeeds)
+			output, _ := run.CombinedOutput()
+			failed := regexp.MustCompile(`--- FAIL: TestWholeStack/`).FindAll(output, -1)
+			finding := regexp.MustCompile(`found \[.*?\]`).Find(output)
+			if finding == nil {
+				t.Errorf("no seed has caught the slip:\n%s", output[max(0, len(output)-2000):])
+			}
+			t.Logf("%d of %s seeds fail, and the first has %s", len(failed), *slipSeeds, finding)
+		})
+	}
+}
+
+// writeOverlay returns the file for the flag -overlay of a build with the slip.
+func (s slip) writeOverlay(t *testing.T) string {
+	t.Helper()
+	path, _ := filepath.Abs(filepath.Join("../../..", s.file))
+	text, err := os.ReadFile(path)
+	if n := strings.Count(string(text), s.right); n != 1 {
+		t.Fatalf("%s contains %q %d times instead of once (%v): update the slip", s.file, s.right, n, err)
+	}
+	dir := t.TempDir()
+	overlay, _ := json.Marshal(map[string]map[string]string{"Replace": {path: filepath.Join(dir, "slip.go")}})
+	for name, content := range map[string]string{"slip.go": strings.Replace(string(text), s.right, s.wrong, 1), "overlay.json": string(overlay)} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return filepath.Join(dir, "overlay.json")
+}
