@@ -11,6 +11,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/value"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // stateDir is a node's state directory. Its fields do not change after Start.
@@ -118,6 +119,11 @@ func (n *Node) openStateDir() (diskErr, err error) {
 	}
 	if n.state.store, err = statedir.Open(n.cfg.disk(), n.cfg.Name); err != nil {
 		return nil, err
+	}
+	if dir, ok := n.cfg.disk().(statedir.OS); ok {
+		if err := dir.CheckLocking(); err != nil {
+			n.events.warn("the state directory cannot be locked, so make sure that no second process uses it: " + advice.Add(err).Error())
+		}
 	}
 	n.state.writes = make(chan *node.PersistentState, 1)
 	n.state.checkpoints = statedir.ClockID() != ""

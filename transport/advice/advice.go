@@ -4,9 +4,11 @@
 package advice
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"net"
+	"os"
 	"strings"
 	"syscall"
 )
@@ -52,6 +54,9 @@ func For(err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		return forSocket(op)
 	}
+	if call, ok := errors.AsType[*os.SyscallError](err); ok {
+		return cmp.Or(forCall(call), forFile(err))
+	}
 	return forFile(err)
 }
 
@@ -66,7 +71,19 @@ func is(err error, errno syscall.Errno) bool {
 
 func forExec(err error) string {
 	if errors.Is(err, syscall.EAGAIN) {
-		return "raise the limit of processes (ulimit -u, or TasksMax for systemd)"
+		return "raise the limit of processes (ulimit -u, pids.max of the cgroup, or TasksMax for systemd)"
+	}
+	return ""
+}
+
+func forCall(err *os.SyscallError) string {
+	switch {
+	case err.Syscall == "clone" && errors.Is(err, syscall.EAGAIN):
+		return forExec(err)
+	case err.Syscall == "timer_create" && errors.Is(err, syscall.EAGAIN):
+		return "raise the limit of pending signals (ulimit -i, or LimitSIGPENDING for systemd)"
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.ENOSYS):
+		return "allow this system call in the sandbox (seccomp, or SystemCallFilter for systemd)"
 	}
 	return ""
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -30,6 +31,10 @@ func TestAdviceDependsOnTheError(t *testing.T) {
 		{socket("listen", syscall.EACCES), "above 1023"},
 		{socket("listen", syscall.EADDRNOTAVAIL), "belongs to this machine"},
 		{&fs.PathError{Op: "fork/exec", Err: syscall.EAGAIN}, "ulimit -u"},
+		{os.NewSyscallError("clone", syscall.EAGAIN), "ulimit -u"},
+		{os.NewSyscallError("timer_create", syscall.EAGAIN), "ulimit -i"},
+		{os.NewSyscallError("prctl", syscall.EPERM), "sandbox"},
+		{os.NewSyscallError("prctl", syscall.ENOSYS), "sandbox"},
 	} {
 		got := Add(fmt.Errorf("outer: %w", Add(test.err)))
 		if !errors.Is(got, test.err) || strings.Count(got.Error(), test.want) != 1 {

@@ -113,6 +113,9 @@ func (a *agent) isExposed() bool { return !a.listener.Addr().(*net.TCPAddr).IP.I
 
 // logWarnings logs what is unusual about the configuration.
 func (a *agent) logWarnings() {
+	for _, warning := range hostWarnings() {
+		a.log.Warn(warning)
+	}
 	if a.isExposed() && a.config.apiCert == nil {
 		a.log.WithField(logfield.API, a.listener.Addr().String()).
 			Warn("other machines can reach the API, and its token is not encrypted: set --api-cert-file and --api-key-file, or use a network that you trust")

@@ -58,6 +58,7 @@ func Check(ctx context.Context, opts Options) *Report {
 		Version: reportVersion, Settings: c.effective(c.node.ListenAddr(ctx)), Warnings: append([]string{}, slices.Compact(warnings)...), Hints: c.hints(),
 		Errors: console.Messages(errors.Join(err, c.attribute(hostErr))),
 	}
+	r.Warnings = append(r.Warnings, hostWarnings()...)
 	if running != nil && len(r.Errors) == 0 {
 		r.Warnings = append(r.Warnings, c.timingWarnings(running)...)
 	}

@@ -89,6 +89,9 @@ func newAgentCommand(streams Streams) *cobra.Command {
 			if check {
 				return runCheck(cmd.Context(), opts, asJSON, streams)
 			}
+			if err := agent.Reserve(); err != nil {
+				return err
+			}
 			return agent.Run(cmd.Context(), opts, streams.Err)
 		},
 	}

@@ -24,6 +24,7 @@ const (
 	exitBusy        = 75  // Another caller holds the lock.
 	exitDenied      = 77  // The role or the prefix of the API token does not permit the call.
 	exitOverdue     = 124 // The command exceeded --max-hold. timeout(1) uses the same status.
+	exitCannotRun   = 126 // The host lacks something that running the command needs. Shells use the same status.
 	exitSignal      = 128 // The number of the signal is added.
 )
 

@@ -94,7 +94,8 @@ If the lock is about to be lost, for example because this machine is partitioned
 descendants are terminated before anyone else can acquire the lock. They receive SIGTERM two
 grace periods before the lease's deadline, and SIGKILL one grace period before it. This does
 not depend on the agent, and a guard process does it if lock itself is stopped or killed.
-If the guard cannot act either, the kernel kills CMD's process group.
+If the guard cannot act either, the kernel kills CMD's process group. If this machine does
+not provide one of these protections, lock prints a warning before CMD starts.
 After "dmutex unlock --force" they receive SIGKILL immediately. If the lock is lost before CMD
 has started, lock acquires it again.
 
@@ -136,7 +137,7 @@ lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Othe
   75    another caller holds the lock (--try, --wait); see --busy-status
   77    the role or the prefix of the API token does not permit this lock
   124   CMD ran for longer than --max-hold, and was terminated
-  126   CMD cannot be executed
+  126   CMD cannot be executed, or a limit or a sandbox of this machine prevents its supervision
   127   CMD or its interpreter was not found`
 
 const lockExamples = `  dmutex lock nightly -- ./backup.sh

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/transport/async"
@@ -31,6 +32,7 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	command.Tick = leases.ttl() / 16
 	command.Register = func(g runner.Group) error { return leases.register(ctx, g) }
 	command.Monitor = func() ([]net.Conn, error) { return leases.monitor(ctx) }
+	command.Warn = func(err error) { console.PrintError(r.files.err, fmt.Errorf("warning: %w", err)) }
 	result, err := runner.Run(command)
 	lost := result.Lost || errors.Is(err, client.ErrLost)
 	switch {

@@ -34,6 +34,9 @@ type notStartedError struct{ error }
 
 // runLock acquires the lock, runs the command, and releases the lock.
 func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
+	if err := runner.ReserveForLocks(len(opts.names)); err != nil {
+		return &exitError{status: exitCannotRun, err: err}
+	}
 	r := &lockRun{opts: opts, files: files, asked: time.Now()}
 	if len(opts.command) > 0 {
 		path, status, err := runner.Find(opts.command[0])

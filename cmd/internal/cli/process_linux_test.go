@@ -102,8 +102,17 @@ func launchAs(t testing.TB, attr *syscall.SysProcAttr, api string, args ...strin
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &process{t: t, cmd: exec.Command(exe, args...), exit: make(chan int, 1)}
-	p.cmd.Env, p.cmd.SysProcAttr = programEnvironment(t, api), attr
+	cmd := exec.Command(exe, args...)
+	cmd.SysProcAttr = attr
+	return launchCommand(t, api, cmd)
+}
+
+// launchCommand starts a command that is the program, or that executes it.
+func launchCommand(t testing.TB, api string, cmd *exec.Cmd) *process {
+	t.Helper()
+	var err error
+	p := &process{t: t, cmd: cmd, exit: make(chan int, 1)}
+	p.cmd.Env = programEnvironment(t, api)
 	p.cmd.Stderr = &p.stderr
 	p.cmd.WaitDelay = 5 * time.Second // Processes left by a failed test may keep the pipes open.
 	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
@@ -128,7 +137,7 @@ func launchAs(t testing.TB, attr *syscall.SysProcAttr, api string, args ...strin
 		_ = p.cmd.Process.Kill()
 		_ = r.Close()
 		if t.Failed() {
-			t.Logf("dmutex %q wrote: %s", args, p.stderr.String())
+			t.Logf("dmutex %q wrote: %s", cmd.Args[1:], p.stderr.String())
 		}
 	})
 	return p

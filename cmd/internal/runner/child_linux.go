@@ -95,7 +95,7 @@ func (c *child) signal(sig unix.Signal) {
 		return
 	}
 	isStoppedMember := func(s procStat) bool { return s.pgrp == c.pid && s.state == 'T' }
-	if slices.ContainsFunc(descendants(c.pid, 0), isStoppedMember) {
+	if processes, complete := descendants(c.pid, 0); !complete || slices.ContainsFunc(processes, isStoppedMember) {
 		_ = unix.Kill(-c.pid, unix.SIGCONT)
 	}
 }

@@ -1,7 +1,8 @@
 package runner
 
 import (
-	"errors"
+	"cmp"
+	"os"
 	"time"
 	"unsafe"
 
@@ -28,28 +29,39 @@ type sigevent struct {
 	_      [64 - 4 - unsafe.Sizeof(uintptr(0))]byte // Zero selects SIGEV_SIGNAL.
 }
 
-// newDeadman returns a switch for a process group. The switch is not armed yet.
+// newDeadman returns a switch for a process group. The switch is not armed yet. If the kernel
+// refuses the timer or the pipe, newDeadman returns an error together with a switch that uses the
+// other of the two.
 func newDeadman(group int) (*deadman, error) {
-	d := new(deadman)
+	const invalid = -1
+	d := &deadman{timer: invalid, pipe: [2]int{invalid, invalid}}
+	return d, cmp.Or(d.createTimer(), d.createPipe(group))
+}
+
+func (d *deadman) createTimer() error {
 	event := sigevent{signal: int32(unix.SIGKILL)}
 	_, _, errno := unix.Syscall(unix.SYS_TIMER_CREATE, unix.CLOCK_BOOTTIME,
 		uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&d.timer)))
 	if errno != 0 {
-		return nil, errno
+		return os.NewSyscallError("timer_create", errno)
 	}
+	return d.setTimer(0)
+}
+
+func (d *deadman) createPipe(group int) error {
 	if err := unix.Pipe2(d.pipe[:], unix.O_CLOEXEC); err != nil {
-		return nil, err
+		return os.NewSyscallError("pipe2", err)
 	}
-	return d, errors.Join(d.control(unix.F_SETOWN, -group), d.control(unix.F_SETSIG, int(unix.SIGKILL)))
+	return cmp.Or(d.control(unix.F_SETOWN, -group), d.control(unix.F_SETSIG, int(unix.SIGKILL)), d.control(unix.F_SETFL, 0))
 }
 
 // set arms the switch so that it fires at the given reading of [Now], or when the guard dies. Zero
-// disarms the switch. A nil switch does nothing.
+// disarms the switch.
 func (d *deadman) set(at time.Duration) {
-	if d == nil || at == d.at {
+	if at == d.at {
 		return
 	}
-	// The calls below fail only for invalid arguments.
+	// The calls below fail only if they have failed in newDeadman.
 	switch {
 	case at == 0:
 		_ = d.control(unix.F_SETFL, 0)
@@ -57,13 +69,21 @@ func (d *deadman) set(at time.Duration) {
 		_ = d.control(unix.F_SETFL, unix.O_ASYNC)
 	}
 	d.at = at
+	_ = d.setTimer(at)
+}
+
+func (d *deadman) setTimer(at time.Duration) error {
 	when := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(at))}
-	_, _, _ = unix.Syscall6(unix.SYS_TIMER_SETTIME, uintptr(d.timer), unix.TIMER_ABSTIME, uintptr(unsafe.Pointer(&when)), 0, 0, 0)
+	_, _, errno := unix.Syscall6(unix.SYS_TIMER_SETTIME, uintptr(d.timer), unix.TIMER_ABSTIME, uintptr(unsafe.Pointer(&when)), 0, 0, 0)
+	if errno != 0 {
+		return os.NewSyscallError("timer_settime", errno)
+	}
+	return nil
 }
 
 // control calls fcntl for both ends of the pipe.
 func (d *deadman) control(command, argument int) error {
 	_, errRead := unix.FcntlInt(uintptr(d.pipe[0]), command, argument)
 	_, errWrite := unix.FcntlInt(uintptr(d.pipe[1]), command, argument)
-	return errors.Join(errRead, errWrite)
+	return os.NewSyscallError("fcntl", cmp.Or(errRead, errWrite))
 }

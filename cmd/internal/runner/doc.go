@@ -30,6 +30,13 @@
 // If neither process can act, descendants that have left the group with setsid or setpgid are out
 // of reach. deadman_linux.go explains the kernel's part.
 //
+// # What the host must provide
+//
+// The command shares the limits of processes with the supervisor and the guard, and the Go runtime
+// crashes if it cannot start a thread. Both therefore start all their threads before the command
+// (see [Reserve]). If the host lacks something that the supervision needs, the command does not
+// run. If only one of the protections above is missing, Run calls Config.Warn.
+//
 // # The gate
 //
 // The agent must know the group and the guard before the command can start any process. Otherwise

@@ -53,11 +53,9 @@ func startGate(pipe int, path string, argv, env []string) (pid int, err error) {
 	defer useInheritedFileLimit()()
 	child, errno := g.fork()
 	if errno != 0 {
-		return 0, errno
+		return 0, os.NewSyscallError("clone", errno)
 	}
-	// The call fails only if the child has been killed. The caller learns that when it waits.
-	_ = unix.Setpgid(int(child), int(child))
-	return int(child), nil
+	return int(child), os.NewSyscallError("setpgid", unix.Setpgid(int(child), int(child)))
 }
 
 // useInheritedFileLimit sets the limit of open files that this process inherited, and returns a
@@ -97,11 +95,7 @@ func (g *gate) clone() (pid uintptr, errno syscall.Errno) {
 	if errno != 0 {
 		return 0, errno
 	}
-	first := uintptr(unix.SIGCHLD) // The flags.
-	second := uintptr(0)           // The stack.
-	if runtime.GOARCH == "s390x" {
-		first, second = second, first
-	}
+	first, second := cloneArguments(uintptr(unix.SIGCHLD))
 	pid, _, errno = syscall.RawSyscall6(unix.SYS_CLONE, first, second, 0, 0, 0, 0)
 	isChild := pid == 0 && errno == 0
 	for i := uintptr(0); isChild && i < 8*signalSetSize; i++ {
@@ -111,6 +105,17 @@ func (g *gate) clone() (pid uintptr, errno syscall.Errno) {
 	}
 	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&g.mask)), 0, signalSetSize, 0, 0)
 	return pid, errno
+}
+
+// cloneArguments returns the first two arguments of clone, which are the flags and no new stack.
+//
+//go:nosplit
+//go:norace
+func cloneArguments(flags uintptr) (first, second uintptr) {
+	if runtime.GOARCH == "s390x" {
+		return 0, flags
+	}
+	return flags, 0
 }
 
 // waitAndExec runs in the forked process, and never returns. It exits if the guard has died or no

@@ -6,11 +6,13 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // guardFiles is the first argument of the guard process, the command's parent, encoded as JSON. The
@@ -38,7 +40,7 @@ type guard struct {
 	guardTerms
 
 	child     *child
-	deadman   *deadman       // It is nil if the kernel does not provide one.
+	deadman   *deadman
 	signals   chan os.Signal // The signals that the guard itself receives.
 	relay     relay
 	cleanUpAt time.Duration // When the command's leftover processes are terminated, or 0.
@@ -70,30 +72,30 @@ func runGuard(args []string, stderr io.Writer) int {
 		g.child, err = startChild(args[1], args[2:], env)
 	}
 	if err != nil {
-		var errno syscall.Errno
-		if !errors.As(err, &errno) {
-			errno = unix.EIO
-		}
-		_ = sendMessage(g.Events, message{kind: reportFailed, value: uint64(errno)})
+		_ = sendMessage(g.Events, message{kind: reportFailed, text: advice.Add(err).Error()})
 		return statusCannotExecute
 	}
-	// A sandbox may forbid the system calls. The guard and the supervisor still enforce the lease.
-	if d, err := newDeadman(g.child.pid); err == nil {
-		g.deadman = d
+	started := message{kind: reportStarted, value: uint64(g.child.pid), extra: g.child.start}
+	if g.deadman, err = newDeadman(g.child.pid); err != nil { // The guard and the supervisor still enforce the lease.
+		started.text = advice.Add(err).Error()
 	}
-	g.report(message{kind: reportStarted, value: uint64(g.child.pid), extra: g.child.start})
+	g.report(started)
 	g.flush()
 	g.catchSignals() // This takes a millisecond, during which the supervisor registers the command.
 	g.loop()
 	return 0
 }
 
-// setUp makes this process a subreaper, and then waits for its terms. It fails if the supervisor
-// exits without sending them.
+// setUp makes this process a subreaper, starts its threads, and then waits for its terms. It fails
+// if the supervisor exits without sending them.
 func (g *guard) setUp() error {
 	unix.CloseOnExec(g.Control)
 	unix.CloseOnExec(g.Events)
 	if err := errors.Join(unix.SetNonblock(g.Control, true), unix.SetNonblock(g.Events, true), becomeSubreaper()); err != nil {
+		return err
+	}
+	limitProcessors()
+	if err := Reserve(blockingCalls, 0); err != nil { // The supervisor has checked that it can open more files than the guard needs.
 		return err
 	}
 	// With a different name, the guard survives "killall dmutex" and can terminate the command.
@@ -198,7 +200,7 @@ func (g *guard) onOrder(r message, passed []int) {
 		g.child.signal(unix.SIGCONT)
 	case orderExit:
 		g.dismissed = true
-	case reportStarted, reportFailed, reportStopped, reportTerminating, reportExited:
+	case reportStarted, reportFailed, reportStopped, reportTerminating, reportExited, reportEmpty:
 	}
 }
 
@@ -292,7 +294,7 @@ func (g *guard) paused() bool { return g.suspended && !g.schedule.ending }
 
 // pollSuspended watches a job that is suspended, as by Ctrl-Z. A stopped command is not terminated
 // at the deadline, because the supervisor (the process that called Run) checks the lease before it
-// continues the command. If any of the command's processes runs anyway, all of them are killed.
+// continues the command. If any of the command's processes may be running, all are killed.
 //
 // The guard wakes the supervisor when Config.Limit is reached. It also wakes the supervisor when
 // the agent closes a connection. Either the agent is restarting and the supervisor must contact
@@ -306,11 +308,9 @@ func (g *guard) pollSuspended() {
 	if Now() < g.Deadline-g.schedule.grace {
 		return
 	}
-	for _, s := range descendants(g.child.pid, 0) {
-		if s.state != 'T' && s.state != 't' {
-			g.schedule.killNow(Now())
-			return // The next poll kills the command.
-		}
+	processes, complete := descendants(g.child.pid, 0)
+	if !complete || slices.ContainsFunc(processes, func(s procStat) bool { return s.state != 'T' && s.state != 't' }) {
+		g.schedule.killNow(Now()) // The next poll kills the command.
 	}
 }
 
@@ -346,6 +346,7 @@ func (g *guard) wait() time.Duration {
 func (g *guard) onChild(r message, open bool) {
 	if !open {
 		g.child.events = nil
+		g.report(message{kind: reportEmpty})
 		return
 	}
 	// The command of a suspended job can run and stop again, as a nested "dmutex lock" does when its

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -24,6 +25,8 @@ type guardHandle struct {
 	files  guardFiles
 	events chan message  // It is closed when the guard has exited.
 	gone   chan struct{} // It is closed when the guard has been reaped.
+	// Why the kernel will not kill the command in place of the guard, or empty if it will.
+	noDeadman string
 }
 
 // startGuard returns a guard whose child waits for orderOpen in order to execute the command.
@@ -41,6 +44,12 @@ func startGuard(cfg *Config) (*guardHandle, error) {
 // spawnGuard starts the guard, the helper process that becomes the command's parent. The guard does
 // nothing until start is called. The caller must call either start or discard.
 func spawnGuard(cfg *Config) (*guardHandle, error) {
+	if err := cmp.Or(checkCalls(), checkProc()); err != nil {
+		return nil, fmt.Errorf("cannot supervise the command: %w", err)
+	}
+	if err := checkTasks(runtimeThreads); err != nil { // The guard needs these threads before it can call Reserve.
+		return nil, fmt.Errorf("cannot start the guard process of the command: %w", err)
+	}
 	ours, theirs, err := channels()
 	if err != nil {
 		return nil, fmt.Errorf("cannot make a pipe for the command: %w", err)
@@ -117,9 +126,10 @@ func (g *guardHandle) awaitStart() error {
 		case reportStarted:
 			g.group.ID = int(r.value)
 			g.group.LeaderStart = r.extra
+			g.noDeadman = r.text
 			return nil
 		case reportFailed:
-			err = syscall.Errno(r.value)
+			err = errors.New(r.text)
 		default:
 			err = ErrGuardGone
 		}

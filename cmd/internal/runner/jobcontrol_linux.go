@@ -88,7 +88,7 @@ func (s *supervisor) continueStragglers() {
 		return
 	}
 	// The command's state is read last, because Ctrl-Z can stop the whole group during the scan.
-	processes := descendants(s.guard.group.ID, s.guard.group.Guard)
+	processes, _ := descendants(s.guard.group.ID, s.guard.group.Guard)
 	if stat, err := readStat(s.guard.group.ID); err != nil || stat.state == 'T' {
 		return // If the command itself has stopped, its parent reports that and onStopped handles it.
 	}

@@ -11,27 +11,27 @@ import (
 // becomeSubreaper makes this process the parent of its orphaned descendants, so that it can find
 // them after their own parents have died.
 func becomeSubreaper() error {
-	return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+	return os.NewSyscallError("prctl", unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 }
 
 // killAll sends SIGKILL to the group and to every descendant of this process except spared. It
-// returns the number of processes that were still running. Processes that are forked meanwhile are
-// killed by the next call.
-func killAll(group, spared int) int {
+// returns the results of descendants. Processes that are forked meanwhile are killed by the next
+// call.
+func killAll(group, spared int) (living []procStat, complete bool) {
 	_ = unix.Kill(-group, unix.SIGKILL)
-	living := descendants(group, spared)
+	living, complete = descendants(group, spared)
 	for _, s := range living {
 		_ = unix.Kill(s.pid, unix.SIGKILL)
 	}
-	return len(living)
+	return living, complete
 }
 
 // descendants returns the running members of the group and the running descendants of this process,
-// except spared. It includes the descendants of zombies.
-func descendants(group, spared int) []procStat {
+// except spared. It includes the descendants of zombies. If complete is false, /proc could not be
+// read, and further processes may be running.
+func descendants(group, spared int) (living []procStat, complete bool) {
 	parents := make(map[int]int)
-	var living []procStat
-	scanProcesses(func(s procStat) {
+	complete = scanProcesses(func(s procStat) {
 		parents[s.pid] = s.ppid
 		if s.running() {
 			living = append(living, s)
@@ -43,7 +43,7 @@ func descendants(group, spared int) []procStat {
 			return true
 		}
 		return s.pgrp != group && !isDescendant(s.pid, self, parents)
-	})
+	}), complete
 }
 
 // isDescendant reports whether pid descends from ancestor. The table is not an atomic snapshot and

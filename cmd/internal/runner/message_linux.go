@@ -30,30 +30,38 @@ const (
 // Run.
 const (
 	// The command's process exists, but waits for orderOpen. value is its process ID, and extra is
-	// its start time.
+	// its start time. If the kernel does not provide the dead man's switch, text says why.
 	reportStarted messageKind = iota + 101
-	reportFailed              // The command could not be started. value is the errno.
+	reportFailed              // The command could not be started. text says why.
 	reportStopped             // The signal in value has stopped the command.
 	// The guard is terminating the command. value is 1 if the reason is Config.Limit. extra is 1 if
 	// the command never began to execute.
 	reportTerminating
 	// The command has exited with the status in value. extra is 1 if a signal killed it.
 	reportExited
+	reportEmpty // All processes of the command have exited.
 )
 
-// message is an order to the guard process or a report from it. All messages have the same size,
-// which is small enough that the kernel writes each one atomically.
+// message is an order to the guard process or a report from it. Each message is small enough that
+// the kernel writes it atomically.
 type message struct {
 	kind         messageKind
 	value, extra uint64
+	text         string // It is truncated to maxText bytes.
 }
 
-const messageSize = 3 * 8
+// All messages have the same size.
+const (
+	maxText     = 232
+	messageSize = 3*8 + maxText
+)
 
 func (r message) bytes() []byte {
 	b := binary.LittleEndian.AppendUint64(make([]byte, 0, messageSize), uint64(r.kind))
 	b = binary.LittleEndian.AppendUint64(b, r.value)
-	return binary.LittleEndian.AppendUint64(b, r.extra)
+	b = binary.LittleEndian.AppendUint64(b, r.extra)
+	copy(b[len(b):messageSize], r.text)
+	return b[:messageSize]
 }
 
 func parseMessage(b []byte) message {
@@ -61,6 +69,7 @@ func parseMessage(b []byte) message {
 		kind:  messageKind(binary.LittleEndian.Uint64(b)),
 		value: binary.LittleEndian.Uint64(b[8:]),
 		extra: binary.LittleEndian.Uint64(b[16:]),
+		text:  unix.ByteSliceToString(b[24:]),
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -197,15 +198,15 @@ func parseStat(text []byte) (procStat, error) {
 }
 
 // scanProcesses calls f for each visible process, and skips those that exit during the scan. It
-// returns false if it may have missed a process for lack of resources.
+// returns false if it may have missed a process, for lack of resources or because /proc is gone.
 func scanProcesses(f func(procStat)) (complete bool) {
 	dir, err := os.Open("/proc")
 	if err != nil {
-		return !outOfResources(err)
+		return false
 	}
 	defer func() { _ = dir.Close() }()
 	names, err := dir.Readdirnames(-1)
-	complete = !outOfResources(err)
+	complete = err == nil && slices.Contains(names, strconv.Itoa(os.Getpid()))
 	for _, name := range names {
 		pid, err := strconv.Atoi(name)
 		if err != nil {

@@ -10,6 +10,9 @@ import (
 // Processes cannot observe processes on this system, so a lease lasts only while it is renewed.
 type Processes struct{}
 
+// Check returns nil, because no protection on this system depends on observing processes.
+func (Processes) Check() error { return nil }
+
 // StartTime returns 0, which means that the process is not visible.
 func (Processes) StartTime(int) uint64 { return 0 }
 

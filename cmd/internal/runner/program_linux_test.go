@@ -146,6 +146,7 @@ func programRun() int {
 	cfg := &Config{
 		Path: path, Args: os.Args[1:], Env: os.Environ(), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
 		Lease: lease, Grace: grace, Limit: limit, Tick: 50 * time.Millisecond, Signals: signals,
+		Warn: func(err error) { fmt.Fprintln(os.Stderr, err) },
 		Register: func(g Group) error {
 			_, _ = fmt.Fprintf(events, "group %d %d %d %d\n", g.ID, g.LeaderStart, g.Guard, g.GuardStart)
 			return <-lease.announce

@@ -122,7 +122,8 @@ func (g *guard) forwardSignals() {
 	}
 	if g.cleanUpAt != 0 && now >= g.cleanUpAt {
 		g.cleanUpAt = 0
-		for _, s := range descendants(g.child.pid, 0) {
+		processes, _ := descendants(g.child.pid, 0) // SIGKILL follows for any process that is missed.
+		for _, s := range processes {
 			if !g.relay.recentlyTerminated(s.pgrp == g.child.pid, now) {
 				_ = unix.Kill(s.pid, unix.SIGTERM)
 				_ = unix.Kill(s.pid, unix.SIGCONT)

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"runtime"
 	"syscall"
 	"time"
 )
@@ -75,6 +76,9 @@ type Config struct {
 	// Register reports the command's process group to the agent. The command starts only after
 	// Register has returned nil. It is called on its own goroutine.
 	Register func(Group) error
+	// Warn reports a protection that the host does not provide. It is called on its own goroutine.
+	// If the protection is missing from the start, the command starts after Warn has returned.
+	Warn func(error)
 	// Signals delivers the signals to forward to the command. The channel must come from [Signals].
 	Signals chan os.Signal
 
@@ -110,6 +114,24 @@ type Death struct {
 	// other processes in the caller's group, such as a script's shell, have not received it yet.
 	Job bool
 }
+
+// blockingCalls is the number of goroutines of the supervisor, and also of the guard, that can be
+// in a system call at the same time: the loop, the wait for children, and one for input or output.
+const blockingCalls = 3
+
+// ReserveForLocks calls [Reserve] for a process that holds n locks, and may call [Run]. It also
+// limits the number of processors that the process uses.
+func ReserveForLocks(n int) error {
+	const (
+		ownFiles     = 10 // The channels to the guard, the terminal, and a scan of /proc.
+		filesPerLock = 4  // The connections for renewals, for other calls and for Monitor, and a copy of the last.
+	)
+	limitProcessors()
+	return Reserve(blockingCalls+n, ownFiles+n*filesPerLock)
+}
+
+// limitProcessors keeps a large machine from causing a large number of threads.
+func limitProcessors() { runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), 2)) }
 
 // SurviveBrokenPipes makes a write to a closed standard stream fail instead of killing this
 // process. It catches SIGPIPE rather than ignoring it, because child processes would inherit an

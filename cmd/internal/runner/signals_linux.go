@@ -49,13 +49,16 @@ func setDefault(sig unix.Signal) (restore func()) {
 }
 
 // Die kills this process with the signal in d. It returns if d has no signal. It also returns in
-// the first process of a container, which the kernel protects from its own signals.
+// the first process of a container, which the kernel protects from its own signals, and in
+// a sandbox that does not let it prevent a core dump.
 func Die(d Death) {
 	if d.Signal == 0 {
 		return
 	}
 	// A core dump of this process would contain secrets. The useful one is the command's.
-	_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0)
+	if unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) != nil {
+		return
+	}
 	setDefault(d.Signal)
 	if d.Job {
 		_ = unix.Kill(0, d.Signal)

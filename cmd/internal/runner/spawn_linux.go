@@ -31,11 +31,11 @@ func spawn(args []string, streams [3]uintptr, fds []int) (int, error) {
 func channels() (ours, theirs guardFiles, err error) {
 	control, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return ours, theirs, err
+		return ours, theirs, os.NewSyscallError("socketpair", err)
 	}
 	terms := [2]int{-1, -1}
 	events := [2]int{-1, -1}
-	err = cmp.Or(unix.Pipe2(terms[:], unix.O_CLOEXEC), unix.Pipe2(events[:], unix.O_CLOEXEC))
+	err = os.NewSyscallError("pipe2", cmp.Or(unix.Pipe2(terms[:], unix.O_CLOEXEC), unix.Pipe2(events[:], unix.O_CLOEXEC)))
 	ours = guardFiles{terms[1], control[1], events[0]}
 	theirs = guardFiles{terms[0], control[0], events[1]}
 	// The guard process may be stopped, and must not block this process then.

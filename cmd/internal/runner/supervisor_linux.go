@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -28,6 +29,8 @@ type supervisor struct {
 	lentUntil time.Duration
 	hungUp    bool // The command was sent SIGHUP because it cannot have the terminal.
 	exited    bool // The command itself has exited.
+	empty     bool // The guard process has reported that all processes of the command have exited.
+	blind     bool // A scan of /proc has failed, and that was reported.
 	// The command's leftover processes are being terminated, while the lease is healthy.
 	cleaningUp bool
 	overdue    bool // The command was terminated because of Config.Limit.
@@ -46,7 +49,7 @@ type supervisor struct {
 func Run(cfg *Config) (Result, error) {
 	err := becomeSubreaper()
 	if err != nil {
-		return Result{}, fmt.Errorf("cannot become the subreaper of the command's descendants: %w", err)
+		return Result{Status: statusCannotExecute}, fmt.Errorf("cannot become the subreaper of the command's descendants: %w", err)
 	}
 	s := &supervisor{
 		cfg:      cfg,
@@ -57,7 +60,7 @@ func Run(cfg *Config) (Result, error) {
 	}
 	s.guard, err = startGuard(cfg)
 	if err != nil {
-		return Result{}, err
+		return Result{Status: statusCannotExecute}, err
 	}
 	catchJobControl(cfg.Signals)
 	s.terminal = controllingTerminal(cfg.Stdin)
@@ -76,11 +79,24 @@ func Run(cfg *Config) (Result, error) {
 	return s.result, s.failure
 }
 
-// register reports the command's process group to the agent in the background.
+// register reports the command's process group to the agent in the background. The command waits
+// for the answer, so it starts after the warnings.
 func (s *supervisor) register() {
 	answer := make(chan error, 1)
 	s.registered = answer
-	go func() { answer <- s.cfg.Register(s.guard.group) }()
+	go func() {
+		s.warnOfMissingProtections()
+		answer <- s.cfg.Register(s.guard.group)
+	}()
+}
+
+func (s *supervisor) warnOfMissingProtections() {
+	if s.guard.noDeadman != "" {
+		s.cfg.Warn(fmt.Errorf("the command can outlive its lock if dmutex lock and its guard process are both stopped or killed: %s", s.guard.noDeadman))
+	}
+	if err := (Processes{}).Check(); err != nil {
+		s.cfg.Warn(fmt.Errorf("some processes of the command can outlive its lock, because %w", err))
+	}
 }
 
 // loop handles signals, changes of the lease and messages from the guard process until the command
@@ -128,21 +144,31 @@ func (s *supervisor) poll() bool {
 	case actTerminate:
 		s.guard.terminate(deadline)
 	case actKill:
-		s.killAll()
+		killAll(s.guard.group.ID, s.guard.group.Guard)
 	case actNothing:
 	}
-	if !s.schedule.ending || !s.exited {
-		return false
-	}
-	if s.schedule.killed {
-		return s.killAll() == 0
-	}
-	return len(descendants(s.guard.group.ID, s.guard.group.Guard)) == 0
+	return s.schedule.ending && s.exited && s.allExited()
 }
 
-// killAll kills all descendants except the guard process. The guard must exit last, because the
-// agent keeps the lease while it runs.
-func (s *supervisor) killAll() int { return killAll(s.guard.group.ID, s.guard.group.Guard) }
+// allExited reports whether all processes of the command have certainly exited, and kills those
+// that remain if that is due. It spares the guard process, which must exit last because the agent
+// keeps the lease while it runs.
+func (s *supervisor) allExited() bool {
+	scan := descendants
+	if s.schedule.killed {
+		scan = killAll
+	}
+	living, complete := scan(s.guard.group.ID, s.guard.group.Guard)
+	if complete || s.empty {
+		return len(living) == 0
+	}
+	if !s.blind {
+		s.blind = true
+		go s.cfg.Warn(errors.New("cannot read /proc, so processes that have left the command's group may outlive its lock: " +
+			"check that /proc is mounted, and the limits of open files and memory"))
+	}
+	return false
+}
 
 // sendDeadline sends the lease's deadline to the guard process if the deadline has moved. A failed
 // send is repeated by the next call.
@@ -204,6 +230,8 @@ func (s *supervisor) onReport(event message, open bool) {
 			s.result.Death = s.deathBy(unix.Signal(s.result.Status - statusSignal))
 			s.cleanUp()
 		}
+	case reportEmpty:
+		s.empty = true
 	case reportStarted, reportFailed, orderDeadline, orderOpen, orderTerminate, orderForward, orderCleanUp, orderSuspend, orderResume, orderExit:
 	}
 }

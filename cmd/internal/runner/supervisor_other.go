@@ -13,6 +13,9 @@ import (
 // Helper returns false, because Run starts no helper processes on this system.
 func Helper([]string, io.Writer) (status int, is bool) { return 0, false }
 
+// Reserve does nothing on this system.
+func Reserve(_, _ int) error { return nil }
+
 // Run runs a command under a lease and blocks until the command has exited. If the lease is lost,
 // only the command itself is terminated, not its descendants.
 func Run(cfg *Config) (Result, error) {

@@ -22,8 +22,8 @@ func (d OS) Lock() (unlock func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	// Other errors mean that the file system has no locks. The node's port then still excludes a
-	// second process with the same settings.
+	// Other errors mean that the file system has no locks, which CheckLocking reports. The node's
+	// port then still excludes a second process with the same settings.
 	if errors.Is(unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
 		_ = dir.Close()
 		return nil, &fs.PathError{Op: "lock", Path: string(d), Err: errLocked}
@@ -33,6 +33,16 @@ func (d OS) Lock() (unlock func(), err error) {
 		_ = unix.Flock(int(dir.Fd()), unix.LOCK_UN)
 		_ = dir.Close()
 	}, nil
+}
+
+// CheckLocking returns an error if the directory exists, but Lock cannot exclude other processes.
+func (d OS) CheckLocking() error {
+	dir, err := os.Open(string(d))
+	if err != nil {
+		return nil //nolint:nilerr // Lock creates the directory, or reports the error
+	}
+	defer func() { _ = dir.Close() }()
+	return os.NewSyscallError("flock", unix.Flock(int(dir.Fd()), unix.LOCK_UN))
 }
 
 // Check implements [Disk]. It does not notice an exhausted quota.

@@ -8,6 +8,9 @@ import "os"
 // port excludes a second process with the same settings.
 func (d OS) Lock() (unlock func(), err error) { return func() {}, d.create() }
 
+// CheckLocking returns nil, because Lock promises nothing on this system.
+func (OS) CheckLocking() error { return nil }
+
 // Check implements [Disk]. It only checks that the directory exists.
 func (d OS) Check() error {
 	_, err := os.Stat(string(d))
