@@ -73,3 +73,13 @@ func TestCloudflareRemovesAndRestoresAddresses(t *testing.T) {
 	wantError(t, err, "403")
 	wantError(t, r.write(t.Context(), state{}, change{action: add, addr: server(1)}, 1), "403")
 }
+
+func TestCloudflareWildcardIsNotTheRecord(t *testing.T) {
+	api := &fakeCloudflare{[]entry{{"wild", "A", "*.example.com", server(1).String(), 77}}}
+	for name, want := range map[string]string{"www.example.com": "does not exist", "*.example.com": ""} {
+		s := testService(name, server(1))
+		s.record = api.record(t, s, "good")
+		_, err := s.read(t.Context())
+		wantError(t, err, want)
+	}
+}

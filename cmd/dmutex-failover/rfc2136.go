@@ -37,9 +37,8 @@ func newRFC2136Record(s *service, server, key string) (record, error) {
 }
 
 func (r *rfc2136Record) read(ctx context.Context) (current state, err error) {
-	question := new(dns.Msg).SetQuestion(r.fence(0).Header().Name, dns.TypeTXT)
-	fence := async(func() ([]dns.RR, error) { return r.exchange(ctx, question) })
-	answer, err := r.exchange(ctx, new(dns.Msg).SetQuestion(dns.Fqdn(r.Name), dns.StringToType[r.recordType()]))
+	fence := async(func() (uint64, error) { return r.readToken(ctx) })
+	answer, err := r.lookup(ctx, dns.Fqdn(r.Name), dns.StringToType[r.recordType()])
 	for _, rr := range answer {
 		addr, err := netip.ParseAddr(dns.Field(rr, 1))
 		if err != nil {
@@ -48,12 +47,36 @@ func (r *rfc2136Record) read(ctx context.Context) (current state, err error) {
 		current.addrs = append(current.addrs, addr)
 		current.ttl = time.Duration(rr.Header().Ttl) * time.Second
 	}
-	answer, fenceErr := fence()
-	for _, rr := range answer {
-		// Ignore the error: before the first write, a wildcard record may supply unrelated data.
-		current.token, _ = strconv.ParseUint(dns.Field(rr, 1), 10, 64)
-	}
+	token, fenceErr := fence()
+	current.token = token
 	return current, cmp.Or(err, fenceErr)
+}
+
+// readToken returns the fencing token of the last write, or zero before the first write.
+func (r *rfc2136Record) readToken(ctx context.Context) (uint64, error) {
+	name := r.fence(0).Header().Name
+	answer, err := r.lookup(ctx, name, dns.TypeTXT)
+	if len(answer) == 0 {
+		return 0, err
+	}
+	token, _ := strconv.ParseUint(dns.Field(answer[0], 1), 10, 64) // An error gives a token that is rejected below.
+	if token == 0 || len(answer) > 1 || !dns.IsDuplicate(answer[0], r.fence(token)) {
+		return 0, fmt.Errorf("%s is not a fencing token: delete that record", name)
+	}
+	return token, nil
+}
+
+// lookup returns the records that the zone has under a name. It omits those that the server would
+// make up from a wildcard, because an update does not see them.
+//
+// A wildcard that covers the name also covers all names below it. If the name exists, no wildcard
+// covers a name below its child "*" (RFC 4592, section 3.3.1).
+func (r *rfc2136Record) lookup(ctx context.Context, name string, recordType uint16) ([]dns.RR, error) {
+	below, err := r.exchange(ctx, new(dns.Msg).SetQuestion("_.*."+name, recordType))
+	if err != nil || len(below) > 0 {
+		return nil, err
+	}
+	return r.exchange(ctx, new(dns.Msg).SetQuestion(name, recordType))
 }
 
 // write sends one update. The server applies it only if the addresses and the token are unchanged
@@ -86,7 +109,7 @@ func (r *rfc2136Record) write(ctx context.Context, previous state, c change, tok
 // fence returns the TXT record that stores a fencing token.
 func (r *rfc2136Record) fence(token uint64) dns.RR {
 	name := dns.CanonicalName("_dmutex-" + r.recordType() + "." + r.Name)
-	return &dns.TXT{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeTXT}, Txt: []string{strconv.FormatUint(token, 10)}}
+	return &dns.TXT{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeTXT, Class: dns.ClassINET}, Txt: []string{strconv.FormatUint(token, 10)}}
 }
 
 func (r *rfc2136Record) address(addr netip.Addr, ttl time.Duration) dns.RR {

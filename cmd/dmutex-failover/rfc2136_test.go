@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,6 +28,20 @@ alias CNAME www
 other A 192.0.2.1
 * CNAME www ; Both wildcards match TXT records that do not exist yet.
 *.www TXT "v=spf1 -all"
+*.wild A 192.0.2.1
+real.wild A 192.0.2.1
+*.real.wild A 192.0.2.1
+*.real.wild TXT "7"
+child.empty.wild A 192.0.2.1
+six.wild AAAA 2001:db8::1
+*.text TXT "hello"
+spoiled A 192.0.2.1
+_dmutex-a.spoiled TXT "hello"
+padded A 192.0.2.1
+_dmutex-a.padded TXT "07"
+twice A 192.0.2.1
+_dmutex-a.twice TXT "1"
+_dmutex-a.twice TXT "2"
 `
 	knotConfig = `
 server:
@@ -44,7 +59,7 @@ acl:
     action: update
     update-owner: name
     update-owner-match: equal
-    update-owner-name: [www, _dmutex-a.www, _dmutex-aaaa.www, example.com., _dmutex-a, _dmutex-aaaa]
+    update-owner-name: [www, _dmutex-a.www, _dmutex-aaaa.www, example.com., _dmutex-a, _dmutex-aaaa, real.wild, _dmutex-a.real.wild, "*.wild", "_dmutex-a.*.wild"]
 zone:
   - domain: example.com
     storage: %[1]s
@@ -112,13 +127,45 @@ func TestRFC2136ExplainsRejectedKeysAndNames(t *testing.T) {
 		{"www.example.com", "hmac-sha256:unknown:" + secret, "check the key", "check the key"},
 		{"other.example.com", validKey, "", "its permissions"},
 		{"alias.example.com", validKey, "CNAME", "its permissions"},
-		{"typo.other.example.com", validKey, "has no address", "its permissions"},
+		{"typo.other.example.com", validKey, "does not exist", "its permissions"},
 	} {
 		s := testService(tt.name, server(1))
 		s.record = newTestRecord(t, s, at, tt.key)
 		current, err := s.read(t.Context())
 		wantError(t, err, tt.read)
 		wantError(t, s.record.write(t.Context(), current, change{action: add, addr: server(3)}, 1), tt.write)
+	}
+}
+
+// A query can return records that an update does not find. The read must then fail and name the
+// cause, because each write would fail as if the record had changed.
+func TestRFC2136WritesWhatItCanRead(t *testing.T) {
+	at := startKnot(t)
+	const missing, noToken = "does not exist", "is not a fencing token"
+	for name, want := range map[string]string{
+		"a.wild":     missing, // A wildcard covers the name.
+		"a.b.wild":   missing,
+		"a.text":     missing, // The wildcard has another type.
+		"a":          missing, // The wildcard is an alias.
+		"empty.wild": missing, // Only a name below it has a record.
+		"six.wild":   missing,
+		"a.other":    missing,
+		"real.wild":  "", // Wildcards are above and below it. One makes up a token.
+		"*.wild":     "",
+		"spoiled":    noToken,
+		"padded":     noToken,
+		"twice":      noToken,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := testService(name+".example.com", server(1))
+			s.record = newTestRecord(t, s, at, validKey)
+			current, err := s.read(t.Context())
+			wantError(t, err, want)
+			if want == "" {
+				must(t, s.record.write(t.Context(), current, change{action: add, addr: server(3)}, 9))
+				wantState(t, s.record, zoneTTL, 9, netip.MustParseAddr("192.0.2.1"), server(3))
+			}
+		})
 	}
 }
 
