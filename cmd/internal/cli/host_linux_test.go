@@ -141,7 +141,7 @@ func TestRestrictedHostCausesAWarningOrAnError(t *testing.T) {
 		{denying("socketpair"), fails, works, "socketpair"},
 		{denying("pipe2"), fails, works, "pipe2"},
 		{denying("prctl"), fails, works, "prctl"},
-		{denying("kill"), fails, works, "kill"},
+		{denying("kill"), fails, fails, "kill"},
 		{denying("setpgid"), fails, works, "setpgid"},
 		{denying("wait4"), fails, works, "wait4"},
 		{denying("ppoll"), fails, works, "ppoll"},

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"runtime"
@@ -18,16 +19,18 @@ const runtimeThreads = 6
 
 // Reserve must be called before this process does any work. The Go runtime crashes if the kernel
 // refuses it a thread or memory. Reserve returns an error instead, and also if the process lacks
-// descriptors or cannot read the clock of [Now].
+// descriptors, cannot read the clock of [Now], or cannot send signals.
 //
 // blocking is the number of goroutines that can be in a system call at the same time. Their threads
 // start now, because a command may later use up a limit that it shares with this process. files is
 // the number of descriptors that the process must be able to open.
 func Reserve(blocking, files int) error {
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, new(unix.Timespec)); err != nil {
-		return fmt.Errorf("cannot read the clock: %w", os.NewSyscallError("clock_gettime", err))
-	}
-	if err := checkFiles(files); err != nil {
+	err := cmp.Or(
+		os.NewSyscallError("clock_gettime", unix.ClockGettime(unix.CLOCK_BOOTTIME, new(unix.Timespec))),
+		os.NewSyscallError("kill", unix.Kill(os.Getpid(), 0)),
+		checkFiles(files),
+	)
+	if err != nil {
 		return err
 	}
 	total := runtimeThreads + runtime.GOMAXPROCS(0) + blocking

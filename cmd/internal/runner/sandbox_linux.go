@@ -16,7 +16,6 @@ func checkCalls() error {
 	const invalid = -1
 	_, _, _, _, recvErr := unix.Recvmsg(invalid, nil, nil, 0)
 	return cmp.Or(
-		denied("kill", unix.Kill(os.Getpid(), 0)),
 		denied("ppoll", errorOf(unix.Poll(nil, 0))),
 		denied("prctl", unix.Prctl(unix.PR_SET_PDEATHSIG, ^uintptr(0), 0, 0, 0)),
 		denied("recvmsg", recvErr),
