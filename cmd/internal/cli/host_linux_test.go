@@ -42,7 +42,7 @@ const (
 	unrestricted restriction = `exec "$@"`
 	foreignProc  restriction = `exec unshare --pid --kill-child "$@"`
 	// asStranger runs the program as a user without other processes. That user may be unable to reach
-	// the test binary by its path, and needs a temporary directory.
+	// the test binary by its path, and needs a temporary directory. Use it only with afterMount.
 	asStranger restriction = `exec 9<"$1"; shift; mount -t tmpfs tmpfs /tmp; export TMPDIR=/tmp; ` +
 		`exec setpriv --reuid=$((3000000+$$)) --regid=65534 --clear-groups /proc/self/fd/9 "$@"`
 )
@@ -67,6 +67,8 @@ func needsHost(t *testing.T) {
 }
 
 // newCgroup returns the directory of a new cgroup with a controller.
+//
+//nolint:usetesting // a cgroup cannot be in the temporary directory
 func newCgroup(t testing.TB, controller string) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/sys/fs/cgroup/"+controller, "dmutex-test")
