@@ -107,13 +107,13 @@ func checkTasks(n int) error {
 			return os.NewSyscallError("clone", errno)
 		}
 		if errno == 0 { // Other errors concern only this unusual kind of process.
-			defer func() { _, _ = unix.Wait4(int(pid), nil, unix.WCLONE, nil) }()
+			defer func() { _, _ = unix.Wait4(int(pid), nil, unix.WALL, nil) }()
 		}
 	}
 	return nil
 }
 
-// newZombie creates a process that exits at once, and that only a wait with WCLONE reaps.
+// newZombie creates a process that exits at once, and that only a wait with WALL reaps.
 //
 // Copying the memory would be slow, so the child runs on the stack of the suspended parent, as
 // after vfork. Both of the child's system calls are made from the same place. The child therefore
