@@ -1,4 +1,4 @@
-//go:build slow
+//go:build slow && !race
 
 package cli
 
@@ -18,12 +18,17 @@ import (
 )
 
 // These tests take away what "dmutex lock" and the agent need from the kernel. docs/LIMITS.md has
-// the list.
+// the list. The race detector needs memory and /proc itself.
 
 // A restriction is a line of shell code that executes its arguments, "$@", on a restricted host.
 type restriction string
 
 func limited(option string) restriction { return restriction("exec prlimit --" + option + ` "$@"`) }
+
+// limitedMemory also fixes the memory that the C library takes for each thread.
+func limitedMemory(resource string, mebibytes int) restriction {
+	return "export MALLOC_ARENA_MAX=1; ulimit -s 8192; " + limited(fmt.Sprint(resource, "=", mebibytes<<20))
+}
 
 func denying(call string) restriction {
 	return restriction(fmt.Sprintf(`exec strace -Df -o /dev/null -e trace=%[1]s -e inject=%[1]s:error=EPERM "$@"`, call))
@@ -209,8 +214,8 @@ func TestNoLimitCausesACrash(t *testing.T) {
 			return inCgroup(dir)
 		}},
 		{"ulimit -n", 9, 1, func(_ *testing.T, limit int) restriction { return limited(fmt.Sprint("nofile=", limit)) }},
-		{"ulimit -d", 144, 8, func(_ *testing.T, limit int) restriction { return limited(fmt.Sprint("data=", limit<<20)) }},
-		{"ulimit -v", 1664, 64, func(_ *testing.T, limit int) restriction { return limited(fmt.Sprint("as=", limit<<20)) }},
+		{"ulimit -d", 144, 8, func(_ *testing.T, limit int) restriction { return limitedMemory("data", limit) }},
+		{"ulimit -v", 1392, 16, func(_ *testing.T, limit int) restriction { return limitedMemory("as", limit) }},
 	} {
 		for _, args := range [][]string{{"lock", "a", "--", "true"}, {"agent", "--dev", "--api", "127.0.0.1:0"}} {
 			for limit, refused := test.from, true; refused; limit += test.step {
