@@ -35,12 +35,16 @@ type agent struct {
 // log to stderr. The error contains a [*ConfigError] if the settings are invalid, and a
 // [*net.DNSError] if the host to listen on cannot be resolved.
 func Run(ctx context.Context, opts Options, stderr io.Writer) error {
+	opts.Host = OrLocal(opts.Host)
 	// SIGHUP is caught before anything is read, because it would kill an agent that is starting.
 	// With --dev it is not caught, so that closing the terminal ends the agent.
 	hangups := make(chan os.Signal, 1)
 	if !opts.Dev {
-		OrLocal(opts.Host).Notify(hangups, syscall.SIGHUP)
+		opts.Host.Notify(hangups, syscall.SIGHUP)
 		defer signal.Stop(hangups)
+	}
+	if err := opts.Host.Reserve(); err != nil {
+		return err
 	}
 	c, err := load(ctx, opts)
 	if err != nil {
@@ -113,6 +117,9 @@ func (a *agent) isExposed() bool { return !a.listener.Addr().(*net.TCPAddr).IP.I
 
 // logWarnings logs what is unusual about the configuration.
 func (a *agent) logWarnings() {
+	for _, warning := range hostWarnings() {
+		a.log.Warn(warning)
+	}
 	if a.isExposed() && a.config.apiCert == nil {
 		a.log.WithField(logfield.API, a.listener.Addr().String()).
 			Warn("other machines can reach the API, and its token is not encrypted: set --api-cert-file and --api-key-file, or use a network that you trust")

@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"os"
 	"os/signal"
@@ -17,6 +18,9 @@ import (
 // Host provides the network, the clock and the signals of the machine on which a command runs. The
 // dmutex program uses the local machine, and a simulation passes a machine in virtual time.
 type Host interface {
+	// Reserve returns an error unless the machine has the threads, memory and descriptors for an
+	// agent. See [runner.Reserve].
+	Reserve() error
 	// Listen is like [net.Listen].
 	Listen(network, address string) (net.Listener, error)
 	// Dial is like [net.Dialer.DialContext].
@@ -62,3 +66,22 @@ func (localHost) Notify(c chan<- os.Signal, signals ...os.Signal) { signal.Notif
 func (localHost) Configure(*dmutex.Config) {}
 
 func (localHost) Start(cfg dmutex.Config) (*dmutex.Node, error) { return dmutex.Start(cfg) }
+
+func (localHost) Reserve() error {
+	const (
+		blocking = 12 // The writers of the state directory and the log, and calls that are briefly delayed.
+		files    = 16 // The listeners, the state directory, and the first connections.
+	)
+	if err := runner.Reserve(blocking, files); err != nil {
+		return fmt.Errorf("cannot start: %w", err)
+	}
+	return nil
+}
+
+// hostWarnings describes the protections that this machine does not let an agent provide.
+func hostWarnings() []string {
+	if err := (runner.Processes{}).Check(); err != nil {
+		return []string{"this agent may release a lock while the command of a stopped or killed caller still runs, because " + err.Error()}
+	}
+	return nil
+}

@@ -180,6 +180,9 @@ func (a *agent) command(args ...string) (status int, output string) {
 	return p.status, out.String()
 }
 
+// Reserve implements agent.Host.
+func (*process) Reserve() error { return nil }
+
 // MaxConns implements agent.Host.
 func (p *process) MaxConns() int { return maxConns }
 
