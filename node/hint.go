@@ -42,7 +42,7 @@ func (n *Node) applyHint(p *peer, kind HintKind) {
 	case HintDead:
 		// Gossip can be wrong, so only the member's own reply or silence decides (R21).
 		if !n.closed {
-			n.sendKeepAlive(p, n.heartbeat.askedMajority)
+			n.heartbeat.sendKeepAlive(p)
 		}
 	}
 	n.updateUp(p)

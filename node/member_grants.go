@@ -71,7 +71,7 @@ func (mb *member) handleRequest(s *session, m *Message) {
 	}
 	// R32: one node must not fill the lock table.
 	if q == nil && !m.Holding && len(s.requests) >= mb.cfg.Limits.Calls {
-		mb.notReady(s, m, ReasonQueueFull)
+		mb.notReady(s, m, ReasonTooManyRequests)
 		return
 	}
 	if q != nil && m.ID.Counter <= q.id {

@@ -33,13 +33,12 @@ type session struct {
 	// A lock was left free because this requester was waiting for it but was silent (R2).
 	skipped bool
 	// The requester has shut down, and its delayed messages are ignored (R15).
-	goodbye bool
-	// The session is from a checkpoint and may have missed a Release.
-	resumed       bool
+	goodbye       bool
 	client        bool                      // The requester was not a voter when the session began.
 	wantsMajority bool                      // The requester asks for the majority fallback.
 	requests      map[string]*queuedRequest // The granted or queued requests, by their names.
 	watches       map[string]Instant        // When the watch of each watched lock expires (R61).
+	unchecked     []string                  // The requests that findEnded has yet to check, oldest first.
 	// ended holds the counter of the latest ended request of each lock, so that a delayed Request
 	// is ignored (R3). New entries go into ended[0], which periodically replaces ended[1].
 	ended     [2]map[string]uint64
@@ -270,6 +269,7 @@ func (mb *member) endSession(s *session, end EndReason) {
 	}
 	s.ended = [2]map[string]uint64{}
 	s.watches = nil
+	s.unchecked = nil
 	mb.setVoteRequest(s, false)
 }
 
@@ -286,9 +286,8 @@ func (s *session) grants() []*queuedRequest {
 
 // handleKeepAlive acknowledges a KeepAlive.
 func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
-	// A KeepAlive that arrives out of order must not change whether the requester asks for the
-	// majority fallback.
-	if m.Sent == s.sent {
+	latest := m.Sent == s.sent // A KeepAlive that arrives out of order is outdated.
+	if latest {
 		mb.setVoteRequest(s, m.NeedMajority)
 	}
 	if m.ToIncarnation == mb.inc {
@@ -299,12 +298,40 @@ func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
 		Sent: mb.now, Wall: mb.wallTime(mb.now), AcceptsTokens: mb.highWater.acceptsTokens(),
 		HighWater: mb.highWater.highest,
 	})
-	if s.resumed { // R47: a Release may have arrived while this member was restarting.
-		s.resumed = false
-		for _, q := range s.grants() {
-			mb.validate(q)
+	if latest {
+		mb.findEnded(s, m.Requests)
+	}
+}
+
+// maxRepeated bounds the replies that one KeepAlive makes a member repeat (R8). They fit into the
+// send queue of a connection, so they do not displace the replies that renew leases.
+const maxRepeated = 256
+
+// findEnded repeats the replies to some requests of a session, if the session has more requests
+// than its requester expects (R8). The requester releases those that have ended. Unlike a Validate,
+// a repeated Grant needs no answer from a holder, and does not mark its lock as contended (R52).
+//
+// The newest requests come first, because old ones are mostly long holds.
+func (mb *member) findEnded(s *session, expected uint32) {
+	if uint32(len(s.requests)) <= expected {
+		s.unchecked = nil
+		return
+	}
+	if len(s.unchecked) == 0 {
+		s.unchecked = sortedKeys(s.requests)
+		slices.SortStableFunc(s.unchecked, func(a, b string) int { return cmp.Compare(s.requests[a].id, s.requests[b].id) })
+	}
+	rest := max(0, len(s.unchecked)-maxRepeated)
+	for _, name := range s.unchecked[rest:] {
+		switch q := s.requests[name]; {
+		case q == nil:
+		case q.isGranted():
+			mb.sendGrant(q, 0)
+		case len(q.lock.grants) > 0: // Otherwise member.serve grants the lock next.
+			mb.sendQueued(q.lock, q)
 		}
 	}
+	s.unchecked = s.unchecked[:rest]
 }
 
 // unreachableAddr detects a member whose KeepAlives arrive but which does not reply to this node.

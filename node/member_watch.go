@@ -136,7 +136,7 @@ func (wt *watchTable) update(w *watchedLock) {
 }
 
 // poll removes the watchers that have not renewed their watch, and validates the grants. Without a
-// waiter, nothing else would reveal a lost Release or a lost announcement of the holder.
+// waiter, nothing else would reveal a lost announcement of the holder.
 func (wt *watchTable) poll(w *watchedLock) {
 	w.nextPoll = wt.now.Add(wt.timing.retry)
 	w.watchers = slices.DeleteFunc(w.watchers, func(s *session) bool {

@@ -119,7 +119,7 @@ func (n *Node) handleMembership(m *Message) {
 	case m.Membership.Kind != membership.Hello:
 		// A HelloReply may be the response to a KeepAlive, so it must not cause another KeepAlive.
 	case !n.isUp(p) && n.latest().Has(m.sender()) && m.Version == n.latest().Version && m.Version > 0:
-		n.sendKeepAlive(p, n.heartbeat.askedMajority) // The voter may have just begun to grant.
+		n.heartbeat.sendKeepAlive(p) // The voter may have just begun to grant.
 	}
 }
 

@@ -219,8 +219,8 @@ func (rq *requester) endRequest(r *request) {
 }
 
 // releaseAll sends a Release to every member that was ever sent the request, including members that
-// have been substituted since. A Release is not retried. If it is lost, a Validate or the session
-// timeout frees the grant.
+// have been substituted since. A Release is not retried. If it is lost, the member notices that
+// from the next KeepAlive (R8).
 func (rq *requester) releaseAll(r *request) {
 	for i := range r.contacted.All() {
 		rq.sendToMember(&rq.peers[i], &Message{Type: MsgRelease, Lock: r.local.name, ID: r.id})

@@ -87,8 +87,19 @@ func (hb *heartbeat) sendKeepAlives() {
 	}
 	hb.askedMajority = hb.needsMajority()
 	for i := range hb.peers {
-		hb.sendKeepAlive(&hb.peers[i], hb.askedMajority)
+		hb.sendKeepAlive(&hb.peers[i])
 	}
+}
+
+// sendKeepAlive renews this node's grants at a member. A member that has not replied for a lease
+// TTL gets a probe instead, which asks for a reply but renews nothing (R22).
+func (hb *heartbeat) sendKeepAlive(p *peer) {
+	if hb.suspected(p) {
+		hb.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: hb.now})
+	}
+	hb.sendToMember(p, &Message{
+		Type: MsgKeepAlive, Echo: p.lastAckSent, NeedMajority: hb.askedMajority, Requests: hb.table.requestsAt(p),
+	})
 }
 
 // keepAliveSoon schedules KeepAlives for the end of the current step.
@@ -105,7 +116,7 @@ func (hb *heartbeat) handleProbeReply(p *peer) {
 		p.awaitingSince = 0
 		p.failed = false
 		hb.updateUp(p)
-		hb.sendKeepAlive(p, hb.askedMajority)
+		hb.sendKeepAlive(p)
 	}
 }
 

@@ -195,15 +195,6 @@ func (sh *shared) sendToMember(p *peer, m *Message) {
 	sh.send(m)
 }
 
-// sendKeepAlive renews this node's grants at a member. A member that has not replied for a lease
-// TTL gets a probe instead, which asks for a reply but renews nothing (R22).
-func (sh *shared) sendKeepAlive(p *peer, needMajority bool) {
-	if sh.suspected(p) {
-		sh.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: sh.now})
-	}
-	sh.sendToMember(p, &Message{Type: MsgKeepAlive, Echo: p.lastAckSent, NeedMajority: needMajority})
-}
-
 // isStaleIncarnation reports whether inc is an outdated incarnation of the member (R11). A lower
 // incarnation may also be a new process whose wall clock was set back. In that case the higher
 // incarnation falls silent, and the lower one is eventually accepted.
@@ -264,7 +255,7 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 	p.lastReply = sh.now
 	p.client = m.Reason == ReasonNotMember
 	switch {
-	case m.Type == MsgNotReady && m.Reason != ReasonQueueFull:
+	case m.Type == MsgNotReady && m.Reason != ReasonQueueFull && m.Reason != ReasonTooManyRequests:
 		p.notReady = true
 		p.starting = m.Reason == ReasonStarting
 	case m.Session != 0 && !m.Starting: // A member acknowledges KeepAlives in its startup wait too.

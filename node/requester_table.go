@@ -66,6 +66,33 @@ func (rt *requestTable) current(m *Message) *request {
 	return l.req
 }
 
+// requestsAt returns the number of requests that a member should have (R8).
+func (rt *requestTable) requestsAt(p *peer) uint32 {
+	var count uint32
+	for _, r := range rt.requests {
+		if r.isAt(p) {
+			count++
+		}
+	}
+	return count
+}
+
+// isAt reports whether a member has the request, or will have it after a retry. A substituted member
+// gets no retry, so it counts only if its reply shows that it has the request. Otherwise a request
+// that the member lacks would hide a lost Release for as long as the request waits.
+func (r *request) isAt(p *peer) bool {
+	if !r.contacted.Has(p.id) {
+		return false
+	}
+	if r.targets.Has(p.id) {
+		return true
+	}
+	pr := &r.progress[p.id]
+	granted := pr.number != 0 && pr.inc == p.inc && pr.session == p.session
+	queued := pr.queued && pr.queuedAt >= p.upChangedAt
+	return granted || queued
+}
+
 // setState changes the state of a request, and maintains the counts of holding and cached requests.
 func (rt *requestTable) setState(r *request, state requestState) {
 	count := func(by int) {

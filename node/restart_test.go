@@ -84,15 +84,6 @@ func TestR47_MemberResumesWithItsState(t *testing.T) {
 	}
 }
 
-// A Release may have arrived while the member was restarting.
-func TestR47_GrantsAreValidatedOnce(t *testing.T) {
-	s := newMember(t, nil)
-	s.request("x", 1, 1)
-	s.restart(Millisecond)
-	s.one(s.ask("x", Message{Type: MsgKeepAlive}), "x", MsgValidate)
-	s.none(s.ask("x", Message{Type: MsgKeepAlive}), "x", MsgValidate)
-}
-
 func TestR47_CheckpointOfAnotherFixedListIsRefused(t *testing.T) {
 	s := newMember(t, nil)
 	if _, err := Resume(testConfig("b", letters(4)), s.suspend(), s.now, 0); err == nil {

@@ -16,17 +16,11 @@ func leftover(name string, s node.Status) *Violation {
 		name, s.Locks, s.Requests)}
 }
 
-// checkLeftover checks all running nodes. If beforeProbe is set, a member may still have state for
-// a request whose Release was lost.
-func (s *sim) checkLeftover(beforeProbe bool) {
+// checkLeftover checks all running nodes.
+func (s *sim) checkLeftover() {
 	for _, p := range s.procs {
-		if p.core == nil {
-			continue
+		if p.core != nil {
+			s.report(leftover(p.name, p.core.Status(p.now())))
 		}
-		status := p.core.Status(p.now())
-		if beforeProbe && status.Locks > 0 && s.excuse(excuseStaleGrant) {
-			status.Locks = 0
-		}
-		s.report(leftover(p.name, status))
 	}
 }

@@ -56,6 +56,28 @@ func TestServedSeesACallThatFails(t *testing.T) {
 	}
 }
 
+func TestOverloadedIsExcusedOnlyByOtherCalls(t *testing.T) {
+	for _, tt := range []struct {
+		limits node.Limits
+		other  []int // The processes that have another call.
+		kind   string
+	}{
+		{node.Limits{Calls: 1}, nil, "served"},
+		{node.Limits{Calls: 1}, []int{leafA}, "served"},
+		{node.Limits{Calls: 1}, []int{root}, ""},
+		{node.Limits{Queue: 1, Locks: 1}, nil, "served"},
+		{node.Limits{Queue: 1}, []int{leafA}, ""},
+	} {
+		s := play(0, func(*script) {})
+		s.opt.Limits, s.now = tt.limits, s.now+moment(settleTime*s.opt.TTL)
+		for i, p := range tt.other {
+			s.callers.calls[node.CallID(i)] = &call{who: s.procs[p]}
+		}
+		s.callers.checkFailure(&call{who: s.procs[root]}, &node.Event{Failure: node.FailOverloaded})
+		wantKind(t, s.violation, tt.kind)
+	}
+}
+
 // A lease that began on a healthy cluster must not expire.
 func TestLostSeesALossWithoutAFault(t *testing.T) {
 	for acquired, kind := range map[node.Duration]string{settledAfter*node.Second - 1: "", settledAfter * node.Second: "lost"} {

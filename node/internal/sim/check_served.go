@@ -85,9 +85,24 @@ func (s *callers) checkFailure(c *call, e *node.Event) {
 	case c.canceled, e.Failure == node.FailClosed && c.who.closing:
 	case c.try && e.Failure != node.FailClosed && s.excuse(excuseFailedTry):
 	case e.Failure == node.FailMismatch && s.mismatched && s.now < s.healthySince() && s.excuse(excuseMismatch):
-	case e.Failure == node.FailOverloaded && s.opt.hasTightLimits() && s.excuse(excuseOverloaded):
+	case e.Failure == node.FailOverloaded && s.callsMayFillALimit(c) && s.excuse(excuseOverloaded):
 	default:
 		s.report(&Violation{Kind: "served", Text: fmt.Sprintf(
 			"%s call %d for %s fails instead of waiting: %v", c.who.name, c.id, c.lock, e.Failure)})
 	}
+}
+
+// callsMayFillALimit reports whether other calls can explain that c fails as overloaded. The limit
+// of a node needs other calls of that node. A queue or a table is shared by all nodes, and a call
+// stays in it until its Release has arrived or its session has ended.
+func (s *callers) callsMayFillALimit(c *call) bool {
+	limits := &s.opt.Limits
+	shared := limits.Queue+limits.Locks > 0
+	for _, other := range s.calls {
+		own := limits.Calls > 0 && other.who == c.who
+		if other != c && (own || shared) {
+			return true
+		}
+	}
+	return shared && s.now.sub(s.lastEnded) < settleTime*s.opt.TTL
 }

@@ -115,7 +115,7 @@ func leaderIsWatched(s *script) {
 func leaderResignsUnheard(s *script) {
 	s.watch(0, leafC)
 	s.lock(100, firstClient)
-	s.lose(290, 310, func(m *node.Message) bool { return m.Type == node.MsgRelease })
+	s.lose(290, 1000, func(m *node.Message) bool { return m.Type == node.MsgRelease })
 	s.unlock(300, firstClient)
 	s.shows(810, leafC)
 }

@@ -66,7 +66,7 @@ func cachedDuringPartition(s *script) {
 func cachedButUnused(s *script) {
 	locksOften(s, "")
 	s.unlock(185, firstClient)
-	s.expect(228, func() { s.checkLeftover(false) })
+	s.expect(228, s.checkLeftover)
 }
 
 func wantedWhileHeld(s *script) {
