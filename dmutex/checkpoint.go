@@ -1,10 +1,12 @@
 package dmutex
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"sync/atomic"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -16,10 +18,10 @@ const (
 	// checkpointFile is the file in the state directory that Close writes and the next Start
 	// removes.
 	checkpointFile = "checkpoint.json"
+	// draftFile is the checkpoint while it is being written. No process resumes from it.
+	draftFile = checkpointFile + ".next"
 	// checkpointFormat increases only when older versions must not use the file.
 	checkpointFormat = 3
-	// maxSavedGrants bounds the size of a checkpoint, because a restart has to be fast.
-	maxSavedGrants = 10_000
 )
 
 // checkpoint is what a clean stop leaves for the next process. With it, a restart looks like a
@@ -147,11 +149,11 @@ func (n *Node) findCheckpoint() (*checkpoint, *coldStart) {
 	return saved, cold
 }
 
-// checkpointID distinguishes the checkpoint file from its copies. It returns an empty string if the
+// checkpointID distinguishes a checkpoint file from its copies. It returns an empty string if the
 // file is missing, belongs to another user or has a second hard link. An inode number can be
 // reused, but not with the same birth time.
-func checkpointID(disk statedir.Disk) string {
-	info, err := disk.Stat(checkpointFile)
+func checkpointID(disk statedir.Disk, name string) string {
+	info, err := disk.Stat(name)
 	if err != nil || !info.Private {
 		return ""
 	}
@@ -163,7 +165,7 @@ func checkpointID(disk statedir.Disk) string {
 // harmless, because it becomes too old during this node's startup wait.
 func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
 	path := disk.Path(checkpointFile)
-	fileID := checkpointID(disk)
+	fileID := checkpointID(disk, checkpointFile)
 	text, err := statedir.Take(disk, checkpointFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -180,7 +182,7 @@ func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
 	case err != nil || saved.Core == nil:
 		return nil, &coldStart{
 			reason:  "its checkpoint is incomplete or damaged",
-			problem: fmt.Errorf("%s: the disk was full, or the node was killed while it stopped", path),
+			problem: fmt.Errorf("%s: check the disk, and whether another program changes this file", path),
 		}
 	case saved.ClockID != statedir.ClockID():
 		return nil, &coldStart{reason: "its checkpoint is from before the last boot, or from another machine"}
@@ -193,32 +195,87 @@ func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
 	return &saved, nil
 }
 
-// writeCheckpoint does not sync the file. A checkpoint is useless after a reboot, and a partial one
-// is not valid JSON.
-func writeCheckpoint(disk statedir.Disk, saved *checkpoint) error {
-	if err := disk.Create(checkpointFile, 0o600); err != nil {
+// errMaybeSaved is part of the error of saveCheckpoint if the next process may nevertheless find
+// the checkpoint. The node must then stop, because the checkpoint would lack its further grants.
+var errMaybeSaved = errors.New("the checkpoint may or may not have been written")
+
+// errSlowDisk reports that the disk has not accepted a checkpoint in time.
+var errSlowDisk = errors.New("a write to the state directory does not finish: check the disk and the kernel log")
+
+// saveCheckpoint writes a checkpoint for the next process. It runs in a step, so the node is paused
+// meanwhile. It waits for a third of the lease TTL at most, so that leases survive a failure.
+//
+// After a success, the other writers of the state directory remain excluded, because the files must
+// not change once the next process has read them.
+func (n *Node) saveCheckpoint(saved *checkpoint) error {
+	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.LeaseTTL/3)
+	defer cancel()
+	// The first to set decided chooses between publishing the draft and abandoning it.
+	var decided atomic.Bool
+	result := make(chan error, 1)
+	n.state.writers.Go(func() {
+		result <- n.state.excludeWriters(ctx, func() error {
+			if err := n.writeDraft(saved); err != nil {
+				return err
+			}
+			if decided.Swap(true) {
+				return errSlowDisk
+			}
+			return publishDraft(n.cfg.disk())
+		})
+	})
+	select {
+	case err := <-result:
+		return advice.Add(err)
+	case <-ctx.Done():
+	}
+	if decided.Swap(true) {
+		return fmt.Errorf("%w: %w", errMaybeSaved, errSlowDisk)
+	}
+	return errSlowDisk
+}
+
+// writeDraft writes a checkpoint to draftFile. It also fails if the next process would reject the
+// checkpoint. It does not sync the file, because a checkpoint is useless after a reboot.
+func (n *Node) writeDraft(saved *checkpoint) error {
+	disk := n.cfg.disk()
+	n.net.saveAddresses()
+	if _, err := disk.Stat(statedir.StateFile); err != nil && !n.cfg.Client {
+		return err
+	}
+	for _, name := range []string{checkpointFile, draftFile} { // Somebody may have restored old files.
+		if err := disk.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if err := disk.Create(draftFile, 0o600); err != nil {
 		return err
 	}
 	saved.Format = checkpointFormat
 	saved.ClockID = statedir.ClockID()
-	saved.FileID = checkpointID(disk)
+	saved.FileID = checkpointID(disk, draftFile)
+	if saved.FileID == "" {
+		return fmt.Errorf("%s does not belong to this user: use a file system that records owners", disk.Path(draftFile))
+	}
 	text, err := json.Marshal(saved)
 	if err != nil {
 		return err
 	}
-	return disk.Write(checkpointFile, text, false)
+	if err = disk.Write(draftFile, text, false); err != nil {
+		_ = disk.Remove(draftFile) // A partial draft would only take up space.
+	}
+	return err
 }
 
-// saveCheckpoint writes the checkpoint of a core that has been suspended. The error says why the
-// next process cannot resume.
-func (n *Node) saveCheckpoint(core *node.Node, saved *checkpoint) error {
-	disk := n.cfg.disk()
-	_ = disk.Remove(checkpointFile) // Somebody may have restored an old checkpoint.
-	if grants := saved.Core.Grants(); grants > maxSavedGrants {
-		return fmt.Errorf("this member has granted %d locks, and a checkpoint holds at most %d", grants, maxSavedGrants)
+// publishDraft gives the draft the name under which the next process finds it.
+func publishDraft(disk statedir.Disk) error {
+	err := disk.Rename(draftFile, checkpointFile)
+	if err == nil {
+		return nil
 	}
-	if !core.MayCheckpoint() {
-		return errors.New("this member could not record its lease TTL in its state directory: check the disk")
+	// A rename can take effect although it reports an I/O error.
+	if _, statErr := disk.Stat(checkpointFile); !errors.Is(statErr, fs.ErrNotExist) {
+		return fmt.Errorf("%w: %w", errMaybeSaved, err)
 	}
-	return advice.Add(writeCheckpoint(disk, saved))
+	return err
 }

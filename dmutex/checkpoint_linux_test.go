@@ -167,7 +167,7 @@ func TestColdStartReportsItsReason(t *testing.T) {
 				t.Fatal(err)
 			}
 			a := s.run("a")
-			got := a.state
+			got := &a.state
 			if got.resumed() != (why == "") || statusOf(a).Starting == got.resumed() {
 				t.Errorf("%q: got %+v, starting: %v", why, got, statusOf(a).Starting)
 			}

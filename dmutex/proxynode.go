@@ -2,6 +2,7 @@ package dmutex
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -87,6 +88,24 @@ func (p proxyNode) Reconfigure(peers map[string]string, bootstrap []string) erro
 
 // Suspends implements proxy.Node.
 func (p proxyNode) Suspends() bool { return p.node.state.checkpoints }
+
+// Suspend implements proxy.Node.
+func (p proxyNode) Suspend() error {
+	if !p.Suspends() {
+		return errors.New("a clean restart needs a state directory, and Linux with /proc")
+	}
+	failed := make(chan error, 1)
+	p.node.step(func(l *loop) {
+		l.handoff = failed
+		l.beginClose()
+	})
+	select {
+	case err := <-failed:
+		return err
+	case <-p.node.stopped:
+		return nil
+	}
+}
 
 // Observe implements meter.Source.
 func (p proxyNode) Observe(o meter.Observer) {

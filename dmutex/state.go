@@ -1,10 +1,12 @@
 package dmutex
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
@@ -13,11 +15,13 @@ import (
 	"github.com/treequorum/dmutex/node/value"
 )
 
-// stateDir is a node's state directory. Its fields do not change after Start.
+// stateDir is a node's state directory. Its fields are not assigned after Start.
 type stateDir struct {
 	store   *statedir.Store            // nil if the node has no state directory
 	writes  chan *node.PersistentState // the write that the core has requested; there is at most one
 	appends chan logWrite              // the batch that the core has issued; there is at most one
+	writers sync.WaitGroup             // the goroutines that use the disk
+	inUse   limiter                    // one for each of maintainStateDir and maintainLog while it uses the disk
 
 	start       string // status.CleanStart, or why the node did not resume from a checkpoint
 	checkpoints bool   // whether Close writes a checkpoint
@@ -29,6 +33,31 @@ func (s *stateDir) close() {
 	if s.store != nil {
 		s.store.Close()
 	}
+}
+
+// excludeWriters calls f while neither maintainStateDir nor maintainLog uses the disk. They can use
+// it again only if f fails.
+func (s *stateDir) excludeWriters(ctx context.Context, f func() error) (err error) {
+	for range cap(s.inUse) {
+		if !s.inUse.acquire(ctx, nil) {
+			return errSlowDisk
+		}
+		defer func() {
+			if err != nil {
+				s.inUse.release()
+			}
+		}()
+	}
+	return f()
+}
+
+// useDisk calls f unless a checkpoint has ended the use of the state directory.
+func (n *Node) useDisk(f func() error) error {
+	if !n.state.inUse.acquire(context.Background(), n.stopped) {
+		return ErrClosed
+	}
+	defer n.state.inUse.release()
+	return f()
 }
 
 // logWrite is a write to the log of values.
@@ -122,6 +151,7 @@ func (n *Node) openStateDir() (diskErr, err error) {
 	n.state.writes = make(chan *node.PersistentState, 1)
 	n.state.checkpoints = statedir.ClockID() != ""
 	n.state.appends = make(chan logWrite, 1)
+	n.state.inUse = make(limiter, 2)
 	diskErr = n.state.store.Check()
 	if diskErr != nil && !n.runsWithoutWriting(diskErr) {
 		return nil, diskErr
@@ -163,12 +193,14 @@ func (n *Node) maintainStateDir() {
 	for {
 		select {
 		case state := <-n.state.writes:
-			err := store.Write(state)
+			err := n.useDisk(func() error { return store.Write(state) })
 			n.step(func(l *loop) { l.written(err) })
 		case <-ticker.C:
-			err := store.Check()
+			err := n.useDisk(func() error {
+				n.net.saveAddresses()
+				return store.Check()
+			})
 			n.step(func(l *loop) { l.disk.checkErr = err })
-			n.net.saveAddresses()
 		case <-n.stopped:
 			return
 		}
@@ -186,7 +218,7 @@ func (n *Node) maintainLog() {
 			if write.rewrite {
 				save = log.Rewrite
 			}
-			err := save(write.records)
+			err := n.useDisk(func() error { return save(write.records) })
 			n.step(func(l *loop) {
 				l.disk.appendErr = err
 				l.disk.appendBegan = 0
@@ -199,28 +231,15 @@ func (n *Node) maintainLog() {
 }
 
 // saveState updates the state directory after the loop, maintainStateDir and maintainLog have
-// ended. The checkpoint may be nil.
-func (n *Node) saveState(core *node.Node, saved *checkpoint) {
+// ended.
+func (n *Node) saveState(l *loop) {
 	if n.state.store == nil {
 		return
 	}
-	switch {
-	case n.cfg.Standalone && saved.empty() && !core.Status(n.now()).Starting:
-		// No caller relies on a lock of this node, so the next process needs no startup wait. That
-		// process may grant locks at once. A checkpoint would lack those grants, so this process must
-		// not write one (R46).
-		state := core.PersistentState()
+	if l.leavesNothing(l.checkpoint) {
+		state := l.core.PersistentState()
 		state.StartupWait = 0
 		_ = n.state.store.Write(&state) // After an error, the next process merely waits.
-	case saved != nil:
-		if err := n.saveCheckpoint(core, saved); err != nil {
-			n.events.emit(Event{
-				Kind: EventWarning,
-				Err:  err,
-				Message: "cannot write a checkpoint: this node's leases end at their deadlines, " +
-					"and after its next start it grants nothing until the startup wait ends",
-			})
-		}
 	}
 	n.net.saveAddresses()
 }

@@ -33,7 +33,9 @@ type session struct {
 	// A lock was left free because this requester was waiting for it but was silent (R2).
 	skipped bool
 	// The requester has shut down, and its delayed messages are ignored (R15).
-	goodbye       bool
+	goodbye bool
+	// The checkpoint has omitted the session's grants, so the session must not be renewed (R46).
+	omitted       bool
 	client        bool                      // The requester was not a voter when the session began.
 	wantsMajority bool                      // The requester asks for the majority fallback.
 	requests      map[string]*queuedRequest // The granted or queued requests, by their names.
@@ -192,7 +194,7 @@ func (mb *member) renewSession(m *Message) *session {
 		mb.refuse(m, ReasonTooManySessions)
 		return nil
 	}
-	if s.goodbye { // R15
+	if s.goodbye || s.omitted { // R15, R46
 		return nil
 	}
 	s.lastHeard = mb.now

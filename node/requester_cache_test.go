@@ -103,7 +103,7 @@ func TestR51_Limits(t *testing.T) {
 
 func TestR51_StopsRelease(t *testing.T) {
 	for name, stop := range map[string]func(*Node, Instant){
-		"Shutdown": (*Node).Shutdown, "Suspend": func(n *Node, now Instant) { n.Suspend(now) },
+		"Shutdown": (*Node).Shutdown, "Suspend": func(n *Node, now Instant) { suspend(n, now) },
 	} {
 		c := cachingCluster(t)
 		stop(c.nodes["a"], c.clock("a"))

@@ -239,20 +239,16 @@ func (st *semaphoreTable) promote(c *caller) {
 	st.timers.set(s, st.now)
 }
 
-// suspend reduces each resumable call to an ordinary caller of the queue lock. The checkpoint then
-// saves that caller with its place in the queue (R50).
-func (st *semaphoreTable) suspend() {
+// forgetResumable ends the calls that the checkpoint contains, without an event.
+func (st *semaphoreTable) forgetResumable() {
 	for _, id := range sortedKeys(st.waiting) {
-		if s := st.waiting[id]; s.call.resumable && !s.call.try {
-			st.withdraw(s, nil)
-			st.awaitTurn(s)
-			s.turn.semaphore = nil
-			st.forget(s)
+		if s := st.waiting[id]; s.call.keepsPlace() {
+			st.end(s)
 		}
 	}
 }
 
-// resume undoes suspend for the restored callers of a queue lock.
+// resume turns the restored callers of a queue lock into calls that wait for their turn (R50).
 func (st *semaphoreTable) resume(l *localLock) {
 	for _, c := range l.queue {
 		s := &semaphoreCall{lock: l.parsed.Lock, call: *c, turn: c}

@@ -10,10 +10,15 @@ import (
 	"testing"
 )
 
+func suspend(n *Node, now Instant) *Checkpoint {
+	defer n.Suspend()
+	return n.Checkpoint(now)
+}
+
 // suspend returns the node's checkpoint after a round trip through JSON.
 func (s *solo) suspend() *Checkpoint {
 	s.tb.Helper()
-	text, err := json.Marshal(s.n.Suspend(s.now))
+	text, err := json.Marshal(suspend(s.n, s.now))
 	var cp Checkpoint
 	if err != nil || json.Unmarshal(text, &cp) != nil {
 		s.tb.Fatalf("the memory is no JSON: %v", err)
@@ -275,8 +280,41 @@ func TestDamagedCheckpointCausesNoPanic(t *testing.T) {
 			if n, err := resumeFile(slices.Concat(text[:at[0]], []byte(wrong), text[at[1]:])); err == nil {
 				n.Claim(n.now, 1)
 				n.Report(n.now.Add(oneT/4), "", "")
-				n.Suspend(n.now.Add(2 * oneT))
+				suspend(n, n.now.Add(2*oneT))
 			}
 		}
 	}
+}
+
+func TestR46_OmittedGrantsCostAStartupWait(t *testing.T) {
+	c := readyCluster(t, 3, func(c *Config) { c.Limits.SavedGrants = 1 })
+	own := c.lockWith("a", "L", CallOptions{Resumable: true})
+	c.holdMany("b", 2)
+	for range 2 { // The second checkpoint must remember that grants were omitted.
+		a := c.resume("a")
+		a.Claim(c.clock("a"), own)
+		c.run(oneT / 4)
+		if s := a.byName["b"][0]; !a.starting || !s.omitted || len(a.locks) != 1 {
+			t.Fatalf("got %d locks, starting: %v, want only the member's own lock and a startup wait", len(a.locks), a.starting)
+		}
+	}
+	c.run(2 * oneT)
+	if got := len(c.nodes["a"].locks); got != 3 || c.nodes["b"].holding != 2 || !c.unlock("a", own) {
+		t.Errorf("got %d locks at a, want that all three leases have lasted and have their grants again", got)
+	}
+}
+
+func TestR46_NodeKeepsRunningAfterADiscardedCheckpoint(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	var calls []CallID
+	for range 3 {
+		calls = append(calls, c.lockWith("a", "L", CallOptions{Resumable: true, Limit: 2}))
+		c.run(oneT)
+	}
+	c.nodes["a"].Checkpoint(c.clock("a"))
+	if c.run(2 * oneT); !c.unlock("a", calls[0]) {
+		t.Error("the lease has ended")
+	}
+	c.run(oneT)
+	c.mustAcquire("a", calls[2])
 }

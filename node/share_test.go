@@ -27,7 +27,7 @@ func (c *cluster) mustWait(name string, call CallID) {
 func (c *cluster) resume(name string) *Node {
 	c.tb.Helper()
 	old := c.nodes[name]
-	cp := old.Suspend(c.clock(name))
+	cp := suspend(old, c.clock(name))
 	c.collect(name)
 	n, err := Resume(testConfig(name, c.members), cp, c.clock(name), int64(c.now))
 	if err != nil {

@@ -59,9 +59,15 @@ type Node interface {
 	// toward the node's limit until [WatchLinger] after the last call.
 	AwaitHolders(ctx context.Context, lock string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error)
 
-	// Suspends reports whether closing the node saves the calls that have a ticket. That requires
-	// Linux and a state directory.
+	// Suspends reports whether closing the node tries to save the calls that have a ticket. That
+	// requires Linux and a state directory.
 	Suspends() bool
+
+	// Suspend stops the node as dmutex.Node.Close does, but only if it can save the calls that have a
+	// ticket. Otherwise it returns the reason, and the node keeps renewing their leases. The node
+	// may then acquire no further lock. Suspend blocks for two thirds of the lease TTL at most. Call
+	// it only once, and call Close afterwards in either case.
+	Suspend() error
 
 	// Reconfigure is dmutex.Node.SetPeers for a program that reloads its settings. It also replaces
 	// dmutex.Config.Bootstrap. The map holds the address of each peer by its name. Reconfigure

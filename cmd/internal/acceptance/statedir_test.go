@@ -35,6 +35,9 @@ const (
 func (s *site) stateFile(host, name string) string { return filepath.Join(s.StateDir(host), name) }
 
 func (s *site) checkpointState(host string) string {
+	if _, err := os.Stat(s.stateFile(host, "checkpoint.json.next")); err == nil {
+		return halfFile
+	}
 	switch text, err := os.ReadFile(s.stateFile(host, "checkpoint.json")); {
 	case err != nil:
 		return noFile
@@ -208,7 +211,7 @@ func stateFaults() []stateFault {
 		}
 	}
 	return []stateFault{
-		{"full", "incomplete", between("! cat /dev/zero >h3/ballast", "", "h3")},
+		{"full", "did not stop cleanly", between("! cat /dev/zero >h3/ballast", "", "h3")},
 		{"read-only at the stop", "did not stop cleanly", between("mount -o remount,ro h3", "", "h3")},
 		{"read-only at the start", "cannot read and remove", between("", "mount -o remount,ro h3", "h3")},
 		{"copied to a second host", "a copy", func(s *site) string {

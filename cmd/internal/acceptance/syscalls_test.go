@@ -103,7 +103,7 @@ func newVictim(s *site, killAt int) *victim {
 	// strace's own option "when" counts the calls of each thread separately, so it cannot be used.
 	strace := []string{"strace", "-D", "-f", "-y", "-qq", "-o", trace, "-e", "trace=" + writeCalls, "-e", "inject=" + writeCalls + ":signal=STOP"}
 	// The cache of addresses is left out. A timer drives its calls, which would renumber the others.
-	for _, file := range []string{"", "id", "state.json", "state.json.next", "checkpoint.json", "values.log", "values.log.next"} {
+	for _, file := range []string{"", "id", "state.json", "state.json.next", "checkpoint.json", "checkpoint.json.next", "values.log", "values.log.next"} {
 		strace = append(strace, "-P", s.stateFile("h3", file))
 	}
 	s.programs = map[string][]string{"h3": append(strace, s.Command().Path)}

@@ -109,6 +109,8 @@ func (n *fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]s
 
 func (n *fakeNode) Suspends() bool { return false }
 
+func (n *fakeNode) Suspend() error { return errors.ErrUnsupported }
+
 func (n *fakeNode) Reconfigure(map[string]string, []string) error { return errors.ErrUnsupported }
 
 func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, error) {

@@ -9,8 +9,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// An agent stops in one of two ways. If the next agent process can take over, the agent saves its
-// leases and exits at once. Otherwise it drains: it asks the holders to finish, and waits for them.
+// An agent stops in one of two ways. It first tries to save its leases for the next agent process,
+// and then exits at once. If that fails for any reason, it drains: it asks the holders to finish, and
+// waits for them.
 
 // drainTime is how long a stopping agent continues to renew leases while it waits for their holders
 // to finish.
@@ -36,13 +37,16 @@ func (s *Server) drainIsOver() bool {
 // the next agent. Call it before Shutdown if the agent will not be restarted. It does not block.
 func (s *Server) Drain() { s.beginStop(true) }
 
-// beginStop stops admitting callers and prepares each lease for the restart or the stop. Only the
-// first call has an effect.
+// beginStop stops admitting callers and prepares each lease for the restart or the stop. A restart
+// can become a drain, but a drain is final.
 func (s *Server) beginStop(drain bool) {
-	if !s.stop.CompareAndSwap(nil, &stopMode{drain: drain, since: s.cfg.Clock()}) {
+	before := s.stop.Load()
+	if s.isDraining() || !s.stop.CompareAndSwap(before, &stopMode{drain: drain, since: s.cfg.Clock()}) {
 		return
 	}
-	close(s.closing)
+	if before == nil {
+		close(s.closing)
+	}
 	for _, l := range s.leases.close() {
 		l.prepareStop(drain)
 	}
@@ -74,6 +78,12 @@ func (l *lease) prepareStop(drain bool) {
 // locks that may still be in use.
 func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	s.beginStop(!s.cfg.Locks.Suspends())
+	if s.isRestarting() {
+		if err := s.cfg.Locks.Suspend(); err != nil {
+			s.cfg.Log.WithError(err).Warn("cannot save the leases for the next agent, so this agent waits for their holders to finish")
+			s.Drain()
+		}
+	}
 	var err error
 	responseTime := 100 * time.Millisecond // It is short because running commands are waiting for the next agent.
 	if s.isDraining() {

@@ -129,3 +129,24 @@ func TestRenewalsReportTheTokenAfterARestart(t *testing.T) {
 		}
 	})
 }
+
+func TestAgentThatCannotSaveItsLeasesDrains(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		lease := s.want("200", "x/acquire", "")
+		waiter := inBackground(func() *reply { return s.call(t.Context(), "x/acquire", `{"wait_ms":60000,`+ownSecret+"}") })
+		watch := inBackground(func() *reply { return s.call(t.Context(), "x/watch", lease.with(`"wait_ms":60000`)) })
+		if err := os.RemoveAll(s.stateDir); err != nil {
+			t.Fatal(err)
+		}
+		stopped := inBackground(func() bool { s.stop(); return true })
+		if !(<-watch).Draining || (<-waiter).outcome != "503 closed" {
+			t.Error("the holder or the waiter was not notified")
+		}
+		for range 10 {
+			sleep(time.Second)
+			s.want("200", "x/renew", lease.body())
+		}
+		s.want("200", "x/release", lease.body())
+		<-stopped
+	})
+}

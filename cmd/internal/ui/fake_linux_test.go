@@ -61,6 +61,8 @@ func (*fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]sta
 
 func (n *fakeNode) Suspends() bool { return false }
 
+func (n *fakeNode) Suspend() error { return errors.ErrUnsupported }
+
 func (*fakeNode) Reconfigure(map[string]string, []string) error { return errors.ErrUnsupported }
 
 func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, error) {

@@ -110,7 +110,8 @@ func (s *restarter) restart(p *process, away node.Duration) bool {
 func (s *restarter) suspend(p *process) {
 	s.watchClaims(p, p.now())
 	p.closing = true
-	checkpoint := p.core.Suspend(p.now())
+	checkpoint := p.core.Checkpoint(p.now())
+	p.core.Suspend()
 	p.takeOutput()
 	if p.disk.writing != nil {
 		p.finishWrite()
