@@ -203,4 +203,3 @@ func TestLeaseSurvivesARestartInTheStartupWait(t *testing.T) {
 		s.wantHandoff(lease)
 	})
 }
-
