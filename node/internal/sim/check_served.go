@@ -100,7 +100,8 @@ func (s *callers) callsMayFillALimit(c *call) bool {
 	shared := limits.Queue+limits.Locks > 0
 	for _, other := range s.calls {
 		own := limits.Calls > 0 && other.who == c.who
-		if other != c && (own || shared) {
+		competes := own || shared
+		if other != c && competes {
 			return true
 		}
 	}
