@@ -43,16 +43,14 @@ type link struct {
 	// process is the incarnation that sent the latest message, or nil before the first message.
 	process atomic.Pointer[node.Incarnation]
 
-	// writing is a lock that guards writes. It is a channel because testing/synctest does not
-	// advance time while a goroutine waits for a mutex.
-	writing chan struct{}
-	batch   []byte // guarded by writing
+	writing async.Mutex // held during a write
+	batch   []byte      // guarded by writing
 }
 
 func newLink(t *TCP, conn net.Conn, br *bufio.Reader, name string, inbound bool, q *queue) *link {
 	return &link{
 		t: t, conn: conn, br: br, peer: name, inbound: inbound, q: q, began: time.Now(),
-		dead: make(chan struct{}), writing: make(chan struct{}, 1),
+		dead: make(chan struct{}), writing: async.NewMutex(),
 	}
 }
 
@@ -184,8 +182,8 @@ func (l *link) write() {
 
 // flush writes all queued messages in batches. It returns false if the connection has failed.
 func (l *link) flush() bool {
-	l.writing <- struct{}{}
-	defer func() { <-l.writing }()
+	l.writing.Lock()
+	defer l.writing.Unlock()
 	count := &l.t.count
 	for {
 		if !l.inbound && l.unanswered() >= l.t.limits.Silence && !async.IsClosed(l.t.closing) {

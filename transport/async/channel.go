@@ -30,3 +30,16 @@ func Wait(timeout time.Duration, done <-chan struct{}) bool {
 		return false
 	}
 }
+
+// Mutex is a mutex for a holder that may wait for a disk or a network. Unlike with a [sync.Mutex],
+// the virtual time of [testing/synctest] advances while goroutines wait for it. Use [NewMutex].
+type Mutex chan struct{}
+
+// NewMutex returns an unlocked Mutex.
+func NewMutex() Mutex { return make(Mutex, 1) }
+
+// Lock blocks until it has locked m.
+func (m Mutex) Lock() { m <- struct{}{} }
+
+// Unlock unlocks m.
+func (m Mutex) Unlock() { <-m }

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // lease is the agent's record of one caller. It is created by the first acquire call, waits for the
@@ -22,7 +22,7 @@ type lease struct {
 	ticket  string        // The key in the lease table: a hash of the lock's name and the caller's secret.
 	storing chan struct{} // It holds an element while a storage call runs.
 
-	mu        sync.Mutex
+	mu        async.Mutex // Its holder may wait for the node, which waits for the disk when it stops.
 	terms     terms
 	changed   chan struct{} // Closed and replaced to wake the calls that wait for a change.
 	calls     int           // The number of calls that are waiting for a change.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // This file implements the four calls of the lease protocol, which docs/HTTP.md describes.
@@ -127,7 +128,10 @@ func (s *Server) openAndLockLease(from caller, name, secret string, request *sta
 }
 
 func (s *Server) newLease(name, ticket string, t terms) *lease {
-	return &lease{server: s, name: name, ticket: ticket, terms: t, storing: make(chan struct{}, 1), changed: make(chan struct{})}
+	return &lease{
+		server: s, name: name, ticket: ticket, terms: t,
+		mu: async.NewMutex(), storing: make(chan struct{}, 1), changed: make(chan struct{}),
+	}
 }
 
 // awaitToken waits for the fencing token if the acquire call asks for one. If a required token does

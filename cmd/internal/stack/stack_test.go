@@ -21,7 +21,7 @@ var (
 )
 
 // realTimeLimit ends a run in which virtual time stands still. A run takes about a second.
-const realTimeLimit = 2 * time.Minute
+const realTimeLimit = time.Minute
 
 func TestWholeStack(t *testing.T) {
 	first := testseed.New(t)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // Uptime is the first reading of a simulated clock. The clock of a real host does not start at zero
@@ -17,12 +18,7 @@ import (
 const Uptime = time.Hour
 
 // NewMutex returns a mutex that lets virtual time advance while a goroutine waits for it.
-func NewMutex() sync.Locker { return make(channelMutex, 1) }
-
-type channelMutex chan struct{}
-
-func (m channelMutex) Lock()   { m <- struct{}{} }
-func (m channelMutex) Unlock() { <-m }
+func NewMutex() sync.Locker { return async.NewMutex() }
 
 // Node is the part of dmutex.Node that [Hosts] needs.
 type Node interface {
