@@ -47,8 +47,9 @@ func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error)
 	if err != nil || namedIsMissing {
 		return status.Cluster{}, cmp.Or(err, namedErr)
 	}
+	own, core := n.status()
 	c := status.Cluster{
-		Node: n.Status(), Available: reports.Status.HasQuorum, NoQuorum: !reports.HasQuorum(),
+		Node: own, NoQuorum: !reports.HasQuorum(),
 		Locks: reports.Locks(), Truncated: reports.Truncated(), Tree: n.tree(lock),
 	}
 	if lock != "" {
@@ -63,6 +64,7 @@ func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error)
 			c.Silent = append(c.Silent, m.Name)
 		}
 	}
+	c.Available = core.HasQuorum && c.Refusal == "" && core.Membership.Version > 0 && n.suffice(c.Members)
 	c.Assess()
 	return c, n.addAvailability(reports, "", c.Locks)
 }
@@ -93,9 +95,23 @@ func addReport(m *status.Member, r *node.Report) {
 	m.Version = cmp.Or(m.Version, r.Version)
 	m.Sessions = int(r.Sessions)
 	m.Locks = int(r.Locks)
-	if r.Starting && m.State != status.StateLeft && m.State != status.StateMismatch {
+	participates := m.State != status.StateLeft && m.State != status.StateMismatch && m.State != status.StateFailing
+	if r.StartupWaitLeft > 0 && participates {
 		m.State = status.StateStarting
 	}
+}
+
+// suffice reports whether the members that are up can grant locks. An inspection can reveal that a
+// member is starting before any request does.
+func (n *Node) suffice(members []status.Member) (enough bool) {
+	var up []string
+	for i := range members {
+		if members[i].State == status.StateUp {
+			up = append(up, members[i].Name)
+		}
+	}
+	n.step(func(l *loop) { enough = l.core.Availability("", up).Available })
+	return enough
 }
 
 // tree returns the quorum tree of a lock in preorder.

@@ -1,6 +1,11 @@
 package dmutex
 
 import (
+	"cmp"
+	"slices"
+	"strings"
+	"unicode"
+
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/value"
 )
@@ -8,11 +13,43 @@ import (
 // diskHealth is what the loop knows about the disk of the state directory.
 type diskHealth struct {
 	writeErr   error        // the result of the last write
-	checkErr   error        // the result of the last check for free space
 	writeBegan node.Instant // when the outstanding write was requested, or zero if there is none
+
+	checkErr   error        // the result of the last check
+	checkBegan node.Instant // when the check in progress began, or zero if there is none
+	probedAt   node.Instant // when a check last wrote to the disk
 
 	appendErr   error        // the result of the last write to the log of values
 	appendBegan node.Instant // when the outstanding batch was issued, or zero if there is none
+}
+
+// reportDisk passes the health of the disk to the core, which reports it to the other nodes.
+func (l *loop) reportDisk() {
+	d := &l.disk
+	overdue := func(began node.Instant) bool { return began != 0 && l.since(began) > l.node.cfg.LeaseTTL }
+	text := ""
+	if err := cmp.Or(d.writeErr, d.appendErr, d.checkErr); err != nil {
+		text = reportable(err.Error())
+	} else if slices.ContainsFunc([]node.Instant{d.writeBegan, d.appendBegan, d.checkBegan}, overdue) {
+		text = "a write to the state directory does not finish: check the disk and the kernel log"
+	}
+	l.core.SetDiskError(text)
+}
+
+// reportable makes the text of a disk error fit into a message, whatever path it contains. It
+// shortens the middle, because the cause and the advice are at the end.
+func reportable(text string) string {
+	const ellipsis = "..."
+	const half = (node.MaxDiskError - len(ellipsis)) / 2
+	if len(text) > node.MaxDiskError {
+		text = text[:half] + ellipsis + text[len(text)-half:]
+	}
+	return strings.Map(func(r rune) rune {
+		if r == unicode.ReplacementChar || !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, text)
 }
 
 // write passes a write that the core has requested to maintainStateDir. It does not block, because
@@ -26,6 +63,7 @@ func (l *loop) write(state *node.PersistentState) {
 func (l *loop) written(err error) {
 	l.disk.writeErr = err
 	l.disk.writeBegan = 0
+	l.reportDisk()
 	l.core.Written(l.now, err == nil)
 }
 

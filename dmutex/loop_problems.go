@@ -5,65 +5,190 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/warn"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/value"
 )
 
-// problem is a lasting condition of the membership or of the state directory that an operator
-// should correct. The status shows it while it lasts, and the log reports its beginning and its
-// end.
+// problem is a lasting condition that an operator should correct. The status shows it while it
+// lasts, and the log reports its beginning and its end.
 type problem struct {
-	key      string // identifies the condition
-	text     string // names the condition, and says after a colon what to do
-	resolved string // reports that the condition is over
+	key      string        // identifies the condition
+	text     string        // names the condition, and says after a colon what to do
+	resolved string        // reports that the condition is over
+	delay    time.Duration // how long the condition must last before the log reports it
 }
 
-// problems returns the current problems of a node whose core has the given status.
+// problems returns the current problems of a node whose core has the given status, and those of the
+// members that answer it.
 func (l *loop) problems(s *node.Status) []problem {
-	var all []problem
-	if text := l.diskProblem(s); text != "" {
-		all = append(all, problem{"disk", text, "the state directory is writable again"})
+	all := l.ownProblems(s)
+	for i := range s.Peers {
+		p := &s.Peers[i]
+		if !p.Self {
+			all = append(all, conditionProblems(p.Name, &p.Condition)...)
+			all = append(all, l.contactProblems(p)...)
+		}
 	}
-	if limit := node.DefaultLimits().Values; s.Values >= limit/10*9 {
+	return slices.Concat(all, l.clockProblems(s), membershipProblems(s, l.node.monitor),
+		bootstrapProblems(s, l.node.desired.Load()))
+}
+
+// ownProblems returns the problems of this node.
+func (l *loop) ownProblems(s *node.Status) []problem {
+	cfg := &l.node.cfg
+	if text := s.Condition.DiskError; cfg.Client && text != "" {
+		return []problem{diskProblem(cfg.Name, text, "restart cleanly")}
+	}
+	return conditionProblems(cfg.Name, &s.Condition)
+}
+
+// diskProblem describes why the named node cannot write, and which of its abilities that suspends.
+func diskProblem(name, cause, abilities string) problem {
+	return problem{
+		key:      "disk " + name,
+		text:     fmt.Sprintf("on %s, %s; while this lasts, %s cannot %s", name, cause, name, abilities),
+		resolved: "on " + name + ", the state directory is writable again",
+	}
+}
+
+// conditionProblems returns the problems that the named member reports about itself.
+func conditionProblems(name string, c *node.Condition) []problem {
+	var all []problem
+	if c.DiskError != "" {
+		all = append(all, diskProblem(name, reportable(c.DiskError),
+			"follow a change of the voters, reserve more fencing tokens, store values or restart cleanly"))
+	}
+	add := func(key, text, resolved string) {
+		all = append(all, problem{key: key + " " + name, text: name + " " + text, resolved: name + " " + resolved})
+	}
+	if c.StartupOverdue {
+		add("startup", "cannot finish starting: it has a longer lease TTL than before, "+
+			"and must first write that to its state directory", "has finished starting")
+	}
+	if c.LocksFull {
+		add("locks", "has no room for further locks: hold fewer locks at a time", "has room for further locks again")
+	}
+	if c.ClientsFull {
+		add("clients", "has no room for further clients: run fewer client nodes", "has room for further clients again")
+	}
+	if c.ValuesLow {
+		usage := "stores at least 90% of the values that fit"
+		if c.ValuesFull {
+			usage = "has no room for further values"
+		}
+		add("values", usage+": use fewer names, or give the values an expiry; "+
+			"at the limit, values under new names are refused", "has enough room for values again")
+	}
+	return all
+}
+
+// contactProblems returns what this node has noticed about another member.
+func (l *loop) contactProblems(p *node.PeerStatus) []problem {
+	var all []problem
+	if p.Behind {
 		all = append(all, problem{
-			key: "values",
-			text: fmt.Sprintf("this member stores at least 90%% of the %d values that fit: use fewer names, "+
-				"or give the values an expiry; at the limit, values under new names are refused", limit),
-			resolved: "this member has enough room for values again",
+			key:      "behind " + p.Name,
+			text:     p.Name + " is stuck at an older configuration: it must write the new one to its state directory",
+			resolved: p.Name + " is no longer stuck at an older configuration",
 		})
 	}
-	for _, p := range s.Peers {
-		if p.Behind {
-			all = append(all, problem{
-				key: "behind " + p.Name,
-				text: p.Name + " is stuck at an older configuration and counts as down: " +
-					"check whether its disk is full",
-				resolved: p.Name + " is no longer stuck at an older configuration",
-			})
+	ttl := l.node.cfg.LeaseTTL
+	if p.Slow {
+		all = append(all, problem{
+			key: "slow " + p.Name,
+			text: p.Name + " answers too slowly for the lease TTL: " +
+				"check its load and the network, or raise the lease TTL to eight times the round trip",
+			resolved: p.Name + " answers in time again",
+			delay:    2 * ttl,
+		})
+	}
+	if p.Up || p.Starting || p.Failing {
+		return all
+	}
+	if cause := l.node.monitor.whyUnconnected(p.Name, l.node.net.resolver); cause != "" {
+		all = append(all, problem{
+			key:   "dial " + p.Name,
+			text:  "this node cannot connect to " + p.Name + ": " + reportable(cause),
+			delay: warn.Never, // The log has its own warning for each cause.
+		})
+	}
+	return all
+}
+
+// clockProblems returns the wall clocks that are wrong enough to make a job fail (O5, O7).
+func (l *loop) clockProblems(s *node.Status) []problem {
+	const advice = ": synchronize the clocks of all hosts, because jobs and the expiry of values depend on them"
+	members, failure := l.core.Values().Time(l.now)
+	if failure == value.ClocksDisagree {
+		return []problem{{
+			key:      "clocks",
+			text:     "the clocks of the members disagree" + advice,
+			resolved: "the clocks of the members agree again",
+		}}
+	}
+	var all []problem
+	check := func(name string, wall int64) {
+		offset := time.Duration(wall - members)
+		if failure != 0 || wall == 0 || offset.Abs() <= jobClockSlack {
+			return
 		}
+		direction := "ahead of"
+		if offset < 0 {
+			direction = "behind"
+		}
+		all = append(all, problem{
+			key:      "clock " + name,
+			text:     fmt.Sprintf("the clock of %s is %v %s the members%s", name, offset.Abs().Round(time.Second), direction, advice),
+			resolved: "the clock of " + name + " agrees with the members again",
+			delay:    l.node.cfg.LeaseTTL, // The clocks of all hosts may just have been set.
+		})
+	}
+	check(l.node.cfg.Name, l.node.cfg.hooks.Wall().UnixNano())
+	for i := range s.Peers {
+		if p := &s.Peers[i]; !p.Self {
+			check(p.Name, p.Wall)
+		}
+	}
+	return all
+}
+
+// membershipProblems returns the problems that concern the identities of the members.
+func membershipProblems(s *node.Status, m *monitor) []problem {
+	var all []problem
+	// Silence may be a partition, during which a recovery is unsafe. A new directory is evidence.
+	if lost := s.Membership.Replaced; len(lost) > 0 && len(s.Membership.Voters)-len(lost) < s.Majority {
+		all = append(all, problem{
+			key: "lost majority",
+			text: subject(lost, "has lost its state directory", "have lost their state directories") +
+				`, and too few voters remain to add new ones: if the old directories are gone for good, see "dmutex recover --help"`,
+			resolved: "enough voters have their state directories again",
+		})
 	}
 	for _, name := range s.Duplicates {
 		all = append(all, problem{
-			key:      "duplicate " + l.node.monitor.keyOf(name),
+			key:      "duplicate " + m.keyOf(name),
 			text:     name + " runs twice: stop one of the two processes",
 			resolved: "no member runs twice any more",
 		})
 	}
 	for _, c := range s.Membership.Conflicts {
 		all = append(all, problem{
-			key:      "conflict " + l.node.monitor.keyOf(c.Name),
+			key:      "conflict " + m.keyOf(c.Name),
 			text:     c.Name + " " + c.Reason,
 			resolved: "the conflict with " + c.Name + " is over",
 		})
 	}
-	return append(all, bootstrapProblems(s, l.node.desired.Load())...)
+	return all
 }
 
 // bootstrapProblems returns the problems that a missing or obsolete bootstrap list causes.
 func bootstrapProblems(s *node.Status, d *desired) []problem {
 	var all []problem
 	if s.Membership.NeedsBootstrap {
-		all = append(all, problem{"no cluster", firstStartAdvice(d), "this node has found its cluster"})
+		all = append(all, problem{key: "no cluster", text: firstStartAdvice(d), resolved: "this node has found its cluster"})
 	}
 	if s.Membership.Version > 0 && len(d.bootstrap) == 1 {
 		all = append(all, problem{
@@ -74,27 +199,6 @@ func bootstrapProblems(s *node.Status, d *desired) []problem {
 		})
 	}
 	return all
-}
-
-// diskProblem describes why the state directory cannot be written, or returns an empty string.
-func (l *loop) diskProblem(s *node.Status) string {
-	consequence := "; while this lasts, this member cannot follow a change of the voters, " +
-		"reserve more fencing tokens, store values or restart cleanly"
-	if l.node.cfg.Client {
-		consequence = "; while this lasts, this client cannot restart cleanly"
-	}
-	overdue := func(began node.Instant) bool { return began != 0 && l.since(began) > l.node.cfg.LeaseTTL }
-	switch d := &l.disk; {
-	case d.writeErr != nil && s.DiskFailing:
-		return d.writeErr.Error() + consequence
-	case d.appendErr != nil && s.DiskFailing:
-		return d.appendErr.Error() + consequence
-	case d.checkErr != nil:
-		return d.checkErr.Error() + consequence
-	case overdue(d.writeBegan), overdue(d.appendBegan):
-		return "a write to the state directory does not finish: check the disk and the kernel log" + consequence
-	}
-	return ""
 }
 
 // firstStartAdvice names the setting with which an empty node would found a cluster.

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -40,6 +41,9 @@ type monitor struct {
 	ttl        time.Duration
 	addrs      atomic.Pointer[map[string]string] // the addresses of all members, by name
 
+	mu           sync.Mutex
+	dialFailures map[string]dialFailure // why the latest connection to each member was refused
+
 	// These fields hold the results of the last check.
 	silent   []string // the members that did not answer
 	noQuorum bool
@@ -52,12 +56,19 @@ type monitor struct {
 	notices map[string]node.Instant
 }
 
+// dialFailure is the cause for which a handshake with a member failed.
+type dialFailure struct {
+	cause string
+	at    time.Time
+}
+
 func newMonitor(cfg *Config, events *emitter) *monitor {
 	m := &monitor{
-		events:     events,
-		conditions: warn.NewTracker(events.emit),
-		ttl:        cfg.LeaseTTL,
-		notices:    make(map[string]node.Instant),
+		events:       events,
+		conditions:   warn.NewTracker(events.emit),
+		ttl:          cfg.LeaseTTL,
+		dialFailures: make(map[string]dialFailure),
+		notices:      make(map[string]node.Instant),
 	}
 	m.addrs.Store(new(cfg.addresses()))
 	return m
@@ -108,7 +119,7 @@ func (m *monitor) check(l *loop) {
 func silentMembers(s *node.Status) []string {
 	var names []string
 	for _, p := range s.Peers {
-		if !p.Up && !p.Starting && !p.Self && !p.Client && !p.Mismatch && !p.Behind {
+		if !p.Up && !p.Starting && !p.Self && !p.Client && !p.Mismatch && !p.Failing {
 			names = append(names, p.Name)
 		}
 	}
@@ -140,7 +151,7 @@ func (m *monitor) checkMembership(l *loop, s *node.Status) {
 		m.events.emit(Event{Kind: EventNotice, Message: hint})
 	}
 	for _, p := range l.problems(s) {
-		m.observe(p.key, 0, Event{Message: p.text}, p.resolved)
+		m.observe(p.key, p.delay, Event{Message: p.text}, p.resolved)
 	}
 }
 
@@ -186,8 +197,9 @@ func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 	switch tooFew, ok := errors.AsType[*NoQuorumError](err); {
 	case s.Membership.NeedsBootstrap && len(m.silent) == 0:
 		delay = warn.Never // Another warning names the setting for a first start.
-	case !ok:
+	case errors.Is(err, ErrConfigMismatch):
 		delay = 0 // A configuration mismatch does not end by itself.
+	case !ok: // This node is behind, and may be about to catch up.
 	case len(tooFew.Starting) > 0 && tooFew.Members-len(tooFew.Missing) >= s.Majority:
 		delay = 2 * m.ttl // The starting members will soon grant locks, unless they keep restarting.
 	default:
@@ -200,7 +212,7 @@ func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 // checkMember warns about a member that does not answer or has an incompatible configuration.
 func (m *monitor) checkMember(p *node.PeerStatus, delay time.Duration) {
 	switch {
-	case p.Self || p.Client || p.Behind:
+	case p.Self || p.Client || p.Failing:
 	case p.Up || p.Starting:
 		m.conditions.Interrupt(refusalKey(mtls.ReasonByPeer, p.Name))
 	case p.Mismatch:
@@ -283,6 +295,9 @@ func (m *monitor) invalidMessage(from, reason string) {
 
 // handshakeMismatch warns about a node of another cluster, version or name.
 func (m *monitor) handshakeMismatch(e transport.MismatchError) {
+	if !e.Inbound {
+		m.dialFailed(e.Peer, e.Error())
+	}
 	kind := string(e.Kind)
 	m.observe("handshake "+kind+" "+m.keyOf(e.Peer), 0, Event{Message: e.Error(), Node: e.Peer},
 		"no node with another "+kind+" connects any more")
@@ -303,6 +318,8 @@ func (m *monitor) tlsRefused(e mtls.Error, peer string, addr net.Addr, inbound b
 	if inbound {
 		key = refusalKey(e.Reason, "") // The dialer can claim any name.
 		direction = "inbound"
+	} else {
+		m.dialFailed(peer, e.Error())
 	}
 	var delay time.Duration
 	if e.Reason == mtls.ReasonByPeer {
@@ -310,6 +327,34 @@ func (m *monitor) tlsRefused(e mtls.Error, peer string, addr net.Addr, inbound b
 	}
 	warning := Event{Message: direction + " connection refused: " + e.Error(), Node: peer, Addr: addr.String()}
 	m.observe(key, delay, warning, "connections are no longer refused: "+string(e.Reason))
+}
+
+// dialFailed records why a handshake with a member has failed, and forgets outdated causes.
+func (m *monitor) dialFailed(name, cause string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.dialFailures, func(_ string, f dialFailure) bool { return f.outdated() })
+	m.dialFailures[name] = dialFailure{cause, time.Now()}
+}
+
+func (f dialFailure) outdated() bool { return time.Since(f.at) >= warn.QuietPeriod }
+
+// whyUnconnected returns why this node has recently failed to connect to a member, if it knows more
+// than that the member does not answer. It returns an empty string otherwise.
+func (m *monitor) whyUnconnected(name string, resolver *transport.Resolver) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if f := m.dialFailures[name]; !f.outdated() {
+		return f.cause
+	}
+	addr := (*m.addrs.Load())[name]
+	if addr == "" {
+		return ""
+	}
+	if _, err := resolver.LookupFailure(addr); err != nil {
+		return advice.Add(err).Error()
+	}
+	return ""
 }
 
 // refusalKey identifies the condition that connections are refused. dialed is the name of the

@@ -101,7 +101,7 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 			Status: l.core.Status(l.now), Core: l.core.Stats(), Leases: len(l.leases), Waiting: len(l.calls),
 			Watches: len(l.watches), Received: l.received, InvalidMessages: l.invalid,
 		}
-		s.DiskFailing = l.diskProblem(&s.Status) != ""
+		s.DiskFailing = s.Status.Condition.DiskError != ""
 		s.Warnings = len(l.problems(&s.Status))
 	}) {
 		return s, false

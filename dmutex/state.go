@@ -90,6 +90,8 @@ func (n *Node) startLoop() error {
 	l := newLoop(n, core, saved)
 	n.loop = l
 	l.disk.checkErr = diskErr
+	l.disk.probedAt = l.now
+	l.reportDisk()
 	select {
 	case state := <-n.state.writes:
 		err := n.state.store.Write(state)
@@ -166,13 +168,36 @@ func (n *Node) maintainStateDir() {
 			err := store.Write(state)
 			n.step(func(l *loop) { l.written(err) })
 		case <-ticker.C:
-			err := store.Check()
-			n.step(func(l *loop) { l.disk.checkErr = err })
+			n.checkDisk()
 			n.net.saveAddresses()
 		case <-n.stopped:
 			return
 		}
 	}
+}
+
+// checkDisk finds out whether a write would succeed. An idle member writes nothing, so it probes its
+// disk every two lease TTLs, and each time while the disk fails.
+func (n *Node) checkDisk() {
+	var probe bool
+	n.step(func(l *loop) {
+		d := &l.disk
+		d.checkBegan = l.now
+		due := d.checkErr != nil || l.since(d.probedAt) >= 2*n.cfg.LeaseTTL
+		probe = due && !n.cfg.Client
+		if probe {
+			d.probedAt = l.now
+		}
+	})
+	err := n.state.store.Check()
+	if err == nil && probe {
+		err = n.state.store.Probe()
+	}
+	n.step(func(l *loop) {
+		l.disk.checkErr = err
+		l.disk.checkBegan = 0
+		l.reportDisk()
+	})
 }
 
 // maintainLog writes the log of values until the node stops. It has its own goroutine because
@@ -190,6 +215,7 @@ func (n *Node) maintainLog() {
 			n.step(func(l *loop) {
 				l.disk.appendErr = err
 				l.disk.appendBegan = 0
+				l.reportDisk()
 				l.core.Values().Appended(l.now, err == nil)
 			})
 		case <-n.stopped:

@@ -161,7 +161,7 @@ func (ad *admin) accepts(m *Message) bool {
 		return ad.peer(m.From) != nil && m.ToIncarnation == ad.inc
 	}
 	if !ad.grantsTo(m.From) {
-		ad.refuse(m, ReasonNotMember)
+		ad.node.refuse(m, ReasonNotMember)
 		return false
 	}
 	if !m.isProbe() && m.Type != MsgWatch && ad.overLimit(m) {

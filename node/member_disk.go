@@ -54,6 +54,7 @@ type disk struct {
 	writingMembership *membership.State // The result of membership.Machine.State in that write.
 	failing           bool              // The latest write failed.
 	retryAt           Instant           // No write starts before this time.
+	errorText         string            // The argument of the latest Node.SetDiskError.
 }
 
 // PersistentState returns the state that is known to be written. It is zero without a directory.

@@ -108,8 +108,10 @@ func (st *sessionTable) roomFor(name string) bool {
 	if len(st.byName[name]) >= maxIncarnations {
 		return false
 	}
-	return st.peer(name) != nil || st.clients < st.cfg.Limits.Clients
+	return st.peer(name) != nil || st.hasRoomForClient()
 }
+
+func (st *sessionTable) hasRoomForClient() bool { return st.clients < st.cfg.Limits.Clients }
 
 // openSession adds a session and starts its timeout.
 func (st *sessionTable) openSession(key sessionKey, number uint64, lastHeard Instant) *session {
@@ -297,7 +299,7 @@ func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
 	mb.reply(s, &Message{
 		Type: MsgKeepAliveAck, Rival: mb.rival(s), UnreachableAt: mb.unreachableAddr(p),
 		Sent: mb.now, Wall: mb.wallTime(mb.now), AcceptsTokens: mb.highWater.acceptsTokens(),
-		HighWater: mb.highWater.highest,
+		HighWater: mb.highWater.highest, Condition: mb.condition(),
 	})
 	if s.resumed { // R47: a Release may have arrived while this member was restarting.
 		s.resumed = false

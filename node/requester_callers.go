@@ -87,7 +87,7 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 	case rq.closed || rq.stopped:
 		rq.emit(Event{Type: EventFailed, Call: call, Lock: lock, Failure: FailClosed})
 		return
-	case !hasRoom || len(rq.callers.byID)+len(rq.semaphores.waiting) >= rq.cfg.Limits.Calls: // R32
+	case !hasRoom || rq.overloaded(): // R32
 		rq.emit(Event{Type: EventFailed, Call: call, Lock: lock, Failure: FailOverloaded})
 		return
 	}
@@ -542,4 +542,9 @@ func sameWaitInfo(a, b *WaitInfo) bool {
 		a.Ahead == b.Ahead &&
 		slices.Equal(a.Unreachable, b.Unreachable) && slices.Equal(a.Starting, b.Starting) &&
 		slices.Equal(a.Mismatched, b.Mismatched)
+}
+
+// overloaded reports whether this node has so many calls that it refuses further ones (R32).
+func (rq *requester) overloaded() bool {
+	return len(rq.callers.byID)+len(rq.semaphores.waiting) >= rq.cfg.Limits.Calls
 }

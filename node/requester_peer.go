@@ -48,6 +48,8 @@ type peer struct {
 
 	highestToken uint64 // The highest token that the member has reported for any lock (R66).
 
+	condition Condition // The problems that the member last reported.
+
 	window window // The flow control for the Requests of held locks (R55).
 
 	failed        bool    // The member missed a reply deadline or refused the connection.
@@ -242,6 +244,7 @@ func (sh *shared) observeIncarnation(p *peer, inc Incarnation) {
 	p.awaitingSince = 0
 	p.lastAckSent = 0
 	p.unreachableAt = ""
+	p.condition = Condition{}
 	p.named = 0
 	p.client = false
 	p.failed = false

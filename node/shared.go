@@ -100,35 +100,6 @@ func (sh *shared) grantsTo(name string) bool {
 	return sh.isVoter
 }
 
-// handleMismatch refuses a message from a node with incompatible settings (R29). A member with
-// incompatible settings does not count as up.
-func (sh *shared) handleMismatch(p *peer, m *Message) {
-	if m.Cluster != 0 && m.Directory != 0 {
-		sh.membership.DelayBootstrap()
-	}
-	if p == nil || p.id == sh.self {
-		sh.emit(Event{Type: EventPeerMismatch, Peer: m.From})
-	} else {
-		sh.setMismatch(p, true)
-	}
-	sh.refuse(m, ReasonFingerprint)
-}
-
-// refuse replies with NotReady to a message that would open a session, or to an Inspect. Other
-// messages get no reply, so two nodes cannot refuse each other's refusals forever.
-func (sh *shared) refuse(m *Message, reason NotReadyReason) {
-	if !m.Type.opensSession() && m.Type != MsgInspect {
-		return
-	}
-	if reason == ReasonNotMember && sh.membership.CanVote() && !sh.latest().Committed() {
-		reason = ReasonStarting // The node waits for the bootstrap, so it is still starting.
-	}
-	sh.send(&Message{
-		Type: MsgNotReady, To: m.From, ToIncarnation: m.FromIncarnation, Echo: m.Sent, Lock: m.Lock,
-		ID: m.ID, Reason: reason,
-	})
-}
-
 // outbox collects the output of a node until Node.TakeOutput is called.
 type outbox struct {
 	out       Output

@@ -103,8 +103,8 @@ func (n *Node) handleValue(m *Message) {
 func (sh *shared) wallClocks() (reached, bound int64, ok bool) {
 	var clocks []int64
 	for _, i := range sh.latest().peers {
-		if p := &sh.peers[i]; p.wallAt != 0 && sh.now < p.wallAt.Add(sh.timing.ttl) {
-			clocks = append(clocks, min(max(0, int64(sh.now)+p.wallOffset), value.Never))
+		if wall, known := sh.wallClockOf(&sh.peers[i]); known {
+			clocks = append(clocks, wall)
 		}
 	}
 	majority := sh.latest().majority()
@@ -113,6 +113,14 @@ func (sh *shared) wallClocks() (reached, bound int64, ok bool) {
 	}
 	slices.Sort(clocks)
 	return clocks[len(clocks)-majority], clocks[majority-1], true
+}
+
+// wallClockOf returns the wall clock of a member, if the member has reported it within a lease TTL.
+func (sh *shared) wallClockOf(p *peer) (wall int64, known bool) {
+	if p.wallAt == 0 || sh.now >= p.wallAt.Add(sh.timing.ttl) {
+		return 0, false
+	}
+	return min(max(0, int64(sh.now)+p.wallOffset), value.Never), true
 }
 
 // valueHost implements value.Host.

@@ -31,14 +31,20 @@ type Node struct {
 	Ready bool `json:"ready"`
 	// Reason explains why the node is not ready.
 	Reason string `json:"reason,omitempty"`
+	// Refusal says why the node acquires no lock although enough members may be up, for example
+	// "it is shutting down". It is empty if there is no such reason.
+	Refusal string `json:"refusal,omitempty"`
+	// Outage says what fails on the node although locks work, for example "values and jobs under new
+	// names fail". Warnings has the causes.
+	Outage string `json:"outage,omitempty"`
 	// Members are the voters, sorted by name. Right after a change, they include the voters of the
 	// previous configuration. They are the peers while the node knows no configuration.
 	Members []Member `json:"members"`
 	// Membership describes the configuration, and the progress of a change.
 	Membership Membership `json:"membership"`
-	// Warnings are sentences about problems that an operator should correct: a full disk, a member
-	// that runs twice, a peer that belongs to another cluster, or a bootstrap list with a single
-	// name. Each names the problem, and says after a colon what to do.
+	// Warnings are sentences about the problems of this node and of the members that answer it, such
+	// as a full disk, a wrong clock, or a member that runs twice. Each names the problem, and says
+	// after a colon what to do.
 	Warnings []string `json:"warnings,omitempty"`
 	// Hints are sentences that recommend an action but do not affect the health. One asks to delete
 	// the bootstrap list after the first start.
@@ -81,7 +87,7 @@ type Cluster struct {
 	Health Health `json:"health"`
 	// Summary answers the question "is all well?" in one sentence.
 	Summary string `json:"summary"`
-	// Available reports whether the members that are up can grant every lock.
+	// Available reports whether the inspecting node can acquire locks now.
 	Available bool `json:"available"`
 	// Silent lists the members that did not answer the inspection in time, sorted by name.
 	Silent []string `json:"silent,omitempty"`
@@ -113,6 +119,11 @@ const (
 	StateUp MemberState = "up"
 	// StateStarting means that the member answers, but is in its startup wait.
 	StateStarting MemberState = "starting"
+	// StateJoining means that the member runs, but its state directory is not that of a voter yet. It
+	// waits for the first start of the cluster, or has lost its previous directory.
+	StateJoining MemberState = "joining"
+	// StateFailing means that the member answers, but cannot grant locks. A warning says why.
+	StateFailing MemberState = "failing"
 	// StateUnreachable means that the member answers other members, but not this node.
 	StateUnreachable MemberState = "unreachable"
 	// StateDown means that the member does not answer this node, and is not known to answer others.
@@ -142,6 +153,8 @@ type Member struct {
 	// Session numbers the member's record of the reporting node. The number rises when the member
 	// has timed that node out and later hears from it again.
 	Session uint64 `json:"session,omitempty"`
+	// DiskError says why the member cannot write to its state directory. It is empty if it can.
+	DiskError string `json:"disk_error,omitempty"`
 	// NoAnswerAt is set if the member cannot reach the reporting node, although the reporting node
 	// reaches the member. It is the address that the member dials.
 	NoAnswerAt string `json:"no_answer_at,omitempty"`
@@ -175,7 +188,9 @@ type Member struct {
 }
 
 // Responds reports whether the member answers the reporting node and takes part in its cluster.
-func (m *Member) Responds() bool { return m.State == StateUp || m.State == StateStarting }
+func (m *Member) Responds() bool {
+	return m.State == StateUp || m.State == StateStarting || m.State == StateFailing
+}
 
 // TreeMember is the position of a member in the quorum tree of a lock.
 type TreeMember struct {

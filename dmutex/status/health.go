@@ -13,7 +13,8 @@ type Health string
 
 // The ratings of a cluster.
 const (
-	// HealthPassing means that all members are up.
+	// HealthPassing means that all members are up, and that locks, fencing tokens, values and jobs
+	// work through the inspecting node.
 	HealthPassing Health = "passing"
 	// HealthWarning means that something is wrong, but locks can be acquired now or in a moment.
 	HealthWarning Health = "warning"
@@ -34,33 +35,57 @@ const (
 )
 
 // Assess computes Health and Summary from the other fields. The summary first names problems of the
-// inspecting node, then the members that are missing, then the consequence for locks, and finally
-// the problems in Warnings.
+// inspecting node, then the members that are missing, then the consequences, and finally the
+// problems in Warnings.
 func (c *Cluster) Assess() {
-	if c.Standalone {
-		c.Health = HealthPassing
-		c.Summary = "This agent runs alone (--dev): its locks are valid on this machine only"
-		return
-	}
 	var parts []string
-	if expiry := c.expiry(); expiry != "" {
+	expiry := c.expiry()
+	if expiry != "" {
 		parts = append(parts, expiry)
 	}
-	if m := &c.Membership; m.Role == RoleLearner && m.Version == 0 {
-		c.Health = HealthCritical
-		c.Summary = sentence(slices.Concat(parts, []string{"this agent has not joined a cluster yet"}, m.Pending))
-		return
+	health, locks := c.assessLocks()
+	parts = append(parts, locks...)
+	if c.Outage != "" {
+		parts = append(parts, c.Outage)
 	}
+	for _, warning := range c.Warnings[:min(len(c.Warnings), maxNames)] {
+		problem, _, _ := strings.Cut(warning, ": ")
+		parts = append(parts, problem)
+	}
+	if more := len(c.Warnings) - maxNames; more > 0 {
+		parts = append(parts, fmt.Sprintf("%d more %s", more, plural(more, "warning", "warnings")))
+	}
+	troubled := expiry != "" || c.Outage != "" || len(c.Warnings) > 0
+	if troubled && health == HealthPassing {
+		health = HealthWarning
+	}
+	c.Health = health
+	c.Summary = sentence(parts)
+}
+
+// assessLocks rates whether the inspecting node can acquire locks, and returns the reasons.
+func (c *Cluster) assessLocks() (Health, []string) {
+	switch m := &c.Membership; {
+	case c.Refusal != "":
+		return HealthCritical, []string{"this agent acquires no lock, because " + c.Refusal}
+	case c.Standalone && c.Available:
+		return HealthPassing, []string{"this agent runs alone (--dev): its locks are valid on this machine only"}
+	case m.Role == RoleLearner && m.Version == 0:
+		return HealthCritical, append([]string{"this agent has not joined a cluster yet"}, m.Pending...)
+	}
+	var parts []string
 	t := tallyOf(c.voters())
 	if change := c.change(); change != "" {
 		parts = append(parts, change)
 	}
-	troubled := len(parts) > 0 || len(c.Warnings) > 0
 	if len(t.unreaching) > 0 {
 		parts = append(parts, "this agent cannot be reached by "+enumerate(t.unreaching, "and"))
 	}
 	overview, complete := t.overview()
 	health, outlook := c.outlook(&t)
+	if len(parts) > 0 && health == HealthPassing {
+		health = HealthWarning
+	}
 	if complete {
 		t.down = nil
 		t.starting = nil
@@ -69,15 +94,7 @@ func (c *Cluster) Assess() {
 	if outlook != "" {
 		parts = append(parts, outlook)
 	}
-	for _, warning := range c.Warnings {
-		problem, _, _ := strings.Cut(warning, ": ")
-		parts = append(parts, problem)
-	}
-	if troubled && health == HealthPassing {
-		health = HealthWarning
-	}
-	c.Health = health
-	c.Summary = sentence(parts)
+	return health, parts
 }
 
 // sentence joins the parts of a summary. It capitalizes the first part, which must therefore not
@@ -130,7 +147,7 @@ func (c *Cluster) outlook(t *tally) (Health, string) {
 		spare-- // For the members that cannot reach it, the inspecting node is down.
 	}
 	switch {
-	case !c.Available || t.spare() < 0:
+	case !c.Available:
 		return t.recovery()
 	case t.all == 1:
 		return health, ""
@@ -157,6 +174,8 @@ type tally struct {
 	up       int
 	down     []string // members that do not answer, whether or not other members reach them
 	starting []string
+	joining  []string
+	failing  []string
 	mismatch []string
 	left     []string
 
@@ -178,6 +197,10 @@ func tallyOf(members []Member) tally {
 			t.up++
 		case StateStarting:
 			t.starting = append(t.starting, m.Name)
+		case StateJoining:
+			t.joining = append(t.joining, m.Name)
+		case StateFailing:
+			t.failing = append(t.failing, m.Name)
 		case StateMismatch:
 			t.mismatch = append(t.mismatch, m.Name)
 		case StateLeft:
@@ -220,6 +243,8 @@ func (t *tally) absences() []string {
 	}
 	add(t.down, "is down", "are down")
 	add(t.starting, "has just started", "have just started")
+	add(t.joining, "waits to become a voter", "wait to become voters")
+	add(t.failing, "cannot grant locks", "cannot grant locks")
 	add(t.mismatch, "has other settings than this agent", "have other settings than this agent")
 	add(t.left, "has left", "have left")
 	return phrases
@@ -230,10 +255,12 @@ func (t *tally) recovery() (Health, string) {
 	down := t.down
 	needed := -t.spare() - len(t.starting)
 	switch {
-	case needed <= 0:
+	case needed <= 0 && len(t.starting) > 0:
 		return HealthWarning, inAMoment
-	case needed > len(down):
+	case needed > len(down) && len(t.mismatch) > 0:
 		return HealthCritical, noLockUntil + "all have the same settings"
+	case needed <= 0 || needed > len(down):
+		return HealthCritical, "no lock can be acquired here"
 	case len(down) > maxNames:
 		return HealthCritical, noLockUntil + fmt.Sprintf("%d of them %s up", needed, plural(needed, "is", "are"))
 	}

@@ -33,6 +33,8 @@ type Status struct {
 	Conflicts []Conflict
 	// Duplicates lists the voters that answer while another directory answers under their name.
 	Duplicates []string
+	// Replaced lists the voters that are down while another directory answers under their name.
+	Replaced []string
 	// NeedsBootstrap reports that the node is empty, has no bootstrap list and finds no cluster.
 	NeedsBootstrap bool
 }
@@ -88,6 +90,7 @@ func (m *Machine) Status() Status {
 	case c.Committed():
 		s.Voters = c.Names()
 		s.Duplicates = r.duplicates()
+		s.Replaced = r.replaced()
 		s.Pending = r.pendingSteps()
 	case s.Role == RoleLearner:
 		s.NeedsBootstrap = m.state.Configuration == nil && m.cfg.Bootstrap == nil && m.ready && s.Conflicts == nil
@@ -148,6 +151,23 @@ func (r reporter) duplicates() []string {
 		}
 	}
 	return names
+}
+
+// replaced returns the voters that are down while another directory answers under their name.
+func (r reporter) replaced() []string {
+	var names []string
+	for _, v := range r.Configuration().Voters {
+		if r.hasNewDirectory(v) && !r.isUp(v) {
+			names = append(names, v.Name)
+		}
+	}
+	return names
+}
+
+// hasNewDirectory reports whether a node with another directory runs under the name of a voter.
+func (r reporter) hasNewDirectory(v Voter) bool {
+	isThisNode := v.Name == r.cfg.Name && v != r.Self()
+	return isThisNode || r.successor(v) != nil
 }
 
 // pendingBootstrap describes what a node without a committed configuration waits for.
@@ -226,7 +246,7 @@ func (r reporter) pendingAddition(name string) string {
 	case name == r.cfg.Name && r.ready:
 		return name + " is to be added when the voters reach it: if that takes long, check its address in their peers"
 	}
-	return name + " is to be added when it has finished starting"
+	return name + " is to be added when it has finished starting and can write to its state directory"
 }
 
 // pendingRemoval describes what the removal of a voter waits for. It returns an empty string if
@@ -236,7 +256,7 @@ func (r reporter) pendingRemoval(v Voter) string {
 	missing := r.missingNames()
 	_, unlisted := r.countListing(v.Name)
 	switch {
-	case v.Name == r.cfg.Name && v != r.Self(), r.successor(v) != nil:
+	case r.hasNewDirectory(v):
 		return v.Name + " has a new state directory, which replaces the previous one when that one is silent"
 	case unlisted == 0:
 		return ""

@@ -136,5 +136,8 @@ func (m *Machine) Advance() {
 	m.sweep()
 }
 
+// Full reports whether the member refuses Reads of new keys (V10).
+func (m *Machine) Full() bool { return m.Len() >= m.cfg.Limit }
+
 // elapsed reports whether at least d has passed since the given time.
 func (m *Machine) elapsed(since, d int64) bool { return m.host.Now() >= since+d }

@@ -181,8 +181,8 @@ func (s *Server) health(w http.ResponseWriter, _ *http.Request, _ string) {
 // reason names members, so only a request with an API token receives it.
 func (s *Server) ready(w http.ResponseWriter, r *http.Request, _ string) {
 	err := s.cfg.Node.Ready()
-	if s.isClosing() {
-		err = errClosing()
+	if refusal := s.refusal(); refusal != "" {
+		err = refusalError(refusal)
 	}
 	if err == nil {
 		writeJSON(w, http.StatusOK, readiness{Status: "ready"})

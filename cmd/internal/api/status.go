@@ -59,7 +59,35 @@ func serveJSON[T any](get func(ctx context.Context, query url.Values, name strin
 
 // getStatus serves GET /v1/status.
 func (s *Server) getStatus(context.Context, url.Values, string) (status.Node, error) {
-	return s.cfg.Node.Status(), nil
+	n := s.cfg.Node.Status()
+	s.addRefusal(&n)
+	return n, nil
+}
+
+// refusal returns why the server admits no caller although its node might, or an empty string.
+func (s *Server) refusal() string {
+	switch {
+	case s.isClosing():
+		return "it is shutting down"
+	case s.leases.isFull():
+		return "it has reached its limit of callers that hold a lock or wait for one"
+	}
+	return ""
+}
+
+// addRefusal adds the server's refusal to the status of its node, and reports whether there is one.
+func (s *Server) addRefusal(n *status.Node) bool {
+	refusal := s.refusal()
+	if refusal != "" {
+		n.Refusal = refusal
+		n.Ready = false
+		n.Reason = refusalError(refusal).Error()
+	}
+	return refusal != ""
+}
+
+func refusalError(refusal string) error {
+	return errors.New("the agent acquires no lock, because " + refusal)
 }
 
 // getLock serves GET /v1/locks/{name}.
@@ -81,6 +109,10 @@ func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (st
 		inspect = s.cache.inspect
 	}
 	cluster, err := inspect(ctx, query.Get("lock"))
+	if s.addRefusal(&cluster.Node) {
+		cluster.Available = false
+		cluster.Assess()
+	}
 	// Copy the locks, because the cache shares them with other requests.
 	cluster.Locks = slices.DeleteFunc(append([]status.Lock{}, cluster.Locks...), func(l status.Lock) bool { return !selects(ctx, query, l.Name) })
 	cluster.Locks, cluster.Omitted = truncate(cluster.Locks, limit)

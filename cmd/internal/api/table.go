@@ -93,6 +93,14 @@ func (t *leaseTable) admit(l *lease, from caller) (*lease, error) {
 	return l, nil
 }
 
+// isFull reports whether a limit makes admit refuse every new lease.
+func (t *leaseTable) isFull() bool {
+	limits := t.limits()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.active) >= limits.leases || t.conns >= limits.blocked
+}
+
 // restore adds a lease of the previous agent. No limit applies, because it was admitted before.
 func (t *leaseTable) restore(l *lease) {
 	t.mu.Lock()

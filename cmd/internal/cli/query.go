@@ -233,9 +233,11 @@ func newMembersCommand(streams Streams) *cobra.Command {
 		Short: "Show the voters, which of them are up, and the progress of a change",
 		Long: `members summarizes the health of the cluster, and lists the members as one agent sees them.
 A member is "down" if no member reaches it, and "unreachable from here" if only this agent
-cannot reach it. A member that is "starting" will grant locks in a moment. VOTE is the kind
-of quorum that the member supports: a path of the tree, or a majority. SESSION numbers the
-session that this agent has with the member, and changes when a new one begins.
+cannot reach it. A member that is "starting" will grant locks in a moment. A member that is
+"joining" has a new state directory, and waits to become a voter. A member that is "failing"
+answers but cannot grant locks, and a warning says why. VOTE is the kind of quorum that the
+member supports: a path of the tree, or a majority. SESSION numbers the session that this
+agent has with the member, and changes when a new one begins.
 
 The last lines show which members made a clean restart, and why the others did not. A clean
 restart does not change STARTED.
@@ -277,7 +279,7 @@ func newStatusCommand(streams Streams) *cobra.Command {
 		c, err := agent.Inspect(ctx, client.Query{Limit: statusLocks})
 		text := summaryText(&c) + locksText(&c) + "\n" + membersText(c.Members) +
 			"\nQuorum tree, in which the members are arranged to grant locks:\n" + treeText(&c) + "\n" + nodeText(&c.Node)
-		return view{response: c, text: text, noQuorum: c.NoQuorum || c.Health == status.HealthCritical}, err
+		return view{response: c, text: text, noQuorum: !c.Available}, err
 	}}
 	return q.command(&cobra.Command{
 		Use:   "status",
@@ -286,8 +288,8 @@ func newStatusCommand(streams Streams) *cobra.Command {
 members can fail before locks stop. It is followed by the first %d locks, the members, their
 tree, and the agent that answered. "dmutex members --help" explains the columns of the members.
 
-The exit status is 0 if the agent can acquire locks, and 69 if it has no quorum or does not
-answer.`, statusLocks),
+The exit status is 0 if the agent can acquire locks, and 69 if it cannot or does not answer.
+Fencing tokens, values and jobs can fail while locks work. The first line then says so.`, statusLocks),
 		Example: `  dmutex status
   dmutex status --watch`,
 	}, 0, streams)

@@ -190,9 +190,6 @@ func summaryText(c *status.Cluster) string {
 	for _, hint := range c.Hints {
 		b.WriteString(line("Hint: %s", hint))
 	}
-	if c.Health == status.HealthCritical && c.Membership.Role == status.RoleVoter && !c.Membership.Fixed {
-		b.WriteString("If half of the voters or more are lost for good, see \"dmutex recover --help\".\n")
-	}
 	return b.String() + "\n"
 }
 
@@ -246,6 +243,9 @@ func memberStateText(m *status.Member) string {
 	case m.StartupWait > 0 && m.State == status.StateStarting:
 		text += ", ready in " + m.StartupWait.String()
 	}
+	if m.DiskError != "" {
+		text += ", cannot write to its disk"
+	}
 	if m.NoAnswerAt != "" {
 		text += ", cannot reach this agent at " + m.NoAnswerAt
 	}
@@ -259,6 +259,8 @@ func stateText(state status.MemberState) string {
 		return "[+] up"
 	case status.StateStarting:
 		return "[~] starting"
+	case status.StateJoining:
+		return "[~] joining"
 	case status.StateLeft:
 		return "[-] left"
 	case status.StateUnreachable:

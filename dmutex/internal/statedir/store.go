@@ -184,6 +184,17 @@ func (s *Store) Check() error {
 	return nil
 }
 
+// Probe writes, syncs and removes a small file. Unlike Check, it notices a disk that hangs or fails,
+// and an exhausted quota. It must not be called concurrently with Write.
+func (s *Store) Probe() error {
+	const name = StateFile + nextSuffix
+	err := create(s.disk, name, publicPerm, []byte("\n"))
+	if err = cmp.Or(err, s.disk.Remove(name)); err != nil {
+		return writeError(err)
+	}
+	return nil
+}
+
 func writeError(err error) error {
 	return fmt.Errorf("the state directory is not writable: %w", advice.Add(err))
 }

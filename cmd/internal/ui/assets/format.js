@@ -88,10 +88,12 @@ export function startsText(members) {
 /** stateText describes the state of a member, including any problem. */
 export function stateText(m) {
   if (m.state === "mismatch") return "other settings";
+  const word = ["joining", "failing"].includes(m.state) ? m.state : stateOf(m);
+  if (m.disk_error) return word + ", cannot write to its disk";
   if (m.no_answer_at) return "cannot reach this agent at " + printable(m.no_answer_at);
   if (m.state === "unreachable") return "unreachable from here";
   if (m.state === "down" && m.down_since) return `down since ${utc(m.down_since)}`;
-  return stateOf(m);
+  return word;
 }
 
 /** detailsText lists what a member has published about itself. */

@@ -1,0 +1,430 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport"
+)
+
+// quietDisk is a disk whose faults only a write reveals.
+type quietDisk struct {
+	statedir.Disk
+	fault atomic.Value // "full", "break", "hang", or anything else for a disk that works
+}
+
+func (d *quietDisk) Check() error { return nil }
+
+func (d *quietDisk) write(name string, do func() error) error {
+	for d.fault.Load() == "hang" {
+		time.Sleep(lanTTL / 8)
+	}
+	if errno, ok := map[any]error{"full": syscall.ENOSPC, "break": syscall.EIO}[d.fault.Load()]; ok {
+		return &fs.PathError{Op: "write", Path: d.Path(name), Err: errno}
+	}
+	return do()
+}
+
+func (d *quietDisk) Write(name string, text []byte, sync bool) error {
+	return d.write(name, func() error { return d.Disk.Write(name, text, sync) })
+}
+
+func (d *quietDisk) Append(name string, text []byte) error {
+	return d.write(name, func() error { return d.Disk.Append(name, text) })
+}
+
+// clinic is a site on quiet disks, whose status is compared with what works.
+type clinic struct {
+	*site
+	quiet  map[string]*quietDisk
+	probes int
+}
+
+func atClinic(t *testing.T, test func(*clinic)) {
+	t.Helper()
+	atSite(t, "", func(_ *testing.T, s *site) {
+		c := &clinic{site: s, quiet: make(map[string]*quietDisk)}
+		for _, name := range letters("abcdef") {
+			c.replaceDisk(name)
+		}
+		defer c.do("repair abcdef")
+		test(c)
+	})
+}
+
+func (c *clinic) replaceDisk(name string) {
+	c.quiet[name] = &quietDisk{Disk: new(statedir.Memory)}
+	c.disks[name] = c.quiet[name]
+}
+
+// do extends site.do by steps for disks, clocks, settings and links. It lets time pass after each
+// step.
+func (c *clinic) do(steps string) {
+	c.t.Helper()
+	for step := range strings.SplitSeq(steps, ", ") {
+		words := append(strings.Fields(step), "", "")
+		if step == "wait" {
+			c.site.do(step)
+		}
+		for _, name := range letters(words[1]) {
+			if err := c.step(words[0], name, words[2]); err != nil {
+				c.t.Fatalf("%s: %v", step, err)
+			}
+		}
+		time.Sleep(c.ttl / 4)
+	}
+}
+
+func (c *clinic) step(verb, name, arg string) error {
+	switch duration, _ := time.ParseDuration(arg); verb {
+	case "full", "break", "hang", "repair":
+		c.quiet[name].fault.Store(verb)
+	case "lose":
+		c.crash(name)
+		c.replaceDisk(name)
+	case "clock":
+		c.walls[name] = duration
+	case "ttl":
+		c.ttl = duration
+	case "mute", "unmute":
+		for _, to := range letters(strings.ReplaceAll(arg, name, "")) {
+			c.net.SetCut(name, to, verb == "mute")
+		}
+	case "delay":
+		c.setDelays(name, duration, letters(strings.ReplaceAll("abcdefx", name, ""))...)
+	default:
+		return c.site.step(verb, name, arg)
+	}
+	return nil
+}
+
+// try runs each kind of operation on a node, and returns the kinds that fail.
+func (c *clinic) try(n *Node) (failed []string) {
+	c.probes++
+	name := fmt.Sprint("probe", c.probes)
+	run := func(kind string, f func(context.Context) error) {
+		ctx, cancel := context.WithTimeout(c.t.Context(), 3*c.ttl)
+		defer cancel()
+		if f(ctx) != nil {
+			failed = append(failed, kind)
+		}
+	}
+	run("lock", func(ctx context.Context) error { return n.Do(ctx, name, func(context.Context) error { return nil }) })
+	if failed != nil {
+		return failed
+	}
+	run("token", func(ctx context.Context) error { _, err := nextToken(ctx, n, 3*c.ttl); return err })
+	run("value", func(ctx context.Context) error { return n.Update(ctx, name, increment) })
+	run("peek", func(ctx context.Context) error { _, err := n.PeekValue(ctx, name); return err })
+	run("job", func(ctx context.Context) error {
+		_, err := n.DoOnce(ctx, name, time.Second, func(context.Context) error { return nil })
+		return err
+	})
+	return failed
+}
+
+// examine checks that the status of each running node is true, and returns the statuses by name. It
+// reads all of them before it tries any operation, because a write reveals the fault of a disk.
+func (c *clinic) examine() map[string]status.Cluster {
+	c.t.Helper()
+	all := make(map[string]status.Cluster)
+	for name, n := range c.hosts.Running() {
+		all[name], _ = n.Inspect(c.t.Context(), "")
+	}
+	for name, s := range all {
+		failed := c.try(c.at(name))
+		locks := !slices.Contains(failed, "lock")
+		admitted := s.Outage != "" || strings.Contains(s.Summary, "the clock of "+name)
+		for lie, told := range map[string]bool{
+			"the health is wrong about locks": locks == (s.Health == status.HealthCritical),
+			"Available is wrong":              locks != s.Available,
+			"it is ready":                     !locks && s.Ready,
+			"it does not say what fails":      locks && failed != nil && (!admitted || s.Health == status.HealthPassing),
+			"it claims an outage":             failed == nil && s.Outage != "",
+			"a member is starting":            slices.ContainsFunc(s.Members, func(m status.Member) bool { return m.State == status.StateStarting }),
+		} {
+			if told {
+				c.t.Errorf("%s: %s: %v fail, and the status is %s", name, lie, failed, statusText(&s))
+			}
+		}
+	}
+	return all
+}
+
+// statusText returns all sentences of a status.
+func statusText(s *status.Cluster) string {
+	return fmt.Sprintf("%s: %s\n%s", s.Health, s.Summary,
+		strings.Join(slices.Concat(s.Membership.Pending, s.Warnings, []string{s.Reason}), "\n"))
+}
+
+// Each phrase belongs to one cause, and must not appear in a status without that cause.
+func phrasesOfCauses() []string {
+	return []string{
+		"dmutex recover", "free some space", "check the disk", "not writable", "does not finish", "stuck", "other settings",
+		"synchronize the clocks", "fewer names", "too slowly", "cannot finish starting", "in a moment", "no answer from",
+	}
+}
+
+func TestStatusNamesTheCause(t *testing.T) {
+	const three, five = "found abc abc, client x abc, wait, ", "found abcde abcde, client x abc, wait, "
+	const noValues = "values and jobs fail, and fencing tokens may fail"
+	type wants = map[string]string // the phrases, separated by "|", that each group of nodes shows
+	for cause, test := range map[string]struct {
+		steps, cure string
+		want        wants
+	}{
+		"none":               {three + "wait", "wait", wants{"abcx": "passing"}},
+		"a majority is down": {three + "kill ab", "run ab abc", wants{"cx": "critical|until a or b is up|no answer from a, b"}},
+		"a partition":        {three + "cut c", "heal c", wants{"c": "critical|reaches no other member|no answer from a, b", "abx": "warning|c is down"}},
+		"a partition in one direction": {
+			three + "mute c abx", "unmute c abx", wants{"c": "critical|no answer from a, b", "abx": "warning|c is down"},
+		},
+		"a crash in the startup wait": {three + "kill b, run b abc, probe, kill bc", "run bc abc", wants{"ax": "critical|no answer from b, c"}},
+		"one full disk":               {three + "full a", "repair a", wants{"abcx": "warning|on a, the state directory is not writable|free some space"}},
+		"two full disks": {
+			three + "full ab", "repair ab",
+			wants{"abcx": "warning|on a, the state directory is not writable|on b, the|free some space|" + noValues},
+		},
+		"a broken disk, and a member down": {
+			three + "break a, kill b", "repair a, run b abc",
+			wants{"acx": "warning|b is down|on a, the state directory is not writable|check the disk|" + noValues},
+		},
+		"hanging disks": {
+			three + "hang ab", "repair ab", wants{"abcx": "warning|on a, a write|on b, a write|does not finish|check the disk|" + noValues},
+		},
+		"restarts on full disks": {
+			three + "full ab, kill ab, run ab abc", "repair ab", wants{"abcx": "warning|not writable|free some space|" + noValues},
+		},
+		"a member misses a change": {
+			five + "full c, lose a, run a abcde", "repair c", wants{
+				"c":     "critical|it is stuck at an older configuration|on c, the state directory is not writable|free some space",
+				"abdex": "warning|c is stuck at an older configuration|on c, the state directory is not writable|free some space",
+			},
+		},
+		"a longer lease TTL on full disks": {
+			three + "kill abcx, full ab, ttl - 4s, run abc abc, client x abc", "repair ab",
+			wants{"abcx": "critical|a and b cannot grant locks|a cannot finish starting|not writable|free some space"},
+		},
+		"another lease TTL": {
+			three + "kill c, ttl - 2s, run c abc", "ttl - 3s, kill c, run c abc",
+			wants{"c": "critical|a and b have other settings", "abx": "warning|c has other settings"},
+		},
+		"a lost majority": {
+			three + "lose ab, run ab abc", "", wants{"abcx": "critical|a, b have lost their state directories|dmutex recover"},
+		},
+		"a lost directory, and a member down": {
+			three + "kill b, lose a, run a abc", "run b abc",
+			wants{"acx": "critical|a waits to become a voter|until b is up|no answer from b"},
+		},
+		"a missing founder": {
+			"found ab abc, client x abc", "found c abc", wants{
+				"ab": "critical|the first start waits for c", "x": "critical|a and b wait to become voters|no answer from c",
+			},
+		},
+		"a learner": {
+			three + "run d abcd", "set abc abcd", wants{"d": "warning|not a voter yet", "abc": "warning|d is listed by 0 of 3", "x": "passing"},
+		},
+		"no state directories": {"fixed abc abc, client x abc", "", wants{"abcx": "warning|no fencing tokens, values or jobs"}},
+		"a wrong clock": {
+			"clock a 1h, " + three + "wait", "clock a 0s, run a abc",
+			wants{"abcx": "warning|the clock of a is 1h0m0s ahead of the members|synchronize the clocks"},
+		},
+		"the wrong clock of a client": {
+			"clock x -1h, " + three + "wait", "clock x 0s, client x abc",
+			wants{"x": "warning|the clock of x is 1h0m0s behind the members|synchronize the clocks", "abc": "passing"},
+		},
+		"clocks that disagree": {
+			"clock a 1h, " + three + "kill b", "clock a 0s, run ab abc",
+			wants{"acx": "warning|the clocks of the members disagree|synchronize the clocks|jobs and values with an expiry fail"},
+		},
+		"a slow link": {
+			three + "delay x 600ms", "delay x 10ms", wants{"x": "a answers too slowly for the lease TTL", "abc": "passing"},
+		},
+	} {
+		t.Run(cause, func(t *testing.T) {
+			atClinic(t, func(c *clinic) {
+				for steps := range strings.SplitSeq(test.steps, ", probe, ") {
+					c.do(steps)
+					if !strings.HasSuffix(test.steps, steps) {
+						c.requestSome("ax")
+					}
+				}
+				time.Sleep(4 * c.ttl)
+				all := c.examine()
+				for names, want := range test.want {
+					for _, name := range letters(names) {
+						c.wantPhrases(new(all[name]), want)
+					}
+				}
+				if test.cure != "" {
+					c.do(test.cure + ", wait, wait")
+					c.wantPassing()
+				}
+			})
+		})
+	}
+}
+
+// requestSome makes the nodes request locks from all members, so that they learn which are starting.
+func (c *clinic) requestSome(names string) {
+	for _, name := range letters(names) {
+		for _, lock := range letters("123456") {
+			if lease, err := c.at(name).Mutex(lock).TryLock(c.t.Context()); err == nil {
+				mustUnlock(c.t, lease)
+			}
+		}
+	}
+}
+
+// wantPhrases checks that a status has the given phrases, and none that belongs to another cause.
+func (c *clinic) wantPhrases(s *status.Cluster, want string) {
+	c.t.Helper()
+	text := statusText(s)
+	for phrase := range strings.SplitSeq(want, "|") {
+		if !strings.Contains(text, phrase) {
+			c.t.Errorf("%s does not say %q: %s", s.Name, phrase, text)
+		}
+	}
+	for _, phrase := range phrasesOfCauses() {
+		if strings.Contains(text, phrase) && !strings.Contains(want, phrase) {
+			c.t.Errorf("%s says %q, which belongs to another cause: %s", s.Name, phrase, text)
+		}
+	}
+}
+
+func (c *clinic) wantPassing() {
+	c.t.Helper()
+	for name, s := range c.examine() {
+		if s.Health != status.HealthPassing || !s.Ready {
+			c.t.Errorf("%s after the repair: %s", name, statusText(&s))
+		}
+	}
+}
+
+func TestStatusNamesAFullStore(t *testing.T) {
+	atClinic(t, func(c *clinic) {
+		c.do("found ab ab, client x ab, wait, stop a")
+		preload(t, c.disk("a"), "a", node.DefaultLimits().Values, "v")
+		c.do("run a ab, wait")
+		for _, s := range c.examine() {
+			c.wantPhrases(&s, "warning|a has no room for further values|fewer names|values and jobs under new names fail")
+		}
+	})
+}
+
+func TestNodeThatRefusesCallsIsCritical(t *testing.T) {
+	for want, refuse := range map[string]func(*Node){
+		"limit of calls": func(n *Node) {
+			for i := 1; i < node.DefaultLimits().Calls; i++ {
+				go func() { _, _ = n.Mutex("held").Lock(t.Context()) }()
+			}
+		},
+		"shutting down": func(n *Node) { go func() { _ = n.Close(t.Context()) }() },
+	} {
+		atClinic(t, func(c *clinic) {
+			c.do("found a a, client x a, wait")
+			mustLock(c.t, c.at("x").Mutex("held"))
+			refuse(c.at("x"))
+			time.Sleep(oneWay)
+			s, _ := c.at("x").Inspect(c.t.Context(), "")
+			c.wantPhrases(&s, "critical|"+want)
+			if failed := c.try(c.at("x")); s.Ready || s.Available || !slices.Contains(failed, "lock") {
+				t.Errorf("%v fail, and the status is %+v; want no lock, and a node that is not ready", failed, s)
+			}
+		})
+	}
+}
+
+func TestStatusNamesAFailedHandshake(t *testing.T) {
+	atClinic(t, func(c *clinic) {
+		c.do("found abc abc, wait, kill c")
+		for _, name := range letters("bc") { // The cause for b is outdated, because b answers.
+			c.at("a").net.PeerMismatch(transport.MismatchError{Kind: transport.MismatchName, Peer: name})
+		}
+		c.at("b").net.PeerMismatch(transport.MismatchError{Kind: transport.MismatchName, Peer: "c", Inbound: true})
+		c.do("wait")
+		c.wantWarning("a", "this node cannot connect to c: ")
+		c.wantWarning("b", "")
+		c.do("wait")
+		c.wantWarning("a", "")
+	})
+}
+
+func TestEveryDiskErrorFitsIntoAMessage(t *testing.T) {
+	for _, path := range []string{"a\nb", "\x1b[2J", "\xff\u202e\u2028", strings.Repeat("é", 4096), strings.Repeat("\xff", 500)} {
+		text := reportable(fmt.Sprintf("cause: write %s: advice", path))
+		if problem := transport.CheckText(text, 1, node.MaxDiskError); problem != "" || !strings.HasSuffix(text, ": advice") {
+			t.Errorf("got %q, which %s; want printable text that ends with the advice", text, problem)
+		}
+	}
+}
+
+// The status is true under any combination of faults, and passing after their repair.
+func TestStatusIsTrueUnderRandomFaults(t *testing.T) {
+	for seed := range uint64(300) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			atClinic(t, func(c *clinic) { c.suffer(rand.New(rand.NewPCG(seed, 0))) })
+		})
+	}
+}
+
+func (c *clinic) suffer(random *rand.Rand) {
+	peers := "abcde"[:3+random.IntN(3)]
+	steps := []string{"found " + peers + " " + peers, "client x " + peers, "wait"}
+	c.do(strings.Join(steps, ", "))
+	defer func() { c.t.Log(strings.Join(steps, ", ")) }()
+	lost := false
+	for range 1 + random.IntN(7) {
+		name := letters(peers)[random.IntN(len(peers))]
+		step := []string{
+			"kill @", "kill @, run @ #", "full @", "break @", "hang @", "cut @", "mute @ " + letters(peers + "x")[random.IntN(len(peers)+1)],
+			"lose @, run @ #", "run f #f, set @ #f", "run f #f, set # #f", "wait",
+		}[random.IntN(11)]
+		stops := strings.HasPrefix(step, "kill") || strings.HasPrefix(step, "lose")
+		switch {
+		case stops && c.quiet[name].fault.Load() == "hang", lost && strings.HasPrefix(step, "lose"):
+			continue
+		case strings.Contains(step, "set") && len(c.hosts.Running()) <= len(peers), strings.Contains(step, "set") && c.at("f") != nil:
+			continue
+		case stops && c.at(name).Status().Membership.Role != status.RoleVoter:
+			continue
+		}
+		lost = lost || strings.HasPrefix(step, "lose")
+		steps = append(steps, strings.NewReplacer("@", name, "#", peers).Replace(step))
+		c.do(steps[len(steps)-1])
+	}
+	time.Sleep(5 * c.ttl)
+	for name, s := range c.examine() {
+		for _, m := range s.Members {
+			faulty := slices.Contains([]any{"full", "break", "hang"}, c.quiet[m.Name].fault.Load())
+			if m.Responds() && faulty != strings.Contains(statusText(&s), "on "+m.Name+", ") {
+				c.t.Errorf("%s is wrong about the disk of %s: %s", name, m.Name, statusText(&s))
+			}
+		}
+	}
+	if c.at("f") != nil {
+		peers += "f"
+	}
+	c.net.SetAll(testbed.Link{Delay: oneWay})
+	c.do("repair " + peers + ", heal " + peers + ", unmute " + peers + " " + peers + "x")
+	for _, name := range letters(peers) {
+		if err := c.at(name).SetPeers(peersOf(peers)); errors.Is(err, ErrClosed) {
+			c.do("run " + name + " " + peers)
+		}
+	}
+	c.do("wait, wait")
+	c.wantPassing()
+}

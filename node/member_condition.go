@@ -1,0 +1,34 @@
+package node
+
+// MaxDiskError is the maximum length of [Condition].DiskError in bytes.
+const MaxDiskError = 512
+
+// Condition describes the problems that only a member itself can see. The member reports them in
+// each KeepAliveAck and NotReady. They appear in [Status], and no rule depends on them. The zero
+// value means that the member has no problem.
+type Condition struct {
+	DiskError      string // Why the state directory cannot be written, or empty if it can.
+	StartupOverdue bool   // The startup wait is over, but a write delays the first grant (R45).
+	LocksFull      bool   // The member refuses requests for further locks (R32).
+	ClientsFull    bool   // The member refuses further clients (R32).
+	ValuesFull     bool   // The member refuses values under new names (V10 of package value).
+	ValuesLow      bool   // At most a tenth of the room for values is left.
+}
+
+// SetDiskError sets the DiskError of this node's [Condition]. The text must be printable, and must
+// have at most [MaxDiskError] bytes.
+func (n *Node) SetDiskError(text string) { n.disk.errorText = text }
+
+// condition returns the current problems of this node.
+func (mb *member) condition() Condition {
+	values := mb.valueMachine.Len()
+	limits := &mb.cfg.Limits
+	return Condition{
+		DiskError:      mb.disk.errorText,
+		StartupOverdue: mb.starting && mb.now >= mb.startup.at,
+		LocksFull:      !mb.hasRoom(nil, false),
+		ClientsFull:    !mb.hasRoomForClient(),
+		ValuesFull:     mb.valueMachine.Full(),
+		ValuesLow:      values >= limits.Values-limits.Values/10,
+	}
+}
