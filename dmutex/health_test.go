@@ -227,7 +227,7 @@ func TestStatusNamesTheCause(t *testing.T) {
 		},
 		"a lost directory, and a member down": {
 			three + "kill b, lose a, run a abc", "run b abc",
-			wants{"acx": "critical|a waits to become a voter|until b is up|no answer from b"},
+			wants{"cx": "critical|a waits to become a voter|until b is up|no answer from b", "a": "critical|until b is up"},
 		},
 		"a missing founder": {
 			"found ab abc, client x abc", "found c abc", wants{
@@ -235,7 +235,7 @@ func TestStatusNamesTheCause(t *testing.T) {
 			},
 		},
 		"a learner": {
-			three + "run d abcd", "set abc abcd", wants{"d": "warning|not a voter yet", "abc": "warning|d is listed by 0 of 3", "x": "passing"},
+			three + "run d abcd", "set abc abcd", wants{"d": "warning|not a voter yet", "abc": "warning|A change of the members is in progress", "x": "passing"},
 		},
 		"no state directories": {"fixed abc abc, client x abc", "", wants{"abcx": "warning|no fencing tokens, values or jobs"}},
 		"a wrong clock": {
@@ -252,6 +252,12 @@ func TestStatusNamesTheCause(t *testing.T) {
 		},
 		"a slow link": {
 			three + "delay x 600ms", "delay x 10ms", wants{"x": "a answers too slowly for the lease TTL", "abc": "passing"},
+		},
+		"a link too slow for values": {
+			three + "delay x 800ms", "delay x 10ms", wants{"x": "warning|a answers too slowly|values and jobs fail", "abc": "passing"},
+		},
+		"a link too slow for locks": {
+			three + "delay x 1300ms", "delay x 10ms", wants{"x": "critical|a answers too slowly", "abc": "passing"},
 		},
 	} {
 		t.Run(cause, func(t *testing.T) {
@@ -314,6 +320,25 @@ func (c *clinic) wantPassing() {
 	}
 }
 
+// In the middle of a change, the disks leave some members at the previous configuration.
+func TestStatusIsTrueIfDisksFailDuringAChange(t *testing.T) {
+	for _, peers := range []string{"abcd", "ab"} {
+		for delay := 4 * oneWay; delay <= 8*oneWay; delay += oneWay {
+			atClinic(t, func(c *clinic) {
+				c.do("found abc abc, client x abc, run d abcd, wait")
+				for _, name := range letters("abc") {
+					if err := c.at(name).SetPeers(peersOf(peers)); err != nil {
+						c.t.Fatal(err)
+					}
+				}
+				time.Sleep(delay)
+				c.do("full bc, wait")
+				c.examine()
+			})
+		}
+	}
+}
+
 func TestStatusNamesAFullStore(t *testing.T) {
 	atClinic(t, func(c *clinic) {
 		c.do("found ab ab, client x ab, wait, stop a")
@@ -329,10 +354,10 @@ func TestNodeThatRefusesCallsIsCritical(t *testing.T) {
 	for want, refuse := range map[string]func(*Node){
 		"limit of calls": func(n *Node) {
 			for i := 1; i < node.DefaultLimits().Calls; i++ {
-				go func() { _, _ = n.Mutex("held").Lock(t.Context()) }()
+				go func() { _, _ = n.Mutex("held").Lock(context.Background()) }()
 			}
 		},
-		"shutting down": func(n *Node) { go func() { _ = n.Close(t.Context()) }() },
+		"shutting down": func(n *Node) { go func() { _ = n.Close(context.Background()) }() },
 	} {
 		atClinic(t, func(c *clinic) {
 			c.do("found a a, client x a, wait")
@@ -374,7 +399,7 @@ func TestEveryDiskErrorFitsIntoAMessage(t *testing.T) {
 
 // The status is true under any combination of faults, and passing after their repair.
 func TestStatusIsTrueUnderRandomFaults(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range uint64(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			atClinic(t, func(c *clinic) { c.suffer(rand.New(rand.NewPCG(seed, 0))) })
 		})

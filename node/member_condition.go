@@ -4,8 +4,8 @@ package node
 const MaxDiskError = 512
 
 // Condition describes the problems that only a member itself can see. The member reports them in
-// each KeepAliveAck and NotReady. They appear in [Status], and no rule depends on them. The zero
-// value means that the member has no problem.
+// each KeepAliveAck, NotReady and membership message. They appear in [Status], and no rule depends
+// on them. The zero value means that the member has no problem.
 type Condition struct {
 	DiskError      string // Why the state directory cannot be written, or empty if it can.
 	StartupOverdue bool   // The startup wait is over, but a write delays the first grant (R45).
@@ -13,6 +13,18 @@ type Condition struct {
 	ClientsFull    bool   // The member refuses further clients (R32).
 	ValuesFull     bool   // The member refuses values under new names (V10 of package value).
 	ValuesLow      bool   // At most a tenth of the room for values is left.
+}
+
+// reportedCondition is the latest Condition that has arrived from a member.
+type reportedCondition struct {
+	Condition
+	until   Instant // When the report becomes outdated.
+	version uint64  // The version that the member named in that message.
+}
+
+// noteCondition records the Condition in a message from a member.
+func (sh *shared) noteCondition(p *peer, m *Message) {
+	p.reported = reportedCondition{m.Condition, sh.now.Add(sh.timing.ttl), m.Version}
 }
 
 // SetDiskError sets the DiskError of this node's [Condition]. The text must be printable, and must

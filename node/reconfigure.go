@@ -109,7 +109,12 @@ func (n *Node) handleMembership(m *Message) {
 	}
 	n.membership.Step(m.header(), m.Membership)
 	n.followMembership()
-	switch p := n.peer(m.From); {
+	p := n.peer(m.From)
+	// Nodes that disagree on each other's directories exchange only membership messages (R37).
+	if p != nil && n.suspected(p) && m.Directory != 0 {
+		n.noteCondition(p, m)
+	}
+	switch {
 	case p == nil || p.id == n.self:
 	case n.membership.InConflict(m.Membership):
 		// A process with another directory must not make a voter that replies look mismatched.
@@ -179,7 +184,7 @@ func (h host) Send(to string, m *membership.Message) {
 		t = MsgMembershipReply
 	}
 	if !h.n.closed && !h.n.stopped && !h.n.cfg.Standalone {
-		h.n.send(&Message{Type: t, To: to, Membership: m})
+		h.n.send(&Message{Type: t, To: to, Membership: m, Condition: h.n.condition()})
 	}
 }
 

@@ -176,7 +176,7 @@ func (hb *heartbeat) needsMajority() bool {
 // process under this node's name.
 func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	p.unreachableAt = m.UnreachableAt
-	p.condition = m.Condition
+	rq.noteCondition(p, m)
 	p.lastAckSent = m.Sent
 	p.highestToken = m.HighWater // This also corrects a wrong value from an earlier reply.
 	// Until its directory ID is written, a node cannot be told apart from another one with its name.

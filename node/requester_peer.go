@@ -48,7 +48,7 @@ type peer struct {
 
 	highestToken uint64 // The highest token that the member has reported for any lock (R66).
 
-	condition Condition // The problems that the member last reported.
+	reported reportedCondition // The problems that the member last reported.
 
 	window window // The flow control for the Requests of held locks (R55).
 
@@ -176,6 +176,16 @@ func (pt *peerTable) anyMismatch() bool {
 	return false
 }
 
+// anyBehind reports whether any member that replies is stuck at an earlier version (R43).
+func (sh *shared) anyBehind() bool {
+	for i := range sh.peers {
+		if p := &sh.peers[i]; p.behind && !sh.suspected(p) {
+			return true
+		}
+	}
+	return false
+}
+
 // sendToMember sends a message as a requester. Every such message carries its send time and keeps
 // this node's grants at the member alive. A member that has not replied for a lease TTL gets only
 // Release and Goodbye, so that it eventually frees the grants that this node cannot use (R22).
@@ -244,7 +254,6 @@ func (sh *shared) observeIncarnation(p *peer, inc Incarnation) {
 	p.awaitingSince = 0
 	p.lastAckSent = 0
 	p.unreachableAt = ""
-	p.condition = Condition{}
 	p.named = 0
 	p.client = false
 	p.failed = false
