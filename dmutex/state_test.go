@@ -100,7 +100,7 @@ func TestMemberOnAFullDiskGrantsAndWarns(t *testing.T) {
 
 func TestMemberOnAFullDiskCatchesUpWithAChange(t *testing.T) {
 	atSite(t, "found abc abc, wait, fill c, run d abcd, set abc abcd, wait, wait", func(t *testing.T, s *site) {
-		s.wantWarning("a", "c is stuck at an older configuration")
+		s.wantLogged("a", 1, "warning", "c is stuck at an older configuration")
 		s.wantLogged("a", 0, "warning", "does not answer")
 		s.tokenAbove(0, "a", time.Second)
 		s.do("free c, wait")

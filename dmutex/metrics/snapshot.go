@@ -130,7 +130,7 @@ func (c *collector) addMembershipMetrics() {
 		})
 	addValue(c, "dmutex_state_dir_failing", "1 while the state directory cannot be written, for example because its disk is full.",
 		func(s *meter.Snapshot) int { return oneIf(s.DiskFailing) })
-	addValue(c, "dmutex_warnings", "Warnings about the membership, the state directory and the values that the status of this node shows.",
+	addValue(c, "dmutex_warnings", "Warnings that the status of this node shows, including those about other members.",
 		func(s *meter.Snapshot) int { return s.Warnings })
 }
 

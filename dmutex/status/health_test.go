@@ -7,8 +7,9 @@ import (
 )
 
 // clusterOf parses a list of members such as "a+ b- c~". The suffixes mean up (+), down (-),
-// starting (~), misconfigured (s), removed (l), and unable to reach the inspecting node (!). The
-// first member is the inspecting node, unless the list has the prefix "client:".
+// starting (~), misconfigured (s), joining (j), failing (f), removed (l), and unable to reach the
+// inspecting node (!). The first member is the inspecting node, unless the list has the prefix
+// "client:".
 func clusterOf(text string) *Cluster {
 	text, client := strings.CutPrefix(text, "client: ")
 	s := &Cluster{}
@@ -22,6 +23,10 @@ func clusterOf(text string) *Cluster {
 			m.State = StateStarting
 		case 's':
 			m.State = StateMismatch
+		case 'j':
+			m.State = StateJoining
+		case 'f':
+			m.State = StateFailing
 		case 'l':
 			m.State = StateLeft
 		case '!':
@@ -32,8 +37,7 @@ func clusterOf(text string) *Cluster {
 		}
 		s.Members = append(s.Members, m)
 	}
-	// Just after the start, no member is known to be down.
-	s.Available = up > len(s.Members)/2 || strings.Count(text, "~") == len(s.Members)
+	s.Available = up > len(s.Members)/2
 	return s
 }
 
@@ -79,6 +83,7 @@ func TestSummary(t *testing.T) {
 			"client: a- b- c-":     "This agent reaches no member; no lock can be acquired here until 2 of a, b and c are up",
 
 			"a+ bs cs": "3 members, 1 up; b and c have other settings than this agent; no lock can be acquired here until all have the same settings",
+			"a+ bj cf": "3 members, 1 up; b waits to become a voter; c cannot grant locks; no lock can be acquired here",
 			"a+ bs c-": "3 members, 1 up; b has other settings than this agent; no lock can be acquired here until c is up",
 		},
 	} {
@@ -129,6 +134,12 @@ func TestSummaryOfTheMembership(t *testing.T) {
 		}},
 		{"passing: A" + allUp, func(c *Cluster) { c.Membership.Role, c.Peers = RoleClient, nil }},
 		{"warning: A" + allUp + "; the disk is full", func(c *Cluster) { c.Warnings = []string{"the disk is full: free it"} }},
+		{"warning: A" + allUp + "; a; b; c; d; 2 more warnings", func(c *Cluster) { c.Warnings = strings.Fields("a b c d e f") }},
+		{"warning: A" + allUp + "; jobs fail", func(c *Cluster) { c.Outage = "jobs fail" }},
+		{"warning: This agent runs alone (--dev): its locks are valid on this machine only; the disk is full", func(c *Cluster) {
+			c.Standalone, c.Warnings = true, []string{"the disk is full: free it"}
+		}},
+		{"critical: All 3 members are up; no lock can be acquired here", func(c *Cluster) { c.Available = false }},
 		{changing + allUp, func(c *Cluster) { delete(c.Peers, "c") }},
 		{changing + allUp, func(c *Cluster) { c.Membership.Learners = []string{"d"} }},
 		{"warning: This agent is not a voter yet; a" + allUp, func(c *Cluster) { c.Membership.Role = RoleLearner }},

@@ -4,10 +4,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -134,4 +137,28 @@ func TestCachedRequestsShareAnInspection(t *testing.T) {
 			t.Errorf("with a full cache: got %d %s, want 503", code, body)
 		}
 	})
+}
+
+// An agent that admits no caller must not claim that locks work, although its node is healthy.
+func TestAgentThatRefusesCallersIsCritical(t *testing.T) {
+	for want, refuse := range map[string]func(*Server){
+		"":              func(*Server) {},
+		"shutting down": (*Server).Drain,
+		"limit":         func(s *Server) { s.cfg.MaxLeases = 1 },
+	} {
+		atSite(t, 1, false, func(t *testing.T, s *site) {
+			holder := s.lock(client.Options{})
+			synctest.Wait()
+			refuse(s.server)
+			cluster, err := s.client.Inspect(t.Context(), client.Query{})
+			own, _ := s.client.Status(t.Context())
+			probe := httptest.NewRecorder()
+			s.server.Handler().ServeHTTP(probe, httptest.NewRequest(http.MethodGet, "http://localhost"+readyPath, nil))
+			works := []bool{cluster.Health != status.HealthCritical, cluster.Available, cluster.Ready, own.Ready, probe.Code == http.StatusOK}
+			if err != nil || slices.Contains(works, want != "") || !strings.Contains(cluster.Summary, want) {
+				t.Errorf("%q: got %v, %q and %v, want all of them %v", want, works, cluster.Summary, err, want == "")
+			}
+			s.unlock(holder)
+		})
+	}
 }

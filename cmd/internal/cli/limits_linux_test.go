@@ -52,16 +52,17 @@ func TestCallersCannotUseUpTheFileDescriptors(t *testing.T) {
 		job.wantLine("in")
 		openConns(t, address, 150, "POST /v1/locks/a/acquire HTTP/1.1\r\nHost: localhost\r\nContent-Length: 17\r\n\r\n"+`{"wait_ms":60000}`)
 		client := http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
-		for _, path := range []string{"/readyz", "/healthz"} {
-			response, err := client.Get(fmt.Sprint("http://", address, path))
-			if err != nil || response.StatusCode != http.StatusOK {
-				t.Fatalf("%s: got %v, %v; want status 200", path, response, err)
-			}
-			_ = response.Body.Close()
-		}
 		excess := launch(t, address, "lock", "b", "--try", "--", "true")
 		excess.want(exitBusy)
 		excess.wantMessage("limit of open files")
+		for path, want := range map[string]int{"/readyz": http.StatusServiceUnavailable, "/healthz": http.StatusOK} {
+			response, err := client.Get(fmt.Sprint("http://", address, path))
+			if err != nil || response.StatusCode != want {
+				t.Fatalf("%s: got %v, %v; want status %d", path, response, err, want)
+			}
+			_ = response.Body.Close()
+		}
+		launch(t, address, "status").want(exitUnavailable)
 		poll.Until(t, patience, "the agent logs the limit", func() bool { return strings.Contains(agent.stderr.String(), "limit of open files") })
 		_ = job.stdin.Close()
 		job.want(0)

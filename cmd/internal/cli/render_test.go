@@ -153,3 +153,19 @@ func TestLabels(t *testing.T) {
 }
 
 const ms = status.Duration(time.Millisecond)
+
+// Only the agent knows the cause of a failure, so the command adds no advice of its own.
+func TestSummaryAddsNoAdvice(t *testing.T) {
+	c := status.Cluster{Health: status.HealthCritical, Summary: "No lock"}
+	c.Membership = status.Membership{Version: 1, Role: status.RoleVoter, Voters: []string{"a", "b"}}
+	if got, want := summaryText(&c), "No lock\nVoters (configuration version 1): a, b\n\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestMemberStateNamesAFailedDisk(t *testing.T) {
+	m := status.Member{State: status.StateFailing, DiskError: "full"}
+	if got, want := memberStateText(&m), "[x] failing, cannot write to its disk"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
