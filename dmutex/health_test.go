@@ -237,6 +237,10 @@ func TestStatusNamesTheCause(t *testing.T) {
 		"a learner": {
 			three + "run d abcd", "set abc abcd", wants{"d": "warning|not a voter yet", "abc": "warning|A change of the members is in progress", "x": "passing"},
 		},
+		"a learner on a full disk": {
+			three + "cut d, run d abcd, full d, heal d", "repair d, set abc abcd",
+			wants{"d": "critical|has not joined a cluster yet|on d, the state directory is not writable|free some space"},
+		},
 		"no state directories": {"fixed abc abc, client x abc", "", wants{"abcx": "warning|no fencing tokens, values or jobs"}},
 		"a wrong clock": {
 			"clock a 1h, " + three + "wait", "clock a 0s, run a abc",
@@ -337,6 +341,17 @@ func TestStatusIsTrueIfDisksFailDuringAChange(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The node has made no request, so only the inspection reveals that the members are starting.
+func TestNoLockIsAvailableWhileAMajorityStarts(t *testing.T) {
+	atClinic(t, func(c *clinic) {
+		c.do("found abc abc, wait, kill ab, run ab abc")
+		s, _ := c.at("c").Inspect(c.t.Context(), "")
+		if c.wantPhrases(&s, "warning|in a moment"); s.Available {
+			t.Error("locks are available, want that they are not")
+		}
+	})
 }
 
 func TestStatusNamesAFullStore(t *testing.T) {
