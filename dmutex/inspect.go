@@ -64,7 +64,7 @@ func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error)
 			c.Silent = append(c.Silent, m.Name)
 		}
 	}
-	c.Available = core.HasQuorum && c.Refusal == "" && core.Membership.Version > 0 && n.suffice(c.Members)
+	c.Available = core.HasQuorum && c.Refusal == "" && n.suffice(c.Members)
 	c.Assess()
 	return c, n.addAvailability(reports, "", c.Locks)
 }

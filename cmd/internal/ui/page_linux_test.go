@@ -47,6 +47,10 @@ func TestPage(t *testing.T) {
 // The page uses the same words as the commands.
 func testWords(t testing.TB, browser chromium) {
 	node := cluster(15)
+	node.change(func(s *status.Cluster) {
+		s.Members[8].State, s.Members[8].DiskError = status.StateFailing, "full"
+		s.Members[9].State = status.StateJoining
+	})
 	p := open(t, browser, serve(t, node, "")+"#lock=stuck", wide, high)
 	p.unfold()
 	p.shows("#lock-why", "stuck "+node.shows.Locks[2].WhyUnavailable())
@@ -57,6 +61,7 @@ func testWords(t testing.TB, browser chromium) {
 		"n04": "n04|up|below n08|0.4 ms|h4:7946, v1.2.3, certificate expires 2027-01-02",
 		"n05": "n05|down since 2026-01-02 04:00:00 UTC|below n06||", "n06": "n06|other settings|below n04|0.4 ms|",
 		"n07": "n07|unreachable from here|below n06||", "n08": "n08|up|root|0.4 ms|",
+		"n09": "n09|failing, cannot write to its disk|below n10|0.4 ms|", "n10": "n10|joining|below n12|0.4 ms|",
 	} {
 		p.await(member+" is "+want, fmt.Sprintf(`[...document.querySelector("#members tr[data-key=%s]").cells].map((c) => c.innerText.trim()).join("|") === %s`, member, quote(want)))
 	}
