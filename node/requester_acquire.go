@@ -50,7 +50,7 @@ func (sh *shared) mayRequest() bool {
 // block all other nodes. The request is reissued when enough members are up again.
 //
 // The members in ahead do not count, because they grant only under a version that this node has not
-// written. While there is such a member, or one that is behind, the withdrawal is not delayed (R43).
+// written. While there is such a member, or one that is stuck, the withdrawal is not delayed (R43).
 func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 	enough := rq.hasQuorum(up.Minus(ahead))
 	switch {
@@ -60,7 +60,7 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 		r.noQuorumSince = 0
 	default:
 		r.noQuorumSince = cmp.Or(r.noQuorumSince, rq.now)
-		due := rq.now >= r.noQuorumSince.Add(rq.timing.withdraw) || !ahead.Empty() || rq.anyBehind()
+		due := rq.now >= r.noQuorumSince.Add(rq.timing.withdraw) || !ahead.Empty() || rq.anyStuck()
 		if r.state == requestWaiting && due {
 			rq.stats.Withdrawals++
 			rq.setState(r, requestWithdrawn)

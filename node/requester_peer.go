@@ -176,16 +176,6 @@ func (pt *peerTable) anyMismatch() bool {
 	return false
 }
 
-// anyBehind reports whether any member that replies is stuck at an earlier version (R43).
-func (sh *shared) anyBehind() bool {
-	for i := range sh.peers {
-		if p := &sh.peers[i]; p.behind && !sh.suspected(p) {
-			return true
-		}
-	}
-	return false
-}
-
 // sendToMember sends a message as a requester. Every such message carries its send time and keeps
 // this node's grants at the member alive. A member that has not replied for a lease TTL gets only
 // Release and Goodbye, so that it eventually frees the grants that this node cannot use (R22).

@@ -96,6 +96,12 @@ func (sh *shared) isBehind(p *peer) bool {
 	return p.named != 0 && p.named < sh.latest().Version && p.lastReply >= sh.namingDeadline(p)
 }
 
+// anyStuck reports whether a member is still behind two lease TTLs after the change (R43).
+func (sh *shared) anyStuck() bool {
+	stuck := func(p peer) bool { return p.behind && !sh.suspected(&p) }
+	return sh.now >= sh.learnedAt.Add(2*sh.timing.ttl) && slices.ContainsFunc(sh.peers, stuck)
+}
+
 // namingDeadline returns the time from which a member's replies must name the current version when
 // they arrive (R43).
 func (sh *shared) namingDeadline(p *peer) Instant {
