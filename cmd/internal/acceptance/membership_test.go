@@ -165,7 +165,7 @@ func TestRecover(t *testing.T) {
 		s.jobs.awaitMore(0, "h3")
 		time.Sleep(5 * s.ttl)
 		expect(t, s.jobs.holds(list...) == 0, "new peers and a bootstrap: %d locks, and %d in the majority", s.jobs.holds(list...), s.jobs.holds(gone...))
-		s.awaitMembers("h1", "dmutex recover")
+		s.awaitMembers("h1", "no lock can be acquired here")
 		before := s.token("h3")
 		s.kill(gone...)
 
