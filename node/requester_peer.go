@@ -48,6 +48,8 @@ type peer struct {
 
 	highestToken uint64 // The highest token that the member has reported for any lock (R66).
 
+	reported reportedCondition // The problems that the member last reported.
+
 	window window // The flow control for the Requests of held locks (R55).
 
 	failed        bool    // The member missed a reply deadline or refused the connection.
