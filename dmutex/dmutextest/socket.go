@@ -211,6 +211,7 @@ func (c *socket) transmit() {
 	}
 	if c.closed && len(c.unsent) == 0 {
 		delete(c.process.machine.net.sockets, c)
+		c.peer.reset(time.Now().Add(keepAliveTime))
 	}
 }
 

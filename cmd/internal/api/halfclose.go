@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"fmt"
 	"net"
 	"net/http"
@@ -15,7 +16,8 @@ import (
 // caller that has only shut down its sending side, as "nc -N" does, still waits for its response.
 // Only a write tells the two cases apart: the kernel of a caller that has left answers it with a
 // reset, which makes the next write fail. So the server probes the connection with the first bytes
-// of the response, which are the same for all responses.
+// of the response, which are the same for all responses. If the caller leaves after the last probe,
+// only the keepalives of TCP cause a reset. An empty write then reports it.
 
 // probeBytes is the beginning of every response. Each probe sends one byte.
 const probeBytes = "HTTP/1."
@@ -26,6 +28,9 @@ const (
 	firstProbePause = time.Millisecond
 	probeBackoff    = 8
 )
+
+// resetCheckInterval is the time between two empty writes after the last probe.
+const resetCheckInterval = time.Second
 
 // connKey is the context key of a request's connection.
 type connKey struct{}
@@ -67,23 +72,38 @@ type probingWriter struct {
 	sent       int           // The number of bytes that probe has sent.
 }
 
-// probe reports false if the caller has left. It returns early if the response begins.
+// probe returns true when the response begins, and false if the caller leaves before that.
 func (p *probingWriter) probe() bool {
 	defer close(p.probed)
-	_ = p.conn.SetWriteDeadline(time.Now().Add(2 * headerTimeout)) // If this fails, so does Write.
 	var pause time.Duration
 	for ; p.sent < len(probeBytes); p.sent++ {
 		if p.sent > 1 {
 			pause = max(firstProbePause, pause*probeBackoff)
 		}
 		if pause > 0 && async.Wait(pause, p.responding) {
-			break
+			return true
 		}
-		if _, err := p.conn.Write([]byte{probeBytes[p.sent]}); err != nil {
+		if !accepts(p.conn, []byte{probeBytes[p.sent]}) {
+			return false
+		}
+	}
+	socket := p.conn
+	if secure, ok := socket.(*tls.Conn); ok { // TLS does not pass an empty write on.
+		socket = secure.NetConn()
+	}
+	for !async.Wait(resetCheckInterval, p.responding) {
+		if !accepts(socket, nil) {
 			return false
 		}
 	}
 	return true
+}
+
+// accepts writes data, and reports whether that has succeeded.
+func accepts(conn net.Conn, data []byte) bool {
+	_ = conn.SetWriteDeadline(time.Now().Add(headerTimeout)) // If this fails, so does Write.
+	_, err := conn.Write(data)
+	return err == nil
 }
 
 // WriteHeader implements [http.ResponseWriter]. net/http cannot omit the bytes of the probes, so

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
@@ -73,6 +74,35 @@ func TestCallerThatClosesLeavesTheQueue(t *testing.T) {
 			t.Errorf("%d callers wait, want none", waiting)
 		}
 	})
+}
+
+// The caller reads all probes, so its kernel sends nothing when it closes the connection.
+func TestCallerThatHalfClosesAndLeavesLaterIsNoticed(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		lease := s.lock(client.Options{})
+		defer s.unlock(lease)
+		holders, _ := s.server.awaitHolders(t.Context(), "x", "", time.Second)
+		before := s.server.leases.reservedConns()
+		for _, request := range []string{
+			post("x/acquire", `{"wait_ms":3600000}`),
+			get(locksPath + "x/holders?wait_ms=3600000&index=" + holders.Index),
+		} {
+			conn, _ := s.dial(t.Context(), "tcp", "")
+			sendAndShut(t, conn, request)
+			_, _ = io.ReadFull(conn, make([]byte, len(probeBytes)))
+			_ = conn.Close()
+			time.Sleep(time.Minute)
+			if got := s.server.leases.reservedConns(); got != before {
+				t.Errorf("%.50q: %d connections are reserved, want %d", request, got, before)
+			}
+		}
+	})
+}
+
+func (t *leaseTable) reservedConns() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.conns
 }
 
 // The kernel must behave as the model of TCP does, with and without TLS.

@@ -164,3 +164,14 @@ func holdOverPlainHTTP(c *caller) {
 		})
 	}
 }
+
+// abandonPoll waits for a change that never comes, and then disconnects.
+func abandonPoll(c *caller) {
+	p := plainClient{c.process, pick(c.dice, c.addrs...), c.oneIn(2)}
+	ctx, cancel := context.WithTimeout(c.ctx, c.between(ttl/10, 2*ttl))
+	defer cancel()
+	var holders status.HoldersResponse
+	if p.call(ctx, http.MethodGet, "unused", "holders", nil, nil, &holders) == nil {
+		_ = p.call(ctx, http.MethodGet, "unused", "holders?wait_ms=3600000&index="+holders.Index, nil, nil, &holders)
+	}
+}

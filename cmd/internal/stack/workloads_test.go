@@ -31,6 +31,7 @@ func workloads() []workload {
 		{"watch", watch},
 		{"caller crashes", crashWhileHolding},
 		{"plain HTTP", holdOverPlainHTTP},
+		{"abandoned polls", abandonPoll},
 	}
 }
 
