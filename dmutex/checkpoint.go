@@ -240,7 +240,7 @@ func (n *Node) saveCheckpoint(saved *checkpoint) error {
 func (n *Node) writeDraft(saved *checkpoint) error {
 	disk := n.cfg.disk()
 	n.net.saveAddresses()
-	if _, err := disk.Stat(statedir.StateFile); err != nil && !n.cfg.Client {
+	if err := statedir.CheckOriginal(disk, n.cfg.Name); err != nil && !n.cfg.Client {
 		return err
 	}
 	for _, name := range []string{checkpointFile, draftFile} { // Somebody may have restored old files.

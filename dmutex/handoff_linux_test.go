@@ -138,7 +138,14 @@ func TestNodeThatCannotSaveItsLeasesKeepsThem(t *testing.T) {
 				_ = lease.Update(s.t.Context(), func(Value) Value { return Value{Data: []byte("v")} })
 			},
 		},
-		"wiped directory": {before: func(s *site, _ *Lease) { s.memory("a").Wipe() }, reason: statedir.StateFile},
+		"wiped directory":    {before: func(s *site, _ *Lease) { s.memory("a").Wipe() }, reason: statedir.StateFile},
+		"damaged state file": {before: func(s *site, _ *Lease) { _ = s.disk("a").Append(statedir.StateFile, []byte("x")) }, reason: "damaged"},
+		"missing log":        {before: func(s *site, _ *Lease) { _ = s.disk("a").Remove(statedir.LogFile) }, reason: statedir.LogFile},
+		"missing ID file":    {before: func(s *site, _ *Lease) { _ = s.disk("a").Remove(statedir.IDFile) }, reason: statedir.IDFile},
+		"restored ID file": {reason: "a copy", before: func(s *site, _ *Lease) {
+			_ = s.disk("a").Remove(statedir.IDFile)
+			_ = s.disk("a").Create(statedir.IDFile, 0o600)
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			atSite(t, "found abc abc, wait", func(_ *testing.T, s *site) {

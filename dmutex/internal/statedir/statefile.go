@@ -2,6 +2,7 @@ package statedir
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -37,6 +38,13 @@ type stateFile struct {
 	IDBirth int64                `json:"id_birth_ns"`
 	LogID   uint64               `json:"log_id"`
 	State   node.PersistentState `json:"state"`
+}
+
+// isCopy reports whether the file was written beside another ID file than the one with this birth
+// time. Mistaking all directories for copies would stop a cluster, so only birth times are compared.
+// Device and inode numbers can change at a reboot, and owners and links at any time.
+func (f *stateFile) isCopy(birth int64) bool {
+	return birth != 0 && f.IDBirth != 0 && birth != f.IDBirth
 }
 
 // checksumLine returns the start of a state file. Its checksum covers all bytes that follow it.
@@ -103,4 +111,21 @@ func Peek(disk Disk, name string) (*node.PersistentState, error) {
 		return nil, refuseLog(disk, errLogMissing)
 	}
 	return &f.State, nil
+}
+
+// CheckOriginal returns an error unless [Open] would find the [Original] state of the named node. It
+// neither locks nor changes the directory, and does not read the log.
+func CheckOriginal(disk Disk, name string) error {
+	f, err := readStateFile(disk, name)
+	if f == nil {
+		return cmp.Or[error](err, &fs.PathError{Op: "open", Path: disk.Path(StateFile), Err: fs.ErrNotExist})
+	}
+	if _, err := disk.Stat(LogFile); err != nil {
+		return err
+	}
+	id, err := disk.Stat(IDFile)
+	if err == nil && f.isCopy(id.Birth) {
+		return fmt.Errorf("%s has been replaced with a copy: never restore a state directory from a backup", disk.Path(IDFile))
+	}
+	return err
 }

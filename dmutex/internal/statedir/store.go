@@ -87,9 +87,7 @@ func (s *Store) load() error {
 	s.State = f.State
 	s.hasID = true
 	s.idBirth = cmp.Or(birth, f.IDBirth)
-	// Mistaking all directories for copies would stop a cluster, so only birth times are compared.
-	// Device and inode numbers can change at a reboot, and owners and links at any time.
-	if birth != 0 && f.IDBirth != 0 && birth != f.IDBirth {
+	if f.isCopy(birth) {
 		s.Origin = Copied
 		s.State.Membership.Directory = 0
 	}
