@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -200,7 +201,40 @@ func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
 var errMaybeSaved = errors.New("the checkpoint may or may not have been written")
 
 // errSlowDisk reports that the disk has not accepted a checkpoint in time.
-var errSlowDisk = errors.New("a write to the state directory does not finish: check the disk and the kernel log")
+var errSlowDisk = errors.New("a write to the state directory does not finish in time: check the disk and the kernel log")
+
+// rehearseHandoff returns an error if the disk is too slow for a clean restart. The node keeps running
+// meanwhile, because its leases may not outlast a pause for a disk that hangs. The rehearsal syncs
+// the directory as often as the next process does before it renews a lease.
+func (n *Node) rehearseHandoff() error {
+	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.LeaseTTL/2)
+	defer cancel()
+	disk := n.cfg.disk()
+	rehearse := func() error {
+		if err := n.writeDraft(new(checkpoint)); err != nil {
+			return err
+		}
+		return cmp.Or(disk.Sync(), disk.Remove(draftFile), disk.Sync())
+	}
+	result := make(chan error, 1)
+	n.step(func(*loop) { // Once the node has stopped, no writer may start.
+		n.state.writers.Go(func() {
+			err := n.state.excludeWriters(ctx, rehearse)
+			if err == nil {
+				n.state.admitWriters()
+			}
+			result <- err
+		})
+	})
+	select {
+	case err := <-result:
+		return advice.Add(err)
+	case <-n.stopped:
+		return nil
+	case <-ctx.Done():
+		return errSlowDisk
+	}
+}
 
 // saveCheckpoint writes a checkpoint for the next process. It runs in a step, so the node is paused
 // meanwhile. It waits for a third of the lease TTL at most, so that leases survive a failure.

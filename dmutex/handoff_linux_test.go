@@ -33,6 +33,8 @@ func (d *breakableDisk) do(op, name string, f func() error) error {
 
 func (d *breakableDisk) Check() error { return d.do("check", "", d.Disk.Check) }
 
+func (d *breakableDisk) Sync() error { return d.do("sync", "", d.Disk.Sync) }
+
 func (d *breakableDisk) Create(name string, perm fs.FileMode) error {
 	return d.do("create", name, func() error { return d.Disk.Create(name, perm) })
 }
@@ -67,6 +69,20 @@ func fails(operation string, err error) diskFault {
 			return nil
 		}
 		return err
+	}
+}
+
+// atCheckpoint spares the rehearsal, which ends with its second sync.
+func atCheckpoint(fault diskFault) diskFault {
+	var syncs atomic.Int32
+	return func(op, name string) error {
+		if syncs.Load() >= 2 {
+			return fault(op, name)
+		}
+		if op == "sync" {
+			syncs.Add(1)
+		}
+		return nil
 	}
 }
 
@@ -125,9 +141,10 @@ func TestNodeThatCannotSaveItsLeasesKeepsThem(t *testing.T) {
 		"failing write":          {fault: fails("write", syscall.EIO), reason: "input/output"},
 		"failing rename":         {fault: fails("rename", syscall.EIO), reason: "input/output"},
 		"files of another owner": {fault: fails("own", syscall.EPERM), reason: "does not belong"},
-		"hanging remove":         {fault: hangs("remove", lanTTL/2), reason: slow},
-		"hanging create":         {fault: hangs("create", lanTTL/2), reason: slow},
-		"hanging write":          {fault: hangs("write", lanTTL/2), reason: slow},
+		"disk that just filled":  {fault: atCheckpoint(fails("write", syscall.ENOSPC)), reason: "no space"},
+		"hanging remove":         {fault: atCheckpoint(hangs("remove", lanTTL/2)), reason: slow},
+		"hanging create":         {fault: atCheckpoint(hangs("create", lanTTL/2)), reason: slow},
+		"hanging write":          {fault: atCheckpoint(hangs("write", lanTTL/2)), reason: slow},
 		"hanging check": {
 			fault: hangs("check", lanTTL), reason: slow,
 			before: func(*site, *Lease) { time.Sleep(lanTTL / 4) },
@@ -162,6 +179,47 @@ func TestNodeThatCannotSaveItsLeasesKeepsThem(t *testing.T) {
 	}
 }
 
+// The next process syncs the directory twice before it renews a lease.
+func TestNodeWithASlowDiskKeepsItsLeases(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(_ *testing.T, s *site) {
+		disk, lease := s.runOnBreakableDisk()
+		disk.fault.Store(new(hangs("sync", lanTTL/3)))
+		s.wantDrain(lease, "does not finish")
+	})
+}
+
+// While members are down, a lease does not outlast the pause for a checkpoint that hangs.
+func TestHangingDiskDoesNotPauseTheNode(t *testing.T) {
+	for _, op := range []string{"check", "create", "write", "remove"} {
+		atSite(t, "found abcde abcde, wait", func(t *testing.T, s *site) {
+			disk := &breakableDisk{Disk: s.disk("a")}
+			s.stop("a")
+			a := s.start("a", func(c *Config) {
+				s.settings("run", "a", "abcde")(c)
+				c.hooks.Disk = disk
+			})
+			s.do("kill de, wait")
+			var leases []*Lease
+			for _, name := range letters("lmnopqrs") {
+				leases = append(leases, mustLock(t, a.Mutex(name, withTicket("t"))))
+			}
+			disk.fault.Store(new(hangs(op, lanTTL)))
+			time.Sleep(lanTTL / 4)
+			if err := a.Proxy().Suspend(); err == nil {
+				t.Fatalf("%s: the node has stopped", op)
+			}
+			for _, lease := range leases {
+				if left := lease.Remaining(); left < lanTTL/6 {
+					t.Errorf("%s: %s has %v left", op, lease.Name(), left)
+				}
+				_ = lease.Unlock()
+			}
+			disk.fault.Store(nil)
+			s.do("wait")
+		})
+	}
+}
+
 func TestNodeThatCannotWriteCheckpointsKeepsItsLeases(t *testing.T) {
 	atSite(t, "found bcd bcd, client a bcd, wait", func(t *testing.T, s *site) {
 		s.wantDrain(mustLock(t, s.at("a").Mutex("l", withTicket("t"))), "needs a state directory")
@@ -169,7 +227,9 @@ func TestNodeThatCannotWriteCheckpointsKeepsItsLeases(t *testing.T) {
 	atSite(t, "found abc abc, wait, stop abc", func(t *testing.T, s *site) {
 		s.ttl *= 2
 		s.do("fill a, run abc abc, wait")
-		s.wantDrain(mustLock(t, s.at("a").Mutex("l", withTicket("t"))), "could not record its lease TTL")
+		lease := mustLock(t, s.at("a").Mutex("l", withTicket("t")))
+		s.memory("a").SetFull(false) // The node has not repeated its write yet.
+		s.wantDrain(lease, "could not record its lease TTL")
 	})
 }
 

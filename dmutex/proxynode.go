@@ -95,6 +95,9 @@ func (p proxyNode) Suspend() error {
 	if !p.Suspends() {
 		return errors.New("a clean restart needs a state directory, and Linux with /proc")
 	}
+	if err := p.node.rehearseHandoff(); err != nil {
+		return err
+	}
 	failed := make(chan error, 1)
 	p.node.step(func(l *loop) {
 		l.handoff = failed

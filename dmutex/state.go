@@ -37,7 +37,7 @@ func (s *stateDir) close() {
 }
 
 // excludeWriters calls f while neither maintainStateDir nor maintainLog uses the disk. They can use
-// it again only if f fails.
+// it again only if f fails, or after admitWriters.
 func (s *stateDir) excludeWriters(ctx context.Context, f func() error) (err error) {
 	for range cap(s.inUse) {
 		if !s.inUse.acquire(ctx, nil) {
@@ -50,6 +50,13 @@ func (s *stateDir) excludeWriters(ctx context.Context, f func() error) (err erro
 		}()
 	}
 	return f()
+}
+
+// admitWriters ends the effect of a successful excludeWriters.
+func (s *stateDir) admitWriters() {
+	for range cap(s.inUse) {
+		s.inUse.release()
+	}
 }
 
 // useDisk calls f unless a checkpoint has ended the use of the state directory.
