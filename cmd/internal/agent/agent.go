@@ -151,9 +151,8 @@ func (a *agent) serve(ctx context.Context) error {
 		// SIGTERM announces a restart. After SIGINT no new agent will take over the leases.
 		if sig == os.Interrupt {
 			a.server.Drain()
-		} else if setting := a.config.settingAgainstRestart(); setting != "" {
-			a.log.WithField(logfield.Settings, setting).
-				Warn("the next agent cannot resume the leases because a setting has changed, so this agent waits for their holders to finish")
+		} else if err := a.config.checkSuccessor(ctx); err != nil {
+			a.log.WithError(err).Warn("the next agent cannot resume the leases, so this agent waits for their holders to finish")
 			a.server.Drain()
 		}
 		return nil

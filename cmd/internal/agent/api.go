@@ -115,9 +115,11 @@ func (a *agent) pageURL() string {
 // dialAddr returns the address at which a program on this machine reaches a listener.
 func dialAddr(addr net.Addr) string {
 	host, port, err := net.SplitHostPort(addr.String())
-	wildcard := host == "" || net.ParseIP(host).IsUnspecified()
-	if err == nil && wildcard {
+	if err == nil && isWildcard(host) {
 		return net.JoinHostPort("127.0.0.1", port)
 	}
 	return addr.String()
 }
+
+// isWildcard reports whether a listener on this host accepts connections on all interfaces.
+func isWildcard(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }

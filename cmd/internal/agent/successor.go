@@ -1,19 +1,62 @@
 package agent
 
-import "path/filepath"
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"path/filepath"
+	"slices"
+	"time"
 
-// settingAgainstRestart returns a setting that has changed in the configuration file, so that the
-// next agent would reject the checkpoint of this one. It returns an empty string if there is none.
-//
-// Errors in the file prove nothing, because the next agent may be a version with more settings.
-func (c *config) settingAgainstRestart() string {
-	if c.File == "" || checkRegular(c.File) != nil {
-		return ""
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+// successorCheckTime limits checkSuccessor, which may have to wait for a disk or a name server.
+const successorCheckTime = time.Second
+
+// checkSuccessor returns an error if an agent that starts with the present files could not take over
+// the leases of this one. It returns nil if it cannot tell in time.
+func (c *config) checkSuccessor(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, successorCheckTime)
+	defer cancel()
+	result := make(chan error, 1)
+	go func() { result <- c.compareWithFiles(ctx) }()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// compareWithFiles implements checkSuccessor. It reads no pipe, whose content is for the next agent.
+func (c *config) compareWithFiles(ctx context.Context) error {
+	if checkRegular(c.File) != nil {
+		return nil
 	}
 	next, err := read(c.Options)
-	if err != nil {
-		return ""
+	if next.unreadable || slices.Contains(slices.Collect(maps.Values(next.invalid)), true) {
+		return err
 	}
+	// An unknown setting proves nothing, because the next agent may be a version with more settings.
+	hasUnknownSetting := err != nil
+	files := append(mtls.Files(next.keysDir), next.tokenFile, next.apiCertFile, next.apiKeyFile)
+	if !hasUnknownSetting && checkRegular(files...) == nil {
+		if err := next.complete(ctx); err != nil {
+			return err
+		}
+	}
+	if setting := c.settingAgainstRestart(next); setting != "" {
+		return fmt.Errorf("the setting %q has changed", setting)
+	}
+	return nil
+}
+
+// settingAgainstRestart returns a setting with which the next agent would reject the checkpoint of
+// this one, or would be unreachable for its callers or its peers. It returns an empty string if there
+// is none.
+func (c *config) settingAgainstRestart(next *config) string {
 	for _, setting := range []string{"ttl", "max-clock-drift", "cluster"} {
 		if next.parsed[setting] != c.parsed[setting] {
 			return setting
@@ -25,6 +68,20 @@ func (c *config) settingAgainstRestart() string {
 		return "name"
 	case n.StateDir != "" && filepath.Clean(n.StateDir) != filepath.Clean(c.node.StateDir):
 		return "state"
+	case !includesAddress(next.api, c.api):
+		return "api"
+	case (next.apiCertFile == "") != (c.apiCertFile == ""):
+		return certFileFlag
+	case (next.keysDir == "") != (c.keysDir == ""):
+		return "keys"
 	}
 	return ""
+}
+
+// includesAddress reports whether a listener on the address wide accepts the callers of narrow.
+func includesAddress(wide, narrow string) bool {
+	host, port, _ := net.SplitHostPort(wide) // An invalid address has no port.
+	_, narrowPort, _ := net.SplitHostPort(narrow)
+	widens := port == narrowPort && isWildcard(host)
+	return wide == narrow || widens
 }

@@ -1,36 +1,55 @@
 package agent
 
 import (
+	"fmt"
 	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 )
 
 func TestSettingsThatRuleOutACleanRestart(t *testing.T) {
-	const common = "peers = [\"a\", \"b\"]\n"
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "token"), []byte(strings.Repeat("0123456789abcdef", 2)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	const common = `peers = ["a=127.0.0.1:1", "b=127.0.0.1:2"]; api-token-file = "DIR/token"; `
+	const same = `name = "a"; state = "DIR/state"; `
+	const later = same + `a-later-setting = 1; ` // The files of such a configuration are not read.
+	text := strings.NewReplacer("DIR", filepath.ToSlash(dir), "; ", "\n").Replace
 	for file, want := range map[string]string{
-		``:                      "",
-		`log-level = "debug"`:   "",
-		`ttl = "3s"`:            "",
-		`name = "a"`:            "",
-		`state = "/state/"`:     "",
-		`a-later-setting = 1`:   "",
-		`ttl = "4s"`:            "ttl",
-		`profile = "wan"`:       "ttl",
-		`max-clock-drift = 0.2`: "max-clock-drift",
-		`cluster = "other"`:     "cluster",
-		`name = "b"`:            "name",
-		`state = "/other"`:      "state",
+		same:                                  "<nil>",
+		later:                                 "<nil>",
+		same + `log-level = "debug"`:          "<nil>",
+		same + `ttl = "3s"`:                   "<nil>",
+		same + `api = "0.0.0.0:7980"`:         "<nil>",
+		`name = "a"; state = "DIR/state/"`:    "<nil>",
+		same + `ttl = "4s"`:                   `"ttl"`,
+		later + `ttl = "4s"`:                  `"ttl"`,
+		same + `profile = "wan"`:              `"ttl"`,
+		same + `max-clock-drift = 0.2`:        `"max-clock-drift"`,
+		same + `cluster = "other"`:            `"cluster"`,
+		`name = "b"; state = "DIR/state"`:     `"name"`,
+		`name = "a"; state = "DIR/other"`:     `"state"`,
+		same + `api = "127.0.0.1:7981"`:       `"api"`,
+		same + `api = "0.0.0.0:7981"`:         `"api"`,
+		later + `api-cert-file = "DIR/cert"`:  `"api-cert-file"`,
+		later + `keys = "DIR/keys"`:           `"keys"`,
+		same + `log-level = "loud`:            "not valid TOML",
+		same + `log-level = "loud"`:           "invalid value",
+		same + `client = true`:                "on the list of peers",
+		same + `keys = "DIR/missing"`:         "missing",
+		same + `api-key-file = "DIR/missing"`: "needs both",
 	} {
-		c, err := settingsFrom(t, nil, nil, common, false)
+		c, err := settingsFrom(t, nil, nil, text(common+same), false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.node.Name, c.node.StateDir = "a", "/state"
-		if err := os.WriteFile(c.File, []byte(common+file), 0o600); err != nil {
+		if err := os.WriteFile(c.File, []byte(text(common+file)), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := c.settingAgainstRestart(); got != want {
-			t.Errorf("%s: got %q, want %q", file, got, want)
+		if got := c.compareWithFiles(t.Context()); !strings.Contains(fmt.Sprint(got), want) {
+			t.Errorf("%s: got %v, want %s", file, got, want)
 		}
 	}
 }
