@@ -63,7 +63,10 @@ func (c *config) settingAgainstRestart(next *config) string {
 		}
 	}
 	// The name and the directory may have been derived, and are now stated with the same values.
+	knowsRole := next.keysDir == "" || next.sources["client"] != "" // Otherwise it is in an unread certificate.
 	switch n := &next.node; {
+	case knowsRole && n.Client != c.node.Client:
+		return "client"
 	case n.Name != "" && n.Name != c.node.Name:
 		return "name"
 	case n.StateDir != "" && filepath.Clean(n.StateDir) != filepath.Clean(c.node.StateDir):

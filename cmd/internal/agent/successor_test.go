@@ -35,6 +35,7 @@ func TestSettingsThatRuleOutACleanRestart(t *testing.T) {
 		same + `api = "0.0.0.0:7981"`:         `"api"`,
 		later + `api-cert-file = "DIR/cert"`:  `"api-cert-file"`,
 		later + `keys = "DIR/keys"`:           `"keys"`,
+		later + `client = true`:               `"client"`,
 		same + `log-level = "loud`:            "not valid TOML",
 		same + `log-level = "loud"`:           "invalid value",
 		same + `client = true`:                "on the list of peers",
