@@ -159,9 +159,7 @@ func (n *Node) openStateDir() (diskErr, err error) {
 		return nil, err
 	}
 	if dir, ok := n.cfg.disk().(statedir.OS); ok {
-		if err := dir.CheckLocking(); err != nil {
-			n.events.warn("the state directory cannot be locked, so make sure that no second process uses it: " + advice.Add(err).Error())
-		}
+		n.warnOfMissingProtections(dir)
 	}
 	n.state.writes = make(chan *node.PersistentState, 1)
 	n.state.checkpoints = statedir.ClockID() != ""
@@ -172,6 +170,17 @@ func (n *Node) openStateDir() (diskErr, err error) {
 		return nil, diskErr
 	}
 	return diskErr, n.discardStandaloneValues()
+}
+
+// warnOfMissingProtections reports the checks of the state directory that its file system rules out.
+func (n *Node) warnOfMissingProtections(dir statedir.OS) {
+	if err := dir.CheckLocking(); err != nil {
+		n.events.warn("the state directory cannot be locked, so make sure that no second process uses it: " + advice.Add(err).Error())
+	}
+	if dir.LacksBirthTimes() && !n.cfg.Client {
+		n.events.warn("the files of the state directory have no birth times, so a copy would pass for the original: " +
+			"use a file system such as ext4, XFS or Btrfs, and allow the system call statx")
+	}
 }
 
 // discardStandaloneValues durably deletes the values that a member has stored as a standalone node.

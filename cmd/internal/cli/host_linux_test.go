@@ -156,6 +156,7 @@ func TestRestrictedHostCausesAWarningOrAnError(t *testing.T) {
 		{denying("recvmsg"), fails, works, "recvmsg"},
 		{denying("pidfd_open"), works, works, ""},
 		{denying("flock"), works, warns, "cannot be locked"},
+		{denying("statx"), works, warns, "no birth times"},
 		{afterMount("-t tmpfs tmpfs /proc", unrestricted), fails, warns, "/proc is not mounted"},
 		{foreignProc, fails, warns, "another PID namespace"},
 		{afterMount("-t proc -o hidepid=1 proc /proc", asStranger), warns, warns, "hidepid"},

@@ -45,6 +45,12 @@ func (d OS) CheckLocking() error {
 	return os.NewSyscallError("flock", unix.Flock(int(dir.Fd()), unix.LOCK_UN))
 }
 
+// LacksBirthTimes reports whether Stat returns no birth times for this directory.
+func (d OS) LacksBirthTimes() bool {
+	info, err := d.Stat(".")
+	return err == nil && info.Birth == 0
+}
+
 // Check implements [Disk]. It does not notice an exhausted quota.
 func (d OS) Check() error {
 	err := unix.Access(string(d), unix.W_OK|unix.X_OK)

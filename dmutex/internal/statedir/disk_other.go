@@ -11,6 +11,9 @@ func (d OS) Lock() (unlock func(), err error) { return func() {}, d.create() }
 // CheckLocking returns nil, because Lock promises nothing on this system.
 func (OS) CheckLocking() error { return nil }
 
+// LacksBirthTimes returns false, because Stat promises no birth times on this system.
+func (OS) LacksBirthTimes() bool { return false }
+
 // Check implements [Disk]. It only checks that the directory exists.
 func (d OS) Check() error {
 	_, err := os.Stat(string(d))
