@@ -31,6 +31,7 @@ func faults() []fault {
 		{name: "crash", inject: stopWith(os.Kill), longest: outage},
 		{name: "drain", inject: stopWith(os.Interrupt), longest: outage},
 		{name: "restart", inject: restart, longest: ttl / 6, flaky: true},
+		{name: "restart on a slow disk", inject: restartOnSlowDisk, longest: ttl / 6, flaky: true},
 		{name: "power failure", inject: powerOff, longest: outage},
 		{name: "wipe", inject: wipe, longest: outage},
 		{name: "remove a member", inject: removeMember, longest: 2 * outage},
@@ -169,6 +170,24 @@ func restart(in *incident) func() {
 		in.foundf("agent: a clean restart fails", "%s exits with %d", in.agent.name, p.status)
 	}
 	return undo
+}
+
+// restartOnSlowDisk costs no lease either, because the agent drains if the disk is too slow.
+func restartOnSlowDisk(in *incident) func() {
+	repair := in.breakDisk(dmutextest.Disk{Latency: in.between(ttl/60, ttl/3)})
+	if repair == nil {
+		return nil
+	}
+	undo := restart(in)
+	if undo == nil {
+		repair()
+		return nil
+	}
+	return func() {
+		undo()
+		time.Sleep(ttl) // The next process starts on the slow disk too.
+		repair()
+	}
 }
 
 func powerOff(in *incident) func() {
