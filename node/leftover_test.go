@@ -182,6 +182,25 @@ func TestR32_LostReleasesFailNoCall(t *testing.T) {
 	c.mustAcquire("b", call)
 }
 
+// The refused requests are as many as the ended ones, and must not make up for them.
+func TestR8_RefusedRequestsHideNoLostRelease(t *testing.T) {
+	for _, name := range []string{"b", "client"} {
+		c := readyCluster(t, 3, func(c *Config) { c.Limits.Calls = 2 })
+		c.start("client")
+		c.run(oneT)
+		calls := c.holdMany(name, 2)
+		c.loseReleases(func() {
+			c.end(name, calls[0])
+			c.end(name, calls[1])
+		})
+		first := c.lockWith(name, "L", CallOptions{LongHold: true})
+		second := c.lockWith(name, "M", CallOptions{LongHold: true})
+		c.run(10 * oneT)
+		c.mustAcquire(name, first)
+		c.mustAcquire(name, second)
+	}
+}
+
 // The slots of a semaphore let a node have more requests than calls.
 func TestR32_TooManyRequestsFailACall(t *testing.T) {
 	c := readyCluster(t, 3, func(c *Config) { c.Limits.Calls = 2 })

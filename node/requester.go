@@ -118,6 +118,7 @@ type progress struct {
 	// These fields describe the request's place in the member's queue.
 	queued      bool       // The member's latest reply was Queued or Inquire.
 	full        bool       // The member's queue is full.
+	refused     bool       // The member has no room for the request until it finds ended ones (R8).
 	owner       string     // The node that the member serves first.
 	ownerTime   Timestamp  // The timestamp of the owner's request.
 	ownerInfo   callerInfo // The description of the owner's Lock call.

@@ -78,16 +78,17 @@ func (rt *requestTable) requestsAt(p *peer) uint32 {
 }
 
 // isAt reports whether a member has the request, or will have it after a retry. A substituted member
-// gets no retry, so it counts only if its reply shows that it has the request. Otherwise a request
-// that the member lacks would hide a lost Release for as long as the request waits.
+// gets no retry, and a member without room refuses it. Such a member counts only if its reply shows
+// that it has the request. Otherwise a request that the member lacks would hide a lost Release for as
+// long as the request waits.
 func (r *request) isAt(p *peer) bool {
 	if !r.contacted.Has(p.id) {
 		return false
 	}
-	if r.targets.Has(p.id) {
+	pr := &r.progress[p.id]
+	if r.targets.Has(p.id) && !pr.refused {
 		return true
 	}
-	pr := &r.progress[p.id]
 	granted := pr.number != 0 && pr.inc == p.inc && pr.session == p.session
 	queued := pr.queued && pr.queuedAt >= p.upChangedAt
 	return granted || queued
