@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,12 +23,16 @@ import (
 // errKilled is the error of all I/O that the goroutines of a killed process still attempt.
 var errKilled = errors.New("dmutextest: the process was killed")
 
-// Machine is a host on a [TCPNetwork]. It has an IP address, a clock, a disk and processes.
+// Machine is a host on a [TCPNetwork]. It has an IP address, a clock, a disk and processes. Set
+// its fields before the first process starts.
 type Machine struct {
 	// ClockRate is the number of seconds by which the clock of Now advances in a second. It is 1 at
-	// first. Set it before the first process starts.
+	// first.
 	ClockRate float64
-	// Limits lowers the limits of the machine's nodes. Set it before the first process starts.
+	// Busy is the longest time for which a goroutine is delayed on its way into or out of a node. It
+	// widens the races that virtual time would otherwise hide.
+	Busy time.Duration
+	// Limits lowers the limits of the machine's nodes.
 	Limits Limits
 
 	net   *TCPNetwork
@@ -50,6 +55,7 @@ type Limits struct {
 	Calls  int // The calls that wait for a lock or hold one.
 	Queue  int // The waiting requests for one lock at a member.
 	Values int // The values that a member stores.
+	Grants int // The grants of other nodes that a checkpoint holds.
 	Tokens int // The fencing tokens that a member reserves with one write.
 }
 
@@ -101,6 +107,33 @@ func (m *Machine) PowerOff() {
 	m.files = m.files.AfterPowerFailure(func(string) bool { return persisted })
 }
 
+// busyMutex is the mutex of a node on a busy machine.
+type busyMutex struct {
+	async.Mutex
+
+	machine *Machine
+}
+
+func (m *Machine) newMutex() sync.Locker { return busyMutex{async.NewMutex(), m} }
+
+func (b busyMutex) Lock() {
+	b.machine.delay()
+	b.Mutex.Lock()
+}
+
+func (b busyMutex) Unlock() {
+	b.Mutex.Unlock()
+	b.machine.delay()
+}
+
+// delay sometimes sleeps, if the machine is busy.
+func (m *Machine) delay() {
+	const oneIn = 8
+	if m.Busy > 0 && rand.IntN(oneIn) == 0 {
+		time.Sleep(rand.N(m.Busy))
+	}
+}
+
 // Process is the view that one program has of its [Machine]. The program's goroutines are the
 // caller's, and they must perform all I/O through the Process.
 type Process struct {
@@ -118,13 +151,14 @@ type Process struct {
 // state directory on the machine's disk if cfg.StateDir is not empty. A process runs one node.
 func (p *Process) Configure(cfg *dmutex.Config) {
 	hooks := testhook.Hooks{
-		Now: p.Now, Wall: p.wall, Seed: p.seed, Crash: p.killed, NewMutex: testbed.NewMutex, Listen: p.Listen,
+		Now: p.Now, Wall: p.wall, Seed: p.seed, Crash: p.killed, NewMutex: p.machine.newMutex, Listen: p.Listen,
 		Dial: func(ctx context.Context, to netip.AddrPort) (net.Conn, error) { return p.Dial(ctx, "tcp", to.String()) },
 	}
 	limits := p.machine.Limits
 	hooks.Limits.Calls = limits.Calls
 	hooks.Limits.Queue = limits.Queue
 	hooks.Limits.Values = limits.Values
+	hooks.Limits.SavedGrants = limits.Grants
 	hooks.Limits.TokenReserve = limits.Tokens
 	if cfg.StateDir != "" {
 		hooks.Disk = p.openDisk()

@@ -20,6 +20,8 @@ import (
 const (
 	peerPort = 7946
 	apiPort  = 7980
+	// maxValues is the size of the store of values. One workload can fill it.
+	maxValues = 200
 	// restartDelay is how long the service manager waits before it restarts an agent that has failed.
 	restartDelay = time.Second
 )
@@ -52,7 +54,11 @@ func newAgent(w *world, name string) *agent {
 	a := &agent{world: w, name: name, machine: w.net.Machine(name), control: make(chan struct{}, 1), retired: make(chan struct{})}
 	a.machine.ClockRate = w.clockRate(name)
 	if w.enables("small limits") {
-		a.machine.Limits = dmutextest.Limits{Calls: 8, Queue: 2, Tokens: 4}
+		a.machine.Limits = dmutextest.Limits{Calls: 8, Queue: 2, Grants: 2, Tokens: 4}
+	}
+	a.machine.Limits.Values = maxValues
+	if w.enables("busy machines") {
+		a.machine.Busy = 5 * time.Millisecond
 	}
 	a.setDisk(dmutextest.Disk{})
 	return a

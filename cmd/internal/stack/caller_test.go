@@ -26,6 +26,7 @@ type caller struct {
 	process  *dmutextest.Process
 	addrs    []string // The addresses of its agents, or of their proxy.
 	agentAt  map[string]*agent
+	proxied  bool
 	client   *client.Client
 	patience time.Duration // The longest timeout of a call.
 	steps    int           // The most steps under one lease.
@@ -41,10 +42,10 @@ func newCaller(w *world, name string) *caller {
 	c.machine = w.net.Machine(name)
 	c.machine.ClockRate = w.clockRate(name)
 	local := c.oneIn(4)
-	proxied := !local && w.enables("proxy") && c.oneIn(2)
+	c.proxied = !local && w.enables("proxy") && c.oneIn(2)
 	for _, i := range c.Perm(len(w.agents))[:1+c.IntN(3)] {
 		addr := w.agents[i].addr()
-		if proxied {
+		if c.proxied {
 			addr = w.proxy.addr(i)
 		}
 		c.addrs = append(c.addrs, addr)
@@ -118,7 +119,7 @@ func outcomeOf(err error) string {
 
 // options returns the options of a call for an exclusive lease.
 func (c *caller) options() client.Options {
-	return client.Options{Label: c.name, Brief: c.oneIn(2), PrefetchToken: c.oneIn(2)}
+	return client.Options{Label: c.unique(), Brief: c.oneIn(2), PrefetchToken: c.oneIn(2)}
 }
 
 // lock acquires a lock in a random way. It returns nil if that fails.
@@ -135,6 +136,7 @@ func (c *caller) lock(name string, opts client.Options) (h *holding, lease *clie
 		return err
 	})
 	if err != nil {
+		c.checkNothingRemains(opts.Label)
 		return nil, nil
 	}
 	return c.adopt(lease, opts), lease
@@ -178,5 +180,5 @@ func (c *caller) hold(h *holding, lease *client.Lease, step func()) {
 		}
 	}
 	h.releasing.Store(true)
-	_ = c.call("unlocks "+h.name, lease.Unlock)
+	c.leases.checkUnlock(h, c.call("unlocks "+h.name, lease.Unlock))
 }

@@ -3,6 +3,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -42,6 +43,7 @@ type leaseChecker struct {
 	mu       sync.Mutex
 	holdings map[string][]*holding   // By the name of the lock, in the order in which they began.
 	acquired map[string]time.Time    // When the node acquired each lease, by its ID.
+	labeled  map[string][]string     // The IDs of the leases with each label.
 	ended    map[string]dmutex.Event // The end of each lease at its node, by its ID.
 	forces   map[string]int          // The calls of ForceUnlock in progress, by the name of the lock.
 	forcedAt map[string]time.Time    // When the latest of those calls returned.
@@ -52,6 +54,7 @@ func (k *leaseChecker) lock() (unlock func()) {
 	if k.holdings == nil {
 		k.holdings = make(map[string][]*holding)
 		k.acquired = make(map[string]time.Time)
+		k.labeled = make(map[string][]string)
 		k.ended = make(map[string]dmutex.Event)
 		k.forces = make(map[string]int)
 		k.forcedAt = make(map[string]time.Time)
@@ -86,6 +89,7 @@ func (k *leaseChecker) observe(e dmutex.Event) {
 	switch e.Kind { //nolint:exhaustive // The other events do not concern leases.
 	case dmutex.EventAcquired:
 		k.noteAcquired(e.LeaseID)
+		k.labeled[e.Label] = append(k.labeled[e.Label], e.LeaseID)
 	case dmutex.EventReleased, dmutex.EventLost:
 		k.notef("the lease %s of %s is %s %s", e.LeaseID, e.Lock, e.Kind, e.Reason)
 		k.ended[e.LeaseID] = e
@@ -154,8 +158,9 @@ func (k *leaseChecker) checkToken(h *holding, token uint64, err error) {
 	}
 	h.token = token
 	for _, other := range k.holdings[h.name] {
-		earlier := k.acquired[other.id].Before(k.acquired[h.id])
-		if other != h && other.token != 0 && other.slot == h.slot && (other.token == token || earlier != (other.token < token)) {
+		related := other != h && other.token != 0 && other.slot == h.slot
+		falls := k.acquired[other.id].Compare(k.acquired[h.id])*cmp.Compare(other.token, token) < 0
+		if related && (other.token == token || falls) {
 			k.foundf("exclusion: a token does not rise", "%s has %d, and %s has %d", other.id, other.token, h.id, token)
 		}
 	}
@@ -173,6 +178,36 @@ func (k *leaseChecker) checkLoss(h *holding, cause error) {
 	if !forced && k.nemesis.danger(h.caller.name, h.agent.name) <= survives {
 		k.foundf("liveness: a lease is lost without a hazard", "%s has lost %s: %v", h.caller.name, h.id, cause)
 	}
+}
+
+// checkUnlock checks that the result of Unlock says how the lease has ended.
+func (k *leaseChecker) checkUnlock(h *holding, err error) {
+	time.Sleep(time.Microsecond) // The node's event arrives.
+	defer k.lock()()
+	e, ended := k.ended[h.id]
+	failure, _ := errors.AsType[*client.Error](err)
+	switch {
+	case err == nil && ended && e.Kind != dmutex.EventReleased:
+		k.foundf("calls: Unlock hides a loss", "%s was %s %s", h.id, e.Kind, e.Reason)
+	case failure != nil && failure.Reason == client.ReasonReleased:
+		k.foundf("calls: Unlock reports its own release as a loss", "%s: %v", h.id, err)
+	}
+}
+
+// checkNothingRemains checks that no node holds a lease for a call that has failed or has been
+// unlocked, unless a fault has got in the way. Such a lease would block its lock until it expires.
+func (c *caller) checkNothingRemains(label string) {
+	const roundTrips = 400 * time.Millisecond
+	time.AfterFunc(roundTrips, func() {
+		k := &c.leases
+		defer k.lock()()
+		calm := k.nemesis.danger(append(c.nodesBesides(nil), c.name)...) == 0
+		for _, id := range k.labeled[label] {
+			if _, ended := k.ended[id]; !ended && calm && !c.proxied {
+				k.foundf("conservation: a lease outlasts its call", "%s of %s", id, label)
+			}
+		}
+	})
 }
 
 // isServed reports whether the agent's process that has acquired the lease still runs.

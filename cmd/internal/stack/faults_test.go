@@ -5,6 +5,7 @@ package stack
 import (
 	"os"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -17,7 +18,6 @@ func faults() []fault {
 	return []fault{
 		{name: "stall a caller", inject: stallCaller, longest: outage},
 		{name: "stall an agent", inject: stallAgent, longest: outage},
-		{name: "stall all callers", inject: stallAllCallers, longest: shortOutage, flaky: true},
 		{name: "packet loss", inject: losePackets, longest: 2 * outage, flaky: true},
 		{name: "reset", inject: resetConnections, longest: ttl, flaky: true},
 		{name: "firewall", inject: forgetConnections, longest: ttl / 2, flaky: true},
@@ -28,12 +28,39 @@ func faults() []fault {
 		{name: "slow disk", inject: diskFault(dmutextest.Disk{Latency: ttl / 6}), longest: outage, flaky: true},
 		{name: "disk errors", inject: diskFault(dmutextest.Disk{Errors: 0.2}), longest: outage, flaky: true},
 		{name: "pause", inject: pause, longest: outage},
-		{name: "crash", inject: stopWith(os.Kill), longest: outage},
+		{name: "crash", inject: crash, longest: outage},
 		{name: "drain", inject: stopWith(os.Interrupt), longest: outage},
-		{name: "restart", inject: restart, longest: ttl / 6, flaky: true},
+		{name: "restart", inject: stopWith(syscall.SIGTERM), longest: ttl / 6, flaky: true},
+		{name: "restart without a disk", inject: restartWithoutDisk, longest: outage},
 		{name: "power failure", inject: powerOff, longest: outage},
 		{name: "wipe", inject: wipe, longest: outage},
 		{name: "remove a member", inject: removeMember, longest: 2 * outage},
+
+		{name: "stall all agents", inject: everywhere(stallAgent), longest: shortOutage, flaky: true},
+		{name: "isolate all", inject: everywhere(isolate), longest: ttl, flaky: true},
+		{name: "errors on all disks", inject: everywhere(diskFault(dmutextest.Disk{Errors: 0.5})), longest: outage, flaky: true},
+		{name: "blackout", inject: everywhere(powerOff), longest: ttl / 3, flaky: true},
+	}
+}
+
+// everywhere applies a fault to all agents at once.
+func everywhere(inject func(*incident) func()) func(*incident) func() {
+	return func(in *incident) func() {
+		undos := make([]func(), len(in.agents))
+		var changes sync.WaitGroup
+		for i, a := range in.agents {
+			one := &incident{world: in.world, dice: in.fork(), kind: in.kind, agent: a, lasts: in.lasts}
+			changes.Go(func() { undos[i] = inject(one) })
+		}
+		changes.Wait()
+		return func() {
+			for _, undo := range undos {
+				if undo != nil {
+					changes.Go(undo)
+				}
+			}
+			changes.Wait()
+		}
 	}
 }
 
@@ -59,25 +86,12 @@ func stallAgent(in *incident) func() {
 	return in.outage(in.agent.name, in.cut(in.agent.name, remoteMachines()))
 }
 
-// stallAllCallers delays the requests of all callers on other machines.
-func stallAllCallers(in *incident) func() {
-	var undos []func()
-	for _, a := range in.agents {
-		undos = append(undos, in.cut(a.name, remoteMachines()))
-	}
-	return in.outage("", func() {
-		for _, undo := range undos {
-			undo()
-		}
-	})
-}
-
 func partition(in *incident) func() {
-	return in.outage("", in.cut(in.agent.name, []string{in.other.name}))
+	return in.endanger(hazard{mild: true}, in.cut(in.agent.name, []string{in.other.name}))
 }
 
 func isolate(in *incident) func() {
-	return in.outage("", in.cut(in.agent.name, in.nodesBesides(in.agent)))
+	return in.memberOutage(in.cut(in.agent.name, in.nodesBesides(in.agent)))
 }
 
 func losePackets(in *incident) func() {
@@ -135,7 +149,7 @@ func pause(in *incident) func() {
 	}
 	in.announce(in.agent.name)
 	resume := in.agent.current.Load().Pause()
-	return in.outage("", func() {
+	return in.memberOutage(func() {
 		resume()
 		release()
 	})
@@ -148,34 +162,44 @@ func (in *incident) stopAgent(stop func()) func() {
 		return nil
 	}
 	in.announce(in.agent.name)
-	undo := in.endanger(hazard{}, release)
+	undo := in.endanger(hazard{mild: true}, release)
 	stop()
 	return undo
 }
 
-func stopWith(sig os.Signal) func(*incident) func() {
-	return func(in *incident) func() { return in.stopAgent(func() { in.agent.signal(sig) }) }
+// kill kills the agent, whose own leases are then lost.
+func (in *incident) kill() {
+	in.endanger(hazard{machine: in.agent.name}, func() { in.agent.signal(os.Kill) })()
 }
 
-// restart is a clean restart. It costs no lease if the disk works and the other members are up.
-func restart(in *incident) func() {
-	release := in.takeControl()
-	if release == nil {
-		return nil
+func crash(in *incident) func() { return in.stopAgent(in.kill) }
+
+// stopWith stops the agent cleanly. It must either drain or pass its leases to the next process.
+func stopWith(sig os.Signal) func(*incident) func() {
+	return func(in *incident) func() {
+		return in.stopAgent(func() {
+			if p := in.agent.signal(sig); p.status != 0 && in.nemesis.danger(in.agent.name) < 2 {
+				in.foundf("agent: a clean stop fails", "%s exits with %d", in.agent.name, p.status)
+			}
+		})
 	}
-	in.announce(in.agent.name)
-	undo := in.endanger(hazard{mild: true}, release)
-	if p := in.agent.signal(syscall.SIGTERM); p.status != 0 && p.node.Load() != nil && in.nemesis.danger() < 2 {
-		in.foundf("agent: a clean restart fails", "%s exits with %d", in.agent.name, p.status)
-	}
-	return undo
+}
+
+// restartWithoutDisk restarts an agent that cannot write a checkpoint, and must therefore drain.
+func restartWithoutDisk(in *incident) func() {
+	return in.stopAgent(func() {
+		if repair := in.breakDisk(pick(in.dice, dmutextest.Disk{Full: true}, dmutextest.Disk{Hangs: true}, dmutextest.Disk{Errors: 1})); repair != nil {
+			defer repair()
+		}
+		in.agent.signal(syscall.SIGTERM)
+	})
 }
 
 func powerOff(in *incident) func() {
 	return in.stopAgent(func() {
 		in.agent.current.Load().stopping.Store(true)
 		in.agent.machine.PowerOff()
-		in.agent.signal(os.Kill)
+		in.kill()
 	})
 }
 
@@ -184,7 +208,7 @@ func wipe(in *incident) func() {
 		return nil
 	}
 	return in.stopAgent(func() {
-		in.agent.signal(os.Kill)
+		in.kill()
 		in.agent.machine.Wipe()
 	})
 }

@@ -223,6 +223,15 @@ func (in *incident) outage(machine string, undo func()) func() {
 	return in.endanger(hazard{machine: machine, mild: in.lasts < shortOutage}, undo)
 }
 
+// memberOutage is like outage, for an agent that the other nodes cannot use. That is a mild hazard
+// for them, however long it lasts.
+func (in *incident) memberOutage(undo func()) func() {
+	if in.lasts >= shortOutage {
+		undo = in.endanger(hazard{machine: in.agent.name}, undo)
+	}
+	return in.endanger(hazard{mild: true}, undo)
+}
+
 // danger rates the recent hazards for the given machines: 0 for none, 1 for a mild one, and more if
 // the documentation admits a loss.
 func (n *nemesis) danger(machines ...string) (level int) {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -33,18 +34,24 @@ func probes() []probe {
 type report struct {
 	status.Cluster
 
-	exit  int  // The exit status of "dmutex status".
-	ready bool // Whether /readyz is 200.
+	exit  int    // The exit status of "dmutex status".
+	ready bool   // Whether /readyz is 200.
+	text  string // The output of "dmutex status".
 }
 
 // checkStatus checks that what each agent reports in a stable state is true. It collects all
 // reports first, so that they owe nothing to the probes.
 func (w *world) checkStatus(healed bool) {
 	var reports sync.Map
+	want := map[bool]status.Health{false: status.HealthPassing, true: status.HealthWarning}[w.isStoreNearlyFull()]
 	w.eachAgent(func(a *agent) { reports.Store(a, a.report()) })
 	w.eachAgent(func(a *agent) {
 		r, _ := reports.Load(a)
-		a.checkReport(r.(*report), healed)
+		a.checkReport(r.(*report))
+		a.checkCauses(r.(*report))
+		if r := r.(*report); healed && (r.Health != want || !r.ready) {
+			a.foundf("status: a healed cluster is not ready and "+string(want), "%s says %q", a.name, r.Summary)
+		}
 	})
 }
 
@@ -53,12 +60,13 @@ func (a *agent) report() *report {
 	var output string
 	r.exit, output = a.command("status", "--json")
 	_ = json.NewDecoder(strings.NewReader(output)).Decode(&r.Cluster) // An agent that is down has no health.
+	_, r.text = a.command("status")
 	code, _ := a.get("/readyz")
 	r.ready = code == http.StatusOK
 	return r
 }
 
-func (a *agent) checkReport(r *report, healed bool) {
+func (a *agent) checkReport(r *report) {
 	failed, err := a.probe()
 	a.notef("%s is %q, ready %v, exit %d, and %s fails (%v): %s %q", a.name, r.Health, r.ready, r.exit, failed, err, r.Summary, r.Warnings)
 	found := func(kind string) { a.foundf("status: "+kind, "%s says %q; %s: %v", a.name, r.Summary, failed, err) }
@@ -69,8 +77,6 @@ func (a *agent) checkReport(r *report, healed bool) {
 		found(fmt.Sprintf("%s, but a %s fails", r.Health, failed))
 	case !claimsLocks && locks:
 		found("critical, but a lock works")
-	case healed && (r.Health != status.HealthPassing || !r.ready):
-		found("a healed cluster is not passing and ready")
 	}
 	if r.ready && !locks {
 		found("ready, but a lock fails")
@@ -78,13 +84,27 @@ func (a *agent) checkReport(r *report, healed bool) {
 	if r.exit != map[bool]int{false: exitUnavailable}[claimsLocks] {
 		found(fmt.Sprintf("the health is %q, but the exit status is %d", r.Health, r.exit))
 	}
-	for _, m := range r.Members {
-		if m.State == status.StateStarting {
-			found("a member is starting for good")
-		}
-	}
 	if r.Health == status.HealthPassing {
 		a.checkCommands()
+	}
+}
+
+// checkCauses checks that a report names the faults that the agent can know, and no others.
+func (a *agent) checkCauses(r *report) {
+	found := func(kind, member string) { a.foundf("status: "+kind, "%s about %s:\n%s", a.name, member, r.text) }
+	for _, m := range r.Members {
+		broken := a.nemesis.hasBrokenDisk(a.agents[slices.Index(a.members, m.Name)])
+		switch {
+		case m.State == status.StateStarting:
+			found("a member is starting for good", m.Name)
+		case m.Responds() && broken && (m.DiskError == "" || !strings.Contains(r.text, m.DiskError)):
+			found("a broken disk is not named", m.Name)
+		case !broken && m.DiskError != "":
+			found("a working disk is blamed", m.Name)
+		}
+	}
+	if strings.Contains(r.text, "dmutex recover") { // No run loses a majority of the disks.
+		found("it advises a recovery", "the cluster")
 	}
 }
 

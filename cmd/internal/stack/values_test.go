@@ -133,9 +133,15 @@ func (c *caller) readSettled(name string) {
 		v, err := c.client.Value(ctx, name, 5*time.Second)
 		return string(v.Data), err
 	})
-	if err != nil {
+	full := client.CodeOf(err) == client.CodeOverloaded && c.isStoreNearlyFull()
+	if err != nil && !full {
 		c.foundf("liveness: a healed cluster does not read a value", "%s: %v", name, err)
 	}
+}
+
+// isStoreNearlyFull reports whether a member has used nine tenths of its room for values.
+func (w *world) isStoreNearlyFull() bool {
+	return slices.ContainsFunc(w.agents, func(a *agent) bool { return a.scrape()["dmutex_values"] >= maxValues*9/10 })
 }
 
 // isRecent reports whether a peek shows a write that no acknowledged write had replaced before it.

@@ -26,6 +26,7 @@ func workloads() []workload {
 		{"several locks", holdSeveral},
 		{"values without a lease", useValueWithoutLease},
 		{"expiring values", useExpiringValue},
+		{"many values", writeManyValues},
 		{"jobs", runJob},
 		{"forced unlocks", forceUnlock},
 		{"watch", watch},
@@ -71,10 +72,13 @@ func holdSeveral(c *caller) {
 	locks := map[string]client.Options{c.hotName(): opts, c.hotName(): opts, c.unique(): opts}
 	var leases client.Leases
 	var held []*holding
-	_ = c.call(fmt.Sprint("locks several: ", len(locks)), func(ctx context.Context) (err error) {
-		leases, err = c.client.LockAll(ctx, locks)
+	err := c.call(fmt.Sprint("locks several: ", len(locks)), func(ctx context.Context) (err error) {
+		leases, err = pick(c.dice, c.client.LockAll, c.client.TryLockAll)(ctx, locks)
 		return err
 	})
+	if err != nil {
+		c.checkNothingRemains(opts.Label)
+	}
 	for _, lease := range leases {
 		held = append(held, c.adopt(lease, opts))
 	}
@@ -102,7 +106,7 @@ func (c *caller) useValue(
 ) {
 	op := &operation{}
 	if !c.oneIn(3) {
-		op.write = &client.Write{Data: []byte(c.unique()), Compare: c.oneIn(3), If: []byte(c.seen[name])}
+		op.write = &client.Write{Data: []byte(c.unique()), Compare: c.oneIn(3), If: append([]byte(nil), c.seen[name]...)}
 		if name == "hot2" && c.oneIn(5) {
 			op.write.Data = nil
 		}
@@ -144,6 +148,19 @@ func useExpiringValue(c *caller) {
 		right := gone && mayBeGone || string(v.Data) == string(w.Data) && !mustBeGone
 		if err == nil && !right {
 			c.foundf("values: a value does not last for its TTL", "%s is %q, after %q was written for %v", name, v.Data, w.Data, w.TTL)
+		}
+		return err
+	})
+}
+
+// writeManyValues uses up the room for values.
+func writeManyValues(c *caller) {
+	if c.name != c.callers[0].name || !c.enables("full store") {
+		return
+	}
+	_ = c.call("writes many values", func(ctx context.Context) (err error) {
+		for i := 0; i < maxValues && err == nil; i++ {
+			_, err = c.client.SetValue(ctx, c.unique(), client.Write{Data: []byte("x")}, ttl)
 		}
 		return err
 	})
@@ -205,7 +222,16 @@ func forceUnlock(c *caller) {
 func watch(c *caller) {
 	name := c.hotName()
 	_ = c.call("watches "+name, func(ctx context.Context) error {
-		for holders := range c.client.Watch(ctx, name) {
+		var previous string
+		for holders, err := range c.client.Watch(ctx, name) {
+			current := fmt.Sprint(err != nil)
+			for _, h := range holders {
+				current += fmt.Sprint(h.Node, h.RequestID, h.Label, h.Shared)
+			}
+			if current == previous {
+				c.foundf("watch: it yields the same twice", "%s: %+v, %v", name, holders, err)
+			}
+			previous = current
 			if len(holders) > 1 && !holders[0].Shared {
 				c.foundf("watch: it shows two exclusive holders", "%s: %+v", name, holders)
 			}
