@@ -38,7 +38,7 @@ func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (stat
 	}
 	lease, ok := ident.ParseLease(leaseID)
 	if !ok {
-		return status.Forced{}, fmt.Errorf("%w: %q is not a lease ID: take the ID from an inspection of the lock",
+		return status.Forced{}, fmt.Errorf("%w: %q is not a lease ID: copy the ID from the list of the lock's holders",
 			ErrInvalidName, leaseID)
 	}
 	forced := status.Forced{Lock: lock, Node: lease.Node, RequestID: lease.RequestID(), LeaseID: lease.String()}

@@ -180,7 +180,7 @@ func phrasesOfCauses() []string {
 
 func TestStatusNamesTheCause(t *testing.T) {
 	const three, five = "found abc abc, client x abc, wait, ", "found abcde abcde, client x abc, wait, "
-	const noValues = "values and jobs fail, and fencing tokens may fail"
+	const noValues = "writes of values, jobs and fencing tokens can fail"
 	type wants = map[string]string // the phrases, separated by "|", that each group of nodes shows
 	for cause, test := range map[string]struct {
 		steps, cure string

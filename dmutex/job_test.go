@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/proxy"
@@ -89,6 +90,32 @@ func TestJobStaysDone(t *testing.T) {
 }
 
 // The record of a run on c would look a year old, so the other hosts would run the job again.
+// The rule of the documentation decides for every order of the times.
+func TestJobIsDueByTheDocumentedRule(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const window = 2 * time.Second
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		lease, err := w.node(1).Mutex("job").Lock(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		zero := time.Now()
+		at := func(seconds int) time.Time { return zero.Add(time.Duration(seconds) * time.Second) }
+		for began := 1; began <= 5; began++ {
+			if err := lease.recordJob(t.Context(), window, status.Job{Asked: at(1), Began: at(began), Ended: at(began + 2)}); err != nil {
+				t.Fatal(err)
+			}
+			for asked := range 9 {
+				want := asked >= 3 && asked >= began
+				if check, err := lease.checkJob(t.Context(), window, at(asked), at(9)); check.Due != want || err != nil {
+					t.Errorf("asked at %d s, after a run that began at %d s: due is %v and the error is %v", asked, began, check.Due, err)
+				}
+			}
+		}
+	})
+}
+
 func TestHostWhoseClockIsBehindDoesNotRunAndWarnsWhenItSkips(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
 		s.walls["c"] = -365 * day

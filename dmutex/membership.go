@@ -127,11 +127,11 @@ func (n *Node) followPeers(e *node.Event) {
 
 // joining describes what a node is waiting for before it can join a cluster. It returns an empty
 // string if the node has joined one, or if it is a founder that only waits for its own startup.
-func joining(version uint64, pending []string) string {
-	if version > 0 {
+func joining(s *node.Status) string {
+	if s.Membership.Version > 0 && !isReplacement(s) {
 		return ""
 	}
-	return strings.Join(pending, "; ")
+	return strings.Join(s.Membership.Pending, "; ")
 }
 
 // membershipStatus converts the core's view of the membership. The result shares no memory with it.

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -118,9 +118,9 @@ type call struct {
 
 // result is the outcome of a call. Either lease or failed is set.
 type result struct {
-	lease      *leaseState
-	failed     *node.Event
-	membership *membership.Status // set if the failure is a missing quorum or a mismatch
+	lease  *leaseState
+	failed *node.Event
+	status *node.Status // set if the failure is a missing quorum or a mismatch
 }
 
 // lock acquires a lease that is still valid when lock returns. If the process was paused for so
@@ -192,9 +192,9 @@ func (c *call) failure(r result, cause error) error {
 	case node.FailBusy:
 		return &BusyError{Waiting: c.waitingFor(e), cause: cause}
 	case node.FailNoQuorum:
-		return m.node.noQuorum(e, r.membership, cause)
+		return m.node.noQuorum(e, r.status, cause)
 	case node.FailMismatch:
-		return mismatchError(e.Wait.Mismatched, r.membership.Conflicts, cause)
+		return mismatchError(e.Wait.Mismatched, r.status.Membership.Conflicts, cause)
 	case node.FailOverloaded:
 		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock "+
 			"or of %d readers of one lock, it requests too many slots of semaphores, "+
@@ -207,11 +207,17 @@ func (c *call) failure(r result, cause error) error {
 }
 
 // noQuorum converts an event that reports a missing quorum. The cause may be nil.
-func (n *Node) noQuorum(e *node.Event, m *membership.Status, cause error) *NoQuorumError {
-	return &NoQuorumError{
-		Lock: e.Lock, Missing: e.Wait.Unreachable, Starting: e.Wait.Starting, Members: int(n.voters.Load()),
-		Joining: joining(m.Version, m.Pending), cause: cause,
+func (n *Node) noQuorum(e *node.Event, s *node.Status, cause error) *NoQuorumError {
+	answers := func(name string) bool {
+		return slices.ContainsFunc(s.Peers, func(p node.PeerStatus) bool { return p.Name == name && answersInVain(s, &p) })
 	}
+	err := absentMembers(s)
+	err.Lock = e.Lock
+	err.Missing = slices.DeleteFunc(slices.Clone(e.Wait.Unreachable), answers)
+	err.Starting = e.Wait.Starting
+	err.Members = int(n.voters.Load())
+	err.cause = cause
+	return err
 }
 
 // waitingFor converts an event that describes what the call waits for.

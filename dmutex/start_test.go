@@ -11,8 +11,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 )
 

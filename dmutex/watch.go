@@ -219,7 +219,7 @@ func (l *loop) holdersChanged(e *node.Event) {
 	}
 	shared.latest = &watchState{at: l.now, holders: e.Holders}
 	if e.Failure != "" {
-		shared.latest.noQuorum = l.node.noQuorum(e, l.membershipStatus(), nil)
+		shared.latest.noQuorum = l.node.noQuorum(e, l.status(), nil)
 	}
 	for w := range shared.watchers {
 		w.put(shared.latest)

@@ -53,6 +53,7 @@ func (b *bucket) add(now Instant, cost Duration) { b.emptyAt = max(b.emptyAt, no
 type forcedLease struct {
 	id    RequestID
 	lease CallID
+	first bool // The lease is the first one of its request.
 }
 
 // Inspect queries a member for its [Report], with lock and after as in [Node.Report]. The result is
@@ -69,8 +70,8 @@ func (n *Node) Inspect(now Instant, member string, round uint64, lock, after str
 	}
 }
 
-// Force asks the node holder to end the lease of its request id. If lease is not zero, only that
-// lease is ended. The argument forcedBy names the operator.
+// Force asks the node holder to end a lease of its request id. A lease of zero stands for the first
+// one (R35). The argument forcedBy names the operator.
 //
 // The result is [EventForced] with the same round, even if the lease has already ended. The event
 // may be lost, and it is safe to call Force again.
@@ -283,17 +284,23 @@ func (ad *admin) defersForce(lock string, id RequestID) bool {
 // It also returns true if the lease was recently ended by force, because the first reply may have
 // been lost.
 func (ad *admin) endForced(lock string, id RequestID, lease CallID, forcedBy string) bool {
-	isNamed := func(call CallID) bool { return lease == 0 || call == lease }
-	for _, f := range ad.forced {
-		if f.id == id && !id.IsZero() && isNamed(f.lease) {
-			return true
-		}
+	isNamed := func(f forcedLease) bool {
+		byRequest := lease == 0 && f.first
+		matches := byRequest || f.lease == lease
+		return f.id == id && matches
+	}
+	if !id.IsZero() && slices.ContainsFunc(ad.forced[:], isNamed) {
+		return true
 	}
 	l := ad.node.withRequest(lock, id)
-	if l == nil || l.lease == nil || !isNamed(l.lease.id) {
+	if l == nil || l.lease == nil {
 		return false
 	}
-	ad.forced[ad.forcedNext%maxForced] = forcedLease{l.req.id, l.lease.id}
+	current := forcedLease{id: l.req.id, lease: l.lease.id, first: !l.req.unlocked}
+	if !isNamed(current) {
+		return false
+	}
+	ad.forced[ad.forcedNext%maxForced] = current
 	ad.forcedNext++
 	ad.node.callers.endLease(l, LossForced, forcedBy)
 	ad.node.endRequest(l.req)

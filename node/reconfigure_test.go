@@ -85,7 +85,7 @@ func TestM1_WipedMemberReturnsAsANewVoter(t *testing.T) {
 	c.run(oneT)
 	c.join("c", letters(3))
 	c.run(oneT / 4)
-	c.wantPending("a", "c has a new state directory, which replaces the previous one when that one is silent")
+	c.wantPending("a", "c has a new state directory, and joins again once its previous process is silent")
 	c.run(4 * oneT)
 	config := c.nodes["a"].Configuration()
 	if config.Version != 3 || config.Voters[2].Directory == old || !c.nodes["c"].isVoter || c.event("a", EventLost, held) != nil {
@@ -378,7 +378,7 @@ func TestM5_NoStepLeavesTheClusterWithoutAMajority(t *testing.T) {
 	c.setPeers(letters(2), "a", "c")
 	c.run(5 * oneT)
 	c.wantVoters("abc", "a")
-	c.wantPending("a", "the next step waits until a majority of the resulting voters is up")
+	c.wantPending("a", "the next step waits until a majority of the resulting voters is up and can write to its disks")
 }
 
 func TestM5_LearnerThatCannotBeDialedIsNotAdded(t *testing.T) {

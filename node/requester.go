@@ -80,6 +80,7 @@ type request struct {
 	handoffs      int     // How often the lock has changed local holders since contendedAt.
 	proposed      uint64  // The highest fencing token proposed under this ID.
 	early         uint64  // The early proposal (R66). It is zero once any token was delivered.
+	unlocked      bool    // A lease under this ID has been unlocked (R35).
 	outbid        bool    // A member has refused a proposal or a ballot as too low.
 	handoffStart  Instant // When a member that had queued the request first granted it.
 	watched       bool    // A member has reported that some node watches the lock (R63).

@@ -186,9 +186,14 @@ func (rq *requester) unlock(call CallID) bool {
 	c.local.lease = nil
 	rq.valueMachine.End(uint64(call))
 	delete(rq.callers.byID, call)
-	if r := c.local.req; !c.longHold && c.info.limit == 0 && rq.cache.shouldCache(r) {
+	r := c.local.req
+	r.unlocked = true
+	switch {
+	case c.info.limit > 0: // R35: an inspection may know only the request of a slot's holder.
+		rq.endRequest(r)
+	case !c.longHold && rq.cache.shouldCache(r):
 		rq.cache.add(r)
-	} else {
+	default:
 		rq.passOn(c.local)
 	}
 	return true

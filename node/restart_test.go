@@ -208,7 +208,7 @@ func TestR49_UnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 		s.restart(oneT / 8)
 		s.waitWith(oneT/8, "a", "b", "c")
 	}
-	s.n.Force(s.now, 1, "L", "x", s.id(), 0, "operator")
+	s.n.Force(s.now, 1, "L", "x", s.id(), 1, "operator")
 	s.none(s.answer("a", Message{Type: MsgRelay, Lock: "L", ID: s.id(), Force: true}), "a", MsgRelayed)
 	if s.waitWith(until.Sub(s.now)-1, "a", "b", "c"); s.lost(1) {
 		t.Fatal("lost before its deadline")

@@ -101,7 +101,7 @@ type Holder struct {
 	// granted the caller's request, but the caller may not have a quorum yet.
 	Holds bool `json:"holds"`
 	// LeaseID identifies the lease, for example in a forced unlock. If Confirmed is false, the ID
-	// ends in ".0" and stands for any lease that was acquired through RequestID.
+	// ends in ".0" and stands for the first lease that was acquired through RequestID.
 	LeaseID string `json:"lease_id"`
 	// Token is the fencing token of the lease, or zero if it has none or the token is unknown.
 	Token uint64 `json:"token,omitempty"`

@@ -213,7 +213,7 @@ func (r reporter) pendingSteps() []string {
 		}
 	}
 	if len(r.steps()) > 0 && r.nextStep(c.Names()) == nil {
-		pending = append(pending, "the next step waits until a majority of the resulting voters is up")
+		pending = append(pending, "the next step waits until a majority of the resulting voters is up and can write to its disks")
 	}
 	for _, gone := range r.removed {
 		// Leases under the previous version rely on the removed voter until the others are settled.
@@ -246,7 +246,7 @@ func (r reporter) pendingAddition(name string) string {
 	case name == r.cfg.Name && r.ready:
 		return name + " is to be added when the voters reach it: if that takes long, check its address in their peers"
 	}
-	return name + " is to be added when it has finished starting and can write to its state directory"
+	return name + " is to be added after its startup wait, if it can write to its state directory"
 }
 
 // pendingRemoval describes what the removal of a voter waits for. It returns an empty string if
@@ -257,7 +257,7 @@ func (r reporter) pendingRemoval(v Voter) string {
 	_, unlisted := r.countListing(v.Name)
 	switch {
 	case r.hasNewDirectory(v):
-		return v.Name + " has a new state directory, which replaces the previous one when that one is silent"
+		return v.Name + " has a new state directory, and joins again once its previous process is silent"
 	case unlisted == 0:
 		return ""
 	case unlisted < c.majority():

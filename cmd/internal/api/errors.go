@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -22,7 +23,8 @@ func ErrorOf(err error) *client.Error {
 		return &client.Error{Code: client.CodeBusy, Message: message, Waiting: e.Waiting}
 	}
 	if e, ok := errors.AsType[*dmutex.NoQuorumError](err); ok {
-		message := (&dmutex.NoQuorumError{Lock: e.Lock, Missing: e.Missing, Starting: e.Starting, Members: e.Members, Joining: e.Joining}).Error()
+		causes := e.Unwrap()
+		message := strings.TrimSuffix(e.Error(), ": "+causes[len(causes)-1].Error())
 		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: status.Waiting{Missing: e.Missing, Starting: e.Starting}}
 	}
 	return &client.Error{Code: codeOf(err), Message: err.Error()}
@@ -74,6 +76,26 @@ func badRequest(format string, args ...any) *client.Error {
 
 func errMembersTooSlow() error {
 	return &client.Error{Code: client.CodeNoQuorum, Message: `too few members responded in time: try again, and check "dmutex members"`}
+}
+
+// blameDisks returns an error that names the members whose disks have stopped all writes. It returns
+// failure if that has another code than CodeNoQuorum, or if enough disks work.
+func (s *Server) blameDisks(failure *client.Error) *client.Error {
+	if failure.Code != client.CodeNoQuorum {
+		return failure
+	}
+	node := s.cfg.Node.Status()
+	var broken []string
+	for _, m := range node.Members {
+		if m.DiskError != "" {
+			broken = append(broken, m.Name)
+		}
+	}
+	if node.Outage == "" || broken == nil {
+		return failure
+	}
+	return &client.Error{Code: client.CodeNoStorage, Message: fmt.Sprintf(
+		`members cannot write to their state directories (%s): see "dmutex status" for the cause`, strings.Join(broken, ", "))}
 }
 
 func errSharedToken() error {

@@ -148,10 +148,10 @@ func (l *lease) awaitToken(ctx context.Context, request *status.AcquireRequest) 
 	if err := l.await(ctx, timeout, l.tokenDecided); err != nil || l.hasToken() || !request.Token || ctx.Err() != nil {
 		return err
 	}
-	failure := cmp.Or(l.tokenRefusal, &client.Error{
+	failure := cmp.Or(l.tokenRefusal, l.server.blameDisks(&client.Error{
 		Code:    client.CodeNoQuorum,
 		Message: `too few members responded to issue a fencing token; try again, and check "dmutex members"`,
-	})
+	}))
 	if l.reported { // The caller may already be working under the lease.
 		return failure
 	}

@@ -99,13 +99,15 @@ func (s *Server) findRoute(r *http.Request) (*route, string, error) {
 	if i := slices.IndexFunc(s.routes, func(to route) bool { return to.path == pattern && to.method == method }); i >= 0 {
 		return &s.routes[i], name, nil
 	}
+	other := slices.IndexFunc(s.routes, func(to route) bool { return to.path == pattern })
 	switch ofLock := strings.HasPrefix(r.URL.Path+"/", locksPath); {
-	case pattern == lockPattern+"/value" && method == http.MethodPost: // curl sends a POST if it has a body but no -X.
-		return nil, "", withStatus(http.StatusNotFound, badRequest("use PUT to write a value, as in curl -X PUT, and GET to read it"))
-	case ofLock && slices.Contains([]string{http.MethodGet, http.MethodPost, http.MethodPut}, method):
+	case pattern == lockPattern && slices.Contains([]string{http.MethodPost, http.MethodPut}, method): // The call is missing.
 		return nil, "", errBadPath()
-	case slices.ContainsFunc(s.routes, func(to route) bool { return to.path == pattern }):
-		return nil, "", withStatus(http.StatusMethodNotAllowed, badRequest("this path does not support the method %.20s", method))
+	case other >= 0:
+		return nil, "", withStatus(http.StatusMethodNotAllowed,
+			badRequest("this path does not support the method %.20s: use %s", method, s.routes[other].method))
+	case ofLock:
+		return nil, "", errBadPath()
 	}
 	return nil, "", errNoSuchPath()
 }

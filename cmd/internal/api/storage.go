@@ -110,7 +110,7 @@ func (l *lease) advance(secret string, sequence uint64, mode access) (proxy.Leas
 	return l.held, nil
 }
 
-// explain returns the reason why the lease has ended, or err if it has not.
+// explain returns the reason why the lease has ended, or otherwise the cause of err.
 func (l *lease) explain(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -118,7 +118,7 @@ func (l *lease) explain(err error) error {
 	if l.ended != nil {
 		return l.ended
 	}
-	return err
+	return l.server.blameDisks(ErrorOf(err))
 }
 
 // withStorageTimeout limits a read or a write. A plain timeout would be reported as "busy", which

@@ -125,7 +125,7 @@ func TestCommandEndsByTheEarliestDeadline(t *testing.T) {
 				if name == "b" {
 					valid = max(0, testTTL-time.Since(acquired.Load().(time.Time)))
 				}
-				fmt.Fprintf(w, `{"id":"1","ttl_ms":%d,"valid_ms":%d,"token":"1"}`, testTTL.Milliseconds(), valid.Milliseconds())
+				fmt.Fprintf(w, `{"secret":"s","id":"1","ttl_ms":%d,"valid_ms":%d,"token":"1"}`, testTTL.Milliseconds(), valid.Milliseconds())
 			}))
 			defer agent.Close()
 			p := holdWith(t, agent.Listener.Addr().String(), "a b c --grace "+crashGrace.String(), "$$")
@@ -155,7 +155,7 @@ func TestCommandNeedsItsRegistrationForEveryLock(t *testing.T) {
 		case path.Base(r.URL.Path) == "watch" && !strings.Contains(string(body), "guard"):
 			time.Sleep(testTTL / 16)
 		}
-		fmt.Fprint(w, `{"id":"1","ttl_ms":60000,"valid_ms":60000,"token":"1"}`)
+		fmt.Fprint(w, `{"secret":"s","id":"1","ttl_ms":60000,"valid_ms":60000,"token":"1"}`)
 	}))
 	defer agent.Close()
 	stall.Repeat(t, func(t *testing.T) {

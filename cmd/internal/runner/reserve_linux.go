@@ -74,7 +74,7 @@ func checkFiles(n int) error {
 	for range n {
 		fd, err := unix.Open("/", unix.O_PATH|unix.O_CLOEXEC, 0)
 		if err != nil {
-			return fmt.Errorf("cannot open the %d files that this process needs: %w", n, err)
+			return fmt.Errorf("cannot open %d more files: %w", n, err)
 		}
 		opened = append(opened, fd)
 	}

@@ -2,7 +2,8 @@
 // the dmutex command, its agents, the transport and the state directories, on the machines of a
 // dmutextest.TCPNetwork. Only the supervision of commands by "dmutex lock" is left out.
 //
-// A run has four phases, which world_test.go lists. Each seed enables a random half of the faults
+// In a run, callers first work while faults come and go. The remaining faults are then frozen, and
+// finally healed. Each seed enables a random half of the faults
 // and of the workloads, because a fault that is always present hides others.
 //
 // To test a new feature, add an entry to one of these tables:
@@ -12,7 +13,7 @@
 //   - probes in status_test.go: what must work whenever the status is "passing"
 //   - gauges in conservation_test.go: what must return to zero
 //
-// The checkers have no excuses. Each one states a promise of the documentation.
+// Each checker states a promise of the documentation, and tolerates no violation of it.
 //
 // To run many seeds, or to repeat one:
 //

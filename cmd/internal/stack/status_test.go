@@ -78,6 +78,9 @@ func (a *agent) checkReport(r *report) {
 	case !claimsLocks && locks:
 		found("critical, but a lock works")
 	}
+	if e, ok := errors.AsType[*client.Error](err); ok && strings.Contains(e.Message, " in time") && len(a.nemesis.brokenDisks()) > 0 && locks {
+		found("an error blames slowness for broken disks")
+	}
 	if r.ready && !locks {
 		found("ready, but a lock fails")
 	}
@@ -113,7 +116,7 @@ func (a *agent) probe() (failed string, err error) {
 	p := a.machine.Start()
 	defer p.Kill()
 	c := client.New(client.Config{Addr: a.addr(), Token: apiToken, Dial: p.Dial, Clock: p.Now})
-	ctx, cancel := context.WithTimeout(a.ctx, 3*ttl)
+	ctx, cancel := context.WithTimeout(a.ctx, 8*ttl)
 	defer cancel()
 	lease, err := c.Lock(ctx, "probe-"+a.name, client.Options{MaxWait: 2 * ttl, Label: "probe"})
 	if err != nil {

@@ -199,7 +199,7 @@ func runJob(c *caller) {
 
 // forceUnlock ends an earlier lease, or one that an inspection shows.
 func forceUnlock(c *caller) {
-	name := c.hotName()
+	name := pick(c.dice, append(hotNames(), "pool")...)
 	var id string
 	if h := c.leases.latest(name); h != nil && c.oneIn(2) {
 		id = h.id
@@ -207,15 +207,30 @@ func forceUnlock(c *caller) {
 	defer c.leases.beginForce(name)()
 	_ = c.call(fmt.Sprintf("forces %s %q", name, id), func(ctx context.Context) error {
 		if id == "" {
-			lock, err := c.client.InspectLock(ctx, name)
-			if len(lock.Holders) == 0 {
-				return err
-			}
-			id = lock.Holders[0].LeaseID
+			id = c.findLease(ctx, name)
+		}
+		if id == "" {
+			return nil
 		}
 		_, err := c.client.ForceUnlock(ctx, name, id, c.name)
 		return err
 	})
+}
+
+// findLease returns the ID of a lease as a watch or an inspection shows it, or an empty string.
+func (c *caller) findLease(ctx context.Context, name string) string {
+	var lock status.Lock
+	if c.oneIn(2) {
+		lock, _ = c.client.InspectLock(ctx, name)
+	} else {
+		for lock.Holders = range c.client.Watch(ctx, name) {
+			break
+		}
+	}
+	if len(lock.Holders) == 0 {
+		return ""
+	}
+	return lock.Holders[0].LeaseID
 }
 
 // watch follows the holders of a lock for a while.

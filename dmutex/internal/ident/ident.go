@@ -30,7 +30,7 @@ func Request(name string, id node.RequestID) string {
 type Lease struct {
 	Node    string
 	Request node.RequestID
-	Call    node.CallID // Zero stands for any lease of the request.
+	Call    node.CallID // Zero stands for the first lease of the request.
 }
 
 // String formats the ID as the request's ID, a dot, and the number of the call.

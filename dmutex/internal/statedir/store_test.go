@@ -13,6 +13,7 @@ import (
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/node/value"
 )
 
 // sampleState returns a state in which every field is set. States with different n differ.
@@ -224,7 +225,8 @@ var errCrashed = errors.New("crashed")
 // crashing is a disk whose process dies after a number of operations.
 type crashing struct {
 	*Memory
-	left int // The operations until the crash.
+	left     int  // The operations until the crash.
+	recovers bool // Only one operation fails.
 }
 
 func newCrashing() *crashing {
@@ -232,7 +234,7 @@ func newCrashing() *crashing {
 }
 
 func (d *crashing) do(operation func() error) error {
-	if d.left--; d.left < 0 {
+	if d.left--; d.left == -1 || d.left < 0 && !d.recovers {
 		return errCrashed
 	}
 	return operation()
@@ -256,7 +258,9 @@ func (d *crashing) Sync() error {
 
 // Write has two or three operations: half of the text, all of it, and the sync.
 func (d *crashing) Write(name string, text []byte, sync bool) error {
-	_ = d.do(func() error { return d.Memory.Write(name, text[:len(text)/2], false) })
+	if err := d.do(func() error { return d.Memory.Write(name, text[:len(text)/2], false) }); err != nil {
+		return err
+	}
 	if err := d.do(func() error { return d.Memory.Write(name, text, false) }); err != nil || !sync {
 		return err
 	}
@@ -266,8 +270,12 @@ func (d *crashing) Write(name string, text []byte, sync bool) error {
 // Append has three operations: half of the text, the rest, and the sync.
 func (d *crashing) Append(name string, text []byte) error {
 	old, _ := d.Read(name)
-	_ = d.do(func() error { return d.Memory.Write(name, slices.Concat(old, text[:len(text)/2]), false) })
-	_ = d.do(func() error { return d.Memory.Write(name, slices.Concat(old, text), false) })
+	if err := d.do(func() error { return d.Memory.Write(name, slices.Concat(old, text[:len(text)/2]), false) }); err != nil {
+		return err
+	}
+	if err := d.do(func() error { return d.Memory.Write(name, slices.Concat(old, text), false) }); err != nil {
+		return err
+	}
 	return d.do(func() error { return d.Memory.Append(name, nil) })
 }
 
@@ -331,6 +339,34 @@ func TestCrashAtEveryOperation(t *testing.T) {
 					t.Fatalf("%s: %v", when, err)
 				}
 				wantOneOf(t, when, append(disk.afterPowerFailure(), disk.Memory), possible...)
+			}
+		}
+	}
+}
+
+// A function that ignores one failed operation would claim a change that is not durable.
+func TestEachFailedOperationIsReported(t *testing.T) {
+	records := []*value.Record{{Key: value.Key{Lock: "x"}}}
+	for name, use := range map[string]func(*Store) error{
+		"Write":   func(s *Store) error { return s.Write(sampleState(2)) },
+		"Probe":   (*Store).Probe,
+		"Rewrite": func(s *Store) error { return s.Log.Rewrite(records) },
+		"Append":  func(s *Store) error { return s.Log.Append(records) },
+		"Take": func(s *Store) error {
+			_, err := Take(s.disk, IDFile)
+			return err
+		},
+	} {
+		for failing := 0; ; failing++ {
+			disk := mustSave(t, newCrashing(), 1)
+			s := look(t, disk)
+			disk.left, disk.recovers = failing, true
+			err := use(s)
+			if disk.left >= 0 {
+				break
+			}
+			if !errors.Is(err, errCrashed) {
+				t.Errorf("%s returns %v although its operation %d has failed", name, err, failing)
 			}
 		}
 	}
