@@ -1,17 +1,12 @@
 package client
 
 import (
-	"context"
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
-	"errors"
-	"net"
-	"net/netip"
-	"slices"
+	"crypto/x509"
 	"strings"
-	"sync/atomic"
-	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -21,6 +16,7 @@ func TestAddresses(t *testing.T) {
 		"https://a:1,https://[::1]:2":      "https a:1, https [::1]:2, ",
 		":1":                               "http 0.0.0.0:1, ",
 		"https://a:1,b:2":                  "before each one",
+		"a:65536":                          "host:port",
 		"a":                                "host:port",
 		"a:1,":                             "host:port",
 		"a:1/v1":                           "host:port",
@@ -33,75 +29,117 @@ func TestAddresses(t *testing.T) {
 			got += a.scheme + " " + a.hostPort + ", "
 		}
 		if got == "" {
-			_, err := c.TryLock(t.Context(), "x", Options{})
+			_, err := c.Resolve(t.Context())
 			got = err.Error()
 		}
 		if !strings.Contains(got, want) {
 			t.Errorf("%.40q: got %q, want %q", addr, got, want)
 		}
 	}
-	if a := New(Config{Addr: "a:1", TLS: &tls.Config{MinVersion: tls.VersionTLS13}}).agents.addresses[0]; a.scheme != "https" || a.tls.ServerName != "a" {
-		t.Errorf("with Config.TLS: got the scheme %s, want https and the name a", a.scheme)
-	}
 }
 
-func TestOnlyTheFirstCallWaitsForTheNameServer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const lookup = 3 * time.Second
-		var answer, dialed atomic.Value
-		c := New(Config{
-			Addr: "agent.example:1",
-			Lookup: func(context.Context, string, string) ([]netip.Addr, error) {
-				time.Sleep(lookup)
-				ip, err := netip.ParseAddr(answer.Load().(string))
-				return []netip.Addr{ip}, err
-			},
-			Dial: func(_ context.Context, _, addr string) (net.Conn, error) {
-				dialed.Store(addr)
-				return nil, syscall.ECONNREFUSED
-			},
-		})
-		for _, step := range []struct {
-			what, answer, want string
-			takes              time.Duration
-		}{
-			{"the first call", "10.0.0.1", "10.0.0.1:1", lookup},
-			{"a call while the name server fails", "", "10.0.0.1:1", 0},
-			{"the first call after the agent has moved", "10.0.0.2", "10.0.0.1:1", 0},
-			{"a call after the new answer", "10.0.0.2", "10.0.0.2:1", 0},
-		} {
-			answer.Store(step.answer)
-			began := time.Now()
-			_, _ = c.Status(t.Context())
-			if took := time.Since(began); dialed.Load() != step.want || took != step.takes {
-				t.Errorf("%s: dialed %v after %v, want %s after %v", step.what, dialed.Load(), took, step.want, step.takes)
-			}
-			time.Sleep(2 * lookup)
-		}
+func TestNamesStandForAllTheirAgents(t *testing.T) {
+	named := Config{Addr: "n:7980"}
+	resolve := func(w *world) { w.returns(w.Resolve(w.ctx)) }
+	resolveAt := func(ms time.Duration) func(*world) {
+		return func(w *world) { resolve(w); w.sleepUntil(ms); resolve(w); w.sleepUntil(ms + 1); resolve(w) }
+	}
+	play(t, []scenario{
+		{"only the first call waits, and an answer remains until there is a new one", named, statusAt(0, 32999, 33000, 63000, 64000), `
+			0 lookup n -> after 3000 A
+			3000 A GET /v1/status Host=n:7980 -> ok
+			3000 = <nil>
+			32999-33000/1 A GET /v1/status Host=n:7980 -> ok
+			32999-33000/1 = <nil>
+			33000 lookup n -> unknown
+			63000 lookup n -> after 10 B
+			63000 A GET /v1/status Host=n:7980 -> ok
+			64000 B GET /v1/status Host=n:7980 -> ok
+			63000-64000/1000 = <nil>`},
+		{"a failure causes a lookup, at most twice a second", named, statusAt(0, 499, 500), `
+			0-500/500 lookup n -> A
+			0 A GET /v1/status ... -> ok
+			0 = <nil>
+			499-500/1 A dial -> refused
+			499-500/1 = unreachable(n:7980 (127.0.0.1), connection refused)`},
+		{"so does an agent that is shutting down", named, tryLock, `
+			0 lookup n -> A
+			0 A x/acquire ... -> after 500 closed
+			500 lookup n -> after 1 B
+			550 A x/acquire ... -> closed
+			550 B x/acquire ... -> busy
+			550 = busy ErrBusy`},
+		{"a rotated answer keeps its order, without duplicates", named, resolveAt(30000), `
+			0 lookup n -> A B A
+			30000 lookup n -> B A
+			0-30000/30000 = [127.0.0.1 127.0.0.2] <nil>
+			30001 = [127.0.0.1 127.0.0.2] <nil>`},
+		{"an empty answer is ignored", named, resolveAt(30000), `
+			0 lookup n -> A
+			30000 lookup n -> none
+			0-30000/30000 = [127.0.0.1] <nil>
+			30001 = [127.0.0.1] <nil>`},
+		{"broken names delay the other agents by one second", Config{Addr: "slow:1,bad:1,n:1"}, resolveAt(2000), `
+			0 lookup slow -> silent
+			0 lookup bad -> unknown
+			0 lookup n -> after 10 A
+			1000-2000/1000 = [127.0.0.1] <nil>
+			2001 = [127.0.0.1] <nil>`},
+		{"or by half of a short wait", Config{Addr: "slow:1," + addrA}, lock(Options{MaxWait: 500 * time.Millisecond}), `
+			0 lookup slow -> silent
+			500 A x/acquire {secret:s1,poll_ms:2000} -> busy
+			500 = busy ErrBusy`},
+		{"Lock retries the lookup and reports its error", named, tryLock, `
+			0-1000/500 lookup n -> unknown
+			1000 = unreachable(n:7980, no such host)`},
+		{"a silent name server is reported, and a lookup outlasts the call", named, func(w *world) { getStatus(w); lock(Options{})(w); w.sleepUntil(7001); resolve(w) }, `
+			0 lookup n -> after 7000 A
+			5000 = unreachable(n:7980, lookup n: the name server does not answer)
+			5500 cancel
+			5500 = stop
+			7001 = [127.0.0.1] <nil>`},
 	})
 }
 
-func TestBrokenNamesDoNotHideTheOtherAgents(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		good := netip.MustParseAddr("10.0.0.1")
-		lookup := func(ctx context.Context, _, host string) ([]netip.Addr, error) {
-			switch host {
-			case "good":
-				return []netip.Addr{good}, nil
-			case "slow":
-				<-ctx.Done()
-			}
-			return nil, &net.DNSError{Name: host, Err: "no such host"}
-		}
-		began := time.Now()
-		ips, err := New(Config{Addr: "slow:1,unknown:1,good:1", Lookup: lookup}).Resolve(t.Context())
-		if !slices.Equal(ips, []netip.Addr{good}) || err != nil || time.Since(began) != lookupPatience {
-			t.Errorf("got %v, %v after %v, want the good address after %v", ips, err, time.Since(began), lookupPatience)
-		}
-		_, err = New(Config{Addr: "unknown:1", Lookup: lookup}).Lock(t.Context(), "x", Options{})
-		if _, ok := errors.AsType[*net.DNSError](err); !ok {
-			t.Errorf("got %v, want the error of the lookup", err)
-		}
-		time.Sleep(lookupTimeout)
+// certificate is self-signed, and valid for the name "agent" during the first virtual minute.
+var certificate = func() tls.Certificate {
+	public, private, _ := ed25519.GenerateKey(nil)
+	template := &x509.Certificate{DNSNames: []string{"agent"}, NotBefore: epoch, NotAfter: epoch.Add(time.Minute)}
+	der, _ := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	leaf, _ := x509.ParseCertificate(der)
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private, Leaf: leaf}
+}()
+
+// secure returns a configuration that trusts the certificate. The client must not offer its HTTP/2.
+func secure(addr string) Config {
+	roots := x509.NewCertPool()
+	roots.AddCert(certificate.Leaf)
+	return Config{Addr: addr, TLS: &tls.Config{RootCAs: roots, NextProtos: []string{"h2"}}}
+}
+
+func TestTLSFailuresAreFinalAndNameTheirRemedy(t *testing.T) {
+	renamed := secure(addrA)
+	renamed.TLS.ServerName = "agent"
+	untrusted := Config{Addr: addrA, TLS: &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "agent"}}
+	play(t, []scenario{
+		{"a certificate is valid for ServerName until it expires", renamed, statusAt(0, 61000), `
+			0-61000/61000 A dial -> tls
+			0 A GET /v1/status -> ok
+			0 = <nil>
+			61000 = ...api-cert-file if it is invalid) ErrTLS`},
+		{"an unknown CA", untrusted, tryLock, `
+			0 A dial -> tls
+			0 = ...--api-ca-file, or in Config.TLS in Go) ErrTLS`},
+		{"another host", secure(addrA), tryLock, `
+			0 A dial -> tls
+			0 = ...add this host to that certificate) ErrTLS`},
+		{"agents without TLS", secure(two.Addr), tryLock, `
+			0 = unreachable(A, the agent does not use TLS: ... ErrTLS`},
+		{"a client without TLS", one, tryLock, `
+			0 A x/acquire ... -> 400 Client sent an HTTP request to an HTTPS server.
+			0 = unreachable(A, the agent requires TLS: ... ErrTLS`},
+		{"another agent may recover", secure(two.Addr), func(w *world) { _, err := w.Status(w.ctx); w.returns(err, err.Error()) }, `
+			0 B dial -> refused
+			0 = unreachable(B, connection refused) no agent answers at B: connection refused; cannot connect to the agent at A: ...`},
 	})
 }

@@ -1,0 +1,229 @@
+package client
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// lock and tryLock acquire x, report the callbacks and the error, and unlock at once.
+func lock(opts Options) func(*world) {
+	return func(w *world) { w.finish(w.Lock(w.ctx, "x", w.observe(opts))) }
+}
+
+func tryLock(w *world) { w.finish(w.TryLock(w.ctx, "x", Options{})) }
+
+func (w *world) observe(opts Options) Options {
+	opts.OnWaiting = func(info status.Waiting) { w.report("OnWaiting", info.Holder) }
+	opts.OnRetry = func(err error) { w.report("OnRetry", err) }
+	return opts
+}
+
+func (w *world) finish(l *Lease, err error) {
+	if err == nil {
+		err = l.Unlock(w.ctx)
+	}
+	w.returns(err)
+}
+
+func TestLockWaitsInTheQueue(t *testing.T) {
+	play(t, []scenario{
+		{"it polls with one secret, and renews a lease that has aged in the queue", one, lock(Options{}), `
+			0-2000/2000 A x/acquire {wait_ms:86400000,secret:s1,poll_ms:2000} -> after 2000 waiting holder:"n1",no_quorum:true
+			2000-4000/2000 OnWaiting n1
+			4000 A x/acquire ...s1,poll_ms:2000} -> after 1000 lease valid_ms:2000
+			5000 A x/acquire ...s1,poll_ms:2000} -> lease valid_ms:0
+			5050 A x/acquire ...s1,poll_ms:2000} -> after 999 lease valid_ms:2000
+			6049 A x/release {secret:L} -> ok
+			6049 = <nil>`},
+		{"it sends the options", Config{Token: "t", BootID: "b"}, lock(Options{Label: "l", Limit: 3, Brief: true, PrefetchToken: true, Process: process}), `
+			0 A x/acquire Authorization=Bearer t {wait_ms:86400000,label:l,limit:3,secret:s1,poll_ms:2000,token_wait_ms:250,brief:true,boot_id:b,process:{pid:7,start:8}} -> forbidden
+			0 = forbidden`},
+		{"a reader requests no token, and no wait exceeds a day", one, lock(Options{Shared: true, PrefetchToken: true, MaxWait: 48 * time.Hour}), `
+			0 A x/acquire {wait_ms:86400000,shared:true,secret:s1,poll_ms:2000} -> no_quorum
+			0 = no_quorum`},
+		{"MaxWait counts from the call and is rounded up", one, lock(Options{MaxWait: 3*time.Second - 1}), `
+			0 A x/acquire {wait_ms:3000,... -> after 2000 waiting
+			2000 A x/acquire {wait_ms:1000,... -> after 1100 waiting
+			2000-3100/1100 OnWaiting
+			3100 A x/acquire {secret:s1,poll_ms:2000} -> after 499 busy
+			3599 = busy ErrBusy`},
+		{"each TryLock has its own secret and does not wait", one, func(w *world) { tryLock(w); tryLock(w) }, `
+			0 A x/acquire {secret:s1,poll_ms:2000} -> after 2000 waiting
+			2000 A x/acquire {secret:s1,poll_ms:2000} -> busy
+			2000 A x/acquire {secret:s2,poll_ms:2000} -> busy
+			2000 = busy ErrBusy
+			2000 = busy ErrBusy`},
+		{"a canceled request is withdrawn, for 250 ms at most", two, lock(Options{}), `
+			0 A x/acquire ... -> silent
+			100 cancel
+			100 A x/release {secret:s1} -> silent
+			350 = stop`},
+		{"a lease that was lost is requested again with a new secret, unless it was forced", one, lock(Options{}), `
+			0 A x/acquire ...s1,poll_ms:2000} -> not_held reason:"ttl"
+			0 OnRetry not_held ttl ErrLost
+			50 A x/acquire ...s2,poll_ms:2000} -> not_held reason:"forced"
+			50 = not_held forced ErrLost`},
+	})
+}
+
+func TestLockRetriesWhileTheAgentIsUnavailable(t *testing.T) {
+	play(t, []scenario{
+		{"for two seconds if no agent has ever responded", one, lock(Options{}), `
+			0-2000/50 A dial -> refused
+			0-1950/50 OnRetry unreachable(A, connection refused)
+			2000 = unreachable(A, connection refused)`},
+		{"without a limit and with the same secret after a response", one, lock(Options{}), `
+			0 A x/acquire ...s1,poll_ms:2000} -> overloaded
+			0 OnRetry overloaded
+			500 A x/acquire ...s1,poll_ms:2000} -> after 3000 closed
+			3500 OnRetry closed
+			3550 A x/acquire ...s1,poll_ms:2000} -> hangup
+			3550 OnRetry unreachable(A, ...
+			3600 A x/acquire ...s1,poll_ms:2000} -> silent
+			8600 OnRetry unreachable(A, 5s)
+			8610 cancel
+			8610 A x/release {secret:s1} -> ok
+			8610 = stop`},
+		{"until MaxWait", one, lock(Options{MaxWait: 2500 * time.Millisecond}), `
+			0-2500/50 A dial -> refused
+			0-2450/50 OnRetry ...
+			2500 = unreachable(A, connection refused)`},
+		{"a silent agent exceeds MaxWait by half a second", one, lock(Options{MaxWait: time.Second}), `
+			0 A x/acquire ... -> silent
+			1500 = unreachable(A, 1.5s)`},
+		{"TryLock retries for one second", one, tryLock, `
+			0 A x/acquire ... -> 404 page not found
+			50 A x/acquire ... -> lease secret:""
+			100 A x/acquire ... -> after 850 closed
+			1000 A x/acquire ... -> lease ttl_ms:0
+			1000 = unreachable(A, the response is not a lease)`},
+		{"TryLock does not add to an overload", one, tryLock, `
+			0 A x/acquire ... -> overloaded
+			0 = overloaded`},
+		{"half a response is no response", one, tryLock, `
+			0 A x/acquire ... -> truncated
+			5000 = unreachable(A, 5s)`},
+	})
+}
+
+func TestLockTurnsToTheNextAgent(t *testing.T) {
+	play(t, []scenario{
+		{"at once and with the same secret if the agent has stopped", three, lock(Options{}), `
+			0 A x/acquire ...s1,poll_ms:2000} -> after 1 hangup
+			1 A dial -> refused
+			1 B x/acquire ...s1,poll_ms:2000} -> after 1 closed
+			2 C x/acquire ...s1,poll_ms:2000} -> lease
+			2 C x/release {secret:L} -> ok
+			2 = <nil>`},
+		{"with a withdrawal and a new secret if the agent is silent or has no quorum", two, lock(Options{}), `
+			0 A x/acquire ...s1,poll_ms:2000} -> silent
+			3000 A x/release {secret:s1} -> silent
+			3000 B x/acquire ...s2,poll_ms:2000} -> after 2000 waiting no_quorum:true
+			5000 OnWaiting
+			5000 B x/release {secret:s2} -> silent
+			5000 OnRetry waiting
+			5050 A x/acquire ...s3,poll_ms:2000} -> busy
+			5050 = busy ErrBusy`},
+		{"not while the agent is about to decide", two, tryLock, `
+			0 A x/acquire ... -> after 2000 waiting no_quorum:true
+			2000 A x/acquire ... -> busy
+			2000 = busy ErrBusy`},
+		{"it asks each agent, and reports the first one that has responded", three, tryLock, `
+			0 A x/acquire ... -> silent
+			3000 A x/release {secret:s1} -> ok
+			3000 B x/acquire ... -> config_mismatch
+			3000 C x/acquire ... -> no_quorum
+			3000 = config_mismatch`},
+		{"it retries if any agent may recover, but not after an error that all would share", two, lock(Options{}), `
+			0-50/50 A x/acquire ... -> no_quorum
+			0 B x/acquire ... -> closed
+			0 OnRetry no_quorum
+			50 B x/acquire ... -> unauthorized
+			50 = unauthorized`},
+		{"an agent that works ends the round", two, lock(Options{}), `
+			0 A x/acquire ... -> config_mismatch
+			0 B x/acquire ... -> after 2000 waiting
+			2000 OnWaiting
+			2000 B x/acquire ... -> no_quorum
+			2000 A x/acquire ... -> config_mismatch
+			2000 = no_quorum`},
+	})
+}
+
+// lockAll acquires a and b, reports the error, and unlocks at once.
+func lockAll(opts Options) func(*world) {
+	return func(w *world) {
+		leases, err := w.LockAll(w.ctx, map[string]Options{"b": opts, "a": opts})
+		w.returns(len(leases), err, leases.Unlock(w.ctx))
+	}
+}
+
+func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
+	const restart = `
+			27 A b/release {secret:s2} -> ok
+			27 A a/release {secret:L} -> ok
+			27 A a/acquire ...s3,poll_ms:2000} -> busy
+			27 = 0 busy ErrBusy <nil>`
+	const waitsForB = `
+			0 A a/acquire ... -> lease
+			0 A b/acquire ... -> silent`
+	play(t, []scenario{
+		{"it acquires in order within one MaxWait, and unlocks in reverse", one, lockAll(Options{MaxWait: time.Second}), `
+			0 A a/acquire {wait_ms:1000,... -> after 5 lease
+			5 A b/acquire {wait_ms:995,... -> after 5 lease
+			10 A b/release {secret:L} -> after 5 not_held reason:"ttl"
+			15 A a/release {secret:L} -> ok
+			15 = 2 <nil> not_held ttl ErrLost`},
+		{"TryLockAll releases after an error", one, func(w *world) { w.returns(w.TryLockAll(w.ctx, map[string]Options{"a": {}, "b": {}})) }, `
+			0 A a/acquire {secret:s1,poll_ms:2000} -> lease
+			0 A b/acquire {secret:s2,poll_ms:2000} -> busy
+			0 A a/release {secret:L} -> ok
+			0 = [] busy ErrBusy`},
+		{"it releases after a cancellation", one, lockAll(Options{}), waitsForB + `
+			10 cancel
+			10 A b/release {secret:s2} -> ok
+			10 A a/release {secret:L} -> ok
+			10 = 0 stop <nil>`},
+		{"it begins again if an earlier lock is lost", one, lockAll(Options{}), waitsForB + `
+			25 A a/watch ... -> after 2 not_held reason:"forced"` + restart},
+		{"it begins again if the agent drains", one, lockAll(Options{}), waitsForB + `
+			25 A a/watch ... -> after 2 lease draining:true` + restart},
+		{"it begins again if a supervised lease has passed its deadline", one, lockAll(Options{Process: process}), `
+			0 A a/acquire ... -> lease valid_ms:10
+			0 A b/acquire ... -> after 10 lease
+			10 A b/release {secret:L} -> ok
+			10 A a/release {secret:L} -> ok
+			10 A a/acquire ... -> busy
+			10 = 0 busy ErrBusy <nil>`},
+		{"it begins again at the next agent, and asks each agent once", two, lockAll(Options{}), `
+			0 A a/acquire ... -> lease
+			0 A b/acquire ... -> config_mismatch
+			0 A a/release {secret:L} -> ok
+			0 B a/acquire ... -> no_quorum
+			0 = 0 config_mismatch <nil>`},
+		{"it stays with its agent when another call turns away", two, func(w *world) { go lockAll(Options{})(w); w.sleepUntil(1); tryLock(w) }, `
+			0 A a/acquire ... -> after 5 lease
+			1 A x/acquire ... -> no_quorum
+			1 B x/acquire ... -> busy
+			1 = busy ErrBusy
+			5 A b/acquire ... -> not_held reason:"ttl"
+			30 A a/watch ... -> silent
+			55 A b/acquire ... -> busy
+			55 A a/release {secret:L} -> ok
+			55 = 0 busy ErrBusy <nil>`},
+		{"it needs a lock", one, func(w *world) { ls, err := w.LockAll(w.ctx, nil); w.returns(err, ls.Context().Err()) }, `
+			0 = bad_request context canceled`},
+		{"the context ends with the first lease", one, func(w *world) {
+			leases, _ := w.LockAll(w.ctx, map[string]Options{"a": {}, "b": {}})
+			<-leases.Context().Done()
+			w.returns(context.Cause(leases.Context()), leases.Context().Value(epoch), leases[0].Unlock(w.ctx))
+		}, `
+			0 A a/acquire ... -> lease
+			0 A b/acquire ... -> lease valid_ms:10
+			10 A a/release {secret:L} -> ok
+			10 = not_held expired ErrLost inherited <nil>`},
+	})
+}
