@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -89,13 +91,20 @@ func TestNamesStandForAllTheirAgents(t *testing.T) {
 			0 lookup slow -> silent
 			500 A x/acquire {secret:s1,poll_ms:2000} -> busy
 			500 = busy ErrBusy`},
+		{"Resolve waits for 30 s", named, func(w *world) { _, err := w.Resolve(w.ctx); w.returns(os.IsTimeout(errors.Unwrap(err))) }, `
+			0 lookup n -> after 31000 unknown
+			30000 = true`},
+		{"the client uses 64 agents at most", Config{Addr: strings.Repeat(addrA+",", 63) + "n:1"}, func(w *world) { ips, _ := w.Resolve(w.ctx); w.returns(len(ips)) }, `
+			0 lookup n -> A B
+			0 = 64`},
 		{"Lock retries the lookup and reports its error", named, tryLock, `
 			0-1000/500 lookup n -> unknown
 			1000 = unreachable(n:7980, no such host)`},
-		{"a silent name server is reported, and a lookup outlasts the call", named, func(w *world) { getStatus(w); lock(Options{})(w); w.sleepUntil(7001); resolve(w) }, `
+		{"a silent name server is reported, and a lookup outlasts the call", named, func(w *world) { statusAt(0, 0)(w); lock(Options{})(w); w.sleepUntil(7001); resolve(w) }, `
 			0 lookup n -> after 7000 A
 			5000 = unreachable(n:7980, lookup n: the name server does not answer)
 			5500 cancel
+			5500 = stop
 			5500 = stop
 			7001 = [127.0.0.1] <nil>`},
 	})
@@ -133,11 +142,19 @@ func TestTLSFailuresAreFinalAndNameTheirRemedy(t *testing.T) {
 		{"another host", secure(addrA), tryLock, `
 			0 A dial -> tls
 			0 = ...add this host to that certificate) ErrTLS`},
-		{"agents without TLS", secure(two.Addr), tryLock, `
+		{"agents without TLS", Config{Addr: "https://" + addrA + ",https://" + addrB}, tryLock, `
 			0 = unreachable(A, the agent does not use TLS: ... ErrTLS`},
 		{"a client without TLS", one, tryLock, `
 			0 A x/acquire ... -> 400 Client sent an HTTP request to an HTTPS server.
 			0 = unreachable(A, the agent requires TLS: ... ErrTLS`},
+		{"each address has its own name to verify", secure("other:7980,agent:7980"), tryLock, `
+			0 lookup other -> A
+			0 lookup agent -> B
+			0 A dial -> tls
+			0 A dial -> tls
+			0 B dial -> tls
+			0 B x/acquire Host=agent:7980 ... -> busy
+			0 = busy ErrBusy`},
 		{"another agent may recover", secure(two.Addr), func(w *world) { _, err := w.Status(w.ctx); w.returns(err, err.Error()) }, `
 			0 B dial -> refused
 			0 = unreachable(B, connection refused) no agent answers at B: connection refused; cannot connect to the agent at A: ...`},

@@ -1,11 +1,14 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"go/build"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // The tests with a real agent are in cmd/internal/api.
@@ -100,6 +103,9 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 			40000 A GET /v1/status -> ok
 			40000 = <nil>
 			40000 A closed`},
+		{"concurrent calls keep their connections", one, func(w *world) { go getStatus(w); go getStatus(w); getStatus(w) },
+			strings.Repeat("0 A dial -> keepalive\n", 3) + strings.Repeat("0 A GET /v1/status -> after 1 ok\n1 = <nil>\n30001 A closed\n", 3)},
+		{"a response may be large", one, getStatus, "0 = <nil>\n0 A GET /v1/status -> 200 " + strings.Repeat(" ", 2<<20) + "{}"},
 		{"a request is repeated if the agent has just closed an idle connection", one, func(w *world) { getStatus(w); w.returns(w.ForceUnlock(w.ctx, "x", "i", "me")) }, `
 			0 A dial -> keepalive
 			0 A GET /v1/status -> ok
@@ -158,7 +164,62 @@ func TestWatchYieldsEachChangeOnce(t *testing.T) {
 			3000 B GET x/holders... -> invalid_name
 			3000 yield 0 invalid_name
 			3000 =`},
+		{"an invalid address ends it", Config{Addr: "a"}, watch(9), `
+			0 yield 0 the agent's address a must have the form ...
+			0 =`},
 	})
+}
+
+func TestEachCallEndsWithItsContext(t *testing.T) {
+	second := func(_ any, err error) error { return err }
+	const hangs = "\n10 cancel\n0 A ... -> silent\n10 = stop"
+	const withdraws, releases = hangs + "\n10 A x/release {secret:s1} -> ok", "\n10 A x/release {secret:L} -> ok"
+	const holds, dials = acquired + hangs, "\n10 cancel\n0 A dial -> silent\n10 = context canceled"
+	var scenarios []scenario
+	for name, test := range map[string]struct {
+		script string
+		call   func(context.Context, *Client) error
+	}{
+		"Inspect":     {hangs, func(ctx context.Context, c *Client) error { return second(c.Inspect(ctx, Query{})) }},
+		"InspectLock": {hangs, func(ctx context.Context, c *Client) error { return second(c.InspectLock(ctx, "x")) }},
+		"History":     {hangs, func(ctx context.Context, c *Client) error { return second(c.History(ctx)) }},
+		"ForceUnlock": {hangs, func(ctx context.Context, c *Client) error { return second(c.ForceUnlock(ctx, "x", "i", "me")) }},
+		"PeekValue":   {hangs, func(ctx context.Context, c *Client) error { return second(c.PeekValue(ctx, "x")) }},
+		"Job":         {hangs, func(ctx context.Context, c *Client) error { return second(c.Job(ctx, "x")) }},
+		"Jobs":        {hangs, func(ctx context.Context, c *Client) error { return second(c.Jobs(ctx, "x")) }},
+		"TryLock":     {withdraws, func(ctx context.Context, c *Client) error { return second(c.TryLock(ctx, "x", Options{})) }},
+		"TryLockAll": {withdraws, func(ctx context.Context, c *Client) error {
+			return second(c.TryLockAll(ctx, map[string]Options{"x": {}}))
+		}},
+		"Value":     {holds + releases, func(ctx context.Context, c *Client) error { return second(c.Value(ctx, "x", 0)) }},
+		"ForgetJob": {holds + releases, func(ctx context.Context, c *Client) error { return c.ForgetJob(ctx, "x", 0) }},
+	} {
+		scenarios = append(scenarios, scenario{name, one, func(w *world) { w.returns(test.call(w.ctx, w.Client)) }, test.script})
+	}
+	for name, test := range map[string]struct {
+		script string
+		call   func(context.Context, *Lease) error
+	}{
+		"Token":     {holds, func(ctx context.Context, l *Lease) error { return second(l.Token(ctx)) }},
+		"CheckJob":  {holds, func(ctx context.Context, l *Lease) error { return second(l.CheckJob(ctx, 0, epoch, epoch)) }},
+		"RecordJob": {holds, func(ctx context.Context, l *Lease) error { return l.RecordJob(ctx, 0, status.Job{}) }},
+		"Monitor":   {acquired + dials, func(ctx context.Context, l *Lease) error { return second(l.Monitor(ctx)) }},
+		"GiveUp":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx) }},
+		"Unlock":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return Leases{l}.Unlock(ctx) }},
+	} {
+		scenarios = append(scenarios, scenario{name, one, hold(Options{}, func(w *world, l *Lease) { w.returns(test.call(w.ctx, l)) }), test.script})
+	}
+	play(t, append(scenarios,
+		scenario{"a probe", two, getStatus, hangs},
+		scenario{"Resolve", Config{Addr: "n:1"}, func(w *world) { w.returns(second(w.Resolve(w.ctx))) }, "0 lookup n -> silent\n10 cancel\n10 = stop"},
+		scenario{"the wait for the lock of a value", one, setValue(Write{}), "10 cancel\n0 A ... -> silent\n10 A ... -> ok\n10 =  stop"},
+	))
+}
+
+func TestZeroConfigUsesTheNetwork(t *testing.T) {
+	if c := New(Config{}); c.agents.lookup == nil || c.agents.addresses[0].connect == nil {
+		t.Error("Lookup or Dial has no default")
+	}
 }
 
 func TestErrorsNameTheirCause(t *testing.T) {

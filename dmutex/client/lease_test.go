@@ -95,10 +95,10 @@ func TestLeaseEnds(t *testing.T) {
 			25 A x/watch ... -> not_held reason:"unknown"
 			25 OnRenewal not_held unknown ErrLost`
 	play(t, []scenario{
-		{"at once if the agent reports a loss", one, idle(Options{}, 1000), acquired + `
-			25 A x/watch ... -> after 75 not_held reason:"forced"
+		{"at once if the agent reports a loss", one, idle(Options{}, 1000), acquired + ` valid_ms:32025
+			25 A x/watch {secret:L,wait_ms:4000} -> after 75 not_held reason:"forced"
 			100 ended: not_held forced ErrLost
-			1000 = 1m0s 0s`},
+			1000 = 32.025s 0s`},
 		{"at the latest deadline if the agent hangs", one, idle(Options{}, 9000), acquired + ` valid_ms:1000
 			25 A x/watch ... -> after 100 lease valid_ms:2000
 			125 OnRenewal <nil>
@@ -227,6 +227,9 @@ func TestMonitorReturnsTheSocketOfALongWatch(t *testing.T) {
 		{"it fails if the agent is down", one, hold(Options{}, monitor), acquired + `
 			5 A dial -> refused
 			20 = <nil> connection refused 1m0s`},
+		{"it fails if the agent hangs up", one, hold(Options{}, monitor), acquired + `
+			5 A dial -> hangup
+			20 = <nil> io: read/write on closed pipe 1m0s`},
 	})
 }
 
@@ -282,11 +285,20 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			50 A x/due Lease-Secret=L Lease-Sequence=2 ... -> out_of_order
 			50 A x/due Lease-Secret=L Lease-Sequence=3 ... -> ok due:true
 			50 = true <nil>`},
-		{"RecordJob repeats a duplicate only once", one, hold(Options{}, func(w *world, l *Lease) {
+		{"CheckJob starts over only until the context is done", one, hold(Options{}, func(w *world, l *Lease) {
+			_, err := l.CheckJob(w.ctx, 0, epoch, epoch)
+			w.returns(err)
+		}), resumable + `
+			0 A x/due ... -> closed
+			10 cancel
+			10 = closed`},
+		{"RecordJob repeats a duplicate only once, and sends no invalid time", one, hold(Options{}, func(w *world, l *Lease) {
 			w.returns(l.RecordJob(w.ctx, time.Second, status.Job{Asked: at(1), Began: at(2), Ended: at(3)}))
+			w.returns(l.RecordJob(w.ctx, time.Second, status.Job{Asked: epoch.AddDate(9000, 0, 0)}))
 		}), resumable + `
 			0-1/1 A x/done ... {window_ms:1000,asked:2000-01-01T00:00:01Z,began:2000-01-01T00:00:02Z,ended:2000-01-01T00:00:03Z} -> after 1 out_of_order
-			2 = out_of_order`},
+			2 = out_of_order
+			2 = json: ...`},
 		{"ForgetJob acquires, deletes and releases", one, func(w *world) { w.returns(w.ForgetJob(w.ctx, "x", time.Second)) }, released + `
 			0 A x/acquire {wait_ms:1000,... -> lease
 			0 A x/forget Lease-Secret=L Lease-Sequence=1 {} -> no_storage

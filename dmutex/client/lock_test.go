@@ -13,7 +13,7 @@ func lock(opts Options) func(*world) {
 	return func(w *world) { w.finish(w.Lock(w.ctx, "x", w.observe(opts))) }
 }
 
-func tryLock(w *world) { w.finish(w.TryLock(w.ctx, "x", Options{})) }
+func tryLock(w *world) { w.finish(w.TryLock(w.ctx, "x", Options{MaxWait: time.Hour, Brief: true})) }
 
 func (w *world) observe(opts Options) Options {
 	opts.OnWaiting = func(info status.Waiting) { w.report("OnWaiting", info.Holder) }
@@ -51,9 +51,9 @@ func TestLockWaitsInTheQueue(t *testing.T) {
 			3100 A x/acquire {secret:s1,poll_ms:2000} -> after 499 busy
 			3599 = busy ErrBusy`},
 		{"each TryLock has its own secret and does not wait", one, func(w *world) { tryLock(w); tryLock(w) }, `
-			0 A x/acquire {secret:s1,poll_ms:2000} -> after 2000 waiting
-			2000 A x/acquire {secret:s1,poll_ms:2000} -> busy
-			2000 A x/acquire {secret:s2,poll_ms:2000} -> busy
+			0 A x/acquire {secret:s1,poll_ms:2000,brief:true} -> after 2000 waiting
+			2000 A x/acquire {secret:s1,... -> busy
+			2000 A x/acquire {secret:s2,... -> busy
 			2000 = busy ErrBusy
 			2000 = busy ErrBusy`},
 		{"a canceled request is withdrawn, for 250 ms at most", two, lock(Options{}), `
@@ -127,6 +127,14 @@ func TestLockTurnsToTheNextAgent(t *testing.T) {
 			5000 OnRetry waiting
 			5050 A x/acquire ...s3,poll_ms:2000} -> busy
 			5050 = busy ErrBusy`},
+		{"it keeps waiting if no agent has a quorum", two, lock(Options{}), `
+			0 A x/acquire ... -> no_quorum
+			0 B x/acquire ... -> waiting no_quorum:true
+			0 OnWaiting
+			0 B x/release {secret:s1} -> ok
+			0 OnRetry no_quorum
+			50 A x/acquire ... -> busy
+			50 = busy ErrBusy`},
 		{"not while the agent is about to decide", two, tryLock, `
 			0 A x/acquire ... -> after 2000 waiting no_quorum:true
 			2000 A x/acquire ... -> busy
@@ -143,6 +151,10 @@ func TestLockTurnsToTheNextAgent(t *testing.T) {
 			0 OnRetry no_quorum
 			50 B x/acquire ... -> unauthorized
 			50 = unauthorized`},
+		{"concurrent calls skip no agent", three, func(w *world) { go tryLock(w); w.sleepUntil(1); tryLock(w) }, `
+			0-1/1 A x/acquire ... -> after 5 closed
+			5-6/1 B x/acquire ... -> busy
+			5-6/1 = busy ErrBusy`},
 		{"an agent that works ends the round", two, lock(Options{}), `
 			0 A x/acquire ... -> config_mismatch
 			0 B x/acquire ... -> after 2000 waiting
@@ -189,6 +201,15 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			10 = 0 stop <nil>`},
 		{"it begins again if an earlier lock is lost", one, lockAll(Options{}), waitsForB + `
 			25 A a/watch ... -> after 2 not_held reason:"forced"` + restart},
+		{"it begins again if a lock other than the first is lost", one, func(w *world) { w.returns(w.LockAll(w.ctx, map[string]Options{"a": {}, "b": {}, "c": {}})) }, `
+			0 A a/acquire ... -> lease
+			0 A b/acquire ... -> lease valid_ms:10
+			0 A c/acquire ... -> silent
+			10 A c/release {secret:s3} -> ok
+			10 A b/release {secret:L} -> ok
+			10 A a/release {secret:L} -> ok
+			10 A a/acquire ... -> busy
+			10 = [] busy ErrBusy`},
 		{"it begins again if the agent drains", one, lockAll(Options{}), waitsForB + `
 			25 A a/watch ... -> after 2 lease draining:true` + restart},
 		{"it begins again if a supervised lease has passed its deadline", one, lockAll(Options{Process: process}), `

@@ -36,7 +36,7 @@ import (
 //	  -> busy FIELDS    An error with this code.
 //	  -> 404 TEXT       Any other response. The answer "truncated" lacks its body.
 //	  -> silent, hangup No response.
-//	A dial              A connection, if it is special: refused, silent, tls or keepalive.
+//	A dial              A connection, if it is special: refused, silent, hangup, tls or keepalive.
 //	A closed            The client closes a connection that the agent has kept alive.
 //	lookup NAME         A query to the name server: a list of agents, unknown or silent.
 //	cancel              The script cancels the context of the call, with the cause "stop".
@@ -194,6 +194,9 @@ func describe(err error) string {
 		text = fmt.Sprintf("unreachable(%s, %v)", e.Addr, cmp.Or[any](e.Err, e.Timeout))
 	} else if e, ok := errors.AsType[*Error](err); ok {
 		text = strings.TrimSpace(fmt.Sprint(CodeOf(err), " ", e.Reason, " ", strings.Join(e.Missing, ",")))
+		if e.Message == "" {
+			text += " without a message"
+		}
 	}
 	for name, target := range map[string]error{"ErrBusy": ErrBusy, "ErrLost": ErrLost, "ErrMismatch": ErrMismatch, "ErrTLS": ErrTLS} {
 		if errors.Is(err, target) {
@@ -209,7 +212,7 @@ func (w *world) lookup(ctx context.Context, _, host string) (ips []netip.Addr, e
 	case "silent":
 		<-ctx.Done()
 	case "unknown":
-		return nil, errors.New("no such host")
+		return []netip.Addr{{}}, errors.New("no such host")
 	}
 	for _, name := range strings.Fields(verb + " " + rest) {
 		if len(name) == 1 { // The resolver of package net also returns IPv4 addresses in this form.
@@ -236,6 +239,9 @@ func (w *world) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 		return nil, ctx.Err()
 	}
 	here, there := net.Pipe()
+	if kind == "hangup" {
+		return here, there.Close()
+	}
 	go w.serve(there, addr, kind)
 	return here, nil
 }
@@ -293,7 +299,7 @@ func responseText(verb, rest, kind string) string {
 	object := func(fields string) string {
 		return "{" + fieldName.ReplaceAllString(strings.Trim(fields+","+rest, ","), `"$1":`) + "}"
 	}
-	status, body := http.StatusConflict, object(`code:"`+verb+`",a_future_field:1`)
+	status, body := http.StatusConflict, object(`code:"`+verb+`",message:"m",a_future_field:1`)
 	switch verb {
 	case "silent":
 		return ""
