@@ -136,6 +136,9 @@ func TestTLSFailuresAreFinalAndNameTheirRemedy(t *testing.T) {
 			0 A GET /v1/status -> ok
 			0 = <nil>
 			61000 = ...api-cert-file if it is invalid) ErrTLS`},
+		{"a silent handshake takes five seconds, and is no TLS failure", renamed, getStatus, `
+			0 A dial -> no-handshake
+			5000 = unreachable(A, context deadline exceeded)`},
 		{"an unknown CA", untrusted, tryLock, `
 			0 A dial -> tls
 			0 = ...--api-ca-file, or in Config.TLS in Go) ErrTLS`},

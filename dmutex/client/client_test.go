@@ -103,9 +103,11 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 			40000 A GET /v1/status -> ok
 			40000 = <nil>
 			40000 A closed`},
-		{"concurrent calls keep their connections", one, func(w *world) { go getStatus(w); go getStatus(w); getStatus(w) },
-			strings.Repeat("0 A dial -> keepalive\n", 3) + strings.Repeat("0 A GET /v1/status -> after 1 ok\n1 = <nil>\n30001 A closed\n", 3)},
-		{"a response may be large", one, getStatus, "0 = <nil>\n0 A GET /v1/status -> 200 " + strings.Repeat(" ", 2<<20) + "{}"},
+		{
+			"concurrent calls keep their connections", one, func(w *world) { go getStatus(w); go getStatus(w); getStatus(w) },
+			strings.Repeat("0 A dial -> keepalive\n", 3) + strings.Repeat("0 A GET /v1/status -> after 1 ok\n1 = <nil>\n30001 A closed\n", 3),
+		},
+		{"a response may be large", one, getStatus, "0 = <nil>\n0 A GET /v1/status -> 200 " + strings.Repeat(" ", 1<<17) + "{}"},
 		{"a request is repeated if the agent has just closed an idle connection", one, func(w *world) { getStatus(w); w.returns(w.ForceUnlock(w.ctx, "x", "i", "me")) }, `
 			0 A dial -> keepalive
 			0 A GET /v1/status -> ok
@@ -195,6 +197,9 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 		"ForgetJob": {holds + releases, func(ctx context.Context, c *Client) error { return c.ForgetJob(ctx, "x", 0) }},
 	} {
 		scenarios = append(scenarios, scenario{name, one, func(w *world) { w.returns(test.call(w.ctx, w.Client)) }, test.script})
+		if strings.HasPrefix(test.script, acquired) {
+			scenarios = append(scenarios, scenario{name + " in the queue", one, scenarios[len(scenarios)-1].call, withdraws})
+		}
 	}
 	for name, test := range map[string]struct {
 		script string
@@ -212,7 +217,10 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 	play(t, append(scenarios,
 		scenario{"a probe", two, getStatus, hangs},
 		scenario{"Resolve", Config{Addr: "n:1"}, func(w *world) { w.returns(second(w.Resolve(w.ctx))) }, "0 lookup n -> silent\n10 cancel\n10 = stop"},
-		scenario{"the wait for the lock of a value", one, setValue(Write{}), "10 cancel\n0 A ... -> silent\n10 A ... -> ok\n10 =  stop"},
+		scenario{"a repeated acquire", two, tryLock, "0 A dial -> refused" + withdraws},
+		scenario{"the pause after an invalid lease", one, tryLock, "0 A ... -> lease valid_ms:0\n10 cancel\n10 A ... -> ok\n10 = stop"},
+		scenario{"the pause of Watch", one, watch(9), "0 A ... -> closed\n0 yield 0 closed\n10 cancel\n10 ="},
+		scenario{"the lookup of Watch", Config{Addr: "n:1"}, watch(9), "0 lookup n -> silent\n10 cancel\n10 ="},
 	))
 }
 

@@ -91,14 +91,17 @@ func TestLeaseRenewsItself(t *testing.T) {
 func TestLeaseEnds(t *testing.T) {
 	slow := clock(func(d time.Duration) time.Duration { return time.Hour + d/2 })
 	paused := clock(func(d time.Duration) time.Duration { return d + min(d/(20*time.Millisecond), 1)*time.Hour })
-	const forgotten = `
-			25 A x/watch ... -> not_held reason:"unknown"
-			25 OnRenewal not_held unknown ErrLost`
 	play(t, []scenario{
 		{"at once if the agent reports a loss", one, idle(Options{}, 1000), acquired + ` valid_ms:32025
 			25 A x/watch {secret:L,wait_ms:4000} -> after 75 not_held reason:"forced"
 			100 ended: not_held forced ErrLost
 			1000 = 32.025s 0s`},
+		{"without leaving a renewal behind", one, idle(Options{}, 1000), acquired + ` valid_ms:100
+			25 A dial -> keepalive
+			25 A x/watch ... -> silent
+			100 A closed
+			100 ended: not_held expired ErrLost
+			1000 = 100ms 0s`},
 		{"at the latest deadline if the agent hangs", one, idle(Options{}, 9000), acquired + ` valid_ms:1000
 			25 A x/watch ... -> after 100 lease valid_ms:2000
 			125 OnRenewal <nil>
@@ -108,7 +111,9 @@ func TestLeaseEnds(t *testing.T) {
 		{"at the deadline on Config.Clock if the agent has forgotten it", slow, hold(Options{}, func(w *world, _ *Lease) { w.sleepUntil(9000) }), acquired + ` valid_ms:2000
 			25 A x/watch ... -> not_held reason:"unknown"
 			4000 ended: not_held expired ErrLost`},
-		{"not at the deadline if it is supervised", one, idle(Options{Process: process}, 9000), acquired + ` valid_ms:2000` + forgotten + `
+		{"not at the deadline if it is supervised", one, idle(Options{Process: process}, 9000), acquired + ` valid_ms:2000
+			25 A x/watch ... -> not_held reason:"unknown"
+			25 OnRenewal not_held unknown ErrLost
 			9000 = 2s 0s`},
 		{"when Remaining is called after a pause", paused, idle(Options{}, 21), acquired + `
 			21 ended: not_held expired ErrLost

@@ -36,7 +36,7 @@ import (
 //	  -> busy FIELDS    An error with this code.
 //	  -> 404 TEXT       Any other response. The answer "truncated" lacks its body.
 //	  -> silent, hangup No response.
-//	A dial              A connection, if it is special: refused, silent, hangup, tls or keepalive.
+//	A dial              A special connection: refused, silent, hangup, keepalive, tls or no-handshake.
 //	A closed            The client closes a connection that the agent has kept alive.
 //	lookup NAME         A query to the name server: a list of agents, unknown or silent.
 //	cancel              The script cancels the context of the call, with the cause "stop".
@@ -214,7 +214,7 @@ func (w *world) lookup(ctx context.Context, _, host string) (ips []netip.Addr, e
 	case "unknown":
 		return []netip.Addr{{}}, errors.New("no such host")
 	}
-	for _, name := range strings.Fields(verb + " " + rest) {
+	for name := range strings.FieldsSeq(verb + " " + rest) {
 		if len(name) == 1 { // The resolver of package net also returns IPv4 addresses in this form.
 			ips = append(ips, netip.MustParseAddr(fmt.Sprint("::ffff:127.0.0.", name[0]-'A'+1)))
 		}
@@ -254,7 +254,7 @@ func (w *world) serve(conn net.Conn, addr, kind string) {
 	}
 	in := bufio.NewReader(conn)
 	if first, _ := in.Peek(1); string(first) == "\x16" { // A TLS handshake begins with this byte.
-		go io.WriteString(conn, responseText("400", "", ""))
+		go io.WriteString(conn, responseText(cmp.Or(kind, "400"), "", ""))
 		io.Copy(io.Discard, in)
 	}
 	for {
@@ -301,7 +301,7 @@ func responseText(verb, rest, kind string) string {
 	}
 	status, body := http.StatusConflict, object(`code:"`+verb+`",message:"m",a_future_field:1`)
 	switch verb {
-	case "silent":
+	case "silent", "no-handshake":
 		return ""
 	case "truncated":
 		return "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n{}"
