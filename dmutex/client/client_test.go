@@ -194,6 +194,7 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 			return second(c.TryLockAll(ctx, map[string]Options{"x": {}}))
 		}},
 		"Value":     {holds + releases, func(ctx context.Context, c *Client) error { return second(c.Value(ctx, "x", 0)) }},
+		"SetValue":  {holds + releases, func(ctx context.Context, c *Client) error { return second(c.SetValue(ctx, "x", Write{}, 0)) }},
 		"ForgetJob": {holds + releases, func(ctx context.Context, c *Client) error { return c.ForgetJob(ctx, "x", 0) }},
 	} {
 		scenarios = append(scenarios, scenario{name, one, func(w *world) { w.returns(test.call(w.ctx, w.Client)) }, test.script})
