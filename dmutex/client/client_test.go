@@ -4,14 +4,8 @@ import (
 	"context"
 	"errors"
 	"go/build"
-	"io"
-	"net"
-	"net/http"
 	"strings"
-	"sync/atomic"
-	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -36,134 +30,216 @@ func TestImportsOnlyTheStandardLibrary(t *testing.T) {
 	}
 }
 
-// scripted returns a client whose nth connection receives the text that respond returns, and then
-// stays open. If the text is "refuse", the dial fails.
-func scripted(respond func(n int32) string) *Client {
-	var dials atomic.Int32
-	return New(Config{Dial: func(context.Context, string, string) (net.Conn, error) {
-		text := respond(dials.Add(1))
-		if text == "refuse" {
-			return nil, syscall.ECONNREFUSED
-		}
-		here, there := net.Pipe()
-		go func() {
-			_, _ = there.Read(make([]byte, 1))
-			go func() { _, _ = io.Copy(io.Discard, there) }()
-			_, _ = io.WriteString(there, text)
-		}()
-		return here, nil
-	}})
-}
+func getStatus(w *world) { _, err := w.Status(w.ctx); w.returns(err) }
 
-func responseText(status int, body string) string {
-	var text strings.Builder
-	_ = (&http.Response{
-		StatusCode: status, ProtoMajor: 1, ProtoMinor: 1, Close: true,
-		ContentLength: int64(len(body)), Body: io.NopCloser(strings.NewReader(body)),
-	}).Write(&text)
-	return text.String()
-}
-
-func TestLockGivesUpIfNoAgentResponds(t *testing.T) {
-	const silent, halfResponse = "", "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n"
-	for name, test := range map[string]struct {
-		response string
-		try      bool
-		maxWait  time.Duration
-		after    time.Duration
-		message  string
-	}{
-		"refused":          {"refuse", false, 0, 2 * time.Second, "refused"},
-		"refused, try":     {"refuse", true, 0, time.Second, DefaultAddr},
-		"refused, MaxWait": {"refuse", false, time.Minute, time.Minute, "refused"},
-		"silent":           {silent, false, 0, 5 * time.Second, "within 5s"},
-		"silent, MaxWait":  {silent, false, time.Second, 1500 * time.Millisecond, "within 1.5s"},
-		"half a response":  {halfResponse, true, 0, 5 * time.Second, "within 5s"},
-		"another server":   {responseText(404, "page not found"), true, 0, time.Second, "404"},
-		"no lease":         {responseText(200, "{}"), true, 0, time.Second, "not a lease"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := scripted(func(int32) string { return test.response })
-				lock, began := c.Lock, time.Now()
-				if test.try {
-					lock = c.TryLock
-				}
-				_, err := lock(t.Context(), "x", Options{MaxWait: test.maxWait})
-				if _, ok := errors.AsType[*UnreachableError](err); !ok || !strings.Contains(err.Error(), test.message) || time.Since(began) != test.after {
-					t.Errorf("got %v after %v, want an UnreachableError with %q after %v", err, time.Since(began), test.message, test.after)
-				}
-			})
-		})
-	}
-}
-
-func TestLockBacksOffFromAnOverloadedAgentAndOutlastsItsRestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		c := scripted(func(n int32) string {
-			switch {
-			case n <= 10:
-				return responseText(503, `{"code":"overloaded"}`)
-			case n <= 210:
-				return "refuse"
+func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
+	play(t, []scenario{
+		{"each call has its route, and escapes names", one, func(w *world) {
+			w.Inspect(w.ctx, Query{})
+			w.Inspect(w.ctx, Query{Lock: "a&", Prefix: "b", Limit: 3})
+			w.History(w.ctx)
+			w.InspectLock(w.ctx, "a/b c")
+			w.InspectLock(w.ctx, ".")
+			w.PeekValue(w.ctx, "..")
+			w.Jobs(w.ctx, "a&")
+			w.returns(w.ForceUnlock(w.ctx, "x", "i", "me"))
+			for range 3 {
+				job, err := w.Job(w.ctx, "a&")
+				w.returns(job.Host, err)
 			}
-			return responseText(400, `{"code":"invalid_name","a_future_field":1}`)
-		})
-		_, err := c.Lock(t.Context(), "x", Options{})
-		if want := 10*overloadedPause + 200*retryPause; CodeOf(err) != CodeInvalidName || time.Since(began) != want {
-			t.Errorf("got %v after %v, want the last response after %v", err, time.Since(began), want)
-		}
+		}, `
+			0 A GET /v1/cluster?lock=&prefix= -> ok
+			0 A GET /v1/cluster?limit=3&lock=a%26&prefix=b -> ok
+			0 A GET /v1/events?limit=1000 -> ok
+			0 A GET a%2Fb%20c -> ok
+			0 A GET %2E -> ok
+			0 A GET %2E%2E/value -> ok
+			0 A GET /v1/jobs?limit=10000&prefix=a%26 -> ok
+			0 A x/force {who:me,lease_id:i} -> ok lock:"x",node:"n",request_id:"r",lease_id:"i"
+			0 = {x n r i} <nil>
+			0 A GET /v1/jobs?name=a%26 -> ok jobs:[{host:"h"}]
+			0 = h <nil>
+			0 A GET /v1/jobs?name=a%26 -> ok
+			0 =  <nil>
+			0 A GET /v1/jobs?name=a%26 -> not_held
+			0 =  not_held`},
+		{"a call takes eight seconds at most, and a dial five", one, statusAt(0, 0), `
+			0 A GET /v1/status -> silent
+			8000 = unreachable(A, 8s)
+			8000 A dial -> silent
+			13000 = unreachable(A, context deadline exceeded)`},
+		{"another server is not an agent", one, statusAt(0, 1, 2), `
+			0 A GET /v1/status -> 200 HTTPS server
+			0 = unreachable(A, the server is not an agent of this version: 200 X HTTPS server)
+			1 A GET /v1/status -> 400 {}
+			1 = unreachable(A, the server is not an agent of this version: 400 X {})
+			2 A GET /v1/status -> 500 {"code":"x","message":1}
+			2 = unreachable(A, the server is not an agent...`},
+		{"the first agent that is ready receives this call and the next", three, statusAt(0, 2000), `
+			0 A GET /readyz -> silent
+			1000 B GET /readyz -> 503 {}
+			1000-2000/1000 C GET /readyz -> ok
+			1000-2000/1000 C GET /v1/status -> closed
+			1000-2000/1000 = closed`},
+		{"if none is ready, one that has responded is preferred", two, getStatus, `
+			0 A dial -> refused
+			0 B GET /readyz -> 503 {}
+			0 B GET /v1/status -> ok
+			0 = <nil>`},
+		{"a slow agent still receives the call", two, getStatus, `
+			0 A GET /readyz -> silent
+			1000 B dial -> refused
+			1000 A GET /v1/status -> ok
+			1000 = <nil>`},
+		{"if all are down, the call is not sent", two, getStatus, `
+			0 A dial -> refused
+			0 B dial -> refused
+			0 = unreachable(A, connection refused)`},
+		{"a connection is reused until it is idle for 30 s or Close is called", one, func(w *world) { statusAt(0, 1, 40000)(w); w.Close() }, `
+			0-40000/40000 A dial -> keepalive
+			0-1/1 A GET /v1/status -> ok
+			0-1/1 = <nil>
+			30001 A closed
+			40000 A GET /v1/status -> ok
+			40000 = <nil>
+			40000 A closed`},
+		{
+			"concurrent calls keep their connections", one, func(w *world) { go getStatus(w); go getStatus(w); getStatus(w) },
+			strings.Repeat("0 A dial -> keepalive\n", 3) + strings.Repeat("0 A GET /v1/status -> after 1 ok\n1 = <nil>\n30001 A closed\n", 3),
+		},
+		{"a response may be large", one, getStatus, "0 = <nil>\n0 A GET /v1/status -> 200 " + strings.Repeat(" ", 1<<17) + "{}"},
+		{"a request is repeated if the agent has just closed an idle connection", one, func(w *world) { getStatus(w); w.returns(w.ForceUnlock(w.ctx, "x", "i", "me")) }, `
+			0 A dial -> keepalive
+			0 A GET /v1/status -> ok
+			0 = <nil>
+			0 A x/force ... -> after 1 hangup
+			1 A x/force ... -> holder_silent
+			1 = ... holder_silent`},
 	})
 }
 
-// The agent has forgotten the lease, so no renewal checks the deadline any more.
-func TestLeaseEndsByAClockThatIsSlowerThanTheTimers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := scripted(func(n int32) string {
-			if n == 1 {
-				return responseText(200, `{"secret":"a","valid_ms":2000,"ttl_ms":3000}`)
-			}
-			return responseText(409, `{"code":"not_held","reason":"unknown"}`)
-		})
-		began := time.Now()
-		c.cfg.Clock = func() time.Duration { return time.Since(began) / 2 }
-		lease, err := c.Lock(t.Context(), "x", Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx := lease.Context()
-		if time.Sleep(4*time.Second + time.Millisecond); !errors.Is(context.Cause(ctx), ErrLost) {
-			t.Error("the context of the lease has outlasted its deadline")
-		}
-	})
-}
-
-func TestAgentsClockIsTrustedOnlyIfItMatchesTheClients(t *testing.T) {
-	const sent, received, second = 100 * time.Second, 101 * time.Second, int64(time.Second)
-	for name, test := range map[string]struct {
-		now, deadline int64
-		want          time.Duration
-	}{
-		"the same clock": {101 * second, 104 * second, 104 * time.Second},
-		"no reading":     {0, 0, 102 * time.Second},
-		"a clock ahead":  {102 * second, 105 * second, 102 * time.Second},
-		"a clock behind": {99 * second, 103 * second, 102 * time.Second},
-	} {
-		response := status.LeaseResponse{ValidMS: 2000, NowNS: test.now, DeadlineNS: test.deadline}
-		if got := deadlineOf(&response, sent, received); got != test.want {
-			t.Errorf("%s: got %v, want %v", name, got, test.want)
+// statusAt calls Status at each of the times, or as soon as the previous call has returned.
+func statusAt(times ...time.Duration) func(*world) {
+	return func(w *world) {
+		for _, ms := range times {
+			w.sleepUntil(ms)
+			getStatus(w)
 		}
 	}
 }
 
-// While members are down, a lease is short. It must then be renewed more often.
-func TestShortLeaseIsRenewedMoreOften(t *testing.T) {
-	const ttl = 6400 * time.Millisecond
-	c := New(Config{Clock: func() time.Duration { return 0 }})
-	for remaining, want := range map[time.Duration]time.Duration{ttl * 8 / 10: 400 * time.Millisecond, ttl * 3 / 10: 100 * time.Millisecond} {
-		if got := (&Lease{client: c, ttl: ttl, deadline: remaining}).renewInterval(); got != want {
-			t.Errorf("with %v remaining: got an interval of %v, want %v", remaining, got, want)
+// watch reports the first n results of Watch.
+func watch(n int) func(*world) {
+	return func(w *world) {
+		for holders, err := range w.Watch(w.ctx, "x") {
+			w.report("yield", len(holders), err)
+			if n--; n == 0 {
+				break
+			}
+		}
+		w.returns()
+	}
+}
+
+func TestWatchYieldsEachChangeOnce(t *testing.T) {
+	play(t, []scenario{
+		{"it polls with the last index until the caller stops", one, watch(2), `
+			0 A GET x/holders?index=&wait_ms=2000 -> ok index:"a&",holders:[{}]
+			0 yield 1 <nil>
+			0 A GET x/holders?index=a%26&wait_ms=2000 -> after 2000 ok index:"a&",holders:[{}]
+			2000 A GET x/holders?index=a%26&wait_ms=2000 -> after 5 ok index:"b"
+			2005 yield 0 <nil>
+			2005 =`},
+		{"it yields one error for each outage, and ends without one", one, watch(9), `
+			0-200/200 A GET x/holders?index=&wait_ms=2000 -> no_quorum
+			0 yield 0 no_quorum
+			400 A GET x/holders?index=&wait_ms=2000 -> closed
+			600 A GET x/holders?index=&wait_ms=2000 -> ok index:"a"
+			600 yield 0 <nil>
+			600 A GET x/holders?index=a&wait_ms=2000 -> silent
+			5600 yield 0 unreachable(A, 5s)
+			5800 A GET x/holders?index=&wait_ms=2000 -> silent
+			6000 cancel
+			6000 =`},
+		{"it turns to the next agent, and ends after any other error", three, watch(9), `
+			0 A GET x/holders... -> silent
+			3000 B GET x/holders... -> invalid_name
+			3000 yield 0 invalid_name
+			3000 =`},
+		{"an invalid address ends it", Config{Addr: "a"}, watch(9), `
+			0 yield 0 the agent's address a must have the form ...
+			0 =`},
+	})
+}
+
+func TestEachCallEndsWithItsContext(t *testing.T) {
+	second := func(_ any, err error) error { return err }
+	const hangs = "\n10 cancel\n0 A ... -> silent\n10 = stop"
+	const withdraws, releases = hangs + "\n10 A x/release {secret:s1} -> ok", "\n10 A x/release {secret:L} -> ok"
+	const holds, dials = acquired + hangs, "\n10 cancel\n0 A dial -> silent\n10 = context canceled"
+	var scenarios []scenario
+	for name, test := range map[string]struct {
+		script string
+		call   func(context.Context, *Client) error
+	}{
+		"Inspect":     {hangs, func(ctx context.Context, c *Client) error { return second(c.Inspect(ctx, Query{})) }},
+		"InspectLock": {hangs, func(ctx context.Context, c *Client) error { return second(c.InspectLock(ctx, "x")) }},
+		"History":     {hangs, func(ctx context.Context, c *Client) error { return second(c.History(ctx)) }},
+		"ForceUnlock": {hangs, func(ctx context.Context, c *Client) error { return second(c.ForceUnlock(ctx, "x", "i", "me")) }},
+		"PeekValue":   {hangs, func(ctx context.Context, c *Client) error { return second(c.PeekValue(ctx, "x")) }},
+		"Job":         {hangs, func(ctx context.Context, c *Client) error { return second(c.Job(ctx, "x")) }},
+		"Jobs":        {hangs, func(ctx context.Context, c *Client) error { return second(c.Jobs(ctx, "x")) }},
+		"TryLock":     {withdraws, func(ctx context.Context, c *Client) error { return second(c.TryLock(ctx, "x", Options{})) }},
+		"TryLockAll": {withdraws, func(ctx context.Context, c *Client) error {
+			return second(c.TryLockAll(ctx, map[string]Options{"x": {}}))
+		}},
+		"Value":     {holds + releases, func(ctx context.Context, c *Client) error { return second(c.Value(ctx, "x", 0)) }},
+		"SetValue":  {holds + releases, func(ctx context.Context, c *Client) error { return second(c.SetValue(ctx, "x", Write{}, 0)) }},
+		"ForgetJob": {holds + releases, func(ctx context.Context, c *Client) error { return c.ForgetJob(ctx, "x", 0) }},
+	} {
+		scenarios = append(scenarios, scenario{name, one, func(w *world) { w.returns(test.call(w.ctx, w.Client)) }, test.script})
+		if strings.HasPrefix(test.script, acquired) {
+			scenarios = append(scenarios, scenario{name + " in the queue", one, scenarios[len(scenarios)-1].call, withdraws})
+		}
+	}
+	for name, test := range map[string]struct {
+		script string
+		call   func(context.Context, *Lease) error
+	}{
+		"Token":     {holds, func(ctx context.Context, l *Lease) error { return second(l.Token(ctx)) }},
+		"CheckJob":  {holds, func(ctx context.Context, l *Lease) error { return second(l.CheckJob(ctx, 0, epoch, epoch)) }},
+		"RecordJob": {holds, func(ctx context.Context, l *Lease) error { return l.RecordJob(ctx, 0, status.Job{}) }},
+		"Monitor":   {acquired + dials, func(ctx context.Context, l *Lease) error { return second(l.Monitor(ctx)) }},
+		"GiveUp":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx) }},
+		"Unlock":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return Leases{l}.Unlock(ctx) }},
+	} {
+		scenarios = append(scenarios, scenario{name, one, hold(Options{}, func(w *world, l *Lease) { w.returns(test.call(w.ctx, l)) }), test.script})
+	}
+	play(t, append(scenarios,
+		scenario{"a probe", two, getStatus, hangs},
+		scenario{"Resolve", Config{Addr: "n:1"}, func(w *world) { w.returns(second(w.Resolve(w.ctx))) }, "0 lookup n -> silent\n10 cancel\n10 = stop"},
+		scenario{"a repeated acquire", two, tryLock, "0 A dial -> refused" + withdraws},
+		scenario{"the pause after an invalid lease", one, tryLock, "0 A ... -> lease valid_ms:0\n10 cancel\n10 A ... -> ok\n10 = stop"},
+		scenario{"the pause of Watch", one, watch(9), "0 A ... -> closed\n0 yield 0 closed\n10 cancel\n10 ="},
+		scenario{"the lookup of Watch", Config{Addr: "n:1"}, watch(9), "0 lookup n -> silent\n10 cancel\n10 ="},
+	))
+}
+
+func TestZeroConfigUsesTheNetwork(t *testing.T) {
+	if c := New(Config{}); c.agents.lookup == nil || c.agents.addresses[0].connect == nil {
+		t.Error("Lookup or Dial has no default")
+	}
+}
+
+func TestErrorsNameTheirCause(t *testing.T) {
+	for want, err := range map[string]error{
+		"lock is busy":                       &Error{Message: "dmutex: lock is busy"},
+		"no agent answers at a within 1s: ":  &UnreachableError{Addr: "a", Timeout: time.Second},
+		"no agent answers at a: reset":       &UnreachableError{Addr: "a", Err: errors.New("reset")},
+		"cannot connect to the agent at a: ": &UnreachableError{Addr: "a", Err: ErrTLS},
+	} {
+		if !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("got %q, want %q", err, want)
 		}
 	}
 }
