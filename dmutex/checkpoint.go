@@ -199,7 +199,7 @@ func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
 // the checkpoint. The node must then stop, because the checkpoint would lack its further grants.
 var errMaybeSaved = errors.New("the checkpoint may or may not have been written")
 
-// errSlowDisk reports that the disk has not accepted a checkpoint in time.
+// errSlowDisk reports that a write to the state directory has not finished in time.
 var errSlowDisk = errors.New("a write to the state directory does not finish: check the disk and the kernel log")
 
 // saveCheckpoint writes a checkpoint for the next process. It runs in a step, so the node is paused
@@ -210,7 +210,7 @@ var errSlowDisk = errors.New("a write to the state directory does not finish: ch
 func (n *Node) saveCheckpoint(saved *checkpoint) error {
 	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.LeaseTTL/3)
 	defer cancel()
-	// The first to set decided chooses between publishing the draft and abandoning it.
+	// The goroutine that sets decided first either publishes the draft or abandons it.
 	var decided atomic.Bool
 	result := make(chan error, 1)
 	n.state.writers.Go(func() {

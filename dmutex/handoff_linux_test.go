@@ -91,8 +91,8 @@ func (s *site) runOnBreakableDisk() (*breakableDisk, *Lease) {
 	return disk, mustLock(s.t, a.Mutex("l", withTicket("t")))
 }
 
-// wantDrain checks that a fails to suspend for the given reason, and that its lease then lasts until
-// it is unlocked.
+// wantDrain checks that a fails to suspend for the given reason, and that its lease then lasts
+// until it is unlocked.
 func (s *site) wantDrain(lease *Lease, reason string) {
 	s.t.Helper()
 	if err := s.at("a").Proxy().Suspend(); err == nil || !strings.Contains(err.Error(), reason) {

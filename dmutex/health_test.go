@@ -288,7 +288,8 @@ func TestStatusNamesTheCause(t *testing.T) {
 	}
 }
 
-// requestSome makes the nodes request locks from all members, so that they learn which are starting.
+// requestSome makes the nodes request locks from all members, so that they learn which are
+// starting.
 func (c *clinic) requestSome(names string) {
 	for _, name := range letters(names) {
 		for _, lock := range letters("123456") {

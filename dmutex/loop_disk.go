@@ -31,7 +31,7 @@ func (l *loop) reportDisk() {
 	if err := cmp.Or(d.writeErr, d.appendErr, d.checkErr); err != nil {
 		text = reportable(err.Error())
 	} else if slices.ContainsFunc([]node.Instant{d.writeBegan, d.appendBegan, d.checkBegan}, overdue) {
-		text = "a write to the state directory does not finish: check the disk and the kernel log"
+		text = errSlowDisk.Error()
 	}
 	l.core.SetDiskError(text)
 }

@@ -45,7 +45,7 @@ func (l *loop) ownProblems(s *node.Status) []problem {
 	return conditionProblems(cfg.Name, &s.Condition)
 }
 
-// diskProblem describes why the named node cannot write, and which of its abilities that suspends.
+// diskProblem describes why the named node cannot write, and what the node cannot do meanwhile.
 func diskProblem(name, cause, abilities string) problem {
 	return problem{
 		key:      "disk " + name,
@@ -163,7 +163,8 @@ func membershipProblems(s *node.Status, m *monitor) []problem {
 		all = append(all, problem{
 			key: "lost majority",
 			text: subject(lost, "has lost its state directory", "have lost their state directories") +
-				`, and too few voters remain to add new ones: if the old directories are gone for good, see "dmutex recover --help"`,
+				`, and too few voters remain to add new ones: ` +
+				`if the old directories are gone for good, see "dmutex recover --help"`,
 			resolved: "enough voters have their state directories again",
 		})
 	}

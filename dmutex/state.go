@@ -22,7 +22,7 @@ type stateDir struct {
 	writes  chan *node.PersistentState // the write that the core has requested; there is at most one
 	appends chan logWrite              // the batch that the core has issued; there is at most one
 	writers sync.WaitGroup             // the goroutines that use the disk
-	inUse   limiter                    // one for each of maintainStateDir and maintainLog while it uses the disk
+	inUse   limiter                    // maintainStateDir and maintainLog each hold a slot while they use the disk
 
 	start       string // status.CleanStart, or why the node did not resume from a checkpoint
 	checkpoints bool   // whether Close writes a checkpoint
@@ -153,7 +153,8 @@ func (n *Node) openStateDir() (diskErr, err error) {
 	}
 	if dir, ok := n.cfg.disk().(statedir.OS); ok {
 		if err := dir.CheckLocking(); err != nil {
-			n.events.warn("the state directory cannot be locked, so make sure that no second process uses it: " + advice.Add(err).Error())
+			n.events.warn("the state directory cannot be locked, so make sure that no second process uses it: " +
+				advice.Add(err).Error())
 		}
 	}
 	n.state.writes = make(chan *node.PersistentState, 1)
@@ -211,8 +212,8 @@ func (n *Node) maintainStateDir() {
 	}
 }
 
-// checkDisk finds out whether a write would succeed. An idle member writes nothing, so it probes its
-// disk every two lease TTLs, and each time while the disk fails.
+// checkDisk finds out whether a write would succeed. An idle member writes nothing, so it probes
+// its disk every two lease TTLs. While the disk fails, every check probes it.
 func (n *Node) checkDisk() {
 	var probe bool
 	n.step(func(l *loop) {

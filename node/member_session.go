@@ -315,7 +315,7 @@ const maxRepeated = 256
 // than its requester expects (R8). The requester releases those that have ended. Unlike a Validate,
 // a repeated Grant needs no answer from a holder, and does not mark its lock as contended (R52).
 //
-// The newest requests come first, because old ones are mostly long holds.
+// The newest requests come first, because most old ones belong to long leases.
 func (mb *member) findEnded(s *session, expected uint32) {
 	if uint32(len(s.requests)) <= expected {
 		s.unchecked = nil

@@ -24,7 +24,7 @@ type CallOptions struct {
 	// Watch emits [EventWaiting] whenever the call's [WaitInfo] changes.
 	Watch bool
 	// Resumable declares that the program that wants the lock is a separate process, which survives
-	// a restart of this node. [Node.Suspend] saves such a call for the node's next process.
+	// a restart of this node. [Node.Checkpoint] saves such a call for the node's next process.
 	Resumable bool
 	// Shared makes the caller a reader, which may hold the lock together with other readers (R57).
 	// Its lease has no fencing token and no value.

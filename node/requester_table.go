@@ -77,9 +77,9 @@ func (rt *requestTable) requestsAt(p *peer) uint32 {
 	return count
 }
 
-// isAt reports whether a member has the request, or will have it after a retry. A substituted member
-// gets no retry, so it counts only if its reply shows that it has the request. Otherwise a request
-// that the member lacks would hide a lost Release for as long as the request waits.
+// isAt reports whether a member has the request, or will have it after a retry. A substituted
+// member gets no retry, so it counts only if its reply shows that it has the request. Otherwise a
+// request that the member lacks would hide a lost Release for as long as the request waits.
 func (r *request) isAt(p *peer) bool {
 	if !r.contacted.Has(p.id) {
 		return false

@@ -114,9 +114,9 @@ func (c *Client) callLease(ctx context.Context, to agent, name, call string, bod
 	return c.doAt(ctx, to, http.MethodPost, lockPath(name)+"/"+call, body, result, timeout)
 }
 
-// readyAgent returns the agent for a call that belongs to no lease. Such a call is sent only once.
-// If there are several agents, readyAgent therefore probes them until one is ready.
-// If no agent is ready, it prefers one that has responded.
+// readyAgent returns the agent for a call that belongs to no lease. Such a call goes to only one
+// agent. If there are several agents, readyAgent therefore probes them until one is ready. If no
+// agent is ready, it prefers one that has responded.
 func (c *Client) readyAgent(ctx context.Context) (agent, error) {
 	to, err := c.agents.choose(ctx, dialTimeout)
 	if err != nil || !c.agents.hasSeveral() {

@@ -49,9 +49,10 @@
 //
 // All calls under a lease go to the IP address and port that granted it. If that agent stays down,
 // the lease ends at its deadline. Each IP address must therefore belong to one agent, and not to a
-// load balancer. [Client.Watch] turns to the next agent after a failure. Any other call first
-// asks the agents whether they are ready, for up to a second each, and is then sent once. A write
-// whose outcome is unknown is never repeated.
+// load balancer. [Client.Watch] turns to the next agent after a failure. [Client.Value],
+// [Client.SetValue] and [Client.ForgetJob] begin with an acquisition. Any other call first asks the
+// agents whether they are ready, for up to a second each, and then goes to one of them. A write of
+// a value never takes effect twice.
 //
 // # Semaphores, readers, several locks and leaders
 //

@@ -31,7 +31,7 @@ func (l *Lease) RecordJob(ctx context.Context, window time.Duration, run status.
 	return l.callJob(ctx, "done", request, &struct{}{})
 }
 
-// callJob makes a storage call that is safe to repeat.
+// callJob makes a storage call for a job, and repeats the call if necessary.
 func (l *Lease) callJob(ctx context.Context, call string, body, result any) error {
 	send := func() error { return l.callStorage(ctx, http.MethodPost, call, body, result) }
 	return l.acrossRestarts(ctx, func() error {

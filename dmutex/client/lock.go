@@ -101,7 +101,7 @@ type acquisition struct {
 	name    string
 	opts    Options
 	try     bool
-	hurried bool // Like TryLock, the acquisition does not wait long for an unavailable agent.
+	hurried bool // As in TryLock, an unavailable agent is retried only for tryPatience.
 	secret  string
 	start   time.Time // MaxWait counts from this time.
 

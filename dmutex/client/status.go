@@ -53,8 +53,8 @@ func (c *Client) History(ctx context.Context) (status.History, error) {
 	return call[status.History](ctx, c, "/v1/events?limit=1000", nil)
 }
 
-// ForceUnlock ends a lease on any node of the cluster. Take leaseID from
-// [Client.InspectLock]. The who argument identifies the operator and the motive in 1 to 128 bytes. The error has
+// ForceUnlock ends a lease on any node of the cluster. Take leaseID from [Client.InspectLock]. The
+// who argument identifies the operator and the motive in 1 to 128 bytes. The error has
 // [CodeNotHeld] if there is no such lease, and [CodeHolderSilent] if the holder's node does not
 // answer.
 func (c *Client) ForceUnlock(ctx context.Context, name, leaseID, who string) (status.Forced, error) {

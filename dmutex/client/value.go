@@ -52,8 +52,9 @@ func (c *Client) PeekValue(ctx context.Context, name string) (status.Value, erro
 // Value acquires a lock, reads its value, and releases the lock. It waits for the lock for at most
 // wait. If wait is zero, it waits until ctx is done.
 //
-// If the agent is unavailable, Value retries for one second. Its error is an [*Error], an [*UnreachableError], or the cause of ctx. The
-// error matches [ErrBusy] if another caller held the lock for the whole wait.
+// If the agent is unavailable, Value retries for one second. Its error is an [*Error], an
+// [*UnreachableError], or the cause of ctx. The error matches [ErrBusy] if another caller held the
+// lock for the whole wait.
 func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v status.Value, err error) {
 	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
 		v, err = l.Value(ctx)
@@ -90,7 +91,8 @@ func (c *Client) underLock(ctx context.Context, name string, wait time.Duration,
 // Value returns the value of the lock. It blocks for five lease TTLs at most and does not retry.
 // Its error is an [*Error], an [*UnreachableError], or the cause of ctx. The error matches
 // [ErrLost] if the lease has ended. For a shared lease or a slot it has [CodeBadRequest]; use
-// [Client.PeekValue] instead. The calls of one lease that use its value or its job run one at a time.
+// [Client.PeekValue] instead. The calls of one lease that use its value or its job run one at a
+// time.
 func (l *Lease) Value(ctx context.Context) (v status.Value, err error) {
 	err = l.callStorage(ctx, http.MethodGet, "value", nil, &v)
 	return v, err

@@ -11,7 +11,8 @@ import (
 
 // Disk describes the faults of a machine's disk. The zero Disk works, and takes no time.
 type Disk struct {
-	// Latency is the longest time that a change of a file takes. The times are uniformly distributed.
+	// Latency is the longest time that a change of a file takes. The times are uniformly
+	// distributed.
 	Latency time.Duration
 	// Full makes all writes to files fail.
 	Full bool

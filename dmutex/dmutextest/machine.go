@@ -29,8 +29,8 @@ type Machine struct {
 	// ClockRate is the number of seconds by which the clock of Now advances in a second. It is 1 at
 	// first.
 	ClockRate float64
-	// Busy is the longest time for which a goroutine is delayed on its way into or out of a node. It
-	// widens the races that virtual time would otherwise hide.
+	// Busy is the longest time for which a goroutine is delayed on its way into or out of a node.
+	// It widens the races that virtual time would otherwise hide.
 	Busy time.Duration
 	// Limits lowers the limits of the machine's nodes.
 	Limits Limits
@@ -49,8 +49,8 @@ type Machine struct {
 	repaired  chan struct{} // Closed and replaced when disk changes.
 }
 
-// Limits are limits of a node that a short test could not reach otherwise. A zero field selects the
-// limit of a real node.
+// Limits lowers those limits of a node that a short test could not reach otherwise. A zero field
+// selects the limit of a real node.
 type Limits struct {
 	Calls  int // The calls that wait for a lock or hold one.
 	Queue  int // The waiting requests for one lock at a member.
@@ -134,8 +134,8 @@ func (m *Machine) delay() {
 	}
 }
 
-// Process is the view that one program has of its [Machine]. The program's goroutines are the
-// caller's, and they must perform all I/O through the Process.
+// Process is the view that one program has of its [Machine]. The caller starts the program's
+// goroutines, which must perform all I/O through the Process.
 type Process struct {
 	machine  *Machine
 	seed     uint64
@@ -221,8 +221,8 @@ func (p *Process) Signal(sig os.Signal) {
 	}
 }
 
-// Kill ends the process as kill -9 does. Its sockets are closed, its node stops, and all further I/O
-// fails. Kill does not wait for the goroutines of the program.
+// Kill ends the process as kill -9 does. Its sockets are closed, its node stops, and all further
+// I/O fails. Kill does not wait for the goroutines of the program.
 func (p *Process) Kill() { p.Signal(os.Kill) }
 
 // Killed returns a channel that is closed when the process is killed.

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// lastRetransmission is the longest retransmission timeout. When it has passed, the sender gives
-	// up, and the data is lost.
+	// lastRetransmission is the longest retransmission timeout. When it has passed, the sender
+	// gives up, and the data is lost.
 	lastRetransmission = 64 * testbed.FirstRetransmission
 	// keepAliveTime is how long a socket takes to notice that its peer has vanished.
 	keepAliveTime = 16 * time.Second

@@ -92,7 +92,8 @@ func (n *TCPNetwork) route(from, to *Machine) route {
 	return route{Direction: n.net.Direction(from.name, to.name), from: from, to: to}
 }
 
-// isOpen reports whether a packet that is sent now arrives. The caller must hold the network's mutex.
+// isOpen reports whether a packet that is sent now arrives. The caller must hold the network's
+// mutex.
 func (r route) isOpen() bool {
 	link, _ := r.Watch()
 	return !link.Blocked() && !r.from.off && !r.to.off

@@ -63,10 +63,10 @@ type Node interface {
 	// requires Linux and a state directory.
 	Suspends() bool
 
-	// Suspend stops the node as dmutex.Node.Close does, but only if it can save the calls that have a
-	// ticket. Otherwise it returns the reason, and the node keeps renewing their leases. The node
-	// may then acquire no further lock. Suspend blocks for two thirds of the lease TTL at most. Call
-	// it only once, and call Close afterwards in either case.
+	// Suspend stops the node as dmutex.Node.Close does, but only if it can save the calls that have
+	// a ticket. Otherwise it returns the reason, and the node keeps renewing their leases. The node
+	// may then acquire no further lock. Suspend blocks for two thirds of the lease TTL at most.
+	// Call it only once, and call Close afterwards in either case.
 	Suspend() error
 
 	// Reconfigure is dmutex.Node.SetPeers for a program that reloads its settings. It also replaces

@@ -34,17 +34,17 @@ type Node struct {
 	// Refusal says why the node acquires no lock although enough members may be up, for example
 	// "it is shutting down". It is empty if there is no such reason.
 	Refusal string `json:"refusal,omitempty"`
-	// Outage says what fails on the node although locks work, for example "values and jobs under new
-	// names fail". Warnings has the causes.
+	// Outage says what fails on the node although locks work, for example "values and jobs under
+	// new names fail". Warnings has the causes.
 	Outage string `json:"outage,omitempty"`
 	// Members are the voters, sorted by name. Right after a change, they include the voters of the
 	// previous configuration. They are the peers while the node knows no configuration.
 	Members []Member `json:"members"`
 	// Membership describes the configuration, and the progress of a change.
 	Membership Membership `json:"membership"`
-	// Warnings are sentences about the problems of this node and of the members that answer it, such
-	// as a full disk, a wrong clock, or a member that runs twice. Each names the problem, and says
-	// after a colon what to do.
+	// Warnings are sentences about the problems of this node and of the members that answer it,
+	// such as a full disk, a wrong clock, or a member that runs twice. Each names the problem, and
+	// says after a colon what to do.
 	Warnings []string `json:"warnings,omitempty"`
 	// Hints are sentences that recommend an action but do not affect the health. One asks to delete
 	// the bootstrap list after the first start.
@@ -119,8 +119,8 @@ const (
 	StateUp MemberState = "up"
 	// StateStarting means that the member answers, but is in its startup wait.
 	StateStarting MemberState = "starting"
-	// StateJoining means that the member runs, but its state directory is not that of a voter yet. It
-	// waits for the first start of the cluster, or has lost its previous directory.
+	// StateJoining means that the member runs, but its state directory is not that of a voter yet.
+	// It waits for the first start of the cluster, or has lost its previous directory.
 	StateJoining MemberState = "joining"
 	// StateFailing means that the member answers, but cannot grant locks. A warning says why.
 	StateFailing MemberState = "failing"

@@ -213,7 +213,8 @@ func (r reporter) pendingSteps() []string {
 		}
 	}
 	if len(r.steps()) > 0 && r.nextStep(c.Names()) == nil {
-		pending = append(pending, "the next step waits until a majority of the resulting voters is up and can write to its disks")
+		pending = append(pending,
+			"the next step waits until a majority of the resulting voters is up and can write to its disks")
 	}
 	for _, gone := range r.removed {
 		// Leases under the previous version rely on the removed voter until the others are settled.

@@ -78,7 +78,7 @@ func (localHost) Reserve() error {
 	return nil
 }
 
-// hostWarnings describes the protections that this machine does not let an agent provide.
+// hostWarnings describes the protections that an agent cannot provide on this machine.
 func hostWarnings() []string {
 	if err := (runner.Processes{}).Check(); err != nil {
 		return []string{"this agent may release a lock while the command of a stopped or killed caller still runs, because " + err.Error()}

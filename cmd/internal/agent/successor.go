@@ -2,8 +2,8 @@ package agent
 
 import "path/filepath"
 
-// settingAgainstRestart returns a setting that has changed in the configuration file, so that the
-// next agent would reject the checkpoint of this one. It returns an empty string if there is none.
+// settingAgainstRestart returns a setting whose change in the configuration file would make the
+// next agent reject this agent's checkpoint. It returns an empty string if there is none.
 //
 // Errors in the file prove nothing, because the next agent may be a version with more settings.
 func (c *config) settingAgainstRestart() string {
@@ -19,7 +19,7 @@ func (c *config) settingAgainstRestart() string {
 			return setting
 		}
 	}
-	// The name and the directory may have been derived, and are now stated with the same values.
+	// The file may now state the name or the directory that this agent has derived by itself.
 	switch n := &next.node; {
 	case n.Name != "" && n.Name != c.node.Name:
 		return "name"

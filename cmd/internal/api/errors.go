@@ -78,8 +78,8 @@ func errMembersTooSlow() error {
 	return &client.Error{Code: client.CodeNoQuorum, Message: `too few members responded in time: try again, and check "dmutex members"`}
 }
 
-// blameDisks returns an error that names the members whose disks have stopped all writes. It returns
-// failure if that has another code than CodeNoQuorum, or if enough disks work.
+// blameDisks replaces a failure with CodeNoQuorum by an error that names the members whose disks
+// have stopped all writes. If enough disks work, it returns the failure unchanged.
 func (s *Server) blameDisks(failure *client.Error) *client.Error {
 	if failure.Code != client.CodeNoQuorum {
 		return failure

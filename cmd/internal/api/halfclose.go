@@ -14,8 +14,8 @@ import (
 // net/http cancels the context of a request when it reads the end of the caller's stream. But a
 // caller that has only shut down its sending side, as "nc -N" does, still waits for its response.
 // Only a write tells the two cases apart: the kernel of a caller that has left answers it with a
-// reset, which makes the next write fail. So the server probes the connection with the first bytes
-// of the response, which are the same for all responses.
+// reset, which makes the next write fail. The server therefore probes the connection with the first
+// bytes of the response, which are the same for all responses.
 
 // probeBytes is the beginning of every response. Each probe sends one byte.
 const probeBytes = "HTTP/1."
@@ -44,7 +44,10 @@ func allowHalfClose(next http.Handler) http.Handler {
 		}
 		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer cancel()
-		p := &probingWriter{ResponseWriter: w, conn: conn, isHead: r.Method == http.MethodHead, responding: make(chan struct{}), probed: make(chan struct{})}
+		p := &probingWriter{
+			ResponseWriter: w, conn: conn, isHead: r.Method == http.MethodHead,
+			responding: make(chan struct{}), probed: make(chan struct{}),
+		}
 		p.stop = context.AfterFunc(r.Context(), func() {
 			if !p.probe() {
 				cancel()

@@ -246,8 +246,8 @@ func (l *lease) renew() error {
 	return nil
 }
 
-// release serves POST /v1/locks/{name}/release. It also accepts the secret of a request, whose caller
-// may not know yet whether the lock has been acquired.
+// release serves POST /v1/locks/{name}/release. It also accepts the secret of a request, whose
+// caller may not know yet whether the lock has been acquired.
 func (s *Server) release(_ context.Context, name string, request *status.ReleaseRequest) (any, error) {
 	l, err := s.leases.withdraw(ticketOf(name, request.Secret))
 	if err != nil {

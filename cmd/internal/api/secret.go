@@ -38,7 +38,8 @@ func namesLease(secret string) bool { return strings.Contains(secret, secretSepa
 func (l *lease) checkSecret(secret string) error {
 	switch {
 	case !namesLease(secret):
-		return badRequest("this secret names only a request: repeat the acquire call until it returns 200, and use the secret of that response")
+		return badRequest("this secret names only a request: " +
+			"repeat the acquire call until it returns 200, and use the secret of that response")
 	case !l.reported || !strings.HasSuffix(secret, l.secretSuffix()):
 		return errUnknownLease()
 	}

@@ -10,8 +10,8 @@ import (
 )
 
 // An agent stops in one of two ways. It first tries to save its leases for the next agent process,
-// and then exits at once. If that fails for any reason, it drains: it asks the holders to finish, and
-// waits for them.
+// and then exits at once. If that fails for any reason, it drains: it asks the holders to finish,
+// and waits for them.
 
 // drainTime is how long a stopping agent continues to renew leases while it waits for their holders
 // to finish.

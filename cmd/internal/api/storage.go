@@ -12,9 +12,9 @@ import (
 )
 
 // This file orders the storage calls, which read or write the value or the job record of a lock
-// under a lease. A request can arrive long after its caller has abandoned it, and a proxy can repeat
-// it. The lease keeps such a write from following the calls of the next holder, and a sequence
-// number keeps it from following the later calls of the same lease.
+// under a lease. A request can arrive long after its caller has abandoned it, and a proxy can
+// repeat it. The lease prevents such a write from taking effect after a call of the next holder. A
+// sequence number prevents it from taking effect after a later call under the same lease.
 
 // These headers are part of every storage call. A GET has no body, and a URL may end up in a log.
 const (
@@ -50,12 +50,13 @@ func validateNothing(*struct{}) error { return nil }
 func parseStorageHeader(header http.Header) (secret string, sequence uint64, err error) {
 	secret = header.Get(secretHeader)
 	if secret == "" {
-		return "", 0, badRequest("this call needs a lease: acquire the lock, and send the secret of the response in the header %s", secretHeader)
+		return "", 0, badRequest("this call needs a lease: "+
+			"acquire the lock, and send the secret of the response in the header %s", secretHeader)
 	}
 	sequence, err = strconv.ParseUint(header.Get(sequenceHeader), 10, 64)
 	if err != nil || sequence == 0 {
-		return "", 0, badRequest("this call needs the header %s: send 1 in the first call under a lease, and a higher number in each further one",
-			sequenceHeader)
+		return "", 0, badRequest("this call needs the header %s: "+
+			"send 1 in the first call under a lease, and a higher number in each further one", sequenceHeader)
 	}
 	return secret, sequence, nil
 }
@@ -102,7 +103,8 @@ func (l *lease) advance(secret string, sequence uint64, mode access) (proxy.Leas
 	}
 	if mode == writes && sequence <= l.terms.Sequence {
 		return nil, &client.Error{Code: client.CodeOutOfOrder, Message: fmt.Sprintf(
-			"this write was ignored, because its %s %d is not above the %d of an earlier request: read to see whether a copy of it took effect",
+			"this write was ignored, because its %s %d is not above the %d of an earlier request: "+
+				"read to see whether a copy of it took effect",
 			sequenceHeader, sequence, l.terms.Sequence)}
 	}
 	l.terms.Sequence = max(l.terms.Sequence, sequence)

@@ -38,7 +38,8 @@ func (s *Server) getValue(w http.ResponseWriter, r *http.Request, name string) {
 	denied := from.require(apitoken.Lock, name)
 	switch {
 	case r.URL.RawQuery != "":
-		writeError(w, badRequest("this call takes no query: to read under the lock, send the headers %s and %s", secretHeader, sequenceHeader))
+		writeError(w, badRequest("this call takes no query: "+
+			"to read under the lock, send the headers %s and %s", secretHeader, sequenceHeader))
 	case peeks && from.retired:
 		writeError(w, errUnauthorized())
 	case peeks:

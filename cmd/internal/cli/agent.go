@@ -57,9 +57,10 @@ starts within about 2 seconds (2/3 of --ttl, minus five round trips to the membe
 limit can be as short as 1/6 of --ttl, so restart one agent at a time. --dev has a state
 directory for each API address, in /tmp or $TMPDIR, so its values and jobs survive a restart.
 
-SIGINT drains the agent, and so does SIGTERM without a state directory. The commands receive
-SIGTERM, and the agent renews their leases for up to 25 seconds while they exit. After that
-they are killed. The systemd unit sends SIGINT for a stop and SIGTERM for a restart.
+SIGINT drains the agent. So does SIGTERM if the agent cannot save its leases, for example
+without a state directory or on a full disk. The commands receive SIGTERM, and the agent renews
+their leases for up to 25 seconds while they exit. After that they are killed. The systemd unit
+sends SIGINT for a stop and SIGTERM for a restart.
 
 The exit status is 64 if the settings are invalid, 69 if the host to listen on cannot be
 resolved, and 1 if the agent has to stop for another reason.`

@@ -46,9 +46,10 @@ func inCgroup(dir string) restriction {
 const (
 	unrestricted restriction = `exec "$@"`
 	foreignProc  restriction = `exec unshare --pid --kill-child "$@"`
-	// asStranger runs the program as a user without other processes. That user may be unable to reach
-	// the test binary by its path, and needs a temporary directory. Use it only with afterMount.
-	asStranger restriction = `exec 9<"$1"; shift; mount -t tmpfs tmpfs /tmp; export TMPDIR=/tmp; ` +
+	// asOtherUser runs the program as a user without other processes. That user may be unable to
+	// reach the test binary by its path, and needs a temporary directory. Use it only with
+	// afterMount.
+	asOtherUser restriction = `exec 9<"$1"; shift; mount -t tmpfs tmpfs /tmp; export TMPDIR=/tmp; ` +
 		`exec setpriv --reuid=$((3000000+$$)) --regid=65534 --clear-groups /proc/self/fd/9 "$@"`
 )
 
@@ -143,7 +144,7 @@ func TestRestrictedHostCausesAWarningOrAnError(t *testing.T) {
 		{denying("timer_create"), warns, works, "timer_create: operation not permitted: allow"},
 		{denying("timer_settime"), warns, works, "timer_settime"},
 		{denying("clock_gettime"), fails, fails, "clock_gettime"},
-		{afterMount("--make-private /", "prlimit --nproc=11 --pid $$; "+asStranger), fails, fails, "ulimit -u"},
+		{afterMount("--make-private /", "prlimit --nproc=11 --pid $$; "+asOtherUser), fails, fails, "ulimit -u"},
 		{limited("nofile=12"), fails, fails, "ulimit -n"},
 		{denying("socketpair"), fails, works, "socketpair"},
 		{denying("pipe2"), fails, works, "pipe2"},
@@ -158,8 +159,8 @@ func TestRestrictedHostCausesAWarningOrAnError(t *testing.T) {
 		{denying("flock"), works, warns, "cannot be locked"},
 		{afterMount("-t tmpfs tmpfs /proc", unrestricted), fails, warns, "/proc is not mounted"},
 		{foreignProc, fails, warns, "another PID namespace"},
-		{afterMount("-t proc -o hidepid=1 proc /proc", asStranger), warns, warns, "hidepid"},
-		{afterMount("-t proc -o hidepid=2 proc /proc", asStranger), warns, warns, "hidepid"},
+		{afterMount("-t proc -o hidepid=1 proc /proc", asOtherUser), warns, warns, "hidepid"},
+		{afterMount("-t proc -o hidepid=2 proc /proc", asOtherUser), warns, warns, "hidepid"},
 		{afterMount("-t proc -o subset=pid proc /proc", unrestricted), warns, warns, "subset=pid"},
 	} {
 		t.Run(fmt.Sprint(i, " lock ", test.message), func(t *testing.T) {

@@ -30,8 +30,8 @@ type sigevent struct {
 }
 
 // newDeadman returns a switch for a process group. The switch is not armed yet. If the kernel
-// refuses the timer or the pipe, newDeadman returns an error together with a switch that uses the
-// other of the two.
+// refuses the timer or the pipe, newDeadman returns an error together with a switch that uses
+// only the remaining mechanism.
 func newDeadman(group int) (*deadman, error) {
 	const invalid = -1
 	d := &deadman{timer: invalid, pipe: [2]int{invalid, invalid}}
@@ -74,7 +74,8 @@ func (d *deadman) set(at time.Duration) {
 
 func (d *deadman) setTimer(at time.Duration) error {
 	when := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(at))}
-	_, _, errno := unix.Syscall6(unix.SYS_TIMER_SETTIME, uintptr(d.timer), unix.TIMER_ABSTIME, uintptr(unsafe.Pointer(&when)), 0, 0, 0)
+	_, _, errno := unix.Syscall6(unix.SYS_TIMER_SETTIME, uintptr(d.timer), unix.TIMER_ABSTIME,
+		uintptr(unsafe.Pointer(&when)), 0, 0, 0)
 	if errno != 0 {
 		return os.NewSyscallError("timer_settime", errno)
 	}

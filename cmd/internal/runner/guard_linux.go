@@ -95,7 +95,8 @@ func (g *guard) setUp() error {
 		return err
 	}
 	limitProcessors()
-	if err := Reserve(blockingCalls, 0); err != nil { // The supervisor has checked that it can open more files than the guard needs.
+	// The supervisor has checked that it can open more files than the guard needs.
+	if err := Reserve(blockingCalls, 0); err != nil {
 		return err
 	}
 	// With a different name, the guard survives "killall dmutex" and can terminate the command.

@@ -25,7 +25,7 @@ type guardHandle struct {
 	files  guardFiles
 	events chan message  // It is closed when the guard has exited.
 	gone   chan struct{} // It is closed when the guard has been reaped.
-	// Why the kernel will not kill the command in place of the guard, or empty if it will.
+	// noDeadman says why the dead man's switch is incomplete. It is empty if the switch works.
 	noDeadman string
 }
 

@@ -18,8 +18,8 @@ import (
 const runtimeThreads = 6
 
 // Reserve must be called before this process does any work. The Go runtime crashes if the kernel
-// refuses it a thread or memory. Reserve returns an error instead, and also if the process lacks
-// descriptors, cannot read the clock of [Now], or cannot send signals.
+// refuses it a thread or memory. Reserve returns an error instead. It also fails if the process
+// lacks descriptors, cannot read the clock of [Now], or cannot send signals.
 //
 // blocking is the number of goroutines that can be in a system call at the same time. Their threads
 // start now, because a command may later use up a limit that it shares with this process. files is
@@ -46,8 +46,8 @@ func countThreads() int {
 	return int(sample[0].Value.Uint64())
 }
 
-// startThreads occupies threads until the runtime has the given number of them. The runtime keeps
-// an idle thread for good.
+// startThreads occupies threads until the runtime has the given number of them. The runtime never
+// ends an idle thread.
 func startThreads(total int) error {
 	release := make(chan struct{})
 	defer close(release)
@@ -130,6 +130,7 @@ func newZombie() (pid uintptr, errno syscall.Errno) {
 	for call := uintptr(unix.SYS_CLONE); pid == 0 && errno == 0; call = unix.SYS_EXIT_GROUP {
 		pid, _, errno = syscall.RawSyscall6(call, first, second, 0, 0, 0, 0)
 	}
-	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&mask)), 0, signalSetSize, 0, 0)
+	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK,
+		uintptr(unsafe.Pointer(&mask)), 0, signalSetSize, 0, 0)
 	return pid, errno
 }

@@ -61,7 +61,8 @@ func (p Processes) Check() error {
 	case err != nil:
 		return err
 	case p.StartTime(1) == 0:
-		return errors.New("/proc hides the processes of other users: mount it without hidepid (ProtectProc for systemd), or add this user to its group")
+		return errors.New("/proc hides the processes of other users: " +
+			"mount it without hidepid (ProtectProc for systemd), or add this user to its group")
 	case BootID() == "":
 		return errors.New("/proc hides the boot ID: mount it without subset=pid (ProcSubset for systemd)")
 	}

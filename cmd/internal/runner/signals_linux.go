@@ -49,8 +49,8 @@ func setDefault(sig unix.Signal) (restore func()) {
 }
 
 // Die kills this process with the signal in d. It returns if d has no signal. It also returns in
-// the first process of a container, which the kernel protects from its own signals, and in
-// a sandbox that does not let it prevent a core dump.
+// the first process of a container, which the kernel protects from its own signals, and in a
+// sandbox in which it cannot prevent a core dump.
 func Die(d Death) {
 	if d.Signal == 0 {
 		return

@@ -30,7 +30,8 @@ type supervisor struct {
 	hungUp    bool // The command was sent SIGHUP because it cannot have the terminal.
 	exited    bool // The command itself has exited.
 	empty     bool // The guard process has reported that all processes of the command have exited.
-	blind     bool // A scan of /proc has failed, and that was reported.
+	// A scan of /proc has failed, and Config.Warn has reported the failure.
+	warnedOfScan bool
 	// The command's leftover processes are being terminated, while the lease is healthy.
 	cleaningUp bool
 	overdue    bool // The command was terminated because of Config.Limit.
@@ -49,7 +50,8 @@ type supervisor struct {
 func Run(cfg *Config) (Result, error) {
 	err := becomeSubreaper()
 	if err != nil {
-		return Result{Status: statusCannotExecute}, fmt.Errorf("cannot become the subreaper of the command's descendants: %w", err)
+		err = fmt.Errorf("cannot become the subreaper of the command's descendants: %w", err)
+		return Result{Status: statusCannotExecute}, err
 	}
 	s := &supervisor{
 		cfg:      cfg,
@@ -92,7 +94,8 @@ func (s *supervisor) register() {
 
 func (s *supervisor) warnOfMissingProtections() {
 	if s.guard.noDeadman != "" {
-		s.cfg.Warn(fmt.Errorf("the command can outlive its lock if dmutex lock and its guard process are both stopped or killed: %s", s.guard.noDeadman))
+		s.cfg.Warn(fmt.Errorf("the command can outlive its lock "+
+			"if dmutex lock and its guard process are both stopped or killed: %s", s.guard.noDeadman))
 	}
 	if err := (Processes{}).Check(); err != nil {
 		s.cfg.Warn(fmt.Errorf("some processes of the command can outlive its lock, because %w", err))
@@ -162,8 +165,8 @@ func (s *supervisor) allExited() bool {
 	if complete || s.empty {
 		return len(living) == 0
 	}
-	if !s.blind {
-		s.blind = true
+	if !s.warnedOfScan {
+		s.warnedOfScan = true
 		go s.cfg.Warn(errors.New("cannot read /proc, so processes that have left the command's group may outlive its lock: " +
 			"check that /proc is mounted, and the limits of open files and memory"))
 	}

@@ -22,7 +22,8 @@ const (
 	apiPort  = 7980
 	// maxValues is the size of the store of values. One workload can fill it.
 	maxValues = 200
-	// restartDelay is how long the service manager waits before it restarts an agent that has failed.
+	// restartDelay is how long the service manager waits before it restarts an agent that has
+	// failed.
 	restartDelay = time.Second
 )
 

@@ -28,7 +28,7 @@ func gauges() []string {
 	}
 }
 
-// checkConservation checks that a healed cluster without callers has got everything back. It reads
+// checkConservation checks that a healed cluster without callers has freed all resources. It reads
 // the gauges first, because a request could free what the check is meant to find.
 func (w *world) checkConservation() {
 	w.eachAgent(func(a *agent) {

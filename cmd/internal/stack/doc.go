@@ -3,8 +3,8 @@
 // dmutextest.TCPNetwork. Only the supervision of commands by "dmutex lock" is left out.
 //
 // In a run, callers first work while faults come and go. The remaining faults are then frozen, and
-// finally healed. Each seed enables a random half of the faults
-// and of the workloads, because a fault that is always present hides others.
+// finally healed. Each seed enables a random half of the faults and of the workloads, because a
+// fault that is always present hides others.
 //
 // To test a new feature, add an entry to one of these tables:
 //
@@ -20,6 +20,6 @@
 //	go test ./cmd/internal/stack -timeout 0 -seeds 1000
 //	TEST_SEED=17 go test ./cmd/internal/stack -seeds 1 -count 20
 //
-// A seed fixes the choices of all actors, but not the order of goroutines. A repetition is therefore
-// similar but not exact, and a failed run prints its trace.
+// A seed fixes the choices of all actors, but not the order of goroutines. A repetition is
+// therefore similar but not exact, and a failed run prints its trace.
 package stack

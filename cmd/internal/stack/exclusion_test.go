@@ -166,7 +166,8 @@ func (k *leaseChecker) checkToken(h *holding, token uint64, err error) {
 	}
 }
 
-// checkLoss checks that a caller that renews its lease loses it only through a hazard or an operator.
+// checkLoss checks that a caller that renews its lease loses it only through a hazard or an
+// operator.
 func (k *leaseChecker) checkLoss(h *holding, cause error) {
 	k.notef("%s has lost %s: %v", h.caller.name, h.name, cause)
 	e, _ := errors.AsType[*client.Error](cause)

@@ -12,7 +12,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// faults returns all kinds of faults. Each one declares the hazard that it is for leases.
+// faults returns all kinds of faults. Each one declares how it endangers leases.
 func faults() []fault {
 	const outage, repair = 2 * ttl, 20 * ttl
 	return []fault{
@@ -76,12 +76,13 @@ func (w *world) nodesBesides(a *agent) (names []string) {
 
 func remoteMachines() []string { return append(numbered("c", callerCount), "proxy") }
 
-// stallCaller cuts a caller's machine from all agents. A caller on an agent's machine is not affected.
+// stallCaller partitions a caller's machine from all agents. A caller on an agent's machine is not
+// affected.
 func stallCaller(in *incident) func() {
 	return in.outage(in.caller.name, in.cut(in.caller.name, append(in.nodesBesides(nil), "proxy")))
 }
 
-// stallAgent cuts an agent from all callers on other machines.
+// stallAgent partitions an agent from all callers on other machines.
 func stallAgent(in *incident) func() {
 	return in.outage(in.agent.name, in.cut(in.agent.name, remoteMachines()))
 }

@@ -197,8 +197,8 @@ type hazard struct {
 }
 
 const (
-	// shortOutage is the longest outage that is mild. A holder survives 1.5 s, including the backoff
-	// of TCP.
+	// shortOutage is the longest outage that is mild. A holder survives 1.5 s, including the
+	// backoff of TCP.
 	shortOutage = 1300 * time.Millisecond
 	// aftermath is how long after a hazard a lease can still be lost through it.
 	aftermath = 2 * ttl

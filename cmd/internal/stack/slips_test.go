@@ -36,7 +36,8 @@ func slips() []slip {
 	}
 }
 
-// TestSlips tests the simulation. Without the flag -slip-seeds, it only checks that the slips apply.
+// TestSlips tests the simulation. Without the flag -slip-seeds, it only checks that the slips
+// apply.
 func TestSlips(t *testing.T) {
 	for _, s := range slips() {
 		t.Run(s.name, func(t *testing.T) {

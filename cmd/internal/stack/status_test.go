@@ -40,7 +40,7 @@ type report struct {
 }
 
 // checkStatus checks that what each agent reports in a stable state is true. It collects all
-// reports first, so that they owe nothing to the probes.
+// reports first, so that the probes cannot affect them.
 func (w *world) checkStatus(healed bool) {
 	var reports sync.Map
 	want := map[bool]status.Health{false: status.HealthPassing, true: status.HealthWarning}[w.isStoreNearlyFull()]

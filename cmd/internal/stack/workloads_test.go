@@ -255,7 +255,8 @@ func watch(c *caller) {
 	})
 }
 
-// crashWhileHolding kills the caller. Its work may go on until its deadline, as a child process would.
+// crashWhileHolding kills the caller. Its work may continue until its deadline, as a child process
+// would.
 func crashWhileHolding(c *caller) {
 	if h, lease := c.lock(c.hotName(), c.options()); h != nil {
 		time.Sleep(c.between(time.Millisecond, ttl))

@@ -184,8 +184,8 @@ func (s *Store) Check() error {
 	return nil
 }
 
-// Probe writes, syncs and removes a small file. Unlike Check, it notices a disk that hangs or fails,
-// and an exhausted quota. It must not be called concurrently with Write.
+// Probe writes, syncs and removes a small file. Unlike Check, it notices a disk that hangs or
+// fails, and an exhausted quota. It must not be called concurrently with Write.
 func (s *Store) Probe() error {
 	const name = StateFile + nextSuffix
 	err := create(s.disk, name, publicPerm, []byte("\n"))
