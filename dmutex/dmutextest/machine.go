@@ -62,7 +62,7 @@ type Limits struct {
 func newMachine(n *TCPNetwork, name string, ip netip.Addr) *Machine {
 	return &Machine{
 		ClockRate: 1, net: n, name: name, ip: ip, epoch: time.Now(),
-		rng:   rand.New(rand.NewPCG(n.seed, uint64(len(n.machines)))), //nolint:gosec // The faults must be repeatable.
+		rng:   rand.New(rand.NewPCG(n.seed, uint64(len(n.machines)))), // The faults must be repeatable.
 		files: new(statedir.Memory), repaired: make(chan struct{}),
 	}
 }

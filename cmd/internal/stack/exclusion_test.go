@@ -86,7 +86,7 @@ func (k *leaseChecker) begin(h *holding) *holding {
 // observe receives the events of all nodes.
 func (k *leaseChecker) observe(e dmutex.Event) {
 	defer k.lock()()
-	switch e.Kind { //nolint:exhaustive // The other events do not concern leases.
+	switch e.Kind { // The other events do not concern leases.
 	case dmutex.EventAcquired:
 		k.noteAcquired(e.LeaseID)
 		k.labeled[e.Label] = append(k.labeled[e.Label], e.LeaseID)

@@ -37,7 +37,7 @@ type world struct {
 	*trace
 
 	t       *testing.T
-	ctx     context.Context //nolint:containedctx // It lasts as long as the run.
+	ctx     context.Context // It lasts as long as the run.
 	dir     string          // The directory of the configuration files.
 	net     *dmutextest.TCPNetwork
 	members []string

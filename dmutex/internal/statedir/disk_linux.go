@@ -39,7 +39,7 @@ func (d OS) Lock() (unlock func(), err error) {
 func (d OS) CheckLocking() error {
 	dir, err := os.Open(string(d))
 	if err != nil {
-		return nil //nolint:nilerr // Lock creates the directory, or reports the error
+		return nil // Lock creates the directory, or reports the error.
 	}
 	defer func() { _ = dir.Close() }()
 	return os.NewSyscallError("flock", unix.Flock(int(dir.Fd()), unix.LOCK_UN))
