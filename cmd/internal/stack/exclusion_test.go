@@ -86,7 +86,7 @@ func (k *leaseChecker) begin(h *holding) *holding {
 // observe receives the events of all nodes.
 func (k *leaseChecker) observe(e dmutex.Event) {
 	defer k.lock()()
-	switch e.Kind { //nolint:exhaustive // The other events do not concern leases.
+	switch e.Kind { // The other events do not concern leases.
 	case dmutex.EventAcquired:
 		k.noteAcquired(e.LeaseID)
 		k.labeled[e.Label] = append(k.labeled[e.Label], e.LeaseID)
@@ -166,7 +166,8 @@ func (k *leaseChecker) checkToken(h *holding, token uint64, err error) {
 	}
 }
 
-// checkLoss checks that a caller that renews its lease loses it only through a hazard or an operator.
+// checkLoss checks that a caller that renews its lease loses it only through a hazard or an
+// operator.
 func (k *leaseChecker) checkLoss(h *holding, cause error) {
 	k.notef("%s has lost %s: %v", h.caller.name, h.name, cause)
 	e, _ := errors.AsType[*client.Error](cause)
