@@ -22,7 +22,7 @@ type stateDir struct {
 	writes  chan *node.PersistentState // the write that the core has requested; there is at most one
 	appends chan logWrite              // the batch that the core has issued; there is at most one
 	writers sync.WaitGroup             // the goroutines that use the disk
-	inUse   limiter                    // one for each of maintainStateDir and maintainLog while it uses the disk
+	inUse   limiter                    // maintainStateDir and maintainLog each hold a slot while they use the disk
 
 	start       string // status.CleanStart, or why the node did not resume from a checkpoint
 	checkpoints bool   // whether Close writes a checkpoint
@@ -175,7 +175,8 @@ func (n *Node) openStateDir() (diskErr, err error) {
 // warnOfMissingProtections reports the checks of the state directory that its file system rules out.
 func (n *Node) warnOfMissingProtections(dir statedir.OS) {
 	if err := dir.CheckLocking(); err != nil {
-		n.events.warn("the state directory cannot be locked, so make sure that no second process uses it: " + advice.Add(err).Error())
+		n.events.warn("the state directory cannot be locked, so make sure that no second process uses it: " +
+			advice.Add(err).Error())
 	}
 	if dir.LacksBirthTimes() && !n.cfg.Client {
 		n.events.warn("the files of the state directory have no birth times, so a copy would pass for the original: " +
@@ -227,8 +228,8 @@ func (n *Node) maintainStateDir() {
 	}
 }
 
-// checkDisk finds out whether a write would succeed. An idle member writes nothing, so it probes its
-// disk every two lease TTLs, and each time while the disk fails.
+// checkDisk finds out whether a write would succeed. An idle member writes nothing, so it probes
+// its disk every two lease TTLs. While the disk fails, every check probes it.
 func (n *Node) checkDisk() {
 	var probe bool
 	n.step(func(l *loop) {

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,12 +23,16 @@ import (
 // errKilled is the error of all I/O that the goroutines of a killed process still attempt.
 var errKilled = errors.New("dmutextest: the process was killed")
 
-// Machine is a host on a [TCPNetwork]. It has an IP address, a clock, a disk and processes.
+// Machine is a host on a [TCPNetwork]. It has an IP address, a clock, a disk and processes. Set
+// its fields before the first process starts.
 type Machine struct {
 	// ClockRate is the number of seconds by which the clock of Now advances in a second. It is 1 at
-	// first. Set it before the first process starts.
+	// first.
 	ClockRate float64
-	// Limits lowers the limits of the machine's nodes. Set it before the first process starts.
+	// Busy is the longest time for which a goroutine is delayed on its way into or out of a node.
+	// It widens the races that virtual time would otherwise hide.
+	Busy time.Duration
+	// Limits lowers the limits of the machine's nodes.
 	Limits Limits
 
 	net   *TCPNetwork
@@ -44,19 +49,20 @@ type Machine struct {
 	repaired  chan struct{} // Closed and replaced when disk changes.
 }
 
-// Limits are limits of a node that a short test could not reach otherwise. A zero field selects the
-// limit of a real node.
+// Limits lowers those limits of a node that a short test could not reach otherwise. A zero field
+// selects the limit of a real node.
 type Limits struct {
 	Calls  int // The calls that wait for a lock or hold one.
 	Queue  int // The waiting requests for one lock at a member.
 	Values int // The values that a member stores.
+	Grants int // The grants of other nodes that a checkpoint holds.
 	Tokens int // The fencing tokens that a member reserves with one write.
 }
 
 func newMachine(n *TCPNetwork, name string, ip netip.Addr) *Machine {
 	return &Machine{
 		ClockRate: 1, net: n, name: name, ip: ip, epoch: time.Now(),
-		rng:   rand.New(rand.NewPCG(n.seed, uint64(len(n.machines)))), //nolint:gosec // The faults must be repeatable.
+		rng:   rand.New(rand.NewPCG(n.seed, uint64(len(n.machines)))), // The faults must be repeatable.
 		files: new(statedir.Memory), repaired: make(chan struct{}),
 	}
 }
@@ -101,8 +107,35 @@ func (m *Machine) PowerOff() {
 	m.files = m.files.AfterPowerFailure(func(string) bool { return persisted })
 }
 
-// Process is the view that one program has of its [Machine]. The program's goroutines are the
-// caller's, and they must perform all I/O through the Process.
+// busyMutex is the mutex of a node on a busy machine.
+type busyMutex struct {
+	async.Mutex
+
+	machine *Machine
+}
+
+func (m *Machine) newMutex() sync.Locker { return busyMutex{async.NewMutex(), m} }
+
+func (b busyMutex) Lock() {
+	b.machine.delay()
+	b.Mutex.Lock()
+}
+
+func (b busyMutex) Unlock() {
+	b.Mutex.Unlock()
+	b.machine.delay()
+}
+
+// delay sometimes sleeps, if the machine is busy.
+func (m *Machine) delay() {
+	const oneIn = 8
+	if m.Busy > 0 && rand.IntN(oneIn) == 0 {
+		time.Sleep(rand.N(m.Busy))
+	}
+}
+
+// Process is the view that one program has of its [Machine]. The caller starts the program's
+// goroutines, which must perform all I/O through the Process.
 type Process struct {
 	machine  *Machine
 	seed     uint64
@@ -118,13 +151,14 @@ type Process struct {
 // state directory on the machine's disk if cfg.StateDir is not empty. A process runs one node.
 func (p *Process) Configure(cfg *dmutex.Config) {
 	hooks := testhook.Hooks{
-		Now: p.Now, Wall: p.wall, Seed: p.seed, Crash: p.killed, NewMutex: testbed.NewMutex, Listen: p.Listen,
+		Now: p.Now, Wall: p.wall, Seed: p.seed, Crash: p.killed, NewMutex: p.machine.newMutex, Listen: p.Listen,
 		Dial: func(ctx context.Context, to netip.AddrPort) (net.Conn, error) { return p.Dial(ctx, "tcp", to.String()) },
 	}
 	limits := p.machine.Limits
 	hooks.Limits.Calls = limits.Calls
 	hooks.Limits.Queue = limits.Queue
 	hooks.Limits.Values = limits.Values
+	hooks.Limits.SavedGrants = limits.Grants
 	hooks.Limits.TokenReserve = limits.Tokens
 	if cfg.StateDir != "" {
 		hooks.Disk = p.openDisk()
@@ -187,8 +221,8 @@ func (p *Process) Signal(sig os.Signal) {
 	}
 }
 
-// Kill ends the process as kill -9 does. Its sockets are closed, its node stops, and all further I/O
-// fails. Kill does not wait for the goroutines of the program.
+// Kill ends the process as kill -9 does. Its sockets are closed, its node stops, and all further
+// I/O fails. Kill does not wait for the goroutines of the program.
 func (p *Process) Kill() { p.Signal(os.Kill) }
 
 // Killed returns a channel that is closed when the process is killed.

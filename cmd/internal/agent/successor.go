@@ -62,8 +62,8 @@ func (c *config) settingAgainstRestart(next *config) string {
 			return setting
 		}
 	}
-	// The name and the directory may have been derived, and are now stated with the same values.
 	knowsRole := next.keysDir == "" || next.sources["client"] != "" // Otherwise it is in an unread certificate.
+	// The file may now state the name or the directory that this agent has derived by itself.
 	switch n := &next.node; {
 	case knowsRole && n.Client != c.node.Client:
 		return "client"

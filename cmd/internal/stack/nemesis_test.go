@@ -197,8 +197,8 @@ type hazard struct {
 }
 
 const (
-	// shortOutage is the longest outage that is mild. A holder survives 1.5 s, including the backoff
-	// of TCP.
+	// shortOutage is the longest outage that is mild. A holder survives 1.5 s, including the
+	// backoff of TCP.
 	shortOutage = 1300 * time.Millisecond
 	// aftermath is how long after a hazard a lease can still be lost through it.
 	aftermath = 2 * ttl
@@ -221,6 +221,15 @@ func (in *incident) endanger(h hazard, undo func()) func() {
 // outage starts the hazard of an interruption that lasts as long as the incident.
 func (in *incident) outage(machine string, undo func()) func() {
 	return in.endanger(hazard{machine: machine, mild: in.lasts < shortOutage}, undo)
+}
+
+// memberOutage is like outage, for an agent that the other nodes cannot use. That is a mild hazard
+// for them, however long it lasts.
+func (in *incident) memberOutage(undo func()) func() {
+	if in.lasts >= shortOutage {
+		undo = in.endanger(hazard{machine: in.agent.name}, undo)
+	}
+	return in.endanger(hazard{mild: true}, undo)
 }
 
 // danger rates the recent hazards for the given machines: 0 for none, 1 for a mild one, and more if

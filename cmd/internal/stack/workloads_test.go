@@ -26,6 +26,7 @@ func workloads() []workload {
 		{"several locks", holdSeveral},
 		{"values without a lease", useValueWithoutLease},
 		{"expiring values", useExpiringValue},
+		{"many values", writeManyValues},
 		{"jobs", runJob},
 		{"forced unlocks", forceUnlock},
 		{"watch", watch},
@@ -72,10 +73,13 @@ func holdSeveral(c *caller) {
 	locks := map[string]client.Options{c.hotName(): opts, c.hotName(): opts, c.unique(): opts}
 	var leases client.Leases
 	var held []*holding
-	_ = c.call(fmt.Sprint("locks several: ", len(locks)), func(ctx context.Context) (err error) {
-		leases, err = c.client.LockAll(ctx, locks)
+	err := c.call(fmt.Sprint("locks several: ", len(locks)), func(ctx context.Context) (err error) {
+		leases, err = pick(c.dice, c.client.LockAll, c.client.TryLockAll)(ctx, locks)
 		return err
 	})
+	if err != nil {
+		c.checkNothingRemains(opts.Label)
+	}
 	for _, lease := range leases {
 		held = append(held, c.adopt(lease, opts))
 	}
@@ -103,7 +107,7 @@ func (c *caller) useValue(
 ) {
 	op := &operation{}
 	if !c.oneIn(3) {
-		op.write = &client.Write{Data: []byte(c.unique()), Compare: c.oneIn(3), If: []byte(c.seen[name])}
+		op.write = &client.Write{Data: []byte(c.unique()), Compare: c.oneIn(3), If: append([]byte(nil), c.seen[name]...)}
 		if name == "hot2" && c.oneIn(5) {
 			op.write.Data = nil
 		}
@@ -150,6 +154,19 @@ func useExpiringValue(c *caller) {
 	})
 }
 
+// writeManyValues uses up the room for values.
+func writeManyValues(c *caller) {
+	if c.name != c.callers[0].name || !c.enables("full store") {
+		return
+	}
+	_ = c.call("writes many values", func(ctx context.Context) (err error) {
+		for i := 0; i < maxValues && err == nil; i++ {
+			_, err = c.client.SetValue(ctx, c.unique(), client.Write{Data: []byte("x")}, ttl)
+		}
+		return err
+	})
+}
+
 // runJob checks, records and forgets a job. The checker treats the record as a value, whose data is
 // the time at which the run was requested.
 func runJob(c *caller) {
@@ -183,7 +200,7 @@ func runJob(c *caller) {
 
 // forceUnlock ends an earlier lease, or one that an inspection shows.
 func forceUnlock(c *caller) {
-	name := c.hotName()
+	name := pick(c.dice, append(hotNames(), "pool")...)
 	var id string
 	if h := c.leases.latest(name); h != nil && c.oneIn(2) {
 		id = h.id
@@ -191,22 +208,46 @@ func forceUnlock(c *caller) {
 	defer c.leases.beginForce(name)()
 	_ = c.call(fmt.Sprintf("forces %s %q", name, id), func(ctx context.Context) error {
 		if id == "" {
-			lock, err := c.client.InspectLock(ctx, name)
-			if len(lock.Holders) == 0 {
-				return err
-			}
-			id = lock.Holders[0].LeaseID
+			id = c.findLease(ctx, name)
+		}
+		if id == "" {
+			return nil
 		}
 		_, err := c.client.ForceUnlock(ctx, name, id, c.name)
 		return err
 	})
 }
 
+// findLease returns the ID of a lease as a watch or an inspection shows it, or an empty string.
+func (c *caller) findLease(ctx context.Context, name string) string {
+	var lock status.Lock
+	if c.oneIn(2) {
+		lock, _ = c.client.InspectLock(ctx, name)
+	} else {
+		for lock.Holders = range c.client.Watch(ctx, name) {
+			break
+		}
+	}
+	if len(lock.Holders) == 0 {
+		return ""
+	}
+	return lock.Holders[0].LeaseID
+}
+
 // watch follows the holders of a lock for a while.
 func watch(c *caller) {
 	name := c.hotName()
 	_ = c.call("watches "+name, func(ctx context.Context) error {
-		for holders := range c.client.Watch(ctx, name) {
+		var previous string
+		for holders, err := range c.client.Watch(ctx, name) {
+			current := fmt.Sprint(err != nil)
+			for _, h := range holders {
+				current += fmt.Sprint(h.Node, h.RequestID, h.Label, h.Shared)
+			}
+			if current == previous {
+				c.foundf("watch: it yields the same twice", "%s: %+v, %v", name, holders, err)
+			}
+			previous = current
 			if len(holders) > 1 && !holders[0].Shared {
 				c.foundf("watch: it shows two exclusive holders", "%s: %+v", name, holders)
 			}
@@ -215,7 +256,8 @@ func watch(c *caller) {
 	})
 }
 
-// crashWhileHolding kills the caller. Its work may go on until its deadline, as a child process would.
+// crashWhileHolding kills the caller. Its work may continue until its deadline, as a child process
+// would.
 func crashWhileHolding(c *caller) {
 	if h, lease := c.lock(c.hotName(), c.options()); h != nil {
 		time.Sleep(c.between(time.Millisecond, ttl))
