@@ -82,6 +82,12 @@ func TestUnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 		if late := time.Duration(s.at("c").now()) - (proxyLease{lease}).Deadline(); late < 0 || late > lanTTL/100 {
 			t.Errorf("the next caller acquired the lock %v after the deadline, want a round trip", late)
 		}
+		time.Sleep(lanTTL)
+		s.at("a").step(func(l *loop) {
+			if len(l.unclaimed) > 0 {
+				t.Errorf("the tickets %v remain", l.unclaimed)
+			}
+		})
 	})
 }
 

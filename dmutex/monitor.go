@@ -47,6 +47,7 @@ type monitor struct {
 	// These fields hold the results of the last check.
 	silent   []string // the members that did not answer
 	noQuorum bool
+	joined   bool     // whether this node knew a configuration
 	voters   []string // the voters of the configurations in use
 	cluster  uint64   // the ID of the cluster
 	version  uint64   // the version of the configuration
@@ -188,7 +189,11 @@ func (m *monitor) checkMembers(s *node.Status, delay time.Duration) {
 
 // checkQuorum warns if this node cannot acquire locks, and reports whether that is the case.
 func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
-	s.Starting = false // Do not warn about this node's own startup wait, which ends by itself.
+	s.Starting = false                         // Do not warn about this node's own startup wait, which ends by itself.
+	if !m.joined && s.Membership.Version > 0 { // The members acknowledge keep-alives only from now on.
+		m.joined = true
+		m.conditions.Interrupt("no quorum")
+	}
 	err := quorumError(&s)
 	if err == nil {
 		return false

@@ -3,10 +3,8 @@ package agent
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/treequorum/dmutex/transport/mtls"
@@ -36,13 +34,11 @@ func (c *config) compareWithFiles(ctx context.Context) error {
 		return nil
 	}
 	next, err := read(c.Options)
-	if next.unreadable || slices.Contains(slices.Collect(maps.Values(next.invalid)), true) {
+	if err != nil {
 		return err
 	}
-	// An unknown setting proves nothing, because the next agent may be a version with more settings.
-	hasUnknownSetting := err != nil
 	files := append(mtls.Files(next.keysDir), next.tokenFile, next.apiCertFile, next.apiKeyFile)
-	if !hasUnknownSetting && checkRegular(files...) == nil {
+	if checkRegular(files...) == nil {
 		if err := next.complete(ctx); err != nil {
 			return err
 		}
@@ -73,6 +69,8 @@ func (c *config) settingAgainstRestart(next *config) string {
 		return "state"
 	case !includesAddress(next.api, c.api):
 		return "api"
+	case next.tokenFile != "" && c.tokenFile == "" && c.tokens == nil:
+		return TokenFileFlag
 	case (next.apiCertFile == "") != (c.apiCertFile == ""):
 		return certFileFlag
 	case (next.keysDir == "") != (c.keysDir == ""):

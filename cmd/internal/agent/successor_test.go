@@ -15,17 +15,19 @@ func TestSettingsThatRuleOutACleanRestart(t *testing.T) {
 	}
 	const common = `peers = ["a=127.0.0.1:1", "b=127.0.0.1:2"]; api-token-file = "DIR/token"; `
 	const same = `name = "a"; state = "DIR/state"; `
-	const later = same + `a-later-setting = 1; ` // The files of such a configuration are not read.
+	// The files of this configuration are not read, because one of them is not a regular file.
+	const unread = same + `api-key-file = "DIR"; `
 	text := strings.NewReplacer("DIR", filepath.ToSlash(dir), "; ", "\n").Replace
 	for file, want := range map[string]string{
 		same:                                  "<nil>",
-		later:                                 "<nil>",
+		unread:                                "<nil>",
+		same + `tll = "3s"`:                   "no such setting",
 		same + `log-level = "debug"`:          "<nil>",
 		same + `ttl = "3s"`:                   "<nil>",
 		same + `api = "0.0.0.0:7980"`:         "<nil>",
 		`name = "a"; state = "DIR/state/"`:    "<nil>",
 		same + `ttl = "4s"`:                   `"ttl"`,
-		later + `ttl = "4s"`:                  `"ttl"`,
+		unread + `ttl = "4s"`:                 `"ttl"`,
 		same + `profile = "wan"`:              `"ttl"`,
 		same + `max-clock-drift = 0.2`:        `"max-clock-drift"`,
 		same + `cluster = "other"`:            `"cluster"`,
@@ -33,9 +35,9 @@ func TestSettingsThatRuleOutACleanRestart(t *testing.T) {
 		`name = "a"; state = "DIR/other"`:     `"state"`,
 		same + `api = "127.0.0.1:7981"`:       `"api"`,
 		same + `api = "0.0.0.0:7981"`:         `"api"`,
-		later + `api-cert-file = "DIR/cert"`:  `"api-cert-file"`,
-		later + `keys = "DIR/keys"`:           `"keys"`,
-		later + `client = true`:               `"client"`,
+		unread + `api-cert-file = "DIR/cert"`: `"api-cert-file"`,
+		unread + `keys = "DIR/keys"`:          `"keys"`,
+		unread + `client = true`:              `"client"`,
 		same + `log-level = "loud`:            "not valid TOML",
 		same + `log-level = "loud"`:           "invalid value",
 		same + `client = true`:                "on the list of peers",
@@ -52,5 +54,14 @@ func TestSettingsThatRuleOutACleanRestart(t *testing.T) {
 		if got := c.compareWithFiles(t.Context()); !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("%s: got %v, want %s", file, got, want)
 		}
+	}
+}
+
+// The callers of an agent without tokens send none, so the next agent would refuse their renewals.
+func TestFirstAPITokenRulesOutACleanRestart(t *testing.T) {
+	before, next := defaultConfig(), defaultConfig()
+	next.tokenFile = "token"
+	if got := before.settingAgainstRestart(next); got != TokenFileFlag {
+		t.Errorf("got %q, want %q", got, TokenFileFlag)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const (
@@ -67,7 +68,7 @@ func newAgent(w *world, name string) *agent {
 
 // setDisk sets the faults of the disk. Its latency is at least that of a working disk.
 func (a *agent) setDisk(d dmutextest.Disk) {
-	d.Latency = max(d.Latency, a.dice("disk", a.name).between(100*time.Microsecond, 5*time.Millisecond))
+	d.Latency = max(d.Latency, a.random("disk", a.name).between(100*time.Microsecond, 5*time.Millisecond))
 	a.machine.SetDisk(d)
 }
 
@@ -207,16 +208,7 @@ func (p *process) Start(cfg dmutex.Config) (*dmutex.Node, error) {
 	return n, err
 }
 
-func (p *process) isDead() bool { return isClosed(p.Killed()) }
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
+func (p *process) isDead() bool { return async.IsClosed(p.Killed()) }
 
 // logWriter copies the log of a living process to the trace.
 type logWriter struct{ process *process }

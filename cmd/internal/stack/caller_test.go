@@ -13,13 +13,14 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // caller is a program with one thread. It gives each call a random timeout, and carries on with its
 // lease after a call has failed.
 type caller struct {
 	*world
-	dice
+	random
 
 	name     string
 	machine  *dmutextest.Machine
@@ -36,9 +37,9 @@ type caller struct {
 
 // newCaller returns a caller on the machine of its only agent, or on a machine of its own.
 func newCaller(w *world, name string) *caller {
-	c := &caller{world: w, dice: w.dice("caller", name), name: name, agentAt: map[string]*agent{}, seen: map[string]string{}}
+	c := &caller{world: w, random: w.random("caller", name), name: name, agentAt: map[string]*agent{}, seen: map[string]string{}}
 	c.patience = c.between(200*time.Millisecond, 2*ttl)
-	c.steps = pick(w.dice("steps"), 3, 10, 30)
+	c.steps = pick(w.random("steps"), 3, 10, 30)
 	c.machine = w.net.Machine(name)
 	c.machine.ClockRate = w.clockRate(name)
 	local := c.oneIn(4)
@@ -74,10 +75,10 @@ func (c *caller) work(end time.Time) {
 	c.start()
 	for time.Now().Before(end) {
 		time.Sleep(c.between(10*time.Millisecond, time.Second))
-		if isClosed(c.process.Killed()) {
+		if async.IsClosed(c.process.Killed()) {
 			c.start()
 		}
-		pick(c.dice, enabled...).run(c)
+		pick(c.random, enabled...).run(c)
 	}
 	c.client.Close()
 }
@@ -150,7 +151,7 @@ func (c *caller) adopt(lease *client.Lease, opts client.Options) *holding {
 	})
 	process := c.process
 	context.AfterFunc(lease.Context(), func() {
-		if cause := context.Cause(lease.Context()); errors.Is(cause, client.ErrLost) && !isClosed(process.Killed()) {
+		if cause := context.Cause(lease.Context()); errors.Is(cause, client.ErrLost) && !async.IsClosed(process.Killed()) {
 			c.leases.checkLoss(h, cause)
 		}
 	})

@@ -202,9 +202,9 @@ func (c *caller) checkNothingRemains(label string) {
 	time.AfterFunc(roundTrips, func() {
 		k := &c.leases
 		defer k.lock()()
-		calm := k.nemesis.danger(append(c.nodesBesides(nil), c.name)...) == 0
+		faultless := k.nemesis.danger(append(c.nodesBesides(nil), c.name)...) == 0
 		for _, id := range k.labeled[label] {
-			if _, ended := k.ended[id]; !ended && calm && !c.proxied {
+			if _, ended := k.ended[id]; !ended && faultless && !c.proxied {
 				k.foundf("conservation: a lease outlasts its call", "%s of %s", id, label)
 			}
 		}

@@ -50,7 +50,7 @@ func everywhere(inject func(*incident) func()) func(*incident) func() {
 		undos := make([]func(), len(in.agents))
 		var changes sync.WaitGroup
 		for i, a := range in.agents {
-			one := &incident{world: in.world, dice: in.fork(), kind: in.kind, agent: a, lasts: in.lasts}
+			one := &incident{world: in.world, random: in.fork(), kind: in.kind, agent: a, lasts: in.lasts}
 			changes.Go(func() { undos[i] = inject(one) })
 		}
 		changes.Wait()
@@ -104,7 +104,7 @@ func losePackets(in *incident) func() {
 			in.changeLink(other, in.agent.name, func(l *dmutextest.Link) { l.Loss = loss })
 		}
 	}
-	set(pick(in.dice, 0.03, 0.2))
+	set(pick(in.random, 0.03, 0.2))
 	return in.endanger(hazard{}, func() { set(0) })
 }
 
@@ -190,7 +190,7 @@ func stopWith(sig os.Signal) func(*incident) func() {
 // restartWithoutDisk restarts an agent that cannot write a checkpoint, and must therefore drain.
 func restartWithoutDisk(in *incident) func() {
 	return in.stopAgent(func() {
-		if repair := in.breakDisk(pick(in.dice, dmutextest.Disk{Full: true}, dmutextest.Disk{Hangs: true}, dmutextest.Disk{Errors: 1})); repair != nil {
+		if repair := in.breakDisk(pick(in.random, dmutextest.Disk{Full: true}, dmutextest.Disk{Hangs: true}, dmutextest.Disk{Errors: 1})); repair != nil {
 			defer repair()
 		}
 		in.agent.signal(syscall.SIGTERM)

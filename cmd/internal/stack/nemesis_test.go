@@ -26,7 +26,7 @@ type fault struct {
 // incident is one occurrence of a fault. The fault chooses which of the victims it affects.
 type incident struct {
 	*world
-	dice
+	random
 
 	kind         string
 	agent, other *agent // Two different agents.
@@ -52,7 +52,7 @@ func (w *world) injectFaults(end time.Time) {
 	w.nemesis.cuts = make(map[[2]string]int)
 	w.nemesis.disks = make(map[*agent]bool)
 	enabled := slices.DeleteFunc(faults(), func(f fault) bool { return !w.enables(f.name) })
-	d := w.dice("faults")
+	d := w.random("faults")
 	pace := d.between(time.Second, 8*time.Second)
 	var changing sync.WaitGroup
 	for time.Now().Before(end) && len(enabled) > 0 {
@@ -65,10 +65,10 @@ func (w *world) injectFaults(end time.Time) {
 	changing.Wait()
 }
 
-func (w *world) newIncident(d dice, f fault, end time.Time) *incident {
+func (w *world) newIncident(d random, f fault, end time.Time) *incident {
 	order := d.Perm(len(w.agents))
 	in := &incident{
-		world: w, dice: d, kind: f.name, agent: w.agents[order[0]], other: w.agents[order[1]],
+		world: w, random: d, kind: f.name, agent: w.agents[order[0]], other: w.agents[order[1]],
 		caller: pick(d, w.callers...), lasts: d.between(50*time.Millisecond, f.longest),
 	}
 	isLate := time.Until(end) < max(in.lasts, workTime/4)
@@ -108,7 +108,7 @@ func (in *incident) announce(victims ...any) {
 // cut partitions a machine from others, in one direction or in both.
 func (in *incident) cut(machine string, others []string) (undo func()) {
 	var directions [][2]string
-	mode := pick(in.dice, "to", "from", "both", "both")
+	mode := pick(in.random, "to", "from", "both", "both")
 	for _, other := range others {
 		if mode != "from" {
 			directions = append(directions, [2]string{machine, other})

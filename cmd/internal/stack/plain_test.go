@@ -136,9 +136,9 @@ func (l *plainLease) write(ctx context.Context, w client.Write) (status.Value, e
 // holdOverPlainHTTP lets the agent choose the secret. It renews only now and then, and sometimes
 // forgets to release the lock.
 func holdOverPlainHTTP(c *caller) {
-	l := &plainLease{plainClient: plainClient{c.process, pick(c.dice, c.addrs...), c.oneIn(3)}, caller: c, name: c.hotName()}
+	l := &plainLease{plainClient: plainClient{c.process, pick(c.random, c.addrs...), c.oneIn(3)}, caller: c, name: c.hotName()}
 	acquired, err := l.extend("acquire", map[string]any{
-		"wait_ms": pick(c.dice, 0, 2000), "ttl_ms": c.between(100*time.Millisecond, 2*ttl).Milliseconds(), "token": c.oneIn(2),
+		"wait_ms": pick(c.random, 0, 2000), "ttl_ms": c.between(100*time.Millisecond, 2*ttl).Milliseconds(), "token": c.oneIn(2),
 	})
 	if err != nil {
 		return
@@ -167,7 +167,7 @@ func holdOverPlainHTTP(c *caller) {
 
 // abandonPoll waits for a change that never comes, and then disconnects.
 func abandonPoll(c *caller) {
-	p := plainClient{c.process, pick(c.dice, c.addrs...), c.oneIn(2)}
+	p := plainClient{c.process, pick(c.random, c.addrs...), c.oneIn(2)}
 	ctx, cancel := context.WithTimeout(c.ctx, c.between(ttl/10, 2*ttl))
 	defer cancel()
 	var holders status.HoldersResponse

@@ -25,12 +25,12 @@ type proxy struct {
 
 	process *dmutextest.Process
 
-	mu   sync.Mutex
-	dice dice
+	mu     sync.Mutex
+	random random
 }
 
 func newProxy(w *world) *proxy {
-	p := &proxy{world: w, process: w.net.Machine("proxy").Start(), dice: w.dice("proxy")}
+	p := &proxy{world: w, process: w.net.Machine("proxy").Start(), random: w.random("proxy")}
 	for i, a := range w.agents {
 		listener, err := p.process.Listen("tcp", p.addr(i))
 		if err != nil {
@@ -54,8 +54,8 @@ func (p *proxy) serve(w http.ResponseWriter, r *http.Request, to *agent) {
 	r = r.Clone(p.ctx)
 	code, text, err := p.forward(r, body, to)
 	p.mu.Lock()
-	roll := p.dice.IntN(20)
-	delay := p.dice.between(time.Millisecond, 2*ttl)
+	roll := p.random.IntN(20)
+	delay := p.random.between(time.Millisecond, 2*ttl)
 	p.mu.Unlock()
 	switch roll {
 	case 0: // The first response was lost.

@@ -74,28 +74,28 @@ func (tr *trace) replay() string {
 	return fmt.Sprintf("repeat it with: TEST_SEED=%d go test ./cmd/internal/stack -run WholeStack -seeds 1 -count 20", tr.seed)
 }
 
-// dice is the random source of one actor, whose choices thus do not depend on other goroutines.
-type dice struct{ *rand.Rand }
+// random is the random source of one actor, whose choices thus do not depend on other goroutines.
+type random struct{ *rand.Rand }
 
-func (tr *trace) dice(actor ...any) dice {
+func (tr *trace) random(actor ...any) random {
 	h := fnv.New64a()
 	_, _ = io.WriteString(h, fmt.Sprintln(actor...))
-	return dice{rand.New(rand.NewPCG(tr.seed, h.Sum64()))}
+	return random{rand.New(rand.NewPCG(tr.seed, h.Sum64()))}
 }
 
 // enables reports whether the seed enables a fault, a workload or a variant of the setup.
 func (tr *trace) enables(feature string) bool {
-	return tr.dice("enables", feature).oneIn(2) && !slices.Contains(strings.Split(*omit, ","), feature)
+	return tr.random("enables", feature).oneIn(2) && !slices.Contains(strings.Split(*omit, ","), feature)
 }
 
 // between returns a duration whose logarithm is uniformly distributed.
-func (d dice) between(low, high time.Duration) time.Duration {
+func (d random) between(low, high time.Duration) time.Duration {
 	return time.Duration(float64(low) * math.Pow(float64(high)/float64(low), d.Float64()))
 }
 
-func (d dice) oneIn(n int) bool { return d.IntN(n) == 0 }
+func (d random) oneIn(n int) bool { return d.IntN(n) == 0 }
 
 // fork returns a source for another goroutine.
-func (d dice) fork() dice { return dice{rand.New(rand.NewPCG(d.Uint64(), d.Uint64()))} }
+func (d random) fork() random { return random{rand.New(rand.NewPCG(d.Uint64(), d.Uint64()))} }
 
-func pick[T any](d dice, list ...T) T { return list[d.IntN(len(list))] }
+func pick[T any](d random, list ...T) T { return list[d.IntN(len(list))] }

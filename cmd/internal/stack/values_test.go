@@ -108,7 +108,7 @@ func (w *world) checkValues() {
 	c.start()
 	defer c.client.Close()
 	for _, name := range hotNames() {
-		c.readSettled(name)
+		c.readFinalValue(name)
 	}
 	model := (&porcupine.NondeterministicModel{Init: func() []any { return []any{""} }, Step: nextValues}).ToModel()
 	for name, history := range w.values.history {
@@ -127,8 +127,8 @@ func (w *world) checkValues() {
 	}
 }
 
-// readSettled reads a value in a healed cluster.
-func (c *caller) readSettled(name string) {
+// readFinalValue reads a value in a healed cluster.
+func (c *caller) readFinalValue(name string) {
 	err := c.record(name, &operation{}, func(ctx context.Context) (string, error) {
 		v, err := c.client.Value(ctx, name, 5*time.Second)
 		return string(v.Data), err

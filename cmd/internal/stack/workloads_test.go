@@ -24,7 +24,7 @@ func workloads() []workload {
 		{"readers", holdShared},
 		{"slots", holdSlot},
 		{"several locks", holdSeveral},
-		{"values without a lease", useValueWithoutLease},
+		{"values without a lease of the caller", useValueWithoutLease},
 		{"expiring values", useExpiringValue},
 		{"many values", writeManyValues},
 		{"jobs", runJob},
@@ -39,7 +39,7 @@ func workloads() []workload {
 // hotNames returns the locks for which all callers compete.
 func hotNames() []string { return []string{"hot1", "hot2", "hot/3"} }
 
-func (c *caller) hotName() string { return pick(c.dice, hotNames()...) }
+func (c *caller) hotName() string { return pick(c.random, hotNames()...) }
 
 func holdHot(c *caller) {
 	h, lease := c.lock(c.hotName(), c.options())
@@ -74,7 +74,7 @@ func holdSeveral(c *caller) {
 	var leases client.Leases
 	var held []*holding
 	err := c.call(fmt.Sprint("locks several: ", len(locks)), func(ctx context.Context) (err error) {
-		leases, err = pick(c.dice, c.client.LockAll, c.client.TryLockAll)(ctx, locks)
+		leases, err = pick(c.random, c.client.LockAll, c.client.TryLockAll)(ctx, locks)
 		return err
 	})
 	if err != nil {
@@ -171,7 +171,7 @@ func writeManyValues(c *caller) {
 // the time at which the run was requested.
 func runJob(c *caller) {
 	const window = time.Hour
-	name := pick(c.dice, "job1", "job2")
+	name := pick(c.random, "job1", "job2")
 	if c.oneIn(4) {
 		_ = c.record(name, &operation{write: &client.Write{}}, func(ctx context.Context) (string, error) {
 			return "", c.client.ForgetJob(ctx, name, ttl)
@@ -200,7 +200,7 @@ func runJob(c *caller) {
 
 // forceUnlock ends an earlier lease, or one that an inspection shows.
 func forceUnlock(c *caller) {
-	name := pick(c.dice, append(hotNames(), "pool")...)
+	name := pick(c.random, append(hotNames(), "pool")...)
 	var id string
 	if h := c.leases.latest(name); h != nil && c.oneIn(2) {
 		id = h.id

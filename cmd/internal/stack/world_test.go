@@ -82,7 +82,7 @@ func newWorld(t *testing.T, tr *trace, dir string) *world {
 	tr.began = time.Now()
 	w := &world{trace: tr, t: t, ctx: t.Context(), dir: dir}
 	w.leases.world = w
-	d := w.dice("world")
+	d := w.random("world")
 	w.members = numbered("n", pick(d, 3, 3, 5))
 	nodes := slices.Clone(w.members)
 	if w.enables("client node") {
@@ -115,7 +115,7 @@ func (w *world) clockRate(machine string) float64 {
 	if !w.enables("drift") {
 		return 1
 	}
-	return pick(w.dice("clock", machine), 0.9, 1, 1.1)
+	return pick(w.random("clock", machine), 0.9, 1, 1.1)
 }
 
 // boot founds the cluster, and reports whether all agents have become ready.

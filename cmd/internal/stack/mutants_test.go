@@ -13,14 +13,14 @@ import (
 	"testing"
 )
 
-var slipSeeds = flag.String("slip-seeds", "", "the number of seeds within which the simulation must catch each slip")
+var mutantSeeds = flag.String("mutant-seeds", "", "the number of seeds within which the simulation must catch each mutant")
 
-// slip is a deliberate bug outside the core.
-type slip struct{ name, file, right, wrong string }
+// mutant is a deliberate bug outside the core.
+type mutant struct{ name, file, right, wrong string }
 
-func slips() []slip {
+func mutants() []mutant {
 	const api, client = "cmd/internal/api/", "dmutex/client/"
-	return []slip{
+	return []mutant{
 		{"the client counts from the response", client + "renew.go", "return sent + time.Duration", "return received + time.Duration"},
 		{"the agent ignores the node's deadline", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "deadline = l.terms.Expires"},
 		{"the agent ignores its own TTL", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "_ = deadline"},
@@ -36,38 +36,38 @@ func slips() []slip {
 	}
 }
 
-// TestSlips tests the simulation. Without the flag -slip-seeds, it only checks that the slips
+// TestMutants tests the simulation. Without the flag -mutant-seeds, it only checks that the mutants
 // apply.
-func TestSlips(t *testing.T) {
-	for _, s := range slips() {
-		t.Run(s.name, func(t *testing.T) {
-			overlay := s.writeOverlay(t)
-			if *slipSeeds == "" {
+func TestMutants(t *testing.T) {
+	for _, m := range mutants() {
+		t.Run(m.name, func(t *testing.T) {
+			overlay := m.writeOverlay(t)
+			if *mutantSeeds == "" {
 				return
 			}
-			run := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlay, "-vet=off", "-v", "-run", "WholeStack", ".", "-seeds", *slipSeeds)
+			run := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlay, "-vet=off", "-v", "-run", "WholeStack", ".", "-seeds", *mutantSeeds)
 			output, _ := run.CombinedOutput()
 			failed := regexp.MustCompile(`--- FAIL: TestWholeStack/`).FindAll(output, -1)
 			finding := regexp.MustCompile(`found \[.*?\]`).Find(output)
 			if finding == nil {
-				t.Errorf("no seed has caught the slip:\n%s", output[max(0, len(output)-2000):])
+				t.Errorf("no seed has caught the mutant:\n%s", output[max(0, len(output)-2000):])
 			}
-			t.Logf("%d of %s seeds fail, and the first has %s", len(failed), *slipSeeds, finding)
+			t.Logf("%d of %s seeds fail, and the first has %s", len(failed), *mutantSeeds, finding)
 		})
 	}
 }
 
-// writeOverlay returns the file for the flag -overlay of a build with the slip.
-func (s slip) writeOverlay(t *testing.T) string {
+// writeOverlay returns the file for the flag -overlay of a build with the mutant.
+func (m mutant) writeOverlay(t *testing.T) string {
 	t.Helper()
-	path, _ := filepath.Abs(filepath.Join("../../..", s.file))
+	path, _ := filepath.Abs(filepath.Join("../../..", m.file))
 	text, err := os.ReadFile(path)
-	if n := strings.Count(string(text), s.right); n != 1 {
-		t.Fatalf("%s contains %q %d times instead of once (%v): update the slip", s.file, s.right, n, err)
+	if n := strings.Count(string(text), m.right); n != 1 {
+		t.Fatalf("%s contains %q %d times instead of once (%v): update the mutant", m.file, m.right, n, err)
 	}
 	dir := t.TempDir()
-	overlay, _ := json.Marshal(map[string]map[string]string{"Replace": {path: filepath.Join(dir, "slip.go")}})
-	for name, content := range map[string]string{"slip.go": strings.Replace(string(text), s.right, s.wrong, 1), "overlay.json": string(overlay)} {
+	overlay, _ := json.Marshal(map[string]map[string]string{"Replace": {path: filepath.Join(dir, "mutant.go")}})
+	for name, content := range map[string]string{"mutant.go": strings.Replace(string(text), m.right, m.wrong, 1), "overlay.json": string(overlay)} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
