@@ -18,6 +18,7 @@ func withTwo(t *testing.T, test func(t *testing.T, c *dmutextest.Cluster, a, b *
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3})
+		defer time.AfterFunc(time.Hour, func() { panic(t.Name() + " hangs") }).Stop()
 		test(t, c, c.Node(c.Names()[0]), c.Node(c.Names()[1]))
 	})
 }
@@ -75,6 +76,9 @@ func TestDoReportsALossOnce(t *testing.T) {
 			err := a.Do(t.Context(), "x", func(ctx context.Context) error {
 				c.Links().Isolate(a.Name())
 				<-ctx.Done()
+				if !errors.Is(context.Cause(ctx), dmutex.ErrLost) {
+					t.Errorf("the context ended with %v, want the loss", context.Cause(ctx))
+				}
 				own = result(ctx)
 				return own
 			})

@@ -247,3 +247,55 @@ func TestJobsAreListedAndForgotten(t *testing.T) {
 		}
 	})
 }
+
+func TestLimitsOfAJobAreExact(t *testing.T) {
+	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+		const limit = day + jobClockSlack
+		lease := proxyLease{mustLock(t, s.at("a").Mutex("job"))}
+		for _, c := range []struct {
+			last, waited, clock time.Duration // The times count from the members' time.
+			due, warns          bool
+			err                 error
+		}{
+			{last: limit}, {last: limit + 1, due: true, warns: true},
+			{clock: limit, due: true}, {clock: limit + 1, err: ErrClocksDisagree},
+			{clock: -limit}, {clock: -limit - 1, warns: true},
+			{last: -3 * day, clock: -limit, due: true}, {last: -3 * day, clock: -limit - 1, err: ErrClocksDisagree},
+			{waited: proxy.MaxJobWait}, {waited: proxy.MaxJobWait + 1, err: ErrClocksDisagree},
+		} {
+			now := s.at("a").Now()
+			wantError(t, lease.RecordJob(t.Context(), day, status.Job{Host: "h", Asked: now.Add(c.last), Began: now.Add(c.last)}), nil)
+			check, err := lease.CheckJob(t.Context(), day, now.Add(c.clock-c.waited), now.Add(c.clock))
+			if check.Due != c.due || (check.Warning != "") != c.warns || !errors.Is(err, c.err) || err == nil && !c.due && check.Last.Host != "h" {
+				t.Errorf("%+v: got %+v and %v", c, check, err)
+			}
+			record, _ := lease.read(t.Context(), value.SpaceJob)
+			if got := record.Expires.Sub(now); got != 8*day {
+				t.Errorf("the record expires after %v, want the window plus 7 days", got)
+			}
+		}
+		for own, want := range map[time.Duration]time.Duration{0: 7 * day, day: day, 8 * day: 7 * day} {
+			m := s.at("a").Mutex("other", WithMaxWait(own))
+			if err := unlocked(m.lockForJob(t.Context(), day)); err != nil || m.opts.maxWait != want {
+				t.Errorf("a limit of %v became %v with %v, want %v", own, m.opts.maxWait, err, want)
+			}
+		}
+	})
+}
+
+func TestJobCountsFromItsCallAndWarnsOfALongWait(t *testing.T) {
+	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+		a, failure := s.at("a"), errors.New("the job failed")
+		wantError(t, errorOf(a.DoOnce(t.Context(), "job", time.Second, func(context.Context) error { return failure })), failure)
+		for _, c := range []struct{ wait, warnings int }{{900, 0}, {3000, 1}} {
+			blocker, asked, wait := mustLock(t, a.Mutex("job")), time.Now(), time.Duration(c.wait)*time.Millisecond
+			time.AfterFunc(wait, func() { _ = blocker.Unlock() })
+			wantError(t, errorOf(a.DoOnce(t.Context(), "job", time.Second, succeed, WithMaxWait(time.Minute))), nil)
+			if job, err := a.Job(t.Context(), "job"); err != nil || job.Name != "job" || !job.Asked.Equal(asked) || job.Began.Sub(asked) != wait {
+				t.Errorf("got %+v and %v, want a run that was asked for at %v and waited %v", job, err, asked, wait)
+			}
+			s.do("")
+			s.wantLogged("a", c.warnings, "warning", "longer than its window")
+		}
+	})
+}

@@ -84,10 +84,11 @@ func TestContextOfLeasesEndsWithTheFirstLease(t *testing.T) {
 		held := receive(t, lockAllLater(t, x.Mutex("p"), x.Mutex("q", Shared())))
 		ctx := held.Context()
 		wantError(t, errorOf(x.Mutex("q", WithMaxWait(time.Second)).Lock(ctx)), ErrDeadlock)
+		wantError(t, errorOf(s.at("y").Mutex("q", WithMaxWait(quiet)).Lock(ctx)), ErrBusy) // Only x would wait for itself.
 		if err := held[0].Update(ctx, func(Value) Value { return Value{Data: []byte("v")} }); err != nil {
 			t.Errorf("the value of an exclusive lease: %v", err)
 		}
-		for _, mixed := range []Leases{nil, {held[0], mustLock(t, x.Mutex("r"))}} {
+		for _, mixed := range []Leases{nil, {mustLock(t, x.Mutex("r"))}, {held[0], receive(t, lockAllLater(t, x.Mutex("s")))[0]}} {
 			wantError(t, context.Cause(mixed.Context()), ErrInvalidUse)
 		}
 		if _, err := s.at("a").ForceUnlock(t.Context(), "q", "", "operator"); err != nil {

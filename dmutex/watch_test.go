@@ -99,8 +99,8 @@ func TestWatchersOfOneNameShareOneWatch(t *testing.T) {
 		follow(firstCtx, y, "l").want(t, "x")
 		alone := sentInOneTTL()
 		for holders := range y.Watch(t.Context(), "l") {
-			if since := time.Duration(holders[0].Since); since < lanTTL {
-				t.Errorf("a later watcher sees a lease that is %v old, want at least %v", since, lanTTL)
+			if since := time.Duration(holders[0].Since); since < lanTTL || since > 2*lanTTL {
+				t.Errorf("a later watcher sees a lease that is %v old, want a little over %v", since, lanTTL)
 			}
 			holders[0].Node = "changed by the caller"
 			break
@@ -150,6 +150,13 @@ func TestWatchReportsAMissingQuorumOnceAndContinues(t *testing.T) {
 		s.do("cut y, wait")
 		if got := receive(t, f); !strings.Contains(got, `no quorum for lock "l": no answer from a, b, c`) || len(f) > 0 {
 			t.Errorf("got %q and %d more, want one NoQuorumError", got, len(f))
+		}
+		for range 2 {
+			_, err := s.at("y").Proxy().AwaitHolders(t.Context(), "l", 0, anyHolders)
+			wantError(t, err, ErrNoQuorum, "no answer from a, b, c")
+			if missing, ok := errors.AsType[*NoQuorumError](err); ok {
+				clear(missing.Missing) // Each caller owns its error.
+			}
 		}
 		s.do("heal y, wait")
 		f.want(t, "x")

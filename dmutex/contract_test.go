@@ -1,0 +1,258 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"math"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// The tests in this file check the promises that many methods share, for each of those methods.
+
+func succeed(context.Context) error { return nil }
+
+func anyHolders([]status.Holder) bool { return true }
+
+// unlocked releases the result of a successful call.
+func unlocked[L interface{ Unlock() error }](held L, err error) error {
+	if err != nil {
+		return err
+	}
+	return held.Unlock()
+}
+
+// callsOf returns the calls of a node that take the name of a lock and wait for the network.
+func callsOf(ctx context.Context, n *Node, lock string) map[string]func() error {
+	return map[string]func() error{
+		"Lock":              func() error { return unlocked(n.Mutex(lock, WithLabel("l"), withTicket("t")).Lock(ctx)) },
+		"TryLock":           func() error { return unlocked(n.Mutex(lock).TryLock(ctx)) },
+		"Semaphore.Lock":    func() error { return unlocked(n.Semaphore(lock, MaxLimit).Lock(ctx)) },
+		"Semaphore.TryLock": func() error { return unlocked(n.Semaphore(lock, 1).TryLock(ctx)) },
+		"LockAll":           func() error { return unlocked(LockAll(ctx, n.Mutex(lock))) },
+		"TryLockAll":        func() error { return unlocked(TryLockAll(ctx, n.Mutex(lock))) },
+		"proxy.Lock":        func() error { return unlocked(n.Proxy().Lock(ctx, proxy.Request{Lock: lock})) },
+		"Do":                func() error { return n.Do(ctx, lock, succeed) },
+		"TryDo":             func() error { return n.TryDo(ctx, lock, succeed) },
+		"DoOnce":            func() error { return errorOf(n.DoOnce(ctx, lock, day, succeed)) },
+		"Update":            func() error { return n.Update(ctx, lock, increment) },
+		"ForgetJob":         func() error { return n.ForgetJob(ctx, lock) },
+		"PeekValue":         func() error { return errorOf(n.PeekValue(ctx, lock)) },
+		"Job":               func() error { return errorOf(n.Job(ctx, lock)) },
+		"AwaitHolders":      func() error { return errorOf(n.Proxy().AwaitHolders(ctx, lock, 0, anyHolders)) },
+	}
+}
+
+// callsOn returns the calls of a lease that wait for the network.
+func callsOn(ctx context.Context, l *Lease) map[string]func() error {
+	return map[string]func() error{
+		"Token":     func() error { return errorOf(l.Token(ctx)) },
+		"Value":     func() error { return errorOf(l.Value(ctx)) },
+		"Update":    func() error { return l.Update(ctx, increment) },
+		"CheckJob":  func() error { return errorOf(proxyLease{l}.CheckJob(ctx, day, time.Now(), time.Now())) },
+		"RecordJob": func() error { return proxyLease{l}.RecordJob(ctx, day, status.Job{}) },
+		"ForgetJob": func() error { return proxyLease{l}.ForgetJob(ctx) },
+	}
+}
+
+// wantInterrupted checks that interrupt makes blocked calls, and later ones, fail at once.
+func wantInterrupted(t *testing.T, calls map[string]func() error, interrupt func(), want error) {
+	t.Helper()
+	returned := make(chan struct{}, 2*len(calls))
+	for _, then := range []func(){interrupt, func() {}} {
+		for name, call := range calls {
+			go func() {
+				if err := call(); !errors.Is(err, want) {
+					t.Errorf("%s returned %v, want %v", name, err, want)
+				}
+				returned <- struct{}{}
+			}()
+		}
+		synctest.Wait()
+		then()
+		synctest.Wait()
+	}
+	if len(returned) != cap(returned) {
+		t.Fatalf("%d calls still block, want %v at once", cap(returned)-len(returned), want)
+	}
+}
+
+func TestEveryCallChecksItsNameAndLeavesNothing(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		a := s.at("a")
+		for lock, want := range map[string]error{"l": nil, "": ErrInvalidName} {
+			for name, call := range callsOf(t.Context(), a, lock) {
+				if err := call(); !errors.Is(err, want) {
+					t.Errorf("%s of %q returned %v, want %v", name, lock, err, want)
+				}
+			}
+		}
+		wantError(t, a.Do(t.Context(), "l", succeed, WithLabel("\n")), ErrInvalidName, "label")
+		wantError(t, errorOf(a.Semaphore("", 0).Lock(t.Context())), ErrInvalidName)
+		wantError(t, errorOf(a.Proxy().Claim(t.Context(), "l", "\n")), ErrInvalidName, "ticket")
+		s.do("wait")
+		s.expectNoState()
+		s.stop("a")
+		wantError(t, errorOf(a.Proxy().Claim(t.Context(), "l", "t")), ErrClosed)
+	})
+}
+
+func TestEveryCallEndsWithItsContextOrItsNode(t *testing.T) {
+	cause := errors.New("the caller gave up")
+	for _, want := range []error{cause, ErrClosed} {
+		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+			a, remote := s.at("a"), mustLock(t, s.at("b").Mutex("remote"))
+			ctx, cancel := context.WithCancelCause(t.Context())
+			defer cancel(nil)
+			calls := callsOf(ctx, a, "l")
+			calls["nested Do"] = func() error { return a.Do(context.WithValue(ctx, leaseKey{}, remote), "l", succeed, WithMaxWait(day)) }
+			calls["Jobs"] = func() error { return errorOf(a.Jobs(ctx)) }
+			calls["ForceUnlock"] = func() error { return errorOf(a.ForceUnlock(ctx, "l", remote.ID(), "me")) }
+			interrupt := map[error]func(){cause: func() { cancel(cause) }, ErrClosed: func() { s.stop("a") }}
+			wantInterrupted(t, calls, interrupt[want], want)
+			mustUnlock(t, remote)
+			s.do("wait")
+			s.expectNoState()
+		})
+	}
+}
+
+func TestEveryCallOfALeaseEndsWithItsContextOrItsLease(t *testing.T) {
+	cause := errors.New("the caller gave up")
+	for ending, want := range map[string]error{"cancel": cause, "unlock": ErrNotHeld, "give up": ErrLost, "crash": ErrLost} {
+		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+			lease := mustLock(t, s.at("a").Mutex("l"))
+			ctx, cancel := context.WithCancelCause(t.Context())
+			defer cancel(nil)
+			interrupt := map[string]func(){
+				"cancel":  func() { cancel(cause) },
+				"unlock":  func() { mustUnlock(t, lease) },
+				"give up": proxyLease{lease}.GiveUp,
+				"crash":   func() { s.crash("a") },
+			}
+			wantInterrupted(t, callsOn(ctx, lease), interrupt[ending], want)
+			if held := lease.Remaining() > 0; held != (ending == "cancel") || held != (lease.Unlock() == nil) {
+				t.Errorf("%s: held is %v, want that only the end of a context keeps the lease", ending, held)
+			}
+			wantError(t, lease.Unlock(), ErrNotHeld)
+			s.do("wait")
+			s.expectNoState()
+		})
+	}
+}
+
+// Each method is the first code that runs after the pause, so no other has told it of the loss.
+func TestEveryMethodOfALeaseNoticesAPause(t *testing.T) {
+	methods := func(held Leases) map[string]func() error {
+		l := held[0]
+		all := callsOn(context.Background(), l)
+		all["Unlock"], all["Leases.Unlock"] = l.Unlock, held.Unlock
+		all["Context"] = func() error { return context.Cause(l.Context()) }
+		all["Leases.Context"] = func() error { return context.Cause(held.Context()) }
+		all["Remaining"] = func() error { return map[time.Duration]error{0: ErrLost}[l.Remaining()] }
+		return all
+	}
+	for name := range methods(Leases{nil}) {
+		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+			held := receive(t, lockAllLater(t, s.at("a").Mutex("l")))
+			_, _ = held[0].Value(t.Context()) // From now on, Value needs no messages.
+			synctest.Wait()
+			s.hosts.AdvanceClocks(s.ttl)
+			began := time.Now()
+			if err := methods(held)[name](); !errors.Is(err, ErrLost) || time.Since(began) > 0 {
+				t.Errorf("%s: got %v after %v, want ErrLost at once", name, err, time.Since(began))
+			}
+		})
+	}
+}
+
+func TestContextOfALeaseHasOnlyTheValuesOfItsCall(t *testing.T) {
+	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+		type key struct{}
+		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), key{}, "v"), time.Minute)
+		held, err := LockAll(ctx, s.at("a").Mutex("q"), s.at("a").Mutex("p"))
+		if cancel(); err != nil {
+			t.Fatal(err)
+		}
+		contexts := []context.Context{held.Context(), held[0].Context()}
+		for i, ctx := range contexts {
+			lease, _ := LeaseFrom(ctx)
+			if _, limited := ctx.Deadline(); limited || ctx.Err() != nil || ctx.Value(key{}) != "v" || lease != held[0] {
+				t.Errorf("context %d is %v, want only the values and the first lease", i, ctx)
+			}
+		}
+		token, _ := held[0].Token(t.Context())
+		wantError(t, held.Unlock(), nil)
+		for _, ctx := range append(contexts, held[1].Context()) {
+			wantError(t, context.Cause(ctx), ErrUnlocked)
+		}
+		if again, err := held[0].Token(ctx); again != token || err != nil {
+			t.Errorf("after Unlock: got the token %d and %v, want %d", again, err, token)
+		}
+	})
+}
+
+func TestLockIsHeldUntilTheFunctionReturnsOrPanics(t *testing.T) {
+	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+		a := s.at("a")
+		for _, run := range []func(context.Context, string, func(context.Context) error, ...Option) error{
+			a.Do, a.TryDo,
+			func(ctx context.Context, name string, f func(context.Context) error, opts ...Option) error {
+				return errorOf(a.DoOnce(ctx, name, day, f, opts...))
+			},
+			func(ctx context.Context, name string, f func(context.Context) error, opts ...Option) error {
+				return a.Update(ctx, name, func(v Value) Value { _ = f(ctx); return v }, opts...)
+			},
+		} {
+			ctx, cancel := context.WithCancel(t.Context())
+			func() {
+				defer func() { _ = recover() }()
+				t.Errorf("got %v, want the function's panic", run(ctx, "l", func(ctx context.Context) error {
+					cancel()
+					wantError(t, ctx.Err(), context.Canceled)
+					wantError(t, a.Do(t.Context(), "l", succeed, WithMaxWait(quiet)), ErrBusy, "my label")
+					panic("in the function")
+				}, WithLabel("my label")))
+			}()
+			wantError(t, a.TryDo(t.Context(), "l", succeed), nil)
+		}
+	})
+}
+
+func TestEachLeaseEndsAtItsOwnLimit(t *testing.T) {
+	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+		began, held := time.Now(), map[time.Duration]*Lease{}
+		for _, limit := range []time.Duration{701 * oneWay, 11 * oneWay, math.MaxInt64, -1, 53 * oneWay} {
+			held[limit] = mustLock(t, s.at("a").Mutex(limit.String(), WithMaxHold(limit)))
+		}
+		for _, limit := range []time.Duration{11 * oneWay, 53 * oneWay, 701 * oneWay} {
+			if got := lostAt(t, held[limit], LossOverdue).Sub(began); got != limit {
+				t.Errorf("a lease ended after %v, want %v", got, limit)
+			}
+		}
+		wantError(t, Leases{held[-1], held[math.MaxInt64]}.Unlock(), nil)
+		s.do("wait")
+		s.expectNoState()
+	})
+}
+
+func TestCloseEndsWaitingCallsAtOnceAndLimitsItsWaitForHolders(t *testing.T) {
+	for ttl, want := range map[time.Duration]time.Duration{lanTTL: lanTTL / 4, time.Minute: maxCloseWait} {
+		atSiteWithTTL(t, ttl, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
+			x := s.at("x") // A client saves nothing, so its tickets have no effect.
+			lease, began := mustLock(t, x.Mutex("l", withTicket("holder"))), time.Now()
+			lock := func(opts ...Option) func() error {
+				return func() error { return x.Do(t.Context(), "l", succeed, opts...) }
+			}
+			wantInterrupted(t, map[string]func() error{"plain": lock(), "ticket": lock(withTicket("t"))}, func() { go s.stop("x") }, ErrClosed)
+			wantError(t, context.Cause(lease.Context()), ErrLost, "closed")
+			if receive(t, x.Done()); time.Since(began) != want {
+				t.Errorf("Close took %v, want %v", time.Since(began), want)
+			}
+		})
+	}
+}

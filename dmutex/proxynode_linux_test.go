@@ -1,0 +1,43 @@
+package dmutex
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/proxy"
+)
+
+func TestSavedLeasesAreListedInOrderAndKeepTheirLimits(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		type key struct{}
+		for _, name := range letters("rqp") {
+			proxyLease{mustLock(t, s.at("a").Mutex(name, withTicket("t"), WithMaxHold(time.Second)))}.SetNote([]byte(name))
+		}
+		due, a := time.Now().Add(time.Second), s.run("a").Proxy()
+		wantUnclaimed := func(want string) {
+			t.Helper()
+			got := ""
+			for _, u := range a.Unclaimed() {
+				got += u.Lock + string(u.Note)
+				clear(u.Note) // The caller owns the result.
+			}
+			if got != want {
+				t.Errorf("the unclaimed locks and their notes are %q, want %q", got, want)
+			}
+		}
+		wantUnclaimed("rrqqpp")
+		lease, err := a.Claim(context.WithValue(t.Context(), key{}, "v"), "p", "t")
+		if err != nil || lease.Context().Value(key{}) != "v" {
+			t.Fatalf("got %v, want a lease with the values of the context", err)
+		}
+		wantError(t, unlocked(a.Lock(t.Context(), proxy.Request{Lock: "q", Ticket: "t", Try: true})), nil)
+		wantUnclaimed("rr")
+		if at := lostAt(t, lease.(proxyLease).Lease, LossOverdue); !at.Equal(due) {
+			t.Errorf("the lease ended at %v, want %v", at, due)
+		}
+		wantError(t, errorOf(a.Claim(t.Context(), "r", "t")), ErrNotHeld)
+		s.do("wait")
+		wantUnclaimed("")
+	})
+}

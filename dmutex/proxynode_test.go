@@ -1,0 +1,153 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+)
+
+func TestProxyRequestHasTheEffectOfTheOptions(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		ctx, x := t.Context(), s.at("x").Proxy()
+		for _, r := range []proxy.Request{
+			{Lock: "p", Label: "label", PID: 7, Token: true, Ticket: "t"}, {Lock: "q", Shared: true}, {Lock: "r", Limit: 1, LongHold: true},
+		} {
+			lease, err := x.Lock(ctx, r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			l, began := lease.(proxyLease), time.Now()
+			if _, err := lease.Token(ctx); r.Token && (err != nil || time.Since(began) > 0) {
+				t.Errorf("Token returned %v after %v, want a token at once", err, time.Since(began))
+			}
+			if l.ticket != r.Ticket || lease.Deadline()-time.Duration(l.node.now()) != lease.Remaining() {
+				t.Errorf("%+v: the lease has the ticket %q and the deadline %v", r, l.ticket, lease.Deadline())
+			}
+			time.Sleep(quiet)
+			if got := s.tap.granters("x", r.Lock); r.LongHold && len(got) != 3 {
+				t.Errorf("a long hold has the grants of %v, want all", got)
+			}
+			waits := make(chan status.Waiting, 16)
+			short, cancel := context.WithTimeout(ctx, quiet)
+			_, err = s.at("y").Proxy().Lock(short, proxy.Request{Lock: r.Lock, Limit: r.Limit, OnWaiting: func(w status.Waiting) { waits <- w }})
+			cancel()
+			wantError(t, err, ErrBusy)
+			if w := receive(t, waits); w.Lock != r.Lock || w.Label != r.Label || w.PID != r.PID || w.Shared != r.Shared || w.Limit != r.Limit || w.WriterWaits {
+				t.Errorf("a waiter sees %+v, want %+v", w, r)
+			}
+		}
+	})
+}
+
+func TestProxyLeaseCopiesItsNoteAndPassesOnItsValue(t *testing.T) {
+	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+		lease, expires := proxyLease{mustLock(t, s.at("a").Mutex("l"))}, time.Now().Add(day)
+		note := make([]byte, proxy.MaxNoteBytes+1)
+		lease.SetNote(note[1:])
+		if note[1] = 1; len(lease.note) != proxy.MaxNoteBytes || lease.note[0] != 0 {
+			t.Error("the largest note was not copied")
+		}
+		if lease.SetNote(note); lease.note != nil {
+			t.Error("a note that is too large was not discarded")
+		}
+		wantError(t, lease.Update(t.Context(), func([]byte, time.Time) ([]byte, time.Time) { return []byte("v"), expires }), nil)
+		wantError(t, lease.RecordJob(t.Context(), day, status.Job{Asked: time.Now()}), nil)
+		wantError(t, lease.ForgetJob(t.Context()), nil)
+		if job, err := s.at("a").Job(t.Context(), "l"); job != (status.Job{}) || err != nil {
+			t.Errorf("got %+v and %v, want no job", job, err)
+		}
+		wantError(t, lease.Update(t.Context(), func(data []byte, at time.Time) ([]byte, time.Time) {
+			if string(data) != "v" || !at.Equal(expires) {
+				t.Errorf("got %q until %v, want v until %v", data, at, expires)
+			}
+			return data, at
+		}), nil)
+	})
+}
+
+func TestAwaitHoldersWaitsAndItsWatchLingers(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		await := func(wait time.Duration, until, want string, after time.Duration) {
+			t.Helper()
+			began := time.Now()
+			got, err := s.at("y").Proxy().AwaitHolders(ctx, "l", wait, func(h []status.Holder) bool { return describeHolders(h) == until })
+			if took := time.Since(began); err != nil || describeHolders(got) != want || took != after {
+				t.Errorf("got %v and %v after %v, want %q after %v", got, err, took, want, after)
+			}
+		}
+		await(0, "never", "", 2*oneWay)
+		lockLater(ctx, s.at("x").Mutex("l"))
+		await(time.Second, "never", "x", time.Second)
+		time.Sleep(proxy.WatchLinger - 1)
+		await(time.Second, "x", "x", 0)
+		time.Sleep(proxy.WatchLinger - 1)
+		before := snapshot(s.at("y")).Watches
+		if time.Sleep(2); before != 1 || snapshot(s.at("y")).Watches != 0 {
+			t.Errorf("got %d and then %d watches, want 1 and 0", before, snapshot(s.at("y")).Watches)
+		}
+		s.do("cut y")
+		wantError(t, errorOf(s.at("y").Proxy().AwaitHolders(ctx, "l", day, func([]status.Holder) bool { return false })), ErrNoQuorum)
+	})
+}
+
+// observations is a meter.Observer that describes what it is told.
+type observations []string
+
+func (o *observations) add(words ...any) { *o = append(*o, fmt.Sprintf("%v", words)) }
+
+func (o *observations) Acquired(_ *node.Event, kind meter.Kind, waited time.Duration) {
+	o.add("acquired", kind, waited)
+}
+func (o *observations) Failed(reason node.FailureReason)              { o.add("failed", reason) }
+func (o *observations) Ended(why node.LossReason, held time.Duration) { o.add("ended", why, held) }
+func (o *observations) TokenIssued()                                  { o.add("token") }
+
+func TestObserversAndListenersLearnOfEachCallAndLease(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		var seen, heard observations
+		events := make(chan Event, 256)
+		x := s.start("x", func(c *Config) { s.settings("client", "x", "abc")(c); c.OnEvent = func(e Event) { events <- e } })
+		s.do("wait")
+		proxyNode{x}.Observe(&seen)
+		slot := mustLock(t, x.Semaphore("s", 1, WithLabel("mine")).mutex)
+		_, _ = slot.Token(t.Context())
+		_, _ = x.Mutex("s", Shared(), WithMaxWait(time.Second)).Lock(t.Context())
+		reader := mustLock(t, x.Mutex("r", Shared()))
+		if got := snapshot(x); got.Leases != 2 || got.Waiting != 0 || got.Received[node.MsgGrant] == 0 {
+			t.Errorf("got %+v, want two leases and their grants", got)
+		}
+		mustUnlock(t, slot)
+		time.Sleep(time.Second)
+		_, _ = x.ForceUnlock(t.Context(), "r", reader.ID(), "me")
+		if lost, _ := errors.AsType[*LostError](reader.Unlock()); lost == nil || lost.Lock != "r" || lost.LeaseID != reader.ID() || lost.By != "me" || lost.Unrenewed != 0 {
+			t.Errorf("got %+v, want a loss that names the lease and the operator", lost)
+		}
+		s.do("stop x")
+		for len(events) > 0 {
+			if e := <-events; slices.Contains([]EventKind{EventAcquired, EventFailed, EventReleased, EventLost, EventForced}, e.Kind) {
+				heard.add(e.Kind, e.Lock, e.Shared, e.Slot, e.Node, e.Label, e.Reason, e.By, e.Waited, e.Held)
+				if l := map[string]*Lease{"s": slot, "r": reader}[e.Lock]; e.Kind != EventFailed && (e.LeaseID != l.ID() || e.RequestID != l.RequestID()) {
+					t.Errorf("got %+v, want the IDs of %s", e, l.ID())
+				}
+			}
+		}
+		want := observations{
+			"[acquired 2 20ms]", "[token]", "[failed canceled]", "[acquired 1 20ms]", "[ended  1.04s]", "[ended forced 1s]",
+			"[acquired s false 1  mine   20ms 0s]", "[failed s true 0 x mine canceled  1s 0s]", "[acquired r true 0     20ms 0s]",
+			"[released s false 1     0s 1.04s]", "[lost r true 0   forced me 0s 1s]", "[forced r false 0 x   me 0s 0s]",
+		}
+		if got := append(seen, heard...); !slices.Equal(got, want) {
+			t.Errorf("got %#v, want %#v", got, want)
+		}
+	})
+}
