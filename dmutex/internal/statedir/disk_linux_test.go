@@ -28,8 +28,12 @@ func TestRealDirectoryIsToldFromItsCopy(t *testing.T) {
 	root := t.TempDir()
 	disk, moved := mustSave(t, OS(filepath.Join(root, "a")), 1), OS(filepath.Join(root, "moved"))
 	info, _ := disk.Stat(IDFile)
-	if info.Birth == 0 {
+	var stat unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, disk.Path(IDFile), 0, unix.STATX_BTIME, &stat) != nil || stat.Mask&unix.STATX_BTIME == 0 {
 		t.Skip("the file system of the temporary directory has no birth times")
+	}
+	if want := time.Unix(stat.Btime.Sec, int64(stat.Btime.Nsec)).UnixNano(); info.Birth != want || info.Inode != stat.Ino {
+		t.Fatalf("got %+v, want the birth time %d and the inode %d", info, want, stat.Ino)
 	}
 	_ = os.Chown(disk.Path(IDFile), 12345, 12345) // Only root can do that.
 	if err := errors.Join(
@@ -48,6 +52,29 @@ func TestRealDirectoryIsToldFromItsCopy(t *testing.T) {
 	}
 	if s := look(t, disk); s.Origin != Copied {
 		t.Errorf("got origin %d, want a copy", s.Origin)
+	}
+}
+
+func TestModesAndOwnersOfRealFiles(t *testing.T) {
+	disk := OS(t.TempDir())
+	defer unix.Umask(unix.Umask(0o077))
+	mustSave(t, disk, 1)
+	if err := errors.Join(look(t, disk).Log.Rewrite(nil), os.Link(disk.Path(IDFile), disk.Path("link"))); err != nil {
+		t.Fatal(err)
+	}
+	root := os.Chown(string(disk), 12345, 12345) == nil
+	for name, mode := range map[string]os.FileMode{IDFile: 0o644, StateFile: 0o644, LogFile: 0o600} {
+		info, _ := disk.Stat(name)
+		if file, err := os.Stat(disk.Path(name)); err != nil || file.Mode() != mode || info.Private != (name != IDFile) {
+			t.Errorf("%s: got %+v, %+v and %v, want the mode %v, and private unless it has a second link", name, file, info, err, mode)
+		}
+	}
+	_ = disk.Remove("link")
+	disk.RestoreOwner()
+	for _, name := range []string{IDFile, StateFile} {
+		if info, _ := disk.Stat(name); info.Private == root {
+			t.Errorf("%s: private is %v, want that only root has given the file away", name, info.Private)
+		}
 	}
 }
 

@@ -76,6 +76,9 @@ func wantLogRefused(t *testing.T, what string, disk Disk, reason string) {
 	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), disk.Path(LogFile)+": "+reason) || !strings.Contains(err.Error(), "empty the directory") {
 		t.Fatalf("%s: got %v, want a refusal with the log's path, %q and advice", what, err, reason)
 	}
+	if check := CheckLog(disk, "a"); (check == nil) != errors.Is(err, errLogMissing) {
+		t.Fatalf("%s: CheckLog returns %v, want an error unless the log is missing", what, check)
+	}
 }
 
 // Later versions must read this file.
@@ -137,6 +140,8 @@ func TestLogMustBelongToTheStateFile(t *testing.T) {
 	if s := look(t, l.Copy()); s.Origin != Copied || !reflect.DeepEqual(s.Records, l.prefixes[3]) {
 		t.Errorf("a copy has origin %d and %d records, want all records", s.Origin, len(s.Records))
 	}
+	_ = look(t, l).Log.Rewrite([]*value.Record{{}})
+	wantLogRefused(t, "an invalid record", l, "it is damaged")
 	_ = l.Write(LogFile, newSampleLog(t).text, true)
 	wantLogRefused(t, "another log", l, "it does not belong to the state file")
 	_ = l.Remove(LogFile)
@@ -147,6 +152,9 @@ func TestLogMustBelongToTheStateFile(t *testing.T) {
 
 	l = newSampleLog(t)
 	_ = l.Remove(StateFile)
+	if state, err := Peek(l, "a"); state != nil || errors.Join(err, CheckLog(l, "a")) != nil {
+		t.Errorf("without a state file: got %v and %v, want neither a state nor an error", state, err)
+	}
 	if before, after := look(t, l).Records, look(t, mustSave(t, l, 1)).Records; len(before)+len(after) > 0 {
 		t.Errorf("a new member has inherited %d and %d records", len(before), len(after))
 	}
@@ -158,7 +166,11 @@ func TestLogIsRewrittenWhenNecessary(t *testing.T) {
 	if !s.Log.NeedsRewrite() || s.Log.Rewrite(batch("a")) != nil || s.Log.NeedsRewrite() {
 		t.Fatal("want one rewrite after a start")
 	}
-	disk.SetFull(true)
+	other := look(t, disk)
+	_ = other.Log.Rewrite(batch("a"))
+	if disk.SetFull(true); other.Log.Rewrite(nil) == nil || !other.Log.NeedsRewrite() {
+		t.Error("want a rewrite after a failed rewrite")
+	}
 	for range 2 {
 		if err := store(s, batch("a"), batch("b")); !errors.Is(err, syscall.ENOSPC) || !s.Log.NeedsRewrite() {
 			t.Fatalf("got %v, want ENOSPC and a rewrite after it", err)
