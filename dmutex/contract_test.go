@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
 )
 
 // The tests in this file check the promises that many methods share, for each of those methods.
@@ -123,7 +124,7 @@ func TestEveryCallEndsWithItsContextOrItsNode(t *testing.T) {
 
 func TestEveryCallOfALeaseEndsWithItsContextOrItsLease(t *testing.T) {
 	cause := errors.New("the caller gave up")
-	for ending, want := range map[string]error{"cancel": cause, "unlock": ErrNotHeld, "give up": ErrLost, "crash": ErrLost} {
+	for ending, want := range map[string]error{"cancel": cause, "unlock": ErrNotHeld, "give up": ErrLost, "crash": ErrLost, "replace": ErrLost} {
 		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 			lease := mustLock(t, s.at("a").Mutex("l"))
 			ctx, cancel := context.WithCancelCause(t.Context())
@@ -133,6 +134,7 @@ func TestEveryCallOfALeaseEndsWithItsContextOrItsLease(t *testing.T) {
 				"unlock":  func() { mustUnlock(t, lease) },
 				"give up": proxyLease{lease}.GiveUp,
 				"crash":   func() { s.crash("a") },
+				"replace": func() { s.at("a").step(func(l *loop) { l.handle(&node.Event{Type: node.EventReplaced}) }) },
 			}
 			wantInterrupted(t, callsOn(ctx, lease), interrupt[ending], want)
 			if held := lease.Remaining() > 0; held != (ending == "cancel") || held != (lease.Unlock() == nil) {
@@ -220,6 +222,9 @@ func TestLockIsHeldUntilTheFunctionReturnsOrPanics(t *testing.T) {
 			}()
 			wantError(t, a.TryDo(t.Context(), "l", succeed), nil)
 		}
+		ctx, cancel := context.WithCancel(t.Context())
+		wantError(t, a.Update(ctx, "l", func(v Value) Value { cancel(); return increment(v) }), context.Canceled)
+		s.wantValue("a", "l", "")
 	})
 }
 

@@ -313,10 +313,15 @@ func TestGiveUpCountsAsOneLossAndReleasesTheLock(t *testing.T) {
 		w.net.SetOffline("n01", true)
 		time.Sleep(2 * time.Second)
 		w.net.SetOffline("n01", false)
+		since, missing := proxyLease{lease}.Renewal()
+		if since < time.Second || since > lanTTL || len(missing) != 2 {
+			t.Errorf("Renewal returns %v and %v, want about 2s and two members", since, missing)
+		}
+		clear(missing) // The caller owns the result.
 		(proxyLease{lease}).GiveUp()
 		(proxyLease{lease}).GiveUp()
 		lost, ok := errors.AsType[*LostError](context.Cause(lease.Context()))
-		if !ok || lost.Reason != LossGivenUp || !slices.Equal(lost.Missing, []string{"n02", "n03"}) {
+		if !ok || lost.Reason != LossGivenUp || lost.Unrenewed != since || !slices.Equal(lost.Missing, []string{"n02", "n03"}) {
 			t.Errorf("the loss is %v, want LossGivenUp with n02 and n03 missing", lost)
 		}
 		if got := w.node(1).Status().Counters.Lost; got != 1 {

@@ -41,3 +41,24 @@ func TestSavedLeasesAreListedInOrderAndKeepTheirLimits(t *testing.T) {
 		wantUnclaimed("")
 	})
 }
+
+func TestSavedCallWaitsForItsCallerForALimitedTime(t *testing.T) {
+	for ttl, limit := range map[time.Duration]time.Duration{time.Second: time.Second / 2, lanTTL: lanTTL / 4} {
+		atSiteWithTTL(t, ttl, "found abc abc, wait", func(t *testing.T, s *site) {
+			mustLock(t, s.at("b").Mutex("l"))
+			queue(t, s.at("a").Mutex("l", withTicket("t")))
+			a, began := s.run("a"), time.Now()
+			for _, other := range []proxy.Request{{Try: true}, {Shared: true}} { // Neither may take its place.
+				ctx, cancel := context.WithTimeout(t.Context(), quiet)
+				other.Lock, other.Ticket = "l", "t"
+				wantError(t, errorOf(a.Proxy().Lock(ctx, other)), ErrBusy)
+				cancel()
+			}
+			time.Sleep(limit - time.Since(began) - 1)
+			before := snapshot(a).Waiting
+			if time.Sleep(2); before != 1 || snapshot(a).Waiting != 0 {
+				t.Errorf("%d calls wait before %v and %d after it, want 1 and 0", before, limit, snapshot(a).Waiting)
+			}
+		})
+	}
+}

@@ -40,7 +40,8 @@ func TestProxyRequestHasTheEffectOfTheOptions(t *testing.T) {
 			_, err = s.at("y").Proxy().Lock(short, proxy.Request{Lock: r.Lock, Limit: r.Limit, OnWaiting: func(w status.Waiting) { waits <- w }})
 			cancel()
 			wantError(t, err, ErrBusy)
-			if w := receive(t, waits); w.Lock != r.Lock || w.Label != r.Label || w.PID != r.PID || w.Shared != r.Shared || w.Limit != r.Limit || w.WriterWaits {
+			w := receive(t, waits)
+			if w.RequestID == "" || w.Ahead != 1 || w.Since <= 0 || w.Lock != r.Lock || w.Label != r.Label || w.PID != r.PID || w.Shared != r.Shared || w.Limit != r.Limit || w.WriterWaits {
 				t.Errorf("a waiter sees %+v, want %+v", w, r)
 			}
 		}
@@ -64,12 +65,10 @@ func TestProxyLeaseCopiesItsNoteAndPassesOnItsValue(t *testing.T) {
 		if job, err := s.at("a").Job(t.Context(), "l"); job != (status.Job{}) || err != nil {
 			t.Errorf("got %+v and %v, want no job", job, err)
 		}
-		wantError(t, lease.Update(t.Context(), func(data []byte, at time.Time) ([]byte, time.Time) {
-			if string(data) != "v" || !at.Equal(expires) {
-				t.Errorf("got %q until %v, want v until %v", data, at, expires)
-			}
-			return data, at
-		}), nil)
+		_ = lease.Update(t.Context(), func(data []byte, at time.Time) ([]byte, time.Time) { return append(data, 'w'), at })
+		if got, err := lease.Value(t.Context()); err != nil || string(got.Data) != "vw" || !got.Expires.Equal(expires) {
+			t.Errorf("got %+v and %v, want vw until %v", got, err, expires)
+		}
 	})
 }
 

@@ -84,7 +84,7 @@ func TestDifferentLimitsCauseOneWarning(t *testing.T) {
 			notice := OnWaiting(func(w status.Waiting) { warned.Store(strings.Contains(w.Warning, text)) })
 			_, err := s.at("y").Semaphore("db", 2, WithMaxWait(lanTTL), notice).Lock(t.Context())
 			busy, ok := errors.AsType[*BusyError](err)
-			if !ok || !strings.Contains(busy.Warning, "this caller uses 2, and a caller on a uses 3") || !warned.Load() {
+			if !ok || !strings.Contains(busy.Warning, "this caller uses 2, and a caller on a uses 3, so up to 3 ") || !warned.Load() {
 				t.Errorf("got %#v, and OnWaiting was warned: %v; want both with the warning", err, warned.Load())
 			}
 		}
