@@ -257,11 +257,16 @@ func TestLimitsOfAJobAreExact(t *testing.T) {
 			due, warns          bool
 			err                 error
 		}{
-			{last: limit}, {last: limit + 1, due: true, warns: true},
-			{clock: limit, due: true}, {clock: limit + 1, err: ErrClocksDisagree},
-			{clock: -limit}, {clock: -limit - 1, warns: true},
-			{last: -3 * day, clock: -limit, due: true}, {last: -3 * day, clock: -limit - 1, err: ErrClocksDisagree},
-			{waited: proxy.MaxJobWait}, {waited: proxy.MaxJobWait + 1, err: ErrClocksDisagree},
+			{last: limit},
+			{last: limit + 1, due: true, warns: true},
+			{clock: limit, due: true},
+			{clock: limit + 1, err: ErrClocksDisagree},
+			{clock: -limit},
+			{clock: -limit - 1, warns: true},
+			{last: -3 * day, clock: -limit, due: true},
+			{last: -3 * day, clock: -limit - 1, err: ErrClocksDisagree},
+			{waited: proxy.MaxJobWait},
+			{waited: proxy.MaxJobWait + 1, err: ErrClocksDisagree},
 		} {
 			now := s.at("a").Now()
 			wantError(t, lease.RecordJob(t.Context(), day, status.Job{Host: "h", Asked: now.Add(c.last), Began: now.Add(c.last)}), nil)

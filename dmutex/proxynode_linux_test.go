@@ -56,7 +56,7 @@ func TestSavedCallWaitsForItsCallerForALimitedTime(t *testing.T) {
 			}
 			time.Sleep(limit - time.Since(began) - 1)
 			before := snapshot(a).Waiting
-			if time.Sleep(2); before != 1 || snapshot(a).Waiting != 0 {
+			if time.Sleep(2 * time.Nanosecond); before != 1 || snapshot(a).Waiting != 0 {
 				t.Errorf("%d calls wait before %v and %d after it, want 1 and 0", before, limit, snapshot(a).Waiting)
 			}
 		})

@@ -91,7 +91,7 @@ func TestAwaitHoldersWaitsAndItsWatchLingers(t *testing.T) {
 		await(time.Second, "x", "x", 0)
 		time.Sleep(proxy.WatchLinger - 1)
 		before := snapshot(s.at("y")).Watches
-		if time.Sleep(2); before != 1 || snapshot(s.at("y")).Watches != 0 {
+		if time.Sleep(2 * time.Nanosecond); before != 1 || snapshot(s.at("y")).Watches != 0 {
 			t.Errorf("got %d and then %d watches, want 1 and 0", before, snapshot(s.at("y")).Watches)
 		}
 		s.do("cut y")
