@@ -78,8 +78,13 @@ func TestAwaitHoldersWaitsAndItsWatchLingers(t *testing.T) {
 		defer cancel()
 		await := func(wait time.Duration, until, want string, after time.Duration) {
 			t.Helper()
-			began := time.Now()
-			got, err := s.at("y").Proxy().AwaitHolders(ctx, "l", wait, func(h []status.Holder) bool { return describeHolders(h) == until })
+			began, calls := time.Now(), 0
+			got, err := s.at("y").Proxy().AwaitHolders(ctx, "l", wait, func(h []status.Holder) bool {
+				if calls++; calls > 10 {
+					t.Fatal("AwaitHolders is in a busy loop")
+				}
+				return describeHolders(h) == until
+			})
 			if took := time.Since(began); err != nil || describeHolders(got) != want || took != after {
 				t.Errorf("got %v and %v after %v, want %q after %v", got, err, took, want, after)
 			}
