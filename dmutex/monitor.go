@@ -97,6 +97,7 @@ func (m *monitor) check(l *loop) {
 	if !m.events.wants(EventWarning) {
 		return
 	}
+	m.noteFirstConfiguration(&s)
 	m.checkMembership(l, &s)
 	delay := min(m.ttl, restartTime)
 	m.noQuorum = m.checkQuorum(s, delay)
@@ -114,6 +115,19 @@ func (m *monitor) check(l *loop) {
 		}, "the other members reach this node again")
 	}
 	m.conditions.Sweep()
+}
+
+// noteFirstConfiguration restarts the delays of the warnings about silence when this node joins a
+// cluster. Members acknowledge keep-alives only from then on.
+func (m *monitor) noteFirstConfiguration(s *node.Status) {
+	if m.joined || s.Membership.Version == 0 {
+		return
+	}
+	m.joined = true
+	m.conditions.Interrupt("no quorum")
+	for i := range s.Peers {
+		m.conditions.Interrupt("silent " + s.Peers[i].Name)
+	}
 }
 
 // silentMembers returns the other members that do not answer.
@@ -190,10 +204,6 @@ func (m *monitor) checkMembers(s *node.Status, delay time.Duration) {
 // checkQuorum warns if this node cannot acquire locks, and reports whether that is the case.
 func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 	s.Starting = false                         // Do not warn about this node's own startup wait, which ends by itself.
-	if !m.joined && s.Membership.Version > 0 { // The members acknowledge keep-alives only from now on.
-		m.joined = true
-		m.conditions.Interrupt("no quorum")
-	}
 	err := quorumError(&s)
 	if err == nil {
 		return false
