@@ -10,7 +10,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -46,7 +45,7 @@ func withPair(t *testing.T, f func(t *testing.T, p *pair)) {
 
 func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pair)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
 		p := &pair{t: t, servers: map[string]*Server{}, listeners: map[string]*testListener{}, answer: []string{firstAgent, secondAgent}}
 		began, log := time.Now(), logrus.New()
 		log.SetOutput(io.Discard)

@@ -128,7 +128,7 @@ type world struct {
 // inWorld runs f in virtual time, and checks that the server then stops.
 func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
 		log := logrus.New()
 		log.SetOutput(io.Discard)
 		w := &world{t: t, began: time.Now(), node: &fakeNode{}, listener: newTestListener()}
@@ -146,6 +146,7 @@ func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 		if err := <-served; err != nil {
 			t.Errorf("Serve: %v", err)
 		}
+		wantNothingLeft(t, w.server)
 	})
 }
 

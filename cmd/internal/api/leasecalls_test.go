@@ -6,13 +6,11 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 const (
@@ -134,30 +132,6 @@ func TestRepeatedAcquireRestartsItsWait(t *testing.T) {
 		}
 		s.want("409 busy", "x/acquire", `{"wait_ms":500,"poll_ms":1000,`+ownSecret+`}`)
 	})
-}
-
-// slowLocks returns each lease a second after the node has acquired it.
-type slowLocks struct{ proxy.Node }
-
-func (n slowLocks) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, error) {
-	defer time.Sleep(time.Second)
-	return n.Node.Lock(ctx, r)
-}
-
-func TestLockThatArrivesAfterItsRequestHasEndedIsReleased(t *testing.T) {
-	for name, end := range map[string]func(*site){
-		"released": func(s *site) { s.want("200", "x/release", "{"+ownSecret+"}") },
-		"drained":  func(s *site) { s.server.Drain() },
-	} {
-		atSite(t, 3, false, func(_ *testing.T, s *site) {
-			synctest.Wait() // The server reads its configuration when it starts.
-			s.server.cfg.Locks = slowLocks{s.server.cfg.Locks}
-			s.want("202 waiting", "x/acquire", `{"wait_ms":60000,"poll_ms":100,`+ownSecret+`}`)
-			end(s)
-			sleep(time.Second)
-			s.wantHeld(false, name)
-		})
-	}
 }
 
 func TestWaitThatFailsBetweenPollsIsReportedOnce(t *testing.T) {

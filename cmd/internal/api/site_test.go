@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/sirupsen/logrus"
+	logtest "github.com/sirupsen/logrus/hooks/test"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -36,6 +37,9 @@ type site struct {
 	server    *Server
 	listener  atomic.Pointer[testListener]
 	client    *client.Client
+	log       *logtest.Hook
+	promises  sync.Map // The secrets of each *reply that has promised the lock.
+	delays    sync.Map // The delay of each slow method of the node, by its name.
 }
 
 func atSite(t *testing.T, members int, withState bool, f func(t *testing.T, s *site)) {
@@ -43,7 +47,8 @@ func atSite(t *testing.T, members int, withState bool, f func(t *testing.T, s *s
 	if withState && runtime.GOOS != "linux" {
 		t.Skip("clean restarts need Linux")
 	}
-	synctest.Test(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		defer time.AfterFunc(10*time.Minute, func() { panic(t.Name() + " waits forever") }).Stop()
 		s := &site{t: t, began: time.Now(), spec: readSpec(t), processes: newFakeProcesses()}
 		if withState {
 			s.stateDir = t.TempDir()
@@ -73,8 +78,9 @@ func (s *site) dial(ctx context.Context, network, addr string) (net.Conn, error)
 func (s *site) serve() {
 	log, node := logrus.New(), s.cluster.Node("n01")
 	log.SetOutput(io.Discard)
+	s.log = logtest.NewLocal(log)
 	server, listener := NewServer(ServerConfig{
-		Node: node, Locks: node.Proxy(), TTL: testTTL, Drift: 0.1, Log: log, Tokens: s.tokens,
+		Node: node, Locks: checkedLocks{node.Proxy(), s}, TTL: testTTL, Drift: 0.1, Log: log, Tokens: s.tokens,
 		Clock: func() time.Duration { return s.clock() + time.Duration(s.stalled.Load()) }, BootID: testBoot, Processes: s.processes,
 	}), newTestListener()
 	s.server = server
@@ -91,6 +97,7 @@ func (s *site) stop() {
 		s.t.Error(err)
 	}
 	time.Sleep(time.Second) // net/http lingers on a connection with an unread body.
+	wantNothingLeft(s.t, s.server)
 }
 
 func (s *site) start() {
@@ -110,6 +117,7 @@ type reply struct {
 	status.LeaseResponse
 	client.Error
 
+	text     string    // The body.
 	outcome  string    // The status, the code and the reason.
 	deadline time.Time // The deadline of a caller whose clock is as slow as the drift allows.
 }
@@ -122,18 +130,24 @@ func (r *reply) with(fields string) string { return fmt.Sprintf(`{"secret":%q,%s
 // call makes a call without the client package, and checks each error against openapi.json.
 func (s *site) call(ctx context.Context, target, body string) *reply {
 	sent, got := time.Now(), &reply{outcome: "no response"}
+	if strings.HasSuffix(target, "/release") {
+		s.forgetPromises(body)
+	}
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://localhost"+locksPath+target, strings.NewReader(body))
 	response, err := (&http.Transport{DialContext: s.dial, DisableKeepAlives: true}).RoundTrip(r)
 	if err != nil {
 		return got
 	}
 	defer response.Body.Close()
-	err = json.NewDecoder(response.Body).Decode(got)
+	text, _ := io.ReadAll(response.Body)
+	err = json.Unmarshal(text, got)
+	got.text = string(text)
 	got.outcome = strings.TrimSpace(fmt.Sprintf("%d %s %s", response.StatusCode, got.Code, got.Reason))
 	got.deadline = sent.Add(time.Duration(got.ValidMS) * time.Millisecond * 11 / 9)
 	if err != nil || got.outcome != "200" && !s.spec.lists(r.URL.Path, response.StatusCode, got.Code) {
 		s.t.Errorf("%s: openapi.json does not list %s (%v)", target, got.outcome, err)
 	}
+	s.checkResponse(target, body, response.Header, got)
 	return got
 }
 
