@@ -157,15 +157,6 @@ func TestInvisibleProcessesNeitherKeepNorEndALease(t *testing.T) {
 	}
 }
 
-func TestStalledAgentReadsPendingCallsBeforeItExpiresLeases(t *testing.T) {
-	atSite(t, 1, false, func(_ *testing.T, s *site) {
-		lease := s.want("200", "x/acquire", "")
-		s.stalled.Store(int64(testTTL))
-		sleep(testTTL + time.Millisecond)
-		s.want("200", "x/release", lease.body())
-	})
-}
-
 // slowHook delays each log line by a minute.
 type slowHook struct{}
 

@@ -140,7 +140,9 @@ func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 		go func() { served <- w.server.Serve(w.listener) }()
 		w.client = client.New(client.Config{Dial: w.listener.dial})
 		f(t, w)
-		if err := w.server.Shutdown(t.Context(), keepNode); err != nil {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := w.server.Shutdown(ctx, keepNode); err != nil {
 			t.Errorf("Shutdown: %v", err)
 		}
 		if err := <-served; err != nil {

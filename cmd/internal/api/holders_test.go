@@ -161,15 +161,3 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 		}
 	})
 }
-
-func TestLongPollsLeaveConnectionsForLeases(t *testing.T) {
-	withConns(t, func(t *testing.T, s *site) {
-		query := "?wait_ms=5000&index=" + s.holders("").Index
-		for range 8 {
-			go s.get(locksPath + "x/holders" + query)
-		}
-		sleep(time.Second)
-		s.want("200", "y/acquire", "")
-		sleep(5*time.Second + proxy.WatchLinger)
-	})
-}

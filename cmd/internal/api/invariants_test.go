@@ -122,6 +122,11 @@ func (n checkedLocks) AwaitHolders(ctx context.Context, lock string, wait time.D
 	return n.Node.AwaitHolders(ctx, lock, wait, done)
 }
 
+func (n checkedLocks) Suspend() error {
+	_ = n.site.delay(context.Background(), "Suspend") // The context never ends.
+	return n.Node.Suspend()
+}
+
 type checkedLease struct {
 	proxy.Lease
 

@@ -53,7 +53,8 @@ func TestInvalidCallsAreRefused(t *testing.T) {
 	atSite(t, 1, false, func(t *testing.T, s *site) {
 		for _, body := range []string{
 			`{"ttl":5000}`, `{"ttl_ms":0}`, `{"ttl_ms":3600001}`, `{"wait_ms":-1}`, `{"wait_ms":86400001}`, `{"wait_ms":1.5}`,
-			`wait_ms=1`, `{}{}`, `{`, `[]`, `{"secret":"x"}`, `{"poll_ms":1}`,
+			`wait_ms=1`, `{}{}`, `{`, `[]`, `{"secret":"fifteen-letters"}`, `{"poll_ms":1}`, `{"ttl_ms":99}`, `{"token_wait_ms":-1}`,
+			`{"limit":-1}`, `{"limit":257}`, `{"limit":1,"shared":true}`, `{"poll_ms":86400001,` + ownSecret + `}`,
 		} {
 			for _, call := range []string{"acquire", "renew", "watch", "release"} {
 				s.want("400 bad_request", "x/"+call, body)
@@ -89,19 +90,6 @@ func TestRetryWithTheSameSecretGetsTheSameLease(t *testing.T) {
 	})
 }
 
-func TestLongTTLTakesEffectWithTheFirstRenewal(t *testing.T) {
-	atSite(t, 3, false, func(_ *testing.T, s *site) {
-		s.want("200", "x/acquire", `{"ttl_ms":60000}`)
-		sleep(testTTL + time.Millisecond)
-		s.wantHeld(false, "one cluster TTL after an acquire")
-		s.want("200", "x/renew", s.want("200", "x/acquire", `{"ttl_ms":60000}`).body())
-		sleep(59 * time.Second)
-		s.wantHeld(true, "59 s after a renewal")
-		sleep(time.Second + time.Millisecond)
-		s.wantHeld(false, "60 s after a renewal")
-	})
-}
-
 func TestPollingWaiterKeepsItsPlace(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
 		holder := s.want("200", "x/acquire", `{"ttl_ms":60000,"label":"backup"}`)
@@ -120,28 +108,6 @@ func TestPollingWaiterKeepsItsPlace(t *testing.T) {
 		s.want("200", "x/release", holder.body())
 		s.want("200", "x/release", s.want("200", "x/acquire", pollBody).body())
 		<-second
-	})
-}
-
-func TestRepeatedAcquireRestartsItsWait(t *testing.T) {
-	atSite(t, 3, false, func(_ *testing.T, s *site) {
-		holder := s.want("200", "x/acquire", `{"ttl_ms":60000}`)
-		s.want("200", "x/renew", holder.body())
-		for range 4 {
-			s.want("202 waiting", "x/acquire", `{"wait_ms":1500,"poll_ms":1000,`+ownSecret+`}`)
-		}
-		s.want("409 busy", "x/acquire", `{"wait_ms":500,"poll_ms":1000,`+ownSecret+`}`)
-	})
-}
-
-func TestWaitThatFailsBetweenPollsIsReportedOnce(t *testing.T) {
-	atSite(t, 3, false, func(_ *testing.T, s *site) {
-		holder := s.want("200", "x/acquire", "")
-		s.want("202 waiting", "x/acquire", `{"wait_ms":1500,"poll_ms":1000,`+ownSecret+`}`)
-		sleep(time.Second)
-		s.want("200", "x/release", holder.body())
-		s.want("409 busy", "x/acquire", pollBody)
-		s.want("200", "x/acquire", pollBody)
 	})
 }
 

@@ -62,7 +62,7 @@ func (s *script) play(line string) {
 		"maxconns": func() { s.server.cfg.MaxConns = func() int { return n } },
 		"isolate":  func() { s.cluster.Links().Isolate("n01") },
 		"drain":    s.server.Drain,
-		"stopping": func() { s.server.beginStop(false) },
+		"stopping": func() { s.delays.Store("Suspend", time.Second/10); s.background.Go(s.restart) },
 		"restart":  s.restart,
 		"lost":     func() { s.match(line, fmt.Sprint(s.cluster.Node("n01").Status().Counters.Lost), want) },
 		"log": func() {
@@ -84,10 +84,10 @@ func (s *script) request(step, secret, want string) string {
 	timeout, _ := time.ParseDuration(cmp.Or(hangup, "5m"))
 	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 	defer cancel()
-	call, fields, _ := strings.Cut(step, " {")
+	call, _, _ := strings.Cut(step, " {")
 	body := strings.NewReplacer(
 		"$", `"secret":"`+secret+`"`, "OWN", ownSecret, "CALLER", callerField, "COMMAND", commandField, "TIME", `"2000-01-01T00:00:00Z"`,
-	).Replace(regexp.MustCompile(`(\w+):`).ReplaceAllString("{"+cmp.Or(fields, "}"), `"$1":`))
+	).Replace(regexp.MustCompile(`(\w+):`).ReplaceAllString(step[len(call):], `"$1":`))
 	began, got := time.Now(), &reply{}
 	if call, sequence, leased := strings.Cut(call, " #"); strings.Contains(call, " ") {
 		var header []string

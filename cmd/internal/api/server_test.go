@@ -1,13 +1,16 @@
 package api
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 )
 
@@ -136,4 +139,16 @@ func TestStatusAndHealth(t *testing.T) {
 			t.Errorf("status: %d %v", status, v)
 		}
 	})
+}
+
+func TestErrorsOfTheNodeHaveTheirDocumentedCodes(t *testing.T) {
+	for err, want := range map[error]string{
+		dmutex.ErrHolderSilent: "504 holder_silent", dmutex.ErrConfigMismatch: "503 config_mismatch", dmutex.ErrOverloaded: "503 overloaded",
+		dmutex.ErrDiskFailed: "503 no_storage", dmutex.ErrNoQuorum: "503 no_quorum", dmutex.ErrClosed: "503 closed",
+		context.DeadlineExceeded: "409 busy", io.EOF: "500 internal",
+	} {
+		if got := fmt.Sprint(statusOf(err), " ", ErrorOf(err).Code); got != want {
+			t.Errorf("%v: got %s, want %s", err, got, want)
+		}
+	}
 }

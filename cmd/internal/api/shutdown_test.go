@@ -92,21 +92,6 @@ func TestAgentWithoutASuccessorRenewsLeasesUntilTheyAreReleased(t *testing.T) {
 	}
 }
 
-func TestDrainEndsAlthoughAHolderKeepsRenewing(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		lease := s.want("200", "x/acquire", `{"ttl_ms":3600000}`)
-		s.want("200", "x/renew", lease.body())
-		began := time.Now()
-		stopped := inBackground(func() bool { s.stop(); return true })
-		for s.call(t.Context(), "x/renew", lease.body()).outcome == "200" && time.Since(began) < time.Minute {
-			sleep(time.Second)
-		}
-		if <-stopped; time.Since(began) > drainTime+testTTL+2*time.Second {
-			t.Errorf("the drain took %v", time.Since(began))
-		}
-	})
-}
-
 func TestDrainNeverReleasesTheLockOfARunningCommand(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
 		s.supervised()

@@ -93,8 +93,8 @@ func (s *site) closeNode() error { return s.cluster.Node("n01").Close(s.t.Contex
 func (s *site) stop() {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
 	defer cancel()
-	if err := s.server.Shutdown(ctx, s.closeNode); err != nil {
-		s.t.Error(err)
+	if err := s.server.Shutdown(ctx, s.closeNode); err != nil || s.cluster.Node("n01").Err() == nil {
+		s.t.Errorf("Shutdown has not closed the node: %v", err)
 	}
 	time.Sleep(time.Second) // net/http lingers on a connection with an unread body.
 	wantNothingLeft(s.t, s.server)
