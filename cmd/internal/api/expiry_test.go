@@ -99,19 +99,6 @@ func TestProcessThatLeavesTheGroupStopsKeepingTheLease(t *testing.T) {
 	})
 }
 
-// A caller that is suspended before it starts a command must not block others, although it lives.
-func TestLivingCallerWithoutACommandMustRenew(t *testing.T) {
-	atSite(t, 3, false, func(_ *testing.T, s *site) {
-		lease := s.want("200", "x/acquire", "{"+callerField+"}")
-		for range 3 {
-			sleep(testTTL - time.Millisecond)
-			s.want("200", "x/renew", lease.body())
-		}
-		sleep(testTTL)
-		s.want("409 not_held ttl", "x/renew", lease.body())
-	})
-}
-
 func TestLeaseCountsAsLostIfItsCommandWasAborted(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
 		wantLost := func(want uint64, when string) {

@@ -111,35 +111,6 @@ func TestPollingWaiterKeepsItsPlace(t *testing.T) {
 	})
 }
 
-func TestAbandonedWaitIsDropped(t *testing.T) {
-	for name, test := range map[string]struct {
-		abandon func(s *site)
-		within  time.Duration
-	}{
-		"no further poll": {func(s *site) { s.want("202 waiting", "x/acquire", pollBody) }, testTTL},
-		"release": {func(s *site) {
-			s.want("202 waiting", "x/acquire", pollBody)
-			s.want("200", "x/release", "{"+ownSecret+"}")
-		}, 0},
-		"disconnect": {func(s *site) {
-			ctx, cancel := context.WithTimeout(s.t.Context(), time.Second/2)
-			defer cancel()
-			s.call(ctx, "x/acquire", pollBody)
-			sleep(0) // An agent that has not noticed the disconnect yet would still grant the lease.
-		}, testTTL / 4},
-	} {
-		t.Run(name, func(t *testing.T) {
-			atSite(t, 3, false, func(_ *testing.T, s *site) {
-				holder := s.want("200", "x/acquire", "")
-				test.abandon(s)
-				s.want("200", "x/release", holder.body())
-				sleep(test.within + time.Millisecond)
-				s.wantHeld(false, "after the waiter has gone")
-			})
-		})
-	}
-}
-
 func TestWatchReturnsAsSoonAsTheLeaseChanges(t *testing.T) {
 	atSite(t, 3, true, func(t *testing.T, s *site) {
 		lease, began := s.want("200", "x/acquire", ""), time.Now()

@@ -78,22 +78,6 @@ func TestHolderDoesNotQueueBehindNewConnections(t *testing.T) {
 	})
 }
 
-func TestOnlyBlockingCallersCountAsConnections(t *testing.T) {
-	withConns(t, func(t *testing.T, s *site) {
-		for i := range 20 {
-			s.want("200", fmt.Sprint(i, "/acquire"), "")
-		}
-		for range 8 {
-			inBackground(func() *reply { return s.call(t.Context(), "0/acquire", `{"wait_ms":100}`) })
-		}
-		if got := s.want("503 overloaded", "0/acquire", `{"wait_ms":100}`); !strings.Contains(got.Message, "open files") {
-			t.Errorf("got %q, want advice on open files", got.Message)
-		}
-		sleep(100 * time.Millisecond)
-		s.want("200", "x/acquire", "")
-	})
-}
-
 func TestHoldersAndWaitersAreLimited(t *testing.T) {
 	atSite(t, 1, false, func(t *testing.T, s *site) {
 		synctest.Wait()

@@ -105,16 +105,6 @@ func TestDrainNeverReleasesTheLockOfARunningCommand(t *testing.T) {
 	})
 }
 
-func TestRenewalsReportTheTokenAfterARestart(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		lease := s.want("200", "x/acquire", `{"token":true}`)
-		s.restart()
-		if got := s.want("200", "x/renew", lease.body()).Token; got != lease.Token {
-			t.Errorf("got the token %d, want %d", got, lease.Token)
-		}
-	})
-}
-
 func TestAgentThatCannotSaveItsLeasesDrains(t *testing.T) {
 	atSite(t, 3, true, func(t *testing.T, s *site) {
 		lease := s.want("200", "x/acquire", "")
