@@ -61,7 +61,7 @@ func (s *script) play(line string) {
 		"kill":     func() { s.processes.kill(n) },
 		"maxconns": func() { s.server.cfg.MaxConns = func() int { return n } },
 		"isolate":  func() { s.cluster.Links().Isolate("n01") },
-		"drain":    s.server.Drain,
+		"drain":    func() { s.server.Drain() },
 		"stopping": func() { s.delays.Store("Suspend", time.Second/10); s.background.Go(s.restart) },
 		"restart":  s.restart,
 		"lost":     func() { s.match(line, fmt.Sprint(s.cluster.Node("n01").Status().Counters.Lost), want) },
