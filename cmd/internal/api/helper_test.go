@@ -128,7 +128,7 @@ type world struct {
 // inWorld runs f in virtual time, and checks that the server then stops.
 func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
 		log := logrus.New()
 		log.SetOutput(io.Discard)
 		w := &world{t: t, began: time.Now(), node: &fakeNode{}, listener: newTestListener()}
@@ -140,12 +140,15 @@ func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 		go func() { served <- w.server.Serve(w.listener) }()
 		w.client = client.New(client.Config{Dial: w.listener.dial})
 		f(t, w)
-		if err := w.server.Shutdown(t.Context(), keepNode); err != nil {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := w.server.Shutdown(ctx, keepNode); err != nil {
 			t.Errorf("Shutdown: %v", err)
 		}
 		if err := <-served; err != nil {
 			t.Errorf("Serve: %v", err)
 		}
+		wantNothingLeft(t, w.server)
 	})
 }
 

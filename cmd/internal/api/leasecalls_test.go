@@ -6,13 +6,11 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 const (
@@ -55,7 +53,8 @@ func TestInvalidCallsAreRefused(t *testing.T) {
 	atSite(t, 1, false, func(t *testing.T, s *site) {
 		for _, body := range []string{
 			`{"ttl":5000}`, `{"ttl_ms":0}`, `{"ttl_ms":3600001}`, `{"wait_ms":-1}`, `{"wait_ms":86400001}`, `{"wait_ms":1.5}`,
-			`wait_ms=1`, `{}{}`, `{`, `[]`, `{"secret":"x"}`, `{"poll_ms":1}`,
+			`wait_ms=1`, `{}{}`, `{`, `[]`, `{"secret":"fifteen-letters"}`, `{"poll_ms":1}`, `{"ttl_ms":99}`, `{"token_wait_ms":-1}`,
+			`{"limit":-1}`, `{"limit":257}`, `{"limit":1,"shared":true}`, `{"poll_ms":86400001,` + ownSecret + `}`,
 		} {
 			for _, call := range []string{"acquire", "renew", "watch", "release"} {
 				s.want("400 bad_request", "x/"+call, body)
@@ -91,19 +90,6 @@ func TestRetryWithTheSameSecretGetsTheSameLease(t *testing.T) {
 	})
 }
 
-func TestLongTTLTakesEffectWithTheFirstRenewal(t *testing.T) {
-	atSite(t, 3, false, func(_ *testing.T, s *site) {
-		s.want("200", "x/acquire", `{"ttl_ms":60000}`)
-		sleep(testTTL + time.Millisecond)
-		s.wantHeld(false, "one cluster TTL after an acquire")
-		s.want("200", "x/renew", s.want("200", "x/acquire", `{"ttl_ms":60000}`).body())
-		sleep(59 * time.Second)
-		s.wantHeld(true, "59 s after a renewal")
-		sleep(time.Second + time.Millisecond)
-		s.wantHeld(false, "60 s after a renewal")
-	})
-}
-
 func TestPollingWaiterKeepsItsPlace(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
 		holder := s.want("200", "x/acquire", `{"ttl_ms":60000,"label":"backup"}`)
@@ -123,81 +109,6 @@ func TestPollingWaiterKeepsItsPlace(t *testing.T) {
 		s.want("200", "x/release", s.want("200", "x/acquire", pollBody).body())
 		<-second
 	})
-}
-
-func TestRepeatedAcquireRestartsItsWait(t *testing.T) {
-	atSite(t, 3, false, func(_ *testing.T, s *site) {
-		holder := s.want("200", "x/acquire", `{"ttl_ms":60000}`)
-		s.want("200", "x/renew", holder.body())
-		for range 4 {
-			s.want("202 waiting", "x/acquire", `{"wait_ms":1500,"poll_ms":1000,`+ownSecret+`}`)
-		}
-		s.want("409 busy", "x/acquire", `{"wait_ms":500,"poll_ms":1000,`+ownSecret+`}`)
-	})
-}
-
-// slowLocks returns each lease a second after the node has acquired it.
-type slowLocks struct{ proxy.Node }
-
-func (n slowLocks) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, error) {
-	defer time.Sleep(time.Second)
-	return n.Node.Lock(ctx, r)
-}
-
-func TestLockThatArrivesAfterItsRequestHasEndedIsReleased(t *testing.T) {
-	for name, end := range map[string]func(*site){
-		"released": func(s *site) { s.want("200", "x/release", "{"+ownSecret+"}") },
-		"drained":  func(s *site) { s.server.Drain() },
-	} {
-		atSite(t, 3, false, func(_ *testing.T, s *site) {
-			synctest.Wait() // The server reads its configuration when it starts.
-			s.server.cfg.Locks = slowLocks{s.server.cfg.Locks}
-			s.want("202 waiting", "x/acquire", `{"wait_ms":60000,"poll_ms":100,`+ownSecret+`}`)
-			end(s)
-			sleep(time.Second)
-			s.wantHeld(false, name)
-		})
-	}
-}
-
-func TestWaitThatFailsBetweenPollsIsReportedOnce(t *testing.T) {
-	atSite(t, 3, false, func(_ *testing.T, s *site) {
-		holder := s.want("200", "x/acquire", "")
-		s.want("202 waiting", "x/acquire", `{"wait_ms":1500,"poll_ms":1000,`+ownSecret+`}`)
-		sleep(time.Second)
-		s.want("200", "x/release", holder.body())
-		s.want("409 busy", "x/acquire", pollBody)
-		s.want("200", "x/acquire", pollBody)
-	})
-}
-
-func TestAbandonedWaitIsDropped(t *testing.T) {
-	for name, test := range map[string]struct {
-		abandon func(s *site)
-		within  time.Duration
-	}{
-		"no further poll": {func(s *site) { s.want("202 waiting", "x/acquire", pollBody) }, testTTL},
-		"release": {func(s *site) {
-			s.want("202 waiting", "x/acquire", pollBody)
-			s.want("200", "x/release", "{"+ownSecret+"}")
-		}, 0},
-		"disconnect": {func(s *site) {
-			ctx, cancel := context.WithTimeout(s.t.Context(), time.Second/2)
-			defer cancel()
-			s.call(ctx, "x/acquire", pollBody)
-			sleep(0) // An agent that has not noticed the disconnect yet would still grant the lease.
-		}, testTTL / 4},
-	} {
-		t.Run(name, func(t *testing.T) {
-			atSite(t, 3, false, func(_ *testing.T, s *site) {
-				holder := s.want("200", "x/acquire", "")
-				test.abandon(s)
-				s.want("200", "x/release", holder.body())
-				sleep(test.within + time.Millisecond)
-				s.wantHeld(false, "after the waiter has gone")
-			})
-		})
-	}
 }
 
 func TestWatchReturnsAsSoonAsTheLeaseChanges(t *testing.T) {

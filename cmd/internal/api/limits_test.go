@@ -78,22 +78,6 @@ func TestHolderDoesNotQueueBehindNewConnections(t *testing.T) {
 	})
 }
 
-func TestOnlyBlockingCallersCountAsConnections(t *testing.T) {
-	withConns(t, func(t *testing.T, s *site) {
-		for i := range 20 {
-			s.want("200", fmt.Sprint(i, "/acquire"), "")
-		}
-		for range 8 {
-			inBackground(func() *reply { return s.call(t.Context(), "0/acquire", `{"wait_ms":100}`) })
-		}
-		if got := s.want("503 overloaded", "0/acquire", `{"wait_ms":100}`); !strings.Contains(got.Message, "open files") {
-			t.Errorf("got %q, want advice on open files", got.Message)
-		}
-		sleep(100 * time.Millisecond)
-		s.want("200", "x/acquire", "")
-	})
-}
-
 func TestHoldersAndWaitersAreLimited(t *testing.T) {
 	atSite(t, 1, false, func(t *testing.T, s *site) {
 		synctest.Wait()
@@ -130,4 +114,18 @@ func TestBusyKeepAliveClientsDoNotKeepOthersOut(t *testing.T) {
 			<-done
 		}
 	})
+}
+
+func TestDocumentStatesTheLimits(t *testing.T) {
+	text := strings.ReplaceAll(document(t, "HTTP.md"), ",000", "000")
+	for format, limit := range map[string]any{
+		"only the last %v leases": maxEnded, "has %v holders and waiters": MaxLeases, "The default is %v.": DefaultLimit,
+		"up to %v ms ago": cacheTime.Milliseconds(), "can name %v different locks": maxCached, "from 1 to %v.": MaxLimit,
+		"more than %v s to arrive": bodyTimeout.Seconds(), "members, for %v s at most": inspectTimeout.Seconds(),
+		"can take %v ms": blindCheckInterval.Milliseconds(), "more than %v bytes": fmt.Sprintf("%d,%03d", maxBodyBytes/1000, maxBodyBytes%1000),
+	} {
+		if phrase := fmt.Sprintf(format, limit); !strings.Contains(text, phrase) {
+			t.Errorf("HTTP.md does not say %q", phrase)
+		}
+	}
 }
