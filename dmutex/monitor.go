@@ -203,7 +203,7 @@ func (m *monitor) checkMembers(s *node.Status, delay time.Duration) {
 
 // checkQuorum warns if this node cannot acquire locks, and reports whether that is the case.
 func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
-	s.Starting = false                         // Do not warn about this node's own startup wait, which ends by itself.
+	s.Starting = false // Do not warn about this node's own startup wait, which ends by itself.
 	err := quorumError(&s)
 	if err == nil {
 		return false
