@@ -117,9 +117,9 @@ ssh h1 "cd $PWD; dmutex lock long -- sh -c 'touch held; while [ -e held ]; do sl
 until [ -e held ]; do sleep 0.1; done
 `
 	const release = "until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done\nrm held\nwait $holder\n"
-	const advised = "until ssh h1 dmutex members | grep 'dmutex recover'; do sleep 0.1; done\n"
+	const stopped = "until ssh h1 dmutex members | grep 'no lock can be acquired'; do sleep 0.1; done\n"
 	return hold + strings.Join(steps[:last], "") + release,
-		hold + dies("h3") + sameName + dies("h3") + newName + release + dies("h2") + dies("h4") + advised + steps[last]
+		hold + dies("h3") + sameName + dies("h3") + newName + release + dies("h2") + dies("h4") + stopped + steps[last]
 }
 
 // needMachines skips the test if this system cannot create the simulated machines.
