@@ -120,6 +120,21 @@ func TestForceUnlockSparesTheNextLocalHolder(t *testing.T) {
 
 // Other members relay the message if the operator's node cannot reach the holder. If no member can
 // reach the holder, the error says when its lease expires.
+func TestForceUnlockWithoutAnIDNeedsExactlyOneHolder(t *testing.T) {
+	for readers, want := range []error{ErrNotHeld, nil, ErrInvalidUse, ErrInvalidUse} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 3).startAll()
+			defer w.close()
+			for i := range readers {
+				_ = mustLock(t, w.node(i+1).Mutex("L", Shared()))
+			}
+			if _, err := force(t, w.node(1)); !errors.Is(err, want) {
+				t.Errorf("%d readers: got %v, want %v", readers, err, want)
+			}
+		})
+	}
+}
+
 func TestForceUnlockOfAPartitionedHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()

@@ -72,11 +72,13 @@ func (r *rfc2136Record) readToken(ctx context.Context) (uint64, error) {
 // A wildcard that covers the name also covers all names below it. If the name exists, no wildcard
 // covers a name below its child "*" (RFC 4592, section 3.3.1).
 func (r *rfc2136Record) lookup(ctx context.Context, name string, recordType uint16) ([]dns.RR, error) {
-	below, err := r.exchange(ctx, new(dns.Msg).SetQuestion("_.*."+name, recordType))
-	if err != nil || len(below) > 0 {
-		return nil, err
+	probe := async(func() ([]dns.RR, error) { return r.exchange(ctx, new(dns.Msg).SetQuestion("_.*."+name, recordType)) })
+	answer, err := r.exchange(ctx, new(dns.Msg).SetQuestion(name, recordType))
+	below, probeErr := probe()
+	if probeErr != nil || len(below) > 0 {
+		return nil, probeErr
 	}
-	return r.exchange(ctx, new(dns.Msg).SetQuestion(name, recordType))
+	return answer, err
 }
 
 // write sends one update. The server applies it only if the addresses and the token are unchanged
