@@ -45,8 +45,8 @@ type leaseChecker struct {
 	acquired map[string]time.Time    // When the node acquired each lease, by its ID.
 	labeled  map[string][]string     // The IDs of the leases with each label.
 	ended    map[string]dmutex.Event // The end of each lease at its node, by its ID.
-	forces   map[string]int          // The calls of ForceUnlock in progress, by the name of the lock.
-	forcedAt map[string]time.Time    // When the latest of those calls returned.
+	first    map[string]string       // The ID of the first lease of each request.
+	named    map[string]bool         // The IDs that calls of ForceUnlock have named.
 }
 
 func (k *leaseChecker) lock() (unlock func()) {
@@ -56,8 +56,8 @@ func (k *leaseChecker) lock() (unlock func()) {
 		k.acquired = make(map[string]time.Time)
 		k.labeled = make(map[string][]string)
 		k.ended = make(map[string]dmutex.Event)
-		k.forces = make(map[string]int)
-		k.forcedAt = make(map[string]time.Time)
+		k.first = make(map[string]string)
+		k.named = make(map[string]bool)
 	}
 	return k.mu.Unlock
 }
@@ -89,6 +89,7 @@ func (k *leaseChecker) observe(e dmutex.Event) {
 	switch e.Kind { // The other events do not concern leases.
 	case dmutex.EventAcquired:
 		k.noteAcquired(e.LeaseID)
+		k.first[e.RequestID] = cmp.Or(k.first[e.RequestID], e.LeaseID)
 		k.labeled[e.Label] = append(k.labeled[e.Label], e.LeaseID)
 	case dmutex.EventReleased, dmutex.EventLost:
 		k.notef("the lease %s of %s is %s %s", e.LeaseID, e.Lock, e.Kind, e.Reason)
@@ -119,23 +120,18 @@ func (k *leaseChecker) checkEnd(h *holding, e dmutex.Event) {
 	}
 }
 
-// checkForced checks that a forced unlock hits no lease that began after the call had returned.
+// checkForced checks that a forced unlock ends only the lease that it names, however late it arrives.
 func (k *leaseChecker) checkForced(e dmutex.Event) {
-	late := k.forces[e.Lock] == 0 && k.acquired[e.LeaseID].After(k.forcedAt[e.Lock])
-	if e.Reason == string(dmutex.LossForced) && late {
-		k.foundf("calls: an abandoned forced unlock ends a later lease", "%s by %s", e.LeaseID, e.By)
+	byRequest := k.named[e.RequestID+".0"] && cmp.Or(k.first[e.RequestID], e.LeaseID) == e.LeaseID
+	if e.Reason == string(dmutex.LossForced) && !k.named[e.LeaseID] && !byRequest {
+		k.foundf("calls: a forced unlock ends a later lease", "%s by %s", e.LeaseID, e.By)
 	}
 }
 
-// beginForce notes a call of ForceUnlock. The caller must call end when that call has returned.
-func (k *leaseChecker) beginForce(name string) (end func()) {
+// noteForce records the ID in a call of ForceUnlock.
+func (k *leaseChecker) noteForce(id string) {
 	defer k.lock()()
-	k.forces[name]++
-	return func() {
-		defer k.lock()()
-		k.forces[name]--
-		k.forcedAt[name] = time.Now()
-	}
+	k.named[id] = true
 }
 
 // latest returns the latest holding of a lock, or nil.

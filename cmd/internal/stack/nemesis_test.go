@@ -48,9 +48,6 @@ type nemesis struct {
 
 // injectFaults starts incidents until the end. It returns when the remaining ones are frozen.
 func (w *world) injectFaults(end time.Time) {
-	w.nemesis.healed = make(chan struct{})
-	w.nemesis.cuts = make(map[[2]string]int)
-	w.nemesis.disks = make(map[*agent]bool)
 	enabled := slices.DeleteFunc(faults(), func(f fault) bool { return !w.enables(f.name) })
 	d := w.random("faults")
 	pace := d.between(time.Second, 8*time.Second)

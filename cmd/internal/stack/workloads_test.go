@@ -21,6 +21,7 @@ type workload struct {
 func workloads() []workload {
 	return []workload{
 		{"unique names", holdUnique},
+		{"outages under a lease", holdThroughOutages},
 		{"readers", holdShared},
 		{"slots", holdSlot},
 		{"several locks", holdSeveral},
@@ -44,6 +45,27 @@ func (c *caller) hotName() string { return pick(c.random, hotNames()...) }
 func holdHot(c *caller) {
 	h, lease := c.lock(c.hotName(), c.options())
 	c.hold(h, lease, func() { c.useValue(h.name, lease.Value, lease.SetValue) })
+}
+
+// holdThroughOutages abandons a call during a short outage, and makes further calls before TCP
+// retransmits it.
+func holdThroughOutages(c *caller) {
+	const outage = 700 * time.Millisecond // The next retransmission comes after twice that time.
+	h, lease := c.lock(c.hotName(), c.options())
+	use := func() { c.useValue(h.name, lease.Value, lease.SetValue) }
+	c.hold(h, lease, func() {
+		use() // The next call finds an open connection.
+		heal := stallCaller(&incident{world: c.world, random: c.fork(), kind: "stall a caller", caller: c, lasts: outage})
+		healAt := time.Now().Add(outage)
+		patience := c.patience
+		c.patience = outage
+		use()
+		c.patience = patience
+		time.Sleep(time.Until(healAt))
+		heal()
+		use()
+		time.Sleep(outage)
+	})
 }
 
 // holdUnique uses names that never recur, so that no later request frees what it leaves behind.
@@ -205,7 +227,6 @@ func forceUnlock(c *caller) {
 	if h := c.leases.latest(name); h != nil && c.oneIn(2) {
 		id = h.id
 	}
-	defer c.leases.beginForce(name)()
 	_ = c.call(fmt.Sprintf("forces %s %q", name, id), func(ctx context.Context) error {
 		if id == "" {
 			id = c.findLease(ctx, name)
@@ -213,6 +234,7 @@ func forceUnlock(c *caller) {
 		if id == "" {
 			return nil
 		}
+		c.leases.noteForce(id)
 		_, err := c.client.ForceUnlock(ctx, name, id, c.name)
 		return err
 	})

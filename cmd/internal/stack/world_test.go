@@ -82,6 +82,9 @@ func newWorld(t *testing.T, tr *trace, dir string) *world {
 	tr.began = time.Now()
 	w := &world{trace: tr, t: t, ctx: t.Context(), dir: dir}
 	w.leases.world = w
+	w.nemesis.healed = make(chan struct{})
+	w.nemesis.cuts = make(map[[2]string]int)
+	w.nemesis.disks = make(map[*agent]bool)
 	d := w.random("world")
 	w.members = numbered("n", pick(d, 3, 3, 5))
 	nodes := slices.Clone(w.members)
