@@ -166,7 +166,7 @@ func (p *Process) Configure(cfg *dmutex.Config) {
 	cfg.Hook(hooks)
 }
 
-// Now is like [Machine.Now], but the clock seems to stand still while the process is paused.
+// Now is like [Machine.Now], but the clock does not advance while the process is paused.
 func (p *Process) Now() time.Duration { return p.machine.clockAt(p.wall()) }
 
 func (p *Process) wall() time.Time { return *cmp.Or(p.pausedAt.Load(), new(time.Now())) }
@@ -252,7 +252,7 @@ func (p *Process) kill() {
 }
 
 // Pause stops the process as SIGSTOP does, until the returned function is called. Pauses must not
-// overlap. Goroutines cannot be stopped, so timers still fire. But the clocks stand still, nothing
+// overlap. Goroutines cannot be stopped, so timers still fire. But the clocks are frozen, nothing
 // is read, and nothing that is written leaves the process.
 func (p *Process) Pause() (resume func()) {
 	resumed := make(chan struct{})

@@ -20,7 +20,7 @@ var (
 	showTrace = flag.Bool("show-trace", false, "print the trace even if a run finds nothing")
 )
 
-// realTimeLimit ends a run in which virtual time stands still. A run takes about a second.
+// realTimeLimit ends a run in which virtual time does not advance. A run takes about a second.
 const realTimeLimit = time.Minute
 
 func TestWholeStack(t *testing.T) {
@@ -36,7 +36,7 @@ func TestWholeStack(t *testing.T) {
 // runSeed runs one simulation, and reports its findings. It also reports a run that never ends.
 func runSeed(t *testing.T, seed uint64) {
 	tr := &trace{seed: seed}
-	watchdog := time.AfterFunc(realTimeLimit, func() { tr.abort("virtual time stands still") })
+	watchdog := time.AfterFunc(realTimeLimit, func() { tr.abort("virtual time does not advance") })
 	defer watchdog.Stop()
 	defer func() {
 		if p := recover(); p != nil { // The bubble panics if a goroutine remains.
