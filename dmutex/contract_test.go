@@ -147,7 +147,7 @@ func TestEveryCallOfALeaseEndsWithItsContextOrItsLease(t *testing.T) {
 	}
 }
 
-// Each method is the first code that runs after the pause, so no other has told it of the loss.
+// Each method is called first after the pause, so it must detect the loss of the lease by itself.
 func TestEveryMethodOfALeaseNoticesAPause(t *testing.T) {
 	methods := func(held Leases) map[string]func() error {
 		l := held[0]

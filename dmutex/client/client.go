@@ -166,8 +166,8 @@ func (c *Client) newRequest(to agent, method, target string, body any) (*http.Re
 	request.URL.Scheme = to.scheme
 	request.URL.Host = to.ipPort
 	request.Host = to.hostPort
-	// No call takes effect twice. This header is not sent. It lets the transport repeat the request
-	// if the agent has just closed an idle connection.
+	// A nil Idempotency-Key is not sent, but it lets net/http retry the request if the agent has
+	// just closed an idle connection. A retry is safe, because no call takes effect twice.
 	request.Header["Idempotency-Key"] = nil
 	if c.cfg.Token != "" {
 		request.Header.Set("Authorization", "Bearer "+c.cfg.Token)
