@@ -188,10 +188,7 @@ func TestRFC2136RejectsUnsignedAndFailedResponses(t *testing.T) {
 func TestRFC2136ExchangeStopsWhenTheLeaseEnds(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	_, err := fakeDNS(t, func(_ dns.ResponseWriter, m *dns.Msg) {
-		if m.Question[0].Qtype == dns.TypeA {
-			cancel()
-		}
-	}).read(ctx)
+	silent := fakeDNS(t, func(dns.ResponseWriter, *dns.Msg) { cancel() }).(*rfc2136Record)
+	_, err := silent.exchange(ctx, new(dns.Msg).SetQuestion("example.com.", dns.TypeA))
 	wantError(t, err, net.ErrClosed.Error())
 }
