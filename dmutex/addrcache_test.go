@@ -15,6 +15,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
+	"github.com/treequorum/dmutex/transport/checksum"
 )
 
 // nameServer resolves the hosts of a table. While it is down, it does not answer.
@@ -108,8 +109,8 @@ func TestNewAnswerReplacesSavedAddress(t *testing.T) {
 	cfg := DefaultLocalConfig()
 	cfg.Name, cfg.Peers, cfg.StateDir = "a", []Peer{{"a", "h1.example:" + port}, {"b", "h2.example:1"}}, t.TempDir()
 	cfg.hooks.Lookup = newNameServer(map[string]string{"h1.example": "127.0.0.1", "h2.example": "127.0.0.3"}).lookup
-	stale := `{"h1.example:` + port + `": ["192.0.2.1:` + port + `"], "h2.example:1": ["127.0.0.1:1"]}`
-	if err := os.WriteFile(filepath.Join(cfg.StateDir, "addresses.json"), []byte(stale), 0o600); err != nil {
+	stale := `{"hosts": {"h1.example:` + port + `": ["192.0.2.1:` + port + `"], "h2.example:1": ["127.0.0.1:1"]}}`
+	if err := os.WriteFile(filepath.Join(cfg.StateDir, "addresses.json"), checksum.Add([]byte(stale)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	n, err := Start(cfg)

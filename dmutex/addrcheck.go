@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -20,10 +19,6 @@ import (
 
 // lookupTimeout bounds the time that one check waits for name servers.
 const lookupTimeout = 2 * time.Second
-
-// addressFile is the file in the state directory that holds the last known addresses of hosts.
-// A restart has to finish before the leases expire, and a name server can take longer to answer.
-const addressFile = "addresses.json"
 
 // Check examines the environment in which a valid configuration would run. It resolves the host
 // names of all peers and reads StateDir, but changes nothing. It blocks for 4 seconds at most.
@@ -49,6 +44,10 @@ func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
 	}
 	if c.StateDir != "" {
 		err = errors.Join(err, inField("StateDir", statedir.CheckLog(c.disk(), c.Name)))
+		warnings = append(warnings, c.fileSystemWarnings(c.disk())...)
+		if risk := c.durabilityRisk(c.disk()); risk != nil {
+			warnings = append(warnings, risk.Error())
+		}
 	}
 	return append(warnings, c.stateWarnings(state, stateErr)...), err
 }
@@ -62,16 +61,15 @@ func (c *Config) ListenAddr(ctx context.Context) string {
 	return listen
 }
 
-// addressPath returns the path of the address file, or an empty string if the node has none.
-func (c *Config) addressPath() string {
-	if c.StateDir == "" || c.hooks.Disk != nil {
-		return ""
+// savedAddresses returns the addresses that the previous process of this node saved, or nil. A
+// restart has to finish before the leases expire, and a name server can take longer to answer.
+func (c *Config) savedAddresses() addrcache.Cache {
+	if c.StateDir == "" {
+		return nil
 	}
-	return filepath.Join(c.StateDir, addressFile)
+	text, _ := statedir.Read(c.disk(), addrcache.File) // Without the file, the node asks a name server.
+	return addrcache.Decode(text)
 }
-
-// savedAddresses returns the addresses that the previous process of this node saved, or nil.
-func (c *Config) savedAddresses() addrcache.Cache { return addrcache.Load(c.addressPath()) }
 
 // listenAddr returns the address on which the node listens, and a warning if other members will
 // probably not reach that address. It resolves only host names that have no saved address.

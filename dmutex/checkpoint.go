@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/checksum"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 	// draftFile is the checkpoint while it is being written. No process resumes from it.
 	draftFile = checkpointFile + ".next"
 	// checkpointFormat increases only when older versions must not use the file.
-	checkpointFormat = 3
+	checkpointFormat = 4
 )
 
 // checkpoint is what a clean stop leaves for the next process. With it, a restart looks like a
@@ -112,7 +113,7 @@ func (n *Node) mayHaveForgottenGrants(cold *coldStart) bool {
 		// removed must expire before this node grants a lock.
 		return true
 	case store.Origin == statedir.Empty: // An ID file shows that a state file may have been removed.
-		_, err := n.cfg.disk().Stat(statedir.IDFile)
+		_, err := store.Disk.Stat(statedir.IDFile)
 		return !errors.Is(err, fs.ErrNotExist)
 	}
 	return false
@@ -127,7 +128,7 @@ func (n *Node) findCheckpoint() (*checkpoint, *coldStart) {
 	case !n.state.checkpoints:
 		return nil, &coldStart{reason: "clean restarts need Linux with /proc"}
 	}
-	saved, cold := takeCheckpoint(n.cfg.disk())
+	saved, cold := takeCheckpoint(n.state.store.Disk)
 	origin := n.state.store.Origin
 	clientHasCheckpoint := n.cfg.Client && saved != nil
 	switch {
@@ -180,7 +181,7 @@ func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
 		return nil, &coldStart{reason: "its checkpoint is from a later version"}
 	case saved.Format > 0 && saved.Format < checkpointFormat:
 		return nil, &coldStart{reason: "its checkpoint is from an earlier version"}
-	case err != nil || saved.Core == nil:
+	case err != nil || saved.Core == nil || !checksum.Valid(text):
 		return nil, &coldStart{
 			reason:  "its checkpoint is incomplete or damaged",
 			problem: fmt.Errorf("%s: check the disk, and whether another program changes this file", path),
@@ -209,7 +210,7 @@ var errSlowDisk = errors.New("a write to the state directory does not finish: ch
 func (n *Node) rehearseHandoff() error {
 	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.LeaseTTL/2)
 	defer cancel()
-	disk := n.cfg.disk()
+	disk := n.state.store.Disk
 	rehearse := func() error {
 		if err := n.writeDraft(new(checkpoint)); err != nil {
 			return err
@@ -255,7 +256,7 @@ func (n *Node) saveCheckpoint(saved *checkpoint) error {
 			if decided.Swap(true) {
 				return errSlowDisk
 			}
-			return publishDraft(n.cfg.disk())
+			return publishDraft(n.state.store.Disk)
 		})
 	})
 	select {
@@ -272,7 +273,10 @@ func (n *Node) saveCheckpoint(saved *checkpoint) error {
 // writeDraft writes a checkpoint to draftFile. It also fails if the next process would reject the
 // checkpoint. It does not sync the file, because a checkpoint is useless after a reboot.
 func (n *Node) writeDraft(saved *checkpoint) error {
-	disk := n.cfg.disk()
+	disk := n.state.store.Disk
+	if err := checkPath(disk); err != nil {
+		return err
+	}
 	n.net.saveAddresses()
 	if err := statedir.CheckOriginal(disk, n.cfg.Name); err != nil && !n.cfg.Client {
 		return err
@@ -295,7 +299,7 @@ func (n *Node) writeDraft(saved *checkpoint) error {
 	if err != nil {
 		return err
 	}
-	if err = disk.Write(draftFile, text, false); err != nil {
+	if err = disk.Write(draftFile, 0, checksum.Add(text), false); err != nil {
 		_ = disk.Remove(draftFile) // A partial draft would only take up space.
 	}
 	return err

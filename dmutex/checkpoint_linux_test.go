@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/checksum"
 )
 
 // run starts or restarts a member of the cluster a, b, c without advancing the time further.
@@ -137,7 +138,8 @@ type checkpointFault func(s *site, path string, text []byte) error
 
 func edited(old, with string) checkpointFault {
 	return func(_ *site, path string, text []byte) error {
-		return os.WriteFile(path, bytes.Replace(text, []byte(old), []byte(with), 1), 0o600)
+		_, rest, _ := bytes.Cut(bytes.Replace(text, []byte(old), []byte(with), 1), []byte(","))
+		return os.WriteFile(path, checksum.Add(append([]byte("{"), rest...)), 0o600)
 	}
 }
 
@@ -145,8 +147,8 @@ func edited(old, with string) checkpointFault {
 func checkpointFaults() map[string]checkpointFault {
 	return map[string]checkpointFault{
 		"":                     edited(`"node":{`, `"later":[1],"node":{"Later":{},`),
-		"later version":        edited(`"format":3`, `"format":4`),
-		"earlier version":      edited(`"format":3`, `"format":2`),
+		"later version":        edited(`"format":4`, `"format":5`),
+		"earlier version":      edited(`"format":4`, `"format":3`),
 		"before the last boot": edited(`"clock":"`, `"clock":"0`),
 		"incomplete":           func(_ *site, path string, text []byte) error { return os.Truncate(path, int64(len(text)/2)) },
 		"too long":             func(s *site, _ string, _ []byte) error { s.do("wait"); return nil },
@@ -217,14 +219,12 @@ func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 	})
 }
 
-// undeletableCheckpoint is a disk from which the checkpoint cannot be removed.
-type undeletableCheckpoint struct{ statedir.Disk }
-
-func (d undeletableCheckpoint) Remove(name string) error {
-	if name == checkpointFile {
+// keepsCheckpoint is a fault with which the checkpoint cannot be removed.
+func keepsCheckpoint(op, name string) error {
+	if op == "remove" && name == checkpointFile {
 		return syscall.EIO
 	}
-	return d.Disk.Remove(name)
+	return nil
 }
 
 func TestStandaloneNodeWaitsIfItsDirectoryMayBeStale(t *testing.T) {
@@ -232,7 +232,7 @@ func TestStandaloneNodeWaitsIfItsDirectoryMayBeStale(t *testing.T) {
 		"a copy": func(m *statedir.Memory) statedir.Disk { return m.Copy() },
 		"a checkpoint that remains": func(m *statedir.Memory) statedir.Disk {
 			_ = m.Create(checkpointFile, 0o600) // An idle standalone node has left no checkpoint.
-			return undeletableCheckpoint{m}
+			return withFault(m, keepsCheckpoint)
 		},
 		"a state file that was removed": func(m *statedir.Memory) statedir.Disk {
 			_ = m.Remove(statedir.StateFile)
@@ -264,7 +264,7 @@ func TestStandaloneNodeWarnsAboutACopy(t *testing.T) {
 func TestStandaloneNodeDoesNotResumeFromAStaleCheckpoint(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
 		s.runStandalone(s.disk("a"))
-		second := s.runStandalone(undeletableCheckpoint{s.disk("a")})
+		second := s.runStandalone(withFault(s.disk("a"), keepsCheckpoint))
 		deadline := time.Now().Add(mustLock(t, second.Mutex("l", withTicket("t"))).Remaining())
 		s.hosts.Kill("a")
 		mustLock(t, s.runStandalone(s.disk("a")).Mutex("l"))
@@ -274,23 +274,18 @@ func TestStandaloneNodeDoesNotResumeFromAStaleCheckpoint(t *testing.T) {
 	})
 }
 
-// unwritableState is a disk on which only the checkpoint can be written.
-type unwritableState struct{ statedir.Disk }
-
-func (d unwritableState) Write(name string, text []byte, sync bool) error {
-	if name != checkpointFile {
-		return syscall.EIO
-	}
-	return d.Disk.Write(name, text, sync)
-}
-
 // A checkpoint with the longer lease TTL would outlast the startup wait in the state directory.
 func TestMemberSavesNoCheckpointBeforeItsLeaseTTLIsWritten(t *testing.T) {
 	atSite(t, "found a a, wait, stop a", func(t *testing.T, s *site) {
 		s.ttl = 3 * lanTTL
 		s.start("a", func(c *Config) {
 			s.settings("run", "a", "a")(c)
-			c.hooks.Disk = unwritableState{s.disk("a")}
+			c.hooks.Disk = withFault(s.disk("a"), func(op, name string) error {
+				if op == "write" && name != draftFile {
+					return syscall.EIO
+				}
+				return nil
+			})
 		})
 		s.stop("a")
 		if _, err := s.disk("a").Stat(checkpointFile); !errors.Is(err, os.ErrNotExist) {

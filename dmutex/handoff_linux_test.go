@@ -2,7 +2,6 @@ package dmutex
 
 import (
 	"errors"
-	"io/fs"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -13,65 +12,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
-// diskFault returns the error of an operation on a file, or nil to let the operation proceed.
-type diskFault func(op, name string) error
-
-// breakableDisk is a disk that works until it is given a fault.
-type breakableDisk struct {
-	statedir.Disk
-	fault atomic.Pointer[diskFault]
-}
-
-func (d *breakableDisk) do(op, name string, f func() error) error {
-	if fault := d.fault.Load(); fault != nil {
-		if err := (*fault)(op, name); err != nil {
-			return err
-		}
-	}
-	return f()
-}
-
-func (d *breakableDisk) Check() error { return d.do("check", "", d.Disk.Check) }
-
-func (d *breakableDisk) Sync() error { return d.do("sync", "", d.Disk.Sync) }
-
-func (d *breakableDisk) Create(name string, perm fs.FileMode) error {
-	return d.do("create", name, func() error { return d.Disk.Create(name, perm) })
-}
-
-func (d *breakableDisk) Write(name string, text []byte, sync bool) error {
-	return d.do("write", name, func() error { return d.Disk.Write(name, text, sync) })
-}
-
-func (d *breakableDisk) Append(name string, text []byte) error {
-	return d.do("append", name, func() error { return d.Disk.Append(name, text) })
-}
-
-func (d *breakableDisk) Rename(from, to string) error {
-	return d.do("rename", from, func() error { return d.Disk.Rename(from, to) })
-}
-
-func (d *breakableDisk) Remove(name string) error {
-	return d.do("remove", name, func() error { return d.Disk.Remove(name) })
-}
-
-func (d *breakableDisk) Stat(name string) (statedir.FileInfo, error) {
-	info, err := d.Disk.Stat(name)
-	if d.do("own", name, func() error { return nil }) != nil {
-		info.Private = false
-	}
-	return info, err
-}
-
-func fails(operation string, err error) diskFault {
-	return func(op, _ string) error {
-		if op != operation {
-			return nil
-		}
-		return err
-	}
-}
-
 // atCheckpoint spares the rehearsal, which ends with its second sync.
 func atCheckpoint(fault diskFault) diskFault {
 	var syncs atomic.Int32
@@ -81,16 +21,6 @@ func atCheckpoint(fault diskFault) diskFault {
 		}
 		if op == "sync" {
 			syncs.Add(1)
-		}
-		return nil
-	}
-}
-
-// hangs delays an operation for longer than a checkpoint may take. The operation then succeeds.
-func hangs(operation string, d time.Duration) diskFault {
-	return func(op, _ string) error {
-		if op == operation {
-			time.Sleep(d)
 		}
 		return nil
 	}
@@ -156,7 +86,7 @@ func TestNodeThatCannotSaveItsLeasesKeepsThem(t *testing.T) {
 			},
 		},
 		"wiped directory":    {before: func(s *site, _ *Lease) { s.memory("a").Wipe() }, reason: statedir.StateFile},
-		"damaged state file": {before: func(s *site, _ *Lease) { _ = s.disk("a").Append(statedir.StateFile, []byte("x")) }, reason: "damaged"},
+		"damaged state file": {before: func(s *site, _ *Lease) { _ = s.disk("a").Write(statedir.StateFile, 0, []byte("x"), true) }, reason: "damaged"},
 		"missing log":        {before: func(s *site, _ *Lease) { _ = s.disk("a").Remove(statedir.LogFile) }, reason: statedir.LogFile},
 		"missing ID file":    {before: func(s *site, _ *Lease) { _ = s.disk("a").Remove(statedir.IDFile) }, reason: statedir.IDFile},
 		"restored ID file": {reason: "a copy", before: func(s *site, _ *Lease) {
@@ -237,7 +167,7 @@ func TestNodeThatCannotWriteCheckpointsKeepsItsLeases(t *testing.T) {
 func TestNodeStopsIfItsCheckpointMayAppear(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		disk, lease := s.runOnBreakableDisk()
-		disk.fault.Store(new(hangs("rename", lanTTL/2)))
+		disk.fault.Store(new(atCheckpoint(hangs("rename", lanTTL/2))))
 		if err := s.at("a").Proxy().Suspend(); err != nil {
 			t.Errorf("got %v, want that the node has stopped", err)
 		}

@@ -20,43 +20,34 @@ import (
 	"github.com/treequorum/dmutex/transport"
 )
 
-// quietDisk is a disk whose faults only a write reveals.
-type quietDisk struct {
-	statedir.Disk
-	fault atomic.Value // "full", "break", "hang", or anything else for a disk that works
-}
+// quietFault is a fault of a disk that only a write reveals. It is "full", "break" or "hang", or
+// anything else for a disk that works.
+type quietFault struct{ atomic.Value }
 
-func (d *quietDisk) Check() error { return nil }
-
-func (d *quietDisk) write(name string, do func() error) error {
-	for d.fault.Load() == "hang" {
+func (f *quietFault) apply(op, name string) error {
+	if op != "write" && op != "append" {
+		return nil
+	}
+	for f.Load() == "hang" {
 		time.Sleep(lanTTL / 8)
 	}
-	if errno, ok := map[any]error{"full": syscall.ENOSPC, "break": syscall.EIO}[d.fault.Load()]; ok {
-		return &fs.PathError{Op: "write", Path: d.Path(name), Err: errno}
+	if errno, ok := map[any]error{"full": syscall.ENOSPC, "break": syscall.EIO}[f.Load()]; ok {
+		return &fs.PathError{Op: "write", Path: name, Err: errno}
 	}
-	return do()
-}
-
-func (d *quietDisk) Write(name string, text []byte, sync bool) error {
-	return d.write(name, func() error { return d.Disk.Write(name, text, sync) })
-}
-
-func (d *quietDisk) Append(name string, text []byte) error {
-	return d.write(name, func() error { return d.Disk.Append(name, text) })
+	return nil
 }
 
 // clinic is a site on quiet disks, whose status is compared with what works.
 type clinic struct {
 	*site
-	quiet  map[string]*quietDisk
+	quiet  map[string]*quietFault
 	probes int
 }
 
 func atClinic(t *testing.T, test func(*clinic)) {
 	t.Helper()
 	atSite(t, "", func(_ *testing.T, s *site) {
-		c := &clinic{site: s, quiet: make(map[string]*quietDisk)}
+		c := &clinic{site: s, quiet: make(map[string]*quietFault)}
 		for _, name := range letters("abcdef") {
 			c.replaceDisk(name)
 		}
@@ -66,8 +57,8 @@ func atClinic(t *testing.T, test func(*clinic)) {
 }
 
 func (c *clinic) replaceDisk(name string) {
-	c.quiet[name] = &quietDisk{Disk: new(statedir.Memory)}
-	c.disks[name] = c.quiet[name]
+	c.quiet[name] = new(quietFault)
+	c.disks[name] = withFault(new(statedir.Memory), c.quiet[name].apply)
 }
 
 // do extends site.do by steps for disks, clocks, settings and links. It lets time pass after each
@@ -91,7 +82,7 @@ func (c *clinic) do(steps string) {
 func (c *clinic) step(verb, name, arg string) error {
 	switch duration, _ := time.ParseDuration(arg); verb {
 	case "full", "break", "hang", "repair":
-		c.quiet[name].fault.Store(verb)
+		c.quiet[name].Store(verb)
 	case "lose":
 		c.crash(name)
 		c.replaceDisk(name)
@@ -174,7 +165,7 @@ func statusText(s *status.Cluster) string {
 func phrasesOfCauses() []string {
 	return []string{
 		"dmutex recover", "free some space", "check the disk", "not writable", "does not finish", "stuck", "other settings",
-		"synchronize the clocks", "fewer names", "too slowly", "cannot finish starting", "in a moment", "no answer from",
+		"synchronize the clocks", "dmutex values", "too slowly", "cannot finish starting", "in a moment", "no answer from",
 	}
 }
 
@@ -361,7 +352,7 @@ func TestStatusNamesAFullStore(t *testing.T) {
 		preload(t, c.disk("a"), "a", node.DefaultLimits().Values, "v")
 		c.do("run a ab, wait")
 		for _, s := range c.examine() {
-			c.wantPhrases(&s, "warning|a has no room for further values|fewer names|values and jobs under new names fail")
+			c.wantPhrases(&s, "warning|a has no room for further values|dmutex values|values under new names fail")
 		}
 	})
 }
@@ -436,7 +427,7 @@ func (c *clinic) suffer(random *rand.Rand) {
 		}[random.IntN(11)]
 		stops := strings.HasPrefix(step, "kill") || strings.HasPrefix(step, "lose")
 		switch {
-		case stops && c.quiet[name].fault.Load() == "hang", lost && strings.HasPrefix(step, "lose"):
+		case stops && c.quiet[name].Load() == "hang", lost && strings.HasPrefix(step, "lose"):
 			continue
 		case strings.Contains(step, "set") && len(c.hosts.Running()) <= len(peers), strings.Contains(step, "set") && c.at("f") != nil:
 			continue
@@ -450,7 +441,7 @@ func (c *clinic) suffer(random *rand.Rand) {
 	time.Sleep(5 * c.ttl)
 	for name, s := range c.examine() {
 		for _, m := range s.Members {
-			faulty := slices.Contains([]any{"full", "break", "hang"}, c.quiet[m.Name].fault.Load())
+			faulty := slices.Contains([]any{"full", "break", "hang"}, c.quiet[m.Name].Load())
 			if m.Responds() && faulty != strings.Contains(statusText(&s), "on "+m.Name+", ") {
 				c.t.Errorf("%s is wrong about the disk of %s: %s", name, m.Name, statusText(&s))
 			}

@@ -230,5 +230,7 @@ func (n *Node) jobs(ctx context.Context, limit int) ([]status.Job, error) {
 // job. It acquires the job's lock, and therefore waits for a run that is in progress. It returns
 // nil if the job has no record. Its errors are those of [Node.Update].
 func (n *Node) ForgetJob(ctx context.Context, name string, opts ...Option) error {
-	return n.Mutex(name, opts...).update(ctx, value.SpaceJob, func(Value) Value { return Value{} })
+	return n.Mutex(name, opts...).update(ctx, value.SpaceJob, deleteValue)
 }
+
+func deleteValue(Value) Value { return Value{} }

@@ -18,6 +18,7 @@ type diskHealth struct {
 	checkErr   error        // the result of the last check
 	checkBegan node.Instant // when the check in progress began, or zero if there is none
 	probedAt   node.Instant // when a check last wrote to the disk
+	risk       error        // why the next process may not find what is written, as of the last check
 
 	appendErr   error        // the result of the last write to the log of values
 	appendBegan node.Instant // when the outstanding batch was issued, or zero if there is none
@@ -34,6 +35,11 @@ func (l *loop) reportDisk() {
 		text = errSlowDisk.Error()
 	}
 	l.core.SetDiskError(text)
+	warning := ""
+	if d.risk != nil {
+		warning = reportable(d.risk.Error())
+	}
+	l.core.SetDiskWarning(warning)
 }
 
 // reportable makes the text of a disk error fit into a message, whatever path it contains. It
@@ -70,9 +76,10 @@ func (l *loop) written(err error) {
 // append passes a batch of records to maintainLog. It does not block, because the core issues no
 // further batch before it has learned the result. For the same reason, the log is not in use now.
 func (l *loop) append(batch *value.Batch) {
-	write := logWrite{records: batch.Records}
-	if l.node.state.store.Log.NeedsRewrite() {
-		write = logWrite{records: l.core.Values().Records(), rewrite: true}
+	write := *batch
+	write.Rewrite = batch.Rewrite || l.node.state.store.Log.NeedsRewrite()
+	if write.Rewrite {
+		write.Records = l.core.Values().Records()
 	}
 	l.disk.appendBegan = l.now
 	l.node.state.appends <- write

@@ -61,6 +61,13 @@ func conditionProblems(name string, c *node.Condition) []problem {
 		all = append(all, diskProblem(name, reportable(c.DiskError),
 			"follow a change of the voters, reserve more fencing tokens, store values or restart cleanly"))
 	}
+	if c.DiskWarning != "" {
+		all = append(all, problem{
+			key:      "directory " + name,
+			text:     "on " + name + ", " + reportable(c.DiskWarning),
+			resolved: "on " + name + ", the state directory is in order again",
+		})
+	}
 	add := func(key, text, resolved string) {
 		all = append(all, problem{key: key + " " + name, text: name + " " + text, resolved: name + " " + resolved})
 	}
@@ -75,12 +82,12 @@ func conditionProblems(name string, c *node.Condition) []problem {
 		add("clients", "has no room for further clients: run fewer client nodes", "has room for further clients again")
 	}
 	if c.ValuesLow {
-		usage := "stores at least 90% of the values that fit"
+		usage := "has used at least 75% of its room for values"
 		if c.ValuesFull {
 			usage = "has no room for further values"
 		}
-		add("values", usage+": use fewer names, or give the values an expiry; "+
-			"at the limit, values under new names are refused", "has enough room for values again")
+		add("values", usage+`: list them with "dmutex values", and delete some; `+
+			"deleted names free their places only while all voters are up", "has enough room for values again")
 	}
 	return all
 }

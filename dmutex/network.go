@@ -1,14 +1,17 @@
 package dmutex
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/addrcache"
@@ -31,6 +34,8 @@ type network struct {
 	port      *transport.Port     // nil if the node does not listen
 	transport transport.Transport // nil for a standalone node
 	gossip    *gossip.Gossip      // nil for a client and for a standalone node
+
+	extraAddress atomic.Pointer[addrcache.Cache] // the argument of proxyNode.SaveAddress, or nil
 }
 
 var _ transport.Handler = (*network)(nil)
@@ -180,13 +185,25 @@ func (w *network) refreshAddresses() addrcache.Cache {
 	return known
 }
 
-// saveAddresses updates the address file. Calls must not overlap.
+// saveAddresses updates the address file if its content has changed. Calls must not overlap.
 func (w *network) saveAddresses() {
-	path := w.node.cfg.addressPath()
-	if path == "" || w.resolver == nil {
+	if w.resolver == nil {
 		return
 	}
-	if err := w.refreshAddresses().Save(path); err != nil {
+	known := w.refreshAddresses()
+	if extra := w.extraAddress.Load(); extra != nil {
+		maps.Copy(known, *extra)
+	}
+	if len(known) == 0 {
+		return
+	}
+	disk := w.node.state.store.Disk
+	previous, _ := statedir.Read(disk, addrcache.File) // A file that cannot be read is replaced.
+	text, err := known.Encode()
+	if err == nil && !bytes.Equal(text, previous) {
+		err = statedir.Replace(disk, addrcache.File, text)
+	}
+	if err != nil {
 		w.node.monitor.observe("address file", 0, Event{
 			Message: "cannot save the addresses of host names; the next start may have to wait for a name server",
 			Err:     advice.Add(err),

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/value"
+	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
 // This file implements the interfaces of packages proxy and meter. They give the agent, and
@@ -85,6 +87,11 @@ func (p proxyNode) Reconfigure(peers map[string]string, bootstrap []string) erro
 		c.Peers = peerList(peers)
 		c.Bootstrap = bootstrap
 	})
+}
+
+// SaveAddress implements proxy.Node.
+func (p proxyNode) SaveAddress(hostPort string, addr netip.AddrPort) {
+	p.node.net.extraAddress.Store(&addrcache.Cache{hostPort: {addr}})
 }
 
 // Suspends implements proxy.Node.
@@ -202,5 +209,5 @@ func (l proxyLease) RecordJob(ctx context.Context, window time.Duration, run sta
 
 // ForgetJob implements proxy.Lease.
 func (l proxyLease) ForgetJob(ctx context.Context) error {
-	return l.update(ctx, value.SpaceJob, func(Value) Value { return Value{} })
+	return l.update(ctx, value.SpaceJob, deleteValue)
 }

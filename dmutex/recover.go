@@ -4,10 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
+	"strings"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
@@ -19,14 +22,15 @@ import (
 // Recover is outside the guarantees. If the lost voters are in fact running, for example behind a
 // partition, a lock can have two holders.
 //
-// The argument cfg is the Config with which the member runs. Recover locks the state directory, and
-// calls confirm once with the voters that the member knew last. It changes the state only if
-// confirm returns true. It waits for the disk, and does not use the network. On Linux, the files
-// keep the owner of the directory if root calls Recover.
+// The argument cfg is the Config with which the member runs. Its state directory may be a copy, such
+// as a backup. Recover locks the directory, and calls confirm once with what the member knows. It
+// changes the state only if confirm returns true. It waits for the disk, and does not use the
+// network. On Linux, the files keep the owner of the directory if root calls Recover.
 //
 // Recover returns an error if cfg is invalid, if a node is running with the directory, if the
-// directory holds no configuration or cannot be written, or if confirm returns false.
-func Recover(cfg Config, confirm func(status.Membership) bool) error {
+// directory holds no configuration or cannot be written, or if confirm returns false. It also
+// refuses a member that has never had the values, unless the Peers list no other voter.
+func Recover(cfg Config, confirm func(status.Recovery) bool) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
@@ -34,9 +38,10 @@ func Recover(cfg Config, confirm func(status.Membership) bool) error {
 		return inField("StateDir", errors.New("only a member with a state directory can recover a cluster: "+
 			"use the settings of such a member"))
 	}
+	cfg.hooks = cfg.hooks.WithDefaults()
 	disk := cfg.disk()
 	errEmpty := fmt.Errorf("%s holds no configuration of a cluster: "+
-		"recover on a member that has kept its state directory", disk.Path(""))
+		"recover on a member that has kept its state directory, or copy a backup into this one", disk.Path(""))
 	if _, err := disk.Stat(statedir.StateFile); errors.Is(err, fs.ErrNotExist) { // Open would create the directory.
 		return inField("StateDir", errEmpty)
 	}
@@ -45,30 +50,81 @@ func Recover(cfg Config, confirm func(status.Membership) bool) error {
 		return inField("StateDir", err)
 	}
 	defer store.Close()
-	if dir, ok := disk.(statedir.OS); ok {
-		defer dir.RestoreOwner()
+	if dir, ok := disk.(*statedir.OS); ok {
+		defer func() { _ = dir.RestoreOwner() }() // A node that cannot read its files says so.
 	}
 	if !store.State.Membership.Configuration.Committed() {
 		return inField("StateDir", errEmpty)
 	}
-	hooks := cfg.hooks.WithDefaults()
+	found := cfg.describeRecovery(store)
+	if err := cfg.checkSurvivor(&found, store.State.Contact); err != nil {
+		return inField("StateDir", err)
+	}
+	if !confirm(found) {
+		return errors.New("dmutex: the recovery was not confirmed, so nothing has changed")
+	}
+	return inField("StateDir", cfg.writeRecovery(store))
+}
+
+// describeRecovery returns what a state directory with a committed configuration contains.
+func (c *Config) describeRecovery(store *statedir.Store) status.Recovery {
+	r := status.Recovery{
+		Membership: storedMembership(&store.State.Membership, c.Name),
+		CaughtUp:   wallTime(store.Values.CaughtUp),
+	}
+	now := c.hooks.Wall().UnixNano()
+	for _, record := range store.Values.Records {
+		expired := record.Expires != 0 && record.Expires <= now
+		switch {
+		case record.Data == "" || expired:
+		case record.Space == value.SpaceJob:
+			r.Jobs++
+		default:
+			r.Values++
+		}
+	}
+	return r
+}
+
+// checkSurvivor returns an error if the member has never had the values, and another voter among its
+// peers may have them. The contact is that of node.PersistentState.
+func (c *Config) checkSurvivor(found *status.Recovery, contact string) error {
+	founder := found.Membership.Role == status.RoleVoter && contact == ""
+	peers, _ := c.members()
+	others := slices.DeleteFunc(slices.Clone(found.Membership.Voters), func(name string) bool {
+		return name == c.Name || !slices.Contains(peers, name)
+	})
+	if !found.CaughtUp.IsZero() || founder || len(others) == 0 {
+		return nil
+	}
+	if slices.Contains(others, contact) {
+		others = []string{contact}
+	}
+	return fmt.Errorf("%s has never had the values and the records of jobs, so they would be lost: "+
+		"recover on %s instead; if no member and no backup has them, run recover with only %[1]s in the peers",
+		c.Name, strings.Join(others, " or "))
+}
+
+// writeRecovery makes the member the only voter.
+func (c *Config) writeRecovery(store *statedir.Store) error {
 	state := store.State
-	random := hooks.Seed
+	random := c.hooks.Seed
 	if store.Origin == statedir.Copied { // A copy is a new member, but it knows the cluster and its tokens.
 		state.Membership.Directory = random
 	}
-	recovered, err := state.Recover(cfg.Name, hooks.Wall().UnixNano(), random)
+	recovered, err := state.Recover(c.Name, c.hooks.Wall().UnixNano(), random)
 	if err != nil {
-		return inField("StateDir", err)
-	}
-	if !confirm(storedMembership(&store.State.Membership, cfg.Name)) {
-		return errors.New("dmutex: the recovery was not confirmed, so nothing has changed")
+		return err
 	}
 	// The checkpoint holds grants under the previous configuration, so it is removed first.
-	if _, err := statedir.Take(disk, checkpointFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return inField("StateDir", advice.Add(err))
+	if _, err := statedir.Take(store.Disk, checkpointFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return advice.Add(err)
 	}
-	return inField("StateDir", store.Write(&recovered))
+	// A program that copies files does not sync them.
+	if err := store.Log.Rewrite(&store.Values); err != nil {
+		return err
+	}
+	return store.Write(&recovered)
 }
 
 // storedMembership describes the configuration in the state of the named member.

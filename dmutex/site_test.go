@@ -61,7 +61,7 @@ func (s *site) disk(name string) statedir.Disk {
 	switch {
 	case s.disks[name] != nil:
 	case s.dir != "":
-		s.disks[name] = statedir.OS(filepath.Join(s.dir, name))
+		s.disks[name] = statedir.NewOS(filepath.Join(s.dir, name))
 	default:
 		s.disks[name] = new(statedir.Memory)
 	}

@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,11 +21,12 @@ import (
 type stateDir struct {
 	store   *statedir.Store            // nil if the node has no state directory
 	writes  chan *node.PersistentState // the write that the core has requested; there is at most one
-	appends chan logWrite              // the batch that the core has issued; there is at most one
+	appends chan value.Batch           // the batch that the core has issued; there is at most one
 	writers sync.WaitGroup             // the goroutines that use the disk
 	inUse   limiter                    // maintainStateDir and maintainLog each hold a slot while they use the disk
 
 	start       string // status.CleanStart, or why the node did not resume from a checkpoint
+	risk        error  // the result of durabilityRisk at the start
 	checkpoints bool   // whether Close writes a checkpoint
 }
 
@@ -68,18 +70,13 @@ func (n *Node) useDisk(f func() error) error {
 	return f()
 }
 
-// logWrite is a write to the log of values.
-type logWrite struct {
-	records []*value.Record
-	rewrite bool // whether the records replace the content of the log
-}
-
-// disk returns the files of StateDir, which must be set.
+// disk returns the files at StateDir, which must be set. A running node must use the Disk of its
+// store instead, because the path may lead elsewhere by then.
 func (c *Config) disk() statedir.Disk {
 	if c.hooks.Disk != nil {
 		return c.hooks.Disk
 	}
-	return statedir.OS(c.StateDir)
+	return statedir.NewOS(c.StateDir)
 }
 
 // peekState reads the state file without locking the directory. The state is nil if there is none.
@@ -122,11 +119,12 @@ func (n *Node) startLoop() error {
 		return err
 	}
 	if n.state.store != nil {
-		n.state.store.Records = nil // The core has kept those that it needs.
+		n.state.store.Values.Records = nil // The core has kept those that it needs.
 	}
 	l := newLoop(n, core, saved)
 	n.loop = l
 	l.disk.checkErr = diskErr
+	l.disk.risk = n.state.risk
 	l.disk.probedAt = l.now
 	l.reportDisk()
 	select {
@@ -158,44 +156,86 @@ func (n *Node) openStateDir() (diskErr, err error) {
 	if n.state.store, err = statedir.Open(n.cfg.disk(), n.cfg.Name); err != nil {
 		return nil, err
 	}
-	if dir, ok := n.cfg.disk().(statedir.OS); ok {
-		n.warnOfMissingProtections(dir)
-	}
+	n.reportFindings()
 	n.state.writes = make(chan *node.PersistentState, 1)
 	n.state.checkpoints = statedir.ClockID() != ""
-	n.state.appends = make(chan logWrite, 1)
+	n.state.appends = make(chan value.Batch, 1)
 	n.state.inUse = make(limiter, 2)
 	diskErr = n.state.store.Check()
 	if diskErr != nil && !n.runsWithoutWriting(diskErr) {
 		return nil, diskErr
 	}
-	return diskErr, n.discardStandaloneValues()
+	return diskErr, n.setForeignValuesAside()
 }
 
-// warnOfMissingProtections reports the checks of the state directory that its file system rules out.
-func (n *Node) warnOfMissingProtections(dir statedir.OS) {
-	if err := dir.CheckLocking(); err != nil {
-		n.events.warn("the state directory cannot be locked, so make sure that no second process uses it: " +
-			advice.Add(err).Error())
-	}
-	if dir.LacksBirthTimes() && !n.cfg.Client {
-		n.events.warn("the files of the state directory have no birth times, so a copy would pass for the original: " +
-			"use a file system such as ext4, XFS or Btrfs, and allow the system call statx")
-	}
-}
-
-// discardStandaloneValues durably deletes the values that a member has stored as a standalone node.
-// They would otherwise compete with the values of the cluster that the member is about to join. A
-// directory with a committed configuration has no such values, because a standalone node refuses it.
-func (n *Node) discardStandaloneValues() error {
+// reportFindings logs what is wrong with a state directory that has just been opened.
+func (n *Node) reportFindings() {
 	store := n.state.store
-	if n.cfg.Standalone || n.cfg.Client || len(store.Records) == 0 || store.State.Membership.Configuration.Committed() {
+	for _, warning := range n.cfg.fileSystemWarnings(store.Disk) {
+		n.events.warn(warning)
+	}
+	n.state.risk = n.cfg.durabilityRisk(store.Disk)
+	if store.Dropped > 0 {
+		n.events.warn(fmt.Sprintf("dropped an incomplete write of %d bytes at the end of %s: "+
+			"this is normal after a crash or a power failure; otherwise check the disk",
+			store.Dropped, store.Disk.Path(statedir.LogFile)))
+	}
+}
+
+// fileSystemWarnings returns the checks of the state directory that its file system rules out.
+func (c *Config) fileSystemWarnings(disk statedir.Disk) (warnings []string) {
+	dir, ok := disk.(*statedir.OS)
+	if !ok {
 		return nil
 	}
-	n.events.warn("deleting the values and the records of jobs that this node stored while it ran alone, " +
-		"because it now joins a cluster")
-	store.Records = nil
-	return store.Log.Rewrite(nil)
+	if err := dir.CheckLocking(); err != nil {
+		warnings = append(warnings, "the state directory cannot be locked, so make sure that no second process uses it: "+
+			advice.Add(err).Error())
+	}
+	if dir.LacksBirthTimes() && !c.Client {
+		warnings = append(warnings, "the files of the state directory have no birth times, "+
+			"so a copy would pass for the original: "+
+			"use a file system such as ext4, XFS or Btrfs, and allow the system call statx")
+	}
+	return warnings
+}
+
+// durabilityRisk returns an error if the file system of a member is known to lose synced files.
+func (c *Config) durabilityRisk(disk statedir.Disk) error {
+	if dir, ok := disk.(*statedir.OS); ok && !c.Client {
+		return dir.CheckDurability()
+	}
+	return nil
+}
+
+// checkPath returns an error if the next process would not find the directory of a running node.
+func checkPath(disk statedir.Disk) error {
+	if dir, ok := disk.(*statedir.OS); ok {
+		return dir.CheckPath()
+	}
+	return nil
+}
+
+// setForeignValuesAside empties a log whose values would compete with those of the node's cluster.
+// They are from a previous member whose state file is gone, or from a time as a standalone node. A
+// directory with a committed configuration has neither kind, because a standalone node refuses it.
+func (n *Node) setForeignValuesAside() error {
+	store := n.state.store
+	switch {
+	case n.cfg.Client:
+		return nil
+	case store.Origin == statedir.Empty: // The first write of the state replaces the log.
+		return n.setLogAside("the state file that belongs to them is missing")
+	case n.cfg.Standalone, store.State.Membership.Configuration.Committed():
+		return nil
+	case len(store.Values.Records) == 0 && store.Values.CaughtUp == 0:
+		return nil
+	}
+	if err := n.setLogAside("this node stored them while it ran alone, and now joins a cluster"); err != nil {
+		return err
+	}
+	store.Values = value.Batch{}
+	return store.Log.Rewrite(&store.Values)
 }
 
 // runsWithoutWriting reports whether the node starts although its state directory fails with err. A
@@ -248,7 +288,9 @@ func (n *Node) checkDisk() {
 		}
 		return n.state.store.Probe()
 	})
+	risk := cmp.Or(checkPath(n.state.store.Disk), n.state.risk)
 	n.step(func(l *loop) {
+		l.disk.risk = risk
 		l.disk.checkErr = err
 		l.disk.checkBegan = 0
 		l.reportDisk()
@@ -258,15 +300,10 @@ func (n *Node) checkDisk() {
 // maintainLog writes the log of values until the node stops. It has its own goroutine because
 // rewriting a large log must not delay a write of the state file.
 func (n *Node) maintainLog() {
-	log := &n.state.store.Log
 	for {
 		select {
-		case write := <-n.state.appends:
-			save := log.Append
-			if write.rewrite {
-				save = log.Rewrite
-			}
-			err := n.useDisk(func() error { return save(write.records) })
+		case batch := <-n.state.appends:
+			err := n.useDisk(func() error { return n.writeLog(&batch) })
 			n.step(func(l *loop) {
 				l.disk.appendErr = err
 				l.disk.appendBegan = 0
@@ -277,6 +314,30 @@ func (n *Node) maintainLog() {
 			return
 		}
 	}
+}
+
+// writeLog stores a batch. A batch that rewrites the log must have all records.
+func (n *Node) writeLog(batch *value.Batch) error {
+	log := &n.state.store.Log
+	if batch.SetAside {
+		if err := n.setLogAside("this node is not a voter, and copies the values when it becomes one"); err != nil {
+			return err
+		}
+	}
+	if batch.Rewrite {
+		return log.Rewrite(batch)
+	}
+	return log.Append(batch)
+}
+
+// setLogAside keeps a copy of a log that is about to be emptied for the given reason.
+func (n *Node) setLogAside(reason string) error {
+	path, err := n.state.store.Log.SetAside()
+	if path != "" {
+		n.events.warn(fmt.Sprintf("the previous values were set aside in %s, because %s: "+
+			"delete that file when you are sure that the cluster has all values", path, reason))
+	}
+	return err
 }
 
 // saveState updates the state directory after the loop, maintainStateDir and maintainLog have

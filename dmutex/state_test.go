@@ -21,39 +21,22 @@ func wantStateDirError(t *testing.T, err error, want string) {
 	}
 }
 
-// faultyDisk calls a function before each write, and passes Check whatever the disk's state is.
-type faultyDisk struct {
-	statedir.Disk
-	beforeWrite func() error
-}
-
-func (d faultyDisk) Check() error { return nil }
-
-func (d faultyDisk) Write(name string, text []byte, sync bool) error {
-	if err := d.beforeWrite(); err != nil {
-		return err
-	}
-	return d.Disk.Write(name, text, sync)
-}
-
-func failingWith(disk statedir.Disk, err error) statedir.Disk {
-	return faultyDisk{disk, func() error { return &fs.PathError{Op: "write", Path: disk.Path(""), Err: err} }}
-}
-
 func TestUnusableStateDirIsAnError(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for want, prepare := range map[string]func(s *site){
-		"is damaged":              func(s *site) { _ = s.disk("a").Write(statedir.StateFile, []byte("{}"), true) },
+		"is damaged":              func(s *site) { _ = s.disk("a").Write(statedir.StateFile, 0, []byte("{}"), true) },
 		`belongs to the node "b"`: func(s *site) { s.disks["a"] = s.memory("b").Copy() },
 		"another node is running": func(s *site) { _, _ = s.disk("a").Lock() },
-		"that path is a file":     func(s *site) { s.disks["a"] = statedir.OS(filepath.Join(file, "a")) },
+		"that path is a file":     func(s *site) { s.disks["a"] = statedir.NewOS(filepath.Join(file, "a")) },
 		"free some space":         func(s *site) { s.do("wipe a, fill a") },
 		"no space left":           func(s *site) { s.disks["a"] = s.memory("a").Copy(); s.do("fill a") },
-		"the first write":         func(s *site) { s.disks["a"] = failingWith(new(statedir.Memory), errors.New("the first write")) },
-		"give this user access":   func(s *site) { s.disks["a"] = failingWith(s.disk("a"), fs.ErrPermission) },
+		"the first write": func(s *site) {
+			s.disks["a"] = withFault(new(statedir.Memory), fails("write", errors.New("the first write")))
+		},
+		"give this user access": func(s *site) { s.disks["a"] = withFault(s.disk("a"), fails("write", fs.ErrPermission)) },
 	} {
 		atSite(t, "found ab ab, wait, kill a", func(t *testing.T, s *site) {
 			prepare(s)
@@ -112,14 +95,14 @@ func TestMemberOnAFullDiskCatchesUpWithAChange(t *testing.T) {
 func TestSlowDiskDelaysNoLockButDelaysClose(t *testing.T) {
 	atSite(t, "found abc abc, wait, stop a", func(t *testing.T, s *site) {
 		var slow, writing atomic.Bool
-		s.disks["a"] = faultyDisk{s.disk("a"), func() error {
-			if slow.CompareAndSwap(true, false) {
+		s.disks["a"] = withFault(s.disk("a"), func(op, _ string) error {
+			if op == "write" && slow.CompareAndSwap(true, false) {
 				writing.Store(true)
 				defer writing.Store(false)
 				time.Sleep(20 * lanTTL)
 			}
 			return nil
-		}}
+		})
 		s.do("run a abc, wait, kill c")
 		stop := takeTurns(t, time.Second, s.at("a"), s.at("b"))
 		slow.Store(true)
@@ -161,56 +144,5 @@ func TestStateFileKeepsALongerPreviousTTL(t *testing.T) {
 			}
 			time.Sleep(time.Duration(i+1) * lanTTL * 2 / 3)
 		}
-	})
-}
-
-// recover calls Recover for a member of the cluster a, b, c. It returns what Recover has asked to
-// confirm.
-func (s *site) recover(verb, name string, answer bool) (asked status.Membership, err error) {
-	cfg := DefaultLANConfig()
-	s.settings(verb, name, "abc")(&cfg)
-	err = Recover(cfg, func(m status.Membership) bool { asked = m; return answer })
-	return asked, err
-}
-
-func TestRecoverFromALostMajority(t *testing.T) {
-	for _, copied := range []bool{false, true} {
-		atSite(t, "found abc abc, client x abc, wait, cut a", func(t *testing.T, s *site) {
-			token := s.tokenAbove(0, "b", lanTTL) // The survivor does not know this token.
-			s.do("wipe bc, heal a, run bc abc, wait")
-			_ = s.wantNoLock("a")
-			s.stop("a")
-			if copied {
-				s.disks["a"] = s.memory("a").Copy()
-			}
-			asked, err := s.recover("run", "a", true)
-			if err != nil || asked.Version != 1 || strings.Join(asked.Voters, "") != "abc" || asked.Cluster != s.at("b").Status().Membership.Cluster {
-				t.Fatalf("got %v after the question about %+v, want version 1 of the cluster", err, asked)
-			}
-			if _, err := s.disk("a").Stat(checkpointFile); err == nil {
-				t.Error("the checkpoint still exists")
-			}
-			s.do("run a abc, wait, wait")
-			s.wantVoters("abcx", "abc")
-			s.tokenAbove(token, "x", time.Second)
-		})
-	}
-}
-
-func TestRecoverThatFailsChangesNothing(t *testing.T) {
-	atSite(t, "run c abc, stop c, found ab ab, wait, stop a", func(t *testing.T, s *site) {
-		if _, err := s.recover("run", "a", false); err == nil || !strings.Contains(err.Error(), "not confirmed") {
-			t.Errorf("got %v, want that the recovery was not confirmed", err)
-		}
-		for want, try := range map[string][2]string{
-			"another node is running": {"run", "b"}, "holds no configuration": {"run", "c"}, "only a member with": {"fixed", "a"},
-		} {
-			asked, err := s.recover(try[0], try[1], true)
-			if wantStateDirError(t, err, want); asked.Voters != nil {
-				t.Errorf("%s: Recover has asked for a confirmation", want)
-			}
-		}
-		s.do("run a ab")
-		s.wantVoters("ab", "ab")
 	})
 }

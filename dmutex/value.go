@@ -1,12 +1,15 @@
 package dmutex
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/value"
 )
 
@@ -27,8 +30,8 @@ type Value struct {
 	// Expires is when the value is deleted, by the members' time; see [Node.Now]. The zero time
 	// means that the value never expires, and so does any time after the year 2116.
 	//
-	// A cluster stores at most 100,000 values. The name of a value that has once been written
-	// without an expiry counts toward that limit forever, even after the value is deleted.
+	// A cluster stores at most 100,000 values. While all voters are up, a name frees its place about
+	// a minute after its value is deleted, or half an hour after the value has expired.
 	Expires time.Time
 }
 
@@ -69,7 +72,7 @@ func (v Value) stored() value.Value {
 //
 // If ctx ends first, the error matches ctx's error. If the lease ends first, the error is a
 // [LostError], [ErrNotHeld] or [ErrClosed]. The other errors are [ErrValueTooLarge],
-// [ErrOverloaded] if the members cannot store another value, [ErrNoStateDir], [ErrDiskFailed],
+// [ErrStoreFull], [ErrNoStateDir], [ErrDiskFailed],
 // [ErrClocksDisagree] and [ErrNoQuorum]. The lock stays held after these errors.
 //
 // Only an exclusive lease has a value. On a [Shared] lease or the slot of a [Semaphore], Update and
@@ -118,6 +121,49 @@ func (n *Node) peek(ctx context.Context, space value.Space, name string) (Value,
 		return Value{}, err
 	}
 	return valueOf(page.Records[0].Value), nil
+}
+
+// ListValues returns one page of the values whose names begin with prefix, without their data. The
+// page begins after the name after, which is empty for the first page and the previous page's Next
+// otherwise. Only an empty Next marks the last page. The caller owns the result.
+//
+// ListValues acquires no lock, and blocks and fails like [Node.PeekValue]. The pages are not a
+// snapshot, but they contain each value that exists during the whole listing exactly once.
+func (n *Node) ListValues(ctx context.Context, prefix, after string) (status.ValueList, error) {
+	for _, name := range []string{prefix, after} {
+		if err := checkName("lock name", cmp.Or(name, "-"), MaxLockNameBytes); err != nil {
+			return status.ValueList{}, err
+		}
+	}
+	queries := []value.Query{{After: max(prefix, after)}}
+	if after < prefix { // The page after the prefix lacks the value whose name is the prefix.
+		queries = slices.Insert(queries, 0, value.Query{Lock: prefix})
+	}
+	list := status.ValueList{Values: []status.ValueInfo{}}
+	for _, query := range queries {
+		page, err := n.scan(ctx, query)
+		if err != nil {
+			return status.ValueList{}, err
+		}
+		for _, r := range page.Records {
+			if strings.HasPrefix(r.Lock, prefix) {
+				info := status.ValueInfo{Name: r.Lock, Size: len(r.Data), Expires: wallTime(r.Expires)}
+				list.Values = append(list.Values, info)
+			}
+		}
+		if strings.HasPrefix(page.Next, prefix) {
+			list.Next = page.Next
+		}
+	}
+	return list, nil
+}
+
+// wallTime converts nanoseconds since the Unix epoch to a time in UTC, and zero to the zero time.
+func wallTime(nanoseconds int64) time.Time {
+	if nanoseconds == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, nanoseconds).UTC()
 }
 
 // Now returns the members' time, by which values expire. It is the time that the wall clocks of a
@@ -307,9 +353,9 @@ func (n *Node) valueError(lock string, r *value.Result) error {
 	case value.DiskFailed:
 		return fmt.Errorf("%w (%s): check the warnings in the status of these members", ErrDiskFailed, members)
 	case value.Full:
-		return fmt.Errorf("%w: the members (%s) have no room for a value of lock %q, "+
-			"because they store at most %d values: use fewer names, or give the values an expiry",
-			ErrOverloaded, members, lock, node.DefaultLimits().Values)
+		return fmt.Errorf("%w (%s), so there is no room for the new name %q: "+
+			`delete values or jobs that are no longer needed; "dmutex values" and "dmutex jobs" list them`,
+			ErrStoreFull, members, lock)
 	case value.ClocksDisagree:
 		return fmt.Errorf("%w, so the expiry of a value cannot be determined: synchronize the clocks of the members",
 			ErrClocksDisagree)

@@ -31,7 +31,7 @@ func TestFullStoreStartsAndTransfers(t *testing.T) {
 	for i, old := range members {
 		awaitReady(t, members...)
 		closeAll(t, []*Node{old})
-		preload(t, statedir.OS(old.cfg.StateDir), old.Name(), count, strings.Repeat("v", MaxValueBytes))
+		preload(t, statedir.NewOS(old.cfg.StateDir), old.Name(), count, strings.Repeat("v", MaxValueBytes))
 		began := time.Now()
 		members[i] = start(old.Name(), peers[:3], func(c *Config) { c.LeaseTTL, c.StateDir = lanTTL, old.cfg.StateDir })
 		t.Logf("%s started with %d values in %v", old.Name(), statusOf(members[i]).Values, time.Since(began).Round(time.Millisecond))

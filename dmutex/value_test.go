@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/value"
 )
@@ -176,26 +178,17 @@ func TestValuesNeedAMajority(t *testing.T) {
 	})
 }
 
-// stallingLog is a disk on which appends take a long time.
-type stallingLog struct{ statedir.Disk }
-
-func (d stallingLog) Append(name string, text []byte) error {
-	time.Sleep(10 * lanTTL)
-	return d.Disk.Append(name, text)
-}
-
 func TestSlowLogDelaysOnlyUpdates(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
-		s.disks["a"] = stallingLog{s.disk("a")}
+		s.disks["a"] = withFault(s.disk("a"), hangs("append", 10*lanTTL))
 		s.do("found a a, wait, run a a")
-		s.set("a", "l", "") // The first write rewrites the log.
 		done := make(chan error, 1)
 		go func() { done <- s.at("a").Update(t.Context(), "l", increment) }()
-		before, _ := s.disk("a").Read(statedir.StateFile)
+		before, _ := statedir.Read(s.disk("a"), statedir.StateFile)
 		s.do("run b ab, set a ab, wait")
 		s.tokenAbove(0, "a", time.Second)
 		s.wantWarning("a", "does not finish")
-		if after, _ := s.disk("a").Read(statedir.StateFile); len(done) > 0 || string(after) == string(before) {
+		if after, _ := statedir.Read(s.disk("a"), statedir.StateFile); len(done) > 0 || string(after) == string(before) {
 			t.Error("want the state file written, and the update still waiting for the log")
 		}
 		if err := receive(t, done); err != nil {
@@ -218,7 +211,7 @@ func preload(t *testing.T, disk statedir.Disk, name string, count int, data stri
 			Key: value.Key{Lock: strconv.Itoa(i)}, Value: value.Value{Data: data}, Ballot: 1, Sequence: 1, Keep: value.Never, Secured: value.Never,
 		}
 	}
-	if err := store.Log.Rewrite(records); err != nil {
+	if err := store.Log.Rewrite(&value.Batch{Records: records}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -227,11 +220,12 @@ func TestFullStoreRefusesNewNames(t *testing.T) {
 	atSite(t, "found a a, wait, stop a", func(t *testing.T, s *site) {
 		preload(t, s.disk("a"), "a", node.DefaultLimits().Values-1, "v")
 		s.do("run a a, wait")
-		s.wantWarning("a", "at least 90%")
+		s.wantWarning("a", "at least 75%")
 		s.set("a", "last", "1")
-		wantError(t, s.update("a", "one too many", increment), ErrOverloaded, "at most 100000 values")
-		_, err := s.at("a").DoOnce(t.Context(), "job", day, nil) // The job must not run if it cannot be recorded.
-		wantError(t, err, ErrOverloaded, "")
+		wantError(t, s.update("a", "one too many", increment), ErrStoreFull, "dmutex values")
+		if ran, err := s.at("a").DoOnce(t.Context(), "job", day, func(context.Context) error { return nil }); !ran || err != nil {
+			t.Errorf("got %v and %v, want a new job to run", ran, err)
+		}
 		s.set("a", "last", "2")
 	})
 }
@@ -247,7 +241,7 @@ func TestStandaloneValuesDoNotEnterACluster(t *testing.T) {
 		alone()
 		s.wantValue("a", "l", "alone")
 		s.do("found a a, wait, kill a, run a a, wait")
-		s.wantLogged("a", 1, "warning", "deleting the values")
+		s.wantLogged("a", 1, "warning", "while it ran alone")
 		s.wantValue("a", "l", "")
 	})
 }
@@ -256,7 +250,7 @@ func TestRecoverKeepsTheValues(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		s.set("a", "l", "1")
 		s.do("wait, wipe bc, stop a")
-		if _, err := s.recover("run", "a", true); err != nil {
+		if _, err := s.recover("run", "a", "abc", true); err != nil {
 			t.Fatal(err)
 		}
 		s.do("run abc abc, wait, wait, wait, kill a")
@@ -292,5 +286,56 @@ func TestAllMembersAreReplacedWhileValuesAreWritten(t *testing.T) {
 		for i := range 50 {
 			s.wantValue("e", fmt.Sprint("idle", i), fmt.Sprintf("%1000d", i))
 		}
+	})
+}
+
+func TestDeletedNamesFreeTheirPlaces(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		for _, name := range letters("abc") {
+			s.start(name, func(c *Config) { s.settings("found", name, "abc")(c); c.hooks.Limits.Values = 8 })
+		}
+		s.do("wait")
+		for round := range 3 {
+			for i := range 8 {
+				s.set("a", fmt.Sprint(round, i), "v")
+				s.set("b", fmt.Sprint(round, i), "")
+			}
+			wantError(t, s.update("a", "one too many", increment), ErrStoreFull, "")
+			time.Sleep(4 * catchUpPause)
+			if got := s.at("c").Status(); got.StoredNames != 0 || got.Warnings != nil {
+				t.Fatalf("c stores %d names and warns of %q, want an empty store", got.StoredNames, got.Warnings)
+			}
+		}
+	})
+}
+
+func TestListValuesInPages(t *testing.T) {
+	atSite(t, "found a a, wait, stop a", func(t *testing.T, s *site) {
+		preload(t, s.disk("a"), "a", 1200, strings.Repeat("v", MaxValueBytes))
+		s.do("run a a, wait")
+		s.wantJob("a", true)
+		s.set("a", "10", "")
+		expires := time.Now().Add(time.Hour).UTC()
+		if err := s.update("a", "1", func(Value) Value { return Value{Data: []byte("abc"), Expires: expires} }); err != nil {
+			t.Fatal(err)
+		}
+		for prefix, want := range map[string]int{"": 1199, "1": 310, "10": 110, "999": 1, "9999": 0, "j": 0} {
+			var all []status.ValueInfo
+			for page := (status.ValueList{}); all == nil || page.Next != ""; {
+				var err error
+				if page, err = s.at("a").ListValues(t.Context(), prefix, page.Next); err != nil {
+					t.Fatal(err)
+				}
+				all = append(append([]status.ValueInfo{}, all...), page.Values...)
+			}
+			if len(all) != want || !slices.IsSortedFunc(all, func(a, b status.ValueInfo) int { return strings.Compare(a.Name, b.Name) }) {
+				t.Errorf("the prefix %q has %d values, want %d in order", prefix, len(all), want)
+			}
+			if first := (status.ValueInfo{Name: "1", Size: 3, Expires: expires}); prefix == "1" && all[0] != first {
+				t.Errorf("got %+v, want %+v", all[0], first)
+			}
+		}
+		_, err := s.at("a").ListValues(t.Context(), "", "\n")
+		wantError(t, err, ErrInvalidName, "")
 	})
 }

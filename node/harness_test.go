@@ -58,10 +58,11 @@ type cluster struct {
 	full, stuck map[string]bool
 	// logs holds the log of values in each state directory. The outstanding batch of a node in
 	// syncing is not finished before finishAppend is called.
-	logs    map[string][]*value.Record
-	syncing map[string]bool
-	history history
-	lying   bool // A member lies, so it may grant two requests at once.
+	logs     map[string][]*value.Record
+	syncing  map[string]bool
+	setAside map[string]int // How many batches have asked to set the log aside.
+	history  history
+	lying    bool // A member lies, so it may grant two requests at once.
 }
 
 // letters returns the names a, b, c and so on for n members.
@@ -81,7 +82,7 @@ func newCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 		tb: tb, now: 1_000_000, members: letters(n), nodes: map[string]*Node{}, offset: map[string]Duration{},
 		rate: map[string]int64{}, change: change, delay: Millisecond, events: map[string][]Event{},
 		full: map[string]bool{}, stuck: map[string]bool{}, logs: map[string][]*value.Record{},
-		syncing: map[string]bool{},
+		syncing: map[string]bool{}, setAside: map[string]int{},
 	}
 	for _, name := range c.members {
 		c.start(name)
@@ -113,7 +114,7 @@ func (c *cluster) start(name string) *Node {
 	c.starts++
 	cfg := testConfig(name, c.members)
 	cfg.Incarnation.Start = int64(c.now) + int64(c.starts)
-	cfg.PersistentState, cfg.Records = c.disks[name], c.logs[name]
+	cfg.PersistentState, cfg.Log.Records = c.disks[name], c.logs[name]
 	if c.change != nil {
 		c.change(&cfg)
 	}
@@ -169,6 +170,9 @@ func (c *cluster) collect(name string) {
 	c.checkHolders()
 	if out.Write != nil && !c.stuck[name] {
 		c.finishWrite(name)
+	}
+	if out.Append != nil && out.Append.SetAside {
+		c.setAside[name]++
 	}
 	if out.Append != nil && !c.syncing[name] {
 		c.finishAppend(name)
@@ -331,8 +335,11 @@ func (c *cluster) mustAcquire(name string, call CallID) {
 // count counts the messages sent since the last reset, except for heartbeats.
 func (c *cluster) count() (total int, byType map[MessageType]int) {
 	byType = map[MessageType]int{}
+	catchUps := map[uint64]bool{}
 	for i := range c.sent {
-		if t := c.sent[i].Type; t != MsgKeepAlive && t != MsgKeepAliveAck {
+		if v := c.sent[i].Value; v != nil && (v.CatchUp || catchUps[v.Round]) {
+			catchUps[v.Round] = true
+		} else if t := c.sent[i].Type; t != MsgKeepAlive && t != MsgKeepAliveAck {
 			total++
 			byType[t]++
 		}

@@ -1,6 +1,8 @@
 package node
 
-// MaxDiskError is the maximum length of [Condition].DiskError in bytes.
+import "github.com/treequorum/dmutex/node/value"
+
+// MaxDiskError is the maximum length of [Condition].DiskError and DiskWarning in bytes.
 const MaxDiskError = 512
 
 // Condition describes the problems that only a member itself can see. The member reports them in
@@ -8,11 +10,13 @@ const MaxDiskError = 512
 // on them. The zero value means that the member has no problem.
 type Condition struct {
 	DiskError      string // Why the state directory cannot be written, or empty if it can.
+	DiskWarning    string // Why the next process may not find what is written, or empty.
 	StartupOverdue bool   // The startup wait is over, but a write delays the first grant (R45).
 	LocksFull      bool   // The member refuses requests for further locks (R32).
 	ClientsFull    bool   // The member refuses further clients (R32).
 	ValuesFull     bool   // The member refuses values under new names (V10 of package value).
-	ValuesLow      bool   // At most a tenth of the room for values is left.
+	JobsFull       bool   // The member also refuses jobs under new names.
+	ValuesLow      bool   // At most a quarter of the room for values is left.
 }
 
 // reportedCondition is the latest Condition that has arrived from a member.
@@ -31,16 +35,21 @@ func (sh *shared) noteCondition(p *peer, m *Message) {
 // have at most [MaxDiskError] bytes.
 func (n *Node) SetDiskError(text string) { n.disk.errorText = text }
 
+// SetDiskWarning sets the DiskWarning of this node's [Condition], under the rules of SetDiskError.
+func (n *Node) SetDiskWarning(text string) { n.disk.warningText = text }
+
 // condition returns the current problems of this node.
 func (mb *member) condition() Condition {
 	values := mb.valueMachine.Len()
 	limits := &mb.cfg.Limits
 	return Condition{
 		DiskError:      mb.disk.errorText,
+		DiskWarning:    mb.disk.warningText,
 		StartupOverdue: mb.starting && mb.now >= mb.startup.at,
 		LocksFull:      !mb.hasRoom(nil, false),
 		ClientsFull:    !mb.hasRoomForClient(),
-		ValuesFull:     mb.valueMachine.Full(),
-		ValuesLow:      values >= limits.Values-limits.Values/10,
+		ValuesFull:     mb.valueMachine.Full(value.SpaceUser),
+		JobsFull:       mb.valueMachine.Full(value.SpaceJob),
+		ValuesLow:      values >= limits.Values-limits.Values/4,
 	}
 }

@@ -1,6 +1,10 @@
 package node
 
-import "github.com/treequorum/dmutex/node/membership"
+import (
+	"cmp"
+
+	"github.com/treequorum/dmutex/node/membership"
+)
 
 // PersistentState is what a node keeps in its state directory. The zero value is an empty
 // directory. The driver stores it as JSON, so the names of its fields must never change.
@@ -12,6 +16,9 @@ type PersistentState struct {
 	StartupWait Duration
 	// Copied is the latest version for which the member has copied all values (V9 of package value).
 	Copied uint64
+	// Contact names a voter that answered when this node was last a learner. If the node has no
+	// values, that voter is the better one for a recovery.
+	Contact string `json:",omitempty"`
 }
 
 // Valid reports whether a node could have written s.
@@ -55,6 +62,22 @@ type disk struct {
 	failing           bool              // The latest write failed.
 	retryAt           Instant           // No write starts before this time.
 	errorText         string            // The argument of the latest Node.SetDiskError.
+	warningText       string            // The argument of the latest Node.SetDiskWarning.
+
+	contact      string  // The next PersistentState.Contact.
+	contactUntil Instant // No other voter replaces the contact before this time.
+}
+
+// noteContact keeps PersistentState.Contact at a voter that answers this learner.
+func (n *Node) noteContact(m *Message) {
+	d := &n.disk
+	if n.membership.IsVoter() || !n.latest().Committed() || !n.latest().Has(m.sender()) {
+		return
+	}
+	if m.From == d.contact || n.now >= d.contactUntil {
+		d.contact = m.From
+		d.contactUntil = n.now.Add(n.timing.ttl)
+	}
 }
 
 // PersistentState returns the state that is known to be written. It is zero without a directory.
@@ -105,11 +128,14 @@ func (mb *member) nextWrite() *PersistentState {
 		mb.highWater.reserve(c.HighWater)
 	}
 	copied := mb.valueMachine.Copied()
+	contact := cmp.Or(d.contact, d.written.Contact)
 	if mb.membership.IsWritten() && mb.highWater.ceiling == d.written.Ceiling && copied == d.written.Copied &&
-		startupWait == d.written.StartupWait && !d.failing {
+		contact == d.written.Contact && startupWait == d.written.StartupWait && !d.failing {
 		return nil
 	}
-	d.writing = &PersistentState{Membership: *state, Ceiling: mb.highWater.ceiling, StartupWait: startupWait, Copied: copied}
+	d.writing = &PersistentState{
+		Membership: *state, Ceiling: mb.highWater.ceiling, StartupWait: startupWait, Copied: copied, Contact: contact,
+	}
 	d.writingMembership = state
 	if mb.cfg.Standalone { // Preserve what the directory knew of a cluster.
 		d.writing.Membership = d.written.Membership

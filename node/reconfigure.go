@@ -109,6 +109,7 @@ func (n *Node) handleMembership(m *Message) {
 	}
 	n.membership.Step(m.header(), m.Membership)
 	n.followMembership()
+	n.noteContact(m)
 	p := n.peer(m.From)
 	// Nodes that disagree on each other's directories exchange only membership messages (R37).
 	if p != nil && n.suspected(p) && m.Directory != 0 {
@@ -188,7 +189,7 @@ func (h host) Send(to string, m *membership.Message) {
 	}
 }
 
-func (h host) Ready() bool { return !h.n.starting && !h.n.disk.failing }
+func (h host) Ready() bool { return !h.n.starting && !h.n.disk.failing && !h.n.hasLeftovers() }
 
 func (h host) Settled() bool {
 	return h.n.settled() && h.n.latest().Configuration == h.n.membership.Configuration() &&

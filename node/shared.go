@@ -56,7 +56,7 @@ func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 		hybridClock: hybridClock{wallOffset: wall - int64(now), agreedOffset: wall - int64(now)},
 	}
 	sh.cfg.Limits = cfg.Limits.orDefault()
-	sh.cfg.Records = nil
+	sh.cfg.Log.Records = nil
 	if cfg.PersistentState != nil {
 		sh.disk = disk{present: true, written: *cfg.PersistentState}
 		if cfg.PersistentState.Membership.Directory == 0 {

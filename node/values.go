@@ -67,7 +67,7 @@ func (v Values) Time(now Instant) (int64, value.Failure) {
 }
 
 // Appended reports the result of the batch that [Output].Append requested. The argument ok must be
-// true only if the batch, all earlier batches and [Config].Records will survive a power failure.
+// true only if the batch, all earlier batches and [Config].Log will survive a power failure.
 // After a failure, the node requests another batch later.
 func (v Values) Appended(now Instant, ok bool) {
 	v.n.settle(now)
@@ -79,12 +79,16 @@ func (v Values) Appended(now Instant, ok bool) {
 // present log and the outstanding batch.
 func (v Values) Records() []*value.Record { return v.n.valueMachine.Records() }
 
+// CaughtUp returns the wall-clock time before which the member has every finished write, in
+// nanoseconds since the Unix epoch. It is zero if the member has never caught up with the others.
+func (v Values) CaughtUp() int64 { return v.n.valueMachine.CaughtUp() }
+
 // startValues creates the value machine.
 func (n *Node) startValues(cfg *Config) {
 	n.valueMachine = value.New(value.Config{
-		TTL: int64(cfg.LeaseTTL), ClockError: int64(cfg.clockError()), Limit: n.cfg.Limits.Values,
+		Name: cfg.Name, TTL: int64(cfg.LeaseTTL), ClockError: int64(cfg.clockError()), Limit: n.cfg.Limits.Values,
 		Seed: cfg.seed(), Durable: n.disk.present, Copied: n.disk.written.Copied,
-	}, cfg.Records, valueHost{host{n}})
+	}, cfg.Log, valueHost{host{n}})
 }
 
 // handleValue passes a message to the value machine. Value messages belong to no session, because
@@ -97,6 +101,14 @@ func (n *Node) handleValue(m *Message) {
 	if ours && wellFormed && served {
 		n.valueMachine.Step(m.header(), m.Value)
 	}
+}
+
+// hasLeftovers reports whether the node is no voter, but its state directory has values from a time
+// when it was one (V12 of package value).
+func (n *Node) hasLeftovers() bool {
+	former := n.disk.present && n.membership.Configuration().Committed() && !n.membership.IsVoter()
+	empty := !n.isVoter && n.valueMachine.MayJoin() && n.disk.written.Copied == 0
+	return former && !empty
 }
 
 // wallClocks implements the method WallClocks of value.Host.
@@ -128,6 +140,8 @@ type valueHost struct{ host }
 
 func (h valueHost) WallClocks() (reached, bound int64, ok bool) { return h.n.wallClocks() }
 
+func (h valueHost) Wall() int64 { return int64(h.n.wallTime(h.n.now)) }
+
 func (h valueHost) Configurations() []*membership.Configuration {
 	var configs []*membership.Configuration
 	for _, l := range h.n.layouts {
@@ -138,6 +152,10 @@ func (h valueHost) Configurations() []*membership.Configuration {
 
 func (h valueHost) IsVoter() bool {
 	return h.n.latest().Committed() && h.n.disk.present && h.n.latest().Has(h.n.membership.Self())
+}
+
+func (h valueHost) IsLearner() bool {
+	return h.n.latest().Committed() && h.n.disk.present && !h.n.isVoter && !h.IsVoter()
 }
 
 func (h valueHost) Send(to string, m *value.Message) {
@@ -151,6 +169,16 @@ func (h valueHost) Send(to string, m *value.Message) {
 }
 
 func (h valueHost) HighWater(lock string) uint64 { return h.n.highWater.of(lock) }
+
+func (h valueHost) HighestToken() uint64 {
+	highest := h.n.highWater.highest
+	for _, i := range h.n.latest().peers {
+		highest = max(highest, h.n.peers[i].highestToken)
+	}
+	return highest
+}
+
+func (h valueHost) Raise(mark uint64) { h.n.highWater.raise(mark) }
 
 func (h valueHost) Covers(ballot uint64) bool {
 	hw := &h.n.highWater

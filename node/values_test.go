@@ -125,9 +125,10 @@ func (c *cluster) abandon(name, readAt string, v value.Value) {
 }
 
 // only drops the requests of package value, except for those to the members with the given letters.
+// It drops all catch-ups, so that the other members miss the writes for good.
 func (c *cluster) only(members string) {
 	c.filter = func(m *Message) verdict {
-		if m.Type == MsgValue && !strings.Contains(members, m.To) {
+		if m.Type == MsgValue && (m.Value.CatchUp || !strings.Contains(members, m.To)) {
 			return drop
 		}
 		return pass
@@ -295,12 +296,18 @@ func (c *cluster) rivalWrite(data string) {
 	r := *c.logs["a"][0]
 	r.Ballot, r.Data = r.Ballot+10, data
 	for _, name := range letters(3) {
-		c.nodes[name].Step(c.clock(name), Message{
-			Type: MsgValue, From: "x", To: name, FromIncarnation: Incarnation{Start: 1}, Fingerprint: c.nodes[name].fingerprint,
-			Cluster: c.nodes[name].latest().Cluster, Value: &value.Message{Kind: value.Store, Records: []*value.Record{&r}},
-		})
-		c.collect(name)
+		c.requestAsClient(name, &value.Message{Kind: value.Store, Records: []*value.Record{&r}})
 	}
+}
+
+// requestAsClient delivers a request of package value from a node that is no voter.
+func (c *cluster) requestAsClient(to string, request *value.Message) {
+	c.tb.Helper()
+	c.nodes[to].Step(c.clock(to), Message{
+		Type: MsgValue, From: "x", To: to, FromIncarnation: Incarnation{Start: 1}, Fingerprint: c.nodes[to].fingerprint,
+		Cluster: c.nodes[to].latest().Cluster, Value: request,
+	})
+	c.collect(to)
 }
 
 func TestV5_HolderThatFindsALaterWriteLosesItsLease(t *testing.T) {
@@ -480,6 +487,7 @@ func TestV8_ScanMergesThePagesOfAMajority(t *testing.T) {
 func TestV9_ValuesSurviveTheReplacementOfAllMembers(t *testing.T) {
 	wantStory(t, 3, "60 values", func(c *cluster) string {
 		c.fill(60)
+		c.only("abcdef")
 		for _, name := range []string{"d", "e", "f"} {
 			c.join(name, []string{"d", "e", "f"})
 		}
@@ -501,8 +509,9 @@ func TestV9_ValuesSurviveTheReplacementOfAllMembers(t *testing.T) {
 func TestV9_TransferWaitsForTheLog(t *testing.T) {
 	wantStory(t, 3, "true false", func(c *cluster) string {
 		c.fill(1)
-		c.syncing["d"] = true
 		c.join("d", letters(4))
+		c.run(oneT)
+		c.syncing["d"] = true
 		c.setPeers(letters(4), letters(3)...)
 		c.run(4 * oneT)
 		before := c.nodes["d"].Status(c.clock("d")).Copying

@@ -27,7 +27,7 @@ func sampleMembership() *membership.Message {
 }
 
 // goldenMembership begins the fields of a membership message, and encodes sampleMembership.
-const goldenMembership = "9f04c3010203040593060708" + "94" + "95a161a3683a31c2c309" + "95a162a0c3c30a" + "95a163a0c3c200" + "95a164a3683a32c2c200"
+const goldenMembership = "dc001104c3010203040593060708" + "94" + "95a161a3683a31c2c309" + "95a162a0c3c30a" + "95a163a0c3c200" + "95a164a3683a32c2c200"
 
 func TestGoldenTrailer(t *testing.T) {
 	m := sample(node.MsgKeepAliveAck)
@@ -115,7 +115,7 @@ func withTable(t testing.TB, table string) []byte {
 	m := sample(node.MsgMembership)
 	m.Membership = &membership.Message{Kind: membership.Hello}
 	m.Condition = node.Condition{}
-	const rest = "\xa0\xc2\xc2\xc2\xc2\xc2\x90" // The condition and the trailer follow the table.
+	const rest = "\xa0\xc2\xc2\xc2\xc2\xc2\xc2\xa0\x90" // The condition and the trailer follow the table.
 	p := encode(t, m)
 	return append(p[:len(p)-len(rest)-1], table+rest...)
 }

@@ -29,6 +29,9 @@ func (c *coder) valueMessage(message **value.Message) {
 	list(c, "records", &m.Records, maxRecords, c.record)
 	c.flag("more", &m.More)
 	num(c, "refusal", &m.Refusal, 0, math.MaxUint8)
+	c.flag("catch-up", &m.CatchUp)
+	list(c, "known", &m.Known, value.MaxKnown, func(hash *uint64) { num(c, "hash", hash, 0, math.MaxUint64) })
+	c.key(&m.Last, 0)
 }
 
 func (c *coder) key(k *value.Key, minLen int) {

@@ -40,6 +40,7 @@ const (
 	CodeMismatch         Code = "value_mismatch"    // A compare-and-swap found other data.
 	CodeOutOfOrder       Code = "out_of_order"      // A write arrived twice, or after a later call.
 	CodeNoStorage        Code = "no_storage"        // Too few members have a working state directory.
+	CodeStoreFull        Code = "store_full"        // The members have no room for a further name.
 	CodeClockSkew        Code = "clock_skew"        // The wall clocks of the caller or the members disagree.
 	CodeNoQuorum         Code = "no_quorum"         // Too few members respond.
 	CodeConfigMismatch   Code = "config_mismatch"   // The members have incompatible settings.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/url"
 	"strconv"
 	"time"
 
@@ -47,6 +48,15 @@ func (w *Write) request() *status.WriteRequest {
 // PeekValue blocks and fails like [Client.Status].
 func (c *Client) PeekValue(ctx context.Context, name string) (status.Value, error) {
 	return call[status.Value](ctx, c, lockPath(name)+"/value", nil)
+}
+
+// ListValues returns one page of the values whose names begin with prefix, without their data. The
+// page begins after the name after, which is empty for the first page and the previous page's Next
+// otherwise. Only an empty Next marks the last page. ListValues acquires no lock, and blocks and
+// fails like [Client.PeekValue].
+func (c *Client) ListValues(ctx context.Context, prefix, after string) (status.ValueList, error) {
+	query := url.Values{"prefix": {prefix}, "after": {after}, "limit": {"10000"}}
+	return call[status.ValueList](ctx, c, "/v1/values?"+query.Encode(), nil)
 }
 
 // Value acquires a lock, reads its value, and releases the lock. It waits for the lock for at most

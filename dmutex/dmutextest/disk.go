@@ -105,12 +105,14 @@ func (d processDisk) Create(name string, perm fs.FileMode) error {
 	return d.change(name, func(int) error { return d.Disk.Create(name, perm) })
 }
 
-func (d processDisk) Write(name string, text []byte, sync bool) error {
-	return d.change(name, func(halves int) error { return d.Disk.Write(name, text[:len(text)*halves/2], sync) })
-}
-
-func (d processDisk) Append(name string, text []byte) error {
-	return d.change(name, func(halves int) error { return d.Disk.Append(name, text[:len(text)*halves/2]) })
+func (d processDisk) Write(name string, offset int64, text []byte, sync bool) error {
+	return d.change(name, func(halves int) error {
+		overwritesHeader := name == statedir.LogFile && offset == 0 // A disk writes one sector atomically.
+		if !overwritesHeader {
+			text = text[:len(text)*halves/2]
+		}
+		return d.Disk.Write(name, offset, text, sync)
+	})
 }
 
 func (d processDisk) Rename(from, to string) error {

@@ -57,6 +57,10 @@ type Limits struct {
 	Values int // The values that a member stores.
 	Grants int // The grants of other nodes that a checkpoint holds.
 	Tokens int // The fencing tokens that a member reserves with one write.
+
+	// ClockError is the error of wall clocks that a member tolerates. The times after which a member
+	// catches up and frees the places of deleted names follow from it.
+	ClockError time.Duration
 }
 
 func newMachine(n *TCPNetwork, name string, ip netip.Addr) *Machine {
@@ -155,6 +159,7 @@ func (p *Process) Configure(cfg *dmutex.Config) {
 		Dial: func(ctx context.Context, to netip.AddrPort) (net.Conn, error) { return p.Dial(ctx, "tcp", to.String()) },
 	}
 	limits := p.machine.Limits
+	hooks.ClockError = limits.ClockError
 	hooks.Limits.Calls = limits.Calls
 	hooks.Limits.Queue = limits.Queue
 	hooks.Limits.Values = limits.Values

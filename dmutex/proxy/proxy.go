@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -68,6 +69,10 @@ type Node interface {
 	// may then acquire no further lock. Suspend blocks for 7/6 of the lease TTL at most.
 	// Call it only once, and call Close afterwards in either case.
 	Suspend() error
+
+	// SaveAddress adds the address of a "host:port" to those that the node saves in its state
+	// directory, in place of the one from any earlier call. It does not wait for the disk.
+	SaveAddress(hostPort string, addr netip.AddrPort)
 
 	// Reconfigure is dmutex.Node.SetPeers for a program that reloads its settings. It also replaces
 	// dmutex.Config.Bootstrap. The map holds the address of each peer by its name. Reconfigure

@@ -50,6 +50,13 @@ type Node struct {
 	// the bootstrap list after the first start.
 	Hints []string `json:"hints,omitempty"`
 
+	// StoredNames is the number of names that take room in this member's store: values, records of
+	// jobs, and names that were deleted or have expired recently.
+	StoredNames int `json:"stored_names"`
+	// CaughtUp is the time on this member's wall clock before which it has every acknowledged write.
+	// It is zero for a client, and for a member that has not copied the values yet.
+	CaughtUp time.Time `json:"caught_up,omitzero"`
+
 	// Leases is the number of locks that callers of this node hold.
 	Leases int `json:"leases"`
 	// Waiting is the number of calls on this node that wait for a lock.
@@ -69,7 +76,7 @@ type Counters struct {
 	Acquired uint64 `json:"acquired"`
 	// Lost is the number of leases that ended before they were unlocked.
 	Lost uint64 `json:"lost"`
-	// LockMessages is the number of protocol messages sent, without keep-alives and their replies.
+	// LockMessages is the number of protocol messages sent, without those for keep-alives and values.
 	LockMessages uint64 `json:"lock_messages"`
 	// KeepAlives is the number of keep-alives and replies to keep-alives sent.
 	KeepAlives uint64 `json:"keepalives"`

@@ -23,6 +23,7 @@
 //	settled        A voter is settled when none of its replies counts under an earlier version,
 //	               and it has copied the values of the locks (V9 of package value).
 //	ready          A node is ready when its startup wait is over and its latest write succeeded.
+//	               A learner must also have no values (V12 of package value).
 //	fixed list     The configuration of members that have no state directories. It never changes.
 //
 // T is the lease TTL.

@@ -3,7 +3,7 @@
 // Each value is a register that is replicated by CASPaxos (Rystsov, "CASPaxos: Replicated State
 // Machines without logs", 2018). A ballot is a token from the same high-water marks as the lock's
 // fencing tokens. A member's promise is therefore durable without a write of its own (R41 of
-// package node). A lock that uses no value causes no message of this package.
+// package node). Locks that use no value cause no message of this package.
 //
 // Like package node, this package is a deterministic state machine. Only package node runs it, and
 // its API may change in any release. A [Machine] learns about locks, tokens and clocks only through
@@ -19,6 +19,8 @@
 //	finished  A write is finished when its round is complete.
 //	Keep      The time until which members must remember a record, even if its value has expired.
 //	log       The file in which a member stores its records.
+//	dead      A record is dead if it has no value, or if its value has been expired for 6G.
+//	period    The longer of G/16 and T. A member sweeps its records once in each period.
 //
 // T is the lease TTL. G is the error that the wall clocks of a majority of the voters must not
 // exceed. Only expiry depends on G.
@@ -31,6 +33,9 @@
 //	StoreReply  Reports that the record is in the log, or refuses.
 //	Scan        Asks for one record or for a page of records, without a promise.
 //	ScanReply   Carries those records.
+//	Seal        Asks a voter to promise a ballot for a page of dead records, and to store them.
+//	SealReply   Lists those that are promised and in the log.
+//	Forget      Reports that all voters have sealed some records.
 //
 // # Rules
 //
@@ -54,6 +59,7 @@
 //	    - A restart, an eviction or a new configuration can raise a mark above a writer's ballot.
 //	    - After such a refusal, the writer reads under a new ballot, and repeats its write.
 //	    - If that Read finds a record above the writer's previous ballot, the lease is lost.
+//	    - It is also lost if a value without an expiry has vanished, unless the writer deletes it.
 //	V6  Expiry
 //	    - A node uses the wall clocks that the voters have reported within T.
 //	    - A value has expired when the clocks of a majority have reached its expiry.
@@ -73,6 +79,7 @@
 //	    - A scan takes the newest record of each key among the replies.
 //	    - The result includes every write that was finished before the scan began.
 //	    - The result can include a write that is never finished.
+//	    - A scan fails unless it is complete within T.
 //	V9  Transfer
 //	    - A voter of a new version scans all records, and counts only replies that name that version.
 //	    - The voter helps to choose the next version only after those records are in its log.
@@ -80,9 +87,31 @@
 //	    - A member without a state directory refuses every request.
 //	    - A member refuses Reads and Stores while its log cannot be written.
 //	    - A member whose table is full refuses Reads of new keys.
-//	    - The limit for Stores is a tenth higher, and a transfer has no limit.
+//	    - Jobs are exempt from that limit until they take a tenth of it.
+//	    - The limits for Stores are a tenth higher.
+//	    - Transfers, catch-ups and Seals have no limit, because they copy what a voter has admitted.
 //	    - A member stores no ballot above its written token ceiling.
 //	    - A node works on at most 256 reads and writes at the same time. Further ones wait.
+//	V11 Purges
+//	    - A voter sends a Seal under a new ballot for the records that two sweeps have found dead.
+//	    - A voter promises that ballot as for a Read, and stores each record unless it has a newer one.
+//	    - It replies once those records are in its log.
+//	    - When all voters of one version have sealed a record, the sender tells them to forget it.
+//	    - A member forgets exactly that record, at least 2T later.
+//	    - A member that forgets a record discards the replies to the page that it is copying.
+//	    - A writer does not rely on the Keep of a record in which it has read no value.
+//	    - After V5, it does not rely on the Keep of any earlier write.
+//	V12 Joining
+//	    - A learner that hears a majority sets its log aside, and continues without records.
+//	    - A learner is not ready before its log is empty.
+//	    - A new voter raises its marks to the highest token in the replies to its first Scan.
+//	    - It ignores Stores until then.
+//	V13 Catching up
+//	    - A voter scans all records when it starts, and again after a pause.
+//	    - The pause is one period for every 4,096 records, and at most 16 periods.
+//	    - These Scans list the records that the voter has, and the replies omit those.
+//	    - The replies also omit the records that are about to be forgotten.
+//	    - The log records when the latest complete catch-up or transfer began.
 //
 // # Why it is safe
 //
@@ -100,7 +129,11 @@
 // A member may hold an older record that it never learns to be outdated. By V7, that record expires
 // at most 2G after the Keep of any later finished write. It has therefore expired for every reader
 // by the time that any member forgets the later write. A value without an expiry has an endless
-// Keep, so the record of its deletion is never forgotten.
+// Keep, so only a purge removes the record of its deletion.
+//
+// After a purge, no voter has an older record of the key, and each voter's mark refuses the Store of
+// one. An older record can still be on its way in the reply to a Scan, which is discarded (V8, V11).
+// It can also be in the log of a former voter, or arrive at a new one. V12 covers both cases.
 //
 // The directory node/model contains Spin models of these rules.
 package value

@@ -1,7 +1,5 @@
 package value
 
-import "slices"
-
 // This file contains everything that depends on wall clocks. If the clocks of a majority are within
 // G of the true time, then Host.WallClocks returns times with these properties:
 //
@@ -55,20 +53,17 @@ func (m *Machine) successor(current *Record, goal Value) *Record {
 	return r
 }
 
-// sweep periodically forgets the records that no reader needs any more (V7).
+// isOutdated reports whether no reader needs a record any more (V7). The argument reached is that
+// result of Host.WallClocks.
 //
 // Every older record of the same key expires at most 2G after Keep. The clocks can make this member
 // forget G too early, and a reader can take a value for live 3G too long. The sum is 6G.
-func (m *Machine) sweep() {
-	if m.Len() == 0 || m.host.Now() < m.sweepAt {
-		return
-	}
-	reached, _, ok := m.host.WallClocks()
-	if !ok {
-		return
-	}
-	m.sweepAt = m.host.Now() + m.cfg.ClockError/4
-	m.table.entries = slices.DeleteFunc(m.table.entries, func(e entry) bool {
-		return e.Keep <= reached-6*m.cfg.ClockError
-	})
+func (m *Machine) isOutdated(r *Record, reached int64) bool {
+	return r.Keep <= reached-6*m.cfg.ClockError
+}
+
+// isDead reports whether every reader finds no value in a record (V11). The margin is that of
+// isOutdated.
+func (m *Machine) isDead(r *Record, reached int64) bool {
+	return r.Data == "" || r.end() <= reached-6*m.cfg.ClockError
 }

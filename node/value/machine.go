@@ -15,16 +15,25 @@ type Host interface {
 	// reached, and the earliest time that those of a majority have not passed. It returns false if
 	// fewer than a majority have reported their clocks recently.
 	WallClocks() (reached, bound int64, ok bool)
+	// Wall returns this node's wall clock.
+	Wall() int64
 	// Configurations returns the configurations in use, the latest one first. There is at least one.
 	Configurations() []*membership.Configuration
 	// IsVoter reports whether the node has a state directory, and is a voter of the latest
 	// configuration.
 	IsVoter() bool
+	// IsLearner reports whether the node has a state directory, and is a voter neither of the latest
+	// configuration nor of the one that its replies name.
+	IsLearner() bool
 	// Send queues a message for the named node, which may be this node. Losing it is safe.
 	Send(to string, m *Message)
 
 	// HighWater returns the member's token high-water mark for a lock.
 	HighWater(lock string) uint64
+	// HighestToken returns the highest token that this node or any voter is known to have accepted.
+	HighestToken() uint64
+	// Raise raises the high-water marks of all locks to a covered token.
+	Raise(mark uint64)
 	// Covers reports whether the member accepts tokens, and has written a ceiling that covers the
 	// ballot. If the ceiling is too low, Covers begins to raise it. A covered ballot counts as a
 	// token that the member has learned.
@@ -56,11 +65,13 @@ type Result struct {
 
 // Config configures a [Machine].
 type Config struct {
+	// Name is the name of the node.
+	Name string
 	// TTL is the lease TTL in nanoseconds.
 	TTL int64
 	// ClockError bounds the error of the wall clocks of a majority, in nanoseconds.
 	ClockError int64
-	// Limit is the number of records above which a member refuses new keys.
+	// Limit is the number of records at which a member refuses new keys (V10).
 	Limit int
 	// Seed is the source of round numbers. It must be random, and must differ between processes.
 	Seed uint64
@@ -78,9 +89,10 @@ type Machine struct {
 	cfg  Config
 
 	table    table
-	unsynced []envelope // The Stores whose replies wait for the log.
+	unsynced []envelope // The Stores and Seals whose replies wait for the log.
 	sweepAt  int64      // When the table is next searched for records to forget.
 	transfer transfer
+	purge    purge
 
 	lastRound  uint64
 	writers    []*writer // The writers are sorted by call.
@@ -95,12 +107,15 @@ type envelope struct {
 	*Message
 }
 
-// New returns a machine whose log contains the given records. The records must be valid. They may
-// be in any order, and may include several for one key.
-func New(cfg Config, records []*Record, host Host) *Machine {
-	// Halving the seed keeps the round numbers from wrapping around to zero.
+// New returns a machine whose log has the given content. The records must be valid. They may be in
+// any order, and may include several for one key.
+func New(cfg Config, log Batch, host Host) *Machine {
 	return &Machine{
-		host: host, cfg: cfg, table: newTable(records), transfer: transfer{copied: cfg.Copied}, lastRound: cfg.Seed / 2,
+		host:      host,
+		cfg:       cfg,
+		table:     newTable(log),
+		transfer:  transfer{copied: cfg.Copied, hasMarks: cfg.Copied != 0},
+		lastRound: cfg.Seed / 2, // Halving the seed keeps the round numbers from wrapping around to zero.
 	}
 }
 
@@ -121,6 +136,12 @@ func (m *Machine) Step(from membership.Header, msg *Message) {
 		}
 	case ScanReply:
 		m.handleScanReply(e)
+	case Seal:
+		m.handleSeal(e)
+	case SealReply:
+		m.handleSealReply(e)
+	case Forget:
+		m.handleForget(e)
 	}
 }
 
@@ -132,12 +153,14 @@ func (m *Machine) Advance() {
 	}
 	m.startOperations()
 	m.scans = slices.DeleteFunc(m.scans, m.advanceScan)
+	m.setAside()
 	m.advanceTransfer()
+	m.advancePurge()
 	m.sweep()
 }
 
-// Full reports whether the member refuses Reads of new keys (V10).
-func (m *Machine) Full() bool { return m.Len() >= m.cfg.Limit }
+// period returns the time between two sweeps, which is also the shortest between two catch-ups.
+func (m *Machine) period() int64 { return max(m.cfg.ClockError/16, m.cfg.TTL) }
 
 // elapsed reports whether at least d has passed since the given time.
 func (m *Machine) elapsed(since, d int64) bool { return m.host.Now() >= since+d }

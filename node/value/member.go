@@ -1,5 +1,7 @@
 package value
 
+import "slices"
+
 // This file contains the member's side of the protocol, which Paxos calls the acceptor.
 
 // maxUnsynced bounds the Stores that wait for a slow disk. A member drops further Stores, and their
@@ -29,6 +31,9 @@ func (m *Machine) handleStore(e envelope) {
 	if len(m.unsynced) >= maxUnsynced || !m.admit(e, r.Key, r.Ballot) {
 		return
 	}
+	if m.isNewcomer() { // V12
+		return
+	}
 	if r.Ballot < m.mark(r.Key) {
 		m.reply(e, Message{Refusal: Superseded, Ballot: m.mark(r.Key)})
 		return
@@ -49,8 +54,22 @@ func (m *Machine) handleScan(e envelope) {
 	case e.Single:
 		m.reply(e, Message{Records: m.table.get(e.Key)})
 	default:
-		records, more := m.table.page(e.Key)
-		m.reply(e, Message{Records: records, More: more})
+		records, more := page(m.table.between(e.Key, e.Last), m.wantedBy(e.Message))
+		m.reply(e, Message{Records: records, More: more, Ballot: m.host.HighestToken()})
+	}
+}
+
+// wantedBy returns a function that reports whether a Scan asks for an entry. A catch-up does not
+// need the records that the voters are forgetting, and would pass them back and forth (V13).
+func (m *Machine) wantedBy(scan *Message) func(*entry) bool {
+	if !scan.CatchUp {
+		return func(*entry) bool { return true }
+	}
+	known := slices.Sorted(slices.Values(scan.Known))
+	reached, _, _ := m.host.WallClocks()
+	return func(e *entry) bool {
+		_, found := slices.BinarySearch(known, e.hash())
+		return !found && !e.sealed && !m.isOutdated(e.Record, reached)
 	}
 }
 
@@ -66,12 +85,21 @@ func (m *Machine) admit(e envelope, key Key, ballot uint64) bool {
 		m.reply(e, Message{Refusal: NoDirectory})
 	case m.table.failing:
 		m.reply(e, Message{Refusal: DiskFailed})
-	case !known && m.Len() >= limit:
+	case !known && !m.hasRoom(key.Space, limit):
 		m.reply(e, Message{Refusal: Full})
 	default:
 		return m.host.Covers(ballot)
 	}
 	return false
+}
+
+// Full reports whether the member refuses Reads of new keys in a space (V10).
+func (m *Machine) Full(space Space) bool { return !m.hasRoom(space, m.cfg.Limit) }
+
+// hasRoom reports whether the table takes a new key under the given limit (V10).
+func (m *Machine) hasRoom(space Space, limit int) bool {
+	reserved := space == SpaceJob && m.table.count(SpaceJob) < (limit+9)/10
+	return m.Len() < limit || reserved
 }
 
 // mark returns the lowest ballot under which the member may store a record for a key.

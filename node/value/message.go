@@ -10,7 +10,7 @@ import (
 // part of the wire format, so new kinds must be added at the end.
 type Kind uint8
 
-// The kinds of messages. Each request is followed by its reply.
+// The kinds of messages. Each request but Forget is followed by its reply.
 const (
 	Read Kind = iota + 1
 	ReadReply
@@ -18,6 +18,9 @@ const (
 	StoreReply
 	Scan
 	ScanReply
+	Seal
+	SealReply
+	Forget
 )
 
 // IsReply reports whether messages of this kind travel on the connection that the receiver opened.
@@ -28,8 +31,8 @@ func (k Kind) reply() Kind { return k + 1 }
 
 // String returns the name that the package documentation uses for the kind.
 func (k Kind) String() string {
-	names := [...]string{"Read", "ReadReply", "Store", "StoreReply", "Scan", "ScanReply"}
-	if k < Read || k > ScanReply {
+	names := [...]string{"Read", "ReadReply", "Store", "StoreReply", "Scan", "ScanReply", "Seal", "SealReply", "Forget"}
+	if k < Read || k > Forget {
 		return fmt.Sprintf("Kind(%d)", uint8(k))
 	}
 	return names[k-Read]
@@ -65,9 +68,12 @@ func (f Failure) String() string {
 	return names[f]
 }
 
-// PageBytes bounds the total size of the records in one ScanReply, so that the message fits into a
+// PageBytes bounds the total size of the records in one message, so that the message fits into a
 // frame. Each record counts with its lock name, its data and 64 bytes for its other fields.
 const PageBytes = 40 << 10
+
+// MaxKnown bounds the hashes in a Scan, so that the message fits into a frame.
+const MaxKnown = 4096
 
 // pageSize returns how many of the PageBytes a record uses.
 func (r *Record) pageSize() int { return len(r.Lock) + len(r.Data) + 64 }
@@ -81,10 +87,17 @@ type Message struct {
 	Key Key
 	// Single makes a Scan ask for the record of Key instead of a page.
 	Single bool
-	// Ballot is the proposed ballot in a Read. In a refusal with Superseded, it is the sender's mark.
+	// CatchUp is set in a Scan that asks only for the records that its sender may have missed (V13).
+	CatchUp bool
+	// Known holds the hashes of records that the sender of such a Scan has.
+	Known []uint64
+	// Last is the last key that such a Scan covers, or zero if it covers all keys after Key.
+	Last Key
+	// Ballot is the proposed ballot in a Read or a Seal. In a refusal with Superseded, it is the
+	// sender's mark. In a ScanReply with a page, it is the highest token that the sender knows.
 	Ballot uint64
-	// Records has one element in a Store, at most one in a ReadReply, and a page in a ScanReply. The
-	// records are sorted by key.
+	// Records has one element in a Store, at most one in a ReadReply, and a page in the other kinds.
+	// The records are sorted by key.
 	Records []*Record
 	// More reports that the sender of a ScanReply has further records after this page.
 	More bool
@@ -113,7 +126,7 @@ func (m *Message) answers(request *Message) bool {
 	switch {
 	case m.Round != request.Round || m.Kind != request.Kind.reply():
 		return false
-	case len(m.Records) == 0:
+	case len(m.Records) == 0, m.Kind == SealReply:
 		return true
 	case request.Kind == Scan && !request.Single:
 		return m.Records[0].Compare(request.Key) > 0

@@ -2,7 +2,9 @@ package value
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
+	"hash/fnv"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/membership"
@@ -83,6 +85,15 @@ func (r *Record) Valid() bool {
 // compareAge returns a positive number if r is newer than o, and a negative one if r is older.
 func (r *Record) compareAge(o *Record) int {
 	return cmp.Or(cmp.Compare(r.Ballot, o.Ballot), cmp.Compare(r.Sequence, o.Sequence))
+}
+
+// hash identifies a record by its key and its age. It is part of the wire format.
+func (r *Record) hash() uint64 {
+	text := binary.BigEndian.AppendUint64([]byte{byte(r.Space)}, r.Ballot)
+	text = binary.BigEndian.AppendUint64(text, r.Sequence)
+	h := fnv.New64a()
+	h.Write(append(text, r.Lock...))
+	return h.Sum64()
 }
 
 // String summarizes the record for traces.

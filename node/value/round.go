@@ -64,17 +64,21 @@ func (e envelope) countsUnder(c *membership.Configuration) bool {
 	return e.Refusal == 0 && e.from.Version == c.Version && c.Has(e.from.Voter)
 }
 
+// consents returns the replies that count under a configuration.
+func (r *round) consents(c *membership.Configuration) (replies []envelope) {
+	for _, e := range r.replies {
+		if e.countsUnder(c) {
+			replies = append(replies, e)
+		}
+	}
+	return replies
+}
+
 // majority returns the replies that complete a round under one of the given configurations. It
 // returns nil if the round is not complete (V1).
 func (m *Machine) majority(r *round, configs []*membership.Configuration) []envelope {
 	for _, c := range configs {
-		var replies []envelope
-		for _, e := range r.replies {
-			if e.countsUnder(c) {
-				replies = append(replies, e)
-			}
-		}
-		if len(replies) >= quorum.Majority(len(c.Voters)) {
+		if replies := r.consents(c); len(replies) >= quorum.Majority(len(c.Voters)) {
 			return replies
 		}
 	}

@@ -46,14 +46,17 @@ func (m *Machine) handleScanReply(e envelope) {
 // Otherwise it repeats the request when that is due.
 func (m *Machine) advanceScan(s *scan) bool {
 	var result *Result
+	overdue := m.elapsed(s.began, m.cfg.TTL)
 	timeout := NoQuorum
-	if replies := m.majority(&s.round, m.host.Configurations()); replies != nil {
-		result = m.scanResult(s.request.Key.Space, replies)
-		timeout = ClocksDisagree
-	} else {
+	switch replies := m.majority(&s.round, m.host.Configurations()); {
+	case replies == nil:
 		result = m.refusal(&s.round)
+	case !overdue:
+		result = m.scanResult(s.request.Key.Space, replies)
+	case m.scanResult(s.request.Key.Space, replies) == nil:
+		timeout = ClocksDisagree
 	}
-	if result == nil && m.elapsed(s.began, m.cfg.TTL) {
+	if result == nil && overdue { // V8: older replies may be from before a purge.
 		result = &Result{Failure: timeout}
 	}
 	if result == nil {

@@ -4,13 +4,27 @@ import "slices"
 
 // Batch is a set of records to append to the log. It is immutable. A batch may be empty, because
 // it also asks the driver to make the records durable that the machine was created with.
-type Batch struct{ Records []*Record }
+type Batch struct {
+	Records []*Record
+	// CaughtUp is the wall-clock time at which the latest complete catch-up began, or zero if there
+	// was none (V13). It must not become durable before the records do.
+	CaughtUp int64
+	// Rewrite asks the driver to replace the records in the log by [Machine.Records].
+	Rewrite bool
+	// SetAside asks the driver to make a copy of the log before it rewrites the log (V12).
+	SetAside bool
+}
 
 // table holds a member's records, and tracks which of them are in the log. Batches are numbered
 // from one, and at most one batch is outstanding.
 type table struct {
 	entries []entry   // The entries are sorted by key.
 	pending []*Record // The records of the next batch.
+
+	caughtUp  int64 // The CaughtUp of the next batch.
+	forgotten int   // The number of records that were forgotten since the latest rewrite was requested.
+	// Batches ask for a rewrite, or set the log aside, until the batch with this number is synced.
+	rewriteUntil, setAsideUntil uint64
 
 	writing        *Batch // The outstanding batch, or nil.
 	issued, synced uint64 // The numbers of the latest batch, and of the latest successful batch.
@@ -23,14 +37,18 @@ type table struct {
 type entry struct {
 	*Record
 	batch uint64
+
+	sweeps   uint8 // The number of sweeps that have found the record dead, up to purgeAfter.
+	sealed   bool  // All voters have sealed the record (V11).
+	sealedAt int64 // When this member learned that.
 }
 
 // newTable returns a table with the newest of the given records. The records count as durable only
 // after the first batch, because the previous process may have died before it synced them.
-func newTable(records []*Record) table {
-	var t table
-	for _, r := range newest(slices.Clone(records)) {
-		t.entries = append(t.entries, entry{r, 1})
+func newTable(log Batch) table {
+	t := table{caughtUp: log.CaughtUp}
+	for _, r := range newest(slices.Clone(log.Records)) {
+		t.entries = append(t.entries, entry{Record: r, batch: 1})
 	}
 	return t
 }
@@ -56,22 +74,54 @@ func (t *table) put(r *Record) uint64 {
 		t.entries = slices.Insert(t.entries, i, entry{})
 	}
 	if !found || r.compareAge(t.entries[i].Record) > 0 {
-		t.entries[i] = entry{r, t.issued + 1}
+		t.entries[i] = entry{Record: r, batch: t.issued + 1}
 		t.pending = append(t.pending, r)
 	}
 	t.needed = max(t.needed, t.entries[i].batch)
 	return t.entries[i].batch
 }
 
-// page returns the records that follow a key and fit into one message. It also reports whether
-// further records follow.
-func (t *table) page(after Key) (records []*Record, more bool) {
-	i, found := t.find(after)
-	if found {
-		i++
+// entryOf returns the entry that has the given record, or nil if it was replaced or forgotten.
+func (t *table) entryOf(r *Record) *entry {
+	if i, found := t.find(r.Key); found && t.entries[i].compareAge(r) == 0 {
+		return &t.entries[i]
 	}
+	return nil
+}
+
+// count returns the number of records in a space, which must not be the last one.
+func (t *table) count(space Space) int {
+	first, _ := t.find(Key{Space: space})
+	end, _ := t.find(Key{Space: space + 1})
+	return end - first
+}
+
+// between returns the entries after one key, up to and including another. A zero last key stands
+// for the end of the table.
+func (t *table) between(after, last Key) []entry {
+	next := func(key Key) int {
+		i, found := t.find(key)
+		if found {
+			i++
+		}
+		return i
+	}
+	first := next(after)
+	if last == (Key{}) {
+		return t.entries[first:]
+	}
+	return t.entries[first:max(first, next(last))]
+}
+
+// page returns the first records that are wanted and fit into one message. It also reports whether
+// further records are wanted.
+func page(entries []entry, wanted func(*entry) bool) (records []*Record, more bool) {
 	size := 0
-	for _, e := range t.entries[i:] {
+	for i := range entries {
+		e := &entries[i]
+		if !wanted(e) {
+			continue
+		}
 		size += e.pageSize()
 		if size > PageBytes {
 			return records, true
@@ -81,6 +131,16 @@ func (t *table) page(after Key) (records []*Record, more bool) {
 	return records, false
 }
 
+// flush requests a further batch, even if it has no records.
+func (t *table) flush() { t.needed = t.issued + 1 }
+
+// rewrite makes the next batch remove the forgotten records from the log.
+func (t *table) rewrite() {
+	t.flush()
+	t.rewriteUntil = t.needed
+	t.forgotten = 0
+}
+
 // NextBatch returns the batch that the driver must append to the log, or nil if none is due. It
 // returns no further batch before the driver has called [Machine.Appended].
 func (m *Machine) NextBatch() *Batch {
@@ -88,7 +148,12 @@ func (m *Machine) NextBatch() *Batch {
 	if t.needed <= t.synced || t.writing != nil || m.host.Now() < t.retryAt {
 		return nil
 	}
-	t.writing = &Batch{t.pending}
+	t.writing = &Batch{
+		Records:  t.pending,
+		CaughtUp: t.caughtUp,
+		Rewrite:  t.rewriteUntil > t.synced,
+		SetAside: t.setAsideUntil > t.synced,
+	}
 	t.pending = nil
 	t.issued++
 	return t.writing
@@ -109,10 +174,10 @@ func (m *Machine) Appended(ok bool) {
 	}
 	t.writing = nil
 	t.failing = !ok
-	stores := m.unsynced
+	waiting := m.unsynced
 	m.unsynced = nil
-	for _, e := range stores {
-		m.handleStore(e)
+	for _, e := range waiting {
+		m.Step(e.from, e.Message)
 	}
 	m.advanceTransfer()
 }
@@ -128,6 +193,9 @@ func (m *Machine) Records() []*Record {
 
 // Len returns the number of the member's records.
 func (m *Machine) Len() int { return len(m.table.entries) }
+
+// CaughtUp returns the [Batch].CaughtUp of the member's records.
+func (m *Machine) CaughtUp() int64 { return m.table.caughtUp }
 
 // Failing reports whether the latest batch has failed.
 func (m *Machine) Failing() bool { return m.table.failing }

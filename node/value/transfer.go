@@ -2,16 +2,26 @@ package value
 
 import "slices"
 
-// transfer is the state of a voter that copies all records after a change of the members (V9).
+// transfer is the state of a voter that copies records from the others. It copies all records after
+// a change of the members (V9), and those that it has missed in a catch-up (V13).
 //
 // A majority of version v+2 need not share a voter with a majority of version v. It does share one
 // with the majority of v+1 that chose it, so each of those voters must first have every write that
 // was finished under v. A voter that names v+1 acknowledges no further write under v, so the
 // replies of a majority that names v+1 contain them all.
 type transfer struct {
+	pass
+
+	copied    uint64 // The latest version whose transfer is complete.
+	hasMarks  bool   // The voter's marks cover all purges from before it joined (V12).
+	catchUpAt int64  // When the next catch-up is due.
+}
+
+// pass is one transfer or catch-up, from the first key to the last. The zero value is no pass.
+type pass struct {
 	round          // The Scan of the current page, if it is in progress.
-	copied  uint64 // The latest version whose transfer is complete.
-	version uint64 // The version of the transfer in progress.
+	version uint64 // The version under which replies count.
+	wall    int64  // The wall clock when the pass began.
 
 	after   Key      // The key after which the next page begins.
 	more    bool     // There is a next page.
@@ -33,17 +43,24 @@ func (m *Machine) Copying() bool {
 	return m.host.Configurations()[0].Version > max(m.transfer.copied, 1)
 }
 
-// advanceTransfer takes the next step of the transfer, if one is due. The next page is requested
-// only after the previous one is in the log, which bounds the memory for a slow disk.
+// isNewcomer reports whether the member's marks may lack the ballot of a purge (V12). No purge
+// precedes the first version.
+func (m *Machine) isNewcomer() bool {
+	return !m.transfer.hasMarks && m.host.Configurations()[0].Version > 1
+}
+
+// advanceTransfer takes the next step of a transfer or a catch-up, if one is due. The next page is
+// requested only after the previous one is in the log, which bounds the memory for a slow disk.
 func (m *Machine) advanceTransfer() {
 	t := &m.transfer
-	if !m.Copying() {
-		t.round = round{}
+	catchUpDue := m.host.IsVoter() && m.host.Now() >= t.catchUpAt
+	if !m.Copying() && !catchUpDue {
+		t.pass = pass{}
 		return
 	}
 	latest := m.host.Configurations()[:1]
 	if t.version != latest[0].Version {
-		*t = transfer{copied: t.copied, version: latest[0].Version, more: true, sources: latest[0].Names()}
+		t.pass = pass{version: latest[0].Version, wall: max(1, m.host.Wall()), more: true, sources: latest[0].Names()}
 	}
 	if t.request != nil {
 		if replies := m.majority(&t.round, latest); replies == nil || !m.installPage(replies) {
@@ -53,35 +70,94 @@ func (m *Machine) advanceTransfer() {
 	}
 	switch {
 	case t.batch > m.table.synced:
-	case !t.more:
-		t.copied = t.version
+	case t.more:
+		m.requestPage()
 	default:
-		// Asking only the voters that keep up prevents a backlog of pages on a slow link.
-		t.round = m.newRound(Message{Kind: Scan, Key: t.after})
-		for _, name := range t.sources {
-			m.host.Send(name, t.request)
+		m.finishPass()
+	}
+}
+
+// requestPage sends the Scan of the next page. Asking only the voters that keep up prevents a
+// backlog of pages on a slow link.
+func (m *Machine) requestPage() {
+	t := &m.transfer
+	scan := Message{Kind: Scan, Key: t.after}
+	if !m.Copying() { // V9 depends neither on hashes nor on records that are not in the log yet.
+		scan.CatchUp = true
+		own := m.table.between(t.after, Key{})
+		if len(own) > MaxKnown {
+			own = own[:MaxKnown]
+			scan.Last = own[MaxKnown-1].Key
 		}
+		for _, e := range own {
+			scan.Known = append(scan.Known, e.hash())
+		}
+	}
+	t.round = m.newRound(scan)
+	for _, name := range t.sources {
+		m.host.Send(name, t.request)
+	}
+}
+
+// restartPage discards the replies to the Scan in progress, including those that are on their way.
+func (m *Machine) restartPage() {
+	if m.transfer.request != nil {
+		m.requestPage()
 	}
 }
 
 // installPage stores the records of a complete round, and ends the round. If the member's ceiling
-// does not cover the records yet (V10), installPage discards the replies and returns false.
+// does not cover the page yet (V10), installPage discards the replies and returns false.
 func (m *Machine) installPage(replies []envelope) bool {
 	t := &m.transfer
 	records, more := merge(replies)
-	if slices.ContainsFunc(records, func(r *Record) bool { return !m.host.Covers(r.Ballot) }) {
+	uncovered := slices.ContainsFunc(records, func(r *Record) bool { return !m.host.Covers(r.Ballot) })
+	if uncovered || !m.adoptMarks(replies) {
 		t.replies = nil
 		return false
 	}
-	t.round = round{}
-	t.more = more
-	t.sources = nil
 	for _, r := range records {
 		t.after = r.Key
 		t.batch = max(t.batch, m.table.put(r))
 	}
+	t.more = more
+	if last := t.request.Last; !more && last != (Key{}) {
+		t.after = last
+		t.more = true
+	}
+	t.round = round{}
+	t.sources = nil
 	for _, e := range replies {
 		t.sources = append(t.sources, e.from.Name)
 	}
 	return true
+}
+
+// adoptMarks raises the marks of a newcomer to the tokens in the replies to a Scan (V12). It returns
+// false if the member's ceiling does not cover those tokens yet.
+func (m *Machine) adoptMarks(replies []envelope) bool {
+	if m.isNewcomer() {
+		var mark uint64
+		for _, e := range replies {
+			mark = max(mark, e.Ballot)
+		}
+		if !m.host.Covers(mark) {
+			return false
+		}
+		m.host.Raise(mark)
+	}
+	m.transfer.hasMarks = true
+	return true
+}
+
+// finishPass records that a pass is complete, and schedules the next catch-up. The pause grows with
+// the table, so that a member sends about one page of hashes in each period.
+func (m *Machine) finishPass() {
+	t := &m.transfer
+	t.copied = max(t.copied, t.version)
+	m.table.caughtUp = t.wall
+	m.table.flush()
+	pages := int64(1 + m.Len()/MaxKnown)
+	t.catchUpAt = m.host.Now() + min(pages, 16)*m.period()
+	t.pass = pass{}
 }

@@ -126,6 +126,9 @@ func (m *Machine) proceed(w *writer) {
 		_, failure := m.Time()
 		needsClocks := failure == NoQuorum && !w.finished
 		if v, known := m.liveValue(w.current.Value); known && !needsClocks { // V6
+			if v.Data == "" && !w.finished { // V11: the voters may be about to forget the record.
+				w.current.Secured = 0
+			}
 			m.succeed(w, v)
 		}
 	case w.finished && w.current.Value == *w.goal: // V3
@@ -183,12 +186,23 @@ func (m *Machine) takeBallot(w *writer, ballot uint64, promises []envelope) bool
 	if previous != 0 {
 		// A refused Store may have reached some members, so only another write settles the value.
 		w.finished = false
-		return records == nil || records[0].Ballot <= previous
+		w.current.Secured = 0 // V11: the refusal may stem from a purge.
+		if records == nil {
+			return !w.hasLostValue()
+		}
+		return records[0].Ballot <= previous
 	}
 	if records != nil { // V3
 		w.current = *records[0]
 	}
 	return true
+}
+
+// hasLostValue reports whether it takes another holder to explain that the record of a writer has
+// vanished. A value without an expiry vanishes only after a deletion (V5).
+func (w *writer) hasLostValue() bool {
+	deleting := w.goal != nil && w.goal.Data == ""
+	return w.current.end() == Never && !deleting
 }
 
 // advanceWriter repeats the request of a writer, or retries a step that waits for the wall clocks.

@@ -3,15 +3,15 @@
 package addrcache
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/checksum"
 )
 
 // Cache maps "host:port" to the addresses that it last resolved to, the preferred one first. An
@@ -35,36 +35,33 @@ func IsLoopback(addr string) bool {
 	return strings.EqualFold(host, "localhost")
 }
 
-// Load reads a cache. It returns nil if the file is missing, unreadable or damaged.
-func Load(path string) Cache {
-	var c Cache
-	text, err := os.ReadFile(path)
-	if err != nil || json.Unmarshal(text, &c) != nil {
-		return nil
-	}
-	for addr, known := range c {
-		c[addr] = slices.DeleteFunc(known, func(a netip.AddrPort) bool { return !a.IsValid() })
-	}
-	return c
+// File is the name of the file in a state directory that holds the cache.
+const File = "addresses.json"
+
+// file is the content of that file, apart from its checksum.
+type file struct {
+	Hosts Cache `json:"hosts"`
 }
 
-// Save replaces the file atomically if its content has changed. An empty cache is not saved. Save
-// does not sync the file, because Load ignores a file that a power failure has damaged.
-func (c Cache) Save(path string) error {
-	if len(c) == 0 {
+// Decode parses the result of [Cache.Encode]. It returns nil if the text is damaged.
+func Decode(text []byte) Cache {
+	var f file
+	if !checksum.Valid(text) || json.Unmarshal(text, &f) != nil {
 		return nil
 	}
-	text, err := json.Marshal(c)
+	for addr, known := range f.Hosts {
+		f.Hosts[addr] = slices.DeleteFunc(known, func(a netip.AddrPort) bool { return !a.IsValid() })
+	}
+	return f.Hosts
+}
+
+// Encode returns the content of the cache's file.
+func (c Cache) Encode() ([]byte, error) {
+	text, err := json.Marshal(file{c})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if previous, _ := os.ReadFile(path); bytes.Equal(previous, text) {
-		return nil
-	}
-	if err := os.WriteFile(path+".next", text, 0o640); err != nil {
-		return err
-	}
-	return os.Rename(path+".next", path)
+	return checksum.Add(text), nil
 }
 
 // Lookup resolves "host:port" to addresses, the preferred one first. It must return when its

@@ -3,32 +3,29 @@ package addrcache
 import (
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/treequorum/dmutex/transport/checksum"
 )
 
-func TestLoadReturnsWhatWasSaved(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "cache")
+func TestOnlyAnUndamagedFileYieldsAddresses(t *testing.T) {
 	want := Cache{"h1:1": {netip.MustParseAddrPort("[fe80::1%eth0]:1")}, "unresolved:1": nil}
-	if err := want.Save(path); err != nil {
-		t.Fatal(err)
+	text, err := want.Encode()
+	if got := Decode(text); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v and %v, want %v", got, err, want)
 	}
-	if got := Load(path); !reflect.DeepEqual(got, want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
-}
-
-func TestDamagedFileYieldsNoAddress(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "cache")
-	for _, text := range []string{``, `{"h1:1": ["10.0.0.1:1"`, `{"h1:1": ["x"]}`, `{"h1:1": [""]}`, `null`} {
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
+	for bit := range 8 * len(text) {
+		flipped := slices.Clone(text)
+		flipped[bit/8] ^= 1 << (bit % 8)
+		if Decode(flipped) != nil || Decode(text[:bit/8]) != nil {
+			t.Errorf("the file is accepted if it ends before bit %d, or if that bit is flipped", bit)
 		}
-		if got := Load(path)["h1:1"]; len(got) != 0 {
-			t.Errorf("%q: got %v, want no address", text, got)
+	}
+	for _, hosts := range []string{`{"h1:1": ["x"]}`, `{"h1:1": [""]}`, `null`} {
+		if got := Decode(checksum.Add([]byte(`{"hosts": ` + hosts + `}`)))["h1:1"]; len(got) != 0 {
+			t.Errorf("%q: got %v, want no address", hosts, got)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -13,10 +14,6 @@ import (
 	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
-// apiAddressFile is the file in the state directory that holds the IP address of --api, if --api
-// has a host name. With this file a restart does not wait for a name server.
-const apiAddressFile = "api-address.json"
-
 // savedAPI returns the IP address and port for --api, using the address that the previous agent
 // saved if a name server does not answer quickly. It returns --api itself if there is no saved
 // address that this agent may use.
@@ -24,8 +21,8 @@ func (c *config) savedAPI(ctx context.Context) string {
 	if c.node.StateDir == "" {
 		return c.api
 	}
-	saved := addrcache.Load(filepath.Join(c.node.StateDir, apiAddressFile))
-	addr := saved.ListenAddr(ctx, c.api, addrcache.SystemLookup, c.node.LeaseTTL/32)
+	text, _ := os.ReadFile(filepath.Join(c.node.StateDir, addrcache.File)) // Without the file, ask a name server.
+	addr := addrcache.Decode(text).ListenAddr(ctx, c.api, addrcache.SystemLookup, c.node.LeaseTTL/32)
 	if c.tokens == nil && !addrcache.IsLoopback(addr) {
 		return c.api
 	}
@@ -34,18 +31,13 @@ func (c *config) savedAPI(ctx context.Context) string {
 
 // saveAPIAddress saves the address on which the API listens. It then resolves --api. If the host
 // name now resolves to another address, it saves the new address for the next start instead.
-func (c *config) saveAPIAddress(ctx context.Context, bound netip.AddrPort, log logrus.FieldLogger) {
-	cache := addrcache.Cache{c.api: {netip.AddrPortFrom(bound.Addr().Unmap(), bound.Port())}}
-	save := func() {
-		if err := cache.Save(filepath.Join(c.node.StateDir, apiAddressFile)); err != nil {
-			log.WithError(err).Warn("cannot save the address of the API; the next start may have to wait for a name server")
-		}
-	}
-	save()
+func (c *config) saveAPIAddress(ctx context.Context, node *dmutex.Node, bound netip.AddrPort, log logrus.FieldLogger) {
+	saved := netip.AddrPortFrom(bound.Addr().Unmap(), bound.Port())
+	node.Proxy().SaveAddress(c.api, saved)
+	cache := addrcache.Cache{c.api: {saved}}
 	current := netip.MustParseAddrPort(cache.ListenAddr(ctx, c.api, addrcache.SystemLookup, time.Minute))
-	if saved := cache[c.api][0]; current != saved {
-		cache[c.api][0] = current
-		save()
+	if current != saved {
+		node.Proxy().SaveAddress(c.api, current)
 		log.Warnf("the API listens on the saved address %s, but %s now resolves to %s: restart the agent to use the new address",
 			saved, c.api, current)
 	}
@@ -62,7 +54,7 @@ func (c *config) keepAPIAddress(ctx context.Context, node *dmutex.Node, listener
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		c.saveAPIAddress(ctx, bound.AddrPort(), log)
+		c.saveAPIAddress(ctx, node, bound.AddrPort(), log)
 	}()
 	return func() {
 		cancel()

@@ -16,10 +16,10 @@ const probeTimeout = 2 * time.Second
 
 // Recovery describes the situation in which [Recover] is about to act.
 type Recovery struct {
+	// Recovery is what the member's state directory contains.
+	status.Recovery
 	// Member is the name of the member that becomes the only voter.
 	Member string
-	// Current is the configuration in the member's state directory.
-	Current status.Membership
 	// Reachable lists the voters whose addresses accept a connection. It includes Member if another
 	// process has that member's address, which suggests that this machine is a clone.
 	Reachable []string
@@ -34,8 +34,8 @@ func Recover(ctx context.Context, opts Options, confirm func(Recovery) bool) err
 	if err != nil {
 		return &ConfigError{err}
 	}
-	return c.attribute(dmutex.Recover(c.node, func(current status.Membership) bool {
-		return confirm(Recovery{Member: c.node.Name, Current: current, Reachable: c.reachable(ctx, current.Voters)})
+	return c.attribute(dmutex.Recover(c.node, func(found status.Recovery) bool {
+		return confirm(Recovery{Recovery: found, Member: c.node.Name, Reachable: c.reachable(ctx, found.Membership.Voters)})
 	}))
 }
 

@@ -40,6 +40,8 @@ func codeOf(err error) client.Code {
 		return client.CodeConfigMismatch
 	case errors.Is(err, dmutex.ErrNoStateDir), errors.Is(err, dmutex.ErrDiskFailed):
 		return client.CodeNoStorage
+	case errors.Is(err, dmutex.ErrStoreFull):
+		return client.CodeStoreFull
 	case errors.Is(err, dmutex.ErrClocksDisagree):
 		return client.CodeClockSkew
 	case errors.Is(err, dmutex.ErrNoQuorum):
@@ -143,6 +145,8 @@ func statusOf(err error) int {
 		return http.StatusConflict
 	case client.CodeInternal:
 		return http.StatusInternalServerError
+	case client.CodeStoreFull:
+		return http.StatusInsufficientStorage
 	case client.CodeHolderSilent:
 		return http.StatusGatewayTimeout
 	default:

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"strconv"
 	"strings"
 	"sync"
@@ -91,6 +92,8 @@ func (n *fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]s
 func (n *fakeNode) Suspends() bool { return false }
 
 func (n *fakeNode) Suspend() error { return errors.ErrUnsupported }
+
+func (*fakeNode) SaveAddress(string, netip.AddrPort) {}
 
 func (n *fakeNode) Reconfigure(map[string]string, []string) error { return errors.ErrUnsupported }
 

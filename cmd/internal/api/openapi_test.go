@@ -114,7 +114,8 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 			checkSchema(t, spec.call(suffix, "responses", status, "content", "application/json", "schema"), body)
 		}
 	}
-	for name, body := range map[string]any{"WriteRequest": &status.WriteRequest{}, "Value": &status.Value{}, "JobList": &status.JobList{}, "Job": &status.Job{}} {
+	for name, body := range map[string]any{"WriteRequest": &status.WriteRequest{}, "Value": &status.Value{}, "JobList": &status.JobList{},
+"ValueList": &status.ValueList{}, "ValueInfo": &status.ValueInfo{}, "Job": &status.Job{}} {
 		checkSchema(t, spec.at("components", "schemas", name), body)
 	}
 	checkSchema(t, spec.at("components", "schemas", "Holders"), &status.HoldersResponse{})

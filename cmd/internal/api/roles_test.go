@@ -38,6 +38,7 @@ func permissions() map[string]string {
 		"GET /v1/locks/{name}/value":         "YYY YYY --- ... .-- .",
 		"GET /v1/locks/{name}/holders":       "YYY YYY --- ... ... .",
 		"GET /v1/locks/{name}":               "YYY YYY --- ... ... .",
+		"GET /v1/values":                     "YYY YYY YYY ... ... .",
 		"GET /v1/jobs":                       "YYY YYY YYY ... ... .",
 		"GET /v1/jobs?name={name}":           "YYY YYY --- ... ... .",
 		"GET /v1/cluster":                    "YYY YYY YYY ... ... .",

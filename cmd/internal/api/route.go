@@ -58,6 +58,7 @@ func (s *Server) newRoutes() []route {
 		{get, lockPattern + "/value", apitoken.Read, oneLease, s.getValue},
 		{get, lockPattern + "/holders", apitoken.Read, oneLock, s.getHolders},
 		{get, lockPattern, apitoken.Read, oneLock, serveJSON(s.getLock)},
+		{get, "/v1/values", apitoken.Read, listing, s.getValues},
 		{get, "/v1/jobs", apitoken.Read, listing, s.getJobs},
 		{get, "/v1/cluster", apitoken.Read, listing, serveJSON(s.getCluster)},
 		{get, "/v1/status", apitoken.Read, noLocks, serveJSON(s.getStatus)},

@@ -35,6 +35,7 @@ type Node interface {
 	InspectLock(ctx context.Context, name string) (status.Lock, error)
 	ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error)
 	PeekValue(ctx context.Context, name string) (dmutex.Value, error)
+	ListValues(ctx context.Context, prefix, after string) (status.ValueList, error)
 	Job(ctx context.Context, name string) (status.Job, error)
 	Jobs(ctx context.Context) ([]status.Job, error)
 	Now() time.Time

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
+	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/apitoken"
@@ -56,6 +58,48 @@ func (s *Server) peek(ctx context.Context, name string, _ *struct{}) (any, error
 	defer cancel()
 	value, err := s.cfg.Node.PeekValue(ctx, name)
 	return valueResponse(value.Data, value.Expires), err
+}
+
+// getValues serves GET /v1/values.
+func (s *Server) getValues(w http.ResponseWriter, r *http.Request, _ string) {
+	ctx, cancel := withStorageTimeout(r.Context(), scanTimeout)
+	defer cancel()
+	list, err := s.listValues(ctx, r.URL.Query())
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	writeJSON(w, http.StatusOK, list)
+}
+
+// listValues joins the pages of the node until it has enough values, or its time is running out.
+func (s *Server) listValues(ctx context.Context, query url.Values) (status.ValueList, error) {
+	list := status.ValueList{Values: []status.ValueInfo{}, Next: query.Get("after")}
+	limit, err := parseLimit(query)
+	// Omitting other names would not be enough, because Next could reveal one.
+	prefix, overlaps := commonNames(query.Get("prefix"), callerOf(ctx).Prefix)
+	if err != nil || !overlaps {
+		return status.ValueList{Values: list.Values}, err
+	}
+	for began := time.Now(); ; {
+		page, err := s.cfg.Node.ListValues(ctx, prefix, list.Next)
+		if err != nil {
+			return list, err
+		}
+		list.Values = append(list.Values, page.Values...)
+		list.Next = page.Next
+		if len(list.Values) > limit {
+			return status.ValueList{Values: list.Values[:limit], Next: list.Values[limit-1].Name}, nil
+		}
+		if list.Next == "" || len(list.Values) == limit || time.Since(began) >= scanTimeout/4 {
+			return list, nil
+		}
+	}
+}
+
+// commonNames returns the prefix of the names that begin with both a and b, if there are any.
+func commonNames(a, b string) (prefix string, ok bool) {
+	return max(a, b), strings.HasPrefix(max(a, b), min(a, b))
 }
 
 func (*Server) read(ctx context.Context, _ string, held proxy.Lease, _ *struct{}) (value any, err error) {

@@ -5,13 +5,18 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -47,6 +52,46 @@ func TestValueIsWrittenComparedAndDeleted(t *testing.T) {
 		s.wantValue("", nil)(c.Value(ctx, "a/value", 0))
 		if lock, err := c.InspectLock(ctx, "value"); err != nil || lock.Name != "value" {
 			t.Errorf(`the lock named "value": got %+v and %v`, lock, err)
+		}
+	})
+}
+
+// The values fill several pages of the node, and the token's prefix begins in the middle of one.
+func TestValuesAreListedInPagesWithinTheTokensPrefix(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		var names []string
+		for i := range 150 {
+			names = append(names, fmt.Sprintf("%c/%03d", 'a'+i/50, i))
+			data := strings.Repeat("x", dmutex.MaxValueBytes)
+			s.wantValue(data, nil)(s.client.SetValue(t.Context(), names[i], client.Write{Data: []byte(data)}, 0))
+		}
+		server := &Server{cfg: ServerConfig{Node: s.cluster.Node("n01")}}
+		for _, test := range []struct {
+			token, prefix, limit string
+			want                 []string
+		}{
+			{"", "", "", names}, {"", "", "7", names}, {"", "b", "50", names[50:100]},
+			{"b/", "", "1", names[50:100]}, {"b/", "b/06", "", names[60:70]}, {"b/", "c", "", nil},
+		} {
+			scope, _ := apitoken.NewScope("read", test.token)
+			ctx := (&caller{Scope: scope}).attach(httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)).Context()
+			var got []string
+			for query := (url.Values{"prefix": {test.prefix}, "limit": {test.limit}}); ; {
+				page, err := server.listValues(ctx, query)
+				limit, _ := parseLimit(query)
+				if err != nil || len(page.Values) > limit || page.Next != "" && !scope.Covers(page.Next) {
+					t.Fatalf("%q: got %d values, the next page %q and %v", query, len(page.Values), page.Next, err)
+				}
+				for _, v := range page.Values {
+					got = append(got, v.Name)
+				}
+				if query.Set("after", page.Next); page.Next == "" {
+					break
+				}
+			}
+			if !slices.Equal(got, test.want) {
+				t.Errorf("token %q, prefix %q: got %q, want %q", test.token, test.prefix, got, test.want)
+			}
 		}
 	})
 }

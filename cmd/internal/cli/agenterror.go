@@ -21,6 +21,8 @@ func agentError(err error) error {
 		status = exitBusy
 	case client.CodeInvalidName, client.CodeBadRequest, client.CodeUnauthorized:
 		status = exitUsage
+	case client.CodeStoreFull:
+		status = exitStoreFull
 	case client.CodePermissionDenied:
 		status = exitDenied
 	case client.CodeNotHeld:

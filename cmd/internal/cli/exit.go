@@ -22,6 +22,7 @@ const (
 	exitUsage       = 64
 	exitUnavailable = 69  // There is no quorum, or no agent.
 	exitLost        = 70  // The lock was lost while the command ran.
+	exitStoreFull   = 73  // The members have no room for a value or a job under a new name.
 	exitBusy        = 75  // Another caller holds the lock.
 	exitDenied      = 77  // The role or the prefix of the API token does not permit the call.
 	exitOverdue     = 124 // The command exceeded --max-hold. timeout(1) uses the same status.

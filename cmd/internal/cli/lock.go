@@ -134,6 +134,7 @@ lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Othe
   64    invalid usage
   69    no quorum, no agent responds, or it is unknown whether a job with --once is due
   70    the lock was lost while CMD ran, and CMD was terminated
+  73    the store is full, so a new job of --once cannot be recorded, and did not run
   75    another caller holds the lock (--try, --wait); see --busy-status
   77    the role or the prefix of the API token does not permit this lock
   124   CMD ran for longer than --max-hold, and was terminated

@@ -3,6 +3,10 @@ package cli
 import (
 	"bytes"
 	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -97,6 +101,18 @@ func TestLockDiesAsItsCommand(t *testing.T) {
 	p.want(3)
 }
 
+// withFullStore returns the address of a proxy for an agent, which finds no room for any job.
+func withFullStore(t testing.TB, api string) string {
+	mux := http.NewServeMux()
+	mux.Handle("/", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api}))
+	mux.HandleFunc("/v1/locks/job/due", func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `{"code": "store_full", "message": "the store is full"}`, http.StatusInsufficientStorage)
+	})
+	server := httptest.NewServer(mux)
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String()
+}
+
 // This test must produce every exit status that the help text lists.
 func TestExitStatusesOfLock(t *testing.T) {
 	t.Parallel()
@@ -120,6 +136,7 @@ func TestExitStatusesOfLock(t *testing.T) {
 			exitBusy:        launch(t, steady, "lock", "held", "--try", "--", "true"),
 			exitDenied:      launch(t, guarded, "lock", "a", "--api-token-file", reader, "--", "true"),
 			exitOverdue:     launch(t, api, "lock", "hangs", "--max-hold", "100ms", "--", "sleep", "60"),
+			exitStoreFull:   launch(t, withFullStore(t, steady), "lock", "job", "--once", "1h", "--", "true"),
 			// A missing command is reported before the agent is contacted.
 			126: launch(t, nobody, "lock", "a", "--", t.TempDir()),
 			127: launch(t, nobody, "lock", "a", "--", "no-such-command-here"),

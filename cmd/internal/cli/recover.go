@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -16,12 +17,18 @@ import (
 )
 
 const recoverHelp = `recover restores a cluster that has lost half of its voters or more for good, together with
-their state directories. Such a cluster grants no locks, and cannot change its members.
+their state directories. Such a cluster grants no locks, and cannot change its members. A copy
+of a state directory counts as lost, so recover is also needed after you restore a backup, or
+copy the directories of all members to new volumes. docs/BACKUP.md has the steps.
 
 Stop the agent of one surviving member, run recover on its machine with the agent's settings,
 and start the agent again. That member is then the only voter. The other survivors, and any new
-hosts in its peers, join it by themselves. If several members have survived, choose the one
-for which "dmutex members" shows the highest configuration version.
+hosts in its peers, join it by themselves, and take over its values and records of jobs.
+
+recover prints up to when the member has every write. Later writes may be lost, so a job can
+run again and a deleted value can return. If several members have survived, run recover on each
+without confirming, and choose the one with the latest time. recover refuses a member that has
+never had the values, unless its peers list no other voter.
 
 Use recover only if the lost members can never run again. If they are merely partitioned, or
 return with their state directories, a lock can have two holders and fencing tokens can fall.
@@ -34,8 +41,8 @@ directory, stop that agent first. recover accepts all settings of "dmutex agent"
 variables or in a file.
 
 The exit status is 0 if the member is now the only voter, and 1 if you decline. It is 64 for
-a usage error, for invalid settings, for a state directory that is empty or in use, and if a
-majority of the voters accept connections.`
+a usage error, for invalid settings, for a state directory that is empty, in use or without the
+values, and if a majority of the voters accept connections.`
 
 const recoverRisks = `If the removed voters are only partitioned, or ever start again with their state directories,
 a lock can have two holders and fencing tokens can fall. Make sure that the lost hosts are
@@ -47,7 +54,7 @@ func newRecoverCommand(streams Streams) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "recover --config FILE",
-		Short: "Restore a cluster whose majority is lost for good",
+		Short: "Restore a cluster from one surviving member or from a backup",
 		Long:  recoverHelp,
 		Example: `  systemctl stop dmutex-agent
   dmutex recover --config /etc/dmutex/agent.toml
@@ -76,7 +83,7 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 	var member string
 	var refusal error
 	err := agent.Recover(ctx, opts, func(r agent.Recovery) bool {
-		if len(r.Reachable) > len(r.Current.Voters)/2 {
+		if len(r.Reachable) > len(r.Membership.Voters)/2 {
 			refusal = usageErrorf("a majority of the voters accept connections (%s), so the cluster may be healthy, and nothing was changed: "+
 				`run "dmutex members" on those hosts; if they have lost their state directories, stop their agents and run recover again`,
 				strings.Join(r.Reachable, ", "))
@@ -102,8 +109,8 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 
 // recoveryPlan describes what recover does to the member, and what that risks.
 func recoveryPlan(r *agent.Recovery) string {
-	removed := slices.DeleteFunc(slices.Clone(r.Current.Voters), func(name string) bool { return name == r.Member })
-	plan := configurationText(&r.Current) +
+	removed := slices.DeleteFunc(slices.Clone(r.Membership.Voters), func(name string) bool { return name == r.Member })
+	plan := configurationText(&r.Membership) + knowledgeText(r) +
 		line("recover will make %s the only voter, and remove these voters: %s", r.Member, cmp.Or(strings.Join(removed, ", "), "none")) +
 		"\n" + recoverRisks + "\n"
 	if len(r.Reachable) > 0 {
@@ -111,4 +118,14 @@ func recoveryPlan(r *agent.Recovery) string {
 			"Run \"dmutex members\" on those hosts first. If it reports a quorum, do not recover.\n\n"
 	}
 	return plan
+}
+
+// knowledgeText says which values the member has, and up to when they are complete.
+func knowledgeText(r *agent.Recovery) string {
+	text := line("Stored on %s: values %d, records of jobs %d", r.Member, r.Values, r.Jobs)
+	if r.CaughtUp.IsZero() {
+		return text + line("%s has never caught up with the other members, so any write may be missing.", r.Member)
+	}
+	return text + line("%s has every write from before %s (%s ago). Later writes may be missing.",
+		r.Member, timeCell(r.CaughtUp, time.RFC3339), between(r.CaughtUp, time.Now()))
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/transport/addrcache"
+	"github.com/treequorum/dmutex/transport/checksum"
 )
 
 // restartable starts an agent with a state directory, and a lease TTL that outlasts any restart.
@@ -103,8 +105,8 @@ func TestAgentUsesTheSavedAPIAddressOnlyWithoutAnAnswer(t *testing.T) {
 	for host, want := range map[string]string{"localhost": "127.0.0.1:", "no..answer": "127.0.0.2:"} {
 		stall.Try(t, func(t testing.TB) {
 			dir := t.TempDir()
-			saved := `{"` + host + `:0": ["127.0.0.2:0"]}`
-			if err := os.WriteFile(filepath.Join(dir, "api-address.json"), []byte(saved), 0o600); err != nil {
+			saved := `{"hosts": {"` + host + `:0": ["127.0.0.2:0"]}}`
+			if err := os.WriteFile(filepath.Join(dir, addrcache.File), checksum.Add([]byte(saved)), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			_, address := startAgent(t, "--name", "a", "--peers", "a="+freeAddresses(t, 1)[0], "--state", dir, "--api", host+":0")

@@ -110,8 +110,8 @@ machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 	jobs := newJobsCommand(streams)
 	completeLockNames(lock, locks, unlock, value)
 	completeJobNames(jobs)
-	root.AddCommand(newAgentCommand(streams), lock, locks, unlock, value, jobs, newKeygenCommand(streams), newMembersCommand(streams),
-		newTreeCommand(streams), newStatusCommand(streams), newEventsCommand(streams), newRecoverCommand(streams), newVersionCommand(),
-		newInstallCommand())
+	root.AddCommand(newAgentCommand(streams), lock, locks, unlock, value, newValuesCommand(streams), jobs, newKeygenCommand(streams),
+		newMembersCommand(streams), newTreeCommand(streams), newStatusCommand(streams), newEventsCommand(streams),
+		newRecoverCommand(streams), newVersionCommand(), newInstallCommand())
 	return root
 }

@@ -35,9 +35,9 @@ With --if, value compares and changes the value in one step. --if '' expects tha
 value. If the value differs, nothing changes, and value prints the present value and exits
 with 1. Without --set or --delete, --if only compares.
 
-Each --set replaces the previous expiry. A value without --for never expires, and its name
-counts toward the limit of 100,000 values even after it is deleted. No command lists the
-values. The record of a job with --once is separate; see "dmutex jobs".
+--set - stores standard input exactly, including any final newline. Each --set replaces the
+previous expiry, and a value without --for never expires. "dmutex values" lists the values.
+The record of a job with --once is separate; see "dmutex jobs".
 
 Exit status:
 
@@ -46,6 +46,7 @@ Exit status:
   64    invalid usage, or the value is too large
   69    no quorum, no agent responds, or the members cannot store values
   70    the lock was lost
+  73    the store is full, so there is no room for a new name
   75    another caller held the lock for all of --wait, or a limit was reached
 
 After 69 or 70, a write may have happened. Use --if to find out.`
@@ -77,6 +78,9 @@ func newValueCommand(streams Streams) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.name = args[0]
 			o.compares = cmd.Flags().Changed("if")
+			if err := o.readInput(streams.In); err != nil {
+				return err
+			}
 			if err := o.check(cmd.Flags()); err != nil {
 				return err
 			}
@@ -85,7 +89,7 @@ func newValueCommand(streams Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&o.set, "set", "", "store this `TEXT` as the value")
+	flags.StringVar(&o.set, "set", "", "store this `TEXT` as the value; - reads it from standard input")
 	flags.Var(&o.ttl, "for", "let the value of --set expire after this time, such as 12h or 30d; the default is never")
 	flags.BoolVar(&o.delete, "delete", false, "delete the value")
 	flags.StringVar(&o.expected, "if", "", "succeed only if the value is this `TEXT`; '' means that there is no value")
@@ -111,6 +115,23 @@ func defineLockWait(flags *pflag.FlagSet) *daysValue {
 	wait := daysValue(defaultLockWait)
 	flags.Var(&wait, "wait", "give up if the lock is not available within this time; the limit is a day")
 	return &wait
+}
+
+// readInput replaces the text "-" of --set by the content of standard input.
+func (o *valueOptions) readInput(in io.Reader) error {
+	if o.set != "-" {
+		return nil
+	}
+	data, err := io.ReadAll(io.LimitReader(in, dmutex.MaxValueBytes+1))
+	switch {
+	case err != nil:
+		return fmt.Errorf("cannot read standard input: %w", err)
+	case len(data) > dmutex.MaxValueBytes:
+		return usageErrorf("standard input has more than the %d bytes that a value can have: "+
+			"store the data elsewhere, and a reference to it here", dmutex.MaxValueBytes)
+	}
+	o.set = string(data)
+	return nil
 }
 
 func (o *valueOptions) check(flags *pflag.FlagSet) error {

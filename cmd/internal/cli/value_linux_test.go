@@ -2,6 +2,7 @@ package cli
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -46,6 +47,40 @@ func TestValue(t *testing.T) {
 		launch(t, api, "lock", "a", "--", "sleep", "0.01").want(exitOK)
 		expect(exitOK, "", "--if", "")
 	})
+}
+
+func TestValueFromStandardInputIsListed(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	dmutex := func(want int, input string, args ...string) string {
+		t.Helper()
+		var out strings.Builder
+		in, err := os.Open(secretFile(t, "input", input))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer in.Close()
+		streams := Streams{In: in, Out: &out, Err: &out}
+		if status := Run(t.Context(), append(args, "--api", api), streams); status != want {
+			t.Fatalf("%q: status %d, %q; want %d", args, status, &out, want)
+		}
+		return out.String()
+	}
+	dmutex(exitOK, "two\x00\nlines\n", "value", "a/1", "--set", "-")
+	dmutex(exitOK, strings.Repeat("x", 1024), "value", "b", "--set", "-", "--for", "1h")
+	for _, test := range [][2]string{
+		{dmutex(exitUsage, strings.Repeat("x", 1025), "value", "b", "--set", "-"), "more than the 1024 bytes"},
+		{dmutex(exitUsage, "", "value", "b", "--set", "-"), "use --delete"},
+		{dmutex(exitOK, "", "value", "a/1"), "^two\x00\nlines\n\n$"},
+		{dmutex(exitOK, "", "values"), `^NAME +SIZE +EXPIRES\na/1 +11 +never\nb +1024 +20\S+\n$`},
+		{dmutex(exitOK, "", "values", "a/", "--json"), `^{"values":\[{"name":"a/1","size":11}\]}\n$`},
+		{dmutex(exitOK, "", "values", "c"), "^no value has a name that begins with c\n$"},
+		{dmutex(exitOK, "", "values", "c", "--json"), `^{"values":\[\]}\n$`},
+	} {
+		if !regexp.MustCompile(test[1]).MatchString(test[0]) {
+			t.Errorf("got %q, want %q", test[0], test[1])
+		}
+	}
 }
 
 func TestValueUsageErrors(t *testing.T) {

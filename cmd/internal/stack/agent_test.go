@@ -23,6 +23,8 @@ const (
 	apiPort  = 7980
 	// maxValues is the size of the store of values. One workload can fill it.
 	maxValues = 200
+	// clockError is so small that members catch up and purge once in each lease TTL.
+	clockError = 2 * ttl
 	// restartDelay is how long the service manager waits before it restarts an agent that has
 	// failed.
 	restartDelay = time.Second
@@ -59,6 +61,7 @@ func newAgent(w *world, name string) *agent {
 		a.machine.Limits = dmutextest.Limits{Calls: 8, Queue: 2, Grants: 2, Tokens: 4}
 	}
 	a.machine.Limits.Values = maxValues
+	a.machine.Limits.ClockError = clockError
 	if w.enables("busy machines") {
 		a.machine.Busy = 5 * time.Millisecond
 	}

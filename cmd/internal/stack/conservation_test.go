@@ -4,6 +4,7 @@ package stack
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -43,9 +44,28 @@ func (w *world) checkConservation() {
 			w.foundf("conservation: connections remain", "%s has %d sockets, and %v connections to peers", a.name, sockets, peers)
 		}
 	})
+	w.checkNames()
 	if !w.enables("small limits") {
 		w.agents[0].checkCapacity()
 	}
+}
+
+// checkNames checks that each member stores exactly the names that have a value or the record of a
+// job. It must have caught up on the writes that it has missed, and have purged all other names.
+func (w *world) checkNames() {
+	time.Sleep(5 * ttl) // A purge takes so long, once all members are connected.
+	var values status.ValueList
+	var jobs status.JobList
+	for command, list := range map[string]any{"values": &values, "jobs": &jobs} {
+		if exit, output := w.agents[0].command(command, "--json"); exit != 0 || json.Unmarshal([]byte(output), list) != nil {
+			w.foundf("conservation: a healed cluster does not list its "+command, "%s", output)
+		}
+	}
+	w.eachAgent(func(a *agent) {
+		if got, want := int(a.scrape()["dmutex_values"]), len(values.Values)+len(jobs.Jobs); got != want && !a.isClient() {
+			w.foundf("conservation: a member stores other names than those in use", "%s has %d instead of %d", a.name, got, want)
+		}
+	})
 }
 
 // scrape returns the agent's metrics. It adds up the series of each metric.

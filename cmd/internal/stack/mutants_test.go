@@ -15,7 +15,7 @@ import (
 
 var mutantSeeds = flag.String("mutant-seeds", "", "the number of seeds within which the simulation must catch each mutant")
 
-// mutant is a deliberate bug outside the core.
+// mutant is a deliberate bug that callers can notice.
 type mutant struct{ name, file, right, wrong string }
 
 func mutants() []mutant {
@@ -32,6 +32,8 @@ func mutants() []mutant {
 		{"a repeated write is accepted", api + "storage.go", "sequence <= l.terms.Sequence", "sequence < l.terms.Sequence"},
 		{"a half-close cancels the call", api + "halfclose.go", "if !p.probe() {", "if close(p.probed); true {"},
 		{"a reserved connection leaks", api + "table.go", "if l.terms.Polls {\n\t\tt.conns--", "if l.terms.Polls && l.reported {\n\t\tt.conns--"},
+		{"deleted names keep their places", "node/value/purge.go", "if len(sealed) > 0 {", "if false {"},
+		{"a member does not catch up", "node/value/member.go", "return !found &&", "return false && !found &&"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }

@@ -182,6 +182,7 @@ func (a *agent) checkCommands() {
 		{[]string{"value", name, "--set", "1"}, 0, ""},
 		{[]string{"value", name, "--if", "0", "--set", "2"}, 1, "1\n"},
 		{[]string{"value", name, "--if", "1"}, 0, ""},
+		{[]string{"values", name}, 0, name},
 		{[]string{"jobs", "--forget", name}, 0, name},
 		{[]string{"unlock", name, "--force", "--yes", "--as", "probe"}, 1, "nobody holds"},
 	} {

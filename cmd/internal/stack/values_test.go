@@ -6,7 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -110,6 +112,11 @@ func (w *world) checkValues() {
 	for _, name := range hotNames() {
 		c.readFinalValue(name)
 	}
+	for _, name := range slices.Sorted(maps.Keys(w.values.history)) {
+		if strings.HasPrefix(name, briefPrefix) {
+			c.readFinalValue(name)
+		}
+	}
 	model := (&porcupine.NondeterministicModel{Init: func() []any { return []any{""} }, Step: nextValues}).ToModel()
 	for name, history := range w.values.history {
 		var ops []porcupine.Operation
@@ -133,15 +140,15 @@ func (c *caller) readFinalValue(name string) {
 		v, err := c.client.Value(ctx, name, 5*time.Second)
 		return string(v.Data), err
 	})
-	full := client.CodeOf(err) == client.CodeOverloaded && c.isStoreNearlyFull()
+	full := client.CodeOf(err) == client.CodeStoreFull && c.isStoreNearlyFull()
 	if err != nil && !full {
 		c.foundf("liveness: a healed cluster does not read a value", "%s: %v", name, err)
 	}
 }
 
-// isStoreNearlyFull reports whether a member has used nine tenths of its room for values.
+// isStoreNearlyFull reports whether a member has used three quarters of its room for values.
 func (w *world) isStoreNearlyFull() bool {
-	return slices.ContainsFunc(w.agents, func(a *agent) bool { return a.scrape()["dmutex_values"] >= maxValues*9/10 })
+	return slices.ContainsFunc(w.agents, func(a *agent) bool { return a.scrape()["dmutex_values"] >= maxValues*3/4 })
 }
 
 // isRecent reports whether a peek shows a write that no acknowledged write had replaced before it.

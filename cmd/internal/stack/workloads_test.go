@@ -28,6 +28,7 @@ func workloads() []workload {
 		{"values without a lease of the caller", useValueWithoutLease},
 		{"expiring values", useExpiringValue},
 		{"many values", writeManyValues},
+		{"deleted values", useBriefValue},
 		{"jobs", runJob},
 		{"forced unlocks", forceUnlock},
 		{"watch", watch},
@@ -174,6 +175,22 @@ func useExpiringValue(c *caller) {
 		}
 		return err
 	})
+}
+
+// briefPrefix begins the names of the values that stay deleted for long enough to be purged.
+const briefPrefix = "brief/"
+
+// useBriefValue writes one of many names, and usually deletes it at once.
+func useBriefValue(c *caller) {
+	name := fmt.Sprint(briefPrefix, c.IntN(20))
+	for _, data := range []string{c.unique(), ""}[:pick(c.random, 1, 2, 2, 2)] {
+		op := &operation{write: &client.Write{Data: []byte(data)}}
+		_ = c.record(name, op, func(ctx context.Context) (string, error) {
+			v, err := c.client.SetValue(ctx, name, *op.write, ttl)
+			return string(v.Data), err
+		})
+	}
+	c.peek(fmt.Sprint(briefPrefix, c.IntN(20)))
 }
 
 // writeManyValues uses up the room for values.

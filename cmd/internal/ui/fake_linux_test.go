@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -62,6 +63,8 @@ func (*fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]sta
 func (n *fakeNode) Suspends() bool { return false }
 
 func (n *fakeNode) Suspend() error { return errors.ErrUnsupported }
+
+func (*fakeNode) SaveAddress(string, netip.AddrPort) {}
 
 func (*fakeNode) Reconfigure(map[string]string, []string) error { return errors.ErrUnsupported }
 

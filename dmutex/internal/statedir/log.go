@@ -1,8 +1,12 @@
 package statedir
 
 import (
+	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 
@@ -10,41 +14,54 @@ import (
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
-// logSlack is how far the log may grow beyond twice its rewritten size. It keeps a small log from
-// being rewritten all the time.
-const logSlack = 4 << 20
-
-// logPerm keeps the values private.
-const logPerm = 0o600
+const (
+	// logSlack is how far the log may grow beyond twice its rewritten size. It keeps a small log from
+	// being rewritten all the time.
+	logSlack = 4 << 20
+	// chunkSize is how much of a log is written at a time.
+	chunkSize = 1 << 20
+	// logPerm keeps the values private.
+	logPerm = 0o600
+)
 
 // Log is the append log that holds the records of a member's values. Its methods must not be called
 // concurrently with each other or with the first [Store.Write] to an empty directory. They may run
 // concurrently with any later Write.
 type Log struct {
-	disk Disk
-	id   uint64 // The ID that the state file records. It is zero until the file exists.
-	salt uint64 // The salt of the current file.
-	size int    // The size of the current file.
-	// limit is the size at which the log must be rewritten. It is zero while the end of the file
+	disk   Disk
+	header logHeader // The header of the current file. Its ID is zero until the file exists.
+	// limit is the length at which the log must be rewritten. It is zero while the end of the file
 	// cannot be trusted, which is the case after a start and after a failed write.
-	limit int
+	limit int64
 }
 
-// load reads the records of the log that has the given ID. It changes nothing.
-func (l *Log) load(id uint64) ([]*value.Record, error) {
-	text, err := l.disk.Read(LogFile)
+// loadLog reads the log that belongs to a state file. It changes nothing.
+//
+// A copy of a directory acknowledges no write, and serves only for a recovery. It may therefore have
+// any log, such as one that was set aside.
+func loadLog(disk Disk, f *stateFile, copied bool) (*logContent, error) {
+	file, err := disk.Open(LogFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, refuseLog(l.disk, errLogMissing)
+		return nil, refuseLog(disk, errLogMissing)
 	}
-	if err != nil {
+	var content *logContent
+	if err == nil {
+		content, err = readLog(file)
+		_ = file.Close() // Nothing was written.
+	}
+	switch {
+	case errors.Is(err, errLogDamaged):
+	case err != nil:
 		return nil, fmt.Errorf("cannot read the log of values: %w", advice.Add(err))
+	case copied:
+		err = content.check(content.id)
+	default:
+		err = content.check(f.LogID)
 	}
-	records, err := decodeLog(text, id)
 	if err != nil {
-		return nil, refuseLog(l.disk, err)
+		return nil, refuseLog(disk, err)
 	}
-	l.id = id
-	return records, nil
+	return content, nil
 }
 
 // CheckLog reads the whole log of the named node without locking the directory. It returns an error
@@ -54,56 +71,129 @@ func CheckLog(disk Disk, name string) error {
 	if f == nil {
 		return nil
 	}
-	if _, err := (&Log{disk: disk}).load(f.LogID); errors.Is(err, ErrRefused) && !errors.Is(err, errLogMissing) {
+	id, err := disk.Stat(IDFile)
+	copied := errors.Is(err, fs.ErrNotExist) || f.isCopy(id.Birth)
+	if _, err := loadLog(disk, f, copied); errors.Is(err, ErrRefused) && !errors.Is(err, errLogMissing) {
 		return err
 	}
 	return nil
 }
 
-// create replaces any file with an empty log that has a new ID.
-func (l *Log) create() error {
-	id := rand.Uint64() | 1
-	err := replace(l.disk, LogFile, logPerm, encodeLog(id, rand.Uint64(), nil))
-	if err == nil {
-		l.id = id
-	}
-	return err
-}
-
 func refuseLog(disk Disk, problem error) error {
-	return fmt.Errorf("%w %s: %w: check the disk, empty the directory, and start this node again; the node then joins as a new member "+
-		"and copies the values, which needs a majority of the voters; never restore the file from a backup", ErrRefused, disk.Path(LogFile), problem)
+	return fmt.Errorf("%w %s: %w: %s", ErrRefused, disk.Path(LogFile), problem, replaceAdvice)
 }
 
 // NeedsRewrite reports whether the next write must be a [Log.Rewrite]. That is the case for the
 // first write of a process, after a failed write, and when the log has doubled in size.
-func (l *Log) NeedsRewrite() bool { return l.size >= l.limit }
+func (l *Log) NeedsRewrite() bool { return l.header.length >= l.limit }
 
-// Append adds a batch of records durably. It must not be called while [Log.NeedsRewrite] reports
-// true. After an error or a crash, the next Open finds either all records of the batch or none.
-func (l *Log) Append(records []*value.Record) error {
-	if len(records) == 0 {
-		return nil
+// Append adds a batch durably. It must not be called while [Log.NeedsRewrite] reports true. After an
+// error or a crash, the next Open finds any prefix of the batch.
+func (l *Log) Append(batch *value.Batch) error {
+	next := l.header
+	next.caughtUp = batch.CaughtUp
+	next.length += encodedSize(batch.Records)
+	err := writeRecords(&fileWriter{l.disk, LogFile, l.header.length}, nil, batch.Records, next.salt)
+	if err == nil { // The next sync makes the header durable. Until then, the old one is still true.
+		err = l.disk.Write(LogFile, 0, next.encode(), false)
 	}
-	frame := appendFrame(nil, l.salt, l.size, records)
-	if err := l.disk.Append(LogFile, frame); err != nil {
+	if err != nil {
 		l.limit = 0
 		return writeError(err)
 	}
-	l.size += len(frame)
+	l.header = next
 	return nil
 }
 
-// Rewrite replaces all records durably and atomically. After an error or a crash, the next Open
-// finds either the new records or the previous ones.
-func (l *Log) Rewrite(records []*value.Record) error {
-	l.limit = 0
-	l.salt = rand.Uint64()
-	text := encodeLog(l.id, l.salt, records)
-	if err := replace(l.disk, LogFile, logPerm, text); err != nil {
+// Rewrite replaces the log by a batch durably and atomically. After an error or a crash, the next
+// Open finds either the new records or the previous ones.
+func (l *Log) Rewrite(batch *value.Batch) error {
+	if err := l.rewrite(l.header.id, batch); err != nil {
 		return writeError(err)
 	}
-	l.size = len(text)
-	l.limit = 2*len(text) + logSlack
 	return nil
+}
+
+func (l *Log) rewrite(id uint64, batch *value.Batch) error {
+	l.limit = 0
+	length := int64(headerSize) + encodedSize(batch.Records)
+	next := logHeader{id: id, caughtUp: batch.CaughtUp, length: length, salt: rand.Uint32()}
+	err := replace(l.disk, LogFile, logPerm, func(draft string) error {
+		return writeRecords(&fileWriter{disk: l.disk, name: draft}, next.encode(), batch.Records, next.salt)
+	})
+	if err != nil {
+		return err
+	}
+	l.header = next
+	l.limit = 2*next.length + logSlack
+	return nil
+}
+
+// writeRecords writes records in chunks, after the given start of the first chunk.
+func writeRecords(w io.Writer, chunk []byte, records []*value.Record, salt uint32) error {
+	for _, r := range records {
+		if len(chunk) >= chunkSize {
+			if _, err := w.Write(chunk); err != nil {
+				return err
+			}
+			chunk = chunk[:0]
+		}
+		chunk = appendRecord(chunk, r, salt)
+	}
+	if len(chunk) == 0 {
+		return nil
+	}
+	_, err := w.Write(chunk)
+	return err
+}
+
+// SetAside copies the log durably to a file that nothing ever changes or removes, and returns the
+// path of that file. The path is empty if there is no log, or if it has no records. The name follows
+// from the content, so a repeated call makes no second copy.
+func (l *Log) SetAside() (path string, err error) {
+	size, sum, err := l.copyLog(io.Discard)
+	empty := err == nil && size <= int64(headerSize)
+	if empty || errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	name := fmt.Sprintf("%s.%08x.old", LogFile, sum)
+	if err == nil {
+		err = replace(l.disk, name, logPerm, func(draft string) error {
+			out := bufio.NewWriterSize(&fileWriter{disk: l.disk, name: draft}, chunkSize)
+			_, _, err := l.copyLog(out)
+			return cmp.Or(err, out.Flush())
+		})
+	}
+	if err != nil {
+		return "", writeError(err)
+	}
+	return l.disk.Path(name), nil
+}
+
+// copyLog writes the content of the log to w, and returns its size and its checksum.
+func (l *Log) copyLog(w io.Writer) (size int64, sum uint32, err error) {
+	file, err := l.disk.Open(LogFile)
+	if err != nil {
+		return 0, 0, err
+	}
+	defer func() { _ = file.Close() }() // Nothing was written.
+	hash := crc32.NewIEEE()
+	size, err = io.Copy(io.MultiWriter(w, hash), file)
+	return size, hash.Sum32(), err
+}
+
+// fileWriter appends to a file. It syncs each write, because the system may report the failure of a
+// write only to a descriptor that was open at the time.
+type fileWriter struct {
+	disk   Disk
+	name   string
+	offset int64
+}
+
+func (w *fileWriter) Write(text []byte) (int, error) {
+	if err := w.disk.Write(w.name, w.offset, text, true); err != nil {
+		return 0, err
+	}
+	w.offset += int64(len(text))
+	return len(text), nil
 }

@@ -1,10 +1,14 @@
 package statedir
 
 import (
+	"bytes"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
+	"path"
 	"reflect"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -13,12 +17,12 @@ import (
 	"github.com/treequorum/dmutex/node/value"
 )
 
-// batch returns one record for each text. Every field of the records is set.
+// batch returns one record for each text, whose lock is named after the text. Every field is set.
 func batch(texts ...string) (records []*value.Record) {
-	for i, text := range texts {
+	for _, text := range texts {
 		records = append(records, &value.Record{
-			Key: value.Key{Space: value.SpaceJob, Lock: fmt.Sprint("lock", i)}, Value: value.Value{Data: text, Expires: 3},
-			Ballot: 1, Sequence: 2, Keep: 5, Secured: 4,
+			Key:   value.Key{Space: value.SpaceJob, Lock: "lock" + text[:min(len(text), 8)]},
+			Value: value.Value{Data: text, Expires: 3}, Ballot: 1, Sequence: 2, Keep: 5, Secured: 4,
 		})
 	}
 	return records
@@ -27,53 +31,56 @@ func batch(texts ...string) (records []*value.Record) {
 // store writes a batch as a node does. All holds the records that the node has stored before.
 func store(s *Store, all, records []*value.Record) error {
 	if s.Log.NeedsRewrite() {
-		return s.Log.Rewrite(slices.Concat(all, records))
+		return s.Log.Rewrite(&value.Batch{Records: slices.Concat(all, records)})
 	}
-	return s.Log.Append(records)
+	return s.Log.Append(&value.Batch{Records: records})
 }
 
-// sampleLog is a directory whose log has one frame for each batch.
+func sorted(records []*value.Record) []*value.Record {
+	return slices.SortedFunc(slices.Values(records), func(a, b *value.Record) int { return a.Compare(b.Key) })
+}
+
+func wantRecords(t *testing.T, what string, s *Store, want []*value.Record) {
+	t.Helper()
+	if got := sorted(s.Values.Records); !reflect.DeepEqual(got, sorted(want)) {
+		t.Fatalf("%s: got the records %v, want %v", what, got, want)
+	}
+}
+
+// sampleLog is a directory whose log has three batches.
 type sampleLog struct {
 	*Memory
-	text     []byte
-	ends     []int             // The offset at which each frame ends.
-	prefixes [][]*value.Record // The records up to the end of each frame.
+	records []*value.Record
+	text    []byte // The log after the last batch.
+	before  []byte // The log before the last batch, which has two records.
 }
 
-// newSampleLog writes four frames. The data of the last frame is a copy of the frames before it.
 func newSampleLog(t *testing.T) *sampleLog {
 	t.Helper()
 	l := &sampleLog{Memory: mustSave(t, new(Memory), 1)}
 	s := look(t, l.Memory)
-	var all []*value.Record
-	for i := range 4 {
-		records := [][]*value.Record{batch("a", "b"), batch("c"), batch("d", "e"), batch(string(l.text), "f")}[i]
-		if err := store(s, all, records); err != nil {
+	for _, records := range [][]*value.Record{batch("a", "b"), batch("c"), batch("d", "e")} {
+		if err := store(s, l.records, records); err != nil {
 			t.Fatal(err)
 		}
-		all = slices.Concat(all, records)
-		l.text, _ = l.Read(LogFile)
-		l.ends, l.prefixes = append(l.ends, len(l.text)), append(l.prefixes, all)
+		l.records = slices.Concat(l.records, records)
+		l.before = l.text
+		l.text, _ = Read(l, LogFile)
 	}
 	return l
 }
 
-// want opens the directory with the given log. It must find the records of the first frames, or
-// refuse to start if frames is zero.
-func (l *sampleLog) want(t *testing.T, what string, text []byte, frames int) {
+// wantRefused checks that a node does not start with the given log.
+func (l *sampleLog) wantRefused(t *testing.T, what string, text []byte) {
 	t.Helper()
-	_ = l.Write(LogFile, text, true)
-	if frames == 0 {
-		wantLogRefused(t, what, l, "")
-	} else if got := look(t, l).Records; !reflect.DeepEqual(got, l.prefixes[frames-1]) {
-		t.Fatalf("%s: got %d records, want exactly those of the first %d frames", what, len(got), frames)
-	}
+	l.overwrite(LogFile, text)
+	wantLogRefused(t, what, l, "it is damaged")
 }
 
 func wantLogRefused(t *testing.T, what string, disk Disk, reason string) {
 	t.Helper()
 	_, err := Open(disk, "a")
-	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), disk.Path(LogFile)+": "+reason) || !strings.Contains(err.Error(), "empty the directory") {
+	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), disk.Path(LogFile)+": "+reason) || !strings.Contains(err.Error(), "move the files") {
 		t.Fatalf("%s: got %v, want a refusal with the log's path, %q and advice", what, err, reason)
 	}
 	if check := CheckLog(disk, "a"); (check == nil) != errors.Is(err, errLogMissing) {
@@ -83,67 +90,91 @@ func wantLogRefused(t *testing.T, what string, disk Disk, reason string) {
 
 // Later versions must read this file.
 func TestLogFormatIsStable(t *testing.T) {
-	const want = "646d757465782076616c7565730a" + "0000000000000007" + "0000000000000100" + // the header
-		"000000000000011e" + "4547f06b" + "00000033" + // the frame
-		"0000000000000001" + "0000000000000002" + "0000000000000003" + "0000000000000005" + "0000000000000004" + "01" + "0005" + "0001" + "6c6f636b30" + "78"
-	if got := hex.EncodeToString(encodeLog(7, 0x100, batch("x"))); got != want {
+	const want = "646d757465782076616c7565730a" + "0000000000000007" + "0000000000000008" + "0000000000000009" + "00000100" + "2a198d58" + // the header
+		"0000000000000001" + "0000000000000002" + "0000000000000003" + "0000000000000005" + "0000000000000004" + "01" + "0005" + "0001" +
+		"6c6f636b78" + "78" + "06e9f7e0"
+	text := appendRecord(logHeader{id: 7, caughtUp: 8, length: 9, salt: 0x100}.encode(), batch("x")[0], 0x100)
+	if got := hex.EncodeToString(text); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 
-func TestLogCutAtEveryByte(t *testing.T) {
+// No damage passes for an interrupted write, not even in the last record.
+func TestDamagedLogIsRefused(t *testing.T) {
 	l := newSampleLog(t)
-	for length := range len(l.text) + 1 {
-		complete, _ := slices.BinarySearch(l.ends, length+1)
-		l.want(t, fmt.Sprintf("cut to %d bytes", length), l.text[:length], complete)
+	for length := range l.text {
+		l.wantRefused(t, fmt.Sprintf("cut to %d bytes", length), l.text[:length])
+		l.wantRefused(t, fmt.Sprintf("zeros after %d bytes", length), slices.Concat(l.text[:length], make([]byte, len(l.text)-length-1), []byte{^l.text[len(l.text)-1]}))
 	}
-}
-
-// Only damage to the last appended frame cannot be told from a write that a power failure has torn.
-func TestLogWithEveryBitFlipped(t *testing.T) {
-	l := newSampleLog(t)
 	for bit := range 8 * len(l.text) {
-		flipped, frames := slices.Clone(l.text), 0
+		flipped := slices.Clone(l.text)
 		flipped[bit/8] ^= 1 << (bit % 8)
-		if bit/8 >= l.ends[2] {
-			frames = 3
-		}
-		l.want(t, fmt.Sprintf("bit %d flipped", bit), flipped, frames)
-		if bit/8 < l.ends[0] {
-			l.want(t, fmt.Sprintf("bit %d flipped in the only frame", bit), flipped[:l.ends[0]], 0)
-		}
+		l.wantRefused(t, fmt.Sprintf("bit %d flipped", bit), flipped)
 	}
 }
 
-// A power failure can keep a later part of the last write and lose an earlier part. The gap holds
-// zeros, or blocks of an earlier file.
-func TestTornLastBatchNeverStopsAStart(t *testing.T) {
+// A probe makes the length of the last write durable, even if no further write follows.
+func TestProbeSyncsTheHeader(t *testing.T) {
 	l := newSampleLog(t)
-	s := look(t, l)
-	for i := range 20 {
-		if err := store(s, nil, batch(fmt.Sprint(i))); err != nil {
-			t.Fatal(err)
+	if err := look(t, l).Probe(); err != nil {
+		t.Fatal(err)
+	}
+	l.Memory = l.AfterPowerFailure(func(string) bool { return true })
+	text, _ := Read(l, LogFile)
+	l.wantRefused(t, "without the last byte", text[:len(text)-1])
+}
+
+// A power failure can keep any part of the last write. A gap holds zeros, or blocks of an earlier
+// file.
+func TestInterruptedWriteIsDroppedAndCounted(t *testing.T) {
+	l := newSampleLog(t)
+	start, middle := len(l.before), (len(l.before)+len(l.text))/2
+	whole := slices.Concat(l.before, l.text[start:])
+	want := func(what string, text []byte, records, intact int) {
+		t.Helper()
+		l.overwrite(LogFile, text)
+		s := look(t, l)
+		wantRecords(t, what, s, l.records[:records])
+		if s.Dropped != int64(len(text)-intact) {
+			t.Fatalf("%s: %d bytes were dropped, want %d", what, s.Dropped, len(text)-intact)
 		}
 	}
-	stale, _ := l.Read(LogFile)
-	for _, filler := range [][]byte{make([]byte, len(l.text)), stale} {
-		for end := l.ends[2] + 8; end <= len(l.text); end++ {
-			torn := slices.Clone(l.text)
-			copy(torn[l.ends[2]:end], filler[l.ends[2]:])
-			l.want(t, fmt.Sprintf("a gap up to byte %d", end), torn, 3)
+	want("the whole write", whole, 5, len(whole))
+	stale := newSampleLog(t).text
+	for end := start; end < middle; end++ {
+		want(fmt.Sprintf("cut to %d bytes", end), whole[:end], 3, start)
+		want(fmt.Sprintf("cut to %d bytes", end-start+middle), whole[:end-start+middle], 4, middle)
+	}
+	for _, filler := range [][]byte{make([]byte, len(whole)), stale} {
+		want("a gap", slices.Concat(l.before, filler[start:middle], whole[middle:]), 3, start)
+	}
+}
+
+func TestLogKeepsTheLastRecordOfAKeyAndTheTimeOfTheCatchUp(t *testing.T) {
+	disk := mustSave(t, new(Memory), 1)
+	s, next := look(t, disk), batch("a")
+	next[0].Sequence++
+	for i, write := range []func() error{
+		func() error { return s.Log.Rewrite(&value.Batch{Records: batch("a"), CaughtUp: 1}) },
+		func() error { return s.Log.Append(&value.Batch{Records: next, CaughtUp: 2}) },
+		func() error { return s.Log.Append(&value.Batch{CaughtUp: 3}) },
+	} {
+		if err, got := write(), look(t, disk).Values.CaughtUp; err != nil || got != int64(i+1) {
+			t.Errorf("got %v and the time %d, want %d", err, got, i+1)
 		}
 	}
+	wantRecords(t, "two records", look(t, disk), next)
 }
 
 func TestLogMustBelongToTheStateFile(t *testing.T) {
 	l := newSampleLog(t)
-	if s := look(t, l.Copy()); s.Origin != Copied || !reflect.DeepEqual(s.Records, l.prefixes[3]) {
-		t.Errorf("a copy has origin %d and %d records, want all records", s.Origin, len(s.Records))
-	}
-	_ = look(t, l).Log.Rewrite([]*value.Record{{}})
+	_ = look(t, l).Log.Rewrite(&value.Batch{Records: []*value.Record{{}}})
 	wantLogRefused(t, "an invalid record", l, "it is damaged")
-	_ = l.Write(LogFile, newSampleLog(t).text, true)
+	l.overwrite(LogFile, newSampleLog(t).text)
 	wantLogRefused(t, "another log", l, "it does not belong to the state file")
+	copied := l.Copy()
+	wantRecords(t, "a copy with another log", look(t, copied), l.records)
+	wantRecords(t, "that copy after a write", look(t, mustSave(t, copied, 2)), l.records)
 	_ = l.Remove(LogFile)
 	wantLogRefused(t, "no log", l, "it is missing")
 	if _, err := Peek(l, "a"); !errors.Is(err, ErrRefused) {
@@ -155,20 +186,36 @@ func TestLogMustBelongToTheStateFile(t *testing.T) {
 	if state, err := Peek(l, "a"); state != nil || errors.Join(err, CheckLog(l, "a")) != nil {
 		t.Errorf("without a state file: got %v and %v, want neither a state nor an error", state, err)
 	}
-	if before, after := look(t, l).Records, look(t, mustSave(t, l, 1)).Records; len(before)+len(after) > 0 {
-		t.Errorf("a new member has inherited %d and %d records", len(before), len(after))
+	wantRecords(t, "a new member", look(t, l), nil)
+	wantRecords(t, "a new member after a write", look(t, mustSave(t, l, 1)), nil)
+}
+
+func TestLogsThatAreSetAsideSurviveEachOther(t *testing.T) {
+	l := newSampleLog(t)
+	s := look(t, l)
+	first, err := s.Log.SetAside()
+	again, _ := s.Log.SetAside()
+	_ = s.Log.Rewrite(&value.Batch{Records: batch("z")})
+	second, _ := s.Log.SetAside()
+	_ = s.Log.Rewrite(new(value.Batch))
+	empty, _ := s.Log.SetAside()
+	if err != nil || first != again || second == first || second == "" || empty != "" {
+		t.Errorf("got %v and the paths %q, %q, %q and %q, want two files", err, first, again, second, empty)
+	}
+	if text, _ := Read(l.AfterPowerFailure(func(string) bool { return false }), path.Base(first)); !bytes.Equal(text, l.text) {
+		t.Error("the first copy differs from the log")
 	}
 }
 
 func TestLogIsRewrittenWhenNecessary(t *testing.T) {
 	disk := mustSave(t, new(Memory), 1)
 	s := look(t, disk)
-	if !s.Log.NeedsRewrite() || s.Log.Rewrite(batch("a")) != nil || s.Log.NeedsRewrite() {
+	if !s.Log.NeedsRewrite() || store(s, nil, batch("a")) != nil || s.Log.NeedsRewrite() {
 		t.Fatal("want one rewrite after a start")
 	}
 	other := look(t, disk)
-	_ = other.Log.Rewrite(batch("a"))
-	if disk.SetFull(true); other.Log.Rewrite(nil) == nil || !other.Log.NeedsRewrite() {
+	_ = store(other, nil, batch("a"))
+	if disk.SetFull(true); other.Log.Rewrite(new(value.Batch)) == nil || !other.Log.NeedsRewrite() {
 		t.Error("want a rewrite after a failed rewrite")
 	}
 	for range 2 {
@@ -176,9 +223,10 @@ func TestLogIsRewrittenWhenNecessary(t *testing.T) {
 			t.Fatalf("got %v, want ENOSPC and a rewrite after it", err)
 		}
 	}
-	if _, err := disk.Stat(LogFile + nextSuffix); err == nil || !reflect.DeepEqual(look(t, disk).Records, batch("a")) {
-		t.Error("a failed rewrite has left a file behind or changed the records")
+	if _, err := disk.Stat(LogFile + nextSuffix); err == nil {
+		t.Error("a failed rewrite has left a file behind")
 	}
+	wantRecords(t, "after a failed rewrite", look(t, disk), batch("a"))
 	disk.SetFull(false)
 	large, largest := batch(slices.Repeat([]string{strings.Repeat("x", value.MaxData)}, 100)...), 0
 	for range 100 {
@@ -192,12 +240,59 @@ func TestLogIsRewrittenWhenNecessary(t *testing.T) {
 	}
 }
 
+// metered is a disk that notes its largest write, and the live heap when a file has been read.
+type metered struct {
+	Disk
+	largestWrite int
+	heap         uint64
+}
+
+func (d *metered) Write(name string, offset int64, text []byte, sync bool) error {
+	d.largestWrite = max(d.largestWrite, len(text))
+	return d.Disk.Write(name, offset, text, sync)
+}
+
+func (d *metered) Open(name string) (io.ReadCloser, error) {
+	file, err := d.Disk.Open(name)
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(file, d), file}, err
+}
+
+// Read is called at the end of a file.
+func (d *metered) Read([]byte) (int, error) {
+	d.heap = liveHeap()
+	return 0, io.EOF
+}
+
+func liveHeap() uint64 {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return stats.HeapAlloc
+}
+
+func TestLogIsStreamed(t *testing.T) {
+	disk := mustSave(t, &metered{Disk: NewOS(t.TempDir())}, 1)
+	records := slices.Repeat(batch(strings.Repeat("x", value.MaxData)), 16<<10)
+	s := look(t, disk)
+	if err := errors.Join(store(s, nil, records), store(s, nil, records)); err != nil {
+		t.Fatal(err)
+	}
+	before := liveHeap()
+	wantRecords(t, "one key", look(t, disk), records[:1])
+	if disk.largestWrite > 2*chunkSize || disk.heap > before+4*chunkSize {
+		t.Errorf("a log of 32 MiB took a write of %d bytes, and the heap grew from %d to %d", disk.largestWrite, before, disk.heap)
+	}
+}
+
 // Two processes each write two batches and die at each of their operations. Whether or not the
-// power fails then, the next start finds every acknowledged batch, and only whole batches.
+// power fails then, the next start finds every acknowledged record.
 func TestLogSurvivesACrashAtEveryOperation(t *testing.T) {
-	const operations = 12 // This is enough for a process to finish.
+	const operations = 14 // This is enough for a process to finish.
 	for crashes := range operations * operations {
-		disk, acknowledged := mustSave(t, newCrashing(), 1), []*value.Record(nil)
+		disk, acknowledged := mustSave(t, newCrashing(), 1), 0
 		for process, left := range []int{crashes / operations, crashes % operations} {
 			disk.left = left
 			s, err := Open(disk, "a")
@@ -205,35 +300,37 @@ func TestLogSurvivesACrashAtEveryOperation(t *testing.T) {
 				continue
 			}
 			s.Close()
-			all := s.Records
+			all := sorted(s.Values.Records)
 			for i := 0; i < 2 && err == nil; i++ {
-				records := batch(fmt.Sprint(process, i), "second")
+				records := batch(fmt.Sprint(process, i, "a"), fmt.Sprint(process, i, "b"))
 				err, all = store(s, all, records), slices.Concat(all, records)
 				if err == nil {
-					acknowledged = all
+					acknowledged = len(all)
 				}
 			}
 			if left == operations-1 && err != nil {
 				t.Fatalf("%d operations are not enough: %v", left, err)
 			}
 			for _, after := range append(disk.afterPowerFailure(), disk.Memory) {
-				got := look(t, after).Records
-				if len(got) < len(acknowledged) || len(got)%2 != 0 || len(got) > 0 && !reflect.DeepEqual(got, all[:len(got)]) {
-					t.Fatalf("crashes %d, process %d: got %d records, want a prefix of whole batches with at least %d", crashes, process, len(got), len(acknowledged))
+				got := sorted(look(t, after).Values.Records)
+				if len(got) < acknowledged || len(got) > 0 && !reflect.DeepEqual(got, all[:len(got)]) {
+					t.Fatalf("crashes %d, process %d: got %d records, want a prefix with at least %d", crashes, process, len(got), acknowledged)
 				}
 			}
 		}
 	}
 }
 
-func FuzzDecodeLog(f *testing.F) {
-	first := encodeLog(7, 9, batch("a", "b"))
-	f.Add(first[logHeader+frameHeader:], appendFrame(nil, 9, len(first), batch("c")))
-	f.Fuzz(func(t *testing.T, body, tail []byte) {
-		records, _ := decodeRecords(nil, body)
-		got, err := decodeLog(append(encodeLog(7, 9, records), tail...), 7)
-		if err == nil && (len(got) < len(records) || slices.ContainsFunc(got, func(r *value.Record) bool { return !r.Valid() })) {
-			t.Errorf("got %d records, want at least %d, all of them valid", len(got), len(records))
+func FuzzReadLog(f *testing.F) {
+	f.Add(appendRecord(nil, batch("a")[0], 9), []byte("tail"))
+	f.Fuzz(func(t *testing.T, record, tail []byte) {
+		if len(record) > 4 { // Only a correct checksum lets the fuzzer reach the fields.
+			record = appendChecksum(record[:len(record)-4], 0, 9)
+		}
+		text := slices.Concat(logHeader{salt: 9}.encode(), record, tail)
+		got, err := readLog(bytes.NewReader(text))
+		if err != nil || got.size != int64(len(text)) || slices.ContainsFunc(got.records, func(r *value.Record) bool { return !r.Valid() }) {
+			t.Errorf("got %+v and %v, want only valid records", got, err)
 		}
 	})
 }

@@ -1,35 +1,37 @@
 package statedir
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
+	"maps"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/value"
 )
 
-// The log file consists of a header and at least one frame. All numbers are big-endian.
+// The log file consists of a header and records. All numbers are big-endian.
 //
-//	header: logMagic, log ID (8 bytes), salt (8)
-//	frame:  mark (8), CRC-32C of the rest of the frame (4), length of the records (4), records
+//	header: logMagic, log ID (8 bytes), time of the catch-up (8), length (8), salt (4), checksum (4)
 //	record: ballot, sequence number, expires, keep, secured (8 each), space (1),
-//	        length of the lock's name (2), length of the data (2), name, data
+//	        length of the lock's name (2), length of the data (2), name, data, checksum (4)
 //
-// A frame holds all records of one write, because a power failure can keep any part of a write that
-// was not synced. The first frame is synced before the file gets its name, and every other frame is
-// synced before the next one is written. Only an appended frame at the end of the file can
-// therefore be torn. Any other bad frame is damage.
+// After each sync, the header is overwritten with the new length of the file. A bad or missing
+// record within that length is therefore damage. Beyond it, a bad record is an interrupted write,
+// because a power failure can keep any part of a write that was not synced. The header lies within
+// one sector, which a disk writes atomically.
 //
-// A frame's mark is the sum of the salt and the frame's offset. Marks reveal whether another frame
-// follows a bad one, whose length cannot be trusted. The salt is random and new in every file, so
-// neither the data of a value nor a stale block of an earlier file can pass for a frame.
+// A checksum is the CRC-32C of the header or record. That of a record begins with the salt, which is
+// random and new in every file. A stale block of an earlier file thus cannot pass for a record.
 const (
 	logMagic     = "dmutex values\n"
-	logHeader    = len(logMagic) + 16
-	frameHeader  = 16
-	recordHeader = 45
+	headerSize   = len(logMagic) + 28 + crc32.Size
+	recordPrefix = 45       // The size of a record up to its name.
+	readBuffer   = 16 << 10 // No valid record comes close to this size.
 )
 
 // These errors explain why the log file that stores the values of locks cannot be loaded.
@@ -39,115 +41,138 @@ var (
 	errLogDamaged = errors.New("it is damaged")
 )
 
-// encodeLog returns a log file with one frame.
-func encodeLog(id, salt uint64, records []*value.Record) []byte {
-	text := binary.BigEndian.AppendUint64([]byte(logMagic), id)
-	text = binary.BigEndian.AppendUint64(text, salt)
-	return appendFrame(text, salt, logHeader, records)
+// logHeader is the header of a log file.
+type logHeader struct {
+	id       uint64 // The ID that the state file records.
+	caughtUp int64  // See value.Batch.
+	length   int64  // The part of the file that is known to be complete and synced.
+	salt     uint32
 }
 
-// appendFrame appends the frame that belongs at the given offset of a file.
-func appendFrame(text []byte, salt uint64, offset int, records []*value.Record) []byte {
-	length := 0
-	for _, r := range records {
-		length += recordHeader + len(r.Lock) + len(r.Data)
+// appendChecksum appends the checksum of text[from:].
+func appendChecksum(text []byte, from int, salt uint32) []byte {
+	return binary.BigEndian.AppendUint32(text, crc32.Update(salt, crc32.MakeTable(crc32.Castagnoli), text[from:]))
+}
+
+// hasChecksum reports whether text ends with its checksum.
+func hasChecksum(text []byte, salt uint32) bool {
+	end := len(text) - crc32.Size
+	return binary.BigEndian.Uint32(text[end:]) == crc32.Update(salt, crc32.MakeTable(crc32.Castagnoli), text[:end])
+}
+
+func (h logHeader) encode() []byte {
+	text := []byte(logMagic)
+	for _, number := range [...]uint64{h.id, uint64(h.caughtUp), uint64(h.length)} {
+		text = binary.BigEndian.AppendUint64(text, number)
 	}
+	return appendChecksum(binary.BigEndian.AppendUint32(text, h.salt), 0, 0)
+}
+
+func decodeHeader(text []byte) (h logHeader, ok bool) {
+	numbers, ok := bytes.CutPrefix(text, []byte(logMagic))
+	if !ok || len(text) != headerSize || !hasChecksum(text, 0) {
+		return h, false
+	}
+	return logHeader{
+		id:       binary.BigEndian.Uint64(numbers),
+		caughtUp: int64(binary.BigEndian.Uint64(numbers[8:])),
+		length:   int64(binary.BigEndian.Uint64(numbers[16:])),
+		salt:     binary.BigEndian.Uint32(numbers[24:]),
+	}, true
+}
+
+func encodedSize(records []*value.Record) (size int64) {
+	for _, r := range records {
+		size += int64(recordPrefix + len(r.Lock) + len(r.Data) + crc32.Size)
+	}
+	return size
+}
+
+func appendRecord(text []byte, r *value.Record, salt uint32) []byte {
 	start := len(text)
-	text = slices.Grow(text, frameHeader+length)[:start+frameHeader]
-	for _, r := range records {
-		for _, number := range [...]uint64{r.Ballot, r.Sequence, uint64(r.Expires), uint64(r.Keep), uint64(r.Secured)} {
-			text = binary.BigEndian.AppendUint64(text, number)
-		}
-		text = append(text, byte(r.Space))
-		text = binary.BigEndian.AppendUint16(text, uint16(len(r.Lock)))
-		text = binary.BigEndian.AppendUint16(text, uint16(len(r.Data)))
-		text = append(append(text, r.Lock...), r.Data...)
+	for _, number := range [...]uint64{r.Ballot, r.Sequence, uint64(r.Expires), uint64(r.Keep), uint64(r.Secured)} {
+		text = binary.BigEndian.AppendUint64(text, number)
 	}
-	frame := text[start:]
-	binary.BigEndian.PutUint64(frame, salt+uint64(offset))
-	binary.BigEndian.PutUint32(frame[12:], uint32(length))
-	binary.BigEndian.PutUint32(frame[8:], checksum(frame[12:]))
-	return text
+	text = append(text, byte(r.Space))
+	text = binary.BigEndian.AppendUint16(text, uint16(len(r.Lock)))
+	text = binary.BigEndian.AppendUint16(text, uint16(len(r.Data)))
+	return appendChecksum(append(append(text, r.Lock...), r.Data...), start, salt)
 }
 
-// decodeLog returns the records of a log file in the order in which they were written. It ignores
-// a torn frame at the end.
-func decodeLog(text []byte, id uint64) (records []*value.Record, err error) {
-	if len(text) <= logHeader || !bytes.HasPrefix(text, []byte(logMagic)) {
+// readRecord reads the next record, and returns it with its size. The record is nil if it is
+// damaged, and the error is io.EOF if it is incomplete. In both cases nothing is consumed.
+func readRecord(in *bufio.Reader, salt uint32) (r *value.Record, size int, err error) {
+	text, err := in.Peek(recordPrefix)
+	if err != nil {
+		return nil, 0, err
+	}
+	data := recordPrefix + int(binary.BigEndian.Uint16(text[41:]))
+	end := data + int(binary.BigEndian.Uint16(text[43:]))
+	if end+crc32.Size > readBuffer {
+		return nil, 0, nil
+	}
+	if text, err = in.Peek(end + crc32.Size); err != nil || !hasChecksum(text, salt) {
+		return nil, 0, err
+	}
+	number := func(i int) uint64 { return binary.BigEndian.Uint64(text[8*i:]) }
+	r = &value.Record{
+		Key:    value.Key{Space: value.Space(text[40]), Lock: string(text[recordPrefix:data])},
+		Value:  value.Value{Data: string(text[data:end]), Expires: int64(number(2))},
+		Ballot: number(0), Sequence: number(1), Keep: int64(number(3)), Secured: int64(number(4)),
+	}
+	if !r.Valid() {
+		return nil, 0, nil
+	}
+	size, err = in.Discard(len(text))
+	return r, size, err
+}
+
+// logContent is what a log file contains.
+type logContent struct {
+	logHeader
+	records []*value.Record // The last record of each key, in no particular order.
+	intact  int64           // The length of the header and the good records.
+	size    int64           // The length of the file.
+}
+
+// readLog reads a log file up to its first bad record. It keeps no superseded record in memory.
+func readLog(file io.Reader) (*logContent, error) {
+	in := bufio.NewReaderSize(file, readBuffer)
+	text, err := in.Peek(headerSize)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	header, ok := decodeHeader(text)
+	if !ok {
 		return nil, errLogDamaged
 	}
-	if binary.BigEndian.Uint64(text[len(logMagic):]) != id {
-		return nil, errLogForeign
-	}
-	file := logFile{text: text, salt: binary.BigEndian.Uint64(text[len(logMagic)+8:])}
-	for offset := logHeader; offset < len(text); {
-		body, ok := file.frameAt(offset)
-		if !ok && offset > logHeader && !file.hasMarkAfter(offset) {
+	size, err := in.Discard(headerSize)
+	c := &logContent{logHeader: header, intact: int64(size)}
+	latest := make(map[value.Key]*value.Record)
+	for err == nil {
+		var r *value.Record
+		if r, size, err = readRecord(in, header.salt); r == nil {
 			break
 		}
-		if ok {
-			records, ok = decodeRecords(records, body)
-		}
-		if !ok {
-			return nil, fmt.Errorf("%w after byte %d", errLogDamaged, offset)
-		}
-		offset += frameHeader + len(body)
+		latest[r.Key] = r
+		c.intact += int64(size)
 	}
-	return records, nil
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	rest, err := io.Copy(io.Discard, in)
+	c.size = c.intact + rest
+	c.records = slices.Collect(maps.Values(latest))
+	return c, err
 }
 
-// logFile is the content of a log file that is being decoded.
-type logFile struct {
-	text []byte
-	salt uint64
-}
-
-func (f logFile) hasMarkAt(offset int) bool {
-	return len(f.text)-offset >= 8 && binary.BigEndian.Uint64(f.text[offset:]) == f.salt+uint64(offset)
-}
-
-func (f logFile) hasMarkAfter(offset int) bool {
-	for offset++; offset < len(f.text); offset++ {
-		if f.hasMarkAt(offset) {
-			return true
-		}
+// check returns an error unless the content is all that the log with the given ID has synced.
+func (c *logContent) check(id uint64) error {
+	switch {
+	case c.id != id:
+		return errLogForeign
+	case c.intact < c.length:
+		return fmt.Errorf("%w after byte %d", errLogDamaged, c.intact)
 	}
-	return false
-}
-
-// frameAt returns the encoded records of the frame at an offset. It reports false if the frame is
-// incomplete or damaged.
-func (f logFile) frameAt(offset int) (body []byte, ok bool) {
-	frame := f.text[offset:]
-	if len(frame) < frameHeader || !f.hasMarkAt(offset) {
-		return nil, false
-	}
-	end := frameHeader + int64(binary.BigEndian.Uint32(frame[12:]))
-	if end > int64(len(frame)) || checksum(frame[12:end]) != binary.BigEndian.Uint32(frame[8:]) {
-		return nil, false
-	}
-	return frame[frameHeader:end], true
-}
-
-// decodeRecords appends the records of one frame. It reports false if one of them is invalid.
-func decodeRecords(records []*value.Record, body []byte) ([]*value.Record, bool) {
-	for len(body) >= recordHeader {
-		number := func(i int) uint64 { return binary.BigEndian.Uint64(body[8*i:]) }
-		data := recordHeader + int(binary.BigEndian.Uint16(body[41:]))
-		end := data + int(binary.BigEndian.Uint16(body[43:]))
-		if end > len(body) {
-			break
-		}
-		r := &value.Record{
-			Key:    value.Key{Space: value.Space(body[40]), Lock: string(body[recordHeader:data])},
-			Value:  value.Value{Data: string(body[data:end]), Expires: int64(number(2))},
-			Ballot: number(0), Sequence: number(1), Keep: int64(number(3)), Secured: int64(number(4)),
-		}
-		if !r.Valid() {
-			break
-		}
-		records = append(records, r)
-		body = body[end:]
-	}
-	return records, len(body) == 0
+	return nil
 }

@@ -1,6 +1,8 @@
 package statedir
 
 import (
+	"bytes"
+	"io"
 	"io/fs"
 	"maps"
 	"math/rand/v2"
@@ -24,12 +26,12 @@ type Memory struct {
 }
 
 type memoryFile struct {
-	text   []byte
+	text   []byte // A write replaces the slice, so it may be shared.
 	synced []byte // The content that survives a power failure.
 	birth  int64
 }
 
-// SetFull fills the disk, or frees it. On a full disk, Write, Append and Check fail.
+// SetFull fills the disk, or frees it. On a full disk, Write and Check fail.
 func (m *Memory) SetFull(full bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -136,10 +138,10 @@ func (m *Memory) Stat(name string) (info FileInfo, err error) {
 	return info, err
 }
 
-// Read implements [Disk].
-func (m *Memory) Read(name string) (text []byte, err error) {
-	err = m.withFile("open", name, func(f *memoryFile) { text = slices.Clone(f.text) })
-	return text, err
+// Open implements [Disk].
+func (m *Memory) Open(name string) (file io.ReadCloser, err error) {
+	err = m.withFile("open", name, func(f *memoryFile) { file = io.NopCloser(bytes.NewReader(f.text)) })
+	return file, err
 }
 
 // Create implements [Disk].
@@ -154,26 +156,18 @@ func (m *Memory) Create(name string, _ fs.FileMode) error {
 }
 
 // Write implements [Disk].
-func (m *Memory) Write(name string, text []byte, sync bool) error {
+func (m *Memory) Write(name string, offset int64, text []byte, sync bool) error {
 	if err := m.Check(); err != nil {
 		return err
 	}
 	return m.withFile("open", name, func(f *memoryFile) {
-		f.text = slices.Clone(text)
+		next := make([]byte, max(len(f.text), int(offset)+len(text)))
+		copy(next, f.text)
+		copy(next[offset:], text)
+		f.text = next
 		if sync {
 			f.synced = f.text
 		}
-	})
-}
-
-// Append implements [Disk].
-func (m *Memory) Append(name string, text []byte) error {
-	if err := m.Check(); err != nil {
-		return err
-	}
-	return m.withFile("open", name, func(f *memoryFile) {
-		f.text = append(f.text, text...)
-		f.synced = f.text
 	})
 }
 

@@ -1,16 +1,15 @@
 package statedir
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/checksum"
 )
 
 // The files in a state directory.
@@ -24,7 +23,11 @@ const (
 
 // format increases only when older versions must not use the state file. Every format starts with
 // the same checksum line, and has the field "format".
-const format = 2
+const format = 3
+
+// replaceAdvice says what to do about a directory that a node must not use.
+const replaceAdvice = "check the disk, move the files to another directory, and start this node again; " +
+	"it then joins as a new member and copies the values, which needs a majority of the voters"
 
 // ErrRefused marks a state file or a log that a node must not use.
 var ErrRefused = errors.New("cannot use the file")
@@ -47,29 +50,19 @@ func (f *stateFile) isCopy(birth int64) bool {
 	return birth != 0 && f.IDBirth != 0 && birth != f.IDBirth
 }
 
-// checksumLine returns the start of a state file. Its checksum covers all bytes that follow it.
-func checksumLine(rest []byte) []byte {
-	return fmt.Appendf(nil, `{"checksum": "%08x",`, checksum(rest))
-}
-
-func checksum(text []byte) uint32 { return crc32.Checksum(text, crc32.MakeTable(crc32.Castagnoli)) }
-
 func (f *stateFile) encode() ([]byte, error) {
 	text, err := json.MarshalIndent(f, "", "  ")
 	if err != nil {
 		return nil, err
 	}
-	rest := append(text[len("{"):], '\n')
-	return append(checksumLine(rest), rest...), nil
+	return checksum.Add(append(text, '\n')), nil
 }
 
 // decode parses the state file of the named node. It returns a description of the problem and its
 // remedy, or an empty string.
 func (f *stateFile) decode(text []byte, name string) (problem string) {
-	const damaged = "it is damaged: check the disk, remove the file, and start this node again; the node then joins as a new member, " +
-		"which needs a majority of the voters; never restore the file from a backup"
-	rest := text[min(len(text), len(checksumLine(nil))):]
-	if !bytes.HasPrefix(text, checksumLine(rest)) {
+	const damaged = "it is damaged: " + replaceAdvice
+	if !checksum.Valid(text) {
 		return damaged
 	}
 	switch err := json.Unmarshal(text, f); {
@@ -85,7 +78,7 @@ func (f *stateFile) decode(text []byte, name string) (problem string) {
 
 // readStateFile returns nil, nil if there is no state file.
 func readStateFile(disk Disk, name string) (*stateFile, error) {
-	text, err := disk.Read(StateFile)
+	text, err := Read(disk, StateFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -125,7 +118,7 @@ func CheckOriginal(disk Disk, name string) error {
 	}
 	id, err := disk.Stat(IDFile)
 	if err == nil && f.isCopy(id.Birth) {
-		return fmt.Errorf("%s has been replaced with a copy: never restore a state directory from a backup", disk.Path(IDFile))
+		return fmt.Errorf("%s has been replaced with a copy: restore a backup only into an empty directory", disk.Path(IDFile))
 	}
 	return err
 }

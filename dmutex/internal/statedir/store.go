@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"syscall"
 
 	"github.com/treequorum/dmutex/node"
@@ -37,13 +38,16 @@ type Store struct {
 	// State is the state that Open found. If the directory is a copy, its directory ID is zero, so
 	// that the node draws a new one and keeps the rest.
 	State node.PersistentState
-	// Records are the records that Open found in the log, including those that were superseded. The
-	// caller owns them.
-	Records []*value.Record
+	// Values is what Open found in the log: the last record of each key, in no particular order. The
+	// caller owns it.
+	Values value.Batch
+	// Dropped is the number of bytes at the end of the log that Open ignored as an interrupted write.
+	Dropped int64
+	// Disk gives access to the files of the locked directory.
+	Disk Disk
 	// Log stores new records. In an empty directory, it must not be used before the first Write.
 	Log Log
 
-	disk    Disk
 	name    string
 	hasID   bool  // Whether the ID file is durable.
 	idBirth int64 // The birth time of the ID file that the state file is to record.
@@ -58,7 +62,7 @@ func Open(disk Disk, name string) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot use the state directory: %w", advice.Add(err))
 	}
-	s := &Store{Log: Log{disk: disk}, disk: disk, name: name, unlock: unlock}
+	s := &Store{Log: Log{disk: disk}, Disk: disk, name: name, unlock: unlock}
 	if err := s.load(); err != nil {
 		s.Close()
 		return nil, err
@@ -67,22 +71,26 @@ func Open(disk Disk, name string) (*Store, error) {
 }
 
 func (s *Store) load() error {
-	f, err := readStateFile(s.disk, s.name)
+	f, err := readStateFile(s.Disk, s.name)
 	if f == nil {
 		return err
 	}
 	// The previous process may have died between its rename and its sync. This node is about to
 	// rely on what it has read, so a power failure must not bring the older file back.
-	if err := s.disk.Sync(); err != nil && !errors.Is(err, syscall.EROFS) {
+	if err := s.Disk.Sync(); err != nil && !errors.Is(err, syscall.EROFS) {
 		return writeError(err)
-	}
-	if s.Records, err = s.Log.load(f.LogID); err != nil {
-		return err
 	}
 	birth, err := s.ensureID()
 	if err != nil {
 		return err
 	}
+	content, err := loadLog(s.Disk, f, f.isCopy(birth))
+	if err != nil {
+		return err
+	}
+	s.Log.header = content.logHeader
+	s.Values = value.Batch{Records: content.records, CaughtUp: content.caughtUp}
+	s.Dropped = content.size - content.intact
 	s.Origin = Original
 	s.State = f.State
 	s.hasID = true
@@ -97,7 +105,7 @@ func (s *Store) load() error {
 // ensureID returns the birth time of the ID file, or zero if the system has no birth times. It
 // creates the ID file if the file is missing, which happens if only the other files were copied.
 func (s *Store) ensureID() (int64, error) {
-	info, err := s.disk.Stat(IDFile)
+	info, err := s.Disk.Stat(IDFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if info.Birth, err = s.createID(); err != nil {
@@ -112,31 +120,42 @@ func (s *Store) ensureID() (int64, error) {
 // createID creates the ID file durably. It returns the birth time, or zero if the system has no
 // birth times.
 func (s *Store) createID() (birth int64, err error) {
-	if err := create(s.disk, IDFile, publicPerm, []byte(idText)); err != nil {
+	if err := create(s.Disk, IDFile, publicPerm, filledWith(s.Disk, []byte(idText))); err != nil {
 		return 0, err
 	}
-	info, err := s.disk.Stat(IDFile)
+	info, err := s.Disk.Stat(IDFile)
 	if err != nil {
 		return 0, err
 	}
-	return info.Birth, s.disk.Sync()
+	return info.Birth, s.Disk.Sync()
 }
 
-// create creates a file whose content is durable, in place of any that an earlier attempt has left.
-func create(disk Disk, name string, perm fs.FileMode, text []byte) error {
+// filledWith returns a function that fills an empty file with text, and syncs it.
+func filledWith(disk Disk, text []byte) func(name string) error {
+	return func(name string) error { return disk.Write(name, 0, text, true) }
+}
+
+// create creates a file in place of any that an earlier attempt has left, and calls fill for it.
+func create(disk Disk, name string, perm fs.FileMode, fill func(name string) error) error {
 	if err := disk.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if err := disk.Create(name, perm); err != nil {
 		return err
 	}
-	return disk.Write(name, text, true)
+	return fill(name)
 }
 
-// replace creates or replaces a file durably and atomically.
-func replace(disk Disk, name string, perm fs.FileMode, text []byte) error {
+// Replace creates or replaces a small file durably and atomically.
+func Replace(disk Disk, name string, text []byte) error {
+	return replace(disk, name, publicPerm, filledWith(disk, text))
+}
+
+// replace creates or replaces a file durably and atomically. The function fill must write and sync
+// the content of the draft.
+func replace(disk Disk, name string, perm fs.FileMode, fill func(draft string) error) error {
 	next := name + nextSuffix
-	if err := create(disk, next, perm, text); err != nil {
+	if err := create(disk, next, perm, fill); err != nil {
 		_ = disk.Remove(next) // A partial file would keep a nearly full disk full.
 		return err
 	}
@@ -147,7 +166,8 @@ func replace(disk Disk, name string, perm fs.FileMode, text []byte) error {
 }
 
 // Write replaces the state durably and atomically. After an error or a crash, the next Open finds
-// either the new state or the previous one.
+// either the new state or the previous one. In an empty directory, the first Write replaces any log
+// that a previous member has left; see [Log.SetAside].
 func (s *Store) Write(state *node.PersistentState) error {
 	if err := s.write(state); err != nil {
 		return writeError(err)
@@ -162,32 +182,33 @@ func (s *Store) write(state *node.PersistentState) (err error) {
 		}
 		s.hasID = true
 	}
-	if s.Log.id == 0 { // A log without a state file is from a previous member.
-		if err := s.Log.create(); err != nil {
+	if s.Log.header.id == 0 {
+		if err := s.Log.rewrite(rand.Uint64()|1, new(value.Batch)); err != nil {
 			return err
 		}
 	}
-	text, err := (&stateFile{Format: format, Name: s.name, IDBirth: s.idBirth, LogID: s.Log.id, State: *state}).encode()
+	text, err := (&stateFile{Format: format, Name: s.name, IDBirth: s.idBirth, LogID: s.Log.header.id, State: *state}).encode()
 	if err != nil {
 		return err
 	}
-	return replace(s.disk, StateFile, publicPerm, text)
+	return Replace(s.Disk, StateFile, text)
 }
 
 // Check returns an error if a write is likely to fail. It writes nothing.
 func (s *Store) Check() error {
-	if err := s.disk.Check(); err != nil {
+	if err := s.Disk.Check(); err != nil {
 		return writeError(err)
 	}
 	return nil
 }
 
 // Probe writes, syncs and removes a small file. Unlike Check, it notices a disk that hangs or
-// fails, and an exhausted quota. It must not be called concurrently with Write.
+// fails, and an exhausted quota. It also syncs the log, whose header may not be durable yet. It must
+// not be called concurrently with Write.
 func (s *Store) Probe() error {
 	const name = StateFile + nextSuffix
-	err := create(s.disk, name, publicPerm, []byte("\n"))
-	if err = cmp.Or(err, s.disk.Remove(name)); err != nil {
+	err := create(s.Disk, name, publicPerm, filledWith(s.Disk, []byte("\n")))
+	if err = cmp.Or(err, s.Disk.Remove(name), s.Disk.Write(LogFile, 0, nil, true)); err != nil {
 		return writeError(err)
 	}
 	return nil
@@ -203,7 +224,7 @@ func (s *Store) Close() { s.unlock() }
 // Take reads a file and removes it durably. If two processes take the same file, at most one of
 // them succeeds. The error matches [fs.ErrNotExist] if there is no such file.
 func Take(disk Disk, name string) ([]byte, error) {
-	text, err := disk.Read(name)
+	text, err := Read(disk, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}

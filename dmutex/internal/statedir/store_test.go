@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"reflect"
 	"slices"
@@ -14,12 +15,13 @@ import (
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
+	"github.com/treequorum/dmutex/transport/checksum"
 )
 
 // sampleState returns a state in which every field is set. States with different n differ.
 func sampleState(n uint64) *node.PersistentState {
 	a, b := membership.Voter{Name: "a", Directory: 1 << 63}, membership.Voter{Name: "b", Directory: 2}
-	return &node.PersistentState{Ceiling: n, StartupWait: 3, Copied: 5, Membership: membership.State{
+	return &node.PersistentState{Ceiling: n, StartupWait: 3, Copied: 5, Contact: "b", Membership: membership.State{
 		Directory:     a.Directory,
 		Configuration: &membership.Configuration{Cluster: 4, Version: 5, Voters: []membership.Voter{a, b}, HighWater: 6},
 		Promised:      membership.Ballot{Round: 9, Proposer: 10}, Accepted: membership.Ballot{Round: 7, Proposer: 8},
@@ -66,11 +68,11 @@ func wantOriginal(t *testing.T, disk Disk, n uint64) {
 
 // Later versions must read this file, so its fields can be extended but never changed.
 func TestFormatIsStable(t *testing.T) {
-	const want = `{"checksum":"184673a9","format":2,"name":"a","id_birth_ns":12,"log_id":13,"state":{"Membership":{"Directory":9223372036854775808,` +
+	const want = `{"checksum":"9f0221f0","format":3,"name":"a","id_birth_ns":12,"log_id":13,"state":{"Membership":{"Directory":9223372036854775808,` +
 		`"Configuration":{"Cluster":4,"Version":5,"Voters":[{"Name":"a","Directory":9223372036854775808},{"Name":"b","Directory":2}],"HighWater":6},` +
 		`"Promised":{"Round":9,"Proposer":10},"Accepted":{"Round":7,"Proposer":8},` +
 		`"Value":{"Cluster":4,"Version":6,"Voters":[{"Name":"a","Directory":9223372036854775808}],"HighWater":11},` +
-		`"Addrs":{"a":"h:1"}},"Ceiling":1,"StartupWait":3,"Copied":5}}`
+		`"Addrs":{"a":"h:1"}},"Ceiling":1,"StartupWait":3,"Copied":5,"Contact":"b"}}`
 	text, err := (&stateFile{Format: format, Name: "a", IDBirth: 12, LogID: 13, State: *sampleState(1)}).encode()
 	if got := strings.Join(strings.Fields(string(text)), ""); err != nil || got != want {
 		t.Errorf("got %v and\n%s\nwant\n%s", err, got, want)
@@ -79,22 +81,27 @@ func TestFormatIsStable(t *testing.T) {
 
 // resealed returns a state file with one replacement and a correct checksum.
 func resealed(text []byte, old, with string) []byte {
-	rest := bytes.Replace(text[len(checksumLine(nil)):], []byte(old), []byte(with), 1)
-	return append(checksumLine(rest), rest...)
+	_, rest, _ := bytes.Cut(bytes.Replace(text, []byte(old), []byte(with), 1), []byte(","))
+	return checksum.Add(append([]byte("{"), rest...))
+}
+
+// overwrite replaces the content of a file durably.
+func (m *Memory) overwrite(name string, text []byte) {
+	_ = m.withFile("open", name, func(f *memoryFile) { f.text, f.synced = text, text })
 }
 
 func TestDamagedOrForeignFileIsRefused(t *testing.T) {
 	disk := mustSave(t, new(Memory), 1)
-	text, _ := disk.Read(StateFile)
+	text, _ := Read(disk, StateFile)
 	refused := func(what string, content []byte, want string) {
 		t.Helper()
-		_ = disk.Write(StateFile, content, true)
+		disk.overwrite(StateFile, content)
 		_, err := Open(disk, "a")
 		if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), disk.Path(StateFile)) {
 			t.Fatalf("%s: got %v, want a refusal with the path and %q", what, err, want)
 		}
 	}
-	const remedy = "remove the file, and start this node again"
+	const remedy = "move the files to another directory, and start this node again"
 	for length := range text {
 		refused(fmt.Sprintf("truncated to %d bytes", length), text[:length], remedy)
 	}
@@ -105,18 +112,18 @@ func TestDamagedOrForeignFileIsRefused(t *testing.T) {
 	}
 	refused("zeros", make([]byte, len(text)), remedy)
 	refused("an invalid state", resealed(text, `"Name": "b"`, `"Name": "a"`), remedy)
-	refused("no format", resealed(text, `"format": 2,`, ""), remedy)
-	refused("a later format", resealed(text, `"format": 2`, `"format": 3, "name": 7`), "run the later version")
+	refused("no format", resealed(text, `"format": 3,`, ""), remedy)
+	refused("a later format", resealed(text, `"format": 3`, `"format": 4, "name": 7`), "run the later version")
 	refused("another node", resealed(text, `"name": "a"`, `"name": "z"`), `belongs to the node "z"`)
 
-	_ = disk.Write(StateFile, resealed(text, `"format": 2`, `"format": 2, "later": [1]`), true)
+	disk.overwrite(StateFile, resealed(text, `"format": 3`, `"format": 3, "later": [1]`))
 	wantOriginal(t, disk, 1) // An unknown field is no reason to refuse.
 }
 
 // unreadable is a disk on which no file can be read.
 type unreadable struct{ Disk }
 
-func (d unreadable) Read(name string) ([]byte, error) {
+func (d unreadable) Open(name string) (io.ReadCloser, error) {
 	return nil, &fs.PathError{Op: "read", Path: d.Path(name), Err: syscall.EIO}
 }
 
@@ -256,27 +263,20 @@ func (d *crashing) Sync() error {
 	return d.do(d.Memory.Sync)
 }
 
-// Write has two or three operations: half of the text, all of it, and the sync.
-func (d *crashing) Write(name string, text []byte, sync bool) error {
-	if err := d.do(func() error { return d.Memory.Write(name, text[:len(text)/2], false) }); err != nil {
+// Write has two or three operations: half of the text, all of it, and the sync. The header of the log
+// is never torn.
+func (d *crashing) Write(name string, offset int64, text []byte, sync bool) error {
+	half := text[:len(text)/2]
+	if name == LogFile && offset == 0 {
+		half = nil
+	}
+	if err := d.do(func() error { return d.Memory.Write(name, offset, half, false) }); err != nil {
 		return err
 	}
-	if err := d.do(func() error { return d.Memory.Write(name, text, false) }); err != nil || !sync {
+	if err := d.do(func() error { return d.Memory.Write(name, offset, text, false) }); err != nil || !sync {
 		return err
 	}
-	return d.do(func() error { return d.Memory.Write(name, text, true) })
-}
-
-// Append has three operations: half of the text, the rest, and the sync.
-func (d *crashing) Append(name string, text []byte) error {
-	old, _ := d.Read(name)
-	if err := d.do(func() error { return d.Memory.Write(name, slices.Concat(old, text[:len(text)/2]), false) }); err != nil {
-		return err
-	}
-	if err := d.do(func() error { return d.Memory.Write(name, slices.Concat(old, text), false) }); err != nil {
-		return err
-	}
-	return d.do(func() error { return d.Memory.Append(name, nil) })
+	return d.do(func() error { return d.Memory.Write(name, offset, text, true) })
 }
 
 // afterPowerFailure returns every directory that a power failure can leave. Each name is as of the
@@ -346,20 +346,25 @@ func TestCrashAtEveryOperation(t *testing.T) {
 
 // A function that ignores one failed operation would claim a change that is not durable.
 func TestEachFailedOperationIsReported(t *testing.T) {
-	records := []*value.Record{{Key: value.Key{Lock: "x"}}}
+	records := &value.Batch{Records: batch("x")}
 	for name, use := range map[string]func(*Store) error{
 		"Write":   func(s *Store) error { return s.Write(sampleState(2)) },
 		"Probe":   (*Store).Probe,
 		"Rewrite": func(s *Store) error { return s.Log.Rewrite(records) },
 		"Append":  func(s *Store) error { return s.Log.Append(records) },
+		"SetAside": func(s *Store) error {
+			_, err := s.Log.SetAside()
+			return err
+		},
 		"Take": func(s *Store) error {
-			_, err := Take(s.disk, IDFile)
+			_, err := Take(s.Disk, IDFile)
 			return err
 		},
 	} {
 		for failing := 0; ; failing++ {
 			disk := mustSave(t, newCrashing(), 1)
 			s := look(t, disk)
+			_ = s.Log.Rewrite(records)
 			disk.left, disk.recovers = failing, true
 			err := use(s)
 			if disk.left >= 0 {

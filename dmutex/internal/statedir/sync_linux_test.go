@@ -40,22 +40,18 @@ func withFailingSyncs(t *testing.T, f func()) {
 
 // The other tests check on a disk in memory that a Store syncs at the right moments.
 func TestRealDiskSyncsWhatItCallsDurable(t *testing.T) {
-	disk := OS(t.TempDir())
-	if err := errors.Join(disk.Create("a", 0o600), disk.Create("b", 0o600)); err != nil {
+	disk := NewOS(t.TempDir())
+	if err := disk.Create("a", 0o600); err != nil {
 		t.Fatal(err)
 	}
 	withFailingSyncs(t, func() {
-		for name, err := range map[string]error{
-			"Write": disk.Write("a", []byte("text"), true), "Append": disk.Append("b", []byte("text")), "Sync": disk.Sync(),
-		} {
+		for name, err := range map[string]error{"Write": disk.Write("a", 0, []byte("text"), true), "Sync": disk.Sync()} {
 			if !errors.Is(err, syscall.EIO) {
 				t.Errorf("%s returns %v, want the error of its sync", name, err)
 			}
 		}
 	})
-	for _, name := range []string{"a", "b"} {
-		if text, _ := os.ReadFile(disk.Path(name)); string(text) != "text" {
-			t.Errorf("%s was synced before it was written", name)
-		}
+	if text, _ := os.ReadFile(disk.Path("a")); string(text) != "text" {
+		t.Error("the file was synced before it was written")
 	}
 }

@@ -21,10 +21,26 @@ import (
 // expired, no chain therefore leads back to that value.
 type registers struct {
 	*sim
-	byKey       map[registerKey]*register
-	recoveredAt moment // When an operator last ran recover, or zero.
-	wallsWrong  bool   // The voters of some configuration had no majority of correct wall clocks.
+	byKey      map[registerKey]*register
+	catchUps   map[catchUpKey]moment // A time before the start of each catch-up that has ended.
+	recoveries []recovery
+	wallsWrong bool // The voters of some configuration had no majority of correct wall clocks.
 }
+
+// catchUp is the latest catch-up that a process has completed or has found in its log.
+type catchUp struct {
+	wall  int64  // The member's wall clock at the start.
+	ended moment // When it ended or the process started. The next catch-up begins later.
+}
+
+// catchUpKey identifies a catch-up within a run.
+type catchUpKey struct {
+	member string
+	wall   int64
+}
+
+// recovery is one run of recover. It may lose what happened between its two times.
+type recovery struct{ caughtUp, at moment }
 
 // registerKey identifies a value within a run.
 type registerKey struct {
@@ -170,17 +186,35 @@ func (rs *registers) excusedByWallClocks() bool {
 // holds the operation and its predecessors.
 func (rs *registers) excused(r *register, missed *attempt, chain []*attempt) bool {
 	old := func(p *attempt) bool {
-		if p.sent >= rs.recoveredAt {
-			return false
-		}
 		foundByChain := p.wrote.Data != "" &&
 			slices.ContainsFunc(chain, func(a *attempt) bool { return a.found == p.wrote })
-		return p == missed || foundByChain
+		return slices.ContainsFunc(rs.recoveries, func(r recovery) bool {
+			lost := p == missed && p.ended >= r.caughtUp
+			returned := foundByChain && p.superseded >= r.caughtUp
+			affected := lost || returned
+			return affected && p.sent < r.at
+		})
 	}
 	if slices.ContainsFunc(r.attempts, old) && rs.excuse(excuseRecoveredValues) {
 		return true
 	}
 	return r.expiring && rs.excusedByWallClocks()
+}
+
+// watchCatchUp notes that a process has completed a catch-up.
+func (rs *registers) watchCatchUp(p *process) {
+	if wall := p.core.Values().CaughtUp(); wall != p.catchUp.wall {
+		if wall != 0 {
+			rs.catchUps[catchUpKey{p.name, wall}] = p.catchUp.ended
+		}
+		p.catchUp = catchUp{wall: wall, ended: rs.now}
+	}
+}
+
+// noteRecovery records that an operator recovers the cluster from the log of a host.
+func (rs *registers) noteRecovery(p *process) {
+	caughtUp := rs.catchUps[catchUpKey{p.name, p.disk.log.caughtUp}]
+	rs.recoveries = append(rs.recoveries, recovery{caughtUp: caughtUp, at: rs.now})
 }
 
 // checkPage checks that a page includes every write that was acknowledged before the peek began.

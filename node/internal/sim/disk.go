@@ -51,7 +51,7 @@ func (d *disk) copy() disk {
 	state := d.read()
 	state.Membership.Directory = 0
 	state.Membership.Addrs = maps.Clone(state.Membership.Addrs)
-	return disk{state: state, log: valueLog{durable: d.log.cached, cached: d.log.cached}}
+	return disk{state: state, log: valueLog{durable: d.log.cached, cached: d.log.cached, caughtUp: d.log.caughtUp}}
 }
 
 // isHost reports whether the machine has a state directory. Clients have none.

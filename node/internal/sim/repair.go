@@ -260,7 +260,7 @@ func (s *operators) recover(p *process) {
 	}
 	p.disk.state = state
 	p.saved = nil
-	s.registers.recoveredAt = s.now
+	s.registers.noteRecovery(p)
 	s.history.observe(p, state.Membership.Configuration)
 	s.start(p)
 }

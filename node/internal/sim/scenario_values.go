@@ -12,6 +12,15 @@ import (
 // one second. The file scenario_hosts.go explains the letters that name the nodes.
 func valueScenarios() []Scenario {
 	all := slices.Concat(transferScenarios(), registerScenarios())
+	for i := range all { // Catch-ups and purges would repair what these scenarios leave behind.
+		plays := all[i].plays
+		all[i].plays = func(s *script) {
+			s.loseCatchUps(0, s.end())
+			s.lose(0, s.end(), s.sent(value.Seal, "", ""))
+			plays(s)
+		}
+	}
+	all = slices.Concat(all, purgeScenarios(), joiningScenarios())
 	for i := range all {
 		all[i].values = true
 		all[i].membership = true
@@ -200,7 +209,7 @@ func writeStraddlesChange(s *script) {
 // or after it has lost power.
 func successorLosesPower(s *script, crashes bool) {
 	s.update(0, 100, 'x', change{kind: writeNew})
-	s.each(0, "b", func(p *process) { p.disk.log.hangs = true })
+	s.each(500, "b", func(p *process) { p.disk.log.hangs = true })
 	s.give(100, "ab", "b", byReload)
 	repair := func(p *process) { p.disk.log.hangs = false }
 	if crashes {

@@ -10,9 +10,10 @@ import (
 // valueLog is the file of a state directory that holds the records of values. The slices are never
 // modified, so copies of a disk may share them.
 type valueLog struct {
-	durable []*value.Record // The records that survive a reboot.
-	cached  []*value.Record // The records that a new process would find.
-	writing *logWrite       // The outstanding write, or nil.
+	durable  []*value.Record // The records that survive a reboot.
+	cached   []*value.Record // The records that a new process would find.
+	caughtUp int64           // The CaughtUp of the latest batch that has succeeded.
+	writing  *logWrite       // The outstanding write, or nil.
 	// The length above which the driver rewrites the log. It is zero after a start or a failure, so
 	// that the next batch rewrites the log.
 	limit int
@@ -21,20 +22,29 @@ type valueLog struct {
 
 // logWrite is an append to the log, or a rewrite that replaces the log atomically.
 type logWrite struct {
-	records []*value.Record
-	rewrite bool
+	records  []*value.Record
+	rewrite  bool
+	caughtUp int64
 }
 
 // logSlack is how many records the log may grow beyond twice the size of its latest rewrite.
 const logSlack = 16
 
-// onto returns the content of a log after the first n records of the write have reached it. A
-// rewrite has no effect until it is complete.
+// steps returns the number of steps of the write: one for each record, and one for a rename.
+func (w *logWrite) steps() int {
+	if w.rewrite {
+		return len(w.records) + 1
+	}
+	return len(w.records)
+}
+
+// onto returns the content of a log after the first n steps of the write have reached it. A rewrite
+// has no effect until it is complete.
 func (w *logWrite) onto(log []*value.Record, n int) []*value.Record {
 	switch {
 	case !w.rewrite:
 		return slices.Concat(log, w.records[:n])
-	case n == len(w.records):
+	case n == w.steps():
 		return w.records
 	}
 	return log
@@ -43,14 +53,16 @@ func (w *logWrite) onto(log []*value.Record, n int) []*value.Record {
 // openLog returns the records for a new process. Like the real driver, it syncs nothing. It
 // discards the records of a directory that has never been in a cluster, unless the node is
 // standalone.
-func (p *process) openLog() []*value.Record {
+func (p *process) openLog() value.Batch {
 	log := &p.disk.log
 	if p.sim.opt.hasMembership() && p.configuration() == nil {
 		log.cached = nil
 		log.durable = nil
+		log.caughtUp = 0
 	}
 	log.limit = 0
-	return slices.Clone(log.cached)
+	p.catchUp = catchUp{wall: log.caughtUp, ended: p.sim.now}
+	return value.Batch{Records: slices.Clone(log.cached), CaughtUp: log.caughtUp}
 }
 
 // appendBatch begins to store a batch that the core has issued, and schedules the end of the write.
@@ -62,9 +74,11 @@ func (p *process) appendBatch(batch *value.Batch) {
 		s.fail("%s appends without a directory, during another append, or an invalid record", p.name)
 		return
 	}
-	w := &logWrite{records: slices.Clone(batch.Records)}
-	if len(log.cached) >= log.limit && s.opt.Mutant != "LogNeverRewritten" {
-		w = &logWrite{records: p.core.Values().Records(), rewrite: true}
+	w := &logWrite{records: slices.Clone(batch.Records), caughtUp: batch.CaughtUp}
+	due := len(log.cached) >= log.limit && s.opt.Mutant != "LogNeverRewritten"
+	if due || batch.Rewrite {
+		w.records = p.core.Values().Records()
+		w.rewrite = true
 	}
 	s.stats.Appends++
 	s.trace("%s logs %d records (rewrite %v)", p.name, len(w.records), w.rewrite)
@@ -89,10 +103,11 @@ func (p *process) finishAppend() bool {
 	}
 	s.trace("%s has logged", p.name)
 	w := log.writing
-	log.cached = w.onto(log.cached, len(w.records))
+	log.cached = w.onto(log.cached, w.steps())
+	log.caughtUp = w.caughtUp
 	log.writing = nil
 	if s.opt.Mutant != "LogNotSynced" {
-		log.durable = w.onto(log.durable, len(w.records))
+		log.durable = w.onto(log.durable, w.steps())
 	}
 	if w.rewrite {
 		log.limit = 2*len(w.records) + logSlack
@@ -110,14 +125,17 @@ func (p *process) tearAppend() {
 		return
 	}
 	p.sim.stats.TornAppends++
-	cached := pick(r, r.IntN(len(w.records)+1), len(w.records))
+	cached := pick(r, r.IntN(w.steps()+1), w.steps())
 	durable := pick(r, 0, r.IntN(cached+1), cached)
 	if log.hangs {
-		cached = len(w.records)
+		cached = w.steps()
 		durable = 0
 	}
 	log.cached = w.onto(log.cached, cached)
 	log.durable = w.onto(log.durable, durable)
+	if w.rewrite && cached == w.steps() { // The log may have lost records, but not have gained any.
+		log.caughtUp = min(log.caughtUp, w.caughtUp)
+	}
 	log.writing = nil
 	log.limit = 0
 }

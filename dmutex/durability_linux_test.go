@@ -1,0 +1,131 @@
+package dmutex
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+func TestWritesSurviveWhileTheDirectoriesAreElsewhere(t *testing.T) {
+	root := t.TempDir()
+	atSite(t, "", func(t *testing.T, s *site) {
+		s.dir = filepath.Join(root, "volumes")
+		s.do("found abc abc, wait")
+		s.set("a", "l", "1")
+		if err := os.Rename(s.dir, s.dir+".away"); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range letters("abc") { // The mount points are empty.
+			_ = os.MkdirAll(filepath.Join(s.dir, name), 0o700)
+		}
+		s.set("a", "l", "2")
+		s.do("wait")
+		cluster, _ := s.at("a").Inspect(t.Context(), "")
+		if cluster.Health != status.HealthWarning || !strings.Contains(cluster.Summary, "on c, the state directory is no longer at") {
+			t.Errorf("got %s: %s, want a warning about each directory", cluster.Health, cluster.Summary)
+		}
+		if err := s.at("a").Proxy().Suspend(); err == nil {
+			t.Error("a has left its leases to a process that would not find them")
+		}
+		for _, name := range letters("abc") {
+			if err := os.Remove(filepath.Join(s.dir, name)); err != nil {
+				t.Fatalf("a node has written to the mount point: %v", err)
+			}
+		}
+		if err := unix.Rename(s.dir+".away", s.dir); err != nil {
+			t.Fatal(err)
+		}
+		s.set("a", "l", "3")
+		s.do("wait, run a abc, wait, run b abc, wait, kill c, run c abc, wait")
+		s.wantData("a", "l", "3")
+		s.wantWarning("a", "")
+	})
+}
+
+func TestDirectoryInMemoryCausesAWarning(t *testing.T) {
+	var stat unix.Statfs_t
+	if unix.Statfs("/dev/shm", &stat) != nil || stat.Type != unix.TMPFS_MAGIC {
+		t.Skip("/dev/shm is not a tmpfs")
+	}
+	dir, err := os.MkdirTemp("/dev/shm", "dmutex")
+	if err != nil {
+		t.Skip(err)
+	}
+	defer os.RemoveAll(dir)
+	cfg := DefaultLocalConfig()
+	cfg.Name, cfg.Peers, cfg.Bootstrap, cfg.StateDir = "a", []Peer{{"a", "127.0.0.1:1"}}, []string{"a"}, filepath.Join(dir, "new")
+	if warnings, err := cfg.Check(t.Context()); err != nil || !strings.Contains(strings.Join(warnings, ""), "is in memory") {
+		t.Errorf("got %q and %v, want a warning about the file system", warnings, err)
+	}
+	atSite(t, "", func(_ *testing.T, s *site) {
+		s.disks["a"] = statedir.NewOS(dir)
+		s.do("found abc abc, wait")
+		s.wantWarning("a", "on a, the state directory "+dir+" is in memory")
+		s.wantWarning("b", "on a, the state directory "+dir+" is in memory")
+	})
+}
+
+// A node must refuse each damaged file that it relies on, or do without it and say so.
+func TestFlippedBitInEachFileIsNoticed(t *testing.T) {
+	for file, want := range map[string]string{
+		statedir.StateFile: "it is damaged", statedir.LogFile: "it is damaged", checkpointFile: "incomplete or damaged",
+	} {
+		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+			s.set("a", "l", "v")
+			s.stop("a")
+			intact, err := statedir.Read(s.disk("a"), file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			at := strings.LastIndexAny(string(intact), "0123456789v")
+			_ = s.disk("a").Write(file, int64(at), []byte{intact[at] ^ 1}, true)
+			n, err := s.tryStart("a", s.settings("run", "a", "abc"))
+			if err != nil {
+				wantStateDirError(t, err, want)
+			} else if got := n.Status().Start; !strings.Contains(got, want) {
+				t.Errorf("%s: the node has started with %q, want %q", file, got, want)
+			}
+		})
+	}
+}
+
+func TestDroppedBytesAreLogged(t *testing.T) {
+	atSite(t, "found a a, wait, kill a", func(_ *testing.T, s *site) {
+		text, _ := statedir.Read(s.disk("a"), statedir.LogFile)
+		_ = s.disk("a").Write(statedir.LogFile, int64(len(text)), []byte("partial"), true)
+		s.do("run a a, wait, run a a")
+		s.wantLogged("a", 1, "warning", "dropped an incomplete write of 7 bytes")
+	})
+}
+
+func TestLogWithoutAStateFileIsSetAside(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(_ *testing.T, s *site) {
+		s.set("a", "l", "v")
+		s.stop("a")
+		_ = s.disk("a").Remove(statedir.StateFile)
+		s.do("run a abc, wait")
+		s.wantLogged("a", 1, "warning", "the previous values were set aside")
+	})
+}
+
+func TestUnwritableLogIsReportedBeforeAnyWrite(t *testing.T) {
+	atSite(t, "", func(_ *testing.T, s *site) {
+		disk := &breakableDisk{Disk: s.disk("a")}
+		s.disks["a"] = disk
+		s.do("found abc abc, wait")
+		disk.fault.Store(new(diskFault(func(op, name string) error {
+			if name != statedir.LogFile {
+				return nil
+			}
+			return fails("write", unix.EIO)(op, name)
+		})))
+		s.do("wait")
+		s.wantWarning("b", "on a, the state directory is not writable")
+	})
+}

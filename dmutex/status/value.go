@@ -1,0 +1,32 @@
+package status
+
+import "time"
+
+// ValueList is one page of a list of values. It is also the response to GET /v1/values.
+type ValueList struct {
+	// Values describes the values of the page, sorted by name. It can be empty even if Next is set.
+	Values []ValueInfo `json:"values"`
+	// Next is the name after which the next page begins. It is empty on the last page.
+	Next string `json:"next,omitempty"`
+}
+
+// ValueInfo describes a value without its data.
+type ValueInfo struct {
+	// Name is the name of the value's lock.
+	Name string `json:"name"`
+	// Size is the length of the data in bytes.
+	Size int `json:"size"`
+	// Expires is when the value is deleted. It is zero if the value never expires.
+	Expires time.Time `json:"expires,omitzero"`
+}
+
+// Recovery describes the state directory from which dmutex.Recover is about to restore a cluster.
+type Recovery struct {
+	// Membership is the configuration that the member knew last.
+	Membership Membership
+	// Values and Jobs count the values and the records of jobs that have not expired.
+	Values, Jobs int
+	// CaughtUp is the time on the member's wall clock before which it has every acknowledged write.
+	// Later writes may be missing. It is zero if the member has never had all values.
+	CaughtUp time.Time
+}

@@ -1,0 +1,266 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/treequorum/dmutex/node/value"
+)
+
+// purgeTime covers the sweeps that find a dead record, and the one that forgets it.
+const purgeTime = 6 * oneT
+
+// records describes how many records each of the named nodes has in memory and in its log.
+func (c *cluster) records(names ...string) string {
+	var counts []string
+	for _, name := range names {
+		counts = append(counts, fmt.Sprint(len(c.nodes[name].Values().Records()), "/", len(c.logs[name])))
+	}
+	return strings.Join(counts, " ")
+}
+
+func (c *cluster) wantRecords(want string, names ...string) {
+	c.tb.Helper()
+	if got := c.records(names...); got != want {
+		c.tb.Fatalf("%v have %s records, want %s", names, got, want)
+	}
+}
+
+// preload restarts all three members with the same additional records.
+func (c *cluster) preload(count int, record func(i int) value.Record) {
+	c.tb.Helper()
+	for i := range count {
+		r := record(i)
+		for _, name := range letters(3) {
+			c.logs[name] = append(c.logs[name], &r)
+		}
+	}
+	c.restart(letters(3)...)
+}
+
+// lasting returns a record that V7 never forgets.
+func lasting(space value.Space, i int, data string) value.Record {
+	key := value.Key{Space: space, Lock: fmt.Sprintf("order/%06d", i)}
+	return value.Record{Key: key, Value: value.Value{Data: data}, Ballot: 1, Keep: value.Never}
+}
+
+func TestV5_HolderWhoseValueWasPurgedLosesItsLease(t *testing.T) {
+	wantStory(t, 3, "conflict", func(c *cluster) string {
+		h := c.acquire("a", "L")
+		c.must(h.read())
+		c.must(h.write(value.Value{Data: "first"}, oneT))
+		c.rivalWrite("")
+		c.run(purgeTime)
+		return outcome(h.write(value.Value{Data: "second"}, oneT))
+	}, "VanishedValueIgnored")
+}
+
+// The node handles the last reply before its periodic work has noticed the timeout.
+func TestV8_LateRepliesDoNotCompleteAScan(t *testing.T) {
+	wantStory(t, 3, "no quorum", func(c *cluster) string {
+		c.set("a", "L", value.Value{Data: "x"})
+		c.run(oneT / 100)
+		c.filter = func(m *Message) verdict {
+			if m.Type == MsgValueReply && m.To == "a" {
+				return hold
+			}
+			return pass
+		}
+		c.result("a", oneT, func(v Values, now Instant) { v.Scan(now, value.Query{Lock: "L"}) })
+		c.free(func(*Message) bool { return true })
+		return outcome(c.await("a", oneT, func(e *Event) bool { return e.Type == EventValue }).Value)
+	}, "LateScanCompletes")
+}
+
+func TestV10_ValuesCannotTakeTheRoomOfJobs(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.preload(330, func(i int) value.Record { return lasting(value.SpaceUser, i, "x") })
+	c.preload(29, func(i int) value.Record { return lasting(value.SpaceJob, i, "x") })
+	var got []string
+	for _, lock := range []string{"last", "one too many"} {
+		h := c.acquire("a", lock)
+		result := c.result("a", oneT, func(v Values, now Instant) { v.Read(now, h.call, value.SpaceJob) })
+		if result.Failure == 0 {
+			result = c.result("a", oneT, func(v Values, now Instant) { v.Write(now, h.call, value.SpaceJob, value.Value{Data: "ran"}) })
+		}
+		got = append(got, outcome(result))
+	}
+	if want := []string{"ok ran", "full ab"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// The store has room for 300 names, which are used three times over.
+func TestV11_DeletionsMakeRoom(t *testing.T) {
+	for _, members := range []int{1, 3} {
+		c := valueCluster(t, members)
+		for round := range 3 {
+			for i := range 300 {
+				name := fmt.Sprint("order/", round, "/", i)
+				c.set("a", name, value.Value{Data: "x"})
+				c.set("a", name, value.Value{})
+				c.events["a"] = nil
+			}
+			c.run(purgeTime)
+			c.wantRecords(strings.Repeat(" 0/0", members)[1:], letters(members)...)
+		}
+	}
+}
+
+func TestV11_PurgeTakesManyPagesAndSparesLiveValues(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.preload(5000, func(i int) value.Record { return lasting(value.Space(i%2), i, []string{"x", "", "", "", ""}[i%5]) })
+	c.run(purgeTime)
+	c.wantRecords("1000/1000 1000/1000 1000/1000", letters(3)...)
+}
+
+// The Keep of the first value outlasts the second one by far.
+func TestV11_ExpiredValueIsPurged6GAfterItsExpiry(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.set("a", "L", value.Value{Data: "forever"})
+	c.set("a", "L", c.expiring("x", oneT))
+	c.run(oneT + 6*clockError)
+	if _, byType := c.count(); c.records("a") != "1/1" || byType[MsgValue] > 10 {
+		t.Errorf("got %s records and %d requests, want no purge yet", c.records("a"), byType[MsgValue])
+	}
+	c.run(purgeTime)
+	c.wantRecords("0/0 0/0 0/0", letters(3)...)
+}
+
+func TestV11_DeletionWaitsForAllVoters(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.set("a", "L", value.Value{Data: "old"})
+	c.crash("c")
+	c.set("a", "L", value.Value{})
+	c.run(4 * purgeTime)
+	c.wantRecords("1/1 1/1", "a", "b")
+	c.restart("c")
+	c.run(purgeTime)
+	c.wantRecords("0/0 0/0 0/0", letters(3)...)
+}
+
+// The members sweep and catch up at different times, so each could copy what another has forgotten.
+func TestV11_ForgottenRecordsStayForgotten(t *testing.T) {
+	for phase := range Duration(8) {
+		c := valueCluster(t, 3)
+		c.set("a", "deleted", value.Value{Data: "x"})
+		c.set("a", "expired", c.expiring("x", oneT))
+		c.run(phase * oneT / 8)
+		c.restart("b")
+		c.run(oneT / 3)
+		c.restart("c")
+		c.set("a", "deleted", value.Value{})
+		c.run(purgeTime)
+		for range 16 {
+			c.wantRecords("0/0 0/0 0/0", letters(3)...)
+			c.run(oneT / 4)
+		}
+	}
+}
+
+func TestV11_HolderKeepsItsLeaseThroughAPurge(t *testing.T) {
+	c := valueCluster(t, 3)
+	h := c.acquire("a", "L")
+	c.must(h.read())
+	c.must(h.write(value.Value{Data: "old"}, oneT))
+	c.must(h.write(value.Value{}, oneT))
+	c.run(purgeTime)
+	c.wantRecords("0/0 0/0 0/0", letters(3)...)
+	c.must(h.write(value.Value{Data: "new"}, oneT))
+	c.unlock("a", h.call)
+	if got := c.get("b"); got != "new" {
+		t.Errorf("got %q, want the new value", got)
+	}
+}
+
+func TestV11_ClientCannotPurge(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.set("a", "L", value.Value{Data: "x"})
+	live := c.logs["a"][0]
+	deletion := value.Record{Key: live.Key, Ballot: live.Ballot + 1, Keep: value.Never}
+	for _, name := range letters(3) {
+		c.requestAsClient(name, &value.Message{Kind: value.Forget, Records: []*value.Record{live}})
+		c.requestAsClient(name, &value.Message{Kind: value.Seal, Ballot: live.Ballot + 2, Records: []*value.Record{&deletion}})
+	}
+	c.run(purgeTime)
+	if got := c.get("b"); got != "x" {
+		t.Errorf("got %q, want the value", got)
+	}
+}
+
+// A removed voter may have the best copy, as long as it cannot tell that the cluster has survived.
+func TestV12_LearnerKeepsItsRecordsUntilItHearsAMajority(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.set("a", "L", value.Value{Data: "x"})
+	copied := *c.disks["c"]
+	copied.Membership.Directory = 0
+	c.disks["c"] = &copied
+	c.crash("a")
+	c.restart("c")
+	c.run(purgeTime)
+	if got := c.nodes["c"].PersistentState().Contact; c.records("c") != "1/1" || got != "b" {
+		t.Errorf("c has %s records and the contact %q, want its record and b", c.records("c"), got)
+	}
+	c.restart("a")
+	c.run(purgeTime)
+	c.wantVoters("abc", letters(3)...)
+	if c.records("c") != "1/1" || c.setAside["c"] != 1 {
+		t.Errorf("c has %s records and has set %d logs aside, want one of each", c.records("c"), c.setAside["c"])
+	}
+}
+
+// A writer stops repeating a Store once a majority has it, so a short outage is enough to miss one.
+func TestV13_MemberCatchesUpWithoutARestart(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.only("ab")
+	c.set("a", "L", value.Value{Data: "x"})
+	written := int64(c.now)
+	c.run(2 * oneT)
+	if at := c.nodes["c"].Values().CaughtUp(); c.records("c") != "0/0" || at == 0 || at >= written {
+		t.Fatalf("c has %s records and has caught up at %d, want that to be before the write at %d", c.records("c"), at, written)
+	}
+	c.filter = nil
+	c.run(2 * oneT)
+	if at := c.nodes["c"].Values().CaughtUp(); c.records("c") != "1/1" || at < written {
+		t.Errorf("c has %s records and has caught up at %d, want the write from %d", c.records("c"), at, written)
+	}
+}
+
+func TestV13_CatchUpCopiesOnlyTheMissedWrites(t *testing.T) {
+	const total = 3*value.MaxKnown + 1
+	for _, test := range []struct{ every, rounds int }{{total, 4}, {100, 4}, {1, 25}} {
+		c := valueCluster(t, 3)
+		c.crash("c")
+		missed := 0
+		for i := range total {
+			old, latest := lasting(value.SpaceUser, i, "old"), lasting(value.SpaceUser, i, "new")
+			latest.Sequence++
+			c.logs["a"], c.logs["b"] = append(c.logs["a"], &latest), append(c.logs["b"], &latest)
+			switch {
+			case i%test.every != 0:
+				c.logs["c"] = append(c.logs["c"], &latest)
+				missed--
+			case i%2 == 0:
+				c.logs["c"] = append(c.logs["c"], &old)
+			}
+			missed++
+		}
+		c.restart("a", "b")
+		c.reset()
+		c.restart("c")
+		rounds, copied := map[uint64]bool{}, 0
+		for _, m := range c.sent {
+			// Pages that arrive during the startup wait are requested again.
+			if m.Type == MsgValueReply && m.From == "a" && m.To == "c" && !rounds[m.Value.Round] {
+				rounds[m.Value.Round] = true
+				copied += len(m.Value.Records)
+			}
+		}
+		stale := slices.ContainsFunc(c.logs["c"], func(r *value.Record) bool { return r.Data != "new" })
+		if stale || len(c.logs["c"]) != total || copied != missed || len(rounds) > test.rounds {
+			t.Errorf("%+v: copied %d records in %d rounds, want exactly the %d missed ones", test, copied, len(rounds), missed)
+		}
+	}
+}
