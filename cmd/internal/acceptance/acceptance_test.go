@@ -50,6 +50,8 @@ var (
 	flapFor    = flag.Duration("flap-for", time.Minute, "how long the servers of TestFailoverFlaps come and go")
 	older      = flag.String("older", "", "the program that TestUpgrade begins with, and that TestHTTPRate and TestCommandSpeed compare with (default this build)")
 	ticks      = flag.Int("ticks", 2, "for how many minutes TestCron runs")
+	powerCuts  = flag.Int("power-cuts", 10, "how often TestPowerCuts cuts the power of each file system")
+	storeNames = flag.Int64("names", 250_000, "how many names TestStoreNeverFillsForGood stores and deletes")
 	killAtCall = flag.Int("call", 0, "the only system call after which TestCrashAtEachSystemCall kills (default each)")
 )
 

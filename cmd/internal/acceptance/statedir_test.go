@@ -23,6 +23,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/testseed"
+	"github.com/treequorum/dmutex/transport/checksum"
 )
 
 // The states of the checkpoint file.
@@ -228,7 +229,9 @@ func stateFaults() []stateFault {
 		{"from before the last boot", "last boot", func(s *site) string {
 			s.stop("h3")
 			s.editFile("h3", "checkpoint.json", func(text []byte) []byte {
-				return bytes.ReplaceAll(text, []byte(runner.BootID()), []byte("00000000-0000-0000-0000-000000000000"))
+				text = bytes.ReplaceAll(text, []byte(runner.BootID()), []byte("00000000-0000-0000-0000-000000000000"))
+				_, members, _ := bytes.Cut(text, []byte(","))
+				return checksum.Add(append([]byte("{"), members...))
 			})
 			return "h3"
 		}},
@@ -286,14 +289,14 @@ func TestUnusableStateDirectory(t *testing.T) {
 		return func(s *site) { s.editFile("h3", "state.json", change) }
 	}
 	script := func(text string) func(*site) { return func(s *site) { s.sh(text) } }
-	const remove = "rm h3/state.json"
+	const remove = "mkdir damaged; mv h3/* damaged"
 	for name, test := range map[string]struct {
 		damage      func(*site)
 		advice, fix string
 	}{
-		"truncated":       {edit(func(text []byte) []byte { return text[:len(text)/2] }), "remove the file", remove},
-		"empty file":      {edit(func([]byte) []byte { return nil }), "remove the file", remove},
-		"flipped bit":     {edit(flipBitOfCeiling), "remove the file", remove},
+		"truncated":       {edit(func(text []byte) []byte { return text[:len(text)/2] }), "move the files", remove},
+		"empty file":      {edit(func([]byte) []byte { return nil }), "move the files", remove},
+		"flipped bit":     {edit(flipBitOfCeiling), "move the files", remove},
 		"of another node": {script("cp h2/state.json h3"), "give each node its own directory", remove},
 		"of another user": {script("chown -R 65534 h3"), "permission", "chown -R 0 h3"},
 		"empty and full":  {script("rm h3/*; ! cat /dev/zero >h3/ballast"), "space", "rm h3/ballast"},
