@@ -171,7 +171,8 @@ func membershipProblems(s *node.Status, m *monitor) []problem {
 			key: "lost majority",
 			text: subject(lost, "has lost its state directory", "have lost their state directories") +
 				`, and too few voters remain to add new ones: ` +
-				`if the old directories are gone for good, see "dmutex recover --help"`,
+				`put the original directories back, because a copy does not count; ` +
+				`to continue from a copy or from one survivor instead, see "dmutex recover --help"`,
 			resolved: "enough voters have their state directories again",
 		})
 	}

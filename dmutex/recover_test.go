@@ -161,6 +161,22 @@ func TestCopiesOfAllDirectoriesNameTheWayOut(t *testing.T) {
 	}
 }
 
+func TestClientsFollowABackupThatIsRestoredAgain(t *testing.T) {
+	atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
+		s.set("a", "l", "v")
+		backup, token := s.memory("a").Copy(), uint64(0)
+		for range 6 {
+			s.do("wipe abc")
+			s.disks["a"] = backup.Copy()
+			s.mustRecover("a")
+			s.do("run abc abc, wait, wait, wait")
+			s.wantVoters("abcx", "abc")
+			s.wantData("x", "l", "v")
+			token = s.tokenAbove(token, "x", time.Second)
+		}
+	})
+}
+
 // The operator recovers on a member with an old backup, and then notices that c had the better copy.
 func TestLogThatWasSetAsideCanBeRecovered(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {

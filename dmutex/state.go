@@ -140,9 +140,9 @@ func (n *Node) startLoop() error {
 	}
 	s := n.state.store
 	if s != nil && s.Origin == statedir.Copied && s.State.Membership.Configuration != nil && !n.cfg.Client {
-		n.events.warn("the state directory is a copy, so this node joins as a new member, " +
-			"which needs a majority of the voters: " +
-			"if the original directory is still in use, stop one of the two nodes")
+		n.events.warn("the state directory is a copy, so this node joins as a new member: " +
+			"never run the original as well; " +
+			`if no majority of the voters has its original directory, see "dmutex recover --help"`)
 	}
 	return nil
 }

@@ -76,7 +76,7 @@ func (c *collector) addLockMetrics() {
 }
 
 func (c *collector) addValueMetrics() {
-	addValue(c, "dmutex_values", "Values, records of jobs and deleted values that this member stores. At most 100,000 fit.",
+	addValue(c, "dmutex_values", "Values, records of jobs and deleted values that this member stores. The limit is 100,000.",
 		func(s *meter.Snapshot) int { return s.Status.Values })
 	c.add("dmutex_job_last_success_timestamp_seconds", "lock",
 		"Unix time at which the last successful run of the job ended (DoOnce, dmutex lock --once), on whichever host.",

@@ -52,15 +52,19 @@ func (s *State) Valid() bool {
 // fencing tokens will be above highWater.
 //
 // The version jumps far ahead, so that every surviving node adopts the result even if it knew later
-// versions than this node. The random part keeps two recoveries from choosing the same version.
+// versions than this node. The random part keeps two recoveries from choosing the same version. The
+// version also follows highWater, and thus the wall clock, so that it rises if one backup is
+// restored twice.
 func (s *State) Recover(name string, highWater, random uint64) (State, error) {
 	const jump = 1 << 20
 	if !s.Configuration.Committed() || s.Directory == 0 {
 		return State{}, errors.New("membership: this state directory has never joined a cluster")
 	}
 	c := &Configuration{
-		Cluster: s.Configuration.Cluster, Version: s.Configuration.Version + jump + random%jump,
-		Voters: []Voter{{name, s.Directory}}, HighWater: highWater,
+		Cluster:   s.Configuration.Cluster,
+		Version:   max(s.Configuration.Version+jump+random%jump, highWater/1000),
+		Voters:    []Voter{{name, s.Directory}},
+		HighWater: highWater,
 	}
 	if !c.Valid() {
 		return State{}, errors.New("membership: the cluster has used up its versions or its tokens")

@@ -137,7 +137,7 @@ func TestOpenAPIAndGuideHaveTheRealErrors(t *testing.T) {
 		status, _ := strconv.Atoi(row[1])
 		code := client.Code(row[2])
 		ownStatus := code == client.CodeBadRequest
-		if !spec.lists("/acquire", status, code) || !ownStatus && statusOf(&client.Error{Code: code}) != status {
+		if !spec.lists("/due", status, code) || !ownStatus && statusOf(&client.Error{Code: code}) != status {
 			t.Errorf("HTTP.md has %d %s, but openapi.json or the agent does not", status, code)
 		}
 	}

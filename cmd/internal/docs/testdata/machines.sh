@@ -18,7 +18,7 @@ isolate() { # NAME
 machine() { # NUMBER
 	isolate "h$1"
 	hostname "h$1.example.net"
-	mount -t tmpfs tmpfs /var/lib
+	mkdir "$MACHINES/h$1.lib" && mount --bind "$MACHINES/h$1.lib" /var/lib
 	mkdir -m 2750 /etc/dmutex
 	until ip link set eth0 up 2>/dev/null; do sleep 0.01; done
 	ip addr add "10.0.0.$1/24" dev eth0
