@@ -63,6 +63,7 @@ linters:
             - {pkg: github.com/treequorum/dmutex/quorum, desc: use package dmutex}
           allow: # more precise than what is denied
             - github.com/treequorum/dmutex/transport/addrcache
+            - github.com/treequorum/dmutex/transport/checksum
             - github.com/treequorum/dmutex/node/geo
             - github.com/treequorum/dmutex/node/simcmd
             - github.com/treequorum/dmutex/node/testseed

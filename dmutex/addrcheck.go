@@ -45,8 +45,8 @@ func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
 	if c.StateDir != "" {
 		err = errors.Join(err, inField("StateDir", statedir.CheckLog(c.disk(), c.Name)))
 		warnings = append(warnings, c.fileSystemWarnings(c.disk())...)
-		if risk := c.durabilityRisk(c.disk()); risk != nil {
-			warnings = append(warnings, risk.Error())
+		if volatile := c.checkDurability(c.disk()); volatile != nil {
+			warnings = append(warnings, volatile.Error())
 		}
 	}
 	return append(warnings, c.stateWarnings(state, stateErr)...), err

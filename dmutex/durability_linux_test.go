@@ -53,7 +53,7 @@ func TestDirectoryInMemoryCausesAWarning(t *testing.T) {
 	if unix.Statfs("/dev/shm", &stat) != nil || stat.Type != unix.TMPFS_MAGIC {
 		t.Skip("/dev/shm is not a tmpfs")
 	}
-	dir, err := os.MkdirTemp("/dev/shm", "dmutex")
+	dir, err := os.MkdirTemp("/dev/shm", "dmutex") //nolint:usetesting // The directory must be on that file system.
 	if err != nil {
 		t.Skip(err)
 	}

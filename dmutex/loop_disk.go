@@ -18,7 +18,7 @@ type diskHealth struct {
 	checkErr   error        // the result of the last check
 	checkBegan node.Instant // when the check in progress began, or zero if there is none
 	probedAt   node.Instant // when a check last wrote to the disk
-	risk       error        // why the next process may not find what is written, as of the last check
+	warning    error        // why the next process may not find what is written, as of the last check
 
 	appendErr   error        // the result of the last write to the log of values
 	appendBegan node.Instant // when the outstanding batch was issued, or zero if there is none
@@ -36,8 +36,8 @@ func (l *loop) reportDisk() {
 	}
 	l.core.SetDiskError(text)
 	warning := ""
-	if d.risk != nil {
-		warning = reportable(d.risk.Error())
+	if d.warning != nil {
+		warning = reportable(d.warning.Error())
 	}
 	l.core.SetDiskWarning(warning)
 }
@@ -77,8 +77,7 @@ func (l *loop) written(err error) {
 // further batch before it has learned the result. For the same reason, the log is not in use now.
 func (l *loop) append(batch *value.Batch) {
 	write := *batch
-	write.Rewrite = batch.Rewrite || l.node.state.store.Log.NeedsRewrite()
-	if write.Rewrite {
+	if l.node.state.rewrites(batch) {
 		write.Records = l.core.Values().Records()
 	}
 	l.disk.appendBegan = l.now

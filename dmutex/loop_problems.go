@@ -165,16 +165,8 @@ func (l *loop) clockProblems(s *node.Status) []problem {
 // membershipProblems returns the problems that concern the identities of the members.
 func membershipProblems(s *node.Status, m *monitor) []problem {
 	var all []problem
-	// Silence may be a partition, during which a recovery is unsafe. A new directory is evidence.
-	if lost := s.Membership.Replaced; len(lost) > 0 && len(s.Membership.Voters)-len(lost) < s.Majority {
-		all = append(all, problem{
-			key: "lost majority",
-			text: subject(lost, "has lost its state directory", "have lost their state directories") +
-				`, and too few voters remain to add new ones: ` +
-				`put the original directories back, because a copy does not count; ` +
-				`to continue from a copy or from one survivor instead, see "dmutex recover --help"`,
-			resolved: "enough voters have their state directories again",
-		})
+	if text := lostMajority(s); text != "" {
+		all = append(all, problem{key: "lost majority", text: text, resolved: "enough voters have their state directories again"})
 	}
 	for _, name := range s.Duplicates {
 		all = append(all, problem{
@@ -191,6 +183,18 @@ func membershipProblems(s *node.Status, m *monitor) []problem {
 		})
 	}
 	return all
+}
+
+// lostMajority returns advice if too few voters still have their state directories. Silence may be
+// a partition, during which a recovery is unsafe, so only a new directory counts as evidence.
+func lostMajority(s *node.Status) string {
+	lost := s.Membership.Replaced
+	if len(lost) == 0 || len(s.Membership.Voters)-len(lost) >= s.Majority {
+		return ""
+	}
+	return subject(lost, "has lost its state directory", "have lost their state directories") +
+		", and too few voters remain to add new ones: a copy or a backup counts as lost; " +
+		`if the originals are gone for good, see "dmutex recover --help"`
 }
 
 // bootstrapProblems returns the problems that a missing or obsolete bootstrap list causes.

@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -131,7 +132,7 @@ func joining(s *node.Status) string {
 	if s.Membership.Version > 0 && !isReplacement(s) {
 		return ""
 	}
-	return strings.Join(s.Membership.Pending, "; ")
+	return cmp.Or(lostMajority(s), strings.Join(s.Membership.Pending, "; "))
 }
 
 // membershipStatus converts the core's view of the membership. The result shares no memory with it.

@@ -227,7 +227,7 @@ func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 // checkMember warns about a member that does not answer or has an incompatible configuration.
 func (m *monitor) checkMember(p *node.PeerStatus, delay time.Duration) {
 	switch {
-	case p.Self || p.Client || p.Failing:
+	case p.Name == m.events.self || p.Client || p.Failing:
 	case p.Up || p.Starting:
 		m.conditions.Interrupt(refusalKey(mtls.ReasonByPeer, p.Name))
 	case p.Mismatch:

@@ -22,14 +22,15 @@ import (
 // Recover is outside the guarantees. If the lost voters are in fact running, for example behind a
 // partition, a lock can have two holders.
 //
-// The argument cfg is the Config with which the member runs. Its state directory may be a copy, such
-// as a backup. Recover locks the directory, and calls confirm once with what the member knows. It
-// changes the state only if confirm returns true. It waits for the disk, and does not use the
+// The argument cfg is the Config with which the member runs. Its state directory may be a copy,
+// such as a backup. Recover locks the directory, and calls confirm once with what the member knows.
+// It changes the state only if confirm returns true. It waits for the disk, and does not use the
 // network. On Linux, the files keep the owner of the directory if root calls Recover.
 //
 // Recover returns an error if cfg is invalid, if a node is running with the directory, if the
 // directory holds no configuration or cannot be written, or if confirm returns false. It also
-// refuses a member that has never had the values, unless the Peers list no other voter.
+// refuses a member that has joined the cluster but has not copied its values, unless the Peers list
+// no other voter.
 func Recover(cfg Config, confirm func(status.Recovery) bool) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -71,6 +72,7 @@ func (c *Config) describeRecovery(store *statedir.Store) status.Recovery {
 	r := status.Recovery{
 		Membership: storedMembership(&store.State.Membership, c.Name),
 		CaughtUp:   wallTime(store.Values.CaughtUp),
+		SetAside:   statedir.SetAsideLogs(store.Disk),
 	}
 	now := c.hooks.Wall().UnixNano()
 	for _, record := range store.Values.Records {
@@ -86,8 +88,8 @@ func (c *Config) describeRecovery(store *statedir.Store) status.Recovery {
 	return r
 }
 
-// checkSurvivor returns an error if the member has never had the values, and another voter among its
-// peers may have them. The contact is that of node.PersistentState.
+// checkSurvivor returns an error if the member lacks the values, and another voter among its peers
+// may have them. The contact is that of node.PersistentState.
 func (c *Config) checkSurvivor(found *status.Recovery, contact string) error {
 	founder := found.Membership.Role == status.RoleVoter && contact == ""
 	peers, _ := c.members()
@@ -97,12 +99,15 @@ func (c *Config) checkSurvivor(found *status.Recovery, contact string) error {
 	if !found.CaughtUp.IsZero() || founder || len(others) == 0 {
 		return nil
 	}
+	advice := "recover on a member that has them"
 	if slices.Contains(others, contact) {
-		others = []string{contact}
+		advice += ", such as " + contact
 	}
-	return fmt.Errorf("%s has never had the values and the records of jobs, so they would be lost: "+
-		"recover on %s instead; if no member and no backup has them, run recover with only %[1]s in the peers",
-		c.Name, strings.Join(others, " or "))
+	if found.SetAside != nil {
+		advice += ", or restore " + strings.Join(found.SetAside, " or ") + " as BACKUP.md describes"
+	}
+	return fmt.Errorf("%s has not copied the cluster's values and jobs, so a recovery would lose them: %s; "+
+		"if no copy exists, list only %[1]s in the peers", c.Name, advice)
 }
 
 // writeRecovery makes the member the only voter.

@@ -117,6 +117,16 @@ func TestRecoveryKeepsTheWritesThatAMemberHadMissed(t *testing.T) {
 	}
 }
 
+func TestSurvivorWithAFastClockDoesNotSeemNewer(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		s.walls["c"] = 2 * time.Minute
+		s.do("found abc abc, wait")
+		if got := s.mustRecover("c").CaughtUp; got.IsZero() || got.After(time.Now()) {
+			t.Errorf("c has caught up at %v, want a time before %v", got, time.Now())
+		}
+	})
+}
+
 func TestRecoverRefusesAMemberThatNeverHadTheValues(t *testing.T) {
 	for _, end := range []string{"stop a", "kill a", "stop cb, wait, stop a", "stop abc, run a abc, wait, stop a"} {
 		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
@@ -124,7 +134,7 @@ func TestRecoverRefusesAMemberThatNeverHadTheValues(t *testing.T) {
 			token := s.tokenAbove(0, "a", lanTTL)
 			s.do("wipe ab, run ab abc, wait, " + end)
 			_, err := s.recover("run", "a", "abc", true)
-			wantStateDirError(t, err, "recover on c instead")
+			wantStateDirError(t, err, "a member that has them, such as c;")
 
 			s.do("wipe c")
 			if r, err := s.recover("run", "a", "a", true); err != nil || !r.CaughtUp.IsZero() {
@@ -147,6 +157,7 @@ func TestCopiesOfAllDirectoriesNameTheWayOut(t *testing.T) {
 			s.do("run " + members + " " + members + ", wait, wait")
 			for _, name := range letters(members) {
 				s.wantWarning(name, "dmutex recover")
+				wantError(t, s.wantNoLock(name), ErrNoQuorum, "dmutex recover")
 				for _, m := range s.at(name).Status().Members {
 					if m.State != status.StateJoining {
 						t.Errorf("%s shows %s as %s, want it joining", name, m.Name, m.State)
@@ -161,13 +172,15 @@ func TestCopiesOfAllDirectoriesNameTheWayOut(t *testing.T) {
 	}
 }
 
-func TestClientsFollowABackupThatIsRestoredAgain(t *testing.T) {
+// One backup is restored repeatedly, with other recoveries in between.
+func TestVersionsAndTokensRiseWithEachRestore(t *testing.T) {
 	atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
 		s.set("a", "l", "v")
 		backup, token := s.memory("a").Copy(), uint64(0)
-		for range 6 {
+		for round := range 9 {
+			from := []*statedir.Memory{backup, s.memory("a"), s.memory("a")}[round%3].Copy()
 			s.do("wipe abc")
-			s.disks["a"] = backup.Copy()
+			s.disks["a"] = from
 			s.mustRecover("a")
 			s.do("run abc abc, wait, wait, wait")
 			s.wantVoters("abcx", "abc")
@@ -177,7 +190,8 @@ func TestClientsFollowABackupThatIsRestoredAgain(t *testing.T) {
 	})
 }
 
-// The operator recovers on a member with an old backup, and then notices that c had the better copy.
+// The operator recovers on a member with an old backup, and then notices that c had the better
+// copy.
 func TestLogThatWasSetAsideCanBeRecovered(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		backup := s.memory("a").Copy()
@@ -190,6 +204,9 @@ func TestLogThatWasSetAsideCanBeRecovered(t *testing.T) {
 		s.wantLogged("c", 1, "warning", "the previous values were set aside")
 
 		s.do("wipe a, stop c")
+		if asked, _ := s.recover("run", "c", "abc", false); len(asked.SetAside) != 1 {
+			t.Errorf("got %+v, want the log that was set aside", asked)
+		}
 		best := s.memory("c").Copy()
 		if err := best.Rename(regexp.MustCompile(`values\.log\.\w+\.old`).FindString(s.log.String()), statedir.LogFile); err != nil {
 			t.Fatal(err)

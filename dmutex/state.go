@@ -26,11 +26,17 @@ type stateDir struct {
 	inUse   limiter                    // maintainStateDir and maintainLog each hold a slot while they use the disk
 
 	start       string // status.CleanStart, or why the node did not resume from a checkpoint
-	risk        error  // the result of durabilityRisk at the start
+	volatile    error  // the result of checkDurability at the start
 	checkpoints bool   // whether Close writes a checkpoint
 }
 
 func (s *stateDir) resumed() bool { return s.start == status.CleanStart }
+
+// rewrites reports whether a batch replaces the log. The result does not change while that batch is
+// outstanding, until it is written.
+func (s *stateDir) rewrites(batch *value.Batch) bool {
+	return batch.SetAside || s.store.Log.NeedsRewrite()
+}
 
 func (s *stateDir) close() {
 	if s.store != nil {
@@ -124,7 +130,7 @@ func (n *Node) startLoop() error {
 	l := newLoop(n, core, saved)
 	n.loop = l
 	l.disk.checkErr = diskErr
-	l.disk.risk = n.state.risk
+	l.disk.warning = n.state.volatile
 	l.disk.probedAt = l.now
 	l.reportDisk()
 	select {
@@ -141,8 +147,7 @@ func (n *Node) startLoop() error {
 	s := n.state.store
 	if s != nil && s.Origin == statedir.Copied && s.State.Membership.Configuration != nil && !n.cfg.Client {
 		n.events.warn("the state directory is a copy, so this node joins as a new member: " +
-			"never run the original as well; " +
-			`if no majority of the voters has its original directory, see "dmutex recover --help"`)
+			"never run the original as well")
 	}
 	return nil
 }
@@ -156,7 +161,7 @@ func (n *Node) openStateDir() (diskErr, err error) {
 	if n.state.store, err = statedir.Open(n.cfg.disk(), n.cfg.Name); err != nil {
 		return nil, err
 	}
-	n.reportFindings()
+	n.inspectStateDir()
 	n.state.writes = make(chan *node.PersistentState, 1)
 	n.state.checkpoints = statedir.ClockID() != ""
 	n.state.appends = make(chan value.Batch, 1)
@@ -168,13 +173,13 @@ func (n *Node) openStateDir() (diskErr, err error) {
 	return diskErr, n.setForeignValuesAside()
 }
 
-// reportFindings logs what is wrong with a state directory that has just been opened.
-func (n *Node) reportFindings() {
+// inspectStateDir finds out what is wrong with a state directory that has just been opened.
+func (n *Node) inspectStateDir() {
 	store := n.state.store
 	for _, warning := range n.cfg.fileSystemWarnings(store.Disk) {
 		n.events.warn(warning)
 	}
-	n.state.risk = n.cfg.durabilityRisk(store.Disk)
+	n.state.volatile = n.cfg.checkDurability(store.Disk)
 	if store.Dropped > 0 {
 		n.events.warn(fmt.Sprintf("dropped an incomplete write of %d bytes at the end of %s: "+
 			"this is normal after a crash or a power failure; otherwise check the disk",
@@ -182,7 +187,7 @@ func (n *Node) reportFindings() {
 	}
 }
 
-// fileSystemWarnings returns the checks of the state directory that its file system rules out.
+// fileSystemWarnings returns a warning for each protection that the file system lacks.
 func (c *Config) fileSystemWarnings(disk statedir.Disk) (warnings []string) {
 	dir, ok := disk.(*statedir.OS)
 	if !ok {
@@ -200,8 +205,8 @@ func (c *Config) fileSystemWarnings(disk statedir.Disk) (warnings []string) {
 	return warnings
 }
 
-// durabilityRisk returns an error if the file system of a member is known to lose synced files.
-func (c *Config) durabilityRisk(disk statedir.Disk) error {
+// checkDurability returns an error if the file system of a member is known to lose synced files.
+func (c *Config) checkDurability(disk statedir.Disk) error {
 	if dir, ok := disk.(*statedir.OS); ok && !c.Client {
 		return dir.CheckDurability()
 	}
@@ -268,7 +273,7 @@ func (n *Node) maintainStateDir() {
 	}
 }
 
-// checkDisk finds out whether a write would succeed. An idle member writes nothing, so it probes
+// checkDisk finds out whether a write would succeed. An idle member rarely syncs, so it probes
 // its disk every two lease TTLs. While the disk fails, every check probes it.
 func (n *Node) checkDisk() {
 	var probe bool
@@ -288,9 +293,9 @@ func (n *Node) checkDisk() {
 		}
 		return n.state.store.Probe()
 	})
-	risk := cmp.Or(checkPath(n.state.store.Disk), n.state.risk)
+	warning := cmp.Or(checkPath(n.state.store.Disk), n.state.volatile)
 	n.step(func(l *loop) {
-		l.disk.risk = risk
+		l.disk.warning = warning
 		l.disk.checkErr = err
 		l.disk.checkBegan = 0
 		l.reportDisk()
@@ -324,7 +329,7 @@ func (n *Node) writeLog(batch *value.Batch) error {
 			return err
 		}
 	}
-	if batch.Rewrite {
+	if n.state.rewrites(batch) {
 		return log.Rewrite(batch)
 	}
 	return log.Append(batch)

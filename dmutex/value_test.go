@@ -291,8 +291,11 @@ func TestAllMembersAreReplacedWhileValuesAreWritten(t *testing.T) {
 
 func TestDeletedNamesFreeTheirPlaces(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
-		for _, name := range letters("abc") {
+		start := func(name string) {
 			s.start(name, func(c *Config) { s.settings("found", name, "abc")(c); c.hooks.Limits.Values = 8 })
+		}
+		for _, name := range letters("abc") {
+			start(name)
 		}
 		s.do("wait")
 		for round := range 3 {
@@ -302,9 +305,12 @@ func TestDeletedNamesFreeTheirPlaces(t *testing.T) {
 			}
 			wantError(t, s.update("a", "one too many", increment), ErrStoreFull, "")
 			time.Sleep(4 * catchUpPause)
+			s.crash("c") // It must not reload the names.
+			start("c")
 			if got := s.at("c").Status(); got.StoredNames != 0 || got.Warnings != nil {
 				t.Fatalf("c stores %d names and warns of %q, want an empty store", got.StoredNames, got.Warnings)
 			}
+			s.do("wait")
 		}
 	})
 }

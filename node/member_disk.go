@@ -37,16 +37,30 @@ const recoveryGap = 1 << 32
 // in nanoseconds, and random is any random number. Recover returns an error if s belongs to no
 // cluster.
 func (s PersistentState) Recover(name string, wall int64, random uint64) (PersistentState, error) {
-	// Early proposals skip numbers, but never beyond the wall clock in microseconds (R66).
-	mark := max(s.Ceiling, uint64(max(0, wall)/int64(Microsecond)))
+	known := s.Ceiling
 	if c := s.Membership.Configuration; c != nil {
-		mark = max(mark, c.HighWater)
+		known = max(known, c.HighWater)
 	}
-	recovered, err := s.Membership.Recover(name, mark+recoveryGap, random)
+	mark := recoveryMark(known, uint64(max(0, wall)/int64(Microsecond)))
+	recovered, err := s.Membership.Recover(name, mark, random)
 	if err != nil {
 		return PersistentState{}, err
 	}
-	return PersistentState{Membership: recovered, Ceiling: mark + recoveryGap, StartupWait: s.StartupWait}, nil
+	return PersistentState{Membership: recovered, Ceiling: mark, StartupWait: s.StartupWait}, nil
+}
+
+// recoveryMark returns the number above which tokens continue after a recovery, given the highest
+// token that the node may know and its wall clock in microseconds.
+//
+// Early proposals skip numbers, but never beyond the wall clock (R66). Tokens are therefore ahead
+// of the wall clock only after a recovery, and by at most recoveryGap. The gaps of several
+// recoveries must not add up, because a backup from before them may be restored next.
+func recoveryMark(known, wall uint64) uint64 {
+	const margin = 1 << 24               // It covers some restarts, each of which raises a ceiling (R41).
+	if known > wall+recoveryGap+margin { // The wall clock is slow.
+		return known + recoveryGap
+	}
+	return max(wall+recoveryGap, known+margin)
 }
 
 // disk tracks the writes to the state directory. A node acts only on what is written (R43).

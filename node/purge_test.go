@@ -92,6 +92,17 @@ func TestV10_ValuesCannotTakeTheRoomOfJobs(t *testing.T) {
 	}
 }
 
+// The writer's record is purged while it works, and other writers fill the store.
+func TestV10_PurgeDoesNotTakeTheRoomOfAWriter(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.preload(299, func(i int) value.Record { return lasting(value.SpaceUser, i, "x") })
+	h := c.acquire("a", "L")
+	c.must(h.write(c.must(h.read()), oneT))
+	c.run(purgeTime)
+	c.set("b", "M", value.Value{Data: "x"})
+	c.must(h.write(value.Value{Data: "x"}, oneT))
+}
+
 // The store has room for 300 names, which are used three times over.
 func TestV11_DeletionsMakeRoom(t *testing.T) {
 	for _, members := range []int{1, 3} {

@@ -189,7 +189,7 @@ func (h host) Send(to string, m *membership.Message) {
 	}
 }
 
-func (h host) Ready() bool { return !h.n.starting && !h.n.disk.failing && !h.n.hasLeftovers() }
+func (h host) Ready() bool { return !h.n.starting && !h.n.disk.failing && !h.n.mustEmptyLog() }
 
 func (h host) Settled() bool {
 	return h.n.settled() && h.n.latest().Configuration == h.n.membership.Configuration() &&

@@ -437,8 +437,8 @@ func TestM6_SurvivorRecovers(t *testing.T) {
 	c.wantVoters("abc", "a", "b", "c")
 	call = c.lock("c", "L")
 	c.run(oneT / 8)
-	if token := c.token("c", call, oneT/8); token <= first+recoveryGap {
-		t.Errorf("got token %d after %d, want a jump of 2^32", token, first)
+	if token := c.token("c", call, oneT/8); token <= first+recoveryGap/2 {
+		t.Errorf("got token %d after %d, want a jump of about 2^32", token, first)
 	}
 }
 

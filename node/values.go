@@ -79,7 +79,7 @@ func (v Values) Appended(now Instant, ok bool) {
 // present log and the outstanding batch.
 func (v Values) Records() []*value.Record { return v.n.valueMachine.Records() }
 
-// CaughtUp returns the wall-clock time before which the member has every finished write, in
+// CaughtUp returns the members' time before which the member has every finished write, in
 // nanoseconds since the Unix epoch. It is zero if the member has never caught up with the others.
 func (v Values) CaughtUp() int64 { return v.n.valueMachine.CaughtUp() }
 
@@ -103,12 +103,11 @@ func (n *Node) handleValue(m *Message) {
 	}
 }
 
-// hasLeftovers reports whether the node is no voter, but its state directory has values from a time
-// when it was one (V12 of package value).
-func (n *Node) hasLeftovers() bool {
-	former := n.disk.present && n.membership.Configuration().Committed() && !n.membership.IsVoter()
+// mustEmptyLog reports whether a learner has yet to empty its log durably (V12 of package value).
+func (n *Node) mustEmptyLog() bool {
+	learner := n.disk.present && n.membership.Configuration().Committed() && !n.membership.IsVoter()
 	empty := !n.isVoter && n.valueMachine.MayJoin() && n.disk.written.Copied == 0
-	return former && !empty
+	return learner && !empty
 }
 
 // wallClocks implements the method WallClocks of value.Host.
@@ -139,8 +138,6 @@ func (sh *shared) wallClockOf(p *peer) (wall int64, known bool) {
 type valueHost struct{ host }
 
 func (h valueHost) WallClocks() (reached, bound int64, ok bool) { return h.n.wallClocks() }
-
-func (h valueHost) Wall() int64 { return int64(h.n.wallTime(h.n.now)) }
 
 func (h valueHost) Configurations() []*membership.Configuration {
 	var configs []*membership.Configuration

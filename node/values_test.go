@@ -646,7 +646,7 @@ func TestV10_OperationsBeyondTheLimitWait(t *testing.T) {
 	c.run(oneT / 4)
 	rounds := map[uint64]bool{}
 	c.filter = func(m *Message) verdict {
-		if m.Type == MsgValue {
+		if m.Type == MsgValue && !m.Value.CatchUp {
 			rounds[m.Value.Round] = true
 			return drop
 		}

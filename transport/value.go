@@ -32,6 +32,7 @@ func (c *coder) valueMessage(message **value.Message) {
 	c.flag("catch-up", &m.CatchUp)
 	list(c, "known", &m.Known, value.MaxKnown, func(hash *uint64) { num(c, "hash", hash, 0, math.MaxUint64) })
 	c.key(&m.Last, 0)
+	c.flag("repeated", &m.Repeated)
 }
 
 func (c *coder) key(k *value.Key, minLen int) {

@@ -17,7 +17,7 @@ import (
 func sampleValueMessage() *value.Message {
 	return &value.Message{
 		Kind: 2, Round: 60, Key: value.Key{Space: 1, Lock: "k"}, Ballot: 61, Single: true, More: true, Refusal: 3,
-		CatchUp: true, Known: []uint64{67}, Last: value.Key{Space: 1, Lock: "z"},
+		Repeated: true, CatchUp: true, Known: []uint64{67}, Last: value.Key{Space: 1, Lock: "z"},
 		Records: []*value.Record{{
 			Key: value.Key{Space: 1, Lock: "r"}, Value: value.Value{Data: "\x00\xff", Expires: 62}, Ballot: 63, Sequence: 64, Keep: 66, Secured: 65,
 		}},
@@ -25,7 +25,7 @@ func sampleValueMessage() *value.Message {
 }
 
 // goldenValueMessage is the encoding of sampleValueMessage.
-const goldenValueMessage = "9d023c01a16b3dc391" + "9801a172a200ff3e3f404241" + "c303" + "c391914301a17a"
+const goldenValueMessage = "9e023c01a16b3dc391" + "9801a172a200ff3e3f404241" + "c303" + "c391914301a17ac3"
 
 func drawValueMessage(t *rapid.T) *value.Message {
 	key := func(minLen int) value.Key {
@@ -36,7 +36,7 @@ func drawValueMessage(t *rapid.T) *value.Message {
 		Kind: value.Kind(rapid.Uint8Min(1).Draw(t, "kind")), Round: rapid.Uint64().Draw(t, "round"), Key: key(0),
 		Ballot: rapid.Uint64().Draw(t, "ballot"), Single: rapid.Bool().Draw(t, "single"), More: rapid.Bool().Draw(t, "more"),
 		Refusal: value.Failure(rapid.Uint8().Draw(t, "refusal")),
-		CatchUp: rapid.Bool().Draw(t, "catch-up"), Last: key(0),
+		CatchUp: rapid.Bool().Draw(t, "catch-up"), Last: key(0), Repeated: rapid.Bool().Draw(t, "repeated"),
 	}
 	for range rapid.IntRange(0, 2).Draw(t, "hashes") {
 		m.Known = append(m.Known, rapid.Uint64().Draw(t, "hash"))

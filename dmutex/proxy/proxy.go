@@ -70,8 +70,8 @@ type Node interface {
 	// Call it only once, and call Close afterwards in either case.
 	Suspend() error
 
-	// SaveAddress adds the address of a "host:port" to those that the node saves in its state
-	// directory, in place of the one from any earlier call. It does not wait for the disk.
+	// SaveAddress records addr as the address of hostPort, and replaces the entry of any earlier
+	// call. It does not block. The node writes the entry to its state directory later.
 	SaveAddress(hostPort string, addr netip.AddrPort)
 
 	// Reconfigure is dmutex.Node.SetPeers for a program that reloads its settings. It also replaces

@@ -53,7 +53,7 @@ type Node struct {
 	// StoredNames is the number of names that take room in this member's store: values, records of
 	// jobs, and names that were deleted or have expired recently.
 	StoredNames int `json:"stored_names"`
-	// CaughtUp is the time on this member's wall clock before which it has every acknowledged write.
+	// CaughtUp is the members' time before which this member has every acknowledged write.
 	// It is zero for a client, and for a member that has not copied the values yet.
 	CaughtUp time.Time `json:"caught_up,omitzero"`
 

@@ -26,7 +26,9 @@ type Recovery struct {
 	Membership Membership
 	// Values and Jobs count the values and the records of jobs that have not expired.
 	Values, Jobs int
-	// CaughtUp is the time on the member's wall clock before which it has every acknowledged write.
-	// Later writes may be missing. It is zero if the member has never had all values.
+	// CaughtUp is the members' time before which the member has every acknowledged write. Later
+	// writes may be missing. It is zero if the member has not caught up since it joined.
 	CaughtUp time.Time
+	// SetAside has the paths of the member's earlier logs of values, which the recovery does not use.
+	SetAside []string
 }

@@ -52,17 +52,16 @@ func (s *State) Valid() bool {
 // fencing tokens will be above highWater.
 //
 // The version jumps far ahead, so that every surviving node adopts the result even if it knew later
-// versions than this node. The random part keeps two recoveries from choosing the same version. The
-// version also follows highWater, and thus the wall clock, so that it rises if one backup is
-// restored twice.
+// versions than this node. It follows highWater, which rises with each recovery, even if one backup
+// is restored twice. The random part keeps two recoveries from choosing the same version.
 func (s *State) Recover(name string, highWater, random uint64) (State, error) {
-	const jump = 1 << 20
+	const tokensPerVersion = 1000
 	if !s.Configuration.Committed() || s.Directory == 0 {
 		return State{}, errors.New("membership: this state directory has never joined a cluster")
 	}
 	c := &Configuration{
 		Cluster:   s.Configuration.Cluster,
-		Version:   max(s.Configuration.Version+jump+random%jump, highWater/1000),
+		Version:   max(s.Configuration.Version+1, highWater/tokensPerVersion) + random%tokensPerVersion,
 		Voters:    []Voter{{name, s.Directory}},
 		HighWater: highWater,
 	}

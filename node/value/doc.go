@@ -3,7 +3,7 @@
 // Each value is a register that is replicated by CASPaxos (Rystsov, "CASPaxos: Replicated State
 // Machines without logs", 2018). A ballot is a token from the same high-water marks as the lock's
 // fencing tokens. A member's promise is therefore durable without a write of its own (R41 of
-// package node). Locks that use no value cause no message of this package.
+// package node). Acquiring a lock causes no message of this package.
 //
 // Like package node, this package is a deterministic state machine. Only package node runs it, and
 // its API may change in any release. A [Machine] learns about locks, tokens and clocks only through
@@ -88,21 +88,23 @@
 //	    - A member refuses Reads and Stores while its log cannot be written.
 //	    - A member whose table is full refuses Reads of new keys.
 //	    - Jobs are exempt from that limit until they take a tenth of it.
-//	    - The limits for Stores are a tenth higher.
+//	    - The limits for Stores, and for the Reads of V5, are a tenth higher.
 //	    - Transfers, catch-ups and Seals have no limit, because they copy what a voter has admitted.
 //	    - A member stores no ballot above its written token ceiling.
 //	    - A node works on at most 256 reads and writes at the same time. Further ones wait.
 //	V11 Purges
 //	    - A voter sends a Seal under a new ballot for the records that two sweeps have found dead.
-//	    - A voter promises that ballot as for a Read, and stores each record unless it has a newer one.
+//	    - A voter promises that ballot as for a Read.
+//	    - It stores each record unless it has a newer one.
 //	    - It replies once those records are in its log.
-//	    - When all voters of one version have sealed a record, the sender tells them to forget it.
+//	    - When all voters of one version have sealed a record, the sender sends them a Forget.
 //	    - A member forgets exactly that record, at least 2T later.
-//	    - A member that forgets a record discards the replies to the page that it is copying.
+//	    - A member that forgets a record notes that in its log.
+//	    - It also discards the replies to the page that it is copying.
 //	    - A writer does not rely on the Keep of a record in which it has read no value.
 //	    - After V5, it does not rely on the Keep of any earlier write.
 //	V12 Joining
-//	    - A learner that hears a majority sets its log aside, and continues without records.
+//	    - A learner that has recent replies from a majority sets its log aside, and empties it.
 //	    - A learner is not ready before its log is empty.
 //	    - A new voter raises its marks to the highest token in the replies to its first Scan.
 //	    - It ignores Stores until then.
@@ -111,7 +113,7 @@
 //	    - The pause is one period for every 4,096 records, and at most 16 periods.
 //	    - These Scans list the records that the voter has, and the replies omit those.
 //	    - The replies also omit the records that are about to be forgotten.
-//	    - The log records when the latest complete catch-up or transfer began.
+//	    - The log records the members' time at which the latest complete catch-up or transfer began.
 //
 // # Why it is safe
 //
@@ -131,9 +133,9 @@
 // by the time that any member forgets the later write. A value without an expiry has an endless
 // Keep, so only a purge removes the record of its deletion.
 //
-// After a purge, no voter has an older record of the key, and each voter's mark refuses the Store of
-// one. An older record can still be on its way in the reply to a Scan, which is discarded (V8, V11).
-// It can also be in the log of a former voter, or arrive at a new one. V12 covers both cases.
+// After a purge, no voter has an older record of the key, and each voter's mark refuses the Store
+// of one. An older record can still be on its way in the reply to a Scan, which is discarded (V8,
+// V11). It can also be in the log of a former voter, or arrive at a new one. V12 covers both cases.
 //
 // The directory node/model contains Spin models of these rules.
 package value

@@ -53,8 +53,8 @@ func (m *Machine) successor(current *Record, goal Value) *Record {
 	return r
 }
 
-// isOutdated reports whether no reader needs a record any more (V7). The argument reached is that
-// result of Host.WallClocks.
+// isOutdated reports whether no reader needs a record any more (V7). The argument reached is the
+// first result of Host.WallClocks.
 //
 // Every older record of the same key expires at most 2G after Keep. The clocks can make this member
 // forget G too early, and a reader can take a value for live 3G too long. The sum is 6G.

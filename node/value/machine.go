@@ -15,8 +15,6 @@ type Host interface {
 	// reached, and the earliest time that those of a majority have not passed. It returns false if
 	// fewer than a majority have reported their clocks recently.
 	WallClocks() (reached, bound int64, ok bool)
-	// Wall returns this node's wall clock.
-	Wall() int64
 	// Configurations returns the configurations in use, the latest one first. There is at least one.
 	Configurations() []*membership.Configuration
 	// IsVoter reports whether the node has a state directory, and is a voter of the latest
@@ -107,8 +105,8 @@ type envelope struct {
 	*Message
 }
 
-// New returns a machine whose log has the given content. The records must be valid. They may be in
-// any order, and may include several for one key.
+// New returns a machine whose log has the given content. The records must be valid, and must not
+// be removals. They may be in any order, and may include several for one key.
 func New(cfg Config, log Batch, host Host) *Machine {
 	return &Machine{
 		host:      host,

@@ -77,7 +77,7 @@ func (m *Machine) wantedBy(scan *Message) func(*entry) bool {
 // admit sends a refusal. A ceiling that is too low is about to rise, so that case gets no reply.
 func (m *Machine) admit(e envelope, key Key, ballot uint64) bool {
 	limit := m.cfg.Limit
-	if e.Kind == Store { // A writer whose Read was admitted should be able to finish.
+	if e.Kind == Store || e.Repeated { // A writer whose Read was admitted should be able to finish.
 		limit += limit / 10
 	}
 	switch _, known := m.table.find(key); {

@@ -87,11 +87,13 @@ type Message struct {
 	Key Key
 	// Single makes a Scan ask for the record of Key instead of a page.
 	Single bool
+	// Repeated is set in a Read whose writer has already read the key under an earlier ballot (V5).
+	Repeated bool
 	// CatchUp is set in a Scan that asks only for the records that its sender may have missed (V13).
 	CatchUp bool
-	// Known holds the hashes of records that the sender of such a Scan has.
+	// Known holds the hashes of records that the sender of a catch-up Scan has.
 	Known []uint64
-	// Last is the last key that such a Scan covers, or zero if it covers all keys after Key.
+	// Last is the last key that a catch-up Scan covers, or zero if it covers all keys after Key.
 	Last Key
 	// Ballot is the proposed ballot in a Read or a Seal. In a refusal with Superseded, it is the
 	// sender's mark. In a ScanReply with a page, it is the highest token that the sender knows.

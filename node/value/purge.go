@@ -44,15 +44,15 @@ func (m *Machine) forget(reached int64) {
 	before := m.Len()
 	t.entries = slices.DeleteFunc(t.entries, func(e entry) bool {
 		purged := e.sealed && m.elapsed(e.sealedAt, 2*m.cfg.TTL) // Scans that saw an older record are over.
-		return purged || m.isOutdated(e.Record, reached)
+		if !purged && !m.isOutdated(e.Record, reached) {
+			return false
+		}
+		t.pending = append(t.pending, &Record{Key: e.Key}) // A restart must not reload the record.
+		return true
 	})
-	if m.Len() == before {
-		return
-	}
-	m.restartPage() // A page on its way may have an older record, which only a forgotten one hid.
-	t.forgotten += before - m.Len()
-	if t.forgotten > m.Len()/8 { // A restart would bring the records back until the next purge.
-		t.rewrite()
+	if m.Len() < before {
+		t.flush()
+		m.restartPage() // A page in flight may contain an older record of a forgotten key.
 	}
 }
 
@@ -170,8 +170,8 @@ func (m *Machine) setAside() {
 	t.entries = nil
 	t.pending = nil
 	t.caughtUp = 0
-	t.rewrite()
-	t.setAsideUntil = t.rewriteUntil
+	t.flush()
+	t.setAsideUntil = t.needed
 }
 
 // isEmpty reports whether the machine has nothing left from a time as a voter.

@@ -82,6 +82,10 @@ func (r *Record) Valid() bool {
 		0 <= r.Secured && r.Secured <= r.Keep && r.Keep <= Never
 }
 
+// IsRemoval reports whether r has only a key. In a log, such a record says that the member has
+// forgotten the earlier records of that key.
+func (r *Record) IsRemoval() bool { return r.Lock != "" && *r == Record{Key: r.Key} }
+
 // compareAge returns a positive number if r is newer than o, and a negative one if r is older.
 func (r *Record) compareAge(o *Record) int {
 	return cmp.Or(cmp.Compare(r.Ballot, o.Ballot), cmp.Compare(r.Sequence, o.Sequence))

@@ -3,15 +3,16 @@ package value
 import "slices"
 
 // Batch is a set of records to append to the log. It is immutable. A batch may be empty, because
-// it also asks the driver to make the records durable that the machine was created with.
+// it also asks the driver to make the records durable that the machine was created with. A Batch
+// also describes the content of a log at startup.
 type Batch struct {
+	// Records may include removals; see [Record.IsRemoval]. The last record of a key counts.
 	Records []*Record
-	// CaughtUp is the wall-clock time at which the latest complete catch-up began, or zero if there
+	// CaughtUp is the members' time at which the latest complete catch-up began, or zero if there
 	// was none (V13). It must not become durable before the records do.
 	CaughtUp int64
-	// Rewrite asks the driver to replace the records in the log by [Machine.Records].
-	Rewrite bool
-	// SetAside asks the driver to make a copy of the log before it rewrites the log (V12).
+	// SetAside asks the driver to make a copy of the log, and then to replace the records in the log
+	// by [Machine.Records] (V12).
 	SetAside bool
 }
 
@@ -21,10 +22,8 @@ type table struct {
 	entries []entry   // The entries are sorted by key.
 	pending []*Record // The records of the next batch.
 
-	caughtUp  int64 // The CaughtUp of the next batch.
-	forgotten int   // The number of records that were forgotten since the latest rewrite was requested.
-	// Batches ask for a rewrite, or set the log aside, until the batch with this number is synced.
-	rewriteUntil, setAsideUntil uint64
+	caughtUp      int64  // The CaughtUp of the next batch.
+	setAsideUntil uint64 // Batches set the log aside until the batch with this number is synced.
 
 	writing        *Batch // The outstanding batch, or nil.
 	issued, synced uint64 // The numbers of the latest batch, and of the latest successful batch.
@@ -40,7 +39,7 @@ type entry struct {
 
 	sweeps   uint8 // The number of sweeps that have found the record dead, up to purgeAfter.
 	sealed   bool  // All voters have sealed the record (V11).
-	sealedAt int64 // When this member learned that.
+	sealedAt int64 // When this member learned that the record is sealed.
 }
 
 // newTable returns a table with the newest of the given records. The records count as durable only
@@ -134,13 +133,6 @@ func page(entries []entry, wanted func(*entry) bool) (records []*Record, more bo
 // flush requests a further batch, even if it has no records.
 func (t *table) flush() { t.needed = t.issued + 1 }
 
-// rewrite makes the next batch remove the forgotten records from the log.
-func (t *table) rewrite() {
-	t.flush()
-	t.rewriteUntil = t.needed
-	t.forgotten = 0
-}
-
 // NextBatch returns the batch that the driver must append to the log, or nil if none is due. It
 // returns no further batch before the driver has called [Machine.Appended].
 func (m *Machine) NextBatch() *Batch {
@@ -151,7 +143,6 @@ func (m *Machine) NextBatch() *Batch {
 	t.writing = &Batch{
 		Records:  t.pending,
 		CaughtUp: t.caughtUp,
-		Rewrite:  t.rewriteUntil > t.synced,
 		SetAside: t.setAsideUntil > t.synced,
 	}
 	t.pending = nil

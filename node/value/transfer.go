@@ -21,7 +21,7 @@ type transfer struct {
 type pass struct {
 	round          // The Scan of the current page, if it is in progress.
 	version uint64 // The version under which replies count.
-	wall    int64  // The wall clock when the pass began.
+	wall    int64  // The members' time when the pass began, or zero if it was not known.
 
 	after   Key      // The key after which the next page begins.
 	more    bool     // There is a next page.
@@ -60,7 +60,11 @@ func (m *Machine) advanceTransfer() {
 	}
 	latest := m.host.Configurations()[:1]
 	if t.version != latest[0].Version {
-		t.pass = pass{version: latest[0].Version, wall: max(1, m.host.Wall()), more: true, sources: latest[0].Names()}
+		wall, _, known := m.host.WallClocks()
+		if !known && !m.Copying() { // A recovery compares the times of several members.
+			return
+		}
+		t.pass = pass{version: latest[0].Version, wall: wall, more: true, sources: latest[0].Names()}
 	}
 	if t.request != nil {
 		if replies := m.majority(&t.round, latest); replies == nil || !m.installPage(replies) {
@@ -133,8 +137,8 @@ func (m *Machine) installPage(replies []envelope) bool {
 	return true
 }
 
-// adoptMarks raises the marks of a newcomer to the tokens in the replies to a Scan (V12). It returns
-// false if the member's ceiling does not cover those tokens yet.
+// adoptMarks raises the marks of a newcomer to the tokens in the replies to a Scan (V12). It
+// returns false if the member's ceiling does not cover those tokens yet.
 func (m *Machine) adoptMarks(replies []envelope) bool {
 	if m.isNewcomer() {
 		var mark uint64
@@ -155,9 +159,12 @@ func (m *Machine) adoptMarks(replies []envelope) bool {
 func (m *Machine) finishPass() {
 	t := &m.transfer
 	t.copied = max(t.copied, t.version)
-	m.table.caughtUp = t.wall
-	m.table.flush()
-	pages := int64(1 + m.Len()/MaxKnown)
-	t.catchUpAt = m.host.Now() + min(pages, 16)*m.period()
+	t.catchUpAt = 0
+	if t.wall != 0 {
+		m.table.caughtUp = t.wall
+		m.table.flush()
+		pages := int64(1 + m.Len()/MaxKnown)
+		t.catchUpAt = m.host.Now() + min(pages, 16)*m.period()
+	}
 	t.pass = pass{}
 }

@@ -114,7 +114,7 @@ func (m *Machine) prepare(w *writer, mark uint64) {
 		m.fail(w, &Result{Failure: Invalid})
 		return
 	}
-	w.round = m.newRound(Message{Kind: Read, Key: w.current.Key, Ballot: ballot})
+	w.round = m.newRound(Message{Kind: Read, Key: w.current.Key, Ballot: ballot, Repeated: w.ballot != 0})
 	m.broadcast(&w.round)
 }
 
@@ -198,8 +198,8 @@ func (m *Machine) takeBallot(w *writer, ballot uint64, promises []envelope) bool
 	return true
 }
 
-// hasLostValue reports whether it takes another holder to explain that the record of a writer has
-// vanished. A value without an expiry vanishes only after a deletion (V5).
+// hasLostValue reports whether a missing record proves that the writer's value was deleted under
+// another lease. A value without an expiry vanishes in no other way (V5).
 func (w *writer) hasLostValue() bool {
 	deleting := w.goal != nil && w.goal.Data == ""
 	return w.current.end() == Never && !deleting

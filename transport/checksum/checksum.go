@@ -8,8 +8,8 @@ import (
 	"hash/crc32"
 )
 
-// Add returns a copy of a JSON object with a checksum. The object must have at least one member, and
-// must begin with its opening brace.
+// Add returns a copy of a JSON object with a checksum. The object must have at least one member,
+// and must begin with its opening brace.
 func Add(object []byte) []byte {
 	rest := object[len("{"):]
 	return append(prefix(rest), rest...)

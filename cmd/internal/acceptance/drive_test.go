@@ -122,8 +122,8 @@ func (r *rack) isCut() (cut bool) {
 	return cut
 }
 
-// cut makes the power fail now, unless it has failed already. The caller must hold the mutex. A drive
-// loses its whole cache, some of the writes in it, or some of their sectors.
+// cut makes the power fail now, unless it has failed already. The caller must hold the mutex. A
+// drive loses its whole cache, some of the writes in it, or some of their sectors.
 func (r *rack) cut() {
 	r.countdown = 0
 	r.blocked = true

@@ -138,8 +138,8 @@ func (o *outages) checkToken(ctx context.Context) error {
 	return err
 }
 
-// useUpTokens cuts the power at the next write, and takes the tokens that the members have reserved.
-// Without values, no sync of another file makes the last ceiling durable by accident.
+// useUpTokens cuts the power at the next write, and takes the tokens that the members have
+// reserved. Without values, no sync of another file makes the last ceiling durable by accident.
 func (o *outages) useUpTokens(ctx context.Context) error {
 	for range tokenReserve {
 		if err := retry(ctx, o.checkToken); err != nil {
@@ -185,7 +185,8 @@ func (o *outages) watchPurges(d time.Duration) {
 	}
 }
 
-// cutPower lets some further requests reach the drives, cuts the power, and mounts the drives again.
+// cutPower lets some further requests reach the drives, cuts the power, and mounts the drives
+// again.
 func (o *outages) cutPower(requests int) error {
 	o.cutAfter(requests)
 	for end := time.Now().Add(shortTTL); requests > 0 && !o.isCut() && time.Now().Before(end); {
@@ -225,7 +226,8 @@ func cutRepeatedly(t *testing.T, fileSystem string, cuts int, edits ...edit) (*o
 	return o, retry(ctx, func(ctx context.Context) error { return o.verify(ctx, o.Client(o.running[0])) })
 }
 
-// Acknowledged writes, deletions and tokens survive when all members lose power at the same instant.
+// Acknowledged writes, deletions and tokens survive when all members lose power at the same
+// instant.
 func TestPowerCuts(t *testing.T) {
 	t.Parallel()
 	for _, fileSystem := range []string{"ext4", "xfs", "btrfs"} {

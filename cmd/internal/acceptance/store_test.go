@@ -19,11 +19,16 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/node"
 )
+
+// storeLimit is the number of names that a member stores.
+const storeLimit = 100_000
 
 // storeWriters is the number of concurrent callers that fill a store.
 const storeWriters = 64
+
+// longTTL returns the flags of an agent to which those callers leave little processor time.
+func longTTL(string) []string { return []string{"--ttl", "10s"} }
 
 // churn stores names through n1 until the store is full, deletes them, and continues.
 type churn struct {
@@ -77,7 +82,7 @@ func (c *churn) runJobs(ctx context.Context) (runs, newJobs int) {
 	}
 	for ; ctx.Err() == nil; runs++ {
 		run("lock", "tick", "--once", "1ms", "--", "echo", "ran")
-		if s, _ := c.Status(ctx, "n1"); s.StoredNames >= node.DefaultLimits().Values {
+		if s, _ := c.Status(ctx, "n1"); s.StoredNames >= storeLimit {
 			newJobs++
 			run("lock", fmt.Sprint("new", newJobs), "--once", "1h", "--", "echo", "ran")
 			run("jobs", "--forget", fmt.Sprint("new", newJobs))
@@ -89,8 +94,7 @@ func (c *churn) runJobs(ctx context.Context) (runs, newJobs int) {
 
 // Deleted names free their places, with the real limits and waits.
 func TestStoreNeverFillsForGood(t *testing.T) {
-	wan := func(string) []string { return []string{"--ttl", "10s"} } // The writers leave little processor time.
-	c := &churn{cluster: start(t, fleet.Config{Members: fleet.Names(3), Flags: wan})}
+	c := &churn{cluster: start(t, fleet.Config{Members: fleet.Names(3), Flags: longTTL})}
 	ctx, cancel := context.WithCancel(t.Context())
 	var writers, jobs sync.WaitGroup
 	defer jobs.Wait()
@@ -135,43 +139,54 @@ func (c *cluster) peakMemory(name string) int {
 }
 
 // The largest store fits the memory limit of the Helm chart, with a third to spare. That includes a
-// restart when the log is almost due for a rewrite.
+// restart with a log of almost twice the size of the store.
 func TestFullStoreFitsTheChart(t *testing.T) {
-	const limit = 512 * 2 / 3
+	chart, _ := os.ReadFile("../../dmutex/packaging/chart/values.yaml")
+	limit, _ := strconv.Atoi(string(regexp.MustCompile(`limits: {memory: (\d+)Mi}`).FindSubmatch(chart)[1]))
 	program := buildWith(t)
-	c := start(t, fleet.Config{Members: fleet.Names(1), ProgramOn: func(string) []string { return []string{program} }})
-	count := int64(node.DefaultLimits().Values)
-	write := func(total int64, call func(ctx context.Context, name string) error) {
-		var next atomic.Int64
-		var writers sync.WaitGroup
-		for range storeWriters {
-			writers.Go(func() {
-				for i := next.Add(1); i <= total && !t.Failed(); i = next.Add(1) {
-					if err := call(t.Context(), fmt.Sprintf("%0*d", dmutex.MaxLockNameBytes, i)); err != nil {
-						t.Error(err)
-					}
-				}
-			})
+	c := start(t, fleet.Config{Members: fleet.Names(2), Flags: longTTL, ProgramOn: func(string) []string { return []string{program} }})
+	measure := func(when string) {
+		for _, name := range c.Nodes() {
+			log, err := os.Stat(c.StateDir(name) + "/values.log")
+			c.must(err)
+			peak := c.peakMemory(name)
+			expect(t, peak <= limit*2/3, "%s %s, with a log of %d MiB: %d of %d MiB", name, when, log.Size()>>20, peak, limit)
 		}
-		writers.Wait()
 	}
-	for i, total := range []int64{count, count * 9 / 10} {
-		w := client.Write{Data: []byte(strings.Repeat(fmt.Sprint(i), dmutex.MaxValueBytes))}
-		write(total, func(ctx context.Context, name string) error {
-			_, err := c.Client("n1").SetValue(ctx, name, w, patience)
+	set := func(fill string) func(context.Context, string) error {
+		return func(ctx context.Context, name string) error {
+			_, err := c.Client("n1").SetValue(ctx, name, client.Write{Data: []byte(strings.Repeat(fill, dmutex.MaxValueBytes))}, patience)
 			return err
-		})
-		if i == 0 {
-			write(count/10, c.recordJob)
 		}
-		expect(t, c.peakMemory("n1") <= limit, "while writing: %d MiB of at most %d", c.peakMemory("n1"), limit)
-		c.kill("n1")
-		log, err := os.Stat(c.StateDir("n1") + "/values.log")
-		c.must(err)
-		c.launch("n1")
-		c.awaitReady()
-		expect(t, c.peakMemory("n1") <= limit, "after a restart with a log of %d MiB: %d MiB", log.Size()>>20, c.peakMemory("n1"))
 	}
+	restart := func() {
+		measure("before a restart")
+		c.kill(c.Nodes()...)
+		c.startAll()
+		measure("after a restart")
+	}
+	count := int64(storeLimit)
+	c.forLongNames(count, set("a"))
+	c.forLongNames(count/10, c.recordJob)
+	restart()
+	c.forLongNames(count*9/10, set("b"))
+	restart()
+}
+
+// forLongNames calls f concurrently for a number of names of the maximum length.
+func (c *cluster) forLongNames(count int64, f func(ctx context.Context, name string) error) {
+	var next atomic.Int64
+	var writers sync.WaitGroup
+	for range storeWriters {
+		writers.Go(func() {
+			for i := next.Add(1); i <= count && !c.t.Failed(); i = next.Add(1) {
+				if err := f(c.t.Context(), fmt.Sprintf("%0*d", dmutex.MaxLockNameBytes, i)); err != nil {
+					c.t.Error(err)
+				}
+			}
+		})
+	}
+	writers.Wait()
 }
 
 // recordJob records a success of the named job through n1.

@@ -111,7 +111,8 @@ func (v *volumes) unmount() {
 	done; false`, v.Nodes()...)
 }
 
-// ledger knows what each value may be. It is safe for concurrent use, but each name needs one writer.
+// ledger knows what each value may be. It is safe for concurrent use, but each name needs one
+// writer.
 type ledger struct {
 	mu           sync.Mutex
 	possible     map[string][]string // The last acknowledged data, and the data of later failed writes.

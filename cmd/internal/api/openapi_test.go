@@ -114,8 +114,10 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 			checkSchema(t, spec.call(suffix, "responses", status, "content", "application/json", "schema"), body)
 		}
 	}
-	for name, body := range map[string]any{"WriteRequest": &status.WriteRequest{}, "Value": &status.Value{}, "JobList": &status.JobList{},
-"ValueList": &status.ValueList{}, "ValueInfo": &status.ValueInfo{}, "Job": &status.Job{}} {
+	for name, body := range map[string]any{
+		"WriteRequest": &status.WriteRequest{}, "Value": &status.Value{}, "JobList": &status.JobList{},
+		"ValueList": &status.ValueList{}, "ValueInfo": &status.ValueInfo{}, "Job": &status.Job{},
+	} {
 		checkSchema(t, spec.at("components", "schemas", name), body)
 	}
 	checkSchema(t, spec.at("components", "schemas", "Holders"), &status.HoldersResponse{})
@@ -137,7 +139,8 @@ func TestOpenAPIAndGuideHaveTheRealErrors(t *testing.T) {
 		status, _ := strconv.Atoi(row[1])
 		code := client.Code(row[2])
 		ownStatus := code == client.CodeBadRequest
-		if !spec.lists("/due", status, code) || !ownStatus && statusOf(&client.Error{Code: code}) != status {
+		listed := spec.lists("/acquire", status, code) || spec.lists("/due", status, code)
+		if !listed || !ownStatus && statusOf(&client.Error{Code: code}) != status {
 			t.Errorf("HTTP.md has %d %s, but openapi.json or the agent does not", status, code)
 		}
 	}

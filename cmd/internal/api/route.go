@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -79,7 +80,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 	to, name, err := s.findRoute(r)
 	switch {
 	case err == nil:
-		err = from.authorize(to, name)
+		err = cmp.Or(from.authorize(to, name), checkQuery(r.URL))
 	case !from.isCurrent() && !ui.Serves(r.URL.Path):
 		err = errUnauthorized()
 	}
@@ -88,6 +89,14 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	to.serve(w, from.attach(r), name)
+}
+
+// checkQuery rejects a malformed query. Ignoring a parameter such as a prefix would widen the call.
+func checkQuery(u *url.URL) error {
+	if _, err := url.ParseQuery(u.RawQuery); err != nil {
+		return badRequest("the query is malformed (%.80v): percent-encode its values", err)
+	}
+	return nil
 }
 
 // findRoute returns the route of a request, and the name of the lock in its path.

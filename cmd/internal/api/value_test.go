@@ -70,8 +70,12 @@ func TestValuesAreListedInPagesWithinTheTokensPrefix(t *testing.T) {
 			token, prefix, limit string
 			want                 []string
 		}{
-			{"", "", "", names}, {"", "", "7", names}, {"", "b", "50", names[50:100]},
-			{"b/", "", "1", names[50:100]}, {"b/", "b/06", "", names[60:70]}, {"b/", "c", "", nil},
+			{"", "", "", names},
+			{"", "", "7", names},
+			{"", "b", "50", names[50:100]},
+			{"b/", "", "1", names[50:100]},
+			{"b/", "b/06", "", names[60:70]},
+			{"b/", "c", "", nil},
 		} {
 			scope, _ := apitoken.NewScope("read", test.token)
 			ctx := (&caller{Scope: scope}).attach(httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)).Context()

@@ -24,7 +24,8 @@ With --forget, jobs deletes the record of one job, so that the next "dmutex lock
 it. If the job is running, --forget waits for it to end.
 
 The exit status is 0 on success, 1 if the job to forget has no record, 64 for a usage error,
-69 if there is no quorum or no agent responds, and 75 if the job still runs after --wait.`
+69 if there is no quorum or no agent responds, 73 if the store is full, and 75 if the job
+still runs after --wait.`
 
 func newJobsCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: func(ctx context.Context, agent *client.Client, prefix string) (view, error) {

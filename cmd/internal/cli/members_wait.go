@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // maxVotersWait limits how long "dmutex members --wait-for" waits.
@@ -58,6 +60,9 @@ func awaitVoters(ctx context.Context, access apiAccess, want []string, log io.Wr
 	}
 }
 
+// isJoining reports whether another node answers in place of the voter with that name.
+func isJoining(m status.Member) bool { return m.State == status.StateJoining }
+
 // checkVoters returns nil if the voters are those in want and no lease relies on a previous voter.
 // An error with the status exitUnavailable means that the caller should poll again. Each call uses
 // a new client, which looks up the agents again.
@@ -75,6 +80,8 @@ func checkVoters(ctx context.Context, access apiAccess, want []string) error {
 		err = fmt.Errorf("%s has not joined a cluster yet", node.Name)
 	case !slices.Equal(voters, want):
 		err = fmt.Errorf("the voters are %s", strings.Join(voters, ", "))
+	case slices.ContainsFunc(node.Members, isJoining), slices.Contains(want, node.Name) && node.Membership.Role == status.RoleLearner:
+		err = errors.New("a member with a new state directory is not a voter yet")
 	case len(node.Members) > len(voters):
 		err = fmt.Errorf("leases may still rely on a voter from before configuration %d", node.Membership.Version)
 	default:

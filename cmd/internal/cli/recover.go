@@ -23,12 +23,12 @@ copy the directories of all members to new volumes. docs/BACKUP.md has the steps
 
 Stop the agent of one surviving member, run recover on its machine with the agent's settings,
 and start the agent again. That member is then the only voter. The other survivors, and any new
-hosts in its peers, join it by themselves, and take over its values and records of jobs.
+hosts in its peers, join it by themselves, and copy its values and records of jobs.
 
-recover prints up to when the member has every write. Later writes may be lost, so a job can
-run again and a deleted value can return. If several members have survived, run recover on each
-without confirming, and choose the one with the latest time. recover refuses a member that has
-never had the values, unless its peers list no other voter.
+recover prints the time of the member's last catch-up. Later writes may be lost, so a job can
+run again and a deleted value can return. If several members have survived, choose the one with
+the latest time, which "dmutex status --json" shows as caught_up. recover refuses a member that
+has not copied the values, unless its peers list no other voter.
 
 Use recover only if the lost members can never run again. If they are merely partitioned, or
 return with their state directories, a lock can have two holders and fencing tokens can fall.
@@ -94,7 +94,7 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 		switch {
 		case yes:
 		case !canConfirm(streams):
-			refusal = usageErrorf("there is no terminal for a confirmation, so nothing was changed: add --yes to proceed")
+			refusal = usageErrorf("there is no terminal for a confirmation, so nothing was changed: add --yes to proceed, on one member only")
 		default:
 			refusal = confirm(streams, "Are the lost hosts gone for good?")
 		}
@@ -123,6 +123,9 @@ func recoveryPlan(r *agent.Recovery) string {
 // knowledgeText says which values the member has, and up to when they are complete.
 func knowledgeText(r *agent.Recovery) string {
 	text := line("Stored on %s: values %d, records of jobs %d", r.Member, r.Values, r.Jobs)
+	if r.SetAside != nil {
+		text += line("Not used: the earlier values in %s", strings.Join(r.SetAside, ", "))
+	}
 	if r.CaughtUp.IsZero() {
 		return text + line("%s has never caught up with the other members, so any write may be missing.", r.Member)
 	}

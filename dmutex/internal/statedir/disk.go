@@ -29,6 +29,8 @@ type Disk interface {
 	Check() error
 	// Stat describes a file.
 	Stat(name string) (FileInfo, error)
+	// List returns the sorted names of all files.
+	List() ([]string, error)
 	// Open opens a file for reading. The caller must close it.
 	Open(name string) (io.ReadCloser, error)
 	// Create creates an empty file that must not exist. Its name is durable only after Sync.

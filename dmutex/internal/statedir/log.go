@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"math/rand/v2"
+	"strings"
 
 	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/advice"
@@ -22,6 +23,8 @@ const (
 	chunkSize = 1 << 20
 	// logPerm keeps the values private.
 	logPerm = 0o600
+	// asideSuffix ends the name of a log that was set aside.
+	asideSuffix = ".old"
 )
 
 // Log is the append log that holds the records of a member's values. Its methods must not be called
@@ -31,14 +34,14 @@ type Log struct {
 	disk   Disk
 	header logHeader // The header of the current file. Its ID is zero until the file exists.
 	// limit is the length at which the log must be rewritten. It is zero while the end of the file
-	// cannot be trusted, which is the case after a start and after a failed write.
+	// cannot be trusted, because it may not have been synced.
 	limit int64
 }
 
 // loadLog reads the log that belongs to a state file. It changes nothing.
 //
-// A copy of a directory acknowledges no write, and serves only for a recovery. It may therefore have
-// any log, such as one that was set aside.
+// A copy of a directory acknowledges no write, and serves only for a recovery. It may therefore
+// have any log, such as one that was set aside.
 func loadLog(disk Disk, f *stateFile, copied bool) (*logContent, error) {
 	file, err := disk.Open(LogFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -83,12 +86,12 @@ func refuseLog(disk Disk, problem error) error {
 	return fmt.Errorf("%w %s: %w: %s", ErrRefused, disk.Path(LogFile), problem, replaceAdvice)
 }
 
-// NeedsRewrite reports whether the next write must be a [Log.Rewrite]. That is the case for the
-// first write of a process, after a failed write, and when the log has doubled in size.
+// NeedsRewrite reports whether the next write must be a [Log.Rewrite]. That is the case after a
+// failed or interrupted write, in a copied directory, and when the log has doubled in size.
 func (l *Log) NeedsRewrite() bool { return l.header.length >= l.limit }
 
-// Append adds a batch durably. It must not be called while [Log.NeedsRewrite] reports true. After an
-// error or a crash, the next Open finds any prefix of the batch.
+// Append adds a batch durably. It must not be called while [Log.NeedsRewrite] reports true. After
+// an error or a crash, the next Open finds any prefix of the batch.
 func (l *Log) Append(batch *value.Batch) error {
 	next := l.header
 	next.caughtUp = batch.CaughtUp
@@ -125,9 +128,12 @@ func (l *Log) rewrite(id uint64, batch *value.Batch) error {
 		return err
 	}
 	l.header = next
-	l.limit = 2*next.length + logSlack
+	l.trust(batch.Records)
 	return nil
 }
+
+// trust allows appends to a log that is synced up to its end, and has the given current records.
+func (l *Log) trust(records []*value.Record) { l.limit = 2*encodedSize(records) + logSlack }
 
 // writeRecords writes records in chunks, after the given start of the first chunk.
 func writeRecords(w io.Writer, chunk []byte, records []*value.Record, salt uint32) error {
@@ -148,15 +154,15 @@ func writeRecords(w io.Writer, chunk []byte, records []*value.Record, salt uint3
 }
 
 // SetAside copies the log durably to a file that nothing ever changes or removes, and returns the
-// path of that file. The path is empty if there is no log, or if it has no records. The name follows
-// from the content, so a repeated call makes no second copy.
+// path of that file. The path is empty if there is no log, or if it has no records. The name
+// follows from the content, so a repeated call makes no second copy.
 func (l *Log) SetAside() (path string, err error) {
 	size, sum, err := l.copyLog(io.Discard)
 	empty := err == nil && size <= int64(headerSize)
 	if empty || errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
-	name := fmt.Sprintf("%s.%08x.old", LogFile, sum)
+	name := fmt.Sprintf("%s.%08x%s", LogFile, sum, asideSuffix)
 	if err == nil {
 		err = replace(l.disk, name, logPerm, func(draft string) error {
 			out := bufio.NewWriterSize(&fileWriter{disk: l.disk, name: draft}, chunkSize)
@@ -168,6 +174,18 @@ func (l *Log) SetAside() (path string, err error) {
 		return "", writeError(err)
 	}
 	return l.disk.Path(name), nil
+}
+
+// SetAsideLogs returns the paths of the files that [Log.SetAside] has created, as far as the
+// directory can be read.
+func SetAsideLogs(disk Disk) (paths []string) {
+	names, _ := disk.List()
+	for _, name := range names {
+		if strings.HasPrefix(name, LogFile) && strings.HasSuffix(name, asideSuffix) {
+			paths = append(paths, disk.Path(name))
+		}
+	}
+	return paths
 }
 
 // copyLog writes the content of the log to w, and returns its size and its checksum.

@@ -135,6 +135,9 @@ func TestInterruptedWriteIsDroppedAndCounted(t *testing.T) {
 		l.overwrite(LogFile, text)
 		s := look(t, l)
 		wantRecords(t, what, s, l.records[:records])
+		if s.Log.NeedsRewrite() != (len(text) > start) {
+			t.Fatalf("%s: want a rewrite unless all bytes are known to be synced", what)
+		}
 		if s.Dropped != int64(len(text)-intact) {
 			t.Fatalf("%s: %d bytes were dropped, want %d", what, s.Dropped, len(text)-intact)
 		}
@@ -164,6 +167,8 @@ func TestLogKeepsTheLastRecordOfAKeyAndTheTimeOfTheCatchUp(t *testing.T) {
 		}
 	}
 	wantRecords(t, "two records", look(t, disk), next)
+	_ = s.Log.Append(&value.Batch{Records: []*value.Record{{Key: next[0].Key}}})
+	wantRecords(t, "a removal", look(t, disk), nil)
 }
 
 func TestLogMustBelongToTheStateFile(t *testing.T) {
@@ -209,9 +214,13 @@ func TestLogsThatAreSetAsideSurviveEachOther(t *testing.T) {
 
 func TestLogIsRewrittenWhenNecessary(t *testing.T) {
 	disk := mustSave(t, new(Memory), 1)
+	if look(t, disk).Log.NeedsRewrite() || !look(t, disk.Copy()).Log.NeedsRewrite() {
+		t.Error("want a rewrite for a copy only")
+	}
+	_ = disk.Write(LogFile, int64(headerSize), []byte("partial"), true)
 	s := look(t, disk)
 	if !s.Log.NeedsRewrite() || store(s, nil, batch("a")) != nil || s.Log.NeedsRewrite() {
-		t.Fatal("want one rewrite after a start")
+		t.Fatal("want one rewrite after an interrupted write")
 	}
 	other := look(t, disk)
 	_ = store(other, nil, batch("a"))

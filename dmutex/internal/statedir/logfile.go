@@ -25,8 +25,8 @@ import (
 // because a power failure can keep any part of a write that was not synced. The header lies within
 // one sector, which a disk writes atomically.
 //
-// A checksum is the CRC-32C of the header or record. That of a record begins with the salt, which is
-// random and new in every file. A stale block of an earlier file thus cannot pass for a record.
+// A checksum is the CRC-32C of the header or record. That of a record begins with the salt, which
+// is random and new in every file. A stale block of an earlier file thus cannot pass for a record.
 const (
 	logMagic     = "dmutex values\n"
 	headerSize   = len(logMagic) + 28 + crc32.Size
@@ -49,15 +49,19 @@ type logHeader struct {
 	salt     uint32
 }
 
+func crc(text []byte, salt uint32) uint32 {
+	return crc32.Update(salt, crc32.MakeTable(crc32.Castagnoli), text)
+}
+
 // appendChecksum appends the checksum of text[from:].
 func appendChecksum(text []byte, from int, salt uint32) []byte {
-	return binary.BigEndian.AppendUint32(text, crc32.Update(salt, crc32.MakeTable(crc32.Castagnoli), text[from:]))
+	return binary.BigEndian.AppendUint32(text, crc(text[from:], salt))
 }
 
 // hasChecksum reports whether text ends with its checksum.
 func hasChecksum(text []byte, salt uint32) bool {
 	end := len(text) - crc32.Size
-	return binary.BigEndian.Uint32(text[end:]) == crc32.Update(salt, crc32.MakeTable(crc32.Castagnoli), text[:end])
+	return binary.BigEndian.Uint32(text[end:]) == crc(text[:end], salt)
 }
 
 func (h logHeader) encode() []byte {
@@ -120,7 +124,7 @@ func readRecord(in *bufio.Reader, salt uint32) (r *value.Record, size int, err e
 		Value:  value.Value{Data: string(text[data:end]), Expires: int64(number(2))},
 		Ballot: number(0), Sequence: number(1), Keep: int64(number(3)), Secured: int64(number(4)),
 	}
-	if !r.Valid() {
+	if !r.Valid() && !r.IsRemoval() {
 		return nil, 0, nil
 	}
 	size, err = in.Discard(len(text))
@@ -130,7 +134,7 @@ func readRecord(in *bufio.Reader, salt uint32) (r *value.Record, size int, err e
 // logContent is what a log file contains.
 type logContent struct {
 	logHeader
-	records []*value.Record // The last record of each key, in no particular order.
+	records []*value.Record // The last record of each key that was not removed, in any order.
 	intact  int64           // The length of the header and the good records.
 	size    int64           // The length of the file.
 }
@@ -155,6 +159,9 @@ func readLog(file io.Reader) (*logContent, error) {
 			break
 		}
 		latest[r.Key] = r
+		if r.IsRemoval() {
+			delete(latest, r.Key)
+		}
 		c.intact += int64(size)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {

@@ -138,6 +138,13 @@ func (m *Memory) Stat(name string) (info FileInfo, err error) {
 	return info, err
 }
 
+// List implements [Disk].
+func (m *Memory) List() ([]string, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Sorted(maps.Keys(m.files)), nil
+}
+
 // Open implements [Disk].
 func (m *Memory) Open(name string) (file io.ReadCloser, err error) {
 	err = m.withFile("open", name, func(f *memoryFile) { file = io.NopCloser(bytes.NewReader(f.text)) })

@@ -110,6 +110,15 @@ func makeDirectory(path string) error {
 	return os.MkdirAll(path, 0o750)
 }
 
+// List implements [Disk].
+func (d *OS) List() (names []string, err error) {
+	err = d.use("", func(dir *directory) (err error) {
+		names, err = fs.Glob(dir.root.FS(), "*")
+		return err
+	})
+	return names, err
+}
+
 // Open implements [Disk].
 func (d *OS) Open(name string) (file io.ReadCloser, err error) {
 	err = d.use(name, func(dir *directory) (err error) {

@@ -71,7 +71,7 @@ func (f *stateFile) decode(text []byte, name string) (problem string) {
 	case err != nil, f.Format != format, !f.State.Valid():
 		return damaged
 	case f.Name != name:
-		return fmt.Sprintf("it belongs to the node %q, and this node is %q: correct the name, or give each node its own directory; empty this one if it is a copy", f.Name, name)
+		return fmt.Sprintf("it belongs to the node %q, and this node is %q: use it only on %[1]q, even if it is a backup, and give each node its own directory", f.Name, name)
 	}
 	return ""
 }

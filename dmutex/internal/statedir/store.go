@@ -91,6 +91,9 @@ func (s *Store) load() error {
 	s.Log.header = content.logHeader
 	s.Values = value.Batch{Records: content.records, CaughtUp: content.caughtUp}
 	s.Dropped = content.size - content.intact
+	if content.size == content.length && !f.isCopy(birth) {
+		s.Log.trust(content.records)
+	}
 	s.Origin = Original
 	s.State = f.State
 	s.hasID = true
@@ -203,8 +206,8 @@ func (s *Store) Check() error {
 }
 
 // Probe writes, syncs and removes a small file. Unlike Check, it notices a disk that hangs or
-// fails, and an exhausted quota. It also syncs the log, whose header may not be durable yet. It must
-// not be called concurrently with Write.
+// fails, and an exhausted quota. It also syncs the log, whose header may not be durable yet. It
+// must not be called concurrently with Write.
 func (s *Store) Probe() error {
 	const name = StateFile + nextSuffix
 	err := create(s.Disk, name, publicPerm, filledWith(s.Disk, []byte("\n")))

@@ -263,8 +263,8 @@ func (d *crashing) Sync() error {
 	return d.do(d.Memory.Sync)
 }
 
-// Write has two or three operations: half of the text, all of it, and the sync. The header of the log
-// is never torn.
+// Write has two or three operations: half of the text, all of it, and the sync. The header of the
+// log is never torn.
 func (d *crashing) Write(name string, offset int64, text []byte, sync bool) error {
 	half := text[:len(text)/2]
 	if name == LogFile && offset == 0 {

@@ -8,8 +8,9 @@ import (
 	"github.com/treequorum/dmutex/node/value"
 )
 
-// purgeScenarios returns one scenario for each condition of a purge (V11). Random seeds rarely notice
-// that one is missing. In these scenarios, a member sweeps and catches up about once in each second.
+// purgeScenarios returns one scenario for each condition of a purge (V11). Random seeds rarely
+// notice that one is missing. In these scenarios, a member sweeps and catches up about once in each
+// second.
 func purgeScenarios() []Scenario {
 	return []Scenario{
 		{

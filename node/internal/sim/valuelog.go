@@ -62,7 +62,19 @@ func (p *process) openLog() value.Batch {
 	}
 	log.limit = 0
 	p.catchUp = catchUp{wall: log.caughtUp, ended: p.sim.now}
-	return value.Batch{Records: slices.Clone(log.cached), CaughtUp: log.caughtUp}
+	return value.Batch{Records: withoutRemoved(log.cached), CaughtUp: log.caughtUp}
+}
+
+// withoutRemoved returns the records of a log that no later removal has canceled.
+func withoutRemoved(log []*value.Record) (records []*value.Record) {
+	for _, r := range log {
+		if r.IsRemoval() {
+			records = slices.DeleteFunc(records, func(earlier *value.Record) bool { return earlier.Key == r.Key })
+		} else {
+			records = append(records, r)
+		}
+	}
+	return records
 }
 
 // appendBatch begins to store a batch that the core has issued, and schedules the end of the write.
@@ -70,13 +82,14 @@ func (p *process) appendBatch(batch *value.Batch) {
 	s := p.sim
 	log := &p.disk.log
 	life := p.life
-	if !p.hasDirectory || log.writing != nil || slices.ContainsFunc(batch.Records, func(r *value.Record) bool { return !r.Valid() }) {
+	invalid := func(r *value.Record) bool { return !r.Valid() && !r.IsRemoval() }
+	if !p.hasDirectory || log.writing != nil || slices.ContainsFunc(batch.Records, invalid) {
 		s.fail("%s appends without a directory, during another append, or an invalid record", p.name)
 		return
 	}
 	w := &logWrite{records: slices.Clone(batch.Records), caughtUp: batch.CaughtUp}
 	due := len(log.cached) >= log.limit && s.opt.Mutant != "LogNeverRewritten"
-	if due || batch.Rewrite {
+	if due || batch.SetAside {
 		w.records = p.core.Values().Records()
 		w.rewrite = true
 	}
