@@ -158,13 +158,15 @@ func pause(in *incident) func() {
 }
 
 // stopAgent calls stop, which ends the agent's process. The next process starts after the incident.
-func (in *incident) stopAgent(stop func()) func() {
+func (in *incident) stopAgent(stop func()) func() { return in.stopAgentWith(hazard{mild: true}, stop) }
+
+func (in *incident) stopAgentWith(h hazard, stop func()) func() {
 	release := in.takeControl()
 	if release == nil {
 		return nil
 	}
 	in.announce(in.agent.name)
-	undo := in.endanger(hazard{mild: true}, release)
+	undo := in.endanger(h, release)
 	stop()
 	return undo
 }
@@ -227,7 +229,7 @@ func wipe(in *incident) func() {
 	if !in.mayLoseMember() {
 		return nil
 	}
-	return in.stopAgent(func() {
+	return in.stopAgentWith(hazard{mild: true, rejoins: true}, func() {
 		in.kill()
 		in.agent.machine.Wipe()
 	})
@@ -245,7 +247,7 @@ func removeMember(in *incident) func() {
 			time.Sleep(in.between(time.Millisecond, ttl/4))
 		}
 	}
-	undo := in.endanger(hazard{mild: true}, func() { reloadAll(in.members) })
+	undo := in.endanger(hazard{mild: true, rejoins: true}, func() { reloadAll(in.members) })
 	reloadAll(slices.DeleteFunc(slices.Clone(in.members), func(name string) bool { return name == in.agent.name }))
 	return undo
 }
