@@ -278,7 +278,11 @@ func (s *site) expectRefusal(advice string) {
 	s.t.Helper()
 	p := s.dmutex("h3", append([]string{"agent"}, s.flags("h3")...)...)
 	status := p.wait()
-	expect(s.t, status == 64 && strings.Contains(p.output(), advice), "exit status %d: %s", status, p.output())
+	want := 64
+	if advice == "space" { // A service manager must keep trying until the disk has room.
+		want = 1
+	}
+	expect(s.t, status == want && strings.Contains(p.output(), advice), "exit status %d: %s", status, p.output())
 }
 
 // An agent refuses a state directory that it cannot use, and its advice works.

@@ -24,12 +24,12 @@ import (
 
 // writeCalls are the system calls of which a write to the state directory consists. A question mark
 // tells strace that some architectures lack the call.
-const writeCalls = "mkdirat,openat,fchmod,fchown,write,fsync,close,?renameat,renameat2,unlinkat"
+const writeCalls = "mkdirat,openat,fchmod,fchown,write,pwrite64,fsync,close,?renameat,renameat2,unlinkat"
 
 // TestCrashAtEachSystemCall kills h3 after the first system call on its state directory, then in a new
 // cluster after the second one, and so on. The run covers every kind of write: the bootstrap, a token
-// ceiling, the steps of Paxos, a new configuration, a checkpoint, and the creation of values.log,
-// its rewriting and an append to it. h3 must then start as the same voter. A majority that needs h3
+// ceiling, the steps of Paxos, a new configuration, a checkpoint, and the creation of values.log
+// and an append to it. h3 must then start as the same voter. A majority that needs h3
 // must issue a higher token, and find the last acknowledged value or a later one.
 func TestCrashAtEachSystemCall(t *testing.T) {
 	needsHosts(t)

@@ -204,6 +204,9 @@ func (p *process) Start(cfg dmutex.Config) (*dmutex.Node, error) {
 		if !p.isDead() {
 			p.agent.leases.observe(e)
 		}
+		if strings.HasSuffix(e.Message, "this node is a voter") {
+			p.agent.nemesis.noteVoter(p.agent)
+		}
 		record(e)
 	}
 	n, err := dmutex.Start(cfg)

@@ -229,7 +229,7 @@ func wipe(in *incident) func() {
 	if !in.mayLoseMember() {
 		return nil
 	}
-	return in.stopAgentWith(hazard{mild: true, rejoins: true}, func() {
+	return in.stopAgentWith(hazard{mild: true, absent: in.agent}, func() {
 		in.kill()
 		in.agent.machine.Wipe()
 	})
@@ -247,7 +247,7 @@ func removeMember(in *incident) func() {
 			time.Sleep(in.between(time.Millisecond, ttl/4))
 		}
 	}
-	undo := in.endanger(hazard{mild: true, rejoins: true}, func() { reloadAll(in.members) })
+	undo := in.endanger(hazard{mild: true, absent: in.agent}, func() { reloadAll(in.members) })
 	reloadAll(slices.DeleteFunc(slices.Clone(in.members), func(name string) bool { return name == in.agent.name }))
 	return undo
 }

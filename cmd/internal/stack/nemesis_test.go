@@ -190,7 +190,7 @@ func (in *incident) mayLoseMember() bool {
 type hazard struct {
 	machine string // The machine whose leases are at risk, or empty for all machines.
 	mild    bool
-	rejoins bool      // The member is not a voter for up to rejoinTime after the period.
+	absent  *agent    // A member that must become a voter again before the period ends, or nil.
 	end     time.Time // It is zero while the period lasts.
 }
 
@@ -200,9 +200,6 @@ const (
 	shortOutage = 1300 * time.Millisecond
 	// aftermath is how long after a hazard a lease can still be lost through it.
 	aftermath = 2 * ttl
-	// rejoinTime is how long it can take to remove a voter and to add it again. A cluster of three
-	// has no spare member meanwhile.
-	rejoinTime = 3 * ttl
 )
 
 // endanger starts a hazard, and returns a function that calls undo and then ends the hazard.
@@ -216,6 +213,17 @@ func (in *incident) endanger(h hazard, undo func()) func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		h.end = time.Now()
+	}
+}
+
+// noteVoter records that an agent has adopted a configuration in which it is a voter.
+func (n *nemesis) noteVoter(a *agent) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, h := range n.hazards {
+		if h.absent == a {
+			h.absent = nil
+		}
 	}
 }
 
@@ -239,8 +247,7 @@ func (n *nemesis) danger(machines ...string) (level int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, h := range n.hazards {
-		rejoining := h.rejoins && time.Since(h.end) < rejoinTime
-		recent := h.end.IsZero() || time.Since(h.end) < aftermath || rejoining
+		recent := h.end.IsZero() || time.Since(h.end) < aftermath || h.absent != nil
 		switch {
 		case !recent || h.machine != "" && !slices.Contains(machines, h.machine):
 		case h.mild:
