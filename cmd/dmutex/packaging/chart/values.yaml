@@ -60,7 +60,7 @@ dnsCacheSeconds: 30
 
 resources:
   requests: {cpu: 100m, memory: 64Mi}
-  limits: {memory: 640Mi} # Set no CPU limit, because a throttled agent responds late.
+  limits: {memory: 768Mi} # Set no CPU limit, because a throttled agent responds late.
 
 podSecurityContext:
   runAsNonRoot: true
