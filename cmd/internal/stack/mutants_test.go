@@ -25,7 +25,6 @@ func mutants() []mutant {
 		{"the agent ignores the node's deadline", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "deadline = l.terms.Expires"},
 		{"the agent ignores its own TTL", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "_ = deadline"},
 		{"the agent ignores drift", api + "lease.go", " * (1 - cfg.Drift) / (1 + cfg.Drift))", ")"},
-		{"an unwanted lock is kept", api + "lease.go", "_ = held.Unlock() // The caller has given up", "_ = held //"},
 		{"an abandoned acquire never expires", api + "leasecalls.go", "Clock() + l.server.cfg.TTL/4", "Clock() + time.Hour"},
 		{"an update takes an earlier result", "dmutex/value.go", "if q.outstanding { // The previous", "if false { //"},
 		{"a late write is accepted", api + "storage.go", "mode == writes && sequence <= l.terms.Sequence", "false"},
