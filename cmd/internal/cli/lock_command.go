@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,7 +43,7 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 		}
 		return leases.giveUp(ctx, leases.weakest().notStarted())
 	case result.Lost:
-		return leases.giveUp(ctx, leases.weakest().lostError())
+		return leases.giveUp(ctx, leases.weakest().lostError(cmp.Or(result.TerminatedAt, runner.Now())))
 	}
 	exit := r.exitOf(result, err)
 	if exit == nil && r.opts.once > 0 {
@@ -135,7 +136,7 @@ func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-
 		_ = lease.Unlock(context.WithoutCancel(ctx)) // If this fails, the lease expires.
 		return nil
 	}
-	return leases.giveUp(ctx, lease.lostError())
+	return leases.giveUp(ctx, lease.lostError(runner.Now()))
 }
 
 // notifyEOF returns a channel that is closed at the end of the input. A read error does not count,

@@ -70,19 +70,20 @@ func (l *commandLease) mustStop() bool { return l.Remaining() <= l.set.grace }
 // notStarted returns the error for a lease that ended before any work began. A forced unlock is an
 // operator's decision, so the lock is not acquired again after one.
 func (l *commandLease) notStarted() error {
-	lost := l.lostError()
+	lost := l.lostError(runner.Now())
 	if failure, ok := errors.AsType[*client.Error](context.Cause(l.Context())); ok && failure.Reason == client.ReasonForced {
 		return lost
 	}
 	return notStartedError{lost}
 }
 
-// lostError explains why the work had to stop. Call it before the lease is released.
-func (l *commandLease) lostError() error {
-	return &exitError{status: exitLost, err: fmt.Errorf("lost %s (%s)", l.Name(), l.lossReason())}
+// lostError explains why the work had to stop at the given time. Call it before the lease is
+// released.
+func (l *commandLease) lostError(at time.Duration) error {
+	return &exitError{status: exitLost, err: fmt.Errorf("lost %s (%s)", l.Name(), l.lossReason(at))}
 }
 
-func (l *commandLease) lossReason() string {
+func (l *commandLease) lossReason(at time.Duration) string {
 	if lost, ok := errors.AsType[*client.Error](context.Cause(l.Context())); ok {
 		return describeLoss(lost)
 	}
@@ -100,7 +101,7 @@ func (l *commandLease) lossReason() string {
 		return "the agent is gone"
 	case l.lastErr != nil && unreachable == nil:
 		return "not renewed: " + console.Escape(l.lastErr.Error())
-	case l.lastErr == nil && runner.Now() < l.warnedDeadline:
+	case l.lastErr == nil && at < l.warnedDeadline:
 		return "not renewed in time: the members answered too late"
 	}
 	return "not renewed: the agent did not answer in time, or this process was stopped"

@@ -263,7 +263,8 @@ func freeAddresses(t testing.TB, n int) []string {
 	return addrs
 }
 
-// A late renewal explains a loss only until the deadline that it threatened has passed.
+// A late renewal explains a loss only if the work had to stop before the deadline that it
+// threatened. It does not matter how long the command then took to exit.
 func TestLateRenewalIsForgotten(t *testing.T) {
 	t.Parallel()
 	_, address := startAgent(t, "--dev", "--ttl", "1m")
@@ -272,8 +273,9 @@ func TestLateRenewalIsForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = lease.Unlock(t.Context()) }()
-	for offset, want := range map[time.Duration]string{time.Hour: "the members answered too late", 0: "the agent did not answer"} {
-		if got := (&commandLease{Lease: lease, warnedDeadline: runner.Now() + offset}).lossReason(); !strings.Contains(got, want) {
+	warned := &commandLease{Lease: lease, warnedDeadline: runner.Now()}
+	for offset, want := range map[time.Duration]string{time.Second: "the members answered too late", 0: "the agent did not answer"} {
+		if got := warned.lossReason(warned.warnedDeadline - offset); !strings.Contains(got, want) {
 			t.Errorf("%v before the deadline: got %q, want %q", offset, got, want)
 		}
 	}

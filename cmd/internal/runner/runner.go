@@ -93,6 +93,9 @@ type Result struct {
 	// Lost is true if the command was terminated because of its lease. None of its processes is
 	// still running.
 	Lost bool
+	// TerminatedAt is the time, on the clock of [Now], at which the termination of the command began.
+	// It is 0 if the command was not terminated.
+	TerminatedAt time.Duration
 	// NotStarted is true if the command certainly never began to execute.
 	NotStarted bool
 	// Overdue is true if the command was terminated because of Config.Limit. None of its processes

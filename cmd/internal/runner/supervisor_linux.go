@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -143,12 +144,16 @@ func (s *supervisor) poll() bool {
 	s.guard.wake()
 	s.continueStragglers()
 	deadline := s.cfg.Lease.Deadline()
-	switch s.schedule.step(Now(), deadline) {
+	now := Now()
+	switch s.schedule.step(now, deadline) {
 	case actTerminate:
 		s.guard.terminate(deadline)
 	case actKill:
 		killAll(s.guard.group.ID, s.guard.group.Guard)
 	case actNothing:
+	}
+	if s.schedule.ending {
+		s.result.TerminatedAt = cmp.Or(s.result.TerminatedAt, now)
 	}
 	return s.schedule.ending && s.exited && s.allExited()
 }

@@ -3,6 +3,7 @@
 package runner
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -46,6 +47,9 @@ func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 		case actKill:
 			_ = process.Kill()
 		case actNothing:
+		}
+		if w.ending {
+			result.TerminatedAt = cmp.Or(result.TerminatedAt, Now())
 		}
 		timer.Reset(w.wait(Now(), cfg.Lease.Deadline(), cfg.Tick))
 		select {
