@@ -49,8 +49,9 @@ type Store struct {
 	Log Log
 
 	name    string
-	hasID   bool  // Whether the ID file is durable.
-	idBirth int64 // The birth time of the ID file that the state file is to record.
+	hasID   bool   // Whether the ID file is durable.
+	idBirth int64  // The birth time of the ID file that the state file is to record.
+	logID   uint64 // The ID of the log, or zero until it exists. Log may be in use during a Write.
 	unlock  func()
 }
 
@@ -89,6 +90,7 @@ func (s *Store) load() error {
 		return err
 	}
 	s.Log.header = content.logHeader
+	s.logID = content.id
 	s.Values = value.Batch{Records: content.records, CaughtUp: content.caughtUp}
 	s.Dropped = content.size - content.intact
 	if content.size == content.length && !f.isCopy(birth) {
@@ -185,12 +187,13 @@ func (s *Store) write(state *node.PersistentState) (err error) {
 		}
 		s.hasID = true
 	}
-	if s.Log.header.id == 0 {
+	if s.logID == 0 {
 		if err := s.Log.rewrite(rand.Uint64()|1, new(value.Batch)); err != nil {
 			return err
 		}
+		s.logID = s.Log.header.id
 	}
-	text, err := (&stateFile{Format: format, Name: s.name, IDBirth: s.idBirth, LogID: s.Log.header.id, State: *state}).encode()
+	text, err := (&stateFile{Format: format, Name: s.name, IDBirth: s.idBirth, LogID: s.logID, State: *state}).encode()
 	if err != nil {
 		return err
 	}
