@@ -46,13 +46,14 @@ func (c *checkpoint) empty() bool {
 }
 
 // savedCall is a Lock call that survives a restart. A call that was still waiting has only the
-// fields up to Limit. The other fields describe a lease, and mirror those of leaseState.
+// fields up to Host. The other fields describe a lease, and mirror those of leaseState.
 type savedCall struct {
 	ID      node.CallID    `json:"id"`
 	Lock    string         `json:"lock"`
 	Ticket  string         `json:"ticket,omitempty"`
 	Shared  bool           `json:"shared,omitempty"`
 	Limit   int            `json:"limit,omitempty"`
+	Host    string         `json:"host,omitempty"`
 	Slot    int            `json:"slot,omitempty"`
 	Request node.RequestID `json:"request,omitzero"`
 	Label   string         `json:"label,omitempty"`

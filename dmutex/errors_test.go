@@ -16,17 +16,17 @@ func TestBusyErrorAndWaitingDescribeTheHolder(t *testing.T) {
 		say  any
 		want string
 	}{
-		{&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Holds: true, Since: status.Duration(47123 * time.Millisecond)}}, `dmutex: lock "a" is busy: h2 has held it for 47s`},
+		{&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Host: "h2", Holds: true, Since: status.Duration(47123 * time.Millisecond)}}, `dmutex: lock "a" is busy: h2 has held it for 47s`},
 		{
-			&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Holds: true, Since: status.Duration(70 * time.Millisecond), Label: "./backup.sh", PID: 4711}},
+			&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Host: "h2", Holds: true, Since: status.Duration(70 * time.Millisecond), Label: "./backup.sh", PID: 4711}},
 			`dmutex: lock "a" is busy: h2 has held it for 70ms (./backup.sh, pid 4711)`,
 		},
-		{&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Since: status.Duration(time.Second)}}, `dmutex: lock "a" is busy: h2 is first in line`},
+		{&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Host: "h2", Since: status.Duration(time.Second)}}, `dmutex: lock "a" is busy: h2 is first in line`},
 		{&BusyError{Waiting: status.Waiting{Lock: "a"}}, `dmutex: lock "a" is busy: another caller is first in line`},
 		{status.Waiting{}, "not granted yet"},
-		{status.Waiting{Holder: "h2", Holds: true}, "held by h2"},
-		{status.Waiting{Holder: "h2", Holds: true, PID: 4711}, "held by h2 (pid 4711)"},
-		{status.Waiting{Holder: "h2", Missing: []string{"h3"}}, "h2 is first in line; no answer from h3"},
+		{status.Waiting{Holder: "h2", Host: "h2", Holds: true}, "held by h2"},
+		{status.Waiting{Holder: "h2", Host: "h2", Holds: true, PID: 4711}, "held by h2 (pid 4711)"},
+		{status.Waiting{Holder: "h2", Host: "h2", Missing: []string{"h3"}}, "h2 is first in line; no answer from h3"},
 		{status.Waiting{Starting: []string{"h1", "h2"}}, "waiting for the startup of h1, h2"},
 	} {
 		if got := fmt.Sprint(test.say); got != test.want {

@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
@@ -25,14 +26,14 @@ const callbackTimeout = time.Second
 // EventKind is the kind of an [Event]. Later versions may add kinds.
 type EventKind string
 
-// Events about the Lock calls and leases of this node. They all set Lock. The events of a reader
-// set Shared, and the events about the lease of a semaphore set Slot.
+// Events about the Lock calls and leases of this node. They all set Lock and Host. The events of a
+// reader set Shared, and the events about the lease of a semaphore set Slot.
 const (
 	// EventAcquired reports a new lease. It sets RequestID, LeaseID, Label and Waited.
 	EventAcquired EventKind = "acquired"
 	// EventFailed reports a call that ended without the lock. It sets RequestID, Waited, Missing
 	// and Reason, which is "busy", "no_quorum", "config_mismatch", "overloaded", "closed" or
-	// "canceled". Node and Label describe the caller that was first in line, if one is known.
+	// "canceled". Node, OtherHost and Label describe the caller that was first in line, if known.
 	EventFailed EventKind = "failed"
 	// EventReleased reports that a lease was unlocked. It sets RequestID, LeaseID and Held.
 	EventReleased EventKind = "released"
@@ -48,14 +49,15 @@ const (
 	// Held. Reason, Unrenewed, Missing and By are those of the [LostError].
 	EventLost EventKind = "lost"
 	// EventForced reports the result of a [Node.ForceUnlock] on this node. It sets RequestID,
-	// LeaseID, Node and By. Err is nil if the lease has ended.
+	// LeaseID, Node and By. If the lease has ended, Err is nil and Host is that of the holder.
 	EventForced EventKind = "forced"
 )
 
 // EventNewHolder reports that the exclusive holder of a watched lock has changed; see [Node.Watch].
 // Every voter emits it while any node watches the lock, and so does a client that watches the lock.
-// It sets Lock and Previous. Node, RequestID and Label describe the new holder. On a voter, Reason
-// is how the previous grant ended there, in the words of [EventEnded].
+// It sets Lock. Node, Host, RequestID and Label describe the new holder. Previous and OtherHost
+// describe the previous holder. On a voter, Reason is how the previous grant ended there, in the
+// words of [EventEnded].
 //
 // A voter omits a holder whose lease ends before that holder has reached the voter, for example
 // during a partition.
@@ -124,6 +126,11 @@ type Event struct {
 	RequestID string
 	// LeaseID identifies a lease. See [Lease.ID].
 	LeaseID string
+	// Host is the host of the caller that the event concerns. For a caller in this process, it is
+	// the name of this node.
+	Host string
+	// OtherHost is the host of the caller that was ahead of that caller, or held the lock before it.
+	OtherHost string
 	// Label is the label of a caller. See [WithLabel].
 	Label string
 	// Shared reports whether the call or the lease is that of a reader. See [Shared].
@@ -193,6 +200,7 @@ func (k EventKind) level() logrus.Level {
 func (e *Event) fields() logrus.Fields {
 	fields := logrus.Fields{
 		logfield.Lock: e.Lock, logfield.RequestID: e.RequestID, logfield.LeaseID: e.LeaseID, logfield.Label: e.Label,
+		logfield.Host: e.Host, logfield.OtherHost: e.OtherHost,
 		logfield.Peer: e.Node, logfield.Addr: e.Addr, logfield.Reason: e.Reason, logfield.Who: e.By,
 		logfield.Replaces: e.Replaces, logfield.Behind: e.Behind, logfield.Previous: e.Previous,
 		logfield.Waited: durationText(e.Waited), logfield.Held: durationText(e.Held),
@@ -308,6 +316,7 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 		em.emit(Event{
 			Kind: EventNewHolder, Message: "a watched lock has a new holder", Lock: c.Lock, Previous: previous.Node,
 			Node: next.Node, RequestID: ident.Request(next.Node, next.ID), Label: next.Label, Reason: string(c.End),
+			Host: cmp.Or(next.Host, next.Node), OtherHost: cmp.Or(previous.Host, previous.Node),
 		})
 	case node.EventRequested:
 		em.emitRequest(c, name, Event{

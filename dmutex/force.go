@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,10 +43,11 @@ func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (stat
 			ErrInvalidName, leaseID)
 	}
 	forced := status.Forced{Lock: lock, Node: lease.Node, RequestID: lease.RequestID(), LeaseID: lease.String()}
-	err = n.force(ctx, lock, lease, who)
+	forced.Host, err = n.force(ctx, lock, lease, who)
 	n.events.emit(Event{
 		Kind: EventForced, Message: "requested a forced unlock",
-		Lock: lock, RequestID: forced.RequestID, LeaseID: forced.LeaseID, Node: forced.Node, By: who, Err: err,
+		Lock: lock, RequestID: forced.RequestID, LeaseID: forced.LeaseID, Node: forced.Node, Host: forced.Host,
+		By: who, Err: err,
 	})
 	if err != nil {
 		return status.Forced{}, err
@@ -72,14 +74,15 @@ func (n *Node) currentLease(ctx context.Context, name string) (string, error) {
 	return "", fmt.Errorf("%w: nobody holds %q", ErrNotHeld, name)
 }
 
-// force repeats the request to end a lease until the holder's node answers.
-func (n *Node) force(ctx context.Context, lock string, lease ident.Lease, who string) error {
+// force repeats the request to end a lease until the holder's node answers. It returns the
+// holder's host.
+func (n *Node) force(ctx context.Context, lock string, lease ident.Lease, who string) (string, error) {
 	round := n.rounds.open(ctx, n.rounds.forces, n.stopped, int(n.voters.Load())+4)
 	switch {
 	case round == nil && ctx.Err() != nil:
-		return n.holderSilent(ctx, lock)
+		return "", n.holderSilent(ctx, lock)
 	case round == nil:
-		return n.closedError()
+		return "", n.closedError()
 	}
 	defer n.rounds.close(round)
 	// The retries stay well below the members' rate limit for forced unlocks.
@@ -93,23 +96,23 @@ func (n *Node) force(ctx context.Context, lock string, lease ident.Lease, who st
 				l.core.Force(l.now, round.number, lock, lease.Node, lease.Request, lease.Call, who)
 			}
 		}) {
-			return n.closedError()
+			return "", n.closedError()
 		}
 		if restarted {
-			return fmt.Errorf("%w: %q has restarted since, so its earlier leases have ended or will expire",
+			return "", fmt.Errorf("%w: %q has restarted since, so its earlier leases have ended or will expire",
 				ErrNotHeld, lease.Node)
 		}
 		select {
 		case e := <-round.answers:
 			if !e.Ended {
-				return fmt.Errorf("%w: that lease of %q on %q has already ended", ErrNotHeld, lock, e.Peer)
+				return "", fmt.Errorf("%w: that lease of %q on %q has already ended", ErrNotHeld, lock, e.Peer)
 			}
-			return nil
+			return cmp.Or(e.Host, lease.Node), nil
 		case <-retry.C:
 		case <-ctx.Done():
-			return n.holderSilent(ctx, lock)
+			return "", n.holderSilent(ctx, lock)
 		case <-n.stopped:
-			return n.closedError()
+			return "", n.closedError()
 		}
 	}
 }

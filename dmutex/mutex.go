@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,7 +47,7 @@ type Mutex struct {
 	node *Node
 	name string
 	opts lockOptions
-	err  error // set if the name, the label or the ticket is invalid
+	err  error // set if the name, the label, the host or the ticket is invalid
 }
 
 // Mutex returns a handle for the named lock. The name has 1 to 255 bytes of UTF-8 without control
@@ -59,11 +60,17 @@ func (n *Node) Mutex(name string, opts ...Option) *Mutex {
 	if m.err == nil && m.opts.label != "" {
 		m.err = checkName("label", m.opts.label, MaxLabelBytes)
 	}
+	if m.err == nil && m.opts.host != "" {
+		m.err = checkName("host", m.opts.host, MaxLabelBytes)
+	}
 	if m.err == nil && m.opts.ticket != "" {
 		m.err = checkName("ticket", m.opts.ticket, MaxLabelBytes)
 	}
 	return m
 }
+
+// host returns the host of the mutex's callers. It is never empty.
+func (m *Mutex) host() string { return cmp.Or(m.opts.host, m.node.cfg.Name) }
 
 // Lock blocks until it has acquired the lock or ctx ends. The caller must call [Lease.Unlock].
 //
@@ -228,6 +235,7 @@ func (c *call) waitingFor(e *node.Event) status.Waiting {
 		RequestID:   ident.Request(c.mutex.node.cfg.Name, e.ID),
 		Ahead:       w.Ahead,
 		Holder:      w.Owner,
+		Host:        cmp.Or(w.Host, w.Owner),
 		Holds:       w.OwnerHolds,
 		Label:       w.Label,
 		PID:         w.PID,

@@ -38,6 +38,7 @@ type lockOptions struct {
 	onWaiting func(status.Waiting)
 
 	// Only a proxy sets these fields. See proxy.Request.
+	host   string
 	pid    int
 	ticket string
 }

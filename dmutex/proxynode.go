@@ -32,6 +32,7 @@ var _ meter.Source = proxyNode{}
 func (p proxyNode) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, error) {
 	m := p.node.Mutex(r.Lock, func(o *lockOptions) {
 		*o = lockOptions{label: r.Label, pid: r.PID, ticket: r.Ticket, longHold: r.LongHold, onWaiting: r.OnWaiting}
+		o.host = r.Host
 		o.shared = r.Shared
 		o.token = r.Token
 	})
@@ -151,6 +152,9 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 
 // proxyLease implements proxy.Lease.
 type proxyLease struct{ *Lease }
+
+// Host implements proxy.Lease.
+func (l proxyLease) Host() string { return l.host }
 
 // Deadline implements proxy.Lease.
 func (l proxyLease) Deadline() time.Duration {

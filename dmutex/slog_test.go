@@ -28,7 +28,7 @@ func TestSlogReceivesTheLinesOfItsLevel(t *testing.T) {
 		_ = n.Do(t.Context(), "loud", workForAMinute)
 		_ = n.Close(context.Background())
 		for line, want := range map[string]int{
-			`level=WARN msg="lock was lost" held=1s lease_id=\S+ lock=quiet node=n01 reason=overdue request_id=\S+\n`: 1,
+			`level=WARN msg="lock was lost" held=1s host=n01 lease_id=\S+ lock=quiet node=n01 reason=overdue request_id=\S+\n`: 1,
 			`level=DEBUG .* lock=quiet`:                        0,
 			`level=DEBUG msg="released the lock" .* lock=loud`: 1,
 		} {

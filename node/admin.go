@@ -53,7 +53,8 @@ func (b *bucket) add(now Instant, cost Duration) { b.emptyAt = max(b.emptyAt, no
 type forcedLease struct {
 	id    RequestID
 	lease CallID
-	first bool // The lease is the first one of its request.
+	host  string // The host of the lease's caller.
+	first bool   // The lease is the first one of its request.
 }
 
 // Inspect queries a member for its [Report], with lock and after as in [Node.Report]. The result is
@@ -82,8 +83,8 @@ func (n *Node) Force(now Instant, round uint64, lock, holder string, id RequestI
 		return
 	}
 	if id.Incarnation == n.inc {
-		ended := n.admin.endForced(lock, id, lease, forcedBy)
-		n.emit(Event{Type: EventForced, Peer: n.cfg.Name, Lock: lock, Round: round, Ended: ended})
+		host, ended := n.admin.endForced(lock, id, lease, forcedBy)
+		n.emit(Event{Type: EventForced, Peer: n.cfg.Name, Lock: lock, Round: round, Ended: ended, Host: host})
 		return
 	}
 	if n.stopped {
@@ -144,7 +145,7 @@ func (ad *admin) handle(m *Message) {
 		ad.handleRelay(m)
 	case MsgForced:
 		ad.emit(Event{
-			Type: EventForced, Peer: m.Responder, Lock: m.Lock, Round: m.Round, Ended: m.Ended,
+			Type: EventForced, Peer: m.Responder, Lock: m.Lock, Round: m.Round, Ended: m.Ended, Host: m.Host,
 		})
 	case MsgInspection:
 		if m.Round == 0 {
@@ -224,10 +225,10 @@ func (ad *admin) relay(m *Message, s *session, id RequestID, force bool) {
 // holder. The member never revokes its grant, because the holder would go on relying on it (R35).
 func (ad *admin) handleForce(m *Message) {
 	if m.ID.Incarnation == ad.inc {
+		host, ended := ad.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy)
 		ad.send(&Message{
 			Type: MsgForced, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round,
-			Lock: m.Lock, ID: m.ID, Ended: ad.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy),
-			Responder: ad.cfg.Name,
+			Lock: m.Lock, ID: m.ID, Ended: ended, Host: host, Responder: ad.cfg.Name,
 		})
 		return
 	}
@@ -245,7 +246,7 @@ func (ad *admin) handleRelay(m *Message) {
 		Lock: m.Lock, ID: m.ID, Origin: m.Origin, OriginIncarnation: m.OriginIncarnation,
 	}
 	if m.Force {
-		reply.Ended = ad.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy)
+		reply.Host, reply.Ended = ad.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy)
 	} else {
 		reply.Report = ad.node.report(m.Lock, "")
 	}
@@ -256,7 +257,7 @@ func (ad *admin) handleRelay(m *Message) {
 func (ad *admin) handleRelayed(m *Message) {
 	reply := Message{
 		Type: MsgForced, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round,
-		Lock: m.Lock, ID: m.ID, Ended: m.Ended, Responder: m.From,
+		Lock: m.Lock, ID: m.ID, Ended: m.Ended, Host: m.Host, Responder: m.From,
 	}
 	if m.Report != nil {
 		// A member forwards only a client's report about itself, so that a client cannot pose as
@@ -281,28 +282,28 @@ func (ad *admin) defersForce(lock string, id RequestID) bool {
 }
 
 // endForced ends the specified lease of this node as lost (R35), and leaves any other lease alone.
-// It also returns true if the lease was recently ended by force, because the first reply may have
-// been lost.
-func (ad *admin) endForced(lock string, id RequestID, lease CallID, forcedBy string) bool {
+// It returns the host of the lease's caller. It also succeeds if the lease was recently ended by
+// force, because the first reply may have been lost.
+func (ad *admin) endForced(lock string, id RequestID, lease CallID, forcedBy string) (host string, ended bool) {
 	isNamed := func(f forcedLease) bool {
 		byRequest := lease == 0 && f.first
 		matches := byRequest || f.lease == lease
 		return f.id == id && matches
 	}
-	if !id.IsZero() && slices.ContainsFunc(ad.forced[:], isNamed) {
-		return true
+	if i := slices.IndexFunc(ad.forced[:], isNamed); i >= 0 && !id.IsZero() {
+		return ad.forced[i].host, true
 	}
 	l := ad.node.withRequest(lock, id)
 	if l == nil || l.lease == nil {
-		return false
+		return "", false
 	}
-	current := forcedLease{id: l.req.id, lease: l.lease.id, first: !l.req.unlocked}
+	current := forcedLease{id: l.req.id, lease: l.lease.id, first: !l.req.unlocked, host: l.lease.info.host}
 	if !isNamed(current) {
-		return false
+		return "", false
 	}
 	ad.forced[ad.forcedNext%maxForced] = current
 	ad.forcedNext++
 	ad.node.callers.endLease(l, LossForced, forcedBy)
 	ad.node.endRequest(l.req)
-	return true
+	return current.host, true
 }

@@ -68,6 +68,7 @@ type WaitReport struct {
 	Node   string
 	ID     RequestID
 	Label  string
+	Host   string // The caller's host. Empty means Node.
 	PID    int
 	Shared bool      // The request is that of a reader.
 	Limit  int       // The limit of the caller's semaphore, or zero.
@@ -78,7 +79,8 @@ type WaitReport struct {
 
 // sameCaller reports whether both reports describe the same request and the same caller.
 func (w *WaitReport) sameCaller(other *WaitReport) bool {
-	return w.ID == other.ID && w.Label == other.Label && w.PID == other.PID && w.Limit == other.Limit
+	return w.ID == other.ID && w.Label == other.Label && w.Host == other.Host &&
+		w.PID == other.PID && w.Limit == other.Limit
 }
 
 // GrantReport describes a granted request at a member.
@@ -90,6 +92,7 @@ type GrantReport struct {
 // CallerReport describes a Lock call that holds or waits on the reporting node.
 type CallerReport struct {
 	Label string
+	Host  string // The caller's host. Empty means the name of the reporting node.
 	PID   int
 	Limit int      // The limit of the caller's semaphore, or zero.
 	Since Duration // How long the caller has held the lock or waited for it.
@@ -147,7 +150,7 @@ func (n *Node) namesToReport(lock, after string) []string {
 // the bytes of their strings.
 const (
 	lockBytes = 210
-	waitBytes = 82
+	waitBytes = 84
 )
 
 // lockReport returns the report for one lock and an upper bound on its encoded size.
@@ -157,11 +160,14 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 	if l := n.locks[name]; l != nil {
 		n.reportGrants(&r, l)
 		for i := range r.Grants {
-			size += waitBytes + len(r.Grants[i].Node) + len(r.Grants[i].Label)
+			size += waitBytes + len(r.Grants[i].Node) + len(r.Grants[i].Label) + len(r.Grants[i].Host)
 		}
 		for _, q := range l.queue[:min(len(l.queue), MaxReportQueue)] {
+			if size > maxReportBytes { // The grants leave no room in the frame.
+				break
+			}
 			r.Queue = append(r.Queue, n.waitReport(q, q.queuedAt))
-			size += waitBytes + len(q.session.key.name) + len(q.info.label)
+			size += waitBytes + len(q.session.key.name) + len(q.info.label) + len(q.info.host)
 		}
 		r.Queued = uint32(len(l.queue))
 		if f, ok := n.highWater.byLock[name]; ok {
@@ -174,7 +180,7 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 	if l := n.locals[name]; l != nil && l.req.state != requestCached {
 		n.reportLocal(&r, l)
 		for _, c := range r.Callers {
-			size += waitBytes + len(c.Label)
+			size += waitBytes + len(c.Label) + len(c.Host)
 		}
 	}
 	return r, size
@@ -190,7 +196,7 @@ func (mb *member) reportGrants(r *LockReport, l *lockState) {
 
 func (mb *member) waitReport(q *queuedRequest, since Instant) WaitReport {
 	return WaitReport{
-		Node: q.session.key.name, ID: q.requestID(), Label: q.info.label, PID: q.info.pid,
+		Node: q.session.key.name, ID: q.requestID(), Label: q.info.label, Host: q.info.host, PID: q.info.pid,
 		Shared: q.shared, Limit: q.info.limit, Slot: parseName(q.name).Slot(q.info.limit),
 		Time: q.time, Since: mb.now.Sub(since),
 	}
@@ -218,12 +224,12 @@ func (rq *requester) reportLocal(r *LockReport, l *localLock) {
 		}
 		r.CallerCount++
 		r.Callers = append(r.Callers, CallerReport{
-			Label: c.info.label, PID: c.info.pid, Limit: c.info.limit, Since: rq.now.Sub(c.since),
+			Label: c.info.label, Host: c.info.host, PID: c.info.pid, Limit: c.info.limit, Since: rq.now.Sub(c.since),
 		})
 	}
 	for _, c := range l.queue[:min(len(l.queue), MaxReportCallers-len(r.Callers))] {
 		r.Callers = append(r.Callers, CallerReport{
-			Label: c.info.label, PID: c.info.pid, Limit: c.info.limit, Since: rq.now.Sub(c.calledAt),
+			Label: c.info.label, Host: c.info.host, PID: c.info.pid, Limit: c.info.limit, Since: rq.now.Sub(c.calledAt),
 		})
 	}
 }

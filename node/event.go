@@ -151,6 +151,8 @@ type WaitInfo struct {
 	OwnerShares bool
 	// Label is the label of Owner's caller.
 	Label string
+	// Host is the host of Owner's caller. Empty means Owner.
+	Host string
 	// PID is the process ID of Owner's caller, or zero if it is unknown.
 	PID int
 	// Limit is the limit of the semaphore of Owner's caller, or zero if it uses no semaphore.
@@ -201,6 +203,7 @@ type Event struct {
 	Text    string
 	Round   uint64
 	Ended   bool
+	Host    string // With Ended, the host of the lease's caller. Empty means Peer.
 	Report  *Report
 	Value   *value.Result
 	Holders []WaitReport // The slice is immutable, so the driver may keep it.

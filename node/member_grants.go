@@ -160,7 +160,7 @@ func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 	}
 }
 
-// noteHolder records the label, PID and start time of the Lock call that holds the lock, for
+// noteHolder records the description and the start time of the Lock call that holds the lock, for
 // display. These can change under one grant, because a node may pass the lock between its own Lock
 // calls.
 func (mb *member) noteHolder(q *queuedRequest, m *Message) {

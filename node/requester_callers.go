@@ -11,6 +11,8 @@ import (
 type CallOptions struct {
 	// Label describes the caller to operators and to the callers that wait behind it.
 	Label string
+	// Host is the caller's host, for display. Empty means the name of this node.
+	Host string
 	// PID is the caller's process ID, for display. Zero means that it is unknown.
 	PID int
 	// Try makes the call fail instead of waiting in line (R26).
@@ -92,7 +94,7 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 		return
 	}
 	c := &caller{
-		id: call, info: callerInfo{opt.Label, max(0, opt.PID), opt.Limit}, try: opt.Try,
+		id: call, info: callerInfo{opt.Label, opt.Host, max(0, opt.PID), opt.Limit}, try: opt.Try,
 		longHold: opt.LongHold, token: opt.Token && !opt.Shared, watch: opt.Watch, resumable: opt.Resumable,
 		calledAt: rq.now,
 	}
@@ -448,6 +450,7 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 		info.Since = ct.now.Sub(l.lease.since)
 		info.Queued = true
 		info.Label = l.lease.info.label
+		info.Host = l.lease.info.host
 		info.PID = l.lease.info.pid
 		info.Limit = l.lease.info.limit
 		return info
@@ -469,6 +472,7 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 			info.Since = pr.ownerSince + ct.now.Sub(pr.queuedAt)
 			info.OwnerShares = pr.ownerShares
 			info.Label = pr.ownerInfo.label
+			info.Host = pr.ownerInfo.host
 			info.PID = pr.ownerInfo.pid
 			info.Limit = pr.ownerInfo.limit
 		}
@@ -544,7 +548,7 @@ func (ct *callTable) reportOtherLimit(c *caller, name string, id RequestID, info
 func sameWaitInfo(a, b *WaitInfo) bool {
 	return a.Queued == b.Queued && a.Owner == b.Owner && a.OwnerHolds == b.OwnerHolds &&
 		a.OwnerShares == b.OwnerShares && a.Label == b.Label && a.PID == b.PID && a.Limit == b.Limit &&
-		a.Ahead == b.Ahead &&
+		a.Host == b.Host && a.Ahead == b.Ahead &&
 		slices.Equal(a.Unreachable, b.Unreachable) && slices.Equal(a.Starting, b.Starting) &&
 		slices.Equal(a.Mismatched, b.Mismatched)
 }

@@ -16,7 +16,7 @@ const (
 	MaxFrame    = 64<<10 - 1 // bytes of a frame's payload
 	MaxNodeName = 128        // bytes of a node or cluster name
 	MaxLockName = 255        // bytes of a lock name, without the suffix of an internal name
-	MaxLabel    = 128        // bytes of a label
+	MaxLabel    = 128        // bytes of a caller's label or host
 	MaxVersion  = 128        // bytes of a program version
 	MaxStart    = 128        // bytes of the description of how a process started
 	MaxAddr     = 300        // bytes of a host:port

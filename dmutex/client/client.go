@@ -13,9 +13,11 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"os"
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode"
 )
 
 // DefaultAddr is the address on which an agent listens by default.
@@ -40,6 +42,9 @@ type Config struct {
 	TLS *tls.Config
 	// Token is an API token. Leave it empty if the agent does not require one.
 	Token string
+	// Host names this machine to waiters and operators, in at most 128 bytes. The default is
+	// [os.Hostname]. If that is not a valid name either, the agent chooses one.
+	Host string
 	// Lookup returns the IP addresses of a host name. The default is [net.Resolver.LookupNetIP].
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	// Dial opens a connection to an IP address and port. The default uses a [net.Dialer].
@@ -65,6 +70,9 @@ type Client struct {
 // an error that says so.
 func New(cfg Config) *Client {
 	cfg.Addr = cmp.Or(cfg.Addr, DefaultAddr)
+	if cfg.Host == "" {
+		cfg.Host = hostname()
+	}
 	if cfg.Clock == nil {
 		start := time.Now()
 		cfg.Clock = func() time.Duration { return time.Since(start) }
@@ -79,6 +87,17 @@ func New(cfg Config) *Client {
 	c.agents.addresses, c.agents.invalid = parseAddresses(&cfg)
 	c.agents.collect()
 	return c
+}
+
+// hostname returns the name of this machine, or an empty string if an agent would refuse it.
+func hostname() string {
+	const maxBytes = 128
+	name, _ := os.Hostname() // The name is empty after an error.
+	isInvalid := func(r rune) bool { return r == unicode.ReplacementChar || !unicode.IsPrint(r) }
+	if len(name) > maxBytes || strings.ContainsFunc(name, isInvalid) {
+		return ""
+	}
+	return name
 }
 
 // Resolve validates [Config.Addr], and returns the IP addresses of the agents. The caller owns the

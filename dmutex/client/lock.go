@@ -215,6 +215,7 @@ func (a *acquisition) request() status.AcquireRequest {
 	request := status.AcquireRequest{
 		Secret: a.secret, WaitMS: ceilMS(a.remainingWait()), PollMS: pollTime.Milliseconds(), Label: a.opts.Label,
 		Shared: a.opts.Shared, Limit: a.opts.Limit, Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process,
+		Host: a.client.cfg.Host,
 	}
 	if a.opts.PrefetchToken && !a.opts.Shared {
 		request.TokenWaitMS = prefetchTime.Milliseconds()

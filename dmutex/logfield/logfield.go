@@ -10,6 +10,8 @@ const (
 	Lock      = "lock"       // The name of a lock.
 	RequestID = "request_id" // A node's request for a lock, as NODE.START.RANDOM.COUNTER on all nodes.
 	LeaseID   = "lease_id"   // One lease: the ID of its request, a dot and a number.
+	Host      = "host"       // The host of the caller that the line is about.
+	OtherHost = "other_host" // The host of the caller that was ahead, or that held the lock before.
 	Label     = "label"      // The label of a caller.
 	Shared    = "shared"     // True if the caller is a reader of a shared lock.
 	Slot      = "slot"       // The slot of a semaphore.

@@ -88,6 +88,9 @@ type Request struct {
 	Try bool
 	// Label is shown to waiters and operators. See dmutex.WithLabel.
 	Label string
+	// Host is the host of the process for which the lock is acquired. It is shown to waiters and
+	// operators, and follows the rules for a label. The default is the name of the node.
+	Host string
 	// PID is the process for which the lock is acquired. It is shown next to the label.
 	PID int
 	// LongHold has the effect of dmutex.WithLongHold.
@@ -124,6 +127,9 @@ type Lease interface {
 	Token(ctx context.Context) (uint64, error)
 	Remaining() time.Duration
 	Unlock() error
+
+	// Host returns [Request.Host], or the name of the node if that was empty.
+	Host() string
 
 	// Deadline returns the reading of [Now] at which the lease expires if no member answers from
 	// now on.

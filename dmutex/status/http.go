@@ -20,6 +20,10 @@ type AcquireRequest struct {
 	TTLMS int64 `json:"ttl_ms,omitempty"`
 	// Label describes the caller to waiters and operators, in at most 128 bytes.
 	Label string `json:"label,omitempty"`
+	// Host names the caller's host to waiters and operators, in at most 128 bytes. The default is
+	// the name of the agent's node for a caller on the agent's machine, and otherwise the caller's
+	// IP address.
+	Host string `json:"host,omitempty"`
 	// Shared makes the caller a reader. It cannot be combined with Limit, Token or TokenWaitMS.
 	Shared bool `json:"shared,omitempty"`
 	// Limit makes the lock a semaphore with 1 to 256 slots. Zero means a mutex.

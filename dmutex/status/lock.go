@@ -69,6 +69,9 @@ func (l *Lock) WhyUnavailable() string {
 
 // Caller describes a call of Lock on some node of the cluster.
 type Caller struct {
+	// Host is the host on which the caller runs, in the caller's own words. For a caller of an
+	// embedded node, it is the name of that node. It is never empty.
+	Host string `json:"host"`
 	// Node is the name of the node on which the call was made.
 	Node string `json:"node"`
 	// Label is the text that the caller attached to its call. It may be empty.
@@ -139,6 +142,8 @@ type Waiting struct {
 
 	// Holder is the node that holds the lock or is first in line. It is empty if that is unknown.
 	Holder string `json:"holder,omitempty"`
+	// Host is the host of the caller on the Holder node. It is empty only if Holder is.
+	Host string `json:"host,omitempty"`
 	// Holds reports whether Holder is known to hold the lock.
 	Holds bool `json:"holds,omitempty"`
 	// Label is the label of the caller on the Holder node.
@@ -170,11 +175,11 @@ func (w Waiting) String() string {
 	var reasons []string
 	switch {
 	case w.Holds && w.Limit > 1 && w.Warning == "": // With another limit, some slots may be free.
-		reasons = append(reasons, fmt.Sprintf("none of %d slots is free, one is held by %s%s", w.Limit, w.Holder, w.caller()))
+		reasons = append(reasons, fmt.Sprintf("none of %d slots is free, one is held by %s%s", w.Limit, w.Host, w.caller()))
 	case w.Holds && w.Shared:
-		reasons = append(reasons, "held by a reader on "+w.Holder+w.caller()+w.writer())
+		reasons = append(reasons, "held by a reader on "+w.Host+w.caller()+w.writer())
 	case w.Holds:
-		reasons = append(reasons, "held by "+w.Holder+w.caller())
+		reasons = append(reasons, "held by "+w.Host+w.caller())
 	case w.Holder != "":
 		reasons = append(reasons, w.firstInLine())
 	}
@@ -199,11 +204,11 @@ func (w Waiting) Blocker() string {
 	}
 	switch {
 	case w.Limit > 1:
-		return fmt.Sprintf("%s has held one of its %d slots for %v%s", w.Holder, w.Limit, since, w.caller())
+		return fmt.Sprintf("%s has held one of its %d slots for %v%s", w.Host, w.Limit, since, w.caller())
 	case w.Shared:
-		return fmt.Sprintf("a reader on %s has held it for %v%s%s", w.Holder, since, w.caller(), w.writer())
+		return fmt.Sprintf("a reader on %s has held it for %v%s%s", w.Host, since, w.caller(), w.writer())
 	}
-	return fmt.Sprintf("%s has held it for %v%s", w.Holder, since, w.caller())
+	return fmt.Sprintf("%s has held it for %v%s", w.Host, since, w.caller())
 }
 
 // writer explains why a reader waits although the lock is shared. It is empty for any other call.
@@ -215,7 +220,7 @@ func (w Waiting) writer() string {
 }
 
 func (w Waiting) firstInLine() string {
-	return cmp.Or(w.Holder, "another caller") + " is first in line" + w.caller()
+	return cmp.Or(w.Host, "another caller") + " is first in line" + w.caller()
 }
 
 // caller formats the label and the process ID in parentheses, as far as they are known.
@@ -234,6 +239,7 @@ func (w Waiting) caller() string {
 // Forced identifies a lease that was ended by a forced unlock.
 type Forced struct {
 	Lock      string `json:"lock"`
+	Host      string `json:"host"`
 	Node      string `json:"node"`
 	RequestID string `json:"request_id"`
 	LeaseID   string `json:"lease_id"`

@@ -179,11 +179,12 @@ func (h *history) record(e dmutex.Event) {
 	case dmutex.EventLost:
 		lost := dmutex.LostError{Lock: e.Lock, Reason: dmutex.LossReason(e.Reason), Unrenewed: e.Unrenewed, Missing: e.Missing, By: e.By}
 		text := fmt.Sprintf("lock %q was lost", e.Lock)
-		h.add(entry{last: e.Time, text: text, detail: strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text), warning: true})
+		detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text)
+		h.add(entry{last: e.Time, text: text + " on " + e.Host, detail: detail, warning: true})
 	case dmutex.EventMemberUp, dmutex.EventMemberStarting, dmutex.EventMemberDown:
 		h.member(&e)
 	case dmutex.EventNotice, dmutex.EventResolved, dmutex.EventWarning:
-		fields := logrus.Fields{logfield.Error: e.Err, logfield.Missing: strings.Join(e.Missing, ", "), logfield.Addr: e.Addr}
+		fields := logrus.Fields{logfield.Error: e.Err, logfield.Missing: strings.Join(e.Missing, ", "), logfield.Addr: e.Addr, logfield.Host: e.Host}
 		h.message(e.Time, cmp.Or(e.Lock, e.Node), e.Message, e.Kind == dmutex.EventWarning, fields)
 	default:
 	}
@@ -218,34 +219,38 @@ func subjectOf(e *dmutex.Event) string {
 }
 
 // failover records that a watched lock has a new holder. If that holder is a caller of this agent,
-// the entry replaces the one about its acquisition. A handoff between two callers of one node is
-// no failover.
+// the entry replaces the one about its acquisition. A handoff between two callers of one host and
+// one node is no failover.
 func (h *history) failover(e *dmutex.Event) {
-	switch e.Node {
-	case e.Previous:
+	if e.Node == e.Previous && e.Host == e.OtherHost {
 		return
-	case h.self:
+	}
+	if e.Node == h.self {
 		h.takeAcquired(e)
 	}
-	failover := entry{last: e.Time, text: fmt.Sprintf("%s failed over from %s to %s", e.Lock, e.Previous, e.Node)}
+	failover := entry{last: e.Time, text: fmt.Sprintf("%s failed over from %s to %s", e.Lock, e.OtherHost, e.Host)}
 	if e.Label != "" {
 		failover.detail = " (" + e.Label + ")"
 	}
+	node := e.Previous
+	if node != e.OtherHost {
+		node = "the agent " + node
+	}
 	switch e.Reason {
 	case "released", "stale":
-		failover.detail += "; " + e.Previous + " released it"
+		failover.detail += "; " + e.OtherHost + " released it"
 	case "session_expired":
-		failover.detail += "; " + e.Previous + " stopped answering"
+		failover.detail += "; " + node + " stopped answering"
 	case "shutdown":
-		failover.detail += "; " + e.Previous + " shut down"
+		failover.detail += "; " + node + " shut down"
 	}
 	h.add(failover)
 }
 
 func (h *history) acquired(e *dmutex.Event) {
-	text := subjectOf(e) + " acquired"
+	text := subjectOf(e) + " acquired by " + e.Host
 	if e.Label != "" {
-		text += " by " + e.Label
+		text += " (" + e.Label + ")"
 	}
 	h.add(entry{last: e.Time, text: text, lease: leaseKey(e)})
 }
@@ -255,14 +260,15 @@ func (h *history) released(e *dmutex.Event) {
 	case acquired != nil:
 		h.add(entry{last: e.Time, text: acquired.text + " and released", detail: after(e.Held)})
 	case e.Held >= mergeWindow:
-		h.add(entry{last: e.Time, text: subjectOf(e) + " released", detail: after(e.Held)})
+		h.add(entry{last: e.Time, text: subjectOf(e) + " released by " + e.Host, detail: after(e.Held)})
 	}
 }
 
 func (h *history) failed(e *dmutex.Event) {
-	failure := entry{last: e.Time, text: e.Lock + " not acquired: " + strings.ReplaceAll(e.Reason, "_", " "), detail: after(e.Waited)}
+	text := e.Lock + " not acquired by " + e.Host + ": " + strings.ReplaceAll(e.Reason, "_", " ")
+	failure := entry{last: e.Time, text: text, detail: after(e.Waited)}
 	if e.Node != "" {
-		failure.detail += "; " + e.Node + " was ahead"
+		failure.detail += "; " + e.OtherHost + " was ahead"
 	}
 	if len(e.Missing) > 0 {
 		failure.detail += "; no answer from " + strings.Join(e.Missing, ", ")
@@ -300,7 +306,8 @@ func details(fields logrus.Fields) string {
 	}
 	var parts []string
 	for _, name := range []string{
-		logfield.Outcome, logfield.Holder, logfield.Who, logfield.Missing, logfield.Addr, logfield.From, logfield.File, logfield.Expires,
+		logfield.Outcome, logfield.Host, logfield.Holder, logfield.Who, logfield.Missing, logfield.Addr,
+		logfield.From, logfield.File, logfield.Expires,
 	} {
 		if value := fieldText(fields, name); value != "" {
 			parts = append(parts, name+" "+value)

@@ -206,8 +206,9 @@ func (l *lease) check(exited int) {
 	held := l.held
 	l.mu.Unlock()
 	if reason != "" && held != nil { // The lock is released first, because the log may be slow.
-		l.server.cfg.Log.WithFields(logrus.Fields{logfield.Lock: l.name, logfield.RequestID: held.ID(), logfield.Reason: reason}).
-			Info("lease ended without a release")
+		l.server.cfg.Log.WithFields(logrus.Fields{
+			logfield.Lock: l.name, logfield.Host: held.Host(), logfield.RequestID: held.ID(), logfield.Reason: reason,
+		}).Info("lease ended without a release")
 	}
 }
 

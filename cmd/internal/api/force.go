@@ -37,7 +37,7 @@ func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
 	}
 	s.cfg.Log.WithFields(logrus.Fields{
 		logfield.Audit: true, logfield.Lock: name, logfield.Holder: forced.Node, logfield.LeaseID: request.LeaseID,
-		logfield.Who: request.Who, logfield.From: r.RemoteAddr, logfield.Outcome: outcome,
+		logfield.Who: request.Who, logfield.From: r.RemoteAddr, logfield.Outcome: outcome, logfield.Host: forced.Host,
 	}).Warn("an operator requested a forced unlock")
 	if err != nil {
 		writeError(w, err)

@@ -22,7 +22,7 @@ func indexOf(holders []status.Holder) string {
 	digest := sha256.New()
 	for i := range holders {
 		h := &holders[i]
-		fmt.Fprintf(digest, "%q %q %q %d %d %v\n", h.Node, h.RequestID, h.Label, h.PID, h.Slot, h.Shared)
+		fmt.Fprintf(digest, "%q %q %q %q %d %d %v\n", h.Host, h.Node, h.RequestID, h.Label, h.PID, h.Slot, h.Shared)
 	}
 	return fmt.Sprintf("%.12x", digest.Sum(nil))
 }

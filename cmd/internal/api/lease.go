@@ -84,7 +84,7 @@ func (l *lease) startWaiting(request *status.AcquireRequest) {
 	// member's failure.
 	opts := proxy.Request{
 		Lock: l.name, Try: request.WaitMS == 0, Label: request.Label, Ticket: l.ticket, LongHold: !request.Brief, OnWaiting: l.onWaiting,
-		Shared: request.Shared, Limit: request.Limit, Token: request.Token || request.TokenWaitMS > 0,
+		Shared: request.Shared, Limit: request.Limit, Token: request.Token || request.TokenWaitMS > 0, Host: request.Host,
 	}
 	if request.Process.PID > 1 {
 		opts.PID = request.Process.PID

@@ -35,6 +35,8 @@ const codeWaiting client.Code = "waiting"
 func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name string) {
 	acquire := func(ctx context.Context, name string, request *status.AcquireRequest) (any, error) {
 		if isRemote(r) { // The clones of a running virtual machine have the same boot ID.
+			ip, _, _ := net.SplitHostPort(r.RemoteAddr)
+			request.Host = cmp.Or(request.Host, ip)
 			request.BootID = ""
 			request.Process = status.Process{}
 		}

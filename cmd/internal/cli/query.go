@@ -209,7 +209,8 @@ missing for a quorum, and the last success of the job with that name ("dmutex lo
 A name that ends in a slash selects all locks that begin with it.
 
 The readers of a shared lock and the slots of a semaphore have one row each, below the name of
-their lock. A holder in parentheses is first in line, but may not hold the lock yet.
+their lock. A holder in parentheses is first in line, but may not hold the lock yet. Callers are
+named by their hosts. If a caller's agent has another name, the column AGENT shows it.
 
 With NAME, --watch does not poll. It prints the holders, and another line as soon as they
 change, so a follower can use it to find a leader. While the holders are unknown, the line says
@@ -219,7 +220,7 @@ If the agent has no quorum, holders may be missing from the output, and the exit
 		Example: `  dmutex locks
   dmutex locks nightly --watch
   dmutex locks down/
-  dmutex locks --json | jq -r '.locks[] | .name + " " + .holders[].node'`,
+  dmutex locks --json | jq -r '.locks[] | .name + " " + .holders[].host'`,
 	}, 1, streams)
 }
 

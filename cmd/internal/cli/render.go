@@ -60,48 +60,55 @@ func locksText(c *status.Cluster) string {
 }
 
 // holdersTable renders one row for each holder. The name of a lock appears only in its first row.
-// The column KIND appears only if a holder is a reader or holds a slot.
 func holdersTable(locks ...status.Lock) string {
-	rows := [][]string{{"LOCK", "HOLDER", "KIND", "FOR", "WAITING", "PID", "TOKEN", "LABEL"}}
-	hasKinds := false
+	rows := [][]string{{"LOCK", "HOLDER", "AGENT", "KIND", "FOR", "WAITING", "PID", "TOKEN", "LABEL"}}
+	var callers []status.Caller
 	for _, l := range locks {
 		name := l.Name
 		waiting := fmt.Sprint(l.Waiting)
 		if len(l.Holders) == 0 {
-			rows = append(rows, []string{name, "-", "-", "-", waiting, "-", "-", "-"})
+			rows = append(rows, []string{name, "-", "-", "-", "-", waiting, "-", "-", "-"})
 		}
 		for _, h := range l.Holders {
-			kind := kindText(&h.Caller)
-			rows = append(rows, []string{name, holderName(&h), cmp.Or(kind, "exclusive"), h.Since.String(), waiting, cell(h.PID), cell(h.Token), cell(h.Label)})
-			hasKinds = hasKinds || kind != ""
+			kind := cmp.Or(kindText(&h.Caller), "exclusive")
+			rows = append(rows, []string{name, holderName(&h), h.Node, kind, h.Since.String(), waiting, cell(h.PID), cell(h.Token), cell(h.Label)})
+			callers = append(callers, h.Caller)
 			// Only the first row of a lock shows its name and its waiters.
 			name = ""
 			waiting = ""
 		}
 	}
-	return kindsTable(rows, hasKinds)
+	return callersTable(rows, callers)
 }
 
 func waitersTable(waiters []status.Waiter) string {
-	rows := [][]string{{"POSITION", "NODE", "KIND", "WAITING", "PID", "LABEL"}}
-	hasKinds := false
+	rows := [][]string{{"POSITION", "HOST", "AGENT", "KIND", "WAITING", "PID", "LABEL"}}
+	var callers []status.Caller
 	for _, w := range waiters {
-		kind := kindText(&w.Caller)
-		rows = append(rows, []string{fmt.Sprint(w.Position), w.Node, cmp.Or(kind, "exclusive"), w.Since.String(), cell(w.PID), cell(w.Label)})
-		hasKinds = hasKinds || kind != ""
+		kind := cmp.Or(kindText(&w.Caller), "exclusive")
+		rows = append(rows, []string{fmt.Sprint(w.Position), w.Host, w.Node, kind, w.Since.String(), cell(w.PID), cell(w.Label)})
+		callers = append(callers, w.Caller)
 	}
-	return kindsTable(rows, hasKinds)
+	return callersTable(rows, callers)
 }
 
-// kindsTable renders rows that have the column KIND. It omits that column unless hasKinds is set.
-func kindsTable(rows [][]string, hasKinds bool) string {
-	if !hasKinds {
-		column := slices.Index(rows[0], "KIND")
-		for i := range rows {
-			rows[i] = slices.Delete(rows[i], column, column+1)
-		}
+// callersTable renders the rows of some callers. It omits the column AGENT if every caller's node
+// has the name of its host. It omits the column KIND if all callers use a mutex.
+func callersTable(rows [][]string, callers []status.Caller) string {
+	if !slices.ContainsFunc(callers, func(c status.Caller) bool { return c.Node != c.Host }) {
+		deleteColumn(rows, "AGENT")
+	}
+	if !slices.ContainsFunc(callers, func(c status.Caller) bool { return kindText(&c) != "" }) {
+		deleteColumn(rows, "KIND")
 	}
 	return console.Table(rows)
+}
+
+func deleteColumn(rows [][]string, title string) {
+	column := slices.Index(rows[0], title)
+	for i := range rows {
+		rows[i] = slices.Delete(rows[i], column, column+1)
+	}
 }
 
 // kindText describes a reader or the caller of a semaphore. It is empty for the caller of a mutex.
@@ -117,26 +124,30 @@ func kindText(c *status.Caller) string {
 	return ""
 }
 
-// holderText describes a holder by its node, and adds its kind, label and process ID if known.
+// holderText describes a holder by its host. It adds the holder's kind, label, process ID and agent
+// where they apply.
 func holderText(h *status.Holder) string {
 	details := []string{kindText(&h.Caller), h.Label}
 	if h.PID != 0 {
 		details = append(details, fmt.Sprint("pid ", h.PID))
 	}
+	if h.Node != h.Host {
+		details = append(details, "agent "+h.Node)
+	}
 	details = slices.DeleteFunc(details, func(d string) bool { return d == "" })
 	if len(details) == 0 {
-		return h.Node
+		return h.Host
 	}
-	return h.Node + " (" + strings.Join(details, ", ") + ")"
+	return h.Host + " (" + strings.Join(details, ", ") + ")"
 }
 
-// holderName returns the holder's node, in parentheses if that node is first in the queue but not
+// holderName returns the holder's host, in parentheses if the holder is first in the queue but not
 // known to hold the lock.
 func holderName(h *status.Holder) string {
 	if h.Holds {
-		return h.Node
+		return h.Host
 	}
-	return "(" + h.Node + ")"
+	return "(" + h.Host + ")"
 }
 
 // lockText renders one lock with all its waiters.

@@ -196,7 +196,7 @@ func (o *unlockOptions) choose(lock *status.Lock) ([]status.Holder, error) {
 func (o *unlockOptions) forceLease(ctx context.Context, lease string, out io.Writer) error {
 	forced, err := o.agent.client().ForceUnlock(ctx, o.name, lease, o.who)
 	if err == nil {
-		_, err = io.WriteString(out, line("%s no longer holds %s (lease %s)", forced.Node, forced.Lock, forced.LeaseID))
+		_, err = io.WriteString(out, line("%s no longer holds %s (lease %s)", forced.Host, forced.Lock, forced.LeaseID))
 		return err
 	}
 	if client.CodeOf(err) == client.CodeNotHeld && o.lease != "" {
@@ -220,7 +220,7 @@ func (o *unlockOptions) wrongLease(holders []status.Holder) error {
 	case len(holders) > 1:
 		err = fmt.Errorf(`"dmutex locks %s" lists %d other leases; %s has ended or is mistyped. Nothing was changed`, o.name, len(holders), o.lease)
 	default:
-		err = fmt.Errorf("%s holds %s with the lease %s; %s has ended or is mistyped. Nothing was changed", holders[0].Node, o.name, holders[0].LeaseID, o.lease)
+		err = fmt.Errorf("%s holds %s with the lease %s; %s has ended or is mistyped. Nothing was changed", holders[0].Host, o.name, holders[0].LeaseID, o.lease)
 	}
 	return &exitError{status: exitFailure, err: err}
 }

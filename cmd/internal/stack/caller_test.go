@@ -65,6 +65,7 @@ func (c *caller) start() {
 	c.process = c.machine.Start()
 	c.client = client.New(client.Config{
 		Addr: strings.Join(c.addrs, ","), Token: apiToken, Dial: c.process.Dial, Clock: c.machine.Now, BootID: c.process.BootID(),
+		Host: c.name,
 	})
 }
 
@@ -123,6 +124,14 @@ func (c *caller) options() client.Options {
 	return client.Options{Label: c.unique(), Brief: c.oneIn(2), PrefetchToken: c.oneIn(2)}
 }
 
+// checkHost checks the host that is shown for a call. The label of a call begins with the name of
+// its caller, which is also its host.
+func (c *caller) checkHost(host, label string) {
+	if name, _, ok := strings.Cut(label, "."); host == "" || ok && host != name {
+		c.foundf("host: a call is shown with another host", "%s has the host %q", label, host)
+	}
+}
+
 // lock acquires a lock in a random way. It returns nil if that fails.
 func (c *caller) lock(name string, opts client.Options) (h *holding, lease *client.Lease) {
 	lock := c.client.Lock
@@ -136,6 +145,9 @@ func (c *caller) lock(name string, opts client.Options) (h *holding, lease *clie
 		lease, err = lock(ctx, name, opts)
 		return err
 	})
+	if busy, ok := errors.AsType[*client.Error](err); ok && busy.Holder != "" {
+		c.checkHost(busy.Host, busy.Label)
+	}
 	if err != nil {
 		c.checkNothingRemains(opts.Label)
 		return nil, nil

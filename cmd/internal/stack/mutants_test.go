@@ -33,6 +33,7 @@ func mutants() []mutant {
 		{"a reserved connection leaks", api + "table.go", "if l.terms.Polls {\n\t\tt.conns--", "if l.terms.Polls && l.reported {\n\t\tt.conns--"},
 		{"deleted names keep their places", "node/value/purge.go", "if len(sealed) > 0 {", "if false {"},
 		{"a member does not catch up", "node/value/member.go", "return !found &&", "return false && !found &&"},
+		{"the agent drops the caller's host", api + "lease.go", " Host: request.Host,", ""},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }

@@ -270,6 +270,7 @@ func (c *caller) findLease(ctx context.Context, name string) string {
 	if len(lock.Holders) == 0 {
 		return ""
 	}
+	c.checkHost(lock.Holders[0].Host, lock.Holders[0].Label)
 	return lock.Holders[0].LeaseID
 }
 
@@ -282,6 +283,7 @@ func watch(c *caller) {
 			current := fmt.Sprint(err != nil)
 			for _, h := range holders {
 				current += fmt.Sprint(h.Node, h.RequestID, h.Label, h.Shared)
+				c.checkHost(h.Host, h.Label)
 			}
 			if current == previous {
 				c.foundf("watch: it yields the same twice", "%s: %+v, %v", name, holders, err)

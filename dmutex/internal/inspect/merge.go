@@ -235,15 +235,15 @@ func (r *request) outranks(other *request) bool {
 // callers returns the Lock calls that share the request. If the requesting node did not answer, the
 // result has only the first call, because members know no others.
 func (r *request) callers() []status.Caller {
-	reports := []node.CallerReport{{Label: r.Label, PID: r.PID, Limit: r.Limit, Since: r.Since}}
+	reports := []node.CallerReport{{Label: r.Label, Host: r.Host, PID: r.PID, Limit: r.Limit, Since: r.Since}}
 	if r.own != nil && len(r.own.Callers) > 0 {
 		reports = r.own.Callers
 	}
 	var callers []status.Caller
 	for _, c := range reports {
 		callers = append(callers, status.Caller{
-			Node: r.Node, Label: c.Label, PID: c.PID, Since: status.Duration(c.Since), RequestID: ident.Request(r.Node, r.ID),
-			Shared: r.Shared, Limit: c.Limit,
+			Host: cmp.Or(c.Host, r.Node), Node: r.Node, Label: c.Label, PID: c.PID, Since: status.Duration(c.Since),
+			RequestID: ident.Request(r.Node, r.ID), Shared: r.Shared, Limit: c.Limit,
 		})
 	}
 	return callers

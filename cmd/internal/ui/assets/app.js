@@ -184,7 +184,7 @@ function showLocks(s) {
     if (lock.name === selected) link.setAttribute("aria-current", "true");
     else link.removeAttribute("aria-current");
     setText(bad, lock.available ? "" : "cannot be acquired");
-    setText(row.cells[3], some(lock.waiters.map((w) => w.node), lock.waiting));
+    setText(row.cells[3], some(lock.waiters.map((w) => w.host), lock.waiting));
   };
   sync($("locks").tBodies[0], s.locks.flatMap(rowsOf), (r) => r.key, fresh, update);
   $("locks").hidden = s.locks.length === 0;
@@ -254,6 +254,7 @@ function showHolders(lock) {
     ["For", h.since_ms, true],
     ["Label", h.label ? printable(h.label) : "-"],
     ["Pid", h.pid ? String(h.pid) : "-"],
+    ...(h.node === h.host ? [] : [["Agent", printable(h.node)]]),
     ["Token", h.token ? String(h.token) : "-"],
     ["Lease", printable(h.lease_id) || "-"],
   ]);
@@ -272,7 +273,7 @@ function showCallers(table, callers, key, name) {
 }
 
 function showWaiters(lock) {
-  showCallers($("waiters"), lock.waiters, (w) => String(w.position), (w) => printable(w.node));
+  showCallers($("waiters"), lock.waiters, (w) => String(w.position), (w) => printable(w.host));
   const more = lock.waiting - lock.waiters.length;
   setText($("waiters-note"), lock.waiting === 0 && lock.available ? "Nobody waits for it" : more > 0 ? `and ${more} more` : "");
 }

@@ -51,13 +51,16 @@ export function kindText(caller) {
   return caller.limit ? `limit ${caller.limit}` : "";
 }
 
-/** callerText returns the kind and the label of a caller, as far as it has them. */
-export const callerText = (caller) => [kindText(caller), printable(caller.label ?? "")].filter(Boolean).join(", ");
+/** callerText returns the kind and the label of a caller, and its agent if that has another name than its host. */
+export function callerText(caller) {
+  const agent = caller.node === caller.host ? "" : "agent " + printable(caller.node);
+  return [kindText(caller), printable(caller.label ?? ""), agent].filter(Boolean).join(", ");
+}
 
 /** holderName puts the name in parentheses unless the holder is known to hold the lock. */
 export function holderName(holder) {
   if (!holder) return "nobody";
-  return holder.holds ? printable(holder.node) : `(${printable(holder.node)})`;
+  return holder.holds ? printable(holder.host) : `(${printable(holder.host)})`;
 }
 
 /** names escapes a list of names. The list may be missing. */
