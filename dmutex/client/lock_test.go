@@ -38,8 +38,8 @@ func TestLockWaitsInTheQueue(t *testing.T) {
 			5050 A x/acquire ...s1,poll_ms:2000} -> after 999 lease valid_ms:2000
 			6049 A x/release {secret:L} -> ok
 			6049 = <nil>`},
-		{"it sends the options", Config{Token: "t", BootID: "b"}, lock(Options{Label: "l", Limit: 3, Brief: true, PrefetchToken: true, Process: process}), `
-			0 A x/acquire Authorization=Bearer t {wait_ms:86400000,label:l,limit:3,secret:s1,poll_ms:2000,token_wait_ms:250,brief:true,boot_id:b,process:{pid:7,start:8}} -> forbidden
+		{"it sends the options", Config{Token: "t", BootID: "b", Host: "other host"}, lock(Options{Label: "l", Limit: 3, Brief: true, PrefetchToken: true, Process: process}), `
+			0 A x/acquire Authorization=Bearer t {wait_ms:86400000,label:l,host:other host,limit:3,secret:s1,poll_ms:2000,token_wait_ms:250,brief:true,boot_id:b,process:{pid:7,start:8}} -> forbidden
 			0 = forbidden`},
 		{"a reader requests no token, and no wait exceeds a day", one, lock(Options{Shared: true, PrefetchToken: true, MaxWait: 48 * time.Hour}), `
 			0 A x/acquire {wait_ms:86400000,shared:true,secret:s1,poll_ms:2000} -> no_quorum

@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -292,7 +293,8 @@ func requestText(r *http.Request, addr string) string {
 		}
 	}
 	body, _ := io.ReadAll(r.Body)
-	return strings.TrimSpace(text + " " + string(body))
+	own, _ := os.Hostname() // The scripts omit the default host.
+	return strings.TrimSpace(text + " " + strings.Replace(string(body), `"host":"`+own+`",`, "", 1))
 }
 
 func responseText(verb, rest, kind string) string {

@@ -42,7 +42,7 @@ func TestWaitingNamesTheKindOfTheHolder(t *testing.T) {
 		"none of 3 slots is free, one is held by a; a has held one of its 3 slots for 0s": {Limit: 3},
 		"held by a; a has held one of its 3 slots for 0s":                                 {Limit: 3, Warning: "the limits differ"},
 	} {
-		w.Holder, w.Holds = "a", true
+		w.Holder, w.Host, w.Holds = "agent", "a", true
 		if got := w.String() + "; " + w.Blocker(); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}

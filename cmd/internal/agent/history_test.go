@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,16 +69,16 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 			"starting without a checkpoint: its state directory is empty",
 			"configuration 1 is committed: the voters are n01, n02, n03, and this node is a voter",
 			"the first start is over: delete the bootstrap setting, because its nodes would found a second cluster if all of them lost their state directories",
-			"nightly acquired by job and released after 2s",
+			"nightly acquired by n01 (job) and released after 2s",
 			"n03 is down",
 			"n03: member does not answer; locks keep working while a majority answers: check that it is running at this address (addr n03:1)",
 			"n03 is up",
-			"weekly not acquired: busy; n02 was ahead",
-			"report acquired by job",
+			"weekly not acquired by n01: busy; n02 was ahead",
+			"report acquired by n01 (job)",
 			"n02 is down",
 			"n03 is down",
-			"report: the lease has not been renewed, and will be lost unless members answer (missing n02, n03)",
-			`lock "report" was lost: partitioned, not renewed for 900ms, no answer from n02, n03`,
+			"report: the lease has not been renewed, and will be lost unless members answer (host n01; missing n02, n03)",
+			`lock "report" was lost on n01: partitioned, not renewed for 900ms, no answer from n02, n03`,
 			"no lock can be acquired through this node: no quorum: no answer from n02, n03 (2 of 3 members) (addr n02:1, n03:1)",
 		}
 		slices.Sort(got) // Simultaneous events have no defined order.
@@ -109,7 +110,7 @@ func TestHistoryMergesOnlyEqualEntries(t *testing.T) {
 		do("restore")
 		do("check")
 		time.Sleep(time.Second)
-		const want = "nightly acquired by check and released\nnightly acquired by restore and released, 2 times in 1s"
+		const want = "nightly acquired by n01 (check) and released\nnightly acquired by n01 (restore) and released, 2 times in 1s"
 		if got := events.seen(); !strings.HasPrefix(got, want) {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
@@ -125,11 +126,11 @@ func TestHistoryMergesRepeatedEntries(t *testing.T) {
 		events.record(dmutex.Event{Kind: dmutex.EventMemberDown, Time: time.Now(), Node: "b"})
 		for range 2000 {
 			time.Sleep(time.Second)
-			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "nightly", Label: "job"})
+			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "nightly", Host: "web", Label: "job"})
 			events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "nightly", Held: 10 * time.Millisecond})
 		}
-		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "weekly", Held: time.Hour})
-		const want = "weekly released after 1h0m0s\nnightly acquired by job and released, 2000 times in 33m19s\nb is down"
+		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "weekly", Host: "db", Held: time.Hour})
+		const want = "weekly released by db after 1h0m0s\nnightly acquired by web (job) and released, 2000 times in 33m19s\nb is down"
 		if got := events.seen(); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
@@ -169,6 +170,8 @@ func TestHistoryListsFailoversOnceAndKeepsReadersApart(t *testing.T) {
 		{Kind: dmutex.EventAcquired, Lock: "x", Label: "a:81"},
 		{Kind: dmutex.EventNewHolder, Lock: "x", Previous: "a", Node: "a", Label: "a:81"},
 		{Kind: dmutex.EventNewHolder, Lock: "w", Previous: "b", Node: "b"},
+		{Kind: dmutex.EventNewHolder, Lock: "v", Previous: "b", Node: "b", OtherHost: "web1", Host: "web2"},
+		{Kind: dmutex.EventNewHolder, Lock: "v", Previous: "b", Node: "c", OtherHost: "web2", Host: "web1", Reason: "session_expired"},
 		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, LeaseID: "1", Label: "first"},
 		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, LeaseID: "2", Label: "second"},
 		{Kind: dmutex.EventReleased, Lock: "y", Shared: true, LeaseID: "1"},
@@ -176,13 +179,16 @@ func TestHistoryListsFailoversOnceAndKeepsReadersApart(t *testing.T) {
 		{Kind: dmutex.EventWarning, Lock: "z", Node: "b", Message: "callers disagree"},
 	} {
 		e.Time = time.Now()
+		e.Host, e.OtherHost = cmp.Or(e.Host, e.Node, "a"), cmp.Or(e.OtherHost, e.Previous)
 		h.record(e)
 	}
-	const want = `z: callers disagree
-z (slot 3) acquired
-y (shared) acquired by first and released
-y (shared) acquired by second
-x acquired by a:81
+	const want = `z: callers disagree (host b)
+z (slot 3) acquired by a
+y (shared) acquired by a (first) and released
+y (shared) acquired by a (second)
+v failed over from web2 to web1; the agent b stopped answering
+v failed over from web1 to web2
+x acquired by a (a:81)
 x failed over from c to a (a:80); c released it
 x failed over from b to c (c:80); b stopped answering`
 	if got := h.seen(); got != want {

@@ -46,3 +46,31 @@ func TestOnlyALocalCallerIsWatched(t *testing.T) {
 		})
 	}
 }
+
+func TestEachCallHasAHost(t *testing.T) {
+	local := net.TCPAddrFromAddrPort(netip.MustParseAddrPort("192.0.2.1:7980"))
+	for _, test := range []struct{ from, body, want string }{
+		{"127.0.0.1:1", `{}`, `"host":"n01"`},
+		{"192.0.2.1:1", `{}`, `"host":"n01"`},
+		{"192.0.2.2:1", `{}`, `"host":"192.0.2.2"`},
+		{"[2001:db8::2]:1", `{"host":""}`, `"host":"2001:db8::2"`},
+		{"127.0.0.1:1", `{"host":"web"}`, `"host":"web"`},
+		{"192.0.2.2:1", `{"host":"web"}`, `"host":"web"`},
+		{"192.0.2.2:1", `{"host":"a\nb"}`, "control or invisible character"},
+		{"192.0.2.2:1", `{"host":"` + strings.Repeat("h", 129) + `"}`, "host has 129 bytes"},
+	} {
+		atSite(t, 1, false, func(t *testing.T, s *site) {
+			ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, local)
+			var last string
+			for range 2 { // The response to the second call describes the holder.
+				r, w := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://localhost/v1/locks/x/acquire", strings.NewReader(test.body)), httptest.NewRecorder()
+				r.RemoteAddr = test.from
+				s.server.Handler().ServeHTTP(w, r)
+				last = w.Body.String()
+			}
+			if !strings.Contains(last, test.want) {
+				t.Errorf("%s from %s: got %s, want %s", test.body, test.from, last, test.want)
+			}
+		})
+	}
+}

@@ -111,7 +111,7 @@ func (n *fakeNode) ForceUnlock(_ context.Context, lock, leaseID, who string) (st
 		return status.Forced{}, dmutex.ErrInvalidName
 	}
 	n.forces = append(n.forces, who+" "+leaseID)
-	return status.Forced{Lock: lock, Node: "b", RequestID: "b.1.2.3", LeaseID: "b.1.2.3.4"}, n.forceErr
+	return status.Forced{Lock: lock, Host: "web", Node: "b", RequestID: "b.1.2.3", LeaseID: "b.1.2.3.4"}, n.forceErr
 }
 
 func (n *fakeNode) Ready() error { return n.notReady }

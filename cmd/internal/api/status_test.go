@@ -30,7 +30,7 @@ func TestInspectionHasATimeout(t *testing.T) {
 func TestForce(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		if status, body := w.raw(post("dns%2Fx/force", `{"who":"ann","lease_id":"1.2.3.4"}`)); status != 200 ||
-			strings.TrimSpace(body) != `{"lock":"dns/x","node":"b","request_id":"b.1.2.3","lease_id":"b.1.2.3.4"}` {
+			strings.TrimSpace(body) != `{"lock":"dns/x","host":"web","node":"b","request_id":"b.1.2.3","lease_id":"b.1.2.3.4"}` {
 			t.Errorf("force: %d %s", status, body)
 		}
 		if want := []string{"ann 1.2.3.4"}; !reflect.DeepEqual(w.node.forces, want) {

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"os/exec"
 	"path"
 	"path/filepath"
@@ -64,7 +65,7 @@ func TestSemaphoreAdmitsItsLimitAndCanBeForced(t *testing.T) {
 		poll.Until(t, patience, "a warning about the limits", func() bool { return strings.Contains(third.stderr.String(), "limit") })
 		text := shown(t, address, "locks", "a")
 		leases := regexp.MustCompile(`lease (\S+),`).FindAllStringSubmatch(text, -1)
-		if !regexp.MustCompile(`\na +dev +slot 1 of 1 .*\n +dev +slot 2 of 2 `).MatchString(text) || len(leases) != 2 {
+		if !regexp.MustCompile(`\na +\S+ +(dev +)?slot 1 of 1 .*\n +\S+ +(dev +)?slot 2 of 2 `).MatchString(text) || len(leases) != 2 {
 			t.Fatalf("locks shows:\n%s", text)
 		}
 		if status, _, text := run(t, "unlock", "--force", "--yes", "a", "--api", address); status != exitFailure || !strings.Contains(text, "--all") {
@@ -184,7 +185,8 @@ func TestWatchPrintsEachHolder(t *testing.T) {
 		want(text, "a is held by nobody")
 		want(lines, `{"name":"a","holders":[]}`)
 		holdWith(t, address, "a --label h1:80", "")
-		want(text, "a is held by dev (h1:80, pid ")
+		host, _ := os.Hostname()
+		want(text, "a is held by "+host+" (h1:80, pid ")
 		want(lines, `"label":"h1:80"`)
 		launch(t, "127.0.0.1:1", "locks", "a", "--watch").want(exitUnavailable)
 	})

@@ -120,7 +120,7 @@ func TestLateRenewalStillCountsAsALoss(t *testing.T) {
 		p.wantMessage("lost a (not renewed in time: the members answered too late)")
 		poll.Until(t, patience, "the loss among the events", func() bool {
 			events, _ := f.On("n3", "events").Output()
-			return strings.Contains(string(events), "was lost: given up")
+			return strings.Contains(string(events), ": given up")
 		})
 	})
 }

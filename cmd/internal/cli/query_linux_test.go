@@ -50,6 +50,7 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		logs := t.TempDir()
 		_, apis := startThree(t, logs)
+		host, _ := os.Hostname()
 		victim := launch(t, apis[0], "lock", "nightly", "--label", "the victim", "--", "sh", "-c", `echo $DMUTEX_TOKEN; exec sleep 600`)
 		first := victim.number()
 		next := launch(t, apis[1], "lock", "nightly", "--", "sh", "-c", `echo $DMUTEX_TOKEN; cat`)
@@ -58,8 +59,8 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 				var answer status.Lock
 				err := json.Unmarshal([]byte(shown(t, addr, "locks", "nightly", "--json")), &answer)
 				h, w := answer.Holders, answer.Waiters
-				return err == nil && len(h) == 1 && h[0].Node == "a" && h[0].Holds && h[0].PID == victim.cmd.Process.Pid && h[0].Label == "the victim" &&
-					len(w) == 1 && w[0].Node == "b" && w[0].PID == next.cmd.Process.Pid && w[0].Label == "sh -c echo $DMUTEX_TOKEN; cat"
+				return err == nil && len(h) == 1 && h[0].Host == host && h[0].Node == "a" && h[0].Holds && h[0].PID == victim.cmd.Process.Pid && h[0].Label == "the victim" &&
+					len(w) == 1 && w[0].Host == host && w[0].Node == "b" && w[0].PID == next.cmd.Process.Pid && w[0].Label == "sh -c echo $DMUTEX_TOKEN; cat"
 			})
 		}
 		text := shown(t, apis[2], "status")
@@ -88,7 +89,7 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 			}
 		}
 		status, out, text := run(t, "unlock", "--force", "nightly", "--yes", "--as", "ann, ticket 4711", "--api", apis[2])
-		if status != 0 || !strings.Contains(out, "a no longer holds nightly") {
+		if status != 0 || !strings.Contains(out, host+" no longer holds nightly") {
 			t.Errorf("force: status %d, %s%s", status, out, text)
 		}
 		victim.want(exitLost)
@@ -102,7 +103,7 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 				for line := range strings.Lines(string(text)) {
 					all := true
 					for _, field := range []string{
-						`"audit":true`, `"who":"ann, ticket 4711"`, `"lock":"nightly"`, `"holder":"a"`, `"lease_id":"` + holder.LeaseID + `"`,
+						`"audit":true`, `"who":"ann, ticket 4711"`, `"lock":"nightly"`, `"holder":"a"`, `"host":"` + host + `"`, `"lease_id":"` + holder.LeaseID + `"`,
 					} {
 						all = all && strings.Contains(line, field)
 					}
@@ -114,7 +115,8 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 			})
 		}
 		text = shown(t, apis[0], "events")
-		lost, acquired := strings.Index(text, `lock "nightly" was lost: forced by "ann, ticket 4711"`), strings.Index(text, "nightly acquired by the victim")
+		lost := strings.Index(text, `lock "nightly" was lost on `+host+`: forced by "ann, ticket 4711"`)
+		acquired := strings.Index(text, "nightly acquired by "+host+" (the victim)")
 		if lost < 0 || acquired < lost {
 			t.Errorf("events shows %s, want the loss before the lock", text)
 		}

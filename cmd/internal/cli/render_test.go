@@ -11,12 +11,12 @@ import (
 func TestLookTexts(t *testing.T) {
 	held := status.Lock{
 		Name: "nightly", Waiting: 3, Missing: []string{"c"}, Available: true,
-		Holders: []status.Holder{{Caller: status.Caller{Node: "a", Label: "x\x1b[2J", PID: 7, Since: 61_400 * ms}, Holds: true, Remaining: 2_400 * ms, Token: 5, Rule: "tree", Confirmed: true, LeaseID: "1.2.3.4", Granted: []string{"a", "b"}}},
-		Waiters: []status.Waiter{{Caller: status.Caller{Node: "b", Since: 1200 * ms, PID: 8}, Position: 1}},
+		Holders: []status.Holder{{Caller: status.Caller{Host: "a", Node: "a", Label: "x\x1b[2J", PID: 7, Since: 61_400 * ms}, Holds: true, Remaining: 2_400 * ms, Token: 5, Rule: "tree", Confirmed: true, LeaseID: "1.2.3.4", Granted: []string{"a", "b"}}},
+		Waiters: []status.Waiter{{Caller: status.Caller{Host: "web", Node: "b", Since: 1200 * ms, PID: 8}, Position: 1}},
 	}
 	began := time.Date(2026, 3, 4, 3, 0, 7, 0, time.UTC)
 	job := status.Job{Name: "backup", Host: "h2", Began: began, Ended: began.Add(12 * time.Minute)}
-	stuck := status.Lock{Name: "other", Missing: []string{"b", "c"}, Needed: []string{"b"}, Holders: []status.Holder{{Caller: status.Caller{Node: "c"}}}}
+	stuck := status.Lock{Name: "other", Missing: []string{"b", "c"}, Needed: []string{"b"}, Holders: []status.Holder{{Caller: status.Caller{Host: "c", Node: "c"}}}}
 	for name, test := range map[string]struct{ got, want string }{
 		"locks": {locksText(&status.Cluster{Locks: []status.Lock{held, stuck}, Truncated: true, NoQuorum: false}), `
 LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
@@ -26,8 +26,8 @@ other cannot be acquired: b, c are missing; it is enough if b comes back
 there are more locks than are shown; name one to see it
 `},
 		"kinds": {locksText(&status.Cluster{Locks: []status.Lock{held, {Name: "db", Available: true, Holders: []status.Holder{
-			{Caller: status.Caller{Node: "a", Slot: 1, Limit: 5}, Holds: true}, {Caller: status.Caller{Node: "b", Slot: 4, Limit: 5}, Holds: true},
-		}}, {Name: "config", Available: true, Holders: []status.Holder{{Caller: status.Caller{Node: "c", Shared: true}, Holds: true}}}}}), `
+			{Caller: status.Caller{Host: "a", Node: "a", Slot: 1, Limit: 5}, Holds: true}, {Caller: status.Caller{Host: "b", Node: "b", Slot: 4, Limit: 5}, Holds: true},
+		}}, {Name: "config", Available: true, Holders: []status.Holder{{Caller: status.Caller{Host: "c", Node: "c", Shared: true}, Holds: true}}}}}), `
 LOCK     HOLDER  KIND         FOR   WAITING  PID  TOKEN  LABEL
 nightly  a       exclusive    1m1s  3        7    5      x\x1b[2J
 db       a       slot 1 of 5  0s    0        -    -      -
@@ -48,8 +48,8 @@ and 2 more; give a prefix to see them
 LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
 nightly  a       1m1s  3        7    5      x\x1b[2J
 lease 1.2.3.4, granted by a, b
-POSITION  NODE  WAITING  PID  LABEL
-1      b     1.2s     8    -
+POSITION  HOST  AGENT  WAITING  PID  LABEL
+1         web   b      1.2s     8    -
 and 2 more
 down or starting: c
 `},

@@ -209,21 +209,21 @@ func cluster(n int) *fakeNode {
 		},
 		{
 			Name: "nightly", Available: true, Missing: missing, Waiting: 5, Quorum: []string{s.Members[n/2].Name, s.Members[0].Name},
-			Holders: []status.Holder{{Caller: status.Caller{Node: s.Members[0].Name, Label: "backup.sh --all", PID: 4711, Since: 83_000 * ms}, Holds: true, Remaining: 2900 * ms, Token: 42, Rule: "tree", Granted: []string{s.Members[n/2].Name, s.Members[0].Name}, Confirmed: true, LeaseID: "1.2.3.4"}},
-			Waiters: []status.Waiter{{Caller: status.Caller{Node: n2, Label: "backup.sh", PID: 12, Since: 4000 * ms}, Position: 1}, {Caller: status.Caller{Node: "ops", Since: 1500 * ms}, Position: 2}},
+			Holders: []status.Holder{{Caller: status.Caller{Host: s.Members, Node: s.Members[0].Name, Label: "backup.sh --all", PID: 4711, Since: 83_000 * ms}, Holds: true, Remaining: 2900 * ms, Token: 42, Rule: "tree", Granted: []string{s.Members[n/2].Name, s.Members[0].Name}, Confirmed: true, LeaseID: "1.2.3.4"}},
+			Waiters: []status.Waiter{{Caller: status.Caller{Host: n2, Node: n2, Label: "backup.sh", PID: 12, Since: 4000 * ms}, Position: 1}, {Caller: status.Caller{Host: "ops", Node: "ops", Since: 1500 * ms}, Position: 2}},
 		},
 		{
 			Name: "stuck", Missing: missing, Needed: missing[:min(2, len(missing))], Waiting: 1, Quorum: []string{},
-			Holders: []status.Holder{{Caller: status.Caller{Node: n2, Since: 100 * ms}, LeaseID: "2.2.3.4"}},
-			Waiters: []status.Waiter{{Caller: status.Caller{Node: s.Members[0].Name, Since: 2000 * ms}, Position: 1}},
+			Holders: []status.Holder{{Caller: status.Caller{Host: n2, Node: n2, Since: 100 * ms}, LeaseID: "2.2.3.4"}},
+			Waiters: []status.Waiter{{Caller: status.Caller{Host: s, Node: s,.Members[0].Name, Since: 2000 * ms}, Position: 1}},
 		},
 	}
 	return &fakeNode{shows: s, events: []status.HistoryEntry{
-		{Age: 2000 * ms, Text: "nightly acquired by backup.sh --all", Count: 1},
+		{Age: 2000 * ms, Text: "nightly acquired by n1 (backup.sh --all)", Count: 1},
 		{Age: 70_000 * ms, Text: n2 + " is up", Count: 1},
 		{Age: 131_000 * ms, Text: n2 + ": member does not answer; locks keep working while a majority answers: check that it is running at this address (addr " + n2 + ":7946)", Count: 1, Warning: true},
 		{Age: 134_000 * ms, Text: n2 + " is down", Count: 1, Warning: true},
-		{Age: 1_340_000 * ms, Text: "index/rebuild acquired by worker and released, 340 times in 12m30s", Count: 340},
+		{Age: 1_340_000 * ms, Text: "index/rebuild acquired by n1 (worker) and released, 340 times in 12m30s", Count: 340},
 	}}
 }
 
@@ -232,7 +232,7 @@ func (n *fakeNode) manyLocks(count int) {
 	n.change(func(s *status.Cluster) {
 		for i := range count {
 			s.Locks = append(s.Locks, status.Lock{
-				Name: fmt.Sprintf("zone/%04d", i), Available: true, Holders: []status.Holder{{Caller: status.Caller{Node: "n2", Since: status.Duration(i) * ms}, Holds: true, LeaseID: "1"}},
+				Name: fmt.Sprintf("zone/%04d", i), Available: true, Holders: []status.Holder{{Caller: status.Caller{Host: "n2", Node: "n2", Since: status.Duration(i) * ms}, Holds: true, LeaseID: "1"}},
 			})
 		}
 	})

@@ -147,8 +147,8 @@ func testHostile(t testing.TB, browser chromium) {
 		s.Members[1].Name, s.Members[1].State = `<svg onload=alert(1)>`, status.StateDown
 		s.Locks = []status.Lock{{
 			Name: hostile, Waiting: 1, Missing: []string{hostile}, Needed: []string{hostile}, Quorum: []string{hostile}, Bypassed: []string{hostile}, RoundTrip: 1000,
-			Holders: []status.Holder{{Caller: status.Caller{Node: hostile, Label: hostile + "\u200b\U000e0041"}, Rule: hostile, LeaseID: hostile, Granted: []string{hostile}}},
-			Waiters: []status.Waiter{{Caller: status.Caller{Node: hostile, Label: hostile}, Position: 1}},
+			Holders: []status.Holder{{Caller: status.Caller{Host: hostile, Node: hostile, Label: hostile + "\u200b\U000e0041"}, Rule: hostile, LeaseID: hostile, Granted: []string{hostile}}},
+			Waiters: []status.Waiter{{Caller: status.Caller{Host: hostile, Node: hostile, Label: hostile}, Position: 1}},
 		}}
 	})
 	node.happened(status.HistoryEntry{Text: hostile + "\u200b"})
@@ -282,20 +282,21 @@ func testEvents(t testing.TB, browser chromium) {
 	node := cluster(3)
 	p := open(t, browser, serve(t, node, "")+"#lock=nightly", wide, high)
 	p.shows("#holder", "4711")
-	p.await("the latest first, with how long ago", `/^now\s+nightly acquired by backup.sh --all\s+1m ago\s+n2 is up\s+2m ago/.test(document.querySelector("#events").innerText)`)
+	p.await("the latest first, with how long ago", `/^now\s+nightly acquired by n1 \(backup.sh --all\)\s+1m ago\s+n2 is up\s+2m ago/.test(document.querySelector("#events").innerText)`)
 	p.shows("#spoken", "nightly: held by n1")
 	began := time.Now()
 	node.happened(status.HistoryEntry{Text: "n2 is down", Warning: true})
 	node.change(func(s *status.Cluster) {
 		s.Members[1].State = status.StateDown
-		s.Locks[1].Holders = []status.Holder{{Caller: status.Caller{Node: "n3"}, Holds: true, LeaseID: "another"}}
+		s.Locks[1].Holders = []status.Holder{{Caller: status.Caller{Host: "web", Node: "n3"}, Holds: true, LeaseID: "another"}}
 	})
 	p.shows("#events li:first-child.warning", "n2 is down")
 	if took := time.Since(began); took > 4*time.Second {
 		stall.Timing(t).Errorf("it took %v, and the page asks each 5 s anyway", took)
 	}
 	p.await("it is drawn there", `document.querySelector("g[data-member=n3]").textContent.includes("holds")`)
-	p.shows("#spoken", "nightly: held by n3")
+	p.shows("#spoken", "nightly: held by web")
+	p.shows("#locks", "agent n3")
 	for i := range 20 {
 		node.happened(status.HistoryEntry{Text: fmt.Sprint("event ", i)})
 	}
@@ -308,10 +309,10 @@ func testEvents(t testing.TB, browser chromium) {
 func testKinds(t testing.TB, browser chromium) {
 	node := cluster(3)
 	node.change(func(s *status.Cluster) {
-		s.Locks[0].Holders = []status.Holder{{Caller: status.Caller{Node: "n3", Shared: true, Label: "cat"}, Holds: true}}
+		s.Locks[0].Holders = []status.Holder{{Caller: status.Caller{Host: "n3", Node: "n3", Shared: true, Label: "cat"}, Holds: true}}
 		s.Locks[1].Holders = nil
 		for slot := 1; slot <= 7; slot++ {
-			holder := status.Holder{Caller: status.Caller{Node: "n2", Slot: slot, Limit: 8}, Holds: true, LeaseID: fmt.Sprint(slot)}
+			holder := status.Holder{Caller: status.Caller{Host: "n2", Node: "n2", Slot: slot, Limit: 8}, Holds: true, LeaseID: fmt.Sprint(slot)}
 			s.Locks[1].Holders = append(s.Locks[1].Holders, holder)
 		}
 	})

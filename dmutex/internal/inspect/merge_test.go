@@ -153,7 +153,7 @@ func TestMergeOfTheHoldersFacts(t *testing.T) {
 	foreign.HighWater, foreign.HighWaterFromGrant = 99, false // The mark belongs to another request.
 	h := answersOf(says{who: "a", l: granted}, says{who: "c", l: other}).Lock("L").Holders[0]
 	want := status.Holder{
-		Caller: status.Caller{Node: "b", Label: "b", PID: 7, Since: status.Duration(3 * time.Second), RequestID: "b.1.7.2"},
+		Caller: status.Caller{Host: "b", Node: "b", Label: "b", PID: 7, Since: status.Duration(3 * time.Second), RequestID: "b.1.7.2"},
 		Holds:  true, Token: 41, Granted: []string{"a", "c"}, LeaseID: "b.1.7.2.0",
 	}
 	if fmt.Sprint(h) != fmt.Sprint(want) {
@@ -167,7 +167,7 @@ func TestMergeOfTheHoldersFacts(t *testing.T) {
 	own.Token = 42
 	h = answersOf(says{who: "a", l: granted}, says{who: "b", l: own}, says{who: "c", l: other}).Lock("L").Holders[0]
 	want = status.Holder{
-		Caller: status.Caller{Node: "b", Label: "own", Since: status.Duration(time.Minute), RequestID: "b.1.7.2"},
+		Caller: status.Caller{Host: "b", Node: "b", Label: "own", Since: status.Duration(time.Minute), RequestID: "b.1.7.2"},
 		Holds:  true, Token: 42, Granted: []string{"a", "c"}, LeaseID: "b.1.7.2.5", Confirmed: true, Remaining: status.Duration(time.Second), Rule: "tree",
 	}
 	if fmt.Sprint(h) != fmt.Sprint(want) {
