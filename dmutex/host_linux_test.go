@@ -89,7 +89,7 @@ func TestHostsSurviveCleanRestarts(t *testing.T) {
 	}
 }
 
-// The holders and the waiters that a report lists would not fit into a frame together.
+// A report omits the waiters if they might not fit into a frame together with the holders.
 func TestLockWithTheLongestNamesCanBeInspected(t *testing.T) {
 	long := strings.Repeat("x", MaxLabelBytes)
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
@@ -105,6 +105,11 @@ func TestLockWithTheLongestNamesCanBeInspected(t *testing.T) {
 		for range node.MaxReportQueue {
 			s.lockFor(long, reader)
 		}
+		s.at("a").step(func(l *loop) {
+			if r := l.core.Report(l.now, "l", "").List[0]; len(r.Queue) > 0 || r.Queued == 0 {
+				t.Errorf("the report lists %d of %d waiters, want none of several", len(r.Queue), r.Queued)
+			}
+		})
 		lock, err := s.at("c").InspectLock(t.Context(), "l")
 		if err != nil || len(lock.Missing) > 0 || len(lock.Holders) != node.MaxReportHolders || lock.Waiting != node.MaxReportQueue+1 {
 			t.Errorf("got %d holders, %d waiters and %v, without %v", len(lock.Holders), lock.Waiting, err, lock.Missing)

@@ -126,7 +126,7 @@ func TestPageOfAgents(t *testing.T) {
 		_ = first.stdin.Close()
 		second.held()
 		f.lock("a", "nightly", "the first")
-		within(t, p, "the holder changes", `document.querySelector("#holder dd.first").innerText === "b"`)
+		within(t, p, "the holder changes", `/the second[^]*Agent\s+b\s/.test(document.querySelector("#holder").innerText)`)
 		testFrozen(t, p, f)
 		testKilled(t, p, f)
 	})

@@ -209,13 +209,13 @@ func cluster(n int) *fakeNode {
 		},
 		{
 			Name: "nightly", Available: true, Missing: missing, Waiting: 5, Quorum: []string{s.Members[n/2].Name, s.Members[0].Name},
-			Holders: []status.Holder{{Caller: status.Caller{Host: s.Members, Node: s.Members[0].Name, Label: "backup.sh --all", PID: 4711, Since: 83_000 * ms}, Holds: true, Remaining: 2900 * ms, Token: 42, Rule: "tree", Granted: []string{s.Members[n/2].Name, s.Members[0].Name}, Confirmed: true, LeaseID: "1.2.3.4"}},
+			Holders: []status.Holder{{Caller: status.Caller{Host: s.Members[0].Name, Node: s.Members[0].Name, Label: "backup.sh --all", PID: 4711, Since: 83_000 * ms}, Holds: true, Remaining: 2900 * ms, Token: 42, Rule: "tree", Granted: []string{s.Members[n/2].Name, s.Members[0].Name}, Confirmed: true, LeaseID: "1.2.3.4"}},
 			Waiters: []status.Waiter{{Caller: status.Caller{Host: n2, Node: n2, Label: "backup.sh", PID: 12, Since: 4000 * ms}, Position: 1}, {Caller: status.Caller{Host: "ops", Node: "ops", Since: 1500 * ms}, Position: 2}},
 		},
 		{
 			Name: "stuck", Missing: missing, Needed: missing[:min(2, len(missing))], Waiting: 1, Quorum: []string{},
 			Holders: []status.Holder{{Caller: status.Caller{Host: n2, Node: n2, Since: 100 * ms}, LeaseID: "2.2.3.4"}},
-			Waiters: []status.Waiter{{Caller: status.Caller{Host: s, Node: s,.Members[0].Name, Since: 2000 * ms}, Position: 1}},
+			Waiters: []status.Waiter{{Caller: status.Caller{Host: s.Members[0].Name, Node: s.Members[0].Name, Since: 2000 * ms}, Position: 1}},
 		},
 	}
 	return &fakeNode{shows: s, events: []status.HistoryEntry{
