@@ -65,6 +65,8 @@ func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error)
 		}
 	}
 	c.Available = core.HasQuorum && c.Refusal == "" && n.suffice(c.Members)
+	c.WhyNotStop = reports.WhyNotStop(n.clocks())
+	c.OKToStop = c.WhyNotStop == ""
 	c.Assess()
 	return c, n.addAvailability(reports, "", c.Locks)
 }
@@ -112,6 +114,13 @@ func (n *Node) suffice(members []status.Member) (enough bool) {
 	}
 	n.step(func(l *loop) { enough = l.core.Availability("", up).Available })
 	return enough
+}
+
+// clocks returns the range in which the wall clock of a healthy member lies.
+func (n *Node) clocks() inspect.Clocks {
+	clocks := inspect.Clocks{Slack: jobClockSlack}
+	n.step(func(l *loop) { clocks.Members, _ = l.core.Values().Time(l.now) }) // The time is zero after a failure.
+	return clocks
 }
 
 // tree returns the quorum tree of a lock in preorder.

@@ -1,6 +1,10 @@
 package node
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/quorum"
+)
 
 // These limits ensure that a [Report] fits into one frame, even if all names and labels have their
 // maximum length.
@@ -22,6 +26,12 @@ type Report struct {
 	StartMode   string // How the node's process started.
 	Member      bool   // The node is a member and not a client.
 	Changing    bool   // The node uses two configurations, so only it can interpret Granting.
+
+	Configuration uint64 // The version of the node's configuration, or zero if it knows none.
+	WantsChange   bool   // The node is a voter whose peers differ from the voters.
+	// Usable is a bit set of the members that can serve locks and values to the node, numbered as in
+	// LockReport.Granting. The node's own bit is set only if it can serve the other nodes too.
+	Usable [2]uint64
 
 	Starting        bool
 	StartupWaitLeft Duration
@@ -112,6 +122,7 @@ func (n *Node) report(lock, after string) *Report {
 		Changing: n.changing(), Starting: n.starting, AcceptsTokens: n.highWater.acceptsTokens(),
 		Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
 		Requests: uint32(len(n.requests)), StartMode: n.cfg.StartMode,
+		Configuration: n.latest().Version, WantsChange: n.membership.WantsChange(), Usable: bitsOf(n.usable()),
 	}
 	if n.starting {
 		r.Vote = VoteNone
@@ -131,6 +142,14 @@ func (n *Node) report(lock, after string) *Report {
 		}
 	}
 	return r
+}
+
+// bitsOf returns a set of members in the form that a report uses.
+func bitsOf(members quorum.Set) (bits [2]uint64) {
+	for i := range members.All() {
+		bits[i/64] |= 1 << uint(i%64)
+	}
+	return bits
 }
 
 // namesToReport returns the names that a page of a report may cover, in order.
@@ -207,9 +226,7 @@ func (rq *requester) reportLocal(r *LockReport, l *localLock) {
 	r.State = StateWaiting
 	r.ID = l.req.id
 	r.CallerCount = uint32(len(l.queue))
-	for i := range rq.validity.validGrants(l.req, rq.now).All() {
-		r.Granting[i/64] |= 1 << uint(i%64)
-	}
+	r.Granting = bitsOf(rq.validity.validGrants(l.req, rq.now))
 	if c := l.lease; c != nil {
 		d := rq.validity.leaseDeadlines(l.req)
 		r.State = StateHolding

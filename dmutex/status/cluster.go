@@ -101,6 +101,12 @@ type Cluster struct {
 	// NoQuorum reports that fewer than a majority of the members answered. Locks may then omit
 	// locks that are held.
 	NoQuorum bool `json:"no_quorum"`
+	// OKToStop reports that locks and values stay available at the other voters if the inspecting
+	// node stops now. It is false in case of doubt. It reserves nothing, so it can be true for two
+	// nodes that must not both stop.
+	OKToStop bool `json:"ok_to_stop"`
+	// WhyNotStop is the reason if OKToStop is false, for example "it is the only member".
+	WhyNotStop string `json:"why_not_stop,omitempty"`
 
 	// Locks are the locks that have a holder or a waiter, sorted by name.
 	Locks []Lock `json:"locks"`

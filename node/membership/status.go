@@ -99,6 +99,11 @@ func (m *Machine) Status() Status {
 	return s
 }
 
+// WantsChange reports whether this node is a voter whose peers differ from the voters.
+func (m *Machine) WantsChange() bool {
+	return m.IsVoter() && !slices.Equal(m.cfg.Peers, m.Configuration().Names())
+}
+
 func (m *Machine) role() Role {
 	switch {
 	case m.IsVoter():

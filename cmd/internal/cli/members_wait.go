@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,42 +15,83 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// maxVotersWait limits how long "dmutex members --wait-for" waits.
-const maxVotersWait = time.Hour
+// defaultVotersWait is how long "dmutex members --wait-for" waits without --wait.
+const defaultVotersWait = time.Hour
 
-// addWaitFor adds the flag --wait-for to the command "members".
-func addWaitFor(cmd *cobra.Command, access *apiAccess, log io.Writer) *cobra.Command {
-	names := cmd.Flags().StringArray("wait-for", nil, "first wait until exactly these `NAMES` are the voters, for up to an hour; use commas")
-	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
-		if *names == nil {
-			return nil
+// conditions are the flags of "dmutex members" that make it wait for a state of the cluster.
+type conditions struct {
+	voters   []string // The sorted names of --wait-for, or nil.
+	okToStop bool
+	wait     time.Duration
+
+	cluster *status.Cluster // The response to the latest check of --ok-to-stop, or nil.
+}
+
+// addConditions adds the flags --wait-for, --ok-to-stop and --wait to the command "members".
+func addConditions(cmd *cobra.Command, q *query, log io.Writer) *cobra.Command {
+	var c conditions
+	flags := cmd.Flags()
+	flags.StringArrayVar(&c.voters, "wait-for", nil,
+		"first wait until exactly these `NAMES` are the voters, and this agent is ready if it is one of them; use commas")
+	flags.BoolVar(&c.okToStop, "ok-to-stop", false, "exit with 0 only if locks and values stay available without this agent")
+	flags.DurationVar(&c.wait, "wait", 0, "give up after this time, such as 5m; the default is 1h with --wait-for, and otherwise not to wait")
+	list := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := c.complete(flags.Changed("wait"), q.watch); err != nil {
+			return err
 		}
-		want := slices.Compact(slices.Sorted(slices.Values(agent.SplitList(*names...))))
-		if len(want) == 0 {
-			return usageErrorf("--wait-for needs the names of the voters, as in --wait-for h1,h2,h3")
+		if c.voters == nil && !c.okToStop {
+			return list(cmd, args)
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), maxVotersWait)
-		defer cancel()
-		return awaitVoters(ctx, *access, want, log)
+		switch err := c.await(cmd.Context(), q.agent, log); {
+		case c.okToStop:
+			return cmp.Or(err, c.printVerdict(q))
+		case err != nil:
+			return err
+		}
+		return list(cmd, args)
 	}
 	return cmd
 }
 
-// awaitVoters polls until the voters are the sorted names in want. It logs each new reason to wait.
-// The agent need not run yet, and its name need not resolve yet.
-func awaitVoters(ctx context.Context, access apiAccess, want []string, log io.Writer) error {
+// complete validates the flags, and fills in the default of --wait.
+func (c *conditions) complete(hasWait, watch bool) error {
+	hasVoters := c.voters != nil
+	c.voters = slices.Compact(slices.Sorted(slices.Values(agent.SplitList(c.voters...))))
+	switch {
+	case hasVoters && len(c.voters) == 0:
+		return usageErrorf("--wait-for needs the names of the voters, as in --wait-for h1,h2,h3")
+	case c.wait < 0:
+		return usageErrorf("--wait %v is negative: use a time such as 5m", c.wait)
+	case hasWait && !hasVoters && !c.okToStop:
+		return usageErrorf("--wait needs something to wait for: add --ok-to-stop or --wait-for")
+	case c.okToStop && watch:
+		return usageErrorf("--ok-to-stop and --watch exclude each other: use --wait to wait until it is OK")
+	case hasVoters && !hasWait:
+		c.wait = defaultVotersWait
+	}
+	return nil
+}
+
+// await polls until the conditions hold, or until the first check that ends after c.wait. It logs
+// each new reason to wait. The agent need not run yet, and its name need not resolve yet.
+func (c *conditions) await(ctx context.Context, access apiAccess, log io.Writer) error {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
+	began := time.Now()
 	var logged string
 	for {
-		err := checkVoters(ctx, access, want)
-		if err == nil || exitOf(err).status != exitUnavailable {
+		err := c.check(ctx, access)
+		switch {
+		case err == nil || exitOf(err).status != exitUnavailable || c.wait == 0:
 			return err
-		}
-		if err.Error() != logged {
+		case time.Since(began) >= c.wait:
+			return &exitError{status: exitUnavailable, err: fmt.Errorf("gave up after %v: %w", c.wait, err)}
+		case err.Error() != logged:
 			logged = err.Error()
 			console.PrintError(log, fmt.Errorf("waiting: %w", err))
 		}
@@ -60,19 +103,68 @@ func awaitVoters(ctx context.Context, access apiAccess, want []string, log io.Wr
 	}
 }
 
+// check returns nil if the conditions hold. An error with the status exitUnavailable means that
+// they may hold later. Each call uses a new client, which looks up the agents again.
+func (c *conditions) check(ctx context.Context, access apiAccess) error {
+	c.cluster = nil
+	err := access.complete()
+	defer access.client().Close()
+	if err == nil && c.okToStop {
+		err = requireOneAgent(ctx, &access)
+	}
+	if err == nil && c.voters != nil {
+		err = checkVoters(ctx, access.client(), c.voters)
+	}
+	if err == nil && c.okToStop {
+		err = c.checkStop(ctx, access.client())
+	}
+	return err
+}
+
+// requireOneAgent refuses an address that stands for several agents, because the answer could be
+// about any of them. The IPv4 and the IPv6 address of one name count as one agent.
+func requireOneAgent(ctx context.Context, access *apiAccess) error {
+	ips, _ := access.client().Resolve(ctx) // apiAccess.complete has reported any error.
+	dualStack := len(ips) == 2 && ips[0].Is4() != ips[1].Is4()
+	severalHosts := len(ips) > 1 && !dualStack
+	if severalHosts || strings.Contains(access.addr, ",") {
+		return usageErrorf("--ok-to-stop is about one agent, but %s stands for several: pass the address of the agent to stop with --api", access.addr)
+	}
+	return nil
+}
+
+// checkStop returns nil if the agent may stop.
+func (c *conditions) checkStop(ctx context.Context, agent *client.Client) error {
+	cluster, err := agent.Inspect(ctx, client.Query{Limit: 1})
+	if err != nil {
+		return agentError(err)
+	}
+	c.cluster = &cluster
+	if !cluster.OKToStop {
+		return &exitError{status: exitUnavailable, err: fmt.Errorf("%s must not stop: %s", cluster.Name, cluster.WhyNotStop)}
+	}
+	return nil
+}
+
+// printVerdict prints the result of --ok-to-stop. Without --json, only an error reports a refusal.
+func (c *conditions) printVerdict(q *query) (err error) {
+	switch {
+	case c.cluster == nil:
+	case q.json:
+		err = json.NewEncoder(q.out).Encode(c.cluster)
+	case c.cluster.OKToStop:
+		_, err = io.WriteString(q.out, line("%s may stop: locks and values stay available without it", c.cluster.Name))
+	}
+	return err
+}
+
 // isJoining reports whether another node answers in place of the voter with that name.
 func isJoining(m status.Member) bool { return m.State == status.StateJoining }
 
 // checkVoters returns nil if the voters are those in want and no lease relies on a previous voter.
-// An error with the status exitUnavailable means that the caller should poll again. Each call uses
-// a new client, which looks up the agents again.
-func checkVoters(ctx context.Context, access apiAccess, want []string) error {
-	err := access.complete()
-	defer access.client().Close()
-	if err != nil {
-		return err
-	}
-	node, err := access.client().Status(ctx)
+// If the agent is one of the voters, it must also be ready.
+func checkVoters(ctx context.Context, agent *client.Client, want []string) error {
+	node, err := agent.Status(ctx)
 	switch voters := node.Membership.Voters; {
 	case err != nil:
 		return agentError(err)
@@ -84,6 +176,8 @@ func checkVoters(ctx context.Context, access apiAccess, want []string) error {
 		err = errors.New("a member with a new state directory is not a voter yet")
 	case len(node.Members) > len(voters):
 		err = fmt.Errorf("leases may still rely on a voter from before configuration %d", node.Membership.Version)
+	case slices.Contains(want, node.Name) && !node.Ready:
+		err = fmt.Errorf("%s is not ready: %s", node.Name, node.Reason)
 	default:
 		return nil
 	}

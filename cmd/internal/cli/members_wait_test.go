@@ -3,11 +3,16 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -16,21 +21,23 @@ func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
 		version uint64
 		voters  []string
 		members int
+		name    string
 		waits   string
 	}{
-		{0, []string{"a", "b"}, 2, "has not joined"},
-		{1, []string{"a", "b", "c"}, 3, "the voters are a, b, c"},
-		{2, []string{"a", "b"}, 3, "leases may still rely"},
-		{2, []string{"a", "b"}, 2, ""},
+		{0, []string{"a", "b"}, 2, "x", "has not joined"},
+		{1, []string{"a", "b", "c"}, 3, "x", "the voters are a, b, c"},
+		{2, []string{"a", "b"}, 3, "x", "leases may still rely"},
+		{2, []string{"a", "b"}, 2, "a", "a is not ready"},
+		{2, []string{"a", "b"}, 2, "x", ""},
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
 			_ = json.NewEncoder(w).Encode(status.Node{
-				Version: status.Version, Members: make([]status.Member, c.members), Membership: status.Membership{Version: c.version, Voters: c.voters},
+				Version: status.Version, Name: c.name, Members: make([]status.Member, c.members), Membership: status.Membership{Version: c.version, Voters: c.voters},
 			})
 		}))
 		ctx, cancel := context.WithCancel(t.Context())
-		err := awaitVoters(ctx, apiAccess{addr: server.Listener.Addr().String()}, []string{"a", "b"}, cancelOnWrite(cancel))
+		err := (&conditions{voters: []string{"a", "b"}, wait: time.Hour}).await(ctx, apiAccess{addr: server.Listener.Addr().String()}, cancelOnWrite(cancel))
 		if (err == nil) != (c.waits == "") || err != nil && (ctx.Err() == nil || !strings.Contains(err.Error(), c.waits)) {
 			t.Errorf("%+v: got %v", c, err)
 		}
@@ -56,7 +63,7 @@ func TestWaitForVotersGivesUpOnlyIfTLSFailsWithEveryAgent(t *testing.T) {
 		down + "," + plain[0]:     exitUnavailable,
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
-		err := awaitVoters(ctx, apiAccess{addr: addr}, []string{"a"}, cancelOnWrite(cancel))
+		err := (&conditions{voters: []string{"a"}, wait: time.Hour}).await(ctx, apiAccess{addr: addr}, cancelOnWrite(cancel))
 		got, waited := exitOf(err).status, ctx.Err() != nil
 		if got != want || waited != (want == exitUnavailable) || !strings.Contains(err.Error(), "does not use TLS") {
 			t.Errorf("%s: got the status %d and %q (waited: %v), want the status %d and the TLS error", addr, got, err, waited, want)
@@ -70,4 +77,62 @@ type cancelOnWrite context.CancelFunc
 func (cancel cancelOnWrite) Write(b []byte) (int, error) {
 	cancel()
 	return len(b), nil
+}
+
+func TestOKToStopSucceedsOnlyAfterAnExplicitYes(t *testing.T) {
+	const (
+		yes = `{"node":"a","ok_to_stop":true}`
+		no  = `{"node":"a","why_not_stop":"b is down"}`
+	)
+	for _, c := range []struct {
+		flags     string
+		responses []string // The last one is repeated.
+		status    int
+		out, log  string
+	}{
+		{"", []string{yes}, 0, "a may stop: locks and values stay available without it\n", ""},
+		{"", []string{no, yes}, exitUnavailable, "", "dmutex: a must not stop: b is down\n"},
+		{"", []string{`{"node":"a"}`}, exitUnavailable, "", "a must not stop"},
+		{"", []string{`{"node":"a","ok_to_stop":true`}, exitUnavailable, "", "dmutex: "},
+		{"--json", []string{no}, exitUnavailable, `"ok_to_stop":false`, "a must not stop"},
+		{"--json", []string{yes}, 0, `"ok_to_stop":true`, ""},
+		{"--wait 1h", []string{no, yes}, 0, "a may stop", "dmutex: waiting: a must not stop: b is down\n"},
+		{"--wait 1ns", []string{no}, exitUnavailable, "", "dmutex: gave up after 1ns: a must not stop: b is down\n"},
+		{"--wait-for a,b --wait 0", []string{yes}, exitUnavailable, "", "has not joined"},
+		{"--wait -1s", []string{yes}, exitUsage, "", "negative"},
+		{"--watch", []string{yes}, exitUsage, "", "use --wait"},
+		{"--api ADDR,127.0.0.1:1", []string{yes}, exitUsage, "", "about one agent"},
+		{"--api 127.0.0.1:1", []string{yes}, exitUnavailable, "", "127.0.0.1:1"},
+		{"--ok-to-stop=false --wait 1s", []string{yes}, exitUsage, "", "something to wait for"},
+	} {
+		var served atomic.Int64
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			_, _ = io.WriteString(w, c.responses[min(int(served.Add(1)), len(c.responses))-1])
+		}))
+		args := strings.ReplaceAll("members --ok-to-stop --api ADDR "+c.flags, "ADDR", server.Listener.Addr().String())
+		status, out, log := run(t, strings.Fields(args)...)
+		shows := func(got, want string) bool {
+			return strings.Contains(got, want) && strings.Count(got, "\n") == min(1, len(want))
+		}
+		if status != c.status || !shows(out, c.out) || !shows(log, c.log) {
+			t.Errorf("%+v: got %d, %q and %q", c, status, out, log)
+		}
+		server.Close()
+	}
+}
+
+func TestOKToStopRefusesANameOfSeveralAgents(t *testing.T) {
+	for ips, ok := range map[string]bool{"10.0.0.1": true, "10.0.0.1 fd00::1": true, "10.0.0.1 10.0.0.2": false, "fd00::1 fd00::2": false} {
+		lookup := func(context.Context, string, string) (found []netip.Addr, _ error) {
+			for ip := range strings.FieldsSeq(ips) {
+				found = append(found, netip.MustParseAddr(ip))
+			}
+			return found, nil
+		}
+		access := apiAccess{addr: "agents:1", shared: client.New(client.Config{Addr: "agents:1", Lookup: lookup})}
+		if err := requireOneAgent(t.Context(), &access); (err == nil) != ok {
+			t.Errorf("%s: got %v", ips, err)
+		}
+	}
 }

@@ -245,12 +245,18 @@ restart does not change STARTED.
 
 The lines below the summary show the configuration. The voters grant locks. A learner is in
 its own peers, and waits to become a voter. "Pending" says what the next change of the voters
-waits for, and which agents may be switched off. "Warning" reports problems such as a full disk.`,
+waits for, and which agents may be switched off. "Warning" reports problems such as a full disk.
+
+With --ok-to-stop, members prints one line instead. It exits with 0 only if locks and values
+stay available at all other voters when the agent in --api stops. In any doubt, it says why and
+exits with 69. The answer reserves nothing, so stop one member at a time. Callers that use the
+stopped agent still lose their locks.`,
 		Example: `  dmutex members
   dmutex members --api 127.0.0.1:7981 --watch
-  dmutex members --wait-for h1,h2,h3 && echo "h4 may be switched off"`,
+  dmutex members --wait-for h1,h2,h3 && echo "h4 may be switched off"
+  dmutex members --ok-to-stop --wait 5m && systemctl restart dmutex-agent`,
 	}, 0, streams)
-	return addWaitFor(cmd, &q.agent, streams.Err)
+	return addConditions(cmd, q, streams.Err)
 }
 
 func newTreeCommand(streams Streams) *cobra.Command {

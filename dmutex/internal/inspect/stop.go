@@ -1,0 +1,137 @@
+package inspect
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// Clocks says which wall clocks are good enough for values and jobs.
+type Clocks struct {
+	// Members is the members' time in Unix nanoseconds, or zero if their clocks do not agree on one.
+	Members int64
+	// Slack is how far the clock of a member may be from that time.
+	Slack time.Duration
+}
+
+// WhyNotStop explains why locks and values might not stay available if the inspecting node stops.
+// It returns an empty string if they stay available at every other voter that is in contact.
+//
+// The inspecting node's own view is not enough, because it may be the only link between the others.
+// Each of the other voters must therefore report that it can use a majority of healthy voters.
+func (all *Reports) WhyNotStop(clocks Clocks) string {
+	s := &all.Status
+	switch {
+	case s.Membership.Version == 0:
+		return "it has not joined a cluster yet, so it cannot tell"
+	case slices.Equal(s.Membership.Voters, []string{all.Self}):
+		return "it is the only member"
+	case len(s.Duplicates) > 0:
+		return s.Duplicates[0] + " runs twice"
+	}
+	if change := all.change(); change != "" {
+		return "a change of the members is in progress: " + change
+	}
+	healthy, problems := all.healthyOthers(clocks)
+	switch {
+	case len(healthy) < s.Majority:
+		if len(problems) == 0 {
+			problems = []string{"add a third member"}
+		}
+		return fmt.Sprintf("%d of %d voters would remain, and %d are needed: %s",
+			len(healthy), len(all.Members), s.Majority, strings.Join(problems, "; "))
+	case clocks.Members == 0:
+		return "the clocks of the members disagree"
+	}
+	for i := range s.Peers {
+		if why := all.whyNeeds(&s.Peers[i], healthy); why != "" {
+			return why
+		}
+	}
+	return ""
+}
+
+// change describes a sign that the voters are changing or may change soon, or returns an empty
+// string. Without such a sign, all reports number the members in the same way.
+func (all *Reports) change() string {
+	m := &all.Status.Membership
+	if len(m.Replaced) > 0 {
+		return m.Replaced[0] + " has a new state directory"
+	}
+	for _, name := range append([]string{all.Self}, all.Members...) {
+		switch r := all.Of(name); {
+		case !all.Answered(name):
+		case r.Configuration != m.Version:
+			return fmt.Sprintf("%s has configuration %d, and %s has %d", name, r.Configuration, all.Self, m.Version)
+		case r.Changing:
+			return fmt.Sprintf("leases may still rely on the voters from before configuration %d", m.Version)
+		case r.WantsChange:
+			return "the peers of " + name + " differ from the voters"
+		}
+	}
+	return ""
+}
+
+// healthyOthers returns the other voters that can serve locks and values, and one phrase for each
+// of the rest.
+func (all *Reports) healthyOthers(clocks Clocks) (healthy, problems []string) {
+	for i := range all.Status.Peers {
+		p := &all.Status.Peers[i]
+		switch problem := all.problemOf(p, clocks); {
+		case p.Name == all.Self:
+		case problem == "":
+			healthy = append(healthy, p.Name)
+		default:
+			problems = append(problems, p.Name+" "+problem)
+		}
+	}
+	return healthy, problems
+}
+
+// problemOf returns why a voter might not serve locks or values, or an empty string.
+func (all *Reports) problemOf(p *node.PeerStatus, clocks Clocks) string {
+	r := all.Of(p.Name)
+	switch {
+	case p.Mismatch:
+		return "has other settings"
+	case !all.Answered(p.Name):
+		return "does not answer"
+	case p.Condition.DiskError != "":
+		return "cannot write to its disk"
+	case r.Starting:
+		return "is in its startup wait"
+	case p.Failing:
+		return "cannot grant locks"
+	case p.Condition.ValuesFull:
+		return "has no room for further values"
+	case !slices.Contains(all.membersIn(r.Usable), p.Name):
+		return "has not caught up yet"
+	case p.Wall == 0:
+		return "has not reported its clock"
+	case clocks.Members != 0 && time.Duration(p.Wall-clocks.Members).Abs() > clocks.Slack:
+		return "has a wrong clock"
+	}
+	return ""
+}
+
+// whyNeeds explains why a voter may need the inspecting node for its quorum, or returns an empty
+// string.
+func (all *Reports) whyNeeds(p *node.PeerStatus, healthy []string) string {
+	switch {
+	case p.Name == all.Self:
+		return ""
+	case !all.Answered(p.Name) && p.Requesting:
+		return p.Name + " has used it recently, and does not answer"
+	case !all.Answered(p.Name):
+		return ""
+	}
+	usable := all.membersIn(all.Of(p.Name).Usable)
+	unusable := slices.DeleteFunc(slices.Clone(healthy), func(name string) bool { return slices.Contains(usable, name) })
+	if len(healthy)-len(unusable) < all.Status.Majority {
+		return fmt.Sprintf("%s would have no quorum, because it does not reach %s", p.Name, strings.Join(unusable, ", "))
+	}
+	return ""
+}

@@ -1,0 +1,120 @@
+package dmutex
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+)
+
+// wantVerdict checks whether a node may stop. The argument is a part of the reason, or empty for a
+// yes. After a yes, it crashes the node, and checks that values work at the named other nodes.
+func (s *site) wantVerdict(name, why, others string) {
+	s.t.Helper()
+	c, _ := s.at(name).Inspect(s.t.Context(), "")
+	if c.OKToStop != (why == "") || !strings.Contains(c.WhyNotStop, why) {
+		s.t.Fatalf("%s: OKToStop is %v because of %q, want the reason %q", name, c.OKToStop, c.WhyNotStop, why)
+	}
+	if !c.OKToStop {
+		return
+	}
+	s.crash(name)
+	for _, other := range letters(others) {
+		ctx, cancel := context.WithTimeout(s.t.Context(), 4*s.ttl)
+		err := s.at(other).Update(ctx, "v", func(Value) Value { return Value{Data: []byte(other), Expires: time.Now().Add(time.Hour)} })
+		cancel()
+		if err != nil {
+			s.t.Errorf("without %s, a write on %s fails: %v", name, other, err)
+		}
+	}
+}
+
+func TestOKToStop(t *testing.T) {
+	const three, five = "found abc abc, wait", "found abcde abcde, wait"
+	for name, test := range map[string]struct{ steps, asked, why, others string }{
+		"all are up":                 {three, "a", "", "bc"},
+		"one of five is down":        {five + ", kill e, wait", "a", "", "bcd"},
+		"one of three is down":       {three + ", kill c, wait", "a", "1 of 3 voters would remain, and 2 are needed: c does not answer", ""},
+		"one has just crashed":       {three + ", kill c", "a", "c does not answer", ""},
+		"two of five are down":       {five + ", kill de, wait", "a", "d does not answer; e does not answer", ""},
+		"one of four is down":        {"found abcd abcd, wait, kill d, wait", "a", "3 are needed", ""},
+		"it is partitioned":          {three + ", cut a, wait", "a", "b does not answer", ""},
+		"two members":                {"found ab ab, wait", "a", "add a third member", ""},
+		"one member":                 {"found a a, wait", "a", "the only member", ""},
+		"no cluster":                 {"found ab abc, wait", "a", "has not joined", ""},
+		"another one is starting":    {three + ", kill c, run c abc", "a", "c is in its startup wait", ""},
+		"it is starting itself":      {three + ", kill a, run a abc", "a", "", "bc"},
+		"another one has started":    {three + ", kill c, run c abc, wait", "a", "", "bc"},
+		"another disk is full":       {three + ", fill c, wait", "a", "c cannot write to its disk", ""},
+		"its own disk is full":       {three + ", fill a, wait", "a", "", "bc"},
+		"one disk of five is full":   {five + ", fill e, wait", "a", "", "bcde"},
+		"another one is wiped":       {five + ", wipe e, run e abcde", "a", "a change of the members", ""},
+		"it is wiped itself":         {three + ", wipe a, run a abc", "a", "a change of the members", ""},
+		"a wiped one is back":        {three + ", wipe c, run c abc, wait, wait", "a", "", "bc"},
+		"another one has new peers":  {five + ", set b abcd", "a", "the peers of b differ", ""},
+		"a new one does not come":    {three + ", set abc abcd, wait", "a", "the peers of a differ", ""},
+		"it has just been removed":   {five + ", set abcde abcd", "e", "before configuration 2", ""},
+		"it has been removed":        {five + ", set abcde abcd, wait", "e", "", "abcd"},
+		"a removed one still runs":   {five + ", set abcd abcd, wait", "a", "", "bcd"},
+		"one misses a configuration": {five + ", fill d, set abcde abcd, wait", "a", "d has configuration 1, and a has 2", ""},
+		"a client":                   {three + ", client x abc, kill c, wait", "x", "", "ab"},
+		"a client without a quorum":  {three + ", client x abc, wait, kill bc, wait", "x", "b does not answer", ""},
+		"no state directories":       {"fixed abc abc, wait", "a", "", ""},
+		"no directories, one down":   {"fixed abc abc, wait, kill b, wait", "a", "b does not answer", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atSite(t, test.steps, func(_ *testing.T, s *site) { s.wantVerdict(test.asked, test.why, test.others) })
+		})
+	}
+}
+
+// All members answer the node that is asked, but it is the only link between some of them.
+func TestOKToStopAsksWhomTheOthersReach(t *testing.T) {
+	for _, test := range []struct{ members, cuts, why, others string }{
+		{"abc", "bc cb", "b would have no quorum, because it does not reach c", ""},
+		{"abc", "bc", "would have no quorum", ""},
+		{"abc", "cb", "would have no quorum", ""},
+		{"abcde", "bc cb", "", "bcde"},
+		{"abcde", "ec ed", "e would have no quorum, because it does not reach c, d", ""},
+		{"abcde", "ea", "", "bcde"},
+	} {
+		atSite(t, "found "+test.members+" "+test.members+", wait", func(_ *testing.T, s *site) {
+			for cut := range strings.FieldsSeq(test.cuts) {
+				s.net.SetCut(cut[:1], cut[1:], true)
+			}
+			s.do("wait")
+			s.wantVerdict("a", test.why, test.others)
+		})
+	}
+}
+
+// A voter whose answer is missing may rely on the node that is asked.
+func TestOKToStopDoubtsASilentVoterThatUsesTheNode(t *testing.T) {
+	atSite(t, "found abcde abcde, wait", func(_ *testing.T, s *site) {
+		s.net.SetCut("a", "e", true)
+		s.wantVerdict("a", "e has used it recently, and does not answer", "")
+	})
+}
+
+func TestOKToStopChecksTheClocksThatRemain(t *testing.T) {
+	for _, test := range []struct {
+		walls map[string]time.Duration
+		why   string
+	}{
+		{map[string]time.Duration{"a": 24 * time.Hour}, ""},
+		{map[string]time.Duration{"c": 24 * time.Hour}, "c has a wrong clock"},
+		{map[string]time.Duration{"c": -2 * jobClockSlack}, "c has a wrong clock"},
+		{map[string]time.Duration{"b": -24 * time.Hour, "c": 24 * time.Hour}, "b has a wrong clock; c has a wrong clock"},
+	} {
+		atSite(t, "wait", func(_ *testing.T, s *site) {
+			s.walls = test.walls
+			s.do("found abc abc, wait")
+			s.wantVerdict("a", test.why, "bc")
+		})
+	}
+	atSite(t, "wait", func(_ *testing.T, s *site) { // No majority of these clocks agrees.
+		s.walls = map[string]time.Duration{"c": 24 * time.Hour, "d": 24 * time.Hour}
+		s.do("found abcd abcd, wait")
+		s.wantVerdict("a", "the clocks of the members disagree", "")
+	})
+}
