@@ -15,7 +15,7 @@ import (
 
 // A client holds a lock for a minute while another client waits for it. Meanwhile each of five
 // members is killed and restarted in turn, as soon as the previous one has finished its startup
-// wait.
+// wait and "dmutex members --ok-to-stop" permits it.
 func TestRolling(t *testing.T) {
 	const holdFor = time.Minute
 	check(t, func(t testing.TB) {
@@ -35,6 +35,7 @@ func TestRolling(t *testing.T) {
 		c.waiter = c.lock("client2", "job", c.journal.worker("waiter", 10)...)
 		for i := 0; time.Since(begin) < holdFor-5*time.Second; i++ {
 			member := c.Nodes()[i%5]
+			c.dmutex(member, "members", "--ok-to-stop", "--wait", "10s").want(0)
 			c.kill(member)
 			c.launch(member)
 			c.awaitReady(member)

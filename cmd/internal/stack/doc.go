@@ -3,8 +3,9 @@
 // dmutextest.TCPNetwork. Only the supervision of commands by "dmutex lock" is left out.
 //
 // In a run, callers first work while faults come and go. The remaining faults are then frozen, and
-// finally healed. Each seed enables a random half of the faults and of the workloads, because a
-// fault that is always present hides others.
+// every agent that "dmutex members --ok-to-stop" permits to stop is crashed. Finally all faults are
+// healed. Each seed enables a random half of the faults and of the workloads, because a fault that
+// is always present hides others.
 //
 // To test a new feature, add an entry to one of these tables:
 //

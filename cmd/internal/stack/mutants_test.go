@@ -19,7 +19,7 @@ var mutantSeeds = flag.String("mutant-seeds", "", "the number of seeds within wh
 type mutant struct{ name, file, right, wrong string }
 
 func mutants() []mutant {
-	const api, client = "cmd/internal/api/", "dmutex/client/"
+	const api, client, stop = "cmd/internal/api/", "dmutex/client/", "dmutex/internal/inspect/stop.go"
 	return []mutant{
 		{"the client counts from the response", client + "renew.go", "return sent + time.Duration", "return received + time.Duration"},
 		{"the agent ignores the node's deadline", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "deadline = l.terms.Expires"},
@@ -34,6 +34,8 @@ func mutants() []mutant {
 		{"deleted names keep their places", "node/value/purge.go", "if len(sealed) > 0 {", "if false {"},
 		{"a member does not catch up", "node/value/member.go", "return !found &&", "return false && !found &&"},
 		{"the agent drops the caller's host", api + "lease.go", " Host: request.Host,", ""},
+		{"a member counts itself before it stops", stop, "case p.Name == all.Self:\n\t\tcase problem", "case problem"},
+		{"a member trusts its own view before it stops", stop, "len(healthy)-len(unusable) <", "len(healthy) <"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }

@@ -69,12 +69,14 @@ func (w *world) run() {
 	w.notef("PHASE the remaining faults are frozen")
 	time.Sleep(settleTime)
 	w.checkStatus(false)
+	w.stopAllThatMay()
 
 	w.notef("PHASE all faults are healed")
 	w.heal()
 	time.Sleep(healTime)
 	w.checkConservation()
 	w.checkStatus(true)
+	w.checkAllMayStop()
 	w.checkValues()
 }
 

@@ -38,11 +38,8 @@ func (all *Reports) WhyNotStop(clocks Clocks) string {
 	healthy, problems := all.healthyOthers(clocks)
 	switch {
 	case len(healthy) < s.Majority:
-		if len(problems) == 0 {
-			problems = []string{"add a third member"}
-		}
 		return fmt.Sprintf("%d of %d voters would remain, and %d are needed: %s",
-			len(healthy), len(all.Members), s.Majority, strings.Join(problems, "; "))
+			len(healthy), len(all.Members), s.Majority, summarize(problems))
 	case clocks.Members == 0:
 		return "the clocks of the members disagree"
 	}
@@ -52,6 +49,19 @@ func (all *Reports) WhyNotStop(clocks Clocks) string {
 		}
 	}
 	return ""
+}
+
+// summarize joins the first problems of the other voters. Without a problem, the cluster is too
+// small to lose a member.
+func summarize(problems []string) string {
+	const shown = 4
+	switch more := len(problems) - shown; {
+	case len(problems) == 0:
+		return "add a third member"
+	case more > 0:
+		return fmt.Sprintf("%s; and %d more", strings.Join(problems[:shown], "; "), more)
+	}
+	return strings.Join(problems, "; ")
 }
 
 // change describes a sign that the voters are changing or may change soon, or returns an empty

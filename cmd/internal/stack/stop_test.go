@@ -1,0 +1,58 @@
+//go:build linux
+
+package stack
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// stopAllThatMay crashes one agent after the other if "dmutex members --ok-to-stop" permits that.
+// After each crash, everything must work at the voters that have answered. The agents then start
+// again.
+func (w *world) stopAllThatMay() {
+	d := w.random("ok to stop")
+	for _, i := range d.Perm(len(w.agents)) {
+		a := w.agents[i]
+		cluster, ok := a.mayStop()
+		if !ok {
+			continue
+		}
+		restart := crash(&incident{world: w, random: d, kind: "stop with permission", agent: a})
+		if restart == nil {
+			continue
+		}
+		defer restart()
+		w.eachAgent(func(other *agent) {
+			answered := func(m status.Member) bool { return m.Name == other.name && m.Answered }
+			if other == a || !slices.ContainsFunc(cluster.Members, answered) {
+				return
+			}
+			if failed, err := other.probe(); err != nil {
+				w.foundf("ok-to-stop: yes, but a "+failed+" fails afterward", "on %s without %s: %v", other.name, a.name, err)
+			}
+		})
+		time.Sleep(pick(d, 0, 2*ttl)) // The next agent may or may not have noticed the crash.
+	}
+}
+
+// checkAllMayStop checks that each agent of a healthy cluster may stop.
+func (w *world) checkAllMayStop() {
+	w.eachAgent(func(a *agent) {
+		if cluster, ok := a.mayStop(); !ok && !w.isStoreNearlyFull() {
+			w.foundf("ok-to-stop: no in a healed cluster", "%s: %s", a.name, cluster.WhyNotStop)
+		}
+	})
+}
+
+// mayStop runs "dmutex members --ok-to-stop", and reports whether it exits with 0.
+func (a *agent) mayStop() (cluster status.Cluster, ok bool) {
+	exit, output := a.command("members", "--ok-to-stop", "--json")
+	_ = json.NewDecoder(strings.NewReader(output)).Decode(&cluster) // An agent that is down has no verdict.
+	a.notef("--ok-to-stop on %s exits with %d: %s", a.name, exit, cluster.WhyNotStop)
+	return cluster, exit == 0
+}
