@@ -120,3 +120,28 @@ func TestOKToStopChecksTheClocksThatRemain(t *testing.T) {
 		s.wantVerdict("a", "the clocks of the members disagree", "")
 	})
 }
+
+func TestOKToStopWaitsUntilANewVoterHasCopiedTheValues(t *testing.T) {
+	atSite(t, "found abc abc, wait, stop ab, wipe c", func(t *testing.T, s *site) {
+		for _, name := range letters("ab") {
+			preload(t, s.disk(name), name, 3000, strings.Repeat("v", MaxValueBytes))
+		}
+		s.setDelays("c", 100*time.Millisecond, "a", "b")
+		s.do("run abc abc")
+		refusals := 0
+		for range 100 {
+			c, _ := s.at("a").Inspect(t.Context(), "")
+			if c.OKToStop {
+				break
+			}
+			if strings.HasSuffix(c.WhyNotStop, "c has not caught up yet") {
+				refusals++
+			}
+			time.Sleep(time.Second)
+		}
+		if stored := s.at("c").Status().StoredNames; stored != 3000 || refusals == 0 {
+			t.Errorf("c has %d values after %d refusals because of them, want all values and some refusals", stored, refusals)
+		}
+		s.wantVerdict("a", "", "bc")
+	})
+}
