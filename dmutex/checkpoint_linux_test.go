@@ -119,20 +119,6 @@ func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
 	})
 }
 
-// A caller that has missed the answer repeats its call to the next process.
-func TestClaimedLeaseRecordsItsJob(t *testing.T) {
-	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-		run := status.Job{Asked: time.Now(), Began: time.Now(), Ended: time.Now()}
-		for range 2 {
-			if err := mustLock(t, s.run("a").Mutex("job", withTicket("t"))).recordJob(t.Context(), time.Hour, run); err != nil {
-				t.Fatal(err)
-			}
-		}
-		s.do("kill a, wait")
-		s.wantRun("b", false)
-	})
-}
-
 // checkpointFault damages a checkpoint between a stop and the next start.
 type checkpointFault func(s *site, path string, text []byte) error
 

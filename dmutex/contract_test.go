@@ -39,7 +39,7 @@ func callsOf(ctx context.Context, n *Node, lock string) map[string]func() error 
 		"proxy.Lock":        func() error { return unlocked(n.Proxy().Lock(ctx, proxy.Request{Lock: lock})) },
 		"Do":                func() error { return n.Do(ctx, lock, succeed) },
 		"TryDo":             func() error { return n.TryDo(ctx, lock, succeed) },
-		"DoOnce":            func() error { return errorOf(n.DoOnce(ctx, lock, day, succeed)) },
+		"DoOnce":            func() error { return errorOf(n.DoOnce(ctx, lock, "daily", succeed)) },
 		"Update":            func() error { return n.Update(ctx, lock, increment) },
 		"ForgetJob":         func() error { return n.ForgetJob(ctx, lock) },
 		"PeekValue":         func() error { return errorOf(n.PeekValue(ctx, lock)) },
@@ -54,8 +54,8 @@ func callsOn(ctx context.Context, l *Lease) map[string]func() error {
 		"Token":     func() error { return errorOf(l.Token(ctx)) },
 		"Value":     func() error { return errorOf(l.Value(ctx)) },
 		"Update":    func() error { return l.Update(ctx, increment) },
-		"CheckJob":  func() error { return errorOf(proxyLease{l}.CheckJob(ctx, day, time.Now(), time.Now())) },
-		"RecordJob": func() error { return proxyLease{l}.RecordJob(ctx, day, status.Job{}) },
+		"BeginJob":  func() error { return errorOf(proxyLease{l}.BeginJob(ctx, beginNow("daily"))) },
+		"FinishJob": func() error { return proxyLease{l}.FinishJob(ctx, status.FinishRequest{}) },
 		"ForgetJob": func() error { return proxyLease{l}.ForgetJob(ctx) },
 	}
 }
@@ -204,7 +204,7 @@ func TestLockIsHeldUntilTheFunctionReturnsOrPanics(t *testing.T) {
 		for _, run := range []func(context.Context, string, func(context.Context) error, ...Option) error{
 			a.Do, a.TryDo,
 			func(ctx context.Context, name string, f func(context.Context) error, opts ...Option) error {
-				return errorOf(a.DoOnce(ctx, name, day, f, opts...))
+				return errorOf(a.DoOnce(ctx, name, "daily", f, opts...))
 			},
 			func(ctx context.Context, name string, f func(context.Context) error, opts ...Option) error {
 				return a.Update(ctx, name, func(v Value) Value { _ = f(ctx); return v }, opts...)

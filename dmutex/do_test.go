@@ -131,14 +131,14 @@ func TestContextOfAReleasedLeaseMayLockAgain(t *testing.T) {
 func TestDoOnceDoesNotCountInterruptedWorkAsDone(t *testing.T) {
 	withTwo(t, func(t *testing.T, _ *dmutextest.Cluster, a, b *dmutex.Node) {
 		ctx, cancel := context.WithCancel(t.Context())
-		_, err := a.DoOnce(ctx, "x", time.Hour, func(context.Context) error {
+		_, err := a.DoOnce(ctx, "x", "hourly", func(context.Context) error {
 			cancel()
 			return nil
 		})
-		if !errors.Is(err, dmutex.ErrNotMarked) || !errors.Is(err, context.Canceled) {
-			t.Errorf("the interrupted run returned %v, want ErrNotMarked and context.Canceled", err)
+		if !errors.Is(err, dmutex.ErrNotRecorded) || !errors.Is(err, context.Canceled) {
+			t.Errorf("the interrupted run returned %v, want ErrNotRecorded and context.Canceled", err)
 		}
-		if ran, err := b.DoOnce(t.Context(), "x", time.Hour, workForAMinute); !ran || err != nil {
+		if ran, err := b.DoOnce(t.Context(), "x", "hourly", workForAMinute); !ran || err != nil {
 			t.Errorf("the next node: ran = %v, err = %v, want true and nil", ran, err)
 		}
 	})

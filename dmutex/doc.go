@@ -107,8 +107,8 @@
 //
 // If the members have state directories, each lock has a durable [Value] of up to 1 KiB, which only
 // its exclusive holder can write ([Node.Update], [Lease.Update]). [Node.DoOnce] builds on that to
-// run a scheduled job on one of many hosts, at least once. A lock that uses no value never waits
-// for a disk.
+// run a scheduled job once in each period, on one of many hosts. A lock that uses no value never
+// waits for a disk.
 //
 // # Starting and stopping
 //

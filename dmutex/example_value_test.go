@@ -10,7 +10,7 @@ import (
 )
 
 // Every host asks for the same job when its timer fires, and one of them runs it. The members need
-// state directories, in which they record the job's last success.
+// state directories, in which they record the job's runs.
 func ExampleNode_DoOnce() {
 	ctx := context.Background()
 	dir, err := os.MkdirTemp("", "dmutex") // A real directory must survive a reboot.
@@ -31,7 +31,7 @@ func ExampleNode_DoOnce() {
 	defer n.Close(ctx)
 
 	for range 2 {
-		ran, err := n.DoOnce(ctx, "nightly", 12*time.Hour, func(context.Context) error {
+		ran, err := n.DoOnce(ctx, "nightly", "daily", func(context.Context) error {
 			fmt.Println("backing up")
 			return nil
 		})
@@ -48,17 +48,17 @@ func ExampleNode_Jobs() {
 	n, stop := startStandalone()
 	defer stop()
 
-	_, _ = n.DoOnce(ctx, "nightly", 12*time.Hour, func(context.Context) error { return nil })
+	_, _ = n.DoOnce(ctx, "nightly", "daily", func(context.Context) error { return nil })
 	jobs, err := n.Jobs(ctx)
 	if err != nil {
 		panic(err)
 	}
 	for _, job := range jobs {
-		fmt.Println(job.Name, "last succeeded on", job.Host)
+		fmt.Println(job.Name, job.State, "on", job.Latest().Host)
 	}
 	fmt.Println(n.ForgetJob(ctx, "nightly")) // The next DoOnce runs the job again.
 	// Output:
-	// nightly last succeeded on a
+	// nightly succeeded on a
 	// <nil>
 }
 

@@ -121,7 +121,7 @@ func (c *clinic) try(n *Node) (failed []string) {
 	run("value", func(ctx context.Context) error { return n.Update(ctx, name, increment) })
 	run("peek", func(ctx context.Context) error { _, err := n.PeekValue(ctx, name); return err })
 	run("job", func(ctx context.Context) error {
-		_, err := n.DoOnce(ctx, name, time.Second, func(context.Context) error { return nil })
+		_, err := n.DoOnce(ctx, name, "1s", func(context.Context) error { return nil })
 		return err
 	})
 	return failed

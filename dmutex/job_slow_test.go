@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+	_ "time/tzdata"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // No tick is skipped or repeated, whatever the job's duration, the lease TTL and the clock of c.
@@ -26,7 +29,7 @@ func TestJobRunsEachMinute(t *testing.T) {
 			atSiteWithTTL(t, c.ttl, "", func(t *testing.T, s *site) {
 				s.walls["c"] = c.skew
 				s.do("found abc abc, wait")
-				runs, errs := s.follow(schedule{10, time.Minute, 20 * time.Second, func(int) error { time.Sleep(c.job); return nil }})
+				runs, errs := s.follow(schedule{10, time.Minute, func(int) error { time.Sleep(c.job); return nil }})
 				if len(runs) != 10 || len(errs["a"])+len(errs["b"]) > 0 || len(errs["c"]) != c.failures {
 					t.Errorf("the job ran at %v with the errors %v, want 10 runs and %d errors on c", runs, errs, c.failures)
 				}
@@ -42,7 +45,7 @@ func TestJobRunsEachMinute(t *testing.T) {
 func TestJobThatHangsRunsOnceMore(t *testing.T) {
 	for _, outcome := range []error{nil, errors.New("failed")} {
 		atSiteWithTTL(t, time.Minute, "found abc abc, wait", func(t *testing.T, s *site) {
-			runs, _ := s.follow(schedule{26, time.Minute, 20 * time.Second, func(run int) error {
+			runs, _ := s.follow(schedule{26, time.Minute, func(run int) error {
 				if run > 0 {
 					return nil
 				}
@@ -55,7 +58,7 @@ func TestJobThatHangsRunsOnceMore(t *testing.T) {
 			// The holder does not wait, and the three calls of the last tick wait for only 10
 			// seconds.
 			if got := strings.Count(s.log.String(), "check whether the holder hangs"); got != 25*3-1 {
-				t.Errorf("got %d warnings, want one for each call that waited for longer than the window", got)
+				t.Errorf("got %d warnings, want one for each call that waited for longer than a period", got)
 			}
 		})
 	}
@@ -67,7 +70,7 @@ func TestJobRunsEachNightDespiteAPartition(t *testing.T) {
 		atSiteWithTTL(t, MaxLeaseTTL, "found abc abc, wait", func(t *testing.T, s *site) {
 			s.net.SetOffline("c", true)
 			time.AfterFunc(length, func() { s.net.SetOffline("c", false) })
-			runs, errs := s.follow(schedule{ticks: 3, period: day, window: day / 2})
+			runs, errs := s.follow(schedule{ticks: 3, period: day})
 			for i := range runs {
 				runs[i] = runs[i].Truncate(time.Hour)
 			}
@@ -78,20 +81,68 @@ func TestJobRunsEachNightDespiteAPartition(t *testing.T) {
 	}
 }
 
-func TestJobGivesUpAfterSevenDaysAndItsRecordExpires(t *testing.T) {
+// The record of a monthly job outlasts the next month, so that the job can be reported as overdue.
+func TestJobGivesUpAfterSevenDaysAndItsRecordOutlastsTheNextPeriod(t *testing.T) {
 	atSiteWithTTL(t, MaxLeaseTTL, "found a a, wait", func(t *testing.T, s *site) {
-		s.wantRun("a", true)
+		wantError(t, errorOf(s.at("a").DoOnce(t.Context(), "job", "monthly UTC", succeed)), nil)
 		lease, began := mustLock(t, s.at("a").Mutex("job")), time.Now()
-		_, err := s.at("a").DoOnce(t.Context(), "job", day/2, nil)
+		_, err := s.at("a").DoOnce(t.Context(), "job", "monthly UTC", nil, WithMaxWait(8*day))
 		if wantError(t, err, ErrBusy, "deadline exceeded"); time.Since(began) != 7*day {
 			t.Errorf("DoOnce waited for %v, want 7 days", time.Since(began))
 		}
 		mustUnlock(t, lease)
-		for want := 1; want >= 0; want-- {
-			time.Sleep(day/2 - time.Hour)
-			if jobs, err := s.at("a").Jobs(t.Context()); err != nil || len(jobs) != want {
-				t.Errorf("after %v, Jobs returned %+v and %v, want %d", time.Since(began), jobs, err, want)
+		s.do("stop a") // A stopped node makes virtual time cheap.
+		march := time.Date(2000, 3, 1, 0, 0, 0, 0, time.UTC)
+		for _, c := range []struct {
+			after time.Duration
+			want  status.JobState
+		}{{-2 * time.Hour, status.JobSucceeded}, {0, status.JobOverdue}, {7*day - 2*time.Hour, status.JobOverdue}, {7 * day, ""}} {
+			time.Sleep(time.Until(march.Add(c.after)))
+			s.do("run a a, wait")
+			if job, err := s.at("a").Job(t.Context(), "job"); err != nil || job.State != c.want {
+				t.Errorf("at %v, Job returned %+v and %v, want the state %q", time.Now(), job, err, c.want)
 			}
+			s.do("stop a")
 		}
 	})
+}
+
+// Three hosts ask for a job on the three days around each change of the clock. One of them is off at
+// that time on the first day, and catches up in the evening (borgbase/vorta#2197).
+func TestJobRunsEachDayAroundAChangeOfTheClock(t *testing.T) {
+	for _, c := range []struct {
+		zone, period, at string
+		changes          []string
+	}{
+		{"Europe/London", "daily", "00:00", []string{"2000-03-26", "2000-10-29"}},
+		{"Europe/Berlin", "daily", "02:30", []string{"2000-03-26", "2000-10-29"}},
+		{"Europe/Berlin", "daily@02:30", "02:30", []string{"2000-03-26", "2000-10-29"}},
+		{"America/Los_Angeles", "daily", "03:00", []string{"2000-04-02", "2000-10-29"}},
+	} {
+		zone, err := time.LoadLocation(c.zone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, change := range c.changes {
+			t.Run(c.period+" "+c.zone+" "+change, func(t *testing.T) {
+				atSiteWithTTL(t, MaxLeaseTTL, "", func(t *testing.T, s *site) {
+					tick, _ := time.ParseInLocation("2006-01-02 15:04", change+" "+c.at, zone)
+					clock, _ := time.Parse("15:04", c.at)
+					time.Sleep(time.Until(tick.Add(-26 * time.Hour)))
+					s.do("found abc abc, wait")
+					for days := -1; days <= 1; days++ {
+						at := time.Date(tick.Year(), tick.Month(), tick.Day()+days, clock.Hour(), clock.Minute(), 0, 0, zone)
+						// The second caller is an hour late, which is the same reading if that hour is repeated.
+						for i, late := range []time.Duration{0, time.Hour, 15 * time.Hour} {
+							time.Sleep(time.Until(at.Add(late)))
+							if ran, err := s.at("abc"[i:i+1]).DoOnce(t.Context(), "job", c.period+" "+c.zone, succeed); ran != (i == 0) || err != nil {
+								t.Errorf("at %v, ran is %t and the error is %v", time.Now().In(zone), ran, err)
+							}
+						}
+					}
+					s.wantLogged("a", 0, "warning", "time zone")
+				})
+			})
+		}
+	}
 }

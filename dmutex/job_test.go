@@ -6,21 +6,25 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/value"
 )
 
 const day = 24 * time.Hour
 
-// wantRun asks for the job "job" with a window of 12 hours, and checks whether it runs.
+// beginNow returns the request of a caller that has not waited.
+func beginNow(period string) status.BeginRequest {
+	return status.BeginRequest{Period: period, Asked: time.Now(), Now: time.Now()}
+}
+
+// wantRun asks for the daily job "job", and checks whether it runs.
 func (s *site) wantRun(name string, want bool) {
 	s.t.Helper()
-	ran, err := s.at(name).DoOnce(s.t.Context(), "job", day/2, func(context.Context) error { return nil }, WithMaxWait(10*s.ttl))
+	ran, err := s.at(name).DoOnce(s.t.Context(), "job", "daily", func(context.Context) error { return nil }, WithMaxWait(10*s.ttl))
 	if ran != want || err != nil {
 		s.t.Errorf("%s: ran is %v and the error is %v, want %v and nil", name, ran, err, want)
 	}
@@ -28,17 +32,17 @@ func (s *site) wantRun(name string, want bool) {
 
 // schedule is a timer that fires on the hosts a, b and c, each by its own wall clock.
 type schedule struct {
-	ticks          int
-	period, window time.Duration
-	job            func(run int) error // The first run is 0. A nil job succeeds at once.
+	ticks  int
+	period time.Duration
+	job    func(run int) error // The first run is 0. A nil job succeeds at once.
 }
 
-// follow runs a schedule whose first tick is 2 minutes from now. It returns when each run began,
+// follow runs a schedule whose first tick is the first full minute in 2 minutes. It returns when each run began,
 // counted from that tick, and the errors by host.
 func (s *site) follow(plan schedule) (runs []time.Duration, errs map[string][]error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	first := time.Now().Add(2 * time.Minute)
+	first := time.Now().Add(3 * time.Minute).Truncate(time.Minute)
 	errs = make(map[string][]error)
 	job := func(context.Context) error {
 		mu.Lock()
@@ -54,7 +58,7 @@ func (s *site) follow(plan schedule) (runs []time.Duration, errs map[string][]er
 		for _, host := range letters("abc") {
 			wg.Go(func() {
 				time.Sleep(time.Until(first) + time.Duration(tick)*plan.period - s.walls[host]%day)
-				if _, err := s.at(host).DoOnce(s.t.Context(), "job", plan.window, job); err != nil {
+				if _, err := s.at(host).DoOnce(s.t.Context(), "job", plan.period.String()+" UTC", job); err != nil {
 					mu.Lock()
 					defer mu.Unlock()
 					errs[host] = append(errs[host], err)
@@ -81,7 +85,7 @@ func TestJobStaysDone(t *testing.T) {
 				s.wantRun(c.runner, true)
 				s.do(c.steps)
 				s.wantRun("b", false)
-				if jobs, err := s.at("c").Jobs(t.Context()); err != nil || len(jobs) != 1 || jobs[0].Host != c.runner {
+				if jobs, err := s.at("c").Jobs(t.Context()); err != nil || len(jobs) != 1 || jobs[0].Latest().Host != c.runner {
 					t.Errorf("Jobs returned %+v and %v, want the run on %s", jobs, err, c.runner)
 				}
 			})
@@ -89,38 +93,11 @@ func TestJobStaysDone(t *testing.T) {
 	}
 }
 
-// The record of a run on c would look a year old, so the other hosts would run the job again.
-// The rule of the documentation decides for every order of the times.
-func TestJobIsDueByTheDocumentedRule(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const window = 2 * time.Second
-		w := newWorld(t, 3).startAll()
-		defer w.close()
-		lease, err := w.node(1).Mutex("job").Lock(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		zero := time.Now()
-		at := func(seconds int) time.Time { return zero.Add(time.Duration(seconds) * time.Second) }
-		for began := 1; began <= 5; began++ {
-			if err := lease.recordJob(t.Context(), window, status.Job{Asked: at(1), Began: at(began), Ended: at(began + 2)}); err != nil {
-				t.Fatal(err)
-			}
-			for asked := range 9 {
-				want := asked >= 3 && asked >= began
-				if check, err := lease.checkJob(t.Context(), window, at(asked), at(9)); check.Due != want || err != nil {
-					t.Errorf("asked at %d s, after a run that began at %d s: due is %v and the error is %v", asked, began, check.Due, err)
-				}
-			}
-		}
-	})
-}
-
 func TestHostWhoseClockIsBehindDoesNotRunAndWarnsWhenItSkips(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
 		s.walls["c"] = -365 * day
 		s.do("found abc abc, wait")
-		_, err := s.at("c").DoOnce(t.Context(), "job", day/2, func(context.Context) error { return nil })
+		_, err := s.at("c").DoOnce(t.Context(), "job", "daily", func(context.Context) error { return nil })
 		wantError(t, err, ErrClocksDisagree, "correct the clock")
 		s.wantRun("a", true)
 		s.wantRun("b", false)
@@ -139,7 +116,7 @@ func TestJobFailsWhileTheClocksOfTheMembersDisagree(t *testing.T) {
 		s.walls["b"] = -365 * day
 		s.do("found abc abc, wait, kill c, wait")
 		for _, name := range []string{"a", "b"} {
-			ran, err := s.at(name).DoOnce(t.Context(), "job", day/2, func(context.Context) error { return nil })
+			ran, err := s.at(name).DoOnce(t.Context(), "job", "daily", func(context.Context) error { return nil })
 			if wantError(t, err, ErrClocksDisagree, "synchronize the clocks"); ran {
 				t.Errorf("the job ran on %s", name)
 			}
@@ -147,13 +124,13 @@ func TestJobFailsWhileTheClocksOfTheMembersDisagree(t *testing.T) {
 	})
 }
 
-// All connections stall from just before the window ends until after the next tick.
+// All connections stall from just after one tick until after the next.
 func TestDueJobRunsAfterAnOutage(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		for at, offline := range map[time.Duration]bool{19 * time.Second: true, 65 * time.Second: false} {
-			time.AfterFunc(2*time.Minute+at, func() { s.net.SetOffline("a", offline); s.net.SetOffline("b", offline) })
+			time.AfterFunc(time.Until(time.Now().Add(3*time.Minute).Truncate(time.Minute))+at, func() { s.net.SetOffline("a", offline); s.net.SetOffline("b", offline) })
 		}
-		if runs, errs := s.follow(schedule{ticks: 3, period: time.Minute, window: 20 * time.Second}); len(runs) != 3 || len(errs) > 0 {
+		if runs, errs := s.follow(schedule{ticks: 3, period: time.Minute}); len(runs) != 3 || len(errs) > 0 {
 			t.Errorf("the job ran at %v with the errors %v, want 3 runs", runs, errs)
 		}
 	})
@@ -165,52 +142,19 @@ func TestJobRunsAgainIfItsSuccessWasNotRecorded(t *testing.T) {
 		cause         error
 	}{
 		"its host dies":           {"kill a", "wait", ErrLost},
-		"its host is partitioned": {"cut a", "wait, heal a", ErrLost},
+		"its host is partitioned": {"cut a", "wait", ErrLost},
 		"the disks are full":      {"fill abc", "kill abc, free abc, run abc abc, wait", ErrDiskFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-				ran, err := s.at("a").DoOnce(t.Context(), "job", day/2, func(context.Context) error { s.do(c.fault); return nil })
-				if !ran || !errors.Is(err, ErrNotMarked) || !errors.Is(err, c.cause) {
-					t.Errorf("ran is %v and the error is %v, want ErrNotMarked and %v", ran, err, c.cause)
+				ran, err := s.at("a").DoOnce(t.Context(), "job", "daily", func(context.Context) error { s.do(c.fault); return nil })
+				if !ran || !errors.Is(err, ErrNotRecorded) || !errors.Is(err, c.cause) {
+					t.Errorf("ran is %v and the error is %v, want ErrNotRecorded and %v", ran, err, c.cause)
 				}
 				s.do(c.repair)
 				s.wantRun("b", true)
 			})
 		})
-	}
-}
-
-// A record from the future is ignored (O4), and an unreadable one makes the call fail (O7).
-func TestJobWithADoubtfulRecord(t *testing.T) {
-	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-		now, future := time.Now(), time.Now().Add(day/2+2*time.Minute)
-		for i, run := range []status.Job{{Asked: future, Began: now}, {Asked: now, Began: future}} {
-			lease := proxyLease{mustLock(t, s.at("a").Mutex("job"))}
-			err := lease.RecordJob(t.Context(), day/2, run)
-			_, late := lease.CheckJob(t.Context(), day/2, now.Add(-proxy.MaxJobWait-time.Second), now)
-			wantError(t, late, ErrClocksDisagree, "more than 7 days ago")
-			if err = errors.Join(err, lease.Unlock()); err != nil {
-				t.Fatal(err)
-			}
-			s.wantRun("b", true)
-			s.wantRun("b", false)
-			s.wantLogged("b", i+1, "warning", "check the clock of a")
-		}
-		if err := s.at("a").Mutex("job").update(t.Context(), value.SpaceJob, setTo("garbage")); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := s.at("b").DoOnce(t.Context(), "job", day, nil); err == nil || !strings.Contains(err.Error(), "forget the job") {
-			t.Errorf("got %v, want an error with advice", err)
-		}
-	})
-}
-
-// Go parses this time, but cannot encode it. One such job would make the whole list unavailable.
-func TestJobWithAnInvalidTimeIsUnreadable(t *testing.T) {
-	job := decodeJob("job", []byte(`{"host":"a","asked":"2026-03-04T03:00:00Z","began":"2026-03-04T03:00:00+24:00"}`))
-	if job != (status.Job{Name: "job"}) {
-		t.Errorf("got %+v, want only the name", job)
 	}
 }
 
@@ -222,7 +166,7 @@ func TestJobsAreListedAndForgotten(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range count {
 			wg.Go(func() {
-				_, _ = s.at("a").DoOnce(t.Context(), name(i), day, func(context.Context) error { time.Sleep(time.Second); return nil })
+				_, _ = s.at("a").DoOnce(t.Context(), name(i), "daily", func(context.Context) error { time.Sleep(time.Second); return nil })
 			})
 		}
 		wg.Wait()
@@ -237,70 +181,137 @@ func TestJobsAreListedAndForgotten(t *testing.T) {
 			t.Fatalf("got %d jobs and %v, want %d", len(jobs), err, count)
 		}
 		for i, job := range jobs {
-			if job.Name != name(i) || job.Host != "a" || !job.Asked.Equal(asked) || !job.Began.After(asked) || job.Ended.Sub(job.Began) != time.Second {
+			run := job.Latest()
+			if job.Name != name(i) || run.Host != "a" || !run.Asked.Equal(asked.Truncate(time.Millisecond)) || run.Ended.Sub(run.Began).Truncate(time.Second) != time.Second {
 				t.Fatalf("job %d is %+v, want a run of one second on a", i, job)
 			}
 		}
 		s.wantRun("b", true)
-		if _, err := s.at("a").DoOnce(t.Context(), "job", 0, nil); err == nil {
-			t.Error("a window of zero was accepted")
-		}
-	})
-}
-
-func TestLimitsOfAJobAreExact(t *testing.T) {
-	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
-		const limit = day + jobClockSlack
-		lease := proxyLease{mustLock(t, s.at("a").Mutex("job"))}
-		for _, c := range []struct {
-			last, waited, clock time.Duration // The times count from the members' time.
-			due, warns          bool
-			err                 error
-		}{
-			{last: limit},
-			{last: limit + 1, due: true, warns: true},
-			{clock: limit, due: true},
-			{clock: limit + 1, err: ErrClocksDisagree},
-			{clock: -limit},
-			{clock: -limit - 1, warns: true},
-			{last: -3 * day, clock: -limit, due: true},
-			{last: -3 * day, clock: -limit - 1, err: ErrClocksDisagree},
-			{waited: proxy.MaxJobWait},
-			{waited: proxy.MaxJobWait + 1, err: ErrClocksDisagree},
-		} {
-			now := s.at("a").Now()
-			wantError(t, lease.RecordJob(t.Context(), day, status.Job{Host: "h", Asked: now.Add(c.last), Began: now.Add(c.last)}), nil)
-			check, err := lease.CheckJob(t.Context(), day, now.Add(c.clock-c.waited), now.Add(c.clock))
-			if check.Due != c.due || (check.Warning != "") != c.warns || !errors.Is(err, c.err) || err == nil && !c.due && check.Last.Host != "h" {
-				t.Errorf("%+v: got %+v and %v", c, check, err)
-			}
-			record, _ := lease.read(t.Context(), value.SpaceJob)
-			if got := record.Expires.Sub(now); got != 8*day {
-				t.Errorf("the record expires after %v, want the window plus 7 days", got)
-			}
-		}
-		for own, want := range map[time.Duration]time.Duration{0: 7 * day, day: day, 8 * day: 7 * day} {
-			m := s.at("a").Mutex("other", WithMaxWait(own))
-			if err := unlocked(m.lockForJob(t.Context(), day)); err != nil || m.opts.maxWait != want {
-				t.Errorf("a limit of %v became %v with %v, want %v", own, m.opts.maxWait, err, want)
-			}
-		}
+		defer mustUnlock(t, mustLock(t, s.at("b").Mutex("job"))) // An invalid call fails without a wait.
+		wantError(t, errorOf(s.at("a").DoOnce(t.Context(), "job", "7h", nil)), ErrInvalidUse, "divides a day")
+		wantError(t, errorOf(s.at("a").DoOnce(t.Context(), "job", "daily", nil, WithAttempts(-1))), ErrInvalidUse, "attempts")
 	})
 }
 
 func TestJobCountsFromItsCallAndWarnsOfALongWait(t *testing.T) {
 	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
 		a, failure := s.at("a"), errors.New("the job failed")
-		wantError(t, errorOf(a.DoOnce(t.Context(), "job", time.Second, func(context.Context) error { return failure })), failure)
+		wantError(t, errorOf(a.DoOnce(t.Context(), "job", "1s", func(context.Context) error { return failure })), failure)
 		for _, c := range []struct{ wait, warnings int }{{900, 0}, {3000, 1}} {
 			blocker, asked, wait := mustLock(t, a.Mutex("job")), time.Now(), time.Duration(c.wait)*time.Millisecond
 			time.AfterFunc(wait, func() { _ = blocker.Unlock() })
-			wantError(t, errorOf(a.DoOnce(t.Context(), "job", time.Second, succeed, WithMaxWait(time.Minute))), nil)
-			if job, err := a.Job(t.Context(), "job"); err != nil || job.Name != "job" || !job.Asked.Equal(asked) || job.Began.Sub(asked) != wait {
+			wantError(t, errorOf(a.DoOnce(t.Context(), "job", "1s", succeed, WithMaxWait(time.Minute))), nil)
+			job, err := a.Job(t.Context(), "job")
+			if run := job.Latest(); err != nil || !run.Asked.Equal(asked.Truncate(time.Millisecond)) || run.Began.Sub(run.Asked) != wait {
 				t.Errorf("got %+v and %v, want a run that was asked for at %v and waited %v", job, err, asked, wait)
 			}
 			s.do("")
-			s.wantLogged("a", c.warnings, "warning", "longer than its window")
+			s.wantLogged("a", c.warnings, "warning", "has waited for its lock for 1s")
 		}
+	})
+}
+
+// wantJobState checks what a node reports about the job "job", alone and in the list.
+func (s *site) wantJobState(name string, want status.JobState) status.Job {
+	s.t.Helper()
+	job, err := s.at(name).Job(s.t.Context(), "job")
+	jobs, listErr := s.at(name).Jobs(s.t.Context())
+	if err != nil || listErr != nil || len(jobs) != 1 || job.State != want || jobs[0].State != want {
+		s.t.Errorf("%s reports %+v and %+v with %v and %v, want the state %s", name, job, jobs, err, listErr, want)
+	}
+	return job
+}
+
+// A job that sends its mail and then fails must not run on every host (dkron-io/dkron#583).
+func TestAttemptsAreLimited(t *testing.T) {
+	for attempts, want := range map[int]int{0: 3, 1: 1, 11: 11} {
+		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+			var runs, refused atomic.Int32
+			var wg sync.WaitGroup
+			for _, host := range letters("abcabcabcabc") {
+				wg.Go(func() {
+					fail := func(context.Context) error { runs.Add(1); return errors.New("no\nspace left") }
+					if _, err := s.at(host).DoOnce(t.Context(), "job", "daily", fail, WithAttempts(attempts)); errors.Is(err, ErrNoAttemptsLeft) {
+						refused.Add(1)
+					}
+				})
+			}
+			wg.Wait()
+			job := s.wantJobState("b", status.JobFailed)
+			if run := job.Latest(); int(runs.Load()) != want || int(refused.Load()) != 12-want || run.Attempt != want || run.Detail != "no space left" {
+				t.Errorf("with %d attempts, the job ran %d times, %d calls were refused, and the latest run is %+v", want, runs.Load(), refused.Load(), run)
+			}
+		})
+	}
+}
+
+// A run is running for as long as it holds its lock. Its attempt counts even if it has no result.
+func TestRunWithoutAResult(t *testing.T) {
+	for _, c := range []struct{ runner, fault string }{{"a", "kill a"}, {"a", "cut a"}, {"x", "kill x"}, {"a", "kill abc, run abc abc"}} {
+		atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
+			_, _ = s.at(c.runner).DoOnce(t.Context(), "job", "daily", func(context.Context) error {
+				s.wantJobState("b", status.JobRunning)
+				s.do(c.fault + ", wait")
+				return nil
+			})
+			s.wantJobState("b", status.JobUnknown)
+			other := mustLock(t, s.at("b").Mutex("job"))
+			s.wantJobState("c", status.JobUnknown)
+			mustUnlock(t, other)
+			_, err := s.at("b").DoOnce(t.Context(), "job", "daily", nil, WithAttempts(1))
+			wantError(t, err, ErrNoAttemptsLeft, "began on "+c.runner, "without a result")
+			s.wantRun("b", true)
+		})
+	}
+}
+
+// A run that records its result and releases its lock during a query was never without a result.
+func TestJobThatEndsDuringAQueryIsNotUnknown(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		s.do("kill c, wait") // An inspection then waits a moment for c.
+		for i := range 60 {
+			name, started := fmt.Sprint("job", i), make(chan struct{})
+			go s.at("a").DoOnce(t.Context(), name, "daily", func(context.Context) error {
+				close(started)
+				time.Sleep(time.Duration(i) * 100 * time.Microsecond)
+				return nil
+			})
+			<-started
+			if job, err := s.at("b").Job(t.Context(), name); err != nil || !job.OK() {
+				t.Fatalf("got %+v and %v, want a job that runs or has succeeded", job, err)
+			}
+		}
+	})
+}
+
+func TestPanicOfAJobIsRecordedAsAFailure(t *testing.T) {
+	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+		defer s.wantJobState("a", status.JobFailed)
+		defer func() { _ = recover() }()
+		_, _ = s.at("a").DoOnce(t.Context(), "job", "daily", func(context.Context) error { panic("bug") })
+	})
+}
+
+func TestJobDoesNotStartWithoutItsRecord(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		s.do("fill abc")
+		wantError(t, errorOf(s.at("a").DoOnce(t.Context(), "job", "daily", nil)), ErrDiskFailed)
+		s.do("kill abc, free abc, run abc abc, wait")
+		for _, data := range []string{"garbage", "{}", `{"r":[{"a":9e18}]}`, `{"r":[{"a":999999999999999}]}`, `{"r":[{"z":86400}]}`} {
+			wantError(t, s.at("a").Mutex("job").update(t.Context(), value.SpaceJob, setTo(data)), nil)
+			if _, err := s.at("b").DoOnce(t.Context(), "job", "daily", nil); err == nil || !strings.Contains(err.Error(), "forget the job") {
+				t.Errorf("%s: got %v, want an error with advice", data, err)
+			}
+			s.wantJobState("c", status.JobUnknown)
+		}
+	})
+}
+
+func TestSkippedJobWritesNothing(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		s.wantRun("a", true)
+		s.do("fill abc") // The members notice that only when they write.
+		s.wantRun("b", false)
+		s.wantRun("c", false)
 	})
 }

@@ -2,6 +2,7 @@ package dmutex
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -21,22 +22,25 @@ type jobCache struct {
 	staleAt    node.Instant
 }
 
-// Jobs implements meter.Source.
-func (p proxyNode) Jobs() (jobs []status.Job) {
-	n := p.node
+// cachedJobs returns the jobs without waiting for the network, and starts to refresh a stale cache.
+func (n *Node) cachedJobs() (jobs []status.Job) {
 	n.step(func(l *loop) {
-		jobs = l.jobs.list
+		jobs = slices.Clone(l.jobs.list)
 		if !l.jobs.refreshing && l.now >= l.jobs.staleAt {
 			l.jobs.refreshing = true
 			n.background.Go(n.refreshJobCache)
 		}
 	})
+	now := n.Now()
+	for i := range jobs { // Without a quorum, the list can be old.
+		markOverdue(&jobs[i], now)
+	}
 	return jobs
 }
 
 // refreshJobCache asks the members for the jobs. After an error, the cache keeps its list.
 func (n *Node) refreshJobCache() {
-	jobs, err := n.jobs(context.Background(), maxCachedJobs)
+	jobs, err := n.readJobs(context.Background(), "", maxCachedJobs)
 	n.step(func(l *loop) {
 		l.jobs.refreshing = false
 		l.jobs.staleAt = l.after(jobCacheAge)

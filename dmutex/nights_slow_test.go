@@ -57,7 +57,7 @@ func (n *night) start(host string, after time.Duration) {
 	n.finished.Go(func() {
 		time.Sleep(after)
 		for {
-			ran, err := n.c.Node(host).DoOnce(n.t.Context(), "nightly", 12*time.Hour, func(ctx context.Context) error { return n.work(ctx, host) })
+			ran, err := n.c.Node(host).DoOnce(n.t.Context(), "nightly", "daily", func(ctx context.Context) error { return n.work(ctx, host) })
 			if ran && err == nil {
 				n.done <- host
 			}

@@ -35,6 +35,7 @@ type lockOptions struct {
 	token     bool
 	maxWait   time.Duration
 	maxHold   time.Duration
+	attempts  int
 	onWaiting func(status.Waiting)
 
 	// Only a proxy sets these fields. See proxy.Request.
@@ -74,6 +75,11 @@ func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWa
 // lease TTL at most. The holder must stop its work within that time. Work that continues is not
 // protected, except by a resource that checks the fencing token.
 func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHold = d } }
+
+// WithAttempts limits how often [Node.DoOnce] starts a job in one period, on all nodes together. The
+// default, and the meaning of zero, is 3. With 1, the job runs at most once in each period, even if
+// it fails or its host dies. The option has no effect on other calls.
+func WithAttempts(n int) Option { return func(o *lockOptions) { o.attempts = n } }
 
 // WithLongHold announces that the lock will be held for a long time. The node then requests grants
 // from the nearest majority together with its tree quorum, and from all members as soon as it holds

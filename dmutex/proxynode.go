@@ -136,6 +136,7 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 	}) {
 		return s, false
 	}
+	s.Jobs = n.cachedJobs()
 	s.CertificateExpiry = n.cfg.certificateExpiry()
 	s.EventsDropped = n.events.queue.Dropped()
 	s.LinesDropped = n.events.log.Dropped()
@@ -197,14 +198,14 @@ func (l proxyLease) Update(ctx context.Context, f func([]byte, time.Time) ([]byt
 	})
 }
 
-// CheckJob implements proxy.Lease.
-func (l proxyLease) CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (status.JobCheck, error) {
-	return l.checkJob(ctx, window, asked, now)
+// BeginJob implements proxy.Lease.
+func (l proxyLease) BeginJob(ctx context.Context, request status.BeginRequest) (status.BeginResponse, error) {
+	return l.beginJob(ctx, request)
 }
 
-// RecordJob implements proxy.Lease.
-func (l proxyLease) RecordJob(ctx context.Context, window time.Duration, run status.Job) error {
-	return l.recordJob(ctx, window, run)
+// FinishJob implements proxy.Lease.
+func (l proxyLease) FinishJob(ctx context.Context, result status.FinishRequest) error {
+	return l.finishJob(ctx, result)
 }
 
 // ForgetJob implements proxy.Lease.

@@ -60,9 +60,9 @@ func TestProxyLeaseCopiesItsNoteAndPassesOnItsValue(t *testing.T) {
 			t.Error("a note that is too large was not discarded")
 		}
 		wantError(t, lease.Update(t.Context(), func([]byte, time.Time) ([]byte, time.Time) { return []byte("v"), expires }), nil)
-		wantError(t, lease.RecordJob(t.Context(), day, status.Job{Asked: time.Now()}), nil)
+		wantError(t, errorOf(lease.BeginJob(t.Context(), beginNow("daily"))), nil)
 		wantError(t, lease.ForgetJob(t.Context()), nil)
-		if job, err := s.at("a").Job(t.Context(), "l"); job != (status.Job{}) || err != nil {
+		if job, err := s.at("a").Job(t.Context(), "l"); job.Name != "" || err != nil {
 			t.Errorf("got %+v and %v, want no job", job, err)
 		}
 		_ = lease.Update(t.Context(), func(data []byte, at time.Time) ([]byte, time.Time) { return append(data, 'w'), at })

@@ -45,7 +45,7 @@ func (s *site) wantData(name, lock, want string) {
 // wantJob checks whether the job "job" runs when the named node requests it.
 func (s *site) wantJob(name string, want bool) {
 	s.t.Helper()
-	ran, err := s.at(name).DoOnce(s.t.Context(), "job", day, func(context.Context) error { return nil })
+	ran, err := s.at(name).DoOnce(s.t.Context(), "job", "daily", func(context.Context) error { return nil })
 	if err != nil || ran != want {
 		s.t.Errorf("on %s, the job has run: %v, %v; want %v", name, ran, err, want)
 	}

@@ -89,8 +89,8 @@ func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 		for _, l := range []*Lease{reader, mustLock(t, a.Semaphore("one", 1).mutex), mustLock(t, a.Semaphore("many", MaxLimit).mutex)} {
 			wantError(t, errorOf(l.Value(ctx)), ErrInvalidUse, "PeekValue", l.Name())
 			wantError(t, l.Update(ctx, keep), ErrInvalidUse, "PeekValue")
-			wantError(t, errorOf(proxyLease{l}.CheckJob(ctx, time.Hour, time.Now(), time.Now())), ErrInvalidUse, "job")
-			wantError(t, proxyLease{l}.RecordJob(ctx, time.Hour, status.Job{}), ErrInvalidUse, "job")
+			wantError(t, errorOf(proxyLease{l}.BeginJob(ctx, beginNow("hourly"))), ErrInvalidUse, "job")
+			wantError(t, proxyLease{l}.FinishJob(ctx, status.FinishRequest{}), ErrInvalidUse, "job")
 		}
 		wantError(t, errorOf(reader.Token(ctx)), ErrInvalidUse, "no fencing token")
 		mustUnlock(t, reader)
@@ -99,7 +99,7 @@ func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 		mustLock(t, s.at("b").Mutex("r"))
 		opts := []Option{Shared(), WithMaxWait(time.Second)}
 		wantError(t, a.Update(ctx, "r", keep, opts...), ErrInvalidUse, "PeekValue")
-		wantError(t, errorOf(a.DoOnce(ctx, "r", time.Hour, nil, opts...)), ErrInvalidUse, "job")
+		wantError(t, errorOf(a.DoOnce(ctx, "r", "hourly", nil, opts...)), ErrInvalidUse, "job")
 	})
 }
 

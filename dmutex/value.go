@@ -85,7 +85,14 @@ func (l *Lease) Update(ctx context.Context, f func(old Value) Value) error {
 //
 // Value is a [Lease.Update] that changes nothing, and it blocks and fails in the same way. Once
 // either has succeeded, Value needs no further messages.
-func (l *Lease) Value(ctx context.Context) (Value, error) { return l.read(ctx, value.SpaceUser) }
+func (l *Lease) Value(ctx context.Context) (Value, error) {
+	// Writing the value back keeps any later read from finding an older one.
+	var current Value
+	if err := l.Update(ctx, func(old Value) Value { current = old; return old }); err != nil {
+		return Value{}, err
+	}
+	return current, nil
+}
 
 // Update acquires the named lock, calls [Lease.Update], and releases the lock. To leave the value
 // as it is, f returns its argument. Returning the zero Value deletes the value. Update returns the
@@ -108,15 +115,10 @@ func (n *Node) Update(ctx context.Context, name string, f func(old Value) Value,
 // The errors are [ErrInvalidName], [ErrNoQuorum], [ErrNoStateDir], [ErrClocksDisagree],
 // [ErrClosed], and the error of ctx.
 func (n *Node) PeekValue(ctx context.Context, name string) (Value, error) {
-	return n.peek(ctx, value.SpaceUser, name)
-}
-
-// peek implements [Node.PeekValue] for either of a lock's values.
-func (n *Node) peek(ctx context.Context, space value.Space, name string) (Value, error) {
 	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
 		return Value{}, err
 	}
-	page, err := n.scan(ctx, value.Query{Space: space, Lock: name})
+	page, err := n.scan(ctx, value.Query{Space: value.SpaceUser, Lock: name})
 	if err != nil || len(page.Records) == 0 {
 		return Value{}, err
 	}
@@ -236,18 +238,14 @@ func (l *leaseState) valueQueue() *valueQueue {
 	return l.updates
 }
 
-// read implements [Lease.Value] for either of the lock's values. It writes back what it has read,
-// so that no later read can find an older value.
-func (l *leaseState) read(ctx context.Context, space value.Space) (Value, error) {
-	var current Value
-	if err := l.update(ctx, space, func(old Value) Value { current = old; return old }); err != nil {
-		return Value{}, err
-	}
-	return current, nil
-}
-
 // update implements [Lease.Update] for either of the lock's values.
 func (l *leaseState) update(ctx context.Context, space value.Space, f func(Value) Value) error {
+	return l.modify(ctx, space, func(old Value) (*Value, error) { return new(f(old)), nil })
+}
+
+// modify reads a value, and writes the result of f. If that result is nil, modify writes nothing,
+// and returns the error of f. The value that f received is then only tentative.
+func (l *leaseState) modify(ctx context.Context, space value.Space, f func(Value) (*Value, error)) error {
 	if err := l.checkValue(l.name, space); err != nil {
 		return err
 	}
@@ -265,7 +263,11 @@ func (l *leaseState) update(ctx context.Context, space value.Space, f func(Value
 	if err != nil {
 		return err
 	}
-	next := f(valueOf(old)).stored()
+	result, err := f(valueOf(old))
+	if result == nil {
+		return err
+	}
+	next := result.stored()
 	if len(next.Data) > MaxValueBytes {
 		return fmt.Errorf("%w: %d bytes for lock %q, but at most %d fit: "+
 			"store the data elsewhere, and a reference to it here",

@@ -143,7 +143,7 @@ func TestValuesNeedStateDirs(t *testing.T) {
 		for _, name := range letters("ax") {
 			_, peekErr := s.at(name).PeekValue(t.Context(), "l")
 			_, jobsErr := s.at(name).Jobs(t.Context())
-			_, onceErr := s.at(name).DoOnce(t.Context(), "l", day, nil) // Calling the function would panic.
+			_, onceErr := s.at(name).DoOnce(t.Context(), "l", "daily", nil) // Calling the function would panic.
 			for _, err := range []error{s.update(name, "l", nil), peekErr, jobsErr, onceErr} {
 				wantError(t, err, ErrNoStateDir, "StateDir")
 			}
@@ -223,7 +223,7 @@ func TestFullStoreRefusesNewNames(t *testing.T) {
 		s.wantWarning("a", "at least 75%")
 		s.set("a", "last", "1")
 		wantError(t, s.update("a", "one too many", increment), ErrStoreFull, "dmutex values")
-		if ran, err := s.at("a").DoOnce(t.Context(), "job", day, func(context.Context) error { return nil }); !ran || err != nil {
+		if ran, err := s.at("a").DoOnce(t.Context(), "job", "daily", func(context.Context) error { return nil }); !ran || err != nil {
 			t.Errorf("got %v and %v, want a new job to run", ran, err)
 		}
 		s.set("a", "last", "2")

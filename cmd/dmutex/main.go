@@ -3,6 +3,7 @@ package main
 
 import (
 	"os"
+	_ "time/tzdata" // The periods of jobs need time zones, which many container images lack.
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 )

@@ -45,7 +45,7 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 			w.returns(w.ForceUnlock(w.ctx, "x", "i", "me"))
 			for range 3 {
 				job, err := w.Job(w.ctx, "a&")
-				w.returns(job.Host, err)
+				w.returns(job.Name, err)
 			}
 		}, `
 			0 A GET /v1/cluster?lock=&prefix= -> ok
@@ -57,7 +57,7 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 			0 A GET /v1/jobs?limit=10000&prefix=a%26 -> ok
 			0 A x/force {who:me,lease_id:i} -> ok lock:"x",node:"n",request_id:"r",lease_id:"i"
 			0 = {x n r i} <nil>
-			0 A GET /v1/jobs?name=a%26 -> ok jobs:[{host:"h"}]
+			0 A GET /v1/jobs?name=a%26 -> ok jobs:[{name:"h"}]
 			0 = h <nil>
 			0 A GET /v1/jobs?name=a%26 -> ok
 			0 =  <nil>
@@ -207,8 +207,8 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 		call   func(context.Context, *Lease) error
 	}{
 		"Token":     {holds, func(ctx context.Context, l *Lease) error { return second(l.Token(ctx)) }},
-		"CheckJob":  {holds, func(ctx context.Context, l *Lease) error { return second(l.CheckJob(ctx, 0, epoch, epoch)) }},
-		"RecordJob": {holds, func(ctx context.Context, l *Lease) error { return l.RecordJob(ctx, 0, status.Job{}) }},
+		"BeginJob":  {holds, func(ctx context.Context, l *Lease) error { return second(l.BeginJob(ctx, status.BeginRequest{})) }},
+		"FinishJob": {holds, func(ctx context.Context, l *Lease) error { return l.FinishJob(ctx, nil) }},
 		"Monitor":   {acquired + dials, func(ctx context.Context, l *Lease) error { return second(l.Monitor(ctx)) }},
 		"GiveUp":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx) }},
 		"Unlock":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return Leases{l}.Unlock(ctx) }},

@@ -1,5 +1,6 @@
 // Package client acquires locks through a dmutex agent. Use it in programs that should not embed a
-// node, such as short-lived ones. It depends only on the standard library and package status.
+// node, such as short-lived ones. It depends only on the standard library and on the
+// packages status and period.
 //
 // This program works with the agent that "dmutex agent --dev" starts:
 //
@@ -15,23 +16,23 @@
 //
 //	func main() {
 //		agent := client.New(client.Config{})
-//		lease, err := agent.Lock(context.Background(), "nightly", client.Options{MaxWait: time.Minute})
+//		err := agent.Do(context.Background(), "nightly", func(ctx context.Context) error {
+//			select {
+//			case <-time.After(time.Second): // Do the work here.
+//				return nil
+//			case <-ctx.Done(): // The lock is lost.
+//				return context.Cause(ctx)
+//			}
+//		}, client.Options{MaxWait: time.Minute})
 //		if err != nil {
 //			log.Fatal(err)
 //		}
-//		defer lease.Unlock(context.Background())
-//
-//		select {
-//		case <-time.After(time.Second): // Do the work here.
-//			log.Print("finished")
-//		case <-lease.Context().Done():
-//			log.Print("stopped early: ", context.Cause(lease.Context()))
-//		}
+//		log.Print("finished")
 //	}
 //
 // # Leases
 //
-// A [Lease] renews itself until it is unlocked or lost. It survives a clean restart of an agent
+// [Client.Lock] returns a [Lease], which renews itself until it is unlocked or lost. It survives a clean restart of an agent
 // that has a state directory. Its context is canceled at the moment at which another program may
 // acquire the lock, so check [Lease.Remaining] before each step that cannot be interrupted. A
 // process can be paused right after such a check. Only a fencing token protects against that: see
@@ -64,9 +65,8 @@
 // # Values and jobs
 //
 // Each lock has a small durable [status.Value], which only its holder can change: see
-// [Client.SetValue] and [Lease.SetValue]. For a job that several machines start and only one should
-// run, acquire the lock, call [Lease.CheckJob], do the work, and call [Lease.RecordJob] before you
-// unlock.
+// [Client.SetValue] and [Lease.SetValue]. [Client.DoOnce] runs a job that several machines start
+// once in each period.
 //
 // # Supervising a command
 //

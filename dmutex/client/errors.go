@@ -19,6 +19,12 @@ var (
 	ErrLost = errors.New("dmutex: lock was lost")
 	// ErrMismatch means that a compare-and-swap found other data than it expected.
 	ErrMismatch = errors.New("dmutex: value is not the expected one")
+	// ErrNoAttemptsLeft means that a job was not run, because all attempts of the period have been
+	// made without a recorded success.
+	ErrNoAttemptsLeft = errors.New("dmutex: the job has no attempts left in this period")
+	// ErrNotRecorded means that a job of [Client.DoOnce] has succeeded, but that its success may not
+	// have been recorded. Another caller may then run the job again.
+	ErrNotRecorded = errors.New("dmutex: the job's success was not recorded, so the job may run again")
 	// ErrTLS means that the client rejects the agent's certificate, or that only one of the two uses
 	// TLS. A retry fails in the same way until the configuration of the client or the agent changes.
 	// With several agents, an error matches ErrTLS only if TLS has failed with every agent.
@@ -39,6 +45,7 @@ const (
 	CodeNotHeld          Code = "not_held"          // The lease has ended, or nobody holds the lock.
 	CodeMismatch         Code = "value_mismatch"    // A compare-and-swap found other data.
 	CodeOutOfOrder       Code = "out_of_order"      // A write arrived twice, or after a later call.
+	CodeNoAttemptsLeft   Code = "no_attempts_left"  // The attempts of a job's period are used up.
 	CodeNoStorage        Code = "no_storage"        // Too few members have a working state directory.
 	CodeStoreFull        Code = "store_full"        // The members have no room for a further name.
 	CodeClockSkew        Code = "clock_skew"        // The wall clocks of the caller or the members disagree.
@@ -92,7 +99,7 @@ type Error struct {
 // Error returns the message.
 func (e *Error) Error() string { return strings.TrimPrefix(e.Message, "dmutex: ") }
 
-// Is reports whether e matches [ErrBusy], [ErrLost] or [ErrMismatch].
+// Is reports whether e matches [ErrBusy], [ErrLost], [ErrMismatch] or [ErrNoAttemptsLeft].
 func (e *Error) Is(target error) bool {
 	switch target {
 	case ErrBusy:
@@ -101,6 +108,8 @@ func (e *Error) Is(target error) bool {
 		return e.Reason != ""
 	case ErrMismatch:
 		return e.Code == CodeMismatch
+	case ErrNoAttemptsLeft:
+		return e.Code == CodeNoAttemptsLeft
 	}
 	return false
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -282,26 +283,27 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			8500 = unreachable(A, 8.5s)
 			8500 A GET x/value Lease-Secret=L Lease-Sequence=2 -> ok
 			8500 = <nil>`},
-		{"CheckJob starts over after a restart or a duplicate", one, hold(Options{}, func(w *world, l *Lease) {
-			check, err := l.CheckJob(w.ctx, time.Second, at(1), at(2))
-			w.returns(check.Due, err)
+		{"BeginJob starts over after a restart or a duplicate", one, hold(Options{}, func(w *world, l *Lease) {
+			check, err := l.BeginJob(w.ctx, status.BeginRequest{Period: "daily", Asked: at(1), Now: at(2)})
+			w.returns(check.Run, err)
 		}), resumable + watching + `
-			0 A x/due Lease-Secret=L Lease-Sequence=1 {window_ms:1000,asked:2000-01-01T00:00:01Z,now:2000-01-01T00:00:02Z} -> closed
-			50 A x/due Lease-Secret=L Lease-Sequence=2 ... -> out_of_order
-			50 A x/due Lease-Secret=L Lease-Sequence=3 ... -> ok due:true
+			0 A x/begin Lease-Secret=L Lease-Sequence=1 {period:daily,asked:2000-01-01T00:00:01Z,now:2000-01-01T00:00:02Z} -> closed
+			50 A x/begin Lease-Secret=L Lease-Sequence=2 ... -> out_of_order
+			50 A x/begin Lease-Secret=L Lease-Sequence=3 ... -> ok run:true
 			50 = true <nil>`},
-		{"CheckJob starts over only until the context is done", one, hold(Options{}, func(w *world, l *Lease) {
-			_, err := l.CheckJob(w.ctx, 0, epoch, epoch)
+		{"BeginJob starts over only until the context is done", one, hold(Options{}, func(w *world, l *Lease) {
+			_, err := l.BeginJob(w.ctx, status.BeginRequest{})
 			w.returns(err)
 		}), resumable + `
-			0 A x/due ... -> closed
+			0 A x/begin ... -> closed
 			10 cancel
 			10 = closed`},
-		{"RecordJob repeats a duplicate only once, and sends no invalid time", one, hold(Options{}, func(w *world, l *Lease) {
-			w.returns(l.RecordJob(w.ctx, time.Second, status.Job{Asked: at(1), Began: at(2), Ended: at(3)}))
-			w.returns(l.RecordJob(w.ctx, time.Second, status.Job{Asked: epoch.AddDate(9000, 0, 0)}))
+		{"a call of a job repeats a duplicate only once, and sends no invalid time", one, hold(Options{}, func(w *world, l *Lease) {
+			w.returns(l.FinishJob(w.ctx, errors.New("broken")))
+			_, err := l.BeginJob(w.ctx, status.BeginRequest{Asked: epoch.AddDate(9000, 0, 0)})
+			w.returns(err)
 		}), resumable + `
-			0-1/1 A x/done ... {window_ms:1000,asked:2000-01-01T00:00:01Z,began:2000-01-01T00:00:02Z,ended:2000-01-01T00:00:03Z} -> after 1 out_of_order
+			0-1/1 A x/finish ... {state:failed,detail:broken,now:... -> after 1 out_of_order
 			2 = out_of_order
 			2 = json: ...`},
 		{"ForgetJob acquires, deletes and releases", one, func(w *world) { w.returns(w.ForgetJob(w.ctx, "x", time.Second)) }, released + `

@@ -16,7 +16,7 @@ const (
 	// StorageTTLs is the number of lease TTLs within which an agent answers a call that reads or
 	// writes a value, once it holds the lock.
 	StorageTTLs = 5
-	// MaxRetention is the longest TTL of a value and the longest window of a job: ten years.
+	// MaxRetention is the longest TTL of a value: ten years.
 	MaxRetention = 3650 * 24 * time.Hour
 )
 

@@ -88,6 +88,7 @@ func newCollector(source meter.Source) *collector {
 	c.tokens = c.observedCounter("dmutex_tokens_total", "", "Fencing tokens that leases have received.").WithLabelValues()
 	c.addLockMetrics()
 	c.addValueMetrics()
+	c.addJobMetrics()
 	c.addMemberMetrics()
 	c.addMembershipMetrics()
 	c.addTransportMetrics()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -176,10 +177,12 @@ func TestWaitersHandoffsAndMessagesAreCounted(t *testing.T) {
 type busySource struct{ meter.Source }
 
 func (busySource) Snapshot() (meter.Snapshot, bool) {
-	return meter.Snapshot{Status: node.Status{Peers: []node.PeerStatus{{Name: "a"}}}, CertificateExpiry: time.Now()}, true
+	run := status.JobRun{Began: time.Now(), Ended: time.Now()}
+	return meter.Snapshot{
+		Status: node.Status{Peers: []node.PeerStatus{{Name: "a"}}}, CertificateExpiry: time.Now(),
+		Jobs: []status.Job{{Name: "x", Runs: []status.JobRun{run}, LastSuccess: run}},
+	}, true
 }
-
-func (busySource) Jobs() []status.Job { return []status.Job{{Name: "x", Ended: time.Now()}} }
 
 func TestMetricsFollowTheConventionsOfPrometheus(t *testing.T) {
 	c, registry := newCollector(busySource{}), prometheus.NewPedanticRegistry()
@@ -349,12 +352,13 @@ func TestMetricsOfALearnerAndOfAFullDisk(t *testing.T) {
 	})
 }
 
-func TestLastSuccessOfAJobIsExportedOnEveryNode(t *testing.T) {
+func TestJobIsExportedOnEveryNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, collectors := startCluster(t)
 		var ended time.Time
-		if _, err := c.Node("n01").DoOnce(t.Context(), "job", time.Hour, func(context.Context) error {
-			time.Sleep(5 * time.Second)
+		if _, err := c.Node("n01").DoOnce(t.Context(), "job", "2m", func(context.Context) error {
+			job, _ := c.Node("n01").Job(t.Context(), "job")
+			time.Sleep(time.Until(job.Latest().Began.Add(5 * time.Second)))
 			ended = time.Now()
 			return nil
 		}); err != nil {
@@ -371,6 +375,10 @@ func TestLastSuccessOfAJobIsExportedOnEveryNode(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		want := map[string]float64{"dmutex_job_last_success_timestamp_seconds{job}": float64(ended.Unix()), "dmutex_values": 1, scans: 6}
+		maps.Copy(want, map[string]float64{
+			"dmutex_job_ok{job}": 1, "dmutex_job_info{n01,job,succeeded}": 1, "dmutex_job_last_duration_seconds{job}": 5,
+			"dmutex_job_last_start_timestamp_seconds{job}": float64(ended.Unix() - 5),
+		})
 		// The other node has not been scraped so far, and has sent only the Scans of its catch-ups.
 		want[scans] += read(t, collectors[2])[scans]
 		last.want(t, want)
@@ -380,5 +388,7 @@ func TestLastSuccessOfAJobIsExportedOnEveryNode(t *testing.T) {
 		time.Sleep(time.Minute)
 		delete(want, scans)
 		read(t, collectors[1]).want(t, want) // A failed scan keeps the previous list.
+		time.Sleep(3 * time.Minute)
+		read(t, collectors[1]).want(t, map[string]float64{"dmutex_job_ok{job}": 0, "dmutex_job_info{n01,job,overdue}": 1})
 	})
 }

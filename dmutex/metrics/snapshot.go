@@ -78,13 +78,39 @@ func (c *collector) addLockMetrics() {
 func (c *collector) addValueMetrics() {
 	addValue(c, "dmutex_values", "Values, records of jobs and deleted values that this member stores. The limit is 100,000.",
 		func(s *meter.Snapshot) int { return s.Status.Values })
-	c.add("dmutex_job_last_success_timestamp_seconds", "lock",
-		"Unix time at which the last successful run of the job ended (DoOnce, dmutex lock --once), on whichever host.",
-		func(_ *meter.Snapshot, emit emitFunc) {
-			for _, job := range c.source.Jobs() {
-				emit(float64(job.Ended.Unix()), job.Name)
+}
+
+func (c *collector) addJobMetrics() {
+	c.addPerJob("dmutex_job_ok", "1 if the job is running or has succeeded, and 0 if it has failed, has no result or is overdue.",
+		func(j *status.Job) (float64, bool) { return float64(oneIf(j.OK())), true })
+	c.add("dmutex_job_info", "lock state host", "Always 1. The labels are the state of the job and the host of its latest run.",
+		func(s *meter.Snapshot, emit emitFunc) {
+			for _, j := range s.Jobs {
+				emit(1, j.Name, string(j.State), j.Latest().Host)
 			}
 		})
+	c.addPerJob("dmutex_job_last_start_timestamp_seconds", "Unix time at which the latest run of the job began.",
+		func(j *status.Job) (float64, bool) { return float64(j.Latest().Began.Unix()), len(j.Runs) > 0 })
+	c.addPerJob("dmutex_job_last_duration_seconds", "Duration of the latest run of the job, if that run has a result.",
+		func(j *status.Job) (float64, bool) {
+			run := j.Latest()
+			return run.Ended.Sub(run.Began).Seconds(), !run.Ended.IsZero()
+		})
+	c.addPerJob("dmutex_job_last_success_timestamp_seconds", "Unix time at which the last successful run of the job ended.",
+		func(j *status.Job) (float64, bool) {
+			return float64(j.LastSuccess.Ended.Unix()), !j.LastSuccess.Ended.IsZero()
+		})
+}
+
+// addPerJob adds a metric with one value for each job.
+func (c *collector) addPerJob(name, help string, read func(*status.Job) (value float64, ok bool)) {
+	c.add(name, "lock", help, func(s *meter.Snapshot, emit emitFunc) {
+		for i := range s.Jobs {
+			if value, ok := read(&s.Jobs[i]); ok {
+				emit(value, s.Jobs[i].Name)
+			}
+		}
+	})
 }
 
 func (c *collector) addMemberMetrics() {

@@ -21,10 +21,6 @@ import (
 // MaxNoteBytes is the maximum size of a note. See [Lease.SetNote].
 const MaxNoteBytes = 4096
 
-// MaxJobWait is how long a job may wait for its lock. The record of a success outlasts the job's
-// window by this time, so a caller that has waited longer might miss a run.
-const MaxJobWait = 7 * 24 * time.Hour
-
 // WatchLinger is how long the node continues to watch a lock after [Node.AwaitHolders] has
 // returned, so that the next call finds the holders without asking the members again.
 const WatchLinger = 5 * time.Second
@@ -144,23 +140,17 @@ type Lease interface {
 	// Update is dmutex.Lease.Update. The function receives and returns the fields of a dmutex.Value.
 	Update(ctx context.Context, f func(data []byte, expires time.Time) ([]byte, time.Time)) error
 
-	// CheckJob decides whether the job that has the lock's name is due, as dmutex.Node.DoOnce does
-	// before it calls its function. The window must be positive. The times are readings of the wall
-	// clock of the process that runs the job: asked is from before it waited for the lock, and now
-	// is its current time.
-	//
-	// The errors are those of dmutex.Lease.Value, dmutex.ErrClocksDisagree if now is too far ahead,
-	// and context.DeadlineExceeded if the wait was longer than [MaxJobWait]. The job must not run
-	// after an error.
-	CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (status.JobCheck, error)
+	// BeginJob decides whether the caller runs the job that has the lock's name, and records the
+	// attempt if it does. It is the first half of dmutex.Node.DoOnce, and has the same errors. The job
+	// must not run after an error. Until FinishJob, a repeated call confirms the same attempt.
+	BeginJob(ctx context.Context, request status.BeginRequest) (status.BeginResponse, error)
 
-	// RecordJob records a successful run of the job. Call it before Unlock. It ignores run.Name, and
-	// uses the node's name if run.Host is empty. It may be repeated, also on a claimed lease. Every
-	// error matches dmutex.ErrNotMarked, and wraps an error of dmutex.Lease.Update.
-	RecordJob(ctx context.Context, window time.Duration, run status.Job) error
+	// FinishJob records the result of the attempt that began under this lease. Call it before Unlock.
+	// It may be repeated, also on a claimed lease. Its errors are those of dmutex.Lease.Update, and
+	// dmutex.ErrInvalidUse if there is no such attempt.
+	FinishJob(ctx context.Context, result status.FinishRequest) error
 
-	// ForgetJob deletes the record of the job's last success. Its errors are those of
-	// dmutex.Lease.Update.
+	// ForgetJob deletes the record of the job. Its errors are those of dmutex.Lease.Update.
 	ForgetJob(ctx context.Context) error
 }
 

@@ -181,33 +181,9 @@ func (d *ExpectedData) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, (*[]byte)(d))
 }
 
-// DueRequest is the body of POST /v1/locks/{name}/due. The response is a [JobCheck]. The times are
-// readings of the caller's wall clock.
-type DueRequest struct {
-	// WindowMS is how long a success suppresses further runs, from 1 millisecond to ten years.
-	WindowMS int64 `json:"window_ms"`
-	// Asked is when the run was requested, before it waited for the lock.
-	Asked time.Time `json:"asked"`
-	// Now is when the caller sent this request.
-	Now time.Time `json:"now"`
-}
-
-// DoneRequest is the body of POST /v1/locks/{name}/done, which records a successful run of a job.
-// The times are readings of the caller's wall clock.
-type DoneRequest struct {
-	// WindowMS is how long a success suppresses further runs, from 1 millisecond to ten years.
-	WindowMS int64 `json:"window_ms"`
-	// Asked is when the run was requested, before it waited for the lock.
-	Asked time.Time `json:"asked"`
-	// Began is when the run began.
-	Began time.Time `json:"began"`
-	// Ended is when the run ended.
-	Ended time.Time `json:"ended"`
-}
-
 // JobList is the response to GET /v1/jobs.
 type JobList struct {
-	// Jobs has the last recorded success of each job, sorted by name.
+	// Jobs are sorted by name.
 	Jobs []Job `json:"jobs"`
 	// Omitted is the number of further jobs that the limit has left out.
 	Omitted int `json:"omitted,omitempty"`

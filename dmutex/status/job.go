@@ -1,28 +1,148 @@
 package status
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
-// Job is the last successful run of a job of dmutex.Node.DoOnce or "dmutex lock --once". Its times
-// are readings of the wall clock of the host that ran the job.
+// JobState describes a job or one of its runs in one word.
+type JobState string
+
+// The states of a job and of a run.
+const (
+	// JobRunning means that the run has no result yet, and that its caller still holds the lock.
+	JobRunning JobState = "running"
+	// JobSucceeded means that the run has succeeded.
+	JobSucceeded JobState = "succeeded"
+	// JobFailed means that the run has failed, or was stopped.
+	JobFailed JobState = "failed"
+	// JobUnknown means that the run has lost its lock without a result, for example because its host
+	// has died. It may have done none, some or all of its work.
+	JobUnknown JobState = "unknown"
+	// JobOverdue means that a whole period has passed in which no run began. A run never has this
+	// state.
+	JobOverdue JobState = "overdue"
+)
+
+// Job is the record of a job of dmutex.Node.DoOnce or "dmutex lock --once". If the record is
+// unreadable, only Name and State are set.
 type Job struct {
 	// Name is the name of the job's lock.
 	Name string `json:"name"`
-	// Host is the name of the node through which the job ran.
+	// State is the state of the latest run. [JobOverdue] replaces the states running and succeeded
+	// from the time Overdue on.
+	State JobState `json:"state"`
+	// Period is the period that the caller of the latest run has passed. See package period.
+	Period string `json:"period,omitempty"`
+	// Attempts is the number of attempts in one period that the caller of the latest run allowed.
+	Attempts int `json:"attempts,omitempty"`
+	// Next is when the period after that of the latest run begins. It is zero for the period "ever".
+	Next time.Time `json:"next,omitzero"`
+	// Overdue is when a whole period will have passed since the latest run began. It is zero for the
+	// period "ever".
+	Overdue time.Time `json:"overdue,omitzero"`
+	// Runs are about eight of the latest runs and the last success, most recent first. A list of jobs
+	// has only the latest run of each.
+	Runs []JobRun `json:"runs,omitempty"`
+	// LastSuccess is the latest run that has succeeded, or zero.
+	LastSuccess JobRun `json:"last_success,omitzero"`
+}
+
+// OK reports whether the job needs no attention, because it is running or has succeeded in time.
+func (j *Job) OK() bool { return j.State == JobRunning || j.State == JobSucceeded }
+
+// Latest returns the latest run, or zero if the record is unreadable.
+func (j *Job) Latest() JobRun {
+	if len(j.Runs) == 0 {
+		return JobRun{}
+	}
+	return j.Runs[0]
+}
+
+// JobRun is one attempt to run a job. Its times are readings of its caller's wall clock, in
+// milliseconds and with the UTC offset of the period's time zone.
+type JobRun struct {
+	// Host is the host of the caller.
 	Host string `json:"host"`
-	// Asked is when the run was requested, before it waited for the lock.
+	// Attempt numbers the runs of one period, from 1.
+	Attempt int `json:"attempt"`
+	// State is the result of the run, if it has one.
+	State JobState `json:"state"`
+	// Detail says why the run has failed, such as "exit status 1". It has at most 80 bytes.
+	Detail string `json:"detail,omitempty"`
+	// Asked is when the run was requested, before it waited for the lock. It determines the period.
 	Asked time.Time `json:"asked"`
 	// Began is when the run began.
 	Began time.Time `json:"began"`
-	// Ended is when the run ended.
-	Ended time.Time `json:"ended"`
+	// Ended is when the run ended. It is zero if the run has no result.
+	Ended time.Time `json:"ended,omitzero"`
 }
 
-// JobCheck is the decision whether a job is due.
-type JobCheck struct {
-	// Due reports whether the caller must run the job.
-	Due bool `json:"due"`
-	// Last is the job's last success. It is zero if there is none, or if it was ignored.
-	Last Job `json:"last,omitzero"`
-	// Warning describes a wrong clock that has affected the decision. It is usually empty.
+// String describes the run to a person, as in "began on h1 at 2026-03-04T03:00:00Z and succeeded
+// after 2m5s".
+func (r JobRun) String() string {
+	text := fmt.Sprintf("began on %s at %s", r.Host, r.Began.UTC().Format(time.RFC3339))
+	switch r.State {
+	case JobRunning:
+		return text + " and is still running"
+	case JobSucceeded, JobFailed:
+		text += fmt.Sprintf(" and %s after %v", r.State, Duration(max(0, r.Ended.Sub(r.Began))))
+	default:
+		return text + " and lost its lock without a result"
+	}
+	if r.Detail != "" {
+		text += " (" + r.Detail + ")"
+	}
+	return text
+}
+
+// MaxJobWait is how long a job may wait for its lock. The record of a run outlasts its period by
+// more than this time. A caller that has waited for longer might miss a run.
+const MaxJobWait = 7 * 24 * time.Hour
+
+// DefaultAttempts is the number of attempts that a job has in each period, unless its caller
+// chooses another number.
+const DefaultAttempts = 3
+
+// BeginRequest asks to begin a run of a job, and is the body of POST /v1/locks/{name}/begin. The
+// times are readings of the caller's wall clock.
+type BeginRequest struct {
+	// Period is the period in which the job runs once. See package period. If it names no time zone,
+	// that of Asked applies.
+	Period string `json:"period"`
+	// Attempts limits the runs in one period. Zero means [DefaultAttempts].
+	Attempts int `json:"attempts,omitempty"`
+	// Asked is when the run was requested, before it waited for the lock.
+	Asked time.Time `json:"asked"`
+	// Now is when the caller sent this request.
+	Now time.Time `json:"now"`
+}
+
+// BeginResponse is the decision whether a caller runs a job.
+type BeginResponse struct {
+	// Run reports that the caller must run the job, and that its attempt is recorded.
+	Run bool `json:"run"`
+	// Last is the run because of which the caller skips the job. It is zero if Run is set.
+	Last JobRun `json:"last,omitzero"`
+	// Warning describes a wrong clock or time zone that may have affected the decision. It is
+	// usually empty.
 	Warning string `json:"warning,omitempty"`
+}
+
+// FinishRequest reports the result of a run, and is the body of POST /v1/locks/{name}/finish.
+type FinishRequest struct {
+	// State is [JobSucceeded] or [JobFailed].
+	State JobState `json:"state"`
+	// Detail says why the run has failed. The record keeps its first 80 bytes.
+	Detail string `json:"detail,omitempty"`
+	// Now is when the run ended, by the caller's wall clock.
+	Now time.Time `json:"now"`
+}
+
+// ResultOf returns the result of a run that has ended with an error, or with nil.
+func ResultOf(failure error, now time.Time) FinishRequest {
+	if failure == nil {
+		return FinishRequest{State: JobSucceeded, Now: now}
+	}
+	return FinishRequest{State: JobFailed, Detail: fmt.Sprintf("%.80s", failure.Error()), Now: now}
 }

@@ -23,19 +23,19 @@ const minute = 6 * time.Second
 type onceJob struct {
 	c       *cluster
 	journal journal
-	window  time.Duration
+	period  string
 	work    string // A shell command that runs after the line is written.
 }
 
-func (c *cluster) newOnceJob(window time.Duration, work string) *onceJob {
-	return &onceJob{c: c, journal: newJournal(c.t), window: window, work: work}
+func (c *cluster) newOnceJob(period, work string) *onceJob {
+	return &onceJob{c: c, journal: newJournal(c.t), period: period, work: work}
 }
 
 // ask starts the job on the hosts, as their timers would.
 func (j *onceJob) ask(hosts ...string) (programs []*program) {
 	for _, host := range hosts {
 		script := j.journal.writerFunc(host) + "; say in; " + j.work
-		programs = append(programs, j.c.lock(host, "nightly", "--once", j.window.String(), "--", "sh", "-c", script))
+		programs = append(programs, j.c.lock(host, "nightly", "--once", j.period, "--", "sh", "-c", script))
 	}
 	return programs
 }
@@ -55,6 +55,9 @@ func (j *onceJob) expectRuns(want int, programs ...*program) {
 func (j *onceJob) awaitRun(host string) {
 	poll.Until(j.c.t, patience, "the job on "+host, func() bool { return j.journal.has(host, 0) })
 }
+
+// sleepUntilMultiple sleeps until the wall clock is a multiple of d, as cron does.
+func sleepUntilMultiple(d time.Duration) { time.Sleep(time.Until(time.Now().Truncate(d).Add(d))) }
 
 // newGate returns a shell command that blocks until open is called.
 func newGate(t testing.TB) (wait string, open func()) {
@@ -98,14 +101,14 @@ func TestOnceOutlivesItsHost(t *testing.T) {
 			check(t, func(t testing.TB) {
 				s := startSite(t, setup{ttl: shortTTL}, hosts(3))
 				s.start(hosts(3), clientHost)
-				job := s.newOnceJob(12*time.Hour, "true")
+				job := s.newOnceJob("ever", "true")
 				job.expectRuns(1, job.ask(test.runner)...)
 				askers := test.fault(s)
 				time.Sleep(3 * s.ttl) // Every lease has expired.
 				job.expectRuns(1, job.ask(askers...)...)
 				jobs := s.dmutex(askers[0], "jobs")
 				jobs.want(0)
-				expect(t, strings.Contains(jobs.output(), "nightly  "+test.runner), "dmutex jobs names the host")
+				expect(t, strings.Contains(jobs.output(), "nightly  succeeded  "), "dmutex jobs shows the success")
 			})
 		})
 	}
@@ -119,7 +122,7 @@ func startWithClock(t testing.TB, leaseTTL time.Duration, clock []string) *clust
 	})
 }
 
-// A job that starts every minute with --once 20s runs every minute (lukas-krecan/ShedLock#1502).
+// A job that starts every minute with --once 1m runs every minute (lukas-krecan/ShedLock#1502).
 func TestOnceEveryMinute(t *testing.T) {
 	binary := buildWithClockOffset(t)
 	t.Parallel()
@@ -139,8 +142,10 @@ func TestOnceEveryMinute(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
 				const minutes = 10
-				job := startWithClock(t, test.ttl, withClockOffset(binary, test.offset)).newOnceJob(minute/3, fmt.Sprint("sleep ", test.work.Seconds()))
+				job := startWithClock(t, test.ttl, withClockOffset(binary, test.offset)).newOnceJob(minute.String(), fmt.Sprint("sleep ", test.work.Seconds()))
 				var right, skewed []*program
+				sleepUntilMultiple(minute)
+				time.Sleep(minute / 2)
 				for half, tick := 0, time.Tick(minute/2); half <= 2*minutes; half++ {
 					if half%2 == 1 {
 						right = append(right, job.ask("n1", "n2")...)
@@ -170,7 +175,7 @@ func TestOnceBehindAHungJob(t *testing.T) {
 				const tick, waiters = 150 * time.Millisecond, 25
 				c := startMembers(t, 3)
 				hang, end := newGate(t)
-				job := c.newOnceJob(tick/3, fmt.Sprint(hang, "; exit ", status))
+				job := c.newOnceJob("1s", fmt.Sprint(hang, "; exit ", status))
 				hung := job.ask("n1")[0]
 				job.awaitRun("n1")
 				job.work = "true"
@@ -179,7 +184,7 @@ func TestOnceBehindAHungJob(t *testing.T) {
 					time.Sleep(tick)
 					queued = append(queued, job.ask(c.Nodes()[i%3])...)
 				}
-				const warning = "has waited for longer than --once"
+				const warning = "has waited for longer than 1s"
 				poll.Until(t, patience, "the warnings", func() bool {
 					return !slices.ContainsFunc(queued, func(p *program) bool { return !strings.Contains(p.Stderr(), warning) })
 				})
@@ -199,9 +204,10 @@ func TestOnceAfterALongPartition(t *testing.T) {
 	check(t, func(t testing.TB) {
 		const hour = 500 * time.Millisecond
 		s := startSite(t, setup{ttl: shortTTL}, hosts(3))
-		job := s.newOnceJob(12*hour, "true")
+		job := s.newOnceJob((24 * hour).String(), "true")
 		s.Faults().Isolate("h1")
 		s.awaitPartition("h2", "h1")
+		sleepUntilMultiple(24 * hour)
 		time.AfterFunc(15*hour, s.Faults().Heal)
 		for days, night := 1, time.Tick(24*hour); days <= 3; days++ {
 			if days > 1 {
@@ -217,9 +223,9 @@ func TestOnceAfterFirewallsForget(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
 		c := startHosts(t)
-		job, expiry := c.newOnceJob(ttl, "true"), time.After(ttl+time.Second)
+		job := c.newOnceJob("ever", "true")
 		job.expectRuns(1, job.ask(c.Nodes()...)...)
-		<-expiry
+		c.dmutex(c.Nodes()[0], "jobs", "--forget", "nightly").want(0)
 		for _, name := range c.Nodes() {
 			c.forgetConnections(name)
 		}
@@ -227,12 +233,12 @@ func TestOnceAfterFirewallsForget(t *testing.T) {
 	})
 }
 
-// A job runs at least once. If its host dies before the record is written, the job runs again.
+// If the host of a job dies before its success is recorded, the job runs again.
 func TestOnceRunsAgainWithoutARecord(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startMembers(t, 3)
 		work, end := newGate(t)
-		job := c.newOnceJob(12*time.Hour, work)
+		job := c.newOnceJob("ever", work)
 		first := job.ask("n1")[0]
 		job.awaitRun("n1")
 		others := job.ask("n2", "n3")

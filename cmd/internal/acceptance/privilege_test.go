@@ -83,7 +83,7 @@ func TestLeastPrivilegeOfEachCommand(t *testing.T) {
 			"lock billing/a billing/b --wait 9s --require-token --label x --grace 100ms --max-hold 1h -- true": {77, 0, 0},
 			"lock billing/s --limit 3 --try -- true":                                                           {77, 0, 0},
 			"lock billing/r --shared -- true":                                                                  {77, 0, 0},
-			"lock billing/j --once 1h -- true":                                                                 {77, 0, 0},
+			"lock billing/j --once ever -- true":                                                               {77, 0, 0},
 			"lock other -- true":                                                                               {77, 77, 0},
 			"lock billing/a other -- true":                                                                     {77, 77, 0},
 			"value billing/v --set 1":                                                                          {77, 0, 0},

@@ -126,7 +126,7 @@ func TestRestart(t *testing.T) {
 	check(t, func(t testing.TB) {
 		s, once := startSite(t, setup{ttl: ttl}, hosts(3)), newJournal(t)
 		runOnce := func(agent string) {
-			s.lock(agent, "nightly", append([]string{"--once", "1h"}, once.worker(agent, 0)...)...).want(0)
+			s.lock(agent, "nightly", append([]string{"--once", "ever"}, once.worker(agent, 0)...)...).want(0)
 		}
 		runOnce("h1")
 		if t.Failed() { // The job is not recorded, so it may run again.
@@ -169,7 +169,7 @@ func TestRestartUnderOnce(t *testing.T) {
 		s, j := startSite(t, setup{ttl: ttl}, hosts(3)), newJournal(t)
 		var locks []*program
 		for _, agent := range hosts(3) {
-			locks = append(locks, s.lock(agent, "nightly", append([]string{"--once", "1h"}, j.worker(agent, 250)...)...))
+			locks = append(locks, s.lock(agent, "nightly", append([]string{"--once", "ever"}, j.worker(agent, 250)...)...))
 			poll.Until(t, patience, "the job", func() bool { return j.has("h1", 10) })
 		}
 		s.roll(hosts(3)...)

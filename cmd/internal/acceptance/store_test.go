@@ -18,7 +18,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // storeLimit is the number of names that a member stores.
@@ -81,10 +80,10 @@ func (c *churn) runJobs(ctx context.Context) (runs, newJobs int) {
 		}
 	}
 	for ; ctx.Err() == nil; runs++ {
-		run("lock", "tick", "--once", "1ms", "--", "echo", "ran")
+		run("lock", "tick", "--once", "1s", "--", "echo", "ran")
 		if s, _ := c.Status(ctx, "n1"); s.StoredNames >= storeLimit {
 			newJobs++
-			run("lock", fmt.Sprint("new", newJobs), "--once", "1h", "--", "echo", "ran")
+			run("lock", fmt.Sprint("new", newJobs), "--once", "ever", "--", "echo", "ran")
 			run("jobs", "--forget", fmt.Sprint("new", newJobs))
 		}
 		time.Sleep(time.Second)
@@ -191,11 +190,6 @@ func (c *cluster) forLongNames(count int64, f func(ctx context.Context, name str
 
 // recordJob records a success of the named job through n1.
 func (c *cluster) recordJob(ctx context.Context, name string) error {
-	lease, err := c.Client("n1").Lock(ctx, name, client.Options{})
-	if err != nil {
-		return err
-	}
-	defer lease.Unlock(ctx)
-	now := time.Now()
-	return lease.RecordJob(ctx, time.Hour, status.Job{Asked: now, Began: now, Ended: now})
+	_, err := c.Client("n1").DoOnce(ctx, name, "hourly", func(context.Context) error { return nil })
+	return err
 }

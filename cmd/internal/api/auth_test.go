@@ -11,7 +11,6 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const testToken = "a-token-of-a-test-0123456789"
@@ -115,8 +114,7 @@ func TestReplacedTokenIsValidOnlyForExistingLeases(t *testing.T) {
 			t.Errorf("a write without a lease and with the replaced token: got %v, want unauthorized", err)
 		}
 		_, valueErr := holder.Value(t.Context())
-		now := time.Now()
-		if err := errors.Join(valueErr, holder.RecordJob(t.Context(), time.Hour, status.Job{Asked: now, Began: now, Ended: now})); err != nil {
+		if err := errors.Join(valueErr, runJob(t.Context(), holder)); err != nil {
 			t.Errorf("the holder with the replaced token: %v", err)
 		}
 		s.unlock(holder)

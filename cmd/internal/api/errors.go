@@ -42,6 +42,8 @@ func codeOf(err error) client.Code {
 		return client.CodeNoStorage
 	case errors.Is(err, dmutex.ErrStoreFull):
 		return client.CodeStoreFull
+	case errors.Is(err, dmutex.ErrNoAttemptsLeft):
+		return client.CodeNoAttemptsLeft
 	case errors.Is(err, dmutex.ErrClocksDisagree):
 		return client.CodeClockSkew
 	case errors.Is(err, dmutex.ErrNoQuorum):
@@ -141,7 +143,7 @@ func statusOf(err error) int {
 		return http.StatusUnauthorized
 	case client.CodeForbidden, client.CodePermissionDenied:
 		return http.StatusForbidden
-	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch, client.CodeOutOfOrder:
+	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch, client.CodeOutOfOrder, client.CodeNoAttemptsLeft:
 		return http.StatusConflict
 	case client.CodeInternal:
 		return http.StatusInternalServerError

@@ -20,7 +20,8 @@ func FuzzRequestBody(f *testing.F) {
 		checkBody(t, text, &status.WatchRequest{}, validateWatch)
 		checkBody(t, text, &status.ReleaseRequest{}, validateRelease)
 		checkBody(t, text, &status.WriteRequest{}, validateWrite)
-		checkBody(t, text, &status.DoneRequest{}, validateDone)
+		checkBody(t, text, &status.BeginRequest{}, validateBegin)
+		checkBody(t, text, &status.FinishRequest{}, validateFinish)
 	})
 }
 

@@ -46,7 +46,7 @@ func TestCallerThatHalfClosesGetsItsResponse(t *testing.T) {
 		header := []string{secretHeader + ": " + lease.Secret, sequenceHeader + ": 1"}
 		for _, test := range [][2]string{
 			{post("x/watch", lease.with(`"wait_ms":500,"token":true`)), `"token"`},
-			{post("x/due", dueBody, header...), `"due":true`},
+			{post("x/begin", beginBody, header...), `"run":true`},
 			{post("y/acquire", ""), `"secret"`},
 			{get(locksPath + "x/value"), `"data"`},
 			{get(locksPath + "x/holders"), `"n01"`},

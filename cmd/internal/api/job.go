@@ -9,28 +9,30 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/apitoken"
+	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // This file implements the calls for jobs that run once. The agent keeps no state for a job,
-// because each call carries the times that it needs. A job therefore survives a restart with its
-// lease.
+// because the job's record names the lease of its latest run. A job therefore survives a restart with
+// its lease.
 
-func validateDue(r *status.DueRequest) error {
-	return errors.Join(validateJob(r.WindowMS, r.Asked), validateTime("now", r.Now))
-}
-
-func validateDone(r *status.DoneRequest) error {
-	return errors.Join(validateJob(r.WindowMS, r.Asked), validateTime("began", r.Began), validateTime("ended", r.Ended))
-}
-
-// validateJob validates the fields that the calls due and done share.
-func validateJob(windowMS int64, asked time.Time) error {
-	if windowMS < 1 || windowMS > maxRetentionMS {
-		return badRequest("window_ms is %d: use 1 to %d milliseconds", windowMS, maxRetentionMS)
+func validateBegin(r *status.BeginRequest) error {
+	if _, err := period.Parse(r.Period); err != nil {
+		return badRequest("%v", err)
 	}
-	return validateTime("asked", asked)
+	if r.Attempts < 0 {
+		return badRequest("attempts is %d: use 1 or more, or omit it", r.Attempts)
+	}
+	return errors.Join(validateTime("asked", r.Asked), validateTime("now", r.Now))
+}
+
+func validateFinish(r *status.FinishRequest) error {
+	if r.State != status.JobSucceeded && r.State != status.JobFailed {
+		return badRequest("state is %.20q: use %q or %q", r.State, status.JobSucceeded, status.JobFailed)
+	}
+	return validateTime("now", r.Now)
 }
 
 func validateTime(field string, t time.Time) error {
@@ -40,31 +42,27 @@ func validateTime(field string, t time.Time) error {
 	return nil
 }
 
-// due serves POST /v1/locks/{name}/due. It logs a skipped run, because "dmutex lock" prints
+// begin serves POST /v1/locks/{name}/begin. It logs a skipped run, because "dmutex lock" prints
 // nothing under cron. The log line has no field for the lock, because the agent's history omits
 // informational lines that have one.
-func (s *Server) due(ctx context.Context, name string, held proxy.Lease, request *status.DueRequest) (any, error) {
-	check, err := held.CheckJob(ctx, milliseconds(request.WindowMS), request.Asked, request.Now)
-	if err != nil {
-		return nil, err
+func (s *Server) begin(ctx context.Context, name string, held proxy.Lease, request *status.BeginRequest) (any, error) {
+	response, err := held.BeginJob(ctx, *request)
+	if err == nil && !response.Run {
+		s.cfg.Log.Infof("%s was skipped, because an earlier run %v", name, response.Last)
 	}
-	if !check.Due {
-		s.cfg.Log.Infof("%s was skipped, because %s ran it at %s", name, check.Last.Host, check.Last.Began.UTC().Format(time.RFC3339))
-	}
-	return check, nil
+	return response, err
 }
 
-// done serves POST /v1/locks/{name}/done.
-func (*Server) done(ctx context.Context, _ string, held proxy.Lease, request *status.DoneRequest) (any, error) {
-	run := status.Job{Asked: request.Asked, Began: request.Began, Ended: request.Ended}
-	return struct{}{}, held.RecordJob(ctx, milliseconds(request.WindowMS), run)
+// finish serves POST /v1/locks/{name}/finish.
+func (*Server) finish(ctx context.Context, _ string, held proxy.Lease, request *status.FinishRequest) (any, error) {
+	return struct{}{}, held.FinishJob(ctx, *request)
 }
 
 // forget serves POST /v1/locks/{name}/forget.
 func (s *Server) forget(ctx context.Context, name string, held proxy.Lease, _ *struct{}) (any, error) {
 	err := held.ForgetJob(ctx)
 	if err == nil {
-		s.cfg.Log.Infof("%s is due again, because a caller deleted the record of its last success", name)
+		s.cfg.Log.Infof("%s is due again, because a caller deleted its record", name)
 	}
 	return struct{}{}, err
 }

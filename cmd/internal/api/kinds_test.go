@@ -79,8 +79,8 @@ func TestCallsThatNeedAnExclusiveLeaseAreRefused(t *testing.T) {
 			lease, now := s.lock(opts), time.Now()
 			_, readErr := lease.Value(t.Context())
 			_, writeErr := lease.SetValue(t.Context(), client.Write{Data: []byte("1")})
-			_, dueErr := lease.CheckJob(t.Context(), time.Hour, now, now)
-			doneErr := lease.RecordJob(t.Context(), time.Hour, status.Job{Asked: now, Began: now, Ended: now})
+			_, dueErr := lease.BeginJob(t.Context(), beginNow())
+			doneErr := lease.FinishJob(t.Context(), nil)
 			for _, err := range []error{readErr, writeErr, dueErr, doneErr} {
 				if client.CodeOf(err) != client.CodeBadRequest {
 					t.Errorf("%+v: got %v, want a bad request", opts, err)

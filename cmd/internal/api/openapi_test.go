@@ -101,8 +101,8 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		"/renew":   {&status.RenewRequest{}, &status.LeaseResponse{}},
 		"/watch":   {&status.WatchRequest{}, &status.LeaseResponse{}},
 		"/release": {&status.ReleaseRequest{}, &status.ReleaseResponse{}},
-		"/due":     {&status.DueRequest{}, &status.JobCheck{}},
-		"/done":    {&status.DoneRequest{}, &struct{}{}},
+		"/begin":   {&status.BeginRequest{}, &status.BeginResponse{}},
+		"/finish":  {&status.FinishRequest{}, &struct{}{}},
 		"/forget":  {&struct{}{}, &struct{}{}},
 	} {
 		checkSchema(t, spec.call(suffix, "requestBody", "content", "application/json", "schema"), bodies[0])
@@ -116,7 +116,7 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 	}
 	for name, body := range map[string]any{
 		"WriteRequest": &status.WriteRequest{}, "Value": &status.Value{}, "JobList": &status.JobList{},
-		"ValueList": &status.ValueList{}, "ValueInfo": &status.ValueInfo{}, "Job": &status.Job{},
+		"ValueList": &status.ValueList{}, "ValueInfo": &status.ValueInfo{}, "Job": &status.Job{}, "JobRun": &status.JobRun{},
 	} {
 		checkSchema(t, spec.at("components", "schemas", name), body)
 	}
@@ -139,7 +139,7 @@ func TestOpenAPIAndGuideHaveTheRealErrors(t *testing.T) {
 		status, _ := strconv.Atoi(row[1])
 		code := client.Code(row[2])
 		ownStatus := code == client.CodeBadRequest
-		listed := spec.lists("/acquire", status, code) || spec.lists("/due", status, code)
+		listed := spec.lists("/acquire", status, code) || spec.lists("/begin", status, code)
 		if !listed || !ownStatus && statusOf(&client.Error{Code: code}) != status {
 			t.Errorf("HTTP.md has %d %s, but openapi.json or the agent does not", status, code)
 		}

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -30,8 +29,8 @@ func permissions() map[string]string {
 		"POST /v1/locks/{name}/renew":        "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/watch":        "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/release":      "-YY -YY --- .YY .-- .",
-		"POST /v1/locks/{name}/due":          "-YY -YY --- .YY .-- .",
-		"POST /v1/locks/{name}/done":         "-YY -YY --- .YY .-- .",
+		"POST /v1/locks/{name}/begin":        "-YY -YY --- .YY .-- .",
+		"POST /v1/locks/{name}/finish":       "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/forget":       "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/force":        "--Y --Y --- ... ... .",
 		"PUT /v1/locks/{name}/value":         "-YY -YY --- .YY .-- .",
@@ -210,7 +209,7 @@ func TestListingsRevealNothingOutsideThePrefix(t *testing.T) {
 	atSite(t, 1, true, func(t *testing.T, s *site) {
 		for _, name := range []string{"billing/x", "hidden"} {
 			lease, err := s.client.Lock(t.Context(), name, client.Options{})
-			if now := time.Now(); err != nil || lease.RecordJob(t.Context(), time.Hour, status.Job{Asked: now, Began: now, Ended: now}) != nil {
+			if err != nil || runJob(t.Context(), lease) != nil {
 				t.Fatalf("cannot run the job %s: %v", name, err)
 			}
 			defer s.unlock(lease)

@@ -14,20 +14,19 @@ import (
 )
 
 const (
-	jobTimes = `"window_ms":3600000,"asked":"2000-01-01T00:00:00Z"`
-	dueBody  = `{` + jobTimes + `,"now":"2000-01-01T00:00:00Z"}`
-	doneBody = `{` + jobTimes + `,"began":"2000-01-01T00:00:00Z","ended":"2000-01-01T00:00:00Z"}`
+	beginBody  = `{"period":"hourly","asked":"2000-01-01T00:00:00Z","now":"2000-01-01T00:00:00Z"}`
+	finishBody = `{"state":"succeeded","now":"2000-01-01T00:00:00Z"}`
 )
 
 // storageCall is a call of the lock x, as a method, the name of the call, and a body.
 type storageCall struct{ method, name, body string }
 
 func storageWrites() []storageCall {
-	return []storageCall{{"PUT", "value", `{"data":"YQ=="}`}, {"POST", "done", doneBody}, {"POST", "forget", ""}}
+	return []storageCall{{"PUT", "value", `{"data":"YQ=="}`}, {"POST", "begin", beginBody}, {"POST", "finish", finishBody}, {"POST", "forget", ""}}
 }
 
 func storageCalls() []storageCall {
-	return append(storageWrites(), storageCall{"GET", "value", ""}, storageCall{"POST", "due", dueBody})
+	return append(storageWrites(), storageCall{"GET", "value", ""})
 }
 
 // wantStorage makes a storage call, and checks that its status and its body contain want.

@@ -18,7 +18,7 @@ import (
 
 // This file implements the calls that read and write the value of a lock.
 
-// maxRetentionMS limits the TTL of a value and the window of a job.
+// maxRetentionMS limits the TTL of a value.
 const maxRetentionMS = int64(client.MaxRetention / time.Millisecond)
 
 func validateWrite(r *status.WriteRequest) error {

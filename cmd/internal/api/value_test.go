@@ -188,7 +188,7 @@ func TestBadValueRequestsChangeNothing(t *testing.T) {
 			put("x/value", ""):                               "data is missing",
 			put("x/value", `{"data":"not base64"}`):          "strings in base64",
 			put("x/value", `{"data":41}`):                    "data has the wrong type",
-			post("x/due", `{"window_ms":"1"}`):               "the field window_ms has the wrong type: use an integer",
+			post("x/begin", `{"attempts":"1"}`):              "the field attempts has the wrong type: use an integer",
 			put("x/value", `41`):                             "if_data), not a JSON number",
 			post("x/value", `{"data":"YQ=="}`):               "use PUT",
 			put("x/value", `{"data":`+string(tooLarge)+`}`):  "at most 1024",
@@ -198,9 +198,7 @@ func TestBadValueRequestsChangeNothing(t *testing.T) {
 			put("x", `{"data":""}`):                          "/value",
 			put("value", `{"data":""}`):                      "/value",
 			get(locksPath + "x/value?settled=true"):          "Lease-Secret",
-			post("x/due", "{}"):                              "window_ms",
-
-			post("x/done", `{"window_ms":1000,"asked":"2026-03-04T03:00:00Z"}`): "began is missing",
+			post("x/begin", "{}"):                            "is not a period",
 		} {
 			if status, body := w.raw(request); status/100 != 4 || !strings.Contains(body, want) {
 				t.Errorf("%.120q: got %d %s, want a refusal with %q", request, status, body, want)

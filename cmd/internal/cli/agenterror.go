@@ -23,6 +23,8 @@ func agentError(err error) error {
 		status = exitUsage
 	case client.CodeStoreFull:
 		status = exitStoreFull
+	case client.CodeNoAttemptsLeft:
+		status = exitNoAttempts
 	case client.CodePermissionDenied:
 		status = exitDenied
 	case client.CodeNotHeld:

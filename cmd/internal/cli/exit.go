@@ -24,6 +24,7 @@ const (
 	exitLost        = 70  // The lock was lost while the command ran.
 	exitStoreFull   = 73  // The members have no room for a value or a job under a new name.
 	exitBusy        = 75  // Another caller holds the lock.
+	exitNoAttempts  = 76  // The attempts of a job are used up in this period.
 	exitDenied      = 77  // The role or the prefix of the API token does not permit the call.
 	exitOverdue     = 124 // The command exceeded --max-hold. timeout(1) uses the same status.
 	exitCannotRun   = 126 // The host lacks something that running the command needs. Shells use the same status.

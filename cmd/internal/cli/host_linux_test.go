@@ -266,7 +266,7 @@ func TestCommandEndsInTimeWhenNoThreadCanStart(t *testing.T) {
 				for _, h := range holders {
 					h.signal(syscall.SIGWINCH)
 				}
-				launch(t, address, "lock", "b", "--once", "1h", "--", "true").want(0)
+				launch(t, address, "lock", "b", "--once", "ever", "--", "true").want(0)
 				for _, h := range holders {
 					if stopLock {
 						h.signal(syscall.SIGSTOP)

@@ -4,43 +4,45 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-const jobsHelp = `jobs lists the last success of each job of "dmutex lock --once": the host, the start and the
-duration. With PREFIX, it lists only the jobs whose names begin with it. Any agent can answer
-while a majority of the members is up, even after all machines have rebooted. A job is listed
-until its --once time and 7 more days have passed. Failed runs are not recorded.
+const jobsHelp = `jobs shows the state of each job of "dmutex lock --once", and where, when and for how long it
+last ran. With NAME, it shows the latest runs of that job. A name that ends in a slash selects
+all jobs that begin with it. Any agent can answer while a majority of the members is up, even
+after all machines have rebooted. The states are:
 
-With --forget, jobs deletes the record of one job, so that the next "dmutex lock --once" runs
-it. If the job is running, --forget waits for it to end.
+  running     the latest run still holds its lock
+  succeeded   the latest run has succeeded
+  failed      the latest run has failed, or was stopped
+  unknown     the latest run lost its lock without a result, as when its machine dies
+  overdue     a whole period has passed in which no run began
+
+DUE says when the next caller will run the job. A job is listed until 7 days after it has become
+overdue.
+
+With --forget, jobs deletes the record of one job with all of its runs, so that the next
+"dmutex lock --once" runs it. If the job is running, --forget waits for it to end.
 
 The exit status is 0 on success, 1 if the job to forget has no record, 64 for a usage error,
 69 if there is no quorum or no agent responds, 73 if the store is full, and 75 if the job
 still runs after --wait.`
 
 func newJobsCommand(streams Streams) *cobra.Command {
-	q := &query{fetch: func(ctx context.Context, agent *client.Client, prefix string) (view, error) {
-		list, err := agent.Jobs(ctx, prefix)
-		if len(list.Jobs) == 0 && prefix != "" {
-			return view{response: list, text: line("no job whose name begins with %s has a recorded success", prefix)}, err
-		}
-		return view{response: list, text: jobsText(list, time.Now())}, err
-	}}
+	q := &query{fetch: fetchJobs}
 	cmd := q.command(&cobra.Command{
-		Use:   "jobs [PREFIX | --forget NAME]",
-		Short: "Show where and when each job last succeeded",
+		Use:   "jobs [NAME | PREFIX/ | --forget NAME]",
+		Short: "Show where and when each job ran, and how it ended",
 		Long:  jobsHelp,
 		Example: `  dmutex jobs
-  dmutex jobs --json | jq -r '.jobs[] | .name + " " + .began'
+  dmutex jobs nightly
+  dmutex jobs --json | jq -r '.jobs[] | .name + " " + .state'
   dmutex jobs --forget nightly`,
 	}, 1, streams)
 	flags := cmd.Flags()
@@ -65,6 +67,20 @@ func newJobsCommand(streams Streams) *cobra.Command {
 	return cmd
 }
 
+// fetchJobs queries one job, or the jobs below a prefix. The JSON is a list in both cases.
+func fetchJobs(ctx context.Context, agent *client.Client, name string) (view, error) {
+	if isPrefix(name) {
+		list, err := agent.Jobs(ctx, name)
+		return view{response: list, text: jobsText(list, name, time.Now())}, err
+	}
+	job, err := agent.Job(ctx, name)
+	if job.Name == "" {
+		text := line(`%s has no recorded run; "dmutex jobs" lists the jobs`, name)
+		return view{response: status.JobList{Jobs: []status.Job{}}, text: text}, err
+	}
+	return view{response: status.JobList{Jobs: []status.Job{job}}, text: jobText(&job, time.Now())}, nil
+}
+
 // forgetJob implements "dmutex jobs --forget". It looks the job up first, to report a mistyped
 // name.
 func forgetJob(ctx context.Context, agent *client.Client, name string, wait time.Duration, out io.Writer) error {
@@ -72,7 +88,7 @@ func forgetJob(ctx context.Context, agent *client.Client, name string, wait time
 	case err != nil:
 		return agentError(err)
 	case job.Name == "":
-		return fmt.Errorf(`%s has no recorded success, so it is due already; "dmutex jobs" lists the names`, name)
+		return fmt.Errorf(`%s has no recorded run, so it is due already; "dmutex jobs" lists the names`, name)
 	}
 	if err := checkNotNested(ctx, agent, name); err != nil {
 		return err
@@ -82,35 +98,4 @@ func forgetJob(ctx context.Context, agent *client.Client, name string, wait time
 	}
 	_, err := io.WriteString(out, line("%s is due again", name))
 	return err
-}
-
-func jobsText(list status.JobList, now time.Time) string {
-	if len(list.Jobs) == 0 {
-		return "no job has a recorded success\n"
-	}
-	rows := [][]string{{"JOB", "HOST", "STARTED", "AGO", "TOOK"}}
-	for _, j := range list.Jobs {
-		rows = append(rows, []string{j.Name, cell(j.Host), timeCell(j.Began, time.RFC3339), between(j.Began, now), between(j.Began, j.Ended)})
-	}
-	var b strings.Builder
-	b.WriteString(console.Table(rows))
-	if list.Omitted > 0 {
-		b.WriteString(line("and %d more; give a prefix to see them", list.Omitted))
-	}
-	return b.String()
-}
-
-// lastRunText describes the last success of a job in one sentence.
-func lastRunText(j *status.Job, now time.Time) string {
-	return fmt.Sprintf("%s last succeeded on %s, where it started at %s (%s ago) and took %s",
-		j.Name, cell(j.Host), timeCell(j.Began, time.RFC3339), between(j.Began, now), between(j.Began, j.Ended))
-}
-
-// between formats the time from one clock reading to another. The clocks of two machines may
-// differ, so a negative time appears as zero.
-func between(from, to time.Time) string {
-	if from.IsZero() { // The record is unreadable.
-		return "-"
-	}
-	return status.Duration(max(0, to.Sub(from))).String()
 }

@@ -17,7 +17,9 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // outerLocks is the environment variable that lists the locks under which a command runs. Each line
@@ -36,7 +38,9 @@ type lockOptions struct {
 	requireToken bool
 	label        string
 	grace        time.Duration // Zero means a twelfth of the lease TTL.
-	once         time.Duration // The window of a job. Zero means that the command always runs.
+	once         string        // The period of a job. If it is empty, the command always runs.
+	period       period.Period // The parsed form of once.
+	attempts     int
 	busyStatus   int
 	maxHold      time.Duration // Zero means no limit.
 	agent        apiAccess
@@ -66,21 +70,21 @@ deadlock. If one is lost while lock waits for another, lock releases all and beg
 is terminated if any of them is lost. DMUTEX_TOKEN_1, DMUTEX_TOKEN_2 and so on have the tokens
 in the order of the command line. DMUTEX_LOCK and DMUTEX_TOKEN describe the first name.
 
-To run a job on one of many machines, put the same line with --once into the crontab of each.
-One machine runs CMD, and a majority of the members records its success on disk. The other
-machines wait for that, and then exit with 0 and print nothing. If CMD fails, is interrupted
-or exceeds --max-hold, the next machine runs it. The next machine also runs it if the success
-could not be recorded, for example because the first machine died. CMD therefore runs at least
-once, and must be safe to repeat.
+To run a job on one of many machines, put the same line with --once PERIOD into the crontab of
+each. One machine runs CMD, and a majority of the members records the run on disk. After a
+success, all other callers in that period exit with 0 and print nothing. If CMD fails, is
+interrupted or exceeds --max-hold, or if its machine dies, the next caller makes another attempt.
+After --attempts, the remaining callers exit with 76. With --attempts 1, CMD runs at most once in
+each period. Otherwise CMD must be safe to repeat.
 
-  dmutex jobs                  shows where and when each job last succeeded
+  dmutex jobs [NAME]           shows where and when each job ran, and how it ended
   dmutex jobs --forget NAME    lets a job run again
 
-A run is skipped if the last successful run was requested less than --once earlier, or began
-after this run was requested. Each machine reads its own clock for this. Choose about half the
-time between two runs, such as 12h for a nightly job, and run cron in UTC. Add --max-hold,
-because all later runs wait behind a job that hangs. A run that has waited for longer than
---once prints one warning, and gives up after 7 days.
+PERIOD is hourly, daily, weekly, monthly, ever, or a duration that divides a day, such as 15m
+or 6h. A run belongs to the period in which it was requested, by this machine's clock and time
+zone. daily@23:30 moves the start of the period, and "daily UTC" names a time zone, which must
+be the same for all callers. Add --max-hold, because all later runs wait behind a job that
+hangs. A run that has waited for a period or a day prints one warning, and gives up after 7 days.
 
 Without CMD, lock holds the lock until its standard input is closed or it receives a signal.
 A background job in a script often reads from /dev/null, which counts as closed.
@@ -136,6 +140,7 @@ lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Othe
   70    the lock was lost while CMD ran, and CMD was terminated
   73    the store is full, so a new job of --once cannot be recorded, and did not run
   75    another caller holds the lock (--try, --wait); see --busy-status
+  76    the job has used up its --attempts in this period, and did not run
   77    the role or the prefix of the API token does not permit this lock
   124   CMD ran for longer than --max-hold, and was terminated
   126   CMD cannot be executed, or a limit or a sandbox of this machine prevents its supervision
@@ -150,7 +155,7 @@ const lockExamples = `  dmutex lock nightly -- ./backup.sh
 
   # /etc/cron.d/backup, the same on each machine
   PATH=/usr/local/bin:/usr/bin:/bin
-  0 3 * * *  root  dmutex lock nightly --once 12h --max-hold 2h -- /usr/local/bin/backup`
+  0 3 * * *  root  dmutex lock nightly --once daily --max-hold 2h -- /usr/local/bin/backup`
 
 func newLockCommand(streams Streams) *cobra.Command {
 	var o lockOptions
@@ -182,7 +187,8 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.BoolVar(&o.requireToken, "require-token", false, "do not start CMD without a fencing token")
 	flags.StringVar(&o.label, "label", "", "text that describes the holder on all nodes, at most 128 bytes; the default is the first three words of CMD")
 	flags.DurationVar(&o.grace, "grace", 0, "time between SIGTERM and SIGKILL; the default is 1/12 of the lease TTL (250ms), and the maximum is 1/4")
-	flags.Var((*daysValue)(&o.once), "once", "skip CMD if a run that was requested within this time, such as 12h or 3d, has succeeded on any machine")
+	flags.StringVar(&o.once, "once", "", "skip CMD if it has succeeded on any machine in this `PERIOD`, such as daily, hourly or 15m")
+	flags.IntVar(&o.attempts, "attempts", status.DefaultAttempts, "with --once, start CMD at most `N` times in each period; 1 means at most once")
 	flags.Var((*daysValue)(&o.maxHold), "max-hold", "terminate CMD after this time, such as 2h, and exit with 124; SIGKILL follows SIGTERM after --grace")
 	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit status if another caller holds the lock, in case CMD itself uses 75; 0 also suppresses the message")
 	o.agent.define(flags, streams.Host)
@@ -239,7 +245,7 @@ func (o *lockOptions) subject() string { return strings.Join(o.names, ", ") }
 
 // check validates the options and fills in the defaults.
 func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
-	isJob := o.once > 0 || o.maxHold > 0
+	needsCommand := o.isJob() || o.maxHold > 0
 	switch {
 	case flags.Changed("wait") && o.try:
 		return usageErrorf("--try and --wait exclude each other")
@@ -247,7 +253,7 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 		return usageErrorf("--wait %v: a time cannot be negative", wait)
 	case flags.Changed("grace") && o.grace <= 0:
 		return usageErrorf("--grace %v: it must be more than 0", o.grace)
-	case isJob && len(o.command) == 0:
+	case needsCommand && len(o.command) == 0:
 		return usageErrorf("a job with --once or --max-hold needs a command: write -- CMD after the flags")
 	case o.busyStatus < 0 || o.busyStatus > 255:
 		return usageErrorf("--busy-status %d: a status is 0 to 255", o.busyStatus)
@@ -256,7 +262,7 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	case flags.Changed("wait"):
 		o.wait = &wait
 	}
-	if err := o.checkKind(flags); err != nil {
+	if err := cmp.Or(o.checkJob(flags), o.checkKind(flags)); err != nil {
 		return err
 	}
 	if err := o.agent.complete(); err != nil {
@@ -282,9 +288,9 @@ func (o *lockOptions) checkKind(flags *pflag.FlagSet) error {
 	case o.limit > 0 && several:
 		return usageErrorf("--limit applies to one lock: nest the commands in the order of their names, " +
 			`as in "dmutex lock a --limit 5 -- dmutex lock b -- CMD"`)
-	case o.once > 0 && !oneMutex:
+	case o.isJob() && !oneMutex:
 		return usageErrorf("--once needs one exclusive lock, so it cannot be combined with --shared, --limit or several names: " +
-			`give the job a lock of its own, as in "dmutex lock JOB --once 12h -- dmutex lock ... -- CMD"`)
+			`give the job a lock of its own, as in "dmutex lock JOB --once daily -- dmutex lock ... -- CMD"`)
 	case o.shared && o.requireToken:
 		return usageErrorf("a shared lock has no fencing token, because readers would fence each other off: remove --require-token or --shared")
 	}

@@ -35,7 +35,7 @@ func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
 	if err := r.checkNotNested(ctx); err != nil {
 		return err
 	}
-	if r.opts.once > 0 {
+	if r.opts.isJob() {
 		var cancel context.CancelFunc
 		ctx, cancel = r.limitJobWait(ctx)
 		defer cancel()
@@ -46,17 +46,15 @@ func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
 	if limit := leases.ttl() / 4; leases.grace > limit {
 		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", leases.grace, leases.ttl(), limit)
 	}
-	if r.opts.once > 0 {
-		if err := r.checkJob(ctx, leases.each[0]); err != nil {
-			return err
-		}
-	}
 	for _, lease := range leases.each {
 		if err := r.awaitToken(ctx, lease); err != nil {
 			return err
 		}
 	}
-	return leases.awaitUsable(ctx)
+	if err := leases.awaitUsable(ctx); err != nil || !r.opts.isJob() {
+		return err
+	}
+	return r.beginJob(ctx, leases.each[0]) // This comes last, because it uses up an attempt.
 }
 
 // lockAll acquires the locks, and attaches their leases to the set.

@@ -23,7 +23,6 @@ import (
 // runCommand completes the command's configuration with the leases, runs the command, and then
 // releases the leases.
 func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *runner.Config) error {
-	began := time.Now()
 	if r.opts.maxHold > 0 {
 		command.Limit = runner.Now() + r.opts.maxHold
 	}
@@ -46,9 +45,7 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 		return leases.giveUp(ctx, leases.weakest().lostError(cmp.Or(result.TerminatedAt, runner.Now())))
 	}
 	exit := r.exitOf(result, err)
-	if exit == nil && r.opts.once > 0 {
-		r.recordJob(ctx, leases.each[0], began)
-	}
+	r.finishJob(ctx, leases.each[0], exit)
 	_ = leases.held.Unlock(ctx) // If this fails, the agent sees this process exit, or the leases expire.
 	return exit
 }
@@ -64,9 +61,9 @@ func (r *lockRun) exitOf(result runner.Result, err error) error {
 		return &exitError{status: result.Status, err: err, death: result.Death}
 	case err != nil:
 		return &exitError{status: exitFailure, err: err}
-	case result.Interrupt != nil && r.opts.once > 0:
+	case result.Interrupt != nil && r.opts.isJob():
 		exit := endedBy(result.Interrupt)
-		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so no success is recorded", r.opts.subject(), result.Interrupt)
+		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so the run counts as failed", r.opts.subject(), result.Interrupt)
 		return exit
 	}
 	return nil

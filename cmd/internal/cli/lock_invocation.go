@@ -23,7 +23,7 @@ type lockRun struct {
 	lastReport     string    // The reason for waiting that was reported last.
 	lastContact    time.Time // When the agent last confirmed that the request is queued.
 	wereMissing    bool      // The last poll found that the request waits for missing members.
-	warned         bool      // The warning about a wait of more than --once has been printed.
+	warned         bool      // The warning about a long wait of a job has been printed.
 	warnedOfLimit  bool      // The warning about callers with another limit has been printed.
 	checkedNesting bool      // The wait has been long enough to check for an enclosing lock.
 }

@@ -105,7 +105,7 @@ func TestLockDiesAsItsCommand(t *testing.T) {
 func withFullStore(t testing.TB, api string) string {
 	mux := http.NewServeMux()
 	mux.Handle("/", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api}))
-	mux.HandleFunc("/v1/locks/job/due", func(w http.ResponseWriter, _ *http.Request) {
+	mux.HandleFunc("/v1/locks/job/begin", func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, `{"code": "store_full", "message": "the store is full"}`, http.StatusInsufficientStorage)
 	})
 	server := httptest.NewServer(mux)
@@ -136,7 +136,7 @@ func TestExitStatusesOfLock(t *testing.T) {
 			exitBusy:        launch(t, steady, "lock", "held", "--try", "--", "true"),
 			exitDenied:      launch(t, guarded, "lock", "a", "--api-token-file", reader, "--", "true"),
 			exitOverdue:     launch(t, api, "lock", "hangs", "--max-hold", "100ms", "--", "sleep", "60"),
-			exitStoreFull:   launch(t, withFullStore(t, steady), "lock", "job", "--once", "1h", "--", "true"),
+			exitStoreFull:   launch(t, withFullStore(t, steady), "lock", "job", "--once", "ever", "--", "true"),
 			// A missing command is reported before the agent is contacted.
 			126: launch(t, nobody, "lock", "a", "--", t.TempDir()),
 			127: launch(t, nobody, "lock", "a", "--", "no-such-command-here"),

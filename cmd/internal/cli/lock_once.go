@@ -4,28 +4,52 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
+
+	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // This file implements "dmutex lock --once". The agent's node decides whether the job is due, from
 // the readings of this machine's wall clock.
 
+// isJob reports whether the command runs once in each period.
+func (o *lockOptions) isJob() bool { return o.once != "" }
+
+// checkJob validates the flags of a job, and adds the local time zone to its period.
+func (o *lockOptions) checkJob(flags *pflag.FlagSet) (err error) {
+	switch {
+	case o.attempts < 1:
+		return usageErrorf("--attempts %d: use 1 to run the job at most once in each period, or a higher number", o.attempts)
+	case !flags.Changed("once") && flags.Changed("attempts"):
+		return usageErrorf("--attempts needs a period: add --once, as in --once daily")
+	case !flags.Changed("once"):
+		return nil
+	}
+	if o.once, err = period.Qualify(o.once); err != nil {
+		return usageErrorf("--once: %w", err)
+	}
+	o.period, err = period.Parse(o.once)
+	return err
+}
+
 // limitJobWait returns a context that ends the wait for the lock after 7 days. By then, the record
 // of another machine's run may have expired.
 func (r *lockRun) limitJobWait(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithDeadlineCause(ctx, r.asked.Add(proxy.MaxJobWait),
+	return context.WithDeadlineCause(ctx, r.asked.Add(status.MaxJobWait),
 		fmt.Errorf(`%s was not run, because it has waited for its lock for 7 days: check "dmutex locks %[1]s"`, r.opts.subject()))
 }
 
-// warnOfLongWait warns once if a job has waited for its lock for longer than its window. Behind a
-// hung job, each scheduled run would otherwise join the queue silently.
+// warnOfLongWait warns once if a job has waited for its lock for a whole period, or for a day.
+// Behind a hung job, each scheduled run would otherwise join the queue silently.
 func (r *lockRun) warnOfLongWait(w *status.Waiting) {
-	if r.opts.once == 0 || r.warned || time.Since(r.asked) <= r.opts.once {
+	span := r.opts.period.Span()
+	if !r.opts.isJob() || r.warned || time.Since(r.asked) <= span {
 		return
 	}
 	r.warned = true
@@ -33,34 +57,51 @@ func (r *lockRun) warnOfLongWait(w *status.Waiting) {
 	if w.Holds {
 		advice = "; if that run hangs, end it, and limit the job with --max-hold"
 	}
-	r.printf("%s has waited for longer than --once %v: %s%s", r.opts.subject(), r.opts.once, console.Escape(w.String()), advice)
+	r.printf("%s has waited for longer than %v: %s%s", r.opts.subject(), span, console.Escape(w.String()), advice)
 }
 
-// checkJob returns nil if the job must run. If the job is skipped, the error has the status exitOK.
-func (r *lockRun) checkJob(ctx context.Context, lease *commandLease) error {
-	check, err := lease.CheckJob(ctx, r.opts.once, r.asked, time.Now())
+// beginJob returns nil if the job must run, and its attempt is recorded. If the job is skipped, the
+// error has the status exitOK.
+func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
+	request := status.BeginRequest{Period: r.opts.once, Attempts: r.opts.attempts, Asked: r.asked, Now: time.Now()}
+	response, err := lease.BeginJob(ctx, request)
 	lost := func() bool { return errors.Is(err, client.ErrLost) || lease.mustStop() }
 	switch {
+	case errors.Is(err, client.ErrNoAttemptsLeft):
+		return agentError(fmt.Errorf(`%w; see "dmutex jobs %s"`, err, lease.Name()))
 	case err != nil && ctx.Err() == nil && lost():
 		return lease.notStarted()
 	case err != nil:
-		return agentError(fmt.Errorf("%s was not run, because it is unknown whether it is due: %w", r.opts.subject(), err))
-	case check.Warning != "":
-		r.printf("%s: %s", r.opts.subject(), console.Escape(check.Warning))
+		return agentError(fmt.Errorf("%s was not run: %w", lease.Name(), err))
+	case response.Warning != "":
+		r.printf("%s: %s", lease.Name(), console.Escape(response.Warning))
 	}
-	if check.Due {
+	if response.Run {
 		return nil
 	}
 	if console.IsTerminal(r.files.err) { // Cron would mail this message. The agent logs it too.
-		r.printf(`skipped: %s; to run it again, use "dmutex jobs --forget %s"`, console.Escape(lastRunText(&check.Last, time.Now())), r.opts.subject())
+		r.printf(`skipped %[1]s, because an earlier run %[2]s; to run it again, use "dmutex jobs --forget %[1]s"`,
+			lease.Name(), console.Escape(response.Last.String()))
 	}
 	return &exitError{status: exitOK}
 }
 
-// recordJob records that the job, which began at the given time, has just succeeded. A failure
-// does not change the exit status, because a caller that retried would run the job again.
-func (r *lockRun) recordJob(ctx context.Context, lease *commandLease, began time.Time) {
-	if err := lease.RecordJob(ctx, r.opts.once, status.Job{Asked: r.asked, Began: began, Ended: time.Now()}); err != nil {
-		r.printf("%s has succeeded, but may run again, because its success may not have been recorded: %s", r.opts.subject(), console.Escape(err.Error()))
+// finishJob records how the command of a job has ended. An error does not change the exit status,
+// because a caller that retried would run the job again.
+func (r *lockRun) finishJob(ctx context.Context, lease *commandLease, exit error) {
+	if !r.opts.isJob() {
+		return
+	}
+	failure := exit
+	if exit != nil { // The record is short, and already has the name.
+		failure = errors.New(strings.TrimPrefix(exit.Error(), lease.Name()+" was "))
+	}
+	switch err := lease.FinishJob(ctx, failure); {
+	case err == nil:
+	case exit == nil:
+		r.printf("%s has succeeded, but may run again, because its success may not have been recorded: %s",
+			lease.Name(), console.Escape(err.Error()))
+	default:
+		r.printf("%s has failed, and its result may not have been recorded: %s", lease.Name(), console.Escape(err.Error()))
 	}
 }

@@ -10,14 +10,14 @@ import (
 func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
-	for _, status := range []int{exitBusy, 3} { // A failed run is not recorded.
-		p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", fmt.Sprintf("echo ran; exit %d", status))
+	for _, status := range []int{exitBusy, 3} {
+		p := launch(t, api, "lock", "a", "--once", "ever", "--", "sh", "-c", fmt.Sprintf("echo ran; exit %d", status))
 		p.wantLine("ran")
 		p.want(status)
 	}
 	once := func(want string) {
 		t.Helper()
-		p := launch(t, api, "lock", "a", "--once", "1d", "--", "echo", "ran")
+		p := launch(t, api, "lock", "a", "--once", "ever", "--", "echo", "ran")
 		p.wantLine(want)
 		p.want(0)
 		if text := p.stderr.String(); text != "" {
@@ -27,12 +27,12 @@ func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 	once("ran")
 	launch(t, api, "value", "a", "--set", "this is not the record").want(0)
 	once("")
-	if text := atTerminal(t, api, "lock", "a", "--once", "1h", "--", "echo", "ran"); !strings.HasPrefix(text, "dmutex: skipped: a last succeeded on dev") {
+	if text := atTerminal(t, api, "lock", "a", "--once", "ever", "--", "echo", "ran"); !strings.HasPrefix(text, "dmutex: skipped a, because an earlier run began on ") {
 		t.Errorf("at a terminal it wrote %q, want why nothing ran", text)
 	}
 	for command, want := range map[string]string{
-		"locks a": "a last succeeded on dev", "jobs": "\na    dev ", "jobs b": "no job whose name begins with b has",
-		"events": "a was skipped, because dev ran it at ",
+		"locks a": "a: attempt 3 of 3 began on ", "jobs": "\na    succeeded  ", "jobs a": "exit status 75", "jobs b": "b has no recorded run",
+		"jobs b/": "no job under b/", "events": "a was skipped, because an earlier run began on ",
 	} {
 		if text := shown(t, api, strings.Fields(command)...); !strings.Contains(text, want) {
 			t.Errorf("dmutex %s prints %q, want %q", command, text, want)
@@ -60,18 +60,21 @@ func TestBusyStatus(t *testing.T) {
 }
 
 // A job that handles a signal can exit with 0 before its work is complete (hashicorp/nomad#3691).
-func TestInterruptedJobIsNotRecorded(t *testing.T) {
+func TestInterruptedJobHasFailed(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	const job = "trap 'exit 0' TERM INT HUP USR1; echo started; while :; do sleep 0.05; done"
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
-		p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", job)
+		p := launch(t, api, "lock", "a", "--once", "ever", "--", "sh", "-c", job)
 		p.wantLine("started")
 		p.signal(sig)
 		p.want(-int(sig))
-		p.wantMessage("no success is recorded")
+		p.wantMessage("counts as failed")
 	}
-	p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", job)
+	p := launch(t, api, "lock", "a", "--once", "ever", "--", "sh", "-c", job)
+	p.want(exitNoAttempts)
+	p.wantMessage("interrupted by a signal")
+	p = launch(t, api, "lock", "a", "--once", "ever", "--attempts", "4", "--", "sh", "-c", job)
 	p.wantLine("started")
 	p.signal(syscall.SIGUSR1) // SIGUSR1 is not a request to terminate.
 	p.want(0)
@@ -87,7 +90,12 @@ func TestInvalidJobFlags(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"a", "--once", "0s", "--", "true"}, "more than 0"},
+		{[]string{"a", "--once", "0s", "--", "true"}, "divides a day"},
+		{[]string{"a", "--once", "", "--", "true"}, "hourly, daily, weekly, monthly, ever"},
+		{[]string{"a", "--once", "daily Mars/Olympus", "--", "true"}, "cannot load the time zone"},
+		{[]string{"a", "--once", "daily", "--attempts", "-1", "--", "true"}, "use 1"},
+		{[]string{"a", "--once", "daily", "--attempts", "0", "--", "true"}, "use 1"},
+		{[]string{"a", "--attempts", "1", "--", "true"}, "add --once"},
 		{[]string{"a", "--max-hold", "-1s", "--", "true"}, "more than 0"},
 		{[]string{"a", "--once", "12h"}, "needs a command"},
 		{[]string{"a", "--max-hold", "2h"}, "needs a command"},

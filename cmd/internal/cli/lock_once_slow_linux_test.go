@@ -26,6 +26,7 @@ func cronLine(t testing.TB, dmutex, backup string) string {
 	if !ok || !strings.Contains(line, "/usr/local/bin/backup") {
 		t.Fatalf("the help shows no line for cron: %q", line)
 	}
+	line = strings.Replace(line, "--once daily", "--once ever", 1) // The test may run at midnight.
 	return dmutex + " " + strings.ReplaceAll(line, "/usr/local/bin/backup", backup)
 }
 
@@ -107,11 +108,11 @@ func TestOnceNeedsAMajority(t *testing.T) {
 		f := startMembers(t, fleet.Config{Members: fleet.Names(5)})
 		launch(t, f.API("n5"), "lock", "a", "--", "true").want(0)
 		kill(t, f, "n1", "n2")
-		p := launch(t, f.API("n5"), "lock", "a", "--once", "1h", "--wait", "20s", "--", "echo", "ran")
+		p := launch(t, f.API("n5"), "lock", "a", "--once", "ever", "--wait", "20s", "--", "echo", "ran")
 		p.wantLine("ran")
 		p.want(0)
 		kill(t, f, "n3", "n4")
-		p = launch(t, f.API("n5"), "lock", "b", "--once", "1h", "--wait", "5s", "--", "echo", "ran")
+		p = launch(t, f.API("n5"), "lock", "b", "--once", "ever", "--wait", "5s", "--", "echo", "ran")
 		p.want(exitUnavailable)
 		p.wantMessage("no quorum")
 		if line := p.line(); line != "" {
@@ -121,14 +122,14 @@ func TestOnceNeedsAMajority(t *testing.T) {
 }
 
 // A hung job and its descendants are terminated after --max-hold, even if lock is stopped or the
-// whole job is suspended. Such a run is not recorded.
+// whole job is suspended. Such a run has failed.
 func TestMaxHoldEndsTheJob(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev", "--ttl", "10s")
 		for _, stop := range []syscall.Signal{0, syscall.SIGSTOP, syscall.SIGTSTP} {
 			began := time.Now()
-			p := launchJob(t, api, "lock", "a", "--once", "1h", "--max-hold", "3s", "--grace", "300ms", "--", "sh", "-c", "trap 'echo told' TERM; setsid sleep 60 & echo $!; while :; do sleep 0.1; done")
+			p := launchJob(t, api, "lock", "a", "--once", "ever", "--max-hold", "3s", "--grace", "300ms", "--", "sh", "-c", "trap 'echo told' TERM; setsid sleep 60 & echo $!; while :; do sleep 0.1; done")
 			pid := p.number()
 			p.signal(stop)
 			p.wantLine("told")
@@ -142,7 +143,10 @@ func TestMaxHoldEndsTheJob(t *testing.T) {
 			p.want(exitOverdue)
 			p.wantMessage("--max-hold")
 		}
-		p := launch(t, api, "lock", "a", "--once", "1h", "--max-hold", "1h", "--", "echo", "next")
+		if text := shown(t, api, "jobs", "a"); strings.Count(text, "(--max-hold)\n") != 3 {
+			t.Errorf("dmutex jobs prints %q, want three runs that were terminated", text)
+		}
+		p := launch(t, api, "lock", "a", "--once", "ever", "--attempts", "4", "--max-hold", "1h", "--", "echo", "next")
 		p.wantLine("next")
 		p.want(0)
 	})

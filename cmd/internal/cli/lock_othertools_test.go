@@ -64,9 +64,9 @@ func TestHabitsOfOtherToolsSayWhatToType(t *testing.T) {
 		"a --limit 2 -s -- true":             {"exclude each other"},
 		"a b --limit 2 -- true":              {"nest the commands"},
 		"a b a -- true":                      {"named twice"},
-		"a --once 1h -s -- true":             {"one exclusive lock"},
-		"a --once 1h --limit 1 -- true":      {"one exclusive lock"},
-		"a b --once 1h -- true":              {"one exclusive lock"},
+		"a --once ever -s -- true":           {"one exclusive lock"},
+		"a --once ever --limit 1 -- true":    {"one exclusive lock"},
+		"a b --once ever -- true":            {"one exclusive lock"},
 		"a -s --require-token -- true":       {"no fencing token"},
 		strings.Repeat("a ", 65) + "-- true": {"at most 64"},
 	} {

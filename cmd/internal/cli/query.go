@@ -194,7 +194,7 @@ func newLocksCommand(streams Streams) *cobra.Command {
 		canReadJob := lock.Available || lock.AwaitsStartup() // Starting members already report jobs.
 		if err == nil && canReadJob {
 			if job, _ := agent.Job(ctx, name); job.Name != "" { // Members without state directories have no jobs.
-				text += line("%s", lastRunText(&job, time.Now()))
+				text += line("%s", jobSummary(&job))
 			}
 		}
 		return view{response: lock, text: text, noQuorum: !lock.Available}, err
@@ -205,7 +205,7 @@ func newLocksCommand(streams Streams) *cobra.Command {
 		Short: "Show the holders and the waiters of locks",
 		Long: `locks lists the locks that have a holder or a waiter. The agent asks all members, which takes
 2 seconds at most. With NAME, locks lists all waiters of that lock, any members that are
-missing for a quorum, and the last success of the job with that name ("dmutex lock --once").
+missing for a quorum, and the latest run of the job with that name ("dmutex lock --once").
 A name that ends in a slash selects all locks that begin with it.
 
 The readers of a shared lock and the slots of a semaphore have one row each, below the name of

@@ -14,8 +14,6 @@ func TestLookTexts(t *testing.T) {
 		Holders: []status.Holder{{Caller: status.Caller{Node: "a", Label: "x\x1b[2J", PID: 7, Since: 61_400 * ms}, Holds: true, Remaining: 2_400 * ms, Token: 5, Rule: "tree", Confirmed: true, LeaseID: "1.2.3.4", Granted: []string{"a", "b"}}},
 		Waiters: []status.Waiter{{Caller: status.Caller{Node: "b", Since: 1200 * ms, PID: 8}, Position: 1}},
 	}
-	began := time.Date(2026, 3, 4, 3, 0, 7, 0, time.UTC)
-	job := status.Job{Name: "backup", Host: "h2", Began: began, Ended: began.Add(12 * time.Minute)}
 	stuck := status.Lock{Name: "other", Missing: []string{"b", "c"}, Needed: []string{"b"}, Holders: []status.Holder{{Caller: status.Caller{Node: "c"}}}}
 	for name, test := range map[string]struct{ got, want string }{
 		"locks": {locksText(&status.Cluster{Locks: []status.Lock{held, stuck}, Truncated: true, NoQuorum: false}), `
@@ -33,12 +31,6 @@ nightly  a       exclusive    1m1s  3        7    5      x\x1b[2J
 db       a       slot 1 of 5  0s    0        -    -      -
          b       slot 4 of 5  0s             -    -      -
 config   c       shared       0s    0        -    -      -
-`},
-		"jobs": {jobsText(status.JobList{Jobs: []status.Job{job, {Name: "unreadable"}}, Omitted: 2}, began.Add(7*time.Hour)), `
-JOB         HOST  STARTED               AGO     TOOK
-backup      h2    2026-03-04T03:00:07Z  7h0m0s  12m0s
-unreadable  -     -                     -       -
-and 2 more; give a prefix to see them
 `},
 		"none":         {locksText(&status.Cluster{Locks: nil, Truncated: false, NoQuorum: false}), "\nno lock has a holder or a waiter\n"},
 		"no quorum":    {locksText(&status.Cluster{Locks: nil, Truncated: false, NoQuorum: true}), "\nthe holders of locks are unknown: no quorum\n"},

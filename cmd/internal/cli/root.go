@@ -90,7 +90,7 @@ func NewCommand(streams Streams) *cobra.Command {
 		Long: `dmutex lets one program at a time hold a named lock, across any number of machines. Each
 machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 		Example: `  dmutex lock nightly -- ./backup.sh                # run it on one machine at a time
-  dmutex lock nightly --once 12h -- ./backup.sh     # in every machine's crontab: one of them runs it
+  dmutex lock nightly --once daily -- ./backup.sh   # in every machine's crontab: one of them runs it
   dmutex jobs                                       # show where and when each job last succeeded
   dmutex status                                     # show the cluster's health and the lock holders`,
 		Version:       versionText(),

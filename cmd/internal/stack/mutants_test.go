@@ -33,6 +33,9 @@ func mutants() []mutant {
 		{"a reserved connection leaks", api + "table.go", "if l.terms.Polls {\n\t\tt.conns--", "if l.terms.Polls && l.reported {\n\t\tt.conns--"},
 		{"deleted names keep their places", "node/value/purge.go", "if len(sealed) > 0 {", "if false {"},
 		{"a member does not catch up", "node/value/member.go", "return !found &&", "return false && !found &&"},
+		{"a job has a further attempt", "dmutex/jobdecision.go", "&record) >= d.request.Attempts", "&record) > d.request.Attempts"},
+		{"a run without a result is not counted", "dmutex/jobdecision.go", "if len(record.Runs) == 0 || record.Runs[0].asked()", `if len(record.Runs) == 0 || record.Runs[0].State == "" || record.Runs[0].asked()`},
+		{"a job runs after its success", "dmutex/jobdecision.go", "if later || succeeded {", "if later || succeeded && run.Attempt == 1 {"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }

@@ -3,6 +3,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -148,12 +149,15 @@ func probeValue(ctx context.Context, _ *agent, c *client.Client, lease *client.L
 }
 
 func probeJob(ctx context.Context, _ *agent, _ *client.Client, lease *client.Lease) error {
-	now := time.Now()
-	if err := lease.RecordJob(ctx, time.Hour, status.Job{Asked: now, Began: now, Ended: now}); err != nil {
+	request := status.BeginRequest{Period: "1s", Asked: time.Now(), Now: time.Now()}
+	if response, err := lease.BeginJob(ctx, request); !response.Run {
+		return cmp.Or(err, errors.New("the job is not due"))
+	}
+	if err := lease.FinishJob(ctx, nil); err != nil {
 		return err
 	}
-	check, err := lease.CheckJob(ctx, time.Hour, now, time.Now())
-	if check.Due {
+	response, err := lease.BeginJob(ctx, request)
+	if response.Run {
 		return errors.New("the job is due after its success")
 	}
 	return err

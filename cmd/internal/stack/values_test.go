@@ -35,7 +35,7 @@ func (op *operation) String() string {
 	return fmt.Sprintf("writes %q (compare %v with %q) to", op.write.Data, op.write.Compare, op.write.If)
 }
 
-// valueChecker collects the operations on values and on the records of jobs.
+// valueChecker collects the operations on values.
 type valueChecker struct {
 	order atomic.Int64
 

@@ -30,6 +30,7 @@ func workloads() []workload {
 		{"many values", writeManyValues},
 		{"deleted values", useBriefValue},
 		{"jobs", runJob},
+		{"forgotten jobs", forgetJob},
 		{"forced unlocks", forceUnlock},
 		{"watch", watch},
 		{"caller crashes", crashWhileHolding},
@@ -203,37 +204,6 @@ func writeManyValues(c *caller) {
 			_, err = c.client.SetValue(ctx, c.unique(), client.Write{Data: []byte("x")}, ttl)
 		}
 		return err
-	})
-}
-
-// runJob checks, records and forgets a job. The checker treats the record as a value, whose data is
-// the time at which the run was requested.
-func runJob(c *caller) {
-	const window = time.Hour
-	name := pick(c.random, "job1", "job2")
-	if c.oneIn(4) {
-		_ = c.record(name, &operation{write: &client.Write{}}, func(ctx context.Context) (string, error) {
-			return "", c.client.ForgetJob(ctx, name, ttl)
-		})
-		return
-	}
-	h, lease := c.lock(name, c.options())
-	c.hold(h, lease, func() {
-		asked := time.Now()
-		if c.oneIn(2) {
-			_ = c.record(name, &operation{}, func(ctx context.Context) (string, error) {
-				check, err := lease.CheckJob(ctx, window, asked, asked)
-				if check.Due {
-					return "", err
-				}
-				return check.Last.Asked.UTC().Format(time.RFC3339Nano), err
-			})
-			return
-		}
-		data := asked.UTC().Format(time.RFC3339Nano)
-		_ = c.record(name, &operation{write: &client.Write{Data: []byte(data)}}, func(ctx context.Context) (string, error) {
-			return data, lease.RecordJob(ctx, window, status.Job{Asked: asked, Began: asked, Ended: asked})
-		})
 	})
 }
 

@@ -48,6 +48,7 @@ type world struct {
 	nemesis nemesis
 	leases  leaseChecker
 	values  valueChecker
+	jobs    jobChecker
 }
 
 // run goes through the phases of a simulation.

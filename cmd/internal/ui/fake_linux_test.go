@@ -105,7 +105,12 @@ func (n *fakeNode) Lock(context.Context, proxy.Request) (proxy.Lease, error) {
 
 func (n *fakeNode) Jobs(context.Context) ([]status.Job, error) {
 	began := time.Date(2026, 1, 2, 3, 0, 1, 0, time.UTC)
-	return []status.Job{{Name: "backup", Host: "n2", Began: began, Ended: began.Add(724 * time.Second)}}, nil
+	run := status.JobRun{Host: "n2", Attempt: 1, State: status.JobSucceeded, Began: began, Ended: began.Add(724 * time.Second)}
+	failed := status.JobRun{Host: "n3", Attempt: 3, State: status.JobFailed, Detail: "exit status 1", Began: began, Ended: began.Add(2 * time.Second)}
+	return []status.Job{
+		{Name: "backup", State: run.State, Attempts: 3, Runs: []status.JobRun{run}},
+		{Name: "report", State: failed.State, Attempts: 3, Runs: []status.JobRun{failed}},
+	}, nil
 }
 
 func (n *fakeNode) Claim(context.Context, string, string) (proxy.Lease, error) {

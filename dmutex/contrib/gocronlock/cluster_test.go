@@ -17,6 +17,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/period"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // hosts runs a member and a scheduler on each of three hosts, in virtual time.
@@ -42,7 +44,7 @@ func simulate(t *testing.T, way string, skew time.Duration, job func(ctx context
 			ClockOffsets: h.offsets, Config: func(string) dmutex.Config { return dmutex.DefaultLANConfig() },
 		})
 		h.heal()
-		sleepUntil(tickAt(time.Now())+1, period/2)
+		sleepUntil(tickAt(time.Now())+1, interval/2)
 		for _, name := range h.Names() {
 			h.start(name)
 			defer func() { h.stops[name]() }()
@@ -53,7 +55,7 @@ func simulate(t *testing.T, way string, skew time.Duration, job func(ctx context
 }
 
 func sleepUntil(tick int64, after time.Duration) {
-	time.Sleep(time.Until(time.Unix(0, tick*int64(period)).Add(after)))
+	time.Sleep(time.Until(time.Unix(0, tick*int64(interval)).Add(after)))
 }
 
 func (h *hosts) heal() {
@@ -134,14 +136,14 @@ func untilCanceled(ctx context.Context) error {
 // The job is shorter than the skew. The host that runs the job is killed between two ticks.
 func TestSixtyTicks(t *testing.T) {
 	for _, way := range []string{"Locker", "NewJob", "Elector", "PlainLock"} {
-		for _, skew := range []time.Duration{200 * time.Millisecond, 6 * period} {
+		for _, skew := range []time.Duration{200 * time.Millisecond, 6 * interval} {
 			t.Run(way+"/"+skew.String(), func(t *testing.T) {
 				simulate(t, way, skew, shortJob, func(h *hosts) {
 					first := tickAt(time.Now().Add(skew)) + 1
-					sleepUntil(first+20, period/2)
+					sleepUntil(first+20, interval/2)
 					victim := h.last().node
 					h.powerOff(victim)
-					if sleepUntil(first+40, period/2); skew < period { // Otherwise its clock would skip ticks.
+					if sleepUntil(first+40, interval/2); skew < interval { // Otherwise its clock would skip ticks.
 						h.heal()
 						must(h.Restart(victim))
 						h.start(victim)
@@ -216,10 +218,10 @@ func TestShutdownDuringRun(t *testing.T) {
 
 // The ticks that pass during a long run do not pile up, and no run overlaps with it.
 func TestRunLongerThanPeriod(t *testing.T) {
-	long := func(context.Context) error { time.Sleep(10*period + time.Second); return nil }
+	long := func(context.Context) error { time.Sleep(10*interval + time.Second); return nil }
 	simulate(t, "Locker", 200*time.Millisecond, firstRun(long), func(h *hosts) {
 		first := tickAt(time.Now()) + 1
-		sleepUntil(first+20, period/2)
+		sleepUntil(first+20, interval/2)
 		executions, most := h.history()
 		if err := checkOncePerTick(h.t, executions, first+10, 11); err != nil || most != 1 || len(executions) != 12 {
 			h.t.Errorf("%d runs, up to %d at once: %v", len(executions), most, err)
@@ -236,10 +238,10 @@ func TestLeaderFromTheFuture(t *testing.T) {
 		h.stops["n01"]()
 		h.offsets = map[string]time.Duration{"n01": year}
 		h.start("n01")
-		time.Sleep(2 * period)
+		time.Sleep(2 * interval)
 		h.start("n02")
 		h.powerOff("n01")
-		time.Sleep(maxClockLead + 3*period)
+		time.Sleep(maxClockLead + 3*interval)
 		if last := h.last(); last.node != "n02" {
 			h.t.Errorf("the last run is %v", last)
 		}
@@ -250,18 +252,22 @@ func TestErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := dmutextest.NewMemory(t, dmutextest.Options{})
 		node, cfg := cluster.Node("n01"), config(t)
-		for field, cfg := range map[string]Config{"Name": {Window: period}, "Window": {Name: "service"}} {
-			_, lockerErr := NewLocker(node, cfg)
-			_, electorErr := NewElector(node, cfg)
-			for _, err := range []error{lockerErr, electorErr} {
-				if err == nil || !strings.Contains(err.Error(), "Config."+field) {
-					t.Errorf("an invalid %s: %v", field, err)
-				}
+		errorOf := func(_ any, err error) error { return err }
+		for want, err := range map[string]error{
+			"Config.Name":     errorOf(NewLocker(node, Config{}, nil)),
+			"Name is empty":   errorOf(NewElector(node, Config{}, interval)),
+			"the window":      errorOf(NewElector(node, cfg, 0)),
+			"is not a period": errorOf(NewLocker(node, cfg, map[string]string{"job": "7h"})),
+			"has no period":   errorOf(must(NewLocker(node, cfg, nil)).Lock(t.Context(), "job")),
+			"pass one":        errorOf(must(NewLocker(node, cfg, nil)).NewJob(nil, "job", schedule(), nil)),
+		} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
 			}
 		}
 		var log strings.Builder
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		locker := must(NewLocker(node, cfg))
+		locker := must(NewLocker(node, cfg, periods()))
 		if err := must(locker.Lock(t.Context(), "job")).Unlock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -270,7 +276,7 @@ func TestErrors(t *testing.T) {
 		}
 		lock := must(locker.Lock(t.Context(), "other"))
 		cluster.Links().Isolate("n01")
-		if err := lock.Unlock(t.Context()); !errors.Is(err, dmutex.ErrNotMarked) || !strings.Contains(log.String(), "may repeat") {
+		if err := lock.Unlock(t.Context()); !errors.Is(err, dmutex.ErrNotRecorded) || !strings.Contains(log.String(), "may repeat") {
 			t.Errorf("Unlock during a partition: %v, with the log %q", err, &log)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -286,23 +292,62 @@ func TestNewJobNeedsItsLock(t *testing.T) {
 		s := must(gocron.NewScheduler())
 		defer s.Shutdown()
 		job := func(context.Context) error { t.Error("the job has run without its lock"); return nil }
-		must(must(NewLocker(nil, config(t))).NewJob(s, "job", schedule(), job, gocron.WithDisabledDistributedJobLocker(true)))
+		must(must(NewLocker(nil, config(t), periods())).NewJob(s, "job", schedule(), job, gocron.WithDisabledDistributedJobLocker(true)))
 		s.Start()
-		time.Sleep(2 * period)
+		time.Sleep(2 * interval)
 	})
 }
 
-func TestPanicIsNotRecorded(t *testing.T) {
+func TestPanicIsAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, s := dmutextest.NewMemory(t, dmutextest.Options{}).Node("n01"), must(gocron.NewScheduler())
 		defer s.Shutdown()
 		var panics atomic.Int32
-		must(must(NewLocker(node, config(t))).NewJob(s, "job", schedule(), func(context.Context) error { panic("bug") },
+		must(must(NewLocker(node, config(t), periods())).NewJob(s, "job", schedule(), func(context.Context) error { panic("bug") },
 			gocron.WithEventListeners(gocron.AfterJobRunsWithPanic(func(uuid.UUID, string, any) { panics.Add(1) }))))
 		s.Start()
-		time.Sleep(2 * period)
-		if record := must(node.Job(t.Context(), "service/job")); panics.Load() == 0 || !record.Began.IsZero() {
+		time.Sleep(2*interval + time.Second)
+		if record := must(node.Job(t.Context(), "service/job")); panics.Load() == 0 || record.State != status.JobFailed {
 			t.Errorf("after %d panics, the record is %+v", panics.Load(), record)
+		}
+	})
+}
+
+// The ticks of a DurationJob count from the start of each scheduler.
+func TestJobsRunOncePerPeriodWheneverTheSchedulersStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := dmutextest.NewMemory(t, dmutextest.Options{})
+		lengths := map[string]time.Duration{"fast": 20 * time.Second, "slow": time.Minute}
+		var mu sync.Mutex
+		runs := map[string][]time.Time{}
+		for _, host := range cluster.Names() {
+			locker := must(NewLocker(cluster.Node(host), config(t), map[string]string{"fast": "20s", "slow": "1m"}))
+			s := must(gocron.NewScheduler(gocron.WithDistributedLocker(locker)))
+			defer s.Shutdown()
+			for job, length := range lengths {
+				must(s.NewJob(gocron.DurationJob(length), gocron.NewTask(func() {
+					mu.Lock()
+					defer mu.Unlock()
+					runs[job] = append(runs[job], time.Now())
+				}), gocron.WithName(job)))
+			}
+			s.Start()
+			time.Sleep(33 * time.Second)
+		}
+		time.Sleep(10 * time.Minute)
+		mu.Lock()
+		defer mu.Unlock()
+		for job, length := range lengths {
+			p := must(period.Parse(length.String()))
+			for i := 1; i < len(runs[job]); i++ {
+				_, end := p.Bounds(runs[job][i-1])
+				if start, _ := p.Bounds(runs[job][i]); !start.Equal(end) {
+					t.Errorf("%s ran at %v and %v, want consecutive periods", job, runs[job][i-1], runs[job][i])
+				}
+			}
+			if len(runs[job]) < 10 {
+				t.Errorf("%s ran only %d times", job, len(runs[job]))
+			}
 		}
 	})
 }

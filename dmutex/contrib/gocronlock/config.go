@@ -3,9 +3,7 @@ package gocronlock
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 )
@@ -15,28 +13,22 @@ import (
 // gocron.AfterLockError should ignore it.
 var ErrSkipped = errors.New("gocronlock: the tick belongs to another scheduler")
 
-// Config configures a [Locker] or an [Elector]. Name and Window must be equal on all schedulers.
+// Config configures a [Locker] or an [Elector]. Name must be equal on all schedulers.
 type Config struct {
 	// Name identifies the group of schedulers, and is required. The lock of a job is Name, a slash
 	// and the job's name. The lock of an Elector is Name.
 	Name string
-	// Window separates one tick from the next, and is required. Two schedulers that fire less than
-	// Window apart, each by its own clock, fire for the same tick. Choose half the shortest period
-	// of the jobs.
-	Window time.Duration
 	// Options apply to each lock. For example, [dmutex.WithMaxHold] lets the next run of a Locker
-	// start if a job hangs, and [dmutex.WithMaxWait] limits how late a run can start.
+	// start if a job hangs, [dmutex.WithMaxWait] limits how late a run can start, and
+	// [dmutex.WithAttempts] limits the runs of a failing job.
 	Options []dmutex.Option
 	// Logger receives the failures, which gocron would discard. The default is [slog.Default].
 	Logger *slog.Logger
 }
 
 func (c *Config) validate() error {
-	switch {
-	case c.Name == "":
+	if c.Name == "" {
 		return errors.New("gocronlock: Config.Name is empty: set it to the name of the service")
-	case c.Window <= 0:
-		return fmt.Errorf("gocronlock: Config.Window is %v: set it to half the shortest period of the jobs", c.Window)
 	}
 	return nil
 }

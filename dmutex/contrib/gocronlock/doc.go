@@ -3,12 +3,12 @@
 //
 // A plain lock is not enough for that. The schedulers do not fire at the same instant, so a short
 // job has released its lock before the next scheduler requests it, and runs once on each of them.
-// This package therefore stores on the members which tick has been served.
+// This package therefore stores on the members which period or tick has been served.
 //
 // # Locker or Elector
 //
-// Most programs need the [Locker]. It runs each tick at least once, provided that the previous run
-// has ended by then. Runs of one job wait for each other. The [Elector] runs all jobs on one leader,
+// Most programs need the [Locker]. It runs each job once in each period, such as a day, and makes
+// up to three attempts. Runs of one job wait for each other. The [Elector] runs all jobs on one leader,
 // and each tick at most once.
 //
 //	event                                 Locker                        Elector
@@ -22,16 +22,19 @@
 //
 // Another node can act only after the lease TTL has passed. If the leader of an Elector dies less
 // than the lease TTL before a tick, that tick is late. It is lost if it would be later than
-// [Config].Window.
+// the Elector's window.
 //
 // # Schedules
 //
-// All schedulers must fire at the same readings of their own clocks. A gocron.CronJob does that if
+// For a Locker, each scheduler must fire at least once in each period. It does not matter when the
+// processes have started, so a gocron.DurationJob needs no common start time.
+//
+// For an Elector, all schedulers must fire at the same readings of their own clocks. A gocron.CronJob does that if
 // the schedulers use the same time zone. A gocron.DurationJob does that only with a common start
 // time, which gocron.WithStartAt sets. The clocks may differ from the members' time by up to a
 // minute. If they differ by more than a job's period, no tick runs twice, but a scheduler that
 // starts with the fastest clock skips the ticks between the other clocks and its own.
 //
-// Do not let gocron queue runs with LimitModeWait. A run that was queued for longer than the window
-// is taken for a new tick.
+// Do not let gocron queue runs with LimitModeWait. A run that was queued until the next period or
+// tick is taken for that one.
 package gocronlock

@@ -25,18 +25,19 @@ const (
 // gocron.WithDistributedElector. It is safe for concurrent use.
 //
 // Before each run, the leader stores the time of the tick as the lock's value. A new leader skips
-// all ticks until [Config].Window after that time, so it does not repeat a tick even if its clock
+// all ticks until one window after that time, so it does not repeat a tick even if its clock
 // is behind. gocron does not say which job is due, so this skips the ticks of all jobs. If the new
 // leader's clock is ahead, the ticks that it has already passed are lost.
 //
 // gocron does not cancel a running job when the leadership ends. That job can overlap with the next
 // run on the new leader. Use [Locker.NewJob] for jobs that must not overlap.
 type Elector struct {
-	node *dmutex.Node
-	cfg  Config
-	now  func() time.Time // reads the wall clock by which the scheduler fires
-	stop context.CancelFunc
-	done chan struct{} // closed when the campaign has ended
+	node   *dmutex.Node
+	cfg    Config
+	window time.Duration
+	now    func() time.Time // reads the wall clock by which the scheduler fires
+	stop   context.CancelFunc
+	done   chan struct{} // closed when the campaign has ended
 
 	mu      sync.Mutex
 	term    *term         // nil while this node is not the leader
@@ -52,14 +53,22 @@ type term struct {
 	last  time.Time // the latest tick of this term; only the functions of lease.Update use it
 }
 
-// NewElector starts a goroutine that competes for the leadership. It fails only if cfg is invalid.
-// After the scheduler has shut down, the caller must close the Elector, and then the node.
-func NewElector(node *dmutex.Node, cfg Config) (*Elector, error) {
+// NewElector starts a goroutine that competes for the leadership. It fails only if an argument
+// is invalid. After the scheduler has shut down, the caller must close the Elector, and then the
+// node.
+//
+// The window separates one tick from the next, and must be equal on all schedulers. Two schedulers
+// that fire less than window apart, each by its own clock, fire for the same tick. Choose half the
+// shortest time between two ticks.
+func NewElector(node *dmutex.Node, cfg Config, window time.Duration) (*Elector, error) {
+	if window <= 0 {
+		return nil, fmt.Errorf("gocronlock: the window is %v: set it to half the shortest time between two ticks", window)
+	}
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	e := &Elector{node: node, cfg: cfg, now: time.Now, stop: stop, done: make(chan struct{}), changed: make(chan struct{})}
+	e := &Elector{node: node, cfg: cfg, window: window, now: time.Now, stop: stop, done: make(chan struct{}), changed: make(chan struct{})}
 	go e.campaign(ctx)
 	return e, nil
 }
@@ -72,7 +81,7 @@ func (e *Elector) Close() {
 
 // IsLeader returns nil if this scheduler must run the tick that is due now. On the leader, it
 // blocks until a majority of the members has stored the tick. On any other node, it blocks for
-// [Config].Window, in case the leader has died, and then returns [ErrSkipped]. Its other errors are
+// one window, in case the leader has died, and then returns [ErrSkipped]. Its other errors are
 // those of ctx and of [dmutex.Lease.Update], and [dmutex.ErrClosed].
 func (e *Elector) IsLeader(ctx context.Context) error {
 	tick := e.now()
@@ -94,7 +103,7 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 
 // awaitTerm waits for one window at most until this node is the leader.
 func (e *Elector) awaitTerm(ctx context.Context) (*term, error) {
-	for timeout := time.After(e.cfg.Window); ; {
+	for timeout := time.After(e.window); ; {
 		e.mu.Lock()
 		t := e.term
 		changed := e.changed
@@ -156,7 +165,7 @@ func (e *Elector) lead(ctx context.Context) error {
 			dmutex.ErrClocksDisagree, last.Format(time.RFC3339)))
 		last = horizon
 	}
-	e.setTerm(&term{lease: lease, first: last.Add(e.cfg.Window)})
+	e.setTerm(&term{lease: lease, first: last.Add(e.window)})
 	defer e.setTerm(nil)
 	<-ctx.Done()
 	return context.Cause(ctx)

@@ -13,12 +13,16 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-const period = 5 * time.Second
+const interval = 5 * time.Second
 
 func schedule() gocron.JobDefinition { return gocron.CronJob("*/5 * * * * *", true) }
 
+func periods() map[string]string {
+	return map[string]string{"Locker": "5s", "NewJob": "5s", "job": "5s", "other": "5s"}
+}
+
 func config(t *testing.T) Config {
-	return Config{Name: "service", Window: period / 2, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
+	return Config{Name: "service", Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
 }
 
 func must[T any](v T, err error) T {
@@ -40,7 +44,7 @@ func (c skewedClock) Since(t time.Time) time.Duration { return c.Now().Sub(t) }
 func (c skewedClock) Until(t time.Time) time.Duration { return t.Sub(c.Now()) }
 
 // tickAt returns the number of the last tick before a reading of a clock.
-func tickAt(t time.Time) int64 { return t.UnixNano() / int64(period) }
+func tickAt(t time.Time) int64 { return t.UnixNano() / int64(interval) }
 
 // startScheduler starts a scheduler that runs job for each tick, coordinated in the given way. It
 // returns the function that stops the scheduler.
@@ -48,9 +52,9 @@ func startScheduler(way string, node *dmutex.Node, cfg Config, clock skewedClock
 	opts, closeElector := []gocron.SchedulerOption{gocron.WithClock(clock)}, func() {}
 	switch way {
 	case "Locker":
-		opts = append(opts, gocron.WithDistributedLocker(must(NewLocker(node, cfg))))
+		opts = append(opts, gocron.WithDistributedLocker(must(NewLocker(node, cfg, periods()))))
 	case "Elector":
-		elector := must(NewElector(node, cfg))
+		elector := must(NewElector(node, cfg, interval/2))
 		elector.now, closeElector = clock.Now, elector.Close
 		opts = append(opts, gocron.WithDistributedElector(elector))
 	case "PlainLock":
@@ -58,7 +62,7 @@ func startScheduler(way string, node *dmutex.Node, cfg Config, clock skewedClock
 	}
 	s := must(gocron.NewScheduler(opts...))
 	if way == "NewJob" {
-		must(must(NewLocker(node, cfg)).NewJob(s, way, schedule(), job))
+		must(must(NewLocker(node, cfg, periods())).NewJob(s, way, schedule(), job))
 	} else {
 		must(s.NewJob(schedule(), gocron.NewTask(job), gocron.WithName(way)))
 	}

@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 
 	"github.com/go-co-op/gocron/v2"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/period"
 )
 
 // errUnfinished is the result of a job that has panicked, or that a listener has prevented.
@@ -18,31 +21,49 @@ var errUnfinished = errors.New("gocronlock: the job did not return")
 // Locker implements gocron.Locker with [dmutex.Node.DoOnce]. Pass it to
 // gocron.WithDistributedLocker or gocron.WithDistributedJobLocker. It is safe for concurrent use.
 //
-// Give each job its own name with gocron.WithName. The default is the name of the job's function,
-// and of two jobs with the same name, only one runs for each tick.
+// The Locker runs each job once in each of its periods, at the first tick of any scheduler. It finds
+// the period by the job's name, so give each job its own name with gocron.WithName.
 //
 // gocron does not let a locker cancel a job or see its result. A job that fails or stops early
 // therefore counts as done, and a job whose lease is lost continues while another node repeats it.
 // Create the job with [Locker.NewJob] to avoid both.
 type Locker struct {
-	node *dmutex.Node
-	cfg  Config
+	node    *dmutex.Node
+	cfg     Config
+	periods map[string]string
 }
 
 var _ gocron.Locker = (*Locker)(nil)
 
-// NewLocker returns a Locker, or an error if cfg is invalid. The caller still owns the node, and
-// closes it after the scheduler has shut down.
-func NewLocker(node *dmutex.Node, cfg Config) (*Locker, error) {
+// NewLocker returns a Locker, or an error if an argument is invalid. The caller still owns the node,
+// and closes it after the scheduler has shut down.
+//
+// The map holds the period of each job by the job's name, such as "daily" or "15m"; see package
+// [period]. If the scheduler does not use the local time zone, name its zone, as in "daily UTC".
+// NewLocker copies the map.
+func NewLocker(node *dmutex.Node, cfg Config, periods map[string]string) (*Locker, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	return &Locker{node, cfg}, nil
+	for job, text := range periods {
+		if _, err := period.Qualify(text); err != nil {
+			return nil, fmt.Errorf("gocronlock: job %q: %w", job, err)
+		}
+	}
+	return &Locker{node, cfg, maps.Clone(periods)}, nil
+}
+
+// checkJob returns an error unless the Locker has a period for a job.
+func (l *Locker) checkJob(job string) error {
+	if l.periods[job] == "" {
+		return fmt.Errorf("gocronlock: job %q has no period: pass one to NewLocker, under the name of gocron.WithName", job)
+	}
+	return nil
 }
 
 // Lock blocks while the job runs elsewhere or no quorum answers, until ctx ends. It returns
-// [ErrSkipped] if the job has already run for this tick. Its other errors are those of
-// [dmutex.Node.DoOnce]. After any error, gocron skips the run and schedules the next tick.
+// [ErrSkipped] if the job has already succeeded in this period. It fails if the job has no period.
+// Its other errors are those of [dmutex.Node.DoOnce]. After any error, gocron skips the run and schedules the next tick.
 //
 // The Unlock method of the result records the run on a majority of the members, and then releases
 // the lock. If it fails, another node may repeat the run.
@@ -57,10 +78,14 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 // NewJob adds a job to the scheduler, with the given name and with this Locker. Unlike a plain
 // task, f receives a context that also ends when the lease is lost, and from which
 // [dmutex.LeaseFrom] returns the lease. The run counts as done only if f returns nil. Otherwise the
-// next scheduler that waits for the tick runs it. The errors are those of the scheduler's NewJob.
+// next scheduler that fires in the period makes another attempt. NewJob fails if the job has no period,
+// and returns the errors of the scheduler's NewJob.
 func (l *Locker) NewJob(s gocron.Scheduler, name string, schedule gocron.JobDefinition, f func(context.Context) error,
 	opts ...gocron.JobOption,
 ) (gocron.Job, error) {
+	if err := l.checkJob(name); err != nil {
+		return nil, err
+	}
 	job := &guardedJob{locker: l, f: f}
 	opts = slices.Concat(opts, []gocron.JobOption{gocron.WithName(name), gocron.WithDistributedJobLocker(job)})
 	return s.NewJob(schedule, gocron.NewTask(job.task), opts...)
@@ -76,23 +101,26 @@ type run struct {
 
 // start calls DoOnce in a goroutine, and returns when the job may begin.
 func (l *Locker) start(ctx context.Context, job string) (*run, error) {
+	name := l.cfg.Name + "/" + job
+	if err := l.checkJob(job); err != nil {
+		return nil, l.cfg.report("the job did not start", name, err)
+	}
 	// gocron also cancels ctx when it removes a job or shuts down, and then lets the job finish.
 	// That run must be recorded, so ctx limits only the wait.
 	waiting, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	detach := context.AfterFunc(ctx, cancel)
 	r := &run{finish: make(chan error, 1), done: make(chan error, 1)}
-	name := l.cfg.Name + "/" + job
 	started := make(chan struct{})
 	go func() {
 		defer cancel()
 		defer detach()
 		message := "the job did not start"
-		ran, err := l.node.DoOnce(waiting, name, l.cfg.Window, func(held context.Context) error {
+		ran, err := l.node.DoOnce(waiting, name, l.periods[job], func(held context.Context) error {
 			if !detach() {
 				return ctx.Err()
 			}
 			r.held = held
-			message = "the run was not recorded, so another node may repeat it"
+			message = "the run has no recorded success, so another node may repeat it"
 			close(started)
 			return <-r.finish
 		}, l.cfg.Options...)

@@ -54,7 +54,7 @@ func TestProcesses(t *testing.T) {
 	first, n := tickAt(time.Now())+4, int64(*ticks) // The cluster needs a few seconds to start.
 	for i, way := range []string{"Locker", "Elector"} {
 		at := first + n*int64(i+1)/3
-		sleepUntil(at, period/2)
+		sleepUntil(at, interval/2)
 		executions := readExecutions(dir, way)
 		if len(executions) == 0 {
 			t.Fatalf("the job of the %s has never run", way)
@@ -64,7 +64,7 @@ func TestProcesses(t *testing.T) {
 		if err := processes[victim].Process.Kill(); err != nil {
 			t.Fatal(err)
 		}
-		sleepUntil(at+n/6, period/2)
+		sleepUntil(at+n/6, interval/2)
 		start(victim)
 	}
 	sleepUntil(first+n, 0)

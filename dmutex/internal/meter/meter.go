@@ -15,9 +15,6 @@ import (
 type Source interface {
 	// Snapshot returns the node's current figures. It reports false after the node has stopped.
 	Snapshot() (Snapshot, bool)
-	// Jobs returns the last successes of the jobs from a cache, without waiting for the network. If
-	// the cache is stale, Jobs starts to refresh it for a later call. The result must not be changed.
-	Jobs() []status.Job
 	// Observe adds an observer for the rest of the node's life.
 	Observe(o Observer)
 }
@@ -52,6 +49,8 @@ const Canceled node.FailureReason = "canceled"
 type Snapshot struct {
 	Status node.Status
 	Core   node.Stats
+	// Jobs come from a cache. If the cache is stale, the snapshot starts to refresh it for a later one.
+	Jobs []status.Job
 
 	Leases      int  // number of held locks
 	Waiting     int  // number of waiting calls

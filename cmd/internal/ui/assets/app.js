@@ -3,7 +3,7 @@
 
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, callerText, configurationText, count, detailsText, holderName, hostOf, kindText, noticesText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, utc, whyNot } from "./format.js";
+import { ago, attemptText, callerText, configurationText, count, detailsText, holderName, hostOf, kindText, noticesText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, utc, whyNot } from "./format.js";
 
 const MAX_LOCKS = 100; // the number of rows in the tables of locks and jobs
 const FEW_HOLDERS = 5; // the number of readers or slots of one lock in the table of locks
@@ -335,7 +335,7 @@ async function fetchEvents() {
 
 // ---- Jobs
 
-// fetchJobs shows the last success of each job. The section stays hidden while there is no job.
+// fetchJobs shows the latest run of each job. The section stays hidden while there is no job.
 async function fetchJobs() {
   if (feed.kind !== "live") return;
   const answer = shown?.no_quorum ? null : await feed.get("v1/jobs?limit=" + MAX_LOCKS);
@@ -344,15 +344,21 @@ async function fetchJobs() {
     return;
   }
   const update = (row, job) => {
-    const [name, host, began, took] = row.cells;
+    const [name, state, host, began, took] = row.cells;
+    const run = job.runs?.[0]; // An unreadable record has no runs.
+    const ended = run?.state === "running" ? Date.now() : Date.parse(run?.ended);
     setText(name.firstChild, printable(job.name));
-    setText(host, printable(job.host));
-    setText(began, utc(job.began));
-    setText(took, duration(Math.max(0, Date.parse(job.ended) - Date.parse(job.began))));
+    setText(state.firstChild, job.state);
+    state.firstChild.className = job.state === "running" || job.state === "succeeded" ? "" : "bad";
+    setText(state.lastChild, printable(attemptText(job)));
+    setText(host, run ? printable(run.host) : "-");
+    setText(began, run ? utc(run.began) : "-");
+    setText(took, ended ? duration(Math.max(0, ended - Date.parse(run.began))) : "-");
   };
   const fresh = () => {
-    const row = cells("th", "", "name", "", "num");
+    const row = cells("th", "", "", "name", "", "num");
     row.cells[0].append(make("span", "name"));
+    row.cells[1].append(make("span"), " ", make("span", "label"));
     return row;
   };
   sync($("jobs").tBodies[0], answer.jobs, (job) => job.name, fresh, update);

@@ -154,3 +154,12 @@ export function some(list, all) {
 export function count(n, one, many) {
   return n === 1 ? `1 ${one}` : `${n} ${many ?? one + "s"}`;
 }
+
+// attemptText describes the latest run of a job, unless it is a first attempt that has not failed.
+export function attemptText(job) {
+  const run = job.runs?.[0];
+  if (!run) return "unreadable record";
+  const ordinary = run.attempt === 1 && (run.state === "running" || run.state === "succeeded");
+  if (ordinary) return "";
+  return `attempt ${run.attempt} of ${job.attempts}` + (run.detail ? `: ${run.detail}` : "");
+}

@@ -9,6 +9,7 @@ spec:
   timeZone: Etc/UTC
   jobTemplate:
     spec:
+      backoffLimit: 2 # A job has three attempts in each period.
       template:
         metadata:
           labels: {app: nightly}
@@ -17,8 +18,9 @@ spec:
           containers:
             - name: app
               image: busybox:1.37 # Put your image here, and your command into args.
-              # The word after "lock" is the name of the lock. Give each job its own name.
-              command: [/opt/dmutex/dmutex, lock, nightly, --once=12h, --max-hold=2h, --]
+              # The word after "lock" is the name of the lock. Give each job its own name, and
+              # the time zone of its schedule.
+              command: [/opt/dmutex/dmutex, lock, nightly, --once=daily UTC, --max-hold=2h, --]
               args: [echo, the backup ran]
               resources:
                 requests: {cpu: 100m} # If a busy node starves "dmutex lock", the lock is lost.

@@ -1,0 +1,119 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// jobsText renders a list of jobs. A sentence below the table explains each job that needs attention.
+func jobsText(list status.JobList, prefix string, now time.Time) string {
+	switch {
+	case len(list.Jobs) == 0 && prefix != "":
+		return line("no job under %s has a recorded run", prefix)
+	case len(list.Jobs) == 0:
+		return "no job has a recorded run\n"
+	}
+	rows := [][]string{{"JOB", "STATE", "HOST", "STARTED", "AGO", "TOOK", "PERIOD", "DUE"}}
+	var notes strings.Builder
+	for i := range list.Jobs {
+		j := &list.Jobs[i]
+		run := j.Latest()
+		length, _, _ := strings.Cut(j.Period, " ")
+		rows = append(rows, []string{
+			j.Name, string(j.State), cell(run.Host), timeCell(run.Began, time.RFC3339), between(run.Began, now),
+			tookCell(&run, now), cell(length), dueCell(j, now),
+		})
+		if !j.OK() {
+			notes.WriteString(line("%s", jobSummary(j)))
+		}
+		notes.WriteString(midnightHint(j))
+	}
+	if list.Omitted > 0 {
+		notes.WriteString(line("and %d more; give a prefix to see them", list.Omitted))
+	}
+	return console.Table(rows) + notes.String()
+}
+
+// jobText renders one job with its runs.
+func jobText(j *status.Job, now time.Time) string {
+	text := line("%s", jobSummary(j))
+	if len(j.Runs) == 0 {
+		return text
+	}
+	rows := [][]string{{"STARTED", "AGO", "HOST", "ATTEMPT", "STATE", "TOOK", "DETAIL"}}
+	for _, run := range j.Runs {
+		rows = append(rows, []string{
+			timeCell(run.Began, time.RFC3339), between(run.Began, now), cell(run.Host), fmt.Sprint(run.Attempt),
+			string(run.State), tookCell(&run, now), cell(run.Detail),
+		})
+	}
+	return text + line("period: %s; attempts: %d; due: %s", j.Period, j.Attempts, dueCell(j, now)) +
+		midnightHint(j) + "\n" + console.Table(rows)
+}
+
+// jobSummary describes the state of a job in one sentence.
+func jobSummary(j *status.Job) string {
+	run := j.Latest()
+	switch {
+	case len(j.Runs) == 0:
+		return j.Name + " has an unreadable record: run the same version on all nodes, or forget the job"
+	case j.State == status.JobOverdue:
+		return fmt.Sprintf("%s is overdue, because a whole period has passed without a new run; the latest one %v", j.Name, run)
+	}
+	return fmt.Sprintf("%s: attempt %d of %d %v", j.Name, run.Attempt, j.Attempts, run)
+}
+
+// dueCell says when a caller with the period and the attempts of the latest one would run the job.
+func dueCell(j *status.Job, now time.Time) string {
+	run := j.Latest()
+	mayRepeat := run.State != status.JobSucceeded && run.Attempt < j.Attempts
+	switch {
+	case len(j.Runs) == 0, run.State == status.JobRunning:
+		return "-"
+	case mayRepeat:
+		return "now"
+	case j.Next.IsZero():
+		return "never"
+	case now.Before(j.Next):
+		return "in " + between(now, j.Next)
+	}
+	return "now"
+}
+
+// tookCell formats the duration of a run, or its duration so far.
+func tookCell(run *status.JobRun, now time.Time) string {
+	switch {
+	case run.State == status.JobRunning:
+		return between(run.Began, now)
+	case run.Ended.IsZero():
+		return "-"
+	}
+	return between(run.Began, run.Ended)
+}
+
+// midnightHint returns a line of advice if a daily job was requested within an hour of midnight, where
+// its period ends. A job that starts at midnight exactly needs none.
+func midnightHint(j *status.Job) string {
+	length, _, _ := strings.Cut(j.Period, " ")
+	hour, minute, _ := j.Latest().Asked.Round(time.Minute).Clock()
+	justAfter := hour == 0 && minute > 0
+	nearMidnight := hour == 23 || justAfter
+	if length != "daily" || !nearMidnight {
+		return ""
+	}
+	return line("hint: %s was requested at %02d:%02d, close to the end of a period; if its start can fall on either side "+
+		"of midnight, begin the period at its earliest start, as in --once daily@23:00", j.Name, hour, minute)
+}
+
+// between formats the time from one clock reading to another. The clocks of two machines may
+// differ, so a negative time appears as zero.
+func between(from, to time.Time) string {
+	if from.IsZero() { // The record is unreadable.
+		return "-"
+	}
+	return status.Duration(max(0, to.Sub(from))).String()
+}

@@ -1,0 +1,192 @@
+package dmutex
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/period"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// These rules decide whether a caller runs a job. The times are readings of each caller's own wall
+// clock. A scheduler fires by that clock, so all hosts ask at the same reading, however much their
+// clocks differ. A clock is wrong if it differs from the members' time by more than a minute and the
+// span of the period.
+//
+//   - O1. A run belongs to the period in which it was requested, before it waited for the lock. Each
+//     caller applies its own period and time zone to all runs.
+//   - O2. The job is skipped if the caller's period has a success, or a later period has any run.
+//   - O3. The job is skipped if the last success began after the caller's request.
+//   - O4. The caller fails if its period has as many runs as it allows.
+//   - O5. An attempt is recorded before the job starts, and its result before the lock is released.
+//   - O6. Runs that only a wrong clock can have recorded are ignored, unless the period is "ever".
+//   - O7. A caller whose clock is wrong never runs the job. If its clock is behind and the job is not
+//     due, it only warns.
+//   - O8. A caller fails if it cannot read the record, or if the members' clocks disagree. It also
+//     fails if it has waited for so long that a record may have expired in the meantime.
+
+// jobClockSlack is how much more than the span of a job's period a wall clock may differ (O6, O7).
+const jobClockSlack = time.Minute
+
+// jobDecision has the inputs of the decision whether one caller runs a job.
+type jobDecision struct {
+	name    string
+	request status.BeginRequest
+	period  period.Period
+	// The period that contains the request. Both are zero for the period "ever".
+	start, end time.Time
+
+	// These fields are set once the caller holds the lock.
+	lease   string
+	host    string
+	members time.Time
+}
+
+// newJobDecision validates a request.
+func newJobDecision(name string, request status.BeginRequest) (*jobDecision, error) {
+	p, err := period.Parse(request.Period)
+	if err != nil {
+		return nil, fmt.Errorf("%w: job %q: %w", ErrInvalidUse, name, err)
+	}
+	if request.Attempts < 0 {
+		return nil, fmt.Errorf("%w: job %q cannot have %d attempts: allow 1 or more", ErrInvalidUse, name, request.Attempts)
+	}
+	request.Attempts = cmp.Or(request.Attempts, status.DefaultAttempts)
+	request.Asked = p.In(request.Asked.Round(0))
+	request.Now = request.Now.Round(0).In(request.Asked.Location())
+	d := &jobDecision{name: name, request: request, period: p}
+	d.start, d.end = p.Bounds(request.Asked)
+	return d, nil
+}
+
+// decide applies the rules to the stored record. If the caller must run the job, decide also returns
+// the record with the new attempt.
+func (d *jobDecision) decide(stored Value) (status.BeginResponse, *Value, error) {
+	record, ok := decodeJobRecord(stored.Data)
+	if !ok && len(stored.Data) > 0 { // O8
+		return status.BeginResponse{}, nil, fmt.Errorf("dmutex: the record of job %q is unreadable: "+
+			"run the same version on all nodes, or forget the job", d.name)
+	}
+	if record.Lease == d.lease && record.Runs[0].State == "" {
+		// The call is repeated, and the first write of this attempt may not have finished.
+		return status.BeginResponse{Run: true}, &stored, nil
+	}
+	warning := cmp.Or(d.dropFutureRuns(&record), d.checkZone(&record))
+	last, skips := d.reasonToSkip(&record)
+	behind, err := d.checkClock(skips)
+	switch {
+	case err != nil:
+		return status.BeginResponse{}, nil, err
+	case skips:
+		return status.BeginResponse{Last: last.status(), Warning: cmp.Or(behind, warning)}, nil, nil
+	case d.attemptsMade(&record) >= d.request.Attempts: // O4
+		return status.BeginResponse{}, nil, fmt.Errorf("%w: attempt %d of %q %v",
+			ErrNoAttemptsLeft, record.Runs[0].Attempt, d.name, record.Runs[0].status())
+	}
+	return status.BeginResponse{Run: true, Warning: warning}, d.addAttempt(&record), nil
+}
+
+// reasonToSkip returns the run because of which the job is not due.
+func (d *jobDecision) reasonToSkip(record *jobRecord) (storedRun, bool) {
+	for _, run := range record.Runs {
+		later := !d.end.IsZero() && !run.asked().Before(d.end)
+		covers := !run.asked().Before(d.start) || run.began().After(d.request.Asked)
+		succeeded := covers && run.State == status.JobSucceeded
+		if later || succeeded { // O2, O3
+			return run, true
+		}
+	}
+	return storedRun{}, false
+}
+
+// attemptsMade returns the number of runs in the caller's period. No later period has a run.
+func (d *jobDecision) attemptsMade(record *jobRecord) int {
+	if len(record.Runs) == 0 || record.Runs[0].asked().Before(d.start) {
+		return 0
+	}
+	return record.Runs[0].Attempt
+}
+
+// addAttempt adds the caller's run to the record, and returns the value to write (O5).
+func (d *jobDecision) addAttempt(record *jobRecord) *Value {
+	run := newStoredRun(d.host, d.attemptsMade(record)+1, d.request.Asked, d.request.Now)
+	*record = jobRecord{
+		Period: d.request.Period, Attempts: d.request.Attempts, Lease: d.lease, Runs: slices.Insert(record.Runs, 0, run),
+	}
+	if d.end.IsZero() {
+		return &Value{Data: record.encode()}
+	}
+	overdue := d.endOfNextPeriod(d.request.Now)
+	record.Next = d.end.UnixMilli()
+	record.Overdue = overdue.UnixMilli()
+	// The caller's clock may be behind, so the record also outlasts the next period of the members.
+	expires := slices.MaxFunc([]time.Time{overdue, d.endOfNextPeriod(d.members)}, time.Time.Compare)
+	return &Value{Data: record.encode(), Expires: expires.Add(status.MaxJobWait)}
+}
+
+// endOfNextPeriod returns the end of the period after the one that contains t.
+func (d *jobDecision) endOfNextPeriod(t time.Time) time.Time {
+	_, end := d.period.Bounds(t.In(d.request.Asked.Location()))
+	_, end = d.period.Bounds(end)
+	return end
+}
+
+// clockLimit returns how much a wall clock may differ from the members' time.
+func (d *jobDecision) clockLimit() time.Duration { return d.period.Span() + jobClockSlack }
+
+// dropFutureRuns removes the runs of wrong clocks from the record, and returns a warning if there
+// were any (O6).
+func (d *jobDecision) dropFutureRuns(record *jobRecord) (warning string) {
+	horizon := d.members.Add(d.clockLimit())
+	record.Runs = slices.DeleteFunc(record.Runs, func(run storedRun) bool {
+		future := run.asked().After(horizon) || run.began().After(horizon)
+		if !future || d.end.IsZero() {
+			return false
+		}
+		warning = fmt.Sprintf("ignoring a run of the job, because its time %s lies in the future: check the clock of %s",
+			run.began().UTC().Format(time.RFC3339), run.Host)
+		return true
+	})
+	return warning
+}
+
+// checkZone returns a warning if the caller of the latest run had other periods than this caller,
+// because of its time zone.
+func (d *jobDecision) checkZone(record *jobRecord) (warning string) {
+	if len(record.Runs) == 0 || d.end.IsZero() {
+		return ""
+	}
+	theirs := record.Runs[0].asked()
+	ours := theirs.In(d.request.Asked.Location())
+	_, offset := ours.Zone()
+	difference := time.Duration(record.Runs[0].Offset-offset) * time.Second
+	if difference%d.period.Span() == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the latest run, on %s, used the time zone UTC%s, but this one uses UTC%s, "+
+		`so the job can run twice or not at all: add one time zone to the period of all callers, as in "daily UTC"`,
+		record.Runs[0].Host, theirs.Format("-07:00"), ours.Format("-07:00"))
+}
+
+// checkClock returns an error if the caller's clock is wrong (O7, O8). If the caller skips the job
+// and its clock is behind, the result is only a warning.
+func (d *jobDecision) checkClock(skips bool) (warning string, _ error) {
+	const refusal = "%w: the clock of this host is %v %s the members, so job %q does not run here: correct the clock"
+	now := d.request.Now
+	ahead := max(now.Sub(d.members), d.request.Asked.Sub(d.members)) // The clock may have been set back since.
+	switch {
+	case now.Sub(d.request.Asked) > status.MaxJobWait: // The wait is limited, so the clock has jumped.
+		return "", fmt.Errorf("%w: by the clock of this host, job %q was requested more than 7 days ago, "+
+			"so it is unknown whether it has run since: check the clock, and start the job again", ErrClocksDisagree, d.name)
+	case ahead > d.clockLimit():
+		return "", fmt.Errorf(refusal, ErrClocksDisagree, ahead.Round(time.Second), "ahead of", d.name)
+	case d.members.Sub(now) <= d.clockLimit():
+		return "", nil
+	case !skips:
+		return "", fmt.Errorf(refusal, ErrClocksDisagree, d.members.Sub(now).Round(time.Second), "behind", d.name)
+	}
+	return fmt.Sprintf("skipping the job, but the clock of this host is %v behind the members, "+
+		"so the job may be due: correct the clock", d.members.Sub(now).Round(time.Second)), nil
+}

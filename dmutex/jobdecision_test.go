@@ -1,0 +1,117 @@
+package dmutex
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/period"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// march returns a time such as "4 03:00" in March 2027, in UTC unless an offset follows.
+func march(t *testing.T, text string) time.Time {
+	t.Helper()
+	for _, layout := range []string{"2006-01-2 15:04", "2006-01-2 15:04:05", "2006-01-2 15:04-07"} {
+		if at, err := time.Parse(layout, "2027-03-"+text); err == nil {
+			return at
+		}
+	}
+	t.Fatalf("%q is not a time", text)
+	return time.Time{}
+}
+
+// Each call has the times of its request, of its turn and of the members, which default to the
+// previous one. Its last field is its result if it runs, "skips", or a part of its error.
+func TestJobRules(t *testing.T) {
+	type call struct{ period, asked, now, members, want, warning string }
+	const succeeded, failed, dies, skips = "succeeded", "failed", "dies", "skips"
+	for name, calls := range map[string][]call{
+		"a catch-up run does not cancel the next night": {
+			{asked: "4 03:00", want: succeeded}, {asked: "4 18:00", want: skips}, {asked: "5 03:00", want: succeeded},
+			{asked: "6 18:00", want: succeeded}, {asked: "7 03:00", want: succeeded},
+		},
+		"a run belongs to the period of its request": {
+			{asked: "4 03:00", want: succeeded}, {asked: "4 23:59:49", now: "5 04:00", want: skips}, {asked: "4 23:59:50", want: succeeded},
+		},
+		"a success covers the requests before its start": {
+			{asked: "4 03:00", now: "6 12:00", want: succeeded}, {asked: "6 03:00", now: "6 13:00", want: skips}, {asked: "6 12:01", want: succeeded},
+		},
+		"a failure covers nothing":            {{asked: "4 03:00", now: "6 12:00", want: failed}, {asked: "6 03:00", now: "6 13:00", want: succeeded}},
+		"a later period ends the earlier one": {{asked: "5 03:00", want: failed}, {asked: "4 03:00", now: "5 04:00", want: skips}},
+		"each period has its own attempts": {
+			{asked: "4 03:00", want: failed}, {asked: "4 03:00", want: dies}, {asked: "4 04:00", want: failed}, {asked: "4 05:00", want: "attempt 3"},
+			{asked: "5 03:00", want: failed}, {asked: "5 03:00", want: failed}, {asked: "5 03:00", want: succeeded}, {asked: "5 03:00", want: skips},
+		},
+		"another period applies at once": {
+			{period: "monthly", asked: "4 03:00", want: succeeded}, {asked: "5 03:00", want: succeeded}, {asked: "6 03:00", want: failed},
+			{period: "weekly", asked: "7 03:00", want: skips}, {period: "ever", asked: "31 03:00", want: skips},
+		},
+		"another time zone causes a warning": {
+			{asked: "4 20:00", want: succeeded}, {asked: "5 05:01+09", want: skips, warning: "UTC+00:00, but this one uses UTC+09:00"},
+			{period: "hourly", asked: "5 05:01+09", want: skips}, {period: "daily UTC", asked: "5 05:01+09", want: skips},
+		},
+		"a clock may be ahead by a day and a minute": {
+			{asked: "5 03:01:01", members: "4 03:00", want: "ahead of"}, {asked: "5 03:01:01", now: "4 03:00", want: "ahead of"},
+			{period: "monthly", asked: "5 03:01:01", members: "4 03:00", want: "ahead of"},
+			{period: "hourly", asked: "4 04:01:01", members: "4 03:00", want: "ahead of"}, {asked: "5 03:01", members: "4 03:00", want: succeeded},
+		},
+		"a clock may be behind by a day and a minute": {
+			{asked: "4 03:00", members: "5 03:01:01", want: "behind"}, {asked: "4 03:00", members: "5 03:01", want: succeeded},
+			{asked: "4 03:00", members: "5 03:01:01", want: skips, warning: "may be due"},
+		},
+		"a run in the future is ignored": {
+			{asked: "20 03:00", want: succeeded}, {asked: "19 02:59", want: skips}, {period: "ever", asked: "4 03:00", want: skips},
+			{asked: "19 02:58", want: succeeded, warning: "check the clock of h"}, {asked: "19 02:58", want: skips},
+		},
+		"a wait has a limit": {{asked: "4 03:00", now: "11 03:00:01", want: "7 days"}, {asked: "4 03:00", now: "11 03:00", want: succeeded}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var stored Value
+			for i, c := range calls {
+				now := cmp.Or(c.now, c.asked)
+				d, _ := newJobDecision("job", status.BeginRequest{Period: cmp.Or(c.period, "daily"), Asked: march(t, c.asked), Now: march(t, now)})
+				d.lease, d.host, d.members = fmt.Sprint(i), "h", march(t, cmp.Or(c.members, now))
+				response, next, err := d.decide(stored)
+				runs := c.want == succeeded || c.want == failed || c.want == dies
+				fails := !runs && c.want != skips
+				warns := (response.Warning != "") == (c.warning != "") && strings.Contains(response.Warning, c.warning)
+				if response.Run != runs || (next != nil) != runs || (err != nil) != fails || fails && !strings.Contains(err.Error(), c.want) || !warns {
+					t.Fatalf("%+v: got %+v and %v", c, response, err)
+				}
+				if runs {
+					record, _ := decodeJobRecord(next.Data)
+					record.Runs[0].State = status.JobState(strings.TrimSuffix(c.want, dies))
+					stored.Data = record.encode()
+				}
+			}
+		})
+	}
+}
+
+// The record keeps its latest run, its last success and the count of attempts, however long they are.
+func TestJobRecordFitsIntoAValue(t *testing.T) {
+	for text, least := range map[string]int{strings.Repeat(`"`, 200): 2, "web-17.example.net": 8} {
+		success := storedRun{Host: printable(text, maxRunHostBytes), State: status.JobSucceeded, Asked: time.Now().UnixMilli(), Waited: 20, Took: 123456}
+		record := jobRecord{Period: "daily Europe/Berlin", Lease: "0123456789abcdef.123.456", Next: success.Asked, Overdue: success.Asked}
+		if least == 2 {
+			record.Period, record.Lease = strings.Repeat("x", period.MaxBytes), strings.Repeat("f", 50)
+			success.Detail, success.Offset, success.Attempt, success.Waited, success.Took = printable(text, maxDetailBytes), -43200, math.MaxInt32, -1e13, -1e13
+		}
+		failure := success
+		failure.State = status.JobFailed
+		record.Runs = []storedRun{success}
+		for i := range 30 {
+			failure.Attempt = max(i, success.Attempt-i)
+			record.Runs = append([]storedRun{failure}, record.Runs...)
+			data := record.encode()
+			got, ok := decodeJobRecord(data)
+			if !ok || len(data) > MaxValueBytes || got.Runs[0] != failure || got.lastSuccess() < 0 || len(got.Runs) < min(i+2, least) {
+				t.Fatalf("after %d failures, the record has %d bytes: %s", i+1, len(data), data)
+			}
+		}
+	}
+}

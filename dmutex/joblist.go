@@ -1,0 +1,134 @@
+package dmutex
+
+import (
+	"context"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node/value"
+)
+
+// Job returns the state and the latest runs of the named job, or the zero Job if the job has no
+// record. It acquires no lock, and blocks and fails like [Node.PeekValue]. If the latest run has no
+// result, Job also blocks like [Node.InspectLock], to learn whether that run still holds the lock.
+// The caller owns the result.
+func (n *Node) Job(ctx context.Context, name string) (status.Job, error) {
+	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
+		return status.Job{}, err
+	}
+	jobs, err := n.readJobs(ctx, name, 1)
+	if len(jobs) == 0 {
+		return status.Job{}, err
+	}
+	return jobs[0], nil
+}
+
+// Jobs returns the state and the latest run of every job of [Node.DoOnce] and "dmutex lock --once",
+// sorted by name. It omits jobs whose records have expired. The caller owns the result.
+//
+// Jobs acquires no lock, and any node can answer. It blocks and fails like [Node.Job], with one
+// round trip for every 50 jobs or so.
+func (n *Node) Jobs(ctx context.Context) ([]status.Job, error) {
+	return n.readJobs(ctx, "", math.MaxInt)
+}
+
+// listedJob is a job whose latest run may still be running.
+type listedJob struct {
+	status.Job
+
+	lease string // the lease of the latest run if that run has no result, and otherwise empty
+}
+
+// readJobs returns the named job, or the first limit jobs if the name is empty.
+//
+// A run without a result is running unless its lease has ended. The run may record its result and
+// release the lock between the two queries, so a second scan must confirm that it has no result.
+func (n *Node) readJobs(ctx context.Context, name string, limit int) ([]status.Job, error) {
+	listed, err := n.scanJobs(ctx, name, limit)
+	if err != nil {
+		return nil, err
+	}
+	ended := n.endedLeases(ctx, name, listed)
+	if len(ended) > 0 {
+		if listed, err = n.scanJobs(ctx, name, limit); err != nil {
+			return nil, err
+		}
+	}
+	now := n.Now()
+	jobs := make([]status.Job, 0, len(listed))
+	for _, job := range listed {
+		if job.lease != "" && !ended[job.lease] {
+			job.State = status.JobRunning
+			job.Runs[0].State = status.JobRunning
+		}
+		markOverdue(&job.Job, now)
+		jobs = append(jobs, job.Job)
+	}
+	return jobs, nil
+}
+
+// scanJobs reads the record of the named job, or the first limit records if the name is empty.
+func (n *Node) scanJobs(ctx context.Context, name string, limit int) (jobs []listedJob, _ error) {
+	for query := (value.Query{Space: value.SpaceJob, Lock: name}); ; {
+		page, err := n.scan(ctx, query)
+		if err != nil {
+			return nil, err
+		}
+		for _, r := range page.Records {
+			record, ok := decodeJobRecord([]byte(r.Data))
+			job := listedJob{Job: record.status(r.Lock)}
+			if ok && record.Runs[0].State == "" {
+				job.lease = record.Lease
+			}
+			if ok && name == "" {
+				job.Runs = []status.JobRun{job.Runs[0]}
+			}
+			jobs = append(jobs, job)
+		}
+		query.After = page.Next
+		if page.Next == "" || len(jobs) >= limit {
+			return jobs[:min(len(jobs), limit)], nil
+		}
+	}
+}
+
+// endedLeases inspects the named lock, or all locks if the name is empty. It returns the leases of
+// the jobs that are known to have ended.
+func (n *Node) endedLeases(ctx context.Context, name string, jobs []listedJob) map[string]bool {
+	if !slices.ContainsFunc(jobs, func(j listedJob) bool { return j.lease != "" }) {
+		return nil
+	}
+	reports, err := n.collect(ctx, name)
+	if err != nil || !reports.HasQuorum() || reports.Truncated() {
+		return nil
+	}
+	ended := make(map[string]bool)
+	for _, job := range jobs {
+		holds := func(h status.Holder) bool { return mayBeLease(&h, job.lease) }
+		if job.lease != "" && !slices.ContainsFunc(reports.Lock(job.Name).Holders, holds) {
+			ended[job.lease] = true
+		}
+	}
+	return ended
+}
+
+// mayBeLease reports whether a holder may have the lease with a key. If the holder's node has not
+// answered, only its request is known.
+func mayBeLease(h *status.Holder, key string) bool {
+	id, _ := ident.ParseLease(h.LeaseID)
+	if h.Confirmed {
+		return leaseKeyOf(id) == key
+	}
+	return strings.HasPrefix(key, strings.TrimSuffix(leaseKeyOf(id), "0"))
+}
+
+// markOverdue updates the state of a job if a whole period has passed without a run.
+func markOverdue(job *status.Job, now time.Time) {
+	if job.OK() && !job.Overdue.IsZero() && !now.Before(job.Overdue) {
+		job.State = status.JobOverdue
+	}
+}

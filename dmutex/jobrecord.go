@@ -1,0 +1,151 @@
+package dmutex
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/period"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// With these limits, the latest run and the last success always fit into a value.
+const (
+	maxRunHostBytes = 64
+	maxDetailBytes  = 80
+)
+
+// jobRecord is the JSON in the value of a job. Its keys are short, so that a value has room for
+// several runs. Its times are milliseconds since the Unix epoch. Later versions may add fields.
+type jobRecord struct {
+	// These fields describe the latest run. See status.Job.
+	Period   string `json:"p"`
+	Attempts int    `json:"m"`
+	Next     int64  `json:"n,omitempty"`
+	Overdue  int64  `json:"o,omitempty"`
+	Lease    string `json:"l"` // See leaseKeyOf.
+
+	// Runs has at least one run, and the most recent one is first.
+	Runs []storedRun `json:"r"`
+}
+
+// storedRun is a status.JobRun in a record.
+type storedRun struct {
+	Host    string          `json:"h"`
+	Attempt int             `json:"n"`
+	Asked   int64           `json:"a"`
+	Offset  int             `json:"z,omitempty"` // the UTC offset of Asked, in seconds
+	Waited  int64           `json:"w,omitempty"` // the milliseconds from Asked to the start
+	Took    int64           `json:"t,omitempty"` // the milliseconds from the start to the result
+	State   status.JobState `json:"s,omitempty"` // empty while the run has no result
+	Detail  string          `json:"d,omitempty"`
+}
+
+func newStoredRun(host string, attempt int, asked, began time.Time) storedRun {
+	_, offset := asked.Zone()
+	return storedRun{
+		Host: printable(host, maxRunHostBytes), Attempt: attempt,
+		Asked: asked.UnixMilli(), Offset: offset, Waited: began.UnixMilli() - asked.UnixMilli(),
+	}
+}
+
+func (r *storedRun) asked() time.Time {
+	return time.UnixMilli(r.Asked).In(time.FixedZone("", r.Offset))
+}
+func (r *storedRun) began() time.Time {
+	return r.asked().Add(time.Duration(r.Waited) * time.Millisecond)
+}
+
+// status converts a run. A run without a result is unknown, because the record does not show whether
+// its caller still holds the lock.
+func (r *storedRun) status() status.JobRun {
+	run := status.JobRun{
+		Host: r.Host, Attempt: r.Attempt, State: cmp.Or(r.State, status.JobUnknown), Detail: r.Detail,
+		Asked: r.asked(), Began: r.began(),
+	}
+	if r.State != "" {
+		run.Ended = run.Began.Add(time.Duration(r.Took) * time.Millisecond)
+	}
+	return run
+}
+
+// leaseKeyOf returns a short form of a lease's ID, without the name of its node.
+func leaseKeyOf(id ident.Lease) string {
+	return fmt.Sprintf("%x.%x.%x", id.Request.Incarnation.Random, id.Request.Counter, uint64(id.Call))
+}
+
+// lastSuccess returns the index of the latest run that has succeeded, or -1.
+func (r *jobRecord) lastSuccess() int {
+	return slices.IndexFunc(r.Runs, func(run storedRun) bool { return run.State == status.JobSucceeded })
+}
+
+// encode returns the JSON of the record. It drops the oldest runs until the result fits into a
+// value, but never the latest run or the last success.
+func (r *jobRecord) encode() []byte {
+	for {
+		var data bytes.Buffer
+		encoder := json.NewEncoder(&data)
+		encoder.SetEscapeHTML(false)
+		_ = encoder.Encode(r) // All fields are strings and integers.
+		oldest := len(r.Runs) - 1
+		if oldest == r.lastSuccess() {
+			oldest--
+		}
+		if data.Len() <= MaxValueBytes || oldest <= 0 {
+			return data.Bytes()
+		}
+		r.Runs = slices.Delete(r.Runs, oldest, oldest+1)
+	}
+}
+
+// decodeJobRecord decodes the value of a job. It returns false and the zero record if the value is
+// empty or unreadable.
+func decodeJobRecord(data []byte) (r jobRecord, ok bool) {
+	if json.Unmarshal(data, &r) != nil || len(r.Runs) == 0 {
+		return jobRecord{}, false
+	}
+	r.Period = printable(r.Period, period.MaxBytes)
+	for i := range r.Runs {
+		r.Runs[i].Host = printable(r.Runs[i].Host, maxRunHostBytes)
+		r.Runs[i].Detail = printable(r.Runs[i].Detail, maxDetailBytes)
+	}
+	if _, err := json.Marshal(r.status("")); err != nil { // One invalid time would fail a whole list.
+		return jobRecord{}, false
+	}
+	return r, true
+}
+
+// status converts a record, which may be zero.
+func (r *jobRecord) status(name string) status.Job {
+	job := status.Job{Name: name, Period: r.Period, Attempts: r.Attempts}
+	if r.Next != 0 {
+		job.Next = time.UnixMilli(r.Next).UTC()
+		job.Overdue = time.UnixMilli(r.Overdue).UTC()
+	}
+	for i := range r.Runs {
+		job.Runs = append(job.Runs, r.Runs[i].status())
+	}
+	if i := r.lastSuccess(); i >= 0 {
+		job.LastSuccess = job.Runs[i]
+	}
+	job.State = cmp.Or(job.Latest().State, status.JobUnknown)
+	return job
+}
+
+// printable returns at most limit bytes of a text, with a space for each character that is not
+// printable.
+func printable(text string, limit int) string {
+	text = strings.ToValidUTF8(text[:min(len(text), limit)], "")
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return ' '
+	}, text)
+}

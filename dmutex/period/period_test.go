@@ -1,0 +1,161 @@
+package period
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	_ "time/tzdata"
+)
+
+func mustParse(t *testing.T, text string) Period {
+	t.Helper()
+	p, err := Parse(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+func TestParseRefusesWithTheAcceptedForms(t *testing.T) {
+	for _, text := range []string{
+		"", "nightly", "Daily", "7h", "48h", "168h", "744h", "1d", "0", "0s", "-1h", "500ms", "1.5s", "daily@", "daily@24:00", "daily@3",
+		"ever@03:00", "daily ", " daily", "daily Local", "daily Mars/Olympus", "daily ../../etc/passwd", "daily UTC UTC", strings.Repeat("0", 80) + "1h",
+	} {
+		if _, err := Parse(text); err == nil || !strings.Contains(err.Error(), "hourly, daily, weekly, monthly, ever") {
+			t.Errorf("%q: got %v, want an error that lists the forms", text, err)
+		}
+	}
+}
+
+func TestBounds(t *testing.T) {
+	for _, c := range []struct{ period, at, start, end string }{
+		{"daily UTC", "2027-03-04T23:59:49Z", "2027-03-03T23:59:50Z", "2027-03-04T23:59:50Z"},
+		{"daily UTC", "2027-03-04T23:59:50Z", "2027-03-04T23:59:50Z", "2027-03-05T23:59:50Z"},
+		{"daily", "2027-03-04T03:00:00+09:00", "2027-03-03T23:59:50+09:00", "2027-03-04T23:59:50+09:00"},
+		{"daily@23:30 UTC", "2027-03-04T00:10:00Z", "2027-03-03T23:29:50Z", "2027-03-04T23:29:50Z"},
+		{"weekly UTC", "2027-01-03T12:00:00Z", "2026-12-27T23:59:50Z", "2027-01-03T23:59:50Z"}, // This is a Sunday.
+		{"monthly UTC", "2028-02-29T12:00:00Z", "2028-01-31T23:59:50Z", "2028-02-29T23:59:50Z"},
+		{"monthly@06:00 UTC", "2027-03-01T05:00:00Z", "2027-02-01T05:59:50Z", "2027-03-01T05:59:50Z"},
+		{"hourly Asia/Kolkata", "2027-03-04T03:00:00Z", "2027-03-04T07:59:50+05:30", "2027-03-04T08:59:50+05:30"},
+		{"hourly@00:20 UTC", "2027-03-04T03:00:00Z", "2027-03-04T02:19:50Z", "2027-03-04T03:19:50Z"},
+		{"4s UTC", "2027-03-04T03:00:00Z", "2027-03-04T02:59:59Z", "2027-03-04T03:00:03Z"},
+		{"daily@02:30 Europe/Berlin", "2027-03-28T03:00:00+02:00", "2027-03-28T01:59:50+01:00", "2027-03-29T02:29:50+02:00"},
+		{"daily@02:30 Europe/Berlin", "2027-10-31T02:10:00+01:00", "2027-10-31T02:29:50+02:00", "2027-11-01T02:29:50+01:00"},
+		{"ever", "2027-03-04T03:00:00Z", "0001-01-01T00:00:00Z", "0001-01-01T00:00:00Z"},
+	} {
+		at, _ := time.Parse(time.RFC3339, c.at)
+		start, end := mustParse(t, c.period).Bounds(at)
+		if got, want := start.Format(time.RFC3339)+" "+end.Format(time.RFC3339), c.start+" "+c.end; got != want {
+			t.Errorf("%s at %s: got %s, want %s", c.period, c.at, got, want)
+		}
+	}
+}
+
+// Each instant belongs to one period. The zones change their clocks at midnight, by half an hour, by
+// two hours, and once by a whole day.
+func TestPeriodsPartitionTime(t *testing.T) {
+	zones := []string{"Europe/Berlin", "America/Santiago", "America/Havana", "Australia/Lord_Howe", "Antarctica/Troll", "Pacific/Apia"}
+	for _, zone := range zones {
+		for _, length := range []string{"30m", "90m", "2h", "3h", "daily", "daily@02:30", "daily@23:30", "weekly", "monthly@00:30"} {
+			p := mustParse(t, length+" "+zone)
+			for _, year := range []int{2011, 2040} {
+				_, start := p.Bounds(time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC))
+				for start.Year() <= year {
+					_, end := p.Bounds(start)
+					for _, at := range []time.Time{start, start.Add(end.Sub(start) / 2), end.Add(-1)} {
+						if s, e := p.Bounds(at); !s.Equal(start) || !e.Equal(end) || !end.After(start) {
+							t.Fatalf("%s %s: %v is in [%v, %v), want [%v, %v)", length, zone, at, s, e, start, end)
+						}
+					}
+					start = end
+				}
+			}
+		}
+	}
+}
+
+// Three hosts call for each tick of a year. A call runs the job unless an earlier run belongs to
+// its period.
+func TestAYearOfTicks(t *testing.T) {
+	const hour = time.Hour
+	for _, c := range []struct {
+		period         string
+		at, from, to   time.Duration // The time of the first tick, and the range of the callers' delays.
+		catchUp        time.Duration // After each tenth tick, a further caller is this late.
+		needsOwnAnchor bool
+	}{
+		{period: "daily America/Los_Angeles", at: 3 * hour, catchUp: 15 * hour},
+		{period: "daily Europe/London"},
+		{period: "daily Europe/Berlin", at: 150 * time.Minute},
+		{period: "daily Europe/Berlin", at: 6 * hour, to: 12 * hour},
+		{period: "daily UTC", to: 20 * hour},
+		{period: "6h Europe/London"},
+		{period: "hourly Asia/Kolkata", from: -5 * time.Second, to: 5 * time.Second},
+		{period: "hourly America/New_York"},
+		{period: "15m UTC", to: 10 * time.Minute},
+		{period: "daily UTC", at: 1410 * time.Minute, to: hour, needsOwnAnchor: true},
+		{period: "daily@23:30 Europe/London", at: 1410 * time.Minute, to: hour},
+		{period: "daily UTC", at: 3 * hour, catchUp: 22 * hour, needsOwnAnchor: true},
+		{period: "daily@03:00 Europe/Berlin", at: 3 * hour, catchUp: 22 * hour},
+		{period: "daily@02:30 Europe/Berlin", at: 150 * time.Minute},
+	} {
+		type call struct {
+			at   time.Time
+			tick int
+		}
+		p, random := mustParse(t, c.period), rand.New(rand.NewPCG(1, 1))
+		runs := make([]int, 365*day/p.length)
+		var calls []call
+		for i := range runs {
+			since := c.at + time.Duration(i)*p.length
+			tick := time.Date(2027, 1, 1, 0, 0, int(since/time.Second), 0, p.zone)
+			if p.length <= hour {
+				tick = time.Date(2027, 1, 1, 0, 0, 0, 0, p.zone).Add(since)
+			}
+			for range 3 {
+				calls = append(calls, call{tick.Add(c.from + time.Duration(random.Int64N(int64(max(time.Second, c.to-c.from))))), i})
+			}
+			if c.catchUp > 0 && i%10 == 0 {
+				calls = append(calls, call{tick.Add(c.catchUp), i})
+			}
+		}
+		slices.SortFunc(calls, func(a, b call) int { return a.at.Compare(b.at) })
+		var last time.Time
+		for _, call := range calls {
+			if start, _ := p.Bounds(call.at); last.Before(start) {
+				last = call.at
+				runs[call.tick]++
+			}
+		}
+		wrong := len(slices.DeleteFunc(runs, func(n int) bool { return n == 1 }))
+		if (wrong > 0) != c.needsOwnAnchor {
+			t.Errorf("%+v: %d ticks were missed or repeated", c, wrong)
+		}
+	}
+}
+
+func TestQualify(t *testing.T) {
+	defer func(local *time.Location) { time.Local = local }(time.Local)
+	for _, c := range []struct{ local, tz, text, want string }{
+		{"Asia/Tokyo", "Asia/Tokyo", "daily", "daily Asia/Tokyo"},
+		{"/usr/share/zoneinfo/Asia/Tokyo", ":/usr/share/zoneinfo/Asia/Tokyo", "daily", "daily Asia/Tokyo"},
+		{"/etc/zone", "/etc/zone", "daily", "daily"},
+		{"UTC", "", "daily", "daily UTC"},
+		{"UTC", "", "ever", "ever"},
+		{"UTC", "Mars/Olympus", "daily Asia/Tokyo", "daily Asia/Tokyo"},
+		{"UTC", "Mars/Olympus", "daily", "cannot load"},
+		{"UTC", "JST-9", "daily", "cannot load"},
+	} {
+		time.Local = time.FixedZone(c.local, 0)
+		t.Setenv("TZ", c.tz)
+		got, err := Qualify(c.text)
+		if err != nil {
+			got = err.Error()[:len("cannot load")]
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %q and %v", c, got, err)
+		}
+	}
+}

@@ -1,0 +1,70 @@
+package period
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"time"
+)
+
+// Qualify validates a period, and appends the name of the local time zone unless the period names
+// one. The result means the same on any machine. If the local time zone has no known name, Qualify
+// returns text unchanged.
+//
+// Qualify fails if the period needs the local time zone and the variable TZ names one that cannot
+// be loaded. Package time silently uses UTC in that case.
+func Qualify(text string) (string, error) {
+	p, err := Parse(text)
+	if err != nil || p.zone != nil {
+		return text, err
+	}
+	name := time.Local.String()
+	if tz := strings.TrimPrefix(os.Getenv("TZ"), ":"); name == "UTC" && tz != "" && loadZone(tz) == nil {
+		return text, fmt.Errorf("cannot load the time zone TZ=%.80q: use a name such as UTC or Europe/Berlin", tz)
+	}
+	if name == "Local" {
+		name, _ = os.Readlink("/etc/localtime") // After an error, the name is empty.
+	}
+	if _, below, ok := strings.Cut(name, "zoneinfo/"); ok {
+		name = below
+	}
+	qualified := text + " " + name
+	if _, err := Parse(qualified); err != nil || p.length == 0 {
+		return text, nil
+	}
+	return qualified, nil
+}
+
+// loadZone returns the time zone with an IANA name, or nil.
+func loadZone(name string) *time.Location {
+	if name == "" || name == "Local" { // These mean different zones on different machines.
+		return nil
+	}
+	zone, _ := time.LoadLocation(name)
+	return zone
+}
+
+// readingOf returns the date and the time of day of t as a time in UTC. Readings have no gaps and
+// no repetitions.
+func readingOf(t time.Time) time.Time { return t.UTC().Add(offsetOf(t)) }
+
+func offsetOf(t time.Time) time.Duration {
+	_, seconds := t.Zone()
+	return time.Duration(seconds) * time.Second
+}
+
+// firstInstant returns the first instant at which the clock of a time zone has reached a reading.
+// The function time.Date leaves the result unspecified if the reading is skipped or repeated.
+func firstInstant(reading time.Time, zone *time.Location) time.Time {
+	before := reading.Add(-day).In(zone)
+	_, change := before.ZoneBounds()
+	t := reading.Add(-offsetOf(before)).In(zone)
+	if change.IsZero() || t.Before(change) {
+		return t
+	}
+	t = reading.Add(-offsetOf(change)).In(zone)
+	if t.Before(change) { // The change has skipped the reading.
+		return change
+	}
+	return t
+}
