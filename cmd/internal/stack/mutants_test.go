@@ -36,6 +36,7 @@ func mutants() []mutant {
 		{"a job has a further attempt", "dmutex/jobdecision.go", "&record) >= d.request.Attempts", "&record) > d.request.Attempts"},
 		{"a run without a result is not counted", "dmutex/jobdecision.go", "if len(record.Runs) == 0 || record.Runs[0].asked()", `if len(record.Runs) == 0 || record.Runs[0].State == "" || record.Runs[0].asked()`},
 		{"a job runs after its success", "dmutex/jobdecision.go", "if later || succeeded {", "if later || succeeded && run.Attempt == 1 {"},
+		{"the agent drops the caller's host", api + "lease.go", " Host: request.Host,", ""},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }
