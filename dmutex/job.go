@@ -112,7 +112,7 @@ func (l *leaseState) beginJob(ctx context.Context, request status.BeginRequest) 
 		return status.BeginResponse{}, err
 	}
 	job.lease = leaseKeyOf(l.id)
-	job.host = l.node.cfg.Name
+	job.host = l.host
 	var response status.BeginResponse
 	// A skipped run writes nothing. It may rely on a write that never finishes, which is harmless.
 	err = l.modify(ctx, value.SpaceJob, func(old Value) (next *Value, err error) {

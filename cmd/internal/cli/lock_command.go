@@ -42,7 +42,12 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 		}
 		return leases.giveUp(ctx, leases.weakest().notStarted())
 	case result.Lost:
-		return leases.giveUp(ctx, leases.weakest().lostError(cmp.Or(result.TerminatedAt, runner.Now())))
+		lease := leases.weakest()
+		exit := lease.lostError(cmp.Or(result.TerminatedAt, runner.Now()))
+		if async.IsClosed(lease.Draining()) && !lease.mustStop() { // The lease is still renewed.
+			r.finishJob(ctx, lease, exit)
+		}
+		return leases.giveUp(ctx, exit)
 	}
 	exit := r.exitOf(result, err)
 	r.finishJob(ctx, leases.each[0], exit)

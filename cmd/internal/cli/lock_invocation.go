@@ -73,6 +73,7 @@ func (r *lockRun) attempt(ctx context.Context) error {
 	}
 	switch {
 	case err != nil:
+		r.finishJob(ctx, leases.each[0], err)
 		_ = leases.held.Unlock(ctx) // If this fails, the leases expire.
 		return r.opts.applyBusyStatus(err)
 	case r.program == "":

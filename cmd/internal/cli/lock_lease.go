@@ -19,8 +19,9 @@ import (
 type commandLease struct {
 	*client.Lease // It is nil until all locks are acquired.
 
-	set   *leaseSet
-	token uint64 // The fencing token, or 0.
+	set       *leaseSet
+	token     uint64 // The fencing token, or 0.
+	attempted bool   // An attempt of a job is recorded under the lease.
 
 	mu           sync.Mutex
 	lastErr      error     // The outcome of the latest renewal.

@@ -77,6 +77,7 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 		r.printf("%s: %s", lease.Name(), console.Escape(response.Warning))
 	}
 	if response.Run {
+		lease.attempted = true
 		return nil
 	}
 	if console.IsTerminal(r.files.err) { // Cron would mail this message. The agent logs it too.
@@ -86,10 +87,10 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 	return &exitError{status: exitOK}
 }
 
-// finishJob records how the command of a job has ended. An error does not change the exit status,
+// finishJob records how the attempt under a lease has ended, if there is one. An error does not change the exit status,
 // because a caller that retried would run the job again.
 func (r *lockRun) finishJob(ctx context.Context, lease *commandLease, exit error) {
-	if !r.opts.isJob() {
+	if !lease.attempted {
 		return
 	}
 	failure := exit
