@@ -117,7 +117,8 @@ func (l *leaseState) beginJob(ctx context.Context, request status.BeginRequest) 
 	// A skipped run writes nothing. It may rely on a write that never finishes, which is harmless.
 	err = l.modify(ctx, value.SpaceJob, func(old Value) (next *Value, err error) {
 		var failure value.Failure
-		if job.members, failure = l.node.membersTime(); failure != 0 { // O8
+		job.members, failure = l.node.membersTime()
+		if failure != 0 { // O8
 			return nil, l.node.valueError(l.name, &value.Result{Failure: failure})
 		}
 		response, next, err = job.decide(old)

@@ -14,15 +14,15 @@ import (
 // The tests with a real agent are in cmd/internal/api.
 
 func TestImportsOnlyTheStandardLibrary(t *testing.T) {
-	const status = "github.com/treequorum/dmutex/dmutex/status"
+	const library = "github.com/treequorum/dmutex/dmutex/"
 	for dirs := []string{"."}; len(dirs) > 0; dirs = dirs[1:] {
 		pkg, err := build.ImportDir(dirs[0], 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, path := range pkg.Imports {
-			if first, _, _ := strings.Cut(path, "/"); path == status {
-				dirs = append(dirs, "../status")
+			if first, _, _ := strings.Cut(path, "/"); path == library+"status" || path == library+"period" {
+				dirs = append(dirs, "../"+strings.TrimPrefix(path, library))
 			} else if strings.Contains(first, ".") {
 				t.Errorf("package %s imports %s", pkg.Name, path)
 			}

@@ -303,7 +303,7 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			_, err := l.BeginJob(w.ctx, status.BeginRequest{Asked: epoch.AddDate(9000, 0, 0)})
 			w.returns(err)
 		}), resumable + `
-			0-1/1 A x/finish ... {state:failed,detail:broken,now:... -> after 1 out_of_order
+			0-1/1 A x/finish ... {state:failed,detail:broken,now:2000-01-01T00:00:00Z} -> after 1 out_of_order
 			2 = out_of_order
 			2 = json: ...`},
 		{"ForgetJob acquires, deletes and releases", one, func(w *world) { w.returns(w.ForgetJob(w.ctx, "x", time.Second)) }, released + `

@@ -76,7 +76,7 @@ func TestCallsThatNeedAnExclusiveLeaseAreRefused(t *testing.T) {
 			s.want("400 bad_request", "x/acquire", body)
 		}
 		for _, opts := range []client.Options{{Limit: 1}, {Limit: 3}, {Shared: true}} {
-			lease, now := s.lock(opts), time.Now()
+			lease := s.lock(opts)
 			_, readErr := lease.Value(t.Context())
 			_, writeErr := lease.SetValue(t.Context(), client.Write{Data: []byte("1")})
 			_, dueErr := lease.BeginJob(t.Context(), beginNow())
