@@ -16,7 +16,7 @@ import (
 )
 
 // outcome is the exit status of a caller, and a text that it prints. An empty text means that the
-// caller prints nothing.
+// caller prints nothing. The status of a killed caller is -1.
 type outcome struct {
 	status int
 	prints string
@@ -48,10 +48,10 @@ func badNights() map[string]badNight {
 		"the job hangs": {
 			first: forever, flags: []string{"--max-hold", "5s"}, runs: 2, h1: outcome{124, "--max-hold"}, states: "failed succeeded",
 		},
-		"its machine dies": {first: forever, during: cutPower, runs: 2, h1: outcome{status: 137}, states: "unknown succeeded"},
+		"its machine dies": {first: forever, during: cutPower, runs: 2, h1: outcome{status: -1}, states: "unknown succeeded"},
 		"its machine dies, at most once": {
 			first: forever, flags: []string{"--attempts", "1"}, during: cutPower,
-			runs: 1, h1: outcome{status: 137}, rest: [2]outcome{usedUp, usedUp}, states: "unknown",
+			runs: 1, h1: outcome{status: -1}, rest: [2]outcome{usedUp, usedUp}, states: "unknown",
 		},
 		"its machine is partitioned": {
 			first: forever, during: func(s *site, _ *program) { s.Faults().Isolate("h1") },

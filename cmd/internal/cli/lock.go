@@ -101,7 +101,7 @@ not depend on the agent, and a guard process does it if lock itself is stopped o
 If the guard cannot act either, the kernel kills CMD's process group. If this machine does
 not provide one of these protections, lock prints a warning before CMD starts.
 After "dmutex unlock --force" they receive SIGKILL immediately. If the lock is lost before CMD
-has started, lock acquires it again.
+has started, lock acquires it again, unless --once has already used up an attempt.
 
 A job that is suspended with Ctrl-Z keeps its lock until it exits or reaches --max-hold. If
 only lock is stopped and CMD keeps running, the lock is lost.

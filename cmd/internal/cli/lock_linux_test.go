@@ -101,12 +101,13 @@ func TestLockDiesAsItsCommand(t *testing.T) {
 	p.want(3)
 }
 
-// withFullStore returns the address of a proxy for an agent, which finds no room for any job.
-func withFullStore(t testing.TB, api string) string {
+// refusingJobs returns the address of a proxy for an agent. It answers each attempt of the job "job"
+// with an error that has these JSON fields.
+func refusingJobs(t testing.TB, api, fields string) string {
 	mux := http.NewServeMux()
 	mux.Handle("/", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api}))
 	mux.HandleFunc("/v1/locks/job/begin", func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, `{"code": "store_full", "message": "the store is full"}`, http.StatusInsufficientStorage)
+		http.Error(w, "{"+fields+"}", http.StatusConflict)
 	})
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
@@ -136,7 +137,8 @@ func TestExitStatusesOfLock(t *testing.T) {
 			exitBusy:        launch(t, steady, "lock", "held", "--try", "--", "true"),
 			exitDenied:      launch(t, guarded, "lock", "a", "--api-token-file", reader, "--", "true"),
 			exitOverdue:     launch(t, api, "lock", "hangs", "--max-hold", "100ms", "--", "sleep", "60"),
-			exitStoreFull:   launch(t, withFullStore(t, steady), "lock", "job", "--once", "ever", "--", "true"),
+			exitStoreFull:   launch(t, refusingJobs(t, steady, `"code": "store_full"`), "lock", "job", "--once", "ever", "--", "true"),
+			exitNoAttempts:  launch(t, refusingJobs(t, steady, `"code": "no_attempts_left"`), "lock", "job", "--once", "ever", "--", "true"),
 			// A missing command is reported before the agent is contacted.
 			126: launch(t, nobody, "lock", "a", "--", t.TempDir()),
 			127: launch(t, nobody, "lock", "a", "--", "no-such-command-here"),

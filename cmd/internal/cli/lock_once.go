@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -70,7 +71,7 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 	case errors.Is(err, client.ErrNoAttemptsLeft):
 		return agentError(fmt.Errorf(`%w; see "dmutex jobs %s"`, err, lease.Name()))
 	case err != nil && ctx.Err() == nil && lost():
-		return lease.notStarted()
+		return lostBeforeJob(lease.lostError(runner.Now())) // The attempt may have been recorded.
 	case err != nil:
 		return agentError(fmt.Errorf("%s was not run: %w", lease.Name(), err))
 	case response.Warning != "":
@@ -85,6 +86,12 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 			lease.Name(), console.Escape(response.Last.String()))
 	}
 	return &exitError{status: exitOK}
+}
+
+// lostBeforeJob returns the error of a caller that has lost its lock between its attempt and the start
+// of its command.
+func lostBeforeJob(lost error) error {
+	return &exitError{status: exitLost, err: fmt.Errorf("%w before the job had started, so it did not run here", lost)}
 }
 
 // finishJob records how the attempt under a lease has ended, if there is one. An error does not change the exit status,

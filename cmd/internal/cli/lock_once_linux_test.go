@@ -2,6 +2,8 @@ package cli
 
 import (
 	"fmt"
+	"os"
+	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -104,5 +106,36 @@ func TestInvalidJobFlags(t *testing.T) {
 		if status, _, stderr := run(t, append([]string{"lock"}, test.args...)...); status != exitUsage || !strings.Contains(stderr, test.want) {
 			t.Errorf("%.60q: status %d, %q, want %d and %q", test.args, status, stderr, exitUsage, test.want)
 		}
+	}
+}
+
+// Acquiring the lock again could use up all attempts, although the job never starts.
+func TestCallerMakesOneAttemptAtMost(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	p := launch(t, refusingJobs(t, api, `"code": "not_held", "reason": "expired"`), "lock", "job", "--once", "ever", "--", "true")
+	p.want(exitLost)
+	p.wantMessage("before the job had started")
+}
+
+func TestJobFollowsTheTimeZoneOfItsCaller(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	exe, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	inZone := func(zone string) *process {
+		return launchCommand(t, api, exec.Command("env", "TZ="+zone, exe, "lock", "a", "--once", "daily", "--", "false"))
+	}
+	p := inZone("Mars/Olympus")
+	p.want(exitUsage)
+	p.wantMessage("cannot load the time zone")
+	inZone("UTC").want(1)
+	p = inZone("Asia/Tokyo")
+	p.want(1)
+	p.wantMessage("used the time zone UTC+00:00, but this one uses UTC+09:00")
+	if text := shown(t, api, "jobs", "a"); !strings.Contains(text, "period: daily Asia/Tokyo") {
+		t.Errorf("dmutex jobs prints %q, want the time zone of the latest caller", text)
 	}
 }
