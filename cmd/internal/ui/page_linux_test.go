@@ -66,7 +66,7 @@ func testWords(t testing.TB, browser chromium) {
 		p.await(member+" is "+want, fmt.Sprintf(`[...document.querySelector("#members tr[data-key=%s]").cells].map((c) => c.innerText.trim()).join("|") === %s`, member, quote(want)))
 	}
 	p.await("the latest runs of the jobs", `[...document.querySelectorAll("#jobs tbody :is(th, td)")].map((c) => c.innerText.trim()).join("|") ===
-		"backup|succeeded|n2|2026-01-02 03:00:01 UTC|12m4s|report|failed attempt 3 of 3: exit status 1|n3|2026-01-02 03:00:01 UTC|2.0s"`)
+		"backup|succeeded|n2|2026-01-02 03:00:01 UTC|12m4s|report|failed attempt 3 of 3: exit status 1|n3|2026-01-02 03:00:01 UTC|2s"`)
 	p.shows("#jobs-part", "Latest run of each job")
 	p.do(chromedp.Click("#locks tr:nth-child(2) a"))
 	p.shows("#lock-title", "nightly")
