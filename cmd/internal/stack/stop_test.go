@@ -16,7 +16,16 @@ import (
 // again.
 func (w *world) stopAllThatMay() {
 	d := w.random("ok to stop")
+	if d.oneIn(3) { // The agent that is asked may become the only link between two others.
+		pair := d.Perm(len(w.agents))
+		heal := partition(&incident{world: w, random: d, kind: "partition", agent: w.agents[pair[0]], other: w.agents[pair[1]]})
+		defer heal()
+		time.Sleep(settleTime)
+	}
 	for _, i := range d.Perm(len(w.agents)) {
+		// The job of the previous probe becomes due again. The agent may or may not have noticed the
+		// previous crash.
+		time.Sleep(pick(d, ttl/2, 2*ttl))
 		a := w.agents[i]
 		cluster, ok := a.mayStop()
 		if !ok {
@@ -36,7 +45,6 @@ func (w *world) stopAllThatMay() {
 				w.foundf("ok-to-stop: yes, but a "+failed+" fails afterward", "on %s without %s: %v", other.name, a.name, err)
 			}
 		})
-		time.Sleep(pick(d, 0, 2*ttl)) // The next agent may or may not have noticed the crash.
 	}
 }
 

@@ -252,7 +252,7 @@ func watch(c *caller) {
 		for holders, err := range c.client.Watch(ctx, name) {
 			current := fmt.Sprint(err != nil)
 			for _, h := range holders {
-				current += fmt.Sprint(h.Node, h.RequestID, h.Label, h.Shared)
+				current += fmt.Sprint(h.Host, h.Node, h.RequestID, h.Label, h.Shared)
 				c.checkHost(h.Host, h.Label)
 			}
 			if current == previous {
