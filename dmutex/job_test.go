@@ -265,25 +265,6 @@ func TestRunWithoutAResult(t *testing.T) {
 	}
 }
 
-// A run that records its result and releases its lock during a query was never without a result.
-func TestJobThatEndsDuringAQueryIsNotUnknown(t *testing.T) {
-	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-		s.do("kill c, wait") // An inspection then waits a moment for c.
-		for i := range 60 {
-			name, started := fmt.Sprint("job", i), make(chan struct{})
-			go s.at("a").DoOnce(t.Context(), name, "daily", func(context.Context) error {
-				close(started)
-				time.Sleep(time.Duration(i) * 100 * time.Microsecond)
-				return nil
-			})
-			<-started
-			if job, err := s.at("b").Job(t.Context(), name); err != nil || !job.OK() {
-				t.Fatalf("got %+v and %v, want a job that runs or has succeeded", job, err)
-			}
-		}
-	})
-}
-
 func TestPanicOfAJobIsRecordedAsAFailure(t *testing.T) {
 	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
 		defer s.wantJobState("a", status.JobFailed)
@@ -313,5 +294,19 @@ func TestSkippedJobWritesNothing(t *testing.T) {
 		s.do("fill abc") // The members notice that only when they write.
 		s.wantRun("b", false)
 		s.wantRun("c", false)
+	})
+}
+
+// A run that records its result and releases its lock during a query was never without a result.
+func TestJobThatEndsDuringAQueryIsNotUnknown(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		go s.at("a").DoOnce(t.Context(), "job", "daily", func(context.Context) error { time.Sleep(2 * time.Second); return nil })
+		time.Sleep(time.Second)
+		inspections := s.at("b").rounds.inspections
+		for range maxInspections { // The query finds no result, and its inspection then has to wait.
+			inspections.acquire(t.Context(), nil)
+			time.AfterFunc(2*time.Second, inspections.release)
+		}
+		s.wantJobState("b", status.JobSucceeded)
 	})
 }
