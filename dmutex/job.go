@@ -25,11 +25,11 @@ import (
 // the period in which DoOnce was called, if a success began after that call, or if a later period
 // already has a run.
 //
-// DoOnce records an attempt on a majority of the members before it calls f, and the result before it
-// releases the lock. If f fails, or its host dies, the next caller makes another attempt. A period
-// has three attempts at most; see [WithAttempts]. After that, DoOnce returns [ErrNoAttemptsLeft].
-// The first 80 bytes of f's error appear in [Node.Job]. The record survives any crash or reboot,
-// and expires 7 days after the end of the following period.
+// DoOnce records an attempt on a majority of the members before it calls f, and the result before
+// it releases the lock. If f fails, or its host dies, the next caller makes another attempt. A
+// period has three attempts at most; see [WithAttempts]. After that, DoOnce returns
+// [ErrNoAttemptsLeft]. The first 80 bytes of f's error appear in [Node.Job]. The record survives
+// any crash or reboot, and expires 7 days after the end of the following period.
 //
 // A call that has waited for the lock for a whole period, or for a day, logs one warning. The job
 // that holds the lock may hang; see [WithMaxHold]. The call fails after it has waited for 7 days.
@@ -151,8 +151,8 @@ func (l *leaseState) finishJob(ctx context.Context, result status.FinishRequest)
 }
 
 // ForgetJob deletes the record of a job with all of its runs, so that the next [Node.DoOnce] runs
-// the job. It acquires the job's lock, and therefore waits for a run that is in progress. It returns
-// nil if the job has no record. Its errors are those of [Node.Update].
+// the job. It acquires the job's lock, and therefore waits for a run that is in progress. It
+// returns nil if the job has no record. Its errors are those of [Node.Update].
 func (n *Node) ForgetJob(ctx context.Context, name string, opts ...Option) error {
 	return n.Mutex(name, opts...).update(ctx, value.SpaceJob, deleteValue)
 }

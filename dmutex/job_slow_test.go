@@ -107,8 +107,8 @@ func TestJobGivesUpAfterSevenDaysAndItsRecordOutlastsTheNextPeriod(t *testing.T)
 	})
 }
 
-// Three hosts ask for a job on the three days around each change of the clock. One of them is off at
-// that time on the first day, and catches up in the evening (borgbase/vorta#2197).
+// Three hosts ask for a job on the three days around each change of the clock. One of them is off
+// at that time on the first day, and catches up in the evening (borgbase/vorta#2197).
 func TestJobRunsEachDayAroundAChangeOfTheClock(t *testing.T) {
 	for _, c := range []struct {
 		zone, period, at string

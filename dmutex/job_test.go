@@ -37,8 +37,8 @@ type schedule struct {
 	job    func(run int) error // The first run is 0. A nil job succeeds at once.
 }
 
-// follow runs a schedule whose first tick is the first full minute in 2 minutes. It returns when each run began,
-// counted from that tick, and the errors by host.
+// follow runs a schedule whose first tick is the first full minute in 2 minutes. It returns when
+// each run began, counted from that tick, and the errors by host.
 func (s *site) follow(plan schedule) (runs []time.Duration, errs map[string][]error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup

@@ -12,8 +12,8 @@ import (
 
 // These rules decide whether a caller runs a job. The times are readings of each caller's own wall
 // clock. A scheduler fires by that clock, so all hosts ask at the same reading, however much their
-// clocks differ. A clock is wrong if it differs from the members' time by more than a minute and the
-// span of the period.
+// clocks differ. A clock is wrong if it differs from the members' time by more than a minute and
+// the span of the period.
 //
 //   - O1. A run belongs to the period in which it was requested, before it waited for the lock. Each
 //     caller applies its own period and time zone to all runs.
@@ -61,8 +61,8 @@ func newJobDecision(name string, request status.BeginRequest) (*jobDecision, err
 	return d, nil
 }
 
-// decide applies the rules to the stored record. If the caller must run the job, decide also returns
-// the record with the new attempt.
+// decide applies the rules to the stored record. If the caller must run the job, decide also
+// returns the record with the new attempt.
 func (d *jobDecision) decide(stored Value) (status.BeginResponse, *Value, error) {
 	record, ok := decodeJobRecord(stored.Data)
 	if !ok && len(stored.Data) > 0 { // O8

@@ -31,8 +31,11 @@ func TestJobRules(t *testing.T) {
 	const succeeded, failed, dies, skips = "succeeded", "failed", "dies", "skips"
 	for name, calls := range map[string][]call{
 		"a catch-up run does not cancel the next night": {
-			{asked: "4 03:00", want: succeeded}, {asked: "4 18:00", want: skips}, {asked: "5 03:00", want: succeeded},
-			{asked: "6 18:00", want: succeeded}, {asked: "7 03:00", want: succeeded},
+			{asked: "4 03:00", want: succeeded},
+			{asked: "4 18:00", want: skips},
+			{asked: "5 03:00", want: succeeded},
+			{asked: "6 18:00", want: succeeded},
+			{asked: "7 03:00", want: succeeded},
 		},
 		"a run belongs to the period of its request": {
 			{asked: "4 03:00", want: succeeded}, {asked: "4 23:59:49", now: "5 04:00", want: skips}, {asked: "4 23:59:50", want: succeeded},
@@ -43,29 +46,46 @@ func TestJobRules(t *testing.T) {
 		"a failure covers nothing":            {{asked: "4 03:00", now: "6 12:00", want: failed}, {asked: "6 03:00", now: "6 13:00", want: succeeded}},
 		"a later period ends the earlier one": {{asked: "5 03:00", want: failed}, {asked: "4 03:00", now: "5 04:00", want: skips}},
 		"each period has its own attempts": {
-			{asked: "4 03:00", want: failed}, {asked: "4 03:00", want: dies}, {asked: "4 04:00", want: failed}, {asked: "4 05:00", want: "attempt 3"},
-			{asked: "5 03:00", want: failed}, {asked: "5 03:00", want: failed}, {asked: "5 03:00", want: succeeded}, {asked: "5 03:00", want: skips},
+			{asked: "4 03:00", want: failed},
+			{asked: "4 03:00", want: dies},
+			{asked: "4 04:00", want: failed},
+			{asked: "4 05:00", want: "attempt 3"},
+			{asked: "5 03:00", want: failed},
+			{asked: "5 03:00", want: failed},
+			{asked: "5 03:00", want: succeeded},
+			{asked: "5 03:00", want: skips},
 		},
 		"another period applies at once": {
-			{period: "monthly", asked: "4 03:00", want: succeeded}, {asked: "5 03:00", want: succeeded}, {asked: "6 03:00", want: failed},
-			{period: "weekly", asked: "7 03:00", want: skips}, {period: "ever", asked: "31 03:00", want: skips},
+			{period: "monthly", asked: "4 03:00", want: succeeded},
+			{asked: "5 03:00", want: succeeded},
+			{asked: "6 03:00", want: failed},
+			{period: "weekly", asked: "7 03:00", want: skips},
+			{period: "ever", asked: "31 03:00", want: skips},
 		},
 		"another time zone causes a warning": {
-			{asked: "4 20:00", want: succeeded}, {asked: "5 05:01+09", want: skips, warning: "UTC+00:00, but this one uses UTC+09:00"},
-			{period: "hourly", asked: "5 05:01+09", want: skips}, {period: "daily UTC", asked: "5 05:01+09", want: skips},
+			{asked: "4 20:00", want: succeeded},
+			{asked: "5 05:01+09", want: skips, warning: "UTC+00:00, but this one uses UTC+09:00"},
+			{period: "hourly", asked: "5 05:01+09", want: skips},
+			{period: "daily UTC", asked: "5 05:01+09", want: skips},
 		},
 		"a clock may be ahead by a day and a minute": {
-			{asked: "5 03:01:01", members: "4 03:00", want: "ahead of"}, {asked: "5 03:01:01", now: "4 03:00", want: "ahead of"},
+			{asked: "5 03:01:01", members: "4 03:00", want: "ahead of"},
+			{asked: "5 03:01:01", now: "4 03:00", want: "ahead of"},
 			{period: "monthly", asked: "5 03:01:01", members: "4 03:00", want: "ahead of"},
-			{period: "hourly", asked: "4 04:01:01", members: "4 03:00", want: "ahead of"}, {asked: "5 03:01", members: "4 03:00", want: succeeded},
+			{period: "hourly", asked: "4 04:01:01", members: "4 03:00", want: "ahead of"},
+			{asked: "5 03:01", members: "4 03:00", want: succeeded},
 		},
 		"a clock may be behind by a day and a minute": {
-			{asked: "4 03:00", members: "5 03:01:01", want: "behind"}, {asked: "4 03:00", members: "5 03:01", want: succeeded},
+			{asked: "4 03:00", members: "5 03:01:01", want: "behind"},
+			{asked: "4 03:00", members: "5 03:01", want: succeeded},
 			{asked: "4 03:00", members: "5 03:01:01", want: skips, warning: "may be due"},
 		},
 		"a run in the future is ignored": {
-			{asked: "20 03:00", want: succeeded}, {asked: "19 02:59", want: skips}, {period: "ever", asked: "4 03:00", want: skips},
-			{asked: "19 02:58", want: succeeded, warning: "check the clock of h"}, {asked: "19 02:58", want: skips},
+			{asked: "20 03:00", want: succeeded},
+			{asked: "19 02:59", want: skips},
+			{period: "ever", asked: "4 03:00", want: skips},
+			{asked: "19 02:58", want: succeeded, warning: "check the clock of h"},
+			{asked: "19 02:58", want: skips},
 		},
 		"a wait has a limit": {{asked: "4 03:00", now: "11 03:00:01", want: "7 days"}, {asked: "4 03:00", now: "11 03:00", want: succeeded}},
 	} {
@@ -92,7 +112,8 @@ func TestJobRules(t *testing.T) {
 	}
 }
 
-// The record keeps its latest run, its last success and the count of attempts, however long they are.
+// The record keeps its latest run, its last success and the count of attempts, however long they
+// are.
 func TestJobRecordFitsIntoAValue(t *testing.T) {
 	for text, least := range map[string]int{strings.Repeat(`"`, 200): 2, "web-17.example.net": 8} {
 		success := storedRun{Host: printable(text, maxRunHostBytes), State: status.JobSucceeded, Asked: time.Now().UnixMilli(), Waited: 20, Took: 123456}

@@ -58,12 +58,13 @@ func newStoredRun(host string, attempt int, asked, began time.Time) storedRun {
 func (r *storedRun) asked() time.Time {
 	return time.UnixMilli(r.Asked).In(time.FixedZone("", r.Offset))
 }
+
 func (r *storedRun) began() time.Time {
 	return r.asked().Add(time.Duration(r.Waited) * time.Millisecond)
 }
 
-// status converts a run. A run without a result is unknown, because the record does not show whether
-// its caller still holds the lock.
+// status converts a run. A run without a result is unknown, because the record does not show
+// whether its caller still holds the lock.
 func (r *storedRun) status() status.JobRun {
 	run := status.JobRun{
 		Host: r.Host, Attempt: r.Attempt, State: cmp.Or(r.State, status.JobUnknown), Detail: r.Detail,

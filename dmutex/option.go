@@ -77,9 +77,9 @@ func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWa
 // protected, except by a resource that checks the fencing token.
 func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHold = d } }
 
-// WithAttempts limits how often [Node.DoOnce] starts a job in one period, on all nodes together. The
-// default, and the meaning of zero, is 3. With 1, the job runs at most once in each period, even if
-// it fails or its host dies. The option has no effect on other calls.
+// WithAttempts limits how often [Node.DoOnce] starts a job in one period, on all nodes together.
+// The default, and the meaning of zero, is 3. With 1, the job runs at most once in each period,
+// even if it fails or its host dies. The option has no effect on other calls.
 func WithAttempts(n int) Option { return func(o *lockOptions) { o.attempts = n } }
 
 // WithLongHold announces that the lock will be held for a long time. The node then requests grants

@@ -16,12 +16,12 @@ import (
 //
 // The context that f receives is derived from ctx, and also ends when the lock is lost. The
 // function must stop its work then. The lock stays held until f returns, even after ctx has ended.
-// Use [LeaseFrom] in f to obtain the lease and its fencing token. If ctx has ended, the release takes
-// half a lease TTL at most.
+// Use [LeaseFrom] in f to obtain the lease and its fencing token. If ctx has ended, the release
+// takes half a lease TTL at most.
 //
-// If the lock cannot be acquired, Do returns the error of [Client.Lock] without calling f. Otherwise
-// it returns the error of f. If the lock was lost before f returned, the error also matches
-// [ErrLost].
+// If the lock cannot be acquired, Do returns the error of [Client.Lock] without calling f.
+// Otherwise it returns the error of f. If the lock was lost before f returned, the error also
+// matches [ErrLost].
 func (c *Client) Do(ctx context.Context, name string, f func(ctx context.Context) error, opts ...Options) error {
 	options, err := onlyOptions(opts)
 	if err != nil {
@@ -44,9 +44,9 @@ func (c *Client) Do(ctx context.Context, name string, f func(ctx context.Context
 //
 // If f fails, or its host dies, the next caller makes another attempt. After [Options.Attempts]
 // attempts in one period, the error matches [ErrNoAttemptsLeft]. If ran is false, the other errors
-// are those of [Client.Lock] and [Lease.BeginJob]. The wait for the lock ends after 7 days. If ran is
-// true, the error is that of Do, or matches [ErrNotRecorded] if f returned nil but its success was
-// not recorded. A run whose ctx has ended counts as failed, because f may have stopped early.
+// are those of [Client.Lock] and [Lease.BeginJob]. The wait for the lock ends after 7 days. If ran
+// is true, the error is that of Do, or matches [ErrNotRecorded] if f returned nil but its success
+// was not recorded. A run whose ctx has ended counts as failed, because f may have stopped early.
 // Recording that takes half a lease TTL at most.
 func (c *Client) DoOnce(
 	ctx context.Context, name, period string, f func(ctx context.Context) error, opts ...Options,

@@ -32,11 +32,11 @@
 //
 // # Leases
 //
-// [Client.Lock] returns a [Lease], which renews itself until it is unlocked or lost. It survives a clean restart of an agent
-// that has a state directory. Its context is canceled at the moment at which another program may
-// acquire the lock, so check [Lease.Remaining] before each step that cannot be interrupted. A
-// process can be paused right after such a check. Only a fencing token protects against that: see
-// [Lease.Token].
+// [Client.Lock] returns a [Lease], which renews itself until it is unlocked or lost. It survives a
+// clean restart of an agent that has a state directory. Its context is canceled at the moment at
+// which another program may acquire the lock, so check [Lease.Remaining] before each step that
+// cannot be interrupted. A process can be paused right after such a check. Only a fencing token
+// protects against that: see [Lease.Token].
 //
 // # Several agents
 //

@@ -51,14 +51,15 @@ func (c *Client) Job(ctx context.Context, name string) (status.Job, error) {
 	return list.Jobs[0], nil
 }
 
-// Jobs lists the state and the latest run of the first 10,000 jobs whose names begin with prefix. It acquires
-// no lock, and blocks and fails like [Client.PeekValue].
+// Jobs lists the state and the latest run of the first 10,000 jobs whose names begin with prefix.
+// It acquires no lock, and blocks and fails like [Client.PeekValue].
 func (c *Client) Jobs(ctx context.Context, prefix string) (status.JobList, error) {
 	return call[status.JobList](ctx, c, "/v1/jobs?limit=10000&prefix="+url.QueryEscape(prefix), nil)
 }
 
-// ForgetJob deletes the record of a job with all of its runs, so that the job is due again. It needs the
-// job's lock, and waits and fails like [Client.Value]. It is not an error if there is no record.
+// ForgetJob deletes the record of a job with all of its runs, so that the job is due again. It
+// needs the job's lock, and waits and fails like [Client.Value]. It is not an error if there is no
+// record.
 func (c *Client) ForgetJob(ctx context.Context, name string, wait time.Duration) error {
 	return c.underLock(ctx, name, wait, func(l *Lease) error { return l.callJob(ctx, "forget", struct{}{}, &struct{}{}) })
 }

@@ -53,8 +53,8 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// Each instant belongs to one period. The zones change their clocks at midnight, by half an hour, by
-// two hours, and once by a whole day.
+// Each instant belongs to one period. The zones change their clocks at midnight, by half an hour,
+// by two hours, and once by a whole day.
 func TestPeriodsPartitionTime(t *testing.T) {
 	zones := []string{"Europe/Berlin", "America/Santiago", "America/Havana", "Australia/Lord_Howe", "Antarctica/Troll", "Pacific/Apia"}
 	for _, zone := range zones {

@@ -209,8 +209,8 @@ kill) kill -KILL $$ ;;
 die) say dying; sleep 60 ;;
 esac`
 
-// TestCronWithBadJobs runs Debian's cron on three hosts. In each minute, a job has two attempts, each
-// of which succeeds, fails, hangs, is killed, or loses its host.
+// TestCronWithBadJobs runs Debian's cron on three hosts. In each minute, a job has two attempts,
+// each of which succeeds, fails, hangs, is killed, or loses its host.
 func TestCronWithBadJobs(t *testing.T) {
 	needsCron(t)
 	t.Parallel()

@@ -15,8 +15,8 @@ import (
 )
 
 // This file implements the calls for jobs that run once. The agent keeps no state for a job,
-// because the job's record names the lease of its latest run. A job therefore survives a restart with
-// its lease.
+// because the job's record names the lease of its latest run. A job therefore survives a restart
+// with its lease.
 
 func validateBegin(r *status.BeginRequest) error {
 	if _, err := period.Parse(r.Period); err != nil {

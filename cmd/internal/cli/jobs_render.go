@@ -9,7 +9,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// jobsText renders a list of jobs. A sentence below the table explains each job that needs attention.
+// jobsText renders a list of jobs. A sentence below the table explains each job that needs
+// attention.
 func jobsText(list status.JobList, prefix string, now time.Time) string {
 	switch {
 	case len(list.Jobs) == 0 && prefix != "":
@@ -95,8 +96,8 @@ func tookCell(run *status.JobRun, now time.Time) string {
 	return between(run.Began, run.Ended)
 }
 
-// midnightHint returns a line of advice if a daily job was requested within an hour of midnight, where
-// its period ends. A job that starts at midnight exactly needs none.
+// midnightHint returns a line of advice if a daily job was requested within an hour of midnight,
+// where its period ends. A job that starts at midnight exactly needs none.
 func midnightHint(j *status.Job) string {
 	length, _, _ := strings.Cut(j.Period, " ")
 	hour, minute, _ := j.Latest().Asked.Round(time.Minute).Clock()

@@ -27,7 +27,8 @@ func TestJobsText(t *testing.T) {
 	migration.Period, migration.Next = "ever", time.Time{}
 	list := status.JobList{Omitted: 2, Jobs: []status.Job{
 		job("backup", run(status.JobSucceeded, 1, "")), job("index", run(status.JobRunning, 1, "")), failed,
-		job("prune", run(status.JobUnknown, 1, "")), overdue, migration, {Name: "x", State: status.JobUnknown},
+		job("prune", run(status.JobUnknown, 1, "")), overdue, migration,
+		{Name: "x", State: status.JobUnknown},
 	}}
 	for got, want := range map[string]string{jobsText(list, "", now): `
 JOB     STATE      HOST  STARTED               AGO     TOOK    PERIOD  DUE

@@ -69,8 +69,8 @@ func (l *commandLease) agentWasAwayWithin(d time.Duration) bool {
 func (l *commandLease) mustStop() bool { return l.Remaining() <= l.set.grace }
 
 // notStarted returns the error for a lease that ended before any work began. A forced unlock is an
-// operator's decision, so the lock is not acquired again after one. Neither is it after the attempt of
-// a job, because a caller makes one attempt at most.
+// operator's decision, so the lock is not acquired again after one. Neither is it after the attempt
+// of a job, because a caller makes one attempt at most.
 func (l *commandLease) notStarted() error {
 	lost := l.lostError(runner.Now())
 	if l.attempted {

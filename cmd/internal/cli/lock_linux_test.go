@@ -101,8 +101,8 @@ func TestLockDiesAsItsCommand(t *testing.T) {
 	p.want(3)
 }
 
-// refusingJobs returns the address of a proxy for an agent. It answers each attempt of the job "job"
-// with an error that has these JSON fields.
+// refusingJobs returns the address of a proxy for an agent. It answers each attempt of the job
+// "job" with an error that has these JSON fields.
 func refusingJobs(t testing.TB, api, fields string) string {
 	mux := http.NewServeMux()
 	mux.Handle("/", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api}))

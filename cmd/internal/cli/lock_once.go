@@ -88,14 +88,14 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 	return &exitError{status: exitOK}
 }
 
-// lostBeforeJob returns the error of a caller that has lost its lock between its attempt and the start
-// of its command.
+// lostBeforeJob returns the error of a caller that has lost its lock between its attempt and the
+// start of its command.
 func lostBeforeJob(lost error) error {
 	return &exitError{status: exitLost, err: fmt.Errorf("%w before the job had started, so it did not run here", lost)}
 }
 
-// finishJob records how the attempt under a lease has ended, if there is one. An error does not change the exit status,
-// because a caller that retried would run the job again.
+// finishJob records how the attempt under a lease has ended, if there is one. An error does not
+// change the exit status, because a caller that retried would run the job again.
 func (r *lockRun) finishJob(ctx context.Context, lease *commandLease, exit error) {
 	if !lease.attempted {
 		return

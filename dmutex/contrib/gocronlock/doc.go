@@ -8,8 +8,8 @@
 // # Locker or Elector
 //
 // Most programs need the [Locker]. It runs each job once in each period, such as a day, and makes
-// up to three attempts. Runs of one job wait for each other. The [Elector] runs all jobs on one leader,
-// and each tick at most once.
+// up to three attempts. Runs of one job wait for each other. The [Elector] runs all jobs on one
+// leader, and each tick at most once.
 //
 //	event                                 Locker                        Elector
 //	a node dies between two runs          the next tick runs once       the next tick runs once
@@ -29,11 +29,12 @@
 // For a Locker, each scheduler must fire at least once in each period. It does not matter when the
 // processes have started, so a gocron.DurationJob needs no common start time.
 //
-// For an Elector, all schedulers must fire at the same readings of their own clocks. A gocron.CronJob does that if
-// the schedulers use the same time zone. A gocron.DurationJob does that only with a common start
-// time, which gocron.WithStartAt sets. The clocks may differ from the members' time by up to a
-// minute. If they differ by more than a job's period, no tick runs twice, but a scheduler that
-// starts with the fastest clock skips the ticks between the other clocks and its own.
+// For an Elector, all schedulers must fire at the same readings of their own clocks. A
+// gocron.CronJob does that if the schedulers use the same time zone. A gocron.DurationJob does that
+// only with a common start time, which gocron.WithStartAt sets. The clocks may differ from the
+// members' time by up to a minute. If they differ by more than a job's period, no tick runs twice,
+// but a scheduler that starts with the fastest clock skips the ticks between the other clocks and
+// its own.
 //
 // Do not let gocron queue runs with LimitModeWait. A run that was queued until the next period or
 // tick is taken for that one.

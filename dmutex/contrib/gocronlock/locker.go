@@ -21,8 +21,8 @@ var errUnfinished = errors.New("gocronlock: the job did not return")
 // Locker implements gocron.Locker with [dmutex.Node.DoOnce]. Pass it to
 // gocron.WithDistributedLocker or gocron.WithDistributedJobLocker. It is safe for concurrent use.
 //
-// The Locker runs each job once in each of its periods, at the first tick of any scheduler. It finds
-// the period by the job's name, so give each job its own name with gocron.WithName.
+// The Locker runs each job once in each of its periods, at the first tick of any scheduler. It
+// finds the period by the job's name, so give each job its own name with gocron.WithName.
 //
 // gocron does not let a locker cancel a job or see its result. A job that fails or stops early
 // therefore counts as done, and a job whose lease is lost continues while another node repeats it.
@@ -35,8 +35,8 @@ type Locker struct {
 
 var _ gocron.Locker = (*Locker)(nil)
 
-// NewLocker returns a Locker, or an error if an argument is invalid. The caller still owns the node,
-// and closes it after the scheduler has shut down.
+// NewLocker returns a Locker, or an error if an argument is invalid. The caller still owns the
+// node, and closes it after the scheduler has shut down.
 //
 // The map holds the period of each job by the job's name, such as "daily" or "15m"; see package
 // [period]. If the scheduler does not use the local time zone, name its zone, as in "daily UTC".
@@ -63,7 +63,8 @@ func (l *Locker) checkJob(job string) error {
 
 // Lock blocks while the job runs elsewhere or no quorum answers, until ctx ends. It returns
 // [ErrSkipped] if the job has already succeeded in this period. It fails if the job has no period.
-// Its other errors are those of [dmutex.Node.DoOnce]. After any error, gocron skips the run and schedules the next tick.
+// Its other errors are those of [dmutex.Node.DoOnce]. After any error, gocron skips the run and
+// schedules the next tick.
 //
 // The Unlock method of the result records the run on a majority of the members, and then releases
 // the lock. If it fails, another node may repeat the run.
@@ -78,8 +79,8 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 // NewJob adds a job to the scheduler, with the given name and with this Locker. Unlike a plain
 // task, f receives a context that also ends when the lease is lost, and from which
 // [dmutex.LeaseFrom] returns the lease. The run counts as done only if f returns nil. Otherwise the
-// next scheduler that fires in the period makes another attempt. NewJob fails if the job has no period,
-// and returns the errors of the scheduler's NewJob.
+// next scheduler that fires in the period makes another attempt. NewJob fails if the job has no
+// period, and returns the errors of the scheduler's NewJob.
 func (l *Locker) NewJob(s gocron.Scheduler, name string, schedule gocron.JobDefinition, f func(context.Context) error,
 	opts ...gocron.JobOption,
 ) (gocron.Job, error) {

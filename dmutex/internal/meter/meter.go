@@ -49,7 +49,8 @@ const Canceled node.FailureReason = "canceled"
 type Snapshot struct {
 	Status node.Status
 	Core   node.Stats
-	// Jobs come from a cache. If the cache is stale, the snapshot starts to refresh it for a later one.
+	// Jobs come from a cache. If the cache is stale, the snapshot starts to refresh it for a later
+	// one.
 	Jobs []status.Job
 
 	Leases      int  // number of held locks
