@@ -59,8 +59,8 @@ directory for each API address, in /tmp or $TMPDIR, so its values and jobs survi
 
 SIGINT drains the agent. So does SIGTERM if the agent cannot save its leases, for example
 without a state directory or on a full disk. The commands receive SIGTERM, and the agent renews
-their leases for up to 25 seconds while they exit. After that they are killed. The systemd unit
-sends SIGINT for a stop and SIGTERM for a restart.
+their leases for up to 25 seconds while they exit. They are killed after that, or after their
+--stop-timeout. The systemd unit sends SIGINT for a stop and SIGTERM for a restart.
 
 The exit status is 64 if the settings are invalid, 69 if the host to listen on cannot be
 resolved, and 1 if the agent has to stop for another reason.`

@@ -27,6 +27,9 @@ import (
 // after the lease has ended.
 const outerLocks = agent.EnvPrefix + "LOCKS"
 
+// defaultStopTimeout is the default of --stop-timeout. Docker has the same default.
+const defaultStopTimeout = 10 * time.Second
+
 // lockOptions are the arguments and flags of "dmutex lock".
 type lockOptions struct {
 	names        []string // The locks, in the order of the command line.
@@ -38,6 +41,7 @@ type lockOptions struct {
 	requireToken bool
 	label        string
 	grace        time.Duration // Zero means a twelfth of the lease TTL.
+	stopTimeout  time.Duration
 	once         string        // The period of a job. If it is empty, the command always runs.
 	period       period.Period // The parsed form of once.
 	attempts     int
@@ -90,9 +94,12 @@ Without CMD, lock holds the lock until its standard input is closed or it receiv
 A background job in a script often reads from /dev/null, which counts as closed.
 
 lock does not wait for processes that CMD leaves in the background. If a signal killed CMD,
-lock terminates those processes before it releases the lock, and gives them up to 10 seconds
-to exit. If lock was started with SIGHUP or SIGINT ignored, as by nohup, CMD ignores them too.
-Other signals are reset.
+lock stops those processes before it releases the lock. If lock was started with SIGHUP or
+SIGINT ignored, as by nohup, CMD ignores them too. Other signals are reset.
+
+lock also stops CMD at --max-hold, and when the agent shuts down. To stop CMD or its processes,
+lock sends SIGTERM, and SIGKILL after --stop-timeout. It keeps the lock meanwhile, so CMD can
+clean up. If the lock is about to be lost during that time, SIGKILL comes sooner.
 
 If the lock is about to be lost, for example because this machine is partitioned, CMD and its
 descendants are terminated before anyone else can acquire the lock. They receive SIGTERM two
@@ -110,7 +117,7 @@ On Linux, CMD survives a quick restart of an agent that has a state directory, a
 lock command keeps its place. The agent must be back within about 2 seconds (2/3 of the lease
 TTL, minus five round trips to the members). If CMD exits during the restart, lock waits for
 the agent in order to release the lock, but not beyond the deadline. If the agent stops without
-a successor, CMD receives SIGTERM and has about 25 seconds to exit.
+a successor, CMD has --stop-timeout to exit, but at most about 25 seconds.
 
 With several agents in --api, lock asks the next one if an agent is down. A lease stays with
 the agent that granted it, and is lost if that agent stays down. An agent on another machine or
@@ -158,7 +165,7 @@ const lockExamples = `  dmutex lock nightly -- ./backup.sh
   0 3 * * *  root  dmutex lock nightly --once daily --max-hold 2h -- /usr/local/bin/backup`
 
 func newLockCommand(streams Streams) *cobra.Command {
-	var o lockOptions
+	o := lockOptions{stopTimeout: defaultStopTimeout}
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "lock NAME... [-- CMD ARGS...]",
@@ -186,10 +193,12 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.BoolVar(&o.try, "try", false, "give up immediately if the lock is held, and after a second if no agent responds")
 	flags.BoolVar(&o.requireToken, "require-token", false, "do not start CMD without a fencing token")
 	flags.StringVar(&o.label, "label", "", "text that describes the holder on all nodes, at most 128 bytes; the default is the first three words of CMD")
-	flags.DurationVar(&o.grace, "grace", 0, "time between SIGTERM and SIGKILL; the default is 1/12 of the lease TTL (250ms), and the maximum is 1/4")
+	flags.DurationVar(&o.grace, "grace", 0, "time between SIGTERM and SIGKILL if the lock is about to be lost; "+
+		"the default is 1/12 of the lease TTL (250ms), and the maximum is 1/4")
+	flags.Var((*daysValue)(&o.stopTimeout), "stop-timeout", "time between SIGTERM and SIGKILL while the lock is still held, as at --max-hold")
 	flags.StringVar(&o.once, "once", "", "skip CMD if it has succeeded on any machine in this `PERIOD`, such as daily, hourly or 15m")
 	flags.IntVar(&o.attempts, "attempts", status.DefaultAttempts, "with --once, start CMD at most `N` times in each period; 1 means at most once")
-	flags.Var((*daysValue)(&o.maxHold), "max-hold", "terminate CMD after this time, such as 2h, and exit with 124; SIGKILL follows SIGTERM after --grace")
+	flags.Var((*daysValue)(&o.maxHold), "max-hold", "terminate CMD after this time, such as 2h, and exit with 124; SIGKILL follows SIGTERM after --stop-timeout")
 	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit status if another caller holds the lock, in case CMD itself uses 75; 0 also suppresses the message")
 	o.agent.define(flags, streams.Host)
 	cmd.InitDefaultHelpFlag()
@@ -265,13 +274,21 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	if err := cmp.Or(o.checkJob(flags), o.checkKind(flags)); err != nil {
 		return err
 	}
-	if err := o.agent.complete(); err != nil {
-		return err
-	}
 	if !flags.Changed("label") {
 		o.label = label(o.command)
 	}
-	return checkName("label", o.label, 0, dmutex.MaxLabelBytes)
+	if err := checkName("label", o.label, 0, dmutex.MaxLabelBytes); err != nil {
+		return err
+	}
+	return o.agent.complete() // This comes last, because it may wait for a name server.
+}
+
+// checkGrace validates --grace, which depends on the cluster's lease TTL.
+func (o *lockOptions) checkGrace(ttl time.Duration) error {
+	if limit := ttl / 4; o.grace > limit {
+		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", o.grace, ttl, limit)
+	}
+	return nil
 }
 
 // checkKind refuses the combinations that a shared lock, a semaphore or several locks do not

@@ -24,15 +24,15 @@ const (
 	silentOutage = 10 * time.Second
 	// longNestedWait is how long a nested "dmutex lock" waits before it warns of a deadlock.
 	longNestedWait = 10 * time.Second
-	// nestingCheckTime limits the query for that warning, which delays the next poll for the lock.
-	nestingCheckTime = 500 * time.Millisecond
+	// queryTime limits a query that delays the next poll for the lock.
+	queryTime = 500 * time.Millisecond
 	// tokenAdvice explains why there can be a lease without a fencing token.
 	tokenAdvice = `a majority of the members must record it, and "dmutex status" shows which are down or cannot write to their disks`
 )
 
 // acquire blocks until all locks are held and work can begin under their leases.
 func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
-	if err := r.checkNotNested(ctx); err != nil {
+	if err := r.checkUsage(ctx); err != nil {
 		return err
 	}
 	if r.opts.isJob() {
@@ -43,8 +43,8 @@ func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
 	if err := r.lockAll(ctx, leases); err != nil {
 		return err
 	}
-	if limit := leases.ttl() / 4; leases.grace > limit {
-		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", leases.grace, leases.ttl(), limit)
+	if err := r.opts.checkGrace(leases.ttl()); err != nil { // No agent may have answered checkUsage.
+		return err
 	}
 	for _, lease := range leases.each {
 		if err := r.awaitToken(ctx, lease); err != nil {
@@ -59,11 +59,20 @@ func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
 
 // lockAll acquires the locks, and attaches their leases to the set.
 func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
+	ctx, refuse := context.WithCancelCause(ctx)
+	defer refuse(nil)
+	onWaiting := func(w status.Waiting) {
+		if err := r.checkGrace(ctx); err != nil { // No agent may have answered checkUsage.
+			refuse(err)
+			return
+		}
+		r.onWaiting(ctx, &w)
+	}
 	agent := r.opts.agent.client()
 	opts := client.Options{
 		Label: r.opts.label, Shared: r.opts.shared, Limit: r.opts.limit, PrefetchToken: true,
 		Process:   status.Process{PID: os.Getpid(), Start: runner.Processes{}.StartTime(os.Getpid()), Namespace: runner.Processes{}.Namespace()},
-		OnWaiting: func(w status.Waiting) { r.onWaiting(ctx, &w) }, OnRetry: r.onRetry,
+		OnWaiting: onWaiting, OnRetry: r.onRetry,
 	}
 	if r.opts.wait != nil {
 		opts.MaxWait = r.waitLeft()
@@ -79,6 +88,9 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 		locks[name] = opts
 	}
 	held, err := lock(ctx, locks)
+	if refusal, ok := errors.AsType[*exitError](err); ok {
+		return refusal
+	}
 	if err != nil {
 		if failure, ok := errors.AsType[*client.Error](err); ok {
 			r.warnOfLimit(&failure.Waiting)
@@ -92,15 +104,34 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 // waitLeft returns the remaining time of --wait.
 func (r *lockRun) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.asked)) }
 
-// checkNotNested refuses a lock that an enclosing "dmutex lock" holds. The check takes at most half
-// of the remaining --wait.
-func (r *lockRun) checkNotNested(ctx context.Context) error {
+// checkUsage finds the usage errors that only an agent can reveal, before any lock is requested. It
+// takes at most half of the remaining --wait.
+func (r *lockRun) checkUsage(ctx context.Context) error {
 	if r.opts.wait != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, r.waitLeft()/2)
 		defer cancel()
 	}
+	if err := r.checkGrace(ctx); err != nil {
+		return err
+	}
 	return checkNotNested(ctx, r.opts.agent.client(), r.opts.names...)
+}
+
+// checkGrace asks an agent for its lease TTL, and validates --grace. It returns nil if no agent
+// answers, and the next call then asks again.
+func (r *lockRun) checkGrace(ctx context.Context) error {
+	if r.opts.grace == 0 || r.checkedGrace {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTime)
+	defer cancel()
+	node, _ := r.opts.agent.client().Status(ctx) // If the agent is unavailable, the next call reports that.
+	r.checkedGrace = node.LeaseTTL > 0
+	if !r.checkedGrace {
+		return nil
+	}
+	return r.opts.checkGrace(time.Duration(node.LeaseTTL))
 }
 
 // checkNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which could
@@ -136,7 +167,7 @@ func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
 		return
 	}
 	r.checkedNesting = true
-	ctx, cancel := context.WithTimeout(ctx, nestingCheckTime)
+	ctx, cancel := context.WithTimeout(ctx, queryTime)
 	defer cancel()
 	if outer := console.Escape(enclosingLock(ctx, r.opts.agent.client(), func(string) bool { return true })); outer != "" {
 		r.printf(`waiting for %[1]s under the lock %[2]s: %[3]s; if that caller waits for %[2]s, this is a deadlock. `+

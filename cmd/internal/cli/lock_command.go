@@ -29,6 +29,7 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	command.Env = environment(leases)
 	command.Lease = leases
 	command.Grace = leases.grace
+	command.StopTimeout = r.opts.stopTimeout
 	command.Tick = leases.ttl() / 16
 	command.Register = func(g runner.Group) error { return leases.register(ctx, g) }
 	command.Monitor = func() ([]net.Conn, error) { return leases.monitor(ctx) }

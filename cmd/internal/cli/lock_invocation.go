@@ -26,6 +26,7 @@ type lockRun struct {
 	warned         bool      // The warning about a long wait of a job has been printed.
 	warnedOfLimit  bool      // The warning about callers with another limit has been printed.
 	checkedNesting bool      // The wait has been long enough to check for an enclosing lock.
+	checkedGrace   bool      // An agent has reported its lease TTL for the check of --grace.
 }
 
 // notStartedError means that a lease ended before any work began under it. It is therefore safe to

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -209,10 +210,57 @@ func TestGraceMustFitTheLease(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
-		p := launch(t, api, "lock", "a", "--grace", (testTTL/4 + 1).String(), "--", "echo", "ran")
-		p.want(exitUsage)
-		p.wantMessage("--grace")
 		launch(t, api, "lock", "a", "--try", "--grace", (testTTL / 4).String(), "--", "true").want(0)
+		launch(t, api, "lock", "a", "--", "sh", "-c", "echo held; read x").wantLine("held")
+		for name, test := range map[string]struct{ api, args string }{
+			"a busy lock":               {api, "a --try"},
+			"a late agent, a busy lock": {withoutFirstStatus(t, api), "a"},
+			"a late agent, a free lock": {withoutFirstStatus(t, api), "b"},
+		} {
+			t.Log(name)
+			p := launch(t, test.api, strings.Fields("lock "+test.args+" --grace "+(testTTL/4+1).String()+" -- echo ran")...)
+			p.want(exitUsage)
+			p.wantMessage("--grace")
+		}
+	})
+}
+
+// withoutFirstStatus returns the address of a proxy that fails the first query for the status.
+func withoutFirstStatus(t testing.TB, api string) string {
+	t.Helper()
+	var failed atomic.Bool
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/status" && !failed.Swap(true) {
+			w.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		forward.ServeHTTP(w, r)
+	}))
+	t.Cleanup(proxy.Close)
+	return proxy.Listener.Addr().String()
+}
+
+// The job needs longer than the lease TTL to clean up, and the next caller waits for that.
+func TestJobCleansUpUnderItsLockAtMaxHold(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		_, api := startAgent(t, "--dev")
+		mark := filepath.Join(t.TempDir(), "clean")
+		const script = `trap 'echo stopping; sleep 3; : > "$0"; exit' TERM; while :; do sleep 600 & wait; done`
+		p := launch(t, api, "lock", "a", "--max-hold", "1s", "--", "sh", "-c", script, mark)
+		if p.line() != "stopping" {
+			stall.Timing(t).Fatal("the limit has passed before the job was ready")
+		}
+		next := launch(t, api, "lock", "a", "--", "test", "-e", mark)
+		p.want(exitOverdue)
+		if next.status() != 0 { // After a stall, the lease is about to be lost.
+			stall.Timing(t).Error("the next caller has acquired the lock before the job had cleaned up")
+		}
+		p = launch(t, api, "lock", "a", "--max-hold", "1s", "--stop-timeout", "1h", "--", "sh", "-c", `trap 'echo stopping' TERM; while :; do sleep 600 & wait; done`)
+		p.wantLine("stopping")
+		launch(t, api, "unlock", "--force", "--yes", "a").want(0)
+		p.want(exitOverdue)
 	})
 }
 

@@ -19,6 +19,11 @@
 // period before the deadline, the guard and the supervisor both send SIGKILL to the group and to
 // every descendant that has left it. Both are subreapers, so they can find these descendants.
 //
+// A command is also stopped while its lease is healthy: at Config.Limit, and when the agent drains.
+// SIGKILL then follows SIGTERM after Config.StopTimeout, or one grace period before the deadline if
+// that is earlier. The same applies to the processes that remain after a signal has killed the
+// command.
+//
 // Either process, or both, can fail without endangering the lock:
 //
 //   - If the supervisor is stopped, the guard still acts, because it knows the latest deadline.

@@ -26,7 +26,7 @@ type guardFiles struct {
 
 // guardTerms is what the guard learns only when the lock is held, encoded as JSON.
 type guardTerms struct {
-	Grace, Limit, Tick, Deadline time.Duration
+	Grace, StopTimeout, Limit, Tick, Deadline time.Duration
 	// Env holds the command's variables, separated by zero bytes. JSON would alter a string that is
 	// not UTF-8.
 	Env []byte
@@ -67,7 +67,7 @@ func runGuard(args []string, stderr io.Writer) int {
 	}
 	err := g.setUp()
 	if err == nil {
-		g.schedule = schedule{grace: g.Grace, limit: g.Limit}
+		g.schedule = schedule{grace: g.Grace, stopTimeout: g.StopTimeout, limit: g.Limit}
 		env := strings.FieldsFunc(string(g.Env), func(r rune) bool { return r == 0 })
 		g.child, err = startChild(args[1], args[2:], env)
 	}
@@ -188,7 +188,7 @@ func (g *guard) onOrder(r message, passed []int) {
 	case orderOpen:
 		g.mayOpen = true
 	case orderTerminate:
-		g.end(time.Duration(r.value)-g.schedule.grace, broadcastSpread)
+		g.end(time.Duration(r.value), broadcastSpread)
 	case orderForward:
 		g.relay.forward(unix.Signal(r.value), Now())
 	case orderCleanUp:
@@ -217,13 +217,9 @@ func (g *guard) onOrphaned() {
 
 // end sends SIGTERM to the command within delay, and SIGKILL no later than killAt.
 func (g *guard) end(killAt, delay time.Duration) {
-	if g.schedule.ending {
-		g.schedule.killAt = min(g.schedule.killAt, killAt)
-		return
+	if g.schedule.end(Now(), killAt) {
+		g.terminate(delay)
 	}
-	g.schedule.ending = true
-	g.schedule.killAt = killAt
-	g.terminate(delay)
 }
 
 func (g *guard) terminate(delay time.Duration) {
@@ -298,9 +294,9 @@ func (g *guard) paused() bool { return g.suspended && !g.schedule.ending }
 // continues the command. If any of the command's processes may be running, all are killed.
 //
 // The guard wakes the supervisor when Config.Limit is reached. It also wakes the supervisor when
-// the agent closes a connection. Either the agent is restarting and the supervisor must contact
-// its successor, or the lease was forced and a single SIGCONT would run the command without the
-// lock.
+// the agent closes a connection. The agent may be restarting, so that the supervisor must contact
+// its successor, or it may be draining. Or the lease was forced, and a single SIGCONT would run the
+// command without the lock.
 func (g *guard) pollSuspended() {
 	limitReached := g.schedule.limit != 0 && Now() >= g.schedule.limit
 	if limitReached || g.stoppedWithClosedConnection(os.Getppid()) {

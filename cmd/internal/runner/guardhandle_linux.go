@@ -80,7 +80,8 @@ func (g *guardHandle) discard() {
 // start sends the guard its terms, and waits until the command's process exists.
 func (g *guardHandle) start(cfg *Config) error {
 	terms := guardTerms{
-		Grace: cfg.Grace, Limit: cfg.Limit, Tick: cfg.Tick, Deadline: cfg.Lease.Deadline(), Env: []byte(strings.Join(cfg.Env, "\x00")),
+		Grace: cfg.Grace, StopTimeout: cfg.StopTimeout, Limit: cfg.Limit, Tick: cfg.Tick,
+		Deadline: cfg.Lease.Deadline(), Env: []byte(strings.Join(cfg.Env, "\x00")),
 	}
 	go func() { // A large environment does not fit into the pipe.
 		pipe := os.NewFile(uintptr(g.files.Terms), "terms")
@@ -217,5 +218,5 @@ func (g *guardHandle) signal(sig unix.Signal) { _ = unix.Kill(-g.group.ID, sig) 
 // forward makes the guard process, the command's parent, forward a signal to the command.
 func (g *guardHandle) forward(sig unix.Signal) { g.send(orderForward, time.Duration(sig)) }
 
-// terminate makes the guard process terminate the command, and kill it before the given deadline.
-func (g *guardHandle) terminate(deadline time.Duration) { g.send(orderTerminate, deadline) }
+// terminate makes the guard process terminate the command, and kill it no later than killAt.
+func (g *guardHandle) terminate(killAt time.Duration) { g.send(orderTerminate, killAt) }

@@ -62,7 +62,8 @@ func (s *supervisor) stopCommand() {
 
 // onStopped is called when a signal has suspended the command. If the command needs the terminal,
 // it is moved to the foreground. If the signal came from the keyboard or was forwarded, this
-// process suspends itself too, as a shell expects.
+// process suspends itself too, as a shell expects. The exception is a command that is using its stop
+// timeout, because its lease must be renewed meanwhile.
 func (s *supervisor) onStopped(sig unix.Signal) {
 	wanted := sig == unix.SIGTTIN || sig == unix.SIGTTOU
 	switch {
@@ -72,6 +73,10 @@ func (s *supervisor) onStopped(sig unix.Signal) {
 		s.guard.signal(unix.SIGCONT)
 	case wanted && s.terminal != nil && !hasJobControl():
 		s.hangUp()
+	case s.schedule.healthy:
+		if !wanted { // A command that needs the terminal would only stop again.
+			s.guard.signal(unix.SIGCONT)
+		}
 	case s.terminal.stopsJob(sig, s.guard.group.ID):
 		s.suspend(0, sig) // Stop the whole process group of this process.
 	case s.stopForwarded:
@@ -187,7 +192,7 @@ func (s *supervisor) awaitAgent(resumed func() bool) (conns []net.Conn, ok bool)
 	if s.cfg.Monitor == nil {
 		return nil, true
 	}
-	for !resumed() && !async.IsClosed(s.cfg.Lease.Lost()) && Now() < s.schedule.due(s.cfg.Lease.Deadline()) {
+	for !resumed() && !s.mustEnd() {
 		s.sendDeadline()
 		if conns, err := s.cfg.Monitor(); err == nil {
 			return conns, true
@@ -195,6 +200,12 @@ func (s *supervisor) awaitAgent(resumed func() bool) (conns []net.Conn, ok bool)
 		time.Sleep(pause)
 	}
 	return nil, false
+}
+
+// mustEnd reports whether the state of the lease requires the termination of the command.
+func (s *supervisor) mustEnd() bool {
+	lease := s.cfg.Lease
+	return async.IsClosed(lease.Lost()) || async.IsClosed(lease.Draining()) || Now() >= s.schedule.due(lease.Deadline())
 }
 
 // awaitRenewal gives the agent's client in this process time to learn what happened to the lease

@@ -44,15 +44,16 @@ func TestScheduleTerminatesAndKillsInTime(t *testing.T) {
 	}
 
 	const limit = 50 * time.Second
-	w := schedule{grace: g, limit: limit}
+	const timeout = 10 * g
+	w := schedule{grace: g, stopTimeout: timeout, limit: limit}
 	if got := w.wait(limit-3, deadline, tick); got != 3 {
 		t.Errorf("wait is %v, want the 3ns that are left until the limit", got)
 	}
 	for _, l := range []step{
 		{limit - 1, deadline, actNothing},
-		{limit + 7, deadline, actTerminate}, // A late step still grants the grace period.
-		{limit + 7 + g - 1, deadline, actNothing},
-		{limit + 7 + g, deadline, actKill},
+		{limit + 7, deadline, actTerminate}, // A late step still grants the stop timeout.
+		{limit + 7 + timeout - 1, deadline, actNothing},
+		{limit + 7 + timeout, deadline, actKill},
 	} {
 		if got := w.step(l.now, l.deadline); got != l.want {
 			t.Errorf("with a limit, at %v: action %d, want %d", l.now, got, l.want)
@@ -86,11 +87,41 @@ func TestScheduleTerminatesAndKillsInTime(t *testing.T) {
 		t.Errorf("after a loss: action %d, want kill", got)
 	}
 	w = schedule{grace: g}
-	w.end(deadline)
+	w.end(0, deadline-g)
 	if got := w.step(0, 2*deadline); got != actNothing {
 		t.Errorf("after an early end: action %d, want none until the deadline known then", got)
 	}
 	if got := w.step(deadline-g, 2*deadline); got != actKill {
 		t.Errorf("after an early end: action %d, want kill at the deadline known then - G", got)
+	}
+}
+
+func TestScheduleGrantsTheStopTimeoutOnlyUnderAHealthyLease(t *testing.T) {
+	const g, timeout, began, far = time.Second, 10 * time.Second, time.Minute, time.Hour
+	for cause, begin := range map[string]func(*schedule){
+		"limit":   func(s *schedule) { s.step(began, began+3*g) },
+		"request": func(s *schedule) { s.stop(began) },
+	} {
+		for name, test := range map[string]struct {
+			then             func(*schedule)
+			deadline, killAt time.Duration
+		}{
+			"renewals":         {func(*schedule) {}, far, began + timeout},
+			"no renewal":       {func(*schedule) {}, began + 3*g, began + 2*g},
+			"a loss":           {func(s *schedule) { s.killNow(began + g) }, far, began + g},
+			"a second request": {func(s *schedule) { s.stop(began + g) }, far, began + timeout},
+		} {
+			s := &schedule{grace: g, stopTimeout: timeout, limit: began}
+			begin(s)
+			test.then(s)
+			if s.step(test.killAt-1, test.deadline) != actNothing || s.step(test.killAt, test.deadline) != actKill || s.terminatedAt != began {
+				t.Errorf("%s, then %s: got %+v, want a termination at %v and a kill at %v", cause, name, s, began, test.killAt)
+			}
+		}
+	}
+	s := &schedule{grace: g, stopTimeout: timeout}
+	s.step(began, began+2*g)
+	if s.stop(began) || s.step(began+g, far) != actKill {
+		t.Errorf("a request has extended the grace period: %+v", s)
 	}
 }

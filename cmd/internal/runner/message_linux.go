@@ -17,7 +17,7 @@ type messageKind uint64
 const (
 	orderDeadline  messageKind = iota + 1 // The lease's deadline has moved to value.
 	orderOpen                             // Let the waiting child execute the command.
-	orderTerminate                        // Terminate the command, and kill it before the deadline in value.
+	orderTerminate                        // Terminate the command, and kill it by the time in value.
 	orderForward                          // Forward the signal in value to the command.
 	orderCleanUp                          // Terminate the processes that the command has left behind.
 	// The sender is about to be suspended. Connections to the agent may be attached.

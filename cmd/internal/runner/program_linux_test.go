@@ -132,7 +132,8 @@ func programRun() int {
 	go lease.read(input)
 	grace, err := time.ParseDuration(os.Getenv("RUNNER_TEST_GRACE"))
 	limit, limitErr := time.ParseDuration(os.Getenv("RUNNER_TEST_LIMIT"))
-	if err = errors.Join(err, limitErr); err != nil {
+	stopTimeout, stopErr := time.ParseDuration(os.Getenv("RUNNER_TEST_STOP"))
+	if err = errors.Join(err, limitErr, stopErr); err != nil {
 		panic(err)
 	}
 	if err := os.Setenv(modeVariable, os.Getenv("RUNNER_TEST_CHILD")); err != nil {
@@ -145,7 +146,7 @@ func programRun() int {
 	}
 	cfg := &Config{
 		Path: path, Args: os.Args[1:], Env: os.Environ(), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
-		Lease: lease, Grace: grace, Limit: limit, Tick: 50 * time.Millisecond, Signals: signals,
+		Lease: lease, Grace: grace, StopTimeout: stopTimeout, Limit: limit, Tick: 50 * time.Millisecond, Signals: signals,
 		Warn: func(err error) { fmt.Fprintln(os.Stderr, err) },
 		Register: func(g Group) error {
 			_, _ = fmt.Fprintf(events, "group %d %d %d %d\n", g.ID, g.LeaderStart, g.Guard, g.GuardStart)

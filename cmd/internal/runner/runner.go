@@ -65,8 +65,11 @@ type Config struct {
 	// that lock is lost or the agent stops. A helper process watches the connections while this
 	// process is suspended together with the command. Monitor may be nil.
 	Monitor func() ([]net.Conn, error)
-	// Grace is the time between SIGTERM and SIGKILL, and between SIGKILL and the deadline.
+	// Grace is the time between SIGTERM and SIGKILL if the lease is about to be lost. It is also the
+	// shortest time between SIGKILL and the deadline.
 	Grace time.Duration
+	// StopTimeout is the time between SIGTERM and SIGKILL while the lease is healthy.
+	StopTimeout time.Duration
 	// Limit is the time at which the command is terminated even if the lease is healthy. Zero means
 	// no limit.
 	Limit time.Duration

@@ -3,6 +3,7 @@ package runner
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -42,6 +43,7 @@ type subject struct {
 
 type subjectOptions struct {
 	grace  time.Duration
+	stop   time.Duration // The stop timeout. The default is an hour.
 	limit  time.Duration
 	lease  time.Duration // The time until the first deadline.
 	manual bool          // The test confirms the registration itself.
@@ -78,6 +80,7 @@ func start(t testing.TB, o subjectOptions, args ...string) *subject {
 	argv := append(append(o.prefix, exe), args...)
 	s := &subject{t: t, cmd: exec.Command(argv[0], argv[1:]...), events: make(chan string, 16), grace: o.grace}
 	s.cmd.Env = append(os.Environ(), modeVariable+"="+modeRun, "RUNNER_TEST_GRACE="+o.grace.String(), "RUNNER_TEST_LIMIT="+o.limit.String(),
+		"RUNNER_TEST_STOP="+cmp.Or(o.stop, time.Hour).String(),
 		"GORACE=atexit_sleep_ms=0") // Otherwise the race detector delays each exit by a second.
 	s.cmd.Env = append(s.cmd.Env, o.env...)
 	s.cmd.SysProcAttr = o.attr

@@ -1,7 +1,6 @@
 package runner
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -33,7 +32,7 @@ type supervisor struct {
 	empty     bool // The guard process has reported that all processes of the command have exited.
 	// A scan of /proc has failed, and Config.Warn has reported the failure.
 	warnedOfScan bool
-	// The command's leftover processes are being terminated, while the lease is healthy.
+	// Termination began only because a signal had killed the command.
 	cleaningUp bool
 	overdue    bool // The command was terminated because of Config.Limit.
 	result     Result
@@ -55,8 +54,9 @@ func Run(cfg *Config) (Result, error) {
 		return Result{Status: statusCannotExecute}, err
 	}
 	s := &supervisor{
-		cfg:      cfg,
-		schedule: schedule{grace: cfg.Grace},
+		cfg: cfg,
+		// The stop timeout counts from SIGTERM, which the guard may delay by broadcastSpread.
+		schedule: schedule{grace: cfg.Grace, stopTimeout: broadcastSpread + cfg.StopTimeout},
 		result:   Result{NotStarted: true},
 		lost:     cfg.Lease.Lost(),
 		draining: cfg.Lease.Draining(),
@@ -75,6 +75,7 @@ func Run(cfg *Config) (Result, error) {
 	s.loop()
 	defer s.guard.dismiss()()
 	s.result.stopSignals(cfg.Signals)
+	s.result.TerminatedAt = s.schedule.terminatedAt
 	if s.failure == nil && s.schedule.ending && !s.cleaningUp {
 		s.result.Lost = !s.overdue
 		s.result.Overdue = s.overdue
@@ -130,7 +131,7 @@ func (s *supervisor) loop() {
 			s.schedule.killNow(Now())
 		case <-s.draining:
 			s.draining = nil
-			s.onDraining()
+			s.stop()
 		}
 	}
 }
@@ -144,16 +145,12 @@ func (s *supervisor) poll() bool {
 	s.guard.wake()
 	s.continueStragglers()
 	deadline := s.cfg.Lease.Deadline()
-	now := Now()
-	switch s.schedule.step(now, deadline) {
+	switch s.schedule.step(Now(), deadline) {
 	case actTerminate:
-		s.guard.terminate(deadline)
+		s.guard.terminate(s.schedule.killTime(deadline))
 	case actKill:
 		killAll(s.guard.group.ID, s.guard.group.Guard)
 	case actNothing:
-	}
-	if s.schedule.ending {
-		s.result.TerminatedAt = cmp.Or(s.result.TerminatedAt, now)
 	}
 	return s.schedule.ending && s.exited && s.allExited()
 }
@@ -191,22 +188,19 @@ func (s *supervisor) wait() time.Duration {
 	const whileDying, whileSettling = 10 * time.Millisecond, 50 * time.Millisecond
 	wait := s.schedule.wait(Now(), s.cfg.Lease.Deadline(), s.cfg.Tick)
 	switch { // There is no notification when an indirect descendant exits or stops.
-	case s.schedule.ending && !s.cleaningUp:
+	case s.schedule.ending && !s.schedule.healthy:
 		return min(wait, whileDying)
-	case s.cleaningUp, Now() < s.lentUntil:
+	case s.schedule.ending, Now() < s.lentUntil:
 		return min(wait, whileSettling)
 	}
 	return wait
 }
 
-// onDraining asks the command to exit because the agent is stopping and waits for its holders to
-// finish. The command is not killed for as long as the agent renews the lease.
-func (s *supervisor) onDraining() {
-	if s.schedule.ending {
-		return
+// stop terminates the command while the lease is healthy, unless termination has already begun.
+func (s *supervisor) stop() {
+	if s.schedule.stop(Now()) {
+		s.guard.terminate(s.schedule.killAt)
 	}
-	s.schedule.end(never)
-	s.guard.terminate(never)
 }
 
 // onReport handles a message from the guard, the command's parent process. open is false if the
@@ -223,36 +217,41 @@ func (s *supervisor) onReport(event message, open bool) {
 	case reportTerminating:
 		s.overdue = event.value == 1
 		s.result.NotStarted = s.result.NotStarted || event.extra == 1
-		if !s.schedule.ending { // The guard process noticed the approaching deadline before this process did.
-			s.schedule.end(s.cfg.Lease.Deadline())
-		}
-	case reportExited:
-		s.exited = true
-		s.result.Status = int(event.value)
-		// The command counts as successful only if it exited by itself, within the lease.
 		switch {
 		case s.schedule.ending:
-		case async.IsClosed(s.lost) || Now() >= s.cfg.Lease.Deadline():
-			s.schedule.killNow(Now())
-		case event.extra == 1:
-			s.result.Death = s.deathBy(unix.Signal(s.result.Status - statusSignal))
-			s.cleanUp()
+		case s.overdue:
+			s.schedule.stop(Now())
+		default: // The guard process noticed the approaching deadline before this process did.
+			s.schedule.end(Now(), s.cfg.Lease.Deadline()-s.cfg.Grace)
 		}
+	case reportExited:
+		s.onExited(int(event.value), event.extra == 1)
 	case reportEmpty:
 		s.empty = true
 	case reportStarted, reportFailed, orderDeadline, orderOpen, orderTerminate, orderForward, orderCleanUp, orderSuspend, orderResume, orderExit:
 	}
 }
 
-// cleanUp terminates the processes that remain after a signal has killed the command. The command
-// did not choose to leave them in the background, and they would continue without the lock. They
-// get time to exit, because the lease is renewed meanwhile.
-func (s *supervisor) cleanUp() {
-	const patience = 10 * time.Second
-	s.cleaningUp = true
-	s.schedule.ending = true
-	s.schedule.killAt = Now() + patience
-	s.guard.send(orderCleanUp, 0)
+// onExited handles the exit of the command itself. The command counts as successful only if it
+// exited by itself, within the lease.
+//
+// A command that was stopped, or killed by a signal, did not choose to leave processes in the
+// background. They would continue without the lock, so they are terminated too.
+func (s *supervisor) onExited(status int, signaled bool) {
+	s.exited = true
+	s.result.Status = status
+	switch {
+	case s.schedule.ending:
+	case async.IsClosed(s.lost) || Now() >= s.cfg.Lease.Deadline():
+		s.schedule.killNow(Now())
+	case signaled:
+		s.result.Death = s.deathBy(unix.Signal(status - statusSignal))
+		s.cleaningUp = true
+		s.schedule.stop(Now())
+	}
+	if s.schedule.healthy {
+		s.guard.send(orderCleanUp, 0)
+	}
 }
 
 // onGuardGone kills the command's remaining processes after the command's parent, the guard, has

@@ -159,12 +159,12 @@ func TestGrandchildIsWaitedForUnderAHealthyLease(t *testing.T) {
 		stall.Repeat(t, func(t *testing.T) {
 			stall.Try(t, func(t testing.TB) {
 				limit := Now() + 600*time.Millisecond
-				s := start(t, subjectOptions{limit: limit}, "sh", "-c", stubbornChild)
+				s := start(t, subjectOptions{limit: limit, stop: testGrace}, "sh", "-c", stubbornChild)
 				s.expiring = true // A stall can delay the command's start beyond the limit.
 				child := s.number()
-				time.Sleep(limit + s.grace - Now())
-				s.wantKilled("the limit and one grace period", child)
-				s.wantNotBefore(s.result().at, limit+s.grace)
+				time.Sleep(limit + testGrace - Now())
+				s.wantKilled("the limit and the stop timeout", child)
+				s.wantNotBefore(s.result().at, limit+testGrace)
 			})
 		})
 	})

@@ -3,7 +3,6 @@
 package runner
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -35,7 +34,7 @@ func Run(cfg *Config) (Result, error) {
 // supervise enforces the lease until the command has exited.
 func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 	var result Result
-	w := schedule{grace: cfg.Grace, limit: cfg.Limit}
+	w := schedule{grace: cfg.Grace, stopTimeout: cfg.StopTimeout, limit: cfg.Limit}
 	lost := cfg.Lease.Lost()
 	closing := cfg.Lease.Draining()
 	timer := time.NewTimer(0)
@@ -48,14 +47,12 @@ func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 			_ = process.Kill()
 		case actNothing:
 		}
-		if w.ending {
-			result.TerminatedAt = cmp.Or(result.TerminatedAt, Now())
-		}
 		timer.Reset(w.wait(Now(), cfg.Lease.Deadline(), cfg.Tick))
 		select {
 		case <-timer.C:
 		case status := <-exited:
 			result.Status = status
+			result.TerminatedAt = w.terminatedAt
 			result.Overdue = w.overdue
 			if !w.overdue {
 				result.Lost = w.ending || Now() >= cfg.Lease.Deadline()
@@ -70,8 +67,9 @@ func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 			w.killNow(Now())
 		case <-closing:
 			closing = nil
-			w.end(never)
-			_ = process.Signal(os.Interrupt)
+			if w.stop(Now()) {
+				_ = process.Signal(os.Interrupt)
+			}
 		}
 	}
 }
