@@ -68,6 +68,8 @@
 // [Client.SetValue] and [Lease.SetValue]. [Client.DoOnce] runs a job that several machines start
 // once in each period.
 //
+// [Lease.Delegate] lets other processes use the value under the holder's lease.
+//
 // # Supervising a command
 //
 // A program that runs a command under a lock, as "dmutex lock" does, sets [Options.Process] and

@@ -45,6 +45,7 @@ const (
 	CodeNotHeld          Code = "not_held"          // The lease has ended, or nobody holds the lock.
 	CodeMismatch         Code = "value_mismatch"    // A compare-and-swap found other data.
 	CodeOutOfOrder       Code = "out_of_order"      // A write arrived twice, or after a later call.
+	CodeSequenceNeeded   Code = "sequence_needed"   // A delegated write must be repeated with a new number.
 	CodeNoAttemptsLeft   Code = "no_attempts_left"  // The attempts of a job's period are used up.
 	CodeNoStorage        Code = "no_storage"        // Too few members have a working state directory.
 	CodeStoreFull        Code = "store_full"        // The members have no room for a further name.
@@ -88,6 +89,9 @@ type Error struct {
 	By string `json:"by,omitempty"`
 	// Value is the present value of the lock. It is set only with CodeMismatch.
 	Value *status.Value `json:"value,omitempty"`
+	// Sequence is the number with which a write must be repeated. It is set only with
+	// CodeSequenceNeeded.
+	Sequence uint64 `json:"sequence,omitempty"`
 	// NoQuorum reports that the agent at which a request is still queued cannot reach a quorum.
 	NoQuorum bool `json:"no_quorum,omitempty"`
 

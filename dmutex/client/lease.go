@@ -32,6 +32,8 @@ type Lease struct {
 	stopRenewing context.CancelFunc
 	draining     chan struct{}
 
+	valueSecret string // The secret of the lease's Delegation.
+
 	storing  chan struct{} // It holds an element while a storage call runs.
 	sequence uint64        // The number of the latest storage call. It is guarded by storing.
 
@@ -47,7 +49,7 @@ func newLease(a *acquisition, response *status.LeaseResponse) *Lease {
 		client: a.client, agent: a.agent, name: a.name, id: response.ID, slot: response.Slot, secret: response.Secret,
 		ttl: time.Duration(response.TTLMS) * time.Millisecond, resumable: response.Resumable,
 		supervised: a.opts.Process != status.Process{}, onRenewal: a.opts.OnRenewal, draining: make(chan struct{}),
-		storing: make(chan struct{}, 1),
+		storing: make(chan struct{}, 1), valueSecret: response.ValueSecret,
 	}
 }
 

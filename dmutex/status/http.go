@@ -92,6 +92,9 @@ type LeaseResponse struct {
 	// Secret identifies the lease in later calls. It differs from [AcquireRequest.Secret]. Only the
 	// response to acquire includes it.
 	Secret string `json:"secret,omitempty"`
+	// ValueSecret permits only the calls for the lock's value under this lease, without an API token.
+	// Only the response to acquire includes it.
+	ValueSecret string `json:"value_secret,omitempty"`
 	// ID is the ID of the lease, as it appears in logs and in "dmutex locks".
 	ID string `json:"id"`
 	// ValidMS is how long the caller may act, counted from the moment at which it sent the request.

@@ -48,12 +48,13 @@ func (c caller) isCurrent() bool { return c.Role != apitoken.None && !c.retired 
 
 // authorize returns an error unless the caller may use a route for the named lock.
 func (c caller) authorize(to *route, name string) error {
+	ofLease := to.reach == oneLease || to.reach == oneValue
 	switch {
 	case to.role == apitoken.None:
 		return nil
-	case c.Role == apitoken.None, c.retired && to.reach != oneLease:
+	case c.Role == apitoken.None, c.retired && !ofLease:
 		return errUnauthorized()
-	case to.reach == oneLock, to.reach == oneLease:
+	case to.reach == oneLock, ofLease:
 		return c.require(to.role, name)
 	case to.reach == allLocks && c.Prefix != "":
 		return c.denied(to.role, "without a prefix, because the response can name any lock")

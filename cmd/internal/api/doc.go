@@ -19,6 +19,9 @@
 // and "dmutex jobs" (job.go). Every write needs a lease, and storage.go keeps the calls of a lease
 // in the order in which their caller made them.
 //
+// A holder can pass the value secret of its lease to other processes, such as the command of
+// "dmutex lock". That secret permits only the calls for the value, and delegation.go orders them.
+//
 // # Leader election
 //
 // GET /v1/locks/{name}/holders is a long poll for the holders of a lock (holders.go).
@@ -35,5 +38,6 @@
 //
 // route.go has the table of all routes, and of the role that each one needs. auth.go checks the API
 // token of a request against that table, before the body is read. The response is 401 without a
-// valid token, and 403 if the token's role or prefix does not permit the call.
+// valid token, and 403 if the token's role or prefix does not permit the call. A call with a
+// value secret needs no token.
 package api

@@ -143,7 +143,7 @@ func statusOf(err error) int {
 		return http.StatusUnauthorized
 	case client.CodeForbidden, client.CodePermissionDenied:
 		return http.StatusForbidden
-	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch, client.CodeOutOfOrder, client.CodeNoAttemptsLeft:
+	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch, client.CodeOutOfOrder, client.CodeSequenceNeeded, client.CodeNoAttemptsLeft:
 		return http.StatusConflict
 	case client.CodeInternal:
 		return http.StatusInternalServerError

@@ -21,6 +21,7 @@ type lease struct {
 	name    string        // The name of the lock.
 	ticket  string        // The key in the lease table: a hash of the lock's name and the caller's secret.
 	storing chan struct{} // It holds an element while a storage call runs.
+	turn    chan struct{} // It holds an element while a delegated call runs, or its turn is reserved.
 
 	mu        async.Mutex // Its holder may wait for the node, which waits for the disk when it stops.
 	terms     terms
@@ -42,6 +43,8 @@ type lease struct {
 	reported      bool        // A response has told the caller that it holds the lock.
 	fetchingToken bool
 	tokenRefusal  *client.Error // The reason why the members issue no fencing token, or nil.
+
+	reservation *time.Timer // It ends the reservation of the turn. It is nil before the first one.
 
 	checkTimer    *time.Timer        // It calls check.
 	checkAt       time.Duration      // The time at which checkTimer is due.
@@ -73,6 +76,8 @@ type terms struct {
 	Token uint64 `json:"token,omitempty"`
 	// Sequence is the highest sequence number of a storage call so far.
 	Sequence uint64 `json:"sequence,omitempty"`
+	// Delegated has the sequence numbers of the calls with the value secret.
+	Delegated issuer `json:"delegated,omitzero"`
 }
 
 // startWaiting requests the lock in the background. The caller must hold l.mu.

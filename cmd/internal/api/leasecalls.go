@@ -97,6 +97,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 	l.extend(l.shortTTL())
 	response := l.report()
 	response.Secret = secret + l.secretSuffix()
+	response.ValueSecret = derive(name, secret) + l.secretSuffix()
 	return response, nil
 }
 
@@ -132,7 +133,7 @@ func (s *Server) openAndLockLease(from caller, name, secret string, request *sta
 func (s *Server) newLease(name, ticket string, t terms) *lease {
 	return &lease{
 		server: s, name: name, ticket: ticket, terms: t,
-		mu: async.NewMutex(), storing: make(chan struct{}, 1), changed: make(chan struct{}),
+		mu: async.NewMutex(), storing: make(chan struct{}, 1), turn: make(chan struct{}, 1), changed: make(chan struct{}),
 	}
 }
 

@@ -40,6 +40,7 @@ const (
 	listing               // The handler omits the names that are outside the token's prefix.
 	oneLock               // The name in the path must be within the token's prefix.
 	oneLease              // Like oneLock, but a retired token is accepted for an existing lease.
+	oneValue              // Like oneLease, but a value secret replaces the token. The handler checks that secret.
 	noLocks               // The route reveals no name of a lock.
 )
 
@@ -55,8 +56,8 @@ func (s *Server) newRoutes() []route {
 		{post, lockPattern + "/finish", apitoken.Lock, oneLease, withStorage(s, writes, validateFinish, s.finish)},
 		{post, lockPattern + "/forget", apitoken.Lock, oneLease, withStorage(s, writes, validateNothing, s.forget)},
 		{post, lockPattern + "/force", apitoken.Admin, oneLock, s.force},
-		{put, lockPattern + "/value", apitoken.Lock, oneLease, withStorage(s, writes, validateWrite, s.write)},
-		{get, lockPattern + "/value", apitoken.Read, oneLease, s.getValue},
+		{put, lockPattern + "/value", apitoken.Lock, oneValue, s.putValue},
+		{get, lockPattern + "/value", apitoken.Read, oneValue, s.getValue},
 		{get, lockPattern + "/holders", apitoken.Read, oneLock, s.getHolders},
 		{get, lockPattern, apitoken.Read, oneLock, serveJSON(s.getLock)},
 		{get, "/v1/values", apitoken.Read, listing, s.getValues},
@@ -79,6 +80,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 	from := s.auth.identify(r)
 	to, name, err := s.findRoute(r)
 	switch {
+	case err == nil && to.reach == oneValue && isDelegated(r):
 	case err == nil:
 		err = cmp.Or(from.authorize(to, name), checkQuery(r.URL))
 	case !from.isCurrent() && !ui.Serves(r.URL.Path):

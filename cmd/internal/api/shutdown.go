@@ -79,6 +79,7 @@ func (l *lease) prepareStop(drain bool) {
 func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	s.beginStop(!s.cfg.Locks.Suspends())
 	if s.isRestarting() {
+		s.awaitStorageCalls()
 		if err := s.cfg.Locks.Suspend(); err != nil {
 			s.cfg.Log.WithError(err).Warn("cannot save the leases for the next agent, so this agent waits for their holders to finish")
 			s.Drain()
@@ -103,6 +104,20 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 		_ = s.http.Close()
 	}
 	return err
+}
+
+// awaitStorageCalls waits briefly for the storage calls that are running. A restart in the middle of
+// a write would leave its caller unable to tell whether the write has taken effect.
+func (s *Server) awaitStorageCalls() {
+	timeout := time.After(s.cfg.TTL / 4)
+	for _, l := range s.leases.close() {
+		select {
+		case l.storing <- struct{}{}:
+			<-l.storing
+		case <-timeout:
+			return
+		}
+	}
 }
 
 // saveIfStopping passes the lease's TTL, expiry, token and processes (l.terms) to the node if the

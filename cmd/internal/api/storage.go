@@ -22,13 +22,17 @@ const (
 	sequenceHeader = "Lease-Sequence"
 )
 
-// access says whether a storage call may change anything.
-type access bool
+// access is a set of flags that describe a storage call.
+type access uint8
 
 const (
-	reads  access = false
-	writes access = true
+	reads   access = 1 << iota
+	writes         // The call may change something.
+	ofValue        // The call is for the value, not for the job.
 )
+
+// storageWork is the part of a storage call that uses the node's lease.
+type storageWork func(ctx context.Context, held proxy.Lease) (any, error)
 
 // storageFunc serves a storage call whose body is valid, and returns the body of the response.
 type storageFunc[B any] func(ctx context.Context, name string, held proxy.Lease, body *B) (any, error)
@@ -63,9 +67,7 @@ func parseStorageHeader(header http.Header) (secret string, sequence uint64, err
 
 // inOrder calls work with the lease that the header names, unless the call is a write that another
 // call has overtaken. The calls of one lease run one at a time. inOrder does not renew the lease.
-func (s *Server) inOrder(
-	ctx context.Context, name string, header http.Header, mode access, work func(context.Context, proxy.Lease) (any, error),
-) (any, error) {
+func (s *Server) inOrder(ctx context.Context, name string, header http.Header, mode access, work storageWork) (any, error) {
 	secret, sequence, err := parseStorageHeader(header)
 	if err != nil {
 		return nil, err
@@ -76,13 +78,22 @@ func (s *Server) inOrder(
 	}
 	ctx, cancel := withStorageTimeout(ctx, client.StorageTTLs*s.cfg.TTL)
 	defer cancel()
+	return l.store(ctx, func() error { return l.advance(secret, sequence, mode) }, work)
+}
+
+// store waits until no other storage call of the lease runs. It then calls admit with l.mu held, and
+// calls work if admit has returned nil.
+func (l *lease) store(ctx context.Context, admit func() error, work storageWork) (any, error) {
 	select {
 	case l.storing <- struct{}{}:
 		defer func() { <-l.storing }()
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	held, err := l.advance(secret, sequence, mode)
+	l.mu.Lock()
+	err := admit()
+	held := l.held
+	l.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
@@ -93,23 +104,26 @@ func (s *Server) inOrder(
 	return result, nil
 }
 
-// advance records the sequence number of a storage call, and returns the node's lease. A late read
-// does no harm, so only a write is refused.
-func (l *lease) advance(secret string, sequence uint64, mode access) (proxy.Lease, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// advance records the sequence number of a storage call. A late read does no harm, so only a write
+// is refused. The holder's numbers cannot be compared with those of delegated calls, so the holder
+// must not use the value after the first of those. The caller must hold l.mu.
+func (l *lease) advance(secret string, sequence uint64, mode access) error {
 	if err := l.checkSecret(secret); err != nil {
-		return nil, err
+		return err
 	}
-	if mode == writes && sequence <= l.terms.Sequence {
-		return nil, &client.Error{Code: client.CodeOutOfOrder, Message: fmt.Sprintf(
+	if mode&ofValue != 0 && l.terms.Delegated.Latest > 0 {
+		return badRequest("the value secret of this lease has been used, so every call for the value must use it: "+
+			"send it in the header %s", valueSecretHeader)
+	}
+	if mode&writes != 0 && sequence <= l.terms.Sequence {
+		return &client.Error{Code: client.CodeOutOfOrder, Message: fmt.Sprintf(
 			"this write was ignored, because its %s %d is not above the %d of an earlier request: "+
 				"read to see whether a copy of it took effect",
 			sequenceHeader, sequence, l.terms.Sequence)}
 	}
 	l.terms.Sequence = max(l.terms.Sequence, sequence)
 	l.saveIfStopping()
-	return l.held, nil
+	return nil
 }
 
 // explain returns the reason why the lease has ended, or otherwise the cause of err.

@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -42,6 +43,8 @@ func (s *Server) getValue(w http.ResponseWriter, r *http.Request, name string) {
 	case r.URL.RawQuery != "":
 		writeError(w, badRequest("this call takes no query: "+
 			"to read under the lock, send the headers %s and %s", secretHeader, sequenceHeader))
+	case isDelegated(r):
+		withValueSecret(s, reads, validateNothing, s.readOrPeek)(w, r, name)
 	case peeks && from.retired:
 		writeError(w, errUnauthorized())
 	case peeks:
@@ -49,8 +52,17 @@ func (s *Server) getValue(w http.ResponseWriter, r *http.Request, name string) {
 	case denied != nil:
 		writeError(w, denied)
 	default:
-		withStorage(s, reads, validateNothing, s.read)(w, r, name)
+		withStorage(s, reads|ofValue, validateNothing, s.read)(w, r, name)
 	}
+}
+
+// putValue serves PUT /v1/locks/{name}/value.
+func (s *Server) putValue(w http.ResponseWriter, r *http.Request, name string) {
+	if isDelegated(r) {
+		withValueSecret(s, writes, validateWrite, s.write)(w, r, name)
+		return
+	}
+	withStorage(s, writes|ofValue, validateWrite, s.write)(w, r, name)
 }
 
 func (s *Server) peek(ctx context.Context, name string, _ *struct{}) (any, error) {
@@ -110,7 +122,21 @@ func (*Server) read(ctx context.Context, _ string, held proxy.Lease, _ *struct{}
 	return value, err
 }
 
-// write serves PUT /v1/locks/{name}/value.
+// readOrPeek reads the value, or peeks if the lease is shared or a slot. A process that has only the
+// value secret could not peek otherwise.
+func (s *Server) readOrPeek(ctx context.Context, name string, held proxy.Lease, body *struct{}) (any, error) {
+	value, err := s.read(ctx, name, held, body)
+	if !errors.Is(err, dmutex.ErrInvalidUse) {
+		return value, err
+	}
+	value, err = s.peek(ctx, name, body)
+	if held.Remaining() == 0 {
+		return nil, errUnknownLease()
+	}
+	return value, err
+}
+
+// write changes the value, unless the request compares it and finds other data.
 func (s *Server) write(ctx context.Context, name string, held proxy.Lease, request *status.WriteRequest) (any, error) {
 	var value *status.Value
 	var mismatch bool

@@ -25,6 +25,7 @@ type apiAccess struct {
 	tokenFile string
 	caFile    string
 	token     string
+	ca        []byte      // The content of caFile.
 	tls       *tls.Config // The configuration that trusts caFile, or nil without that file.
 
 	shared *client.Client // All requests use this client, because it remembers the agents' IP addresses.
@@ -70,12 +71,20 @@ func (a *apiAccess) loadCredentials() error {
 	}
 	a.token = cmp.Or(tokens...)
 	a.caFile = cmp.Or(a.caFile, os.Getenv(agent.Variable(agent.CAFileFlag)))
+	return a.loadCA()
+}
+
+// loadCA sets the TLS configuration if there is a caFile. It reads that file unless its content is
+// known.
+func (a *apiAccess) loadCA() (err error) {
 	if a.caFile == "" {
 		return nil
 	}
 	a.tls = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
-	text, err := mtls.ReadFile(a.caFile)
-	if err == nil && !a.tls.RootCAs.AppendCertsFromPEM(text) {
+	if len(a.ca) == 0 {
+		a.ca, err = mtls.ReadFile(a.caFile)
+	}
+	if err == nil && !a.tls.RootCAs.AppendCertsFromPEM(a.ca) {
 		err = errors.New(a.caFile + " has no certificate in PEM: name the file of the CA, such as ca.crt")
 	}
 	if err != nil {

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -21,11 +20,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
-
-// outerLocks is the environment variable that lists the locks under which a command runs. Each line
-// has a lease ID and a lock name. The ID is needed because background processes keep the variable
-// after the lease has ended.
-const outerLocks = agent.EnvPrefix + "LOCKS"
 
 // defaultStopTimeout is the default of --stop-timeout. Docker has the same default.
 const defaultStopTimeout = 10 * time.Second
@@ -48,6 +42,7 @@ type lockOptions struct {
 	busyStatus   int
 	maxHold      time.Duration // Zero means no limit.
 	agent        apiAccess
+	enclosing    map[string]enclosingLease
 }
 
 const lockHelp = `lock acquires the lock NAME from the agent on this machine, runs CMD, and releases the lock
@@ -55,8 +50,8 @@ when CMD exits. CMD inherits the standard streams and the terminal, receives the
 lock receives, and gets these environment variables:
 
   DMUTEX_LOCK    the name of the lock
-  DMUTEX_LOCKS   the locks under which CMD runs, one lease ID and name per line;
-                 CMD cannot acquire these locks again
+  DMUTEX_LOCKS   the leases under which CMD runs, as JSON that contains secrets. CMD cannot
+                 acquire these locks again, but "dmutex value NAME" works under their leases
   DMUTEX_SLOT    with --limit N, the slot that CMD holds, from 1 to N
   DMUTEX_TOKEN   the fencing token, a number that increases from holder to holder. It is
                  empty if a majority of the members does not record it within a second,
@@ -278,6 +273,10 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 		o.label = label(o.command)
 	}
 	if err := checkName("label", o.label, 0, dmutex.MaxLabelBytes); err != nil {
+		return err
+	}
+	var err error
+	if o.enclosing, err = enclosingLeases(); err != nil {
 		return err
 	}
 	return o.agent.complete() // This comes last, because it may wait for a name server.

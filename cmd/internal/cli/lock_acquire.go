@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
@@ -147,13 +147,13 @@ func checkNotNested(ctx context.Context, agent *client.Client, locks ...string) 
 // A process can inherit DMUTEX_LOCKS and outlive the lease, so the agent must confirm that the
 // lease is still held.
 func enclosingLock(ctx context.Context, agent *client.Client, matches func(name string) bool) string {
-	for line := range strings.Lines(os.Getenv(outerLocks)) {
-		id, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+	leases, _ := enclosingLeases() // A malformed variable names no lease.
+	for _, name := range slices.Sorted(maps.Keys(leases)) {
 		if !matches(name) {
 			continue
 		}
 		lock, _ := agent.InspectLock(ctx, name) // If the agent is unavailable, the next call reports that.
-		if slices.ContainsFunc(lock.Holders, func(h status.Holder) bool { return h.LeaseID == id }) {
+		if slices.ContainsFunc(lock.Holders, func(h status.Holder) bool { return h.LeaseID == leases[name].ID }) {
 			return name
 		}
 	}

@@ -83,10 +83,8 @@ func environment(leases *leaseSet) []string {
 		name, _, _ := strings.Cut(v, "=")
 		return slices.Contains([]string{lock, outerLocks, slot, token, token + "_"}, strings.TrimRight(name, "0123456789"))
 	})
-	lines := []string{os.Getenv(outerLocks)}
 	first := leases.each[0]
 	for i, l := range leases.each {
-		lines = append(lines, l.ID()+" "+l.Name())
 		if len(leases.each) > 1 {
 			env = append(env, fmt.Sprintf("%s_%d=%s", token, i+1, tokenText(l.token)))
 		}
@@ -94,8 +92,7 @@ func environment(leases *leaseSet) []string {
 	if first.Slot() > 0 {
 		env = append(env, slot+"="+strconv.Itoa(first.Slot()))
 	}
-	locks := strings.TrimPrefix(strings.Join(lines, "\n"), "\n")
-	return append(env, lock+"="+first.Name(), outerLocks+"="+locks, token+"="+tokenText(first.token))
+	return append(env, lock+"="+first.Name(), outerLocks+"="+describeLeases(leases), token+"="+tokenText(first.token))
 }
 
 // tokenText formats a fencing token. It returns an empty string for zero.

@@ -28,8 +28,13 @@ cases exit with 0. At a terminal, value also prints the expiry. This read does n
 lock. It may show a failed write that later disappears, so use --if to act on a value.
 
 --set, --delete and --if acquire the lock for a moment, and wait while another caller holds
-it. A command that runs under "dmutex lock NAME" therefore cannot use them for that NAME. To
-save its progress, such a command can use the value of another name, such as NAME/progress.
+it.
+
+Inside "dmutex lock NAME", value reads and writes under the lease of that command instead, so a
+job can save its progress. It then calls the agent that granted the lease, needs no API token,
+and ignores --wait and the flags that begin with --api. Once the lease is lost or has ended, it
+exits with 70. Under --shared or --limit, it can only print the value. It finds the lease in the
+variable DMUTEX_LOCKS, so preserve that variable, as in "sudo --preserve-env=DMUTEX_LOCKS".
 
 With --if, value compares and changes the value in one step. --if '' expects that there is no
 value. If the value differs, nothing changes, and value prints the present value and exits
@@ -45,7 +50,7 @@ Exit status:
   1     the value differs from --if
   64    invalid usage, or the value is too large
   69    no quorum, no agent responds, or the members cannot store values
-  70    the lock was lost
+  70    the lock was lost, or the lease of the enclosing "dmutex lock" has ended
   73    the store is full, so there is no room for a new name
   75    another caller held the lock for all of --wait, or a limit was reached
 
@@ -73,15 +78,16 @@ func newValueCommand(streams Streams) *cobra.Command {
   dmutex value schema
   dmutex value schema --if 41 --set 42 || echo "exit status $?"
   dmutex value maintenance --if '' --set "$(hostname)" --for 30d
-  dmutex value maintenance --if "$(hostname)" --delete`,
+  dmutex value maintenance --if "$(hostname)" --delete
+  dmutex lock schema -- sh -c 'echo migrating && dmutex value schema --set 43'`,
 		Args: usageArgs(checkValueArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.name = args[0]
 			o.compares = cmd.Flags().Changed("if")
-			if err := o.readInput(streams.In); err != nil {
+			if err := o.check(cmd.Flags()); err != nil {
 				return err
 			}
-			if err := o.check(cmd.Flags()); err != nil {
+			if err := o.readInput(streams.In); err != nil {
 				return err
 			}
 			return o.run(cmd.Context(), streams.Out)
@@ -126,6 +132,8 @@ func (o *valueOptions) readInput(in io.Reader) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot read standard input: %w", err)
+	case len(data) == 0:
+		return usageErrorf("standard input is empty: use --delete to delete the value")
 	case len(data) > dmutex.MaxValueBytes:
 		return usageErrorf("standard input has more than the %d bytes that a value can have: "+
 			"store the data elsewhere, and a reference to it here", dmutex.MaxValueBytes)
@@ -146,41 +154,78 @@ func (o *valueOptions) check(flags *pflag.FlagSet) error {
 		return usageErrorf("the text has %d bytes, but a value has at most %d: store the data elsewhere, and a reference to it here",
 			size, dmutex.MaxValueBytes)
 	}
-	if err := checkName("lock name", o.name, 1, dmutex.MaxLockNameBytes); err != nil {
-		return err
-	}
-	return o.agent.complete()
+	return checkName("lock name", o.name, 1, dmutex.MaxLockNameBytes)
 }
 
 func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
-	agent := o.agent.client()
-	wait := time.Duration(*o.wait)
-	writes := o.set != "" || o.delete
-	if !writes && !o.compares {
-		value, err := agent.PeekValue(ctx, o.name)
-		if err != nil {
-			return agentError(err)
-		}
-		return printValue(out, value)
-	}
-	err := checkNotNested(ctx, agent, o.name)
-	if err != nil {
-		return err
-	}
-	var value status.Value
-	if writes {
-		write := client.Write{Data: []byte(o.set), TTL: time.Duration(o.ttl), Compare: o.compares, If: []byte(o.expected)}
-		value, err = agent.SetValue(ctx, o.name, write, wait)
-	} else if value, err = agent.Value(ctx, o.name, wait); err == nil && string(value.Data) != o.expected {
+	value, err := o.call(ctx)
+	onlyCompares := o.compares && o.write() == nil
+	if err == nil && onlyCompares && string(value.Data) != o.expected {
 		err = client.ErrMismatch
 	}
+	_, hasStatus := errors.AsType[*exitError](err)
 	switch {
 	case errors.Is(err, client.ErrMismatch):
 		return &exitError{status: exitFailure, err: printValue(out, value)}
+	case hasStatus:
+		return err
 	case err != nil:
 		return agentError(err)
+	case o.onlyPrints():
+		return printValue(out, value)
 	}
 	return nil
+}
+
+// write returns the change of the value, or nil if there is none.
+func (o *valueOptions) write() *client.Write {
+	if o.set == "" && !o.delete {
+		return nil
+	}
+	return &client.Write{Data: []byte(o.set), TTL: time.Duration(o.ttl), Compare: o.compares, If: []byte(o.expected)}
+}
+
+func (o *valueOptions) onlyPrints() bool { return o.write() == nil && !o.compares }
+
+// call reads or changes the value. Inside "dmutex lock" of the same name it never acquires the lock,
+// because a process that has outlived its lease would then overwrite the work of later holders.
+func (o *valueOptions) call(ctx context.Context) (status.Value, error) {
+	leases, err := enclosingLeases()
+	if err != nil {
+		return status.Value{}, err
+	}
+	if lease, ok := leases[o.name]; ok {
+		return o.callUnder(ctx, &lease)
+	}
+	if err := o.agent.complete(); err != nil {
+		return status.Value{}, err
+	}
+	switch agent := o.agent.client(); {
+	case o.onlyPrints():
+		return agent.PeekValue(ctx, o.name)
+	case o.write() == nil:
+		return agent.Value(ctx, o.name, time.Duration(*o.wait))
+	default:
+		return agent.SetValue(ctx, o.name, *o.write(), time.Duration(*o.wait))
+	}
+}
+
+// callUnder is like call, under the lease of an enclosing "dmutex lock".
+func (o *valueOptions) callUnder(ctx context.Context, lease *enclosingLease) (status.Value, error) {
+	if !lease.Exclusive && !o.onlyPrints() {
+		return status.Value{}, usageErrorf("--set, --delete and --if need an exclusive lock, but this process holds %s with --shared or --limit: "+
+			"lock it without these flags, or use the value of another name", o.name)
+	}
+	value, err := lease.use(ctx, o.agent.host, o.write())
+	_, unreachable := errors.AsType[*client.UnreachableError](err)
+	switch {
+	case errors.Is(err, client.ErrLost):
+		err = fmt.Errorf(`the enclosing "dmutex lock" no longer holds %s (%w)`, o.name, err)
+	case errors.Is(err, client.ErrTLS):
+	case unreachable, client.CodeOf(err) == client.CodeOverloaded: // An earlier attempt may have written.
+		err = &exitError{status: exitUnavailable, err: fmt.Errorf("cannot use the lease on %s: %w", o.name, err)}
+	}
+	return value, err
 }
 
 // printValue prints the data of a value and a newline, unless there is no value. It escapes the

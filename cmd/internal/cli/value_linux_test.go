@@ -35,8 +35,8 @@ func TestValue(t *testing.T) {
 		expect(exitFailure, "y\n", "--if", "z", "--delete")
 
 		program, _ := os.Executable()
-		holder := launch(t, api, "lock", "a", "--", "sh", "-c", `"$0" value a --delete; echo $?; cat`, program)
-		holder.wantLine("64") // The command would wait for its own lock.
+		holder := launch(t, api, "lock", "a", "--", "sh", "-c", `"$0" value a --if y; echo $?; cat`, program)
+		holder.wantLine("0")
 		expect(exitBusy, "", "--delete", "--wait", "50ms")
 		expect(exitOK, "y\n")
 		_ = holder.stdin.Close()

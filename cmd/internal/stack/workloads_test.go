@@ -26,6 +26,7 @@ func workloads() []workload {
 		{"slots", holdSlot},
 		{"several locks", holdSeveral},
 		{"values without a lease of the caller", useValueWithoutLease},
+		{"delegated values", delegateValue},
 		{"expiring values", useExpiringValue},
 		{"many values", writeManyValues},
 		{"deleted values", useBriefValue},
