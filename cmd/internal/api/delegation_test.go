@@ -127,6 +127,18 @@ func TestRestartingAgentIssuesNoNumber(t *testing.T) {
 	})
 }
 
+func TestRestartWaitsForARunningWrite(t *testing.T) {
+	atSite(t, 3, true, func(_ *testing.T, s *site) {
+		d := s.delegate("")
+		defer d.release()
+		s.delays.Store("Update", testTTL/5)
+		written := inBackground(func() bool { s.wantValue("b", nil)(d.set("b")); return true })
+		sleep(testTTL / 10)
+		d.restartAgent()
+		<-written
+	})
+}
+
 func TestHolderCannotUseTheValueBesideADelegate(t *testing.T) {
 	atSite(t, 3, true, func(_ *testing.T, s *site) {
 		d := s.delegate("")

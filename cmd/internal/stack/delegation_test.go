@@ -6,9 +6,11 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -24,20 +26,20 @@ func delegateValue(c *caller) {
 	}
 	d := lease.Delegate()
 	c.hold(h, lease, func() {
-		if c.oneIn(3) {
-			c.abandonDelegatedWrite(d)
-			return
-		}
-		var processes sync.WaitGroup
-		for range 1 + c.IntN(3) {
-			p := c.child()
-			processes.Go(func() { p.useDelegation(d, client.Config{Dial: c.process.Dial}) })
-		}
-		processes.Wait()
+		pick(c.random, c.delegateConcurrently, c.abandonDelegatedWrite, c.loseDelegatedResponse)(d)
 	})
 	if c.oneIn(2) {
-		c.child().useDelegation(d, client.Config{Dial: c.process.Dial})
+		c.useDelegation(d, nil)
 	}
+}
+
+func (c *caller) delegateConcurrently(d client.Delegation) {
+	var processes sync.WaitGroup
+	for range 1 + c.IntN(3) {
+		p := c.child()
+		processes.Go(func() { p.useDelegation(d, nil) })
+	}
+	processes.Wait()
 }
 
 // child returns a caller that stands for a process of c's command.
@@ -49,7 +51,17 @@ func (c *caller) child() *caller {
 	return &p
 }
 
-func (c *caller) useDelegation(d client.Delegation, cfg client.Config) {
+// useDelegation makes one call with a new client, as a new process would. It passes each connection
+// through wrap, unless that is nil.
+func (c *caller) useDelegation(d client.Delegation, wrap func(net.Conn) net.Conn) {
+	process := c.process
+	cfg := client.Config{Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := process.Dial(ctx, network, addr)
+		if err != nil || wrap == nil {
+			return conn, err
+		}
+		return wrap(conn), nil
+	}}
 	c.useValue(d.Lock,
 		func(ctx context.Context) (status.Value, error) { return d.Value(ctx, cfg) },
 		func(ctx context.Context, w client.Write) (status.Value, error) { return d.SetValue(ctx, cfg, w) })
@@ -59,17 +71,46 @@ func (c *caller) useDelegation(d client.Delegation, cfg client.Config) {
 // of another process.
 func (c *caller) abandonDelegatedWrite(d client.Delegation) {
 	late := make(chan func(), 1)
-	c.child().useDelegation(d, client.Config{Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := c.process.Dial(ctx, network, addr)
-		return &lateConn{Conn: conn, late: late}, err
-	}})
-	c.child().useDelegation(d, client.Config{Dial: c.process.Dial})
+	c.useDelegation(d, func(conn net.Conn) net.Conn { return &lateConn{Conn: conn, late: late} })
+	c.useDelegation(d, nil)
 	if len(late) > 0 {
 		c.notef("an abandoned write of %s is delivered", c.name)
 		(<-late)()
 	}
-	c.child().useDelegation(d, client.Config{Dial: c.process.Dial})
+	c.useDelegation(d, nil)
 }
+
+// loseDelegatedResponse breaks the connection after the agent has served a write, so that the client
+// repeats the write.
+func (c *caller) loseDelegatedResponse(d client.Delegation) {
+	var broken atomic.Bool
+	c.useDelegation(d, nil) // A compare-and-swap then expects the present value.
+	c.useDelegation(d, func(conn net.Conn) net.Conn { return &breakingConn{Conn: conn, broken: &broken} })
+}
+
+// breakingConn fails when the response to a request with a sequence number arrives, unless an
+// earlier connection has failed.
+type breakingConn struct {
+	net.Conn
+
+	broken   *atomic.Bool
+	numbered atomic.Bool
+}
+
+func (c *breakingConn) Write(data []byte) (int, error) {
+	c.numbered.Store(isNumbered(data))
+	return c.Conn.Write(data)
+}
+
+func (c *breakingConn) Read(data []byte) (int, error) {
+	n, err := c.Conn.Read(data)
+	if c.numbered.Load() && !c.broken.Swap(true) {
+		return 0, io.ErrUnexpectedEOF
+	}
+	return n, err
+}
+
+func isNumbered(request []byte) bool { return bytes.Contains(request, []byte("Lease-Sequence")) }
 
 // lateConn holds back the first request that has a sequence number. It sends a function that
 // delivers the request to the channel late.
@@ -83,7 +124,7 @@ type lateConn struct {
 }
 
 func (c *lateConn) Write(data []byte) (int, error) {
-	if !bytes.Contains(data, []byte("Lease-Sequence")) {
+	if !isNumbered(data) {
 		return c.Conn.Write(data)
 	}
 	c.mu.Lock()
