@@ -204,7 +204,11 @@ func TestValueSecretPermitsOnlyTheValueOfItsLease(t *testing.T) {
 		s.wantValue("b", nil)(d.read())
 		stem, suffix, _ := strings.Cut(secret, secretSeparator)
 		for _, wrong := range [][2]string{
-			{"y", secret}, {"x", other.ValueSecret}, {"x", ""}, {"x", stem}, {"x", d.lease.Secret},
+			{"y", secret},
+			{"x", other.ValueSecret},
+			{"x", ""},
+			{"x", stem},
+			{"x", d.lease.Secret},
 			{"x", ticketOf("x", d.lease.Secret) + secretSeparator + suffix},
 		} {
 			if code, text := s.send("", "GET "+locksPath+wrong[0]+"/value", "", valueSecretHeader, wrong[1]); code != http.StatusConflict {

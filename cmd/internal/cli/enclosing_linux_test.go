@@ -116,7 +116,7 @@ func TestConcurrentValueCommandsSurviveARestartOfTheAgent(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		flags := []string{"--dev", "--ttl", "20s", "--api", freeAddresses(t, 1)[0]}
 		agent, api := startAgent(t, flags...)
-		p := underLock(t, api, "a --once 12h", `"$0" value a --set 0
+		p := underLock(t, api, "a --once ever", `"$0" value a --set 0
 			seq 24 | xargs -P 6 -n 1 sh -c '
 				n=$("$0" value a) || exit
 				until n=$("$0" value a --if $n --set $((n + 1))); do [ $? = 1 ] || exit; done

@@ -72,12 +72,23 @@ func (c *caller) useDelegation(d client.Delegation, wrap func(net.Conn) net.Conn
 func (c *caller) abandonDelegatedWrite(d client.Delegation) {
 	late := make(chan func(), 1)
 	c.useDelegation(d, func(conn net.Conn) net.Conn { return &lateConn{Conn: conn, late: late} })
-	c.useDelegation(d, nil)
+	if c.oneIn(2) {
+		c.useDelegation(d, nil)
+	} else {
+		c.readDelegated(d)
+	}
 	if len(late) > 0 {
 		c.notef("an abandoned write of %s is delivered", c.name)
 		(<-late)()
 	}
-	c.useDelegation(d, nil)
+	c.readDelegated(d)
+}
+
+func (c *caller) readDelegated(d client.Delegation) {
+	_ = c.record(d.Lock, &operation{}, func(ctx context.Context) (string, error) {
+		v, err := d.Value(ctx, client.Config{Dial: c.process.Dial})
+		return string(v.Data), err
+	})
 }
 
 // loseDelegatedResponse breaks the connection after the agent has served a write, so that the client
