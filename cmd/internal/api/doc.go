@@ -15,9 +15,12 @@
 // # Values and jobs
 //
 // GET and PUT /v1/locks/{name}/value read and write the value of a lock (value.go).
-// POST /v1/locks/{name}/begin, /finish and /forget, and GET /v1/jobs, serve "dmutex lock --once" and
-// "dmutex jobs" (job.go). Every write needs a lease, and storage.go keeps the calls of a lease in
-// the order in which their caller made them.
+// POST /v1/locks/{name}/begin, /finish and /forget, and GET /v1/jobs, serve "dmutex lock --once"
+// and "dmutex jobs" (job.go). Every write needs a lease, and storage.go keeps the calls of a lease
+// in the order in which their caller made them.
+//
+// A holder can pass the value secret of its lease to other processes, such as the command of
+// "dmutex lock". That secret permits only the calls for the value, and delegation.go orders them.
 //
 // # Leader election
 //
@@ -35,5 +38,6 @@
 //
 // route.go has the table of all routes, and of the role that each one needs. auth.go checks the API
 // token of a request against that table, before the body is read. The response is 401 without a
-// valid token, and 403 if the token's role or prefix does not permit the call.
+// valid token, and 403 if the token's role or prefix does not permit the call. A call with a
+// value secret needs no token.
 package api
