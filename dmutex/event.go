@@ -87,7 +87,7 @@ const (
 
 // Events about the protocol, which require [Config].ProtocolEvents. They all set Lock and
 // RequestID, except for EventStarted. The events at a member also set Node to the requesting node.
-// One call of a semaphore can make several requests. Slot is set for the slots from 2 on.
+// One call of a semaphore can make several requests. Slot is set if a request is for a slot.
 const (
 	// EventRequested reports that this node sent a request to the members. If the request replaces
 	// a withdrawn one, it sets Replaces.
@@ -359,6 +359,6 @@ func (em *emitter) emitRequest(c *node.Event, name node.LockName, e Event) {
 	e.Lock = c.Lock
 	e.RequestID = ident.Request(requester, c.ID)
 	e.Shared = name.Role == node.RoleShare
-	e.Slot = name.Slot(0) // The event does not carry the limit.
+	e.Slot = name.Slot()
 	em.emit(e)
 }

@@ -242,6 +242,7 @@ func (c *call) waitingFor(e *node.Event) status.Waiting {
 		Since:       status.Duration(w.Since),
 		Shared:      w.OwnerShares,
 		Limit:       w.Limit,
+		OwnLimit:    c.mutex.opts.limit,
 		Warning:     c.warning,
 		WriterWaits: w.OwnerShares && c.mutex.opts.shared,
 		Missing:     w.Unreachable,

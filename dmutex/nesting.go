@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/treequorum/dmutex/node"
 )
 
 // nestedWaitTTLs is the number of lease TTLs after which a wait under another lock causes a
@@ -38,17 +40,31 @@ func (m *Mutex) lockNested(ctx context.Context, held []*leaseState) (*Lease, err
 	return m.lock(ctx, false)
 }
 
-// isBlockedBy reports whether the leases occupy every slot that this handle could acquire. A mutex
-// and a reader use slot 1, and readers do not block each other.
+// isBlockedBy reports whether the leases conflict with every request that this handle could make.
 func (m *Mutex) isBlockedBy(held []*leaseState) bool {
-	var occupied [MaxLimit + 1]bool
-	for _, l := range held {
-		bothRead := l.shared && m.opts.shared
-		if l.node == m.node && l.name == m.name && !bothRead {
-			occupied[max(1, l.slot)] = true
+	isBlocked := func(wanted node.LockName) bool {
+		return slices.ContainsFunc(held, func(l *leaseState) bool {
+			return l.node == m.node && wanted.Conflicts(l.part(l.name, l.slot))
+		})
+	}
+	for slot := 1; slot <= max(1, m.opts.limit); slot++ {
+		if !isBlocked(m.opts.part(m.name, slot)) {
+			return false
 		}
 	}
-	return !slices.Contains(occupied[1:max(1, m.opts.limit)+1], false)
+	return true
+}
+
+// part returns the part of a lock that a caller of this kind holds. The argument slot matters only
+// for a semaphore.
+func (k kind) part(lock string, slot int) node.LockName {
+	switch {
+	case k.shared:
+		return node.LockName{Lock: lock, Role: node.RoleShare}
+	case k.limit > 0:
+		return node.LockName{Lock: lock, Role: node.RoleSlot, Number: slot}
+	}
+	return node.LockName{Lock: lock}
 }
 
 // warnOfNestedWait warns of a possible deadlock, unless the caller no longer holds any lease.

@@ -3,7 +3,6 @@ package dmutex
 import (
 	"context"
 	"fmt"
-	"strconv"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -26,7 +25,7 @@ const MaxLimit = node.MaxSlots
 // a loss, return the error of [Lease.Unlock] too.
 //
 // Each slot has its own sequence of fencing tokens, so the tokens of different slots are not
-// comparable. The lease of a slot has no [Value].
+// comparable with each other or with those of a [Mutex]. The lease of a slot has no [Value].
 type Semaphore struct{ mutex *Mutex }
 
 // Semaphore returns a handle for the named semaphore, which admits limit holders at a time. The
@@ -35,8 +34,11 @@ type Semaphore struct{ mutex *Mutex }
 //
 // The cluster does not store the limit, so all callers should pass the same one. If their limits
 // differ, the number of holders never exceeds the highest limit, and a node logs a warning when one
-// of its callers waits behind a caller with another limit. A [Mutex] of the same name competes for
-// slot 1 only, so it does not exclude the holders of the other slots.
+// of its callers waits behind a caller with another limit.
+//
+// A [Mutex] of the same name excludes the holders of all slots, for example during maintenance.
+// While it waits, later callers of the semaphore wait behind it. A [Shared] lease of the same name
+// and the holders of slots do not exclude each other.
 func (n *Node) Semaphore(name string, limit int, opts ...Option) *Semaphore {
 	m := n.Mutex(name, opts...)
 	m.setLimit(limit)
@@ -51,13 +53,15 @@ func (n *Node) Semaphore(name string, limit int, opts ...Option) *Semaphore {
 // pools, but not the limiting of a high rate of requests.
 //
 // The errors are those of Mutex.Lock. Lock returns [ErrDeadlock] only if the leases to which ctx
-// belongs hold all slots.
+// belongs hold all slots, or the mutex of the same name.
 func (s *Semaphore) Lock(ctx context.Context) (*Lease, error) { return s.mutex.Lock(ctx) }
 
-// TryLock acquires a slot only if one is free, and otherwise returns a [BusyError]. It does not
-// join the queue. It tries 1, 3, 7 and more slots in turn, and each attempt blocks like
-// [Mutex.TryLock]. It returns [ErrOverloaded] if the calls of one node try more than 10,000 slots
-// per second. Its other errors are those of [Semaphore.Lock].
+// TryLock acquires a slot only if one is free and no exclusive caller waits, and otherwise returns
+// a [BusyError]. It does not join the queue.
+//
+// TryLock tries 1, 3, 7 and more slots in turn, and each attempt blocks like [Mutex.TryLock]. It
+// returns [ErrOverloaded] if the calls of one node try more than 10,000 slots per second. Its other
+// errors are those of [Semaphore.Lock].
 func (s *Semaphore) TryLock(ctx context.Context) (*Lease, error) { return s.mutex.TryLock(ctx) }
 
 // setLimit makes a new handle acquire one of limit slots.
@@ -72,12 +76,4 @@ func (m *Mutex) setLimit(limit int) {
 	default:
 		m.opts.limit = limit
 	}
-}
-
-// limitText formats the limit of a caller, which is zero if the caller uses no semaphore.
-func limitText(limit int) string {
-	if limit == 0 {
-		return "no limit, which counts as 1"
-	}
-	return strconv.Itoa(limit)
 }

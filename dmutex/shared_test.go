@@ -127,15 +127,16 @@ func TestDeadlockIsReportedOnlyIfItIsCertain(t *testing.T) {
 			inner   *Mutex
 			certain bool
 		}{
-			"a reader in a writer":       {[]*Mutex{mutex}, reader, true},
-			"a writer in a reader":       {[]*Mutex{reader}, mutex, true},
-			"a reader in a reader":       {[]*Mutex{reader}, reader, false},
-			"the second of two slots":    {[]*Mutex{two}, two, false},
-			"the third of two slots":     {[]*Mutex{two, two}, two, true},
-			"the second of one slot":     {[]*Mutex{one}, one, true},
-			"a slot in a mutex":          {[]*Mutex{mutex}, two, false},
-			"a slot in a mutex and slot": {[]*Mutex{mutex, two}, two, true},
-			"a mutex in slot 1":          {[]*Mutex{one}, mutex, true},
+			"a reader in a writer":      {[]*Mutex{mutex}, reader, true},
+			"a writer in a reader":      {[]*Mutex{reader}, mutex, true},
+			"a reader in a reader":      {[]*Mutex{reader}, reader, false},
+			"the second of two slots":   {[]*Mutex{two}, two, false},
+			"the third of two slots":    {[]*Mutex{two, two}, two, true},
+			"the second of one slot":    {[]*Mutex{one}, one, true},
+			"a slot in a mutex":         {[]*Mutex{mutex}, two, true},
+			"a mutex in a slot":         {[]*Mutex{two}, mutex, true},
+			"a reader in the only slot": {[]*Mutex{one}, reader, false},
+			"the only slot in a reader": {[]*Mutex{reader}, one, false},
 		} {
 			ctx, held := t.Context(), Leases{}
 			for _, m := range c.outer {

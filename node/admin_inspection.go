@@ -83,6 +83,20 @@ func (w *WaitReport) sameCaller(other *WaitReport) bool {
 		w.PID == other.PID && w.Limit == other.Limit
 }
 
+// Conflicts reports whether two requests for the same lock exclude each other (R1).
+func (w *WaitReport) Conflicts(other *WaitReport) bool { return w.part().Conflicts(other.part()) }
+
+// part returns the role and the slot of the request's name.
+func (w *WaitReport) part() LockName {
+	switch {
+	case w.Shared:
+		return LockName{Role: RoleShare}
+	case w.Slot > 0:
+		return LockName{Role: RoleSlot, Number: w.Slot}
+	}
+	return LockName{}
+}
+
 // GrantReport describes a granted request at a member.
 type GrantReport struct {
 	WaitReport
@@ -197,7 +211,7 @@ func (mb *member) reportGrants(r *LockReport, l *lockState) {
 func (mb *member) waitReport(q *queuedRequest, since Instant) WaitReport {
 	return WaitReport{
 		Node: q.session.key.name, ID: q.requestID(), Label: q.info.label, Host: q.info.host, PID: q.info.pid,
-		Shared: q.shared, Limit: q.info.limit, Slot: parseName(q.name).Slot(q.info.limit),
+		Shared: q.shared, Limit: q.info.limit, Slot: q.lock.parsed.Slot(),
 		Time: q.time, Since: mb.now.Sub(since),
 	}
 }

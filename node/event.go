@@ -60,8 +60,8 @@ const (
 	EventWithdrawn
 	// EventGranted reports that this member granted Lock to request ID of Peer.
 	EventGranted
-	// EventQueued reports that this member queued request ID of Peer. The grant belongs to request
-	// OwnerID of the node Owner.
+	// EventQueued reports that this member queued request ID of Peer, behind request OwnerID
+	// of the node Owner.
 	EventQueued
 	// EventEnded reports that this member ended request ID of Peer for the reason End. WasGranted
 	// reports whether the request had the grant.
@@ -72,7 +72,7 @@ const (
 	// The events of this group concern semaphores and watched locks.
 
 	// EventLimitMismatch reports that Call waits behind a caller that uses another limit for Lock.
-	// Wait describes that caller. A mutex has a limit of one. The event occurs once for a call.
+	// Wait describes that caller. Both callers use a semaphore. The event occurs once for a call.
 	EventLimitMismatch
 	// EventHolders reports the Holders of a Lock that this node watches. If fewer than a majority
 	// of the members answer, Failure is FailNoQuorum instead, and Wait names the missing members.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/treequorum/dmutex/node/value"
@@ -354,7 +355,7 @@ func (c *cluster) checkHolders() {
 		return
 	}
 	type holder struct{ node, name string }
-	holders := map[string]holder{}
+	holders := map[string][]holder{} // The keys are users' names.
 	for _, name := range c.names {
 		n := c.nodes[name]
 		if n == nil {
@@ -364,13 +365,24 @@ func (c *cluster) checkHolders() {
 			if !holds(n, lock, c.clock(name)) {
 				continue
 			}
-			whole := grantedAs(lock)
-			if other, held := holders[whole]; held && (lock == whole || other.name == whole) {
-				c.tb.Fatalf("I1: at %d %s holds %q and %s holds %q", c.now, other.node, other.name, name, lock)
+			part := parseName(lock)
+			for _, other := range holders[part.Lock] {
+				if conflict(lock, other.name) {
+					c.tb.Fatalf("I1: at %d %s holds %q and %s holds %q", c.now, other.node, other.name, name, lock)
+				}
 			}
-			holders[whole] = holder{name, lock}
+			holders[part.Lock] = append(holders[part.Lock], holder{name, lock})
 		}
 	}
+}
+
+// conflict reports whether two internal names of one lock exclude each other.
+func conflict(a, b string) bool {
+	if a == b {
+		return !strings.Contains(a, separator+"share")
+	}
+	exclusive := !strings.Contains(a, separator) || !strings.Contains(b, separator)
+	return exclusive && !strings.Contains(a+b, separator+"queue")
 }
 
 // holds reports whether the node holds the lock at that reading of its clock.

@@ -130,17 +130,26 @@ func checkLocks(n *Node) error {
 	return nil
 }
 
+func isExclusive(l *lockState) bool { return l != nil && len(l.grants) > 0 && !l.isShared() }
+
+func hasRelated(n *Node, l *lockState) bool { return len(slices.Collect(n.related(l))) > 0 }
+
 func checkLock(n *Node, name string, l *lockState) error {
 	switch {
 	case l.name != name:
 		return fmt.Errorf("called %q", l.name)
-	case len(l.grants) == 0 && (len(l.queue) == 0 || n.nextLive(l) >= 0):
+	case len(l.grants) == 0 && len(l.queue) == 0:
+		return errors.New("no grant and no queue")
+	case len(l.grants) == 0 && n.nextLive(l) >= 0 && !hasRelated(n, l):
 		return fmt.Errorf("no grant, though the %d requests in the queue are not all suspected", len(l.queue))
+	case len(l.grants) > 0 && l.parsed.Role == RoleSlot && isExclusive(n.locks[l.parsed.Lock]):
+		return errors.New("R1: the slot is granted beside an exclusive request")
 	case len(l.grants) > 1 && slices.ContainsFunc(l.grants, func(q *queuedRequest) bool { return !q.shared }):
 		return fmt.Errorf("R1: an exclusive request is one of %d grants", len(l.grants))
 	case slices.ContainsFunc(l.queue, (*queuedRequest).isGranted):
 		return errors.New("I4: a granted request is in the queue")
-	case (len(l.grants) > 0 && len(l.queue) > 0) != (l.pos > 0):
+	// The timer of a lock without a grant stops at the first poll that finds all waiters suspected.
+	case l.pos == 0 && n.isContended(l), l.pos > 0 && len(l.queue) == 0:
 		return fmt.Errorf("%d wait, timer set: %v", len(l.queue), l.pos > 0)
 	}
 	for i, q := range slices.Concat(l.grants, l.queue) {

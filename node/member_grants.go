@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// lockState is a member's state for one lock. Its timer repeats Validate and Inquire while requests
-// wait.
+// lockState is a member's state for one lock, or for one slot of a semaphore. Its timer repeats
+// Validate and Inquire while requests wait.
 type lockState struct {
 	timer
 	name   string
@@ -78,12 +78,12 @@ func (mb *member) handleRequest(s *session, m *Message) {
 		mb.handleRepeatedRequest(q, m)
 		return
 	}
-	if q != nil { // R5
+	lock := grantedAs(m.Lock) // R57
+	// R5: a new request takes the room of the one that it supersedes.
+	if q != nil {
 		mb.observeEnd(q, EndSuperseded)
 		mb.remove(q)
-	}
-	lock := grantedAs(m.Lock) // R57
-	if !mb.hasRoom(mb.locks[lock], m.Holding) {
+	} else if !mb.hasRoom(mb.locks[lock], m.Holding) {
 		mb.notReady(s, m, ReasonQueueFull)
 		return
 	}
@@ -101,7 +101,16 @@ func (mb *member) hasRoom(l *lockState, holding bool) bool {
 		}
 		return len(mb.locks) < limit
 	}
-	return len(l.grants) == 0 || len(l.queue) < mb.cfg.Limits.Queue || holding
+	return len(l.queue) < mb.cfg.Limits.Queue || holding || !mb.isContended(l)
+}
+
+// isContended reports whether a request waits for another request. A lock without a grant is not
+// contended if all waiting nodes are suspected (R2).
+func (mb *member) isContended(l *lockState) bool {
+	if len(l.grants) == 0 {
+		return mb.nextLive(l) >= 0
+	}
+	return len(l.queue) > 0
 }
 
 // admit queues a new request, and grants it if R1 allows that.
@@ -113,24 +122,26 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 	}
 	s.requests[m.Lock] = q
 	mb.insert(l, q) // R2
-	taken := len(l.grants) > 0
+	// The timer of the lock is set only while another request waits.
+	first := l.pos == 0
 	mb.grantNext(l)
 	if q.isGranted() {
 		if m.Holding {
 			mb.noteHolder(q, m)
 		}
-		if len(l.queue) > 0 { // R9: the request has overtaken a waiter, and gets no Queued.
+		if len(l.queue) > 0 || mb.rivalWaits(q) { // R9: the request has overtaken a waiter, and gets no Queued.
 			mb.validate(q)
 		}
 		return
 	}
-	if taken {
-		mb.validateSoon(l)
+	mb.validateSoon(q, first)
+	if mb.observing {
+		owner := mb.ownerFor(q)
+		mb.emit(Event{
+			Type: EventQueued, Peer: s.key.name, Lock: q.name, ID: q.requestID(),
+			OwnerID: owner.requestID(), Owner: owner.session.key.name,
+		})
 	}
-	mb.observe(Event{
-		Type: EventQueued, Peer: s.key.name, Lock: q.name, ID: q.requestID(),
-		OwnerID: l.grants[0].requestID(), Owner: l.grants[0].session.key.name,
-	})
 	mb.sendQueued(l, q)
 	mb.inquire(l, q)
 }
@@ -144,19 +155,17 @@ func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 		stillHolding := q.holding && q.time == m.RequestTime
 		mb.reposition(q, m.RequestTime, m.Holding || stillHolding)
 	}
-	switch {
-	case q.isGranted():
+	if q.isGranted() {
 		if m.Holding && m.ID.Counter == q.id {
 			mb.noteHolder(q, m)
 		}
 		mb.sendGrant(q, 0)
-	case len(l.grants) == 0: // The waiters were silent. member.serve grants the lock next.
-	default:
-		mb.grantNext(l)
-		if !q.isGranted() { // A share may have moved to the head of the queue.
-			mb.sendQueued(l, q)
-			mb.inquire(l, q)
-		}
+		return
+	}
+	mb.grantNext(l)
+	if !q.isGranted() { // The request may have moved ahead of all that conflict with it.
+		mb.sendQueued(l, q)
+		mb.inquire(l, q)
 	}
 }
 
@@ -170,20 +179,32 @@ func (mb *member) noteHolder(q *queuedRequest, m *Message) {
 	mb.watchTable.changed(q.lock)
 }
 
-// grantNext grants requests from the head of the queue for as long as R1 allows it (R58). A lock
-// without a grant and without a queue is forgotten.
+// grantNext grants all requests that a change of l may have unblocked, including those of the
+// related states. A lock without a grant and without a queue is forgotten.
 func (mb *member) grantNext(l *lockState) {
+	mb.grantFromQueue(l)
+	for other := range mb.related(l) {
+		if len(other.queue) > 0 {
+			mb.grantFromQueue(other)
+		}
+	}
+	if len(l.grants) == 0 && len(l.queue) == 0 {
+		mb.forgetLock(l)
+	}
+}
+
+// grantFromQueue grants requests from the head of one queue for as long as R1 and R58 allow it. It
+// polls the owners of the grants for as long as other requests have to wait (R9).
+func (mb *member) grantFromQueue(l *lockState) {
 	granted := false
 	for next := mb.nextGrant(l); next >= 0; next = mb.nextGrant(l) {
 		mb.grant(l, mb.dequeue(l, next))
 		granted = true
 	}
 	switch {
-	case len(l.grants) == 0 && len(l.queue) == 0:
-		mb.forgetLock(l)
-	case len(l.grants) == 0, len(l.queue) == 0:
+	case !mb.isContended(l):
 		mb.timers.stop(l)
-	case granted:
+	case granted, l.pos == 0:
 		mb.timers.set(l, mb.now.Add(mb.timing.retry))
 	}
 }
@@ -203,6 +224,9 @@ func (mb *member) nextGrant(l *lockState) int {
 		return -1
 	}
 	if l.isShared() && !l.queue[next].shared { // R58: R1 allows only another share.
+		return -1
+	}
+	if mb.rivalAhead(l.queue[next]) != nil {
 		return -1
 	}
 	return next
@@ -239,15 +263,43 @@ func (mb *member) sendGrant(q *queuedRequest, accepted uint64) {
 	})
 }
 
-// sendQueued notifies a waiter of its position and of the owner of a grant. Among several owners it
-// prefers one that has disconnected, so that the waiter tries other members (R21).
+// grantsAhead returns the grants behind which a request waits: those of its own state, and the
+// conflicting ones of the related states. The caller must not modify the result.
+func (mb *member) grantsAhead(q *queuedRequest) []*queuedRequest {
+	return append(slices.Clip(q.lock.grants), mb.rivalGrants(q)...)
+}
+
+// ownerFor returns the request that a Queued names to a waiter, or nil if no request is ahead. Among
+// several grants it prefers one whose node has disconnected, so that the waiter tries other members
+// (R21). If no grant is ahead, the result is an earlier waiter (R58).
+func (mb *member) ownerFor(q *queuedRequest) *queuedRequest {
+	if grants := mb.grantsAhead(q); len(grants) > 0 {
+		return grants[max(0, slices.IndexFunc(grants, func(g *queuedRequest) bool { return g.session.disconnected }))]
+	}
+	if rival := mb.rivalAhead(q); rival != nil {
+		return rival
+	}
+	if next := mb.nextLive(q.lock); next >= 0 && q.lock.queue[next] != q {
+		return q.lock.queue[next]
+	}
+	return nil
+}
+
+// sendQueued notifies a waiter of its position and of the request that is ahead, if there is one.
 func (mb *member) sendQueued(l *lockState, q *queuedRequest) {
-	owner := l.grants[max(0, slices.IndexFunc(l.grants, func(g *queuedRequest) bool { return g.session.disconnected }))]
+	owner := mb.ownerFor(q)
+	if owner == nil {
+		return
+	}
+	since := owner.queuedAt
+	if owner.isGranted() {
+		since = owner.since
+	}
 	q.ahead = slices.Index(l.queue, q) + 1
 	mb.reply(q.session, owner.info.describe(&Message{
 		Type: MsgQueued, Lock: q.name, ID: q.requestID(), Ahead: uint32(q.ahead),
 		Owner: owner.session.key.name, RequestTime: owner.time, OwnerHolds: owner.holds,
-		OwnerShares: owner.shared, OwnerDisconnected: owner.session.disconnected, Since: mb.now.Sub(owner.since),
+		OwnerShares: owner.shared, OwnerDisconnected: owner.session.disconnected, Since: mb.now.Sub(since),
 	}))
 }
 
@@ -255,7 +307,7 @@ func (mb *member) sendQueued(l *lockState, q *queuedRequest) {
 // waiter then sends KeepAlives more often, because it will need recent replies from a majority of
 // members when its turn comes.
 func (mb *member) notifyFront(l *lockState) {
-	if len(l.grants) == 0 || len(l.queue) < frontOfQueue {
+	if len(l.queue) < frontOfQueue {
 		return
 	}
 	if q := l.queue[frontOfQueue-1]; q.ahead > frontOfQueue &&
@@ -270,7 +322,7 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 	if q.shared && l.isShared() { // Shares do not conflict.
 		return
 	}
-	for _, g := range l.grants {
+	for _, g := range mb.grantsAhead(q) {
 		recentlyInquired := g.inquired != 0 && mb.now < g.inquired.Add(mb.timing.retry)
 		if recentlyInquired || !q.before(g) {
 			continue
@@ -283,16 +335,16 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 	}
 }
 
-// validateSoon starts to poll the owners of the grants when a request has to wait behind them (R9).
-// Polling frees a grant whose Release was lost, and it shows the owner that other nodes are
-// waiting.
-func (mb *member) validateSoon(l *lockState) {
-	if l.pos == 0 { // The timer of the lock is not set, so no poll is running.
-		mb.validateEachOwner(l)
-		mb.validateOldest(l.grants, maxValidates, mb.timing.retry)
-		mb.timers.set(l, mb.now.Add(mb.timing.retry))
-	} else if len(l.grants) == 1 { // If there are several shares, the next poll validates them.
-		mb.validateOldest(l.grants, 1, mb.timing.retry)
+// validateSoon validates the grants behind which a new request has to wait (R9). That frees a grant
+// whose Release was lost, and it shows the owner that other nodes are waiting. The argument first
+// reports whether the request is the first waiter of its queue.
+func (mb *member) validateSoon(q *queuedRequest, first bool) {
+	grants := mb.grantsAhead(q)
+	if first {
+		mb.validateEachOwner(q.lock)
+		mb.validateOldest(grants, maxValidates, mb.timing.retry)
+	} else if len(grants) == 1 { // If there are several grants, the next poll validates them.
+		mb.validateOldest(grants, 1, mb.timing.retry)
 	}
 }
 
@@ -335,13 +387,15 @@ func (mb *member) validate(g *queuedRequest) {
 
 // pollOwners repeats Validate and Inquire while requests are waiting.
 func (mb *member) pollOwners(l *lockState) {
-	// Shares may pass an exclusive request whose node has fallen silent (R2).
+	// Shares and slots may pass an exclusive request whose node has fallen silent (R2).
 	mb.grantNext(l)
-	if len(l.queue) == 0 {
+	if !mb.isContended(l) {
 		return
 	}
 	mb.validateOldest(l.grants, maxValidates, 0)
 	if next := mb.nextLive(l); next >= 0 {
+		// The polls of all slots find the same exclusive grant, which needs only one Validate.
+		mb.validateOldest(mb.rivalGrants(l.queue[next]), maxValidates, mb.timing.retry)
 		mb.inquire(l, l.queue[next])
 	}
 	mb.timers.set(l, mb.now.Add(mb.timing.retry))

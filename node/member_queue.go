@@ -91,16 +91,13 @@ func (mb *member) reposition(q *queuedRequest, time Timestamp, holding bool) {
 	}
 }
 
-// nextLive returns the index of the first waiter whose node is connected and was heard recently, or
-// -1 if there is none (R2). A grant to a dead node would block the lock until that node's session
-// times out. Waiters near the front send frequent KeepAlives, so a short silence is enough for
-// suspicion.
-func (mb *member) nextLive(l *lockState) int {
-	for i, q := range l.queue {
-		if !q.session.disconnected &&
-			mb.now < q.session.lastHeard.Add(mb.timing.retry+mb.timing.replyTimeout) {
-			return i
-		}
-	}
-	return -1
+// nextLive returns the index of the first waiter whose node is not suspected, or -1 if there is
+// none (R2).
+func (mb *member) nextLive(l *lockState) int { return slices.IndexFunc(l.queue, mb.isLive) }
+
+// isLive reports whether the node of a waiter is connected and was heard recently (R2). A grant to
+// a dead node would block the lock until that node's session times out. Waiters near the front send
+// frequent KeepAlives, so a short silence is enough for suspicion.
+func (mb *member) isLive(q *queuedRequest) bool {
+	return !q.session.disconnected && mb.now < q.session.lastHeard.Add(mb.timing.retry+mb.timing.replyTimeout)
 }

@@ -331,7 +331,7 @@ func (mb *member) findEnded(s *session, expected uint32) {
 		case q == nil:
 		case q.isGranted():
 			mb.sendGrant(q, 0)
-		case len(q.lock.grants) > 0: // Otherwise member.serve grants the lock next.
+		default:
 			mb.sendQueued(q.lock, q)
 		}
 	}
@@ -373,6 +373,11 @@ func (mb *member) handleDisconnect(name string) {
 		for _, q := range s.grants() {
 			if l := q.lock; len(l.queue) > 0 {
 				mb.sendQueued(l, l.queue[max(0, mb.nextLive(l))])
+			}
+			for l := range mb.related(q.lock) {
+				if w := mb.rivalWaiter(l, q); w != nil {
+					mb.sendQueued(l, w)
+				}
 			}
 		}
 	}

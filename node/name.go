@@ -24,9 +24,9 @@ type Role uint8
 
 // The roles of a name.
 const (
-	RoleLock  Role = iota // The lock itself. It is also the first slot of a semaphore.
+	RoleLock  Role = iota // The lock itself, which an exclusive caller requests.
 	RoleShare             // One reader's share of the lock (R57).
-	RoleSlot              // A further slot of a semaphore (R59).
+	RoleSlot              // One slot of a semaphore (R59).
 	RoleQueue             // The lock at which the callers of a semaphore wait for their turn (R59).
 )
 
@@ -40,7 +40,7 @@ func (r Role) String() string {
 type LockName struct {
 	Lock   string // The name that the user gave.
 	Role   Role
-	Number int // A share's number from 1 to MaxShares, a slot's from 2 to MaxSlots, or else zero.
+	Number int // A share's number from 1 to MaxShares, a slot's from 1 to MaxSlots, or else zero.
 }
 
 // Encode returns the name in the form that the protocol uses. For [RoleLock] that is the user's
@@ -52,16 +52,26 @@ func (n LockName) Encode() string {
 	return n.Lock + separator + n.Role.String() + " " + strconv.Itoa(n.Number)
 }
 
-// Slot returns the slot of a semaphore that the name stands for, or zero if it stands for none. The
-// lock itself is slot 1 only if its caller has a limit, so the result depends on that limit.
-func (n LockName) Slot(limit int) int {
-	switch {
-	case n.Role == RoleSlot:
+// Slot returns the slot of a semaphore that the name stands for, or zero if it stands for none.
+func (n LockName) Slot() int {
+	if n.Role == RoleSlot {
 		return n.Number
-	case n.Role == RoleLock && limit > 0:
-		return 1
 	}
 	return 0
+}
+
+// Conflicts reports whether requests for two names exclude each other (R1). The lock itself
+// conflicts with its shares and slots. Each name except that of a share also conflicts with itself.
+func (n LockName) Conflicts(other LockName) bool {
+	switch {
+	case n.Lock != other.Lock:
+		return false
+	case n.Role == RoleQueue, other.Role == RoleQueue:
+		return n.Role == other.Role
+	case n.Role == RoleLock, other.Role == RoleLock:
+		return true
+	}
+	return n.Role == RoleSlot && n == other
 }
 
 // ParseLockName is the inverse of [LockName.Encode]. It does not check the user's part of the name.
@@ -78,7 +88,7 @@ func ParseLockName(name string) (LockName, bool) {
 	switch {
 	case role == RoleShare.String() && 1 <= n.Number && n.Number <= MaxShares:
 		n.Role = RoleShare
-	case role == RoleSlot.String() && 2 <= n.Number && n.Number <= MaxSlots:
+	case role == RoleSlot.String() && 1 <= n.Number && n.Number <= MaxSlots:
 		n.Role = RoleSlot
 	case role == RoleQueue.String() && n.Number == 0:
 		n.Role = RoleQueue
@@ -95,14 +105,8 @@ func parseName(name string) LockName {
 	return n
 }
 
-// slotName returns the name of a semaphore's slot. Slots are numbered from 1. Slot 1 is the lock
-// itself, so a mutex is a semaphore with a limit of one.
-func slotName(lock string, slot int) string {
-	if slot == 1 {
-		return lock
-	}
-	return LockName{lock, RoleSlot, slot}.Encode()
-}
+// slotName returns the name of a semaphore's slot. Slots are numbered from 1.
+func slotName(lock string, slot int) string { return LockName{lock, RoleSlot, slot}.Encode() }
 
 // grantedAs returns the lock that members grant to a request for the given name. The lock differs
 // from the name only for a share (R57).

@@ -12,7 +12,7 @@ func TestLockNamesRoundTrip(t *testing.T) {
 		{"db", RoleShare, 1},
 		{"db", RoleShare, MaxShares},
 		{"db:slot 2", RoleLock, 0},
-		{"db", RoleSlot, 2},
+		{"db", RoleSlot, 1},
 		{"db", RoleSlot, MaxSlots},
 	} {
 		text := want.Encode()
@@ -25,7 +25,7 @@ func TestLockNamesRoundTrip(t *testing.T) {
 // Each lock must have exactly one name, or two nodes could hold it under different names.
 func TestMalformedSuffixesAreRefused(t *testing.T) {
 	for _, suffix := range []string{
-		"", "lock 0", "slot", "slot 1", "slot 02", "slot +2", "slot 257", "share 0", "share 1025", "queue", "queue 1",
+		"", "lock 0", "slot", "slot 0", "slot 02", "slot +2", "slot 257", "share 0", "share 1025", "queue", "queue 1",
 		"slot 2" + separator + "share 1",
 	} {
 		name := "db" + separator + suffix

@@ -169,7 +169,8 @@ func (rq *requester) work(r *request) {
 	}
 }
 
-// newRequest starts a request for a lock, with a new ID and a new timestamp.
+// newRequest starts a request for a lock, with a new ID. The timestamp is new too, unless the
+// request continues the wait of a semaphore call.
 func (rq *requester) newRequest(l *localLock) {
 	r := rq.free.get()
 	if r.progress == nil {
@@ -184,6 +185,9 @@ func (rq *requester) newRequest(l *localLock) {
 	l.req = r
 	if len(l.queue) > 0 && l.queue[0].token && !l.queue[0].isTurn() {
 		r.early = rq.tokens.earlyProposal(r.time)
+	}
+	if len(l.queue) > 0 && l.queue[0].hasWaitedForTurn() { // R59
+		r.time = l.queue[0].semaphore.time
 	}
 	if rq.observing {
 		rq.emit(Event{Type: EventRequested, Lock: l.name, ID: r.id})

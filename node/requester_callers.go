@@ -32,7 +32,8 @@ type CallOptions struct {
 	// Its lease has no fencing token and no value.
 	Shared bool
 	// Limit makes the lock a semaphore with 1 to [MaxSlots] slots, of which the call acquires one
-	// (R59). Its lease has no value. Zero means a mutex. Limit must be zero if Shared is set.
+	// (R59). Its lease has no value. Zero means a mutex, which excludes the holders of all slots.
+	// Limit must be zero if Shared is set.
 	Limit int
 }
 
@@ -73,6 +74,11 @@ func (c *caller) isQueued() bool { return c.reported.Queued }
 // isTurn reports whether the caller is the one that a semaphore call has at the queue lock.
 func (c *caller) isTurn() bool { return c.semaphore != nil && c.semaphore.turn == c }
 
+// hasWaitedForTurn reports whether the caller requests a slot for a call that has waited for the turn.
+func (c *caller) hasWaitedForTurn() bool {
+	return c.local.parsed.Role == RoleSlot && c.semaphore != nil && c.semaphore.time != 0
+}
+
 func (l *localLock) isShare() bool { return l.parsed.Role == RoleShare }
 
 // tryDeadline returns when a TryLock fails.
@@ -84,6 +90,8 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 	hasRoom := true
 	if opt.Shared {
 		name, hasRoom = rq.unusedShare(lock)
+	} else if opt.Limit == 1 { // The callers of a single slot need no turn.
+		name = slotName(lock, 1)
 	}
 	switch {
 	case rq.closed || rq.stopped:
@@ -485,11 +493,8 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 // notifyWaiters notifies the waiting callers of a request of the reason for their wait.
 func (ct *callTable) notifyWaiters(r *request) {
 	l := r.local
-	interested := func(c *caller) bool { return c.watch || c.semaphore != nil }
-	if len(l.queue) == 0 {
-		return
-	}
-	if !slices.ContainsFunc(l.queue, interested) && !r.behindSemaphore() {
+	interested := func(c *caller) bool { return c.watch || c.info.limit > 0 }
+	if !slices.ContainsFunc(l.queue, interested) {
 		return
 	}
 	info := ct.waitInfo(l)
@@ -500,16 +505,6 @@ func (ct *callTable) notifyWaiters(r *request) {
 			ct.notifyAttempt(c, r.id, info)
 		}
 	}
-}
-
-// behindSemaphore reports whether the request's callers wait behind the caller of a semaphore.
-func (r *request) behindSemaphore() bool {
-	for i := range r.progress {
-		if r.progress[i].ownerInfo.limit > 1 {
-			return true
-		}
-	}
-	return r.callerInfo().limit > 1
 }
 
 // notifyWaiter emits EventLimitMismatch if the call waits behind a caller with a different limit.
@@ -536,9 +531,10 @@ func (ct *callTable) notifyAttempt(c *caller, id RequestID, info WaitInfo) {
 }
 
 // reportOtherLimit emits EventLimitMismatch if the call and the owner in info use different limits.
-// It emits the event at most once for each call.
+// It emits the event at most once for each call. An exclusive caller has no limit to disagree on.
 func (ct *callTable) reportOtherLimit(c *caller, name string, id RequestID, info *WaitInfo) {
-	if info.Queued && max(1, info.Limit) != max(1, c.info.limit) && !c.limitReported && !c.awaitingClaim {
+	differ := info.Limit > 0 && c.info.limit > 0 && info.Limit != c.info.limit
+	if info.Queued && differ && !c.limitReported && !c.awaitingClaim {
 		c.limitReported = true
 		ct.emit(Event{Type: EventLimitMismatch, Call: c.id, Lock: name, ID: id, Wait: *info})
 	}

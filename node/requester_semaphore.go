@@ -2,9 +2,9 @@ package node
 
 import "slices"
 
-// A semaphore consists of ordinary locks: one for each slot, and one queue lock. The holder of the
-// queue lock has the turn. Members treat these locks like any others, so a semaphore needs no
-// safety rule of its own.
+// To its node, a semaphore consists of ordinary locks: one for each slot, and one queue lock. The
+// holder of the queue lock has the turn. Members keep the slots from being granted beside an
+// exclusive request for the semaphore's name (member_slots.go).
 //
 // A call first requests one slot, which usually succeeds while the semaphore is mostly free. If
 // that slot is taken, the call waits for the turn and then requests all slots (R59). Without the
@@ -25,6 +25,9 @@ type semaphoreCall struct {
 	// The caller of the queue lock, or nil. This caller is never notified of its lease, so it
 	// returns to the queue if it loses the lock.
 	turn *caller
+	// When the call began to wait for the turn, or zero. Its later requests for slots carry this
+	// timestamp, so that exclusive callers who arrived in the meantime do not pass it (R59).
+	time Timestamp
 	wait WaitInfo // The latest reason for waiting.
 	// The call has its slot or has failed, so its remaining callers must emit no event.
 	decided bool
@@ -61,6 +64,7 @@ func (st *semaphoreTable) requestSlots(s *semaphoreCall, total int) {
 // awaitTurn queues the call at the queue lock, unless it is there already.
 func (st *semaphoreTable) awaitTurn(s *semaphoreCall) {
 	if s.turn == nil {
+		s.time = st.nextTimestamp(st.now)
 		s.turn = st.addCaller(s, LockName{Lock: s.lock, Role: RoleQueue}.Encode())
 	}
 }
@@ -159,9 +163,11 @@ func (s *semaphoreCall) collectFailures() FailureReason {
 }
 
 // current returns the caller whose request best describes what the call waits for, or nil.
+// It prefers a slot that an exclusive caller blocks, because such a slot may well be free.
 func (s *semaphoreCall) current() *caller {
 	if len(s.attempts) > 0 {
-		return s.attempts[0]
+		behindExclusive := func(c *caller) bool { return c.isQueued() && c.reported.Limit == 0 }
+		return s.attempts[max(0, slices.IndexFunc(s.attempts, behindExclusive))]
 	}
 	return s.turn
 }
@@ -249,9 +255,10 @@ func (st *semaphoreTable) forgetResumable() {
 }
 
 // resume turns the restored callers of a queue lock into calls that wait for their turn (R50).
-func (st *semaphoreTable) resume(l *localLock) {
+// The argument time is the timestamp of the saved request.
+func (st *semaphoreTable) resume(l *localLock, time Timestamp) {
 	for _, c := range l.queue {
-		s := &semaphoreCall{lock: l.parsed.Lock, call: *c, turn: c}
+		s := &semaphoreCall{lock: l.parsed.Lock, call: *c, turn: c, time: time}
 		s.call.local = nil
 		c.semaphore = s
 		st.waiting[c.id] = s

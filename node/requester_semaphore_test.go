@@ -25,7 +25,7 @@ func (c *cluster) slotsOf(calls []slotCall) []int {
 	slots := make([]int, len(calls))
 	for i, call := range calls {
 		if e := c.event(call.node, EventAcquired, call.id); e != nil {
-			slots[i] = max(1, parseName(e.Lock).Number)
+			slots[i] = parseName(e.Lock).Slot()
 		}
 	}
 	return slots
@@ -118,7 +118,7 @@ func TestR59_OtherLimitIsReportedOnce(t *testing.T) {
 	c, calls := fullSemaphore(t, "c")
 	calls = append(calls, c.askSlot("b", 2), c.askSlot("c", 0))
 	c.run(2 * oneT)
-	for i, want := range []int{0, 0, 0, 0, 1, 1} {
+	for i, want := range []int{0, 0, 0, 0, 1, 0} {
 		got := 0
 		for _, e := range c.events[calls[i].node] {
 			if e.Type == EventLimitMismatch && e.Call == calls[i].id && e.Wait.Limit == 3 {
@@ -133,7 +133,7 @@ func TestR59_OtherLimitIsReportedOnce(t *testing.T) {
 
 func TestR59_OtherLimitIsReportedForAnySlot(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	for _, limit := range []int{0, 3, 3} {
+	for _, limit := range []int{1, 3, 3} {
 		c.askSlot("a", limit)
 		c.run(oneT / 10)
 	}
@@ -141,7 +141,7 @@ func TestR59_OtherLimitIsReportedForAnySlot(t *testing.T) {
 		id := c.lockWith("b", "S", CallOptions{Limit: 3, Try: true})
 		c.run(oneT / 4)
 		if !slices.ContainsFunc(c.events["b"], func(e Event) bool { return e.Type == EventLimitMismatch && e.Call == id }) {
-			t.Errorf("call %d was not warned of the plain call that holds slot 1", i)
+			t.Errorf("call %d was not warned of the call that holds slot 1 with another limit", i)
 		}
 	}
 	id := c.askSlot("c", 3).id

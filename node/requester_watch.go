@@ -176,9 +176,6 @@ type candidate struct {
 	granted quorum.Set
 }
 
-// slot returns the slot for which the request competes. A mutex and a reader compete for slot 1.
-func (c *candidate) slot() int { return max(1, c.Slot) }
-
 // candidates merges the members' grants. If the members name different callers of one request, the
 // result has the caller that acquired the lock last.
 func (o *observer) candidates(w *watch, answered quorum.Set) []*candidate {
@@ -222,21 +219,15 @@ func (o *observer) holders(w *watch, answered quorum.Set, candidates []*candidat
 	return holders[:min(len(holders), MaxReportHolders)]
 }
 
-// resolveConflicts returns the most likely holder of each slot, or all readers if that holder is a
-// reader (R62). Conflicts arise during a handoff, when some members still report the previous
-// holder.
+// resolveConflicts returns the candidates that conflict with no more likely holder (R62). Conflicts
+// arise during a handoff, when some members still report the previous holder.
 func resolveConflicts(candidates []*candidate) []WaitReport {
 	slices.SortStableFunc(candidates, func(a, b *candidate) int {
-		return cmp.Or(cmp.Compare(a.slot(), b.slot()), b.granted.Len()-a.granted.Len(), cmp.Compare(a.Since, b.Since))
+		return cmp.Or(b.granted.Len()-a.granted.Len(), cmp.Compare(a.Since, b.Since))
 	})
 	var holders []WaitReport
-	var best *candidate
 	for _, c := range candidates {
-		if best == nil || c.slot() != best.slot() {
-			best = c
-		}
-		bothRead := c.Shared && best.Shared
-		if c == best || bothRead {
+		if !slices.ContainsFunc(holders, func(h WaitReport) bool { return h.Conflicts(&c.WaitReport) }) {
 			holders = append(holders, c.WaitReport)
 		}
 	}

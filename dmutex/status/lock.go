@@ -15,9 +15,8 @@ type Lock struct {
 	Name string `json:"name"`
 
 	// Holders are the callers that hold the lock or are first in line: nobody, one exclusive
-	// holder, the readers of a shared lock, or the holders of a semaphore in the order of their
-	// slots. It is never nil. A member reports at most 128 readers, so the list may omit readers on
-	// clients.
+	// holder, or the readers followed by the holders of slots in the order of their slots. It is
+	// never nil. A member reports at most 128 readers, so the list may omit readers on clients.
 	Holders []Holder `json:"holders"`
 	// Waiters are the first waiting callers, in the order in which they will be served.
 	Waiters []Waiter `json:"waiters"`
@@ -159,6 +158,8 @@ type Waiting struct {
 	WriterWaits bool `json:"writer_waits,omitempty"`
 	// Limit is the limit of the caller on the Holder node, or zero if it does not use a semaphore.
 	Limit int `json:"limit,omitempty"`
+	// OwnLimit is the limit of the waiting call, or zero if it does not use a semaphore.
+	OwnLimit int `json:"own_limit,omitempty"`
 	// Warning is set once the call has waited behind a caller with a different limit. It is a
 	// sentence for a person, and does not change during the rest of the call.
 	Warning string `json:"warning,omitempty"`
@@ -174,6 +175,10 @@ type Waiting struct {
 func (w Waiting) String() string {
 	var reasons []string
 	switch {
+	case w.Holds && w.Limit > 0 && w.OwnLimit == 0:
+		reasons = append(reasons, "all slots must be free, and one is held by "+w.Host+w.caller())
+	case w.Holds && w.behindExclusive():
+		reasons = append(reasons, "held exclusively by "+w.Host+w.caller())
 	case w.Holds && w.Limit > 1 && w.Warning == "": // With another limit, some slots may be free.
 		reasons = append(reasons, fmt.Sprintf("none of %d slots is free, one is held by %s%s", w.Limit, w.Host, w.caller()))
 	case w.Holds && w.Shared:
@@ -205,6 +210,8 @@ func (w Waiting) Blocker() string {
 	switch {
 	case w.Limit > 1:
 		return fmt.Sprintf("%s has held one of its %d slots for %v%s", w.Host, w.Limit, since, w.caller())
+	case w.behindExclusive():
+		return fmt.Sprintf("%s has held it exclusively for %v%s", w.Host, since, w.caller())
 	case w.Shared:
 		return fmt.Sprintf("a reader on %s has held it for %v%s%s", w.Host, since, w.caller(), w.writer())
 	}
@@ -219,7 +226,13 @@ func (w Waiting) writer() string {
 	return ""
 }
 
+// behindExclusive reports whether the caller of a semaphore waits behind an exclusive caller.
+func (w Waiting) behindExclusive() bool { return w.OwnLimit > 0 && w.Limit == 0 && w.Holder != "" }
+
 func (w Waiting) firstInLine() string {
+	if w.behindExclusive() {
+		return w.Host + " is first in line for an exclusive lock" + w.caller()
+	}
 	return cmp.Or(w.Host, "another caller") + " is first in line" + w.caller()
 }
 

@@ -37,10 +37,12 @@ func TestDurationIsMillisecondsInJSON(t *testing.T) {
 
 func TestWaitingNamesTheKindOfTheHolder(t *testing.T) {
 	for want, w := range map[string]Waiting{
-		"held by a; a has held it for 0s":                                                 {Limit: 1},
-		"held by a reader on a; a reader on a has held it for 0s":                         {Shared: true},
-		"none of 3 slots is free, one is held by a; a has held one of its 3 slots for 0s": {Limit: 3},
-		"held by a; a has held one of its 3 slots for 0s":                                 {Limit: 3, Warning: "the limits differ"},
+		"held by a; a has held it for 0s":                                                    {Limit: 1, OwnLimit: 1},
+		"held by a reader on a; a reader on a has held it for 0s":                            {Shared: true},
+		"none of 3 slots is free, one is held by a; a has held one of its 3 slots for 0s":    {Limit: 3, OwnLimit: 3},
+		"held by a; a has held one of its 3 slots for 0s":                                    {Limit: 3, OwnLimit: 2, Warning: "the limits differ"},
+		"all slots must be free, and one is held by a; a has held one of its 3 slots for 0s": {Limit: 3},
+		"held exclusively by a; a has held it exclusively for 0s":                            {OwnLimit: 3},
 	} {
 		w.Holder, w.Host, w.Holds = "agent", "a", true
 		if got := w.String() + "; " + w.Blocker(); got != want {

@@ -50,6 +50,8 @@ func mixedCalls() []map[string]client.Options {
 		{sharedLock: reader},
 		{sharedLock: writer},
 		{semaphoreLock: {Limit: semaphoreLimit, PrefetchToken: true}},
+		{semaphoreLock: {Limit: semaphoreLimit, PrefetchToken: true}},
+		{semaphoreLock: writer},
 		{sharedLock: reader, companionLock: writer},
 	}
 }
@@ -171,7 +173,7 @@ func (m *mixed) awaitObservers(ctx context.Context, label string) bool {
 type Mixed struct {
 	Readers int `json:"readers"` // The number of shared leases.
 	Writers int `json:"writers"` // The number of exclusive leases of the shared lock.
-	Slots   int `json:"slots"`   // The number of leases of the semaphore.
+	Slots   int `json:"slots"`   // The number of leases of the semaphore, including exclusive ones.
 	Sets    int `json:"sets"`    // The number of calls that acquired two locks.
 	Changes int `json:"changes"` // The number of results that the observers received.
 	// The highest number of readers at the same time.
@@ -211,12 +213,14 @@ func (m *mixed) check(report *Report) {
 
 // excludes reports whether two leases of one lock must not overlap.
 func (l mixedLease) excludes(other mixedLease) bool {
-	bothShared := l.shared && other.shared
-	return l.slot == other.slot && !bothShared
+	sameSlot := l.slot > 0 && l.slot == other.slot
+	return l.isExclusive() || other.isExclusive() || sameSlot
 }
 
+func (l mixedLease) isExclusive() bool { return !l.shared && l.slot == 0 }
+
 // checkConflicts returns the highest number of simultaneous leases of one lock. It returns an error
-// if two leases of one slot overlap and are not both shared, or if the tokens of a slot do not
+// if two leases overlap that exclude each other, or if the tokens of the lock or of a slot do not
 // rise.
 func checkConflicts(leases []mixedLease) (most int, err error) {
 	slices.SortFunc(leases, func(a, b mixedLease) int { return cmp.Compare(a.Acquired, b.Acquired) })

@@ -14,6 +14,7 @@ func TestMixedLeasesAreChecked(t *testing.T) {
 		"":                {},
 		"shared: the":     {sharedLock: lease(25, 28, 0, 0)},
 		"semaphore: the":  {semaphoreLock: lease(1, 2, 9, 1)},
+		"slot:0} overlap": {semaphoreLock: lease(1, 2, 9, 0)},
 		"had 3 holders":   {semaphoreLock: lease(6, 7, 1, 3)},
 		"follows the":     {sharedLock: lease(40, 50, 5, 0)},
 		"overlap":         {sharedLock: lease(12, 13, 4, 0)},

@@ -62,6 +62,8 @@ func (k *leaseChecker) lock() (unlock func()) {
 	return k.mu.Unlock
 }
 
+func (h *holding) isExclusive() bool { return !h.shared && h.slot == 0 }
+
 // begin checks that no other caller believes that it holds the lock. It returns h.
 func (k *leaseChecker) begin(h *holding) *holding {
 	defer k.lock()()
@@ -74,7 +76,7 @@ func (k *leaseChecker) begin(h *holding) *holding {
 		k.foundf("exclusion: a slot is out of range", "%s has the slot %d of %d", h.caller.name, h.slot, h.limit)
 	}
 	for _, other := range k.holdings[h.name] {
-		conflicts := h.slot == other.slot && !(h.shared && other.shared)
+		conflicts := h.isExclusive() || other.isExclusive() || h.slot > 0 && h.slot == other.slot
 		if conflicts && h.believes() && other.believes() {
 			k.foundf("exclusion: two holders", "%s: %s and %s, for another %v", h.name, h.caller.name, other.caller.name, other.remaining())
 		}

@@ -86,9 +86,10 @@ func holdShared(c *caller) {
 	c.hold(h, lease, nil)
 }
 
+// holdSlot usually takes a slot of a semaphore, and sometimes excludes the holders of all slots.
 func holdSlot(c *caller) {
 	opts := c.options()
-	opts.Limit = 2
+	opts.Limit = pick(c.random, 2, 2, 2, 0)
 	h, lease := c.lock("pool", opts)
 	c.hold(h, lease, nil)
 }

@@ -36,33 +36,57 @@ func (all *Reports) Locks() []status.Lock {
 func (all *Reports) Lock(name string) status.Lock {
 	lock := status.Lock{Name: name, Holders: []status.Holder{}, Waiters: []status.Waiter{}}
 	var attempts []status.Caller
-	for _, part := range all.partsOf(name) {
-		requests := all.requests(part)
-		if part.Role != node.RoleSlot {
-			lock.Waiting += all.unlisted(part, requests)
+	parts := all.partsOf(name)
+	splitHolders(parts)
+	ofLock := 0 // The number of waiters that are readers or exclusive callers.
+	for _, p := range parts {
+		// Only the callers with a limit of 1 wait at a slot instead of the queue.
+		if p.name.Slot() <= 1 {
+			lock.Waiting += all.unlisted(p.name, p.requests)
 		}
-		holders, others := splitHolders(requests)
-		for _, r := range holders {
+		for _, r := range p.holders {
 			// The holder of a semaphore's queue lock is only the first waiter.
-			if part.Role != node.RoleQueue {
+			if p.name.Role != node.RoleQueue {
 				lock.Holders = append(lock.Holders, all.holder(r))
 			}
-			attempts = append(attempts, r.addWaiters(&lock, part.Role != node.RoleQueue)...)
+			attempts = append(attempts, r.addWaiters(&lock, p.name.Role != node.RoleQueue)...)
 		}
-		for _, r := range others {
+		for _, r := range p.others {
 			// Another node may also claim to hold the lock. It has then released the lock during
 			// the inspection or is about to lose it, so its first caller is neither holder nor
 			// waiter.
 			attempts = append(attempts, r.addWaiters(&lock, r.own != nil && r.own.State == node.StateHolding)...)
 		}
+		if p.name.Role == node.RoleLock {
+			ofLock = len(lock.Waiters)
+		}
 	}
 	// A caller joins the queue only after it has found a slot taken, which needs a member's answer.
 	for _, c := range attempts {
-		if !slices.ContainsFunc(lock.Waiters, func(w status.Waiter) bool { return w.Node == c.Node && w.Limit > 0 }) {
+		if !slices.ContainsFunc(lock.Waiters, func(w status.Waiter) bool { return w.Node == c.Node && w.Limit > 1 }) {
 			addWaiter(&lock, c, false)
 		}
 	}
+	lock.Waiters = mergeWaiters(lock.Waiters[:ofLock], lock.Waiters[ofLock:])
 	return lock
+}
+
+// mergeWaiters merges two queues by the time that their callers have waited, and numbers the result.
+// It keeps the order within each queue.
+func mergeWaiters(a, b []status.Waiter) []status.Waiter {
+	merged := []status.Waiter{}
+	for len(a) > 0 && len(b) > 0 {
+		if b[0].Since > a[0].Since {
+			a, b = b, a
+		}
+		merged = append(merged, a[0])
+		a = a[1:]
+	}
+	merged = append(append(merged, a...), b...)
+	for i := range merged {
+		merged[i].Position = i + 1
+	}
+	return merged
 }
 
 // Watched describes a holder that a watch has reported.
@@ -72,40 +96,68 @@ func Watched(w node.WaitReport) status.Holder {
 	return h
 }
 
-// partsOf returns the names under which members grant a lock: the lock itself, the further slots of
-// its semaphore in their order, and the semaphore's queue.
-func (all *Reports) partsOf(lock string) []node.LockName {
-	parts := map[node.LockName]bool{{Lock: lock}: true}
+// part is one of the names under which members grant a lock, together with its requests.
+type part struct {
+	name     node.LockName
+	requests []*request // all requests, in queue order
+	best     *request   // the request that most likely holds the part, or nil
+
+	holders []*request // the requests that hold the part or are first in line
+	others  []*request // the remaining requests
+}
+
+// partsOf returns the parts of a lock: the lock itself, the slots of its semaphore in their order,
+// and the semaphore's queue.
+func (all *Reports) partsOf(lock string) []*part {
+	names := map[node.LockName]bool{{Lock: lock}: true}
 	for _, r := range all.byNode {
 		for name := range r.about(lock) {
 			if name.Role != node.RoleShare {
-				parts[name] = true
+				names[name] = true
 			}
 		}
 	}
-	return slices.SortedFunc(maps.Keys(parts), func(a, b node.LockName) int {
+	inOrder := func(a, b node.LockName) int {
 		return cmp.Or(cmp.Compare(a.Role, b.Role), cmp.Compare(a.Number, b.Number))
-	})
+	}
+	var parts []*part
+	for _, name := range slices.SortedFunc(maps.Keys(names), inOrder) {
+		p := &part{name: name, requests: all.requests(name)}
+		for _, r := range p.requests {
+			if r.outranks(p.best) {
+				p.best = r
+			}
+		}
+		parts = append(parts, p)
+	}
+	return parts
 }
 
-// splitHolders separates the requests that hold a lock or are first in line from the others. Both
-// results keep the order of the requests.
-func splitHolders(requests []*request) (holders, others []*request) {
-	var best *request
-	for _, r := range requests {
-		if r.outranks(best) {
-			best = r
+// splitHolders separates the holders of each part from its other requests. An exclusive request may
+// have the grants of some members while slots are held, or the reverse. Only the more likely side
+// then counts as holding.
+func splitHolders(parts []*part) {
+	whole := parts[0]
+	if whole.best != nil && !whole.best.Shared {
+		slots := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return p.name.Slot() == 0 || p.best == nil })
+		losers := slots
+		if slices.ContainsFunc(slots, func(p *part) bool { return p.best.outranks(whole.best) }) {
+			losers = []*part{whole}
+		}
+		for _, p := range losers {
+			p.best = nil
 		}
 	}
-	for _, r := range requests {
-		readsWithBest := best != nil && best.Shared && r.isReading()
-		if r == best || readsWithBest {
-			holders = append(holders, r)
-		} else {
-			others = append(others, r)
+	for _, p := range parts {
+		for _, r := range p.requests {
+			readsWithBest := p.best != nil && p.best.Shared && r.isReading()
+			if r == p.best || readsWithBest {
+				p.holders = append(p.holders, r)
+			} else {
+				p.others = append(p.others, r)
+			}
 		}
 	}
-	return holders, others
 }
 
 // request is one node's request for a lock, as far as the reports describe it.
@@ -254,13 +306,13 @@ func (r *request) callers() []status.Caller {
 // them.
 func (r *request) addWaiters(lock *status.Lock, leased bool) (attempts []status.Caller) {
 	callers := r.callers()
-	if r.own != nil && r.part.Role != node.RoleSlot {
+	if r.own != nil && r.part.Slot() <= 1 {
 		lock.Waiting += max(0, int(r.own.CallerCount)-len(callers))
 	}
 	for i, c := range callers {
 		switch {
 		case i == 0 && leased:
-		case c.Limit > 0 && r.part.Role != node.RoleQueue:
+		case c.Limit > 1 && r.part.Role != node.RoleQueue:
 			attempts = append(attempts, c)
 		default:
 			addWaiter(lock, c, i > 0)
@@ -270,14 +322,14 @@ func (r *request) addWaiters(lock *status.Lock, leased bool) (attempts []status.
 }
 
 func addWaiter(lock *status.Lock, c status.Caller, local bool) {
-	lock.Waiters = append(lock.Waiters, status.Waiter{Caller: c, Position: len(lock.Waiters) + 1, Local: local})
+	lock.Waiters = append(lock.Waiters, status.Waiter{Caller: c, Local: local})
 	lock.Waiting++
 }
 
 // holder describes the request that holds the lock or is first in line.
 func (all *Reports) holder(r *request) status.Holder {
 	h := status.Holder{Caller: r.callers()[0], Holds: r.holds || len(r.grants) > len(all.Members)/2, Token: r.token, Granted: r.grants}
-	h.Slot = r.part.Slot(h.Limit)
+	h.Slot = r.part.Slot()
 	id := ident.Lease{Node: r.Node, Request: r.ID}
 	if own := r.own; own != nil {
 		h.Holds = true

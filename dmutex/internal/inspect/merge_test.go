@@ -207,6 +207,13 @@ func TestMergeOfReadersAndSlots(t *testing.T) {
 		return l
 	}
 	lock := func(l node.LockReport) node.LockReport { return as(node.RoleLock, 0, l) }
+	slot := func(number int, l node.LockReport) node.LockReport { return as(node.RoleSlot, number, l) }
+	queue := func(l node.LockReport) node.LockReport { return as(node.RoleQueue, 0, l) }
+	waited := func(w node.WaitReport, seconds node.Duration) node.WaitReport {
+		w.Since = seconds * node.Second
+		return w
+	}
+	writer, held := lock(grants(waits("w", 1, 5, 0))), slot(2, grants(worker("x", 1)))
 	both := lock(grants(reader("x", 1)))
 	both.Grants = append(both.Grants, node.GrantReport{WaitReport: reader("y", 3)})
 	long := lock(grants(waits("x", 1, 1, 0)))
@@ -224,7 +231,18 @@ func TestMergeOfReadersAndSlots(t *testing.T) {
 		{"a reader that one member keeps waiting", lists{"a": {both}, "b": {lock(grants(reader("x", 1), waits("z", 2, 2, 0), reader("y", 3)))}}, "x by members of ab, 1 z, 2 y; 2 wait"},
 		{"a reader that its node no longer has", lists{"a": {lock(grants(reader("b", 5)))}, "b": {lock(waitsHere(node.LockReport{}, 4, 1))}}, "nobody, 1 b; 1 wait"},
 		{"readers that only their own node lists", lists{"a": {long}, "b": {ownReader(1), ownReader(2)}}, "(x) by members of a, 1 b, 2 b; 2 wait"},
-		{"attempts of a caller that is not in the queue", lists{"a": {lock(grants(worker("x", 1), worker("z", 3))), as(node.RoleSlot, 2, grants(worker("y", 2), worker("z", 4)))}}, "(x) by members of a and (y) by members of a, 1 z; 1 wait"},
+		{"attempts of a caller that is not in the queue", lists{"a": {slot(1, grants(worker("x", 1), worker("z", 3))), as(node.RoleSlot, 2, grants(worker("y", 2), worker("z", 4)))}}, "(x) by members of a and (y) by members of a, 1 z; 1 wait"},
+		{"a writer with one grant while a slot is held", lists{"a": {held}, "b": {held}, "c": {writer}}, "x by members of ab, 1 w; 1 wait"},
+		{"a slot with one grant while a writer holds", lists{"a": {writer}, "b": {writer}, "c": {held}}, "w by members of ab, 1 x; 1 wait"},
+		{"a reader beside a slot", lists{"a": {lock(grants(reader("y", 2))), held}}, "(y) by members of a and (x) by members of a; 0 wait"},
+		{
+			"a writer between the callers of a semaphore",
+			lists{"a": {
+				lock(node.LockReport{Queued: 1, Queue: []node.WaitReport{waited(waits("w", 1, 5, 0), 2)}}),
+				queue(grants(waited(worker("y", 2), 3), waited(worker("z", 6), 1))), held,
+			}},
+			"(x) by members of a, 1 y, 2 w, 3 z; 3 wait",
+		},
 		{"slots in the order of their numbers", lists{"a": {as(node.RoleSlot, 10, grants(worker("x", 1))), as(node.RoleSlot, 2, grants(worker("y", 2)))}}, "(y) by members of a and (x) by members of a; 0 wait"},
 	} {
 		all := answersOf()

@@ -27,9 +27,8 @@ type claim struct {
 // live reports whether the holder may believe at t that it holds.
 func (c *claim) live(t moment) bool { return c.clock.read(t) < c.deadline }
 
-// exclusion checks that no two callers hold a lock at the same instant unless both are readers
-// (I1), and that a holder is notified of its loss before a conflicting lease begins (I2). Each slot
-// of a semaphore is a lock of its own.
+// exclusion checks that no two conflicting callers hold a lock at the same instant (I1), and that a
+// holder is notified of its loss before a conflicting lease begins (I2).
 type exclusion struct {
 	claims map[string][]*claim
 	// Reports whether an overlap is outside the failure model. It may be nil.
@@ -104,11 +103,13 @@ func (x *exclusion) noticeMayBePending(t moment, c *claim) bool {
 // checkKind checks that a call has acquired what it asked for. No slot exceeds its caller's limit
 // and no slot has two holders, so a semaphore never has more holders than the highest limit.
 func (s *callers) checkKind(c *call) {
-	allowed := targetOf(c.held) == target{c.lock, c.shared}
-	for number := 2; number <= c.limit; number++ {
-		allowed = allowed || c.held == slotName(c.lock, number)
+	held := targetOf(c.held)
+	want := targetOf(c.lock) // The final probe requests slots by their internal names.
+	want.shared = c.shared
+	if c.limit > 0 {
+		want.slot = min(max(1, held.slot), c.limit)
 	}
-	if !allowed {
+	if held != want {
 		s.report(&Violation{Kind: "exclusion", Text: fmt.Sprintf("%s call %d for %s (shared %v, limit %d) has acquired %q",
 			c.who.name, c.id, c.lock, c.shared, c.limit, c.held)})
 	}

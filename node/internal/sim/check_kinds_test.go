@@ -31,13 +31,19 @@ func wantViolation(t *testing.T, v *Violation, kind, part string) {
 	}
 }
 
-func TestExclusionLetsOnlyReadersOverlap(t *testing.T) {
+func TestExclusionSeesEachConflict(t *testing.T) {
+	writer, reader := target{lock: "L"}, target{lock: "L", shared: true}
+	one, two := target{lock: "L", slot: 1}, target{lock: "L", slot: 2}
 	for _, tt := range []struct {
-		first, second bool // Whether each holder is a reader.
+		first, second target
 		kind          string
-	}{{true, true, ""}, {true, false, "exclusion"}, {false, true, "exclusion"}} {
+	}{
+		{reader, reader, ""}, {reader, one, ""}, {one, two, ""},
+		{reader, writer, "exclusion"}, {writer, reader, "exclusion"},
+		{two, writer, "exclusion"}, {writer, two, "exclusion"}, {two, two, "exclusion"},
+	} {
 		x, a, b := newExclusion(), claimOf("a", &clock{}, 1000), claimOf("b", &clock{}, 1000)
-		a.shared, b.shared = tt.first, tt.second
+		a.target, b.target = tt.first, tt.second
 		wantKind(t, x.begin(0, a), "")
 		wantKind(t, x.begin(1, b), tt.kind)
 	}
@@ -45,7 +51,7 @@ func TestExclusionLetsOnlyReadersOverlap(t *testing.T) {
 
 func TestStarvedSeesALongWait(t *testing.T) {
 	v := playKinds(KindOptions{Shared: 1, Limit: 2, Steady: true}, "", func(s *script) {
-		s.read(0, firstClient)
+		s.takeSlot(0, firstClient)
 		s.takeSlot(100, leafA)
 		s.takeSlot(200, secondClient)
 		s.call(3000, root, func() { s.callers.ask(s.newCall(root, "other"), node.CallOptions{}) })

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/quorum"
@@ -22,8 +23,9 @@ import (
 // Each other node therefore acquires the lock at most 18 times while a request waits, apart from
 // the slack at the start of the wait.
 //
-// The bounds apply to each pair of conflicting requests, and each reader counts as a node of its
-// own. For a semaphore they apply to the queue and to each slot.
+// The bounds apply to each pair of conflicting requests, and each reader and each slot counts as a
+// node of its own. They also apply to the queue of a semaphore. The callers of a semaphore do not
+// share their requests for a slot (R59), so each of them may have two earlier requests.
 type overtaking struct {
 	since   moment // When checking starts, or never.
 	slack   node.Duration
@@ -49,6 +51,8 @@ type turn struct {
 	atLock
 	time  node.Timestamp
 	began moment
+	// How many callers of the node make requests of their own under the name, apart from the first.
+	furtherCallers int
 }
 
 // waiter is one request that waits.
@@ -75,7 +79,7 @@ func (o *overtaking) takes(now moment, who int, lock string, time node.Timestamp
 	at := atLock{who, lock}
 	delete(o.waiting, at)
 	if o.turns[at].time != time {
-		o.turns[at] = turn{at, time, now}
+		o.turns[at] = turn{atLock: at, time: time, began: now}
 	}
 	return o.turns[at]
 }
@@ -100,7 +104,7 @@ func (w *waiter) passed(now moment, t turn, slack node.Duration) string {
 		return "a later request has the lock"
 	case t.time < w.time:
 		w.earlier[t.atLock]++
-		if w.earlier[t.atLock] > earlierRequests {
+		if w.earlier[t.atLock] > earlierRequests*(1+t.furtherCallers) {
 			return fmt.Sprintf("the same node has the lock by request %d that is earlier", w.earlier[t.atLock])
 		}
 	}
@@ -122,6 +126,9 @@ func (s *callers) watchOvertaking(c *call, name string) {
 	}
 	time := c.who.core.Request(c.who.now(), name).Time
 	t := o.takes(s.now, c.who.index, name, time)
+	if targetOf(name).slot > 0 && c.limit > 1 {
+		t.furtherCallers = s.opt.Calls.Slots - 1
+	}
 	if o.since != never && s.pairsRun() {
 		o.since = s.now.add(settledAfter * s.opt.TTL)
 	}
@@ -178,13 +185,16 @@ func (s *callers) checkStarvation(p *process) {
 // rivalsOf returns the internal names under which a process may have requests that conflict with
 // the target. A node gives each reader the lowest number that is not in use.
 func (p *process) rivalsOf(t target) []string {
-	names := []string{t.lock}
-	if parsed, _ := node.ParseLockName(t.lock); parsed.Role == node.RoleLock && !t.shared && p.sim.opt.Kinds.Shared > 0 {
+	if parsed, _ := node.ParseLockName(t.lock); parsed.Role == node.RoleQueue {
+		return []string{t.lock}
+	}
+	names := p.sim.opt.lockAndSlots(t.lock)
+	if p.sim.opt.Kinds.Shared > 0 {
 		for i := range p.slots {
 			names = append(names, node.LockName{Lock: t.lock, Role: node.RoleShare, Number: i + 1}.Encode())
 		}
 	}
-	return names
+	return slices.DeleteFunc(names, func(name string) bool { return !targetOf(name).conflicts(t) })
 }
 
 // knownWaiter returns the request with which a process waits under one of a lock's internal names.
@@ -199,7 +209,7 @@ func (s *callers) knownWaiter(p *process, lock, name string) *waiter {
 	if w.known != never {
 		return w
 	}
-	if s.knownToEnough(p.name, targetOf(name).lock, time) {
+	if s.knownToEnough(p.name, name, time) {
 		w.known = s.now
 	}
 	return nil

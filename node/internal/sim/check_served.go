@@ -68,10 +68,10 @@ func (s *served) check(now moment) *Violation {
 }
 
 // checkMismatch checks that only a waiting call is warned of another limit, that it is warned only
-// once by each process, and that the other limit does differ.
+// once by each process, and that both callers have a limit and the limits differ.
 func (s *callers) checkMismatch(p *process, e *node.Event) {
 	c := s.calls[e.Call]
-	if c == nil || c.holds || c.warned || max(c.limit, 1) == max(e.Wait.Limit, 1) {
+	if c == nil || c.holds || c.warned || c.limit == 0 || e.Wait.Limit == 0 || c.limit == e.Wait.Limit {
 		s.fail("%s reports without a reason: %s", p.name, describeEvent(e, p.now()))
 		return
 	}

@@ -111,7 +111,7 @@ func (s *watchers) checkHolders(p *process, e *node.Event) {
 	var shown []target
 	for _, h := range e.Holders {
 		t := s.tenures[h.ID]
-		claimed := target{slotName(e.Lock, max(1, h.Slot)), h.Shared}
+		claimed := target{e.Lock, h.Shared, h.Slot}
 		switch {
 		case t == nil || t.node != h.Node || targetOf(t.name) != claimed:
 			s.violate(p, "shows %s#%d as a holder of %q, which that request has never held", h.Node, h.ID.Counter, claimed.lock)

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/treequorum/dmutex/node"
@@ -80,38 +79,41 @@ func (o *Options) lockNames() []string {
 
 // slotName returns the internal name of a semaphore's slot. Slots are numbered from one.
 func slotName(lock string, number int) string {
-	if number == 1 {
-		return lock
-	}
 	return node.LockName{Lock: lock, Role: node.RoleSlot, Number: number}.Encode()
 }
 
-// slotNames returns the internal names of all slots that a run may use, including the lock itself.
-func (o *Options) slotNames(lock string) []string {
-	names := make([]string, cmp.Or(o.Kinds.Limit, 1))
-	for i := range names {
-		names[i] = slotName(lock, i+1)
+// lockAndSlots returns a lock's name, followed by the internal names of all slots that a run may use.
+func (o *Options) lockAndSlots(lock string) []string {
+	names := []string{lock}
+	for i := range o.Kinds.Limit {
+		names = append(names, slotName(lock, i+1))
 	}
 	return names
 }
 
 func queueName(lock string) string { return node.LockName{Lock: lock, Role: node.RoleQueue}.Encode() }
 
-// target is what the request with an internal name competes for.
+// target is what the request with an internal name competes for. The checkers do not use the
+// core's own definition of a conflict.
 type target struct {
-	lock   string // The lock in whose queue the request stands. Each slot is a lock of its own.
+	lock   string // The user's name, or the internal name of a semaphore's queue.
 	shared bool
+	slot   int // The slot of a semaphore, or zero.
 }
 
 func targetOf(name string) target {
-	if parsed, _ := node.ParseLockName(name); parsed.Role == node.RoleShare {
-		return target{parsed.Lock, true}
+	parsed, _ := node.ParseLockName(name)
+	if parsed.Role == node.RoleQueue {
+		return target{lock: name}
 	}
-	return target{name, false}
+	return target{parsed.Lock, parsed.Role == node.RoleShare, parsed.Slot()}
 }
+
+func (t target) isExclusive() bool { return !t.shared && t.slot == 0 }
 
 // conflicts reports whether two requests exclude each other.
 func (t target) conflicts(o target) bool {
-	bothShared := t.shared && o.shared
-	return t.lock == o.lock && !bothShared
+	sameSlot := t.slot > 0 && t.slot == o.slot
+	overlap := t.isExclusive() || o.isExclusive() || sameSlot
+	return t.lock == o.lock && overlap
 }

@@ -18,6 +18,10 @@ func kindScenarios() []Scenario {
 			mutant: "OneSlotOnly", kind: "driver", length: 2, limit: 2, plays: semaphoreAcrossRestarts,
 		},
 		{
+			Name: "pool", Shows: "a writer waits for a slot's holder across a restart of the root, and a later caller waits although a slot is free",
+			mutant: "SlotsPassQueue", kind: "driver", length: 2, limit: 4, plays: writerBetweenSlots,
+		},
+		{
 			Name: "leader", Shows: "a watcher sees a handoff, and then the end of a partitioned leader", length: 3, watched: true, plays: leaderIsWatched,
 		},
 		{
@@ -100,6 +104,17 @@ func semaphoreAcrossRestarts(s *script) {
 	s.holds(1650, leafA)
 }
 
+func writerBetweenSlots(s *script) {
+	s.takeSlot(100, firstClient)
+	s.lock(200, leafA)
+	s.restartCleanly(250, 50, root)
+	s.takeSlot(600, secondClient)
+	s.unlock(900, firstClient)
+	s.holds(950, leafA)
+	s.unlock(1200, leafA)
+	s.holds(1250, secondClient)
+}
+
 func leaderIsWatched(s *script) {
 	s.watch(0, secondClient)
 	s.shows(10, secondClient)
@@ -120,7 +135,6 @@ func leaderResignsUnheard(s *script) {
 	s.shows(810, leafC)
 }
 
-// In kindsAcrossChange, the reader occupies the first slot, which is the lock itself.
 func kindsAcrossChange(s *script) {
 	s.read(0, firstClient)
 	s.takeSlot(100, secondClient)

@@ -162,7 +162,7 @@ func (w *world) lock(i int) {
 	p.left--
 	p.call, p.want = w.calls, waiting
 	w.call(i, func(c *node.Node) {
-		c.Lock(w.now, p.call, lockName, node.CallOptions{Shared: w.reads(i), Token: slices.Contains(w.sc.Early, i)})
+		c.Lock(w.now, p.call, lockName, node.CallOptions{Shared: w.reads(i), Limit: w.limit(i), Token: slices.Contains(w.sc.Early, i)})
 		if at := c.Request(w.now, w.requestName(i)).Time; at != 0 {
 			k, _ := slices.BinarySearch(w.times, at)
 			w.times = slices.Insert(w.times, k, at)

@@ -1,0 +1,98 @@
+package node
+
+import "iter"
+
+// A member keeps a lockState for each slot of a semaphore, beside that of the lock itself. Each slot
+// therefore has its own queue, limits and high-water mark, and a waiter for one slot costs the other
+// slots nothing. This file connects those states, because an exclusive request for the lock
+// conflicts with the requests for all of its slots (R1).
+
+// related yields the other states whose requests may conflict with those of l: the slots of a lock,
+// or the lock of a slot. The loop must not create or forget a state.
+func (mb *member) related(l *lockState) iter.Seq[*lockState] {
+	return func(yield func(*lockState) bool) { mb.eachRelated(l, yield) }
+}
+
+func (mb *member) eachRelated(l *lockState, yield func(*lockState) bool) {
+	switch l.parsed.Role {
+	case RoleSlot:
+		if whole := mb.locks[l.parsed.Lock]; whole != nil {
+			yield(whole)
+		}
+	case RoleLock:
+		for _, name := range mb.lockNames[l.name] {
+			if part := mb.locks[name]; part.parsed.Role == RoleSlot && !yield(part) {
+				return
+			}
+		}
+	case RoleShare, RoleQueue:
+	}
+}
+
+// conflicts reports whether two requests exclude each other (R1).
+func (q *queuedRequest) conflicts(other *queuedRequest) bool {
+	return q.parsedName().Conflicts(other.parsedName())
+}
+
+// parsedName returns the structure of the request's name, except for the number of a share.
+func (q *queuedRequest) parsedName() LockName {
+	if q.shared {
+		return LockName{Lock: q.lock.name, Role: RoleShare}
+	}
+	return q.lock.parsed
+}
+
+// rivalGrant returns the grant of a related state that conflicts with q, or nil. Several grants of
+// one state are all shares, which conflict with no slot.
+func (mb *member) rivalGrant(l *lockState, q *queuedRequest) *queuedRequest {
+	if len(l.grants) > 0 && l.grants[0].conflicts(q) {
+		return l.grants[0]
+	}
+	return nil
+}
+
+// rivalGrants returns the grants of all related states that conflict with q.
+func (mb *member) rivalGrants(q *queuedRequest) []*queuedRequest {
+	var grants []*queuedRequest
+	for l := range mb.related(q.lock) {
+		if g := mb.rivalGrant(l, q); g != nil {
+			grants = append(grants, g)
+		}
+	}
+	return grants
+}
+
+// rivalWaiter returns the first waiter of a related state that conflicts with q and whose node is
+// not suspected, or nil.
+func (mb *member) rivalWaiter(l *lockState, q *queuedRequest) *queuedRequest {
+	for _, w := range l.queue {
+		if w.conflicts(q) && mb.isLive(w) {
+			return w
+		}
+	}
+	return nil
+}
+
+// rivalAhead returns a request of a related state for which q must wait, or nil. That request
+// conflicts with q, and either has a grant (R1) or is an earlier waiter (R58).
+func (mb *member) rivalAhead(q *queuedRequest) *queuedRequest {
+	for l := range mb.related(q.lock) {
+		if g := mb.rivalGrant(l, q); g != nil { // R1
+			return g
+		}
+		if w := mb.rivalWaiter(l, q); w != nil && w.before(q) { // R58
+			return w
+		}
+	}
+	return nil
+}
+
+// rivalWaits reports whether a waiter of a related state conflicts with q.
+func (mb *member) rivalWaits(q *queuedRequest) bool {
+	for l := range mb.related(q.lock) {
+		if mb.rivalWaiter(l, q) != nil {
+			return true
+		}
+	}
+	return false
+}
