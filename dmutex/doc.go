@@ -68,9 +68,10 @@
 //
 // # Guarantees
 //
-// At most one caller in the cluster holds a mutex or a slot of a semaphore at a time, and no reader
-// holds a lock together with a writer. This holds through crashes, restarts, pauses and partitions,
-// and when messages are lost, delayed or duplicated. It has two conditions:
+// At most one caller in the cluster holds a mutex or a slot of a semaphore at a time. The holder of
+// a mutex also excludes all readers and slots of the same name. This holds through crashes,
+// restarts, pauses and partitions, and when messages are lost, delayed or duplicated. It has two
+// conditions:
 //
 //   - The rate of every clock stays within [Config].MaxClockDrift of real time. A virtual machine
 //     whose clock stops while it is paused violates this condition.

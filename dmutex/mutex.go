@@ -90,9 +90,9 @@ func (m *Mutex) host() string { return cmp.Or(m.opts.host, m.node.cfg.Name) }
 // any error, the lock is not held and the call has left the queue.
 //
 // Locks are not reentrant. If ctx is derived from the context of a lease that holds this lock on
-// this node, as in a nested call of [Node.Do], Lock returns [ErrDeadlock] unless both callers are
-// readers. If ctx belongs to the lease of another lock, the node logs a warning once the call has
-// waited for three lease TTLs. Use [LockAll] to hold several locks without the risk of a deadlock.
+// this node, as in a nested call of [Node.Do], Lock returns [ErrDeadlock] if either caller is
+// exclusive. If ctx belongs to any other lease, the node logs a warning once the call has waited
+// for three lease TTLs. Use [LockAll] to hold several locks without the risk of a deadlock.
 func (m *Mutex) Lock(ctx context.Context) (*Lease, error) {
 	if held := enclosingLeases(ctx); len(held) > 0 && m.err == nil {
 		return m.lockNested(ctx, held)

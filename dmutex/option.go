@@ -45,7 +45,7 @@ type lockOptions struct {
 }
 
 // Shared makes the caller a reader. Any number of readers can hold a lock at the same time. A
-// caller without this option is a writer, and excludes all readers and all other writers:
+// [Mutex] without this option is a writer, and excludes all readers and all other writers:
 //
 //	err = node.Do(ctx, "config", read, dmutex.Shared()) // a reader
 //	err = node.Do(ctx, "config", write)                 // a writer

@@ -32,7 +32,7 @@ func TestProxyRequestHasTheEffectOfTheOptions(t *testing.T) {
 				t.Errorf("%+v: the lease has the ticket %q and the deadline %v", r, l.ticket, lease.Deadline())
 			}
 			time.Sleep(quiet)
-			if got := s.tap.granters("x", r.Lock); r.LongHold && len(got) != 3 {
+			if got := s.tap.granters("x", l.part(r.Lock, l.slot).Encode()); r.LongHold && len(got) != 3 {
 				t.Errorf("a long hold has the grants of %v, want all", got)
 			}
 			waits := make(chan status.Waiting, 16)
@@ -41,7 +41,7 @@ func TestProxyRequestHasTheEffectOfTheOptions(t *testing.T) {
 			cancel()
 			wantError(t, err, ErrBusy)
 			w := receive(t, waits)
-			if w.RequestID == "" || w.Ahead != 1 || w.Since <= 0 || w.Lock != r.Lock || w.Label != r.Label || w.PID != r.PID || w.Shared != r.Shared || w.Limit != r.Limit || w.WriterWaits {
+			if w.RequestID == "" || w.Ahead != 1 || w.Since <= 0 || w.Lock != r.Lock || w.Label != r.Label || w.PID != r.PID || w.Shared != r.Shared || w.Limit != r.Limit || w.OwnLimit != r.Limit || w.WriterWaits {
 				t.Errorf("a waiter sees %+v, want %+v", w, r)
 			}
 		}
@@ -125,7 +125,7 @@ func TestObserversAndListenersLearnOfEachCallAndLease(t *testing.T) {
 		proxyNode{x}.Observe(&seen)
 		slot := mustLock(t, x.Semaphore("s", 1, WithLabel("mine")).mutex)
 		_, _ = slot.Token(t.Context())
-		_, _ = x.Mutex("s", Shared(), WithMaxWait(time.Second)).Lock(t.Context())
+		_, _ = x.Mutex("s", WithMaxWait(time.Second)).Lock(t.Context())
 		reader := mustLock(t, x.Mutex("r", Shared()))
 		if got := snapshot(x); got.Leases != 2 || got.Waiting != 0 || got.Received[node.MsgGrant] == 0 {
 			t.Errorf("got %+v, want two leases and their grants", got)
@@ -147,7 +147,7 @@ func TestObserversAndListenersLearnOfEachCallAndLease(t *testing.T) {
 		}
 		want := observations{
 			"[acquired 2 20ms]", "[token]", "[failed canceled]", "[acquired 1 20ms]", "[ended  1.04s]", "[ended forced 1s]",
-			"[acquired s false 1  mine   20ms 0s]", "[failed s true 0 x mine canceled  1s 0s]", "[acquired r true 0     20ms 0s]",
+			"[acquired s false 1  mine   20ms 0s]", "[failed s false 0 x mine canceled  1s 0s]", "[acquired r true 0     20ms 0s]",
 			"[released s false 1     0s 1.04s]", "[lost r true 0   forced me 0s 1s]", "[forced r false 0 x   me 0s 0s]",
 		}
 		if got := append(seen, heard...); !slices.Equal(got, want) {

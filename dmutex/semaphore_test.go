@@ -90,6 +90,6 @@ func TestDifferentLimitsCauseOneWarning(t *testing.T) {
 		}
 		s.wantLogged("y", 1, "warning", text)
 		_, _ = s.at("b").Mutex("db", WithMaxWait(lanTTL)).Lock(t.Context())
-		s.wantLogged("b", 1, "warning", "this caller uses no limit")
+		s.wantLogged("b", 0, "warning", text) // An exclusive caller has no limit to disagree on.
 	})
 }

@@ -25,7 +25,7 @@ import (
 //		log.Print("the leader is at ", holders[0].Label)
 //	}
 //
-// The holders are nobody, one exclusive holder, the readers of a [Shared] lock, or the holders of a
+// The holders are nobody, one exclusive holder, or the [Shared] readers and the holders of a
 // [Semaphore]'s slots. The list has at most 128 entries. Their Token and Granted are not set, and
 // Confirmed is false. The caller owns each slice.
 //

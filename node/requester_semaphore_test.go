@@ -86,6 +86,21 @@ func TestR59_FreeSlotCostsAsMuchAsAMutex(t *testing.T) {
 	}
 }
 
+func TestR59_FreeSlotTakesOneRoundTrip(t *testing.T) {
+	for _, limit := range []int{1, MaxSlots} {
+		c := readyCluster(t, 3, nil)
+		c.start("x")
+		c.share("b", "S")
+		if limit > 1 {
+			c.askSlot("c", limit)
+		}
+		c.run(oneT)
+		if took := until(c, "x", EventAcquired, c.lockWith("x", "S", CallOptions{Limit: limit})); took != 2*c.delay {
+			t.Errorf("limit %d: a free slot beside other holders took %d ns, want %d", limit, took, 2*c.delay)
+		}
+	}
+}
+
 func TestR59_CallThatLosesTheTurnStillGetsASlot(t *testing.T) {
 	c, calls := fullSemaphore(t, "c")
 	turn := c.nodes["c"].semaphores.waiting[calls[3].id].turn.local.req.id

@@ -45,11 +45,13 @@ type Options struct {
 	// produces an error that explains why the lock was not available.
 	MaxWait time.Duration
 	// Shared makes the caller a reader, which holds the lock together with other readers. A caller
-	// without Shared is a writer. A reader has no fencing token, and cannot use the lock's value.
+	// without Shared and Limit is a writer. A reader has no fencing token, and cannot use the
+	// lock's value.
 	Shared bool
 	// Limit makes the lock a semaphore with 1 to 256 slots, of which the caller acquires one. Zero
-	// means a mutex. It cannot be combined with Shared. All callers should use the same limit: if
-	// they differ, the highest applies, and OnWaiting receives a warning.
+	// means a mutex, which excludes the holders of all slots. Limit cannot be combined with Shared.
+	// All callers of a semaphore should use the same limit: if they differ, the highest applies, and
+	// OnWaiting receives a warning.
 	Limit int
 	// PrefetchToken makes the agent request the fencing token together with the lock, and return it
 	// with the lease. That saves a call in [Lease.Token], and usually a round trip between the

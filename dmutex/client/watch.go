@@ -15,7 +15,7 @@ import (
 const watchPause = 200 * time.Millisecond
 
 // Watch yields the current holders of a lock, and then the holders after each change: nobody, one
-// exclusive holder, the readers, or the holders of a semaphore's slots. It lists at most 128
+// exclusive holder, or the readers and the holders of a semaphore's slots. It lists at most 128
 // holders, and may skip a short lease. The caller owns each slice. The result is a hint, and only a
 // [Lease] gives the right to act. A holder that has crashed is shown until its lease has expired.
 //

@@ -26,7 +26,8 @@ type AcquireRequest struct {
 	Host string `json:"host,omitempty"`
 	// Shared makes the caller a reader. It cannot be combined with Limit, Token or TokenWaitMS.
 	Shared bool `json:"shared,omitempty"`
-	// Limit makes the lock a semaphore with 1 to 256 slots. Zero means a mutex.
+	// Limit makes the lock a semaphore with 1 to 256 slots. Zero means a mutex, which excludes the
+	// holders of all slots.
 	Limit int `json:"limit,omitempty"`
 	// Token requires a fencing token in the response. The call fails if the members issue none.
 	Token bool `json:"token,omitempty"`

@@ -1,5 +1,5 @@
 // Package spec is the specification of the dmutex protocol: the statement of why a lock has either
-// one exclusive holder or only readers, and why its fencing tokens rise.
+// one exclusive holder or only readers and slots, and why its fencing tokens rise.
 //
 // The specification is plain Go, and it is used in two ways. A test translates it to SMT-LIB, and
 // the solvers z3 and cvc5 prove its theorems for any number of members, versions and steps. The

@@ -59,10 +59,11 @@ lock receives, and gets these environment variables:
 
 With --limit N, the lock is a semaphore: up to N commands run at a time. Each slot has its own
 fencing tokens, so the tokens of different slots are not comparable. If callers disagree on N,
-the highest applies, and a caller that has to wait prints a warning.
+the highest applies, and a caller that has to wait prints a warning. A caller without --limit
+and --shared is exclusive: it waits until all slots are free, and then runs alone.
 
 With --shared, CMD is a reader. Any number of readers run at a time, but never together with a
-writer, which is a caller without --shared. Neither readers nor writers starve.
+writer, which is an exclusive caller. Neither readers nor writers starve.
 
 With several names, lock acquires all of them in sorted order, so that two such commands cannot
 deadlock. If one is lost while lock waits for another, lock releases all and begins again. CMD
@@ -181,7 +182,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.BoolVarP(&o.shared, "shared", "s", false, "hold the lock together with other readers")
-	flags.VarPF(negated{&o.shared}, "exclusive", "x", "exclude readers and other writers; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
+	flags.VarPF(negated{&o.shared}, "exclusive", "x", "exclude all other holders; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
 	flags.IntVar(&o.limit, "limit", 0, fmt.Sprintf("let up to `N` commands hold the lock at a time, at most %d", dmutex.MaxLimit))
 	flags.DurationVar(&wait, "wait", 0, "give up after this time, such as 30s; the default is to wait forever, "+
 		"but only 2s for an agent that has never responded")

@@ -80,6 +80,53 @@ func TestSemaphoreAdmitsItsLimitAndCanBeForced(t *testing.T) {
 	})
 }
 
+func TestExclusiveLockExcludesAllSlots(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		address, restart := restartable(t)
+		await := func(pattern string) {
+			t.Helper()
+			shows := regexp.MustCompile(pattern).MatchString
+			poll.Until(t, patience, "locks shows "+pattern, func() bool { return shows(shown(t, address, "locks", "db")) })
+		}
+		refused := func(flags, message string) {
+			t.Helper()
+			p := launch(t, address, strings.Fields("lock db "+flags+" -- true")...)
+			p.want(exitBusy)
+			p.wantMessage(message)
+		}
+		var workers []*process
+		for range 3 {
+			worker := holdWith(t, address, "db --limit 4", "working")
+			worker.wantLine("working")
+			workers = append(workers, worker)
+		}
+		refused("--exclusive --try", "one of its 4 slots")
+		launch(t, address, "lock", "db", "--shared", "--try", "--", "true").want(0)
+
+		maintenance := holdWith(t, address, "db --exclusive --label vacuum", "alone")
+		await(`\n1 +dev .* vacuum\n`)
+		refused("--limit 4 --wait 1s", "first in line for an exclusive lock (vacuum")
+		late := holdWith(t, address, "db --limit 4", "late")
+		await(`\n1 +dev +exclusive .*\n2 +dev +limit 4 `)
+		restart(func() {})
+		for i, worker := range workers {
+			await(fmt.Sprintf(`(?s)^[^\n]*\n([^\n]* slot \d of 4 [^\n]*\n){%d}.*\n1 +dev +exclusive `, len(workers)-i))
+			_ = worker.stdin.Close()
+			worker.want(0)
+		}
+		maintenance.wantLine("alone")
+		refused("--limit 4 --try", "has held it exclusively")
+		await(`(?s)\ndb +dev [^\n]* vacuum\n.*\n1 +dev +limit 4 `)
+		_ = maintenance.stdin.Close()
+		maintenance.want(0)
+		late.wantLine("late")
+		if text := maintenance.stderr.String() + late.stderr.String(); strings.Contains(text, "warning") {
+			t.Errorf("the callers were warned: %s", text)
+		}
+	})
+}
+
 func TestSeveralLocksSurviveARestartAndEndTogether(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
