@@ -255,10 +255,9 @@ func (st *semaphoreTable) forgetResumable() {
 }
 
 // resume turns the restored callers of a queue lock into calls that wait for their turn (R50).
-// The argument time is the timestamp of the saved request.
-func (st *semaphoreTable) resume(l *localLock, time Timestamp) {
+func (st *semaphoreTable) resume(l *localLock) {
 	for _, c := range l.queue {
-		s := &semaphoreCall{lock: l.parsed.Lock, call: *c, turn: c, time: time}
+		s := &semaphoreCall{lock: l.parsed.Lock, call: *c, turn: c, time: l.req.time}
 		s.call.local = nil
 		c.semaphore = s
 		st.waiting[c.id] = s

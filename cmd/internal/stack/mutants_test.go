@@ -40,6 +40,7 @@ func mutants() []mutant {
 		{"a run without a result is not counted", "dmutex/jobdecision.go", "if len(record.Runs) == 0 || record.Runs[0].asked()", `if len(record.Runs) == 0 || record.Runs[0].State == "" || record.Runs[0].asked()`},
 		{"a job runs after its success", "dmutex/jobdecision.go", "if later || succeeded {", "if later || succeeded && run.Attempt == 1 {"},
 		{"the agent drops the caller's host", api + "lease.go", " Host: request.Host,", ""},
+		{"an exclusive lock ignores the slots", "node/member_grants.go", "if mb.rivalAhead(l.queue[next]) != nil {", "if false {"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }
