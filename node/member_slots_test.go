@@ -158,9 +158,9 @@ func TestR59_SlotHasTheTreeOfItsLock(t *testing.T) {
 	}
 }
 
-// The callers x and y wait for the turn before the exclusive caller arrives, and b after it.
+// The callers on x and y wait for the turn before the exclusive caller arrives, and b after it.
 func TestR59_SlotsAndExclusiveCallersAreServedInOrder(t *testing.T) {
-	c, calls := fullSemaphore(t, "x", "y")
+	c, calls := fullSemaphore(t, "x", "x", "x", "y", "y")
 	writer, late := c.askSlot("c", 0), c.askSlot("b", 3)
 	for _, call := range calls {
 		c.mustAcquire(call.node, call.id)
