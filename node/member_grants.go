@@ -269,9 +269,9 @@ func (mb *member) grantsAhead(q *queuedRequest) []*queuedRequest {
 	return append(slices.Clip(q.lock.grants), mb.rivalGrants(q)...)
 }
 
-// ownerFor returns the request that a Queued names to a waiter, or nil if no request is ahead. Among
-// several grants it prefers one whose node has disconnected, so that the waiter tries other members
-// (R21). If no grant is ahead, the result is an earlier waiter (R58).
+// ownerFor returns the request that a Queued names to a waiter, or nil if no request is ahead.
+// Among several grants it prefers one whose node has disconnected, so that the waiter tries other
+// members (R21). If no grant is ahead, the result is an earlier waiter (R58).
 func (mb *member) ownerFor(q *queuedRequest) *queuedRequest {
 	if grants := mb.grantsAhead(q); len(grants) > 0 {
 		return grants[max(0, slices.IndexFunc(grants, func(g *queuedRequest) bool { return g.session.disconnected }))]

@@ -2,9 +2,9 @@ package node
 
 import "iter"
 
-// A member keeps a lockState for each slot of a semaphore, beside that of the lock itself. Each slot
-// therefore has its own queue, limits and high-water mark, and a waiter for one slot costs the other
-// slots nothing. This file connects those states, because an exclusive request for the lock
+// A member keeps a lockState for each slot of a semaphore, beside that of the lock itself. Each
+// slot therefore has its own queue, limits and high-water mark, and a waiter for one slot costs the
+// other slots nothing. This file connects those states, because an exclusive request for the lock
 // conflicts with the requests for all of its slots (R1).
 
 // related yields the other states whose requests may conflict with those of l: the slots of a lock,

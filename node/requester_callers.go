@@ -74,9 +74,10 @@ func (c *caller) isQueued() bool { return c.reported.Queued }
 // isTurn reports whether the caller is the one that a semaphore call has at the queue lock.
 func (c *caller) isTurn() bool { return c.semaphore != nil && c.semaphore.turn == c }
 
-// hasWaitedForTurn reports whether the caller requests a slot for a call that has waited for the turn.
+// hasWaitedForTurn reports whether the caller requests a slot for a call that has waited for the
+// turn.
 func (c *caller) hasWaitedForTurn() bool {
-	return c.local.parsed.Role == RoleSlot && c.semaphore != nil && c.semaphore.time != 0
+	return c.local.parsed.Role == RoleSlot && c.semaphore != nil && c.semaphore.turn != nil
 }
 
 func (l *localLock) isShare() bool { return l.parsed.Role == RoleShare }

@@ -25,8 +25,8 @@ type semaphoreCall struct {
 	// The caller of the queue lock, or nil. This caller is never notified of its lease, so it
 	// returns to the queue if it loses the lock.
 	turn *caller
-	// When the call began to wait for the turn, or zero. Its later requests for slots carry this
-	// timestamp, so that exclusive callers who arrived in the meantime do not pass it (R59).
+	// When the call began. Once it has the turn, its requests for slots carry this timestamp, so
+	// that exclusive callers that have arrived in the meantime do not pass it (R59).
 	time Timestamp
 	wait WaitInfo // The latest reason for waiting.
 	// The call has its slot or has failed, so its remaining callers must emit no event.
@@ -45,7 +45,7 @@ type semaphoreTable struct {
 
 // start begins a call with a request for one slot.
 func (st *semaphoreTable) start(lock string, call *caller) {
-	s := &semaphoreCall{lock: lock, call: *call}
+	s := &semaphoreCall{lock: lock, call: *call, time: st.nextTimestamp(st.now)}
 	st.waiting[call.id] = s
 	st.requestSlots(s, 1)
 }
@@ -64,7 +64,6 @@ func (st *semaphoreTable) requestSlots(s *semaphoreCall, total int) {
 // awaitTurn queues the call at the queue lock, unless it is there already.
 func (st *semaphoreTable) awaitTurn(s *semaphoreCall) {
 	if s.turn == nil {
-		s.time = st.nextTimestamp(st.now)
 		s.turn = st.addCaller(s, LockName{Lock: s.lock, Role: RoleQueue}.Encode())
 	}
 }

@@ -50,8 +50,8 @@ type Options struct {
 	Shared bool
 	// Limit makes the lock a semaphore with 1 to 256 slots, of which the caller acquires one. Zero
 	// means a mutex, which excludes the holders of all slots. Limit cannot be combined with Shared.
-	// All callers of a semaphore should use the same limit: if they differ, the highest applies, and
-	// OnWaiting receives a warning.
+	// All callers of a semaphore should use the same limit: if they differ, the highest applies,
+	// and OnWaiting receives a warning.
 	Limit int
 	// PrefetchToken makes the agent request the fencing token together with the lock, and return it
 	// with the lease. That saves a call in [Lease.Token], and usually a round trip between the

@@ -71,8 +71,8 @@ func (all *Reports) Lock(name string) status.Lock {
 	return lock
 }
 
-// mergeWaiters merges two queues by the time that their callers have waited, and numbers the result.
-// It keeps the order within each queue.
+// mergeWaiters merges two queues by the time that their callers have waited, and numbers the
+// result. It keeps the order within each queue.
 func mergeWaiters(a, b []status.Waiter) []status.Waiter {
 	merged := []status.Waiter{}
 	for len(a) > 0 && len(b) > 0 {

@@ -38,9 +38,14 @@ func TestExclusionSeesEachConflict(t *testing.T) {
 		first, second target
 		kind          string
 	}{
-		{reader, reader, ""}, {reader, one, ""}, {one, two, ""},
-		{reader, writer, "exclusion"}, {writer, reader, "exclusion"},
-		{two, writer, "exclusion"}, {writer, two, "exclusion"}, {two, two, "exclusion"},
+		{reader, reader, ""},
+		{reader, one, ""},
+		{one, two, ""},
+		{reader, writer, "exclusion"},
+		{writer, reader, "exclusion"},
+		{two, writer, "exclusion"},
+		{writer, two, "exclusion"},
+		{two, two, "exclusion"},
 	} {
 		x, a, b := newExclusion(), claimOf("a", &clock{}, 1000), claimOf("b", &clock{}, 1000)
 		a.target, b.target = tt.first, tt.second

@@ -82,7 +82,8 @@ func slotName(lock string, number int) string {
 	return node.LockName{Lock: lock, Role: node.RoleSlot, Number: number}.Encode()
 }
 
-// lockAndSlots returns a lock's name, followed by the internal names of all slots that a run may use.
+// lockAndSlots returns a lock's name, followed by the internal names of all slots that a run may
+// use.
 func (o *Options) lockAndSlots(lock string) []string {
 	names := []string{lock}
 	for i := range o.Kinds.Limit {
