@@ -105,19 +105,19 @@ func TestExclusiveLockExcludesAllSlots(t *testing.T) {
 		launch(t, address, "lock", "db", "--shared", "--try", "--", "true").want(0)
 
 		maintenance := holdWith(t, address, "db --exclusive --label vacuum", "alone")
-		await(`\n1 +dev .* vacuum\n`)
+		await(`\n1 .* vacuum\n`)
 		refused("--limit 4 --wait 1s", "first in line for an exclusive lock (vacuum")
 		late := holdWith(t, address, "db --limit 4", "late")
-		await(`\n1 +dev +exclusive .*\n2 +dev +limit 4 `)
+		await(`\n1 [^\n]* exclusive .*\n2 [^\n]* limit 4 `)
 		restart(func() {})
 		for i, worker := range workers {
-			await(fmt.Sprintf(`(?s)^[^\n]*\n([^\n]* slot \d of 4 [^\n]*\n){%d}.*\n1 +dev +exclusive `, len(workers)-i))
+			await(fmt.Sprintf(`(?s)^[^\n]*\n([^\n]* slot \d of 4 [^\n]*\n){%d}.*\n1 [^\n]* exclusive `, len(workers)-i))
 			_ = worker.stdin.Close()
 			worker.want(0)
 		}
 		maintenance.wantLine("alone")
 		refused("--limit 4 --try", "has held it exclusively")
-		await(`(?s)\ndb +dev [^\n]* vacuum\n.*\n1 +dev +limit 4 `)
+		await(`(?s)\ndb [^\n]* vacuum\n.*\n1 [^\n]* limit 4 `)
 		_ = maintenance.stdin.Close()
 		maintenance.want(0)
 		late.wantLine("late")
