@@ -2,9 +2,9 @@ package node
 
 import "slices"
 
-// A semaphore consists of ordinary locks: one for each slot, and one queue lock. The holder of the
-// queue lock has the turn. Members treat these locks like any others, so a semaphore needs no
-// safety rule of its own.
+// To its node, a semaphore consists of ordinary locks: one for each slot, and one queue lock. The
+// holder of the queue lock has the turn. Members keep the slots from being granted beside an
+// exclusive request for the semaphore's name (member_slots.go).
 //
 // A call first requests one slot, which usually succeeds while the semaphore is mostly free. If
 // that slot is taken, the call waits for the turn and then requests all slots (R59). Without the
@@ -25,6 +25,9 @@ type semaphoreCall struct {
 	// The caller of the queue lock, or nil. This caller is never notified of its lease, so it
 	// returns to the queue if it loses the lock.
 	turn *caller
+	// When the call began. Once it has the turn, its requests for slots carry this timestamp, so
+	// that exclusive callers that have arrived in the meantime do not pass it (R59).
+	time Timestamp
 	wait WaitInfo // The latest reason for waiting.
 	// The call has its slot or has failed, so its remaining callers must emit no event.
 	decided bool
@@ -42,7 +45,7 @@ type semaphoreTable struct {
 
 // start begins a call with a request for one slot.
 func (st *semaphoreTable) start(lock string, call *caller) {
-	s := &semaphoreCall{lock: lock, call: *call}
+	s := &semaphoreCall{lock: lock, call: *call, time: st.nextTimestamp(st.now)}
 	st.waiting[call.id] = s
 	st.requestSlots(s, 1)
 }
@@ -159,9 +162,11 @@ func (s *semaphoreCall) collectFailures() FailureReason {
 }
 
 // current returns the caller whose request best describes what the call waits for, or nil.
+// It prefers a slot that an exclusive caller blocks, because such a slot may well be free.
 func (s *semaphoreCall) current() *caller {
 	if len(s.attempts) > 0 {
-		return s.attempts[0]
+		behindExclusive := func(c *caller) bool { return c.isQueued() && c.reported.Limit == 0 }
+		return s.attempts[max(0, slices.IndexFunc(s.attempts, behindExclusive))]
 	}
 	return s.turn
 }
@@ -251,7 +256,7 @@ func (st *semaphoreTable) forgetResumable() {
 // resume turns the restored callers of a queue lock into calls that wait for their turn (R50).
 func (st *semaphoreTable) resume(l *localLock) {
 	for _, c := range l.queue {
-		s := &semaphoreCall{lock: l.parsed.Lock, call: *c, turn: c}
+		s := &semaphoreCall{lock: l.parsed.Lock, call: *c, turn: c, time: l.req.time}
 		s.call.local = nil
 		c.semaphore = s
 		st.waiting[c.id] = s

@@ -42,6 +42,7 @@ func mutants() []mutant {
 		{"the agent drops the caller's host", api + "lease.go", " Host: request.Host,", ""},
 		{"a member counts itself before it stops", stop, "case p.Name == all.Self:\n\t\tcase problem", "case problem"},
 		{"a member trusts its own view before it stops", stop, "len(healthy)-len(unusable) <", "len(healthy) <"},
+		{"an exclusive lock ignores the slots", "node/member_grants.go", "if mb.rivalAhead(l.queue[next]) != nil {", "if false {"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }
