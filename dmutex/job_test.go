@@ -237,6 +237,7 @@ func TestAttemptsAreLimited(t *testing.T) {
 				})
 			}
 			wg.Wait()
+			wantError(t, errorOf(s.at("c").DoOnce(t.Context(), "job", "daily", nil)), ErrNoAttemptsLeft) // It names no limit.
 			job := s.wantJobState("b", status.JobFailed)
 			if run := job.Latest(); int(runs.Load()) != want || int(refused.Load()) != 12-want || run.Attempt != want || run.Detail != "no space left" {
 				t.Errorf("with %d attempts, the job ran %d times, %d calls were refused, and the latest run is %+v", want, runs.Load(), refused.Load(), run)

@@ -15,15 +15,16 @@ import (
 // clocks differ. A clock is wrong if it differs from the members' time by more than a minute and
 // the span of the period.
 //
-//   - O1. A run belongs to the period in which it was requested, before it waited for the lock. Each
-//     caller applies its own period and time zone to all runs.
+//   - O1. A run belongs to the period in which it was requested, before it waited for the lock.
+//     Each caller applies its own period and time zone to all runs.
 //   - O2. The job is skipped if the caller's period has a success, or a later period has any run.
 //   - O3. The job is skipped if the last success began after the caller's request.
-//   - O4. The caller fails if its period has as many runs as it allows.
+//   - O4. The caller fails if its period has as many runs as it allows. A caller that names no
+//     limit keeps a lower one of its period, so that an omitted flag cannot repeat a job.
 //   - O5. An attempt is recorded before the job starts, and its result before the lock is released.
 //   - O6. Runs that only a wrong clock can have recorded are ignored, unless the period is "ever".
-//   - O7. A caller whose clock is wrong never runs the job. If its clock is behind and the job is not
-//     due, it only warns.
+//   - O7. A caller whose clock is wrong never runs the job. If its clock is behind and the job is
+//     not due, it only warns.
 //   - O8. A caller fails if it cannot read the record, or if the members' clocks disagree. It also
 //     fails if it has waited for so long that a record may have expired in the meantime.
 
@@ -46,14 +47,10 @@ type jobDecision struct {
 
 // newJobDecision validates a request.
 func newJobDecision(name string, request status.BeginRequest) (*jobDecision, error) {
-	p, err := period.Parse(request.Period)
-	if err != nil {
+	if err := request.Validate(); err != nil {
 		return nil, fmt.Errorf("%w: job %q: %w", ErrInvalidUse, name, err)
 	}
-	if request.Attempts < 0 {
-		return nil, fmt.Errorf("%w: job %q cannot have %d attempts: allow 1 or more", ErrInvalidUse, name, request.Attempts)
-	}
-	request.Attempts = cmp.Or(request.Attempts, status.DefaultAttempts)
+	p, _ := period.Parse(request.Period)
 	request.Asked = p.In(request.Asked.Round(0))
 	request.Now = request.Now.Round(0).In(request.Asked.Location())
 	d := &jobDecision{name: name, request: request, period: p}
@@ -81,9 +78,10 @@ func (d *jobDecision) decide(stored Value) (status.BeginResponse, *Value, error)
 		return status.BeginResponse{}, nil, err
 	case skips:
 		return status.BeginResponse{Last: last.status(), Warning: cmp.Or(behind, warning)}, nil, nil
-	case d.attemptsMade(&record) >= d.request.Attempts: // O4
-		return status.BeginResponse{}, nil, fmt.Errorf("%w: attempt %d of %q %v",
-			ErrNoAttemptsLeft, record.Runs[0].Attempt, d.name, record.Runs[0].status())
+	case d.attemptsMade(&record) >= d.attemptsAllowed(&record): // O4
+		return status.BeginResponse{}, nil, fmt.Errorf("%w: for %q, attempt %d %v; "+
+			"to run it again, allow more attempts or forget the job",
+			ErrNoAttemptsLeft, d.name, record.Runs[0].Attempt, record.Runs[0].status())
 	}
 	return status.BeginResponse{Run: true, Warning: warning}, d.addAttempt(&record), nil
 }
@@ -109,11 +107,22 @@ func (d *jobDecision) attemptsMade(record *jobRecord) int {
 	return record.Runs[0].Attempt
 }
 
+// attemptsAllowed returns the caller's limit (O4).
+func (d *jobDecision) attemptsAllowed(record *jobRecord) int {
+	switch {
+	case d.request.Attempts > 0:
+		return d.request.Attempts
+	case d.attemptsMade(record) > 0:
+		return min(status.DefaultAttempts, record.Attempts)
+	}
+	return status.DefaultAttempts
+}
+
 // addAttempt adds the caller's run to the record, and returns the value to write (O5).
 func (d *jobDecision) addAttempt(record *jobRecord) *Value {
 	run := newStoredRun(d.host, d.attemptsMade(record)+1, d.request.Asked, d.request.Now)
 	*record = jobRecord{
-		Period: d.request.Period, Attempts: d.request.Attempts, Lease: d.lease, Runs: slices.Insert(record.Runs, 0, run),
+		Period: d.request.Period, Attempts: d.attemptsAllowed(record), Lease: d.lease, Runs: slices.Insert(record.Runs, 0, run),
 	}
 	if d.end.IsZero() {
 		return &Value{Data: record.encode()}

@@ -123,7 +123,7 @@ func mayBeLease(h *status.Holder, key string) bool {
 	if h.Confirmed {
 		return leaseKeyOf(id) == key
 	}
-	return strings.HasPrefix(key, strings.TrimSuffix(leaseKeyOf(id), "0"))
+	return strings.HasPrefix(key, requestKeyOf(id))
 }
 
 // markOverdue updates the state of a job if a whole period has passed without a run.

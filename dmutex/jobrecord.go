@@ -78,7 +78,12 @@ func (r *storedRun) status() status.JobRun {
 
 // leaseKeyOf returns a short form of a lease's ID, without the name of its node.
 func leaseKeyOf(id ident.Lease) string {
-	return fmt.Sprintf("%x.%x.%x", id.Request.Incarnation.Random, id.Request.Counter, uint64(id.Call))
+	return fmt.Sprintf("%s%x", requestKeyOf(id), uint64(id.Call))
+}
+
+// requestKeyOf returns the prefix that the keys of all leases of one request share.
+func requestKeyOf(id ident.Lease) string {
+	return fmt.Sprintf("%x.%x.", id.Request.Incarnation.Random, id.Request.Counter)
 }
 
 // lastSuccess returns the index of the latest run that has succeeded, or -1.

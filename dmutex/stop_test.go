@@ -94,7 +94,7 @@ func TestOKToStopAsksWhomTheOthersReach(t *testing.T) {
 func TestOKToStopDoubtsASilentVoterThatUsesTheNode(t *testing.T) {
 	atSite(t, "found abcde abcde, wait", func(_ *testing.T, s *site) {
 		s.net.SetCut("a", "e", true)
-		s.wantVerdict("a", "e has used it recently, and does not answer", "")
+		s.wantVerdict("a", "e has recently requested locks from it, and does not answer", "")
 	})
 }
 

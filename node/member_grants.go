@@ -129,7 +129,7 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 		if m.Holding {
 			mb.noteHolder(q, m)
 		}
-		if len(l.queue) > 0 || mb.rivalWaits(q) { // R9: the request has overtaken a waiter, and gets no Queued.
+		if len(l.queue) > 0 || mb.hasConflictingWaiter(q) { // R9: the request has overtaken a waiter, and gets no Queued.
 			mb.validate(q)
 		}
 		return
@@ -226,7 +226,7 @@ func (mb *member) nextGrant(l *lockState) int {
 	if l.isShared() && !l.queue[next].shared { // R58: R1 allows only another share.
 		return -1
 	}
-	if mb.rivalAhead(l.queue[next]) != nil {
+	if mb.conflictAhead(l.queue[next]) != nil {
 		return -1
 	}
 	return next
@@ -266,7 +266,7 @@ func (mb *member) sendGrant(q *queuedRequest, accepted uint64) {
 // grantsAhead returns the grants behind which a request waits: those of its own state, and the
 // conflicting ones of the related states. The caller must not modify the result.
 func (mb *member) grantsAhead(q *queuedRequest) []*queuedRequest {
-	return append(slices.Clip(q.lock.grants), mb.rivalGrants(q)...)
+	return append(slices.Clip(q.lock.grants), mb.conflictingGrants(q)...)
 }
 
 // ownerFor returns the request that a Queued names to a waiter, or nil if no request is ahead.
@@ -276,8 +276,8 @@ func (mb *member) ownerFor(q *queuedRequest) *queuedRequest {
 	if grants := mb.grantsAhead(q); len(grants) > 0 {
 		return grants[max(0, slices.IndexFunc(grants, func(g *queuedRequest) bool { return g.session.disconnected }))]
 	}
-	if rival := mb.rivalAhead(q); rival != nil {
-		return rival
+	if earlier := mb.conflictAhead(q); earlier != nil {
+		return earlier
 	}
 	if next := mb.nextLive(q.lock); next >= 0 && q.lock.queue[next] != q {
 		return q.lock.queue[next]
@@ -395,7 +395,7 @@ func (mb *member) pollOwners(l *lockState) {
 	mb.validateOldest(l.grants, maxValidates, 0)
 	if next := mb.nextLive(l); next >= 0 {
 		// The polls of all slots find the same exclusive grant, which needs only one Validate.
-		mb.validateOldest(mb.rivalGrants(l.queue[next]), maxValidates, mb.timing.retry)
+		mb.validateOldest(mb.conflictingGrants(l.queue[next]), maxValidates, mb.timing.retry)
 		mb.inquire(l, l.queue[next])
 	}
 	mb.timers.set(l, mb.now.Add(mb.timing.retry))

@@ -375,7 +375,7 @@ func (mb *member) handleDisconnect(name string) {
 				mb.sendQueued(l, l.queue[max(0, mb.nextLive(l))])
 			}
 			for l := range mb.related(q.lock) {
-				if w := mb.rivalWaiter(l, q); w != nil {
+				if w := mb.conflictingWaiter(l, q); w != nil {
 					mb.sendQueued(l, w)
 				}
 			}

@@ -42,29 +42,29 @@ func (q *queuedRequest) parsedName() LockName {
 	return q.lock.parsed
 }
 
-// rivalGrant returns the grant of a related state that conflicts with q, or nil. Several grants of
-// one state are all shares, which conflict with no slot.
-func (mb *member) rivalGrant(l *lockState, q *queuedRequest) *queuedRequest {
+// conflictingGrant returns the grant of a related state that conflicts with q, or nil. Several
+// grants of one state are all shares, which conflict with no slot.
+func (mb *member) conflictingGrant(l *lockState, q *queuedRequest) *queuedRequest {
 	if len(l.grants) > 0 && l.grants[0].conflicts(q) {
 		return l.grants[0]
 	}
 	return nil
 }
 
-// rivalGrants returns the grants of all related states that conflict with q.
-func (mb *member) rivalGrants(q *queuedRequest) []*queuedRequest {
+// conflictingGrants returns the grants of all related states that conflict with q.
+func (mb *member) conflictingGrants(q *queuedRequest) []*queuedRequest {
 	var grants []*queuedRequest
 	for l := range mb.related(q.lock) {
-		if g := mb.rivalGrant(l, q); g != nil {
+		if g := mb.conflictingGrant(l, q); g != nil {
 			grants = append(grants, g)
 		}
 	}
 	return grants
 }
 
-// rivalWaiter returns the first waiter of a related state that conflicts with q and whose node is
-// not suspected, or nil.
-func (mb *member) rivalWaiter(l *lockState, q *queuedRequest) *queuedRequest {
+// conflictingWaiter returns the first waiter of a related state that conflicts with q and whose
+// node is not suspected, or nil.
+func (mb *member) conflictingWaiter(l *lockState, q *queuedRequest) *queuedRequest {
 	for _, w := range l.queue {
 		if w.conflicts(q) && mb.isLive(w) {
 			return w
@@ -73,24 +73,24 @@ func (mb *member) rivalWaiter(l *lockState, q *queuedRequest) *queuedRequest {
 	return nil
 }
 
-// rivalAhead returns a request of a related state for which q must wait, or nil. That request
+// conflictAhead returns a request of a related state for which q must wait, or nil. That request
 // conflicts with q, and either has a grant (R1) or is an earlier waiter (R58).
-func (mb *member) rivalAhead(q *queuedRequest) *queuedRequest {
+func (mb *member) conflictAhead(q *queuedRequest) *queuedRequest {
 	for l := range mb.related(q.lock) {
-		if g := mb.rivalGrant(l, q); g != nil { // R1
+		if g := mb.conflictingGrant(l, q); g != nil { // R1
 			return g
 		}
-		if w := mb.rivalWaiter(l, q); w != nil && w.before(q) { // R58
+		if w := mb.conflictingWaiter(l, q); w != nil && w.before(q) { // R58
 			return w
 		}
 	}
 	return nil
 }
 
-// rivalWaits reports whether a waiter of a related state conflicts with q.
-func (mb *member) rivalWaits(q *queuedRequest) bool {
+// hasConflictingWaiter reports whether a waiter of a related state conflicts with q.
+func (mb *member) hasConflictingWaiter(q *queuedRequest) bool {
 	for l := range mb.related(q.lock) {
-		if mb.rivalWaiter(l, q) != nil {
+		if mb.conflictingWaiter(l, q) != nil {
 			return true
 		}
 	}

@@ -20,8 +20,8 @@ const (
 )
 
 // Delegation lets other processes use the value of a lock under a lease, and permits nothing else.
-// It needs no API token, survives a clean restart of the agent, and ends with the lease. It contains
-// a secret, so do not log it.
+// It needs no API token, survives a clean restart of the agent, and ends with the lease. It
+// contains a secret, so do not log it.
 //
 // Any number of processes and goroutines may use it at the same time. A write never takes effect
 // twice. A write that has failed never takes effect after a call that began later.
@@ -41,8 +41,8 @@ type Delegation struct {
 	TTLMS int64 `json:"ttl_ms"`
 }
 
-// Delegate returns the delegation of the lease. It does not block. Once the delegation has been used,
-// [Lease.Value] and [Lease.SetValue] fail with [CodeBadRequest], so the holder must use the
+// Delegate returns the delegation of the lease. It does not block. Once the delegation has been
+// used, [Lease.Value] and [Lease.SetValue] fail with [CodeBadRequest], so the holder must use the
 // delegation too. The calls for a job are not affected.
 func (l *Lease) Delegate() Delegation {
 	d := Delegation{Lock: l.name, Agent: l.agent.scheme + "://" + l.agent.ipPort, Secret: l.valueSecret, TTLMS: l.ttl.Milliseconds()}

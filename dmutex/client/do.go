@@ -80,16 +80,14 @@ func (c *Client) DoOnce(
 // newBeginRequest notes the time of a job's request, and validates it before any wait.
 func newBeginRequest(text string, opts Options) (status.BeginRequest, error) {
 	text, err := period.Qualify(text)
-	switch {
-	case opts.Attempts < 0:
-		err = fmt.Errorf("a job cannot have %d attempts: allow 1 or more", opts.Attempts)
-	case opts.Shared || opts.Limit != 0:
+	if opts.Shared || opts.Limit != 0 {
 		err = errors.New("a job needs an exclusive lock: remove Shared and Limit")
 	}
-	if err != nil {
-		return status.BeginRequest{}, &Error{Code: CodeBadRequest, Message: err.Error()}
+	request := status.BeginRequest{Period: text, Attempts: opts.Attempts, Asked: time.Now()}
+	if err := cmp.Or(err, request.Validate()); err != nil {
+		return request, &Error{Code: CodeBadRequest, Message: err.Error()}
 	}
-	return status.BeginRequest{Period: text, Attempts: opts.Attempts, Asked: time.Now()}, nil
+	return request, nil
 }
 
 func onlyOptions(opts []Options) (Options, error) {

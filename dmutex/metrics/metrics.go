@@ -24,7 +24,7 @@ const acquired = "acquired"
 // NewCollector returns a collector for a node. Call it once, right after [dmutex.Start], because
 // calls and leases are only counted from then on. A node that has stopped exports nothing.
 //
-// Collecting never waits for the network. It exports the last successes of jobs from a cache, and
+// Collecting never waits for the network. It exports the states of jobs from a cache, and
 // refreshes that cache in the background, at most once in 10 seconds.
 //
 // The caller registers the collector, and unregisters it before registering that of another node.

@@ -75,7 +75,7 @@ func Parse(text string) (Period, error) {
 }
 
 func parseLength(text string) (p Period, ok bool) {
-	named := map[string]time.Duration{"hourly": time.Hour, "daily": day, "weekly": week, "monthly": month, "ever": 0}
+	named := map[string]time.Duration{"hourly": time.Hour, "daily": day, "1d": day, "weekly": week, "monthly": month, "ever": 0}
 	if length, ok := named[text]; ok {
 		return Period{length: length}, true
 	}

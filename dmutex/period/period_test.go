@@ -20,7 +20,7 @@ func mustParse(t *testing.T, text string) Period {
 
 func TestParseRefusesWithTheAcceptedForms(t *testing.T) {
 	for _, text := range []string{
-		"", "nightly", "Daily", "7h", "48h", "168h", "744h", "1d", "0", "0s", "-1h", "500ms", "1.5s", "daily@", "daily@24:00", "daily@3",
+		"", "nightly", "Daily", "7h", "48h", "168h", "744h", "2d", "0", "0s", "-1h", "500ms", "1.5s", "daily@", "daily@24:00", "daily@3",
 		"ever@03:00", "daily ", " daily", "daily Local", "daily Mars/Olympus", "daily ../../etc/passwd", "daily UTC UTC", strings.Repeat("0", 80) + "1h",
 	} {
 		if _, err := Parse(text); err == nil || !strings.Contains(err.Error(), "hourly, daily, weekly, monthly, ever") {
@@ -143,7 +143,7 @@ func TestQualify(t *testing.T) {
 		{"/usr/share/zoneinfo/Asia/Tokyo", ":/usr/share/zoneinfo/Asia/Tokyo", "daily", "daily Asia/Tokyo"},
 		{"/etc/zone", "/etc/zone", "daily", "daily"},
 		{"UTC", "", "daily", "daily UTC"},
-		{"UTC", "", "ever", "ever"},
+		{"UTC", "Mars/Olympus", "ever", "ever"},
 		{"UTC", "Mars/Olympus", "daily Asia/Tokyo", "daily Asia/Tokyo"},
 		{"UTC", "Mars/Olympus", "daily", "cannot load"},
 		{"UTC", "JST-9", "daily", "cannot load"},

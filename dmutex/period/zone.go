@@ -15,7 +15,7 @@ import (
 // be loaded. Package time silently uses UTC in that case.
 func Qualify(text string) (string, error) {
 	p, err := Parse(text)
-	if err != nil || p.zone != nil {
+	if err != nil || p.zone != nil || p.length == 0 {
 		return text, err
 	}
 	name := time.Local.String()
@@ -29,7 +29,7 @@ func Qualify(text string) (string, error) {
 		name = below
 	}
 	qualified := text + " " + name
-	if _, err := Parse(qualified); err != nil || p.length == 0 {
+	if _, err := Parse(qualified); err != nil {
 		return text, nil
 	}
 	return qualified, nil

@@ -3,6 +3,8 @@ package status
 import (
 	"fmt"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/period"
 )
 
 // JobState describes a job or one of its runs in one word.
@@ -38,8 +40,8 @@ type Job struct {
 	Attempts int `json:"attempts,omitempty"`
 	// Next is when the period after that of the latest run begins. It is zero for the period "ever".
 	Next time.Time `json:"next,omitzero"`
-	// Overdue is when a whole period will have passed since the latest run began. It is zero for the
-	// period "ever".
+	// Overdue is the end of the period after the one in which the latest run began. It is zero for
+	// the period "ever".
 	Overdue time.Time `json:"overdue,omitzero"`
 	// Runs are about eight of the latest runs and the last success, most recent first. A list of jobs
 	// has only the latest run of each.
@@ -59,8 +61,8 @@ func (j *Job) Latest() JobRun {
 	return j.Runs[0]
 }
 
-// JobRun is one attempt to run a job. Its times are readings of its caller's wall clock, in
-// milliseconds and with the UTC offset of the period's time zone.
+// JobRun is one attempt to run a job. Its times are readings of its caller's wall clock, with
+// millisecond precision and the UTC offset of the period's time zone.
 type JobRun struct {
 	// Host is the host of the caller.
 	Host string `json:"host"`
@@ -110,12 +112,22 @@ type BeginRequest struct {
 	// Period is the period in which the job runs once. See package period. If it names no time zone,
 	// that of Asked applies.
 	Period string `json:"period"`
-	// Attempts limits the runs in one period. Zero means [DefaultAttempts].
+	// Attempts limits the runs in one period. Zero means [DefaultAttempts], or the limit of an
+	// earlier run in the period if that is lower.
 	Attempts int `json:"attempts,omitempty"`
 	// Asked is when the run was requested, before it waited for the lock.
 	Asked time.Time `json:"asked"`
 	// Now is when the caller sent this request.
 	Now time.Time `json:"now"`
+}
+
+// Validate returns an error if the period or the number of attempts is invalid.
+func (r *BeginRequest) Validate() error {
+	if r.Attempts < 0 {
+		return fmt.Errorf("a job cannot have %d attempts: allow 1 or more", r.Attempts)
+	}
+	_, err := period.Parse(r.Period)
+	return err
 }
 
 // BeginResponse is the decision whether a caller runs a job.

@@ -25,7 +25,7 @@ type Space uint8
 // The spaces.
 const (
 	SpaceUser Space = iota // The value that a program reads and writes.
-	SpaceJob               // The last success of the job that runs under the lock.
+	SpaceJob               // The latest runs of the job that runs under the lock.
 )
 
 // Key identifies a value.

@@ -58,6 +58,9 @@ func badNights() map[string]badNight {
 			first: forever, during: func(s *site, _ *program) { s.Faults().Isolate("h1") },
 			runs: 2, h1: outcome{70, "lost nightly"}, states: "unknown succeeded",
 		},
+		"its agent dies": {
+			first: forever, during: func(s *site, _ *program) { s.kill("h1") }, runs: 2, h1: outcome{70, "the agent is gone"}, states: "unknown succeeded",
+		},
 		"its agent is stopped for good": {
 			first: forever, during: func(s *site, _ *program) { s.retire("h1") }, runs: 2, h1: outcome{70, "shutting down"}, states: "failed succeeded",
 		},

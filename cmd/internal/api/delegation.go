@@ -12,10 +12,10 @@ import (
 )
 
 // This file serves the delegated calls, which read or write a value with the value secret of a
-// lease. They come from processes that share no counter, so the agent issues their sequence numbers.
-// A write without a number receives one, and takes effect only if no other delegated call has run
-// since then. The holder's own numbers are separate, so no delegated call can overtake its calls
-// for a job.
+// lease. They come from processes that share no counter, so the agent issues their sequence
+// numbers. A write without a number receives one, and takes effect only if no other delegated call
+// has run since then. The holder's own numbers are separate, so no delegated call can overtake its
+// calls for a job.
 
 // valueSecretHeader replaces both secretHeader and the API token in a delegated call.
 const valueSecretHeader = "Value-Secret"
@@ -67,28 +67,28 @@ func withValueSecret[B any](s *Server, mode access, validate func(*B) error, cal
 			return
 		}
 		serveCall(w, r, name, new(B), validate, func(ctx context.Context, name string, body *B) (any, error) {
-			return l.inTurn(ctx, r.Header, mode, func(ctx context.Context, held proxy.Lease) (any, error) {
+			return l.serveDelegated(ctx, r.Header, mode, func(ctx context.Context, held proxy.Lease) (any, error) {
 				return call(ctx, name, held, body)
 			})
 		})
 	}
 }
 
-// inTurn is [Server.inOrder] for a delegated call. These calls first wait for each other, so a call
-// of the holder waits behind one of them at most.
-func (l *lease) inTurn(ctx context.Context, header http.Header, mode access, work storageWork) (any, error) {
+// serveDelegated is [Server.inOrder] for a delegated call. These calls first wait for each other,
+// so a call of the holder waits behind one of them at most.
+func (l *lease) serveDelegated(ctx context.Context, header http.Header, mode access, work storageWork) (any, error) {
 	sequence, err := strconv.ParseUint(header.Get(sequenceHeader), 10, 64)
 	if err != nil && header.Get(sequenceHeader) != "" {
 		return nil, badRequest("the header %s is not a number: omit it, or send the number that the agent has issued", sequenceHeader)
 	}
 	ctx, cancel := withStorageTimeout(ctx, client.StorageTTLs*l.server.cfg.TTL)
 	defer cancel()
-	if err := l.awaitTurn(ctx, sequence); err != nil {
+	if err := l.acquireGate(ctx, sequence); err != nil {
 		return nil, err
 	}
 	admit := func() error { return l.admitDelegated(header.Get(valueSecretHeader), sequence, mode) }
 	result, err := l.store(ctx, admit, work)
-	l.endTurn(client.CodeOf(err) == client.CodeSequenceNeeded)
+	l.releaseGate(client.CodeOf(err) == client.CodeSequenceNeeded)
 	return result, err
 }
 
@@ -107,14 +107,14 @@ func (l *lease) admitDelegated(secret string, sequence uint64, mode access) erro
 	return l.terms.Delegated.admit(sequence, mode)
 }
 
-// awaitTurn blocks until no other delegated call runs, or takes the turn that is reserved for this
-// sequence number. It leaves the call at least one lease TTL of its timeout.
-func (l *lease) awaitTurn(ctx context.Context, sequence uint64) error {
+// acquireGate blocks until no other delegated call runs, or takes the gate that is reserved for
+// this sequence number. It leaves the call at least one lease TTL of its timeout.
+func (l *lease) acquireGate(ctx context.Context, sequence uint64) error {
 	if l.claimReservation(sequence) {
 		return nil
 	}
 	select {
-	case l.turn <- struct{}{}:
+	case l.gate <- struct{}{}:
 		return nil
 	default:
 	}
@@ -123,7 +123,7 @@ func (l *lease) awaitTurn(ctx context.Context, sequence uint64) error {
 	}
 	defer l.server.leases.freeConn()
 	select {
-	case l.turn <- struct{}{}:
+	case l.gate <- struct{}{}:
 		return nil
 	case <-time.After((client.StorageTTLs - 1) * l.server.cfg.TTL):
 		return &client.Error{Code: client.CodeOverloaded, Message: "too many calls under this lease are waiting for its value: try again later"}
@@ -138,15 +138,15 @@ func (l *lease) claimReservation(sequence uint64) bool {
 	return l.reservation != nil && sequence == l.terms.Delegated.Latest && l.reservation.Stop()
 }
 
-// endTurn lets the next delegated call run. If a number has just been issued, the turn is first
-// reserved for that number for a short time. Otherwise concurrent calls could overtake a write again
-// and again. Safety does not depend on the reservation.
-func (l *lease) endTurn(issued bool) {
+// releaseGate lets the next delegated call run. If a number has just been issued, the gate is first
+// reserved for that number for a short time. Otherwise concurrent calls could overtake a write
+// again and again. Safety does not depend on the reservation.
+func (l *lease) releaseGate(issued bool) {
 	if !issued {
-		<-l.turn
+		<-l.gate
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.reservation = time.AfterFunc(l.server.cfg.TTL/4, func() { <-l.turn })
+	l.reservation = time.AfterFunc(l.server.cfg.TTL/4, func() { <-l.gate })
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/apitoken"
-	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -19,11 +18,8 @@ import (
 // with its lease.
 
 func validateBegin(r *status.BeginRequest) error {
-	if _, err := period.Parse(r.Period); err != nil {
+	if err := r.Validate(); err != nil {
 		return badRequest("%v", err)
-	}
-	if r.Attempts < 0 {
-		return badRequest("attempts is %d: use 1 or more, or omit it", r.Attempts)
 	}
 	return errors.Join(validateTime("asked", r.Asked), validateTime("now", r.Now))
 }

@@ -21,7 +21,7 @@ type lease struct {
 	name    string        // The name of the lock.
 	ticket  string        // The key in the lease table: a hash of the lock's name and the caller's secret.
 	storing chan struct{} // It holds an element while a storage call runs.
-	turn    chan struct{} // It holds an element while a delegated call runs, or its turn is reserved.
+	gate    chan struct{} // It holds an element while a delegated call runs, or the gate is reserved.
 
 	mu        async.Mutex // Its holder may wait for the node, which waits for the disk when it stops.
 	terms     terms
@@ -44,7 +44,7 @@ type lease struct {
 	fetchingToken bool
 	tokenRefusal  *client.Error // The reason why the members issue no fencing token, or nil.
 
-	reservation *time.Timer // It ends the reservation of the turn. It is nil before the first one.
+	reservation *time.Timer // It ends the reservation of the gate. It is nil before the first one.
 
 	checkTimer    *time.Timer        // It calls check.
 	checkAt       time.Duration      // The time at which checkTimer is due.

@@ -133,7 +133,7 @@ func (s *Server) openAndLockLease(from caller, name, secret string, request *sta
 func (s *Server) newLease(name, ticket string, t terms) *lease {
 	return &lease{
 		server: s, name: name, ticket: ticket, terms: t,
-		mu: async.NewMutex(), storing: make(chan struct{}, 1), turn: make(chan struct{}, 1), changed: make(chan struct{}),
+		mu: async.NewMutex(), storing: make(chan struct{}, 1), gate: make(chan struct{}, 1), changed: make(chan struct{}),
 	}
 }
 

@@ -106,8 +106,8 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	return err
 }
 
-// awaitStorageCalls waits briefly for the storage calls that are running. A restart in the middle of
-// a write would leave its caller unable to tell whether the write has taken effect.
+// awaitStorageCalls waits briefly for the storage calls that are running. A restart in the middle
+// of a write would leave its caller unable to tell whether the write has taken effect.
 func (s *Server) awaitStorageCalls() {
 	timeout := time.After(s.cfg.TTL / 4)
 	for _, l := range s.leases.close() {

@@ -81,8 +81,8 @@ func (s *Server) inOrder(ctx context.Context, name string, header http.Header, m
 	return l.store(ctx, func() error { return l.advance(secret, sequence, mode) }, work)
 }
 
-// store waits until no other storage call of the lease runs. It then calls admit with l.mu held, and
-// calls work if admit has returned nil.
+// store waits until no other storage call of the lease runs. It then calls admit with l.mu held,
+// and calls work if admit has returned nil.
 func (l *lease) store(ctx context.Context, admit func() error, work storageWork) (any, error) {
 	select {
 	case l.storing <- struct{}{}:

@@ -122,8 +122,8 @@ func (*Server) read(ctx context.Context, _ string, held proxy.Lease, _ *struct{}
 	return value, err
 }
 
-// readOrPeek reads the value, or peeks if the lease is shared or a slot. A process that has only the
-// value secret could not peek otherwise.
+// readOrPeek reads the value, or peeks if the lease is shared or a slot. A process that has only
+// the value secret could not peek otherwise.
 func (s *Server) readOrPeek(ctx context.Context, name string, held proxy.Lease, body *struct{}) (any, error) {
 	value, err := s.read(ctx, name, held, body)
 	if !errors.Is(err, dmutex.ErrInvalidUse) {

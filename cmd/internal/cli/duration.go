@@ -11,7 +11,7 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// maxDays limits --for to what an agent accepts.
+	// maxDays limits a duration to what an agent accepts.
 	maxDays = client.MaxRetention / day
 )
 

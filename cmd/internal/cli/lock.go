@@ -140,7 +140,7 @@ lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Othe
 
   64    invalid usage
   69    no quorum, no agent responds, or it is unknown whether a job with --once is due
-  70    the lock was lost while CMD ran, and CMD was terminated
+  70    the lock was lost while CMD ran, and CMD was terminated; with --once, also just before
   73    the store is full, so a new job of --once cannot be recorded, and did not run
   75    another caller holds the lock (--try, --wait); see --busy-status
   76    the job has used up its --attempts in this period, and did not run
@@ -219,6 +219,8 @@ func (o *lockOptions) arguments(args []string, dash int) error {
 		o.command = args[dash:]
 	}
 	switch {
+	case o.once == "--":
+		return usageErrorf("--once needs a period, as in --once daily")
 	case len(before) == 0:
 		return usageErrorf("lock needs the NAME of a lock; see dmutex lock --help")
 	case len(before) > 1 && dash < 0:

@@ -62,7 +62,7 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 	ctx, refuse := context.WithCancelCause(ctx)
 	defer refuse(nil)
 	onWaiting := func(w status.Waiting) {
-		if err := r.checkGrace(ctx); err != nil { // No agent may have answered checkUsage.
+		if err := r.checkGraceAtAgent(ctx); err != nil { // No agent may have answered checkUsage.
 			refuse(err)
 			return
 		}
@@ -112,15 +112,15 @@ func (r *lockRun) checkUsage(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, r.waitLeft()/2)
 		defer cancel()
 	}
-	if err := r.checkGrace(ctx); err != nil {
+	if err := r.checkGraceAtAgent(ctx); err != nil {
 		return err
 	}
 	return checkNotNested(ctx, r.opts.agent.client(), r.opts.names...)
 }
 
-// checkGrace asks an agent for its lease TTL, and validates --grace. It returns nil if no agent
-// answers, and the next call then asks again.
-func (r *lockRun) checkGrace(ctx context.Context) error {
+// checkGraceAtAgent asks an agent for its lease TTL, and validates --grace. It returns nil if no
+// agent answers, and the next call then asks again.
+func (r *lockRun) checkGraceAtAgent(ctx context.Context) error {
 	if r.opts.grace == 0 || r.checkedGrace {
 		return nil
 	}

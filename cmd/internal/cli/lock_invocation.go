@@ -50,7 +50,7 @@ func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
 	r.messages = console.NewAsyncWriter(files.err)
 	defer r.messages.Close()
 	for {
-		err := r.attempt(ctx)
+		err := r.acquireAndRun(ctx)
 		if _, again := errors.AsType[notStartedError](err); !again {
 			return err
 		}
@@ -58,8 +58,8 @@ func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
 	}
 }
 
-// attempt acquires each lock once, and works under the leases.
-func (r *lockRun) attempt(ctx context.Context) error {
+// acquireAndRun acquires each lock once, and works under the leases.
+func (r *lockRun) acquireAndRun(ctx context.Context) error {
 	command := &runner.Config{Path: r.program, Args: r.opts.command, Stdin: r.files.in, Stdout: r.files.out, Stderr: r.files.err}
 	if r.program != "" {
 		defer runner.Prepare(command)()

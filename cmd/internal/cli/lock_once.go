@@ -31,6 +31,8 @@ func (o *lockOptions) checkJob(flags *pflag.FlagSet) (err error) {
 		return usageErrorf("--attempts needs a period: add --once, as in --once daily")
 	case !flags.Changed("once"):
 		return nil
+	case !flags.Changed("attempts"):
+		o.attempts = 0 // An earlier caller may have allowed fewer than the default.
 	}
 	if o.once, err = period.Qualify(o.once); err != nil {
 		return usageErrorf("--once: %w", err)
@@ -69,7 +71,7 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 	lost := func() bool { return errors.Is(err, client.ErrLost) || lease.mustStop() }
 	switch {
 	case errors.Is(err, client.ErrNoAttemptsLeft):
-		return agentError(fmt.Errorf(`%w; see "dmutex jobs %s"`, err, lease.Name()))
+		return agentError(fmt.Errorf(`%w (see "dmutex jobs %s")`, err, lease.Name()))
 	case err != nil && ctx.Err() == nil && lost():
 		return lostBeforeJob(lease.lostError(runner.Now())) // The attempt may have been recorded.
 	case err != nil:

@@ -46,6 +46,13 @@ func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 	once("ran")
 }
 
+func TestOmittedAttemptsDoNotRepeatAJobThatRunsAtMostOnce(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	launch(t, api, "lock", "a", "--once", "ever", "--attempts", "1", "--", "false").want(1)
+	launch(t, api, "lock", "a", "--once", "ever", "--", "true").want(exitNoAttempts)
+}
+
 func TestBusyStatus(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)

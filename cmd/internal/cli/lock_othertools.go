@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/dmutex/period"
 )
 
 // This file explains to users of flock(1) and "consul lock" what to type. The flags are those of
@@ -45,7 +46,7 @@ func otherFlagAdvice(flag string) string {
 		return `omit it; at a terminal, lock says why it waits, and "dmutex events" shows for how long`
 	case "-V", "--version":
 		return `write "dmutex version"`
-	case "-limit", "-shared", "-wait":
+	case "-limit", "-shared", "-wait", "-once", "-attempts":
 		return "write -" + flag
 	case "-name":
 		return "write --label TEXT"
@@ -162,6 +163,9 @@ func (o *lockOptions) checkOtherSyntax() error {
 	if i := slices.IndexFunc(names, isDuration); i >= 0 && o.try {
 		return usageErrorf("%w", errTryWithTime(names[i]))
 	}
+	if zoned := o.once + " " + names[len(names)-1]; isPeriod(zoned) {
+		return usageErrorf("the time zone is part of the period: write --once '%s'", zoned)
+	}
 	// "dmutex lock deploy ssh host -- reboot" must not acquire three locks and reboot this machine.
 	if startsCommand(names[1]) {
 		return usageErrorf("%q looks like a command: write -- before it if it is one, or reorder the names so that it is not the second one", names[1])
@@ -174,6 +178,11 @@ func (o *lockOptions) checkOtherSyntax() error {
 func startsCommand(word string) bool {
 	_, _, err := runner.Find(word)
 	return err == nil || isRelativePath(word) || strings.Contains(word, "=")
+}
+
+func isPeriod(text string) bool {
+	_, err := period.Parse(text)
+	return err == nil
 }
 
 func isRelativePath(word string) bool {

@@ -256,6 +256,12 @@ stopped agent still lose their locks.`,
   dmutex members --wait-for h1,h2,h3 && echo "h4 may be switched off"
   dmutex members --ok-to-stop --wait 5m && systemctl restart dmutex-agent`,
 	}, 0, streams)
+	cmd.Args = func(_ *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return usageErrorf("unexpected %q: members asks the agent on this machine, or the one in --api", args[0])
+		}
+		return nil
+	}
 	return addConditions(cmd, q, streams.Err)
 }
 

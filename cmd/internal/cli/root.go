@@ -91,7 +91,7 @@ func NewCommand(streams Streams) *cobra.Command {
 machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 		Example: `  dmutex lock nightly -- ./backup.sh                # run it on one machine at a time
   dmutex lock nightly --once daily -- ./backup.sh   # in every machine's crontab: one of them runs it
-  dmutex jobs                                       # show where and when each job last succeeded
+  dmutex jobs                                       # show where each job ran, and how it ended
   dmutex status                                     # show the cluster's health and the lock holders`,
 		Version:       versionText(),
 		SilenceErrors: true,

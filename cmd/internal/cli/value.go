@@ -187,8 +187,9 @@ func (o *valueOptions) write() *client.Write {
 
 func (o *valueOptions) onlyPrints() bool { return o.write() == nil && !o.compares }
 
-// call reads or changes the value. Inside "dmutex lock" of the same name it never acquires the lock,
-// because a process that has outlived its lease would then overwrite the work of later holders.
+// call reads or changes the value. Inside "dmutex lock" of the same name it never acquires the
+// lock, because a process that has outlived its lease would then overwrite the work of later
+// holders.
 func (o *valueOptions) call(ctx context.Context) (status.Value, error) {
 	leases, err := enclosingLeases()
 	if err != nil {

@@ -62,8 +62,8 @@ func (s *supervisor) stopCommand() {
 
 // onStopped is called when a signal has suspended the command. If the command needs the terminal,
 // it is moved to the foreground. If the signal came from the keyboard or was forwarded, this
-// process suspends itself too, as a shell expects. The exception is a command that is using its stop
-// timeout, because its lease must be renewed meanwhile.
+// process suspends itself too, as a shell expects. The exception is a command that is using its
+// stop timeout, because its lease must be renewed meanwhile.
 func (s *supervisor) onStopped(sig unix.Signal) {
 	wanted := sig == unix.SIGTTIN || sig == unix.SIGTTOU
 	switch {

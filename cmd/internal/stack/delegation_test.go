@@ -17,8 +17,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// delegateValue uses a value as the command of "dmutex lock" does: from several processes that share
-// only the delegation, and that may outlive the lease.
+// delegateValue uses a value as the command of "dmutex lock" does: from several processes that
+// share only the delegation, and that may outlive the lease.
 func delegateValue(c *caller) {
 	h, lease := c.lock(c.hotName(), c.options())
 	if h == nil {
@@ -67,8 +67,8 @@ func (c *caller) useDelegation(d client.Delegation, wrap func(net.Conn) net.Conn
 		func(ctx context.Context, w client.Write) (status.Value, error) { return d.SetValue(ctx, cfg, w) })
 }
 
-// abandonDelegatedWrite lets one process abandon a write that the network delivers only after a call
-// of another process.
+// abandonDelegatedWrite lets one process abandon a write that the network delivers only after a
+// call of another process.
 func (c *caller) abandonDelegatedWrite(d client.Delegation) {
 	late := make(chan func(), 1)
 	c.useDelegation(d, func(conn net.Conn) net.Conn { return &lateConn{Conn: conn, late: late} })
@@ -91,8 +91,8 @@ func (c *caller) readDelegated(d client.Delegation) {
 	})
 }
 
-// loseDelegatedResponse breaks the connection after the agent has served a write, so that the client
-// repeats the write.
+// loseDelegatedResponse breaks the connection after the agent has served a write, so that the
+// client repeats the write.
 func (c *caller) loseDelegatedResponse(d client.Delegation) {
 	var broken atomic.Bool
 	c.useDelegation(d, nil) // A compare-and-swap then expects the present value.

@@ -36,13 +36,13 @@ func mutants() []mutant {
 		{"a reserved connection leaks", api + "table.go", "if l.terms.Polls {\n\t\tt.conns--", "if l.terms.Polls && l.reported {\n\t\tt.conns--"},
 		{"deleted names keep their places", "node/value/purge.go", "if len(sealed) > 0 {", "if false {"},
 		{"a member does not catch up", "node/value/member.go", "return !found &&", "return false && !found &&"},
-		{"a job has a further attempt", "dmutex/jobdecision.go", "&record) >= d.request.Attempts", "&record) > d.request.Attempts"},
+		{"a job has a further attempt", "dmutex/jobdecision.go", ">= d.attemptsAllowed(", "> d.attemptsAllowed("},
 		{"a run without a result is not counted", "dmutex/jobdecision.go", "if len(record.Runs) == 0 || record.Runs[0].asked()", `if len(record.Runs) == 0 || record.Runs[0].State == "" || record.Runs[0].asked()`},
 		{"a job runs after its success", "dmutex/jobdecision.go", "if later || succeeded {", "if later || succeeded && run.Attempt == 1 {"},
 		{"the agent drops the caller's host", api + "lease.go", " Host: request.Host,", ""},
 		{"a member counts itself before it stops", stop, "case p.Name == all.Self:\n\t\tcase problem", "case problem"},
 		{"a member trusts its own view before it stops", stop, "len(healthy)-len(unusable) <", "len(healthy) <"},
-		{"an exclusive lock ignores the slots", "node/member_grants.go", "if mb.rivalAhead(l.queue[next]) != nil {", "if false {"},
+		{"an exclusive lock ignores the slots", "node/member_grants.go", "if mb.conflictAhead(l.queue[next]) != nil {", "if false {"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }

@@ -26,7 +26,7 @@ func (all *Reports) WhyNotStop(clocks Clocks) string {
 	s := &all.Status
 	switch {
 	case s.Membership.Version == 0:
-		return "it has not joined a cluster yet, so it cannot tell"
+		return "it has not joined a cluster yet"
 	case slices.Equal(s.Membership.Voters, []string{all.Self}):
 		return "it is the only member"
 	case len(s.Duplicates) > 0:
@@ -134,7 +134,7 @@ func (all *Reports) whyNeeds(p *node.PeerStatus, healthy []string) string {
 	case p.Name == all.Self:
 		return ""
 	case !all.Answered(p.Name) && p.Requesting:
-		return p.Name + " has used it recently, and does not answer"
+		return p.Name + " has recently requested locks from it, and does not answer"
 	case !all.Answered(p.Name):
 		return ""
 	}
