@@ -114,7 +114,8 @@ func (l *leaseState) beginJob(ctx context.Context, request status.BeginRequest) 
 	job.lease = leaseKeyOf(l.id)
 	job.host = l.host
 	var response status.BeginResponse
-	// A skipped run writes nothing. It may rely on a write that never finishes, which is harmless.
+	// A skipped run usually writes nothing. It may rely on a write that never finishes, which is
+	// harmless.
 	err = l.modify(ctx, value.SpaceJob, func(old Value) (next *Value, err error) {
 		var failure value.Failure
 		job.members, failure = l.node.membersTime()

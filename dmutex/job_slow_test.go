@@ -3,7 +3,9 @@
 package dmutex
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -144,5 +146,35 @@ func TestJobRunsEachDayAroundAChangeOfTheClock(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// An inspection of all locks is incomplete if there are thousands of them.
+func TestDeadJobsAreFoundAmongManyLocks(t *testing.T) {
+	for _, c := range []struct{ locks, running, dead int }{{0, 40, 40}, {5000, 3, 3}, {5000, 20, 3}} {
+		atSiteWithTTL(t, time.Minute, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			for i := range c.running + c.dead {
+				host, name := "b", fmt.Sprint("z", i)
+				if i < c.dead {
+					host, name = "x", fmt.Sprint("y", i)
+				}
+				go s.at(host).DoOnce(ctx, name, "ever", func(ctx context.Context) error { <-ctx.Done(); return nil })
+			}
+			s.do("wait, kill x, wait")
+			for i := range c.locks {
+				defer mustUnlock(t, mustLock(t, s.at("c").Mutex(fmt.Sprint("l", i))))
+			}
+			jobs, err := s.at("a").Jobs(ctx)
+			if len(jobs) != c.running+c.dead || err != nil {
+				t.Fatalf("got %d jobs and %v", len(jobs), err)
+			}
+			for _, job := range jobs {
+				if job.OK() != (job.Name[0] == 'z') {
+					t.Errorf("%+v: %s is %s", c, job.Name, job.State)
+				}
+			}
+		})
 	}
 }

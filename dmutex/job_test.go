@@ -311,3 +311,26 @@ func TestJobThatEndsDuringAQueryIsNotUnknown(t *testing.T) {
 		s.wantJobState("b", status.JobSucceeded)
 	})
 }
+
+func TestRecordFollowsALongerPeriod(t *testing.T) {
+	for _, period := range []string{"monthly", "ever"} {
+		atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+			s.wantRun("a", true)
+			for range 2 {
+				if ran, err := s.at("a").DoOnce(t.Context(), "job", period, succeed); ran || err != nil {
+					t.Errorf("%s at %v: got %t and %v, want a skipped run", period, time.Now(), ran, err)
+				}
+				s.wantJobState("a", status.JobSucceeded)
+				s.do("stop a")
+				time.Sleep(20 * day)
+				s.do("run a a, wait")
+			}
+		})
+	}
+}
+
+// Go parses this offset, but could not encode the record again.
+func TestJobRefusesAnImpossibleTime(t *testing.T) {
+	now := time.Now().In(time.FixedZone("", 24*60*60))
+	wantError(t, errorOf(newJobDecision("job", status.BeginRequest{Period: "daily", Asked: now, Now: now})), ErrInvalidUse, "offset")
+}

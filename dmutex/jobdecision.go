@@ -58,8 +58,7 @@ func newJobDecision(name string, request status.BeginRequest) (*jobDecision, err
 	return d, nil
 }
 
-// decide applies the rules to the stored record. If the caller must run the job, decide also
-// returns the record with the new attempt.
+// decide applies the rules to the stored record. It also returns the value to write, or nil.
 func (d *jobDecision) decide(stored Value) (status.BeginResponse, *Value, error) {
 	record, ok := decodeJobRecord(stored.Data)
 	if !ok && len(stored.Data) > 0 { // O8
@@ -77,7 +76,7 @@ func (d *jobDecision) decide(stored Value) (status.BeginResponse, *Value, error)
 	case err != nil:
 		return status.BeginResponse{}, nil, err
 	case skips:
-		return status.BeginResponse{Last: last.status(), Warning: cmp.Or(behind, warning)}, nil, nil
+		return status.BeginResponse{Last: last.status(), Warning: cmp.Or(behind, warning)}, d.lengthen(&record), nil
 	case d.attemptsMade(&record) >= d.attemptsAllowed(&record): // O4
 		return status.BeginResponse{}, nil, fmt.Errorf("%w: for %q, attempt %d %v; "+
 			"to run it again, allow more attempts or forget the job",
@@ -104,7 +103,12 @@ func (d *jobDecision) attemptsMade(record *jobRecord) int {
 	if len(record.Runs) == 0 || record.Runs[0].asked().Before(d.start) {
 		return 0
 	}
-	return record.Runs[0].Attempt
+	// The number of the latest run may stem from a shorter period, and the list may have been cut.
+	listed := slices.IndexFunc(record.Runs, func(run storedRun) bool { return run.asked().Before(d.start) })
+	if listed < 0 {
+		listed = len(record.Runs)
+	}
+	return max(record.Runs[0].Attempt, listed)
 }
 
 // attemptsAllowed returns the caller's limit (O4).
@@ -121,9 +125,27 @@ func (d *jobDecision) attemptsAllowed(record *jobRecord) int {
 // addAttempt adds the caller's run to the record, and returns the value to write (O5).
 func (d *jobDecision) addAttempt(record *jobRecord) *Value {
 	run := newStoredRun(d.host, d.attemptsMade(record)+1, d.request.Asked, d.request.Now)
-	*record = jobRecord{
-		Period: d.request.Period, Attempts: d.attemptsAllowed(record), Lease: d.lease, Runs: slices.Insert(record.Runs, 0, run),
+	record.Attempts = d.attemptsAllowed(record)
+	record.Lease = d.lease
+	record.Runs = slices.Insert(record.Runs, 0, run)
+	return d.inOwnPeriod(record)
+}
+
+// lengthen returns the value to write when the caller skips the job, which is usually nil. If the
+// caller's period outlasts that of the latest run, the record must last for that period too.
+func (d *jobDecision) lengthen(record *jobRecord) *Value {
+	outlasts := d.end.IsZero() || d.end.UnixMilli() > record.Next
+	if record.Next == 0 || !outlasts || d.attemptsMade(record) == 0 {
+		return nil
 	}
+	return d.inOwnPeriod(record)
+}
+
+// inOwnPeriod gives the record the caller's period, and returns the value to write.
+func (d *jobDecision) inOwnPeriod(record *jobRecord) *Value {
+	record.Period = d.request.Period
+	record.Next = 0
+	record.Overdue = 0
 	if d.end.IsZero() {
 		return &Value{Data: record.encode()}
 	}

@@ -62,6 +62,12 @@ func TestJobRules(t *testing.T) {
 			{period: "weekly", asked: "7 03:00", want: skips},
 			{period: "ever", asked: "31 03:00", want: skips},
 		},
+		"a longer period counts all of its runs": {
+			{period: "1m", asked: "4 03:00", want: failed},
+			{period: "1m", asked: "4 03:01", want: failed},
+			{asked: "4 03:02", want: failed},
+			{asked: "4 03:03", want: "attempt 3"},
+		},
 		"another time zone causes a warning": {
 			{asked: "4 20:00", want: succeeded},
 			{asked: "5 05:01+09", want: skips, warning: "UTC+00:00, but this one uses UTC+09:00"},
@@ -99,7 +105,7 @@ func TestJobRules(t *testing.T) {
 				runs := c.want == succeeded || c.want == failed || c.want == dies
 				fails := !runs && c.want != skips
 				warns := (response.Warning != "") == (c.warning != "") && strings.Contains(response.Warning, c.warning)
-				if response.Run != runs || (next != nil) != runs || (err != nil) != fails || fails && !strings.Contains(err.Error(), c.want) || !warns {
+				if response.Run != runs || runs && next == nil || (err != nil) != fails || fails && !strings.Contains(err.Error(), c.want) || !warns {
 					t.Fatalf("%+v: got %+v and %v", c, response, err)
 				}
 				if runs {

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
@@ -52,7 +53,7 @@ func (n *Node) readJobs(ctx context.Context, name string, limit int) ([]status.J
 	if err != nil {
 		return nil, err
 	}
-	ended := n.endedLeases(ctx, name, listed)
+	ended := n.endedLeases(ctx, listed)
 	if len(ended) > 0 {
 		if listed, err = n.scanJobs(ctx, name, limit); err != nil {
 			return nil, err
@@ -64,6 +65,7 @@ func (n *Node) readJobs(ctx context.Context, name string, limit int) ([]status.J
 		if job.lease != "" && !ended[job.lease] {
 			job.State = status.JobRunning
 			job.Runs[0].State = status.JobRunning
+			job.Runs[0].Took = status.Duration(max(0, now.Sub(job.Runs[0].Began).Truncate(time.Millisecond)))
 		}
 		markOverdue(&job.Job, now)
 		jobs = append(jobs, job.Job)
@@ -96,24 +98,53 @@ func (n *Node) scanJobs(ctx context.Context, name string, limit int) (jobs []lis
 	}
 }
 
-// endedLeases inspects the named lock, or all locks if the name is empty. It returns the leases of
-// the jobs that are known to have ended.
-func (n *Node) endedLeases(ctx context.Context, name string, jobs []listedJob) map[string]bool {
-	if !slices.ContainsFunc(jobs, func(j listedJob) bool { return j.lease != "" }) {
-		return nil
+// endedLeases returns the leases of runs without a result that are known to have ended. It inspects
+// the locks of a few such runs by name. For more runs, it first inspects all locks, but that
+// inspection is incomplete if there are thousands of locks.
+func (n *Node) endedLeases(ctx context.Context, jobs []listedJob) map[string]bool {
+	open := slices.DeleteFunc(slices.Clone(jobs), func(j listedJob) bool { return j.lease == "" })
+	complete := false
+	if len(open) > maxInspections {
+		open, complete = n.withoutHolder(ctx, "", open)
 	}
-	reports, err := n.collect(ctx, name)
-	if err != nil || !reports.HasQuorum() || reports.Truncated() {
-		return nil
+	if !complete {
+		open = n.withoutHolderByName(ctx, open[:min(len(open), maxInspections)])
 	}
 	ended := make(map[string]bool)
-	for _, job := range jobs {
-		holds := func(h status.Holder) bool { return mayBeLease(&h, job.lease) }
-		if job.lease != "" && !slices.ContainsFunc(reports.Lock(job.Name).Holders, holds) {
-			ended[job.lease] = true
-		}
+	for _, job := range open {
+		ended[job.lease] = true
 	}
 	return ended
+}
+
+// withoutHolderByName inspects the locks of all jobs at once, and returns the jobs whose leases
+// have ended.
+func (n *Node) withoutHolderByName(ctx context.Context, jobs []listedJob) []listedJob {
+	results := make([][]listedJob, len(jobs))
+	var wg sync.WaitGroup
+	for i, job := range jobs {
+		wg.Go(func() {
+			if absent, complete := n.withoutHolder(ctx, job.Name, []listedJob{job}); complete {
+				results[i] = absent
+			}
+		})
+	}
+	wg.Wait()
+	return slices.Concat(results...)
+}
+
+// withoutHolder inspects one lock, or all locks if the name is empty. It returns the jobs whose
+// leases it has not found, and whether it would have found any lease that is held.
+func (n *Node) withoutHolder(ctx context.Context, name string, jobs []listedJob) (absent []listedJob, complete bool) {
+	reports, err := n.collect(ctx, name)
+	if err != nil {
+		return jobs, false
+	}
+	absent = slices.DeleteFunc(jobs, func(job listedJob) bool {
+		holds := func(h status.Holder) bool { return mayBeLease(&h, job.lease) }
+		return slices.ContainsFunc(reports.Lock(job.Name).Holders, holds)
+	})
+	return absent, reports.HasQuorum() && !reports.Truncated()
 }
 
 // mayBeLease reports whether a holder may have the lease with a key. If the holder's node has not

@@ -72,6 +72,7 @@ func (r *storedRun) status() status.JobRun {
 	}
 	if r.State != "" {
 		run.Ended = run.Began.Add(time.Duration(r.Took) * time.Millisecond)
+		run.Took = status.Duration(max(0, run.Ended.Sub(run.Began)))
 	}
 	return run
 }

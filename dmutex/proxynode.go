@@ -95,6 +95,9 @@ func (p proxyNode) SaveAddress(hostPort string, addr netip.AddrPort) {
 	p.node.net.extraAddress.Store(&addrcache.Cache{hostPort: {addr}})
 }
 
+// AnnounceStop implements proxy.Node.
+func (p proxyNode) AnnounceStop() { p.node.step(func(l *loop) { l.core.AnnounceStop() }) }
+
 // Suspends implements proxy.Node.
 func (p proxyNode) Suspends() bool { return p.node.state.checkpoints }
 

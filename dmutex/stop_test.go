@@ -58,7 +58,7 @@ func TestOKToStop(t *testing.T) {
 		"it has just been removed":       {five + ", set abcde abcd", "e", "before configuration 2", ""},
 		"it has been removed":            {five + ", set abcde abcd, wait", "e", "", "abcd"},
 		"a removed one still runs":       {five + ", set abcd abcd, wait", "a", "", "bcd"},
-		"one misses a configuration":     {five + ", fill d, set abcde abcd, wait", "a", "d has configuration 1, and a has 2", ""},
+		"one misses a configuration":     {five + ", fill d, set abcde abcd, wait", "a", "d has configuration 1 instead of 2", ""},
 		"a client":                       {three + ", client x abc, kill c, wait", "x", "", "ab"},
 		"a client without a quorum":      {three + ", client x abc, wait, kill bc, wait", "x", "b does not answer", ""},
 		"no state directories":           {"fixed abc abc, wait", "a", "", ""},

@@ -34,6 +34,7 @@ type admin struct {
 
 	forced     [maxForced]forcedLease // A ring buffer of the leases most recently ended by force.
 	forcedNext int                    // The number of leases ever written to the ring buffer.
+	stopping   bool                   // See Node.AnnounceStop.
 }
 
 // adminLimits holds the rate limits for admin messages. Force has a separate limit, so that a busy

@@ -29,6 +29,7 @@ type Report struct {
 
 	Configuration uint64 // The version of the node's configuration, or zero if it knows none.
 	WantsChange   bool   // The node is a voter whose peers differ from the voters.
+	Stopping      bool   // The node will stop soon.
 	// Usable is a bit set of the members that can serve locks and values to the node, numbered as in
 	// LockReport.Granting. The node's own bit is set only if it can serve the other nodes too.
 	Usable [2]uint64
@@ -137,6 +138,7 @@ func (n *Node) report(lock, after string) *Report {
 		Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
 		Requests: uint32(len(n.requests)), StartMode: n.cfg.StartMode,
 		Configuration: n.latest().Version, WantsChange: n.membership.WantsChange(), Usable: bitsOf(n.usable()),
+		Stopping: n.closed || n.drainingSince != 0 || n.admin.stopping,
 	}
 	if n.starting {
 		r.Vote = VoteNone
@@ -264,3 +266,6 @@ func (rq *requester) reportLocal(r *LockReport, l *localLock) {
 		})
 	}
 }
+
+// AnnounceStop makes the node's reports say that it will stop soon. It has no other effect.
+func (n *Node) AnnounceStop() { n.admin.stopping = true }

@@ -91,10 +91,9 @@ func (c *collector) addJobMetrics() {
 		})
 	c.addPerJob("dmutex_job_last_start_timestamp_seconds", "Unix time at which the latest run of the job began.",
 		func(j *status.Job) (float64, bool) { return float64(j.Latest().Began.Unix()), len(j.Runs) > 0 })
-	c.addPerJob("dmutex_job_last_duration_seconds", "Duration of the latest run of the job, if that run has a result.",
+	c.addPerJob("dmutex_job_last_duration_seconds", "Duration of the latest run of the job, or its duration so far.",
 		func(j *status.Job) (float64, bool) {
-			run := j.Latest()
-			return run.Ended.Sub(run.Began).Seconds(), !run.Ended.IsZero()
+			return time.Duration(j.Latest().Took).Seconds(), j.State != status.JobUnknown
 		})
 	c.addPerJob("dmutex_job_last_success_timestamp_seconds", "Unix time at which the last successful run of the job ended.",
 		func(j *status.Job) (float64, bool) {

@@ -141,6 +141,7 @@ func TestQualify(t *testing.T) {
 	for _, c := range []struct{ local, tz, text, want string }{
 		{"Asia/Tokyo", "Asia/Tokyo", "daily", "daily Asia/Tokyo"},
 		{"/usr/share/zoneinfo/Asia/Tokyo", ":/usr/share/zoneinfo/Asia/Tokyo", "daily", "daily Asia/Tokyo"},
+		{"Etc/UTC", "", "daily", "daily"}, // The abbreviation is not that of the real zone.
 		{"/etc/zone", "/etc/zone", "daily", "daily"},
 		{"UTC", "", "daily", "daily UTC"},
 		{"UTC", "Mars/Olympus", "ever", "ever"},

@@ -28,6 +28,10 @@ func Qualify(text string) (string, error) {
 	if _, below, ok := strings.Cut(name, "zoneinfo/"); ok {
 		name = below
 	}
+	// A container that mounts its host's /etc/localtime replaces the content of the zone Etc/UTC.
+	if abbreviation, _ := time.Now().Zone(); strings.HasSuffix(name, "UTC") && abbreviation != "UTC" {
+		return text, nil
+	}
 	qualified := text + " " + name
 	if _, err := Parse(qualified); err != nil {
 		return text, nil

@@ -56,6 +56,10 @@ type Node interface {
 	// toward the node's limit until [WatchLinger] after the last call.
 	AwaitHolders(ctx context.Context, lock string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error)
 
+	// AnnounceStop reports to the nodes that inspect this one that it will stop soon, so that they do
+	// not count on it when they decide whether they may stop too. The node keeps working.
+	AnnounceStop()
+
 	// Suspends reports whether closing the node tries to save the calls that have a ticket. That
 	// requires Linux and a state directory.
 	Suspends() bool

@@ -1,6 +1,8 @@
 package status
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -78,6 +80,8 @@ type JobRun struct {
 	Began time.Time `json:"began"`
 	// Ended is when the run ended. It is zero if the run has no result.
 	Ended time.Time `json:"ended,omitzero"`
+	// Took is the duration of the run, or its duration so far. It is zero if the state is unknown.
+	Took Duration `json:"took_ms"`
 }
 
 // String describes the run to a person, as in "began on h1 at 2026-03-04T03:00:00Z and succeeded
@@ -88,7 +92,7 @@ func (r JobRun) String() string {
 	case JobRunning:
 		return text + " and is still running"
 	case JobSucceeded, JobFailed:
-		text += fmt.Sprintf(" and %s after %v", r.State, Duration(max(0, r.Ended.Sub(r.Began))))
+		text += fmt.Sprintf(" and %s after %v", r.State, r.Took)
 	default:
 		return text + " and lost its lock without a result"
 	}
@@ -121,10 +125,13 @@ type BeginRequest struct {
 	Now time.Time `json:"now"`
 }
 
-// Validate returns an error if the period or the number of attempts is invalid.
+// Validate returns an error if a field is invalid.
 func (r *BeginRequest) Validate() error {
 	if r.Attempts < 0 {
 		return fmt.Errorf("a job cannot have %d attempts: allow 1 or more", r.Attempts)
+	}
+	if _, err := json.Marshal(r); err != nil { // Go parses some times that it refuses to encode.
+		return errors.New("a time is out of range: send a reading of a wall clock, with its real UTC offset")
 	}
 	_, err := period.Parse(r.Period)
 	return err

@@ -89,6 +89,8 @@ func (n *fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]s
 	return nil, errors.ErrUnsupported
 }
 
+func (n *fakeNode) AnnounceStop() {}
+
 func (n *fakeNode) Suspends() bool { return false }
 
 func (n *fakeNode) Suspend() error { return errors.ErrUnsupported }

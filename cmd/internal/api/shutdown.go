@@ -46,6 +46,7 @@ func (s *Server) beginStop(drain bool) {
 	}
 	if before == nil {
 		close(s.closing)
+		s.cfg.Locks.AnnounceStop()
 	}
 	for _, l := range s.leases.close() {
 		l.prepareStop(drain)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 func TestLeaseAndItsTTLSurviveRestarts(t *testing.T) {
@@ -123,5 +125,20 @@ func TestAgentThatCannotSaveItsLeasesDrains(t *testing.T) {
 		}
 		s.want("200", "x/release", lease.body())
 		<-stopped
+	})
+}
+
+// A member that drains still answers, but only for as long as its callers need to finish.
+func TestNoOtherMemberMayStopDuringADrain(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		defer s.unlock(s.lock(client.Options{}))
+		time.Sleep(time.Minute) // The members catch up.
+		for _, want := range []string{"", "n01 is stopping"} {
+			c, err := s.cluster.Node("n02").Inspect(t.Context(), "")
+			if err != nil || c.OKToStop != (want == "") || !strings.Contains(c.WhyNotStop, want) {
+				t.Errorf("got %t, %q and %v, want %q", c.OKToStop, c.WhyNotStop, err, want)
+			}
+			s.server.Drain()
+		}
 	})
 }

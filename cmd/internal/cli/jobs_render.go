@@ -26,7 +26,7 @@ func jobsText(list status.JobList, prefix string, now time.Time) string {
 		length, _, _ := strings.Cut(j.Period, " ")
 		rows = append(rows, []string{
 			j.Name, string(j.State), cell(run.Host), timeCell(run.Began, time.RFC3339), between(run.Began, now),
-			tookCell(&run, now), cell(length), dueCell(j, now),
+			tookCell(&run), cell(length), dueCell(j, now),
 		})
 		if !j.OK() {
 			notes.WriteString(line("%s", jobSummary(j)))
@@ -49,7 +49,7 @@ func jobText(j *status.Job, now time.Time) string {
 	for _, run := range j.Runs {
 		rows = append(rows, []string{
 			timeCell(run.Began, time.RFC3339), between(run.Began, now), cell(run.Host), fmt.Sprint(run.Attempt),
-			string(run.State), tookCell(&run, now), cell(run.Detail),
+			string(run.State), tookCell(&run), cell(run.Detail),
 		})
 	}
 	return text + line("period: %s; attempts: %d; due: %s", j.Period, j.Attempts, dueCell(j, now)) +
@@ -85,15 +85,11 @@ func dueCell(j *status.Job, now time.Time) string {
 	return "now"
 }
 
-// tookCell formats the duration of a run, or its duration so far.
-func tookCell(run *status.JobRun, now time.Time) string {
-	switch {
-	case run.State == status.JobRunning:
-		return between(run.Began, now)
-	case run.Ended.IsZero():
+func tookCell(run *status.JobRun) string {
+	if run.State == status.JobUnknown || run.State == "" {
 		return "-"
 	}
-	return between(run.Began, run.Ended)
+	return run.Took.String()
 }
 
 // midnightHint returns a line of advice if a daily job was requested within an hour of midnight,

@@ -14,7 +14,9 @@ func TestJobsText(t *testing.T) {
 	run := func(state status.JobState, attempt int, detail string) status.JobRun {
 		r := status.JobRun{Host: "h2", Attempt: attempt, State: state, Detail: detail, Asked: began, Began: began}
 		if state == status.JobSucceeded || state == status.JobFailed {
-			r.Ended = began.Add(12 * time.Minute)
+			r.Took = status.Duration(12 * time.Minute)
+		} else if state == status.JobRunning {
+			r.Took = status.Duration(7 * time.Hour)
 		}
 		return r
 	}

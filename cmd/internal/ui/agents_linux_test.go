@@ -73,6 +73,10 @@ type holder struct {
 func (a *agents) lock(agent, name, label string) *holder {
 	a.t.Helper()
 	cmd := a.Command("lock", "--api", a.API(agent), name, "--label", label, "--", "sh", "-c", "echo held; cat")
+	if *update { // The picture shows the agent's name as the caller's host. That needs root.
+		cmd.Args = append([]string{"sh", "-c", `exec unshare --uts sh -c 'hostname "$0"; exec "$@"' "$@"`, "sh", agent, cmd.Path}, cmd.Args[1:]...)
+		cmd.Path = "/bin/sh"
+	}
 	lines, stdout := io.Pipe()
 	cmd.Stdout = stdout
 	stdin, err := cmd.StdinPipe()

@@ -60,6 +60,8 @@ func (*fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]sta
 	return nil, errors.ErrUnsupported
 }
 
+func (n *fakeNode) AnnounceStop() {}
+
 func (n *fakeNode) Suspends() bool { return false }
 
 func (n *fakeNode) Suspend() error { return errors.ErrUnsupported }
@@ -105,8 +107,8 @@ func (n *fakeNode) Lock(context.Context, proxy.Request) (proxy.Lease, error) {
 
 func (n *fakeNode) Jobs(context.Context) ([]status.Job, error) {
 	began := time.Date(2026, 1, 2, 3, 0, 1, 0, time.UTC)
-	run := status.JobRun{Host: "n2", Attempt: 1, State: status.JobSucceeded, Began: began, Ended: began.Add(724 * time.Second)}
-	failed := status.JobRun{Host: "n3", Attempt: 3, State: status.JobFailed, Detail: "exit status 1", Began: began, Ended: began.Add(2 * time.Second)}
+	run := status.JobRun{Host: "n2", Attempt: 1, State: status.JobSucceeded, Began: began, Took: status.Duration(724 * time.Second)}
+	failed := status.JobRun{Host: "n3", Attempt: 3, State: status.JobFailed, Detail: "exit status 1", Began: began, Took: status.Duration(2 * time.Second)}
 	return []status.Job{
 		{Name: "backup", State: run.State, Attempts: 3, Runs: []status.JobRun{run}},
 		{Name: "report", State: failed.State, Attempts: 3, Runs: []status.JobRun{failed}},

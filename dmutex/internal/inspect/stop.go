@@ -75,7 +75,7 @@ func (all *Reports) change() string {
 		switch r := all.Of(name); {
 		case !all.Answered(name):
 		case r.Configuration != m.Version:
-			return fmt.Sprintf("%s has configuration %d, and %s has %d", name, r.Configuration, all.Self, m.Version)
+			return fmt.Sprintf("%s has configuration %d instead of %d", name, r.Configuration, m.Version)
 		case r.Changing:
 			return fmt.Sprintf("leases may still rely on the voters from before configuration %d", m.Version)
 		case r.WantsChange:
@@ -111,6 +111,8 @@ func (all *Reports) problemOf(p *node.PeerStatus, clocks Clocks) string {
 		return "does not answer"
 	case p.Condition.DiskError != "":
 		return "cannot write to its disk"
+	case r.Stopping:
+		return "is stopping"
 	case r.Starting:
 		return "is in its startup wait"
 	case p.Failing:

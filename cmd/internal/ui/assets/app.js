@@ -347,14 +347,13 @@ async function fetchJobs() {
   const update = (row, job) => {
     const [name, state, host, began, took] = row.cells;
     const run = job.runs?.[0]; // An unreadable record has no runs.
-    const ended = run?.state === "running" ? Date.now() : Date.parse(run?.ended);
     setText(name.firstChild, printable(job.name));
     setText(state.firstChild, job.state);
     state.firstChild.className = job.state === "running" || job.state === "succeeded" ? "" : "bad";
     setText(state.lastChild, printable(attemptText(job)));
     setText(host, run ? printable(run.host) : "-");
     setText(began, run ? utc(run.began) : "-");
-    setText(took, ended ? duration(Math.max(0, ended - Date.parse(run.began))) : "-");
+    setText(took, run && run.state !== "unknown" ? duration(run.took_ms) : "-");
   };
   const fresh = () => {
     const row = cells("th", "", "", "name", "", "num");
