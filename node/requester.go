@@ -186,7 +186,7 @@ func (rq *requester) newRequest(l *localLock) {
 	if len(l.queue) > 0 && l.queue[0].token && !l.queue[0].isTurn() {
 		r.early = rq.tokens.earlyProposal(r.time)
 	}
-	if len(l.queue) > 0 && l.queue[0].hasWaitedForTurn() { // R59
+	if len(l.queue) > 0 && l.queue[0].continuesWait() { // R59
 		r.time = l.queue[0].semaphore.time
 	}
 	if rq.observing {

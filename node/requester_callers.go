@@ -74,10 +74,13 @@ func (c *caller) isQueued() bool { return c.reported.Queued }
 // isTurn reports whether the caller is the one that a semaphore call has at the queue lock.
 func (c *caller) isTurn() bool { return c.semaphore != nil && c.semaphore.turn == c }
 
-// hasWaitedForTurn reports whether the caller requests a slot for a call that has waited for the
-// turn.
-func (c *caller) hasWaitedForTurn() bool {
-	return c.local.parsed.Role == RoleSlot && c.semaphore != nil && c.semaphore.turn != nil
+// continuesWait reports whether the caller requests the turn for a semaphore call, or a slot for a
+// call that has waited for the turn.
+func (c *caller) continuesWait() bool {
+	if c.semaphore == nil {
+		return false
+	}
+	return c.local.parsed.Role == RoleQueue || c.semaphore.turn != nil
 }
 
 func (l *localLock) isShare() bool { return l.parsed.Role == RoleShare }
@@ -224,7 +227,10 @@ func (rq *requester) passOn(l *localLock) {
 	r := l.req
 	handoffsEnd := max(r.heldSince, r.contendedAt).Add(rq.timing.handoff)
 	withinBounds := r.handoffs < maxHandoffs && rq.now < handoffsEnd
-	mayHandOff := !r.contended() || withinBounds
+	// R59: a later call would keep the turn from earlier calls while it waits behind exclusive
+	// callers.
+	mayPass := withinBounds && l.parsed.Role != RoleQueue
+	mayHandOff := !r.contended() || mayPass
 	if len(l.queue) > 0 && mayHandOff {
 		r.handoffs++
 		rq.callers.startLease(l)

@@ -25,8 +25,8 @@ type semaphoreCall struct {
 	// The caller of the queue lock, or nil. This caller is never notified of its lease, so it
 	// returns to the queue if it loses the lock.
 	turn *caller
-	// When the call began. Once it has the turn, its requests for slots carry this timestamp, so
-	// that exclusive callers that have arrived in the meantime do not pass it (R59).
+	// When the call began. Its requests for the turn and then for slots carry this timestamp, so
+	// that callers that have arrived in the meantime do not pass it (R59).
 	time Timestamp
 	wait WaitInfo // The latest reason for waiting.
 	// The call has its slot or has failed, so its remaining callers must emit no event.

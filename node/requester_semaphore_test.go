@@ -49,8 +49,9 @@ func fullSemaphore(t *testing.T, waiters ...string) (*cluster, []slotCall) {
 	return c, calls
 }
 
+// The order is that of the calls, even if a node has several of them.
 func TestR59_WaitersGetWhicheverSlotIsReleasedInOrder(t *testing.T) {
-	c, calls := fullSemaphore(t, "c", "a", "x", "b", "y")
+	c, calls := fullSemaphore(t, "c", "a", "x", "b", "b", "y", "b", "y")
 	for i := range len(calls) - 3 {
 		c.unlock(calls[i].node, calls[i].id)
 		c.run(oneT / 50)

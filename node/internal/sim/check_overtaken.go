@@ -24,8 +24,8 @@ import (
 // the slack at the start of the wait.
 //
 // The bounds apply to each pair of conflicting requests, and each reader and each slot counts as a
-// node of its own. They also apply to the queue of a semaphore. The callers of a semaphore do not
-// share their requests for a slot (R59), so each of them may have two earlier requests.
+// node of its own. They also apply to the queue of a semaphore. The requests of a semaphore call
+// carry the timestamp of that call (R59), so each such caller may have two earlier requests.
 type overtaking struct {
 	since   moment // When checking starts, or never.
 	slack   node.Duration
@@ -126,7 +126,8 @@ func (s *callers) watchOvertaking(c *call, name string) {
 	}
 	time := c.who.core.Request(c.who.now(), name).Time
 	t := o.takes(s.now, c.who.index, name, time)
-	if targetOf(name).slot > 0 && c.limit > 1 {
+	// A caller with a limit of 1 can inherit the request that another caller has made for slot 1.
+	if c.limit > 0 && s.opt.Kinds.Limit > 1 {
 		t.furtherCallers = s.opt.Calls.Slots - 1
 	}
 	if o.since != never && s.pairsRun() {
