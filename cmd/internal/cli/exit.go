@@ -22,6 +22,8 @@ const (
 	exitUsage       = 64
 	exitUnavailable = 69  // There is no quorum, or no agent.
 	exitLost        = 70  // The lock was lost while the command ran.
+	exitSteppedDown = 71  // An operator asked the holder to step down, and the command was stopped.
+	exitUnhealthy   = 72  // The command failed its health checks, and was stopped.
 	exitStoreFull   = 73  // The members have no room for a value or a job under a new name.
 	exitBusy        = 75  // Another caller holds the lock.
 	exitNoAttempts  = 76  // The attempts of a job are used up in this period.

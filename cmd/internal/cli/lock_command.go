@@ -17,7 +17,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/transport/async"
 )
 
 // runCommand completes the command's configuration with the leases, runs the command, and then
@@ -36,6 +35,9 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	command.Warn = func(err error) { console.PrintError(r.files.err, fmt.Errorf("warning: %w", err)) }
 	result, err := runner.Run(command)
 	lost := result.Lost || errors.Is(err, client.ErrLost)
+	if result.Stopped && result.NotStarted {
+		lost = leases.stopCountsAsLoss()
+	}
 	switch {
 	case result.NotStarted && lost:
 		if result.Interrupt != nil {
@@ -43,12 +45,10 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 		}
 		return leases.giveUp(ctx, leases.weakest().notStarted())
 	case result.Lost:
-		lease := leases.weakest()
-		exit := lease.lostError(cmp.Or(result.TerminatedAt, runner.Now()))
-		if async.IsClosed(lease.Draining()) && !lease.mustStop() { // The lease is still renewed.
-			r.finishJob(ctx, lease, exit)
-		}
-		return leases.giveUp(ctx, exit)
+		return leases.giveUp(ctx, leases.weakest().lostError(cmp.Or(result.TerminatedAt, runner.Now())))
+	case result.Stopped:
+		r.finishJob(ctx, leases.each[0], leases.cause)
+		return leases.releaseAfterStop(ctx)
 	}
 	exit := r.exitOf(result, err)
 	r.finishJob(ctx, leases.each[0], exit)
@@ -121,14 +121,14 @@ func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-
 	eof := notifyEOF(r.files.in)
 	ticker := time.NewTicker(lease.TTL() / 16)
 	defer ticker.Stop()
-	for !lease.mustStop() && !async.IsClosed(lease.Draining()) {
+	for !lease.mustStop() {
 		select {
 		case <-ticker.C:
 			continue
 		case <-leases.Lost():
 			continue
-		case <-lease.Draining():
-			continue
+		case <-leases.Stopping():
+			return leases.releaseAfterStop(ctx)
 		case <-eof:
 		case <-signals:
 		case <-ctx.Done():

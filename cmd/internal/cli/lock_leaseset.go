@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
@@ -24,13 +25,17 @@ type leaseSet struct {
 	renewed  chan struct{}
 	attached chan struct{} // Closed when all locks are acquired, and the fields below are set.
 
+	stopOnce sync.Once
+	stopping chan struct{} // Closed when cause is set.
+	cause    error         // Why the work must stop although the leases are healthy.
+
 	held  client.Leases
 	lost  <-chan struct{}
 	grace time.Duration
 }
 
 func newLeaseSet(run *lockRun) *leaseSet {
-	s := &leaseSet{run: run, attached: make(chan struct{}), renewed: make(chan struct{}, 1)}
+	s := &leaseSet{run: run, attached: make(chan struct{}), stopping: make(chan struct{}), renewed: make(chan struct{}, 1)}
 	for range run.opts.names {
 		s.each = append(s.each, &commandLease{set: s})
 	}
@@ -45,6 +50,39 @@ func (s *leaseSet) attach(held client.Leases) {
 	s.lost = held.Context().Done()
 	s.grace = cmp.Or(s.run.opts.grace, s.ttl()/12)
 	close(s.attached)
+	go s.stopOnDrain()
+}
+
+// stop ends the work under the leases, or prevents its start. "dmutex lock" then releases the leases
+// and exits with cause, which is an *exitError. The first cause wins. Any goroutine may call stop.
+func (s *leaseSet) stop(cause error) {
+	s.stopOnce.Do(func() {
+		s.cause = cause
+		close(s.stopping)
+	})
+}
+
+// stopOnDrain stops the work when the agent shuts down. All leases have the same agent, so any of
+// them can report that.
+func (s *leaseSet) stopOnDrain() {
+	select {
+	case <-s.held[0].Draining():
+		s.stop(s.weakest().lostError(runner.Now()))
+	case <-s.lost:
+	}
+}
+
+// stopCountsAsLoss reports whether the leases themselves are about to end, as when the agent shuts
+// down. Call it only after Stopping is closed.
+func (s *leaseSet) stopCountsAsLoss() bool { return exitOf(s.cause).status == exitLost }
+
+// releaseAfterStop releases the leases after stop has ended the work, and returns the cause.
+func (s *leaseSet) releaseAfterStop(ctx context.Context) error {
+	if s.stopCountsAsLoss() {
+		return s.giveUp(ctx, s.cause)
+	}
+	_ = s.held.Unlock(ctx) // If this fails, the agent sees this process exit, or the leases expire.
+	return s.cause
 }
 
 func (s *leaseSet) ttl() time.Duration { return s.held[0].TTL() }
@@ -61,8 +99,8 @@ func (s *leaseSet) Deadline() time.Duration {
 // Lost implements [runner.Lease].
 func (s *leaseSet) Lost() <-chan struct{} { return s.lost }
 
-// Draining implements [runner.Lease]. All leases have the same agent, so any of them can report it.
-func (s *leaseSet) Draining() <-chan struct{} { return s.held[0].Draining() }
+// Stopping implements [runner.Lease].
+func (s *leaseSet) Stopping() <-chan struct{} { return s.stopping }
 
 // Renewed implements [runner.Lease].
 func (s *leaseSet) Renewed() <-chan struct{} { return s.renewed }

@@ -19,7 +19,7 @@
 // period before the deadline, the guard and the supervisor both send SIGKILL to the group and to
 // every descendant that has left it. Both are subreapers, so they can find these descendants.
 //
-// A command is also stopped while its lease is healthy: at Config.Limit, and when the agent drains.
+// A command is also stopped while its lease is healthy: at Config.Limit, and by Lease.Stopping.
 // SIGKILL then follows SIGTERM after Config.StopTimeout, or one grace period before the deadline if
 // that is earlier. The same applies to the processes that remain after a signal has killed the
 // command.

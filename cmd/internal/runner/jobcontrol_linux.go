@@ -205,7 +205,7 @@ func (s *supervisor) awaitAgent(resumed func() bool) (conns []net.Conn, ok bool)
 // mustEnd reports whether the state of the lease requires the termination of the command.
 func (s *supervisor) mustEnd() bool {
 	lease := s.cfg.Lease
-	return async.IsClosed(lease.Lost()) || async.IsClosed(lease.Draining()) || Now() >= s.schedule.due(lease.Deadline())
+	return async.IsClosed(lease.Lost()) || async.IsClosed(lease.Stopping()) || Now() >= s.schedule.due(lease.Deadline())
 }
 
 // awaitRenewal gives the agent's client in this process time to learn what happened to the lease

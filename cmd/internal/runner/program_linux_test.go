@@ -81,7 +81,7 @@ func (l *scriptedLease) Deadline() time.Duration {
 	return l.deadline
 }
 func (l *scriptedLease) Lost() <-chan struct{}     { return l.lost }
-func (l *scriptedLease) Draining() <-chan struct{} { return l.closing }
+func (l *scriptedLease) Stopping() <-chan struct{} { return l.closing }
 func (l *scriptedLease) Renewed() <-chan struct{}  { return l.held }
 
 func (l *scriptedLease) read(r io.Reader) {
@@ -141,7 +141,7 @@ func programRun() int {
 	}
 	path, status, err := Find(os.Args[1])
 	if err != nil {
-		_, _ = fmt.Fprintf(events, "result %d false %d false %v\n", status, Now(), err)
+		_, _ = fmt.Fprintf(events, "result %d false %d false false %v\n", status, Now(), err)
 		return status
 	}
 	cfg := &Config{
@@ -164,7 +164,7 @@ func programRun() int {
 	}
 	result, err := Run(cfg)
 	foreground := controllingTerminal(os.Stdin) != nil && controllingTerminal(os.Stdin).isOurs()
-	_, _ = fmt.Fprintf(events, "result %d %v %d %v %v\n", result.Status, result.Lost, Now(), foreground, err)
+	_, _ = fmt.Fprintf(events, "result %d %v %d %v %v %v\n", result.Status, result.Lost, Now(), foreground, result.Stopped, err)
 	Die(result.Death)
 	return result.Status
 }

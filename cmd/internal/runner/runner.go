@@ -9,6 +9,8 @@ import (
 	"runtime"
 	"syscall"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // ErrNotRegistered means that the command was not run because [Config.Register] failed. The error
@@ -37,9 +39,9 @@ type Lease interface {
 	Deadline() time.Duration
 	// Lost returns a channel that is closed when the lease is known to have ended.
 	Lost() <-chan struct{}
-	// Draining returns a channel that is closed when the command should stop although the lease is
-	// still being renewed.
-	Draining() <-chan struct{}
+	// Stopping returns a channel that is closed when the command should stop although the lease is
+	// still being renewed. A command that has not started by then does not start.
+	Stopping() <-chan struct{}
 	// Renewed returns a buffered channel that receives a value when the deadline may have moved.
 	Renewed() <-chan struct{}
 }
@@ -88,6 +90,11 @@ type Config struct {
 	standby standby // The guard process that Prepare has started, if any.
 }
 
+// holdsLease reports whether the lease is far enough from its end that a command may still run.
+func (c *Config) holdsLease() bool {
+	return !async.IsClosed(c.Lease.Lost()) && Now() < c.Lease.Deadline()-c.Grace
+}
+
 // Result describes how the command ended.
 type Result struct {
 	// Status is the exit status as a shell would report it. It is 128 plus the signal number if a
@@ -96,6 +103,9 @@ type Result struct {
 	// Lost is true if the command was terminated because of its lease. None of its processes is
 	// still running.
 	Lost bool
+	// Stopped is true if the command was terminated because of Lease.Stopping, and the lease has
+	// outlasted it. None of its processes is still running.
+	Stopped bool
 	// TerminatedAt is the time, on the clock of [Now], at which the termination of the command began.
 	// It is 0 if the command was not terminated.
 	TerminatedAt time.Duration

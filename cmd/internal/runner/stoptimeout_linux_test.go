@@ -132,5 +132,5 @@ func TestCommandIsNotSuspendedDuringItsStopTimeout(t *testing.T) {
 	s.wantLine("TERM")
 	s.signal(syscall.SIGTSTP)
 	s.wantLine("CONT")
-	s.want(0, true)
+	s.wantStopped()
 }

@@ -248,6 +248,7 @@ func (s *subject) group() Group {
 
 // outcome is the result of Run, its time, and whether the supervisor was then in the foreground.
 type outcome struct {
+	stopped    bool
 	status     int
 	lost       bool
 	at         time.Duration
@@ -263,10 +264,10 @@ func (s *subject) result() outcome {
 		line = s.event()
 	}
 	var o outcome
-	if _, err := fmt.Sscanf(line, "result %d %t %d %t", &o.status, &o.lost, &o.at, &o.foreground); err != nil {
+	if _, err := fmt.Sscanf(line, "result %d %t %d %t %t", &o.status, &o.lost, &o.at, &o.foreground, &o.stopped); err != nil {
 		s.t.Fatalf("got %q, want a result: %v", line, err)
 	}
-	o.err = strings.SplitN(line, " ", 6)[5]
+	o.err = strings.SplitN(line, " ", 7)[6]
 	return o
 }
 
@@ -278,6 +279,14 @@ func (s *subject) want(status int, lost bool) outcome {
 		s.reporter(o.lost).Errorf("got status %d, lost %v (%s); want status %d, lost %v", o.status, o.lost, o.err, status, lost)
 	}
 	return o
+}
+
+// wantStopped checks that the command was stopped under a healthy lease.
+func (s *subject) wantStopped() {
+	s.t.Helper()
+	if o := s.result(); !o.stopped || o.lost {
+		s.reporter(o.lost).Errorf("got stopped %v, lost %v (%s); want a stop without a loss", o.stopped, o.lost, o.err)
+	}
 }
 
 // line returns the next line of the command's output.

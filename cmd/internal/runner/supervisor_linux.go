@@ -19,7 +19,7 @@ type supervisor struct {
 	schedule      schedule
 	registered    <-chan error
 	lost          <-chan struct{}
-	draining      <-chan struct{}
+	stopping      <-chan struct{}
 	sentDeadline  time.Duration // The latest lease deadline that was sent to the guard process.
 	failure       error         // Why the command was killed or never ran, if the lease is not the cause.
 	forwarded     uint64        // One bit for each signal that was forwarded to the command.
@@ -35,6 +35,7 @@ type supervisor struct {
 	// Termination began only because a signal had killed the command.
 	cleaningUp bool
 	overdue    bool // The command was terminated because of Config.Limit.
+	stopped    bool // The command was terminated because of Lease.Stopping.
 	result     Result
 }
 
@@ -59,7 +60,7 @@ func Run(cfg *Config) (Result, error) {
 		schedule: schedule{grace: cfg.Grace, stopTimeout: broadcastSpread + cfg.StopTimeout},
 		result:   Result{NotStarted: true},
 		lost:     cfg.Lease.Lost(),
-		draining: cfg.Lease.Draining(),
+		stopping: cfg.Lease.Stopping(),
 	}
 	s.guard, err = startGuard(cfg)
 	if err != nil {
@@ -77,8 +78,9 @@ func Run(cfg *Config) (Result, error) {
 	s.result.stopSignals(cfg.Signals)
 	s.result.TerminatedAt = s.schedule.terminatedAt
 	if s.failure == nil && s.schedule.ending && !s.cleaningUp {
-		s.result.Lost = !s.overdue
 		s.result.Overdue = s.overdue
+		s.result.Stopped = !s.overdue && s.stopped && cfg.holdsLease()
+		s.result.Lost = !s.overdue && !s.result.Stopped
 	}
 	return s.result, s.failure
 }
@@ -129,8 +131,7 @@ func (s *supervisor) loop() {
 		case <-s.lost:
 			s.lost = nil
 			s.schedule.killNow(Now())
-		case <-s.draining:
-			s.draining = nil
+		case <-s.stopping:
 			s.stop()
 		}
 	}
@@ -198,7 +199,9 @@ func (s *supervisor) wait() time.Duration {
 
 // stop terminates the command while the lease is healthy, unless termination has already begun.
 func (s *supervisor) stop() {
+	s.stopping = nil
 	if s.schedule.stop(Now()) {
+		s.stopped = true
 		s.guard.terminate(s.schedule.killAt)
 	}
 }
@@ -271,6 +274,9 @@ func (s *supervisor) onGuardGone() {
 
 func (s *supervisor) onRegistered(err error) {
 	s.registered = nil
+	if async.IsClosed(s.stopping) {
+		s.stop()
+	}
 	switch {
 	case s.schedule.ending:
 		return

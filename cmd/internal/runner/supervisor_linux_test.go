@@ -260,7 +260,7 @@ func TestDrainSendsTermFirst(t *testing.T) {
 	s := startCatcher(t, subjectOptions{}, "TERM:3")
 	s.send("closing")
 	s.wantLine("TERM")
-	s.want(0, true)
+	s.wantStopped()
 }
 
 func TestDrainKillsByTheDeadline(t *testing.T) {
@@ -300,7 +300,18 @@ func TestStoppedCommandSeesTerm(t *testing.T) {
 	poll.Until(t, patience, "the command has stopped", func() bool { return stateOf(g.ID) == 'T' })
 	s.send("closing")
 	s.wantLine("TERM")
-	s.want(0, true)
+	s.wantStopped()
+}
+
+func TestStopBeforeTheRegistrationPreventsTheStart(t *testing.T) {
+	t.Parallel()
+	stall.Repeat(t, func(t *testing.T) {
+		s := start(t, subjectOptions{manual: true}, "echo", "ran")
+		s.group()
+		s.send("closing\ngo")
+		s.wantStopped()
+		s.wantLine("")
+	})
 }
 
 func TestCommandWaitsForItsRegistration(t *testing.T) {

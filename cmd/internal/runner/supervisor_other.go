@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // Helper returns false, because Run starts no helper processes on this system.
@@ -19,6 +21,9 @@ func Reserve(_, _ int) error { return nil }
 // Run runs a command under a lease and blocks until the command has exited. If the lease is lost,
 // only the command itself is terminated, not its descendants.
 func Run(cfg *Config) (Result, error) {
+	if async.IsClosed(cfg.Lease.Stopping()) {
+		return Result{Stopped: true, NotStarted: true}, nil
+	}
 	cmd := &exec.Cmd{Path: cfg.Path, Args: cfg.Args, Env: cfg.Env, Stdin: cfg.Stdin, Stdout: cfg.Stdout, Stderr: cfg.Stderr}
 	if err := cmd.Start(); err != nil {
 		return Result{Status: statusCannotExecute}, fmt.Errorf("command %q cannot be executed: %w", cfg.Args[0], err)
@@ -36,7 +41,7 @@ func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 	var result Result
 	w := schedule{grace: cfg.Grace, stopTimeout: cfg.StopTimeout, limit: cfg.Limit}
 	lost := cfg.Lease.Lost()
-	closing := cfg.Lease.Draining()
+	stopping := cfg.Lease.Stopping()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -54,7 +59,8 @@ func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 			result.Status = status
 			result.TerminatedAt = w.terminatedAt
 			result.Overdue = w.overdue
-			if !w.overdue {
+			result.Stopped = !w.overdue && w.healthy && cfg.holdsLease()
+			if !w.overdue && !result.Stopped {
 				result.Lost = w.ending || Now() >= cfg.Lease.Deadline()
 			}
 			result.stopSignals(cfg.Signals)
@@ -65,8 +71,8 @@ func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 		case <-lost:
 			lost = nil
 			w.killNow(Now())
-		case <-closing:
-			closing = nil
+		case <-stopping:
+			stopping = nil
 			if w.stop(Now()) {
 				_ = process.Signal(os.Interrupt)
 			}
