@@ -5,22 +5,20 @@ import "slices"
 // These constants limit the admin messages that a member handles (R36).
 const (
 	inspectsPerSecond = 32 // The rate of Inspects from one node.
-	forcesPerSecond   = 16 // The rate of Forces from one node, including retries.
+	actionsPerSecond  = 16 // The rate of Actions from one node, including retries.
 	// The limit for all senders together, as a multiple of the limit for one sender.
 	totalRateFactor = 8
 	// An Inspect of all locks is charged once more for every locksPerInspect locks.
 	locksPerInspect = 4096
 	// A sender may use this much time's worth of its rate limit in one burst.
 	adminBurst = Second
-	// How many forcibly ended leases are remembered, to answer a repeated Force.
-	maxForced = 8
 )
 
-// admin handles the messages that operators use to inspect locks and to end leases by force.
+// admin handles the messages that operators use to inspect locks and to act on them.
 //
 // Admin messages are outside the lock protocol. They do not keep the sender's grants alive, and the
-// failure detector ignores them (R36). A Force ends a lease only at its holder, so it cannot break
-// mutual exclusion.
+// failure detector ignores them (R36). An action takes effect only at the node that has made the
+// request, and in ways that its callers could cause too, so it cannot break mutual exclusion.
 //
 // A probe is an Inspect with round zero, which tests whether a silent member is reachable again. A
 // probe renews no session, so it cannot keep unusable grants alive. The reply to a probe is the
@@ -37,9 +35,9 @@ type admin struct {
 	stopping   bool                   // See Node.AnnounceStop.
 }
 
-// adminLimits holds the rate limits for admin messages. Force has a separate limit, so that a busy
+// adminLimits holds the rate limits for admin messages. Actions have a separate limit, so that a busy
 // status page cannot prevent an operator from ending a lease.
-type adminLimits struct{ inspect, force, watch bucket }
+type adminLimits struct{ inspect, action, watch bucket }
 
 // bucket is a leaky bucket, represented by the time at which it will be empty.
 type bucket struct{ emptyAt Instant }
@@ -49,14 +47,6 @@ func (b *bucket) full(now Instant) bool { return b.emptyAt > now.Add(adminBurst)
 
 // add charges the cost of one message.
 func (b *bucket) add(now Instant, cost Duration) { b.emptyAt = max(b.emptyAt, now).Add(cost) }
-
-// forcedLease identifies a lease that was ended by force.
-type forcedLease struct {
-	id    RequestID
-	lease CallID
-	host  string // The host of the lease's caller.
-	first bool   // The lease is the first one of its request.
-}
 
 // Inspect queries a member for its [Report], with lock and after as in [Node.Report]. The result is
 // [EventInspection] with the same round, which must not be zero. If the named lock is granted to a
@@ -72,35 +62,8 @@ func (n *Node) Inspect(now Instant, member string, round uint64, lock, after str
 	}
 }
 
-// Force asks the node holder to end a lease of its request id. A lease of zero stands for the first
-// one (R35). The argument forcedBy names the operator.
-//
-// The result is [EventForced] with the same round, even if the lease has already ended. The event
-// may be lost, and it is safe to call Force again.
-func (n *Node) Force(now Instant, round uint64, lock, holder string, id RequestID, lease CallID, forcedBy string) {
-	n.settle(now)
-	defer n.settle(now)
-	if n.admin.defersForce(lock, id) {
-		return
-	}
-	if id.Incarnation == n.inc {
-		host, ended := n.admin.endForced(lock, id, lease, forcedBy)
-		n.emit(Event{Type: EventForced, Peer: n.cfg.Name, Lock: lock, Round: round, Ended: ended, Host: host})
-		return
-	}
-	if n.stopped {
-		return
-	}
-	for i := range n.peers {
-		n.send(&Message{
-			Type: MsgForce, To: n.peers[i].name, ToIncarnation: n.peers[i].inc, Round: round,
-			Lock: lock, Holder: holder, ID: id, Lease: lease, ForcedBy: forcedBy,
-		})
-	}
-}
-
 // Replaced reports whether a higher incarnation than inc is known for the named node. If so, no
-// process is left that could reply to a Force for the leases of inc.
+// process is left that could reply to an Action for the leases of inc.
 func (n *Node) Replaced(name string, inc Incarnation) bool {
 	if p := n.peer(name); p != nil && p.inc.Compare(inc) > 0 {
 		return true
@@ -116,11 +79,6 @@ func (ad *admin) handle(m *Message) {
 	if !ad.accepts(m) {
 		return
 	}
-	relayedForce := m.Type == MsgRelay && m.Force
-	isForce := m.Type == MsgForce || relayedForce
-	if isForce && ad.defersForce(m.Lock, m.ID) {
-		return
-	}
 	switch m.Type {
 	case MsgInspect:
 		if m.Round == 0 { // Round zero only tests whether this member is reachable (R22).
@@ -132,21 +90,21 @@ func (ad *admin) handle(m *Message) {
 			Report: ad.node.report(m.Lock, m.After),
 		})
 		if q := ad.grantedClient(m.Lock); q != nil {
-			ad.relay(m, q.session, q.requestID(), false)
+			ad.relay(m, q.session, &Action{Lock: m.Lock, ID: q.requestID()})
 		}
 	case MsgWatch:
 		ad.node.watchTable.handleWatch(m)
 	case MsgWatchReply:
 		ad.node.observer.handleReply(m)
-	case MsgForce:
-		ad.handleForce(m)
+	case MsgAction:
+		ad.handleAction(m)
 	case MsgRelayed:
 		ad.handleRelayed(m)
 	case MsgRelay:
 		ad.handleRelay(m)
-	case MsgForced:
+	case MsgActionReply:
 		ad.emit(Event{
-			Type: EventForced, Peer: m.Responder, Lock: m.Lock, Round: m.Round, Ended: m.Ended, Host: m.Host,
+			Type: EventActionReply, Peer: m.Responder, Lock: m.Lock, Round: m.Round, Done: m.Done, Host: m.Host,
 		})
 	case MsgInspection:
 		if m.Round == 0 {
@@ -184,10 +142,10 @@ func (ad *admin) overLimit(m *Message) bool {
 	all := &ad.totalLimits.inspect
 	cost := Second / inspectsPerSecond
 	switch {
-	case m.Type == MsgForce, m.Type == MsgRelayed && m.Report == nil:
-		sender = &one.force
-		all = &ad.totalLimits.force
-		cost = Second / forcesPerSecond
+	case m.Type == MsgAction, m.Type == MsgRelayed && m.Report == nil:
+		sender = &one.action
+		all = &ad.totalLimits.action
+		cost = Second / actionsPerSecond
 	case m.Type == MsgInspect && m.Lock == "":
 		cost *= 1 + Duration((len(ad.node.locks)+len(ad.node.locals))/locksPerInspect)
 	}
@@ -210,34 +168,15 @@ func (ad *admin) grantedClient(lock string) *queuedRequest {
 	return l.grants[0]
 }
 
-// relay forwards an Inspect or a Force to a node that requests locks from this member. The original
+// relay forwards an action, or an Inspect if the action has no kind, to a node that requests locks from this member. The original
 // sender may have no direct path to that node: a client can be reached only on the connections that
 // it opened, and a partition may separate two members. The forwarded message names the original
 // sender, so this member keeps no state for it.
-func (ad *admin) relay(m *Message, s *session, id RequestID, force bool) {
-	ad.send(&Message{
-		Type: MsgRelay, To: s.key.name, ToIncarnation: s.key.inc, Round: m.Round, Lock: m.Lock,
-		ID: id, Lease: m.Lease, ForcedBy: m.ForcedBy, Force: force, Origin: m.From,
-		OriginIncarnation: m.FromIncarnation,
-	})
-}
-
-// handleForce ends the lease if it belongs to this node, and otherwise relays the Force to the
-// holder. The member never revokes its grant, because the holder would go on relying on it (R35).
-func (ad *admin) handleForce(m *Message) {
-	if m.ID.Incarnation == ad.inc {
-		host, ended := ad.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy)
-		ad.send(&Message{
-			Type: MsgForced, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round,
-			Lock: m.Lock, ID: m.ID, Ended: ended, Host: host, Responder: ad.cfg.Name,
-		})
-		return
-	}
-	s := ad.node.sessions[sessionKey{m.Holder, m.ID.Incarnation}]
-	if s == nil || s.goodbye {
-		return
-	}
-	ad.relay(m, s, m.ID, true)
+func (ad *admin) relay(m *Message, s *session, a *Action) {
+	ad.send(a.describe(&Message{
+		Type: MsgRelay, To: s.key.name, ToIncarnation: s.key.inc, Round: m.Round,
+		Origin: m.From, OriginIncarnation: m.FromIncarnation,
+	}))
 }
 
 // handleRelay replies to a relayed query, through the member that relayed it.
@@ -246,19 +185,21 @@ func (ad *admin) handleRelay(m *Message) {
 		Type: MsgRelayed, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round,
 		Lock: m.Lock, ID: m.ID, Origin: m.Origin, OriginIncarnation: m.OriginIncarnation,
 	}
-	if m.Force {
-		reply.Host, reply.Ended = ad.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy)
-	} else {
+	if m.Action == 0 {
 		reply.Report = ad.node.report(m.Lock, "")
+		ad.send(&reply)
+	} else if o := ad.apply(m.action()); !o.deferred {
+		reply.Host = o.host
+		reply.Done = o.done
+		ad.send(&reply)
 	}
-	ad.send(&reply)
 }
 
 // handleRelayed forwards the reply to a relayed query to the node that sent the query.
 func (ad *admin) handleRelayed(m *Message) {
 	reply := Message{
-		Type: MsgForced, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round,
-		Lock: m.Lock, ID: m.ID, Ended: m.Ended, Host: m.Host, Responder: m.From,
+		Type: MsgActionReply, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round,
+		Lock: m.Lock, ID: m.ID, Done: m.Done, Host: m.Host, Responder: m.From,
 	}
 	if m.Report != nil {
 		// A member forwards only a client's report about itself, so that a client cannot pose as
@@ -272,39 +213,4 @@ func (ad *admin) handleRelayed(m *Message) {
 		}
 	}
 	ad.send(&reply)
-}
-
-// defersForce reports whether a Force must be left unanswered because the lease was restored after
-// a restart and its owner has not reconnected, so the owner cannot be notified of a loss (R49). The
-// sender of the Force retries. A negative reply would wrongly suggest that the lease has ended.
-func (ad *admin) defersForce(lock string, id RequestID) bool {
-	l := ad.node.withRequest(lock, id)
-	return l != nil && l.lease != nil && l.lease.unclaimed()
-}
-
-// endForced ends the specified lease of this node as lost (R35), and leaves any other lease alone.
-// It returns the host of the lease's caller. It also succeeds if the lease was recently ended by
-// force, because the first reply may have been lost.
-func (ad *admin) endForced(lock string, id RequestID, lease CallID, forcedBy string) (host string, ended bool) {
-	isNamed := func(f forcedLease) bool {
-		byRequest := lease == 0 && f.first
-		matches := byRequest || f.lease == lease
-		return f.id == id && matches
-	}
-	if i := slices.IndexFunc(ad.forced[:], isNamed); i >= 0 && !id.IsZero() {
-		return ad.forced[i].host, true
-	}
-	l := ad.node.withRequest(lock, id)
-	if l == nil || l.lease == nil {
-		return "", false
-	}
-	current := forcedLease{id: l.req.id, lease: l.lease.id, first: !l.req.unlocked, host: l.lease.info.host}
-	if !isNamed(current) {
-		return "", false
-	}
-	ad.forced[ad.forcedNext%maxForced] = current
-	ad.forcedNext++
-	ad.node.callers.endLease(l, LossForced, forcedBy)
-	ad.node.endRequest(l.req)
-	return current.host, true
 }

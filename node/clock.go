@@ -34,7 +34,8 @@ type Timestamp int64
 // Add returns the timestamp t+d.
 func (t Timestamp) Add(d Duration) Timestamp { return t + Timestamp(d) }
 
-// MaxTimestamp is the highest timestamp that a message may carry.
+// MaxTimestamp is the highest timestamp that a message may carry. Only the timestamp of a promoted
+// request is negative (R69), down to -MaxTimestamp.
 const MaxTimestamp Timestamp = 1 << 62
 
 // year is how far a timestamp may run ahead of the wall clocks of a majority.

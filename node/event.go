@@ -43,9 +43,13 @@ const (
 	// EventInspection delivers a Report that answers the Inspect call with the same Round. Peer
 	// either wrote the report or relayed it.
 	EventInspection
-	// EventForced delivers the reply of Peer to the Force call with the same Round. Ended reports
-	// whether the lease was ended by force.
-	EventForced
+	// EventActionReply delivers the reply of Peer to the Act call with the same Round. Done reports
+	// whether the action has taken effect. If it has not, its lease or its waiter does not exist.
+	EventActionReply
+	// EventStepDown reports that Operator has asked the caller with the lease Call to unlock it (R68).
+	// Host is the chosen successor, or empty. The event is repeated if either changes, and when the
+	// lease is claimed after a restart.
+	EventStepDown
 	// EventValue delivers the result of an operation of [Values] in Value. It sets Call for a Read
 	// or a Write, and Round for a Scan.
 	EventValue
@@ -112,7 +116,7 @@ const (
 	LossClosed LossReason = "closed"
 	// LossReplaced means that a newer process runs under this node's name.
 	LossReplaced LossReason = "replaced"
-	// LossForced means that an operator ended the lease with [Node.Force].
+	// LossForced means that an operator ended the lease with [ActionForce].
 	LossForced LossReason = "forced"
 )
 
@@ -190,7 +194,7 @@ type Event struct {
 	Failure  FailureReason
 	Wait     WaitInfo
 	Loss     LossReason
-	ForcedBy string // With LossForced, the operator who ended the lease.
+	Operator string // The operator who has forced the lease, or has asked its caller to step down.
 
 	// These fields belong to the events that Observe enables.
 	Previous   RequestID
@@ -202,8 +206,8 @@ type Event struct {
 	// These fields belong to the remaining events.
 	Text    string
 	Round   uint64
-	Ended   bool
-	Host    string // With Ended, the host of the lease's caller. Empty means Peer.
+	Done    bool
+	Host    string // With Done, the host of the affected caller. Empty means Peer.
 	Report  *Report
 	Value   *value.Result
 	Holders []WaitReport // The slice is immutable, so the driver may keep it.

@@ -154,6 +154,9 @@ func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 	if m.ID.Counter == q.id { // R4
 		stillHolding := q.holding && q.time == m.RequestTime
 		mb.reposition(q, m.RequestTime, m.Holding || stillHolding)
+		if !q.holds { // Another caller of the node may be first by now.
+			q.info = m.callerInfo()
+		}
 	}
 	if q.isGranted() {
 		if m.Holding && m.ID.Counter == q.id {

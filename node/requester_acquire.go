@@ -26,6 +26,9 @@ func (rq *requester) workWaiting(r *request) {
 				r.targets = r.targets.Union(r.blocked)
 			}
 		}
+		if r.promoted() { // R69: the request stays first even if a member fails.
+			r.targets = r.targets.Union(up.Minus(ahead))
+		}
 		rq.sendRequests(r)
 		if d := rq.validity.deadlines(r); d.until > rq.now { // R19, R34
 			rq.hold(r, d)

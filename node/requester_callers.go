@@ -56,11 +56,19 @@ type caller struct {
 	pending       bool     // The caller has the lease but has not been notified yet.
 	local         *localLock
 	limitReported bool // EventLimitMismatch has been emitted.
+	stepDown      stepDown
 
 	// The semaphore call on whose behalf this caller waits, or nil. Such a caller has the ID of the
 	// semaphore call, emits no events and is not in callTable.byID.
 	semaphore *semaphoreCall
 	failure   FailureReason // Why a caller of a semaphore call has failed, or empty.
+}
+
+// stepDown is an operator's request that a caller unlock its lease (R68).
+type stepDown struct {
+	asked     bool
+	operator  string
+	successor string // The host that should acquire the lock next, or empty.
 }
 
 func (c *caller) hasLease() bool { return c.local.lease == c }
@@ -205,6 +213,8 @@ func (rq *requester) unlock(call CallID) bool {
 	switch {
 	case c.info.limit > 0: // R35: an inspection may know only the request of a slot's holder.
 		rq.endRequest(r)
+	case c.stepDown.asked:
+		rq.passToSuccessor(c.local, c.stepDown.successor)
 	case !c.longHold && rq.cache.shouldCache(r):
 		rq.cache.add(r)
 	default:
@@ -237,6 +247,18 @@ func (rq *requester) passOn(l *localLock) {
 		return
 	}
 	rq.endRequest(r)
+}
+
+// passToSuccessor hands an unlocked lock to a local caller on the given host. If there is none, it
+// releases the lock, so that no other local caller passes a promoted request (R68).
+func (rq *requester) passToSuccessor(l *localLock, host string) {
+	i := rq.waiterOn(l, host)
+	if i < 0 {
+		rq.endRequest(l.req)
+		return
+	}
+	l.moveToFront(i)
+	rq.callers.startLease(l)
 }
 
 // callTable tracks the calls of Lock that wait or hold at this node, and emits the events about
@@ -350,9 +372,19 @@ func (ct *callTable) endLease(l *localLock, loss LossReason, forcedBy string) {
 	ct.valueMachine.End(uint64(c.id))
 	ct.stats.Lost++
 	ct.emit(Event{
-		Type: EventLost, Call: c.id, Lock: l.name, ID: l.req.id, Loss: loss, ForcedBy: forcedBy,
+		Type: EventLost, Call: c.id, Lock: l.name, ID: l.req.id, Loss: loss, Operator: forcedBy,
 	})
 	delete(ct.byID, c.id)
+}
+
+// notifyStepDown emits EventStepDown if an operator has asked the caller to step down.
+func (ct *callTable) notifyStepDown(c *caller) {
+	if s := c.stepDown; s.asked {
+		ct.emit(Event{
+			Type: EventStepDown, Call: c.id, Lock: c.local.name, ID: c.local.req.id,
+			Operator: s.operator, Host: s.successor,
+		})
+	}
 }
 
 // fail ends each waiting call for which why returns a reason. It does not affect the lease.

@@ -105,7 +105,7 @@ func TestR59_FreeSlotTakesOneRoundTrip(t *testing.T) {
 func TestR59_CallThatLosesTheTurnStillGetsASlot(t *testing.T) {
 	c, calls := fullSemaphore(t, "c")
 	turn := c.nodes["c"].semaphores.waiting[calls[3].id].turn.local.req.id
-	c.nodes["c"].Force(c.clock("c"), 1, "S", "c", turn, 0, "operator")
+	c.nodes["c"].Act(c.clock("c"), 1, &Action{Kind: ActionForce, Lock: "S", Node: "c", ID: turn, Lease: 0, Operator: "operator"})
 	c.collect("c")
 	c.unlock("b", calls[2].id)
 	c.run(oneT / 50)

@@ -208,8 +208,8 @@ func TestR49_UnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 		s.restart(oneT / 8)
 		s.waitWith(oneT/8, "a", "b", "c")
 	}
-	s.n.Force(s.now, 1, "L", "x", s.id(), 1, "operator")
-	s.none(s.answer("a", Message{Type: MsgRelay, Lock: "L", ID: s.id(), Force: true}), "a", MsgRelayed)
+	s.n.Act(s.now, 1, &Action{Kind: ActionForce, Lock: "L", Node: "x", ID: s.id(), Lease: 1, Operator: "operator"})
+	s.none(s.answer("a", Message{Type: MsgRelay, Lock: "L", ID: s.id(), Action: ActionForce}), "a", MsgRelayed)
 	if s.waitWith(until.Sub(s.now)-1, "a", "b", "c"); s.lost(1) {
 		t.Fatal("lost before its deadline")
 	}

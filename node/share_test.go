@@ -222,7 +222,7 @@ func TestR47_SharesSurviveARestart(t *testing.T) {
 func TestR35_ForceEndsOneReader(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	readers := []CallID{c.share("a", "L"), c.share("a", "L")}
-	c.nodes["c"].Force(c.clock("c"), 1, "L", "a", c.event("a", EventAcquired, readers[1]).ID, 0, "operator")
+	c.nodes["c"].Act(c.clock("c"), 1, &Action{Kind: ActionForce, Lock: "L", Node: "a", ID: c.event("a", EventAcquired, readers[1]).ID, Lease: 0, Operator: "operator"})
 	c.collect("c")
 	c.run(oneT / 100)
 	lost := slices.DeleteFunc(slices.Clone(readers), func(call CallID) bool { return c.event("a", EventLost, call) == nil })

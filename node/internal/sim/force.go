@@ -54,7 +54,7 @@ func (s *callers) forceLater(lock, holder string, id node.RequestID, lease node.
 				p.collect(now)
 			}
 			s.forced[forcedLease{id, lease}] = true
-			p.core.Force(now, 1, lock, holder, id, lease, "operator")
+			p.core.Act(now, 1, &node.Action{Kind: node.ActionForce, Lock: lock, Node: holder, ID: id, Lease: lease, Operator: "operator"})
 			p.collect(now)
 		})
 	})

@@ -189,8 +189,8 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return "dropped a message from " + e.Peer + ": " + e.Text
 	case node.EventInspection:
 		return "inspection by " + e.Peer
-	case node.EventForced:
-		return fmt.Sprintf("forced %s: %v, says %s", e.Lock, e.Ended, e.Peer)
+	case node.EventActionReply:
+		return fmt.Sprintf("forced %s: %v, says %s", e.Lock, e.Done, e.Peer)
 	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventStartupWaitOver:
 	} // The simulator does not enable Observe, because the trace shows the messages.
 	return "unknown event"
