@@ -5,11 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
 )
+
+// firstActionRetry is the first pause before an action is repeated. The pause doubles up to an
+// eighth of the lease TTL, which stays well below the members' rate limit.
+const firstActionRetry = 100 * time.Millisecond
 
 // ForceUnlock ends a lease on any node of the cluster. The holder's node ends the lease with
 // [LossForced] and releases the lock. The holder's program still has to stop by itself, as after
@@ -30,20 +36,12 @@ import (
 // LeaseTTL × (1 + MaxClockDrift) after the members last heard from it. The other errors are
 // [ErrInvalidName] and [ErrClosed].
 func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error) {
-	err := errors.Join(checkName("lock name", lock, MaxLockNameBytes), checkName("who", who, MaxLabelBytes))
-	if err == nil && leaseID == "" {
-		leaseID, err = n.currentLease(ctx, lock)
-	}
+	lease, err := n.selectLease(ctx, lock, leaseID, who)
 	if err != nil {
 		return status.Forced{}, err
 	}
-	lease, ok := ident.ParseLease(leaseID)
-	if !ok {
-		return status.Forced{}, fmt.Errorf("%w: %q is not a lease ID: copy the ID from the list of the lock's holders",
-			ErrInvalidName, leaseID)
-	}
 	forced := status.Forced{Lock: lock, Node: lease.Node, RequestID: lease.RequestID(), LeaseID: lease.String()}
-	forced.Host, err = n.force(ctx, lock, lease, who)
+	forced.Host, err = n.actOnLease(ctx, lease, &node.Action{Kind: node.ActionForce, Lock: lock, Operator: who})
 	n.events.emit(Event{
 		Kind: EventForced, Message: "requested a forced unlock",
 		Lock: lock, RequestID: forced.RequestID, LeaseID: forced.LeaseID, Node: forced.Node, Host: forced.Host,
@@ -55,6 +53,49 @@ func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (stat
 	return forced, nil
 }
 
+// RequestStepDown asks the holder of a lease, on any node of the cluster, to finish its work and
+// unlock. The holder learns of it from [Lease.StepDownRequested], and keeps the lock until it
+// unlocks. The arguments lock, leaseID and who are those of [Node.ForceUnlock].
+//
+// If successor is not empty, it is the host of a waiter, as [Node.InspectLock] shows it. That waiter
+// first moves to the front of the queue, and then acquires the lock before any other caller. If it
+// stops waiting or its node fails, the usual order applies. It keeps its new place even if the
+// holder never unlocks. Both the holder and the waiter must be exclusive callers.
+//
+// RequestStepDown blocks until the holder's node has confirmed the request, or until ctx ends. Use
+// [Node.Watch] to wait for the next holder. It is safe to repeat the call with the same leaseID.
+//
+// If no caller waits on the successor's host, or if its node does not answer, RequestStepDown
+// returns [ErrNoSuccessor] without asking the holder. Its other errors are those of ForceUnlock.
+func (n *Node) RequestStepDown(ctx context.Context, lock, leaseID, who, successor string) error {
+	lease, err := n.selectLease(ctx, lock, leaseID, who)
+	if err == nil && successor != "" {
+		err = n.promote(ctx, lock, lease, successor)
+	}
+	if err != nil {
+		return err
+	}
+	_, err = n.actOnLease(ctx, lease, &node.Action{Kind: node.ActionStepDown, Lock: lock, Operator: who, Successor: successor})
+	return err
+}
+
+// selectLease validates the arguments of an operator, and returns the lease that they select.
+func (n *Node) selectLease(ctx context.Context, lock, leaseID, who string) (ident.Lease, error) {
+	err := errors.Join(checkName("lock name", lock, MaxLockNameBytes), checkName("who", who, MaxLabelBytes))
+	if err == nil && leaseID == "" {
+		leaseID, err = n.currentLease(ctx, lock)
+	}
+	if err != nil {
+		return ident.Lease{}, err
+	}
+	lease, ok := ident.ParseLease(leaseID)
+	if !ok {
+		return ident.Lease{}, fmt.Errorf("%w: %q is not a lease ID: copy the ID from the list of the lock's holders",
+			ErrInvalidName, leaseID)
+	}
+	return lease, nil
+}
+
 // currentLease returns the ID of the lease that holds a lock.
 func (n *Node) currentLease(ctx context.Context, name string) (string, error) {
 	lock, err := n.InspectLock(ctx, name)
@@ -63,7 +104,7 @@ func (n *Node) currentLease(ctx context.Context, name string) (string, error) {
 		return "", err
 	case len(lock.Holders) > 1:
 		return "", fmt.Errorf("%w: lock %q has %d holders: "+
-			"inspect the lock, and give the ID of the lease to end, such as %s",
+			"inspect the lock, and give the ID of the lease that you mean, such as %s",
 			ErrInvalidUse, name, len(lock.Holders), lock.Holders[0].LeaseID)
 	case len(lock.Holders) == 1:
 		return lock.Holders[0].LeaseID, nil
@@ -74,51 +115,143 @@ func (n *Node) currentLease(ctx context.Context, name string) (string, error) {
 	return "", fmt.Errorf("%w: nobody holds %q", ErrNotHeld, name)
 }
 
-// force repeats the request to end a lease until the holder's node answers. It returns the
-// holder's host.
-func (n *Node) force(ctx context.Context, lock string, lease ident.Lease, who string) (string, error) {
-	round := n.rounds.open(ctx, n.rounds.forces, n.stopped, int(n.voters.Load())+4)
+// promote moves the first waiter on a host to the front of the queue, provided that the lease still
+// holds the lock.
+func (n *Node) promote(ctx context.Context, name string, lease ident.Lease, host string) error {
+	if err := checkName("successor", host, MaxLabelBytes); err != nil {
+		return err
+	}
+	lock, err := n.InspectLock(ctx, name)
+	if err != nil {
+		return err
+	}
+	if err := checkExclusiveHolder(&lock, lease); err != nil {
+		return err
+	}
+	waiter, err := findSuccessor(&lock, host)
+	if err != nil {
+		return err
+	}
+	request, _ := ident.ParseLease(waiter.RequestID + ".0") // The inspection has formatted this ID.
+	reply, err := n.act(ctx, &node.Action{
+		Kind: node.ActionPromote, Lock: name, Node: request.Node, ID: request.Request, Successor: host,
+	})
 	switch {
-	case round == nil && ctx.Err() != nil:
-		return "", n.holderSilent(ctx, lock)
-	case round == nil:
-		return "", n.closedError()
+	case errors.Is(err, errUnanswered):
+		return fmt.Errorf("%w: the node %s, through which %s waits for %q, has not confirmed that it is next: "+
+			"check that it runs and reaches the members: %w", ErrNoSuccessor, waiter.Node, host, name, contextError(ctx))
+	case err == nil && !reply.Done:
+		return fmt.Errorf("%w: the caller on %s has just stopped waiting for %q", ErrNoSuccessor, host, name)
 	}
-	defer n.rounds.close(round)
-	// The retries stay well below the members' rate limit for forced unlocks.
-	retry := time.NewTicker(max(n.cfg.LeaseTTL/8, 100*time.Millisecond))
-	defer retry.Stop()
-	for {
-		restarted := false
-		if !n.step(func(l *loop) {
-			restarted = l.core.Replaced(lease.Node, lease.Request.Incarnation)
-			if !restarted {
-				l.core.Force(l.now, round.number, lock, lease.Node, lease.Request, lease.Call, who)
-			}
-		}) {
-			return "", n.closedError()
-		}
-		if restarted {
-			return "", fmt.Errorf("%w: %q has restarted since, so its earlier leases have ended or will expire",
-				ErrNotHeld, lease.Node)
-		}
-		select {
-		case e := <-round.answers:
-			if !e.Ended {
-				return "", fmt.Errorf("%w: that lease of %q on %q has already ended", ErrNotHeld, lock, e.Peer)
-			}
-			return cmp.Or(e.Host, lease.Node), nil
-		case <-retry.C:
-		case <-ctx.Done():
-			return "", n.holderSilent(ctx, lock)
-		case <-n.stopped:
-			return "", n.closedError()
-		}
-	}
+	return err
 }
 
-func (n *Node) holderSilent(ctx context.Context, lock string) error {
-	return fmt.Errorf("%w: if it is restarting, try again; if it is dead or partitioned, "+
-		"its lease of %q ends by itself %v after the members last heard from it: %w",
-		ErrHolderSilent, lock, n.cfg.startupWait(), contextError(ctx))
+// checkExclusiveHolder returns an error unless the lease holds the lock exclusively, as far as the
+// inspection shows.
+func checkExclusiveHolder(lock *status.Lock, lease ident.Lease) error {
+	i := slices.IndexFunc(lock.Holders, func(h status.Holder) bool {
+		numbered := h.Confirmed && lease.Call != 0
+		sameNumber := !numbered || h.LeaseID == lease.String()
+		return h.RequestID == lease.RequestID() && sameNumber
+	})
+	switch {
+	case i < 0:
+		return leaseEnded(lock.Name, lease)
+	case !isExclusive(&lock.Holders[i].Caller):
+		return fmt.Errorf("%w: %q is held as a shared lock or a semaphore, which has no single successor: name none",
+			ErrInvalidUse, lock.Name)
+	}
+	return nil
+}
+
+// findSuccessor returns the first exclusive waiter on a host.
+func findSuccessor(lock *status.Lock, host string) (*status.Waiter, error) {
+	var others []string
+	for i := range lock.Waiters {
+		switch w := &lock.Waiters[i]; {
+		case !isExclusive(&w.Caller):
+		case w.Host == host:
+			return w, nil
+		case !slices.Contains(others, w.Host):
+			others = append(others, w.Host)
+		}
+	}
+	switch {
+	case lock.Waiting > len(lock.Waiters):
+		return nil, fmt.Errorf("%w: %s is not among the %d listed waiters for %q: choose a listed host",
+			ErrNoSuccessor, host, len(lock.Waiters), lock.Name)
+	case len(others) > 0:
+		return nil, fmt.Errorf("%w: no candidate on %s waits for %q: start one there, or choose one of %s",
+			ErrNoSuccessor, host, lock.Name, commas(others))
+	}
+	return nil, fmt.Errorf("%w: no candidate on %s or on any other host waits for %q: start one first",
+		ErrNoSuccessor, host, lock.Name)
+}
+
+func isExclusive(c *status.Caller) bool { return !c.Shared && c.Limit == 0 }
+
+// actOnLease completes an action with a lease and performs it. It returns the holder's host.
+func (n *Node) actOnLease(ctx context.Context, lease ident.Lease, a *node.Action) (string, error) {
+	a.Node = lease.Node
+	a.ID = lease.Request
+	a.Lease = lease.Call
+	reply, err := n.act(ctx, a)
+	switch {
+	case errors.Is(err, errUnanswered):
+		return "", fmt.Errorf("%w: if it is restarting, try again; if it is dead or partitioned, "+
+			"its lease of %q ends by itself %v after the members last heard from it: %w",
+			ErrHolderSilent, a.Lock, n.cfg.startupWait(), contextError(ctx))
+	case err != nil:
+		return "", err
+	case reply.Type == node.EventReplaced:
+		return "", fmt.Errorf("%w: %q has restarted since, so its earlier leases have ended or will expire",
+			ErrNotHeld, lease.Node)
+	case !reply.Done:
+		return "", leaseEnded(a.Lock, lease)
+	}
+	return cmp.Or(reply.Host, lease.Node), nil
+}
+
+func leaseEnded(lock string, lease ident.Lease) error {
+	return fmt.Errorf("%w: that lease of %q on %q has already ended", ErrNotHeld, lock, lease.Node)
+}
+
+// errUnanswered means that the context ended before the node of an action had replied.
+var errUnanswered = errors.New("dmutex: no reply")
+
+// act repeats an action until its node replies. If another process has taken that node's name, the
+// result has the type EventReplaced.
+func (n *Node) act(ctx context.Context, a *node.Action) (node.Event, error) {
+	round := n.rounds.open(ctx, n.rounds.actions, n.stopped, int(n.voters.Load())+4)
+	switch {
+	case round == nil && ctx.Err() != nil:
+		return node.Event{}, errUnanswered
+	case round == nil:
+		return node.Event{}, n.closedError()
+	}
+	defer n.rounds.close(round)
+	for pause := firstActionRetry; ; pause = max(pause, min(2*pause, n.cfg.LeaseTTL/8)) {
+		replaced := false
+		if !n.step(func(l *loop) {
+			a.Time = cmp.Or(a.Time, l.core.Timestamp(l.now))
+			replaced = l.core.Replaced(a.Node, a.ID.Incarnation)
+			if !replaced {
+				l.core.Act(l.now, round.number, a)
+			}
+		}) {
+			return node.Event{}, n.closedError()
+		}
+		if replaced {
+			return node.Event{Type: node.EventReplaced}, nil
+		}
+		select {
+		case reply := <-round.answers:
+			return reply, nil
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return node.Event{}, errUnanswered
+		case <-n.stopped:
+			return node.Event{}, n.closedError()
+		}
+	}
 }

@@ -175,7 +175,7 @@ func TestForceUnlockRetriesAndEndsOnlyOneLease(t *testing.T) {
 		time.Sleep(time.Second)
 		left := 4 // the number of replies that are still to be dropped
 		w.tap.set(func(m *node.Message) bool {
-			if (m.Type == node.MsgForced || m.Type == node.MsgRelayed) && left > 0 {
+			if (m.Type == node.MsgActionReply || m.Type == node.MsgRelayed) && left > 0 {
 				left--
 				return true
 			}

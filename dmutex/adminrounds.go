@@ -10,13 +10,13 @@ import (
 // These limits bound the concurrent operations of one node. Further operations wait.
 const (
 	maxInspections = 16
-	maxForces      = 4
+	maxActions     = 4
 )
 
-// rounds routes the answers to inspections and forced unlocks from the loop to their callers. A
+// rounds routes the answers to inspections and actions from the loop to their callers. A
 // round is one such operation, and its number is part of all its messages.
 type rounds struct {
-	inspections, forces limiter
+	inspections, actions limiter
 
 	mu     sync.Mutex
 	last   uint64
@@ -33,7 +33,7 @@ type round struct {
 func newRounds() *rounds {
 	return &rounds{
 		inspections: make(limiter, maxInspections),
-		forces:      make(limiter, maxForces),
+		actions:     make(limiter, maxActions),
 		active:      make(map[uint64]chan node.Event),
 	}
 }

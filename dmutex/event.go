@@ -51,6 +51,9 @@ const (
 	// EventForced reports the result of a [Node.ForceUnlock] on this node. It sets RequestID,
 	// LeaseID, Node and By. If the lease has ended, Err is nil and Host is that of the holder.
 	EventForced EventKind = "forced"
+	// EventStepDown reports that an operator has asked the holder of a lease to step down. It sets
+	// RequestID, LeaseID and By. OtherHost is the chosen successor, if there is one.
+	EventStepDown EventKind = "step_down"
 )
 
 // EventNewHolder reports that the exclusive holder of a watched lock has changed; see [Node.Watch].
@@ -129,7 +132,8 @@ type Event struct {
 	// Host is the host of the caller that the event concerns. For a caller in this process, it is
 	// the name of this node.
 	Host string
-	// OtherHost is the host of the caller that was ahead of that caller, or held the lock before it.
+	// OtherHost is the host of the caller that was ahead of that caller, held the lock before it, or
+	// is to succeed it.
 	OtherHost string
 	// Label is the label of a caller. See [WithLabel].
 	Label string
@@ -161,7 +165,7 @@ type Event struct {
 
 	// Reason is the cause of the event, as a word that programs can compare.
 	Reason string
-	// By identifies the operator who forced an unlock, in the operator's own words.
+	// By identifies the operator who forced an unlock or requested a step-down, in the operator's own words.
 	By string
 	// Err is the error that caused the event.
 	Err error
@@ -189,7 +193,7 @@ func (k EventKind) level() logrus.Level {
 	switch k {
 	case EventWarning, EventLost:
 		return logrus.WarnLevel
-	case EventNotice, EventResolved:
+	case EventNotice, EventResolved, EventStepDown:
 		return logrus.InfoLevel
 	default:
 		return logrus.DebugLevel
@@ -275,9 +279,8 @@ func (em *emitter) emit(e Event) {
 	}
 	if em.log.Enabled(level) {
 		fields := e.fields()
-		if e.Kind == EventLost && e.Reason == string(LossForced) {
-			// The agent that forced the unlock logs the same fields, so that an audit finds both
-			// lines.
+		if e.By != "" && e.Kind != EventForced {
+			// The operator's agent logs the same fields, so that an audit finds both lines.
 			fields[logfield.Audit] = true
 			fields[logfield.Holder] = em.self
 		}

@@ -31,7 +31,7 @@ type Leases []*Lease
 // LockAll acquires the locks one by one in the order of their names, whatever the order of the
 // arguments. Calls of LockAll therefore never deadlock with each other, as nested calls of
 // [Node.Do] can. While LockAll waits for a lock, it holds the earlier ones. If it loses an
-// earlier lock, it releases the others and starts again.
+// earlier lock or is asked to step down from one, it releases all and starts again.
 //
 // Each lock keeps its options, so some locks may be [Shared]. [WithMaxWait] limits each wait for
 // its own lock, so use ctx to limit the whole call. [WithMaxHold] counts from when LockAll returns.
@@ -91,12 +91,15 @@ func lockAll(ctx context.Context, mutexes []*Mutex, lock lockFunc) (Leases, erro
 		}
 		// Release all locks, because acquiring only the lost lock again would break the order.
 		_ = held.Unlock() // Ignore the error: a lost lease is released too.
-		retry := lost && ctx.Err() == nil
+		interrupted := lost || slices.ContainsFunc(held, askedToStepDown)
+		retry := interrupted && ctx.Err() == nil
 		if err != nil && !retry {
 			return nil, err
 		}
 	}
 }
+
+func askedToStepDown(l *Lease) bool { return isClosed(l.StepDownRequested()) }
 
 // checkDistinct returns an error for an empty list, an invalid lock or a repeated name. The locks
 // must be sorted by name.
@@ -142,8 +145,8 @@ func newLeaseGroup(ctx context.Context) *leaseGroup {
 	return g
 }
 
-// acquire acquires the locks in turn. It stops waiting when one of the leases ends. It returns the
-// leases that it has acquired, even with an error.
+// acquire acquires the locks in turn. It stops waiting when one of the leases ends or is asked to step
+// down. It returns the leases that it has acquired, even with an error.
 func (g *leaseGroup) acquire(ctx context.Context, mutexes []*Mutex, lock lockFunc) (held Leases, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -157,6 +160,7 @@ func (g *leaseGroup) acquire(ctx context.Context, mutexes []*Mutex, lock lockFun
 		}
 		g.add(lease.leaseState)
 		held = append(held, lease)
+		defer context.AfterFunc(lease.stepDownContext(), cancel)()
 	}
 	return held, nil
 }

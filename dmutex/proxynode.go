@@ -177,6 +177,16 @@ func (l proxyLease) Renewal() (since time.Duration, missing []string) {
 	return since, missing
 }
 
+// StepDown implements proxy.Lease.
+func (l proxyLease) StepDown() status.StepDown {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.stepDown
+}
+
+// AfterStepDown implements proxy.Lease.
+func (l proxyLease) AfterStepDown(f func()) { context.AfterFunc(l.stepDownContext(), f) }
+
 // GiveUp implements proxy.Lease.
 func (l proxyLease) GiveUp() {
 	l.node.step(func(loop *loop) {

@@ -54,7 +54,8 @@ const (
 	CodeConfigMismatch   Code = "config_mismatch"   // The members have incompatible settings.
 	CodeOverloaded       Code = "overloaded"        // The agent has reached a limit.
 	CodeClosed           Code = "closed"            // The agent is stopping or restarting.
-	CodeHolderSilent     Code = "holder_silent"     // The holder's node did not confirm a forced unlock.
+	CodeHolderSilent     Code = "holder_silent"     // The holder's node did not confirm an operator's request.
+	CodeNoSuccessor      Code = "no_successor"      // The chosen host has no waiter that can take the lock.
 	CodeInvalidName      Code = "invalid_name"      // The lock name or the label is invalid.
 	CodeBadRequest       Code = "bad_request"       // The request is malformed.
 	CodeUnauthorized     Code = "unauthorized"      // The API token is missing or wrong.

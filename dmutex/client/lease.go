@@ -30,7 +30,9 @@ type Lease struct {
 	ctx          context.Context //nolint:containedctx // It is the lease's own context.
 	cancel       context.CancelCauseFunc
 	stopRenewing context.CancelFunc
-	draining     chan struct{}
+
+	stepDownCtx    context.Context //nolint:containedctx // It ends when stepDown is set.
+	signalStepDown context.CancelFunc
 
 	valueSecret string // The secret of the lease's Delegation.
 
@@ -41,16 +43,19 @@ type Lease struct {
 	deadline time.Duration
 	expiry   *time.Timer // It fires at the deadline. It is nil if the lease is supervised.
 	token    uint64
+	stepDown status.StepDown
 	released bool
 }
 
 func newLease(a *acquisition, response *status.LeaseResponse) *Lease {
-	return &Lease{
+	l := &Lease{
 		client: a.client, agent: a.agent, name: a.name, id: response.ID, slot: response.Slot, secret: response.Secret,
 		ttl: time.Duration(response.TTLMS) * time.Millisecond, resumable: response.Resumable,
-		supervised: a.opts.Process != status.Process{}, onRenewal: a.opts.OnRenewal, draining: make(chan struct{}),
+		supervised: a.opts.Process != status.Process{}, onRenewal: a.opts.OnRenewal,
 		storing: make(chan struct{}, 1), valueSecret: response.ValueSecret,
 	}
+	l.stepDownCtx, l.signalStepDown = context.WithCancel(context.Background())
+	return l
 }
 
 // start begins to renew the lease. The lease's context inherits the values of ctx.
@@ -90,10 +95,19 @@ func (l *Lease) Context() context.Context {
 	return l.ctx
 }
 
-// Draining returns a channel that is closed when the agent begins to shut down for good, as opposed
-// to restarting. The caller should finish its work and unlock. The agent renews the lease for
-// another 25 seconds.
-func (l *Lease) Draining() <-chan struct{} { return l.draining }
+// StepDownRequested returns a channel that is closed when the caller should finish its work and
+// unlock: an operator has asked for it, or the agent is shutting down for good.
+//
+// The request does not end the lease or its context, and the channel is not closed when the lease
+// ends. Keep watching [Lease.Context] while cleaning up.
+func (l *Lease) StepDownRequested() <-chan struct{} { return l.stepDownCtx.Done() }
+
+// StepDownReason returns why the channel of [Lease.StepDownRequested] is closed, or the zero value.
+func (l *Lease) StepDownReason() status.StepDown {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.stepDown
+}
 
 // Deadline returns the reading of [Config.Clock] until which no other caller can acquire the lock,
 // unless this lease is released or an operator forces it. The deadline never moves backward.

@@ -78,7 +78,7 @@ func TestLeaseRenewsItself(t *testing.T) {
 			1045 A x/watch {secret:L} -> silent
 			1100 = 1m0s 58.9s`},
 		{"it describes itself, and reports draining", two, hold(Options{}, func(w *world, l *Lease) {
-			<-l.Draining()
+			<-l.StepDownRequested()
 			w.returns(l.Name(), l.ID(), l.Slot(), l.Agent(), l.TTL(), l.Context().Value(epoch))
 			w.sleepUntil(37)
 		}), `

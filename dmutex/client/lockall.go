@@ -20,8 +20,8 @@ type Leases []*Lease
 //	leases, err := agent.LockAll(ctx, map[string]client.Options{from: {}, to: {}})
 //
 // It acquires the locks one by one, sorted by name, so that callers cannot deadlock each other. If
-// a lock is lost while LockAll waits for a later one, LockAll releases all locks and begins again.
-// All leases come from one agent, so LockAll also begins again if it has to turn to another agent.
+// a lock is lost or asked to step down while LockAll waits for a later one, LockAll releases all
+// locks and begins again. All leases come from one agent, so LockAll also begins again if it has to turn to another agent.
 // Each MaxWait counts from the call of LockAll.
 //
 // LockAll blocks and fails like [Client.Lock]. After an error, no lock is held. Otherwise the
@@ -61,7 +61,7 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 }
 
 // add acquires one more lock. It returns errEarlierLost if one of the leases ends meanwhile. It
-// also does so if the agent begins to drain, because the agent then waits for those leases.
+// also does so if one of them is asked to step down, because the caller cannot react yet.
 func (ls *Leases) add(ctx context.Context, a *acquisition) error {
 	earlier := *ls
 	if len(earlier) > 0 {
@@ -70,14 +70,11 @@ func (ls *Leases) add(ctx context.Context, a *acquisition) error {
 		var cancel context.CancelCauseFunc
 		ctx, cancel = context.WithCancelCause(ctx)
 		defer cancel(nil)
-		go func() {
-			select {
-			case <-earlier.Context().Done():
-			case <-earlier[0].Draining():
-			case <-ctx.Done():
-			}
-			cancel(errEarlierLost)
-		}()
+		abort := func() { cancel(errEarlierLost) }
+		for _, l := range earlier {
+			defer context.AfterFunc(l.Context(), abort)()
+			defer context.AfterFunc(l.stepDownCtx, abort)()
+		}
 	}
 	lease, err := a.run(ctx)
 	if err != nil {

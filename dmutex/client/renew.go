@@ -54,12 +54,9 @@ func (l *Lease) update(r *status.LeaseResponse, sent time.Duration) (fresh bool)
 	if l.expiry != nil && !l.released {
 		l.expiry.Reset(l.deadline - now)
 	}
-	select {
-	case <-l.draining:
-	default:
-		if r.Draining {
-			close(l.draining)
-		}
+	if r.StepDown != (status.StepDown{}) {
+		l.stepDown = r.StepDown
+		l.signalStepDown()
 	}
 	return l.deadline-now > time.Duration(r.ValidMS)*time.Millisecond/2
 }

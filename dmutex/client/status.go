@@ -10,7 +10,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// statusTimeout bounds the calls in this file. An agent waits 4 seconds at most for other nodes.
+// statusTimeout bounds the calls in this file. An agent waits 6 seconds at most for other nodes.
 const statusTimeout = 8 * time.Second
 
 // Query selects what [Client.Inspect] reports. The zero value lists the first 200 locks.
@@ -25,8 +25,8 @@ type Query struct {
 
 // Status returns what the agent knows without asking other nodes.
 //
-// Status, Inspect, InspectLock, History and ForceUnlock wait for a response for 8 seconds at most,
-// and do not retry. Before that, they may wait 5 seconds for the first lookup of a host name. If
+// Status, Inspect, InspectLock, History, ForceUnlock and RequestStepDown wait for a response for 8
+// seconds at most, and do not retry. Before that, they may wait 5 seconds for the first lookup of a host name. If
 // there are several agents, choosing one takes up to a second for each agent. The error is an
 // [*Error], an [*UnreachableError], or the cause of ctx.
 func (c *Client) Status(ctx context.Context) (status.Node, error) {
@@ -59,6 +59,16 @@ func (c *Client) History(ctx context.Context) (status.History, error) {
 // answer.
 func (c *Client) ForceUnlock(ctx context.Context, name, leaseID, who string) (status.Forced, error) {
 	return call[status.Forced](ctx, c, lockPath(name)+"/force", status.ForceRequest{Who: who, LeaseID: leaseID})
+}
+
+// RequestStepDown asks the holder of a lease to finish its work and unlock, and returns when the
+// holder's node has confirmed the request. If successor is not empty, the waiter on that host
+// acquires the lock next. The error has [CodeNoSuccessor] if there is no such waiter. The other
+// arguments and errors are those of [Client.ForceUnlock].
+func (c *Client) RequestStepDown(ctx context.Context, name, leaseID, who, successor string) error {
+	request := status.StepDownRequest{Who: who, LeaseID: leaseID, Successor: successor}
+	_, err := call[status.StepDown](ctx, c, lockPath(name)+"/step-down", request)
+	return err
 }
 
 // call sends one request and decodes the response. The request is a GET if body is nil, and a POST

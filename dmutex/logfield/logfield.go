@@ -11,7 +11,7 @@ const (
 	RequestID = "request_id" // A node's request for a lock, as NODE.START.RANDOM.COUNTER on all nodes.
 	LeaseID   = "lease_id"   // One lease: the ID of its request, a dot and a number.
 	Host      = "host"       // The host of the caller that the line is about.
-	OtherHost = "other_host" // The host of the caller that was ahead, or that held the lock before.
+	OtherHost = "other_host" // The host of the caller that was ahead, held the lock before, or is to succeed.
 	Label     = "label"      // The label of a caller.
 	Shared    = "shared"     // True if the caller is a reader of a shared lock.
 	Slot      = "slot"       // The slot of a semaphore.
@@ -29,10 +29,10 @@ const (
 	Remaining = "remaining" // The time until the lease expires.
 	Reason    = "reason"    // Why a call failed, or why a lease or a request ended.
 
-	Audit   = "audit"   // True if an operator forced an unlock or tried to.
+	Audit   = "audit"   // True if an operator has requested a forced unlock or a step-down.
 	Holder  = "holder"  // In an audit line, the node that held the lease.
 	Who     = "who"     // In an audit line, the operator, in the operator's own words.
-	Outcome = "outcome" // In an audit line, the result of the forced unlock.
+	Outcome = "outcome" // In an audit line, the result of the request.
 	From    = "from"    // The host:port of a client of the HTTP API.
 
 	LinesLost = "lines_lost" // The number of earlier lines that were dropped because the log was slow.

@@ -139,6 +139,13 @@ type Lease interface {
 	// answer. It returns zero values unless the lease is about to be lost.
 	Renewal() (since time.Duration, missing []string)
 
+	// StepDown returns an operator's latest request to step down, or the zero value. The request
+	// survives a restart of the node.
+	StepDown() status.StepDown
+
+	// AfterStepDown calls f in its own goroutine once an operator has asked the holder to step down.
+	AfterStepDown(f func())
+
 	// GiveUp is Unlock for a holder that abandoned its work because the deadline was near. Events,
 	// metrics and the log count the lease as lost.
 	GiveUp()

@@ -112,9 +112,8 @@ type LeaseResponse struct {
 	Losing *Waiting `json:"losing,omitempty"`
 	// Resumable reports that the lease survives a clean restart of the agent.
 	Resumable bool `json:"resumable,omitempty"`
-	// Draining reports that the agent is shutting down for good. The caller should finish its work
-	// and release the lock.
-	Draining bool `json:"draining,omitempty"`
+	// StepDown asks the caller to finish its work and release the lock, unless it is zero.
+	StepDown StepDown `json:"step_down,omitzero"`
 	// Restarting reports that the agent has saved the lease for its next process.
 	Restarting bool `json:"restarting,omitempty"`
 	// NowNS is the agent's reading of CLOCK_BOOTTIME. It is set only together with DeadlineNS.
@@ -122,6 +121,17 @@ type LeaseResponse struct {
 	// DeadlineNS is the reading of CLOCK_BOOTTIME until which the caller may act. It is zero unless
 	// [AcquireRequest.BootID] has shown that the caller reads the same clock as the agent.
 	DeadlineNS int64 `json:"deadline_ns,omitempty"`
+}
+
+// StepDown says why the holder of a lease should finish its work and release the lock. The lease is
+// still renewed meanwhile.
+type StepDown struct {
+	// By identifies the operator who has asked for it. It is empty if no operator has.
+	By string `json:"by,omitempty"`
+	// Successor is the host that the operator has chosen as the next holder, or empty.
+	Successor string `json:"successor,omitempty"`
+	// Draining reports that the agent is shutting down for good. It renews the lease for 25 seconds.
+	Draining bool `json:"draining,omitempty"`
 }
 
 // ReleaseRequest is the body of POST /v1/locks/{name}/release.
@@ -145,6 +155,16 @@ type ForceRequest struct {
 	Who string `json:"who"`
 	// LeaseID is the lease to end, as in [Holder.LeaseID].
 	LeaseID string `json:"lease_id"`
+}
+
+// StepDownRequest is the body of POST /v1/locks/{name}/step-down. The response is a [StepDown].
+type StepDownRequest struct {
+	// Who identifies the operator and the motive, in 1 to 128 bytes.
+	Who string `json:"who"`
+	// LeaseID is the lease whose holder should step down, as in [Holder.LeaseID].
+	LeaseID string `json:"lease_id"`
+	// Successor is the host of the waiter that should acquire the lock next. It is optional.
+	Successor string `json:"successor,omitempty"`
 }
 
 // HoldersResponse is the response to GET /v1/locks/{name}/holders.

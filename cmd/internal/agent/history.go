@@ -181,6 +181,8 @@ func (h *history) record(e dmutex.Event) {
 		text := fmt.Sprintf("lock %q was lost", e.Lock)
 		detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text)
 		h.add(entry{last: e.Time, text: text + " on " + e.Host, detail: detail, warning: true})
+	case dmutex.EventStepDown:
+		h.stepDown(&e)
 	case dmutex.EventMemberUp, dmutex.EventMemberStarting, dmutex.EventMemberDown:
 		h.member(&e)
 	case dmutex.EventNotice, dmutex.EventResolved, dmutex.EventWarning:
@@ -245,6 +247,14 @@ func (h *history) failover(e *dmutex.Event) {
 		failover.detail += "; " + node + " shut down"
 	}
 	h.add(failover)
+}
+
+func (h *history) stepDown(e *dmutex.Event) {
+	text := fmt.Sprintf("%s asked %s to step down from %s", e.By, e.Host, subjectOf(e))
+	if e.OtherHost != "" {
+		text += " in favor of " + e.OtherHost
+	}
+	h.add(entry{last: e.Time, text: text})
 }
 
 func (h *history) acquired(e *dmutex.Event) {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"maps"
 	"net/http"
 
 	"github.com/sirupsen/logrus"
@@ -10,38 +11,53 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// validateForce only checks that both fields are present. The node checks their contents.
-func validateForce(r *status.ForceRequest) error {
+// validateAction only checks that the operator and the lease are named. The node checks the rest.
+func validateAction(who, leaseID string) error {
 	switch {
-	case r.Who == "":
-		return badRequest("who is missing: name the person or the program that forces the unlock")
-	case r.LeaseID == "": // A delayed request would end whichever lease holds the lock by then.
+	case who == "":
+		return badRequest("who is missing: name the person or the program that makes this request")
+	case leaseID == "": // A delayed request would hit whichever lease holds the lock by then.
 		return badRequest("lease_id is missing: take it from the holders in GET %s", lockPattern)
 	}
 	return nil
 }
 
-// force serves POST /v1/locks/{name}/force. It writes an audit line whether or not it succeeds.
+// force serves POST /v1/locks/{name}/force.
 func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
-	var request status.ForceRequest
-	if err := readBody(w, r, &request, validateForce); err != nil {
-		writeError(w, err)
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), forceTimeout)
-	defer cancel()
-	forced, err := s.cfg.Node.ForceUnlock(ctx, name, request.LeaseID, request.Who)
-	outcome := "ended"
+	validate := func(request *status.ForceRequest) error { return validateAction(request.Who, request.LeaseID) }
+	withBody(validate, func(ctx context.Context, name string, request *status.ForceRequest) (any, error) {
+		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
+		defer cancel()
+		forced, err := s.cfg.Node.ForceUnlock(ctx, name, request.LeaseID, request.Who)
+		s.audit(r, name, "ended", err, logrus.Fields{
+			logfield.LeaseID: request.LeaseID, logfield.Who: request.Who, logfield.Holder: forced.Node, logfield.Host: forced.Host,
+		}).Warn("an operator requested a forced unlock")
+		return forced, err
+	})(w, r, name)
+}
+
+// stepDown serves POST /v1/locks/{name}/step-down.
+func (s *Server) stepDown(w http.ResponseWriter, r *http.Request, name string) {
+	validate := func(request *status.StepDownRequest) error { return validateAction(request.Who, request.LeaseID) }
+	withBody(validate, func(ctx context.Context, name string, request *status.StepDownRequest) (any, error) {
+		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
+		defer cancel()
+		err := s.cfg.Node.RequestStepDown(ctx, name, request.LeaseID, request.Who, request.Successor)
+		s.audit(r, name, "delivered", err, logrus.Fields{
+			logfield.LeaseID: request.LeaseID, logfield.Who: request.Who, logfield.OtherHost: request.Successor,
+		}).Info("an operator requested a step-down")
+		return status.StepDown{By: request.Who, Successor: request.Successor}, err
+	})(w, r, name)
+}
+
+// audit starts the log line about an operator's request. Its outcome is err, or else success.
+func (s *Server) audit(r *http.Request, lock, success string, err error, fields logrus.Fields) *logrus.Entry {
+	outcome := success
 	if err != nil {
 		outcome = ErrorOf(err).Message
 	}
-	s.cfg.Log.WithFields(logrus.Fields{
-		logfield.Audit: true, logfield.Lock: name, logfield.Holder: forced.Node, logfield.LeaseID: request.LeaseID,
-		logfield.Who: request.Who, logfield.From: r.RemoteAddr, logfield.Outcome: outcome, logfield.Host: forced.Host,
-	}).Warn("an operator requested a forced unlock")
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	writeJSON(w, http.StatusOK, forced)
+	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == "" })
+	return s.cfg.Log.WithFields(fields).WithFields(logrus.Fields{
+		logfield.Audit: true, logfield.Lock: lock, logfield.From: r.RemoteAddr, logfield.Outcome: outcome,
+	})
 }

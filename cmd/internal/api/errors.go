@@ -34,6 +34,8 @@ func codeOf(err error) client.Code {
 	switch {
 	case errors.Is(err, dmutex.ErrHolderSilent):
 		return client.CodeHolderSilent
+	case errors.Is(err, dmutex.ErrNoSuccessor):
+		return client.CodeNoSuccessor
 	case errors.Is(err, dmutex.ErrNotHeld):
 		return client.CodeNotHeld
 	case errors.Is(err, dmutex.ErrConfigMismatch):
@@ -143,7 +145,8 @@ func statusOf(err error) int {
 		return http.StatusUnauthorized
 	case client.CodeForbidden, client.CodePermissionDenied:
 		return http.StatusForbidden
-	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch, client.CodeOutOfOrder, client.CodeSequenceNeeded, client.CodeNoAttemptsLeft:
+	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch, client.CodeOutOfOrder, client.CodeSequenceNeeded,
+		client.CodeNoAttemptsLeft, client.CodeNoSuccessor:
 		return http.StatusConflict
 	case client.CodeInternal:
 		return http.StatusInternalServerError

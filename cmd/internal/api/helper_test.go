@@ -116,6 +116,13 @@ func (n *fakeNode) ForceUnlock(_ context.Context, lock, leaseID, who string) (st
 	return status.Forced{Lock: lock, Host: "web", Node: "b", RequestID: "b.1.2.3", LeaseID: "b.1.2.3.4"}, n.forceErr
 }
 
+func (n *fakeNode) RequestStepDown(_ context.Context, _, leaseID, who, successor string) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.forces = append(n.forces, who+" "+leaseID+" to "+successor)
+	return n.forceErr
+}
+
 func (n *fakeNode) Ready() error { return n.notReady }
 
 func (n *fakeNode) Status() status.Node { return status.Node{Name: "a"} }

@@ -38,11 +38,12 @@ type lease struct {
 	retriable  bool        // The caller chose the secret, so it can repeat the acquire call.
 
 	// These fields are set once the lock is held.
-	held          proxy.Lease
-	stopNotify    func() bool // It cancels the callback that runs when the node's lease ends.
-	reported      bool        // A response has told the caller that it holds the lock.
-	fetchingToken bool
-	tokenRefusal  *client.Error // The reason why the members issue no fencing token, or nil.
+	held             proxy.Lease
+	stopNotify       func() bool     // It cancels the callback that runs when the node's lease ends.
+	reported         bool            // A response has told the caller that it holds the lock.
+	reportedStepDown status.StepDown // The request to step down in the latest response.
+	fetchingToken    bool
+	tokenRefusal     *client.Error // The reason why the members issue no fencing token, or nil.
 
 	reservation *time.Timer // It ends the reservation of the gate. It is nil before the first one.
 
@@ -163,8 +164,20 @@ func (l *lease) adopt(held proxy.Lease) {
 		defer l.mu.Unlock()
 		l.sync()
 	})
+	held.AfterStepDown(func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.notify()
+	})
 	l.saveIfStopping()
 	l.notify()
+}
+
+// stepDown returns why the caller should release the lock, or zero. The lock must be held.
+func (l *lease) stepDown() status.StepDown {
+	request := l.held.StepDown()
+	request.Draining = l.server.isDraining()
+	return request
 }
 
 // sync ends this record of the caller if the underlying lease at the node, l.held, has ended. The
@@ -318,6 +331,7 @@ func (l *lease) isValid() bool {
 func (l *lease) report() *status.LeaseResponse {
 	cfg := &l.server.cfg
 	l.reported = true
+	l.reportedStepDown = l.stepDown()
 	deadline := l.held.Deadline()
 	if l.supervisesCommand() {
 		// The promise must hold even if the command exits and its caller never renews again.
@@ -329,7 +343,7 @@ func (l *lease) report() *status.LeaseResponse {
 		ID: l.held.ID(), Slot: l.held.Slot(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.terms.Token,
 		// The agent's clock may run fast while the caller's clock runs slow.
 		ValidMS:   int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),
-		Resumable: cfg.Locks.Suspends(), Draining: l.server.isDraining(), Restarting: l.suspended,
+		Resumable: cfg.Locks.Suspends(), StepDown: l.reportedStepDown, Restarting: l.suspended,
 	}
 	if l.terms.SharedClock {
 		response.NowNS = int64(now)

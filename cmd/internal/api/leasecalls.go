@@ -215,10 +215,10 @@ func (s *Server) watch(ctx context.Context, name string, request *status.WatchRe
 	if request.Token {
 		l.fetchToken()
 	}
-	wasDraining := s.isDraining()
+	known := l.reportedStepDown
 	changed := func() bool {
 		tokenDecided := request.Token && l.tokenDecided()
-		return tokenDecided || s.isDraining() != wasDraining
+		return tokenDecided || l.stepDown() != known
 	}
 	// The error means that too many calls are blocking already. The watch then responds at once,
 	// like a plain renewal.

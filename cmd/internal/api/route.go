@@ -56,6 +56,7 @@ func (s *Server) newRoutes() []route {
 		{post, lockPattern + "/finish", apitoken.Lock, oneLease, withStorage(s, writes, validateFinish, s.finish)},
 		{post, lockPattern + "/forget", apitoken.Lock, oneLease, withStorage(s, writes, validateNothing, s.forget)},
 		{post, lockPattern + "/force", apitoken.Admin, oneLock, s.force},
+		{post, lockPattern + "/step-down", apitoken.Admin, oneLock, s.stepDown},
 		{put, lockPattern + "/value", apitoken.Lock, oneValue, s.putValue},
 		{get, lockPattern + "/value", apitoken.Read, oneValue, s.getValue},
 		{get, lockPattern + "/holders", apitoken.Read, oneLock, s.getHolders},

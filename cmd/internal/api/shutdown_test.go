@@ -80,7 +80,7 @@ func TestAgentWithoutASuccessorRenewsLeasesUntilTheyAreReleased(t *testing.T) {
 				s.server.Drain()
 			}
 			stopped := inBackground(func() bool { s.stop(); return true })
-			if !(<-watch).Draining || (<-waiter).outcome != "503 closed" {
+			if !(<-watch).StepDown.Draining || (<-waiter).outcome != "503 closed" {
 				t.Error("the holder or the waiter was not notified")
 			}
 			s.want("503 closed", "y/acquire", "")
@@ -116,7 +116,7 @@ func TestAgentThatCannotSaveItsLeasesDrains(t *testing.T) {
 			t.Fatal(err)
 		}
 		stopped := inBackground(func() bool { s.stop(); return true })
-		if !(<-watch).Draining || (<-waiter).outcome != "503 closed" {
+		if !(<-watch).StepDown.Draining || (<-waiter).outcome != "503 closed" {
 			t.Error("the holder or the waiter was not notified")
 		}
 		for range 10 {

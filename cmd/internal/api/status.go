@@ -23,7 +23,7 @@ const (
 	MaxLimit = 10_000
 
 	inspectTimeout = 2 * time.Second
-	forceTimeout   = 2 * inspectTimeout // A forced unlock may have to find the lease first.
+	actionTimeout  = 3 * inspectTimeout // A handoff inspects the lock, and then waits for two nodes.
 	scanTimeout    = 2 * inspectTimeout // The limit for a read of values or jobs without a lock.
 )
 
@@ -34,6 +34,7 @@ type Node interface {
 	Inspect(ctx context.Context, lock string) (status.Cluster, error)
 	InspectLock(ctx context.Context, name string) (status.Lock, error)
 	ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error)
+	RequestStepDown(ctx context.Context, lock, leaseID, who, successor string) error
 	PeekValue(ctx context.Context, name string) (dmutex.Value, error)
 	ListValues(ctx context.Context, prefix, after string) (status.ValueList, error)
 	Job(ctx context.Context, name string) (status.Job, error)

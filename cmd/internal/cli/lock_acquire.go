@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const (
@@ -210,6 +211,8 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			return nil
 		case !errors.Is(err, context.DeadlineExceeded) || lease.mustStop():
 			return lease.notStarted()
+		case async.IsClosed(lease.set.Stopping()): // The command will not start.
+			return nil
 		case lease.agentWasAwayWithin(patience): // The agent was unavailable, so wait for the token once more.
 		case !r.opts.requireToken:
 			r.warnOfEmptyToken(lease, tokenAdvice+" (--require-token waits for one)")

@@ -82,6 +82,19 @@ func (l *commandLease) notStarted() error {
 	return notStartedError{lost}
 }
 
+// stepDownError explains why the work stops after the lease was asked to step down.
+func (l *commandLease) stepDownError() error {
+	reason := l.StepDownReason()
+	if reason.By == "" {
+		return l.lostError(runner.Now())
+	}
+	text := "stepped down from " + l.Name()
+	if reason.Successor != "" {
+		text += " in favor of " + console.Escape(reason.Successor)
+	}
+	return &exitError{status: exitSteppedDown, err: fmt.Errorf("%s, at the request of %s", text, console.Escape(reason.By))}
+}
+
 // lostError explains why the work had to stop at the given time. Call it before the lease is
 // released.
 func (l *commandLease) lostError(at time.Duration) error {
@@ -96,7 +109,7 @@ func (l *commandLease) lossReason(at time.Duration) string {
 	defer l.mu.Unlock()
 	unreachable, _ := errors.AsType[*client.UnreachableError](l.lastErr)
 	switch {
-	case async.IsClosed(l.Draining()):
+	case l.StepDownReason().Draining:
 		return "the agent is shutting down"
 	case l.agentStopped:
 		return "the agent was stopped, and no agent took the lock over in time; if one runs, its log says why"

@@ -50,7 +50,9 @@ func (s *leaseSet) attach(held client.Leases) {
 	s.lost = held.Context().Done()
 	s.grace = cmp.Or(s.run.opts.grace, s.ttl()/12)
 	close(s.attached)
-	go s.stopOnDrain()
+	for _, lease := range s.each {
+		go s.stopOnStepDown(lease)
+	}
 }
 
 // stop ends the work under the leases, or prevents its start. "dmutex lock" then releases the leases
@@ -62,12 +64,11 @@ func (s *leaseSet) stop(cause error) {
 	})
 }
 
-// stopOnDrain stops the work when the agent shuts down. All leases have the same agent, so any of
-// them can report that.
-func (s *leaseSet) stopOnDrain() {
+// stopOnStepDown stops the work when an operator asks for a lease, or the agent shuts down.
+func (s *leaseSet) stopOnStepDown(lease *commandLease) {
 	select {
-	case <-s.held[0].Draining():
-		s.stop(s.weakest().lostError(runner.Now()))
+	case <-lease.StepDownRequested():
+		s.stop(lease.stepDownError())
 	case <-s.lost:
 	}
 }

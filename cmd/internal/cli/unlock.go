@@ -14,8 +14,8 @@ import (
 	"unicode"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
-	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -24,6 +24,8 @@ import (
 // unlockOptions are the arguments of "dmutex unlock".
 type unlockOptions struct {
 	name  string
+	to    string
+	wait  time.Duration
 	force bool
 	yes   bool
 	all   bool
@@ -32,29 +34,46 @@ type unlockOptions struct {
 	agent apiAccess
 }
 
+const unlockHelp = `unlock asks the holder of the lock NAME to step down, on whichever machine it runs, and waits
+until the next caller holds the lock. There, "dmutex lock" sends its command SIGTERM, and SIGKILL
+after its --stop-timeout. It keeps the lock until the command has exited, and then exits with 71.
+A program that holds the lock itself receives the request, and decides when to release the lock.
+
+With --to, the caller that waits on HOST is the next holder. If no caller waits there, unlock
+changes nothing. If that caller dies during the handoff, the usual order applies.
+
+With --force, the lease ends at once: "dmutex lock" kills its command with SIGKILL and exits with
+70. The next waiter acquires the lock at the same moment, possibly while the killed command is
+still exiting, so the resource should check fencing tokens.
+
+A shared lock or a semaphore can have several holders. Choose one with --lease, or all that
+"dmutex locks NAME" lists with --all.
+
+If the holder's agent does not answer, unlock cannot end its lease. The lock of a machine that is
+dead or partitioned becomes free by itself. unlock needs the role admin, and both agents log a
+line with audit=true.
+
+Exit status:
+
+  0     the lock was released, and with --to, HOST holds it
+  1     the lock is free, has another lease or needs --all, or HOST did not take over
+  64    invalid usage
+  69    no quorum, or this agent or the holder's agent does not answer
+  75    the handoff is still in progress after --wait
+  77    the API token does not permit this`
+
+const unlockExamples = `  dmutex unlock billing                 # hands the lock to the next waiter
+  dmutex unlock billing --to h2
+  dmutex unlock --force nightly
+  dmutex locks nightly                  # shows the lease ID
+  dmutex unlock --force nightly --lease a.18c3f0a1b2c3d4e5.9f8e7d6c5b4a3921.1f.1 --yes --as "ops, ticket 4711"`
+
 func newUnlockCommand(streams Streams) *cobra.Command {
 	var o unlockOptions
 	cmd := &cobra.Command{
-		Use:   "unlock --force NAME",
-		Short: "End the current lease of a lock by force",
-		Long: `unlock ends the current lease of the lock NAME, on whichever machine it is held. There,
-"dmutex lock" kills its command at once with SIGKILL and exits with 70. The command gets no
-SIGTERM and cannot clean up. The next waiter acquires the lock at the same moment, possibly
-while the killed command is still exiting, so the resource should check fencing tokens.
-
-A shared lock or a semaphore can have several holders. Choose one with --lease, or end all
-leases that "dmutex locks NAME" lists with --all.
-
-If the holder's agent does not answer, unlock changes nothing. The lock of a machine that is
-dead or partitioned becomes free by itself.
-
-This agent and the holder's agent both log a line with audit=true.
-
-The exit status is 0 if the lease was ended, 1 if the lock is free, has another lease or needs
---all, 69 if this agent or the holder's agent does not answer, and 64 for a usage error.`,
-		Example: `  dmutex unlock --force nightly
-  dmutex locks nightly                                  # shows the lease ID
-  dmutex unlock --force nightly --lease a.18c3f0a1b2c3d4e5.9f8e7d6c5b4a3921.1f.1 --yes --as "ops, ticket 4711"`,
+		Use:   "unlock NAME",
+		Short: "Hand a lock to the next holder, or end its lease by force",
+		Long:  unlockHelp, Example: unlockExamples,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := usageArgs(cobra.ExactArgs(1))(cmd, args); err != nil {
 				return err
@@ -63,7 +82,7 @@ The exit status is 0 if the lease was ended, 1 if the lock is free, has another 
 			return checkName("lock name", o.name, 1, dmutex.MaxLockNameBytes)
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := o.check(streams); err != nil {
+			if err := o.check(cmd.Flags(), streams); err != nil {
 				return err
 			}
 			return o.run(cmd.Context(), streams)
@@ -71,25 +90,35 @@ The exit status is 0 if the lease was ended, 1 if the lock is free, has another 
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.BoolVar(&o.force, "force", false, "required, because the lease belongs to another program")
+	flags.StringVar(&o.to, "to", "", "hand the lock to the caller that waits on `HOST`, as shown by dmutex locks NAME")
+	flags.DurationVar(&o.wait, "wait", defaultHandoffWait, "wait this long for the next holder; 0 only delivers the request")
+	flags.BoolVar(&o.force, "force", false, "end the lease at once, without time to clean up")
 	flags.StringVar(&o.lease, "lease", "", "end only the lease with this ID, as shown by dmutex locks NAME")
 	flags.BoolVar(&o.all, "all", false, "end the leases of all readers, or of all slots of a semaphore")
-	flags.BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
+	flags.BoolVar(&o.yes, "yes", false, "do not ask for confirmation of --force")
 	flags.StringVar(&o.who, "as", "", "who ends the lease and why, at most 128 bytes; default USER@HOST")
 	o.agent.define(flags, streams.Host)
 	return cmd
 }
 
-func (o *unlockOptions) check(streams Streams) error {
+func (o *unlockOptions) check(flags *pflag.FlagSet, streams Streams) error {
+	handsOff := flags.Changed("to") || flags.Changed("wait")
 	switch {
-	case !o.force:
-		return usageErrorf("only its holder can unlock %[1]s: stop that program, or run dmutex unlock --force %[1]s", console.Escape(o.name))
+	case o.force && handsOff:
+		return usageErrorf("--to and --wait belong to a planned handoff: remove them or --force")
+	case o.wait < 0:
+		return usageErrorf("--wait %v: a time cannot be negative", o.wait)
+	case o.all && o.to != "":
+		return usageErrorf("--all and --to exclude each other, because only an exclusive lock has one successor")
 	case o.all && o.lease != "":
 		return usageErrorf("--all and --lease exclude each other")
-	case !o.yes && !canConfirm(streams):
+	case o.force && !o.yes && !canConfirm(streams):
 		return usageErrorf("there is no terminal for a confirmation: check the holder with dmutex locks, then add --yes")
 	}
 	if err := checkName("--as", o.who, 0, dmutex.MaxLabelBytes); err != nil {
+		return err
+	}
+	if err := checkName("--to", o.to, 1, dmutex.MaxLabelBytes); err != nil && flags.Changed("to") {
 		return err
 	}
 	if o.who == "" {
@@ -131,6 +160,9 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 		return agentError(err)
 	}
 	holders, err := o.choose(&lock)
+	if err == nil && !o.force {
+		return o.handOff(ctx, &lock, holders, streams.Out)
+	}
 	if err == nil && len(lock.Holders) > 0 && !o.yes {
 		err = o.confirm(holders, streams)
 	}
@@ -150,6 +182,23 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 		return err
 	}
 	return o.checkNoneLeft(ctx, holders, began)
+}
+
+// handOff asks the chosen holders to step down. It refuses a --lease that the inspection does not
+// show, because it could not see the end of that lease either.
+func (o *unlockOptions) handOff(ctx context.Context, lock *status.Lock, holders []status.Holder, out io.Writer) error {
+	if o.lease != "" {
+		if len(holders) == 0 || isLaterLease(&holders[0], o.lease) {
+			return o.wrongLease(lock.Holders)
+		}
+		holders[0].LeaseID = o.lease
+	}
+	return (&handoff{unlockOptions: o, client: o.agent.client(), holders: holders, out: out}).run(ctx)
+}
+
+// isLaterLease reports whether a holder certainly has another lease of the request than leaseID.
+func isLaterLease(h *status.Holder, leaseID string) bool {
+	return h.Confirmed && h.LeaseID != leaseID && leaseID != h.RequestID+".0"
 }
 
 // checkNoneLeft returns an error if the lock has holders that were missing from the list of --all,

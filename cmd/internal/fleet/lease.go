@@ -69,7 +69,7 @@ func summarize(err error) error {
 
 func (l *lease) awaitLoss() {
 	select {
-	case <-l.Draining():
+	case <-l.StepDownRequested():
 	case <-l.Context().Done():
 		if !errors.Is(context.Cause(l.Context()), client.ErrLost) {
 			return

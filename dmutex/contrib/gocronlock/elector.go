@@ -29,6 +29,8 @@ const (
 // is behind. gocron does not say which job is due, so this skips the ticks of all jobs. If the new
 // leader's clock is ahead, the ticks that it has already passed are lost.
 //
+// The leader steps down when "dmutex unlock" or [dmutex.Node.RequestStepDown] asks it to.
+//
 // gocron does not cancel a running job when the leadership ends. That job can overlap with the next
 // run on the new leader. Use [Locker.NewJob] for jobs that must not overlap.
 type Elector struct {
@@ -149,7 +151,8 @@ func (e *Elector) campaign(ctx context.Context) {
 	}
 }
 
-// lead reads the last tick of the previous leader, and then holds the lease until ctx ends.
+// lead reads the last tick of the previous leader, and then holds the lease until ctx ends or an
+// operator asks the leader to step down.
 func (e *Elector) lead(ctx context.Context) error {
 	lease, _ := dmutex.LeaseFrom(ctx)
 	v, err := lease.Value(ctx)
@@ -167,6 +170,10 @@ func (e *Elector) lead(ctx context.Context) error {
 	}
 	e.setTerm(&term{lease: lease, first: last.Add(e.window)})
 	defer e.setTerm(nil)
-	<-ctx.Done()
-	return context.Cause(ctx)
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-lease.StepDownRequested():
+		return nil
+	}
 }

@@ -1,0 +1,128 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+const (
+	// defaultHandoffWait is the default of --wait for "dmutex unlock".
+	defaultHandoffWait = time.Minute
+	// handoffPoll is the time between two inspections while a handoff is in progress.
+	handoffPoll = 100 * time.Millisecond
+)
+
+// handoff is one planned handoff by "dmutex unlock".
+type handoff struct {
+	*unlockOptions
+
+	client  *client.Client
+	holders []status.Holder // The holders that are asked to step down.
+	out     io.Writer
+}
+
+// run asks the holders to step down, and waits for the result.
+func (h *handoff) run(ctx context.Context) error {
+	if len(h.holders) == 1 && h.holders[0].Host == h.to {
+		return h.print("%s already holds %s", h.to, h.name)
+	}
+	deadline := time.Now().Add(h.wait)
+	for _, holder := range h.holders {
+		err := h.client.RequestStepDown(ctx, h.name, holder.LeaseID, h.who, h.to)
+		switch code := client.CodeOf(err); {
+		case err == nil:
+			_ = h.print("asked %s to step down", holder.Host)
+		case code == client.CodeNoSuccessor:
+			return &exitError{status: exitFailure, err: fmt.Errorf("%w. %s still holds the lock", err, holder.Host)}
+		case code != client.CodeNotHeld: // A holder may step down before its confirmation arrives.
+			return agentError(err)
+		}
+	}
+	if h.wait == 0 {
+		return nil
+	}
+	return h.await(ctx, deadline)
+}
+
+// await inspects the lock until the handoff is complete or the deadline has passed. It outlasts a
+// restart of the agent.
+func (h *handoff) await(ctx context.Context, deadline time.Time) error {
+	for {
+		lock, err := h.client.InspectLock(ctx, h.name)
+		if err == nil {
+			err = h.checkComplete(&lock)
+		} else {
+			err = agentError(err)
+		}
+		switch {
+		case err == nil:
+			return h.report(&lock)
+		case !time.Now().Before(deadline):
+			return err
+		}
+		select {
+		case <-time.After(min(handoffPoll, time.Until(deadline))):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// checkComplete returns the error for a handoff that is still in progress when --wait ends.
+func (h *handoff) checkComplete(lock *status.Lock) error {
+	if i := slices.IndexFunc(lock.Holders, h.wasAsked); i >= 0 {
+		return &exitError{status: exitBusy, err: fmt.Errorf("%s still holds %s after %v. The request stays in effect: "+
+			`wait longer, or end the lease with "dmutex unlock --force"`, lock.Holders[i].Host, h.name, h.wait)}
+	}
+	hasCallers := len(lock.Holders) > 0 || lock.Waiting > 0
+	switch {
+	case slices.ContainsFunc(lock.Holders, holds):
+	case !lock.Available:
+		return &exitError{status: exitUnavailable, err: fmt.Errorf("%s %s", h.name, lock.WhyUnavailable())}
+	case hasCallers:
+		return &exitError{status: exitBusy, err: fmt.Errorf(
+			`%s was released, but no waiter has acquired it within %v: check "dmutex locks %[1]s"`, h.name, h.wait)}
+	}
+	return nil
+}
+
+func holds(h status.Holder) bool { return h.Holds }
+
+// wasAsked reports whether a holder is one of those that were asked to step down. Without an answer
+// of the holder's node, only the request and the caller tell one lease from the next.
+func (h *handoff) wasAsked(now status.Holder) bool {
+	return slices.ContainsFunc(h.holders, func(asked status.Holder) bool {
+		if asked.Confirmed && now.Confirmed {
+			return asked.LeaseID == now.LeaseID
+		}
+		return asked.RequestID == now.RequestID && asked.Host == now.Host
+	})
+}
+
+// report prints who holds the lock after the handoff. It fails unless that is the chosen successor.
+func (h *handoff) report(lock *status.Lock) error {
+	holders := slices.DeleteFunc(lock.Holders, func(h status.Holder) bool { return !h.Holds })
+	result := h.name + " was released, and nobody was waiting for it"
+	switch {
+	case len(holders) > 1:
+		result = fmt.Sprintf("%s was released, and now has %d other holders", h.name, len(holders))
+	case len(holders) == 1:
+		result = fmt.Sprintf("%s now holds %s", holders[0].Host, h.name)
+	}
+	onSuccessor := func(holder status.Holder) bool { return holder.Host == h.to }
+	if h.to != "" && !slices.ContainsFunc(holders, onSuccessor) {
+		return &exitError{status: exitFailure, err: fmt.Errorf("%s did not take over; %s. Check the log of its candidate", h.to, result)}
+	}
+	return h.print("%s", result)
+}
+
+func (h *handoff) print(format string, args ...any) error {
+	_, err := io.WriteString(h.out, line(format, args...))
+	return err
+}
