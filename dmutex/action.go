@@ -57,7 +57,7 @@ func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (stat
 // unlock. The holder learns of it from [Lease.StepDownRequested], and keeps the lock until it
 // unlocks. The arguments lock, leaseID and who are those of [Node.ForceUnlock].
 //
-// If successor is not empty, it is the host of a waiter, as [Node.InspectLock] shows it. That waiter
+// If successor is not empty, it is the host of a waiter, as in [status.Caller]. That waiter
 // first moves to the front of the queue, and then acquires the lock before any other caller. If it
 // stops waiting or its node fails, the usual order applies. It keeps its new place even if the
 // holder never unlocks. Both the holder and the waiter must be exclusive callers.
@@ -128,22 +128,49 @@ func (n *Node) promote(ctx context.Context, name string, lease ident.Lease, host
 	if err := checkExclusiveHolder(&lock, lease); err != nil {
 		return err
 	}
-	waiter, err := findSuccessor(&lock, host)
-	if err != nil {
-		return err
+	waiters := slices.DeleteFunc(slices.Clone(lock.Waiters), func(w status.Waiter) bool { return !isExclusive(&w.Caller) })
+	if i := slices.IndexFunc(waiters, func(w status.Waiter) bool { return w.Host == host }); i >= 0 {
+		return n.promoteAt(ctx, name, &waiters[i], host)
 	}
-	request, _ := ident.ParseLease(waiter.RequestID + ".0") // The inspection has formatted this ID.
+	// An inspection shows only the first callers of each node, so the nodes themselves must be asked.
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.LeaseTTL)
+	defer cancel()
+	for _, w := range slices.CompactFunc(slices.Clone(waiters), func(a, b status.Waiter) bool { return a.Node == b.Node }) {
+		if err := n.promoteAt(ctx, name, &w, host); !errors.Is(err, ErrNoSuccessor) {
+			return err
+		}
+	}
+	return noCandidate(name, host, waiters)
+}
+
+// promoteAt promotes a caller on a host that waits through the same request as the waiter w.
+func (n *Node) promoteAt(ctx context.Context, lock string, w *status.Waiter, host string) error {
+	request, _ := ident.ParseLease(w.RequestID + ".0") // The inspection has formatted this ID.
 	reply, err := n.act(ctx, &node.Action{
-		Kind: node.ActionPromote, Lock: name, Node: request.Node, ID: request.Request, Successor: host,
+		Kind: node.ActionPromote, Lock: lock, Node: request.Node, ID: request.Request, Successor: host,
 	})
 	switch {
 	case errors.Is(err, errUnanswered):
-		return fmt.Errorf("%w: the node %s, through which %s waits for %q, has not confirmed that it is next: "+
-			"check that it runs and reaches the members: %w", ErrNoSuccessor, waiter.Node, host, name, contextError(ctx))
+		return fmt.Errorf("%w: %s waits for %q through the node %s, which has not confirmed its place: "+
+			"check that this node runs and reaches the members", ErrNoSuccessor, host, lock, w.Node)
 	case err == nil && !reply.Done:
-		return fmt.Errorf("%w: the caller on %s has just stopped waiting for %q", ErrNoSuccessor, host, name)
+		return fmt.Errorf("%w: the candidate on %s has just stopped waiting for %q", ErrNoSuccessor, host, lock)
 	}
 	return err
+}
+
+// noCandidate returns the error for a host on which no caller waits.
+func noCandidate(lock, host string, waiters []status.Waiter) error {
+	if len(waiters) == 0 {
+		return fmt.Errorf("%w: no candidate waits for %q: start one on %s first", ErrNoSuccessor, lock, host)
+	}
+	var hosts []string
+	for _, w := range waiters {
+		hosts = append(hosts, w.Host)
+	}
+	slices.Sort(hosts)
+	return fmt.Errorf("%w: no candidate on %s waits for %q: start one there, or choose one of %s",
+		ErrNoSuccessor, host, lock, commas(slices.Compact(hosts)))
 }
 
 // checkExclusiveHolder returns an error unless the lease holds the lock exclusively, as far as the
@@ -162,30 +189,6 @@ func checkExclusiveHolder(lock *status.Lock, lease ident.Lease) error {
 			ErrInvalidUse, lock.Name)
 	}
 	return nil
-}
-
-// findSuccessor returns the first exclusive waiter on a host.
-func findSuccessor(lock *status.Lock, host string) (*status.Waiter, error) {
-	var others []string
-	for i := range lock.Waiters {
-		switch w := &lock.Waiters[i]; {
-		case !isExclusive(&w.Caller):
-		case w.Host == host:
-			return w, nil
-		case !slices.Contains(others, w.Host):
-			others = append(others, w.Host)
-		}
-	}
-	switch {
-	case lock.Waiting > len(lock.Waiters):
-		return nil, fmt.Errorf("%w: %s is not among the %d listed waiters for %q: choose a listed host",
-			ErrNoSuccessor, host, len(lock.Waiters), lock.Name)
-	case len(others) > 0:
-		return nil, fmt.Errorf("%w: no candidate on %s waits for %q: start one there, or choose one of %s",
-			ErrNoSuccessor, host, lock.Name, commas(others))
-	}
-	return nil, fmt.Errorf("%w: no candidate on %s or on any other host waits for %q: start one first",
-		ErrNoSuccessor, host, lock.Name)
 }
 
 func isExclusive(c *status.Caller) bool { return !c.Shared && c.Limit == 0 }

@@ -322,6 +322,7 @@ func TestRecordFollowsALongerPeriod(t *testing.T) {
 				}
 				s.wantJobState("a", status.JobSucceeded)
 				s.do("stop a")
+				s.limit.Stop()
 				time.Sleep(20 * day)
 				s.do("run a a, wait")
 			}

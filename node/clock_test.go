@@ -38,7 +38,7 @@ func TestR31_TimestampsHaveARange(t *testing.T) {
 		{Timestamp: MaxTimestamp + 1},
 		{Timestamp: -1},
 		{RequestTime: MaxTimestamp + 1},
-		{RequestTime: -1},
+		{RequestTime: -MaxTimestamp - 1},
 	} {
 		s := newMember(t, nil)
 		clock := s.n.clock

@@ -84,7 +84,7 @@ func TestLeaseRenewsItself(t *testing.T) {
 		}), `
 			0 A x/acquire ... -> closed
 			0 B x/acquire ... -> lease id:"i",slot:2
-			25-35/5 B x/watch ... -> lease draining:true
+			25-35/5 B x/watch ... -> lease step_down:{"draining":true}
 			25 = x i 2 B 1m4s inherited`},
 	})
 }

@@ -211,7 +211,7 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			10 A a/acquire ... -> busy
 			10 = [] busy ErrBusy`},
 		{"it begins again if the agent drains", one, lockAll(Options{}), waitsForB + `
-			25 A a/watch ... -> after 2 lease draining:true` + restart},
+			25 A a/watch ... -> after 2 lease step_down:{"draining":true}` + restart},
 		{"it begins again if a supervised lease has passed its deadline", one, lockAll(Options{Process: process}), `
 			0 A a/acquire ... -> lease valid_ms:10
 			0 A b/acquire ... -> after 10 lease

@@ -203,6 +203,7 @@ func (p *process) Start(cfg dmutex.Config) (*dmutex.Node, error) {
 	cfg.OnEvent = func(e dmutex.Event) {
 		if !p.isDead() {
 			p.agent.leases.observe(e)
+			p.agent.handoffs.observe(e)
 		}
 		if strings.HasSuffix(e.Message, "this node is a voter") {
 			p.agent.nemesis.noteVoter(p.agent)

@@ -73,6 +73,9 @@ func (c *caller) start() {
 func (c *caller) work(end time.Time) {
 	enabled := slices.DeleteFunc(workloads(), func(l workload) bool { return !c.enables(l.name) })
 	enabled = append(enabled, workload{"hot", holdHot})
+	if c.enables("leaders") { // A handoff needs several candidates at the same time.
+		enabled = append(enabled, slices.Repeat([]workload{{"leaders", campaign}}, len(enabled)/3)...)
+	}
 	c.start()
 	for time.Now().Before(end) {
 		time.Sleep(c.between(10*time.Millisecond, time.Second))
@@ -159,7 +162,7 @@ func (c *caller) lock(name string, opts client.Options) (h *holding, lease *clie
 func (c *caller) adopt(lease *client.Lease, opts client.Options) *holding {
 	h := c.leases.begin(&holding{
 		caller: c, agent: c.agentAt[lease.Agent()], name: lease.Name(), id: lease.ID(), slot: lease.Slot(),
-		shared: opts.Shared, brief: opts.Brief, limit: opts.Limit, remaining: lease.Remaining,
+		shared: opts.Shared, brief: opts.Brief, limit: opts.Limit, remaining: lease.Remaining, stepDown: lease.StepDownRequested(),
 	})
 	process := c.process
 	context.AfterFunc(lease.Context(), func() {

@@ -25,6 +25,7 @@ type holding struct {
 	slot, limit   int
 	shared, brief bool
 	remaining     func() time.Duration // It returns how much longer the caller counts on the lock.
+	stepDown      <-chan struct{}      // It is nil for a caller without package client.
 
 	releasing atomic.Bool // The caller has stopped its work.
 	forced    atomic.Bool // The node has ended the lease for an operator.
@@ -46,7 +47,7 @@ type leaseChecker struct {
 	labeled  map[string][]string     // The IDs of the leases with each label.
 	ended    map[string]dmutex.Event // The end of each lease at its node, by its ID.
 	first    map[string]string       // The ID of the first lease of each request.
-	named    map[string]bool         // The IDs that calls of ForceUnlock have named.
+	named    map[string]bool         // The IDs that operators have named.
 }
 
 func (k *leaseChecker) lock() (unlock func()) {
@@ -93,6 +94,8 @@ func (k *leaseChecker) observe(e dmutex.Event) {
 		k.noteAcquired(e.LeaseID)
 		k.first[e.RequestID] = cmp.Or(k.first[e.RequestID], e.LeaseID)
 		k.labeled[e.Label] = append(k.labeled[e.Label], e.LeaseID)
+	case dmutex.EventStepDown:
+		k.checkStepDown(e)
 	case dmutex.EventReleased, dmutex.EventLost:
 		k.notef("the lease %s of %s is %s %s", e.LeaseID, e.Lock, e.Kind, e.Reason)
 		k.ended[e.LeaseID] = e

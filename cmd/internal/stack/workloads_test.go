@@ -33,6 +33,7 @@ func workloads() []workload {
 		{"jobs", runJob},
 		{"forgotten jobs", forgetJob},
 		{"forced unlocks", forceUnlock},
+		{"leaders", campaign},
 		{"watch", watch},
 		{"caller crashes", crashWhileHolding},
 		{"plain HTTP", holdOverPlainHTTP},

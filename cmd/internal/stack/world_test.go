@@ -45,10 +45,11 @@ type world struct {
 	callers []*caller
 	proxy   *proxy
 
-	nemesis nemesis
-	leases  leaseChecker
-	values  valueChecker
-	jobs    jobChecker
+	nemesis  nemesis
+	leases   leaseChecker
+	values   valueChecker
+	jobs     jobChecker
+	handoffs handoffChecker
 }
 
 // run goes through the phases of a simulation.
@@ -79,12 +80,14 @@ func (w *world) run() {
 	w.checkStatus(true)
 	w.checkAllMayStop()
 	w.checkValues()
+	w.handOffWithoutFaults()
 }
 
 func newWorld(t *testing.T, tr *trace, dir string) *world {
 	tr.began = time.Now()
 	w := &world{trace: tr, t: t, ctx: t.Context(), dir: dir}
 	w.leases.world = w
+	w.handoffs.world = w
 	w.nemesis.healed = make(chan struct{})
 	w.nemesis.cuts = make(map[[2]string]int)
 	w.nemesis.disks = make(map[*agent]bool)

@@ -20,7 +20,7 @@ import (
 //     node with a slow wall clock may make one more before it learns the waiter's timestamp (R31).
 //   - Each request serves at most 9 local callers: the current caller and 8 handoffs (R25).
 //
-// Each other node therefore acquires the lock at most 18 times while a request waits, apart from
+// Operators can change the order (R68, R69). Without them, each other node therefore acquires the lock at most 18 times while a request waits, apart from
 // the slack at the start of the wait.
 //
 // The bounds apply to each pair of conflicting requests, and each reader and each slot counts as a
@@ -53,6 +53,7 @@ type turn struct {
 	began moment
 	// How many callers of the node make requests of their own under the name, apart from the first.
 	furtherCallers int
+	handedOff      bool // The previous holder has stepped down, so R25 does not apply (R68).
 }
 
 // waiter is one request that waits.
@@ -99,6 +100,7 @@ func (o *overtaking) waits(who int, lock string, time node.Timestamp) *waiter {
 // this violates, or returns the empty string.
 func (w *waiter) passed(now moment, t turn, slack node.Duration) string {
 	switch {
+	case t.time < 0 && t.time < w.time: // An operator has promoted the request (R69).
 	case t.began < now: // The lock passed between two Lock calls of one node.
 	case t.time > w.time && now > w.known.add(slack):
 		return "a later request has the lock"
@@ -108,7 +110,7 @@ func (w *waiter) passed(now moment, t turn, slack node.Duration) string {
 			return fmt.Sprintf("the same node has the lock by request %d that is earlier", w.earlier[t.atLock])
 		}
 	}
-	if now > w.known.add(slack) {
+	if now > w.known.add(slack) && !t.handedOff {
 		w.callers[t]++
 		if w.callers[t] > callersPerTurn {
 			return fmt.Sprintf("it is handed to caller %d of one node", w.callers[t])
@@ -137,6 +139,7 @@ func (s *callers) watchOvertaking(c *call, name string) {
 		clear(o.waiting)
 		return
 	}
+	t.handedOff = s.handoff != nil && s.handoff.delivered
 	for _, p := range s.procs {
 		s.checkStarvation(p)
 		for _, rival := range p.rivalsOf(targetOf(name)) {

@@ -30,6 +30,7 @@
 //	process.go, disk.go      a core, its driver and its state directory
 //	valuelog.go              the log of values in a state directory
 //	callers.go, force.go     the workload
+//	handoff.go               planned handoffs, and their checker
 //	kinds.go, watchers.go    readers, semaphores, callers of several locks, and watchers
 //	values.go                the workload that uses values, and power failures
 //	faults.go, targets.go    fault injection

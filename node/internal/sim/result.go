@@ -28,6 +28,7 @@ type Stats struct {
 	Lost          uint64
 	Canceled      uint64
 	Forced        uint64 // Leases that a Force ended.
+	Handoffs      uint64 // Leases that followed a step-down.
 	Tokens        uint64
 	EarlyTokens   uint64 // Tokens that the specification allows only as early proposals (R67).
 	Shares        uint64 // Leases of readers.
@@ -73,6 +74,7 @@ func (s *Stats) Add(o Stats) {
 	s.Lost += o.Lost
 	s.Canceled += o.Canceled
 	s.Forced += o.Forced
+	s.Handoffs += o.Handoffs
 	s.Tokens += o.Tokens
 	s.EarlyTokens += o.EarlyTokens
 	s.Shares += o.Shares

@@ -190,7 +190,9 @@ func describeEvent(e *node.Event, now node.Instant) string {
 	case node.EventInspection:
 		return "inspection by " + e.Peer
 	case node.EventActionReply:
-		return fmt.Sprintf("forced %s: %v, says %s", e.Lock, e.Done, e.Peer)
+		return fmt.Sprintf("action for %s: %v, says %s", e.Lock, e.Done, e.Peer)
+	case node.EventStepDown:
+		return fmt.Sprintf("call %d is asked to step down for %q", e.Call, e.Host)
 	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventStartupWaitOver:
 	} // The simulator does not enable Observe, because the trace shows the messages.
 	return "unknown event"

@@ -1,0 +1,118 @@
+package dmutex
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+const handoffSite = "found abc abc, client x abc, client y abc, wait"
+
+// handOff asks the holder of l to step down, on the node c.
+func (s *site) handOff(leaseID, successor string) error {
+	ctx, cancel := context.WithTimeout(s.t.Context(), 2*lanTTL)
+	defer cancel()
+	return s.at("c").RequestStepDown(ctx, "l", leaseID, "ann", successor)
+}
+
+func TestStepDownIsASignalOfItsOwn(t *testing.T) {
+	for _, holder := range letters("acx") {
+		atSite(t, handoffSite, func(t *testing.T, s *site) {
+			lease := mustLock(t, s.at(holder).Mutex("l"))
+			next := waitInBackground(t, s.at("b").Mutex("l"))
+			wantError(t, s.handOff("", ""), nil)
+			time.Sleep(3 * lanTTL)
+			if !isClosed(lease.StepDownRequested()) || lease.Context().Err() != nil {
+				t.Errorf("%s: want the signal and a valid lease, got the cause %v", holder, context.Cause(lease.Context()))
+			}
+			mustUnlock(t, lease)
+			successor := receive(t, next)
+			wantError(t, s.handOff(lease.ID(), ""), ErrNotHeld)
+			s.lockFor("a", proxy.Request{Host: "web"})
+			wantError(t, s.handOff(lease.ID(), "web"), ErrNotHeld)
+			if isClosed(successor.StepDownRequested()) {
+				t.Errorf("%s: a late request has reached the next lease", holder)
+			}
+		})
+	}
+}
+
+// Each case lists the nodes of the holder, of the waiters that are ahead, and of the successor.
+func TestChosenSuccessorIsNext(t *testing.T) {
+	for _, nodes := range []string{"abc", "xay", "aab", "aba", "xax", "abb", "ayy", "abbbbbbbbbb"} {
+		for _, down := range []string{"", "cut b"} {
+			if down != "" && nodes != "xay" && nodes != "xax" {
+				continue
+			}
+			atSite(t, handoffSite, func(t *testing.T, s *site) {
+				var leases []<-chan proxy.Lease
+				for i, name := range letters(nodes) {
+					leases = append(leases, s.lockFor(name, proxy.Request{Host: fmt.Sprint("web", i), LongHold: true}))
+				}
+				holder := <-leases[0]
+				if down != "" {
+					s.do(down)
+				}
+				successor := fmt.Sprint("web", len(nodes)-1)
+				wantError(t, s.handOff(holder.ID(), successor), nil)
+				if got := holder.StepDown(); got != (status.StepDown{By: "ann", Successor: successor}) {
+					t.Errorf("%s: the holder has the request %+v", nodes, got)
+				}
+				wantError(t, holder.Unlock(), nil)
+				time.Sleep(quiet)
+				if len(leases[len(nodes)-1]) == 0 {
+					t.Errorf("%s, %q: the successor does not hold the lock", nodes, down)
+				}
+			})
+		}
+	}
+}
+
+func TestRefusedHandoffLeavesTheHolderAlone(t *testing.T) {
+	atSite(t, handoffSite, func(t *testing.T, s *site) {
+		lease := mustLock(t, s.at("a").Mutex("l"))
+		wantError(t, s.handOff("", "web"), ErrNoSuccessor, "start one on web first")
+		s.lockFor("b", proxy.Request{Host: "reader", Shared: true})
+		s.lockFor("y", proxy.Request{Host: "db"})
+		wantError(t, s.handOff("", "reader"), ErrNoSuccessor, "choose one of db")
+		wantError(t, s.handOff("", "a\n"), ErrInvalidName)
+		s.do("cut y")
+		wantError(t, s.handOff("", "db"), ErrNoSuccessor, "has not confirmed")
+		if isClosed(lease.StepDownRequested()) {
+			t.Error("the holder was asked to step down")
+		}
+		mustUnlock(t, lease)
+		time.Sleep(2 * lanTTL)
+		wantError(t, s.handOff("", "db"), ErrInvalidUse, "shared lock")
+	})
+}
+
+func TestStepDownSurvivesARestart(t *testing.T) {
+	atSite(t, handoffSite, func(t *testing.T, s *site) {
+		<-s.lockFor("a", proxy.Request{Ticket: "t"})
+		wantError(t, s.handOff("", ""), nil)
+		lease, err := s.run("a").Proxy().Claim(t.Context(), "l", "t")
+		if err != nil || lease.StepDown().By != "ann" {
+			t.Errorf("the claimed lease has lost the request: %v", err)
+		}
+	})
+}
+
+func TestLockAllStepsDownWhileItWaits(t *testing.T) {
+	atSite(t, handoffSite, func(t *testing.T, s *site) {
+		later := mustLock(t, s.at("b").Mutex("m"))
+		done := make(chan error, 1)
+		go func() { done <- errorOf(LockAll(t.Context(), s.at("a").Mutex("l"), s.at("a").Mutex("m"))) }()
+		time.Sleep(quiet)
+		next := waitInBackground(t, s.at("b").Mutex("l"))
+		time.Sleep(quiet)
+		wantError(t, s.handOff("", ""), nil)
+		mustUnlock(t, receive(t, next))
+		mustUnlock(t, later)
+		wantError(t, receive(t, done), nil)
+	})
+}
