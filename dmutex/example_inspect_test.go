@@ -46,6 +46,27 @@ func ExampleNode_ForceUnlock() {
 	// lost: forced by ops: it hangs
 }
 
+// The lease stays valid after the request, so the holder can clean up before it unlocks.
+func ExampleNode_RequestStepDown() {
+	ctx := context.Background()
+	n, stop := startStandalone()
+	defer stop()
+	lease, _ := n.Mutex("billing").Lock(ctx)
+
+	fmt.Println(n.RequestStepDown(ctx, "billing", lease.ID(), "ops: maintenance", ""))
+
+	select {
+	case <-lease.StepDownRequested():
+		fmt.Println("cleaning up, lost:", lease.Context().Err() != nil)
+	case <-lease.Context().Done():
+	}
+	fmt.Println(lease.Unlock())
+	// Output:
+	// <nil>
+	// cleaning up, lost: false
+	// <nil>
+}
+
 // The callback runs on a separate goroutine while Lock waits.
 func ExampleOnWaiting() {
 	ctx := context.Background()

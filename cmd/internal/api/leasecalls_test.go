@@ -130,6 +130,32 @@ func TestWatchReturnsAsSoonAsTheLeaseChanges(t *testing.T) {
 	})
 }
 
+func TestWatchReportsAStepDownOnceAndAtOnce(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		for _, duringWatch := range []bool{true, false} {
+			lease := s.want("200", "x/acquire", "")
+			watch := func() *reply { return s.call(t.Context(), "x/watch", lease.with(`"wait_ms":1000`)) }
+			ask := func() *reply { return s.want("200", "x/step-down", `{"who":"ann","lease_id":"`+lease.ID+`"}`) }
+			began := time.Now()
+			if duringWatch {
+				defer time.AfterFunc(100*time.Millisecond, func() { ask() }).Stop()
+			} else {
+				ask()
+			}
+			if got := watch(); got.StepDown.By != "ann" || got.ValidMS == 0 || time.Since(began) >= time.Second {
+				t.Errorf("got %+v after %v, want a valid lease and the request at once", got.LeaseResponse, time.Since(began))
+			}
+			if began = time.Now(); watch().StepDown.By != "ann" || time.Since(began) != time.Second {
+				t.Errorf("the next watch returned after %v, want the request after 1s", time.Since(began))
+			}
+			s.want("409 no_successor", "x/step-down", `{"who":"ann","successor":"h9","lease_id":"`+lease.ID+`"}`)
+			s.want("400 bad_request", "x/step-down", `{"who":"ann"}`)
+			s.want("200", "x/release", lease.body())
+			s.want("409 not_held", "x/step-down", `{"who":"ann","lease_id":"`+lease.ID+`"}`)
+		}
+	})
+}
+
 func TestPartitionedAgentWarnsAndThenReportsTheLoss(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
 		lease := s.want("200", "x/acquire", `{"ttl_ms":60000}`)

@@ -33,6 +33,7 @@ func permissions() map[string]string {
 		"POST /v1/locks/{name}/finish":       "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/forget":       "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/force":        "--Y --Y --- ... ... .",
+		"POST /v1/locks/{name}/step-down":    "--Y --Y --- ... ... .",
 		"PUT /v1/locks/{name}/value":         "-YY -YY --- .YY .-- .",
 		"GET /v1/locks/{name}/value":         "YYY YYY --- ... .-- .",
 		"GET /v1/locks/{name}/holders":       "YYY YYY --- ... ... .",

@@ -68,7 +68,10 @@ func TestUsageErrors(t *testing.T) {
 		{[]string{"lokc", "a"}, "unknown command"},
 		{[]string{"state", "--help"}, "unknown command"},
 		{[]string{"help", "state"}, "unknown command"},
-		{[]string{"unlock", "a"}, "only its holder can unlock"},
+		{[]string{"unlock", "a", "--to", ""}, "--to"},
+		{[]string{"unlock", "a", "--to", "h", "--force", "--yes"}, "planned handoff"},
+		{[]string{"unlock", "a", "--to", "h", "--all"}, "exclude"},
+		{[]string{"unlock", "a", "--wait", "-1s"}, "negative"},
 		{[]string{"unlock", "--force"}, "arg"},
 		{[]string{"unlock", "--force", "a"}, "add --yes"},
 		{[]string{"unlock", "--force", "--yes", "a\x1b"}, "U+001B"},
@@ -270,6 +273,7 @@ func TestExitStatusesAreDocumented(t *testing.T) {
 	}
 	for _, command := range [][]string{
 		{"locks"}, {"jobs"}, {"value", "x"}, {"value", "x", "--delete"}, {"members"}, {"tree"}, {"status"}, {"unlock", "--force", "x", "--yes"}, {"lock", "x", "--try"},
+		{"unlock", "x"},
 	} {
 		if status, _, _ := run(t, append(command, "--api", "127.0.0.1:1")...); status != exitUnavailable {
 			t.Errorf("%q without an agent: status %d, want %d as in the table", command, status, exitUnavailable)

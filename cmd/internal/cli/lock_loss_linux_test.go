@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -71,6 +72,22 @@ func TestDrainingAgentLetsACommandFinishStopping(t *testing.T) {
 		p.want(exitLost)
 		p.wantMessage("shutting down")
 		agent.want(0)
+	})
+}
+
+// The command needs longer than the lease TTL to stop, and keeps the lock meanwhile.
+func TestCommandThatStepsDownKeepsTheLockUntilItHasExited(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		_, address := startAgent(t, "--dev")
+		done := filepath.Join(t.TempDir(), "done")
+		p := launch(t, address, "lock", "a", "b", "--", "sh", "-c", `trap 'sleep 3; touch "$0"; exit' TERM; echo in; read x`, done)
+		p.wantLine("in")
+		next := launch(t, address, "lock", "b", "--", "test", "-e", done)
+		launch(t, address, "unlock", "b", "--as", "ann").want(0)
+		p.want(exitSteppedDown)
+		p.wantMessage("stepped down from b, at the request of ann")
+		next.want(0)
 	})
 }
 

@@ -42,9 +42,9 @@ A program that holds the lock itself receives the request, and decides when to r
 With --to, the caller that waits on HOST is the next holder. If no caller waits there, unlock
 changes nothing. If that caller dies during the handoff, the usual order applies.
 
-With --force, the lease ends at once: "dmutex lock" kills its command with SIGKILL and exits with
-70. The next waiter acquires the lock at the same moment, possibly while the killed command is
-still exiting, so the resource should check fencing tokens.
+With --force, "dmutex lock" kills its command at once with SIGKILL, and exits with 70. The command
+gets no SIGTERM and cannot clean up. The next waiter acquires the lock at the same moment, possibly
+while the killed command is still exiting, so the resource should check fencing tokens.
 
 A shared lock or a semaphore can have several holders. Choose one with --lease, or all that
 "dmutex locks NAME" lists with --all.
@@ -93,10 +93,10 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 	flags.StringVar(&o.to, "to", "", "hand the lock to the caller that waits on `HOST`, as shown by dmutex locks NAME")
 	flags.DurationVar(&o.wait, "wait", defaultHandoffWait, "wait this long for the next holder; 0 only delivers the request")
 	flags.BoolVar(&o.force, "force", false, "end the lease at once, without time to clean up")
-	flags.StringVar(&o.lease, "lease", "", "end only the lease with this ID, as shown by dmutex locks NAME")
-	flags.BoolVar(&o.all, "all", false, "end the leases of all readers, or of all slots of a semaphore")
+	flags.StringVar(&o.lease, "lease", "", "act only on the lease with this ID, as shown by dmutex locks NAME")
+	flags.BoolVar(&o.all, "all", false, "act on the leases of all readers, or of all slots of a semaphore")
 	flags.BoolVar(&o.yes, "yes", false, "do not ask for confirmation of --force")
-	flags.StringVar(&o.who, "as", "", "who ends the lease and why, at most 128 bytes; default USER@HOST")
+	flags.StringVar(&o.who, "as", "", "who asks and why, at most 128 bytes; default USER@HOST")
 	o.agent.define(flags, streams.Host)
 	return cmd
 }

@@ -4,11 +4,72 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
+
+// scriptedAgent returns the address of an agent that answers a step-down with the given refusal, if
+// any. It shows the states of the lock in turn.
+func scriptedAgent(t *testing.T, refusal client.Code, states ...status.Lock) string {
+	t.Helper()
+	var inspections atomic.Int32
+	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var body any = status.StepDown{}
+		switch {
+		case r.Method == http.MethodGet:
+			body = states[min(int(inspections.Add(1)), len(states))-1]
+		case refusal != "":
+			w.WriteHeader(http.StatusConflict)
+			body = client.Error{Code: refusal, Message: string(refusal)}
+		}
+		_ = json.NewEncoder(w).Encode(body)
+	}))
+	t.Cleanup(agent.Close)
+	return agent.Listener.Addr().String()
+}
+
+func TestUnlockReportsTheResultOfAHandoff(t *testing.T) {
+	heldBy := func(host, request, lease string) status.Lock {
+		caller := status.Caller{Host: host, RequestID: "n.1.2." + request}
+		holder := status.Holder{Caller: caller, LeaseID: caller.RequestID + "." + lease, Holds: true, Confirmed: lease != "0"}
+		return status.Lock{Available: true, Holders: []status.Holder{holder}}
+	}
+	h1, h2, h3 := heldBy("h1", "1", "1"), heldBy("h2", "2", "2"), heldBy("h3", "3", "3")
+	free, between := status.Lock{Available: true}, status.Lock{Available: true, Waiting: 1}
+	for name, c := range map[string]struct {
+		args    string
+		refusal client.Code
+		states  []status.Lock
+		status  int
+		output  string
+	}{
+		"the next waiter":           {"", "", []status.Lock{h1, h1, between, h2}, exitOK, "h2 now holds a"},
+		"a waiter on the same node": {"--to h2", "", []status.Lock{h1, heldBy("h2", "1", "2")}, exitOK, "h2 now holds a"},
+		"the same host again":       {"", "", []status.Lock{h1, heldBy("h1", "1", "2")}, exitOK, "h1 now holds a"},
+		"a silent holder":           {"", "", []status.Lock{h1, heldBy("h1", "1", "0"), h2}, exitOK, "h2 now holds a"},
+		"a lost confirmation":       {"--to h2", client.CodeNotHeld, []status.Lock{h1, h2}, exitOK, "h2 now holds a"},
+		"no waiter":                 {"", "", []status.Lock{h1, free}, exitOK, "nobody was waiting"},
+		"already there":             {"--to h1", client.CodeInternal, []status.Lock{h1}, exitOK, "h1 already holds a"},
+		"no wait":                   {"--wait 0", "", []status.Lock{h1}, exitOK, "asked h1 to step down"},
+		"no holder":                 {"", "", []status.Lock{free}, exitFailure, "nobody holds a"},
+		"no candidate":              {"--to h2", client.CodeNoSuccessor, []status.Lock{h1}, exitFailure, "h1 still holds"},
+		"the successor dies":        {"--to h2", "", []status.Lock{h1, h3}, exitFailure, "h2 did not take over; h3 now holds a"},
+		"an earlier lease":          {"--lease n.1.2.1.7", "", []status.Lock{h1}, exitFailure, "Nothing was changed"},
+		"the holder stays":          {"--wait 200ms", "", []status.Lock{h1}, exitBusy, "h1 still holds a after 200ms"},
+		"nobody acquires":           {"--wait 200ms", "", []status.Lock{h1, between}, exitBusy, "no waiter has acquired"},
+		"the quorum is lost":        {"--wait 200ms", "", []status.Lock{h1, {Missing: []string{"n"}}}, exitUnavailable, "n is missing"},
+	} {
+		args := append([]string{"unlock", "a", "--api", scriptedAgent(t, c.refusal, c.states...)}, strings.Fields(c.args)...)
+		if got, stdout, stderr := run(t, args...); got != c.status || !strings.Contains(stdout+stderr, c.output) {
+			t.Errorf("%s: got the status %d and %q, want %d and %q", name, got, stdout+stderr, c.status, c.output)
+		}
+	}
+}
 
 func TestUnlockAllReportsHoldersThatTheListOmitted(t *testing.T) {
 	reader := func(request string, since time.Duration) status.Holder {
