@@ -240,7 +240,8 @@ func (rq *requester) stopReplaced() {
 // has not reported its wall clock yet is assumed to agree with this node.
 //
 // If the agreed time jumps by more than a lease TTL, the waiting requests have timestamps that
-// place them unfairly early or late. They are reissued with new timestamps.
+// place them unfairly early or late. They are reissued with new timestamps, unless an operator has
+// chosen their place (R69).
 func (rq *requester) updateAgreedTime() {
 	for i := range rq.peers {
 		rq.values[i] = rq.peers[i].wallOffset
@@ -253,8 +254,12 @@ func (rq *requester) updateAgreedTime() {
 	if off := Duration(rq.agreedOffset - was); -rq.timing.ttl <= off && off <= rq.timing.ttl {
 		return
 	}
+	for _, id := range sortedKeys(rq.semaphores.waiting) { // Their later requests carry these timestamps.
+		rq.semaphores.waiting[id].time = rq.nextTimestamp(rq.now)
+	}
 	for _, r := range rq.requests {
-		if r.state == requestWaiting || r.state == requestWithdrawn {
+		waits := r.state == requestWaiting || r.state == requestWithdrawn
+		if waits && !r.promoted() {
 			r.time = rq.nextTimestamp(rq.now)
 			rq.withdraw(r)
 		}

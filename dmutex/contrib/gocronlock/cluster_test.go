@@ -248,6 +248,23 @@ func TestLeaderFromTheFuture(t *testing.T) {
 	})
 }
 
+func TestLeaderStepsDown(t *testing.T) {
+	simulate(t, "Elector", 0, shortJob, func(h *hosts) {
+		for _, successor := range []string{"n03", "n02", "n01"} {
+			time.Sleep(2 * interval)
+			if h.last().node == successor {
+				continue
+			}
+			if err := h.Node("n01").RequestStepDown(h.t.Context(), config(h.t).Name, "", "ann", successor); err != nil {
+				h.t.Error(err)
+			}
+			if time.Sleep(3 * interval); h.last().node != successor {
+				h.t.Errorf("the last run is %v, want one on %s", h.last(), successor)
+			}
+		}
+	})
+}
+
 func TestErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := dmutextest.NewMemory(t, dmutextest.Options{})

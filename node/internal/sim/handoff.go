@@ -140,7 +140,8 @@ func (s *callers) checkSuccessor(c *call) {
 	s.handoff = nil
 	s.stats.Handoffs++
 	stillWaits := h.successor != nil && s.calls[h.successor.id] == h.successor
-	if stillWaits && h.successor != c && h.began >= s.overtaking.since {
+	faultless := h.began >= s.overtaking.since && !s.half // The final phase may begin with a partition.
+	if stillWaits && h.successor != c && faultless {
 		s.report(&Violation{Kind: "handoff", Text: fmt.Sprintf("%s call %d acquires %s, which was handed to call %d of %s",
 			c.who.name, c.id, c.lock, h.successor.id, h.successor.who.name)})
 	}
