@@ -26,6 +26,7 @@ type address struct {
 	host, port string
 	isName     bool        // The host is a name, which needs a lookup.
 	tls        *tls.Config // The configuration that verifies the certificate, or nil without TLS.
+	creds      *credentials
 	connect    func(ctx context.Context, network, addr string) (net.Conn, error)
 	transport  *http.Transport
 
@@ -54,10 +55,10 @@ func (a agent) String() string {
 }
 
 // parseAddresses parses [Config.Addr].
-func parseAddresses(cfg *Config) ([]*address, error) {
+func parseAddresses(cfg *Config, creds *credentials) ([]*address, error) {
 	var all []*address
 	for item := range strings.SplitSeq(cfg.Addr, ",") {
-		a, err := parseAddress(strings.TrimSpace(item), cfg)
+		a, err := parseAddress(strings.TrimSpace(item), cfg, creds)
 		switch {
 		case err != nil:
 			return nil, err
@@ -72,12 +73,12 @@ func parseAddresses(cfg *Config) ([]*address, error) {
 	return all, nil
 }
 
-func parseAddress(item string, cfg *Config) (*address, error) {
+func parseAddress(item string, cfg *Config, creds *credentials) (*address, error) {
 	scheme, hostPort, hasScheme := strings.Cut(strings.TrimSuffix(item, "/"), "://")
 	if !hasScheme {
 		hostPort = scheme // Without a separator, Cut returns the whole text first.
 		scheme = "http"
-		if cfg.TLS != nil {
+		if cfg.TLS != nil || cfg.CAFile != "" {
 			scheme = "https"
 		}
 	}
@@ -91,7 +92,7 @@ func parseAddress(item string, cfg *Config) (*address, error) {
 		host = "0.0.0.0"
 		hostPort = host + hostPort
 	}
-	a := &address{scheme: scheme, hostPort: hostPort, host: host, port: port, connect: cfg.Dial, isName: true}
+	a := &address{scheme: scheme, hostPort: hostPort, host: host, port: port, creds: creds, connect: cfg.Dial, isName: true}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		a.agents = []agent{a.agentAt(ip)}
 		a.isName = false
@@ -120,7 +121,12 @@ func (a *address) dial(ctx context.Context, network, ipPort string) (net.Conn, e
 	if err != nil || a.tls == nil {
 		return conn, err
 	}
-	secure := tls.Client(conn, a.tls)
+	config := a.tls.Clone()
+	if config.RootCAs, err = a.creds.currentRoots(); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	secure := tls.Client(conn, config)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		_ = conn.Close()
 		return nil, explainHandshake(err)

@@ -1,10 +1,11 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
+	"crypto/sha256"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -23,48 +24,94 @@ const (
 	// agent, the limit is minAnswerAge.
 	maxAnswerAge = 30 * time.Second
 	minAnswerAge = 500 * time.Millisecond
+	// silenceMemory is how long an agent that has not responded in time is ranked last.
+	silenceMemory = 5 * time.Second
 )
 
-// agentList knows the agents of all addresses, and which of them receives the next call. Only the
-// first calls wait for a name server. Later lookups run in the background, and the previous answer
-// remains if they fail. It is safe for concurrent use.
+// agentList knows the agents of all addresses, and the order in which a client prefers them. Only
+// the first calls wait for a name server. Later lookups run in the background, and the previous
+// answer remains if they fail. It is safe for concurrent use.
 type agentList struct {
-	addresses []*address
-	invalid   error // The reason why there are no addresses, or nil.
-	lookup    func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	addresses      []*address
+	invalid        error  // The reason why there are no addresses, or nil.
+	seed           string // It determines the order of all, and differs between clients.
+	lookup         func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	interfaceAddrs func() ([]net.Addr, error)
 
-	mu      sync.Mutex
-	all     []agent // The agents of all addresses, in order. The slice is replaced, never modified.
-	current agent   // The agent for the next call, or zero before the first call.
+	mu       sync.Mutex
+	all      []agent             // The agents of all addresses. The slice is replaced, never modified.
+	used     bool                // A call has waited for the first lookups.
+	silentAt map[agent]time.Time // When each agent last failed to respond in time.
+	own      []net.Addr          // The addresses of this host.
+	ownAt    time.Time           // When own was read.
 }
 
-// choose returns the agent for the next call. If no agent is known yet, it waits for the lookups,
-// for timeout at most.
-func (l *agentList) choose(ctx context.Context, timeout time.Duration) (agent, error) {
+// ranked returns the agents, best first. An agent that was silent recently comes last. Otherwise a
+// local agent precedes the remote ones. The caller owns the result. If no agent is known yet, ranked
+// waits for the lookups, for timeout at most.
+func (l *agentList) ranked(ctx context.Context, timeout time.Duration) ([]agent, error) {
 	if l.invalid != nil {
-		return agent{}, l.invalid
+		return nil, l.invalid
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.refresh(ctx, maxAnswerAge)
-	if l.current == (agent{}) {
+	if !l.used {
 		if err := l.awaitLookups(ctx, timeout); err != nil {
-			return agent{}, err
+			return nil, err
+		}
+		l.used = true
+	}
+	maps.DeleteFunc(l.silentAt, func(_ agent, at time.Time) bool { return time.Since(at) >= silenceMemory })
+	var local, remote, silent []agent
+	for _, a := range l.all {
+		switch {
+		case !l.silentAt[a].IsZero():
+			silent = append(silent, a)
+		case l.isLocal(a):
+			local = append(local, a)
+		default:
+			remote = append(remote, a)
 		}
 	}
-	if !slices.Contains(l.all, l.current) {
-		l.current = l.all[0]
-	}
-	return l.current, nil
+	return slices.Concat(local, remote, silent), nil
 }
 
-// next makes the agent that follows a failed one the current agent. It returns that agent.
-func (l *agentList) next(ctx context.Context, failed agent) agent {
-	l.recheck(ctx)
+// noteSilence records that an agent has not responded in time.
+func (l *agentList) noteSilence(a agent) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.current = l.all[(slices.Index(l.all, failed)+1)%len(l.all)]
-	return l.current
+	l.silentAt[a] = time.Now()
+}
+
+// forgetSilence records that an agent has responded after all.
+func (l *agentList) forgetSilence(a agent) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.silentAt, a)
+}
+
+// locals returns the agents on this host, if there are several agents. The caller owns the result.
+func (l *agentList) locals() []agent {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(l.all), func(a agent) bool { return !l.isLocal(a) })
+}
+
+// isLocal reports whether an agent is on this host, and is preferred to others for that reason. The
+// caller must hold l.mu.
+func (l *agentList) isLocal(a agent) bool {
+	if len(l.all) == 1 {
+		return false
+	}
+	if time.Since(l.ownAt) >= minAnswerAge { // A host that is booting may receive its address late.
+		l.own, _ = l.interfaceAddrs() // After an error, only the loopback addresses are local.
+		l.ownAt = time.Now()
+	}
+	return a.ip.IsLoopback() || a.ip.IsUnspecified() || slices.ContainsFunc(l.own, func(addr net.Addr) bool {
+		own, ok := addr.(*net.IPNet)
+		return ok && own.IP.Equal(a.ip.AsSlice())
+	})
 }
 
 // recheck looks up the names again in the background, because an agent has failed.
@@ -136,9 +183,6 @@ func (l *agentList) lookUp(ctx context.Context, a *address) {
 		for _, ip := range ips[:min(len(ips), maxAgents)] {
 			a.agents = append(a.agents, a.agentAt(ip))
 		}
-		// A name server may rotate its answer. The order must not change during a round of attempts,
-		// so the agents that are already known keep their order.
-		slices.SortStableFunc(a.agents, func(x, y agent) int { return slices.Index(l.all, x) - slices.Index(l.all, y) })
 		l.collect()
 	}
 	close(a.lookingUp)
@@ -147,7 +191,8 @@ func (l *agentList) lookUp(ctx context.Context, a *address) {
 	a.lookupErr = err
 }
 
-// collect rebuilds l.all. The caller must hold l.mu.
+// collect rebuilds l.all. The order is pseudorandom, so that callers spread over the agents, and does
+// not depend on the order of a name server's answer. The caller must hold l.mu.
 func (l *agentList) collect() {
 	l.all = nil
 	for _, a := range l.addresses {
@@ -157,58 +202,10 @@ func (l *agentList) collect() {
 			}
 		}
 	}
+	slices.SortStableFunc(l.all, func(a, b agent) int { return bytes.Compare(l.weight(a), l.weight(b)) })
 }
 
-// attempt is a call that has failed at one agent.
-type attempt struct {
-	agent agent
-	err   error
-}
-
-// endsRound reports whether all agents have failed, given the agent that would be next.
-func endsRound(failed []attempt, next agent) bool {
-	return len(failed) >= maxAgents || slices.ContainsFunc(failed, func(a attempt) bool { return a.agent == next })
-}
-
-// mostInformative returns the first attempt to which an agent has responded in any way. If no agent
-// has responded, it returns the first attempt.
-//
-// An attempt that failed with [ErrTLS] is returned only if all attempts failed with ErrTLS, because
-// a retry may succeed with another agent. If another attempt is returned, the text of the first TLS
-// error is appended to its error.
-func mostInformative(attempts []attempt) attempt {
-	failedTLS := func(a attempt) bool { return errors.Is(a.err, ErrTLS) }
-	others := slices.DeleteFunc(slices.Clone(attempts), failedTLS)
-	if len(others) == 0 {
-		return attempts[0]
-	}
-	reported := others[max(0, slices.IndexFunc(others, func(a attempt) bool {
-		unreachable, ok := errors.AsType[*UnreachableError](a.err)
-		return !ok || errors.Is(unreachable, errUnexpectedResponse)
-	}))]
-	if i := slices.IndexFunc(attempts, failedTLS); i >= 0 {
-		reported.err = fmt.Errorf("%w; %s", reported.err, attempts[i].err.Error())
-	}
-	return reported
-}
-
-// tryEach calls f for one agent after another, until f succeeds or fails for a reason that another
-// agent would share. If all agents fail, tryEach returns the most informative attempt.
-func (l *agentList) tryEach(ctx context.Context, f func(agent) error) (agent, error) {
-	to, err := l.choose(ctx, dialTimeout)
-	if err != nil {
-		return to, err
-	}
-	var failed []attempt
-	for {
-		if err = f(to); !isAgentFault(err) || ctx.Err() != nil {
-			return to, err
-		}
-		failed = append(failed, attempt{to, err})
-		to = l.next(ctx, to)
-		if endsRound(failed, to) {
-			reported := mostInformative(failed)
-			return reported.agent, reported.err
-		}
-	}
+func (l *agentList) weight(a agent) []byte {
+	hash := sha256.Sum256([]byte(l.seed + " " + a.ipPort))
+	return hash[:]
 }

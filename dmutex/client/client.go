@@ -23,30 +23,37 @@ import (
 // DefaultAddr is the address on which an agent listens by default.
 const DefaultAddr = "127.0.0.1:7980"
 
-const (
-	maxResponseBytes = 64 << 20
-	// probeTimeout is how long one of several agents has to report that it is ready.
-	probeTimeout = time.Second
-)
+const maxResponseBytes = 64 << 20
 
 // Config configures a [Client]. The zero value connects to the agent on this machine.
 type Config struct {
 	// Addr is the address of the agent's HTTP API, as host:port or https://host:port. It may list up
 	// to 64 agents of one cluster, separated by commas, and a host name stands for all of its IP
-	// addresses. The default is DefaultAddr. Unlike the dmutex command, this package does not read
-	// DMUTEX_API.
+	// addresses. The order does not matter. The default is DefaultAddr. Unlike the dmutex command,
+	// this package does not read DMUTEX_API.
 	Addr string
 	// TLS configures the connections to the agents, usually only with RootCAs. If it is set, an
 	// address without a scheme uses TLS. If it is nil, https:// uses the CAs of the system. A
 	// certificate must be valid for the host in Addr, unless ServerName is set.
 	TLS *tls.Config
+	// CAFile is the path of a regular file with the CAs of the agents, in PEM. It is read for each
+	// new connection. Once it has been read, it replaces TLS.RootCAs. If it is set, an address without
+	// a scheme uses TLS.
+	CAFile string
 	// Token is an API token. Leave it empty if the agent does not require one.
 	Token string
+	// TokenFile is the path of a regular file with an API token. The first line that is neither empty
+	// nor begins with # applies. The client follows changes of the file, so prefer it to Token in a
+	// program that runs for long. If both are set, Token counts as the previous content of the file.
+	TokenFile string
 	// Host names this machine to waiters and operators, in at most 128 bytes. The default is
 	// [os.Hostname]. If that is not a valid name either, the agent chooses one.
 	Host string
 	// Lookup returns the IP addresses of a host name. The default is [net.Resolver.LookupNetIP].
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	// InterfaceAddrs returns the addresses of this host, by which the client recognizes a local agent.
+	// The default is [net.InterfaceAddrs].
+	InterfaceAddrs func() ([]net.Addr, error)
 	// Dial opens a connection to an IP address and port. The default uses a [net.Dialer].
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Clock is the monotonic clock on which deadlines are measured. The default is the monotonic
@@ -63,6 +70,7 @@ type Config struct {
 type Client struct {
 	cfg       Config
 	agents    agentList
+	creds     *credentials
 	responded atomic.Bool // An agent has responded at least once, so the address is correct.
 }
 
@@ -83,8 +91,15 @@ func New(cfg Config) *Client {
 	if cfg.Lookup == nil {
 		cfg.Lookup = net.DefaultResolver.LookupNetIP
 	}
-	c := &Client{cfg: cfg, agents: agentList{lookup: cfg.Lookup}}
-	c.agents.addresses, c.agents.invalid = parseAddresses(&cfg)
+	if cfg.InterfaceAddrs == nil {
+		cfg.InterfaceAddrs = net.InterfaceAddrs
+	}
+	// The time distinguishes the clients of one host, and is reproducible in a simulation.
+	seed := fmt.Sprint(cfg.Host, " ", time.Now().UnixNano())
+	c := &Client{cfg: cfg, creds: newCredentials(&cfg), agents: agentList{
+		seed: seed, lookup: cfg.Lookup, interfaceAddrs: cfg.InterfaceAddrs, silentAt: map[agent]time.Time{},
+	}}
+	c.agents.addresses, c.agents.invalid = parseAddresses(&cfg, c.creds)
 	c.agents.collect()
 	return c
 }
@@ -105,9 +120,9 @@ func hostname() string {
 // be resolved, the error is an [*UnreachableError]. The other methods also validate the address and
 // look up the names, so Resolve is needed only to fail early.
 func (c *Client) Resolve(ctx context.Context) ([]netip.Addr, error) {
-	_, err := c.agents.choose(ctx, lookupTimeout)
+	agents, err := c.agents.ranked(ctx, lookupTimeout)
 	var ips []netip.Addr
-	for _, a := range c.agents.known() {
+	for _, a := range agents {
 		ips = append(ips, a.ip)
 	}
 	return ips, err
@@ -133,27 +148,9 @@ func (c *Client) callLease(ctx context.Context, to agent, name, call string, bod
 	return c.doAt(ctx, to, http.MethodPost, lockPath(name)+"/"+call, body, result, timeout)
 }
 
-// readyAgent returns the agent for a call that belongs to no lease. Such a call goes to only one
-// agent. If there are several agents, readyAgent therefore probes them until one is ready. If no
-// agent is ready, it prefers one that has responded.
-func (c *Client) readyAgent(ctx context.Context) (agent, error) {
-	to, err := c.agents.choose(ctx, dialTimeout)
-	if err != nil || !c.agents.hasSeveral() {
-		return to, err
-	}
-	// The 503 response of /readyz has no code, so it counts as a fault of the agent.
-	to, err = c.agents.tryEach(ctx, func(to agent) error {
-		return c.doAt(ctx, to, http.MethodGet, "/readyz", nil, &struct{}{}, probeTimeout)
-	})
-	if failure, ok := errors.AsType[*UnreachableError](err); ok && failure.Timeout == 0 && !errors.Is(err, errUnexpectedResponse) {
-		return to, err // The call would fail in the same way, and its error would describe only one agent.
-	}
-	return to, nil
-}
-
 // do sends one request that belongs to no lease, and decodes the response.
 func (c *Client) do(ctx context.Context, method, target string, body, result any, timeout time.Duration) error {
-	to, err := c.readyAgent(ctx)
+	to, err := c.choose(ctx, new(round), dialTimeout)
 	if err != nil {
 		return err
 	}
@@ -162,14 +159,14 @@ func (c *Client) do(ctx context.Context, method, target string, body, result any
 
 // doAt sends one request to an agent and decodes the response.
 func (c *Client) doAt(ctx context.Context, to agent, method, target string, body, result any, timeout time.Duration) error {
-	request, err := c.newRequest(to, method, target, body)
+	request, err := newRequest(to, method, target, body)
 	if err != nil {
 		return err
 	}
 	return c.send(ctx, to, request, result, timeout)
 }
 
-func (c *Client) newRequest(to agent, method, target string, body any) (*http.Request, error) {
+func newRequest(to agent, method, target string, body any) (*http.Request, error) {
 	var content io.Reader
 	if body != nil {
 		text, err := json.Marshal(body)
@@ -188,13 +185,44 @@ func (c *Client) newRequest(to agent, method, target string, body any) (*http.Re
 	// A nil Idempotency-Key is not sent, but it lets net/http retry the request if the agent has
 	// just closed an idle connection. A retry is safe, because no call takes effect twice.
 	request.Header["Idempotency-Key"] = nil
-	if c.cfg.Token != "" {
-		request.Header.Set("Authorization", "Bearer "+c.cfg.Token)
-	}
 	return request, nil
 }
 
+// withToken returns a copy of a request that has an API token and an unread body.
+func withToken(ctx context.Context, request *http.Request, token string) *http.Request {
+	request = request.Clone(ctx)
+	if request.GetBody != nil {
+		request.Body, _ = request.GetBody() // The body is in memory, so there is no error.
+	}
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
+	return request
+}
+
+// send sends a request with the API token, and decodes the response.
 func (c *Client) send(ctx context.Context, to agent, request *http.Request, result any, timeout time.Duration) error {
+	reading, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return c.explain(to, c.creds.authenticate(reading, func(token string) error {
+		return c.exchange(ctx, to, withToken(ctx, request, token), result, timeout)
+	}))
+}
+
+// explain turns a rejection of the credentials into a temporary error while they are being rotated.
+func (c *Client) explain(to agent, err error) error {
+	if !c.creds.isRotating(err) {
+		return err
+	}
+	cause := "the agent rejects the token in " + c.cfg.TokenFile
+	if errors.Is(err, ErrTLS) {
+		cause = errors.Unwrap(err).Error()
+	}
+	return &UnreachableError{Addr: to.String(), Err: fmt.Errorf("%w: %s", ErrRotating, cause)}
+}
+
+// exchange sends a request as it is, and decodes the response.
+func (c *Client) exchange(ctx context.Context, to agent, request *http.Request, result any, timeout time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	response, err := to.transport.RoundTrip(request.WithContext(limited))
@@ -210,6 +238,7 @@ func (c *Client) send(ctx context.Context, to agent, request *http.Request, resu
 	}
 	c.agents.recheck(ctx)
 	if limited.Err() != nil {
+		c.agents.noteSilence(to)
 		return &UnreachableError{Addr: to.String(), Timeout: timeout.Round(time.Millisecond)}
 	}
 	return &UnreachableError{Addr: to.String(), Err: err}

@@ -75,12 +75,18 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 			1 = unreachable(A, the server is not an agent of this version: 400 X {})
 			2 A GET /v1/status -> 500 {"code":"x","message":1}
 			2 = unreachable(A, the server is not an agent...`},
-		{"the first agent that is ready receives this call and the next", three, statusAt(0, 2000), `
+		{"the first agent that is ready receives the call, and a silent one comes last for 5 s", three, statusAt(0, 5199, 5200), `
 			0 A GET /readyz -> silent
-			1000 B GET /readyz -> 503 {}
-			1000-2000/1000 C GET /readyz -> ok
-			1000-2000/1000 C GET /v1/status -> closed
-			1000-2000/1000 = closed`},
+			200-5199/4999 B GET /readyz -> 503 {}
+			200-5199/4999 C GET /v1/status -> closed
+			200-5199/4999 = closed
+			5200 A GET /v1/status -> ok
+			5200 = <nil>`},
+		{"a slow agent keeps its rank if it is ready first", two, statusAt(0, 1000), `
+			0 A GET /readyz -> after 300 ok
+			200 B GET /readyz -> after 300 ok
+			300-1000/700 A GET /v1/status -> ok
+			300-1000/700 = <nil>`},
 		{"if none is ready, one that has responded is preferred", two, getStatus, `
 			0 A dial -> refused
 			0 B GET /readyz -> 503 {}
@@ -88,7 +94,7 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 			0 = <nil>`},
 		{"a slow agent still receives the call", two, getStatus, `
 			0 A GET /readyz -> silent
-			1000 B dial -> refused
+			200 B dial -> refused
 			1000 A GET /v1/status -> ok
 			1000 = <nil>`},
 		{"if all are down, the call is not sent", two, getStatus, `
@@ -218,7 +224,7 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 	play(t, append(scenarios,
 		scenario{"a probe", two, getStatus, hangs},
 		scenario{"Resolve", Config{Addr: "n:1"}, func(w *world) { w.returns(second(w.Resolve(w.ctx))) }, "0 lookup n -> silent\n10 cancel\n10 = stop"},
-		scenario{"a repeated acquire", two, tryLock, "0 A dial -> refused" + withdraws},
+		scenario{"a repeated acquire", two, tryLock, "0 A x/acquire ... -> hangup" + strings.Replace(withdraws, "A ...", "A x/acquire ...", 1)},
 		scenario{"the pause after an invalid lease", one, tryLock, "0 A ... -> lease valid_ms:0\n10 cancel\n10 A ... -> ok\n10 = stop"},
 		scenario{"the pause of Watch", one, watch(9), "0 A ... -> closed\n0 yield 0 closed\n10 cancel\n10 ="},
 		scenario{"the lookup of Watch", Config{Addr: "n:1"}, watch(9), "0 lookup n -> silent\n10 cancel\n10 ="},

@@ -53,7 +53,7 @@ func (l *Lease) Delegate() Delegation {
 }
 
 // Value returns the value of the lock. Under a shared lease or a slot, it peeks like
-// [Client.PeekValue]. Of cfg, it uses only TLS and Dial.
+// [Client.PeekValue]. Of cfg, it uses only TLS, CAFile and Dial.
 //
 // Value retries for up to a minute while the agent is restarting or overloaded, but gives up on an
 // agent that is unreachable for one lease TTL. Each attempt blocks for five lease TTLs at most. The
@@ -92,7 +92,7 @@ func (d Delegation) client(cfg Config) *Client {
 		secure = cfg.TLS.Clone()
 	}
 	secure.ServerName = d.ServerName
-	return New(Config{Addr: d.Agent, TLS: secure, Dial: cfg.Dial})
+	return New(Config{Addr: d.Agent, TLS: secure, CAFile: cfg.CAFile, Dial: cfg.Dial})
 }
 
 // call repeats a request while the agent is unavailable. A write keeps its sequence number, which
@@ -121,11 +121,11 @@ func (d Delegation) call(ctx context.Context, c *Client, method string, sequence
 }
 
 func (d Delegation) send(ctx context.Context, c *Client, method string, sequence uint64, body any) (v status.Value, err error) {
-	to, err := c.agents.choose(ctx, dialTimeout)
+	to, err := c.choose(ctx, new(round), dialTimeout)
 	if err != nil {
 		return v, err
 	}
-	request, err := c.newRequest(to, method, lockPath(d.Lock)+"/value", body)
+	request, err := newRequest(to, method, lockPath(d.Lock)+"/value", body)
 	if err != nil {
 		return v, err
 	}

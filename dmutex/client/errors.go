@@ -25,6 +25,10 @@ var (
 	// ErrNotRecorded means that a job of [Client.DoOnce] has succeeded, but that its success may not
 	// have been recorded. Another caller may then run the job again.
 	ErrNotRecorded = errors.New("dmutex: the job's success was not recorded, so the job may run again")
+	// ErrRotating means that the token in [Config.TokenFile] or the CAs in [Config.CAFile] have worked
+	// before, but fail now. The error is an [*UnreachableError], so calls that retry keep doing so.
+	// After five minutes without a success, the error has [CodeUnauthorized] or matches [ErrTLS].
+	ErrRotating = errors.New("the credentials no longer work, perhaps because they are being rotated")
 	// ErrTLS means that the client rejects the agent's certificate, or that only one of the two uses
 	// TLS. A retry fails in the same way until the configuration of the client or the agent changes.
 	// With several agents, an error matches ErrTLS only if TLS has failed with every agent.
@@ -135,7 +139,7 @@ func (e *UnreachableError) Error() string {
 		return fmt.Sprintf("no agent answers at %s within %v: it is stopped, overloaded or partitioned, "+
 			"or another program listens there (is it the members' port?)", e.Addr, e.Timeout)
 	}
-	if errors.Is(e.Err, ErrTLS) {
+	if errors.Is(e.Err, ErrTLS) || errors.Is(e.Err, ErrRotating) {
 		return fmt.Sprintf("cannot connect to the agent at %s: %v", e.Addr, e.Err)
 	}
 	return fmt.Sprintf("no agent answers at %s: %v", e.Addr, e.Err)
@@ -157,7 +161,7 @@ func (e *tlsError) Unwrap() []error { return []error{ErrTLS, e.err} }
 func explainHandshake(err error) error {
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return &tlsError{err, "pass the certificate of the agent's CA with --api-ca-file, or in Config.TLS in Go"}
+		return &tlsError{err, "pass the certificate of the agent's CA with --api-ca-file, or in Config.CAFile in Go"}
 	case errors.As(err, new(x509.HostnameError)):
 		return &tlsError{err, "use a host that the agent's certificate lists, or add this host to that certificate"}
 	case errors.As(err, new(*tls.CertificateVerificationError)):

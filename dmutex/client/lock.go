@@ -110,17 +110,28 @@ type acquisition struct {
 	secret  string
 	start   time.Time // MaxWait counts from this time.
 
-	agent  agent     // The agent that has the request, or zero before the first call.
-	pinned bool      // LockAll holds earlier locks at this agent, so the request must stay there.
-	failed []attempt // The failures in the current round through the agents.
+	agent  agent // The agent that has the request, or zero if the next call must choose one.
+	pinned bool  // LockAll holds earlier locks at this agent, so the request must stay there.
+	failed round // The failures in the current round through the agents.
+
+	// The local agent and the remote agents have different secrets. A withdrawal from a remote agent
+	// thus cannot affect the request that a restarted local agent has kept in the queue.
+	otherSecret string
+	local       bool          // The request is at a local agent, or was there last.
+	movedAt     time.Time     // When the request last moved to another agent.
+	returnPause time.Duration // How long the request must stay away from a local agent that has failed.
 }
 
 func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 	a.secret = rand.Text()
+	a.otherSecret = rand.Text()
 	for {
 		lease, err := a.poll(ctx)
 		if lease != nil {
 			lease.start(ctx)
+			if a.needsConfirmation() {
+				go lease.keepConfirming()
+			}
 			return lease, nil
 		}
 		if err != nil && ctx.Err() == nil {
@@ -139,15 +150,19 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 // repeated.
 func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	if a.agent == (agent{}) {
-		var err error
-		if a.agent, err = a.client.agents.choose(ctx, a.timeout()); err != nil {
+		to, err := a.client.choose(ctx, &a.failed, a.timeout())
+		if err != nil {
 			return nil, err
 		}
+		a.moveTo(to)
 	}
 	request := a.request()
 	sent := a.client.cfg.Clock()
 	var response status.LeaseResponse
-	err := a.send(ctx, request, &response)
+	err := a.sendOrReturn(ctx, request, &response)
+	if errors.Is(err, errLocalIsReady) {
+		return nil, nil
+	}
 	if failure, ok := errors.AsType[*Error](err); ok && failure.Code == codeWaiting {
 		return nil, a.handleWaiting(request, failure)
 	}
@@ -181,6 +196,9 @@ func (a *acquisition) handleWaiting(request status.AcquireRequest, response *Err
 		return response
 	default: // The agent works, so the round through the agents has ended.
 		a.failed = nil
+		if a.local {
+			a.returnPause = 0
+		}
 	}
 	return nil
 }
@@ -239,29 +257,33 @@ func (c *Client) pollTimeout() time.Duration {
 // handleFailure prepares the next acquire call, or returns the error that ends the acquisition. If
 // the agent is at fault, each of the other agents is asked before the acquisition pauses or ends.
 func (a *acquisition) handleFailure(ctx context.Context, err error) error {
-	next := a.agent
-	a.failed = append(a.failed, attempt{a.agent, err})
-	if isAgentFault(err) && a.agent != (agent{}) {
-		next = a.client.agents.next(ctx, a.agent)
-	} else {
-		a.failed = a.failed[len(a.failed)-1:]
-	}
-	if next != a.agent {
+	switch {
+	case a.agent == (agent{}): // No agent is left in this round.
+	case a.canTurnAway(ctx, err):
+		a.failed = append(a.failed, attempt{a.agent, err})
 		a.leave(ctx, err)
-	}
-	if endsRound(a.failed, next) {
-		err = mostInformative(a.failed).err
-		if !slices.ContainsFunc(a.failed, func(f attempt) bool { return a.mayRetry(f.err) }) {
-			return err
+		if a.pinned {
+			return errEarlierLost
 		}
+		return nil
+	default:
 		a.failed = nil
-		a.prepareRetry(ctx, err)
 	}
-	if a.pinned && next != a.agent {
-		return errEarlierLost
+	if !a.mayRetry(err) && !slices.ContainsFunc(a.failed, func(f attempt) bool { return a.mayRetry(f.err) }) {
+		return err
 	}
-	a.agent = next
+	a.failed = nil
+	a.prepareRetry(ctx, err)
 	return nil
+}
+
+// canTurnAway reports whether there is another agent that may succeed after err.
+func (a *acquisition) canTurnAway(ctx context.Context, err error) bool {
+	if !isAgentFault(err) {
+		return false
+	}
+	a.client.agents.recheck(ctx)
+	return !slices.Equal(a.client.agents.known(), []agent{a.agent})
 }
 
 // leave withdraws the request from an agent that is silent or has no quorum. The withdrawal may
@@ -269,12 +291,11 @@ func (a *acquisition) handleFailure(ctx context.Context, err error) error {
 // no withdrawal. The secret then remains, so that the request keeps its place if the agent is the
 // next one to respond.
 func (a *acquisition) leave(ctx context.Context, err error) {
-	unreachable, ok := errors.AsType[*UnreachableError](err)
-	silent := ok && unreachable.Timeout > 0
-	if silent || CodeOf(err) == codeWaiting {
+	if (attempt{a.agent, err}).timedOut() || CodeOf(err) == codeWaiting {
 		go a.withdraw(ctx, a.agent, a.secret)
 		a.secret = rand.Text()
 	}
+	a.agent = agent{}
 }
 
 // mayRetry reports whether the request should be repeated after err.
@@ -303,7 +324,7 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 	switch {
 	case errors.Is(err, ErrLost):
 		a.secret = rand.Text() // A secret is valid for only one lease.
-	case CodeOf(err) == CodeOverloaded:
+	case CodeOf(err) == CodeOverloaded, errors.Is(err, ErrRotating):
 		pause = overloadedPause
 	}
 	sleep(ctx, pause)

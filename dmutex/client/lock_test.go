@@ -125,7 +125,7 @@ func TestLockTurnsToTheNextAgent(t *testing.T) {
 			5000 OnWaiting
 			5000 B x/release {secret:s2} -> silent
 			5000 OnRetry waiting
-			5050 A x/acquire ...s3,poll_ms:2000} -> busy
+			5050 B x/acquire ...s3,poll_ms:2000} -> busy
 			5050 = busy ErrBusy`},
 		{"it keeps waiting if no agent has a quorum", two, lock(Options{}), `
 			0 A x/acquire ... -> no_quorum

@@ -40,7 +40,7 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 		return nil, &Error{Code: CodeBadRequest, Message: "LockAll needs at least one lock"}
 	}
 	var held Leases
-	var failed []attempt // A round through the agents continues when LockAll begins again.
+	var failed round // A round through the agents continues when LockAll begins again.
 	names := slices.Sorted(maps.Keys(locks))
 	start := time.Now()
 	for len(held) < len(names) {
@@ -65,7 +65,7 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 func (ls *Leases) add(ctx context.Context, a *acquisition) error {
 	earlier := *ls
 	if len(earlier) > 0 {
-		a.agent = earlier[0].agent
+		a.moveTo(earlier[0].agent)
 		a.pinned = true
 		var cancel context.CancelCauseFunc
 		ctx, cancel = context.WithCancelCause(ctx)

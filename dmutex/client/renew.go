@@ -144,10 +144,11 @@ func (l *Lease) Register(ctx context.Context, command status.Command) error {
 // the connection is closed. The caller must not read from the connection, and must close it.
 func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
 	body := status.WatchRequest{Secret: l.secret, WaitMS: maxWait.Milliseconds()}
-	request, err := l.client.newRequest(l.agent, http.MethodPost, lockPath(l.name)+"/watch", body)
+	request, err := newRequest(l.agent, http.MethodPost, lockPath(l.name)+"/watch", body)
 	if err != nil {
 		return nil, err
 	}
+	request = withToken(ctx, request, l.client.creds.acceptedToken())
 	request.Close = true
 	conn, err := l.agent.dial(ctx, "tcp", l.agent.ipPort)
 	if err != nil {

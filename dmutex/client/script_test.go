@@ -2,6 +2,7 @@ package client
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -25,7 +26,8 @@ import (
 )
 
 // A scenario runs a call against fake agents in virtual time. Its script lists all that must happen,
-// and nothing else may happen. Events of the same millisecond may happen in any order. A line is
+// and nothing else may happen. Events of the same millisecond may happen in any order. The
+// exception is a probe of /readyz, which succeeds unless the script has a line for it. A line is
 //
 //	TIME EVENT [-> [after DELAY] ANSWER]
 //
@@ -117,6 +119,7 @@ func (s scenario) run(t *testing.T) {
 	}
 	s.cfg.Dial, s.cfg.Lookup = w.dial, w.lookup
 	w.Client = New(s.cfg)
+	w.preferInOrder()
 	go s.call(w)
 	time.Sleep(10 * time.Minute)
 	w.mu.Lock()
@@ -127,6 +130,17 @@ func (s scenario) run(t *testing.T) {
 	if w.strayed || t.Failed() {
 		t.Errorf("these events happened:\n%s", strings.Join(w.history[:min(len(w.history), 60)], "\n"))
 	}
+}
+
+// preferInOrder gives the client a seed with which it prefers A to B, and B to C.
+func (w *world) preferInOrder() {
+	byWeight := func(a, b string) int {
+		return bytes.Compare(w.agents.weight(agent{ipPort: a}), w.agents.weight(agent{ipPort: b}))
+	}
+	for !slices.IsSortedFunc([]string{addrA, addrB, addrC}, byWeight) {
+		w.agents.seed += "."
+	}
+	w.agents.collect()
 }
 
 func parseScript(script string) (steps []step) {
@@ -161,6 +175,8 @@ func (w *world) happen(event string) (verb, rest string) {
 	if i := slices.IndexFunc(w.pending, func(s step) bool { return s.matches(event) }); i >= 0 {
 		answer = w.pending[i].answer
 		w.pending = slices.Delete(w.pending, i, i+1)
+	} else if strings.Contains(event, "GET /readyz") {
+		answer = "ok"
 	} else {
 		w.strayed = true
 		line += "   <- UNEXPECTED"

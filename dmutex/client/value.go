@@ -121,7 +121,7 @@ func (l *Lease) SetValue(ctx context.Context, w Write) (v status.Value, err erro
 // callStorage makes one call that reads or writes the value or the job record. The calls of a lease
 // run one at a time and are numbered, so the agent ignores an abandoned write that arrives late.
 func (l *Lease) callStorage(ctx context.Context, method, call string, body, result any) error {
-	request, err := l.client.newRequest(l.agent, method, lockPath(l.name)+"/"+call, body)
+	request, err := newRequest(l.agent, method, lockPath(l.name)+"/"+call, body)
 	if err != nil {
 		return err
 	}

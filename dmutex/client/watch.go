@@ -33,10 +33,12 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Hold
 	return func(yield func([]status.Holder, error) bool) {
 		var index string // The index that the previous poll has returned.
 		var failed bool  // The previous poll has failed.
+		var at agent     // The agent that has answered the previous poll, or zero.
 		for {
+			var err error
 			var response status.HoldersResponse
 			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d", lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
-			_, err := c.agents.tryEach(ctx, func(to agent) error {
+			at, err = c.tryEach(ctx, at, func(to agent) error {
 				return c.doAt(ctx, to, http.MethodGet, target, nil, &response, c.pollTimeout())
 			})
 			final := err != nil && !isTemporary(err) && CodeOf(err) != CodeNoQuorum

@@ -104,7 +104,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	a.server = api.NewServer(api.ServerConfig{
 		Node: a.node, Locks: locks, TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
-		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns,
+		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns, IsOwnIP: c.Host.IsOwnIP,
 		Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
 		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node), History: events.entries,
 	})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"os/signal"
 	"time"
@@ -25,6 +26,8 @@ type Host interface {
 	Listen(network, address string) (net.Listener, error)
 	// Dial is like [net.Dialer.DialContext].
 	Dial(ctx context.Context, network, address string) (net.Conn, error)
+	// IsOwnIP reports whether this host connects to itself from an IP address.
+	IsOwnIP(ip netip.Addr) bool
 	// MaxConns returns the number of connections that the API may keep open.
 	MaxConns() int
 	// Now reads the clock on which leases expire.
@@ -52,6 +55,18 @@ func (localHost) Listen(network, address string) (net.Listener, error) {
 
 func (localHost) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, network, address)
+}
+
+// IsOwnIP asks the routing table, and sends no packet. A list of the interfaces would need a netlink
+// socket, which the systemd unit forbids.
+func (localHost) IsOwnIP(ip netip.Addr) bool {
+	const discardPort = 9
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, discardPort)))
+	if err != nil {
+		return false
+	}
+	defer func() { _ = conn.Close() }() // Nothing was sent.
+	return conn.LocalAddr().(*net.UDPAddr).IP.Equal(ip.AsSlice())
 }
 
 func (localHost) MaxConns() int { return fdlimit.API() }

@@ -64,7 +64,14 @@ func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pai
 			go func() { _ = server.Serve(listener) }()
 			defer func() { _ = server.http.Close() }()
 		}
-		p.client = client.New(client.Config{Addr: "agents.example:7980", Token: testToken, Dial: p.dial, Lookup: p.lookup})
+		for prefersFirst := false; !prefersFirst; sleep(time.Nanosecond) { // The order depends on the time.
+			p.client = client.New(client.Config{
+				Addr: "agents.example:7980", Token: testToken, Host: "web", Dial: p.dial, Lookup: p.lookup,
+				InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
+			})
+			ips, _ := p.client.Resolve(t.Context())
+			prefersFirst = ips[0] == netip.MustParseAddrPort(firstAgent).Addr()
+		}
 		f(t, p)
 		sleep(3 * ttl)
 	})
@@ -273,7 +280,12 @@ func TestLimitedWaitEndsIfNoAgentHasAQuorum(t *testing.T) {
 // The next agent would report the lock as busy, because the first one has acquired it.
 func TestRequestIsRepeatedAfterABrokenConnection(t *testing.T) {
 	withPair(t, func(t *testing.T, p *pair) {
-		p.resets = 1
+		var once sync.Once
+		p.onWrite = func(text string) {
+			if strings.Contains(text, "/acquire") {
+				once.Do(func() { p.set(func() { p.resets = 2 }) }) // net/http itself repeats the request once.
+			}
+		}
 		lease, err := p.client.TryLock(t.Context(), "x", client.Options{})
 		if err != nil || lease.Agent() != firstAgent || lease.Unlock(t.Context()) != nil {
 			t.Errorf("got %v, want the lease that the first agent has acquired", err)

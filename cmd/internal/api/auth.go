@@ -34,7 +34,23 @@ type tokenHash = [sha256.Size]byte
 type caller struct {
 	apitoken.Scope
 
-	retired bool // The token is no longer in the list, and is valid only for existing leases.
+	hash    tokenHash // The hash of the token, or zero if no token is required.
+	retired bool      // The token is no longer in the list, and is valid only for existing leases.
+}
+
+// usedToken is what a lease saves of its caller's API token. The next agent thus accepts the token
+// for the lease even if the token has been removed from the list.
+type usedToken struct {
+	Hash []byte `json:"hash"`
+	// PrefixBytes is the length of the token's prefix, with which the name of the lock begins.
+	PrefixBytes int `json:"prefix_bytes,omitempty"`
+}
+
+func (c caller) usedToken() usedToken {
+	if c.hash == (tokenHash{}) {
+		return usedToken{}
+	}
+	return usedToken{Hash: c.hash[:], PrefixBytes: len(c.Prefix)}
 }
 
 // callerKey is the context key of a request's caller.
@@ -127,6 +143,20 @@ func (a *authenticator) setTokens(tokens []string) {
 	a.callers = next
 }
 
+// restore retires the token of a lease that the previous agent has saved, unless the token is known.
+func (a *authenticator) restore(token usedToken, lock string) {
+	if len(token.Hash) != sha256.Size || token.PrefixBytes < 0 || token.PrefixBytes > len(lock) {
+		return
+	}
+	hash := tokenHash(token.Hash)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if _, known := a.callers[hash]; !known && len(a.callers) > 0 {
+		a.retired = append(a.retired, hash)
+		a.callers[hash] = caller{Scope: apitoken.Scope{Role: apitoken.Lock, Prefix: lock[:token.PrefixBytes]}, retired: true}
+	}
+}
+
 // hashOf returns the hash of the request's API token. A malformed Authorization header counts as an
 // empty token. Comparing hashes keeps the timing independent of the correct token.
 func hashOf(r *http.Request) tokenHash {
@@ -145,7 +175,9 @@ func (a *authenticator) identify(r *http.Request) caller {
 	hash := hashOf(r)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.callers[hash]
+	c := a.callers[hash]
+	c.hash = hash
+	return c
 }
 
 func (a *authenticator) requiresToken() bool {

@@ -17,7 +17,7 @@ import (
 func checkOrigin(next http.Handler, anyHost func() bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case r.Host == "" && r.URL.Path == leaderPath: // HAProxy sends no Host by default, but every browser does.
+		case r.Host == "" && isProbe(r.URL.Path): // HAProxy sends no Host by default, but every browser does.
 			next.ServeHTTP(w, r)
 		case !loopbackHost(r.Host) && !anyHost():
 			writeError(w, &client.Error{

@@ -143,11 +143,14 @@ func TestOnlyTheAgentOfAValidExclusiveLeaseIsTheLeader(t *testing.T) {
 	})
 }
 
-func TestLeaderCheckAcceptsTheDefaultRequestOfHAProxy(t *testing.T) {
+func TestProbesAcceptTheDefaultRequestOfHAProxy(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
-		for target, want := range map[string]int{"/leaderz?lock=x": 503, "/leaderz": 400, "/v1/status": 403} {
-			if code, body := w.raw("GET " + target + " HTTP/1.0\r\n\r\n"); code != want {
-				t.Errorf("%s: got %d %s, want %d", target, code, body, want)
+		w.server.SetTokens(testToken)
+		for target, want := range map[string]int{"/leaderz?lock=x": 503, "/leaderz": 400, "/readyz": 200, "/healthz": 200, "/v1/status": 403} {
+			for _, method := range []string{"GET", "HEAD", "OPTIONS"} {
+				if code, body := w.raw(method + " " + target + " HTTP/1.0\r\n\r\n"); code != want {
+					t.Errorf("%s %s: got %d %s, want %d", method, target, code, body, want)
+				}
 			}
 		}
 	})

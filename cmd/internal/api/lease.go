@@ -67,6 +67,10 @@ type terms struct {
 	Polls bool `json:"polls,omitempty"`
 	// SharedClock is true if the caller reads the same clock as the agent.
 	SharedClock bool `json:"shared_clock,omitempty"`
+	// Remote is true if the caller runs on another host.
+	Remote bool `json:"remote,omitempty"`
+	// APIToken describes the API token that the caller has used last.
+	APIToken usedToken `json:"api_token,omitzero"`
 	// Caller is the calling process. It is zero if the agent cannot see the caller or its command.
 	Caller status.Process `json:"caller,omitzero"`
 	// Command is the command that the caller has registered, or zero.

@@ -43,7 +43,7 @@ func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name strin
 		if request.Process.Namespace != s.cfg.PIDNamespace {
 			request.Process = status.Process{}
 		}
-		return s.acquire(ctx, name, request)
+		return s.acquire(ctx, name, request, !s.isFromOwnHost(r))
 	}
 	defaults := &status.AcquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}
 	serveCall(w, r, name, defaults, validateAcquire, acquire)
@@ -59,8 +59,8 @@ func isRemote(r *http.Request) bool {
 	return !from.Addr().IsLoopback() && from.Addr() != local.AddrPort().Addr().Unmap()
 }
 
-// acquire waits for the lock, and returns the lease.
-func (s *Server) acquire(ctx context.Context, name string, request *status.AcquireRequest) (any, error) {
+// acquire waits for the lock, and returns the lease. If remote is set, the caller runs on another host.
+func (s *Server) acquire(ctx context.Context, name string, request *status.AcquireRequest, remote bool) (any, error) {
 	secret := cmp.Or(request.Secret, rand.Text())
 	l, err := s.openAndLockLease(callerOf(ctx), name, secret, request)
 	if err != nil {
@@ -68,6 +68,8 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 	}
 	defer l.mu.Unlock()
 	defer l.scheduleCheck()
+	l.terms.Remote = remote
+	l.terms.APIToken = callerOf(ctx).usedToken()
 	// A poll returns a new warning at once, because the wait may end before the poll does.
 	warning := l.waiting.Warning
 	err = l.await(ctx, cmp.Or(milliseconds(request.PollMS), untilWaitEnds), func() bool {
@@ -201,6 +203,7 @@ func (s *Server) watch(ctx context.Context, name string, request *status.WatchRe
 	if err := l.checkSecret(request.Secret); err != nil {
 		return nil, err
 	}
+	l.terms.APIToken = callerOf(ctx).usedToken()
 	if request.Token && l.terms.Shared {
 		return nil, errSharedToken()
 	}

@@ -101,6 +101,7 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		"/renew":   {&status.RenewRequest{}, &status.LeaseResponse{}},
 		"/watch":   {&status.WatchRequest{}, &status.LeaseResponse{}},
 		"/release": {&status.ReleaseRequest{}, &status.ReleaseResponse{}},
+		"/confirm": {&status.Confirmation{}, &status.Confirmation{}},
 		"/begin":   {&status.BeginRequest{}, &status.BeginResponse{}},
 		"/finish":  {&status.FinishRequest{}, &struct{}{}},
 		"/forget":  {&struct{}{}, &struct{}{}},

@@ -52,6 +52,7 @@ func (s *Server) newRoutes() []route {
 		{post, lockPattern + "/renew", apitoken.Lock, oneLease, withBody(validateRenew, s.renew)},
 		{post, lockPattern + "/watch", apitoken.Lock, oneLease, withBody(validateWatch, s.watch)},
 		{post, lockPattern + "/release", apitoken.Lock, oneLease, withBody(validateRelease, s.release)},
+		{post, lockPattern + "/confirm", apitoken.Lock, oneLease, s.serveConfirm},
 		{post, lockPattern + "/begin", apitoken.Lock, oneLease, withStorage(s, writes, validateBegin, s.begin)},
 		{post, lockPattern + "/finish", apitoken.Lock, oneLease, withStorage(s, writes, validateFinish, s.finish)},
 		{post, lockPattern + "/forget", apitoken.Lock, oneLease, withStorage(s, writes, validateNothing, s.forget)},
@@ -106,7 +107,8 @@ func checkQuery(u *url.URL) error {
 func (s *Server) findRoute(r *http.Request) (*route, string, error) {
 	pattern, name := patternOf(r.URL)
 	method := r.Method
-	if method == http.MethodHead {
+	probesWithOptions := method == http.MethodOptions && isProbe(pattern) // It is the default of HAProxy.
+	if method == http.MethodHead || probesWithOptions {
 		method = http.MethodGet
 	}
 	if i := slices.IndexFunc(s.routes, func(to route) bool { return to.path == pattern && to.method == method }); i >= 0 {

@@ -9,6 +9,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -36,6 +37,9 @@ const (
 	rootPath    = "/"
 )
 
+// isProbe reports whether a path is one that load balancers check.
+func isProbe(path string) bool { return path == healthPath || path == readyPath || path == leaderPath }
+
 // ServerConfig configures a [Server]. Node, Locks, TTL, Clock, Processes and Log are required.
 type ServerConfig struct {
 	// Node answers the queries about locks and members, and performs forced unlocks.
@@ -56,6 +60,9 @@ type ServerConfig struct {
 	PIDNamespace uint64
 	// Processes reports whether callers and their commands are still running.
 	Processes Processes
+	// IsOwnIP reports whether an IP address belongs to the agent's host. If it is nil, only loopback
+	// addresses and the address that a caller has dialed do.
+	IsOwnIP func(netip.Addr) bool
 	// Log receives the server's log.
 	Log logrus.FieldLogger
 	// Metrics serves GET /metrics, unless it is nil.
@@ -87,6 +94,7 @@ type Server struct {
 	cache    *inspectionCache
 	liveness liveness
 
+	confirmers  confirmers
 	exitWatches atomic.Int64 // The number of leases that wait for the exit of a process.
 
 	stop    atomic.Pointer[stopMode] // It is nil until the server begins to stop.
@@ -102,6 +110,7 @@ func NewServer(cfg ServerConfig) *Server {
 	}
 	s := &Server{cfg: cfg, auth: &authenticator{log: cfg.Log}, closing: make(chan struct{})}
 	s.leases = newLeaseTable(s.limits, cfg.Log)
+	s.confirmers.locks = make(map[string]*confirmer)
 	s.cache = newInspectionCache(cfg.Node)
 	s.routes = s.newRoutes()
 	s.SetTokens(cfg.Tokens...)
@@ -195,22 +204,6 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request, _ string) {
 		body.Reason = err.Error()
 	}
 	writeJSON(w, http.StatusServiceUnavailable, body)
-}
-
-// leader serves GET /leaderz?lock=NAME. It responds with 200 if a caller of this agent holds the
-// lock exclusively, and with 503 otherwise. It needs no API token, because a load balancer should
-// not have the right to unlock. It therefore reveals nothing else, not even whether the lock is in
-// use, and it sends no message to other nodes.
-func (s *Server) leader(w http.ResponseWriter, r *http.Request, _ string) {
-	name := r.URL.Query().Get("lock")
-	switch l := s.leases.findExclusive(name); {
-	case name == "":
-		writeError(w, badRequest("the name of the lock is missing: use %s?lock=NAME", leaderPath))
-	case l != nil && l.isValid():
-		writeJSON(w, http.StatusOK, readiness{Status: "leader"})
-	default:
-		writeJSON(w, http.StatusServiceUnavailable, readiness{Status: "not the leader"})
-	}
 }
 
 // readiness is the response to GET /readyz and GET /leaderz.

@@ -152,6 +152,7 @@ func (s *Server) restoreLeases() {
 		if l.seesCaller() && t.InitStart != s.cfg.Processes.StartTime(1) {
 			l.terms.Caller = status.Process{} // This agent runs in another PID namespace.
 		}
+		s.auth.restore(t.APIToken, saved.Lock)
 		l.mu.Lock()
 		l.reported = true
 		// The saved expiry may be earlier than what the caller was promised, because the previous

@@ -217,7 +217,7 @@ func TestTokensNeedStateDirectories(t *testing.T) {
 				t.Errorf("%s: got %v, want the code %s and what to set", call, err, client.CodeNoStorage)
 			}
 		}
-		_, err := s.server.acquire(t.Context(), "x", &status.AcquireRequest{Token: true, WaitMS: 1000})
+		_, err := s.server.acquire(t.Context(), "x", &status.AcquireRequest{Token: true, WaitMS: 1000}, false)
 		wantRefusal("acquire", err)
 		lease, err := s.client.TryLock(t.Context(), "x", client.Options{PrefetchToken: true})
 		if err != nil {

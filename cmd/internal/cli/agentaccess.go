@@ -28,7 +28,7 @@ type apiAccess struct {
 	ca        []byte      // The content of caFile.
 	tls       *tls.Config // The configuration that trusts caFile, or nil without that file.
 
-	shared *client.Client // All requests use this client, because it remembers the agents' IP addresses.
+	shared *client.Client // All requests use this client, because it remembers IP addresses and tokens.
 }
 
 // define adds the flags.
@@ -65,7 +65,11 @@ func (a *apiAccess) complete() error {
 // loadCredentials reads the API token and the CA. If the file lists several tokens, as an agent's
 // file may, the first one applies.
 func (a *apiAccess) loadCredentials() error {
-	tokens, err := agent.LoadTokens(cmp.Or(a.tokenFile, os.Getenv(agent.Variable(agent.TokenFileFlag))))
+	if a.shared != nil { // The client follows the files from now on.
+		return nil
+	}
+	a.tokenFile = cmp.Or(a.tokenFile, os.Getenv(agent.Variable(agent.TokenFileFlag)))
+	tokens, err := agent.LoadTokens(a.tokenFile)
 	if err != nil {
 		return err
 	}
@@ -98,7 +102,8 @@ func (a *apiAccess) client() *client.Client {
 	if a.shared == nil {
 		host := agent.OrLocal(a.host)
 		a.shared = client.New(client.Config{
-			Addr: a.addr, TLS: a.tls, Token: a.token, Dial: host.Dial, Clock: host.Now, BootID: host.BootID(),
+			Addr: a.addr, TLS: a.tls, CAFile: a.caFile, Token: a.token, TokenFile: a.tokenFile,
+			Dial: host.Dial, Clock: host.Now, BootID: host.BootID(),
 		})
 	}
 	return a.shared

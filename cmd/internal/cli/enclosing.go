@@ -83,7 +83,7 @@ func (l *enclosingLease) use(ctx context.Context, host agent.Host, write *client
 	if err := access.loadCA(); err != nil {
 		return status.Value{}, usageErrorf("%w", err)
 	}
-	cfg := client.Config{TLS: access.tls, Dial: agent.OrLocal(host).Dial}
+	cfg := client.Config{TLS: access.tls, CAFile: l.CAFile, Dial: agent.OrLocal(host).Dial}
 	if write == nil {
 		return l.Value(ctx, cfg)
 	}

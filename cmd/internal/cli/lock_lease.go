@@ -115,6 +115,8 @@ func (l *commandLease) lossReason(at time.Duration) string {
 		return "the agent was stopped, and no agent took the lock over in time; if one runs, its log says why"
 	case client.CodeOf(l.lastErr) == client.CodeNoQuorum:
 		return "not renewed: too few members answered"
+	case errors.Is(l.lastErr, client.ErrRotating):
+		return "not renewed: " + console.Escape(l.lastErr.Error())
 	case client.CodeOf(l.lastErr) == client.CodeNotHeld, unreachable != nil && unreachable.Timeout == 0:
 		return "the agent is gone"
 	case l.lastErr != nil && unreachable == nil:

@@ -47,7 +47,7 @@ func addConditions(cmd *cobra.Command, q *query, log io.Writer) *cobra.Command {
 		if c.voters == nil && !c.okToStop {
 			return list(cmd, args)
 		}
-		switch err := c.await(cmd.Context(), q.agent, log); {
+		switch err := c.await(cmd.Context(), &q.agent, log); {
 		case c.okToStop:
 			return cmp.Or(err, c.printVerdict(q))
 		case err != nil:
@@ -79,7 +79,7 @@ func (c *conditions) complete(hasWait, watch bool) error {
 
 // await polls until the conditions hold, or until the first check that ends after c.wait. It logs
 // each new reason to wait. The agent need not run yet, and its name need not resolve yet.
-func (c *conditions) await(ctx context.Context, access apiAccess, log io.Writer) error {
+func (c *conditions) await(ctx context.Context, access *apiAccess, log io.Writer) error {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
 	began := time.Now()
@@ -104,13 +104,12 @@ func (c *conditions) await(ctx context.Context, access apiAccess, log io.Writer)
 }
 
 // check returns nil if the conditions hold. An error with the status exitUnavailable means that
-// they may hold later. Each call uses a new client, which looks up the agents again.
-func (c *conditions) check(ctx context.Context, access apiAccess) error {
+// they may hold later.
+func (c *conditions) check(ctx context.Context, access *apiAccess) error {
 	c.cluster = nil
 	err := access.complete()
-	defer access.client().Close()
 	if err == nil && c.okToStop {
-		err = requireOneAgent(ctx, &access)
+		err = requireOneAgent(ctx, access)
 	}
 	if err == nil && c.voters != nil {
 		err = checkVoters(ctx, access.client(), c.voters)

@@ -37,7 +37,7 @@ func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
 			})
 		}))
 		ctx, cancel := context.WithCancel(t.Context())
-		err := (&conditions{voters: []string{"a", "b"}, wait: time.Hour}).await(ctx, apiAccess{addr: server.Listener.Addr().String()}, cancelOnWrite(cancel))
+		err := (&conditions{voters: []string{"a", "b"}, wait: time.Hour}).await(ctx, &apiAccess{addr: server.Listener.Addr().String()}, cancelOnWrite(cancel))
 		if (err == nil) != (c.waits == "") || err != nil && (ctx.Err() == nil || !strings.Contains(err.Error(), c.waits)) {
 			t.Errorf("%+v: got %v", c, err)
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -109,6 +110,8 @@ func (q *query) repeat(ctx context.Context, name, text string) error {
 		switch v, err := q.once(ctx, name); {
 		case err == nil:
 			text = v.text
+		case q.json && errors.Is(err, client.ErrRotating):
+			text = ""
 		case q.json:
 			return agentError(err)
 		default:

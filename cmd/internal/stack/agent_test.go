@@ -5,6 +5,7 @@ package stack
 import (
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -193,6 +194,9 @@ func (a *agent) command(args ...string) (status int, output string) {
 
 // Reserve implements agent.Host.
 func (*process) Reserve() error { return nil }
+
+// IsOwnIP implements agent.Host. A machine has only the address that its callers dial.
+func (*process) IsOwnIP(netip.Addr) bool { return false }
 
 // MaxConns implements agent.Host.
 func (p *process) MaxConns() int { return maxConns }

@@ -4,19 +4,15 @@
 //	leader operator-5d9c_K3VQ 2026-01-02T15:04:05.123456789Z
 //
 // Like the dmutex command, it finds its agents through DMUTEX_API, DMUTEX_API_TOKEN_FILE and
-// DMUTEX_API_CA_FILE. The token file must contain only one token. The program needs a kubeconfig or
-// a service account, but no permissions. Like any manager, it exits with status 1 when it loses the
-// leadership.
+// DMUTEX_API_CA_FILE. The program needs a kubeconfig or a service account, but no permissions. Like
+// any manager, it exits with status 1 when it loses the leadership.
 package main
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"flag"
 	"fmt"
 	"os"
-	"strings"
 	"time"
 
 	"k8s.io/klog/v2"
@@ -41,10 +37,9 @@ func main() {
 }
 
 func run(ctx context.Context, election resourcelock.Config) error {
-	agents, err := newClient()
-	if err != nil {
-		return err
-	}
+	agents := client.New(client.Config{
+		Addr: os.Getenv("DMUTEX_API"), TokenFile: os.Getenv("DMUTEX_API_TOKEN_FILE"), CAFile: os.Getenv("DMUTEX_API_CA_FILE"),
+	})
 	defer agents.Close()
 	lock, err := resourcelock.ForClient(agents, election)
 	if err != nil {
@@ -79,27 +74,4 @@ func lead(ctx context.Context, identity string) error {
 		}
 	}
 	return nil
-}
-
-// newClient returns a client of the agents that the environment names.
-func newClient() (*client.Client, error) {
-	cfg := client.Config{Addr: os.Getenv("DMUTEX_API")}
-	if file := os.Getenv("DMUTEX_API_TOKEN_FILE"); file != "" {
-		token, err := os.ReadFile(file)
-		if err != nil {
-			return nil, err
-		}
-		cfg.Token = strings.TrimSpace(string(token))
-	}
-	if file := os.Getenv("DMUTEX_API_CA_FILE"); file != "" {
-		pem, err := os.ReadFile(file)
-		if err != nil {
-			return nil, err
-		}
-		cfg.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
-		if !cfg.TLS.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s contains no certificate: set DMUTEX_API_CA_FILE to the CA of the agents", file)
-		}
-	}
-	return client.New(cfg), nil
 }
