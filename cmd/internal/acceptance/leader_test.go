@@ -35,9 +35,14 @@ func guideBlocks(t testing.TB, document, info string) string {
 // TestLeaderGuide runs the commands and the configurations of docs/LEADER.md on the simulated
 // machines of package docs. The script testdata/leader.sh injects the faults and checks the
 // results.
-func TestLeaderGuide(t *testing.T) {
+func TestLeaderGuide(t *testing.T) { followLeaderGuide(t, "leader.sh") }
+
+// The callers list all agents, and must still be found by HAProxy.
+func TestLeaderGuideWithSeveralAgents(t *testing.T) { followLeaderGuide(t, "severalagents.sh") }
+
+func followLeaderGuide(t *testing.T, script string) {
 	needsHosts(t)
-	for _, program := range []string{"haproxy", "curl", "jq", "python3", "unshare"} {
+	for _, program := range []string{"haproxy", "curl", "jq", "pgrep", "python3", "unshare"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skipf("the guide to leader election is not tested: install the program %s", program)
 		}
@@ -63,7 +68,7 @@ func TestLeaderGuide(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "unshare", "--fork", "--pid", "--mount-proc", "--mount", "--net", "--kill-child",
-			"bash", here+"/../docs/testdata/machines.sh", here+"/testdata/leader.sh")
+			"bash", here+"/../docs/testdata/machines.sh", here+"/testdata/"+script)
 		cmd.Dir, cmd.WaitDelay = t.TempDir(), 5*time.Second
 		cmd.Env = append(os.Environ(), "GUIDE="+dir, "PATH="+here+"/../docs/testdata/bin:"+dir+":"+os.Getenv("PATH"))
 		out, err := cmd.CombinedOutput()

@@ -51,6 +51,15 @@ func (c *remoteCluster) call(command string, args ...string) *program {
 	return c.dmutex("n3", append([]string{command, "--api", "agents:7980"}, args...)...)
 }
 
+// pauseAgent makes callers choose another agent, until resume is called.
+func (c *cluster) pauseAgent(agent string) (resume func()) {
+	c.must(c.Stop(agent))
+	return func() {
+		c.must(c.Continue(agent))
+		c.must(c.AwaitReady(c.t.Context(), agent))
+	}
+}
+
 // awaitCallers waits until an agent has the given numbers of holders and waiters.
 func (c *cluster) awaitCallers(agent string, holders, waiters int) {
 	c.t.Helper()
@@ -82,10 +91,12 @@ func TestRemoteCallersSurviveTheirAgent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
 				c, j := startRemote(t), newJournal(t)
+				resume := c.pauseAgent("n2")
 				holder := c.call("lock", "job", "--", "sh", "-c", stubborn(j))
 				poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 				waiter := c.call("lock", append([]string{"job"}, j.worker("waiter", 0)...)...)
 				c.awaitCallers("n1", 1, 1)
+				resume()
 				failed := time.Now()
 				fail(c)
 				holder.want(70)
@@ -94,7 +105,7 @@ func TestRemoteCallersSurviveTheirAgent(t *testing.T) {
 				for _, args := range [][]string{{"lock", "other", "--try", "--", "true"}, {"value", "v", "--set", "1"}, {"status"}} {
 					began := time.Now()
 					c.call(args[0], args[1:]...).want(0)
-					within(t, "a new dmutex "+args[0], time.Since(began), 3500*time.Millisecond)
+					within(t, "a new dmutex "+args[0], time.Since(began), time.Second)
 				}
 			})
 		})
@@ -106,10 +117,12 @@ func TestRemoteWaiterLeavesAnAgentWithoutAQuorum(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c, j := start(t, fleet.Config{Members: fleet.Names(3), Network: fleet.Relays}), newJournal(t)
 		both := []string{"--api", c.API("n1") + "," + c.API("n2")}
+		resume := c.pauseAgent("n2")
 		holder := c.lock("", "job", append(both, "--", "sh", "-c", stubborn(j))...)
 		poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 		waiter := c.lock("", "job", append(both, j.worker("waiter", 0)...)...)
 		c.awaitCallers("n1", 1, 1)
+		resume()
 		failed := time.Now()
 		c.Faults().Isolate("n1")
 		holder.want(70)
@@ -124,6 +137,7 @@ func TestRemoteLeaseStaysWhenTheNameMoves(t *testing.T) {
 	check(t, func(t testing.TB) {
 		const hostsCache = 5 * time.Second // Go's resolver keeps /etc/hosts for this long.
 		c, j := startRemote(t), newJournal(t)
+		c.resolveTo("n1")
 		holder := c.call("lock", "job", "--", "sh", "-c", stubborn(j))
 		poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 		moved := time.Now()
@@ -150,6 +164,7 @@ func TestRemoteGuardActsAlone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
 				c, j := startRemote(t), newJournal(t)
+				c.resolveTo("n1")
 				holder := c.job("n3", "lock", "job", "--api", "agents:7980", "--", "sh", "-c", stubborn(j))
 				poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 				waiter := c.call("lock", append([]string{"job"}, j.worker("waiter", 0)...)...)

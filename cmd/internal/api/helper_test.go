@@ -190,7 +190,8 @@ func (w *world) raw(request string) (int, string) {
 	}
 	// The server may respond before it has read everything.
 	go func() { _, _ = io.WriteString(conn, request) }()
-	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	method, _, _ := strings.Cut(request, " ")
+	response, err := http.ReadResponse(bufio.NewReader(conn), &http.Request{Method: method})
 	if err != nil {
 		w.t.Fatalf("no response to %.80q: %v", request, err)
 	}

@@ -312,8 +312,8 @@ func TestLeaderWithARemoteLeaseIsFoundOnItsOwnHost(t *testing.T) {
 					start()
 					sleep(300 * time.Millisecond)
 					h.wantLeaders("after the start of the local agent", "n01")
-					sleep(time.Minute)
-					h.wantLeaders("a minute later", "n01")
+					sleep(3 * confirmPollTime)
+					h.wantLeaders("after several polls", "n01")
 					start = h.stop("n01")
 				}
 				start()
@@ -357,14 +357,20 @@ func TestCallersFollowARotatedToken(t *testing.T) {
 				write("# The token of the tests.\n\n" + testToken + "\n")
 				c := h.caller("web", client.Config{TokenFile: file})
 				holder := h.lock(c, "x")
-				waiter := inBackground(func() *client.Lease { return h.lock(c, "x") })
+				waiter := inBackground(func() *client.Lease {
+					lease, err := c.Lock(t.Context(), "x", client.Options{Label: "waiter", MaxWait: time.Hour})
+					if err != nil {
+						t.Errorf("the waiter: %v", err)
+					}
+					return lease
+				})
 				latest, stopWatching := follow(t, c)
 				for step := range strings.FieldsSeq(steps) {
 					if text, ok := map[string]string{"write": next, "write-other": next + "2", "half": next[:20], "empty": "", "binary": "\x00\x00"}[step]; ok {
 						write(text)
 					}
 					h.rotate(step, file, next)
-					sleep(30 * time.Second)
+					sleep(2 * testTTL)
 				}
 				for name, call := range everyCall() {
 					if err := call(t.Context(), c); err != nil {
@@ -376,8 +382,8 @@ func TestCallersFollowARotatedToken(t *testing.T) {
 					t.Errorf("the holder: %v", err)
 				}
 				if lease := <-waiter; lease != nil {
-					if sleep(time.Second); latest() != lease.ID() {
-						t.Errorf("the watcher reports %s, want %s", latest(), lease.ID())
+					if sleep(time.Second); latest() != "waiter" {
+						t.Errorf("the watcher reports %s, want the waiter", latest())
 					}
 					_ = lease.Unlock(t.Context())
 				}
@@ -403,7 +409,7 @@ func (h *hosts) rotate(step, file, token string) {
 	}
 }
 
-// follow watches x. The function latest returns the ID of its holder's lease, or the error.
+// follow watches x. The function latest returns the label of its holder, or the error.
 func follow(t *testing.T, c *client.Client) (latest func() string, stop func()) {
 	ctx, stop := context.WithCancel(t.Context())
 	var mu sync.Mutex
@@ -412,7 +418,7 @@ func follow(t *testing.T, c *client.Client) (latest func() string, stop func()) 
 		for holders, err := range c.Watch(ctx, "x") {
 			mu.Lock()
 			if text = fmt.Sprint(err); len(holders) > 0 {
-				text = holders[0].LeaseID
+				text = holders[0].Label
 			}
 			mu.Unlock()
 		}

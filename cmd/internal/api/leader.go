@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"net/http"
-	"net/netip"
 	"sync"
 	"time"
 
@@ -46,19 +45,9 @@ func (l *lease) isLocalLeader() bool {
 	return !remote && l.isValid()
 }
 
-// isFromOwnHost reports whether a request comes from an IP address of the agent's host. A container
-// with a network of its own counts as another host.
-func (s *Server) isFromOwnHost(r *http.Request) bool {
-	if !isRemote(r) {
-		return true
-	}
-	from, err := netip.ParseAddrPort(r.RemoteAddr)
-	return err == nil && s.cfg.IsOwnIP != nil && s.cfg.IsOwnIP(from.Addr())
-}
-
 // serveConfirm serves POST /v1/locks/{name}/confirm.
 func (s *Server) serveConfirm(w http.ResponseWriter, r *http.Request, name string) {
-	if !s.isFromOwnHost(r) {
+	if s.isRemote(r) {
 		writeError(w, badRequest("this call comes from another host: send it to the agent on the holder's host"))
 		return
 	}

@@ -34,7 +34,8 @@ const codeWaiting client.Code = "waiting"
 // of an unrelated process with the same ID could release the lock.
 func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name string) {
 	acquire := func(ctx context.Context, name string, request *status.AcquireRequest) (any, error) {
-		if isRemote(r) { // The clones of a running virtual machine have the same boot ID.
+		remote := s.isRemote(r)
+		if remote { // The clones of a running virtual machine have the same boot ID.
 			ip, _, _ := net.SplitHostPort(r.RemoteAddr)
 			request.Host = cmp.Or(request.Host, ip)
 			request.BootID = ""
@@ -43,20 +44,21 @@ func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name strin
 		if request.Process.Namespace != s.cfg.PIDNamespace {
 			request.Process = status.Process{}
 		}
-		return s.acquire(ctx, name, request, !s.isFromOwnHost(r))
+		return s.acquire(ctx, name, request, remote)
 	}
 	defaults := &status.AcquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}
 	serveCall(w, r, name, defaults, validateAcquire, acquire)
 }
 
-// isRemote reports whether a request may come from another machine.
-func isRemote(r *http.Request) bool {
+// isRemote reports whether a request may come from another host. A container with a network of its
+// own counts as another host.
+func (s *Server) isRemote(r *http.Request) bool {
 	local, overTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-	if !overTCP {
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // An invalid address counts as remote.
+	if !overTCP || from.Addr().IsLoopback() || from.Addr() == local.AddrPort().Addr().Unmap() {
 		return false
 	}
-	from, _ := netip.ParseAddrPort(r.RemoteAddr) // An invalid address counts as remote.
-	return !from.Addr().IsLoopback() && from.Addr() != local.AddrPort().Addr().Unmap()
+	return s.cfg.IsOwnIP == nil || !from.IsValid() || !s.cfg.IsOwnIP(from.Addr())
 }
 
 // acquire waits for the lock, and returns the lease. If remote is set, the caller runs on another host.

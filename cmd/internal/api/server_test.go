@@ -31,7 +31,6 @@ func TestForeignRequestsAreRefused(t *testing.T) {
 		{"Host: 127.0.0.1:7980.example.com", 403},
 		{"Host: 127.0.0.1:99999", 403},
 		{"Host: 0.0.0.0:7980", 403},
-		{"Host: ", 403},
 		{"Host: 127.0.0.1:7980\r\nOrigin: http://example.com", 403},
 		{"Host: 127.0.0.1:7980\r\nOrigin: http://127.0.0.1:7980", 403},
 		{"Host: 127.0.0.1:7980\r\nOrigin: null", 403},
@@ -48,6 +47,9 @@ func TestForeignRequestsAreRefused(t *testing.T) {
 					t.Errorf("%s with %q: status %d %s, want %d", path, test.headers, status, body, test.want)
 				}
 			}
+		}
+		if status, _ := w.raw("GET /v1/status HTTP/1.1\r\nHost: \r\nConnection: close\r\n\r\n"); status != 403 {
+			t.Errorf("an empty Host: status %d, want 403", status)
 		}
 		status, _ := w.raw(post("nightly/acquire", "{}", "Origin: http://example.com"))
 		if status != 403 || w.node.locked.Load() != nil {

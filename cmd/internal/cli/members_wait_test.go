@@ -63,7 +63,7 @@ func TestWaitForVotersGivesUpOnlyIfTLSFailsWithEveryAgent(t *testing.T) {
 		down + "," + plain[0]:     exitUnavailable,
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
-		err := (&conditions{voters: []string{"a"}, wait: time.Hour}).await(ctx, apiAccess{addr: addr}, cancelOnWrite(cancel))
+		err := (&conditions{voters: []string{"a"}, wait: time.Hour}).await(ctx, &apiAccess{addr: addr}, cancelOnWrite(cancel))
 		got, waited := exitOf(err).status, ctx.Err() != nil
 		if got != want || waited != (want == exitUnavailable) || !strings.Contains(err.Error(), "does not use TLS") {
 			t.Errorf("%s: got the status %d and %q (waited: %v), want the status %d and the TLS error", addr, got, err, waited, want)

@@ -7,6 +7,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -27,6 +29,7 @@ type caller struct {
 	process  *dmutextest.Process
 	addrs    []string // The addresses of its agents, or of their proxy.
 	agentAt  map[string]*agent
+	home     *agent // The agent on the caller's machine, or nil.
 	proxied  bool
 	client   *client.Client
 	patience time.Duration // The longest timeout of a call.
@@ -35,7 +38,7 @@ type caller struct {
 	seen     map[string]string // The latest value of each lock that the caller has seen.
 }
 
-// newCaller returns a caller on the machine of its only agent, or on a machine of its own.
+// newCaller returns a caller on the machine of one of its agents, or on a machine of its own.
 func newCaller(w *world, name string) *caller {
 	c := &caller{world: w, random: w.random("caller", name), name: name, agentAt: map[string]*agent{}, seen: map[string]string{}}
 	c.patience = c.between(200*time.Millisecond, 2*ttl)
@@ -51,9 +54,9 @@ func newCaller(w *world, name string) *caller {
 		}
 		c.addrs = append(c.addrs, addr)
 		c.agentAt[addr] = w.agents[i]
-		if local {
-			c.machine = w.agents[i].machine
-			break
+		if local && c.home == nil {
+			c.home = w.agents[i]
+			c.machine = c.home.machine
 		}
 	}
 	w.notef("%s uses %v, local %v, clock rate %v", name, c.addrs, local, c.machine.ClockRate)
@@ -65,8 +68,12 @@ func (c *caller) start() {
 	c.process = c.machine.Start()
 	c.client = client.New(client.Config{
 		Addr: strings.Join(c.addrs, ","), Token: apiToken, Dial: c.process.Dial, Clock: c.machine.Now, BootID: c.process.BootID(),
-		Host: c.name,
+		Host: c.name, InterfaceAddrs: c.interfaceAddrs,
 	})
+}
+
+func (c *caller) interfaceAddrs() ([]net.Addr, error) {
+	return []net.Addr{&net.IPNet{IP: netip.MustParseAddrPort(c.machine.Addr(0)).Addr().AsSlice()}}, nil
 }
 
 // work runs workloads until the end.

@@ -177,7 +177,11 @@ func (k *leaseChecker) checkLoss(h *holding, cause error) {
 	if h.brief { // A new lease without WithLongHold may not survive any outage.
 		survives = 0
 	}
-	if !forced && k.nemesis.danger(h.caller.name, h.agent.name) <= survives {
+	path := []string{h.caller.name, h.agent.name}
+	if home := h.caller.home; home != nil {
+		path = append(path, linkName(home.name, h.agent.name))
+	}
+	if !forced && k.nemesis.danger(path...) <= survives {
 		k.foundf("liveness: a lease is lost without a hazard", "%s has lost %s: %v", h.caller.name, h.id, cause)
 	}
 }
@@ -219,13 +223,26 @@ func (k *leaseChecker) isServed(h *holding) bool {
 	return !p.stopping.Load() && p.started.Before(k.acquired[h.id])
 }
 
-// checkLeader checks that /leaderz is 200 throughout an exclusive lease.
+// wasForcedAt reports whether an operator has ended a lease of a caller on the machine of an agent.
+// Such a caller may count on the lease until its deadline.
+func (k *leaseChecker) wasForcedAt(a *agent, name string) bool {
+	defer k.lock()()
+	return slices.ContainsFunc(k.holdings[name], func(h *holding) bool { return h.forced.Load() && h.caller.home == a })
+}
+
+// checkLeader checks that, throughout an exclusive lease, /leaderz is 200 on no machine but the
+// holder's. It must be 200 there if the agent of that machine has granted the lease.
 func (c *caller) checkLeader(h *holding) {
-	addr := c.addrs[slices.IndexFunc(c.addrs, func(addr string) bool { return c.agentAt[addr] == h.agent })]
+	addr := pick(c.random, c.addrs...)
+	asked := c.agentAt[addr]
 	_ = c.call("asks for the leader of "+h.name, func(ctx context.Context) error {
 		code, _, err := plainClient{process: c.process, addr: addr}.do(ctx, http.MethodGet, "/leaderz?lock="+url.QueryEscape(h.name), nil, nil)
-		if code == http.StatusServiceUnavailable && h.believes() && c.leases.isServed(h) {
-			c.foundf("status: /leaderz denies a lease", "%s at %s", h.id, h.agent.name)
+		switch {
+		case !h.believes():
+		case code == http.StatusServiceUnavailable && asked == c.home && asked == h.agent && c.leases.isServed(h):
+			c.foundf("status: /leaderz denies a lease", "%s at %s", h.id, asked.name)
+		case code == http.StatusOK && asked != c.home && !c.leases.wasForcedAt(asked, h.name):
+			c.foundf("status: /leaderz claims the leader of another host", "%s at %s", h.id, asked.name)
 		}
 		return err
 	})

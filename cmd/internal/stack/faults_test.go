@@ -89,12 +89,25 @@ func stallAgent(in *incident) func() {
 }
 
 func partition(in *incident) func() {
-	return in.endanger(hazard{mild: true}, in.cut(in.agent.name, []string{in.other.name}))
+	return in.endanger(hazard{mild: true}, in.cutAgentFrom(in.other.name))
 }
 
 func isolate(in *incident) func() {
-	return in.memberOutage(in.cut(in.agent.name, in.nodesBesides(in.agent)))
+	return in.memberOutage(in.cutAgentFrom(in.nodesBesides(in.agent)...))
 }
+
+// cutAgentFrom partitions the machine of an agent from those of other agents. That is an outage for a
+// caller on one side whose lease is from an agent on the other side.
+func (in *incident) cutAgentFrom(others ...string) func() {
+	undo := in.cut(in.agent.name, others)
+	for _, other := range others {
+		undo = in.outage(linkName(in.agent.name, other), undo)
+	}
+	return undo
+}
+
+// linkName names the link between two machines in a hazard.
+func linkName(a, b string) string { return min(a, b) + "-" + max(a, b) }
 
 func losePackets(in *incident) func() {
 	in.announce(in.agent.name)
