@@ -77,6 +77,7 @@ func watchers() (commands []string) {
 func TestEveryCommandFollowsRotatedCredentials(t *testing.T) {
 	for _, order := range []string{"agent first", "callers first"} {
 		t.Run(order, func(t *testing.T) {
+			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
 				addrs := freeAddresses(t, 2)
 				r := &rotation{t: t, dir: t.TempDir(), address: addrs[0], peer: addrs[1]}
@@ -126,7 +127,7 @@ func TestEveryCommandFollowsRotatedCredentials(t *testing.T) {
 func isResult(text string) bool {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	last := lines[len(lines)-1]
-	return last != "" && !strings.Contains(last, "agent at") && !strings.Contains(last, "API token")
+	return last != "" && !strings.Contains(last, "cannot connect") && !strings.Contains(last, "requires its API token")
 }
 
 // rotate replaces all files. The callers' files are missing, empty and incomplete for a while.

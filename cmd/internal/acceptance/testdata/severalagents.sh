@@ -11,7 +11,7 @@ await() { # WHAT COMMAND...
 }
 # The address of h3 is a secondary one, so its callers connect to it from another address.
 on() { ssh "$1" "export DMUTEX_API=h1:7980,h2:7980,10.0.0.33:7980 DMUTEX_API_TOKEN_FILE=/etc/dmutex/api.token; ${*:2}"; }
-campaign() { on "$1" "cd $PWD/$1; source $GUIDE/leader.sh" >>"$1.leader.log" 2>&1 & }
+campaign() { on "$1" "cd $PWD/$1; ${2-} source $GUIDE/leader.sh" >>"$1.leader.log" 2>&1 & }
 serves() { for _ in 1 2 3 4 5 6; do [ "$(curl -fsS --max-time 1 http://127.0.0.1/name)" = "$1" ] || return 1; done; }
 health() { curl -s -o /dev/null -w '%{http_code}' "http://$1:7980/leaderz?lock=billing"; }
 leads_alone() { local host; for host in h1 h2 h3; do [ "$(health $host)" = "$([ $host = "$1" ] && echo 200 || echo 503)" ] || return 1; done; }
@@ -40,7 +40,7 @@ for host in h3 h2; do
 done
 
 ssh h1 systemctl stop dmutex-agent
-campaign h1
+campaign h1 DMUTEX_API=h2:7980,h1:7980
 await "h1 leads through a remote agent" shows '.holders[0] | .host == "h1.example.net" and .node != "h1"'
 ssh h1 systemctl start dmutex-agent
 await "HAProxy finds h1 when its agent is back" serves h1
@@ -49,6 +49,7 @@ await "only h1 passes the health check" leads_alone h1
 rm api.token && dmutex keygen --out api.token >>start.log
 for host in h1 h2 h3 h4; do scp api.token $host:/etc/dmutex/; done
 for host in h1 h2 h3; do ssh $host systemctl restart dmutex-agent; done
+sleep 4 # A lease that is no longer renewed has ended by then.
 await "h1 still serves after a new token and a restart of all agents" serves h1
 
 ssh h3 systemctl stop dmutex-agent
@@ -64,5 +65,5 @@ await "the callers on h4 hold their locks" jobs_are 'length == 24'
 await "they have spread over the agents" jobs_are 'map(.node) | unique | length >= 2'
 others=$(on h2 dmutex locks job/ --json | jq '[.locks[].holders[] | select(.node != "h1")] | length')
 ip link set port1 down
-sleep 5
+sleep 5 # The leases of h1 have ended by then.
 await "$others of 24 callers survive the loss of h1" jobs_are "length == $others"
