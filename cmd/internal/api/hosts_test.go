@@ -273,6 +273,42 @@ func TestStandbyReturnsToItsLocalAgent(t *testing.T) {
 	}
 }
 
+// refusingConn breaks when an acquire call is written to it.
+type refusingConn struct{ net.Conn }
+
+func (c refusingConn) Write(text []byte) (int, error) {
+	if strings.Contains(string(text), "/acquire") {
+		return 0, net.ErrClosed
+	}
+	return c.Conn.Write(text)
+}
+
+// Each return costs the standby its place in the queue.
+func TestStandbyBacksOffFromALocalAgentThatOnlySeemsReady(t *testing.T) {
+	onHosts(t, func(t *testing.T, h *hosts) {
+		leader, process := h.lock(h.caller("n03", client.Config{}), "x"), h.net.Machine("n01").Start()
+		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := process.Dial(ctx, network, addr)
+			if err == nil && addr == h.addr("n01") {
+				return refusingConn{conn}, nil
+			}
+			return conn, err
+		}
+		standby := inBackground(func() *client.Lease {
+			return h.lock(h.caller("n01", client.Config{Addr: h.addr("n01") + "," + h.addr("n02"), Dial: dial}), "x")
+		})
+		sleep(20 * time.Second)
+		table := h.agents["n02"].leases
+		table.mu.Lock()
+		returns := len(table.ended)
+		table.mu.Unlock()
+		if returns < 1 || returns > 6 {
+			t.Errorf("the standby has returned %d times in 20 s, want 1 to 6", returns)
+		}
+		_, _ = leader.Unlock(t.Context()), (<-standby).Unlock(t.Context())
+	})
+}
+
 func TestLeaderCheckPassesOnlyOnTheHostOfTheHolder(t *testing.T) {
 	onHosts(t, func(t *testing.T, h *hosts) {
 		for holder, want := range map[string][]string{"n01": {"n01"}, "n03": {"n03"}, "web": nil} {

@@ -41,7 +41,7 @@ done
 
 ssh h1 systemctl stop dmutex-agent
 campaign h1 DMUTEX_API=h2:7980,h1:7980
-await "h1 leads through a remote agent" shows '.holders[0] | .host == "h1.example.net" and .node != "h1"'
+await "h1 leads through a remote agent" shows '.holders[0] | .host == "h1.example.net" and .node != .host'
 ssh h1 systemctl start dmutex-agent
 await "HAProxy finds h1 when its agent is back" serves h1
 await "only h1 passes the health check" leads_alone h1
@@ -54,16 +54,16 @@ await "h1 still serves after a new token and a restart of all agents" serves h1
 
 ssh h3 systemctl stop dmutex-agent
 campaign h3
-await "h3 waits at a remote agent" shows '.waiters[0] | .host == "h3.example.net" and .node != "h3"'
+await "h3 waits at a remote agent" shows '.waiters[0] | .host == "h3.example.net" and .node != .host'
 ssh h3 systemctl start dmutex-agent
-await "the standby returns to its own agent" shows '[.waiters[].node] == ["h3"]'
+await "the standby returns to its own agent" shows '[.waiters[].node] == ["h3.example.net"]'
 stop_leader h1
 await "HAProxy finds h3" serves h3
 
 for i in {1..24}; do on h4 "dmutex lock job/$i -- sleep infinity" >>jobs.log 2>&1 & done
 await "the callers on h4 hold their locks" jobs_are 'length == 24'
 await "they have spread over the agents" jobs_are 'map(.node) | unique | length >= 2'
-others=$(on h2 dmutex locks job/ --json | jq '[.locks[].holders[] | select(.node != "h1")] | length')
+others=$(on h2 dmutex locks job/ --json | jq '[.locks[].holders[] | select(.node != "h1.example.net")] | length')
 ip link set port1 down
 sleep 5 # The leases of h1 have ended by then.
 await "$others of 24 callers survive the loss of h1" jobs_are "length == $others"
