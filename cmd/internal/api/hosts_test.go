@@ -22,6 +22,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // hosts are three machines with an agent each, and the machine "web" without one, in virtual time.
@@ -342,7 +343,12 @@ func TestLeaderWithARemoteLeaseIsFoundOnItsOwnHost(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			onHosts(t, func(t *testing.T, h *hosts) {
 				start, process := h.stop("n01"), h.net.Machine("n01").Start()
-				lease := h.lock(h.caller("n01", client.Config{Addr: h.addr("n01") + "," + h.addr("n02"), Dial: process.Dial}), "x")
+				c := h.caller("n01", client.Config{Addr: h.addr("n01") + "," + h.addr("n02"), Dial: process.Dial})
+				// As in "dmutex lock", the context of this lease does not end at its deadline.
+				lease, err := c.Lock(t.Context(), "x", client.Options{Process: status.Process{PID: 2}})
+				if err != nil {
+					t.Fatal(err)
+				}
 				h.wantLeaders("while the local agent is down")
 				for range 2 {
 					start()
