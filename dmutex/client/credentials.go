@@ -69,7 +69,8 @@ func (c *credentials) authenticate(ctx context.Context, send func(token string) 
 			err = send(token)
 		}
 	}
-	if code := CodeOf(err); code != CodeUnauthorized && (err == nil || code != "") {
+	responded := err == nil || CodeOf(err) != ""
+	if responded && CodeOf(err) != CodeUnauthorized {
 		c.accept(token, token != tokens[0])
 	}
 	return err
