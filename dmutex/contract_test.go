@@ -132,7 +132,7 @@ func TestEveryCallOfALeaseEndsWithItsContextOrItsLease(t *testing.T) {
 			interrupt := map[string]func(){
 				"cancel":  func() { cancel(cause) },
 				"unlock":  func() { mustUnlock(t, lease) },
-				"give up": proxyLease{lease}.GiveUp,
+				"give up": func() { proxyLease{lease}.GiveUp(nil) },
 				"crash":   func() { s.crash("a") },
 				"replace": func() { s.at("a").step(func(l *loop) { l.handle(&node.Event{Type: node.EventReplaced}) }) },
 			}

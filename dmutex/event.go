@@ -46,7 +46,8 @@ const (
 	// and Remaining.
 	EventRenewed EventKind = "renewed"
 	// EventLost reports that a lease ended before it was unlocked. It sets RequestID, LeaseID and
-	// Held. Reason, Unrenewed, Missing and By are those of the [LostError].
+	// Held. Reason, Unrenewed, Missing and By are those of the [LostError]. After [LossGivenUp],
+	// Err is the holder's explanation.
 	EventLost EventKind = "lost"
 	// EventForced reports the result of a [Node.ForceUnlock] on this node. It sets RequestID,
 	// LeaseID, Node and By. If the lease has ended, Err is nil and Host is that of the holder.

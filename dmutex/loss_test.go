@@ -318,8 +318,8 @@ func TestGiveUpCountsAsOneLossAndReleasesTheLock(t *testing.T) {
 			t.Errorf("Renewal returns %v and %v, want about 2s and two members", since, missing)
 		}
 		clear(missing) // The caller owns the result.
-		(proxyLease{lease}).GiveUp()
-		(proxyLease{lease}).GiveUp()
+		(proxyLease{lease}).GiveUp(nil)
+		(proxyLease{lease}).GiveUp(nil)
 		lost, ok := errors.AsType[*LostError](context.Cause(lease.Context()))
 		if !ok || lost.Reason != LossGivenUp || lost.Unrenewed != since || !slices.Equal(lost.Missing, []string{"n02", "n03"}) {
 			t.Errorf("the loss is %v, want LossGivenUp with n02 and n03 missing", lost)

@@ -188,9 +188,10 @@ func (l proxyLease) StepDown() status.StepDown {
 func (l proxyLease) AfterStepDown(f func()) { context.AfterFunc(l.stepDownContext(), f) }
 
 // GiveUp implements proxy.Lease.
-func (l proxyLease) GiveUp() {
+func (l proxyLease) GiveUp(failure error) {
 	l.node.step(func(loop *loop) {
 		if loop.leases[l.id.Call] != nil {
+			l.failure = failure
 			loop.lose(l.leaseState, LossGivenUp, "")
 		}
 	})

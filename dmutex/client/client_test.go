@@ -210,7 +210,7 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 		"BeginJob":  {holds, func(ctx context.Context, l *Lease) error { return second(l.BeginJob(ctx, status.BeginRequest{})) }},
 		"FinishJob": {holds, func(ctx context.Context, l *Lease) error { return l.FinishJob(ctx, nil) }},
 		"Monitor":   {acquired + dials, func(ctx context.Context, l *Lease) error { return second(l.Monitor(ctx)) }},
-		"GiveUp":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx) }},
+		"GiveUp":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx, nil) }},
 		"Unlock":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return Leases{l}.Unlock(ctx) }},
 	} {
 		scenarios = append(scenarios, scenario{name, one, hold(Options{}, func(w *world, l *Lease) { w.returns(test.call(w.ctx, l)) }), test.script})

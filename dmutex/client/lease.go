@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -186,10 +188,25 @@ func (l *Lease) Unlock(ctx context.Context) error {
 	return l.release(ctx, status.ReleaseRequest{})
 }
 
-// GiveUp is like [Lease.Unlock], for a caller that has aborted its work because the deadline was
-// near. The agent's events, metrics and log count the lease as lost.
-func (l *Lease) GiveUp(ctx context.Context) error {
-	return l.release(ctx, status.ReleaseRequest{GaveUp: true})
+// GiveUp is like [Lease.Unlock], for a caller that has aborted its work, for example because the
+// deadline was near or its service was unhealthy. The agent counts the lease as lost. Its events and
+// its log show the first [status.MaxFailureBytes] of the failure's text.
+func (l *Lease) GiveUp(ctx context.Context, failure error) error {
+	return l.release(ctx, status.ReleaseRequest{Failure: describeFailure(failure)})
+}
+
+// describeFailure returns a text that the agent accepts as [status.ReleaseRequest.Failure].
+func describeFailure(failure error) string {
+	if failure == nil || failure.Error() == "" {
+		return "no reason was given"
+	}
+	text := strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return ' '
+	}, failure.Error())
+	return strings.ToValidUTF8(text[:min(len(text), status.MaxFailureBytes)], "") // The limit may split the last character.
 }
 
 func (l *Lease) release(ctx context.Context, request status.ReleaseRequest) error {

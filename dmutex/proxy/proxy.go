@@ -146,9 +146,9 @@ type Lease interface {
 	// AfterStepDown calls f in its own goroutine once an operator has asked the holder to step down.
 	AfterStepDown(f func())
 
-	// GiveUp is Unlock for a holder that abandoned its work because the deadline was near. Events,
-	// metrics and the log count the lease as lost.
-	GiveUp()
+	// GiveUp is Unlock for a holder that abandoned its work. Events, metrics and the log count the
+	// lease as lost. The failure says why, and becomes the Err of the event.
+	GiveUp(failure error)
 
 	// SetNote stores a copy of note with the lease, for [Node.Unclaimed] in the next process. A
 	// note of more than [MaxNoteBytes] is discarded.

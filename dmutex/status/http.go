@@ -138,10 +138,14 @@ type StepDown struct {
 type ReleaseRequest struct {
 	// Secret identifies the lease, or the request that is still queued.
 	Secret string `json:"secret"`
-	// GaveUp reports that the caller has aborted its work because the deadline was near. The
-	// agent's events, metrics and log then count the lease as lost.
-	GaveUp bool `json:"gave_up,omitempty"`
+	// Failure says why the caller has aborted its work, for example because the deadline was near
+	// or its service was unhealthy. The agent then counts the lease as lost, and shows the text in
+	// its events and its log. The text has at most [MaxFailureBytes], and no control characters.
+	Failure string `json:"failure,omitempty"`
 }
+
+// MaxFailureBytes is the limit of [ReleaseRequest.Failure].
+const MaxFailureBytes = 256
 
 // ReleaseResponse is the response to a successful release call.
 type ReleaseResponse struct {

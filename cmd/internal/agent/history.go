@@ -180,6 +180,7 @@ func (h *history) record(e dmutex.Event) {
 		lost := dmutex.LostError{Lock: e.Lock, Reason: dmutex.LossReason(e.Reason), Unrenewed: e.Unrenewed, Missing: e.Missing, By: e.By}
 		text := fmt.Sprintf("lock %q was lost", e.Lock)
 		detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text)
+		detail += details(logrus.Fields{logfield.Error: e.Err})
 		h.add(entry{last: e.Time, text: text + " on " + e.Host, detail: detail, warning: true})
 	case dmutex.EventStepDown:
 		h.stepDown(&e)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -47,8 +48,14 @@ func validateAcquire(r *status.AcquireRequest) error {
 	return errors.Join(validateWait("wait_ms", r.WaitMS), validateWait("poll_ms", r.PollMS), validateWait("token_wait_ms", r.TokenWaitMS))
 }
 
-func validateRenew(r *status.RenewRequest) error     { return validateSecret(r.Secret) }
-func validateRelease(r *status.ReleaseRequest) error { return validateSecret(r.Secret) }
+func validateRenew(r *status.RenewRequest) error { return validateSecret(r.Secret) }
+
+func validateRelease(r *status.ReleaseRequest) error {
+	if err := proxy.CheckName("failure", r.Failure, 0, status.MaxFailureBytes); err != nil {
+		return badRequest("%v", err)
+	}
+	return validateSecret(r.Secret)
+}
 
 func validateWatch(r *status.WatchRequest) error {
 	return errors.Join(validateSecret(r.Secret), validateWait("wait_ms", r.WaitMS))

@@ -238,15 +238,23 @@ func (l *lease) expire() (reason client.Reason, keeper int) {
 	if pid, running := l.commandProcess(); running {
 		return "", pid
 	}
-	// If a caller stops renewing, the guard process of its command kills the command. The work was
-	// then aborted, so the lease counts as lost.
-	gaveUp := reason == client.ReasonTTL && l.supervisesCommand()
-	if l.held != nil && !gaveUp {
-		unrenewed, _ := l.held.Renewal()
-		gaveUp = unrenewed > 0
-	}
-	if !l.unlock(reason, gaveUp) {
+	if !l.unlock(reason, l.failureAtExpiry(reason)) {
 		return "", 0
 	}
 	return reason, 0
+}
+
+// failureAtExpiry says why the work of a caller that is gone counts as aborted. It returns "" if the
+// caller may have finished. The caller must hold l.mu.
+func (l *lease) failureAtExpiry(reason client.Reason) string {
+	if reason == client.ReasonTTL && l.supervisesCommand() { // The guard process has killed the command.
+		return "the caller stopped renewing the lease"
+	}
+	if l.held == nil {
+		return ""
+	}
+	if unrenewed, _ := l.held.Renewal(); unrenewed > 0 {
+		return "the caller was gone when the lease was about to expire"
+	}
+	return ""
 }

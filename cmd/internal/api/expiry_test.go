@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
@@ -109,7 +111,11 @@ func TestLeaseCountsAsLostIfItsCommandWasAborted(t *testing.T) {
 		}
 		s.want("200", "x/release", s.supervised().body())
 		wantLost(0, "after a release")
-		s.want("200", "x/release", s.supervised().with(`"gave_up":true`))
+		failed := s.supervised()
+		for _, invalid := range []string{`a\nb`, `\u001b[2J`, strings.Repeat("x", status.MaxFailureBytes+1)} {
+			s.want("400 bad_request", "x/release", failed.with(`"failure":"`+invalid+`"`))
+		}
+		s.want("200", "x/release", failed.with(`"failure":"it hangs"`))
 		wantLost(1, "after the caller gave up")
 		s.supervised()
 		s.processes.kill(guardPID, groupPID, orphanPID) // The guard does this if the caller is stopped.

@@ -195,9 +195,9 @@ func (l *lease) sync() {
 	}
 }
 
-// unlock releases the lock or leaves its queue. If gaveUp is set, the node counts the lease as lost.
+// unlock releases the lock or leaves its queue. With a failure, the node counts the lease as lost.
 // unlock reports false if the lease had already ended. The caller must hold l.mu.
-func (l *lease) unlock(reason client.Reason, gaveUp bool) bool {
+func (l *lease) unlock(reason client.Reason, failure string) bool {
 	l.sync()
 	if l.ended != nil {
 		return false
@@ -205,8 +205,8 @@ func (l *lease) unlock(reason client.Reason, gaveUp bool) bool {
 	if l.held != nil {
 		l.stopNotify()
 		var failed bool
-		if gaveUp {
-			l.held.GiveUp()
+		if failure != "" {
+			l.held.GiveUp(errors.New(failure))
 			failed = isSuspended(l.held)
 		} else {
 			failed = l.held.Unlock() != nil

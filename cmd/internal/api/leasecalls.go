@@ -179,7 +179,7 @@ func (l *lease) abandon() {
 	case l.retriable:
 		l.terms.Expires = l.server.cfg.Clock() + l.server.cfg.TTL/4
 	default:
-		l.unlock(client.ReasonReleased, false)
+		l.unlock(client.ReasonReleased, "")
 	}
 }
 
@@ -261,7 +261,7 @@ func (s *Server) release(_ context.Context, name string, request *status.Release
 	if err := l.checkSecret(request.Secret); err != nil && namesLease(request.Secret) {
 		return nil, err
 	}
-	if !l.unlock(client.ReasonReleased, request.GaveUp) {
+	if !l.unlock(client.ReasonReleased, request.Failure) {
 		return nil, cmp.Or(l.ended, errClosing())
 	}
 	return &status.ReleaseResponse{Released: true}, nil

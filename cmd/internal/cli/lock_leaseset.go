@@ -79,10 +79,17 @@ func (s *leaseSet) stopCountsAsLoss() bool { return exitOf(s.cause).status == ex
 
 // releaseAfterStop releases the leases after stop has ended the work, and returns the cause.
 func (s *leaseSet) releaseAfterStop(ctx context.Context) error {
-	if s.stopCountsAsLoss() {
+	// If a release fails, the agent sees this process exit, or the lease expires.
+	switch exitOf(s.cause).status {
+	case exitLost:
 		return s.giveUp(ctx, s.cause)
+	case exitUnhealthy:
+		for _, lease := range slices.Backward(s.held) {
+			_ = lease.GiveUp(ctx, s.cause)
+		}
+	default:
+		_ = s.held.Unlock(ctx)
 	}
-	_ = s.held.Unlock(ctx) // If this fails, the agent sees this process exit, or the leases expire.
 	return s.cause
 }
 
@@ -162,7 +169,7 @@ func (s *leaseSet) monitor(ctx context.Context) (conns []net.Conn, _ error) {
 func (s *leaseSet) giveUp(ctx context.Context, exit error) error {
 	ctx, cancel := context.WithTimeout(ctx, giveUpTime)
 	defer cancel()
-	_ = s.weakest().GiveUp(ctx)
+	_ = s.weakest().GiveUp(ctx, exit)
 	_ = s.held.Unlock(ctx)
 	return exit
 }
