@@ -71,11 +71,11 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 	defer cancel()
 	go newReloader(background, a).run(background, hangups)
 	systemd := dialSystemd(a.log)
-	defer systemd.close()
-	go systemd.report(background, a.node.Ready)
+	defer systemd.Close()
+	go reportTo(background, systemd, a.node.Ready)
 
 	failure := a.serve(ctx)
-	systemd.notify(daemon.SdNotifyStopping)
+	systemd.Notify(daemon.SdNotifyStopping)
 	return errors.Join(failure, a.shutdown(context.WithoutCancel(ctx)))
 }
 

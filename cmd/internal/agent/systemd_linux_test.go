@@ -12,7 +12,7 @@ import (
 	"github.com/sirupsen/logrus/hooks/test"
 )
 
-// startReporting runs notifier.report with a watchdog. The node reports the errors that are sent on
+// startReporting runs reportTo with a watchdog. The node reports the errors that are sent on
 // the returned channel, and hangs in between. The returned function reads the next notification, or
 // returns "" after a timeout.
 func startReporting(t *testing.T) (readiness chan<- error, next func(timeout time.Duration) string) {
@@ -29,9 +29,9 @@ func startReporting(t *testing.T) (readiness chan<- error, next func(timeout tim
 		defer close(done)
 		log, _ := test.NewNullLogger()
 		n := dialSystemd(log)
-		defer n.close()
+		defer n.Close()
 		_ = os.Remove(path) // The notifier must not need another socket.
-		n.report(t.Context(), func() error { return <-results })
+		reportTo(t.Context(), n, func() error { return <-results })
 	}()
 	t.Cleanup(func() {
 		close(results)
@@ -71,7 +71,7 @@ func TestSystemdFollowsTheNode(t *testing.T) {
 func TestNothingIsReportedWithoutSystemd(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "")
 	log, lines := test.NewNullLogger()
-	dialSystemd(log).report(t.Context(), func() error { panic("the node is polled") })
+	reportTo(t.Context(), dialSystemd(log), func() error { panic("the node is polled") })
 	if entry := lines.LastEntry(); entry != nil {
 		t.Errorf("logged %q, want nothing", entry.Message)
 	}

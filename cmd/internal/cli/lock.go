@@ -41,6 +41,7 @@ type lockOptions struct {
 	attempts     int
 	busyStatus   int
 	maxHold      time.Duration // Zero means no limit.
+	health       healthOptions
 	agent        apiAccess
 	enclosing    map[string]enclosingLease
 }
@@ -85,6 +86,17 @@ or 6h. A run belongs to the period in which it was requested, by this machine's 
 zone. daily@23:30 moves the start of the period, and "daily UTC" names a time zone, which must
 be the same for all callers. Add --max-hold, because all later runs wait behind a job that
 hangs. A run that has waited for a period or a day prints one warning, and gives up after 7 days.
+
+With --health-cmd or --health-url, lock checks CMD at every --health-interval while CMD runs. A
+check that takes longer than that has failed, and its processes are killed. After
+--health-retries consecutive failures, lock stops CMD, releases the lock, and exits with 72. The
+line of --health-cmd runs in /bin/sh, with the environment of CMD. When lock passes SIGTERM,
+SIGINT or SIGQUIT to CMD, the checks pause for --stop-timeout.
+
+In a systemd service with Type=notify, lock is ready at once, waits for its agent without a
+limit, and sets the status to "standby" or "leader". It passes on the notifications of CMD, and
+feeds the watchdog until CMD sends WATCHDOG=1. SIGABRT, which an expired watchdog sends, counts
+as a failed last check, but CMD receives SIGABRT in place of SIGTERM.
 
 Without CMD, lock holds the lock until its standard input is closed or it receives a signal.
 A background job in a script often reads from /dev/null, which counts as closed.
@@ -141,6 +153,7 @@ lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Othe
   64    invalid usage
   69    no quorum, no agent responds, or it is unknown whether a job with --once is due
   70    the lock was lost while CMD ran, and CMD was terminated; with --once, also just before
+  72    CMD was unhealthy, and was stopped
   73    the store is full, so a new job of --once cannot be recorded, and did not run
   75    another caller holds the lock (--try, --wait); see --busy-status
   76    the job has used up its --attempts in this period, and did not run
@@ -155,6 +168,7 @@ const lockExamples = `  dmutex lock nightly -- ./backup.sh
   dmutex lock db --limit 5 -- sh -c 'echo "slot $DMUTEX_SLOT"'
   dmutex lock config --shared -- cat /etc/app.conf
   dmutex lock accounts/ann accounts/bob -- ./transfer.sh
+  dmutex lock billing --health-url http://localhost:8080/healthz --health-interval 2s -- ./billing
 
   # /etc/cron.d/backup, the same on each machine
   PATH=/usr/local/bin:/usr/bin:/bin
@@ -196,6 +210,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.IntVar(&o.attempts, "attempts", status.DefaultAttempts, "with --once, start CMD at most `N` times in each period; 1 means at most once")
 	flags.Var((*daysValue)(&o.maxHold), "max-hold", "terminate CMD after this time, such as 2h, and exit with 124; SIGKILL follows SIGTERM after --stop-timeout")
 	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit status if another caller holds the lock, in case CMD itself uses 75; 0 also suppresses the message")
+	o.health.define(flags)
 	o.agent.define(flags, streams.Host)
 	cmd.InitDefaultHelpFlag()
 	help := flags.Lookup("help")
@@ -269,7 +284,7 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	case flags.Changed("wait"):
 		o.wait = &wait
 	}
-	if err := cmp.Or(o.checkJob(flags), o.checkKind(flags)); err != nil {
+	if err := cmp.Or(o.checkJob(flags), o.checkKind(flags), o.health.check(flags, o.command)); err != nil {
 		return err
 	}
 	if !flags.Changed("label") {

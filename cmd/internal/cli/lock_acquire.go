@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"time"
@@ -75,8 +76,11 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 		Process:   status.Process{PID: os.Getpid(), Start: runner.Processes{}.StartTime(os.Getpid()), Namespace: runner.Processes{}.Namespace()},
 		OnWaiting: onWaiting, OnRetry: r.onRetry,
 	}
-	if r.opts.wait != nil {
+	switch {
+	case r.opts.wait != nil:
 		opts.MaxWait = r.waitLeft()
+	case r.service != nil: // A standby also waits for an agent that has never responded.
+		opts.MaxWait = math.MaxInt64
 	}
 	waitIsOver := r.opts.wait != nil && opts.MaxWait == 0
 	lock := agent.LockAll

@@ -16,6 +16,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/cmd/internal/systemd"
 	"github.com/treequorum/dmutex/dmutex/client"
 )
 
@@ -25,7 +26,7 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	if r.opts.maxHold > 0 {
 		command.Limit = runner.Now() + r.opts.maxHold
 	}
-	command.Env = environment(leases)
+	command.Env = r.service.CommandEnv(environment(leases))
 	command.Lease = leases
 	command.Grace = leases.grace
 	command.StopTimeout = r.opts.stopTimeout
@@ -33,7 +34,11 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	command.Register = func(g runner.Group) error { return leases.register(ctx, g) }
 	command.Monitor = func() ([]net.Conn, error) { return leases.monitor(ctx) }
 	command.Warn = func(err error) { console.PrintError(r.files.err, fmt.Errorf("warning: %w", err)) }
+	command.Watch = func(ctx context.Context) { r.watch(ctx, leases, command.Env) }
 	result, err := runner.Run(command)
+	if result.Aborted {
+		leases.stop(unhealthyError("SIGABRT, which systemd sends when the watchdog expires"))
+	}
 	lost := result.Lost || errors.Is(err, client.ErrLost)
 	if result.Stopped && result.NotStarted {
 		lost = leases.stopCountsAsLoss()
@@ -46,7 +51,7 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 		return leases.giveUp(ctx, leases.weakest().notStarted())
 	case result.Lost:
 		return leases.giveUp(ctx, leases.weakest().lostError(cmp.Or(result.TerminatedAt, runner.Now())))
-	case result.Stopped:
+	case result.Stopped, result.Aborted:
 		r.finishJob(ctx, leases.each[0], leases.cause)
 		return leases.releaseAfterStop(ctx)
 	}
@@ -118,6 +123,7 @@ func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-
 		details += ","
 	}
 	r.printf("holding %s%s until standard input is closed or a signal arrives", lease.Name(), details)
+	r.service.SetRole(systemd.Leader)
 	eof := notifyEOF(r.files.in)
 	ticker := time.NewTicker(lease.TTL() / 16)
 	defer ticker.Stop()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/cmd/internal/systemd"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
@@ -18,6 +19,7 @@ type lockRun struct {
 	files    lockFiles
 	program  string               // The path of the command, or empty if there is no command.
 	messages *console.AsyncWriter // Writes to standard error without blocking.
+	service  *systemd.Relay       // It is nil unless this process reports to systemd.
 	asked    time.Time            // When the lock was first requested.
 
 	lastReport     string    // The reason for waiting that was reported last.
@@ -35,7 +37,10 @@ type notStartedError struct{ error }
 
 // runLock acquires the lock, runs the command, and releases the lock.
 func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
-	if err := runner.ReserveForLocks(len(opts.names)); err != nil {
+	// An enclosing "dmutex lock" already represents the service, and this one may be a short step.
+	notifies := systemd.Expected() && len(opts.enclosing) == 0
+	err := runner.ReserveForLocks(len(opts.names), countTrue(notifies, opts.health.enabled()))
+	if err != nil {
 		return &exitError{status: exitCannotRun, err: err}
 	}
 	r := &lockRun{opts: opts, files: files, asked: time.Now()}
@@ -49,13 +54,29 @@ func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
 	runner.SurviveBrokenPipes()
 	r.messages = console.NewAsyncWriter(files.err)
 	defer r.messages.Close()
+	if notifies {
+		if r.service, err = systemd.StartRelay(); err != nil {
+			r.printf("warning: %v", advice.Add(err))
+		}
+		defer r.service.Close()
+	}
 	for {
 		err := r.acquireAndRun(ctx)
 		if _, again := errors.AsType[notStartedError](err); !again {
 			return err
 		}
+		r.service.SetRole(systemd.Standby)
 		r.reportRetry(err)
 	}
+}
+
+func countTrue(conditions ...bool) (n int) {
+	for _, condition := range conditions {
+		if condition {
+			n++
+		}
+	}
+	return n
 }
 
 // acquireAndRun acquires each lock once, and works under the leases.

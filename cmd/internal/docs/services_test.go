@@ -57,6 +57,12 @@ func TestServiceExamplesFindTheProgramAndStopBeforeTheAgent(t *testing.T) {
 			if after := keys["[Unit]After"]; after != "dmutex-agent.service" {
 				t.Errorf("%s: After is %q, want dmutex-agent.service", file, after)
 			}
+			for key, value := range keys {
+				// Other dependencies start an agent that was stopped, or restart the service with it.
+				if key != "[Unit]After" && strings.Contains(value, "dmutex-agent") {
+					t.Errorf("%s: %s names the agent, want only After", file, key)
+				}
+			}
 		}
 	}
 }
@@ -66,7 +72,7 @@ func unitKeys(t testing.TB, text string) map[string]string {
 	t.Helper()
 	keys := make(map[string]string)
 	section := ""
-	for line := range strings.Lines(text) {
+	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", " ")) {
 		line = strings.TrimSpace(line)
 		key, value, ok := strings.Cut(line, "=")
 		switch {

@@ -90,7 +90,7 @@ func (c *child) open() {
 func (c *child) signal(sig unix.Signal) {
 	_ = unix.Kill(-c.pid, sig)
 	switch sig {
-	case unix.SIGTERM, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT:
+	case unix.SIGTERM, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT:
 	default:
 		return
 	}

@@ -53,6 +53,12 @@
 // If the kernel refuses to execute the command, the child executes this program as a helper
 // instead. That helper passes a script to sh, or prints the error.
 //
+// # Checks
+//
+// [Check] starts one more helper process for each health check. That helper is a subreaper too, so
+// it can tell the processes of its check from those of the command, and kill them all. The guard
+// does not know of checks, so they cannot delay it.
+//
 // # Signals
 //
 // The guard forwards the supervisor's signals to the command after a delay of 0.2 s. By then it

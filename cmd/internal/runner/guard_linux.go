@@ -112,7 +112,7 @@ func (g *guard) catchSignals() {
 	for _, sig := range []os.Signal{
 		unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM, unix.SIGPIPE,
 		unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU, unix.SIGVTALRM, unix.SIGIO, unix.SIGPWR, unix.SIGXCPU,
-		unix.SIGCONT, unix.SIGWINCH,
+		unix.SIGCONT, unix.SIGWINCH, unix.SIGABRT,
 	} {
 		if !signal.Ignored(sig) {
 			signal.Notify(g.signals, sig)

@@ -56,7 +56,7 @@ func spawnGuard(cfg *Config) (*guardHandle, error) {
 	}
 	defer closeAll(theirs.all()...)
 	text, _ := json.Marshal(theirs) // Plain fields cannot fail to encode.
-	pid, err := spawn(append([]string{guardArgument, string(text), cfg.Path}, cfg.Args...),
+	pid, err := spawn(append([]string{guardArgument, string(text), cfg.Path}, cfg.Args...), os.Environ(),
 		[3]uintptr{cfg.Stdin.Fd(), cfg.Stdout.Fd(), cfg.Stderr.Fd()}, theirs.all())
 	if err != nil {
 		closeAll(ours.all()...)

@@ -14,10 +14,12 @@ import (
 )
 
 // As its first argument, one of these makes this program act as a helper process: the guard, which
-// is the command's parent, or the substitute for a command that the kernel refused to execute.
+// is the command's parent, the substitute for a command that the kernel refused to execute, or the
+// parent of a check.
 const (
 	guardArgument = "__guard"
 	execArgument  = "__exec"
+	checkArgument = "__check"
 )
 
 // Helper must be called at the start of a program that calls [Run], with the arguments after the
@@ -29,6 +31,8 @@ func Helper(args []string, stderr io.Writer) (status int, is bool) {
 		return runExec(args[1:], stderr), true
 	case len(args) > 0 && args[0] == guardArgument:
 		return runGuard(args[1:], stderr), true
+	case len(args) > 0 && args[0] == checkArgument:
+		return runCheck(args[1:], stderr), true
 	}
 	return 0, false
 }

@@ -32,6 +32,9 @@ func (s *supervisor) onSignal(received os.Signal) {
 	case unix.SIGCONT:
 		s.terminal.give(s.guard.group.ID)
 		s.guard.forward(sig)
+	case unix.SIGABRT: // No SIGTERM follows, because it would cut short the command's core dump.
+		s.guard.forward(sig)
+		s.stopped = s.schedule.stop(Now()) || s.stopped
 	default:
 		s.forwarded |= 1 << sig
 		s.guard.forward(sig)

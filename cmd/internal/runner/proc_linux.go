@@ -81,6 +81,19 @@ func (Processes) Child(parent int) (pid int, running bool) {
 	return findRunning(func(s procStat) bool { return s.ppid == parent })
 }
 
+// IsDescendant reports whether a process is a descendant of this process.
+func (Processes) IsDescendant(pid int) bool {
+	const maxDepth = 64
+	for range maxDepth {
+		s, err := readStat(pid)
+		if err != nil || s.ppid == os.Getpid() {
+			return err == nil
+		}
+		pid = s.ppid
+	}
+	return false
+}
+
 // findRunning returns a running process that matches. It returns [UnknownPID] and true if it may
 // have missed one.
 func findRunning(matches func(procStat) bool) (pid int, found bool) {

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net"
 	"os"
@@ -84,6 +85,11 @@ type Config struct {
 	// Warn reports a protection that the host does not provide. It is called on its own goroutine.
 	// If the protection is missing from the start, the command starts after Warn has returned.
 	Warn func(error)
+	// Watch is called on its own goroutine when the command starts. Its context ends when the command
+	// exits or its termination begins, and Run waits for Watch to return. The context also ends when
+	// SIGTERM, SIGINT or SIGQUIT is forwarded. If the command outlives that signal by StopTimeout,
+	// Watch is called again. Watch may be nil.
+	Watch func(context.Context)
 	// Signals delivers the signals to forward to the command. The channel must come from [Signals].
 	Signals chan os.Signal
 
@@ -103,9 +109,12 @@ type Result struct {
 	// Lost is true if the command was terminated because of its lease. None of its processes is
 	// still running.
 	Lost bool
-	// Stopped is true if the command was terminated because of Lease.Stopping, and the lease has
-	// outlasted it. None of its processes is still running.
+	// Stopped is true if the command was terminated because of Lease.Stopping or SIGABRT, and the
+	// lease has outlasted it. None of its processes is still running.
 	Stopped bool
+	// Aborted is true if this process has received SIGABRT, which systemd sends when the watchdog of
+	// a service expires. The command receives that signal in place of SIGTERM.
+	Aborted bool
 	// TerminatedAt is the time, on the clock of [Now], at which the termination of the command began.
 	// It is 0 if the command was not terminated.
 	TerminatedAt time.Duration
@@ -135,15 +144,17 @@ type Death struct {
 // in a system call at the same time: the loop, the wait for children, and one for input or output.
 const blockingCalls = 3
 
-// ReserveForLocks calls [Reserve] for a process that holds n locks, and may call [Run]. It also
-// limits the number of processors that the process uses.
-func ReserveForLocks(n int) error {
+// ReserveForLocks calls [Reserve] for a process that holds n locks, and may call [Run]. tasks is
+// the number of its other activities, such as a health check. ReserveForLocks also limits the number
+// of processors that the process uses.
+func ReserveForLocks(n, tasks int) error {
 	const (
 		ownFiles     = 10 // The channels to the guard, the terminal, and a scan of /proc.
 		filesPerLock = 4  // The connections for renewals, for other calls and for Monitor, and a copy of the last.
+		filesPerTask = 4  // Two sockets, and a pipe or a file.
 	)
 	limitProcessors()
-	return Reserve(blockingCalls+n, ownFiles+n*filesPerLock)
+	return Reserve(blockingCalls+n+tasks, ownFiles+n*filesPerLock+tasks*filesPerTask)
 }
 
 // limitProcessors keeps a large machine from causing a large number of threads.
@@ -154,11 +165,13 @@ func limitProcessors() { runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), 2)) }
 // ignored signal.
 func SurviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
 
-// noteSignal records sig as the Interrupt if it is the first request to terminate.
+// noteSignal records SIGABRT, and the first request to terminate.
 func (r *Result) noteSignal(sig os.Signal) {
 	switch sig {
 	case syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT:
 		r.Interrupt = cmp.Or(r.Interrupt, sig)
+	case syscall.SIGABRT:
+		r.Aborted = true
 	}
 }
 

@@ -16,7 +16,7 @@ const signalSetSize = 8
 // is called. Signals that this process inherited as ignored, as with nohup, remain ignored.
 func Signals() (signals chan os.Signal, stop func()) {
 	signals = make(chan os.Signal, 16)
-	watch := []os.Signal{unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2}
+	watch := []os.Signal{unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGABRT, unix.SIGUSR1, unix.SIGUSR2}
 	for _, sig := range watch {
 		if !signal.Ignored(sig) {
 			signal.Notify(signals, sig)

@@ -14,7 +14,7 @@ const selfPath = "/proc/self/exe"
 // spawn starts this program again in a new process group. The child inherits fds under their
 // current numbers, because fixed numbers could collide with descriptors that the command inherits
 // from our caller. The descriptors are close-on-exec again when spawn returns.
-func spawn(args []string, streams [3]uintptr, fds []int) (int, error) {
+func spawn(args, env []string, streams [3]uintptr, fds []int) (int, error) {
 	for _, fd := range fds {
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
 			return 0, err
@@ -22,7 +22,7 @@ func spawn(args []string, streams [3]uintptr, fds []int) (int, error) {
 		defer unix.CloseOnExec(fd)
 	}
 	return syscall.ForkExec(selfPath, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
-		Env: os.Environ(), Files: streams[:], Sys: &syscall.SysProcAttr{Setpgid: true},
+		Env: env, Files: streams[:], Sys: &syscall.SysProcAttr{Setpgid: true},
 	})
 }
 

@@ -3,6 +3,7 @@ package runner
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -17,6 +18,7 @@ type supervisor struct {
 	guard         *guardHandle
 	terminal      *terminal
 	schedule      schedule
+	watcher       watcher
 	registered    <-chan error
 	lost          <-chan struct{}
 	stopping      <-chan struct{}
@@ -35,7 +37,7 @@ type supervisor struct {
 	// Termination began only because a signal had killed the command.
 	cleaningUp bool
 	overdue    bool // The command was terminated because of Config.Limit.
-	stopped    bool // The command was terminated because of Lease.Stopping.
+	stopped    bool // The command was terminated because of Lease.Stopping or SIGABRT.
 	result     Result
 }
 
@@ -43,8 +45,8 @@ type supervisor struct {
 // command, it blocks until all of the command's processes have exited.
 //
 // Run changes the signal handling of this process, makes it a subreaper, and reaps all of its
-// children. The process must have no children except the one of [Prepare], and calls must not
-// overlap. Run stops the delivery of cfg.Signals.
+// children. The process must have no children except those of [Prepare] and [Check], and calls
+// must not overlap. Run stops the delivery of cfg.Signals.
 //
 // An error explains why the command was not run, or why it was killed although its lease was
 // healthy.
@@ -58,6 +60,7 @@ func Run(cfg *Config) (Result, error) {
 		cfg: cfg,
 		// The stop timeout counts from SIGTERM, which the guard may delay by broadcastSpread.
 		schedule: schedule{grace: cfg.Grace, stopTimeout: broadcastSpread + cfg.StopTimeout},
+		watcher:  watcher{cfg: cfg},
 		result:   Result{NotStarted: true},
 		lost:     cfg.Lease.Lost(),
 		stopping: cfg.Lease.Stopping(),
@@ -74,12 +77,17 @@ func Run(cfg *Config) (Result, error) {
 	defer s.terminal.take(s.guard.group.ID)
 	s.register()
 	s.loop()
+	held := cfg.holdsLease()
+	s.watcher.close()
 	defer s.guard.dismiss()()
 	s.result.stopSignals(cfg.Signals)
+	if sig := unix.Signal(s.result.Status - statusSignal); s.cleaningUp && s.result.Interrupt == sig {
+		s.result.Death.Signal = sig // A signal to all processes has killed the command before this one read it.
+	}
 	s.result.TerminatedAt = s.schedule.terminatedAt
 	if s.failure == nil && s.schedule.ending && !s.cleaningUp {
 		s.result.Overdue = s.overdue
-		s.result.Stopped = !s.overdue && s.stopped && cfg.holdsLease()
+		s.result.Stopped = !s.overdue && s.stopped && held
 		s.result.Lost = !s.overdue && !s.result.Stopped
 	}
 	return s.result, s.failure
@@ -117,6 +125,7 @@ func (s *supervisor) loop() {
 			return
 		}
 		s.sendDeadline()
+		s.watcher.update(!s.result.NotStarted && !s.schedule.ending)
 		timer.Reset(s.wait())
 		select {
 		case <-timer.C:
@@ -127,6 +136,7 @@ func (s *supervisor) loop() {
 			s.onRegistered(err)
 		case sig := <-s.cfg.Signals:
 			s.result.noteSignal(sig)
+			s.watcher.noteSignal(sig)
 			s.onSignal(sig)
 		case <-s.lost:
 			s.lost = nil
@@ -165,7 +175,10 @@ func (s *supervisor) allExited() bool {
 		scan = killAll
 	}
 	living, complete := scan(s.guard.group.ID, s.guard.group.Guard)
-	if complete || s.empty {
+	if s.empty { // Other descendants belong to a check, which must not delay the release if it cannot die.
+		return !slices.ContainsFunc(living, func(p procStat) bool { return p.pgrp == s.guard.group.ID })
+	}
+	if complete {
 		return len(living) == 0
 	}
 	if !s.warnedOfScan {

@@ -42,6 +42,8 @@ func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 	w := schedule{grace: cfg.Grace, stopTimeout: cfg.StopTimeout, limit: cfg.Limit}
 	lost := cfg.Lease.Lost()
 	stopping := cfg.Lease.Stopping()
+	watch := watcher{cfg: cfg}
+	defer watch.close()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -52,6 +54,7 @@ func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 			_ = process.Kill()
 		case actNothing:
 		}
+		watch.update(!w.ending)
 		timer.Reset(w.wait(Now(), cfg.Lease.Deadline(), cfg.Tick))
 		select {
 		case <-timer.C:
@@ -67,6 +70,7 @@ func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 			return result
 		case sig := <-cfg.Signals:
 			result.noteSignal(sig)
+			watch.noteSignal(sig)
 			_ = process.Signal(sig)
 		case <-lost:
 			lost = nil

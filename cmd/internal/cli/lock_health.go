@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/cmd/internal/health"
+	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/cmd/internal/systemd"
+)
+
+// minHealthInterval leaves a check the time to start.
+const minHealthInterval = 100 * time.Millisecond
+
+// healthOptions are the flags of "dmutex lock" for health checks.
+type healthOptions struct {
+	line    string
+	url     string
+	monitor health.Monitor // Its Check is set only for a URL.
+}
+
+func (o *healthOptions) define(flags *pflag.FlagSet) {
+	flags.StringVar(&o.line, "health-cmd", "", "check the health of CMD with this shell `LINE`, which must exit with 0")
+	flags.StringVar(&o.url, "health-url", "", "check the health of CMD with a GET request for this `URL`, whose status must be 200 to 399")
+	flags.DurationVar(&o.monitor.Interval, "health-interval", health.DefaultInterval, "time between health checks, and the time limit of each")
+	flags.IntVar(&o.monitor.Retries, "health-retries", health.DefaultRetries, "stop CMD after `N` consecutive failed checks, and exit with 72")
+	flags.DurationVar(&o.monitor.StartPeriod, "health-start-period", 0, "time for CMD to start, in which failed checks do not count until one has passed")
+}
+
+// enabled reports whether there is a health check.
+func (o *healthOptions) enabled() bool { return o.line != "" || o.url != "" }
+
+// check validates the flags.
+func (o *healthOptions) check(flags *pflag.FlagSet, command []string) (err error) {
+	given := ""
+	flags.Visit(func(flag *pflag.Flag) {
+		if strings.HasPrefix(flag.Name, "health-") {
+			given = flag.Name
+		}
+	})
+	switch {
+	case given == "":
+		return nil
+	case flags.Changed("health-cmd") && flags.Changed("health-url"):
+		return usageErrorf("--health-cmd and --health-url exclude each other")
+	case strings.TrimSpace(o.line+o.url) == "":
+		return usageErrorf("there is no health check for --%s: pass a shell line to --health-cmd, or a URL to --health-url", given)
+	case len(command) == 0:
+		return usageErrorf("a health check needs a command: write -- CMD after the flags")
+	case o.monitor.Interval < minHealthInterval:
+		return usageErrorf("--health-interval %v: choose at least %v", o.monitor.Interval, minHealthInterval)
+	case o.monitor.Retries < 1:
+		return usageErrorf("--health-retries %d: choose at least 1", o.monitor.Retries)
+	case o.monitor.StartPeriod < 0:
+		return usageErrorf("--health-start-period %v: a time cannot be negative", o.monitor.StartPeriod)
+	case o.url != "":
+		if o.monitor.Check, err = health.URLCheck(o.url); err != nil {
+			return usageErrorf("--health-url: %w", err)
+		}
+		return nil
+	}
+	if _, err := exec.LookPath(runner.Shell); err != nil {
+		return usageErrorf("--health-cmd needs %s, which this machine lacks: use --health-url", runner.Shell)
+	}
+	return nil
+}
+
+// watch implements [runner.Config.Watch]. It reports the role to systemd, and stops a command that
+// is unhealthy. env is the environment of the command.
+func (r *lockRun) watch(ctx context.Context, leases *leaseSet, env []string) {
+	r.service.SetRole(systemd.Leader)
+	defer r.service.SetRole(systemd.Stopping)
+	if opts := &r.opts.health; opts.enabled() {
+		monitor := opts.monitor
+		monitor.Log = func(message string) { r.printf("%s: %s", r.opts.subject(), console.Escape(message)) }
+		if opts.line != "" {
+			env = systemd.WithoutNotifications(env)
+			monitor.Check = func(ctx context.Context) error { return runner.Check(ctx, opts.line, env) }
+		}
+		if err := monitor.Run(ctx); err != nil {
+			leases.stop(unhealthyError(console.Escape(err.Error())))
+		}
+	}
+	<-ctx.Done()
+}
+
+// unhealthyError returns the cause for stopping a command that does not work.
+func unhealthyError(reason string) error {
+	return &exitError{status: exitUnhealthy, err: fmt.Errorf("the command was stopped because it is unhealthy (%s)", reason)}
+}

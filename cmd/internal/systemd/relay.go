@@ -1,0 +1,119 @@
+package systemd
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+
+	"github.com/treequorum/dmutex/transport/async"
+)
+
+// relayTimeout limits a notification of a Relay. Only the command can be kept waiting by it.
+const relayTimeout = time.Second
+
+// Relay represents "dmutex lock" and its command to systemd, which accepts notifications only from
+// the main process of a service. It reports that the service is ready, sets its status, and feeds
+// its watchdog until the command does. It passes on the notifications of the command.
+//
+// A nil Relay does nothing. The methods are safe for concurrent use, and only Close blocks.
+type Relay struct {
+	manager Notifier
+	inbox   *inbox
+	role    atomic.Int32
+	changed chan struct{} // It receives a value when the role has changed.
+	done    chan struct{} // It is closed when run has returned.
+}
+
+// StartRelay starts a Relay in the role Standby. Call it only if notifications are [Expected]. The
+// caller must close the Relay.
+func StartRelay() (*Relay, error) {
+	manager, err := Dial(relayTimeout)
+	if err != nil {
+		return nil, fmt.Errorf("cannot connect to systemd: %w", err)
+	}
+	inbox, err := listen()
+	if err != nil {
+		manager.Close()
+		return nil, fmt.Errorf("cannot receive the command's notifications for systemd: %w", err)
+	}
+	r := &Relay{manager: manager, inbox: inbox, changed: make(chan struct{}, 1), done: make(chan struct{})}
+	watchdog, _ := daemon.SdWatchdogEnabled(false) // An invalid value disables the watchdog.
+	go r.run(&service{watchdog: watchdog})
+	return r, nil
+}
+
+// SetRole changes the role of the service.
+func (r *Relay) SetRole(role Role) {
+	if r != nil {
+		r.role.Store(int32(role))
+		async.Signal(r.changed)
+	}
+}
+
+// CommandEnv returns a copy of env with which a command notifies the Relay. The copy has no
+// WATCHDOG_PID that names this process, so the watchdog applies to any process of the command.
+func (r *Relay) CommandEnv(env []string) []string {
+	if r == nil {
+		return env
+	}
+	env = slices.DeleteFunc(slices.Clone(env), func(v string) bool {
+		return strings.HasPrefix(v, socketVariable+"=") || v == "WATCHDOG_PID="+strconv.Itoa(os.Getpid())
+	})
+	return append(env, socketVariable+"="+r.inbox.address)
+}
+
+// WithoutNotifications returns a copy of env for a process that must not speak for the service.
+func WithoutNotifications(env []string) []string {
+	return slices.DeleteFunc(slices.Clone(env), func(v string) bool {
+		name, _, _ := strings.Cut(v, "=")
+		return name == socketVariable || name == "WATCHDOG_PID" || name == "WATCHDOG_USEC"
+	})
+}
+
+// Close passes on the remaining notifications of the command, and clears the status.
+func (r *Relay) Close() {
+	if r != nil {
+		r.inbox.close()
+		async.Wait(relayTimeout, r.done)
+		r.manager.Close()
+	}
+}
+
+// run sends all notifications, until the inbox is closed. Each round repeats what could not be sent.
+func (r *Relay) run(s *service) {
+	defer close(r.done)
+	ready := false
+	reported := ""
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+		case <-r.changed:
+		case message, open := <-r.inbox.messages:
+			if !open {
+				r.manager.Notify("STATUS=") // A service that has exited is neither standby nor leader.
+				return
+			}
+			s.role = Role(r.role.Load())
+			if message = s.translate(message); message != "" {
+				r.manager.Notify(message)
+			}
+		}
+		s.role = Role(r.role.Load())
+		if status := s.status(); status != reported && r.manager.Notify(status) {
+			reported = status
+		}
+		ready = ready || r.manager.Notify(daemon.SdNotifyReady)
+		if s.feeds() {
+			r.manager.Notify(daemon.SdNotifyWatchdog)
+		}
+		timer.Reset(s.interval())
+	}
+}
