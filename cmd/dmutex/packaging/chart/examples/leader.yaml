@@ -17,8 +17,8 @@ spec:
           image: busybox:1.37 # Put your image here, and your command into args.
           # The word after "lock" is the name of the lock. Give each application its own name.
           # If the URL fails three times in a row, the application is stopped and another pod takes over.
-          command: [/opt/dmutex/dmutex, lock, leader, '--health-url=http://localhost:8080/hostname', --health-interval=5s, --]
-          args: [sh, -c, 'echo "$HOSTNAME is the leader, with the fencing token $DMUTEX_TOKEN"; exec httpd -f -p 8080 -h /etc']
+          command: [/opt/dmutex/dmutex, lock, leader, '--health-url=http://127.0.0.1:8080/healthz', --health-interval=5s, --]
+          args: [sh, -c, 'echo "$HOSTNAME is the leader, with the fencing token $DMUTEX_TOKEN"; cd /dev/shm; echo ok >healthz; exec httpd -f -p 8080']
           resources:
             requests: {cpu: 100m} # If a busy node starves "dmutex lock", the lock is lost.
           volumeMounts: [{name: program, mountPath: /opt/dmutex}]
