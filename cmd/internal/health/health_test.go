@@ -1,0 +1,105 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestMonitor(t *testing.T) {
+	// A script has one letter for each check: it passes, fails or hangs. Later checks pass.
+	for _, test := range []struct {
+		name, script string
+		startPeriod  time.Duration
+		unhealthyAt  time.Duration // Zero means never.
+		reason       string
+	}{
+		{name: "healthy", script: "ppp"},
+		{name: "failures", script: "pfff", unhealthyAt: 40 * time.Second, reason: "broken"},
+		{name: "a success resets the count", script: "ffpffpff"},
+		{name: "hangs", script: "phhh", unhealthyAt: 50 * time.Second, reason: "no result within 10s"},
+		{name: "a slow start", script: "fffff", startPeriod: 35 * time.Second},
+		{name: "no start", script: "ffffff", startPeriod: 35 * time.Second, unhealthyAt: time.Minute, reason: "broken"},
+		{name: "a check that begins in the start period", script: "hff", startPeriod: 15 * time.Second},
+		{name: "a success ends the start period", script: "pfff", startPeriod: time.Hour, unhealthyAt: 40 * time.Second, reason: "broken"},
+		{name: "a canceled check", script: "pppppppffh"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				script := strings.NewReader(test.script)
+				m := Monitor{Interval: 10 * time.Second, Retries: 3, StartPeriod: test.startPeriod, Log: func(string) {}}
+				m.Check = func(ctx context.Context) error {
+					switch step, _ := script.ReadByte(); step {
+					case 'f':
+						return errors.New("broken")
+					case 'h':
+						<-ctx.Done()
+						return ctx.Err()
+					}
+					return nil
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), 105*time.Second)
+				defer cancel()
+				began := time.Now()
+				err := m.Run(ctx)
+				if err == nil && test.unhealthyAt == 0 {
+					return
+				}
+				if took := time.Since(began); err == nil || err.Error() != test.reason || took != test.unhealthyAt {
+					t.Errorf("got %v after %v, want %q after %v", err, took, test.reason, test.unhealthyAt)
+				}
+			})
+		})
+	}
+}
+
+func TestURLCheck(t *testing.T) {
+	t.Setenv("http_proxy", "http://proxy.invalid:1") // It does not apply to the loopback address.
+	cancels := make(chan context.CancelFunc, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/redirect":
+			http.Redirect(w, r, "/broken", http.StatusFound)
+		case "/broken":
+			w.WriteHeader(http.StatusServiceUnavailable)
+		case "/missing":
+			w.WriteHeader(http.StatusNotFound)
+		case "/endless":
+			for r.Context().Err() == nil {
+				_, _ = w.Write(make([]byte, 1024))
+			}
+		case "/truncated":
+			w.Header().Set("Content-Length", "10")
+		case "/hang":
+			(<-cancels)()
+			<-r.Context().Done()
+		}
+	}))
+	defer server.Close()
+	for path, want := range map[string]string{
+		"/": "", "/redirect": "", "/endless": "", "/broken": "HTTP status 503 Service Unavailable",
+		"/missing": "HTTP status 404 Not Found", "/truncated": "unexpected EOF", "/hang": "context canceled",
+	} {
+		check, err := URLCheck(server.URL + path + "?token=secret")
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		if path == "/hang" {
+			cancels <- cancel
+		}
+		got := ""
+		if err := check(ctx); err != nil {
+			got = err.Error()
+		}
+		cancel()
+		if got != want {
+			t.Errorf("%s: got %q, want %q", path, got, want)
+		}
+	}
+}
