@@ -260,7 +260,7 @@ func TestExitStatusesAreDocumented(t *testing.T) {
 	}
 	want := []string{
 		fmt.Sprint(exitOK), fmt.Sprint(exitFailure), fmt.Sprint(exitUsage), fmt.Sprint(exitUnavailable), fmt.Sprint(exitLost),
-		fmt.Sprint(exitStoreFull), fmt.Sprint(exitBusy), fmt.Sprint(exitNoAttempts), fmt.Sprint(exitDenied), fmt.Sprint(exitOverdue),
+		fmt.Sprint(exitUnhealthy), fmt.Sprint(exitStoreFull), fmt.Sprint(exitBusy), fmt.Sprint(exitNoAttempts), fmt.Sprint(exitDenied), fmt.Sprint(exitOverdue),
 		"126, 127", fmt.Sprintf("%d + n", exitSignal),
 	}
 	if !slices.Equal(statuses, want) {

@@ -138,6 +138,7 @@ func TestExitStatusesOfLock(t *testing.T) {
 			exitBusy:        launch(t, steady, "lock", "held", "--try", "--", "true"),
 			exitDenied:      launch(t, guarded, "lock", "a", "--api-token-file", reader, "--", "true"),
 			exitOverdue:     launch(t, api, "lock", "hangs", "--max-hold", "100ms", "--", "sleep", "60"),
+			exitUnhealthy:   launch(t, steady, "lock", "sick", "--health-cmd", "false", "--health-interval", "100ms", "--", "cat"),
 			exitStoreFull:   launch(t, refusingJobs(t, steady, `"code": "store_full"`), "lock", "job", "--once", "ever", "--", "true"),
 			exitNoAttempts:  launch(t, refusingJobs(t, steady, `"code": "no_attempts_left"`), "lock", "job", "--once", "ever", "--", "true"),
 			// A missing command is reported before the agent is contacted.

@@ -102,8 +102,8 @@ func (r *Relay) run(s *service) {
 				return
 			}
 			s.role = Role(r.role.Load())
-			if message = s.translate(message); message != "" {
-				r.manager.Notify(message)
+			if translated := s.translate(message); translated != "" {
+				r.manager.Notify(translated)
 			}
 		}
 		s.role = Role(r.role.Load())
