@@ -23,8 +23,8 @@ func (o *checkOutput) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// readCheckOutput reads the output of a check in the background. The returned function adds the last
-// line that was kept to the error of the check. Call it after the processes of the check have exited.
+// readCheckOutput reads the output of a check in the background. The returned function adds the
+// last line that was kept to the error of the check. Call it after the check has ended.
 func readCheckOutput(pipe io.ReadCloser) (explain func(error) error) {
 	var output checkOutput
 	done := make(chan struct{})
