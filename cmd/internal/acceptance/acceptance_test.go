@@ -53,9 +53,14 @@ var (
 	powerCuts  = flag.Int("power-cuts", 10, "how often TestPowerCuts cuts the power of each file system")
 	storeNames = flag.Int64("names", 250_000, "how many names TestStoreNeverFillsForGood stores and deletes")
 	killAtCall = flag.Int("call", 0, "the only system call after which TestCrashAtEachSystemCall kills (default each)")
+
+	leaderChanges = flag.Int("leader-changes", 6, "how many hangs and handoffs TestLeaderBehindProxy plays")
 )
 
 func TestMain(m *testing.M) {
+	if dir := os.Getenv(billingVariable); dir != "" { // The service also inherits fleet.ProgramVariable.
+		os.Exit(runBilling(dir))
+	}
 	if os.Getenv(fleet.ProgramVariable) != "" {
 		os.Exit(cli.Main())
 	}
