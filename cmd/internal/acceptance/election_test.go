@@ -151,7 +151,7 @@ func (e *election) discardNotifications() {
 }
 
 func (e *election) checkExclusion() {
-	overlapping := e.said("overlap", 0)
+	overlapping := e.saidBy("overlap", 0)
 	expect(e.t, len(overlapping) == 0 || e.forced, "%d of %d services started while another one lived: %v",
 		len(overlapping), len(e.said("in", 0)), overlapping)
 }
@@ -265,6 +265,14 @@ func (e *election) said(word string, mark int) []entry {
 	return slices.DeleteFunc(e.lines()[mark:], func(line entry) bool { return line.word != word })
 }
 
+// saidBy is like said, but returns the host of each line.
+func (e *election) saidBy(word string, mark int) (hosts []string) {
+	for _, line := range e.said(word, mark) {
+		hosts = append(hosts, line.who)
+	}
+	return hosts
+}
+
 // awaitWord returns the first line with a word, from a position in the journal onward.
 func (e *election) awaitWord(word string, mark int) entry {
 	e.t.Helper()
@@ -275,11 +283,7 @@ func (e *election) awaitWord(word string, mark int) entry {
 // expectStarts checks which services have started, from a position in the journal onward.
 func (e *election) expectStarts(mark int, want ...string) {
 	e.t.Helper()
-	var got []string
-	for _, line := range e.said("in", mark) {
-		got = append(got, line.who)
-	}
-	if !slices.Equal(got, want) {
+	if got := e.saidBy("in", mark); !slices.Equal(got, want) {
 		e.reporter().Fatalf("FAIL the service has started on %v, want %v", got, want)
 	}
 }
