@@ -128,8 +128,9 @@
 // # Monitoring
 //
 // [Node.Inspect] reports the holders and the waiters of every lock in the cluster.
-// [Node.RequestStepDown] asks a holder on any node to unlock, and [Node.ForceUnlock] ends its lease.
-// [Config].OnEvent receives the events of one node. Package metrics exports a node to Prometheus.
+// [Node.RequestStepDown] asks a holder on any node to unlock, and [Node.ForceUnlock] ends its
+// lease. [Config].OnEvent receives the events of one node. Package metrics exports a node to
+// Prometheus.
 //
 // Several nodes can run in one process. The package starts no processes, reads no environment
 // variables, and writes only to its log and to [Config].StateDir.

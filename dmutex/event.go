@@ -166,7 +166,8 @@ type Event struct {
 
 	// Reason is the cause of the event, as a word that programs can compare.
 	Reason string
-	// By identifies the operator who forced an unlock or requested a step-down, in the operator's own words.
+	// By identifies the operator who forced an unlock or requested a step-down, in the operator's own
+	// words.
 	By string
 	// Err is the error that caused the event.
 	Err error

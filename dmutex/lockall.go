@@ -145,8 +145,8 @@ func newLeaseGroup(ctx context.Context) *leaseGroup {
 	return g
 }
 
-// acquire acquires the locks in turn. It stops waiting when one of the leases ends or is asked to step
-// down. It returns the leases that it has acquired, even with an error.
+// acquire acquires the locks in turn. It stops waiting when one of the leases ends or is asked to
+// step down. It returns the leases that it has acquired, even with an error.
 func (g *leaseGroup) acquire(ctx context.Context, mutexes []*Mutex, lock lockFunc) (held Leases, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -35,8 +35,8 @@ type admin struct {
 	stopping   bool                   // See Node.AnnounceStop.
 }
 
-// adminLimits holds the rate limits for admin messages. Actions have a separate limit, so that a busy
-// status page cannot prevent an operator from ending a lease.
+// adminLimits holds the rate limits for admin messages. Actions have a separate limit, so that a
+// busy status page cannot prevent an operator from ending a lease.
 type adminLimits struct{ inspect, action, watch bucket }
 
 // bucket is a leaky bucket, represented by the time at which it will be empty.
@@ -168,10 +168,10 @@ func (ad *admin) grantedClient(lock string) *queuedRequest {
 	return l.grants[0]
 }
 
-// relay forwards an action, or an Inspect if the action has no kind, to a node that requests locks from this member. The original
-// sender may have no direct path to that node: a client can be reached only on the connections that
-// it opened, and a partition may separate two members. The forwarded message names the original
-// sender, so this member keeps no state for it.
+// relay forwards an action, or an Inspect if the action has no kind, to a node that requests locks
+// from this member. The original sender may have no direct path to that node: a client can be
+// reached only on the connections that it opened, and a partition may separate two members. The
+// forwarded message names the original sender, so this member keeps no state for it.
 func (ad *admin) relay(m *Message, s *session, a *Action) {
 	ad.send(a.describe(&Message{
 		Type: MsgRelay, To: s.key.name, ToIncarnation: s.key.inc, Round: m.Round,

@@ -47,8 +47,8 @@ type agentList struct {
 }
 
 // ranked returns the agents, best first. An agent that was silent recently comes last. Otherwise a
-// local agent precedes the remote ones. The caller owns the result. If no agent is known yet, ranked
-// waits for the lookups, for timeout at most.
+// local agent precedes the remote ones. The caller owns the result. If no agent is known yet,
+// ranked waits for the lookups, for timeout at most.
 func (l *agentList) ranked(ctx context.Context, timeout time.Duration) ([]agent, error) {
 	if l.invalid != nil {
 		return nil, l.invalid
@@ -191,8 +191,8 @@ func (l *agentList) lookUp(ctx context.Context, a *address) {
 	a.lookupErr = err
 }
 
-// collect rebuilds l.all. The order is pseudorandom, so that callers spread over the agents, and does
-// not depend on the order of a name server's answer. The caller must hold l.mu.
+// collect rebuilds l.all. The order is pseudorandom, so that callers spread over the agents, and
+// does not depend on the order of a name server's answer. The caller must hold l.mu.
 func (l *agentList) collect() {
 	l.all = nil
 	for _, a := range l.addresses {

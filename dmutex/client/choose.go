@@ -61,8 +61,8 @@ func (r round) err() error {
 }
 
 // choose returns the best agent that has not failed in this round. If no agent is ready, it prefers
-// one that has responded, and then one that may only be slow. It adds the other agents that have not
-// responded to the round. If no agent is left, it returns the error of the round.
+// one that has responded, and then one that may only be slow. It adds the other agents that have
+// not responded to the round. If no agent is left, it returns the error of the round.
 //
 // The timeout limits the wait for the first lookup of a host name.
 func (c *Client) choose(ctx context.Context, failed *round, timeout time.Duration) (agent, error) {
@@ -142,8 +142,8 @@ func (c *Client) probe(ctx context.Context, to agent) error {
 }
 
 // tryEach calls f for one agent after another, until f succeeds or fails for a reason that another
-// agent would share. It begins with the agent to, unless that is zero. It returns the agent that has
-// succeeded, or zero.
+// agent would share. It begins with the agent to, unless that is zero. It returns the agent that
+// has succeeded, or zero.
 func (c *Client) tryEach(ctx context.Context, to agent, f func(agent) error) (_ agent, err error) {
 	var failed round
 	for {

@@ -181,7 +181,8 @@ func (c *credentials) currentRoots() (*x509.CertPool, error) {
 	return c.roots, nil
 }
 
-// readRegularFile refuses other kinds of files, because a second read of a pipe could block forever.
+// readRegularFile refuses other kinds of files, because a second read of a pipe could block
+// forever.
 func readRegularFile(path string) ([]byte, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file", path)

@@ -41,8 +41,8 @@
 // # Several agents
 //
 // [Config.Addr] may list several agents, or a name with several IP addresses. The client prefers an
-// agent on its own host, and orders the others at random, so that clients spread over them. Before a
-// call, it asks one agent after another whether it is ready, and waits 200 ms for each. The call
+// agent on its own host, and orders the others at random, so that clients spread over them. Before
+// a call, it asks one agent after another whether it is ready, and waits 200 ms for each. The call
 // itself goes to only one agent. If that agent fails, an acquisition turns to the next agent, and
 // loses its place in the queue. That happens:
 //
@@ -56,14 +56,14 @@
 // All calls under a lease go to the IP address and port that granted it. If that agent stays down,
 // the lease ends at its deadline. Each IP address must therefore belong to one agent, and not to a
 // load balancer. [Client.Watch] turns to the next agent after a failure. [Client.Value],
-// [Client.SetValue] and [Client.ForgetJob] begin with an acquisition. Any other call is sent once. A
-// write of a value never takes effect twice.
+// [Client.SetValue] and [Client.ForgetJob] begin with an acquisition. Any other call is sent once.
+// A write of a value never takes effect twice.
 //
 // # Rotating credentials
 //
-// The client follows [Config.TokenFile] and [Config.CAFile]. While a file is missing or invalid, its
-// previous content remains in use. If an agent rejects the new token, the client tries the previous
-// ones. If the agent rejects those too, the error matches [ErrRotating].
+// The client follows [Config.TokenFile] and [Config.CAFile]. While a file is missing or invalid,
+// its previous content remains in use. If an agent rejects the new token, the client tries the
+// previous ones. If the agent rejects those too, the error matches [ErrRotating].
 //
 // # Semaphores, readers, several locks and leaders
 //

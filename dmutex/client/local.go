@@ -32,8 +32,8 @@ func (a *acquisition) moveTo(to agent) {
 	a.movedAt = time.Now()
 }
 
-// sendOrReturn is like send. If the request waits at a remote agent and a local agent becomes ready,
-// sendOrReturn moves the request there, and returns errLocalIsReady.
+// sendOrReturn is like send. If the request waits at a remote agent and a local agent becomes
+// ready, sendOrReturn moves the request there, and returns errLocalIsReady.
 func (a *acquisition) sendOrReturn(ctx context.Context, request status.AcquireRequest, response *status.LeaseResponse) error {
 	if a.local || a.pinned || request.WaitMS == 0 || !a.client.agents.hasSeveral() {
 		return a.send(ctx, request, response)

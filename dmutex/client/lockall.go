@@ -21,8 +21,8 @@ type Leases []*Lease
 //
 // It acquires the locks one by one, sorted by name, so that callers cannot deadlock each other. If
 // a lock is lost or asked to step down while LockAll waits for a later one, LockAll releases all
-// locks and begins again. All leases come from one agent, so LockAll also begins again if it has to turn to another agent.
-// Each MaxWait counts from the call of LockAll.
+// locks and begins again. All leases come from one agent, so LockAll also begins again if it has to
+// turn to another agent. Each MaxWait counts from the call of LockAll.
 //
 // LockAll blocks and fails like [Client.Lock]. After an error, no lock is held. Otherwise the
 // caller must call [Leases.Unlock].

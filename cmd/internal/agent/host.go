@@ -57,8 +57,8 @@ func (localHost) Dial(ctx context.Context, network, address string) (net.Conn, e
 	return new(net.Dialer).DialContext(ctx, network, address)
 }
 
-// IsOwnIP asks the routing table, and sends no packet. A list of the interfaces would need a netlink
-// socket, which the systemd unit forbids.
+// IsOwnIP asks the routing table, and sends no packet. A list of the interfaces would need a
+// netlink socket, which the systemd unit forbids.
 func (localHost) IsOwnIP(ip netip.Addr) bool {
 	const discardPort = 9
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, discardPort)))

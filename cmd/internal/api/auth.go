@@ -143,7 +143,8 @@ func (a *authenticator) setTokens(tokens []string) {
 	a.callers = next
 }
 
-// restore retires the token of a lease that the previous agent has saved, unless the token is known.
+// restore retires the token of a lease that the previous agent has saved, unless the token is
+// known.
 func (a *authenticator) restore(token usedToken, lock string) {
 	if len(token.Hash) != sha256.Size || token.PrefixBytes < 0 || token.PrefixBytes > len(lock) {
 		return

@@ -32,8 +32,8 @@
 // GET /v1/cluster and GET /v1/locks/{name} query all members, wait for 2 s at most, and name the
 // members that did not respond. GET /v1/status describes the agent's own node, and GET /v1/events
 // lists the agent's events of the last hour. POST /v1/locks/{name}/force ends a lease without its
-// holder's consent, and POST /v1/locks/{name}/step-down asks the holder to release it. status.go and
-// action.go implement these endpoints.
+// holder's consent, and POST /v1/locks/{name}/step-down asks the holder to release it. status.go
+// and action.go implement these endpoints.
 //
 // # Authentication
 //

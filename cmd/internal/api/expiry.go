@@ -244,8 +244,8 @@ func (l *lease) expire() (reason client.Reason, keeper int) {
 	return reason, 0
 }
 
-// failureAtExpiry says why the work of a caller that is gone counts as aborted. It returns "" if the
-// caller may have finished. The caller must hold l.mu.
+// failureAtExpiry says why the work of a caller that is gone counts as aborted. It returns "" if
+// the caller may have finished. The caller must hold l.mu.
 func (l *lease) failureAtExpiry(reason client.Reason) string {
 	if reason == client.ReasonTTL && l.supervisesCommand() { // The guard process has killed the command.
 		return "the caller stopped renewing the lease"

@@ -11,8 +11,9 @@ import (
 )
 
 // This file decides whether the holder of a lock runs on the agent's host. If the holder has its
-// lease from another agent, it keeps a confirm call open here. Each check of /leaderz ends that call,
-// and passes only if the holder repeats it. No answer is stored, so none can outlast the lease.
+// lease from another agent, it keeps a confirm call open here. Each check of /leaderz ends that
+// call, and passes only if the holder repeats it. No answer is stored, so none can outlast the
+// lease.
 
 const (
 	// confirmPollTime is how long a confirm call waits for a check.
@@ -91,8 +92,8 @@ type confirmer struct {
 	expiry    *time.Timer   // It removes the confirmer.
 }
 
-// answer records that the holder has held the lock since a check began. It returns a channel that is
-// closed when there is a later check. The limit applies to the number of locks.
+// answer records that the holder has held the lock since a check began. It returns a channel that
+// is closed when there is a later check. The limit applies to the number of locks.
 func (cs *confirmers) answer(name string, check time.Duration, limit int) (<-chan struct{}, error) {
 	const lifetime = confirmPollTime + confirmTimeout
 	cs.mu.Lock()

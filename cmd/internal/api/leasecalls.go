@@ -61,7 +61,8 @@ func (s *Server) isRemote(r *http.Request) bool {
 	return s.cfg.IsOwnIP == nil || !from.IsValid() || !s.cfg.IsOwnIP(from.Addr())
 }
 
-// acquire waits for the lock, and returns the lease. If remote is set, the caller runs on another host.
+// acquire waits for the lock, and returns the lease. If remote is set, the caller runs on another
+// host.
 func (s *Server) acquire(ctx context.Context, name string, request *status.AcquireRequest, remote bool) (any, error) {
 	secret := cmp.Or(request.Secret, rand.Text())
 	l, err := s.openAndLockLease(callerOf(ctx), name, secret, request)

@@ -260,7 +260,8 @@ func TestExitStatusesAreDocumented(t *testing.T) {
 	}
 	want := []string{
 		fmt.Sprint(exitOK), fmt.Sprint(exitFailure), fmt.Sprint(exitUsage), fmt.Sprint(exitUnavailable), fmt.Sprint(exitLost),
-		fmt.Sprint(exitUnhealthy), fmt.Sprint(exitStoreFull), fmt.Sprint(exitBusy), fmt.Sprint(exitNoAttempts), fmt.Sprint(exitDenied), fmt.Sprint(exitOverdue),
+		fmt.Sprint(exitSteppedDown), fmt.Sprint(exitUnhealthy),
+		fmt.Sprint(exitStoreFull), fmt.Sprint(exitBusy), fmt.Sprint(exitNoAttempts), fmt.Sprint(exitDenied), fmt.Sprint(exitOverdue),
 		"126, 127", fmt.Sprintf("%d + n", exitSignal),
 	}
 	if !slices.Equal(statuses, want) {
@@ -272,7 +273,15 @@ func TestExitStatusesAreDocumented(t *testing.T) {
 		}
 	}
 	for _, command := range [][]string{
-		{"locks"}, {"jobs"}, {"value", "x"}, {"value", "x", "--delete"}, {"members"}, {"tree"}, {"status"}, {"unlock", "--force", "x", "--yes"}, {"lock", "x", "--try"},
+		{"locks"},
+		{"jobs"},
+		{"value", "x"},
+		{"value", "x", "--delete"},
+		{"members"},
+		{"tree"},
+		{"status"},
+		{"unlock", "--force", "x", "--yes"},
+		{"lock", "x", "--try"},
 		{"unlock", "x"},
 	} {
 		if status, _, _ := run(t, append(command, "--api", "127.0.0.1:1")...); status != exitUnavailable {

@@ -105,9 +105,9 @@ lock does not wait for processes that CMD leaves in the background. If a signal 
 lock stops those processes before it releases the lock. If lock was started with SIGHUP or
 SIGINT ignored, as by nohup, CMD ignores them too. Other signals are reset.
 
-lock also stops CMD at --max-hold, and when the agent shuts down. To stop CMD or its processes,
-lock sends SIGTERM, and SIGKILL after --stop-timeout. It keeps the lock meanwhile, so CMD can
-clean up. If the lock is about to be lost during that time, SIGKILL comes sooner.
+lock also stops CMD at --max-hold, at "dmutex unlock", and when the agent shuts down. To stop CMD
+or its processes, lock sends SIGTERM, and SIGKILL after --stop-timeout. It keeps the lock meanwhile,
+so CMD can clean up. If the lock is about to be lost during that time, SIGKILL comes sooner.
 
 If the lock is about to be lost, for example because this machine is partitioned, CMD and its
 descendants are terminated before anyone else can acquire the lock. They receive SIGTERM two
@@ -153,6 +153,7 @@ lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Othe
   64    invalid usage
   69    no quorum, no agent responds, or it is unknown whether a job with --once is due
   70    the lock was lost while CMD ran, and CMD was terminated; with --once, also just before
+  71    "dmutex unlock" asked CMD to step down, and CMD was stopped
   72    CMD was unhealthy, and was stopped
   73    the store is full, so a new job of --once cannot be recorded, and did not run
   75    another caller holds the lock (--try, --wait); see --busy-status

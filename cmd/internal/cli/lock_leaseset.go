@@ -55,8 +55,9 @@ func (s *leaseSet) attach(held client.Leases) {
 	}
 }
 
-// stop ends the work under the leases, or prevents its start. "dmutex lock" then releases the leases
-// and exits with cause, which is an *exitError. The first cause wins. Any goroutine may call stop.
+// stop ends the work under the leases, or prevents its start. "dmutex lock" then releases the
+// leases and exits with cause, which is an *exitError. The first cause wins. Any goroutine may call
+// stop.
 func (s *leaseSet) stop(cause error) {
 	s.stopOnce.Do(func() {
 		s.cause = cause

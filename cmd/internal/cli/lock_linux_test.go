@@ -129,7 +129,11 @@ func TestExitStatusesOfLock(t *testing.T) {
 		holder.wantLine("in")
 		ends := launch(t, api, "lock", "lost", "--", "sh", "-c", loop)
 		ends.number()
+		leader := launch(t, steady, "lock", "leader", "--", "sh", "-c", "echo in; cat")
+		leader.wantLine("in")
+		launch(t, steady, "unlock", "leader").want(0)
 		want := map[int]*process{
+			exitSteppedDown: leader,
 			0:               launch(t, api, "lock", "a", "--", "true"),
 			7:               launch(t, api, "lock", "a", "--", "sh", "-c", "exit 7"),
 			143:             launch(t, api, "lock", "a", "--", "sh", "-c", "kill -TERM $$"),

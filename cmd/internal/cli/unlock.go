@@ -39,8 +39,8 @@ until the next caller holds the lock. There, "dmutex lock" sends its command SIG
 after its --stop-timeout. It keeps the lock until the command has exited, and then exits with 71.
 A program that holds the lock itself receives the request, and decides when to release the lock.
 
-With --to, the caller that waits on HOST is the next holder. If no caller waits there, unlock
-changes nothing. If that caller dies during the handoff, the usual order applies.
+With --to, the caller that waits on HOST is the next holder. If no caller waits there within
+2 seconds, unlock changes nothing. If that caller dies during the handoff, the usual order applies.
 
 With --force, "dmutex lock" kills its command at once with SIGKILL, and exits with 70. The command
 gets no SIGTERM and cannot clean up. The next waiter acquires the lock at the same moment, possibly
@@ -193,7 +193,7 @@ func (o *unlockOptions) handOff(ctx context.Context, lock *status.Lock, holders 
 		}
 		holders[0].LeaseID = o.lease
 	}
-	return (&handoff{unlockOptions: o, client: o.agent.client(), holders: holders, out: out}).run(ctx)
+	return (&handoff{unlockOptions: o, client: o.agent.client(), holders: holders, waiters: lock.Waiters, out: out}).run(ctx)
 }
 
 // isLaterLease reports whether a holder certainly has another lease of the request than leaseID.

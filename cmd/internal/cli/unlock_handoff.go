@@ -14,6 +14,8 @@ import (
 const (
 	// defaultHandoffWait is the default of --wait for "dmutex unlock".
 	defaultHandoffWait = time.Minute
+	// candidateStart is how long "dmutex unlock --to" waits for a candidate to appear.
+	candidateStart = 2 * time.Second
 	// handoffPoll is the time between two inspections while a handoff is in progress.
 	handoffPoll = 100 * time.Millisecond
 )
@@ -24,6 +26,7 @@ type handoff struct {
 
 	client  *client.Client
 	holders []status.Holder // The holders that are asked to step down.
+	waiters []status.Waiter
 	out     io.Writer
 }
 
@@ -33,6 +36,9 @@ func (h *handoff) run(ctx context.Context) error {
 		return h.print("%s already holds %s", h.to, h.name)
 	}
 	deadline := time.Now().Add(h.wait)
+	if h.to != "" {
+		h.awaitCandidate(ctx)
+	}
 	for _, holder := range h.holders {
 		err := h.client.RequestStepDown(ctx, h.name, holder.LeaseID, h.who, h.to)
 		switch code := client.CodeOf(err); {
@@ -50,6 +56,29 @@ func (h *handoff) run(ctx context.Context) error {
 	return h.await(ctx, deadline)
 }
 
+// awaitCandidate gives a candidate that has just been started the time to join the queue.
+func (h *handoff) awaitCandidate(ctx context.Context) {
+	onSuccessor := func(w status.Waiter) bool { return w.Host == h.to }
+	for deadline := time.Now().Add(min(h.wait, candidateStart)); !slices.ContainsFunc(h.waiters, onSuccessor); {
+		if !pause(ctx, deadline) {
+			return
+		}
+		lock, _ := h.client.InspectLock(ctx, h.name) // If the agent is unavailable, the next call reports that.
+		h.waiters = lock.Waiters
+	}
+}
+
+// pause waits until the next inspection is due. It reports false if there is no time left for one.
+func pause(ctx context.Context, deadline time.Time) bool {
+	left := time.Until(deadline)
+	select {
+	case <-time.After(min(handoffPoll, left)):
+		return left > 0
+	case <-ctx.Done():
+		return false
+	}
+}
+
 // await inspects the lock until the handoff is complete or the deadline has passed. It outlasts a
 // restart of the agent.
 func (h *handoff) await(ctx context.Context, deadline time.Time) error {
@@ -60,16 +89,11 @@ func (h *handoff) await(ctx context.Context, deadline time.Time) error {
 		} else {
 			err = agentError(err)
 		}
-		switch {
-		case err == nil:
+		if err == nil {
 			return h.report(&lock)
-		case !time.Now().Before(deadline):
-			return err
 		}
-		select {
-		case <-time.After(min(handoffPoll, time.Until(deadline))):
-		case <-ctx.Done():
-			return ctx.Err()
+		if !pause(ctx, deadline) {
+			return err
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // scriptedAgent returns the address of an agent that answers a step-down with the given refusal, if
-// any. It shows the states of the lock in turn.
+// any, but finds a successor once a waiter is shown. It shows the states of the lock in turn.
 func scriptedAgent(t *testing.T, refusal client.Code, states ...status.Lock) string {
 	t.Helper()
 	var inspections atomic.Int32
@@ -23,6 +23,7 @@ func scriptedAgent(t *testing.T, refusal client.Code, states ...status.Lock) str
 		switch {
 		case r.Method == http.MethodGet:
 			body = states[min(int(inspections.Add(1)), len(states))-1]
+		case refusal == client.CodeNoSuccessor && states[min(int(inspections.Load()), len(states))-1].Waiters != nil:
 		case refusal != "":
 			w.WriteHeader(http.StatusConflict)
 			body = client.Error{Code: refusal, Message: string(refusal)}
@@ -40,6 +41,8 @@ func TestUnlockReportsTheResultOfAHandoff(t *testing.T) {
 		return status.Lock{Available: true, Holders: []status.Holder{holder}}
 	}
 	h1, h2, h3 := heldBy("h1", "1", "1"), heldBy("h2", "2", "2"), heldBy("h3", "3", "3")
+	h1.Waiters = []status.Waiter{{Caller: status.Caller{Host: "h2"}}}
+	alone := heldBy("h1", "1", "1")
 	free, between := status.Lock{Available: true}, status.Lock{Available: true, Waiting: 1}
 	for name, c := range map[string]struct {
 		args    string
@@ -48,21 +51,22 @@ func TestUnlockReportsTheResultOfAHandoff(t *testing.T) {
 		status  int
 		output  string
 	}{
-		"the next waiter":           {"", "", []status.Lock{h1, h1, between, h2}, exitOK, "h2 now holds a"},
-		"a waiter on the same node": {"--to h2", "", []status.Lock{h1, heldBy("h2", "1", "2")}, exitOK, "h2 now holds a"},
-		"the same host again":       {"", "", []status.Lock{h1, heldBy("h1", "1", "2")}, exitOK, "h1 now holds a"},
-		"a silent holder":           {"", "", []status.Lock{h1, heldBy("h1", "1", "0"), h2}, exitOK, "h2 now holds a"},
-		"a lost confirmation":       {"--to h2", client.CodeNotHeld, []status.Lock{h1, h2}, exitOK, "h2 now holds a"},
-		"no waiter":                 {"", "", []status.Lock{h1, free}, exitOK, "nobody was waiting"},
-		"already there":             {"--to h1", client.CodeInternal, []status.Lock{h1}, exitOK, "h1 already holds a"},
-		"no wait":                   {"--wait 0", "", []status.Lock{h1}, exitOK, "asked h1 to step down"},
-		"no holder":                 {"", "", []status.Lock{free}, exitFailure, "nobody holds a"},
-		"no candidate":              {"--to h2", client.CodeNoSuccessor, []status.Lock{h1}, exitFailure, "h1 still holds"},
-		"the successor dies":        {"--to h2", "", []status.Lock{h1, h3}, exitFailure, "h2 did not take over; h3 now holds a"},
-		"an earlier lease":          {"--lease n.1.2.1.7", "", []status.Lock{h1}, exitFailure, "Nothing was changed"},
-		"the holder stays":          {"--wait 200ms", "", []status.Lock{h1}, exitBusy, "h1 still holds a after 200ms"},
-		"nobody acquires":           {"--wait 200ms", "", []status.Lock{h1, between}, exitBusy, "no waiter has acquired"},
-		"the quorum is lost":        {"--wait 200ms", "", []status.Lock{h1, {Missing: []string{"n"}}}, exitUnavailable, "n is missing"},
+		"the next waiter":                   {"", "", []status.Lock{h1, h1, between, h2}, exitOK, "h2 now holds a"},
+		"a waiter on the same node":         {"--to h2", "", []status.Lock{h1, heldBy("h2", "1", "2")}, exitOK, "h2 now holds a"},
+		"the same host again":               {"", "", []status.Lock{h1, heldBy("h1", "1", "2")}, exitOK, "h1 now holds a"},
+		"a silent holder":                   {"", "", []status.Lock{h1, heldBy("h1", "1", "0"), h2}, exitOK, "h2 now holds a"},
+		"a lost confirmation":               {"--to h2", client.CodeNotHeld, []status.Lock{h1, h2}, exitOK, "h2 now holds a"},
+		"no waiter":                         {"", "", []status.Lock{h1, free}, exitOK, "nobody was waiting"},
+		"already there":                     {"--to h1", client.CodeInternal, []status.Lock{h1}, exitOK, "h1 already holds a"},
+		"no wait":                           {"--wait 0", "", []status.Lock{h1}, exitOK, "asked h1 to step down"},
+		"no holder":                         {"", "", []status.Lock{free}, exitFailure, "nobody holds a"},
+		"no candidate":                      {"--to h2 --wait 200ms", client.CodeNoSuccessor, []status.Lock{alone}, exitFailure, "h1 still holds"},
+		"a candidate that has just started": {"--to h2", client.CodeNoSuccessor, []status.Lock{alone, alone, h1, h2}, exitOK, "h2 now holds a"},
+		"the successor dies":                {"--to h2", "", []status.Lock{h1, h3}, exitFailure, "h2 did not take over; h3 now holds a"},
+		"an earlier lease":                  {"--lease n.1.2.1.7", "", []status.Lock{h1}, exitFailure, "Nothing was changed"},
+		"the holder stays":                  {"--wait 200ms", "", []status.Lock{h1}, exitBusy, "h1 still holds a after 200ms"},
+		"nobody acquires":                   {"--wait 200ms", "", []status.Lock{h1, between}, exitBusy, "no waiter has acquired"},
+		"the quorum is lost":                {"--wait 200ms", "", []status.Lock{h1, {Missing: []string{"n"}}}, exitUnavailable, "n is missing"},
 	} {
 		args := append([]string{"unlock", "a", "--api", scriptedAgent(t, c.refusal, c.states...)}, strings.Fields(c.args)...)
 		if got, stdout, stderr := run(t, args...); got != c.status || !strings.Contains(stdout+stderr, c.output) {

@@ -17,8 +17,8 @@ import (
 // checkPassed is the report of a check that has succeeded. Any other report describes a failure.
 const checkPassed = "ok"
 
-// Check runs a line with [Shell], and returns nil if the shell exits with 0. Otherwise the error has
-// the exit status and a line of the output. ctx must have a deadline. Call Check only from
+// Check runs a line with [Shell], and returns nil if the shell exits with 0. Otherwise the error
+// has the exit status and a line of the output. ctx must have a deadline. Call Check only from
 // [Config.Watch], because [Run] reaps its helper process.
 //
 // The helper process kills all descendants of the shell when the shell exits, when ctx ends, and
@@ -63,8 +63,8 @@ func startCheck(line string, env []string, deadline time.Duration) (*os.File, er
 	return os.NewFile(uintptr(ends[0]), "check"), nil
 }
 
-// runCheck is the main function of the helper process of a check. The arguments are the deadline and
-// the line. Any input, or its end, cancels the check. The report goes to standard output.
+// runCheck is the main function of the helper process of a check. The arguments are the deadline
+// and the line. Any input, or its end, cancels the check. The report goes to standard output.
 func runCheck(args []string, stderr io.Writer) int {
 	if len(args) != 2 {
 		return refuseDirectCall(stderr)

@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// Check runs a line with [Shell], and returns nil if the shell exits with 0. When the shell exits or
-// ctx ends, Check kills the shell's process group, or only the shell on Windows.
+// Check runs a line with [Shell], and returns nil if the shell exits with 0. When the shell exits
+// or ctx ends, Check kills the shell's process group, or only the shell on Windows.
 func Check(ctx context.Context, line string, env []string) error {
 	output, writer, err := os.Pipe()
 	if err != nil {

@@ -145,8 +145,8 @@ type Death struct {
 const blockingCalls = 3
 
 // ReserveForLocks calls [Reserve] for a process that holds n locks, and may call [Run]. tasks is
-// the number of its other activities, such as a health check. ReserveForLocks also limits the number
-// of processors that the process uses.
+// the number of its other activities, such as a health check. ReserveForLocks also limits the
+// number of processors that the process uses.
 func ReserveForLocks(n, tasks int) error {
 	const (
 		ownFiles     = 10 // The channels to the guard, the terminal, and a scan of /proc.

@@ -38,8 +38,8 @@ func (w *watcher) update(running bool) {
 	}
 }
 
-// noteSignal gives a command that is asked to exit the stop timeout to do so. A command that ignores
-// the request is then watched again.
+// noteSignal gives a command that is asked to exit the stop timeout to do so. A command that
+// ignores the request is then watched again.
 func (w *watcher) noteSignal(sig os.Signal) {
 	switch sig {
 	case syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT:

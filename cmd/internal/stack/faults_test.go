@@ -96,8 +96,8 @@ func isolate(in *incident) func() {
 	return in.memberOutage(in.cutAgentFrom(in.nodesBesides(in.agent)...))
 }
 
-// cutAgentFrom partitions the machine of an agent from those of other agents. That is an outage for a
-// caller on one side whose lease is from an agent on the other side.
+// cutAgentFrom partitions the machine of an agent from those of other agents. That is an outage for
+// a caller on one side whose lease is from an agent on the other side.
 func (in *incident) cutAgentFrom(others ...string) func() {
 	undo := in.cut(in.agent.name, others)
 	for _, other := range others {

@@ -85,7 +85,8 @@ func (r *Relay) Close() {
 	}
 }
 
-// run sends all notifications, until the inbox is closed. Each round repeats what could not be sent.
+// run sends all notifications, until the inbox is closed. Each round repeats what could not be
+// sent.
 func (r *Relay) run(s *service) {
 	defer close(r.done)
 	ready := false

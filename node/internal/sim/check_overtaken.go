@@ -20,8 +20,8 @@ import (
 //     node with a slow wall clock may make one more before it learns the waiter's timestamp (R31).
 //   - Each request serves at most 9 local callers: the current caller and 8 handoffs (R25).
 //
-// Operators can change the order (R68, R69). Without them, each other node therefore acquires the lock at most 18 times while a request waits, apart from
-// the slack at the start of the wait.
+// Operators can change the order (R68, R69). Without them, each other node therefore acquires the
+// lock at most 18 times while a request waits, apart from the slack at the start of the wait.
 //
 // The bounds apply to each pair of conflicting requests, and each reader and each slot counts as a
 // node of its own. They also apply to the queue of a semaphore. The requests of a semaphore call

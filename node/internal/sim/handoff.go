@@ -6,8 +6,8 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// handoff is an operator's attempt to move a lock from one call to another (R68, R69). Only one is in
-// progress at a time, but the messages of earlier ones may still arrive.
+// handoff is an operator's attempt to move a lock from one call to another (R68, R69). Only one is
+// in progress at a time, but the messages of earlier ones may still arrive.
 type handoff struct {
 	operator  *process
 	life      int
@@ -130,8 +130,8 @@ func (s *callers) steppingDown(p *process, e *node.Event) {
 	s.after(upTo(s.rand, s.opt.TTL/4), func() { p.awake(c.life, func() { s.unlock(c) }) })
 }
 
-// checkSuccessor checks that the next call that acquires a lock after a step-down is the chosen one.
-// Like the bounds on overtaking, that is promised only without faults.
+// checkSuccessor checks that the next call that acquires a lock after a step-down is the chosen
+// one. Like the bounds on overtaking, that is promised only without faults.
 func (s *callers) checkSuccessor(c *call) {
 	h := s.handoff
 	if h == nil || !h.delivered || h.holder.lock != c.lock {
