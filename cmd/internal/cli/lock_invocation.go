@@ -37,7 +37,7 @@ type notStartedError struct{ error }
 
 // runLock acquires the lock, runs the command, and releases the lock.
 func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
-	// An enclosing "dmutex lock" already represents the service, and this one may be a short step.
+	// Only the outermost "dmutex lock" notifies systemd. A nested one may be a short step of a script.
 	notifies := systemd.Expected() && len(opts.enclosing) == 0
 	err := runner.ReserveForLocks(len(opts.names), countTrue(notifies, opts.health.enabled()))
 	if err != nil {
@@ -70,6 +70,7 @@ func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
 	}
 }
 
+// countTrue returns the number of conditions that are true.
 func countTrue(conditions ...bool) (n int) {
 	for _, condition := range conditions {
 		if condition {

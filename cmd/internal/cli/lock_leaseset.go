@@ -65,7 +65,7 @@ func (s *leaseSet) stop(cause error) {
 	})
 }
 
-// stopOnStepDown stops the work when an operator asks for a lease, or the agent shuts down.
+// stopOnStepDown stops the work when an operator or a draining agent asks the holder to step down.
 func (s *leaseSet) stopOnStepDown(lease *commandLease) {
 	select {
 	case <-lease.StepDownRequested():

@@ -118,8 +118,10 @@ func (o *unlockOptions) check(flags *pflag.FlagSet, streams Streams) error {
 	if err := checkName("--as", o.who, 0, dmutex.MaxLabelBytes); err != nil {
 		return err
 	}
-	if err := checkName("--to", o.to, 1, dmutex.MaxLabelBytes); err != nil && flags.Changed("to") {
-		return err
+	if flags.Changed("to") {
+		if err := checkName("--to", o.to, 1, dmutex.MaxLabelBytes); err != nil {
+			return err
+		}
 	}
 	if o.who == "" {
 		o.who = operator()
@@ -160,14 +162,16 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 		return agentError(err)
 	}
 	holders, err := o.choose(&lock)
-	if err == nil && !o.force {
-		return o.handOff(ctx, &lock, holders, streams.Out)
-	}
-	if err == nil && len(lock.Holders) > 0 && !o.yes {
-		err = o.confirm(holders, streams)
-	}
 	if err != nil {
 		return err
+	}
+	if !o.force {
+		return o.handOff(ctx, &lock, holders, streams.Out)
+	}
+	if len(lock.Holders) > 0 && !o.yes {
+		if err := o.confirm(holders, streams); err != nil {
+			return err
+		}
 	}
 	if o.lease != "" {
 		return o.forceLease(ctx, o.lease, streams.Out)
@@ -188,16 +192,18 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 // show, because it could not see the end of that lease either.
 func (o *unlockOptions) handOff(ctx context.Context, lock *status.Lock, holders []status.Holder, out io.Writer) error {
 	if o.lease != "" {
-		if len(holders) == 0 || isLaterLease(&holders[0], o.lease) {
+		if len(holders) == 0 || hasOtherLease(&holders[0], o.lease) {
 			return o.wrongLease(lock.Holders)
 		}
 		holders[0].LeaseID = o.lease
 	}
-	return (&handoff{unlockOptions: o, client: o.agent.client(), holders: holders, waiters: lock.Waiters, out: out}).run(ctx)
+	h := &handoff{unlockOptions: o, client: o.agent.client(), holders: holders, waiters: lock.Waiters, out: out}
+	return h.run(ctx)
 }
 
-// isLaterLease reports whether a holder certainly has another lease of the request than leaseID.
-func isLaterLease(h *status.Holder, leaseID string) bool {
+// hasOtherLease reports whether the holder's lease is certainly not the one that leaseID names. An
+// ID that ends in ".0" names only the request, which the caller has already compared.
+func hasOtherLease(h *status.Holder, leaseID string) bool {
 	return h.Confirmed && h.LeaseID != leaseID && leaseID != h.RequestID+".0"
 }
 

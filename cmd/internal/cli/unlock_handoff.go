@@ -14,8 +14,8 @@ import (
 const (
 	// defaultHandoffWait is the default of --wait for "dmutex unlock".
 	defaultHandoffWait = time.Minute
-	// candidateStart is how long "dmutex unlock --to" waits for a candidate to appear.
-	candidateStart = 2 * time.Second
+	// candidateWait is how long "dmutex unlock --to" waits for a candidate to appear.
+	candidateWait = 2 * time.Second
 	// handoffPoll is the time between two inspections while a handoff is in progress.
 	handoffPoll = 100 * time.Millisecond
 )
@@ -33,7 +33,7 @@ type handoff struct {
 // run asks the holders to step down, and waits for the result.
 func (h *handoff) run(ctx context.Context) error {
 	if len(h.holders) == 1 && h.holders[0].Host == h.to {
-		return h.print("%s already holds %s", h.to, h.name)
+		return h.printf("%s already holds %s", h.to, h.name)
 	}
 	deadline := time.Now().Add(h.wait)
 	if h.to != "" {
@@ -43,7 +43,7 @@ func (h *handoff) run(ctx context.Context) error {
 		err := h.client.RequestStepDown(ctx, h.name, holder.LeaseID, h.who, h.to)
 		switch code := client.CodeOf(err); {
 		case err == nil:
-			_ = h.print("asked %s to step down", holder.Host)
+			_ = h.printf("asked %s to step down", holder.Host)
 		case code == client.CodeNoSuccessor:
 			return &exitError{status: exitFailure, err: fmt.Errorf("%w. %s still holds the lock", err, holder.Host)}
 		case code != client.CodeNotHeld: // A holder may step down before its confirmation arrives.
@@ -58,9 +58,10 @@ func (h *handoff) run(ctx context.Context) error {
 
 // awaitCandidate gives a candidate that has just been started the time to join the queue.
 func (h *handoff) awaitCandidate(ctx context.Context) {
-	onSuccessor := func(w status.Waiter) bool { return w.Host == h.to }
-	for deadline := time.Now().Add(min(h.wait, candidateStart)); !slices.ContainsFunc(h.waiters, onSuccessor); {
-		if !pause(ctx, deadline) {
+	isCandidate := func(w status.Waiter) bool { return w.Host == h.to }
+	deadline := time.Now().Add(min(h.wait, candidateWait))
+	for !slices.ContainsFunc(h.waiters, isCandidate) {
+		if !awaitPoll(ctx, deadline) {
 			return
 		}
 		lock, _ := h.client.InspectLock(ctx, h.name) // If the agent is unavailable, the next call reports that.
@@ -68,8 +69,9 @@ func (h *handoff) awaitCandidate(ctx context.Context) {
 	}
 }
 
-// pause waits until the next inspection is due. It reports false if there is no time left for one.
-func pause(ctx context.Context, deadline time.Time) bool {
+// awaitPoll waits until the next inspection is due. It reports false if the deadline has passed or
+// ctx has ended.
+func awaitPoll(ctx context.Context, deadline time.Time) bool {
 	left := time.Until(deadline)
 	select {
 	case <-time.After(min(handoffPoll, left)):
@@ -79,8 +81,8 @@ func pause(ctx context.Context, deadline time.Time) bool {
 	}
 }
 
-// await inspects the lock until the handoff is complete or the deadline has passed. It outlasts a
-// restart of the agent.
+// await inspects the lock until the handoff is complete or the deadline has passed. It keeps
+// polling while the agent restarts.
 func (h *handoff) await(ctx context.Context, deadline time.Time) error {
 	for {
 		lock, err := h.client.InspectLock(ctx, h.name)
@@ -92,7 +94,7 @@ func (h *handoff) await(ctx context.Context, deadline time.Time) error {
 		if err == nil {
 			return h.report(&lock)
 		}
-		if !pause(ctx, deadline) {
+		if !awaitPoll(ctx, deadline) {
 			return err
 		}
 	}
@@ -104,9 +106,11 @@ func (h *handoff) checkComplete(lock *status.Lock) error {
 		return &exitError{status: exitBusy, err: fmt.Errorf("%s still holds %s after %v. The request stays in effect: "+
 			`wait longer, or end the lease with "dmutex unlock --force"`, lock.Holders[i].Host, h.name, h.wait)}
 	}
+	hasNewHolder := slices.ContainsFunc(lock.Holders, func(holder status.Holder) bool { return holder.Holds })
 	hasCallers := len(lock.Holders) > 0 || lock.Waiting > 0
 	switch {
-	case slices.ContainsFunc(lock.Holders, holds):
+	case hasNewHolder:
+		return nil
 	case !lock.Available:
 		return &exitError{status: exitUnavailable, err: fmt.Errorf("%s %s", h.name, lock.WhyUnavailable())}
 	case hasCallers:
@@ -116,10 +120,8 @@ func (h *handoff) checkComplete(lock *status.Lock) error {
 	return nil
 }
 
-func holds(h status.Holder) bool { return h.Holds }
-
-// wasAsked reports whether a holder is one of those that were asked to step down. Without an answer
-// of the holder's node, only the request and the caller tell one lease from the next.
+// wasAsked reports whether a holder is one of those that were asked to step down. If the holder's
+// node has not confirmed the lease, only the request ID and the host distinguish it from the next.
 func (h *handoff) wasAsked(now status.Holder) bool {
 	return slices.ContainsFunc(h.holders, func(asked status.Holder) bool {
 		if asked.Confirmed && now.Confirmed {
@@ -131,7 +133,7 @@ func (h *handoff) wasAsked(now status.Holder) bool {
 
 // report prints who holds the lock after the handoff. It fails unless that is the chosen successor.
 func (h *handoff) report(lock *status.Lock) error {
-	holders := slices.DeleteFunc(lock.Holders, func(h status.Holder) bool { return !h.Holds })
+	holders := slices.DeleteFunc(lock.Holders, func(holder status.Holder) bool { return !holder.Holds })
 	result := h.name + " was released, and nobody was waiting for it"
 	switch {
 	case len(holders) > 1:
@@ -139,14 +141,14 @@ func (h *handoff) report(lock *status.Lock) error {
 	case len(holders) == 1:
 		result = fmt.Sprintf("%s now holds %s", holders[0].Host, h.name)
 	}
-	onSuccessor := func(holder status.Holder) bool { return holder.Host == h.to }
-	if h.to != "" && !slices.ContainsFunc(holders, onSuccessor) {
+	isSuccessor := func(holder status.Holder) bool { return holder.Host == h.to }
+	if h.to != "" && !slices.ContainsFunc(holders, isSuccessor) {
 		return &exitError{status: exitFailure, err: fmt.Errorf("%s did not take over; %s. Check the log of its candidate", h.to, result)}
 	}
-	return h.print("%s", result)
+	return h.printf("%s", result)
 }
 
-func (h *handoff) print(format string, args ...any) error {
+func (h *handoff) printf(format string, args ...any) error {
 	_, err := io.WriteString(h.out, line(format, args...))
 	return err
 }
