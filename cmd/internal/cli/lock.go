@@ -95,8 +95,8 @@ SIGINT or SIGQUIT to CMD, the checks pause for --stop-timeout.
 
 In a systemd service with Type=notify, lock is ready at once, waits for its agent without a
 limit, and sets the status to "standby" or "leader". It passes on the notifications of CMD, and
-feeds the watchdog until CMD sends WATCHDOG=1. SIGABRT, which an expired watchdog sends, counts
-as a failed last check, but CMD receives SIGABRT in place of SIGTERM.
+feeds the watchdog until CMD sends WATCHDOG=1. If the watchdog expires, systemd sends SIGABRT.
+lock then stops CMD with that signal in place of SIGTERM, and exits with 72.
 
 Without CMD, lock holds the lock until its standard input is closed or it receives a signal.
 A background job in a script often reads from /dev/null, which counts as closed.
@@ -127,10 +127,10 @@ TTL, minus five round trips to the members). If CMD exits during the restart, lo
 the agent in order to release the lock, but not beyond the deadline. If the agent stops without
 a successor, CMD has --stop-timeout to exit, but at most about 25 seconds.
 
-With several agents in --api, lock asks the next one if an agent is down. A lease stays with
-the agent that granted it, and is lost if that agent stays down. An agent on another machine or
-in another PID namespace cannot see CMD. It releases the lock when the renewals have stopped for
-the lease TTL, so a suspended job loses its lock.
+With several agents in --api, lock prefers the one on this machine, and asks another if an
+agent is down. A lease stays with the agent that granted it, and is lost if that agent stays
+down. An agent on another machine or in another PID namespace cannot see CMD. It releases the
+lock when the renewals have stopped for the lease TTL, so a suspended job loses its lock.
 
 After the lock is lost, the following may still be running:
 

@@ -37,7 +37,7 @@ func otherFlagAdvice(flag string) string {
 	case "-c", "--command", "-shell":
 		return `no shell runs the command, so write "dmutex lock NAME -- sh -c 'LINE'" if you need one`
 	case "-u", "--unlock":
-		return `the lock is released when the command exits; to end another program's lease, write "dmutex unlock --force NAME"`
+		return `the lock is released when the command exits; to stop another holder, write "dmutex unlock NAME"`
 	case "-o", "--close":
 		return "omit it, because the command inherits no descriptor of the lock"
 	case "-F", "--no-fork":

@@ -40,7 +40,7 @@ func TestHabitsOfOtherToolsSayWhatToType(t *testing.T) {
 		"-e a -- true":                         {"write -x"},
 		"a -c true":                            {"-- sh -c"},
 		"a --command true":                     {"-- sh -c"},
-		"-u a":                                 {"dmutex unlock --force"},
+		"-u a":                                 {"dmutex unlock NAME"},
 		"-o a -- true":                         {"omit it"},
 		"-F a -- true":                         {"omit it"},
 		"--verbose a -- true":                  {"omit it"},

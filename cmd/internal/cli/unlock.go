@@ -55,7 +55,7 @@ line with audit=true.
 
 Exit status:
 
-  0     the lock was released, and with --to, HOST holds it
+  0     the lock was released, and with --to, HOST holds it; with --wait 0, the holder was asked
   1     the lock is free, has another lease or needs --all, or HOST did not take over
   64    invalid usage
   69    no quorum, or this agent or the holder's agent does not answer
@@ -96,7 +96,7 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 	flags.StringVar(&o.lease, "lease", "", "act only on the lease with this ID, as shown by dmutex locks NAME")
 	flags.BoolVar(&o.all, "all", false, "act on the leases of all readers, or of all slots of a semaphore")
 	flags.BoolVar(&o.yes, "yes", false, "do not ask for confirmation of --force")
-	flags.StringVar(&o.who, "as", "", "who asks and why, at most 128 bytes; default USER@HOST")
+	flags.StringVar(&o.who, "as", "", "your name and the reason, at most 128 bytes; default USER@HOST")
 	o.agent.define(flags, streams.Host)
 	return cmd
 }
@@ -105,7 +105,7 @@ func (o *unlockOptions) check(flags *pflag.FlagSet, streams Streams) error {
 	handsOff := flags.Changed("to") || flags.Changed("wait")
 	switch {
 	case o.force && handsOff:
-		return usageErrorf("--to and --wait belong to a planned handoff: remove them or --force")
+		return usageErrorf("--to and --wait do not apply to --force: remove them, or remove --force for a planned handoff")
 	case o.wait < 0:
 		return usageErrorf("--wait %v: a time cannot be negative", o.wait)
 	case o.all && o.to != "":
