@@ -50,7 +50,8 @@ func (s *Server) stepDown(w http.ResponseWriter, r *http.Request, name string) {
 	})(w, r, name)
 }
 
-// audit starts the log line about an operator's request. Its outcome is err, or else success.
+// audit returns the log entry for an operator's request, without the empty fields. The field
+// "outcome" has the message of err, or the text success if err is nil.
 func (s *Server) audit(r *http.Request, lock, success string, err error, fields logrus.Fields) *logrus.Entry {
 	outcome := success
 	if err != nil {

@@ -143,8 +143,8 @@ func (a *authenticator) setTokens(tokens []string) {
 	a.callers = next
 }
 
-// restore retires the token of a lease that the previous agent has saved, unless the token is
-// known.
+// restore keeps accepting the token of a lease that the previous agent has saved. If the token is
+// no longer in the list, it becomes a retired token.
 func (a *authenticator) restore(token usedToken, lock string) {
 	if len(token.Hash) != sha256.Size || token.PrefixBytes < 0 || token.PrefixBytes > len(lock) {
 		return

@@ -114,10 +114,10 @@ func (cs *confirmers) answer(name string, check time.Duration, limit int) (<-cha
 		close(c.answered)
 		c.answered = make(chan struct{})
 	}
-	if check < c.latest {
-		now := make(chan struct{})
-		close(now)
-		return now, nil
+	if check < c.latest { // A later check is already waiting.
+		closed := make(chan struct{})
+		close(closed)
+		return closed, nil
 	}
 	return c.asked, nil
 }

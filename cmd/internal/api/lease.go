@@ -177,7 +177,8 @@ func (l *lease) adopt(held proxy.Lease) {
 	l.notify()
 }
 
-// stepDown returns why the caller should release the lock, or zero. The lock must be held.
+// stepDown returns why the holder should release the lock, or zero. l.held must not be nil. The
+// caller must hold l.mu.
 func (l *lease) stepDown() status.StepDown {
 	request := l.held.StepDown()
 	request.Draining = l.server.isDraining()

@@ -42,7 +42,7 @@ func isProbe(path string) bool { return path == healthPath || path == readyPath 
 
 // ServerConfig configures a [Server]. Node, Locks, TTL, Clock, Processes and Log are required.
 type ServerConfig struct {
-	// Node answers the queries about locks and members, and performs forced unlocks.
+	// Node answers the queries about locks and members, and passes on the requests of operators.
 	Node Node
 	// Locks acquires and watches the locks on behalf of callers.
 	Locks proxy.Node

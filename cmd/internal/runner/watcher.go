@@ -17,8 +17,8 @@ type watcher struct {
 	done        chan struct{}      // It is closed when the latest call has returned.
 }
 
-// update starts or cancels the call. running is true if the command has started, and neither its
-// exit nor its termination has. update does not block.
+// update starts or cancels the call. running is true from the start of the command until it exits
+// or its termination begins. update does not block.
 func (w *watcher) update(running bool) {
 	wanted := running && w.cfg.Watch != nil && Now() >= w.pausedUntil
 	active := w.cancel != nil && !async.IsClosed(w.done)
@@ -38,8 +38,8 @@ func (w *watcher) update(running bool) {
 	}
 }
 
-// noteSignal gives a command that is asked to exit the stop timeout to do so. A command that
-// ignores the request is then watched again.
+// noteSignal pauses the watch for the stop timeout if sig asks the command to exit. A command that
+// ignores the signal is watched again afterward.
 func (w *watcher) noteSignal(sig os.Signal) {
 	switch sig {
 	case syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT:

@@ -14,12 +14,13 @@ import (
 	"github.com/treequorum/dmutex/transport/async"
 )
 
-// relayTimeout limits a notification of a Relay. Only the command can be kept waiting by it.
+// relayTimeout limits a notification of a Relay. A slow systemd delays only the command.
 const relayTimeout = time.Second
 
-// Relay represents "dmutex lock" and its command to systemd, which accepts notifications only from
-// the main process of a service. It reports that the service is ready, sets its status, and feeds
-// its watchdog until the command does. It passes on the notifications of the command.
+// Relay notifies systemd on behalf of "dmutex lock" and its command, because systemd accepts
+// notifications only from the main process of a service. The Relay reports that the service is
+// ready, sets its status, and feeds its watchdog until the command does. It passes on the
+// notifications of the command.
 //
 // A nil Relay does nothing. The methods are safe for concurrent use, and only Close blocks.
 type Relay struct {
@@ -68,7 +69,7 @@ func (r *Relay) CommandEnv(env []string) []string {
 	return append(env, socketVariable+"="+r.inbox.address)
 }
 
-// WithoutNotifications returns a copy of env for a process that must not speak for the service.
+// WithoutNotifications returns a copy of env for a process that must not notify systemd.
 func WithoutNotifications(env []string) []string {
 	return slices.DeleteFunc(slices.Clone(env), func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
