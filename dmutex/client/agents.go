@@ -205,6 +205,7 @@ func (l *agentList) collect() {
 	slices.SortStableFunc(l.all, func(a, b agent) int { return bytes.Compare(l.weight(a), l.weight(b)) })
 }
 
+// weight returns the sort key of an agent, which differs between clients.
 func (l *agentList) weight(a agent) []byte {
 	hash := sha256.Sum256([]byte(l.seed + " " + a.ipPort))
 	return hash[:]

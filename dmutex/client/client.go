@@ -44,7 +44,8 @@ type Config struct {
 	Token string
 	// TokenFile is the path of a regular file with an API token. The first line that is neither empty
 	// nor begins with # applies. The client follows changes of the file, so prefer it to Token in a
-	// program that runs for long. If both are set, Token counts as the previous content of the file.
+	// long-running program. If both are set, Token counts as the previous content of the file. Without
+	// Token, calls fail until the file has been read once.
 	TokenFile string
 	// Host names this machine to waiters and operators, in at most 128 bytes. The default is
 	// [os.Hostname]. If that is not a valid name either, the agent chooses one.
@@ -204,13 +205,14 @@ func withToken(ctx context.Context, request *http.Request, token string) *http.R
 func (c *Client) send(ctx context.Context, to agent, request *http.Request, result any, timeout time.Duration) error {
 	reading, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return c.explain(to, c.creds.authenticate(reading, func(token string) error {
+	return c.markRotation(to, c.creds.authenticate(reading, func(token string) error {
 		return c.exchange(ctx, to, withToken(ctx, request, token), result, timeout)
 	}))
 }
 
-// explain turns a rejection of the credentials into a temporary error while they are being rotated.
-func (c *Client) explain(to agent, err error) error {
+// markRotation turns a rejection of the credentials into a temporary error, if they may be in the
+// middle of a rotation.
+func (c *Client) markRotation(to agent, err error) error {
 	if !c.creds.isRotating(err) {
 		return err
 	}

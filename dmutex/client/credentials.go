@@ -159,30 +159,36 @@ func firstToken(path string) (string, error) {
 
 // currentRoots returns the CAs for a new connection, or nil for those of the system.
 func (c *credentials) currentRoots() (*x509.CertPool, error) {
-	var err error
-	roots := x509.NewCertPool()
-	found := false
-	if c.caFile != "" {
-		var text []byte
-		text, err = readRegularFile(c.caFile)
-		found = roots.AppendCertsFromPEM(text)
+	if c.caFile == "" {
+		return c.roots, nil // Without a file, the field never changes.
 	}
+	roots, err := readRoots(c.caFile)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case found:
+	case err == nil:
 		c.roots = roots
-	case c.roots != nil || c.caFile == "":
-	case err != nil:
+	case c.roots == nil:
 		return nil, &tlsError{err, "set Config.CAFile to the file of the CA, such as ca.crt"}
-	default:
-		return nil, &tlsError{errors.New(c.caFile + " has no certificate in PEM"), "set Config.CAFile to the file of the CA, such as ca.crt"}
 	}
 	return c.roots, nil
 }
 
-// readRegularFile refuses other kinds of files, because a second read of a pipe could block
-// forever.
+// readRoots returns the certificates in a PEM file.
+func readRoots(path string) (*x509.CertPool, error) {
+	text, err := readRegularFile(path)
+	if err != nil {
+		return nil, err
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(text) {
+		return nil, errors.New(path + " has no certificate in PEM")
+	}
+	return roots, nil
+}
+
+// readRegularFile returns the content of a regular file. It refuses other kinds of files, because a
+// second read of a pipe could block forever.
 func readRegularFile(path string) ([]byte, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file", path)
@@ -198,9 +204,9 @@ func readRegularFile(path string) ([]byte, error) {
 // isRotating reports whether err is a recent rejection of credentials that have worked before, and
 // whose file may be about to change.
 func (c *credentials) isRotating(err error) bool {
-	ofToken := c.tokenFile != "" && CodeOf(err) == CodeUnauthorized
-	ofCA := c.caFile != "" && errors.Is(err, ErrTLS)
-	if !ofToken && !ofCA {
+	tokenRejected := c.tokenFile != "" && CodeOf(err) == CodeUnauthorized
+	certRejected := c.caFile != "" && errors.Is(err, ErrTLS)
+	if !tokenRejected && !certRejected {
 		return false
 	}
 	c.mu.Lock()

@@ -190,7 +190,8 @@ func (l *Lease) Unlock(ctx context.Context) error {
 
 // GiveUp is like [Lease.Unlock], for a caller that has aborted its work, for example because the
 // deadline was near or its service was unhealthy. The agent counts the lease as lost. Its events
-// and its log show the first [status.MaxFailureBytes] of the failure's text.
+// and its log show the first [status.MaxFailureBytes] of the failure's text. The failure may be
+// nil.
 func (l *Lease) GiveUp(ctx context.Context, failure error) error {
 	return l.release(ctx, status.ReleaseRequest{Failure: describeFailure(failure)})
 }

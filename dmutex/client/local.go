@@ -32,9 +32,9 @@ func (a *acquisition) moveTo(to agent) {
 	a.movedAt = time.Now()
 }
 
-// sendOrReturn is like send. If the request waits at a remote agent and a local agent becomes
-// ready, sendOrReturn moves the request there, and returns errLocalIsReady.
-func (a *acquisition) sendOrReturn(ctx context.Context, request status.AcquireRequest, response *status.LeaseResponse) error {
+// sendOrMoveToLocal is like send. If the request waits at a remote agent and a local agent becomes
+// ready, sendOrMoveToLocal moves the request there, and returns errLocalIsReady.
+func (a *acquisition) sendOrMoveToLocal(ctx context.Context, request status.AcquireRequest, response *status.LeaseResponse) error {
 	if a.local || a.pinned || request.WaitMS == 0 || !a.client.agents.hasSeveral() {
 		return a.send(ctx, request, response)
 	}
@@ -60,7 +60,8 @@ func (a *acquisition) sendOrReturn(ctx context.Context, request status.AcquireRe
 
 // awaitLocal returns a local agent that is ready, or zero when ctx is done.
 func (a *acquisition) awaitLocal(ctx context.Context) agent {
-	for pause := max(time.Until(a.movedAt.Add(a.returnPause)), localPause); sleep(ctx, pause); pause = localPause {
+	backoff := time.Until(a.movedAt.Add(a.returnPause))
+	for pause := max(backoff, localPause); sleep(ctx, pause); pause = localPause {
 		if ready, _ := a.client.firstReady(ctx, a.client.agents.locals()); ready != (agent{}) {
 			return ready
 		}
@@ -68,8 +69,8 @@ func (a *acquisition) awaitLocal(ctx context.Context) agent {
 	return agent{}
 }
 
-// needsConfirmation reports whether the lease of this acquisition may make a leader that its local
-// agent does not know.
+// needsConfirmation reports whether the lease is exclusive and comes from a remote agent. A local
+// agent then does not know that the leader runs on its host.
 func (a *acquisition) needsConfirmation() bool {
 	exclusive := !a.opts.Shared && a.opts.Limit == 0
 	return exclusive && !a.local && a.client.agents.hasSeveral()
@@ -89,7 +90,8 @@ func (l *Lease) keepConfirming() {
 func (l *Lease) confirmAt(local agent) {
 	// The lease is checked after each response, so each call proves that the lease was valid after
 	// the check of /leaderz had begun.
-	for body := new(status.Confirmation); l.Remaining() > 0; {
+	body := new(status.Confirmation) // Each response becomes the next request.
+	for l.Remaining() > 0 {
 		began := time.Now()
 		if l.client.callLease(l.ctx, local, l.name, "confirm", *body, body, failoverTimeout) != nil {
 			return

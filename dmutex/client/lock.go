@@ -159,7 +159,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	request := a.request()
 	sent := a.client.cfg.Clock()
 	var response status.LeaseResponse
-	err := a.sendOrReturn(ctx, request, &response)
+	err := a.sendOrMoveToLocal(ctx, request, &response)
 	if errors.Is(err, errLocalIsReady) {
 		return nil, nil
 	}
@@ -259,7 +259,7 @@ func (c *Client) pollTimeout() time.Duration {
 func (a *acquisition) handleFailure(ctx context.Context, err error) error {
 	switch {
 	case a.agent == (agent{}): // No agent is left in this round.
-	case a.canTurnAway(ctx, err):
+	case a.canFailOver(ctx, err):
 		a.failed = append(a.failed, attempt{a.agent, err})
 		a.leave(ctx, err)
 		if a.pinned {
@@ -277,8 +277,8 @@ func (a *acquisition) handleFailure(ctx context.Context, err error) error {
 	return nil
 }
 
-// canTurnAway reports whether there is another agent that may succeed after err.
-func (a *acquisition) canTurnAway(ctx context.Context, err error) bool {
+// canFailOver reports whether there is another agent that may succeed after err.
+func (a *acquisition) canFailOver(ctx context.Context, err error) bool {
 	if !isAgentFault(err) {
 		return false
 	}

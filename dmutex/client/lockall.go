@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// errEarlierLost ends the wait for a lock because a lock that was acquired before it has ended, or
-// because the agent of that lock has failed.
+// errEarlierLost ends the wait for a lock because a lock that was acquired before it has ended or
+// was asked to step down, or because the agent of that lock has failed.
 var errEarlierLost = errors.New("dmutex: an earlier lock was lost")
 
 // Leases are the leases of [Client.LockAll], sorted by the names of their locks.
