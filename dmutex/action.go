@@ -135,7 +135,8 @@ func (n *Node) promote(ctx context.Context, name string, lease ident.Lease, host
 	// An inspection shows only the first callers of each node, so the nodes themselves must be asked.
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.LeaseTTL)
 	defer cancel()
-	for _, w := range slices.CompactFunc(slices.Clone(waiters), func(a, b status.Waiter) bool { return a.Node == b.Node }) {
+	onePerNode := slices.CompactFunc(slices.Clone(waiters), func(a, b status.Waiter) bool { return a.Node == b.Node })
+	for _, w := range onePerNode {
 		if err := n.promoteAt(ctx, name, &w, host); !errors.Is(err, ErrNoSuccessor) {
 			return err
 		}
@@ -185,7 +186,7 @@ func checkExclusiveHolder(lock *status.Lock, lease ident.Lease) error {
 	case i < 0:
 		return leaseEnded(lock.Name, lease)
 	case !isExclusive(&lock.Holders[i].Caller):
-		return fmt.Errorf("%w: %q is held as a shared lock or a semaphore, which has no single successor: name none",
+		return fmt.Errorf("%w: %q is held as a shared lock or a semaphore, which has no single successor: omit the successor",
 			ErrInvalidUse, lock.Name)
 	}
 	return nil
@@ -193,7 +194,7 @@ func checkExclusiveHolder(lock *status.Lock, lease ident.Lease) error {
 
 func isExclusive(c *status.Caller) bool { return !c.Shared && c.Limit == 0 }
 
-// actOnLease completes an action with a lease and performs it. It returns the holder's host.
+// actOnLease addresses an action to a lease, and performs it. It returns the holder's host.
 func (n *Node) actOnLease(ctx context.Context, lease ident.Lease, a *node.Action) (string, error) {
 	a.Node = lease.Node
 	a.ID = lease.Request

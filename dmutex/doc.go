@@ -84,7 +84,7 @@
 // quorum, the lease's context ends before any other caller acquires the lock.
 //
 // No waiter starves. Nodes are served in the order of their requests, and the callers on one node
-// are served in the order of their calls.
+// are served in the order of their calls. Only [Node.RequestStepDown] changes that order.
 //
 // A lock cannot stop a process that was paused between checking its lease and writing to a
 // resource. Where that matters, let the resource check the fencing token from [Lease.Token].

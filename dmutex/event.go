@@ -281,7 +281,8 @@ func (em *emitter) emit(e Event) {
 	}
 	if em.log.Enabled(level) {
 		fields := e.fields()
-		if e.By != "" && e.Kind != EventForced {
+		affectsOwnHolder := e.By != "" && e.Kind != EventForced
+		if affectsOwnHolder {
 			// The operator's agent logs the same fields, so that an audit finds both lines.
 			fields[logfield.Audit] = true
 			fields[logfield.Holder] = em.self
