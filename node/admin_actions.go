@@ -68,7 +68,8 @@ type actionResult struct {
 	host     string // The host of the caller that the action has affected.
 }
 
-// forcedLease identifies a lease that was ended by force.
+// forcedLease identifies a lease that an action names. The node remembers those that it has ended
+// by force.
 type forcedLease struct {
 	id    RequestID
 	lease CallID
