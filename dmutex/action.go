@@ -133,11 +133,12 @@ func (n *Node) promote(ctx context.Context, name string, lease ident.Lease, host
 		return n.promoteAt(ctx, name, &waiters[i], host)
 	}
 	// An inspection shows only the first callers of each node, so the nodes themselves must be asked.
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.LeaseTTL)
-	defer cancel()
 	onePerNode := slices.CompactFunc(slices.Clone(waiters), func(a, b status.Waiter) bool { return a.Node == b.Node })
 	for _, w := range onePerNode {
-		if err := n.promoteAt(ctx, name, &w, host); !errors.Is(err, ErrNoSuccessor) {
+		limited, cancel := context.WithTimeout(ctx, n.cfg.LeaseTTL/2)
+		err := n.promoteAt(limited, name, &w, host)
+		cancel()
+		if !errors.Is(err, ErrNoSuccessor) || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -152,8 +153,8 @@ func (n *Node) promoteAt(ctx context.Context, lock string, w *status.Waiter, hos
 	})
 	switch {
 	case errors.Is(err, errUnanswered):
-		return fmt.Errorf("%w: %s waits for %q through the node %s, which has not confirmed its place: "+
-			"check that this node runs and reaches the members", ErrNoSuccessor, host, lock, w.Node)
+		return fmt.Errorf("%w: the node %[4]s has not confirmed that %[2]s is next for %[3]q: "+
+			"check that this node runs and reaches the members: %[5]w", ErrNoSuccessor, host, lock, w.Node, contextError(ctx))
 	case err == nil && !reply.Done:
 		return fmt.Errorf("%w: the candidate on %s has just stopped waiting for %q", ErrNoSuccessor, host, lock)
 	}

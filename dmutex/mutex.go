@@ -234,6 +234,7 @@ func (c *call) waitingFor(e *node.Event) status.Waiting {
 		Lock:        e.Lock,
 		RequestID:   ident.Request(c.mutex.node.cfg.Name, e.ID),
 		Ahead:       w.Ahead,
+		Promoted:    w.Promoted,
 		Holder:      w.Owner,
 		Host:        cmp.Or(w.Host, w.Owner),
 		Holds:       w.OwnerHolds,

@@ -1,9 +1,6 @@
 package node
 
-import (
-	"cmp"
-	"slices"
-)
+import "slices"
 
 // ActionKind is the kind of an [Action].
 type ActionKind uint8
@@ -190,55 +187,10 @@ func (ad *admin) stepDown(a *Action, l *localLock) actionResult {
 // promote makes a waiting caller on the successor's host the next holder (R69). It is done once no
 // member that is up would grant the lock to another waiter first.
 func (ad *admin) promote(a *Action, l *localLock) actionResult {
-	if l == nil || l.parsed.Role != RoleLock {
+	if l == nil || l.parsed.Role != RoleLock || !ad.node.promoteCaller(l, a.Successor, a.Time) {
 		return actionResult{}
 	}
-	i := ad.node.waiterOn(l, a.Successor)
-	if i < 0 {
-		return actionResult{}
-	}
-	r := l.req
-	if r.state == requestHolding { // R68: the holder hands its request to this caller.
-		return actionResult{done: true, host: a.Successor}
-	}
-	if -a.Time < r.time {
-		l.moveToFront(i)
-		r.time = -a.Time
-		for member := range r.progress {
-			r.progress[member].ahead = 0
-		}
-	}
-	return actionResult{deferred: !ad.node.confirmFirst(r), done: true, host: a.Successor}
-}
-
-// promoted reports whether an operator has moved the request to the front of the queues (R69).
-func (r *request) promoted() bool { return r.time < 0 }
-
-// confirmFirst reports whether a quorum of members is up, and each member that is up has granted
-// the request or has no waiter ahead of it. It repeats the Request to the other members, because a
-// member reports a position only in reply to a Request.
-func (rq *requester) confirmFirst(r *request) bool {
-	up := rq.upSet()
-	first := rq.hasQuorum(up)
-	for i := range up.All() {
-		pr := &r.progress[i]
-		next := pr.queued && pr.ahead == 1
-		if !next && rq.validity.grantExpiry(r, i) <= rq.now {
-			first = false
-			pr.resend = true
-		}
-	}
-	rq.mark(r)
-	return first
-}
-
-// waiterOn returns the index of the first local caller on a host that waits for l, or -1.
-func (rq *requester) waiterOn(l *localLock, host string) int {
-	return slices.IndexFunc(l.queue, func(c *caller) bool { return !c.try && cmp.Or(c.info.host, rq.cfg.Name) == host })
-}
-
-// moveToFront makes the local caller at index i the first one.
-func (l *localLock) moveToFront(i int) {
-	c := l.queue[i]
-	l.queue = slices.Insert(slices.Delete(l.queue, i, i+1), 0, c)
+	// A request that holds the lock has its grants. They pass to the next request (R5).
+	first := l.req.state == requestHolding || ad.node.confirmFirst(l.req)
+	return actionResult{deferred: !first, done: true, host: a.Successor}
 }

@@ -121,8 +121,35 @@ func TestR69_SuccessorIsNext(t *testing.T) {
 	}
 }
 
+// A promotion lasts however the holder's lease ends.
+func TestR69_SuccessorFollowsAnyEnd(t *testing.T) {
+	for _, nodes := range [][]string{{"a", "b", "c"}, {"b", "c", "b"}, {"x", "x", "a", "x"}} {
+		for _, kind := range []ActionKind{0, ActionStepDown, ActionForce} {
+			c := clusterWithClients(t)
+			all := c.contenders(nodes...)
+			c.run(oneT)
+			c.mustAct(c.promotion(all[len(all)-1]))
+			if end := c.stepDown(all[0], ""); kind != 0 {
+				end.Kind = kind
+				c.mustAct(end)
+			}
+			c.mustSucceed(all[0], all[len(all)-1])
+		}
+	}
+}
+
+func TestR69_OtherCallersDoNotInheritAPromotion(t *testing.T) {
+	c := clusterWithClients(t)
+	all := c.contenders("a", "b", "c", "c")
+	c.mustAct(c.promotion(all[3]))
+	c.nodes["c"].Cancel(c.clock("c"), all[3].call)
+	c.collect("c")
+	c.run(10 * Millisecond)
+	c.mustSucceed(all[0], all[1])
+}
+
 func TestR69_LaterPromotionWins(t *testing.T) {
-	for _, nodes := range [][]string{{"a", "b", "c", "x"}, {"a", "b", "c", "c"}} {
+	for _, nodes := range [][]string{{"a", "b", "c", "x"}, {"a", "b", "c", "c"}, {"a", "b", "a", "a"}} {
 		c := clusterWithClients(t)
 		all := c.contenders(nodes...)
 		earlier := c.promotion(all[3])

@@ -61,12 +61,13 @@ type LockReport struct {
 	Queued             uint32       // The total number of waiters, including any left out of Queue.
 
 	// These fields are the node's view as a requester.
-	State     RequestState // The state of the node's request, or zero if there is none.
-	ID        RequestID
-	Lease     CallID   // The call that holds the lock, or zero.
-	Rule      Vote     // The kind of quorum by which the lock is held.
-	Remaining Duration // The time until the lease's deadline.
-	Token     uint64   // The committed fencing token, or zero.
+	State        RequestState // The state of the node's request, or zero if there is none.
+	ID           RequestID
+	SteppingDown bool     // An operator has asked the caller that holds the lock to step down.
+	Lease        CallID   // The call that holds the lock, or zero.
+	Rule         Vote     // The kind of quorum by which the lock is held.
+	Remaining    Duration // The time until the lease's deadline.
+	Token        uint64   // The committed fencing token, or zero.
 	// Granting is a bit set of the members whose grants are valid. Bit i%64 of word i/64 stands for
 	// the i-th member in name order.
 	Granting    [2]uint64
@@ -184,7 +185,7 @@ func (n *Node) namesToReport(lock, after string) []string {
 // These constants are upper bounds on the encoded size of a LockReport and of a WaitReport, without
 // the bytes of their strings.
 const (
-	lockBytes = 210
+	lockBytes = 211
 	waitBytes = 84
 )
 
@@ -247,6 +248,7 @@ func (rq *requester) reportLocal(r *LockReport, l *localLock) {
 		d := rq.validity.leaseDeadlines(l.req)
 		r.State = StateHolding
 		r.Lease = c.id
+		r.SteppingDown = c.stepDown.asked
 		r.Rule = VoteTree
 		if d.tree <= rq.now {
 			r.Rule = VoteMajority

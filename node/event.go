@@ -170,6 +170,8 @@ type WaitInfo struct {
 	// Starting lists the members that respond but have just started and must not grant locks yet,
 	// in sorted order.
 	Starting []string
+	// Promoted reports that an operator has chosen the call as the next holder (R69).
+	Promoted bool
 	// Mismatched lists the members with incompatible settings, in sorted order.
 	Mismatched []string
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/treequorum/dmutex/quorum"
@@ -170,7 +171,7 @@ func (rq *requester) work(r *request) {
 }
 
 // newRequest starts a request for a lock, with a new ID. The timestamp is new too, unless the
-// request continues the wait of a semaphore call.
+// request continues the wait of a semaphore call, or its first caller was promoted.
 func (rq *requester) newRequest(l *localLock) {
 	r := rq.free.get()
 	if r.progress == nil {
@@ -189,6 +190,7 @@ func (rq *requester) newRequest(l *localLock) {
 	if len(l.queue) > 0 && l.queue[0].continuesWait() { // R59
 		r.time = l.queue[0].semaphore.time
 	}
+	r.time = cmp.Or(l.promotion(), r.time) // R69
 	if rq.observing {
 		rq.emit(Event{Type: EventRequested, Lock: l.name, ID: r.id})
 	}
@@ -201,7 +203,11 @@ func (rq *requester) newRequest(l *localLock) {
 // request for them.
 func (rq *requester) endRequest(r *request) {
 	l := r.local
-	rq.releaseAll(r)
+	// R69: a Release would let the members grant the lock to another node. The next request ends this
+	// one instead (R5).
+	if l.promotion() == 0 {
+		rq.releaseAll(r)
+	}
 	rq.timers.stop(r)
 	r.marked = false
 	r.postponed = false

@@ -18,6 +18,7 @@ func (rq *requester) workWaiting(r *request) {
 		rq.endRequest(r)
 		return
 	}
+	rq.followPromotion(r)
 	rq.heartbeat.updateVoteRequest(r, up)
 	if r.state == requestWaiting && rq.mayRequest() {
 		if free := up.Minus(ahead).Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21, R43

@@ -57,6 +57,7 @@ type caller struct {
 	local         *localLock
 	limitReported bool // EventLimitMismatch has been emitted.
 	stepDown      stepDown
+	promotion     Timestamp // The negated time at which an operator promoted the caller, or zero (R69).
 
 	// The semaphore call on whose behalf this caller waits, or nil. Such a caller has the ID of the
 	// semaphore call, emits no events and is not in callTable.byID.
@@ -213,8 +214,8 @@ func (rq *requester) unlock(call CallID) bool {
 	switch {
 	case c.info.limit > 0: // R35: an inspection may know only the request of a slot's holder.
 		rq.endRequest(r)
-	case c.stepDown.asked:
-		rq.passToSuccessor(c.local, c.stepDown.successor)
+	case c.stepDown.asked: // R68: no local caller may pass a promoted request.
+		rq.endRequest(r)
 	case !c.longHold && rq.cache.shouldCache(r):
 		rq.cache.add(r)
 	default:
@@ -247,18 +248,6 @@ func (rq *requester) passOn(l *localLock) {
 		return
 	}
 	rq.endRequest(r)
-}
-
-// passToSuccessor hands an unlocked lock to a local caller on the given host. If there is none, it
-// releases the lock, so that no other local caller passes a promoted request (R68).
-func (rq *requester) passToSuccessor(l *localLock, host string) {
-	i := rq.waiterOn(l, host)
-	if i < 0 {
-		rq.endRequest(l.req)
-		return
-	}
-	l.moveToFront(i)
-	rq.callers.startLease(l)
 }
 
 // callTable tracks the calls of Lock that wait or hold at this node, and emits the events about
@@ -553,9 +542,11 @@ func (ct *callTable) notifyWaiter(c *caller, name string, id RequestID, info *Wa
 		return
 	}
 	ct.reportOtherLimit(c, name, id, info)
-	if c.watch && !sameWaitInfo(&c.reported, info) {
-		c.reported = *info
-		ct.emit(Event{Type: EventWaiting, Call: c.id, Lock: name, ID: id, Wait: *info})
+	own := *info
+	own.Promoted = c.promotion < 0
+	if c.watch && !sameWaitInfo(&c.reported, &own) {
+		c.reported = own
+		ct.emit(Event{Type: EventWaiting, Call: c.id, Lock: name, ID: id, Wait: own})
 	}
 }
 
@@ -583,7 +574,7 @@ func (ct *callTable) reportOtherLimit(c *caller, name string, id RequestID, info
 func sameWaitInfo(a, b *WaitInfo) bool {
 	return a.Queued == b.Queued && a.Owner == b.Owner && a.OwnerHolds == b.OwnerHolds &&
 		a.OwnerShares == b.OwnerShares && a.Label == b.Label && a.PID == b.PID && a.Limit == b.Limit &&
-		a.Host == b.Host && a.Ahead == b.Ahead &&
+		a.Host == b.Host && a.Ahead == b.Ahead && a.Promoted == b.Promoted &&
 		slices.Equal(a.Unreachable, b.Unreachable) && slices.Equal(a.Starting, b.Starting) &&
 		slices.Equal(a.Mismatched, b.Mismatched)
 }

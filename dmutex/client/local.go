@@ -29,13 +29,14 @@ func (a *acquisition) moveTo(to agent) {
 		a.secret, a.otherSecret = a.otherSecret, a.secret
 	}
 	a.agent = to
+	a.promoted = false
 	a.movedAt = time.Now()
 }
 
 // sendOrMoveToLocal is like send. If the request waits at a remote agent and a local agent becomes
 // ready, sendOrMoveToLocal moves the request there, and returns errLocalIsReady.
 func (a *acquisition) sendOrMoveToLocal(ctx context.Context, request status.AcquireRequest, response *status.LeaseResponse) error {
-	if a.local || a.pinned || request.WaitMS == 0 || !a.client.agents.hasSeveral() {
+	if a.local || a.pinned || a.promoted || request.WaitMS == 0 || !a.client.agents.hasSeveral() {
 		return a.send(ctx, request, response)
 	}
 	polling, interrupt := context.WithCancelCause(ctx)

@@ -118,6 +118,7 @@ type acquisition struct {
 	// thus cannot affect the request that a restarted local agent has kept in the queue.
 	otherSecret string
 	local       bool          // The request is at a local agent, or was there last.
+	promoted    bool          // The request would lose the place that an operator has given it if it moved.
 	movedAt     time.Time     // When the request last moved to another agent.
 	returnPause time.Duration // How long the request must stay away from a local agent that has failed.
 }
@@ -187,6 +188,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 // handleWaiting handles the response that the request is still queued. It returns that response as
 // an error if the acquisition should turn to another agent.
 func (a *acquisition) handleWaiting(request status.AcquireRequest, response *Error) error {
+	a.promoted = response.Promoted
 	if a.opts.OnWaiting != nil {
 		a.opts.OnWaiting(response.Waiting)
 	}

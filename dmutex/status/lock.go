@@ -113,6 +113,8 @@ type Holder struct {
 	// Confirmed reports whether the holder's own node answered. The fields below are only set if it
 	// did.
 	Confirmed bool `json:"confirmed"`
+	// SteppingDown reports that an operator has asked the holder to release the lock.
+	SteppingDown bool `json:"stepping_down,omitempty"`
 	// Remaining is the time until the lease expires if no member answers from now on.
 	Remaining Duration `json:"remaining_ms"`
 	// Rule is the kind of quorum by which the lock is held: "tree" or "majority".
@@ -138,6 +140,10 @@ type Waiting struct {
 	RequestID string `json:"request_id,omitempty"`
 	// Ahead is the number of requests before this one, or zero if no member has queued it yet.
 	Ahead int `json:"ahead,omitempty"`
+
+	// Promoted reports that an operator has chosen this call as the next holder. A new call would
+	// not have that place in the queue.
+	Promoted bool `json:"promoted,omitempty"`
 
 	// Holder is the node that holds the lock or is first in line. It is empty if that is unknown.
 	Holder string `json:"holder,omitempty"`

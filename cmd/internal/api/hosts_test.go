@@ -274,6 +274,37 @@ func TestStandbyReturnsToItsLocalAgent(t *testing.T) {
 	}
 }
 
+func TestChosenSuccessorStaysAtItsRemoteAgent(t *testing.T) {
+	onHosts(t, func(t *testing.T, h *hosts) {
+		operator := h.caller("n02", client.Config{})
+		leader := h.lock(operator, "x")
+		other := inBackground(func() *client.Lease { return h.lock(h.caller("n03", client.Config{}), "x") })
+		start := h.stop("n01")
+		sleep(testTTL)
+		chosen := inBackground(func() *client.Lease { return h.lock(h.caller("n01", client.Config{}), "x") })
+		sleep(testTTL)
+		if err := operator.RequestStepDown(t.Context(), "x", leader.ID(), "ann", "n01"); err != nil {
+			t.Error(err)
+		}
+		start()
+		sleep(3 * testTTL)
+		if lock, _ := operator.InspectLock(t.Context(), "x"); !lock.Holders[0].SteppingDown {
+			t.Errorf("an inspection shows %+v, want that the holder is stepping down", lock.Holders[0])
+		}
+		_ = leader.Unlock(t.Context())
+		select {
+		case lease := <-chosen:
+			h.wantLeaders("after the handoff", "n01")
+			_ = lease.Unlock(t.Context())
+			_ = (<-other).Unlock(t.Context())
+		case lease := <-other:
+			t.Error("another candidate is next")
+			_ = lease.Unlock(t.Context())
+			_ = (<-chosen).Unlock(t.Context())
+		}
+	})
+}
+
 // refusingConn breaks when an acquire call is written to it.
 type refusingConn struct{ net.Conn }
 

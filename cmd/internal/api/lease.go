@@ -108,12 +108,18 @@ func (l *lease) startWaiting(request *status.AcquireRequest) {
 func (l *lease) onWaiting(w status.Waiting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	warns := w.Warning != l.waiting.Warning
+	urgent := hasNews(&l.waiting, &w)
 	l.waiting = w
 	l.waitingAt = time.Now()
-	if warns {
+	if urgent {
 		l.notify()
 	}
+}
+
+// hasNews reports whether a change of the wait must end a poll at once. The wait may end before the
+// poll would, and a caller that has been promoted must not move to another agent.
+func hasNews(before, after *status.Waiting) bool {
+	return after.Warning != before.Warning || after.Promoted != before.Promoted
 }
 
 // stillWaiting returns the response to a poll that ends before the wait does. The caller must hold

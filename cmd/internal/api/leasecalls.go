@@ -73,11 +73,10 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 	defer l.scheduleCheck()
 	l.terms.Remote = remote
 	l.terms.APIToken = callerOf(ctx).usedToken()
-	// A poll returns a new warning at once, because the wait may end before the poll does.
-	warning := l.waiting.Warning
+	before := l.waiting
 	err = l.await(ctx, cmp.Or(milliseconds(request.PollMS), untilWaitEnds), func() bool {
-		newWarning := request.PollMS > 0 && l.waiting.Warning != warning
-		return l.held != nil || newWarning
+		news := request.PollMS > 0 && hasNews(&before, &l.waiting)
+		return l.held != nil || news
 	})
 	if err == nil && l.held != nil {
 		err = l.awaitToken(ctx, request)

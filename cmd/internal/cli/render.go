@@ -161,6 +161,9 @@ func lockText(l *status.Lock) string {
 			if len(l.Holders) > 1 {
 				whose = ", held by " + holderText(&h)
 			}
+			if h.SteppingDown {
+				whose += ", asked to step down"
+			}
 			b.WriteString(line("lease %s, granted by %s%s", h.LeaseID, strings.Join(h.Granted, ", "), whose))
 		}
 	case !l.Available:

@@ -41,6 +41,7 @@ A program that holds the lock itself receives the request, and decides when to r
 
 With --to, the caller that waits on HOST is the next holder. If no caller waits there within
 2 seconds, unlock changes nothing. If that caller dies during the handoff, the usual order applies.
+If the callers name several locks, unlock the first in sorted order, because they wait for that one.
 
 With --force, "dmutex lock" kills its command at once with SIGKILL, and exits with 70. The command
 gets no SIGTERM and cannot clean up. The next waiter acquires the lock at the same moment, possibly
@@ -75,6 +76,9 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 		Short: "Hand a lock to the next holder, or end its lease by force",
 		Long:  unlockHelp, Example: unlockExamples,
 		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 2 {
+				return usageErrorf("unlock takes one NAME: to choose the next holder, write --to HOST")
+			}
 			if err := usageArgs(cobra.ExactArgs(1))(cmd, args); err != nil {
 				return err
 			}
@@ -165,9 +169,19 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 	if err != nil {
 		return err
 	}
-	if !o.force {
-		return o.handOff(ctx, &lock, holders, streams.Out)
+	if o.force {
+		err = o.forceAll(ctx, &lock, holders, streams)
+	} else {
+		err = o.handOff(ctx, &lock, holders, streams.Out)
 	}
+	if err != nil || !o.all {
+		return err
+	}
+	return o.checkNoneLeft(ctx, holders, began)
+}
+
+// forceAll ends the leases of the chosen holders, after a confirmation.
+func (o *unlockOptions) forceAll(ctx context.Context, lock *status.Lock, holders []status.Holder, streams Streams) error {
 	if len(lock.Holders) > 0 && !o.yes {
 		if err := o.confirm(holders, streams); err != nil {
 			return err
@@ -182,10 +196,7 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 			errs = append(errs, err)
 		}
 	}
-	if err := errors.Join(errs...); err != nil || !o.all {
-		return err
-	}
-	return o.checkNoneLeft(ctx, holders, began)
+	return errors.Join(errs...)
 }
 
 // handOff asks the chosen holders to step down. It refuses a --lease that the inspection does not

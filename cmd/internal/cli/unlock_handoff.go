@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -32,22 +33,21 @@ type handoff struct {
 
 // run asks the holders to step down, and waits for the result.
 func (h *handoff) run(ctx context.Context) error {
-	if len(h.holders) == 1 && h.holders[0].Host == h.to {
-		return h.printf("%s already holds %s", h.to, h.name)
-	}
 	deadline := time.Now().Add(h.wait)
 	if h.to != "" {
-		h.awaitCandidate(ctx)
+		h.findSuccessor(ctx)
 	}
-	for _, holder := range h.holders {
-		err := h.client.RequestStepDown(ctx, h.name, holder.LeaseID, h.who, h.to)
-		switch code := client.CodeOf(err); {
-		case err == nil:
-			_ = h.printf("asked %s to step down", holder.Host)
-		case code == client.CodeNoSuccessor:
-			return &exitError{status: exitFailure, err: fmt.Errorf("%w. %s still holds the lock", err, holder.Host)}
-		case code != client.CodeNotHeld: // A holder may step down before its confirmation arrives.
-			return agentError(err)
+	switch first := &h.holders[0]; {
+	case first.Host != h.to || len(h.holders) > 1:
+	case first.SteppingDown:
+		return &exitError{status: exitBusy, err: fmt.Errorf(
+			"%s holds %s, but is stepping down: repeat this command when its candidate waits again", h.to, h.name)}
+	default:
+		return h.printf("%s already holds %s", h.to, h.name)
+	}
+	for i := range h.holders {
+		if err := h.ask(ctx, &h.holders[i]); err != nil {
+			return err
 		}
 	}
 	if h.wait == 0 {
@@ -56,17 +56,68 @@ func (h *handoff) run(ctx context.Context) error {
 	return h.await(ctx, deadline)
 }
 
-// awaitCandidate gives a candidate that has just been started the time to join the queue.
-func (h *handoff) awaitCandidate(ctx context.Context) {
-	isCandidate := func(w status.Waiter) bool { return w.Host == h.to }
+// findSuccessor gives a candidate that has just been started the time to join the queue. It then
+// replaces --to by the name that the candidate uses, which may be with or without a domain.
+func (h *handoff) findSuccessor(ctx context.Context) {
 	deadline := time.Now().Add(min(h.wait, candidateWait))
-	for !slices.ContainsFunc(h.waiters, isCandidate) {
+	for {
+		hosts := []string{h.holders[0].Host}
+		for _, w := range h.waiters {
+			hosts = append(hosts, w.Host)
+		}
+		if host := matchHost(hosts, h.to); host != "" {
+			h.to = host
+			return
+		}
 		if !awaitPoll(ctx, deadline) {
 			return
 		}
 		lock, _ := h.client.InspectLock(ctx, h.name) // If the agent is unavailable, the next call reports that.
 		h.waiters = lock.Waiters
 	}
+}
+
+// matchHost returns the host that is equal to name, or else the only host that differs from name by
+// a domain. It returns an empty string if there is none.
+func matchHost(hosts []string, name string) string {
+	if slices.Contains(hosts, name) {
+		return name
+	}
+	similar := slices.DeleteFunc(slices.Sorted(slices.Values(hosts)), func(host string) bool {
+		return !strings.HasPrefix(host, name+".") && !strings.HasPrefix(name, host+".")
+	})
+	if len(slices.Compact(similar)) != 1 {
+		return ""
+	}
+	return similar[0]
+}
+
+// ask asks one holder to step down. It is not an error if the lease has ended, because a holder may
+// step down before its confirmation arrives.
+func (h *handoff) ask(ctx context.Context, holder *status.Holder) error {
+	err := h.client.RequestStepDown(ctx, h.name, holder.LeaseID, h.who, h.to)
+	switch code := client.CodeOf(err); {
+	case err == nil:
+		return h.printf("asked %s to step down", holder.Host)
+	case code == client.CodeNoSuccessor:
+		return &exitError{status: exitFailure, err: fmt.Errorf("%w. %s still holds the lock", err, holder.Host)}
+	case code != client.CodeNotHeld:
+		return agentError(err)
+	case holder.Confirmed:
+		return nil
+	}
+	// The members know only the request, and the holder may have a later lease than its first one.
+	lock, _ := h.client.InspectLock(ctx, h.name) // If the agent is unavailable, the next call reports that.
+	i := slices.IndexFunc(lock.Holders, func(now status.Holder) bool { return isSameLease(holder, &now) })
+	switch {
+	case i < 0:
+		return nil
+	case !lock.Holders[i].Confirmed || h.lease != "":
+		return agentError(fmt.Errorf(`%s was not asked to step down, because its lease of %s is unknown: check "dmutex locks %[2]s", and try again`,
+			holder.Host, h.name))
+	}
+	*holder = lock.Holders[i]
+	return h.ask(ctx, holder)
 }
 
 // awaitPoll waits until the next inspection is due. It reports false if the deadline has passed or
@@ -120,15 +171,18 @@ func (h *handoff) checkComplete(lock *status.Lock) error {
 	return nil
 }
 
-// wasAsked reports whether a holder is one of those that were asked to step down. If the holder's
-// node has not confirmed the lease, only the request ID and the host distinguish it from the next.
+// wasAsked reports whether a holder is one of those that were asked to step down.
 func (h *handoff) wasAsked(now status.Holder) bool {
-	return slices.ContainsFunc(h.holders, func(asked status.Holder) bool {
-		if asked.Confirmed && now.Confirmed {
-			return asked.LeaseID == now.LeaseID
-		}
-		return asked.RequestID == now.RequestID && asked.Host == now.Host
-	})
+	return slices.ContainsFunc(h.holders, func(asked status.Holder) bool { return isSameLease(&asked, &now) })
+}
+
+// isSameLease compares the holders of two inspections. If the holder's node has not confirmed the
+// lease, only the request ID and the host distinguish it from the next.
+func isSameLease(a, b *status.Holder) bool {
+	if a.Confirmed && b.Confirmed {
+		return a.LeaseID == b.LeaseID
+	}
+	return a.RequestID == b.RequestID && a.Host == b.Host
 }
 
 // report prints who holds the lock after the handoff. It fails unless that is the chosen successor.
@@ -136,8 +190,8 @@ func (h *handoff) report(lock *status.Lock) error {
 	holders := slices.DeleteFunc(lock.Holders, func(holder status.Holder) bool { return !holder.Holds })
 	result := h.name + " was released, and nobody was waiting for it"
 	switch {
-	case len(holders) > 1:
-		result = fmt.Sprintf("%s was released, and now has %d other holders", h.name, len(holders))
+	case len(holders) > 1, kindText(&h.holders[0].Caller) != "": // The other holders may not be new.
+		result = fmt.Sprintf("stepped down from %s; other holders: %d", h.name, len(holders))
 	case len(holders) == 1:
 		result = fmt.Sprintf("%s now holds %s", holders[0].Host, h.name)
 	}

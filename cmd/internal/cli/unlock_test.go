@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -12,6 +13,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
+
+// codeStaleID makes a scripted agent refuse only the lease IDs that stand for a first lease.
+const codeStaleID client.Code = "stale"
 
 // scriptedAgent returns the address of an agent that answers a step-down with the given refusal, if
 // any, but finds a successor once a waiter is shown. It shows the states of the lock in turn.
@@ -24,6 +28,11 @@ func scriptedAgent(t *testing.T, refusal client.Code, states ...status.Lock) str
 		case r.Method == http.MethodGet:
 			body = states[min(int(inspections.Add(1)), len(states))-1]
 		case refusal == client.CodeNoSuccessor && states[min(int(inspections.Load()), len(states))-1].Waiters != nil:
+		case refusal == codeStaleID:
+			if request, _ := io.ReadAll(r.Body); strings.Contains(string(request), `.0"`) {
+				w.WriteHeader(http.StatusConflict)
+				body = client.Error{Code: client.CodeNotHeld}
+			}
 		case refusal != "":
 			w.WriteHeader(http.StatusConflict)
 			body = client.Error{Code: refusal, Message: string(refusal)}
@@ -43,6 +52,8 @@ func TestUnlockReportsTheResultOfAHandoff(t *testing.T) {
 	h1, h2, h3 := heldBy("h1", "1", "1"), heldBy("h2", "2", "2"), heldBy("h3", "3", "3")
 	h1.Waiters = []status.Waiter{{Caller: status.Caller{Host: "h2"}}}
 	alone := heldBy("h1", "1", "1")
+	leaving, silent := heldBy("h1", "1", "1"), heldBy("h1", "1", "0")
+	leaving.Holders[0].SteppingDown = true
 	free, between := status.Lock{Available: true}, status.Lock{Available: true, Waiting: 1}
 	for name, c := range map[string]struct {
 		args    string
@@ -58,6 +69,10 @@ func TestUnlockReportsTheResultOfAHandoff(t *testing.T) {
 		"a lost confirmation":               {"--to h2", client.CodeNotHeld, []status.Lock{h1, h2}, exitOK, "h2 now holds a"},
 		"no waiter":                         {"", "", []status.Lock{h1, free}, exitOK, "nobody was waiting"},
 		"already there":                     {"--to h1", client.CodeInternal, []status.Lock{h1}, exitOK, "h1 already holds a"},
+		"already there, but leaving":        {"--to h1", "", []status.Lock{leaving}, exitBusy, "is stepping down"},
+		"a full host name":                  {"--to h2.example.net", "", []status.Lock{h1, h2}, exitOK, "h2 now holds a"},
+		"an unknown lease":                  {"", client.CodeNotHeld, []status.Lock{silent}, exitUnavailable, "was not asked"},
+		"a later lease of the request":      {"", codeStaleID, []status.Lock{silent, h1, h2}, exitOK, "asked h1 to step down"},
 		"no wait":                           {"--wait 0", "", []status.Lock{h1}, exitOK, "asked h1 to step down"},
 		"no holder":                         {"", "", []status.Lock{free}, exitFailure, "nobody holds a"},
 		"no candidate":                      {"--to h2 --wait 200ms", client.CodeNoSuccessor, []status.Lock{alone}, exitFailure, "h1 still holds"},

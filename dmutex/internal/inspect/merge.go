@@ -334,6 +334,7 @@ func (all *Reports) holder(r *request) status.Holder {
 	if own := r.own; own != nil {
 		h.Holds = true
 		h.Confirmed = true
+		h.SteppingDown = own.SteppingDown
 		h.Token = own.Token
 		h.Rule = own.Rule.String()
 		h.Remaining = status.Duration(own.Remaining)

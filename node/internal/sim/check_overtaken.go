@@ -53,7 +53,6 @@ type turn struct {
 	began moment
 	// How many callers of the node make requests of their own under the name, apart from the first.
 	furtherCallers int
-	handedOff      bool // The previous holder has stepped down, so R25 does not apply (R68).
 }
 
 // waiter is one request that waits.
@@ -110,7 +109,7 @@ func (w *waiter) passed(now moment, t turn, slack node.Duration) string {
 			return fmt.Sprintf("the same node has the lock by request %d that is earlier", w.earlier[t.atLock])
 		}
 	}
-	if now > w.known.add(slack) && !t.handedOff {
+	if now > w.known.add(slack) {
 		w.callers[t]++
 		if w.callers[t] > callersPerTurn {
 			return fmt.Sprintf("it is handed to caller %d of one node", w.callers[t])
@@ -139,7 +138,6 @@ func (s *callers) watchOvertaking(c *call, name string) {
 		clear(o.waiting)
 		return
 	}
-	t.handedOff = s.handoff != nil && s.handoff.delivered
 	for _, p := range s.procs {
 		s.checkStarvation(p)
 		for _, rival := range p.rivalsOf(targetOf(name)) {
