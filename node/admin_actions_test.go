@@ -138,14 +138,16 @@ func TestR69_SuccessorFollowsAnyEnd(t *testing.T) {
 	}
 }
 
-func TestR69_OtherCallersDoNotInheritAPromotion(t *testing.T) {
-	c := clusterWithClients(t)
-	all := c.contenders("a", "b", "c", "c")
-	c.mustAct(c.promotion(all[3]))
-	c.nodes["c"].Cancel(c.clock("c"), all[3].call)
-	c.collect("c")
-	c.run(10 * Millisecond)
-	c.mustSucceed(all[0], all[1])
+func TestR69_OtherCallersKeepTheirPlaces(t *testing.T) {
+	for _, nodes := range [][]string{{"a", "b", "c", "c"}, {"a", "c", "b", "c"}} {
+		c := clusterWithClients(t)
+		all := c.contenders(nodes...)
+		c.mustAct(c.promotion(all[3]))
+		c.nodes["c"].Cancel(c.clock("c"), all[3].call)
+		c.collect("c")
+		c.run(10 * Millisecond)
+		c.mustSucceed(all[0], all[1])
+	}
 }
 
 func TestR69_LaterPromotionWins(t *testing.T) {

@@ -64,6 +64,7 @@ type request struct {
 	state     requestState
 	id        RequestID
 	time      Timestamp  // The timestamp that orders the request in the members' queues.
+	usualTime Timestamp  // The timestamp before a promotion (R69), or zero.
 	progress  []progress // The state of the request at each member, by member number.
 	contacted quorum.Set // The members that were ever sent this ID, and need a Release.
 	targets   quorum.Set // The members whose grants are wanted now.

@@ -39,12 +39,13 @@ func (rq *requester) promoteCaller(l *localLock, host string, at Timestamp) bool
 func (rq *requester) followPromotion(r *request) {
 	switch promotion := r.local.promotion(); {
 	case promotion < min(0, r.time):
+		r.usualTime = max(r.usualTime, r.time)
 		r.time = promotion
 		for i := range r.progress {
 			r.progress[i].ahead = 0 // The members must report the new place.
 		}
-	case r.time < promotion: // The promoted caller has left, and the other callers do not inherit its place.
-		r.time = cmp.Or(promotion, rq.nextTimestamp(rq.now))
+	case r.time < promotion: // The promoted caller has left, and the other callers return to their own place.
+		r.time = cmp.Or(promotion, r.usualTime, rq.nextTimestamp(rq.now))
 		rq.withdraw(r)
 	}
 }

@@ -294,6 +294,7 @@ func TestChosenSuccessorStaysAtItsRemoteAgent(t *testing.T) {
 		_ = leader.Unlock(t.Context())
 		select {
 		case lease := <-chosen:
+			sleep(100 * time.Millisecond)
 			h.wantLeaders("after the handoff", "n01")
 			_ = lease.Unlock(t.Context())
 			_ = (<-other).Unlock(t.Context())
