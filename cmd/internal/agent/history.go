@@ -50,6 +50,7 @@ type history struct {
 type entry struct {
 	text        string // the part of the description that all occurrences share
 	detail      string // the part that only applies to the last occurrence
+	reason      string // the part of the detail that must be equal for entries to be merged
 	lease       string // the result of leaseKey, if the entry reports a lock that is still held
 	warning     bool
 	first, last time.Time
@@ -57,14 +58,14 @@ type entry struct {
 	order       uint64 // the sequence number of the entry, in the order of addition
 }
 
-// entryKey identifies the entries that can be merged. Exactly one of its fields is set.
-type entryKey struct{ lease, text string }
+// entryKey identifies the entries that can be merged. Either lease or text is set.
+type entryKey struct{ lease, text, reason string }
 
 func (e *entry) key() entryKey {
 	if e.lease != "" {
 		return entryKey{lease: e.lease}
 	}
-	return entryKey{text: e.text}
+	return entryKey{text: e.text, reason: e.reason}
 }
 
 // add records an entry, and merges it with the previous equal entry if that one is recent. The
@@ -181,7 +182,7 @@ func (h *history) record(e dmutex.Event) {
 		text := fmt.Sprintf("lock %q was lost", e.Lock)
 		detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text)
 		detail += details(logrus.Fields{logfield.Error: e.Err})
-		h.add(entry{last: e.Time, text: text + " on " + e.Host, detail: detail, warning: true})
+		h.add(entry{last: e.Time, text: text + " on " + e.Host, detail: detail, reason: withoutDurations(detail), warning: true})
 	case dmutex.EventStepDown:
 		h.stepDown(&e)
 	case dmutex.EventMemberUp, dmutex.EventMemberStarting, dmutex.EventMemberDown:
@@ -241,12 +242,13 @@ func (h *history) failover(e *dmutex.Event) {
 	}
 	switch e.Reason {
 	case "released", "stale":
-		failover.detail += "; " + e.OtherHost + " released it"
+		failover.reason = "; " + e.OtherHost + " released it"
 	case "session_expired":
-		failover.detail += "; " + node + " stopped answering"
+		failover.reason = "; " + node + " stopped answering"
 	case "shutdown":
-		failover.detail += "; " + node + " shut down"
+		failover.reason = "; " + node + " shut down"
 	}
+	failover.detail += failover.reason
 	h.add(failover)
 }
 
@@ -285,6 +287,16 @@ func (h *history) failed(e *dmutex.Event) {
 		failure.detail += "; no answer from " + strings.Join(e.Missing, ", ")
 	}
 	h.add(failure)
+}
+
+// withoutDurations returns the words of a text that are not durations. It works on text because a
+// caller that gives up its lease reports the reason as text.
+func withoutDurations(text string) string {
+	words := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" ,;:()", r) })
+	return strings.Join(slices.DeleteFunc(words, func(word string) bool {
+		d, _ := time.ParseDuration(word)
+		return d > 0
+	}), " ")
 }
 
 // after describes a duration, unless it is too short to matter.

@@ -117,6 +117,39 @@ func TestHistoryMergesOnlyEqualEntries(t *testing.T) {
 	})
 }
 
+func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
+	givenUp := func(reason string) dmutex.Event {
+		return dmutex.Event{Kind: dmutex.EventLost, Reason: "given_up", Err: errors.New(reason)}
+	}
+	lost := func(reason string, unrenewed time.Duration) dmutex.Event {
+		return dmutex.Event{Kind: dmutex.EventLost, Reason: reason, Unrenewed: unrenewed}
+	}
+	failover := func(reason string) dmutex.Event {
+		return dmutex.Event{Kind: dmutex.EventNewHolder, Node: "b", Previous: "a", Reason: reason}
+	}
+	for name, test := range map[string]struct {
+		a, b    dmutex.Event
+		entries int
+	}{
+		"a hang and an error":   {givenUp("no result within 2s"), givenUp("HTTP status 404"), 2},
+		"two statuses":          {givenUp("exit status 1"), givenUp("exit status 2"), 2},
+		"one status":            {givenUp("exit status 1"), givenUp("exit status 1"), 1},
+		"durations of a caller": {givenUp("lost a (not renewed for 900ms)"), givenUp("lost a (not renewed for 1m2.5s)"), 1},
+		"durations of the node": {lost("partitioned", time.Second), lost("partitioned", 950*time.Millisecond), 1},
+		"two reasons":           {lost("partitioned", time.Second), lost("expired", time.Second), 2},
+		"two failovers":         {failover("released"), failover("session_expired"), 2},
+	} {
+		events := new(history)
+		for _, e := range []dmutex.Event{test.a, test.b, test.a} {
+			e.Time = time.Now()
+			events.record(e)
+		}
+		if len(events.entries()) != test.entries {
+			t.Errorf("%s: got\n%s\nwant %d entries", name, events.seen(), test.entries)
+		}
+	}
+}
+
 // A lock that is acquired every second takes one line, and does not displace other entries.
 func TestHistoryMergesRepeatedEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
