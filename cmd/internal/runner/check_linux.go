@@ -42,7 +42,8 @@ func Check(ctx context.Context, line string, env []string) error {
 }
 
 // startCheck starts the helper process of a check, and returns a socket that is connected to its
-// standard streams.
+// standard input and output. The Go runtime can write to standard error, as with GODEBUG, so that
+// stream must stay out of the report.
 func startCheck(line string, env []string, deadline time.Duration) (*os.File, error) {
 	if err := checkTasks(runtimeThreads); err != nil {
 		return nil, err
@@ -53,8 +54,9 @@ func startCheck(line string, env []string, deadline time.Duration) (*os.File, er
 	}
 	defer closeAll(ends[1])
 	if err = unix.SetNonblock(ends[0], true); err == nil { // Package os then waits without a thread.
+		const closed = ^uintptr(0) // The runtime of the helper opens /dev/null in its place.
 		theirs := uintptr(ends[1])
-		_, err = spawn([]string{checkArgument, deadline.String(), line}, env, [3]uintptr{theirs, theirs, theirs}, nil)
+		_, err = spawn([]string{checkArgument, deadline.String(), line}, env, [3]uintptr{theirs, theirs, closed}, nil)
 	}
 	if err != nil {
 		closeAll(ends[0])

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"os/signal"
@@ -65,8 +66,8 @@ func (s *supervisor) stopCommand() {
 
 // onStopped is called when a signal has suspended the command. If the command needs the terminal,
 // it is moved to the foreground. If the signal came from the keyboard or was forwarded, this
-// process suspends itself too, as a shell expects. The exception is a command that is using its
-// stop timeout, because its lease must be renewed meanwhile.
+// process suspends itself too, as a shell expects. The exceptions are Config.NeverSuspend, and a
+// command that is using its stop timeout, because its lease must be renewed meanwhile.
 func (s *supervisor) onStopped(sig unix.Signal) {
 	wanted := sig == unix.SIGTTIN || sig == unix.SIGTTOU
 	switch {
@@ -80,6 +81,11 @@ func (s *supervisor) onStopped(sig unix.Signal) {
 		if !wanted { // A command that needs the terminal would only stop again.
 			s.guard.signal(unix.SIGCONT)
 		}
+	case s.cfg.NeverSuspend:
+		s.lentUntil = 0
+		s.terminal.take(s.guard.group.ID) // Ctrl-C then reaches this process, which continues the command.
+		go s.cfg.Warn(fmt.Errorf("the command is suspended, but its health checks continue: "+
+			`to resume it, run "kill -CONT -%d"`, s.guard.group.ID))
 	case s.terminal.stopsJob(sig, s.guard.group.ID):
 		s.suspend(0, sig) // Stop the whole process group of this process.
 	case s.stopForwarded:

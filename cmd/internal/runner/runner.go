@@ -90,6 +90,9 @@ type Config struct {
 	// SIGTERM, SIGINT or SIGQUIT is forwarded. If the command outlives that signal by StopTimeout,
 	// Watch is called again. Watch may be nil.
 	Watch func(context.Context)
+	// NeverSuspend keeps this process, and thus Watch, running while the command is suspended, as by
+	// Ctrl-Z. Warn reports such a suspension.
+	NeverSuspend bool
 	// Signals delivers the signals to forward to the command. The channel must come from [Signals].
 	Signals chan os.Signal
 
