@@ -5,6 +5,7 @@ package systemd
 import (
 	"net"
 	"os"
+	"strconv"
 	"time"
 )
 
@@ -20,6 +21,20 @@ type Notifier struct {
 
 // Expected reports whether systemd expects notifications from this process.
 func Expected() bool { return os.Getenv(socketVariable) != "" }
+
+// IsMainProcess reports whether this process is the main process of its service, and not a step of
+// a script that has inherited the environment.
+func IsMainProcess() bool {
+	// systemd sets MAINPID for commands such as ExecReload, which have their own SYSTEMD_EXEC_PID.
+	for _, name := range []string{"WATCHDOG_PID", "MAINPID", "SYSTEMD_EXEC_PID"} {
+		if pid := os.Getenv(name); pid != "" {
+			return pid == strconv.Itoa(os.Getpid())
+		}
+	}
+	// systemd before version 248 may set none of these, and neither does a container runtime.
+	parent, _ := os.ReadFile("/proc/" + strconv.Itoa(os.Getppid()) + "/comm")
+	return string(parent) == "systemd\n" || os.Getpid() == 1
+}
 
 // Dial connects to systemd. The timeout limits each notification. Dial returns the zero Notifier if
 // systemd expects no notifications from this process, and after an error.

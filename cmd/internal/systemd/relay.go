@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -26,9 +26,11 @@ const relayTimeout = time.Second
 type Relay struct {
 	manager Notifier
 	inbox   *inbox
-	role    atomic.Int32
-	changed chan struct{} // It receives a value when the role has changed.
+	changed chan struct{} // It receives a value when the state has changed.
 	done    chan struct{} // It is closed when run has returned.
+
+	mu    sync.Mutex
+	state state
 }
 
 // StartRelay starts a Relay in the role Standby. Call it only if notifications are [Expected]. The
@@ -49,12 +51,34 @@ func StartRelay() (*Relay, error) {
 	return r, nil
 }
 
-// SetRole changes the role of the service.
+// SetRole changes the role of the service. It clears the problem, except for Stopping, which the
+// problem may explain.
 func (r *Relay) SetRole(role Role) {
+	r.update(func(s *state) {
+		s.role = role
+		if role != Stopping {
+			s.problem = ""
+		}
+	})
+}
+
+// SetProblem shows one line of text after the role, in place of the command's status. An empty text
+// clears the problem.
+func (r *Relay) SetProblem(text string) { r.update(func(s *state) { s.problem = text }) }
+
+func (r *Relay) update(change func(*state)) {
 	if r != nil {
-		r.role.Store(int32(role))
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		change(&r.state)
 		async.Signal(r.changed)
 	}
+}
+
+func (r *Relay) currentState() state {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.state
 }
 
 // CommandEnv returns a copy of env with which a command notifies the Relay. The copy has no
@@ -103,12 +127,12 @@ func (r *Relay) run(s *service) {
 				r.manager.Notify("STATUS=") // A service that has exited is neither standby nor leader.
 				return
 			}
-			s.role = Role(r.role.Load())
+			s.state = r.currentState()
 			if translated := s.translate(message); translated != "" {
 				r.manager.Notify(translated)
 			}
 		}
-		s.role = Role(r.role.Load())
+		s.state = r.currentState()
 		if status := s.status(); status != reported && r.manager.Notify(status) {
 			reported = status
 		}

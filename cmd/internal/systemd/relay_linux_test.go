@@ -50,7 +50,7 @@ func startManager(t *testing.T, watchdogPID int) *manager {
 
 func (m *manager) send(message string, control []byte) {
 	m.t.Helper()
-	if _, _, err := m.command.WriteMsgUnix([]byte(message), control, m.relay.inbox.socket.LocalAddr().(*net.UnixAddr)); err != nil {
+	if _, _, err := m.command.WriteMsgUnix([]byte(message), control, &net.UnixAddr{Name: m.relay.inbox.address, Net: "unixgram"}); err != nil {
 		m.t.Fatal(err)
 	}
 }
@@ -135,12 +135,12 @@ func TestTranslate(t *testing.T) {
 		"FDSTORE=1\nFDNAME=port\nFDPOLL=0":   "",
 		"NOTIFYACCESS=none\nMAINPIDFD=1\n\n": "",
 	} {
-		s := service{role: Leader, watchdog: time.Minute}
+		s := service{state: state{role: Leader}, watchdog: time.Minute}
 		if got := s.translate(message); got != want || !s.feeds() {
 			t.Errorf("%q: got %q and feeding %v, want %q and feeding", message, got, s.feeds(), want)
 		}
 	}
-	s := service{role: Leader}
+	s := service{state: state{role: Leader}}
 	if got := s.translate("WATCHDOG_USEC=300000"); got == "" || !s.feeds() || s.interval() != 100*time.Millisecond {
 		t.Errorf("a new timeout gives %q, feeding %v, and an interval of %v", got, s.feeds(), s.interval())
 	}
@@ -180,5 +180,39 @@ func TestOnlyTheCommandMayNotify(t *testing.T) {
 		if strings.HasPrefix(message, "X_") {
 			t.Errorf("%.20q has reached systemd", message)
 		}
+	}
+}
+
+func TestSocketIsSecretAndIsRemoved(t *testing.T) {
+	parent, err := os.MkdirTemp("", "") // The path of t.TempDir is too long for a socket.
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(parent)
+	t.Setenv("TMPDIR", parent)
+	open := func() *inbox {
+		in, err := listen()
+		if err != nil || in.dir == nil {
+			t.Fatalf("got %+v and %v, want a socket with a path", in, err)
+		}
+		return in
+	}
+	running, killed := open(), open()
+	_, _ = killed.dir.Close(), killed.socket.Close()
+	next := open()
+	if _, err := os.Stat(killed.address); err == nil {
+		t.Error("the socket of a killed process remains")
+	}
+	if _, err := os.Stat(running.address); err != nil {
+		t.Error(err)
+	}
+	sockets, _ := os.ReadFile("/proc/net/unix")
+	if info, _ := next.dir.Stat(); info.Mode()&0o066 != 0 || strings.Contains(string(sockets), next.address) {
+		t.Error("other users can find the socket")
+	}
+	running.close()
+	next.close()
+	if left, _ := os.ReadDir(parent); len(left) > 0 {
+		t.Errorf("%v remain", left)
 	}
 }

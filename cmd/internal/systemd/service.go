@@ -1,6 +1,7 @@
 package systemd
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 	"time"
@@ -9,7 +10,7 @@ import (
 )
 
 // Role is the state of "dmutex lock" as a service.
-type Role int32
+type Role int
 
 // These are the roles, in their usual order.
 const (
@@ -18,9 +19,16 @@ const (
 	Stopping             // The command is being stopped, or has exited.
 )
 
+// state is what "dmutex lock" reports about itself.
+type state struct {
+	role    Role
+	problem string // It is empty if there is no problem.
+}
+
 // service decides what systemd learns about "dmutex lock" and its command. It performs no I/O.
 type service struct {
-	role          Role
+	state
+
 	watchdog      time.Duration // The timeout of the watchdog, or 0.
 	commandFeeds  bool          // The command has sent WATCHDOG=1.
 	commandStatus string        // The command's latest STATUS.
@@ -28,13 +36,14 @@ type service struct {
 
 // status returns the notification that sets the text of "systemctl status".
 func (s *service) status() string {
-	switch {
-	case s.role == Standby:
-		return "STATUS=standby"
-	case s.commandStatus == "":
-		return "STATUS=leader"
+	text := "STATUS=leader"
+	if s.role == Standby {
+		text = "STATUS=standby"
 	}
-	return "STATUS=leader: " + s.commandStatus
+	if detail := cmp.Or(s.problem, s.commandStatus); detail != "" {
+		return text + ": " + detail
+	}
+	return text
 }
 
 // feeds reports whether this process must feed the watchdog. It does so again while the command is
