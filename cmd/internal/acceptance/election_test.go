@@ -177,6 +177,9 @@ func (e *election) startCandidate(host string) {
 		for ctx.Err() == nil {
 			cmd := e.On(host, args...)
 			cmd.Env = append(cmd.Env, "NOTIFY_SOCKET="+e.path("notify"))
+			// Only the new process knows its ID, which marks it as the main process of the service.
+			cmd.Args = append([]string{"sh", "-c", `SYSTEMD_EXEC_PID=$$ exec "$@"`, "sh", cmd.Path}, cmd.Args[1:]...)
+			cmd.Path = "/bin/sh"
 			if err := c.run(ctx, e.cluster, cmd); err != nil {
 				e.t.Error(err)
 			}

@@ -91,12 +91,13 @@ With --health-cmd or --health-url, lock checks CMD at every --health-interval wh
 check that takes longer than that has failed, and its processes are killed. After
 --health-retries consecutive failures, lock stops CMD, releases the lock, and exits with 72. The
 line of --health-cmd runs in /bin/sh, with the environment of CMD. When lock passes SIGTERM,
-SIGINT or SIGQUIT to CMD, the checks pause for --stop-timeout.
+SIGINT or SIGQUIT to CMD, the checks pause for --stop-timeout. Ctrl-Z suspends only CMD, and the
+checks continue, so a suspended CMD is replaced like one that hangs.
 
-In a systemd service with Type=notify, lock is ready at once, waits for its agent without a
-limit, and sets the status to "standby" or "leader". It passes on the notifications of CMD, and
-feeds the watchdog until CMD sends WATCHDOG=1. If the watchdog expires, systemd sends SIGABRT.
-lock then stops CMD with that signal in place of SIGTERM, and exits with 72.
+As the main process of a systemd service with Type=notify, lock is ready at once, waits for its
+agent without a limit, and sets the status to "standby" or "leader". It passes on the
+notifications of CMD, and feeds the watchdog until CMD sends WATCHDOG=1. If the watchdog expires,
+systemd sends SIGABRT. lock then stops CMD with that signal in place of SIGTERM, and exits with 72.
 
 Without CMD, lock holds the lock until its standard input is closed or it receives a signal.
 A background job in a script often reads from /dev/null, which counts as closed.
@@ -118,8 +119,8 @@ not provide one of these protections, lock prints a warning before CMD starts.
 After "dmutex unlock --force" they receive SIGKILL immediately. If the lock is lost before CMD
 has started, lock acquires it again, unless --once has already used up an attempt.
 
-A job that is suspended with Ctrl-Z keeps its lock until it exits or reaches --max-hold. If
-only lock is stopped and CMD keeps running, the lock is lost.
+Without health checks, a job that is suspended with Ctrl-Z keeps its lock until it exits or
+reaches --max-hold. If only lock is stopped and CMD keeps running, the lock is lost.
 
 On Linux, CMD survives a quick restart of an agent that has a state directory, and a waiting
 lock command keeps its place. The agent must be back within about 2 seconds (2/3 of the lease

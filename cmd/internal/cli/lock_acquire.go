@@ -244,6 +244,7 @@ func (r *lockRun) warnOfEmptyToken(lease *commandLease, reason string) {
 // of a new configuration.
 func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 	r.lastContact = time.Now()
+	r.reportRecovery()
 	r.warnOfLimit(w)
 	r.warnOfLongWait(w)
 	r.warnOfNesting(ctx, w)
@@ -253,6 +254,11 @@ func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 		r.reportWaiting(cmp.Or(w.Lock, r.opts.subject()), console.Escape(w.String()))
 	}
 	r.wereMissing = missing
+	if stillMissing {
+		r.service.SetProblem("members unreachable")
+	} else {
+		r.service.SetProblem("")
+	}
 }
 
 func (r *lockRun) onRetry(err error) {
@@ -263,9 +269,35 @@ func (r *lockRun) onRetry(err error) {
 	if client.CodeOf(err) == client.CodeClosed && r.lastContact.IsZero() {
 		r.lastContact = time.Now() // The agent has responded, and is probably restarting.
 	}
-	if console.IsTerminal(r.files.err) || time.Since(r.lastContact) >= silentOutage {
+	r.retries++
+	if r.isStranded() {
+		r.service.SetProblem(problemOf(err))
+	}
+	if console.IsTerminal(r.files.err) || r.isStranded() || time.Since(r.lastContact) >= silentOutage {
 		r.reportWaiting(r.opts.subject(), agentError(err).Error())
 	}
+}
+
+// isStranded reports whether this process is a standby whose request no agent has queued. One retry
+// does not show that, because it also ends each round through several agents that lack a quorum.
+func (r *lockRun) isStranded() bool { return r.service != nil && r.retries > 1 }
+
+// problemOf summarizes for "systemctl status" why a request must be repeated.
+func problemOf(err error) string {
+	if failure, responded := errors.AsType[*client.Error](err); responded && failure.Code != client.CodeClosed {
+		return "request refused"
+	}
+	return "agent unreachable"
+}
+
+// reportRecovery ends an outage of the agent in the log of a service, so that the next outage is
+// reported too.
+func (r *lockRun) reportRecovery() {
+	if r.isStranded() && r.lastReport != "" {
+		r.printf("waiting for %s: the agent has queued the request", r.opts.subject())
+		r.lastReport = ""
+	}
+	r.retries = 0
 }
 
 func (r *lockRun) reportRetry(err error) {

@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/cmd/internal/systemd"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -32,6 +34,29 @@ func TestOnlyLastingOutagesAreReportedWithoutATerminal(t *testing.T) {
 		r.messages.Close()
 		if got := mail.String(); got != test.want {
 			t.Errorf("%s: printed %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+func TestStandbyLogsEachOutageOnce(t *testing.T) {
+	const outage, recovery = "dmutex: waiting for a: down\n", "dmutex: waiting for a: the agent has queued the request\n"
+	// A script has one letter for each call: the request is queued, or it is retried.
+	for script, want := range map[string]string{"qrqrqr": "", "qrrrr": outage, "qrrqqrr": outage + recovery + outage} {
+		var journal strings.Builder
+		r := &lockRun{
+			opts: &lockOptions{names: []string{"a"}}, messages: console.NewAsyncWriter(&journal), service: new(systemd.Relay),
+			asked: time.Now().Add(-silentWait),
+		}
+		for _, step := range script {
+			if step == 'q' {
+				r.onWaiting(t.Context(), &status.Waiting{})
+			} else {
+				r.onRetry(errors.New("down"))
+			}
+		}
+		r.messages.Close()
+		if got := journal.String(); got != want {
+			t.Errorf("%s: printed %q, want %q", script, got, want)
 		}
 	}
 }

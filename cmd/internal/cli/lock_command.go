@@ -30,6 +30,7 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	command.Lease = leases
 	command.Grace = leases.grace
 	command.StopTimeout = r.opts.stopTimeout
+	command.NeverSuspend = r.opts.health.enabled()
 	command.Tick = leases.ttl() / 16
 	command.Register = func(g runner.Group) error { return leases.register(ctx, g) }
 	command.Monitor = func() ([]net.Conn, error) { return leases.monitor(ctx) }

@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/health"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/systemd"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // minHealthInterval leaves a check the time to start.
@@ -22,7 +23,7 @@ const minHealthInterval = 100 * time.Millisecond
 type healthOptions struct {
 	line    string
 	url     string
-	monitor health.Monitor // Its Check is set only for a URL.
+	monitor health.Monitor // For a line, watch sets its Check.
 }
 
 func (o *healthOptions) define(flags *pflag.FlagSet) {
@@ -37,7 +38,7 @@ func (o *healthOptions) define(flags *pflag.FlagSet) {
 func (o *healthOptions) enabled() bool { return o.line != "" || o.url != "" }
 
 // check validates the flags.
-func (o *healthOptions) check(flags *pflag.FlagSet, command []string) (err error) {
+func (o *healthOptions) check(flags *pflag.FlagSet, command []string) error {
 	given := ""
 	flags.Visit(func(flag *pflag.Flag) {
 		if strings.HasPrefix(flag.Name, "health-") {
@@ -60,7 +61,7 @@ func (o *healthOptions) check(flags *pflag.FlagSet, command []string) (err error
 	case o.monitor.StartPeriod < 0:
 		return usageErrorf("--health-start-period %v: a time cannot be negative", o.monitor.StartPeriod)
 	case o.url != "":
-		if o.monitor.Check, err = health.URLCheck(o.url); err != nil {
+		if err := o.monitor.SetURL(o.url); err != nil {
 			return usageErrorf("--health-url: %w", err)
 		}
 		return nil
@@ -77,8 +78,8 @@ func (r *lockRun) watch(ctx context.Context, leases *leaseSet, env []string) {
 	r.service.SetRole(systemd.Leader)
 	defer r.service.SetRole(systemd.Stopping)
 	if opts := &r.opts.health; opts.enabled() {
-		monitor := opts.monitor
-		monitor.Log = func(message string) { r.printf("%s: %s", r.opts.subject(), console.Escape(message)) }
+		monitor := &opts.monitor
+		monitor.Report = r.reportCheck
 		if opts.line != "" {
 			env = systemd.WithoutNotifications(env)
 			monitor.Check = func(ctx context.Context) error { return runner.Check(ctx, opts.line, env) }
@@ -90,7 +91,27 @@ func (r *lockRun) watch(ctx context.Context, leases *leaseSet, env []string) {
 	<-ctx.Done()
 }
 
-// unhealthyError returns the cause for stopping a command that does not work.
+// reportCheck implements [health.Monitor.Report].
+func (r *lockRun) reportCheck(failures int, err error) {
+	if err == nil {
+		r.service.SetProblem("")
+		r.printf("%s: the health check passes again", r.opts.subject())
+		return
+	}
+	count := fmt.Sprintf("(%d of %d)", failures, r.opts.health.monitor.Retries)
+	r.service.SetProblem("check failed " + count)
+	r.printf("%s: the health check has failed %s: %s", r.opts.subject(), count, console.Escape(err.Error()))
+}
+
+// unhealthyError returns the cause for stopping a command that does not work. It shortens the
+// reason to what the agent accepts.
 func unhealthyError(reason string) error {
-	return &exitError{status: exitUnhealthy, err: fmt.Errorf("the command was stopped because it is unhealthy (%s)", reason)}
+	const (
+		format = "the command was stopped because it is unhealthy (%s)"
+		room   = status.MaxFailureBytes - len(format) + len("%s")
+	)
+	if len(reason) > room {
+		reason = strings.ToValidUTF8(reason[:room-len("...")], "") + "..."
+	}
+	return &exitError{status: exitUnhealthy, err: fmt.Errorf(format, reason)}
 }

@@ -4,7 +4,6 @@ package cli
 
 import (
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -15,7 +14,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
@@ -41,7 +39,7 @@ func TestStandbyReplacesALeaderThatHangs(t *testing.T) {
 	hung := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 	t.Cleanup(hung.Close)
 	for name, test := range map[string]struct{ flag, interval, reason string }{
-		"the URL hangs":   {"--health-url=" + hung.URL, "200ms", "no result within 200ms"},
+		"the URL hangs":   {"--health-url=" + hung.URL, "200ms", "GET " + hung.URL + ": no result within 200ms"},
 		"the line hangs":  {"--health-cmd=sleep 1000", "200ms", "no result within 200ms"},
 		"the line fails":  {`--health-cmd=echo first; printf '%s is \033[1mbad\n' "$DMUTEX_LOCK" >&2; exit 3`, "2s", `exit status 3: a is \x1b[1mbad`},
 		"the line floods": {"--health-cmd=head -c 1000000 /dev/zero | tr '\\0' '\\377'; false", "2s", `exit status 1: \xff`},
@@ -55,13 +53,13 @@ func TestStandbyReplacesALeaderThatHangs(t *testing.T) {
 			launch(t, address, "lock", "a", "--", "test", "!", "-e", "/proc/"+pid).want(0)
 			leader.want(exitUnhealthy)
 			leader.wantMessage("has failed (2 of 2)")
-			leader.wantMessage("unhealthy (" + test.reason)
+			leader.wantMessage("unhealthy (no check has ever passed; " + test.reason)
 			poll.Until(t, patience, "the agent logs the reason for each lock", func() bool {
 				return strings.Count(agent.stderr.String(), "it is unhealthy (") == 2
 			})
 			poll.Until(t, patience, "the reason is among the events", func() bool {
 				events, _ := io.ReadAll(launch(t, address, "events").stdout)
-				return strings.Contains(string(events), "unhealthy ("+test.reason)
+				return strings.Contains(string(events), "unhealthy (no check has ever passed; "+test.reason)
 			})
 		})
 	}
@@ -200,30 +198,70 @@ func TestExpiredWatchdogStopsTheCommand(t *testing.T) {
 	}
 }
 
-// A step of the leader that took over the watchdog would let it expire afterwards.
-func TestNestedLockDoesNotNotifySystemd(t *testing.T) {
+// The helper process of a check is a Go program, whose runtime can write to standard error.
+func TestDebugOutputDoesNotFailACheck(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "notify")
-	socket, err := net.ListenPacket("unixgram", path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = socket.Close() }()
-	exe, _ := os.Executable()
+	path := filepath.Join(t.TempDir(), "pids")
 	_, address := startAgent(t, "--dev", "--ttl", longTTL)
-	p := launchCommand(t, address, exec.Command("env", "NOTIFY_SOCKET="+path, exe, "lock", "a", "--", exe, "lock", "b", "--", "sleep", "0.2"))
-	var got []string
-	_ = socket.SetDeadline(time.Now().Add(patience))
-	for buffer := make([]byte, 100); !slices.Contains(got, "STATUS="); {
-		n, _, err := socket.ReadFrom(buffer)
-		if err != nil {
-			t.Fatal(got, err)
-		}
-		got = append(got, string(buffer[:n]))
-	}
+	p := launchScript(t, address, `GODEBUG=inittrace=1 exec "$0" lock a --health-cmd "echo 1 >>$1" --health-interval 2s -- cat`, path)
+	pidsIn(t, path, 2)
+	_ = p.stdin.Close()
 	p.want(0)
-	if want := []string{"STATUS=standby", "READY=1", "STATUS=leader", "STATUS="}; !slices.Equal(got, want) {
-		t.Errorf("systemd received %q, want %q", got, want)
+	if _, report, failed := strings.Cut(p.stderr.String(), "has failed"); failed && !strings.Contains(report, "no result") {
+		t.Errorf("a check has failed%.100s", report)
+	}
+}
+
+func TestSuspendedLeaderIsReplacedAtATerminal(t *testing.T) {
+	t.Parallel()
+	for _, program := range []string{"script", "bash"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skip(err)
+		}
+	}
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	for name, test := range map[string]struct{ stop, keys, job string }{
+		"SIGSTOP":    {stop: "kill -STOP $$"},
+		"SIGTSTP":    {stop: "kill -TSTP $$"},
+		"Ctrl-Z":     {stop: "read x", keys: "\x1a"},
+		"background": {stop: "read x", job: "& wait $!"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			path := filepath.Join(t.TempDir(), "job")
+			exe, _ := os.Executable()
+			job := exe + " lock " + name + ` --health-cmd '! grep -q stopped /proc/$(cat ` + path + `.pid)/status' --health-interval 1s ` +
+				`-- sh -c 'echo $$ >` + path + `.pid; echo in; ` + test.stop + `' ` + test.job + "\nexit $?\n"
+			if err := os.WriteFile(path, []byte(job), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			p := launchCommand(t, address, exec.Command("script", "--quiet", "--return", "--command", "bash --norc -i "+path, os.DevNull))
+			p.wantLine("in\r")
+			_, _ = io.WriteString(p.stdin, test.keys)
+			p.want(exitUnhealthy)
+		})
+	}
+}
+
+func TestReasonExplainsAWrongURL(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.Error(w, "no route\nfor "+r.URL.RawQuery+strings.Repeat("\x00", 1000), http.StatusNotFound)
+	}))
+	defer server.Close()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	url := strings.Replace(server.URL, "//", "//secret:secret@", 1) + "/typo?key=secret#secret"
+	p := launch(t, address, "lock", "a", "--health-url", url, "--health-interval", "2s", "--health-retries", "1", "--", "cat")
+	p.want(exitUnhealthy)
+	want := "unhealthy (no check has ever passed; GET " + server.URL + "/typo: HTTP status 404 Not Found: no route for "
+	p.wantMessage(want)
+	var events []byte
+	poll.Until(t, patience, "the loss is among the events", func() bool {
+		events, _ = io.ReadAll(launch(t, address, "events").stdout)
+		return strings.Contains(string(events), "was lost")
+	})
+	if text := string(events); !strings.Contains(text, want) || !strings.Contains(text, "...)") || strings.Contains(text+p.stderr.String(), "secret") {
+		t.Errorf("got the events\n%s\nwant %q, a marked end, and no secret", text, want)
 	}
 }
 

@@ -24,6 +24,7 @@ type lockRun struct {
 
 	lastReport     string    // The reason for waiting that was reported last.
 	lastContact    time.Time // When the agent last confirmed that the request is queued.
+	retries        int       // The number of retries since an agent last confirmed the request.
 	wereMissing    bool      // The last poll found that the request waits for missing members.
 	warned         bool      // The warning about a long wait of a job has been printed.
 	warnedOfLimit  bool      // The warning about callers with another limit has been printed.
@@ -37,8 +38,7 @@ type notStartedError struct{ error }
 
 // runLock acquires the lock, runs the command, and releases the lock.
 func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
-	// Only the outermost "dmutex lock" notifies systemd. A nested one may be a short step of a script.
-	notifies := systemd.Expected() && len(opts.enclosing) == 0
+	notifies := systemd.Expected() && systemd.IsMainProcess()
 	err := runner.ReserveForLocks(len(opts.names), countTrue(notifies, opts.health.enabled()))
 	if err != nil {
 		return &exitError{status: exitCannotRun, err: err}

@@ -15,7 +15,8 @@ import (
 )
 
 // This file explains to users of flock(1) and "consul lock" what to type. The flags are those of
-// flock in util-linux 2.38, and of https://developer.hashicorp.com/consul/commands/lock.
+// flock in util-linux 2.38, and of https://developer.hashicorp.com/consul/commands/lock. It also
+// covers the flags of Docker's health checks that lock lacks.
 
 // dashAdvice is the advice for a command that follows the name of the lock directly.
 const dashAdvice = `write -- before the command, as in "dmutex lock NAME -- CMD"`
@@ -60,6 +61,10 @@ func otherFlagAdvice(flag string) string {
 		return "write --api-ca-file FILE"
 	case "-datacenter", "-namespace", "-partition", "-stale", "-client-cert", "-client-key", "-tls-server-name":
 		return "omit it, because --api selects the cluster and --api-token-file identifies the caller"
+	case "--health-timeout":
+		return "omit it, because --health-interval is also the time limit of each check"
+	case "--health-start-interval":
+		return "omit it, because --health-interval also applies in the start period"
 	}
 	return ""
 }

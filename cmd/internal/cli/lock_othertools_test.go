@@ -20,6 +20,8 @@ func TestHabitsOfOtherToolsSayWhatToType(t *testing.T) {
 		"a -once daily -- true":                {"write --once"},
 		"a --once -- echo b":                   {"needs a period"},
 		"a --once daily Europe/Berlin -- true": {"--once 'daily Europe/Berlin'"},
+		"a --health-timeout 1s -- true":        {"--health-interval"},
+		"a --health-start-interval=1s -- true": {"--health-interval"},
 		"-V":                                   {"dmutex version"},
 		"--try 1s a -- true":                   {"write --wait 1s"},
 		"--try=1s a -- true":                   {"write --wait 1s"},

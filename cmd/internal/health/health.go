@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 )
 
@@ -18,8 +19,13 @@ const (
 	DefaultRetries  = 3
 )
 
-// maxBodyBytes is how much of a response is read.
-const maxBodyBytes = 4096
+const (
+	// maxBodyBytes is how much of a response is read.
+	maxBodyBytes = 4096
+	// errorBodyTime limits the wait for the body of a failure, so that a timeout does not hide the
+	// status.
+	errorBodyTime = 50 * time.Millisecond
+)
 
 // Monitor repeats a check until the service counts as unhealthy.
 type Monitor struct {
@@ -32,16 +38,20 @@ type Monitor struct {
 	Retries int
 	// StartPeriod is the time in which failures do not count, unless a check has already passed.
 	StartPeriod time.Duration
-	// Log receives a message for each failure that counts, and for a recovery. It must not block.
-	Log func(message string)
+	// Report receives each failure that counts, with the number of consecutive failures. It receives
+	// 0 and nil for a recovery. It must not block.
+	Report func(failures int, err error)
+
+	request string // The request of an HTTP check, without secrets.
+	passed  bool   // A check has passed, possibly in an earlier call of Run.
 }
 
 // Run blocks until the service is unhealthy, and returns the reason. It returns nil when ctx ends.
+// Calls must not overlap.
 func (m *Monitor) Run(ctx context.Context) error {
 	startedBy := time.Now().Add(m.StartPeriod)
 	ticker := time.NewTicker(m.Interval)
 	defer ticker.Stop()
-	passed := false
 	failures := 0
 	for {
 		select {
@@ -49,24 +59,32 @@ func (m *Monitor) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		starting := !passed && time.Now().Before(startedBy)
+		starting := !m.passed && time.Now().Before(startedBy)
 		switch err := m.check(ctx); {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil:
 			if failures > 0 {
-				m.Log("the health check passes again")
+				m.Report(0, nil)
 			}
-			passed = true
+			m.passed = true
 			failures = 0
 		case !starting:
 			failures++
-			m.Log(fmt.Sprintf("the health check has failed (%d of %d): %v", failures, m.Retries, err))
+			m.Report(failures, err)
 			if failures >= m.Retries {
-				return err
+				return m.reason(err)
 			}
 		}
 	}
+}
+
+// reason explains the last failure. If no check has passed, the check itself may be wrong.
+func (m *Monitor) reason(err error) error {
+	if m.passed {
+		return err
+	}
+	return fmt.Errorf("no check has ever passed; %w", err)
 }
 
 // check runs one check within its time limit.
@@ -75,35 +93,43 @@ func (m *Monitor) check(ctx context.Context) error {
 	defer cancel()
 	err := m.Check(ctx)
 	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("no result within %v", m.Interval)
+		err = fmt.Errorf("no result within %v", m.Interval)
+	}
+	if err != nil && m.request != "" {
+		return fmt.Errorf("%s: %w", m.request, err)
 	}
 	return err
 }
 
-// URLCheck returns a check that sends a GET request. As in Kubernetes, a status from 200 to 399 is
-// a success. The check follows no redirect. Its errors omit the URL, which may contain a secret.
-func URLCheck(address string) (func(context.Context) error, error) {
+// SetURL sets Check to a GET request. As in Kubernetes, a status from 200 to 399 is a success, and
+// no proxy is used. The check follows no redirect. The errors of the Monitor name the URL without
+// its user and its query, which may contain secrets.
+func (m *Monitor) SetURL(address string) error {
 	parsed, err := url.Parse(address)
 	if err != nil || parsed.Hostname() == "" || !isHTTP(parsed.Scheme) {
-		return nil, errors.New("use a URL such as http://localhost:8080/healthz")
+		return errors.New("use a URL such as http://localhost:8080/healthz")
 	}
 	client := &http.Client{
 		// Each check connects again, because a service that accepts no connections does not work.
-		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10},
+		Transport:     &http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
-	return func(ctx context.Context) error {
+	m.request = fmt.Sprintf("GET %.80s", &url.URL{Scheme: parsed.Scheme, Host: parsed.Host, Path: parsed.Path})
+	m.Check = func(ctx context.Context) error {
 		err := get(ctx, client, address)
 		if failure, ok := errors.AsType[*url.Error](err); ok {
 			return failure.Err
 		}
 		return err
-	}, nil
+	}
+	return nil
 }
 
 func isHTTP(scheme string) bool { return scheme == "http" || scheme == "https" }
 
 func get(ctx context.Context, client *http.Client, address string) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return err
@@ -114,8 +140,23 @@ func get(ctx context.Context, client *http.Client, address string) error {
 	}
 	defer response.Body.Close()
 	if response.StatusCode < http.StatusOK || response.StatusCode >= http.StatusBadRequest {
-		return fmt.Errorf("HTTP status %.80s", response.Status)
+		defer time.AfterFunc(errorBodyTime, cancel).Stop()
+		return statusError(response)
 	}
 	_, err = io.Copy(io.Discard, io.LimitReader(response.Body, maxBodyBytes))
 	return err
+}
+
+// statusError describes a response that has failed, with the start of its body on one line.
+func statusError(response *http.Response) error {
+	body, _ := io.ReadAll(io.LimitReader(response.Body, maxBodyBytes)) // A part of the body is useful too.
+	text := string(body)
+	if query := response.Request.URL.RawQuery; query != "" { // An error page may repeat the request.
+		text = strings.ReplaceAll(text, query, "...")
+	}
+	text = strings.Join(strings.Fields(text), " ")
+	if text == "" {
+		return fmt.Errorf("HTTP status %.80s", response.Status)
+	}
+	return fmt.Errorf("HTTP status %.80s: %.100s", response.Status, text)
 }

@@ -24,7 +24,7 @@ func TestMonitor(t *testing.T) {
 		{name: "a success resets the count", script: "ffpffpff"},
 		{name: "hangs", script: "phhh", unhealthyAt: 50 * time.Second, reason: "no result within 10s"},
 		{name: "a slow start", script: "fffff", startPeriod: 35 * time.Second},
-		{name: "no start", script: "ffffff", startPeriod: 35 * time.Second, unhealthyAt: time.Minute, reason: "broken"},
+		{name: "no start", script: "ffffff", startPeriod: 35 * time.Second, unhealthyAt: time.Minute, reason: "no check has ever passed; broken"},
 		{name: "a check that begins in the start period", script: "hff", startPeriod: 15 * time.Second},
 		{name: "a success ends the start period", script: "pfff", startPeriod: time.Hour, unhealthyAt: 40 * time.Second, reason: "broken"},
 		{name: "a canceled check", script: "pppppppffh"},
@@ -32,7 +32,7 @@ func TestMonitor(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				script := strings.NewReader(test.script)
-				m := Monitor{Interval: 10 * time.Second, Retries: 3, StartPeriod: test.startPeriod, Log: func(string) {}}
+				m := Monitor{Interval: 10 * time.Second, Retries: 3, StartPeriod: test.startPeriod, Report: func(int, error) {}}
 				m.Check = func(ctx context.Context) error {
 					switch step, _ := script.ReadByte(); step {
 					case 'f':
@@ -59,7 +59,8 @@ func TestMonitor(t *testing.T) {
 }
 
 func TestURLCheck(t *testing.T) {
-	t.Setenv("http_proxy", "http://proxy.invalid:1") // It does not apply to the loopback address.
+	t.Setenv("http_proxy", "http://127.0.0.1:1")
+	t.Setenv("no_proxy", "none.invalid")
 	cancels := make(chan context.CancelFunc, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -73,6 +74,10 @@ func TestURLCheck(t *testing.T) {
 			for r.Context().Err() == nil {
 				_, _ = w.Write(make([]byte, 1024))
 			}
+		case "/stalled":
+			w.WriteHeader(http.StatusBadGateway)
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
 		case "/truncated":
 			w.Header().Set("Content-Length", "10")
 		case "/hang":
@@ -81,12 +86,14 @@ func TestURLCheck(t *testing.T) {
 		}
 	}))
 	defer server.Close()
+	server.URL = strings.Replace(server.URL, "127.0.0.1", "0.0.0.0", 1) // A proxy never applies to loopback.
 	for path, want := range map[string]string{
 		"/": "", "/redirect": "", "/endless": "", "/broken": "HTTP status 503 Service Unavailable",
 		"/missing": "HTTP status 404 Not Found", "/truncated": "unexpected EOF", "/hang": "context canceled",
+		"/stalled": "HTTP status 502 Bad Gateway",
 	} {
-		check, err := URLCheck(server.URL + path + "?token=secret")
-		if err != nil {
+		var m Monitor
+		if err := m.SetURL(server.URL + path + "?token=secret"); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -94,7 +101,7 @@ func TestURLCheck(t *testing.T) {
 			cancels <- cancel
 		}
 		got := ""
-		if err := check(ctx); err != nil {
+		if err := m.Check(ctx); err != nil {
 			got = err.Error()
 		}
 		cancel()
