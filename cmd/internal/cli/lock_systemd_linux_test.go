@@ -35,7 +35,7 @@ type unit struct {
 
 func launchUnit(t *testing.T, api, script string, args ...string) unit {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "unit") // The path of t.TempDir can be too long for a socket.
+	dir, err := os.MkdirTemp("", "unit") //nolint:usetesting // The path of t.TempDir is too long for a socket.
 	if err != nil {
 		t.Fatal(err)
 	}

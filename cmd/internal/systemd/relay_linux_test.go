@@ -184,7 +184,7 @@ func TestOnlyTheCommandMayNotify(t *testing.T) {
 }
 
 func TestSocketIsSecretAndIsRemoved(t *testing.T) {
-	parent, err := os.MkdirTemp("", "") // The path of t.TempDir is too long for a socket.
+	parent, err := os.MkdirTemp("", "") //nolint:usetesting // The path of t.TempDir is too long for a socket.
 	if err != nil {
 		t.Fatal(err)
 	}
