@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -66,7 +65,7 @@ func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.BoolVar(&q.json, "json", false, "print the agent's response as one line of JSON")
-	flags.BoolVar(&q.watch, "watch", false, "keep the output up to date until interrupted")
+	flags.BoolVar(&q.watch, "watch", false, `keep the output up to date until interrupted; with --json, a failure is a line with "error"`)
 	q.agent.define(flags, streams.Host)
 	return cmd
 }
@@ -90,7 +89,8 @@ func (q *query) run(ctx context.Context, name string) error {
 	return &exitError{status: exitUnavailable}
 }
 
-// repeat prints text, and then the result of a new query every second until ctx ends.
+// repeat prints text, and then the result of a new query every second until ctx ends. It
+// prints the error of a query instead, and ends only if a retry would fail in the same way.
 func (q *query) repeat(ctx context.Context, name, text string) error {
 	const clearScreen = "\x1b[H\x1b[2J"
 	ticker := time.NewTicker(watchInterval)
@@ -110,14 +110,23 @@ func (q *query) repeat(ctx context.Context, name, text string) error {
 		switch v, err := q.once(ctx, name); {
 		case err == nil:
 			text = v.text
-		case q.json && errors.Is(err, client.ErrRotating):
-			text = ""
-		case q.json:
+		case ctx.Err() != nil:
+			return nil
+		case isRefusal(err):
 			return agentError(err)
+		case q.json:
+			encoded, _ := json.Marshal(map[string]string{"error": err.Error()}) // Strings cannot fail to encode.
+			text = string(encoded) + "\n"
 		default:
 			text = console.Escape(err.Error()) + "\n"
 		}
 	}
+}
+
+// isRefusal reports whether the user must change the command or its credentials after err.
+func isRefusal(err error) bool {
+	status := exitOf(agentError(err)).status
+	return status == exitUsage || status == exitDenied
 }
 
 // once queries the agent. With --json, it replaces the text of the view by the encoded response.

@@ -123,6 +123,45 @@ func TestEveryCommandFollowsRotatedCredentials(t *testing.T) {
 	}
 }
 
+func TestEveryWatcherOutlastsARestartOfItsAgent(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		addrs := freeAddresses(t, 2)
+		r := &rotation{t: t, dir: t.TempDir(), address: addrs[0], peer: addrs[1]}
+		ofAgent, ofCallers := r.issue()
+		r.write(ofAgent)
+		r.write(ofCallers)
+		r.start()
+		r.launch("lock", "a", "--", "true").want(exitOK) // The agent has a quorum, so no watcher begins with an error.
+		running, outputs := map[string]*process{}, map[string]*buffer{}
+		for _, command := range watchers() {
+			running[command], outputs[command] = r.watch(command)
+		}
+		await := func(what string, shown func(command, last string) bool) {
+			for command, p := range running {
+				poll.Until(t, patience, command+" prints "+what, func() bool {
+					if len(p.exit) > 0 {
+						t.Fatalf("dmutex %s has ended: %s", command, p.stderr.String())
+					}
+					lines := strings.Split(strings.TrimSpace(outputs[command].String()), "\n")
+					return shown(command, lines[len(lines)-1])
+				})
+			}
+		}
+		isError := func(command, last string) bool {
+			if strings.HasSuffix(command, "--json") {
+				return strings.Contains(last, `"error":`)
+			}
+			return strings.Contains(last, "no agent answers") || strings.Contains(last, "unknown holder")
+		}
+		r.agent.signal(syscall.SIGTERM)
+		r.agent.want(0)
+		await("the error", isError)
+		r.start()
+		await("a result", func(command, last string) bool { return !isError(command, last) })
+	})
+}
+
 // isResult reports whether the latest output of a watcher is a result, and not an error.
 func isResult(text string) bool {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
