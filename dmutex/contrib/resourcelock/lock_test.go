@@ -5,6 +5,7 @@ import (
 	"context"
 	"math"
 	"net"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -137,13 +138,46 @@ func TestForNode(t *testing.T) {
 }
 
 func TestForClient(t *testing.T) {
-	c := startAgent(t)
+	c, _ := startAgent(t)
 	defer must(c.Lock(t.Context(), "busy", client.Options{})).Unlock(t.Context())
 	testInterface(t, func(cfg Config) (*Lock, error) { return ForClient(c, cfg) })
 }
 
-// startAgent builds and starts a standalone agent, and waits until it stores values.
-func startAgent(t *testing.T) *client.Client {
+func TestForClientFollowsItsTokenFile(t *testing.T) {
+	const reader, unknown = "read:*:the-token-of-a-reader", "a-token-that-the-agent-lacks"
+	_, addr := startAgent(t, reader)
+	file := filepath.Join(t.TempDir(), "token")
+	c := client.New(client.Config{Addr: addr, TokenFile: file})
+	defer c.Close()
+	l := must(ForClient(c, Config{Name: "operator", Identity: "a"}))
+	write := func(token string) {
+		if err := os.WriteFile(file, []byte(token), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write(reader)
+	if err := l.Create(t.Context(), heldBy("a")); client.CodeOf(err) != client.CodePermissionDenied {
+		t.Fatalf("with the token of a reader: got %v, want permission_denied", err)
+	}
+	write(adminToken)
+	if err := l.Create(t.Context(), heldBy("a")); err != nil {
+		t.Fatalf("with the new token: %v", err)
+	}
+	write(unknown)
+	time.Sleep(time.Second) // The client reads the file at most once a second.
+	for range 2 {
+		wantHolder(t, l, "a")
+		if err := l.Update(t.Context(), heldBy("a")); err != nil {
+			t.Fatalf("before the agent has the new token: %v", err)
+		}
+	}
+}
+
+const adminToken = "the-token-of-an-administrator"
+
+// startAgent builds and starts a standalone agent that accepts adminToken and the given tokens. It
+// waits until the agent stores values, and returns a client and the address.
+func startAgent(t *testing.T, tokens ...string) (*client.Client, string) {
 	program := filepath.Join(t.TempDir(), "dmutex")
 	build := exec.CommandContext(t.Context(), "go", "build", "-C", "../../..", "-o", program, "./cmd/dmutex")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -154,16 +188,17 @@ func startAgent(t *testing.T) *client.Client {
 	listener.Close()
 	agent := exec.CommandContext(t.Context(), program, "agent", "--dev", "--api", addr)
 	agent.Env = append(agent.Environ(), "TMPDIR="+t.TempDir()) // The state directory is created there.
+	agent.Env = append(agent.Env, "DMUTEX_API_TOKEN="+strings.Join(append(tokens, adminToken), "\n"))
 	agent.Stderr = t.Output()
 	if err := agent.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { agent.Wait() })
-	c := client.New(client.Config{Addr: addr})
+	c := client.New(client.Config{Addr: addr, Token: adminToken})
 	t.Cleanup(c.Close)
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		if _, err := c.Value(t.Context(), "ready", time.Second); err == nil {
-			return c
+			return c, addr
 		} else if time.Now().After(deadline) {
 			t.Fatal(err)
 		}
