@@ -62,6 +62,7 @@ linters:
             - {pkg: github.com/treequorum/dmutex/transport, desc: use package dmutex}
             - {pkg: github.com/treequorum/dmutex/quorum, desc: use package dmutex}
           allow: # more precise than what is denied
+            - github.com/treequorum/dmutex/transport/access
             - github.com/treequorum/dmutex/transport/addrcache
             - github.com/treequorum/dmutex/transport/checksum
             - github.com/treequorum/dmutex/node/geo

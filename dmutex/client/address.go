@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"net"
 	"net/http"
@@ -114,18 +115,27 @@ func (a *address) agentAt(ip netip.Addr) agent {
 }
 
 // dial connects to one agent of the address, and completes the TLS handshake if there is one.
-func (a *address) dial(ctx context.Context, network, ipPort string) (net.Conn, error) {
+func (a *address) dial(ctx context.Context, network, ipPort string) (conn net.Conn, err error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	conn, err := a.connect(ctx, network, ipPort)
-	if err != nil || a.tls == nil {
-		return conn, err
+	if a.tls == nil {
+		return a.connect(ctx, network, ipPort)
 	}
-	config := a.tls.Clone()
-	if config.RootCAs, err = a.creds.currentRoots(); err != nil {
-		_ = conn.Close()
+	err = a.creds.verify(ipPort, func(roots *x509.CertPool) (err error) {
+		conn, err = a.dialTLS(ctx, network, ipPort, roots)
+		return err
+	})
+	return conn, err
+}
+
+// dialTLS connects to an agent whose certificate one of the given CAs has signed.
+func (a *address) dialTLS(ctx context.Context, network, ipPort string, roots *x509.CertPool) (net.Conn, error) {
+	conn, err := a.connect(ctx, network, ipPort)
+	if err != nil {
 		return nil, err
 	}
+	config := a.tls.Clone()
+	config.RootCAs = roots
 	secure := tls.Client(conn, config)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		_ = conn.Close()

@@ -32,18 +32,18 @@ const (
 // the first calls wait for a name server. Later lookups run in the background, and the previous
 // answer remains if they fail. It is safe for concurrent use.
 type agentList struct {
-	addresses      []*address
-	invalid        error  // The reason why there are no addresses, or nil.
-	seed           string // It determines the order of all, and differs between clients.
-	lookup         func(ctx context.Context, network, host string) ([]netip.Addr, error)
-	interfaceAddrs func() ([]net.Addr, error)
+	addresses []*address
+	invalid   error  // The reason why there are no addresses, or nil.
+	seed      string // It determines the order of all, and differs between clients.
+	lookup    func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	isOwnIP   func(netip.Addr) bool
 
 	mu       sync.Mutex
 	all      []agent             // The agents of all addresses. The slice is replaced, never modified.
 	used     bool                // A call has waited for the first lookups.
 	silentAt map[agent]time.Time // When each agent last failed to respond in time.
-	own      []net.Addr          // The addresses of this host.
-	ownAt    time.Time           // When own was read.
+	own      map[netip.Addr]bool // The recent results of isOwnIP.
+	ownAt    time.Time           // When own was last emptied.
 }
 
 // ranked returns the agents, best first. An agent that was silent recently comes last. Otherwise a
@@ -105,13 +105,13 @@ func (l *agentList) isLocal(a agent) bool {
 		return false
 	}
 	if time.Since(l.ownAt) >= minAnswerAge { // A host that is booting may receive its address late.
-		l.own, _ = l.interfaceAddrs() // After an error, only the loopback addresses are local.
+		l.own = map[netip.Addr]bool{}
 		l.ownAt = time.Now()
 	}
-	return a.ip.IsLoopback() || a.ip.IsUnspecified() || slices.ContainsFunc(l.own, func(addr net.Addr) bool {
-		own, ok := addr.(*net.IPNet)
-		return ok && own.IP.Equal(a.ip.AsSlice())
-	})
+	if _, known := l.own[a.ip]; !known {
+		l.own[a.ip] = a.ip.IsLoopback() || a.ip.IsUnspecified() || l.isOwnIP(a.ip)
+	}
+	return l.own[a.ip]
 }
 
 // recheck looks up the names again in the background, because an agent has failed.

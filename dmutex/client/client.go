@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +19,8 @@ import (
 	"sync/atomic"
 	"time"
 	"unicode"
+
+	"github.com/treequorum/dmutex/transport/access"
 )
 
 // DefaultAddr is the address on which an agent listens by default.
@@ -37,8 +40,8 @@ type Config struct {
 	// certificate must be valid for the host in Addr, unless ServerName is set.
 	TLS *tls.Config
 	// CAFile is the path of a regular file with the CAs of the agents, in PEM. It is read for each
-	// new connection. Once it has been read, it replaces TLS.RootCAs. If it is set, an address without
-	// a scheme uses TLS.
+	// new connection. TLS.RootCAs counts as the previous content of the file. If CAFile is set, an
+	// address without a scheme uses TLS.
 	CAFile string
 	// Token is an API token. Leave it empty if the agent does not require one.
 	Token string
@@ -52,9 +55,9 @@ type Config struct {
 	Host string
 	// Lookup returns the IP addresses of a host name. The default is [net.Resolver.LookupNetIP].
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
-	// InterfaceAddrs returns the addresses of this host, by which the client recognizes a local agent.
-	// The default is [net.InterfaceAddrs].
-	InterfaceAddrs func() ([]net.Addr, error)
+	// IsOwnIP reports whether an IP address belongs to the host from which Dial connects. The client
+	// prefers an agent at such an address. It must not block. The default asks the routing table.
+	IsOwnIP func(netip.Addr) bool
 	// Dial opens a connection to an IP address and port. The default uses a [net.Dialer].
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Clock is the monotonic clock on which deadlines are measured. The default is the monotonic
@@ -92,13 +95,13 @@ func New(cfg Config) *Client {
 	if cfg.Lookup == nil {
 		cfg.Lookup = net.DefaultResolver.LookupNetIP
 	}
-	if cfg.InterfaceAddrs == nil {
-		cfg.InterfaceAddrs = net.InterfaceAddrs
+	if cfg.IsOwnIP == nil {
+		cfg.IsOwnIP = access.IsOwnIP
 	}
 	// The time distinguishes the clients of one host, and is reproducible in a simulation.
 	seed := fmt.Sprint(cfg.Host, " ", time.Now().UnixNano())
 	c := &Client{cfg: cfg, creds: newCredentials(&cfg), agents: agentList{
-		seed: seed, lookup: cfg.Lookup, interfaceAddrs: cfg.InterfaceAddrs, silentAt: map[agent]time.Time{},
+		seed: seed, lookup: cfg.Lookup, isOwnIP: cfg.IsOwnIP, silentAt: map[agent]time.Time{},
 	}}
 	c.agents.addresses, c.agents.invalid = parseAddresses(&cfg, c.creds)
 	c.agents.collect()
@@ -216,8 +219,12 @@ func (c *Client) markRotation(to agent, err error) error {
 	if !c.creds.isRotating(err) {
 		return err
 	}
-	cause := "the agent rejects the token in " + c.cfg.TokenFile
-	if errors.Is(err, ErrTLS) {
+	cause := "the agent rejects the token; put one of the agent's tokens into " + c.cfg.TokenFile +
+		", or add this token to the agent's file and send it SIGHUP"
+	switch {
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		cause = "the agent's certificate is from an unknown CA; add the agent's CA to " + c.cfg.CAFile
+	case errors.Is(err, ErrTLS):
 		cause = errors.Unwrap(err).Error()
 	}
 	return &UnreachableError{Addr: to.String(), Err: fmt.Errorf("%w: %s", ErrRotating, cause)}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"go/build"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,15 +15,16 @@ import (
 // The tests with a real agent are in cmd/internal/api.
 
 func TestImportsOnlyTheStandardLibrary(t *testing.T) {
-	const library = "github.com/treequorum/dmutex/dmutex/"
+	const module = "github.com/treequorum/dmutex/"
+	allowed := []string{module + "dmutex/status", module + "dmutex/period", module + "transport/access"}
 	for dirs := []string{"."}; len(dirs) > 0; dirs = dirs[1:] {
 		pkg, err := build.ImportDir(dirs[0], 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, path := range pkg.Imports {
-			if first, _, _ := strings.Cut(path, "/"); path == library+"status" || path == library+"period" {
-				dirs = append(dirs, "../"+strings.TrimPrefix(path, library))
+			if first, _, _ := strings.Cut(path, "/"); slices.Contains(allowed, path) {
+				dirs = append(dirs, "../../"+strings.TrimPrefix(path, module))
 			} else if strings.Contains(first, ".") {
 				t.Errorf("package %s imports %s", pkg.Name, path)
 			}

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -11,12 +13,19 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/access"
 )
 
 const (
 	// maxTokens is the number of API tokens that a client remembers. During a rotation, an agent may
 	// accept only a previous token, and the file may contain an incomplete one.
 	maxTokens = 4
+	// maxTokenBytes exceeds the length of every valid token. An agent would not read a request with
+	// a much longer one.
+	maxTokenBytes = 2 << 10
+	// maxVerified limits the agents for which a client remembers the CAs.
+	maxVerified = 16 * maxAgents
 	// maxTokenAge is the time after which a request causes the token file to be read again.
 	maxTokenAge = time.Second
 	// rotationPatience is how long rejected credentials count as a rotation in progress. Kubernetes
@@ -26,83 +35,120 @@ const (
 	maxFileBytes = 1 << 20
 )
 
-// credentials follows the files of the API token and of the CAs. If a file is missing or invalid,
-// its previous content remains in use. It is safe for concurrent use.
+// credentials follows the files of the API token and of the CAs. The previous content of a file
+// remains in use while the file is missing or invalid, and wherever the new content fails. It is
+// safe for concurrent use.
 type credentials struct {
 	tokenFile, caFile string
 
 	mu      sync.Mutex
-	tokens  []string       // The tokens in the order of their use. The slice is replaced, never modified.
-	roots   *x509.CertPool // The CAs, or nil if there are none yet.
-	reading chan struct{}  // Closed when the running read of tokenFile ends, or nil if none is running.
-	readAt  time.Time      // The end of the last read of tokenFile.
-	readErr error          // The outcome of the last read of tokenFile.
+	tokens  []knownToken  // The tokens in the order of their use. The slice is replaced, never modified.
+	latest  string        // The token that tokenFile had last.
+	reading chan struct{} // Closed when the running read of tokenFile ends, or nil if none is running.
+	readAt  time.Time     // The end of the last read of tokenFile.
+	readErr error         // The outcome of the last read of tokenFile.
 
-	accepted      *string   // The token that an agent has accepted last, or nil.
-	rejectedSince time.Time // The time of the first rejection after that, or zero.
+	roots        *x509.CertPool            // The CAs that caFile had last, or nil if there are none yet.
+	verified     map[string]*x509.CertPool // The CAs that have verified each agent last, by IP address and port.
+	lastVerified *x509.CertPool            // The CAs that have verified any agent last, or Config.TLS.RootCAs.
+
+	accepted      bool      // An agent has accepted a token.
+	rejectedSince time.Time // The time of the first rejection since the last acceptance, or zero.
+}
+
+// knownToken is a token that the file has or had.
+type knownToken struct {
+	text   string
+	worked bool // An agent has accepted the token.
 }
 
 func newCredentials(cfg *Config) *credentials {
-	c := &credentials{tokenFile: cfg.TokenFile, caFile: cfg.CAFile}
+	c := &credentials{tokenFile: cfg.TokenFile, caFile: cfg.CAFile, latest: cfg.Token, verified: map[string]*x509.CertPool{}}
 	if cfg.Token != "" || cfg.TokenFile == "" {
-		c.tokens = []string{cfg.Token}
+		c.tokens = []knownToken{{text: cfg.Token}}
 	}
 	if cfg.TLS != nil {
 		c.roots = cfg.TLS.RootCAs
+		c.lastVerified = c.roots
 	}
 	return c
 }
 
+// rejectsToken reports whether a call has failed because its token is unknown or too weak.
+func rejectsToken(err error) bool {
+	return CodeOf(err) == CodeUnauthorized || CodeOf(err) == CodePermissionDenied
+}
+
 // authenticate calls send with one token after another, until the agent accepts a token. That is
-// safe for every call, because a request with a rejected token has no effect.
+// safe for every call, because a request with a rejected token has no effect. It waits for the file
+// only after all known tokens have failed. If no token works, the error is that of the file's token.
 func (c *credentials) authenticate(ctx context.Context, send func(token string) error) error {
-	tokens, err := c.currentTokens(ctx, false)
-	if err != nil {
-		return err
-	}
-	token := tokens[0]
-	if err = send(token); CodeOf(err) == CodeUnauthorized {
-		tokens, _ = c.currentTokens(ctx, true) // There is no error, because a token is known.
-		others := slices.DeleteFunc(slices.Clone(tokens), func(t string) bool { return t == token })
-		for i := 0; i < len(others) && CodeOf(err) == CodeUnauthorized; i++ {
-			token = others[i]
-			err = send(token)
+	rejections := map[string]error{}
+	var last error
+	for _, fresh := range []bool{false, true} {
+		tokens, err := c.currentTokens(ctx, fresh)
+		if err != nil {
+			return err
+		}
+		for _, token := range tokens {
+			if rejections[token.text] != nil {
+				continue
+			}
+			last = send(token.text)
+			if rejectsToken(last) {
+				rejections[token.text] = last
+				continue
+			}
+			if last == nil || CodeOf(last) != "" {
+				c.accept(token.text, len(rejections) > 0)
+			}
+			return last
 		}
 	}
-	responded := err == nil || CodeOf(err) != ""
-	if responded && CodeOf(err) != CodeUnauthorized {
-		c.accept(token, token != tokens[0])
-	}
-	return err
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return cmp.Or(rejections[c.latest], last)
 }
 
 // accept records that an agent has accepted a token. If prefer is set, the next request uses it.
 func (c *credentials) accept(token string, prefer bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.accepted = &token
+	c.accepted = true
 	c.rejectedSince = time.Time{}
-	if prefer {
-		c.prefer(token)
+	switch i := c.indexOf(token); {
+	case prefer || i < 0:
+		c.prefer(knownToken{token, true})
+	case !c.tokens[i].worked:
+		c.tokens = slices.Clone(c.tokens)
+		c.tokens[i].worked = true
 	}
 }
 
-// acceptedToken returns the token that an agent has accepted last. The client must have a lease.
-func (c *credentials) acceptedToken() string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return *c.accepted
+// indexOf returns the position of a token in c.tokens, or -1. The caller must hold c.mu.
+func (c *credentials) indexOf(token string) int {
+	return slices.IndexFunc(c.tokens, func(t knownToken) bool { return t.text == token })
 }
 
-// prefer makes a token the first one. The caller must hold c.mu.
-func (c *credentials) prefer(token string) {
-	others := slices.DeleteFunc(slices.Clone(c.tokens), func(t string) bool { return t == token })
-	c.tokens = append([]string{token}, others[:min(len(others), maxTokens-1)]...)
+// prefer makes a token the first one. If there are too many tokens, it forgets the last one that
+// has never worked, or else the last one. The caller must hold c.mu.
+func (c *credentials) prefer(token knownToken) {
+	others := slices.DeleteFunc(slices.Clone(c.tokens), func(t knownToken) bool { return t.text == token.text })
+	if len(others) == maxTokens {
+		forget := len(others) - 1
+		for i, t := range others {
+			if !t.worked {
+				forget = i
+			}
+		}
+		others = slices.Delete(others, forget, forget+1)
+	}
+	c.tokens = append([]knownToken{token}, others...)
 }
 
 // currentTokens returns at least one token. It waits for a read of the file only if fresh is set or
 // no token is known, so that a slow disk cannot delay the renewal of a lease.
-func (c *credentials) currentTokens(ctx context.Context, fresh bool) ([]string, error) {
+func (c *credentials) currentTokens(ctx context.Context, fresh bool) ([]knownToken, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	mustWait := fresh || len(c.tokens) == 0
@@ -130,8 +176,11 @@ func (c *credentials) readToken() {
 	token, err := firstToken(c.tokenFile)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err == nil && !slices.Contains(c.tokens, token) {
-		c.prefer(token)
+	if err == nil {
+		c.latest = token
+		if c.indexOf(token) < 0 {
+			c.prefer(knownToken{text: token})
+		}
 	}
 	close(c.reading)
 	c.reading = nil
@@ -145,16 +194,42 @@ func firstToken(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	for line := range strings.Lines(string(text)) {
-		switch token := strings.TrimSpace(line); {
-		case token == "" || strings.HasPrefix(token, "#"):
-		case strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }):
-			return "", fmt.Errorf("the token in %s is not printable ASCII: create one with dmutex keygen", path)
-		default:
-			return token, nil
+	for _, token := range access.TokenLines(string(text)) {
+		if len(token) > maxTokenBytes || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+			return "", fmt.Errorf("the token in %s is too long or is not printable ASCII: create one with dmutex keygen", path)
 		}
+		return token, nil
 	}
 	return "", fmt.Errorf("%s has no token: create one with dmutex keygen", path)
+}
+
+// verify calls handshake with the current CAs. If they reject the agent's certificate, it calls
+// handshake again with the CAs that have verified that agent last. A removed CA is thus trusted
+// until the agent has presented a certificate of a current one.
+func (c *credentials) verify(ipPort string, handshake func(roots *x509.CertPool) error) error {
+	roots, err := c.currentRoots()
+	if err != nil {
+		return err
+	}
+	err = handshake(roots)
+	c.mu.Lock()
+	previous := cmp.Or(c.verified[ipPort], c.lastVerified, roots)
+	c.mu.Unlock()
+	if errors.As(err, new(*tls.CertificateVerificationError)) && !previous.Equal(roots) {
+		roots = previous
+		err = handshake(roots)
+	}
+	if err != nil {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.verified) == maxVerified {
+		clear(c.verified)
+	}
+	c.verified[ipPort] = roots
+	c.lastVerified = roots
+	return nil
 }
 
 // currentRoots returns the CAs for a new connection, or nil for those of the system.
@@ -180,11 +255,7 @@ func readRoots(path string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(text) {
-		return nil, errors.New(path + " has no certificate in PEM")
-	}
-	return roots, nil
+	return access.ParseCAs(path, text)
 }
 
 // readRegularFile returns the content of a regular file. It refuses other kinds of files, because a
@@ -214,5 +285,5 @@ func (c *credentials) isRotating(err error) bool {
 	if c.rejectedSince.IsZero() {
 		c.rejectedSince = time.Now()
 	}
-	return c.accepted != nil && time.Since(c.rejectedSince) < rotationPatience
+	return c.accepted && time.Since(c.rejectedSince) < rotationPatience
 }

@@ -1,6 +1,6 @@
 // Package client acquires locks through a dmutex agent. Use it in programs that should not embed a
-// node, such as short-lived ones. It depends only on the standard library and on the
-// packages status and period.
+// node, such as short-lived ones. It depends only on the standard library and on small
+// packages of this module.
 //
 // This program works with the agent that "dmutex agent --dev" starts:
 //
@@ -63,8 +63,10 @@
 // # Rotating credentials
 //
 // The client follows [Config.TokenFile] and [Config.CAFile]. While a file is missing or invalid,
-// its previous content remains in use. If an agent rejects the new token, the client tries the
-// previous ones. If the agent rejects those too, the error matches [ErrRotating].
+// its previous content remains in use. If the new token is unknown to an agent, or lacks the role
+// or the prefix for a call, the client tries up to three previous ones. If the new CAs reject an
+// agent, the client tries those that have verified that agent last. If neither the new nor the
+// previous content is valid for the agent, the error matches [ErrRotating].
 //
 // # Semaphores, readers, several locks and leaders
 //

@@ -28,7 +28,7 @@ var (
 	// ErrRotating means that the token in [Config.TokenFile] or the CAs in [Config.CAFile] have worked
 	// before, but fail now. The error is an [*UnreachableError], so calls that retry keep doing so.
 	// After five minutes without a success, the error has [CodeUnauthorized] or matches [ErrTLS].
-	ErrRotating = errors.New("the credentials no longer work, perhaps because they are being rotated")
+	ErrRotating = errors.New("the credentials no longer work")
 	// ErrTLS means that the client rejects the agent's certificate, or that only one of the two uses
 	// TLS. A retry fails in the same way until the configuration of the client or the agent changes.
 	// With several agents, an error matches ErrTLS only if TLS has failed with every agent.

@@ -139,6 +139,23 @@ func (l *Lease) Register(ctx context.Context, command status.Command) error {
 	return l.renewReliably(ctx, status.WatchRequest{Command: command})
 }
 
+// apiToken returns the API token for a call that cannot be repeated with another token. If the
+// client knows several, a renewal shows which of them the agent accepts for this lease.
+func (l *Lease) apiToken(ctx context.Context) (token string) {
+	ctx, cancel := context.WithTimeout(ctx, responseSlack)
+	defer cancel()
+	known, _ := l.client.creds.currentTokens(ctx, false) // There is no error, because a token has acquired the lease.
+	request, err := newRequest(l.agent, http.MethodPost, lockPath(l.name)+"/watch", status.WatchRequest{Secret: l.secret})
+	if len(known) == 1 || err != nil {
+		return known[0].text
+	}
+	_ = l.client.creds.authenticate(ctx, func(candidate string) error { // After an error, the last candidate is the best guess.
+		token = candidate
+		return l.client.exchange(ctx, l.agent, withToken(ctx, request, token), &struct{}{}, responseSlack)
+	})
+	return token
+}
+
 // Monitor returns a connection that the agent closes when the lease ends or the agent stops. A
 // caller that is about to be suspended passes it to another process, which wakes the caller when
 // the connection is closed. The caller must not read from the connection, and must close it.
@@ -148,7 +165,7 @@ func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	request = withToken(ctx, request, l.client.creds.acceptedToken())
+	request = withToken(ctx, request, l.apiToken(ctx))
 	request.Close = true
 	conn, err := l.agent.dial(ctx, "tcp", l.agent.ipPort)
 	if err != nil {

@@ -102,9 +102,10 @@ func (a *agent) start(ctx context.Context) (err error) {
 	if a.temporary {
 		locks = withoutSuccessor{locks}
 	}
+	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
 	a.server = api.NewServer(api.ServerConfig{
 		Node: a.node, Locks: locks, TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
-		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns, IsOwnIP: c.Host.IsOwnIP,
+		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns, IsOwnIP: c.Host.IsOwnIP, Hostname: hostname,
 		Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
 		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node), History: events.entries,
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/transport/access"
 	"github.com/treequorum/dmutex/transport/fdlimit"
 )
 
@@ -57,17 +58,7 @@ func (localHost) Dial(ctx context.Context, network, address string) (net.Conn, e
 	return new(net.Dialer).DialContext(ctx, network, address)
 }
 
-// IsOwnIP asks the routing table, and sends no packet. A list of the interfaces would need a
-// netlink socket, which the systemd unit forbids.
-func (localHost) IsOwnIP(ip netip.Addr) bool {
-	const discardPort = 9
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, discardPort)))
-	if err != nil {
-		return false
-	}
-	defer func() { _ = conn.Close() }() // Nothing was sent.
-	return conn.LocalAddr().(*net.UDPAddr).IP.Equal(ip.AsSlice())
-}
+func (localHost) IsOwnIP(ip netip.Addr) bool { return access.IsOwnIP(ip) }
 
 func (localHost) MaxConns() int { return fdlimit.API() }
 

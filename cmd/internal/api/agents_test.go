@@ -67,7 +67,7 @@ func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pai
 		for prefersFirst := false; !prefersFirst; sleep(time.Nanosecond) { // The order depends on the time.
 			p.client = client.New(client.Config{
 				Addr: "agents.example:7980", Token: testToken, Host: "web", Dial: p.dial, Lookup: p.lookup,
-				InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
+				IsOwnIP: func(netip.Addr) bool { return false },
 			})
 			ips, _ := p.client.Resolve(t.Context())
 			prefersFirst = ips[0] == netip.MustParseAddrPort(firstAgent).Addr()

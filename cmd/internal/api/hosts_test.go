@@ -81,7 +81,7 @@ func (h *hosts) serve(host string) {
 		h.t.Fatal(err)
 	}
 	server := NewServer(ServerConfig{
-		Node: node, Locks: node.Proxy(), TTL: testTTL, Drift: 0.1, Log: log, Tokens: h.tokens, AnyHost: true,
+		Node: node, Locks: node.Proxy(), TTL: testTTL, Drift: 0.1, Log: log, Tokens: h.tokens, AnyHost: true, Hostname: host,
 		Clock: func() time.Duration { return time.Hour + time.Since(h.began) },
 	})
 	h.agents[host] = &hostAgent{server, process}
@@ -109,8 +109,7 @@ func (h *hosts) caller(host string, cfg client.Config) *client.Client {
 	if cfg.TokenFile == "" {
 		cfg.Token = testToken
 	}
-	own := &net.IPNet{IP: netip.MustParseAddrPort(h.addr(host)).Addr().AsSlice()}
-	cfg.InterfaceAddrs = func() ([]net.Addr, error) { return []net.Addr{own}, nil }
+	cfg.IsOwnIP = func(ip netip.Addr) bool { return ip == netip.MustParseAddrPort(h.addr(host)).Addr() }
 	cfg.Lookup = func(context.Context, string, string) (ips []netip.Addr, _ error) {
 		for _, name := range agentHosts() {
 			ips = append(ips, netip.MustParseAddrPort(h.addr(name)).Addr())

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -61,6 +62,9 @@ func (s *Server) confirm(ctx context.Context, name string, request *status.Confi
 		return nil, err
 	}
 	defer s.leases.freeConn()
+	if callerOf(ctx).retired && !s.isHeldOnThisHost(ctx, name) {
+		return nil, errUnauthorized()
+	}
 	asked, err := s.confirmers.answer(name, time.Duration(request.Check), s.limits().leases)
 	if err != nil {
 		return nil, err
@@ -73,6 +77,20 @@ func (s *Server) confirm(ctx context.Context, name string, request *status.Confi
 		return nil, errClosing()
 	}
 	return &status.Confirmation{Check: int64(s.confirmers.latestCheck(name))}, nil
+}
+
+// isHeldOnThisHost reports whether the members know an exclusive holder on the agent's host, whose
+// confirmations have not paused. The agent has no record of a remote lease, so this is its evidence
+// that a retired token is used for an existing lease. Only a current token can begin the
+// confirmations, so a retired one cannot make the agent watch arbitrary locks.
+func (s *Server) isHeldOnThisHost(ctx context.Context, name string) bool {
+	if !s.confirmers.has(name) {
+		return false
+	}
+	response, err := s.awaitHolders(ctx, name, "", 0)
+	return err == nil && slices.ContainsFunc(response.Holders, func(h status.Holder) bool {
+		return h.Host == s.cfg.Hostname && !h.Shared && h.Slot == 0
+	})
 }
 
 // confirmers has the locks for which a confirm call is open or about to be repeated. It is safe for
@@ -128,6 +146,12 @@ func (cs *confirmers) remove(name string, c *confirmer) {
 	if cs.locks[name] == c {
 		delete(cs.locks, name)
 	}
+}
+
+func (cs *confirmers) has(name string) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return cs.locks[name] != nil
 }
 
 func (cs *confirmers) latestCheck(name string) time.Duration {

@@ -29,7 +29,7 @@ func permissions() map[string]string {
 		"POST /v1/locks/{name}/renew":        "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/watch":        "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/release":      "-YY -YY --- .YY .-- .",
-		"POST /v1/locks/{name}/confirm":      "-YY -YY --- .YY .-- .",
+		"POST /v1/locks/{name}/confirm":      "-YY -YY --- ... .-- .",
 		"POST /v1/locks/{name}/begin":        "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/finish":       "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/forget":       "-YY -YY --- .YY .-- .",

@@ -63,6 +63,8 @@ type ServerConfig struct {
 	// IsOwnIP reports whether an IP address belongs to the agent's host. If it is nil, only loopback
 	// addresses and the address that a caller has dialed do.
 	IsOwnIP func(netip.Addr) bool
+	// Hostname is the name that callers on the agent's host report as their host.
+	Hostname string
 	// Log receives the server's log.
 	Log logrus.FieldLogger
 	// Metrics serves GET /metrics, unless it is nil.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/transport/access"
 )
 
 // MaxTokens is the number of tokens that an agent accepts at the same time.
@@ -129,18 +130,14 @@ func parseScope(parts []string) (Scope, error) {
 func ParseList(text string) ([]string, error) {
 	var tokens []string
 	scopes := make(map[string]Scope) // The key is the secret.
-	for i, line := range strings.Split(text, "\n") {
-		line = strings.TrimSpace(line)
-		if line == "" || strings.HasPrefix(line, "#") {
-			continue
-		}
+	for number, line := range access.TokenLines(text) {
 		scope, secret, err := Parse(line)
 		if err != nil {
-			return nil, fmt.Errorf("line %d: %w", i+1, err)
+			return nil, fmt.Errorf("line %d: %w", number, err)
 		}
 		if other, seen := scopes[secret]; seen && other != scope {
 			return nil, fmt.Errorf("line %d: an earlier token has the same secret, so the holder of one could derive the other: "+
-				"create each token with dmutex keygen", i+1)
+				"create each token with dmutex keygen", number)
 		}
 		scopes[secret] = scope
 		tokens = append(tokens, line)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/transport/access"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -84,16 +84,16 @@ func (a *apiAccess) loadCA() (err error) {
 	if a.caFile == "" {
 		return nil
 	}
-	a.tls = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
 	if len(a.ca) == 0 {
-		a.ca, err = mtls.ReadFile(a.caFile)
+		if a.ca, err = mtls.ReadFile(a.caFile); err != nil {
+			return fmt.Errorf("--%s: %w", agent.CAFileFlag, err)
+		}
 	}
-	if err == nil && !a.tls.RootCAs.AppendCertsFromPEM(a.ca) {
-		err = errors.New(a.caFile + " has no certificate in PEM: name the file of the CA, such as ca.crt")
-	}
+	roots, err := access.ParseCAs(a.caFile, a.ca)
 	if err != nil {
-		return fmt.Errorf("--%s: %w", agent.CAFileFlag, err)
+		return fmt.Errorf("--%s: %w: name the file of the CA, such as ca.crt", agent.CAFileFlag, err)
 	}
+	a.tls = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
 	return nil
 }
 
@@ -103,7 +103,7 @@ func (a *apiAccess) client() *client.Client {
 		host := agent.OrLocal(a.host)
 		a.shared = client.New(client.Config{
 			Addr: a.addr, TLS: a.tls, CAFile: a.caFile, Token: a.token, TokenFile: a.tokenFile,
-			Dial: host.Dial, Clock: host.Now, BootID: host.BootID(),
+			Dial: host.Dial, IsOwnIP: host.IsOwnIP, Clock: host.Now, BootID: host.BootID(),
 		})
 	}
 	return a.shared

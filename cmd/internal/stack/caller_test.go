@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -68,12 +67,12 @@ func (c *caller) start() {
 	c.process = c.machine.Start()
 	c.client = client.New(client.Config{
 		Addr: strings.Join(c.addrs, ","), Token: apiToken, Dial: c.process.Dial, Clock: c.machine.Now, BootID: c.process.BootID(),
-		Host: c.name, InterfaceAddrs: c.interfaceAddrs,
+		Host: c.name, IsOwnIP: c.isOwnIP,
 	})
 }
 
-func (c *caller) interfaceAddrs() ([]net.Addr, error) {
-	return []net.Addr{&net.IPNet{IP: netip.MustParseAddrPort(c.machine.Addr(0)).Addr().AsSlice()}}, nil
+func (c *caller) isOwnIP(ip netip.Addr) bool {
+	return ip == netip.MustParseAddrPort(c.machine.Addr(0)).Addr()
 }
 
 // work runs workloads until the end.
