@@ -6,12 +6,14 @@ import (
 )
 
 // An operator can promote a waiting caller, so that it acquires the lock next (R69). The caller
-// keeps a negative timestamp, which its request carries for as long as that caller is the first one.
+// keeps a negative timestamp, which its request carries for as long as that caller is the first
+// one.
 
 // promoted reports whether the request carries the timestamp of a promoted caller.
 func (r *request) promoted() bool { return r.time < 0 }
 
-// promotion returns the timestamp of the first waiting caller if it was promoted, and otherwise zero.
+// promotion returns the timestamp of the first waiting caller if it was promoted, and otherwise
+// zero.
 func (l *localLock) promotion() Timestamp {
 	if len(l.queue) == 0 {
 		return 0

@@ -81,7 +81,8 @@ func rejectsToken(err error) bool {
 
 // authenticate calls send with one token after another, until the agent accepts a token. That is
 // safe for every call, because a request with a rejected token has no effect. It waits for the file
-// only after all known tokens have failed. If no token works, the error is that of the file's token.
+// only after all known tokens have failed. If no token works, the error is that of the file's
+// token.
 func (c *credentials) authenticate(ctx context.Context, send func(token string) error) error {
 	rejections := map[string]error{}
 	var last error

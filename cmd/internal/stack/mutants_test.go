@@ -44,7 +44,7 @@ func mutants() []mutant {
 		{"a member trusts its own view before it stops", stop, "len(healthy)-len(unusable) <", "len(healthy) <"},
 		{"an exclusive lock ignores the slots", "node/member_grants.go", "if mb.conflictAhead(l.queue[next]) != nil {", "if false {"},
 		{"a step-down reaches any lease", "node/admin_actions.go", "if _, ok := a.namedLease(l); !ok {", "if l == nil || l.lease == nil {"},
-		{"a successor is not promoted", "node/admin_actions.go", "if r.state == requestHolding { // R68", "if true { //"},
+		{"a successor is not promoted", "node/admin_actions.go", "l.req.state == requestHolding || ad.node.confirmFirst(l.req)", "true"},
 		{"the client ignores a step-down", client + "renew.go", "if r.StepDown != (status.StepDown{}) {", "if r.StepDown.Draining {"},
 		{"a remote holder passes /leaderz", api + "leader.go", "return !remote && l.isValid()", "return remote || l.isValid()"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},

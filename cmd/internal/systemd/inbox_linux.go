@@ -19,9 +19,10 @@ import (
 // maxMessageBytes is the limit of a notification. systemd has the same limit.
 const maxMessageBytes = 4096
 
-// inbox receives the notifications of the command. Its socket has a path, which a command in another
-// network namespace can reach too. If there is no room for a path, the socket is abstract. Any user
-// may write to the socket, because the command may change its user, so the inbox checks the sender.
+// inbox receives the notifications of the command. Its socket has a path, which a command in
+// another network namespace can reach too. If there is no room for a path, the socket is abstract.
+// Any user may write to the socket, because the command may change its user, so the inbox checks
+// the sender.
 type inbox struct {
 	address  string
 	socket   *net.UnixConn

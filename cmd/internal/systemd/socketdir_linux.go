@@ -46,7 +46,8 @@ func lockDir(path string) (*os.File, error) {
 	return dir, nil
 }
 
-// removeStaleSocketDirs removes the directories that killed processes of this user have left behind.
+// removeStaleSocketDirs removes the directories that killed processes of this user have left
+// behind.
 func removeStaleSocketDirs(parent string) {
 	paths, _ := filepath.Glob(filepath.Join(parent, socketDirPattern))
 	for _, path := range paths {
