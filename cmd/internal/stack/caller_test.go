@@ -169,6 +169,7 @@ func (c *caller) adopt(lease *client.Lease, opts client.Options) *holding {
 	h := c.leases.begin(&holding{
 		caller: c, agent: c.agentAt[lease.Agent()], name: lease.Name(), id: lease.ID(), slot: lease.Slot(),
 		shared: opts.Shared, brief: opts.Brief, limit: opts.Limit, remaining: lease.Remaining, stepDown: lease.StepDownRequested(),
+		killed: c.process.Killed(),
 	})
 	process := c.process
 	context.AfterFunc(lease.Context(), func() {

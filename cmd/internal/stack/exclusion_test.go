@@ -26,6 +26,7 @@ type holding struct {
 	shared, brief bool
 	remaining     func() time.Duration // It returns how much longer the caller counts on the lock.
 	stepDown      <-chan struct{}      // It is nil for a caller without package client.
+	killed        <-chan struct{}      // It is closed when the process of such a caller crashes.
 
 	releasing atomic.Bool // The caller has stopped its work.
 	forced    atomic.Bool // The node has ended the lease for an operator.

@@ -218,10 +218,15 @@ func restartOnSlowDisk(in *incident) func() {
 	if repair == nil {
 		return nil
 	}
+	signaled := time.Now()
 	undo := stopWith(syscall.SIGTERM)(in)
 	if undo == nil {
 		repair()
 		return nil
+	}
+	// The documentation promises the agent's leases only if it is back within 2 s.
+	if time.Since(signaled)+in.lasts > 2*time.Second {
+		undo = in.endanger(hazard{machine: in.agent.name}, undo)
 	}
 	return func() {
 		undo()

@@ -104,7 +104,7 @@ func (c *caller) checkDelivery(name, id string) {
 	}
 	time.AfterFunc(ttl/3, func() {
 		calm := c.nemesis.danger(h.caller.name, h.agent.name) == 0
-		if calm && h.believes() && !async.IsClosed(h.stepDown) {
+		if calm && h.believes() && !async.IsClosed(h.killed) && !async.IsClosed(h.stepDown) {
 			c.foundf("handoff: the holder does not learn of the request", "%s of %s", id, h.caller.name)
 		}
 	})
@@ -122,6 +122,7 @@ type handoffChecker struct {
 // handoffAttempt is one call of RequestStepDown.
 type handoffAttempt struct {
 	lock, operator, successor string
+	began                     time.Time
 	ended                     time.Time // It is zero while the call is in progress.
 	delivered                 bool      // The holder's node has the request.
 	void                      bool      // Nothing is promised any more.
@@ -131,7 +132,7 @@ type handoffAttempt struct {
 func (k *handoffChecker) begin(lock, operator, successor string) (end func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	attempt := &handoffAttempt{lock: lock, operator: operator, successor: successor}
+	attempt := &handoffAttempt{lock: lock, operator: operator, successor: successor, began: time.Now()}
 	for _, other := range k.attempts {
 		if other.lock == lock {
 			other.void = true
@@ -167,7 +168,7 @@ func (k *handoffChecker) observe(e dmutex.Event) {
 }
 
 func (k *handoffChecker) checkSuccessor(a *handoffAttempt, host string) {
-	if !a.delivered || k.nemesis.danger(append(k.nodesBesides(nil), a.successor)...) > 0 {
+	if !a.delivered || k.nemesis.dangerSince(a.began, append(k.nodesBesides(nil), a.successor)...) > 0 {
 		return
 	}
 	k.notef("HANDOFF of %s to %s is complete", a.lock, host)

@@ -223,6 +223,9 @@ func (n *nemesis) noteVoter(a *agent) {
 	for _, h := range n.hazards {
 		if h.absent == a {
 			h.absent = nil
+			if !h.end.IsZero() { // The change of the members has lasted until now.
+				h.end = time.Now()
+			}
 		}
 	}
 }
@@ -243,11 +246,14 @@ func (in *incident) memberOutage(undo func()) func() {
 
 // danger rates the recent hazards for the given machines: 0 for none, 1 for a mild one, and more if
 // the documentation admits a loss.
-func (n *nemesis) danger(machines ...string) (level int) {
+func (n *nemesis) danger(machines ...string) int { return n.dangerSince(time.Now(), machines...) }
+
+// dangerSince is like danger, for the whole time since an earlier instant.
+func (n *nemesis) dangerSince(since time.Time, machines ...string) (level int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, h := range n.hazards {
-		recent := h.end.IsZero() || time.Since(h.end) < aftermath || h.absent != nil
+		recent := h.end.IsZero() || since.Sub(h.end) < aftermath || h.absent != nil
 		switch {
 		case !recent || h.machine != "" && !slices.Contains(machines, h.machine):
 		case h.mild:
