@@ -23,18 +23,19 @@ type caller struct {
 	*world
 	random
 
-	name     string
-	machine  *dmutextest.Machine
-	process  *dmutextest.Process
-	addrs    []string // The addresses of its agents, or of their proxy.
-	agentAt  map[string]*agent
-	home     *agent // The agent on the caller's machine, or nil.
-	proxied  bool
-	client   *client.Client
-	patience time.Duration // The longest timeout of a call.
-	steps    int           // The most steps under one lease.
-	serial   int
-	seen     map[string]string // The latest value of each lock that the caller has seen.
+	name      string
+	machine   *dmutextest.Machine
+	process   *dmutextest.Process
+	addrs     []string // The addresses of its agents, or of their proxy.
+	agentAt   map[string]*agent
+	home      *agent // The agent on the caller's machine, or nil.
+	proxied   bool
+	client    *client.Client
+	patience  time.Duration // The longest timeout of a call.
+	steps     int           // The most steps under one lease.
+	serial    int
+	drainSeen time.Time         // When the caller noticed that its agent drains, or zero.
+	seen      map[string]string // The latest value of each lock that the caller has seen.
 }
 
 // newCaller returns a caller on the machine of one of its agents, or on a machine of its own.
@@ -180,12 +181,23 @@ func (c *caller) adopt(lease *client.Lease, opts client.Options) *holding {
 	return h
 }
 
+// mustFinish reports whether the agent has been draining for so long that the caller must release its
+// leases. The agent renews them for 25 s, and one more step can take half of that time.
+func (c *caller) mustFinish(lease *client.Lease) bool {
+	if !lease.StepDownReason().Draining {
+		c.drainSeen = time.Time{}
+		return false
+	}
+	c.drainSeen = cmp.Or(c.drainSeen, time.Now())
+	return time.Since(c.drainSeen) > 2*ttl
+}
+
 // hold takes random steps under a lease, and then releases it.
 func (c *caller) hold(h *holding, lease *client.Lease, step func()) {
 	if h == nil {
 		return
 	}
-	for steps := c.IntN(c.steps); steps > 0 && lease.Remaining() > 0; steps-- {
+	for steps := c.IntN(c.steps); steps > 0 && lease.Remaining() > 0 && !c.mustFinish(lease); steps-- {
 		time.Sleep(c.between(time.Millisecond, 300*time.Millisecond))
 		switch roll := c.IntN(20); {
 		case roll == 0 || h.shared:
