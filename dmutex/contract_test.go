@@ -132,7 +132,7 @@ func TestEveryCallOfALeaseEndsWithItsContextOrItsLease(t *testing.T) {
 			interrupt := map[string]func(){
 				"cancel":  func() { cancel(cause) },
 				"unlock":  func() { mustUnlock(t, lease) },
-				"give up": func() { proxyLease{lease}.GiveUp(nil) },
+				"give up": func() { _ = proxyLease{lease}.End(proxy.Ending{GaveUp: true}) },
 				"crash":   func() { s.crash("a") },
 				"replace": func() { s.at("a").step(func(l *loop) { l.handle(&node.Event{Type: node.EventReplaced}) }) },
 			}

@@ -3,6 +3,7 @@ package dmutex
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -35,7 +36,8 @@ const (
 	// and Reason, which is "busy", "no_quorum", "config_mismatch", "overloaded", "closed" or
 	// "canceled". Node, OtherHost and Label describe the caller that was first in line, if known.
 	EventFailed EventKind = "failed"
-	// EventReleased reports that a lease was unlocked. It sets RequestID, LeaseID and Held.
+	// EventReleased reports that a lease was unlocked. It sets RequestID, LeaseID, Held and Detail.
+	// Reason is "released", or "expired" if an agent has unlocked it for a caller that is gone.
 	EventReleased EventKind = "released"
 	// EventLosing warns that a lease has not been renewed for a quarter of the lease TTL, or is
 	// otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and
@@ -47,7 +49,7 @@ const (
 	EventRenewed EventKind = "renewed"
 	// EventLost reports that a lease ended before it was unlocked. It sets RequestID, LeaseID and
 	// Held. Reason, Unrenewed, Missing and By are those of the [LostError]. After [LossGivenUp],
-	// Err is the holder's explanation.
+	// Detail is the holder's explanation.
 	EventLost EventKind = "lost"
 	// EventForced reports the result of a [Node.ForceUnlock] on this node. It sets RequestID,
 	// LeaseID, Node and By. If the lease has ended, Err is nil and Host is that of the holder.
@@ -57,15 +59,24 @@ const (
 	EventStepDown EventKind = "step_down"
 )
 
-// EventNewHolder reports that the exclusive holder of a watched lock has changed; see [Node.Watch].
-// Every voter emits it while any node watches the lock, and so does a client that watches the lock.
-// It sets Lock. Node, Host, RequestID and Label describe the new holder. Previous and OtherHost
-// describe the previous holder. On a voter, Reason is how the previous grant ended there, in the
-// words of [EventEnded].
+// Events about the leases of all nodes that last for at least 2 seconds. Every voter emits them, and
+// logs them at the level Info. They all set Lock, Node, Host, Label, RequestID and Held. They set
+// Token, Shared and Slot if the lease has them.
 //
-// A voter omits a holder whose lease ends before that holder has reached the voter, for example
-// during a partition.
-const EventNewHolder EventKind = "new_holder"
+// A voter omits a lease that ends before its holder has reached the voter, for example during a
+// partition. It emits about 10 of these events per second at most, and counts the others in an
+// [EventWarning].
+const (
+	// EventNewHolder reports a lease. It is repeated if the holder returns after
+	// EventHolderUnreachable.
+	EventNewHolder EventKind = "new_holder"
+	// EventLeaseEnded reports the end of a lease. Reason is "released", a [LossReason], or "unknown"
+	// if this voter has missed the holder's last message. It sets Detail, or By after [LossForced].
+	EventLeaseEnded EventKind = "lease_ended"
+	// EventHolderUnreachable reports that this voter has lost contact with a holder, and does not
+	// know whether the lease has ended. Other voters may still renew it.
+	EventHolderUnreachable EventKind = "holder_unreachable"
+)
 
 // Events about the members, as this node sees them. They all set Node.
 const (
@@ -133,8 +144,7 @@ type Event struct {
 	// Host is the host of the caller that the event concerns. For a caller in this process, it is
 	// the name of this node.
 	Host string
-	// OtherHost is the host of the caller that was ahead of that caller, held the lock before it, or
-	// is to succeed it.
+	// OtherHost is the host of the caller that was ahead of that caller, or is to succeed it.
 	OtherHost string
 	// Label is the label of a caller. See [WithLabel].
 	Label string
@@ -148,8 +158,6 @@ type Event struct {
 	// Node is the other node that the event concerns. A warning may name several, separated by
 	// commas.
 	Node string
-	// Previous is the node that held the lock before Node.
-	Previous string
 	// Addr is the network address that a warning concerns. It may also be a comma-separated list.
 	Addr string
 	// Missing lists the members that do not answer, sorted by name.
@@ -166,6 +174,8 @@ type Event struct {
 
 	// Reason is the cause of the event, as a word that programs can compare.
 	Reason string
+	// Detail explains the end of a lease to a person, for example with the result of its job.
+	Detail string
 	// By identifies the operator who forced an unlock or requested a step-down, in the operator's own
 	// words.
 	By string
@@ -190,12 +200,17 @@ func (k EventKind) isProtocol() bool {
 	}
 }
 
+// isAboutHolder reports whether the kind belongs to a voter's log of holders.
+func (k EventKind) isAboutHolder() bool {
+	return k == EventNewHolder || k == EventLeaseEnded || k == EventHolderUnreachable
+}
+
 // level returns the level of the kind's log lines. Routine events are only logged for debugging.
 func (k EventKind) level() logrus.Level {
 	switch k {
 	case EventWarning, EventLost:
 		return logrus.WarnLevel
-	case EventNotice, EventResolved, EventStepDown:
+	case EventNotice, EventResolved, EventStepDown, EventNewHolder, EventLeaseEnded, EventHolderUnreachable:
 		return logrus.InfoLevel
 	default:
 		return logrus.DebugLevel
@@ -208,7 +223,7 @@ func (e *Event) fields() logrus.Fields {
 		logfield.Lock: e.Lock, logfield.RequestID: e.RequestID, logfield.LeaseID: e.LeaseID, logfield.Label: e.Label,
 		logfield.Host: e.Host, logfield.OtherHost: e.OtherHost,
 		logfield.Peer: e.Node, logfield.Addr: e.Addr, logfield.Reason: e.Reason, logfield.Who: e.By,
-		logfield.Replaces: e.Replaces, logfield.Behind: e.Behind, logfield.Previous: e.Previous,
+		logfield.Replaces: e.Replaces, logfield.Behind: e.Behind, logfield.Detail: e.Detail,
 		logfield.Waited: durationText(e.Waited), logfield.Held: durationText(e.Held),
 		logfield.Unrenewed: durationText(e.Unrenewed), logfield.Remaining: durationText(e.Remaining),
 	}
@@ -227,6 +242,9 @@ func (e *Event) fields() logrus.Fields {
 	}
 	if e.Err != nil {
 		fields[logfield.Error] = advice.TrimPrefixes(e.Err.Error())
+	}
+	if e.Kind.isAboutHolder() {
+		fields[logfield.Since] = e.Time.Add(-e.Held).Format(time.RFC3339)
 	}
 	if e.Kind == EventEnded {
 		fields[logfield.Granted] = e.Granted
@@ -281,7 +299,7 @@ func (em *emitter) emit(e Event) {
 	}
 	if em.log.Enabled(level) {
 		fields := e.fields()
-		affectsOwnHolder := e.By != "" && e.Kind != EventForced
+		affectsOwnHolder := e.By != "" && e.Kind != EventForced && !e.Kind.isAboutHolder()
 		if affectsOwnHolder {
 			// The operator's agent logs the same fields, so that an audit finds both lines.
 			fields[logfield.Audit] = true
@@ -317,12 +335,15 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 	case node.EventStartupWaitOver:
 		em.emit(Event{Kind: EventStarted, Message: "the startup wait is over"})
 	case node.EventNewHolder:
-		previous := &c.Holders[0]
-		next := &c.Holders[1]
+		em.emitHolder(c, EventNewHolder, "the lock has a new holder")
+	case node.EventLeaseEnded:
+		em.emitHolder(c, EventLeaseEnded, "the lease has ended")
+	case node.EventHolderUnreachable:
+		em.emitHolder(c, EventHolderUnreachable, "lost contact with the holder; the other members' logs show whether its lease has ended")
+	case node.EventHoldersOmitted:
 		em.emit(Event{
-			Kind: EventNewHolder, Message: "a watched lock has a new holder", Lock: c.Lock, Previous: previous.Node,
-			Node: next.Node, RequestID: ident.Request(next.Node, next.ID), Label: next.Label, Reason: string(c.End),
-			Host: cmp.Or(next.Host, next.Node), OtherHost: cmp.Or(previous.Host, previous.Node),
+			Kind: EventWarning, Message: "the log of holders is incomplete, because too many leases began or ended",
+			Err: fmt.Errorf("%d lines were omitted in 10 seconds", c.Omitted),
 		})
 	case node.EventRequested:
 		em.emitRequest(c, name, Event{
@@ -354,6 +375,22 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 		})
 	default:
 	}
+}
+
+// emitHolder emits an event of the log of holders.
+func (em *emitter) emitHolder(c *node.Event, kind EventKind, message string) {
+	holder := &c.Holders[0]
+	e := Event{
+		Kind: kind, Message: message, Lock: c.Lock, Shared: holder.Shared, Slot: holder.Slot, Token: c.Token,
+		Node: holder.Node, Host: cmp.Or(holder.Host, holder.Node), Label: holder.Label,
+		RequestID: ident.Request(holder.Node, holder.ID), Held: time.Duration(holder.Since).Round(time.Millisecond),
+		Reason: c.Outcome.Reason, Detail: c.Outcome.Detail,
+	}
+	if e.Reason == string(LossForced) {
+		e.By = e.Detail
+		e.Detail = ""
+	}
+	em.emit(e)
 }
 
 // emitRequest emits an event about a request of e.Node, or of this node if e.Node is empty.

@@ -10,6 +10,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/value"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // The record of a job is a value of the job's lock, in a space that Update cannot reach. This file
@@ -126,7 +127,12 @@ func (l *leaseState) beginJob(ctx context.Context, request status.BeginRequest) 
 		return next, err
 	})
 	if err != nil {
+		l.setJobResult("the job was not run: " + advice.TrimPrefixes(err.Error()))
 		return status.BeginResponse{}, err
+	}
+	l.setJobResult("the job began, and reported no result")
+	if !response.Run {
+		l.setJobResult(fmt.Sprint("the job was skipped, because an earlier run ", response.Last))
 	}
 	if response.Warning != "" {
 		l.node.events.emit(l.event(EventWarning, response.Warning))
@@ -136,6 +142,7 @@ func (l *leaseState) beginJob(ctx context.Context, request status.BeginRequest) 
 
 // finishJob implements proxy.Lease.FinishJob.
 func (l *leaseState) finishJob(ctx context.Context, result status.FinishRequest) error {
+	l.setJobResult(result.String())
 	return l.modify(ctx, value.SpaceJob, func(old Value) (*Value, error) {
 		record, _ := decodeJobRecord(old.Data)
 		if record.Lease != leaseKeyOf(l.id) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 )
@@ -318,8 +319,8 @@ func TestGiveUpCountsAsOneLossAndReleasesTheLock(t *testing.T) {
 			t.Errorf("Renewal returns %v and %v, want about 2s and two members", since, missing)
 		}
 		clear(missing) // The caller owns the result.
-		(proxyLease{lease}).GiveUp(nil)
-		(proxyLease{lease}).GiveUp(nil)
+		_ = proxyLease{lease}.End(proxy.Ending{GaveUp: true})
+		_ = proxyLease{lease}.End(proxy.Ending{GaveUp: true})
 		lost, ok := errors.AsType[*LostError](context.Cause(lease.Context()))
 		if !ok || lost.Reason != LossGivenUp || lost.Unrenewed != since || !slices.Equal(lost.Missing, []string{"n02", "n03"}) {
 			t.Errorf("the loss is %v, want LossGivenUp with n02 and n03 missing", lost)

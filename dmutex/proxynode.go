@@ -136,6 +136,7 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 			Watches: len(l.watches), Received: l.received, InvalidMessages: l.invalid,
 		}
 		s.DiskFailing = s.Status.Condition.DiskError != ""
+		s.LongLeases, s.LongLeaseCount = l.core.LongLeases(l.now)
 		s.Warnings = len(l.problems(&s.Status))
 	}) {
 		return s, false
@@ -187,15 +188,19 @@ func (l proxyLease) StepDown() status.StepDown {
 // AfterStepDown implements proxy.Lease.
 func (l proxyLease) AfterStepDown(f func()) { context.AfterFunc(l.stepDownContext(), f) }
 
-// GiveUp implements proxy.Lease.
-func (l proxyLease) GiveUp(failure error) {
-	l.node.step(func(loop *loop) {
-		if loop.leases[l.id.Call] != nil {
-			l.failure = failure
-			loop.lose(l.leaseState, LossGivenUp, "")
-		}
-	})
-	_ = l.unlock() // The error is the loss that was just recorded.
+// End implements proxy.Lease.
+func (l proxyLease) End(ending proxy.Ending) error {
+	l.mu.Lock()
+	l.ending = ending
+	l.mu.Unlock()
+	if ending.GaveUp {
+		l.node.step(func(loop *loop) {
+			if loop.leases[l.id.Call] != nil {
+				loop.lose(l.leaseState, LossGivenUp, "")
+			}
+		})
+	}
+	return l.unlock()
 }
 
 // SetNote implements proxy.Lease.

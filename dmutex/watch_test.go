@@ -192,28 +192,3 @@ func TestWatchEndsWithAnErrorThatLasts(t *testing.T) {
 		wantError(t, errors.Join(errorsOf("0")...), ErrClosed)
 	})
 }
-
-func TestVotersReportTheFailoverOfAWatchedLock(t *testing.T) {
-	atSite(t, "found bc abc, client xyz abc", func(t *testing.T, s *site) {
-		events := make(chan Event, 8)
-		s.start("a", func(c *Config) {
-			s.settings("found", "a", "abc")(c)
-			c.OnEvent = func(e Event) {
-				if e.Kind == EventNewHolder {
-					events <- e
-				}
-			}
-		})
-		s.do("wait")
-		f := follow(t.Context(), s.at("z"), "l")
-		mustLock(t, s.at("x").Mutex("l"))
-		next := queue(t, s.at("y").Mutex("l", WithLabel(":80")))
-		s.do("kill x, wait")
-		f.want(t, "y:80")
-		e := receive(t, events)
-		if e.Lock != "l" || e.Previous != "x" || e.Node != "y" || e.Label != ":80" || e.Reason != "session_expired" ||
-			e.RequestID != acquiredLater(t, next).RequestID() || len(events) > 0 {
-			t.Errorf("got %+v and %d more, want one failover from x to y", e, len(events))
-		}
-	})
-}

@@ -96,6 +96,10 @@ func (ad *admin) handle(m *Message) {
 		ad.node.watchTable.handleWatch(m)
 	case MsgWatchReply:
 		ad.node.observer.handleReply(m)
+	case MsgTimeout:
+		ad.node.holderLog.handleTimeout(m)
+	case MsgTimeoutReply:
+		ad.node.holderLog.handleTimeoutReply(m)
 	case MsgAction:
 		ad.handleAction(m)
 	case MsgRelayed:
@@ -124,6 +128,9 @@ func (ad *admin) accepts(m *Message) bool {
 	if !ad.grantsTo(m.From) {
 		ad.node.refuse(m, ReasonNotMember)
 		return false
+	}
+	if m.Type == MsgTimeout { // The limits of R70 apply at its sender.
+		return ad.peer(m.From) != nil
 	}
 	if !m.isProbe() && m.Type != MsgWatch && ad.overLimit(m) {
 		return false

@@ -81,11 +81,20 @@ const (
 	// EventHolders reports the Holders of a Lock that this node watches. If fewer than a majority
 	// of the members answer, Failure is FailNoQuorum instead, and Wait names the missing members.
 	EventHolders
-	// EventNewHolder reports that a watched Lock has a new exclusive holder. Holders contains the
-	// previous holder and the new one. A voter emits the event if any node watches the lock. The
-	// voter sets End if it knows how the previous grant ended. A client emits the event only for
-	// the locks that the client itself watches.
+
+	// The events of this group form a member's log of long leases (R70). The first three set Lock,
+	// Token, and one element of Holders, whose Since is the time since the lease began.
+
+	// EventNewHolder reports that a holder has announced its lease. The event is repeated if the
+	// holder returns after EventHolderUnreachable.
 	EventNewHolder
+	// EventLeaseEnded reports that a lease has ended. Outcome explains how.
+	EventLeaseEnded
+	// EventHolderUnreachable reports that this member has lost contact with a holder, and does not
+	// know whether its lease has ended.
+	EventHolderUnreachable
+	// EventHoldersOmitted reports the number of events of this group that a rate limit has Omitted.
+	EventHoldersOmitted
 )
 
 // FailureReason explains why a call ended without the lock. The values are public: they appear
@@ -213,6 +222,8 @@ type Event struct {
 	Report  *Report
 	Value   *value.Result
 	Holders []WaitReport // The slice is immutable, so the driver may keep it.
+	Outcome Outcome
+	Omitted int
 	Voters  []string
 	Addrs   map[string]string
 }

@@ -160,6 +160,7 @@ func TestR8_CostOfALostRelease(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	c.lying = true // Checking all holders after each step would take many seconds.
 	calls := c.holdMany("a", locks)
+	c.run(LongLeaseAge + oneT)
 	for _, tt := range []struct{ release, repeated int }{{locks - 1, maxRepeated}, {0, locks - 1}} {
 		c.loseReleases(func() { c.end("a", calls[tt.release]) })
 		c.reset()

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"container/list"
 	"slices"
 )
 
@@ -26,6 +27,9 @@ type grantState struct {
 	knowsWatch bool    // The latest Grant or Validate has reported that the lock is watched.
 	validated  Instant // When the latest Validate was sent, or zero.
 	inquired   Instant // When the latest Inquire was sent, or zero.
+
+	announcement Announcement  // The long lease that the granted node has announced, or zero (R63).
+	listed       *list.Element // The element of holderLog.leases, or nil without a long lease.
 }
 
 // isShared reports whether the lock is granted to shares.
@@ -81,6 +85,7 @@ func (mb *member) handleRequest(s *session, m *Message) {
 	lock := grantedAs(m.Lock) // R57
 	// R5: a new request takes the room of the one that it supersedes.
 	if q != nil {
+		mb.holderLog.ended(q, m.Outcome)
 		mb.observeEnd(q, EndSuperseded)
 		mb.remove(q)
 	} else if !mb.hasRoom(mb.locks[lock], m.Holding) {
@@ -176,10 +181,13 @@ func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 // display. These can change under one grant, because a node may pass the lock between its own Lock
 // calls.
 func (mb *member) noteHolder(q *queuedRequest, m *Message) {
-	q.holds = true
-	q.info = m.callerInfo()
-	q.since = max(0, mb.now.Add(-m.Since))
-	mb.watchTable.changed(q.lock)
+	if !q.announcement.Long { // A long lease is the last one of its request.
+		q.holds = true
+		q.info = m.callerInfo()
+		q.since = max(0, mb.now.Add(-m.Since))
+		mb.watchTable.changed(q.lock)
+	}
+	mb.holderLog.announced(q, m.Announcement)
 }
 
 // grantNext grants all requests that a change of l may have unblocked, including those of the
@@ -262,7 +270,7 @@ func (mb *member) sendGrant(q *queuedRequest, accepted uint64) {
 	q.knowsWatch = mb.watchTable.watchOf(q.lock) != nil
 	mb.reply(q.session, &Message{
 		Type: MsgGrant, Lock: q.name, ID: q.requestID(), Number: q.number,
-		HighWater: mb.highWater.of(q.lock.name), Token: accepted, Watched: q.knowsWatch,
+		HighWater: mb.highWater.of(q.lock.name), Token: accepted, Watched: q.knowsWatch, Announcement: q.announcement,
 	})
 }
 
@@ -431,8 +439,10 @@ func (mb *member) handleRelease(s *session, m *Message) {
 	}
 	s.rememberEnded(mb, m.Lock, m.ID.Counter)
 	if q := s.requests[m.Lock]; q != nil && q.id == m.ID.Counter {
+		mb.holderLog.ended(q, m.Outcome)
 		mb.endQueued(q, EndReleased)
 	}
+	mb.holderLog.releasedLate(m)
 }
 
 // handleValidateReply updates or ends a request according to its requester's report (R9). A missing
@@ -468,8 +478,8 @@ func (mb *member) endQueued(q *queuedRequest, end EndReason) {
 	mb.notifyFront(l)
 }
 
-// observeEnd emits EventEnded for a request or a grant that is about to end. If the request is the
-// holder of a watched lock, it also records the reason for EventNewHolder.
+// observeEnd emits EventEnded for a request or a grant that is about to end. It also reports the
+// end of a long lease whose outcome the member has not learned.
 func (mb *member) observeEnd(q *queuedRequest, end EndReason) {
 	if mb.observing {
 		mb.emit(Event{
@@ -477,7 +487,5 @@ func (mb *member) observeEnd(q *queuedRequest, end EndReason) {
 			WasGranted: q.isGranted(),
 		})
 	}
-	if w := mb.watchTable.watchOf(q.lock); w != nil && w.holder.ID == q.requestID() {
-		w.end = end
-	}
+	mb.holderLog.ended(q, Outcome{})
 }

@@ -249,6 +249,7 @@ func (mb *member) checkSession(s *session) {
 			mb.timers.set(s, until)
 			return
 		}
+		mb.holderLog.sessionTimedOut(s)
 		mb.endSession(s, EndExpired)
 	}
 	mb.forgetSession(s)

@@ -20,7 +20,6 @@ type watchedLock struct {
 	reported []GrantReport // The grants in the latest report to all watchers.
 	updates  bucket        // Limits the rate of the reports to all watchers.
 	nextPoll Instant       // When the watchers and the grants are checked next.
-	succession
 }
 
 // watchTable serves the nodes that watch locks at this member (R61).
@@ -121,9 +120,6 @@ func (wt *watchTable) update(w *watchedLock) {
 	wt.announceWatch(w)
 	report := wt.report(w.lock)
 	grants := report.List[0].Grants
-	if len(grants) > 0 && grants[0].Holds {
-		w.noteHolder(&wt.outbox, w.lock, &grants[0].WaitReport)
-	}
 	same := func(a, b GrantReport) bool { return a.Holds == b.Holds && a.sameCaller(&b.WaitReport) }
 	if slices.EqualFunc(grants, w.reported, same) {
 		return
@@ -169,21 +165,4 @@ func (wt *watchTable) listed(lock string) []*queuedRequest {
 		grants = append(grants, l.grants[:min(len(l.grants), MaxReportHolders-len(grants))]...)
 	}
 	return grants
-}
-
-// succession remembers the latest exclusive holder of a watched lock, in order to report failovers.
-type succession struct {
-	holder WaitReport
-	end    EndReason // Why the holder's grant ended, or empty if the reason is unknown.
-}
-
-// noteHolder emits EventNewHolder if the exclusive holder of a lock differs from the previous one.
-func (s *succession) noteHolder(out *outbox, lock string, holder *WaitReport) {
-	if holder.Shared || holder.Limit > 1 {
-		return
-	}
-	if !s.holder.ID.IsZero() && !s.holder.sameCaller(holder) {
-		out.emit(Event{Type: EventNewHolder, Lock: lock, Holders: []WaitReport{s.holder, *holder}, End: s.end})
-	}
-	*s = succession{holder: *holder}
 }

@@ -62,6 +62,7 @@ func (n *Node) initRoles() {
 		lockNames:  make(nameIndex),
 		highWater:  highWater{shared: sh, byLock: make(map[string]acceptedToken), ceiling: n.disk.written.Ceiling},
 		watchTable: watchTable{shared: sh, member: &n.member, watched: make(map[string]*watchedLock)},
+		holderLog:  holderLog{shared: sh, member: &n.member},
 	}
 	table := &n.requestTable
 	n.requester = requester{

@@ -86,6 +86,9 @@ type request struct {
 	outbid        bool    // A member has refused a proposal or a ballot as too low.
 	handoffStart  Instant // When a member that had queued the request first granted it.
 	watched       bool    // A member has reported that some node watches the lock (R63).
+	// How the request's long lease has ended, for its Release. If the previous request has ended
+	// without a Release, how its lease has ended, for the Requests (R69).
+	outcome Outcome
 
 	// These fields decide whether the lock may be cached (R51).
 	announced   bool    // A member was notified that the request holds the lock.
@@ -112,6 +115,10 @@ type progress struct {
 	highWater uint64      // The lock's highest fencing token, as the Grant reported it.
 	// The version under which the member accepted the early proposal with this grant, or zero.
 	acceptedEarly uint64
+
+	// These fields describe the announcement of a long lease (R63).
+	sentAnnouncement Announcement // The announcement in the latest Request.
+	confirmed        Announcement // The announcement in the latest Grant.
 
 	// These fields keep a yielded grant from counting again (R18).
 	yielded    uint64      // The highest grant number that was yielded.
@@ -206,8 +213,10 @@ func (rq *requester) endRequest(r *request) {
 	l := r.local
 	// R69: a Release would let the members grant the lock to another node. The next request ends this
 	// one instead (R5).
+	unreported := r.outcome
 	if l.promotion() == 0 {
 		rq.releaseAll(r)
+		unreported = Outcome{}
 	}
 	rq.timers.stop(r)
 	r.marked = false
@@ -225,6 +234,7 @@ func (rq *requester) endRequest(r *request) {
 	rq.free.put(r)
 	if len(l.queue) > 0 {
 		rq.newRequest(l)
+		l.req.outcome = unreported
 	} else {
 		delete(rq.locals, l.name)
 		rq.localNames.remove(l.parsed)
@@ -236,7 +246,7 @@ func (rq *requester) endRequest(r *request) {
 // from the next KeepAlive (R8).
 func (rq *requester) releaseAll(r *request) {
 	for i := range r.contacted.All() {
-		rq.sendToMember(&rq.peers[i], &Message{Type: MsgRelease, Lock: r.local.name, ID: r.id})
+		rq.sendToMember(&rq.peers[i], &Message{Type: MsgRelease, Lock: r.local.name, ID: r.id, Outcome: r.outcome})
 	}
 	r.contacted = quorum.Set{}
 }

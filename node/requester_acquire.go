@@ -168,9 +168,8 @@ func (rq *requester) sendRequests(r *request) {
 	for i := range r.targets.All() {
 		p := &rq.peers[i]
 		pr := &r.progress[i]
-		// Skip a member that has granted the lock or has long been silent. A silent member gets its
-		// Request as soon as it replies again (R22).
-		if rq.validity.grantExpiry(r, i) > rq.now || rq.suspected(p) {
+		// A member that has long been silent gets its Request as soon as it replies again (R22).
+		if !rq.needsRequest(r, i) || rq.suspected(p) {
 			continue
 		}
 		// The Request may have been sent before this node knew the member's incarnation or session
@@ -197,11 +196,13 @@ func (rq *requester) sendRequests(r *request) {
 		pr.sentInc = p.inc
 		pr.sentSession = p.session
 		pr.sentInfo = r.callerInfo()
+		pr.sentAnnouncement = r.announcement(rq.now)
 		pr.resend = false
 		pr.announced = r.state == requestHolding
 		rq.sendToMember(p, pr.sentInfo.describe(&Message{
 			Type: MsgRequest, Lock: r.local.name, ID: r.id, RequestTime: r.time,
 			Holding: r.state == requestHolding, Since: r.heldFor(rq.now), Token: r.early,
+			Announcement: pr.sentAnnouncement, Outcome: r.outcome,
 		}))
 	}
 }

@@ -57,6 +57,7 @@ type caller struct {
 	local         *localLock
 	limitReported bool // EventLimitMismatch has been emitted.
 	stepDown      stepDown
+	outcome       Outcome   // The argument of Node.Explain.
 	promotion     Timestamp // The negated time at which an operator promoted the caller, or zero (R69).
 
 	// The semaphore call on whose behalf this caller waits, or nil. Such a caller has the ID of the
@@ -212,6 +213,9 @@ func (rq *requester) unlock(call CallID) bool {
 	r := c.local.req
 	r.unlocked = true
 	switch {
+	case c.hasLongLease(rq.now): // R63: only a Release reports the end of the lease.
+		r.outcome = cmp.Or(c.outcome, Outcome{Reason: OutcomeReleased})
+		rq.endRequest(r)
 	case c.info.limit > 0: // R35: an inspection may know only the request of a slot's holder.
 		rq.endRequest(r)
 	case c.stepDown.asked: // R68: no local caller may pass a promoted request.
@@ -357,6 +361,9 @@ func (ct *callTable) endLease(l *localLock, loss LossReason, forcedBy string) {
 		l.queue = slices.Insert(l.queue, 0, c)
 		ct.wake(c)
 		return
+	}
+	if c.hasLongLease(ct.now) {
+		l.req.outcome = Outcome{Reason: string(loss), Detail: forcedBy}
 	}
 	ct.valueMachine.End(uint64(c.id))
 	ct.stats.Lost++

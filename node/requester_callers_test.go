@@ -293,8 +293,8 @@ func TestQueuedNamesTheCallerThatHolds(t *testing.T) {
 	c.run(oneT / 8)
 	c.mustAcquire("a", first)
 	second := c.lockWith("a", "L", CallOptions{Label: "second"})
-	c.run(2 * oneT)
-	busy("first", 2*oneT, 2*oneT+oneT/4)
+	c.run(oneT)
+	busy("first", oneT, oneT+oneT/4)
 	c.unlock("a", first)
 	c.mustAcquire("a", second)
 	if c.event("a", EventAcquired, first).ID != c.event("a", EventAcquired, second).ID {

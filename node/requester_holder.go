@@ -67,7 +67,7 @@ func (rq *requester) repairQuorum(r *request, d deadlines, up quorum.Set) {
 func (rq *requester) needsAllGrants(r *request, d deadlines) bool {
 	votesExpire := d.votes < rq.now.Add(rq.timing.voteMargin)
 	atRisk := votesExpire || r.wantsVotes || rq.changing() || rq.drainingSince != 0 || rq.reliesOnPredecessor(r)
-	heldLong := rq.now >= r.heldSince.Add(rq.timing.askAll)
+	heldLong := rq.now >= r.heldSince.Add(rq.timing.askAll) || r.local.lease.hasLongLease(rq.now) // R24, R63
 	return atRisk || heldLong || r.local.wantsAllGrants() || rq.tokens.needsGrants(r)
 }
 
@@ -98,6 +98,9 @@ func (rq *requester) scheduleHolder(r *request, until, votes Instant) {
 		if by := c.since.Add(rq.timing.notifyBy); by > rq.now {
 			next = min(next, by)
 		}
+	}
+	if long := r.local.lease.longAt(); long > rq.now { // R63
+		next = min(next, long)
 	}
 	if r.wantsVotes {
 		next = min(next, rq.now.Add(rq.timing.holderRetry))

@@ -13,8 +13,7 @@ const (
 func (rq *requester) nextRetry(r *request, next Instant) Instant {
 	try := r.firstTry()
 	for i := range r.targets.All() {
-		if rq.validity.grantExpiry(r, i) <= rq.now && !rq.suspected(&rq.peers[i]) &&
-			!r.progress[i].deferred {
+		if rq.needsRequest(r, i) && !rq.suspected(&rq.peers[i]) && !r.progress[i].deferred {
 			next = min(next, rq.retryAt(r, i, try))
 		}
 	}
@@ -26,6 +25,8 @@ func (rq *requester) nextRetry(r *request, next Instant) Instant {
 func (rq *requester) retryAt(r *request, i int, try *caller) Instant {
 	pr := &r.progress[i]
 	switch {
+	case pr.sentAnnouncement != r.announcement(rq.now): // R63
+		return rq.now
 	case r.state == requestHolding:
 		return pr.sent.Add(rq.timing.holderRetry)
 	// A TryLock retries quickly, because the member learns only from its Validate whether the

@@ -28,7 +28,6 @@ type watch struct {
 	known    bool          // The latest EventHolders has reported holders.
 	holders  []WaitReport  // The holders in the latest EventHolders.
 	failure  FailureReason // The failure in the latest EventHolders.
-	succession
 }
 
 // answer is the latest report of one member on a watched lock.
@@ -147,9 +146,6 @@ func (o *observer) reportHolders(w *watch, answered quorum.Set) {
 	w.holders = holders
 	w.failure = ""
 	o.emit(Event{Type: EventHolders, Lock: w.lock, Holders: holders})
-	if len(holders) > 0 && !o.isVoter { // A voter reports failovers as a member.
-		w.noteHolder(&o.outbox, w.lock, &holders[0])
-	}
 }
 
 // reportNoQuorum emits the EventHolders which reports that the holders are unknown.

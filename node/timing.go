@@ -53,6 +53,8 @@ type timing struct {
 	watchRenewal  Duration // How often an observer renews its watch at a member (R62).
 	watchRetry    Duration // How often an observer repeats a Watch that got no answer.
 	watchAnswer   Duration // How long an observer uses a member's answer.
+	// How long a member asks the others whether the session of a long lease has timed out (R70).
+	expiryInquiry Duration
 	// How long a member may take to name a version that it has learned (R39), on the clock of
 	// another node.
 	versionSwitch Duration
@@ -107,6 +109,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		watchRenewal:  ttl / 2,
 		watchRetry:    ttl / 8,
 		watchAnswer:   ttl / 4 * 3,
+		expiryInquiry: ttl / 2,
 		versionSwitch: Duration(ceilDiv(voteGap*(million+d), million-d)),
 	}
 }

@@ -122,25 +122,6 @@ func TestR61_MembersForgetAWatch(t *testing.T) {
 	}
 }
 
-func TestR61_EveryVoterReportsAFailover(t *testing.T) {
-	c, _ := watchedCluster(t, 7)
-	c.lockWith("y", "L", CallOptions{Label: "y"})
-	c.crash("x")
-	c.run(2 * oneT)
-	for _, name := range append(letters(7), "w") {
-		var got []string
-		for _, e := range c.events[name] {
-			if e.Type == EventNewHolder {
-				got = append(got, fmt.Sprint(e.Holders[0].Node, e.Holders[1].Node, " ", e.End))
-			}
-		}
-		want := map[bool]string{true: "xy ", false: "xy session_expired"}[name == "w"]
-		if !slices.Equal(got, []string{want}) {
-			t.Errorf("node %s reported %q, want %q", name, got, want)
-		}
-	}
-}
-
 func TestR62_ObserverShowsReadersAndSlots(t *testing.T) {
 	for _, opt := range []CallOptions{{Shared: true}, {Limit: 2}} {
 		c := readyCluster(t, 3, nil)

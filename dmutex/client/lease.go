@@ -188,18 +188,24 @@ func (l *Lease) Unlock(ctx context.Context) error {
 	return l.release(ctx, status.ReleaseRequest{})
 }
 
-// GiveUp is like [Lease.Unlock], for a caller that has aborted its work, for example because the
-// deadline was near or its service was unhealthy. The agent counts the lease as lost. Its events
-// and its log show the first [status.MaxFailureBytes] of the failure's text. The failure may be
-// nil.
-func (l *Lease) GiveUp(ctx context.Context, failure error) error {
-	return l.release(ctx, status.ReleaseRequest{Failure: describeFailure(failure)})
+// UnlockAfter is like [Lease.Unlock], and reports the result of the work, which is nil after a
+// success. The agent's events show the first [status.MaxDetailBytes] of its text. So do the logs of
+// all members, if the lease has lasted for 2 seconds.
+func (l *Lease) UnlockAfter(ctx context.Context, result error) error {
+	return l.release(ctx, status.ReleaseRequest{Detail: detailOf(result)})
 }
 
-// describeFailure returns a text that the agent accepts as [status.ReleaseRequest.Failure].
-func describeFailure(failure error) string {
-	if failure == nil || failure.Error() == "" {
-		return "no reason was given"
+// GiveUp is like [Lease.UnlockAfter], for a caller that has aborted its work, for example because
+// the deadline was near or its service was unhealthy. The agent counts the lease as lost. The
+// failure may be nil.
+func (l *Lease) GiveUp(ctx context.Context, failure error) error {
+	return l.release(ctx, status.ReleaseRequest{Detail: detailOf(failure), GaveUp: true})
+}
+
+// detailOf returns a text that the agent accepts as [status.ReleaseRequest.Detail].
+func detailOf(failure error) string {
+	if failure == nil {
+		return ""
 	}
 	text := strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
@@ -207,7 +213,7 @@ func describeFailure(failure error) string {
 		}
 		return ' '
 	}, failure.Error())
-	return strings.ToValidUTF8(text[:min(len(text), status.MaxFailureBytes)], "") // The limit may split the last character.
+	return strings.ToValidUTF8(text[:min(len(text), status.MaxDetailBytes)], "") // The limit may split the last character.
 }
 
 func (l *Lease) release(ctx context.Context, request status.ReleaseRequest) error {

@@ -11,11 +11,10 @@ const (
 	RequestID = "request_id" // A node's request for a lock, as NODE.START.RANDOM.COUNTER on all nodes.
 	LeaseID   = "lease_id"   // One lease: the ID of its request, a dot and a number.
 	Host      = "host"       // The host of the caller that the line is about.
-	OtherHost = "other_host" // The host of the caller that was ahead, held the lock before, or is to succeed.
+	OtherHost = "other_host" // The host of the caller that was ahead, or is to succeed.
 	Label     = "label"      // The label of a caller.
 	Shared    = "shared"     // True if the caller is a reader of a shared lock.
 	Slot      = "slot"       // The slot of a semaphore.
-	Previous  = "previous"   // The node that held a watched lock before the peer.
 
 	Replaces  = "replaces"  // The ID of the withdrawn request that this request replaces.
 	Behind    = "behind"    // The ID of the request that has this member's grant.
@@ -24,10 +23,12 @@ const (
 	Missing   = "missing"   // The members that do not answer.
 	Waited    = "waited"    // The time since the call of Lock.
 	Held      = "held"      // The time since the lease was acquired.
+	Since     = "since"     // When the lease was acquired, by the clock of the node that wrote the line.
 	Token     = "token"     // The fencing token of the lease.
 	Unrenewed = "unrenewed" // The time since the lease was last renewed.
 	Remaining = "remaining" // The time until the lease expires.
 	Reason    = "reason"    // Why a call failed, or why a lease or a request ended.
+	Detail    = "detail"    // How the work under a lease ended, such as the result of a job.
 
 	Audit   = "audit"   // True if an operator has requested a forced unlock or a step-down.
 	Holder  = "holder"  // In an audit line, the node that held the lease.

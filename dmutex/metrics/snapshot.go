@@ -59,6 +59,14 @@ func oneIf(condition bool) int {
 
 func (c *collector) addLockMetrics() {
 	addValue(c, "dmutex_leases", "Locks that callers of this node hold.", func(s *meter.Snapshot) int { return s.Leases })
+	c.add("dmutex_lock_held_seconds", "lock host", "Time for which a caller on the host has held the lock, if that is at least 2 seconds. "+
+		"Each member exports the holders on all hosts, up to the first 1,000.", func(s *meter.Snapshot, emit emitFunc) {
+		for _, lease := range s.LongLeases {
+			emit(time.Duration(lease.Age).Seconds(), lease.Lock, lease.Host)
+		}
+	})
+	addValue(c, "dmutex_long_leases", "Leases in the cluster that have lasted for at least 2 seconds, as far as this member knows.",
+		func(s *meter.Snapshot) int { return s.LongLeaseCount })
 	addValue(c, "dmutex_waiting_callers", "Calls of Lock and TryLock that wait on this node.", func(s *meter.Snapshot) int { return s.Waiting })
 	addValue(c, "dmutex_watches", "Locks that callers of this node watch.", func(s *meter.Snapshot) int { return s.Watches })
 	addValue(c, "dmutex_requests", "Active requests of this node. The callers of one mutex share a request, and each reader has its own.",

@@ -146,9 +146,8 @@ type Lease interface {
 	// AfterStepDown calls f in its own goroutine once an operator has asked the holder to step down.
 	AfterStepDown(f func())
 
-	// GiveUp is Unlock for a holder that abandoned its work. Events, metrics and the log count the
-	// lease as lost. The failure says why, and becomes the Err of the event.
-	GiveUp(failure error)
+	// End is Unlock with a description of the lease's end, for events, metrics and the members' logs.
+	End(ending Ending) error
 
 	// SetNote stores a copy of note with the lease, for [Node.Unclaimed] in the next process. A
 	// note of more than [MaxNoteBytes] is discarded.
@@ -169,6 +168,17 @@ type Lease interface {
 
 	// ForgetJob deletes the record of the job. Its errors are those of dmutex.Lease.Update.
 	ForgetJob(ctx context.Context) error
+}
+
+// Ending describes the end of a lease. The zero value is a release without an explanation.
+type Ending struct {
+	// Detail says how the work has ended. The result of a job takes precedence, unless GaveUp is set.
+	Detail string
+	// GaveUp reports that the holder has aborted its work. The lease then counts as lost.
+	GaveUp bool
+	// Expired reports that the holder is gone and has not released the lock. The members then log an
+	// expiry.
+	Expired bool
 }
 
 // Unclaimed is a lease of the previous process whose caller has not returned yet.

@@ -145,14 +145,17 @@ type StepDown struct {
 type ReleaseRequest struct {
 	// Secret identifies the lease, or the request that is still queued.
 	Secret string `json:"secret"`
-	// Failure says why the caller has aborted its work, for example because the deadline was near
-	// or its service was unhealthy. The agent then counts the lease as lost, and shows the text in
-	// its events and its log. The text has at most [MaxFailureBytes], and no control characters.
-	Failure string `json:"failure,omitempty"`
+	// Detail says how the work has ended, such as "exit status 1". The agent's events show it, and
+	// so do the logs of all members if the lease has lasted for 2 seconds. It has at most
+	// [MaxDetailBytes], and no control characters.
+	Detail string `json:"detail,omitempty"`
+	// GaveUp reports that the caller has aborted its work, for example because the deadline was near
+	// or its service was unhealthy. The agent then counts the lease as lost.
+	GaveUp bool `json:"gave_up,omitempty"`
 }
 
-// MaxFailureBytes is the limit of [ReleaseRequest.Failure].
-const MaxFailureBytes = 256
+// MaxDetailBytes is the limit of [ReleaseRequest.Detail].
+const MaxDetailBytes = 256
 
 // ReleaseResponse is the response to a successful release call.
 type ReleaseResponse struct {

@@ -158,6 +158,14 @@ type FinishRequest struct {
 	Now time.Time `json:"now"`
 }
 
+// String describes the result, for example as "the job failed: exit status 1".
+func (r FinishRequest) String() string {
+	if r.Detail == "" {
+		return "the job " + string(r.State)
+	}
+	return fmt.Sprintf("the job %s: %.80s", r.State, r.Detail)
+}
+
 // ResultOf returns the result of a run that has ended with an error, or with nil.
 func ResultOf(failure error, now time.Time) FinishRequest {
 	if failure == nil {

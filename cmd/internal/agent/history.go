@@ -28,6 +28,8 @@ const (
 	// occurrence. A lock that cron acquires every minute has one entry, and a lock that it acquires
 	// every hour has one per run.
 	mergeWindow = 2 * time.Minute
+	// lateAnnouncement is the age above which the entry about a new holder shows the age of its lease.
+	lateAnnouncement = 5 * time.Second
 )
 
 // history keeps a readable list of what happened at an agent during the last hour. It receives the
@@ -51,7 +53,7 @@ type entry struct {
 	text        string // the part of the description that all occurrences share
 	detail      string // the part that only applies to the last occurrence
 	reason      string // the part of the detail that must be equal for entries to be merged
-	lease       string // the result of leaseKey, if the entry reports a lock that is still held
+	lease       string // the ID of a request, if a later event about that request may replace the entry
 	warning     bool
 	first, last time.Time
 	count       int
@@ -119,20 +121,12 @@ func (h *history) take(key entryKey, now time.Time) *entry {
 	return h.remove(element)
 }
 
-// leaseKey identifies a lease among those that the node holds at the same time.
-func leaseKey(e *dmutex.Event) string {
-	if e.Shared || e.Slot > 0 {
-		return e.Lock + "\x00" + e.LeaseID
-	}
-	return e.Lock
-}
-
-// takeAcquired removes and returns the entry that reports the acquisition of a lock, so that the
-// entry of its release can replace it. It returns nil if there is no recent one.
-func (h *history) takeAcquired(e *dmutex.Event) *entry {
+// takeUnfinished removes and returns the entry about the event's request that a later event may
+// replace. It returns nil if there is no recent one.
+func (h *history) takeUnfinished(e *dmutex.Event) *entry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.take(entryKey{lease: leaseKey(e)}, e.Time)
+	return h.take(entryKey{lease: e.RequestID}, e.Time)
 }
 
 // newestFirst returns all entries. The caller must not modify them.
@@ -174,14 +168,19 @@ func (h *history) record(e dmutex.Event) {
 	case dmutex.EventReleased:
 		h.released(&e)
 	case dmutex.EventNewHolder:
-		h.failover(&e)
+		h.newHolder(&e)
+	case dmutex.EventLeaseEnded:
+		h.leaseEnded(&e)
+	case dmutex.EventHolderUnreachable:
+		text := fmt.Sprintf("%s: lost contact with the holder %s", subjectOf(&e), holderOf(&e))
+		h.add(entry{last: e.Time, text: text, detail: after(e.Held) + tokenOf(&e) + "; ask another member how its lease ended", warning: true})
 	case dmutex.EventFailed:
 		h.failed(&e)
 	case dmutex.EventLost:
 		lost := dmutex.LostError{Lock: e.Lock, Reason: dmutex.LossReason(e.Reason), Unrenewed: e.Unrenewed, Missing: e.Missing, By: e.By}
 		text := fmt.Sprintf("lock %q was lost", e.Lock)
 		detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text)
-		detail += details(logrus.Fields{logfield.Error: e.Err})
+		detail += explanation(&e)
 		h.add(entry{last: e.Time, text: text + " on " + e.Host, detail: detail, reason: withoutDurations(detail), warning: true})
 	case dmutex.EventStepDown:
 		h.stepDown(&e)
@@ -222,34 +221,72 @@ func subjectOf(e *dmutex.Event) string {
 	return e.Lock
 }
 
-// failover records that a watched lock has a new holder. If that holder is a caller of this agent,
-// the entry replaces the one about its acquisition. A handoff between two callers of one host and
-// one node is no failover.
-func (h *history) failover(e *dmutex.Event) {
-	if e.Node == e.Previous && e.Host == e.OtherHost {
+// holderOf names the host and the label of an event's caller.
+func holderOf(e *dmutex.Event) string {
+	if e.Label == "" {
+		return e.Host
+	}
+	return e.Host + " (" + e.Label + ")"
+}
+
+func tokenOf(e *dmutex.Event) string {
+	if e.Token == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", token %d", e.Token)
+}
+
+// explanation returns the detail of an event as the end of a sentence.
+func explanation(e *dmutex.Event) string {
+	if e.Detail == "" {
+		return ""
+	}
+	return ": " + e.Detail
+}
+
+// newHolder records a long lease of any node. For a caller of this agent, the entry replaces the one
+// about the acquisition.
+func (h *history) newHolder(e *dmutex.Event) {
+	h.takeUnfinished(e)
+	detail := tokenOf(e)
+	if e.Held >= lateAnnouncement { // The holder has reached this member late.
+		detail += fmt.Sprintf(", acquired %v earlier", status.Duration(e.Held))
+	}
+	h.add(entry{last: e.Time, text: subjectOf(e) + " is held by " + holderOf(e), detail: detail})
+}
+
+// leaseEnded records the end of a long lease of any node. For a caller of this agent, the entry
+// replaces the one about the release, and a loss already has its entry.
+func (h *history) leaseEnded(e *dmutex.Event) {
+	released := e.Reason == "released"
+	if h.takeUnfinished(e) == nil && e.Node == h.self && !released {
 		return
 	}
-	if e.Node == h.self {
-		h.takeAcquired(e)
+	detail := after(e.Held) + tokenOf(e) + explanation(e)
+	text := fmt.Sprintf("%s: the lease of %s %s", subjectOf(e), holderOf(e), describeEnd(e))
+	h.add(entry{last: e.Time, text: text, detail: detail, reason: withoutDurations(e.Detail), warning: !released && e.Reason != "unknown"})
+}
+
+// describeEnd returns the predicate of a sentence about a lease that has ended.
+func describeEnd(e *dmutex.Event) string {
+	switch dmutex.LossReason(e.Reason) {
+	case "released":
+		return "was released"
+	case dmutex.LossExpired:
+		return "expired"
+	case dmutex.LossPartitioned:
+		return "expired for lack of a quorum"
+	case dmutex.LossForced:
+		return fmt.Sprintf("was forced to end by %q", e.By)
+	case dmutex.LossGivenUp:
+		return "was given up"
+	case dmutex.LossOverdue:
+		return "reached its time limit"
+	case dmutex.LossClosed:
+		return "ended with the shutdown of " + e.Node
+	default:
+		return "ended for a reason that this member does not know"
 	}
-	failover := entry{last: e.Time, text: fmt.Sprintf("%s failed over from %s to %s", e.Lock, e.OtherHost, e.Host)}
-	if e.Label != "" {
-		failover.detail = " (" + e.Label + ")"
-	}
-	node := e.Previous
-	if node != e.OtherHost {
-		node = "the agent " + node
-	}
-	switch e.Reason {
-	case "released", "stale":
-		failover.reason = "; " + e.OtherHost + " released it"
-	case "session_expired":
-		failover.reason = "; " + node + " stopped answering"
-	case "shutdown":
-		failover.reason = "; " + node + " shut down"
-	}
-	failover.detail += failover.reason
-	h.add(failover)
 }
 
 func (h *history) stepDown(e *dmutex.Event) {
@@ -261,20 +298,18 @@ func (h *history) stepDown(e *dmutex.Event) {
 }
 
 func (h *history) acquired(e *dmutex.Event) {
-	text := subjectOf(e) + " acquired by " + e.Host
-	if e.Label != "" {
-		text += " (" + e.Label + ")"
-	}
-	h.add(entry{last: e.Time, text: text, lease: leaseKey(e)})
+	h.add(entry{last: e.Time, text: subjectOf(e) + " acquired by " + holderOf(e), lease: e.RequestID})
 }
 
 func (h *history) released(e *dmutex.Event) {
-	switch acquired := h.takeAcquired(e); {
-	case acquired != nil:
-		h.add(entry{last: e.Time, text: acquired.text + " and released", detail: after(e.Held)})
-	case e.Held >= mergeWindow:
-		h.add(entry{last: e.Time, text: subjectOf(e) + " released by " + e.Host, detail: after(e.Held)})
+	released := entry{last: e.Time, detail: after(e.Held) + explanation(e), reason: withoutDurations(e.Detail)}
+	if acquired := h.takeUnfinished(e); acquired != nil {
+		released.text = acquired.text + " and released"
+	} else {
+		released.text = subjectOf(e) + " released by " + e.Host
+		released.lease = e.RequestID
 	}
+	h.add(released)
 }
 
 func (h *history) failed(e *dmutex.Event) {
@@ -289,8 +324,8 @@ func (h *history) failed(e *dmutex.Event) {
 	h.add(failure)
 }
 
-// withoutDurations returns the words of a text that are not durations. It works on text because a
-// caller that gives up its lease reports the reason as text.
+// withoutDurations returns the words of a text that are not durations. It works on text because
+// callers describe the end of their work as text.
 func withoutDurations(text string) string {
 	words := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" ,;:()", r) })
 	return strings.Join(slices.DeleteFunc(words, func(word string) bool {

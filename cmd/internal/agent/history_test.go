@@ -119,13 +119,13 @@ func TestHistoryMergesOnlyEqualEntries(t *testing.T) {
 
 func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 	givenUp := func(reason string) dmutex.Event {
-		return dmutex.Event{Kind: dmutex.EventLost, Reason: "given_up", Err: errors.New(reason)}
+		return dmutex.Event{Kind: dmutex.EventLost, Reason: "given_up", Detail: reason}
 	}
 	lost := func(reason string, unrenewed time.Duration) dmutex.Event {
 		return dmutex.Event{Kind: dmutex.EventLost, Reason: reason, Unrenewed: unrenewed}
 	}
-	failover := func(reason string) dmutex.Event {
-		return dmutex.Event{Kind: dmutex.EventNewHolder, Node: "b", Previous: "a", Reason: reason}
+	ended := func(detail string) dmutex.Event {
+		return dmutex.Event{Kind: dmutex.EventLeaseEnded, Node: "b", Reason: "released", Detail: detail}
 	}
 	for name, test := range map[string]struct {
 		a, b    dmutex.Event
@@ -137,7 +137,7 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 		"durations of a caller": {givenUp("lost a (not renewed for 900ms)"), givenUp("lost a (not renewed for 1m2.5s)"), 1},
 		"durations of the node": {lost("partitioned", time.Second), lost("partitioned", 950*time.Millisecond), 1},
 		"two reasons":           {lost("partitioned", time.Second), lost("expired", time.Second), 2},
-		"two failovers":         {failover("released"), failover("session_expired"), 2},
+		"two results":           {ended("the job succeeded"), ended("the job failed"), 2},
 	} {
 		events := new(history)
 		for _, e := range []dmutex.Event{test.a, test.b, test.a} {
@@ -154,21 +154,21 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 func TestHistoryMergesRepeatedEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := new(history)
-		events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "weekly"})
+		events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "weekly", RequestID: "w"})
 		time.Sleep(30 * time.Minute)
 		events.record(dmutex.Event{Kind: dmutex.EventMemberDown, Time: time.Now(), Node: "b"})
 		for range 2000 {
 			time.Sleep(time.Second)
-			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "nightly", Host: "web", Label: "job"})
-			events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "nightly", Held: 10 * time.Millisecond})
+			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "nightly", Host: "web", Label: "job", RequestID: "n"})
+			events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "nightly", Held: 10 * time.Millisecond, RequestID: "n"})
 		}
-		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "weekly", Host: "db", Held: time.Hour})
+		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "weekly", Host: "db", Held: time.Hour, RequestID: "w"})
 		const want = "weekly released by db after 1h0m0s\nnightly acquired by web (job) and released, 2000 times in 33m19s\nb is down"
 		if got := events.seen(); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
 		for i := range 2 * MaxHistory {
-			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: fmt.Sprint(i)})
+			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: fmt.Sprint(i), RequestID: fmt.Sprint(i)})
 		}
 		if got := events.entries(); len(got) != MaxHistory || got[len(got)-1].Text != "b is down" {
 			t.Errorf("%d events, the oldest %+v; want %d, and the member that is down among them", len(got), got[len(got)-1], MaxHistory)
@@ -185,8 +185,8 @@ func TestFullHistoryAllocatesLittle(t *testing.T) {
 	lockAndUnlock := func() {
 		locks++
 		name := fmt.Sprint(locks)
-		events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: name})
-		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: name})
+		events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: name, RequestID: name})
+		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: name, RequestID: name})
 	}
 	testing.AllocsPerRun(MaxHistory, lockAndUnlock)
 	if got := testing.AllocsPerRun(100, lockAndUnlock); got > 12 {
@@ -194,36 +194,43 @@ func TestFullHistoryAllocatesLittle(t *testing.T) {
 	}
 }
 
-func TestHistoryListsFailoversOnceAndKeepsReadersApart(t *testing.T) {
+func TestHistoryListsEachHolderOnceAndKeepsReadersApart(t *testing.T) {
 	h := &history{self: "a"}
 	for _, e := range []dmutex.Event{
-		{Kind: dmutex.EventNewHolder, Lock: "x", Previous: "b", Node: "c", Label: "c:80", Reason: "session_expired"},
-		{Kind: dmutex.EventAcquired, Lock: "x", Label: "a:80"},
-		{Kind: dmutex.EventNewHolder, Lock: "x", Previous: "c", Node: "a", Label: "a:80", Reason: "released"},
-		{Kind: dmutex.EventAcquired, Lock: "x", Label: "a:81"},
-		{Kind: dmutex.EventNewHolder, Lock: "x", Previous: "a", Node: "a", Label: "a:81"},
-		{Kind: dmutex.EventNewHolder, Lock: "w", Previous: "b", Node: "b"},
-		{Kind: dmutex.EventNewHolder, Lock: "v", Previous: "b", Node: "b", OtherHost: "web1", Host: "web2"},
-		{Kind: dmutex.EventNewHolder, Lock: "v", Previous: "b", Node: "c", OtherHost: "web2", Host: "web1", Reason: "session_expired"},
-		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, LeaseID: "1", Label: "first"},
-		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, LeaseID: "2", Label: "second"},
-		{Kind: dmutex.EventReleased, Lock: "y", Shared: true, LeaseID: "1"},
+		{Kind: dmutex.EventNewHolder, Lock: "x", RequestID: "c1", Node: "c", Label: "c:80", Token: 7, Held: time.Hour},
+		{Kind: dmutex.EventLeaseEnded, Lock: "x", RequestID: "c1", Node: "c", Token: 7, Held: 2 * time.Hour, Reason: "expired", Detail: "c stopped answering"},
+		{Kind: dmutex.EventAcquired, Lock: "x", RequestID: "a1", Label: "a:80"},
+		{Kind: dmutex.EventNewHolder, Lock: "x", RequestID: "a1", Node: "a", Label: "a:80", Token: 8},
+		{Kind: dmutex.EventReleased, Lock: "x", RequestID: "a1", Held: time.Minute},
+		{Kind: dmutex.EventLeaseEnded, Lock: "x", RequestID: "a1", Node: "a", Held: time.Minute, Reason: "released", Detail: "exit status 1"},
+		{Kind: dmutex.EventLost, Lock: "w", RequestID: "a2", Reason: "forced", By: "ann"},
+		{Kind: dmutex.EventLeaseEnded, Lock: "w", RequestID: "a2", Node: "a", Reason: "forced", By: "ann"},
+		{Kind: dmutex.EventLeaseEnded, Lock: "w", RequestID: "b1", Node: "b", Reason: "forced", By: "ann"},
+		{Kind: dmutex.EventHolderUnreachable, Lock: "v", RequestID: "b2", Node: "b", Host: "web", Held: time.Minute},
+		{Kind: dmutex.EventAcquired, Lock: "job", RequestID: "a3"},
+		{Kind: dmutex.EventReleased, Lock: "job", RequestID: "a3", Detail: "the job failed: exit status 1"},
+		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, RequestID: "1", Label: "first"},
+		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, RequestID: "2", Label: "second"},
+		{Kind: dmutex.EventReleased, Lock: "y", Shared: true, RequestID: "1"},
 		{Kind: dmutex.EventAcquired, Lock: "z", Slot: 3},
 		{Kind: dmutex.EventWarning, Lock: "z", Node: "b", Message: "callers disagree"},
 	} {
 		e.Time = time.Now()
-		e.Host, e.OtherHost = cmp.Or(e.Host, e.Node, "a"), cmp.Or(e.OtherHost, e.Previous)
+		e.Host = cmp.Or(e.Host, e.Node, "a")
 		h.record(e)
 	}
 	const want = `z: callers disagree (host b)
 z (slot 3) acquired by a
 y (shared) acquired by a (first) and released
 y (shared) acquired by a (second)
-v failed over from web2 to web1; the agent b stopped answering
-v failed over from web1 to web2
-x acquired by a (a:81)
-x failed over from c to a (a:80); c released it
-x failed over from b to c (c:80); b stopped answering`
+job acquired by a and released: the job failed: exit status 1
+v: lost contact with the holder web after 1m0s; ask another member how its lease ended
+w: the lease of b was forced to end by "ann"
+lock "w" was lost on a: forced by "ann"
+x: the lease of a was released after 1m0s: exit status 1
+x is held by a (a:80), token 8
+x: the lease of c expired after 2h0m0s, token 7: c stopped answering
+x is held by c (c:80), token 7, acquired 1h0m0s earlier`
 	if got := h.seen(); got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}

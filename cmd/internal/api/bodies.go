@@ -51,7 +51,7 @@ func validateAcquire(r *status.AcquireRequest) error {
 func validateRenew(r *status.RenewRequest) error { return validateSecret(r.Secret) }
 
 func validateRelease(r *status.ReleaseRequest) error {
-	if err := proxy.CheckName("failure", r.Failure, 0, status.MaxFailureBytes); err != nil {
+	if err := proxy.CheckName("detail", r.Detail, 0, status.MaxDetailBytes); err != nil {
 		return badRequest("%v", err)
 	}
 	return validateSecret(r.Secret)

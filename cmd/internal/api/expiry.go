@@ -9,6 +9,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -238,23 +239,26 @@ func (l *lease) expire() (reason client.Reason, keeper int) {
 	if pid, running := l.commandProcess(); running {
 		return "", pid
 	}
-	if !l.unlock(reason, l.failureAtExpiry(reason)) {
+	if !l.unlock(reason, l.endingAtExpiry(reason)) {
 		return "", 0
 	}
 	return reason, 0
 }
 
-// failureAtExpiry says why the work of a caller that is gone counts as aborted. It returns "" if
-// the caller may have finished. The caller must hold l.mu.
-func (l *lease) failureAtExpiry(reason client.Reason) string {
-	if reason == client.ReasonTTL && l.supervisesCommand() { // The guard process has killed the command.
-		return "the caller stopped renewing the lease"
+// endingAtExpiry describes the end of a lease whose caller is gone. The work counts as aborted
+// unless the caller may have finished it. The caller must hold l.mu.
+func (l *lease) endingAtExpiry(reason client.Reason) proxy.Ending {
+	ending := proxy.Ending{Detail: "the caller exited without a release", Expired: true}
+	if reason == client.ReasonTTL {
+		ending.Detail = "the caller stopped renewing the lease"
+		ending.GaveUp = l.supervisesCommand() // The guard process has killed the command.
 	}
-	if l.held == nil {
-		return ""
+	if l.held == nil || ending.GaveUp {
+		return ending
 	}
 	if unrenewed, _ := l.held.Renewal(); unrenewed > 0 {
-		return "the caller was gone when the lease was about to expire"
+		ending.Detail = "the caller was gone when the lease was about to expire"
+		ending.GaveUp = true
 	}
-	return ""
+	return ending
 }

@@ -112,10 +112,10 @@ func TestLeaseCountsAsLostIfItsCommandWasAborted(t *testing.T) {
 		s.want("200", "x/release", s.supervised().body())
 		wantLost(0, "after a release")
 		failed := s.supervised()
-		for _, invalid := range []string{`a\nb`, `\u001b[2J`, strings.Repeat("x", status.MaxFailureBytes+1)} {
-			s.want("400 bad_request", "x/release", failed.with(`"failure":"`+invalid+`"`))
+		for _, invalid := range []string{`a\nb`, `\u001b[2J`, strings.Repeat("x", status.MaxDetailBytes+1)} {
+			s.want("400 bad_request", "x/release", failed.with(`"detail":"`+invalid+`"`))
 		}
-		s.want("200", "x/release", failed.with(`"failure":"it hangs"`))
+		s.want("200", "x/release", failed.with(`"gave_up":true,"detail":"it hangs"`))
 		wantLost(1, "after the caller gave up")
 		s.supervised()
 		s.processes.kill(guardPID, groupPID, orphanPID) // The guard does this if the caller is stopped.

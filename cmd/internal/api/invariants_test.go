@@ -135,7 +135,7 @@ type checkedLease struct {
 
 func (l checkedLease) Unlock() error { l.site.checkPromises(l.ID()); return l.Lease.Unlock() }
 
-func (l checkedLease) GiveUp(failure error) { l.site.checkPromises(l.ID()); l.Lease.GiveUp(failure) }
+func (l checkedLease) End(e proxy.Ending) error { l.site.checkPromises(l.ID()); return l.Lease.End(e) }
 
 func (l checkedLease) Token(ctx context.Context) (uint64, error) {
 	if err := l.site.delay(ctx, "Token"); err != nil {

@@ -8,7 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sirupsen/logrus"
+
 	"github.com/treequorum/dmutex/cmd/internal/apitoken"
+	"github.com/treequorum/dmutex/dmutex/logfield"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -39,19 +42,27 @@ func validateTime(field string, t time.Time) error {
 }
 
 // begin serves POST /v1/locks/{name}/begin. It logs a skipped run, because "dmutex lock" prints
-// nothing under cron. The log line has no field for the lock, because the agent's history omits
-// informational lines that have one.
+// nothing under cron.
 func (s *Server) begin(ctx context.Context, name string, held proxy.Lease, request *status.BeginRequest) (any, error) {
 	response, err := held.BeginJob(ctx, *request)
 	if err == nil && !response.Run {
-		s.cfg.Log.Infof("%s was skipped, because an earlier run %v", name, response.Last)
+		s.logJob(name, held).Infof("the job was skipped, because an earlier run %v", response.Last)
 	}
 	return response, err
 }
 
-// finish serves POST /v1/locks/{name}/finish.
-func (*Server) finish(ctx context.Context, _ string, held proxy.Lease, request *status.FinishRequest) (any, error) {
-	return struct{}{}, held.FinishJob(ctx, *request)
+// finish serves POST /v1/locks/{name}/finish. It logs the result, because the members log only the
+// leases that last for 2 seconds.
+func (s *Server) finish(ctx context.Context, name string, held proxy.Lease, request *status.FinishRequest) (any, error) {
+	err := held.FinishJob(ctx, *request)
+	if err == nil {
+		s.logJob(name, held).Info(request.String())
+	}
+	return struct{}{}, err
+}
+
+func (s *Server) logJob(name string, held proxy.Lease) *logrus.Entry {
+	return s.cfg.Log.WithFields(logrus.Fields{logfield.Lock: name, logfield.Host: held.Host(), logfield.LeaseID: held.ID()})
 }
 
 // forget serves POST /v1/locks/{name}/forget.

@@ -206,21 +206,18 @@ func (l *lease) sync() {
 	}
 }
 
-// unlock releases the lock or leaves its queue. With a failure, the node counts the lease as lost.
-// unlock reports false if the lease had already ended. The caller must hold l.mu.
-func (l *lease) unlock(reason client.Reason, failure string) bool {
+// unlock releases the lock or leaves its queue. It reports false if the lease had already ended.
+// The caller must hold l.mu.
+func (l *lease) unlock(reason client.Reason, ending proxy.Ending) bool {
 	l.sync()
 	if l.ended != nil {
 		return false
 	}
 	if l.held != nil {
 		l.stopNotify()
-		var failed bool
-		if failure != "" {
-			l.held.GiveUp(errors.New(failure))
+		failed := l.held.End(ending) != nil
+		if ending.GaveUp { // The caller knows that it has lost the lock.
 			failed = isSuspended(l.held)
-		} else {
-			failed = l.held.Unlock() != nil
 		}
 		if failed {
 			l.sync()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/transport/async"
 )
@@ -183,7 +184,7 @@ func (l *lease) abandon() {
 	case l.retriable:
 		l.terms.Expires = l.server.cfg.Clock() + l.server.cfg.TTL/4
 	default:
-		l.unlock(client.ReasonReleased, "")
+		l.unlock(client.ReasonReleased, proxy.Ending{})
 	}
 }
 
@@ -266,7 +267,7 @@ func (s *Server) release(_ context.Context, name string, request *status.Release
 	if err := l.checkSecret(request.Secret); err != nil && namesLease(request.Secret) {
 		return nil, err
 	}
-	if !l.unlock(client.ReasonReleased, request.Failure) {
+	if !l.unlock(client.ReasonReleased, proxy.Ending{Detail: request.Detail, GaveUp: request.GaveUp}) {
 		return nil, cmp.Or(l.ended, errClosing())
 	}
 	return &status.ReleaseResponse{Released: true}, nil

@@ -58,7 +58,7 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	}
 	exit := r.exitOf(result, err)
 	r.finishJob(ctx, leases.each[0], exit)
-	_ = leases.held.Unlock(ctx) // If this fails, the agent sees this process exit, or the leases expire.
+	leases.release(ctx, exit)
 	return exit
 }
 

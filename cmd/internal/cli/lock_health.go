@@ -108,7 +108,7 @@ func (r *lockRun) reportCheck(failures int, err error) {
 func unhealthyError(reason string) error {
 	const (
 		format = "the command was stopped because it is unhealthy (%s)"
-		room   = status.MaxFailureBytes - len(format) + len("%s")
+		room   = status.MaxDetailBytes - len(format) + len("%s")
 	)
 	if len(reason) > room {
 		reason = strings.ToValidUTF8(reason[:room-len("...")], "") + "..."

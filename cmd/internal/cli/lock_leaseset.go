@@ -80,7 +80,6 @@ func (s *leaseSet) stopCountsAsLoss() bool { return exitOf(s.cause).status == ex
 
 // releaseAfterStop releases the leases after stop has ended the work, and returns the cause.
 func (s *leaseSet) releaseAfterStop(ctx context.Context) error {
-	// If a release fails, the agent sees this process exit, or the lease expires.
 	switch exitOf(s.cause).status {
 	case exitLost:
 		return s.giveUp(ctx, s.cause)
@@ -89,9 +88,17 @@ func (s *leaseSet) releaseAfterStop(ctx context.Context) error {
 			_ = lease.GiveUp(ctx, s.cause)
 		}
 	default:
-		_ = s.held.Unlock(ctx)
+		s.release(ctx, s.cause)
 	}
 	return s.cause
+}
+
+// release releases the leases with the result of their work. If a release fails, the agent sees this
+// process exit, or the lease expires.
+func (s *leaseSet) release(ctx context.Context, result error) {
+	for _, lease := range slices.Backward(s.held) {
+		_ = lease.UnlockAfter(ctx, result)
+	}
 }
 
 func (s *leaseSet) ttl() time.Duration { return s.held[0].TTL() }
@@ -171,6 +178,6 @@ func (s *leaseSet) giveUp(ctx context.Context, exit error) error {
 	ctx, cancel := context.WithTimeout(ctx, giveUpTime)
 	defer cancel()
 	_ = s.weakest().GiveUp(ctx, exit)
-	_ = s.held.Unlock(ctx)
+	s.release(ctx, exit)
 	return exit
 }

@@ -52,6 +52,9 @@ type Snapshot struct {
 	// Jobs come from a cache. If the cache is stale, the snapshot starts to refresh it for a later
 	// one.
 	Jobs []status.Job
+	// LongLeases and LongLeaseCount are the results of node.Node.LongLeases.
+	LongLeases     []node.LongLease
+	LongLeaseCount int
 
 	Leases      int  // number of held locks
 	Waiting     int  // number of waiting calls

@@ -129,6 +129,7 @@ func (s *sim) beginClaim(c *call, deadline node.Instant) {
 	}
 	p.claims = append(p.claims, c.claim)
 	p.acquired = true
+	s.holderLog.latest[c.request] = c
 	s.report(s.exclusion.begin(s.now, c.claim))
 	c.lease = s.tokens.lease(c.held)
 }

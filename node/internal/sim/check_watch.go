@@ -115,7 +115,7 @@ func (s *watchers) checkHolders(p *process, e *node.Event) {
 		switch {
 		case t == nil || t.node != h.Node || targetOf(t.name) != claimed:
 			s.violate(p, "shows %s#%d as a holder of %q, which that request has never held", h.Node, h.ID.Counter, claimed.lock)
-		case e.Type == node.EventHolders && slices.ContainsFunc(shown, claimed.conflicts):
+		case slices.ContainsFunc(shown, claimed.conflicts):
 			s.violate(p, "shows the conflicting holders %s", describeHolders(e.Holders))
 		}
 		shown = append(shown, claimed)

@@ -35,6 +35,7 @@ type Stats struct {
 	Slots         uint64 // Leases of callers of semaphores.
 	Nested        uint64 // Calls whose caller held an earlier lock.
 	Views         uint64 // Sets of holders that were reported to watchers.
+	HolderLines   uint64 // Lines in the members' logs of holders.
 	SettledViews  uint64 // Comparisons of a watcher's view with the true holders.
 	Replaced      uint64 // Processes that stopped because of a newer incarnation.
 	Edits         uint64 // Lists that operators gave to nodes.
@@ -81,6 +82,7 @@ func (s *Stats) Add(o Stats) {
 	s.Slots += o.Slots
 	s.Nested += o.Nested
 	s.Views += o.Views
+	s.HolderLines += o.HolderLines
 	s.SettledViews += o.SettledViews
 	s.SpecDeadlines += o.SpecDeadlines
 	s.SpecTokens += o.SpecTokens
@@ -157,6 +159,7 @@ func (s Stats) String() string {
 		s.Updates, s.FailedUpdates, s.Peeks, s.FurtherPages, s.Appends, s.TornAppends, s.Blackouts)
 	fmt.Fprintf(&b, "kinds: %d leases of readers, %d of slots, %d calls for a further lock, %d views of watchers (%d comparisons)\n",
 		s.Shares, s.Slots, s.Nested, s.Views, s.SettledViews)
+	fmt.Fprintf(&b, "log of holders: %d lines\n", s.HolderLines)
 	fmt.Fprintf(&b, "specification: %d deadlines and %d tokens checked; the check ended early in %d runs "+
 		"because of another lease TTL, a recovery or a second bootstrap, and in %d because a member ran twice\nexcused:",
 		s.SpecDeadlines, s.SpecTokens, s.Excused[excuseNewSettings], s.Excused[excuseMixedDuplicates])

@@ -51,7 +51,8 @@ func (s *sim) traceEvent(p *process, e *node.Event) {
 // minor reports whether events of this type are frequent and rarely interesting.
 func minor(t node.EventType) bool {
 	switch t {
-	case node.EventWaiting, node.EventNewHolder, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeers:
+	case node.EventWaiting, node.EventNewHolder, node.EventLeaseEnded, node.EventHolderUnreachable, node.EventHoldersOmitted,
+		node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeers:
 		return true
 	default:
 		return false
@@ -170,7 +171,11 @@ func describeEvent(e *node.Event, now node.Instant) string {
 	case node.EventHolders:
 		return fmt.Sprintf("SEES %s held by %s", e.Lock, cmp.Or(string(e.Failure), describeHolders(e.Holders)))
 	case node.EventNewHolder:
-		return fmt.Sprintf("sees %s pass between %s", e.Lock, describeHolders(e.Holders))
+		return fmt.Sprintf("logs that %s is held by %s", e.Lock, describeHolders(e.Holders))
+	case node.EventLeaseEnded:
+		return fmt.Sprintf("logs the end of %s at %s: %s", e.Lock, describeHolders(e.Holders), e.Outcome.Reason)
+	case node.EventHolderUnreachable:
+		return fmt.Sprintf("logs no contact with %s, the holder of %s", describeHolders(e.Holders), e.Lock)
 	case node.EventWaiting:
 		return fmt.Sprintf("call %d %s waits behind %d of %s", e.Call, e.Lock, e.Wait.Ahead, e.Wait.Owner)
 	case node.EventPeerMismatch:

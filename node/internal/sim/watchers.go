@@ -114,12 +114,9 @@ func (s *watchers) unwatch(p *process, lock string) {
 	p.collect(now)
 }
 
-// handleEvent handles an EventHolders or an EventNewHolder.
+// handleEvent handles an EventHolders.
 func (s *watchers) handleEvent(p *process, e *node.Event) {
 	s.checkHolders(p, e)
-	if e.Type == node.EventNewHolder {
-		return
-	}
 	v := p.view(e.Lock)
 	if v == nil {
 		s.fail("%s reports the holders of %s, which it does not watch", p.name, e.Lock)

@@ -1,0 +1,279 @@
+package node
+
+import (
+	"cmp"
+	"container/list"
+	"slices"
+
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// These constants limit the log of holders (R70).
+const (
+	reportsPerSecond = 5           // The sustained rate of routine reports, and that of notable ones.
+	reportBurst      = 20 * Second // This much time's worth of either rate may be used at once.
+	omissionInterval = 10 * Second // The time between two counts of the omitted reports.
+	notableLeaseAge  = 60 * Second // The release of an older lease is notable.
+	maxTimedOut      = 256         // The number of leases that are remembered after their sessions.
+)
+
+// These constants limit the result and the cost of [Node.LongLeases].
+const (
+	MaxListedLeases  = 1000
+	maxVisitedLeases = 16 * MaxListedLeases
+)
+
+// holderLog reports the start and the end of each long lease that this member has granted (R70). Its
+// timer reports how many events were omitted.
+type holderLog struct {
+	timer
+	*shared
+	member *member
+	leases list.List // The requests that have announced a long lease, in that order.
+
+	// A steady stream of routine leases must not hide a failover, so each kind has its own limit.
+	routine, notable bucket
+	omitted          int              // The number of events omitted since the last count.
+	timedOut         []*timedOutLease // The leases whose sessions have timed out, oldest first.
+}
+
+// timedOutLease is a long lease whose session at this member has timed out. The holder may still
+// reach the other members, so the lease has not necessarily expired. The timer asks them.
+type timedOutLease struct {
+	timer
+	lock   string
+	holder WaitReport
+	token  uint64
+	began  Instant // When the lease began.
+	at     Instant // When the latest session of the holder timed out.
+
+	askUntil Instant    // When this member stops asking the others. It is zero once it has stopped.
+	asked    Instant    // When the current round began.
+	without  quorum.Set // The members that had no session with the holder when that round began.
+	expired  bool       // The lease was reported as expired.
+}
+
+// LongLease describes a long lease that a member has granted.
+type LongLease struct {
+	Lock string // The user's name of the lock.
+	Host string // The host of the caller.
+	Age  Duration
+}
+
+// LongLeases returns the long leases that this member has granted, in the order of their
+// announcement, and their total number. The list has only the first lease of each lock and host, and
+// at most [MaxListedLeases] elements. The caller owns it.
+func (n *Node) LongLeases(now Instant) (leases []LongLease, total int) {
+	listed := make(map[LongLease]bool)
+	e := n.holderLog.leases.Front()
+	for visits := 0; e != nil && visits < maxVisitedLeases && len(leases) < MaxListedLeases; visits++ {
+		q := e.Value.(*queuedRequest)
+		lease := LongLease{Lock: q.lock.parsed.Lock, Host: cmp.Or(q.info.host, q.session.key.name)}
+		if !listed[lease] {
+			listed[lease] = true
+			lease.Age = now.Sub(q.since)
+			leases = append(leases, lease)
+		}
+		e = e.Next()
+	}
+	return leases, n.holderLog.leases.Len()
+}
+
+// track adds a request with a long lease to the list.
+func (hl *holderLog) track(q *queuedRequest) { q.listed = hl.leases.PushBack(q) }
+
+// untrack removes a request from the list, so that its lease is not reported again.
+func (hl *holderLog) untrack(q *queuedRequest) {
+	hl.leases.Remove(q.listed)
+	q.listed = nil
+	q.announcement = Announcement{}
+}
+
+// announced records the announcement of a granted request's lease.
+func (hl *holderLog) announced(q *queuedRequest, a Announcement) {
+	known := q.announcement
+	if !a.Long {
+		return
+	}
+	q.announcement = Announcement{Long: true, Token: max(known.Token, a.Token)}
+	if known.Long {
+		return
+	}
+	hl.track(q)
+	hl.forget(hl.find(q.requestID()))
+	if hl.admits(&hl.routine) {
+		hl.emit(hl.event(EventNewHolder, q))
+	}
+}
+
+// ended reports the end of a request's long lease, unless it has none or that end was reported. The
+// outcome is zero if it is unknown.
+func (hl *holderLog) ended(q *queuedRequest, outcome Outcome) {
+	if !q.announcement.Long {
+		return
+	}
+	e := hl.event(EventLeaseEnded, q)
+	e.Outcome = cmp.Or(outcome, Outcome{Reason: OutcomeUnknown})
+	hl.untrack(q)
+	limit := &hl.notable
+	if outcome.Reason == OutcomeReleased && hl.now < q.since.Add(notableLeaseAge) {
+		limit = &hl.routine
+	}
+	if hl.admits(limit) {
+		hl.emit(e)
+	}
+}
+
+// releasedLate handles the Release of a request that the member no longer has.
+func (hl *holderLog) releasedLate(m *Message) {
+	lease := hl.find(m.ID)
+	if lease == nil || lease.expired || m.Outcome.Reason == "" {
+		return
+	}
+	// The room for one event was reserved when the session timed out.
+	if lease.askUntil != 0 || hl.admits(&hl.notable) {
+		hl.conclude(lease, EventLeaseEnded, m.Outcome)
+	}
+	hl.forget(lease)
+}
+
+// sessionTimedOut starts to find out whether the long leases of a session have expired. It must be
+// called before the session ends.
+func (hl *holderLog) sessionTimedOut(s *session) {
+	for _, lease := range hl.timedOut {
+		if lease.session() == s.key {
+			lease.at = hl.now
+		}
+	}
+	// The oldest leases come first, in case there is no room for all.
+	leases := slices.DeleteFunc(s.grants(), func(q *queuedRequest) bool { return !q.announcement.Long })
+	slices.SortStableFunc(leases, func(a, b *queuedRequest) int { return cmp.Compare(a.id, b.id) })
+	for _, q := range leases {
+		if hl.admits(&hl.notable) {
+			hl.remember(q)
+		}
+		hl.untrack(q)
+	}
+}
+
+func (hl *holderLog) remember(q *queuedRequest) {
+	if len(hl.timedOut) == maxTimedOut {
+		hl.forget(hl.timedOut[0])
+	}
+	lease := &timedOutLease{
+		lock: q.name, holder: hl.member.waitReport(q, q.since), token: q.announcement.Token, began: q.since,
+		at: hl.now, askUntil: hl.now.Add(hl.timing.expiryInquiry),
+	}
+	hl.timedOut = append(hl.timedOut, lease)
+	hl.timers.set(lease, hl.now)
+}
+
+// forget removes a lease, which may be nil. If the members are still being asked about the lease, it
+// reports the loss of contact.
+func (hl *holderLog) forget(lease *timedOutLease) {
+	if lease == nil {
+		return
+	}
+	if lease.askUntil != 0 {
+		hl.conclude(lease, EventHolderUnreachable, Outcome{})
+	}
+	hl.timedOut = slices.DeleteFunc(hl.timedOut, func(other *timedOutLease) bool { return other == lease })
+}
+
+func (hl *holderLog) find(id RequestID) *timedOutLease {
+	for _, lease := range hl.timedOut {
+		if lease.holder.ID == id {
+			return lease
+		}
+	}
+	return nil
+}
+
+func (t *timedOutLease) session() sessionKey {
+	return sessionKey{t.holder.Node, t.holder.ID.Incarnation}
+}
+
+// ask starts a round of questions to all members, including this one. After the last round it
+// reports the loss of contact.
+func (hl *holderLog) ask(lease *timedOutLease) {
+	if hl.now >= lease.askUntil || hl.stopped {
+		hl.conclude(lease, EventHolderUnreachable, Outcome{})
+		return
+	}
+	lease.asked = hl.now
+	lease.without = quorum.Set{}
+	for i := range hl.peers {
+		if p := &hl.peers[i]; !hl.suspected(p) { // R22
+			hl.send(&Message{
+				Type: MsgTimeout, To: p.name, ToIncarnation: p.inc, Lock: lease.lock, ID: lease.holder.ID, Round: uint64(hl.now),
+			})
+		}
+	}
+	hl.timers.set(lease, hl.now.Add(hl.timing.replyTimeoutFor(hl.maxRoundTrip(hl.upSet()))))
+}
+
+// handleTimeout replies if the session of a lease has timed out at this member too, and its holder
+// has been silent since.
+func (hl *holderLog) handleTimeout(m *Message) {
+	lease := hl.find(m.ID)
+	if lease == nil || hl.member.sessions[lease.session()] != nil || hl.changing() {
+		return
+	}
+	hl.send(&Message{
+		Type: MsgTimeoutReply, To: m.From, ToIncarnation: m.FromIncarnation, Lock: m.Lock, ID: m.ID, Round: m.Round,
+		Since: hl.now.Sub(lease.at),
+	})
+}
+
+// handleTimeoutReply reports a lease as expired once a majority had no session with its holder at
+// the start of one round. A holder needs valid replies from a majority (R19, R34), and a reply
+// expires before its session does (R10).
+func (hl *holderLog) handleTimeoutReply(m *Message) {
+	lease := hl.find(m.ID)
+	if lease == nil || lease.askUntil == 0 || m.Round != uint64(lease.asked) {
+		return
+	}
+	timedOutBeforeRound := m.Since >= hl.now.Sub(lease.asked)
+	if !timedOutBeforeRound || m.Version != hl.latest().Version || hl.changing() {
+		return
+	}
+	lease.without = lease.without.With(hl.peer(m.From).id)
+	if hl.hasQuorum(lease.without) {
+		lease.expired = true
+		hl.conclude(lease, EventLeaseEnded, Outcome{Reason: string(LossExpired), Detail: lease.holder.Node + " stopped answering"})
+	}
+}
+
+// conclude stops asking about a lease, and reports the result.
+func (hl *holderLog) conclude(lease *timedOutLease, result EventType, outcome Outcome) {
+	hl.timers.stop(lease)
+	lease.askUntil = 0
+	holder := lease.holder
+	holder.Since = hl.now.Sub(lease.began)
+	hl.emit(Event{Type: result, Lock: lease.lock, Holders: []WaitReport{holder}, Token: lease.token, Outcome: outcome})
+}
+
+func (hl *holderLog) event(t EventType, q *queuedRequest) Event {
+	return Event{Type: t, Lock: q.name, Holders: []WaitReport{hl.member.waitReport(q, q.since)}, Token: q.announcement.Token}
+}
+
+// admits reports whether there is room for one more event within a limit, and counts the event in
+// either case. A node that was removed from the voters reports nothing, because holders stop
+// contacting it.
+func (hl *holderLog) admits(limit *bucket) bool {
+	switch {
+	case !hl.isVoter:
+		return false
+	case limit.emptyAt >= hl.now.Add(reportBurst):
+		hl.omitted++
+		hl.timers.setEarlier(hl, hl.now.Add(omissionInterval))
+		return false
+	}
+	limit.add(hl.now, Second/reportsPerSecond)
+	return true
+}
+
+func (hl *holderLog) reportOmitted() {
+	hl.emit(Event{Type: EventHoldersOmitted, Omitted: hl.omitted})
+	hl.omitted = 0
+}

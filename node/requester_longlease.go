@@ -1,0 +1,72 @@
+package node
+
+// This file contains the requester's half of the log of holders (R63), and member_holderlog.go
+// contains the other half. No decision about a lock depends on that log.
+
+// LongLeaseAge is the age at which a lease becomes long. Members report only long leases. The age
+// does not scale with the lease TTL, because it concerns what operators want to read.
+const LongLeaseAge = 2 * Second
+
+// These constants limit the fields of an [Outcome].
+const (
+	MaxOutcomeReason = 32
+	MaxOutcomeDetail = 256
+)
+
+// The reasons of an [Outcome] that are not a [LossReason].
+const (
+	OutcomeReleased = "released" // The caller unlocked the lease.
+	OutcomeUnknown  = "unknown"  // The member did not receive the Release.
+)
+
+// Outcome describes how a long lease has ended.
+type Outcome struct {
+	// Reason is [OutcomeReleased], [OutcomeUnknown] or a [LossReason]. A driver may add reasons.
+	Reason string
+	// Detail is a text for operators. After [LossForced], it identifies the operator.
+	Detail string
+}
+
+// Announcement is what a member knows about a long lease, apart from its caller. The zero value means
+// that there is no long lease.
+type Announcement struct {
+	Long  bool
+	Token uint64 // The fencing token of the lease, or zero.
+}
+
+// Explain sets the outcome that the members receive when a call unlocks its lease. The default is
+// [OutcomeReleased]. The texts must be printable and within their limits. Explain does nothing if
+// the call holds no lease.
+func (n *Node) Explain(call CallID, outcome Outcome) {
+	if c := n.callers.lease(call); c != nil {
+		c.outcome = outcome
+	}
+}
+
+// hasLongLease reports whether the caller's lease is long (R63). The caller must have a lease.
+func (c *caller) hasLongLease(now Instant) bool { return !c.pending && now >= c.longAt() }
+
+// longAt returns when the caller's lease becomes long.
+func (c *caller) longAt() Instant { return c.since.Add(LongLeaseAge) }
+
+// announcement returns what the members should know about the lease of a request.
+func (r *request) announcement(now Instant) Announcement {
+	l := r.local
+	if l.lease == nil || !l.lease.hasLongLease(now) {
+		return Announcement{}
+	}
+	if !l.commit.done {
+		return Announcement{Long: true}
+	}
+	return Announcement{Long: true, Token: l.commit.token}
+}
+
+// needsRequest reports whether member i has yet to grant a request, or to confirm the announcement of
+// its long lease (R16, R63).
+func (rq *requester) needsRequest(r *request, i int) bool {
+	if rq.validity.grantExpiry(r, i) <= rq.now {
+		return true
+	}
+	announcement := r.announcement(rq.now)
+	return announcement.Long && r.progress[i].confirmed != announcement
+}
