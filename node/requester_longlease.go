@@ -67,6 +67,8 @@ func (rq *requester) needsRequest(r *request, i int) bool {
 	if rq.validity.grantExpiry(r, i) <= rq.now {
 		return true
 	}
+	pr := &r.progress[i]
 	announcement := r.announcement(rq.now)
-	return announcement.Long && r.progress[i].confirmed != announcement
+	restarted := pr.inc != rq.peers[i].inc // The member learns of the lease with its next grant.
+	return announcement.Long && pr.confirmed != announcement && !restarted
 }

@@ -155,7 +155,7 @@ func TestUnlockReportsWhetherTheLockWasHeld(t *testing.T) {
 	const unlocked = "\n0 ended: dmutex: lock was unlocked"
 	play(t, []scenario{
 		{"it releases once", one, hold(Options{}, func(w *world, l *Lease) { w.returns(l.GiveUp(w.ctx, errors.New("hung")), l.Unlock(w.ctx)) }), acquired + unlocked + `
-			0 A x/release {secret:L,failure:hung} -> ok
+			0 A x/release {secret:L,detail:hung,gave_up:true} -> ok
 			0 = <nil> dmutex: lock was unlocked`},
 		{"a lost response is no loss of the lock", one, hold(Options{}, unlock), resumable + unlocked + watching + `
 			0 A x/release {secret:L} -> closed

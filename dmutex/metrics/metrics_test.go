@@ -180,6 +180,7 @@ func (busySource) Snapshot() (meter.Snapshot, bool) {
 	run := status.JobRun{Began: time.Now(), Ended: time.Now()}
 	return meter.Snapshot{
 		Status: node.Status{Peers: []node.PeerStatus{{Name: "a"}}}, CertificateExpiry: time.Now(),
+		LongLeases: []node.LongLease{{Lock: "x", Host: "h"}},
 		Jobs: []status.Job{{Name: "x", Runs: []status.JobRun{run}, LastSuccess: run}},
 	}, true
 }

@@ -47,7 +47,7 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 			return lease
 		}
 		lease := lock("n01", "nightly")
-		time.Sleep(2 * time.Second)
+		time.Sleep(time.Second)
 		if err := lease.Unlock(); err != nil {
 			t.Error(err)
 		}
@@ -69,7 +69,7 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 			"starting without a checkpoint: its state directory is empty",
 			"configuration 1 is committed: the voters are n01, n02, n03, and this node is a voter",
 			"the first start is over: delete the bootstrap setting, because its nodes would found a second cluster if all of them lost their state directories",
-			"nightly acquired by n01 (job) and released after 2s",
+			"nightly acquired by n01 (job) and released after 1s",
 			"n03 is down",
 			"n03: member does not answer; locks keep working while a majority answers: check that it is running at this address (addr n03:1)",
 			"n03 is up",

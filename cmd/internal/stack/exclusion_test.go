@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -97,6 +98,8 @@ func (k *leaseChecker) observe(e dmutex.Event) {
 		k.labeled[e.Label] = append(k.labeled[e.Label], e.LeaseID)
 	case dmutex.EventStepDown:
 		k.checkStepDown(e)
+	case dmutex.EventLeaseEnded:
+		k.checkLoggedEnd(e)
 	case dmutex.EventReleased, dmutex.EventLost:
 		k.notef("the lease %s of %s is %s %s", e.LeaseID, e.Lock, e.Kind, e.Reason)
 		k.ended[e.LeaseID] = e
@@ -123,6 +126,19 @@ func (k *leaseChecker) checkEnd(h *holding, e dmutex.Event) {
 	if h.believes() {
 		k.foundf("exclusion: a caller counts on a lease that has ended", "%s counts on %s for another %v, but it is %s %s",
 			h.caller.name, h.name, h.remaining(), e.Kind, e.Reason)
+	}
+}
+
+// checkLoggedEnd checks that no member logs the end of a lease on which a caller still counts. Only a
+// forced unlock can end such a lease, and a member that has missed the Release does not know of it.
+func (k *leaseChecker) checkLoggedEnd(e dmutex.Event) {
+	if e.Reason == string(dmutex.LossForced) || e.Reason == "unknown" {
+		return
+	}
+	for _, h := range k.holdings[e.Lock] {
+		if strings.HasPrefix(h.id, e.RequestID+".") && h.believes() {
+			k.foundf("status: a member logs the end of a lease that is held", "%s: %s", h.id, e.Reason)
+		}
 	}
 }
 

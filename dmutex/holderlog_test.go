@@ -1,0 +1,101 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/proxy"
+)
+
+// Each member's log says who has held a lock, with which token, and how the lease has ended.
+func TestMembersLogHowALongLeaseEnds(t *testing.T) {
+	endWith := func(ending proxy.Ending) func(*site, *Lease) {
+		return func(_ *site, l *Lease) { _ = proxyLease{l}.End(ending) }
+	}
+	for name, test := range map[string]struct {
+		end  func(*site, *Lease)
+		want []string
+	}{
+		"unlock":   {func(_ *site, l *Lease) { _ = l.Unlock() }, []string{"reason=released"}},
+		"a result": {endWith(proxy.Ending{Detail: "exit\nstatus 1"}), []string{"reason=released", `detail="exit status 1"`}},
+		"a long result": {
+			endWith(proxy.Ending{Detail: strings.Repeat("é", 200)}), []string{"reason=released", strings.Repeat("é", 128) + `"`},
+		},
+		"giving up":     {endWith(proxy.Ending{Detail: "unhealthy", GaveUp: true}), []string{"reason=given_up", "detail=unhealthy"}},
+		"a dead caller": {endWith(proxy.Ending{Detail: "gone", Expired: true}), []string{"reason=expired", "detail=gone"}},
+		"a crash":       {func(s *site, _ *Lease) { s.do("kill x") }, []string{"reason=expired", `detail="x stopped answering"`}},
+		"a partition":   {func(s *site, _ *Lease) { s.do("cut x") }, []string{"reason=expired"}},
+		"a shutdown":    {func(s *site, _ *Lease) { s.do("stop x") }, []string{"reason=closed"}},
+		"force": {func(s *site, l *Lease) {
+			_, _ = s.at("a").ForceUnlock(s.t.Context(), "deploy", l.ID(), "ann")
+		}, []string{"reason=forced", "who=ann"}},
+		"a step-down": {func(s *site, l *Lease) {
+			_ = s.at("a").RequestStepDown(s.t.Context(), "deploy", l.ID(), "ann", "")
+			_ = l.Unlock()
+		}, []string{"reason=released", "stepped down at the request of ann"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
+				lease := mustLock(t, s.at("x").Mutex("deploy", WithLabel("v2")))
+				since := `since="` + time.Now().Format(time.RFC3339)
+				time.Sleep(time.Minute) // The token arrives after the first announcement.
+				token, err := lease.Token(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Second)
+				test.end(s, lease)
+				s.do("wait")
+				for _, member := range letters("abc") {
+					s.wantLogged(member, 1, "info", "the lock has a new holder")
+					s.wantLogged(member, 0, "info", "lost contact")
+					s.wantLine(member, "the lease has ended",
+						append(test.want, "lock=deploy", "host=x", "label=v2", "held=1m", since, fmt.Sprint("token=", token))...)
+				}
+			})
+		})
+	}
+}
+
+func TestMembersLogTheResultOfALongJob(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		_, _ = s.at("a").DoOnce(t.Context(), "nightly", "daily", func(context.Context) error {
+			time.Sleep(time.Minute)
+			return errors.New("the disk is full")
+		})
+		s.do("wait")
+		s.wantLine("b", "the lease has ended", `detail="the job failed: the disk is full"`)
+	})
+}
+
+func TestPartitionedMemberLogsALossOfContact(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		mustLock(t, s.at("a").Mutex("deploy"))
+		s.do("wait, cut c, wait")
+		s.wantLine("c", "lost contact with the holder", "lock=deploy", "host=a")
+		for _, member := range letters("abc") {
+			s.wantLogged(member, 0, "info", "the lease has ended")
+		}
+	})
+}
+
+// wantLine checks that a node has logged exactly one line with a message, and that this line contains
+// all of the parts.
+func (s *site) wantLine(name, message string, parts ...string) {
+	s.t.Helper()
+	s.wantLogged(name, 1, "info", message)
+	for line := range strings.Lines(s.log.String()) {
+		if !strings.Contains(line, "node="+name) || !strings.Contains(line, message) {
+			continue
+		}
+		for _, part := range parts {
+			if !strings.Contains(line, part) {
+				s.t.Errorf("%s lacks %s", line, part)
+			}
+		}
+	}
+}
