@@ -128,7 +128,7 @@ func (n *Node) promote(ctx context.Context, name string, lease ident.Lease, host
 	if err := checkExclusiveHolder(&lock, lease); err != nil {
 		return err
 	}
-	waiters := slices.DeleteFunc(slices.Clone(lock.Waiters), func(w status.Waiter) bool { return !isExclusive(&w.Caller) })
+	waiters := slices.DeleteFunc(slices.Clone(lock.Waiters), func(w status.Waiter) bool { return !w.Exclusive() })
 	if i := slices.IndexFunc(waiters, func(w status.Waiter) bool { return w.Host == host }); i >= 0 {
 		return n.promoteAt(ctx, name, &waiters[i], host)
 	}
@@ -186,14 +186,12 @@ func checkExclusiveHolder(lock *status.Lock, lease ident.Lease) error {
 	switch {
 	case i < 0:
 		return leaseEnded(lock.Name, lease)
-	case !isExclusive(&lock.Holders[i].Caller):
+	case !lock.Holders[i].Exclusive():
 		return fmt.Errorf("%w: %q is held as a shared lock or a semaphore, which has no single successor: omit the successor",
 			ErrInvalidUse, lock.Name)
 	}
 	return nil
 }
-
-func isExclusive(c *status.Caller) bool { return !c.Shared && c.Limit == 0 }
 
 // actOnLease addresses an action to a lease, and performs it. It returns the holder's host.
 func (n *Node) actOnLease(ctx context.Context, lease ident.Lease, a *node.Action) (string, error) {

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"container/list"
 	"slices"
 )
 
@@ -27,9 +26,6 @@ type grantState struct {
 	knowsWatch bool    // The latest Grant or Validate has reported that the lock is watched.
 	validated  Instant // When the latest Validate was sent, or zero.
 	inquired   Instant // When the latest Inquire was sent, or zero.
-
-	announcement Announcement  // The long lease that the granted node has announced, or zero (R63).
-	listed       *list.Element // The element of holderLog.leases, or nil without a long lease.
 }
 
 // isShared reports whether the lock is granted to shares.
@@ -181,7 +177,7 @@ func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 // display. These can change under one grant, because a node may pass the lock between its own Lock
 // calls.
 func (mb *member) noteHolder(q *queuedRequest, m *Message) {
-	if !q.announcement.Long { // A long lease is the last one of its request.
+	if m.Announcement.Long || !q.announcement.Long { // A long lease is the last one of its request.
 		q.holds = true
 		q.info = m.callerInfo()
 		q.since = max(0, mb.now.Add(-m.Since))
@@ -478,8 +474,7 @@ func (mb *member) endQueued(q *queuedRequest, end EndReason) {
 	mb.notifyFront(l)
 }
 
-// observeEnd emits EventEnded for a request or a grant that is about to end. It also reports the
-// end of a long lease whose outcome the member has not learned.
+// observeEnd emits EventEnded for a request or a grant that is about to end.
 func (mb *member) observeEnd(q *queuedRequest, end EndReason) {
 	if mb.observing {
 		mb.emit(Event{
@@ -487,5 +482,4 @@ func (mb *member) observeEnd(q *queuedRequest, end EndReason) {
 			WasGranted: q.isGranted(),
 		})
 	}
-	mb.holderLog.ended(q, Outcome{})
 }

@@ -71,7 +71,7 @@ func (n *Node) LongLeases(now Instant) (leases []LongLease, total int) {
 		lease := LongLease{Lock: q.lock.parsed.Lock, Host: cmp.Or(q.info.host, q.session.key.name)}
 		if !listed[lease] {
 			listed[lease] = true
-			lease.Age = now.Sub(q.since)
+			lease.Age = now.Sub(q.leaseBegan)
 			leases = append(leases, lease)
 		}
 		e = e.Next()
@@ -79,8 +79,11 @@ func (n *Node) LongLeases(now Instant) (leases []LongLease, total int) {
 	return leases, n.holderLog.leases.Len()
 }
 
-// track adds a request with a long lease to the list.
-func (hl *holderLog) track(q *queuedRequest) { q.listed = hl.leases.PushBack(q) }
+// track adds a granted request with a long lease to the list.
+func (hl *holderLog) track(q *queuedRequest) {
+	q.leaseBegan = q.since
+	q.listed = hl.leases.PushBack(q)
+}
 
 // untrack removes a request from the list, so that its lease is not reported again.
 func (hl *holderLog) untrack(q *queuedRequest) {
@@ -116,7 +119,7 @@ func (hl *holderLog) ended(q *queuedRequest, outcome Outcome) {
 	e.Outcome = cmp.Or(outcome, Outcome{Reason: OutcomeUnknown})
 	hl.untrack(q)
 	limit := &hl.notable
-	if outcome.Reason == OutcomeReleased && hl.now < q.since.Add(notableLeaseAge) {
+	if outcome.Reason == OutcomeReleased && hl.now < q.leaseBegan.Add(notableLeaseAge) {
 		limit = &hl.routine
 	}
 	if hl.admits(limit) {
@@ -145,9 +148,14 @@ func (hl *holderLog) sessionTimedOut(s *session) {
 			lease.at = hl.now
 		}
 	}
+	var leases []*queuedRequest
+	for _, name := range sortedKeys(s.requests) {
+		if q := s.requests[name]; q.announcement.Long {
+			leases = append(leases, q)
+		}
+	}
 	// The oldest leases come first, in case there is no room for all.
-	leases := slices.DeleteFunc(s.grants(), func(q *queuedRequest) bool { return !q.announcement.Long })
-	slices.SortStableFunc(leases, func(a, b *queuedRequest) int { return cmp.Compare(a.id, b.id) })
+	slices.SortStableFunc(leases, func(a, b *queuedRequest) int { return cmp.Compare(a.leaseBegan, b.leaseBegan) })
 	for _, q := range leases {
 		if hl.admits(&hl.notable) {
 			hl.remember(q)
@@ -161,7 +169,7 @@ func (hl *holderLog) remember(q *queuedRequest) {
 		hl.forget(hl.timedOut[0])
 	}
 	lease := &timedOutLease{
-		lock: q.name, holder: hl.member.waitReport(q, q.since), token: q.announcement.Token, began: q.since,
+		lock: q.name, holder: hl.member.waitReport(q, q.leaseBegan), token: q.announcement.Token, began: q.leaseBegan,
 		at: hl.now, askUntil: hl.now.Add(hl.timing.expiryInquiry),
 	}
 	hl.timedOut = append(hl.timedOut, lease)
@@ -254,7 +262,7 @@ func (hl *holderLog) conclude(lease *timedOutLease, result EventType, outcome Ou
 }
 
 func (hl *holderLog) event(t EventType, q *queuedRequest) Event {
-	return Event{Type: t, Lock: q.name, Holders: []WaitReport{hl.member.waitReport(q, q.since)}, Token: q.announcement.Token}
+	return Event{Type: t, Lock: q.name, Holders: []WaitReport{hl.member.waitReport(q, q.leaseBegan)}, Token: q.announcement.Token}
 }
 
 // admits reports whether there is room for one more event within a limit, and counts the event in

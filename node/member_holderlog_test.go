@@ -237,6 +237,7 @@ func TestR70_CleanRestartOfAMemberRepeatsNoLine(t *testing.T) {
 func TestR70_RoutineLeasesAreLimitedAndHideNoExpiry(t *testing.T) {
 	const flood = 1500
 	c, _ := longLeaseCluster(t, 3, CallOptions{})
+	c.lying = true // Checking all holders after each step would take many seconds.
 	c.crash("x")
 	for i := range flood {
 		c.lock("a", fmt.Sprint(i))
@@ -252,4 +253,17 @@ func TestR70_RoutineLeasesAreLimitedAndHideNoExpiry(t *testing.T) {
 	if lines > 110 || lines+omitted != flood || !strings.Contains(c.logOf("b"), "expired") {
 		t.Errorf("%d lines were logged and %d omitted: %s", lines, omitted, c.logOf("b"))
 	}
+}
+
+// A request yields a grant, holds the lock without it, and its Yield arrives after the announcement.
+func TestR70_DelayedYieldDoesNotEndALease(t *testing.T) {
+	c, call := longLeaseCluster(t, 3, CallOptions{})
+	q := c.nodes["c"].locks["L"].grants[0]
+	x := c.nodes["x"]
+	x.sendToMember(x.peer("c"), &Message{Type: MsgYield, Lock: "L", ID: q.requestID(), Number: q.number})
+	c.collect("x")
+	c.run(oneT)
+	c.unlock("x", call)
+	c.run(oneT / 10)
+	c.mustLog("+job released", letters(3)...)
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"container/list"
 	"slices"
 )
 
@@ -19,6 +20,12 @@ type queuedRequest struct {
 	queuedAt Instant // When the request arrived.
 	ahead    int     // The position that the latest Queued reported.
 	grantState
+
+	// These fields describe the request's long lease (R63). They outlast a grant, because a delayed
+	// Yield can take the grant from a holder.
+	announcement Announcement // It is zero unless the requester has announced a long lease.
+	leaseBegan   Instant
+	listed       *list.Element // The element of holderLog.leases, or nil.
 }
 
 func (q *queuedRequest) isGranted() bool { return q.number != 0 }
@@ -63,6 +70,7 @@ func (mb *member) dequeue(l *lockState, i int) *queuedRequest {
 
 // remove deletes a granted or waiting request. It does not grant the lock to another request.
 func (mb *member) remove(q *queuedRequest) {
+	mb.holderLog.ended(q, Outcome{}) // R70: this has no effect if the outcome was known.
 	delete(q.session.requests, q.name)
 	mb.freeRequests.put(q)
 	if q.isGranted() {

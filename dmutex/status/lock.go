@@ -95,6 +95,9 @@ type Caller struct {
 	Slot int `json:"slot,omitempty"`
 }
 
+// Exclusive reports whether the caller is neither a reader nor the caller of a semaphore.
+func (c *Caller) Exclusive() bool { return !c.Shared && c.Limit == 0 }
+
 // Holder is the caller that holds a lock or is first in line for it.
 type Holder struct {
 	Caller

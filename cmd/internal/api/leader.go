@@ -89,7 +89,7 @@ func (s *Server) isHeldOnThisHost(ctx context.Context, name string) bool {
 	}
 	response, err := s.awaitHolders(ctx, name, "", 0)
 	return err == nil && slices.ContainsFunc(response.Holders, func(h status.Holder) bool {
-		return h.Host == s.cfg.Hostname && !h.Shared && h.Slot == 0
+		return h.Host == s.cfg.Hostname && h.Exclusive()
 	})
 }
 

@@ -98,7 +98,7 @@ func callersTable(rows [][]string, callers []status.Caller) string {
 	if !slices.ContainsFunc(callers, func(c status.Caller) bool { return c.Node != c.Host }) {
 		deleteColumn(rows, "AGENT")
 	}
-	if !slices.ContainsFunc(callers, func(c status.Caller) bool { return kindText(&c) != "" }) {
+	if !slices.ContainsFunc(callers, func(c status.Caller) bool { return !c.Exclusive() }) {
 		deleteColumn(rows, "KIND")
 	}
 	return console.Table(rows)

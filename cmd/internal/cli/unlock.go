@@ -297,7 +297,7 @@ func listsAllLeases(l *status.Lock) bool {
 		return len(l.Missing) == 0
 	}
 	h := &l.Holders[0]
-	return h.Confirmed && kindText(&h.Caller) == "" // A list of readers or slots may be incomplete.
+	return h.Confirmed && h.Exclusive() // A list of readers or slots may be incomplete.
 }
 
 // requestOf returns the three numbers in a lease ID that identify its request. Only the holder's

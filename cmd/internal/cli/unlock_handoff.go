@@ -61,11 +61,11 @@ func (h *handoff) run(ctx context.Context) error {
 func (h *handoff) findSuccessor(ctx context.Context) {
 	deadline := time.Now().Add(min(h.wait, candidateWait))
 	for {
-		hosts := []string{h.holders[0].Host}
+		callers := []status.Caller{h.holders[0].Caller}
 		for _, w := range h.waiters {
-			hosts = append(hosts, w.Host)
+			callers = append(callers, w.Caller)
 		}
-		if host := matchHost(hosts, h.to); host != "" {
+		if host := matchHost(callers, h.to); host != "" {
 			h.to = host
 			return
 		}
@@ -77,15 +77,21 @@ func (h *handoff) findSuccessor(ctx context.Context) {
 	}
 }
 
-// matchHost returns the host that is equal to name, or else the only host that differs from name by
-// a domain. It returns an empty string if there is none.
-func matchHost(hosts []string, name string) string {
-	if slices.Contains(hosts, name) {
-		return name
+// matchHost returns the callers' host that is equal to name, or else the only one that name stands
+// for: without its domain, or with the domain of the caller's agent. It returns an empty string if
+// there is none.
+func matchHost(callers []status.Caller, name string) string {
+	var similar []string
+	for _, c := range callers {
+		namesAgent := name == c.Node && strings.HasPrefix(name, c.Host+".")
+		switch {
+		case c.Host == name:
+			return name
+		case namesAgent, strings.HasPrefix(c.Host, name+"."):
+			similar = append(similar, c.Host)
+		}
 	}
-	similar := slices.DeleteFunc(slices.Sorted(slices.Values(hosts)), func(host string) bool {
-		return !strings.HasPrefix(host, name+".") && !strings.HasPrefix(name, host+".")
-	})
+	slices.Sort(similar)
 	if len(slices.Compact(similar)) != 1 {
 		return ""
 	}
@@ -190,7 +196,7 @@ func (h *handoff) report(lock *status.Lock) error {
 	holders := slices.DeleteFunc(lock.Holders, func(holder status.Holder) bool { return !holder.Holds })
 	result := h.name + " was released, and nobody was waiting for it"
 	switch {
-	case len(holders) > 1, kindText(&h.holders[0].Caller) != "": // The other holders may not be new.
+	case len(holders) > 1, !h.holders[0].Exclusive(): // The other holders may not be new.
 		result = fmt.Sprintf("stepped down from %s; other holders: %d", h.name, len(holders))
 	case len(holders) == 1:
 		result = fmt.Sprintf("%s now holds %s", holders[0].Host, h.name)

@@ -50,7 +50,7 @@ func TestUnlockReportsTheResultOfAHandoff(t *testing.T) {
 		return status.Lock{Available: true, Holders: []status.Holder{holder}}
 	}
 	h1, h2, h3 := heldBy("h1", "1", "1"), heldBy("h2", "2", "2"), heldBy("h3", "3", "3")
-	h1.Waiters = []status.Waiter{{Caller: status.Caller{Host: "h2"}}}
+	h1.Waiters = []status.Waiter{{Caller: status.Caller{Host: "h2", Node: "h2.example.net"}}}
 	alone := heldBy("h1", "1", "1")
 	leaving, silent := heldBy("h1", "1", "1"), heldBy("h1", "1", "0")
 	leaving.Holders[0].SteppingDown = true
@@ -71,6 +71,7 @@ func TestUnlockReportsTheResultOfAHandoff(t *testing.T) {
 		"already there":                     {"--to h1", client.CodeInternal, []status.Lock{h1}, exitOK, "h1 already holds a"},
 		"already there, but leaving":        {"--to h1", "", []status.Lock{leaving}, exitBusy, "is stepping down"},
 		"a full host name":                  {"--to h2.example.net", "", []status.Lock{h1, h2}, exitOK, "h2 now holds a"},
+		"the host of another domain":        {"--to h1.other.net --wait 200ms", client.CodeNoSuccessor, []status.Lock{h1}, exitFailure, "h1 still holds"},
 		"an unknown lease":                  {"", client.CodeNotHeld, []status.Lock{silent}, exitUnavailable, "was not asked"},
 		"a later lease of the request":      {"", codeStaleID, []status.Lock{silent, h1, h2}, exitOK, "asked h1 to step down"},
 		"no wait":                           {"--wait 0", "", []status.Lock{h1}, exitOK, "asked h1 to step down"},
