@@ -135,6 +135,7 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 			Status: l.core.Status(l.now), Core: l.core.Stats(), Leases: len(l.leases), Waiting: len(l.calls),
 			Watches: len(l.watches), Received: l.received, InvalidMessages: l.invalid,
 		}
+		s.Outage = l.outage(&s.Status)
 		s.DiskFailing = s.Status.Condition.DiskError != ""
 		s.Warnings = len(l.problems(&s.Status))
 	}) {
@@ -142,6 +143,9 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 	}
 	s.Jobs = n.cachedJobs()
 	s.CertificateExpiry = n.cfg.certificateExpiry()
+	if creds := n.cfg.credentials(); creds != nil {
+		s.CAExpiry = creds.CAExpires()
+	}
 	s.EventsDropped = n.events.queue.Dropped()
 	s.LinesDropped = n.events.log.Dropped()
 	s.Refused = n.net.refused.Stats()

@@ -1,5 +1,5 @@
 // Package metrics exports a dmutex node to Prometheus. The file docs/METRICS.md lists the metrics
-// and suggests alerts.
+// and the alerts.
 //
 //	prometheus.MustRegister(metrics.NewCollector(node))
 //

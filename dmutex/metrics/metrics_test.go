@@ -119,6 +119,9 @@ func TestCallsAndLeasesAreCounted(t *testing.T) {
 			"dmutex_waiting_callers":                0,
 			"dmutex_member_up{n01}":                 1,
 			"dmutex_member_up{n02}":                 0,
+			"dmutex_member_self{n01}":               1,
+			"dmutex_member_self{n02}":               -1,
+			"dmutex_values_writable":                0,
 			"dmutex_majority_members":               2,
 			"dmutex_configuration_version":          1,
 			"dmutex_role{voter}":                    1,
@@ -179,7 +182,9 @@ type busySource struct{ meter.Source }
 func (busySource) Snapshot() (meter.Snapshot, bool) {
 	run := status.JobRun{Began: time.Now(), Ended: time.Now()}
 	return meter.Snapshot{
-		Status: node.Status{Peers: []node.PeerStatus{{Name: "a"}}}, CertificateExpiry: time.Now(),
+		Status: node.Status{Peers: []node.PeerStatus{{Name: "a"}, {Name: "b", Self: true}}, HasDirectories: true},
+
+		CertificateExpiry: time.Now(), CAExpiry: time.Now(),
 		Jobs: []status.Job{{Name: "x", Runs: []status.JobRun{run}, LastSuccess: run}},
 	}, true
 }
@@ -197,6 +202,9 @@ func TestMetricsFollowTheConventionsOfPrometheus(t *testing.T) {
 	for _, f := range c.families {
 		if f.kind == "histogram" && !strings.HasSuffix(f.name, "_seconds") && !strings.HasSuffix(f.name, "_members") {
 			t.Errorf("the histogram %s has no unit", f.name)
+		}
+		if regexp.MustCompile(`\b[A-Z]\d+\b`).MatchString(f.help) {
+			t.Errorf("the help of %s names a rule of the protocol: %q", f.name, f.help)
 		}
 		if !strings.HasSuffix(f.help, ".") {
 			t.Errorf("the help of %s is not a sentence: %q", f.name, f.help)
@@ -245,6 +253,30 @@ func TestMetricsDocument(t *testing.T) {
 	doctable.Check(t, path, begin, end, table.String(), *updateDocs, "go test ./dmutex/metrics -run TestMetricsDocument -update-metrics")
 }
 
+// metricNames returns the names of all series that an agent can export about dmutex.
+func metricNames() []string {
+	known := []string{"dmutex_api_certificate_expiration_timestamp_seconds"}
+	for _, m := range newCollector(nil).families {
+		known = append(known, m.name)
+		if m.kind == "histogram" {
+			known = append(known, m.name+"_bucket", m.name+"_sum", m.name+"_count")
+		}
+	}
+	return known
+}
+
+func TestAlertsNameMetricsThatExist(t *testing.T) {
+	text, err := os.ReadFile("../../cmd/dmutex/packaging/chart/alerts.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range regexp.MustCompile(`dmutex_\w+`).FindAllString(string(text), -1) {
+		if !slices.Contains(metricNames(), name) {
+			t.Errorf("there is no metric %s", name)
+		}
+	}
+}
+
 // The dashboard is valid JSON, and queries only metrics that exist.
 func TestDashboardNamesMetricsThatExist(t *testing.T) {
 	text, err := os.ReadFile("../../docs/grafana-dashboard.json")
@@ -253,6 +285,7 @@ func TestDashboardNamesMetricsThatExist(t *testing.T) {
 	}
 	var dashboard struct {
 		Panels []struct {
+			Type    string
 			Title   string
 			Targets []struct{ Expr string }
 		}
@@ -260,15 +293,9 @@ func TestDashboardNamesMetricsThatExist(t *testing.T) {
 	if err := json.Unmarshal(text, &dashboard); err != nil || len(dashboard.Panels) == 0 {
 		t.Fatalf("%d panels, %v", len(dashboard.Panels), err)
 	}
-	var known []string
-	for _, m := range newCollector(nil).families {
-		known = append(known, m.name)
-		if m.kind == "histogram" {
-			known = append(known, m.name+"_bucket", m.name+"_sum", m.name+"_count")
-		}
-	}
+	known := metricNames()
 	for _, p := range dashboard.Panels {
-		if len(p.Targets) == 0 {
+		if len(p.Targets) == 0 && p.Type != "row" {
 			t.Errorf("panel %q has no query", p.Title)
 		}
 		for _, target := range p.Targets {
@@ -349,6 +376,23 @@ func TestMetricsOfALearnerAndOfAFullDisk(t *testing.T) {
 		time.Sleep(time.Second / 3)
 		read(t, NewCollector(c.Node("n01"))).want(t, map[string]float64{"dmutex_state_dir_failing": 1, "dmutex_warnings": 1})
 		read(t, NewCollector(learner)).want(t, map[string]float64{"dmutex_role{voter}": 0, "dmutex_role{learner}": 1})
+	})
+}
+
+func TestValuesAreWritableWhileAMajorityCanWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, collectors := startCluster(t)
+		for _, step := range []struct {
+			member string
+			full   bool
+			want   float64
+		}{{"n01", true, 1}, {"n02", true, 0}, {"n01", false, 1}} {
+			c.SetDiskFull(step.member, step.full)
+			time.Sleep(time.Minute)
+			read(t, collectors[2]).want(t, map[string]float64{"dmutex_values_writable": step.want, "dmutex_quorum_up": 1})
+		}
+		fixed := dmutextest.NewMemory(t, dmutextest.Options{NoStateDirs: true})
+		read(t, NewCollector(fixed.Node("n01"))).want(t, map[string]float64{"dmutex_values_writable": -1})
 	})
 }
 

@@ -63,11 +63,11 @@ func (c *collector) addLockMetrics() {
 	addValue(c, "dmutex_watches", "Locks that callers of this node watch.", func(s *meter.Snapshot) int { return s.Watches })
 	addValue(c, "dmutex_requests", "Active requests of this node. The callers of one mutex share a request, and each reader has its own.",
 		func(s *meter.Snapshot) int { return s.Status.Requests })
-	addValue(c, "dmutex_substitutions_total", "Times that a member did not answer in time and was replaced in a quorum (rule R21).",
+	addValue(c, "dmutex_substitutions_total", "Times that this node requested a lock from other members, because one did not answer in time.",
 		func(s *meter.Snapshot) uint64 { return s.Core.Substitutions })
-	addValue(c, "dmutex_repairs_total", "Times that a holder requested grants from additional members (rule R24).",
+	addValue(c, "dmutex_repairs_total", "Times that a holder on this node turned to other members to keep its lock.",
 		func(s *meter.Snapshot) uint64 { return s.Core.Repairs })
-	addValue(c, "dmutex_withdrawals_total", "Requests that were withdrawn because too few members could grant them (rule R23).",
+	addValue(c, "dmutex_withdrawals_total", "Attempts to acquire a lock that this node abandoned because too few members were up.",
 		func(s *meter.Snapshot) uint64 { return s.Core.Withdrawals })
 	addValue(c, "dmutex_events_dropped_total", "Events that were dropped because Config.OnEvent was too slow.",
 		func(s *meter.Snapshot) uint64 { return s.EventsDropped })
@@ -78,6 +78,12 @@ func (c *collector) addLockMetrics() {
 func (c *collector) addValueMetrics() {
 	addValue(c, "dmutex_values", "Values, records of jobs and deleted values that this member stores. The limit is 100,000.",
 		func(s *meter.Snapshot) int { return s.Status.Values })
+	c.add("dmutex_values_writable", "", "1 while this node can write values, record jobs and get fencing tokens. Absent without state directories.",
+		func(s *meter.Snapshot, emit emitFunc) {
+			if s.Status.HasDirectories {
+				emit(float64(oneIf(s.Status.HasQuorum && s.Outage == "")))
+			}
+		})
 }
 
 func (c *collector) addJobMetrics() {
@@ -115,11 +121,13 @@ func (c *collector) addPerJob(name, help string, read func(*status.Job) (value f
 func (c *collector) addMemberMetrics() {
 	c.addPerMember("dmutex_member_up", "1 while the member answers this node in time.",
 		func(p *node.PeerStatus) (float64, bool) { return float64(oneIf(p.Up)), true })
+	c.addPerMember("dmutex_member_self", "Always 1. The label is the name of this node. Absent unless this node is a voter.",
+		func(p *node.PeerStatus) (float64, bool) { return 1, p.Self })
 	c.addPerMember("dmutex_member_starting", "1 while the member answers but is in its startup wait.",
 		func(p *node.PeerStatus) (float64, bool) { return float64(oneIf(p.Starting)), true })
 	c.addPerMember("dmutex_member_round_trip_seconds", "Round-trip time to the member, or 0 before the first measurement.",
 		func(p *node.PeerStatus) (float64, bool) { return time.Duration(p.RoundTrip).Seconds(), !p.Self })
-	addCounts(c, "dmutex_member_votes", "vote", "Number of members by their latest vote.", func(s *meter.Snapshot) map[string]int {
+	addCounts(c, "dmutex_member_votes", "vote", "Members by the quorum that they support: tree (the fast path), majority (after failures) or none.", func(s *meter.Snapshot) map[string]int {
 		votes := map[string]int{node.VoteNone.String(): 0, node.VoteTree.String(): 0, node.VoteMajority.String(): 0}
 		for _, p := range s.Status.Peers {
 			votes[p.Vote.String()]++
@@ -130,7 +138,7 @@ func (c *collector) addMemberMetrics() {
 	addValue(c, "dmutex_quorum_up", "1 while the members that are up can grant every lock.",
 		func(s *meter.Snapshot) int { return oneIf(s.Status.HasQuorum) })
 	addValue(c, "dmutex_starting", "1 while this member is in its startup wait.", func(s *meter.Snapshot) int { return oneIf(s.Status.Starting) })
-	addValue(c, "dmutex_sessions", "Nodes that have a session at this member.", func(s *meter.Snapshot) int { return s.Status.Sessions })
+	addValue(c, "dmutex_sessions", "Nodes that are in contact with this member and can request locks from it.", func(s *meter.Snapshot) int { return s.Status.Sessions })
 	addValue(c, "dmutex_locks", "Locks that have a grant or a queue at this member.", func(s *meter.Snapshot) int { return s.Status.Locks })
 	addValue(c, "dmutex_queued_requests", "Requests that wait for a grant of this member.", func(s *meter.Snapshot) int { return s.Status.Queued })
 	c.add("dmutex_messages_total", "type direction", "Protocol messages exchanged with other nodes. A dropped message counts as sent.",
@@ -192,6 +200,15 @@ func (c *collector) addTransportMetrics() {
 		})
 }
 
+// addExpiry adds a metric that is absent while its time is zero.
+func (c *collector) addExpiry(name, help string, read func(*meter.Snapshot) time.Time) {
+	c.add(name, "", help, func(s *meter.Snapshot, emit emitFunc) {
+		if expiry := read(s); !expiry.IsZero() {
+			emit(float64(expiry.Unix()))
+		}
+	})
+}
+
 func (c *collector) addPortMetrics() {
 	addValue(c, "dmutex_port_accepted_total", "Connections that were accepted on the member's port.",
 		func(s *meter.Snapshot) uint64 { return s.Port.Accepted })
@@ -203,12 +220,10 @@ func (c *collector) addPortMetrics() {
 				"too_many_pending": p.TooManyPending, "tls_refused": p.TLSRefused,
 			}
 		})
-	c.add("dmutex_certificate_expiration_timestamp_seconds", "", "Unix time at which this node's certificate chain expires.",
-		func(s *meter.Snapshot, emit emitFunc) {
-			if !s.CertificateExpiry.IsZero() {
-				emit(float64(s.CertificateExpiry.Unix()))
-			}
-		})
+	c.addExpiry("dmutex_certificate_expiration_timestamp_seconds", "Unix time at which this node's certificate or its CA expires.",
+		func(s *meter.Snapshot) time.Time { return s.CertificateExpiry })
+	c.addExpiry("dmutex_ca_expiration_timestamp_seconds", "Unix time at which the CA of this node's certificate expires.",
+		func(s *meter.Snapshot) time.Time { return s.CAExpiry })
 	addCounts(c, "dmutex_tls_refused_total", "reason", "Inbound and outbound connections that failed the TLS handshake, by reason.",
 		func(s *meter.Snapshot) map[string]uint64 {
 			r := s.Refused

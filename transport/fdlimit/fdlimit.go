@@ -1,6 +1,7 @@
 // Package fdlimit divides the file descriptors of the process, so that accepted connections cannot
 // use all of them. Half are for connections to the agent's API, and a quarter are for connections
-// from other nodes. The last quarter is a reserve for outbound connections, files and lookups.
+// from other nodes. The last quarter is a reserve for outbound connections, files, lookups and the
+// agent's monitoring listener.
 //
 // The functions read the limit at each call, because an operator can change it at any time.
 package fdlimit

@@ -15,6 +15,8 @@ type verifiedPeer struct {
 	chain []*x509.Certificate // as presented, the leaf first
 	usage x509.ExtKeyUsage
 	until time.Time // when the chain expires
+
+	caUntil time.Time // when the CAs of the chain expire
 }
 
 // verify verifies a presented chain against the trusted CAs for the given usage and time, and reads
@@ -57,14 +59,15 @@ func (s *state) verify(presented []*x509.Certificate, usage x509.ExtKeyUsage, no
 		slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageClientAuth)) {
 		return nil, Refusalf(ReasonWrongRole, "%s lacks an extended key usage: members need server and client authentication", id)
 	}
-	return &verifiedPeer{id: id, chain: presented, usage: usage, until: validUntil(chains)}, nil
+	return &verifiedPeer{id: id, chain: presented, usage: usage, until: validUntil(chains, 0), caUntil: validUntil(chains, 1)}, nil
 }
 
-// validUntil returns the expiry of the chain that stays valid longest.
-func validUntil(chains [][]*x509.Certificate) time.Time {
+// validUntil returns the expiry of the chain that stays valid longest. It ignores the first skip
+// certificates of each chain, but never the root.
+func validUntil(chains [][]*x509.Certificate, skip int) time.Time {
 	var latest time.Time
 	for _, chain := range chains {
-		end := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+		end := slices.MinFunc(chain[min(skip, len(chain)-1):], func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 		if end.After(latest) {
 			latest = end
 		}

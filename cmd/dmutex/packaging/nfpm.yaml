@@ -26,4 +26,5 @@ contents:
   - { src: "${FILES}/THIRD-PARTY-LICENSES", dst: /usr/share/doc/dmutex/THIRD-PARTY-LICENSES, expand: true }
   - { src: cmd/dmutex/packaging/copyright, dst: /usr/share/doc/dmutex/copyright, file_info: { mode: 0644 } }
   - { src: cmd/dmutex/packaging/dmutex-agent.service, dst: /usr/lib/systemd/system/dmutex-agent.service, file_info: { mode: 0644 } }
+  - { src: cmd/dmutex/packaging/chart/alerts.yml, dst: /usr/share/dmutex/alerts.yml, file_info: { mode: 0644 } }
   - { src: cmd/dmutex/packaging/agent.toml, dst: /etc/dmutex/agent.toml, type: config, file_info: { mode: 0644 } }

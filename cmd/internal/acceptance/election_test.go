@@ -22,7 +22,6 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/health"
-	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
@@ -105,13 +104,14 @@ func startElection(t testing.TB, unit leaderUnit) *election {
 	e.journal = journal(e.path("journal"))
 	e.cluster = newCluster(t, fleet.Config{
 		Members: []string{h1, h2, h3, balancer}, Network: fleet.Hosts, HostsFile: e.path("hosts"),
-		APIToken: keygen.NewSecret(), NoPeers: true, Flags: e.flags, ProgramOn: e.programOn,
+		NoPeers: true, Flags: e.flags, ProgramOn: e.programOn,
 	})
 	var names []byte
 	for _, host := range e.hosts {
 		names = fmt.Appendln(names, ipOf(e.address(host)), host)
 	}
 	e.must(os.WriteFile(e.path("hosts"), fmt.Appendln(names, "127.0.0.1 localhost"), 0o600))
+	e.must(os.WriteFile(e.path("agent.toml"), []byte(guideBlocks(t, "LEADER.md", "toml")), 0o600))
 	e.discardNotifications()
 	for _, host := range e.hosts {
 		e.launch(host)
@@ -131,7 +131,7 @@ func (e *election) path(name string) string { return filepath.Join(e.dir, name) 
 
 func (e *election) flags(string) []string {
 	members := strings.Join(e.hosts, ",")
-	return []string{"--insecure", "--api", "0.0.0.0:7980", "--peers", members, "--bootstrap", members}
+	return []string{"--insecure", "--config", e.path("agent.toml"), "--peers", members, "--bootstrap", members}
 }
 
 // programOn gives each process the name of its host, by which --to selects a candidate.

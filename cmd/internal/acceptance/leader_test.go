@@ -40,6 +40,9 @@ func TestLeaderGuide(t *testing.T) { followLeaderGuide(t, "leader.sh") }
 // The callers list all agents, and must still be found by HAProxy.
 func TestLeaderGuideWithSeveralAgents(t *testing.T) { followLeaderGuide(t, "severalagents.sh") }
 
+// The steps of docs/METRICS.md turn monitoring on while a leader runs.
+func TestMonitoringGuide(t *testing.T) { followLeaderGuide(t, "monitoring.sh") }
+
 func followLeaderGuide(t *testing.T, script string) {
 	needsHosts(t)
 	for _, program := range []string{"haproxy", "curl", "jq", "pgrep", "python3", "unshare"} {
@@ -54,8 +57,9 @@ func followLeaderGuide(t *testing.T, script string) {
 		}
 		for file, text := range map[string]string{
 			"start.sh": guideBlocks(t, "START.md", "sh run"), "leader.sh": guideBlocks(t, "LEADER.md", "sh leader"),
-			"follower.sh": guideBlocks(t, "LEADER.md", "sh follower"), "api.toml": guideBlocks(t, "LEADER.md", "toml"),
-			"haproxy.cfg": guideBlocks(t, "LEADER.md", "haproxy"),
+			"follower.sh": guideBlocks(t, "LEADER.md", "sh follower"), "monitoring.toml": guideBlocks(t, "LEADER.md", "toml"),
+			"haproxy.cfg": guideBlocks(t, "LEADER.md", "haproxy"), "monitoring.sh": guideBlocks(t, "METRICS.md", "sh monitoring"),
+			"metrics.toml": guideBlocks(t, "METRICS.md", "toml"),
 		} {
 			if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600); err != nil {
 				t.Fatal(err)

@@ -107,7 +107,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		Node: a.node, Locks: locks, TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
 		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns, IsOwnIP: c.Host.IsOwnIP, Hostname: hostname,
 		Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
-		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node), History: events.entries,
+		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node, c.apiCert), History: events.entries,
 	})
 	a.logWarnings()
 	return nil

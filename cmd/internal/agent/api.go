@@ -68,12 +68,13 @@ func resolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 	return resolved, nil
 }
 
-// completeAPI loads the tokens and the certificate of the API, and validates its address.
+// completeAPI loads the tokens and the certificate of the API, and validates its addresses.
 func (c *config) completeAPI(ctx context.Context) error {
 	var tokenErr error
 	c.tokens, tokenErr = LoadTokens(c.tokenFile)
 	_, addrErr := resolveAPI(c.savedAPI(ctx), c.tokens != nil || tokenErr != nil) // An invalid token is not also reported as missing.
-	return errors.Join(c.withSources(tokenErr, TokenFileFlag), c.withSources(addrErr, "api"),
+	_, monitoringErr := c.monitoringAddr()
+	return errors.Join(c.withSources(tokenErr, TokenFileFlag), c.withSources(addrErr, "api"), monitoringErr,
 		c.withSources(c.loadAPICertificate(), certFileFlag, keyFileFlag))
 }
 

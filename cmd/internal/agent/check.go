@@ -62,6 +62,7 @@ func Check(ctx context.Context, opts Options) *Report {
 	if running != nil && len(r.Errors) == 0 {
 		r.Warnings = append(r.Warnings, c.timingWarnings(running)...)
 	}
+	r.Warnings = append(r.Warnings, c.monitoringWarnings(running != nil)...)
 	if c.node.TLS != nil {
 		r.Expires = c.node.TLS.Expires()
 		if time.Until(r.Expires) < status.ExpiryWarning {

@@ -49,6 +49,7 @@ type config struct {
 	tokenFile   string
 	apiCertFile string
 	apiKeyFile  string
+	monitoring  string
 	logLevel    logrus.Level
 	logFormat   string
 

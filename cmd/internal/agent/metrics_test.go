@@ -24,7 +24,7 @@ func TestMetricsAreServed(t *testing.T) {
 	defer func() { _ = node.Close(context.Background()) }()
 	log := logrus.New()
 	log.SetOutput(t.Output())
-	server := api.NewServer(api.ServerConfig{Node: node, Locks: node.Proxy(), Log: log, Metrics: metricsHandler(node)})
+	server := api.NewServer(api.ServerConfig{Node: node, Locks: node.Proxy(), Log: log, Metrics: metricsHandler(node, nil)})
 	get := func(token string) (int, string) {
 		r := httptest.NewRequest(http.MethodGet, "http://127.0.0.1:7980/metrics", nil)
 		if token != "" {

@@ -56,11 +56,20 @@ type reloader struct {
 	certs     []*watchedCertificates // the certificates of the node and of the API, if any
 	setPeers  func(peers []dmutex.Peer, bootstrap []string)
 	setTokens func(...string)
+
+	setMonitoring func(addr string)
+	monitoring    string // the latest valid address for monitoring, or empty
 }
 
+// newReloader returns the reloader of an agent. It also opens the monitoring listener, which the
+// reloader owns until ctx ends.
 func newReloader(ctx context.Context, a *agent) *reloader {
 	c := a.config
 	r := &reloader{config: c, log: a.log, setPeers: c.reconfigurer(ctx, a.node, a.log), setTokens: a.server.SetTokens}
+	monitoring := &monitoringListener{host: c.Host, serve: a.server.ServeMonitoring, log: a.log}
+	r.setMonitoring = func(addr string) { monitoring.moveTo(ctx, addr) }
+	r.monitoring, _ = c.monitoringAddr() // The configuration is valid.
+	r.setMonitoring(r.monitoring)
 	if c.node.TLS != nil {
 		r.certs = append(r.certs, c.watchCredentials(c.node.TLS))
 	}
@@ -114,7 +123,7 @@ func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
 
 func (r *reloader) reloadAll() {
 	c := r.config
-	if c.File == "" && r.certs == nil && c.tokenFile == "" {
+	if c.File == "" && r.certs == nil && c.tokenFile == "" && r.monitoring == "" {
 		r.log.Info("SIGHUP has no effect: this agent has no configuration file, certificates or token file")
 	}
 	if c.File != "" {
@@ -122,6 +131,7 @@ func (r *reloader) reloadAll() {
 			r.report("settings", err, nil)
 		}
 	}
+	r.setMonitoring(r.monitoring) // This also retries an address that was in use.
 	for _, certs := range r.certs {
 		r.reloadCertificates(certs)
 	}
@@ -130,16 +140,17 @@ func (r *reloader) reloadAll() {
 	}
 }
 
-// reloadSettings applies the settings "log-level", "peers" and "bootstrap". It logs which other
-// settings have changed, because those need a restart.
+// reloadSettings applies the settings "log-level", "peers", "bootstrap" and "monitoring". It logs
+// which other settings have changed, because those need a restart.
 func (r *reloader) reloadSettings() error {
 	if err := checkRegular(r.config.File); err != nil {
 		return err
 	}
 	next, err := read(r.config.Options)
+	monitoring, monitoringErr := next.monitoringAddr()
 	// The name and the role may come from the certificate, which read does not load. setPeers checks
 	// them against the new peers and the new bootstrap setting.
-	if err = errors.Join(err, next.validate("name", "client", "state", "bootstrap")); err != nil {
+	if err = errors.Join(err, monitoringErr, next.validate("name", "client", "state", "bootstrap")); err != nil {
 		return err
 	}
 	if log := r.log.Logger; next.logLevel != log.GetLevel() {
@@ -150,8 +161,9 @@ func (r *reloader) reloadSettings() error {
 		log.SetLevel(next.logLevel)
 	}
 	r.setPeers(next.node.Peers, next.node.Bootstrap)
+	r.monitoring = monitoring
 	changed := slices.DeleteFunc(slices.Sorted(maps.Keys(next.parsed)), func(name string) bool {
-		return name == "log-level" || name == "peers" || name == "bootstrap" || next.parsed[name] == r.config.parsed[name]
+		return slices.Contains([]string{"log-level", "peers", "bootstrap", monitoringFlag}, name) || next.parsed[name] == r.config.parsed[name]
 	})
 	if names := strings.Join(changed, ", "); names != "" {
 		r.log.WithField(logfield.Settings, names).Warnf("needs a restart: %s changed in the file, but this agent still uses the old values", names)

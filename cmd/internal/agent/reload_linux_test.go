@@ -72,6 +72,7 @@ func runReloadTest(t *testing.T, f func(r *reloadTest), flags ...string) {
 		go (&reloader{
 			config: c, log: logrus.NewEntry(r.log), certs: []*watchedCertificates{c.watchCredentials(r)},
 			setPeers: func([]dmutex.Peer, []string) {}, setTokens: func(tokens ...string) { r.token = tokens[0] },
+			setMonitoring: func(string) {},
 		}).run(t.Context(), r.hangups)
 		synctest.Wait()
 		f(r)
@@ -275,7 +276,7 @@ func TestExpiryWarningRepeatsDaily(t *testing.T) {
 
 func TestSIGHUPWithoutFilesIsLogged(t *testing.T) {
 	log, lines := test.NewNullLogger()
-	(&reloader{config: defaultConfig(), log: logrus.NewEntry(log)}).reloadAll()
+	(&reloader{config: defaultConfig(), log: logrus.NewEntry(log), setMonitoring: func(string) {}}).reloadAll()
 	if entry := lines.LastEntry(); entry == nil || !strings.Contains(entry.Message, "has no effect") {
 		t.Errorf("logged %v, want a line that SIGHUP has no effect", entry)
 	}

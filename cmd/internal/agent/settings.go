@@ -50,6 +50,8 @@ func (c *config) settings() *pflag.FlagSet {
 	s.StringVar(&c.tokenFile, TokenFileFlag, c.tokenFile, "file with the tokens that the API accepts, one on each line")
 	s.StringVar(&c.apiCertFile, certFileFlag, c.apiCertFile, "file with the certificate with which the API serves TLS, in PEM")
 	s.StringVar(&c.apiKeyFile, keyFileFlag, c.apiKeyFile, "file with the private key of --"+certFileFlag+", in PEM")
+	s.StringVar(&c.monitoring, monitoringFlag, c.monitoring, "address that serves /metrics, /healthz, /readyz and /leaderz without a token, "+
+		"like "+monitoringExample+" (default: off)")
 	s.Var(boolValue{&c.autoReload}, "auto-reload", "reload as on SIGHUP within a second after the configuration file or the token file has changed")
 	s.TextVar(&c.logLevel, "log-level", c.logLevel, "error, warn, info or debug")
 	s.Var(choice{&c.logFormat, Choices("log-format")}, "log-format", "text or json")
@@ -61,7 +63,7 @@ func settingFlags() *pflag.FlagSet { return defaultConfig().settings() }
 
 // appliesToDev reports whether a setting can be combined with --dev.
 func appliesToDev(setting string) bool {
-	return slices.Contains([]string{"profile", "ttl", "api", TokenFileFlag, certFileFlag, keyFileFlag, "log-level", "log-format"}, setting)
+	return slices.Contains([]string{"profile", "ttl", "api", TokenFileFlag, certFileFlag, keyFileFlag, monitoringFlag, "log-level", "log-format"}, setting)
 }
 
 // Choices returns the usual values of a setting, or nil if the setting has no fixed set of values.

@@ -79,6 +79,7 @@ func TestFlagsOverrideTheEnvironmentWhichOverridesTheFile(t *testing.T) {
 		{"auto-reload", "true", "false", "true", func(c *config) any { return c.autoReload }, [4]any{false, true, false, true}},
 		{"api-token-file", `"x"`, "y", "z", func(c *config) any { return c.tokenFile }, [4]any{"", "x", "y", "z"}},
 		{"api-cert-file", `"x"`, "y", "z", func(c *config) any { return c.apiCertFile }, [4]any{"", "x", "y", "z"}},
+		{"monitoring", `"x"`, "y", "z", func(c *config) any { return c.monitoring }, [4]any{"", "x", "y", "z"}},
 		{"api-key-file", `"x"`, "y", "z", func(c *config) any { return c.apiKeyFile }, [4]any{"", "x", "y", "z"}},
 		{
 			"log-level", `"error"`, "warn", "debug", func(c *config) any { return c.logLevel },

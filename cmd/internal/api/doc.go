@@ -36,6 +36,11 @@
 // holder's consent, and POST /v1/locks/{name}/step-down asks the holder to release it. status.go
 // and action.go implement these endpoints.
 //
+// # Monitoring
+//
+// A second listener can serve /metrics, /healthz, /readyz and /leaderz without a token
+// (monitoring.go).
+//
 // # Authentication
 //
 // route.go has the table of all routes, and of the role that each one needs. auth.go checks the API

@@ -116,16 +116,29 @@ func NewServer(cfg ServerConfig) *Server {
 	s.cache = newInspectionCache(cfg.Node)
 	s.routes = s.newRoutes()
 	s.SetTokens(cfg.Tokens...)
-	s.http = &http.Server{
-		Handler:           s.Handler(),
+	s.http = s.newHTTPServer(s.Handler())
+	s.restoreLeases()
+	return s
+}
+
+// newHTTPServer returns a server with the limits that the API and the monitoring listener share.
+func (s *Server) newHTTPServer(handler http.Handler) *http.Server {
+	return &http.Server{
+		Handler:           handler,
 		ConnContext:       withConn,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
-		ErrorLog:          log.New(logWriter{cfg.Log}, "", 0),
+		ErrorLog:          log.New(logWriter{s.cfg.Log}, "", 0),
 	}
-	s.restoreLeases()
-	return s
+}
+
+// limitConns returns the listener on which a server has at most limit connections.
+func (s *Server) limitConns(server *http.Server, listener net.Listener, limit func() int) net.Listener {
+	limiter := newConnLimiter(listener, limit, s.cfg.Log)
+	server.ConnState = limiter.track
+	server.Handler = limiter.closeWhenFull(server.Handler)
+	return limiter
 }
 
 // SetTokens changes the API tokens that the server accepts. A token that is no longer listed
@@ -155,13 +168,10 @@ func (s *Server) Serve(listener net.Listener) error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	go s.liveness.run(ctx, s.cfg.Node.Ready)
-	limiter := newConnLimiter(listener, func() int { return s.limits().conns }, s.cfg.Log)
-	s.http.ConnState = limiter.track
-	s.http.Handler = limiter.closeWhenFull(s.http.Handler)
-	listener = limiter
+	listener = s.limitConns(s.http, listener, func() int { return s.limits().conns })
 	if s.cfg.Certificate != nil {
 		// HTTP/2 is not offered, because the limits count one connection for each blocking call.
-		listener = tls.NewListener(limiter, &tls.Config{GetCertificate: s.cfg.Certificate, MinVersion: tls.VersionTLS12})
+		listener = tls.NewListener(listener, &tls.Config{GetCertificate: s.cfg.Certificate, MinVersion: tls.VersionTLS12})
 	}
 	err := s.http.Serve(listener)
 	if errors.Is(err, http.ErrServerClosed) {

@@ -33,8 +33,8 @@ afterwards. An empty member without it waits until an existing cluster adds it.
 agent which node it is. Without certificates, an agent listens only on loopback addresses,
 unless you pass --insecure.
 
-SIGHUP reloads the certificates, the API tokens, and peers, bootstrap and log-level in the
-file. The log names any other settings that have changed and need a restart. Changed
+SIGHUP reloads the certificates, the API tokens, and peers, bootstrap, monitoring and log-level
+in the file. The log names any other settings that have changed and need a restart. Changed
 certificates are also noticed within a minute. An invalid file is logged and ignored.
 With --auto-reload, a change of the configuration file or the token file acts like SIGHUP.
 
@@ -49,6 +49,9 @@ voters, otherwise 503 with the reason), /healthz (503 if the node hangs), /metri
 status page at /ui. With --api-token-file, requests must carry one of the tokens in that file,
 and the API may listen on a public address. "dmutex keygen --help" describes their roles. With
 --api-cert-file and --api-key-file, the API uses TLS.
+
+--monitoring opens a second port for Prometheus and load balancers. It serves only /metrics,
+/healthz, /readyz and /leaderz, without a token and without TLS. The API is not affected.
 
 SIGTERM restarts without interrupting commands, if the agent has a state directory (--state,
 on Linux). Commands keep running and waiters keep their places, provided that the next agent

@@ -19,6 +19,8 @@ func TestEveryShellBlockIsRunOrGivesAReason(t *testing.T) {
 		case b.script() != "", b.file == "HTTP.md" && clientNeeds()[b.info] != nil:
 			ran++
 		case b.file == "LEADER.md" && (b.info == "sh leader" || b.info == "sh follower" || b.info == "haproxy"):
+		case b.file == "METRICS.md" && slices.Contains([]string{"sh monitoring", "yaml prometheus.yml", "yaml locks.yml"}, b.info):
+		case b.file == "KUBERNETES.md" && b.info == "yaml values.yaml":
 		case b.file == "KUBERNETES.md" && slices.Contains([]string{"sh kubernetes", "sh kubernetes template", "sh kubernetes recover"}, b.info):
 		case b.info == "text", b.info == "go", b.info == "toml", skipped && len(reason) > 5:
 		default:

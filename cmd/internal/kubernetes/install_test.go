@@ -86,31 +86,26 @@ func TestServiceMonitor(t *testing.T) {
 	c := startCluster(t, 1)
 	c.sh("kubectl apply -f cmd/internal/kubernetes/testdata/servicemonitor-crd.yaml && kubectl wait --for=condition=Established crd --all")
 	c.install("--set serviceMonitor.enabled=true")
-	endpoint := func(path string) string { return c.field("servicemonitor dmutex", ".spec.endpoints[0]."+path)[0] }
-	secret := func(path string) string {
-		return c.sh(`kubectl get secret %s -o 'go-template={{index .data "%s" | base64decode}}'`, endpoint(path+".name"), endpoint(path+".key"))
-	}
-	curl := fmt.Sprintf(`ip netns exec $CLUSTER-control curl -sS --fail-with-body --noproxy '*' --cacert <(echo '%s') --oauth2-bearer %s --connect-to ::%s %s://%s:7980`,
-		secret("tlsConfig.ca.secret"), secret("authorization.credentials"), c.field("pod dmutex-0", ".status.podIP")[0],
-		endpoint("scheme"), endpoint("tlsConfig.serverName"))
+	name := c.field("servicemonitor dmutex", ".spec.endpoints[0].port")[0]
+	port := c.sh(`kubectl get service dmutex -o 'jsonpath={.spec.ports[?(@.name=="%s")].port}'`, name)
+	curl := fmt.Sprintf(`ip netns exec $CLUSTER-control curl -sS --fail-with-body --noproxy '*' http://%s:%s`, c.field("pod dmutex-0", ".status.podIP")[0], port)
 	c.sh("%s/metrics | grep ^dmutex_", curl)
-	c.refuses(curl+"/v1/locks/x/acquire --json '{}'", "403")
+	c.refuses(curl+"/v1/locks/x/acquire --json '{}'", "404")
 }
 
 func TestBadValuesAreRefused(t *testing.T) {
 	c := startCluster(t, 1)
 	for values, text := range map[string]string{
-		"replicas=0":                                       "replicas",
-		"replica=5":                                        "replica",
-		"settings.peers=a":                                 "peers",
-		"api.tokens.a.role=root":                           "'read', 'lock', 'admin'",
-		"api.tokens.admin.role=read":                       "reserved",
-		"api.tokens.read.role=admin":                       "reserved",
-		"api.tokens.lock.prefix=":                          "prefix",
-		"voters=4":                                         "exceeds replicas=3",
-		"tls.issuerRef.kind=Issuer":                        "has no name",
-		"tls.issuerRef.name=a,tls.existingSecret=b":        "one source",
-		"serviceMonitor.enabled=true,api.existingSecret=a": "needs a read token",
+		"replicas=0":                                "replicas",
+		"replica=5":                                 "replica",
+		"settings.peers=a":                          "peers",
+		"api.tokens.a.role=root":                    "'read', 'lock', 'admin'",
+		"api.tokens.admin.role=read":                "reserved",
+		"api.tokens.read.role=admin":                "reserved",
+		"api.tokens.lock.prefix=":                   "prefix",
+		"voters=4":                                  "exceeds replicas=3",
+		"tls.issuerRef.kind=Issuer":                 "has no name",
+		"tls.issuerRef.name=a,tls.existingSecret=b": "one source",
 	} {
 		c.refuses("helm install dmutex $CHART --dry-run=server --set "+values, text)
 	}

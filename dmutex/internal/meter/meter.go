@@ -68,4 +68,7 @@ type Snapshot struct {
 	Port              transport.PortStats
 	Refused           map[mtls.Reason]uint64
 	CertificateExpiry time.Time // zero without TLS
+	CAExpiry          time.Time // zero without TLS
+
+	Outage string // what fails on this node although locks work
 }

@@ -46,8 +46,13 @@ serviceMonitor:
   enabled: false
   interval: 30s
   labels: {}
-  # The Secret whose key "token" is a read token. The default is NAME-token-read.
-  tokenSecret: ""
+
+# A PrometheusRule with the alerts of alerts.yml. They read the series of the ServiceMonitor.
+prometheusRule:
+  enabled: false
+  labels: {}
+  # The locks that must always have a holder, such as [billing].
+  locks: []
 
 # The volume of each pod holds its state directory. Never restore it from a snapshot.
 persistence:

@@ -10,22 +10,21 @@ await() { # WHAT COMMAND...
 	done
 	echo "ok   $1 after $(((${EPOCHREALTIME/./} - began) / 1000)) ms"
 }
-on() { ssh "$1" "export DMUTEX_API_TOKEN_FILE=/etc/dmutex/api.token; ${*:2}"; }
+on() { ssh "$1" "${*:2}"; }
 served() { curl -fsS --max-time 1 http://127.0.0.1/name; }
 serves() { for _ in 1 2 3 4 5 6; do [ "$(served)" = "$1" ] || return 1; done; } # HAProxy would rotate among several servers.
 serves_other() { leader=$(served) && [ "$leader" != "$1" ] && serves "$leader"; }
 follows() { [ "$(tail -n 1 "$1.follower.log")" = "$2.example.net:8080" ]; }
 lists() { [ "$(on "$1" dmutex events | grep -c "billing failed over from $2.example.net to $3.example.net")" = 1 ]; }
-health() { curl -s -o /dev/null -w '%{http_code}' "http://$1:7980/leaderz?lock=billing"; }
+health() { curl -s -o /dev/null -w '%{http_code}' "http://$1:7990/leaderz?lock=billing"; }
 leads_alone() { for host in h1 h2 h3; do [ "$(health $host)" = "$([ $host = "$1" ] && echo 200 || echo 503)" ] || return 1; done; }
 has_standbys() { on h1 dmutex locks billing --json | jq -e '.waiting == 2'; }
 
 source "$GUIDE/start.sh" >start.log
-dmutex keygen --out api.token >>start.log
-cat "$GUIDE/api.toml" >>agent.toml
+cat "$GUIDE/monitoring.toml" >>agent.toml
 for host in h1 h2 h3; do
-	scp api.token agent.toml $host:/etc/dmutex/
-	ssh $host systemctl restart dmutex-agent
+	scp agent.toml $host:/etc/dmutex/
+	ssh $host systemctl reload dmutex-agent
 	mkdir $host && echo $host >$host/name
 done
 for host in h1 h2 h3; do

@@ -13,7 +13,7 @@ await() { # WHAT COMMAND...
 on() { ssh "$1" "export DMUTEX_API=h1:7980,h2:7980,10.0.0.33:7980 DMUTEX_API_TOKEN_FILE=/etc/dmutex/api.token; ${*:2}"; }
 campaign() { on "$1" "cd $PWD/$1; ${2-} source $GUIDE/leader.sh" >>"$1.leader.log" 2>&1 & }
 serves() { for _ in 1 2 3 4 5 6; do [ "$(curl -fsS --max-time 1 http://127.0.0.1/name)" = "$1" ] || return 1; done; }
-health() { curl -s -o /dev/null -w '%{http_code}' "http://$1:7980/leaderz?lock=billing"; }
+health() { curl -s -o /dev/null -w '%{http_code}' "http://$1:7990/leaderz?lock=billing"; }
 leads_alone() { local host; for host in h1 h2 h3; do [ "$(health $host)" = "$([ $host = "$1" ] && echo 200 || echo 503)" ] || return 1; done; }
 shows() { on h2 dmutex locks billing --json | jq -e "$1"; }
 stop_leader() { kill "$(pgrep -f "^dmutex lock billing .*$1.example.net")"; }
@@ -21,7 +21,10 @@ jobs_are() { on h2 dmutex locks job/ --json | jq -e "[.locks[].holders[]] | $1";
 
 source "$GUIDE/start.sh" >start.log
 dmutex keygen --out api.token >>start.log
-cat "$GUIDE/api.toml" >>agent.toml
+cat "$GUIDE/monitoring.toml" - >>agent.toml <<'END'
+api            = "0.0.0.0:7980"
+api-token-file = "/etc/dmutex/api.token"
+END
 ssh h3 ip addr add 10.0.0.33/24 dev eth0
 scp api.token h4:/etc/dmutex/
 for host in h1 h2 h3; do

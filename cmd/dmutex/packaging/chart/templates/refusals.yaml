@@ -20,9 +20,6 @@
 {{- range pick (.Values.api.tokens | default dict) "admin" "read" | keys }}
 {{- fail (printf "api.tokens.%s is reserved for the chart's own token: choose another name" .) }}
 {{- end }}
-{{- if and .Values.serviceMonitor.enabled .Values.api.existingSecret (not .Values.serviceMonitor.tokenSecret) }}
-{{- fail "the ServiceMonitor needs a read token: set serviceMonitor.tokenSecret to a Secret that has one under the key \"token\"" }}
-{{- end }}
 
 {{- /* With access to the cluster, even an empty list is an object. */}}
 {{- if not (lookup "policy/v1" "PodDisruptionBudget" .Release.Namespace "") }}

@@ -11,3 +11,4 @@ spec:
   ports:
     - {name: member, port: 7946, appProtocol: tcp}
     - {name: api, port: 7980}
+    - {name: monitoring, port: 7990}

@@ -10,17 +10,6 @@ spec:
   selector:
     matchLabels: {{- include "dmutex.selector" . | nindent 6 }}
   endpoints:
-    - port: api
+    - port: monitoring
       interval: {{ .Values.serviceMonitor.interval }}
-      authorization:
-        credentials:
-          name: {{ .Values.serviceMonitor.tokenSecret | default (printf "%s-token-read" (include "dmutex.name" .)) }}
-          key: token
-      {{- if .Values.api.tls }}
-      scheme: https
-      tlsConfig:
-        serverName: {{ include "dmutex.host" . }}
-        ca:
-          secret: {name: {{ include "dmutex.caSecret" . }}, key: ca.crt}
-      {{- end }}
 {{- end }}

@@ -1,5 +1,4 @@
-{{- $name := include "dmutex.name" . }}
-{{- $scheme := ternary "HTTPS" "HTTP" .Values.api.tls -}}
+{{- $name := include "dmutex.name" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -53,6 +52,7 @@ spec:
             - --name=$(POD_NAME)
             - --state=/var/lib/dmutex
             - --api=:7980
+            - --monitoring=:7990
             {{- if .Values.api.tls }}
             - --api-cert-file=/etc/dmutex/keys/tls.crt
             - --api-key-file=/etc/dmutex/keys/tls.key
@@ -63,12 +63,13 @@ spec:
           ports:
             - {name: member, containerPort: 7946}
             - {name: api, containerPort: 7980}
+            - {name: monitoring, containerPort: 7990}
           livenessProbe:
-            httpGet: {path: /healthz, port: api, scheme: {{ $scheme }}}
+            httpGet: {path: /healthz, port: monitoring}
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: api, scheme: {{ $scheme }}}
+            httpGet: {path: /readyz, port: monitoring}
             # Unlike minReadySeconds, this delay also applies to the PodDisruptionBudget.
             initialDelaySeconds: {{ add .Values.dnsCacheSeconds 5 }}
             periodSeconds: 2

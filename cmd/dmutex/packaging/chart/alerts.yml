@@ -1,0 +1,259 @@
+# Prometheus alerts for dmutex. docs/METRICS.md explains how to load them.
+#
+# The labels cluster, namespace and job together identify a cluster, and the first two may be absent.
+# The name of the scrape job must contain "dmutex".
+#
+# To be alerted when a lock has no holder, name it in a rule file of your own, which an upgrade does
+# not replace. Repeat the rule for each lock:
+#
+#   groups:
+#     - name: dmutex-locks
+#       rules:
+#         - record: dmutex:required_lock
+#           expr: up{job="dmutex"}
+#           labels: {lock: billing}
+groups:
+  - name: dmutex
+    rules:
+      # The nodes whose view of their cluster counts: those with a quorum, or all if none has one.
+      # A partitioned node would report that all others are down.
+      - record: dmutex:observer
+        expr: |
+          dmutex_quorum_up == on (cluster, namespace, job) group_left () max by (cluster, namespace, job) (dmutex_quorum_up)
+
+      # The share of the observers that a member answers. If no node can be scraped, it is 0 for the
+      # members behind the dead targets.
+      - record: dmutex:member_up:ratio
+        expr: |
+          avg by (cluster, namespace, job, member) (
+            dmutex_member_up and on (cluster, namespace, job, instance) dmutex:observer
+          )
+          or
+          0 * group by (cluster, namespace, job, member) (
+            last_over_time(dmutex_member_self[1d])
+            and on (cluster, namespace, job, instance) up == 0
+            unless on (cluster, namespace, job) dmutex_quorum_up
+          )
+
+      - alert: DmutexMemberDown
+        expr: |
+          dmutex:member_up:ratio <= 0.5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The member {{ $labels.member }} is down, or cannot grant locks.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexmemberdown
+
+      # Only members that have stayed down count, because a rolling restart always has one member down.
+      - alert: DmutexNoSpareMember
+        expr: |
+          count by (cluster, namespace, job) (ALERTS{alertname="DmutexMemberDown", alertstate="firing"})
+          == ceil(count by (cluster, namespace, job) (dmutex:member_up:ratio) / 2) - 1
+          and on (cluster, namespace, job) dmutex_quorum_up == 1
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            If one more member fails, no lock can be acquired.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexnosparemember
+
+      # The second case applies if no node can be scraped, and a majority of the members are targets.
+      - alert: DmutexNoQuorum
+        expr: |
+          max by (cluster, namespace, job) (dmutex_quorum_up) == 0
+          or
+          0 * (
+            count by (cluster, namespace, job) (dmutex:member_up:ratio)
+            >= max by (cluster, namespace, job) (last_over_time(dmutex_majority_members[1d]))
+            unless on (cluster, namespace, job) dmutex_quorum_up
+          )
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Too few members are up, so no lock can be acquired.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexnoquorum
+
+      - alert: DmutexValuesNotWritable
+        expr: |
+          max by (cluster, namespace, job) (dmutex_values_writable) == 0
+          and on (cluster, namespace, job) dmutex_quorum_up == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Locks work, but writes of values and the start of jobs can fail.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexvaluesnotwritable
+
+      # The second case keeps the alert active while the job runs again and has not succeeded yet.
+      - alert: DmutexJobFailed
+        expr: |
+          min by (cluster, namespace, job, lock) (
+            dmutex_job_ok and on (cluster, namespace, job, instance) dmutex:observer
+          ) == 0
+          or
+          0 * group by (cluster, namespace, job, lock) (
+            ALERTS{alertname="DmutexJobFailed"}
+            and on (cluster, namespace, job, lock) dmutex_job_info{state="running"}
+            unless on (cluster, namespace, job, lock) time() - dmutex_job_last_success_timestamp_seconds < 300
+          )
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The job {{ $labels.lock }} has failed, or has not run for a whole period.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexjobfailed
+
+      # A member names at most 1,000 leases. Beyond that, a missing lock may still have a holder.
+      - alert: DmutexLockHasNoHolder
+        expr: |
+          group by (cluster, namespace, job, lock) (dmutex:required_lock)
+          and on (cluster, namespace, job) (
+            dmutex_long_leases <= 1000 and on (cluster, namespace, job, instance) dmutex:observer
+          )
+          unless on (cluster, namespace, job, lock) (
+            dmutex_lock_held_seconds and on (cluster, namespace, job, instance) dmutex:observer
+          )
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Nobody holds the lock {{ $labels.lock }}.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexlockhasnoholder
+
+      - alert: DmutexLockHolderUnknown
+        expr: |
+          group by (cluster, namespace, job, lock) (dmutex:required_lock)
+          and on (cluster, namespace, job) dmutex_quorum_up == 1
+          unless on (cluster, namespace, job) (
+            dmutex_long_leases <= 1000 and on (cluster, namespace, job, instance) dmutex:observer
+          )
+          unless on (cluster, namespace, job, lock) (
+            dmutex_lock_held_seconds and on (cluster, namespace, job, instance) dmutex:observer
+          )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The metrics do not show whether anybody holds the lock {{ $labels.lock }}.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexlockholderunknown
+
+      # An operator causes the reasons closed and forced.
+      - alert: DmutexLeaseLost
+        expr: |
+          sum by (cluster, namespace, job, instance, reason) (
+            increase(dmutex_losses_total{reason!~"closed|forced"}[5m])
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A caller of {{ $labels.instance }} has lost its lock ({{ $labels.reason }}).
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexleaselost
+
+      # A certificate that expires together with its CA is left to the next alert.
+      - alert: DmutexCertificateExpiresSoon
+        expr: |
+          (
+            dmutex_certificate_expiration_timestamp_seconds < dmutex_ca_expiration_timestamp_seconds
+          ) - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexcertificateexpiressoon
+
+      - alert: DmutexCAExpiresSoon
+        expr: |
+          min by (cluster, namespace, job) (dmutex_ca_expiration_timestamp_seconds) - time() < 30 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The CA of the cluster expires in {{ $value | humanizeDuration }}.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexcaexpiressoon
+
+      # An API that uses the node's certificate is left to the previous alerts.
+      - alert: DmutexAPICertificateExpiresSoon
+        expr: |
+          (
+            dmutex_api_certificate_expiration_timestamp_seconds
+            unless dmutex_api_certificate_expiration_timestamp_seconds == dmutex_certificate_expiration_timestamp_seconds
+          ) - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The certificate of the API of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexapicertificateexpiressoon
+
+      - alert: DmutexStateDirectoryFailing
+        expr: |
+          dmutex_state_dir_failing == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot write to its state directory.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexstatedirectoryfailing
+
+      - alert: DmutexMemberNotJoining
+        expr: |
+          dmutex_role{role="learner"} == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has not become a voter.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexmembernotjoining
+
+      - alert: DmutexStatusWarning
+        expr: |
+          max by (cluster, namespace, job) (dmutex_warnings) > 0
+          unless on (cluster, namespace, job) dmutex_state_dir_failing == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The status of the cluster shows a warning.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexstatuswarning
+
+      # This alert and the next one leave out the members that DmutexMemberDown reports.
+      - alert: DmutexNodeIsolated
+        expr: |
+          dmutex_quorum_up == 0
+          unless dmutex:observer
+          unless on (cluster, namespace, job, instance) dmutex_role{role="learner"} == 1
+          unless on (cluster, namespace, job, instance) (
+            dmutex_member_self and on (cluster, namespace, job, member) dmutex:member_up:ratio <= 0.5
+          )
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot acquire locks, although other nodes can.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexnodeisolated
+
+      - alert: DmutexTargetDown
+        expr: |
+          up{job=~".*dmutex.*"} == 0
+          unless on (cluster, namespace, job, instance) (
+            last_over_time(dmutex_member_self[1d])
+            and on (cluster, namespace, job, member) dmutex:member_up:ratio <= 0.5
+          )
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Prometheus cannot scrape {{ $labels.instance }}.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutextargetdown
+
+      - alert: DmutexNoTargets
+        expr: |
+          absent(up{job=~".*dmutex.*"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Prometheus has no dmutex target, so the other alerts cannot fire.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexnotargets
