@@ -22,6 +22,8 @@ import (
 const (
 	peerPort = 7946
 	apiPort  = 7980
+	// monitoringPort is open on all agents.
+	monitoringPort = 7990
 	// maxValues is the size of the store of values. One workload can fill it.
 	maxValues = 200
 	// clockError is so small that members catch up and purge once in each lease TTL.
@@ -88,6 +90,7 @@ func (a *agent) configure(peers, bootstrap []string) {
 	}
 	text := fmt.Sprintf("name = %q\npeers = %q\napi = %q\napi-token-file = %q\nstate = %q\n",
 		a.name, strings.Join(addrs, ","), a.addr(), a.path("token"), a.path("absent/state"))
+	text += fmt.Sprintf("monitoring = %q\n", a.machine.Addr(monitoringPort))
 	if a.isClient() {
 		text += "client = true\n"
 	} else {

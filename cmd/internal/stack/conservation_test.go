@@ -82,12 +82,17 @@ func (a *agent) scrape() map[string]float64 {
 }
 
 // get sends a GET request from the agent's machine. The status is zero if there is no response.
+// The health checks go to the monitoring port, as those of a load balancer do.
 func (a *agent) get(path string) (int, string) {
+	addr := a.machine.Addr(monitoringPort)
+	if path == "/metrics" { // The monitoring port would reuse an earlier page.
+		addr = a.addr()
+	}
 	ctx, cancel := context.WithTimeout(a.ctx, ttl)
 	defer cancel()
 	p := a.machine.Start()
 	defer p.Kill()
-	code, text, _ := plainClient{process: p, addr: a.addr()}.do(ctx, http.MethodGet, path, nil, nil)
+	code, text, _ := plainClient{process: p, addr: addr}.do(ctx, http.MethodGet, path, nil, nil)
 	return code, string(text)
 }
 

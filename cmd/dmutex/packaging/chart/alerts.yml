@@ -19,7 +19,9 @@ groups:
       # A partitioned node would report that all others are down.
       - record: dmutex:observer
         expr: |
-          dmutex_quorum_up == on (cluster, namespace, job) group_left () max by (cluster, namespace, job) (dmutex_quorum_up)
+          dmutex_quorum_up
+          == on (cluster, namespace, job) group_left ()
+          max by (cluster, namespace, job) (dmutex_quorum_up)
 
       # The share of the observers that a member answers. If no node can be scraped, it is 0 for the
       # members behind the dead targets.
@@ -178,7 +180,8 @@ groups:
         expr: |
           (
             dmutex_api_certificate_expiration_timestamp_seconds
-            unless dmutex_api_certificate_expiration_timestamp_seconds == dmutex_certificate_expiration_timestamp_seconds
+            unless dmutex_api_certificate_expiration_timestamp_seconds
+              == dmutex_certificate_expiration_timestamp_seconds
           ) - time() < 14 * 86400
         for: 10m
         labels: {severity: warning}
