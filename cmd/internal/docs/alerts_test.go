@@ -61,13 +61,12 @@ func healthyCluster() series {
 			`dmutex_member_up{member="a"}`: "1", `dmutex_member_up{member="b"}`: "1", `dmutex_member_up{member="c"}`: "1",
 			`dmutex_job_ok{lock="nightly"}`: "1", `dmutex_job_last_success_timestamp_seconds{lock="nightly"}`: "-3600",
 			"dmutex_state_dir_failing{}": "0", "dmutex_warnings{}": "0", `dmutex_role{role="learner"}`: "0",
-			nodeExpiry: "9000000", caExpiry: "90000000",
+			nodeExpiry: "9000000", caExpiry: "90000000", "dmutex_long_leases{}": "1",
 		} {
 			s[node+" "+metric] = value
 		}
 		if node != "d" {
 			s[node+` dmutex_member_self{member="`+node+`"}`] = "1"
-			s[node+" dmutex_long_leases{}"] = "1"
 			s[node+" "+billingHeld] = "100"
 		}
 	}

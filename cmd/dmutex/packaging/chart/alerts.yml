@@ -106,13 +106,17 @@ groups:
             The job {{ $labels.lock }} has failed, or has not run for a whole period.
           runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexjobfailed
 
-      # A member names at most 1,000 leases. Beyond that, a missing lock may still have a holder.
+      # The observers that name all holders. A client names none, and a member names at most 1,000.
+      - record: dmutex:holder_observer
+        expr: |
+          dmutex:observer
+          and dmutex_long_leases <= 1000
+          and on (cluster, namespace, job, instance) dmutex_member_self
+
       - alert: DmutexLockHasNoHolder
         expr: |
           group by (cluster, namespace, job, lock) (dmutex:required_lock)
-          and on (cluster, namespace, job) (
-            dmutex_long_leases <= 1000 and on (cluster, namespace, job, instance) dmutex:observer
-          )
+          and on (cluster, namespace, job) dmutex:holder_observer
           unless on (cluster, namespace, job, lock) (
             dmutex_lock_held_seconds and on (cluster, namespace, job, instance) dmutex:observer
           )
@@ -127,9 +131,7 @@ groups:
         expr: |
           group by (cluster, namespace, job, lock) (dmutex:required_lock)
           and on (cluster, namespace, job) dmutex_quorum_up == 1
-          unless on (cluster, namespace, job) (
-            dmutex_long_leases <= 1000 and on (cluster, namespace, job, instance) dmutex:observer
-          )
+          unless on (cluster, namespace, job) dmutex:holder_observer
           unless on (cluster, namespace, job, lock) (
             dmutex_lock_held_seconds and on (cluster, namespace, job, instance) dmutex:observer
           )
