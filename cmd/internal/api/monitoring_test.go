@@ -3,7 +3,9 @@ package api
 import (
 	"bytes"
 	"io"
+	"net"
 	"net/http"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,12 +16,34 @@ import (
 	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-// monitored is the monitoring listener of a site. Its page of metrics is larger than the buffers of
-// a connection.
+// monitored is the monitoring listener of a site.
 type monitored struct {
 	world
 
 	collected atomic.Int64 // How often the metrics were collected.
+	slow      atomic.Bool  // Clients do not read the metrics, so writing them times out.
+}
+
+func (m *monitored) Accept() (net.Conn, error) {
+	conn, err := m.listener.Accept()
+	return slowConn{conn, &m.slow}, err
+}
+
+func (m *monitored) Close() error   { return m.listener.Close() }
+func (m *monitored) Addr() net.Addr { return m.listener.Addr() }
+
+type slowConn struct {
+	net.Conn
+
+	slow *atomic.Bool
+}
+
+func (c slowConn) Write(data []byte) (int, error) {
+	if c.slow.Load() && bytes.Contains(data, []byte("dmutex_leases")) {
+		time.Sleep(headerTimeout)
+		return 0, os.ErrDeadlineExceeded
+	}
+	return c.Conn.Write(data)
 }
 
 func withMonitoring(t *testing.T, f func(t *testing.T, s *site, m *monitored)) {
@@ -31,10 +55,10 @@ func withMonitoring(t *testing.T, f func(t *testing.T, s *site, m *monitored)) {
 		s.server.cfg.MaxConns = func() int { return 64 }
 		s.server.cfg.Metrics = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			m.collected.Add(1)
-			_, _ = w.Write(bytes.Repeat([]byte("dmutex_leases 1\n"), 1<<16))
+			_, _ = w.Write(bytes.Repeat([]byte("dmutex_leases 1\n"), 1000))
 		})
 		served := make(chan error, 1)
-		go func() { served <- s.server.ServeMonitoring(m.listener) }()
+		go func() { served <- s.server.ServeMonitoring(m) }()
 		f(t, s, m)
 		_ = m.listener.Close()
 		if err := <-served; err != nil {
@@ -87,12 +111,12 @@ func TestFloodsOnMonitoringDisturbNeitherTheAPINorHealthChecks(t *testing.T) {
 		"unfinished header": healthz,
 		"unfinished body":   healthz + "Content-Length: 100\r\n\r\n",
 		"unfinished chunks": healthz + "Transfer-Encoding: chunked\r\n\r\n",
-		"unread responses":  strings.Repeat(healthz+"\r\n", 5000),
 		"unread metrics":    get("/metrics"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			withMonitoring(t, func(t *testing.T, s *site, m *monitored) {
 				holder := s.lock(client.Options{})
+				m.slow.Store(true)
 				var flood sync.WaitGroup
 				for range 3 * s.server.monitoringConns() {
 					flood.Go(func() {
@@ -131,6 +155,21 @@ func TestMonitoringLimitsItsConnections(t *testing.T) {
 		began := time.Now()
 		if m.raw(get("/healthz")); time.Since(began) < idleGrace/2 {
 			t.Error("a connection beyond the limit was served before another one had ended")
+		}
+	})
+}
+
+// A client could otherwise occupy its connection with requests whose responses it never reads.
+func TestMonitoringServesOneRequestOnEachConnection(t *testing.T) {
+	withMonitoring(t, func(t *testing.T, _ *site, m *monitored) {
+		conn, err := m.listener.dial(t.Context(), "", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		_, _ = io.WriteString(conn, strings.Repeat("GET /healthz HTTP/1.1\r\nHost: h1\r\n\r\n", 3))
+		if text, _ := io.ReadAll(conn); bytes.Count(text, []byte("200 OK")) != 1 {
+			t.Errorf("got %q, want one response", text)
 		}
 	})
 }
