@@ -185,7 +185,8 @@ func (busySource) Snapshot() (meter.Snapshot, bool) {
 		Status: node.Status{Peers: []node.PeerStatus{{Name: "a"}, {Name: "b", Self: true}}, HasDirectories: true},
 
 		CertificateExpiry: time.Now(), CAExpiry: time.Now(),
-		Jobs: []status.Job{{Name: "x", Runs: []status.JobRun{run}, LastSuccess: run}},
+		LongLeases: []node.LongLease{{Lock: "x", Host: "h"}},
+		Jobs:       []status.Job{{Name: "x", Runs: []status.JobRun{run}, LastSuccess: run}},
 	}, true
 }
 
