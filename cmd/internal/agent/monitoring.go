@@ -28,10 +28,10 @@ func (c *config) monitoringAddr() (string, error) {
 		return "", nil
 	}
 	addr := c.monitoring
-	switch host, port, _ := strings.Cut(addr, ":"); {
-	case host == "":
+	switch host, port, _ := strings.Cut(addr, ":"); host {
+	case "":
 		addr = "0.0.0.0:" + port
-	case host == "localhost":
+	case "localhost":
 		addr = "127.0.0.1:" + port
 	}
 	var err error

@@ -33,7 +33,7 @@ func (s *Server) ServeMonitoring(listener net.Listener) error {
 	server := s.newHTTPServer(limitBody(allowHalfClose(checkOrigin(m, func() bool { return true }))))
 	// Otherwise a client could occupy its connection with requests whose responses it never reads.
 	server.SetKeepAlivesEnabled(false)
-	defer server.Close()
+	defer func() { _ = server.Close() }()
 	err := server.Serve(s.limitConns(server, listener, s.monitoringConns))
 	if errors.Is(err, net.ErrClosed) {
 		return nil

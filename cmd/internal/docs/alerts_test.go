@@ -186,8 +186,10 @@ func memberScenarios() []alertScenario {
 			s.set("ad", "dmutex_values_writable{}", outage)
 			s.kill("bc", outage)
 		}, during(bDown, cDown, "DmutexNoQuorum")},
-		{"all members are dead", func(s series) { s.kill("abc", outage); s.unscrape("d") },
-			during(`DmutexMemberDown member="a"`, bDown, cDown, "DmutexNoQuorum")},
+		{"all members are dead", func(s series) {
+			s.kill("abc", outage)
+			s.unscrape("d")
+		}, during(`DmutexMemberDown member="a"`, bDown, cDown, "DmutexNoQuorum")},
 		{"isolated client", func(s series) { s.set("d", "dmutex_quorum_up{}", outage) }, during(`DmutexNodeIsolated instance="d"`)},
 		{"dead client", func(s series) { s.failScrapes("d", outage) }, during(`DmutexTargetDown instance="d"`)},
 		{"firewall", func(s series) { s.failScrapes("c", outage) }, during(`DmutexTargetDown instance="c"`)},
