@@ -178,7 +178,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 			t.Errorf("%s is %q, want %q", name, got[name], want)
 		}
 	}
-	if len(report.Settings) != 20 || report.Version != 1 || len(report.Errors) != 0 {
+	if len(report.Settings) != 21 || report.Version != 1 || len(report.Errors) != 0 {
 		t.Errorf("%d settings, version %d, errors %q", len(report.Settings), report.Version, report.Errors)
 	}
 	if strings.Contains(out, "ssss") {
