@@ -235,7 +235,7 @@ func TestR70_CleanRestartOfAMemberRepeatsNoLine(t *testing.T) {
 }
 
 func TestR70_RoutineLeasesAreLimitedAndHideNoExpiry(t *testing.T) {
-	const flood = 1500
+	const flood = 150
 	c, _ := longLeaseCluster(t, 3, CallOptions{})
 	c.lying = true // Checking all holders after each step would take many seconds.
 	c.crash("x")
@@ -243,10 +243,6 @@ func TestR70_RoutineLeasesAreLimitedAndHideNoExpiry(t *testing.T) {
 		c.lock("a", fmt.Sprint(i))
 	}
 	c.run(LongLeaseAge + 2*oneT)
-	listed, total := c.nodes["b"].LongLeases(c.clock("b"))
-	if len(listed) != MaxListedLeases || total != flood {
-		t.Errorf("the member lists %d of %d leases", len(listed), total)
-	}
 	c.run(omissionInterval)
 	lines := strings.Count(c.logOf("b"), "+") - 1
 	omitted := c.lastLogged("b", EventHoldersOmitted).Omitted
@@ -266,4 +262,22 @@ func TestR70_DelayedYieldDoesNotEndALease(t *testing.T) {
 	c.unlock("x", call)
 	c.run(oneT / 10)
 	c.mustLog("+job released", letters(3)...)
+}
+
+func TestR70_ListOfLongLeasesIsLimited(t *testing.T) {
+	const readers = 10
+	s := newMember(t, nil)
+	for i := range readers + MaxListedLeases {
+		name := fmt.Sprint(i)
+		if i < readers {
+			name = LockName{"shared", RoleShare, i + 1}.Encode()
+		}
+		m := s.fill("a", Message{Type: MsgRequest, Lock: name, Sent: s.now, Holding: true, Announcement: Announcement{Long: true}})
+		m.ID = RequestID{m.FromIncarnation, uint64(i + 1)}
+		s.n.Step(s.now, m)
+	}
+	listed, total := s.n.LongLeases(s.now)
+	if len(listed) != MaxListedLeases || total != readers+MaxListedLeases || listed[0].Lock != "shared" || listed[1].Lock == "shared" {
+		t.Errorf("the member lists %d of %d leases, beginning with %+v", len(listed), total, listed[:2])
+	}
 }

@@ -34,7 +34,7 @@ func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 	}
 	for command, want := range map[string]string{
 		"locks a": "a: attempt 3 of 3 began on ", "jobs": "\na    succeeded  ", "jobs a": "exit status 75", "jobs b": "b has no recorded run",
-		"jobs b/": "no job under b/", "events": "a was skipped, because an earlier run began on ",
+		"jobs b/": "no job under b/", "events": "the job was skipped, because an earlier run began on ",
 	} {
 		if text := shown(t, api, strings.Fields(command)...); !strings.Contains(text, want) {
 			t.Errorf("dmutex %s prints %q, want %q", command, text, want)

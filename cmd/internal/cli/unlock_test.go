@@ -71,7 +71,7 @@ func TestUnlockReportsTheResultOfAHandoff(t *testing.T) {
 		"already there":                     {"--to h1", client.CodeInternal, []status.Lock{h1}, exitOK, "h1 already holds a"},
 		"already there, but leaving":        {"--to h1", "", []status.Lock{leaving}, exitBusy, "is stepping down"},
 		"a full host name":                  {"--to h2.example.net", "", []status.Lock{h1, h2}, exitOK, "h2 now holds a"},
-		"the host of another domain":        {"--to h1.other.net --wait 200ms", client.CodeNoSuccessor, []status.Lock{h1}, exitFailure, "h1 still holds"},
+		"the host of another domain":        {"--to h1.other.net --wait 200ms", client.CodeNoSuccessor, []status.Lock{alone}, exitFailure, "h1 still holds"},
 		"an unknown lease":                  {"", client.CodeNotHeld, []status.Lock{silent}, exitUnavailable, "was not asked"},
 		"a later lease of the request":      {"", codeStaleID, []status.Lock{silent, h1, h2}, exitOK, "asked h1 to step down"},
 		"no wait":                           {"--wait 0", "", []status.Lock{h1}, exitOK, "asked h1 to step down"},
