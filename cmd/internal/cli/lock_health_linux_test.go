@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -55,7 +56,7 @@ func TestStandbyReplacesALeaderThatHangs(t *testing.T) {
 			leader.wantMessage("has failed (2 of 2)")
 			leader.wantMessage("unhealthy (no check has ever passed; " + test.reason)
 			poll.Until(t, patience, "the agent logs the reason for each lock", func() bool {
-				return strings.Count(agent.stderr.String(), "it is unhealthy (") == 2
+				return len(regexp.MustCompile(`it is unhealthy \(.*lock was lost`).FindAllString(agent.stderr.String(), -1)) == 2
 			})
 			poll.Until(t, patience, "the reason is among the events", func() bool {
 				events, _ := io.ReadAll(launch(t, address, "events").stdout)
