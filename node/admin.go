@@ -6,7 +6,7 @@ import "slices"
 const (
 	inspectsPerSecond = 32 // The rate of Inspects from one node.
 	actionsPerSecond  = 16 // The rate of Actions from one node, including retries.
-	// The limit for all senders together, as a multiple of the limit for one sender.
+	// The limit for all senders of one role together, as a multiple of the limit for one sender.
 	totalRateFactor = 8
 	// An Inspect of all locks is charged once more for every locksPerInspect locks.
 	locksPerInspect = 4096
@@ -27,8 +27,8 @@ type admin struct {
 	*shared
 	node *Node
 
-	totalLimits       adminLimits // The rate limits for all senders together.
-	sessionlessLimits adminLimits // The rate limits shared by the senders that have no session.
+	// Members and clients have separate rate limits, so that no client can block an operator.
+	memberLimits, clientLimits roleLimits
 
 	forced     [maxForced]forcedLease // A ring buffer of the leases most recently ended by force.
 	forcedNext int                    // The number of leases ever written to the ring buffer.
@@ -38,6 +38,12 @@ type admin struct {
 // adminLimits holds the rate limits for admin messages. Actions have a separate limit, so that a
 // busy status page cannot prevent an operator from ending a lease.
 type adminLimits struct{ inspect, action, watch bucket }
+
+// roleLimits holds the rate limits that all members, or all clients, share.
+type roleLimits struct {
+	total       adminLimits // The limits for all senders together.
+	sessionless adminLimits // The limits for the senders that have no session.
+}
 
 // bucket is a leaky bucket, represented by the time at which it will be empty.
 type bucket struct{ emptyAt Instant }
@@ -128,23 +134,38 @@ func (ad *admin) accepts(m *Message) bool {
 	if !m.isProbe() && m.Type != MsgWatch && ad.overLimit(m) {
 		return false
 	}
+	if m.Type == MsgAction && ad.fromClient(m) { // R35
+		ad.emit(Event{Type: EventDropped, Peer: m.From, Text: "a client may not end or move a lease of another node"})
+		return false
+	}
 	return true
+}
+
+// fromClient reports whether the sender of a message is a client. The driver has authenticated both
+// fields that decide this: a client's connection carries neither a directory ID nor a voter's name.
+// Learners and former members have directory IDs, and all members of a fixed list are voters.
+func (ad *admin) fromClient(m *Message) bool {
+	return m.Directory == 0 && ad.withDirectory(ad.peer(m.From), 0) == nil
 }
 
 // overLimit reports whether a message exceeds the limit of its sender or the total limit (R36). If
 // it does not, the message is charged to both.
 func (ad *admin) overLimit(m *Message) bool {
-	one := &ad.sessionlessLimits
+	role := &ad.memberLimits
+	if ad.fromClient(m) {
+		role = &ad.clientLimits
+	}
+	one := &role.sessionless
 	if s := ad.node.sessions[sessionKey{m.From, m.FromIncarnation}]; s != nil {
 		one = &s.limits
 	}
 	sender := &one.inspect
-	all := &ad.totalLimits.inspect
+	all := &role.total.inspect
 	cost := Second / inspectsPerSecond
 	switch {
 	case m.Type == MsgAction, m.Type == MsgRelayed && m.Report == nil:
 		sender = &one.action
-		all = &ad.totalLimits.action
+		all = &role.total.action
 		cost = Second / actionsPerSecond
 	case m.Type == MsgInspect && m.Lock == "":
 		cost *= 1 + Duration((len(ad.node.locks)+len(ad.node.locals))/locksPerInspect)

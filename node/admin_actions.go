@@ -80,11 +80,14 @@ func (n *Node) Timestamp(now Instant) Timestamp { return n.nextTimestamp(now) }
 // Act sends an action to the node that has made its request.
 //
 // The result is [EventActionReply] with the same round, even if the request has ended. The event
-// may be delayed until a later call or be lost, so repeat the call until the event arrives.
+// may be delayed until a later call or be lost, so repeat the call until the event arrives. Any
+// client can cause such an event, so it counts only if its Peer is the node of the action.
+//
+// Members drop the actions of a client, so a client can act only on its own requests (R35).
 func (n *Node) Act(now Instant, round uint64, a *Action) {
 	n.settle(now)
 	defer n.settle(now)
-	if a.ID.Incarnation == n.inc {
+	if n.admin.isOwn(a) {
 		if o := n.admin.apply(a); !o.deferred {
 			n.emit(Event{Type: EventActionReply, Peer: n.cfg.Name, Lock: a.Lock, Round: round, Done: o.done, Host: o.host})
 		}
@@ -100,10 +103,14 @@ func (n *Node) Act(now Instant, round uint64, a *Action) {
 	}
 }
 
+// isOwn reports whether an action concerns a request of this process. The incarnation alone does
+// not show that, because a client may copy the incarnation of another node.
+func (ad *admin) isOwn(a *Action) bool { return a.Node == ad.cfg.Name && a.ID.Incarnation == ad.inc }
+
 // handleAction applies an action if its request belongs to this node, and otherwise relays it. The
 // member never revokes its grant, because the holder would go on relying on it (R35).
 func (ad *admin) handleAction(m *Message) {
-	if m.ID.Incarnation != ad.inc {
+	if !ad.isOwn(m.action()) {
 		if s := ad.node.sessions[sessionKey{m.Holder, m.ID.Incarnation}]; s != nil && !s.goodbye {
 			ad.relay(m, s, m.action())
 		}

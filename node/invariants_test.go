@@ -167,9 +167,27 @@ func checkLock(n *Node, name string, l *lockState) error {
 	return nil
 }
 
+// checkCounters checks the totals on which the limits of clients rest (R32).
+func checkCounters(n *Node) error {
+	requests, watches := 0, 0
+	for _, s := range n.sessions {
+		if s.client {
+			requests += len(s.requests)
+		}
+		watches += len(s.watches)
+	}
+	if requests != n.clientRequests || watches != n.watchTable.watchers {
+		return fmt.Errorf("%d requests of clients and %d watches, counted %d and %d", requests, watches, n.clientRequests, n.watchTable.watchers)
+	}
+	return nil
+}
+
 func checkSessions(n *Node) error {
 	if n.clients > n.cfg.Limits.Clients || len(n.sessions) > n.cfg.Limits.Clients+maxIncarnations*len(n.cfg.Members) {
 		return fmt.Errorf("%d sessions, %d of clients, limit %d", len(n.sessions), n.clients, n.cfg.Limits.Clients)
+	}
+	if err := checkCounters(n); err != nil {
+		return err
 	}
 	wishes, names, numbers := 0, map[string]int{}, map[uint64]bool{}
 	for key, s := range n.sessions {

@@ -70,8 +70,8 @@ func (mb *member) handleRequest(s *session, m *Message) {
 		return
 	}
 	// R32: one node must not fill the lock table.
-	if q == nil && !m.Holding && len(s.requests) >= mb.cfg.Limits.Calls {
-		mb.notReady(s, m, ReasonTooManyRequests)
+	if reason := mb.refusal(s, m); q == nil && reason != 0 {
+		mb.notReady(s, m, reason)
 		return
 	}
 	if q != nil && m.ID.Counter <= q.id {
@@ -120,7 +120,7 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 		session: s, lock: l, name: m.Lock, shared: m.Lock != l.name, id: m.ID.Counter, time: m.RequestTime,
 		holding: m.Holding, early: m.Token, info: m.callerInfo(), queuedAt: mb.now,
 	}
-	s.requests[m.Lock] = q
+	mb.addRequest(q)
 	mb.insert(l, q) // R2
 	// The timer of the lock is set only while another request waits.
 	first := l.pos == 0

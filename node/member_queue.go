@@ -63,7 +63,7 @@ func (mb *member) dequeue(l *lockState, i int) *queuedRequest {
 
 // remove deletes a granted or waiting request. It does not grant the lock to another request.
 func (mb *member) remove(q *queuedRequest) {
-	delete(q.session.requests, q.name)
+	mb.removeRequest(q)
 	mb.freeRequests.put(q)
 	if q.isGranted() {
 		mb.revoke(q)

@@ -97,6 +97,8 @@ type sessionTable struct {
 	byName        map[string][]*session // The sessions of each node name, oldest first.
 	clients       int                   // The number of sessions that belong to clients.
 	sessionNumber uint64                // The latest session number.
+
+	clientRequests int // The number of requests in the sessions of clients.
 }
 
 // maxIncarnations bounds the sessions of one node name. This many of the node's processes can crash
@@ -113,6 +115,71 @@ func (st *sessionTable) roomFor(name string) bool {
 }
 
 func (st *sessionTable) hasRoomForClient() bool { return st.clients < st.cfg.Limits.Clients }
+
+// These constants limit the requests of clients at one member, as multiples of Limits.Calls (R32).
+const (
+	callsPerClient    = 2  // All processes of one name. A restarted client needs room beside its predecessor.
+	callsOfAllClients = 10 // All clients together. A shared certificate permits any number of names.
+)
+
+// maxRequestsPerLock is the number of requests for one lock at which a member refuses those of
+// clients (R32). Only shares can reach it. The work for one request grows with their number.
+const maxRequestsPerLock = 8 * MaxShares
+
+// refusal returns the reason why a session may not have another request, or zero (R32).
+//
+// A holder may need another grant to keep its lease, so each limit has a reserve of the same size
+// for holders. The reserve is bounded for clients, because nothing proves that they hold the lock.
+func (mb *member) refusal(s *session, m *Message) NotReadyReason {
+	scale := 1
+	if m.Holding {
+		scale = 2
+	}
+	calls := scale * mb.cfg.Limits.Calls
+	switch {
+	case m.Holding && !s.client:
+	case len(s.requests) >= calls:
+		return ReasonTooManyRequests
+	case !s.client:
+	case mb.requestsOf(s.key.name) >= callsPerClient*calls:
+		return ReasonTooManyRequests
+	case mb.clientRequests >= callsOfAllClients*calls, mb.requestsFor(grantedAs(m.Lock)) >= scale*maxRequestsPerLock:
+		return ReasonQueueFull
+	}
+	return 0
+}
+
+// requestsFor returns the number of granted and waiting requests for a lock.
+func (mb *member) requestsFor(lock string) int {
+	if l := mb.locks[lock]; l != nil {
+		return len(l.grants) + len(l.queue)
+	}
+	return 0
+}
+
+// requestsOf returns the number of requests in all sessions of the named node.
+func (st *sessionTable) requestsOf(name string) (count int) {
+	for _, s := range st.byName[name] {
+		count += len(s.requests)
+	}
+	return count
+}
+
+// addRequest adds a request to its session.
+func (st *sessionTable) addRequest(q *queuedRequest) {
+	q.session.requests[q.name] = q
+	if q.session.client {
+		st.clientRequests++
+	}
+}
+
+// removeRequest removes a request from its session.
+func (st *sessionTable) removeRequest(q *queuedRequest) {
+	delete(q.session.requests, q.name)
+	if q.session.client {
+		st.clientRequests--
+	}
+}
 
 // openSession adds a session and starts its timeout.
 func (st *sessionTable) openSession(key sessionKey, number uint64, lastHeard Instant) *session {
@@ -265,16 +332,25 @@ func (mb *member) endSession(s *session, end EndReason) {
 		mb.observeEnd(q, end)
 		mb.remove(q)
 	}
-	for _, name := range names {
-		if l := mb.locks[grantedAs(name)]; l != nil {
+	for _, name := range locksOf(names) {
+		if l := mb.locks[name]; l != nil {
 			mb.grantNext(l)
 			mb.notifyFront(l)
 		}
 	}
 	s.ended = [2]map[string]uint64{}
-	s.watches = nil
+	mb.watchTable.endWatches(s)
 	s.unchecked = nil
 	mb.setVoteRequest(s, false)
+}
+
+// locksOf replaces the sorted names of requests by those of their locks. It merges the shares of a
+// lock, because work that scans a long queue must not be repeated for each of them.
+func locksOf(names []string) []string {
+	for i, name := range names {
+		names[i] = grantedAs(name)
+	}
+	return slices.Compact(names)
 }
 
 // grants returns the granted requests of a session, sorted by name.
@@ -370,7 +446,8 @@ func (mb *member) unreachableAddr(p *peer) string {
 func (mb *member) handleDisconnect(name string) {
 	for _, s := range mb.byName[name] {
 		s.disconnected = true
-		for _, q := range s.grants() {
+		sameLock := func(a, b *queuedRequest) bool { return a.lock == b.lock }
+		for _, q := range slices.CompactFunc(s.grants(), sameLock) {
 			if l := q.lock; len(l.queue) > 0 {
 				mb.sendQueued(l, l.queue[max(0, mb.nextLive(l))])
 			}

@@ -11,6 +11,9 @@ const (
 	updatesPerSecond = 16  // The highest rate at which a member reports changes of one lock.
 )
 
+// maxWatchers is the number of watches of all nodes at which a member refuses those of clients.
+const maxWatchers = 50_000
+
 // watchedLock is a member's state for a lock that some node watches. Its timer reports changes, and
 // polls the owners of the grants.
 type watchedLock struct {
@@ -28,7 +31,8 @@ type watchTable struct {
 	*shared
 	member *member
 
-	watched map[string]*watchedLock // The keys are users' names.
+	watched  map[string]*watchedLock // The keys are users' names.
+	watchers int                     // The total length of all lists of watchers.
 	// The number of the latest reply. It follows the monotonic clock, so that it keeps rising after a
 	// clean restart. Timestamps cannot order the replies, because wrong wall clocks can lower them.
 	sequence uint64
@@ -43,7 +47,9 @@ func (wt *watchTable) handleWatch(m *Message) {
 	}
 	_, renewed := s.watches[m.Lock]
 	// A node may replace all of its watches before the member has let the old ones expire.
-	tooMany := !renewed && len(s.watches) >= 2*MaxWatches
+	noRoomForClient := s.client && wt.watchers >= maxWatchers
+	full := len(s.watches) >= 2*MaxWatches || noRoomForClient
+	tooMany := !renewed && full
 	if tooMany || s.limits.watch.full(wt.now) { // R32
 		return
 	}
@@ -61,8 +67,20 @@ func (wt *watchTable) handleWatch(m *Message) {
 	s.watches[m.Lock] = wt.now.Add(wt.timing.ttl)
 	if !renewed {
 		w.watchers = append(w.watchers, s)
+		wt.watchers++
 	}
 	wt.reply(s, m.Lock, report)
+}
+
+// endWatches removes the watches of a session that has ended. They go in the current step, so that
+// a node cannot collect watches by opening one session after another (R32).
+func (wt *watchTable) endWatches(s *session) {
+	for _, lock := range sortedKeys(s.watches) {
+		w := wt.watched[lock]
+		w.nextPoll = wt.now
+		wt.timers.set(w, wt.now)
+	}
+	s.watches = nil
 }
 
 func (wt *watchTable) reply(s *session, lock string, report *Report) {
@@ -143,6 +161,7 @@ func (wt *watchTable) poll(w *watchedLock) {
 		expired := s.watches[w.lock] <= wt.now
 		if expired {
 			delete(s.watches, w.lock)
+			wt.watchers--
 		}
 		return expired
 	})

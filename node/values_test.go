@@ -179,7 +179,7 @@ func wantStory(t *testing.T, members int, want string, story func(*cluster) stri
 	}
 }
 
-func TestStoriesCatchMutants(t *testing.T) { mutanttest.Run(t, `^TestV\d+_`) }
+func TestStoriesCatchMutants(t *testing.T) { mutanttest.Run(t, `^TestV\d+_|^TestR32_ClientThatClaims`) }
 
 // outcome describes a result for wantStory.
 func outcome(r *value.Result) string {

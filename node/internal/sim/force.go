@@ -1,6 +1,10 @@
 package sim
 
-import "github.com/treequorum/dmutex/node"
+import (
+	"strings"
+
+	"github.com/treequorum/dmutex/node"
+)
 
 // forcedLease is a lease that an operator has tried to force. A call of zero stands for every lease
 // of the request.
@@ -18,6 +22,18 @@ func (p *process) mayEndEarly(lost *node.Event) bool {
 	}
 	return lost.Loss == node.LossClosed && p.closing
 }
+
+// isClient reports whether the running process has the role of a client.
+func (p *process) isClient() bool {
+	if p.sim.opt.Directories {
+		return !p.hasDirectory
+	}
+	return p.sim.opt.isClient(p.place)
+}
+
+// mayActOn reports whether an operator on this process may end a lease of the named node (R35). An
+// operator on a client tries nevertheless, and the members must drop those messages.
+func (p *process) mayActOn(holder string) bool { return !p.isClient() || holder == p.name }
 
 // watchedBy makes an operator look up a lease and force it a little later, possibly after the lock
 // has passed to another caller.
@@ -53,9 +69,26 @@ func (s *callers) forceLater(lock, holder string, id node.RequestID, lease node.
 				p.core.Inspect(now, member.name, 1, lock, "")
 				p.collect(now)
 			}
-			s.forced[forcedLease{id, lease}] = true
-			p.core.Act(now, 1, &node.Action{Kind: node.ActionForce, Lock: lock, Node: holder, ID: id, Lease: lease, Operator: "operator"})
-			p.collect(now)
+			if p.mayActOn(holder) {
+				s.forced[forcedLease{id, lease}] = true
+			}
+			s.act(p, now, 1, &node.Action{Kind: node.ActionForce, Lock: lock, Node: holder, ID: id, Lease: lease, Operator: "operator"})
 		})
 	})
+}
+
+// act performs an operator's action. It records the clients whose actions the members will drop.
+func (s *callers) act(p *process, now node.Instant, round uint64, a *node.Action) {
+	if p.isClient() {
+		s.actingClients[p.name] = true
+	}
+	p.core.Act(now, round, a)
+	p.collect(now)
+}
+
+// dropped fails the run unless a member has dropped the action of a client (R35).
+func (s *callers) dropped(p *process, e *node.Event) {
+	if !s.actingClients[e.Peer] || !strings.HasPrefix(e.Text, "a client may not") {
+		s.fail("%s: %s", p.name, describeEvent(e, p.now()))
+	}
 }

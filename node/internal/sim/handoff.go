@@ -35,6 +35,9 @@ func (s *callers) planHandoff(holder *call, d node.Duration) {
 			return
 		}
 		p := s.procs[s.rand.IntN(len(s.procs))]
+		if p.isClient() && chance(s.rand, 0.8) { // Few handoffs from a client can succeed.
+			p = pick(s.rand, s.voters...)
+		}
 		h := &handoff{operator: p, life: p.life, holder: holder, began: s.now}
 		s.handoff = h
 		if waiters := s.exclusiveWaiters(holder.lock); len(waiters) > 0 && holder.held == holder.lock && chance(s.rand, 0.8) {
@@ -65,7 +68,7 @@ func (s *callers) exclusiveWaiters(lock string) (waiters []*call) {
 
 func (s *callers) askToStepDown(h *handoff) {
 	c := h.holder
-	c.named = true
+	c.named = c.named || h.operator.mayActOn(c.who.name)
 	s.setAction(h, node.Action{Kind: node.ActionStepDown, Node: c.who.name, ID: c.request, Lease: c.id, Operator: "operator"})
 }
 
@@ -98,8 +101,7 @@ func (s *callers) repeatAction(h *handoff, round uint64, delay node.Duration) {
 				h.action.Time = p.core.Timestamp(now)
 			}
 			s.trace("%s sends action %d for %s to %s", p.name, h.action.Kind, h.action.Lock, h.action.Node)
-			p.core.Act(now, round, &h.action)
-			p.collect(now)
+			s.act(p, now, round, &h.action)
 			s.repeatAction(h, round, s.opt.TTL/16)
 		})
 	})
