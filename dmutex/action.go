@@ -27,6 +27,8 @@ const firstActionRetry = 100 * time.Millisecond
 // them and returns [ErrInvalidUse]. The who argument identifies the operator and the motive in 1 to
 // 128 bytes, and is passed to the holder.
 //
+// A client can end only the leases of its own node, and gets [ErrNotPermitted] for any other lease.
+//
 // ForceUnlock blocks until the holder's node has confirmed, or until ctx ends. Repeating a recent
 // successful call with the same leaseID succeeds again, so it is safe to retry.
 //
@@ -60,7 +62,8 @@ func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (stat
 // If successor is not empty, it is the host of a waiter, as in [status.Caller]. That waiter
 // first moves to the front of the queue, and then acquires the lock before any other caller. If it
 // stops waiting or its node fails, the usual order applies. It keeps its new place even if the
-// holder never unlocks. Both the holder and the waiter must be exclusive callers.
+// holder never unlocks. Both the holder and the waiter must be exclusive callers. A client
+// cannot choose a successor, and gets [ErrNotPermitted].
 //
 // RequestStepDown blocks until the holder's node has confirmed the request, or until ctx ends. Use
 // [Node.Watch] to wait for the next holder. It is safe to repeat the call with the same leaseID.
@@ -68,6 +71,9 @@ func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (stat
 // If no caller waits on the successor's host, or if its node does not answer, RequestStepDown
 // returns [ErrNoSuccessor] without asking the holder. Its other errors are those of ForceUnlock.
 func (n *Node) RequestStepDown(ctx context.Context, lock, leaseID, who, successor string) error {
+	if n.cfg.Client && successor != "" {
+		return n.notPermitted("choose the next holder of a lock")
+	}
 	lease, err := n.selectLease(ctx, lock, leaseID, who)
 	if err == nil && successor != "" {
 		err = n.promote(ctx, lock, lease, successor)
@@ -93,7 +99,16 @@ func (n *Node) selectLease(ctx context.Context, lock, leaseID, who string) (iden
 		return ident.Lease{}, fmt.Errorf("%w: %q is not a lease ID: copy the ID from the list of the lock's holders",
 			ErrInvalidName, leaseID)
 	}
+	if n.cfg.Client && lease.Node != n.cfg.Name { // The members would drop the action.
+		return ident.Lease{}, n.notPermitted(fmt.Sprintf("end a lease of %q", lease.Node))
+	}
 	return lease, nil
+}
+
+// notPermitted returns the error for an action that this node may not perform as a client.
+func (n *Node) notPermitted(action string) error {
+	return fmt.Errorf(`%w: %q is a client, and only a member may %s: run "dmutex unlock" on a member's agent`,
+		ErrNotPermitted, n.cfg.Name, action)
 }
 
 // currentLease returns the ID of the lease that holds a lock.
@@ -249,10 +264,24 @@ func (n *Node) act(ctx context.Context, a *node.Action) (node.Event, error) {
 		if replaced {
 			return node.Event{Type: node.EventReplaced}, nil
 		}
+		if reply, err := n.awaitReply(ctx, round, a.Node, pause); reply.Type != 0 || err != nil {
+			return reply, err
+		}
+	}
+}
+
+// awaitReply waits for the reply of the named node. It returns the zero event after the timeout.
+// Other nodes' replies are ignored, because a client can make a member forward a reply of its own.
+func (n *Node) awaitReply(ctx context.Context, round *round, from string, timeout time.Duration) (node.Event, error) {
+	expired := time.After(timeout)
+	for {
 		select {
 		case reply := <-round.answers:
-			return reply, nil
-		case <-time.After(pause):
+			if reply.Type == node.EventActionReply && reply.Peer == from {
+				return reply, nil
+			}
+		case <-expired:
+			return node.Event{}, nil
 		case <-ctx.Done():
 			return node.Event{}, errUnanswered
 		case <-n.stopped:

@@ -28,8 +28,8 @@ func TestForceUnlock(t *testing.T) {
 		delays                   time.Duration
 	}{
 		{"n02", "n03", "n01", 1},
-		{"n02", "c1", "c2", 1},
-		{"c1", "n03", "c2", 2},
+		{"n02", "c1", "n01", 1},
+		{"c1", "n03", "n02", 1},
 		{"n01", "n02", "n01", 0},
 		{"c1", "n02", "c1", 0},
 	} {
@@ -73,6 +73,42 @@ func TestForceUnlock(t *testing.T) {
 			lateForce(t, w.hosts.Node(c.operator), seen, next)
 		})
 	}
+}
+
+// A client gets an error at once, except for the leases of its own node.
+func TestClientActsOnlyOnItsOwnLeases(t *testing.T) {
+	for holder, want := range map[string]error{"n02": ErrNotPermitted, "c1": ErrNotPermitted, "c2": nil} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 3).startAll()
+			defer w.close()
+			w.client("c1")
+			w.client("c2")
+			operator, lease := w.hosts.Node("c2"), mustLock(t, w.hosts.Node(holder).Mutex("L"))
+			began := time.Now()
+			if err := operator.RequestStepDown(t.Context(), "L", lease.ID(), "anna", "c2"); !errors.Is(err, ErrNotPermitted) {
+				t.Errorf("%s: a handoff: got %v", holder, err)
+			}
+			if err := operator.RequestStepDown(t.Context(), "L", lease.ID(), "anna", ""); !errors.Is(err, want) {
+				t.Errorf("%s: a step-down: got %v, want %v", holder, err, want)
+			}
+			if _, err := force(t, operator, lease.ID()); !errors.Is(err, want) || time.Since(began) > 0 {
+				t.Errorf("%s: a forced unlock: got %v after %v, want %v at once", holder, err, time.Since(began), want)
+			}
+		})
+	}
+}
+
+// A member forwards any client's reply, and names that client as the responder.
+func TestForceUnlockIgnoresTheRepliesOfOtherNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		lease, operator := mustLock(t, w.node(2).Mutex("L")), w.node(1)
+		time.AfterFunc(oneWay/2, func() { operator.rounds.deliver(&node.Event{Type: node.EventActionReply, Peer: "c1", Round: 1}) })
+		if _, err := force(t, operator, lease.ID()); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // lateForce forces a lease that has already ended, and checks that the next lease is unaffected.

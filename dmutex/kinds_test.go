@@ -85,13 +85,13 @@ func TestForceUnlockEndsOneOfSeveralHolders(t *testing.T) {
 		}
 		for _, held := range []Leases{readers, s.fill("db", "axx")} {
 			name := held[0].Name()
-			wantError(t, errorOf(s.at("y").ForceUnlock(t.Context(), name, "", "operator")), ErrInvalidUse, "has 3 holders", "give the ID")
+			wantError(t, errorOf(s.at("b").ForceUnlock(t.Context(), name, "", "operator")), ErrInvalidUse, "has 3 holders", "give the ID")
 			for left := len(held); left > 0; left-- {
 				id := ""
 				if left > 1 {
 					id = inspectLock(t, s.at("y"), name).Holders[left-1].LeaseID
 				}
-				forced, err := s.at("y").ForceUnlock(t.Context(), name, id, "operator")
+				forced, err := s.at("b").ForceUnlock(t.Context(), name, id, "operator")
 				time.Sleep(quiet)
 				held = slices.DeleteFunc(held, func(l *Lease) bool { return l.hasEnded() && l.RequestID() == forced.RequestID })
 				if err != nil || forced.Lock != name || len(held) != left-1 {
@@ -166,7 +166,7 @@ func useEveryKind(t *testing.T, s *site, name string, tr *transcript) {
 	}
 	contend("b")
 	for _, l := range held[:2] {
-		forced, err := s.at("y").ForceUnlock(ctx, name, l.ID(), "operator")
+		forced, err := s.at("b").ForceUnlock(ctx, name, l.ID(), "operator")
 		if tr.add(forced); err != nil {
 			t.Error(err)
 		}

@@ -63,7 +63,7 @@ const (
 	CodeInvalidName      Code = "invalid_name"      // The lock name or the label is invalid.
 	CodeBadRequest       Code = "bad_request"       // The request is malformed.
 	CodeUnauthorized     Code = "unauthorized"      // The API token is missing or wrong.
-	CodePermissionDenied Code = "permission_denied" // The API token lacks the role or the prefix.
+	CodePermissionDenied Code = "permission_denied" // The API token lacks the role or the prefix, or the call needs a member.
 	CodeForbidden        Code = "forbidden"         // The request may have come from a web page.
 	CodeInternal         Code = "internal"          // The agent has a bug.
 )

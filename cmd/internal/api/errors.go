@@ -36,6 +36,8 @@ func codeOf(err error) client.Code {
 		return client.CodeHolderSilent
 	case errors.Is(err, dmutex.ErrNoSuccessor):
 		return client.CodeNoSuccessor
+	case errors.Is(err, dmutex.ErrNotPermitted):
+		return client.CodePermissionDenied
 	case errors.Is(err, dmutex.ErrNotHeld):
 		return client.CodeNotHeld
 	case errors.Is(err, dmutex.ErrConfigMismatch):

@@ -54,6 +54,9 @@ If the holder's agent does not answer, unlock cannot end its lease. The lock of 
 dead or partitioned becomes free by itself. unlock needs the role admin, and both agents log a
 line with audit=true.
 
+Run unlock on a member's agent. The agent of a client, such as a sidecar, can end only its own
+leases, and cannot use --to.
+
 Exit status:
 
   0     the lock was released, and with --to, HOST holds it; with --wait 0, the holder was asked
@@ -61,7 +64,7 @@ Exit status:
   64    invalid usage
   69    no quorum, or this agent or the holder's agent does not answer
   75    the handoff is still in progress after --wait
-  77    the API token does not permit this`
+  77    the API token does not permit this, or the agent is a client`
 
 const unlockExamples = `  dmutex unlock billing                 # hands the lock to the next waiter
   dmutex unlock billing --to h2

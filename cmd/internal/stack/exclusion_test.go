@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -131,6 +132,24 @@ func (k *leaseChecker) checkForced(e dmutex.Event) {
 	byRequest := k.named[e.RequestID+".0"] && cmp.Or(k.first[e.RequestID], e.LeaseID) == e.LeaseID
 	if e.Reason == string(dmutex.LossForced) && !k.named[e.LeaseID] && !byRequest {
 		k.foundf("calls: a forced unlock ends a later lease", "%s by %s", e.LeaseID, e.By)
+	}
+}
+
+// checkPermitted checks the result of an operator's call against the roles of the caller's agents.
+// A member never refuses the call. A client refuses it unless the lease is its own.
+func (c *caller) checkPermitted(leaseID string, err error) {
+	var members, clients bool
+	for _, a := range c.agentAt {
+		clients = clients || a.name == clientNode
+		members = members || a.name != clientNode
+	}
+	foreign := !strings.HasPrefix(leaseID, clientNode+".")
+	code := client.CodeOf(err)
+	switch {
+	case code == client.CodePermissionDenied && !clients:
+		c.foundf("calls: a member refuses an operator", "%s: %v", c.name, err)
+	case !members && foreign && (err == nil || code == client.CodeHolderSilent):
+		c.foundf("calls: a client does not refuse an operator", "%s for %s: %v", c.name, leaseID, err)
 	}
 }
 
