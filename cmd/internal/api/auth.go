@@ -193,10 +193,20 @@ func (a *authenticator) refuse(w http.ResponseWriter, r *http.Request, err error
 	if code == client.CodeUnauthorized {
 		w.Header().Set("WWW-Authenticate", strings.TrimSpace(bearerPrefix))
 	}
-	if code == client.CodeUnauthorized || code == client.CodePermissionDenied {
+	denied := code == client.CodeUnauthorized || code == client.CodePermissionDenied
+	if denied && !a.onlyWatches(r) {
 		a.logRefusal(r.RemoteAddr)
 	}
 	writeError(w, err)
+}
+
+// onlyWatches reports whether a request only reads, and carries either no token or a valid one. Its
+// refusal is routine: that is how the status page learns that it needs a token, and what its token
+// permits.
+func (a *authenticator) onlyWatches(r *http.Request) bool {
+	reads := slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodOptions}, r.Method)
+	wrongToken := len(r.Header.Values("Authorization")) > 0 && !a.identify(r).isCurrent()
+	return reads && !wrongToken
 }
 
 func errUnauthorized() error {

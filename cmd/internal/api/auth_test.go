@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -133,19 +134,54 @@ func TestRefusedRequestsCannotFloodTheLog(t *testing.T) {
 			w.raw(get("/v1/status", "Authorization: Bearer guess-number-one"))
 		}
 		w.sleep(firstLogInterval)
-		w.raw(get("/v1/status"))
+		w.raw(get("/v1/status", "Authorization: Bearer guess-number-two"))
 		lines := strings.Count(out.String(), "\n")
 		if lines != 2 || !strings.Contains(out.String(), "requests=100") || strings.Contains(out.String(), "guess") {
 			t.Errorf("101 refusals in %v wrote %d lines, want 2 that count them and show no token:\n%s", firstLogInterval, lines, out.String())
 		}
-		for range 4 * 60 * 3 { // A scraper without a token polls for three hours.
+		for range 4 * 60 * 3 { // A scraper with an old token polls for three hours.
 			w.sleep(15 * time.Second)
-			w.raw(get("/metrics"))
+			w.raw(get("/metrics", "Authorization: Bearer an-old-token"))
 		}
 		if lines := strings.Count(out.String(), "\n"); lines > 12 {
 			t.Errorf("three hours of refusals wrote %d lines, want 12 at most", lines)
 		}
 	})
+}
+
+func TestOnlyWrongTokensAndRefusedChangesAreLogged(t *testing.T) {
+	const limited = "read:night:a-token-of-a-test-0123456789"
+	for _, test := range []struct {
+		method, path, token string
+		logged              bool
+	}{
+		{"GET", "/v1/cluster?cached", "", false}, // This is the first request of the status page.
+		{"GET", "/v1/events", limited, false},    // The page polls this path with any token.
+		{"GET", "/favicon.ico", "", false},
+		{"GET", "/v1/status", "", false},
+		{"HEAD", "/health", "", false},
+		{"OPTIONS", "/", "", false},
+		{"GET", "/v1/cluster?cached", "a-wrong-token", true},
+		{"POST", "/v1/locks/x/acquire", "", true},
+		{"POST", "/v1/locks/x/force", limited, true},
+	} {
+		inWorld(t, 0, func(t *testing.T, w *world) {
+			var out bytes.Buffer
+			log := logrus.New()
+			log.SetOutput(&out)
+			w.server.auth.log = log
+			w.server.SetTokens(testToken, limited)
+			request := httptest.NewRequest(test.method, "http://127.0.0.1:7980"+test.path, nil)
+			if test.token != "" {
+				request.Header.Set("Authorization", "Bearer "+test.token)
+			}
+			response := httptest.NewRecorder()
+			w.server.dispatch(response, request)
+			if refused := response.Code == 401 || response.Code == 403; !refused || test.logged != (out.Len() > 0) {
+				t.Errorf("%+v: got the status %d and the log %q", test, response.Code, out.String())
+			}
+		})
+	}
 }
 
 func TestAnyHostNeedsAToken(t *testing.T) {
