@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/user"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -21,7 +23,13 @@ const reportVersion = 1
 
 // Report is the result of [Check]. Its JSON encoding is the output of "dmutex agent --check --json".
 type Report struct {
-	Version  int       `json:"version"`
+	Version int `json:"version"`
+	// File is the configuration file that was checked, if any.
+	File string `json:"file,omitempty"`
+	// User is the user whose permissions applied. It is empty if the check could not begin.
+	User string `json:"user,omitempty"`
+	// Service is the systemd service whose settings and sandbox applied, if any.
+	Service  string    `json:"service,omitempty"`
 	Settings []Setting `json:"settings"`
 	// Expires is the time at which the node's certificate expires, if it has one.
 	Expires  time.Time `json:"expires,omitzero"`
@@ -41,9 +49,9 @@ type Setting struct {
 	Source string `json:"source"`
 }
 
-// Check validates the settings without starting an agent. It resolves host names, and compares the
-// settings with those of this node's agent if that is running.
-func Check(ctx context.Context, opts Options) *Report {
+// checkProcess checks whether an agent could start in this process. The argument service names the
+// service whose user and sandbox this process has, or is empty.
+func checkProcess(ctx context.Context, opts Options, service string) *Report {
 	c, err := load(ctx, opts)
 	running := c.runningAgent(ctx)
 	if running != nil && running.StateDir != "" && c.sources["state"] == "" {
@@ -54,8 +62,13 @@ func Check(ctx context.Context, opts Options) *Report {
 		err = errors.Join(err, c.complete(ctx))
 	}
 	warnings, hostErr := c.node.Check(ctx)
+	listen := c.node.ListenAddr(ctx)
+	if service != "" { // Any other process may be checking on behalf of another user.
+		err = errors.Join(err, c.checkAccess(listen, c.api))
+	}
 	r := &Report{
-		Version: reportVersion, Settings: c.effective(c.node.ListenAddr(ctx)), Warnings: append([]string{}, slices.Compact(warnings)...), Hints: c.hints(),
+		Version: reportVersion, File: opts.File, User: currentUser(), Service: service,
+		Settings: c.effective(listen), Warnings: append([]string{}, slices.Compact(warnings)...), Hints: c.hints(),
 		Errors: console.Messages(errors.Join(err, c.attribute(hostErr))),
 	}
 	r.Warnings = append(r.Warnings, hostWarnings()...)
@@ -83,8 +96,10 @@ func (r *Report) Print(stdout, stderr io.Writer) error {
 	for _, s := range r.Settings {
 		rows = append(rows, []string{s.Name, cmp.Or(s.Value, "-"), s.Source})
 	}
-	if _, err := io.WriteString(stdout, console.Table(rows)); err != nil {
-		return err
+	if r.User != "" {
+		if _, err := io.WriteString(stdout, console.Table(rows)+console.Escape(r.subject())+"\n"); err != nil {
+			return err
+		}
 	}
 	list := func(kind string, messages []string) {
 		for _, message := range messages {
@@ -102,6 +117,24 @@ func (r *Report) Print(stdout, stderr io.Writer) error {
 		fmt.Fprintln(stdout, "the configuration is valid, and the certificate expires on", r.Expires.Format(time.DateOnly))
 	}
 	return nil
+}
+
+// subject says what was checked, and for whom.
+func (r *Report) subject() string {
+	text := fmt.Sprintf("checked %s for the user %s", cmp.Or(r.File, "the flags and the environment"), r.User)
+	if r.Service == "" {
+		return text + ", and not for a service"
+	}
+	return text + ", as the service " + r.Service
+}
+
+// currentUser returns the name of this process's user, or its ID if it has no name.
+func currentUser() string {
+	id := strconv.Itoa(os.Geteuid())
+	if u, err := user.LookupId(id); err == nil {
+		return u.Username
+	}
+	return id
 }
 
 func (c *config) hints() []string {

@@ -139,7 +139,7 @@ func Variable(setting string) string {
 func unknownVariables(environ []string) []string {
 	// "dmutex lock" passes LOCK, LOCKS, SLOT and the tokens to its command, which may start an
 	// agent.
-	known := []string{ConfigVariable, TokenVariable, Variable(CAFileFlag), EnvPrefix + "LOCK", EnvPrefix + "LOCKS", EnvPrefix + "SLOT", EnvPrefix + "TOKEN"}
+	known := []string{ConfigVariable, serviceVariable, TokenVariable, Variable(CAFileFlag), EnvPrefix + "LOCK", EnvPrefix + "LOCKS", EnvPrefix + "SLOT", EnvPrefix + "TOKEN"}
 	settingFlags().VisitAll(func(setting *pflag.Flag) { known = append(known, Variable(setting.Name)) })
 	var unknown []string
 	for _, entry := range environ {

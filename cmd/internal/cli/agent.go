@@ -42,7 +42,10 @@ To change the members, edit peers on all hosts and send SIGHUP, in any order. A 
 when a majority of the voters list it, and leaves when a majority no longer do. Locks stay
 held. "dmutex members" shows what the next step waits for.
 
---check prints the value and the source of each setting, reports all errors, and exits.
+--check prints the value and the source of each setting, reports all errors, and exits. On a
+host with the systemd service dmutex-agent, run it as root: it then checks with the file, the
+environment, the user and the sandbox of that service. With another --config or any other
+setting, it checks for your own user instead.
 
 The API serves /readyz (200 for a voter or a client that is in contact with a majority of the
 voters, otherwise 503 with the reason), /healthz (503 if the node hangs), /metrics, and a
@@ -76,7 +79,7 @@ func newAgentCommand(streams Streams) *cobra.Command {
   dmutex agent --name a --state a --bootstrap a,b,c --peers a=127.0.0.1:7946,b=127.0.0.1:7947,c=127.0.0.1:7948
   dmutex agent --keys /etc/dmutex --state /var/lib/dmutex --peers h1.example.net,h2.example.net,h3.example.net
   dmutex agent --config /etc/dmutex.toml --log-format json
-  dmutex agent --config /etc/dmutex.toml --check`,
+  sudo dmutex agent --check`,
 		Args: checkAgentArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
