@@ -208,6 +208,7 @@ func (p *process) Start(cfg dmutex.Config) (*dmutex.Node, error) {
 		if !p.isDead() {
 			p.agent.leases.observe(e)
 			p.agent.handoffs.observe(e)
+			p.agent.checkRole(e)
 		}
 		if strings.HasSuffix(e.Message, "this node is a voter") {
 			p.agent.nemesis.noteVoter(p.agent)

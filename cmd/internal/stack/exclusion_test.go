@@ -150,21 +150,18 @@ func (k *leaseChecker) checkForced(e dmutex.Event) {
 	}
 }
 
-// checkPermitted checks the result of an operator's call against the roles of the caller's agents.
-// A member never refuses the call. A client refuses it unless the lease is its own.
-func (c *caller) checkPermitted(leaseID string, err error) {
-	var members, clients bool
-	for _, a := range c.agentAt {
-		clients = clients || a.name == clientNode
-		members = members || a.name != clientNode
+// checkRole checks that a client does not even try to end the lease of another node.
+func (a *agent) checkRole(e dmutex.Event) {
+	if e.Kind == dmutex.EventForced && a.name == clientNode && e.Node != a.name {
+		a.foundf("calls: a client does not refuse an operator", "%s: %v", e.LeaseID, e.Err)
 	}
-	foreign := !strings.HasPrefix(leaseID, clientNode+".")
-	code := client.CodeOf(err)
-	switch {
-	case code == client.CodePermissionDenied && !clients:
+}
+
+// checkPermitted checks that only a client refuses the call of an operator.
+func (c *caller) checkPermitted(err error) {
+	usesClient := slices.ContainsFunc(c.addrs, func(addr string) bool { return c.agentAt[addr].name == clientNode })
+	if client.CodeOf(err) == client.CodePermissionDenied && !usesClient {
 		c.foundf("calls: a member refuses an operator", "%s: %v", c.name, err)
-	case !members && foreign && (err == nil || code == client.CodeHolderSilent):
-		c.foundf("calls: a client does not refuse an operator", "%s for %s: %v", c.name, leaseID, err)
 	}
 }
 

@@ -89,7 +89,7 @@ func handOff(c *caller) {
 		c.leases.noteStepDown(request.LeaseID)
 		defer c.handoffs.begin(name, c.name, request.Successor)()
 		err = c.client.RequestStepDown(ctx, name, request.LeaseID, c.name, request.Successor)
-		c.checkPermitted(request.LeaseID, err)
+		c.checkPermitted(err)
 		if err == nil {
 			c.checkDelivery(name, request.LeaseID)
 		}

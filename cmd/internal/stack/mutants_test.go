@@ -46,6 +46,7 @@ func mutants() []mutant {
 		{"a step-down reaches any lease", "node/admin_actions.go", "if _, ok := a.namedLease(l); !ok {", "if l == nil || l.lease == nil {"},
 		{"a successor is not promoted", "node/admin_actions.go", "l.req.state == requestHolding || ad.node.confirmFirst(l.req)", "true"},
 		{"the client ignores a step-down", client + "renew.go", "if r.StepDown != (status.StepDown{}) {", "if r.StepDown.Draining {"},
+		{"a client does not refuse an operator", "dmutex/action.go", "n.cfg.Client && lease.Node != n.cfg.Name", "false"},
 		{"a remote holder passes /leaderz", api + "leader.go", "return !remote && l.isValid()", "return remote || l.isValid()"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}

@@ -226,7 +226,7 @@ func forceUnlock(c *caller) {
 		}
 		c.leases.noteForce(id)
 		_, err := c.client.ForceUnlock(ctx, name, id, c.name)
-		c.checkPermitted(id, err)
+		c.checkPermitted(err)
 		return err
 	})
 }
