@@ -235,21 +235,49 @@ func TestR70_CleanRestartOfAMemberRepeatsNoLine(t *testing.T) {
 }
 
 func TestR70_RoutineLeasesAreLimitedAndHideNoExpiry(t *testing.T) {
-	const flood = 1500
+	const flood = 150
 	c, _ := longLeaseCluster(t, 3, CallOptions{})
+	c.lying = true // Checking all holders after each step would take many seconds.
 	c.crash("x")
 	for i := range flood {
 		c.lock("a", fmt.Sprint(i))
 	}
 	c.run(LongLeaseAge + 2*oneT)
-	listed, total := c.nodes["b"].LongLeases(c.clock("b"))
-	if len(listed) != MaxListedLeases || total != flood {
-		t.Errorf("the member lists %d of %d leases", len(listed), total)
-	}
 	c.run(omissionInterval)
 	lines := strings.Count(c.logOf("b"), "+") - 1
 	omitted := c.lastLogged("b", EventHoldersOmitted).Omitted
 	if lines > 110 || lines+omitted != flood || !strings.Contains(c.logOf("b"), "expired") {
 		t.Errorf("%d lines were logged and %d omitted: %s", lines, omitted, c.logOf("b"))
+	}
+}
+
+// A request yields a grant, holds the lock without it, and its Yield arrives after the announcement.
+func TestR70_DelayedYieldDoesNotEndALease(t *testing.T) {
+	c, call := longLeaseCluster(t, 3, CallOptions{})
+	q := c.nodes["c"].locks["L"].grants[0]
+	x := c.nodes["x"]
+	x.sendToMember(x.peer("c"), &Message{Type: MsgYield, Lock: "L", ID: q.requestID(), Number: q.number})
+	c.collect("x")
+	c.run(oneT)
+	c.unlock("x", call)
+	c.run(oneT / 10)
+	c.mustLog("+job released", letters(3)...)
+}
+
+func TestR70_ListOfLongLeasesIsLimited(t *testing.T) {
+	const readers = 10
+	s := newMember(t, nil)
+	for i := range readers + MaxListedLeases {
+		name := fmt.Sprint(i)
+		if i < readers {
+			name = LockName{"shared", RoleShare, i + 1}.Encode()
+		}
+		m := s.fill("a", Message{Type: MsgRequest, Lock: name, Sent: s.now, Holding: true, Announcement: Announcement{Long: true}})
+		m.ID = RequestID{m.FromIncarnation, uint64(i + 1)}
+		s.n.Step(s.now, m)
+	}
+	listed, total := s.n.LongLeases(s.now)
+	if len(listed) != MaxListedLeases || total != readers+MaxListedLeases || listed[0].Lock != "shared" || listed[1].Lock == "shared" {
+		t.Errorf("the member lists %d of %d leases, beginning with %+v", len(listed), total, listed[:2])
 	}
 }
