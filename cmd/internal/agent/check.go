@@ -64,7 +64,7 @@ func checkProcess(ctx context.Context, opts Options, service string) *Report {
 	warnings, hostErr := c.node.Check(ctx)
 	listen := c.node.ListenAddr(ctx)
 	if service != "" { // Any other process may be checking on behalf of another user.
-		err = errors.Join(err, c.checkAccess(listen, c.api))
+		err = errors.Join(err, c.checkAccess(listen, c.api, c.monitoring))
 	}
 	r := &Report{
 		Version: reportVersion, File: opts.File, User: currentUser(), Service: service,
