@@ -64,7 +64,7 @@ func TestLockAllStartsAgainIfAnEarlierLockIsLost(t *testing.T) {
 		blocker := mustLock(t, y.Mutex("r"))
 		result := lockAllLater(t, x.Mutex("p"), x.Mutex("q"), x.Mutex("r"))
 		rival := lockAllLater(t, y.Mutex("p"), y.Mutex("q"))
-		if _, err := y.ForceUnlock(t.Context(), "p", "", "operator"); err != nil {
+		if _, err := s.at("a").ForceUnlock(t.Context(), "p", "", "operator"); err != nil {
 			t.Fatal(err)
 		}
 		// The rival gets q only if x releases it while r is still busy.

@@ -16,8 +16,8 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/node"      //nolint:depguard // The test breaks the protocol.
+	"github.com/treequorum/dmutex/transport" //nolint:depguard // The test breaks the protocol.
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 

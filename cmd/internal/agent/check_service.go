@@ -109,7 +109,7 @@ func failedReport(err error) *Report {
 // service itself only learns that such a path is missing or forbidden.
 func (r *Report) sandboxHints() (hints []string) {
 	hiddenBy := map[string]string{"/home": "ProtectHome", "/root": "ProtectHome", "/run/user": "ProtectHome", "/tmp": "PrivateTmp", "/var/tmp": "PrivateTmp"}
-	for _, word := range strings.Fields(strings.Join(r.Errors, " ")) {
+	for word := range strings.FieldsSeq(strings.Join(r.Errors, " ")) {
 		path := strings.Trim(word, `:;,"`)
 		target, err := filepath.EvalSymlinks(path)
 		for dir, option := range hiddenBy {

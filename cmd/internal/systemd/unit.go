@@ -111,7 +111,7 @@ func (u *Unit) Run(ctx context.Context, args, variable string) ([]byte, error) {
 	defer os.RemoveAll(dir)
 	file := filepath.Join(runtimeUnits, name+".service")
 	text := "[Service]\n" + u.service + fmt.Sprintf(runOnce, u.Command+" "+args, variable, dir)
-	defer os.Remove(file)
+	defer func() { _ = os.Remove(file) }() // The next boot removes it at the latest.
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		return nil, err
 	}
