@@ -71,7 +71,7 @@ func (mb *member) dequeue(l *lockState, i int) *queuedRequest {
 // remove deletes a granted or waiting request. It does not grant the lock to another request.
 func (mb *member) remove(q *queuedRequest) {
 	mb.holderLog.ended(q, Outcome{}) // R70: this has no effect if the outcome was known.
-	delete(q.session.requests, q.name)
+	mb.removeRequest(q)
 	mb.freeRequests.put(q)
 	if q.isGranted() {
 		mb.revoke(q)

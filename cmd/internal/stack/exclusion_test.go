@@ -150,6 +150,21 @@ func (k *leaseChecker) checkForced(e dmutex.Event) {
 	}
 }
 
+// checkRole checks that a client does not even try to end the lease of another node.
+func (a *agent) checkRole(e dmutex.Event) {
+	if e.Kind == dmutex.EventForced && a.name == clientNode && e.Node != a.name {
+		a.foundf("calls: a client does not refuse an operator", "%s: %v", e.LeaseID, e.Err)
+	}
+}
+
+// checkPermitted checks that only a client refuses the call of an operator.
+func (c *caller) checkPermitted(err error) {
+	usesClient := slices.ContainsFunc(c.addrs, func(addr string) bool { return c.agentAt[addr].name == clientNode })
+	if client.CodeOf(err) == client.CodePermissionDenied && !usesClient {
+		c.foundf("calls: a member refuses an operator", "%s: %v", c.name, err)
+	}
+}
+
 // noteForce records the ID in a call of ForceUnlock.
 func (k *leaseChecker) noteForce(id string) {
 	defer k.lock()()
