@@ -174,6 +174,8 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return fmt.Sprintf("logs that %s is held by %s", e.Lock, describeHolders(e.Holders))
 	case node.EventLeaseEnded:
 		return fmt.Sprintf("logs the end of %s at %s: %s", e.Lock, describeHolders(e.Holders), e.Outcome.Reason)
+	case node.EventHoldersOmitted:
+		return fmt.Sprintf("omits %d lines about holders", e.Omitted)
 	case node.EventHolderUnreachable:
 		return fmt.Sprintf("logs no contact with %s, the holder of %s", describeHolders(e.Holders), e.Lock)
 	case node.EventWaiting:
