@@ -1,11 +1,11 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -24,33 +24,25 @@ const bearerPrefix = "Bearer "
 // while the refusals continue, up to an hour.
 const firstLogInterval = 10 * time.Second
 
-// maxRetiredTokens is the number of retired API tokens that the agent remembers. A retired token
-// has been removed from the agent's list, and remains valid only for existing leases.
-const maxRetiredTokens = 4 * apitoken.MaxTokens
-
 type tokenHash = [sha256.Size]byte
 
 // caller is what the API token of a request permits. The zero value permits nothing.
 type caller struct {
 	apitoken.Scope
 
-	hash    tokenHash // The hash of the token, or zero if no token is required.
-	retired bool      // The token is no longer in the list, and is valid only for existing leases.
+	validity *validity // It is nil if no token is required.
+	hash     tokenHash // The hash of the token, or zero if no token is required.
+	retired  bool      // The token is no longer in the list, and is valid only for existing leases.
 }
 
-// usedToken is what a lease saves of its caller's API token. The next agent thus accepts the token
-// for the lease even if the token has been removed from the list.
+// usedToken is what a lease saves of its caller's API token. The next agent thus knows the share of
+// the lease, and can retire or revoke a token that has been removed from the list.
 type usedToken struct {
 	Hash []byte `json:"hash"`
 	// PrefixBytes is the length of the token's prefix, with which the name of the lock begins.
 	PrefixBytes int `json:"prefix_bytes,omitempty"`
-}
-
-func (c caller) usedToken() usedToken {
-	if c.hash == (tokenHash{}) {
-		return usedToken{}
-	}
-	return usedToken{Hash: c.hash[:], PrefixBytes: len(c.Prefix)}
+	// Until is when the token is or was revoked. It is zero if the token is in the list.
+	Until time.Duration `json:"until_ns,omitempty"`
 }
 
 // callerKey is the context key of a request's caller.
@@ -110,52 +102,85 @@ func callerOf(ctx context.Context) caller {
 
 // authenticator checks API tokens. It is safe for concurrent use.
 type authenticator struct {
-	log logrus.FieldLogger
+	log   logrus.FieldLogger
+	clock func() time.Duration
 
 	mu       sync.Mutex
-	callers  map[tokenHash]caller // The current and retired tokens, or none if no token is required.
-	retired  []tokenHash          // The retired tokens, oldest first.
+	callers  map[tokenHash]caller // The listed and recently removed tokens, or none if no token is required.
 	refused  int                  // The number of refused requests since the last log line.
 	loggedAt time.Time            // The time of the last log line.
 	interval time.Duration        // The time until the next log line is allowed.
 }
 
-// setTokens replaces the list of API tokens. A removed token is retired if it could acquire locks.
-// If the list is empty, no token is required.
+// setTokens replaces the list of API tokens, and retires or revokes the removed ones. If the list is
+// empty, no token is required, and none is revoked.
 func (a *authenticator) setTokens(tokens []string) {
-	next := make(map[tokenHash]caller)
-	for _, token := range tokens {
-		scope, _, _ := apitoken.Parse(token) // The scope of a malformed token permits nothing.
-		next[sha256.Sum256([]byte(token))] = caller{Scope: scope}
-	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for hash, c := range a.callers {
-		if !c.retired && c.Role >= apitoken.Lock {
-			a.retired = append(a.retired, hash)
+	next := make(map[tokenHash]caller)
+	added := make(map[tokenHash]caller)
+	for _, token := range tokens {
+		hash := sha256.Sum256([]byte(token))
+		scope, _, _ := apitoken.Parse(token) // The scope of a malformed token permits nothing.
+		c := caller{Scope: scope, hash: hash, validity: a.callers[hash].validity}
+		if c.validity == nil || !c.validity.reinstate() {
+			c.validity = newValidity()
+			added[hash] = c
 		}
+		next[hash] = c
 	}
-	a.retired = slices.DeleteFunc(a.retired, func(hash tokenHash) bool { return len(tokens) == 0 || next[hash].isCurrent() })
-	a.retired = a.retired[max(0, len(a.retired)-maxRetiredTokens):]
-	for _, hash := range a.retired {
-		next[hash] = caller{Scope: a.callers[hash].Scope, retired: true}
+	for hash, c := range a.callers {
+		if _, listed := next[hash]; listed || len(tokens) == 0 {
+			continue
+		}
+		if !c.retired {
+			c.retired = true
+			c.validity.endAt(a.revocationTime(c, added), a.clock())
+		}
+		if c.validity.check() == nil {
+			next[hash] = c
+		}
 	}
 	a.callers = next
 }
 
-// restore keeps accepting the token of a lease that the previous agent has saved. If the token is
-// no longer in the list, it becomes a retired token.
-func (a *authenticator) restore(token usedToken, lock string) {
+// revocationTime returns when a token that is removed now is revoked. That is at once, unless one of
+// the added tokens replaces it.
+func (a *authenticator) revocationTime(removed caller, added map[tokenHash]caller) time.Duration {
+	for _, c := range added {
+		if c.isCurrent() && c.Prefix == removed.Prefix && min(c.Role, removed.Role) >= apitoken.Lock {
+			return a.clock() + retirementTime
+		}
+	}
+	return a.clock()
+}
+
+// save returns what the next agent needs to know about the token of a lease.
+func (a *authenticator) save(c caller) usedToken {
+	if c.validity == nil {
+		return usedToken{}
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return usedToken{Hash: c.hash[:], PrefixBytes: len(c.Prefix), Until: c.validity.until}
+}
+
+// restore returns the token of a lease that the previous agent has saved. A token that is no longer
+// in the list is retired or revoked. For that decision, all listed tokens count as added.
+func (a *authenticator) restore(token usedToken, lock string) caller {
 	if len(token.Hash) != sha256.Size || token.PrefixBytes < 0 || token.PrefixBytes > len(lock) {
-		return
+		return caller{}
 	}
 	hash := tokenHash(token.Hash)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if _, known := a.callers[hash]; !known && len(a.callers) > 0 {
-		a.retired = append(a.retired, hash)
-		a.callers[hash] = caller{Scope: apitoken.Scope{Role: apitoken.Lock, Prefix: lock[:token.PrefixBytes]}, retired: true}
+		scope := apitoken.Scope{Role: apitoken.Lock, Prefix: lock[:token.PrefixBytes]}
+		c := caller{Scope: scope, hash: hash, validity: newValidity(), retired: true}
+		c.validity.endAt(cmp.Or(token.Until, a.revocationTime(c, a.callers)), a.clock())
+		a.callers[hash] = c
 	}
+	return a.callers[hash]
 }
 
 // hashOf returns the hash of the request's API token. A malformed Authorization header counts as an
@@ -176,9 +201,10 @@ func (a *authenticator) identify(r *http.Request) caller {
 	hash := hashOf(r)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	c := a.callers[hash]
-	c.hash = hash
-	return c
+	if c := a.callers[hash]; c.validity.check() == nil {
+		return c
+	}
+	return caller{}
 }
 
 func (a *authenticator) requiresToken() bool {

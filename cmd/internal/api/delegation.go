@@ -66,6 +66,7 @@ func withValueSecret[B any](s *Server, mode access, validate func(*B) error, cal
 			writeError(w, err)
 			return
 		}
+		authenticateConn(w, r, l.prefix)
 		serveCall(w, r, name, new(B), validate, func(ctx context.Context, name string, body *B) (any, error) {
 			return l.serveDelegated(ctx, r.Header, mode, func(ctx context.Context, held proxy.Lease) (any, error) {
 				return call(ctx, name, held, body)
@@ -118,10 +119,10 @@ func (l *lease) acquireGate(ctx context.Context, sequence uint64) error {
 		return nil
 	default:
 	}
-	if err := l.server.leases.takeSpareConn(); err != nil {
+	if err := l.server.leases.takeSpareConn(l.prefix); err != nil {
 		return err
 	}
-	defer l.server.leases.freeConn()
+	defer l.server.leases.freeSpareConn(l.prefix)
 	select {
 	case l.gate <- struct{}{}:
 		return nil

@@ -41,5 +41,10 @@
 // route.go has the table of all routes, and of the role that each one needs. auth.go checks the API
 // token of a request against that table, before the body is read. The response is 401 without a
 // valid token, and 403 if the token's role or prefix does not permit the call. A call with a
-// value secret needs no token.
+// value secret needs no token. revocation.go ends the calls and the leases of a removed token.
+//
+// # Limits
+//
+// listener.go and conn.go bound what a peer can use before it is authenticated. share.go divides
+// the agent's resources among the prefixes of the tokens.
 package api

@@ -16,7 +16,7 @@ import (
 // agent sees that the caller and its command have exited, it releases the lock without waiting for
 // the TTL. To see that at once, it waits for the exit of one of the processes that keep the lease,
 // and then checks again. All methods of a lease in this file except check require that the caller
-// holds l.mu.
+// holds l.mu. A command does not keep a lease whose API token has been revoked (revocation.go).
 
 const (
 	// nextCallTime is how long after a call the agent begins to watch the caller's process. A caller
@@ -235,7 +235,8 @@ func (l *lease) expire() (reason client.Reason, keeper int) {
 	default:
 		return "", l.terms.Caller.PID
 	}
-	if pid, running := l.commandProcess(); running {
+	outlivedToken := l.revoked && now >= l.terms.Expires
+	if pid, running := l.commandProcess(); running && !outlivedToken {
 		return "", pid
 	}
 	if !l.unlock(reason, l.failureAtExpiry(reason)) {
@@ -247,6 +248,9 @@ func (l *lease) expire() (reason client.Reason, keeper int) {
 // failureAtExpiry says why the work of a caller that is gone counts as aborted. It returns "" if
 // the caller may have finished. The caller must hold l.mu.
 func (l *lease) failureAtExpiry(reason client.Reason) string {
+	if reason == client.ReasonTTL && l.revoked {
+		return "the API token of the caller was removed"
+	}
 	if reason == client.ReasonTTL && l.supervisesCommand() { // The guard process has killed the command.
 		return "the caller stopped renewing the lease"
 	}

@@ -3,7 +3,6 @@ package api
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"net"
 	"net/http"
@@ -42,8 +41,8 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 // allowHalfClose gives each request a context that ends only when the caller has left.
 func allowHalfClose(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		conn, ok := r.Context().Value(connKey{}).(net.Conn)
-		if !ok { // Some tests have no connection.
+		conn := connOf(r)
+		if conn == nil {
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -67,7 +66,7 @@ func allowHalfClose(next http.Handler) http.Handler {
 type probingWriter struct {
 	http.ResponseWriter
 
-	conn       net.Conn
+	conn       *conn
 	isHead     bool          // The response has no body.
 	stop       func() bool   // It reports true if it has prevented the call of probe.
 	responding chan struct{} // Closed by WriteHeader.
@@ -90,12 +89,8 @@ func (p *probingWriter) probe() bool {
 			return false
 		}
 	}
-	socket := p.conn
-	if secure, ok := socket.(*tls.Conn); ok { // TLS does not pass an empty write on.
-		socket = secure.NetConn()
-	}
 	for !async.Wait(resetCheckInterval, p.responding) {
-		if !accepts(socket, nil) {
+		if !accepts(p.conn.socket, nil) { // TLS does not pass an empty write on.
 			return false
 		}
 	}

@@ -2,11 +2,9 @@ package api
 
 import (
 	"bufio"
-	"crypto/tls"
 	"io"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -102,14 +100,14 @@ func TestCallerThatHalfClosesAndLeavesLaterIsNoticed(t *testing.T) {
 func (t *leaseTable) reservedConns() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.conns
+	return t.conns.total
 }
 
 // The kernel must behave as the model of TCP does, with and without TLS.
 func TestHalfCloseAndCloseDifferOnRealSockets(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		arrived, proceed, left := make(chan struct{}), make(chan struct{}), make(chan struct{})
-		server := httptest.NewUnstartedServer(allowHalfClose(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		handler := allowHalfClose(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			arrived <- struct{}{}
 			select {
 			case <-proceed:
@@ -117,19 +115,10 @@ func TestHalfCloseAndCloseDifferOnRealSockets(t *testing.T) {
 			case <-r.Context().Done():
 				close(left)
 			}
-		})))
-		server.Config.ConnContext = withConn
-		dial := net.Dial
-		if secure {
-			server.StartTLS()
-			cfg := server.Client().Transport.(*http.Transport).TLSClientConfig
-			dial = func(network, addr string) (net.Conn, error) { return tls.Dial(network, addr, cfg) }
-		} else {
-			server.Start()
-		}
-		defer server.Close()
+		}))
+		dial := serveLimited(t, handler, secure)
 		for _, waits := range []bool{true, false} {
-			conn, err := dial("tcp", server.Listener.Addr().String())
+			conn, err := dial()
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -29,15 +29,16 @@ func indexOf(holders []status.Holder) string {
 
 // getHolders serves GET /v1/locks/{name}/holders.
 func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, name string) {
+	prefix := callerOf(r.Context()).Prefix
 	index, waitMS, err := parseHoldersQuery(r)
 	if err == nil {
-		err = s.leases.takeSpareConn()
+		err = s.leases.takeSpareConn(prefix)
 	}
 	if err != nil {
 		writeError(w, err)
 		return
 	}
-	defer s.leases.freeConn()
+	defer s.leases.freeSpareConn(prefix)
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // The call may block for longer than limitBody allows.
 	response, err := s.awaitHolders(r.Context(), name, index, milliseconds(waitMS))
 	if err != nil {
@@ -50,12 +51,20 @@ func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, name string)
 // awaitHolders returns the holders of a lock as soon as their index differs from the given one, or
 // when wait has passed. It fails if the holders are still unknown after inspectTimeout.
 func (s *Server) awaitHolders(ctx context.Context, name, index string, wait time.Duration) (*status.HoldersResponse, error) {
+	from := callerOf(ctx)
+	free, err := s.pools.watches.take(claim{from.Prefix, name, 1})
+	if err != nil {
+		return nil, err
+	}
+	defer free()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
 		select {
 		case <-s.closing:
 			cancel(errClosing())
+		case <-from.validity.revoked():
+			cancel(errUnauthorized())
 		case <-ctx.Done():
 		}
 	}()

@@ -58,13 +58,19 @@ func (s *Server) serveConfirm(w http.ResponseWriter, r *http.Request, name strin
 
 // confirm answers the checks up to request.Check, and waits for a later one.
 func (s *Server) confirm(ctx context.Context, name string, request *status.Confirmation) (any, error) {
-	if err := s.leases.takeSpareConn(); err != nil {
+	prefix := callerOf(ctx).Prefix
+	if err := s.leases.takeSpareConn(prefix); err != nil {
 		return nil, err
 	}
-	defer s.leases.freeConn()
+	defer s.leases.freeSpareConn(prefix)
 	if callerOf(ctx).retired && !s.isHeldOnThisHost(ctx, name) {
 		return nil, errUnauthorized()
 	}
+	free, err := s.pools.confirmations.take(claim{prefix, name, 1})
+	if err != nil {
+		return nil, err
+	}
+	free() // The claim lingers for as long as the confirmer exists.
 	asked, err := s.confirmers.answer(name, time.Duration(request.Check), s.limits().leases)
 	if err != nil {
 		return nil, err

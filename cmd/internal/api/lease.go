@@ -20,6 +20,7 @@ type lease struct {
 	server  *Server
 	name    string        // The name of the lock.
 	ticket  string        // The key in the lease table: a hash of the lock's name and the caller's secret.
+	prefix  string        // The prefix whose share the lease counts against.
 	storing chan struct{} // It holds an element while a storage call runs.
 	gate    chan struct{} // It holds an element while a delegated call runs, or the gate is reserved.
 
@@ -29,6 +30,10 @@ type lease struct {
 	calls     int           // The number of calls that are waiting for a change.
 	ended     *client.Error // The response to all further calls, or nil.
 	suspended bool          // The lease has ended here, and has been saved for the next agent.
+
+	token          caller      // The API token that has acquired or renewed the lease last.
+	revoked        bool        // That token has been revoked.
+	stopTokenWatch func() bool // It cancels the callback that sets revoked. It may be nil.
 
 	// These fields describe the wait for the lock.
 	waiting    status.Waiting
@@ -102,7 +107,18 @@ func (l *lease) startWaiting(request *status.AcquireRequest) {
 	if !opts.Try {
 		l.waitTimer = time.AfterFunc(milliseconds(request.WaitMS), func() { cancel(context.DeadlineExceeded) })
 	}
-	go func() { l.onResult(l.server.cfg.Locks.Lock(ctx, opts)) }()
+	go func() { l.onResult(l.request(ctx, opts)) }()
+}
+
+// request asks the node for the lock. A caller that waits for a semaphore makes the node request
+// all slots, which count against its share.
+func (l *lease) request(ctx context.Context, opts proxy.Request) (proxy.Lease, error) {
+	free, err := l.server.pools.slots.take(claim{l.prefix, l.name, opts.Limit})
+	if err != nil {
+		return nil, err
+	}
+	defer free()
+	return l.server.cfg.Locks.Lock(ctx, opts)
 }
 
 func (l *lease) onWaiting(w status.Waiting) {
@@ -250,6 +266,7 @@ func (l *lease) end(response *client.Error) {
 	l.ended = response
 	l.stopWaiting()
 	l.cancelCheck()
+	l.stopFollowing()
 	// Decide whether later calls with the same secret learn why the lease ended. If the caller
 	// never learned that it held the lock, the request is forgotten, so that a retry starts afresh.
 	// A released request is remembered, so that a delayed duplicate does not acquire the lock
@@ -269,15 +286,15 @@ func (l *lease) notify() {
 	l.changed = make(chan struct{})
 }
 
-// await blocks until done returns true, the lease ends, the timeout passes, or ctx is done. The
-// caller must hold l.mu, which await releases while it blocks. The error reports that no connection
-// is available for a blocking call.
+// await blocks until done returns true, the lease ends, the timeout passes, ctx is done, or the
+// call's API token is revoked. The caller must hold l.mu, which await releases while it blocks. The
+// error reports that no connection is available for a blocking call.
 func (l *lease) await(ctx context.Context, timeout time.Duration, done func() bool) error {
 	if l.ended != nil || timeout <= 0 || done() {
 		return nil
 	}
 	if l.calls > 0 || !l.terms.Polls {
-		if err := l.server.leases.takeConn(); err != nil {
+		if err := l.server.leases.takeConn(l.prefix); err != nil {
 			return err
 		}
 	}
@@ -293,12 +310,14 @@ func (l *lease) await(ctx context.Context, timeout time.Duration, done func() bo
 			waiting = false
 		case <-ctx.Done():
 			waiting = false
+		case <-callerOf(ctx).validity.revoked():
+			waiting = false
 		}
 		l.mu.Lock()
 	}
 	l.calls--
 	if l.calls > 0 || !l.terms.Polls {
-		l.server.leases.freeConn()
+		l.server.leases.freeConn(l.prefix)
 	}
 	return nil
 }

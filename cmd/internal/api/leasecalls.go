@@ -72,7 +72,10 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 	defer l.mu.Unlock()
 	defer l.scheduleCheck()
 	l.terms.Remote = remote
-	l.terms.APIToken = callerOf(ctx).usedToken()
+	if err := l.useToken(callerOf(ctx)); err != nil {
+		l.abandon()
+		return nil, err
+	}
 	before := l.waiting
 	err = l.await(ctx, cmp.Or(milliseconds(request.PollMS), untilWaitEnds), func() bool {
 		news := request.PollMS > 0 && hasNews(&before, &l.waiting)
@@ -85,7 +88,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 	if l.ended != nil {
 		return nil, l.ended
 	}
-	if err = cmp.Or(err, ctx.Err()); err != nil {
+	if err = cmp.Or(err, ctx.Err(), callerOf(ctx).validity.check()); err != nil {
 		l.abandon()
 		return nil, err
 	}
@@ -112,6 +115,7 @@ func (s *Server) openAndLockLease(from caller, name, secret string, request *sta
 		TTL: milliseconds(request.TTLMS), Shared: request.Shared, Polls: request.PollMS > 0,
 		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
 	})
+	created.prefix = from.Prefix
 	created.retriable = request.Secret != ""
 	if created.terms.SharedClock && s.canSee(request.Process) {
 		created.terms.Caller = request.Process
@@ -153,6 +157,9 @@ func (l *lease) awaitToken(ctx context.Context, request *status.AcquireRequest) 
 	}
 	l.fetchToken()
 	if err := l.await(ctx, timeout, l.tokenDecided); err != nil || l.hasToken() || !request.Token || ctx.Err() != nil {
+		return err
+	}
+	if err := callerOf(ctx).validity.check(); err != nil {
 		return err
 	}
 	failure := cmp.Or(l.tokenRefusal, l.server.blameDisks(&client.Error{
@@ -205,7 +212,9 @@ func (s *Server) watch(ctx context.Context, name string, request *status.WatchRe
 	if err := l.checkSecret(request.Secret); err != nil {
 		return nil, err
 	}
-	l.terms.APIToken = callerOf(ctx).usedToken()
+	if err := l.useToken(callerOf(ctx)); err != nil {
+		return nil, err
+	}
 	if request.Token && l.terms.Shared {
 		return nil, errSharedToken()
 	}
@@ -231,6 +240,9 @@ func (s *Server) watch(ctx context.Context, name string, request *status.WatchRe
 	l.sync()
 	if l.ended != nil && !l.suspended {
 		return nil, l.ended
+	}
+	if err := callerOf(ctx).validity.check(); err != nil {
+		return nil, err
 	}
 	if request.Token && l.tokenRefusal != nil {
 		return nil, l.tokenRefusal

@@ -143,7 +143,7 @@ func TestRoutesAndOpenAPIHaveTheExpectedRoles(t *testing.T) {
 			want[request] = "none"
 		}
 	}
-	for _, to := range new(Server).newRoutes() {
+	for _, to := range (&Server{pools: newPools(1)}).newRoutes() {
 		served[to.method+" "+to.path] = to.role.String()
 	}
 	spec := readSpec(t)
@@ -254,25 +254,11 @@ func TestLeaseOfALimitedTokenSurvivesRotationsAndARestart(t *testing.T) {
 		for round := range 3 { // Each round replaces as many tokens as an agent can have.
 			var tokens []string
 			for i := range apitoken.MaxTokens {
-				tokens = append(tokens, fmt.Sprintf("%s-%d-%d", testToken, round, i))
+				tokens = append(tokens, tokensOf("x", fmt.Sprint(round, "-", i))[1])
 			}
 			s.server.SetTokens(tokens...)
 		}
 		sleep(3 * testTTL)
 		s.unlock(lease)
 	})
-}
-
-func TestReplacedTokensAreLimited(t *testing.T) {
-	var a authenticator
-	for round := range 10 {
-		var tokens []string
-		for i := range apitoken.MaxTokens {
-			tokens = append(tokens, fmt.Sprintf("%s-%d-%d", testToken, round, i))
-		}
-		a.setTokens(tokens)
-	}
-	if got, want := len(a.callers), apitoken.MaxTokens+maxRetiredTokens; got != want {
-		t.Errorf("the agent knows %d tokens, want %d", got, want)
-	}
 }

@@ -111,7 +111,7 @@ func TestMonitorUsesATokenThatCanRenewTheLease(t *testing.T) {
 		c := h.caller("web", client.Config{Addr: h.addr("n01"), TokenFile: file})
 		holder := h.lock(c, "x")
 		writeFile(t, file, otherToken)
-		h.setTokens(otherToken)
+		h.setTokens(otherToken, nextToken)
 		if _, err := c.PeekValue(t.Context(), "other/y"); err != nil {
 			t.Error(err)
 		}

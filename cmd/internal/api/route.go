@@ -56,15 +56,15 @@ func (s *Server) newRoutes() []route {
 		{post, lockPattern + "/begin", apitoken.Lock, oneLease, withStorage(s, writes, validateBegin, s.begin)},
 		{post, lockPattern + "/finish", apitoken.Lock, oneLease, withStorage(s, writes, validateFinish, s.finish)},
 		{post, lockPattern + "/forget", apitoken.Lock, oneLease, withStorage(s, writes, validateNothing, s.forget)},
-		{post, lockPattern + "/force", apitoken.Admin, oneLock, s.force},
-		{post, lockPattern + "/step-down", apitoken.Admin, oneLock, s.stepDown},
+		{post, lockPattern + "/force", apitoken.Admin, oneLock, s.pools.actions.serve(s.force)},
+		{post, lockPattern + "/step-down", apitoken.Admin, oneLock, s.pools.actions.serve(s.stepDown)},
 		{put, lockPattern + "/value", apitoken.Lock, oneValue, s.putValue},
 		{get, lockPattern + "/value", apitoken.Read, oneValue, s.getValue},
 		{get, lockPattern + "/holders", apitoken.Read, oneLock, s.getHolders},
-		{get, lockPattern, apitoken.Read, oneLock, serveJSON(s.getLock)},
-		{get, "/v1/values", apitoken.Read, listing, s.getValues},
-		{get, "/v1/jobs", apitoken.Read, listing, s.getJobs},
-		{get, "/v1/cluster", apitoken.Read, listing, serveJSON(s.getCluster)},
+		{get, lockPattern, apitoken.Read, oneLock, s.pools.inspections.serve(serveJSON(s.getLock))},
+		{get, "/v1/values", apitoken.Read, listing, s.pools.scans.serve(s.getValues)},
+		{get, "/v1/jobs", apitoken.Read, listing, s.pools.inspections.serve(s.getJobs)},
+		{get, "/v1/cluster", apitoken.Read, listing, s.pools.inspections.serve(serveJSON(s.getCluster))},
 		{get, "/v1/status", apitoken.Read, noLocks, serveJSON(s.getStatus)},
 		{get, "/v1/events", apitoken.Read, allLocks, serveJSON(s.getHistory)},
 		{get, metricsPath, apitoken.Read, allLocks, s.metrics},
@@ -91,6 +91,9 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		s.auth.refuse(w, r, err)
 		return
+	}
+	if to.role != apitoken.None && from.Role != apitoken.None {
+		authenticateConn(w, r, from.Prefix)
 	}
 	to.serve(w, from.attach(r), name)
 }

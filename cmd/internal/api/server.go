@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"errors"
-	"log"
 	"net"
 	"net/http"
 	"net/netip"
@@ -22,10 +21,9 @@ import (
 )
 
 const (
-	headerTimeout  = 5 * time.Second // It also limits the time to write a response.
-	bodyTimeout    = 5 * time.Second
-	idleTimeout    = time.Minute
-	maxHeaderBytes = 16 << 10
+	headerTimeout = 5 * time.Second // It also limits the time to write a response.
+	bodyTimeout   = 5 * time.Second
+	idleTimeout   = time.Minute
 )
 
 // These are the paths outside of /v1.
@@ -89,10 +87,11 @@ type ServerConfig struct {
 // Server is the HTTP API of one node.
 type Server struct {
 	cfg      ServerConfig
-	http     *http.Server
+	http     limitedServer
 	routes   []route
 	auth     *authenticator
 	leases   *leaseTable
+	pools    *pools
 	cache    *inspectionCache
 	liveness liveness
 
@@ -110,33 +109,26 @@ func NewServer(cfg ServerConfig) *Server {
 	if cfg.MaxConns == nil {
 		cfg.MaxConns = fdlimit.API
 	}
-	s := &Server{cfg: cfg, auth: &authenticator{log: cfg.Log}, closing: make(chan struct{})}
+	s := &Server{cfg: cfg, auth: &authenticator{log: cfg.Log, clock: cfg.Clock}, closing: make(chan struct{})}
 	s.leases = newLeaseTable(s.limits, cfg.Log)
+	s.pools = newPools(cfg.MaxLeases)
 	s.confirmers.locks = make(map[string]*confirmer)
 	s.cache = newInspectionCache(cfg.Node)
 	s.routes = s.newRoutes()
 	s.SetTokens(cfg.Tokens...)
-	s.http = &http.Server{
-		Handler:           s.Handler(),
-		ConnContext:       withConn,
-		ReadHeaderTimeout: headerTimeout,
-		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    maxHeaderBytes,
-		ErrorLog:          log.New(logWriter{cfg.Log}, "", 0),
-	}
+	s.http = newLimitedServer(s.Handler(), func() int { return s.limits().conns }, cfg.Certificate, cfg.Log)
 	s.restoreLeases()
 	return s
 }
 
-// SetTokens changes the API tokens that the server accepts. A token that is no longer listed
-// remains valid for the callers that already hold a lock or wait for one, because they could not
-// renew otherwise.
+// SetTokens changes the API tokens that the server accepts. The leases of a token that is no longer
+// listed end unless another token renews them; see revocation.go.
 func (s *Server) SetTokens(tokens ...string) { s.auth.setTokens(tokens) }
 
 // Handler returns the handler of all requests.
 func (s *Server) Handler() http.Handler {
 	anyHost := func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }
-	return limitBody(allowHalfClose(checkOrigin(http.HandlerFunc(s.dispatch), anyHost)))
+	return allowHalfClose(checkOrigin(http.HandlerFunc(s.dispatch), anyHost))
 }
 
 // limitBody sets a deadline for reading the body of every request. net/http reads whatever a
@@ -155,19 +147,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	go s.liveness.run(ctx, s.cfg.Node.Ready)
-	limiter := newConnLimiter(listener, func() int { return s.limits().conns }, s.cfg.Log)
-	s.http.ConnState = limiter.track
-	s.http.Handler = limiter.closeWhenFull(s.http.Handler)
-	listener = limiter
-	if s.cfg.Certificate != nil {
-		// HTTP/2 is not offered, because the limits count one connection for each blocking call.
-		listener = tls.NewListener(limiter, &tls.Config{GetCertificate: s.cfg.Certificate, MinVersion: tls.VersionTLS12})
-	}
-	err := s.http.Serve(listener)
-	if errors.Is(err, http.ErrServerClosed) {
-		return nil
-	}
-	return err
+	return s.http.Serve(listener)
 }
 
 // metrics serves GET /metrics with the same write deadline as other responses.

@@ -131,6 +131,7 @@ func (l *lease) saveIfStopping() {
 	if l.seesCaller() {
 		l.terms.InitStart = l.server.cfg.Processes.StartTime(1)
 	}
+	l.terms.APIToken = l.server.auth.save(l.token)
 	note, _ := json.Marshal(l.terms) // Plain fields cannot fail to encode.
 	l.held.SetNote(note)
 }
@@ -152,7 +153,8 @@ func (s *Server) restoreLeases() {
 		if l.seesCaller() && t.InitStart != s.cfg.Processes.StartTime(1) {
 			l.terms.Caller = status.Process{} // This agent runs in another PID namespace.
 		}
-		s.auth.restore(t.APIToken, saved.Lock)
+		token := s.auth.restore(t.APIToken, saved.Lock)
+		l.prefix = token.Prefix
 		l.mu.Lock()
 		l.reported = true
 		// The saved expiry may be earlier than what the caller was promised, because the previous
@@ -160,6 +162,7 @@ func (s *Server) restoreLeases() {
 		// cluster's TTL.
 		l.extend(s.cfg.TTL)
 		s.leases.restore(l)
+		l.followToken(token)
 		l.adopt(held)
 		l.scheduleCheck()
 		l.mu.Unlock()

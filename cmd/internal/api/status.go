@@ -106,7 +106,7 @@ func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (st
 	}
 	inspect := s.cfg.Node.Inspect
 	if query.Has("cached") {
-		inspect = s.cache.inspect
+		inspect = s.inspectCached
 	}
 	cluster, err := inspect(ctx, query.Get("lock"))
 	if s.addRefusal(&cluster.Node) {
@@ -117,6 +117,16 @@ func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (st
 	cluster.Locks = slices.DeleteFunc(append([]status.Lock{}, cluster.Locks...), func(l status.Lock) bool { return !selects(ctx, query, l.Name) })
 	cluster.Locks, cluster.Omitted = truncate(cluster.Locks, limit)
 	return cluster, err
+}
+
+// inspectCached inspects the cluster through the cache, within the share of the caller.
+func (s *Server) inspectCached(ctx context.Context, lock string) (status.Cluster, error) {
+	free, err := s.pools.cached.take(claim{callerOf(ctx).Prefix, lock, 1})
+	if err != nil {
+		return status.Cluster{}, err
+	}
+	defer free()
+	return s.cache.inspect(ctx, lock)
 }
 
 // getHistory serves GET /v1/events.

@@ -90,8 +90,13 @@ func (l *lease) store(ctx context.Context, admit func() error, work storageWork)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
+	free, err := l.server.pools.updates.await(ctx, l.prefix)
+	if err != nil {
+		return nil, err
+	}
+	defer free()
 	l.mu.Lock()
-	err := admit()
+	err = admit()
 	held := l.held
 	l.mu.Unlock()
 	if err != nil {

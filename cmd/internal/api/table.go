@@ -26,7 +26,9 @@ type leaseTable struct {
 	exclusive  map[string]*lease // The active leases that hold a lock exclusively, by the lock's name.
 	ended      map[string]*client.Error
 	endedOrder []string      // The keys of ended, oldest first.
-	conns      int           // The connections that are reserved for blocking calls.
+	leases     usage         // The active leases.
+	conns      usage         // The connections that are reserved for blocking calls.
+	spareConns usage         // The part of conns that takeSpareConn has reserved.
 	closed     bool          // No more leases are admitted.
 	empty      chan struct{} // Closed when the table is closed and has no active lease.
 	overloaded rareWarning
@@ -85,8 +87,11 @@ func (t *leaseTable) admit(l *lease, from caller) (*lease, error) {
 	case len(t.active) >= limits.leases:
 		return nil, t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers that hold a lock or wait for one; "+
 			"try again later", limits.leases))
-	case t.conns >= limits.blocked:
-		return nil, t.refuseConn(limits)
+	case !t.leases.allows(l.prefix, 1, limits.leases):
+		return nil, t.refuse(errShareUsedUp(l.prefix, "leases and waiters").Message)
+	}
+	if err := t.checkConn(&t.conns, l.prefix, limits.blocked); err != nil {
+		return nil, err
 	}
 	t.insert(l)
 	return l, nil
@@ -97,7 +102,7 @@ func (t *leaseTable) isFull() bool {
 	limits := t.limits()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.active) >= limits.leases || t.conns >= limits.blocked
+	return len(t.active) >= limits.leases || t.conns.total >= limits.blocked
 }
 
 // restore adds a lease of the previous agent. No limit applies, because it was admitted before.
@@ -109,8 +114,9 @@ func (t *leaseTable) restore(l *lease) {
 
 func (t *leaseTable) insert(l *lease) {
 	t.active[l.ticket] = l
+	t.leases.add(l.prefix, 1)
 	if l.terms.Polls {
-		t.conns++
+		t.conns.add(l.prefix, 1)
 	}
 }
 
@@ -136,8 +142,9 @@ func (t *leaseTable) retire(l *lease, remember bool) {
 	if t.exclusive[l.name] == l {
 		delete(t.exclusive, l.name)
 	}
+	t.leases.add(l.prefix, -1)
 	if l.terms.Polls {
-		t.conns--
+		t.conns.add(l.prefix, -1)
 	}
 	if t.closed && len(t.active) == 0 {
 		close(t.empty)
@@ -158,35 +165,58 @@ func (t *leaseTable) remember(ticket string, response *client.Error) {
 }
 
 // takeConn reserves a connection for a blocking call.
-func (t *leaseTable) takeConn() error { return t.takeConnWithin(t.limits()) }
-
-// takeSpareConn is like takeConn, but leaves half of the connections to other calls. Otherwise the
-// long polls of followers could keep a leader from acquiring its lock.
-func (t *leaseTable) takeSpareConn() error {
+func (t *leaseTable) takeConn(prefix string) error {
 	limits := t.limits()
-	limits.blocked -= limits.blocked / 2
-	return t.takeConnWithin(limits)
-}
-
-func (t *leaseTable) takeConnWithin(limits limits) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.conns >= limits.blocked {
-		return t.refuseConn(limits)
+	if err := t.checkConn(&t.conns, prefix, limits.blocked); err != nil {
+		return err
 	}
-	t.conns++
+	t.conns.add(prefix, 1)
 	return nil
 }
 
-func (t *leaseTable) freeConn() {
+func (t *leaseTable) freeConn(prefix string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.conns--
+	t.conns.add(prefix, -1)
 }
 
-func (t *leaseTable) refuseConn(limits limits) error {
-	return t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers with an open connection; "+
-		"try again later, or %s for the agent", limits.blocked, advice.RaiseFileLimit))
+// takeSpareConn is like takeConn, but leaves half of the connections to other calls. Otherwise the
+// long polls of followers could keep a leader from acquiring its lock.
+func (t *leaseTable) takeSpareConn(prefix string) error {
+	limits := t.limits()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.checkConn(&t.spareConns, prefix, limits.blocked-limits.blocked/2); err != nil {
+		return err
+	}
+	if err := t.checkConn(&t.conns, prefix, limits.blocked); err != nil {
+		return err
+	}
+	t.spareConns.add(prefix, 1)
+	t.conns.add(prefix, 1)
+	return nil
+}
+
+func (t *leaseTable) freeSpareConn(prefix string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.spareConns.add(prefix, -1)
+	t.conns.add(prefix, -1)
+}
+
+// checkConn returns an error unless a prefix may take one more of some connections. The caller must
+// hold t.mu.
+func (t *leaseTable) checkConn(conns *usage, prefix string, limit int) error {
+	switch {
+	case conns.total >= limit:
+		return t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers with an open connection; "+
+			"try again later, or %s for the agent", limit, advice.RaiseFileLimit))
+	case !conns.allows(prefix, 1, limit):
+		return t.refuse(errShareUsedUp(prefix, "connections for blocking calls").Message)
+	}
+	return nil
 }
 
 func (t *leaseTable) refuse(message string) error {

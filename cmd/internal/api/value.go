@@ -48,7 +48,7 @@ func (s *Server) getValue(w http.ResponseWriter, r *http.Request, name string) {
 	case peeks && from.retired:
 		writeError(w, errUnauthorized())
 	case peeks:
-		withBody(validateNothing, s.peek)(w, r, name)
+		s.pools.scans.serve(withBody(validateNothing, s.peek))(w, r, name)
 	case denied != nil:
 		writeError(w, denied)
 	default:
