@@ -64,6 +64,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(fleet.ProgramVariable) != "" {
 		os.Exit(cli.Main())
 	}
+	if order := os.Getenv(floodVariable); order != "" {
+		os.Exit(runFlood(order))
+	}
 	if peers := os.Getenv(holderVariable); peers != "" {
 		os.Exit(runHolder(peers))
 	}

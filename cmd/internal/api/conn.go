@@ -17,10 +17,10 @@ import (
 
 const (
 	// maxHeaderBytes limits a request line and its header. net/http allows 4 KiB more.
-	maxHeaderBytes = 8 << 10
+	maxHeaderBytes = 4 << 10
 	// maxHeaderLines limits the lines of a header. net/http needs about 100 bytes for each line,
 	// however short it is, and has no such limit.
-	maxHeaderLines = 128
+	maxHeaderLines = 100
 	// maxHandshakeBytes limits what a peer may send during the TLS handshake.
 	maxHandshakeBytes = 8 << 10
 )
@@ -29,19 +29,15 @@ const (
 type conn struct {
 	net.Conn // The socket, or the TLS connection on top of it.
 
-	socket  net.Conn
+	socket  *meteredSocket
 	limiter *connLimiter
 	source  string // The IP address of the peer.
 
 	// Only Read uses these fields.
-	handshake *handshakeSocket // It is nil without TLS, and after the handshake.
+	handshake *tls.Conn // It is nil without TLS, and after the handshake.
 	lines     lineCounter
 
 	wasAnonymous bool // The latest request had no valid token. Only handlers use this field.
-
-	// graceEnd is the Unix time in nanoseconds from which the limiter may close the connection,
-	// unless it has been authenticated.
-	graceEnd atomic.Int64
 
 	// The mutex of the limiter guards these fields.
 	anonymous     *list.Element // The entry in connLimiter.anonymous, or nil.
@@ -58,7 +54,7 @@ func connOf(r *http.Request) *conn {
 // Read implements [net.Conn]. The first call performs the TLS handshake.
 func (c *conn) Read(p []byte) (int, error) {
 	if c.handshake != nil {
-		err := c.handshake.run()
+		err := c.socket.handshake(c.handshake)
 		c.handshake = nil
 		if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil {
 			refuseInPlainText(c.socket, http.StatusBadRequest, "Client sent an HTTP request to an HTTPS server.")
@@ -83,8 +79,10 @@ func (c *conn) Read(p []byte) (int, error) {
 }
 
 // CloseWrite shuts down the sending side. net/http calls it if a request is partly unread.
-func (c *conn) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+func (c *conn) CloseWrite() error { return closeWrite(c.Conn) }
+
+func closeWrite(c net.Conn) error {
+	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
 	}
 	return nil
@@ -123,71 +121,83 @@ func (lc *lineCounter) count(data []byte) {
 	}
 }
 
-// handshakeSocket is the socket below a TLS connection. During the handshake, it limits the input,
-// and makes the handshakes take turns at computing. A flood of handshakes would otherwise delay the
-// renewals of leases.
-type handshakeSocket struct {
+// meteredSocket is the socket below a connection. Until the header of the first request has
+// arrived, it makes the connections take turns at computing. A flood of handshakes or requests would
+// otherwise delay the renewals of leases. It also limits the input of the TLS handshake.
+type meteredSocket struct {
 	net.Conn
 
-	conn      *conn
-	secure    *tls.Conn
-	remaining int  // The number of bytes that the peer may still send.
-	hasTurn   bool // The handshake has an element in connLimiter.turns.
-	done      bool
+	turns   chan struct{} // See connLimiter.turns.
+	hasTurn atomic.Bool
+	// graceEnd is the Unix time in nanoseconds from which the limiter may close the connection,
+	// unless it has been authenticated.
+	graceEnd atomic.Int64
+
+	// Only the goroutine that reads the first request changes these fields.
+	metered       bool
+	handshakeLeft int // The number of bytes that the peer may still send, or -1 outside of a handshake.
 }
 
-// useTLS puts a TLS connection on top of the socket.
-func (c *conn) useTLS(config *tls.Config) {
-	c.handshake = &handshakeSocket{Conn: c.socket, conn: c, remaining: maxHandshakeBytes}
-	c.handshake.secure = tls.Server(c.handshake, config)
-	c.Conn = c.handshake.secure
-}
-
-// run performs the handshake. The read deadline of the first request applies to it.
-func (h *handshakeSocket) run() error {
-	_ = h.SetWriteDeadline(time.Now().Add(headerTimeout)) // If this fails, so does the handshake.
-	err := h.secure.Handshake()                           //nolint:noctx // The deadlines end it.
-	h.endTurn()
-	h.done = true
-	return errors.Join(err, h.SetWriteDeadline(time.Time{}))
+// handshake performs the TLS handshake. The read deadline of the first request applies to it.
+func (m *meteredSocket) handshake(secure *tls.Conn) error {
+	_ = m.SetWriteDeadline(time.Now().Add(headerTimeout)) // If this fails, so does the handshake.
+	m.handshakeLeft = maxHandshakeBytes
+	err := secure.Handshake() //nolint:noctx // The deadlines end it.
+	m.handshakeLeft = -1
+	return errors.Join(err, m.SetWriteDeadline(time.Time{}))
 }
 
 // Read implements [net.Conn].
-func (h *handshakeSocket) Read(p []byte) (int, error) {
-	if h.done {
-		return h.Conn.Read(p)
+func (m *meteredSocket) Read(p []byte) (int, error) {
+	if !m.metered {
+		return m.Conn.Read(p)
 	}
-	h.endTurn()
-	if h.remaining == 0 {
+	m.endTurn()
+	switch {
+	case m.handshakeLeft == 0:
 		return 0, fmt.Errorf("the handshake has more than %d bytes", maxHandshakeBytes)
+	case m.handshakeLeft > 0:
+		p = p[:min(len(p), m.handshakeLeft)]
 	}
-	n, err := h.Conn.Read(p[:min(len(p), h.remaining)])
-	h.remaining -= n
+	n, err := m.Conn.Read(p)
+	if m.handshakeLeft > 0 {
+		m.handshakeLeft -= n
+	}
 	if err == nil {
-		h.awaitTurn()
+		m.awaitTurn()
 	}
 	return n, err
 }
 
 // Write implements [net.Conn].
-func (h *handshakeSocket) Write(p []byte) (int, error) {
-	h.endTurn()
-	return h.Conn.Write(p)
+func (m *meteredSocket) Write(p []byte) (int, error) {
+	m.endTurn()
+	return m.Conn.Write(p)
 }
 
-// awaitTurn blocks until the handshake may compute. The peer is not to blame for that wait, so its
+// CloseWrite shuts down the sending side.
+func (m *meteredSocket) CloseWrite() error { return closeWrite(m.Conn) }
+
+// awaitTurn blocks until the connection may compute. The peer is not to blame for that wait, so its
 // grace period is suspended meanwhile.
-func (h *handshakeSocket) awaitTurn() {
+func (m *meteredSocket) awaitTurn() {
 	began := time.Now()
-	h.conn.graceEnd.Add(int64(time.Hour))
-	h.conn.limiter.turns <- struct{}{}
-	h.conn.graceEnd.Add(int64(time.Since(began) - time.Hour))
-	h.hasTurn = true
+	m.graceEnd.Add(int64(time.Hour))
+	m.turns <- struct{}{}
+	m.graceEnd.Add(int64(time.Since(began) - time.Hour))
+	m.hasTurn.Store(true)
 }
 
-func (h *handshakeSocket) endTurn() {
-	if h.hasTurn {
-		h.hasTurn = false
-		<-h.conn.limiter.turns
+func (m *meteredSocket) endTurn() {
+	if m.hasTurn.Swap(false) {
+		<-m.turns
+	}
+}
+
+// stopMetering is called when the first request has been read, or has failed.
+func (m *meteredSocket) stopMetering() {
+	if m.metered {
+		m.metered = false
+		m.endTurn()
 	}
 }

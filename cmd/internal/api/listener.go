@@ -106,7 +106,7 @@ type connLimiter struct {
 	tls    *tls.Config // It is nil without TLS.
 	log    logrus.FieldLogger
 	failed rareWarning   // Used only by Accept.
-	turns  chan struct{} // It has an element for each TLS handshake that is computing.
+	turns  chan struct{} // It has an element for each new connection that is computing.
 	freed  chan struct{} // Signaled when a connection ends or is authenticated.
 	closed chan struct{}
 	once   sync.Once
@@ -127,10 +127,12 @@ func (l *connLimiter) Accept() (net.Conn, error) {
 		}
 		return nil, err
 	}
-	c := &conn{Conn: socket, socket: socket, limiter: l}
+	metered := &meteredSocket{Conn: socket, turns: l.turns, metered: true, handshakeLeft: -1}
+	c := &conn{Conn: metered, socket: metered, limiter: l}
 	c.source, _, _ = net.SplitHostPort(socket.RemoteAddr().String()) // After an error, the source is empty.
 	if l.tls != nil {
-		c.useTLS(l.tls)
+		c.handshake = tls.Server(metered, l.tls)
+		c.Conn = c.handshake
 	}
 	for !l.admit(c) {
 		if evicted := l.makeRoom(); evicted != nil {
@@ -162,7 +164,7 @@ func (l *connLimiter) admit(c *conn) bool {
 	if l.anonymous.Len() >= min(maxAnonymous, limit-l.authenticated.total) {
 		return false
 	}
-	c.graceEnd.Store(time.Now().Add(idleGrace).UnixNano())
+	c.socket.graceEnd.Store(time.Now().Add(idleGrace).UnixNano())
 	c.anonymous = l.anonymous.PushBack(c)
 	l.sources[c.source]++
 	return true
@@ -179,7 +181,7 @@ func (l *connLimiter) makeRoom() *conn {
 	defer l.mu.Unlock()
 	for e := l.anonymous.Front(); e != nil; e = e.Next() {
 		c := e.Value.(*conn)
-		if c.graceEnd.Load() <= now.UnixNano() && 2*l.sources[c.source]*len(l.sources) >= l.anonymous.Len() {
+		if c.socket.graceEnd.Load() <= now.UnixNano() && 2*l.sources[c.source]*len(l.sources) >= l.anonymous.Len() {
 			l.removeAnonymous(c)
 			return c
 		}
@@ -231,6 +233,9 @@ func (l *connLimiter) authenticate(c *conn, prefix string) (keepAlive bool) {
 // track records when a connection becomes idle or active, and when it closes.
 func (l *connLimiter) track(nc net.Conn, state http.ConnState) {
 	c := nc.(*conn)
+	if state != http.StateNew {
+		c.socket.stopMetering()
+	}
 	ended := state == http.StateClosed || state == http.StateHijacked
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -110,6 +111,7 @@ func occupy(t *testing.T, dial func() (net.Conn, error), n int, text string) *at
 			t.Fatal(err)
 		}
 		open.Add(1)
+		synctest.Wait() // The backlog is limited.
 		go func() {
 			defer open.Add(-1)
 			defer conn.Close()
