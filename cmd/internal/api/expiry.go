@@ -153,8 +153,15 @@ func (l *lease) checkAfter(delay time.Duration, pid int) {
 	if pid == 0 {
 		return
 	}
+	free, err := l.server.pools.exits.take(claim{l.prefix, l.ticket, 1})
+	if err != nil {
+		return
+	}
 	ctx, cancel := context.WithCancel(context.Background())
-	l.stopExitWatch = cancel
+	l.stopExitWatch = func() {
+		cancel()
+		free()
+	}
 	go func() {
 		if l.server.awaitExit(ctx, pid) {
 			l.check(pid)

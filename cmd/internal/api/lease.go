@@ -113,6 +113,9 @@ func (l *lease) startWaiting(request *status.AcquireRequest) {
 // request asks the node for the lock. A caller that waits for a semaphore makes the node request
 // all slots, which count against its share.
 func (l *lease) request(ctx context.Context, opts proxy.Request) (proxy.Lease, error) {
+	if opts.Try { // The node limits the rate at which tries request slots.
+		return l.server.cfg.Locks.Lock(ctx, opts)
+	}
 	free, err := l.server.pools.slots.take(claim{l.prefix, l.name, opts.Limit})
 	if err != nil {
 		return nil, err

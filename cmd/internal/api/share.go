@@ -17,6 +17,15 @@ import (
 // rest, and no number of prefixes gets all. A token without a prefix has no share, and is subject
 // only to the limit of the resource. SECURITY.md lists the resources.
 
+const (
+	// maxRequestedSlots limits the slots that the node requests for waiting callers with a prefix.
+	// The node requests all slots of a semaphore at once, and a larger burst delays other locks.
+	maxRequestedSlots = 2048
+	// maxExitWatches limits the leases with a prefix that wait for the exit of a process. Further
+	// leases are only checked every recheckInterval, because more checks would use up the CPU.
+	maxExitWatches = 1024
+)
+
 // usage counts the units of a resource that are in use. The zero value is ready to use. It is not
 // safe for concurrent use.
 type usage struct {
@@ -49,17 +58,18 @@ func errShareUsedUp(prefix, resource string) *client.Error {
 
 // pools are the shares of the resources whose limits are enforced elsewhere, mostly by the node.
 type pools struct {
-	watches, confirmations, cached, slots, updates, scans, inspections, actions pool
+	watches, confirmations, cached, slots, exits, updates, scans, inspections, actions pool
 }
 
-// newPools repeats the limits of the node. A linger turns a pool into a limit on a rate, or accounts
-// for a resource that outlasts its call.
+// newPools mostly repeats the limits of the node. A linger turns a pool into a limit on a rate, or
+// accounts for a resource that outlasts its call.
 func newPools(maxLeases int) *pools {
 	return &pools{
 		watches:       pool{resource: "watched locks", limit: 256, linger: proxy.WatchLinger},
 		confirmations: pool{resource: "confirmed locks", limit: maxLeases, linger: confirmPollTime + confirmTimeout},
 		cached:        pool{resource: "cached inspections", limit: maxCached, linger: cacheTime},
-		slots:         pool{resource: "requests for slots of semaphores", limit: MaxLeases},
+		slots:         pool{resource: "requests for slots of semaphores", limit: maxRequestedSlots},
+		exits:         pool{resource: "waits for the exit of a process", limit: maxExitWatches},
 		updates:       pool{resource: "updates of values and jobs", limit: 256},
 		scans:         pool{resource: "reads of values", limit: 16},
 		inspections:   pool{resource: "inspections", limit: 16, linger: time.Second},

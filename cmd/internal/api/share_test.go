@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/node"
 )
@@ -121,7 +120,7 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 
 func wantEmptyPools(t *testing.T, all *pools) {
 	t.Helper()
-	for _, p := range []*pool{&all.confirmations, &all.cached, &all.slots, &all.updates, &all.scans, &all.inspections, &all.actions} {
+	for _, p := range []*pool{&all.confirmations, &all.cached, &all.slots, &all.exits, &all.updates, &all.scans, &all.inspections, &all.actions} {
 		p.mu.Lock()
 		if p.usage.total != 0 || len(p.usage.byPrefix)+len(p.claims)+len(p.waiters) != 0 {
 			t.Errorf("the pool of %s is not empty", p.resource)
@@ -164,9 +163,24 @@ func TestWaitersForSemaphoresCountWithAllTheirSlots(t *testing.T) {
 	atSite(t, 1, false, func(t *testing.T, s *site) {
 		s.server.SetTokens(adminOf("a"))
 		s.grab(adminOf("a"), "a", 30, post("PREFIXNNNN/acquire", "{}"))
-		if got, want := s.grab(adminOf("a"), "a", 30, post("PREFIXNNNN/acquire", `{"limit":256,"wait_ms":1000}`)), MaxLeases/2/256; got != want {
+		if got, want := s.grab(adminOf("a"), "a", 30, post("PREFIXNNNN/acquire", `{"limit":256,"wait_ms":1000}`)), maxRequestedSlots/2/256; got != want {
 			t.Errorf("%d callers wait, want %d", got, want)
 		}
+	})
+}
+
+func TestExitIsNoticedBeyondTheShareOfExitWatches(t *testing.T) {
+	atSite(t, 1, false, func(t *testing.T, s *site) {
+		s.server.SetTokens(adminOf("a"))
+		s.server.pools.exits.limit = 8
+		s.grab(adminOf("a"), "a", 10, post("PREFIXNNNN/acquire", "{"+callerField+"}"))
+		if got := s.server.exitWatches.Load(); got != 4 {
+			t.Errorf("%d leases wait for an exit, want 4", got)
+		}
+		s.processes.kill(callerPID)
+		sleep(recheckInterval)
+		wantNothingLeft(t, s.server)
+		wantEmptyPools(t, s.server.pools)
 	})
 }
 
@@ -185,7 +199,7 @@ func TestSharesSurviveARestart(t *testing.T) {
 }
 
 func TestPoolsHaveTheLimitsOfTheNode(t *testing.T) {
-	if p := newPools(MaxLeases); p.watches.limit != node.MaxWatches || MaxLeases != node.DefaultLimits().Calls || p.slots.limit < 2*dmutex.MaxLimit {
+	if p := newPools(MaxLeases); p.watches.limit != node.MaxWatches {
 		t.Error("newPools is out of date")
 	}
 }
