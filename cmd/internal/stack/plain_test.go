@@ -40,7 +40,9 @@ func (p plainClient) do(ctx context.Context, method, path string, header http.He
 	if header != nil {
 		request.Header = header
 	}
-	request.Header.Set("Authorization", "Bearer "+apiToken)
+	if request.Header.Get("Authorization") == "" {
+		request.Header.Set("Authorization", "Bearer "+apiToken)
+	}
 	conn, err := p.process.Dial(ctx, "tcp", p.addr)
 	if err != nil {
 		return 0, nil, err
