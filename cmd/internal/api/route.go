@@ -149,7 +149,10 @@ func patternOf(u *url.URL) (pattern, name string) {
 }
 
 func unnamed(h http.Handler) handler {
-	return func(w http.ResponseWriter, r *http.Request, _ string) { h.ServeHTTP(w, r) }
+	return func(w http.ResponseWriter, r *http.Request, _ string) {
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(headerTimeout))
+		h.ServeHTTP(w, r)
+	}
 }
 
 // callFunc serves a call whose body is valid, and returns the body of the response.
