@@ -104,11 +104,14 @@ func TestValidTokenKeepsTheLeaseOfARevokedOne(t *testing.T) {
 func TestTokenThatIsListedAgainStaysValid(t *testing.T) {
 	atSite(t, 1, false, func(t *testing.T, s *site) {
 		s.setTokens(testToken)
-		lease, _ := s.clientWith(testToken).Lock(t.Context(), "x", client.Options{})
+		_, lease := s.callWith(testToken, "acquire", `{"ttl_ms":3600000}`)
+		s.callWith(testToken, "renew", lease.body())
 		s.setTokens(nextToken)
 		s.setTokens(testToken)
 		sleep(retirementTime + time.Minute)
-		s.unlock(lease)
+		if code, _ := s.callWith(testToken, "release", lease.body()); code != 200 {
+			t.Errorf("the release: got status %d", code)
+		}
 	})
 }
 

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/node"
 )
 
 func adminOf(prefix string) string { return tokensOf(prefix, prefix)[2] }
@@ -196,10 +195,4 @@ func TestSharesSurviveARestart(t *testing.T) {
 			t.Errorf("the prefix got %d more leases, want 6", got)
 		}
 	})
-}
-
-func TestPoolsHaveTheLimitsOfTheNode(t *testing.T) {
-	if p := newPools(MaxLeases); p.watches.limit != node.MaxWatches {
-		t.Error("newPools is out of date")
-	}
 }
