@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/freeport"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -98,9 +99,10 @@ func TestFloods(t *testing.T) {
 type flooded struct {
 	*cluster
 
-	trust     *tls.Config    // It is nil if the API does not use TLS.
-	untracked *fleet.Process // The flooded agent, if it uses TLS.
-	peak      int            // The highest resident memory of an agent so far, in MiB.
+	monitoring string         // The address of the flooded agent's monitoring port.
+	trust      *tls.Config    // It is nil if the API does not use TLS.
+	untracked  *fleet.Process // The flooded agent, if it uses TLS.
+	peak       int            // The highest resident memory of an agent so far, in MiB.
 }
 
 // greedyPrefixes are the prefixes of the tokens that flood the agent.
@@ -117,9 +119,18 @@ func newFlooded(t testing.TB, useTLS bool) *flooded {
 		tokens = append(tokens, tokenOf("read", prefix), tokenOf("lock", prefix), tokenOf("admin", prefix))
 	}
 	file := filepath.Join(t.TempDir(), "tokens")
-	flags := []string{"--api-token-file", file}
-	a := &flooded{cluster: newCluster(t, fleet.Config{
-		Members: fleet.Names(3), APIToken: tokens[0], Flags: func(string) []string { return flags },
+	addrs, err := freeport.Addrs(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	flags := func(name string) []string {
+		if name == floodedAgent {
+			return []string{"--api-token-file", file, "--monitoring", addrs[0]}
+		}
+		return []string{"--api-token-file", file}
+	}
+	a := &flooded{monitoring: addrs[0], cluster: newCluster(t, fleet.Config{
+		Members: fleet.Names(3), APIToken: tokens[0], Flags: flags,
 	})}
 	a.must(os.WriteFile(file, []byte(strings.Join(tokens, "\n")), 0o600))
 	a.startAll()
@@ -161,7 +172,7 @@ func (a *flooded) play(resource string) {
 	self, err := os.Executable()
 	a.must(err)
 	cmd := exec.Command(self)
-	cmd.Env = []string{floodVariable + "=" + strings.Join([]string{a.API(floodedAgent), a.address(floodedAgent), resource}, " ")}
+	cmd.Env = []string{floodVariable + "=" + strings.Join([]string{a.API(floodedAgent), a.address(floodedAgent), a.monitoring, resource}, " ")}
 	flood := a.program(cmd, nil)
 	var rounds int
 	var slowest time.Duration

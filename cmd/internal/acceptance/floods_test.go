@@ -24,14 +24,14 @@ import (
 )
 
 // floodVariable makes the test binary run a flood. A process of its own keeps its goroutines from
-// delaying the other caller. The value has the addresses of the API and of the member's port, and
-// the resource.
+// delaying the other caller. The value has the addresses of the API, of the member's port and of
+// the monitoring port, and the resource.
 const floodVariable = "TEST_FLOOD"
 
 // attack is the state of a running flood.
 type attack struct {
-	ctx       context.Context // It is done when the flood ends.
-	api, port string
+	ctx                   context.Context // It is done when the flood ends.
+	api, port, monitoring string
 
 	workers sync.WaitGroup
 	sent    atomic.Int64 // The number of requests or connections.
@@ -43,8 +43,8 @@ type attack struct {
 func runFlood(order string) int {
 	ctx, cancel := context.WithTimeout(context.Background(), floodTime)
 	defer cancel()
-	fields := strings.SplitN(order, " ", 3)
-	a, f := &attack{ctx: ctx, api: fields[0], port: fields[1]}, floods()[fields[2]]
+	fields := strings.SplitN(order, " ", 4)
+	a, f := &attack{ctx: ctx, api: fields[0], port: fields[1], monitoring: fields[2]}, floods()[fields[3]]
 	f.run(a)
 	a.workers.Wait()
 	fmt.Printf("%d sent, %d refused, invalid: %v\n", a.sent.Load(), a.refused.Load(), a.invalid.Load())
@@ -76,6 +76,11 @@ func floods() map[string]flood {
 			head+"a: "+strings.Repeat("a", 16<<10), head+"Content-Length: 4000\r\n\r\n{", head+"Transfer-Encoding: chunked\r\n\r\n1\r\n")},
 		"Health checks and the status page": {run: anonymous(500, strings.Repeat("GET /ui/app.js HTTP/1.1\r\nHost: localhost\r\n\r\n", 100),
 			strings.Repeat("GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n", 100), "GET /leaderz?lock=other/held HTTP/1.1\r\nHost: localhost\r\n\r\n")},
+		"The monitoring port": {run: func(a *attack) {
+			for _, text := range []string{"", head + largestHeader(), "GET /metrics HTTP/1.0\r\n\r\n", "GET /readyz HTTP/1.0\r\n\r\n"} {
+				a.connect(500, a.monitoring, text)
+			}
+		}},
 		"TLS handshakes of the API": {tls: true, run: func(a *attack) {
 			anonymous(1000, clientHello(), "\x16\x03\x01\x40\x00\x01\x00\xff\xff"+strings.Repeat("a", 8000))(a)
 		}},
