@@ -96,7 +96,7 @@ func floods() map[string]flood {
 		"Peeks and lists of values":                   {run: greedy("read", 200, get("/v1/values?limit=10000", "/v1/locks/NAME/value"))},
 		"Updates of values and jobs, and the disks":   {run: greedy("lock", 200, (*intruder).write)},
 		"Forced unlocks and step-downs":               {overloads: true, run: greedy("admin", 50, (*intruder).force)},
-		"Waits for the exit of a process":             {overloads: true, run: greedy("lock", 8, (*intruder).hoardWithProcess)},
+		"Waits for the exit of a process":             {run: greedy("lock", 8, (*intruder).hoardWithProcess)},
 		"The checkpoint":                              {overloads: true, restarts: true, run: greedy("lock", 8, (*intruder).hoard)},
 		"Fencing tokens":                              {run: greedy("lock", 50, (*intruder).churn)},
 		"The log and the events":                      {run: greedy("lock", 50, (*intruder).giveUp)},
@@ -317,10 +317,10 @@ func (in *intruder) write() {
 	}
 }
 
-func (in *intruder) acquireAndRelease(acquire, failure string) {
+func (in *intruder) acquireAndRelease(acquire, detail string) {
 	name := in.newName()
 	if secret := in.post(name, "acquire", acquire); secret != "" {
-		in.post(name, "release", fmt.Sprintf(`{"secret":%q,"failure":%q}`, secret, failure))
+		in.post(name, "release", fmt.Sprintf(`{"secret":%q,"detail":%q,"gave_up":%t}`, secret, detail, detail != ""))
 	}
 }
 
