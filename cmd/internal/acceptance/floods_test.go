@@ -86,6 +86,7 @@ func floods() map[string]flood {
 		}},
 		"Connections to the API after authentication": {run: greedy("read", 3200, (*intruder).stayIdle)},
 		"Leases and waiters":                          {overloads: true, run: greedy("lock", 8, (*intruder).hoard)},
+		"New requests for locks":                      {run: greedy("lock", 500, (*intruder).hoard)},
 		"Connections for blocking calls":              {overloads: true, run: greedy("lock", 3000, (*intruder).wait)},
 		"Long polls":                                  {overloads: true, run: greedy("read", 1500, (*intruder).pollOneLock)},
 		"Watched locks":                               {overloads: true, run: greedy("read", 8, get("/v1/locks/NAME/holders"))},

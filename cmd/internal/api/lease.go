@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -110,9 +111,24 @@ func (l *lease) startWaiting(request *status.AcquireRequest) {
 	go func() { l.onResult(l.request(ctx, opts)) }()
 }
 
-// request asks the node for the lock. A caller that waits for a semaphore makes the node request
-// all slots, which count against its share.
+// request asks the node for the lock, within the shares of the caller. A new request counts until
+// the members have answered it, but for maxStartTime at most. A caller that waits for a semaphore
+// makes the node request all slots, which count as well.
 func (l *lease) request(ctx context.Context, opts proxy.Request) (proxy.Lease, error) {
+	if l.prefix == "" {
+		return l.server.cfg.Locks.Lock(ctx, opts)
+	}
+	started, err := l.server.pools.starts.await(ctx, l.prefix)
+	if err != nil {
+		return nil, err
+	}
+	started = sync.OnceFunc(started)
+	defer started()
+	defer time.AfterFunc(maxStartTime, started).Stop()
+	opts.OnWaiting = func(w status.Waiting) {
+		started()
+		l.onWaiting(w)
+	}
 	if opts.Try { // The node limits the rate at which tries request slots.
 		return l.server.cfg.Locks.Lock(ctx, opts)
 	}

@@ -24,6 +24,11 @@ const (
 	// maxExitWatches limits the leases with a prefix that wait for the exit of a process. Further
 	// leases are only checked every recheckInterval, because more checks would use up the CPU.
 	maxExitWatches = 1024
+	// maxStarts limits the new requests of callers with a prefix that the members have not answered.
+	// Each message of another caller would have to wait behind them.
+	maxStarts = 64
+	// maxStartTime is how long a request counts as new.
+	maxStartTime = 100 * time.Millisecond
 )
 
 // usage counts the units of a resource that are in use. The zero value is ready to use. It is not
@@ -58,7 +63,7 @@ func errShareUsedUp(prefix, resource string) *client.Error {
 
 // pools are the shares of the resources whose limits are enforced elsewhere, mostly by the node.
 type pools struct {
-	watches, confirmations, cached, slots, exits, updates, scans, inspections, actions pool
+	watches, confirmations, cached, starts, slots, exits, updates, scans, inspections, actions pool
 }
 
 // newPools mostly repeats the limits of the node. A linger turns a pool into a limit on a rate, or
@@ -68,6 +73,7 @@ func newPools(maxLeases int) *pools {
 		watches:       pool{resource: "watched locks", limit: 256, linger: proxy.WatchLinger},
 		confirmations: pool{resource: "confirmed locks", limit: maxLeases, linger: confirmPollTime + confirmTimeout},
 		cached:        pool{resource: "cached inspections", limit: maxCached, linger: cacheTime},
+		starts:        pool{resource: "new requests for locks", limit: maxStarts},
 		slots:         pool{resource: "requests for slots of semaphores", limit: maxRequestedSlots},
 		exits:         pool{resource: "waits for the exit of a process", limit: maxExitWatches},
 		updates:       pool{resource: "updates of values and jobs", limit: 256},
