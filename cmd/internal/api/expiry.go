@@ -17,7 +17,7 @@ import (
 // agent sees that the caller and its command have exited, it releases the lock without waiting for
 // the TTL. To see that at once, it waits for the exit of one of the processes that keep the lease,
 // and then checks again. All methods of a lease in this file except check require that the caller
-// holds l.mu.
+// holds l.mu. A command does not keep a lease whose API token has been revoked (revocation.go).
 
 const (
 	// nextCallTime is how long after a call the agent begins to watch the caller's process. A caller
@@ -154,8 +154,15 @@ func (l *lease) checkAfter(delay time.Duration, pid int) {
 	if pid == 0 {
 		return
 	}
+	free, err := l.server.pools.exits.take(claim{l.prefix, l.ticket, 1})
+	if err != nil {
+		return
+	}
 	ctx, cancel := context.WithCancel(context.Background())
-	l.stopExitWatch = cancel
+	l.stopExitWatch = func() {
+		cancel()
+		free()
+	}
 	go func() {
 		if l.server.awaitExit(ctx, pid) {
 			l.check(pid)
@@ -236,7 +243,8 @@ func (l *lease) expire() (reason client.Reason, keeper int) {
 	default:
 		return "", l.terms.Caller.PID
 	}
-	if pid, running := l.commandProcess(); running {
+	outlivedToken := l.revoked && now >= l.terms.Expires
+	if pid, running := l.commandProcess(); running && !outlivedToken {
 		return "", pid
 	}
 	if !l.unlock(reason, l.endingAtExpiry(reason)) {
@@ -252,6 +260,9 @@ func (l *lease) endingAtExpiry(reason client.Reason) proxy.Ending {
 	if reason == client.ReasonTTL {
 		ending.Detail = "the caller stopped renewing the lease"
 		ending.GaveUp = l.supervisesCommand() // The guard process has killed the command.
+	}
+	if reason == client.ReasonTTL && l.revoked {
+		ending.Detail = "the API token of the caller was revoked"
 	}
 	if l.held == nil || ending.GaveUp {
 		return ending

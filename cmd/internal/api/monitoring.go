@@ -30,11 +30,11 @@ func (s *Server) monitoringConns() int { return max(2, min(maxMonitoringConns, s
 // It returns nil when the caller closes the listener. Shutdown does not affect it.
 func (s *Server) ServeMonitoring(listener net.Listener) error {
 	m := &monitoring{server: s, scrapes: make(chan struct{}, s.monitoringConns()/2)}
-	server := s.newHTTPServer(limitBody(allowHalfClose(checkOrigin(m, func() bool { return true }))))
+	server := newLimitedServer(allowHalfClose(checkOrigin(m, func() bool { return true })), s.monitoringConns, nil, s.cfg.Log)
 	// Otherwise a client could occupy its connection with requests whose responses it never reads.
 	server.SetKeepAlivesEnabled(false)
 	defer func() { _ = server.Close() }()
-	err := server.Serve(s.limitConns(server, listener, s.monitoringConns))
+	err := server.Serve(listener)
 	if errors.Is(err, net.ErrClosed) {
 		return nil
 	}

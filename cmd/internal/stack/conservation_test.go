@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -46,6 +47,7 @@ func (w *world) checkConservation() {
 	})
 	w.checkNames()
 	if !w.enables("small limits") {
+		w.agents[0].checkShare()
 		w.agents[0].checkCapacity()
 	}
 }
@@ -94,6 +96,39 @@ func (a *agent) get(path string) (int, string) {
 	defer p.Kill()
 	code, text, _ := plainClient{process: p, addr: addr}.do(ctx, http.MethodGet, path, nil, nil)
 	return code, string(text)
+}
+
+// checkShare checks that a greedy token with a prefix gets half of the capacity, and loses it when
+// the token is revoked.
+func (a *agent) checkShare() {
+	const token = "lock:greedy:" + apiToken + "-greedy"
+	setTokens := func(tokens string) {
+		a.writeFile("token", tokens)
+		a.current.Load().Signal(syscall.SIGHUP)
+		time.Sleep(ttl / 2)
+	}
+	setTokens(apiToken + "\n" + token)
+	p := plainClient{process: a.machine.Start(), addr: a.addr()}
+	defer p.process.Kill()
+	header := http.Header{"Authorization": {"Bearer " + token}}
+	request := status.AcquireRequest{Secret: apiToken, WaitMS: ttl.Milliseconds(), PollMS: ttl.Milliseconds(), TTLMS: time.Hour.Milliseconds()}
+	held := 0
+	for i := range pollingCallers {
+		var lease status.LeaseResponse
+		name := fmt.Sprint("greedy", i)
+		if p.call(a.ctx, http.MethodPost, name, "acquire", header, request, &lease) == nil &&
+			p.call(a.ctx, http.MethodPost, name, "renew", header, status.RenewRequest{Secret: lease.Secret}, &lease) == nil {
+			held++
+		}
+	}
+	if held != pollingCallers/2 {
+		a.foundf("conservation: a prefix does not get its share", "%s admits %d of %d callers", a.name, held, pollingCallers)
+	}
+	setTokens(apiToken)
+	time.Sleep(ttl)
+	if left := a.scrape()["dmutex_leases"]; left != 0 {
+		a.foundf("conservation: a revoked token keeps its leases", "%s has %v", a.name, left)
+	}
 }
 
 // checkCapacity checks that the agent admits exactly as many callers as a new one does.
