@@ -103,7 +103,7 @@ func (hl *holderLog) announced(q *queuedRequest, a Announcement) {
 		return
 	}
 	hl.track(q)
-	hl.forget(hl.find(q.requestID()))
+	hl.forget(hl.findOwn(q.session.key.name, q.requestID()))
 	if hl.admits(&hl.routine) {
 		hl.emit(hl.event(EventNewHolder, q))
 	}
@@ -129,7 +129,7 @@ func (hl *holderLog) ended(q *queuedRequest, outcome Outcome) {
 
 // releasedLate handles the Release of a request that the member no longer has.
 func (hl *holderLog) releasedLate(m *Message) {
-	lease := hl.find(m.ID)
+	lease := hl.findOwn(m.From, m.ID)
 	if lease == nil || lease.expired || m.Outcome.Reason == "" {
 		return
 	}
@@ -193,6 +193,15 @@ func (hl *holderLog) find(id RequestID) *timedOutLease {
 		if lease.holder.ID == id {
 			return lease
 		}
+	}
+	return nil
+}
+
+// findOwn is like find, but returns only a lease of the named node. A client may copy the ID of
+// another node's request.
+func (hl *holderLog) findOwn(node string, id RequestID) *timedOutLease {
+	if lease := hl.find(id); lease != nil && lease.holder.Node == node {
+		return lease
 	}
 	return nil
 }

@@ -281,3 +281,26 @@ func TestR70_ListOfLongLeasesIsLimited(t *testing.T) {
 		t.Errorf("the member lists %d of %d leases, beginning with %+v", len(listed), total, listed[:2])
 	}
 }
+
+// A client chooses its incarnation, so its requests can have the IDs of another node's requests.
+func TestR70_AnotherNodeCannotReportOnALease(t *testing.T) {
+	for _, forged := range []Message{
+		{Type: MsgRelease, Lock: "L", Outcome: Outcome{Reason: "forged"}},
+		{Type: MsgRequest, Lock: "M", Holding: true, Announcement: Announcement{Long: true}},
+	} {
+		c, _ := longLeaseCluster(t, 3, CallOptions{})
+		c.lying = true
+		c.separate("c")
+		c.run(2 * oneT)
+		member := c.nodes["c"]
+		lease := member.holderLog.timedOut[0]
+		forged.ID = lease.holder.ID
+		for _, m := range []Message{{Type: MsgKeepAlive}, forged} {
+			m.FromIncarnation, m.Sent = lease.holder.ID.Incarnation, c.clock("c")
+			member.Step(c.clock("c"), (&solo{n: member}).fill("y", m))
+		}
+		if !slices.Contains(member.holderLog.timedOut, lease) {
+			t.Errorf("a %v of another node has concluded the lease", forged.Type)
+		}
+	}
+}
