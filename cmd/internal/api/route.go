@@ -64,7 +64,7 @@ func (s *Server) newRoutes() []route {
 		{get, lockPattern, apitoken.Read, oneLock, s.pools.inspections.serve(serveJSON(s.getLock))},
 		{get, "/v1/values", apitoken.Read, listing, s.pools.scans.serve(s.getValues)},
 		{get, "/v1/jobs", apitoken.Read, listing, s.pools.inspections.serve(s.getJobs)},
-		{get, "/v1/cluster", apitoken.Read, listing, s.pools.inspections.serve(serveJSON(s.getCluster))},
+		{get, "/v1/cluster", apitoken.Read, listing, s.serveCluster},
 		{get, "/v1/status", apitoken.Read, noLocks, serveJSON(s.getStatus)},
 		{get, "/v1/events", apitoken.Read, allLocks, serveJSON(s.getHistory)},
 		{get, metricsPath, apitoken.Read, allLocks, s.metrics},

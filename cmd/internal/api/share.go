@@ -63,7 +63,7 @@ func errShareUsedUp(prefix, resource string) *client.Error {
 
 // pools are the shares of the resources whose limits are enforced elsewhere, mostly by the node.
 type pools struct {
-	watches, confirmations, cached, starts, slots, exits, updates, scans, inspections, actions pool
+	watches, confirmations, cached, pages, starts, slots, exits, updates, scans, inspections, actions pool
 }
 
 // newPools mostly repeats the limits of the node. A linger turns a pool into a limit on a rate, or
@@ -73,6 +73,7 @@ func newPools(maxLeases int) *pools {
 		watches:       pool{resource: "watched locks", limit: 256, linger: proxy.WatchLinger},
 		confirmations: pool{resource: "confirmed locks", limit: maxLeases, linger: confirmPollTime + confirmTimeout},
 		cached:        pool{resource: "cached inspections", limit: maxCached, linger: cacheTime},
+		pages:         pool{resource: "responses to status pages", limit: 16},
 		starts:        pool{resource: "new requests for locks", limit: maxStarts},
 		slots:         pool{resource: "requests for slots of semaphores", limit: maxRequestedSlots},
 		exits:         pool{resource: "waits for the exit of a process", limit: maxExitWatches},

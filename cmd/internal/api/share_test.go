@@ -96,7 +96,6 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 				s.server.cfg.MaxLeases = test.leases
 				s.server.cfg.MaxConns = func() int { return test.conns }
 				s.server.pools.confirmations.limit = test.leases
-				s.server.pools.inspections.limit = 100
 				s.server.SetTokens(testToken, adminOf("a"), adminOf("b"), adminOf("c"), adminOf("d"), tokensOf("a", "second")[1])
 				var got []string
 				for _, prefix := range strings.Fields("a b c")[:len(strings.Fields(test.want))] {
@@ -119,7 +118,7 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 
 func wantEmptyPools(t *testing.T, all *pools) {
 	t.Helper()
-	for _, p := range []*pool{&all.confirmations, &all.cached, &all.starts, &all.slots, &all.exits, &all.updates, &all.scans, &all.inspections, &all.actions} {
+	for _, p := range []*pool{&all.confirmations, &all.cached, &all.pages, &all.starts, &all.slots, &all.exits, &all.updates, &all.scans, &all.inspections, &all.actions} {
 		p.mu.Lock()
 		if p.usage.total != 0 || len(p.usage.byPrefix)+len(p.claims)+len(p.waiters) != 0 {
 			t.Errorf("the pool of %s is not empty", p.resource)
@@ -193,6 +192,22 @@ func TestSharesSurviveARestart(t *testing.T) {
 		s.server.cfg.MaxLeases = 32
 		if got := s.grab(adminOf("a"), "a", 10, post("PREFIXxNNNN/acquire", "{}")); got != 6 {
 			t.Errorf("the prefix got %d more leases, want 6", got)
+		}
+	})
+}
+
+func TestStatusPagesOfAPrefixDoNotWaitForEachOther(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		s.server.SetTokens(adminOf("a"))
+		sleep(2 * testTTL)
+		began := time.Now()
+		for range 30 {
+			if code, text := s.send(adminOf("a"), "GET /v1/cluster?cached", ""); code != 200 {
+				t.Fatalf("got %d %s", code, text)
+			}
+		}
+		if took := time.Since(began); took > cacheTime {
+			t.Errorf("the pages needed %v", took)
 		}
 	})
 }

@@ -95,7 +95,17 @@ func (s *Server) getLock(ctx context.Context, _ url.Values, name string) (status
 	return s.cfg.Node.InspectLock(ctx, name)
 }
 
-// getCluster serves GET /v1/cluster.
+// serveCluster serves GET /v1/cluster within the share of the caller. The cache already limits the
+// rate at which status pages query the members, so they count only until they have their response.
+func (s *Server) serveCluster(w http.ResponseWriter, r *http.Request, name string) {
+	share := &s.pools.inspections
+	if r.URL.Query().Has("cached") {
+		share = &s.pools.pages
+	}
+	share.serve(serveJSON(s.getCluster))(w, r, name)
+}
+
+// getCluster returns the response to GET /v1/cluster.
 func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (status.Cluster, error) {
 	limit, err := parseLimit(query)
 	if lock := query.Get("lock"); err == nil && lock != "" {
