@@ -23,6 +23,12 @@ const (
 	// idleGrace is how long a connection may take to authenticate, or wait between requests, while
 	// other connections are waiting to be accepted.
 	idleGrace = 250 * time.Millisecond
+	// burstPatience is how long maxAnonymous connections count as a burst of callers, and not as a
+	// flood. A host that opens so many connections is slow to use each of them.
+	burstPatience = time.Second
+	// burstCredit prolongs a burst for each connection that authenticates. A burst thus continues only
+	// while callers make room faster than headerTimeout does.
+	burstCredit = headerTimeout / maxAnonymous
 )
 
 // limitedServer is an HTTP server whose memory is bounded, whatever unauthenticated peers send.
@@ -116,6 +122,8 @@ type connLimiter struct {
 	sources       map[string]int // The number of anonymous connections from each IP address.
 	authenticated usage
 	idle          map[*conn]time.Time // The time since which each authenticated connection has been idle.
+	fullAt        time.Time           // When a connection has last waited because of maxAnonymous.
+	burstEnd      time.Time           // See isBurst.
 }
 
 // Accept returns the next connection as soon as there is room for it.
@@ -179,6 +187,9 @@ func (l *connLimiter) makeRoom() *conn {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.isBurst(now) {
+		return nil
+	}
 	for e := l.anonymous.Front(); e != nil; e = e.Next() {
 		c := e.Value.(*conn)
 		if c.socket.graceEnd.Load() <= now.UnixNano() && 2*l.sources[c.source]*len(l.sources) >= l.anonymous.Len() {
@@ -195,6 +206,23 @@ func (l *connLimiter) makeRoom() *conn {
 		}
 	}
 	return nil
+}
+
+// isBurst reports whether maxAnonymous connections are open that probably belong to callers. None of
+// them is closed then. A new burst begins only after a pause, so that a lasting flood gets
+// burstPatience only once. The caller must hold l.mu.
+func (l *connLimiter) isBurst(now time.Time) bool {
+	if l.anonymous.Len() < maxAnonymous {
+		return false
+	}
+	switch waited := now.Sub(l.fullAt); {
+	case waited >= headerTimeout:
+		l.burstEnd = now.Add(burstPatience)
+	case len(l.turns) == cap(l.turns) && l.fullAt.Before(l.burstEnd): // The callers are waiting for the agent.
+		l.burstEnd = l.burstEnd.Add(waited)
+	}
+	l.fullAt = now
+	return now.Before(l.burstEnd)
 }
 
 // isCrowded reports whether the authenticated connections alone nearly reach the limit. Anonymous
@@ -226,6 +254,7 @@ func (l *connLimiter) authenticate(c *conn, prefix string) (keepAlive bool) {
 		c.authenticated = true
 		c.prefix = prefix
 		l.authenticated.add(prefix, 1)
+		l.burstEnd = l.burstEnd.Add(min(burstCredit, burstPatience-time.Until(l.burstEnd)))
 	}
 	return c.authenticated && !l.isCrowded(limit)
 }

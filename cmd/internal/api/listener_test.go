@@ -150,7 +150,7 @@ func TestMemoryBeforeAuthenticationIsBounded(t *testing.T) {
 				w.server.SetTokens(testToken)
 				before := memoryInUse()
 				open := occupy(t, func() (net.Conn, error) { return w.listener.dial(t.Context(), "", "") }, maxAnonymous+200, text)
-				w.sleep(time.Second)
+				w.sleep(burstPatience + time.Second)
 				if grown := memoryInUse() - before; open.Load() > maxAnonymous || grown > memoryBound {
 					t.Errorf("%d connections are open, and use %d MiB", open.Load(), grown>>20)
 				}
@@ -198,4 +198,40 @@ func TestAnonymousPeersEvictNoCaller(t *testing.T) {
 		request("idle", idle)
 		request("slow", slow)
 	})
+}
+
+// Each caller needs longer than idleGrace to complete its request, as on a busy or a distant host.
+// The agent may be busy before that.
+func TestBurstOfSlowCallersIsServed(t *testing.T) {
+	const callers = 2 * maxAnonymous
+	request := get("/v1/status", "Authorization: Bearer "+testToken)
+	for _, busy := range []time.Duration{0, 2 * burstPatience} {
+		inWorld(t, 0, func(t *testing.T, w *world) {
+			w.server.SetTokens(testToken)
+			for turns := w.server.http.limiter.turns; len(turns) < cap(turns); {
+				turns <- struct{}{}
+				time.AfterFunc(busy+time.Millisecond, func() { <-turns })
+			}
+			var served atomic.Int64
+			for i := range callers {
+				conn, err := w.listener.dial(t.Context(), "", "")
+				if err != nil {
+					t.Fatal(err)
+				}
+				go func() {
+					defer conn.Close()
+					_, _ = io.WriteString(conn, request[:1])
+					sleep(busy + 3*idleGrace + time.Duration(i)*time.Millisecond)
+					_, _ = io.WriteString(conn, request[1:])
+					if _, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
+						served.Add(1)
+					}
+				}()
+				synctest.Wait() // The backlog is limited.
+			}
+			if w.sleep(headerTimeout); served.Load() != callers {
+				t.Errorf("busy for %v: %d of %d callers were served", busy, served.Load(), callers)
+			}
+		})
+	}
 }
