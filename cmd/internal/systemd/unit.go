@@ -41,7 +41,7 @@ CollectMode=inactive-or-failed
 
 // Unit is a system service, as its file and its drop-ins describe it.
 type Unit struct {
-	Command string // The effective value of ExecStart.
+	Command string // The effective value of ExecStart, without the prefix "-".
 	Stale   bool   // The files have changed since systemd has loaded them.
 
 	name    string
@@ -83,12 +83,18 @@ func parseUnit(name, text string) *Unit {
 			section = line
 		case section != "[Service]":
 		case strings.TrimSpace(key) == "ExecStart":
-			u.Command = strings.TrimSpace(value)
+			u.Command = withoutIgnorePrefix(strings.TrimSpace(value))
 		default:
 			u.service += line + "\n"
 		}
 	}
 	return u
+}
+
+// withoutIgnorePrefix removes "-" from the special characters with which a command begins.
+func withoutIgnorePrefix(command string) string {
+	rest := strings.TrimLeft(command, "@-:+!")
+	return strings.ReplaceAll(strings.TrimSuffix(command, rest), "-", "") + rest
 }
 
 // Mentions reports whether the command or another setting of the service contains a path.

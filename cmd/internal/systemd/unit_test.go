@@ -23,3 +23,12 @@ Group=y
 		t.Errorf("got the command %q and the settings %q", u.Command, u.service)
 	}
 }
+
+// Run adds the prefix "-", and systemd rejects a command that has it twice.
+func TestParseUnitOmitsThePrefixThatIgnoresFailures(t *testing.T) {
+	for command, want := range map[string]string{"-/bin/a-b -c": "/bin/a-b -c", "+-/bin/a": "+/bin/a", "/bin/a-b -c": "/bin/a-b -c"} {
+		if got := parseUnit("x", "[Service]\nExecStart="+command).Command; got != want {
+			t.Errorf("%q: got %q, want %q", command, got, want)
+		}
+	}
+}
