@@ -59,9 +59,9 @@ const (
 	EventStepDown EventKind = "step_down"
 )
 
-// Events about the leases of all nodes that last for at least 2 seconds. Every voter emits them, and
-// logs them at the level Info. They all set Lock, Node, Host, Label, RequestID and Held. They set
-// Token, Shared and Slot if the lease has them.
+// Events about the leases of all nodes that last for at least 2 seconds. Every voter emits them,
+// and logs them at the level Info. They all set Lock, Node, Host, Label, RequestID and Held. They
+// set Token, Shared and Slot if the lease has them.
 //
 // A voter omits a lease that ends before its holder has reached the voter, for example during a
 // partition. It emits about 10 of these events per second at most, and counts the others in an

@@ -83,8 +83,8 @@ func TestPartitionedMemberLogsALossOfContact(t *testing.T) {
 	})
 }
 
-// wantLine checks that a node has logged exactly one line with a message, and that this line contains
-// all of the parts.
+// wantLine checks that a node has logged exactly one line with a message, and that this line
+// contains all of the parts.
 func (s *site) wantLine(name, message string, parts ...string) {
 	s.t.Helper()
 	s.wantLogged(name, 1, "info", message)

@@ -142,8 +142,8 @@ func TestR32_ClientThatClaimsToHoldIsBounded(t *testing.T) {
 	}
 }
 
-// A client has crashed at its limit. Its next process reaches its own limit, half with requests that
-// it has since released in vain, and still gets a further grant for each lock that it holds.
+// A client has crashed at its limit. Its next process reaches its own limit, half with requests
+// that it has since released in vain, and still gets a further grant for each lock that it holds.
 func TestR32_HoldersOfAClientFitBesideItsPredecessor(t *testing.T) {
 	const calls = 3
 	s := newMember(t, func(c *Config) { c.Limits.Calls = calls })

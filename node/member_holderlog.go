@@ -23,8 +23,8 @@ const (
 	maxVisitedLeases = 16 * MaxListedLeases
 )
 
-// holderLog reports the start and the end of each long lease that this member has granted (R70). Its
-// timer reports how many events were omitted.
+// holderLog reports the start and the end of each long lease that this member has granted (R70).
+// Its timer reports how many events were omitted.
 type holderLog struct {
 	timer
 	*shared
@@ -61,8 +61,8 @@ type LongLease struct {
 }
 
 // LongLeases returns the long leases that this member has granted, in the order of their
-// announcement, and their total number. The list has only the first lease of each lock and host, and
-// at most [MaxListedLeases] elements. The caller owns it.
+// announcement, and their total number. The list has only the first lease of each lock and host,
+// and at most [MaxListedLeases] elements. The caller owns it.
 func (n *Node) LongLeases(now Instant) (leases []LongLease, total int) {
 	listed := make(map[LongLease]bool)
 	e := n.holderLog.leases.Front()
@@ -176,8 +176,8 @@ func (hl *holderLog) remember(q *queuedRequest) {
 	hl.timers.set(lease, hl.now)
 }
 
-// forget removes a lease, which may be nil. If the members are still being asked about the lease, it
-// reports the loss of contact.
+// forget removes a lease, which may be nil. If the members are still being asked about the lease,
+// it reports the loss of contact.
 func (hl *holderLog) forget(lease *timedOutLease) {
 	if lease == nil {
 		return

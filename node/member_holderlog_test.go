@@ -251,7 +251,8 @@ func TestR70_RoutineLeasesAreLimitedAndHideNoExpiry(t *testing.T) {
 	}
 }
 
-// A request yields a grant, holds the lock without it, and its Yield arrives after the announcement.
+// A request yields a grant, holds the lock without it, and its Yield arrives after the
+// announcement.
 func TestR70_DelayedYieldDoesNotEndALease(t *testing.T) {
 	c, call := longLeaseCluster(t, 3, CallOptions{})
 	q := c.nodes["c"].locks["L"].grants[0]

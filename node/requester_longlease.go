@@ -27,8 +27,8 @@ type Outcome struct {
 	Detail string
 }
 
-// Announcement is what a member knows about a long lease, apart from its caller. The zero value means
-// that there is no long lease.
+// Announcement is what a member knows about a long lease, apart from its caller. The zero value
+// means that there is no long lease.
 type Announcement struct {
 	Long  bool
 	Token uint64 // The fencing token of the lease, or zero.
@@ -61,8 +61,8 @@ func (r *request) announcement(now Instant) Announcement {
 	return Announcement{Long: true, Token: l.commit.token}
 }
 
-// needsRequest reports whether member i has yet to grant a request, or to confirm the announcement of
-// its long lease (R16, R63).
+// needsRequest reports whether member i has yet to grant a request, or to confirm the announcement
+// of its long lease (R16, R63).
 func (rq *requester) needsRequest(r *request, i int) bool {
 	if rq.validity.grantExpiry(r, i) <= rq.now {
 		return true

@@ -244,8 +244,8 @@ func explanation(e *dmutex.Event) string {
 	return ": " + e.Detail
 }
 
-// newHolder records a long lease of any node. For a caller of this agent, the entry replaces the one
-// about the acquisition.
+// newHolder records a long lease of any node. For a caller of this agent, the entry replaces the
+// one about the acquisition.
 func (h *history) newHolder(e *dmutex.Event) {
 	h.takeUnfinished(e)
 	detail := tokenOf(e)

@@ -113,8 +113,8 @@ type authenticator struct {
 	interval time.Duration        // The time until the next log line is allowed.
 }
 
-// setTokens replaces the list of API tokens, and retires or revokes the removed ones. If the list is
-// empty, no token is required, and none is revoked.
+// setTokens replaces the list of API tokens, and retires or revokes the removed ones. If the list
+// is empty, no token is required, and none is revoked.
 func (a *authenticator) setTokens(tokens []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -145,8 +145,8 @@ func (a *authenticator) setTokens(tokens []string) {
 	a.callers = next
 }
 
-// revocationTime returns when a token that is removed now is revoked. That is at once, unless one of
-// the added tokens replaces it.
+// revocationTime returns when a token that is removed now is revoked. That is at once, unless one
+// of the added tokens replaces it.
 func (a *authenticator) revocationTime(removed caller, added map[tokenHash]caller) time.Duration {
 	for _, c := range added {
 		if c.isCurrent() && c.Prefix == removed.Prefix && min(c.Role, removed.Role) >= apitoken.Lock {

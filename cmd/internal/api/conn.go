@@ -122,8 +122,8 @@ func (lc *lineCounter) count(data []byte) {
 }
 
 // meteredSocket is the socket below a connection. Until the header of the first request has
-// arrived, it makes the connections take turns at computing. A flood of handshakes or requests would
-// otherwise delay the renewals of leases. It also limits the input of the TLS handshake.
+// arrived, it makes the connections take turns at computing. A flood of handshakes or requests
+// would otherwise delay the renewals of leases. It also limits the input of the TLS handshake.
 type meteredSocket struct {
 	net.Conn
 

@@ -34,8 +34,8 @@ type limitedServer struct {
 	limiter *connLimiter
 }
 
-// newLimitedServer returns a server for at most maxConns connections. It uses TLS unless certificate
-// is nil.
+// newLimitedServer returns a server for at most maxConns connections. It uses TLS unless
+// certificate is nil.
 func newLimitedServer(handler http.Handler, maxConns func() int,
 	certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error), logger logrus.FieldLogger,
 ) limitedServer {
@@ -69,8 +69,8 @@ func (s limitedServer) Serve(listener net.Listener) error {
 }
 
 // limitAnonymousRequests closes a connection after its second request in a row without a valid
-// token. A caller can thus probe /readyz first, but an anonymous peer cannot fill the buffers of its
-// socket with responses, and a revoked token cannot keep its connections.
+// token. A caller can thus probe /readyz first, but an anonymous peer cannot fill the buffers of
+// its socket with responses, and a revoked token cannot keep its connections.
 func limitAnonymousRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c := connOf(r)
@@ -82,8 +82,9 @@ func limitAnonymousRequests(next http.Handler) http.Handler {
 	})
 }
 
-// authenticateConn protects the connection of a request from anonymous peers. The connection remains
-// anonymous, and ends after the response, if the prefix has used up its share of connections.
+// authenticateConn protects the connection of a request from anonymous peers. The connection
+// remains anonymous, and ends after the response, if the prefix has used up its share of
+// connections.
 func authenticateConn(w http.ResponseWriter, r *http.Request, prefix string) {
 	c := connOf(r)
 	switch {
@@ -173,7 +174,8 @@ func (l *connLimiter) admit(c *conn) bool {
 // makeRoom removes the oldest anonymous connection whose grace period has ended, and returns it for
 // the caller to close. It spares an IP address that has less than half the average number of
 // connections, so that a flood does not affect slow callers on other hosts. If authenticated
-// connections have left too little room, makeRoom also ends those that have been idle for idleGrace.
+// connections have left too little room, makeRoom also ends those that have been idle for
+// idleGrace.
 func (l *connLimiter) makeRoom() *conn {
 	limit := l.limit()
 	now := time.Now()

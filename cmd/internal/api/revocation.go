@@ -9,7 +9,8 @@ import (
 // leases end within one lease TTL, unless a valid token renews them.
 //
 // A token that is replaced by a new one with the same prefix is retired first, because its callers
-// may receive the new token later than the agent. A retired token is valid only for existing leases.
+// may receive the new token later than the agent. A retired token is valid only for existing
+// leases.
 
 // retirementTime is how long a token is retired before it is revoked. Kubernetes takes up to 90
 // seconds to update the file of a caller.
@@ -103,8 +104,8 @@ func (l *lease) stopFollowing() {
 	}
 }
 
-// onRevoked leaves the caller one lease TTL to renew with another token. No response has promised the
-// lock for longer. The caller must hold l.mu.
+// onRevoked leaves the caller one lease TTL to renew with another token. No response has promised
+// the lock for longer. The caller must hold l.mu.
 func (l *lease) onRevoked() {
 	l.revoked = true
 	l.shorten(l.server.cfg.TTL)

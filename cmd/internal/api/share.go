@@ -176,8 +176,8 @@ func (p *pool) grant() {
 	}
 }
 
-// afterLinger returns a function that waits for the linger in the background, and then calls release
-// with p.mu held.
+// afterLinger returns a function that waits for the linger in the background, and then calls
+// release with p.mu held.
 func (p *pool) afterLinger(release func()) func() {
 	free := func() {
 		p.mu.Lock()

@@ -93,8 +93,8 @@ func (s *leaseSet) releaseAfterStop(ctx context.Context) error {
 	return s.cause
 }
 
-// release releases the leases with the result of their work. If a release fails, the agent sees this
-// process exit, or the lease expires.
+// release releases the leases with the result of their work. If a release fails, the agent sees
+// this process exit, or the lease expires.
 func (s *leaseSet) release(ctx context.Context, result error) {
 	for _, lease := range slices.Backward(s.held) {
 		_ = lease.UnlockAfter(ctx, result)

@@ -129,8 +129,9 @@ func (k *leaseChecker) checkEnd(h *holding, e dmutex.Event) {
 	}
 }
 
-// checkLoggedEnd checks that no member logs the end of a lease on which a caller still counts. Only a
-// forced unlock can end such a lease, and a member that has missed the Release does not know of it.
+// checkLoggedEnd checks that no member logs the end of a lease on which a caller still counts. Only
+// a forced unlock can end such a lease, and a member that has missed the Release does not know of
+// it.
 func (k *leaseChecker) checkLoggedEnd(e dmutex.Event) {
 	if e.Reason == string(dmutex.LossForced) || e.Reason == "unknown" {
 		return
