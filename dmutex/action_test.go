@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
@@ -239,7 +240,7 @@ func TestForceUnlockDoesNotWaitForInspections(t *testing.T) {
 		lease := mustLock(t, w.node(1).Mutex("L", WithLongHold()))
 		time.Sleep(time.Second)
 		w.net.SetCut("n03", "n02", true) // Inspections now wait for n03.
-		inspected := make(chan error, 10*maxInspections)
+		inspected := make(chan error, 10*proxy.MaxInspections)
 		for range cap(inspected) {
 			go func() { _, err := w.node(2).Inspect(context.Background(), ""); inspected <- err }()
 		}

@@ -4,13 +4,8 @@ import (
 	"context"
 	"sync"
 
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/node"
-)
-
-// These limits bound the concurrent operations of one node. Further operations wait.
-const (
-	maxInspections = 16
-	maxActions     = 4
 )
 
 // rounds routes the answers to inspections and actions from the loop to their callers. A
@@ -32,8 +27,8 @@ type round struct {
 
 func newRounds() *rounds {
 	return &rounds{
-		inspections: make(limiter, maxInspections),
-		actions:     make(limiter, maxActions),
+		inspections: make(limiter, proxy.MaxInspections),
+		actions:     make(limiter, proxy.MaxActions),
 		active:      make(map[uint64]chan node.Event),
 	}
 }

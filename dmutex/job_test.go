@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/value"
 )
@@ -304,7 +305,7 @@ func TestJobThatEndsDuringAQueryIsNotUnknown(t *testing.T) {
 		go s.at("a").DoOnce(t.Context(), "job", "daily", func(context.Context) error { time.Sleep(2 * time.Second); return nil })
 		time.Sleep(time.Second)
 		inspections := s.at("b").rounds.inspections
-		for range maxInspections { // The query finds no result, and its inspection then has to wait.
+		for range proxy.MaxInspections { // The query finds no result, and its inspection then has to wait.
 			inspections.acquire(t.Context(), nil)
 			time.AfterFunc(2*time.Second, inspections.release)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/value"
 )
@@ -104,11 +105,11 @@ func (n *Node) scanJobs(ctx context.Context, name string, limit int) (jobs []lis
 func (n *Node) endedLeases(ctx context.Context, jobs []listedJob) map[string]bool {
 	open := slices.DeleteFunc(slices.Clone(jobs), func(j listedJob) bool { return j.lease == "" })
 	complete := false
-	if len(open) > maxInspections {
+	if len(open) > proxy.MaxInspections {
 		open, complete = n.withoutHolder(ctx, "", open)
 	}
 	if !complete {
-		open = n.withoutHolderByName(ctx, open[:min(len(open), maxInspections)])
+		open = n.withoutHolderByName(ctx, open[:min(len(open), proxy.MaxInspections)])
 	}
 	ended := make(map[string]bool)
 	for _, job := range open {

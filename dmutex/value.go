@@ -16,10 +16,6 @@ import (
 // MaxValueBytes is the maximum size of a value's data.
 const MaxValueBytes = value.MaxData
 
-// maxScans bounds the concurrent reads without a lock on one node. Further reads wait. The pages
-// that answer this many reads fit the queue of a connection.
-const maxScans = 16
-
 // Value is the small durable value of a lock. Only the lock's holder can write it. The zero Value
 // stands for a lock that has no value.
 //

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/value"
@@ -164,7 +165,7 @@ func TestValuesNeedAMajority(t *testing.T) {
 
 		s.do("kill b")
 		var wg sync.WaitGroup
-		for range 2 * maxScans { // A read that is given up must free its slot.
+		for range 2 * proxy.MaxScans { // A read that is given up must free its slot.
 			wg.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), oneWay)
 				defer cancel()

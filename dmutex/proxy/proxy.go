@@ -15,11 +15,24 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport"
 )
 
 // MaxNoteBytes is the maximum size of a note. See [Lease.SetNote].
 const MaxNoteBytes = 4096
+
+// These constants limit the concurrent operations of one node, which all its callers share.
+const (
+	MaxWatches     = node.MaxWatches  // Watched locks. Further watches fail.
+	MaxUpdates     = value.MaxStarted // Reads and writes of values under a lease. Further ones wait.
+	MaxInspections = 16               // Inspections. Further ones wait.
+	MaxActions     = 4                // Forced unlocks and requests to step down. Further ones wait.
+	// MaxScans limits the reads of values without a lock. Further reads wait. The pages that answer
+	// this many reads fit the queue of a connection.
+	MaxScans = 16
+)
 
 // WatchLinger is how long the node continues to watch a lock after [Node.AwaitHolders] has
 // returned, so that the next call finds the holders without asking the members again.

@@ -22,9 +22,9 @@ type writer struct {
 	goal      *Value // The value of the Write in progress, or nil during a Read.
 }
 
-// maxStarted bounds the operations that a node works on at the same time (V10). Their requests fit
+// MaxStarted bounds the operations that a node works on at the same time (V10). Their requests fit
 // the queue of a connection, so they do not displace the messages that renew the node's leases.
-const maxStarted = 256
+const MaxStarted = 256
 
 // findWriter returns the index at which the writer of a call is, or at which it would be inserted.
 func (m *Machine) findWriter(call uint64) (int, bool) {
@@ -81,7 +81,7 @@ func (m *Machine) addOperation(w *writer, goal *Value) {
 
 // startOperations starts the oldest queued operations for which there is room (V10).
 func (m *Machine) startOperations() {
-	for m.started < min(len(m.operations), maxStarted) {
+	for m.started < min(len(m.operations), MaxStarted) {
 		w := m.operations[m.started]
 		m.started++
 		w.busySince = m.host.Now()

@@ -66,20 +66,20 @@ type pools struct {
 	watches, confirmations, cached, starts, slots, exits, updates, scans, inspections, actions pool
 }
 
-// newPools mostly repeats the limits of the node. A linger turns a pool into a limit on a rate, or
-// accounts for a resource that outlasts its call.
+// newPools returns the pools of a server. A unit that lingers after its call limits a rate, or
+// accounts for a resource that outlasts the call.
 func newPools(maxLeases int) *pools {
 	return &pools{
-		watches:       pool{resource: "watched locks", limit: 256, linger: proxy.WatchLinger},
+		watches:       pool{resource: "watched locks", limit: proxy.MaxWatches, linger: proxy.WatchLinger},
 		confirmations: pool{resource: "confirmed locks", limit: maxLeases, linger: confirmPollTime + confirmTimeout},
 		cached:        pool{resource: "cached inspections", limit: maxCached, linger: cacheTime},
 		starts:        pool{resource: "new requests for locks", limit: maxStarts},
 		slots:         pool{resource: "requests for slots of semaphores", limit: maxRequestedSlots},
 		exits:         pool{resource: "waits for the exit of a process", limit: maxExitWatches},
-		updates:       pool{resource: "updates of values and jobs", limit: 256},
-		scans:         pool{resource: "reads of values", limit: 16},
-		inspections:   pool{resource: "inspections", limit: 16, linger: time.Second},
-		actions:       pool{resource: "forced unlocks and step-downs", limit: 4, linger: time.Second / 4},
+		updates:       pool{resource: "updates of values and jobs", limit: proxy.MaxUpdates},
+		scans:         pool{resource: "reads of values", limit: proxy.MaxScans},
+		inspections:   pool{resource: "inspections", limit: proxy.MaxInspections, linger: time.Second},
+		actions:       pool{resource: "forced unlocks and step-downs", limit: proxy.MaxActions, linger: time.Second / 4},
 	}
 }
 
