@@ -343,7 +343,7 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 	case node.EventHoldersOmitted:
 		em.emit(Event{
 			Kind: EventWarning, Message: "the log of holders is incomplete, because too many leases began or ended",
-			Err: fmt.Errorf("%d lines were omitted in 10 seconds", c.Omitted),
+			Err: fmt.Errorf("%d lines were omitted", c.Omitted),
 		})
 	case node.EventRequested:
 		em.emitRequest(c, name, Event{

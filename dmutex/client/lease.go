@@ -189,8 +189,8 @@ func (l *Lease) Unlock(ctx context.Context) error {
 }
 
 // UnlockAfter is like [Lease.Unlock], and reports the result of the work, which is nil after a
-// success. The agent's events show the first [status.MaxDetailBytes] of its text. So do the logs of
-// all members, if the lease has lasted for 2 seconds.
+// success. The agent's events show the first [status.MaxDetailBytes] of its text. The logs of all
+// members show that text too if the lease has lasted for 2 seconds.
 func (l *Lease) UnlockAfter(ctx context.Context, result error) error {
 	return l.release(ctx, status.ReleaseRequest{Detail: detailOf(result)})
 }
@@ -203,8 +203,8 @@ func (l *Lease) GiveUp(ctx context.Context, failure error) error {
 }
 
 // detailOf returns a text that the agent accepts as [status.ReleaseRequest.Detail].
-func detailOf(failure error) string {
-	if failure == nil {
+func detailOf(result error) string {
+	if result == nil {
 		return ""
 	}
 	text := strings.Map(func(r rune) rune {
@@ -212,7 +212,7 @@ func detailOf(failure error) string {
 			return r
 		}
 		return ' '
-	}, failure.Error())
+	}, result.Error())
 	return strings.ToValidUTF8(text[:min(len(text), status.MaxDetailBytes)], "") // The limit may split the last character.
 }
 

@@ -185,7 +185,8 @@ type Lease interface {
 
 // Ending describes the end of a lease. The zero value is a release without an explanation.
 type Ending struct {
-	// Detail says how the work has ended. The result of a job takes precedence, unless GaveUp is set.
+	// Detail says how the work has ended. The result of a job takes precedence, unless GaveUp or
+	// Expired is set.
 	Detail string
 	// GaveUp reports that the holder has aborted its work. The lease then counts as lost.
 	GaveUp bool
