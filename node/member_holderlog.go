@@ -11,13 +11,14 @@ import (
 // These constants limit the log of holders (R70).
 const (
 	reportsPerSecond = 5           // The sustained rate of routine reports, and that of notable ones.
-	reportBurst      = 20 * Second // This much time's worth of either rate may be used at once.
+	reportBurst      = 20 * Second // A burst may use up the rate of this period.
 	omissionInterval = 10 * Second // The time between two counts of the omitted reports.
 	notableLeaseAge  = 60 * Second // The release of an older lease is notable.
 	maxTimedOut      = 256         // The number of leases that are remembered after their sessions.
 )
 
-// These constants limit the result and the cost of [Node.LongLeases].
+// These constants limit the result and the cost of [Node.LongLeases]. The alerts in
+// cmd/dmutex/packaging/chart/alerts.yml repeat MaxListedLeases.
 const (
 	MaxListedLeases  = 1000
 	maxVisitedLeases = 16 * MaxListedLeases
@@ -38,7 +39,8 @@ type holderLog struct {
 }
 
 // timedOutLease is a long lease whose session at this member has timed out. The holder may still
-// reach the other members, so the lease has not necessarily expired. The timer asks them.
+// reach the other members, so the lease has not necessarily expired. The timer queries those
+// members.
 type timedOutLease struct {
 	timer
 	lock   string
@@ -201,8 +203,8 @@ func (t *timedOutLease) session() sessionKey {
 	return sessionKey{t.holder.Node, t.holder.ID.Incarnation}
 }
 
-// ask starts a round of questions to all members, including this one. After the last round it
-// reports the loss of contact.
+// ask starts a round of Timeout messages to all members, including this one. After the last round
+// it reports the loss of contact.
 func (hl *holderLog) ask(lease *timedOutLease) {
 	if hl.now >= lease.askUntil || hl.stopped {
 		hl.conclude(lease, EventHolderUnreachable, Outcome{})

@@ -123,7 +123,8 @@ const (
 )
 
 // maxRequestsPerLock is the number of requests for one lock at which a member refuses those of
-// clients (R32). Only shares can reach it. The work for one request grows with their number.
+// clients (R32). Only the requests of readers can reach it. The work for one request grows with the
+// number of requests for its lock.
 const maxRequestsPerLock = 8 * MaxShares
 
 // refusal returns the reason why a session may not have another request, or zero (R32).
@@ -345,8 +346,8 @@ func (mb *member) endSession(s *session, end EndReason) {
 	mb.setVoteRequest(s, false)
 }
 
-// locksOf replaces the sorted names of requests by those of their locks. It merges the shares of a
-// lock, because work that scans a long queue must not be repeated for each of them.
+// locksOf replaces the sorted names of requests by those of their locks. It lists a lock only once,
+// because work that scans a long queue must not be repeated for each reader.
 func locksOf(names []string) []string {
 	for i, name := range names {
 		names[i] = grantedAs(name)

@@ -71,8 +71,8 @@ func (wt *watchTable) handleWatch(m *Message) {
 	wt.reply(s, m.Lock, report)
 }
 
-// endWatches removes the watches of a session that has ended. They go in the current step, so that
-// a node cannot collect watches by opening one session after another (R32).
+// endWatches removes the watches of a session that has ended. They are deleted in the current step,
+// so that a node cannot collect watches by opening one session after another (R32).
 func (wt *watchTable) endWatches(s *session) {
 	for _, lock := range sortedKeys(s.watches) {
 		w := wt.watched[lock]

@@ -86,8 +86,9 @@ type request struct {
 	outbid        bool    // A member has refused a proposal or a ballot as too low.
 	handoffStart  Instant // When a member that had queued the request first granted it.
 	watched       bool    // A member has reported that some node watches the lock (R63).
-	// How the request's long lease has ended, for its Release. If the previous request has ended
-	// without a Release, how its lease has ended, for the Requests (R69).
+	// outcome describes the end of the request's long lease, which its Release carries. If the
+	// previous request has ended without a Release, outcome describes that request's lease instead,
+	// and the Requests carry it (R69).
 	outcome Outcome
 
 	// These fields decide whether the lock may be cached (R51).
