@@ -31,7 +31,7 @@ type tokenHash = [sha256.Size]byte
 type caller struct {
 	apitoken.Scope
 
-	validity *validity // It is nil if no token is required.
+	validity *validity // The lifetime of the token, or nil if no token is required.
 	hash     tokenHash // The hash of the token, or zero if no token is required.
 	retired  bool      // The token is no longer in the list, and is valid only for existing leases.
 }
@@ -145,8 +145,8 @@ func (a *authenticator) setTokens(tokens []string) {
 	a.callers = next
 }
 
-// revocationTime returns when a token that is removed now is revoked. That is at once, unless one
-// of the added tokens replaces it.
+// revocationTime returns when a token that is removed now is revoked. The token is revoked at once,
+// unless one of the added tokens replaces it.
 func (a *authenticator) revocationTime(removed caller, added map[tokenHash]caller) time.Duration {
 	for _, c := range added {
 		if c.isCurrent() && c.Prefix == removed.Prefix && min(c.Role, removed.Role) >= apitoken.Lock {
@@ -221,16 +221,16 @@ func (a *authenticator) refuse(w http.ResponseWriter, r *http.Request, err error
 		w.Header().Set("WWW-Authenticate", strings.TrimSpace(bearerPrefix))
 	}
 	denied := code == client.CodeUnauthorized || code == client.CodePermissionDenied
-	if denied && !a.onlyWatches(r) {
+	if denied && !a.isRoutineRead(r) {
 		a.logRefusal(r.RemoteAddr)
 	}
 	writeError(w, err)
 }
 
-// onlyWatches reports whether a request only reads, and carries either no token or a valid one. Its
-// refusal is routine: that is how the status page learns that it needs a token, and what its token
-// permits.
-func (a *authenticator) onlyWatches(r *http.Request) bool {
+// isRoutineRead reports whether a request only reads, and carries either no token or a valid one.
+// Its refusal is routine: that is how the status page learns that it needs a token, and what its
+// token permits.
+func (a *authenticator) isRoutineRead(r *http.Request) bool {
 	reads := slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodOptions}, r.Method)
 	wrongToken := len(r.Header.Values("Authorization")) > 0 && !a.identify(r).isCurrent()
 	return reads && !wrongToken

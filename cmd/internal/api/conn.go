@@ -122,8 +122,9 @@ func (lc *lineCounter) count(data []byte) {
 }
 
 // meteredSocket is the socket below a connection. Until the header of the first request has
-// arrived, it makes the connections take turns at computing. A flood of handshakes or requests
-// would otherwise delay the renewals of leases. It also limits the input of the TLS handshake.
+// arrived, it limits how many connections use the CPU at the same time. A flood of handshakes or
+// requests would otherwise delay the renewals of leases. It also limits the input of the TLS
+// handshake.
 type meteredSocket struct {
 	net.Conn
 
@@ -178,7 +179,7 @@ func (m *meteredSocket) Write(p []byte) (int, error) {
 // CloseWrite shuts down the sending side.
 func (m *meteredSocket) CloseWrite() error { return closeWrite(m.Conn) }
 
-// awaitTurn blocks until the connection may compute. The peer is not to blame for that wait, so its
+// awaitTurn blocks until the connection may use the CPU. The peer does not cause that wait, so its
 // grace period is suspended meanwhile.
 func (m *meteredSocket) awaitTurn() {
 	began := time.Now()

@@ -33,7 +33,7 @@ type lease struct {
 	suspended bool          // The lease has ended here, and has been saved for the next agent.
 
 	token          caller      // The API token that has acquired or renewed the lease last.
-	revoked        bool        // That token has been revoked.
+	revoked        bool        // The API token in token has been revoked.
 	stopTokenWatch func() bool // It cancels the callback that sets revoked. It may be nil.
 
 	// These fields describe the wait for the lock.
@@ -111,9 +111,9 @@ func (l *lease) startWaiting(request *status.AcquireRequest) {
 	go func() { l.onResult(l.request(ctx, opts)) }()
 }
 
-// request asks the node for the lock, within the shares of the caller. A new request counts until
-// the members have answered it, but for maxStartTime at most. A caller that waits for a semaphore
-// makes the node request all slots, which count as well.
+// request acquires the lock from the node, within the shares of the caller. A new request counts
+// until the members have answered it, but for maxStartTime at most. A caller that waits for a
+// semaphore makes the node request all slots, which count as well.
 func (l *lease) request(ctx context.Context, opts proxy.Request) (proxy.Lease, error) {
 	if l.prefix == "" {
 		return l.server.cfg.Locks.Lock(ctx, opts)

@@ -26,8 +26,8 @@ const (
 )
 
 // limitedServer is an HTTP server whose memory is bounded, whatever unauthenticated peers send.
-// Every listener of the agent uses one. A connection is anonymous until a handler calls
-// [authenticateConn].
+// The API and the monitoring listener each have one. A connection is anonymous until a handler
+// calls [authenticateConn].
 type limitedServer struct {
 	*http.Server
 
@@ -107,7 +107,7 @@ type connLimiter struct {
 	tls    *tls.Config // It is nil without TLS.
 	log    logrus.FieldLogger
 	failed rareWarning   // Used only by Accept.
-	turns  chan struct{} // It has an element for each new connection that is computing.
+	turns  chan struct{} // It has an element for each new connection that is using the CPU.
 	freed  chan struct{} // Signaled when a connection ends or is authenticated.
 	closed chan struct{}
 	once   sync.Once
@@ -217,8 +217,8 @@ func (l *connLimiter) removeAnonymous(c *conn) {
 }
 
 // authenticate counts a connection against the share of a prefix, and reports whether it may stay
-// open after its request. It may not while the server is crowded, because clients that reuse their
-// connections quickly are never idle for long, and would keep others out.
+// open after its request. No connection may stay open while the server is crowded, because clients
+// that reuse their connections quickly are never idle for long, and would keep others out.
 func (l *connLimiter) authenticate(c *conn, prefix string) (keepAlive bool) {
 	limit := l.limit()
 	l.mu.Lock()

@@ -83,8 +83,8 @@ func newPools(maxLeases int) *pools {
 	}
 }
 
-// pool divides a resource among the prefixes. It does not count tokens without a prefix, which have
-// the rest. It is safe for concurrent use.
+// pool divides a resource among the prefixes. It does not count the calls of tokens without a
+// prefix. It is safe for concurrent use.
 type pool struct {
 	resource string // The name of the resource in an error.
 	limit    int
@@ -176,8 +176,8 @@ func (p *pool) grant() {
 	}
 }
 
-// afterLinger returns a function that waits for the linger in the background, and then calls
-// release with p.mu held.
+// afterLinger returns a function that calls release with p.mu held. If p.linger is not zero, that
+// call runs in the background after this delay.
 func (p *pool) afterLinger(release func()) func() {
 	free := func() {
 		p.mu.Lock()

@@ -206,7 +206,7 @@ func (t *leaseTable) freeSpareConn(prefix string) {
 	t.conns.add(prefix, -1)
 }
 
-// checkConn returns an error unless a prefix may take one more of some connections. The caller must
+// checkConn returns an error unless a prefix may add one connection to conns. The caller must
 // hold t.mu.
 func (t *leaseTable) checkConn(conns *usage, prefix string, limit int) error {
 	switch {
