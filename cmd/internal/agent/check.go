@@ -120,7 +120,7 @@ func (r *Report) Print(stdout, stderr io.Writer) error {
 	return nil
 }
 
-// subject says what was checked, and for whom.
+// subject names the file, the user and the service that were checked.
 func (r *Report) subject() string {
 	text := fmt.Sprintf("checked %s for the user %s", cmp.Or(r.File, "the flags and the environment"), r.User)
 	if r.Service == "" {

@@ -13,8 +13,8 @@ import (
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
-// checkAccess asks the kernel whether this process may use what an agent opens only when it starts:
-// the state directory, and the listening addresses.
+// checkAccess returns an error unless this process may use the state directory and listen on the
+// addresses.
 func (c *config) checkAccess(addrs ...string) error {
 	var errs []error
 	if err := checkStateAccess(c.node.StateDir); err != nil {

@@ -27,8 +27,8 @@ const (
 // settings with those of this node's agent if that is running.
 //
 // If this host has the systemd service, and opts has no settings other than the service's file,
-// Check answers for that service. Only root can do that. In all other cases, Check answers for this
-// process.
+// Check uses the settings, the user and the sandbox of that service. Only root can do that. In all
+// other cases, Check uses those of this process.
 func Check(ctx context.Context, opts Options) *Report {
 	if os.Getenv(serviceVariable) != "" {
 		return checkProcess(ctx, opts, serviceName)

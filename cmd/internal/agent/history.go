@@ -53,19 +53,19 @@ type entry struct {
 	text        string // the part of the description that all occurrences share
 	detail      string // the part that only applies to the last occurrence
 	reason      string // the part of the detail that must be equal for entries to be merged
-	lease       string // the ID of a request, if a later event about that request may replace the entry
+	request     string // the ID of a request, if a later event about that request may replace the entry
 	warning     bool
 	first, last time.Time
 	count       int
 	order       uint64 // the sequence number of the entry, in the order of addition
 }
 
-// entryKey identifies the entries that can be merged. Either lease or text is set.
-type entryKey struct{ lease, text, reason string }
+// entryKey identifies the entries that can be merged. Either request or text is set.
+type entryKey struct{ request, text, reason string }
 
 func (e *entry) key() entryKey {
-	if e.lease != "" {
-		return entryKey{lease: e.lease}
+	if e.request != "" {
+		return entryKey{request: e.request}
 	}
 	return entryKey{text: e.text, reason: e.reason}
 }
@@ -79,7 +79,7 @@ func (h *history) add(e entry) {
 	e.first = e.last
 	e.count = 1
 	e.order = h.added
-	if e.lease == "" {
+	if e.request == "" {
 		if old := h.take(e.key(), e.last); old != nil {
 			e.first = old.first
 			e.count = old.count + 1
@@ -126,7 +126,7 @@ func (h *history) take(key entryKey, now time.Time) *entry {
 func (h *history) takeUnfinished(e *dmutex.Event) *entry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.take(entryKey{lease: e.RequestID}, e.Time)
+	return h.take(entryKey{request: e.RequestID}, e.Time)
 }
 
 // newestFirst returns all entries. The caller must not modify them.
@@ -173,7 +173,7 @@ func (h *history) record(e dmutex.Event) {
 		h.leaseEnded(&e)
 	case dmutex.EventHolderUnreachable:
 		text := fmt.Sprintf("%s: lost contact with the holder %s", subjectOf(&e), holderOf(&e))
-		h.add(entry{last: e.Time, text: text, detail: after(e.Held) + tokenOf(&e) + "; ask another member how its lease ended", warning: true})
+		h.add(entry{last: e.Time, text: text, detail: after(e.Held) + tokenOf(&e) + "; the events of another member may show how its lease ended", warning: true})
 	case dmutex.EventFailed:
 		h.failed(&e)
 	case dmutex.EventLost:
@@ -298,7 +298,7 @@ func (h *history) stepDown(e *dmutex.Event) {
 }
 
 func (h *history) acquired(e *dmutex.Event) {
-	h.add(entry{last: e.Time, text: subjectOf(e) + " acquired by " + holderOf(e), lease: e.RequestID})
+	h.add(entry{last: e.Time, text: subjectOf(e) + " acquired by " + holderOf(e), request: e.RequestID})
 }
 
 func (h *history) released(e *dmutex.Event) {
@@ -307,7 +307,7 @@ func (h *history) released(e *dmutex.Event) {
 		released.text = acquired.text + " and released"
 	} else {
 		released.text = subjectOf(e) + " released by " + e.Host
-		released.lease = e.RequestID
+		released.request = e.RequestID
 	}
 	h.add(released)
 }

@@ -224,7 +224,7 @@ z (slot 3) acquired by a
 y (shared) acquired by a (first) and released
 y (shared) acquired by a (second)
 job acquired by a and released: the job failed: exit status 1
-v: lost contact with the holder web after 1m0s; ask another member how its lease ended
+v: lost contact with the holder web after 1m0s; the events of another member may show how its lease ended
 w: the lease of b was forced to end by "ann"
 lock "w" was lost on a: forced by "ann"
 x: the lease of a was released after 1m0s: exit status 1
