@@ -68,7 +68,7 @@ func TestFloodsCoverTheSharedResources(t *testing.T) {
 }
 
 // chartMemoryLimit returns the memory limit of an agent in the Helm chart, in MiB.
-func chartMemoryLimit(t *testing.T) int {
+func chartMemoryLimit(t testing.TB) int {
 	t.Helper()
 	text, err := os.ReadFile("../../dmutex/packaging/chart/values.yaml")
 	match := regexp.MustCompile(`limits: \{memory: (\d+)Mi\}`).FindSubmatch(text)
@@ -231,13 +231,7 @@ func (a *flooded) peakMemory() int {
 			agent, err = a.untracked, nil
 		}
 		a.must(err)
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", agent.PID()))
-		match := regexp.MustCompile(`VmHWM:\s*(\d+) kB`).FindSubmatch(text)
-		if match == nil {
-			a.t.Fatalf("the agent of %s has exited: %v", name, err)
-		}
-		kib, _ := strconv.Atoi(string(match[1]))
-		a.peak = max(a.peak, kib>>10)
+		a.peak = max(a.peak, peakMemoryOf(a.t, agent))
 	}
 	return a.peak
 }

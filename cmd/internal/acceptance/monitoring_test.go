@@ -3,15 +3,12 @@
 package acceptance
 
 import (
-	"context"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
-	"io"
-	"net/http"
 	"net/url"
 	"os"
 	"os/exec"
@@ -19,8 +16,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -309,77 +304,4 @@ func (m *monitored) expectAllAlertsFired() {
 	m.must(err)
 	all := strings.Count(string(rules), "- alert:")
 	expect(m.t, len(fired) == all, "%d of %d alerts have fired and ended", len(fired), all)
-}
-
-// TestMonitoringFlood floods the monitoring port of a leader's agent in several ways at once.
-func TestMonitoringFlood(t *testing.T) {
-	const floodFor, attackers, memoryLimit = 10 * time.Second, 250, 256 << 10 // The limit is in KiB.
-	needsHosts(t)
-	check(t, func(t testing.TB) {
-		m := startMonitored(t)
-		began := time.Now()
-		leader := m.lead("h1")
-		m.await("the leader", func() (string, bool) {
-			response, err := m.HTTP("h2").Get("http://" + ipOf(m.address("h1")) + ":7990/leaderz?lock=billing")
-			return fmt.Sprint(err), err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), floodFor)
-		defer cancel()
-		var flood sync.WaitGroup
-		var conns atomic.Int64
-		for _, request := range []string{
-			"", "GET /metrics HTTP/1.0\r\n\r\n", "GET /readyz HTTP/1.0\r\n\r\n", "GET /healthz HTTP/1.0\r\n" + headerLines(16<<10),
-		} {
-			for range attackers {
-				flood.Go(func() { conns.Add(m.repeat(ctx, request)) })
-			}
-		}
-		calls := 0
-		for ; ctx.Err() == nil; calls++ {
-			if p := m.lock("h1", "other", "--require-token", "--", "true"); p.wait() != 0 {
-				p.reporter().Errorf("FAIL during the flood: %s", p.output())
-			}
-		}
-		flood.Wait()
-		leader.holds(began)
-		peak := m.peakMemory("h1")
-		expect(t, peak < memoryLimit, "%d connections and %d locks in %v, and the agent has used %d MiB", conns.Load(), calls, floodFor, peak>>10)
-	})
-}
-
-// headerLines returns short headers with different names, which need the most memory.
-func headerLines(size int) string {
-	var text strings.Builder
-	for i := 0; text.Len() < size; i++ {
-		fmt.Fprintf(&text, "%x:\r\n", i)
-	}
-	return text.String()
-}
-
-// repeat sends a request to the monitoring port of h1 until ctx ends. It returns the number of its
-// connections.
-func (m *monitored) repeat(ctx context.Context, request string) (conns int64) {
-	dial := m.HTTP("h2").Transport.(*http.Transport).DialContext
-	deadline, _ := ctx.Deadline()
-	for time.Now().Before(deadline) {
-		conn, err := dial(ctx, "tcp", ipOf(m.address("h1"))+":7990")
-		if err != nil {
-			continue
-		}
-		conns++
-		_ = conn.SetDeadline(deadline)
-		_, _ = io.WriteString(conn, request)
-		_, _ = io.Copy(io.Discard, conn)
-		_ = conn.Close()
-	}
-	return conns
-}
-
-// peakMemory returns the largest resident size of an agent so far, in KiB.
-func (m *monitored) peakMemory(host string) int {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.agent(host).PID()))
-	m.must(err)
-	size, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(text)[1]))
-	m.must(err)
-	return size
 }

@@ -131,9 +131,18 @@ func TestStoreNeverFillsForGood(t *testing.T) {
 func (c *cluster) peakMemory(name string) int {
 	agent, err := c.Agent(name)
 	c.must(err)
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", agent.PID()))
-	c.must(err)
-	kib, _ := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(text)[1]))
+	return peakMemoryOf(c.t, agent)
+}
+
+// peakMemoryOf returns the highest resident memory of a process so far, in MiB.
+func peakMemoryOf(t testing.TB, p *fleet.Process) int {
+	t.Helper()
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
+	match := regexp.MustCompile(`VmHWM:\s*(\d+) kB`).FindSubmatch(text)
+	if match == nil {
+		t.Fatalf("the process %d has exited: %v", p.PID(), err)
+	}
+	kib, _ := strconv.Atoi(string(match[1]))
 	return kib >> 10
 }
 

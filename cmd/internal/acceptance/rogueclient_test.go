@@ -180,7 +180,7 @@ func TestClientFlood(t *testing.T) {
 }
 
 func (f clientFlood) run(t testing.TB) {
-	const memoryLimit = 768 << 20
+	memoryLimit := uint64(chartMemoryLimit(t)) << 20
 	c, keys := startWithClients(t)
 	began := time.Now()
 	holder := c.hold("n1", "payroll", newJournal(t))
@@ -220,7 +220,7 @@ func (f clientFlood) run(t testing.TB) {
 
 // flood sends messages for 10 seconds, as fast as the members accept them.
 func (f clientFlood) flood(rogues []*rogueClient) {
-	for i, began := 0, time.Now(); time.Since(began) < 10*time.Second; i++ {
+	for i, began := 0, time.Now(); time.Since(began) < floodTime; i++ {
 		f.send(rogues[i%len(rogues)], i)
 		if i%100 == 0 { // The transport drops what does not fit into its queue.
 			time.Sleep(time.Millisecond)

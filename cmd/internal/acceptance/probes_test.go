@@ -13,9 +13,9 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 )
 
-// Probes, browsers and commands that only look at an agent with a token cause no warning. A wrong
+// Probes, browsers and commands that only read from an agent with a token cause no warning. A wrong
 // token does.
-func TestWatchingCausesNoWarning(t *testing.T) {
+func TestProbesCauseNoWarning(t *testing.T) {
 	check(t, func(t testing.TB) {
 		keys := t.TempDir()
 		c := newCluster(t, fleet.Config{Members: fleet.Names(1), APIToken: "a-token-of-a-test-0123456789", Flags: func(name string) []string {
