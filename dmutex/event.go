@@ -335,7 +335,11 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 	case node.EventStartupWaitOver:
 		em.emit(Event{Kind: EventStarted, Message: "the startup wait is over"})
 	case node.EventNewHolder:
-		em.emitHolder(c, EventNewHolder, "the lock has a new holder")
+		message := "the lock has a new holder"
+		if c.Returned {
+			message = "regained contact with the holder"
+		}
+		em.emitHolder(c, EventNewHolder, message)
 	case node.EventLeaseEnded:
 		em.emitHolder(c, EventLeaseEnded, "the lease has ended")
 	case node.EventHolderUnreachable:

@@ -77,7 +77,10 @@ func TestPartitionedMemberLogsALossOfContact(t *testing.T) {
 		mustLock(t, s.at("a").Mutex("deploy"))
 		s.do("wait, cut c, wait")
 		s.wantLine("c", "lost contact with the holder", "lock=deploy", "host=a")
+		s.do("heal c, wait")
+		s.wantLine("c", "regained contact with the holder", "lock=deploy", "host=a")
 		for _, member := range letters("abc") {
+			s.wantLogged(member, 1, "info", "the lock has a new holder")
 			s.wantLogged(member, 0, "info", "the lease has ended")
 		}
 	})

@@ -85,8 +85,8 @@ const (
 	// The events of this group form a member's log of long leases (R70). The first three set Lock,
 	// Token, and one element of Holders, whose Since is the time since the lease began.
 
-	// EventNewHolder reports that a holder has announced its lease. The event is repeated if the
-	// holder returns after EventHolderUnreachable.
+	// EventNewHolder reports that a holder has announced its lease. If the holder returns after
+	// EventHolderUnreachable, the event is repeated with Returned.
 	EventNewHolder
 	// EventLeaseEnded reports that a lease has ended. Outcome explains how.
 	EventLeaseEnded
@@ -215,17 +215,18 @@ type Event struct {
 	WasGranted bool
 
 	// These fields belong to the remaining events.
-	Text    string
-	Round   uint64
-	Done    bool
-	Host    string // With Done, the host of the affected caller. Empty means Peer.
-	Report  *Report
-	Value   *value.Result
-	Holders []WaitReport // The slice is immutable, so the driver may keep it.
-	Outcome Outcome
-	Omitted int
-	Voters  []string
-	Addrs   map[string]string
+	Text     string
+	Round    uint64
+	Done     bool
+	Host     string // With Done, the host of the affected caller. Empty means Peer.
+	Report   *Report
+	Value    *value.Result
+	Holders  []WaitReport // The slice is immutable, so the driver may keep it.
+	Outcome  Outcome
+	Returned bool
+	Omitted  int
+	Voters   []string
+	Addrs    map[string]string
 }
 
 // Output holds the messages that the node wants sent and the events that it wants delivered. Both

@@ -105,9 +105,12 @@ func (hl *holderLog) announced(q *queuedRequest, a Announcement) {
 		return
 	}
 	hl.track(q)
-	hl.forget(hl.find(q.requestID()))
+	timedOut := hl.find(q.requestID())
+	hl.forget(timedOut)
 	if hl.admits(&hl.routine) {
-		hl.emit(hl.event(EventNewHolder, q))
+		e := hl.event(EventNewHolder, q)
+		e.Returned = timedOut != nil
+		hl.emit(e)
 	}
 }
 

@@ -139,7 +139,10 @@ func (e *UnreachableError) Error() string {
 		return fmt.Sprintf("no agent answers at %s within %v: it is stopped, overloaded or partitioned, "+
 			"or another program listens there (is it the members' port?)", e.Addr, e.Timeout)
 	}
-	if errors.Is(e.Err, ErrTLS) || errors.Is(e.Err, ErrRotating) {
+	if errors.Is(e.Err, ErrRotating) {
+		return fmt.Sprintf("cannot use the agent at %s: %v", e.Addr, e.Err)
+	}
+	if errors.Is(e.Err, ErrTLS) {
 		return fmt.Sprintf("cannot connect to the agent at %s: %v", e.Addr, e.Err)
 	}
 	return fmt.Sprintf("no agent answers at %s: %v", e.Addr, e.Err)

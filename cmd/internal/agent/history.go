@@ -252,7 +252,7 @@ func (h *history) newHolder(e *dmutex.Event) {
 	if e.Held >= lateAnnouncement { // The holder has reached this member late.
 		detail += fmt.Sprintf(", acquired %v earlier", status.Duration(e.Held))
 	}
-	h.add(entry{last: e.Time, text: subjectOf(e) + " is held by " + holderOf(e), detail: detail})
+	h.add(entry{last: e.Time, text: subjectOf(e) + " is held by " + holderOf(e), detail: detail, reason: e.RequestID})
 }
 
 // leaseEnded records the end of a long lease of any node. For a caller of this agent, the entry
@@ -264,7 +264,7 @@ func (h *history) leaseEnded(e *dmutex.Event) {
 	}
 	detail := after(e.Held) + tokenOf(e) + explanation(e)
 	text := fmt.Sprintf("%s: the lease of %s %s", subjectOf(e), holderOf(e), describeEnd(e))
-	h.add(entry{last: e.Time, text: text, detail: detail, reason: withoutDurations(e.Detail), warning: !released && e.Reason != "unknown"})
+	h.add(entry{last: e.Time, text: text, detail: detail, reason: e.RequestID, warning: !released && e.Reason != "unknown"})
 }
 
 // describeEnd returns the predicate of a sentence about a lease that has ended.
@@ -304,7 +304,7 @@ func (h *history) acquired(e *dmutex.Event) {
 func (h *history) released(e *dmutex.Event) {
 	released := entry{last: e.Time, detail: after(e.Held) + explanation(e), reason: withoutDurations(e.Detail)}
 	if acquired := h.takeUnfinished(e); acquired != nil {
-		released.text = acquired.text + " and released"
+		released.text = acquired.text + " and " + cmp.Or(e.Reason, "released")
 	} else {
 		released.text = subjectOf(e) + " released by " + e.Host
 		released.request = e.RequestID

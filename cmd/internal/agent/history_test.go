@@ -125,7 +125,7 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 		return dmutex.Event{Kind: dmutex.EventLost, Reason: reason, Unrenewed: unrenewed}
 	}
 	ended := func(detail string) dmutex.Event {
-		return dmutex.Event{Kind: dmutex.EventLeaseEnded, Node: "b", Reason: "released", Detail: detail}
+		return dmutex.Event{Kind: dmutex.EventLeaseEnded, Node: "b", Reason: "released", RequestID: detail}
 	}
 	for name, test := range map[string]struct {
 		a, b    dmutex.Event
@@ -137,7 +137,7 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 		"durations of a caller": {givenUp("lost a (not renewed for 900ms)"), givenUp("lost a (not renewed for 1m2.5s)"), 1},
 		"durations of the node": {lost("partitioned", time.Second), lost("partitioned", 950*time.Millisecond), 1},
 		"two reasons":           {lost("partitioned", time.Second), lost("expired", time.Second), 2},
-		"two results":           {ended("the job succeeded"), ended("the job failed"), 2},
+		"two long leases":       {ended("1"), ended("2"), 2},
 	} {
 		events := new(history)
 		for _, e := range []dmutex.Event{test.a, test.b, test.a} {

@@ -261,7 +261,7 @@ func (l *lease) endingAtExpiry(reason client.Reason) proxy.Ending {
 		ending.Detail = "the caller stopped renewing the lease"
 		ending.GaveUp = l.supervisesCommand() // The guard process has killed the command.
 	}
-	if reason == client.ReasonTTL && l.revoked {
+	if l.revoked { // The caller could neither renew nor release the lease.
 		ending.Detail = "the API token of the caller was revoked"
 	}
 	if l.held == nil || ending.GaveUp {

@@ -330,8 +330,9 @@ func newEventsCommand(streams Streams) *cobra.Command {
 		Short: "Show what happened at an agent in the last hour",
 		Long: fmt.Sprintf(`events lists what happened at one agent in the last hour, most recent first. That includes
 members that went down or came back, the locks of the agent's callers, new certificates, and
-warnings. An event that repeats takes one line. The agent keeps %d lines in memory, and
-forgets them when it stops.`, agent.MaxHistory),
+warnings. A member also lists the leases of all hosts that have lasted for 2 seconds, and how
+they ended. An event that repeats takes one line. The agent keeps %d lines in memory, and
+forgets them when it stops. For earlier holders, search the log of any member.`, agent.MaxHistory),
 		Example: `  dmutex events
   dmutex events --watch`,
 	}, 0, streams)
