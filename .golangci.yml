@@ -38,7 +38,7 @@ linters:
         node:
           list-mode: strict
           files: ["**/node/*.go", "!$test"]
-          allow: [cmp, container/heap, container/list, errors, fmt, iter, maps, "math$", math/bits, slices, strconv, strings, github.com/treequorum/dmutex/quorum, github.com/treequorum/dmutex/node/internal, github.com/treequorum/dmutex/node/membership, github.com/treequorum/dmutex/node/value]
+          allow: [cmp, container/heap, errors, fmt, iter, maps, "math$", math/bits, slices, strconv, strings, github.com/treequorum/dmutex/quorum, github.com/treequorum/dmutex/node/internal, github.com/treequorum/dmutex/node/membership, github.com/treequorum/dmutex/node/value]
         transport:
           files: ["**/transport/**/*.go"]
           deny:

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"container/list"
 	"slices"
 
 	"github.com/treequorum/dmutex/quorum"
@@ -30,12 +29,46 @@ type holderLog struct {
 	timer
 	*shared
 	member *member
-	leases list.List // The requests that have announced a long lease, in that order.
+	leases leaseList // The requests that have announced a long lease, in that order.
 
 	// A steady stream of routine leases must not hide a failover, so each kind has its own limit.
 	routine, notable bucket
 	omitted          int              // The number of events omitted since the last count.
 	timedOut         []*timedOutLease // The leases whose sessions have timed out, oldest first.
+}
+
+// leaseList is a doubly linked list of requests. The tools that copy and hash a node cannot follow
+// the untyped elements of package container/list.
+type leaseList struct {
+	oldest, newest *queuedRequest
+	len            int
+}
+
+func (l *leaseList) add(q *queuedRequest) {
+	q.older = l.newest
+	if l.newest == nil {
+		l.oldest = q
+	} else {
+		l.newest.newer = q
+	}
+	l.newest = q
+	l.len++
+}
+
+func (l *leaseList) remove(q *queuedRequest) {
+	if q.older == nil {
+		l.oldest = q.newer
+	} else {
+		q.older.newer = q.newer
+	}
+	if q.newer == nil {
+		l.newest = q.older
+	} else {
+		q.newer.older = q.older
+	}
+	q.older = nil
+	q.newer = nil
+	l.len--
 }
 
 // timedOutLease is a long lease whose session at this member has timed out. The holder may still
@@ -67,30 +100,28 @@ type LongLease struct {
 // and at most [MaxListedLeases] elements. The caller owns it.
 func (n *Node) LongLeases(now Instant) (leases []LongLease, total int) {
 	listed := make(map[LongLease]bool)
-	e := n.holderLog.leases.Front()
-	for visits := 0; e != nil && visits < maxVisitedLeases && len(leases) < MaxListedLeases; visits++ {
-		q := e.Value.(*queuedRequest)
+	q := n.holderLog.leases.oldest
+	for visits := 0; q != nil && visits < maxVisitedLeases && len(leases) < MaxListedLeases; visits++ {
 		lease := LongLease{Lock: q.lock.parsed.Lock, Host: cmp.Or(q.info.host, q.session.key.name)}
 		if !listed[lease] {
 			listed[lease] = true
 			lease.Age = now.Sub(q.leaseBegan)
 			leases = append(leases, lease)
 		}
-		e = e.Next()
+		q = q.newer
 	}
-	return leases, n.holderLog.leases.Len()
+	return leases, n.holderLog.leases.len
 }
 
 // track adds a granted request with a long lease to the list.
 func (hl *holderLog) track(q *queuedRequest) {
 	q.leaseBegan = q.since
-	q.listed = hl.leases.PushBack(q)
+	hl.leases.add(q)
 }
 
 // untrack removes a request from the list, so that its lease is not reported again.
 func (hl *holderLog) untrack(q *queuedRequest) {
-	hl.leases.Remove(q.listed)
-	q.listed = nil
+	hl.leases.remove(q)
 	q.announcement = Announcement{}
 }
 

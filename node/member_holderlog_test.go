@@ -282,3 +282,25 @@ func TestR70_ListOfLongLeasesIsLimited(t *testing.T) {
 		t.Errorf("the member lists %d of %d leases, beginning with %+v", len(listed), total, listed[:2])
 	}
 }
+
+func TestR70_ListFollowsReleasesInAnyOrder(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	calls := make(map[string]CallID)
+	for _, lock := range letters(4) {
+		calls[lock] = c.lock("a", lock)
+		c.run(oneT / 10)
+	}
+	c.run(LongLeaseAge)
+	for _, step := range [][2]string{{"b", "acd"}, {"d", "ac"}, {"a", "c"}, {"c", ""}} {
+		c.unlock("a", calls[step[0]])
+		c.run(oneT / 10)
+		listed, total := c.nodes["b"].LongLeases(c.clock("b"))
+		got := ""
+		for _, lease := range listed {
+			got += lease.Lock
+		}
+		if got != step[1] || total != len(got) {
+			t.Errorf("after the release of %s, the member lists %q of %d leases, want %q", step[0], got, total, step[1])
+		}
+	}
+}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"container/list"
 	"slices"
 )
 
@@ -25,7 +24,7 @@ type queuedRequest struct {
 	// Yield can take the grant from a holder.
 	announcement Announcement // It is zero unless the requester has announced a long lease.
 	leaseBegan   Instant
-	listed       *list.Element // The element of holderLog.leases, or nil.
+	older, newer *queuedRequest // The neighbors in holderLog.leases.
 }
 
 func (q *queuedRequest) isGranted() bool { return q.number != 0 }
