@@ -59,9 +59,9 @@ const (
 	EventStepDown EventKind = "step_down"
 )
 
-// Events about the leases of all nodes that last for at least 2 seconds. Every voter emits them, and
-// logs them at the level Info. They all set Lock, Node, Host, Label, RequestID and Held. They set
-// Token, Shared and Slot if the lease has them.
+// Events about the leases of all nodes that last for at least 2 seconds. Every voter emits them,
+// and logs them at the level Info. They all set Lock, Node, Host, Label, RequestID and Held. They
+// set Token, Shared and Slot if the lease has them.
 //
 // A voter omits a lease that ends before its holder has reached the voter, for example during a
 // partition. It emits about 10 of these events per second at most, and counts the others in an
@@ -335,7 +335,11 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 	case node.EventStartupWaitOver:
 		em.emit(Event{Kind: EventStarted, Message: "the startup wait is over"})
 	case node.EventNewHolder:
-		em.emitHolder(c, EventNewHolder, "the lock has a new holder")
+		message := "the lock has a new holder"
+		if c.Returned {
+			message = "regained contact with the holder"
+		}
+		em.emitHolder(c, EventNewHolder, message)
 	case node.EventLeaseEnded:
 		em.emitHolder(c, EventLeaseEnded, "the lease has ended")
 	case node.EventHolderUnreachable:
@@ -343,7 +347,7 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 	case node.EventHoldersOmitted:
 		em.emit(Event{
 			Kind: EventWarning, Message: "the log of holders is incomplete, because too many leases began or ended",
-			Err: fmt.Errorf("%d lines were omitted in 10 seconds", c.Omitted),
+			Err: fmt.Errorf("%d lines were omitted", c.Omitted),
 		})
 	case node.EventRequested:
 		em.emitRequest(c, name, Event{

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"container/list"
 	"slices"
 
 	"github.com/treequorum/dmutex/quorum"
@@ -11,25 +10,26 @@ import (
 // These constants limit the log of holders (R70).
 const (
 	reportsPerSecond = 5           // The sustained rate of routine reports, and that of notable ones.
-	reportBurst      = 20 * Second // This much time's worth of either rate may be used at once.
+	reportBurst      = 20 * Second // A burst may use up the rate of this period.
 	omissionInterval = 10 * Second // The time between two counts of the omitted reports.
 	notableLeaseAge  = 60 * Second // The release of an older lease is notable.
 	maxTimedOut      = 256         // The number of leases that are remembered after their sessions.
 )
 
-// These constants limit the result and the cost of [Node.LongLeases].
+// These constants limit the result and the cost of [Node.LongLeases]. The alerts in
+// cmd/dmutex/packaging/chart/alerts.yml repeat MaxListedLeases.
 const (
 	MaxListedLeases  = 1000
 	maxVisitedLeases = 16 * MaxListedLeases
 )
 
-// holderLog reports the start and the end of each long lease that this member has granted (R70). Its
-// timer reports how many events were omitted.
+// holderLog reports the start and the end of each long lease that this member has granted (R70).
+// Its timer reports how many events were omitted.
 type holderLog struct {
 	timer
 	*shared
 	member *member
-	leases list.List // The requests that have announced a long lease, in that order.
+	leases leaseList // The requests that have announced a long lease, in that order.
 
 	// A steady stream of routine leases must not hide a failover, so each kind has its own limit.
 	routine, notable bucket
@@ -37,8 +37,43 @@ type holderLog struct {
 	timedOut         []*timedOutLease // The leases whose sessions have timed out, oldest first.
 }
 
+// leaseList is a doubly linked list of requests. The tools that copy and hash a node cannot follow
+// the untyped elements of package container/list.
+type leaseList struct {
+	oldest, newest *queuedRequest
+	len            int
+}
+
+func (l *leaseList) add(q *queuedRequest) {
+	q.older = l.newest
+	if l.newest == nil {
+		l.oldest = q
+	} else {
+		l.newest.newer = q
+	}
+	l.newest = q
+	l.len++
+}
+
+func (l *leaseList) remove(q *queuedRequest) {
+	if q.older == nil {
+		l.oldest = q.newer
+	} else {
+		q.older.newer = q.newer
+	}
+	if q.newer == nil {
+		l.newest = q.older
+	} else {
+		q.newer.older = q.older
+	}
+	q.older = nil
+	q.newer = nil
+	l.len--
+}
+
 // timedOutLease is a long lease whose session at this member has timed out. The holder may still
-// reach the other members, so the lease has not necessarily expired. The timer asks them.
+// reach the other members, so the lease has not necessarily expired. The timer queries those
+// members.
 type timedOutLease struct {
 	timer
 	lock   string
@@ -61,34 +96,32 @@ type LongLease struct {
 }
 
 // LongLeases returns the long leases that this member has granted, in the order of their
-// announcement, and their total number. The list has only the first lease of each lock and host, and
-// at most [MaxListedLeases] elements. The caller owns it.
+// announcement, and their total number. The list has only the first lease of each lock and host,
+// and at most [MaxListedLeases] elements. The caller owns it.
 func (n *Node) LongLeases(now Instant) (leases []LongLease, total int) {
 	listed := make(map[LongLease]bool)
-	e := n.holderLog.leases.Front()
-	for visits := 0; e != nil && visits < maxVisitedLeases && len(leases) < MaxListedLeases; visits++ {
-		q := e.Value.(*queuedRequest)
+	q := n.holderLog.leases.oldest
+	for visits := 0; q != nil && visits < maxVisitedLeases && len(leases) < MaxListedLeases; visits++ {
 		lease := LongLease{Lock: q.lock.parsed.Lock, Host: cmp.Or(q.info.host, q.session.key.name)}
 		if !listed[lease] {
 			listed[lease] = true
 			lease.Age = now.Sub(q.leaseBegan)
 			leases = append(leases, lease)
 		}
-		e = e.Next()
+		q = q.newer
 	}
-	return leases, n.holderLog.leases.Len()
+	return leases, n.holderLog.leases.len
 }
 
 // track adds a granted request with a long lease to the list.
 func (hl *holderLog) track(q *queuedRequest) {
 	q.leaseBegan = q.since
-	q.listed = hl.leases.PushBack(q)
+	hl.leases.add(q)
 }
 
 // untrack removes a request from the list, so that its lease is not reported again.
 func (hl *holderLog) untrack(q *queuedRequest) {
-	hl.leases.Remove(q.listed)
-	q.listed = nil
+	hl.leases.remove(q)
 	q.announcement = Announcement{}
 }
 
@@ -103,9 +136,12 @@ func (hl *holderLog) announced(q *queuedRequest, a Announcement) {
 		return
 	}
 	hl.track(q)
-	hl.forget(hl.findOwn(q.session.key.name, q.requestID()))
+	timedOut := hl.findOwn(q.session.key.name, q.requestID())
+	hl.forget(timedOut)
 	if hl.admits(&hl.routine) {
-		hl.emit(hl.event(EventNewHolder, q))
+		e := hl.event(EventNewHolder, q)
+		e.Returned = timedOut != nil
+		hl.emit(e)
 	}
 }
 
@@ -176,8 +212,8 @@ func (hl *holderLog) remember(q *queuedRequest) {
 	hl.timers.set(lease, hl.now)
 }
 
-// forget removes a lease, which may be nil. If the members are still being asked about the lease, it
-// reports the loss of contact.
+// forget removes a lease, which may be nil. If the members are still being asked about the lease,
+// it reports the loss of contact.
 func (hl *holderLog) forget(lease *timedOutLease) {
 	if lease == nil {
 		return
@@ -210,8 +246,8 @@ func (t *timedOutLease) session() sessionKey {
 	return sessionKey{t.holder.Node, t.holder.ID.Incarnation}
 }
 
-// ask starts a round of questions to all members, including this one. After the last round it
-// reports the loss of contact.
+// ask starts a round of Timeout messages to all members, including this one. After the last round
+// it reports the loss of contact.
 func (hl *holderLog) ask(lease *timedOutLease) {
 	if hl.now >= lease.askUntil || hl.stopped {
 		hl.conclude(lease, EventHolderUnreachable, Outcome{})

@@ -251,7 +251,8 @@ func TestR70_RoutineLeasesAreLimitedAndHideNoExpiry(t *testing.T) {
 	}
 }
 
-// A request yields a grant, holds the lock without it, and its Yield arrives after the announcement.
+// A request yields a grant, holds the lock without it, and its Yield arrives after the
+// announcement.
 func TestR70_DelayedYieldDoesNotEndALease(t *testing.T) {
 	c, call := longLeaseCluster(t, 3, CallOptions{})
 	q := c.nodes["c"].locks["L"].grants[0]
@@ -301,6 +302,28 @@ func TestR70_AnotherNodeCannotReportOnALease(t *testing.T) {
 		}
 		if !slices.Contains(member.holderLog.timedOut, lease) {
 			t.Errorf("a %v of another node has concluded the lease", forged.Type)
+		}
+	}
+}
+
+func TestR70_ListFollowsReleasesInAnyOrder(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	calls := make(map[string]CallID)
+	for _, lock := range letters(4) {
+		calls[lock] = c.lock("a", lock)
+		c.run(oneT / 10)
+	}
+	c.run(LongLeaseAge)
+	for _, step := range [][2]string{{"b", "acd"}, {"d", "ac"}, {"a", "c"}, {"c", ""}} {
+		c.unlock("a", calls[step[0]])
+		c.run(oneT / 10)
+		listed, total := c.nodes["b"].LongLeases(c.clock("b"))
+		got := ""
+		for _, lease := range listed {
+			got += lease.Lock
+		}
+		if got != step[1] || total != len(got) {
+			t.Errorf("after the release of %s, the member lists %q of %d leases, want %q", step[0], got, total, step[1])
 		}
 	}
 }

@@ -32,16 +32,16 @@ const (
 )
 
 // limitedServer is an HTTP server whose memory is bounded, whatever unauthenticated peers send.
-// Every listener of the agent uses one. A connection is anonymous until a handler calls
-// [authenticateConn].
+// The API and the monitoring listener each have one. A connection is anonymous until a handler
+// calls [authenticateConn].
 type limitedServer struct {
 	*http.Server
 
 	limiter *connLimiter
 }
 
-// newLimitedServer returns a server for at most maxConns connections. It uses TLS unless certificate
-// is nil.
+// newLimitedServer returns a server for at most maxConns connections. It uses TLS unless
+// certificate is nil.
 func newLimitedServer(handler http.Handler, maxConns func() int,
 	certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error), logger logrus.FieldLogger,
 ) limitedServer {
@@ -75,8 +75,8 @@ func (s limitedServer) Serve(listener net.Listener) error {
 }
 
 // limitAnonymousRequests closes a connection after its second request in a row without a valid
-// token. A caller can thus probe /readyz first, but an anonymous peer cannot fill the buffers of its
-// socket with responses, and a revoked token cannot keep its connections.
+// token. A caller can thus probe /readyz first, but an anonymous peer cannot fill the buffers of
+// its socket with responses, and a revoked token cannot keep its connections.
 func limitAnonymousRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c := connOf(r)
@@ -88,8 +88,9 @@ func limitAnonymousRequests(next http.Handler) http.Handler {
 	})
 }
 
-// authenticateConn protects the connection of a request from anonymous peers. The connection remains
-// anonymous, and ends after the response, if the prefix has used up its share of connections.
+// authenticateConn protects the connection of a request from anonymous peers. The connection
+// remains anonymous, and ends after the response, if the prefix has used up its share of
+// connections.
 func authenticateConn(w http.ResponseWriter, r *http.Request, prefix string) {
 	c := connOf(r)
 	switch {
@@ -112,7 +113,7 @@ type connLimiter struct {
 	tls    *tls.Config // It is nil without TLS.
 	log    logrus.FieldLogger
 	failed rareWarning   // Used only by Accept.
-	turns  chan struct{} // It has an element for each new connection that is computing.
+	turns  chan struct{} // It has an element for each new connection that is using the CPU.
 	freed  chan struct{} // Signaled when a connection ends or is authenticated.
 	closed chan struct{}
 	once   sync.Once
@@ -181,7 +182,8 @@ func (l *connLimiter) admit(c *conn) bool {
 // makeRoom removes the oldest anonymous connection whose grace period has ended, and returns it for
 // the caller to close. It spares an IP address that has less than half the average number of
 // connections, so that a flood does not affect slow callers on other hosts. If authenticated
-// connections have left too little room, makeRoom also ends those that have been idle for idleGrace.
+// connections have left too little room, makeRoom also ends those that have been idle for
+// idleGrace.
 func (l *connLimiter) makeRoom() *conn {
 	limit := l.limit()
 	now := time.Now()
@@ -243,8 +245,8 @@ func (l *connLimiter) removeAnonymous(c *conn) {
 }
 
 // authenticate counts a connection against the share of a prefix, and reports whether it may stay
-// open after its request. It may not while the server is crowded, because clients that reuse their
-// connections quickly are never idle for long, and would keep others out.
+// open after its request. No connection may stay open while the server is crowded, because clients
+// that reuse their connections quickly are never idle for long, and would keep others out.
 func (l *connLimiter) authenticate(c *conn, prefix string) (keepAlive bool) {
 	limit := l.limit()
 	l.mu.Lock()

@@ -66,26 +66,26 @@ type pools struct {
 	watches, confirmations, cached, pages, starts, slots, exits, updates, scans, inspections, actions pool
 }
 
-// newPools mostly repeats the limits of the node. A linger turns a pool into a limit on a rate, or
-// accounts for a resource that outlasts its call.
+// newPools returns the pools of a server. A unit that lingers after its call limits a rate, or
+// accounts for a resource that outlasts the call.
 func newPools(maxLeases int) *pools {
 	return &pools{
-		watches:       pool{resource: "watched locks", limit: 256, linger: proxy.WatchLinger},
+		watches:       pool{resource: "watched locks", limit: proxy.MaxWatches, linger: proxy.WatchLinger},
 		confirmations: pool{resource: "confirmed locks", limit: maxLeases, linger: confirmPollTime + confirmTimeout},
 		cached:        pool{resource: "cached inspections", limit: maxCached, linger: cacheTime},
 		pages:         pool{resource: "responses to status pages", limit: 16},
 		starts:        pool{resource: "new requests for locks", limit: maxStarts},
 		slots:         pool{resource: "requests for slots of semaphores", limit: maxRequestedSlots},
 		exits:         pool{resource: "waits for the exit of a process", limit: maxExitWatches},
-		updates:       pool{resource: "updates of values and jobs", limit: 256},
-		scans:         pool{resource: "reads of values", limit: 16},
-		inspections:   pool{resource: "inspections", limit: 16, linger: time.Second},
-		actions:       pool{resource: "forced unlocks and step-downs", limit: 4, linger: time.Second / 4},
+		updates:       pool{resource: "updates of values and jobs", limit: proxy.MaxUpdates},
+		scans:         pool{resource: "reads of values", limit: proxy.MaxScans},
+		inspections:   pool{resource: "inspections", limit: proxy.MaxInspections, linger: time.Second},
+		actions:       pool{resource: "forced unlocks and step-downs", limit: proxy.MaxActions, linger: time.Second / 4},
 	}
 }
 
-// pool divides a resource among the prefixes. It does not count tokens without a prefix, which have
-// the rest. It is safe for concurrent use.
+// pool divides a resource among the prefixes. It does not count the calls of tokens without a
+// prefix. It is safe for concurrent use.
 type pool struct {
 	resource string // The name of the resource in an error.
 	limit    int
@@ -177,8 +177,8 @@ func (p *pool) grant() {
 	}
 }
 
-// afterLinger returns a function that waits for the linger in the background, and then calls release
-// with p.mu held.
+// afterLinger returns a function that calls release with p.mu held. If p.linger is not zero, that
+// call runs in the background after this delay.
 func (p *pool) afterLinger(release func()) func() {
 	free := func() {
 		p.mu.Lock()
