@@ -210,8 +210,8 @@ func (l *connLimiter) makeRoom() *conn {
 	return nil
 }
 
-// isBurst reports whether maxAnonymous connections are open that probably belong to callers. None of
-// them is closed then. A new burst begins only after a pause, so that a lasting flood gets
+// isBurst reports whether maxAnonymous connections are open that probably belong to callers. None
+// of them is closed then. A new burst begins only after a pause, so that a lasting flood gets
 // burstPatience only once. The caller must hold l.mu.
 func (l *connLimiter) isBurst(now time.Time) bool {
 	if l.anonymous.Len() < maxAnonymous {
