@@ -136,7 +136,7 @@ func (hl *holderLog) announced(q *queuedRequest, a Announcement) {
 		return
 	}
 	hl.track(q)
-	timedOut := hl.findOwn(q.session.key.name, q.requestID())
+	timedOut := hl.find(q.session.key.name, q.requestID())
 	hl.forget(timedOut)
 	if hl.admits(&hl.routine) {
 		e := hl.event(EventNewHolder, q)
@@ -165,7 +165,7 @@ func (hl *holderLog) ended(q *queuedRequest, outcome Outcome) {
 
 // releasedLate handles the Release of a request that the member no longer has.
 func (hl *holderLog) releasedLate(m *Message) {
-	lease := hl.findOwn(m.From, m.ID)
+	lease := hl.find(m.From, m.ID)
 	if lease == nil || lease.expired || m.Outcome.Reason == "" {
 		return
 	}
@@ -224,20 +224,13 @@ func (hl *holderLog) forget(lease *timedOutLease) {
 	hl.timedOut = slices.DeleteFunc(hl.timedOut, func(other *timedOutLease) bool { return other == lease })
 }
 
-func (hl *holderLog) find(id RequestID) *timedOutLease {
+// find returns the lease of a request, or nil. The ID alone does not identify the request, because a
+// client may copy the ID of another node.
+func (hl *holderLog) find(node string, id RequestID) *timedOutLease {
 	for _, lease := range hl.timedOut {
-		if lease.holder.ID == id {
+		if lease.holder.Node == node && lease.holder.ID == id {
 			return lease
 		}
-	}
-	return nil
-}
-
-// findOwn is like find, but returns only a lease of the named node. A client may copy the ID of
-// another node's request.
-func (hl *holderLog) findOwn(node string, id RequestID) *timedOutLease {
-	if lease := hl.find(id); lease != nil && lease.holder.Node == node {
-		return lease
 	}
 	return nil
 }
@@ -258,7 +251,8 @@ func (hl *holderLog) ask(lease *timedOutLease) {
 	for i := range hl.peers {
 		if p := &hl.peers[i]; !hl.suspected(p) { // R22
 			hl.send(&Message{
-				Type: MsgTimeout, To: p.name, ToIncarnation: p.inc, Lock: lease.lock, ID: lease.holder.ID, Round: uint64(hl.now),
+				Type: MsgTimeout, To: p.name, ToIncarnation: p.inc, Lock: lease.lock, ID: lease.holder.ID,
+				Holder: lease.holder.Node, Round: uint64(hl.now),
 			})
 		}
 	}
@@ -268,13 +262,13 @@ func (hl *holderLog) ask(lease *timedOutLease) {
 // handleTimeout replies if the session of a lease has timed out at this member too, and its holder
 // has been silent since.
 func (hl *holderLog) handleTimeout(m *Message) {
-	lease := hl.find(m.ID)
+	lease := hl.find(m.Holder, m.ID)
 	if lease == nil || hl.member.sessions[lease.session()] != nil || hl.changing() {
 		return
 	}
 	hl.send(&Message{
 		Type: MsgTimeoutReply, To: m.From, ToIncarnation: m.FromIncarnation, Lock: m.Lock, ID: m.ID, Round: m.Round,
-		Since: hl.now.Sub(lease.at),
+		Holder: m.Holder, Since: hl.now.Sub(lease.at),
 	})
 }
 
@@ -282,7 +276,7 @@ func (hl *holderLog) handleTimeout(m *Message) {
 // the start of one round. A holder needs valid replies from a majority (R19, R34), and a reply
 // expires before its session does (R10).
 func (hl *holderLog) handleTimeoutReply(m *Message) {
-	lease := hl.find(m.ID)
+	lease := hl.find(m.Holder, m.ID)
 	if lease == nil || lease.askUntil == 0 || m.Round != uint64(lease.asked) {
 		return
 	}

@@ -138,7 +138,8 @@ After the lock is lost, the following may still be running:
   - processes that left CMD's process group (setsid, timeout, set -m), if lock and the guard
     are both stopped or killed
   - for up to 2 seconds, a suspended CMD that is continued just after its guard was stopped
-  - processes that this user may not kill (sudo), if the agent is dead or cannot see CMD
+  - processes that this user may not kill (sudo), if the agent is dead or cannot see CMD, or
+    if the API token was revoked
   - work that CMD has passed to a daemon or to another machine
   - everything, for a moment, after the whole machine was paused or asleep;
     only the fencing token protects against this
