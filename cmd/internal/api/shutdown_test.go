@@ -2,10 +2,13 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -140,5 +143,28 @@ func TestNoOtherMemberMayStopDuringADrain(t *testing.T) {
 			}
 			s.server.Drain()
 		}
+	})
+}
+
+// A caller that hears "unknown" assumes a crash, and stops renewing its lease.
+func TestRestartingAgentDefersCallsForMoreLeasesThanItRemembers(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		leases := make([]*reply, maxEnded+10)
+		var wg sync.WaitGroup
+		for i := range leases {
+			wg.Go(func() { leases[i] = s.call(t.Context(), fmt.Sprint(i, "/acquire"), `{"ttl_ms":60000}`) })
+		}
+		wg.Wait()
+		_ = s.server.Shutdown(t.Context(), func() error {
+			err := s.closeNode()
+			synctest.Wait()
+			for i, lease := range leases {
+				s.want("503 closed", fmt.Sprint(i, "/release"), lease.body())
+				s.want("503 closed", fmt.Sprint(i, "/renew"), lease.body())
+			}
+			return err
+		})
+		s.start()
+		s.want("200", "0/renew", leases[0].body())
 	})
 }

@@ -51,6 +51,9 @@ func (t *leaseTable) find(ticket string) (*lease, error) {
 	if err := t.ended[ticket]; err != nil {
 		return nil, err
 	}
+	if t.closed { // The lease may have been saved for the next agent, and have been forgotten here.
+		return nil, errClosing()
+	}
 	return nil, errUnknownLease()
 }
 
@@ -58,7 +61,7 @@ func (t *leaseTable) find(ticket string) (*lease, error) {
 // table refuses that call from now on.
 func (t *leaseTable) withdraw(ticket string) (*lease, error) {
 	t.mu.Lock()
-	if t.active[ticket] == nil && t.ended[ticket] == nil {
+	if !t.closed && t.active[ticket] == nil && t.ended[ticket] == nil {
 		t.remember(ticket, errUnknownLease())
 	}
 	t.mu.Unlock()
