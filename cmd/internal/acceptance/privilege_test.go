@@ -136,16 +136,18 @@ func TestLeastPrivilegeAcrossRestartAndRotation(t *testing.T) {
 		s.agent.want(0)
 		s.startAgent("old")
 		time.Sleep(ttl)
-		s.install("new", "read", "admin")
+		s.install("new", "read", "lock", "admin")
 		// Without --state, the check succeeds only if it reaches the running agent.
 		s.dmutex("", append(slices.Clone(s.flags), "--check")...).want(0)
 		s.must(s.agent.Signal(syscall.SIGHUP))
-		poll.Until(t, patience, "the new certificate and tokens", func() bool {
-			return s.as("new", "read", "status").wait() == 0 && s.as("new", "lock", "status").wait() == 64
-		})
+		poll.Until(t, patience, "the new certificate", func() bool { return s.as("new", "read", "status").wait() == 0 })
 		s.as("old", "read", "status").want(64)
-		s.as("new", "lock", "lock", "billing/b", "--", "true").want(64)
 		time.Sleep(2 * ttl)
 		holder.holds(began)
+
+		s.install("new", "read", "admin")
+		s.must(s.agent.Signal(syscall.SIGHUP))
+		holder.want(70)
+		s.as("new", "lock", "lock", "billing/b", "--", "true").want(64)
 	})
 }
