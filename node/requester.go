@@ -72,20 +72,21 @@ type request struct {
 
 	yields map[string]progress // The grants that were yielded to removed members, by name (R18).
 
-	wantsVotes    bool    // The request needs the majority fallback (R33).
-	byMajority    bool    // The lease has depended on the fallback, and may still do so (R33).
-	treeLostAt    Instant // When the request last found no tree quorum up.
-	noQuorumSince Instant // When the usable members stopped forming a quorum, or zero (R23).
-	heldSince     Instant // When the request began to hold the lock.
-	promised      Instant // The highest deadline computed while holding the lock (R54).
-	contendedAt   Instant // When the request became contended, or zero (R25).
-	handoffs      int     // How often the lock has changed local holders since contendedAt.
-	proposed      uint64  // The highest fencing token proposed under this ID.
-	early         uint64  // The early proposal (R66). It is zero once any token was delivered.
-	unlocked      bool    // A lease under this ID has been unlocked (R35).
-	outbid        bool    // A member has refused a proposal or a ballot as too low.
-	handoffStart  Instant // When a member that had queued the request first granted it.
-	watched       bool    // A member has reported that some node watches the lock (R63).
+	wantsVotes    bool         // The request needs the majority fallback (R33).
+	byMajority    bool         // The lease has depended on the fallback, and may still do so (R33).
+	treeLostAt    Instant      // When the request last found no tree quorum up.
+	noQuorumSince Instant      // When the usable members stopped forming a quorum, or zero (R23).
+	heldSince     Instant      // When the request began to hold the lock.
+	promised      Instant      // The highest deadline computed while holding the lock (R54).
+	contendedAt   Instant      // When the request became contended, or zero (R25).
+	handoffs      int          // How often the lock has changed local holders since contendedAt.
+	proposed      uint64       // The highest fencing token proposed under this ID.
+	early         uint64       // The early proposal (R66). It is zero once any token was delivered.
+	unlocked      bool         // A lease under this ID has been unlocked (R35).
+	outbid        bool         // A member has refused a proposal or a ballot as too low.
+	handoffStart  Instant      // When a member that had queued the request first granted it.
+	watched       bool         // A member has reported that some node watches the lock (R63).
+	announcement  Announcement // What the members should know about the request's long lease (R63).
 	// outcome describes the end of the request's long lease, which its Release carries. If the
 	// previous request has ended without a Release, outcome describes that request's lease instead,
 	// and the Requests carry it (R69).

@@ -196,7 +196,7 @@ func (rq *requester) sendRequests(r *request) {
 		pr.sentInc = p.inc
 		pr.sentSession = p.session
 		pr.sentInfo = r.callerInfo()
-		pr.sentAnnouncement = r.announcement(rq.now)
+		pr.sentAnnouncement = r.announcement
 		pr.resend = false
 		pr.announced = r.state == requestHolding
 		rq.sendToMember(p, pr.sentInfo.describe(&Message{

@@ -42,8 +42,10 @@ func (rq *requester) workHolding(r *request) {
 	r.byMajority = r.byMajority || d.tree <= rq.now
 	rq.heartbeat.updateVoteRequest(r, up)
 	rq.repairQuorum(r, d, up)
+	r.updateAnnouncement(rq.now)
 	rq.sendRequests(r)
 	rq.tokens.workCommit(r)
+	r.updateAnnouncement(rq.now) // The token may have just been committed.
 	rq.scheduleHolder(r, until, d.votes)
 }
 

@@ -49,26 +49,20 @@ func (c *caller) hasLongLease(now Instant) bool { return !c.pending && now >= c.
 // longAt returns when the caller's lease becomes long.
 func (c *caller) longAt() Instant { return c.since.Add(LongLeaseAge) }
 
-// announcement returns what the members should know about the lease of a request.
-func (r *request) announcement(now Instant) Announcement {
+// updateAnnouncement computes what the members should know about the lease of a holding request.
+func (r *request) updateAnnouncement(now Instant) {
 	l := r.local
-	if l.lease == nil || !l.lease.hasLongLease(now) {
-		return Announcement{}
+	r.announcement = Announcement{Long: l.lease.hasLongLease(now)}
+	if r.announcement.Long && l.commit.done {
+		r.announcement.Token = l.commit.token
 	}
-	if !l.commit.done {
-		return Announcement{Long: true}
-	}
-	return Announcement{Long: true, Token: l.commit.token}
 }
 
 // needsRequest reports whether member i has yet to grant a request, or to confirm the announcement
 // of its long lease (R16, R63).
 func (rq *requester) needsRequest(r *request, i int) bool {
-	if rq.validity.grantExpiry(r, i) <= rq.now {
-		return true
-	}
 	pr := &r.progress[i]
-	announcement := r.announcement(rq.now)
-	restarted := pr.inc != rq.peers[i].inc // The member learns of the lease with its next grant.
-	return announcement.Long && pr.confirmed != announcement && !restarted
+	// A member that has restarted learns of the lease with its next grant.
+	unconfirmed := r.announcement.Long && pr.confirmed != r.announcement && pr.inc == rq.peers[i].inc
+	return unconfirmed || rq.validity.grantExpiry(r, i) <= rq.now
 }

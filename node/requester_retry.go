@@ -25,7 +25,7 @@ func (rq *requester) nextRetry(r *request, next Instant) Instant {
 func (rq *requester) retryAt(r *request, i int, try *caller) Instant {
 	pr := &r.progress[i]
 	switch {
-	case pr.sentAnnouncement != r.announcement(rq.now): // R63
+	case pr.sentAnnouncement != r.announcement: // R63
 		return rq.now
 	case r.state == requestHolding:
 		return pr.sent.Add(rq.timing.holderRetry)
