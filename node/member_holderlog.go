@@ -224,8 +224,8 @@ func (hl *holderLog) forget(lease *timedOutLease) {
 	hl.timedOut = slices.DeleteFunc(hl.timedOut, func(other *timedOutLease) bool { return other == lease })
 }
 
-// find returns the lease of a request, or nil. The ID alone does not identify the request, because a
-// client may copy the ID of another node.
+// find returns the lease of a request, or nil. The ID alone does not identify the request, because
+// a client may copy the ID of another node.
 func (hl *holderLog) find(node string, id RequestID) *timedOutLease {
 	for _, lease := range hl.timedOut {
 		if lease.holder.Node == node && lease.holder.ID == id {
