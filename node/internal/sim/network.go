@@ -12,6 +12,7 @@ type network struct {
 	slow       []node.Duration
 	stalled    [][]moment               // The time until which each link holds its messages back.
 	paxosUntil moment                   // When the last message of Paxos that is in flight arrives.
+	lateUntil  moment                   // When the last late message arrives.
 	loses      func(*node.Message) bool // Selects the messages that a scenario loses. It may be nil.
 }
 
@@ -101,6 +102,7 @@ func (s *sim) deliverLater(from, to *process, m *node.Message) {
 		// A long delay is a fault too, so a late message must arrive within four lease TTLs of the
 		// end of the faults.
 		delay += min(upTo(s.rand, opt.MostLate), max(0, moment(s.opt.Faulty).sub(s.now))+4*s.opt.TTL)
+		s.net.lateUntil = max(s.net.lateUntil, s.now.add(delay))
 	}
 	at := max(s.now.add(delay), s.net.stalled[from.index][to.index])
 	if m.Membership != nil && !routine(m) {
