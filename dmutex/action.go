@@ -36,7 +36,7 @@ const firstActionRetry = 100 * time.Millisecond
 // [ErrHolderSilent] if the holder's node does not answer, which includes the time in which that
 // node restarts. The lease of a dead or partitioned node ends by itself,
 // LeaseTTL × (1 + MaxClockDrift) after the members last heard from it. The other errors are
-// [ErrInvalidName] and [ErrClosed].
+// [ErrInvalidName], [ErrOverloaded] and [ErrClosed].
 func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error) {
 	lease, err := n.selectLease(ctx, lock, leaseID, who)
 	if err != nil {
@@ -270,17 +270,26 @@ func (n *Node) act(ctx context.Context, a *node.Action) (node.Event, error) {
 
 // awaitReply waits for the reply of the named node. It returns the zero event after the timeout.
 // Other nodes' replies are ignored, because a client can make a member forward a reply of its own.
+// A busy member prolongs the wait.
 func (n *Node) awaitReply(ctx context.Context, round *round, from string, timeout time.Duration) (node.Event, error) {
 	expired := time.After(timeout)
+	var busy []string
 	for {
 		select {
 		case reply := <-round.answers:
 			if reply.Type == node.EventActionReply && reply.Peer == from {
 				return reply, nil
 			}
+			if reply.Type == node.EventBusy && !slices.Contains(busy, reply.Peer) {
+				busy = append(busy, reply.Peer)
+				expired = time.After(n.jittered(timeout))
+			}
 		case <-expired:
 			return node.Event{}, nil
 		case <-ctx.Done():
+			if len(busy) > 0 {
+				return node.Event{}, overloadError(slices.Sorted(slices.Values(busy)), contextError(ctx))
+			}
 			return node.Event{}, errUnanswered
 		case <-n.stopped:
 			return node.Event{}, n.closedError()

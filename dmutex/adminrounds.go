@@ -64,3 +64,10 @@ func (r *rounds) deliver(e *node.Event) {
 	default:
 	}
 }
+
+// anyActive reports whether a round is in progress.
+func (r *rounds) anyActive() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.active) > 0
+}

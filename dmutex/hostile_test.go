@@ -273,6 +273,7 @@ func (h inbox) Deliver(m node.Message) {
 	default:
 	}
 }
+func (inbox) PeerBusy(string)                      {}
 func (inbox) PeerRefused(string)                   {}
 func (inbox) PeerGone(string)                      {}
 func (inbox) PeerMismatch(transport.MismatchError) {}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -19,6 +20,8 @@ const (
 	// retryTicks is the number of an inspection's ticks, each a twenty-fourth of the lease TTL,
 	// after which an unanswered query is repeated.
 	retryTicks = 4
+	// firstBusyPause is the shortest pause before a busy member is asked again. It then doubles.
+	firstBusyPause = 500 * time.Millisecond
 	// availabilityBatch is the number of locks whose availability is computed in one step.
 	availabilityBatch = 64
 )
@@ -32,8 +35,9 @@ const (
 // member answers at most 32 queries of one node per second, and fewer if it has thousands of locks.
 //
 // If fewer than a majority of the members answer, Inspect returns a partial result together with a
-// [NoQuorumError]. The other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that
-// ended before any member was asked.
+// [NoQuorumError]. If that is only because members are busy, it returns [ErrOverloaded] instead. The
+// other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that ended before any
+// member was asked.
 func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error) {
 	var named status.Lock
 	var namedErr error
@@ -97,6 +101,8 @@ func addReport(m *status.Member, r *node.Report) {
 	m.Version = cmp.Or(m.Version, r.Version)
 	m.Sessions = int(r.Sessions)
 	m.Locks = int(r.Locks)
+	m.Clients = int(r.Clients)
+	m.RefusedConnections = r.RefusedConnections
 	participates := m.State != status.StateLeft && m.State != status.StateMismatch && m.State != status.StateFailing
 	if r.StartupWaitLeft > 0 && participates {
 		m.State = status.StateStarting
@@ -196,6 +202,7 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 		lock:    lock,
 		round:   round.number,
 		queries: make(map[string]query),
+		pause:   min(firstBusyPause, n.cfg.LeaseTTL/6),
 	}
 	in.begin()
 	timeout := time.NewTimer(min(maxInspectTime, n.cfg.LeaseTTL))
@@ -205,9 +212,9 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 	for waiting := true; waiting && in.sendQueries(); {
 		select {
 		case e := <-round.answers:
-			if isAcceptableReport(e.Report, e.Peer) {
-				in.Add(e.Report)
-			}
+			in.handle(&e)
+		case <-in.resume:
+			in.endPause()
 		case <-ticker.C:
 			in.ticks++
 			n.step(func(l *loop) { in.Status = l.core.Status(l.now) }) // Members may have failed since.
@@ -218,6 +225,9 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 		case <-n.stopped:
 			waiting = false
 		}
+	}
+	if busy := in.BusyQuorum(); busy != nil {
+		return nil, overloadError(busy, nil)
 	}
 	return &in.Reports, n.Err()
 }
@@ -233,10 +243,38 @@ type inspection struct {
 	queries map[string]query // the latest query to each member
 	ticks   int
 	settled int // one more than the tick at which the last member answered, or zero
+
+	pause  time.Duration    // the least length of the next pause
+	resume <-chan time.Time // fires when busy members may be asked again; nil outside a pause
 }
 
 // query records when a page of a member's report was requested.
-type query struct{ page, tick int }
+type query struct {
+	page, tick int
+	refused    bool // whether the member has answered that it is busy
+}
+
+// handle records an answer. The answer that a member is busy starts a pause.
+func (in *inspection) handle(e *node.Event) {
+	if isAcceptableReport(e.Report, e.Peer) {
+		in.Add(e.Report)
+	}
+	if e.Type != node.EventBusy {
+		return
+	}
+	in.AddBusy(e.Peer)
+	in.queries[e.Peer] = query{refused: true}
+	if in.resume == nil {
+		in.resume = time.After(in.node.jittered(in.pause))
+		in.pause *= 2
+	}
+}
+
+// endPause makes the refused queries due again.
+func (in *inspection) endPause() {
+	in.resume = nil
+	maps.DeleteFunc(in.queries, func(_ string, q query) bool { return q.refused })
+}
 
 // begin adds this node's own report.
 func (in *inspection) begin() {
@@ -264,9 +302,13 @@ func (in *inspection) sendQueries() (expected bool) {
 			continue
 		}
 		// A member that is considered down gets only a short chance to answer.
-		expected = expected || p.Up || p.Starting || in.ticks <= 1
-		if last, sent := in.queries[p.Name]; !sent || last.page < r.Pages || in.ticks >= last.tick+retryTicks {
-			in.queries[p.Name] = query{r.Pages, in.ticks}
+		expected = expected || p.Up || p.Starting || p.Dialing || in.ticks <= 1
+		last, sent := in.queries[p.Name]
+		if last.refused {
+			continue
+		}
+		if !sent || last.page < r.Pages || in.ticks >= last.tick+retryTicks {
+			in.queries[p.Name] = query{page: r.Pages, tick: in.ticks}
 			due = append(due, p.Name)
 		}
 	}

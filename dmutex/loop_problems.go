@@ -81,6 +81,11 @@ func conditionProblems(name string, c *node.Condition) []problem {
 	if c.ClientsFull {
 		add("clients", "has no room for further clients: run fewer client nodes", "has room for further clients again")
 	}
+	if c.RefusesConnections {
+		add("connections", "has had no room for some connections in the last minute: "+
+			"raise its limit of open files, run fewer client nodes, or block unknown hosts from its port",
+			"has room for all connections again")
+	}
 	if c.ValuesLow {
 		usage := "has used at least 75% of its room for values"
 		if c.ValuesFull {
@@ -110,6 +115,14 @@ func (l *loop) contactProblems(p *node.PeerStatus) []problem {
 				"check its load and the network, or raise the lease TTL to eight times the round trip",
 			resolved: p.Name + " answers in time again",
 			delay:    2 * ttl,
+		})
+	}
+	if p.Busy && !p.Condition.ClientsFull {
+		all = append(all, problem{
+			key:      "busy " + p.Name,
+			text:     p.Name + " is busy, and has no room for a connection of this node: " + `if that lasts, check "dmutex status" on a member`,
+			resolved: p.Name + " is no longer busy",
+			delay:    restartTime, // Many clients connect at once after a restart.
 		})
 	}
 	if p.Up || p.Starting || p.Failing {

@@ -203,6 +203,9 @@ func (c *call) failure(r result, cause error) error {
 	case node.FailMismatch:
 		return mismatchError(e.Wait.Mismatched, r.status.Membership.Conflicts, cause)
 	case node.FailOverloaded:
+		if r.status != nil && r.status.CrowdedOut {
+			return overloadError(e.Wait.Busy, cause)
+		}
 		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock "+
 			"or of %d readers of one lock, it requests too many slots of semaphores, "+
 			"or too many nodes wait for this lock; try again later",

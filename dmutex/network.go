@@ -33,6 +33,7 @@ type network struct {
 	resolver  *transport.Resolver // nil if the node does not use TCP
 	port      *transport.Port     // nil if the node does not listen
 	transport transport.Transport // nil for a standalone node
+	tcp       *transport.TCP      // the transport, or nil if it is of another kind
 	gossip    *gossip.Gossip      // nil for a client and for a standalone node
 
 	extraAddress atomic.Pointer[addrcache.Cache] // the argument of proxyNode.SaveAddress, or nil
@@ -60,10 +61,11 @@ func (w *network) open() error {
 	if err := w.resolveAndListen(); err != nil {
 		return err
 	}
-	w.transport = transport.NewTCP(transport.TCPConfig{
+	w.tcp = transport.NewTCP(transport.TCPConfig{
 		Name: cfg.Name, Cluster: cfg.Cluster, Peers: cfg.addresses(), Port: w.port, Dial: cfg.hooks.Dial, Seed: cfg.hooks.Seed,
 		Resolver: w.resolver, TLS: cfg.credentials(), Watch: w.refused, Limits: connectionLimits(cfg.LeaseTTL),
 	})
+	w.transport = w.tcp
 	if err := w.transport.Start(w); err != nil {
 		return fmt.Errorf("dmutex: %w", err)
 	}
@@ -72,6 +74,7 @@ func (w *network) open() error {
 
 // connectionLimits derives the transport's timeouts from the lease TTL.
 func connectionLimits(ttl time.Duration) transport.Limits {
+	longestIdle := min(30*time.Second, 10*ttl)
 	return transport.Limits{
 		// A message that has been queued for this long can be dropped, because the core has already
 		// sent it again.
@@ -81,6 +84,9 @@ func connectionLimits(ttl time.Duration) transport.Limits {
 		// A connection is suspect after this silence: keep-alives are at most a quarter of the TTL
 		// apart, and their replies take at most an eighth.
 		Silence: max(250*time.Millisecond, ttl*3/8),
+
+		IdleBackoffMin: min(ttl, longestIdle/4),
+		IdleBackoffMax: longestIdle,
 	}
 }
 
@@ -312,6 +318,9 @@ func (w *network) Deliver(m node.Message) {
 
 // PeerRefused implements transport.Handler.
 func (w *network) PeerRefused(name string) { w.hint(node.HintRefused, name) }
+
+// PeerBusy implements transport.Handler.
+func (w *network) PeerBusy(name string) { w.hint(node.HintBusy, name) }
 
 // PeerGone implements transport.Handler.
 func (w *network) PeerGone(name string) { w.hint(node.HintDisconnected, name) }

@@ -108,8 +108,8 @@ func (n *Node) Update(ctx context.Context, name string, f func(old Value) Value,
 // has not finished and later vanishes. Use PeekValue to display a value, and [Node.Update] to act
 // on one.
 //
-// The errors are [ErrInvalidName], [ErrNoQuorum], [ErrNoStateDir], [ErrClocksDisagree],
-// [ErrClosed], and the error of ctx.
+// The errors are [ErrInvalidName], [ErrNoQuorum], [ErrOverloaded], [ErrNoStateDir],
+// [ErrClocksDisagree], [ErrClosed], and the error of ctx.
 func (n *Node) PeekValue(ctx context.Context, name string) (Value, error) {
 	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
 		return Value{}, err
@@ -331,7 +331,7 @@ func (n *Node) scan(ctx context.Context, query value.Query) (value.Result, error
 		case <-n.stopped:
 		}
 	}
-	if err := n.Err(); err != nil {
+	if err := cmp.Or(n.Err(), n.crowdedOut(ctx.Err())); err != nil {
 		return value.Result{}, err
 	}
 	return value.Result{}, fmt.Errorf("dmutex: the context ended before a majority of the members had answered: %w",
@@ -358,6 +358,9 @@ func (n *Node) valueError(lock string, r *value.Result) error {
 		return fmt.Errorf("%w, so the expiry of a value cannot be determined: synchronize the clocks of the members",
 			ErrClocksDisagree)
 	case value.NoQuorum:
+		if err := n.crowdedOut(nil); err != nil {
+			return err
+		}
 		err := n.absentMembers()
 		err.Lock = lock
 		return err

@@ -37,7 +37,8 @@ import (
 //
 // The loop blocks between changes, and ends without an error when ctx ends. If fewer than a
 // majority of the members answer, Watch yields one [NoQuorumError], and yields the holders again
-// when a majority is back. Any other error is the last element: [ErrInvalidName], [ErrClosed], or
+// when a majority is back. It yields [ErrOverloaded] in the same way while members are too busy to
+// serve the watch. Any other error is the last element: [ErrInvalidName], [ErrClosed], or
 // [ErrOverloaded] if the node already watches 256 other names. The holders are nil with any error.
 //
 // All loops on one node that watch the same name share one watch, so further loops cause no further
@@ -144,10 +145,14 @@ type watchState struct {
 	at       node.Instant // when the core reported the state
 	holders  []node.WaitReport
 	noQuorum *NoQuorumError
+	busy     []string // the members whose refusals hide the holders
 }
 
 // result returns a copy of the state for one caller, with the holders' times as of now.
 func (s *watchState) result(now node.Instant) ([]status.Holder, error) {
+	if s.busy != nil {
+		return nil, overloadError(s.busy, nil)
+	}
 	if s.noQuorum != nil {
 		err := *s.noQuorum
 		err.Missing = slices.Clone(err.Missing)
@@ -217,8 +222,8 @@ func (l *loop) holdersChanged(e *node.Event) {
 	if shared == nil {
 		return
 	}
-	shared.latest = &watchState{at: l.now, holders: e.Holders}
-	if e.Failure != "" {
+	shared.latest = &watchState{at: l.now, holders: e.Holders, busy: e.Wait.Busy}
+	if e.Failure == node.FailNoQuorum {
 		shared.latest.noQuorum = l.node.noQuorum(e, l.status(), nil)
 	}
 	for w := range shared.watchers {

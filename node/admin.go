@@ -57,6 +57,7 @@ func (b *bucket) add(now Instant, cost Duration) { b.emptyAt = max(b.emptyAt, no
 // Inspect queries a member for its [Report], with lock and after as in [Node.Report]. The result is
 // [EventInspection] with the same round, which must not be zero. If the named lock is granted to a
 // client, a second event with the client's report follows. Either event may be lost.
+// A member that is over its limit causes [EventBusy] instead.
 func (n *Node) Inspect(now Instant, member string, round uint64, lock, after string) {
 	n.settle(now)
 	defer n.settle(now)
@@ -102,6 +103,12 @@ func (ad *admin) handle(m *Message) {
 		ad.node.watchTable.handleWatch(m)
 	case MsgWatchReply:
 		ad.node.observer.handleReply(m)
+	case MsgBusy:
+		if m.Round == 0 { // A Watch has no round.
+			ad.node.observer.handleBusy(m)
+		} else {
+			ad.emit(Event{Type: EventBusy, Peer: m.From, Round: m.Round})
+		}
 	case MsgTimeout:
 		ad.node.holderLog.handleTimeout(m)
 	case MsgTimeoutReply:
@@ -139,6 +146,9 @@ func (ad *admin) accepts(m *Message) bool {
 		return ad.peer(m.From) != nil
 	}
 	if !m.isProbe() && m.Type != MsgWatch && ad.overLimit(m) {
+		if m.Type != MsgRelayed { // A Relayed is a reply, which its sender does not repeat.
+			ad.replyBusy(m)
+		}
 		return false
 	}
 	if m.Type == MsgAction && ad.fromClient(m) { // R35
@@ -146,6 +156,11 @@ func (ad *admin) accepts(m *Message) bool {
 		return false
 	}
 	return true
+}
+
+// replyBusy refuses an admin message that exceeds a limit (R36).
+func (sh *shared) replyBusy(m *Message) {
+	sh.send(&Message{Type: MsgBusy, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round, Lock: m.Lock})
 }
 
 // fromClient reports whether the sender of a message is a client. The driver has authenticated both

@@ -42,6 +42,9 @@ type Report struct {
 	Locks           uint32 // The number of locks with state at the member.
 	Requests        uint32 // The number of requests that the node has made.
 
+	Clients            uint32 // The number of clients that are connected to the member.
+	RefusedConnections uint64 // The number of connections for which the member has had no room.
+
 	List []LockReport // At most MaxReportLocks locks, sorted by name.
 	More bool         // There are more locks after the last one in List.
 }
@@ -140,6 +143,7 @@ func (n *Node) report(lock, after string) *Report {
 		Requests: uint32(len(n.requests)), StartMode: n.cfg.StartMode,
 		Configuration: n.latest().Version, WantsChange: n.membership.WantsChange(), Usable: bitsOf(n.usable()),
 		Stopping: n.closed || n.drainingSince != 0 || n.admin.stopping,
+		Clients:  n.connections.Clients, RefusedConnections: n.connections.Refused,
 	}
 	if n.starting {
 		r.Vote = VoteNone

@@ -46,6 +46,8 @@ const (
 	// EventActionReply delivers the reply of Peer to the Act call with the same Round. Done reports
 	// whether the action has taken effect. If it has not, its lease or its waiter does not exist.
 	EventActionReply
+	// EventBusy reports that Peer has refused the Inspect or Act call with the same Round (R36).
+	EventBusy
 	// EventStepDown reports that Operator has asked the caller with the lease Call to unlock it (R68).
 	// Host is the chosen successor, or empty. The event is repeated if either changes, and when the
 	// lease is claimed after a restart.
@@ -80,6 +82,7 @@ const (
 	EventLimitMismatch
 	// EventHolders reports the Holders of a Lock that this node watches. If fewer than a majority
 	// of the members answer, Failure is FailNoQuorum instead, and Wait names the missing members.
+	// If that is because members are busy, Failure is FailOverloaded, and Wait names those.
 	EventHolders
 
 	// The events of this group form a member's log of long leases (R70). The first three set Lock,
@@ -106,7 +109,7 @@ const (
 	FailBusy       FailureReason = "busy"            // Another caller holds the lock or is ahead.
 	FailNoQuorum   FailureReason = "no_quorum"       // Too few members respond.
 	FailMismatch   FailureReason = "config_mismatch" // Members run with incompatible settings.
-	FailOverloaded FailureReason = "overloaded"      // A queue is full.
+	FailOverloaded FailureReason = "overloaded"      // A queue is full, or members are busy.
 	FailClosed     FailureReason = "closed"          // The node was shut down.
 )
 
@@ -175,6 +178,7 @@ type WaitInfo struct {
 	// Ahead is the number of requests ahead of this one at the member where the most are ahead.
 	Ahead int
 	// Unreachable lists the members that are neither up nor starting, in sorted order.
+	Busy        []string // The members that have no room for this node or its watch (R36).
 	Unreachable []string
 	// Starting lists the members that respond but have just started and must not grant locks yet,
 	// in sorted order.

@@ -1,5 +1,7 @@
 package node
 
+import "github.com/treequorum/dmutex/quorum"
+
 // Hint is information about another node that comes from outside the protocol. Hints speed up
 // failure detection. Safety does not depend on them.
 type Hint struct {
@@ -16,6 +18,8 @@ const (
 	HintDisconnected                 // All connections from the peer to this node have ended.
 	HintMismatch                     // The handshake revealed incompatible settings (R29).
 	HintDead                         // Gossip considers the peer dead, so it is probed at once.
+	HintBusy                         // The peer has no room for a connection of this node.
+	HintDialing                      // This node has no connection to the peer, and dials it after a pause.
 )
 
 // Hint reports what the transport or gossip has observed about another node, such as a refused
@@ -37,6 +41,18 @@ func (n *Node) applyHint(p *peer, kind HintKind) {
 	case HintDisconnected: // Node.Hint has already passed this kind to handleDisconnect.
 	case HintRefused:
 		p.failed = true
+		p.busyUntil = 0
+		n.endDialing(p)
+	case HintBusy:
+		p.failed = true
+		p.busyUntil = forever // The next dial may be far off, and its result ends this state.
+		n.endDialing(p)
+	case HintDialing:
+		p.dialingUntil = n.now.Add(n.timing.retry + dialRoundTrips*p.roundTrip)
+		n.reexamine = true
+		if !n.closed {
+			n.heartbeat.sendKeepAlive(p)
+		}
 	case HintMismatch:
 		n.setMismatch(p, true)
 	case HintDead:
@@ -46,4 +62,43 @@ func (n *Node) applyHint(p *peer, kind HintKind) {
 		}
 	}
 	n.updateUp(p)
+}
+
+// dialRoundTrips is the number of round trips until a member that is dialed has acknowledged a
+// KeepAlive: one each for TCP, TLS, the hello, a probe and the KeepAlive.
+const dialRoundTrips = 5
+
+// endDialing records that the dial of a member has a result.
+func (sh *shared) endDialing(p *peer) {
+	sh.reexamine = sh.reexamine || p.dialingUntil != 0
+	p.dialingUntil = 0
+}
+
+// awaitsDials reports whether this node needs a member that it is still dialing. It does not know
+// yet whether it has a quorum.
+func (sh *shared) awaitsDials() bool {
+	var dialing quorum.Set
+	for i := range sh.peers {
+		if sh.now < sh.peers[i].dialingUntil {
+			dialing = dialing.With(i)
+		}
+	}
+	return !dialing.Empty() && !sh.hasQuorum(sh.upSet().Minus(dialing))
+}
+
+// busySet returns the members that have no room for a connection or a session of this node (R32).
+func (sh *shared) busySet() quorum.Set {
+	var busy quorum.Set
+	for i := range sh.peers {
+		if sh.now < sh.peers[i].busyUntil {
+			busy = busy.With(i)
+		}
+	}
+	return busy
+}
+
+// crowdedOut reports whether this node lacks a quorum only because members are busy (R36).
+func (sh *shared) crowdedOut() bool {
+	up := sh.upSet()
+	return !sh.hasQuorum(up) && sh.hasQuorum(up.Union(sh.busySet()))
 }

@@ -17,7 +17,19 @@ type Condition struct {
 	ValuesFull     bool   // The member refuses values under new names (V10 of package value).
 	JobsFull       bool   // The member also refuses jobs under new names.
 	ValuesLow      bool   // At most a quarter of the room for values is left.
+
+	RefusesConnections bool // The member has recently had no room for a connection.
 }
+
+// Connections describes the inbound connections of a member, for display.
+type Connections struct {
+	Clients  uint32 // The number of clients that are connected.
+	Refused  uint64 // The number of connections for which there was no room.
+	Refusing bool   // Refused has risen recently.
+}
+
+// SetConnections sets what this member reports about its connections.
+func (n *Node) SetConnections(c Connections) { n.connections = c }
 
 // reportedCondition is the latest Condition that has arrived from a member.
 type reportedCondition struct {
@@ -51,5 +63,7 @@ func (mb *member) condition() Condition {
 		ValuesFull:     mb.valueMachine.Full(value.SpaceUser),
 		JobsFull:       mb.valueMachine.Full(value.SpaceJob),
 		ValuesLow:      values >= limits.Values-limits.Values/4,
+
+		RefusesConnections: mb.connections.Refusing,
 	}
 }

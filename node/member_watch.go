@@ -50,6 +50,7 @@ func (wt *watchTable) handleWatch(m *Message) {
 	full := len(s.watches) >= 2*MaxWatches || noRoomForClient
 	tooMany := !renewed && full
 	if tooMany || s.limits.watch.full(wt.now) { // R32
+		wt.replyBusy(m)
 		return
 	}
 	s.limits.watch.add(wt.now, min(wt.timing.ttl, Second)/(4*MaxWatches))

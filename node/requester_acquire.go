@@ -218,6 +218,10 @@ func (rq *requester) scheduleWaiter(r *request) {
 		if !c.try {
 			continue
 		}
+		if rq.awaitsDials() { // R26: the time of a TryLock runs once the members are connected.
+			c.tryUntil = 0
+			continue
+		}
 		if c.tryUntil == 0 { // R26
 			// The TryLock may have to wait for a grant that a far node yields, so the round trips
 			// are not only those to its own quorum.

@@ -435,7 +435,7 @@ func (ct *callTable) failExpiredCalls(r *request) {
 		switch {
 		case full:
 			return FailOverloaded
-		case c.try && c.tryUntil != 0 && ct.now >= c.tryDeadline():
+		case c.try && c.tryUntil != 0 && ct.now >= c.tryDeadline() && !ct.awaitsDials():
 			if behind || r.queued() {
 				return FailBusy
 			}
@@ -467,6 +467,9 @@ func (ct *callTable) failureReason(r *request) FailureReason {
 	if r.state == requestWaiting && r.noQuorumSince == 0 && r.queued() {
 		return FailBusy
 	}
+	if ct.crowdedOut() {
+		return FailOverloaded
+	}
 	return FailNoQuorum
 }
 
@@ -480,6 +483,8 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 		case ct.isStarting(p):
 			info.Starting = append(info.Starting, p.name)
 		case ct.isUp(p):
+		case ct.now < p.busyUntil:
+			info.Busy = append(info.Busy, p.name)
 		default:
 			info.Unreachable = append(info.Unreachable, p.name)
 		}
@@ -583,7 +588,7 @@ func sameWaitInfo(a, b *WaitInfo) bool {
 		a.OwnerShares == b.OwnerShares && a.Label == b.Label && a.PID == b.PID && a.Limit == b.Limit &&
 		a.Host == b.Host && a.Ahead == b.Ahead && a.Promoted == b.Promoted &&
 		slices.Equal(a.Unreachable, b.Unreachable) && slices.Equal(a.Starting, b.Starting) &&
-		slices.Equal(a.Mismatched, b.Mismatched)
+		slices.Equal(a.Mismatched, b.Mismatched) && slices.Equal(a.Busy, b.Busy)
 }
 
 // overloaded reports whether this node has so many calls that it refuses further ones (R32).

@@ -50,6 +50,9 @@ type peer struct {
 
 	reported reportedCondition // The problems that the member last reported.
 
+	busyUntil    Instant // Until this time, the member counts as having no room for this node.
+	dialingUntil Instant // Until this time, a dial of the member may still succeed (HintDialing).
+
 	window window // The flow control for the Requests of held locks (R55).
 
 	failed        bool    // The member missed a reply deadline or refused the connection.
@@ -256,6 +259,11 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 	}
 	p.lastReply = sh.now
 	p.client = m.Reason == ReasonNotMember
+	p.busyUntil = 0
+	if m.Reason == ReasonTooManySessions {
+		p.busyUntil = sh.now.Add(sh.timing.ttl)
+	}
+	sh.endDialing(p)
 	switch {
 	case m.Type == MsgNotReady && m.Reason != ReasonQueueFull && m.Reason != ReasonTooManyRequests:
 		p.notReady = true

@@ -36,7 +36,13 @@ type answer struct {
 	report *Report // The report, or nil if there is none or it has expired.
 	at     Instant // When the report arrived.
 	number uint64  // The member's number of that reply.
+
+	refusals  int     // The number of Busy replies since the latest report.
+	busyUntil Instant // When the member may be asked again after the latest Busy.
 }
+
+// maxBusyDoublings limits how often the pause after a Busy doubles. The longest is two lease TTLs.
+const maxBusyDoublings = 3
 
 // Watch starts to watch a lock. The node emits [EventHolders] once the members have answered, and
 // again at each change. Watching a lock twice has no further effect. Watch returns false if
@@ -75,6 +81,24 @@ func (o *observer) handleReply(m *Message) {
 	a.report = m.Report
 	a.at = o.now
 	a.number = m.Round
+	a.refusals = 0
+	w.answers[m.From] = a
+	o.timers.set(w, o.now)
+}
+
+// handleBusy postpones the next Watch to a member that has refused one (R36).
+func (o *observer) handleBusy(m *Message) {
+	w := o.watches[m.Lock]
+	if w == nil {
+		return
+	}
+	a := w.answers[m.From]
+	pause := o.timing.watchRetry << min(a.refusals, maxBusyDoublings)
+	jitter := hash(o.cfg.seed())
+	jitter.text(m.Lock)
+	jitter.number(uint64(o.now))
+	a.refusals++
+	a.busyUntil = o.now.Add(pause + Duration(uint64(jitter)%uint64(pause)))
 	w.answers[m.From] = a
 	o.timers.set(w, o.now)
 }
@@ -87,6 +111,7 @@ func (o *observer) update(w *watch) {
 	next := o.now.Add(o.timing.watchRetry)
 	answers := make(map[string]answer, len(o.peers)) // Former members are left out.
 	var answered quorum.Set
+	busy := o.busySet()
 	for i := range o.peers {
 		p := &o.peers[i]
 		a := w.answers[p.name]
@@ -99,6 +124,9 @@ func (o *observer) update(w *watch) {
 			next = min(next, expires)
 		}
 		if !o.suspected(p) {
+			if a.refusals > 0 && o.isUp(p) {
+				busy = busy.With(i)
+			}
 			if a.asked == 0 || o.now >= o.nextWatch(&a) {
 				a.asked = o.now
 				o.send(&Message{Type: MsgWatch, To: p.name, ToIncarnation: p.inc, Lock: w.lock})
@@ -109,10 +137,13 @@ func (o *observer) update(w *watch) {
 	}
 	w.answers = answers
 	o.timers.set(w, next)
-	overdue := w.known || o.now >= w.began.Add(o.timing.retry)
-	if o.hasQuorum(answered) {
+	overdue := o.now >= w.began.Add(o.timing.retry) && !o.awaitsDials()
+	switch {
+	case o.hasQuorum(answered):
 		o.reportHolders(w, answered)
-	} else if w.failure == "" && overdue {
+	case o.hasQuorum(answered.Union(busy)):
+		o.reportBusy(w, busy.Minus(answered))
+	case w.failure != FailNoQuorum && w.known, w.failure != FailNoQuorum && overdue:
 		o.reportNoQuorum(w, answered)
 	}
 }
@@ -121,7 +152,7 @@ func (o *observer) update(w *watch) {
 // no answer or to renew the watch.
 func (o *observer) nextWatch(a *answer) Instant {
 	if a.report == nil || a.at < a.asked {
-		return a.asked.Add(o.timing.watchRetry)
+		return max(a.asked.Add(o.timing.watchRetry), a.busyUntil)
 	}
 	return a.asked.Add(o.timing.watchRenewal)
 }
@@ -146,6 +177,18 @@ func (o *observer) reportHolders(w *watch, answered quorum.Set) {
 	w.holders = holders
 	w.failure = ""
 	o.emit(Event{Type: EventHolders, Lock: w.lock, Holders: holders})
+}
+
+// reportBusy emits the EventHolders which reports that busy members hide the holders, unless the
+// previous event has reported that.
+func (o *observer) reportBusy(w *watch, busy quorum.Set) {
+	if w.failure == FailOverloaded {
+		return
+	}
+	w.known = false
+	w.settleBy = 0
+	w.failure = FailOverloaded
+	o.emit(Event{Type: EventHolders, Lock: w.lock, Failure: FailOverloaded, Wait: WaitInfo{Busy: o.namesOf(busy)}})
 }
 
 // reportNoQuorum emits the EventHolders which reports that the holders are unknown.

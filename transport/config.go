@@ -71,6 +71,9 @@ type Limits struct {
 	// Its upper bound starts at 20 ms and doubles with each failure. A connection that stays open
 	// for BackoffMax resets the bound.
 	BackoffMax time.Duration
+	// IdleBackoffMin and IdleBackoffMax are the first and the highest upper bound of that delay
+	// while the node is idle (default 3 s and 30 s). See [TCP.SetIdle].
+	IdleBackoffMin, IdleBackoffMax time.Duration
 	// Drain is how long Close may spend sending queued messages (default 500 ms).
 	Drain time.Duration
 }
@@ -87,6 +90,8 @@ func (l Limits) withDefaults() Limits {
 	setDefault(&l.Write, 5*time.Second)
 	setDefault(&l.Silence, 5*time.Second)
 	setDefault(&l.BackoffMax, time.Second)
+	setDefault(&l.IdleBackoffMin, 3*time.Second)
+	setDefault(&l.IdleBackoffMax, 30*time.Second)
 	setDefault(&l.Drain, 500*time.Millisecond)
 	return l
 }

@@ -8,6 +8,7 @@ import (
 	"hash/fnv"
 	"math/rand/v2"
 	"net"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -41,8 +42,13 @@ type dialer struct {
 	seen   chan struct{} // signaled when the member dials this node, which shows that it is up
 	seenAt time.Time     // when seen was last signaled; guarded by t.mu
 
-	failures int       // consecutive attempts that did not produce a lasting connection
-	tried    time.Time // when the last attempt started
+	woken chan struct{}        // signaled when the node stops being idle and has no working connection
+	link  atomic.Pointer[link] // the connection in use, or nil
+
+	idleBound time.Duration // the upper bound of the latest idle delay, or zero after a stable connection
+	busy      bool          // whether the member has answered the latest attempt with "busy"
+	failures  int           // consecutive attempts that did not produce a lasting connection
+	tried     time.Time     // when the last attempt started
 }
 
 func newDialer(t *TCP, name, addr string, q *queue) *dialer {
@@ -50,7 +56,8 @@ func newDialer(t *TCP, name, addr string, q *queue) *dialer {
 	_, _ = h.Write([]byte(name)) // Writing to a hash never fails.
 	ctx, retire := context.WithCancel(t.ctx)
 	return &dialer{
-		t: t, name: name, addr: addr, q: q, ctx: ctx, retire: retire, seen: make(chan struct{}, 1),
+		t: t, name: name, addr: addr, q: q, ctx: ctx, retire: retire,
+		seen: make(chan struct{}, 1), woken: make(chan struct{}, 1),
 		rng: rand.New(rand.NewPCG(t.cfg.Seed, h.Sum64())), //nolint:gosec // Jitter is not a secret.
 	}
 }
@@ -82,10 +89,14 @@ func (d *dialer) run() {
 			since := time.Now()
 			next := d.replaceIfSilent(l)
 			stop := context.AfterFunc(d.ctx, l.close)
+			d.busy = false
+			d.link.Store(l)
 			d.t.serve(l)
+			d.link.Store(nil)
 			stop()
 			if time.Since(since) >= d.t.limits.BackoffMax {
 				d.failures = 0 // The connection was stable, so redial at once.
+				d.idleBound = 0
 			} else {
 				d.failures++
 			}
@@ -98,6 +109,8 @@ func (d *dialer) run() {
 // replaceIfSilent dials a second connection when l has been silent for too long. If l is still
 // silent when that dial succeeds, it closes l. Once l is closed, the returned channel yields the
 // replacement, or nil if there is none.
+//
+// A member that is late does not need more handshakes, so an idle node dials no second connection.
 func (d *dialer) replaceIfSilent(l *link) <-chan *link {
 	replacement := make(chan *link, 1)
 	d.t.wg.Go(func() {
@@ -106,18 +119,26 @@ func (d *dialer) replaceIfSilent(l *link) <-chan *link {
 		for left := silence; ; left = silence - l.unanswered() {
 			select {
 			case <-time.After(max(left, silence/16)):
+			case <-d.woken:
 			case <-l.dead:
 				return
 			case <-d.t.closing: // The link flushes its queue itself.
 				return
 			}
-			if l.unanswered() < silence {
+			idle := d.t.idle.Load()
+			if idle && l.abandoned() {
+				l.close()
+				return
+			}
+			if idle || !l.silent() {
 				continue
 			}
 			next, err := d.dial()
 			switch {
+			case errors.Is(err, mtls.ErrBusy):
+				async.Wait(d.t.limits.BackoffMax, l.dead)
 			case err != nil: // The member is unreachable, so keep l.
-			case l.unanswered() < silence, d.stopped():
+			case !l.silent(), d.stopped():
 				next.close()
 			default:
 				replacement <- next
@@ -129,19 +150,19 @@ func (d *dialer) replaceIfSilent(l *link) <-chan *link {
 	return replacement
 }
 
-// wait blocks until the backoff has passed and a message has been queued recently. It returns false
-// if the dialer is stopped.
+// wait blocks until the next dial is due. It returns false if the dialer is stopped.
 func (d *dialer) wait() bool {
-	if d.failures > 0 {
-		// The time that the failed attempt took counts toward the backoff.
-		select {
-		case <-time.After(d.backoff() - time.Since(d.tried)):
-		case <-d.seen:
-		case <-d.ctx.Done():
-			return false
-		case <-d.t.closing:
-			return false
-		}
+	select {
+	case <-d.woken: // The signal is outdated, because the state is read below.
+	default:
+	}
+	if d.t.idle.Load() && !d.tried.IsZero() {
+		// An idle node may send nothing for a long time, so it dials without waiting for a message.
+		return d.pause(d.idleBackoff())
+	}
+	// The time that the failed attempt took counts toward the backoff.
+	if d.failures > 0 && !d.pause(d.backoff()-time.Since(d.tried)) {
+		return false
 	}
 	for !d.q.usedSince(time.Now().Add(-redialWindow)) {
 		select {
@@ -153,6 +174,27 @@ func (d *dialer) wait() bool {
 		}
 	}
 	return !d.stopped()
+}
+
+// pause waits for the delay, or until there is a reason to dial at once. It returns false if the
+// dialer is stopped.
+func (d *dialer) pause(delay time.Duration) bool {
+	select {
+	case <-time.After(delay):
+	case <-d.seen:
+	case <-d.woken:
+	case <-d.ctx.Done():
+	case <-d.t.closing:
+	}
+	return !d.stopped()
+}
+
+// idleBackoff doubles the upper bound of an idle node's delay, and returns a random delay. The
+// delay is at least a quarter of the bound, which lets members and holders reconnect first.
+func (d *dialer) idleBackoff() time.Duration {
+	limits := &d.t.limits
+	d.idleBound = min(max(2*d.idleBound, limits.IdleBackoffMin), limits.IdleBackoffMax)
+	return d.idleBound - time.Duration(d.rng.Int64N(int64(d.idleBound/4*3)+1))
 }
 
 // backoff returns a random delay whose upper bound doubles with each failure. The randomness keeps
@@ -218,14 +260,19 @@ func (d *dialer) failed(err error) {
 	}
 	mismatch, isMismatch := errors.AsType[MismatchError](err)
 	_, tlsFailure := errors.AsType[*mtls.Error](err)
-	if isMismatch || tlsFailure { // A configuration error will not be fixed within milliseconds.
+	wasBusy := d.busy
+	d.busy = errors.Is(err, mtls.ErrBusy)
+	if isMismatch || tlsFailure || d.busy { // None of these causes ends within milliseconds.
 		d.failures = max(d.failures, maxBackoffFailures)
 	}
 	switch {
 	case isMismatch:
 		t.count.add(&t.count.Mismatches, 1)
 		t.handler.PeerMismatch(mismatch)
-	case tlsFailure || isRefusal(err):
+	case d.busy:
+		t.count.add(&t.count.DialsBusy, 1)
+		t.handler.PeerBusy(d.name)
+	case tlsFailure || wasBusy || isRefusal(err):
 		t.count.add(&t.count.DialsRefused, 1)
 		t.handler.PeerRefused(d.name)
 	default:

@@ -24,6 +24,11 @@
 // is dialed at its new address at once. A removed member loses its outbound connection and its
 // queue, but it can still send requests and receive replies.
 //
+// A client without work backs off for longer, and dials at once when it gets work ([TCP.SetIdle]).
+//
+// A [Port] limits members and clients separately, both during and after the handshake
+// (admission.go). It tells a peer for which it has no room that it is busy.
+//
 // # Wire format
 //
 // A connection starts with a four-byte preamble, after which both ends send frames. A frame has a

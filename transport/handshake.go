@@ -52,7 +52,7 @@ func (t *TCP) greetOutbound(conn net.Conn, br *bufio.Reader, peer string) error 
 	if _, err := conn.Write(out); err != nil {
 		return fmt.Errorf("%w: with peer %q: %w", ErrHandshake, peer, t.lateError(err))
 	}
-	got, err := readHello(br)
+	got, err := readReply(br)
 	if err != nil {
 		return fmt.Errorf("peer %q at %v: %w", peer, conn.RemoteAddr(), t.lateError(err))
 	}
@@ -90,6 +90,9 @@ func (t *TCP) greetInbound(conn net.Conn, br *bufio.Reader) (hello, error) {
 	if err := t.checkClaim(conn, &got); err != nil {
 		return got, err
 	}
+	if !portConnOf(conn).establish(t.isMember(&got)) {
+		return got, mtls.ErrBusy
+	}
 	out, err := t.own.appendFrame(nil)
 	if err != nil {
 		return hello{}, err
@@ -101,6 +104,16 @@ func (t *TCP) greetInbound(conn net.Conn, br *bufio.Reader) (hello, error) {
 		return got, err
 	}
 	return got, conn.SetDeadline(time.Time{})
+}
+
+// isMember reports whether a verified hello is exempt from the limit on clients. Without TLS any
+// peer can claim the role under any number of names, so only the listed names are exempt.
+func (t *TCP) isMember(h *hello) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	_, listed := t.addrs[h.name]
+	credible := listed || t.cfg.TLS != nil
+	return h.role == roleMember && credible
 }
 
 // checkClaim verifies a hello against the certificate of its sender. Without this check a client
@@ -176,6 +189,18 @@ func readPreamble(r io.Reader) error {
 		return fmt.Errorf("%w: preamble %q, expected %q", ErrHandshake, got, preamble)
 	}
 	return nil
+}
+
+// readReply reads the hello of a dialed member, or its reply that it is busy.
+func readReply(br *bufio.Reader) (hello, error) {
+	head, err := br.Peek(len(mtls.Busy))
+	switch {
+	case err != nil:
+		return hello{}, fmt.Errorf("%w: no hello: %w", ErrHandshake, err)
+	case string(head) == mtls.Busy:
+		return hello{}, mtls.ErrBusy
+	}
+	return readHello(br)
 }
 
 // readHello reads the other end's hello.

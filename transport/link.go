@@ -23,6 +23,8 @@ const (
 	// maxIdleBuffer is the capacity that an empty buffer may retain. A member can have 16,384
 	// connections, so larger buffers would add up.
 	maxIdleBuffer = 16 << 10
+	// maxUnansweredWrites is the number of writes that a live peer may leave without any reply.
+	maxUnansweredWrites = 8
 )
 
 // link is a connection that has completed its handshake.
@@ -40,6 +42,8 @@ type link struct {
 	// awaitingSince is the time of the first write after the latest read, in nanoseconds since
 	// began. It is zero if nothing has been written since that read.
 	awaitingSince atomic.Int64
+	// unansweredWrites counts the writes since the latest read.
+	unansweredWrites atomic.Int64
 	// process is the incarnation that sent the latest message, or nil before the first message.
 	process atomic.Pointer[node.Incarnation]
 
@@ -60,6 +64,15 @@ func (l *link) unanswered() time.Duration {
 		return time.Since(l.began) - time.Duration(since)
 	}
 	return 0
+}
+
+// silent reports whether the peer has left a write unanswered for too long.
+func (l *link) silent() bool { return l.unanswered() >= l.t.limits.Silence }
+
+// abandoned reports whether the peer has ignored so many writes for so long that even an idle node
+// gives up the connection. One write is no evidence, because some messages get no reply.
+func (l *link) abandoned() bool {
+	return l.unanswered() >= l.t.limits.IdleBackoffMax && l.unansweredWrites.Load() >= maxUnansweredWrites
 }
 
 // serve reads and writes messages until the connection is closed.
@@ -105,6 +118,7 @@ func (l *link) read() {
 			}
 			return
 		}
+		l.unansweredWrites.Store(0)
 		if l.awaitingSince.Swap(0) != 0 && !l.inbound && l.q.nonEmpty() {
 			l.q.wake() // The peer responds again, so send the messages that were held back.
 		}
@@ -186,7 +200,7 @@ func (l *link) flush() bool {
 	defer l.writing.Unlock()
 	count := &l.t.count
 	for {
-		if !l.inbound && l.unanswered() >= l.t.limits.Silence && !async.IsClosed(l.t.closing) {
+		if !l.inbound && l.silent() && !l.t.idle.Load() && !async.IsClosed(l.t.closing) {
 			return true // The peer is silent, so keep the messages for a connection that works.
 		}
 		var frames int
@@ -199,6 +213,7 @@ func (l *link) flush() bool {
 			return true
 		}
 		l.awaitingSince.CompareAndSwap(0, int64(now.Sub(l.began))+1)
+		l.unansweredWrites.Add(1)
 		err := l.conn.SetWriteDeadline(now.Add(l.t.limits.Write))
 		if err == nil {
 			_, err = l.conn.Write(l.batch)

@@ -19,6 +19,7 @@ type Stats struct {
 
 	Dials            uint64 // connection attempts
 	DialsRefused     uint64 // attempts that were refused or reset
+	DialsBusy        uint64 // attempts for which the member had no room
 	DialsFailed      uint64 // attempts that failed otherwise, such as by a timeout
 	Mismatches       uint64 // handshakes with an unexpected cluster, version or name
 	HandshakesFailed uint64 // inbound connections without a valid hello

@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/treequorum/dmutex/node"
@@ -31,6 +32,7 @@ type TCP struct {
 	own    hello
 	count  counters
 	wg     sync.WaitGroup
+	idle   atomic.Bool // see SetIdle
 
 	closing chan struct{}   // closed when Close starts; queues are then flushed
 	ctx     context.Context //nolint:containedctx // It lasts as long as the transport.
@@ -185,6 +187,28 @@ func (t *TCP) setAddrs(addrs map[string]string) {
 	}
 }
 
+// SetIdle says whether this node is a client without work. Such a node is in no hurry, and there
+// may be thousands like it. It therefore dials at the pace of Limits.IdleBackoffMin, and dials no
+// second connection. A new transport is not idle. SetIdle never blocks.
+//
+// When the node stops being idle, it dials the members without a working connection at once.
+// SetIdle then returns their sorted names.
+func (t *TCP) SetIdle(idle bool) (dialed []string) {
+	if !t.idle.Swap(idle) || idle {
+		return nil
+	}
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for name, d := range t.dialers {
+		if l := d.link.Load(); l == nil || l.silent() {
+			async.Signal(d.woken)
+			dialed = append(dialed, name)
+		}
+	}
+	slices.Sort(dialed)
+	return dialed
+}
+
 // Stats implements [Transport].
 func (t *TCP) Stats() Stats {
 	s := t.count.stats()
@@ -310,12 +334,12 @@ func (t *TCP) serveInbound(conn net.Conn) {
 	delete(t.pending, conn)
 	t.mu.Unlock()
 	if err != nil {
+		turnedAway := portConnOf(conn).isClosed()
 		_ = conn.Close()
-		t.inboundFailed(err, got.name, conn.RemoteAddr())
+		if !turnedAway {
+			t.inboundFailed(err, got.name, conn.RemoteAddr())
+		}
 		return
-	}
-	if c, ok := conn.(*portConn); ok {
-		c.markIdentified()
 	}
 	l := newLink(t, conn, br, got.name, true, newQueue(&t.limits, &t.count))
 	l.client = got.role == roleClient

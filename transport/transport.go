@@ -37,6 +37,9 @@ type Handler interface {
 	// PeerRefused reports that a connection to the named peer was refused or reset. This is a hint
 	// that the peer is down. It must not block.
 	PeerRefused(name string)
+	// PeerBusy reports that the named peer has no room for a connection of this node. That holds
+	// until a message arrives from the peer, or PeerRefused is called. It must not block.
+	PeerBusy(name string)
 	// PeerGone reports that the last connection dialed by the named peer has closed. This is a hint
 	// that the peer's process has exited. It must not block.
 	PeerGone(name string)

@@ -193,7 +193,7 @@ func (c *collector) addTransportMetrics() {
 	addValue(c, "dmutex_transport_dials_total", "Attempts to connect to members.", func(s *meter.Snapshot) uint64 { return s.Transport.Dials })
 	addCounts(c, "dmutex_transport_dial_failures_total", "reason", "Failed attempts to connect. Timeouts and failed handshakes count as other.",
 		func(s *meter.Snapshot) map[string]uint64 {
-			return map[string]uint64{"refused": s.Transport.DialsRefused, "other": s.Transport.DialsFailed}
+			return map[string]uint64{"refused": s.Transport.DialsRefused, "busy": s.Transport.DialsBusy, "other": s.Transport.DialsFailed}
 		})
 	addCounts(c, "dmutex_transport_handshake_failures_total", "reason",
 		"Connections that were closed because of their hello, a limit or their certificate, by reason.",
@@ -218,14 +218,16 @@ func (c *collector) addExpiry(name, help string, read func(*meter.Snapshot) time
 }
 
 func (c *collector) addPortMetrics() {
+	addValue(c, "dmutex_clients", "Clients that are connected to this member, including idle ones.",
+		func(s *meter.Snapshot) int { return s.Port.Clients })
 	addValue(c, "dmutex_port_accepted_total", "Connections that were accepted on the member's port.",
 		func(s *meter.Snapshot) uint64 { return s.Port.Accepted })
-	addCounts(c, "dmutex_port_refused_total", "reason", "Accepted connections that were closed before authentication, by reason.",
+	addCounts(c, "dmutex_port_refused_total", "reason", "Accepted connections that were closed before their first message, by reason.",
 		func(s *meter.Snapshot) map[string]uint64 {
 			p := &s.Port
 			return map[string]uint64{
 				"rejected": p.Rejected, "unknown_protocol": p.UnknownProtocol, "timed_out": p.TimedOut,
-				"too_many_pending": p.TooManyPending, "tls_refused": p.TLSRefused,
+				"too_many_pending": p.TooManyPending, "too_many_clients": p.TooManyClients, "tls_refused": p.TLSRefused,
 			}
 		})
 	c.addExpiry("dmutex_certificate_expiration_timestamp_seconds", "Unix time at which this node's certificate or its CA expires.",

@@ -196,6 +196,11 @@ type Member struct {
 	IssuesTokens bool `json:"issues_tokens,omitempty"`
 	// Sessions is the number of nodes that the member hears from.
 	Sessions int `json:"sessions,omitempty"`
+	// Clients is the number of clients that are connected to the member, including idle ones.
+	Clients int `json:"clients,omitempty"`
+	// RefusedConnections is the number of connections for which the member has had no room since
+	// its start.
+	RefusedConnections uint64 `json:"refused_connections,omitempty"`
 	// Locks is the number of locks for which the member has a grant or a queue.
 	Locks int `json:"locks,omitempty"`
 }

@@ -52,7 +52,7 @@ func pipe(t *testing.T) (a, b net.Conn) {
 func server(c *mtls.Credentials, raw net.Conn) <-chan error {
 	done := make(chan error, 1)
 	go func() {
-		conn, err := c.Server(context.Background(), raw)
+		conn, err := c.Server(context.Background(), raw, admitAll)
 		if err != nil {
 			raw.Close()
 		} else {
@@ -308,3 +308,5 @@ func TestDamagedCAFileIsRefused(t *testing.T) {
 		t.Errorf("two complete certificates with text between them: %v", err)
 	}
 }
+
+func admitAll(bool) bool { return true }

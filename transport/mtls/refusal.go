@@ -126,7 +126,7 @@ func handshakeError(err error, dialed bool) error {
 	if dialed {
 		err = LateError(err)
 	}
-	if _, ok := errors.AsType[*Error](err); ok {
+	if _, ok := errors.AsType[*Error](err); ok || errors.Is(err, ErrBusy) {
 		return err
 	}
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
@@ -141,8 +141,11 @@ func handshakeError(err error, dialed bool) error {
 }
 
 // LateError returns an [Error] if err means that a dialed node sent an alert or closed the
-// connection. It returns any other error unchanged.
+// connection, and [ErrBusy] if it sent [Busy]. It returns any other error unchanged.
 func LateError(err error) error {
+	if record, ok := errors.AsType[tls.RecordHeaderError](err); ok && string(record.RecordHeader[:]) == Busy {
+		return ErrBusy
+	}
 	op, ok := errors.AsType[*net.OpError](err)
 	alert := ok && op.Op == "remote error" // This is how crypto/tls reports an alert.
 	if alert || closedByPeer(err) {

@@ -39,7 +39,7 @@ func TestInterruptedHandshakeIsNotATLSFailure(t *testing.T) {
 		{os.ErrDeadlineExceeded, mtls.ReasonOther, mtls.ReasonOther},
 	} {
 		conn := brokenConn{err: &net.OpError{Op: "read", Err: test.err}}
-		if _, err := creds.Server(t.Context(), conn); err == nil || reason(err) != test.accepted {
+		if _, err := creds.Server(t.Context(), conn, admitAll); err == nil || reason(err) != test.accepted {
 			t.Errorf("accepted connection, %v: got %v, want the reason %q", test.err, err, test.accepted)
 		}
 		if _, err := creds.Client(t.Context(), conn, member("b")); err == nil || reason(err) != test.dialed {

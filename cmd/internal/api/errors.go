@@ -27,6 +27,9 @@ func ErrorOf(err error) *client.Error {
 		message := strings.TrimSuffix(e.Error(), ": "+causes[len(causes)-1].Error())
 		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: status.Waiting{Missing: e.Missing, Starting: e.Starting}}
 	}
+	if errors.Is(err, dmutex.ErrOverloaded) {
+		return &client.Error{Code: codeOf(err), Message: strings.TrimSuffix(err.Error(), ": "+context.DeadlineExceeded.Error())}
+	}
 	return &client.Error{Code: codeOf(err), Message: err.Error()}
 }
 

@@ -225,7 +225,7 @@ func configurationText(m *status.Membership) string {
 }
 
 func membersText(members []status.Member) string {
-	rows := [][]string{{"MEMBER", "STATE", "ADDRESS", "VOTE", "SESSION", "ROUND TRIP", "STARTED", "VERSION", "CERT EXPIRES"}}
+	rows := [][]string{{"MEMBER", "STATE", "ADDRESS", "VOTE", "SESSION", "ROUND TRIP", "CLIENTS", "STARTED", "VERSION", "CERT EXPIRES"}}
 	for i := range members {
 		m := &members[i]
 		name := m.Name
@@ -237,11 +237,19 @@ func membersText(members []status.Member) string {
 			rtt = roundTripText(m.RTT)
 		}
 		rows = append(rows, []string{
-			name, memberStateText(m), cell(m.Addr), cell(m.Vote), cell(m.Session), rtt,
+			name, memberStateText(m), cell(m.Addr), cell(m.Vote), cell(m.Session), rtt, clientsText(m),
 			timeCell(m.Started, time.RFC3339), cell(m.Version), timeCell(m.CertificateExpiry, time.DateOnly),
 		})
 	}
 	return console.Table(rows)
+}
+
+// clientsText shows how many clients a member has, and how many connections it has refused.
+func clientsText(m *status.Member) string {
+	if m.RefusedConnections == 0 {
+		return cell(m.Clients)
+	}
+	return fmt.Sprintf("%d (%d refused)", m.Clients, m.RefusedConnections)
 }
 
 func roundTripText(d status.Duration) string {

@@ -23,6 +23,7 @@ type Reports struct {
 	Status node.Status
 
 	byNode map[string]*Report
+	busy   []string // the members that have refused a query
 }
 
 // Report is everything that one node has reported so far. Its List joins all pages.
@@ -104,6 +105,29 @@ func (all *Reports) HasQuorum() bool {
 	}
 	able, _ := all.Granters()
 	return len(able) >= all.Status.Majority
+}
+
+// AddBusy records that a member has refused a query because it is busy.
+func (all *Reports) AddBusy(member string) {
+	if !slices.Contains(all.busy, member) {
+		all.busy = append(all.busy, member)
+	}
+}
+
+// BusyQuorum returns the busy members that have not answered, if only their answers are missing for
+// a majority. It returns nil otherwise.
+func (all *Reports) BusyQuorum() (busy []string) {
+	for _, p := range all.Status.Peers {
+		refused := p.Busy || slices.Contains(all.busy, p.Name)
+		if refused && !all.Answered(p.Name) {
+			busy = append(busy, p.Name)
+		}
+	}
+	able, _ := all.Granters()
+	if all.HasQuorum() || len(able)+len(busy) < all.Status.Majority {
+		return nil
+	}
+	return busy
 }
 
 // changing reports whether the inspecting node also uses voters of the previous configuration.

@@ -43,9 +43,9 @@ spec:
         - name: agent
           image: dmutex:dev
           restartPolicy: Always # A sidecar starts before the application, and stops after it.
-          args: [agent, --config=/etc/dmutex/config/client.toml, --keys=/etc/dmutex/keys]
+          args: [agent, --config=/etc/dmutex/config/client.toml, --keys=/etc/dmutex/keys, "--monitoring=:7990"]
           startupProbe:
-            exec: {command: [dmutex, status]}
+            httpGet: {path: /readyz, port: 7990} # This probe sends no message to the members.
             periodSeconds: 1
             timeoutSeconds: 5
             failureThreshold: 300
