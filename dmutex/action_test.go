@@ -250,7 +250,7 @@ func TestForceUnlockDoesNotWaitForInspections(t *testing.T) {
 			t.Errorf("forced after %v, %v", time.Since(began), err)
 		}
 		for range cap(inspected) { // Some inspections fail, because members limit their rate.
-			if err := receive(t, inspected); err != nil && !errors.Is(err, ErrNoQuorum) {
+			if err := receive(t, inspected); err != nil && !errors.Is(err, ErrOverloaded) {
 				t.Error(err)
 			}
 		}

@@ -13,7 +13,7 @@ import (
 
 func TestIncompleteHandshakesAreLimitedAndTimeOut(t *testing.T) {
 	g := newBusyCluster(t)
-	const sockets = 600
+	const sockets = 900
 	starts := [][]byte{nil, {0x16}, {0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}, {0x16, 3, 1, 0x40, 0}}
 	conns := make([]net.Conn, 0, sockets)
 	defer func() {
@@ -29,9 +29,9 @@ func TestIncompleteHandshakesAreLimitedAndTimeOut(t *testing.T) {
 		conns = append(conns, conn)
 		_, _ = conn.Write(starts[i%len(starts)]) // Ignore the error: excess connections are closed.
 	}
-	testutil.Eventually(t, "most connections to be refused", func() bool { return snapshot(g.target()).Port.TooManyPending >= sockets-300 })
-	if open := snapshot(g.target()).Port.Open; open > 300 {
-		t.Errorf("%d connections are open, want at most 256 incomplete ones and those of the members", open)
+	testutil.Eventually(t, "most connections to be refused", func() bool { return snapshot(g.target()).Port.TooManyPending >= sockets-550 })
+	if open := snapshot(g.target()).Port.Open; open > 550 {
+		t.Errorf("%d connections are open, want at most 512 incomplete ones and those of the members", open)
 	}
 	g.expectHandoffs()
 	testutil.Eventually(t, "the other connections to time out", func() bool { return snapshot(g.target()).Port.Open < 30 })

@@ -328,3 +328,78 @@ func TestFirstReplyTakesFourRoundTrips(t *testing.T) {
 		time.Sleep(roundTrip) // The relays deliver what is in flight, and end.
 	})
 }
+
+// An idle client dials rarely but without any message, and dials at once when it gets work.
+func TestIdleClientBacksOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		var down atomic.Bool
+		pipes := f.dial
+		f.dial = func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+			if down.Load() {
+				return nil, syscall.ECONNREFUSED
+			}
+			return pipes(ctx, to)
+		}
+		b := f.start(t, "b", false, newRecorder()).(*TCP)
+		c := f.start(t, "c", true, newRecorder()).(*TCP)
+		c.Send(request("c", "b", 1))
+		c.SetIdle(true)
+		outage := func(d time.Duration) (dials uint64) {
+			time.Sleep(time.Minute)
+			before := c.Stats().Dials
+			down.Store(true)
+			b.allLinks()[0].close()
+			time.Sleep(d)
+			down.Store(false)
+			return c.Stats().Dials - before
+		}
+		if dials := outage(5 * time.Minute); dials < 10 || dials > 25 {
+			t.Errorf("%d dials in 5 minutes, want one every 20 seconds or so", dials)
+		}
+		time.Sleep(30 * time.Second)
+		if c.Stats().Outbound != 1 {
+			t.Fatal("not connected 30 seconds after the outage")
+		}
+		if dials := outage(5 * time.Second); dials < 1 || dials > 2 {
+			t.Errorf("%d dials in the first 5 seconds of the next outage, want 1 or 2", dials)
+		}
+		dialed := c.SetIdle(false)
+		synctest.Wait()
+		if len(dialed) != 1 || c.Stats().Outbound != 1 {
+			t.Errorf("with work: dialed %v, %d connections, want one to b at once", dialed, c.Stats().Outbound)
+		}
+	})
+}
+
+func TestIdleClientDialsNoSecondConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		f.lim.Silence = time.Second
+		hb := newRecorder()
+		f.start(t, "b", false, hb) // It never replies.
+		c := f.start(t, "c", true, newRecorder()).(*TCP)
+		c.SetIdle(true)
+		expectDials := func(want uint64, when string) {
+			t.Helper()
+			synctest.Wait()
+			if got := c.Stats().Dials; got != want {
+				t.Fatalf("%d dials %s, want %d", got, when, want)
+			}
+		}
+		for i := range 2 {
+			c.Send(request("c", "b", i))
+			hb.hasNow(t, i+1)
+			time.Sleep(time.Minute)
+		}
+		expectDials(1, "while idle")
+		c.SetIdle(false)
+		expectDials(2, "with work")
+		c.SetIdle(true)
+		for i := range 40 {
+			c.Send(request("c", "b", i))
+			time.Sleep(time.Second)
+		}
+		expectDials(3, "after b has ignored all messages for 30 seconds")
+	})
+}

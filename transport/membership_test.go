@@ -27,7 +27,7 @@ func sampleMembership() *membership.Message {
 }
 
 // goldenMembership begins the fields of a membership message, and encodes sampleMembership.
-const goldenMembership = "dc001104c3010203040593060708" + "94" + "95a161a3683a31c2c309" + "95a162a0c3c30a" + "95a163a0c3c200" + "95a164a3683a32c2c200"
+const goldenMembership = "dc001204c3010203040593060708" + "94" + "95a161a3683a31c2c309" + "95a162a0c3c30a" + "95a163a0c3c200" + "95a164a3683a32c2c200"
 
 func TestGoldenTrailer(t *testing.T) {
 	m := sample(node.MsgKeepAliveAck)

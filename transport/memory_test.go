@@ -23,6 +23,7 @@ func (h *timed) Deliver(m node.Message) {
 }
 
 func (h *timed) PeerGone(string) {}
+func (h *timed) PeerBusy(string) {}
 
 func (h *timed) PeerRefused(name string) {
 	h.refused = append(h.refused, fmt.Sprintf("%s@%v", name, time.Since(h.start)))

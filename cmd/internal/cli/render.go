@@ -241,6 +241,9 @@ func membersText(members []status.Member) string {
 			timeCell(m.Started, time.RFC3339), cell(m.Version), timeCell(m.CertificateExpiry, time.DateOnly),
 		})
 	}
+	if !slices.ContainsFunc(members, func(m status.Member) bool { return m.Clients > 0 || m.RefusedConnections > 0 }) {
+		deleteColumn(rows, "CLIENTS")
+	}
 	return console.Table(rows)
 }
 

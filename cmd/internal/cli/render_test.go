@@ -60,6 +60,14 @@ Hint: delete the bootstrap setting
 `},
 		"no configuration": {configurationText(&status.Membership{}), "\nVoters: none are known yet\n"},
 		"fixed list":       {configurationText(&status.Membership{Fixed: true, Voters: []string{"a"}}), "\nVoters (a fixed list, without state directories): a\n"},
+		"clients": {membersText([]status.Member{
+			{Name: "a", State: status.StateUp, Clients: 1000},
+			{Name: "b", State: status.StateUp, Clients: 768, RefusedConnections: 12},
+		}), `
+MEMBER  STATE   ADDRESS  VOTE  SESSION  ROUND TRIP  CLIENTS           STARTED  VERSION  CERT EXPIRES
+a       [+] up  -        -     -        -           1000              -        -        -
+b       [+] up  -        -     -        -           768 (12 refused)  -        -        -
+`},
 		"members": {membersText([]status.Member{
 			{Name: "a", State: status.StateUp, Self: true, Vote: "tree", Started: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Version: "v1.2.3", Addr: "h1:7946", CertificateExpiry: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)},
 			{Name: "b", State: status.StateStarting, StartupWait: 900 * ms, RTT: ms / 4, Session: 3},

@@ -1,0 +1,348 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+func isOnlyOverload(err error) bool {
+	return errors.Is(err, ErrOverloaded) && !errors.Is(err, ErrNoQuorum) && strings.Contains(err.Error(), "busy")
+}
+
+// firstState returns the first element of a watch.
+func firstState(ctx context.Context, n *Node, lock string) error {
+	for _, err := range n.Watch(ctx, lock) {
+		return err
+	}
+	return ctx.Err()
+}
+
+// callsThatNeedMembers returns each kind of call that fails without a quorum.
+func callsThatNeedMembers(n *Node) map[string]func(context.Context) error {
+	unlock := func(lease *Lease, err error) error {
+		if err != nil {
+			return err
+		}
+		return lease.Unlock()
+	}
+	return map[string]func(context.Context) error{
+		"Lock":        func(ctx context.Context) error { return unlock(n.Mutex("x").Lock(ctx)) },
+		"TryLock":     func(ctx context.Context) error { return unlock(n.Mutex("x").TryLock(ctx)) },
+		"a semaphore": func(ctx context.Context) error { return unlock(n.Semaphore("s", 2).TryLock(ctx)) },
+		"Watch":       func(ctx context.Context) error { return firstState(ctx, n, "x") },
+		"Inspect":     func(ctx context.Context) error { _, err := n.Inspect(ctx, ""); return err },
+		"InspectLock": func(ctx context.Context) error { _, err := n.InspectLock(ctx, "x"); return err },
+		"PeekValue":   func(ctx context.Context) error { _, err := n.PeekValue(ctx, "x"); return err },
+		"Jobs":        func(ctx context.Context) error { _, err := n.Jobs(ctx); return err },
+	}
+}
+
+// expectOverload checks that a node reports overload in its readiness, and in all calls except the
+// named ones, which may also succeed.
+func expectOverload(t *testing.T, n *Node, mayWork ...string) {
+	t.Helper()
+	if err := n.Ready(); !isOnlyOverload(err) {
+		t.Errorf("Ready: %v, want overload", err)
+	}
+	for name, call := range callsThatNeedMembers(n) {
+		for _, wait := range []time.Duration{lanTTL / 3, 3 * lanTTL} {
+			ctx, cancel := context.WithTimeout(t.Context(), wait)
+			if err := call(ctx); !isOnlyOverload(err) && (err != nil || !slices.Contains(mayWork, name)) {
+				t.Errorf("%s within %v: %v, want overload", name, wait, err)
+			}
+			cancel()
+		}
+	}
+}
+
+func TestCrowdOfInspectionsHearsOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		var clients []*Node
+		for i := range 60 {
+			clients = append(clients, w.start(fmt.Sprint("c", i), func(c *Config) { c.Client = true }))
+		}
+		time.Sleep(lanTTL / 3)
+		const each = 16
+		var overloaded atomic.Int32
+		var wg sync.WaitGroup
+		for i := range each * len(clients) {
+			wg.Go(func() {
+				if _, err := clients[i/each].Inspect(t.Context(), ""); isOnlyOverload(err) {
+					overloaded.Add(1)
+				} else if err != nil {
+					t.Errorf("Inspect: %v, want success or overload", err)
+				}
+			})
+		}
+		wg.Wait()
+		if overloaded.Load() == 0 {
+			t.Error("no inspection exceeded the limit")
+		}
+		if sent := snapshot(w.node(1)).Received[node.MsgInspect]; sent > uint64(3*each*len(clients)) {
+			t.Errorf("a member got %d queries, want at most 3 for each inspection", sent)
+		}
+	})
+}
+
+func TestClientWithoutSessionHearsOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startEach(func(c *Config) { c.hooks.Limits.Clients = 1 })
+		defer w.close()
+		held := mustLock(t, w.client("first").Mutex("held"))
+		late := w.client("late")
+		expectOverload(t, late, "Inspect", "InspectLock", "PeekValue", "Jobs") // These need no session.
+		mustUnlock(t, held)
+		for _, p := range w.peers {
+			w.crash(p.Name)
+		}
+		time.Sleep(2 * lanTTL)
+		if err := late.Ready(); !errors.Is(err, ErrNoQuorum) {
+			t.Errorf("after the members have crashed: %v, want no quorum", err)
+		}
+	})
+}
+
+// A node that keeps replacing its watches reaches the members' limit, because old watches linger.
+func TestRefusedWatchHearsOverloadAndResumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		n := w.client("c")
+		for i := range 2 * node.MaxWatches {
+			n.step(func(l *loop) {
+				l.core.Watch(l.now, fmt.Sprint(i))
+				l.core.Unwatch(l.now, fmt.Sprint(i))
+			})
+		}
+		var states []error
+		for _, err := range n.Watch(t.Context(), "x") {
+			if states = append(states, err); err == nil {
+				break
+			}
+		}
+		if len(states) != 2 || !isOnlyOverload(states[0]) {
+			t.Errorf("the watch yielded %v, want overload and then the holders", states)
+		}
+		// At a constant pace, it would be one for each eighth of a TTL until the old watches expire.
+		if sent := snapshot(w.node(1)).Received[node.MsgWatch] - 2*node.MaxWatches; sent > 5 {
+			t.Errorf("a member was asked %d times, want at most 5", sent)
+		}
+	})
+}
+
+// pipes runs three members on the TCP transport in virtual time.
+type pipes struct {
+	t         *testing.T
+	began     time.Time
+	peers     []Peer
+	listeners sync.Map // the *pipeListener of each address
+	members   []*Node
+}
+
+// pipeRoundTrip is so long that a TryLock would not outlast a dial.
+const pipeRoundTrip = 100 * time.Millisecond
+
+type pipeListener struct {
+	addr   netip.AddrPort
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (l *pipeListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
+func (l *pipeListener) Close() error   { close(l.closed); return nil }
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func newPipes(t *testing.T) *pipes {
+	p := &pipes{t: t, began: time.Now()}
+	t.Cleanup(func() { time.Sleep(lanTTL) }) // The relays end.
+	for i := range 3 {
+		p.peers = append(p.peers, Peer{Name: fmt.Sprint("n", i), Addr: fmt.Sprint("127.0.0.1:", i+1)})
+	}
+	for _, peer := range p.peers {
+		p.members = append(p.members, p.start(peer.Name, p.dial))
+	}
+	time.Sleep(3 * lanTTL)
+	return p
+}
+
+func (p *pipes) start(name string, dial func(context.Context, netip.AddrPort) (net.Conn, error)) *Node {
+	cfg := DefaultLANConfig()
+	cfg.Name, cfg.Peers = name, p.peers
+	if cfg.Client = !cfg.isListed(); !cfg.Client {
+		withStateDir(&cfg)
+		cfg.hooks.Disk = new(statedir.Memory)
+	}
+	cfg.hooks.Now = func() time.Duration { return time.Hour + time.Since(p.began) }
+	cfg.hooks.NewMutex, cfg.hooks.Dial = testbed.NewMutex, dial
+	cfg.hooks.Listen = func(_, addr string) (net.Listener, error) {
+		l := &pipeListener{netip.MustParseAddrPort(addr), make(chan net.Conn), make(chan struct{})}
+		p.listeners.Store(l.addr, l)
+		return l, nil
+	}
+	n, err := Start(cfg)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	p.t.Cleanup(func() { _ = n.Close(context.Background()) })
+	return n
+}
+
+func (p *pipes) dial(_ context.Context, to netip.AddrPort) (net.Conn, error) {
+	time.Sleep(2 * pipeRoundTrip) // One round trip stands for TCP, and one for TLS.
+	found, ok := p.listeners.Load(to)
+	if !ok {
+		return nil, syscall.ECONNREFUSED
+	}
+	near, nearRelay := net.Pipe()
+	far, farRelay := net.Pipe()
+	select {
+	case found.(*pipeListener).conns <- far:
+	case <-found.(*pipeListener).closed:
+		return nil, syscall.ECONNREFUSED
+	}
+	go relayLater(farRelay, nearRelay)
+	go relayLater(nearRelay, farRelay)
+	return near, nil
+}
+
+// relayLater copies from src to dst with a delay of half a round trip.
+func relayLater(dst, src net.Conn) {
+	inFlight := make(chan func(), 1024)
+	go func() {
+		defer dst.Close()
+		for deliver := range inFlight {
+			deliver()
+		}
+	}()
+	defer close(inFlight)
+	for buf := make([]byte, 1<<16); ; {
+		n, err := src.Read(buf)
+		if err != nil {
+			return
+		}
+		data, arrival := slices.Clone(buf[:n]), time.Now().Add(pipeRoundTrip/2)
+		inFlight <- func() {
+			time.Sleep(time.Until(arrival))
+			_, _ = dst.Write(data) // The other direction notices a closed connection.
+		}
+	}
+}
+
+func TestClientWithoutConnectionHearsOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var silent atomic.Bool
+		n := newPipes(t).start("c", func(ctx context.Context, _ netip.AddrPort) (net.Conn, error) {
+			if silent.Load() {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			near, far := net.Pipe()
+			go func() { _, _ = io.Copy(io.Discard, far) }()
+			go func() { _, _ = io.WriteString(far, mtls.Busy) }()
+			return near, nil
+		})
+		time.Sleep(time.Minute)
+		expectOverload(t, n)
+		silent.Store(true)
+		time.Sleep(time.Minute)
+		if err := n.Ready(); !errors.Is(err, ErrNoQuorum) {
+			t.Errorf("after the members have fallen silent: %v, want no quorum", err)
+		}
+	})
+}
+
+// An idle client dials rarely during an outage, and yet its first call afterwards succeeds.
+func TestFirstCallOfIdleClientSucceedsAfterOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPipes(t)
+		var down atomic.Bool
+		var conns sync.Map
+		n := p.start("c", func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+			if down.Load() {
+				return nil, syscall.ECONNREFUSED
+			}
+			conn, err := p.dial(ctx, to)
+			conns.Store(to, conn)
+			return conn, err
+		})
+		for name, call := range callsThatNeedMembers(n) {
+			for _, outage := range []time.Duration{lanTTL / 10, 5 * lanTTL} {
+				time.Sleep(4 * lanTTL)
+				before := snapshot(n).Transport.Dials
+				down.Store(true)
+				for _, conn := range conns.Range {
+					_ = conn.(net.Conn).Close()
+				}
+				time.Sleep(outage)
+				down.Store(false)
+				if dials := snapshot(n).Transport.Dials - before; dials > 3*4 {
+					t.Errorf("%d dials in %v, want at most 4 for each member", dials, outage)
+				}
+				if err := call(t.Context()); err != nil {
+					t.Errorf("%s after an outage of %v: %v", name, outage, err)
+				}
+			}
+		}
+	})
+}
+
+func TestStatusShowsClientsAndRefusedConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPipes(t)
+		n := p.start("c", p.dial)
+		listener, _ := p.listeners.Load(netip.MustParseAddrPort(p.peers[0].Addr))
+		for range 600 {
+			near, far := net.Pipe()
+			go func() { _, _ = io.Copy(io.Discard, near) }()
+			listener.(*pipeListener).conns <- far
+		}
+		inspect := func(after time.Duration) status.Cluster {
+			time.Sleep(after)
+			c, err := n.Inspect(t.Context(), "")
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c
+		}
+		c := inspect(lanTTL)
+		for i, m := range c.Members {
+			if m.Clients != 1 || (m.RefusedConnections > 0) != (i == 0) {
+				t.Errorf("%s has %d clients and has refused %d connections, want 1, and refusals only at n0", m.Name, m.Clients, m.RefusedConnections)
+			}
+		}
+		if len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0], "n0 has had no room for some connections") {
+			t.Errorf("the warnings are %q, want one about the connections of n0", c.Warnings)
+		}
+		if c = inspect(refusalMemory); len(c.Warnings) != 0 {
+			t.Errorf("a minute later, the warnings are %q, want none", c.Warnings)
+		}
+	})
+}
