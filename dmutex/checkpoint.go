@@ -209,7 +209,7 @@ var errSlowDisk = errors.New("a write to the state directory does not finish: ch
 // meanwhile, because its leases may not outlast a pause for a disk that hangs. The rehearsal syncs
 // the directory as often as the next process does before it renews a lease.
 func (n *Node) rehearseHandoff() error {
-	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.LeaseTTL/2)
+	ctx, cancel := context.WithTimeout(context.Background(), n.ttl.own()/2)
 	defer cancel()
 	disk := n.state.store.Disk
 	rehearse := func() error {
@@ -244,7 +244,7 @@ func (n *Node) rehearseHandoff() error {
 // After a success, the other writers of the state directory remain excluded, because the files must
 // not change once the next process has read them.
 func (n *Node) saveCheckpoint(saved *checkpoint) error {
-	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.LeaseTTL/3)
+	ctx, cancel := context.WithTimeout(context.Background(), n.ttl.own()/3)
 	defer cancel()
 	// The goroutine that sets decided first either publishes the draft or abandons it.
 	var decided atomic.Bool

@@ -301,7 +301,7 @@ func TestHostileClientWithACertificateStopsNoMember(t *testing.T) {
 		for i := range 2000 {
 			lie := node.Message{
 				Type: node.MsgKeepAlive, From: "x", To: m.From, FromIncarnation: own, ToIncarnation: higher,
-				Fingerprint: m.Fingerprint, Cluster: m.Cluster, Version: m.Version, Timestamp: node.MaxTimestamp, Sent: 1 << 62, Echo: 1 << 62, NeedMajority: i%2 == 0,
+				Fingerprint: m.Fingerprint, TTL: m.TTL, Cluster: m.Cluster, Version: m.Version, Timestamp: node.MaxTimestamp, Sent: 1 << 62, Echo: 1 << 62, NeedMajority: i%2 == 0,
 			}
 			if i%2 == 1 {
 				lie.Type, lie.Lock, lie.ID = node.MsgRequest, "other", node.RequestID{Incarnation: own, Counter: rng.Uint64()}

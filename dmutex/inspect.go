@@ -198,9 +198,9 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 		queries: make(map[string]query),
 	}
 	in.begin()
-	timeout := time.NewTimer(min(maxInspectTime, n.cfg.LeaseTTL))
+	timeout := time.NewTimer(min(maxInspectTime, n.ttl.members()))
 	defer timeout.Stop()
-	ticker := time.NewTicker(n.cfg.LeaseTTL / 24)
+	ticker := time.NewTicker(n.ttl.members() / 24)
 	defer ticker.Stop()
 	for waiting := true; waiting && in.sendQueries(); {
 		select {

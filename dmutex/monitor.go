@@ -38,7 +38,7 @@ const (
 type monitor struct {
 	events     *emitter
 	conditions *warn.Tracker[Event]
-	ttl        time.Duration
+	ttl        *leaseTTLs
 	addrs      atomic.Pointer[map[string]string] // the addresses of all members, by name
 
 	mu           sync.Mutex
@@ -63,11 +63,11 @@ type dialFailure struct {
 	at    time.Time
 }
 
-func newMonitor(cfg *Config, events *emitter) *monitor {
+func newMonitor(cfg *Config, ttl *leaseTTLs, events *emitter) *monitor {
 	m := &monitor{
 		events:       events,
 		conditions:   warn.NewTracker(events.emit),
-		ttl:          cfg.LeaseTTL,
+		ttl:          ttl,
 		dialFailures: make(map[string]dialFailure),
 		notices:      make(map[string]node.Instant),
 	}
@@ -99,7 +99,7 @@ func (m *monitor) check(l *loop) {
 	}
 	m.noteFirstConfiguration(&s)
 	m.checkMembership(l, &s)
-	delay := min(m.ttl, restartTime)
+	delay := min(m.ttl.members(), restartTime)
 	m.noQuorum = m.checkQuorum(s, delay)
 	if m.noQuorum {
 		delay = warn.Never // The warning about the quorum already names the missing members.
@@ -176,7 +176,7 @@ func (m *monitor) notice(l *loop, text string) {
 	switch first, seen := m.notices[text]; {
 	case !seen && len(m.notices) < maxNotices:
 		m.notices[text] = l.now
-	case first != 0 && l.since(first) >= 2*m.ttl:
+	case first != 0 && l.since(first) >= 2*m.ttl.members():
 		m.notices[text] = 0
 		m.events.emit(Event{Kind: EventNotice, Message: text})
 	}
@@ -216,7 +216,7 @@ func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 		delay = 0 // A configuration mismatch does not end by itself.
 	case !ok: // This node is behind, and may be about to catch up.
 	case len(tooFew.Starting) > 0 && tooFew.Members-len(tooFew.Missing) >= s.Majority:
-		delay = 2 * m.ttl // The starting members will soon grant locks, unless they keep restarting.
+		delay = 2 * m.ttl.members() // The starting members will soon grant locks, unless they keep restarting.
 	default:
 		warning.Addr = m.addresses(tooFew.Missing...)
 	}
@@ -275,7 +275,7 @@ func (m *monitor) checkNames(resolver *transport.Resolver) {
 // checkToken warns if a lease has waited for its fencing token for a long time while members are
 // silent. Without a quorum, the warning about the quorum names those members.
 func (m *monitor) checkToken(waited time.Duration) {
-	if len(m.silent) > 0 && !m.noQuorum && waited >= min(m.ttl, restartTime) {
+	if len(m.silent) > 0 && !m.noQuorum && waited >= min(m.ttl.members(), restartTime) {
 		m.observe("no tokens", 0, Event{
 			Message: "no fencing tokens: " + tokenAdvice,
 			Missing: m.silent,

@@ -201,7 +201,7 @@ func (c *call) failure(r result, cause error) error {
 	case node.FailNoQuorum:
 		return m.node.noQuorum(e, r.status, cause)
 	case node.FailMismatch:
-		return mismatchError(e.Wait.Mismatched, r.status.Membership.Conflicts, cause)
+		return mismatchError(e.Wait.Mismatched, r.status, cause)
 	case node.FailOverloaded:
 		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock "+
 			"or of %d readers of one lock, it requests too many slots of semaphores, "+

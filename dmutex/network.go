@@ -62,7 +62,7 @@ func (w *network) open() error {
 	}
 	w.transport = transport.NewTCP(transport.TCPConfig{
 		Name: cfg.Name, Cluster: cfg.Cluster, Peers: cfg.addresses(), Port: w.port, Dial: cfg.hooks.Dial, Seed: cfg.hooks.Seed,
-		Resolver: w.resolver, TLS: cfg.credentials(), Watch: w.refused, Limits: connectionLimits(cfg.LeaseTTL),
+		Resolver: w.resolver, TLS: cfg.credentials(), Watch: w.refused, Limits: connectionLimits(w.node.ttl.own()),
 	})
 	if err := w.transport.Start(w); err != nil {
 		return fmt.Errorf("dmutex: %w", err)

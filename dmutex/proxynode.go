@@ -98,6 +98,8 @@ func (p proxyNode) SaveAddress(hostPort string, addr netip.AddrPort) {
 // AnnounceStop implements proxy.Node.
 func (p proxyNode) AnnounceStop() { p.node.step(func(l *loop) { l.core.AnnounceStop() }) }
 
+func (p proxyNode) LeaseTTL() time.Duration { return p.node.ttl.own() }
+
 // Suspends implements proxy.Node.
 func (p proxyNode) Suspends() bool { return p.node.state.checkpoints }
 

@@ -258,7 +258,7 @@ func (n *Node) runsWithoutWriting(err error) bool {
 // goroutine because the loop must not wait for a disk.
 func (n *Node) maintainStateDir() {
 	store := n.state.store
-	ticker := time.NewTicker(n.cfg.LeaseTTL / 4)
+	ticker := time.NewTicker(n.ttl.members() / 4)
 	defer ticker.Stop()
 	for {
 		select {
@@ -280,7 +280,7 @@ func (n *Node) checkDisk() {
 	n.step(func(l *loop) {
 		d := &l.disk
 		d.checkBegan = l.now
-		due := d.checkErr != nil || l.since(d.probedAt) >= 2*n.cfg.LeaseTTL
+		due := d.checkErr != nil || l.since(d.probedAt) >= 2*n.ttl.members()
 		probe = due && !n.cfg.Client
 		if probe {
 			d.probedAt = l.now

@@ -75,7 +75,7 @@ func BenchmarkKeepAlive(b *testing.B) {
 	member := l.nodes["b"]
 	m := Message{
 		Type: MsgKeepAlive, From: "x", To: "b", FromIncarnation: Incarnation{Start: 2}, ToIncarnation: member.inc,
-		Fingerprint: member.fingerprint, Cluster: member.latest().Cluster, Version: 1, Timestamp: 1, Sent: 1,
+		Fingerprint: member.fingerprint, TTL: member.timing.ttl, Cluster: member.latest().Cluster, Version: 1, Timestamp: 1, Sent: 1,
 	}
 	b.ReportAllocs()
 	for b.Loop() {

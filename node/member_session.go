@@ -18,6 +18,7 @@ type session struct {
 	key sessionKey
 	// The session number, which rises with each new session.
 	number uint64
+	ttl    Duration // The requester's own TTL, or the member's if it has none (R72).
 	// The latest send time received, on the requester's clock.
 	sent Instant
 	// When the value in sent was received, on the member's clock.
@@ -183,9 +184,9 @@ func (st *sessionTable) removeRequest(q *queuedRequest) {
 }
 
 // openSession adds a session and starts its timeout.
-func (st *sessionTable) openSession(key sessionKey, number uint64, lastHeard Instant) *session {
+func (st *sessionTable) openSession(key sessionKey, number uint64, ttl Duration, lastHeard Instant) *session {
 	s := &session{
-		key: key, number: number, lastHeard: lastHeard, openedAt: lastHeard,
+		key: key, number: number, ttl: cmp.Or(ttl, st.timing.ttl), lastHeard: lastHeard, openedAt: lastHeard,
 		requests: make(map[string]*queuedRequest), client: st.peer(key.name) == nil,
 	}
 	st.sessions[key] = s
@@ -193,7 +194,7 @@ func (st *sessionTable) openSession(key sessionKey, number uint64, lastHeard Ins
 	if s.client {
 		st.clients++
 	}
-	st.timers.set(s, lastHeard.Add(st.timing.sessionTimeout))
+	st.timers.set(s, lastHeard.Add(st.timeoutOf(s)))
 	return s
 }
 
@@ -305,14 +306,14 @@ func (mb *member) findOrOpenSession(m *Message) *session {
 		return nil
 	}
 	mb.sessionNumber++
-	return mb.openSession(key, mb.sessionNumber, mb.now)
+	return mb.openSession(key, mb.sessionNumber, m.TTL, mb.now)
 }
 
 // checkSession ends a session that has timed out (R10). Messages do not reset the session's timer,
 // so the timer is rescheduled here if the requester has been heard in the meantime.
 func (mb *member) checkSession(s *session) {
 	if !s.goodbye {
-		if until := s.lastHeard.Add(mb.timing.sessionTimeout); until > mb.now {
+		if until := s.lastHeard.Add(mb.timeoutOf(s)); until > mb.now {
 			s.rotateEnded(mb)
 			mb.timers.set(s, until)
 			return

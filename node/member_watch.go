@@ -52,7 +52,7 @@ func (wt *watchTable) handleWatch(m *Message) {
 	if tooMany || s.limits.watch.full(wt.now) { // R32
 		return
 	}
-	s.limits.watch.add(wt.now, min(wt.timing.ttl, Second)/(4*MaxWatches))
+	s.limits.watch.add(wt.now, min(s.ttl, Second)/(4*MaxWatches))
 	w := wt.watched[m.Lock]
 	report := wt.report(m.Lock)
 	if w == nil {

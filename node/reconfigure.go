@@ -49,7 +49,7 @@ func (n *Node) startMembership(cfg *Config, known membership.State) {
 		known = n.disk.written.Membership
 	}
 	n.membership = membership.New(membership.Config{
-		Desired: cfg.desired(), Name: cfg.Name, TTL: int64(cfg.LeaseTTL), Seed: cfg.seed(),
+		Desired: cfg.desired(), Name: cfg.Name, TTL: int64(n.timing.ttl), Seed: cfg.seed(),
 		Durable: durable, State: known,
 	}, host{n})
 }

@@ -12,9 +12,10 @@ type peer struct {
 	id   int    // The member's index in peerTable.peers.
 	addr string // The member's address, or empty if it is unknown.
 
-	directory uint64 // The member's directory ID, or zero in a fixed list (R37).
-	named     uint64 // The highest version that the member's current process has named (R38).
-	client    bool   // The node reports that it is not a voter.
+	directory uint64   // The member's directory ID, or zero in a fixed list (R37).
+	named     uint64   // The highest version that the member's current process has named (R38).
+	client    bool     // The node reports that it is not a voter.
+	ttl       Duration // The lease TTL in the member's latest message, or zero (R72).
 	// The earliest time at which the member gets another Hello because it is behind (R43).
 	nextHello Instant
 

@@ -254,6 +254,7 @@ func resumeFile(text []byte) (*Node, error) {
 	}
 	cfg := testConfig("b", letters(3))
 	cp.Fingerprint = cfg.fingerprint() // It depends on the protocol version, and the format does not.
+	cp.TTL = cfg.LeaseTTL
 	return Resume(cfg, &cp, max(cp.Stopped, 1), 0)
 }
 

@@ -14,6 +14,8 @@ import (
 type shared struct {
 	cfg    Config // The settings at the start, with default limits filled in.
 	timing timing
+	// The members' TTL as a client has learned it (R72). It is zero before that, and at a member.
+	learnedTTL Duration
 	// A hash of the settings that must be equal throughout the cluster (R29).
 	fingerprint uint64
 	inc         Incarnation // This node's incarnation.
@@ -51,7 +53,7 @@ type shared struct {
 // init initializes everything but membership and values. It copies cfg.
 func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 	*sh = shared{
-		cfg: *cfg, timing: newTiming(cfg.LeaseTTL, cfg.Drift),
+		cfg: *cfg,
 		inc: cfg.Incarnation, now: now, outbox: outbox{tracer: cfg.Tracer},
 		hybridClock: hybridClock{wallOffset: wall - int64(now), agreedOffset: wall - int64(now)},
 	}
@@ -64,6 +66,7 @@ func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 		}
 	}
 	sh.fingerprint = sh.cfg.fingerprint()
+	sh.deriveTiming()
 }
 
 // send fills in the header of a message and queues the message. A message to this node itself is
@@ -72,6 +75,7 @@ func (sh *shared) send(m *Message) {
 	m.From = sh.cfg.Name
 	m.FromIncarnation = sh.inc
 	m.Fingerprint = sh.fingerprint
+	m.TTL = sh.cfg.LeaseTTL
 	m.Timestamp = sh.nextTimestamp(sh.now)
 	m.Directory = sh.membership.Self().Directory
 	m.Cluster = sh.latest().Cluster

@@ -8,10 +8,12 @@ package node
 // sessionTimeout, and voteValidity ends before voteGap.
 type timing struct {
 	ttl Duration
+	// The TTL of the members. It is longer than ttl only at a client with its own TTL (R72).
+	membersTTL Duration
 
 	// Safety depends on these durations.
 	grantValidity  Duration // A grant's life, from the send time that a reply echoes (R17).
-	sessionTimeout Duration // How long a member keeps the grants of a silent node (R10).
+	sessionTimeout Duration // The longest time that a member keeps the grants of a silent node (R10).
 	voteValidity   Duration // How long a reply's support for a kind of quorum lasts (R14).
 	voteGap        Duration // A member's pause before it supports the other kind of quorum (R14).
 	startupWait    Duration // How long a member must not grant after it starts (R13).
@@ -66,10 +68,11 @@ const million = 1_000_000
 func newTiming(ttl Duration, drift int64) timing {
 	t := int64(ttl)
 	d := drift
-	longer := Duration(ceilDiv(t*(million+d), million)) // The TTL plus the drift.
+	longer := withDrift(ttl, drift)
 	voteGap := ceilDiv(t*(million+d), 3*million)
 	return timing{
 		ttl:               ttl,
+		membersTTL:        ttl,
 		grantValidity:     Duration(t * (million - d) / million),
 		sessionTimeout:    longer,
 		voteValidity:      Duration(t * (million - d) / (3 * million)),
@@ -112,6 +115,11 @@ func newTiming(ttl Duration, drift int64) timing {
 		expiryInquiry: ttl / 2,
 		versionSwitch: Duration(ceilDiv(voteGap*(million+d), million-d)),
 	}
+}
+
+// withDrift returns how long a clock must run to be sure that d has passed.
+func withDrift(d Duration, drift int64) Duration {
+	return Duration(ceilDiv(int64(d)*(million+drift), million))
 }
 
 func ceilDiv(a, b int64) int64 { return (a + b - 1) / b }

@@ -209,7 +209,7 @@ func TestV1_RepliesOfDifferentVersionsDoNotAddUp(t *testing.T) {
 		c.syncing["b"], c.syncing["c"] = true, true
 		h.write(c.expiring("new", oneT), oneT/16)
 		reply := Message{
-			Type: MsgValueReply, From: "b", To: "a", FromIncarnation: c.nodes["b"].inc, Fingerprint: c.nodes["b"].fingerprint,
+			Type: MsgValueReply, From: "b", To: "a", FromIncarnation: c.nodes["b"].inc, Fingerprint: c.nodes["b"].fingerprint, TTL: oneT,
 			Cluster: late[0].Cluster, Directory: c.disks["b"].Membership.Directory, Version: 2,
 			Value: &value.Message{Kind: value.StoreReply, Round: late[0].Value.Round},
 		}

@@ -33,7 +33,8 @@ func TestGoldenTrailer(t *testing.T) {
 	m := sample(node.MsgKeepAliveAck)
 	at := len(encode(t, m)) - 1
 	m.Starting = true
-	if got, want := encode(t, m)[at:], "\x91\xc3"; string(got) != want {
+	m.TTL = 5
+	if got, want := encode(t, m)[at:], "\x92\xc3\x05"; string(got) != want {
 		t.Errorf("the trailer is %x, want %x", got, want)
 	}
 }

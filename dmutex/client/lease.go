@@ -87,7 +87,7 @@ func (l *Lease) Slot() int { return l.slot }
 // Agent returns the IP address and port of the agent that has granted the lease.
 func (l *Lease) Agent() string { return l.agent.ipPort }
 
-// TTL returns the cluster's lease TTL.
+// TTL returns the agent's lease TTL.
 func (l *Lease) TTL() time.Duration { return l.ttl }
 
 // Context returns a context that is canceled when the lease ends. Its cause is [ErrUnlocked], or an

@@ -69,6 +69,10 @@ type Node interface {
 	// toward the node's limit until [WatchLinger] after the last call.
 	AwaitHolders(ctx context.Context, lock string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error)
 
+	// LeaseTTL returns the TTL of the node's leases. It does not block. The result is provisional at
+	// a client without a TTL of its own until a member has answered, and follows the members' TTL.
+	LeaseTTL() time.Duration
+
 	// AnnounceStop reports to the nodes that inspect this one that it will stop soon, so that they do
 	// not count on it when they decide whether they may stop too. The node keeps working.
 	AnnounceStop()

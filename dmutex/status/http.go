@@ -16,7 +16,7 @@ type AcquireRequest struct {
 	// fails as soon as the lock is known to be busy.
 	WaitMS int64 `json:"wait_ms,omitempty"`
 	// TTLMS is how long each renewal keeps the lease, from 100 milliseconds to an hour. The default
-	// is the cluster's lease TTL.
+	// is the agent's lease TTL.
 	TTLMS int64 `json:"ttl_ms,omitempty"`
 	// Label describes the caller to waiters and operators, in at most 128 bytes.
 	Label string `json:"label,omitempty"`

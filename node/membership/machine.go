@@ -167,6 +167,9 @@ func (m *Machine) updateUnconfirmed() {
 	m.unconfirmed = !m.CanVote() && c.Committed() && !slices.ContainsFunc(m.cfg.Peers, c.HasName)
 }
 
+// SetTTL replaces [Config].TTL. A client calls it when it learns the TTL of the members.
+func (m *Machine) SetTTL(ttl int64) { m.cfg.TTL = ttl }
+
 // State returns the state that must be written. The pointer changes only if the state does.
 func (m *Machine) State() *State { return m.state }
 

@@ -183,6 +183,18 @@ var lockAttacks = []attack{
 		c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
 		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
 	}},
+	{"assumeOwnTTLsAreShorter", 3, twoHolders, func(c *cluster) {
+		if c.waived == "assumeOwnTTLsAreShorter" {
+			c.Shorter = map[Requester]Time{x.Requester: -ttl}
+		}
+		c.give(x, VoteTree, 0, 1)
+		l := c.leaseOn(x, of(0, 1), of(0, 1))
+		l.Deadline += ttl
+		c.begin(x, l)
+		c.Wait(ttl)
+		c.Start(Process{1, 2}, c.now-ttl)
+		c.acquire(y, 1, 2)
+	}},
 	{"R20: only a holder commits a token", 3, fallingToken, func(c *cluster) {
 		overtakeProposal(c)
 		c.give(x, VoteTree, 0, 1)

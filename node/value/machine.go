@@ -143,6 +143,9 @@ func (m *Machine) Step(from membership.Header, msg *Message) {
 	}
 }
 
+// SetTTL replaces [Config].TTL. A client calls it when it learns the TTL of the members.
+func (m *Machine) SetTTL(ttl int64) { m.cfg.TTL = ttl }
+
 // Advance repeats requests, and does all other work that is due. It must be called at least every
 // T/4, and should be called when the configuration changes.
 func (m *Machine) Advance() {

@@ -104,7 +104,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
 	a.server = api.NewServer(api.ServerConfig{
-		Node: a.node, Locks: locks, TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
+		Node: a.node, Locks: locks, Drift: c.node.MaxClockDrift,
 		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns, IsOwnIP: c.Host.IsOwnIP, Hostname: hostname,
 		Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
 		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node, c.apiCert), History: events.entries,
@@ -140,7 +140,7 @@ func (a *agent) serve(ctx context.Context) error {
 	go func() { served <- a.server.Serve(a.listener) }()
 	cfg := &a.config.node
 	a.log.WithFields(logrus.Fields{
-		logfield.Members: len(cfg.Peers), logfield.Client: cfg.Client, logfield.TTL: cfg.LeaseTTL.String(),
+		logfield.Members: len(cfg.Peers), logfield.Client: cfg.Client, logfield.TTL: describeTTL(cfg.LeaseTTL),
 		logfield.Addr: a.node.Status().Addr, logfield.API: a.listener.Addr().String(),
 		logfield.Page: a.pageURL(), logfield.PID: os.Getpid(),
 	}).Info("agent started")
@@ -168,6 +168,14 @@ func (a *agent) serve(ctx context.Context) error {
 	}
 }
 
+// describeTTL formats the setting "ttl", which is zero at a client that uses the members' TTL.
+func describeTTL(ttl time.Duration) string {
+	if ttl == 0 {
+		return "auto"
+	}
+	return ttl.String()
+}
+
 // shutdown waits for the holders to finish unless their leases can be saved for the next agent, and
 // then closes the node and the API. If commands are still running after the time limit, their locks
 // are not released. The members then keep those locks until the leases expire.
@@ -183,7 +191,7 @@ func (a *agent) shutdown(ctx context.Context) error {
 		// often delivers two signals at once.
 		debounce = 500 * time.Millisecond
 	)
-	ttl := a.config.node.LeaseTTL
+	ttl := a.node.Proxy().LeaseTTL()
 	done := make(chan error, 1)
 	go func() {
 		drainCtx, cancel := context.WithTimeout(ctx, ttl+drainMargin)

@@ -143,6 +143,9 @@ func (c *config) complete(ctx context.Context) error {
 		errs = append(errs, c.withSources(errors.New("a client does not listen: remove either --listen or --client"), "client", "listen"))
 	}
 	errs = append(errs, c.loadCredentials(), c.withSources(c.deriveName(), "listen"))
+	if c.node.Client && !c.setsTTL() {
+		c.node.LeaseTTL = 0 // The client uses the TTL of the members.
+	}
 	var skip []string // Each mistake is reported once, without its consequences.
 	peersReported := c.sources["peers"] == "" || c.invalid["peers"]
 	if len(c.node.Peers) == 0 && peersReported {
@@ -158,6 +161,9 @@ func (c *config) complete(ctx context.Context) error {
 	}
 	return errors.Join(append(errs, c.validate(skip...), c.withSources(c.checkExposed(ctx), "listen", "peers"), c.completeAPI(ctx))...)
 }
+
+// setsTTL reports whether the lease TTL comes from a setting, and not from the default.
+func (c *config) setsTTL() bool { return c.sources["ttl"] != "" || c.sources["profile"] != "" }
 
 func (c *config) noPeersError() error {
 	if c.File == "" {

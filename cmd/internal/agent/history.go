@@ -403,7 +403,7 @@ type nodeLogKey struct{}
 // with cfg.
 func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
 	h.self = cfg.Name
-	h.quietUntil = time.Now().Add(cfg.LeaseTTL * 3 / 2)
+	h.quietUntil = time.Now().Add(cmp.Or(cfg.LeaseTTL, dmutex.DefaultLANConfig().LeaseTTL) * 3 / 2)
 	log.AddHook(h)
 	cfg.Logger = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true))
 	cfg.OnEvent = h.record

@@ -39,7 +39,7 @@ func (c *config) settings() *pflag.FlagSet {
 	s.Var(boolValue{&c.node.Client}, "client", "acquire locks without being a member; a client does not listen for other nodes")
 	s.StringVar(&c.node.Cluster, "cluster", c.node.Cluster, "name of the cluster")
 	s.DurationVar(&c.node.LeaseTTL, "ttl", c.node.LeaseTTL, "lease TTL: how long a silent holder keeps its lock, from 200ms to 5m; "+
-		"must be the same on all nodes; --profile changes the default")
+		"must be the same on all members, and --profile changes the default; a client uses the members' unless it sets a shorter one")
 	s.Float64Var(&c.node.MaxClockDrift, "max-clock-drift", c.node.MaxClockDrift,
 		"largest error in the rate of any clock, above 0 and at most 0.2; must be the same on all nodes")
 	s.StringVar(&c.keysDir, "keys", c.keysDir, `directory with this node's certificates, as created by "dmutex keygen"`)

@@ -58,6 +58,9 @@ func (c *config) settingAgainstRestart(next *config) string {
 			return setting
 		}
 	}
+	if c.node.Client && next.setsTTL() != c.setsTTL() {
+		return "ttl"
+	}
 	knowsRole := next.keysDir == "" || next.sources["client"] != "" // Otherwise it is in an unread certificate.
 	// The file may now state the name or the directory that this agent has derived by itself.
 	switch n := &next.node; {

@@ -57,7 +57,7 @@ func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pai
 		for addr, name := range map[string]string{firstAgent: "n01", secondAgent: "n02"} {
 			node, listener := p.cluster.Node(name), newTestListener()
 			server := NewServer(ServerConfig{
-				Node: node, Locks: node.Proxy(), TTL: ttl, Drift: 0.1, Log: log, Tokens: []string{testToken}, AnyHost: true,
+				Node: node, Locks: node.Proxy(), Drift: 0.1, Log: log, Tokens: []string{testToken}, AnyHost: true,
 				Clock: func() time.Duration { return time.Hour + time.Since(began) },
 			})
 			p.servers[addr], p.listeners[addr] = server, listener

@@ -30,7 +30,7 @@ const (
 func validateAcquire(r *status.AcquireRequest) error {
 	wantsToken := r.Token || r.TokenWaitMS != 0
 	switch {
-	case r.TTLMS < minTTLMS || r.TTLMS > maxTTLMS:
+	case r.TTLMS != 0 && (r.TTLMS < minTTLMS || r.TTLMS > maxTTLMS):
 		return badRequest("ttl_ms is %d: use %d to %d milliseconds, or omit it", r.TTLMS, minTTLMS, maxTTLMS)
 	case r.Secret != "" && len(r.Secret) < minSecretBytes:
 		return badRequest("the secret is too short: use at least %d random characters, or omit it", minSecretBytes)

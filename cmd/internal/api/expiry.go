@@ -67,7 +67,7 @@ func (l *lease) shorten(d time.Duration) {
 }
 
 // shortTTL is how long a lease lasts when there is no proof that its caller is still there.
-func (l *lease) shortTTL() time.Duration { return min(l.terms.TTL, l.server.cfg.TTL) }
+func (l *lease) shortTTL() time.Duration { return min(l.terms.TTL, l.server.ttl()) }
 
 // register records the command that will run under the lease.
 func (l *lease) register(command status.Command) error {
@@ -229,7 +229,7 @@ func (l *lease) expire() (reason client.Reason, keeper int) {
 		return "", 0
 	}
 	now := l.server.cfg.Clock()
-	if stall := now - l.checkAt; stall > l.server.cfg.TTL/8 {
+	if stall := now - l.checkAt; stall > l.server.ttl()/8 {
 		// The agent was paused, so a renewal or a release may be waiting to be read.
 		l.extend(min(stall, l.shortTTL()))
 	}

@@ -91,6 +91,8 @@ func (n *fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]s
 
 func (n *fakeNode) AnnounceStop() {}
 
+func (n *fakeNode) LeaseTTL() time.Duration { return testTTL }
+
 func (n *fakeNode) Suspends() bool { return false }
 
 func (n *fakeNode) Suspend() error { return errors.ErrUnsupported }
@@ -145,7 +147,7 @@ func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 		log.SetOutput(io.Discard)
 		w := &world{t: t, began: time.Now(), node: &fakeNode{}, listener: newTestListener()}
 		w.server = NewServer(ServerConfig{
-			Node: w.node, Locks: w.node, TTL: testTTL, Clock: w.clock, MaxLeases: maxLeases, Log: log,
+			Node: w.node, Locks: w.node, Clock: w.clock, MaxLeases: maxLeases, Log: log,
 			History: func() []status.HistoryEntry { return []status.HistoryEntry{{Text: "b is up"}, {Text: "b is down"}} },
 		})
 		served := make(chan error, 1)

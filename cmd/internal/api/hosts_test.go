@@ -81,7 +81,7 @@ func (h *hosts) serve(host string) {
 		h.t.Fatal(err)
 	}
 	server := NewServer(ServerConfig{
-		Node: node, Locks: node.Proxy(), TTL: testTTL, Drift: 0.1, Log: log, Tokens: h.tokens, AnyHost: true, Hostname: host,
+		Node: node, Locks: node.Proxy(), Drift: 0.1, Log: log, Tokens: h.tokens, AnyHost: true, Hostname: host,
 		Clock: func() time.Duration { return time.Hour + time.Since(h.began) },
 	})
 	h.agents[host] = &hostAgent{server, process}

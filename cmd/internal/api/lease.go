@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,7 +63,7 @@ type lease struct {
 // agent may be another version, so fields may be added but not changed. Times are readings of
 // ServerConfig.Clock.
 type terms struct {
-	// TTL is how long a renewal keeps the lease.
+	// TTL is how long a renewal keeps the lease. The default is filled in when the lock is acquired.
 	TTL time.Duration `json:"ttl_ns"`
 	// Expires is the end of the lease, unless it is renewed or its command is running.
 	Expires time.Duration `json:"expires_ns"`
@@ -201,6 +202,7 @@ func (l *lease) stopWaiting() {
 // caller must hold l.mu.
 func (l *lease) adopt(held proxy.Lease) {
 	l.held = held
+	l.terms.TTL = cmp.Or(l.terms.TTL, l.server.ttl()) // A client may have learned its TTL only now.
 	if !l.terms.Shared && held.Slot() == 0 {
 		l.server.leases.setExclusive(l)
 	}

@@ -47,8 +47,7 @@ func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name strin
 		}
 		return s.acquire(ctx, name, request, remote)
 	}
-	defaults := &status.AcquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}
-	serveCall(w, r, name, defaults, validateAcquire, acquire)
+	serveCall(w, r, name, new(status.AcquireRequest), validateAcquire, acquire)
 }
 
 // isRemote reports whether a request may come from another host. A container with a network of its
@@ -94,7 +93,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 		return nil, err
 	}
 	if l.held == nil {
-		l.extend(s.cfg.TTL)
+		l.extend(s.ttl())
 		return nil, l.stillWaiting()
 	}
 	// An HTTP proxy may accept this response although the caller has disconnected. A long ttl_ms
@@ -124,7 +123,7 @@ func (s *Server) openAndLockLease(from caller, name, secret string, request *sta
 	created.mu.Lock() // Other calls must not see the lease before it has started to wait.
 	l, err := s.leases.admit(created, from)
 	if l == created {
-		l.extend(s.cfg.TTL)
+		l.extend(s.ttl())
 		l.startWaiting(request)
 		return l, nil
 	}
@@ -149,7 +148,7 @@ func (s *Server) newLease(name, ticket string, t terms) *lease {
 // awaitToken waits for the fencing token if the acquire call asks for one. If a required token does
 // not arrive, awaitToken releases the lock. The caller must hold l.mu.
 func (l *lease) awaitToken(ctx context.Context, request *status.AcquireRequest) error {
-	timeout := min(milliseconds(request.TokenWaitMS), l.server.cfg.TTL/4)
+	timeout := min(milliseconds(request.TokenWaitMS), l.server.ttl()/4)
 	if request.Token {
 		timeout = requiredTokenTime
 	}
@@ -189,7 +188,7 @@ func (l *lease) abandon() {
 	switch {
 	case l.reported || l.calls > 0: // Another call has received the lease, or is waiting for it.
 	case l.retriable:
-		l.terms.Expires = l.server.cfg.Clock() + l.server.cfg.TTL/4
+		l.terms.Expires = l.server.cfg.Clock() + l.server.ttl()/4
 	default:
 		l.unlock(client.ReasonReleased, proxy.Ending{})
 	}

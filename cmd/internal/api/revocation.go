@@ -108,9 +108,9 @@ func (l *lease) stopFollowing() {
 // the lock for longer. The caller must hold l.mu.
 func (l *lease) onRevoked() {
 	l.revoked = true
-	l.shorten(l.server.cfg.TTL)
+	l.shorten(l.server.ttl())
 	if l.supervisesCommand() { // The caller may be suspended, so that only its command has kept the lease.
-		l.extend(l.server.cfg.TTL)
+		l.extend(l.server.ttl())
 	}
 	l.saveIfStopping()
 	l.scheduleCheck()

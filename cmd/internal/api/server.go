@@ -44,8 +44,6 @@ type ServerConfig struct {
 	Node Node
 	// Locks acquires and watches the locks on behalf of callers.
 	Locks proxy.Node
-	// TTL is the cluster's lease TTL.
-	TTL time.Duration
 	// Drift is the cluster's dmutex.Config.MaxClockDrift.
 	Drift float64
 	// Clock reads the clock on which proxy.Lease.Deadline is measured.
@@ -223,3 +221,6 @@ func (l logWriter) Write(p []byte) (int, error) {
 	l.log.Debug("http: " + strings.TrimSpace(string(p)))
 	return len(p), nil
 }
+
+// ttl returns the TTL of the node's leases, which can change at a client.
+func (s *Server) ttl() time.Duration { return s.cfg.Locks.LeaseTTL() }

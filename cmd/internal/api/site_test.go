@@ -80,7 +80,7 @@ func (s *site) serve() {
 	log.SetOutput(io.Discard)
 	s.log = logtest.NewLocal(log)
 	server, listener := NewServer(ServerConfig{
-		Node: node, Locks: checkedLocks{node.Proxy(), s}, TTL: testTTL, Drift: 0.1, Log: log, Tokens: s.tokens,
+		Node: node, Locks: checkedLocks{node.Proxy(), s}, Drift: 0.1, Log: log, Tokens: s.tokens,
 		Clock: func() time.Duration { return s.clock() + time.Duration(s.stalled.Load()) }, BootID: testBoot, Processes: s.processes,
 	}), newTestListener()
 	s.server = server

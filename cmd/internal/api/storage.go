@@ -76,7 +76,7 @@ func (s *Server) inOrder(ctx context.Context, name string, header http.Header, m
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := withStorageTimeout(ctx, client.StorageTTLs*s.cfg.TTL)
+	ctx, cancel := withStorageTimeout(ctx, client.StorageTTLs*s.ttl())
 	defer cancel()
 	return l.store(ctx, func() error { return l.advance(secret, sequence, mode) }, work)
 }

@@ -42,7 +42,7 @@ func serveOnLoopback(t *testing.T, cert *tls.Certificate) string {
 	log, node := logrus.New(), &fakeNode{}
 	log.SetOutput(io.Discard)
 	cfg := ServerConfig{
-		Node: node, Locks: node, TTL: testTTL, Clock: func() time.Duration { return time.Hour }, Log: log, Tokens: []string{testToken}, AnyHost: true,
+		Node: node, Locks: node, Clock: func() time.Duration { return time.Hour }, Log: log, Tokens: []string{testToken}, AnyHost: true,
 	}
 	if cert != nil {
 		cfg.Certificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return cert, nil }

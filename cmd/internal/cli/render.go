@@ -368,6 +368,17 @@ func silentText(silent []string) string {
 	return line("no answer from %s", strings.Join(silent, ", "))
 }
 
+// ttlText formats the lease TTL of a node, and that of the members if it differs.
+func ttlText(n *status.Node) string {
+	switch {
+	case n.LeaseTTL == 0:
+		return "unknown"
+	case n.MembersTTL == 0 || n.MembersTTL == n.LeaseTTL:
+		return time.Duration(n.LeaseTTL).String()
+	}
+	return fmt.Sprintf("%v (members: %v)", time.Duration(n.LeaseTTL), time.Duration(n.MembersTTL))
+}
+
 // nodeText describes the agent that answered.
 func nodeText(n *status.Node) string {
 	where := ""
@@ -378,7 +389,7 @@ func nodeText(n *status.Node) string {
 	if !n.Ready {
 		state = "not ready: " + n.Reason
 	}
-	return line("node %s%s, lease TTL %v, %s; callers of this agent: %d holding, %d waiting", n.Name, where, time.Duration(n.LeaseTTL), state, n.Leases, n.Waiting)
+	return line("node %s%s, lease TTL %s, %s; callers of this agent: %d holding, %d waiting", n.Name, where, ttlText(n), state, n.Leases, n.Waiting)
 }
 
 // historyText renders the history with times from the agent's clock, in the local time zone.

@@ -62,6 +62,8 @@ func (*fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]sta
 
 func (n *fakeNode) AnnounceStop() {}
 
+func (n *fakeNode) LeaseTTL() time.Duration { return 3 * time.Second }
+
 func (n *fakeNode) Suspends() bool { return false }
 
 func (n *fakeNode) Suspend() error { return errors.ErrUnsupported }
