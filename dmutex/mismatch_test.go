@@ -75,13 +75,14 @@ func TestNodeWithAShorterTTLCannotTakeALock(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 		defer cancel()
 		waiting := lockLater(ctx, w.node(2).Mutex("x"))
-		for _, n := range []*Node{short, w.node(3)} {
-			if _, err := n.Mutex("x").Lock(ctx); !errors.Is(err, ErrConfigMismatch) {
-				t.Errorf("%s, whose lease TTL is short: %v, want ErrConfigMismatch", n.Name(), err)
-			}
+		waitingClient := lockLater(ctx, short.Mutex("x"))
+		if _, err := w.node(3).Mutex("x").Lock(ctx); !errors.Is(err, ErrConfigMismatch) {
+			t.Errorf("the member whose lease TTL is short: %v, want ErrConfigMismatch", err)
 		}
-		if g := receive(t, waiting); !errors.Is(g.err, context.DeadlineExceeded) || !errors.Is(g.err, ErrBusy) {
-			t.Errorf("n02 while the holder is paused: %v, want ErrBusy at the deadline", g.err)
+		for _, err := range []error{receive(t, waiting).err, receive(t, waitingClient).err} {
+			if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, ErrBusy) {
+				t.Errorf("a waiter while the holder is paused: %v, want ErrBusy at the deadline", err)
+			}
 		}
 		left := held.Remaining()
 		t.Logf("paused for 15s, the holder has %v left", left)

@@ -96,6 +96,9 @@ func (a *agent) configure(peers, bootstrap []string) {
 	} else {
 		text += fmt.Sprintf("bootstrap = %q\n", strings.Join(bootstrap, ","))
 	}
+	if a.isClient() && a.nemesis.shortTTL {
+		text += fmt.Sprintf("ttl = %q\n", shortTTL)
+	}
 	if a.enables("tls") {
 		text += fmt.Sprintf("keys = %q\n", a.path("keys/"+a.name))
 	} else {

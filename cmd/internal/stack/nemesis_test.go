@@ -36,6 +36,8 @@ type incident struct {
 
 // nemesis is the state of the faults.
 type nemesis struct {
+	shortTTL bool // The client node has a shorter lease TTL than the members.
+
 	active sync.WaitGroup // The incidents that have not been undone.
 	healed chan struct{}
 
@@ -188,10 +190,11 @@ func (in *incident) mayLoseMember() bool {
 
 // hazard is a period in which a fault may cost leases. A holder survives one mild hazard.
 type hazard struct {
-	machine string // The machine whose leases are at risk, or empty for all machines.
-	mild    bool
-	absent  *agent    // A member that must become a voter again before the period ends, or nil.
-	end     time.Time // It is zero while the period lasts.
+	machine   string // The machine whose leases are at risk, or empty for all machines.
+	mild      bool
+	oneMember bool      // The fault affects only one member, which even a lease with a short TTL survives.
+	absent    *agent    // A member that must become a voter again before the period ends, or nil.
+	end       time.Time // It is zero while the period lasts.
 }
 
 const (
@@ -241,7 +244,7 @@ func (in *incident) memberOutage(undo func()) func() {
 	if in.lasts >= shortOutage {
 		undo = in.endanger(hazard{machine: in.agent.name}, undo)
 	}
-	return in.endanger(hazard{mild: true}, undo)
+	return in.endanger(hazard{mild: true, oneMember: true}, undo)
 }
 
 // danger rates the recent hazards for the given machines: 0 for none, 1 for a mild one, and more if
@@ -252,11 +255,12 @@ func (n *nemesis) danger(machines ...string) int { return n.dangerSince(time.Now
 func (n *nemesis) dangerSince(since time.Time, machines ...string) (level int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	short := n.shortTTL && slices.Contains(machines, clientNode)
 	for _, h := range n.hazards {
 		recent := h.end.IsZero() || since.Sub(h.end) < aftermath || h.absent != nil
 		switch {
 		case !recent || h.machine != "" && !slices.Contains(machines, h.machine):
-		case h.mild:
+		case h.mild && (h.oneMember || !short):
 			level++
 		default:
 			level += 2

@@ -18,6 +18,7 @@ import (
 
 const (
 	ttl         = 3 * time.Second // The default lease TTL.
+	shortTTL    = time.Second     // The lease TTL of the client node in some runs.
 	callerCount = 6
 	clientNode  = "edge" // The name of the node that is not a member.
 	apiToken    = "0123456789abcdef0123456789abcdef"
@@ -96,6 +97,7 @@ func newWorld(t *testing.T, tr *trace, dir string) *world {
 	nodes := slices.Clone(w.members)
 	if w.enables("client node") {
 		nodes = append(nodes, clientNode)
+		w.nemesis.shortTTL = w.enables("short TTL")
 	}
 	callers := numbered("c", callerCount)
 	w.net = dmutextest.NewTCPNetwork(w.seed, slices.Concat(nodes, callers, []string{"proxy"})...)

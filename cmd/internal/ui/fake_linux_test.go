@@ -157,7 +157,7 @@ func serveUntil(t testing.TB, node *fakeNode, token string) (url string, stop fu
 	log := logrus.New()
 	log.SetOutput(io.Discard)
 	server := api.NewServer(api.ServerConfig{
-		Node: node, Locks: node, TTL: 3 * time.Second, Clock: func() time.Duration { return 0 }, Processes: nobody{}, Log: log,
+		Node: node, Locks: node, Clock: func() time.Duration { return 0 }, Processes: nobody{}, Log: log,
 		Tokens: strings.Fields(token), History: node.Events,
 	})
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -17,9 +17,11 @@ func (s *callers) checkLost(c *call, e *node.Event) {
 	// PROTOCOL.md lists this case: a node dies with a grant that a new holder needs.
 	died := s.operators.died
 	nearDeath := died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2)
+	outlastsShortTTL := s.opt.Change.Orderly || c.who.began > c.acquired
 	switch {
 	case !orderly && s.opt.hasFaults() && c.acquired < s.healthySince() && s.excuse(excuseLossInFaults):
 	case orderly && nearDeath && s.excuse(excuseDeadWaiter):
+	case orderly && c.who.hasShortTTL() && outlastsShortTTL && s.excuse(excuseShortLease):
 	default:
 		s.report(&Violation{Kind: "lost", Text: fmt.Sprintf(
 			"%s call %d has lost %s although no fault explains that: %v", c.who.name, c.id, c.lock, e.Loss)})

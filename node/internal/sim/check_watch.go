@@ -97,9 +97,11 @@ func (s *watchers) checkAnswerAges(p *process, now node.Instant) {
 	if p.closing || p.core.NextTick() <= now {
 		return
 	}
+	ttl, _ := p.core.LeaseTTL()
 	for _, v := range p.views {
 		for i := range v.holders {
-			if age := now.Sub(v.heard[v.holders[i].ID]); age > 3*p.runs.ttl/4 {
+			v.ttl = max(v.ttl, ttl)
+			if age := now.Sub(v.heard[v.holders[i].ID]); age > 3*v.ttl/4 {
 				s.violate(p, "shows %v, but no answer of the last %s has named holder %d", v, seconds(age), i+1)
 			}
 		}

@@ -11,7 +11,8 @@ import (
 type view struct {
 	lock    string
 	began   moment
-	known   bool // The latest event has reported holders, and not a failure.
+	ttl     node.Duration // The longest TTL that the process has used for an answer. A client's TTL can change.
+	known   bool          // The latest event has reported holders, and not a failure.
 	holders []node.WaitReport
 	// When a member's answer last named each request as a holder, on the process's clock.
 	heard map[node.RequestID]node.Instant
