@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -110,6 +111,15 @@ func TestFlagsOverrideTheEnvironmentWhichOverridesTheFile(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestClientUsesTheMembersTTLUnlessItSetsOne(t *testing.T) {
+	for line, want := range map[string]time.Duration{"": 0, `ttl = "3s"`: 3 * time.Second, `profile = "local"`: time.Second} {
+		c, err := settingsFrom(t, []string{"--client", "--insecure", "--name", "x", "--peers", "a=127.0.0.1:1"}, nil, line, false)
+		if err = errors.Join(err, c.complete(t.Context())); err != nil || c.node.LeaseTTL != want {
+			t.Errorf("with %q: got the TTL %v and the error %v, want %v", line, c.node.LeaseTTL, err, want)
+		}
 	}
 }
 

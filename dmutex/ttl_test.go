@@ -1,0 +1,72 @@
+package dmutex
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// worldWithTTL returns three ready members with the given lease TTL.
+func worldWithTTL(t *testing.T, ttl time.Duration) *world {
+	t.Helper()
+	w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL = ttl })
+	time.Sleep(3 * ttl)
+	return w
+}
+
+func (w *world) clientWithTTL(name string, ttl time.Duration) *Node {
+	return w.start(name, func(c *Config) { c.Client, c.LeaseTTL = true, ttl })
+}
+
+func TestLockOfACrashedClientIsFreeAfterItsTTL(t *testing.T) {
+	for _, test := range []struct{ members, own, want time.Duration }{
+		{10 * time.Second, 500 * time.Millisecond, 500 * time.Millisecond},
+		{10 * time.Second, 0, 10 * time.Second},
+		{MinLeaseTTL, 0, MinLeaseTTL},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := worldWithTTL(t, test.members)
+			defer w.close()
+			client := w.clientWithTTL("edge", test.own)
+			held := mustLock(t, client.Mutex("x"))
+			waiting := lockLater(t.Context(), w.node(1).Mutex("x"))
+			time.Sleep(3 * test.members)
+			s := client.Status()
+			if time.Duration(s.LeaseTTL) != test.want || time.Duration(s.MembersTTL) != test.members || client.Proxy().LeaseTTL() != test.want {
+				t.Errorf("%+v: the client reports the TTLs %v and %v", test, s.LeaseTTL, s.MembersTTL)
+			}
+			if left := held.Remaining(); left < test.want/2 || left > test.want {
+				t.Errorf("%+v: the lease has %v left", test, left)
+			}
+			crashed := time.Now()
+			w.crash("edge")
+			mustUnlock(t, receive(t, waiting).lease)
+			if took := time.Since(crashed); took < test.want || took > test.want*115/100 {
+				t.Errorf("%+v: the next holder has the lock after %v", test, took)
+			}
+		})
+	}
+}
+
+func TestMismatchNamesBothTTLs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := worldWithTTL(t, time.Second)
+		defer w.close()
+		client := w.clientWithTTL("edge", 2*time.Second)
+		w.crash("n03")
+		member := w.start("n03", func(c *Config) { c.LeaseTTL = 500 * time.Millisecond })
+		for n, want := range map[*Node]string{
+			client: "the lease TTL of this client is 2s, which is longer than the members' 1s",
+			member: "n01 has a lease TTL of 1s instead of 500ms",
+		} {
+			_, err := n.Mutex("x").Lock(t.Context())
+			for _, err := range []error{err, n.Ready()} {
+				if !errors.Is(err, ErrConfigMismatch) || !strings.Contains(err.Error(), want) {
+					t.Errorf("%s: got %v, want a mismatch with %q", n.Name(), err, want)
+				}
+			}
+		}
+	})
+}
