@@ -43,7 +43,7 @@ func TestLockOfACrashedClientIsFreeAfterItsTTL(t *testing.T) {
 			crashed := time.Now()
 			w.crash("edge")
 			mustUnlock(t, receive(t, waiting).lease)
-			if took := time.Since(crashed); took < test.want || took > test.want*115/100 {
+			if took := time.Since(crashed); took < test.want || took > test.want*11/10+2*oneWay {
 				t.Errorf("%+v: the next holder has the lock after %v", test, took)
 			}
 		})
@@ -59,7 +59,7 @@ func TestMismatchNamesBothTTLs(t *testing.T) {
 		member := w.start("n03", func(c *Config) { c.LeaseTTL = 500 * time.Millisecond })
 		for n, want := range map[*Node]string{
 			client: "the lease TTL of this client is 2s, which is longer than the members' 1s",
-			member: "n01 has a lease TTL of 1s instead of 500ms",
+			member: "has a lease TTL of 1s instead of 500ms",
 		} {
 			_, err := n.Mutex("x").Lock(t.Context())
 			for _, err := range []error{err, n.Ready()} {

@@ -36,11 +36,12 @@ func (c *config) timingWarnings(running *status.Node) []string {
 	ttl := time.Duration(running.LeaseTTL)
 	members := time.Duration(running.MembersTTL)
 	sameDrift := c.node.MaxClockDrift == running.MaxClockDrift
-	switch next := cmp.Or(c.node.LeaseTTL, members); {
+	next := cmp.Or(c.node.LeaseTTL, members, ttl)
+	switch {
 	case c.node.Client && members != 0 && next > members:
 		return []string{fmt.Sprintf("the members will refuse this client, because its lease TTL of %v is longer than their %v: "+
 			"lower it, or leave it unset to use theirs", next, members)}
-	case sameDrift && (next == ttl || next == 0):
+	case sameDrift && next == ttl:
 		return nil
 	case sameDrift && c.node.Client:
 		return []string{fmt.Sprintf("the running agent has a lease TTL of %v: a restart with another TTL ends its leases", ttl)}

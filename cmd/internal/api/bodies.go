@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"math"
 	"net/http"
 	"reflect"
 	"strings"
@@ -27,10 +28,15 @@ const (
 	maxWaitMS      = 86_400_000
 )
 
+// omittedTTLMS stands for an omitted ttl_ms. It is not zero, because a caller that sends zero may
+// expect a lease that never expires.
+const omittedTTLMS = math.MinInt64
+
 func validateAcquire(r *status.AcquireRequest) error {
 	wantsToken := r.Token || r.TokenWaitMS != 0
+	validTTL := minTTLMS <= r.TTLMS && r.TTLMS <= maxTTLMS
 	switch {
-	case r.TTLMS != 0 && (r.TTLMS < minTTLMS || r.TTLMS > maxTTLMS):
+	case r.TTLMS != omittedTTLMS && !validTTL:
 		return badRequest("ttl_ms is %d: use %d to %d milliseconds, or omit it", r.TTLMS, minTTLMS, maxTTLMS)
 	case r.Secret != "" && len(r.Secret) < minSecretBytes:
 		return badRequest("the secret is too short: use at least %d random characters, or omit it", minSecretBytes)

@@ -47,7 +47,7 @@ func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name strin
 		}
 		return s.acquire(ctx, name, request, remote)
 	}
-	serveCall(w, r, name, new(status.AcquireRequest), validateAcquire, acquire)
+	serveCall(w, r, name, &status.AcquireRequest{TTLMS: omittedTTLMS}, validateAcquire, acquire)
 }
 
 // isRemote reports whether a request may come from another host. A container with a network of its
@@ -112,7 +112,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 // unless the call repeats an earlier one.
 func (s *Server) openAndLockLease(from caller, name, secret string, request *status.AcquireRequest) (*lease, error) {
 	created := s.newLease(name, ticketOf(name, secret), terms{
-		TTL: milliseconds(request.TTLMS), Shared: request.Shared, Polls: request.PollMS > 0,
+		TTL: milliseconds(max(0, request.TTLMS)), Shared: request.Shared, Polls: request.PollMS > 0,
 		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
 	})
 	created.prefix = from.Prefix
