@@ -205,9 +205,9 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 		pause:   min(firstBusyPause, n.cfg.LeaseTTL/6),
 	}
 	in.begin()
-	timeout := time.NewTimer(min(maxInspectTime, n.cfg.LeaseTTL))
+	timeout := time.NewTimer(min(maxInspectTime, n.ttl.members()))
 	defer timeout.Stop()
-	ticker := time.NewTicker(n.cfg.LeaseTTL / 24)
+	ticker := time.NewTicker(n.ttl.members() / 24)
 	defer ticker.Stop()
 	for waiting := true; waiting && in.sendQueries(); {
 		select {

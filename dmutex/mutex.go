@@ -201,7 +201,7 @@ func (c *call) failure(r result, cause error) error {
 	case node.FailNoQuorum:
 		return m.node.noQuorum(e, r.status, cause)
 	case node.FailMismatch:
-		return mismatchError(e.Wait.Mismatched, r.status.Membership.Conflicts, cause)
+		return mismatchError(e.Wait.Mismatched, r.status, cause)
 	case node.FailOverloaded:
 		if r.status != nil && r.status.CrowdedOut {
 			return overloadError(e.Wait.Busy, cause)

@@ -63,7 +63,7 @@ func (w *network) open() error {
 	}
 	w.tcp = transport.NewTCP(transport.TCPConfig{
 		Name: cfg.Name, Cluster: cfg.Cluster, Peers: cfg.addresses(), Port: w.port, Dial: cfg.hooks.Dial, Seed: cfg.hooks.Seed,
-		Resolver: w.resolver, TLS: cfg.credentials(), Watch: w.refused, Limits: connectionLimits(cfg.LeaseTTL),
+		Resolver: w.resolver, TLS: cfg.credentials(), Watch: w.refused, Limits: connectionLimits(w.node.ttl.own()),
 	})
 	w.transport = w.tcp
 	if err := w.transport.Start(w); err != nil {
