@@ -202,7 +202,7 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 		lock:    lock,
 		round:   round.number,
 		queries: make(map[string]query),
-		pause:   min(firstBusyPause, n.cfg.LeaseTTL/6),
+		pause:   min(firstBusyPause, n.ttl.members()/6),
 	}
 	in.begin()
 	timeout := time.NewTimer(min(maxInspectTime, n.ttl.members()))
