@@ -296,14 +296,14 @@ func TestFirstCallOfIdleClientSucceedsAfterOutage(t *testing.T) {
 		for name, call := range callsThatNeedMembers(n) {
 			for _, outage := range []time.Duration{lanTTL / 10, 5 * lanTTL} {
 				time.Sleep(4 * lanTTL)
-				before := snapshot(n).Transport.Dials
+				before := n.net.tcp.Stats().Dials
 				down.Store(true)
 				for _, conn := range conns.Range {
 					_ = conn.(net.Conn).Close()
 				}
 				time.Sleep(outage)
 				down.Store(false)
-				if dials := snapshot(n).Transport.Dials - before; dials > 3*4 {
+				if dials := n.net.tcp.Stats().Dials - before; dials > 3*4 {
 					t.Errorf("%d dials in %v, want at most 4 for each member", dials, outage)
 				}
 				if err := call(t.Context()); err != nil {

@@ -137,13 +137,21 @@ func (o *observer) update(w *watch) {
 	}
 	w.answers = answers
 	o.timers.set(w, next)
-	overdue := o.now >= w.began.Add(o.timing.retry) && !o.awaitsDials()
+	if o.awaitsDials() { // The members cannot have answered yet.
+		w.began = o.now
+	}
+	o.report(w, answered, busy)
+}
+
+// report emits the state of a watched lock if it has changed.
+func (o *observer) report(w *watch, answered, busy quorum.Set) {
+	overdue := w.known || o.now >= w.began.Add(o.timing.retry)
 	switch {
 	case o.hasQuorum(answered):
 		o.reportHolders(w, answered)
 	case o.hasQuorum(answered.Union(busy)):
 		o.reportBusy(w, busy.Minus(answered))
-	case w.failure != FailNoQuorum && w.known, w.failure != FailNoQuorum && overdue:
+	case w.failure != FailNoQuorum && overdue:
 		o.reportNoQuorum(w, answered)
 	}
 }

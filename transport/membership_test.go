@@ -116,7 +116,7 @@ func withTable(t testing.TB, table string) []byte {
 	m := sample(node.MsgMembership)
 	m.Membership = &membership.Message{Kind: membership.Hello}
 	m.Condition = node.Condition{}
-	const rest = "\xa0\xc2\xc2\xc2\xc2\xc2\xc2\xa0\x90" // The condition and the trailer follow the table.
+	const rest = "\xa0\xc2\xc2\xc2\xc2\xc2\xc2\xa0\xc2\x90" // The condition and the trailer follow the table.
 	p := encode(t, m)
 	return append(p[:len(p)-len(rest)-1], table+rest...)
 }
