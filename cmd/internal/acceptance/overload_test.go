@@ -38,7 +38,7 @@ func TestThousandClients(t *testing.T) {
 		c := newCluster(t, fleet.Config{Members: fleet.Names(3), Flags: func(name string) []string {
 			return []string{"--keys", filepath.Join(keys, name), "--ttl", fleetTTL.String()}
 		}})
-		if p := c.dmutex("", "keygen", "--ca", keys, "--member", "n1,n2,n3", "--shared-client"); p.wait() != 0 {
+		if p := c.dmutex("", "keygen", "--ca", keys, "--member", "n1,n2,n3", "--client-any"); p.wait() != 0 {
 			t.Fatalf("%v: %s", p, p.output())
 		}
 		for _, member := range c.Nodes() {
