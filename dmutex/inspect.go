@@ -20,6 +20,9 @@ const (
 	// retryTicks is the number of an inspection's ticks, each a twenty-fourth of the lease TTL,
 	// after which an unanswered query is repeated.
 	retryTicks = 4
+	// patientTicks is the number of ticks for which an inspection without a majority waits for
+	// members that have answered recently. They may only be late because of their load.
+	patientTicks = 6
 	// firstBusyPause is the shortest pause before a busy member is asked again. It then doubles.
 	firstBusyPause = 500 * time.Millisecond
 	// availabilityBatch is the number of locks whose availability is computed in one step.
@@ -34,6 +37,7 @@ const (
 // lease TTL, whichever is shorter. If ctx ends earlier, Inspect returns the answers that it has. A
 // member answers at most 32 queries of one node per second, and fewer if it has thousands of locks.
 //
+// Members that are late get at least a quarter of the lease TTL if the majority depends on them.
 // If fewer than a majority of the members answer, Inspect returns a partial result together with a
 // [NoQuorumError]. If that is only because members are busy, it returns [ErrOverloaded] instead. The
 // other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that ended before any
@@ -221,7 +225,7 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 		case <-ctx.Done():
 			waiting = false
 		case <-timeout.C:
-			waiting = false
+			in.overdue = true
 		case <-n.stopped:
 			waiting = false
 		}
@@ -242,7 +246,8 @@ type inspection struct {
 	round   uint64
 	queries map[string]query // the latest query to each member
 	ticks   int
-	settled int // one more than the tick at which the last member answered, or zero
+	overdue bool // whether the usual time for answers is over
+	settled int  // one more than the tick at which the last member answered, or zero
 
 	pause  time.Duration    // the least length of the next pause
 	resume <-chan time.Time // fires when busy members may be asked again; nil outside a pause
@@ -295,6 +300,10 @@ func (in *inspection) begin() {
 
 // sendQueries requests the pages that are missing. It reports whether more answers are expected.
 func (in *inspection) sendQueries() (expected bool) {
+	patient := in.ticks < patientTicks && in.MayBeLate()
+	if in.overdue {
+		return patient
+	}
 	var due []string
 	for _, p := range in.Status.Peers {
 		r := in.Of(p.Name)
@@ -319,8 +328,8 @@ func (in *inspection) sendQueries() (expected bool) {
 			}
 		})
 	}
-	if expected || in.lock == "" {
-		return expected
+	if expected || patient || in.lock == "" {
+		return expected || patient
 	}
 	// All members have answered. Wait a little longer if they have relayed the query to a client.
 	in.settled = cmp.Or(in.settled, in.ticks+1)

@@ -104,6 +104,18 @@ func TestCrowdOfInspectionsHearsOverload(t *testing.T) {
 	})
 }
 
+func TestInspectionWaitsForLateMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL = 30 * time.Second })
+		defer w.close()
+		n := w.client("c")
+		w.setDelays("c", 2*time.Second, "n01", "n02", "n03")
+		if _, err := n.Inspect(t.Context(), ""); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestClientWithoutSessionHearsOverload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startEach(func(c *Config) { c.hooks.Limits.Clients = 1 })

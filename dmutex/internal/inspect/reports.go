@@ -130,6 +130,17 @@ func (all *Reports) BusyQuorum() (busy []string) {
 	return busy
 }
 
+// MayBeLate reports whether the members that have neither answered nor refused decide between a
+// result and "no quorum", and one of them has recently been heard.
+func (all *Reports) MayBeLate() bool {
+	if all.HasQuorum() || all.BusyQuorum() != nil {
+		return false
+	}
+	return slices.ContainsFunc(all.Status.Peers, func(p node.PeerStatus) bool {
+		return p.Heard && !all.Answered(p.Name) && !slices.Contains(all.busy, p.Name)
+	})
+}
+
 // changing reports whether the inspecting node also uses voters of the previous configuration.
 func (all *Reports) changing() bool { return len(all.Status.Peers) > len(all.Status.Membership.Voters) }
 
