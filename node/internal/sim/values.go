@@ -299,7 +299,8 @@ func (s *values) beginPeek(p *process, query value.Query) {
 		s.trace("%s peeks at %+v", p.name, query)
 		id := peekID{p.index, life, p.core.Values().Scan(now, query)}
 		s.peeks[id] = &peek{who: p, life: life, query: query, began: s.now}
-		s.after(2*s.opt.TTL, func() { s.checkPeekEnded(id) })
+		ttl, _ := p.core.LeaseTTL() // It is provisional at a client that has reached no member yet.
+		s.after(2*max(ttl, s.opt.TTL), func() { s.checkPeekEnded(id) })
 	})
 }
 
