@@ -13,7 +13,7 @@ import (
 
 // These are the numbers of the last rule and the last invariant in doc.go.
 const (
-	lastRule      = 70
+	lastRule      = 71
 	lastInvariant = 5
 )
 

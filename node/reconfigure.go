@@ -28,6 +28,7 @@ func (n *Node) SetPeers(now Instant, members []string, addrs map[string]string, 
 	if err := next.validate(); err != nil {
 		return err
 	}
+	n.heartbeat.wake()
 	defer n.followMembership()
 	return n.membership.SetDesired(next.desired())
 }

@@ -183,6 +183,7 @@ func (rq *requester) work(r *request) {
 // newRequest starts a request for a lock, with a new ID. The timestamp is new too, unless the
 // request continues the wait of a semaphore call, or its first caller was promoted.
 func (rq *requester) newRequest(l *localLock) {
+	rq.heartbeat.wake()
 	r := rq.free.get()
 	if r.progress == nil {
 		r.progress = make([]progress, len(rq.peers))

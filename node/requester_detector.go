@@ -65,7 +65,7 @@ func (sh *shared) awaitReply(p *peer, sent Instant) {
 
 // replyDeadline returns when the reply to the oldest unanswered message is overdue (R21).
 func (sh *shared) replyDeadline(p *peer) Instant {
-	return p.awaitingSince.Add(sh.timing.replyTimeoutFor(p.roundTrip))
+	return max(p.awaitingSince, sh.reconnectedBy).Add(sh.timing.replyTimeoutFor(p.roundTrip))
 }
 
 // replyTimeoutFor returns how long a reply may take. The timeout includes a margin above the

@@ -15,7 +15,7 @@ type heartbeat struct {
 	table    *requestTable
 	validity *validity
 
-	lastKeepAlive Instant // When KeepAlives were last sent.
+	lastKeepAlive Instant // When KeepAlives were last sent or skipped.
 	activeUntil   Instant // Until this time, the node expects another request (R53).
 	votesWanted   int     // The number of requests that need the majority fallback.
 	treeLostAt    Instant // When a request last found no tree quorum among the members that are up.
@@ -24,6 +24,7 @@ type heartbeat struct {
 
 // startRequester sends the first KeepAlive to every member and schedules the next ones.
 func (rq *requester) startRequester() {
+	rq.stayAwake()
 	rq.heartbeat.sendKeepAlives()
 	rq.timers.set(&rq.peerTimer, rq.now.Add(rq.timing.keepAliveIdle))
 }
@@ -35,7 +36,7 @@ func (rq *requester) checkPeers() {
 	}
 	every := rq.heartbeat.interval()
 	if rq.now >= rq.heartbeat.lastKeepAlive.Add(every) {
-		rq.heartbeat.sendKeepAlives()
+		rq.heartbeat.sendOrSkipKeepAlives() // R71
 	}
 	next := rq.heartbeat.lastKeepAlive.Add(every)
 	for i := range rq.peers {
@@ -82,6 +83,7 @@ func (hb *heartbeat) waitingInterval() Duration {
 // sendKeepAlives sends a KeepAlive to every member, which renews all grants of this node.
 func (hb *heartbeat) sendKeepAlives() {
 	hb.lastKeepAlive = hb.now
+	hb.endRest()
 	if hb.closed || hb.stopped { // A KeepAlive after Goodbye would register this node again (R15).
 		return
 	}
@@ -104,6 +106,7 @@ func (hb *heartbeat) sendKeepAlive(p *peer) {
 
 // keepAliveSoon schedules KeepAlives for the end of the current step.
 func (hb *heartbeat) keepAliveSoon() {
+	hb.stayAwake()
 	hb.lastKeepAlive = hb.now.Add(-hb.timing.keepAliveIdle)
 	hb.timers.setEarlier(&hb.peerTimer, hb.now)
 }
@@ -197,6 +200,7 @@ func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	if rq.now < m.Echo.Add(rq.timing.staleAfter) {
 		p.wallOffset = int64(m.Wall) - int64(rq.now)
 		p.wallAt = rq.now
+		p.outdated = false
 		rq.updateAgreedTime()
 	}
 	if p.refusesTokens && m.AcceptsTokens {

@@ -49,6 +49,7 @@ type peer struct {
 	highestToken uint64 // The highest token that the member has reported for any lock (R66).
 
 	reported reportedCondition // The problems that the member last reported.
+	outdated bool              // The member has not acknowledged a KeepAlive since this node last rested (R71).
 
 	window window // The flow control for the Requests of held locks (R55).
 

@@ -44,6 +44,7 @@ type answer struct {
 func (n *Node) Watch(now Instant, lock string) bool {
 	n.settle(now)
 	defer n.settle(now)
+	n.heartbeat.wake()
 	o := &n.observer
 	if o.watches[lock] == nil && len(o.watches) < MaxWatches {
 		w := &watch{lock: lock, began: n.now, answers: make(map[string]answer)}
@@ -84,6 +85,7 @@ func (o *observer) update(w *watch) {
 	if o.closed || o.stopped {
 		return
 	}
+	o.stayAwake() // R71: a member ends a watch together with its session.
 	next := o.now.Add(o.timing.watchRetry)
 	answers := make(map[string]answer, len(o.peers)) // Former members are left out.
 	var answered quorum.Set

@@ -28,6 +28,7 @@ type shared struct {
 	peerTable
 	peerTimer peerTimer
 	reexamine bool // A peer's state has changed, so all requests must be examined again.
+	rest
 
 	membership *membership.Machine // Decides the configurations.
 	layouts    []layout            // The current configuration, and possibly the previous one (R40).

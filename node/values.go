@@ -54,13 +54,14 @@ func (v Values) Write(now Instant, call CallID, space value.Space, next value.Va
 func (v Values) Scan(now Instant, q value.Query) (round uint64) {
 	v.n.settle(now)
 	defer v.n.settle(now)
+	v.n.heartbeat.wake()
 	return v.n.valueMachine.Scan(q)
 }
 
 // Time returns the time by which values expire, in nanoseconds since the Unix epoch. It is the time
 // that the wall clocks of a majority of the voters have reached. The failure is NoQuorum if fewer
 // than a majority have reported their clocks within a lease TTL. It is ClocksDisagree if those
-// clocks are too far apart.
+// clocks are too far apart. A resting client uses the clocks that it knew before its rest (R71).
 func (v Values) Time(now Instant) (int64, value.Failure) {
 	v.n.settle(now)
 	return v.n.valueMachine.Time()
