@@ -30,6 +30,7 @@ const (
 // Inspect returns as soon as all members that are up have answered. It waits for 2 seconds or one
 // lease TTL, whichever is shorter. If ctx ends earlier, Inspect returns the answers that it has. A
 // member answers at most 32 queries of one node per second, and fewer if it has thousands of locks.
+// Inspect wakes a resting client, so its result is always current.
 //
 // If fewer than a majority of the members answer, Inspect returns a partial result together with a
 // [NoQuorumError]. The other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that
@@ -64,7 +65,8 @@ func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error)
 			c.Silent = append(c.Silent, m.Name)
 		}
 	}
-	c.Available = core.HasQuorum && c.Refusal == "" && n.suffice(c.Members)
+	unconfirmed := core.Outdated && c.NoQuorum // The inspection ended before the members were overdue.
+	c.Available = core.HasQuorum && !unconfirmed && c.Refusal == "" && n.suffice(c.Members)
 	c.WhyNotStop = reports.WhyNotStop(n.clocks())
 	c.OKToStop = c.WhyNotStop == ""
 	c.Assess()
@@ -208,9 +210,12 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 			if isAcceptableReport(e.Report, e.Peer) {
 				in.Add(e.Report)
 			}
+			if in.Status.Outdated {
+				n.step(in.readStatus)
+			}
 		case <-ticker.C:
 			in.ticks++
-			n.step(func(l *loop) { in.Status = l.core.Status(l.now) }) // Members may have failed since.
+			n.step(in.readStatus) // Members may have failed since.
 		case <-ctx.Done():
 			waiting = false
 		case <-timeout.C:
@@ -245,18 +250,25 @@ func (in *inspection) begin() {
 		running = in.node.step(func(l *loop) { in.Add(l.core.Report(l.now, in.lock, in.Of(in.Self).Last())) })
 	}
 	in.node.step(func(l *loop) {
-		in.Status = l.core.Status(l.now)
-		for _, p := range in.Status.Peers {
-			in.Members = append(in.Members, p.Name)
-		}
+		in.readStatus(l)
 		if in.lock != "" { // This node's own member may have to relay the query to a client.
 			l.core.Inspect(l.now, in.Self, in.round, in.lock, "")
 		}
 	})
 }
 
+// readStatus reads this node's current view of the members.
+func (in *inspection) readStatus(l *loop) {
+	in.Status = l.core.Status(l.now)
+	in.Members = nil
+	for _, p := range in.Status.Peers {
+		in.Members = append(in.Members, p.Name)
+	}
+}
+
 // sendQueries requests the pages that are missing. It reports whether more answers are expected.
 func (in *inspection) sendQueries() (expected bool) {
+	expected = in.Status.Outdated // The result must not show the view of a resting client.
 	var due []string
 	for _, p := range in.Status.Peers {
 		r := in.Of(p.Name)

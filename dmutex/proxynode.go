@@ -142,7 +142,9 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 	}) {
 		return s, false
 	}
-	s.Jobs = n.cachedJobs()
+	if !n.cfg.Client { // A scrape must not wake a resting client.
+		s.Jobs = n.cachedJobs()
+	}
 	s.CertificateExpiry = n.cfg.certificateExpiry()
 	if creds := n.cfg.credentials(); creds != nil {
 		s.CAExpiry = creds.CAExpires()

@@ -169,6 +169,7 @@ func wallTime(nanoseconds int64) time.Time {
 // not wait for the network. It returns this machine's time if no majority has answered within the
 // last lease TTL, or if the clocks of the members that have answered disagree. An Update that sets a
 // new expiry fails in both cases, so call Now inside the function that you pass to Update.
+// A resting client continues from the clocks that the members last reported; see [Node.Status].
 func (n *Node) Now() time.Time {
 	now, _ := n.membersTime()
 	return now

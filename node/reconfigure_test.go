@@ -329,7 +329,7 @@ func TestM3_ClientDoesNotFollowOneReusedHost(t *testing.T) {
 	c.run(3 * oneT)
 	c.foundOther("c")
 	c.filter = func(m *Message) verdict { return when(m.From == "x" && m.To != "c", drop) }
-	c.run(4 * oneT)
+	c.run(20 * oneT) // The client rests for up to 16T (R71).
 	if c.wantVoters("ab", "x"); len(c.membership("x").Conflicts) != 1 {
 		t.Errorf("got %+v, want a warning about c", c.membership("x"))
 	}

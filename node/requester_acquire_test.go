@@ -79,7 +79,7 @@ func TestR53_KeepAlivesStayFrequentAfterARequest(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
 	s.n.Cancel(s.now, 1)
-	for i, want := range []uint64{8, 7, 4} { // The KeepAlive that would be due at 2T is not sent.
+	for i, want := range []uint64{8, 7, 0} { // At 2T, the client begins to rest (R71).
 		before := s.n.Stats().Sent[MsgKeepAlive]
 		s.waitWith(oneT, "a", "b", "c")
 		if got := (s.n.Stats().Sent[MsgKeepAlive] - before) / 3; got != want {

@@ -15,13 +15,20 @@
 groups:
   - name: dmutex
     rules:
-      # The nodes whose view of their cluster counts: those with a quorum, or all if none has one.
-      # A partitioned node would report that all others are down.
-      - record: dmutex:observer
+      # The nodes with a quorum, or all nodes if none has one. A partitioned node would report that
+      # all others are down.
+      - record: dmutex:connected
         expr: |
           dmutex_quorum_up
           == on (cluster, namespace, job) group_left ()
           max by (cluster, namespace, job) (dmutex_quorum_up)
+
+      # The nodes whose view of their cluster counts: the connected members, or else the connected
+      # clients. The view of a resting client can be 16 lease TTLs old.
+      - record: dmutex:observer
+        expr: |
+          dmutex:connected and on (cluster, namespace, job, instance) dmutex_member_self
+          or on (cluster, namespace, job) dmutex:connected
 
       # The share of the observers that a member answers. If no node can be scraped, it is 0 for the
       # members behind the dead targets.
