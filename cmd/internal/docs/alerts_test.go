@@ -163,6 +163,11 @@ func memberScenarios() []alertScenario {
 			s.kill("b", "1 1 1 0 0 1")
 			s.kill("c", "1 1 1 1 1 0 0 1")
 		}, nil},
+		{"restart that a resting client sees late", func(s series) {
+			s.kill("c", "1 0 0 1")
+			s.set("d", `dmutex_member_up{member="c"}`, "1 1 0 0 0 1")
+			s.unscrape("b")
+		}, nil},
 		{"dead member", func(s series) { s.kill("c", outage) }, during(cDown, noSpare)},
 		{"dead member that is no target", func(s series) { s.kill("c", outage); s.unscrape("bcd") }, during(cDown, noSpare)},
 		{"dead member that is the only target", func(s series) { s.kill("c", outage); s.unscrape("abd") }, during(cDown)},

@@ -47,7 +47,11 @@ func newCaller(w *world, name string) *caller {
 	c.machine.ClockRate = w.clockRate(name)
 	local := c.oneIn(4)
 	c.proxied = !local && w.enables("proxy") && c.oneIn(2)
-	for _, i := range c.Perm(len(w.agents))[:1+c.IntN(3)] {
+	usable := len(w.agents)
+	if w.enables(restingClient) && !w.enables("client node") {
+		usable = len(w.members)
+	}
+	for _, i := range c.Perm(usable)[:1+c.IntN(3)] {
 		addr := w.agents[i].addr()
 		if c.proxied {
 			addr = w.proxy.addr(i)

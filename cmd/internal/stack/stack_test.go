@@ -28,14 +28,13 @@ func TestWholeStack(t *testing.T) {
 	for seed := first; seed < first+*seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			runSeed(t, seed)
+			runTrace(t, &trace{seed: seed}, (*world).run)
 		})
 	}
 }
 
-// runSeed runs one simulation, and reports its findings. It also reports a run that never ends.
-func runSeed(t *testing.T, seed uint64) {
-	tr := &trace{seed: seed}
+// runTrace runs one simulation, and reports its findings. It also reports a run that never ends.
+func runTrace(t *testing.T, tr *trace, run func(*world)) {
 	watchdog := time.AfterFunc(realTimeLimit, func() { tr.abort("virtual time does not advance") })
 	defer watchdog.Stop()
 	defer func() {
@@ -51,7 +50,7 @@ func runSeed(t *testing.T, seed uint64) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		defer time.AfterFunc(virtualTimeLimit, func() { tr.abort("the run does not end") }).Stop()
-		newWorld(t, tr, dir).run()
+		run(newWorld(t, tr, dir))
 	})
 }
 

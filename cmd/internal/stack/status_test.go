@@ -42,6 +42,9 @@ type report struct {
 
 // checkStatus checks that what each agent reports in a stable state is true. It collects all
 // reports first, so that the probes cannot affect them.
+//
+// "dmutex status" must be current even on a resting client. That client's /readyz may be 16 lease
+// TTLs old, so it is read after the status has woken the client. See also checkRestedReadiness.
 func (w *world) checkStatus(healed bool) {
 	var reports sync.Map
 	want := map[bool]status.Health{false: status.HealthPassing, true: status.HealthWarning}[w.isStoreNearlyFull()]

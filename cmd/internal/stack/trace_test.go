@@ -20,7 +20,8 @@ const maxTraceLines = 20_000
 
 // trace records what happens in one run, and what the checkers find.
 type trace struct {
-	seed uint64
+	seed     uint64
+	features []string // The enabled features, or nil if the seed chooses them.
 
 	mu       sync.Mutex
 	began    time.Time
@@ -85,6 +86,9 @@ func (tr *trace) random(actor ...any) random {
 
 // enables reports whether the seed enables a fault, a workload or a variant of the setup.
 func (tr *trace) enables(feature string) bool {
+	if tr.features != nil {
+		return slices.Contains(tr.features, feature)
+	}
 	return tr.random("enables", feature).oneIn(2) && !slices.Contains(strings.Split(*omit, ","), feature)
 }
 

@@ -70,6 +70,9 @@ func (w *world) run() {
 
 	w.notef("PHASE the remaining faults are frozen")
 	time.Sleep(settleTime)
+	if w.enables(restingClient) && w.enables("long rest") {
+		w.clientAgent().checkRestedReadiness()
+	}
 	w.checkStatus(false)
 	w.stopAllThatMay()
 
@@ -78,6 +81,9 @@ func (w *world) run() {
 	time.Sleep(healTime)
 	w.checkConservation()
 	w.checkStatus(true)
+	if w.enables(restingClient) {
+		w.clientAgent().checkRest()
+	}
 	w.checkAllMayStop()
 	w.checkValues()
 	w.handOffWithoutFaults()
@@ -94,7 +100,7 @@ func newWorld(t *testing.T, tr *trace, dir string) *world {
 	d := w.random("world")
 	w.members = numbered("n", pick(d, 3, 3, 5))
 	nodes := slices.Clone(w.members)
-	if w.enables("client node") {
+	if w.enables("client node") || w.enables(restingClient) {
 		nodes = append(nodes, clientNode)
 	}
 	callers := numbered("c", callerCount)

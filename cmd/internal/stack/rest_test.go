@@ -1,0 +1,159 @@
+//go:build linux
+
+package stack
+
+import (
+	"context"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+const (
+	// restingClient is the variant that checks the rest of the client node. No caller uses that
+	// node, unless the variant "client node" is enabled too.
+	restingClient = "resting client"
+	// restTime is how old /readyz and the metrics of a client may be: 16 lease TTLs on the slowest
+	// clock, and the time for a reply.
+	restTime = 16*ttl*10/9 + ttl/2
+)
+
+// clientAgent returns the agent that is not a member. The world must have one.
+func (w *world) clientAgent() *agent { return w.agents[len(w.members)] }
+
+// monitor requests what Kubernetes and Prometheus request, for the given time. It reports whether
+// the agent was always ready.
+func (a *agent) monitor(d time.Duration) (ready bool) {
+	ready = true
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(min(ttl, time.Until(end))) {
+		a.get("/metrics")
+		a.get("/healthz")
+		code, _ := a.get("/readyz")
+		ready = ready && code == http.StatusOK
+	}
+	return ready
+}
+
+// checkRestedReadiness checks that /readyz of a client is true once a state has lasted for a whole
+// rest. It reads /readyz first, because the other requests wake the client.
+func (a *agent) checkRestedReadiness() {
+	time.Sleep(restTime - settleTime)
+	code, _ := a.get("/readyz")
+	if failed, err := a.probe(); code == http.StatusOK && failed == "lock" {
+		a.foundf("status: a client is still ready after a whole rest, but a lock fails", "%v", err)
+	}
+}
+
+// checkRest checks that a monitored client in a healthy cluster is ready and almost silent.
+func (a *agent) checkRest() {
+	time.Sleep(3 * ttl)
+	before := a.scrape()["dmutex_messages_total"]
+	ready := a.monitor(restTime)
+	// Two rounds can fall into that time, and each KeepAlive has a reply.
+	if got := a.scrape()["dmutex_messages_total"] - before; got > float64(2*2*len(a.members)) || !ready {
+		a.foundf("rest: an idle client is not silent and ready", "%v messages in %v, ready %v", got, restTime, ready)
+	}
+}
+
+// runWithRestingClient runs a story in a healthy cluster, whose client has begun to rest. All links
+// have TLS and the given round trip.
+func runWithRestingClient(t *testing.T, roundTrip time.Duration, story func(edge *agent)) {
+	for seed := range uint64(3) {
+		runTrace(t, &trace{seed: seed, features: []string{restingClient, "tls"}}, func(w *world) {
+			w.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+			defer w.stop()
+			if w.boot() {
+				time.Sleep(settleTime)
+				story(w.clientAgent())
+			}
+		})
+	}
+}
+
+func TestIdleClientAgentRests(t *testing.T) {
+	runWithRestingClient(t, time.Millisecond, func(edge *agent) {
+		_, before := edge.command("events")
+		for range 3 {
+			edge.checkRest()
+		}
+		if _, after := edge.command("events"); strings.Count(after, "\n") != strings.Count(before, "\n") {
+			edge.foundf("rest: it causes events", "%s", after)
+		}
+		metrics := edge.scrape()
+		if metrics["dmutex_warnings"] != 0 || metrics["dmutex_values_writable"] != 1 || int(metrics["dmutex_member_up"]) != len(edge.members) {
+			edge.foundf("rest: the metrics show a problem", "%v", metrics)
+		}
+	})
+}
+
+func TestStatusOfARestingClientIsCurrent(t *testing.T) {
+	runWithRestingClient(t, 40*time.Millisecond, func(edge *agent) {
+		cut := func(members ...string) {
+			for _, name := range edge.members {
+				edge.changeLink(edge.name, name, func(l *dmutextest.Link) { l.Cut = slices.Contains(members, name) })
+			}
+		}
+		cut("n1")
+		time.Sleep(restTime + settleTime)
+		// The client rests, and remembers n1 as down and all others as up.
+		cut()
+		edge.agents[0].setDisk(dmutextest.Disk{Full: true})
+		time.Sleep(3 * ttl)
+		if r := edge.report(); r.Members[0].State != status.StateUp || r.Members[0].DiskError == "" {
+			edge.foundf("status: it is outdated", "%+v", r.Members[0])
+		}
+		edge.agents[0].setDisk(dmutextest.Disk{})
+
+		time.Sleep(settleTime)
+		cut(edge.members...)
+		if r := edge.report(); r.Health != status.HealthCritical || r.Available || r.Ready || r.ready {
+			edge.foundf("status: it claims a quorum", "%s", r.text)
+		}
+	})
+}
+
+func TestRestingClientTriesAfterARollingRestart(t *testing.T) {
+	for _, sig := range []os.Signal{syscall.SIGTERM, os.Kill} {
+		for _, pause := range []time.Duration{0, 2 * ttl, restTime} {
+			runWithRestingClient(t, 80*time.Millisecond, func(edge *agent) {
+				for _, a := range edge.agents[:len(edge.members)] {
+					a.control <- struct{}{}
+					a.signal(sig)
+					time.Sleep(ttl / 6)
+					<-a.control
+					for time.Sleep(ttl / 8); a.isStarting(); {
+						time.Sleep(ttl / 8)
+					}
+					if code, text := edge.get("/readyz"); code != http.StatusOK {
+						edge.foundf("rest: a rolling restart makes a client unready", "after %s: %s", a.name, text)
+					}
+				}
+				time.Sleep(pause)
+				if err := edge.tryLock(); err != nil {
+					edge.foundf("rest: the first try fails", "%v after %v: %v", pause, sig, err)
+				}
+			})
+		}
+	}
+}
+
+func (a *agent) tryLock() error {
+	p := a.machine.Start()
+	defer p.Kill()
+	c := client.New(client.Config{Addr: a.addr(), Token: apiToken, Dial: p.Dial, Clock: p.Now})
+	ctx, cancel := context.WithTimeout(a.ctx, ttl)
+	defer cancel()
+	lease, err := c.TryLock(ctx, "free", client.Options{})
+	if err != nil {
+		return err
+	}
+	return lease.Unlock(ctx)
+}
