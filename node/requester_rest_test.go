@@ -137,19 +137,37 @@ func TestR71_WorkWakesAClient(t *testing.T) {
 	}
 }
 
-func TestR71_HolderWaiterAndWatcherDoNotRest(t *testing.T) {
-	c := restingCluster(t, 3, 2*Millisecond)
-	c.start("y")
-	c.start("z")
-	c.acquire("x", "L")
-	c.lock("y", "L")
-	c.watch("z", "L")
-	for range 20 {
-		c.run(oneT)
-		if got := c.status("a").Sessions; got != 6 {
-			t.Fatalf("got %d sessions, want those of 3 members and 3 clients", got)
+func TestR71_StoryOfClientsWithWork(t *testing.T) {
+	wantStory(t, 3, "held, waiting and watched", func(c *cluster) string {
+		for _, name := range []string{"x", "y", "z"} {
+			c.start(name)
 		}
-	}
+		c.run(4 * oneT)
+		h := c.acquire("x", "L")
+		c.lock("y", "L")
+		c.watch("z", "L")
+		for range 8 * 8 {
+			if c.run(oneT / 8); c.status("x").Outdated || c.status("y").Outdated || c.status("z").Outdated {
+				return "a client rests"
+			}
+		}
+		if !c.unlock("x", h.call) {
+			return "lost"
+		}
+		return "held, waiting and watched"
+	}, "RestsWithRequest", "RestsWithWatch")
+}
+
+// A value with an expiry needs the members' clocks, which only KeepAliveAcks carry.
+func TestR71_StoryOfAScanThatTakesOneRoundTrip(t *testing.T) {
+	wantStory(t, 3, "ok ", func(c *cluster) string {
+		c.start("x")
+		c.set("a", "L", c.expiring("data", 100*oneT))
+		c.run(4 * oneT)
+		return outcome(c.result("x", 2*c.delay, func(v Values, now Instant) {
+			v.Scan(now, value.Query{Space: value.SpaceUser})
+		}))
+	}, "NotWoken")
 }
 
 func TestR71_ExpiryUsesNoClockFromBeforeTheRest(t *testing.T) {

@@ -179,7 +179,9 @@ func wantStory(t *testing.T, members int, want string, story func(*cluster) stri
 	}
 }
 
-func TestStoriesCatchMutants(t *testing.T) { mutanttest.Run(t, `^TestV\d+_|^TestR32_ClientThatClaims`) }
+func TestStoriesCatchMutants(t *testing.T) {
+	mutanttest.Run(t, `^TestV\d+_|^TestR32_ClientThatClaims|^TestR71_Story`)
+}
 
 // outcome describes a result for wantStory.
 func outcome(r *value.Result) string {

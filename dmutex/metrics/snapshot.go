@@ -146,7 +146,8 @@ func (c *collector) addMemberMetrics() {
 	addValue(c, "dmutex_quorum_up", "1 while the members that are up can grant every lock.",
 		func(s *meter.Snapshot) int { return oneIf(s.Status.HasQuorum) })
 	addValue(c, "dmutex_starting", "1 while this member is in its startup wait.", func(s *meter.Snapshot) int { return oneIf(s.Status.Starting) })
-	addValue(c, "dmutex_sessions", "Nodes that are in contact with this member and can request locks from it.", func(s *meter.Snapshot) int { return s.Status.Sessions })
+	addValue(c, "dmutex_sessions", "Nodes that are in contact with this member and can request locks from it. Most resting clients are not counted.",
+		func(s *meter.Snapshot) int { return s.Status.Sessions })
 	addValue(c, "dmutex_locks", "Locks that have a grant or a queue at this member.", func(s *meter.Snapshot) int { return s.Status.Locks })
 	addValue(c, "dmutex_queued_requests", "Requests that wait for a grant of this member.", func(s *meter.Snapshot) int { return s.Status.Queued })
 	c.add("dmutex_messages_total", "type direction", "Protocol messages exchanged with other nodes. A dropped message counts as sent.",

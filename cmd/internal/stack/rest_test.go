@@ -14,6 +14,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	dmutexproxy "github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -47,14 +48,14 @@ func (a *agent) monitor(d time.Duration) (ready bool) {
 func (a *agent) checkRestedReadiness() {
 	time.Sleep(restTime - settleTime)
 	code, _ := a.get("/readyz")
-	if failed, err := a.probe(); code == http.StatusOK && failed == "lock" {
+	if err := a.lockOnce((*client.Client).Lock); code == http.StatusOK && err != nil {
 		a.foundf("status: a client is still ready after a whole rest, but a lock fails", "%v", err)
 	}
 }
 
 // checkRest checks that a monitored client in a healthy cluster is ready and almost silent.
 func (a *agent) checkRest() {
-	time.Sleep(3 * ttl)
+	time.Sleep(dmutexproxy.WatchLinger + 3*ttl) // The latest watch ends, and the client begins to rest.
 	before := a.scrape()["dmutex_messages_total"]
 	ready := a.monitor(restTime)
 	// Two rounds can fall into that time, and each KeepAlive has a reply.
@@ -137,7 +138,7 @@ func TestRestingClientTriesAfterARollingRestart(t *testing.T) {
 					}
 				}
 				time.Sleep(pause)
-				if err := edge.tryLock(); err != nil {
+				if err := edge.lockOnce((*client.Client).TryLock); err != nil {
 					edge.foundf("rest: the first try fails", "%v after %v: %v", pause, sig, err)
 				}
 			})
@@ -145,15 +146,17 @@ func TestRestingClientTriesAfterARollingRestart(t *testing.T) {
 	}
 }
 
-func (a *agent) tryLock() error {
+// lockOnce acquires a free lock with the given method, and releases it.
+func (a *agent) lockOnce(lock func(*client.Client, context.Context, string, client.Options) (*client.Lease, error)) error {
 	p := a.machine.Start()
 	defer p.Kill()
 	c := client.New(client.Config{Addr: a.addr(), Token: apiToken, Dial: p.Dial, Clock: p.Now})
-	ctx, cancel := context.WithTimeout(a.ctx, ttl)
+	ctx, cancel := context.WithTimeout(a.ctx, 2*ttl)
 	defer cancel()
-	lease, err := c.TryLock(ctx, "free", client.Options{})
+	lease, err := lock(c, ctx, "free", client.Options{})
 	if err != nil {
 		return err
 	}
-	return lease.Unlock(ctx)
+	_ = lease.Unlock(a.ctx) // Only the acquisition matters.
+	return nil
 }

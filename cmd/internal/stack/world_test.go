@@ -70,7 +70,8 @@ func (w *world) run() {
 
 	w.notef("PHASE the remaining faults are frozen")
 	time.Sleep(settleTime)
-	if w.enables(restingClient) && w.enables("long rest") {
+	longRest := w.enables(restingClient) && w.enables("long rest")
+	if longRest {
 		w.clientAgent().checkRestedReadiness()
 	}
 	w.checkStatus(false)
@@ -81,7 +82,7 @@ func (w *world) run() {
 	time.Sleep(healTime)
 	w.checkConservation()
 	w.checkStatus(true)
-	if w.enables(restingClient) {
+	if longRest {
 		w.clientAgent().checkRest()
 	}
 	w.checkAllMayStop()

@@ -234,7 +234,7 @@ groups:
       - alert: DmutexNodeIsolated
         expr: |
           dmutex_quorum_up == 0
-          unless dmutex:observer
+          unless dmutex:connected
           unless on (cluster, namespace, job, instance) dmutex_role{role="learner"} == 1
           unless on (cluster, namespace, job, instance) (
             dmutex_member_self and on (cluster, namespace, job, member) dmutex:member_up:ratio <= 0.5
