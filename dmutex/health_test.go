@@ -94,6 +94,8 @@ func (c *clinic) step(verb, name, arg string) error {
 		for _, to := range letters(strings.ReplaceAll(arg, name, "")) {
 			c.net.SetCut(name, to, verb == "mute")
 		}
+	case "wake":
+		c.wake(name)
 	case "delay":
 		c.setDelays(name, duration, letters(strings.ReplaceAll("abcdefx", name, ""))...)
 	default:
@@ -135,6 +137,8 @@ func (c *clinic) examine() map[string]status.Cluster {
 	for name, n := range c.hosts.Running() {
 		all[name], _ = n.Inspect(c.t.Context(), "")
 	}
+	// A client that has just learned of a change can still use the previous configuration for a moment.
+	time.Sleep(c.ttl)
 	for name, s := range all {
 		failed := c.try(c.at(name))
 		locks := !slices.Contains(failed, "lock")
@@ -246,13 +250,14 @@ func TestStatusNamesTheCause(t *testing.T) {
 			wants{"acx": "warning|the clocks of the members disagree|synchronize the clocks|jobs and values with an expiry fail"},
 		},
 		"a slow link": {
-			three + "delay x 600ms", "delay x 10ms", wants{"x": "a answers too slowly for the lease TTL", "abc": "passing"},
+			three + "delay x 600ms, wake x", "delay x 10ms", wants{"x": "a answers too slowly for the lease TTL", "abc": "passing"},
 		},
+		"a link that becomes slow during a rest": {three + "wait, delay x 300ms", "delay x 10ms", wants{"abcx": "passing"}},
 		"a link too slow for values": {
-			three + "delay x 800ms", "delay x 10ms", wants{"x": "warning|a answers too slowly|values and jobs fail", "abc": "passing"},
+			three + "delay x 800ms, wake x", "delay x 10ms", wants{"x": "warning|a answers too slowly|values and jobs fail", "abc": "passing"},
 		},
 		"a link too slow for locks": {
-			three + "delay x 1300ms", "delay x 10ms", wants{"x": "critical|a answers too slowly", "abc": "passing"},
+			three + "delay x 1300ms, wake x", "delay x 10ms", wants{"x": "critical|a answers too slowly", "abc": "passing"},
 		},
 	} {
 		t.Run(cause, func(t *testing.T) {

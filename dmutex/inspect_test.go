@@ -96,7 +96,7 @@ func TestInspectListsAllLocks(t *testing.T) {
 		for i := range locks {
 			mustLock(t, w.node(1+i%3).Mutex("lock "+string(rune('a'+i/100))+time.Duration(i).String()))
 		}
-		for _, n := range []*Node{w.node(1), c} {
+		for _, n := range []*Node{c, w.node(1)} { // The client has a session only while it is awake.
 			info, err := n.Inspect(context.Background(), "")
 			if err != nil {
 				t.Fatal(err)

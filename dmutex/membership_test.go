@@ -61,6 +61,8 @@ func TestStableConfigurationSendsNoMembershipMessage(t *testing.T) {
 				}
 				return sum
 			}
+			s.wake("x")
+			time.Sleep(s.ttl)
 			before := sent()
 			var token uint64
 			for began := time.Now(); time.Since(began) < 9*s.ttl; time.Sleep(50 * time.Millisecond) {

@@ -69,6 +69,7 @@ func TestRecoverFromALostMajority(t *testing.T) {
 				t.Error("the checkpoint still exists")
 			}
 			s.do("run a abc, wait, wait")
+			s.wake("x")
 			s.wantVoters("abcx", "abc")
 			s.tokenAbove(token, "x", time.Second)
 		})
@@ -183,6 +184,7 @@ func TestVersionsAndTokensRiseWithEachRestore(t *testing.T) {
 			s.disks["a"] = from
 			s.mustRecover("a")
 			s.do("run abc abc, wait, wait, wait")
+			s.wake("x")
 			s.wantVoters("abcx", "abc")
 			s.wantData("x", "l", "v")
 			token = s.tokenAbove(token, "x", time.Second)

@@ -157,6 +157,9 @@ func (s *site) wantVoters(names, want string) {
 	}
 }
 
+// wake makes a resting client ask the members for their state.
+func (s *site) wake(name string) { _, _ = s.at(name).Inspect(s.t.Context(), "") }
+
 // wantLogged checks the number of a node's log lines that have a level and contain a text.
 func (s *site) wantLogged(name string, count int, level, text string) {
 	s.t.Helper()

@@ -35,6 +35,9 @@ func (sh *shared) upSet() quorum.Set {
 // updateUp checks whether the member has gone up or down. A change makes all requests reconsider
 // which members they contact.
 func (sh *shared) updateUp(p *peer) {
+	if p.outdated && p.failed { // R71: the member may have been silent for the whole rest.
+		p.lastReply = min(p.lastReply, sh.now.Add(-sh.timing.ttl))
+	}
 	p.behind = sh.isBehind(p)
 	up := sh.isUp(p)
 	if up == p.up {

@@ -200,7 +200,6 @@ func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	if rq.now < m.Echo.Add(rq.timing.staleAfter) {
 		p.wallOffset = int64(m.Wall) - int64(rq.now)
 		p.wallAt = rq.now
-		p.outdated = false
 		rq.updateAgreedTime()
 	}
 	if p.refusesTokens && m.AcceptsTokens {

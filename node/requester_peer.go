@@ -50,7 +50,7 @@ type peer struct {
 	highestToken uint64 // The highest token that the member has reported for any lock (R66).
 
 	reported reportedCondition // The problems that the member last reported.
-	outdated bool              // The member has not acknowledged a KeepAlive since this node last rested (R71).
+	outdated bool              // The member has not replied since this node last rested (R71).
 
 	window window // The flow control for the Requests of held locks (R55).
 
@@ -256,6 +256,8 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 		}
 		sh.handleEcho(p, m)
 	}
+	p.forgetKeptClock()
+	p.outdated = false
 	p.lastReply = sh.now
 	p.client = m.Reason == ReasonNotMember
 	switch {

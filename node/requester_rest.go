@@ -98,12 +98,18 @@ func (sh *shared) endRest() {
 func (hb *heartbeat) wake() {
 	hb.stayAwake()
 	for i := range hb.peers {
-		if p := &hb.peers[i]; p.outdated { // The expiry of values needs a recent reading.
-			p.wallAt = 0
-		}
+		hb.peers[i].forgetKeptClock()
 	}
 	if hb.resting {
 		hb.sendKeepAlives()
+	}
+}
+
+// forgetKeptClock discards a reading of the member's wall clock that a rest has kept. The expiry of
+// values needs a recent reading.
+func (p *peer) forgetKeptClock() {
+	if p.outdated {
+		p.wallAt = 0
 	}
 }
 
@@ -111,11 +117,15 @@ func (hb *heartbeat) wake() {
 func (sh *shared) stayAwake() { sh.awakeUntil = sh.now.Add(sh.timing.activeLinger) }
 
 // isOutdated reports whether this node rests, or has just woken and still expects the first reply
-// of some member. A suspected member needs two round trips for that reply (R22).
+// of some member. A suspected member needs two round trips for that reply (R22). Without a quorum,
+// the node waits for a lease TTL, because the members may have become slow during the rest.
 func (sh *shared) isOutdated() bool {
 	if !slices.ContainsFunc(sh.peers, func(p peer) bool { return p.outdated }) {
 		return false
 	}
-	replyTimeout := sh.timing.replyTimeoutFor(sh.maxRoundTrip(sh.upSet()))
-	return sh.resting || sh.now < sh.reconnectedBy.Add(2*replyTimeout)
+	wait := sh.timing.ttl
+	if up := sh.upSet(); sh.hasQuorum(up) {
+		wait = 2 * sh.timing.replyTimeoutFor(sh.maxRoundTrip(up))
+	}
+	return sh.resting || sh.now < sh.reconnectedBy.Add(wait)
 }
