@@ -137,8 +137,8 @@ func (c *clinic) examine() map[string]status.Cluster {
 	for name, n := range c.hosts.Running() {
 		all[name], _ = n.Inspect(c.t.Context(), "")
 	}
-	// A client that has just learned of a change can still use the previous configuration for a moment.
-	time.Sleep(c.ttl)
+	// A client that has just learned of a change may use the previous configuration for 2T (R43).
+	time.Sleep(2 * c.ttl)
 	for name, s := range all {
 		failed := c.try(c.at(name))
 		locks := !slices.Contains(failed, "lock")
