@@ -50,6 +50,7 @@ type peer struct {
 	highestToken uint64 // The highest token that the member has reported for any lock (R66).
 
 	reported reportedCondition // The problems that the member last reported.
+	outdated bool              // The member has not replied since this node last rested (R71).
 
 	busyUntil    Instant // Until this time, the member counts as having no room for this node.
 	dialingUntil Instant // Until this time, a dial of the member may still succeed (HintDialing).
@@ -258,6 +259,8 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 		}
 		sh.handleEcho(p, m)
 	}
+	p.forgetKeptClock()
+	p.outdated = false
 	p.lastReply = sh.now
 	p.client = m.Reason == ReasonNotMember
 	p.busyUntil = 0

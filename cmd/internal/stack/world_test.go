@@ -71,6 +71,10 @@ func (w *world) run() {
 
 	w.notef("PHASE the remaining faults are frozen")
 	time.Sleep(settleTime)
+	longRest := w.enables(restingClient) && w.enables("long rest")
+	if longRest {
+		w.clientAgent().checkRestedReadiness()
+	}
 	w.checkStatus(false)
 	w.stopAllThatMay()
 
@@ -79,6 +83,9 @@ func (w *world) run() {
 	time.Sleep(healTime)
 	w.checkConservation()
 	w.checkStatus(true)
+	if longRest {
+		w.clientAgent().checkRest()
+	}
 	w.checkAllMayStop()
 	w.checkValues()
 	w.handOffWithoutFaults()
@@ -95,7 +102,7 @@ func newWorld(t *testing.T, tr *trace, dir string) *world {
 	d := w.random("world")
 	w.members = numbered("n", pick(d, 3, 3, 5))
 	nodes := slices.Clone(w.members)
-	if w.enables("client node") {
+	if w.enables("client node") || w.enables(restingClient) {
 		nodes = append(nodes, clientNode)
 		w.nemesis.shortTTL = w.enables("short TTL")
 	}
