@@ -106,6 +106,7 @@ func inspectAtOnce(t testing.TB, clients []*dmutex.Node) {
 	var answered, overloaded, failed atomic.Int32
 	var failure atomic.Pointer[error]
 	var wg sync.WaitGroup
+	began := time.Now()
 	for _, n := range clients {
 		wg.Go(func() {
 			switch _, err := n.Inspect(t.Context(), ""); {
@@ -124,7 +125,8 @@ func inspectAtOnce(t testing.TB, clients []*dmutex.Node) {
 		t.Log(*err)
 	}
 	expect(stall.Timing(t), failed.Load() == 0 && answered.Load() > 0,
-		"status: %d answered, %d overloaded, %d failed", answered.Load(), overloaded.Load(), failed.Load())
+		"status: %d answered, %d overloaded, %d failed, within %v",
+		answered.Load(), overloaded.Load(), failed.Load(), time.Since(began).Round(time.Millisecond))
 }
 
 // restartUnder restarts a member, and counts the dials until all clients are back. Holders dial as
