@@ -104,6 +104,23 @@ func TestCrowdOfInspectionsHearsOverload(t *testing.T) {
 	})
 }
 
+func TestFloodOfForcedUnlocksHearsOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		lease := mustLock(t, w.node(1).Mutex("x"))
+		var err error
+		for i := 0; i < 100 && err == nil; i++ {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*oneWay)
+			_, err = w.node(2).ForceUnlock(ctx, "x", lease.ID(), "me")
+			cancel()
+		}
+		if !isOnlyOverload(err) {
+			t.Errorf("ForceUnlock: %v, want overload", err)
+		}
+	})
+}
+
 func TestInspectionWaitsForLateMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL = 30 * time.Second })
