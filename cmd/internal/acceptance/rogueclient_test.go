@@ -55,7 +55,7 @@ func (r *rogueClient) Deliver(m node.Message) {
 	}
 }
 
-func (*rogueClient) PeerBusy(string) {}
+func (*rogueClient) PeerBusy(string)                      {}
 func (*rogueClient) PeerRefused(string)                   {}
 func (*rogueClient) PeerGone(string)                      {}
 func (*rogueClient) PeerMismatch(transport.MismatchError) {}
