@@ -22,7 +22,7 @@ const (
 	retryTicks = 4
 	// patientTicks is the number of ticks for which an inspection without a majority waits for
 	// members that have answered recently. They may only be late because of their load.
-	patientTicks = 12
+	patientTicks = 8
 	// firstBusyPause is the shortest pause before a busy member is asked again. It then doubles.
 	firstBusyPause = 500 * time.Millisecond
 	// availabilityBatch is the number of locks whose availability is computed in one step.
@@ -38,7 +38,7 @@ const (
 // member answers at most 32 queries of one node per second, and fewer if it has thousands of locks.
 // Inspect wakes a resting client, so its result is always current.
 //
-// Members that are late get at least half a lease TTL if the majority depends on them.
+// Members that are late get at least a third of the lease TTL if the majority depends on them.
 // If fewer than a majority of the members answer, Inspect returns a partial result together with a
 // [NoQuorumError]. If that is only because members are busy, it returns [ErrOverloaded] instead. The
 // other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that ended before any
