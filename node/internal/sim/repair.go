@@ -39,6 +39,8 @@ func (e Ending) String() string {
 const (
 	stalledAfter    = 10 // The longest time without a commit.
 	convergedWithin = 60 // The longest time until the final list is reached.
+	// The longest time until a resting client learns of a commit (R71), on the slowest clock.
+	followedWithin = 21
 )
 
 // repair is the phase between the faults and the liveness checks in which operators give one list
@@ -121,6 +123,7 @@ func (r *repair) poll() {
 	case r.reached(r.final.peers):
 		r.finish()
 		return
+	case r.reachedBy(r.operators.hosts(), r.final.peers) && r.now.sub(r.seenAt) <= followedWithin*r.opt.TTL:
 	case r.now.sub(r.began) > convergedWithin*r.opt.TTL:
 		r.violate("the configuration keeps changing")
 	case r.now.sub(r.seenAt) > stalledAfter*r.opt.TTL:
@@ -146,13 +149,16 @@ func (r *repair) finish() {
 
 // reached reports whether the listed hosts are settled voters, whether there is no other voter, and
 // whether every node that is switched on knows that configuration.
-func (r *repair) reached(list []string) bool {
+func (r *repair) reached(list []string) bool { return r.reachedBy(r.procs, list) }
+
+// reachedBy is like reached, but considers only the given nodes.
+func (r *repair) reachedBy(procs []*process, list []string) bool {
 	c := r.byName[list[0]].running().configuration()
 	// A ballot in progress may still commit a step that an earlier list has asked for.
 	if c == nil || !slices.Equal(c.Names(), list) || r.now <= r.net.paxosUntil {
 		return false
 	}
-	return !slices.ContainsFunc(r.procs, func(p *process) bool {
+	return !slices.ContainsFunc(procs, func(p *process) bool {
 		if p.core == nil {
 			return !p.down && !p.twinRuns()
 		}
