@@ -65,6 +65,28 @@ func (a *agent) checkRest() {
 	}
 }
 
+// checkPartitionDuringRest partitions a resting client from all members. Its status must show that
+// at once, and its /readyz after a whole rest.
+func (a *agent) checkPartitionDuringRest() {
+	a.cutFrom(a.members...)
+	defer a.cutFrom()
+	if a.random("partition during a rest").oneIn(2) {
+		time.Sleep(restTime)
+		if code, _ := a.get("/readyz"); code == http.StatusOK {
+			a.foundf("status: a partitioned client is still ready after a whole rest", "%s", a.name)
+		}
+	} else if r := a.report(); r.Health != status.HealthCritical || r.Available || r.Ready || r.ready {
+		a.foundf("status: a resting client claims a quorum", "%s", r.text)
+	}
+}
+
+// cutFrom drops the agent's packets to exactly the given members.
+func (a *agent) cutFrom(members ...string) {
+	for _, name := range a.members {
+		a.changeLink(a.name, name, func(l *dmutextest.Link) { l.Cut = slices.Contains(members, name) })
+	}
+}
+
 // runWithRestingClient runs a story in a healthy cluster, whose client has begun to rest. All links
 // have TLS and the given round trip.
 func runWithRestingClient(t *testing.T, roundTrip time.Duration, story func(edge *agent)) {
@@ -98,15 +120,10 @@ func TestIdleClientAgentRests(t *testing.T) {
 
 func TestStatusOfARestingClientIsCurrent(t *testing.T) {
 	runWithRestingClient(t, 40*time.Millisecond, func(edge *agent) {
-		cut := func(members ...string) {
-			for _, name := range edge.members {
-				edge.changeLink(edge.name, name, func(l *dmutextest.Link) { l.Cut = slices.Contains(members, name) })
-			}
-		}
-		cut("n1")
+		edge.cutFrom("n1")
 		time.Sleep(restTime + settleTime)
 		// The client rests, and remembers n1 as down and all others as up.
-		cut()
+		edge.cutFrom()
 		edge.agents[0].setDisk(dmutextest.Disk{Full: true})
 		time.Sleep(3 * ttl)
 		if r := edge.report(); r.Members[0].State != status.StateUp || r.Members[0].DiskError == "" {
@@ -115,10 +132,7 @@ func TestStatusOfARestingClientIsCurrent(t *testing.T) {
 		edge.agents[0].setDisk(dmutextest.Disk{})
 
 		time.Sleep(settleTime)
-		cut(edge.members...)
-		if r := edge.report(); r.Health != status.HealthCritical || r.Available || r.Ready || r.ready {
-			edge.foundf("status: it claims a quorum", "%s", r.text)
-		}
+		edge.checkPartitionDuringRest()
 	})
 }
 

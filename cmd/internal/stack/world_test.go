@@ -83,12 +83,14 @@ func (w *world) run() {
 	time.Sleep(healTime)
 	w.checkConservation()
 	w.checkStatus(true)
-	if longRest {
-		w.clientAgent().checkRest()
-	}
 	w.checkAllMayStop()
 	w.checkValues()
 	w.handOffWithoutFaults()
+	if longRest {
+		w.notef("PHASE the client rests")
+		w.clientAgent().checkRest()
+		w.clientAgent().checkPartitionDuringRest()
+	}
 }
 
 func newWorld(t *testing.T, tr *trace, dir string) *world {

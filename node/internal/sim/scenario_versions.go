@@ -89,6 +89,7 @@ func minorityBecomesMajority(s *script) {
 	s.give(1000, "abcde", "abcd", byReload)
 	s.token(1030, firstClientOfFive)
 	s.unlock(1300, firstClientOfFive)
+	s.give(2000, "y", "abcd", byReload) // This wakes y, which must know version 2 before it locks.
 	s.loseMessages(3000, 6000, node.MsgCommit, "y", "cd")
 	s.lock(3500, secondClientOfFive)
 	s.token(3510, secondClientOfFive)
