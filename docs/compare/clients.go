@@ -24,17 +24,31 @@ import (
 
 // A view is what a caller knows about a cluster.
 type view struct {
-	addrs []string      // The addresses of all servers.
-	local string        // The server at the caller's site, or empty on localhost.
-	ttl   time.Duration // The lease TTL.
+	addrs   []string      // The addresses of all servers.
+	local   string        // The server nearest to the caller, or empty if it has none.
+	ttl     time.Duration // The lease TTL.
+	callers int           // The number of goroutines that may use the client at once.
 }
+
+// A dialer creates a client.
+type dialer func(context.Context, view) (client, error)
 
 // A client acquires a lock. It has its own connections, which stay open until the program exits.
 type client func(ctx context.Context, name string) (held, error)
 
 type held struct {
-	unlock func() error
+	unlock func() error // Fails if the lock was lost.
 	renew  func() error // Nil if the library renews by itself.
+}
+
+// keep renews the lock three times per TTL until ctx is done, as the client of etcd does. It
+// continues after a failed renewal, because the next one may succeed.
+func (h held) keep(ctx context.Context, ttl time.Duration) {
+	for sleep(ctx, ttl/renewalsPerTTL) == nil {
+		if h.renew != nil {
+			_ = h.renew()
+		}
+	}
 }
 
 func dmutexConfig(name string, v view) dmutex.Config {
@@ -69,15 +83,15 @@ func (fastRetry) NextBackoff() time.Duration {
 
 // dialRedis sets the pool's size, because on few cores the default makes goroutines wait for a
 // connection. It opens the connections in advance, because each needs round trips of its own.
-func dialRedis(ctx context.Context, addr string) (*redis.Client, error) {
-	conn := redis.NewClient(&redis.Options{Addr: addr, PoolSize: goroutines})
-	return conn, together(ctx, goroutines, func(ctx context.Context, _ int) error { return conn.Ping(ctx).Err() })
+func dialRedis(ctx context.Context, addr string, callers int) (*redis.Client, error) {
+	conn := redis.NewClient(&redis.Options{Addr: addr, PoolSize: callers})
+	return conn, together(ctx, callers, func(ctx context.Context, _ int) error { return conn.Ping(ctx).Err() })
 }
 
 func dialRedsync(ctx context.Context, v view) (client, error) {
 	var pools []redsyncredis.Pool
 	for _, addr := range v.addrs {
-		conn, err := dialRedis(ctx, addr)
+		conn, err := dialRedis(ctx, addr, v.callers)
 		if err != nil {
 			return nil, err
 		}
@@ -106,7 +120,7 @@ func agreed(ok bool, err error) error {
 }
 
 func dialRedislock(ctx context.Context, v view) (client, error) {
-	conn, err := dialRedis(ctx, v.addrs[0])
+	conn, err := dialRedis(ctx, v.addrs[0], v.callers)
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +135,7 @@ func dialRedislock(ctx context.Context, v view) (client, error) {
 	}, nil
 }
 
-// connectEtcd connects to the member at the caller's site, or to all members on localhost.
+// connectEtcd connects to the caller's nearest member, or else to all members.
 func connectEtcd(v view) (*etcd.Client, error) {
 	if v.local != "" {
 		v.addrs = []string{v.local}
@@ -135,14 +149,22 @@ func dialEtcd(ctx context.Context, v view) (client, error) {
 		return nil, err
 	}
 	// Create the etcd lease separately, so that ctx limits the wait for the cluster but not the
-	// lifetime of the session.
-	lease, err := conn.Grant(ctx, int64(v.ttl/time.Second))
+	// lifetime of the session. The TTL is in whole seconds, and the server raises it to its minimum.
+	lease, err := conn.Grant(ctx, int64(math.Ceil(v.ttl.Seconds())))
 	if err != nil {
 		return nil, fmt.Errorf("no lease: %w", err)
 	}
 	session, err := concurrency.NewSession(conn, concurrency.WithLease(lease.ID))
 	return func(ctx context.Context, name string) (held, error) {
 		m := concurrency.NewMutex(session, name)
-		return held{unlock: func() error { return m.Unlock(ctx) }}, m.Lock(ctx)
+		unlock := func() error {
+			select {
+			case <-session.Done():
+				return concurrency.ErrSessionExpired
+			default:
+				return m.Unlock(ctx)
+			}
+		}
+		return held{unlock: unlock}, m.Lock(ctx)
 	}, err
 }

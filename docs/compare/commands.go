@@ -27,9 +27,6 @@ func measureCommands(ctx context.Context, set []*cluster, d time.Duration, t *ta
 	defer cancel()
 	for _, i := range rand.Perm(len(set)) {
 		c := set[i]
-		if c.commands == nil {
-			continue
-		}
 		var times []float64
 		_, _, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error {
 			took, err := c.timeCommand(ctx, len(times)%len(c.commands), newName())

@@ -19,6 +19,7 @@ func updateDocuments(t *table, full string) error {
 	return errors.Join(
 		replaceResults("README.md", full),
 		replaceResults(filepath.Join(repository, "README.md"), summary(t)),
+		replaceResults(filepath.Join(repository, "docs", "WHY-NOT-RAFT.md"), againstRaft(t)),
 		os.WriteFile("chart.svg", []byte(chart(t)), 0o644),
 	)
 }
@@ -34,12 +35,23 @@ func summary(t *table) string {
 		{localhost, labelHandoff},
 		{localhost, labelCommand},
 		{localhost, labelKill},
+		{localhost, labelKillCommand},
+		{localhost, labelShortTTL},
 	} {
 		r := *t.find(key[0], key[1])
 		r.label = r.setting + ": " + r.label
 		rows = append(rows, r)
 	}
 	return markdownTable("less is better", rows, titleDmutex, titleRedsync, titleEtcd, titleRedislock)
+}
+
+// againstRaft returns the table of WHY-NOT-RAFT.md.
+func againstRaft(t *table) string {
+	var rows []row
+	for _, label := range []string{labelAcquire, labelHandoff, labelCommand} {
+		rows = append(rows, *t.find(fiveSites, label))
+	}
+	return markdownTable(fiveSites, rows, titleDmutex, titleEtcd, titleBestEtcd)
 }
 
 func replaceResults(path, results string) error {

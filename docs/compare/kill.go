@@ -10,74 +10,87 @@ import (
 )
 
 const (
-	renewal = localTTL / 3 // The client of etcd uses the same interval.
-	kills   = 3            // The number of kills per system and round.
+	renewalsPerTTL = 3
+	renewal        = localTTL / renewalsPerTTL // The longest renewal interval of any holder.
+	kills          = 3                         // The number of kills per system and round.
 )
 
-// killHolders measures how long a lock stays blocked after its holder is killed. It measures all
+// A killer starts a holder and a waiter, and kills the holder after a delay. It returns how long the
+// waiter waits from then on.
+type killer func(ctx context.Context, c *cluster, after time.Duration) (time.Duration, error)
+
+// measureKills measures how long a lock stays blocked after its holder is killed. It measures all
 // systems concurrently, because they mostly wait. The failover time depends on the age of the last
 // renewal, so the kills are spread over the renewal interval.
-func killHolders(ctx context.Context, set []*cluster, t *table) error {
+func measureKills(ctx context.Context, set []*cluster, label string, kill killer, t *table) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	waits := make([]time.Duration, len(set)*kills)
-	first := renewal + rand.N(renewal/kills)
+	var delays [kills]time.Duration
+	for i := range delays {
+		delays[i] = renewal + (time.Duration(i)*renewal+rand.N(renewal))/kills
+	}
 	err := together(ctx, len(waits), func(ctx context.Context, i int) (err error) {
 		c := set[i/kills]
-		if waits[i], err = killHolder(ctx, c, first+time.Duration(i%kills)*renewal/kills); err != nil {
-			return fmt.Errorf("%s, kill -9: %w", c.title, err)
+		if waits[i], err = kill(ctx, c, delays[i%kills]); err != nil {
+			return fmt.Errorf("%s, %s: %w", c.title, label, err)
 		}
 		return nil
 	})
 	for i, wait := range waits {
-		t.add(localhost, set[i/kills].title, figure{labelKill, wait.Seconds(), showTime})
+		t.add(localhost, set[i/kills].title, figure{label, wait.Seconds(), showTime})
 	}
 	return err
 }
 
-func killHolder(ctx context.Context, c *cluster, after time.Duration) (time.Duration, error) {
-	name := newName()
-	cmd := command(ctx, "", append([]string{"holder", c.title, name}, c.listen...)...)
-	cmd.Stderr = os.Stderr
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return 0, err
-	}
-	if err := cmd.Start(); err != nil {
-		return 0, err
-	}
-	if _, err := out.Read(make([]byte, 1)); err != nil {
-		return 0, fmt.Errorf("the holder got no lock: %w", cmd.Wait())
-	}
-	return timeWaiter(ctx, c.clients[0], name, after, func() error {
-		err := cmd.Process.Kill()
-		_ = cmd.Wait() // The expected error is "killed".
-		if cmd.ProcessState.Exited() {
-			return fmt.Errorf("the holder ended too early: %v", cmd.ProcessState)
+// measureShortTTL kills holders whose TTL is shorter than that of the servers and the waiters.
+func measureShortTTL(ctx context.Context, set []*cluster, o options, t *table) error {
+	for range o.rounds {
+		if err := measureKills(ctx, withLibrary(set), labelShortTTL, killHolder(shortTTL), t); err != nil {
+			return err
 		}
-		return err
-	})
+	}
+	return nil
 }
 
-// runHolder acquires a lock, prints a line, and holds the lock until it is killed.
-func runHolder(ctx context.Context, title, name string, addrs []string) error {
-	i := slices.IndexFunc(allSystems(), func(s system) bool { return s.title == title })
-	if i < 0 {
-		return fmt.Errorf("no system %q", title)
+// killHolder returns a killer whose holder uses the system's library with the given TTL.
+func killHolder(ttl time.Duration) killer {
+	return func(ctx context.Context, c *cluster, after time.Duration) (time.Duration, error) {
+		holder, err := c.startClients(ctx, roleHolder, ttl)
+		if err != nil {
+			return 0, err
+		}
+		return timeWaiter(ctx, c.clients[0], holder.line, after, holder.kill)
 	}
-	lock, err := allSystems()[i].dial(ctx, view{addrs: addrs, ttl: localTTL})
+}
+
+// runHolder acquires a lock, prints its name, and holds the lock until the process is killed.
+func runHolder(ctx context.Context, dial dialer, v view) error {
+	lock, err := dial(ctx, v)
 	if err != nil {
 		return err
 	}
+	name := newName()
 	h, err := lock(ctx, name)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(os.Stdout, "held")
-	for err == nil && sleep(ctx, renewal) == nil {
-		if h.renew != nil {
-			err = h.renew()
-		}
+	fmt.Fprintln(os.Stdout, name)
+	h.keep(ctx, v.ttl)
+	return nil
+}
+
+// killCommand is a killer whose holder and waiter are the system's own program, at different
+// servers. The holder runs "yes", which blocks on its full pipe and ends when that pipe is closed.
+func killCommand(ctx context.Context, c *cluster, after time.Duration) (time.Duration, error) {
+	name := newName()
+	holder, err := startProcess(ctx, slices.Concat(c.commands[0], []string{name, "--", "yes"})...)
+	if err != nil {
+		return 0, err
 	}
-	return err
+	waiter := func(ctx context.Context, name string) (held, error) {
+		p, err := startProcess(ctx, slices.Concat(c.commands[1], []string{name, "--", "echo"})...)
+		return held{unlock: p.wait}, err
+	}
+	return timeWaiter(ctx, waiter, name, after, holder.kill)
 }

@@ -36,6 +36,7 @@ type cluster struct {
 	system
 	setting
 	listen []string // The address of each server.
+	pids   []int    // The process ID of each server.
 	// reach holds the addresses at which each site reaches the servers. Those of the servers at other
 	// sites belong to proxies.
 	reach    [][]string
@@ -46,7 +47,7 @@ type cluster struct {
 
 // view returns how a caller at a site sees the servers.
 func (c *cluster) view(site int) view {
-	v := view{addrs: c.reach[site%len(c.reach)], ttl: c.ttl}
+	v := view{addrs: c.reach[site%len(c.reach)], ttl: c.ttl, callers: goroutines}
 	if c.hasSites() {
 		v.local = c.listen[site]
 	}
@@ -101,7 +102,9 @@ func (l *lab) startAll(ctx context.Context, systems []system, s setting) ([]*clu
 	// probing.
 	for c, lines := range servers {
 		for _, line := range lines {
-			l.servers.Go(func() { l.fail(fmt.Errorf("%s: %w", c.title, l.serve(ctx, line[0], line[1:]))) })
+			if err := l.serve(ctx, c, line[0], line[1:]); err != nil {
+				return nil, fmt.Errorf("%s: %w", c.title, err)
+			}
 		}
 	}
 	// A new dmutex member grants no locks for 1.1 TTLs. The other servers start meanwhile.
@@ -169,14 +172,24 @@ func (c *cluster) connect(ctx context.Context) error {
 	})
 }
 
-// serve runs a server in a new directory, and returns the reason for its exit.
-func (l *lab) serve(ctx context.Context, program string, args []string) (err error) {
+// serve starts a server of c in a new directory. The run fails if that server exits.
+func (l *lab) serve(ctx context.Context, c *cluster, program string, args []string) (err error) {
 	cmd := command(ctx, program, args...)
 	if cmd.Dir, err = os.MkdirTemp(l.dir, ""); err != nil {
 		return err
 	}
-	out, err := cmd.CombinedOutput()
-	return errors.Join(fmt.Errorf("a server ended: %s", bytes.TrimSpace(out)), err)
+	var out bytes.Buffer
+	cmd.Stdout = &out
+	cmd.Stderr = &out
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	c.pids = append(c.pids, cmd.Process.Pid)
+	l.servers.Go(func() {
+		err := cmd.Wait()
+		l.fail(errors.Join(fmt.Errorf("%s: a server ended: %s", c.title, bytes.TrimSpace(out.Bytes())), err))
+	})
+	return nil
 }
 
 // command prepares a child process that is killed when ctx is done. An empty program name selects

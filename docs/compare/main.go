@@ -31,15 +31,15 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 3, "how often to repeat the measurements on localhost; the table shows the medians")
 	flag.DurationVar(&o.duration, "duration", time.Second, "how long one measurement on localhost runs")
 	flag.BoolVar(&o.sites, "sites", true, "also measure between three and five sites")
-	flag.BoolVar(&o.update, "update", false, "write the results into both README files and chart.svg")
+	flag.BoolVar(&o.update, "update", false, "write the results into the documents and chart.svg")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	var err error
-	switch args := flag.Args(); { // The program also runs itself as a member and as a holder.
+	switch args := flag.Args(); { // The program also runs itself as a member and as clients.
 	case len(args) > 3 && args[0] == "member":
 		err = runMember(ctx, args[1], args[2], args[3:])
-	case len(args) > 3 && args[0] == "holder":
-		err = runHolder(ctx, args[1], args[2], args[3:])
+	case len(args) > 4 && args[0] == "clients":
+		err = runClients(ctx, args[1], args[2], args[3], args[4:])
 	case len(args) > 0 || o.rounds < 1 || o.duration <= 0:
 		err = errors.New("give -rounds and -duration above 0, and no arguments")
 	default:
@@ -56,7 +56,10 @@ func main() {
 }
 
 func compare(ctx context.Context, o options, out, progress io.Writer) error {
-	settings := []setting{{name: localhost, ttl: localTTL}}
+	settings := []setting{
+		{name: localhost, ttl: localTTL, measure: measureLocalhost},
+		{name: localhost, ttl: sitesTTL, measure: measureShortTTL},
+	}
 	if o.sites {
 		sites, err := siteSettings()
 		if err != nil {
@@ -80,7 +83,7 @@ func compare(ctx context.Context, o options, out, progress io.Writer) error {
 	}
 	var t table
 	for _, s := range settings {
-		fmt.Fprintln(progress, "measuring:", s.name)
+		fmt.Fprintf(progress, "measuring: %s with a TTL of %v\n", s.name, s.ttl)
 		if err := measure(ctx, program, s, systems, o, &t); err != nil {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
@@ -102,19 +105,40 @@ func measure(ctx context.Context, program string, s setting, systems []system, o
 	}
 	defer l.close()
 	set, err := l.startAll(ctx, systems, s)
-	if s.hasSites() && err == nil {
-		err = measureSites(ctx, set, t)
-	}
-	for i := 0; !s.hasSites() && err == nil && i < o.rounds; i++ {
-		err = round(ctx, set, o.duration, t)
+	if err == nil {
+		err = s.measure(ctx, set, o, t)
 	}
 	return cmp.Or(context.Cause(ctx), err)
+}
+
+// measureLocalhost measures the rows with many clients last, because the servers are still busy
+// with those clients for a while after they have gone.
+func measureLocalhost(ctx context.Context, set []*cluster, o options, t *table) error {
+	for range o.rounds {
+		if err := round(ctx, set, o.duration, t); err != nil {
+			return err
+		}
+	}
+	for range o.rounds {
+		if err := measureOutages(ctx, withLibrary(set), t); err != nil {
+			return err
+		}
+	}
+	return measureIdle(ctx, withLibrary(set), o.duration, t)
+}
+
+func withLibrary(set []*cluster) []*cluster {
+	return slices.DeleteFunc(slices.Clone(set), func(c *cluster) bool { return c.dial == nil })
+}
+
+func withProgram(set []*cluster) []*cluster {
+	return slices.DeleteFunc(slices.Clone(set), func(c *cluster) bool { return c.commands == nil })
 }
 
 // round measures each workload once on each cluster on localhost. The clusters run in random order,
 // so that noise on the machine favors none of them.
 func round(ctx context.Context, set []*cluster, d time.Duration, t *table) error {
-	libraries := slices.DeleteFunc(slices.Clone(set), func(c *cluster) bool { return c.dial == nil })
+	libraries := withLibrary(set)
 	for _, measure := range []workload{freeLock, sameLock, manyLocks, contend, handoff} {
 		for _, i := range rand.Perm(len(libraries)) {
 			c := libraries[i]
@@ -127,11 +151,14 @@ func round(ctx context.Context, set []*cluster, d time.Duration, t *table) error
 			t.add(localhost, c.title, figures...)
 		}
 	}
-	if err := measureCommands(ctx, set, d, t); err != nil {
+	if err := measureCommands(ctx, withProgram(set), d, t); err != nil {
 		return err
 	}
 	if err := measureUpdates(ctx, set, d, t); err != nil {
 		return err
 	}
-	return killHolders(ctx, libraries, t)
+	if err := measureKills(ctx, libraries, labelKill, killHolder(localTTL), t); err != nil {
+		return err
+	}
+	return measureKills(ctx, withProgram(set), labelKillCommand, killCommand, t)
 }

@@ -18,10 +18,11 @@ const (
 	fiveSites  = "five sites"
 )
 
-// The lease TTLs in all systems. They are dmutex's defaults for one site and for a WAN.
+// The lease TTLs in all systems. The first two are dmutex's defaults for one site and for a WAN.
 const (
 	localTTL = 3 * time.Second
 	sitesTTL = 10 * time.Second
+	shortTTL = 500 * time.Millisecond
 )
 
 const (
@@ -35,11 +36,12 @@ const (
 	spacing = 250 * time.Millisecond
 )
 
-// A setting is a network on which the systems are compared.
+// A setting is a network and a lease TTL with which the systems are compared.
 type setting struct {
 	name       string
 	ttl        time.Duration
 	roundTrips [][]time.Duration // The round trips between the sites, or nil on localhost.
+	measure    func(context.Context, []*cluster, options, *table) error
 }
 
 func (s setting) hasSites() bool { return s.roundTrips != nil }
@@ -48,7 +50,10 @@ func (s setting) hasSites() bool { return s.roundTrips != nil }
 func siteSettings() ([]setting, error) {
 	three, err3 := geo.Regions("eu-west-1", "us-east-1", "us-west-2")
 	five, err5 := geo.Regions("ap-southeast-1", "eu-central-1", "eu-west-1", "us-east-1", "us-west-2")
-	return []setting{{threeSites, sitesTTL, three.RoundTrips}, {fiveSites, sitesTTL, five.RoundTrips}}, errors.Join(err3, err5)
+	return []setting{
+		{threeSites, sitesTTL, three.RoundTrips, measureSites},
+		{fiveSites, sitesTTL, five.RoundTrips, measureSites},
+	}, errors.Join(err3, err5)
 }
 
 // A pass measures a cluster with one placement of the server that matters most. The number of the
@@ -56,6 +61,7 @@ func siteSettings() ([]setting, error) {
 type pass struct {
 	*cluster
 	number int
+	prefix string // The names of the values of the pass begin with prefix.
 }
 
 // A siteWorkload returns the mean time in seconds that an operation takes over all sites.
@@ -68,7 +74,7 @@ type siteWorkload struct {
 
 // measureSites adds the means over all passes to the table. For a system with a leader, it also
 // adds the best pass. The clusters mostly wait, so they are measured concurrently.
-func measureSites(ctx context.Context, set []*cluster, t *table) error {
+func measureSites(ctx context.Context, set []*cluster, _ options, t *table) error {
 	results := make([][]siteWorkload, len(set))
 	err := together(ctx, len(set), func(ctx context.Context, i int) error {
 		c := set[i]
@@ -76,11 +82,12 @@ func measureSites(ctx context.Context, set []*cluster, t *table) error {
 			{label: labelAcquire, applies: c.clients != nil, measure: pass.acquire},
 			{label: labelPair, applies: c.clients != nil, measure: pass.lockAndUnlock},
 			{label: labelHandoff, applies: c.clients != nil, measure: pass.handoff},
-			{label: labelUpdate, applies: c.updaters != nil, measure: pass.update},
+			{label: labelUpdate, applies: c.updaters != nil, measure: pass.updateNew},
+			{label: "update an existing value", applies: c.updaters != nil, measure: pass.updateExisting},
 			{label: labelCommand, applies: c.commands != nil, measure: pass.runCommand},
 		}, func(w siteWorkload) bool { return !w.applies })
 		for number := range c.listen {
-			if err := (pass{c, number}).run(ctx, results[i]); err != nil {
+			if err := (pass{c, number, newName()}).run(ctx, results[i]); err != nil {
 				return fmt.Errorf("%s: %w", c.title, err)
 			}
 		}
@@ -123,9 +130,12 @@ func (p pass) run(ctx context.Context, workloads []siteWorkload) error {
 }
 
 // lockName returns a new name whose quorum tree has the rotation of the pass.
-func (p pass) lockName() string {
-	for {
-		if name := newName(); quorum.Rotation(name, len(p.listen)) == p.number {
+func (p pass) lockName() string { return p.rotated(newName()) }
+
+// rotated extends a name so that its quorum tree has the rotation of the pass.
+func (p pass) rotated(base string) string {
+	for i := 0; ; i++ {
+		if name := fmt.Sprint(base, "-", i); quorum.Rotation(name, len(p.listen)) == p.number {
 			return name
 		}
 	}
@@ -173,10 +183,19 @@ func (p pass) handoff(ctx context.Context) (float64, error) {
 	})
 }
 
-func (p pass) update(ctx context.Context) (float64, error) {
+func (p pass) updateNew(ctx context.Context) (float64, error) { return p.update(ctx, 0) }
+
+// updateExisting updates the values that updateNew has created, each from another site.
+func (p pass) updateExisting(ctx context.Context) (float64, error) { return p.update(ctx, 1) }
+
+// update increments the counters of the pass, which must have the count old.
+func (p pass) update(ctx context.Context, old int) (float64, error) {
 	return meanOf(ctx, len(p.updaters), spacing, func(ctx context.Context, i int) (time.Duration, error) {
 		start := time.Now()
-		_, err := p.updaters[i%len(p.updaters)](ctx, p.lockName())
+		count, err := p.updaters[(i+old)%len(p.updaters)](ctx, p.rotated(fmt.Sprint(p.prefix, "/", i)))
+		if err == nil && count != uint64(old)+1 {
+			err = errLostUpdate
+		}
 		return time.Since(start), err
 	})
 }

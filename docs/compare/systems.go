@@ -32,7 +32,7 @@ type system struct {
 	// prepare returns the command lines of the servers. It sets cluster.commands if the system has
 	// a program that runs a command under a lock.
 	prepare     func(context.Context, *lab, *cluster) ([][]string, error)
-	dial        func(context.Context, view) (client, error)
+	dial        dialer
 	dialUpdater func(view) (updater, error)
 	moveLeader  func(ctx context.Context, addrs []string, to int) error
 }
@@ -102,7 +102,7 @@ func prepareEtcd(ctx context.Context, l *lab, c *cluster) (servers [][]string, _
 			}
 		}
 		servers = append(servers, server)
-		c.commands = append(c.commands, []string{"etcdctl", "--endpoints", addr, "lock"})
+		c.commands = append(c.commands, []string{"etcdctl", "--endpoints", addr, "lock", "--ttl", fmt.Sprint(c.ttl.Seconds())})
 	}
 	return servers, nil
 }

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// A figure is one measured value, either a duration in seconds or a rate per second.
+// A figure is one measured value, which is a duration in seconds, a rate per second or a fraction.
 type figure struct {
 	label string
 	value float64
@@ -129,6 +129,11 @@ func showTime(seconds float64) string {
 
 // showMilliseconds suits times that consist of round trips, which repeat to the millisecond.
 func showMilliseconds(seconds float64) string { return fmt.Sprintf("%.0f ms", seconds*1000) }
+
+// showSeconds suits times that are multiples of a quarter of a second.
+func showSeconds(seconds float64) string { return fmt.Sprintf("%.2f s", seconds) }
+
+func showPercent(fraction float64) string { return twoDigits(fraction*100) + " %" }
 
 // footer describes the environment, so that the run can be repeated.
 func footer(o options) string {

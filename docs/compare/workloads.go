@@ -27,6 +27,9 @@ const (
 	labelCommand = "run a command under a lock"
 	labelKill    = "handoff after kill -9 of the holder"
 	labelUpdate  = "update a new durable value"
+
+	labelKillCommand = "handoff after kill -9 of the command"
+	labelShortTTL    = "failover of a client with a short TTL"
 )
 
 var errOverlap = errors.New("two clients held one lock at once")

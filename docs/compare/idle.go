@@ -1,0 +1,118 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	idleClients = 1000
+	// idleWindow is the length of the measurement, in multiples of -duration.
+	idleWindow = 5
+	// restWindow replaces idleWindow for dmutex. By default it lasts for 16 TTLs, in which a resting
+	// client sends one round of keep-alives.
+	restWindow = 48
+)
+
+// measureIdle measures one system at a time, so that they do not compete for the CPU. It needs Linux.
+func measureIdle(ctx context.Context, set []*cluster, d time.Duration, t *table) error {
+	if runtime.GOOS != "linux" {
+		return nil
+	}
+	for _, c := range set {
+		window := idleWindow * d
+		if c.title == titleDmutex {
+			window = restWindow * d
+		}
+		load, err := c.idleLoad(ctx, window)
+		if err != nil {
+			return fmt.Errorf("%s, idle clients: %w", c.title, err)
+		}
+		t.add(localhost, c.title, figure{"CPU of a server with 1,000 idle clients", load, showPercent})
+	}
+	return nil
+}
+
+// idleLoad returns the mean load of the servers during d. Before that, the clients are idle for a
+// fifth of d, which by default lets those of dmutex begin to rest.
+func (c *cluster) idleLoad(ctx context.Context, d time.Duration) (float64, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*(d+patience))
+	defer cancel()
+	clients, err := c.startClients(ctx, roleIdle, c.ttl)
+	if err != nil {
+		return 0, err
+	}
+	_ = sleep(ctx, d/5) // meanLoad reports the same error.
+	load, err := meanLoad(ctx, c.pids, d)
+	return load, errors.Join(err, clients.wait())
+}
+
+// runIdle connects the clients, prints a line, and waits for the end of its input. Each client
+// acquires a lock before and after that wait, so that the run fails if a client has lost its session.
+func runIdle(ctx context.Context, dial dialer, v view) error {
+	var clients []client
+	pace := time.Tick(dialGap)
+	for i := range idleClients {
+		<-pace
+		v.local = v.addrs[i%len(v.addrs)] // A client of etcd needs only one connection.
+		c, err := dial(ctx, v)
+		if err != nil {
+			return err
+		}
+		if err := pair(ctx, c, newName(), nil); err != nil {
+			return err
+		}
+		clients = append(clients, c)
+	}
+	fmt.Fprintln(os.Stdout, "connected")
+	if _, err := io.Copy(io.Discard, os.Stdin); err != nil {
+		return err
+	}
+	for _, c := range clients {
+		if err := pair(ctx, c, newName(), nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// meanLoad returns the mean fraction of a core that each of the processes uses during the next d.
+func meanLoad(ctx context.Context, pids []int, d time.Duration) (float64, error) {
+	start := time.Now()
+	before, err := cpuTime(pids)
+	if err != nil {
+		return 0, err
+	}
+	if err := sleep(ctx, d); err != nil {
+		return 0, err
+	}
+	after, err := cpuTime(pids)
+	return (after - before).Seconds() / time.Since(start).Seconds() / float64(len(pids)), err
+}
+
+// cpuTime returns the user and system time that the processes have used. See proc_pid_stat(5).
+func cpuTime(pids []int) (sum time.Duration, _ error) {
+	const tick = 10 * time.Millisecond
+	for _, pid := range pids {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		if err != nil {
+			return 0, err
+		}
+		afterName := string(stat[strings.LastIndex(string(stat), ")")+1:])
+		for _, field := range strings.Fields(afterName)[11:13] {
+			ticks, err := strconv.Atoi(field)
+			if err != nil {
+				return 0, err
+			}
+			sum += time.Duration(ticks) * tick
+		}
+	}
+	return sum, nil
+}

@@ -1,0 +1,133 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+)
+
+const (
+	// outageStep is the difference between the lengths of the outages.
+	outageStep = 250 * time.Millisecond
+	// outagePhases is the number of holders for each length. Their outages begin at different times
+	// between two renewals.
+	outagePhases = 8
+	// dialGap is the time between the starts of two clients. It keeps the machine from stalling.
+	dialGap = 5 * time.Millisecond
+)
+
+// measureOutages measures all systems concurrently, because they mostly wait.
+func measureOutages(ctx context.Context, set []*cluster, t *table) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	survived := make([]float64, len(set))
+	err := together(ctx, len(set), func(ctx context.Context, i int) error {
+		p, err := set[i].startClients(ctx, roleOutage, set[i].ttl)
+		if err != nil {
+			return err
+		}
+		if err := p.wait(); err != nil {
+			return err
+		}
+		survived[i], err = strconv.ParseFloat(p.line, 64)
+		return err
+	})
+	for i, c := range set {
+		t.add(localhost, c.title, figure{"outage survived", survived[i], showSeconds})
+	}
+	return err
+}
+
+func runOutages(ctx context.Context, dial dialer, v view) error {
+	longest, err := longestOutage(ctx, v.ttl, func(ctx context.Context, after, length time.Duration) (bool, error) {
+		return survives(ctx, dial, v, after, length)
+	})
+	if err == nil {
+		fmt.Fprintln(os.Stdout, longest.Seconds())
+	}
+	return err
+}
+
+// A trial reports whether a new holder survives an outage that begins after a delay.
+type trial func(ctx context.Context, after, length time.Duration) (bool, error)
+
+// longestOutage tries outages of up to ttl, and returns the length up to which all holders survive.
+func longestOutage(ctx context.Context, ttl time.Duration, try trial) (time.Duration, error) {
+	kept := make([]bool, ttl/outageStep*outagePhases)
+	err := together(ctx, len(kept), func(ctx context.Context, i int) (err error) {
+		time.Sleep(time.Duration(i) * dialGap)
+		after := renewal + time.Duration(i%outagePhases)*renewal/outagePhases
+		kept[i], err = try(ctx, after, time.Duration(i/outagePhases+1)*outageStep)
+		return err
+	})
+	firstLoss := slices.Index(append(kept, false), false)
+	return time.Duration(firstLoss/outagePhases) * outageStep, err
+}
+
+// survives is a trial with a client that reaches the servers through a link of its own.
+func survives(ctx context.Context, dial dialer, v view, after, length time.Duration) (_ bool, err error) {
+	var l link
+	if v.addrs, err = l.connect(ctx, v.addrs); err != nil {
+		return false, err
+	}
+	lock, err := dial(ctx, v)
+	if err != nil {
+		return false, err
+	}
+	h, err := lock(ctx, newName())
+	if err != nil {
+		return false, err
+	}
+	time.AfterFunc(after, func() { l.stall(length) })
+	// Within one TTL after the outage, every library has noticed a loss.
+	holding, cancel := context.WithTimeout(ctx, after+length+v.ttl)
+	defer cancel()
+	h.keep(holding, v.ttl)
+	return h.unlock() == nil, ctx.Err()
+}
+
+// A link carries all connections of one client.
+type link struct{ stalled sync.RWMutex }
+
+// connect starts a proxy for each server, and returns the addresses of the proxies.
+func (l *link) connect(ctx context.Context, servers []string) (proxies []string, _ error) {
+	for _, server := range servers {
+		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return nil, err
+		}
+		go forward(ctx, ln, server, func(in, out net.Conn) {
+			go l.copy(in, out)
+			l.copy(out, in)
+		})
+		proxies = append(proxies, ln.Addr().String())
+	}
+	return proxies, nil
+}
+
+// stall holds back all data in both directions for d, including that of new connections.
+func (l *link) stall(d time.Duration) {
+	l.stalled.Lock()
+	defer l.stalled.Unlock()
+	time.Sleep(d)
+}
+
+func (l *link) copy(to io.WriteCloser, from io.Reader) {
+	defer to.Close()
+	buf := make([]byte, 4<<10)
+	for {
+		n, err := from.Read(buf)
+		l.stalled.RLock()
+		_, _ = to.Write(buf[:n]) // The opposite copy notices a broken connection and ends this one.
+		l.stalled.RUnlock()
+		if err != nil {
+			return
+		}
+	}
+}
