@@ -30,9 +30,6 @@ type view struct {
 	callers int           // The number of goroutines that may use the client at once.
 }
 
-// A dialer creates a client.
-type dialer func(context.Context, view) (client, error)
-
 // A client acquires a lock. It has its own connections, which stay open until the program exits.
 type client func(ctx context.Context, name string) (held, error)
 

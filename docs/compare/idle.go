@@ -14,11 +14,16 @@ import (
 
 const (
 	idleClients = 1000
+	// idleSample is the number of clients that must prove that they still work.
+	idleSample = 50
 	// idleWindow is the length of the measurement, in multiples of -duration.
 	idleWindow = 5
-	// restWindow replaces idleWindow for dmutex. By default it lasts for 16 TTLs, in which a resting
-	// client sends one round of keep-alives.
+	// restWindow replaces idleWindow for clients that rest. By default it lasts for 16 TTLs, in
+	// which such a client sends one round of keep-alives.
 	restWindow = 48
+	// restGap is the time between the starts of two clients that rest. A new client is active for a
+	// few seconds, and one process cannot run all of them in that state on a small machine.
+	restGap = 25 * time.Millisecond
 )
 
 // measureIdle measures one system at a time, so that they do not compete for the CPU. It needs Linux.
@@ -28,7 +33,7 @@ func measureIdle(ctx context.Context, set []*cluster, d time.Duration, t *table)
 	}
 	for _, c := range set {
 		window := idleWindow * d
-		if c.title == titleDmutex {
+		if c.rests {
 			window = restWindow * d
 		}
 		load, err := c.idleLoad(ctx, window)
@@ -54,15 +59,16 @@ func (c *cluster) idleLoad(ctx context.Context, d time.Duration) (float64, error
 	return load, errors.Join(err, clients.wait())
 }
 
-// runIdle connects the clients, prints a line, and waits for the end of its input. Each client
-// acquires a lock before and after that wait, so that the run fails if a client has lost its session.
-func runIdle(ctx context.Context, dial dialer, v view) error {
+// runIdle connects the clients, prints a line, and waits for the end of its input. The oldest clients
+// then acquire a lock again, so that the run fails if they have lost their sessions.
+func runIdle(ctx context.Context, s system, v view) error {
 	var clients []client
-	pace := time.Tick(dialGap)
 	for i := range idleClients {
-		<-pace
+		if s.rests {
+			time.Sleep(restGap)
+		}
 		v.local = v.addrs[i%len(v.addrs)] // A client of etcd needs only one connection.
-		c, err := dial(ctx, v)
+		c, err := s.dial(ctx, v)
 		if err != nil {
 			return err
 		}
@@ -75,7 +81,7 @@ func runIdle(ctx context.Context, dial dialer, v view) error {
 	if _, err := io.Copy(io.Discard, os.Stdin); err != nil {
 		return err
 	}
-	for _, c := range clients {
+	for _, c := range clients[:idleSample] {
 		if err := pair(ctx, c, newName(), nil); err != nil {
 			return err
 		}

@@ -65,8 +65,8 @@ func killHolder(ttl time.Duration) killer {
 }
 
 // runHolder acquires a lock, prints its name, and holds the lock until the process is killed.
-func runHolder(ctx context.Context, dial dialer, v view) error {
-	lock, err := dial(ctx, v)
+func runHolder(ctx context.Context, s system, v view) error {
+	lock, err := s.dial(ctx, v)
 	if err != nil {
 		return err
 	}

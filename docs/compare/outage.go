@@ -8,7 +8,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -19,7 +19,7 @@ const (
 	// between two renewals.
 	outagePhases = 8
 	// dialGap is the time between the starts of two clients. It keeps the machine from stalling.
-	dialGap = 5 * time.Millisecond
+	dialGap = 10 * time.Millisecond
 )
 
 // measureOutages measures all systems concurrently, because they mostly wait.
@@ -44,9 +44,9 @@ func measureOutages(ctx context.Context, set []*cluster, t *table) error {
 	return err
 }
 
-func runOutages(ctx context.Context, dial dialer, v view) error {
+func runOutages(ctx context.Context, s system, v view) error {
 	longest, err := longestOutage(ctx, v.ttl, func(ctx context.Context, after, length time.Duration) (bool, error) {
-		return survives(ctx, dial, v, after, length)
+		return survives(ctx, s, v, after, length)
 	})
 	if err == nil {
 		fmt.Fprintln(os.Stdout, longest.Seconds())
@@ -71,12 +71,12 @@ func longestOutage(ctx context.Context, ttl time.Duration, try trial) (time.Dura
 }
 
 // survives is a trial with a client that reaches the servers through a link of its own.
-func survives(ctx context.Context, dial dialer, v view, after, length time.Duration) (_ bool, err error) {
+func survives(ctx context.Context, s system, v view, after, length time.Duration) (_ bool, err error) {
 	var l link
 	if v.addrs, err = l.connect(ctx, v.addrs); err != nil {
 		return false, err
 	}
-	lock, err := dial(ctx, v)
+	lock, err := s.dial(ctx, v)
 	if err != nil {
 		return false, err
 	}
@@ -93,7 +93,9 @@ func survives(ctx context.Context, dial dialer, v view, after, length time.Durat
 }
 
 // A link carries all connections of one client.
-type link struct{ stalled sync.RWMutex }
+type link struct {
+	resume atomic.Int64 // The end of the latest outage, in nanoseconds since the Unix epoch.
+}
 
 // connect starts a proxy for each server, and returns the addresses of the proxies.
 func (l *link) connect(ctx context.Context, servers []string) (proxies []string, _ error) {
@@ -111,21 +113,16 @@ func (l *link) connect(ctx context.Context, servers []string) (proxies []string,
 	return proxies, nil
 }
 
-// stall holds back all data in both directions for d, including that of new connections.
-func (l *link) stall(d time.Duration) {
-	l.stalled.Lock()
-	defer l.stalled.Unlock()
-	time.Sleep(d)
-}
+// stall holds back all data in both directions for the next d, including that of new connections.
+func (l *link) stall(d time.Duration) { l.resume.Store(time.Now().Add(d).UnixNano()) }
 
 func (l *link) copy(to io.WriteCloser, from io.Reader) {
 	defer to.Close()
 	buf := make([]byte, 4<<10)
 	for {
 		n, err := from.Read(buf)
-		l.stalled.RLock()
+		time.Sleep(time.Until(time.Unix(0, l.resume.Load())))
 		_, _ = to.Write(buf[:n]) // The opposite copy notices a broken connection and ends this one.
-		l.stalled.RUnlock()
 		if err != nil {
 			return
 		}

@@ -75,7 +75,7 @@ func (c *cluster) startClients(ctx context.Context, role string, ttl time.Durati
 
 // runClients is the main function of a process that startClients has started.
 func runClients(ctx context.Context, role, title, ttl string, addrs []string) error {
-	run := map[string]func(context.Context, dialer, view) error{
+	run := map[string]func(context.Context, system, view) error{
 		roleHolder: runHolder,
 		roleOutage: runOutages,
 		roleIdle:   runIdle,
@@ -88,5 +88,5 @@ func runClients(ctx context.Context, role, title, ttl string, addrs []string) er
 	if err != nil {
 		return err
 	}
-	return run(ctx, allSystems()[i].dial, view{addrs: addrs, ttl: leaseTTL, callers: 1})
+	return run(ctx, allSystems()[i], view{addrs: addrs, ttl: leaseTTL, callers: 1})
 }

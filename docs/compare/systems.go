@@ -29,10 +29,11 @@ type system struct {
 	title  string
 	needs  []string // The programs that must be installed.
 	single bool     // The system has only one server, and is measured only on localhost.
+	rests  bool     // A client without a lock becomes almost silent.
 	// prepare returns the command lines of the servers. It sets cluster.commands if the system has
 	// a program that runs a command under a lock.
 	prepare     func(context.Context, *lab, *cluster) ([][]string, error)
-	dial        dialer
+	dial        func(context.Context, view) (client, error)
 	dialUpdater func(view) (updater, error)
 	moveLeader  func(ctx context.Context, addrs []string, to int) error
 }
@@ -42,7 +43,7 @@ type system struct {
 func allSystems() []system {
 	redis := []string{"redis-server"}
 	return []system{
-		{title: titleDmutex, prepare: prepareMembers, dial: dialDmutex, dialUpdater: dialDmutexUpdater},
+		{title: titleDmutex, rests: true, prepare: prepareMembers, dial: dialDmutex, dialUpdater: dialDmutexUpdater},
 		{title: titleDmutex, prepare: prepareAgents},
 		{title: titleRedsync, needs: redis, prepare: prepareRedis, dial: dialRedsync},
 		{

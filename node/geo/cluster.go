@@ -59,7 +59,7 @@ func newCluster(l Layout, o Options, out outage) (*cluster, error) {
 	for site, name := range l.Sites {
 		core, err := node.New(node.Config{
 			Name: name, Members: l.Sites, Bootstrap: l.Sites, PersistentState: new(node.PersistentState),
-			LeaseTTL: node.Duration(o.TTL), Drift: drift,
+			LeaseTTL: node.Duration(o.TTL), Drift: drift, Tracer: o.tracer,
 			Incarnation: node.Incarnation{Start: wallClock, Random: c.rand.Uint64()},
 		}, c.instant(), wallClock+int64(c.now))
 		if err != nil {

@@ -33,6 +33,8 @@ type Options struct {
 	Samples int
 	// Seed determines all random choices.
 	Seed uint64
+
+	tracer node.Tracer // Observes all members. It may be nil.
 }
 
 // Validate returns an error if the options are out of range or do not suit the layout.
