@@ -14,21 +14,19 @@ import (
 
 func TestEveryHolderMustSurviveTheOutage(t *testing.T) {
 	for want, keeps := range map[time.Duration]func(after, length time.Duration) bool{
-		0:        func(_, _ time.Duration) bool { return false },
-		localTTL: func(_, _ time.Duration) bool { return true },
+		0:                     func(_, _ time.Duration) bool { return false },
+		localTTL - outageStep: func(_, _ time.Duration) bool { return true },
 		// The lease expires one TTL after the renewal that precedes the outage.
 		localTTL - renewal: func(after, length time.Duration) bool { return after%renewal+length < localTTL },
-		// One loss counts, even if longer outages are survived.
-		time.Second - outageStep: func(after, length time.Duration) bool { return after != renewal || length != time.Second },
+		// One loss counts.
+		time.Second: func(after, length time.Duration) bool { return after != renewal || length <= time.Second },
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			got, err := longestOutage(t.Context(), localTTL, func(_ context.Context, after, length time.Duration) (bool, error) {
-				return keeps(after, length), nil
-			})
-			if got != want || err != nil {
-				t.Errorf("got %v and the error %v, want %v", got, err, want)
-			}
+		got, err := longestOutage(t.Context(), localTTL, func(_ context.Context, after, length time.Duration) (bool, error) {
+			return keeps(after, length), nil
 		})
+		if got != want || err != nil {
+			t.Errorf("got %v and the error %v, want %v", got, err, want)
+		}
 	}
 }
 

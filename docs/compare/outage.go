@@ -18,13 +18,11 @@ const (
 	// outagePhases is the number of holders for each length. Their outages begin at different times
 	// between two renewals.
 	outagePhases = 8
-	// dialGap is the time between the starts of two clients. It keeps the machine from stalling.
-	dialGap = 10 * time.Millisecond
 )
 
 // measureOutages measures all systems concurrently, because they mostly wait.
 func measureOutages(ctx context.Context, set []*cluster, t *table) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, 2*patience)
 	defer cancel()
 	survived := make([]float64, len(set))
 	err := together(ctx, len(set), func(ctx context.Context, i int) error {
@@ -57,17 +55,27 @@ func runOutages(ctx context.Context, s system, v view) error {
 // A trial reports whether a new holder survives an outage that begins after a delay.
 type trial func(ctx context.Context, after, length time.Duration) (bool, error)
 
-// longestOutage tries outages of up to ttl, and returns the length up to which all holders survive.
+// longestOutage returns the longest outage below ttl that all holders survive. It uses a binary
+// search, because trying all lengths at once would overload a small machine.
 func longestOutage(ctx context.Context, ttl time.Duration, try trial) (time.Duration, error) {
-	kept := make([]bool, ttl/outageStep*outagePhases)
-	err := together(ctx, len(kept), func(ctx context.Context, i int) (err error) {
-		time.Sleep(time.Duration(i) * dialGap)
-		after := renewal + time.Duration(i%outagePhases)*renewal/outagePhases
-		kept[i], err = try(ctx, after, time.Duration(i/outagePhases+1)*outageStep)
-		return err
-	})
-	firstLoss := slices.Index(append(kept, false), false)
-	return time.Duration(firstLoss/outagePhases) * outageStep, err
+	var survived time.Duration
+	for lost := ttl; lost-survived > outageStep; {
+		length := ((survived + lost) / 2).Truncate(outageStep)
+		kept := make([]bool, outagePhases)
+		err := together(ctx, len(kept), func(ctx context.Context, i int) (err error) {
+			kept[i], err = try(ctx, renewal+time.Duration(i)*renewal/outagePhases, length)
+			return err
+		})
+		switch {
+		case err != nil:
+			return 0, err
+		case slices.Contains(kept, false):
+			lost = length
+		default:
+			survived = length
+		}
+	}
+	return survived, nil
 }
 
 // survives is a trial with a client that reaches the servers through a link of its own.
@@ -85,8 +93,8 @@ func survives(ctx context.Context, s system, v view, after, length time.Duration
 		return false, err
 	}
 	time.AfterFunc(after, func() { l.stall(length) })
-	// Within one TTL after the outage, every library has noticed a loss.
-	holding, cancel := context.WithTimeout(ctx, after+length+v.ttl)
+	// A lock that is no longer renewed expires within a TTL, and etcd needs a second to notice that.
+	holding, cancel := context.WithTimeout(ctx, after+v.ttl+time.Second)
 	defer cancel()
 	h.keep(holding, v.ttl)
 	return h.unlock() == nil, ctx.Err()
