@@ -48,7 +48,7 @@ func measureIdle(ctx context.Context, set []*cluster, d time.Duration, t *table)
 // idleLoad returns the mean load of the servers during d. Before that, the clients are idle for a
 // fifth of d, which by default lets those of dmutex begin to rest.
 func (c *cluster) idleLoad(ctx context.Context, d time.Duration) (float64, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*(d+patience))
+	ctx, cancel := context.WithTimeout(ctx, 2*d+5*patience)
 	defer cancel()
 	clients, err := c.startClients(ctx, roleIdle, c.ttl)
 	if err != nil {
@@ -72,8 +72,8 @@ func runIdle(ctx context.Context, s system, v view) error {
 		if err != nil {
 			return err
 		}
-		if err := pair(ctx, c, newName(), nil); err != nil {
-			return err
+		if err := check(ctx, c); err != nil {
+			return fmt.Errorf("client %d: %w", i, err)
 		}
 		clients = append(clients, c)
 	}
@@ -82,11 +82,18 @@ func runIdle(ctx context.Context, s system, v view) error {
 		return err
 	}
 	for _, c := range clients[:idleSample] {
-		if err := pair(ctx, c, newName(), nil); err != nil {
+		if err := check(ctx, c); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// check fails unless c can acquire a lock.
+func check(ctx context.Context, c client) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	return pair(ctx, c, newName(), nil)
 }
 
 // meanLoad returns the mean fraction of a core that each of the processes uses during the next d.
