@@ -29,6 +29,7 @@ type system struct {
 	title  string
 	needs  []string // The programs that must be installed.
 	single bool     // The system has only one server, and is measured only on localhost.
+	rests  bool     // A client without a lock becomes almost silent.
 	// prepare returns the command lines of the servers. It sets cluster.commands if the system has
 	// a program that runs a command under a lock.
 	prepare     func(context.Context, *lab, *cluster) ([][]string, error)
@@ -42,7 +43,7 @@ type system struct {
 func allSystems() []system {
 	redis := []string{"redis-server"}
 	return []system{
-		{title: titleDmutex, prepare: prepareMembers, dial: dialDmutex, dialUpdater: dialDmutexUpdater},
+		{title: titleDmutex, rests: true, prepare: prepareMembers, dial: dialDmutex, dialUpdater: dialDmutexUpdater},
 		{title: titleDmutex, prepare: prepareAgents},
 		{title: titleRedsync, needs: redis, prepare: prepareRedis, dial: dialRedsync},
 		{
@@ -102,7 +103,7 @@ func prepareEtcd(ctx context.Context, l *lab, c *cluster) (servers [][]string, _
 			}
 		}
 		servers = append(servers, server)
-		c.commands = append(c.commands, []string{"etcdctl", "--endpoints", addr, "lock"})
+		c.commands = append(c.commands, []string{"etcdctl", "--endpoints", addr, "lock", "--ttl", fmt.Sprint(c.ttl.Seconds())})
 	}
 	return servers, nil
 }
