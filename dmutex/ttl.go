@@ -41,6 +41,9 @@ func (l *loop) followTTLs() {
 		return
 	}
 	ttl.set(own, members)
+	if tcp := l.node.net.tcp; tcp != nil {
+		tcp.SetLimits(connectionLimits(ttl.own()))
+	}
 	l.checkBy(l.after(ttl.own() / 16))
 }
 

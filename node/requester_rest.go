@@ -84,8 +84,8 @@ func (hb *heartbeat) skipKeepAlives() {
 	}
 }
 
-// endRest prepares for a round of KeepAlives. A member may have restarted during a rest, and the
-// transport connects again only when it has something to send.
+// endRest prepares for a round of KeepAlives. A member may have restarted during a rest, so its
+// reply may have to wait for a new connection.
 func (sh *shared) endRest() {
 	if sh.resting {
 		sh.resting = false

@@ -9,7 +9,7 @@ import (
 // recheckAll verifies the certificates of all connections whenever the credentials are replaced,
 // and at least once per [Limits].Recheck. It returns when the transport closes.
 func (t *TCP) recheckAll() {
-	tick := time.NewTicker(t.limits.Recheck)
+	tick := time.NewTicker(t.limits.Load().Recheck)
 	defer tick.Stop()
 	for {
 		changed := t.cfg.TLS.Changed() // Get the channel first, so that no replacement is missed.

@@ -66,7 +66,7 @@ func newDialer(t *TCP, name, addr string, q *queue) *dialer {
 // because two nodes whose connections keep failing would otherwise trigger each other in a tight
 // loop. t.mu must be held.
 func (d *dialer) skipBackoff() {
-	if time.Since(d.seenAt) < d.t.limits.BackoffMax {
+	if time.Since(d.seenAt) < d.t.limits.Load().BackoffMax {
 		return
 	}
 	d.seenAt = time.Now()
@@ -94,7 +94,7 @@ func (d *dialer) run() {
 			d.t.serve(l)
 			d.link.Store(nil)
 			stop()
-			if time.Since(since) >= d.t.limits.BackoffMax {
+			if time.Since(since) >= d.t.limits.Load().BackoffMax {
 				d.failures = 0 // The connection was stable, so redial at once.
 				d.idleBound = 0
 			} else {
@@ -115,7 +115,7 @@ func (d *dialer) replaceIfSilent(l *link) <-chan *link {
 	replacement := make(chan *link, 1)
 	d.t.wg.Go(func() {
 		defer close(replacement)
-		silence := d.t.limits.Silence
+		silence := d.t.limits.Load().Silence
 		for left := silence; ; left = silence - l.unanswered() {
 			select {
 			case <-time.After(max(left, silence/16)):
@@ -136,7 +136,7 @@ func (d *dialer) replaceIfSilent(l *link) <-chan *link {
 			next, err := d.dial()
 			switch {
 			case errors.Is(err, mtls.ErrBusy):
-				async.Wait(d.t.limits.BackoffMax, l.dead)
+				async.Wait(d.t.limits.Load().BackoffMax, l.dead)
 			case err != nil: // The member is unreachable, so keep l.
 			case !l.silent(), d.stopped():
 				next.close()
@@ -192,7 +192,7 @@ func (d *dialer) pause(delay time.Duration) bool {
 // idleBackoff doubles the upper bound of an idle node's delay, and returns a random delay. The
 // delay is at least a quarter of the bound, which lets members and holders reconnect first.
 func (d *dialer) idleBackoff() time.Duration {
-	limits := &d.t.limits
+	limits := d.t.limits.Load()
 	d.idleBound = min(max(2*d.idleBound, limits.IdleBackoffMin), limits.IdleBackoffMax)
 	return d.idleBound - time.Duration(d.rng.Int64N(int64(d.idleBound/4*3)+1))
 }
@@ -201,17 +201,17 @@ func (d *dialer) idleBackoff() time.Duration {
 // many nodes from reconnecting at the same time.
 func (d *dialer) backoff() time.Duration {
 	bound := backoffMin
-	for i := 1; i < d.failures && bound < d.t.limits.BackoffMax; i++ {
+	for i := 1; i < d.failures && bound < d.t.limits.Load().BackoffMax; i++ {
 		bound *= 2
 	}
-	return time.Duration(d.rng.Int64N(int64(min(bound, d.t.limits.BackoffMax)) + 1))
+	return time.Duration(d.rng.Int64N(int64(min(bound, d.t.limits.Load().BackoffMax)) + 1))
 }
 
 // dial connects to the member and completes the handshake.
 func (d *dialer) dial() (*link, error) {
 	t := d.t
 	t.count.add(&t.count.Dials, 1)
-	conn, err := t.cfg.Resolver.Dial(d.ctx, d.addr, t.limits.Dial, t.cfg.Dial)
+	conn, err := t.cfg.Resolver.Dial(d.ctx, d.addr, t.limits.Load().Dial, t.cfg.Dial)
 	if err != nil {
 		return nil, fmt.Errorf("transport: dial peer %q: %w", d.name, err)
 	}
@@ -233,7 +233,7 @@ func (d *dialer) dial() (*link, error) {
 // handshake performs the TLS handshake, if TLS is configured, and exchanges hellos.
 func (d *dialer) handshake(conn net.Conn) (*link, error) {
 	t := d.t
-	if err := conn.SetDeadline(time.Now().Add(t.limits.Handshake)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(t.limits.Load().Handshake)); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrHandshake, err)
 	}
 	if t.cfg.TLS != nil {

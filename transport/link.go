@@ -67,12 +67,12 @@ func (l *link) unanswered() time.Duration {
 }
 
 // silent reports whether the peer has left a write unanswered for too long.
-func (l *link) silent() bool { return l.unanswered() >= l.t.limits.Silence }
+func (l *link) silent() bool { return l.unanswered() >= l.t.limits.Load().Silence }
 
 // abandoned reports whether the peer has ignored so many writes for so long that even an idle node
 // gives up the connection. One write is no evidence, because some messages get no reply.
 func (l *link) abandoned() bool {
-	return l.unanswered() >= l.t.limits.IdleBackoffMax && l.unansweredWrites.Load() >= maxUnansweredWrites
+	return l.unanswered() >= l.t.limits.Load().IdleBackoffMax && l.unansweredWrites.Load() >= maxUnansweredWrites
 }
 
 // serve reads and writes messages until the connection is closed.
@@ -108,7 +108,7 @@ func (l *link) read() {
 	var buf []byte
 	count := &l.t.count
 	for {
-		payload, err := readFrame(l.conn, l.br, buf, l.t.limits.Read)
+		payload, err := readFrame(l.conn, l.br, buf, l.t.limits.Load().Read)
 		if err != nil {
 			switch {
 			case errors.Is(err, errDamaged):
@@ -214,7 +214,7 @@ func (l *link) flush() bool {
 		}
 		l.awaitingSince.CompareAndSwap(0, int64(now.Sub(l.began))+1)
 		l.unansweredWrites.Add(1)
-		err := l.conn.SetWriteDeadline(now.Add(l.t.limits.Write))
+		err := l.conn.SetWriteDeadline(now.Add(l.t.limits.Load().Write))
 		if err == nil {
 			_, err = l.conn.Write(l.batch)
 		}

@@ -28,7 +28,7 @@ const (
 // TCP is the transport of real clusters. The package documentation describes its connections.
 type TCP struct {
 	cfg    TCPConfig
-	limits Limits
+	limits atomic.Pointer[Limits]
 	own    hello
 	count  counters
 	wg     sync.WaitGroup
@@ -55,7 +55,7 @@ func NewTCP(cfg TCPConfig) *TCP {
 		cfg.Dial = DialTCP
 	}
 	t := &TCP{
-		cfg: cfg, limits: cfg.Limits.withDefaults(),
+		cfg:     cfg,
 		addrs:   maps.Clone(cfg.Peers),
 		own:     hello{version: node.ProtocolVersion, role: roleMember, cluster: cfg.Cluster, name: cfg.Name},
 		closing: make(chan struct{}),
@@ -67,6 +67,7 @@ func NewTCP(cfg TCPConfig) *TCP {
 	if cfg.Port == nil {
 		t.own.role = roleClient
 	}
+	t.SetLimits(cfg.Limits)
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t
 }
@@ -146,7 +147,7 @@ func (t *TCP) queueForNewPeer(name string) *queue {
 		return nil
 	}
 	if t.dialers[name] == nil {
-		t.startDialer(name, newQueue(&t.limits, &t.count))
+		t.startDialer(name, newQueue(t.limits.Load(), &t.count))
 	}
 	return t.dialers[name].q
 }
@@ -181,13 +182,17 @@ func (t *TCP) setAddrs(addrs map[string]string) {
 			delete(t.dialers, name)
 			d.retire()
 		case addr != d.addr:
-			t.startDialer(name, d.q.moveTo(newQueue(&t.limits, &t.count)))
+			t.startDialer(name, d.q.moveTo(newQueue(t.limits.Load(), &t.count)))
 			d.retire()
 		}
 	}
 }
 
-// SetIdle says whether this node is a client without work. Such a node is in no hurry, and there
+// SetLimits replaces [TCPConfig].Limits. Existing queues, and waits that have begun, keep the previous
+// limits. SetLimits never blocks.
+func (t *TCP) SetLimits(l Limits) { t.limits.Store(new(l.withDefaults())) }
+
+// SetIdle reports whether this node is a client without work. Such a node is in no hurry, and there
 // may be thousands like it. It therefore dials at the pace of Limits.IdleBackoffMin, and dials no
 // second connection. A new transport is not idle. SetIdle never blocks.
 //
@@ -246,7 +251,7 @@ func (t *TCP) Close(ctx context.Context) error {
 	select {
 	case <-done:
 	case <-ctx.Done():
-	case <-time.After(t.limits.Drain):
+	case <-time.After(t.limits.Load().Drain):
 	}
 	t.abort()
 	if !async.Wait(closeGrace, done) {
@@ -341,7 +346,7 @@ func (t *TCP) serveInbound(conn net.Conn) {
 		}
 		return
 	}
-	l := newLink(t, conn, br, got.name, true, newQueue(&t.limits, &t.count))
+	l := newLink(t, conn, br, got.name, true, newQueue(t.limits.Load(), &t.count))
 	l.client = got.role == roleClient
 	t.serve(l)
 	t.count.add(&t.count.DroppedBroken, l.q.discard())
