@@ -82,7 +82,7 @@ const (
 	EventLimitMismatch
 	// EventHolders reports the Holders of a Lock that this node watches. If fewer than a majority
 	// of the members answer, Failure is FailNoQuorum instead, and Wait names the missing members.
-	// If that is because members are busy, Failure is FailOverloaded, and Wait names those.
+	// If that is because members are busy, Failure is FailOverloaded, and Wait.Busy names them.
 	EventHolders
 
 	// The events of this group form a member's log of long leases (R70). The first three set Lock,
@@ -177,8 +177,9 @@ type WaitInfo struct {
 	Since Duration
 	// Ahead is the number of requests ahead of this one at the member where the most are ahead.
 	Ahead int
-	// Unreachable lists the members that are neither up nor starting, in sorted order.
-	Busy        []string // The members that have no room for this node or its watch (R36).
+	// Busy lists the members that have no room for this node or its watch (R36).
+	Busy []string
+	// Unreachable lists the members that are not up, starting or busy, in sorted order.
 	Unreachable []string
 	// Starting lists the members that respond but have just started and must not grant locks yet,
 	// in sorted order.

@@ -65,8 +65,8 @@ func (n *Node) applyHint(p *peer, kind HintKind) {
 }
 
 // dialRoundTrips is the number of round trips until a member that is dialed has acknowledged a
-// KeepAlive: one each for TCP, TLS, the hello, a probe and the KeepAlive.
-const dialRoundTrips = 5
+// KeepAlive. After the connection, a probe and the KeepAlive take one each.
+const dialRoundTrips = connectRoundTrips + 2
 
 // endDialing records that the dial of a member has a result.
 func (sh *shared) endDialing(p *peer) {

@@ -225,7 +225,8 @@ func (rq *requester) scheduleWaiter(r *request) {
 		if c.tryUntil == 0 { // R26
 			// The TryLock may have to wait for a grant that a far node yields, so the round trips
 			// are not only those to its own quorum.
-			c.tryUntil = max(rq.now, rq.reconnectedBy).Add(2*rq.maxRoundTrip(r.targets.Union(rq.upSet())) + rq.timing.replyTimeout)
+			wait := 2*rq.maxRoundTrip(r.targets.Union(rq.upSet())) + rq.timing.replyTimeout
+			c.tryUntil = max(rq.now, rq.reconnectedBy).Add(wait)
 		}
 		next = min(next, c.tryDeadline())
 	}

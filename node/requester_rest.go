@@ -12,9 +12,9 @@ const (
 	// A resting client sends one in this many rounds of KeepAlives, so that it follows changes of
 	// the members.
 	restRounds = 64
-	// connectTrips is the number of round trips in which a node connects to a member: one each for
-	// TCP, TLS and the transport's hello.
-	connectTrips = 3
+	// connectRoundTrips is the number of round trips in which a node connects to a member: one each
+	// for TCP, TLS and the transport's hello.
+	connectRoundTrips = 3
 )
 
 // rest is the state of a client's rest (R71).
@@ -55,8 +55,8 @@ func (hb *heartbeat) mayRest() bool {
 	return !slices.ContainsFunc(hb.peers, hb.isInTransition)
 }
 
-// isInTransition reports whether a member is neither clearly up nor clearly down. Its state may then
-// change soon, or is known only as long as the member keeps reporting it.
+// isInTransition reports whether a member is neither clearly up nor clearly down. Its state may
+// then change soon, or is known only as long as the member keeps reporting it.
 func (sh *shared) isInTransition(p peer) bool {
 	if sh.isUp(&p) {
 		return p.awaitingSince != 0
@@ -89,7 +89,7 @@ func (hb *heartbeat) skipKeepAlives() {
 func (sh *shared) endRest() {
 	if sh.resting {
 		sh.resting = false
-		sh.reconnectedBy = sh.now.Add(connectTrips * sh.maxDistance(sh.upSet()))
+		sh.reconnectedBy = sh.now.Add(connectRoundTrips * sh.maxDistance(sh.upSet()))
 	}
 }
 

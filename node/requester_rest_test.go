@@ -208,7 +208,7 @@ func TestR71_ClientHasTimeToConnectAfterARest(t *testing.T) {
 		for len(c.held) == 0 {
 			c.run(Millisecond)
 		}
-		c.run(connectTrips * roundTrip)
+		c.run(connectRoundTrips * roundTrip)
 		c.filter = nil
 		for _, m := range c.held {
 			c.fly(m)

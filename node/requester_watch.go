@@ -41,7 +41,7 @@ type answer struct {
 	busyUntil Instant // When the member may be asked again after the latest Busy.
 }
 
-// maxBusyDoublings limits how often the pause after a Busy doubles. The longest is two lease TTLs.
+// maxBusyDoublings limits how often the pause after a Busy doubles.
 const maxBusyDoublings = 3
 
 // Watch starts to watch a lock. The node emits [EventHolders] once the members have answered, and
@@ -189,8 +189,8 @@ func (o *observer) reportHolders(w *watch, answered quorum.Set) {
 	o.emit(Event{Type: EventHolders, Lock: w.lock, Holders: holders})
 }
 
-// reportBusy emits the EventHolders which reports that busy members hide the holders, unless the
-// previous event has reported that.
+// reportBusy emits the EventHolders which reports that the holders are unknown because members are
+// busy. It does not repeat that event.
 func (o *observer) reportBusy(w *watch, busy quorum.Set) {
 	if w.failure == FailOverloaded {
 		return

@@ -54,7 +54,7 @@ func (rq *requester) checkTTL(namesake *peer, m *Message) bool {
 }
 
 // learnTTL makes a client follow the TTL that a member has just reported, if more members report
-// that TTL than the present one. One misconfigured member thus does not affect the client (R72).
+// that TTL than the current one. One misconfigured member thus does not affect the client (R72).
 func (rq *requester) learnTTL(ttl Duration) {
 	if ttl == 0 || ttl == rq.learnedTTL {
 		return
