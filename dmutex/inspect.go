@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxInspectTime bounds how long an inspection waits for members.
+	// maxInspectTime bounds how long an inspection waits for members, unless patientTicks applies.
 	maxInspectTime = 2 * time.Second
 	// retryTicks is the number of an inspection's ticks, each a twenty-fourth of the lease TTL,
 	// after which an unanswered query is repeated.
@@ -40,8 +40,8 @@ const (
 //
 // Members that are late get at least a third of the lease TTL if the majority depends on them.
 // If fewer than a majority of the members answer, Inspect returns a partial result together with a
-// [NoQuorumError]. If that is only because members are busy, it returns [ErrOverloaded] instead. The
-// other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that ended before any
+// [NoQuorumError]. If that is only because members are busy, it returns [ErrOverloaded] instead.
+// The other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that ended before any
 // member was asked.
 func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error) {
 	var named status.Lock
@@ -254,7 +254,7 @@ type inspection struct {
 	overdue bool // whether the usual time for answers is over
 	settled int  // one more than the tick at which the last member answered, or zero
 
-	pause  time.Duration    // the least length of the next pause
+	pause  time.Duration    // the minimum length of the next pause
 	resume <-chan time.Time // fires when busy members may be asked again; nil outside a pause
 }
 

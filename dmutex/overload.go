@@ -10,7 +10,8 @@ import (
 
 const (
 	// idleAfter is how long a client must be without work before it counts as idle. New work makes
-	// an idle client dial at once, so this time also limits the rate of such dials.
+	// an idle client dial at once, so this time also limits the rate of such dials. Being idle only
+	// slows the dials of the transport. The core decides separately when the client rests (R71).
 	idleAfter = time.Second
 	// refusalMemory is how long a member warns after it has had no room for a connection.
 	refusalMemory = time.Minute
@@ -21,13 +22,13 @@ func (l *loop) hasWork() bool {
 	return len(l.calls)+len(l.leases)+len(l.watches)+len(l.scans) > 0 || l.node.rounds.anyActive()
 }
 
-// paceDials tells the transport whether this node is an idle client. If the node has just stopped
-// being idle, paceDials tells the core which members are being dialed.
+// paceDials reports to the transport whether this node is an idle client. If the node has just
+// stopped being idle, paceDials reports to the core which members are being dialed.
 func (l *loop) paceDials() {
 	if !l.node.cfg.Client || l.node.net.tcp == nil {
 		return
 	}
-	if l.lastWork == 0 || l.hasWork() { // A node that starts is in a hurry too.
+	if l.lastWork == 0 || l.hasWork() { // A new node also dials without delay.
 		l.lastWork = l.now
 	}
 	for _, name := range l.node.net.tcp.SetIdle(l.since(l.lastWork) >= idleAfter) {
@@ -35,7 +36,7 @@ func (l *loop) paceDials() {
 	}
 }
 
-// reportConnections passes the figures of a member's port to the core.
+// reportConnections passes the statistics of a member's port to the core.
 func (l *loop) reportConnections() {
 	if l.node.net.port == nil {
 		return

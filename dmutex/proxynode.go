@@ -98,6 +98,7 @@ func (p proxyNode) SaveAddress(hostPort string, addr netip.AddrPort) {
 // AnnounceStop implements proxy.Node.
 func (p proxyNode) AnnounceStop() { p.node.step(func(l *loop) { l.core.AnnounceStop() }) }
 
+// LeaseTTL implements proxy.Node.
 func (p proxyNode) LeaseTTL() time.Duration { return p.node.ttl.own() }
 
 // Suspends implements proxy.Node.

@@ -145,7 +145,7 @@ type watchState struct {
 	at       node.Instant // when the core reported the state
 	holders  []node.WaitReport
 	noQuorum *NoQuorumError
-	busy     []string // the members whose refusals hide the holders
+	busy     []string // the busy members, if the holders are unknown because of them
 }
 
 // result returns a copy of the state for one caller, with the holders' times as of now.

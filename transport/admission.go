@@ -10,8 +10,8 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// stage says what a Port knows about an inbound connection. Each stage has its own limit, so that
-// clients never take the place of a member, whatever their addresses are.
+// stage describes what a Port knows about an inbound connection. Each stage has its own limit, so
+// that clients never take the place of a member, whatever their addresses are.
 type stage uint8
 
 const (
@@ -25,9 +25,9 @@ const (
 )
 
 const (
-	// minPending is the least room in each stage of the handshake, even with few open files.
+	// minPending is the lowest limit of each stage of the handshake, even with few open files.
 	minPending = 8
-	// busyTimeout bounds the write that tells a peer that this member is busy.
+	// busyTimeout bounds the write that reports to a peer that this member is busy.
 	busyTimeout = 10 * time.Millisecond
 )
 
@@ -57,7 +57,7 @@ func (s *pendingSet) remove(c *portConn) {
 // surplus returns the connection that must leave a set that the newcomer has overfilled. That is
 // the oldest one from the address that has the most, so a peer cannot keep a place by stalling.
 //
-// Clients arrive in crowds, and would displace each other before any handshake is complete. A
+// Clients connect in bursts, and would displace each other before any handshake is complete. A
 // client therefore displaces only a connection from an address that has more than its own.
 func (s *pendingSet) surplus(newcomer *portConn) *portConn {
 	surplus := s.conns[0]
@@ -98,7 +98,7 @@ func (c *portConn) advance(to stage) bool {
 	open := c.stage != stageClosed
 	p.mu.Unlock()
 	if surplus != nil {
-		sayBusy(surplus)
+		sendBusy(surplus)
 	}
 	return open
 }
@@ -160,8 +160,8 @@ func (c *portConn) establish(member bool) bool {
 	return c.advance(stageClient)
 }
 
-// sayBusy tells the peer that this member has no room, and closes the connection.
-func sayBusy(c *portConn) {
+// sendBusy reports to the peer that this member has no room, and closes the connection.
+func sendBusy(c *portConn) {
 	if c.SetWriteDeadline(time.Now().Add(busyTimeout)) == nil {
 		_, _ = io.WriteString(c, mtls.Busy) // Without it, the peer sees a closed connection.
 	}

@@ -27,7 +27,7 @@
 // A client without work backs off for longer, and dials at once when it gets work ([TCP.SetIdle]).
 //
 // A [Port] limits members and clients separately, both during and after the handshake
-// (admission.go). It tells a peer for which it has no room that it is busy.
+// (admission.go). If it has no room for a peer, it replies that it is busy.
 //
 // # Wire format
 //

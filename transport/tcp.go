@@ -188,13 +188,13 @@ func (t *TCP) setAddrs(addrs map[string]string) {
 	}
 }
 
-// SetLimits replaces [TCPConfig].Limits. Existing queues, and waits that have begun, keep the previous
-// limits. SetLimits never blocks.
+// SetLimits replaces [TCPConfig].Limits. Existing queues, and waits that have begun, keep the
+// previous limits. SetLimits never blocks.
 func (t *TCP) SetLimits(l Limits) { t.limits.Store(new(l.withDefaults())) }
 
-// SetIdle reports whether this node is a client without work. Such a node is in no hurry, and there
-// may be thousands like it. It therefore dials at the pace of Limits.IdleBackoffMin, and dials no
-// second connection. A new transport is not idle. SetIdle never blocks.
+// SetIdle reports whether this node is a client without work. A cluster may have thousands of such
+// nodes. An idle node therefore dials at the pace of Limits.IdleBackoffMin, and dials no second
+// connection. A new transport is not idle. SetIdle never blocks.
 //
 // When the node stops being idle, it dials the members without a working connection at once.
 // SetIdle then returns their sorted names.

@@ -37,7 +37,7 @@ type Delegation struct {
 	ServerName string `json:"server_name,omitempty"`
 	// Secret is the value secret of the lease.
 	Secret string `json:"value_secret"`
-	// TTLMS is the cluster's lease TTL in milliseconds.
+	// TTLMS is the agent's lease TTL in milliseconds.
 	TTLMS int64 `json:"ttl_ms"`
 }
 

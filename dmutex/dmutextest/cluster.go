@@ -27,7 +27,7 @@ type Options struct {
 	Clients int
 	// Config returns the configuration of the named node. If it is nil, all nodes use
 	// DefaultLocalConfig. The cluster overwrites Name, Peers, Bootstrap, Listen and Client.
-	// Settings that all nodes must share, such as LeaseTTL, must be equal for all names.
+	// Shared settings must be equal for all names, but a client may have a shorter LeaseTTL.
 	Config func(name string) dmutex.Config
 	// NoStateDirs runs the members without state directories, and therefore with a fixed list of
 	// members, and without fencing tokens and values. Otherwise, each member whose Config has no

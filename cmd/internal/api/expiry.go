@@ -60,7 +60,7 @@ func (l *lease) extend(d time.Duration) {
 }
 
 // shorten ends the lease within d, unless it is renewed or its command is running. If a response
-// has told the caller that it holds the lock, d must be at least the cluster's TTL, because a
+// has told the caller that it holds the lock, d must be at least the agent's TTL, because a
 // response may promise the lock for that long.
 func (l *lease) shorten(d time.Duration) {
 	l.terms.Expires = min(l.terms.Expires, l.server.cfg.Clock()+d)

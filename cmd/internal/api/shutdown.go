@@ -159,7 +159,7 @@ func (s *Server) restoreLeases() {
 		l.reported = true
 		// The saved expiry may be earlier than what the caller was promised, because the previous
 		// agent may have responded again after it saved the lease. No such promise exceeds the
-		// cluster's TTL.
+		// agent's TTL.
 		l.extend(s.ttl())
 		s.leases.restore(l)
 		l.followToken(token)

@@ -303,7 +303,7 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	return o.agent.complete() // This comes last, because it may wait for a name server.
 }
 
-// checkGrace validates --grace, which depends on the cluster's lease TTL.
+// checkGrace validates --grace, which depends on the agent's lease TTL.
 func (o *lockOptions) checkGrace(ttl time.Duration) error {
 	if limit := ttl / 4; o.grace > limit {
 		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", o.grace, ttl, limit)
