@@ -258,7 +258,7 @@ func (t *tally) recovery() (Health, string) {
 	case needed <= 0 && len(t.starting) > 0:
 		return HealthWarning, inAMoment
 	case needed > len(down) && len(t.mismatch) > 0:
-		return HealthCritical, noLockUntil + "all have the same settings"
+		return HealthCritical, noLockUntil + "the settings are compatible"
 	case needed <= 0 || needed > len(down):
 		return HealthCritical, "no lock can be acquired here"
 	case len(down) > maxNames:

@@ -82,7 +82,7 @@ func TestSummary(t *testing.T) {
 			"a+ b- c- d- e- f- g-": "This agent reaches no other member; no lock can be acquired here until 3 of them are up",
 			"client: a- b- c-":     "This agent reaches no member; no lock can be acquired here until 2 of a, b and c are up",
 
-			"a+ bs cs": "3 members, 1 up; b and c have other settings than this agent; no lock can be acquired here until all have the same settings",
+			"a+ bs cs": "3 members, 1 up; b and c have other settings than this agent; no lock can be acquired here until the settings are compatible",
 			"a+ bj cf": "3 members, 1 up; b waits to become a voter; c cannot grant locks; no lock can be acquired here",
 			"a+ bs c-": "3 members, 1 up; b has other settings than this agent; no lock can be acquired here until c is up",
 		},

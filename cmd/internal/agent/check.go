@@ -141,9 +141,9 @@ func currentUser() string {
 func (c *config) hints() []string {
 	switch n := len(c.node.Peers); {
 	case n == 2:
-		return []string{"with 2 members, both must be up to acquire a lock: use 3, 7 or 15"}
+		return []string{"with 2 members, both must be up to acquire a lock: use 3, 5 or 7"}
 	case n > 0 && n%2 == 0:
-		return []string{fmt.Sprintf("%d members survive no more failures than %d, because their majority is %d: use 3, 7 or 15", n, n-1, n/2+1)}
+		return []string{fmt.Sprintf("%d members survive no more failures than %d, because their majority is %d: use 3, 5 or 7", n, n-1, n/2+1)}
 	}
 	return []string{}
 }
@@ -159,6 +159,8 @@ func (c *config) effective(listen string) []Setting {
 			s.Value = "(invalid)"
 		case s.Name == "listen":
 			s.Value = listen
+		case s.Name == "ttl" && c.node.Client && !c.setsTTL():
+			s.Value, s.Source = "", "the members"
 		}
 		all = append(all, s)
 	})
