@@ -35,6 +35,25 @@ func (l *loop) paceDials() {
 	}
 }
 
+// redialOthers makes an idle client dial the other members at once if it has no quorum without the
+// lost one. In a rolling restart, they have returned since the client last dialed them.
+func (l *loop) redialOthers(lost string) {
+	net := l.node.net
+	if !l.node.cfg.Client || net.tcp == nil {
+		return
+	}
+	s := l.status()
+	if s.HasQuorum {
+		return
+	}
+	for i := range s.Peers {
+		p := &s.Peers[i]
+		if p.Name != lost && !p.Up && !p.Busy && net.tcp.Redial(p.Name) {
+			net.hint(node.HintDialing, p.Name) // The core then sends a keep-alive.
+		}
+	}
+}
+
 // reportConnections passes the figures of a member's port to the core.
 func (l *loop) reportConnections() {
 	if l.node.net.port == nil {

@@ -186,6 +186,9 @@ type pipes struct {
 	peers     []Peer
 	listeners sync.Map // the *pipeListener of each address
 	members   []*Node
+	disks     map[string]*statedir.Memory
+	ttl       time.Duration // the lease TTL of the members that start next
+	clientTTL time.Duration
 }
 
 // pipeRoundTrip is so long that a TryLock would not outlast a dial.
@@ -209,25 +212,28 @@ func (l *pipeListener) Accept() (net.Conn, error) {
 	}
 }
 
-func newPipes(t *testing.T) *pipes {
-	p := &pipes{t: t, began: time.Now()}
+func newPipes(t *testing.T) *pipes { return pipesWithTTLs(t, lanTTL, lanTTL) }
+
+func pipesWithTTLs(t *testing.T, members, clients time.Duration) *pipes {
+	p := &pipes{t: t, began: time.Now(), disks: make(map[string]*statedir.Memory), ttl: members, clientTTL: clients}
 	t.Cleanup(func() { time.Sleep(lanTTL) }) // The relays end.
 	for i := range 3 {
 		p.peers = append(p.peers, Peer{Name: fmt.Sprint("n", i), Addr: fmt.Sprint("127.0.0.1:", i+1)})
 	}
 	for _, peer := range p.peers {
+		p.disks[peer.Name] = new(statedir.Memory)
 		p.members = append(p.members, p.start(peer.Name, p.dial))
 	}
-	time.Sleep(3 * lanTTL)
+	time.Sleep(3 * members)
 	return p
 }
 
 func (p *pipes) start(name string, dial func(context.Context, netip.AddrPort) (net.Conn, error)) *Node {
 	cfg := DefaultLANConfig()
-	cfg.Name, cfg.Peers = name, p.peers
+	cfg.Name, cfg.Peers, cfg.LeaseTTL = name, p.peers, p.clientTTL
 	if cfg.Client = !cfg.isListed(); !cfg.Client {
 		withStateDir(&cfg)
-		cfg.hooks.Disk = new(statedir.Memory)
+		cfg.hooks.Disk, cfg.LeaseTTL = p.disks[name], p.ttl
 	}
 	cfg.hooks.Now = func() time.Duration { return time.Hour + time.Since(p.began) }
 	cfg.hooks.NewMutex, cfg.hooks.Dial = testbed.NewMutex, dial
@@ -242,6 +248,16 @@ func (p *pipes) start(name string, dial func(context.Context, netip.AddrPort) (n
 	}
 	p.t.Cleanup(func() { _ = n.Close(context.Background()) })
 	return n
+}
+
+// restart stops a member for the given time, and returns when the member is ready again.
+func (p *pipes) restart(i int, away time.Duration) {
+	_ = p.members[i].Close(p.t.Context())
+	time.Sleep(away)
+	p.members[i] = p.start(p.peers[i].Name, p.dial)
+	for limit := time.Now().Add(3 * p.ttl); p.members[i].Ready() != nil && time.Now().Before(limit); {
+		time.Sleep(pipeRoundTrip)
+	}
 }
 
 func (p *pipes) dial(_ context.Context, to netip.AddrPort) (net.Conn, error) {
@@ -341,6 +357,34 @@ func TestFirstCallOfIdleClientSucceedsAfterOutage(t *testing.T) {
 			}
 		}
 	})
+}
+
+// When the next member stops, an idle client is still in its pause before it dials the previous one.
+func TestIdleClientStaysReadyInASlowRollingRestart(t *testing.T) {
+	for _, away := range []time.Duration{7 * lanTTL, 20 * lanTTL} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPipes(t)
+			n := p.start("c", p.dial)
+			time.Sleep(5 * lanTTL)
+			var restarted atomic.Bool
+			go func() {
+				defer restarted.Store(true)
+				for i := range p.members {
+					p.restart(i, away)
+				}
+			}()
+			var unready time.Duration
+			for ; !restarted.Load(); time.Sleep(pipeRoundTrip) {
+				if n.Ready() != nil {
+					unready += pipeRoundTrip
+				}
+			}
+			const dialTime = 6 * pipeRoundTrip
+			if unready > 2*dialTime {
+				t.Errorf("with each member away for %v, the client was not ready for %v, want at most two dials", away, unready)
+			}
+		})
+	}
 }
 
 func TestStatusShowsClientsAndRefusedConnections(t *testing.T) {

@@ -1,8 +1,12 @@
 package dmutex
 
 import (
+	"context"
 	"errors"
+	"net"
+	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -69,4 +73,42 @@ func TestMismatchNamesBothTTLs(t *testing.T) {
 			}
 		}
 	})
+}
+
+// With the limits of the provisional TTL, the client would replace its connections after a second.
+func TestClientUsesTheConnectionLimitsOfALearnedTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ttl = 30 * time.Second
+		p := pipesWithTTLs(t, ttl, 0)
+		var stalled atomic.Bool
+		n := p.start("c", func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+			conn, err := p.dial(ctx, to)
+			return lossyConn{conn, &stalled}, err
+		})
+		mustLock(t, n.Mutex("x")) // An idle client would dial no second connection.
+		before := n.net.tcp.Stats().Dials
+		stalled.Store(true)
+		time.Sleep(ttl / 4)
+		if dials := n.net.tcp.Stats().Dials - before; dials != 0 {
+			t.Errorf("%d dials after a silence of a quarter of the TTL, want none", dials)
+		}
+		time.Sleep(ttl / 4)
+		if n.net.tcp.Stats().Dials == before {
+			t.Error("no dial after a silence of half of the TTL")
+		}
+		stalled.Store(false)
+	})
+}
+
+// lossyConn discards what is written to it while stalled is set.
+type lossyConn struct {
+	net.Conn
+	stalled *atomic.Bool
+}
+
+func (c lossyConn) Write(b []byte) (int, error) {
+	if c.stalled.Load() {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
 }

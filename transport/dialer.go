@@ -42,7 +42,7 @@ type dialer struct {
 	seen   chan struct{} // signaled when the member dials this node, which shows that it is up
 	seenAt time.Time     // when seen was last signaled; guarded by t.mu
 
-	woken chan struct{}        // signaled when the node stops being idle and has no working connection
+	woken chan struct{}        // signaled by SetIdle and Redial if there is no working connection
 	link  atomic.Pointer[link] // the connection in use, or nil
 
 	idleBound time.Duration // the upper bound of the latest idle delay, or zero after a stable connection

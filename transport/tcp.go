@@ -214,6 +214,21 @@ func (t *TCP) SetIdle(idle bool) (dialed []string) {
 	return dialed
 }
 
+// Redial ends an idle node's pause before it dials the named member, unless the two are connected.
+// It returns false if the node is not idle or does not dial that member. Redial never blocks.
+func (t *TCP) Redial(name string) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	d := t.dialers[name]
+	if d == nil || !t.idle.Load() {
+		return false
+	}
+	if d.link.Load() == nil {
+		async.Signal(d.woken)
+	}
+	return true
+}
+
 // Stats implements [Transport].
 func (t *TCP) Stats() Stats {
 	s := t.count.stats()
