@@ -123,7 +123,7 @@ func (r *repair) poll() {
 	case r.reached(r.final.peers):
 		r.finish()
 		return
-	case r.reachedBy(r.operators.hosts(), r.final.peers) && r.now.sub(r.seenAt) <= followedWithin*r.opt.TTL:
+	case r.reachedBy(r.withoutClients(), r.final.peers) && r.now.sub(r.seenAt) <= followedWithin*r.opt.TTL:
 	case r.now.sub(r.began) > convergedWithin*r.opt.TTL:
 		r.violate("the configuration keeps changing")
 	case r.now.sub(r.seenAt) > stalledAfter*r.opt.TTL:
@@ -131,6 +131,11 @@ func (r *repair) poll() {
 		r.help(known)
 	}
 	r.after(r.opt.TTL/4, r.poll)
+}
+
+// withoutClients returns the nodes that never rest. A spare host runs a client until it is listed.
+func (r *repair) withoutClients() []*process {
+	return slices.DeleteFunc(r.operators.hosts(), (*process).runsClient)
 }
 
 func (r *repair) finish() {
