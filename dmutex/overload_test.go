@@ -359,7 +359,8 @@ func TestFirstCallOfIdleClientSucceedsAfterOutage(t *testing.T) {
 	})
 }
 
-// When the next member stops, an idle client is still in its pause before it dials the previous one.
+// When the next member stops, an idle client is still in its pause before it dials the previous
+// one.
 func TestIdleClientStaysReadyInASlowRollingRestart(t *testing.T) {
 	for _, away := range []time.Duration{7 * lanTTL, 20 * lanTTL} {
 		synctest.Test(t, func(t *testing.T) {

@@ -26,7 +26,8 @@ const (
 	restGap = 25 * time.Millisecond
 )
 
-// measureIdle measures one system at a time, so that they do not compete for the CPU. It needs Linux.
+// measureIdle measures one system at a time, so that they do not compete for the CPU. It needs
+// Linux.
 func measureIdle(ctx context.Context, set []*cluster, d time.Duration, t *table) error {
 	if runtime.GOOS != "linux" {
 		return nil
@@ -59,8 +60,8 @@ func (c *cluster) idleLoad(ctx context.Context, d time.Duration) (float64, error
 	return load, errors.Join(err, clients.wait())
 }
 
-// runIdle connects the clients, prints a line, and waits for the end of its input. The oldest clients
-// then acquire a lock again, so that the run fails if they have lost their sessions.
+// runIdle connects the clients, prints a line, and waits for the end of its input. The oldest
+// clients then acquire a lock again, so that the run fails if they have lost their sessions.
 func runIdle(ctx context.Context, s system, v view) error {
 	var clients []client
 	for i := range idleClients {

@@ -15,8 +15,8 @@ const (
 	kills          = 3                         // The number of kills per system and round.
 )
 
-// A killer starts a holder and a waiter, and kills the holder after a delay. It returns how long the
-// waiter waits from then on.
+// A killer starts a holder and a waiter, and kills the holder after a delay. It returns how long
+// the waiter waits from then on.
 type killer func(ctx context.Context, c *cluster, after time.Duration) (time.Duration, error)
 
 // measureKills measures how long a lock stays blocked after its holder is killed. It measures all
