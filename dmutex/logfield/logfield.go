@@ -44,7 +44,7 @@ const (
 	API       = "api"        // The host:port of the HTTP API.
 	Page      = "page"       // The URL of the status page.
 	Client    = "client"     // True if the node is a client.
-	TTL       = "ttl"        // The lease TTL.
+	TTL       = "ttl"        // The lease TTL, or "auto" for a client that uses the members' TTL.
 	Signal    = "signal"     // The signal that the agent received.
 	Variable  = "variable"   // The name of an environment variable.
 	Settings  = "settings"   // The names of settings.

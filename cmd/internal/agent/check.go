@@ -160,7 +160,8 @@ func (c *config) effective(listen string) []Setting {
 		case s.Name == "listen":
 			s.Value = listen
 		case s.Name == "ttl" && c.node.Client && !c.setsTTL():
-			s.Value, s.Source = "", "the members"
+			s.Value = ""
+			s.Source = "the members"
 		}
 		all = append(all, s)
 	})
