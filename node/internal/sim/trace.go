@@ -194,6 +194,8 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return "REPLACED"
 	case node.EventDropped:
 		return "dropped a message from " + e.Peer + ": " + e.Text
+	case node.EventBusy:
+		return e.Peer + " is busy"
 	case node.EventInspection:
 		return "inspection by " + e.Peer
 	case node.EventActionReply:
