@@ -200,11 +200,12 @@ func (d *dialer) idleBackoff() time.Duration {
 // backoff returns a random delay whose upper bound doubles with each failure. The randomness keeps
 // many nodes from reconnecting at the same time.
 func (d *dialer) backoff() time.Duration {
+	highest := d.t.limits.Load().BackoffMax
 	bound := backoffMin
-	for i := 1; i < d.failures && bound < d.t.limits.Load().BackoffMax; i++ {
+	for i := 1; i < d.failures && bound < highest; i++ {
 		bound *= 2
 	}
-	return time.Duration(d.rng.Int64N(int64(min(bound, d.t.limits.Load().BackoffMax)) + 1))
+	return time.Duration(d.rng.Int64N(int64(min(bound, highest)) + 1))
 }
 
 // dial connects to the member and completes the handshake.

@@ -305,14 +305,7 @@ func TestFirstReplyTakesFourRoundTrips(t *testing.T) {
 		pipes := f.dial
 		f.dial = func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 			time.Sleep(roundTrip) // A pipe has no TCP handshake of its own.
-			remote, err := pipes(ctx, to)
-			if err != nil {
-				return nil, err
-			}
-			near, far := net.Pipe()
-			go relayAfter(remote, far, roundTrip/2)
-			go relayAfter(far, remote, roundTrip/2)
-			return near, nil
+			return delayed(pipes, roundTrip)(ctx, to)
 		}
 		hb, hc := newRecorder(), newRecorder()
 		b, c := f.start(t, "b", false, hb), f.start(t, "c", true, hc)
