@@ -23,10 +23,11 @@ func (p *process) mayEndEarly(lost *node.Event) bool {
 	return lost.Loss == node.LossClosed && p.closing
 }
 
-// isClient reports whether the running process has the role of a client.
+// isClient reports whether the members take the running process for a client. They recognize a new
+// member by its directory ID, which it sends only after its first write has completed (R35).
 func (p *process) isClient() bool {
 	if p.sim.opt.Directories {
-		return !p.hasDirectory
+		return !p.hasDirectory || p.written.Membership.Directory == 0
 	}
 	return p.sim.opt.isClient(p.place)
 }
