@@ -113,7 +113,6 @@ func (b block) script() string {
 // need. The first entry is the command that runs the block.
 func clientNeeds() map[string][]string {
 	return map[string][]string{
-		"sh calls": {"sh -e", "curl", "jq"}, "sh client": {"sh", "curl", "jq"}, "python client": {"python3"},
-		"php client": {"php"}, "ruby client": {"ruby"}, "js client": {"node --input-type=module"},
+		"sh calls": {"sh -e", "curl", "jq"}, "sh client": {"sh"}, "python client": {"python3"},
 	}
 }

@@ -3,84 +3,92 @@
 package docs
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
-	"io"
-	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
+	"errors"
+	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
-	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
-// testClients runs the examples of HTTP.md against a real agent.
+// testClients runs the examples of HTTP.md against real agents.
 func testClients(t *testing.T, bin string) {
+	t.Helper()
+	for info, needs := range clientNeeds() {
+		t.Run(info, func(t *testing.T) {
+			t.Parallel()
+			for _, command := range needs {
+				if _, err := exec.LookPath(strings.Fields(command)[0]); err != nil {
+					t.Skipf("this example is not run: %v", err)
+				}
+			}
+			example := example{info: info, bin: bin, api: startAgent(t, bin)}
+			if info == "sh calls" {
+				checkCalls(t, example)
+				return
+			}
+			stall.Try(t, func(t testing.TB) { checkLongWork(t, example) })
+		})
+	}
+}
+
+// startAgent starts a cluster of one member, and returns the address of its API.
+func startAgent(t *testing.T, bin string) string {
 	t.Helper()
 	agents, err := fleet.New(fleet.Config{Members: fleet.Names(1), Program: []string{filepath.Join(bin, "dmutex")}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = agents.Close() }()
+	t.Cleanup(func() { _ = agents.Close() })
 	if err := agents.StartAll(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := agents.AwaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	for info, needs := range clientNeeds() {
-		t.Run(info, func(t *testing.T) {
-			for _, command := range needs {
-				if _, err := exec.LookPath(strings.Fields(command)[0]); err != nil {
-					t.Skipf("this example is not run: %v", err)
-				}
-			}
-			if info == "sh calls" {
-				checkCalls(t, info, agents)
-				return
-			}
-			stall.Try(t, func(t testing.TB) { checkClient(t, info, agents) })
-		})
-	}
+	return agents.API("n1")
 }
 
-// runClient runs the blocks of one kind against an address, and returns their output.
-func runClient(t testing.TB, info, address string) (string, error) {
+// example is the program that consists of the blocks with one info string.
+type example struct{ info, bin, api string }
+
+// command returns a command that runs the example with more work, and with a proxy that is down.
+func (e example) command(t testing.TB, work string) *exec.Cmd {
 	t.Helper()
-	var program, stderr strings.Builder
+	var program strings.Builder
 	for _, b := range blocksOf("", read(t, "docs/HTTP.md")) {
-		if b.info == info {
-			program.WriteString(strings.ReplaceAll(b.text, "127.0.0.1:7980", address))
+		if b.info == e.info {
+			program.WriteString(strings.NewReplacer("127.0.0.1:7980", e.api, "  # your work", work).Replace(b.text))
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), scriptTime)
-	defer cancel()
-	command := strings.Fields(clientNeeds()[info][0])
+	t.Cleanup(cancel)
+	command := strings.Fields(clientNeeds()[e.info][0])
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(program.String()), &stderr
-	out, err := cmd.Output()
-	t.Log(stderr.String())
-	return string(out), err
+	cmd.Env = append(os.Environ(), "DMUTEX_API="+e.api, "PATH="+e.bin+":"+os.Getenv("PATH"),
+		"PYTHONPATH="+root+"/dmutex/contrib/python/src", "PYTHONUNBUFFERED=1", "http_proxy=http://127.0.0.1:1", "no_proxy=", "NO_PROXY=")
+	cmd.Stdin, cmd.Stderr = strings.NewReader(program.String()), t.Output()
+	return cmd
 }
 
 // checkCalls checks that the responses to the curl commands have the fields that the document
 // shows.
-func checkCalls(t testing.TB, info string, agents *fleet.Fleet) {
+func checkCalls(t testing.TB, e example) {
 	t.Helper()
-	out, err := runClient(t, info, agents.API("n1"))
+	out, err := e.command(t, "").Output()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	responses := json.NewDecoder(strings.NewReader(out))
+	responses := json.NewDecoder(bytes.NewReader(out))
 	for _, b := range blocksOf("HTTP.md", read(t, "docs/HTTP.md")) {
 		if b.info != "text" {
 			continue
@@ -97,44 +105,27 @@ func checkCalls(t testing.TB, info string, agents *fleet.Fleet) {
 	}
 }
 
-// checkClient checks that a client completes all steps, but stops if its second renew fails or
-// leaves too little time. The client must release the lock in every case.
-func checkClient(t testing.TB, info string, agents *fleet.Fleet) {
+// checkLongWork runs an example twice at the same time, with work that outlasts two lease TTLs.
+func checkLongWork(t testing.TB, e example) {
 	t.Helper()
-	agent := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: agents.API("n1")})
-	for name, c := range map[string]struct {
-		second http.HandlerFunc
-		steps  int
-	}{
-		"success": {agent.ServeHTTP, 3},
-		"forced": {func(w http.ResponseWriter, r *http.Request) {
-			_ = agents.On("n1", "unlock", "--force", "--yes", "nightly").Run() // A failure shows as extra steps.
-			agent.ServeHTTP(w, r)
-		}, 1},
-		"too little time, counted from the request": {func(w http.ResponseWriter, _ *http.Request) {
-			time.Sleep(100 * time.Millisecond)
-			_, _ = io.WriteString(w, `{"valid_ms":290}`)
-		}, 1},
-	} {
-		var calls atomic.Int32
-		var released atomic.Bool
-		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			released.Store(path.Base(r.URL.Path) == "release")
-			if calls.Add(1) == 3 {
-				c.second(w, r)
-				return
-			}
-			agent.ServeHTTP(w, r)
-		}))
-		out, err := runClient(t, info, proxy.Listener.Addr().String())
-		proxy.Close()
-		steps := strings.Count(out, "step ")
-		reporter := t
-		if steps < c.steps && err != nil { // After a stall, the client rightly gives up early.
-			reporter = stall.Timing(t)
-		}
-		if steps != c.steps || (err == nil) != (c.steps == 3) || !released.Load() {
-			reporter.Errorf("%s: want %d steps and a release; released: %v, error: %v, output:\n%s", name, c.steps, released.Load(), err, out)
-		}
+	work := map[string]string{"sh client": "; sleep 6; echo done", "python client": `; import time; time.sleep(6); print("done")`}
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	errs := make([]error, 2)
+	var runs sync.WaitGroup
+	for i := range errs {
+		cmd := e.command(t, work[e.info])
+		cmd.Stdout = log
+		runs.Go(func() { errs[i] = cmd.Run() })
+	}
+	runs.Wait()
+	if err := errors.Join(errs...); err != nil { // After a stall, an example rightly reports a loss.
+		stall.Timing(t).Fatal(err)
+	}
+	if out, _ := os.ReadFile(log.Name()); !regexp.MustCompile(`^(token \d+\ndone\n){2}$`).Match(out) {
+		t.Errorf("the two runs did not take turns:\n%s", out)
 	}
 }

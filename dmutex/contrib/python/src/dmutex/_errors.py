@@ -1,0 +1,28 @@
+"""The exceptions of this package."""
+
+
+class LockError(RuntimeError):
+    """The base class of all errors of a lock.
+
+    The attribute code is one of the codes in docs/HTTP.md if an agent has reported the error.
+    """
+
+    def __init__(self, message: str, code: str = "") -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class LockTimeoutError(LockError):
+    """Another caller held the lock until the timeout had passed."""
+
+
+class LockNotOwnedError(LockError):
+    """The lease has ended, so another caller may hold the lock."""
+
+    def __init__(self, message: str, code: str = "not_held", reason: str = "") -> None:
+        super().__init__(message, code)
+        self.reason = reason
+
+
+class UnavailableError(LockError):
+    """No agent responds, or the agents cannot serve the call now. A later call may succeed."""

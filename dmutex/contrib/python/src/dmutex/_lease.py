@@ -1,0 +1,102 @@
+"""The holder's view of a lease."""
+
+from __future__ import annotations
+
+import base64
+import itertools
+import math
+import threading
+import time
+from typing import Any
+
+from ._clock import STEP, Stopwatch
+from ._errors import LockError, LockNotOwnedError
+from ._session import Session
+
+STORAGE_TIMEOUT = 20.0
+
+
+class Lease:
+    """The right to work under a lock. It renews itself, and is safe for use by several threads.
+
+    lost is set when another caller may hold the lock. Like check(), lost.is_set() confirms the
+    lease first if its deadline has passed. A release does not set the event.
+
+    step_down is set when the holder should finish its work and release the lock: an operator has
+    asked for it, the agent is shutting down, or the lease is lost.
+    """
+
+    def __init__(self, session: Session) -> None:
+        self.name = session.lock_name
+        self.lost: threading.Event = session.lost
+        self.step_down = session.step_down
+        self._session = session
+        self._storing = threading.Lock()
+        self._sequence = itertools.count(1)
+
+    @property
+    def id(self) -> str:
+        """The ID of the lease, as in logs and in "dmutex locks"."""
+        return str(self._session.grant["id"])
+
+    @property
+    def token(self) -> int:
+        """The fencing token, which is higher than that of each earlier lease of the lock or slot."""
+        if "token" not in self._session.grant:
+            raise LockError("a shared lease has no fencing token: acquire the lock exclusively")
+        return int(self._session.grant["token"])
+
+    @property
+    def slot(self) -> int:
+        """The slot of the semaphore, from 1 to its limit. It is 0 without a limit."""
+        return int(self._session.grant.get("slot", 0))
+
+    def check(self) -> None:
+        """Raise LockNotOwnedError unless the lock is held now.
+
+        It blocks only if the deadline has passed in a pause of the interpreter. The lease is then
+        renewed first, which takes about 2 seconds at most.
+        """
+        if error := self._session.confirm():
+            raise error
+
+    def get(self) -> bytes:
+        """Return the durable value of an exclusive lock, or b"" if it has none."""
+        return base64.b64decode(self._store("GET", "value", None).get("data") or "")
+
+    def set(self, data: bytes | str, *, ttl: float | None = None) -> None:
+        """Store up to 1,024 bytes as the value of an exclusive lock. Empty data deletes the value.
+
+        A str is encoded as UTF-8. The value expires after ttl seconds. The call blocks until the
+        value is on the disks of a majority, for 20 seconds at most. After an error the write may
+        have happened, and the next get() under any lease shows whether it did.
+        """
+        raw = data.encode() if isinstance(data, str) else data
+        body: dict[str, object] = {"data": base64.b64encode(raw).decode()}
+        if ttl is not None:
+            if not ttl > 0:
+                raise ValueError(f"ttl is {ttl}: use a positive number of seconds, or None")
+            body["ttl_ms"] = math.ceil(ttl * 1000)
+        self._store("PUT", "value", body)
+
+    def _store(self, method: str, call: str, body: object) -> dict[str, Any]:
+        """Make a numbered call for the value or the job. Repeating such a call is harmless."""
+        session = self._session
+        self.check()  # After a fork, the mutex may be held forever.
+        with self._storing:
+            give_up = Stopwatch().after(STORAGE_TIMEOUT, lambda: session.loss is not None)
+            while True:
+                headers = (f"Lease-Secret: {session.grant['secret']}\r\n"
+                           f"Lease-Sequence: {next(self._sequence)}\r\n")
+                try:
+                    request = f"{method} {session.path}/{call}"
+                    return session.agents.call(session.agent, request, body, give_up, headers)
+                except LockNotOwnedError as error:
+                    if not session.is_ending():
+                        session.lose(error)
+                    raise
+                except LockError as error:
+                    self.check()
+                    if error.code not in ("unreachable", "closed", "out_of_order") or give_up():
+                        raise
+                time.sleep(STEP)

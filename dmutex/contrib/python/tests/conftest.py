@@ -1,0 +1,104 @@
+"""Real agents for the tests. cmd/internal/conformance has the faults of agents and networks."""
+
+import os
+import socket
+import subprocess
+import sys
+import textwrap
+import time
+from pathlib import Path
+
+import pytest
+
+import dmutex
+
+PACKAGE = Path(__file__).parent.parent
+
+
+def free_address():
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+def until(condition, limit=10):
+    """Wait for a condition. The limit is below the TTL, so an expiry never passes for a release."""
+    end = time.monotonic() + limit
+    while not condition():
+        assert time.monotonic() < end
+        time.sleep(0.01)
+
+
+def is_free(name, client=dmutex, timeout=0):
+    try:
+        with client.lock(name, timeout=timeout):
+            return True
+    except dmutex.LockTimeoutError:
+        return False
+
+
+@pytest.fixture(scope="session")
+def program(tmp_path_factory):
+    path = tmp_path_factory.mktemp("bin") / "dmutex"
+    subprocess.run(["go", "build", "-o", path, "./cmd/dmutex"], cwd=PACKAGE.parents[2], check=True)
+    return path
+
+
+@pytest.fixture(scope="session")
+def start_agent(program, tmp_path_factory):
+    agents = []
+
+    def start(*flags):
+        api = free_address()
+        env = {k: v for k, v in os.environ.items() if not k.startswith("DMUTEX_")}
+        agents.append(subprocess.Popen(
+            [program, "agent", "--name", "a", "--peers", "a=" + free_address(), "--bootstrap", "a",
+             "--state", tmp_path_factory.mktemp("agent") / "state", "--api", api, *flags], env=env))
+        return api, agents[-1]
+
+    yield start
+    for agent in agents:
+        agent.kill()
+        agent.wait()
+
+
+@pytest.fixture(scope="session")
+def api(start_agent):
+    address, _ = start_agent()
+    assert is_free("ready", dmutex.Client(address), timeout=60)
+    return address
+
+
+@pytest.fixture(autouse=True)
+def environment(api, monkeypatch):
+    for variable in [v for v in os.environ if v.startswith("DMUTEX_")]:
+        monkeypatch.delenv(variable)
+    monkeypatch.setenv("DMUTEX_API", api)
+    monkeypatch.setenv("PYTHONPATH", str(PACKAGE / "src"))
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
+
+
+@pytest.fixture
+def name(request):
+    return request.node.name
+
+
+@pytest.fixture
+def force(program):
+    return lambda name: subprocess.run([program, "unlock", "--force", "--yes", name], check=True)
+
+
+@pytest.fixture
+def python(name):
+    """Start a script that has the variable name, and return its process."""
+    processes = []
+
+    def start(script):
+        text = f"import dmutex, os, sys, threading, time\nname = {name!r}\n" + textwrap.dedent(script)
+        processes.append(subprocess.Popen([sys.executable, "-uc", text], stdout=-1, text=True))
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        process.kill()
+        process.communicate()

@@ -1,0 +1,28 @@
+"""Increments the counter of TestPythonCounter in cmd/internal/acceptance, until it says to stop."""
+
+import random
+import sys
+import time
+import urllib.error
+import urllib.request
+
+import dmutex
+
+opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def call(path: str) -> str:
+    with opener.open(f"{sys.argv[1]}/{path}") as response:
+        return str(response.read().decode())
+
+
+while call("running") == "true":
+    try:
+        with dmutex.lock("counter", timeout=5) as lease:
+            count = int(call(f"read?token={lease.token}"))
+            time.sleep(4 if random.random() < 0.003 else 0.01)  # Long work can outlast its lease.
+            call(f"write?token={lease.token}&count={count + 1}&caller={sys.argv[2]}")
+    except (dmutex.LockNotOwnedError, dmutex.LockTimeoutError, dmutex.UnavailableError):
+        pass
+    except urllib.error.HTTPError:
+        pass  # The server has refused a stale token.

@@ -1,0 +1,36 @@
+"""Drives the client for the suite in cmd/internal/conformance, which describes the commands."""
+
+import signal
+import sys
+
+import dmutex
+
+signal.signal(signal.SIGINT, signal.default_int_handler)  # A background job inherits SIG_IGN.
+lock = dmutex.lock(sys.argv[1], ttl=3)  # The Go client has this TTL.
+
+
+def perform(command: str, argument: str) -> str:
+    if command == "lock":
+        return "ok" if lock.acquire(timeout=float(argument)) else "busy"
+    if command == "await":
+        lock.lease.lost.wait()
+        return "lost"
+    if command == "check":
+        lock.lease.check()
+    elif command == "set":
+        lock.lease.set(argument)
+    else:
+        lock.release()
+    return "ok"
+
+
+for line in sys.stdin:
+    verb, _, rest = line.strip().partition(" ")
+    try:
+        print(perform(verb, rest), flush=True)
+    except dmutex.LockNotOwnedError:
+        print("lost", flush=True)
+    except dmutex.LockError as error:
+        print("error:", error, flush=True)
+    except KeyboardInterrupt:
+        print("canceled", flush=True)

@@ -1,0 +1,150 @@
+"""Interrupts, cancellations, pauses, forks and exits."""
+
+import asyncio
+import itertools
+import os
+import signal
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from conftest import is_free, until
+
+import dmutex
+from dmutex import _session
+
+
+def sessions():
+    return [t for t in threading.enumerate() if isinstance(t, _session.Session) and t.ident]
+
+
+def test_an_interrupt_at_each_line_leaks_no_lease(name):
+    with ThreadPoolExecutor(1) as thread:  # A tracer's exception can corrupt sys.exc_info().
+        thread.submit(interrupt_each_line, name).result()
+
+
+def interrupt_each_line(name):
+    lock = dmutex.lock(name, timeout=10)  # A leaked lease makes the next "with" time out.
+    interrupts = []  # A traceback keeps the frames alive, as in an interactive session.
+    for target in itertools.count():
+        events = itertools.count()
+
+        def trace(frame, event, argument):
+            if frame.f_globals["__name__"].startswith("dmutex") and next(events) == target:
+                raise KeyboardInterrupt
+            return trace
+
+        try:
+            sys.settrace(trace)
+            with lock:
+                pass
+        except KeyboardInterrupt as interrupt:
+            interrupts.append(interrupt)
+        finally:
+            sys.settrace(None)
+        assert is_free(name, timeout=10)
+        if len(interrupts) <= target:
+            break
+    assert len(interrupts) > 50
+    until(lambda: not sessions())
+
+
+def test_a_cancellation_at_any_time_leaks_no_lease(name):
+    async def hold():
+        async with dmutex.lock(name):
+            await asyncio.sleep(0.001)
+
+    async def cancel_after(seconds):
+        task = asyncio.create_task(hold())
+        await asyncio.sleep(seconds)
+        while task.cancel():
+            await asyncio.sleep(0)
+
+    for step in range(60):
+        asyncio.run(cancel_after(step / 10000))
+        assert is_free(name, timeout=10)
+    with dmutex.lock(name):
+        asyncio.run(cancel_after(0.1))
+        until(lambda: len(sessions()) == 1)
+
+
+def test_a_pause_beyond_the_deadline_keeps_the_lock(python):
+    paused = python("""
+        import ctypes
+        with dmutex.lock(name) as lease:
+            ctypes.PyDLL(None).sleep(4)  # This call holds the GIL.
+            lease.check()
+    """)
+    stuttering = python("""
+        import ctypes
+        with dmutex.lock(name + "2") as lease:
+            for _ in range(14):
+                ctypes.PyDLL(None).usleep(300_000)
+    """)
+    assert paused.wait() == stuttering.wait() == 0
+
+
+def test_lost_is_right_just_after_a_pause(name, python):
+    holder = python("""
+        import signal
+        with dmutex.lock(name, ttl=1) as lease:
+            print("held")
+            os.kill(os.getpid(), signal.SIGSTOP)
+            print(lease.lost.is_set())
+    """)
+    assert holder.stdout.readline() == "held\n"
+    with dmutex.lock(name):
+        holder.send_signal(signal.SIGCONT)
+        assert holder.stdout.readline() == "True\n"
+        assert holder.wait() == 1
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has CLOCK_BOOTTIME")
+def test_the_deadline_passes_while_the_machine_sleeps(name, start_agent, monkeypatch):
+    api, agent = start_agent()
+    lock = dmutex.Client(api).lock(name, timeout=60)
+    with pytest.raises(dmutex.LockNotOwnedError), lock as lease:
+        agent.kill()
+        agent.wait()
+        read = time.clock_gettime
+        monkeypatch.setattr(time, "clock_gettime", lambda c: read(c) + 60 * (c == time.CLOCK_BOOTTIME))
+        assert lease.lost.is_set()
+
+
+def test_a_child_neither_releases_nor_renews(name, python):
+    parent = python("""
+        lock = dmutex.lock(name, ttl=2)
+        with lock as lease:
+            if os.fork() == 0:
+                with dmutex.lock("child"):
+                    print(lease.lost.is_set(), lock.owned(), lock.acquire(blocking=False))
+                sys.exit()
+            os.wait()
+            lease.set("the parent still holds the lock")
+            if os.fork() == 0:
+                print(os.getpid())
+                time.sleep(60)
+            os._exit(0)
+    """)
+    assert parent.stdout.readline() == "True False False\n"
+    child = int(parent.stdout.readline())
+    try:
+        assert is_free(name, timeout=10)
+    finally:
+        os.kill(child, signal.SIGKILL)
+
+
+def test_the_exit_releases_unless_a_thread_may_work(name, python):
+    assert python("dmutex.lock(name).acquire()").wait() == 0
+    assert is_free(name, timeout=10)
+    assert python("""
+        def generator():
+            with dmutex.lock(name):
+                yield
+        suspended = generator()
+        next(suspended)
+        threading.Thread(target=time.sleep, args=[99], daemon=True).start()
+    """).wait(60) == 0
+    assert not is_free(name)

@@ -1,0 +1,187 @@
+"""The API, against a healthy agent."""
+
+import asyncio
+import contextlib
+import json
+import pickle
+import signal
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from conftest import free_address, is_free, until
+
+import dmutex
+
+
+def test_habits_of_threading_lock(name):
+    lock, other = dmutex.lock(name), dmutex.lock(name)
+    assert lock.acquire() is True
+    lease = lock.lease
+    assert lock.owned() and not other.owned()
+    until(other.locked)
+    assert other.acquire(blocking=False) is False
+    began = time.monotonic()
+    assert other.acquire(timeout=0.2) is False
+    assert time.monotonic() - began > 0.19
+    with pytest.raises(RuntimeError):
+        other.release()
+    with pytest.raises(ValueError):
+        other.acquire(False, 1)
+    lock.release()
+    assert not lock.owned() and not lease.lost.is_set()
+    with pytest.raises(dmutex.LockNotOwnedError):
+        lease.check()
+    with pytest.raises(dmutex.LockError):
+        lock.release()
+    with lock as later:
+        assert later.token > lease.token
+    until(lambda: not lock.locked())
+
+
+def test_threads_and_tasks_share_a_lock(name):
+    lock = dmutex.lock(name)
+
+    def increment(_):
+        with lock as lease:
+            lease.set(str(int(lease.get() or 0) + 1))
+
+    async def increment_async():
+        async with lock as lease:
+            count = int(lease.get())
+            await asyncio.sleep(0.001)
+            lease.set(str(count + 1))
+
+    async def main():
+        await asyncio.gather(*(increment_async() for _ in range(40)))
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(increment, range(40)))
+    asyncio.run(main())
+    assert dmutex.peek(name) == b"80"
+
+
+def test_a_block_releases_only_its_own_lease(name):
+    lock = dmutex.lock(name)
+    with ThreadPoolExecutor(1) as other:
+        with lock:
+            lock.release()
+            assert other.submit(lock.acquire).result()
+        assert other.submit(lock.owned).result()
+        other.submit(lock.release).result()
+        stack = contextlib.ExitStack()
+        stack.enter_context(lock)
+        other.submit(stack.close).result()
+    assert is_free(name, timeout=10)
+
+
+def test_reentry_is_an_error(name):
+    with dmutex.lock(name) as lease:
+        with pytest.raises(dmutex.LockError, match="not reentrant"), dmutex.lock(name):
+            pass
+        assert not is_free(name)
+        lease.check()
+
+
+def test_readers_and_semaphores(name):
+    reader = dmutex.lock(name, shared=True, timeout=10)
+    with reader as lease, reader:
+        assert not is_free(name)
+        with pytest.raises(dmutex.LockError, match="no fencing token"):
+            lease.token
+    slots = dmutex.lock(name, limit=2)
+    with slots as first, slots as second:
+        assert {first.slot, second.slot} == {1, 2}
+        assert not slots.acquire(timeout=0.1)
+
+
+@pytest.mark.parametrize("odd", [".", "..", "/", "a/../b", "%2F", "a b?c#d&+", "é锁🔒", "x" * 255])
+def test_odd_names(odd, program):
+    with dmutex.lock(odd, label=odd[:9]) as lease:
+        lease.set(b"\0\xff")
+        assert lease.get() == dmutex.peek(odd) == b"\0\xff"
+        assert lease.id in subprocess.check_output([program, "locks", odd, "--json"], text=True)
+        assert next(h for h in dmutex.watch(odd) if h)[0].label == odd[:9]
+
+
+@pytest.mark.parametrize("name, options", [
+    ("", {}), ("a\r\nb", {}), ("é" * 128, {}), (b"a", {}), ("\udc80", {}), ("a", {"ttl": 0}),
+    ("a", {"timeout": -2}), ("a", {"timeout": float("nan")}), ("a", {"limit": 0}),
+    ("a", {"limit": 2, "shared": True}),
+])
+def test_invalid_arguments(name, options):
+    with pytest.raises(ValueError):
+        dmutex.lock(name, **options)
+
+
+@pytest.mark.parametrize("address", ["unix:///run/a.sock", "/run/a.sock", "h", "a:1,https://b:1"])
+def test_invalid_addresses(address):
+    with pytest.raises(ValueError, match="address"):
+        dmutex.Client(address).lock("a")
+
+
+def test_no_agent():
+    with pytest.raises(dmutex.UnavailableError, match="DMUTEX_API") as raised:
+        dmutex.Client(free_address()).lock("a").acquire()
+    assert pickle.loads(pickle.dumps(raised.value)).code == "unreachable"
+
+
+@pytest.mark.parametrize("error, expected", [
+    (None, dmutex.LockNotOwnedError), (KeyError(), dmutex.LockNotOwnedError),
+    (KeyboardInterrupt(), KeyboardInterrupt), (asyncio.CancelledError(), asyncio.CancelledError),
+])
+def test_the_end_of_the_block_reports_a_loss(name, force, error, expected):
+    with pytest.raises(expected) as raised, dmutex.lock(name):
+        force(name)
+        if error:
+            raise error
+    assert error in (raised.value, raised.value.__context__)
+
+
+def test_once_counts_failures(name):
+    async def asynchronous(lease):
+        pass
+
+    def generator(lease):
+        yield
+
+    for job, error in (asynchronous, TypeError), (generator, TypeError), (lambda _: 1 / 0, ArithmeticError):
+        with pytest.raises(error):
+            dmutex.once(name, "ever", job, attempts=2)
+    with pytest.raises(dmutex.LockError) as raised:
+        dmutex.once(name, "ever", pytest.fail, attempts=2)
+    assert raised.value.code == "no_attempts_left"
+
+
+def test_once_names_the_time_zone(name, python, program, monkeypatch):
+    monkeypatch.setenv("TZ", "Europe/Berlin")
+    assert python("dmutex.once(name, 'daily', id)").wait() == 0
+    jobs = json.loads(subprocess.check_output([program, "jobs", "--json"]))["jobs"]
+    assert [j["period"] for j in jobs if j["name"] == name] == ["daily Europe/Berlin"]
+
+
+def test_tls_and_a_replaced_token(name, program, start_agent, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    subprocess.run([program, "keygen", "--ca", "keys", "--member", "localhost"], check=True)
+    subprocess.run([program, "keygen", "--out", "token"], check=True)
+    api, agent = start_agent("--api-token-file", "token", "--api-cert-file", "keys/localhost/tls.crt",
+                             "--api-key-file", "keys/localhost/tls.key")
+    monkeypatch.setenv("DMUTEX_API", api.replace("127.0.0.1", "localhost"))
+    monkeypatch.setenv("DMUTEX_API_TOKEN_FILE", "token")
+    monkeypatch.setenv("DMUTEX_API_CA_FILE", "keys/localhost/ca.crt")
+    assert is_free(name, timeout=60)
+    for client, message in [
+        (dmutex.Client(api), "cannot verify"), (dmutex.Client("http://" + api), "requires TLS"),
+        (dmutex.Client(token="wrong"), "API token"),
+    ]:
+        with pytest.raises(dmutex.LockError, match=message):
+            client.lock(name).acquire(timeout=0.01)
+
+    old = dmutex.Client(token=(tmp_path / "token").read_text().split()[-1])
+    (tmp_path / "token").unlink()
+    subprocess.run([program, "keygen", "--out", "token"], check=True)
+    agent.send_signal(signal.SIGHUP)
+    with pytest.raises(dmutex.LockError, match="API token"):
+        until(lambda: is_free(name, old) is None)
+    assert is_free(name, timeout=20)
