@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import os
 import pickle
 import signal
 import subprocess
@@ -20,7 +21,7 @@ def test_habits_of_threading_lock(name):
     assert lock.acquire() is True
     lease = lock.lease
     assert lock.owned() and not other.owned()
-    until(other.locked)
+    assert other.locked()
     assert other.acquire(blocking=False) is False
     began = time.monotonic()
     assert other.acquire(timeout=0.2) is False
@@ -80,6 +81,8 @@ def test_reentry_is_an_error(name):
     with dmutex.lock(name) as lease:
         with pytest.raises(dmutex.LockError, match="not reentrant"), dmutex.lock(name):
             pass
+        with pytest.raises(dmutex.LockError, match="not reentrant"):
+            dmutex.once(name, "ever", pytest.fail)
         assert not is_free(name)
         lease.check()
 
@@ -162,6 +165,7 @@ def test_once_names_the_time_zone(name, python, program, monkeypatch):
 
 
 def test_tls_and_a_replaced_token(name, program, start_agent, tmp_path, monkeypatch):
+    plain = os.environ["DMUTEX_API"]
     monkeypatch.chdir(tmp_path)
     subprocess.run([program, "keygen", "--ca", "keys", "--member", "localhost"], check=True)
     subprocess.run([program, "keygen", "--out", "token"], check=True)
@@ -173,7 +177,7 @@ def test_tls_and_a_replaced_token(name, program, start_agent, tmp_path, monkeypa
     assert is_free(name, timeout=60)
     for client, message in [
         (dmutex.Client(api), "cannot verify"), (dmutex.Client("http://" + api), "requires TLS"),
-        (dmutex.Client(token="wrong"), "API token"),
+        (dmutex.Client(token="wrong"), "API token"), (dmutex.Client(plain), "does not use TLS"),
     ]:
         with pytest.raises(dmutex.LockError, match=message):
             client.lock(name).acquire(timeout=0.01)

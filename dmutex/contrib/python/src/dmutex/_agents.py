@@ -137,7 +137,7 @@ class Agents:
             for _ in range(10 if best.code == "overloaded" else 2):
                 pause()
 
-    def get(self, target: str, patience: float | None) -> dict[str, Any]:
+    def get(self, target: str, patience: float | None = 1) -> dict[str, Any]:
         """Make a call that needs no lease, at any agent."""
 
         def use(agent: Agent, several: bool) -> dict[str, Any]:
@@ -178,6 +178,9 @@ class Agents:
             raise UnavailableError(f"cannot verify the agent at {agent} ({error.verify_message}): "
                                    "check DMUTEX_API and DMUTEX_API_CA_FILE", "tls") from None
         except OSError as error:
+            if getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
+                raise UnavailableError(f"the agent at {agent} does not use TLS: "
+                                       "write its address as http://host:port", "tls") from None
             code = "timeout" if isinstance(error, socket.timeout) else "unreachable"
             raise UnavailableError(f"no agent answers at {agent} ({error}): start one, "
                                    "or set DMUTEX_API to its address", code) from None

@@ -112,15 +112,16 @@ class Client:
         agents = self._agents()
         index = ""
         while True:
-            response = agents.get(f"{lock_path(name)}/holders?index={index}&wait_ms={POLL_MS}", None)
+            target = f"{lock_path(name)}/holders?index={index}&wait_ms={POLL_MS}"
+            response = agents.get(target, patience=None)
             if response["index"] != index:
                 index = response["index"]
-                yield [Holder(h["host"], h.get("label", ""), h.get("shared", False), h.get("slot", 0))
+                yield [Holder(h["host"], h.get("label", ""), "shared" in h, h.get("slot", 0))
                        for h in response["holders"]]
 
     def peek(self, name: str) -> bytes:
         """Return the value of a lock without acquiring it. It may show a write that later fails."""
-        response = self._agents().get(lock_path(name) + "/value", 1)
+        response = self._agents().get(lock_path(name) + "/value")
         return base64.b64decode(response.get("data") or "")
 
 

@@ -13,7 +13,9 @@ from ._clock import STEP, Stopwatch
 from ._errors import LockError, LockNotOwnedError
 from ._session import Session
 
-STORAGE_TIMEOUT = 20.0
+STORAGE_TIMEOUT = 20.0  # It limits all attempts together.
+ATTEMPT_TIMEOUT = 16.0  # An agent responds within 15 seconds.
+RETRIED_CODES = ("closed", "out_of_order", "overloaded", "timeout", "unreachable")
 
 
 class Lease:
@@ -41,7 +43,7 @@ class Lease:
 
     @property
     def token(self) -> int:
-        """The fencing token, which is higher than that of each earlier lease of the lock or slot."""
+        """The fencing token, which exceeds those of all earlier leases of the lock or slot."""
         if "token" not in self._session.grant:
             raise LockError("a shared lease has no fencing token: acquire the lock exclusively")
         return int(self._session.grant["token"])
@@ -84,8 +86,10 @@ class Lease:
         session = self._session
         self.check()  # After a fork, the mutex may be held forever.
         with self._storing:
-            give_up = Stopwatch().after(STORAGE_TIMEOUT, lambda: session.loss is not None)
+            stopwatch = Stopwatch()
+            overdue = stopwatch.after(STORAGE_TIMEOUT, lambda: session.loss is not None)
             while True:
+                give_up = stopwatch.after(ATTEMPT_TIMEOUT, overdue)
                 headers = (f"Lease-Secret: {session.grant['secret']}\r\n"
                            f"Lease-Sequence: {next(self._sequence)}\r\n")
                 try:
@@ -97,6 +101,6 @@ class Lease:
                     raise
                 except LockError as error:
                     self.check()
-                    if error.code not in ("unreachable", "closed", "out_of_order") or give_up():
+                    if error.code not in RETRIED_CODES or overdue():
                         raise
                 time.sleep(STEP)

@@ -17,7 +17,7 @@ from ._agents import Agents, lock_path, log
 from ._clock import never
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError
 from ._lease import Lease
-from ._session import Session
+from ._session import MAX_WAIT, Session
 
 F = TypeVar("F")
 
@@ -81,7 +81,8 @@ class Lock:
         """The lease that this thread or task has acquired. Without one, it raises LockError."""
         if lease := self._own():
             return lease
-        raise LockError(f"this thread or task has not acquired the lock {self.name!r}")
+        raise LockError(f"this thread or task has not acquired the lock {self.name!r}: "
+                        "use a lock only in the thread or task that has acquired it")
 
     def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
         """Wait for the lock, and return False if another caller holds it until the timeout.
@@ -117,7 +118,8 @@ class Lock:
 
     def locked(self) -> bool:
         """Ask an agent whether anyone holds the lock. The result is only a hint."""
-        return bool(self._agents.get(lock_path(self.name) + "/holders", self._timeout)["holders"])
+        state = self._agents.get(lock_path(self.name))
+        return any(holder["holds"] for holder in state.get("holders") or ())
 
     def __enter__(self) -> Lease:
         session = self._prepare_statement()
@@ -176,10 +178,11 @@ class Lock:
     def _prepare(self, timeout: float | None, abandoned: Callable[[], bool]) -> Session:
         caller = _caller()
         active = [(c, s) for c, s in _started.get() if s.is_alive() and not s.is_ending()]
+        endless = timeout is None or timeout > MAX_WAIT
         for other, session in active:
             same = (other, session.agents, session.lock_name) == (caller, self._agents, self.name)
             slots = session.options["limit"] and self._options["limit"]
-            if same and timeout is None and not slots and not session.failure:
+            if same and endless and not slots and not session.failure:
                 raise LockError(f"this thread or task has already acquired {self.name!r}, "
                                 "and locks are not reentrant: release it first")
         with contextlib.suppress(ValueError, TypeError):

@@ -133,8 +133,11 @@ class Session(threading.Thread):
         while not overdue():
             try:
                 response = self._poll()
-                if "secret" in response and self._adopt(response):
-                    return
+                if "secret" in response:
+                    if self._adopt(response):
+                        return
+                elif response.get("code") != "waiting":
+                    raise LockError(f"the server at {self.agent} is not an agent: check DMUTEX_API")
                 if several and response.get("no_quorum"):
                     raise UnavailableError(f"the agent at {self.agent} has no quorum: "
                                            'check "dmutex members"', "no_quorum")
