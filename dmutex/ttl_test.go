@@ -112,3 +112,49 @@ func (c lossyConn) Write(b []byte) (int, error) {
 	}
 	return c.Conn.Write(b)
 }
+
+// A new client knows neither the members' TTL nor their configuration. It must not wait for a timer
+// after it has learned them.
+func TestFirstCallOfAClientTakesOnlyRoundTrips(t *testing.T) {
+	calls := map[string]func(context.Context, *Node) error{
+		"PeekValue": func(ctx context.Context, n *Node) error {
+			_, err := n.PeekValue(ctx, "x")
+			return err
+		},
+		"Jobs": func(ctx context.Context, n *Node) error {
+			_, err := n.Jobs(ctx)
+			return err
+		},
+		"Inspect": func(ctx context.Context, n *Node) error {
+			_, err := n.Inspect(ctx, "x")
+			return err
+		},
+		"Watch": func(ctx context.Context, n *Node) error {
+			for _, err := range n.Watch(ctx, "x") {
+				return err
+			}
+			return nil
+		},
+		"Value": func(ctx context.Context, n *Node) error {
+			lease, err := n.Mutex("x").Lock(ctx)
+			if err == nil {
+				_, err = lease.Value(ctx)
+			}
+			return err
+		},
+	}
+	for name, call := range calls {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := worldWithTTL(t, 10*time.Second)
+				defer w.close()
+				client := w.clientWithTTL("edge", 0)
+				began := time.Now()
+				err := call(t.Context(), client)
+				if took := time.Since(began); err != nil || took > 6*2*oneWay {
+					t.Errorf("the call took %v, and returned %v", took, err)
+				}
+			})
+		})
+	}
+}

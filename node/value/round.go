@@ -13,6 +13,7 @@ type round struct {
 	replies []envelope // The latest reply of each voter.
 	began   int64      // When the request was first sent.
 	sent    int64      // When the request was last sent.
+	version uint64     // The latest version of the configuration at that time.
 }
 
 // awaits reports whether a message is a reply in this round.
@@ -50,11 +51,13 @@ func (m *Machine) broadcast(r *round) {
 		}
 	}
 	r.sent = m.host.Now()
+	r.version = configs[0].Version
 }
 
-// repeat broadcasts the request of a round again if the replies are overdue.
+// repeat broadcasts the request of a round again if the replies are overdue, or if the
+// configuration has changed. A new client starts its first rounds before it knows any voter.
 func (m *Machine) repeat(r *round) {
-	if m.elapsed(r.sent, m.cfg.TTL/8) {
+	if m.elapsed(r.sent, m.cfg.TTL/8) || r.version != m.host.Configurations()[0].Version {
 		m.broadcast(r)
 	}
 }
