@@ -26,6 +26,10 @@ var countFor = flag.Duration("count-for", 30*time.Second, "how long the callers 
 
 // fencedCounter is a counter that refuses the reads and writes of a token below the highest so far.
 type fencedCounter struct {
+	// A Python caller that receives from delays stays between its read and its write until the
+	// received channel is closed.
+	delays chan chan struct{}
+
 	mu           sync.Mutex
 	highest      uint64
 	count        int
@@ -70,6 +74,11 @@ func (c *fencedCounter) handler(running context.Context) http.HandlerFunc {
 			return
 		case "/read":
 			count, ok = c.read(token)
+			select {
+			case resume := <-c.delays:
+				<-resume
+			default:
+			}
 		case "/write":
 			ok = c.write(token, count, r.FormValue("caller"))
 		}
@@ -77,6 +86,16 @@ func (c *fencedCounter) handler(running context.Context) http.HandlerFunc {
 			w.WriteHeader(http.StatusConflict)
 		}
 		fmt.Fprint(w, count)
+	}
+}
+
+// delayHolder waits for the next read of a Python caller, and delays the response by d.
+func (c *fencedCounter) delayHolder(ctx context.Context, d time.Duration) {
+	resume := make(chan struct{})
+	select {
+	case c.delays <- resume:
+		time.AfterFunc(d, func() { close(resume) })
+	case <-ctx.Done():
 	}
 }
 
@@ -113,7 +132,7 @@ func TestPythonCounter(t *testing.T) {
 	api := strings.Join([]string{c.API("n1"), c.API("n2"), c.API("n3")}, ",")
 	running, stop := context.WithTimeout(t.Context(), *countFor)
 	defer stop()
-	counter := &fencedCounter{acknowledged: map[string]int{}}
+	counter := &fencedCounter{delays: make(chan chan struct{}), acknowledged: map[string]int{}}
 	server := httptest.NewServer(counter.handler(running))
 	defer server.Close()
 
@@ -128,7 +147,7 @@ func TestPythonCounter(t *testing.T) {
 	for i := range 2 {
 		callers.Go(func() { counter.increment(running, api, fmt.Sprint("go", i)) })
 	}
-	faults := c.failAgents(running, rand.New(rand.NewPCG(seed, 0)))
+	faults := c.failAgents(running, counter, rand.New(rand.NewPCG(seed, 0)))
 	callers.Wait()
 	for _, p := range pythons {
 		p.want(0)
@@ -140,19 +159,22 @@ func TestPythonCounter(t *testing.T) {
 	for _, n := range counter.acknowledged {
 		total += n
 	}
-	t.Logf("     faults: %v; refused calls with stale tokens: %d", faults, counter.refused)
+	expect(t, counter.refused > 0, "the faults %v have caused %d calls with stale tokens", faults, counter.refused)
 	expect(t, len(counter.acknowledged) == 10, "all callers have incremented the counter: %v", counter.acknowledged)
 	expect(t, counter.count == total, "the counter is %d after %d acknowledged increments", counter.count, total)
 }
 
-// failAgents injects one fault after another until ctx is done, and counts them. It prefers the
-// agent of the holder.
-func (c *cluster) failAgents(ctx context.Context, random *rand.Rand) map[string]int {
+// failAgents injects one fault after another until ctx is done, and counts them. Each hits the
+// agent of the holder. Every other fault delays that holder's write, often beyond its lease.
+func (c *cluster) failAgents(ctx context.Context, counter *fencedCounter, random *rand.Rand) map[string]int {
 	faults := map[string]int{}
 	pause := func(limit time.Duration) { time.Sleep(time.Duration(random.Int64N(int64(limit)))) }
 	for i := 0; ctx.Err() == nil; i++ {
 		time.Sleep(time.Second)
 		pause(ttl)
+		if i%2 == 0 {
+			counter.delayHolder(ctx, 2*ttl)
+		}
 		victim := c.Nodes()[random.IntN(len(c.Nodes()))]
 		for holders := range c.Client(victim).Watch(ctx, "counter") {
 			if len(holders) > 0 {

@@ -254,6 +254,9 @@ func failover(r *trial, f fault) {
 		r.pass(c)
 	})
 	r.expect("lock 20", "ok")
+	if took := time.Since(r.seen("acquire")[0].arrived); took > 5*time.Second {
+		stall.Timing(r.t).Errorf("the client turned to the next agent after %v", took)
+	}
 	r.inject("", r.pass)
 	poll.Until(r.t, patience, "the client renews", func() bool { return len(r.seen("renew")) >= 3 })
 	r.expect("check", "ok")

@@ -90,12 +90,14 @@ def force(program):
 
 @pytest.fixture
 def python(name):
-    """Start a script that has the variable name, and return its process."""
+    """Start a script and return its process. A fragment gets imports and the variable name."""
     processes = []
 
     def start(script):
-        text = f"import dmutex, os, sys, threading, time\nname = {name!r}\n" + textwrap.dedent(script)
-        processes.append(subprocess.Popen([sys.executable, "-uc", text], stdout=-1, text=True))
+        prelude = not script.startswith("import")
+        head = f"import dmutex, os, sys, threading, time\nname = {name!r}\n" if prelude else ""
+        command = [sys.executable, "-uc", head + textwrap.dedent(script)]
+        processes.append(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         return processes[-1]
 
     yield start

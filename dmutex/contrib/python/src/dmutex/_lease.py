@@ -100,7 +100,8 @@ class Lease:
                         session.lose(error)
                     raise
                 except LockError as error:
+                    if error.code in RETRIED_CODES:
+                        time.sleep(STEP)
                     self.check()
                     if error.code not in RETRIED_CODES or overdue():
                         raise
-                time.sleep(STEP)
