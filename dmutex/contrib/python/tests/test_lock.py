@@ -149,7 +149,8 @@ def test_once_counts_failures(name):
     def generator(lease):
         yield
 
-    for job, error in (asynchronous, TypeError), (generator, TypeError), (lambda _: 1 / 0, ArithmeticError):
+    jobs = {asynchronous: TypeError, generator: TypeError, lambda _: 1 / 0: ZeroDivisionError}
+    for job, error in jobs.items():
         with pytest.raises(error):
             dmutex.once(name, "ever", job, attempts=2)
     with pytest.raises(dmutex.LockError) as raised:
