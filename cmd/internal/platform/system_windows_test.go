@@ -1,0 +1,27 @@
+package platform
+
+import (
+	"testing"
+
+	"golang.org/x/sys/windows"
+
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
+)
+
+// The script runs a program with arguments.
+const (
+	scriptName   = "job.bat"
+	scriptFormat = "@\"%s\" %s\r\n"
+)
+
+// pause stops all threads of a process.
+func pause(t testing.TB, p *fleet.Process) {
+	t.Helper()
+	process, err := windows.OpenProcess(windows.PROCESS_SUSPEND_RESUME, false, uint32(p.PID()))
+	must(t, err)
+	defer windows.CloseHandle(process)
+	status, _, _ := windows.NewLazySystemDLL("ntdll.dll").NewProc("NtSuspendProcess").Call(uintptr(process))
+	if status != 0 {
+		t.Fatal(windows.NTStatus(status))
+	}
+}
