@@ -70,6 +70,7 @@ linters:
             - github.com/treequorum/dmutex/node/testseed
             - github.com/treequorum/dmutex/transport/advice
             - github.com/treequorum/dmutex/transport/async
+            - github.com/treequorum/dmutex/transport/durable
             - github.com/treequorum/dmutex/transport/fdlimit
             - github.com/treequorum/dmutex/transport/mtls # its files
         example: # people copy it

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/transport/advice"
 	"github.com/treequorum/dmutex/transport/async"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -284,12 +285,10 @@ func (d *dialer) failed(err error) {
 // isRefusal reports whether err suggests that the peer is down. A timeout does not, and neither
 // does a local shortage of file descriptors, memory or ports.
 func isRefusal(err error) bool {
-	for _, own := range []error{
-		syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EADDRNOTAVAIL, context.Canceled,
-	} {
-		if errors.Is(err, own) {
-			return false
-		}
+	shortage := advice.Is(err, syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM,
+		syscall.EADDRNOTAVAIL, syscall.EADDRINUSE)
+	if shortage || errors.Is(err, context.Canceled) {
+		return false
 	}
 	ne, ok := errors.AsType[net.Error](err)
 	return !ok || !ne.Timeout()

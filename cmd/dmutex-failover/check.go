@@ -14,6 +14,8 @@ import (
 	"os"
 	"strconv"
 	"syscall"
+
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // check returns nil if the server at addr is up, and otherwise the reason for the failure.
@@ -43,10 +45,10 @@ func isLocalFailure(err error, addr netip.Addr) bool {
 		// Creating a socket fails only for local reasons, such as a lack of file descriptors.
 		return true
 	}
-	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
-	case syscall.EADDRNOTAVAIL, syscall.ENOBUFS, syscall.ENOMEM, syscall.EPERM:
+	switch {
+	case advice.Is(err, syscall.EADDRNOTAVAIL, syscall.EADDRINUSE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EPERM):
 		return true
-	case syscall.ENETUNREACH, syscall.EHOSTUNREACH:
+	case advice.Is(err, syscall.ENETUNREACH, syscall.EHOSTUNREACH):
 		// A remote router causes the same errors when the server or its network is down.
 		return !hasRoute(addr)
 	default:

@@ -41,12 +41,15 @@ func Add(err error) error {
 
 // For returns the advice for err, or the empty string if there is none.
 func For(err error) string {
+	if text := forSystem(err); text != "" {
+		return text
+	}
 	switch {
-	case is(err, syscall.EMFILE):
+	case Is(err, syscall.EMFILE):
 		return RaiseFileLimit
-	case is(err, syscall.ENFILE):
+	case Is(err, syscall.ENFILE):
 		return "the whole system has too many open files: stop the process that uses them, or raise the system's limit"
-	case is(err, syscall.ENOMEM), is(err, syscall.ENOBUFS):
+	case Is(err, syscall.ENOMEM, syscall.ENOBUFS):
 		return "free some memory, or raise the memory limit of this process"
 	}
 	if path, ok := errors.AsType[*fs.PathError](err); ok && path.Op == "fork/exec" {
@@ -61,6 +64,15 @@ func For(err error) string {
 	return forFile(err)
 }
 
+// Is reports whether err was caused by one of the error numbers, or by its equivalent on Windows.
+// Use it in place of [errors.Is], which never finds those equivalents.
+func Is(err error, errnos ...syscall.Errno) bool {
+	causedBy := func(errno syscall.Errno) bool { return is(err, errno) }
+	return slices.ContainsFunc(errnos, func(errno syscall.Errno) bool {
+		return causedBy(errno) || slices.ContainsFunc(equivalents(errno), causedBy)
+	})
+}
+
 // is reports whether err was caused by errno. A [net.DNSError] keeps only the text of its cause.
 func is(err error, errno syscall.Errno) bool {
 	if errors.Is(err, errno) {
@@ -71,7 +83,7 @@ func is(err error, errno syscall.Errno) bool {
 }
 
 func forExec(err error) string {
-	if errors.Is(err, syscall.EAGAIN) {
+	if Is(err, syscall.EAGAIN) {
 		return "raise the limit of processes (ulimit -u, pids.max of the cgroup, or TasksMax for systemd)"
 	}
 	return ""
@@ -79,11 +91,11 @@ func forExec(err error) string {
 
 func forCall(err *os.SyscallError) string {
 	switch {
-	case err.Syscall == "clone" && errors.Is(err, syscall.EAGAIN):
+	case err.Syscall == "clone" && Is(err, syscall.EAGAIN):
 		return forExec(err)
-	case err.Syscall == "timer_create" && errors.Is(err, syscall.EAGAIN):
+	case err.Syscall == "timer_create" && Is(err, syscall.EAGAIN):
 		return "raise the limit of pending signals (ulimit -i, or LimitSIGPENDING for systemd)"
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.ENOSYS):
+	case errors.Is(err, fs.ErrPermission), Is(err, syscall.ENOSYS):
 		return "allow this system call in the sandbox (seccomp, or SystemCallFilter for systemd)"
 	}
 	return ""
@@ -91,9 +103,9 @@ func forCall(err *os.SyscallError) string {
 
 func forSocket(err *net.OpError) string {
 	switch listens := err.Op == "listen"; {
-	case listens && errors.Is(err, syscall.EACCES):
+	case listens && Is(err, syscall.EACCES):
 		return "choose a port above 1023, or allow this user to listen on this port"
-	case listens && errors.Is(err, syscall.EADDRNOTAVAIL):
+	case listens && Is(err, syscall.EADDRNOTAVAIL):
 		return "choose an address that belongs to this machine"
 	}
 	return ""
@@ -101,17 +113,17 @@ func forSocket(err *net.OpError) string {
 
 func forFile(err error) string {
 	switch {
-	case errors.Is(err, syscall.ENOSPC):
+	case Is(err, syscall.ENOSPC):
 		return "free some space or inodes on that file system"
-	case errors.Is(err, syscall.EDQUOT):
+	case Is(err, syscall.EDQUOT):
 		return "raise the disk quota of this user, or remove some of the user's files"
-	case errors.Is(err, syscall.EFBIG):
+	case Is(err, syscall.EFBIG):
 		return "raise the limit of the file size (ulimit -f)"
-	case errors.Is(err, syscall.EROFS):
+	case Is(err, syscall.EROFS):
 		return "mount that file system read-write, or choose a directory on another one"
-	case errors.Is(err, syscall.EIO):
+	case Is(err, syscall.EIO):
 		return "check the disk and the kernel log"
-	case errors.Is(err, syscall.ENOTDIR):
+	case Is(err, syscall.ENOTDIR):
 		return "a part of that path is a file: remove the file, or choose another path"
 	}
 	if _, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, fs.ErrPermission) {
@@ -123,8 +135,6 @@ func forFile(err error) string {
 // IsTemporary reports whether err is a failure or a shortage of the machine, which can end without
 // a change of the settings.
 func IsTemporary(err error) bool {
-	return slices.ContainsFunc([]syscall.Errno{
-		syscall.EIO, syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EROFS,
-		syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS,
-	}, func(errno syscall.Errno) bool { return is(err, errno) })
+	return Is(err, syscall.EIO, syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EROFS,
+		syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS)
 }

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // Reason is a short description of why a connection was refused.
@@ -157,5 +159,5 @@ func LateError(err error) error {
 // closedByPeer reports whether err means that the other end closed the connection.
 func closedByPeer(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
-		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+		advice.Is(err, syscall.ECONNRESET, syscall.EPIPE)
 }

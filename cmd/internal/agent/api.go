@@ -96,7 +96,7 @@ func (c *config) listenAt(addr string) (net.Listener, error) {
 	}
 	listener, err := c.Host.Listen("tcp", resolved.String())
 	switch {
-	case errors.Is(err, syscall.EADDRINUSE):
+	case advice.Is(err, syscall.EADDRINUSE):
 		return nil, fmt.Errorf("the API address %s is taken, perhaps by another agent: stop that process, or choose another address with --api", addr)
 	case err != nil:
 		return nil, fmt.Errorf("cannot listen on the API address %s: %w", addr, err)

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -58,7 +57,7 @@ func (c *config) monitoringWarnings(running bool) []string {
 	case err == nil:
 		_ = listener.Close()
 		return nil
-	case running && errors.Is(err, syscall.EADDRINUSE):
+	case running && advice.Is(err, syscall.EADDRINUSE):
 		return nil
 	}
 	return []string{"the agent would run without monitoring, because it " + err.Error()}
@@ -70,12 +69,10 @@ func listenMonitoring(host Host, addr string) (net.Listener, error) {
 	switch {
 	case err == nil:
 		return listener, nil
-	case errors.Is(err, syscall.EADDRINUSE):
+	case advice.Is(err, syscall.EADDRINUSE):
 		remedy = "; stop the process that uses the port, or choose another port"
-	case errors.Is(err, syscall.EADDRNOTAVAIL):
+	case advice.Is(err, syscall.EADDRNOTAVAIL):
 		remedy = "; use an address of this host, or " + monitoringExample
-	case errors.Is(err, syscall.EACCES):
-		remedy = "; choose a port above 1023"
 	}
 	return nil, fmt.Errorf("cannot listen on the monitoring address: %w%s", advice.Add(err), remedy)
 }

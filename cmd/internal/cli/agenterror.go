@@ -8,11 +8,12 @@ import (
 	"syscall"
 
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // agentError adds the exit status, and advice if there is any, to the error of a call to the agent.
 func agentError(err error) error {
-	if errors.Is(err, syscall.ECONNREFUSED) {
+	if advice.Is(err, syscall.ECONNREFUSED) {
 		err = fmt.Errorf("%w; %s, or give its address with --api or DMUTEX_API", err, howToStart(os.DirFS("/")))
 	}
 	status := exitUnavailable

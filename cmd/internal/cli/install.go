@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"github.com/spf13/cobra"
+
+	"github.com/treequorum/dmutex/transport/durable"
 )
 
 const installHelp = `install copies this program to DIR/dmutex, and replaces an existing copy. The container image
@@ -48,8 +50,8 @@ func install(dir string) error {
 	}
 	defer os.RemoveAll(temporary.Name())
 	_, err = io.Copy(temporary, program)
-	if err := errors.Join(err, temporary.Chmod(0o755), temporary.Close()); err != nil {
+	if err := errors.Join(err, temporary.Chmod(0o755), temporary.Sync(), temporary.Close()); err != nil {
 		return err
 	}
-	return os.Rename(temporary.Name(), filepath.Join(dir, "dmutex"))
+	return durable.Rename(temporary.Name(), filepath.Join(dir, "dmutex"))
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // releaseTime is how long an agent may take to confirm a release.
@@ -61,7 +62,7 @@ func summarize(err error) error {
 		return err
 	case unreachable.Timeout > 0:
 		return errTimeout
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case advice.Is(err, syscall.ECONNREFUSED):
 		return errDown
 	}
 	return errEnded

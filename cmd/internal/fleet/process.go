@@ -10,7 +10,6 @@ import (
 	"runtime"
 	"strings"
 	"sync"
-	"syscall"
 )
 
 // maxStderr is how many bytes at the end of a process's standard error are recorded.
@@ -88,7 +87,6 @@ func (p *Process) failure() error {
 	for _, taken := range []string{
 		"another process listens there", // The port for peers is in use.
 		" is taken",                     // The port of the API is in use.
-		syscall.Errno(10048).Error(),    // This is WSAEADDRINUSE on Windows.
 	} {
 		if strings.Contains(stderr, taken) {
 			return fmt.Errorf("%w: %s", errPortTaken, stderr)
