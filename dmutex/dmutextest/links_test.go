@@ -15,6 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // echo is a fake member that returns all data. It counts the connections that have reached it.
@@ -398,7 +399,7 @@ func TestLinksBreak(t *testing.T) {
 	send(t, c, "x")
 	receive(t, c, "x")
 	l.Break("b", "a")
-	if _, err := io.ReadAll(c); !errors.Is(err, syscall.ECONNRESET) {
+	if _, err := io.ReadAll(c); !advice.Is(err, syscall.ECONNRESET) {
 		t.Errorf("read: %v, want a reset", err)
 	}
 	d := dial(t, l)
@@ -433,7 +434,7 @@ func TestLinksTarget(t *testing.T) {
 		defer gone.Close()
 		_, err = io.ReadAll(gone)
 	}
-	if !errors.Is(err, syscall.ECONNRESET) {
+	if !advice.Is(err, syscall.ECONNRESET) {
 		t.Errorf("nobody there: %v, want a reset", err)
 	}
 	if err := l.SetTarget("c", "127.0.0.1:1"); err == nil {

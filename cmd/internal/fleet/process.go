@@ -42,6 +42,7 @@ func (l *launcher) start(cmd *exec.Cmd, log io.WriteCloser) (*Process, error) {
 	if log != nil {
 		cmd.Stderr = io.MultiWriter(&p.stderr, log)
 	}
+	allowSignals(cmd)
 	dieWithParent(cmd)
 	started := make(chan error)
 	l.jobs <- func() { started <- cmd.Start() }
@@ -96,7 +97,7 @@ func (p *Process) failure() error {
 }
 
 // Signal sends a signal. Its error matches [os.ErrProcessDone] when the process is dead.
-func (p *Process) Signal(s os.Signal) error { return p.cmd.Process.Signal(s) }
+func (p *Process) Signal(s os.Signal) error { return sendSignal(p.cmd.Process, s) }
 
 // Kill kills the process, even if it is paused, and waits for Done.
 func (p *Process) Kill() error {

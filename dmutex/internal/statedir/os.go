@@ -6,10 +6,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync/atomic"
-	"syscall"
+
+	"github.com/treequorum/dmutex/transport/durable"
 )
 
 // OS is the [Disk] of a real directory.
@@ -23,6 +23,8 @@ type directory struct {
 	root *os.Root // It gives access to the files.
 	file *os.File // It serves the system calls on the directory itself.
 	path string   // The absolute path under which the directory was opened.
+
+	lockFile *os.File //nolint:unused // Only Windows needs a file for the lock.
 }
 
 // NewOS returns the Disk of the directory with the given path. It does not access the directory.
@@ -172,14 +174,7 @@ func (d *OS) Remove(name string) error {
 
 // Sync implements [Disk].
 func (d *OS) Sync() error {
-	if runtime.GOOS == "windows" { // Windows cannot sync a directory.
-		return nil
-	}
-	err := d.use("", func(dir *directory) error { return dir.file.Sync() })
-	if errors.Is(err, syscall.EINVAL) { // Some file systems cannot either.
-		return nil
-	}
-	return err
+	return d.use("", func(dir *directory) error { return durable.SyncDir(dir.file) })
 }
 
 // CheckPath returns an error if the path no longer leads to the locked directory. Writes still

@@ -78,7 +78,7 @@ func (s *Store) load() error {
 	}
 	// The previous process may have died between its rename and its sync. This node is about to
 	// rely on what it has read, so a power failure must not bring the older file back.
-	if err := s.Disk.Sync(); err != nil && !errors.Is(err, syscall.EROFS) {
+	if err := s.Disk.Sync(); err != nil && !advice.Is(err, syscall.EROFS) {
 		return writeError(err)
 	}
 	birth, err := s.ensureID()

@@ -1,5 +1,3 @@
-//go:build !unix
-
 package runner
 
 // standby is empty, because this system has no guard process.
