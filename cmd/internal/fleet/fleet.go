@@ -423,7 +423,7 @@ func (f *Fleet) shutDown(ctx context.Context, name string, sig syscall.Signal) e
 		return err
 	}
 	if err := a.Signal(sig); err != nil {
-		return err
+		return errors.Join(err, a.Kill())
 	}
 	if err := a.wait(ctx); err != nil {
 		return errors.Join(err, a.Kill())

@@ -1,18 +1,13 @@
 package runner
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 
 	"github.com/treequorum/dmutex/transport/advice"
 )
-
-// Shell is the program that runs the line of a [Check].
-const Shell = "cmd"
 
 // Check runs a line with [Shell], and returns nil if the shell exits with 0. Otherwise the error
 // has the exit status and a line of the output.
@@ -31,6 +26,7 @@ func Check(ctx context.Context, line string, env []string) error {
 		return explain(fmt.Errorf("cannot start the check: %w", advice.Add(err)))
 	}
 	defer j.close()
+	j.resume()
 	select {
 	case status := <-j.exited:
 		if status != 0 {
@@ -45,16 +41,10 @@ func Check(ctx context.Context, line string, env []string) error {
 }
 
 func startCheck(line string, env []string, output *os.File) (*job, error) {
-	path, errPath := exec.LookPath(Shell)
-	input, errInput := os.Open(os.DevNull)
-	defer func() { _ = input.Close() }()
-	if err := cmp.Or(errPath, errInput); err != nil {
+	input, err := os.Open(os.DevNull)
+	if err != nil {
 		return nil, err
 	}
-	commandLine := Shell + ` /S /C "` + line + `"` // The shell has its own rules for quotes.
-	j, err := newJob(path, commandLine, env, [3]*os.File{input, output, output})
-	if err == nil {
-		j.resume()
-	}
-	return j, err
+	defer func() { _ = input.Close() }()
+	return newShellJob(line, env, [3]*os.File{input, output, output})
 }

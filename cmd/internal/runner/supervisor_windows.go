@@ -3,10 +3,7 @@ package runner
 import (
 	"fmt"
 	"io"
-	"os"
 	"time"
-
-	"golang.org/x/sys/windows"
 
 	"github.com/treequorum/dmutex/transport/advice"
 	"github.com/treequorum/dmutex/transport/async"
@@ -41,7 +38,7 @@ type supervisor struct {
 //
 // An error explains why the command was not run.
 func Run(cfg *Config) (Result, error) {
-	j, err := newJob(cfg.Path, windows.ComposeCommandLine(cfg.Args), cfg.Env, [3]*os.File{cfg.Stdin, cfg.Stdout, cfg.Stderr})
+	j, err := newCommandJob(cfg)
 	if err != nil {
 		err = fmt.Errorf("command %q cannot be executed: %w", cfg.Args[0], advice.Add(err))
 		return Result{Status: statusCannotExecute, NotStarted: true}, err

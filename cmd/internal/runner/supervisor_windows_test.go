@@ -151,6 +151,20 @@ func TestCommandReceivesArgumentsVariablesAndStreams(t *testing.T) {
 	}
 }
 
+func TestBatchFileReceivesItsArguments(t *testing.T) {
+	c := newCommand(t, "echo")
+	script := filepath.Join(c.dir, "a job.CMD")
+	must(t, os.WriteFile(script, []byte(`@"`+c.Path+`" %*`), 0o600))
+	args := []string{"a b", "c&d", "", "e"}
+	c.Path = script
+	c.Args = append([]string{script}, args...)
+	result, err := Run(&c.Config)
+	must(t, err)
+	if got, want := c.read("output"), fmt.Sprintf("%q  ", args); got != want || result.Status != 3 {
+		t.Errorf("got %q and %+v, want %q and the status 3", got, result, want)
+	}
+}
+
 func TestRunReturnsAfterTheLastDescendant(t *testing.T) {
 	for name, test := range map[string]struct {
 		end func(*command)
