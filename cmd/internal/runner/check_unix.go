@@ -47,12 +47,12 @@ func Check(ctx context.Context, line string, env []string) error {
 // standard input and output. The Go runtime can write to standard error, as with GODEBUG, so that
 // stream must stay out of the report.
 func startCheck(line string, env []string, deadline time.Duration) (*os.File, error) {
-	if err := checkTasks(runtimeThreads); err != nil {
+	if err := checkRoomForHelper(); err != nil {
 		return nil, err
 	}
-	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	ends, err := newSocketPair(unix.SOCK_STREAM)
 	if err != nil {
-		return nil, os.NewSyscallError("socketpair", err)
+		return nil, err
 	}
 	defer closeAll(ends[1])
 	if err = unix.SetNonblock(ends[0], true); err == nil { // Package os then waits without a thread.
@@ -79,7 +79,7 @@ func runCheck(args []string, stderr io.Writer) int {
 	}
 	limitProcessors()
 	// This process must outlive the check, even after "killall dmutex" or a signal to the service.
-	_ = os.WriteFile("/proc/self/comm", []byte("dmutex-check"), 0)
+	setProcessName("dmutex-check")
 	_, stop := Signals()
 	defer stop()
 	// The timeout is needed only if the process that called Check is stopped.
@@ -119,18 +119,9 @@ func superviseCheck(ctx context.Context, line string, deadline time.Duration) er
 	deadman, _ := newDeadman(cmd.Process.Pid) // Run has warned if the kernel does not provide it.
 	deadman.set(deadline + lastResort)
 	err = cmd.Wait()
-	for hasChildren() {
+	for hasOrphans(cmd.Process.Pid) {
 		killAll(cmd.Process.Pid, 0)
 		time.Sleep(5 * time.Millisecond) // Nothing announces a process that was forked meanwhile.
 	}
 	return explain(err)
-}
-
-// hasChildren reaps the children of this process that have exited, and reports whether any is left.
-func hasChildren() bool {
-	for {
-		if pid, err := unix.Wait4(-1, nil, unix.WNOHANG, nil); pid <= 0 {
-			return !errors.Is(err, unix.ECHILD)
-		}
-	}
 }

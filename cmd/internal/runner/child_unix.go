@@ -15,17 +15,17 @@ type child struct {
 	pid   int
 	start uint64 // The start time of the process, which distinguishes it from a later one with the same ID.
 	gate  int
-	// events delivers reportStopped and reportExited. It is closed when the guard has no child left.
-	// The guard is a subreaper, so all of the command's processes have exited by then.
+	// events delivers reportStopped and reportExited. It is closed when all of the command's
+	// processes have exited.
 	events chan message
 }
 
 // startChild creates the command's process in a new process group. The process waits on a pipe
-// (see gate), and executes the command only after open is called. It inherits the standard streams
+// (see startGate), and executes the command only after open is called. It inherits the standard streams
 // of this process.
 func startChild(path string, argv, env []string) (*child, error) {
 	var pipe [2]int
-	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
+	if err := openPipe(&pipe); err != nil {
 		return nil, err
 	}
 	c := &child{gate: pipe[1], events: make(chan message, 2)}
@@ -54,7 +54,7 @@ func (c *child) run(gate int, path string, argv, env []string, started chan<- er
 	c.start = Processes{}.StartTime(pid)
 	started <- nil
 	c.wait()
-	reapAll()
+	awaitOrphans(pid)
 }
 
 // wait reports the stops and the exit of the command. It also reaps the orphans that this process
@@ -69,14 +69,14 @@ func (c *child) wait() {
 			c.events <- message{kind: reportExited, value: statusSignal + uint64(unix.SIGKILL)}
 			return
 		case pid != c.pid:
-		case ws.Stopped():
-			c.events <- message{kind: reportStopped, value: uint64(ws.StopSignal())}
 		case ws.Exited():
 			c.events <- message{kind: reportExited, value: uint64(ws.ExitStatus())}
 			return
 		case ws.Signaled():
 			c.events <- message{kind: reportExited, value: statusSignal + uint64(ws.Signal()), extra: 1}
 			return
+		default: // On macOS, the methods Stopped and StopSignal do not recognize SIGSTOP.
+			c.events <- message{kind: reportStopped, value: uint64(uint8(ws >> 8))}
 		}
 	}
 }

@@ -9,8 +9,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
-// Now reads the clock on which lease deadlines are measured. On Linux this clock also advances
-// while the machine sleeps.
+// Now reads the clock on which lease deadlines are measured. See [proxy.Now].
 func Now() time.Duration { return proxy.Now() }
 
 // BootID identifies the clock of [Now]. It is the same for all processes since the last boot. It is

@@ -3,7 +3,7 @@
 //
 // # The processes
 //
-// On Linux three processes are involved. The supervisor is the process that calls [Run]. It starts
+// On Unix three processes are involved. The supervisor is the process that calls [Run]. It starts
 // the guard, which is the same program again (see [Helper]). The guard starts the command as the
 // leader of a new process group. The guard also has its own process group, so neither the terminal
 // nor a signal to the job reaches it.
@@ -34,6 +34,12 @@
 //
 // If neither process can act, descendants that have left the group with setsid or setpgid are out
 // of reach. deadman_linux.go explains the kernel's part.
+//
+// # macOS
+//
+// This description is that of Linux. The files *_bsd.go have what differs on macOS: there are no
+// subreapers, so only the command's group is within reach. The kernel kills nothing by itself, and
+// no threads are reserved. The process that waits at the gate is this program again.
 //
 // # What the host must provide
 //

@@ -2,6 +2,8 @@ package runner
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"runtime"
@@ -135,4 +137,20 @@ func (g *gate) waitAndExec() {
 			uintptr(unsafe.Pointer(&g.programs[i].argv[0])), uintptr(unsafe.Pointer(&g.env[0])), 0, 0, 0)
 	}
 	_, _, _ = syscall.RawSyscall6(unix.SYS_EXIT_GROUP, statusCannotExecute, 0, 0, 0, 0, 0)
+}
+
+// runExec runs in the command's process after the kernel has refused to execute the command. The
+// arguments are the command's path and its argv.
+func runExec(args []string, stderr io.Writer) int {
+	if len(args) < 2 {
+		return refuseDirectCall(stderr)
+	}
+	// The parent-death signal is a property of a thread, so the same thread must set it and call
+	// exec.
+	runtime.LockOSThread()
+	if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0); err != nil {
+		_, _ = fmt.Fprintf(stderr, "dmutex: cannot tie the command to this process: %v\n", err)
+		return statusCannotExecute
+	}
+	return execCommand(args[0], args[1:], stderr)
 }

@@ -102,7 +102,7 @@ func (g *guard) setUp() error {
 		return err
 	}
 	// With a different name, the guard survives "killall dmutex" and can terminate the command.
-	_ = os.WriteFile("/proc/self/comm", []byte("dmutex-guard"), 0)
+	setProcessName("dmutex-guard")
 	terms := os.NewFile(uintptr(g.Terms), "terms")
 	defer func() { _ = terms.Close() }()
 	return json.NewDecoder(terms).Decode(&g.guardTerms)
@@ -113,7 +113,7 @@ func (g *guard) setUp() error {
 func (g *guard) catchSignals() {
 	for _, sig := range []os.Signal{
 		unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM, unix.SIGPIPE,
-		unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU, unix.SIGVTALRM, unix.SIGIO, unix.SIGPWR, unix.SIGXCPU,
+		unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU, unix.SIGVTALRM, unix.SIGIO, unix.SIGXCPU,
 		unix.SIGCONT, unix.SIGWINCH, unix.SIGABRT,
 	} {
 		if !signal.Ignored(sig) {

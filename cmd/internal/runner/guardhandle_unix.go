@@ -3,7 +3,6 @@
 package runner
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -46,10 +45,10 @@ func startGuard(cfg *Config) (*guardHandle, error) {
 // spawnGuard starts the guard, the helper process that becomes the command's parent. The guard does
 // nothing until start is called. The caller must call either start or discard.
 func spawnGuard(cfg *Config) (*guardHandle, error) {
-	if err := cmp.Or(checkCalls(), checkProc()); err != nil {
+	if err := checkSandbox(); err != nil {
 		return nil, fmt.Errorf("cannot supervise the command: %w", err)
 	}
-	if err := checkTasks(runtimeThreads); err != nil { // The guard needs these threads before it can call Reserve.
+	if err := checkRoomForHelper(); err != nil {
 		return nil, fmt.Errorf("cannot start the guard process of the command: %w", err)
 	}
 	ours, theirs, err := channels()
@@ -98,7 +97,17 @@ func (g *guardHandle) start(cfg *Config) error {
 
 // peerClosed reports whether the agent has closed any of the connections.
 func peerClosed(connections []int) bool {
-	return slices.ContainsFunc(connections, func(fd int) bool { return hasEvent(fd, unix.POLLRDHUP) })
+	return slices.ContainsFunc(connections, func(fd int) bool { return hasEvent(fd, pollPeerClosed) })
+}
+
+// hasEvent reports whether poll reports the event for a descriptor now.
+func hasEvent(fd int, event int16) bool {
+	for {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: event}}, 0)
+		if !errors.Is(err, unix.EINTR) {
+			return err == nil && n > 0
+		}
+	}
 }
 
 // duplicate returns a new descriptor of the connection, or none if it is not a socket.

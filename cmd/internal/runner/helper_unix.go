@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"runtime"
 	"strings"
 	"syscall"
 
@@ -16,8 +15,7 @@ import (
 )
 
 // As its first argument, one of these makes this program act as a helper process: the guard, which
-// is the command's parent, the substitute for a command that the kernel refused to execute, or the
-// parent of a check.
+// is the command's parent, the process that becomes the command, or the parent of a check.
 const (
 	guardArgument = "__guard"
 	execArgument  = "__exec"
@@ -45,22 +43,9 @@ func refuseDirectCall(stderr io.Writer) (status int) {
 	return usage
 }
 
-// runExec runs in the command's process after the kernel has refused to execute the command. It
-// does what a shell does then: it passes a script to sh, or else prints the error and returns the
-// exit status. The arguments are the command's path and its argv.
-func runExec(args []string, stderr io.Writer) int {
-	if len(args) < 2 {
-		return refuseDirectCall(stderr)
-	}
-	path := args[0]
-	argv := args[1:]
-	// The parent-death signal is a property of a thread, so the same thread must set it and call
-	// exec.
-	runtime.LockOSThread()
-	if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0); err != nil {
-		_, _ = fmt.Fprintf(stderr, "dmutex: cannot tie the command to this process: %v\n", err)
-		return statusCannotExecute
-	}
+// execCommand replaces this process with the command. If the kernel refuses, it does what a shell
+// does: it passes a script to sh, or else prints the error and returns the exit status.
+func execCommand(path string, argv []string, stderr io.Writer) int {
 	err := syscall.Exec(path, argv, os.Environ())
 	if errors.Is(err, unix.ENOEXEC) && isText(path) { // Shells run a script without "#!" themselves.
 		err = syscall.Exec("/bin/sh", append([]string{"sh", path}, argv[1:]...), os.Environ())

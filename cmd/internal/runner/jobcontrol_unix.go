@@ -153,11 +153,8 @@ func (s *supervisor) staySuspended(target int, sig unix.Signal) {
 	continued := make(chan os.Signal, 1)
 	signal.Notify(continued, unix.SIGCONT)
 	defer signal.Stop(continued)
-	if sig == unix.SIGTTIN || sig == unix.SIGTTOU {
-		defer setDefault(sig)() // An enclosing "dmutex lock" must see that the terminal is needed.
-	} else {
-		sig = unix.SIGSTOP
-	}
+	sig, restore := stopSignal(sig)
+	defer restore()
 	signaled := func() bool { return len(continued) > 0 }
 	// After the guard's wake-up, a shell may consider the job to be running. The shell's fg command
 	// then passes the terminal to the job, but sends no SIGCONT.

@@ -3,18 +3,11 @@
 package runner
 
 import (
-	"errors"
 	"os"
 	"slices"
 
 	"golang.org/x/sys/unix"
 )
-
-// becomeSubreaper makes this process the parent of its orphaned descendants, so that it can find
-// them after their own parents have died.
-func becomeSubreaper() error {
-	return os.NewSyscallError("prctl", unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
-}
 
 // killAll sends SIGKILL to the group and to every descendant of this process except spared. It
 // returns the results of descendants. Processes that are forked meanwhile are killed by the next
@@ -29,8 +22,8 @@ func killAll(group, spared int) (living []procStat, complete bool) {
 }
 
 // descendants returns the running members of the group and the running descendants of this process,
-// except spared. It includes the descendants of zombies. If complete is false, /proc could not be
-// read, and further processes may be running.
+// except spared. It includes the descendants of zombies. If complete is false, the list of processes
+// could not be read, and further processes may be running.
 func descendants(group, spared int) (living []procStat, complete bool) {
 	parents := make(map[int]int)
 	complete = scanProcesses(func(s procStat) {
@@ -62,14 +55,4 @@ func isDescendant(pid, ancestor int, parents map[int]int) bool {
 		pid = parent
 	}
 	return false
-}
-
-// reapAll collects the exit statuses of the children of this process, and blocks until no child
-// remains. It must not be called while another goroutine waits for the command.
-func reapAll() {
-	for {
-		if _, err := unix.Wait4(-1, nil, 0, nil); err != nil && !errors.Is(err, unix.EINTR) {
-			return
-		}
-	}
 }

@@ -92,7 +92,7 @@ func receiveMessage(fd int) (r message, passed []int, err error) {
 	var b [messageSize]byte
 	rights := make([]byte, unix.CmsgSpace(4*MaxLocks))
 	for {
-		n, size, _, _, err := unix.Recvmsg(fd, b[:], rights, unix.MSG_CMSG_CLOEXEC)
+		n, size, _, _, err := unix.Recvmsg(fd, b[:], rights, 0) // The guard starts no process after its first order.
 		switch {
 		case errors.Is(err, unix.EINTR):
 		case err != nil:

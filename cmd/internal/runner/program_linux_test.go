@@ -163,7 +163,7 @@ func programRun() int {
 		}
 	}
 	result, err := Run(cfg)
-	foreground := controllingTerminal(os.Stdin) != nil && controllingTerminal(os.Stdin).isOurs()
+	foreground := controllingTerminal(os.Stdin, nil) != nil && controllingTerminal(os.Stdin, nil).isOurs()
 	_, _ = fmt.Fprintf(events, "result %d %v %d %v %v %v\n", result.Status, result.Lost, Now(), foreground, result.Stopped, err)
 	Die(result.Death)
 	return result.Status

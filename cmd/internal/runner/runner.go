@@ -48,8 +48,8 @@ type Lease interface {
 }
 
 // Group identifies the command's process group and the guard, the helper process that is the
-// command's parent. The start times are field 22 of /proc/PID/stat. They distinguish these
-// processes from later ones with the same IDs.
+// command's parent. The start times, as from [Processes.StartTime], distinguish these processes
+// from later ones with the same IDs.
 type Group struct {
 	ID          int
 	LeaderStart uint64

@@ -4,26 +4,26 @@ package runner
 
 import (
 	"cmp"
-	"os"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// selfPath refers to the running program even if its file has been replaced or removed.
-const selfPath = "/proc/self/exe"
-
 // spawn starts this program again in a new process group. The child inherits fds under their
 // current numbers, because fixed numbers could collide with descriptors that the command inherits
 // from our caller. The descriptors are close-on-exec again when spawn returns.
 func spawn(args, env []string, streams [3]uintptr, fds []int) (int, error) {
+	path, name, err := helperProgram()
+	if err != nil {
+		return 0, err
+	}
 	for _, fd := range fds {
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
 			return 0, err
 		}
 		defer unix.CloseOnExec(fd)
 	}
-	return syscall.ForkExec(selfPath, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
+	return syscall.ForkExec(path, append([]string{name}, args...), &syscall.ProcAttr{
 		Env: env, Files: streams[:], Sys: &syscall.SysProcAttr{Setpgid: true},
 	})
 }
@@ -31,13 +31,13 @@ func spawn(args, env []string, streams [3]uintptr, fds []int) (int, error) {
 // channels creates the close-on-exec channels between this process and the guard, and returns the
 // ends of each side. Control is a socket pair, so that it can carry descriptors.
 func channels() (ours, theirs guardFiles, err error) {
-	control, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	control, err := newSocketPair(controlSocket)
 	if err != nil {
-		return ours, theirs, os.NewSyscallError("socketpair", err)
+		return ours, theirs, err
 	}
 	terms := [2]int{-1, -1}
 	events := [2]int{-1, -1}
-	err = os.NewSyscallError("pipe2", cmp.Or(unix.Pipe2(terms[:], unix.O_CLOEXEC), unix.Pipe2(events[:], unix.O_CLOEXEC)))
+	err = cmp.Or(openPipe(&terms), openPipe(&events))
 	ours = guardFiles{terms[1], control[1], events[0]}
 	theirs = guardFiles{terms[0], control[0], events[1]}
 	// The guard process may be stopped, and must not block this process then.

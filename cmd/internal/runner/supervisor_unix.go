@@ -5,6 +5,7 @@ package runner
 import (
 	"errors"
 	"fmt"
+	"os/signal"
 	"slices"
 	"time"
 
@@ -72,10 +73,11 @@ func Run(cfg *Config) (Result, error) {
 		return Result{Status: statusCannotExecute}, err
 	}
 	catchJobControl(cfg.Signals)
-	s.terminal = controllingTerminal(cfg.Stdin)
+	s.terminal = controllingTerminal(cfg.Stdin, cfg.Signals)
 	if s.terminal != nil && s.terminal.input && !sharesJob() {
 		s.terminal.lend(s.guard.group.ID)
 	}
+	defer signal.Stop(cfg.Signals) // On macOS, taking the terminal catches a signal again.
 	defer s.terminal.take(s.guard.group.ID)
 	s.register()
 	s.loop()
@@ -272,8 +274,8 @@ func (s *supervisor) onExited(status int, signaled bool) {
 	}
 }
 
-// onGuardGone kills the command's remaining processes after the command's parent, the guard, has
-// died. The kernel has already killed the command itself.
+// onGuardGone kills the command's processes after the command's parent, the guard, has
+// died. On Linux, the kernel has already killed the command itself.
 func (s *supervisor) onGuardGone() {
 	if s.exited {
 		return

@@ -4,7 +4,6 @@ package runner
 
 import (
 	"os"
-	"runtime"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -16,14 +15,16 @@ type terminal struct {
 	input bool // The terminal is the command's standard input.
 	group int  // The process group of this process.
 	lent  bool // The command gets the terminal whenever the job is in the foreground.
+
+	signals chan os.Signal // The channel that receives SIGTTOU.
 }
 
 // controllingTerminal returns the controlling terminal, or nil if there is none. If standard input
 // is not the terminal, it opens /dev/tty, as password prompts and pagers do. That descriptor stays
 // open until the process exits.
-func controllingTerminal(stdin *os.File) *terminal {
-	t := &terminal{fd: int(stdin.Fd()), input: true, group: unix.Getpgrp()}
-	if _, err := unix.IoctlGetInt(t.fd, unix.TIOCGPGRP); err == nil {
+func controllingTerminal(stdin *os.File, signals chan os.Signal) *terminal {
+	t := &terminal{fd: int(stdin.Fd()), input: true, group: unix.Getpgrp(), signals: signals}
+	if isControllingTerminal(t.fd) {
 		return t
 	}
 	fd, err := unix.Open("/dev/tty", unix.O_RDWR|unix.O_CLOEXEC, 0)
@@ -33,6 +34,14 @@ func controllingTerminal(stdin *os.File) *terminal {
 	t.fd = fd
 	t.input = false
 	return t
+}
+
+func isControllingTerminal(fd int) bool {
+	if _, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP); err != nil {
+		return false
+	}
+	_, err := unix.IoctlGetWinsize(fd, unix.TIOCGWINSZ) // On macOS, a pipe has a process group too.
+	return err == nil
 }
 
 // isOurs reports whether the group of this process is in the foreground.
@@ -78,21 +87,9 @@ func (t *terminal) reclaim(group int) bool {
 
 // take moves this process's group back to the foreground if group is in the foreground.
 func (t *terminal) take(group int) {
-	if !t.isWith(group) {
-		return
+	if t.isWith(group) {
+		t.takeFromBackground()
 	}
-	// A background process that changes the foreground group is stopped by SIGTTOU, unless it
-	// blocks that signal.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	var old unix.Sigset_t
-	blocked := unix.Sigset_t{}
-	blocked.Val[0] = 1 << (unix.SIGTTOU - 1)
-	if unix.PthreadSigmask(unix.SIG_BLOCK, &blocked, &old) != nil {
-		return
-	}
-	_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, t.group)
-	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil)
 }
 
 // stopsJob reports whether the whole job should stop because sig has stopped the command's group.

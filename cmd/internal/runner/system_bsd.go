@@ -1,0 +1,95 @@
+//go:build unix && !linux
+
+package runner
+
+import (
+	"context"
+	"errors"
+	"os"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// controlSocket is the type of the socket that carries orders to the guard. macOS has no
+	// SOCK_SEQPACKET, but does not split a write that is below the socket's low-water mark of 2 KiB.
+	controlSocket = unix.SOCK_STREAM
+	// pollPeerClosed is the event of a connection that its peer has closed.
+	pollPeerClosed = unix.POLLHUP
+)
+
+// helperProgram returns the path and the first argument of a helper process. On macOS, killall
+// compares that argument, so the helper survives "killall dmutex".
+func helperProgram() (path, name string, err error) {
+	path, err = os.Executable()
+	return path, "dmutex-helper", err
+}
+
+// setProcessName does nothing, because helperProgram has named the process.
+func setProcessName(string) {}
+
+// Reserve does nothing on this system.
+func Reserve(_, _ int) error { return nil }
+
+func checkSandbox() error { return nil }
+
+func checkRoomForHelper() error { return nil }
+
+// openPipe creates a pipe that is closed on exec.
+func openPipe(ends *[2]int) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	if err := unix.Pipe(ends[:]); err != nil {
+		return os.NewSyscallError("pipe", err)
+	}
+	unix.CloseOnExec(ends[0])
+	unix.CloseOnExec(ends[1])
+	return nil
+}
+
+// newSocketPair returns two connected sockets that are closed on exec.
+func newSocketPair(kind int) ([2]int, error) {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	ends, err := unix.Socketpair(unix.AF_UNIX, kind, 0)
+	if err != nil {
+		return ends, os.NewSyscallError("socketpair", err)
+	}
+	unix.CloseOnExec(ends[0])
+	unix.CloseOnExec(ends[1])
+	return ends, nil
+}
+
+// becomeSubreaper does nothing. Orphans pass to process 1, so only their group identifies them.
+func becomeSubreaper() error { return nil }
+
+// hasOrphans reports whether the reaped leader of a group has left any process in that group.
+func hasOrphans(group int) bool {
+	_, running := Processes{}.GroupMember(group, 0) // A process with the leader's ID is a later one.
+	return running
+}
+
+// awaitOrphans blocks until hasOrphans returns false.
+func awaitOrphans(group int) {
+	for hasOrphans(group) {
+		time.Sleep(20 * time.Millisecond) // Only the parent of a process is notified of its exit.
+	}
+}
+
+// deadman does nothing, because this kernel cannot kill a group on behalf of a stopped process.
+type deadman struct{}
+
+func newDeadman(int) (*deadman, error) { return &deadman{}, nil }
+
+func (*deadman) set(time.Duration) {}
+
+// Check returns nil, because the agent does not observe processes on this system. See [BootID].
+func (Processes) Check() error { return nil }
+
+// Namespace returns 0, because this system has no PID namespaces.
+func (Processes) Namespace() uint64 { return 0 }
+
+// AwaitExit returns [errors.ErrUnsupported].
+func (Processes) AwaitExit(context.Context, int) error { return errors.ErrUnsupported }
