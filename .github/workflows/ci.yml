@@ -43,3 +43,21 @@ jobs:
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: ${{ matrix.command }}
+
+  platform:
+    name: ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-15, windows-2025]
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+          check-latest: true
+      - run: go test -v ./cmd/internal/platform

@@ -114,7 +114,7 @@ If the lock is about to be lost, for example because this machine is partitioned
 descendants are terminated before anyone else can acquire the lock. They receive SIGTERM two
 grace periods before the lease's deadline, and SIGKILL one grace period before it. This does
 not depend on the agent, and a guard process does it if lock itself is stopped or killed.
-If the guard cannot act either, the kernel kills CMD's process group. If this machine does
+If the guard cannot act either, Linux kills CMD's process group. If a Linux machine does
 not provide one of these protections, lock prints a warning before CMD starts.
 After "dmutex unlock --force" they receive SIGKILL immediately. If the lock is lost before CMD
 has started, lock acquires it again, unless --once has already used up an attempt.
@@ -130,8 +130,8 @@ a successor, CMD has --stop-timeout to exit, but at most about 25 seconds.
 
 With several agents in --api, lock prefers the one on this machine, and asks another if an
 agent is down. A lease stays with the agent that granted it, and is lost if that agent stays
-down. An agent on another machine or in another PID namespace cannot see CMD. It releases the
-lock when the renewals have stopped for the lease TTL, so a suspended job loses its lock.
+down. An agent sees CMD only on the same Linux machine and in the same PID namespace. Any other
+agent releases the lock a lease TTL after the last renewal, so a suspended job loses its lock.
 
 After the lock is lost, the following may still be running:
 
@@ -141,10 +141,11 @@ After the lock is lost, the following may still be running:
   - processes that this user may not kill (sudo), if the agent is dead or cannot see CMD, or
     if the API token was revoked
   - work that CMD has passed to a daemon or to another machine
-  - everything, for a moment, after the whole machine was paused or asleep;
-    only the fencing token protects against this
-  - on macOS and Windows, which have no guard: CMD, if lock was killed, and the descendants
-    of CMD in any case
+  - everything, for the rest of the lease (up to the lease TTL) after a virtual machine was
+    paused, and briefly after the machine slept; only the fencing token protects against this
+  - on macOS: processes that left CMD's process group, and everything if lock and the guard
+    are both stopped or killed
+  - on Windows, which has no guard: everything, while lock is paused
 
 NAME is compared byte by byte. It may look like a path, but it does not refer to a file.
 If NAME begins with -, write another -- before it: dmutex lock -- -x -- CMD
