@@ -60,4 +60,4 @@ jobs:
         with:
           go-version: 1.26.x
           check-latest: true
-      - run: go test -v ./cmd/internal/platform
+      - run: go test -v ./cmd/internal/platform ./cmd/internal/runner ./dmutex/internal/statedir

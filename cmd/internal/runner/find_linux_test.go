@@ -11,6 +11,7 @@ import (
 )
 
 func TestFindNamesWhatIsMissing(t *testing.T) {
+	skipOnMacOS(t, "the check of interpreters")
 	dir := t.TempDir()
 	t.Chdir(dir)
 	t.Setenv("PATH", "/usr/bin:/bin")

@@ -65,6 +65,7 @@ func TestGuardKillsAllProcessesOfAStoppedSupervisor(t *testing.T) {
 const stubbornGroup = `trap '' TERM; sleep 1000 & echo $!; echo $$; wait`
 
 func TestKernelKillsTheGroupIfSupervisorAndGuardAreStopped(t *testing.T) {
+	skipOnMacOS(t, "the dead man's switch")
 	t.Parallel()
 	stall.Repeat(t, func(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
@@ -87,6 +88,7 @@ func TestKernelKillsTheGroupIfSupervisorAndGuardAreStopped(t *testing.T) {
 }
 
 func TestKernelKillsTheGroupIfTheGuardDiesBesideAStoppedSupervisor(t *testing.T) {
+	skipOnMacOS(t, "the dead man's switch")
 	t.Parallel()
 	stall.Repeat(t, func(t *testing.T) {
 		s := start(t, subjectOptions{}, "sh", "-c", stubbornGroup)
@@ -237,6 +239,7 @@ func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 // exit with the last process of the command, and must do so without polling. A busy machine can
 // only lower the number of its wakeups.
 func TestGuardSleepsUntilTheLastProcessExits(t *testing.T) {
+	skipOnMacOS(t, "subreapers")
 	t.Parallel()
 	s := start(t, subjectOptions{grace: 10 * time.Minute, env: []string{quietVariable + "=1"}},
 		"sh", "-c", stubbornChild)

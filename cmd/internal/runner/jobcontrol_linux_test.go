@@ -198,6 +198,7 @@ func TestContinuedCommandOfASuspendedJobIsKilled(t *testing.T) {
 			s.wantKilled("the deadline", g.ID)
 		},
 		"beside a stopped guard": func(s *subject, g Group) {
+			skipOnMacOS(s.t, "the dead man's switch")
 			stall.Sleep(100 * time.Millisecond) // The guard learns of the suspension.
 			_ = unix.Kill(g.Guard, unix.SIGSTOP)
 			_ = unix.Kill(g.ID, unix.SIGCONT)

@@ -215,8 +215,21 @@ func (o subjectOptions) catcher(t testing.TB) subjectOptions {
 	return o
 }
 
+// usesMacOSFiles reports whether .ci/macos has built the tests.
+func usesMacOSFiles() bool { return controlSocket == unix.SOCK_STREAM }
+
+// skipOnMacOS skips the test of a feature that the files for macOS lack.
+func skipOnMacOS(t testing.TB, feature string) {
+	t.Helper()
+	if usesMacOSFiles() {
+		t.Skip("macOS lacks " + feature)
+	}
+}
+
 func programEscape() {
-	if _, err := unix.Setsid(); err != nil {
+	if usesMacOSFiles() { // Only the group is within reach, so the process evades only SIGTERM.
+		signal.Ignore(unix.SIGTERM)
+	} else if _, err := unix.Setsid(); err != nil {
 		panic(err)
 	}
 	fmt.Println(os.Getpid())

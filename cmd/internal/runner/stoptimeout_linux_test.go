@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -40,6 +41,9 @@ func healthyStops() []healthyStop {
 // with the ID of that child and a time before the termination began.
 func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child int, began time.Duration) {
 	t.Helper()
+	if strings.HasPrefix(h.script, "setsid") {
+		skipOnMacOS(t, "subreapers")
+	}
 	socket := fmt.Sprintf("@runner-test-%d-%d", os.Getpid(), Now())
 	agent, err := net.Listen("unix", socket)
 	if err != nil {

@@ -337,7 +337,8 @@ func TestCommandWaitsForItsRegistration(t *testing.T) {
 		s := start(t, subjectOptions{manual: true}, "sh", "-c", `echo $$`)
 		g := s.group()
 		cmdline, err := os.ReadFile("/proc/" + strconv.Itoa(g.ID) + "/cmdline")
-		if err != nil || !strings.Contains(string(cmdline), guardArgument) {
+		isGate := strings.Contains(string(cmdline), guardArgument) || strings.Contains(string(cmdline), execArgument)
+		if err != nil || !isGate {
 			t.Fatalf("before the announcement the group's leader is %q (%v), want the gate", cmdline, err)
 		}
 		if s := (Processes{}).StartTime(g.ID); s != g.LeaderStart || s == 0 {
@@ -394,6 +395,7 @@ func groupRuns(group int, leaderStart uint64) bool {
 }
 
 func TestAwaitExit(t *testing.T) {
+	skipOnMacOS(t, "pidfd_open")
 	cmd := exec.Command("sleep", "60")
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
