@@ -71,7 +71,11 @@ func TestDescendantsEndBeforeTheNextHolderStarts(t *testing.T) {
 func (e ending) test(t testing.TB) {
 	f := startCluster(t, 3)
 	j := newJob(t)
-	holder := j.lock(t, f, "n1", slices.Concat(e.flags, []string{"--stop-timeout", "1s", "--", j.script})...)
+	command := []string{j.script}
+	if e.polite && scriptsLeaveTheGroup() {
+		command = []string{j.self, workArgument, child}
+	}
+	holder := j.lock(t, f, "n1", slices.Concat(e.flags, []string{"--stop-timeout", "1s", "--"}, command)...)
 	j.awaitStart(t)
 	next := j.lock(t, f, "n2", "--wait", patience.String(), "--", j.self, workArgument, successor)
 	awaitWaiter(t, f, next)

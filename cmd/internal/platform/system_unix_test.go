@@ -20,3 +20,5 @@ func pause(t testing.TB, p *fleet.Process) {
 	t.Helper()
 	must(t, p.Signal(syscall.SIGSTOP))
 }
+
+func scriptsLeaveTheGroup() bool { return false }

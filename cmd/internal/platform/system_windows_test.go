@@ -25,3 +25,9 @@ func pause(t testing.TB, p *fleet.Process) {
 		t.Fatal(windows.NTStatus(status))
 	}
 }
+
+// scriptsLeaveTheGroup reports whether this is Wine, where a request to stop that is sent to the
+// group of a script does not reach its children.
+func scriptsLeaveTheGroup() bool {
+	return windows.NewLazySystemDLL("ntdll.dll").NewProc("wine_get_version").Find() == nil
+}
