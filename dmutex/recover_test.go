@@ -90,6 +90,9 @@ func TestRecoverThatFailsChangesNothing(t *testing.T) {
 			}
 		}
 		s.do("run a ab")
+		if statedir.ClockID() == "" { // This system has no clean restarts.
+			s.do("wait")
+		}
 		s.wantVoters("ab", "ab")
 	})
 }

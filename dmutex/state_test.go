@@ -128,6 +128,9 @@ func TestCopiedDirectoryJoinsAsANewMember(t *testing.T) {
 			t.Errorf("got %+v, want a learner that knows the cluster and has not resumed", got)
 		}
 		s.do("wait, wait, run b abc, kill c")
+		if statedir.ClockID() == "" { // This system has no clean restarts.
+			s.do("wait")
+		}
 		s.wantLogged("b", 1, "warning", "the state directory is a copy")
 		s.tokenAbove(token, "b", time.Second)
 	})

@@ -24,7 +24,11 @@ type advisedError struct {
 	advice string
 }
 
-func (e *advisedError) Error() string { return e.error.Error() + ": " + e.advice }
+// Error omits the period with which Windows ends its messages.
+func (e *advisedError) Error() string {
+	return strings.TrimSuffix(e.error.Error(), ".") + ": " + e.advice
+}
+
 func (e *advisedError) Unwrap() error { return e.error }
 
 // Add appends the advice for err to its message. It returns err unchanged if there is no advice,

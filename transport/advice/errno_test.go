@@ -1,17 +1,16 @@
 package advice
 
 import (
-	"io"
 	"net"
 	"syscall"
 	"testing"
 )
 
 func TestErrorsOfRealSocketsAreRecognized(t *testing.T) {
-	want := func(err error, errno syscall.Errno) {
+	want := func(err error, errnos ...syscall.Errno) {
 		t.Helper()
-		if !Is(err, errno) || Is(err, syscall.ENOSPC) {
-			t.Errorf("got %v, want only %q", err, errno)
+		if !Is(err, errnos...) || Is(err, syscall.ENOSPC) {
+			t.Errorf("got %v, want only %q", err, errnos)
 		}
 	}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -36,8 +35,10 @@ func TestErrorsOfRealSocketsAreRecognized(t *testing.T) {
 	}
 	server.(*net.TCPConn).SetLinger(0)
 	server.Close()
-	_, err = io.ReadAll(client)
-	want(err, syscall.ECONNRESET)
+	for err == nil {
+		_, err = client.Write([]byte("x"))
+	}
+	want(err, syscall.ECONNRESET, syscall.EPIPE)
 
 	_, err = net.Dial("tcp", "127.0.0.1:1")
 	want(err, syscall.ECONNREFUSED)

@@ -52,7 +52,7 @@ func forSystem(err error) string {
 	case windows.ERROR_ACCESS_DENIED:
 		return "give this user access"
 	case windows.ERROR_PATH_NOT_FOUND: // This is also syscall.ENOTDIR.
-		return "check that each directory in that path exists"
+		return "a part of that path is a file or is missing: check the path"
 	case windows.ERROR_FILE_TOO_LARGE:
 		return "choose a directory on NTFS"
 	case windows.ERROR_IO_DEVICE, windows.ERROR_CRC:

@@ -31,7 +31,7 @@ func TestAdviceSuitsWindows(t *testing.T) {
 		{file(windows.ERROR_CRC), "event log", true},
 		{file(windows.ERROR_COMMITMENT_LIMIT), "free some memory", true},
 		{file(windows.ERROR_SHARING_VIOLATION), "virus scans", false},
-		{file(windows.ERROR_PATH_NOT_FOUND), "each directory", false},
+		{file(windows.ERROR_PATH_NOT_FOUND), "is missing", false},
 		{os.NewSyscallError("CreateJobObject", windows.ERROR_ACCESS_DENIED), "give this user access", false},
 	} {
 		if got := For(test.err); !strings.Contains(got, test.want) || IsTemporary(test.err) != test.temporary {

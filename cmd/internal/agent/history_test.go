@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -80,6 +81,10 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 			"report: the lease has not been renewed, and will be lost unless members answer (host n01; missing n02, n03)",
 			`lock "report" was lost on n01: partitioned, not renewed for 900ms, no answer from n02, n03`,
 			"no lock can be acquired through this node: no quorum: no answer from n02, n03 (2 of 3 members) (addr n02:1, n03:1)",
+		}
+		if runtime.GOOS != "linux" {
+			i := slices.Index(want, "starting without a checkpoint: its state directory is empty")
+			want[i] = "starting without a checkpoint: clean restarts need Linux with /proc"
 		}
 		slices.Sort(got) // Simultaneous events have no defined order.
 		slices.Sort(want)

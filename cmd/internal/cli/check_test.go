@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -92,6 +93,9 @@ func TestCheckExplainsErrors(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
+			if test.name == "open token" && runtime.GOOS == "windows" {
+				t.Skip("Windows does not keep permissions in the mode")
+			}
 			for name, value := range test.env {
 				t.Setenv(name, value)
 			}

@@ -146,12 +146,13 @@ func TestUsageErrors(t *testing.T) {
 
 func TestGoodNamesAreNoUsageError(t *testing.T) {
 	t.Setenv("DMUTEX_API", "127.0.0.1:1")
+	program := os.Args[0] // It exists on every system.
 	for _, args := range [][]string{
-		{"lock", "nightly", "--try", "--", "true"},
+		{"lock", "nightly", "--try", "--", program},
 		{"lock", "dns/example.com", "--try"},
-		{"lock", "--try", "--", "-x", "--", "true"},
+		{"lock", "--try", "--", "-x", "--", program},
 		{"lock", "--try", "--", "-x"},
-		{"lock", "--wait", "200ms", "ü", "--", "sh", "-c", "exit 3"},
+		{"lock", "--wait", "200ms", "ü", "--", program, "-c", "exit 3"},
 		{"lock", strings.Repeat("x", 255), "--try", "--grace", "1s", "--label", strings.Repeat("x", 128)},
 	} {
 		status, _, stderr := run(t, args...)

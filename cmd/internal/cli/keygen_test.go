@@ -36,9 +36,9 @@ func TestKeygenExplainsHowToCopyTheCertificates(t *testing.T) {
 		"created  " + filepath.Join(dir, "h1.example.net") + `: member "h1.example.net", until `,
 		"created  " + filepath.Join(dir, "client") + `: clients of any name, until `,
 		"keep " + filepath.Join(dir, "ca.key") + " here",
-		"\n  for host in h1.example.net h2.example.net ops; do scp " + dir + "/$host/* root@$host:/etc/dmutex/; done\n",
-		"\n  scp " + dir + "/2001+3adb8+3a+3a1/* root@HOST:/etc/dmutex/\n",
-		"\n  scp " + dir + "/client/* root@HOST:/etc/dmutex/\n",
+		"\n  for host in h1.example.net h2.example.net ops; do scp " + shellWord(dir) + "/$host/* root@$host:/etc/dmutex/; done\n",
+		"\n  scp " + shellWord(filepath.Join(dir, "2001+3adb8+3a+3a1")) + "/* root@HOST:/etc/dmutex/\n",
+		"\n  scp " + shellWord(filepath.Join(dir, "client")) + "/* root@HOST:/etc/dmutex/\n",
 	} {
 		if !strings.Contains(stdout, want) {
 			t.Errorf("%q is not in\n%s", want, stdout)
@@ -66,7 +66,7 @@ func TestKeygenDistinguishesNewAndExistingFiles(t *testing.T) {
 		}
 		status, stdout, stderr := run(t, append([]string{"keygen", "--ca", dir, "--member", "a"}, test.args...)...)
 		for _, want := range test.want {
-			if status != exitOK || !strings.Contains(stdout, want+": ") {
+			if status != exitOK || !strings.Contains(stdout, filepath.FromSlash(want)+": ") {
 				t.Errorf("%s: status %d, %q is not in\n%s%s", test.when, status, want, stdout, stderr)
 			}
 		}

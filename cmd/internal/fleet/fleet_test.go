@@ -36,7 +36,7 @@ func TestKilledMemberRestartsAtItsAddress(t *testing.T) {
 		defer cancel()
 		lock := func(agent string) {
 			t.Helper()
-			p, err := f.Run(f.Command("lock", "--api", f.API(agent), "job", "--", "true"))
+			p, err := f.Run(f.Command("lock", "--api", f.API(agent), "job", "--", os.Args[0], "--version"))
 			if err != nil {
 				t.Fatal(err)
 			}

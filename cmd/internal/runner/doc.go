@@ -11,8 +11,6 @@
 // The guard is a large program, so [Prepare] starts it while the supervisor still waits for the
 // lock.
 //
-// On other systems there is no guard, and only the command itself is terminated.
-//
 // # Terminating the command
 //
 // Two grace periods before the deadline, the guard sends SIGTERM to the command's group. One grace
@@ -40,6 +38,12 @@
 // This description is that of Linux. The files *_bsd.go have what differs on macOS: there are no
 // subreapers, so only the command's group is within reach. The kernel kills nothing by itself, and
 // no threads are reserved. The process that waits at the gate is this program again.
+//
+// # Windows
+//
+// There is no guard, and no helper process. The command is created inside a Job Object, which its
+// descendants cannot leave, and which the kernel kills when the supervisor ends. Ctrl-Break takes
+// the place of SIGTERM. Nothing stops the command while the supervisor is paused.
 //
 // # What the host must provide
 //
