@@ -105,6 +105,7 @@ A background job in a script often reads from /dev/null, which counts as closed.
 lock does not wait for processes that CMD leaves in the background. If a signal killed CMD,
 lock stops those processes before it releases the lock. If lock was started with SIGHUP or
 SIGINT ignored, as by nohup, CMD ignores them too. Other signals are reset.
+On Windows, lock always stops background processes, and sends Ctrl-Break in place of SIGTERM.
 
 lock also stops CMD at --max-hold, at "dmutex unlock", and when the agent shuts down. To stop CMD
 or its processes, lock sends SIGTERM, and SIGKILL after --stop-timeout. It keeps the lock meanwhile,
