@@ -10,7 +10,6 @@ import (
 	"runtime"
 	"strings"
 	"sync"
-	"syscall"
 )
 
 // maxStderr is how many bytes at the end of a process's standard error are recorded.
@@ -43,6 +42,7 @@ func (l *launcher) start(cmd *exec.Cmd, log io.WriteCloser) (*Process, error) {
 	if log != nil {
 		cmd.Stderr = io.MultiWriter(&p.stderr, log)
 	}
+	allowSignals(cmd)
 	dieWithParent(cmd)
 	started := make(chan error)
 	l.jobs <- func() { started <- cmd.Start() }
@@ -88,7 +88,6 @@ func (p *Process) failure() error {
 	for _, taken := range []string{
 		"another process listens there", // The port for peers is in use.
 		" is taken",                     // The port of the API is in use.
-		syscall.Errno(10048).Error(),    // This is WSAEADDRINUSE on Windows.
 	} {
 		if strings.Contains(stderr, taken) {
 			return fmt.Errorf("%w: %s", errPortTaken, stderr)
@@ -98,7 +97,7 @@ func (p *Process) failure() error {
 }
 
 // Signal sends a signal. Its error matches [os.ErrProcessDone] when the process is dead.
-func (p *Process) Signal(s os.Signal) error { return p.cmd.Process.Signal(s) }
+func (p *Process) Signal(s os.Signal) error { return sendSignal(p.cmd.Process, s) }
 
 // Kill kills the process, even if it is paused, and waits for Done.
 func (p *Process) Kill() error {

@@ -163,7 +163,7 @@ func programRun() int {
 		}
 	}
 	result, err := Run(cfg)
-	foreground := controllingTerminal(os.Stdin) != nil && controllingTerminal(os.Stdin).isOurs()
+	foreground := controllingTerminal(os.Stdin, nil) != nil && controllingTerminal(os.Stdin, nil).isOurs()
 	_, _ = fmt.Fprintf(events, "result %d %v %d %v %v %v\n", result.Status, result.Lost, Now(), foreground, result.Stopped, err)
 	Die(result.Death)
 	return result.Status
@@ -215,8 +215,21 @@ func (o subjectOptions) catcher(t testing.TB) subjectOptions {
 	return o
 }
 
+// usesMacOSFiles reports whether .ci/macos has built the tests.
+func usesMacOSFiles() bool { return controlSocket == unix.SOCK_STREAM }
+
+// skipOnMacOS skips the test of a feature that the files for macOS lack.
+func skipOnMacOS(t testing.TB, feature string) {
+	t.Helper()
+	if usesMacOSFiles() {
+		t.Skip("macOS lacks " + feature)
+	}
+}
+
 func programEscape() {
-	if _, err := unix.Setsid(); err != nil {
+	if usesMacOSFiles() { // Only the group is within reach, so the process evades only SIGTERM.
+		signal.Ignore(unix.SIGTERM)
+	} else if _, err := unix.Setsid(); err != nil {
 		panic(err)
 	}
 	fmt.Println(os.Getpid())

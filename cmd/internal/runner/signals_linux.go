@@ -2,7 +2,6 @@ package runner
 
 import (
 	"os"
-	"os/signal"
 	"runtime"
 	"unsafe"
 
@@ -11,29 +10,6 @@ import (
 
 // signalSetSize is the size of the kernel's set of signals in bytes.
 const signalSetSize = 8
-
-// Signals catches the signals that terminate a program, and delivers them on the channel until stop
-// is called. Signals that this process inherited as ignored, as with nohup, remain ignored.
-func Signals() (signals chan os.Signal, stop func()) {
-	signals = make(chan os.Signal, 16)
-	watch := []os.Signal{unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGABRT, unix.SIGUSR1, unix.SIGUSR2}
-	for _, sig := range watch {
-		if !signal.Ignored(sig) {
-			signal.Notify(signals, sig)
-		}
-	}
-	return signals, func() { signal.Stop(signals) }
-}
-
-// catchJobControl adds the signals that matter only while a command runs.
-func catchJobControl(signals chan os.Signal) {
-	signal.Notify(signals, unix.SIGCONT, unix.SIGWINCH)
-	for _, sig := range []os.Signal{unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU} {
-		if !signal.Ignored(sig) {
-			signal.Notify(signals, sig)
-		}
-	}
-}
 
 // setDefault restores the default action of sig, which package signal cannot do once the signal has
 // been caught. It returns a function that undoes the change. The kernel's struct sigaction differs
@@ -46,6 +22,30 @@ func setDefault(sig unix.Signal) (restore func()) {
 	var standard, caught [8]uint64
 	set(&standard, &caught)
 	return func() { set(&caught, nil) }
+}
+
+// stopSignal returns the signal that suspends this process after sig has stopped the command. Call
+// restore after the suspension.
+func stopSignal(sig unix.Signal) (_ unix.Signal, restore func()) {
+	if sig == unix.SIGTTIN || sig == unix.SIGTTOU {
+		return sig, setDefault(sig) // An enclosing "dmutex lock" must see that the terminal is needed.
+	}
+	return unix.SIGSTOP, func() {}
+}
+
+// takeFromBackground moves the group of this process to the foreground. It blocks SIGTTOU, which
+// the kernel would otherwise send to the group.
+func (t *terminal) takeFromBackground() {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	var old unix.Sigset_t
+	blocked := unix.Sigset_t{}
+	blocked.Val[0] = 1 << (unix.SIGTTOU - 1)
+	if unix.PthreadSigmask(unix.SIG_BLOCK, &blocked, &old) != nil {
+		return
+	}
+	_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, t.group)
+	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil)
 }
 
 // Die kills this process with the signal in d. It returns if d has no signal. It also returns in
@@ -67,7 +67,3 @@ func Die(d Death) {
 	runtime.LockOSThread()
 	_ = unix.Tgkill(os.Getpid(), unix.Gettid(), d.Signal)
 }
-
-// IgnoreTerminalInput makes a read from the terminal fail in the background, instead of stopping
-// this process.
-func IgnoreTerminalInput() { signal.Ignore(unix.SIGTTIN) }

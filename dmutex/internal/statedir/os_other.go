@@ -2,15 +2,6 @@
 
 package statedir
 
-// lock does nothing. On this system, only the node's port excludes a second process with the same
-// settings.
-func (*directory) lock() bool { return true }
-
-func (*directory) unlock() {}
-
-// CheckLocking returns nil, because Lock promises nothing on this system.
-func (*OS) CheckLocking() error { return nil }
-
 // LacksBirthTimes returns false, because Stat promises no birth times on this system.
 func (*OS) LacksBirthTimes() bool { return false }
 

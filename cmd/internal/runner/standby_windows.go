@@ -1,5 +1,3 @@
-//go:build !linux
-
 package runner
 
 // standby is empty, because this system has no guard process.

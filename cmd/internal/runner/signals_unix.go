@@ -1,0 +1,37 @@
+//go:build unix
+
+package runner
+
+import (
+	"os"
+	"os/signal"
+
+	"golang.org/x/sys/unix"
+)
+
+// Signals catches the signals that terminate a program, and delivers them on the channel until stop
+// is called. Signals that this process inherited as ignored, as with nohup, remain ignored.
+func Signals() (signals chan os.Signal, stop func()) {
+	signals = make(chan os.Signal, 16)
+	watch := []os.Signal{unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGABRT, unix.SIGUSR1, unix.SIGUSR2}
+	for _, sig := range watch {
+		if !signal.Ignored(sig) {
+			signal.Notify(signals, sig)
+		}
+	}
+	return signals, func() { signal.Stop(signals) }
+}
+
+// catchJobControl adds the signals that matter only while a command runs.
+func catchJobControl(signals chan os.Signal) {
+	signal.Notify(signals, unix.SIGCONT, unix.SIGWINCH)
+	for _, sig := range []os.Signal{unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU} {
+		if !signal.Ignored(sig) {
+			signal.Notify(signals, sig)
+		}
+	}
+}
+
+// IgnoreTerminalInput makes a read from the terminal fail in the background, instead of stopping
+// this process.
+func IgnoreTerminalInput() { signal.Ignore(unix.SIGTTIN) }
