@@ -190,3 +190,12 @@ def test_tls_and_a_replaced_token(name, program, start_agent, tmp_path, monkeypa
     with pytest.raises(dmutex.LockError, match="API token"):
         until(lambda: is_free(name, old) is None)
     assert is_free(name, timeout=20)
+
+
+def test_once_rejects_an_asynchronous_generator(name):
+    async def job(lease):
+        yield
+
+    with pytest.raises(TypeError):
+        dmutex.once(name, "ever", job)
+    assert dmutex.once(name, "ever", id)

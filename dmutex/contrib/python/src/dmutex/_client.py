@@ -129,8 +129,9 @@ def _run_job(lease: Lease, job: Callable[[Lease], object]) -> None:
     lease.check()  # After a pause, another run may have succeeded.
     try:
         result = job(lease)
-        if inspect.isawaitable(result) or inspect.isgenerator(result):
-            raise TypeError("the job has returned its work undone: pass a plain function")
+        if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+            raise TypeError("the job has returned an awaitable or a generator, so its work has not "
+                            "run: pass a plain function")
     except BaseException as error:
         failure = {"state": "failed", "detail": repr(error)[:80], "now": _wall_clock()}
         with contextlib.suppress(LockError):  # The attempt counts as failed in any case.
