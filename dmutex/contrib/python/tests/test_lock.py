@@ -199,3 +199,13 @@ def test_once_rejects_an_asynchronous_generator(name):
     with pytest.raises(TypeError):
         dmutex.once(name, "ever", job)
     assert dmutex.once(name, "ever", id)
+
+
+def test_once_reports_a_wrong_address(python):
+    job = python(f"""
+        try:
+            dmutex.Client({free_address()!r}).once(name, "ever", id)
+        except dmutex.UnavailableError:
+            sys.exit(3)
+    """)
+    assert job.wait(20) == 3

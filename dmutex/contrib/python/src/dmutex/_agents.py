@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import logging
+import math
 import os
 import re
 import socket
@@ -26,6 +27,7 @@ FAILURE_MEMORY = 30.0  # How long an agent that has failed is tried last.
 STARTUP_PATIENCE = 2.0  # If no agent has ever responded, the address may be wrong.
 POLL_MS = 1000  # How long an agent delays its response to a call that waits.
 POLL_TIMEOUT = 3.0
+MAX_WAIT = 86400.0  # The longest wait that an agent accepts. Each call restarts it.
 
 ADDRESS = re.compile(r"(?:(https?)://)?(?:\[([\w:.%]+)\]|([\w.-]*)):(\d{1,5})/?", re.ASCII)
 TEMPORARY_CODES = ("closed", "config_mismatch", "internal", "no_quorum", "overloaded")
@@ -128,8 +130,10 @@ class Agents:
             unresolved = UnavailableError(f"cannot resolve the agent's host {self._hosts[0][0]}: "
                                           "check the address in DMUTEX_API", "unreachable")
             best = min([*errors, unresolved], key=lambda error: error.code == "unreachable")
-            limit = patience if patience is not None or self._responded else STARTUP_PATIENCE
-            if limit is not None and now() - began >= limit:
+            limit = math.inf if patience is None else patience
+            if limit > MAX_WAIT and not self._responded:
+                limit = STARTUP_PATIENCE
+            if now() - began >= limit:
                 raise best
             if not warned and now() - began > 2 * STARTUP_PATIENCE:
                 log.warning("still retrying: %s", best)

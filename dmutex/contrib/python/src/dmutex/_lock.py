@@ -13,11 +13,11 @@ import weakref
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar, cast
 
-from ._agents import Agents, lock_path, log
+from ._agents import MAX_WAIT, Agents, lock_path, log
 from ._clock import never
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError
 from ._lease import Lease
-from ._session import MAX_WAIT, Session
+from ._session import Session
 
 F = TypeVar("F")
 

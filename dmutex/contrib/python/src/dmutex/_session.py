@@ -17,13 +17,12 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ._agents import POLL_MS, POLL_TIMEOUT, Agent, Agents, lock_path, log
+from ._agents import MAX_WAIT, POLL_MS, POLL_TIMEOUT, Agent, Agents, lock_path, log
 from ._clock import STEP, Latch, Stopwatch, now
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
 
 CALL_TIMEOUT = 1.0  # It limits one renewal or release.
 TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailable agent.
-MAX_WAIT = 86400.0  # The longest wait that an agent accepts. Each call restarts it.
 
 
 class Session(threading.Thread):
