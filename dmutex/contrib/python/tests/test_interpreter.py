@@ -148,3 +148,22 @@ def test_the_exit_releases_unless_a_thread_may_work(name, python):
         threading.Thread(target=time.sleep, args=[99], daemon=True).start()
     """).wait(60) == 0
     assert not is_free(name)
+
+
+def test_a_block_does_not_start_after_a_loss(name, force):
+    async def hold():
+        async with dmutex.lock(name):
+            pytest.fail("the block has started")
+
+    async def main():
+        with dmutex.lock(name):  # This makes the task wait.
+            task = asyncio.create_task(hold())
+            await asyncio.sleep(0)
+        [session] = [s for s in sessions() if s.lock_name == name and not s.is_ending()]
+        session.decided.wait()  # The event loop is blocked from the grant until the loss.
+        force(name)
+        until(lambda: session.loss)
+        await task
+
+    with pytest.raises(dmutex.LockNotOwnedError):
+        asyncio.run(main())

@@ -88,7 +88,8 @@ class Lock:
         """Wait for the lock, and return False if another caller holds it until the timeout.
 
         The default timeout is that of the lock, and -1 means no limit. If no agent is available,
-        the call raises UnavailableError.
+        the call raises UnavailableError. If the lease has already ended, because the caller was
+        paused, the call raises LockNotOwnedError.
         """
         if not blocking and timeout not in (None, -1):
             raise ValueError("can't specify a timeout for a non-blocking call")
@@ -197,6 +198,7 @@ class Lock:
         if session.failure:
             raise session.failure
         lease = Lease(session)
+        lease.check()  # The caller may have been paused since the grant.
         self._leases()  # This drops the released leases.
         self._held[lease] = _caller()
         return lease
