@@ -209,3 +209,20 @@ def test_once_reports_a_wrong_address(python):
             sys.exit(3)
     """)
     assert job.wait(20) == 3
+
+
+def test_an_exit_stack_never_releases_another_lease(name):
+    slots = dmutex.lock(name, limit=3)
+    with ThreadPoolExecutor(1) as other, slots as lease:
+        stack = contextlib.ExitStack()
+        other.submit(stack.enter_context, slots).result()
+        stack.close()
+        lease.check()
+
+        assert slots.acquire()
+        stack.enter_context(slots)
+        with pytest.raises(dmutex.LockError, match="which lease"):
+            other.submit(stack.close).result()
+        slots.release()
+        slots.release()
+        lease.check()

@@ -167,14 +167,22 @@ class Lock:
         return session
 
     def _end_statement(self, entered: Sequence[Session]) -> Session | None:
-        if entered:
-            session = entered[0]
-        elif lease := self._own() or next(iter(self._leases()), None):
-            session = lease._session  # Another thread or task may close an ExitStack.
-        else:
+        session = entered[0] if entered else self._stacked_session()
+        if not session:
             return None
         session.ending.open()
         return session if session.pid == os.getpid() else None
+
+    def _stacked_session(self) -> Session | None:
+        """Return the session of an ExitStack, which another thread or task may close."""
+        callers = {lease._session: caller for lease, caller in self._leases().items()}
+        candidates = [s for s in callers if s.abandoned is never]  # They have no with statement.
+        if own := [s for s in candidates if callers[s] is _caller()]:
+            return own[-1]
+        if len(candidates) > 1:
+            raise LockError(f"cannot determine which lease of {self.name!r} to release: "
+                            "use a separate lock object for each ExitStack")
+        return candidates[0] if candidates else None
 
     def _prepare(self, timeout: float | None, abandoned: Callable[[], bool]) -> Session:
         caller = _caller()

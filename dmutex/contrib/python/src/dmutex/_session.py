@@ -52,7 +52,7 @@ class Session(threading.Thread):
 
         self._timeout = timeout
         self._wait_ends = now() + (math.inf if timeout is None else timeout)
-        self._abandoned = abandoned
+        self.abandoned = abandoned
         self._request = ""  # The secret of the request, while an agent may have it.
         self._stopwatch = Stopwatch()
         self._deadline = 0.0  # The lease is valid until this reading of now().
@@ -60,7 +60,7 @@ class Session(threading.Thread):
         self._renew_at = 0.0
 
     def is_ending(self) -> bool:
-        return self.ending.is_open or self._abandoned() or self.pid != os.getpid()
+        return self.ending.is_open or self.abandoned() or self.pid != os.getpid()
 
     def confirm(self) -> LockNotOwnedError | None:
         """Return why the lease is not valid. Past the deadline, wait for a renewal or the loss."""
