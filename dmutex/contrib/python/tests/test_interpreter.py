@@ -167,3 +167,33 @@ def test_a_block_does_not_start_after_a_loss(name, force):
 
     with pytest.raises(dmutex.LockNotOwnedError):
         asyncio.run(main())
+
+
+def test_the_garbage_collector_closes_a_generator(python):
+    assert python("""
+        import gc
+        def generator():
+            with dmutex.lock(name):
+                yield
+        cycle = [generator()]
+        cycle.append(cycle)
+        next(cycle[0])
+        [session] = [t for t in threading.enumerate() if t.daemon]
+        del cycle
+        session.agents.call = lambda *a, call=session.agents.call: (gc.collect(), call(*a))[1]
+        session.join(10)
+        sys.exit(session.is_alive())
+    """).wait(30) == 0
+
+
+def test_a_finalizer_cannot_acquire_at_the_exit(python):
+    process = python("""
+        class Finalizer:
+            def __del__(self, lock=dmutex.lock(name), error=dmutex.LockError, exit=os._exit):
+                try:
+                    lock.acquire()
+                except error:
+                    exit(3)
+        finalizer = Finalizer()
+    """)
+    assert process.wait(20) == 3

@@ -8,6 +8,7 @@ import contextvars
 import functools
 import json
 import os
+import sys
 import threading
 import weakref
 from collections.abc import Callable, Sequence
@@ -146,7 +147,9 @@ class Lock:
     def __exit__(
         self, kind: object, error: object, traceback: object, entered: Sequence[Session] = ()
     ) -> None:
-        if session := self._end_statement(entered):
+        session = self._end_statement(entered)
+        # The garbage collector can close a generator in a session's thread, which must not block.
+        if session and not isinstance(threading.current_thread(), Session):
             session.finished.wait()
             _report(session, error)
 
@@ -185,6 +188,8 @@ class Lock:
         return candidates[0] if candidates else None
 
     def _prepare(self, timeout: float | None, abandoned: Callable[[], bool]) -> Session:
+        if sys.is_finalizing():  # Starting a thread would block forever.
+            raise LockError(f"cannot acquire {self.name!r} while the interpreter is exiting")
         caller = _caller()
         active = [(c, s) for c, s in _started.get() if s.is_alive() and not s.is_ending()]
         endless = timeout is None or timeout > MAX_WAIT
