@@ -197,3 +197,15 @@ def test_a_finalizer_cannot_acquire_at_the_exit(python):
         finalizer = Finalizer()
     """)
     assert process.wait(20) == 3
+
+
+def test_a_signal_handler_stores_a_value(name, python):
+    assert python("""
+        import signal
+        with dmutex.lock(name) as lease:
+            signal.signal(signal.SIGTERM, lambda *_: (lease.set("checkpoint"), sys.exit()))
+            sys.setprofile(lambda frame, *_: frame.f_code.co_name == "_exchange"
+                           and signal.raise_signal(signal.SIGTERM))
+            lease.get()
+    """).wait(20) == 0
+    assert dmutex.peek(name) == b"checkpoint"

@@ -33,7 +33,7 @@ class Lease:
         self.lost: threading.Event = session.lost
         self.step_down = session.step_down
         self._session = session
-        self._storing = threading.Lock()
+        self._storing = threading.RLock()  # A signal handler may interrupt a call with its own.
         self._sequence = itertools.count(1)
 
     @property
