@@ -226,3 +226,11 @@ def test_an_exit_stack_never_releases_another_lease(name):
         slots.release()
         slots.release()
         lease.check()
+
+
+def test_the_size_of_a_value(name):
+    with dmutex.lock(name) as lease:
+        lease.set(bytes(1024))
+        for data in ["é" * 513, bytes(1 << 20)]:
+            with pytest.raises(ValueError, match="1024 at most"):
+                lease.set(data)

@@ -13,6 +13,7 @@ from ._clock import STEP, Stopwatch
 from ._errors import LockError, LockNotOwnedError
 from ._session import Session
 
+MAX_VALUE_BYTES = 1024
 STORAGE_TIMEOUT = 20.0  # It limits all attempts together.
 ATTEMPT_TIMEOUT = 16.0  # An agent responds within 15 seconds.
 RETRIED_CODES = ("closed", "out_of_order", "overloaded", "timeout", "unreachable")
@@ -74,6 +75,8 @@ class Lease:
         have happened, and the next get() under any lease shows whether it did.
         """
         raw = data.encode() if isinstance(data, str) else data
+        if len(raw) > MAX_VALUE_BYTES:
+            raise ValueError(f"the value has {len(raw)} bytes: store {MAX_VALUE_BYTES} at most")
         body: dict[str, object] = {"data": base64.b64encode(raw).decode()}
         if ttl is not None:
             if not ttl > 0:
