@@ -148,3 +148,64 @@ def test_the_exit_releases_unless_a_thread_may_work(name, python):
         threading.Thread(target=time.sleep, args=[99], daemon=True).start()
     """).wait(60) == 0
     assert not is_free(name)
+
+
+def test_a_block_does_not_start_after_a_loss(name, force):
+    async def hold():
+        async with dmutex.lock(name):
+            pytest.fail("the block has started")
+
+    async def main():
+        with dmutex.lock(name):  # This makes the task wait.
+            task = asyncio.create_task(hold())
+            await asyncio.sleep(0)
+        [session] = [s for s in sessions() if s.lock_name == name and not s.is_ending()]
+        session.decided.wait()  # The event loop is blocked from the grant until the loss.
+        force(name)
+        until(lambda: session.loss)
+        await task
+
+    with pytest.raises(dmutex.LockNotOwnedError):
+        asyncio.run(main())
+
+
+def test_the_garbage_collector_closes_a_generator(python):
+    assert python("""
+        import gc
+        def generator():
+            with dmutex.lock(name):
+                yield
+        cycle = [generator()]
+        cycle.append(cycle)
+        next(cycle[0])
+        [session] = [t for t in threading.enumerate() if t.daemon]
+        del cycle
+        session.agents.call = lambda *a, call=session.agents.call: (gc.collect(), call(*a))[1]
+        session.join(10)
+        sys.exit(session.is_alive())
+    """).wait(30) == 0
+
+
+def test_a_finalizer_cannot_acquire_at_the_exit(python):
+    process = python("""
+        class Finalizer:
+            def __del__(self, lock=dmutex.lock(name), error=dmutex.LockError, exit=os._exit):
+                try:
+                    lock.acquire()
+                except error:
+                    exit(3)
+        finalizer = Finalizer()
+    """)
+    assert process.wait(20) == 3
+
+
+def test_a_signal_handler_stores_a_value(name, python):
+    assert python("""
+        import signal
+        with dmutex.lock(name) as lease:
+            signal.signal(signal.SIGTERM, lambda *_: (lease.set("checkpoint"), sys.exit()))
+            sys.setprofile(lambda frame, *_: frame.f_code.co_name == "_exchange"
+                           and signal.raise_signal(signal.SIGTERM))
+            lease.get()
+    """).wait(20) == 0
+    assert dmutex.peek(name) == b"checkpoint"

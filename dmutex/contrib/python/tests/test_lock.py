@@ -190,3 +190,47 @@ def test_tls_and_a_replaced_token(name, program, start_agent, tmp_path, monkeypa
     with pytest.raises(dmutex.LockError, match="API token"):
         until(lambda: is_free(name, old) is None)
     assert is_free(name, timeout=20)
+
+
+def test_once_rejects_an_asynchronous_generator(name):
+    async def job(lease):
+        yield
+
+    with pytest.raises(TypeError):
+        dmutex.once(name, "ever", job)
+    assert dmutex.once(name, "ever", id)
+
+
+def test_once_reports_a_wrong_address(python):
+    job = python(f"""
+        try:
+            dmutex.Client({free_address()!r}).once(name, "ever", id)
+        except dmutex.UnavailableError:
+            sys.exit(3)
+    """)
+    assert job.wait(20) == 3
+
+
+def test_an_exit_stack_never_releases_another_lease(name):
+    slots = dmutex.lock(name, limit=3)
+    with ThreadPoolExecutor(1) as other, slots as lease:
+        stack = contextlib.ExitStack()
+        other.submit(stack.enter_context, slots).result()
+        stack.close()
+        lease.check()
+
+        assert slots.acquire()
+        stack.enter_context(slots)
+        with pytest.raises(dmutex.LockError, match="which lease"):
+            other.submit(stack.close).result()
+        slots.release()
+        slots.release()
+        lease.check()
+
+
+def test_the_size_of_a_value(name):
+    with dmutex.lock(name) as lease:
+        lease.set(bytes(1024))
+        for data in ["é" * 513, bytes(1 << 20)]:
+            with pytest.raises(ValueError, match="1024 at most"):
+                lease.set(data)

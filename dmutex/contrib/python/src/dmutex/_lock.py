@@ -8,16 +8,17 @@ import contextvars
 import functools
 import json
 import os
+import sys
 import threading
 import weakref
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar, cast
 
-from ._agents import Agents, lock_path, log
+from ._agents import MAX_WAIT, Agents, lock_path, log
 from ._clock import never
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError
 from ._lease import Lease
-from ._session import MAX_WAIT, Session
+from ._session import Session
 
 F = TypeVar("F")
 
@@ -88,7 +89,8 @@ class Lock:
         """Wait for the lock, and return False if another caller holds it until the timeout.
 
         The default timeout is that of the lock, and -1 means no limit. If no agent is available,
-        the call raises UnavailableError.
+        the call raises UnavailableError. If the lease has already ended, because the caller was
+        paused, the call raises LockNotOwnedError.
         """
         if not blocking and timeout not in (None, -1):
             raise ValueError("can't specify a timeout for a non-blocking call")
@@ -145,7 +147,9 @@ class Lock:
     def __exit__(
         self, kind: object, error: object, traceback: object, entered: Sequence[Session] = ()
     ) -> None:
-        if session := self._end_statement(entered):
+        session = self._end_statement(entered)
+        # The garbage collector can close a generator in a session's thread, which must not block.
+        if session and not isinstance(threading.current_thread(), Session):
             session.finished.wait()
             _report(session, error)
 
@@ -166,16 +170,26 @@ class Lock:
         return session
 
     def _end_statement(self, entered: Sequence[Session]) -> Session | None:
-        if entered:
-            session = entered[0]
-        elif lease := self._own() or next(iter(self._leases()), None):
-            session = lease._session  # Another thread or task may close an ExitStack.
-        else:
+        session = entered[0] if entered else self._stacked_session()
+        if not session:
             return None
         session.ending.open()
         return session if session.pid == os.getpid() else None
 
+    def _stacked_session(self) -> Session | None:
+        """Return the session of an ExitStack, which another thread or task may close."""
+        callers = {lease._session: caller for lease, caller in self._leases().items()}
+        candidates = [s for s in callers if s.abandoned is never]  # They have no with statement.
+        if own := [s for s in candidates if callers[s] is _caller()]:
+            return own[-1]
+        if len(candidates) > 1:
+            raise LockError(f"cannot determine which lease of {self.name!r} to release: "
+                            "use a separate lock object for each ExitStack")
+        return candidates[0] if candidates else None
+
     def _prepare(self, timeout: float | None, abandoned: Callable[[], bool]) -> Session:
+        if sys.is_finalizing():  # Starting a thread would block forever.
+            raise LockError(f"cannot acquire {self.name!r} while the interpreter is exiting")
         caller = _caller()
         active = [(c, s) for c, s in _started.get() if s.is_alive() and not s.is_ending()]
         endless = timeout is None or timeout > MAX_WAIT
@@ -197,6 +211,7 @@ class Lock:
         if session.failure:
             raise session.failure
         lease = Lease(session)
+        lease.check()  # The caller may have been paused since the grant.
         self._leases()  # This drops the released leases.
         self._held[lease] = _caller()
         return lease

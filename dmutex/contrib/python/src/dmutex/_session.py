@@ -17,13 +17,12 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ._agents import POLL_MS, POLL_TIMEOUT, Agent, Agents, lock_path, log
+from ._agents import MAX_WAIT, POLL_MS, POLL_TIMEOUT, Agent, Agents, lock_path, log
 from ._clock import STEP, Latch, Stopwatch, now
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
 
 CALL_TIMEOUT = 1.0  # It limits one renewal or release.
 TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailable agent.
-MAX_WAIT = 86400.0  # The longest wait that an agent accepts. Each call restarts it.
 
 
 class Session(threading.Thread):
@@ -53,7 +52,7 @@ class Session(threading.Thread):
 
         self._timeout = timeout
         self._wait_ends = now() + (math.inf if timeout is None else timeout)
-        self._abandoned = abandoned
+        self.abandoned = abandoned
         self._request = ""  # The secret of the request, while an agent may have it.
         self._stopwatch = Stopwatch()
         self._deadline = 0.0  # The lease is valid until this reading of now().
@@ -61,7 +60,7 @@ class Session(threading.Thread):
         self._renew_at = 0.0
 
     def is_ending(self) -> bool:
-        return self.ending.is_open or self._abandoned() or self.pid != os.getpid()
+        return self.ending.is_open or self.abandoned() or self.pid != os.getpid()
 
     def confirm(self) -> LockNotOwnedError | None:
         """Return why the lease is not valid. Past the deadline, wait for a renewal or the loss."""
