@@ -48,12 +48,13 @@ def program(tmp_path_factory):
 def start_agent(program, tmp_path_factory):
     agents = []
 
-    def start(*flags):
+    def start(*flags, peers=None, bootstrap="a"):
         api = free_address()
         env = {k: v for k, v in os.environ.items() if not k.startswith("DMUTEX_")}
         agents.append(subprocess.Popen(
-            [program, "agent", "--name", "a", "--peers", "a=" + free_address(), "--bootstrap", "a",
-             "--state", tmp_path_factory.mktemp("agent") / "state", "--api", api, *flags], env=env))
+            [program, "agent", "--name", "a", "--peers", peers or "a=" + free_address(),
+             "--bootstrap", bootstrap, "--state", tmp_path_factory.mktemp("agent") / "state",
+             "--api", api, *flags], env=env))
         return api, agents[-1]
 
     yield start

@@ -234,3 +234,15 @@ def test_the_size_of_a_value(name):
         for data in ["é" * 513, bytes(1 << 20)]:
             with pytest.raises(ValueError, match="1024 at most"):
                 lease.set(data)
+
+
+def test_locked_does_not_guess_without_a_quorum(start_agent, name):
+    peers = f"a={free_address()},b={free_address()}"
+    api, _ = start_agent(peers=peers, bootstrap="a,b")
+
+    def code():
+        with pytest.raises(dmutex.UnavailableError) as raised:
+            dmutex.Client(api).lock(name).locked()
+        return raised.value.code
+
+    until(lambda: code() == "no_quorum", limit=60)  # The first calls may not reach the agent.

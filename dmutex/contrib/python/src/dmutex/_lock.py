@@ -16,7 +16,7 @@ from typing import Any, TypeVar, cast
 
 from ._agents import MAX_WAIT, Agents, lock_path, log
 from ._clock import never
-from ._errors import LockError, LockNotOwnedError, LockTimeoutError
+from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
 from ._lease import Lease
 from ._session import Session
 
@@ -119,9 +119,15 @@ class Lock:
         return lease is not None and not lease.lost.is_set()
 
     def locked(self) -> bool:
-        """Ask an agent whether anyone holds the lock. The result is only a hint."""
+        """Ask an agent whether anyone holds the lock. The result is only a hint.
+
+        It raises UnavailableError if the agent has no quorum, and knows of no holder.
+        """
         state = self._agents.get(lock_path(self.name))
-        return any(holder["holds"] for holder in state.get("holders") or ())
+        held = any(holder["holds"] for holder in state.get("holders") or ())
+        if not held and not state["available"]:
+            raise UnavailableError(f"no quorum: the holder of {self.name!r} is unknown", "no_quorum")
+        return held
 
     def __enter__(self) -> Lease:
         session = self._prepare_statement()
