@@ -47,11 +47,15 @@ jobs:
   platform:
     name: ${{ matrix.os }}
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 30
+    timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
-        os: [macos-15, windows-2025]
+        include:
+          - os: macos-15
+            packages: ./cmd/internal/platform ./cmd/internal/runner ./dmutex/internal/statedir
+          - os: windows-2025
+            packages: ./...
     steps:
       - uses: actions/checkout@v6
         with:
@@ -60,4 +64,4 @@ jobs:
         with:
           go-version: 1.26.x
           check-latest: true
-      - run: go test -v ./cmd/internal/platform ./cmd/internal/runner ./dmutex/internal/statedir
+      - run: go test -p 1 -timeout 30m ${{ matrix.packages }}
