@@ -35,9 +35,9 @@
 //
 // # macOS
 //
-// This description is that of Linux. The files *_bsd.go have what differs on macOS: there are no
-// subreapers, so only the command's group is within reach. The kernel kills nothing by itself, and
-// no threads are reserved. The process that waits at the gate is this program again.
+// The sections above describe Linux. The files *_bsd.go implement the differences. macOS has no
+// subreapers, so only the command's group can be killed reliably. The kernel kills nothing by
+// itself, and no threads are reserved. The process that waits at the gate is this program again.
 //
 // # Windows
 //

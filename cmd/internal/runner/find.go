@@ -58,8 +58,8 @@ func isMissing(err error) bool {
 func searchHint(name string) string {
 	switch {
 	case strings.ContainsAny(name, " \t\n"):
-		return ": to run a shell command line, write sh -c before it"
-	case !strings.ContainsRune(name, filepath.Separator):
+		return ": to run a shell command line, write " + shellPrefix + " before it"
+	case !strings.ContainsRune(filepath.ToSlash(name), '/'):
 		return " in PATH, which is " + cmp.Or(os.Getenv("PATH"), "empty")
 	case filepath.IsAbs(name):
 		return ""

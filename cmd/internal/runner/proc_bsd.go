@@ -4,8 +4,8 @@ package runner
 
 import "errors"
 
-// This system has no release, and its processes cannot be listed. The command's group therefore
-// counts as running for as long as the kernel knows it.
+// dmutex is not released for this system, and cannot list its processes. The command's group
+// therefore counts as running for as long as it exists.
 
 func (procStat) running() bool { return true }
 

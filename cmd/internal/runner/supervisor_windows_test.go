@@ -153,15 +153,34 @@ func TestCommandReceivesArgumentsVariablesAndStreams(t *testing.T) {
 
 func TestBatchFileReceivesItsArguments(t *testing.T) {
 	c := newCommand(t, "echo")
-	script := filepath.Join(c.dir, "a job.CMD")
+	script := filepath.Join(c.dir, "a %OS% job.CMD")
 	must(t, os.WriteFile(script, []byte(`@"`+c.Path+`" %*`), 0o600))
-	args := []string{"a b", "c&d", "", "e"}
+	args := []string{"a b", "c&d", "", `C:\a b\`, "e"}
 	c.Path = script
 	c.Args = append([]string{script}, args...)
 	result, err := Run(&c.Config)
 	must(t, err)
 	if got, want := c.read("output"), fmt.Sprintf("%q  ", args); got != want || result.Status != 3 {
 		t.Errorf("got %q and %+v, want %q and the status 3", got, result, want)
+	}
+}
+
+func TestBatchFileRefusesLineBreaks(t *testing.T) {
+	c := newCommand(t, "echo")
+	c.Path = "job.bat"
+	c.Args = []string{c.Path, "a\nb"}
+	if result, err := Run(&c.Config); err == nil || !result.NotStarted {
+		t.Errorf("got %+v, %v, want a refusal", result, err)
+	}
+}
+
+func TestFindGivesAdviceForWindows(t *testing.T) {
+	dir, err := os.Getwd()
+	must(t, err)
+	for name, want := range map[string]string{"echo a": "write cmd /c before it", "./none": "not found in " + dir} {
+		if _, _, err := Find(name); err == nil || !strings.HasSuffix(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", name, err, want)
+		}
 	}
 }
 
