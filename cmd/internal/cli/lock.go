@@ -144,8 +144,8 @@ After the lock is lost, the following may still be running:
   - work that CMD has passed to a daemon or to another machine
   - everything, for the rest of the lease (up to the lease TTL) after a virtual machine was
     paused, and briefly after the machine slept; only the fencing token protects against this
-  - on macOS: processes that left CMD's process group, and everything if lock and the guard
-    are both stopped or killed
+  - on macOS: processes that left CMD's process group, including the command of a nested
+    lock, and everything if lock and the guard are both stopped or killed
   - on Windows, which has no guard: everything, while lock is paused
 
 NAME is compared byte by byte. It may look like a path, but it does not refer to a file.
