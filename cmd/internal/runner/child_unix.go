@@ -21,8 +21,8 @@ type child struct {
 }
 
 // startChild creates the command's process in a new process group. The process waits on a pipe
-// (see startGate), and executes the command only after open is called. It inherits the standard streams
-// of this process.
+// (see startGate), and executes the command only after open is called. It inherits the standard
+// streams of this process.
 func startChild(path string, argv, env []string) (*child, error) {
 	var pipe [2]int
 	if err := openPipe(&pipe); err != nil {

@@ -22,8 +22,8 @@ func killAll(group, spared int) (living []procStat, complete bool) {
 }
 
 // descendants returns the running members of the group and the running descendants of this process,
-// except spared. It includes the descendants of zombies. If complete is false, the list of processes
-// could not be read, and further processes may be running.
+// except spared. It includes the descendants of zombies. If complete is false, the list of
+// processes could not be read, and further processes may be running.
 func descendants(group, spared int) (living []procStat, complete bool) {
 	parents := make(map[int]int)
 	complete = scanProcesses(func(s procStat) {
