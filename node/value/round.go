@@ -33,7 +33,8 @@ func (r *round) add(e envelope) {
 func (m *Machine) newRound(request Message) round {
 	m.lastRound++
 	request.Round = m.lastRound
-	return round{request: &request, began: m.host.Now(), sent: m.host.Now()}
+	now := m.host.Now()
+	return round{request: &request, began: now, sent: now, version: m.host.Configurations()[0].Version}
 }
 
 // broadcast sends the request of a round to each voter whose reply does not count under the latest
