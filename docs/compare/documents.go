@@ -18,31 +18,9 @@ const (
 func updateDocuments(t *table, full string) error {
 	return errors.Join(
 		replaceResults("README.md", full),
-		replaceResults(filepath.Join(repository, "README.md"), summary(t)),
-		replaceResults(filepath.Join(repository, "docs", "WHY-NOT-RAFT.md"), againstRaft(t)),
+		replaceResults(filepath.Join(repository, "docs", "internals", "WHY-NOT-RAFT.md"), againstRaft(t)),
 		os.WriteFile("chart.svg", []byte(chart(t)), 0o644),
 	)
-}
-
-// summary returns the table of the main README. Its rows add to the chart, and include those in
-// which dmutex is behind.
-func summary(t *table) string {
-	var rows []row
-	for _, key := range [][2]string{
-		{fiveSites, labelAcquire},
-		{fiveSites, labelUpdate},
-		{localhost, labelAcquire},
-		{localhost, labelHandoff},
-		{localhost, labelCommand},
-		{localhost, labelKill},
-		{localhost, labelKillCommand},
-		{localhost, labelShortTTL},
-	} {
-		r := *t.find(key[0], key[1])
-		r.label = r.setting + ": " + r.label
-		rows = append(rows, r)
-	}
-	return markdownTable("less is better", rows, titleDmutex, titleRedsync, titleEtcd, titleRedislock)
 }
 
 // againstRaft returns the table of WHY-NOT-RAFT.md.

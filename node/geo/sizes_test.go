@@ -77,11 +77,11 @@ func TestSizesAreDocumented(t *testing.T) {
 	for _, n := range []int{3, 5, 7, 15, 31} {
 		want += sizeRow(t, n)
 	}
-	document, err := os.ReadFile("../../docs/LIMITS.md")
+	document, err := os.ReadFile("../../docs/internals/COSTS.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(string(document), want) {
-		t.Errorf("the table of sizes in docs/LIMITS.md must have these rows:\n%s", want)
+		t.Errorf("the table of sizes in docs/internals/COSTS.md must have these rows:\n%s", want)
 	}
 }

@@ -30,16 +30,15 @@ func guideBlock(t *testing.T, file, info string) string {
 }
 
 func TestAlertsLinkToTheirSectionsAndHaveScenarios(t *testing.T) {
-	_, sections, _ := strings.Cut(read(t, "docs/TROUBLESHOOTING.md"), "\n## Alerts\n")
 	rules := strings.Split(read(t, alertsFile), "- alert: ")[1:]
-	if got := strings.Count(sections, "\n### "); got != len(rules) {
-		t.Errorf("TROUBLESHOOTING.md has %d sections for %d alerts", got, len(rules))
+	if got := strings.Count(read(t, "docs/ALERTS.md"), "\n## "); got != len(rules) {
+		t.Errorf("ALERTS.md has %d sections for %d alerts", got, len(rules))
 	}
 	for _, rule := range rules {
 		name, _, _ := strings.Cut(rule, "\n")
-		link := "runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#" + anchor(name) + "\n"
-		if !strings.Contains(rule, link) || !resolves(root+"/docs/TROUBLESHOOTING.md", anchor(name)) {
-			t.Errorf("%s does not link to its section in TROUBLESHOOTING.md", name)
+		link := "runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#" + anchor(name) + "\n"
+		if !strings.Contains(rule, link) || !resolves(root+"/docs/ALERTS.md", anchor(name)) {
+			t.Errorf("%s does not link to its section in ALERTS.md", name)
 		}
 		raises := func(s alertScenario) bool { return strings.Contains(fmt.Sprint(s.want), name) }
 		if !slices.ContainsFunc(alertScenarios(), raises) {
@@ -366,7 +365,7 @@ func TestAlerts(t *testing.T) {
 // Another release has the same problems, and must be left to its own rules.
 func TestAlertsOfTheChart(t *testing.T) {
 	t.Parallel()
-	values := writeFile(t, t.TempDir(), "values.yaml", guideBlock(t, "KUBERNETES.md", "yaml values.yaml"))
+	values := writeFile(t, t.TempDir(), "values.yaml", guideBlock(t, "KUBERNETES-OPERATING.md", "yaml values.yaml"))
 	manifest := output(t, "helm", "template", "dmutex", filepath.Join(root, chart), "--namespace", "default", "--values", values,
 		"--set", "tls.existingSecret=a,api.existingSecret=b,bootstrap=false", "--show-only", "templates/prometheusrule.yaml")
 	_, rules, _ := strings.Cut(manifest, "\nspec:\n")

@@ -45,13 +45,13 @@ func run(t testing.TB, dir, name string, args ...string) string {
 	return string(out)
 }
 
-// testGoProgram runs the README's program. The first process must log which members it is waiting
+// testGoProgram runs the program of EMBED.md. The first process must log which members it is waiting
 // for. When all three have started, they must take turns, and two must continue without the third.
 func testGoProgram(t *testing.T) {
 	needMachines(t)
-	programs := slices.DeleteFunc(blocks(t), func(b block) bool { return b.file != "README.md" || b.info != "go" })
+	programs := slices.DeleteFunc(blocks(t), func(b block) bool { return b.file != "EMBED.md" || b.info != "go" })
 	if len(programs) != 1 {
-		t.Fatalf("README.md has %d Go programs, want one", len(programs))
+		t.Fatalf("EMBED.md has %d Go programs, want one", len(programs))
 	}
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(programs[0].text), 0o600); err != nil {
@@ -85,24 +85,36 @@ func testCommands(t *testing.T, bin string) {
 			}
 		}
 	}
-	scripts["OPERATING.md"], scripts["OPERATING.md with dead hosts"] = operating(t)
+	scripts["OPERATING.md"] = holdLock + scripts["OPERATING.md"] + releaseLock
+	scripts["MEMBERS.md"], scripts["MEMBERS.md with dead hosts"] = memberChanges(t)
 	for file, script := range scripts {
 		if !slices.Contains([]string{"README.md", "START.md", "FAILOVER.md"}, file) {
 			script = start + script
 		}
 		t.Run(file, func(t *testing.T) {
 			t.Parallel()
+			if _, err := exec.LookPath("jq"); err != nil && strings.Contains(script, "| jq ") {
+				t.Skipf("this guide is not run: %v", err)
+			}
 			stall.Try(t, func(t testing.TB) { checkScript(t, bin, script) })
 		})
 	}
 }
 
-// operating returns two scripts from the commands of OPERATING.md. Both hold a lock while the
+// The commands between holdLock and releaseLock must not interrupt a job on h1.
+const (
+	holdLock = `ssh h1 "cd $PWD; dmutex lock long -- sh -c 'touch held; while [ -e held ]; do sleep 0.1; done'" & holder=$!
+until [ -e held ]; do sleep 0.1; done
+`
+	releaseLock = "until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done\nrm held\nwait $holder\n"
+)
+
+// memberChanges returns two scripts from the commands of MEMBERS.md. Both hold a lock while the
 // members change. The second one also kills the hosts that the guide replaces.
-func operating(t testing.TB) (alive, dead string) {
+func memberChanges(t testing.TB) (alive, dead string) {
 	t.Helper()
 	var steps []string
-	for _, b := range blocksOf("", read(t, "docs/OPERATING.md")) {
+	for _, b := range blocksOf("", read(t, "docs/MEMBERS.md")) {
 		if b.script() != "" {
 			steps = append(steps, b.script())
 		}
@@ -112,14 +124,9 @@ func operating(t testing.TB) (alive, dead string) {
 		return "ssh " + host + " 'systemctl kill -s KILL dmutex-agent; rm -r /var/lib/dmutex /etc/dmutex/*'\n" +
 			"until ssh h1 dmutex members | grep '^" + host + ".* down'; do sleep 0.1; done\n"
 	}
-	const hold = `until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done
-ssh h1 "cd $PWD; dmutex lock long -- sh -c 'touch held; while [ -e held ]; do sleep 0.1; done'" & holder=$!
-until [ -e held ]; do sleep 0.1; done
-`
-	const release = "until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done\nrm held\nwait $holder\n"
 	const stopped = "until ssh h1 dmutex members | grep 'no lock can be acquired'; do sleep 0.1; done\n"
-	return hold + strings.Join(steps[:last], "") + release,
-		hold + dies("h3") + sameName + dies("h3") + newName + release + dies("h2") + dies("h4") + stopped + steps[last]
+	return holdLock + strings.Join(steps[:last], "") + releaseLock,
+		holdLock + dies("h3") + sameName + dies("h3") + newName + releaseLock + dies("h2") + dies("h4") + stopped + steps[last]
 }
 
 // needMachines skips the test if this system cannot create the simulated machines.

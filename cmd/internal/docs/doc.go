@@ -4,15 +4,16 @@
 //
 // The info string of a fenced block determines how the block is tested:
 //
-//	sh run            runs on a workstation that can reach the machines h1 to h6
-//	sh run on h1      runs on that machine
-//	sh run on all     runs on h1, h2 and h3 at the same time
-//	sh skip: REASON   is not run
-//	go                is a complete program, which must pass go vet
-//	sh calls          runs against a local agent (only in HTTP.md)
-//	LANGUAGE client   runs against a local agent (only in HTTP.md)
-//	sh leader         runs in package acceptance, like "sh follower" and "haproxy" (LEADER.md)
-//	sh kubernetes     runs in package kubernetes, also with "template" or "recover" (KUBERNETES.md)
+//	sh run                    runs on a workstation that can reach the machines h1 to h6
+//	sh run on h1              runs on that machine
+//	sh run on all             runs on h1, h2 and h3 at the same time
+//	sh skip: REASON           is not run
+//	go                        is a complete program, which must pass go vet
+//	LANGUAGE excerpt of FILE  quotes a tested example from that file
+//	sh calls                  runs against a local agent (only in HTTP.md)
+//	LANGUAGE client           runs against a local agent (only in HTTP.md)
+//	sh leader                 runs in package acceptance, like "sh follower" and "haproxy"
+//	sh kubernetes             runs in package kubernetes, also with "template" or "recover"
 //
 // The "sh run" blocks of a document form one bash script. The comment "# prints: TEXT" requires
 // that the output of the script contains TEXT, and "# prints once: TEXT" that it contains TEXT

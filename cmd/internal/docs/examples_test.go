@@ -20,8 +20,9 @@ func TestEveryShellBlockIsRunOrGivesAReason(t *testing.T) {
 			ran++
 		case b.file == "LEADER.md" && (b.info == "sh leader" || b.info == "sh follower" || b.info == "haproxy"):
 		case b.file == "METRICS.md" && slices.Contains([]string{"sh monitoring", "yaml prometheus.yml", "yaml locks.yml"}, b.info):
-		case b.file == "KUBERNETES.md" && b.info == "yaml values.yaml":
-		case b.file == "KUBERNETES.md" && slices.Contains([]string{"sh kubernetes", "sh kubernetes template", "sh kubernetes recover"}, b.info):
+		case b.file == "KUBERNETES-OPERATING.md" && b.info == "yaml values.yaml":
+		case strings.Contains(b.info, excerptOf):
+		case strings.HasPrefix(b.file, "KUBERNETES") && slices.Contains([]string{"sh kubernetes", "sh kubernetes template", "sh kubernetes recover"}, b.info):
 		case b.info == "text", b.info == "go", b.info == "toml", skipped && len(reason) > 5:
 		default:
 			t.Errorf("%v: the info string is %q; want sh run, sh run on MACHINE, sh skip: REASON, go, toml or text", b, b.info)
@@ -29,6 +30,19 @@ func TestEveryShellBlockIsRunOrGivesAReason(t *testing.T) {
 	}
 	if ran < 10 {
 		t.Errorf("only %d blocks are run", ran)
+	}
+}
+
+// excerptOf precedes the path of a file in the info string of a block that quotes that file.
+const excerptOf = " excerpt of "
+
+func TestExcerptsAreQuotedExactly(t *testing.T) {
+	unindent := func(text string) string { return regexp.MustCompile(`(?m)^\s+`).ReplaceAllString(text, "") }
+	for _, b := range blocks(t) {
+		_, source, found := strings.Cut(b.info, excerptOf)
+		if found && !strings.Contains(unindent(read(t, source)), unindent(b.text)) {
+			t.Errorf("%v: %s does not contain this excerpt", b, source)
+		}
 	}
 }
 

@@ -10,14 +10,21 @@ import (
 	"testing"
 )
 
-// follow runs the fenced blocks of docs/KUBERNETES.md that have the given info string, and checks
-// the comments about their output.
+// follow runs the fenced blocks of the two guides to Kubernetes that have the given info string, and
+// checks the comments about their output.
 func (c *cluster) follow(info string) {
 	c.Helper()
-	guide, err := os.ReadFile(filepath.Join(root, "docs/KUBERNETES.md"))
+	var guide []byte
+	for _, page := range []string{"KUBERNETES.md", "KUBERNETES-OPERATING.md"} {
+		text, err := os.ReadFile(filepath.Join(root, "docs", page))
+		if err != nil {
+			c.Fatal(err)
+		}
+		guide = append(guide, text...)
+	}
 	blocks := regexp.MustCompile("(?s)```"+info+"\n(.*?)```").FindAllStringSubmatch(string(guide), -1)
 	if len(blocks) == 0 {
-		c.Fatalf("the guide has no block %q: %v", info, err)
+		c.Fatalf("the guide has no block %q", info)
 	}
 	for _, block := range blocks {
 		out := c.sh("%s", block[1])

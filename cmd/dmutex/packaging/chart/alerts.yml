@@ -52,7 +52,7 @@ groups:
         annotations:
           summary: >-
             The member {{ $labels.member }} is down, or cannot grant locks.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexmemberdown
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexmemberdown
 
       # Only members that have stayed down count, because a rolling restart always has one member down.
       - alert: DmutexNoSpareMember
@@ -64,7 +64,7 @@ groups:
         annotations:
           summary: >-
             If one more member fails, no lock can be acquired.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexnosparemember
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnosparemember
 
       # The second case applies if no node can be scraped, and a majority of the members are targets.
       - alert: DmutexNoQuorum
@@ -81,7 +81,7 @@ groups:
         annotations:
           summary: >-
             Too few members are up, so no lock can be acquired.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexnoquorum
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnoquorum
 
       - alert: DmutexValuesNotWritable
         expr: |
@@ -92,7 +92,7 @@ groups:
         annotations:
           summary: >-
             Locks work, but writes of values and the start of jobs can fail.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexvaluesnotwritable
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexvaluesnotwritable
 
       # The second case keeps the alert active while the job runs again and has not succeeded yet.
       - alert: DmutexJobFailed
@@ -111,7 +111,7 @@ groups:
         annotations:
           summary: >-
             The job {{ $labels.lock }} has failed, or has not run for a whole period.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexjobfailed
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexjobfailed
 
       # The observers that name all holders. A client names none, and a member names at most 1,000.
       - record: dmutex:holder_observer
@@ -132,7 +132,7 @@ groups:
         annotations:
           summary: >-
             Nobody holds the lock {{ $labels.lock }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexlockhasnoholder
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexlockhasnoholder
 
       - alert: DmutexLockHolderUnknown
         expr: |
@@ -147,7 +147,7 @@ groups:
         annotations:
           summary: >-
             The metrics do not show whether anybody holds the lock {{ $labels.lock }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexlockholderunknown
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexlockholderunknown
 
       # An operator causes the reasons closed and forced.
       - alert: DmutexLeaseLost
@@ -159,7 +159,7 @@ groups:
         annotations:
           summary: >-
             A caller of {{ $labels.instance }} has lost its lock ({{ $labels.reason }}).
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexleaselost
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexleaselost
 
       # A certificate that expires together with its CA is left to the next alert.
       - alert: DmutexCertificateExpiresSoon
@@ -172,7 +172,7 @@ groups:
         annotations:
           summary: >-
             The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexcertificateexpiressoon
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexcertificateexpiressoon
 
       - alert: DmutexCAExpiresSoon
         expr: |
@@ -182,7 +182,7 @@ groups:
         annotations:
           summary: >-
             The CA of the cluster expires in {{ $value | humanizeDuration }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexcaexpiressoon
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexcaexpiressoon
 
       # An API that uses the node's certificate is left to the previous alerts.
       - alert: DmutexAPICertificateExpiresSoon
@@ -197,7 +197,7 @@ groups:
         annotations:
           summary: >-
             The certificate of the API of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexapicertificateexpiressoon
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexapicertificateexpiressoon
 
       - alert: DmutexStateDirectoryFailing
         expr: |
@@ -207,7 +207,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.instance }} cannot write to its state directory.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexstatedirectoryfailing
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexstatedirectoryfailing
 
       - alert: DmutexMemberNotJoining
         expr: |
@@ -217,7 +217,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.instance }} has not become a voter.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexmembernotjoining
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexmembernotjoining
 
       - alert: DmutexStatusWarning
         expr: |
@@ -228,7 +228,7 @@ groups:
         annotations:
           summary: >-
             The status of the cluster shows a warning.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexstatuswarning
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexstatuswarning
 
       # This alert and the next one leave out the members that DmutexMemberDown reports.
       - alert: DmutexNodeIsolated
@@ -244,7 +244,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.instance }} cannot acquire locks, although other nodes can.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexnodeisolated
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnodeisolated
 
       - alert: DmutexTargetDown
         expr: |
@@ -258,7 +258,7 @@ groups:
         annotations:
           summary: >-
             Prometheus cannot scrape {{ $labels.instance }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutextargetdown
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutextargetdown
 
       - alert: DmutexNoTargets
         expr: |
@@ -268,4 +268,4 @@ groups:
         annotations:
           summary: >-
             Prometheus has no dmutex target, so the other alerts cannot fire.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/TROUBLESHOOTING.md#dmutexnotargets
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnotargets

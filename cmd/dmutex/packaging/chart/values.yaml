@@ -1,4 +1,4 @@
-# docs/KUBERNETES.md explains these values.
+# docs/KUBERNETES.md and docs/KUBERNETES-OPERATING.md explain these values.
 
 # The number of pods. Locks need a majority of them, so choose 3, 5 or 7.
 replicas: 3

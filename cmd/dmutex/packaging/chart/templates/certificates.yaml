@@ -31,7 +31,7 @@ Each upgrade keeps the certificates that exist, unless tls.serial has changed.
 {{- fail "tls.cluster cannot change, because the CA is named after it: restore the previous value" }}
 {{- end }}
 {{- else if $members }}
-{{- fail (printf "the Secret %s-ca is missing, and the running pods would not trust a new CA: restore the Secret, or replace the CA as docs/KUBERNETES.md describes" $name) }}
+{{- fail (printf "the Secret %s-ca is missing, and the running pods would not trust a new CA: restore the Secret, or replace the CA as docs/KUBERNETES-OPERATING.md describes" $name) }}
 {{- else }}
 {{- $ca = genCAWithKey $identity 7300 (genPrivateKey "ecdsa") }}
 {{- end }}

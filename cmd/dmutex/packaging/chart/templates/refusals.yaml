@@ -34,6 +34,6 @@
 {{- $needs = append $needs "bootstrap (true for the first start, and false afterwards)" }}
 {{- end }}
 {{- if $needs }}
-{{- fail (printf "\n\nHelm cannot see the cluster, as with \"helm template\" or Argo CD, so it would treat each update as a new installation.\nTo preview an installation, add --dry-run=server. To deploy in this way, see docs/KUBERNETES.md and set:\n  %s" (join "\n  " $needs)) }}
+{{- fail (printf "\n\nHelm cannot see the cluster, as with \"helm template\" or Argo CD, so it would treat each update as a new installation.\nTo preview an installation, add --dry-run=server. To deploy in this way, see docs/KUBERNETES-OPERATING.md and set:\n  %s" (join "\n  " $needs)) }}
 {{- end }}
 {{- end }}

@@ -1,0 +1,53 @@
+package docs
+
+import (
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// A reader should be able to read each page in one sitting. The generated references are exempt.
+func TestPagesAreShort(t *testing.T) {
+	const readmeWords, pageWords, allWords = 1200, 2000, 24500
+	if words := len(strings.Fields(read(t, "README.md"))); words > readmeWords {
+		t.Errorf("README.md has %d words, want at most %d", words, readmeWords)
+	}
+	total := 0
+	for path, text := range texts(t, ".md") {
+		if filepath.Dir(path) != filepath.Join(root, "docs") || strings.HasPrefix(text, "<!-- Code generated") {
+			continue
+		}
+		words := len(strings.Fields(text))
+		if words > pageWords {
+			t.Errorf("%s has %d words, want at most %d", path, words, pageWords)
+		}
+		total += words
+	}
+	if total > allWords {
+		t.Errorf("the pages for users have %d words, want at most %d", total, allWords)
+	}
+}
+
+// The wording of a message may change, so a script must not wait for it.
+func TestScriptsDoNotWaitForProse(t *testing.T) {
+	search := regexp.MustCompile(`(?m)^\s*(until|while) .*grep.*`)
+	for _, b := range blocks(t) {
+		if loop := search.FindString(b.text); loop != "" {
+			t.Errorf("%v: wait with --wait-for or --json instead of %q", b, loop)
+		}
+	}
+}
+
+func TestIndexListsEveryPage(t *testing.T) {
+	pages, err := filepath.Glob(root + "/docs/*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, page := range pages {
+		name := filepath.Base(page)
+		if name != "README.md" && !strings.Contains(read(t, "docs/README.md"), "("+name+")") {
+			t.Errorf("docs/README.md does not link to %s", name)
+		}
+	}
+}
