@@ -120,7 +120,7 @@ func TestMajorityWithFullDisksDelaysAToken(t *testing.T) {
 		defer w.close()
 		w.restartOnFullDisk("n02")
 		w.restartOnFullDisk("n03")
-		wantTokenTimeout(t, w.node(1), "all members are up, but too few accepted the token in time: check the members' logs for disk errors")
+		wantTokenTimeout(t, w.node(1), "all members are up, but too few accepted the fencing token in time: check the members' logs for disk errors")
 		w.memory("n02").SetFull(false)
 		if _, err := nextToken(t.Context(), w.node(1), 2*lanTTL); err != nil {
 			t.Errorf("after a majority can write again: %v, want a token", err)

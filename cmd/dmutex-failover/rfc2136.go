@@ -86,7 +86,7 @@ func (r *rfc2136Record) lookup(ctx context.Context, name string, recordType uint
 // been changed and then restored.
 func (r *rfc2136Record) write(ctx context.Context, previous state, c change, token uint64) error {
 	if previous.token >= token {
-		return fmt.Errorf("token %d is too old: %s has %d; delete that record if another cluster wrote it", token, r.fence(0).Header().Name, previous.token)
+		return fmt.Errorf("fencing token %d is too old: %s has %d; delete that record if another cluster wrote it", token, r.fence(0).Header().Name, previous.token)
 	}
 	update := new(dns.Msg).SetUpdate(dns.Fqdn(r.Zone))
 	for _, addr := range previous.addrs {

@@ -219,8 +219,8 @@ func (c *Client) markRotation(to agent, err error) error {
 	if !c.creds.isRotating(err) {
 		return err
 	}
-	cause := "the agent rejects the token; put one of the agent's tokens into " + c.cfg.TokenFile +
-		", or add this token to the agent's file and send it SIGHUP"
+	cause := "the agent rejects the API token; put one of the agent's API tokens into " + c.cfg.TokenFile +
+		", or add this API token to the agent's file and send it SIGHUP"
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		cause = "the agent's certificate is from an unknown CA; add the agent's CA to " + c.cfg.CAFile

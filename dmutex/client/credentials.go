@@ -197,11 +197,11 @@ func firstToken(path string) (string, error) {
 	}
 	for _, token := range access.TokenLines(string(text)) {
 		if len(token) > maxTokenBytes || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-			return "", fmt.Errorf("the token in %s is too long or is not printable ASCII: create one with dmutex keygen", path)
+			return "", fmt.Errorf("the API token in %s is too long or is not printable ASCII: create one with dmutex keygen", path)
 		}
 		return token, nil
 	}
-	return "", fmt.Errorf("%s has no token: create one with dmutex keygen", path)
+	return "", fmt.Errorf("%s has no API token: create one with dmutex keygen", path)
 }
 
 // verify calls handshake with the current CAs. If they reject the agent's certificate, it calls

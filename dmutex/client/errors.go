@@ -32,7 +32,7 @@ var (
 	// ErrTLS means that the client rejects the agent's certificate, or that only one of the two uses
 	// TLS. A retry fails in the same way until the configuration of the client or the agent changes.
 	// With several agents, an error matches ErrTLS only if TLS has failed with every agent.
-	ErrTLS = errors.New("dmutex: client and agent disagree about TLS")
+	ErrTLS = errors.New("dmutex: caller and agent disagree about TLS")
 	// ErrUnlocked is the cause of a lease's context after [Lease.Unlock].
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")
 )
@@ -145,7 +145,8 @@ func (e *UnreachableError) Error() string {
 	if errors.Is(e.Err, ErrTLS) {
 		return fmt.Sprintf("cannot connect to the agent at %s: %v", e.Addr, e.Err)
 	}
-	return fmt.Sprintf("no agent answers at %s: %v", e.Addr, e.Err)
+	// Windows ends its messages with a period, and callers append their advice.
+	return strings.TrimSuffix(fmt.Sprintf("no agent answers at %s: %v", e.Addr, e.Err), ".")
 }
 
 // Unwrap returns the network error.

@@ -34,7 +34,7 @@ const (
 	Holder  = "holder"  // In an audit line, the node that held the lease.
 	Who     = "who"     // In an audit line, the operator, in the operator's own words.
 	Outcome = "outcome" // In an audit line, the result of the request.
-	From    = "from"    // The host:port of a client of the HTTP API.
+	From    = "from"    // The host:port of a caller of the HTTP API.
 
 	LinesLost = "lines_lost" // The number of earlier lines that were dropped because the log was slow.
 	Error     = "error"      // The error that caused the line.

@@ -1,8 +1,6 @@
 package logfield
 
 import (
-	"flag"
-	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -10,11 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/treequorum/dmutex/dmutex/internal/doctable"
 )
-
-var updateDocs = flag.Bool("update", false, "write the table of docs/REFERENCE.md anew")
 
 // logField is a constant of package logfield.
 type logField struct{ constant, name, what string }
@@ -137,15 +131,4 @@ func TestUndeclaredLogFieldsAreDetected(t *testing.T) {
 			t.Errorf("the invalid field was not detected in %s", line)
 		}
 	}
-}
-
-// The table in docs/REFERENCE.md must match the code.
-func TestLogFieldsDocument(t *testing.T) {
-	const path, begin, end = "../../docs/REFERENCE.md", "<!-- log fields -->\n", "<!-- end of log fields -->\n"
-	var table strings.Builder
-	table.WriteString("| field | what |\n|---|---|\n")
-	for _, f := range logFields(t) {
-		fmt.Fprintf(&table, "| `%s` | %s |\n", f.name, f.what)
-	}
-	doctable.Check(t, path, begin, end, table.String(), *updateDocs, "go test ./dmutex/logfield -update")
 }

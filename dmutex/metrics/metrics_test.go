@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -20,13 +19,10 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/internal/doctable"
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
-
-var updateDocs = flag.Bool("update-metrics", false, "write the table of docs/METRICS.md anew")
 
 const (
 	ttl    = 3 * time.Second
@@ -241,17 +237,6 @@ func TestNodesInOneRegistryNeedLabels(t *testing.T) {
 			t.Error(err)
 		}
 	})
-}
-
-// The table in docs/METRICS.md must match the code.
-func TestMetricsDocument(t *testing.T) {
-	const path, begin, end = "../../docs/METRICS.md", "<!-- table -->\n", "<!-- end of table -->\n"
-	var table strings.Builder
-	table.WriteString("| metric | kind | labels | what |\n|---|---|---|---|\n")
-	for _, m := range newCollector(nil).families {
-		fmt.Fprintf(&table, "| `%s` | %s | %s | %s |\n", m.name, m.kind, strings.Join(m.labels, ", "), m.help)
-	}
-	doctable.Check(t, path, begin, end, table.String(), *updateDocs, "go test ./dmutex/metrics -run TestMetricsDocument -update-metrics")
 }
 
 // metricNames returns the names of all series that an agent can export about dmutex.

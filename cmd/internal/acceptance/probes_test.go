@@ -54,6 +54,6 @@ func TestProbesCauseNoWarning(t *testing.T) {
 		quiet := strings.TrimPrefix(agent.Stderr(), before)
 		expect(t, !strings.Contains(strings.ToLower(quiet), "warn"), "no warning so far:\n%s", quiet)
 		get("/v1/status", "a-wrong-token-0123456789")
-		poll.Until(t, patience, "the warning about the wrong token", func() bool { return strings.Contains(agent.Stderr(), "without the right token") })
+		poll.Until(t, patience, "the warning about the wrong token", func() bool { return strings.Contains(agent.Stderr(), "without a valid API token") })
 	})
 }

@@ -123,7 +123,7 @@ func (a *agent) logWarnings() {
 	}
 	if a.isExposed() && a.config.apiCert == nil {
 		a.log.WithField(logfield.API, a.listener.Addr().String()).
-			Warn("other machines can reach the API, and its token is not encrypted: set --api-cert-file and --api-key-file, or use a network that you trust")
+			Warn("other machines can reach the API, and API tokens are not encrypted: set --api-cert-file and --api-key-file, or use a network that you trust")
 	}
 	switch {
 	case a.config.Dev:

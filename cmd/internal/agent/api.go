@@ -62,7 +62,7 @@ func resolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 	case err != nil:
 		return nil, &ConfigError{fmt.Errorf("--api %q: %w; write the address as host:port, like %s", addr, err, client.DefaultAddr)}
 	case !resolved.IP.IsLoopback() && !hasToken:
-		return nil, &ConfigError{fmt.Errorf("--api %s is not a loopback address like %s, so the API needs a token: "+
+		return nil, &ConfigError{fmt.Errorf("--api %s is not a loopback address like %s, so the API needs an API token: "+
 			`create one with "dmutex keygen --out FILE" and pass it with --%s`, addr, client.DefaultAddr, TokenFileFlag)}
 	}
 	return resolved, nil

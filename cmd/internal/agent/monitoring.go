@@ -119,7 +119,7 @@ func (m *monitoringListener) open(ctx context.Context, addr string) bool {
 		_ = listener.Close()
 	}
 	log := m.log.WithField(logfield.Addr, listener.Addr().String())
-	log.Info("serving metrics and health checks without a token")
+	log.Info("serving metrics and health checks without an API token")
 	go func() {
 		if err := m.serve(listener); err != nil {
 			log.WithError(err).Error("the monitoring listener has failed: restart the agent")

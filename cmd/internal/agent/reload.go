@@ -124,7 +124,7 @@ func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
 func (r *reloader) reloadAll() {
 	c := r.config
 	if c.File == "" && r.certs == nil && c.tokenFile == "" && r.monitoring == "" {
-		r.log.Info("SIGHUP has no effect: this agent has no configuration file, certificates or token file")
+		r.log.Info("SIGHUP has no effect: this agent has no configuration file, certificates or file of API tokens")
 	}
 	if c.File != "" {
 		if err := r.reloadSettings(); err != nil {
@@ -163,7 +163,7 @@ func (r *reloader) reloadSettings() error {
 	r.setPeers(next.node.Peers, next.node.Bootstrap)
 	r.monitoring = monitoring
 	changed := slices.DeleteFunc(slices.Sorted(maps.Keys(next.parsed)), func(name string) bool {
-		return slices.Contains([]string{"log-level", "peers", "bootstrap", monitoringFlag}, name) || next.parsed[name] == r.config.parsed[name]
+		return Reloadable(name) || next.parsed[name] == r.config.parsed[name]
 	})
 	if names := strings.Join(changed, ", "); names != "" {
 		r.log.WithField(logfield.Settings, names).Warnf("needs a restart: %s changed in the file, but this agent still uses the old values", names)

@@ -27,34 +27,35 @@ const stateVariable = "STATE_DIRECTORY"
 func (c *config) settings() *pflag.FlagSet {
 	s := pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.SortFlags = false
-	s.Var(choice{&c.profile, Choices("profile")}, "profile",
-		"default --ttl for members on one machine (local, 1s), at one site (lan, 3s) or at several sites (wan, 10s)")
-	s.StringVar(&c.node.Name, "name", c.node.Name, "name of this node (default: the name in its certificate, or the peer at --listen)")
-	s.StringVar(&c.node.Listen, "listen", c.node.Listen, "TCP address for other nodes, as host:port (default: this node's address in --peers; "+
-		"with --keys and a host name, all interfaces)")
-	s.Var(peersValue{&c.node.Peers}, "peers", "all members including this node, as [NAME=]HOST[:PORT]; "+
-		"separate them by commas or repeat the flag (default port 7946)")
-	s.Var(namesValue{&c.node.Bootstrap}, "bootstrap", "names of all peers, for the first start of a new cluster; "+
-		"delete this setting once the cluster is ready")
-	s.Var(boolValue{&c.node.Client}, "client", "acquire locks without being a member; a client does not listen for other nodes")
-	s.StringVar(&c.node.Cluster, "cluster", c.node.Cluster, "name of the cluster")
-	s.DurationVar(&c.node.LeaseTTL, "ttl", c.node.LeaseTTL, "lease TTL: how long a silent holder keeps its lock, from 200ms to 5m; "+
+	s.Var(choice{&c.profile, Choices("profile")}, "profile", "`NAME` of the network: local, lan or wan; "+
+		"it sets the default --ttl to 1s (one machine), 3s (one site) or 10s (several sites)")
+	s.StringVar(&c.node.Name, "name", c.node.Name, "`NAME` of this node (default: the name in its certificate, or the peer at --listen)")
+	s.StringVar(&c.node.Listen, "listen", c.node.Listen, "`HOST:PORT` on which to listen for other nodes "+
+		"(default: this node's address in --peers, or all interfaces with --keys and a host name)")
+	s.Var(peersValue{&c.node.Peers}, "peers", "`LIST` of all members, as [NAME=]HOST[:PORT],...; "+
+		"a member lists itself too; the flag can be repeated; the default port is 7946")
+	s.Var(namesValue{&c.node.Bootstrap}, "bootstrap", "`NAMES` of all peers, for a new cluster's first start; "+
+		"delete this setting once the cluster is ready; a client must not have it")
+	s.Var(boolValue{&c.node.Client}, "client", "run as a client, which is a node that does not vote; a client does not listen for other nodes")
+	s.StringVar(&c.node.Cluster, "cluster", c.node.Cluster, "`NAME` of the cluster")
+	s.DurationVar(&c.node.LeaseTTL, "ttl", c.node.LeaseTTL, "lease TTL: the `TIME` for which a silent holder keeps its lock; from 200ms to 5m; "+
 		"must be the same on all members, and --profile changes the default; a client uses the members' unless it sets a shorter one")
 	s.Float64Var(&c.node.MaxClockDrift, "max-clock-drift", c.node.MaxClockDrift,
-		"largest error in the rate of any clock, above 0 and at most 0.2; must be the same on all nodes")
-	s.StringVar(&c.keysDir, "keys", c.keysDir, `directory with this node's certificates, as created by "dmutex keygen"`)
+		"largest error in the rate of any clock, as a `FRACTION`; above 0 and at most 0.2; must be the same on all nodes")
+	s.StringVar(&c.keysDir, "keys", c.keysDir, "`DIR` with this node's certificates; \"dmutex keygen\" creates it")
 	s.Var(boolValue{&c.insecure}, "insecure", "run without certificates; everybody on the network can then acquire locks")
-	s.StringVar(&c.node.StateDir, "state", c.node.StateDir, "state directory, which every member needs; it also preserves "+
+	s.StringVar(&c.node.StateDir, "state", c.node.StateDir, "state directory: a `DIR` that every member needs; it also preserves "+
 		"locks across a restart (default: $"+stateVariable+" from systemd)")
-	s.StringVar(&c.api, "api", c.api, "address of the HTTP API, as host:port; must be a loopback address unless there is an API token")
-	s.StringVar(&c.tokenFile, TokenFileFlag, c.tokenFile, "file with the tokens that the API accepts, one on each line")
-	s.StringVar(&c.apiCertFile, certFileFlag, c.apiCertFile, "file with the certificate with which the API serves TLS, in PEM")
-	s.StringVar(&c.apiKeyFile, keyFileFlag, c.apiKeyFile, "file with the private key of --"+certFileFlag+", in PEM")
-	s.StringVar(&c.monitoring, monitoringFlag, c.monitoring, "address that serves /metrics, /healthz, /readyz and /leaderz without a token, "+
-		"like "+monitoringExample+" (default: off)")
-	s.Var(boolValue{&c.autoReload}, "auto-reload", "reload as on SIGHUP within a second after the configuration file or the token file has changed")
-	s.TextVar(&c.logLevel, "log-level", c.logLevel, "error, warn, info or debug")
-	s.Var(choice{&c.logFormat, Choices("log-format")}, "log-format", "text or json")
+	s.StringVar(&c.api, "api", c.api, "`HOST:PORT` of the API; must be a loopback address unless there is an API token")
+	s.StringVar(&c.tokenFile, TokenFileFlag, c.tokenFile, "`FILE` with the accepted API tokens, one on each line; at most 256")
+	s.StringVar(&c.apiCertFile, certFileFlag, c.apiCertFile, "`FILE` with the API's TLS certificate, in PEM")
+	s.StringVar(&c.apiKeyFile, keyFileFlag, c.apiKeyFile, "`FILE` with the key of the API's certificate, in PEM")
+	s.StringVar(&c.monitoring, monitoringFlag, c.monitoring, "`HOST:PORT` for /metrics and health checks; "+
+		"it serves /metrics, /healthz, /readyz and /leaderz without an API token; an example is "+monitoringExample+" (default: off)")
+	s.Var(boolValue{&c.autoReload}, "auto-reload",
+		"reload as on SIGHUP within a second after the configuration file or the file of API tokens has changed")
+	s.TextVar(&c.logLevel, "log-level", c.logLevel, "`LEVEL`: error, warn, info or debug")
+	s.Var(choice{&c.logFormat, Choices("log-format")}, "log-format", "`FORMAT`: text or json")
 	return s
 }
 
@@ -64,6 +65,11 @@ func settingFlags() *pflag.FlagSet { return defaultConfig().settings() }
 // appliesToDev reports whether a setting can be combined with --dev.
 func appliesToDev(setting string) bool {
 	return slices.Contains([]string{"profile", "ttl", "api", TokenFileFlag, certFileFlag, keyFileFlag, monitoringFlag, "log-level", "log-format"}, setting)
+}
+
+// Reloadable reports whether a running agent applies a change of a setting in its file.
+func Reloadable(setting string) bool {
+	return slices.Contains([]string{"log-level", "peers", "bootstrap", monitoringFlag}, setting)
 }
 
 // Choices returns the usual values of a setting, or nil if the setting has no fixed set of values.

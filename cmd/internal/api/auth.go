@@ -262,6 +262,6 @@ func (a *authenticator) logRefusal(remote string) {
 	}
 	a.mu.Unlock()
 	if due {
-		a.log.WithFields(logrus.Fields{logfield.From: remote, logfield.Requests: count}).Warn("the API refused requests without the right token")
+		a.log.WithFields(logrus.Fields{logfield.From: remote, logfield.Requests: count}).Warn("the API refused requests without a valid API token")
 	}
 }

@@ -79,7 +79,7 @@ func (m *monitoring) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	case m.scrapes <- struct{}{}:
 		defer func() { <-m.scrapes }()
 	default:
-		writeError(w, &client.Error{Code: client.CodeOverloaded, Message: "too many clients are reading the metrics; try again later"})
+		writeError(w, &client.Error{Code: client.CodeOverloaded, Message: "too many callers are reading the metrics; try again later"})
 		return
 	}
 	p := m.currentPage(r)

@@ -90,17 +90,17 @@ func (s Scope) Token(secret string) string {
 // Parse returns the scope and the secret of a token. It fails if the token is malformed, is short
 // enough to guess, or cannot be sent in an HTTP header. The error does not quote the token.
 func Parse(token string) (scope Scope, secret string, err error) {
-	const remedy = "create a token with dmutex keygen"
+	const remedy = "create an API token with dmutex keygen"
 	if i := strings.IndexFunc(token, func(c rune) bool { return c <= ' ' || c > '~' }); i >= 0 {
-		return Scope{}, "", fmt.Errorf("character %d of the token is not printable ASCII: %s", i+1, remedy)
+		return Scope{}, "", fmt.Errorf("character %d of the API token is not printable ASCII: %s", i+1, remedy)
 	}
 	parts := strings.Split(token, ":")
 	if scope, err = parseScope(parts[:len(parts)-1]); err != nil {
-		return Scope{}, "", fmt.Errorf("the token is not SECRET, ROLE:*:SECRET or ROLE:PREFIX:SECRET: %w; %s", err, remedy)
+		return Scope{}, "", fmt.Errorf("the API token is not SECRET, ROLE:*:SECRET or ROLE:PREFIX:SECRET: %w; %s", err, remedy)
 	}
 	secret = parts[len(parts)-1]
 	if n := len(secret); n < minSecretBytes || n > maxSecretBytes {
-		return Scope{}, "", fmt.Errorf("the token's secret has %d characters, but needs %d to %d: %s", n, minSecretBytes, maxSecretBytes, remedy)
+		return Scope{}, "", fmt.Errorf("the API token's secret has %d characters, but needs %d to %d: %s", n, minSecretBytes, maxSecretBytes, remedy)
 	}
 	return scope, secret, nil
 }
@@ -136,14 +136,14 @@ func ParseList(text string) ([]string, error) {
 			return nil, fmt.Errorf("line %d: %w", number, err)
 		}
 		if other, seen := scopes[secret]; seen && other != scope {
-			return nil, fmt.Errorf("line %d: an earlier token has the same secret, so the holder of one could derive the other: "+
+			return nil, fmt.Errorf("line %d: an earlier API token has the same secret, so the holder of one could derive the other: "+
 				"create each token with dmutex keygen", number)
 		}
 		scopes[secret] = scope
 		tokens = append(tokens, line)
 	}
 	if len(tokens) == 0 || len(tokens) > MaxTokens {
-		return nil, fmt.Errorf("there are %d tokens: list 1 to %d, one on each line, as created by dmutex keygen", len(tokens), MaxTokens)
+		return nil, fmt.Errorf("there are %d API tokens: list 1 to %d, one on each line, as created by dmutex keygen", len(tokens), MaxTokens)
 	}
 	return tokens, nil
 }

@@ -46,7 +46,7 @@ func TestInvalidListsAreExplainedWithoutTheSecret(t *testing.T) {
 		"lock:%1F:" + secret:            "control characters",
 		"lock:a:b:" + secret:            "%3A",
 		"lock:a-long-prefix/:short":     "5 characters",
-		secret + "\n\nread:*:" + secret: "line 3: an earlier token has the same secret",
+		secret + "\n\nread:*:" + secret: "line 3: an earlier API token has the same secret",
 		many.String():                   "257 tokens",
 	} {
 		if _, err := ParseList(text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret) {

@@ -34,12 +34,13 @@ type apiAccess struct {
 // define adds the flags.
 func (a *apiAccess) define(flags *pflag.FlagSet, host agent.Host) {
 	a.host = host
-	flags.StringVar(&a.addr, "api", "", "address of the agent's HTTP API, as host:port or https://host:port; "+
-		"separate several agents by commas; also DMUTEX_API; default "+client.DefaultAddr)
+	flags.StringVar(&a.addr, "api", "", "the agent's `HOST:PORT` (default "+client.DefaultAddr+"); "+
+		"https://HOST:PORT selects TLS; separate several agents by commas; also DMUTEX_API")
 	flags.StringVar(&a.tokenFile, agent.TokenFileFlag, "",
-		"file with an API token; also DMUTEX_API_TOKEN_FILE, or the token itself in "+agent.TokenVariable)
-	flags.StringVar(&a.caFile, agent.CAFileFlag, "",
-		"file with the CA of the API's certificate, which makes https:// the default scheme; also DMUTEX_API_CA_FILE; default: the CAs of the system")
+		"`FILE` with an API token; also DMUTEX_API_TOKEN_FILE, or the API token itself in "+agent.TokenVariable)
+	flags.StringVar(&a.caFile, agent.CAFileFlag, "", "`FILE` with the CA of the API's certificate; "+
+		"it makes https:// the default scheme; also DMUTEX_API_CA_FILE (default: the CAs of the system)")
+	addFlagGroup(flags, agentGroup, "api", agent.TokenFileFlag, agent.CAFileFlag)
 }
 
 // complete takes the values that no flag has set from the environment, validates them, and looks up
@@ -56,7 +57,7 @@ func (a *apiAccess) complete() error {
 	case err != nil:
 		return usageErrorf("--api: %w", err)
 	case a.token == "" && !slices.ContainsFunc(ips, netip.Addr.IsLoopback):
-		return usageErrorf("--api %s is not a loopback address like %s, so the API needs a token: pass one with --%s",
+		return usageErrorf("--api %s is not a loopback address like %s, so the API needs an API token: pass one with --%s",
 			a.addr, client.DefaultAddr, agent.TokenFileFlag)
 	}
 	return nil

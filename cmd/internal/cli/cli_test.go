@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/fstest"
 
@@ -186,12 +186,10 @@ func TestAPIFlagWinsOverEnvironment(t *testing.T) {
 	}
 }
 
-func TestHelpShowsExamples(t *testing.T) {
-	for _, args := range [][]string{{"--help"}, {"agent", "--help"}, {"lock", "--help"}, {"keygen", "--help"}, {}} {
-		status, stdout, stderr := run(t, args...)
-		if status != exitOK || stderr != "" || !strings.Contains(stdout, "Examples:\n  dmutex ") {
-			t.Errorf("dmutex %q: status %d, %q, %q", args, status, stdout, stderr)
-		}
+func TestAdviceFollowsAMessageOfWindows(t *testing.T) {
+	refused := fmt.Errorf("%w.", syscall.ECONNREFUSED) //nolint:revive,staticcheck // Windows ends its messages with a period.
+	if got := agentError(&client.UnreachableError{Addr: "a:1", Err: refused}).Error(); !strings.Contains(got, "refused; start") {
+		t.Errorf("the message is %q", got)
 	}
 }
 
@@ -244,26 +242,30 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 	}
 }
 
-// The table in REFERENCE.md lists all exit statuses, and names only existing commands.
-func TestExitStatusesAreDocumented(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/REFERENCE.md")
+// documentedStatuses returns the rows of the manual's table. A row has the whole match, the exit
+// status, and the commands.
+func documentedStatuses(t testing.TB) [][]string {
+	t.Helper()
+	text, err := os.ReadFile("../manual/text/exit-status.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, table, _ := strings.Cut(string(text), "\n| status | of | means |\n|---|---|---|\n")
-	table, _, _ = strings.Cut(table, "\n\n")
+	return regexp.MustCompile(`(?m)^\| (\d.*?) \| (.*?) \|`).FindAllStringSubmatch(string(text), -1)
+}
+
+// The manual lists all exit statuses, and names only existing commands.
+func TestExitStatusesAreDocumented(t *testing.T) {
 	var statuses []string
 	var all strings.Builder
-	for line := range strings.Lines(table) {
-		cells := strings.Split(line, "|")
-		statuses = append(statuses, strings.TrimSpace(cells[1]))
-		all.WriteString(cells[2])
+	for _, row := range documentedStatuses(t) {
+		statuses = slices.Compact(append(statuses, row[1]))
+		all.WriteString(row[2])
 	}
 	want := []string{
 		fmt.Sprint(exitOK), fmt.Sprint(exitFailure), fmt.Sprint(exitUsage), fmt.Sprint(exitUnavailable), fmt.Sprint(exitLost),
 		fmt.Sprint(exitSteppedDown), fmt.Sprint(exitUnhealthy),
 		fmt.Sprint(exitStoreFull), fmt.Sprint(exitBusy), fmt.Sprint(exitNoAttempts), fmt.Sprint(exitDenied), fmt.Sprint(exitOverdue),
-		"126, 127", fmt.Sprintf("%d + n", exitSignal),
+		"126", "127", fmt.Sprintf("%d + n", exitSignal),
 	}
 	if !slices.Equal(statuses, want) {
 		t.Errorf("the table has %q, the program %q", statuses, want)
@@ -287,19 +289,6 @@ func TestExitStatusesAreDocumented(t *testing.T) {
 	} {
 		if status, _, _ := run(t, append(command, "--api", "127.0.0.1:1")...); status != exitUnavailable {
 			t.Errorf("%q without an agent: status %d, want %d as in the table", command, status, exitUnavailable)
-		}
-	}
-}
-
-// The help must warn that a forced unlock leaves the holder's command no time to clean up.
-func TestHelpOfUnlockSaysThatItKills(t *testing.T) {
-	var out, stderr bytes.Buffer
-	if status := Run(t.Context(), []string{"unlock", "--help"}, Streams{Out: &out, Err: &stderr}); status != 0 {
-		t.Fatalf("status %d: %s", status, stderr.String())
-	}
-	for _, want := range []string{"at once with SIGKILL", "SIGTERM and cannot clean up"} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("it does not say %q:\n%s", want, out.String())
 		}
 	}
 }

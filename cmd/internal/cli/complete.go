@@ -20,6 +20,18 @@ const (
 	completionLimit = 1000
 )
 
+// addCompletionCommand adds cobra's command "completion", with a help like that of the others.
+func addCompletionCommand(root *cobra.Command) {
+	root.InitDefaultCompletionCmd()
+	cmd, _, _ := root.Find([]string{"completion"}) // The command exists now.
+	cmd.Use = "completion bash|zsh|fish|powershell"
+	cmd.Short = "Print the script with which a shell completes commands and lock names"
+	cmd.Example = `  source <(dmutex completion bash)
+  source <(dmutex completion zsh)
+  dmutex completion fish | source
+  dmutex completion powershell | Out-String | Invoke-Expression`
+}
+
 // completeChoices makes the shell complete the settings that have a fixed set of values.
 func completeChoices(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {

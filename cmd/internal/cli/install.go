@@ -12,15 +12,10 @@ import (
 	"github.com/treequorum/dmutex/transport/durable"
 )
 
-const installHelp = `install copies this program to DIR/dmutex, and replaces an existing copy. The container image
-has no shell and no cp, so an init container uses this command to put the program into a volume
-that it shares with an application.`
-
 func newInstallCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "install DIR",
-		Short:   "Copy this program into a directory, such as a volume of a Kubernetes pod",
-		Long:    installHelp,
+		Short:   "Copy this program into a directory, such as the volume of a pod",
 		Example: "  dmutex install /opt/dmutex",
 		Args:    usageArgs(cobra.ExactArgs(1)),
 		RunE: func(_ *cobra.Command, args []string) error {

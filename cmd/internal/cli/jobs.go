@@ -13,33 +13,11 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-const jobsHelp = `jobs shows the state of each job of "dmutex lock --once", and where, when and for how long it
-last ran. With NAME, it shows the latest runs of that job. A name that ends in a slash selects
-all jobs that begin with it. Any agent can answer while a majority of the members is up, even
-after all machines have rebooted. The states are:
-
-  running     the latest run still holds its lock
-  succeeded   the latest run has succeeded
-  failed      the latest run has failed, or was stopped
-  unknown     the latest run lost its lock without a result, as when its machine dies
-  overdue     a whole period has passed in which no run began
-
-DUE says when the next caller will run the job. A job is listed until 7 days after it has become
-overdue.
-
-With --forget, jobs deletes the record of one job with all of its runs, so that the next
-"dmutex lock --once" runs it. If the job is running, --forget waits for it to end.
-
-The exit status is 0 on success, 1 if the job to forget has no record, 64 for a usage error,
-69 if there is no quorum or no agent responds, 73 if the store is full, and 75 if the job
-still runs after --wait.`
-
 func newJobsCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: fetchJobs}
 	cmd := q.command(&cobra.Command{
 		Use:   "jobs [NAME | PREFIX/ | --forget NAME]",
 		Short: "Show where and when each job ran, and how it ended",
-		Long:  jobsHelp,
 		Example: `  dmutex jobs
   dmutex jobs nightly
   dmutex jobs --json | jq -r '.jobs[] | .name + " " + .state'
@@ -47,8 +25,9 @@ func newJobsCommand(streams Streams) *cobra.Command {
 	}, 1, streams)
 	flags := cmd.Flags()
 	list := cmd.RunE
-	name := flags.String("forget", "", "delete the record of the job with this `NAME`, so that it runs again")
+	name := flags.String("forget", "", "delete the record of job `NAME`, so that it runs again")
 	wait := defineLockWait(flags)
+	addFlagGroup(flags, "Running a job again", "forget", "wait")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case !flags.Changed("forget"):

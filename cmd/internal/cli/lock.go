@@ -46,147 +46,20 @@ type lockOptions struct {
 	enclosing    map[string]enclosingLease
 }
 
-const lockHelp = `lock acquires the lock NAME from the agent on this machine, runs CMD, and releases the lock
-when CMD exits. CMD inherits the standard streams and the terminal, receives the signals that
-lock receives, and gets these environment variables:
-
-  DMUTEX_LOCK    the name of the lock
-  DMUTEX_LOCKS   the leases under which CMD runs, as JSON that contains secrets. CMD cannot
-                 acquire these locks again, but "dmutex value NAME" works under their leases
-  DMUTEX_SLOT    with --limit N, the slot that CMD holds, from 1 to N
-  DMUTEX_TOKEN   the fencing token, a number that increases from holder to holder. It is
-                 empty if a majority of the members does not record it within a second,
-                 unless you pass --require-token. It is always empty with --shared
-
-With --limit N, the lock is a semaphore: up to N commands run at a time. Each slot has its own
-fencing tokens, so the tokens of different slots are not comparable. If callers disagree on N,
-the highest applies, and a caller that has to wait prints a warning. A caller without --limit
-and --shared is exclusive: it waits until all slots are free, and then runs alone.
-
-With --shared, CMD is a reader. Any number of readers run at a time, but never together with a
-writer, which is an exclusive caller. Neither readers nor writers starve.
-
-With several names, lock acquires all of them in sorted order, so that two such commands cannot
-deadlock. If one is lost while lock waits for another, lock releases all and begins again. CMD
-is terminated if any of them is lost. DMUTEX_TOKEN_1, DMUTEX_TOKEN_2 and so on have the tokens
-in the order of the command line. DMUTEX_LOCK and DMUTEX_TOKEN describe the first name.
-
-To run a job on one of many machines, put the same line with --once PERIOD into the crontab of
-each. One machine runs CMD, and a majority of the members records the run on disk. After a
-success, all other callers in that period exit with 0 and print nothing. If CMD fails, is
-interrupted or exceeds --max-hold, or if its machine dies, the next caller makes another attempt.
-After --attempts, the remaining callers exit with 76. With --attempts 1, CMD runs at most once in
-each period. Otherwise CMD must be safe to repeat.
-
-  dmutex jobs [NAME]           shows where and when each job ran, and how it ended
-  dmutex jobs --forget NAME    lets a job run again
-
-PERIOD is hourly, daily, weekly, monthly, ever, or a duration that divides a day, such as 15m
-or 6h. A run belongs to the period in which it was requested, by this machine's clock and time
-zone. daily@23:30 moves the start of the period, and "daily UTC" names a time zone, which must
-be the same for all callers. Add --max-hold, because all later runs wait behind a job that
-hangs. A run that has waited for a period or a day prints one warning, and gives up after 7 days.
-
-With --health-cmd or --health-url, lock checks CMD at every --health-interval while CMD runs. A
-check that takes longer than that has failed, and its processes are killed. After
---health-retries consecutive failures, lock stops CMD, releases the lock, and exits with 72. The
-line of --health-cmd runs in /bin/sh, with the environment of CMD. When lock passes SIGTERM,
-SIGINT or SIGQUIT to CMD, the checks pause for --stop-timeout. Ctrl-Z suspends only CMD, and the
-checks continue, so a suspended CMD is replaced like one that hangs.
-
-As the main process of a systemd service with Type=notify, lock is ready at once, waits for its
-agent without a limit, and sets the status to "standby" or "leader". It passes on the
-notifications of CMD, and feeds the watchdog until CMD sends WATCHDOG=1. If the watchdog expires,
-systemd sends SIGABRT. lock then stops CMD with that signal in place of SIGTERM, and exits with 72.
-
-Without CMD, lock holds the lock until its standard input is closed or it receives a signal.
-A background job in a script often reads from /dev/null, which counts as closed.
-
-lock does not wait for processes that CMD leaves in the background. If a signal killed CMD,
-lock stops those processes before it releases the lock. If lock was started with SIGHUP or
-SIGINT ignored, as by nohup, CMD ignores them too. Other signals are reset.
-On Windows, lock always stops background processes, and sends Ctrl-Break in place of SIGTERM.
-
-lock also stops CMD at --max-hold, at "dmutex unlock", and when the agent shuts down. To stop CMD
-or its processes, lock sends SIGTERM, and SIGKILL after --stop-timeout. It keeps the lock meanwhile,
-so CMD can clean up. If the lock is about to be lost during that time, SIGKILL comes sooner.
-
-If the lock is about to be lost, for example because this machine is partitioned, CMD and its
-descendants are terminated before anyone else can acquire the lock. They receive SIGTERM two
-grace periods before the lease's deadline, and SIGKILL one grace period before it. This does
-not depend on the agent, and a guard process does it if lock itself is stopped or killed.
-If the guard cannot act either, Linux kills CMD's process group. If a Linux machine does
-not provide one of these protections, lock prints a warning before CMD starts.
-After "dmutex unlock --force" they receive SIGKILL immediately. If the lock is lost before CMD
-has started, lock acquires it again, unless --once has already used up an attempt.
-
-Without health checks, a job that is suspended with Ctrl-Z keeps its lock until it exits or
-reaches --max-hold. If only lock is stopped and CMD keeps running, the lock is lost.
-
-On Linux, CMD survives a quick restart of an agent that has a state directory, and a waiting
-lock command keeps its place. The agent must be back within about 2 seconds (2/3 of the lease
-TTL, minus five round trips to the members). If CMD exits during the restart, lock waits for
-the agent in order to release the lock, but not beyond the deadline. If the agent stops without
-a successor, CMD has --stop-timeout to exit, but at most about 25 seconds.
-
-With several agents in --api, lock prefers the one on this machine, and asks another if an
-agent is down. A lease stays with the agent that granted it, and is lost if that agent stays
-down. An agent sees CMD only on the same Linux machine and in the same PID namespace. Any other
-agent releases the lock a lease TTL after the last renewal, so a suspended job loses its lock.
-
-After the lock is lost, the following may still be running:
-
-  - processes that left CMD's process group (setsid, timeout, set -m), if lock and the guard
-    are both stopped or killed
-  - for up to 2 seconds, a suspended CMD that is continued just after its guard was stopped
-  - processes that this user may not kill (sudo), if the agent is dead or cannot see CMD, or
-    if the API token was revoked
-  - work that CMD has passed to a daemon or to another machine
-  - everything, for the rest of the lease (up to the lease TTL) after a virtual machine was
-    paused, and briefly after the machine slept; only the fencing token protects against this
-  - on macOS: processes that left CMD's process group, including the command of a nested
-    lock, and everything if lock and the guard are both stopped or killed
-  - on Windows, which has no guard: everything, while lock is paused
-
-NAME is compared byte by byte. It may look like a path, but it does not refer to a file.
-If NAME begins with -, write another -- before it: dmutex lock -- -x -- CMD
-
-Exit status: that of CMD, or 128 + n if signal n killed CMD. With --once it is also 128 + n if
-lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Otherwise:
-
-  64    invalid usage
-  69    no quorum, no agent responds, or it is unknown whether a job with --once is due
-  70    the lock was lost while CMD ran, and CMD was terminated; with --once, also just before
-  71    "dmutex unlock" asked CMD to step down, and CMD was stopped
-  72    CMD was unhealthy, and was stopped
-  73    the store is full, so a new job of --once cannot be recorded, and did not run
-  75    another caller holds the lock (--try, --wait); see --busy-status
-  76    the job has used up its --attempts in this period, and did not run
-  77    the role or the prefix of the API token does not permit this lock
-  124   CMD ran for longer than --max-hold, and was terminated
-  126   CMD cannot be executed, or a limit or a sandbox of this machine prevents its supervision
-  127   CMD or its interpreter was not found`
-
 const lockExamples = `  dmutex lock nightly -- ./backup.sh
-  dmutex lock nightly --wait 30s -- sh -c 'echo "token $DMUTEX_TOKEN"'
-  dmutex lock nightly --try -- true || echo "busy: $?"
+  dmutex lock nightly --once daily --max-hold 2h -- ./backup.sh   # in a crontab
+  dmutex lock deploy --try -- ./deploy.sh || echo "exit status $?"
   dmutex lock db --limit 5 -- sh -c 'echo "slot $DMUTEX_SLOT"'
-  dmutex lock config --shared -- cat /etc/app.conf
-  dmutex lock accounts/ann accounts/bob -- ./transfer.sh
-  dmutex lock billing --health-url http://localhost:8080/healthz --health-interval 2s -- ./billing
-
-  # /etc/cron.d/backup, the same on each machine
-  PATH=/usr/local/bin:/usr/bin:/bin
-  0 3 * * *  root  dmutex lock nightly --once daily --max-hold 2h -- /usr/local/bin/backup`
+  dmutex lock billing --health-url http://localhost:8080/healthz -- ./billing`
 
 func newLockCommand(streams Streams) *cobra.Command {
 	o := lockOptions{stopTimeout: defaultStopTimeout}
 	var wait time.Duration
 	cmd := &cobra.Command{
-		Use:   "lock NAME... [-- CMD ARGS...]",
-		Short: "Run a command while holding a lock",
-		Long:  lockHelp, Example: lockExamples,
-		Args: func(cmd *cobra.Command, args []string) error { return o.arguments(args, cmd.ArgsLenAtDash()) },
+		Use:     "lock NAME... [flags] [-- CMD ARGS...]",
+		Short:   "Run a command while holding a lock",
+		Example: lockExamples,
+		Args:    func(cmd *cobra.Command, args []string) error { return o.arguments(args, cmd.ArgsLenAtDash()) },
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := o.check(cmd.Flags(), wait); err != nil {
 				return err
@@ -200,21 +73,24 @@ func newLockCommand(streams Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
+	flags.DurationVar(&wait, "wait", 0, "give up after this `TIME`, such as 30s; "+
+		"the default is to wait forever, but only 2s for an agent that has never responded")
+	flags.BoolVar(&o.try, "try", false, "give up at once if the lock is held; give up after a second if no agent responds")
+	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit with `N` if another caller holds the lock; 0 also suppresses the message")
+	flags.IntVar(&o.limit, "limit", 0, fmt.Sprintf("let up to `N` commands hold the lock at a time; at most %d", dmutex.MaxLimit))
 	flags.BoolVarP(&o.shared, "shared", "s", false, "hold the lock together with other readers")
 	flags.VarPF(negated{&o.shared}, "exclusive", "x", "exclude all other holders; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
-	flags.IntVar(&o.limit, "limit", 0, fmt.Sprintf("let up to `N` commands hold the lock at a time, at most %d", dmutex.MaxLimit))
-	flags.DurationVar(&wait, "wait", 0, "give up after this time, such as 30s; the default is to wait forever, "+
-		"but only 2s for an agent that has never responded")
-	flags.BoolVar(&o.try, "try", false, "give up immediately if the lock is held, and after a second if no agent responds")
+	flags.StringVar(&o.label, "label", "", "describe the holder to others with this `TEXT`; at most 128 bytes (default: the first three words of CMD)")
 	flags.BoolVar(&o.requireToken, "require-token", false, "do not start CMD without a fencing token")
-	flags.StringVar(&o.label, "label", "", "text that describes the holder on all nodes, at most 128 bytes; the default is the first three words of CMD")
-	flags.DurationVar(&o.grace, "grace", 0, "time between SIGTERM and SIGKILL if the lock is about to be lost; "+
-		"the default is 1/12 of the lease TTL (250ms), and the maximum is 1/4")
-	flags.Var((*daysValue)(&o.stopTimeout), "stop-timeout", "time between SIGTERM and SIGKILL while the lock is still held, as at --max-hold")
+	addFlagGroup(flags, "Acquiring", "wait", "try", "limit", "shared", "label", "require-token")
 	flags.StringVar(&o.once, "once", "", "skip CMD if it has succeeded on any machine in this `PERIOD`, such as daily, hourly or 15m")
-	flags.IntVar(&o.attempts, "attempts", status.DefaultAttempts, "with --once, start CMD at most `N` times in each period; 1 means at most once")
-	flags.Var((*daysValue)(&o.maxHold), "max-hold", "terminate CMD after this time, such as 2h, and exit with 124; SIGKILL follows SIGTERM after --stop-timeout")
-	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit status if another caller holds the lock, in case CMD itself uses 75; 0 also suppresses the message")
+	flags.IntVar(&o.attempts, "attempts", status.DefaultAttempts, "start CMD at most `N` times a period; it needs --once, and 1 means at most once")
+	addFlagGroup(flags, "Jobs that run once", "once", "attempts")
+	flags.Var((*daysValue)(&o.maxHold), "max-hold", "stop CMD after this `TIME`, and exit with 124; at most 3650d, where a day is 24 hours")
+	flags.Var((*daysValue)(&o.stopTimeout), "stop-timeout", "`TIME` from SIGTERM to SIGKILL; it applies while the lock is still held, as at --max-hold")
+	flags.DurationVar(&o.grace, "grace", 0, "`TIME` from SIGTERM to SIGKILL if the lock is about to be lost; "+
+		"the default is 1/12 of the lease TTL (250ms), and the maximum is 1/4")
+	addFlagGroup(flags, "Stopping CMD", "max-hold", "stop-timeout")
 	o.health.define(flags)
 	o.agent.define(flags, streams.Host)
 	cmd.InitDefaultHelpFlag()

@@ -118,7 +118,7 @@ func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-
 		details = fmt.Sprintf(", slot %d", lease.Slot())
 	}
 	if lease.token != 0 {
-		details += fmt.Sprintf(", token %d", lease.token)
+		details += fmt.Sprintf(", fencing token %d", lease.token)
 	}
 	if details != "" {
 		details += ","

@@ -27,11 +27,14 @@ type healthOptions struct {
 }
 
 func (o *healthOptions) define(flags *pflag.FlagSet) {
-	flags.StringVar(&o.line, "health-cmd", "", "check the health of CMD with this shell `LINE`, which must exit with 0")
-	flags.StringVar(&o.url, "health-url", "", "check the health of CMD with a GET request for this `URL`, whose status must be 200 to 399")
-	flags.DurationVar(&o.monitor.Interval, "health-interval", health.DefaultInterval, "time between health checks, and the time limit of each")
-	flags.IntVar(&o.monitor.Retries, "health-retries", health.DefaultRetries, "stop CMD after `N` consecutive failed checks, and exit with 72")
-	flags.DurationVar(&o.monitor.StartPeriod, "health-start-period", 0, "time for CMD to start, in which failed checks do not count until one has passed")
+	flags.StringVar(&o.line, "health-cmd", "", "check CMD with this shell `LINE`; it must exit with 0")
+	flags.StringVar(&o.url, "health-url", "", "check CMD with a GET request for this `URL`; the status must be 200 to 399")
+	flags.DurationVar(&o.monitor.Interval, "health-interval", health.DefaultInterval,
+		"`TIME` between checks; it is also the time limit of each, and at least 100ms")
+	flags.IntVar(&o.monitor.Retries, "health-retries", health.DefaultRetries, "stop CMD after `N` failures in a row; lock then exits with 72")
+	flags.DurationVar(&o.monitor.StartPeriod, "health-start-period", 0,
+		"`TIME` for CMD to start; failed checks do not count in this time, until one has passed")
+	addFlagGroup(flags, "Health checks", "health-cmd", "health-url", "health-interval", "health-retries", "health-start-period")
 }
 
 // enabled reports whether there is a health check.

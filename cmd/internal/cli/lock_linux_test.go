@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -9,7 +8,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -115,7 +113,7 @@ func refusingJobs(t testing.TB, api, fields string) string {
 	return server.Listener.Addr().String()
 }
 
-// This test must produce every exit status that the help text lists.
+// This test must produce every exit status that the manual lists.
 func TestExitStatusesOfLock(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
@@ -155,11 +153,9 @@ func TestExitStatusesOfLock(t *testing.T) {
 		agent.signal(syscall.SIGKILL)
 		want[exitLost] = ends
 		ends.want(exitLost)
-		var help bytes.Buffer
-		Run(t.Context(), []string{"lock", "--help"}, Streams{Out: &help, Err: &help})
-		for _, row := range regexp.MustCompile(`(?m)^  (\d+) `).FindAllStringSubmatch(help.String(), -1) {
-			if status, _ := strconv.Atoi(row[1]); want[status] == nil {
-				t.Errorf("nothing here ends with status %d, which the help lists", status)
+		for _, row := range documentedStatuses(t) {
+			if status, err := strconv.Atoi(row[1]); err == nil && strings.Contains(row[2], "`lock`") && want[status] == nil {
+				t.Errorf("nothing here ends with status %d, which the manual lists", status)
 			}
 		}
 	})

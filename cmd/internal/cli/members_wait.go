@@ -36,9 +36,10 @@ func addConditions(cmd *cobra.Command, q *query, log io.Writer) *cobra.Command {
 	var c conditions
 	flags := cmd.Flags()
 	flags.StringArrayVar(&c.voters, "wait-for", nil,
-		"first wait until exactly these `NAMES` are the voters, and this agent is ready if it is one of them; use commas")
+		"first wait until exactly these `NAMES` are the voters; if this agent is one of them, it must be ready too; use commas")
 	flags.BoolVar(&c.okToStop, "ok-to-stop", false, "exit with 0 only if locks and values stay available without this agent")
-	flags.DurationVar(&c.wait, "wait", 0, "give up after this time, such as 5m; the default is 1h with --wait-for, and otherwise not to wait")
+	flags.DurationVar(&c.wait, "wait", 0, "give up after this `TIME`, such as 5m; the default is 1h with --wait-for, and otherwise not to wait")
+	addFlagGroup(flags, "Conditions for scripts", "wait-for", "ok-to-stop", "wait")
 	list := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := c.complete(flags.Changed("wait"), q.watch); err != nil {

@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
@@ -66,6 +64,7 @@ func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra
 	flags.SortFlags = false
 	flags.BoolVar(&q.json, "json", false, "print the agent's response as one line of JSON")
 	flags.BoolVar(&q.watch, "watch", false, `keep the output up to date until interrupted; with --json, a failure is a line with "error"`)
+	addFlagGroup(flags, "Output", "json", "watch")
 	q.agent.define(flags, streams.Host)
 	return cmd
 }
@@ -215,20 +214,6 @@ func newLocksCommand(streams Streams) *cobra.Command {
 	return q.command(&cobra.Command{
 		Use:   "locks [NAME | PREFIX/]",
 		Short: "Show the holders and the waiters of locks",
-		Long: `locks lists the locks that have a holder or a waiter. The agent asks all members, which takes
-2 seconds at most. With NAME, locks lists all waiters of that lock, any members that are
-missing for a quorum, and the latest run of the job with that name ("dmutex lock --once").
-A name that ends in a slash selects all locks that begin with it.
-
-The readers of a shared lock and the slots of a semaphore have one row each, below the name of
-their lock. A holder in parentheses is first in line, but may not hold the lock yet. Callers are
-named by their hosts. If a caller's agent has another name, the column AGENT shows it.
-
-With NAME, --watch does not poll. It prints the holders, and another line as soon as they
-change, so a follower can use it to find a leader. While the holders are unknown, the line says
-why; with --json, it has the field "error" and no holders.
-
-If the agent has no quorum, holders may be missing from the output, and the exit status is 69.`,
 		Example: `  dmutex locks
   dmutex locks nightly --watch
   dmutex locks down/
@@ -244,25 +229,6 @@ func newMembersCommand(streams Streams) *cobra.Command {
 	cmd := q.command(&cobra.Command{
 		Use:   "members",
 		Short: "Show the voters, which of them are up, and the progress of a change",
-		Long: `members summarizes the health of the cluster, and lists the members as one agent sees them.
-A member is "down" if no member reaches it, and "unreachable from here" if only this agent
-cannot reach it. A member that is "starting" will grant locks in a moment. A member that is
-"joining" has a new state directory, and waits to become a voter. A member that is "failing"
-answers but cannot grant locks, and a warning says why. VOTE is the kind of quorum that the
-member supports: a path of the tree, or a majority. SESSION numbers the session that this
-agent has with the member, and changes when a new one begins.
-
-The last lines show which members made a clean restart, and why the others did not. A clean
-restart does not change STARTED.
-
-The lines below the summary show the configuration. The voters grant locks. A learner is in
-its own peers, and waits to become a voter. "Pending" says what the next change of the voters
-waits for, and which agents may be switched off. "Warning" reports problems such as a full disk.
-
-With --ok-to-stop, members prints one line instead. It exits with 0 only if locks and values
-stay available at all other voters when the agent in --api stops. In any doubt, it says why and
-exits with 69. The answer reserves nothing, so stop one member at a time. Callers that use the
-stopped agent still lose their locks.`,
 		Example: `  dmutex members
   dmutex members --api 127.0.0.1:7981 --watch
   dmutex members --wait-for h1,h2,h3 && echo "h4 may be switched off"
@@ -285,15 +251,6 @@ func newTreeCommand(streams Streams) *cobra.Command {
 	return q.command(&cobra.Command{
 		Use:   "tree [NAME]",
 		Short: "Draw the quorum tree of a lock",
-		Long: `tree draws the quorum tree of the lock NAME. Each member is marked [+] up, [x] down,
-[~] starting or [-] left, followed by its round-trip time from this agent. The members from
-which this agent would request the lock now are marked with "<- quorum". The agent chooses the
-nearest quorum. It bypasses a member that is far away if the members below it are nearer.
-
-The last line shows how long the quorum takes to grant a free lock. "dmutex lock" also waits
-for the nearest majority, which may be farther away than the quorum.
-
-Without NAME, tree draws an example and marks no quorum.`,
 		Example: `  dmutex tree
   dmutex tree nightly --watch`,
 	}, 1, streams)
@@ -309,12 +266,6 @@ func newStatusCommand(streams Streams) *cobra.Command {
 	return q.command(&cobra.Command{
 		Use:   "status",
 		Short: "Show the health of the cluster, its locks and its members",
-		Long: fmt.Sprintf(`The first line of status summarizes the health of the cluster, and says how many more
-members can fail before locks stop. It is followed by the first %d locks, the members, their
-tree, and the agent that answered. "dmutex members --help" explains the columns of the members.
-
-The exit status is 0 if the agent can acquire locks, and 69 if it cannot or does not answer.
-Fencing tokens, values and jobs can fail while locks work. The first line then says so.`, statusLocks),
 		Example: `  dmutex status
   dmutex status --watch`,
 	}, 0, streams)
@@ -328,11 +279,6 @@ func newEventsCommand(streams Streams) *cobra.Command {
 	return q.command(&cobra.Command{
 		Use:   "events",
 		Short: "Show what happened at an agent in the last hour",
-		Long: fmt.Sprintf(`events lists what happened at one agent in the last hour, most recent first. That includes
-members that went down or came back, the locks of the agent's callers, new certificates, and
-warnings. A member also lists the leases of all hosts that have lasted for 2 seconds, and how
-they ended. An event that repeats takes one line. The agent keeps %d lines in memory, and
-forgets them when it stops. For earlier holders, search the log of any member.`, agent.MaxHistory),
 		Example: `  dmutex events
   dmutex events --watch`,
 	}, 0, streams)

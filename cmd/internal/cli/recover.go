@@ -16,34 +16,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 )
 
-const recoverHelp = `recover restores a cluster that has lost half of its voters or more for good, together with
-their state directories. Such a cluster grants no locks, and cannot change its members. A copy
-of a state directory counts as lost, so recover is also needed after you restore a backup, or
-copy the directories of all members to new volumes. docs/BACKUP.md has the steps.
-
-Stop the agent of one surviving member, run recover on its machine with the agent's settings,
-and start the agent again. That member is then the only voter. The other survivors, and any new
-hosts in its peers, join it by themselves, and copy its values and records of jobs.
-
-recover prints the time of the member's last catch-up. Later writes may be lost, so a job can
-run again and a deleted value can return. If several members have survived, choose the one with
-the latest time, which "dmutex status --json" shows as caught_up. recover refuses a member that
-has not copied the values, unless its peers list no other voter.
-
-Use recover only if the lost members can never run again. If they are merely partitioned, or
-return with their state directories, a lock can have two holders and fencing tokens can fall.
-For the same reason, never run recover on two members.
-
-recover shows what it will do, and asks for confirmation. It refuses to run while the agent
-does. It tries to connect to each voter in the peers, and names those that accept. If they are
-a majority, it refuses even with --yes. If a lost voter's agent runs again with an empty state
-directory, stop that agent first. recover accepts all settings of "dmutex agent", as flags, as
-variables or in a file.
-
-The exit status is 0 if the member is now the only voter, and 1 if you decline. It is 64 for
-a usage error, for invalid settings, for a state directory that is empty, in use or without the
-values, and if a majority of the voters accept connections.`
-
 const recoverRisks = `If the removed voters are only partitioned, or ever start again with their state directories,
 a lock can have two holders and fencing tokens can fall. Make sure that the lost hosts are
 switched off for good, and do not run recover on any other member.
@@ -55,7 +27,6 @@ func newRecoverCommand(streams Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover --config FILE",
 		Short: "Restore a cluster from one surviving member or from a backup",
-		Long:  recoverHelp,
 		Example: `  systemctl stop dmutex-agent
   dmutex recover --config /etc/dmutex/agent.toml
   systemctl start dmutex-agent`,
@@ -68,12 +39,12 @@ func newRecoverCommand(streams Streams) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	opts.Flags = flags
-	agent.DefineFlags(flags)
-	flags.VisitAll(func(flag *pflag.Flag) {
-		flag.Hidden = !slices.Contains([]string{"name", "peers", "keys", "state"}, flag.Name)
-	})
-	flags.StringVar(&opts.File, "config", "", "TOML file with the agent's settings; also "+agent.ConfigVariable)
+	flags.StringVar(&opts.File, "config", "", "TOML `FILE` with the agent's settings; also "+agent.ConfigVariable)
 	flags.BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	addFlagGroup(flags, "Recovery", "config", "yes")
+	agent.DefineFlags(flags)
+	addFlagGroup(flags, "Settings of the agent, without a file", "name", "peers", "keys", "state")
+	flags.VisitAll(func(flag *pflag.Flag) { flag.Hidden = flag.Annotations[groupAnnotation] == nil })
 	return cmd
 }
 

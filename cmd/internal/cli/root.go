@@ -71,7 +71,7 @@ func checkCommand(root *cobra.Command, args []string) error {
 	if len(args) > 0 && args[0] == "help" {
 		args = args[1:]
 	}
-	if len(args) == 0 || strings.HasPrefix(args[0], "-") || args[0] == "completion" || strings.HasPrefix(args[0], "__complete") {
+	if len(args) == 0 || strings.HasPrefix(args[0], "-") || strings.HasPrefix(args[0], "__complete") {
 		return nil
 	}
 	for _, cmd := range root.Commands() {
@@ -85,14 +85,13 @@ func checkCommand(root *cobra.Command, args []string) error {
 // NewCommand returns the root of the program's command tree.
 func NewCommand(streams Streams) *cobra.Command {
 	root := &cobra.Command{
-		Use:   "dmutex",
-		Short: "Distributed locks without a lock server",
-		Long: `dmutex lets one program at a time hold a named lock, across any number of machines. Each
-machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
-		Example: `  dmutex lock nightly -- ./backup.sh                # run it on one machine at a time
-  dmutex lock nightly --once daily -- ./backup.sh   # in every machine's crontab: one of them runs it
-  dmutex jobs                                       # show where each job ran, and how it ended
-  dmutex status                                     # show the cluster's health and the lock holders`,
+		Use:   "dmutex COMMAND",
+		Short: "Let one program at a time hold a named lock, without a lock server",
+		Example: `  dmutex agent --dev                               # try it on one machine
+  dmutex lock nightly -- ./backup.sh               # one machine at a time
+  dmutex lock nightly --once daily -- ./backup.sh  # one machine, once a day
+  dmutex jobs                                      # where did it run?
+  dmutex status                                    # is the cluster healthy?`,
 		Version:       versionText(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -100,6 +99,7 @@ machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.SetVersionTemplate("{{.Name}} {{.Version}}\n")
+	root.SetHelpFunc(printHelp)
 	root.SetIn(streams.In)
 	root.SetOut(streams.Out)
 	root.SetErr(streams.Err)
@@ -110,8 +110,10 @@ machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 	jobs := newJobsCommand(streams)
 	completeLockNames(lock, locks, unlock, value)
 	completeJobNames(jobs)
-	root.AddCommand(newAgentCommand(streams), lock, locks, unlock, value, newValuesCommand(streams), jobs, newKeygenCommand(streams),
-		newMembersCommand(streams), newTreeCommand(streams), newStatusCommand(streams), newEventsCommand(streams),
-		newRecoverCommand(streams), newVersionCommand(), newInstallCommand())
+	addCommandGroup(root, "Use locks", lock, locks, unlock, jobs, value, newValuesCommand(streams))
+	addCommandGroup(root, "Run a cluster", newAgentCommand(streams), newStatusCommand(streams), newMembersCommand(streams),
+		newEventsCommand(streams), newKeygenCommand(streams), newRecoverCommand(streams))
+	root.AddCommand(newTreeCommand(streams), newInstallCommand(), newVersionCommand())
+	addCompletionCommand(root)
 	return root
 }

@@ -34,50 +34,16 @@ type unlockOptions struct {
 	agent apiAccess
 }
 
-const unlockHelp = `unlock asks the holder of the lock NAME to step down, on whichever machine it runs, and waits
-until the next caller holds the lock. There, "dmutex lock" sends its command SIGTERM, and SIGKILL
-after its --stop-timeout. It keeps the lock until the command has exited, and then exits with 71.
-A program that holds the lock itself receives the request, and decides when to release the lock.
-
-With --to, the caller that waits on HOST is the next holder. If no caller waits there within
-2 seconds, unlock changes nothing. If that caller dies during the handoff, the usual order applies.
-If the callers name several locks, unlock the first in sorted order, because they wait for that one.
-
-With --force, "dmutex lock" kills its command at once with SIGKILL, and exits with 70. The command
-gets no SIGTERM and cannot clean up. The next waiter acquires the lock at the same moment, possibly
-while the killed command is still exiting, so the resource should check fencing tokens.
-
-A shared lock or a semaphore can have several holders. Choose one with --lease, or all that
-"dmutex locks NAME" lists with --all.
-
-If the holder's agent does not answer, unlock cannot end its lease. The lock of a machine that is
-dead or partitioned becomes free by itself. unlock needs the role admin, and both agents log a
-line with audit=true.
-
-Run unlock on a member's agent. The agent of a client, such as a sidecar, can end only its own
-leases, and cannot use --to.
-
-Exit status:
-
-  0     the lock was released, and with --to, HOST holds it; with --wait 0, the holder was asked
-  1     the lock is free, has another lease or needs --all, or HOST did not take over
-  64    invalid usage
-  69    no quorum, or this agent or the holder's agent does not answer
-  75    the handoff is still in progress after --wait
-  77    the API token does not permit this, or the agent is a client`
-
-const unlockExamples = `  dmutex unlock billing                 # hands the lock to the next waiter
-  dmutex unlock billing --to h2
-  dmutex unlock --force nightly
-  dmutex locks nightly                  # shows the lease ID
-  dmutex unlock --force nightly --lease a.18c3f0a1b2c3d4e5.9f8e7d6c5b4a3921.1f.1 --yes --as "ops, ticket 4711"`
+const unlockExamples = `  dmutex unlock billing            # ask the holder to step down
+  dmutex unlock billing --to h2    # and choose the next holder
+  dmutex unlock nightly --force --yes --as "ops, ticket 4711"`
 
 func newUnlockCommand(streams Streams) *cobra.Command {
 	var o unlockOptions
 	cmd := &cobra.Command{
-		Use:   "unlock NAME",
-		Short: "Hand a lock to the next holder, or end its lease by force",
-		Long:  unlockHelp, Example: unlockExamples,
+		Use:     "unlock NAME",
+		Short:   "Hand a lock to the next holder, or end its lease by force",
+		Example: unlockExamples,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 {
 				return usageErrorf("unlock takes one NAME: to choose the next holder, write --to HOST")
@@ -97,13 +63,17 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&o.to, "to", "", "hand the lock to the caller that waits on `HOST`, as shown by dmutex locks NAME")
-	flags.DurationVar(&o.wait, "wait", defaultHandoffWait, "wait this long for the next holder; 0 only delivers the request")
-	flags.BoolVar(&o.force, "force", false, "end the lease at once, without time to clean up")
-	flags.StringVar(&o.lease, "lease", "", "act only on the lease with this ID, as shown by dmutex locks NAME")
-	flags.BoolVar(&o.all, "all", false, "act on the leases of all readers, or of all slots of a semaphore")
+	flags.StringVar(&o.to, "to", "", "hand the lock to the caller that waits on `HOST`; dmutex locks NAME lists the waiters")
+	flags.DurationVar(&o.wait, "wait", defaultHandoffWait, "`TIME` to wait for the next holder; 0 only delivers the request")
+	addFlagGroup(flags, "Handoff", "to", "wait")
+	flags.BoolVar(&o.force, "force", false, "end the lease at once: its command gets SIGKILL, and cannot clean up")
 	flags.BoolVar(&o.yes, "yes", false, "do not ask for confirmation of --force")
-	flags.StringVar(&o.who, "as", "", "your name and the reason, at most 128 bytes; default USER@HOST")
+	addFlagGroup(flags, "Forced unlock", "force", "yes")
+	flags.StringVar(&o.lease, "lease", "", "act only on the lease with this `ID`; dmutex locks NAME shows it")
+	flags.BoolVar(&o.all, "all", false, "act on all readers, or on all slots of a semaphore")
+	addFlagGroup(flags, "Choosing the holder", "lease", "all")
+	flags.StringVar(&o.who, "as", "", "log this `TEXT` as your name and your reason; at most 128 bytes (default: USER@HOST)")
+	addFlagGroup(flags, "Audit log", "as")
 	o.agent.define(flags, streams.Host)
 	return cmd
 }

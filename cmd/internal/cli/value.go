@@ -19,43 +19,6 @@ import (
 // defaultLockWait is how long a command waits for a lock that it needs only for a moment.
 const defaultLockWait = 30 * time.Second
 
-const valueHelp = `value prints or changes the value of the lock NAME. A value has at most 1,024 bytes. It is
-stored on a majority of the members, and survives any crash or reboot. Use it to coordinate,
-not to store data.
-
-Without flags, value prints the value and a newline, or nothing if there is no value. Both
-cases exit with 0. At a terminal, value also prints the expiry. This read does not acquire the
-lock. It may show a failed write that later disappears, so use --if to act on a value.
-
---set, --delete and --if acquire the lock for a moment, and wait while another caller holds
-it.
-
-Inside "dmutex lock NAME", value reads and writes under the lease of that command instead, so a
-job can save its progress. It then calls the agent that granted the lease, needs no API token,
-and ignores --wait and the flags that begin with --api. Once the lease is lost or has ended, it
-exits with 70. Under --shared or --limit, it can only print the value. It finds the lease in the
-variable DMUTEX_LOCKS, so preserve that variable, as in "sudo --preserve-env=DMUTEX_LOCKS".
-
-With --if, value compares and changes the value in one step. --if '' expects that there is no
-value. If the value differs, nothing changes, and value prints the present value and exits
-with 1. Without --set or --delete, --if only compares.
-
---set - stores standard input exactly, including any final newline. Each --set replaces the
-previous expiry, and a value without --for never expires. "dmutex values" lists the values.
-The record of a job with --once is separate; see "dmutex jobs".
-
-Exit status:
-
-  0     success
-  1     the value differs from --if
-  64    invalid usage, or the value is too large
-  69    no quorum, no agent responds, or the members cannot store values
-  70    the lock was lost, or the lease of the enclosing "dmutex lock" has ended
-  73    the store is full, so there is no room for a new name
-  75    another caller held the lock for all of --wait, or a limit was reached
-
-After 69 or 70, a write may have happened. Use --if to find out.`
-
 // valueOptions are the arguments and flags of "dmutex value".
 type valueOptions struct {
 	name     string
@@ -73,7 +36,6 @@ func newValueCommand(streams Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "value NAME [--set TEXT [--for TIME] | --delete] [--if TEXT]",
 		Short: "Print or change the durable value of a lock",
-		Long:  valueHelp,
 		Example: `  dmutex value schema --set 41
   dmutex value schema
   dmutex value schema --if 41 --set 42 || echo "exit status $?"
@@ -95,11 +57,12 @@ func newValueCommand(streams Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&o.set, "set", "", "store this `TEXT` as the value; - reads it from standard input")
-	flags.Var(&o.ttl, "for", "let the value of --set expire after this time, such as 12h or 30d; the default is never")
+	flags.StringVar(&o.set, "set", "", "store this `TEXT`, or standard input if it is -")
+	flags.Var(&o.ttl, "for", "let the value expire after this `TIME`, such as 30d; at most 3650d, where a day is 24 hours (default: never)")
 	flags.BoolVar(&o.delete, "delete", false, "delete the value")
-	flags.StringVar(&o.expected, "if", "", "succeed only if the value is this `TEXT`; '' means that there is no value")
+	flags.StringVar(&o.expected, "if", "", "succeed only if the value is `TEXT` ('' for none)")
 	o.wait = defineLockWait(flags)
+	addFlagGroup(flags, "Changing the value", "set", "for", "delete", "if", "wait")
 	o.agent.define(flags, streams.Host)
 	return cmd
 }
@@ -119,7 +82,7 @@ func checkValueArgs(_ *cobra.Command, args []string) error {
 // defineLockWait adds the flag --wait to a command that needs a lock only for a moment.
 func defineLockWait(flags *pflag.FlagSet) *daysValue {
 	wait := daysValue(defaultLockWait)
-	flags.Var(&wait, "wait", "give up if the lock is not available within this time; the limit is a day")
+	flags.Var(&wait, "wait", "`TIME` to wait for the lock; at most a day")
 	return &wait
 }
 

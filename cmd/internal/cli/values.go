@@ -12,16 +12,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-const valuesHelp = `values lists the values of all locks, with their size in bytes and their expiry. With PREFIX,
-it lists only the names that begin with it. It acquires no lock, and any agent can answer while
-a majority of the members is up. "dmutex value NAME" prints or changes one value.
-
-The members store at most 100,000 names. While all voters are up, a name frees its place about
-a minute after its value is deleted, or half an hour after the value has expired.
-
-The exit status is 0 on success, 64 for a usage error, and 69 if there is no quorum or no agent
-responds.`
-
 func newValuesCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: func(ctx context.Context, agent *client.Client, prefix string) (view, error) {
 		values, err := listValues(ctx, agent, prefix)
@@ -30,7 +20,6 @@ func newValuesCommand(streams Streams) *cobra.Command {
 	return q.command(&cobra.Command{
 		Use:   "values [PREFIX]",
 		Short: "List the durable values, with their size and expiry",
-		Long:  valuesHelp,
 		Example: `  dmutex values
   dmutex values orders/ --json | jq -r '.values[].name'`,
 	}, 1, streams)

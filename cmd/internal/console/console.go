@@ -32,10 +32,13 @@ func Escape(text string) string {
 	return b.String()
 }
 
+// columnGap is the number of spaces between two columns of a table.
+const columnGap = 2
+
 // Table aligns rows of cells in columns. It escapes every cell in place.
 func Table(rows [][]string) string {
 	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	w := tabwriter.NewWriter(&b, 0, 0, columnGap, ' ', 0)
 	for _, row := range rows {
 		for i, cell := range row {
 			row[i] = Escape(cell)

@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/agent"
+)
+
+// helpOf returns the help of a command.
+func helpOf(t *testing.T, args ...string) string {
+	t.Helper()
+	status, stdout, stderr := run(t, args...)
+	if status != exitOK || stderr != "" {
+		t.Errorf("dmutex %q: status %d, %q", args, status, stderr)
+	}
+	return stdout
+}
+
+func TestHelpFitsAScreen(t *testing.T) {
+	const maxLines, maxColumns = 50, 80
+	shape := regexp.MustCompile(`^[A-Z][^.\n]+\.\n\nUsage:\n  dmutex .*\n\nExamples:\n(  .*dmutex.*\n)+\n([A-Z].*:\n(  .*\n)+\n)*For all .*"man dmutex.*\nhttps:.*\n$`)
+	calls := [][]string{{}, {"-h"}, {"help", "lock"}, {"help", "-h"}, {"completion", "bash", "-h"}}
+	for _, cmd := range NewCommand(Streams{}).Commands() {
+		calls = append(calls, []string{cmd.Name(), "-h"})
+	}
+	for _, args := range calls {
+		help := helpOf(t, args...)
+		if !shape.MatchString(help) || strings.Count(help, "\n") > maxLines {
+			t.Errorf("dmutex %q: want one sentence, the usage, examples and groups, in %d lines:\n%s", args, maxLines, help)
+		}
+		wantWidth(t, help, maxColumns)
+	}
+}
+
+func wantWidth(t *testing.T, text string, columns int) {
+	t.Helper()
+	for line := range strings.SplitSeq(text, "\n") {
+		if len([]rune(line)) > columns {
+			t.Errorf("this line has more than %d columns:\n%s", columns, line)
+		}
+	}
+}
+
+func TestHelpShowsOnlyWhatMostUsersNeed(t *testing.T) {
+	for _, test := range []struct{ command, shown, hidden string }{
+		{"", "recover", "install"},
+		{"lock", "--attempts N start CMD at most N times a period (default 3) Stopping CMD:", "--grace"},
+		{"agent", "--ttl TIME", "--max-clock-drift"},
+		{"unlock", "SIGKILL, and cannot clean up", "at most 128 bytes"},
+	} {
+		help := strings.Join(strings.Fields(helpOf(t, strings.Fields(test.command+" -h")...)), " ")
+		if !strings.Contains(help, test.shown) || strings.Contains(help, test.hidden) {
+			t.Errorf("want %q without %q in: %s", test.shown, test.hidden, help)
+		}
+	}
+}
+
+func TestManualStatesTheLimits(t *testing.T) {
+	for command, phrase := range map[string]string{
+		"status": fmt.Sprintf("the first %d locks", statusLocks),
+		"events": fmt.Sprintf("keeps %d,%03d lines", agent.MaxHistory/1000, agent.MaxHistory%1000),
+	} {
+		text, err := os.ReadFile("../manual/text/" + command + ".md")
+		if err != nil || !strings.Contains(strings.Join(strings.Fields(string(text)), " "), phrase) {
+			t.Errorf("the manual of %s does not say %q (%v)", command, phrase, err)
+		}
+	}
+}
