@@ -72,6 +72,10 @@ func TestMismatchNamesBothTTLs(t *testing.T) {
 				}
 			}
 		}
+		c, err := client.Inspect(t.Context(), "")
+		if want := "This agent acquires no lock, because the lease TTL of this client is 2s"; !strings.HasPrefix(c.Summary, want) {
+			t.Errorf("the summary is %q (%v), want it to begin with %q", c.Summary, err, want)
+		}
 	})
 }
 

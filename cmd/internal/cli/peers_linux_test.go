@@ -74,7 +74,7 @@ func TestLeavingMemberStarts(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		state := t.TempDir()
 		p, address := startFounder(t, "a="+freeAddresses(t, 1)[0], "--name", "a", "--state", state, "--ttl", "500ms")
-		awaitOutput(t, address, "status", ", ready;", true)
+		awaitOutput(t, address, "status", ", ready\n", true)
 		leaving := []string{"--name", "a", "--peers", "b=127.0.0.1:1"}
 		// --check learns the state directory from the running agent.
 		if status, _, stderr := run(t, append([]string{"agent", "--check", "--api", address}, leaving...)...); status != exitOK {
@@ -91,7 +91,7 @@ func TestLeavingMemberStarts(t *testing.T) {
 func TestLeavingMemberIsNotExposed(t *testing.T) {
 	state := t.TempDir()
 	p, address := startFounder(t, "a=192.0.2.1:1", "--name", "a", "--listen", freeAddresses(t, 1)[0], "--state", state, "--ttl", "500ms")
-	awaitOutput(t, address, "status", ", ready;", true)
+	awaitOutput(t, address, "status", ", ready\n", true)
 	p.signal(syscall.SIGTERM)
 	p.want(exitOK)
 	t.Setenv("STATE_DIRECTORY", state+":/another")

@@ -17,12 +17,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-const (
-	// watchInterval is the time between two queries with --watch.
-	watchInterval = time.Second
-	// statusLocks is the number of locks that "dmutex status" shows.
-	statusLocks = 20
-)
+// watchInterval is the time between two queries with --watch.
+const watchInterval = time.Second
 
 // query is a command that prints the response of an agent, once or repeatedly.
 type query struct {
@@ -254,21 +250,6 @@ func newTreeCommand(streams Streams) *cobra.Command {
 		Example: `  dmutex tree
   dmutex tree nightly --watch`,
 	}, 1, streams)
-}
-
-func newStatusCommand(streams Streams) *cobra.Command {
-	q := &query{fetch: func(ctx context.Context, agent *client.Client, _ string) (view, error) {
-		c, err := agent.Inspect(ctx, client.Query{Limit: statusLocks})
-		text := summaryText(&c) + locksText(&c) + "\n" + membersText(c.Members) +
-			"\nQuorum tree, in which the members are arranged to grant locks:\n" + treeText(&c) + "\n" + nodeText(&c.Node)
-		return view{response: c, text: text, noQuorum: !c.Available}, err
-	}}
-	return q.command(&cobra.Command{
-		Use:   "status",
-		Short: "Show the health of the cluster, its locks and its members",
-		Example: `  dmutex status
-  dmutex status --watch`,
-	}, 0, streams)
 }
 
 func newEventsCommand(streams Streams) *cobra.Command {

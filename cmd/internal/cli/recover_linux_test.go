@@ -17,7 +17,7 @@ func TestRecover(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		f := startMembers(t, fleet.Config{Members: []string{"a", "b", "c"}, Flags: func(string) []string { return []string{"--ttl", "1s"} }})
-		awaitOutput(t, f.API("a"), "status", ", ready;", true)
+		awaitOutput(t, f.API("a"), "status", ", ready\n", true)
 		stateFile := filepath.Join(f.StateDir("a"), "state.json")
 		recover := func(want int, text string, more ...string) {
 			t.Helper()

@@ -38,6 +38,11 @@ func timeCell(t time.Time, layout string) string {
 
 // locksText renders the list of locks.
 func locksText(c *status.Cluster) string {
+	return annotatedLocks(c, console.Table(holderRows(c.Locks...)))
+}
+
+// annotatedLocks adds notes to the table of the locks, or replaces it if it is empty.
+func annotatedLocks(c *status.Cluster, text string) string {
 	var notes strings.Builder
 	for _, l := range c.Locks {
 		if why := l.WhyUnavailable(); why != "" {
@@ -47,7 +52,6 @@ func locksText(c *status.Cluster) string {
 	if c.Truncated || c.Omitted > 0 {
 		notes.WriteString("there are more locks than are shown; name one to see it\n")
 	}
-	text := holdersTable(c.Locks...)
 	switch {
 	case len(c.Locks) == 0 && c.NoQuorum:
 		text = "the holders of locks are unknown: no quorum\n"
@@ -59,9 +63,9 @@ func locksText(c *status.Cluster) string {
 	return text + notes.String()
 }
 
-// holdersTable renders one row for each holder. The name of a lock appears only in its first row.
-func holdersTable(locks ...status.Lock) string {
-	rows := [][]string{{"LOCK", "HOLDER", "AGENT", "KIND", "FOR", "WAITING", "PID", "TOKEN", "LABEL"}}
+// holderRows returns one row for each holder. The name of a lock appears only in its first row.
+func holderRows(locks ...status.Lock) [][]string {
+	rows := [][]string{{"LOCK", "HOLDER", "AGENT", "KIND", "FOR", "WAITING", "PID", "FENCING TOKEN", "LABEL"}}
 	var callers []status.Caller
 	for _, l := range locks {
 		name := l.Name
@@ -78,7 +82,7 @@ func holdersTable(locks ...status.Lock) string {
 			waiting = ""
 		}
 	}
-	return callersTable(rows, callers)
+	return withoutPlainColumns(rows, callers)
 }
 
 func waitersTable(waiters []status.Waiter) string {
@@ -89,25 +93,31 @@ func waitersTable(waiters []status.Waiter) string {
 		rows = append(rows, []string{fmt.Sprint(w.Position), w.Host, w.Node, kind, w.Since.String(), cell(w.PID), cell(w.Label)})
 		callers = append(callers, w.Caller)
 	}
-	return callersTable(rows, callers)
+	return console.Table(withoutPlainColumns(rows, callers))
 }
 
-// callersTable renders the rows of some callers. It omits the column AGENT if every caller's node
-// has the name of its host. It omits the column KIND if all callers use a mutex.
-func callersTable(rows [][]string, callers []status.Caller) string {
+// withoutPlainColumns omits the column AGENT if every caller's node has the name of its host. It
+// omits the column KIND if all callers use a mutex.
+func withoutPlainColumns(rows [][]string, callers []status.Caller) [][]string {
 	if !slices.ContainsFunc(callers, func(c status.Caller) bool { return c.Node != c.Host }) {
-		deleteColumn(rows, "AGENT")
+		deleteColumns(rows, "AGENT")
 	}
 	if !slices.ContainsFunc(callers, func(c status.Caller) bool { return !c.Exclusive() }) {
-		deleteColumn(rows, "KIND")
+		deleteColumns(rows, "KIND")
 	}
-	return console.Table(rows)
+	return rows
 }
 
-func deleteColumn(rows [][]string, title string) {
-	column := slices.Index(rows[0], title)
-	for i := range rows {
-		rows[i] = slices.Delete(rows[i], column, column+1)
+// deleteColumns removes the columns with the given titles in place, if they exist.
+func deleteColumns(rows [][]string, titles ...string) {
+	for _, title := range titles {
+		column := slices.Index(rows[0], title)
+		if column < 0 {
+			continue
+		}
+		for i := range rows {
+			rows[i] = slices.Delete(rows[i], column, column+1)
+		}
 	}
 }
 
@@ -155,7 +165,7 @@ func lockText(l *status.Lock) string {
 	var b strings.Builder
 	switch {
 	case len(l.Holders) > 0:
-		b.WriteString(holdersTable(*l))
+		b.WriteString(console.Table(holderRows(*l)))
 		for _, h := range l.Holders {
 			whose := ""
 			if len(l.Holders) > 1 {
@@ -190,21 +200,26 @@ func lockText(l *status.Lock) string {
 
 // summaryText renders the health of the cluster, its configuration, and the agent's warnings.
 func summaryText(c *status.Cluster) string {
-	var b strings.Builder
-	b.WriteString(line("%s", c.Summary))
+	text := line("%s", c.Summary)
 	if !c.Standalone {
-		b.WriteString(configurationText(&c.Membership))
+		text += configurationText(&c.Membership)
+	}
+	return text + noticesText(c) + "\n"
+}
+
+// noticesText renders what the agent wants a person to know, the most urgent first.
+func noticesText(c *status.Cluster) string {
+	var b strings.Builder
+	for _, warning := range c.Warnings {
+		b.WriteString(line("Warning: %s", warning))
 	}
 	for _, step := range c.Membership.Pending {
 		b.WriteString(line("Pending: %s", step))
 	}
-	for _, warning := range c.Warnings {
-		b.WriteString(line("Warning: %s", warning))
-	}
 	for _, hint := range c.Hints {
 		b.WriteString(line("Hint: %s", hint))
 	}
-	return b.String() + "\n"
+	return b.String()
 }
 
 // configurationText renders the version of the configuration, its voters and the learners.
@@ -224,7 +239,9 @@ func configurationText(m *status.Membership) string {
 	return text
 }
 
-func membersText(members []status.Member) string {
+func membersText(members []status.Member) string { return console.Table(memberRows(members)) }
+
+func memberRows(members []status.Member) [][]string {
 	rows := [][]string{{"MEMBER", "STATE", "ADDRESS", "VOTE", "SESSION", "ROUND TRIP", "CLIENTS", "STARTED", "VERSION", "CERT EXPIRES"}}
 	for i := range members {
 		m := &members[i]
@@ -242,9 +259,9 @@ func membersText(members []status.Member) string {
 		})
 	}
 	if !slices.ContainsFunc(members, func(m status.Member) bool { return m.Clients > 0 || m.RefusedConnections > 0 }) {
-		deleteColumn(rows, "CLIENTS")
+		deleteColumns(rows, "CLIENTS")
 	}
-	return console.Table(rows)
+	return rows
 }
 
 // clientsText shows how many clients a member has, and how many connections it has refused.
@@ -377,30 +394,6 @@ func silentText(silent []string) string {
 		return ""
 	}
 	return line("no answer from %s", strings.Join(silent, ", "))
-}
-
-// ttlText formats the lease TTL of a node, and that of the members if it differs.
-func ttlText(n *status.Node) string {
-	switch {
-	case n.LeaseTTL == 0:
-		return "unknown"
-	case n.MembersTTL == 0 || n.MembersTTL == n.LeaseTTL:
-		return time.Duration(n.LeaseTTL).String()
-	}
-	return fmt.Sprintf("%v (members: %v)", time.Duration(n.LeaseTTL), time.Duration(n.MembersTTL))
-}
-
-// nodeText describes the agent that answered.
-func nodeText(n *status.Node) string {
-	where := ""
-	state := "ready"
-	if n.Addr != "" {
-		where = " at " + n.Addr
-	}
-	if !n.Ready {
-		state = "not ready: " + n.Reason
-	}
-	return line("node %s%s, lease TTL %s, %s; callers of this agent: %d holding, %d waiting", n.Name, where, ttlText(n), state, n.Leases, n.Waiting)
 }
 
 // historyText renders the history with times from the agent's clock, in the local time zone.

@@ -17,7 +17,7 @@ func TestLookTexts(t *testing.T) {
 	stuck := status.Lock{Name: "other", Missing: []string{"b", "c"}, Needed: []string{"b"}, Holders: []status.Holder{{Caller: status.Caller{Host: "c", Node: "c"}}}}
 	for name, test := range map[string]struct{ got, want string }{
 		"locks": {locksText(&status.Cluster{Locks: []status.Lock{held, stuck}, Truncated: true, NoQuorum: false}), `
-LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
+LOCK     HOLDER  FOR   WAITING  PID  FENCING TOKEN  LABEL
 nightly  a       1m1s  3        7    5      x\x1b[2J
 other    (c)     0s    0        -    -      -
 other cannot be acquired: b, c are missing; it is enough if b comes back
@@ -26,7 +26,7 @@ there are more locks than are shown; name one to see it
 		"kinds": {locksText(&status.Cluster{Locks: []status.Lock{held, {Name: "db", Available: true, Holders: []status.Holder{
 			{Caller: status.Caller{Host: "a", Node: "a", Slot: 1, Limit: 5}, Holds: true}, {Caller: status.Caller{Host: "b", Node: "b", Slot: 4, Limit: 5}, Holds: true},
 		}}, {Name: "config", Available: true, Holders: []status.Holder{{Caller: status.Caller{Host: "c", Node: "c", Shared: true}, Holds: true}}}}}), `
-LOCK     HOLDER  KIND         FOR   WAITING  PID  TOKEN  LABEL
+LOCK     HOLDER  KIND         FOR   WAITING  PID  FENCING TOKEN  LABEL
 nightly  a       exclusive    1m1s  3        7    5      x\x1b[2J
 db       a       slot 1 of 5  0s    0        -    -      -
          b       slot 4 of 5  0s             -    -      -
@@ -37,7 +37,7 @@ config   c       shared       0s    0        -    -      -
 		"free":         {lockText(&status.Lock{Name: "a", Available: true, Missing: []string{"b"}}), "\na is free\ndown or starting: b\n"},
 		"free or held": {lockText(&status.Lock{Name: "a", Missing: []string{"b", "c"}}), "\nthe holder of a is unknown: no quorum\na cannot be acquired: b, c are missing\n"},
 		"lock": {lockText(&held), `
-LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
+LOCK     HOLDER  FOR   WAITING  PID  FENCING TOKEN  LABEL
 nightly  a       1m1s  3        7    5      x\x1b[2J
 lease 1.2.3.4, granted by a, b
 POSITION  HOST  AGENT  WAITING  PID  LABEL
@@ -53,8 +53,8 @@ down or starting: c
 All is well.
 Voters (configuration version 4): a, b
 Learners: c
-Pending: c is about to be added
 Warning: the disk is full
+Pending: c is about to be added
 Hint: delete the bootstrap setting
 
 `},

@@ -25,22 +25,10 @@ func Wrap(line string, width int) []string {
 	return append(lines, string(rest))
 }
 
-// FitTable is like [Table], but no line has more than width characters. It narrows the widest
-// columns, and continues their cells on further lines. All rows must have the same length.
+// FitTable is like [Table], but no line has more than width characters. It narrows columns,
+// and continues their cells on further lines. All rows must have the same length.
 func FitTable(rows [][]string, width int) string {
-	widths := make([]int, len(rows[0]))
-	for _, row := range rows {
-		for i, cell := range row {
-			widths[i] = max(widths[i], utf8.RuneCountInString(Escape(cell)))
-		}
-	}
-	total := columnGap * (len(widths) - 1)
-	for _, w := range widths {
-		total += w
-	}
-	for ; total > width; total-- {
-		widths[slices.Index(widths, slices.Max(widths))]--
-	}
+	widths := columnWidths(rows, width)
 	var lines [][]string
 	for _, row := range rows {
 		first := len(lines)
@@ -54,4 +42,36 @@ func FitTable(rows [][]string, width int) string {
 		}
 	}
 	return Table(lines)
+}
+
+// columnWidths divides width among the columns. It narrows a column to less than its longest word
+// only if no other column can give way.
+func columnWidths(rows [][]string, width int) []int {
+	words := make([]int, len(rows[0])) // The length of the longest word in each column.
+	cells := make([]int, len(rows[0]))
+	for _, row := range rows {
+		for i, cell := range row {
+			cells[i] = max(cells[i], utf8.RuneCountInString(Escape(cell)))
+			for word := range strings.FieldsSeq(Escape(cell)) {
+				words[i] = max(words[i], utf8.RuneCountInString(word))
+			}
+		}
+	}
+	total := columnGap * (len(cells) - 1)
+	slack := make([]int, len(cells))
+	for i := range cells {
+		total += cells[i]
+		slack[i] = cells[i] - words[i]
+	}
+	for ; total > width; total-- {
+		shrinking := slack
+		if slices.Max(slack) == 0 {
+			shrinking = words
+		}
+		shrinking[slices.Index(shrinking, slices.Max(shrinking))]--
+	}
+	for i := range cells {
+		cells[i] = words[i] + slack[i]
+	}
+	return cells
 }

@@ -104,16 +104,19 @@ func (a *agent) checkCauses(r *report) {
 		switch {
 		case m.State == status.StateStarting:
 			found("a member is starting for good", m.Name)
-		case m.Responds() && broken && (m.DiskError == "" || !strings.Contains(r.text, m.DiskError)):
+		case m.Responds() && broken && (m.DiskError == "" || !strings.Contains(withoutSpaces(r.text), withoutSpaces(m.DiskError))):
 			found("a broken disk is not named", m.Name)
 		case !broken && m.DiskError != "":
 			found("a working disk is blamed", m.Name)
 		}
 	}
-	if strings.Contains(r.text, "dmutex recover") { // No run loses a majority of the disks.
+	if strings.Contains(withoutSpaces(r.text), "dmutexrecover") { // No run loses a majority of the disks.
 		found("it advises a recovery", "the cluster")
 	}
 }
+
+// withoutSpaces lets a search ignore where "dmutex status" has wrapped its lines.
+func withoutSpaces(text string) string { return strings.Join(strings.Fields(text), "") }
 
 // probe returns the first thing that fails at the agent, with its error.
 func (a *agent) probe() (failed string, err error) {

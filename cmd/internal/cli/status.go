@@ -1,0 +1,137 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+const (
+	// statusLocks is the number of locks that "dmutex status" shows.
+	statusLocks = 20
+	// statusWidth is the number of columns of "dmutex status".
+	statusWidth = 100
+)
+
+func newStatusCommand(streams Streams) *cobra.Command {
+	var verbose bool
+	q := &query{fetch: func(ctx context.Context, agent *client.Client, _ string) (view, error) {
+		c, err := agent.Inspect(ctx, client.Query{Limit: statusLocks})
+		return view{response: c, text: statusText(&c, verbose), noQuorum: !c.Available}, err
+	}}
+	cmd := q.command(&cobra.Command{
+		Use:   "status",
+		Short: "Show the health of the cluster, its locks and its members",
+		Example: `  dmutex status
+  dmutex status --watch
+  dmutex status --json | jq -r .health`,
+	}, 0, streams)
+	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "also show versions, certificates and protocol details")
+	addFlagGroup(cmd.Flags(), "Output", "verbose")
+	return cmd
+}
+
+// statusText renders the health of the cluster and what to do about it, and then the details.
+func statusText(c *status.Cluster, verbose bool) string {
+	holders := holderRows(c.Locks...)
+	members := memberRows(c.Members)
+	deleteColumns(members, "VOTE", "SESSION", "STARTED", "VERSION", "CERT EXPIRES")
+	if !verbose {
+		deleteColumns(holders, "AGENT", "PID", "FENCING TOKEN")
+		deleteColumns(members, "ADDRESS", "ROUND TRIP")
+	}
+	sections := []string{
+		line("%s", c.Summary) + actionsText(c) + noticesText(c),
+		annotatedLocks(c, console.FitTable(holders, statusWidth)),
+		console.FitTable(members, statusWidth),
+	}
+	if verbose {
+		sections = append(sections, protocolText(c))
+	}
+	return wrapLines(strings.Join(append(sections, nodeText(&c.Node)), "\n"))
+}
+
+// actionsText says why the agent is not ready, and what to do about the voters that it cannot use.
+// The agent's own warnings cover the voters that answer it.
+func actionsText(c *status.Cluster) string {
+	if c.Refusal != "" { // The summary has the reason, and the members are not the cause.
+		return ""
+	}
+	var b strings.Builder
+	add := func(state status.MemberState, format string) {
+		var names []string
+		for i := range c.Members {
+			m := &c.Members[i]
+			isRemoved := len(c.Membership.Voters) > 0 && !slices.Contains(c.Membership.Voters, m.Name)
+			if m.State == state && !isRemoved {
+				names = append(names, m.Name)
+			}
+		}
+		if names != nil {
+			b.WriteString(line("To do: "+format, strings.Join(names, ", ")))
+		}
+	}
+	add(status.StateDown, "start the agent or repair the network on %s; for a lost host, see docs/MEMBERS.md")
+	add(status.StateUnreachable, "repair the network between this agent and %s")
+	add(status.StateMismatch, `compare the output of "dmutex agent --check" here and on %s`)
+	if !c.Ready {
+		b.WriteString(line("Not ready: %s", c.Reason))
+	}
+	return b.String()
+}
+
+// protocolText renders the details of the members, their configuration and their tree.
+func protocolText(c *status.Cluster) string {
+	members := memberRows(c.Members)
+	deleteColumns(members, "STATE", "ADDRESS", "ROUND TRIP", "CLIENTS")
+	text := console.FitTable(members, statusWidth) + "\n"
+	if !c.Standalone {
+		text += configurationText(&c.Membership)
+	}
+	return text + "Quorum tree, in which the members are arranged to grant locks:\n" + treeText(c)
+}
+
+// wrapLines continues each line that exceeds statusWidth on further, indented lines.
+func wrapLines(text string) string {
+	const indent = "  "
+	lines := strings.Split(text, "\n")
+	for i, long := range lines {
+		if len(console.Wrap(long, statusWidth)) > 1 {
+			lines[i] = strings.Join(console.Wrap(long, statusWidth-len(indent)), "\n"+indent)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// ttlText formats the lease TTL of a node, and that of the members if it differs.
+func ttlText(n *status.Node) string {
+	switch {
+	case n.LeaseTTL == 0:
+		return "unknown"
+	case n.MembersTTL == 0 || n.MembersTTL == n.LeaseTTL:
+		return time.Duration(n.LeaseTTL).String()
+	}
+	return fmt.Sprintf("%v (members: %v)", time.Duration(n.LeaseTTL), time.Duration(n.MembersTTL))
+}
+
+// nodeText describes the agent that answered.
+func nodeText(n *status.Node) string {
+	where := ""
+	state := "ready"
+	if n.Addr != "" {
+		where = " at " + n.Addr
+	}
+	if !n.Ready {
+		state = "not ready"
+	}
+	return line("This agent: node %s%s, lease TTL %s, %s", n.Name, where, ttlText(n), state) +
+		line("Its callers: %d holding, %d waiting", n.Leases, n.Waiting)
+}

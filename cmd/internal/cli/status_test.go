@@ -1,0 +1,92 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// clusterWith returns the assessed status of the first of some voters, which are named by the prefix
+// and a letter.
+func clusterWith(prefix string, states ...status.MemberState) *status.Cluster {
+	c := &status.Cluster{Node: status.Node{Name: prefix + "a", LeaseTTL: 3000 * ms, Peers: map[string]string{}}}
+	c.Membership = status.Membership{Version: 1, Role: status.RoleVoter}
+	up := 0
+	for i, state := range states {
+		name := prefix + string(rune('a'+i))
+		c.Members = append(c.Members, status.Member{Name: name, State: state, Self: i == 0, Addr: name + ":7946", Vote: "tree"})
+		c.Membership.Voters = append(c.Membership.Voters, name)
+		c.Peers[name] = name + ":7946"
+		c.Tree = append(c.Tree, status.TreeMember{Name: name})
+		if state == status.StateUp {
+			up++
+		}
+	}
+	c.Available = up > len(states)/2
+	c.Ready, c.NoQuorum, c.Reason = c.Available, !c.Available, "no quorum"
+	c.Assess()
+	return c
+}
+
+func TestStatusLeadsWithWhatToDo(t *testing.T) {
+	const up, down = status.StateUp, status.StateDown
+	removed := clusterWith("", up, up, down)
+	removed.Membership.Voters = []string{"a", "b"}
+	refusing := clusterWith("", status.StateMismatch)
+	refusing.Refusal = "of a reason"
+	for _, test := range []struct {
+		cluster *status.Cluster
+		want    string // the lines between the summary and the first empty line
+	}{
+		{clusterWith("", up, up, up), ""},
+		{removed, ""},
+		{refusing, ""},
+		{clusterWith("", up, down, up), "To do: start the agent or repair the network on b; for a lost host, see docs/MEMBERS.md\n"},
+		{clusterWith("", up, status.StateUnreachable, status.StateMismatch), "To do: repair the network between this agent and b\n" +
+			"To do: compare the output of \"dmutex agent --check\" here and on c\nNot ready: no quorum\n"},
+	} {
+		lead, _, _ := strings.Cut(statusText(test.cluster, false), "\n\n")
+		if want := wrapLines(test.cluster.Summary) + "\n" + test.want; lead+"\n" != want {
+			t.Errorf("the status begins with\n%s\nwant\n%s", lead, want)
+		}
+	}
+}
+
+func TestStatusShowsTheProtocolOnlyIfVerbose(t *testing.T) {
+	c := clusterWith("", status.StateUp)
+	c.Locks = []status.Lock{{Name: "x", Available: true, Holders: []status.Holder{{Holds: true}}}}
+	for _, detail := range []string{"FENCING TOKEN", "PID", "ROUND TRIP", "VOTE", "SESSION", "CERT EXPIRES", "configuration version 1", "Quorum tree"} {
+		if strings.Contains(statusText(c, false), detail) || !strings.Contains(statusText(c, true), detail) {
+			t.Errorf("%q must appear only with -v", detail)
+		}
+	}
+}
+
+func TestStatusFitsItsWidth(t *testing.T) {
+	for _, length := range []int{0, 20, 60, 127} {
+		host := strings.Repeat("ü", length)
+		c := clusterWith(host, status.StateUp, status.StateDown, status.StateUnreachable, status.StateStarting,
+			status.StateJoining, status.StateFailing, status.StateMismatch, status.StateLeft)
+		sentence := host + " has a problem: " + strings.Repeat("repair it, ", 20) + "and see /" + strings.Repeat("p", 150)
+		c.Warnings, c.Hints, c.Membership.Pending, c.Membership.Learners = []string{sentence}, []string{sentence}, []string{sentence}, []string{host}
+		c.Reason, c.Outage, c.Addr, c.Truncated = sentence, sentence, host+":7946", true
+		for i := range c.Members {
+			m := &c.Members[i]
+			m.DownSince, m.Started, m.CertificateExpiry = time.Now(), time.Now(), time.Now()
+			m.Version, m.DiskError, m.NoAnswerAt = "v0.0.0-20260102030405-0123456789ab+dirty", "full", c.Addr
+			m.Clients, m.RefusedConnections, m.RTT = 10_000, 10_000, 1000*ms
+		}
+		caller := status.Caller{Host: host, Node: host + "n", Label: strings.Repeat("\x1b", 128), PID: 1 << 22, Slot: 256, Limit: 256}
+		c.Locks = []status.Lock{{Name: strings.Repeat("l", 255), Missing: c.Membership.Voters, Holders: []status.Holder{{Caller: caller, Token: 1 << 62}}}}
+		c.Assess()
+		for _, verbose := range []bool{false, true} {
+			text := statusText(c, verbose)
+			wantWidth(t, text, 100)
+			if want := "Warning:" + strings.ReplaceAll(sentence, " ", ""); !strings.Contains(strings.Join(strings.Fields(text), ""), want) {
+				t.Errorf("a part of the warning is lost:\n%s", text)
+			}
+		}
+	}
+}
