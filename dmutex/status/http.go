@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// This file contains the bodies of the agent's HTTP API, which docs/HTTP.md describes. The agent
+// This file contains the bodies of the agent's HTTP API, as in docs/openapi.json. The agent
 // and package client both use them. A field whose name ends in MS is a number of milliseconds, and
 // one whose name ends in NS is a number of nanoseconds.
 

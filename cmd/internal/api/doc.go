@@ -1,5 +1,5 @@
-// Package api is the HTTP server of an agent. Package dmutex/client is its client, and docs/HTTP.md
-// describes the protocol.
+// Package api is the HTTP server of an agent. Package dmutex/client is its client library, and
+// docs/HTTP-REFERENCE.md describes the protocol.
 //
 // # Leases
 //

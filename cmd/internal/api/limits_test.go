@@ -117,15 +117,15 @@ func TestBusyKeepAliveClientsDoNotKeepOthersOut(t *testing.T) {
 }
 
 func TestDocumentStatesTheLimits(t *testing.T) {
-	text := strings.ReplaceAll(document(t, "HTTP.md"), ",000", "000")
+	text := strings.ReplaceAll(strings.Join(strings.Fields(document(t, "HTTP-REFERENCE.md")), " "), ",000", "000")
 	for format, limit := range map[string]any{
-		"only the last %v leases": maxEnded, "has %v holders and waiters": MaxLeases, "The default is %v.": DefaultLimit,
-		"up to %v ms ago": cacheTime.Milliseconds(), "can name %v different locks": maxCached, "from 1 to %v.": MaxLimit,
+		"only the last %v leases": maxEnded, "| %v holders and waiters": MaxLeases, "The default is %v.": DefaultLimit,
+		"up to %v ms ago": cacheTime.Milliseconds(), "| %v different locks": maxCached, "integer, 1 to %v |": MaxLimit,
 		"more than %v s to arrive": bodyTimeout.Seconds(), "members, for %v s at most": inspectTimeout.Seconds(),
 		"can take %v ms": blindCheckInterval.Milliseconds(), "more than %v bytes": fmt.Sprintf("%d,%03d", maxBodyBytes/1000, maxBodyBytes%1000),
 	} {
 		if phrase := fmt.Sprintf(format, limit); !strings.Contains(text, phrase) {
-			t.Errorf("HTTP.md does not say %q", phrase)
+			t.Errorf("HTTP-REFERENCE.md does not say %q", phrase)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func (s specPart) call(suffix string, keys ...string) specPart {
 // lists reports whether the specification allows this error for the call in target.
 func (s specPart) lists(target string, status int, code client.Code) bool {
 	said := s.call("/"+path.Base(target), "responses", strconv.Itoa(status))["description"]
-	return strings.Contains(fmt.Sprint(said), "`"+string(code)+"`")
+	return strings.Contains(fmt.Sprint(said), "- `"+string(code)+"`: ")
 }
 
 func checkSchema(t *testing.T, schema specPart, value any) {
@@ -79,8 +79,9 @@ func checkSchema(t *testing.T, schema specPart, value any) {
 			want = "string"
 		}
 		property := schema.at("properties")[name]
-		if reference, _ := property.(map[string]any); reference["$ref"] != nil {
-			property = map[string]any(readSpec(t).at(strings.Split(reference["$ref"].(string), "/")[1:]...))
+		if described, _ := property.(map[string]any); described["allOf"] != nil { // A reference with a description.
+			target := described["allOf"].([]any)[0].(map[string]any)["$ref"].(string)
+			property = map[string]any(readSpec(t).at(strings.Split(target, "/")[1:]...))
 		}
 		if described, _ := property.(map[string]any); described["type"] != want || slices.Contains(required, any(name)) != (options == "") {
 			t.Errorf("%T has %s (%s, %q), but openapi.json has %v and requires %v", value, name, want, options, property, required)
@@ -129,20 +130,42 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 	}
 }
 
-// The tests of the calls also check each error that they get against openapi.json.
-func TestOpenAPIAndGuideHaveTheRealErrors(t *testing.T) {
+// The schemas of the status list only the most useful fields.
+func TestOpenAPIHasOnlyRealFieldsOfTheStatus(t *testing.T) {
 	spec := readSpec(t)
-	rows := regexp.MustCompile(`(?m)^\| (\d+) \| .(\w+)`).FindAllStringSubmatch(document(t, "HTTP.md"), -1)
-	if listed := strings.Count(fmt.Sprint(spec.at("components", "responses")), "`") / 2; listed != len(rows) {
-		t.Errorf("openapi.json has %d errors, HTTP.md %d", listed, len(rows))
+	for _, value := range []any{status.Cluster{}, status.Node{}, status.Membership{}, status.Member{}, status.Forced{}} {
+		goType := reflect.TypeOf(value)
+		properties := spec.at("components", "schemas", goType.Name(), "properties")
+		if len(properties) == 0 {
+			t.Errorf("openapi.json lacks the schema %s", goType.Name())
+		}
+		for name := range properties {
+			hasName := func(field reflect.StructField) bool { return strings.HasPrefix(field.Tag.Get("json")+",", name+",") }
+			if !slices.ContainsFunc(reflect.VisibleFields(goType), hasName) {
+				t.Errorf("openapi.json has the field %s, but %T does not", name, value)
+			}
+		}
 	}
-	for _, row := range rows {
-		status, _ := strconv.Atoi(row[1])
+}
+
+// The tests of the calls also check each error that they get against openapi.json.
+func TestReferenceHasTheRealErrors(t *testing.T) {
+	var listed []string
+	for _, row := range regexp.MustCompile("(?m)^\\| (\\d+) \\| `(\\w+)`").FindAllStringSubmatch(document(t, "HTTP-REFERENCE.md"), -1) {
 		code := client.Code(row[2])
 		ownStatus := code == client.CodeBadRequest
-		listed := spec.lists("/acquire", status, code) || spec.lists("/begin", status, code)
-		if !listed || !ownStatus && statusOf(&client.Error{Code: code}) != status {
-			t.Errorf("HTTP.md has %d %s, but openapi.json or the agent does not", status, code)
+		if got := statusOf(&client.Error{Code: code}); !ownStatus && strconv.Itoa(got) != row[1] {
+			t.Errorf("the reference has the status %s for %s, but the agent has %d", row[1], code, got)
 		}
+		listed = append(listed, row[2])
+	}
+	codes := []string{string(codeWaiting)}
+	for _, constant := range regexp.MustCompile(`\tCode\w+ +Code = "(\w+)"`).FindAllStringSubmatch(document(t, "../dmutex/client/errors.go"), -1) {
+		codes = append(codes, constant[1])
+	}
+	slices.Sort(listed)
+	slices.Sort(codes)
+	if listed = slices.Compact(listed); !slices.Equal(listed, codes) {
+		t.Errorf("the reference has the codes\n%q, but package client has\n%q", listed, codes)
 	}
 }

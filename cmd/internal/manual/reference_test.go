@@ -39,6 +39,7 @@ func reference(t *testing.T) string {
 	p.table("key in agent.toml, flag and variable, default, reload, meaning", rows)
 	p.add("## Exit status")
 	p.add(text("exit-status"))
+	p.add(text("dmutexlab"))
 	p.add("## Environment of a command")
 	p.add(text("environment"))
 	p.add("## Metrics")
