@@ -129,7 +129,7 @@ func TestCallThatNoTokenPermitsIsDenied(t *testing.T) {
 		_, _ = c.Status(t.Context())
 		h.setTokens(readToken)
 		_, err := c.Status(t.Context())
-		if !errors.Is(err, client.ErrRotating) || !strings.Contains(err.Error(), "put one of the agent's tokens into "+file) {
+		if !errors.Is(err, client.ErrRotating) || !strings.Contains(err.Error(), "put one of the agent's API tokens into "+file) {
 			t.Errorf("before the file has changed: got %v, want ErrRotating and advice", err)
 		}
 		writeFile(t, file, readToken)

@@ -47,7 +47,7 @@ func TestInvalidListsAreExplainedWithoutTheSecret(t *testing.T) {
 		"lock:a:b:" + secret:            "%3A",
 		"lock:a-long-prefix/:short":     "5 characters",
 		secret + "\n\nread:*:" + secret: "line 3: an earlier API token has the same secret",
-		many.String():                   "257 tokens",
+		many.String():                   "257 API tokens",
 	} {
 		if _, err := ParseList(text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret) {
 			t.Errorf("%.50q: got %v, want an error about %q", text, err, want)

@@ -187,7 +187,7 @@ func TestAPIFlagWinsOverEnvironment(t *testing.T) {
 }
 
 func TestAdviceFollowsAMessageOfWindows(t *testing.T) {
-	refused := fmt.Errorf("%w.", syscall.ECONNREFUSED) //nolint:revive,staticcheck // Windows ends its messages with a period.
+	refused := fmt.Errorf("%w.", syscall.ECONNREFUSED) //nolint:revive // Windows ends its messages with a period.
 	if got := agentError(&client.UnreachableError{Addr: "a:1", Err: refused}).Error(); !strings.Contains(got, "refused; start") {
 		t.Errorf("the message is %q", got)
 	}
@@ -246,7 +246,7 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 // status, and the commands.
 func documentedStatuses(t testing.TB) [][]string {
 	t.Helper()
-	text, err := os.ReadFile("../manual/text/exit-status.md")
+	text, err := os.ReadFile("../manual/text/exit-status.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

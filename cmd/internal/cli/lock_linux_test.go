@@ -184,7 +184,7 @@ func TestLockWithoutACommand(t *testing.T) {
 		"signal":         func(p *process) { p.signal(syscall.SIGTERM) },
 	} {
 		p := launch(t, api, "lock", "a")
-		poll.Until(t, patience, "it says that it holds the lock", func() bool { return strings.Contains(p.stderr.String(), "dmutex: holding a, token ") })
+		poll.Until(t, patience, "it says that it holds the lock", func() bool { return strings.Contains(p.stderr.String(), "dmutex: holding a, fencing token ") })
 		launch(t, api, "lock", "a", "--try", "--", "true").want(exitBusy)
 		end(p)
 		p.want(0)

@@ -276,7 +276,7 @@ func TestTokensAreRead(t *testing.T) {
 		{NewSecret() + "\n", ""},
 		{"# for ops\n" + strings.Repeat("t", 16), ""},
 		{"with#inside-is-a-token", ""},
-		{"", "0 tokens"},
+		{"", "0 API tokens"},
 		{"short", "5 characters"},
 		{strings.Repeat("t", 513), "513 characters"},
 		{"two words are no token", "printable"},

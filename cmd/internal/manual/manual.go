@@ -1,7 +1,7 @@
 // Package manual has the long descriptions of the commands of dmutex, which do not fit their help.
 // The manual pages and docs/REFERENCE.md are generated from it, and the program does not link it.
 //
-// The directory text has one Markdown file for each command, and one for each further section. A
+// The directory text has a fragment of Markdown for each command and for each further section. A
 // text names a guide by its path, such as docs/CRON.md, which becomes a link in the reference.
 //
 // The tests generate docs/REFERENCE.md, and docs/HTTP-REFERENCE.md from docs/openapi.json:
@@ -30,7 +30,7 @@ var texts embed.FS
 
 // text returns the file with a name. It panics if there is none, because each command needs a text.
 func text(name string) string {
-	content, err := texts.ReadFile("text/" + name + ".md")
+	content, err := texts.ReadFile("text/" + name + ".txt")
 	if err != nil {
 		panic(err)
 	}
@@ -65,12 +65,22 @@ func description(cmd *cobra.Command) string {
 	case "lock":
 		page += "\n## ENVIRONMENT\n\n" + tablesAsLists(text("environment"))
 	case "agent":
-		page += "\n## SETTINGS\n\n" + text("settings") + "\n"
-		for _, s := range settings() {
-			page += fmt.Sprintf("- `%s`, `%s`%s\n", s.key, s.variable, map[bool]string{true: " (a reload applies it)"}[s.reloadable])
-		}
+		page += "\n## SETTINGS\n\n" + text("settings") + "\n" + settingNames()
 	}
 	return page + "\n## EXIT STATUS\n\n" + tablesAsLists(exitStatuses(cmd))
+}
+
+// settingNames lists the key and the variable of each setting. The options describe their meanings.
+func settingNames() string {
+	var list strings.Builder
+	for _, s := range settings() {
+		fmt.Fprintf(&list, "- `%s`, `%s`", s.key, s.variable)
+		if s.reloadable {
+			list.WriteString(" (a reload applies it)")
+		}
+		list.WriteString("\n")
+	}
+	return list.String()
 }
 
 // options returns the section with the flags of a command. Cobra's would not name their arguments.
