@@ -205,7 +205,7 @@ func (c *chaosCommand) injectFaults(ctx context.Context) (report *chaos.Report, 
 	defer os.RemoveAll(dir)
 	cluster := newClusterName("chaos")
 	cfg := fleet.Config{
-		Members: fleet.Names(c.nodes), Network: fleet.Relays, Seed: c.options.Seed, Logs: c.logs,
+		Members: fleet.Names(c.nodes), Network: fleet.Relays, Seed: c.options.Seed, Logs: c.logs, Tokens: true,
 		Lock:  client.Options{Label: "chaos", Brief: c.options.Cached},
 		Flags: func(name string) []string { return c.agentFlags(dir, name) },
 	}

@@ -3,32 +3,29 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
-	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/cmd/internal/demo"
 )
 
-const demoHelp = `demo starts a cluster of agents on 127.0.0.1, with one worker on each agent. All workers
-compete for one lock, and each holds it for half a second at a time.
+const demoHelp = `demo starts a cluster of agents on 127.0.0.1, which take turns holding one lock.
+It kills the holder with SIGKILL and restarts it. Later it does the same to the
+root of the lock's quorum tree.
 
-The demo kills the holder's agent with SIGKILL and restarts it. Later it does the same to the root of
-the lock's quorum tree. A checker outside the cluster verifies that the lock never has two holders,
-that fencing tokens increase, and that every worker acquires the lock again after the faults.
+A terminal shows which node holds the lock, waits or is dead, and which members
+have granted the lock. Without a terminal, demo prints one line for each event.
 
-The exit status is 0 if all checks pass, 1 if a check fails, and 130 if the demo is interrupted.`
+The leases are short, so one path of the tree grants them while all members are
+up. A long lease, or "dmutex lock", collects the grants of all members. At the
+end, demo counts the messages of a short lock without a fencing token.
 
-const demoIntroduction = `Starting %d agents on 127.0.0.1. They compete for the lock %q for %v, with a lease TTL of %v.
-
-There is no leader. The agents form a binary tree, and a lock requires a grant from each member on one
-path from the root to a leaf. If a member is down, paths through both of its children replace it.
-
-`
+A checker outside the cluster verifies that the lock never has two holders, that
+fencing tokens increase, and that every node acquires the lock after the faults.
+The exit status is 0 if all checks pass, 1 if one fails, and 130 after Ctrl-C.`
 
 // demoCommand holds the flags of "dmutexlab demo".
 type demoCommand struct {
@@ -39,7 +36,7 @@ type demoCommand struct {
 
 // newDemoCommand returns the subcommand that runs the demo and stores its exit status.
 func newDemoCommand(status *int) *cobra.Command {
-	d := demoCommand{options: chaos.DemoOptions{TTL: leaseTTL()}}
+	d := demoCommand{options: chaos.DemoOptions{TTL: demo.TTL}}
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Watch real agents share a lock while some of them are killed",
@@ -52,37 +49,38 @@ func newDemoCommand(status *int) *cobra.Command {
 			if err := d.options.Validate(d.nodes); err != nil {
 				return err
 			}
-			*status = runExperiment(cmd, func(ctx context.Context) error { return d.run(ctx, cmd.OutOrStdout()) })
+			*status = runExperiment(cmd, func(ctx context.Context) error { return d.run(ctx, cmd.InOrStdin(), cmd.OutOrStdout()) })
 			return nil
 		},
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.IntVar(&d.nodes, "nodes", 7, "number of agents; 3, 7 and 15 form complete trees")
-	flags.DurationVar(&d.options.For, "for", 20*time.Second, "how long the workers compete for the lock")
+	flags.IntVar(&d.nodes, "nodes", 7, "number of agents; 3, 7 and 15 fill a tree")
+	flags.DurationVar(&d.options.For, "for", 20*time.Second, "how long the agents compete for the lock")
 	flags.BoolVar(&d.json, "json", false, "print only the report, as one JSON object")
 	return cmd
 }
 
 // run runs the demo and returns its verdict. It leaves no process behind.
-func (d *demoCommand) run(ctx context.Context, out io.Writer) (err error) {
-	f, err := newFleet(fleet.Config{Members: fleet.Names(d.nodes), Lock: client.Options{Label: "demo"}}, newClusterName("demo"))
+func (d *demoCommand) run(ctx context.Context, in io.Reader, out io.Writer) (err error) {
+	f, err := newFleet(demo.FleetConfig(d.nodes), newClusterName("demo"))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	if !d.json {
-		fmt.Fprintf(out, demoIntroduction, d.nodes, chaos.DemoLock, d.options.For, d.options.TTL)
-		d.options.Log = logTo(out)
-	}
-	report, err := chaos.Demo(ctx, f, d.options)
+	var result *demo.Result
 	switch {
-	case err != nil:
-		return err
 	case d.json:
-		err = printJSON(out, report)
-	case report.OK:
-		fmt.Fprintf(out, "\nPASS: %d leases, never two holders at once, and every fencing token was higher than the last.\n", report.Acquisitions)
+		if result, err = demo.Run(ctx, f, d.options, nil); err == nil {
+			err = printJSON(out, result)
+		}
+	case demo.CanShow(in, out):
+		result, err = demo.Show(ctx, f, d.options, in, out)
+	default:
+		result, err = demo.Print(ctx, f, d.options, out)
 	}
-	return errors.Join(err, report.Err())
+	if err != nil {
+		return err
+	}
+	return result.Err()
 }

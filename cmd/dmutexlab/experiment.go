@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/dmutex"
 )
@@ -27,13 +29,13 @@ func runExperiment(cmd *cobra.Command, experiment func(context.Context) error) i
 		return 0
 	}
 	fmt.Fprintln(cmd.ErrOrStderr(), "dmutexlab:", err)
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || errors.Is(err, chaos.ErrInterrupted) {
 		return exitInterrupted
 	}
 	return exitFailure
 }
 
-// leaseTTL returns the lease TTL of the agents, which run with the local profile.
+// leaseTTL returns the lease TTL of the local profile, with which the agents run.
 func leaseTTL() time.Duration { return dmutex.DefaultLocalConfig().LeaseTTL }
 
 // newClusterName returns a unique name, so that the agents of two experiments never mix.
@@ -46,7 +48,6 @@ func newFleet(cfg fleet.Config, cluster string) (*fleet.Fleet, error) {
 		return nil, fmt.Errorf("find the program that runs the agents: %w", err)
 	}
 	cfg.Program = []string{self}
-	cfg.Tokens = true
 	cfg.Env = []string{fleet.ProgramVariable + "=1", "DMUTEX_PROFILE=local", "DMUTEX_CLUSTER=" + cluster}
 	return fleet.New(cfg)
 }

@@ -2,6 +2,8 @@ package main
 
 import (
 	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -25,8 +27,8 @@ func runInProcess(args ...string) (status int, stdout, stderr string) {
 
 func TestUsageErrors(t *testing.T) {
 	for args, want := range map[string]string{
-		"demo --for 1s":                          "choose 6s to 10m0s",
-		"demo --for 1h":                          "choose 6s to 10m0s",
+		"demo --for 1s":                          "choose 12s to 10m0s",
+		"demo --for 1h":                          "choose 12s to 10m0s",
 		"demo --nodes 2":                         "2 nodes",
 		"demo --nodes 32":                        "32 nodes",
 		"demo --nodes x":                         "--nodes",
@@ -62,5 +64,28 @@ func TestUsageErrors(t *testing.T) {
 		if status != exitUsage || stdout != "" || !strings.Contains(stderr, want) || strings.Count(stderr, "\n") != 1 {
 			t.Errorf("%s: status %d, output %q, error %q; want %d and one line with %q", args, status, stdout, stderr, exitUsage, want)
 		}
+	}
+}
+
+func TestHelpFitsAScreen(t *testing.T) {
+	const maxLines = 50
+	subcommand := regexp.MustCompile(`(?m)^  ([a-z]+)  +[A-Z]`)
+	var checked int
+	for queue := [][]string{nil}; len(queue) > 0; queue = queue[1:] {
+		args := queue[0]
+		status, help, _ := runInProcess(append(slices.Clone(args), "-h")...)
+		if lines := strings.Count(help, "\n"); status != 0 || lines > maxLines {
+			t.Errorf("dmutexlab %v -h: status %d and %d lines, want 0 and at most %d", args, status, lines, maxLines)
+		}
+		_, commands, _ := strings.Cut(help, "Available Commands:")
+		for _, match := range subcommand.FindAllStringSubmatch(commands, -1) {
+			if match[1] != "help" {
+				queue = append(queue, append(slices.Clone(args), match[1]))
+			}
+		}
+		checked++
+	}
+	if checked < 8 {
+		t.Errorf("found only %d commands in the help", checked)
 	}
 }

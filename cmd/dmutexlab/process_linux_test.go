@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/demo"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
@@ -36,8 +37,9 @@ func lab(t testing.TB, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// runJSON runs a command that was given --json, and returns its report and its exit status.
-func runJSON(t testing.TB, cmd *exec.Cmd) (report chaos.Report, status int) {
+// runJSON runs a command that was given --json, and returns its report and its exit status. The
+// result of the demo has all fields of the report of chaos.
+func runJSON(t testing.TB, cmd *exec.Cmd) (report demo.Result, status int) {
 	t.Helper()
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
@@ -55,7 +57,7 @@ func runJSON(t testing.TB, cmd *exec.Cmd) (report chaos.Report, status int) {
 
 // wantProgress checks that the workers have acquired locks in time. It returns how many of the
 // report's failures are due to a lack of progress.
-func wantProgress(t testing.TB, r chaos.Report) (failures int) {
+func wantProgress(t testing.TB, r demo.Result) (failures int) {
 	t.Helper()
 	if r.Acquisitions == 0 || r.Tokens == 0 {
 		failures++
@@ -72,7 +74,7 @@ func wantProgress(t testing.TB, r chaos.Report) (failures int) {
 func TestDemoPasses(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		r, status := runJSON(t, lab(t, "demo", "--json", "--nodes", "3", "--for", "6s"))
+		r, status := runJSON(t, lab(t, "demo", "--json", "--nodes", "3", "--for", "12s"))
 		if r.Overlaps != 0 || r.TokenFaults != 0 {
 			t.Errorf("want no overlap and no token out of order, got %+v", r)
 		}
@@ -82,6 +84,10 @@ func TestDemoPasses(t *testing.T) {
 		}
 		if r.Faults[chaos.Kill] != 2 || r.Handoffs < 6 {
 			stall.Timing(t).Errorf("want two kills and at least six handoffs in the time of the demo, got %+v", r)
+		}
+		// A node that does not get a reply in time asks further members.
+		if want := (demo.Messages{ShortLock: 3, Broadcast: 6}); r.OK && r.Messages != want {
+			stall.Timing(t).Errorf("the messages are %+v, want %+v", r.Messages, want)
 		}
 	})
 }
@@ -122,7 +128,7 @@ func TestMutantAgentsFail(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-overlay", strings.TrimSpace(string(overlay)), "-o", program, ".").CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)
 	}
-	for _, args := range []string{"demo --for 6s", "chaos --for 8s --seed 1 --faults kill,stop,isolate"} {
+	for _, args := range []string{"demo --for 12s", "chaos --for 8s --seed 1 --faults kill,stop,isolate"} {
 		stall.Try(t, func(t testing.TB) {
 			cmd := exec.CommandContext(t.Context(), program, strings.Fields(args+" --nodes 3 --json")...)
 			r, status := runJSON(t, cmd)

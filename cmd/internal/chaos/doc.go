@@ -12,5 +12,5 @@
 //	}
 //
 // [Demo] is a preset of the same engine. It injects two fixed faults at a pace that a person can
-// follow, and narrates what happens.
+// follow, and reports each step as an [Event].
 package chaos

@@ -69,6 +69,8 @@ func (f *fakeCluster) Tree(context.Context, string) ([]status.TreeMember, error)
 	return []status.TreeMember{{Name: f.names[len(f.names)/2]}}, nil
 }
 
+func (*fakeCluster) AwaitMembers(context.Context, string) error { return nil }
+
 func (f *fakeCluster) StartAll(ctx context.Context) error {
 	for _, node := range f.names {
 		if err := f.Start(ctx, node); err != nil {
@@ -143,6 +145,11 @@ func (f *fakeCluster) Acquire(ctx context.Context, node, lock string) (Lease, er
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// Grants returns a set that is different for each holder: the root and the holder.
+func (f *fakeCluster) Grants(_ context.Context, node, _ string) ([]string, error) {
+	return []string{f.names[len(f.names)/2], node}, nil
 }
 
 func (f *fakeCluster) ReadValue(ctx context.Context, node, lock string) (string, error) {

@@ -61,7 +61,7 @@ func (i *injector) play(ctx context.Context) {
 			i.run.logf("skipped %s: %s", f, skipReason)
 			continue
 		}
-		i.run.locked(func() { i.run.narrator.injecting(&f.Fault) })
+		i.run.logf("%s", f)
 		faults.Go(func() {
 			if err := i.inject(ctx, f); err != nil {
 				i.run.abort(fmt.Errorf("%s: %w", f, err))
@@ -199,6 +199,7 @@ func (i *injector) outage(ctx context.Context, f *injection, end func(string) er
 	var ending sync.WaitGroup
 	errs := make([]error, len(f.Nodes))
 	for k, n := range f.Nodes {
+		i.run.notify(Event{Kind: Killed, Node: n})
 		ending.Go(func() { errs[k] = end(n) })
 	}
 	ending.Wait()
@@ -213,7 +214,7 @@ func (i *injector) outage(ctx context.Context, f *injection, end func(string) er
 			return err
 		}
 		i.markUp(n, true)
-		i.run.locked(func() { i.run.narrator.restarted(n) })
+		i.run.notify(Event{Kind: Restarted, Node: n})
 	}
 	return nil
 }

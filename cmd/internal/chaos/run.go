@@ -12,7 +12,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // Typical values and limits of Options.
@@ -128,6 +127,8 @@ type run struct {
 	// pace is how long workers hold each lock while faults are injected. If it is zero, the lengths
 	// are random and workers sometimes cancel their calls.
 	pace time.Duration
+	// observe receives the events of [Demo]. It is nil in other runs.
+	observe func(Event)
 
 	root     string        // The root of the first lock's quorum tree.
 	start    time.Duration // When the fault phase starts.
@@ -136,7 +137,6 @@ type run struct {
 	abort    context.CancelCauseFunc
 
 	mu           sync.Mutex // Guards the fields below.
-	narrator     narrator
 	checkers     map[string]*checker // By lock name.
 	service      *service
 	timeline     *timeline
@@ -153,7 +153,6 @@ func newRun(target Target, o Options, plan *Plan, locks []string) *run {
 		Options: o, target: target, plan: plan, locks: locks,
 		checkers: make(map[string]*checker), errors: make(map[string]int),
 	}
-	r.narrator = faultLog{r}
 	r.counters = counters{run: r, history: make(map[string][]operation)}
 	r.mixed = mixed{run: r, leases: make(map[string][]mixedLease), shown: make(map[string]string)}
 	for _, lock := range locks {
@@ -201,12 +200,19 @@ func (r *run) startCluster(ctx context.Context) error {
 		return fmt.Errorf("start the cluster: %w", err)
 	}
 	r.start = r.target.Now() + r.TTL*6/5
+	if r.pace > 0 {
+		// A request that meets a member in its startup wait spreads beyond one path of the tree.
+		if err := r.target.AwaitMembers(ctx, r.locks[0]); err != nil {
+			return fmt.Errorf("start the cluster: %w", err)
+		}
+		r.start = r.target.Now()
+	}
 	tree, err := r.target.Tree(ctx, r.locks[0])
 	if err != nil {
 		return fmt.Errorf("read the quorum tree: %w", err)
 	}
 	r.root = tree[0].Name
-	r.locked(func() { r.narrator.started(tree) })
+	r.notify(Event{Kind: Started, Tree: tree})
 	r.service = newService(r.start)
 	r.timeline = newTimeline(r.plan.Nodes, r.locks, r.start, r.For)
 	r.injector = newInjector(r, base)
@@ -299,7 +305,6 @@ func (r *run) renew(w *worker, lock string, deadline time.Duration) {
 func (r *run) token(w *worker, lock string, token uint64) {
 	r.check(w, lock, func(c *checker) error {
 		c.token(w.number, w.seq, token)
-		r.narrator.holding(w.node, token)
 		return nil
 	})
 }
@@ -370,25 +375,17 @@ func (r *run) logf(format string, args ...any) {
 	r.locked(func() { r.Log(r.elapsed(), fmt.Sprintf(format, args...)) })
 }
 
-// narrator turns the events of a run into lines of its log. It is called with run.mu held.
-type narrator interface {
-	// started is called with the first lock's quorum tree when all nodes are running.
-	started(tree []status.TreeMember)
-	// injecting is called just before a fault is injected.
-	injecting(f *Fault)
-	// restarted is called when a node responds again after a fault had stopped it.
-	restarted(node string)
-	// holding is called when a worker on the node holds a lock and has received its fencing token.
-	holding(node string, token uint64)
+// notify reports an event of the fault phase to the observer of [Demo], if there is one. The caller
+// must not hold r.mu.
+func (r *run) notify(e Event) {
+	if r.observe == nil || r.healed() {
+		return
+	}
+	r.locked(func() {
+		e.At = r.elapsed()
+		r.observe(e)
+	})
 }
-
-// faultLog is the narrator of [Run]. It logs only the faults, because there are too many leases.
-type faultLog struct{ run *run }
-
-func (l faultLog) injecting(f *Fault)        { l.run.Log(l.run.elapsed(), f.String()) }
-func (faultLog) started([]status.TreeMember) {}
-func (faultLog) restarted(string)            {}
-func (faultLog) holding(string, uint64)      {}
 
 // sleep waits for d, and reports whether ctx is still active afterwards.
 func sleep(ctx context.Context, d time.Duration) bool {

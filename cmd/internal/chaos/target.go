@@ -25,6 +25,8 @@ type Target interface {
 
 	// StartAll starts all nodes, as Start does.
 	StartAll(ctx context.Context) error
+	// AwaitMembers waits until every node reports that all members can grant the lock.
+	AwaitMembers(ctx context.Context, lock string) error
 	// Start starts a node and returns when the node responds. It does not wait for the end of the
 	// node's startup wait.
 	Start(ctx context.Context, node string) error
@@ -46,6 +48,9 @@ type Target interface {
 	// Acquire waits for a lock through the given node until ctx is done. It fails if the node is
 	// down or exits during the call.
 	Acquire(ctx context.Context, node, lock string) (Lease, error)
+	// Grants returns the members whose grants a node has for a lock that it holds, as that node
+	// reports them. It fails if the node does not hold the lock.
+	Grants(ctx context.Context, node, lock string) ([]string, error)
 	// ReadValue reads the value of a lock under that lock. The empty string stands for no value.
 	ReadValue(ctx context.Context, node, lock string) (string, error)
 	// CompareAndSwap writes next if the value of the lock equals expected. It returns the value that

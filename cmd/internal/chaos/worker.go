@@ -32,15 +32,18 @@ type worker struct {
 // work acquires and releases locks until ctx is done.
 func (w *worker) work(ctx context.Context) {
 	ttl := w.run.TTL
+	// At a fixed pace, the workers line up in order during the first lease.
+	sleep(ctx, w.run.pace*time.Duration(w.number)/time.Duration(len(w.run.workers)))
 	for ctx.Err() == nil {
 		lock := w.nextLock()
 		called := w.run.target.Now()
+		w.run.notify(Event{Kind: Requested, Node: w.node})
 		lease, err := w.acquire(ctx, lock)
 		switch {
 		case err == nil:
 			w.countReuse(lock, lease)
 			w.hold(ctx, lock, called, lease)
-			sleep(ctx, w.between(0, ttl/32))
+			sleep(ctx, w.restTime())
 		case ctx.Err() == nil:
 			w.run.countError(err)
 			sleep(ctx, w.between(ttl/64, ttl/8))
@@ -106,12 +109,15 @@ func (w *worker) hold(ctx context.Context, lock string, called time.Duration, le
 		return
 	}
 	defer w.run.leave(w, lock, lease)
+	w.run.notify(Event{Kind: Acquired, Node: w.node})
+	defer w.run.notify(Event{Kind: Released, Node: w.node})
 	workEnds := in.acquired + w.workTime()
 	tokenWaitEnds := workEnds + w.run.TTL/8
 	var reported uint64
 	for {
 		if token := lease.Token(); token != reported {
 			w.run.token(w, lock, token)
+			w.reportGrants(ctx, lock)
 			reported = token
 		}
 		at := now()
@@ -134,6 +140,20 @@ func (w *worker) hold(ctx context.Context, lock string, called time.Duration, le
 	}
 }
 
+// reportGrants asks the worker's node which members have granted its lease, and notifies the
+// observer of [Demo]. If the node does not answer, for example because it was killed, there is no
+// event.
+func (w *worker) reportGrants(ctx context.Context, lock string) {
+	if w.run.observe == nil || w.run.healed() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, w.run.pace)
+	defer cancel()
+	if members, err := w.run.target.Grants(ctx, w.node, lock); err == nil {
+		w.run.notify(Event{Kind: Granted, Node: w.node, Members: members})
+	}
+}
+
 // stopAt returns when the worker must stop working. Like "dmutex lock", it leaves a margin before
 // the deadline.
 func (w *worker) stopAt(lease Lease) time.Duration { return lease.Deadline() - w.run.TTL/12 }
@@ -151,6 +171,16 @@ func (w *worker) workTime() time.Duration {
 	default:
 		return w.between(ttl/2, 2*ttl)
 	}
+}
+
+// restTime chooses how long to pause between two leases. At a fixed pace, the pause lasts for the
+// leases of up to half of the other workers, so that some worker always waits.
+func (w *worker) restTime() time.Duration {
+	if w.run.pace > 0 && !w.run.healed() {
+		others := time.Duration(len(w.run.workers) - 1)
+		return w.between(w.run.pace/2, min(w.run.pace*others/2, 2*w.run.TTL))
+	}
+	return w.between(0, w.run.TTL/32)
 }
 
 // between returns a random duration from low to high, inclusive.

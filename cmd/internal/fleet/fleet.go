@@ -30,6 +30,8 @@ const (
 	answerTime = 2 * time.Second  // Limits one request. Another program on the agent's port may never respond.
 	endTime    = 40 * time.Second // How long an agent may take to exit: its lease TTL plus 30 s.
 	pollEvery  = 10 * time.Millisecond
+
+	inspectEvery = 100 * time.Millisecond // A member limits the rate of inspections.
 )
 
 // Config describes the agents of a [Fleet].
@@ -291,6 +293,28 @@ func (f *Fleet) AwaitReady(ctx context.Context, names ...string) error {
 		}
 		if err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// AwaitMembers waits until every member reports that all members can grant the lock. That takes
+// longer than [Fleet.AwaitReady], for which a quorum is enough.
+func (f *Fleet) AwaitMembers(ctx context.Context, lock string) error {
+	ctx, cancel := context.WithTimeout(ctx, startTime)
+	defer cancel()
+	tick := time.NewTicker(inspectEvery)
+	defer tick.Stop()
+	for names := f.cfg.Members; len(names) > 0; {
+		l, err := f.Client(names[0]).InspectLock(ctx, lock)
+		if err == nil && len(l.Missing) == 0 {
+			names = names[1:]
+			continue
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return fmt.Errorf("the agent of %s does not reach all members: %w", names[0], ctx.Err())
 		}
 	}
 	return nil

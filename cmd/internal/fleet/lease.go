@@ -3,6 +3,7 @@ package fleet
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path"
 	"strings"
 	"sync/atomic"
@@ -49,6 +50,20 @@ func (f *Fleet) Acquire(ctx context.Context, node, lock string) (chaos.Lease, er
 		go l.fetchToken()
 	}
 	return l, nil
+}
+
+// Grants asks an agent which members have granted the lock that it holds.
+func (f *Fleet) Grants(ctx context.Context, node, lock string) ([]string, error) {
+	l, err := f.Client(node).InspectLock(ctx, lock)
+	if err != nil {
+		return nil, fmt.Errorf("inspect %s on %s: %w", lock, node, err)
+	}
+	for _, h := range l.Holders {
+		if h.Node == node && h.Confirmed {
+			return h.Granted, nil
+		}
+	}
+	return nil, fmt.Errorf("%s does not hold %s", node, lock)
 }
 
 // summarize replaces an error of Acquire by a general one without details, so that a report can
