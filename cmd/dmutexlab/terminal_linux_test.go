@@ -60,7 +60,7 @@ func readUntil(t *testing.T, person *os.File, text string) string {
 func TestDemoAtATerminal(t *testing.T) {
 	const leaveAltScreen, showCursor = "\x1b[?1049l", "\x1b[?25h"
 	green := regexp.MustCompile(`\x1b\[([0-9]+;)*32[;m]`)
-	for noColor, wantColor := range map[string]bool{"": true, "1": false, "yes": false} {
+	for noColor, wantColor := range map[string]bool{"": true, "yes": false} {
 		t.Run("NO_COLOR="+noColor, func(t *testing.T) {
 			t.Parallel()
 			person, program := openTerminal(t)

@@ -136,7 +136,7 @@ type run struct {
 	reused   atomic.Uint64 // The number of leases of cachedLock that needed no new request.
 	abort    context.CancelCauseFunc
 
-	mu           sync.Mutex // Guards the fields below.
+	mu           sync.Mutex          // Guards the fields below.
 	checkers     map[string]*checker // By lock name.
 	service      *service
 	timeline     *timeline

@@ -108,7 +108,12 @@ func (s *story) grant(e chaos.Event) {
 		s.lines = append(s.lines, line{at: e.At, kind: chaos.Acquired, text: detour})
 	}
 	s.failedOver = false
-	s.describe(e, "%s holds the lock, granted by %s", e.Node, strings.Join(e.Members, " "))
+	const maxNames = 10 // A longer list would not fit on a line.
+	members := strings.Join(e.Members, " ")
+	if len(e.Members) > maxNames {
+		members = fmt.Sprintf("%d of %d members", len(e.Members), len(s.nodes))
+	}
+	s.describe(e, "%s holds the lock, granted by %s", e.Node, members)
 }
 
 // kill describes what the kill has hit, which may differ from what it aimed at.

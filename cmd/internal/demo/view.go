@@ -2,6 +2,7 @@ package demo
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -36,10 +37,16 @@ type view struct {
 
 func newView(s *story, now time.Duration, size tea.WindowSizeMsg) *view {
 	plain := lipgloss.NewStyle()
+	good := plain
+	bad := plain
+	// The libraries honor only values such as 1 and true, but any value must disable color.
+	if os.Getenv("NO_COLOR") == "" {
+		good = good.Foreground(lipgloss.Green)
+		bad = bad.Foreground(lipgloss.Red)
+	}
 	return &view{
 		story: s, now: now, width: max(1, size.Width-2), height: size.Height,
-		plain: plain, bold: plain.Bold(true), faint: plain.Faint(true),
-		good: plain.Foreground(lipgloss.Green), bad: plain.Foreground(lipgloss.Red),
+		plain: plain, bold: plain.Bold(true), faint: plain.Faint(true), good: good, bad: bad,
 	}
 }
 
@@ -109,22 +116,26 @@ func (v *view) progress() string {
 	return fmt.Sprintf("%d of %d s", v.now/time.Second, v.length/time.Second)
 }
 
-// recent returns the latest n lines. It includes the grants only if there is no tree to show them.
-// The idea precedes the lines while there is room for it.
+// recent returns the latest lines that fit into n rows. It includes the grants only if there is no
+// tree to show them. The idea precedes the lines while there is room for it.
 func (v *view) recent(n int, withGrants bool) []string {
 	var rows []string
 	for _, l := range slices.Backward(v.lines) {
-		hidden := l.kind == chaos.Granted && !withGrants
-		switch {
-		case len(rows) >= n || hidden:
-		case l.kind == chaos.Killed:
-			rows = append(rows, v.faint.Render(l.clock())+v.bad.Bold(true).Render(l.text))
-		default:
-			rows = append(rows, v.faint.Render(l.clock())+l.text)
+		if l.kind == chaos.Granted && !withGrants {
+			continue
 		}
+		style := v.plain
+		if l.kind == chaos.Killed {
+			style = v.bad.Bold(true)
+		}
+		text := style.Render(lipgloss.Wrap(l.text, max(minWidth, v.width)-len(l.clock()), ""))
+		more := strings.Split(lipgloss.JoinHorizontal(lipgloss.Top, v.faint.Render(l.clock()), text), "\n")
+		if len(more)+len(rows) > n {
+			return rows
+		}
+		rows = append(more, rows...)
 	}
-	slices.Reverse(rows)
-	if intro := strings.Split(idea+"\n", "\n"); len(intro)+len(rows) <= n {
+	if intro := strings.Split(lipgloss.Wrap(idea, v.width, "")+"\n", "\n"); len(intro)+len(rows) <= n {
 		return append(intro, rows...)
 	}
 	return rows
@@ -147,7 +158,8 @@ func (v *view) costBars(costs []cost) []string {
 			bar = style.Render(strings.Repeat("■", max(1, c.messages*room/most))) + " "
 		}
 		number := v.bold.Render(fmt.Sprint(c.messages))
-		rows = append(rows, fmt.Sprintf("%-*s%s%s %s", labelWidth, c.label, bar, number, v.faint.Render(c.source)))
+		row := fmt.Sprintf("%-*s%s%s %s", labelWidth, c.label, bar, number, v.faint.Render(c.source))
+		rows = append(rows, lipgloss.Wrap(row, v.width, ""))
 	}
 	return append(rows, "")
 }
