@@ -44,9 +44,10 @@ type story struct {
 	nodes  []string
 	length time.Duration
 
-	tree  *member             // The root of the quorum tree, or nil until the workers start.
-	lanes map[string][]change // The changes of each node, in the order of time.
-	lines []line
+	tree    *member             // The root of the quorum tree, or nil until the workers start.
+	lanes   map[string][]change // The changes of each node, in the order of time.
+	workers map[string]state    // The current state of the worker on each node.
+	lines   []line
 
 	holder  string   // The node that reported its grants most recently, unless it is dead.
 	granted []string // The members that granted the lock to holder.
@@ -57,7 +58,7 @@ type story struct {
 }
 
 func newStory(nodes []string, length time.Duration) *story {
-	return &story{nodes: nodes, length: length, lanes: make(map[string][]change)}
+	return &story{nodes: nodes, length: length, lanes: make(map[string][]change), workers: make(map[string]state)}
 }
 
 // title describes the run in one line.
@@ -70,17 +71,13 @@ func (s *story) levels() int { return bits.Len(uint(len(s.nodes))) }
 
 // add records an event.
 func (s *story) add(e chaos.Event) {
-	// A worker keeps calling while its node is dead, but the lane shows the node.
-	if s.stateAt(e.Node, e.At) == dead && e.Kind != chaos.Restarted {
-		return
-	}
 	switch e.Kind {
 	case chaos.Started:
 		s.tree = newTree(e.Tree)
 	case chaos.Requested:
-		s.enter(e, waits)
+		s.work(e, waits)
 	case chaos.Acquired:
-		s.enter(e, holds)
+		s.work(e, holds)
 		if s.victim != "" {
 			s.describe(e, "%s acquired the lock %.1f s after %s was killed.", e.Node, (e.At - s.killedAt).Seconds(), s.victim)
 			s.victim = ""
@@ -89,11 +86,11 @@ func (s *story) add(e chaos.Event) {
 	case chaos.Granted:
 		s.grant(e)
 	case chaos.Released:
-		s.enter(e, idle)
+		s.work(e, idle)
 	case chaos.Killed:
 		s.kill(e)
 	case chaos.Restarted:
-		s.enter(e, idle)
+		s.enter(e, s.workers[e.Node])
 		s.describe(e, "%s restarted. It grants locks again after its startup wait.", e.Node)
 	}
 }
@@ -101,6 +98,9 @@ func (s *story) add(e chaos.Event) {
 // grant records the members that have granted a lease. A waiting node substitutes the members whose
 // grants belong to a dead holder (R21 in package node), so it may have more grants than it needs.
 func (s *story) grant(e chaos.Event) {
+	if s.stateAt(e.Node, e.At) == dead {
+		return
+	}
 	s.holder = e.Node
 	s.granted = e.Members
 	if s.failedOver && len(e.Members) > s.levels() {
@@ -133,6 +133,15 @@ func (s *story) kill(e chaos.Event) {
 		s.granted = nil
 	}
 	s.enter(e, dead)
+}
+
+// work records the state of a worker. A worker keeps calling while its node is dead, but its lane
+// shows that only after the restart.
+func (s *story) work(e chaos.Event, next state) {
+	s.workers[e.Node] = next
+	if s.stateAt(e.Node, e.At) != dead {
+		s.enter(e, next)
+	}
 }
 
 func (s *story) enter(e chaos.Event, next state) {

@@ -59,7 +59,7 @@ func badge(style lipgloss.Style, text string) string {
 func (v *view) live() string {
 	free := v.height - headRows - v.laneRows() - axisRows
 	if free < 1 || v.width < minWidth {
-		return v.crop(append([]string{v.bold.Render("Enlarge the terminal to see the lanes.")}, v.recent(v.height-1, true)...))
+		return v.crop(append([]string{v.bold.Render("The terminal is too small.")}, v.recent(v.height-1, true)...))
 	}
 	column := v.treeColumn()
 	width := v.width
@@ -128,7 +128,7 @@ func (v *view) recent(n int, withGrants bool) []string {
 		if l.kind == chaos.Killed {
 			style = v.bad.Bold(true)
 		}
-		text := style.Render(lipgloss.Wrap(l.text, max(minWidth, v.width)-len(l.clock()), ""))
+		text := style.Render(lipgloss.Wrap(l.text, max(1, v.width-len(l.clock())), ""))
 		more := strings.Split(lipgloss.JoinHorizontal(lipgloss.Top, v.faint.Render(l.clock()), text), "\n")
 		if len(more)+len(rows) > n {
 			return rows

@@ -152,3 +152,13 @@ func TestSummary(t *testing.T) {
 		t.Errorf("want FAIL and no comparison:\n%s", failed)
 	}
 }
+
+// An agent accepts calls before the demo has noticed its restart.
+func TestRestartedNodeShowsTheCallOfItsWorker(t *testing.T) {
+	const now = 4 * time.Second
+	s := failover(7, now)
+	s.add(chaos.Event{At: now, Kind: chaos.Restarted, Node: "n2"})
+	if before, after := s.stateAt("n2", now-1), s.stateAt("n2", now); before != dead || after != waits {
+		t.Errorf("the states around the restart are %v and %v, want dead and waits", before, after)
+	}
+}
