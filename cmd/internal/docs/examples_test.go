@@ -63,32 +63,14 @@ func TestGoProgramsPassVet(t *testing.T) {
 	}
 }
 
-func TestNamedExamplesExist(t *testing.T) {
-	var list string
-	for _, pattern := range []string{"/dmutex/example*_test.go", "/dmutex/dmutextest/example*_test.go"} {
-		files, err := filepath.Glob(root + pattern)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, file := range files {
-			text, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			list += string(text)
-		}
+func TestLinkedExamplesExist(t *testing.T) {
+	links := regexp.MustCompile("\\[`(Example\\w*)`\\]\\(\\.\\./(.*?)\\)").FindAllStringSubmatch(read(t, "docs/EMBED.md"), -1)
+	if len(links) < 5 {
+		t.Errorf("EMBED.md links to only %d examples", len(links))
 	}
-	text, err := os.ReadFile(root + "/docs/EMBED.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	names := regexp.MustCompile("`(Example[A-Za-z_]*)`").FindAllStringSubmatch(string(text), -1)
-	if len(names) < 5 {
-		t.Errorf("EMBED.md names only %d examples", len(names))
-	}
-	for _, name := range names {
-		if !strings.Contains(list, "\nfunc "+name[1]+"() {") {
-			t.Errorf("EMBED.md names %s, which does not exist", name[1])
+	for _, link := range links {
+		if name, file := link[1], link[2]; !strings.Contains(read(t, file), "\nfunc "+name+"() {") {
+			t.Errorf("EMBED.md links to %s, which is not in %s", name, file)
 		}
 	}
 }
