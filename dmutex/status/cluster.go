@@ -252,29 +252,3 @@ type Membership struct {
 	// and which nodes may be switched off.
 	Pending []string `json:"pending,omitempty"`
 }
-
-// History is the record that an agent keeps of its last hour.
-type History struct {
-	// Version is the version of this representation. See the constant [Version].
-	Version int `json:"version"`
-	// Node is the name of the agent's node.
-	Node string `json:"node"`
-	// Entries are sorted with the most recent one first.
-	Entries []HistoryEntry `json:"entries"`
-	// Omitted is the number of older entries that a limit left out of Entries.
-	Omitted int `json:"omitted,omitempty"`
-}
-
-// HistoryEntry describes to a person something that happened once or repeatedly.
-type HistoryEntry struct {
-	// Time is when it last happened, by the agent's wall clock.
-	Time time.Time `json:"time"`
-	// Age is the time that has passed since then.
-	Age Duration `json:"age_ms"`
-	// Text is the description.
-	Text string `json:"text"`
-	// Count is how often it happened.
-	Count int `json:"count"`
-	// Warning reports whether it indicates a problem.
-	Warning bool `json:"warning,omitempty"`
-}

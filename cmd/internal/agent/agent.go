@@ -25,6 +25,7 @@ type agent struct {
 	config    *config
 	log       *logrus.Entry
 	node      *dmutex.Node
+	history   history
 	server    *api.Server
 	listener  net.Listener
 	stops     chan os.Signal // receives SIGINT and SIGTERM
@@ -70,6 +71,9 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 	background, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go newReloader(background, a).run(background, hangups)
+	if !c.node.Client { // Holders do not report to a client, so its timeline stays unknown.
+		go a.history.watch(background)
+	}
 	systemd := dialSystemd(a.log)
 	defer systemd.Close()
 	go reportTo(background, systemd, a.node.Ready)
@@ -82,8 +86,7 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 // start opens the port of the API, and starts the node.
 func (a *agent) start(ctx context.Context) (err error) {
 	c := a.config
-	events := new(history)
-	events.attach(a.log.Logger, &c.node)
+	a.history.attach(a.log.Logger, &c.node)
 	for _, name := range unknownVariables(os.Environ()) {
 		a.log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + suggestVariable(name))
 	}
@@ -97,7 +100,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		_ = a.listener.Close()
 		return fmt.Errorf("cannot start: %w", c.attribute(err))
 	}
-	events.node.Store(a.node)
+	a.history.node.Store(a.node)
 	locks := a.node.Proxy()
 	if a.temporary {
 		locks = withoutSuccessor{locks}
@@ -107,7 +110,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		Node: a.node, Locks: locks, Drift: c.node.MaxClockDrift,
 		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns, IsOwnIP: c.Host.IsOwnIP, Hostname: hostname,
 		Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
-		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node, c.apiCert), History: events.entries,
+		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node, c.apiCert), History: a.history.lastHour,
 	})
 	a.logWarnings()
 	return nil

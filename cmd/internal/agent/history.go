@@ -32,12 +32,21 @@ const (
 	lateAnnouncement = 5 * time.Second
 )
 
+// These are the beginnings of the node's messages that the history treats specially.
+const (
+	silentMember   = "member does not answer"
+	omittedHolders = "the log of holders is incomplete"
+	bootstrapHint  = "the first start is over"
+)
+
 // history keeps a readable list of what happened at an agent during the last hour. It receives the
 // events of the node through record, and the agent's own log lines through a hook.
 type history struct {
 	// Until this time, events about members are omitted, because the members are still connecting or
 	// in their startup wait.
 	quietUntil time.Time
+	started    time.Time
+	timeline   timeline
 	self       string                      // The name of the node.
 	node       atomic.Pointer[dmutex.Node] // It is nil until the node has started.
 
@@ -51,6 +60,7 @@ type history struct {
 // entry describes something that happened once or repeatedly.
 type entry struct {
 	text        string // the part of the description that all occurrences share
+	summary     string // a short description, if text is not suitable as one
 	detail      string // the part that only applies to the last occurrence
 	reason      string // the part of the detail that must be equal for entries to be merged
 	request     string // the ID of a request, if a later event about that request may replace the entry
@@ -155,9 +165,33 @@ func (h *history) entries() []status.HistoryEntry {
 		if e.count > 1 {
 			text += fmt.Sprintf(", %d times in %v", e.count, status.Duration(e.last.Sub(e.first)))
 		}
-		entries = append(entries, status.HistoryEntry{Time: e.last, Age: status.Duration(age), Text: text, Count: e.count, Warning: e.warning})
+		entries = append(entries, status.HistoryEntry{
+			Time: e.last, Age: status.Duration(age), Summary: cmp.Or(e.summary, e.text), Text: text, Count: e.count, Warning: e.warning,
+		})
 	}
 	return entries
+}
+
+// lastHour returns the entries and the spans of the last hour.
+func (h *history) lastHour() status.History {
+	return status.History{Entries: h.entries(), Uptime: status.Duration(time.Since(h.started)), Spans: h.timeline.lastHour(time.Now())}
+}
+
+// watch samples the status of the node until ctx ends. No event reports the loss of the quorum at
+// once, or a pause of this process.
+func (h *history) watch(ctx context.Context) {
+	ticker := time.NewTicker(sampleInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			if time.Now().After(h.quietUntil) {
+				h.timeline.sample(new(h.node.Load().Status()), time.Now())
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // record adds an event of the node to the history, if the event is of interest to an operator.
@@ -169,9 +203,12 @@ func (h *history) record(e dmutex.Event) {
 		h.released(&e)
 	case dmutex.EventNewHolder:
 		h.newHolder(&e)
+		h.timeline.lease(&e)
 	case dmutex.EventLeaseEnded:
 		h.leaseEnded(&e)
+		h.timeline.lease(&e)
 	case dmutex.EventHolderUnreachable:
+		h.timeline.lease(&e)
 		text := fmt.Sprintf("%s: lost contact with the holder %s", subjectOf(&e), holderOf(&e))
 		h.add(entry{last: e.Time, text: text, detail: after(e.Held) + tokenOf(&e) + "; the events of another member may show how its lease ended", warning: true})
 	case dmutex.EventFailed:
@@ -187,10 +224,47 @@ func (h *history) record(e dmutex.Event) {
 	case dmutex.EventMemberUp, dmutex.EventMemberStarting, dmutex.EventMemberDown:
 		h.member(&e)
 	case dmutex.EventNotice, dmutex.EventResolved, dmutex.EventWarning:
-		fields := logrus.Fields{logfield.Error: e.Err, logfield.Missing: strings.Join(e.Missing, ", "), logfield.Addr: e.Addr, logfield.Host: e.Host}
-		h.message(e.Time, cmp.Or(e.Lock, e.Node), e.Message, e.Kind == dmutex.EventWarning, fields)
+		h.notice(&e)
 	default:
 	}
+}
+
+// notice records a notice or a warning of the node.
+func (h *history) notice(e *dmutex.Event) {
+	switch {
+	case strings.HasPrefix(e.Message, bootstrapHint): // The status shows the hint while it applies.
+		return
+	case strings.HasPrefix(e.Message, silentMember):
+		h.stillDown(e)
+		return
+	case strings.HasPrefix(e.Message, omittedHolders):
+		h.timeline.omitted(e.Time)
+	}
+	fields := logrus.Fields{logfield.Error: e.Err, logfield.Missing: strings.Join(e.Missing, ", "), logfield.Addr: e.Addr, logfield.Host: e.Host}
+	h.message(e.Time, cmp.Or(e.Lock, e.Node), e.Message, e.Kind == dmutex.EventWarning, fields)
+}
+
+// stillDown adds advice to the entry about a member that is down. It adds the entry if the member
+// has never been up.
+func (h *history) stillDown(e *dmutex.Event) {
+	down := entry{last: e.Time, text: e.Node + " is down", detail: ": check that it is running at " + e.Addr, warning: true}
+	if !h.setDetail(down.key(), down.detail) {
+		h.add(down)
+	}
+}
+
+// setDetail replaces the detail of the latest entry with a key, and reports whether there is one.
+func (h *history) setDetail(key entryKey, detail string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	element := h.latest[key]
+	if element == nil {
+		return false
+	}
+	changed := *element.Value.(*entry) // Readers may still use the original.
+	changed.detail = detail
+	element.Value = &changed
+	return true
 }
 
 func (h *history) member(e *dmutex.Event) {
@@ -264,7 +338,18 @@ func (h *history) leaseEnded(e *dmutex.Event) {
 	}
 	detail := after(e.Held) + tokenOf(e) + explanation(e)
 	text := fmt.Sprintf("%s: the lease of %s %s", subjectOf(e), holderOf(e), describeEnd(e))
-	h.add(entry{last: e.Time, text: text, detail: detail, reason: e.RequestID, warning: !released && e.Reason != "unknown"})
+	lost := !released && e.Reason != "unknown"
+	h.add(entry{last: e.Time, summary: jobSummary(e), text: text, detail: detail, reason: e.RequestID, warning: lost})
+}
+
+// jobSummary describes the result of the job that ran under an event's lease. It returns an empty
+// string if there is no result.
+func jobSummary(e *dmutex.Event) string {
+	result := jobResult(e)
+	if result == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s %s on %s", e.Lock, result, e.Host)
 }
 
 // describeEnd returns the predicate of a sentence about a lease that has ended.
@@ -302,7 +387,7 @@ func (h *history) acquired(e *dmutex.Event) {
 }
 
 func (h *history) released(e *dmutex.Event) {
-	released := entry{last: e.Time, detail: after(e.Held) + explanation(e), reason: withoutDurations(e.Detail)}
+	released := entry{last: e.Time, summary: jobSummary(e), detail: after(e.Held) + explanation(e), reason: withoutDurations(e.Detail)}
 	if acquired := h.takeUnfinished(e); acquired != nil {
 		released.text = acquired.text + " and " + cmp.Or(e.Reason, "released")
 	} else {
@@ -346,13 +431,15 @@ func after(d time.Duration) string {
 // concerns, if any. Notices with a subject are omitted, because other entries already cover locks
 // and members.
 func (h *history) message(at time.Time, subject, text string, warning bool, fields logrus.Fields) {
+	summary, _, _ := strings.Cut(text, ": ")
+	summary, _, _ = strings.Cut(summary, "; ")
 	switch {
 	case !warning && subject == "":
-		h.add(entry{last: at, text: text})
+		h.add(entry{last: at, summary: summary, text: text})
 	case warning && subject == "":
-		h.add(entry{last: at, text: text, detail: details(fields), warning: true})
+		h.add(entry{last: at, summary: summary, text: text, detail: details(fields), warning: true})
 	case warning:
-		h.add(entry{last: at, text: subject + ": " + text, detail: details(fields), warning: true})
+		h.add(entry{last: at, summary: subject + ": " + summary, text: subject + ": " + text, detail: details(fields), warning: true})
 	}
 }
 
@@ -403,7 +490,8 @@ type nodeLogKey struct{}
 // with cfg.
 func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
 	h.self = cfg.Name
-	h.quietUntil = time.Now().Add(cmp.Or(cfg.LeaseTTL, dmutex.DefaultLANConfig().LeaseTTL) * 3 / 2)
+	h.started = time.Now()
+	h.quietUntil = h.started.Add(cmp.Or(cfg.LeaseTTL, dmutex.DefaultLANConfig().LeaseTTL) * 3 / 2)
 	log.AddHook(h)
 	cfg.Logger = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true))
 	cfg.OnEvent = h.record

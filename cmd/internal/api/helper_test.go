@@ -148,7 +148,9 @@ func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 		w := &world{t: t, began: time.Now(), node: &fakeNode{}, listener: newTestListener()}
 		w.server = NewServer(ServerConfig{
 			Node: w.node, Locks: w.node, Clock: w.clock, MaxLeases: maxLeases, Log: log,
-			History: func() []status.HistoryEntry { return []status.HistoryEntry{{Text: "b is up"}, {Text: "b is down"}} },
+			History: func() status.History {
+				return status.History{Entries: []status.HistoryEntry{{Text: "b is up"}, {Text: "b is down"}}}
+			},
 		})
 		served := make(chan error, 1)
 		go func() { served <- w.server.Serve(w.listener) }()

@@ -116,7 +116,7 @@ func (s *site) access(request, name string, tokens ...string) (got string) {
 
 func TestEachRouteIsRefusedOutsideItsRoleAndPrefix(t *testing.T) {
 	atSite(t, 1, true, func(t *testing.T, s *site) {
-		s.server.cfg.History, s.server.cfg.Metrics = func() []status.HistoryEntry { return nil }, http.RedirectHandler("/", http.StatusFound)
+		s.server.cfg.History, s.server.cfg.Metrics = func() status.History { return status.History{} }, http.RedirectHandler("/", http.StatusFound)
 		global, limited, replaced := tokensOf("", "1"), tokensOf("billing/", "2"), tokensOf("billing/", "3")
 		s.server.SetTokens(replaced...)
 		s.server.SetTokens(slices.Concat(global, limited)...)

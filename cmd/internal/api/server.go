@@ -65,8 +65,9 @@ type ServerConfig struct {
 	Log logrus.FieldLogger
 	// Metrics serves GET /metrics, unless it is nil.
 	Metrics http.Handler
-	// History returns the agent's recent events, newest first. If it is nil, GET /v1/events fails.
-	History func() []status.HistoryEntry
+	// History returns the agent's last hour, without Version and Node. If it is nil, GET /v1/events
+	// fails.
+	History func() status.History
 	// Tokens lists the API tokens, one of which a request must carry, unless the list is empty.
 	Tokens []string
 	// Certificate returns the current certificate of the API. If it is nil, the API does not use

@@ -145,8 +145,10 @@ func (s *Server) getHistory(_ context.Context, query url.Values, _ string) (stat
 		return status.History{}, errNoSuchPath()
 	}
 	limit, err := parseLimit(query)
-	history := status.History{Version: status.Version, Node: s.cfg.Node.Status().Name}
-	history.Entries, history.Omitted = truncate(s.cfg.History(), limit)
+	history := s.cfg.History()
+	history.Version = status.Version
+	history.Node = s.cfg.Node.Status().Name
+	history.Entries, history.Omitted = truncate(history.Entries, limit)
 	return history, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -20,7 +21,7 @@ import (
 // promised is how long the page may take to show what has happened.
 const promised = 2 * time.Second
 
-var update = flag.Bool("update", false, "write the pictures of the status page in docs")
+var update = flag.Bool("update", false, "write the picture of the status page in docs")
 
 func TestMain(m *testing.M) {
 	if os.Getenv(fleet.ProgramVariable) != "" {
@@ -39,7 +40,12 @@ type agents struct {
 // startAgents starts a cluster, and waits until each agent is ready.
 func startAgents(t testing.TB, names ...string) *agents {
 	t.Helper()
-	f := fleet.NewForTest(t, fleet.Config{Members: names})
+	return startFleet(t, fleet.Config{Members: names})
+}
+
+func startFleet(t testing.TB, cfg fleet.Config) *agents {
+	t.Helper()
+	f := fleet.NewForTest(t, cfg)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	err := f.StartAll(ctx)
@@ -72,7 +78,19 @@ type holder struct {
 // lock starts a command that acquires a lock.
 func (a *agents) lock(agent, name, label string) *holder {
 	a.t.Helper()
-	cmd := a.Command("lock", "--api", a.API(agent), name, "--label", label, "--", "sh", "-c", "echo held; cat")
+	return a.run(agent, name, "--label", label, "--", "sh", "-c", "echo held; cat")
+}
+
+// job runs a script as a job, and waits until it has ended.
+func (a *agents) job(agent, name, period, script string) {
+	a.t.Helper()
+	<-a.run(agent, name, "--once", period, "--", "sh", "-c", script).Done()
+}
+
+// run starts "dmutex lock".
+func (a *agents) run(agent string, args ...string) *holder {
+	a.t.Helper()
+	cmd := a.Command(append([]string{"lock", "--api", a.API(agent)}, args...)...)
 	if *update { // The picture shows the agent's name as the caller's host. That needs root.
 		cmd.Args = append([]string{"sh", "-c", `exec unshare --uts sh -c 'hostname "$0"; exec "$@"' "$@"`, "sh", agent, cmd.Path}, cmd.Args[1:]...)
 		cmd.Path = "/bin/sh"
@@ -141,7 +159,7 @@ func testFrozen(t testing.TB, p *tab, f *agents) {
 	p.await("it is live", isLive)
 	f.must(f.Stop("c"))
 	within(t, p, "the page's agent is paused",
-		`document.body.dataset.feed === "stale" && /^This agent does not answer\s+This data is \d+ s old/.test(document.querySelector("#health").innerText)`)
+		`document.body.dataset.feed === "stale" && /^This agent does not answer\s+This data is \d+s old/.test(document.querySelector("#health").innerText)`)
 	f.must(f.Continue("c"))
 	p.await("it is live again", isLive+` && document.querySelector("h1").innerText === "All 3 members are up; locks keep working even if one fails"`)
 	f.must(f.Stop("b"))
@@ -174,37 +192,92 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 	if took := time.Since(began); took > promised {
 		stall.Timing(t).Errorf("the page noticed the crash of its agent after %v, want %v at most", took, promised)
 	}
-	p.await("it says for how long", `/This data is [1-9]\d* s old/.test(document.querySelector("#health-more").innerText)`)
+	p.await("it says for how long", `/This data is [1-9]\d*s old/.test(document.querySelector("#health-more").innerText)`)
 }
 
-// With -update, TestScreenshot writes the pictures in docs. They show seven real agents, a holder,
-// two waiters and a killed member.
+// The timeline of a real agent shows a failover, an outage, the results of long and short jobs on
+// other hosts, readers and slots, and the loss of the quorum. The page is opened after the events.
+func TestTimelineOfAgents(t *testing.T) {
+	stall.Try(t, func(t testing.TB) {
+		browser := startBrowser(t)
+		f := startAgents(t, "a", "b", "c")
+		f.lock("a", "leader", "first").held()
+		for range 2 {
+			f.run("b", "table", "--shared", "--", "sh", "-c", "echo held; cat").held()
+			f.run("b", "pool", "--limit", "2", "--", "sh", "-c", "echo held; cat").held()
+		}
+		next := f.lock("b", "leader", "second")
+		f.job("b", "long", "ever", "sleep 3; exit 1")
+		f.job("b", "short", "ever", "exit 1")
+		f.job("a", "long", "ever", "sleep 3")
+		f.job("a", "short", "ever", "true")
+		f.must(f.Kill("a"))
+		next.held()
+		p := open(t, browser, "http://"+f.API("c")+"/ui", wide, high)
+		p.laneMatches("lock leader", `^held by .*\(first\).*; held by .*\(second\) for \w+, so far; failover from \S+ \(expired\) to [^;]*$`)
+		p.laneMatches("lock long", `^held by [^;]*; held by [^;]*; job failed on [^;]*; job succeeded on [^;]*$`)
+		p.laneMatches("lock short", `^job failed on [^;]*; job succeeded on [^;]*$`)
+		p.laneMatches("lock table", `^held by \S+ \(shared[^;]*so far; held by \S+ \(shared[^;]*so far$`)
+		p.laneMatches("lock pool", `^held by \S+ \(slot \d[^;]*so far; held by \S+ \(slot \d[^;]*so far$`)
+		p.laneMatches("member a", `^down for \w+, so far$`)
+		f.must(f.Start(t.Context(), "a"))
+		p.laneMatches("member a", `^down for [^;]*, until [^;]*$`)
+		f.must(f.Kill("a"))
+		f.must(f.Kill("b"))
+		p.laneMatches("lock leader", `\(second\) for [^;]*, last seen`)
+		p.await("the present is unknown", `[...document.querySelectorAll("#lanes .member .unknown")].some((e) => parseFloat(e.style.left) + parseFloat(e.style.width) > 99.9)`)
+		p.await("the title says why", `document.title === "✕ No quorum · c · dmutex"`)
+	})
+}
+
+// With -update, TestScreenshot writes the picture in docs. It shows five real agents that are healthy
+// again after one of them has crashed.
 func TestScreenshot(t *testing.T) {
 	if !*update {
-		t.Skip("go test -tags slow ./cmd/internal/ui -run TestScreenshot -update writes docs/ui.png and docs/ui-dark.png")
+		t.Skip("go test -tags slow ./cmd/internal/ui -run TestScreenshot -update writes docs/ui.png")
 	}
 	browser := startBrowser(t)
-	var hosts []string
-	for i := range 7 {
-		hosts = append(hosts, fmt.Sprintf("h%d.example.net", i+1))
-	}
-	f := startAgents(t, hosts...)
-	for i, name := range []string{"dns/example.com", "index/rebuild", "mail/queue-3"} {
-		f.lock(hosts[i+1], name, "worker").held()
-	}
-	f.lock(hosts[2], "nightly", "backup.sh --all").held()
-	for i, waiter := range []int{4, 5} {
-		f.lock(hosts[waiter], "nightly", "backup.sh --all")
-		time.Sleep(time.Duration(i+1) * time.Second) // The picture shows different waiting times.
-	}
-	f.lock(hosts[0], "report", "report.sh").held()
-	f.must(f.Kill(hosts[6]))
-	p := open(t, browser, "http://"+f.API(hosts[0])+"/ui#lock=nightly", wide, high)
-	p.shows("h1", "7 members, 6 up; h7.example.net is down; locks keep working even if 2 more fail")
-	p.await("two wait", `document.querySelectorAll("#waiters tbody tr").length === 2`)
-	p.shows("#events", "h7.example.net is down")
-	for scheme, file := range map[string]string{"light": "ui.png", "dark": "ui-dark.png"} {
-		p.scheme(scheme)
-		p.picture("../../../docs/"+file, 200<<10)
-	}
+	f := playTwoMinutes(t)
+	p := open(t, browser, "http://"+f.API("paris")+"/ui", wide, high)
+	p.scheme("light")
+	p.await("all is well", `document.title.includes("Healthy") && document.querySelector("#notices").hidden`)
+	p.laneMatches("lock billing", "failover")
+	p.laneMatches("lock backup", "job failed.*job succeeded")
+	p.shows("#jobs", "report")
+	p.picture("../../../docs/ui.png", 200<<10)
+}
+
+// playTwoMinutes lets a cluster work for almost two minutes.
+func playTwoMinutes(t testing.TB) *agents {
+	t.Helper()
+	hosts := strings.Fields("berlin dublin madrid oslo paris")
+	var flags []string
+	f := startFleet(t, fleet.Config{Members: hosts, Flags: func(string) []string { return flags }})
+	flags = []string{"--bootstrap="} // The page would ask to delete this setting.
+	f.must(f.Shutdown(t.Context(), "paris"))
+	f.must(f.Start(t.Context(), "paris"))
+	began := time.Now()
+	at := func(second time.Duration) { time.Sleep(time.Until(began.Add(second * time.Second))) }
+	at(6)
+	f.lock("berlin", "billing", "billing-server").held()
+	f.lock("dublin", "billing", "billing-server")
+	dns := f.lock("oslo", "dns/example.com", "dmutex-failover")
+	at(12)
+	f.job("madrid", "backup", "daily", "sleep 14; exit 1")
+	at(30)
+	f.run("oslo", "backup", "--once", "daily", "--", "sleep", "34")
+	at(44)
+	f.must(f.Kill("berlin"))
+	at(52)
+	f.job("paris", "report", "daily", "sleep 18")
+	f.must(f.Start(t.Context(), "berlin"))
+	at(78)
+	f.lock("berlin", "billing", "billing-server")
+	f.lock("madrid", "dns/example.com", "dmutex-failover")
+	at(82)
+	_ = dns.stdin.Close()
+	at(88)
+	f.lock("paris", "migrate", "migrate.sh").held()
+	at(113)
+	return f
 }

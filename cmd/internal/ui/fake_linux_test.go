@@ -3,6 +3,7 @@
 package ui_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +31,10 @@ type fakeNode struct {
 
 	mu     sync.Mutex
 	shows  status.Cluster
+	jobs   []status.Job
 	events []status.HistoryEntry
+	spans  []status.Span
+	uptime status.Duration
 }
 
 func (n *fakeNode) change(change func(s *status.Cluster)) {
@@ -108,13 +112,26 @@ func (n *fakeNode) Lock(context.Context, proxy.Request) (proxy.Lease, error) {
 }
 
 func (n *fakeNode) Jobs(context.Context) ([]status.Job, error) {
-	began := time.Date(2026, 1, 2, 3, 0, 1, 0, time.UTC)
-	run := status.JobRun{Host: "n2", Attempt: 1, State: status.JobSucceeded, Began: began, Took: status.Duration(724 * time.Second)}
-	failed := status.JobRun{Host: "n3", Attempt: 3, State: status.JobFailed, Detail: "exit status 1", Began: began, Took: status.Duration(2 * time.Second)}
+	jobs := slices.Clone(n.jobs)
+	for i := range jobs {
+		jobs[i].Runs = jobs[i].Runs[:1]
+	}
+	return jobs, nil
+}
+
+func (n *fakeNode) Job(_ context.Context, name string) (status.Job, error) {
+	return n.jobs[slices.IndexFunc(n.jobs, func(j status.Job) bool { return j.Name == name })], nil
+}
+
+// jobs returns two jobs that began some time ago.
+func jobs(age time.Duration) []status.Job {
+	began := time.Now().Add(-age)
+	run := status.JobRun{Host: "n2", Attempt: 1, State: status.JobSucceeded, Began: began, Took: 724 * second}
+	failed := status.JobRun{Host: "n3", Attempt: 3, State: status.JobFailed, Detail: "exit status 1", Began: began, Took: 2 * second}
 	return []status.Job{
 		{Name: "backup", State: run.State, Attempts: 3, Runs: []status.JobRun{run}},
 		{Name: "report", State: failed.State, Attempts: 3, Runs: []status.JobRun{failed}},
-	}, nil
+	}
 }
 
 func (n *fakeNode) Claim(context.Context, string, string) (proxy.Lease, error) {
@@ -125,17 +142,24 @@ func (n *fakeNode) Unclaimed() []proxy.Unclaimed { return nil }
 
 func (n *fakeNode) Ready() error { return nil }
 
-// Events returns the history, most recent first.
-func (n *fakeNode) Events() []status.HistoryEntry {
+func (n *fakeNode) history() status.History {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return append([]status.HistoryEntry{}, n.events...)
+	return status.History{Entries: append([]status.HistoryEntry{}, n.events...), Spans: n.spans, Uptime: n.uptime}
+}
+
+// remembers replaces the timeline.
+func (n *fakeNode) remembers(uptime status.Duration, spans ...status.Span) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.uptime, n.spans = uptime, spans
 }
 
 // happened adds an entry to the history.
 func (n *fakeNode) happened(e status.HistoryEntry) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	e.Text = cmp.Or(e.Text, e.Summary)
 	n.events = slices.Insert(n.events, 0, e)
 }
 
@@ -158,7 +182,7 @@ func serveUntil(t testing.TB, node *fakeNode, token string) (url string, stop fu
 	log.SetOutput(io.Discard)
 	server := api.NewServer(api.ServerConfig{
 		Node: node, Locks: node, Clock: func() time.Duration { return 0 }, Processes: nobody{}, Log: log,
-		Tokens: strings.Fields(token), History: node.Events,
+		Tokens: strings.Fields(token), History: node.history,
 	})
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -203,8 +227,8 @@ func cluster(n int) *fakeNode {
 	if n >= 7 {
 		s.Members[2].State, s.Members[2].StartupWait = status.StateStarting, 1700*ms
 		s.Members[3].Addr, s.Members[3].Version = "h4:7946", "v1.2.3"
-		s.Members[3].CertificateExpiry = time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
-		s.Members[4].DownSince = time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC)
+		s.Members[3].CertificateExpiry = time.Now().Add(90*24*time.Hour + 30*time.Minute)
+		s.Members[4].DownSince = time.Now().Add(-50*time.Hour - 30*time.Minute)
 		s.Members[0].Start, s.Members[1].Start, s.Members[2].Start = "clean", "clean", "it did not stop cleanly"
 		s.Members[5].State = status.StateMismatch
 		missing = []string{s.Members[2].Name, down(4), down(6)}
@@ -227,12 +251,11 @@ func cluster(n int) *fakeNode {
 			Waiters: []status.Waiter{{Caller: status.Caller{Host: s.Members[0].Name, Node: s.Members[0].Name, Since: 2000 * ms}, Position: 1}},
 		},
 	}
-	return &fakeNode{shows: s, events: []status.HistoryEntry{
-		{Age: 2000 * ms, Text: "nightly acquired by n1 (backup.sh --all)", Count: 1},
-		{Age: 70_000 * ms, Text: n2 + " is up", Count: 1},
-		{Age: 131_000 * ms, Text: n2 + ": member does not answer; locks keep working while a majority answers: check that it is running at this address (addr " + n2 + ":7946)", Count: 1, Warning: true},
-		{Age: 134_000 * ms, Text: n2 + " is down", Count: 1, Warning: true},
-		{Age: 1_340_000 * ms, Text: "index/rebuild acquired by n1 (worker) and released, 340 times in 12m30s", Count: 340},
+	return &fakeNode{shows: s, jobs: jobs(3*time.Hour + 5*time.Minute), uptime: 90 * minute, events: []status.HistoryEntry{
+		{Age: 20 * minute, Summary: "nightly acquired by n1 (backup.sh --all)", Text: "nightly acquired by n1 (backup.sh --all)", Count: 1},
+		{Age: 21 * minute, Summary: n2 + " is up", Text: n2 + " is up", Count: 1},
+		{Age: 22 * minute, Summary: n2 + " is down", Text: n2 + " is down: check that it is running at " + n2 + ":7946", Count: 1, Warning: true},
+		{Age: 23 * minute, Summary: "index acquired by n1 and released", Text: "index acquired by n1 and released, 340 times in 12m30s", Count: 340},
 	}}
 }
 
@@ -247,4 +270,8 @@ func (n *fakeNode) manyLocks(count int) {
 	})
 }
 
-const ms = status.Duration(time.Millisecond)
+const (
+	ms     = status.Duration(time.Millisecond)
+	second = status.Duration(time.Second)
+	minute = status.Duration(time.Minute)
+)

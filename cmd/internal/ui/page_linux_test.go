@@ -3,7 +3,6 @@
 package ui_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -36,6 +35,8 @@ func TestPage(t *testing.T) {
 		"words": testWords, "headline": testHeadline, "durations": testDurations, "hostile": testHostile, "login": testLogin,
 		"keyboard": testKeyboard, "many": testMany, "no quorum": testNoQuorum,
 		"prefix": testPrefix, "narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange, "kinds": testKinds,
+		"lanes": testLanes, "unknown": testUnknown, "rows": testRows, "many lanes": testManyLanes, "job marks": testJobMarks,
+		"days": testDays, "title": testTitle, "accessible states": testAccessibleStates,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, browser) })
 	}
@@ -58,21 +59,22 @@ func testWords(t testing.TB, browser chromium) {
 	p.shows("#locks-note", "A holder in parentheses is first in line, but may not hold the lock yet")
 	for member, want := range map[string]string{
 		"n01": "n01 this agent|up|below n02|0.4 ms|", "n03": "n03|starting|below n02|0.4 ms|",
-		"n04": "n04|up|below n08|0.4 ms|h4:7946, v1.2.3, certificate expires 2027-01-02",
-		"n05": "n05|down since 2026-01-02 04:00:00 UTC|below n06||", "n06": "n06|other settings|below n04|0.4 ms|",
+		"n04": "n04|up|below n08|0.4 ms|h4:7946, v1.2.3, certificate expires in 90d",
+		"n05": "n05|down for 2d 2h|below n06||", "n06": "n06|other settings|below n04|0.4 ms|",
 		"n07": "n07|unreachable from here|below n06||", "n08": "n08|up|root|0.4 ms|",
 		"n09": "n09|failing, cannot write to its disk|below n10|0.4 ms|", "n10": "n10|joining|below n12|0.4 ms|",
 	} {
 		p.await(member+" is "+want, fmt.Sprintf(`[...document.querySelector("#members tr[data-key=%s]").cells].map((c) => c.innerText.trim()).join("|") === %s`, member, quote(want)))
 	}
 	p.await("the latest runs of the jobs", `[...document.querySelectorAll("#jobs tbody :is(th, td)")].map((c) => c.innerText.trim()).join("|") ===
-		"backup|succeeded|n2|2026-01-02 03:00:01 UTC|12m4s|report|failed attempt 3 of 3: exit status 1|n3|2026-01-02 03:00:01 UTC|2s"`)
+		"backup|succeeded|n2|3h 5m ago|12m|report|failed attempt 3 of 3: exit status 1|n3|3h 5m ago|2s"`)
 	p.shows("#jobs-part", "Latest run of each job")
 	p.do(chromedp.Click("#locks tr:nth-child(2) a"))
 	p.shows("#lock-title", "nightly")
-	for _, fact := range []string{"n01", "1m2", "42", "backup.sh --all", "4711", "1.2.3.4"} {
+	for _, fact := range []string{"n01", "1m 2", "42", "backup.sh --all", "4711"} {
 		p.shows("#holder", fact)
 	}
+	p.shows("#protocol", "Lease ID: 1.2.3.4")
 	p.await("both waiters, in order", `[...document.querySelectorAll("#waiters tbody tr")].map((r) => r.cells[0].innerText).join() === "n02,ops"`)
 	p.shows("#waiters-note", "and 3 more")
 	p.shows("#members tr[data-key=n08]", "root, quorum")
@@ -101,15 +103,15 @@ func testHeadline(t testing.TB, browser chromium) {
 	node := cluster(3)
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.await("all is well", `document.querySelector("h1").innerText === "All 3 members are up; locks keep working even if one fails" && document.querySelector("#health").dataset.health === "passing"`)
-	p.await("who has it, since when, and who waits", `/^nightly\s+n1 backup.sh --all\s+1m2\ds\s+n2, ops and 3 more$/.test(document.querySelector("#locks tr[data-key=nightly]").innerText)`)
+	p.await("who has it, since when, and who waits", `/^nightly\s+n1 backup.sh --all\s+1m 2\ds\s+n2, ops and 3 more$/.test(document.querySelector("#locks tr[data-key=nightly]").innerText)`)
 	if !p.is(`document.querySelector("#members").getBoundingClientRect().top < document.querySelector("#events").getBoundingClientRect().top`) {
 		t.Error("the history comes before the members")
 	}
-	if p.is(`[...document.querySelectorAll("#tree, #configuration, #starts, #members td:nth-child(3)")].some((e) => e.checkVisibility())`) {
+	if p.is(`[...document.querySelectorAll("#tree, #lease, #configuration, #starts, #members td:nth-child(3)")].some((e) => e.checkVisibility())`) {
 		t.Error("protocol details are visible before anyone has asked for them")
 	}
 	p.do(chromedp.EmulateViewport(phoneWide, phoneHigh))
-	const tops = `["h1", "#locks tr[data-key=nightly]", "#members", "#events", "#protocol"].map((e) => document.querySelector(e).getBoundingClientRect().top)`
+	const tops = `["h1", "#locks tr[data-key=nightly]", "#timeline", "#members", "#events", "#protocol"].map((e) => document.querySelector(e).getBoundingClientRect().top)`
 	p.await("the order", tops+`.every((top, i, all) => i === 0 || top > all[i - 1])`)
 	if !p.is(`document.querySelector("#locks tr[data-key=nightly]").getBoundingClientRect().bottom < innerHeight`) {
 		t.Error("on a phone, who has the lock is below the first screen")
@@ -120,22 +122,15 @@ func testHeadline(t testing.TB, browser chromium) {
 	p.await("too few are up", `document.querySelector("h1").innerText.includes("no lock can be acquired") && document.querySelector("#health").dataset.health === "critical"`)
 }
 
-// Durations have the same format as in the commands.
+// All times have one format, with at most two units.
 func testDurations(t testing.TB, browser chromium) {
 	p := open(t, browser, serve(t, cluster(3), ""), wide, high)
-	times := []int64{0, 49, 50, 99, 949, 950, 1000, 1449, 9949, 9950, 9999, 10_000, 10_499, 59_500, 65_000, 3_600_000, 7_265_400, 360_000_000}
-	list, err := json.Marshal(times)
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := strings.Split(p.text(`import(new URL("ui/format.js", location.href)).then((format) => `+string(list)+`.map((ms) => format.duration(ms)).join())`), ",")
-	for i, ms := range times {
-		round := time.Second
-		if ms < 10_000 {
-			round = 100 * time.Millisecond
-		}
-		if want := (time.Duration(ms) * time.Millisecond).Round(round).String(); i >= len(got) || got[i] != want {
-			t.Errorf("%d ms: %q, want %q", ms, got[min(i, len(got)-1)], want)
+	for ms, want := range map[int]string{
+		-5: "<1s", 999: "<1s", 1000: "1s", 59_999: "59s", 60_000: "1m", 65_000: "1m 5s", 599_999: "9m 59s", 659_000: "10m",
+		3_600_000: "1h", 7_265_400: "2h 1m", 86_400_000: "1d", 360_000_000: "4d 4h",
+	} {
+		if got := p.text(fmt.Sprintf(`import(new URL("ui/format.js", location.href)).then((format) => format.duration(%d))`, ms)); got != want {
+			t.Errorf("%d ms: %q, want %q", ms, got, want)
 		}
 	}
 }
@@ -151,11 +146,18 @@ func testHostile(t testing.TB, browser chromium) {
 			Waiters: []status.Waiter{{Caller: status.Caller{Host: hostile, Node: hostile, Label: hostile}, Position: 1}},
 		}}
 	})
-	node.happened(status.HistoryEntry{Text: hostile + "\u200b"})
+	node.happened(status.HistoryEntry{Summary: hostile + "\u200b"})
+	lost := lease(hostile, hostile+"\u202e", 50*minute, 30*minute, hostile)
+	lost.Label = hostile
+	node.remembers(60*minute, lost, lease("__proto__", "constructor", 9*minute, 0, ""), lease(strings.Repeat("W", 255), strings.Repeat("W", 255), minute, 0, ""),
+		status.Span{Kind: status.SpanOutage, Name: hostile, Began: minute, Ongoing: true})
 	url := serve(t, node, "")
 	p := open(t, browser, url, wide, high)
 	p.await("it is live", isLive)
 	p.shows("#events", hostile+`\u200b`)
+	p.shows("#lanes", hostile)
+	p.shows("#lanes", "constructor")
+	p.shows("#hosts", hostile+`\u202e`)
 	p.do(chromedp.Click("#locks a"))
 	p.shows("#lock-title", hostile)
 	p.shows("#holder", hostile+`\u200b\U000e0041`)
@@ -163,7 +165,7 @@ func testHostile(t testing.TB, browser chromium) {
 	p.shows("#lock-why", hostile+" is missing")
 	p.shows("#members", "<svg onload=alert(1)>")
 	p.shows("h1", "<svg onload=alert(1)> is down")
-	if !p.is(`document.images.length === 0 && !document.querySelector("svg[onload], td svg") && document.title === "dmutex n1"`) {
+	if !p.is(`document.images.length === 0 && !document.querySelector("svg[onload], td svg") && document.title.endsWith("n1 · dmutex")`) {
 		t.Errorf("a name became an element: %s", p.text("document.body.innerHTML"))
 	}
 	if !p.is(noSideways) {
@@ -181,7 +183,7 @@ func testLogin(t testing.TB, browser chromium) {
 		t.Error("it shows members without the token")
 	}
 	p.do(chromedp.SendKeys("#token", wrongToken+kb.Enter))
-	p.shows("#login-text", "rejects this token")
+	p.shows("#login-text", "rejects this API token")
 	p.do(chromedp.SendKeys("#token", testToken+kb.Enter))
 	p.await("it is live", isLive)
 	p.await("the field is gone", `document.querySelector("#login").hidden`)
@@ -282,15 +284,18 @@ func testEvents(t testing.TB, browser chromium) {
 	node := cluster(3)
 	p := open(t, browser, serve(t, node, "")+"#lock=nightly", wide, high)
 	p.shows("#holder", "4711")
-	p.await("the latest first, with how long ago", `/^now\s+nightly acquired by n1 \(backup.sh --all\)\s+1m ago\s+n2 is up\s+2m ago/.test(document.querySelector("#events").innerText)`)
+	p.await("the latest first, with how long ago", `/^nightly acquired by n1 \(backup.sh --all\)\s+20m ago\s+n2 is up\s+21m ago\s+n2 is down\s+22m ago\s+index acquired by n1 and released\s+×340\s+23m ago$/.test(document.querySelector("#events").innerText)`)
+	p.do(chromedp.Click("#events .warning summary"))
+	p.shows("#events", "n2 is down: check that it is running at n2:7946")
 	p.shows("#spoken", "nightly: held by n1")
 	began := time.Now()
-	node.happened(status.HistoryEntry{Text: "n2 is down", Warning: true})
+	node.happened(status.HistoryEntry{Time: time.Now(), Summary: "n2 is down", Warning: true})
 	node.change(func(s *status.Cluster) {
 		s.Members[1].State = status.StateDown
 		s.Locks[1].Holders = []status.Holder{{Caller: status.Caller{Host: "web", Node: "n3"}, Holds: true, LeaseID: "another"}}
 	})
 	p.shows("#events li:first-child.warning", "n2 is down")
+	p.await("the unfolded event stays open", `document.querySelector("#events [open]")?.innerText.includes("n2:7946")`)
 	if took := time.Since(began); took > 4*time.Second {
 		stall.Timing(t).Errorf("it took %v, and the page asks each 5 s anyway", took)
 	}
@@ -298,11 +303,11 @@ func testEvents(t testing.TB, browser chromium) {
 	p.shows("#spoken", "nightly: held by web")
 	p.shows("#locks", "agent n3")
 	for i := range 20 {
-		node.happened(status.HistoryEntry{Text: fmt.Sprint("event ", i)})
+		node.happened(status.HistoryEntry{Summary: fmt.Sprint("event ", i)})
 	}
-	p.await("the latest only", `document.querySelectorAll("#events li").length === 12 && document.querySelector("#more").innerText === "Show all 26"`)
+	p.await("the latest only", `document.querySelectorAll("#events li").length === 8 && document.querySelector("#more").innerText === "Show all 25"`)
 	p.do(chromedp.Click("#more"))
-	p.await("all", `document.querySelectorAll("#events li").length === 26 && document.querySelector("#more").hidden`)
+	p.await("all", `document.querySelectorAll("#events li").length === 25 && document.querySelector("#more").hidden`)
 }
 
 // Readers and slots appear below the name of their lock.
@@ -341,7 +346,7 @@ func testNarrow(t testing.TB, browser chromium) {
 		if !p.is(noSideways) {
 			t.Errorf("%d members: the page is %s px wide", n, p.text("document.documentElement.scrollWidth"))
 		}
-		if clipped := p.text(`[...document.querySelectorAll("body *:not(svg, svg *, #tree, .skip, .spoken, thead, thead *)")].filter((e) => e.scrollWidth > e.clientWidth + 1 && e.clientWidth > 0).map((e) => e.outerHTML.slice(0, 80)).join()`); clipped != "" {
+		if clipped := p.text(`[...document.querySelectorAll("body *:not(svg, svg *, #tree, .skip, .spoken, .what, .track *, #axis, thead, thead *)")].filter((e) => e.scrollWidth > e.clientWidth + 1 && e.clientWidth > 0).map((e) => e.outerHTML.slice(0, 80)).join()`); clipped != "" {
 			t.Errorf("%d members: clipped: %s", n, clipped)
 		}
 		if fits := p.is(`document.querySelector("#tree").scrollWidth <= document.querySelector("#tree").clientWidth`); fits != (n <= 15) {

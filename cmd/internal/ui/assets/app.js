@@ -1,26 +1,34 @@
-// Renders the snapshots of the feed, and handles user input. Names and labels come from other nodes,
-// so they are only ever inserted as text.
+// Renders the snapshots of the feed, and handles user input.
 
+import { make, setText, sync } from "./dom.js";
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, attemptText, callerText, configurationText, count, detailsText, holderName, hostOf, kindText, noticesText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, utc, whyNot } from "./format.js";
+import { ago, attemptText, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, kindText, noticesText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
+import { arrange } from "./lanes.js";
+import { Timeline } from "./timeline.js";
 
 const MAX_LOCKS = 100; // the number of rows in the tables of locks and jobs
 const FEW_HOLDERS = 5; // the number of readers or slots of one lock in the table of locks
 const FEW_LOCKS = 9; // With fewer locks, the search field is hidden.
-const FEW_EVENTS = 12; // the number of events that are shown at first
+const FEW_EVENTS = 8; // the number of events that are shown at first
+const MAX_RUNS = 8; // the number of earlier runs in the record of a job
 const MAX_EVENTS = 1000;
 const DEBOUNCE = 300; // ms between the last keystroke and the search
 const ANNOUNCE_INTERVAL = 3000; // ms
 const EVENTS_INTERVAL = 5000; // ms
+const HISTORY_LATE = 12000; // ms after which the timeline no longer relies on the history
 const JOBS_INTERVAL = 10000; // ms
 const UNKNOWN = "unknown: no quorum";
 
 const $ = (id) => document.getElementById(id);
 const drawing = new Drawing($("tree"));
+const timeline = new Timeline($("timeline"));
 const feed = new Feed({ snapshot, state: showHealth });
 
 let shown = null; // the snapshot on the page
+let shownAt = 0; // when that snapshot came
+let laneNames = []; // the locks that have a lane
+let crowded = false; // whether the timeline omits locks
 let selected = ""; // the lock that the URL selects
 let refused = ""; // the error with which the agent rejected the selected name
 let eventLimit = FEW_EVENTS;
@@ -29,17 +37,6 @@ let announcedAt = -ANNOUNCE_INTERVAL;
 const clocks = new Map(); // element → { ms, at, write }: a duration that keeps counting
 
 // ---- Helpers
-
-function setText(e, text) {
-  if (e.textContent !== text) e.textContent = text;
-}
-
-function make(tag, className, text) {
-  const e = document.createElement(tag);
-  if (className) e.className = className;
-  if (text !== undefined) e.textContent = text;
-  return e;
-}
 
 // setClock shows a duration that keeps counting up from the value that the agent reported. It uses the
 // monotonic clock, because the browser's wall clock may be wrong.
@@ -51,31 +48,6 @@ function setClock(e, ms, write = duration) {
 function setPlain(e, text) {
   clocks.delete(e);
   setText(e, text);
-}
-
-// sync updates a table to have one row for each item. It reuses the existing rows, so that the focus
-// and the text selection survive.
-function sync(body, items, key, fresh, update) {
-  const rows = new Map([...body.rows].map((row) => [row.dataset.key, row]));
-  const wanted = new Set(items.map(key));
-  for (const [k, row] of rows) if (!wanted.has(k)) row.remove();
-  let at = body.rows[0] ?? null;
-  for (const item of items) {
-    let row = rows.get(key(item));
-    if (!row) {
-      row = fresh(item);
-      row.dataset.key = key(item);
-    }
-    if (row === at) at = row.nextElementSibling;
-    else body.insertBefore(row, at);
-    update(row, item);
-  }
-}
-
-// fillList updates a list to have one entry for each item, and calls fill to write each entry.
-function fillList(list, items, fill) {
-  while (list.children.length > items.length) list.lastElementChild.remove();
-  items.forEach((item, i) => fill(list.children[i] ?? list.appendChild(make("li")), item));
 }
 
 function cells(tag, ...classes) {
@@ -137,20 +109,23 @@ function snapshot(s) {
     place.bypassed = s.lock?.bypassed.includes(place.name) ?? false;
   }
   const changed = shown?.summary !== s.summary || JSON.stringify(shown.locks.map(leasesOf)) !== JSON.stringify(s.locks.map(leasesOf));
-  const first = !shown;
+  const isBack = !shown || performance.now() - shownAt > EVENTS_INTERVAL; // The page was hidden or disconnected.
   shown = s;
+  shownAt = performance.now();
   $("board").hidden = false;
   setText($("node"), printable(s.node));
-  setText($("events-title"), `Last hour on ${printable(s.node)}`);
+  setText($("events-title"), `Events on ${printable(s.node)}`);
   setText($("tree-title"), s.lock ? `Tree of ${printable(s.lock.name)}` : "Tree of members");
   setText($("tree-note"), quorumText(s.lock));
+  setText($("lease"), s.lock?.holders.length === 1 ? "Lease ID: " + printable(s.lock.holders[0].lease_id) : "");
   drawing.show(s);
   showLocks(s);
   showLock(s);
   showMembers(s);
   showHealth();
-  if (changed) fetchEvents(); // Otherwise the history would lag until its next poll.
-  if (first) fetchJobs();
+  showTimeline();
+  if (changed || isBack) fetchEvents(); // Otherwise the history would lag until its next poll.
+  if (isBack) fetchJobs();
 }
 
 const leasesOf = (lock) => lock.holders.map((h) => h.lease_id);
@@ -188,7 +163,7 @@ function showLocks(s) {
   };
   sync($("locks").tBodies[0], s.locks.flatMap(rowsOf), (r) => r.key, fresh, update);
   $("locks").hidden = s.locks.length === 0;
-  $("search").hidden = s.locks.length + s.omitted < FEW_LOCKS && !$("filter").value;
+  $("search").hidden = s.locks.length + s.omitted < FEW_LOCKS && !crowded && !$("filter").value;
   setText($("locks-note"), locksNote(s));
 }
 
@@ -255,8 +230,7 @@ function showHolders(lock) {
     ["Label", h.label ? printable(h.label) : "-"],
     ["Pid", h.pid ? String(h.pid) : "-"],
     ...(h.node === h.host ? [] : [["Agent", printable(h.node)]]),
-    ["Token", h.token ? String(h.token) : "-"],
-    ["Lease", printable(h.lease_id) || "-"],
+    ...(h.token ? [["Fencing token", String(h.token)]] : []),
   ]);
 }
 
@@ -286,11 +260,11 @@ function showMembers(s) {
     setText(name.firstChild, printable(m.name));
     setText(name.lastChild, m.self ? "this agent" : "");
     const text = stateText(m);
-    state.className = { up: "good", down: "bad" }[m.down_since ? "down" : text] ?? "meh";
-    setText(state, text);
+    state.className = { up: "good", down: "bad" }[text] ?? "meh";
+    setText(state, text === "down" && m.down_since ? "down for " + duration(feed.ageOf(m.down_since)) : text);
     setText(place, placeOf(places.get(m.name), host));
     setText(trip, m.rtt_ms > 0 ? m.rtt_ms.toFixed(1) + " ms" : "");
-    setText(details, detailsText(m));
+    setText(details, detailsText(m, (time) => feed.ageOf(time)));
   };
   const fresh = () => {
     const row = cells("th", "", "", "", "num", "label");
@@ -317,28 +291,88 @@ function speak(now) {
 // ---- History
 
 let asked = 0; // the number of requests so far
+let answered = 0; // the latest request that has its response
+let past = null; // that response, and in "at" the time of its arrival
 
 async function fetchEvents() {
-  if (feed.kind !== "live") return;
+  if (feed.kind !== "live" || document.hidden) return;
   const mine = ++asked;
   const answer = await feed.get("v1/events?limit=" + eventLimit);
-  if (!answer || mine !== asked) return; // A later request supersedes this one.
-  fillList($("events"), answer.entries, (item, e) => {
-    if (!item.firstChild) item.append(make("span", "ago"), " ", make("span"));
-    item.className = e.warning ? "warning" : "";
-    setClock(item.firstChild, e.age_ms, ago);
-    setText(item.lastChild, printable(e.text));
-  });
-  setText($("events-note"), answer.entries.length === 0 ? "Nothing happened" : "");
+  if (!answer && !past) setText($("events-note"), "The agent has not sent its events. An API token with a prefix cannot read them");
+  if (!answer || mine < answered) return;
+  answered = mine;
+  past = { ...answer, at: performance.now() };
+  sync($("events"), answer.entries, (e) => e.time + e.summary, newEvent, showEvent);
+  setText($("events-note"), answer.entries.length === 0 ? "Nothing happened in the last hour" : "");
   $("more").hidden = !answer.omitted;
   setText($("more"), `Show all ${answer.entries.length + (answer.omitted ?? 0)}`);
+  showTimeline();
+}
+
+// newEvent returns a line that unfolds to the full text of an event.
+function newEvent() {
+  const item = make("li");
+  const details = item.appendChild(make("details"));
+  details.append(make("summary"), make("p"));
+  details.firstChild.append(make("span", "what"), " ", make("span", "label"), " ", make("span", "ago"));
+  return item;
+}
+
+function showEvent(item, e) {
+  const [what, times, age] = item.querySelector("summary").children;
+  item.className = e.warning ? "warning" : "";
+  setText(what, printable(e.summary));
+  setText(times, e.count > 1 ? "×" + e.count : "");
+  setClock(age, e.age_ms, ago);
+  setText(item.querySelector("p"), printable(e.text));
+}
+
+function showTimeline() {
+  if (!shown || document.hidden) return;
+  const now = performance.now();
+  const current = feed.kind === "live" && !feed.problem(now);
+  const plan = arrange({
+    history: past && { ...past, age: now - past.at, current: current && now - past.at < HISTORY_LATE },
+    cluster: { locks: shown.locks, age: now - shownAt, current },
+    runs: finishedRuns(),
+    selected,
+    filter: $("filter").value,
+  });
+  timeline.show(plan, hostOf(shown.members.map((m) => m.name)));
+  laneNames = plan.locks.map((lane) => lane.name);
+  crowded = plan.omittedLocks > 0;
 }
 
 // ---- Jobs
 
+let records = new Map(); // the name of a job → { runs, complete }
+
+// finishedRuns returns the recorded runs that have a result, with times relative to now.
+function finishedRuns() {
+  const hasResult = (run) => run.state === "succeeded" || run.state === "failed";
+  return [...records].flatMap(([name, { runs }]) =>
+    runs.filter(hasResult).map((run) => ({ name, host: run.host, state: run.state, to: run.took_ms - feed.ageOf(run.began) })));
+}
+
+// fetchRuns updates the records. A list of jobs has only the latest run of each, so fetchRuns asks for
+// the earlier runs of each job that has a lane and has run again.
+async function fetchRuns(jobs) {
+  const recordOf = ({ name, runs: [run] }) => {
+    const old = records.get(name);
+    const earlier = old?.runs.filter((other) => other.began !== run.began) ?? [];
+    return { runs: [run, ...earlier.slice(0, MAX_RUNS)], complete: old?.complete && old.runs[0].began === run.began };
+  };
+  records = new Map(jobs.filter((job) => job.runs).map((job) => [job.name, recordOf(job)]));
+  showTimeline();
+  for (const name of laneNames.filter((lane) => records.has(lane) && !records.get(lane).complete)) {
+    const runs = (await feed.get("v1/jobs?name=" + encodeURIComponent(name)))?.jobs[0]?.runs;
+    if (runs) records.set(name, { runs, complete: true });
+  }
+}
+
 // fetchJobs shows the latest run of each job. The section stays hidden while there is no job.
 async function fetchJobs() {
-  if (feed.kind !== "live") return;
+  if (feed.kind !== "live" || document.hidden) return;
   const answer = shown?.no_quorum ? null : await feed.get("v1/jobs?limit=" + MAX_LOCKS);
   if (!answer) {
     setText($("jobs-note"), "This list may be out of date, because the members did not answer");
@@ -352,11 +386,12 @@ async function fetchJobs() {
     state.firstChild.className = job.state === "running" || job.state === "succeeded" ? "" : "bad";
     setText(state.lastChild, printable(attemptText(job)));
     setText(host, run ? printable(run.host) : "-");
-    setText(began, run ? utc(run.began) : "-");
+    if (run) setClock(began, feed.ageOf(run.began), ago);
+    else setPlain(began, "-");
     setText(took, run && run.state !== "unknown" ? duration(run.took_ms) : "-");
   };
   const fresh = () => {
-    const row = cells("th", "", "", "name", "", "num");
+    const row = cells("th", "", "", "name", "num", "num");
     row.cells[0].append(make("span", "name"));
     row.cells[1].append(make("span"), " ", make("span", "label"));
     return row;
@@ -364,6 +399,7 @@ async function fetchJobs() {
   sync($("jobs").tBodies[0], answer.jobs, (job) => job.name, fresh, update);
   $("jobs-part").hidden = answer.jobs.length === 0;
   setText($("jobs-note"), answer.omitted ? `${count(answer.omitted, "more job is", "more jobs are")} not shown; run “dmutex jobs”` : "");
+  fetchRuns(answer.jobs);
 }
 
 // ---- Connection state
@@ -381,7 +417,7 @@ function showHealth() {
   const live = feed.kind === "live" && shown;
   document.body.dataset.feed = problem?.state ?? feed.kind;
   $("health").dataset.health = problem || !live ? "" : shown.health;
-  const text = problem?.why ?? { locked: "This agent requires a token", invalid: feed.text }[feed.kind] ?? (live ? shown.summary : "Connecting to the agent …");
+  const text = problem?.why ?? { locked: "This agent requires an API token", invalid: feed.text }[feed.kind] ?? (live ? shown.summary : "Connecting to the agent …");
   setText($("health-text"), printable(text));
   const notices = live && !problem ? noticesText(shown) : "";
   setText($("notices"), notices);
@@ -389,27 +425,26 @@ function showHealth() {
   $("health-more").hidden = !problem;
   $("retry").hidden = problem?.state !== "disconnected";
   if (problem) setText($("health-more"), staleness(problem, now));
-  document.title = (problem ? "(stale) " : "") + "dmutex" + (shown ? " " + printable(shown.node) : "");
+  const health = problem ? "? No answer" : live && healthText(shown);
+  document.title = [health, shown && printable(shown.node), "dmutex"].filter(Boolean).join(" · ");
   showLogin();
 }
 
 // staleness says how old the data is, and when the next attempt to connect is due.
 function staleness(problem, now) {
   const parts = [];
-  if (shown) parts.push(`This data is ${seconds(problem.silent)} old`);
+  if (shown) parts.push(`This data is ${duration(problem.silent)} old`);
   const wait = feed.retryAt - now;
-  if (problem.state === "disconnected") parts.push(wait > 500 ? `Retrying in ${seconds(wait)}` : "Retrying");
+  if (problem.state === "disconnected") parts.push(wait > 1000 ? `Retrying in ${duration(wait)}` : "Retrying");
   return parts.join(". ");
 }
-
-const seconds = (ms) => Math.round(ms / 1000) + " s";
 
 function showLogin() {
   const locked = feed.kind === "locked";
   if ($("login").hidden === !locked) return;
   $("login").hidden = !locked;
   if (!locked) return;
-  if (feed.text) setText($("login-text"), feed.text + " The token is in the file named by --api-token-file.");
+  if (feed.text) setText($("login-text"), feed.text + " The API token is in the file named by --api-token-file.");
   $("token").value = "";
   $("token").focus();
 }
@@ -426,6 +461,7 @@ function tick() {
 // Durations stop counting while the data is stale, because the leases may have ended.
 function tickClocks() {
   const now = performance.now();
+  showTimeline();
   if (feed.problem(now)) return;
   for (const [e, c] of clocks) {
     if (e.isConnected) setText(e, c.write(c.ms + now - c.at));
@@ -470,6 +506,7 @@ $("skip").addEventListener("click", (event) => {
 });
 window.addEventListener("hashchange", choose);
 new ResizeObserver(() => shown && drawing.show(shown)).observe($("tree"));
+new ResizeObserver(showTimeline).observe($("axis"));
 
 setInterval(tick, 250);
 setInterval(tickClocks, 1000);

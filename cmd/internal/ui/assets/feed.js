@@ -7,12 +7,13 @@ const GIVE_UP = 6000; // ms without a response after which the agent counts as d
 const ANSWER = 5000; // ms that one request may take
 const SNAPSHOT_LATE = 5000; // ms without a snapshot after which the data is stale even if the agent responds
 const LONGEST_WAIT = 5000; // ms between attempts to reconnect, at most
-const HIDDEN_FOR = 10000; // ms after which a hidden page stops polling
+const HIDDEN_INTERVAL = 15000; // ms between the polls of a hidden page, whose title shows the health
+const CLOCK_JUMP = 3000; // ms by which the agent's wall clock must go back before the page follows
 const TOKEN = "dmutex-token"; // the key in the session storage
 
 export class Feed {
-  // kind is connecting, live, disconnected, locked (a token is required), invalid (the agent
-  // rejected the query) or paused. All times come from the monotonic clock performance.now.
+  // kind is connecting, live, disconnected, locked (an API token is required) or invalid (the
+  // agent rejected the query). All times come from the monotonic clock performance.now.
   kind = "connecting";
   text = ""; // the reason for the current kind, if any
   heard = 0; // when the last response came
@@ -22,7 +23,7 @@ export class Feed {
   #query = "";
   #tries = 0;
   #timer = 0;
-  #hiding = 0;
+  #offset = -Infinity; // the agent's wall clock minus the monotonic clock
   #run = null; // the AbortController of the current poll
   #probing = false; // whether a health check is in flight
   #token = "";
@@ -57,6 +58,11 @@ export class Feed {
     this.retry();
   }
 
+  /** ageOf returns the ms that have passed since a time, by the agent's wall clock. */
+  ageOf(time) {
+    return performance.now() + this.#offset - Date.parse(time);
+  }
+
   get hasToken() {
     return this.#token !== "";
   }
@@ -77,13 +83,12 @@ export class Feed {
     const age = now - this.snapshotAt;
     switch (this.kind) {
       case "live":
+        if (document.hidden) return null; // Polls are rare, and one that fails changes the kind.
         if (silent > LATE) return { state: "stale", silent, why: "This agent does not answer" };
         if (this.snapshotAt && age > SNAPSHOT_LATE) return { state: "stale", silent: age, why: "This agent answers, but does not see its members" };
         return null;
       case "disconnected":
         return { state: "disconnected", silent: this.snapshotAt ? age : 0, why: this.text || "This agent has stopped, or cannot be reached" };
-      case "paused":
-        return { state: "stale", silent: age, why: "This tab was in the background" };
       default:
         return null;
     }
@@ -94,7 +99,7 @@ export class Feed {
    * is waiting for members, so watch uses a health check to tell whether the agent itself responds.
    */
   watch(now) {
-    if (this.kind !== "live") return;
+    if (this.kind !== "live" || document.hidden) return;
     if (now - this.heard > GIVE_UP) {
       this.#lose("This agent does not answer");
     } else if (now - this.heard > INTERVAL + 100 && !this.#probing) {
@@ -168,7 +173,8 @@ export class Feed {
     if (run !== this.#run) return;
     this.#tries = 0;
     this.heard = performance.now();
-    this.#timer = setTimeout(() => this.#poll(), INTERVAL);
+    this.#setClock(response.headers.get("date"));
+    this.#timer = setTimeout(() => this.#poll(), document.hidden ? HIDDEN_INTERVAL : INTERVAL);
     this.#set("live");
     try {
       this.#on.snapshot(cluster);
@@ -178,11 +184,17 @@ export class Feed {
     }
   }
 
+  // The header has whole seconds, so the highest offset is the most accurate one.
+  #setClock(header) {
+    const offset = Date.parse(header) - this.heard;
+    if (offset > this.#offset || offset < this.#offset - CLOCK_JUMP) this.#offset = offset;
+  }
+
   #refused(status, message) {
     if (status === 401) {
       const had = this.hasToken;
       this.#keep("");
-      this.#set("locked", had ? "The agent rejects this token." : "");
+      this.#set("locked", had ? "The agent rejects this API token." : "");
     } else if (status === 400 || status === 403) {
       this.#set("invalid", message);
     } else {
@@ -190,17 +202,11 @@ export class Feed {
     }
   }
 
-  // A page that nobody sees stops polling, because each poll makes the members do work.
+  // A hidden page polls rarely, because each poll makes the members do work. Its data must not count
+  // as current when it becomes visible.
   #visibility() {
-    clearTimeout(this.#hiding);
-    if (!document.hidden) {
-      if (this.kind === "paused") this.retry();
-      return;
-    }
-    this.#hiding = setTimeout(() => {
-      if (this.kind === "locked" || this.kind === "invalid") return;
-      this.#stop();
-      this.#set("paused");
-    }, HIDDEN_FOR);
+    if (document.hidden || this.kind !== "live") return;
+    if (performance.now() - this.heard > LATE) this.kind = "connecting";
+    this.retry();
   }
 }

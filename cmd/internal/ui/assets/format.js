@@ -8,21 +8,30 @@ export function printable(text) {
   });
 }
 
-/** duration formats milliseconds as Go does: 1.5s, 12s, 1m5s, 2h0m0s. */
+/** duration formats milliseconds as 12s, 3m 5s, 25m, 2h 5m or 3d 4h. Every time on the page uses it. */
 export function duration(ms) {
-  if (ms < 0) return "-" + duration(-ms);
-  if (ms < 950) return ms < 50 ? "0s" : Math.round(ms / 100) * 100 + "ms";
-  if (ms < 9950) return Math.round(ms / 100) / 10 + "s";
-  const seconds = Math.round(ms / 1000);
-  const h = Math.floor(seconds / 3600);
-  const m = Math.floor(seconds / 60) % 60;
-  return (h ? h + "h" : "") + (h || m ? m + "m" : "") + (seconds % 60) + "s";
+  const seconds = Math.floor(ms / 1000);
+  const [minutes, hours, days] = [60, 3600, 86_400].map((unit) => Math.floor(seconds / unit));
+  const pair = (large, small) => (small.startsWith("0") ? large : `${large} ${small}`);
+  if (seconds < 1) return "<1s";
+  if (minutes < 1) return seconds + "s";
+  if (minutes < 10) return pair(minutes + "m", (seconds % 60) + "s");
+  if (hours < 1) return minutes + "m";
+  if (days < 1) return pair(hours + "h", (minutes % 60) + "m");
+  return pair(days + "d", (hours % 24) + "h");
 }
 
-/** ago formats an age coarsely, so that the text rarely changes. */
+/** ago formats the age of an event. */
 export function ago(ms) {
-  if (ms < 5000) return "now";
-  return ms < 60_000 ? `${Math.floor(ms / 1000)}s ago` : `${Math.floor(ms / 60_000)}m ago`;
+  return ms < 1000 ? "now" : duration(ms) + " ago";
+}
+
+/** healthText rates the cluster in a few words, for the title of the tab. */
+export function healthText(cluster) {
+  const down = cluster.members.filter((m) => ["down", "unreachable"].includes(m.state)).length;
+  if (cluster.health === "passing") return "✓ Healthy";
+  if (cluster.health === "critical") return cluster.no_quorum ? "✕ No quorum" : "✕ Unavailable";
+  return down ? `⚠ ${count(down, "member")} down` : "⚠ Warning";
 }
 
 /** whyNot explains why a lock cannot be acquired. It returns "" if the lock is available. */
@@ -37,11 +46,6 @@ export function whyNot(lock) {
   const some = enough.length && enough.length < missing.length;
   return `cannot be acquired: ${missing.join(", ")} ${missing.length === 1 ? "is" : "are"} missing` +
     (some ? `; it is enough if ${enough.join(" and ")} ${enough.length === 1 ? "comes" : "come"} back` : "");
-}
-
-/** utc formats a time that the agent has sent, in RFC 3339 format and in UTC. */
-export function utc(time) {
-  return printable(time).slice(0, 19).replace("T", " ") + " UTC";
 }
 
 /** kindText describes a reader or the caller of a semaphore. It is empty for the caller of a mutex. */
@@ -95,13 +99,13 @@ export function stateText(m) {
   if (m.disk_error) return word + ", cannot write to its disk";
   if (m.no_answer_at) return "cannot reach this agent at " + printable(m.no_answer_at);
   if (m.state === "unreachable") return "unreachable from here";
-  if (m.state === "down" && m.down_since) return `down since ${utc(m.down_since)}`;
   return word;
 }
 
-/** detailsText lists what a member has published about itself. */
-export function detailsText(m) {
-  const expiry = m.certificate_expiry && "certificate expires " + m.certificate_expiry.slice(0, 10);
+/** detailsText lists what a member has published about itself. It needs the age of a time. */
+export function detailsText(m, ageOf) {
+  const age = ageOf(m.certificate_expiry);
+  const expiry = m.certificate_expiry && (age < 0 ? "certificate expires in " + duration(-age) : "certificate expired " + ago(age));
   return [m.addr, m.version, expiry].filter(Boolean).map(printable).join(", ");
 }
 
@@ -126,8 +130,9 @@ export function configurationText({ standalone, membership: m }) {
 export function hostOf(all) {
   const first = all[0] ?? "";
   const domain = first.includes(".") ? first.slice(first.indexOf(".")) : "";
-  const shared = all.every((name) => name.endsWith(domain) && name !== domain) ? domain.length : 0;
-  return (name) => printable(name.slice(0, name.length - shared));
+  const isIn = (name) => name.endsWith(domain) && name !== domain;
+  const shared = all.every(isIn) ? domain.length : 0;
+  return (name) => printable(isIn(name) ? name.slice(0, name.length - shared) : name);
 }
 
 /** placeOf describes a member's position in the tree, for readers who cannot see the drawing. */

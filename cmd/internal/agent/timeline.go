@@ -1,0 +1,196 @@
+package agent
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+const (
+	// maxSpans is the number of spans that a timeline keeps.
+	maxSpans = 1000
+	// sampleInterval is the time between two samples of the node's status.
+	sampleInterval = time.Second
+	// maxSampleGap is the time between two samples above which the agent counts as paused.
+	maxSampleGap = 3 * sampleInterval
+	// omissionDelay is how long a voter waits before it reports that it has omitted holders.
+	omissionDelay = 10 * time.Second
+)
+
+// timeline is the part of the history that has a duration: long leases, outages of members, and the
+// periods about which the agent knows too little. The entries of the history cannot serve for this,
+// because they are merged, and because short locks displace them.
+type timeline struct {
+	mu       sync.Mutex
+	spans    []*span
+	complete time.Time // Earlier spans may be missing. It is zero before the first sample.
+	sampled  time.Time // The time of the latest sample.
+}
+
+// span is a period of a timeline. The times of the embedded Span are not set.
+type span struct {
+	status.Span
+
+	began, ended time.Time
+}
+
+func (s *span) end(at time.Time, reason string) {
+	s.Ongoing = false
+	s.ended = at
+	s.Reason = reason
+}
+
+// add stores a span. If the timeline is full, it forgets the span that ended first.
+func (t *timeline) add(s *span, now time.Time) {
+	t.spans = append(t.spans, s)
+	if len(t.spans) <= maxSpans {
+		return
+	}
+	victim := len(t.spans) - 1
+	ended := now
+	for i, old := range t.spans {
+		if !old.Ongoing && old.ended.Before(ended) {
+			victim = i
+			ended = old.ended
+		}
+	}
+	t.spans = slices.Delete(t.spans, victim, victim+1)
+	t.complete = latest(t.complete, ended)
+}
+
+// lease records an event of the log of holders. Each event has the age of its lease, so the end of a
+// lease restores a span whose beginning is missing.
+func (t *timeline) lease(e *dmutex.Event) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.spans = slices.DeleteFunc(t.spans, func(s *span) bool {
+		mayContinue := s.Ongoing || s.Reason == status.SpanUnobserved
+		return mayContinue && s.RequestID == e.RequestID && s.Name == e.Lock
+	})
+	s := &span{began: e.Time.Add(-e.Held), Span: status.Span{
+		Kind: status.SpanLease, Name: e.Lock, Ongoing: true, Host: e.Host, Label: e.Label,
+		RequestID: e.RequestID, Shared: e.Shared, Slot: e.Slot, Job: jobResult(e),
+	}}
+	switch e.Kind {
+	case dmutex.EventLeaseEnded:
+		s.end(e.Time, e.Reason)
+	case dmutex.EventHolderUnreachable:
+		s.end(e.Time, status.SpanUnobserved)
+	default:
+	}
+	t.add(s, e.Time)
+}
+
+// jobResult returns the result of the job that ran under an event's lease, if there is one.
+func jobResult(e *dmutex.Event) status.JobState {
+	for _, state := range []status.JobState{status.JobSucceeded, status.JobFailed} {
+		if strings.HasPrefix(e.Detail, status.FinishRequest{State: state}.String()) {
+			return state
+		}
+	}
+	return ""
+}
+
+// omitted records that the node has omitted events about holders. Any lease may have ended unseen.
+func (t *timeline) omitted(now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	since := now.Add(-omissionDelay)
+	t.loseTrack(since)
+	t.addUnknown(since, now)
+}
+
+// loseTrack ends the spans of all leases that are not known to have ended.
+func (t *timeline) loseTrack(at time.Time) {
+	for _, s := range t.spans {
+		if s.Kind == status.SpanLease && s.Ongoing {
+			s.end(latest(at, s.began), status.SpanUnobserved)
+		}
+	}
+}
+
+func latest(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+func (t *timeline) addUnknown(began, ended time.Time) {
+	t.add(&span{Span: status.Span{Kind: status.SpanUnknown}, began: began, ended: ended}, ended)
+}
+
+// sample records which members are down, and whether the node can observe the leases.
+func (t *timeline) sample(n *status.Node, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	isVoter := n.Membership.Role == status.RoleVoter
+	observes := isVoter && n.Ready
+	if t.sampled.IsZero() {
+		t.complete = now
+		t.sampled = now
+	}
+	if now.Sub(t.sampled) > maxSampleGap {
+		t.addUnknown(t.sampled, now)
+	}
+	var unknown, down []string
+	if !observes {
+		unknown = []string{""}
+	}
+	for i := range n.Members {
+		m := &n.Members[i]
+		isDown := m.State == status.StateDown || m.State == status.StateUnreachable
+		if isVoter && isDown && !m.Self {
+			down = append(down, m.Name)
+		}
+	}
+	if !isVoter { // Holders do not report to a former voter.
+		t.loseTrack(t.sampled)
+	}
+	t.setOngoing(status.SpanUnknown, unknown, t.sampled, now)
+	t.setOngoing(status.SpanOutage, down, now, now)
+	t.sampled = now
+}
+
+// setOngoing begins and ends spans of one kind, so that exactly those with the names are ongoing.
+func (t *timeline) setOngoing(kind status.SpanKind, names []string, began, now time.Time) {
+	for _, s := range t.spans {
+		if s.Kind != kind || !s.Ongoing {
+			continue
+		}
+		if i := slices.Index(names, s.Name); i >= 0 {
+			names = slices.Delete(names, i, i+1)
+		} else {
+			s.end(now, "")
+		}
+	}
+	for _, name := range names {
+		t.add(&span{Span: status.Span{Kind: kind, Name: name, Ongoing: true}, began: began}, now)
+	}
+}
+
+// lastHour returns the spans that overlap the last hour.
+func (t *timeline) lastHour(now time.Time) []status.Span {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before := &span{
+		Span:  status.Span{Kind: status.SpanUnknown, Ongoing: t.sampled.IsZero()},
+		began: now.Add(-historySpan), ended: t.complete,
+	}
+	spans := []status.Span{}
+	for _, s := range append([]*span{before}, t.spans...) {
+		shown := s.Span
+		shown.Began = status.Duration(now.Sub(s.began))
+		if !s.Ongoing {
+			shown.Ended = status.Duration(now.Sub(s.ended))
+		}
+		if shown.Ended < status.Duration(historySpan) {
+			spans = append(spans, shown)
+		}
+	}
+	return spans
+}

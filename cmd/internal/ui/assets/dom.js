@@ -1,0 +1,43 @@
+// Updates the page in place. Names and labels come from other nodes, so they are only ever inserted
+// as text.
+
+export function setText(e, text) {
+  if (e.textContent !== text) e.textContent = text;
+}
+
+export function make(tag, className, text) {
+  const e = document.createElement(tag);
+  if (className) e.className = className;
+  if (text !== undefined) e.textContent = text;
+  return e;
+}
+
+/**
+ * sync updates an element to have one child for each item. It reuses the child with the item's key, so
+ * that the focus and the text selection survive.
+ */
+export function sync(parent, items, key, fresh, update) {
+  const children = new Map([...parent.children].map((child) => [child.dataset.key, child]));
+  const wanted = new Set(items.map(key));
+  for (const child of [...parent.children]) {
+    if (!wanted.has(child.dataset.key) || children.get(child.dataset.key) !== child) child.remove();
+  }
+  let at = parent.firstElementChild;
+  for (const item of items) {
+    let child = children.get(key(item));
+    children.delete(key(item));
+    if (!child) {
+      child = fresh(item);
+      child.dataset.key = key(item);
+    }
+    if (child === at) at = child.nextElementSibling;
+    else parent.insertBefore(child, at);
+    update(child, item);
+  }
+}
+
+/** fill is like sync for items that have no identity. */
+export function fill(parent, tag, items, update) {
+  while (parent.children.length > items.length) parent.lastElementChild.remove();
+  items.forEach((item, i) => update(parent.children[i] ?? parent.appendChild(make(tag)), item));
+}

@@ -1,0 +1,159 @@
+// Arranges what the agent knows about the last hour in the lanes of the timeline. It does not touch
+// the page. All times are milliseconds relative to now, so they are negative or zero.
+
+const MINUTE = 60_000;
+const HOUR = 60 * MINUTE;
+const WINDOWS = [1, 2, 5, 10, 20, 30, 60].map((minutes) => minutes * MINUTE);
+const LONG_LEASE = 2000; // ms after which the members record a lease
+const FAILOVER = 30_000; // ms within which a new holder counts as the successor of a lost lease
+const SAME_RUN = 2000; // ms by which the record of a run and its lease may disagree
+const MAX_LANES = 10;
+const MAX_OUTAGE_LANES = 5;
+const MAX_ROWS = 3; // the number of simultaneous holders that a lane shows
+
+/**
+ * arrange returns the lanes of the timeline. Its sources are:
+ *
+ *   history  the response of GET /v1/events, with its "age" and whether it is "current", or null
+ *   cluster  the response of GET /v1/cluster, with the same two fields
+ *   runs     the recorded runs of jobs, as { name, host, state, to }
+ */
+export function arrange({ history, cluster, runs, selected, filter }) {
+  const window = WINDOWS.find((w) => history && w >= history.uptime_ms + history.age) ?? HOUR;
+  const visible = (period) => period.to > -window;
+  const spans = (history?.spans ?? []).map((span) => periodOf(span, history)).filter(visible);
+  const ofKind = (kind) => spans.filter((span) => span.kind === kind);
+  const unseen = history?.current ? [] : [{ from: -(history?.age ?? HOUR), to: 0 }];
+  const unknown = union([...ofKind("unknown"), ...unseen]);
+  const leases = withHolders(ofKind("lease").map((lease) => observed(lease, unknown)), cluster).filter(visible);
+  const locks = [...byName([...leases, ...runs.filter(visible)])]
+    .filter(([name]) => name.includes(filter))
+    .map(([name, all]) => laneOf(name, all, unknown));
+  const outages = [...byName(ofKind("outage"))].map(([name, all]) => ({ name, ...pack(all.sort(byStart)), marks: [], gaps: [], last: all.at(-1).to }));
+  const rank = (lane) => 2 * (lane.name === selected) + lane.marks.some((mark) => mark.kind !== "succeeded");
+  return {
+    window,
+    unknown: unknown.filter(visible),
+    locks: best(locks, MAX_LANES, (a, b) => rank(b) - rank(a) || b.last - a.last),
+    outages: best(outages, MAX_OUTAGE_LANES, (a, b) => b.last - a.last),
+    omittedLocks: Math.max(0, locks.length - MAX_LANES),
+    omittedOutages: Math.max(0, outages.length - MAX_OUTAGE_LANES),
+  };
+}
+
+function periodOf(span, history) {
+  const ongoing = Boolean(span.ongoing && history.current);
+  return { ...span, ongoing, from: -span.began_ms - history.age, to: ongoing ? 0 : -span.ended_ms - history.age };
+}
+
+// union merges the periods that overlap.
+function union(periods) {
+  const merged = [];
+  for (const { from, to } of periods.sort(byStart)) {
+    const last = merged.at(-1);
+    if (last && from <= last.to) last.to = Math.max(last.to, to);
+    else merged.push({ from, to });
+  }
+  return merged;
+}
+
+const byStart = (a, b) => a.from - b.from;
+const alphabetically = (a, b) => (a.name < b.name ? -1 : 1);
+const isExclusive = (lease) => !lease.shared && !lease.slot;
+const isLost = (lease) => lease.reason && !["released", "unknown", "unobserved"].includes(lease.reason);
+
+function byName(items) {
+  const groups = new Map();
+  for (const item of items) {
+    if (!groups.has(item.name)) groups.set(item.name, []);
+    groups.get(item.name).push(item);
+  }
+  return groups;
+}
+
+// best returns the first lanes in an order, sorted by name so that they keep their places.
+function best(lanes, limit, order) {
+  return lanes.sort(alphabetically).sort(order).slice(0, limit).sort(alphabetically);
+}
+
+// observed cuts a lease off where the agent stopped observing it, unless its end is known.
+function observed(lease, unknown) {
+  const hasEnded = lease.reason && lease.reason !== "unobserved";
+  const gap = unknown.find((period) => period.from <= lease.to && lease.to <= period.to);
+  if (hasEnded || !gap) return lease;
+  return { ...lease, ongoing: false, reason: "unobserved", to: Math.max(lease.from, gap.from) };
+}
+
+// withHolders adds the current holders. Their leases have been valid since they began, even if the
+// agent was not there to see it.
+function withHolders(leases, cluster) {
+  const key = (name, lease) => `${lease.request_id} ${name}`;
+  const held = new Map();
+  for (const lock of cluster.locks) {
+    for (const h of lock.holders.filter((holder) => holder.holds && holder.since_ms >= LONG_LEASE)) {
+      const end = cluster.current ? { to: 0, ongoing: true } : { to: -cluster.age, reason: "unobserved" };
+      held.set(key(lock.name, h), { ...h, ...end, kind: "lease", name: lock.name, from: -h.since_ms - cluster.age });
+    }
+  }
+  const kept = leases.filter((lease) => {
+    const holder = held.get(key(lease.name, lease));
+    if (!holder || lease.to < holder.from + LONG_LEASE / 2) return true; // A request may serve several leases.
+    if (lease.reason === "unobserved") return false;
+    held.delete(key(lease.name, lease));
+    return true;
+  });
+  return [...kept, ...held.values()];
+}
+
+function laneOf(name, all, unknown) {
+  const leases = all.filter((item) => item.kind === "lease").sort(byStart);
+  const runs = all.filter((item) => item.kind !== "lease");
+  const marks = [];
+  const gaps = [];
+  leases.forEach((lease, i) => {
+    const next = leases.find((other, j) => j > i && excludes(lease, other));
+    if (next && next.from < lease.to) { // The agent learns of an expiry after the next holder does.
+      lease.to = next.from;
+      lease.ongoing = false;
+    }
+    if (lease.reason === "unobserved" && isExclusive(lease)) gaps.push({ from: lease.to, to: next?.from ?? 0 });
+    if (lease.job) marks.push({ kind: lease.job, at: lease.to, host: lease.host });
+    else if (isLost(lease)) marks.push(lossOf(lease, next, unknown));
+  });
+  for (const run of runs) {
+    const isSame = (lease) => lease.job === run.state && lease.host === run.host && Math.abs(lease.to - run.to) < SAME_RUN;
+    if (!leases.some(isSame)) marks.push({ kind: run.state, at: Math.min(run.to, 0), host: run.host });
+  }
+  const last = Math.max(...all.map((item) => item.to));
+  return { name, ...pack(leases), marks: marks.sort((a, b) => a.at - b.at), gaps, last };
+}
+
+// excludes reports whether two leases of one lock cannot be held at the same time.
+function excludes(a, b) {
+  return isExclusive(a) || isExclusive(b) || Boolean(a.slot && a.slot === b.slot);
+}
+
+// lossOf returns the mark of a lost lease. It is a failover if the agent saw the next holder follow.
+function lossOf(lease, next, unknown) {
+  const mark = { kind: "lost", at: lease.to, host: lease.host, reason: lease.reason };
+  const follows = next && next.from - lease.to < FAILOVER;
+  if (!follows || unknown.some((period) => period.from < next.from && period.to > lease.to)) return mark;
+  return { ...mark, kind: "failover", successor: next.host };
+}
+
+// pack puts simultaneous periods into separate rows, and counts those for which there is no room.
+// Each bar has its row to itself from freeFrom to freeTo.
+function pack(periods) {
+  const latest = []; // the latest bar of each row
+  const bars = [];
+  for (const period of periods) {
+    const free = latest.findIndex((bar) => bar.to <= period.from);
+    const row = free < 0 ? latest.length : free;
+    if (row === MAX_ROWS) continue;
+    const previous = latest[row];
+    if (previous) previous.freeTo = period.from;
+    latest[row] = { ...period, row, freeFrom: previous?.to ?? -HOUR, freeTo: 0 };
+    bars.push(latest[row]);
+  }
+  return { bars, rows: Math.max(latest.length, 1), omitted: periods.length - bars.length };
+}

@@ -1,0 +1,189 @@
+// Draws the lanes that lanes.js has arranged. It reuses its elements, so that tooltips stay open.
+
+import { fill, make, setText, sync } from "./dom.js";
+import { ago, count, duration, printable } from "./format.js";
+
+const COLORS = 8; // the number of holders' colors in the style sheet
+const CHARACTER = 7.3; // px per character of a label
+const MARK = 18; // px that a mark takes
+const PADDING = 6; // px between a label and the edge of its bar
+const DESCRIBED = 8; // the number of bars and of marks that the description of a lane lists
+const SEVERITY = ["succeeded", "lost", "failover", "failed"];
+
+/** Timeline renders the lanes into a section of the page. */
+export class Timeline {
+  #part;
+  #colors = new Map(); // host → color, for the hosts that are shown
+  #window = 0; // ms that a lane covers
+  #width = 0; // px of a lane
+  #short = printable;
+
+  constructor(part) {
+    this.#part = (selector) => part.querySelector(selector);
+  }
+
+  /** show draws the result of arrange. It calls short to abbreviate the name of a host. */
+  show(plan, short) {
+    this.#window = plan.window;
+    this.#width = this.#part("#axis").clientWidth;
+    this.#short = short;
+    this.#assignColors(new Set(plan.locks.flatMap((lane) => lane.bars.map((bar) => bar.host))));
+    setText(this.#part("h2"), plan.window === 3_600_000 ? "Last hour" : plan.window === 60_000 ? "Last minute" : `Last ${plan.window / 60_000} minutes`);
+    const lanes = [
+      ...plan.locks.map((lane) => ({ ...lane, key: "lock " + lane.name })),
+      ...plan.outages.map((lane) => ({ ...lane, key: "member " + lane.name, isMember: true })),
+    ];
+    if (lanes.length === 0) lanes.push({ key: "none", name: "", rows: 1, bars: [], marks: [], gaps: [] });
+    sync(this.#part("#lanes"), lanes, (lane) => lane.key, newLane, (e, lane) => this.#drawLane(e, lane, plan.unknown));
+    this.#drawAxis();
+    fill(this.#part("#hosts"), "li", [...this.#colors.keys()].sort(), (e, host) => {
+      e.dataset.color = this.#colors.get(host);
+      setText(e, short(host));
+    });
+    setText(this.#part("#timeline-note"), noteOf(plan));
+  }
+
+  // assignColors gives each new host the color that is used least. A host keeps its color while it is shown.
+  #assignColors(hosts) {
+    for (const host of this.#colors.keys()) if (!hosts.has(host)) this.#colors.delete(host);
+    for (const host of [...hosts].sort().filter((h) => !this.#colors.has(h))) {
+      const uses = Array(COLORS).fill(0);
+      for (const color of this.#colors.values()) uses[color]++;
+      this.#colors.set(host, uses.indexOf(Math.min(...uses)));
+    }
+  }
+
+  // x returns the distance of a time from the left edge, in px.
+  #x(time) {
+    return Math.max(0, 1 + time / this.#window) * this.#width;
+  }
+
+  #place(e, from, to = from) {
+    const percent = (time) => 100 * Math.max(0, 1 + time / this.#window);
+    e.style.left = percent(from) + "%";
+    if (to !== from) e.style.width = percent(to) - percent(from) + "%";
+  }
+
+  #drawAxis() {
+    const most = Math.max(2, Math.min(6, this.#width / 90));
+    const step = [15, 30, 60, 120, 150, 300, 600, 900, 1800].map((s) => s * 1000).find((ms) => this.#window % ms === 0 && this.#window / ms <= most);
+    const ticks = Array.from({ length: this.#window / step + 1 }, (_, i) => i * step - this.#window);
+    this.#part("#lanes").style.setProperty("--step", (100 * step) / this.#window + "%");
+    fill(this.#part("#axis"), "span", ticks, (e, time) => {
+      this.#place(e, time);
+      setText(e, ago(-time));
+    });
+  }
+
+  #drawLane(e, lane, unknown) {
+    const [name, track] = e.children;
+    const [gaps, bars, marks] = track.children;
+    e.className = lane.isMember ? "lane member" : "lane";
+    name.title = printable(lane.name);
+    setText(name.firstChild, lane.isMember ? this.#short(lane.name) : printable(lane.name));
+    setText(name.lastChild, lane.isMember ? "member" : lane.omitted ? `+${count(lane.omitted, "lease")}` : "");
+    track.style.setProperty("--rows", lane.rows);
+    track.setAttribute("aria-label", describeLane(lane));
+    fill(gaps, "span", [...unknown, ...lane.gaps], (gap, period) => {
+      gap.className = "unknown";
+      gap.title = "Unknown: this agent was not running, had no quorum, or lost track of the holders";
+      this.#place(gap, period.from, period.to);
+    });
+    fill(bars, "span", lane.bars, (bar, period) => this.#drawBar(bar, period, lane));
+    fill(marks, "span", this.#cluster(lane.marks), (mark, group) => {
+      const worst = group.reduce((a, b) => (SEVERITY.indexOf(b.kind) >= SEVERITY.indexOf(a.kind) ? b : a));
+      mark.className = "pin " + worst.kind;
+      mark.title = group.slice(-DESCRIBED).map(describeMark).join("\n");
+      this.#place(mark, worst.at);
+    });
+  }
+
+  // cluster groups the marks that would cover each other.
+  #cluster(marks) {
+    const groups = [];
+    for (const mark of marks) {
+      const group = groups.at(-1);
+      if (group && this.#x(mark.at) - this.#x(group[0].at) < MARK) group.push(mark);
+      else groups.push([mark]);
+    }
+    return groups;
+  }
+
+  // drawBar puts the label inside the bar if it fits, and otherwise into a free space beside the bar.
+  #drawBar(e, bar, lane) {
+    const label = e.firstChild ?? e.appendChild(make("span"));
+    const host = lane.isMember ? "down" : this.#short(bar.host);
+    const [left, right] = [this.#x(bar.from), this.#x(bar.to)];
+    const isMarked = (x) => lane.marks.some((mark) => Math.abs(this.#x(mark.at) - x) < MARK / 2);
+    const room = right - left - 2 * PADDING - (isMarked(left) + isMarked(right)) * (MARK / 2);
+    const fits = (text, px) => [...text].length * CHARACTER <= px;
+    const full = [host, kindOf(bar)].filter(Boolean).join(" ");
+    const side = fits(host, room) ? "" : this.#freeSide(bar, lane, [...host].length * CHARACTER + MARK);
+    e.className = ["bar", side, bar.ongoing && "ongoing", bar.from < -this.#window && "earlier", isMarked(left) && "marked"].filter(Boolean).join(" ");
+    e.dataset.color = lane.isMember ? "" : this.#colors.get(bar.host);
+    e.title = describeBar(bar);
+    e.style.setProperty("--row", bar.row);
+    this.#place(e, bar.from, Math.max(bar.to, bar.from + 1));
+    setText(label, fits(full, room) ? full : side || fits(host, room) ? host : tail(host, Math.floor(room / CHARACTER)));
+  }
+
+  // freeSide returns the side of a bar that has room for a label. The space before a bar must also
+  // have room for the label of the previous bar.
+  #freeSide(bar, lane, px) {
+    const marks = lane.marks.map((mark) => mark.at);
+    const next = Math.min(bar.freeTo, marks.find((at) => at > bar.to) ?? 0);
+    if (this.#x(next) - this.#x(bar.to) >= px + PADDING) return "after";
+    const previous = Math.max(bar.freeFrom, marks.findLast((at) => at <= bar.from) ?? -Infinity);
+    return this.#x(bar.from) - this.#x(previous) >= 2 * px ? "before" : "";
+  }
+}
+
+function newLane() {
+  const lane = make("li");
+  const name = make("div", "lane-name");
+  const track = make("div", "track");
+  track.setAttribute("role", "img");
+  name.append(make("span", "name"), make("span", "label"));
+  track.append(make("div"), make("div"), make("div"));
+  lane.append(name, track);
+  return lane;
+}
+
+// tail abbreviates a name to its end, because the names of hosts often differ only there.
+function tail(name, most) {
+  return most < 2 ? "" : "…" + [...name].slice(1 - most).join("");
+}
+
+const kindOf = (bar) => (bar.shared ? "shared" : bar.slot ? `slot ${bar.slot}` : "");
+
+function describeBar(bar) {
+  const details = [kindOf(bar), printable(bar.label ?? "")].filter(Boolean).join(", ");
+  const what = bar.kind === "outage" ? "down" : `held by ${printable(bar.host)}` + (details ? ` (${details})` : "");
+  const end = bar.ongoing ? "so far" : `${bar.reason === "unobserved" ? "last seen" : "until"} ${ago(-bar.to)}`;
+  return `${what} for ${duration(bar.to - bar.from)}, ${end}`;
+}
+
+function describeMark(mark) {
+  const host = printable(mark.host);
+  const reason = printable(mark.reason).replaceAll("_", " ");
+  const what = {
+    succeeded: `job succeeded on ${host}`,
+    failed: `job failed on ${host}`,
+    lost: `${host} lost its lease (${reason})`,
+    failover: `failover from ${host} (${reason}) to ${printable(mark.successor)}`,
+  };
+  return `${what[mark.kind]}, ${ago(-mark.at)}`;
+}
+
+// describeLane returns the latest content of a lane as text, for readers who cannot see it.
+function describeLane(lane) {
+  return [...lane.bars.slice(-DESCRIBED).map(describeBar), ...lane.marks.slice(-DESCRIBED).map(describeMark)].join("; ") || "empty";
+}
+
+function noteOf(plan) {
+  const notes = [];
+  if (plan.locks.length === 0) notes.push("Locks appear here once they have been held for 2 seconds");
+  if (plan.omittedLocks) notes.push(`${count(plan.omittedLocks, "more lock is", "more locks are")} not shown; search for part of a name`);
+  if (plan.omittedOutages) notes.push(`The outages of ${count(plan.omittedOutages, "more member")} are not shown`);
+  return notes.join(". ");
+}

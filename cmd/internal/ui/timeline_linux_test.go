@@ -1,0 +1,223 @@
+//go:build slow
+
+package ui_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// lease returns the span of a lease. It is ongoing unless it has a reason.
+func lease(lock, host string, began, ended status.Duration, reason string) status.Span {
+	return status.Span{
+		Kind: status.SpanLease, Name: lock, Host: host, RequestID: fmt.Sprint(host, began),
+		Began: began, Ended: ended, Reason: reason, Ongoing: reason == "",
+	}
+}
+
+func unknown(began, ended status.Duration) status.Span {
+	return status.Span{Kind: status.SpanUnknown, Began: began, Ended: ended, Ongoing: ended == 0}
+}
+
+// withTimeline returns a node that has run for an hour, and at which no lock is in use.
+func withTimeline(spans ...status.Span) *fakeNode {
+	node := cluster(3)
+	node.change(func(s *status.Cluster) { s.Locks = nil })
+	node.remembers(60*minute, spans...)
+	return node
+}
+
+// laneMatches waits until the description of a lane for screen readers matches a pattern.
+func (p *tab) laneMatches(key, pattern string) {
+	p.t.Helper()
+	p.await("the description of "+key, fmt.Sprintf(`new RegExp(%s).test(document.querySelector('#lanes [data-key="%s"] .track').ariaLabel)`, quote(pattern), key))
+}
+
+// laneShows waits until a lane shows exactly these elements. Each is given with its text or its class,
+// and with the minutes ago at which it begins and ends on the screen.
+func (p *tab) laneShows(key, selector, want string) {
+	p.t.Helper()
+	p.await(key+" shows "+want, fmt.Sprintf(`[...document.querySelectorAll('#lanes [data-key="%s"] :is(%s)')].map((e) => {
+		const [box, track] = [e, e.closest(".track")].map((e) => e.getBoundingClientRect());
+		const minutes = (x) => Math.abs(Math.round(60 * (track.right - x) / track.width));
+		if (e.matches(".pin")) return e.classList[1] + " " + minutes(box.left + box.width / 2);
+		return (e.innerText || e.classList[0]) + " " + minutes(box.left) + "-" + minutes(box.right);
+	}).join(", ") === %s`, key, selector, quote(want)))
+}
+
+// eventfulHour returns spans of every kind.
+func eventfulHour() []status.Span {
+	failed, succeeded := lease("backup", "n2", 40*minute, 35*minute, "released"), lease("backup", "n3", 20*minute, 20*minute-5*second, "released")
+	failed.Job, succeeded.Job = status.JobFailed, status.JobSucceeded
+	return []status.Span{
+		unknown(60*minute, 55*minute), failed, succeeded,
+		lease("leader", "n2", 30*minute, 10*minute, "released"),
+		lease("leader", "n1", 50*minute, 29*minute, "expired"), // The agent has noticed the expiry late.
+		lease("leader", "n1", 10*minute, 0, ""),
+		lease("lonely", "n3", 45*minute, 40*minute, "forced"),
+		lease("lonely", "n1", 20*minute, 15*minute, "released"),
+		{Kind: status.SpanOutage, Name: "n3", Began: 31 * minute, Ended: 25 * minute},
+	}
+}
+
+// Each bar has its holder's name and color. Only a lost lease with a successor is a failover.
+func testLanes(t testing.TB, browser chromium) {
+	p := open(t, browser, serve(t, withTimeline(eventfulHour()...), ""), wide, high)
+	p.laneShows("lock leader", ".bar, .pin", "n1 50-30, n2 30-10, n1 10-0, failover 30")
+	p.laneShows("lock lonely", ".bar, .pin", "n3 45-40, n1 20-15, lost 40")
+	p.laneShows("lock backup", ".bar, .pin", "n2 40-35, n3 20-20, failed 35, succeeded 20")
+	p.laneShows("member n3", ".bar, .unknown", "unknown 60-55, down 31-25")
+	p.laneMatches("lock leader", `failover from n1 \(expired\) to n2, 30m ago$`)
+	p.await("one color for each holder", `new Set([...document.querySelectorAll(".lane:not(.member) .bar")].map((e) => e.innerText + getComputedStyle(e).backgroundColor)).size === 3 &&
+		new Set([...document.querySelectorAll(".lane:not(.member) .bar")].map((e) => getComputedStyle(e).backgroundColor)).size === 3`)
+	p.shows("#timeline h2", "Last hour")
+}
+
+// The timeline claims nothing about a time that the agent has not observed.
+func testUnknown(t testing.TB, browser chromium) {
+	node := withTimeline(unknown(60*minute, 50*minute), unknown(30*minute+5*second, 30*minute), unknown(10*minute, 0),
+		lease("held", "n2", 20*minute, 0, ""),
+		lease("far", "n2", 45*minute, 40*minute, status.SpanUnobserved), lease("far", "n3", 35*minute, 33*minute, "released"),
+		lease("gap", "n2", 40*minute, 30*minute+10*second, "expired"), lease("gap", "n3", 30*minute, 25*minute, "released"))
+	url, stop := serveUntil(t, node, "")
+	p := open(t, browser, url, wide, high)
+	p.laneShows("lock held", ".bar", "n2 20-10")
+	p.laneShows("lock far", ".unknown", "unknown 60-50, unknown 30-30, unknown 10-0, unknown 40-35")
+	p.laneShows("lock gap", ".pin", "lost 30")
+	node.change(func(s *status.Cluster) { // A holder confirms that its lease has lasted.
+		caller := status.Caller{Host: "n2", Node: "n2", Since: 20 * minute, RequestID: node.spans[3].RequestID}
+		s.Locks = []status.Lock{
+			{Name: "held", Holders: []status.Holder{{Caller: caller, Holds: true}}},
+			{Name: "first in line", Holders: []status.Holder{{Caller: caller}}},
+		}
+	})
+	p.laneShows("lock held", ".bar", "n2 20-0")
+	p.await("no lane for a caller that may not hold its lock", `!document.querySelector("#lanes").innerText.includes("first in line")`)
+	stop()
+	p.laneMatches("lock held", `^held by n2 for 20m, last seen \d+s ago$`)
+}
+
+// Simultaneous readers and slots take a limited number of rows.
+func testRows(t testing.TB, browser chromium) {
+	var spans []status.Span
+	for i := range status.Duration(5) {
+		reader := lease("table", "n1", (50-i)*minute, 0, "")
+		reader.Shared = true
+		spans = append(spans, reader)
+	}
+	for i, s := range []status.Span{lease("pool", "n1", 50*minute, 30*minute, "expired"), lease("pool", "n2", 40*minute, 0, ""), lease("pool", "n3", 30*minute, 0, "")} {
+		s.Slot = 1 + i%2
+		spans = append(spans, s)
+	}
+	p := open(t, browser, serve(t, withTimeline(spans...), ""), wide, high)
+	p.laneShows("lock table", ".bar", "n1 shared 50-0, n1 shared 49-0, n1 shared 48-0")
+	p.shows(`#lanes [data-key="lock table"]`, "+2 leases")
+	p.laneShows("lock pool", ".bar", "n1 slot 1 50-30, n2 slot 2 40-0, n3 slot 1 30-0")
+	p.laneMatches("lock pool", `failover from n1 \(expired\) to n3`)
+	p.await("five rows in all", `new Set([...document.querySelectorAll(".bar")].map((e) => e.getBoundingClientRect().top)).size === 5`)
+}
+
+// The number of lanes is limited. Locks with a problem have priority, and the search finds the others.
+func testManyLanes(t testing.TB, browser chromium) {
+	spans := []status.Span{lease("old", "n1", 50*minute, 40*minute, "expired")}
+	for i := range 300 {
+		spans = append(spans, lease(fmt.Sprintf("lock%03d", i), "n1", minute, 0, ""),
+			status.Span{Kind: status.SpanOutage, Name: fmt.Sprint("m", i%7), Began: status.Duration(i+1) * second, Ended: status.Duration(i) * second})
+	}
+	p := open(t, browser, serve(t, withTimeline(spans...), ""), wide, high)
+	p.shows("#timeline-note", "291 more locks are not shown; search for part of a name. The outages of 2 more members are not shown")
+	p.await("15 lanes", `document.querySelectorAll(".lane").length === 15`)
+	p.shows("#lanes", "old")
+	p.do(chromedp.SendKeys("#filter", "k299"))
+	p.shows("#lanes", "lock299")
+}
+
+// A run has one mark, whether its result is in a lease, in the job's record, or in both.
+func testJobMarks(t testing.TB, browser chromium) {
+	both := lease("backup", "n2", 30*minute, 30*minute-724*second, "released")
+	both.Job = status.JobSucceeded
+	node := withTimeline(both)
+	node.jobs = jobs(30 * time.Minute)
+	earlier := status.JobRun{Host: "n1", State: status.JobSucceeded, Began: time.Now().Add(-50 * time.Minute)}
+	node.jobs[1].Runs = append(node.jobs[1].Runs, earlier)
+	p := open(t, browser, serve(t, node, ""), wide, high)
+	p.laneShows("lock report", ".pin", "succeeded 50, failed 30")
+	const marks = `import(new URL("ui/lanes.js", location.href)).then(({arrange}) => arrange({filter: "", cluster: {locks: []},
+		history: {age: 0, current: true, spans: [{kind: "lease", name: "x", host: "a", began_ms: 9000, ended_ms: 5000, reason: "released", job: "failed"}]},
+		runs: [-5300, -20000].map((to) => ({name: "x", host: "a", state: "failed", to}))}).locks[0].marks.map((mark) => mark.at))`
+	if got := p.text(marks); got != "-20000,-5000" {
+		t.Errorf("the marks are at %s, want one for the short run and one for the long run", got)
+	}
+}
+
+// A page that stays open keeps nothing of the past, and follows a restart of its agent.
+func testDays(t testing.TB, browser chromium) {
+	node := withTimeline(eventfulHour()...)
+	p := open(t, browser, serve(t, node, ""), wide, high)
+	p.laneShows("lock leader", ".pin", "failover 30")
+	const color = `document.querySelector('#lanes [data-key="lock leader"] .bar:nth-child(%d)').dataset.color`
+	before := p.text(fmt.Sprintf(color, 2))
+	node.remembers(20*second, unknown(60*minute, 15*second), lease("leader", "n2", 72*60*minute, 0, ""))
+	p.shows("#timeline h2", "Last minute")
+	p.laneShows("lock leader", ".bar, .pin", "n2 60-0")
+	p.await("one lane and one holder are left", `document.querySelectorAll(".lane, #hosts li").length === 2`)
+	if after := p.text(fmt.Sprintf(color, 1)); after != before {
+		t.Errorf("the color of n2 has changed from %s to %s", before, after)
+	}
+	node.remembers(72*60*minute, lease("leader", "n3", 72*60*minute, 0, ""))
+	p.text(`(() => { const now = performance.now.bind(performance); performance.now = () => now() + 3 * 86400e3; })()`)
+	p.laneMatches("lock leader", `^held by n3 for 3d, so far$`)
+	p.shows("#timeline h2", "Last hour")
+}
+
+// healthState is a state of a cluster of three, with the beginning of its title.
+type healthState struct {
+	title string
+	enter func(s *status.Cluster)
+}
+
+// healthStates returns states that follow each other.
+func healthStates() []healthState {
+	return []healthState{
+		{"✓ Healthy", func(*status.Cluster) {}},
+		{"⚠ 1 member down", func(s *status.Cluster) { s.Members[2].State = status.StateDown }},
+		{"✕ No quorum", func(s *status.Cluster) { s.Members[1].State, s.Available, s.NoQuorum = status.StateDown, false, true }},
+	}
+}
+
+// The title shows the health, also while the tab is in the background.
+func testTitle(t testing.TB, browser chromium) {
+	node := cluster(3)
+	url, stop := serveUntil(t, node, "")
+	p := open(t, browser, url, wide, high)
+	// The page believes that it is hidden, and its long timers run a hundred times as fast.
+	p.text(`(() => { const wait = setTimeout; window.setTimeout = (f, ms) => wait(f, ms >= 10000 ? ms / 100 : ms);
+		Object.defineProperty(document, "hidden", {value: true}); document.dispatchEvent(new Event("visibilitychange")); })()`)
+	for _, state := range healthStates() {
+		node.change(state.enter)
+		p.await(state.title, "document.title === "+quote(state.title+" · n1 · dmutex"))
+	}
+	stop()
+	p.await("no answer", `document.title === "? No answer · n1 · dmutex"`)
+}
+
+// axe-core finds no violation in a full timeline, whatever the health.
+func testAccessibleStates(t testing.TB, browser chromium) {
+	source := axe(t)
+	node := withTimeline(eventfulHour()...)
+	p := open(t, browser, serve(t, node, ""), wide, high)
+	p.laneShows("lock leader", ".pin", "failover 30")
+	for _, state := range healthStates() {
+		node.change(state.enter)
+		p.await(state.title, "document.title.startsWith("+quote(state.title)+")")
+		for _, scheme := range []string{"light", "dark"} {
+			p.scheme(scheme)
+			p.wantAccessible(source, state.title+", "+scheme)
+		}
+	}
+}
