@@ -210,7 +210,8 @@ func (h *history) record(e dmutex.Event) {
 	case dmutex.EventHolderUnreachable:
 		h.timeline.lease(&e)
 		text := fmt.Sprintf("%s: lost contact with the holder %s", subjectOf(&e), holderOf(&e))
-		h.add(entry{last: e.Time, text: text, detail: after(e.Held) + tokenOf(&e) + "; the events of another member may show how its lease ended", warning: true})
+		detail := after(e.Held) + tokenOf(&e) + "; the events of another member may show how its lease ended"
+		h.add(entry{last: e.Time, summary: subjectOf(&e) + ": lost contact with " + e.Host, text: text, detail: detail, warning: true})
 	case dmutex.EventFailed:
 		h.failed(&e)
 	case dmutex.EventLost:
@@ -218,7 +219,7 @@ func (h *history) record(e dmutex.Event) {
 		text := fmt.Sprintf("lock %q was lost", e.Lock)
 		detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text)
 		detail += explanation(&e)
-		h.add(entry{last: e.Time, text: text + " on " + e.Host, detail: detail, reason: withoutDurations(detail), warning: true})
+		h.add(entry{last: e.Time, summary: summarize(&e, "lost on"), text: text + " on " + e.Host, detail: detail, reason: withoutDurations(detail), warning: true})
 	case dmutex.EventStepDown:
 		h.stepDown(&e)
 	case dmutex.EventMemberUp, dmutex.EventMemberStarting, dmutex.EventMemberDown:
@@ -326,7 +327,8 @@ func (h *history) newHolder(e *dmutex.Event) {
 	if e.Held >= lateAnnouncement { // The holder has reached this member late.
 		detail += fmt.Sprintf(", acquired %v earlier", status.Duration(e.Held))
 	}
-	h.add(entry{last: e.Time, text: subjectOf(e) + " is held by " + holderOf(e), detail: detail, reason: e.RequestID})
+	text := subjectOf(e) + " is held by " + holderOf(e)
+	h.add(entry{last: e.Time, summary: summarize(e, "is held by"), text: text, detail: detail, reason: e.RequestID})
 }
 
 // leaseEnded records the end of a long lease of any node. For a caller of this agent, the entry
@@ -339,17 +341,25 @@ func (h *history) leaseEnded(e *dmutex.Event) {
 	detail := after(e.Held) + tokenOf(e) + explanation(e)
 	text := fmt.Sprintf("%s: the lease of %s %s", subjectOf(e), holderOf(e), describeEnd(e))
 	lost := !released && e.Reason != "unknown"
-	h.add(entry{last: e.Time, summary: jobSummary(e), text: text, detail: detail, reason: e.RequestID, warning: lost})
+	failed := jobResult(e) == status.JobFailed
+	h.add(entry{last: e.Time, summary: summarizeEnd(e), text: text, detail: detail, reason: e.RequestID, warning: lost || failed})
 }
 
-// jobSummary describes the result of the job that ran under an event's lease. It returns an empty
-// string if there is no result.
-func jobSummary(e *dmutex.Event) string {
-	result := jobResult(e)
-	if result == "" {
-		return ""
+// summarize describes an event about a lease without its label.
+func summarize(e *dmutex.Event, verb string) string { return subjectOf(e) + " " + verb + " " + e.Host }
+
+// summarizeEnd describes the end of a lease by the result of its job, or else by its reason.
+func summarizeEnd(e *dmutex.Event) string {
+	switch result := jobResult(e); {
+	case result != "":
+		return summarize(e, string(result)+" on")
+	case e.Reason == "released":
+		return summarize(e, "released by")
+	case e.Reason == "unknown":
+		return summarize(e, "is no longer held by")
+	default:
+		return summarize(e, "lost on")
 	}
-	return fmt.Sprintf("%s %s on %s", e.Lock, result, e.Host)
 }
 
 // describeEnd returns the predicate of a sentence about a lease that has ended.
@@ -383,11 +393,13 @@ func (h *history) stepDown(e *dmutex.Event) {
 }
 
 func (h *history) acquired(e *dmutex.Event) {
-	h.add(entry{last: e.Time, text: subjectOf(e) + " acquired by " + holderOf(e), request: e.RequestID})
+	text := subjectOf(e) + " acquired by " + holderOf(e)
+	h.add(entry{last: e.Time, summary: summarize(e, "acquired by"), text: text, request: e.RequestID})
 }
 
 func (h *history) released(e *dmutex.Event) {
-	released := entry{last: e.Time, summary: jobSummary(e), detail: after(e.Held) + explanation(e), reason: withoutDurations(e.Detail)}
+	released := entry{last: e.Time, summary: summarizeEnd(e), detail: after(e.Held) + explanation(e), reason: withoutDurations(e.Detail)}
+	released.warning = jobResult(e) == status.JobFailed
 	if acquired := h.takeUnfinished(e); acquired != nil {
 		released.text = acquired.text + " and " + cmp.Or(e.Reason, "released")
 	} else {
@@ -431,8 +443,10 @@ func after(d time.Duration) string {
 // concerns, if any. Notices with a subject are omitted, because other entries already cover locks
 // and members.
 func (h *history) message(at time.Time, subject, text string, warning bool, fields logrus.Fields) {
-	summary, _, _ := strings.Cut(text, ": ")
-	summary, _, _ = strings.Cut(summary, "; ")
+	summary := text
+	for _, separator := range []string{": ", "; ", ", and ", ", so ", ", because ", ", although "} {
+		summary, _, _ = strings.Cut(summary, separator)
+	}
 	switch {
 	case !warning && subject == "":
 		h.add(entry{last: at, summary: summary, text: text})

@@ -69,10 +69,8 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 		want := []string{
 			"starting without a checkpoint: its state directory is empty",
 			"configuration 1 is committed: the voters are n01, n02, n03, and this node is a voter",
-			"the first start is over: delete the bootstrap setting, because its nodes would found a second cluster if all of them lost their state directories",
 			"nightly acquired by n01 (job) and released after 1s",
-			"n03 is down",
-			"n03: member does not answer; locks keep working while a majority answers: check that it is running at this address (addr n03:1)",
+			"n03 is down: check that it is running at n03:1",
 			"n03 is up",
 			"weekly not acquired by n01: busy; n02 was ahead",
 			"report acquired by n01 (job)",
@@ -218,13 +216,16 @@ func TestHistoryListsEachHolderOnceAndKeepsReadersApart(t *testing.T) {
 		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, RequestID: "2", Label: "second"},
 		{Kind: dmutex.EventReleased, Lock: "y", Shared: true, RequestID: "1"},
 		{Kind: dmutex.EventAcquired, Lock: "z", Slot: 3},
-		{Kind: dmutex.EventWarning, Lock: "z", Node: "b", Message: "callers disagree"},
+		{Kind: dmutex.EventWarning, Lock: "z", Node: "b", Message: "callers disagree: compare them"},
 	} {
 		e.Time = time.Now()
 		e.Host = cmp.Or(e.Host, e.Node, "a")
+		if e.Kind == dmutex.EventReleased {
+			e.Reason = "released"
+		}
 		h.record(e)
 	}
-	const want = `z: callers disagree (host b)
+	const want = `z: callers disagree: compare them (host b)
 z (slot 3) acquired by a
 y (shared) acquired by a (first) and released
 y (shared) acquired by a (second)
@@ -238,5 +239,16 @@ x: the lease of c expired after 2h0m0s, token 7: c stopped answering
 x is held by c (c:80), token 7, acquired 1h0m0s earlier`
 	if got := h.seen(); got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
+	}
+	var summaries []string
+	for _, e := range h.entries() {
+		summaries = append(summaries, e.Summary)
+	}
+	wantSummaries := []string{
+		"z: callers disagree", "z (slot 3) acquired by a", "y (shared) released by a", "y (shared) acquired by a", "job failed on a",
+		"v: lost contact with web", "w lost on b", "w lost on a", "x released by a", "x is held by a", "x lost on c", "x is held by c",
+	}
+	if !slices.Equal(summaries, wantSummaries) {
+		t.Errorf("got the summaries %q, want %q", summaries, wantSummaries)
 	}
 }

@@ -40,12 +40,11 @@ type agents struct {
 // startAgents starts a cluster, and waits until each agent is ready.
 func startAgents(t testing.TB, names ...string) *agents {
 	t.Helper()
-	return startFleet(t, fleet.Config{Members: names})
+	return startFleet(t, fleet.NewForTest(t, fleet.Config{Members: names}))
 }
 
-func startFleet(t testing.TB, cfg fleet.Config) *agents {
+func startFleet(t testing.TB, f *fleet.Fleet) *agents {
 	t.Helper()
-	f := fleet.NewForTest(t, cfg)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	err := f.StartAll(ctx)
@@ -84,7 +83,7 @@ func (a *agents) lock(agent, name, label string) *holder {
 // job runs a script as a job, and waits until it has ended.
 func (a *agents) job(agent, name, period, script string) {
 	a.t.Helper()
-	<-a.run(agent, name, "--once", period, "--", "sh", "-c", script).Done()
+	<-a.run(agent, name, "--once", period, "--label", name+".sh", "--", "sh", "-c", script).Done()
 }
 
 // run starts "dmutex lock".
@@ -95,17 +94,15 @@ func (a *agents) run(agent string, args ...string) *holder {
 		cmd.Args = append([]string{"sh", "-c", `exec unshare --uts sh -c 'hostname "$0"; exec "$@"' "$@"`, "sh", agent, cmd.Path}, cmd.Args[1:]...)
 		cmd.Path = "/bin/sh"
 	}
-	lines, stdout := io.Pipe()
+	lines, stdout, err := os.Pipe() // Its buffer lets the command exit even if nobody reads.
+	a.must(err)
+	defer stdout.Close()
 	cmd.Stdout = stdout
 	stdin, err := cmd.StdinPipe()
 	a.must(err)
 	p, err := a.Run(cmd)
 	a.must(err)
-	go func() {
-		<-p.Done()
-		_ = stdout.Close()
-	}()
-	a.t.Cleanup(func() { _ = p.Kill() })
+	a.t.Cleanup(func() { _, _ = p.Kill(), lines.Close() })
 	return &holder{Process: p, t: a.t, stdin: stdin, lines: bufio.NewReader(lines)}
 }
 
@@ -203,8 +200,8 @@ func TestTimelineOfAgents(t *testing.T) {
 		f := startAgents(t, "a", "b", "c")
 		f.lock("a", "leader", "first").held()
 		for range 2 {
-			f.run("b", "table", "--shared", "--", "sh", "-c", "echo held; cat").held()
-			f.run("b", "pool", "--limit", "2", "--", "sh", "-c", "echo held; cat").held()
+			f.run("b", "table", "--shared", "--label", "reader", "--", "sh", "-c", "echo held; cat").held()
+			f.run("b", "pool", "--limit", "2", "--label", "worker", "--", "sh", "-c", "echo held; cat").held()
 		}
 		next := f.lock("b", "leader", "second")
 		f.job("b", "long", "ever", "sleep 3; exit 1")
@@ -251,9 +248,17 @@ func TestScreenshot(t *testing.T) {
 func playTwoMinutes(t testing.TB) *agents {
 	t.Helper()
 	hosts := strings.Fields("berlin dublin madrid oslo paris")
-	var flags []string
-	f := startFleet(t, fleet.Config{Members: hosts, Flags: func(string) []string { return flags }})
-	flags = []string{"--bootstrap="} // The page would ask to delete this setting.
+	bootstrap := strings.Join(hosts, ",")
+	var all *fleet.Fleet
+	all = fleet.NewForTest(t, fleet.Config{Members: hosts, NoPeers: true, Flags: func(name string) []string {
+		var peers []string
+		for _, p := range all.Peers(name) {
+			peers = append(peers, p.Name+"="+p.Addr)
+		}
+		return []string{"--peers", strings.Join(peers, ","), "--bootstrap", bootstrap}
+	}})
+	f := startFleet(t, all)
+	bootstrap = "" // The page would ask to delete this setting.
 	f.must(f.Shutdown(t.Context(), "paris"))
 	f.must(f.Start(t.Context(), "paris"))
 	began := time.Now()
@@ -265,19 +270,19 @@ func playTwoMinutes(t testing.TB) *agents {
 	at(12)
 	f.job("madrid", "backup", "daily", "sleep 14; exit 1")
 	at(30)
-	f.run("oslo", "backup", "--once", "daily", "--", "sleep", "34")
+	f.run("oslo", "backup", "--once", "daily", "--label", "backup.sh", "--", "sleep", "34")
 	at(44)
 	f.must(f.Kill("berlin"))
 	at(52)
-	f.job("paris", "report", "daily", "sleep 18")
+	f.job("paris", "report", "daily", "sleep 14")
 	f.must(f.Start(t.Context(), "berlin"))
-	at(78)
+	at(72)
 	f.lock("berlin", "billing", "billing-server")
 	f.lock("madrid", "dns/example.com", "dmutex-failover")
-	at(82)
+	at(76)
 	_ = dns.stdin.Close()
-	at(88)
+	at(82)
 	f.lock("paris", "migrate", "migrate.sh").held()
-	at(113)
+	at(104)
 	return f
 }

@@ -305,7 +305,7 @@ func testEvents(t testing.TB, browser chromium) {
 	for i := range 20 {
 		node.happened(status.HistoryEntry{Summary: fmt.Sprint("event ", i)})
 	}
-	p.await("the latest only", `document.querySelectorAll("#events li").length === 8 && document.querySelector("#more").innerText === "Show all 25"`)
+	p.await("the latest only", `document.querySelectorAll("#events li").length === 6 && document.querySelector("#more").innerText === "Show all 25"`)
 	p.do(chromedp.Click("#more"))
 	p.await("all", `document.querySelectorAll("#events li").length === 25 && document.querySelector("#more").hidden`)
 }

@@ -148,7 +148,7 @@ func testJobMarks(t testing.TB, browser chromium) {
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.laneShows("lock report", ".pin", "succeeded 50, failed 30")
 	const marks = `import(new URL("ui/lanes.js", location.href)).then(({arrange}) => arrange({filter: "", cluster: {locks: []},
-		history: {age: 0, current: true, spans: [{kind: "lease", name: "x", host: "a", began_ms: 9000, ended_ms: 5000, reason: "released", job: "failed"}]},
+		history: {age: 0, uptime_ms: 0, current: true, spans: [{kind: "lease", name: "x", host: "a", began_ms: 9000, ended_ms: 5000, reason: "released", job: "failed"}]},
 		runs: [-5300, -20000].map((to) => ({name: "x", host: "a", state: "failed", to}))}).locks[0].marks.map((mark) => mark.at))`
 	if got := p.text(marks); got != "-20000,-5000" {
 		t.Errorf("the marks are at %s, want one for the short run and one for the long run", got)

@@ -10,7 +10,7 @@ import { Timeline } from "./timeline.js";
 const MAX_LOCKS = 100; // the number of rows in the tables of locks and jobs
 const FEW_HOLDERS = 5; // the number of readers or slots of one lock in the table of locks
 const FEW_LOCKS = 9; // With fewer locks, the search field is hidden.
-const FEW_EVENTS = 8; // the number of events that are shown at first
+const FEW_EVENTS = 6; // the number of events that are shown at first
 const MAX_RUNS = 8; // the number of earlier runs in the record of a job
 const MAX_EVENTS = 1000;
 const DEBOUNCE = 300; // ms between the last keystroke and the search
@@ -261,7 +261,7 @@ function showMembers(s) {
     setText(name.lastChild, m.self ? "this agent" : "");
     const text = stateText(m);
     state.className = { up: "good", down: "bad" }[text] ?? "meh";
-    setText(state, text === "down" && m.down_since ? "down for " + duration(feed.ageOf(m.down_since)) : text);
+    setText(state, text === "down" ? downText(m) : text);
     setText(place, placeOf(places.get(m.name), host));
     setText(trip, m.rtt_ms > 0 ? m.rtt_ms.toFixed(1) + " ms" : "");
     setText(details, detailsText(m, (time) => feed.ageOf(time)));
@@ -274,6 +274,13 @@ function showMembers(s) {
   sync($("members").tBodies[0], s.members, (m) => m.name, fresh, update);
   setText($("configuration"), configurationText(s));
   setText($("starts"), startsText(s.members));
+}
+
+// downText prefers the outage in the timeline, so that the page shows one duration for it.
+function downText(m) {
+  const outage = past?.spans?.find((span) => span.kind === "outage" && span.ongoing && span.name === m.name);
+  if (outage) return "down for " + duration(outage.began_ms + performance.now() - past.at);
+  return m.down_since ? "down for " + duration(feed.ageOf(m.down_since)) : "down";
 }
 
 // speak announces the holder of the selected lock to screen readers. It skips rapid handoffs.

@@ -1,6 +1,6 @@
 // Draws the quorum tree as SVG.
 
-import { hostOf, names, printable, signOf, stateOf, stateText } from "./format.js";
+import { abbreviate, hostOf, names, printable, signOf, stateOf, stateText } from "./format.js";
 
 const NS = "http://www.w3.org/2000/svg";
 const ROW = 76; // px from one depth to the next
@@ -65,13 +65,9 @@ function labelWidths(nodes, slot) {
   return room;
 }
 
-// short abbreviates a name in the middle, because names often differ only at their ends.
+// short fits a name into a number of pixels.
 function short(name, room) {
-  const most = Math.max(3, Math.floor((room - 4) / CHARACTER));
-  const letters = [...name];
-  if (letters.length <= most) return name;
-  const head = Math.floor((most - 1) / 3);
-  return letters.slice(0, head).join("") + "…" + letters.slice(letters.length - (most - 1 - head)).join("");
+  return abbreviate(name, Math.max(3, Math.floor((room - 4) / CHARACTER)));
 }
 
 function shape(state, x, y, r) {

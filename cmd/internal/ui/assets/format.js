@@ -109,11 +109,11 @@ export function detailsText(m, ageOf) {
   return [m.addr, m.version, expiry].filter(Boolean).map(printable).join(", ");
 }
 
-/** noticesText lists what the next change of the voters waits for, and the agent's warnings. */
+/** noticesText lists the pending steps of a change, and the warnings. It adds the hints if all is well. */
 export function noticesText(cluster) {
   const pending = (cluster.membership?.pending ?? []).map((step) => "Pending: " + step);
   const warnings = (cluster.warnings ?? []).map((warning) => "Warning: " + warning);
-  const hints = (cluster.hints ?? []).map((hint) => "Hint: " + hint);
+  const hints = (cluster.health === "passing" ? (cluster.hints ?? []) : []).map((hint) => "Hint: " + hint);
   return [...pending, ...warnings, ...hints].map(printable).join("\n");
 }
 
@@ -133,6 +133,15 @@ export function hostOf(all) {
   const isIn = (name) => name.endsWith(domain) && name !== domain;
   const shared = all.every(isIn) ? domain.length : 0;
   return (name) => printable(isIn(name) ? name.slice(0, name.length - shared) : name);
+}
+
+/** abbreviate shortens a name in the middle, because names often differ only at their ends. */
+export function abbreviate(name, most) {
+  const letters = [...name];
+  if (letters.length <= most) return name;
+  if (most < 3) return "";
+  const head = Math.max(1, Math.floor((most - 1) / 3));
+  return letters.slice(0, head).join("") + "…" + letters.slice(head + 1 - most).join("");
 }
 
 /** placeOf describes a member's position in the tree, for readers who cannot see the drawing. */

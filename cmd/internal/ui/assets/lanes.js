@@ -3,7 +3,6 @@
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
-const WINDOWS = [1, 2, 5, 10, 20, 30, 60].map((minutes) => minutes * MINUTE);
 const LONG_LEASE = 2000; // ms after which the members record a lease
 const FAILOVER = 30_000; // ms within which a new holder counts as the successor of a lost lease
 const SAME_RUN = 2000; // ms by which the record of a run and its lease may disagree
@@ -19,7 +18,7 @@ const MAX_ROWS = 3; // the number of simultaneous holders that a lane shows
  *   runs     the recorded runs of jobs, as { name, host, state, to }
  */
 export function arrange({ history, cluster, runs, selected, filter }) {
-  const window = WINDOWS.find((w) => history && w >= history.uptime_ms + history.age) ?? HOUR;
+  const window = history ? windowOf(history.uptime_ms + history.age) : HOUR;
   const visible = (period) => period.to > -window;
   const spans = (history?.spans ?? []).map((span) => periodOf(span, history)).filter(visible);
   const ofKind = (kind) => spans.filter((span) => span.kind === kind);
@@ -39,6 +38,12 @@ export function arrange({ history, cluster, runs, selected, filter }) {
     omittedLocks: Math.max(0, locks.length - MAX_LANES),
     omittedOutages: Math.max(0, outages.length - MAX_OUTAGE_LANES),
   };
+}
+
+// windowOf returns the time that the lanes cover. It is less than an hour only while the agent is young.
+function windowOf(uptime) {
+  const unit = uptime > 10 * MINUTE ? 5 * MINUTE : MINUTE;
+  return Math.min(HOUR, (Math.floor(uptime / unit) + 1) * unit);
 }
 
 function periodOf(span, history) {

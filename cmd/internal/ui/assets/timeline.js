@@ -1,13 +1,15 @@
 // Draws the lanes that lanes.js has arranged. It reuses its elements, so that tooltips stay open.
 
 import { fill, make, setText, sync } from "./dom.js";
-import { ago, count, duration, printable } from "./format.js";
+import { abbreviate, ago, count, duration, printable } from "./format.js";
 
 const COLORS = 8; // the number of holders' colors in the style sheet
 const CHARACTER = 7.3; // px per character of a label
 const MARK = 18; // px that a mark takes
 const PADDING = 6; // px between a label and the edge of its bar
 const DESCRIBED = 8; // the number of bars and of marks that the description of a lane lists
+const TICK = 80; // px between two labels of the axis, at least
+const STEPS = [0.25, 0.5, 1, 2, 5, 10, 15, 30].map((minutes) => minutes * 60_000); // ms between those labels
 const SEVERITY = ["succeeded", "lost", "failover", "failed"];
 
 /** Timeline renders the lanes into a section of the page. */
@@ -28,7 +30,8 @@ export class Timeline {
     this.#width = this.#part("#axis").clientWidth;
     this.#short = short;
     this.#assignColors(new Set(plan.locks.flatMap((lane) => lane.bars.map((bar) => bar.host))));
-    setText(this.#part("h2"), plan.window === 3_600_000 ? "Last hour" : plan.window === 60_000 ? "Last minute" : `Last ${plan.window / 60_000} minutes`);
+    const minutes = plan.window / 60_000;
+    setText(this.#part("h2"), { 1: "Last minute", 60: "Last hour" }[minutes] ?? `Last ${minutes} minutes`);
     const lanes = [
       ...plan.locks.map((lane) => ({ ...lane, key: "lock " + lane.name })),
       ...plan.outages.map((lane) => ({ ...lane, key: "member " + lane.name, isMember: true })),
@@ -65,12 +68,13 @@ export class Timeline {
   }
 
   #drawAxis() {
-    const most = Math.max(2, Math.min(6, this.#width / 90));
-    const step = [15, 30, 60, 120, 150, 300, 600, 900, 1800].map((s) => s * 1000).find((ms) => this.#window % ms === 0 && this.#window / ms <= most);
-    const ticks = Array.from({ length: this.#window / step + 1 }, (_, i) => i * step - this.#window);
+    const most = Math.max(2, Math.min(6, this.#width / TICK));
+    const step = STEPS.find((ms) => this.#window / ms <= most);
+    const ticks = Array.from({ length: Math.floor(this.#window / step) + 1 }, (_, i) => -i * step);
     this.#part("#lanes").style.setProperty("--step", (100 * step) / this.#window + "%");
     fill(this.#part("#axis"), "span", ticks, (e, time) => {
       this.#place(e, time);
+      e.className = time === 0 ? "last" : this.#x(time) < TICK / 2 ? "first" : "";
       setText(e, ago(-time));
     });
   }
@@ -124,7 +128,7 @@ export class Timeline {
     e.title = describeBar(bar);
     e.style.setProperty("--row", bar.row);
     this.#place(e, bar.from, Math.max(bar.to, bar.from + 1));
-    setText(label, fits(full, room) ? full : side || fits(host, room) ? host : tail(host, Math.floor(room / CHARACTER)));
+    setText(label, side ? host : fits(full, room) ? full : abbreviate(host, Math.floor(room / CHARACTER)));
   }
 
   // freeSide returns the side of a bar that has room for a label. The space before a bar must also
@@ -147,11 +151,6 @@ function newLane() {
   track.append(make("div"), make("div"), make("div"));
   lane.append(name, track);
   return lane;
-}
-
-// tail abbreviates a name to its end, because the names of hosts often differ only there.
-function tail(name, most) {
-  return most < 2 ? "" : "…" + [...name].slice(1 - most).join("");
 }
 
 const kindOf = (bar) => (bar.shared ? "shared" : bar.slot ? `slot ${bar.slot}` : "");
