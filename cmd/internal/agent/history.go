@@ -328,7 +328,7 @@ func (h *history) newHolder(e *dmutex.Event) {
 		detail += fmt.Sprintf(", acquired %v earlier", status.Duration(e.Held))
 	}
 	text := subjectOf(e) + " is held by " + holderOf(e)
-	h.add(entry{last: e.Time, summary: summarize(e, "is held by"), text: text, detail: detail, reason: e.RequestID})
+	h.add(entry{last: e.Time, summary: summarize(e, "held by"), text: text, detail: detail, reason: e.RequestID})
 }
 
 // leaseEnded records the end of a long lease of any node. For a caller of this agent, the entry

@@ -246,7 +246,7 @@ x is held by c (c:80), token 7, acquired 1h0m0s earlier`
 	}
 	wantSummaries := []string{
 		"z: callers disagree", "z (slot 3) acquired by a", "y (shared) released by a", "y (shared) acquired by a", "job failed on a",
-		"v: lost contact with web", "w lost on b", "w lost on a", "x released by a", "x is held by a", "x lost on c", "x is held by c",
+		"v: lost contact with web", "w lost on b", "w lost on a", "x released by a", "x held by a", "x lost on c", "x held by c",
 	}
 	if !slices.Equal(summaries, wantSummaries) {
 		t.Errorf("got the summaries %q, want %q", summaries, wantSummaries)

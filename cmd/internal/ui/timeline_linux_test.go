@@ -116,10 +116,23 @@ func testRows(t testing.TB, browser chromium) {
 	}
 	p := open(t, browser, serve(t, withTimeline(spans...), ""), wide, high)
 	p.laneShows("lock table", ".bar", "n1 shared 50-0, n1 shared 49-0, n1 shared 48-0")
-	p.shows(`#lanes [data-key="lock table"]`, "+2 leases")
+	p.shows(`#lanes [data-key="lock table"]`, "2 not shown")
 	p.laneShows("lock pool", ".bar", "n1 slot 1 50-30, n2 slot 2 40-0, n3 slot 1 30-0")
 	p.laneMatches("lock pool", `failover from n1 \(expired\) to n3`)
 	p.await("five rows in all", `new Set([...document.querySelectorAll(".bar")].map((e) => e.getBoundingClientRect().top)).size === 5`)
+}
+
+// Leases that are too short for their labels are counted. A failure among them keeps its mark.
+func testSeries(t testing.TB, browser chromium) {
+	spans := []status.Span{lease("cron", "n3", 5*minute, 5*minute-10*second, "released")}
+	for i := range status.Duration(31) {
+		run := lease("cron", fmt.Sprint("n", 1+int(i)%2), (50-i)*minute, (50-i)*minute-10*second, "released")
+		run.Job = status.JobSucceeded
+		spans = append(spans, run)
+	}
+	spans[21].Job = status.JobFailed
+	p := open(t, browser, serve(t, withTimeline(spans...), ""), wide, high)
+	p.laneShows("lock cron", ".bar, .pin", "31 leases on 2 hosts 50-20, n3 5-5, failed 30, succeeded 20")
 }
 
 // The number of lanes is limited. Locks with a problem have priority, and the search finds the others.
@@ -139,11 +152,10 @@ func testManyLanes(t testing.TB, browser chromium) {
 
 // A run has one mark, whether its result is in a lease, in the job's record, or in both.
 func testJobMarks(t testing.TB, browser chromium) {
-	both := lease("backup", "n2", 30*minute, 30*minute-724*second, "released")
-	both.Job = status.JobSucceeded
-	node := withTimeline(both)
-	node.jobs = jobs(30 * time.Minute)
-	earlier := status.JobRun{Host: "n1", State: status.JobSucceeded, Began: time.Now().Add(-50 * time.Minute)}
+	const head = 29 * time.Second // The runs age during the test, and must round to the same minute.
+	node := withTimeline()
+	node.jobs = jobs(30*time.Minute - head)
+	earlier := status.JobRun{Host: "n1", State: status.JobSucceeded, Began: time.Now().Add(head - 50*time.Minute)}
 	node.jobs[1].Runs = append(node.jobs[1].Runs, earlier)
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.laneShows("lock report", ".pin", "succeeded 50, failed 30")

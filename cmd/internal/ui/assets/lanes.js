@@ -8,6 +8,7 @@ const FAILOVER = 30_000; // ms within which a new holder counts as the successor
 const SAME_RUN = 2000; // ms by which the record of a run and its lease may disagree
 const MAX_LANES = 10;
 const MAX_OUTAGE_LANES = 5;
+const MIN_SERIES = 4; // the number of short bars that become one
 const MAX_ROWS = 3; // the number of simultaneous holders that a lane shows
 
 /**
@@ -161,4 +162,30 @@ function pack(periods) {
     bars.push(latest[row]);
   }
   return { bars, rows: Math.max(latest.length, 1), omitted: periods.length - bars.length };
+}
+
+/**
+ * condense replaces each series of bars that are too short to tell apart by one bar that counts them.
+ * A series keeps the mark of its last success, and all marks of problems.
+ */
+export function condense(lane, shortest) {
+  const groups = [];
+  const open = []; // the latest group of each row, while more bars may join it
+  for (const bar of lane.bars) {
+    const isShort = bar.to - bar.from < shortest && !bar.ongoing;
+    const joins = isShort && open[bar.row] && bar.from - open[bar.row].at(-1).to < shortest;
+    if (joins) open[bar.row].push(bar);
+    else groups.push([bar]);
+    if (!joins) open[bar.row] = isShort ? groups.at(-1) : null;
+  }
+  const bars = groups.flatMap((group) => (group.length < MIN_SERIES ? group : [seriesOf(group)]));
+  const series = bars.filter((bar) => bar.count);
+  const isHidden = (mark) => mark.kind === "succeeded" && series.some((bar) => bar.from <= mark.at && mark.at < bar.to);
+  return { ...lane, bars, marks: lane.marks.filter((mark) => !isHidden(mark)) };
+}
+
+function seriesOf(bars) {
+  const { kind, row, from, freeFrom } = bars[0];
+  const { to, freeTo } = bars.at(-1);
+  return { kind, row, from, freeFrom, to, freeTo, count: bars.length, hosts: [...new Set(bars.map((bar) => bar.host))] };
 }

@@ -2,10 +2,12 @@
 
 import { fill, make, setText, sync } from "./dom.js";
 import { abbreviate, ago, count, duration, printable } from "./format.js";
+import { condense } from "./lanes.js";
 
 const COLORS = 8; // the number of holders' colors in the style sheet
 const CHARACTER = 7.3; // px per character of a label
 const MARK = 18; // px that a mark takes
+const SHORT = 32; // px below which a bar has no room for a label
 const PADDING = 6; // px between a label and the edge of its bar
 const DESCRIBED = 8; // the number of bars and of marks that the description of a lane lists
 const TICK = 80; // px between two labels of the axis, at least
@@ -29,13 +31,13 @@ export class Timeline {
     this.#window = plan.window;
     this.#width = this.#part("#axis").clientWidth;
     this.#short = short;
-    this.#assignColors(new Set(plan.locks.flatMap((lane) => lane.bars.map((bar) => bar.host))));
     const minutes = plan.window / 60_000;
     setText(this.#part("h2"), { 1: "Last minute", 60: "Last hour" }[minutes] ?? `Last ${minutes} minutes`);
     const lanes = [
       ...plan.locks.map((lane) => ({ ...lane, key: "lock " + lane.name })),
       ...plan.outages.map((lane) => ({ ...lane, key: "member " + lane.name, isMember: true })),
-    ];
+    ].map((lane) => condense(lane, (SHORT / this.#width) * plan.window));
+    this.#assignColors(new Set(lanes.flatMap((lane) => lane.bars.map((bar) => bar.host)).filter(Boolean)));
     if (lanes.length === 0) lanes.push({ key: "none", name: "", rows: 1, bars: [], marks: [], gaps: [] });
     sync(this.#part("#lanes"), lanes, (lane) => lane.key, newLane, (e, lane) => this.#drawLane(e, lane, plan.unknown));
     this.#drawAxis();
@@ -85,7 +87,7 @@ export class Timeline {
     e.className = lane.isMember ? "lane member" : "lane";
     name.title = printable(lane.name);
     setText(name.firstChild, lane.isMember ? this.#short(lane.name) : printable(lane.name));
-    setText(name.lastChild, lane.isMember ? "member" : lane.omitted ? `+${count(lane.omitted, "lease")}` : "");
+    setText(name.lastChild, lane.isMember ? "member" : lane.omitted ? `${lane.omitted} not shown` : "");
     track.style.setProperty("--rows", lane.rows);
     track.setAttribute("aria-label", describeLane(lane));
     fill(gaps, "span", [...unknown, ...lane.gaps], (gap, period) => {
@@ -116,19 +118,28 @@ export class Timeline {
   // drawBar puts the label inside the bar if it fits, and otherwise into a free space beside the bar.
   #drawBar(e, bar, lane) {
     const label = e.firstChild ?? e.appendChild(make("span"));
-    const host = lane.isMember ? "down" : this.#short(bar.host);
-    const [left, right] = [this.#x(bar.from), this.#x(bar.to)];
-    const isMarked = (x) => lane.marks.some((mark) => Math.abs(this.#x(mark.at) - x) < MARK / 2);
-    const room = right - left - 2 * PADDING - (isMarked(left) + isMarked(right)) * (MARK / 2);
+    const host = bar.count ? `${bar.count}×` : lane.isMember ? "down" : this.#short(bar.host);
+    const { offset, room } = this.#widestStretch(bar, lane);
     const fits = (text, px) => [...text].length * CHARACTER <= px;
-    const full = [host, kindOf(bar)].filter(Boolean).join(" ");
+    const full = bar.count ? seriesText(bar, this.#short) : [host, kindOf(bar)].filter(Boolean).join(" ");
     const side = fits(host, room) ? "" : this.#freeSide(bar, lane, [...host].length * CHARACTER + MARK);
-    e.className = ["bar", side, bar.ongoing && "ongoing", bar.from < -this.#window && "earlier", isMarked(left) && "marked"].filter(Boolean).join(" ");
-    e.dataset.color = lane.isMember ? "" : this.#colors.get(bar.host);
+    e.className = ["bar", side, bar.count && "series", bar.ongoing && "ongoing", bar.from < -this.#window && "earlier"].filter(Boolean).join(" ");
+    e.dataset.color = this.#colors.get(bar.host) ?? "";
+    e.style.setProperty("--offset", offset + "px");
     e.title = describeBar(bar);
     e.style.setProperty("--row", bar.row);
     this.#place(e, bar.from, Math.max(bar.to, bar.from + 1));
     setText(label, side ? host : fits(full, room) ? full : abbreviate(host, Math.floor(room / CHARACTER)));
+  }
+
+  // widestStretch returns the widest part of a bar that no mark covers, in px from the bar's left edge.
+  #widestStretch(bar, lane) {
+    const [left, right] = [this.#x(bar.from), this.#x(bar.to)];
+    const marks = lane.marks.map((mark) => this.#x(mark.at)).filter((x) => x > left - MARK / 2 && x < right + MARK / 2);
+    const starts = [left, ...marks.map((x) => x + MARK / 2)];
+    const ends = [...marks.map((x) => x - MARK / 2), right];
+    const stretches = starts.map((start, i) => ({ offset: start - left + PADDING, room: ends[i] - start - 2 * PADDING }));
+    return stretches.reduce((a, b) => (b.room > a.room ? b : a));
   }
 
   // freeSide returns the side of a bar that has room for a label. The space before a bar must also
@@ -155,7 +166,13 @@ function newLane() {
 
 const kindOf = (bar) => (bar.shared ? "shared" : bar.slot ? `slot ${bar.slot}` : "");
 
+function seriesText(bar, short) {
+  if (bar.kind === "outage") return `down ${bar.count} times`;
+  return `${bar.count} leases on ${bar.hosts.length === 1 ? short(bar.hosts[0]) : count(bar.hosts.length, "host")}`;
+}
+
 function describeBar(bar) {
+  if (bar.count) return `${seriesText(bar, printable)} within ${duration(bar.to - bar.from)}, until ${ago(-bar.to)}`;
   const details = [kindOf(bar), printable(bar.label ?? "")].filter(Boolean).join(", ");
   const what = bar.kind === "outage" ? "down" : `held by ${printable(bar.host)}` + (details ? ` (${details})` : "");
   const end = bar.ongoing ? "so far" : `${bar.reason === "unobserved" ? "last seen" : "until"} ${ago(-bar.to)}`;
