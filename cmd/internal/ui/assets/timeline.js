@@ -10,7 +10,7 @@ const MARK = 18; // px that a mark takes
 const SHORT = 32; // px below which a bar has no room for a label
 const PADDING = 6; // px between a label and the edge of its bar
 const DESCRIBED = 8; // the number of bars and of marks that the description of a lane lists
-const TICK = 80; // px between two labels of the axis, at least
+const TICK = 100; // px between two labels of the axis, at least
 const STEPS = [0.25, 0.5, 1, 2, 5, 10, 15, 30].map((minutes) => minutes * 60_000); // ms between those labels
 const SEVERITY = ["succeeded", "lost", "failover", "failed"];
 
@@ -76,7 +76,7 @@ export class Timeline {
     this.#part("#lanes").style.setProperty("--step", (100 * step) / this.#window + "%");
     fill(this.#part("#axis"), "span", ticks, (e, time) => {
       this.#place(e, time);
-      e.className = time === 0 ? "last" : this.#x(time) < TICK / 2 ? "first" : "";
+      e.className = time === 0 ? "last" : this.#x(time) < TICK / 3 ? "first" : "";
       setText(e, ago(-time));
     });
   }
