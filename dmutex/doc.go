@@ -87,9 +87,9 @@
 // are served in the order of their calls. Only [Node.RequestStepDown] changes that order.
 //
 // A lock cannot stop a process that was paused between checking its lease and writing to a
-// resource. Where that matters, let the resource check the fencing token from [Lease.Token].
-// With the option [WithToken], the token usually takes no round trip of its own.
-// Readers have no token, and the tokens of different slots of a semaphore are not comparable.
+// resource. Where that matters, let the resource check the fencing token from [Lease.Token]. With
+// the option [WithToken], the fencing token usually takes no round trip of its own. Readers have no
+// fencing token, and those of different slots of a semaphore are not comparable.
 //
 // # State directories and changing the members
 //

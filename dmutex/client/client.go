@@ -45,18 +45,19 @@ type Config struct {
 	CAFile string
 	// Token is an API token. Leave it empty if the agent does not require one.
 	Token string
-	// TokenFile is the path of a regular file with an API token. The first line that is neither empty
-	// nor begins with # applies. The client follows changes of the file, so prefer it to Token in a
-	// long-running program. If both are set, Token counts as the previous content of the file. Without
-	// Token, calls fail until the file has been read once.
+	// TokenFile is the path of a regular file with an API token. The first line that is neither
+	// empty nor begins with # applies. The Client follows changes of the file, so prefer it to
+	// Token in a long-running program. If both are set, Token counts as the previous content of the
+	// file. Without Token, calls fail until the file has been read once.
 	TokenFile string
 	// Host names this machine to waiters and operators, in at most 128 bytes. The default is
 	// [os.Hostname]. If that is not a valid name either, the agent chooses one.
 	Host string
 	// Lookup returns the IP addresses of a host name. The default is [net.Resolver.LookupNetIP].
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
-	// IsOwnIP reports whether an IP address belongs to the host from which Dial connects. The client
-	// prefers an agent at such an address. It must not block. The default asks the routing table.
+	// IsOwnIP reports whether an IP address belongs to the host from which Dial connects. The
+	// Client prefers an agent at such an address. It must not block. The default asks the routing
+	// table.
 	IsOwnIP func(netip.Addr) bool
 	// Dial opens a connection to an IP address and port. The default uses a [net.Dialer].
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -69,8 +70,8 @@ type Config struct {
 	BootID string
 }
 
-// Client is a client of one or several agents. It is safe for concurrent use. It keeps connections
-// open, so a program should reuse it.
+// Client calls the HTTP API of one or several agents. It is safe for concurrent use. It keeps
+// connections open, so a program should reuse it.
 type Client struct {
 	cfg       Config
 	agents    agentList
@@ -78,7 +79,7 @@ type Client struct {
 	responded atomic.Bool // An agent has responded at least once, so the address is correct.
 }
 
-// New returns a client. It does not connect to an agent. If cfg.Addr is invalid, each call returns
+// New returns a Client. It does not connect to an agent. If cfg.Addr is invalid, each call returns
 // an error that says so.
 func New(cfg Config) *Client {
 	cfg.Addr = cmp.Or(cfg.Addr, DefaultAddr)
@@ -132,7 +133,7 @@ func (c *Client) Resolve(ctx context.Context) ([]netip.Addr, error) {
 	return ips, err
 }
 
-// Close closes the idle connections. It does not release leases, and the client remains usable.
+// Close closes the idle connections. It does not release leases, and the Client remains usable.
 func (c *Client) Close() {
 	for _, a := range c.agents.addresses {
 		a.transport.CloseIdleConnections()

@@ -40,8 +40,8 @@
 //
 // # Several agents
 //
-// [Config.Addr] may list several agents, or a name with several IP addresses. The client prefers an
-// agent on its own host, and orders the others at random, so that clients spread over them. Before
+// [Config.Addr] may list several agents, or a name with several IP addresses. A [Client] prefers an
+// agent on its own host, and orders the others at random, so that callers spread over them. Before
 // a call, it asks one agent after another whether it is ready, and waits 200 ms for each. The call
 // itself goes to only one agent. If that agent fails, an acquisition turns to the next agent, and
 // loses its place in the queue. That happens:
@@ -51,7 +51,7 @@
 //   - within 2 seconds after the agent has noticed that it has no quorum
 //
 // A waiter returns to the agent on its own host as soon as that agent is ready again. If it has
-// acquired the lock by then, its lease stays with the remote agent. The client then confirms the
+// acquired the lock by then, its lease stays with the remote agent. The Client then confirms the
 // lease to the local agent, so that /leaderz reports the leader on the right host.
 //
 // All calls under a lease go to the IP address and port that granted it. If that agent stays down,
@@ -62,10 +62,10 @@
 //
 // # Rotating credentials
 //
-// The client follows [Config.TokenFile] and [Config.CAFile]. While a file is missing or invalid,
-// its previous content remains in use. If the new token is unknown to an agent, or lacks the role
-// or the prefix for a call, the client tries up to three previous ones. If the new CAs reject an
-// agent, the client tries those that have verified that agent last. If neither the new nor the
+// A [Client] follows [Config.TokenFile] and [Config.CAFile]. While a file is missing or invalid,
+// its previous content remains in use. If the new API token is unknown to an agent, or lacks the
+// role or the prefix for a call, the Client tries up to three previous ones. If the new CAs reject
+// an agent, the Client tries those that have verified that agent last. If neither the new nor the
 // previous content is valid for the agent, the error matches [ErrRotating].
 //
 // # Semaphores, readers, several locks and leaders

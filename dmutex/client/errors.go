@@ -25,13 +25,15 @@ var (
 	// ErrNotRecorded means that a job of [Client.DoOnce] has succeeded, but that its success may not
 	// have been recorded. Another caller may then run the job again.
 	ErrNotRecorded = errors.New("dmutex: the job's success was not recorded, so the job may run again")
-	// ErrRotating means that the token in [Config.TokenFile] or the CAs in [Config.CAFile] have worked
-	// before, but fail now. The error is an [*UnreachableError], so calls that retry keep doing so.
-	// After five minutes without a success, the error has [CodeUnauthorized] or matches [ErrTLS].
+	// ErrRotating means that the API token in [Config.TokenFile] or the CAs in [Config.CAFile] have
+	// worked before, but fail now. The error is an [*UnreachableError], so calls that retry keep
+	// doing so. After five minutes without a success, the error has [CodeUnauthorized] or matches
+	// [ErrTLS].
 	ErrRotating = errors.New("the credentials no longer work")
-	// ErrTLS means that the client rejects the agent's certificate, or that only one of the two uses
-	// TLS. A retry fails in the same way until the configuration of the client or the agent changes.
-	// With several agents, an error matches ErrTLS only if TLS has failed with every agent.
+	// ErrTLS means that the caller rejects the agent's certificate, or that only one of the two
+	// uses TLS. A retry fails in the same way until the configuration of the caller or the agent
+	// changes. With several agents, an error matches ErrTLS only if TLS has failed with every
+	// agent.
 	ErrTLS = errors.New("dmutex: caller and agent disagree about TLS")
 	// ErrUnlocked is the cause of a lease's context after [Lease.Unlock].
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")
@@ -129,7 +131,7 @@ type UnreachableError struct {
 	Addr string
 	// Err is the network error. It is nil if the request timed out.
 	Err error
-	// Timeout is how long the client waited for a response. It is zero if Err is set.
+	// Timeout is how long the call waited for a response. It is zero if Err is set.
 	Timeout time.Duration
 }
 

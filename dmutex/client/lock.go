@@ -83,7 +83,7 @@ type Options struct {
 // applies only to the wait. The caller must unlock the returned lease. Locks are not reentrant.
 //
 // Lock retries while the agent is unavailable, and keeps its place in the queue across a clean
-// restart. If no agent has ever responded to this client and MaxWait is zero, Lock gives up after
+// restart. If no agent has ever responded to this Client and MaxWait is zero, Lock gives up after
 // two seconds. If there are several agents, Lock turns to the next one with a new request, and
 // tries each of them before it gives up.
 //

@@ -66,7 +66,7 @@ func (s *State) Recover(name string, highWater, random uint64) (State, error) {
 		HighWater: highWater,
 	}
 	if !c.Valid() {
-		return State{}, errors.New("membership: the cluster has used up its versions or its tokens")
+		return State{}, errors.New("membership: the cluster has used up its versions or its fencing tokens")
 	}
 	return State{Directory: s.Directory, Configuration: c, Addrs: s.Addrs}, nil
 }

@@ -308,7 +308,7 @@ func tokenOf(e *dmutex.Event) string {
 	if e.Token == 0 {
 		return ""
 	}
-	return fmt.Sprintf(", token %d", e.Token)
+	return fmt.Sprintf(", fencing token %d", e.Token)
 }
 
 // explanation returns the detail of an event as the end of a sentence.

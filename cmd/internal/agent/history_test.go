@@ -234,9 +234,9 @@ v: lost contact with the holder web after 1m0s; the events of another member may
 w: the lease of b was forced to end by "ann"
 lock "w" was lost on a: forced by "ann"
 x: the lease of a was released after 1m0s: exit status 1
-x is held by a (a:80), token 8
-x: the lease of c expired after 2h0m0s, token 7: c stopped answering
-x is held by c (c:80), token 7, acquired 1h0m0s earlier`
+x is held by a (a:80), fencing token 8
+x: the lease of c expired after 2h0m0s, fencing token 7: c stopped answering
+x is held by c (c:80), fencing token 7, acquired 1h0m0s earlier`
 	if got := h.seen(); got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}

@@ -137,7 +137,7 @@ func ParseList(text string) ([]string, error) {
 		}
 		if other, seen := scopes[secret]; seen && other != scope {
 			return nil, fmt.Errorf("line %d: an earlier API token has the same secret, so the holder of one could derive the other: "+
-				"create each token with dmutex keygen", number)
+				"create each API token with dmutex keygen", number)
 		}
 		scopes[secret] = scope
 		tokens = append(tokens, line)

@@ -74,7 +74,7 @@ type record struct {
 // still owns the node, and closes it after the elector has returned.
 func ForNode(node *dmutex.Node, cfg Config) (*Lock, error) { return newLock(nodeStore{node}, cfg) }
 
-// ForClient returns a lock that uses an agent. The client's token needs the role "lock" for the
+// ForClient returns a lock that uses an agent. The API token of c needs the role "lock" for the
 // lock's name. ForClient does not connect to the agent, and fails only if cfg is invalid.
 func ForClient(c *client.Client, cfg Config) (*Lock, error) { return newLock(clientStore{c}, cfg) }
 

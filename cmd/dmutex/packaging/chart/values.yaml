@@ -37,7 +37,7 @@ api:
   # NAME-token-admin and NAME-token-read always exist.
   tokens:
     lock: {role: lock}
-  # Your own Secret instead. Its key "tokens" has one token on each line, and the first is an admin token.
+  # Your own Secret instead. Its key "tokens" has one API token on each line, and the first has the role admin.
   # The members mount this Secret, and so do the Jobs that Helm runs to install and to scale down.
   existingSecret: ""
 

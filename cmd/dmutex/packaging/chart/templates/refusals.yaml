@@ -18,7 +18,7 @@
 {{- fail "tls.issuerRef has no name: add --set tls.issuerRef.name=ISSUER" }}
 {{- end }}
 {{- range pick (.Values.api.tokens | default dict) "admin" "read" | keys }}
-{{- fail (printf "api.tokens.%s is reserved for the chart's own token: choose another name" .) }}
+{{- fail (printf "api.tokens.%s is reserved for the chart's own API token: choose another name" .) }}
 {{- end }}
 
 {{- /* With access to the cluster, even an empty list is an object. */}}

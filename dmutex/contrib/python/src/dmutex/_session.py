@@ -66,7 +66,8 @@ class Session(threading.Thread):
         """Return why the lease is not valid. Past the deadline, wait for a renewal or the loss."""
         if self.pid != os.getpid():
             return LockNotOwnedError(f"the lease of {self.lock_name!r} belongs to the parent "
-                                     "process: check it there, and pass its token to the child")
+                                     "process: check it there, and pass its fencing token to "
+                                     "the child")
         while not self.loss:
             if self.is_ending() or sys.is_finalizing():
                 return LockNotOwnedError(f"the lock {self.lock_name!r} was released",
