@@ -207,7 +207,7 @@ func lostMajority(s *node.Status) string {
 	}
 	return subject(lost, "has lost its state directory", "have lost their state directories") +
 		", and too few voters remain to add new ones: a copy or a backup counts as lost; " +
-		`if the originals are gone for good, see "dmutex recover --help"`
+		`if the originals are gone for good, use "dmutex recover" as docs/MEMBERS.md describes`
 }
 
 // bootstrapProblems returns the problems that a missing or obsolete bootstrap list causes.
