@@ -16,7 +16,6 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex"
 )
 
 // runExperiment calls experiment with a context that SIGINT and SIGTERM cancel. It prints the
@@ -34,9 +33,6 @@ func runExperiment(cmd *cobra.Command, experiment func(context.Context) error) i
 	}
 	return exitFailure
 }
-
-// leaseTTL returns the lease TTL of the local profile, with which the agents run.
-func leaseTTL() time.Duration { return dmutex.DefaultLocalConfig().LeaseTTL }
 
 // newClusterName returns a unique name, so that the agents of two experiments never mix.
 func newClusterName(prefix string) string { return fmt.Sprintf("%s-%016x", prefix, rand.Uint64()) }

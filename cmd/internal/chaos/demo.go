@@ -60,7 +60,8 @@ func (o *DemoOptions) Validate(nodes int) error {
 
 // Demo is a preset of [Run] for people to watch. One worker on each node competes for [DemoLock].
 // Demo first kills and restarts the holder's node, and then the root of the lock's quorum tree. It
-// passes the events of the fault phase to observe, one at a time, and the workers wait for each call.
+// passes the events of the fault phase to observe, one at a time, and the workers wait for each
+// call.
 //
 // The verdict covers mutual exclusion, fencing tokens and recovery. Demo never pauses or measures a
 // process and injects no network faults, so it works on every operating system.
@@ -74,7 +75,8 @@ func Demo(ctx context.Context, target Target, o DemoOptions, observe func(Event)
 		{Kind: Kill, At: o.For * 2 / 3, For: o.For / 6, Nodes: nodes[1:2], Prefer: preferRoot},
 	}}
 	r := newRun(target, Options{For: o.For, TTL: o.TTL, Workers: 1, Locks: 1}, plan, []string{DemoLock})
-	// A lease that lasts a third of the lease TTL collects the grants of all members.
+	// The leases stay below a third of the lease TTL, after which a holder would collect the grants
+	// of all members instead of one path.
 	r.pace = o.TTL * 3 / 10
 	r.observe = observe
 	return r.execute(ctx)

@@ -13,8 +13,8 @@ import (
 )
 
 // This file prints the output of --help, which must fit a screen. The help lists only the commands
-// and the flags that belong to a group, and shows the usage of a flag up to its first semicolon. The
-// manual pages and the reference have the rest; see package manual.
+// and the flags that belong to a group, and shows the usage of a flag up to its first semicolon.
+// The manual pages and the reference have the rest; see package manual.
 
 const (
 	// helpWidth is the number of columns of the help.

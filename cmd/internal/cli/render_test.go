@@ -18,8 +18,8 @@ func TestLookTexts(t *testing.T) {
 	for name, test := range map[string]struct{ got, want string }{
 		"locks": {locksText(&status.Cluster{Locks: []status.Lock{held, stuck}, Truncated: true, NoQuorum: false}), `
 LOCK     HOLDER  FOR   WAITING  PID  FENCING TOKEN  LABEL
-nightly  a       1m1s  3        7    5      x\x1b[2J
-other    (c)     0s    0        -    -      -
+nightly  a       1m1s  3        7    5              x\x1b[2J
+other    (c)     0s    0        -    -              -
 other cannot be acquired: b, c are missing; it is enough if b comes back
 there are more locks than are shown; name one to see it
 `},
@@ -27,10 +27,10 @@ there are more locks than are shown; name one to see it
 			{Caller: status.Caller{Host: "a", Node: "a", Slot: 1, Limit: 5}, Holds: true}, {Caller: status.Caller{Host: "b", Node: "b", Slot: 4, Limit: 5}, Holds: true},
 		}}, {Name: "config", Available: true, Holders: []status.Holder{{Caller: status.Caller{Host: "c", Node: "c", Shared: true}, Holds: true}}}}}), `
 LOCK     HOLDER  KIND         FOR   WAITING  PID  FENCING TOKEN  LABEL
-nightly  a       exclusive    1m1s  3        7    5      x\x1b[2J
-db       a       slot 1 of 5  0s    0        -    -      -
-         b       slot 4 of 5  0s             -    -      -
-config   c       shared       0s    0        -    -      -
+nightly  a       exclusive    1m1s  3        7    5              x\x1b[2J
+db       a       slot 1 of 5  0s    0        -    -              -
+         b       slot 4 of 5  0s             -    -              -
+config   c       shared       0s    0        -    -              -
 `},
 		"none":         {locksText(&status.Cluster{Locks: nil, Truncated: false, NoQuorum: false}), "\nno lock has a holder or a waiter\n"},
 		"no quorum":    {locksText(&status.Cluster{Locks: nil, Truncated: false, NoQuorum: true}), "\nthe holders of locks are unknown: no quorum\n"},
@@ -38,7 +38,7 @@ config   c       shared       0s    0        -    -      -
 		"free or held": {lockText(&status.Lock{Name: "a", Missing: []string{"b", "c"}}), "\nthe holder of a is unknown: no quorum\na cannot be acquired: b, c are missing\n"},
 		"lock": {lockText(&held), `
 LOCK     HOLDER  FOR   WAITING  PID  FENCING TOKEN  LABEL
-nightly  a       1m1s  3        7    5      x\x1b[2J
+nightly  a       1m1s  3        7    5              x\x1b[2J
 lease 1.2.3.4, granted by a, b
 POSITION  HOST  AGENT  WAITING  PID  LABEL
 1         web   b      1.2s     8    -

@@ -8,8 +8,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// clusterWith returns the assessed status of the first of some voters, which are named by the prefix
-// and a letter.
+// clusterWith returns the assessed status of the first of some voters, which are named by the
+// prefix and a letter.
 func clusterWith(prefix string, states ...status.MemberState) *status.Cluster {
 	c := &status.Cluster{Node: status.Node{Name: prefix + "a", LeaseTTL: 3000 * ms, Peers: map[string]string{}}}
 	c.Membership = status.Membership{Version: 1, Role: status.RoleVoter}

@@ -45,8 +45,9 @@ func run(t testing.TB, dir, name string, args ...string) string {
 	return string(out)
 }
 
-// testGoProgram runs the program of EMBED.md. The first process must log which members it is waiting
-// for. When all three have started, they must take turns, and two must continue without the third.
+// testGoProgram runs the program of EMBED.md. The first process must log which members it is
+// waiting for. When all three have started, they must take turns, and two must continue without the
+// third.
 func testGoProgram(t *testing.T) {
 	needMachines(t)
 	programs := slices.DeleteFunc(blocks(t), func(b block) bool { return b.file != "EMBED.md" || b.info != "go" })

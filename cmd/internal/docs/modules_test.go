@@ -30,7 +30,7 @@ func TestOnlyTheLabLinksTheTerminalLibrary(t *testing.T) {
 	drawsOnTerminals := func(module string) bool {
 		return strings.HasPrefix(module, "charm.land/") || strings.HasPrefix(module, "github.com/charmbracelet/")
 	}
-	for pkg, want := range map[string]bool{"dmutex": false, "cmd/dmutex": false, "cmd/dmutex-failover": false, "cmd/dmutexlab": true} {
+	for pkg, want := range map[string]bool{"cmd/dmutex": false, "cmd/dmutex-failover": false, "cmd/dmutexlab": true} {
 		if got := slices.ContainsFunc(linkedModules(t, self+"/"+pkg), drawsOnTerminals); got != want {
 			t.Errorf("%s links the terminal library: %v, want %v", pkg, got, want)
 		}

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// follow runs the fenced blocks of the two guides to Kubernetes that have the given info string, and
-// checks the comments about their output.
+// follow runs the fenced blocks of the two guides to Kubernetes that have the given info string,
+// and checks the comments about their output.
 func (c *cluster) follow(info string) {
 	c.Helper()
 	var guide []byte

@@ -28,7 +28,7 @@ import (
 //go:embed text
 var texts embed.FS
 
-// text returns the file with a name. It panics if there is none, because each command needs a text.
+// text returns the named fragment. It panics if there is none, because each command needs one.
 func text(name string) string {
 	content, err := texts.ReadFile("text/" + name + ".txt")
 	if err != nil {
@@ -49,8 +49,9 @@ func WritePages(dir string) error {
 	for _, cmd := range append(root.Commands(), root) {
 		cmd.Long = localLink.ReplaceAllString(description(cmd), "$1")
 		cmd.InitDefaultHelpFlag()
-		cmd.Flags().VisitAll(func(flag *pflag.Flag) { flag.Hidden = true }) // The description has them.
-		if cmd.Name() == "completion" {                                     // One page covers all shells.
+		cmd.Flags().VisitAll(func(flag *pflag.Flag) { flag.Hidden = true }) // The description lists the flags.
+
+		if cmd.Name() == "completion" { // One page covers all shells.
 			cmd.RemoveCommand(cmd.Commands()...)
 			cmd.Run = func(*cobra.Command, []string) {}
 		}

@@ -76,7 +76,8 @@ func addCommands(p *page) {
 	}
 }
 
-// flagRows describes the flags of a command. For the settings of the agent, it refers to their table.
+// flagRows describes the flags of a command. For the settings of the agent, it refers to their
+// table.
 func flagRows(cmd *cobra.Command) (rows [][]string) {
 	hasSettings := cmd.Flags().Lookup("config") != nil
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
@@ -91,8 +92,8 @@ func flagRows(cmd *cobra.Command) (rows [][]string) {
 	return rows
 }
 
-// metricRows describes the metrics of a collector. Gathering would omit those without a value, so it
-// reads their descriptors.
+// metricRows describes the metrics of a collector. Gathering would omit those without a value, so
+// it reads their descriptors.
 func metricRows(t *testing.T) (rows [][]string) {
 	t.Helper()
 	cfg := dmutex.DefaultLocalConfig()

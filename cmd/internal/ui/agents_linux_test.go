@@ -227,8 +227,8 @@ func TestTimelineOfAgents(t *testing.T) {
 	})
 }
 
-// With -update, TestScreenshot writes the picture in docs. It shows five real agents that are healthy
-// again after one of them has crashed.
+// With -update, TestScreenshot writes the picture in docs. It shows five real agents that are
+// healthy again after one of them has crashed.
 func TestScreenshot(t *testing.T) {
 	if !*update {
 		t.Skip("go test -tags slow ./cmd/internal/ui -run TestScreenshot -update writes docs/ui.png")

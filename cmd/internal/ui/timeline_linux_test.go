@@ -38,8 +38,8 @@ func (p *tab) laneMatches(key, pattern string) {
 	p.await("the description of "+key, fmt.Sprintf(`new RegExp(%s).test(document.querySelector('#lanes [data-key="%s"] .track').ariaLabel)`, quote(pattern), key))
 }
 
-// laneShows waits until a lane shows exactly these elements. Each is given with its text or its class,
-// and with the minutes ago at which it begins and ends on the screen.
+// laneShows waits until a lane shows exactly these elements. Each is given with its text or its
+// class, and with the minutes ago at which it begins and ends on the screen.
 func (p *tab) laneShows(key, selector, want string) {
 	p.t.Helper()
 	p.await(key+" shows "+want, fmt.Sprintf(`[...document.querySelectorAll('#lanes [data-key="%s"] :is(%s)')].map((e) => {
@@ -135,7 +135,8 @@ func testSeries(t testing.TB, browser chromium) {
 	p.laneShows("lock cron", ".bar, .pin", "31 leases on 2 hosts 50-20, n3 5-5, failed 30, succeeded 20")
 }
 
-// The number of lanes is limited. Locks with a problem have priority, and the search finds the others.
+// The number of lanes is limited. Locks with a problem have priority, and the search finds the
+// others.
 func testManyLanes(t testing.TB, browser chromium) {
 	spans := []status.Span{lease("old", "n1", 50*minute, 40*minute, "expired")}
 	for i := range 300 {
