@@ -41,13 +41,13 @@ func TestSurvivorsKnowWhoHeldALock(t *testing.T) {
 
 		holder := c.lock("n3", "deploy", "--label", "v2", "--require-token", "--", "sleep", "600")
 		for _, survivor := range []string{"n1", "n2"} {
-			shows(survivor, `new holder.* label=v2 lock=deploy .* since=.* token=\d+`, `deploy is held by .* \(v2\), token \d+`)
+			shows(survivor, `new holder.* label=v2 lock=deploy .* since=.* token=\d+`, `deploy is held by .* \(v2\), fencing token \d+`)
 		}
 		c.kill("n3")
 		c.must(holder.Signal(syscall.SIGKILL))
 		for _, survivor := range []string{"n1", "n2"} {
 			shows(survivor, `detail="n3 stopped answering" held=.* label=v2 lock=deploy .* reason=expired .* since=.* token=\d+`,
-				`deploy: the lease of .* \(v2\) expired after .*, token \d+: n3 stopped answering`)
+				`deploy: the lease of .* \(v2\) expired after .*, fencing token \d+: n3 stopped answering`)
 		}
 	})
 }

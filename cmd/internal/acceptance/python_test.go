@@ -123,7 +123,7 @@ func (c *fencedCounter) increment(running context.Context, api, caller string) {
 // lock, while agents are killed, restarted and partitioned. No acknowledged increment may be lost.
 func TestPythonCounter(t *testing.T) {
 	if _, err := exec.LookPath("python3"); err != nil {
-		t.Skipf("the Python client is not tested: %v", err)
+		t.Skipf("the Python package is not tested: %v", err)
 	}
 	t.Parallel()
 	seed := cmp.Or(*firstSeed, testseed.New(t))

@@ -125,7 +125,7 @@ func TestGo(t *testing.T) {
 func TestPython(t *testing.T) {
 	t.Parallel()
 	if err := exec.Command("python3", "-c", "import sys; assert sys.version_info >= (3, 9)").Run(); err != nil {
-		t.Skipf("the Python client is not tested, because it needs python3 of version 3.9 or later: %v", err)
+		t.Skipf("the Python package is not tested, because it needs python3 of version 3.9 or later: %v", err)
 	}
 	runCases(t, "python3", root+"/dmutex/contrib/python/tests/driver.py")
 }
