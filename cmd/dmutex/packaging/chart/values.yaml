@@ -11,7 +11,7 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Settings of the agents: profile, ttl, max-clock-drift, log-level and log-format. See "dmutex agent --help".
+# Settings of the agents: profile, ttl, max-clock-drift, log-level and log-format. See docs/REFERENCE.md.
 settings: {}
 
 # Whether pods with empty volumes found a new cluster. With auto, they do so only during "helm install".
@@ -37,7 +37,7 @@ api:
   # NAME-token-admin and NAME-token-read always exist.
   tokens:
     lock: {role: lock}
-  # Your own Secret instead. Its key "tokens" has one token on each line, and the first is an admin token.
+  # Your own Secret instead. Its key "tokens" has one API token on each line, and the first has the role admin.
   # The members mount this Secret, and so do the Jobs that Helm runs to install and to scale down.
   existingSecret: ""
 
