@@ -44,7 +44,8 @@ const (
 	// SpanOutage is a period in which a member did not answer the agent.
 	SpanOutage SpanKind = "outage"
 	// SpanUnknown is a period of which the agent's record may be incomplete. The agent was not
-	// running, was not a voter, had no quorum, or saw more leases than it can record.
+	// running, was not a voter, had no quorum, or saw more leases than it can record. A lease whose
+	// span ends within this period may have ended earlier.
 	SpanUnknown SpanKind = "unknown"
 )
 

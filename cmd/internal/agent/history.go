@@ -180,11 +180,9 @@ func (h *history) lastHour() status.History {
 // watch samples the status of the node until ctx ends. No event reports the loss of the quorum at
 // once, or a pause of this process.
 func (h *history) watch(ctx context.Context) {
-	ticker := time.NewTicker(sampleInterval)
-	defer ticker.Stop()
 	for {
 		select {
-		case <-ticker.C:
+		case <-time.After(sampleInterval): // A ticker could fire twice in a row after a pause.
 			if time.Now().After(h.quietUntil) {
 				h.timeline.sample(new(h.node.Load().Status()), time.Now())
 			}
@@ -505,7 +503,7 @@ type nodeLogKey struct{}
 func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
 	h.self = cfg.Name
 	h.started = time.Now()
-	h.quietUntil = h.started.Add(cmp.Or(cfg.LeaseTTL, dmutex.DefaultLANConfig().LeaseTTL) * 3 / 2)
+	h.quietUntil = h.started.Add(catchUpTime(cmp.Or(cfg.LeaseTTL, dmutex.DefaultLANConfig().LeaseTTL)))
 	log.AddHook(h)
 	cfg.Logger = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true))
 	cfg.OnEvent = h.record

@@ -29,7 +29,13 @@ type timeline struct {
 	spans    []*span
 	complete time.Time // Earlier spans may be missing. It is zero before the first sample.
 	sampled  time.Time // The time of the latest sample.
+	caughtUp time.Time // Until this time, the node may report what happened in an unknown period.
+	down     []string  // The members that were down in the latest sample.
 }
+
+// catchUpTime is how long a node needs after a start, a pause or a partition to learn the state of
+// the members and of the leases.
+func catchUpTime(leaseTTL time.Duration) time.Duration { return leaseTTL * 3 / 2 }
 
 // span is a period of a timeline. The times of the embedded Span are not set.
 type span struct {
@@ -101,7 +107,7 @@ func (t *timeline) omitted(now time.Time) {
 	defer t.mu.Unlock()
 	since := now.Add(-omissionDelay)
 	t.loseTrack(since)
-	t.addUnknown(since, now)
+	t.add(&span{Span: status.Span{Kind: status.SpanUnknown}, began: since, ended: now}, now)
 }
 
 // loseTrack ends the spans of all leases that are not known to have ended.
@@ -120,44 +126,52 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
-func (t *timeline) addUnknown(began, ended time.Time) {
-	t.add(&span{Span: status.Span{Kind: status.SpanUnknown}, began: began, ended: ended}, ended)
-}
-
 // sample records which members are down, and whether the node can observe the leases.
 func (t *timeline) sample(n *status.Node, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	isVoter := n.Membership.Role == status.RoleVoter
-	observes := isVoter && n.Ready
 	if t.sampled.IsZero() {
 		t.complete = now
 		t.sampled = now
 	}
-	if now.Sub(t.sampled) > maxSampleGap {
-		t.addUnknown(t.sampled, now)
+	if !isVoter || !n.Ready || now.Sub(t.sampled) > maxSampleGap {
+		t.caughtUp = now.Add(catchUpTime(time.Duration(n.LeaseTTL)))
 	}
-	var unknown, down []string
-	if !observes {
+	var unknown []string
+	if !now.After(t.caughtUp) {
 		unknown = []string{""}
-	}
-	for i := range n.Members {
-		m := &n.Members[i]
-		isDown := m.State == status.StateDown || m.State == status.StateUnreachable
-		if isVoter && isDown && !m.Self {
-			down = append(down, m.Name)
-		}
 	}
 	if !isVoter { // Holders do not report to a former voter.
 		t.loseTrack(t.sampled)
 	}
-	t.setOngoing(status.SpanUnknown, unknown, t.sampled, now)
-	t.setOngoing(status.SpanOutage, down, now, now)
+	t.setOngoing(status.SpanUnknown, unknown, now)
+	t.setOngoing(status.SpanOutage, t.stillDown(n), now)
 	t.sampled = now
 }
 
+// stillDown returns the members that are down in this sample and were down in the previous one. One
+// sample is not enough, because all members seem to be down right after a pause of the agent.
+func (t *timeline) stillDown(n *status.Node) []string {
+	var down, still []string
+	for i := range n.Members {
+		m := &n.Members[i]
+		isDown := m.State == status.StateDown || m.State == status.StateUnreachable
+		if n.Membership.Role != status.RoleVoter || !isDown || m.Self {
+			continue
+		}
+		down = append(down, m.Name)
+		if slices.Contains(t.down, m.Name) {
+			still = append(still, m.Name)
+		}
+	}
+	t.down = down
+	return still
+}
+
 // setOngoing begins and ends spans of one kind, so that exactly those with the names are ongoing.
-func (t *timeline) setOngoing(kind status.SpanKind, names []string, began, now time.Time) {
+// A new span begins at the previous sample.
+func (t *timeline) setOngoing(kind status.SpanKind, names []string, now time.Time) {
 	for _, s := range t.spans {
 		if s.Kind != kind || !s.Ongoing {
 			continue
@@ -169,7 +183,7 @@ func (t *timeline) setOngoing(kind status.SpanKind, names []string, began, now t
 		}
 	}
 	for _, name := range names {
-		t.add(&span{Span: status.Span{Kind: kind, Name: name, Ongoing: true}, began: began}, now)
+		t.add(&span{Span: status.Span{Kind: kind, Name: name, Ongoing: true}, began: t.sampled}, now)
 	}
 }
 

@@ -126,13 +126,35 @@ func TestTimelineAdmitsWhatItHasMissed(t *testing.T) {
 			Kind: dmutex.EventLeaseEnded, Time: time.Now(), Lock: "job", Host: "b", RequestID: "2", Held: 5 * time.Minute,
 			Reason: "released", Detail: status.ResultOf(io.EOF, time.Now()).String(),
 		})
-		wantSpans(t, tl, "unknown 60-10", "unknown 10-0", "lease x a 190-now", "lease job b 5-0 released failed")
+		wantSpans(t, tl, "unknown 60-10", "unknown 10-now", "lease x a 190-now", "lease job b 5-0 released failed")
 		n.Membership.Role = status.RoleClient
 		tl.sample(n, time.Now())
 		time.Sleep(59 * time.Minute)
-		wantSpans(t, tl, "unknown 69-59", "lease x a 249-59 unobserved", "lease job b 64-59 released failed", "unknown 59-now")
+		wantSpans(t, tl, "unknown 69-now", "lease x a 249-59 unobserved", "lease job b 64-59 released failed")
 		time.Sleep(2 * time.Minute)
-		wantSpans(t, tl, "unknown 61-now")
+		wantSpans(t, tl, "unknown 71-now")
+	})
+}
+
+// After a pause, the node takes all members for down until they answer, and needs half a lease TTL to
+// report the leases that have ended meanwhile.
+func TestTimelineDistrustsTheEndOfAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tl := new(timeline)
+		sample := func(other status.MemberState) {
+			tl.sample(&status.Node{
+				Ready: true, LeaseTTL: status.Duration(4 * time.Minute), Membership: status.Membership{Role: status.RoleVoter},
+				Members: []status.Member{{Name: "b", State: other}},
+			}, time.Now())
+			time.Sleep(sampleInterval)
+		}
+		sample(status.StateUp)
+		time.Sleep(10 * time.Minute)
+		sample(status.StateDown)
+		for range 7 * time.Minute / sampleInterval {
+			sample(status.StateUp)
+		}
+		wantSpans(t, tl, "unknown 60-17", "unknown 17-1")
 	})
 }
 

@@ -9,9 +9,13 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
@@ -224,6 +228,62 @@ func TestTimelineOfAgents(t *testing.T) {
 		p.laneMatches("lock leader", `\(second\) for [^;]*, last seen`)
 		p.await("the present is unknown", `[...document.querySelectorAll("#lanes .member .unknown")].some((e) => parseFloat(e.style.left) + parseFloat(e.style.width) > 99.9)`)
 		p.await("the title says why", `document.title === "✕ No quorum · c · dmutex"`)
+	})
+}
+
+// A paused agent claims nothing about its pause: neither that a lease lasted, nor that the other
+// members were down.
+func TestTimelineOfAPausedAgent(t *testing.T) {
+	stall.Try(t, func(t testing.TB) {
+		browser := startBrowser(t)
+		f := startAgents(t, "a", "b", "c")
+		p := open(t, browser, "http://"+f.API("c")+"/ui", wide, high)
+		p.await("the agent observes", `[...document.querySelectorAll("#lanes .unknown")].every((e, _, all) =>
+			parseFloat(e.style.left) + parseFloat(e.style.width) < 98) && document.querySelector("#lanes .unknown") !== null`)
+		first := f.lock("a", "x", "first")
+		p.shows("#events", "x held by")
+		f.must(f.Stop("c"))
+		_ = first.stdin.Close()
+		f.job("b", "meanwhile", "ever", "sleep 12")
+		f.must(f.Continue("c"))
+		p.await("the agent reports the end", `/x(: lost contact| released| is no longer)/.test(document.querySelector("#events").innerText)`)
+		p.laneMatches("lock x", `^held by \S+ \(first\) for \ds, last seen`)
+		if p.is(`document.querySelector("#lanes .member") !== null`) {
+			stall.Timing(t).Error("the timeline shows the outage of a member that was up")
+		}
+	})
+}
+
+// A client has no record of the holders, and an API token with a prefix may not read the record. The
+// page shows the current holders, and says why it shows no more.
+func TestTimelineWithoutARecord(t *testing.T) {
+	const admin, limited = "a-token-of-a-test-0123456789", "read:team/:another-token-of-a-test-0123456789"
+	tokens := filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(tokens, []byte(admin+"\n"+limited+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	stall.Try(t, func(t testing.TB) {
+		browser := startBrowser(t)
+		f := startFleet(t, fleet.NewForTest(t, fleet.Config{
+			Members: []string{"a"}, Others: []string{"k"}, APIToken: admin,
+			Flags: func(name string) []string {
+				return []string{"--api-token-file", tokens, fmt.Sprint("--client=", name == "k")}
+			},
+		}))
+		f.must(f.Start(t.Context(), "k"))
+		f.lock("a", "secret", "hidden").held()
+		f.lock("a", "team/<b>x", "<img src=x>").held()
+		for _, visit := range []struct{ agent, token, note string }{
+			{"k", admin, "a client keeps no record"},
+			{"a", limited, "the agent has not sent its events"},
+		} {
+			p := open(t, browser, "http://"+f.API(visit.agent)+"/ui", wide, high)
+			p.await("it wants the API token", `document.activeElement.id === "token"`)
+			p.do(chromedp.SendKeys("#token", visit.token+kb.Enter))
+			p.laneMatches("lock team/<b>x", `^held by \S+ \(<img src=x>\) for \w+, so far$`)
+			p.await("only the admin sees all locks", fmt.Sprintf(`document.body.innerHTML.includes("secret") === %v`, visit.token == admin))
+			p.shows("#timeline-note", visit.note)
+		}
 	})
 }
 

@@ -82,11 +82,13 @@ func testLanes(t testing.TB, browser chromium) {
 func testUnknown(t testing.TB, browser chromium) {
 	node := withTimeline(unknown(60*minute, 50*minute), unknown(30*minute+5*second, 30*minute), unknown(10*minute, 0),
 		lease("held", "n2", 20*minute, 0, ""),
+		lease("late", "n2", 15*minute, 2*minute, "released"), // The agent has read the release late.
 		lease("far", "n2", 45*minute, 40*minute, status.SpanUnobserved), lease("far", "n3", 35*minute, 33*minute, "released"),
 		lease("gap", "n2", 40*minute, 30*minute+10*second, "expired"), lease("gap", "n3", 30*minute, 25*minute, "released"))
 	url, stop := serveUntil(t, node, "")
 	p := open(t, browser, url, wide, high)
 	p.laneShows("lock held", ".bar", "n2 20-10")
+	p.laneShows("lock late", ".bar, .unknown", "unknown 60-50, unknown 30-30, unknown 10-0, n2 15-10")
 	p.laneShows("lock far", ".unknown", "unknown 60-50, unknown 30-30, unknown 10-0, unknown 40-35")
 	p.laneShows("lock gap", ".pin", "lost 30")
 	node.change(func(s *status.Cluster) { // A holder confirms that its lease has lasted.

@@ -299,12 +299,14 @@ function speak(now) {
 
 let asked = 0; // the number of requests so far
 let answered = 0; // the latest request that has its response
+let failed = false; // whether a request has failed
 let past = null; // that response, and in "at" the time of its arrival
 
 async function fetchEvents() {
   if (feed.kind !== "live" || document.hidden) return;
   const mine = ++asked;
   const answer = await feed.get("v1/events?limit=" + eventLimit);
+  failed ||= !answer;
   if (!answer && !past) setText($("events-note"), "The agent has not sent its events. An API token with a prefix cannot read them");
   if (!answer || mine < answered) return;
   answered = mine;
@@ -345,9 +347,14 @@ function showTimeline() {
     selected,
     filter: $("filter").value,
   });
-  timeline.show(plan, hostOf(shown.members.map((m) => m.name)));
+  timeline.show(plan, hostOf(shown.members.map((m) => m.name)), whyNoRecord());
   laneNames = plan.locks.map((lane) => lane.name);
   crowded = plan.omittedLocks > 0;
+}
+
+function whyNoRecord() {
+  if (shown.membership?.role === "client") return "a client keeps no record of other holders; open the page of a member";
+  return past || !failed ? "" : "the agent has not sent its events";
 }
 
 // ---- Jobs

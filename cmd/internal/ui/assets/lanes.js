@@ -82,12 +82,13 @@ function best(lanes, limit, order) {
   return lanes.sort(alphabetically).sort(order).slice(0, limit).sort(alphabetically);
 }
 
-// observed cuts a lease off where the agent stopped observing it, unless its end is known.
+// observed cuts a lease off where the agent stopped observing it. That includes a lease that has ended
+// since, because the agent may have learned of the end long after it happened.
 function observed(lease, unknown) {
-  const hasEnded = lease.reason && lease.reason !== "unobserved";
+  const hasEnded = Boolean(lease.reason) && lease.reason !== "unobserved";
   const gap = unknown.find((period) => period.from <= lease.to && lease.to <= period.to);
-  if (hasEnded || !gap) return lease;
-  return { ...lease, ongoing: false, reason: "unobserved", to: Math.max(lease.from, gap.from) };
+  if (!gap || (hasEnded && lease.from >= gap.from)) return lease;
+  return { ...lease, hasEnded, ongoing: false, reason: "unobserved", job: "", to: Math.max(lease.from, gap.from) };
 }
 
 // withHolders adds the current holders. Their leases have been valid since they began, even if the
@@ -122,7 +123,7 @@ function laneOf(name, all, unknown) {
       lease.to = next.from;
       lease.ongoing = false;
     }
-    if (lease.reason === "unobserved" && isExclusive(lease)) gaps.push({ from: lease.to, to: next?.from ?? 0 });
+    if (lease.reason === "unobserved" && !lease.hasEnded && isExclusive(lease)) gaps.push({ from: lease.to, to: next?.from ?? 0 });
     if (lease.job) marks.push({ kind: lease.job, at: lease.to, host: lease.host });
     else if (isLost(lease)) marks.push(lossOf(lease, next, unknown));
   });

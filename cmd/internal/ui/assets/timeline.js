@@ -26,8 +26,11 @@ export class Timeline {
     this.#part = (selector) => part.querySelector(selector);
   }
 
-  /** show draws the result of arrange. It calls short to abbreviate the name of a host. */
-  show(plan, short) {
+  /**
+   * show draws the result of arrange. It calls short to abbreviate the name of a host. If the plan
+   * lacks the agent's record, whyNoRecord says why.
+   */
+  show(plan, short, whyNoRecord) {
     this.#window = plan.window;
     this.#width = this.#part("#axis").clientWidth;
     this.#short = short;
@@ -45,7 +48,7 @@ export class Timeline {
       e.dataset.color = this.#colors.get(host);
       setText(e, short(host));
     });
-    setText(this.#part("#timeline-note"), noteOf(plan));
+    setText(this.#part("#timeline-note"), noteOf(plan, whyNoRecord));
   }
 
   // assignColors gives each new host the color that is used least. A host keeps its color while it is shown.
@@ -92,7 +95,7 @@ export class Timeline {
     track.setAttribute("aria-label", describeLane(lane));
     fill(gaps, "span", [...unknown, ...lane.gaps], (gap, period) => {
       gap.className = "unknown";
-      gap.title = "Unknown: this agent was not running, had no quorum, or lost track of the holders";
+      gap.title = "Unknown: this agent was not running, was not a voter, had no quorum, or lost track of the holders";
       this.#place(gap, period.from, period.to);
     });
     fill(bars, "span", lane.bars, (bar, period) => this.#drawBar(bar, period, lane));
@@ -196,8 +199,9 @@ function describeLane(lane) {
   return [...lane.bars.slice(-DESCRIBED).map(describeBar), ...lane.marks.slice(-DESCRIBED).map(describeMark)].join("; ") || "empty";
 }
 
-function noteOf(plan) {
+function noteOf(plan, whyNoRecord) {
   const notes = [];
+  if (whyNoRecord) notes.push(`Only current holders and the results of jobs are shown, because ${whyNoRecord}`);
   if (plan.locks.length === 0) notes.push("Locks appear here once they have been held for 2 seconds");
   if (plan.omittedLocks) notes.push(`${count(plan.omittedLocks, "more lock is", "more locks are")} not shown; search for part of a name`);
   if (plan.omittedOutages) notes.push(`The outages of ${count(plan.omittedOutages, "more member")} are not shown`);
