@@ -30,6 +30,10 @@ func addCompletionCommand(root *cobra.Command) {
   source <(dmutex completion zsh)
   dmutex completion fish | source
   dmutex completion powershell | Out-String | Invoke-Expression`
+	cmd.Args = cobra.ArbitraryArgs
+	cmd.RunE = func(*cobra.Command, []string) error { // Cobra would print the help, which a shell would run.
+		return usageErrorf("completion needs the name of a shell: bash, zsh, fish or powershell")
+	}
 }
 
 // completeChoices makes the shell complete the settings that have a fixed set of values.

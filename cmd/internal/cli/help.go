@@ -24,7 +24,9 @@ const (
 	// agentGroup is the group of the flags with which a command reaches its agent. It comes last.
 	agentGroup = "Agent"
 
-	referenceURL = "https://github.com/treequorum/dmutex/blob/main/docs/REFERENCE.md"
+	// SourceURL turns the path of a guide into its address. No package installs the guides.
+	SourceURL    = "https://github.com/treequorum/dmutex/blob/main/"
+	referenceURL = SourceURL + "docs/REFERENCE.md"
 )
 
 // helpGroup is a titled list of commands or flags. Each row has a name and a description.

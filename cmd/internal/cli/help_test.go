@@ -36,6 +36,15 @@ func TestHelpFitsAScreen(t *testing.T) {
 	}
 }
 
+// A shell that sources the output of "dmutex completion" must not run the examples of its help.
+func TestCompletionRejectsAnUnknownShell(t *testing.T) {
+	for _, args := range [][]string{{"completion"}, {"completion", "ksh"}} {
+		if status, stdout, stderr := run(t, args...); status != exitUsage || stdout != "" || !strings.Contains(stderr, "bash, zsh") {
+			t.Errorf("dmutex %q: status %d, %q, %q", args, status, stdout, stderr)
+		}
+	}
+}
+
 func wantWidth(t *testing.T, text string, columns int) {
 	t.Helper()
 	for line := range strings.SplitSeq(text, "\n") {

@@ -67,25 +67,44 @@ func actionsText(c *status.Cluster) string {
 	}
 	var b strings.Builder
 	add := func(state status.MemberState, format string) {
-		var names []string
-		for i := range c.Members {
-			m := &c.Members[i]
-			isRemoved := len(c.Membership.Voters) > 0 && !slices.Contains(c.Membership.Voters, m.Name)
-			if m.State == state && !isRemoved {
-				names = append(names, m.Name)
-			}
-		}
-		if names != nil {
+		if names := neededVoters(c, state); names != nil {
 			b.WriteString(line("To do: "+format, strings.Join(names, ", ")))
 		}
 	}
-	add(status.StateDown, "start the agent or repair the network on %s; for a lost host, see docs/MEMBERS.md")
+	hasJoined := c.Membership.Role != status.RoleLearner || c.Membership.Version > 0
+	isDown := hasJoined && neededVoters(c, status.StateDown) != nil
+	answers := func(m status.Member) bool { return !m.Self && m.State != status.StateDown }
+	if isDown && !slices.ContainsFunc(c.Members, answers) {
+		b.WriteString("To do: check the network of this host, because no other member answers\n")
+	}
+	add(status.StateDown, "start the agent or repair the network on %s")
+	if isDown {
+		b.WriteString("If a host is lost, see " + SourceURL + "docs/MEMBERS.md\n")
+	}
 	add(status.StateUnreachable, "repair the network between this agent and %s")
 	add(status.StateMismatch, `compare the output of "dmutex agent --check" here and on %s`)
-	if !c.Ready {
+	pending := strings.Join(c.Membership.Pending, "; ")
+	isPending := pending != "" && strings.HasSuffix(c.Reason, pending) // The pending steps follow.
+	if !c.Ready && !isPending {
 		b.WriteString(line("Not ready: %s", c.Reason))
 	}
 	return b.String()
+}
+
+// neededVoters returns the voters that are in a state. It omits those that the operator has deleted
+// from the agent's peers, unless locks are unavailable. The peers of a client may be out of date.
+func neededVoters(c *status.Cluster, state status.MemberState) []string {
+	var names []string
+	for i := range c.Members {
+		m := &c.Members[i]
+		_, isPeer := c.Peers[m.Name]
+		isLeaving := !isPeer && c.Available && c.Membership.Role == status.RoleVoter
+		isRemoved := len(c.Membership.Voters) > 0 && !slices.Contains(c.Membership.Voters, m.Name)
+		if m.State == state && !isLeaving && !isRemoved {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 // protocolText renders the details of the members, their configuration and their tree.

@@ -32,10 +32,16 @@ func clusterWith(prefix string, states ...status.MemberState) *status.Cluster {
 
 func TestStatusLeadsWithWhatToDo(t *testing.T) {
 	const up, down = status.StateUp, status.StateDown
+	const lostHost = "If a host is lost, see https://github.com/treequorum/dmutex/blob/main/docs/MEMBERS.md\n"
 	removed := clusterWith("", up, up, down)
 	removed.Membership.Voters = []string{"a", "b"}
 	refusing := clusterWith("", status.StateMismatch)
 	refusing.Refusal = "of a reason"
+	leaving := clusterWith("", up, up, down)
+	delete(leaving.Peers, "c")
+	founding := clusterWith("", status.StateJoining, status.StateJoining, down)
+	founding.Membership = status.Membership{Role: status.RoleLearner, Pending: []string{"the first start waits for c"}}
+	founding.Reason = "this member is not a settled voter yet: the first start waits for c"
 	for _, test := range []struct {
 		cluster *status.Cluster
 		want    string // the lines between the summary and the first empty line
@@ -43,7 +49,11 @@ func TestStatusLeadsWithWhatToDo(t *testing.T) {
 		{clusterWith("", up, up, up), ""},
 		{removed, ""},
 		{refusing, ""},
-		{clusterWith("", up, down, up), "To do: start the agent or repair the network on b; for a lost host, see docs/MEMBERS.md\n"},
+		{leaving, ""},
+		{founding, "To do: start the agent or repair the network on c\nPending: the first start waits for c\n"},
+		{clusterWith("", up, down, up), "To do: start the agent or repair the network on b\n" + lostHost},
+		{clusterWith("", up, down, down), "To do: check the network of this host, because no other member answers\n" +
+			"To do: start the agent or repair the network on b, c\n" + lostHost + "Not ready: no quorum\n"},
 		{clusterWith("", up, status.StateUnreachable, status.StateMismatch), "To do: repair the network between this agent and b\n" +
 			"To do: compare the output of \"dmutex agent --check\" here and on c\nNot ready: no quorum\n"},
 	} {

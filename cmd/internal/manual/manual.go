@@ -52,7 +52,6 @@ func WritePages(dir string) error {
 		cmd.Flags().VisitAll(func(flag *pflag.Flag) { flag.Hidden = true }) // The description has them.
 		if cmd.Name() == "completion" {                                     // One page covers all shells.
 			cmd.RemoveCommand(cmd.Commands()...)
-			cmd.Run = func(*cobra.Command, []string) {}
 		}
 	}
 	return doc.GenManTree(root, &doc.GenManHeader{Section: "1", Source: "dmutex"}, dir)
@@ -67,7 +66,11 @@ func description(cmd *cobra.Command) string {
 	case "agent":
 		page += "\n## SETTINGS\n\n" + text("settings") + "\n" + settingNames()
 	}
-	return page + "\n## EXIT STATUS\n\n" + tablesAsLists(exitStatuses(cmd))
+	page += "\n## EXIT STATUS\n\n" + tablesAsLists(exitStatuses(cmd))
+	if strings.Contains(page, "docs/") {
+		page += "\n## GUIDES\n\nThe paths that begin with docs/ are relative to this address:\n\n`" + cli.SourceURL + "`\n"
+	}
+	return page
 }
 
 // settingNames lists the key and the variable of each setting. The options describe their meanings.

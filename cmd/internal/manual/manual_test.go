@@ -47,7 +47,10 @@ func TestPagesHaveTheTextsAndAllFlags(t *testing.T) {
 		return string(text)
 	}
 	for _, cmd := range cli.NewCommand(cli.Streams{}).Commands() {
-		page("dmutex-" + cmd.Name()) // The help of each command refers to its page.
+		text := page("dmutex-" + cmd.Name()) // The help of each command refers to its page.
+		if strings.Contains(text, "docs/") != strings.Contains(text, cli.SourceURL) {
+			t.Errorf("the page of %s must say where the guides are if, and only if, it names one", cmd.Name())
+		}
 	}
 	for name, phrases := range map[string][]string{
 		"dmutex-lock":  {`.TH "DMUTEX-LOCK" "1"`, "Neither readers nor writers starve", "DMUTEX_SLOT", "--busy-status N", ".TP\n124\n", "dmutex(1)"},
