@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -63,6 +66,8 @@ func newDemoCommand(status *int) *cobra.Command {
 
 // run runs the demo and returns its verdict. It leaves no process behind.
 func (d *demoCommand) run(ctx context.Context, in io.Reader, out io.Writer) (err error) {
+	// A write to a closed pipe must fail instead of ending the process before its cleanup.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	f, err := newFleet(demo.FleetConfig(d.nodes), newClusterName("demo"))
 	if err != nil {
 		return err

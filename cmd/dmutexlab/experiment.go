@@ -19,10 +19,14 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// runExperiment calls experiment with a context that SIGINT and SIGTERM cancel. It prints the
-// experiment's error, if any, and returns the exit status.
+// runExperiment calls experiment with a context that SIGINT, SIGTERM and SIGHUP cancel. It prints
+// the experiment's error, if any, and returns the exit status.
 func runExperiment(cmd *cobra.Command, experiment func(context.Context) error) int {
-	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // An experiment under nohup must outlive its terminal.
+		signals = append(signals, syscall.SIGHUP)
+	}
+	ctx, stop := signal.NotifyContext(cmd.Context(), signals...)
 	defer stop()
 	err := experiment(ctx)
 	if err == nil {

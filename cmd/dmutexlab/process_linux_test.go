@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -159,8 +160,8 @@ func TestAgentExitsWhenItsInputCloses(t *testing.T) {
 	}
 }
 
-// startAndAwait starts cmd and returns when it has printed a line that contains text.
-func startAndAwait(t testing.TB, cmd *exec.Cmd, text string) {
+// startAndAwait starts cmd and returns its output when it has printed a line that contains text.
+func startAndAwait(t testing.TB, cmd *exec.Cmd, text string) io.Closer {
 	t.Helper()
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -172,10 +173,11 @@ func startAndAwait(t testing.TB, cmd *exec.Cmd, text string) {
 	}
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		if strings.Contains(lines.Text(), text) {
-			return
+			return out
 		}
 	}
 	t.Fatalf("%v ended without printing %q", cmd.Args, text)
+	return nil
 }
 
 // childrenOf lists the live children of pid.
@@ -212,7 +214,7 @@ func TestDemoLeavesNoAgentBehind(t *testing.T) {
 	for _, tc := range []struct {
 		sig    syscall.Signal
 		status int // The status is -1 if the signal kills the process.
-	}{{syscall.SIGINT, 130}, {syscall.SIGTERM, 130}, {syscall.SIGKILL, -1}} {
+	}{{syscall.SIGINT, 130}, {syscall.SIGTERM, 130}, {syscall.SIGHUP, 130}, {syscall.SIGKILL, -1}} {
 		t.Run(tc.sig.String(), func(t *testing.T) {
 			t.Parallel()
 			cmd := lab(t, "demo", "--nodes", "3", "--for", "60s")
@@ -235,6 +237,21 @@ func TestDemoLeavesNoAgentBehind(t *testing.T) {
 			}
 			awaitDeath(t, children)
 		})
+	}
+}
+
+// The demo removes its state directories if its reader exits early, as in "dmutexlab demo | head".
+func TestDemoCleansUpAfterItsReaderExits(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	cmd := lab(t, "demo", "--nodes", "3", "--for", "10m")
+	cmd.Env = append(cmd.Env, "TMPDIR="+dir)
+	startAndAwait(t, cmd, "holds the lock").Close()
+	timeout := time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() })
+	defer timeout.Stop()
+	_ = cmd.Wait() // The exit status is checked below.
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 || cmd.ProcessState.ExitCode() != exitInterrupted {
+		t.Errorf("the demo ended with %v, and left %v behind (%v)", cmd.ProcessState, left, err)
 	}
 }
 

@@ -9,15 +9,20 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 )
 
-// Print is like [Run], but writes one line to out for each event, and then the result.
+// Print is like [Run], but writes one line to out for each event, and then the result. It ends
+// with [chaos.ErrInterrupted] if it cannot write an event, as after its reader has exited.
 func Print(ctx context.Context, f *fleet.Fleet, o chaos.DemoOptions, out io.Writer) (*Result, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	s := newStory(f.Nodes(), o.For)
 	fmt.Fprintf(out, "%s.\n%s\n\n", s.title(), idea)
 	result, err := Run(ctx, f, o, func(e chaos.Event) {
 		printed := len(s.lines)
 		s.add(e)
 		for _, l := range s.lines[printed:] {
-			fmt.Fprintln(out, l.clock()+l.text)
+			if _, err := fmt.Fprintln(out, l.clock()+l.text); err != nil {
+				cancel()
+			}
 		}
 	})
 	if err != nil {
