@@ -7,8 +7,9 @@ import (
 	"io"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"unicode"
+
+	"github.com/clipperhouse/displaywidth"
 )
 
 // Escape replaces unprintable characters and invalid UTF-8 by Go escape sequences. Names and labels
@@ -37,20 +38,22 @@ const columnGap = 2
 
 // Table aligns rows of cells in columns. It escapes every cell in place.
 func Table(rows [][]string) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, columnGap, ' ', 0)
+	widths := make(map[int]int) // The width of each column.
 	for _, row := range rows {
 		for i, cell := range row {
 			row[i] = Escape(cell)
+			widths[i] = max(widths[i], displaywidth.String(row[i]))
 		}
-		fmt.Fprintln(w, strings.Join(row, "\t"))
 	}
-	_ = w.Flush() // Writing to a strings.Builder cannot fail.
-	lines := strings.Split(b.String(), "\n")
-	for i := range lines {
-		lines[i] = strings.TrimRight(lines[i], " ")
+	var b strings.Builder
+	for _, row := range rows {
+		var line strings.Builder
+		for i, cell := range row {
+			line.WriteString(cell + strings.Repeat(" ", widths[i]-displaywidth.String(cell)+columnGap))
+		}
+		b.WriteString(strings.TrimRight(line.String(), " ") + "\n")
 	}
-	return strings.Join(lines, "\n")
+	return b.String()
 }
 
 // IsTerminal reports whether w is a terminal.

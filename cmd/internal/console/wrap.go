@@ -1,32 +1,44 @@
 package console
 
 import (
+	"cmp"
 	"slices"
 	"strings"
-	"unicode/utf8"
+
+	"github.com/clipperhouse/displaywidth"
 )
 
-// Wrap breaks a line into lines of at most width characters. It breaks at spaces, and within a
-// word only if the word is longer than a line. The result has at least one line.
+// Wrap breaks a line into lines of at most width columns of a terminal. It breaks at spaces, and
+// within a word only if the word is longer than a line. The result has at least one line.
 func Wrap(line string, width int) []string {
 	var lines []string
-	rest := []rune(line)
-	for len(rest) > width {
-		end := width
-		for end > 0 && rest[end] != ' ' {
-			end--
-		}
-		if end == 0 {
-			end = width
-		}
-		lines = append(lines, strings.TrimRight(string(rest[:end]), " "))
-		rest = []rune(strings.TrimLeft(string(rest[end:]), " "))
+	for displaywidth.String(line) > width {
+		end := lineEnd(line, width)
+		lines = append(lines, strings.TrimRight(line[:end], " "))
+		line = strings.TrimLeft(line[end:], " ")
 	}
-	return append(lines, string(rest))
+	return append(lines, line)
 }
 
-// FitTable is like [Table], but no line has more than width characters. It narrows columns,
-// and continues their cells on further lines. All rows must have the same length.
+// lineEnd returns the index at which to break a line that is too long. At least one character
+// precedes the index.
+func lineEnd(line string, width int) int {
+	var end, space int
+	for characters := displaywidth.StringGraphemes(line); characters.Next(); {
+		if characters.Value() == " " {
+			space = end
+		}
+		width -= characters.Width()
+		if width < 0 && end > 0 {
+			break
+		}
+		end += len(characters.Value())
+	}
+	return cmp.Or(space, end)
+}
+
+// FitTable is like [Table], but no line is wider than width. It narrows columns, and continues
+// their cells on further lines. All rows must have the same length.
 func FitTable(rows [][]string, width int) string {
 	widths := columnWidths(rows, width)
 	var lines [][]string
@@ -51,9 +63,9 @@ func columnWidths(rows [][]string, width int) []int {
 	cells := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i, cell := range row {
-			cells[i] = max(cells[i], utf8.RuneCountInString(Escape(cell)))
+			cells[i] = max(cells[i], displaywidth.String(Escape(cell)))
 			for word := range strings.FieldsSeq(Escape(cell)) {
-				words[i] = max(words[i], utf8.RuneCountInString(word))
+				words[i] = max(words[i], displaywidth.String(word))
 			}
 		}
 	}
