@@ -194,7 +194,7 @@ func (p *tab) await(what, expression string) time.Duration {
 	began := time.Now()
 	for !p.is(expression) {
 		if time.Since(began) > patience {
-			p.t.Fatalf("not within %v: %s (%s)", patience, what, expression)
+			stall.Timing(p.t).Fatalf("not within %v: %s (%s)", patience, what, expression)
 		}
 		time.Sleep(pollInterval)
 	}

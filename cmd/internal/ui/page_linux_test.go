@@ -346,7 +346,7 @@ func testNarrow(t testing.TB, browser chromium) {
 		if !p.is(noSideways) {
 			t.Errorf("%d members: the page is %s px wide", n, p.text("document.documentElement.scrollWidth"))
 		}
-		if clipped := p.text(`[...document.querySelectorAll("body *:not(svg, svg *, #tree, .skip, .spoken, .what, .track *, #axis, thead, thead *)")].filter((e) => e.scrollWidth > e.clientWidth + 1 && e.clientWidth > 0).map((e) => e.outerHTML.slice(0, 80)).join()`); clipped != "" {
+		if clipped := p.text(`[...document.querySelectorAll("body *:not(svg, svg *, #tree, .skip, .spoken, .track *, #axis, thead, thead *)")].filter((e) => e.scrollWidth > e.clientWidth + 1 && e.clientWidth > 0).map((e) => e.outerHTML.slice(0, 80)).join()`); clipped != "" {
 			t.Errorf("%d members: clipped: %s", n, clipped)
 		}
 		if fits := p.is(`document.querySelector("#tree").scrollWidth <= document.querySelector("#tree").clientWidth`); fits != (n <= 15) {
