@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -250,5 +252,17 @@ x is held by c (c:80), fencing token 7, acquired 1h0m0s earlier`
 	}
 	if !slices.Equal(summaries, wantSummaries) {
 		t.Errorf("got the summaries %q, want %q", summaries, wantSummaries)
+	}
+}
+
+// The history recognizes three events of the node by their wording.
+func TestSpecialMessagesExist(t *testing.T) {
+	for message, file := range map[string]string{
+		silentMember: "monitor.go", omittedHolders: "event.go", bootstrapHint: "loop_problems.go",
+	} {
+		source, err := os.ReadFile(filepath.Join("../../../dmutex", file))
+		if err != nil || !strings.Contains(string(source), `"`+message) {
+			t.Errorf("no message in dmutex/%s begins with %q (error: %v)", file, message, err)
+		}
 	}
 }

@@ -29,6 +29,8 @@ import (
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 const (
