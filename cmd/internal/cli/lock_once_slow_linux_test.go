@@ -19,12 +19,14 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
-// cronLine returns the command that the help of lock shows for cron, with the given programs.
+// cronLine returns the command that the README shows for cron, with the given programs.
 func cronLine(t testing.TB, dmutex, backup string) string {
 	t.Helper()
-	_, line, ok := strings.Cut(newLockCommand(Streams{}).Example, "\n  0 3 * * *  root  dmutex ")
-	if !ok || !strings.Contains(line, "/usr/local/bin/backup") {
-		t.Fatalf("the help shows no line for cron: %q", line)
+	readme, err := os.ReadFile("../../../README.md")
+	_, line, _ := strings.Cut(string(readme), "\n0 3 * * *  root  dmutex ")
+	line, _, _ = strings.Cut(line, "\n")
+	if !strings.Contains(line, "/usr/local/bin/backup") {
+		t.Fatalf("the README shows no line for cron: %q (error: %v)", line, err)
 	}
 	line = strings.Replace(line, "--once daily", "--once ever", 1) // The test may run at midnight.
 	return dmutex + " " + strings.ReplaceAll(line, "/usr/local/bin/backup", backup)
