@@ -8,7 +8,14 @@ import (
 	"os"
 	"syscall"
 	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
+
+func TestMain(m *testing.M) {
+	stall.FindUtilities()
+	os.Exit(m.Run())
+}
 
 func script(t *testing.T, text string) record {
 	t.Chdir(t.TempDir())

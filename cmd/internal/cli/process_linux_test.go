@@ -39,6 +39,7 @@ func TestMain(m *testing.M) {
 		}
 	}
 	stall.CatchIgnored()
+	stall.FindUtilities()
 	stall.RaiseParallel()
 	os.Exit(m.Run())
 }

@@ -19,6 +19,7 @@ func TestMain(m *testing.M) {
 	switch {
 	case os.Getenv(fleet.ProgramVariable) == "":
 		stall.CatchIgnored()
+		stall.FindUtilities()
 		os.Exit(m.Run())
 	case len(os.Args) == 3 && os.Args[1] == workArgument:
 		work(os.Args[2])

@@ -51,6 +51,7 @@ func TestMain(m *testing.M) {
 	switch mode {
 	case "":
 		stall.CatchIgnored()
+		stall.FindUtilities()
 		stall.RaiseParallel()
 		os.Exit(m.Run())
 	case modeRun:

@@ -13,9 +13,16 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 const patience = 30 * time.Second
+
+func TestMain(m *testing.M) {
+	stall.FindUtilities()
+	os.Exit(m.Run())
+}
 
 // manager plays systemd for a Relay, and sends the messages of the command.
 type manager struct {
