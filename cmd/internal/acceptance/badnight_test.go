@@ -34,7 +34,7 @@ type badNight struct {
 	runs   int
 	h1     outcome
 	rest   [2]outcome // The outcomes of h2 and h3, in the order of their statuses.
-	states string     // The runs in "dmutex jobs NAME", oldest first.
+	states string     // The runs in "dmutex jobs NAME", oldest first. A "|" separates alternatives.
 }
 
 func badNights() map[string]badNight {
@@ -67,7 +67,9 @@ func badNights() map[string]badNight {
 		"most disks are full": {before: (*site).fillDisks, h1: full, rest: [2]outcome{full, full}},
 		"the disks fill up during the job": {
 			during: func(s *site, _ *program) { s.fillDisks() },
-			runs:   1, h1: outcome{0, "may run again"}, rest: [2]outcome{full, full}, states: "unknown",
+			runs:   1, h1: outcome{0, "may run again"}, rest: [2]outcome{full, full},
+			// Only h1 has stored the success. A list shows it if h1 is in the majority that answers.
+			states: "unknown|succeeded",
 		},
 		"a caller is late": {late: true, runs: 1, states: "succeeded"},
 	}
@@ -138,7 +140,8 @@ func (n *badNight) run(s *site) {
 		expect(s.t, right, "the caller exits with %d, and prints %q", p.Status(), p.output())
 	}
 	runs, states := len(journal.entries(s.t)), s.jobStates("h2")
-	expect(s.t, runs == n.runs && states == n.states, "the job has run %d times, and dmutex jobs shows %q", runs, states)
+	possible := slices.Contains(strings.Split(n.states, "|"), states)
+	expect(s.t, runs == n.runs && possible, "the job has run %d times, and dmutex jobs shows %q", runs, states)
 }
 
 // jobStates returns the states of the runs that "dmutex jobs nightly" shows, oldest first.
