@@ -41,7 +41,7 @@ export function arrange({ history, cluster, runs, selected, filter }) {
   };
 }
 
-// windowOf returns the time that the lanes cover. It is less than an hour only while the agent is young.
+// windowOf returns the time that the lanes cover. It is less than an hour only soon after a start.
 function windowOf(uptime) {
   const unit = uptime > 10 * MINUTE ? 5 * MINUTE : MINUTE;
   return Math.min(HOUR, (Math.floor(uptime / unit) + 1) * unit);
