@@ -46,6 +46,7 @@ type lease struct {
 
 	// These fields are set once the lock is held.
 	held             proxy.Lease
+	adoptedAt        time.Duration   // When held was set, as a reading of ServerConfig.Clock.
 	stopNotify       func() bool     // It cancels the callback that runs when the node's lease ends.
 	reported         bool            // A response has told the caller that it holds the lock.
 	reportedStepDown status.StepDown // The request to step down in the latest response.
@@ -202,6 +203,7 @@ func (l *lease) stopWaiting() {
 // caller must hold l.mu.
 func (l *lease) adopt(held proxy.Lease) {
 	l.held = held
+	l.adoptedAt = l.server.cfg.Clock()
 	l.terms.TTL = cmp.Or(l.terms.TTL, l.server.ttl()) // A client may have learned its TTL only now.
 	if !l.terms.Shared && held.Slot() == 0 {
 		l.server.leases.setExclusive(l)

@@ -101,7 +101,11 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 	if !l.reported {
 		l.terms.Expires = 0
 	}
-	l.extend(l.shortTTL())
+	// A caller that keeps repeating the call does not receive the responses in time. It cannot use
+	// the lock, so it must not keep it.
+	if !l.reported || s.cfg.Clock() < l.adoptedAt+s.ttl() {
+		l.extend(l.shortTTL())
+	}
 	response := l.report()
 	response.Secret = secret + l.secretSuffix()
 	response.ValueSecret = derive(name, secret) + l.secretSuffix()
