@@ -35,6 +35,10 @@ var (
 	// changes. With several agents, an error matches ErrTLS only if TLS has failed with every
 	// agent.
 	ErrTLS = errors.New("dmutex: caller and agent disagree about TLS")
+	// ErrTooSlow means that the agent has granted the lock, but that its responses arrive too late to
+	// keep a lease. That happens if a round trip takes more than a third of the lease TTL. The error
+	// is an [*UnreachableError], and the lock has been released.
+	ErrTooSlow = errors.New("it responds too slowly")
 	// ErrUnlocked is the cause of a lease's context after [Lease.Unlock].
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")
 )
@@ -141,7 +145,7 @@ func (e *UnreachableError) Error() string {
 		return fmt.Sprintf("no agent answers at %s within %v: it is stopped, overloaded or partitioned, "+
 			"or another program listens there (is it the members' port?)", e.Addr, e.Timeout)
 	}
-	if errors.Is(e.Err, ErrRotating) {
+	if errors.Is(e.Err, ErrRotating) || errors.Is(e.Err, ErrTooSlow) {
 		return fmt.Sprintf("cannot use the agent at %s: %v", e.Addr, e.Err)
 	}
 	if errors.Is(e.Err, ErrTLS) {
@@ -200,11 +204,12 @@ func isTemporary(err error) bool {
 		return true
 	}
 	_, unreachable := errors.AsType[*UnreachableError](err)
-	return unreachable && !errors.Is(err, ErrTLS)
+	return unreachable && !errors.Is(err, ErrTLS) && !errors.Is(err, ErrTooSlow)
 }
 
 // isAgentFault reports whether another agent may succeed with a call that has failed with err.
 func isAgentFault(err error) bool {
 	code := CodeOf(err)
-	return isTemporary(err) || errors.Is(err, ErrTLS) || code == CodeNoQuorum || code == CodeConfigMismatch || code == codeWaiting
+	_, unreachable := errors.AsType[*UnreachableError](err)
+	return unreachable || isTemporary(err) || code == CodeNoQuorum || code == CodeConfigMismatch || code == codeWaiting
 }

@@ -30,6 +30,7 @@ func (a *acquisition) moveTo(to agent) {
 	}
 	a.agent = to
 	a.promoted = false
+	a.wasted = 0
 	a.movedAt = time.Now()
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -88,7 +89,9 @@ type Options struct {
 // tries each of them before it gives up.
 //
 // The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrBusy] if
-// MaxWait passed while another caller held the lock.
+// MaxWait passed while another caller held the lock, and [ErrTooSlow] if the agent's responses
+// arrive too late to keep a lease. A lock that is granted at the end of MaxWait can prolong the
+// call by the round trips that confirm it.
 func (c *Client) Lock(ctx context.Context, name string, opts Options) (*Lease, error) {
 	return (&acquisition{client: c, name: name, opts: opts, start: time.Now()}).run(ctx)
 }
@@ -114,6 +117,10 @@ type acquisition struct {
 	pinned bool  // LockAll holds earlier locks at this agent, so the request must stay there.
 	failed round // The failures in the current round through the agents.
 
+	beganAgain bool          // An earlier lease of this call has ended before the caller received it.
+	stale      *Lease        // The lease of the previous call, if it has arrived too late to be used.
+	wasted     time.Duration // How long this agent has held the lock in vain. See checkRepetition.
+
 	// The local agent and the remote agents have different secrets. A withdrawal from a remote agent
 	// thus cannot affect the request that a restarted local agent has kept in the queue.
 	otherSecret string
@@ -127,6 +134,8 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 	a.secret = rand.Text()
 	a.otherSecret = rand.Text()
 	for {
+		stale := a.stale
+		began := time.Now()
 		lease, err := a.poll(ctx)
 		if lease != nil {
 			lease.start(ctx)
@@ -134,6 +143,9 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 				go lease.keepConfirming()
 			}
 			return lease, nil
+		}
+		if stale != nil && ctx.Err() == nil {
+			err = a.checkRepetition(ctx, stale.ttl, time.Since(began), err)
 		}
 		if err != nil && ctx.Err() == nil {
 			if err := a.handleFailure(ctx, err); err != nil {
@@ -150,6 +162,7 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 // poll makes one acquire call. It returns neither a lease nor an error if the call must be
 // repeated.
 func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
+	a.stale = nil
 	if a.agent == (agent{}) {
 		to, err := a.client.choose(ctx, &a.failed, a.timeout())
 		if err != nil {
@@ -175,14 +188,44 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	}
 	lease := newLease(a, &response)
 	if fresh := lease.update(&response, sent); !fresh {
-		// The lease's reported validity has mostly passed, because the call waited or this process
-		// was paused. Repeating the acquire call renews the lease.
+		// The lease's reported validity has mostly passed, because the call waited, this process
+		// was paused, or the link is slow. Repeating the acquire call renews the lease.
+		a.stale = lease
 		if response.ValidMS == 0 {
 			sleep(ctx, retryPause)
 		}
 		return nil, nil
 	}
 	return lease, nil
+}
+
+// checkRepetition handles a call that was to renew a stale lease, but has yielded no usable one. It
+// returns err, unless such calls have taken half a lease TTL. It then releases the lock, and
+// returns the reason. One slow call may be an accident, so it counts only as a third of the TTL
+// while the caller may still wait.
+func (a *acquisition) checkRepetition(ctx context.Context, ttl, took time.Duration, err error) error {
+	lost := errors.Is(err, ErrLost) && reasonOf(err) != ReasonForced
+	if a.stale == nil && !lost && !(attempt{a.agent, err}).timedOut() {
+		return err
+	}
+	counted := took
+	if a.remainingWait() > 0 {
+		counted = min(took, ttl/3)
+	}
+	a.wasted += counted
+	if a.wasted <= ttl/2 {
+		return err
+	}
+	a.withdraw(ctx, a.agent, a.secret)
+	a.secret = rand.Text()
+	a.stale = nil
+	if took < ttl/8 { // The link is fast enough, so the lease had almost no validity.
+		return &Error{Code: CodeNoQuorum, Message: `the members do not extend the new lease, so the lock was released; check "dmutex members"`}
+	}
+	a.client.agents.noteSilence(a.agent)
+	return &UnreachableError{Addr: a.agent.String(), Err: fmt.Errorf(
+		"%w: a response took %v, and the lease TTL is %v, so the lock was released; use a nearer agent or a longer ttl",
+		ErrTooSlow, took.Round(time.Millisecond), ttl)}
 }
 
 // handleWaiting handles the response that the request is still queued. It returns that response as
@@ -261,7 +304,7 @@ func (c *Client) pollTimeout() time.Duration {
 func (a *acquisition) handleFailure(ctx context.Context, err error) error {
 	switch {
 	case a.agent == (agent{}): // No agent is left in this round.
-	case a.canFailOver(ctx, err):
+	case a.canFailOver(ctx, err), a.pinned && attempt{a.agent, err}.timedOut():
 		a.failed = append(a.failed, attempt{a.agent, err})
 		a.leave(ctx, err)
 		if a.pinned {
@@ -305,7 +348,7 @@ func (a *acquisition) mayRetry(err error) bool {
 	elapsed := time.Since(a.start)
 	switch {
 	case errors.Is(err, ErrLost): // A forced unlock is an operator's decision, so it is final.
-		return reasonOf(err) != ReasonForced
+		return reasonOf(err) != ReasonForced && a.mayBeginAgain()
 	case CodeOf(err) == codeWaiting:
 		return true
 	case !isTemporary(err):
@@ -318,6 +361,10 @@ func (a *acquisition) mayRetry(err error) bool {
 	return a.client.responded.Load() || elapsed < startupPatience
 }
 
+// mayBeginAgain reports whether the call may make a new request, after a lease has ended that its
+// caller never received. If the call may not wait any longer, it has a second attempt but no third.
+func (a *acquisition) mayBeginAgain() bool { return !a.beganAgain || a.remainingWait() > 0 }
+
 func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 	if a.opts.OnRetry != nil {
 		a.opts.OnRetry(err)
@@ -326,6 +373,7 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 	switch {
 	case errors.Is(err, ErrLost):
 		a.secret = rand.Text() // A secret is valid for only one lease.
+		a.beganAgain = true
 	case CodeOf(err) == CodeOverloaded, errors.Is(err, ErrRotating):
 		pause = overloadedPause
 	}

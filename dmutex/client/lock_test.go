@@ -109,6 +109,60 @@ func TestLockRetriesWhileTheAgentIsUnavailable(t *testing.T) {
 	})
 }
 
+func TestLockReleasesWhatItCannotUse(t *testing.T) {
+	const late = `lease valid_ms:2000,ttl_ms:3000`
+	play(t, []scenario{
+		{"after two slow repetitions", one, lock(Options{}), `
+			0-2400/1200 A x/acquire ...s1,poll_ms:2000} -> after 1200 ` + late + `
+			3600 A x/release {secret:s1} -> silent
+			3850 = unreachable(A, it responds too slowly: a response took 1.2s...) ErrTooSlow`},
+		{"not after one", one, lock(Options{}), `
+			0-2900/2900 A x/acquire ...s1,poll_ms:2000} -> after 2900 ` + late + `
+			5800 A x/acquire ...s1,poll_ms:2000} -> ` + late + `
+			5800 A x/release {secret:L} -> ok
+			5800 = <nil>`},
+		{"TryLock needs only one", one, tryLock, `
+			0-2000/2000 A x/acquire ... -> after 2000 ` + late + `
+			4000 A x/release {secret:s1} -> ok
+			4000 = unreachable(A, ...ErrTooSlow`},
+		{"also if each lease ends before its repetition arrives", one, lock(Options{}), `
+			0 A x/acquire ...s1,poll_ms:2000} -> after 4000 ` + late + `
+			4000 A x/acquire ...s1,poll_ms:2000} -> after 4000 not_held reason:"ttl"
+			8000 OnRetry not_held ttl ErrLost
+			8050 A x/acquire ...s2,poll_ms:2000} -> after 4000 ` + late + `
+			12050 A x/acquire ...s2,poll_ms:2000} -> after 4000 not_held reason:"ttl"
+			16050 A x/release {secret:s2} -> ok
+			16050 = unreachable(A, ...ErrTooSlow`},
+		{"it turns to the next agent", two, lock(Options{}), `
+			0-2400/1200 A x/acquire ...s1,poll_ms:2000} -> after 1200 ` + late + `
+			3600 A x/release {secret:s1} -> ok
+			3600 B x/acquire ...s2,poll_ms:2000} -> lease
+			3600 B x/release {secret:L} -> ok
+			3600 = <nil>`},
+		{"it does not blame a fast link", one, lock(Options{}), `
+			0-1550/50 A x/acquire ... -> lease valid_ms:0,ttl_ms:3000
+			1600 A x/release {secret:s1} -> ok
+			1600 = no_quorum`},
+		{"TryLock makes no third request", one, tryLock, `
+			0-50/50 A x/acquire ... -> not_held reason:"expired"
+			50 = not_held expired ErrLost`},
+		{"TryLockAll makes no third attempt", one, func(w *world) { w.returns(w.TryLockAll(w.ctx, map[string]Options{"a": {}, "b": {}})) }, `
+			0-10/10 A a/acquire ... -> lease valid_ms:10
+			0-10/10 A b/acquire ... -> silent
+			10-20/10 A b/release ... -> ok
+			10-20/10 A a/release {secret:L} -> ok
+			20 = [] not_held expired ErrLost`},
+		{"LockAll keeps no lock while the calls for the next one time out", one, lockAll(Options{}), `
+			0 A a/acquire ... -> lease
+			0 A b/acquire ... -> silent
+			25 A a/watch ... -> silent
+			5000 A b/release {secret:s2} -> ok
+			5000 A a/release {secret:L} -> ok
+			5050 A a/acquire ... -> busy
+			5050 = 0 busy ErrBusy <nil>`},
+	})
+}
+
 func TestLockTurnsToTheNextAgent(t *testing.T) {
 	play(t, []scenario{
 		{"at once and with the same secret if the agent has stopped", three, lock(Options{}), `

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -22,7 +23,9 @@ type Leases []*Lease
 // It acquires the locks one by one, sorted by name, so that callers cannot deadlock each other. If
 // a lock is lost or asked to step down while LockAll waits for a later one, LockAll releases all
 // locks and begins again. All leases come from one agent, so LockAll also begins again if it has to
-// turn to another agent. Each MaxWait counts from the call of LockAll.
+// turn to another agent. Each MaxWait counts from the call of LockAll. If it has passed, and
+// LockAll has already begun again, a further loss ends the call with an error that matches
+// [ErrLost].
 //
 // LockAll blocks and fails like [Client.Lock]. After an error, no lock is held. Otherwise the
 // caller must call [Leases.Unlock].
@@ -43,10 +46,12 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 	var failed round // A round through the agents continues when LockAll begins again.
 	names := slices.Sorted(maps.Keys(locks))
 	start := time.Now()
+	beganAgain := false
 	for len(held) < len(names) {
 		name := names[len(held)]
-		a := &acquisition{client: c, name: name, opts: locks[name], try: try, start: start, failed: failed}
+		a := &acquisition{client: c, name: name, opts: locks[name], try: try, start: start, failed: failed, beganAgain: beganAgain}
 		err := held.add(ctx, a)
+		turnsAway := len(a.failed) > len(failed) // Each agent is asked, whatever the time.
 		failed = a.failed
 		if err == nil {
 			continue
@@ -55,7 +60,12 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 		if !errors.Is(err, errEarlierLost) {
 			return nil, err
 		}
+		if !turnsAway && !a.mayBeginAgain() {
+			return nil, &Error{Code: CodeNotHeld, Reason: ReasonExpired, Message: fmt.Sprintf(
+				"a lease ended while the lock %q was being acquired, and no time is left to begin again; repeat the call", name)}
+		}
 		held = nil
+		beganAgain = beganAgain || !turnsAway
 	}
 	return held, nil
 }

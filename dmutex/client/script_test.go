@@ -215,7 +215,7 @@ func describe(err error) string {
 			text += " without a message"
 		}
 	}
-	for name, target := range map[string]error{"ErrBusy": ErrBusy, "ErrLost": ErrLost, "ErrMismatch": ErrMismatch, "ErrTLS": ErrTLS} {
+	for name, target := range map[string]error{"ErrBusy": ErrBusy, "ErrLost": ErrLost, "ErrMismatch": ErrMismatch, "ErrTLS": ErrTLS, "ErrTooSlow": ErrTooSlow} {
 		if errors.Is(err, target) {
 			text += " " + name
 		}
