@@ -82,9 +82,8 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 	case r.service != nil: // A standby also waits for an agent that has never responded.
 		opts.MaxWait = math.MaxInt64
 	}
-	waitIsOver := r.opts.wait != nil && opts.MaxWait == 0
 	lock := agent.LockAll
-	if r.opts.try || waitIsOver {
+	if r.waitIsOver() { // This comes after waitLeft, because a MaxWait of zero would mean no limit.
 		lock = agent.TryLockAll
 	}
 	locks := make(map[string]client.Options)
@@ -97,13 +96,29 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 		return refusal
 	}
 	if err != nil {
-		if failure, ok := errors.AsType[*client.Error](err); ok {
-			r.warnOfLimit(&failure.Waiting)
-		}
-		return agentError(err)
+		return r.explainFailure(err)
 	}
 	leases.attach(held)
 	return nil
+}
+
+// explainFailure returns how "dmutex lock" exits if it has not acquired the locks.
+func (r *lockRun) explainFailure(err error) error {
+	failure, ok := errors.AsType[*client.Error](err)
+	if !ok {
+		return agentError(err)
+	}
+	r.warnOfLimit(&failure.Waiting)
+	if errors.Is(err, client.ErrLost) && failure.Reason != client.ReasonForced {
+		return gaveUpBeforeStart(err)
+	}
+	return agentError(err)
+}
+
+// waitIsOver reports whether --try or --wait forbids any further wait.
+func (r *lockRun) waitIsOver() bool {
+	expired := r.opts.wait != nil && r.waitLeft() == 0
+	return r.opts.try || expired
 }
 
 // waitLeft returns the remaining time of --wait.
@@ -221,7 +236,7 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 		case !r.opts.requireToken:
 			r.warnOfEmptyToken(lease, tokenAdvice+" (--require-token waits for one)")
 			return nil
-		case r.opts.try, r.opts.wait != nil && r.waitLeft() == 0:
+		case r.waitIsOver():
 			return &exitError{status: exitUnavailable, err: fmt.Errorf("no fencing token for %s yet: %s", lease.Name(), tokenAdvice)}
 		case !reported && time.Since(acquired) >= silentWait:
 			reported = true

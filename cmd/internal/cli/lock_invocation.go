@@ -60,14 +60,29 @@ func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
 		}
 		defer r.service.Close()
 	}
-	for {
+	return r.runUntilStarted(ctx)
+}
+
+// runUntilStarted acquires the locks until work has begun under them. After the end of --wait, or
+// with --try, it makes a second attempt, but no third.
+func (r *lockRun) runUntilStarted(ctx context.Context) error {
+	for first := true; ; first = false {
 		err := r.acquireAndRun(ctx)
 		if _, again := errors.AsType[notStartedError](err); !again {
 			return err
 		}
+		if !first && r.waitIsOver() {
+			return gaveUpBeforeStart(err)
+		}
 		r.service.SetRole(systemd.Standby)
 		r.reportRetry(err)
 	}
+}
+
+// gaveUpBeforeStart returns the error for a lease that has ended unused, if the lock may not be
+// requested again.
+func gaveUpBeforeStart(loss error) error {
+	return &exitError{status: exitUnavailable, err: fmt.Errorf("%s; nothing has started under the lock", console.Escape(loss.Error()))}
 }
 
 // countTrue returns the number of conditions that are true.

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -130,13 +131,17 @@ func (s *leaseSet) weakest() *commandLease {
 }
 
 // awaitUsable blocks until the deadline is far enough away that a command would not be terminated
-// immediately. While members are down, a new lease can be short at first.
+// immediately. While members are down, a new lease can be short at first. Over a slow link it can
+// stay short, so awaitUsable gives up after one lease TTL.
 func (s *leaseSet) awaitUsable(ctx context.Context) error {
+	timeout := time.After(s.ttl())
 	for l := s.weakest(); l.Remaining() <= 2*s.grace; l = s.weakest() {
 		select {
 		case <-s.renewed:
 		case <-time.After(l.Remaining()):
 			return l.notStarted()
+		case <-timeout:
+			return notStartedError{fmt.Errorf("released %s, because its renewals arrive too late to run a command", l.Name())}
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -5,7 +5,12 @@ package cli
 import (
 	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -47,6 +52,53 @@ func TestSuspendedWaiterDoesNotBlockOthers(t *testing.T) {
 		patient.wantLine("ran")
 		patient.want(0)
 	})
+}
+
+// Over a slow link, "dmutex lock" either runs its command, or releases the lock and exits.
+func TestLockWithALimitEndsOverASlowLink(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		roundTrip time.Duration
+		validMS   string // It replaces the validity in each response, as if the agent's links were slow.
+		message   string
+	}{
+		"too slow for a lease":        {time.Second, "$1", "responds too slowly"},
+		"too slow to start a command": {300 * time.Millisecond, "1400", "nothing has started under the lock"},
+		"a lease that stays short":    {0, "900", "its renewals arrive too late"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			stall.Try(t, func(t testing.TB) {
+				_, address := startAgent(t, "--dev")
+				far := launch(t, slowProxy(t, address, test.roundTrip, test.validMS), "lock", "a", "--try", "--grace", "500ms", "--", "true")
+				far.want(exitUnavailable)
+				if !strings.Contains(far.stderr.String(), test.message) {
+					stall.Timing(t).Errorf("the messages lack %q: %s", test.message, &far.stderr)
+				}
+				launch(t, address, "lock", "a", "--wait", "20s", "--", "true").want(0)
+			})
+		})
+	}
+}
+
+// slowProxy returns the address of a proxy that delays the responses of an agent, and hides that the
+// agent has the caller's clock.
+func slowProxy(t testing.TB, address string, delay time.Duration, validMS string) string {
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
+	forward.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
+	forward.ModifyResponse = func(response *http.Response) error {
+		body, err := io.ReadAll(response.Body)
+		_ = response.Body.Close()
+		text := strings.Replace(string(body), "deadline_ns", "hidden", 1)
+		text = regexp.MustCompile(`"valid_ms":(\d+)`).ReplaceAllString(text, `"valid_ms":`+validMS)
+		response.Body = io.NopCloser(strings.NewReader(text))
+		response.Header.Del("Content-Length")
+		time.Sleep(delay)
+		return err
+	}
+	proxy := httptest.NewServer(forward)
+	t.Cleanup(proxy.Close)
+	return proxy.Listener.Addr().String()
 }
 
 func TestLockGivesUpOnASilentPort(t *testing.T) {
