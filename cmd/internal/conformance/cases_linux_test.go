@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -34,6 +35,14 @@ type faultCase struct {
 var cases = []faultCase{
 	{1, "a late response", 1, lateResponse},
 	{2, "a grant that arrives after its end", 1, staleGrant},
+	{2, "a slow link that can keep a lease", 1, func(r *trial) {
+		r.inject("", r.slowLink(400*time.Millisecond))
+		r.expect("lock 0", "ok")
+		r.expectHeldFor(3 * time.Second)
+	}},
+	{2, "a link that is too slow for a try", 1, func(r *trial) { tooSlow(r, "lock 0", 1300*time.Millisecond) }},
+	{2, "a link that is too slow for a long wait", 1, func(r *trial) { tooSlow(r, "lock 600", 1300*time.Millisecond) }},
+	{2, "a link that is slower than the validity", 1, func(r *trial) { tooSlow(r, "lock 0", 2600*time.Millisecond) }},
 	{3, "long work", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
 		r.expectHeldFor(6 * time.Second)
@@ -180,6 +189,17 @@ func staleGrant(r *trial) {
 	if r.answer() == "ok" {
 		r.t.Error("the client holds the lock together with its rival")
 	}
+}
+
+// tooSlow checks that a client releases a lock that it cannot keep, and names the reason.
+func tooSlow(r *trial, command string, roundTrip time.Duration) {
+	r.inject("", r.slowLink(roundTrip))
+	r.send(command)
+	if got := r.answer(); !strings.Contains(got, "responds too slowly") {
+		stall.Timing(r.t).Fatalf("%s: the client answers %q", command, got)
+	}
+	poll.Until(r.t, patience, "the client releases the lock", func() bool { return len(r.seen("release")) > 0 })
+	r.takeOver()
 }
 
 func lossByDeadline(r *trial, f fault) {

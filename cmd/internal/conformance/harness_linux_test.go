@@ -159,6 +159,16 @@ func (r *trial) loseResponse(c *call) {
 	disconnect(c)
 }
 
+// slowLink returns a fault that delays each request and each response by half of the round trip.
+func (r *trial) slowLink(roundTrip time.Duration) fault {
+	return func(c *call) {
+		time.Sleep(roundTrip / 2)
+		code, body := r.forward(c)
+		time.Sleep(roundTrip / 2)
+		r.respond(c, code, body)
+	}
+}
+
 // reply returns a fault that responds without asking the agent.
 func (r *trial) reply(code int, body string) fault {
 	return func(c *call) { r.respond(c, code, []byte(body)) }

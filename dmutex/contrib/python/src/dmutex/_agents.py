@@ -133,7 +133,7 @@ class Agents:
             limit = math.inf if patience is None else patience
             if limit > MAX_WAIT and not self._responded:
                 limit = STARTUP_PATIENCE
-            if now() - began >= limit:
+            if now() - began >= limit or best.code == "too_slow":  # A retry would block others.
                 raise best
             if not warned and now() - began > 2 * STARTUP_PATIENCE:
                 log.warning("still retrying: %s", best)

@@ -21,7 +21,7 @@ from ._agents import MAX_WAIT, POLL_MS, POLL_TIMEOUT, Agent, Agents, lock_path, 
 from ._clock import STEP, Latch, Stopwatch, now
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
 
-CALL_TIMEOUT = 1.0  # It limits one renewal or release.
+CALL_TIMEOUT = 1.0  # It limits one release, and one renewal unless the lease is long.
 TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailable agent.
 
 
@@ -58,6 +58,8 @@ class Session(threading.Thread):
         self._deadline = 0.0  # The lease is valid until this reading of now().
         self._patience = 0.0  # The same deadline, as a reading of the stopwatch.
         self._renew_at = 0.0
+        self._renew_limit = CALL_TIMEOUT
+        self._too_slow: UnavailableError | None = None  # Set after a late renewal of a new lease.
 
     def is_ending(self) -> bool:
         return self.ending.is_open or self.abandoned() or self.pid != os.getpid()
@@ -147,8 +149,9 @@ class Session(threading.Thread):
             except LockNotOwnedError:  # The lease has ended before the caller learned of it.
                 self._request = ""
             self._pause()
-        raise UnavailableError(f"the agent at {self.agent} has granted no valid lease in time: "
-                               'check "dmutex status"', "timeout")
+        raise self._too_slow or UnavailableError(
+            f'the agent at {self.agent} has granted no valid lease in time: check "dmutex status"',
+            "timeout")
 
     def _poll(self) -> dict[str, Any]:
         self._raise_if_canceled()
@@ -159,17 +162,39 @@ class Session(threading.Thread):
         return self._call("acquire", body, self._stopwatch.after(limit, self.is_ending))
 
     def _adopt(self, grant: dict[str, Any]) -> bool:
-        """Renew a new lease, because only that starts its TTL. Report whether it is valid."""
+        """Renew a new lease, because only that starts its TTL. Report whether it is usable."""
         self.grant = grant
         self._deadline = self._patience = 0.0
-        self._renew(self._stopwatch.after(POLL_TIMEOUT, self.is_ending))
-        return self._stopwatch.read() + 2 * STEP < self._patience and now() < self._deadline
+        began = self._stopwatch.read()
+        try:
+            self._renew(self._stopwatch.after(POLL_TIMEOUT, self.is_ending))
+        except (LockNotOwnedError, UnavailableError):
+            if (took := self._stopwatch.read() - began) > CALL_TIMEOUT:
+                self._note_late_renewal(took)
+            raise
+        took = self._stopwatch.read() - began
+        if began + 2 * took + 2 * STEP < self._patience:  # The next response is in time too.
+            return now() < self._deadline
+        self._note_late_renewal(took)
+        return False
+
+    def _note_late_renewal(self, took: float) -> None:
+        """Give up at the second late renewal. The first one may be an accident."""
+        again = self._too_slow is not None
+        error = UnavailableError(
+            f"the agent at {self.agent} responds too slowly to keep a lease (a renewal took "
+            f"{took:.1f} s), so the lock was released: use a nearer agent or a longer ttl",
+            "too_slow")
+        self._too_slow = None if again else error
+        if again:
+            raise error
 
     def _withdraw(self) -> None:
         """Leave the queue. If that fails, the agent drops the request within its lease TTL."""
+        limit = POLL_TIMEOUT if self.grant else 5 * STEP  # A renewed lease would last for its ttl.
         if self._request:
             with contextlib.suppress(LockError):
-                self._call("release", {"secret": self._request}, self._stopwatch.after(5 * STEP))
+                self._call("release", {"secret": self._request}, self._stopwatch.after(limit))
         self._request = ""
 
     def _renew(self, give_up: Callable[[], bool]) -> None:
@@ -180,6 +205,7 @@ class Session(threading.Thread):
         self._deadline = max(self._deadline, sent + valid)
         self._patience = max(self._patience, started + valid)
         self._renew_at = sent + valid / 8
+        self._renew_limit = max(CALL_TIMEOUT, valid / 2)
         if "step_down" in response:
             self.step_down.set()
 
@@ -192,7 +218,7 @@ class Session(threading.Thread):
         while not self.loss and not self.ending.step() and not self._must_stop():
             try:
                 if now() >= self._renew_at:
-                    self._renew(self._stopwatch.after(CALL_TIMEOUT, self._must_stop))
+                    self._renew(self._stopwatch.after(self._renew_limit, self._must_stop))
             except LockNotOwnedError as error:
                 self.lose(error)
             except Exception as error:  # The deadline stands, whatever has failed.
