@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 )
 
 // Leases are the leases that one call of [LockAll] or [TryLockAll] has acquired, in the order of
@@ -33,19 +34,21 @@ type Leases []*Lease
 // [Node.Do] can. While LockAll waits for a lock, it holds the earlier ones. If it loses an
 // earlier lock or is asked to step down from one, it releases all and starts again.
 //
-// Each lock keeps its options, so some locks may be [Shared]. [WithMaxWait] limits each wait for
-// its own lock, so use ctx to limit the whole call. [WithMaxHold] counts from when LockAll returns.
+// Each lock keeps its options, so some locks may be [Shared]. [WithMaxWait] limits the sum of the
+// waits for its own lock, so use ctx to limit the whole call. [WithMaxHold] counts from when
+// LockAll returns.
 //
 // LockAll returns [ErrInvalidUse] if it is given no lock, or the same name twice. Its other errors
 // are those of [Mutex.Lock]. After any error, none of the locks is held.
 func LockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
-	return lockAll(ctx, mutexes, (*Mutex).Lock)
+	return lockAll(ctx, mutexes, false)
 }
 
 // TryLockAll is like [LockAll], but uses [Mutex.TryLock]. If a lock is busy, TryLockAll releases
-// the locks that it has acquired, and returns a [BusyError] that names the busy lock.
+// the locks that it has acquired, and returns a [BusyError] that names the busy lock. It starts again
+// only once. If it loses a lock in its second attempt too, the error matches [ErrLost].
 func TryLockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
-	return lockAll(ctx, mutexes, (*Mutex).TryLock)
+	return lockAll(ctx, mutexes, true)
 }
 
 // Context returns a context that ends as soon as one of the leases ends. It is otherwise like
@@ -73,16 +76,17 @@ func (ls Leases) Unlock() error {
 	return errors.Join(errs...)
 }
 
-// lockFunc is Mutex.Lock or Mutex.TryLock.
-type lockFunc func(*Mutex, context.Context) (*Lease, error)
-
 // lockAll implements [LockAll] and [TryLockAll].
-func lockAll(ctx context.Context, mutexes []*Mutex, lock lockFunc) (Leases, error) {
+func lockAll(ctx context.Context, mutexes []*Mutex, try bool) (Leases, error) {
 	sorted := slices.SortedFunc(slices.Values(mutexes), func(a, b *Mutex) int { return cmp.Compare(a.name, b.name) })
 	if err := checkDistinct(sorted); err != nil {
 		return nil, err
 	}
-	for {
+	lock := lockWithinTotalWait()
+	if try {
+		lock = (*Mutex).TryLock
+	}
+	for first := true; ; first = false {
 		group := newLeaseGroup(ctx)
 		held, err := group.acquire(ctx, sorted, lock)
 		lost := !group.isHeld()
@@ -96,6 +100,27 @@ func lockAll(ctx context.Context, mutexes []*Mutex, lock lockFunc) (Leases, erro
 		if err != nil && !retry {
 			return nil, err
 		}
+		if try && lost && !first {
+			return nil, context.Cause(group.ctx)
+		}
+	}
+}
+
+// lockFunc acquires one lock.
+type lockFunc func(*Mutex, context.Context) (*Lease, error)
+
+// lockWithinTotalWait returns a function that is like [Mutex.Lock], except that all of its calls
+// for one lock share the time of [WithMaxWait].
+func lockWithinTotalWait() lockFunc {
+	waited := make(map[string]time.Duration)
+	return func(m *Mutex, ctx context.Context) (*Lease, error) {
+		limited := *m
+		if m.opts.maxWait > 0 {
+			limited.opts.maxWait = max(m.opts.maxWait-waited[m.name], time.Nanosecond)
+		}
+		began := time.Now()
+		defer func() { waited[m.name] += time.Since(began) }()
+		return limited.Lock(ctx)
 	}
 }
 

@@ -78,6 +78,25 @@ func TestLockAllStartsAgainIfAnEarlierLockIsLost(t *testing.T) {
 	})
 }
 
+func TestMaxWaitEndsALockAllThatKeepsStartingAgain(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		x, blocker := s.at("x"), mustLock(t, s.at("y").Mutex("q"))
+		defer mustUnlock(t, blocker)
+		failed := make(chan error, 1)
+		go func() {
+			failed <- errorOf(LockAll(t.Context(), x.Mutex("p"), x.Mutex("q", WithMaxWait(5*time.Second/2))))
+		}()
+		for range 3 {
+			time.Sleep(time.Second)
+			_, _ = s.at("a").ForceUnlock(t.Context(), "p", "", "operator") // At the end, nobody holds it.
+		}
+		if len(failed) == 0 {
+			t.Error("the call still waits after 3s")
+		}
+		wantError(t, <-failed, ErrBusy)
+	})
+}
+
 func TestContextOfLeasesEndsWithTheFirstLease(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		x := s.at("x")
