@@ -30,7 +30,8 @@ import (
 // it releases the lock. If f fails, or its host dies, the next caller makes another attempt. A
 // period has three attempts at most; see [WithAttempts]. After that, DoOnce returns
 // [ErrNoAttemptsLeft]. The first 80 bytes of f's error appear in [Node.Job]. The record survives
-// any crash or reboot, and expires 7 days after the end of the following period.
+// any crash or reboot, and expires 7 days after the end of the following period. A call with a
+// shorter period never makes it expire sooner.
 //
 // A call that has waited for the lock for a whole period, or for a day, logs one warning. The job
 // that holds the lock may hang; see [WithMaxHold]. The call fails after it has waited for 7 days.

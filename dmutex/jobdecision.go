@@ -23,6 +23,7 @@ import (
 //     limit keeps a lower one of its period, so that an omitted flag cannot repeat a job.
 //   - O5. An attempt is recorded before the job starts, and its result before the lock is released.
 //   - O6. Runs that only a wrong clock can have recorded are ignored, unless the period is "ever".
+//     They are deleted if that clock is wrong for all periods with which the job has run.
 //   - O7. A caller whose clock is wrong never runs the job. If its clock is behind and the job is
 //     not due, it only warns.
 //   - O8. A caller fails if it cannot read the record, or if the members' clocks disagree. It also
@@ -76,13 +77,26 @@ func (d *jobDecision) decide(stored Value) (status.BeginResponse, *Value, error)
 	case err != nil:
 		return status.BeginResponse{}, nil, err
 	case skips:
-		return status.BeginResponse{Last: last.status(), Warning: cmp.Or(behind, warning)}, d.lengthen(&record), nil
+		return status.BeginResponse{Last: last.status(), Warning: cmp.Or(behind, warning)}, keepLife(stored, d.lengthen(&record)), nil
 	case d.attemptsMade(&record) >= d.attemptsAllowed(&record): // O4
+		latest := d.runsInPeriod(&record)[0]
 		return status.BeginResponse{}, nil, fmt.Errorf("%w: for %q, attempt %d %v; "+
 			"to run it again, allow more attempts or forget the job",
-			ErrNoAttemptsLeft, d.name, record.Runs[0].Attempt, record.Runs[0].status())
+			ErrNoAttemptsLeft, d.name, latest.Attempt, latest.status())
 	}
-	return status.BeginResponse{Run: true, Warning: warning}, d.addAttempt(&record), nil
+	return status.BeginResponse{Run: true, Warning: warning}, keepLife(stored, d.addAttempt(&record)), nil
+}
+
+// keepLife returns next, which may be nil, with an expiry that is not earlier than that of stored.
+// The record may still be needed by callers with a longer period.
+func keepLife(stored Value, next *Value) *Value {
+	if next == nil || next.Expires.IsZero() || len(stored.Data) == 0 {
+		return next
+	}
+	if stored.Expires.IsZero() || stored.Expires.After(next.Expires) {
+		next.Expires = stored.Expires
+	}
+	return next
 }
 
 // reasonToSkip returns the run because of which the job is not due.
@@ -91,6 +105,9 @@ func (d *jobDecision) reasonToSkip(record *jobRecord) (storedRun, bool) {
 		later := !d.end.IsZero() && !run.asked().Before(d.end)
 		covers := !run.asked().Before(d.start) || run.began().After(d.request.Asked)
 		succeeded := covers && run.State == status.JobSucceeded
+		if d.isInFuture(run, d.clockLimit()) { // O6
+			continue
+		}
 		if later || succeeded { // O2, O3
 			return run, true
 		}
@@ -98,17 +115,22 @@ func (d *jobDecision) reasonToSkip(record *jobRecord) (storedRun, bool) {
 	return storedRun{}, false
 }
 
-// attemptsMade returns the number of runs in the caller's period. No later period has a run.
+// runsInPeriod returns the runs of the caller's period, if no later period has a run. Runs of
+// earlier periods can lie between them, because the callers' clocks and periods may differ.
+func (d *jobDecision) runsInPeriod(record *jobRecord) []storedRun {
+	return slices.DeleteFunc(slices.Clone(record.Runs), func(run storedRun) bool {
+		return run.asked().Before(d.start) || d.isInFuture(run, d.clockLimit())
+	})
+}
+
+// attemptsMade returns the number of runs in the caller's period.
 func (d *jobDecision) attemptsMade(record *jobRecord) int {
-	if len(record.Runs) == 0 || record.Runs[0].asked().Before(d.start) {
+	runs := d.runsInPeriod(record)
+	if len(runs) == 0 {
 		return 0
 	}
 	// The number of the latest run may stem from a shorter period, and the list may have been cut.
-	listed := slices.IndexFunc(record.Runs, func(run storedRun) bool { return run.asked().Before(d.start) })
-	if listed < 0 {
-		listed = len(record.Runs)
-	}
-	return max(record.Runs[0].Attempt, listed)
+	return max(runs[0].Attempt, len(runs))
 }
 
 // attemptsAllowed returns the caller's limit (O4).
@@ -127,6 +149,7 @@ func (d *jobDecision) addAttempt(record *jobRecord) *Value {
 	run := newStoredRun(d.host, d.attemptsMade(record)+1, d.request.Asked, d.request.Now)
 	record.Attempts = d.attemptsAllowed(record)
 	record.Lease = d.lease
+	record.Span = max(record.Span, int64(d.period.Span().Seconds()))
 	record.Runs = slices.Insert(record.Runs, 0, run)
 	return d.inOwnPeriod(record)
 }
@@ -167,18 +190,23 @@ func (d *jobDecision) endOfNextPeriod(t time.Time) time.Time {
 // clockLimit returns how much a wall clock may differ from the members' time.
 func (d *jobDecision) clockLimit() time.Duration { return d.period.Span() + jobClockSlack }
 
-// dropFutureRuns removes the runs of wrong clocks from the record, and returns a warning if there
-// were any (O6).
+// isInFuture reports whether a run is further ahead of the members' time than limit (O6).
+func (d *jobDecision) isInFuture(run storedRun, limit time.Duration) bool {
+	horizon := d.members.Add(limit)
+	future := run.asked().After(horizon) || run.began().After(horizon)
+	return future && !d.end.IsZero()
+}
+
+// dropFutureRuns removes the runs of wrong clocks from the record, except those that callers with a
+// longer period accept. It returns a warning if this caller ignores any run (O6).
 func (d *jobDecision) dropFutureRuns(record *jobRecord) (warning string) {
-	horizon := d.members.Add(d.clockLimit())
+	limit := max(d.clockLimit(), time.Duration(record.Span)*time.Second+jobClockSlack)
 	record.Runs = slices.DeleteFunc(record.Runs, func(run storedRun) bool {
-		future := run.asked().After(horizon) || run.began().After(horizon)
-		if !future || d.end.IsZero() {
-			return false
+		if d.isInFuture(run, d.clockLimit()) {
+			warning = fmt.Sprintf("ignoring a run of the job, because its time %s lies in the future: check the clock of %s",
+				run.began().UTC().Format(time.RFC3339), run.Host)
 		}
-		warning = fmt.Sprintf("ignoring a run of the job, because its time %s lies in the future: check the clock of %s",
-			run.began().UTC().Format(time.RFC3339), run.Host)
-		return true
+		return d.isInFuture(run, limit)
 	})
 	return warning
 }

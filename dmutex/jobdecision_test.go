@@ -68,6 +68,19 @@ func TestJobRules(t *testing.T) {
 			{asked: "4 03:02", want: failed},
 			{asked: "4 03:03", want: "attempt 3"},
 		},
+		"a run that was requested in an earlier period hides no attempt": {
+			{asked: "5 00:01", want: failed},
+			{period: "weekly", asked: "4 23:00", now: "5 00:02", want: failed},
+			{asked: "5 00:03", want: failed},
+			{asked: "5 00:04", want: failed},
+			{asked: "5 00:05", want: "attempt 3"},
+		},
+		"a short period keeps the run of a clock that is right for a long one": {
+			{asked: "5 01:00", members: "4 20:00", want: succeeded},
+			{period: "hourly", asked: "4 20:00", want: succeeded, warning: "check the clock of h"},
+			{period: "hourly", asked: "4 21:00", want: succeeded, warning: "check the clock of h"},
+			{asked: "5 03:00", members: "4 22:00", want: skips},
+		},
 		"another time zone causes a warning": {
 			{asked: "4 20:00", want: succeeded},
 			{asked: "5 05:01+09", want: skips, warning: "UTC+00:00, but this one uses UTC+09:00"},
@@ -118,12 +131,34 @@ func TestJobRules(t *testing.T) {
 	}
 }
 
+func TestShorterPeriodDoesNotShortenTheLifeOfARecord(t *testing.T) {
+	for _, long := range []string{"ever", "monthly", "weekly"} {
+		var stored Value
+		var expires time.Time
+		for i, text := range []string{long, "hourly", "1m", "daily"} {
+			now := march(t, "4 03:00").Add(time.Duration(i) * 24 * time.Hour)
+			d, _ := newJobDecision("job", status.BeginRequest{Period: text, Attempts: 9, Asked: now, Now: now})
+			d.lease, d.members = text, now
+			_, next, err := d.decide(stored)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if stored = *next; i == 0 {
+				expires = stored.Expires
+			}
+			if !stored.Expires.Equal(expires) {
+				t.Errorf("a run with the period %s changes the expiry of %s from %v to %v", text, long, expires, stored.Expires)
+			}
+		}
+	}
+}
+
 // The record keeps its latest run, its last success and the count of attempts, however long they
 // are.
 func TestJobRecordFitsIntoAValue(t *testing.T) {
 	for text, least := range map[string]int{strings.Repeat(`"`, 200): 2, "web-17.example.net": 8} {
 		success := storedRun{Host: printable(text, maxRunHostBytes), State: status.JobSucceeded, Asked: time.Now().UnixMilli(), Waited: 20, Took: 123456}
-		record := jobRecord{Period: "daily Europe/Berlin", Lease: "0123456789abcdef.123.456", Next: success.Asked, Overdue: success.Asked}
+		record := jobRecord{Period: "daily Europe/Berlin", Lease: "0123456789abcdef.123.456", Next: success.Asked, Overdue: success.Asked, Span: 86400}
 		if least == 2 {
 			record.Period, record.Lease = strings.Repeat("x", period.MaxBytes), strings.Repeat("f", 50)
 			success.Detail, success.Offset, success.Attempt, success.Waited, success.Took = printable(text, maxDetailBytes), -43200, math.MaxInt32, -1e13, -1e13

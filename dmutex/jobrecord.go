@@ -31,6 +31,8 @@ type jobRecord struct {
 	Overdue  int64  `json:"o,omitempty"`
 	Lease    string `json:"l"` // See leaseKeyOf.
 
+	// Span is the longest period.Period.Span of all runs so far, in seconds.
+	Span int64 `json:"s"`
 	// Runs has at least one run, and the most recent one is first.
 	Runs []storedRun `json:"r"`
 }

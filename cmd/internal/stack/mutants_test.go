@@ -39,7 +39,7 @@ func mutants() []mutant {
 		{"deleted names keep their places", "node/value/purge.go", "if len(sealed) > 0 {", "if false {"},
 		{"a member does not catch up", "node/value/member.go", "return !found &&", "return false && !found &&"},
 		{"a job has a further attempt", "dmutex/jobdecision.go", ">= d.attemptsAllowed(", "> d.attemptsAllowed("},
-		{"a run without a result is not counted", "dmutex/jobdecision.go", "if len(record.Runs) == 0 || record.Runs[0].asked()", `if len(record.Runs) == 0 || record.Runs[0].State == "" || record.Runs[0].asked()`},
+		{"a run without a result is not counted", "dmutex/jobdecision.go", "if len(runs) == 0 {", `if len(runs) == 0 || runs[0].State == "" {`},
 		{"a job runs after its success", "dmutex/jobdecision.go", "if later || succeeded {", "if later || succeeded && run.Attempt == 1 {"},
 		{"the agent drops the caller's host", api + "lease.go", " Host: request.Host,", ""},
 		{"a member counts itself before it stops", stop, "case p.Name == all.Self:\n\t\tcase problem", "case problem"},
