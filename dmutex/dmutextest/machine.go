@@ -40,6 +40,8 @@ type Machine struct {
 	ip    netip.Addr
 	epoch time.Time
 
+	wallOffset atomic.Int64
+
 	// The network's mutex guards the remaining fields.
 	off       bool
 	processes []*Process // The processes that have not been killed.
@@ -80,6 +82,15 @@ func (m *Machine) Now() time.Duration { return m.clockAt(time.Now()) }
 func (m *Machine) clockAt(t time.Time) time.Duration {
 	return testbed.Uptime + time.Duration(float64(t.Sub(m.epoch))*m.ClockRate)
 }
+
+// Wall reads the wall clock of this machine, which is right at first.
+func (m *Machine) Wall() time.Time { return m.wallAt(time.Now()) }
+
+// StepWall sets the wall clock ahead by d, or back if d is negative. It does not affect Now, or the
+// validity of certificates.
+func (m *Machine) StepWall(d time.Duration) { m.wallOffset.Add(int64(d)) }
+
+func (m *Machine) wallAt(t time.Time) time.Time { return t.Add(time.Duration(m.wallOffset.Load())) }
 
 // Start returns a new process. It turns the machine on if necessary.
 func (m *Machine) Start() *Process {
@@ -172,9 +183,12 @@ func (p *Process) Configure(cfg *dmutex.Config) {
 }
 
 // Now is like [Machine.Now], but the clock does not advance while the process is paused.
-func (p *Process) Now() time.Duration { return p.machine.clockAt(p.wall()) }
+func (p *Process) Now() time.Duration { return p.machine.clockAt(p.instant()) }
 
-func (p *Process) wall() time.Time { return *cmp.Or(p.pausedAt.Load(), new(time.Now())) }
+func (p *Process) wall() time.Time { return p.machine.wallAt(p.instant()) }
+
+// instant returns the true time, or the time at which the process was paused.
+func (p *Process) instant() time.Time { return *cmp.Or(p.pausedAt.Load(), new(time.Now())) }
 
 // BootID returns the ID that all processes with the same clock share.
 func (p *Process) BootID() string { return p.machine.name }
