@@ -162,7 +162,6 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 // poll makes one acquire call. It returns neither a lease nor an error if the call must be
 // repeated.
 func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
-	a.stale = nil
 	if a.agent == (agent{}) {
 		to, err := a.client.choose(ctx, &a.failed, a.timeout())
 		if err != nil {
@@ -174,6 +173,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	sent := a.client.cfg.Clock()
 	var response status.LeaseResponse
 	err := a.sendOrMoveToLocal(ctx, request, &response)
+	a.stale = nil
 	if errors.Is(err, errLocalIsReady) {
 		return nil, nil
 	}
@@ -270,9 +270,10 @@ func (a *acquisition) remainingWait() time.Duration {
 	return maxWait
 }
 
-// timeout returns how long the next acquire call may take.
+// timeout returns how long the next acquire call may take. The end of MaxWait does not cut short a
+// call that renews a stale lease, because the lock has been granted in time.
 func (a *acquisition) timeout() time.Duration {
-	if a.try {
+	if a.try || a.stale != nil {
 		return a.client.pollTimeout()
 	}
 	return min(a.client.pollTimeout(), a.remainingWait()+responseSlack)

@@ -121,6 +121,10 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 			5800 A x/acquire ...s1,poll_ms:2000} -> ` + late + `
 			5800 A x/release {secret:L} -> ok
 			5800 = <nil>`},
+		{"MaxWait does not hide the cause", one, lock(Options{MaxWait: 2 * time.Second}), `
+			0-2600/1300 A x/acquire ... -> after 1300 ` + late + `
+			3900 A x/release {secret:s1} -> ok
+			3900 = unreachable(A, ...ErrTooSlow`},
 		{"TryLock needs only one", one, tryLock, `
 			0-2000/2000 A x/acquire ... -> after 2000 ` + late + `
 			4000 A x/release {secret:s1} -> ok
