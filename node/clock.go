@@ -56,17 +56,25 @@ type hybridClock struct {
 	wallOffset int64     // This node's wall clock minus its monotonic clock.
 	// The wall time that a majority of members has reached, minus this node's monotonic clock.
 	agreedOffset int64
+	// The highest agreedOffset that other nodes may have. It is higher only while members are silent.
+	horizonOffset int64
+}
+
+// anchor makes the clock take the given offset as that of a majority.
+func (c *hybridClock) anchor(offset int64) {
+	c.agreedOffset = offset
+	c.horizonOffset = offset
 }
 
 // nextTimestamp issues a timestamp (R31). It ignores the local wall clock if that clock is behind
 // the majority, or ahead of the majority by more than a year.
 func (c *hybridClock) nextTimestamp(now Instant) Timestamp {
 	own := c.wallTime(now)
-	latest := c.maxTimestamp(now)
-	if agreed := latest - Timestamp(year); own < agreed || own > latest {
+	agreed := min(c.agreedTime(now), MaxTimestamp-Timestamp(year))
+	if own < agreed || own > agreed.Add(year) {
 		own = agreed
 	}
-	c.clock = min(max(c.clock+1, own), latest)
+	c.clock = min(max(c.clock+1, own), c.maxTimestamp(now))
 	return c.clock
 }
 
@@ -82,5 +90,6 @@ func (c *hybridClock) agreedTime(now Instant) Timestamp {
 
 // maxTimestamp returns the highest timestamp that this node may issue now (R31).
 func (c *hybridClock) maxTimestamp(now Instant) Timestamp {
-	return min(c.agreedTime(now)+Timestamp(year), MaxTimestamp)
+	horizon := max(0, Timestamp(int64(now)+c.horizonOffset))
+	return min(horizon.Add(year), MaxTimestamp)
 }

@@ -47,8 +47,7 @@ const (
 	requestWaiting requestState = iota // The request is collecting grants.
 	// The request holds the lock, and one caller has the lease.
 	requestHolding
-	// The request has given up its ID and its grants. It will be reissued with a new ID and the
-	// same timestamp (R23).
+	// The request has given up its ID and its grants. It will be reissued with a new ID (R23).
 	requestWithdrawn
 	requestCached // The grants are kept for the next Lock call (R51).
 )
@@ -76,6 +75,7 @@ type request struct {
 	byMajority    bool         // The lease has depended on the fallback, and may still do so (R33).
 	treeLostAt    Instant      // When the request last found no tree quorum up.
 	noQuorumSince Instant      // When the usable members stopped forming a quorum, or zero (R23).
+	lackedQuorum  bool         // The request has been withdrawn for lack of a quorum (R23).
 	heldSince     Instant      // When the request began to hold the lock.
 	promised      Instant      // The highest deadline computed while holding the lock (R54).
 	contendedAt   Instant      // When the request became contended, or zero (R25).

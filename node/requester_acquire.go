@@ -56,7 +56,7 @@ func (sh *shared) mayRequest() bool {
 // The members in ahead do not count, because they grant only under a version that this node has not
 // written. While there is such a member, or one that is stuck, the withdrawal is not delayed (R43).
 func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
-	enough := rq.hasQuorum(up.Minus(ahead))
+	enough := rq.canHold(r, up.Minus(ahead))
 	switch {
 	case !enough && rq.anyMismatch():
 		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29
@@ -66,9 +66,7 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 		r.noQuorumSince = cmp.Or(r.noQuorumSince, rq.now)
 		due := rq.now >= r.noQuorumSince.Add(rq.timing.withdraw) || !ahead.Empty() || rq.anyStuck()
 		if r.state == requestWaiting && due {
-			rq.stats.Withdrawals++
-			rq.setState(r, requestWithdrawn)
-			rq.observe(Event{Type: EventWithdrawn, Lock: r.local.name, ID: r.id})
+			rq.withdrawForQuorum(r)
 		}
 	}
 	if r.state != requestWithdrawn {
@@ -83,9 +81,39 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 	}
 }
 
+// withdrawForQuorum withdraws a request that lacks a quorum (R23). Only the first time does it keep
+// its place. Otherwise a node whose links keep failing would return to the front of the queues again
+// and again, and never use its grants.
+func (rq *requester) withdrawForQuorum(r *request) {
+	rq.stats.Withdrawals++
+	rq.setState(r, requestWithdrawn)
+	rq.observe(Event{Type: EventWithdrawn, Lock: r.local.name, ID: r.id})
+	if r.lackedQuorum {
+		r.time = rq.nextTimestamp(rq.now)
+		r.usualTime = 0
+		for _, c := range r.local.queue {
+			rq.losePlace(c)
+		}
+	}
+	r.lackedQuorum = true
+}
+
+// canHold reports whether the grants of the given members would let a request hold its lock (R23).
+// Without a tree quorum, that takes their votes too, which expire sooner than grants (R34).
+func (rq *requester) canHold(r *request, up quorum.Set) bool {
+	if l := rq.latest(); rq.treeOf(r, l).Contains(l.ranks(up)) {
+		return rq.hasQuorum(up)
+	}
+	for i := range up.All() {
+		if !rq.answeredWithin(&rq.peers[i], rq.timing.voteValidity) {
+			up = up.Without(i)
+		}
+	}
+	return rq.hasQuorum(up)
+}
+
 // reissue restarts a withdrawn request. The request gets a new ID, so that no late grant for the
-// old ID can count. The request keeps its timestamp, and therefore its place in the members' queues
-// (R23).
+// old ID can count. Its timestamp decides its place in the members' queues (R23).
 func (rq *requester) reissue(r *request) {
 	previous := r.id
 	rq.counter++
@@ -98,6 +126,15 @@ func (rq *requester) reissue(r *request) {
 	r.blocked = quorum.Set{}
 	r.handoffStart = 0
 	rq.observe(Event{Type: EventRequested, Lock: r.local.name, ID: r.id, Previous: previous})
+}
+
+// losePlace makes the later requests of a caller queue behind those of all other waiters, because it
+// could not use its grants (R23). An ordinary request gets a new timestamp anyway.
+func (rq *requester) losePlace(c *caller) {
+	c.promotion = 0
+	if c.semaphore != nil {
+		c.semaphore.time = rq.nextTimestamp(rq.now)
+	}
 }
 
 // targetsSuffice reports whether grants from r.targets, the members that the request is sent to,

@@ -11,7 +11,13 @@ type peerTimer struct{ timer }
 
 // isUp reports whether the member is worth sending requests to (R21).
 func (sh *shared) isUp(p *peer) bool {
-	return !p.failed && !p.notReady && !p.mismatch && !p.behind && !sh.suspected(p)
+	return !p.failed && !p.notReady && !p.mismatch && !p.behind && sh.answeredWithin(p, sh.timing.grantValidity)
+}
+
+// answeredWithin reports whether the member has answered a message that was sent less than d ago.
+// A member whose replies keep arriving may still be too slow for that.
+func (sh *shared) answeredWithin(p *peer, d Duration) bool {
+	return p.id == sh.self || sh.now < p.lastEcho().Add(d)
 }
 
 // suspected reports whether the member has not replied for a whole lease TTL (R22). Such a member

@@ -195,13 +195,7 @@ func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	p.highestToken = m.HighWater // This also corrects a wrong value from an earlier reply.
 	// Until its directory ID is written, a node cannot be told apart from another one with its name.
 	p.reportsRival = m.Rival.Compare(rq.inc) > 0 && m.Echo > rq.disk.anonymousUntil
-	// Use the member's wall clock only if the reply was prompt. A delayed reading would make that
-	// clock appear to be behind.
-	if rq.now < m.Echo.Add(rq.timing.staleAfter) {
-		p.wallOffset = int64(m.Wall) - int64(rq.now)
-		p.wallAt = rq.now
-		rq.updateAgreedTime()
-	}
+	rq.readWallClock(p, m)
 	if p.refusesTokens && m.AcceptsTokens {
 		p.refusesTokens = false
 		rq.reexamine = true
@@ -237,34 +231,4 @@ func (rq *requester) stopReplaced() {
 	rq.abandonGrants(func(*caller) bool { return true })
 	rq.endAll(FailClosed, LossReplaced)
 	rq.emit(Event{Type: EventReplaced})
-}
-
-// updateAgreedTime computes the time that the wall clocks of a majority have reached. A member that
-// has not reported its wall clock yet is assumed to agree with this node.
-//
-// If the agreed time jumps by more than a lease TTL, the waiting requests have timestamps that
-// place them unfairly early or late. They are reissued with new timestamps, unless an operator has
-// chosen their place (R69).
-func (rq *requester) updateAgreedTime() {
-	for i := range rq.peers {
-		rq.values[i] = rq.peers[i].wallOffset
-		if rq.values[i] == 0 {
-			rq.values[i] = rq.wallOffset
-		}
-	}
-	was := rq.agreedOffset
-	rq.agreedOffset = kthLargest(rq.values, quorum.Majority(len(rq.peers)))
-	if off := Duration(rq.agreedOffset - was); -rq.timing.ttl <= off && off <= rq.timing.ttl {
-		return
-	}
-	for _, id := range sortedKeys(rq.semaphores.waiting) { // Their later requests carry these timestamps.
-		rq.semaphores.waiting[id].time = rq.nextTimestamp(rq.now)
-	}
-	for _, r := range rq.requests {
-		waits := r.state == requestWaiting || r.state == requestWithdrawn
-		if waits && !r.promoted() {
-			r.time = rq.nextTimestamp(rq.now)
-			rq.withdraw(r)
-		}
-	}
 }

@@ -171,6 +171,7 @@ func (rq *requester) lose(r *request) {
 	if !rq.stalled && !rq.hasQuorum(rq.upSet()) {
 		loss = LossPartitioned
 	}
+	rq.losePlace(l.lease) // R23: a caller that was not notified yet waits again.
 	rq.callers.endLease(l, loss, "")
 	rq.endRequest(r)
 }

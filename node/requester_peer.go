@@ -36,6 +36,7 @@ type peer struct {
 	unreachableFor Duration // How long the member has sent KeepAlives but no replies.
 
 	lastReply     Instant  // When the latest reply arrived, or when listening began.
+	lag           Duration // How old the latest echo was at lastReply.
 	lastSent      Instant  // When the latest message that expects a reply was sent.
 	awaitingSince Instant  // When the oldest unanswered message was sent, or zero.
 	graceUntil    Instant  // The extended deadline of an overdue reply, or zero.
@@ -96,6 +97,18 @@ func (p *peer) validUntil(inc Incarnation, session, version uint64) Instant {
 		}
 	}
 	return 0
+}
+
+// lastEcho returns the send time of the latest message that the member has answered. Grants and
+// votes age from that time, not from the arrival of the reply.
+func (p *peer) lastEcho() Instant { return p.lastReply.Add(-p.lag) }
+
+// noteReply records that a reply with the given echo has arrived.
+func (p *peer) noteReply(now, echo Instant) {
+	if 0 < echo && echo <= now {
+		p.lag = now.Sub(max(p.lastEcho(), echo))
+	}
+	p.lastReply = now
 }
 
 // assumeRoundTrip sets the round-trip time that applies until it is measured.
@@ -261,7 +274,7 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 	}
 	p.forgetKeptClock()
 	p.outdated = false
-	p.lastReply = sh.now
+	p.noteReply(sh.now, m.Echo)
 	p.client = m.Reason == ReasonNotMember
 	p.busyUntil = 0
 	if m.Reason == ReasonTooManySessions {

@@ -56,8 +56,9 @@ func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 	*sh = shared{
 		cfg: *cfg,
 		inc: cfg.Incarnation, now: now, outbox: outbox{tracer: cfg.Tracer},
-		hybridClock: hybridClock{wallOffset: wall - int64(now), agreedOffset: wall - int64(now)},
+		hybridClock: hybridClock{wallOffset: wall - int64(now)},
 	}
+	sh.anchor(sh.wallOffset)
 	sh.cfg.Limits = cfg.Limits.orDefault()
 	sh.cfg.Log.Records = nil
 	if cfg.PersistentState != nil {

@@ -22,6 +22,14 @@ func (m *Machine) Time() (int64, Failure) {
 	}
 }
 
+// clockFailure returns why the wall clocks have not decided an operation in time (V6).
+func (m *Machine) clockFailure() Failure {
+	if _, _, ok := m.host.WallClocks(); !ok {
+		return NoQuorum
+	}
+	return ClocksDisagree
+}
+
 // liveValue returns v, or no value if v has expired (V6). The second result is false if the wall
 // clocks do not show which is the case.
 func (m *Machine) liveValue(v Value) (Value, bool) {

@@ -54,7 +54,7 @@ func (m *Machine) advanceScan(s *scan) bool {
 	case !overdue:
 		result = m.scanResult(s.request.Key.Space, replies)
 	case m.scanResult(s.request.Key.Space, replies) == nil:
-		timeout = ClocksDisagree
+		timeout = m.clockFailure()
 	}
 	if result == nil && overdue { // V8: older replies may be from before a purge.
 		result = &Result{Failure: timeout}

@@ -212,7 +212,7 @@ func (m *Machine) advanceWriter(w *writer) {
 		m.repeat(&w.round)
 		m.checkRound(w)
 	case m.elapsed(w.busySince, m.cfg.TTL): // V6
-		m.fail(w, &Result{Failure: ClocksDisagree})
+		m.fail(w, &Result{Failure: m.clockFailure()})
 	default:
 		m.proceed(w)
 	}
