@@ -16,7 +16,7 @@ func TestServedSeesWhoWaitsTooLong(t *testing.T) {
 	s.waits(late)
 	wantKind(t, s.check(1100), "")
 	wantKind(t, s.check(1101), "served")
-	s.exempt = p
+	s.exempt = []*process{p}
 	wantKind(t, s.check(1101), "")
 	wantKind(t, s.check(1151), "served")
 	if s.over() {

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -10,7 +11,7 @@ import (
 // every holder must get its token and finish its updates of values.
 type served struct {
 	waiting map[node.CallID]*call
-	exempt  *process // The process that is still partitioned, or nil.
+	exempt  []*process // The processes that are still partitioned or slow.
 	excuse  func(Excuse) bool
 	bound   node.Duration
 	ttl     node.Duration
@@ -20,9 +21,18 @@ type served struct {
 
 func (s *served) waits(c *call) { s.waiting[c.id] = c }
 
+func (s *served) isExempt(p *process) bool { return slices.Contains(s.exempt, p) }
+
+// mayWait reports whether a call may last for as long as the faults do. A TryLock must end even at a
+// node that reaches no quorum.
+func (s *served) mayWait(c *call) bool {
+	tries := c.try && !c.holds
+	return s.isExempt(c.who) && !tries
+}
+
 // acquired records how long a call waited.
 func (s *served) acquired(c *call) {
-	if s.since != never && c.who != s.exempt {
+	if s.since != never && !s.isExempt(c.who) {
 		s.longest = max(s.longest, float64(c.acquired.sub(max(c.started, s.since)))/float64(s.ttl))
 	}
 }
@@ -32,7 +42,7 @@ func (s *served) ends(c *call) { delete(s.waiting, c.id) }
 // over reports whether all calls that must be served have ended.
 func (s *served) over() bool {
 	for _, c := range s.waiting {
-		if c.who != s.exempt {
+		if !s.mayWait(c) {
 			return false
 		}
 	}
@@ -48,7 +58,7 @@ func (s *served) check(now moment) *Violation {
 		if !late {
 			continue
 		}
-		if c.who == s.exempt && s.excuse(excusePartitionedWaiter) {
+		if s.mayWait(c) && s.excuse(excusePartitionedWaiter) {
 			continue
 		}
 		if worst == nil || c.id < worst.id {

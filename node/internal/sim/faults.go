@@ -26,7 +26,7 @@ const (
 	FaultSplit     // The cluster is partitioned into two groups.
 	FaultBridge    // Two groups are partitioned, but one process reaches both.
 	FaultPath      // A path of the tree is partitioned from the rest.
-	FaultSlow      // The links of one process are slow.
+	FaultSlow      // The links of one process become slow, gradually or at once.
 	FaultStorm     // Many messages are lost, duplicated or late.
 	FaultRate      // A clock changes its rate.
 	FaultWall      // A wall clock jumps.
@@ -109,7 +109,7 @@ func (s *injector) inject(kind FaultKind) {
 			s.pause(p, s.pauseTime())
 		}
 	case FaultSlow:
-		s.slow(s.target())
+		s.slowFor(s.target(), 2*s.lasts())
 	case FaultStorm:
 		s.storm()
 	case FaultRate:
@@ -310,13 +310,6 @@ func (s *injector) shutdown(p *process) {
 	p.sayGoodbye()
 	s.stop(p, "ends")
 	s.after(s.lasts(), func() { s.start(p) })
-}
-
-func (s *injector) slow(p *process) {
-	d := upTo(s.rand, s.opt.TTL/2)
-	s.trace("%s is SLOW by %s", p.name, seconds(d))
-	s.net.slow[p.index] = d
-	s.after(s.lasts(), func() { s.net.slow[p.index] = 0 })
 }
 
 func (s *injector) storm() {

@@ -1,6 +1,10 @@
 package sim
 
-import "github.com/treequorum/dmutex/node"
+import (
+	"math/rand/v2"
+
+	"github.com/treequorum/dmutex/node"
+)
 
 // network delays, loses, duplicates and reorders the messages between processes.
 type network struct {
@@ -8,25 +12,30 @@ type network struct {
 	slots      []node.Message // The messages in flight or in an inbox.
 	sent       []moment       // The send time of each slot.
 	free       []int32
-	partitions [][]int // The number of faults that block each link, by sender and receiver.
-	slow       []node.Duration
+	partitions [][]int                  // The number of faults that block each link, by sender and receiver.
+	slow       [][]slowdown             // The extra delay of each link.
+	rand       *rand.Rand               // The source of randomness for slow links.
 	stalled    [][]moment               // The time until which each link holds its messages back.
 	paxosUntil moment                   // When the last message of Paxos that is in flight arrives.
 	lateUntil  moment                   // When the last late message arrives.
 	loses      func(*node.Message) bool // Selects the messages that a scenario loses. It may be nil.
 }
 
-func newNetwork(opt NetOptions) *network { return &network{opt: opt} }
+func newNetwork(o Options) *network {
+	return &network{opt: o.Net, rand: rand.New(rand.NewPCG(o.Seed, 17))}
+}
 
 // grow makes room for one more machine.
 func (n *network) grow() {
-	n.slow = append(n.slow, 0)
+	machines := len(n.partitions) + 1
 	for i := range n.partitions {
+		n.slow[i] = append(n.slow[i], slowdown{})
 		n.partitions[i] = append(n.partitions[i], 0)
 		n.stalled[i] = append(n.stalled[i], 0)
 	}
-	n.partitions = append(n.partitions, make([]int, len(n.slow)))
-	n.stalled = append(n.stalled, make([]moment, len(n.slow)))
+	n.slow = append(n.slow, make([]slowdown, machines))
+	n.partitions = append(n.partitions, make([]int, machines))
+	n.stalled = append(n.stalled, make([]moment, machines))
 }
 
 // reset ends all network faults and leaves only the normal delay.
@@ -35,8 +44,8 @@ func (n *network) reset() {
 	for i := range n.partitions {
 		clear(n.partitions[i])
 		clear(n.stalled[i])
+		clear(n.slow[i])
 	}
-	clear(n.slow)
 	n.loses = nil
 }
 
@@ -97,11 +106,15 @@ func (s *sim) drops(from, to *process, m *node.Message) bool {
 
 func (s *sim) deliverLater(from, to *process, m *node.Message) {
 	opt := &s.net.opt
-	delay := s.delay(from, to) + upTo(s.rand, opt.Jitter) + s.net.slow[from.index] + s.net.slow[to.index]
+	delay := s.delay(from, to) + upTo(s.rand, opt.Jitter)
+	extra := s.net.slow[from.index][to.index].draw(s.net.rand, s.now)
 	if opt.Late > 0 && chance(s.rand, opt.Late) {
 		// A long delay is a fault too, so a late message must arrive within four lease TTLs of the
 		// end of the faults.
-		delay += min(upTo(s.rand, opt.MostLate), max(0, moment(s.opt.Faulty).sub(s.now))+4*s.opt.TTL)
+		extra += min(upTo(s.rand, opt.MostLate), max(0, moment(s.opt.Faulty).sub(s.now))+4*s.opt.TTL)
+	}
+	if extra > 0 {
+		delay += extra
 		s.net.lateUntil = max(s.net.lateUntil, s.now.add(delay))
 	}
 	at := max(s.now.add(delay), s.net.stalled[from.index][to.index])

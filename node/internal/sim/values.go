@@ -75,7 +75,7 @@ type peekID struct {
 func (s *values) planUpdates(c *call, d node.Duration) {
 	opt := &s.opt.Values
 	switch {
-	case opt.Use == 0:
+	case opt.Use == 0, c.shared, c.limit > 0: // Readers and the holders of slots have no value.
 		return
 	case c.probe:
 		c.updates = []*update{s.newUpdate(c, value.SpaceUser, change{}), s.newUpdate(c, value.SpaceJob, change{})}
