@@ -43,6 +43,8 @@ type agent struct {
 	// control is held by a fault that stops or pauses the agent. No process starts meanwhile.
 	control chan struct{}
 	retired chan struct{}
+
+	peers, bootstrap []string // They are guarded by the mutex of the settings.
 }
 
 // process is one run of the dmutex command. It implements agent.Host.
@@ -51,6 +53,7 @@ type process struct {
 
 	agent    *agent
 	started  time.Time
+	ttl      time.Duration // The members' TTL in the files when the process started.
 	node     atomic.Pointer[dmutex.Node]
 	stopping atomic.Bool // The simulation has told the process to end.
 	exited   chan struct{}
@@ -59,6 +62,8 @@ type process struct {
 
 func newAgent(w *world, name string) *agent {
 	a := &agent{world: w, name: name, machine: w.net.Machine(name), control: make(chan struct{}, 1), retired: make(chan struct{})}
+	a.peers = w.members
+	a.bootstrap = w.members
 	a.machine.ClockRate = w.clockRate(name)
 	if w.enables("small limits") {
 		a.machine.Limits = dmutextest.Limits{Calls: 8, Queue: 2, Grants: 2, Tokens: 4}
@@ -80,12 +85,20 @@ func (a *agent) setDisk(d dmutextest.Disk) {
 
 func (a *agent) isClient() bool { return !slices.Contains(a.members, a.name) }
 
+// usualTTL returns the agent's lease TTL, unless a fault has changed it.
+func (a *agent) usualTTL() time.Duration {
+	if a.isClient() && a.nemesis.shortTTL {
+		return shortTTL
+	}
+	return ttl
+}
+
 func (a *agent) addr() string { return a.machine.Addr(apiPort) }
 
-// configure writes the agent's configuration file.
-func (a *agent) configure(peers, bootstrap []string) {
+// writeConfig writes the agent's configuration file. The caller must hold the mutex of the settings.
+func (a *agent) writeConfig(membersTTL time.Duration) {
 	var addrs []string
-	for _, name := range peers {
+	for _, name := range a.peers {
 		addrs = append(addrs, name+"="+a.net.Machine(name).Addr(peerPort))
 	}
 	text := fmt.Sprintf("name = %q\npeers = %q\napi = %q\napi-token-file = %q\nstate = %q\n",
@@ -94,7 +107,7 @@ func (a *agent) configure(peers, bootstrap []string) {
 	if a.isClient() {
 		text += "client = true\n"
 	} else {
-		text += fmt.Sprintf("bootstrap = %q\n", strings.Join(bootstrap, ","))
+		text += fmt.Sprintf("bootstrap = %q\nttl = %q\n", strings.Join(a.bootstrap, ","), membersTTL)
 	}
 	if a.isClient() && a.nemesis.shortTTL {
 		text += fmt.Sprintf("ttl = %q\n", shortTTL)
@@ -109,7 +122,10 @@ func (a *agent) configure(peers, bootstrap []string) {
 
 // reload changes the agent's peers.
 func (a *agent) reload(peers []string) {
-	a.configure(peers, nil)
+	a.editSettings(func(*settings) {
+		a.peers = peers
+		a.bootstrap = nil
+	})
 	a.current.Load().Signal(syscall.SIGHUP)
 }
 
@@ -180,7 +196,7 @@ func (a *agent) retire() {
 }
 
 func (a *agent) newProcess() *process {
-	return &process{Process: a.machine.Start(), agent: a, started: time.Now(), exited: make(chan struct{})}
+	return &process{Process: a.machine.Start(), agent: a, started: time.Now(), ttl: a.membersTTL(), exited: make(chan struct{})}
 }
 
 // run runs the dmutex command in the process. The output goes to out.

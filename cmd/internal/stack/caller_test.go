@@ -24,6 +24,8 @@ type caller struct {
 	random
 
 	name      string
+	token     string // Its API token.
+	zone      string // The name of its time zone.
 	machine   *dmutextest.Machine
 	process   *dmutextest.Process
 	addrs     []string // The addresses of its agents, or of their proxy.
@@ -41,6 +43,11 @@ type caller struct {
 // newCaller returns a caller on the machine of one of its agents, or on a machine of its own.
 func newCaller(w *world, name string) *caller {
 	c := &caller{world: w, random: w.random("caller", name), name: name, agentAt: map[string]*agent{}, seen: map[string]string{}}
+	c.token = tokenOf(name)
+	c.zone = "UTC"
+	if w.enables(timeZones) {
+		c.zone = pick(c.random, zones()...)
+	}
 	c.patience = c.between(200*time.Millisecond, 2*ttl)
 	c.steps = pick(w.random("steps"), 3, 10, 30)
 	c.machine = w.net.Machine(name)
@@ -67,11 +74,21 @@ func newCaller(w *world, name string) *caller {
 	return c
 }
 
+// newLocalCaller starts a further caller on the agent's machine, which uses no other agent.
+func (a *agent) newLocalCaller(name string) *caller {
+	c := &caller{
+		world: a.world, random: a.random("caller", name), name: name, token: apiToken, machine: a.machine, home: a,
+		addrs: []string{a.addr()}, agentAt: map[string]*agent{a.addr(): a}, patience: ttl,
+	}
+	c.start()
+	return c
+}
+
 // start starts a new process of the caller.
 func (c *caller) start() {
 	c.process = c.machine.Start()
 	c.client = client.New(client.Config{
-		Addr: strings.Join(c.addrs, ","), Token: apiToken, Dial: c.process.Dial, Clock: c.machine.Now, BootID: c.process.BootID(),
+		Addr: strings.Join(c.addrs, ","), Token: c.token, Dial: c.process.Dial, Clock: c.machine.Now, BootID: c.process.BootID(),
 		Host: c.name, IsOwnIP: c.isOwnIP,
 	})
 }
@@ -106,8 +123,24 @@ func (c *caller) unique() string {
 
 // call calls f with a random timeout, and checks what all calls have in common.
 func (c *caller) call(what string, f func(context.Context) error) error {
+	return c.callWithin(what, c.between(c.patience/10, c.patience), f)
+}
+
+// callWithLimit is like call, for a call that limits its own wait. It checks that f ends by itself.
+func (c *caller) callWithLimit(what string, limit time.Duration, f func(context.Context) error) error {
+	const overrun = 15 * time.Second // The calls that each agent may still receive take so long.
+	timeout := limit + time.Duration(len(c.addrs))*overrun
+	return c.callWithin(what, timeout, func(ctx context.Context) error {
+		err := f(ctx)
+		if ctx.Err() != nil {
+			c.foundf("calls: a call with a limit does not end", "%s %s, within %v", c.name, what, timeout)
+		}
+		return err
+	})
+}
+
+func (c *caller) callWithin(what string, timeout time.Duration, f func(context.Context) error) error {
 	const grace = 5 * time.Second // A failed call may still withdraw or release what it has acquired.
-	timeout := c.between(c.patience/10, c.patience)
 	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
 	began := time.Now()
@@ -117,7 +150,9 @@ func (c *caller) call(what string, f func(context.Context) error) error {
 	if took > timeout+grace {
 		c.foundf("calls: a call outlasts its context", "%s %s: %v instead of %v", c.name, what, took, timeout)
 	}
-	if code := client.CodeOf(err); code == client.CodeInternal || code == client.CodeBadRequest || code == client.CodeUnauthorized {
+	code := client.CodeOf(err)
+	wronglyRefused := code == client.CodeUnauthorized && !c.nemesis.wasUnauthorized(strings.Split(c.name, ".")[0])
+	if code == client.CodeInternal || code == client.CodeBadRequest || wronglyRefused {
 		c.foundf("calls: a valid call gets "+string(code), "%s %s: %v", c.name, what, err)
 	}
 	return err
@@ -149,13 +184,18 @@ func (c *caller) checkHost(host, label string) {
 // lock acquires a lock in a random way. It returns nil if that fails.
 func (c *caller) lock(name string, opts client.Options) (h *holding, lease *client.Lease) {
 	lock := c.client.Lock
-	switch c.IntN(4) {
+	call := c.call
+	way := c.IntN(4)
+	switch way {
 	case 0:
 		lock = c.client.TryLock
 	case 1:
 		opts.MaxWait = c.between(10*time.Millisecond, 2*ttl)
 	}
-	err := c.call(fmt.Sprintf("locks %s (shared %v)", name, opts.Shared), func(ctx context.Context) (err error) {
+	if way <= 1 && c.oneIn(2) {
+		call = func(what string, f func(context.Context) error) error { return c.callWithLimit(what, opts.MaxWait, f) }
+	}
+	err := call(fmt.Sprintf("locks %s (shared %v)", name, opts.Shared), func(ctx context.Context) (err error) {
 		lease, err = lock(ctx, name, opts)
 		return err
 	})
@@ -218,6 +258,10 @@ func (c *caller) hold(h *holding, lease *client.Lease, step func()) {
 			step()
 		}
 	}
+	c.unlock(h, lease)
+}
+
+func (c *caller) unlock(h *holding, lease *client.Lease) {
 	h.releasing.Store(true)
 	c.leases.checkUnlock(h, c.call("unlocks "+h.name, lease.Unlock))
 }

@@ -45,6 +45,11 @@ func (w *world) checkConservation() {
 			w.foundf("conservation: connections remain", "%s has %d sockets, and %v connections to peers", a.name, sockets, peers)
 		}
 	})
+	// A change of the members begins for a resting client when it wakes. The later checks need a
+	// stable state.
+	for _, a := range w.agents[len(w.members):] {
+		a.command("status")
+	}
 	w.checkNames()
 	if !w.enables("small limits") {
 		w.agents[0].checkShare()
@@ -102,12 +107,12 @@ func (a *agent) get(path string) (int, string) {
 // the token is revoked.
 func (a *agent) checkShare() {
 	const token = "lock:greedy:" + apiToken + "-greedy"
-	setTokens := func(tokens string) {
-		a.writeFile("token", tokens)
+	setToken := func(token string) {
+		a.editSettings(func(s *settings) { s.tokens["greedy"] = token })
 		a.current.Load().Signal(syscall.SIGHUP)
 		time.Sleep(ttl / 2)
 	}
-	setTokens(apiToken + "\n" + token)
+	setToken(token)
 	p := plainClient{process: a.machine.Start(), addr: a.addr()}
 	defer p.process.Kill()
 	header := http.Header{"Authorization": {"Bearer " + token}}
@@ -124,7 +129,7 @@ func (a *agent) checkShare() {
 	if held != pollingCallers/2 {
 		a.foundf("conservation: a prefix does not get its share", "%s admits %d of %d callers", a.name, held, pollingCallers)
 	}
-	setTokens(apiToken)
+	setToken("")
 	time.Sleep(ttl)
 	if left := a.scrape()["dmutex_leases"]; left != 0 {
 		a.foundf("conservation: a revoked token keeps its leases", "%s has %v", a.name, left)

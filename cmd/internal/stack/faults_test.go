@@ -18,6 +18,8 @@ func faults() []fault {
 	return []fault{
 		{name: "stall a caller", inject: stallCaller, longest: outage},
 		{name: "stall an agent", inject: stallAgent, longest: outage},
+		{name: "slow caller", inject: slowCaller, longest: 2 * outage, flaky: true},
+		{name: "slow agent", inject: slowAgent, longest: 2 * outage, flaky: true},
 		{name: "packet loss", inject: losePackets, longest: 2 * outage, flaky: true},
 		{name: "reset", inject: resetConnections, longest: ttl, flaky: true},
 		{name: "firewall", inject: forgetConnections, longest: ttl / 2, flaky: true},
@@ -36,6 +38,9 @@ func faults() []fault {
 		{name: "power failure", inject: powerOff, longest: outage},
 		{name: "wipe", inject: wipe, longest: outage},
 		{name: "remove a member", inject: removeMember, longest: 2 * outage},
+		{name: wrongClock, inject: stepClock, longest: 2 * outage, flaky: true, single: true},
+		{name: "change the ttl", inject: changeTTL, longest: 2 * outage, flaky: true, single: true},
+		{name: "withdraw a token", inject: withdrawToken, longest: 4 * outage, flaky: true, single: true},
 
 		{name: "stall all agents", inject: everywhere(stallAgent), longest: shortOutage, flaky: true},
 		{name: "isolate all", inject: everywhere(isolate), longest: ttl, flaky: true},
@@ -47,21 +52,30 @@ func faults() []fault {
 // everywhere applies a fault to all agents at once.
 func everywhere(inject func(*incident) func()) func(*incident) func() {
 	return func(in *incident) func() {
-		undos := make([]func(), len(in.agents))
-		var changes sync.WaitGroup
-		for i, a := range in.agents {
+		var injections []func() func()
+		for _, a := range in.agents {
 			one := &incident{world: in.world, random: in.fork(), kind: in.kind, agent: a, lasts: in.lasts}
-			changes.Go(func() { undos[i] = inject(one) })
+			injections = append(injections, func() func() { return inject(one) })
+		}
+		return atOnce(injections)
+	}
+}
+
+// atOnce injects several faults at the same time. The returned function ends them all.
+func atOnce(injections []func() (undo func())) func() {
+	undos := make([]func(), len(injections))
+	var changes sync.WaitGroup
+	for i, inject := range injections {
+		changes.Go(func() { undos[i] = inject() })
+	}
+	changes.Wait()
+	return func() {
+		for _, undo := range undos {
+			if undo != nil {
+				changes.Go(undo)
+			}
 		}
 		changes.Wait()
-		return func() {
-			for _, undo := range undos {
-				if undo != nil {
-					changes.Go(undo)
-				}
-			}
-			changes.Wait()
-		}
 	}
 }
 

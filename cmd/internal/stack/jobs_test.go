@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -14,67 +15,109 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// jobChecker counts the runs of each job in each period.
+// twoPeriodJob is the job whose callers disagree on its period.
+const twoPeriodJob = "job with two periods"
+
+// jobChecker remembers the runs of each job.
 type jobChecker struct {
-	mu      sync.Mutex
-	periods map[jobPeriod]*periodRuns
+	mu   sync.Mutex
+	runs map[string][]*jobRun
 }
 
-type jobPeriod struct {
-	name  string
-	start int64
-}
-
-type periodRuns struct {
-	attempts  int
-	succeeded bool // A caller has learned that a success is recorded.
-}
-
-// update calls f with the runs of a period.
-func (k *jobChecker) update(key jobPeriod, f func(*periodRuns)) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.periods == nil {
-		k.periods = make(map[jobPeriod]*periodRuns)
-	}
-	if k.periods[key] == nil {
-		k.periods[key] = new(periodRuns)
-	}
-	f(k.periods[key])
+type jobRun struct {
+	asked     time.Time   // When the run was requested, by the wall clock of its caller.
+	end       time.Time   // The end of its own period, or zero.
+	succeeded atomic.Bool // Its caller has learned that the success is recorded.
 }
 
 // runJob asks for a job several times. The job succeeds, fails, hangs or crashes its caller.
 func runJob(c *caller) {
 	attempts := pick(c.random, 1, 2, 3)
-	name := fmt.Sprint("job", attempts)
-	text := []string{1: "6s UTC", 2: "ever", 3: "10s UTC"}[attempts]
-	p, _ := period.Parse(text)
+	text := []string{1: "6s", 2: "ever", 3: "10s"}[attempts]
+	if attempts == 3 && c.enables(timeZones) {
+		text = "daily"
+	}
 	for range 1 + c.IntN(3) {
-		start, _ := p.Bounds(time.Now())
-		key := jobPeriod{name, start.Unix()}
-		_ = c.call("runs "+name, func(ctx context.Context) error {
-			ran, err := c.client.DoOnce(ctx, name, text, func(ctx context.Context) error {
-				c.checkAttempt(key, attempts)
-				return c.doJob(ctx, name)
-			}, client.Options{Attempts: attempts, Label: c.unique()})
-			c.jobs.update(key, func(runs *periodRuns) { runs.succeeded = runs.succeeded || ran && err == nil })
-			return err
-		})
+		c.askForJob(fmt.Sprint("job", attempts), text, attempts)
 	}
 }
 
-// checkAttempt counts a run that has just begun.
-func (c *caller) checkAttempt(key jobPeriod, allowed int) {
-	c.jobs.update(key, func(runs *periodRuns) {
-		runs.attempts++
-		c.notef("%s begins attempt %d of %v", c.name, runs.attempts, key)
-		if runs.attempts > allowed {
-			c.foundf("jobs: a period has more attempts than allowed", "%v: %d", key, runs.attempts)
-		}
-		if runs.succeeded {
-			c.foundf("jobs: an attempt follows a recorded success", "%v", key)
-		}
+// twoPeriods returns a long and a short period.
+func (w *world) twoPeriods() []string {
+	d := w.random("two periods")
+	return []string{pick(d, "ever", "ever", "monthly", "daily"), pick(d, "2s", "6s", "hourly")}
+}
+
+func runJobWithTwoPeriods(c *caller) {
+	for range 1 + c.IntN(3) {
+		c.askForJob(twoPeriodJob, pick(c.random, c.twoPeriods()...), 2)
+	}
+}
+
+// askForJob asks for a job once, with the caller's wall clock and time zone.
+func (c *caller) askForJob(name, length string, attempts int) {
+	request := status.BeginRequest{Period: length + " " + c.zone, Attempts: attempts, Asked: c.machine.Wall()}
+	run := &jobRun{asked: request.Asked}
+	work := func(ctx context.Context) error {
+		c.checkAttempt(name, request, run)
+		return c.doJob(ctx, name)
+	}
+	_ = c.call(fmt.Sprintf("runs %s (%s)", name, request.Period), func(ctx context.Context) error {
+		ran, err := c.doOnce(ctx, name, request, work)
+		run.succeeded.Store(ran && err == nil)
+		return err
 	})
+}
+
+// doOnce calls Client.DoOnce. That method reads the true time, so a caller with a wrong clock takes
+// its steps one by one.
+func (c *caller) doOnce(ctx context.Context, name string, request status.BeginRequest, work func(context.Context) error) (ran bool, err error) {
+	opts := client.Options{Attempts: request.Attempts, Label: c.unique()}
+	if request.Asked.Equal(time.Now()) {
+		return c.client.DoOnce(ctx, name, request.Period, work, opts)
+	}
+	err = c.client.Do(ctx, name, func(ctx context.Context) error {
+		lease, _ := client.LeaseFrom(ctx)
+		request.Now = c.machine.Wall()
+		if response, err := lease.BeginJob(ctx, request); !response.Run || lease.Remaining() == 0 {
+			return err
+		}
+		ran = true
+		failure := work(ctx)
+		return errors.Join(failure, lease.FinishJob(ctx, failure))
+	}, opts)
+	return ran, err
+}
+
+// checkAttempt compares a run that has just begun with the earlier runs in its period, whatever
+// their own periods were. The record must last for 7 days after the period of each run.
+func (c *caller) checkAttempt(name string, request status.BeginRequest, run *jobRun) {
+	p, _ := period.Parse(request.Period)
+	start, end := p.Bounds(run.asked)
+	run.end = end
+	k := &c.jobs
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	attempts := 1
+	for _, earlier := range k.runs[name] {
+		outside := earlier.asked.Before(start) || !end.IsZero() && !earlier.asked.Before(end)
+		expired := !earlier.end.IsZero() && run.asked.Sub(earlier.end) > status.MaxJobWait
+		if outside || expired {
+			continue
+		}
+		attempts++
+		if earlier.succeeded.Load() {
+			c.foundf("jobs: an attempt follows a recorded success", "%s (%s) of %v", name, request.Period, earlier.asked)
+		}
+	}
+	c.notef("%s begins attempt %d of %s (%s), requested at %v", c.name, attempts, name, request.Period, run.asked)
+	if attempts > request.Attempts {
+		c.foundf("jobs: a period has more attempts than allowed", "%s (%s): %d", name, request.Period, attempts)
+	}
+	if k.runs == nil {
+		k.runs = make(map[string][]*jobRun)
+	}
+	k.runs[name] = append(k.runs[name], run)
 }
 
 // doJob is the work of a job.

@@ -21,6 +21,8 @@ type fault struct {
 	longest time.Duration
 	// flaky faults have no stable state, so they are never frozen.
 	flaky bool
+	// single faults never have two incidents at the same time.
+	single bool
 }
 
 // incident is one occurrence of a fault. The fault chooses which of the victims it affects.
@@ -40,6 +42,7 @@ type nemesis struct {
 
 	active sync.WaitGroup // The incidents that have not been undone.
 	healed chan struct{}
+	single sync.Map // The names of the single faults that have an incident now.
 
 	mu      sync.Mutex
 	cuts    map[[2]string]int // The number of incidents that cut each direction.
@@ -80,6 +83,12 @@ func (w *world) newIncident(d random, f fault, end time.Time) *incident {
 // run injects and undoes the fault. It calls stable when the fault has ended or is frozen.
 func (in *incident) run(f fault, stable func()) {
 	defer stable()
+	if f.single {
+		if _, running := in.nemesis.single.LoadOrStore(f.name, true); running {
+			return
+		}
+		defer in.nemesis.single.Delete(f.name)
+	}
 	undo := f.inject(in)
 	if undo == nil {
 		return
@@ -195,6 +204,8 @@ type hazard struct {
 	oneMember bool      // The fault affects only one member, which even a lease with a short TTL survives.
 	absent    *agent    // A member that must become a voter again before the period ends, or nil.
 	end       time.Time // It is zero while the period lasts.
+
+	unauthorized bool // The agents do not list the API token of the caller on the machine.
 }
 
 const (

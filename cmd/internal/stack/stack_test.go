@@ -20,7 +20,7 @@ var (
 	showTrace = flag.Bool("show-trace", false, "print the trace even if a run finds nothing")
 )
 
-// realTimeLimit ends a run in which virtual time does not advance. A run takes about a second.
+// realTimeLimit ends a run in which virtual time does not advance.
 const realTimeLimit = time.Minute
 
 func TestWholeStack(t *testing.T) {
@@ -35,8 +35,9 @@ func TestWholeStack(t *testing.T) {
 
 // runTrace runs one simulation, and reports its findings. It also reports a run that never ends.
 func runTrace(t *testing.T, tr *trace, run func(*world)) {
-	watchdog := time.AfterFunc(realTimeLimit, func() { tr.abort("virtual time does not advance") })
-	defer watchdog.Stop()
+	done := make(chan struct{})
+	defer close(done)
+	go tr.watchProgress(done)
 	defer func() {
 		if p := recover(); p != nil { // The bubble panics if a goroutine remains.
 			tr.abort(p)
@@ -49,9 +50,25 @@ func runTrace(t *testing.T, tr *trace, run func(*world)) {
 	}()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(tr.startTime()))
 		defer time.AfterFunc(virtualTimeLimit, func() { tr.abort("the run does not end") }).Stop()
 		run(newWorld(t, tr, dir))
 	})
+}
+
+// watchProgress aborts a run whose trace stays at one instant. A slow machine does not cause that.
+func (tr *trace) watchProgress(done <-chan struct{}) {
+	for {
+		before := tr.latest.Load()
+		select {
+		case <-done:
+			return
+		case <-time.After(realTimeLimit):
+		}
+		if tr.latest.Load() == before {
+			tr.abort("virtual time does not advance")
+		}
+	}
 }
 
 // abort ends the test binary with the trace and the stacks of all goroutines.

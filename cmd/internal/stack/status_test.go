@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -154,8 +153,8 @@ func probeValue(ctx context.Context, _ *agent, c *client.Client, lease *client.L
 	return err
 }
 
-func probeJob(ctx context.Context, _ *agent, _ *client.Client, lease *client.Lease) error {
-	request := status.BeginRequest{Period: "1s", Asked: time.Now(), Now: time.Now()}
+func probeJob(ctx context.Context, a *agent, _ *client.Client, lease *client.Lease) error {
+	request := status.BeginRequest{Period: "1s", Asked: a.machine.Wall(), Now: a.machine.Wall()}
 	if response, err := lease.BeginJob(ctx, request); !response.Run {
 		return cmp.Or(err, errors.New("the job is not due"))
 	}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -23,6 +24,8 @@ type trace struct {
 	seed     uint64
 	features []string // The enabled features, or nil if the seed chooses them.
 
+	latest atomic.Int64 // The virtual time of the latest note.
+
 	mu       sync.Mutex
 	began    time.Time
 	lines    []string
@@ -30,6 +33,7 @@ type trace struct {
 }
 
 func (tr *trace) notef(format string, args ...any) {
+	tr.latest.Store(time.Now().UnixNano())
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	if len(tr.lines) < maxTraceLines {

@@ -31,6 +31,7 @@ func workloads() []workload {
 		{"many values", writeManyValues},
 		{"deleted values", useBriefValue},
 		{"jobs", runJob},
+		{"two periods", runJobWithTwoPeriods},
 		{"forgotten jobs", forgetJob},
 		{"forced unlocks", forceUnlock},
 		{"leaders", campaign},
@@ -154,20 +155,23 @@ func (c *caller) useValue(
 	}
 }
 
+// expiringPrefix begins the names of the values that have a TTL.
+const expiringPrefix = "expiring/"
+
 // useExpiringValue checks that a value lasts for its TTL, and no longer.
 func useExpiringValue(c *caller) {
-	const slack = ttl / 3 // The members' time is estimated with clocks that drift.
-	name := "expiring/" + c.name
-	w := client.Write{Data: []byte(c.unique()), TTL: c.between(ttl/3, ttl)}
-	earliest := time.Now().Add(w.TTL - slack)
+	early, late := c.expirySlack()
+	name := expiringPrefix + c.name
+	w := client.Write{Data: []byte(c.unique()), TTL: c.between(early, 3*early)}
+	earliest := time.Now().Add(w.TTL - early)
 	if c.call("writes "+name, func(ctx context.Context) error {
 		_, err := c.client.SetValue(ctx, name, w, ttl)
 		return err
 	}) != nil {
 		return
 	}
-	latest := time.Now().Add(w.TTL + slack)
-	time.Sleep(c.between(w.TTL/10, w.TTL+2*slack))
+	latest := time.Now().Add(w.TTL + late)
+	time.Sleep(c.between(ttl/30, min(w.TTL+2*late, 2*ttl)))
 	_ = c.call("reads "+name, func(ctx context.Context) error {
 		mustBeGone := time.Now().After(latest)
 		v, err := c.client.Value(ctx, name, ttl)

@@ -46,6 +46,7 @@ type world struct {
 	callers []*caller
 	proxy   *proxy
 
+	settings settings
 	nemesis  nemesis
 	leases   leaseChecker
 	values   valueChecker
@@ -86,11 +87,13 @@ func (w *world) run() {
 	w.checkAllMayStop()
 	w.checkValues()
 	w.handOffWithoutFaults()
+	w.competeOverSlowLinks()
 	if longRest {
 		w.notef("PHASE the client rests")
 		w.clientAgent().checkRest()
 		w.clientAgent().checkPartitionDuringRest()
 	}
+	w.letDaysPass()
 }
 
 func newWorld(t *testing.T, tr *trace, dir string) *world {
@@ -112,6 +115,7 @@ func newWorld(t *testing.T, tr *trace, dir string) *world {
 	w.net = dmutextest.NewTCPNetwork(w.seed, slices.Concat(nodes, callers, []string{"proxy"})...)
 	delay := d.between(100*time.Microsecond, 30*time.Millisecond)
 	w.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: delay, Jitter: delay / 2} })
+	w.skewClocks(slices.Concat(nodes, callers))
 	for _, name := range nodes {
 		w.agents = append(w.agents, newAgent(w, name))
 	}
@@ -140,12 +144,17 @@ func (w *world) clockRate(machine string) float64 {
 
 // boot founds the cluster, and reports whether all agents have become ready.
 func (w *world) boot() bool {
-	w.writeFile("token", apiToken)
 	if w.enables("tls") {
 		w.makeCertificates()
 	}
+	w.editSettings(func(s *settings) {
+		s.ttl = ttl
+		s.tokens = make(map[string]string)
+		for _, c := range w.callers {
+			s.tokens[c.name] = c.token
+		}
+	})
 	for _, a := range w.agents {
-		a.configure(w.members, w.members)
 		go a.supervise()
 	}
 	for deadline := time.Now().Add(4 * ttl); slices.ContainsFunc(w.agents, (*agent).isStarting); {

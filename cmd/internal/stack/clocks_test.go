@@ -1,0 +1,98 @@
+//go:build linux
+
+package stack
+
+import (
+	"context"
+	"time"
+	_ "time/tzdata" // The machine may have no time zones.
+)
+
+const (
+	// skewedClocks is the variant in which each wall clock is wrong by up to clockError.
+	skewedClocks = "skewed clocks"
+	// wrongClock is the fault that makes the wall clock of one agent wrong by much more.
+	wrongClock = "wrong clock"
+	// timeZones is the variant in which callers have different time zones, and work at midnight.
+	timeZones = "time zones"
+
+	day = 24 * time.Hour
+)
+
+// zones returns the time zones of the callers.
+func zones() []string { return []string{"UTC", "Asia/Kathmandu", "America/Sao_Paulo"} }
+
+// startTime returns when a run begins. With time zones, a day ends for some callers while they work.
+func (tr *trace) startTime() time.Time {
+	if !tr.enables(timeZones) {
+		return time.Now()
+	}
+	midnight := pick(tr.random("midnight"),
+		time.Date(2000, time.April, 30, 18, 15, 0, 0, time.UTC), // A week and a month end in Kathmandu.
+		time.Date(2000, time.October, 8, 3, 0, 0, 0, time.UTC),  // São Paulo skips its midnight.
+	)
+	return midnight.Add(-workTime) // A period begins 10 seconds early.
+}
+
+// skewClocks gives each machine a wall clock that is within the documented bounds. The bound of a
+// caller depends on the period of its job, so the clock of one caller is often wrong by hours.
+func (w *world) skewClocks(machines []string) {
+	if !w.enables(skewedClocks) {
+		return
+	}
+	d := w.random("skew")
+	for _, name := range machines {
+		skew := time.Duration(pick(d, -0.95, 0, 0.95, 1.9*d.Float64()-0.95) * float64(clockError))
+		if name == "c1" {
+			skew = pick(d, -1, 1, time.Duration(1)) * d.between(time.Minute, day)
+		}
+		w.notef("the wall clock of %s is ahead by %v", name, skew)
+		w.net.Machine(name).StepWall(skew)
+	}
+}
+
+// stepClock sets the wall clock of one agent far ahead or back. The clocks of a majority stay right.
+func stepClock(in *incident) func() {
+	step := pick(in.random, -1, time.Duration(1)) * in.between(2*clockError, 30*day)
+	in.announce(in.agent.name, step)
+	in.agent.machine.StepWall(step)
+	return func() {
+		in.agent.machine.StepWall(-step)
+		time.Sleep(aftermath) // The other nodes remember the wrong time for a while.
+	}
+}
+
+// expirySlack returns how much sooner and how much later than its TTL a value may expire.
+func (w *world) expirySlack() (early, late time.Duration) {
+	const drift = ttl / 3 // The members' time is estimated with clocks that drift.
+	if !w.enables(skewedClocks) && !w.enables(wrongClock) {
+		return drift, drift
+	}
+	// LIMITS.md allows one clockError and three. The time of the write may be wrong by another one.
+	return drift + 2*clockError, drift + 4*clockError
+}
+
+// letDaysPass advances all wall clocks so far that the record of a job with a short period expires.
+// A job with a long period must still remember its runs, and values with a TTL must be gone.
+func (w *world) letDaysPass() {
+	w.notef("PHASE nine days pass")
+	for _, name := range append(w.nodesBesides(nil), remoteMachines()...) {
+		w.net.Machine(name).StepWall(9 * day)
+	}
+	time.Sleep(ttl)
+	c := w.callers[1]
+	c.patience = 20 * ttl
+	c.start()
+	defer c.client.Close()
+	for _, text := range w.twoPeriods() {
+		c.askForJob(twoPeriodJob, text, 2)
+	}
+	name := expiringPrefix + c.name
+	_ = c.call("peeks at "+name, func(ctx context.Context) error {
+		v, err := c.client.PeekValue(ctx, name)
+		if len(v.Data) > 0 {
+			c.foundf("values: a value outlasts its TTL by days", "%s is %q", name, v.Data)
+		}
+		return err
+	})
+}

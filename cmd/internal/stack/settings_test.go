@@ -1,0 +1,124 @@
+//go:build linux
+
+package stack
+
+import (
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// longTTL is the longest lease TTL that an operator chooses.
+const longTTL = 8 * time.Second
+
+// settings are the contents of the agents' files that faults change.
+type settings struct {
+	mu     sync.Mutex // It is held while the files are written.
+	ttl    time.Duration
+	tokens map[string]string // The API token that the agents list for each caller. It may be empty.
+}
+
+// editSettings calls edit with the mutex held, and then rewrites the files of all agents.
+func (w *world) editSettings(edit func(*settings)) {
+	s := &w.settings
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	edit(s)
+	w.writeFile("token", apiToken+"\n"+strings.Join(slices.Collect(maps.Values(s.tokens)), "\n"))
+	for _, a := range w.agents {
+		a.writeConfig(s.ttl)
+	}
+}
+
+// membersTTL returns the TTL in the members' files.
+func (w *world) membersTTL() time.Duration {
+	w.settings.mu.Lock()
+	defer w.settings.mu.Unlock()
+	return w.settings.ttl
+}
+
+// changeTTL gives the members another lease TTL, and later the usual one.
+func changeTTL(in *incident) func() {
+	other := pick(in.random, shortTTL+ttl/10, longTTL)
+	in.announce(other)
+	set := func(d time.Duration) {
+		in.editSettings(func(s *settings) { s.ttl = d })
+		in.restartMembers()
+	}
+	undo := in.endanger(hazard{}, func() {
+		set(ttl)
+		time.Sleep(longTTL) // The startup wait follows the longer TTL.
+	})
+	set(other)
+	return undo
+}
+
+// restartMembers restarts one member after the other without waiting, as OPERATING.md says. A member
+// that another fault controls is restarted when that fault has ended.
+func (in *incident) restartMembers() {
+	for _, i := range in.Perm(len(in.members)) {
+		a := in.agents[i]
+		sig := pick[os.Signal](in.random, syscall.SIGTERM, syscall.SIGTERM, os.Kill)
+		in.nemesis.active.Go(func() {
+			a.control <- struct{}{}
+			defer func() { <-a.control }()
+			if p := a.current.Load(); p.ttl != in.membersTTL() {
+				in.endanger(hazard{}, func() { a.signal(sig) })()
+			}
+		})
+		time.Sleep(in.between(ttl/30, ttl/2))
+	}
+}
+
+// tokenOf returns the API token of a caller.
+func tokenOf(caller string) string { return apiToken + "-" + caller }
+
+// withdrawToken removes the API token of a caller from the list of all agents, or replaces it.
+func withdrawToken(in *incident) func() {
+	name := in.caller.name
+	replacement := pick(in.random, "", "", tokenOf(name)+"-next")
+	in.announce(name, replacement)
+	set := func(token string) {
+		in.editSettings(func(s *settings) { s.tokens[name] = token })
+		for _, a := range in.agents {
+			a.current.Load().Signal(syscall.SIGHUP)
+		}
+	}
+	undo := in.endanger(hazard{machine: name, unauthorized: true}, func() {
+		set(tokenOf(name))
+		time.Sleep(ttl / 10) // An agent must not take this reload and the next one for a replacement.
+	})
+	set(replacement)
+	// A replaced token is valid for its leases for 5 minutes.
+	if since := time.Now(); replacement == "" && in.lasts > revocationTime {
+		time.AfterFunc(revocationTime, func() { in.leases.checkRevoked(name, since) })
+	}
+	return undo
+}
+
+// revocationTime is one lease TTL on the slowest clock, and the time for a reload.
+const revocationTime = ttl*10/9 + ttl/10
+
+// checkRevoked checks that a caller counts on no lease of an agent that has revoked its API token.
+func (k *leaseChecker) checkRevoked(caller string, since time.Time) {
+	defer k.lock()()
+	for _, all := range k.holdings {
+		for _, h := range all {
+			usesToken := h.caller.name == caller && h.stepDown != nil // Plain HTTP uses the operator's token.
+			if usesToken && h.believes() && k.nemesis.dangerSince(since, h.agent.name) == 0 {
+				k.foundf("access: a lease outlasts its revoked API token", "%s of %s", h.id, caller)
+			}
+		}
+	}
+}
+
+// wasUnauthorized reports whether the API token of a caller has been missing from the agents' list.
+func (n *nemesis) wasUnauthorized(caller string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.ContainsFunc(n.hazards, func(h *hazard) bool { return h.unauthorized && h.machine == caller })
+}
