@@ -72,7 +72,7 @@ func (n *Node) initRoles() {
 		callers:      callTable{shared: sh, table: table, validity: &n.validity, byID: make(map[CallID]*caller)},
 		heartbeat:    heartbeat{shared: sh, table: table, validity: &n.validity},
 		tokens:       committer{shared: sh, table: table, validity: &n.validity},
-		cache:        lockCache{shared: sh, table: table, streaks: make(map[string]int)},
+		cache:        lockCache{shared: sh, table: table, streaks: make(map[hash]int)},
 		semaphores:   semaphoreTable{shared: sh, requester: &n.requester, waiting: make(map[CallID]*semaphoreCall)},
 	}
 	n.observer = observer{shared: sh, watches: make(map[string]*watch)}

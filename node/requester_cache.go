@@ -16,13 +16,20 @@ type lockCache struct {
 	*shared
 	table *requestTable
 
-	streaks map[string]int // The number of consecutive uncontended requests, by lock name.
+	streaks map[hash]int // The number of consecutive uncontended requests, by streakKey.
+}
+
+// streakKey stands for the name of a lock in the streaks. A name would keep alive the caller's
+// memory that it is part of, such as a request line. A collision only caches a lock too early.
+func streakKey(lock string) hash {
+	h := newHash()
+	h.text(lock)
+	return h
 }
 
 // shouldCache counts a request that was just unlocked, and reports whether its lock should stay
 // with this node (R51).
 func (lc *lockCache) shouldCache(r *request) bool {
-	name := r.local.name
 	switch {
 	case len(r.local.queue) > 0, r.contended(), lc.table.cached >= maxCached:
 		return false
@@ -32,12 +39,13 @@ func (lc *lockCache) shouldCache(r *request) bool {
 	case r.reused:
 		return true
 	}
-	streak := lc.streaks[name]
+	key := streakKey(r.local.name)
+	streak := lc.streaks[key]
 	if streak == 0 && len(lc.streaks) >= maxStreaks {
 		clear(lc.streaks)
 	}
 	streak = min(streak+1, lc.cfg.Limits.CacheAfter)
-	lc.streaks[name] = streak
+	lc.streaks[key] = streak
 	return streak == lc.cfg.Limits.CacheAfter
 }
 
@@ -63,7 +71,7 @@ func (rq *requester) workCached(r *request) {
 		}
 	case rq.now >= r.cachedUntil:
 		if !r.reused {
-			delete(rq.cache.streaks, r.local.name)
+			delete(rq.cache.streaks, streakKey(r.local.name))
 		}
 		rq.endRequest(r)
 	}

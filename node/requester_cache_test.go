@@ -69,7 +69,7 @@ func TestR51_EachCallerGetsAHigherToken(t *testing.T) {
 
 func TestR51_GrantsMustStillCount(t *testing.T) {
 	s := newHolder(t)
-	s.n.cache.streaks["L"] = DefaultLimits().CacheAfter
+	s.n.cache.streaks[streakKey("L")] = DefaultLimits().CacheAfter
 	s.n.Unlock(s.now, 1)
 	s.none(s.take(), "b", MsgRelease)
 	s.sessions["b"] = 2
@@ -156,7 +156,7 @@ func TestR52_CachedLockIsReleasedToAContender(t *testing.T) {
 func TestR52_AnySignOfContentionEndsCaching(t *testing.T) {
 	for _, word := range []MessageType{MsgQueued, MsgInquire, MsgValidate} {
 		s := newHolder(t)
-		s.n.cache.streaks["L"] = DefaultLimits().CacheAfter
+		s.n.cache.streaks[streakKey("L")] = DefaultLimits().CacheAfter
 		s.n.Unlock(s.now, 1)
 		s.take()
 		out := s.answer("a", Message{Type: word, Lock: "L", ID: s.id(), Number: 11})
@@ -184,7 +184,7 @@ func TestR52_StreakRestarts(t *testing.T) {
 // to lose, so it stays.
 func TestR51_CachedLockSurvivesAWallClockJump(t *testing.T) {
 	s := newHolder(t)
-	s.n.cache.streaks["L"] = DefaultLimits().CacheAfter
+	s.n.cache.streaks[streakKey("L")] = DefaultLimits().CacheAfter
 	s.n.Unlock(s.now, 1)
 	for _, name := range letters(3) {
 		s.answer(name, Message{Type: MsgKeepAliveAck, Wall: Timestamp(100 * oneT)})
