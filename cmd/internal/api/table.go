@@ -163,6 +163,7 @@ func (t *leaseTable) remember(ticket string, response *client.Error) {
 	t.endedOrder = append(t.endedOrder, ticket)
 	if len(t.endedOrder) > maxEnded {
 		delete(t.ended, t.endedOrder[0])
+		t.endedOrder[0] = "" // The array would keep the key alive.
 		t.endedOrder = t.endedOrder[1:]
 	}
 }
