@@ -31,6 +31,9 @@ const (
 	unknownNameTime = 90 * time.Second
 	// maxNotices bounds the notices that the log gets about one version of the configuration.
 	maxNotices = 256
+	// maxLimitWarnings is the number of semaphores that get a warning of their own about different
+	// limits. All further ones share one warning.
+	maxLimitWarnings = 16
 )
 
 // monitor warns about conditions that an operator should correct. Only the loop may call check and
@@ -38,6 +41,7 @@ const (
 type monitor struct {
 	events     *emitter
 	conditions *warn.Tracker[Event]
+	limits     *warn.Tracker[Event] // the semaphores whose callers disagree on the limit, by name
 	ttl        *leaseTTLs
 	addrs      atomic.Pointer[map[string]string] // the addresses of all members, by name
 
@@ -67,6 +71,7 @@ func newMonitor(cfg *Config, ttl *leaseTTLs, events *emitter) *monitor {
 	m := &monitor{
 		events:       events,
 		conditions:   warn.NewTracker(events.emit),
+		limits:       warn.NewTracker(events.emit),
 		ttl:          ttl,
 		dialFailures: make(map[string]dialFailure),
 		notices:      make(map[string]node.Instant),
@@ -78,9 +83,13 @@ func newMonitor(cfg *Config, ttl *leaseTTLs, events *emitter) *monitor {
 // observe records that the condition with the given key is present. It emits the warning once the
 // condition has lasted for delay, and emits the text of resolved when the condition is over.
 func (m *monitor) observe(key string, delay time.Duration, warning Event, resolved string) {
+	m.observeIn(m.conditions, key, delay, warning, resolved)
+}
+
+func (m *monitor) observeIn(tracker *warn.Tracker[Event], key string, delay time.Duration, warning Event, resolved string) {
 	if m.events.wants(EventWarning) {
 		warning.Kind = EventWarning
-		m.conditions.Observe(key, delay, warning, Event{
+		tracker.Observe(key, delay, warning, Event{
 			Kind:      EventResolved,
 			Message:   resolved,
 			Node:      warning.Node,
@@ -115,6 +124,7 @@ func (m *monitor) check(l *loop) {
 		}, "the other members reach this node again")
 	}
 	m.conditions.Sweep()
+	m.limits.Sweep()
 }
 
 // noteFirstConfiguration restarts the delays of the warnings about silence when this node joins a
@@ -290,8 +300,25 @@ func (m *monitor) leaseNotRenewed(losing Event) {
 	m.observe("losing "+losing.LeaseID, 0, losing, "the lease is renewed again")
 }
 
-// leaseEnded forgets the warning about a lease.
-func (m *monitor) leaseEnded(id string) { m.conditions.Forget("losing " + id) }
+// leaseEnded forgets the warning about a lease. The warning counts as resolved if the lease was
+// renewed again before it ended.
+func (m *monitor) leaseEnded(id string, renewed bool) {
+	if renewed {
+		m.conditions.End("losing " + id)
+	} else {
+		m.conditions.Forget("losing " + id)
+	}
+}
+
+// limitsDiffer warns that the callers of a semaphore disagree on its limit.
+func (m *monitor) limitsDiffer(warning Event) {
+	key := warning.Lock
+	if !m.limits.HasRoomFor(key, maxLimitWarnings) {
+		key = ""
+		warning.Message += "; the log omits further locks with this problem"
+	}
+	m.observeIn(m.limits, key, 0, warning, "no caller has recently waited behind a caller with another limit")
+}
 
 // configMismatch warns about a node with an incompatible configuration.
 func (m *monitor) configMismatch(name string, delay time.Duration) {

@@ -3,6 +3,7 @@ package dmutex
 import (
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -91,5 +92,21 @@ func TestDifferentLimitsCauseOneWarning(t *testing.T) {
 		s.wantLogged("y", 1, "warning", text)
 		_, _ = s.at("b").Mutex("db", WithMaxWait(lanTTL)).Lock(t.Context())
 		s.wantLogged("b", 0, "warning", text) // An exclusive caller has no limit to disagree on.
+	})
+}
+
+func TestDifferentLimitsOfManyLocksCauseFewWarnings(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		const text = "callers disagree on the limit"
+		for i := range 3 * maxLimitWarnings {
+			name := "db" + strconv.Itoa(i)
+			s.fill(name, "aaa")
+			_, err := s.at("y").Semaphore(name, 2, WithMaxWait(lanTTL)).Lock(t.Context())
+			if busy, ok := errors.AsType[*BusyError](err); !ok || !strings.Contains(busy.Warning, text) {
+				t.Fatalf("got %#v, want a BusyError with the warning", err)
+			}
+		}
+		s.wantLogged("y", maxLimitWarnings+1, "warning", text)
+		s.wantLogged("y", 1, "warning", "the log omits further locks")
 	})
 }

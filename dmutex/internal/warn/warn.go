@@ -45,7 +45,8 @@ func NewTracker[T any](report func(T)) *Tracker[T] {
 // Observe records that a condition is present now. Once the condition has lasted for delay, Observe
 // reports warning. [Tracker.Sweep] later reports resolved.
 //
-// The Tracker remembers each key for an hour, so unauthenticated peers must not influence the key.
+// The Tracker remembers each key for an hour, so the number of keys must have a bound that
+// callers and unauthenticated peers cannot raise.
 func (t *Tracker[T]) Observe(key string, delay time.Duration, warning, resolved T) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -81,6 +82,24 @@ func (t *Tracker[T]) Forget(key string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.conditions, key)
+}
+
+// End discards a condition that cannot return. If its warning is unresolved, End reports that the
+// condition is resolved.
+func (t *Tracker[T]) End(key string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c := t.conditions[key]; c != nil && c.reported {
+		t.report(c.resolved)
+	}
+	delete(t.conditions, key)
+}
+
+// HasRoomFor reports whether the Tracker knows a key, or else has fewer conditions than limit.
+func (t *Tracker[T]) HasRoomFor(key string, limit int) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.conditions[key] != nil || len(t.conditions) < limit
 }
 
 // Sweep reports the conditions that have been absent for their quiet period. Call it periodically.
