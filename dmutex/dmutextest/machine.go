@@ -59,6 +59,7 @@ type Limits struct {
 	Values int // The values that a member stores.
 	Grants int // The grants of other nodes that a checkpoint holds.
 	Tokens int // The fencing tokens that a member reserves with one write.
+	Marks  int // The locks whose latest fencing token a member remembers.
 
 	// ClockError is the error of wall clocks that a member tolerates. The times after which a member
 	// catches up and frees the places of deleted names follow from it.
@@ -176,6 +177,7 @@ func (p *Process) Configure(cfg *dmutex.Config) {
 	hooks.Limits.Values = limits.Values
 	hooks.Limits.SavedGrants = limits.Grants
 	hooks.Limits.TokenReserve = limits.Tokens
+	hooks.Limits.HighWaterMarks = limits.Marks
 	if cfg.StateDir != "" {
 		hooks.Disk = p.openDisk()
 	}
