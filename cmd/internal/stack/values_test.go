@@ -42,6 +42,16 @@ type valueChecker struct {
 	mu      sync.Mutex
 	history map[string][]*operation
 	peeks   map[string][]*operation
+	expiry  time.Time // All values with a TTL have expired by then.
+}
+
+// noteExpiry records that a value expires within d.
+func (k *valueChecker) noteExpiry(d time.Duration) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if at := time.Now().Add(d); at.After(k.expiry) {
+		k.expiry = at
+	}
 }
 
 func (k *valueChecker) add(list *map[string][]*operation, name string, op *operation) {

@@ -164,6 +164,7 @@ func useExpiringValue(c *caller) {
 	name := expiringPrefix + c.name
 	w := client.Write{Data: []byte(c.unique()), TTL: c.between(early, 3*early)}
 	earliest := time.Now().Add(w.TTL - early)
+	defer c.values.noteExpiry(w.TTL + late)
 	if c.call("writes "+name, func(ctx context.Context) error {
 		_, err := c.client.SetValue(ctx, name, w, ttl)
 		return err
@@ -258,7 +259,8 @@ func watch(c *caller) {
 	_ = c.call("watches "+name, func(ctx context.Context) error {
 		var previous string
 		for holders, err := range c.client.Watch(ctx, name) {
-			current := fmt.Sprint(err != nil)
+			isFinal := client.CodeOf(err) == client.CodeUnauthorized // It may follow a temporary error.
+			current := fmt.Sprint(err != nil, isFinal)
 			for _, h := range holders {
 				current += fmt.Sprint(h.Host, h.Node, h.RequestID, h.Label, h.Shared)
 				c.checkHost(h.Host, h.Label)
