@@ -333,3 +333,15 @@ func TestLockIsKeptForProcessesThatCannotBeSeen(t *testing.T) {
 		})
 	}
 }
+
+func TestCheckFailsWithoutACrashWhenNoProcessCanStart(t *testing.T) {
+	needsHost(t)
+	t.Parallel()
+	dir := newCgroup(t, "pids")
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	p := inCgroup(dir).launch(t, address, "lock", "a", "--health-cmd", "true", "--health-interval", "500ms", "--", "sh", "-c", "echo in; read x")
+	p.wantLine("in")
+	setLimit(t, dir, 1, "pids.max")
+	p.want(exitUnhealthy)
+	p.wantMessage("cannot start the check")
+}

@@ -117,18 +117,6 @@ func TestStuckCheckDoesNotDelayTheRelease(t *testing.T) {
 	p.want(exitUnhealthy)
 }
 
-func TestCheckFailsWithoutACrashWhenNoProcessCanStart(t *testing.T) {
-	needsHost(t)
-	t.Parallel()
-	dir := newCgroup(t, "pids")
-	_, address := startAgent(t, "--dev", "--ttl", longTTL)
-	p := inCgroup(dir).launch(t, address, "lock", "a", "--health-cmd", "true", "--health-interval", "500ms", "--", "sh", "-c", "echo in; read x")
-	p.wantLine("in")
-	setLimit(t, dir, 1, "pids.max")
-	p.want(exitUnhealthy)
-	p.wantMessage("cannot start the check")
-}
-
 func TestStandbyRunsNoChecks(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "checked")
