@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"os"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"github.com/treequorum/dmutex/transport/advice"
@@ -74,8 +75,11 @@ func newCheck(s *service) (check, error) {
 	u = cmp.Or(u, new(url.URL)) // An invalid URL is rejected below, because its scheme is empty.
 	defaultPort, known := map[string]string{"tcp": "", "tls": "443", "http": "80", "https": "443"}[u.Scheme]
 	port, err := strconv.ParseUint(cmp.Or(u.Port(), defaultPort), 10, 16)
-	if !known || err != nil || port == 0 {
-		return nil, fmt.Errorf("check = %q is invalid: use tcp://:PORT, tls://:PORT, http://:PORT/PATH or https://:PORT/PATH", s.Check)
+	switch { // The errors do not quote the URL, because it may contain a password.
+	case !known || err != nil || port == 0:
+		return nil, errors.New("check is invalid: use tcp://:PORT, tls://:PORT, http://:PORT/PATH or https://:PORT/PATH")
+	case u.User != nil && !strings.HasPrefix(u.Scheme, "http"):
+		return nil, fmt.Errorf("a %s check cannot send a user or a password: remove them, or use https", u.Scheme)
 	}
 	if u.Hostname() == "" {
 		u.Host = s.Name + u.Host
@@ -100,6 +104,10 @@ func newCheck(s *service) (check, error) {
 // below 400 passes. Redirects are not followed, because they could lead to another server.
 func checkStatus(ctx context.Context, conn net.Conn, u *url.URL, want int) error {
 	request := http.Request{Method: http.MethodGet, URL: u, Header: http.Header{}}
+	if u.User != nil {
+		password, _ := u.User.Password()
+		request.SetBasicAuth(u.User.Username(), password)
+	}
 	transport := http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil }}
 	response, err := transport.RoundTrip(request.WithContext(ctx))
 	if err != nil {

@@ -123,3 +123,31 @@ func TestLocalFailuresAreNotVotesAgainstTheServer(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckSendsItsPasswordAndNeverShowsIt(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if user, password, _ := r.BasicAuth(); user != "monitor" || password != "hunter2/@" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	defer server.Close()
+	for url, want := range map[string]string{
+		"http://monitor:hunter2%2F%40@:PORT/":            "up: ok",
+		"http://monitor:hunter2%2F%40@example.net:PORT/": "up: ok",
+		"http://monitor:hunter2@:PORT/":                  "down: status 401",
+		"https://monitor:hunter2@:PORT/":                 "down: tls",
+	} {
+		got := checkListener(t.Context(), t, server.Listener, url, 0, opTimeout)
+		if !strings.HasPrefix(got, want) || strings.Contains(got, "hunter2") {
+			t.Errorf("%s: %q, want %q without the password", url, got, want)
+		}
+	}
+	for _, url := range []string{
+		"htp://monitor:hunter2@:80/", "http://monitor:hunter2@:0/", "http://monitor:hunter2/x@:80/", "monitor:hunter2@example.net",
+		"htp://:80/?key=hunter2", "tcp://monitor:hunter2@:80", "tls://monitor:hunter2@:443",
+	} {
+		if _, err := newCheck(&service{Check: url}); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v, want an error without the password", url, err)
+		}
+	}
+}

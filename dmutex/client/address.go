@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -57,6 +58,9 @@ func (a agent) String() string {
 
 // parseAddresses parses [Config.Addr].
 func parseAddresses(cfg *Config, creds *credentials) ([]*address, error) {
+	if strings.Contains(cfg.Addr, "@") { // The other errors quote the address.
+		return nil, errors.New("the agent's address must not contain a user or a password: use an API token instead")
+	}
 	var all []*address
 	for item := range strings.SplitSeq(cfg.Addr, ",") {
 		a, err := parseAddress(strings.TrimSpace(item), cfg, creds)
@@ -86,7 +90,7 @@ func parseAddress(item string, cfg *Config, creds *credentials) (*address, error
 	host, port, _ := net.SplitHostPort(hostPort) // After an error, the port is empty.
 	_, portErr := strconv.ParseUint(port, 10, 16)
 	knownScheme := scheme == "http" || scheme == "https"
-	if portErr != nil || !knownScheme || strings.ContainsAny(host, "/@?# ") {
+	if portErr != nil || !knownScheme || strings.ContainsAny(host, "/?# ") {
 		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host:port, like %s", item, DefaultAddr)
 	}
 	if host == "" {

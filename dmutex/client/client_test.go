@@ -251,3 +251,12 @@ func TestErrorsNameTheirCause(t *testing.T) {
 		}
 	}
 }
+
+func TestPasswordInAnAddressIsRefusedAndNotShown(t *testing.T) {
+	for _, addr := range []string{"https://me:hunter2@h1:7980", "me:hunter2@h1:7980", "h1:7980,http://me:hunter2,x@h2:7980"} {
+		_, err := New(Config{Addr: addr}).Resolve(t.Context())
+		if err == nil || !strings.Contains(err.Error(), "API token") || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v, want advice without the password", addr, err)
+		}
+	}
+}

@@ -150,13 +150,22 @@ func get(ctx context.Context, client *http.Client, address string) error {
 // statusError describes a response that has failed, with the start of its body on one line.
 func statusError(response *http.Response) error {
 	body, _ := io.ReadAll(io.LimitReader(response.Body, maxBodyBytes)) // A part of the body is useful too.
-	text := string(body)
-	if query := response.Request.URL.RawQuery; query != "" { // An error page may repeat the request.
-		text = strings.ReplaceAll(text, query, "...")
-	}
+	text := withoutSecrets(string(body), response.Request) // An error page may repeat the request.
 	text = strings.Join(strings.Fields(text), " ")
 	if text == "" {
 		return fmt.Errorf("HTTP status %.80s", response.Status)
 	}
 	return fmt.Errorf("HTTP status %.80s: %.100s", response.Status, text)
+}
+
+// withoutSecrets removes the query and the credentials of a request from a text.
+func withoutSecrets(text string, request *http.Request) string {
+	_, password, _ := request.BasicAuth()
+	encoded := strings.TrimPrefix(request.Header.Get("Authorization"), "Basic ")
+	for _, secret := range []string{request.URL.RawQuery, encoded, password} {
+		if secret != "" {
+			text = strings.ReplaceAll(text, secret, "...")
+		}
+	}
+	return text
 }

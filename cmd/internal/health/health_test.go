@@ -110,3 +110,28 @@ func TestURLCheck(t *testing.T) {
 		}
 	}
 }
+
+func TestURLCheckSendsItsPasswordAndNeverShowsIt(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, password, _ := r.BasicAuth(); password != "hunter2" {
+			http.Error(w, password+" in "+r.Header.Get("Authorization")+" is wrong", http.StatusUnauthorized)
+		}
+	}))
+	defer server.Close()
+	for password, want := range map[string]string{
+		"hunter2":   "",
+		"hunter%33": "GET " + server.URL + ": HTTP status 401 Unauthorized: ... in Basic ... is wrong",
+	} {
+		m := Monitor{Interval: time.Minute}
+		if err := m.SetURL(strings.Replace(server.URL, "//", "//monitor:"+password+"@", 1)); err != nil {
+			t.Fatal(err)
+		}
+		got := ""
+		if err := m.check(t.Context()); err != nil {
+			got = err.Error()
+		}
+		if got != want {
+			t.Errorf("%s: got %q, want %q", password, got, want)
+		}
+	}
+}

@@ -124,6 +124,12 @@ def test_invalid_addresses(address):
         dmutex.Client(address).lock("a")
 
 
+def test_password_in_an_address_is_not_shown():
+    with pytest.raises(ValueError, match="API token") as raised:
+        dmutex.Client("https://me:hunter2@a:1").lock("a")
+    assert "hunter2" not in str(raised.value)
+
+
 def test_no_agent():
     with pytest.raises(dmutex.UnavailableError, match="DMUTEX_API") as raised:
         dmutex.Client(free_address()).lock("a").acquire()

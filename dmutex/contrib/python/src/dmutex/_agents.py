@@ -62,6 +62,9 @@ class Agents:
     """The agents of one cluster. It holds no connection and no mutex, so it survives a fork."""
 
     def __init__(self, api: str, token: str, token_file: str, ca_file: str) -> None:
+        if "@" in api:  # The other errors quote the address.
+            raise ValueError("the agent's address must not contain a user or a password: "
+                             "use an API token instead")
         self._hosts: list[tuple[str, int]] = []
         schemes = set()
         for item in api.split(","):
