@@ -273,6 +273,8 @@ func (m *monitored) breakOtherNodes() {
 	m.configureMonitoring("h3", hosts(3), "")
 	m.hangUp("h3")
 	m.retire("h4")
+	m.scrape("h4")
+	m.awaitAlerts("the only target is switched off", "DmutexNoMemberScraped")
 	m.scrape(clientHost)
 	m.awaitAlerts("only a client is scraped", "DmutexLockHolderUnknown billing")
 	m.scrape("h1", "h2", "h3", clientHost)

@@ -151,7 +151,7 @@ func during(alerts ...string) map[int][]string { return map[int][]string{1: nil,
 func finally(alerts ...string) map[int][]string { return map[int][]string{1: nil, 12: alerts} }
 
 func alertScenarios() []alertScenario {
-	return slices.Concat(memberScenarios(), workScenarios(), hostScenarios())
+	return slices.Concat(memberScenarios(), scrapeScenarios(), workScenarios(), hostScenarios())
 }
 
 func memberScenarios() []alertScenario {
@@ -169,7 +169,6 @@ func memberScenarios() []alertScenario {
 		}, nil},
 		{"dead member", func(s series) { s.kill("c", outage) }, during(cDown, noSpare)},
 		{"dead member that is no target", func(s series) { s.kill("c", outage); s.unscrape("bcd") }, during(cDown, noSpare)},
-		{"dead member that is the only target", func(s series) { s.kill("c", outage); s.unscrape("abd") }, during(cDown)},
 		{"partitioned member", func(s series) {
 			s.set("abd", `dmutex_member_up{member="c"}`, outage)
 			for _, metric := range []string{`dmutex_member_up{member="a"}`, `dmutex_member_up{member="b"}`, "dmutex_quorum_up{}", "dmutex_values_writable{}"} {
@@ -190,17 +189,36 @@ func memberScenarios() []alertScenario {
 			s.set("ad", "dmutex_values_writable{}", outage)
 			s.kill("bc", outage)
 		}, during(bDown, cDown, "DmutexNoQuorum")},
-		{"all members are dead", func(s series) {
+		{"all members are dead, as a client sees", func(s series) {
+			s.set("d", "dmutex_quorum_up{}", outage)
 			s.kill("abc", outage)
-			s.unscrape("d")
 		}, during(`DmutexMemberDown member="a"`, bDown, cDown, "DmutexNoQuorum")},
 		{"isolated client", func(s series) { s.set("d", "dmutex_quorum_up{}", outage) }, during(`DmutexNodeIsolated instance="d"`)},
 		{"dead client", func(s series) { s.failScrapes("d", outage) }, during(`DmutexTargetDown instance="d"`)},
-		{"firewall", func(s series) { s.failScrapes("c", outage) }, during(`DmutexTargetDown instance="c"`)},
 		{"learner", func(s series) {
 			s.set("d", `dmutex_role{role="learner"}`, "1")
 			s.set("d", "dmutex_quorum_up{}", "0")
 		}, finally(`DmutexMemberNotJoining instance="d",role="learner"`)},
+	}
+}
+
+// In scrapeScenarios, Prometheus sees only a part of the cluster, and must claim no more than it sees.
+func scrapeScenarios() []alertScenario {
+	const blind = "DmutexNoMemberScraped"
+	target := func(node string) string { return `DmutexTargetDown instance="` + node + `"` }
+	return []alertScenario{
+		{"firewall before one member", func(s series) { s.failScrapes("c", outage) }, during(target("c"))},
+		{"firewall before a majority", func(s series) { s.failScrapes("bc", outage) }, during(target("b"), target("c"))},
+		{"firewall before all members", func(s series) { s.failScrapes("abc", outage) }, during(target("a"), target("b"), target("c"))},
+		{"firewall before all nodes", func(s series) { s.failScrapes("abcd", outage) }, during(blind)},
+		{"firewall from the start", func(s series) { s.failScrapes("abcd", "0") }, map[int][]string{0: nil, 12: {blind}}},
+		{"the only target is dead", func(s series) { s.kill("c", outage); s.unscrape("abd") }, during(blind)},
+		{"only a partitioned member can be scraped", func(s series) {
+			for _, metric := range []string{`dmutex_member_up{member="a"}`, `dmutex_member_up{member="b"}`, "dmutex_quorum_up{}"} {
+				s.set("c", metric, outage)
+			}
+			s.failScrapes("abd", outage)
+		}, during(`DmutexMemberDown member="a"`, bDown, "DmutexNoQuorum", target("d"))},
 		{"no targets", func(s series) { s.unscrape("abcd") }, finally("DmutexNoTargets")},
 	}
 }

@@ -30,18 +30,11 @@ groups:
           dmutex:connected and on (cluster, namespace, job, instance) dmutex_member_self
           or on (cluster, namespace, job) dmutex:connected
 
-      # The share of the observers that a member answers. If no node can be scraped, it is 0 for the
-      # members behind the dead targets.
+      # The share of the observers that a member answers.
       - record: dmutex:member_up:ratio
         expr: |
           avg by (cluster, namespace, job, member) (
             dmutex_member_up and on (cluster, namespace, job, instance) dmutex:observer
-          )
-          or
-          0 * group by (cluster, namespace, job, member) (
-            last_over_time(dmutex_member_self[1d])
-            and on (cluster, namespace, job, instance) up == 0
-            unless on (cluster, namespace, job) dmutex_quorum_up
           )
 
       - alert: DmutexMemberDown
@@ -66,22 +59,26 @@ groups:
             If one more member fails, no lock can be acquired.
           runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnosparemember
 
-      # The second case applies if no node can be scraped, and a majority of the members are targets.
       - alert: DmutexNoQuorum
         expr: |
           max by (cluster, namespace, job) (dmutex_quorum_up) == 0
-          or
-          0 * (
-            count by (cluster, namespace, job) (dmutex:member_up:ratio)
-            >= max by (cluster, namespace, job) (last_over_time(dmutex_majority_members[1d]))
-            unless on (cluster, namespace, job) dmutex_quorum_up
-          )
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: >-
-            Too few members are up, so no lock can be acquired.
+            No lock can be acquired through any node that Prometheus can scrape.
           runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnoquorum
+
+      # A dead cluster and a firewall look the same, so this alert claims neither.
+      - alert: DmutexNoMemberScraped
+        expr: |
+          max by (cluster, namespace, job) (up{job=~".*dmutex.*"}) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            No member can be scraped, so it is unknown whether locks work.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnomemberscraped
 
       - alert: DmutexValuesNotWritable
         expr: |
@@ -249,6 +246,7 @@ groups:
       - alert: DmutexTargetDown
         expr: |
           up{job=~".*dmutex.*"} == 0
+          and on (cluster, namespace, job) up == 1
           unless on (cluster, namespace, job, instance) (
             last_over_time(dmutex_member_self[1d])
             and on (cluster, namespace, job, member) dmutex:member_up:ratio <= 0.5
