@@ -72,6 +72,7 @@ linters:
             - github.com/treequorum/dmutex/transport/async
             - github.com/treequorum/dmutex/transport/durable
             - github.com/treequorum/dmutex/transport/fdlimit
+            - github.com/treequorum/dmutex/transport/mss
             - github.com/treequorum/dmutex/transport/mtls # its files
         example: # people copy it
           files: ["**/cmd/dmutex-failover/*.go", "!$test"]

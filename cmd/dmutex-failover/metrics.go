@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"net"
 	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/metrics"
+	"github.com/treequorum/dmutex/transport/mss"
 )
 
 // recordDecision logs a decision and counts it in the metrics. The decisions that need the
@@ -54,7 +54,7 @@ func (m exporter) serve(addr string, node *dmutex.Node) error {
 	if addr == "" {
 		return nil
 	}
-	listener, err := net.Listen("tcp", addr)
+	listener, err := mss.Listen("tcp", addr)
 	if err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}

@@ -21,6 +21,7 @@ import (
 	"unicode"
 
 	"github.com/treequorum/dmutex/transport/access"
+	"github.com/treequorum/dmutex/transport/mss"
 )
 
 // DefaultAddr is the address on which an agent listens by default.
@@ -59,7 +60,8 @@ type Config struct {
 	// Client prefers an agent at such an address. It must not block. The default asks the routing
 	// table.
 	IsOwnIP func(netip.Addr) bool
-	// Dial opens a connection to an IP address and port. The default uses a [net.Dialer].
+	// Dial opens a connection to an IP address and port. The default uses small TCP segments,
+	// because some tunnels silently drop large packets.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Clock is the monotonic clock on which deadlines are measured. The default is the monotonic
 	// clock of package time, which on most systems stops while the machine sleeps.
@@ -91,7 +93,7 @@ func New(cfg Config) *Client {
 		cfg.Clock = func() time.Duration { return time.Since(start) }
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = new(net.Dialer).DialContext
+		cfg.Dial = mss.Dial
 	}
 	if cfg.Lookup == nil {
 		cfg.Lookup = net.DefaultResolver.LookupNetIP

@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/transport/access"
 	"github.com/treequorum/dmutex/transport/fdlimit"
+	"github.com/treequorum/dmutex/transport/mss"
 )
 
 // Host provides the network, the clock and the signals of the machine on which a command runs. The
@@ -51,11 +52,11 @@ func OrLocal(h Host) Host { return cmp.Or[Host](h, localHost{}) }
 type localHost struct{}
 
 func (localHost) Listen(network, address string) (net.Listener, error) {
-	return net.Listen(network, address)
+	return mss.Listen(network, address)
 }
 
 func (localHost) Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, network, address)
+	return mss.Dial(ctx, network, address)
 }
 
 func (localHost) IsOwnIP(ip netip.Addr) bool { return access.IsOwnIP(ip) }

@@ -62,6 +62,8 @@ type Config struct {
 	Seed    uint64
 	// Delay is the one-way delay between [Hosts]. It requires [TapDevice].
 	Delay time.Duration
+	// MTU, if set, makes the links between [Hosts] drop larger packets without any notice.
+	MTU int
 	// HostsFile, if set, replaces /etc/hosts on [Hosts]. It is bind-mounted, so modify it in place.
 	HostsFile string
 	// Logs, if set, is a directory that receives the complete log of each agent.

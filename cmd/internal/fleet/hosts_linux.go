@@ -94,6 +94,10 @@ func newHosts(cfg *Config) (network, error) {
 		quit()
 		return nil, fmt.Errorf("create network namespaces: %w", err)
 	}
+	if err := h.limitPackets(ctx, cfg.MTU); err != nil {
+		quit()
+		return nil, errors.Join(fmt.Errorf("set the MTU: %w", err), h.remove())
+	}
 	h.quit = quit
 	h.file = cfg.HostsFile
 	go h.applyChanges(ctx)
@@ -158,6 +162,21 @@ func (h *hosts) build(ctx context.Context, delay time.Duration) error {
 		}
 	}
 	return nil
+}
+
+// limitPackets lowers the MTU of the bridge's ports, which the hosts cannot notice. It also disables
+// segmentation offload, because offloaded packets are exempt from the MTU. It does nothing for zero.
+func (h *hosts) limitPackets(ctx context.Context, mtu int) error {
+	if mtu == 0 {
+		return nil
+	}
+	var errs []error
+	for i := range h.names {
+		errs = append(errs,
+			ip(ctx, "", "-n", h.id+hub, "link", "set", fmt.Sprintf("p%d", i), "mtu", strconv.Itoa(mtu)),
+			ip(ctx, "", "-n", h.namespace(i), "link", "set", hostLink, "gso_max_segs", "1"))
+	}
+	return errors.Join(errs...)
 }
 
 // addHost creates a namespace and connects it to a port in the bridge's namespace.

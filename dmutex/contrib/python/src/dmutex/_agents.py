@@ -10,6 +10,7 @@ import os
 import re
 import socket
 import ssl
+import sys
 import time
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar
@@ -24,6 +25,7 @@ log = logging.getLogger("dmutex")
 MAX_AGENTS = 64
 MAX_RESPONSE_BYTES = 1 << 20
 FAILURE_MEMORY = 30.0  # How long an agent that has failed is tried last.
+SEGMENT_SIZE = 1200  # Some tunnels silently drop larger TCP segments.
 STARTUP_PATIENCE = 2.0  # If no agent has ever responded, the address may be wrong.
 POLL_MS = 1000  # How long an agent delays its response to a call that waits.
 POLL_TIMEOUT = 3.0
@@ -212,6 +214,9 @@ def _exchange(
     with contextlib.ExitStack() as stack:
         conn = stack.enter_context(socket.socket(agent.family))
         conn.settimeout(STEP)
+        if sys.platform == "linux":
+            with contextlib.suppress(OSError):
+                conn.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_SIZE)
         try:
             conn.connect(agent.address)
         except socket.timeout:
