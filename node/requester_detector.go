@@ -119,7 +119,7 @@ func (sh *shared) setMismatch(p *peer, differs bool) {
 
 // isStarting reports whether a member responds but must not grant locks yet.
 func (sh *shared) isStarting(p *peer) bool {
-	// Before the bootstrap, nobody acknowledges KeepAlives, so every node counts as failed.
+	// A node without a configuration ignores the replies of voters, so they count as failed.
 	failed := p.failed && sh.latest().Committed()
 	return p.starting && !failed && !sh.suspected(p)
 }
