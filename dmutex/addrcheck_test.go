@@ -136,7 +136,7 @@ func TestUnknownNameCausesAWarningOnlyIfItStaysUnknown(t *testing.T) {
 		events := newEmitter(cfg)
 		defer events.queue.Close()
 		defer events.log.Close()
-		m := newMonitor(cfg, newLeaseTTLs(cfg), events)
+		m := newMonitor(&Node{cfg: *cfg, ttl: newLeaseTTLs(cfg), events: events})
 		for minutes, want := range []int{0, 1} {
 			for range 60 {
 				m.checkNames(hosts)
@@ -165,7 +165,7 @@ func TestNameServerOutageIsLoggedOnce(t *testing.T) {
 		events := newEmitter(cfg)
 		defer events.queue.Close()
 		defer events.log.Close()
-		m := newMonitor(cfg, newLeaseTTLs(cfg), events)
+		m := newMonitor(&Node{cfg: *cfg, ttl: newLeaseTTLs(cfg), events: events})
 		pass := func(d time.Duration) (texts []string) {
 			for began := time.Now(); time.Since(began) < d; time.Sleep(100 * time.Millisecond) {
 				m.checkNames(hosts)

@@ -162,6 +162,9 @@ type Event struct {
 	Addr string
 	// Missing lists the members that do not answer, sorted by name.
 	Missing []string
+	// Diagnosis explains to a person why the members in Missing do not answer, for example because
+	// of an expired certificate. It is empty if nothing but their silence is known.
+	Diagnosis string
 
 	// Waited is the time since the call of Lock or TryLock.
 	Waited time.Duration
@@ -223,7 +226,7 @@ func (e *Event) fields() logrus.Fields {
 		logfield.Lock: e.Lock, logfield.RequestID: e.RequestID, logfield.LeaseID: e.LeaseID, logfield.Label: e.Label,
 		logfield.Host: e.Host, logfield.OtherHost: e.OtherHost,
 		logfield.Peer: e.Node, logfield.Addr: e.Addr, logfield.Reason: e.Reason, logfield.Who: e.By,
-		logfield.Replaces: e.Replaces, logfield.Behind: e.Behind, logfield.Detail: e.Detail,
+		logfield.Replaces: e.Replaces, logfield.Behind: e.Behind, logfield.Detail: e.Detail, logfield.Diagnosis: e.Diagnosis,
 		logfield.Waited: durationText(e.Waited), logfield.Held: durationText(e.Held),
 		logfield.Unrenewed: durationText(e.Unrenewed), logfield.Remaining: durationText(e.Remaining),
 	}

@@ -130,7 +130,7 @@ func TestUnauthenticatedPeersAreRefused(t *testing.T) {
 		{"another CA", with(other.Member("dmutex", "n02")), asMember, mtls.ReasonUnknownCA},
 		{"another cluster", with(ca.Member("prod", "n02")), asMember, mtls.ReasonWrongName},
 		{"expired", with(ca.Member("dmutex", "n02", certExpired)), asMember, mtls.ReasonExpired},
-		{"not valid yet", with(ca.Member("dmutex", "n02", certNotYetValid)), asMember, mtls.ReasonExpired},
+		{"not valid yet", with(ca.Member("dmutex", "n02", certNotYetValid)), asMember, mtls.ReasonNotYetValid},
 		{"member as another", with(ca.Member("dmutex", "n03")), asMember, mtls.ReasonWrongName},
 		{"client as member", with(ca.Client("dmutex", "")), asMember, mtls.ReasonWrongRole},
 		{"client as another", with(ca.Client("dmutex", "y")), asClient, mtls.ReasonWrongName},

@@ -68,8 +68,10 @@ func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error)
 		m := &c.Members[i]
 		if reports.Answered(m.Name) {
 			addReport(m, &reports.Of(m.Name).Report)
-			// The silence of a former member hides no lock.
-		} else if m.State != status.StateLeft || c.NoQuorum {
+			continue
+		}
+		hidesNoLock := m.State == status.StateLeft && !c.NoQuorum
+		if !hidesNoLock && !awaitsFirstStart(core, m.Name) {
 			c.Silent = append(c.Silent, m.Name)
 		}
 	}
@@ -157,9 +159,13 @@ func (n *Node) tree(lock string) (places []status.TreeMember) {
 // returns a NoQuorumError if so few members answered that the reports may omit a holder.
 func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []status.Lock) error {
 	able, missing := reports.Granters()
+	var core node.Status
+	if len(missing) > 0 {
+		n.step(func(l *loop) { core = l.core.Status(l.now) })
+	}
 	var silent, starting []string
 	for _, member := range missing {
-		if reports.Of(member).Starting {
+		if reports.Of(member).Starting || awaitsFirstStart(&core, member) {
 			starting = append(starting, member)
 		} else {
 			silent = append(silent, member)
@@ -176,10 +182,19 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 			return n.closedError()
 		}
 	}
+	if name != "" {
+		locks[0].Diagnosis = n.diagnosis(silent)
+	}
 	if reports.HasQuorum() {
 		return nil
 	}
-	return &NoQuorumError{Lock: name, Missing: silent, Starting: starting, Members: len(reports.Members)}
+	return &NoQuorumError{Lock: name, Missing: silent, Diagnosis: n.diagnosis(silent), Starting: starting, Members: len(reports.Members)}
+}
+
+// awaitsFirstStart reports whether the named member runs, but has no cluster yet. Such a member
+// answers no inspection.
+func awaitsFirstStart(s *node.Status, name string) bool {
+	return s.Membership.Version == 0 && slices.ContainsFunc(s.Peers, func(p node.PeerStatus) bool { return p.Name == name && p.Starting })
 }
 
 // isAcceptableReport reports whether r is a report that the peer may send. A member may relay the

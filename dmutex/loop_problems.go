@@ -125,7 +125,7 @@ func (l *loop) contactProblems(p *node.PeerStatus) []problem {
 			delay:    restartTime, // Many clients connect at once after a restart.
 		})
 	}
-	if p.Up || p.Starting || p.Failing {
+	if p.Up || p.Starting || p.Failing || l.node.isRefused(p.Name) {
 		return all
 	}
 	if cause := l.node.monitor.whyUnconnected(p.Name, l.node.net.resolver); cause != "" {

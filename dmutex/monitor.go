@@ -39,6 +39,7 @@ const (
 // monitor warns about conditions that an operator should correct. Only the loop may call check and
 // checkToken. The other methods are safe for concurrent use.
 type monitor struct {
+	node       *Node
 	events     *emitter
 	conditions *warn.Tracker[Event]
 	limits     *warn.Tracker[Event] // the semaphores whose callers disagree on the limit, by name
@@ -67,16 +68,17 @@ type dialFailure struct {
 	at    time.Time
 }
 
-func newMonitor(cfg *Config, ttl *leaseTTLs, events *emitter) *monitor {
+func newMonitor(n *Node) *monitor {
 	m := &monitor{
-		events:       events,
-		conditions:   warn.NewTracker(events.emit),
-		limits:       warn.NewTracker(events.emit),
-		ttl:          ttl,
+		node:         n,
+		events:       n.events,
+		conditions:   warn.NewTracker(n.events.emit),
+		limits:       warn.NewTracker(n.events.emit),
+		ttl:          n.ttl,
 		dialFailures: make(map[string]dialFailure),
 		notices:      make(map[string]node.Instant),
 	}
-	m.addrs.Store(new(cfg.addresses()))
+	m.addrs.Store(new(n.cfg.addresses()))
 	return m
 }
 
@@ -101,11 +103,12 @@ func (m *monitor) observeIn(tracker *warn.Tracker[Event], key string, delay time
 
 // check examines the members, and warns about anything that keeps this node from reaching them.
 func (m *monitor) check(l *loop) {
-	s := l.core.Status(l.now)
+	s := l.diagnosedStatus()
 	m.silent = silentMembers(&s)
 	if !m.events.wants(EventWarning) {
 		return
 	}
+	m.checkCertificate()
 	m.noteFirstConfiguration(&s)
 	m.checkMembership(l, &s)
 	delay := min(m.ttl.members(), restartTime)
@@ -214,7 +217,7 @@ func (m *monitor) checkMembers(s *node.Status, delay time.Duration) {
 // checkQuorum warns if this node cannot acquire locks, and reports whether that is the case.
 func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 	s.Starting = false // Do not warn about this node's own startup wait, which ends by itself.
-	err := quorumError(&s)
+	err := m.node.quorumError(&s)
 	if err == nil {
 		return false
 	}
@@ -242,7 +245,12 @@ func (m *monitor) checkMember(p *node.PeerStatus, delay time.Duration) {
 		m.conditions.Interrupt(refusalKey(mtls.ReasonByPeer, p.Name))
 	case p.Mismatch:
 		m.configMismatch(p.Name, delay)
+	case m.node.isRefused(p.Name): // tlsRefused has logged the cause.
+		m.conditions.Prolong(refusalKey("", p.Name))
+		m.conditions.Prolong(refusalKey("", "")) // The member may have stopped dialing.
+		m.conditions.Prolong("silent " + p.Name)
 	default:
+		m.conditions.Prolong(refusalKey("", p.Name)) // Silence does not show that a refusal is over.
 		if p.Incarnation.IsZero() {
 			delay = max(delay, restartTime) // The member has never answered, and may still be booting.
 		}
@@ -256,6 +264,16 @@ func (m *monitor) checkMember(p *node.PeerStatus, delay time.Duration) {
 			m.conditions.Interrupt("silent " + p.Name)
 		}
 	}
+}
+
+// checkCertificate warns if this node's own certificate is not valid, and reports whether that is
+// the case.
+func (m *monitor) checkCertificate() bool {
+	problem := m.node.cfg.certificateProblem(time.Now())
+	if problem != "" {
+		m.observe("certificate", 0, Event{Message: problem}, "the certificate of this node is valid again")
+	}
+	return problem != ""
 }
 
 // checkNames warns about members whose host names cannot be resolved.
@@ -355,20 +373,24 @@ func (m *monitor) acceptFailed(err error) {
 
 // tlsRefused warns about a connection that was refused during the TLS handshake.
 func (m *monitor) tlsRefused(e mtls.Error, peer string, addr net.Addr, inbound bool) {
-	key := refusalKey(e.Reason, peer)
-	direction := "outbound"
-	if inbound {
-		key = refusalKey(e.Reason, "") // The dialer can claim any name.
-		direction = "inbound"
-	} else {
+	if m.checkCertificate() { // No connection can succeed.
+		return
+	}
+	warning := Event{Message: "inbound connection refused: " + e.Error(), Node: peer, Addr: addr.String()}
+	if inbound { // The dialer can claim any name, and may try again much later.
+		m.observe(refusalKey(e.Reason, ""), 0, warning, "no inbound connection has recently been refused: "+string(e.Reason))
+		return
+	}
+	warning.Message = "outbound connection refused: " + e.Error()
+	warning.Diagnosis = describeRefusal(e.Reason, []string{peer})
+	if warning.Diagnosis == "" {
 		m.dialFailed(peer, e.Error())
 	}
 	var delay time.Duration
 	if e.Reason == mtls.ReasonByPeer {
 		delay = restartTime // A member that is stopping also refuses connections.
 	}
-	warning := Event{Message: direction + " connection refused: " + e.Error(), Node: peer, Addr: addr.String()}
-	m.observe(key, delay, warning, "connections are no longer refused: "+string(e.Reason))
+	m.observe(refusalKey(e.Reason, peer), delay, warning, "connections are no longer refused: "+string(e.Reason))
 }
 
 // dialFailed records why a handshake with a member has failed, and forgets outdated causes.
@@ -400,9 +422,10 @@ func (m *monitor) whyUnconnected(name string, resolver *transport.Resolver) stri
 }
 
 // refusalKey identifies the condition that connections are refused. dialed is the name of the
-// member that this node dialed, or empty for inbound connections.
+// member that this node dialed, or empty for inbound connections. An empty reason yields the prefix
+// of the keys of all reasons.
 func refusalKey(reason mtls.Reason, dialed string) string {
-	return "refused " + string(reason) + " " + dialed
+	return fmt.Sprintf("refused %q %s", dialed, reason)
 }
 
 func (m *monitor) isOtherMember(name string) bool {

@@ -119,8 +119,9 @@ type call struct {
 	// These fields belong to the loop.
 	id       node.CallID
 	began    node.Instant
-	canceled bool   // whether the caller's context has ended
-	warning  string // set once the call has waited behind a caller with another limit
+	canceled bool           // whether the caller's context has ended
+	warning  string         // set once the call has waited behind a caller with another limit
+	reported status.Waiting // the latest argument of report
 }
 
 // result is the outcome of a call. Either lease or failed is set.
@@ -221,13 +222,22 @@ func (n *Node) noQuorum(e *node.Event, s *node.Status, cause error) *NoQuorumErr
 	answers := func(name string) bool {
 		return slices.ContainsFunc(s.Peers, func(p node.PeerStatus) bool { return p.Name == name && answersInVain(s, &p) })
 	}
-	err := absentMembers(s)
+	err := n.absentMembersOf(s)
 	err.Lock = e.Lock
 	err.Missing = slices.DeleteFunc(slices.Clone(e.Wait.Unreachable), answers)
+	err.Diagnosis = n.diagnosis(err.Missing)
 	err.Starting = e.Wait.Starting
 	err.Members = int(n.voters.Load())
 	err.cause = cause
 	return err
+}
+
+// report passes the reason for the wait to the caller, with the current diagnosis.
+func (c *call) report(w status.Waiting) {
+	w.Diagnosis = c.mutex.node.diagnosis(w.Missing)
+	c.reported = w
+	w.Missing = slices.Clone(w.Missing) // The caller owns its copy.
+	c.waiting.Notify(w)
 }
 
 // waitingFor converts an event that describes what the call waits for.

@@ -69,6 +69,9 @@ func (w *network) open() error {
 	if err := w.transport.Start(w); err != nil {
 		return fmt.Errorf("dmutex: %w", err)
 	}
+	for _, p := range cfg.Peers {
+		w.hint(node.HintDialing, p.Name) // The first reply has to wait for a connection.
+	}
 	return w.startGossip()
 }
 
@@ -261,6 +264,14 @@ func (w *network) send(messages []node.Message) {
 			w.transport.Send(messages[i])
 		}
 	}
+}
+
+// refusal returns why TLS failed in the latest attempt to connect to a member, if it did.
+func (w *network) refusal(name string) mtls.Reason {
+	if w.tcp == nil {
+		return ""
+	}
+	return w.tcp.Refusal(name)
 }
 
 // addr returns the address of the port, or an empty string if the node does not listen.

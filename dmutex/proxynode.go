@@ -177,14 +177,14 @@ func (l proxyLease) Deadline() time.Duration {
 }
 
 // Renewal implements proxy.Lease.
-func (l proxyLease) Renewal() (since time.Duration, missing []string) {
+func (l proxyLease) Renewal() (since time.Duration, missing []string, diagnosis string) {
 	l.node.step(func(loop *loop) {
 		if r := &l.renewal; r.losing {
 			since = time.Duration(loop.now.Sub(r.at))
 			missing = slices.Clone(r.missing)
 		}
 	})
-	return since, missing
+	return since, missing, l.node.diagnosis(missing)
 }
 
 // StepDown implements proxy.Lease.

@@ -23,7 +23,7 @@ func (w *warnings) listen(c *Config) {
 }
 
 func isLosing(l *Lease) bool {
-	since, _ := proxyLease{l}.Renewal()
+	since, _, _ := proxyLease{l}.Renewal()
 	return since > 0
 }
 

@@ -98,7 +98,7 @@ func (c *portConn) advance(to stage) bool {
 	open := c.stage != stageClosed
 	p.mu.Unlock()
 	if surplus != nil {
-		sendBusy(surplus)
+		turnAway(surplus, mtls.Busy)
 	}
 	return open
 }
@@ -160,10 +160,10 @@ func (c *portConn) establish(member bool) bool {
 	return c.advance(stageClient)
 }
 
-// sendBusy reports to the peer that this member has no room, and closes the connection.
-func sendBusy(c *portConn) {
+// turnAway sends a short reply that names the reason for a refusal, and closes the connection.
+func turnAway(c *portConn, reply string) {
 	if c.SetWriteDeadline(time.Now().Add(busyTimeout)) == nil {
-		_, _ = io.WriteString(c, mtls.Busy) // Without it, the peer sees a closed connection.
+		_, _ = io.WriteString(c, reply) // Without it, the peer sees a closed connection.
 	}
 	_ = c.Close()
 }

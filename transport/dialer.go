@@ -46,6 +46,8 @@ type dialer struct {
 	woken chan struct{}        // signaled by SetIdle and Redial if there is no working connection
 	link  atomic.Pointer[link] // the connection in use, or nil
 
+	refusal atomic.Pointer[mtls.Error] // why TLS failed in the latest attempt, or nil
+
 	idleBound time.Duration // the upper bound of the latest idle delay, or zero after a stable connection
 	busy      bool          // whether the member has answered the latest attempt with "busy"
 	failures  int           // consecutive attempts that did not produce a lasting connection
@@ -91,6 +93,7 @@ func (d *dialer) run() {
 			next := d.replaceIfSilent(l)
 			stop := context.AfterFunc(d.ctx, l.close)
 			d.busy = false
+			d.refusal.Store(nil)
 			d.link.Store(l)
 			d.t.serve(l)
 			d.link.Store(nil)
@@ -261,7 +264,8 @@ func (d *dialer) failed(err error) {
 		return
 	}
 	mismatch, isMismatch := errors.AsType[MismatchError](err)
-	_, tlsFailure := errors.AsType[*mtls.Error](err)
+	refusal, tlsFailure := errors.AsType[*mtls.Error](err)
+	d.setRefusal(refusal)
 	wasBusy := d.busy
 	d.busy = errors.Is(err, mtls.ErrBusy)
 	if isMismatch || tlsFailure || d.busy { // None of these causes ends within milliseconds.
@@ -280,6 +284,33 @@ func (d *dialer) failed(err error) {
 	default:
 		t.count.add(&t.count.DialsFailed, 1)
 	}
+}
+
+// setRefusal records the TLS failure of an attempt, which may be nil. A member that rejects a
+// certificate closes the connection, and the reset can overtake its alert. A closed connection
+// therefore does not replace a rejection.
+func (d *dialer) setRefusal(next *mtls.Error) {
+	if reasonOf(next) != mtls.ReasonByPeer || reasonOf(d.refusal.Load()) != mtls.ReasonRejected {
+		d.refusal.Store(next)
+	}
+}
+
+func reasonOf(refusal *mtls.Error) mtls.Reason {
+	if refusal == nil {
+		return ""
+	}
+	return refusal.Reason
+}
+
+// Refusal returns why TLS failed in the latest attempt to connect to a member. It returns an empty
+// string if the attempt succeeded or failed for another reason. It does not block.
+func (t *TCP) Refusal(name string) mtls.Reason {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if d := t.dialers[name]; d != nil {
+		return reasonOf(d.refusal.Load())
+	}
+	return ""
 }
 
 // isRefusal reports whether err suggests that the peer is down. A timeout does not, and neither

@@ -191,7 +191,7 @@ func readPreamble(r io.Reader) error {
 	return nil
 }
 
-// readReply reads the hello of a dialed member, or its reply that it is busy.
+// readReply reads the hello of a dialed member, or its reason for a refusal.
 func readReply(br *bufio.Reader) (hello, error) {
 	head, err := br.Peek(len(mtls.Busy))
 	switch {
@@ -199,6 +199,8 @@ func readReply(br *bufio.Reader) (hello, error) {
 		return hello{}, fmt.Errorf("%w: no hello: %w", ErrHandshake, err)
 	case string(head) == mtls.Busy:
 		return hello{}, mtls.ErrBusy
+	case string(head) == mtls.Mismatch:
+		return hello{}, mtls.Refusalf(mtls.ReasonTLS, "the other end requires TLS: configure TLS on both nodes or on neither")
 	}
 	return readHello(br)
 }

@@ -91,7 +91,9 @@ func TestPlaintextAndTLSRefuseEachOther(t *testing.T) {
 	eventually(t, "b's port to count the refusal", func() bool { return f.ports["b"].Stats().TLSRefused > 0 })
 	f.live["b"].Send(request("b", "a", 1))
 	eventually(t, "a to refuse TLS", func() bool { return f.watch["a"].Stats()[mtls.ReasonTLS] > 0 })
-	eventually(t, "b to report that a closed the connection", func() bool { return f.watch["b"].Stats()[mtls.ReasonByPeer] > 0 })
+	eventually(t, "both to know the cause", func() bool {
+		return f.live["b"].Refusal("a") == mtls.ReasonPlain && a.Refusal("b") == mtls.ReasonTLS
+	})
 	hb.wait(t, "the hint that a is down", func(r *recorder) bool { return r.refused["a"] > 0 })
 	if toA, toB := ha.copy().messages, hb.copy().messages; len(toA)+len(toB) != 0 {
 		t.Errorf("messages came through: %v, %v", toA, toB)
@@ -154,7 +156,7 @@ func TestRejectedClientLearnsOfRefusal(t *testing.T) {
 	hx := newRecorder()
 	f.start(t, "x", true, hx).Send(request("x", "b", 1))
 	hx.wait(t, "the hint that b is down", func(r *recorder) bool { return r.refused["b"] > 0 })
-	eventually(t, "x to report that b closed the connection", func() bool { return f.watch["x"].Stats()[mtls.ReasonByPeer] > 0 })
+	eventually(t, "x to report that b rejects its certificate", func() bool { return f.watch["x"].Stats()[mtls.ReasonRejected] > 0 })
 	eventually(t, "b to count its refusal", func() bool { return f.watch["b"].Stats()[mtls.ReasonUnknownCA] > 0 })
 }
 

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"bufio"
 	"context"
 	"crypto/tls"
@@ -26,7 +27,8 @@ func warningOf(r *status.LeaseResponse) error {
 	case r.Restarting:
 		return &Error{Code: CodeClosed, Message: "the agent is restarting"}
 	case r.Losing != nil:
-		return &Error{Code: CodeNoQuorum, Message: "too few members respond to extend the lease", Waiting: *r.Losing}
+		message := cmp.Or(r.Losing.Diagnosis, "too few members respond to extend the lease")
+		return &Error{Code: CodeNoQuorum, Message: message, Waiting: *r.Losing}
 	}
 	return nil
 }

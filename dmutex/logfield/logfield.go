@@ -21,6 +21,7 @@ const (
 	Granted   = "granted"   // Whether the request that ended had this member's grant.
 	Members   = "members"   // The number of members in the cluster.
 	Missing   = "missing"   // The members that do not answer.
+	Diagnosis = "diagnosis" // The known cause for which those members do not answer.
 	Waited    = "waited"    // The time since the call of Lock.
 	Held      = "held"      // The time since the lease was acquired.
 	Since     = "since"     // When the lease was acquired, by the clock of the node that wrote the line.

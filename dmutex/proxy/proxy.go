@@ -152,9 +152,9 @@ type Lease interface {
 	// now on.
 	Deadline() time.Duration
 
-	// Renewal reports how long ago the members last renewed the lease, and which members do not
-	// answer. It returns zero values unless the lease is about to be lost.
-	Renewal() (since time.Duration, missing []string)
+	// Renewal reports how long ago the members last renewed the lease, which members do not answer,
+	// and the diagnosis for those. It returns zero values unless the lease is about to be lost.
+	Renewal() (since time.Duration, missing []string, diagnosis string)
 
 	// StepDown returns an operator's latest request to step down, or the zero value. The request
 	// survives a restart of the node.

@@ -45,6 +45,9 @@ type Node struct {
 	Members []Member `json:"members"`
 	// Membership describes the configuration, and the progress of a change.
 	Membership Membership `json:"membership"`
+	// Diagnoses are sentences that explain why members are in [StateRefused]. Each names the
+	// problem, and says after a colon what to do.
+	Diagnoses []string `json:"diagnoses,omitempty"`
 	// Warnings are sentences about the problems of this node and of the members that answer it,
 	// such as a full disk, a wrong clock, or a member that runs twice. Each names the problem, and
 	// says after a colon what to do.
@@ -142,6 +145,9 @@ const (
 	StateFailing MemberState = "failing"
 	// StateUnreachable means that the member answers other members, but not this node.
 	StateUnreachable MemberState = "unreachable"
+	// StateRefused means that this node cannot connect to the member because of a certificate, or
+	// because only one of the two uses TLS. A diagnosis says why.
+	StateRefused MemberState = "refused"
 	// StateDown means that the member does not answer this node, and is not known to answer others.
 	StateDown MemberState = "down"
 	// StateMismatch means that the member runs with an incompatible configuration.

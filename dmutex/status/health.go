@@ -34,13 +34,17 @@ const (
 	inAMoment   = "locks can be acquired in a moment"
 )
 
-// Assess computes Health and Summary from the other fields. The summary first names problems of the
-// inspecting node, then the members that are missing, then the consequences, and finally the
-// problems in Warnings.
+// Assess computes Health and Summary from the other fields. The summary first names the problems in
+// Diagnoses and those of the inspecting node, then the members that are missing, then the
+// consequences, and finally the problems in Warnings.
 func (c *Cluster) Assess() {
 	var parts []string
+	for _, diagnosis := range c.Diagnoses {
+		problem, _, _ := strings.Cut(diagnosis, ": ")
+		parts = append(parts, problem)
+	}
 	expiry := c.expiry()
-	if expiry != "" {
+	if expiry != "" && len(parts) == 0 {
 		parts = append(parts, expiry)
 	}
 	health, locks := c.assessLocks()
@@ -61,6 +65,16 @@ func (c *Cluster) Assess() {
 	}
 	c.Health = health
 	c.Summary = sentence(parts)
+}
+
+// Diagnosis accounts for missing members in one text. It lists the sentences about the known causes
+// first, and then the members about which nothing but their silence is known.
+func Diagnosis(diagnoses, silent []string) string {
+	parts := slices.Clone(diagnoses)
+	if len(silent) > 0 {
+		parts = append(parts, "no answer from "+strings.Join(silent, ", "))
+	}
+	return strings.Join(parts, "; ")
 }
 
 // assessLocks rates whether the inspecting node can acquire locks, and returns the reasons.
@@ -205,6 +219,7 @@ func tallyOf(members []Member) tally {
 			t.mismatch = append(t.mismatch, m.Name)
 		case StateLeft:
 			t.left = append(t.left, m.Name)
+		case StateRefused: // A diagnosis names the member.
 		case StateDown, StateUnreachable:
 			t.down = append(t.down, m.Name)
 		}

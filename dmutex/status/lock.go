@@ -25,6 +25,10 @@ type Lock struct {
 
 	// Missing lists the members that did not answer or are in their startup wait, sorted by name.
 	Missing []string `json:"missing,omitempty"`
+	// Diagnosis explains to a person why the members in Missing do not answer, for example because
+	// of an expired certificate. It is empty if nothing but their silence is known, and
+	// in a list of locks.
+	Diagnosis string `json:"diagnosis,omitempty"`
 	// Starting lists the members in Missing that are in their startup wait.
 	Starting []string `json:"starting,omitempty"`
 	// Available reports whether the members that are not missing can grant the lock.
@@ -55,6 +59,9 @@ func (l *Lock) AwaitsStartup() bool {
 func (l *Lock) WhyUnavailable() string {
 	if l.Available {
 		return ""
+	}
+	if l.Diagnosis != "" {
+		return "cannot be acquired: " + l.Diagnosis
 	}
 	if l.AwaitsStartup() {
 		return "cannot be acquired yet: waiting for the startup of " + strings.Join(l.Starting, ", ")
@@ -175,6 +182,9 @@ type Waiting struct {
 
 	// Missing lists the members that do not answer, sorted by name.
 	Missing []string `json:"missing,omitempty"`
+	// Diagnosis explains to a person why the members in Missing do not answer, for example because
+	// of an expired certificate. It is empty if nothing but their silence is known.
+	Diagnosis string `json:"diagnosis,omitempty"`
 	// Starting lists the members that are in their startup wait, sorted by name.
 	Starting []string `json:"starting,omitempty"`
 }
@@ -198,7 +208,7 @@ func (w Waiting) String() string {
 		reasons = append(reasons, w.firstInLine())
 	}
 	if len(w.Missing) > 0 {
-		reasons = append(reasons, "no answer from "+strings.Join(w.Missing, ", "))
+		reasons = append(reasons, cmp.Or(w.Diagnosis, Diagnosis(nil, w.Missing)))
 	}
 	if len(w.Starting) > 0 {
 		reasons = append(reasons, "waiting for the startup of "+strings.Join(w.Starting, ", "))

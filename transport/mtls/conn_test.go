@@ -108,7 +108,7 @@ func TestServerRefusesInvalidClients(t *testing.T) {
 		"none":            {testca.Pair{}, alpn, nil, mtls.ReasonNoCertificate},
 		"another CA":      {other.Member("c", "a"), alpn, nil, mtls.ReasonUnknownCA},
 		"expired":         {ca.Member("c", "a", testca.Expired), alpn, nil, mtls.ReasonExpired},
-		"not valid yet":   {ca.Member("c", "a", testca.NotYetValid), alpn, nil, mtls.ReasonExpired},
+		"not valid yet":   {ca.Member("c", "a", testca.NotYetValid), alpn, nil, mtls.ReasonNotYetValid},
 		"another cluster": {ca.Member("d", "a"), alpn, nil, mtls.ReasonWrongName},
 		"no identity":     {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = nil }), alpn, nil, mtls.ReasonWrongName},
 		"a CA":            {ca.Member("c", "a", func(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true }), alpn, nil, mtls.ReasonWrongRole},
@@ -150,7 +150,7 @@ func TestClientRefusesImpostors(t *testing.T) {
 	}{
 		"another CA":      {other.Member("c", "b"), alpn, mtls.ReasonUnknownCA},
 		"expired":         {ca.Member("c", "b", testca.Expired), alpn, mtls.ReasonExpired},
-		"not valid yet":   {ca.Member("c", "b", testca.NotYetValid), alpn, mtls.ReasonExpired},
+		"not valid yet":   {ca.Member("c", "b", testca.NotYetValid), alpn, mtls.ReasonNotYetValid},
 		"another name":    {ca.Member("c", "x"), alpn, mtls.ReasonWrongName},
 		"another cluster": {ca.Member("d", "b"), alpn, mtls.ReasonWrongName},
 		"client": {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/treequorum/dmutex/transport/advice"
 )
@@ -24,8 +25,12 @@ const (
 	ReasonNoCertificate Reason = "no certificate"
 	// ReasonUnknownCA means that no trusted CA signed the peer's chain.
 	ReasonUnknownCA Reason = "certificate from an unknown CA"
-	// ReasonExpired means that a certificate in the chain is outside its validity period.
-	ReasonExpired Reason = "certificate expired or not valid yet"
+	// ReasonExpired means that a certificate in the chain has expired.
+	ReasonExpired Reason = "certificate expired"
+	// ReasonNotYetValid means that the validity period of a certificate in the chain has not begun.
+	ReasonNotYetValid Reason = "certificate not valid yet"
+	// ReasonRejected means that the peer has rejected this node's certificate.
+	ReasonRejected Reason = "certificate of this node rejected"
 	// ReasonWrongName means that the certificate names another node, another cluster or no node.
 	ReasonWrongName Reason = "certificate of another node"
 	// ReasonWrongRole means that the certificate has the wrong role or lacks an extended key usage.
@@ -34,7 +39,7 @@ const (
 	ReasonPlain Reason = "plaintext connection where TLS is required"
 	// ReasonTLS means that the peer uses TLS and this node does not.
 	ReasonTLS Reason = "TLS connection where TLS is not configured"
-	// ReasonByPeer means that a dialed peer sent an alert or closed the connection.
+	// ReasonByPeer means that a dialed peer closed the connection without naming a certificate.
 	ReasonByPeer Reason = "refused by the other end"
 	// ReasonOther covers all other failures, such as a wrong TLS version or a timeout.
 	ReasonOther Reason = "TLS handshake failed"
@@ -105,7 +110,7 @@ func (w *Watcher) Stats() map[Reason]uint64 {
 }
 
 // chainError classifies an error from verifying a certificate chain.
-func chainError(err error, id string) *Error {
+func chainError(err error, id string, now time.Time) *Error {
 	reason := ReasonUnknownCA
 	advice := "this node does not trust its CA: compare ca.crt on both nodes"
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok {
@@ -113,6 +118,10 @@ func chainError(err error, id string) *Error {
 		case x509.Expired:
 			reason = ReasonExpired
 			advice = "renew the certificate, or correct the clock"
+			if now.Before(invalid.Cert.NotBefore) {
+				reason = ReasonNotYetValid
+				advice = "correct the clock of this host, or of the host that issued the certificate"
+			}
 		case x509.IncompatibleUsage:
 			reason = ReasonWrongRole
 			advice = "it lacks an extended key usage: members need server and client authentication, and clients need client authentication"
@@ -125,7 +134,7 @@ func chainError(err error, id string) *Error {
 // handshakeError classifies the error of a handshake. It returns an [Error] only if the error
 // indicates a problem with TLS. The errors of crypto/tls contain no text that the peer chose.
 func handshakeError(err error, dialed bool) error {
-	if dialed {
+	if dialed || isRejection(err) {
 		err = LateError(err)
 	}
 	if _, ok := errors.AsType[*Error](err); ok || errors.Is(err, ErrBusy) {
@@ -148,13 +157,26 @@ func LateError(err error) error {
 	if record, ok := errors.AsType[tls.RecordHeaderError](err); ok && string(record.RecordHeader[:]) == Busy {
 		return ErrBusy
 	}
-	op, ok := errors.AsType[*net.OpError](err)
-	alert := ok && op.Op == "remote error" // This is how crypto/tls reports an alert.
-	if alert || closedByPeer(err) {
-		return Refusalf(ReasonByPeer, "%v: the peer is stopping, rejects this node's certificate, or does not use TLS: see its log", err)
+	switch {
+	case isRejection(err):
+		return Refusalf(ReasonRejected, "the log of the other end has the reason")
+	case alertOf(err) != "" || closedByPeer(err):
+		return Refusalf(ReasonByPeer, "%v: see the log of that node", err)
 	}
 	return err
 }
+
+// alertOf returns the text of the alert that the peer has sent, or an empty string.
+func alertOf(err error) string {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
+		return op.Err.Error()
+	}
+	return ""
+}
+
+// isRejection reports whether err is an alert about this node's certificate. Package crypto/tls
+// does not export the codes of received alerts.
+func isRejection(err error) bool { return strings.Contains(alertOf(err), "certificate") }
 
 // closedByPeer reports whether err means that the other end closed the connection.
 func closedByPeer(err error) bool {

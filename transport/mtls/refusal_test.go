@@ -53,7 +53,7 @@ func TestServerReportsThatItsCertificateWasRejected(t *testing.T) {
 	x, y := pipe(t)
 	done := server(ca.Credentials(ca.Member("c", "b")), y)
 	_, _ = other.Credentials(other.Member("c", "a")).Client(t.Context(), x, member("b"))
-	if err := <-done; reason(err) != mtls.ReasonOther {
-		t.Errorf("got %v, want the reason %q", err, mtls.ReasonOther)
+	if err := <-done; reason(err) != mtls.ReasonRejected {
+		t.Errorf("got %v, want the reason %q", err, mtls.ReasonRejected)
 	}
 }

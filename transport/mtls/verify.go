@@ -46,7 +46,7 @@ func (s *state) verify(presented []*x509.Certificate, usage x509.ExtKeyUsage, no
 	}
 	chains, err := leaf.Verify(options)
 	if err != nil {
-		return nil, chainError(err, id.String())
+		return nil, chainError(err, id.String(), now)
 	}
 	// An intermediate CA could give itself a dedicated name, and so evade its name constraints.
 	if usesCommonName(leaf) && !slices.ContainsFunc(chains, func(chain []*x509.Certificate) bool { return len(chain) == 2 }) {

@@ -21,8 +21,11 @@ const (
 	keyFileFlag  = "api-key-file"
 )
 
-const apiExpiryWarning = "the certificate of the API expires soon, and callers will then reject this agent: " +
-	"replace the files of --" + certFileFlag + " and --" + keyFileFlag
+const (
+	apiRenewalAdvice  = "replace the files of --" + certFileFlag + " and --" + keyFileFlag
+	apiExpiryWarning  = "the certificate of the API expires soon, and callers will then reject this agent: " + apiRenewalAdvice
+	apiExpiredWarning = "the certificate of the API has expired, and callers reject this agent: " + apiRenewalAdvice
+)
 
 // apiCertificate is the certificate with which the API serves TLS. It can be replaced while
 // connections use it.

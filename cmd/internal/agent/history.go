@@ -213,7 +213,9 @@ func (h *history) record(e dmutex.Event) {
 	case dmutex.EventFailed:
 		h.failed(&e)
 	case dmutex.EventLost:
-		lost := dmutex.LostError{Lock: e.Lock, Reason: dmutex.LossReason(e.Reason), Unrenewed: e.Unrenewed, Missing: e.Missing, By: e.By}
+		lost := dmutex.LostError{
+			Lock: e.Lock, Reason: dmutex.LossReason(e.Reason), Unrenewed: e.Unrenewed, Missing: e.Missing, Diagnosis: e.Diagnosis, By: e.By,
+		}
 		text := fmt.Sprintf("lock %q was lost", e.Lock)
 		detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text)
 		detail += explanation(&e)
@@ -239,7 +241,10 @@ func (h *history) notice(e *dmutex.Event) {
 	case strings.HasPrefix(e.Message, omittedHolders):
 		h.timeline.omitted(e.Time)
 	}
-	fields := logrus.Fields{logfield.Error: e.Err, logfield.Missing: strings.Join(e.Missing, ", "), logfield.Addr: e.Addr, logfield.Host: e.Host}
+	fields := logrus.Fields{
+		logfield.Error: e.Err, logfield.Diagnosis: e.Diagnosis, logfield.Missing: strings.Join(e.Missing, ", "),
+		logfield.Addr: e.Addr, logfield.Host: e.Host,
+	}
 	h.message(e.Time, cmp.Or(e.Lock, e.Node), e.Message, e.Kind == dmutex.EventWarning, fields)
 }
 
@@ -270,13 +275,18 @@ func (h *history) member(e *dmutex.Event) {
 	if !e.Time.After(h.quietUntil) {
 		return
 	}
-	hasLeft := func(m status.Member) bool { return m.Name == e.Node && m.State == status.StateLeft }
-	switch node := h.node.Load(); {
+	isIn := func(state status.MemberState) bool {
+		node := h.node.Load()
+		matches := func(m status.Member) bool { return m.Name == e.Node && m.State == state }
+		return node != nil && slices.ContainsFunc(node.Status().Members, matches)
+	}
+	switch {
 	case e.Kind == dmutex.EventMemberUp:
 		h.add(entry{last: e.Time, text: e.Node + " is up"})
 	case e.Kind == dmutex.EventMemberStarting:
 		h.add(entry{last: e.Time, text: e.Node + " has just started"})
-	case node != nil && slices.ContainsFunc(node.Status().Members, hasLeft):
+	case isIn(status.StateRefused): // A warning names the cause.
+	case isIn(status.StateLeft):
 		h.add(entry{last: e.Time, text: e.Node + " has left"})
 	default:
 		h.add(entry{last: e.Time, text: e.Node + " is down", warning: true})
@@ -414,7 +424,7 @@ func (h *history) failed(e *dmutex.Event) {
 		failure.detail += "; " + e.OtherHost + " was ahead"
 	}
 	if len(e.Missing) > 0 {
-		failure.detail += "; no answer from " + strings.Join(e.Missing, ", ")
+		failure.detail += "; " + cmp.Or(e.Diagnosis, status.Diagnosis(nil, e.Missing))
 	}
 	h.add(failure)
 }
@@ -458,7 +468,7 @@ func (h *history) message(at time.Time, subject, text string, warning bool, fiel
 // details formats the fields that explain a warning.
 func details(fields logrus.Fields) string {
 	var text string
-	if err := fieldText(fields, logfield.Error); err != "" {
+	if err := cmp.Or(fieldText(fields, logfield.Error), fieldText(fields, logfield.Diagnosis)); err != "" {
 		text = ": " + advice.TrimPrefixes(err)
 	}
 	var parts []string

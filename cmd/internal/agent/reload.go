@@ -28,8 +28,11 @@ const (
 	expiryWarningInterval = 24 * time.Hour
 )
 
-const expiryWarning = "the certificate of this node or of its CA expires soon, and other nodes will then reject this node: " +
-	`run "dmutex keygen --renew" and copy this node's directory again`
+const (
+	renewalAdvice  = `run "dmutex keygen --renew" and copy this node's directory again`
+	expiryWarning  = "the certificate of this node or of its CA expires soon, and other nodes will then reject this node: " + renewalAdvice
+	expiredWarning = "the certificate of this node or of its CA has expired, and other nodes reject this node: " + renewalAdvice
+)
 
 // certificates is the part of [dmutex.TLS] that a reloader uses.
 type certificates interface {
@@ -43,6 +46,7 @@ type watchedCertificates struct {
 
 	name    string // the name of the set in the log
 	warning string // the log line for a certificate that expires soon
+	expired string // the log line for a certificate that has expired
 	files   []string
 	stamp   string    // the fingerprint of the files just before they were last read
 	warned  time.Time // the time of the last expiry warning
@@ -75,7 +79,8 @@ func newReloader(ctx context.Context, a *agent) *reloader {
 	}
 	if cert := c.apiCert; cert != nil {
 		r.certs = append(r.certs, &watchedCertificates{
-			certificates: cert, name: "certificate of the API", warning: apiExpiryWarning, files: cert.files(), stamp: cert.stamp,
+			certificates: cert, name: "certificate of the API", warning: apiExpiryWarning, expired: apiExpiredWarning,
+			files: cert.files(), stamp: cert.stamp,
 		})
 	}
 	return r
@@ -83,7 +88,10 @@ func newReloader(ctx context.Context, a *agent) *reloader {
 
 // watchCredentials describes the files of the node's certificates.
 func (c *config) watchCredentials(certs certificates) *watchedCertificates {
-	return &watchedCertificates{certificates: certs, name: "certificates", warning: expiryWarning, files: mtls.Files(c.keysDir), stamp: c.keysStamp}
+	return &watchedCertificates{
+		certificates: certs, name: "certificates", warning: expiryWarning, expired: expiredWarning,
+		files: mtls.Files(c.keysDir), stamp: c.keysStamp,
+	}
 }
 
 // run reloads all files at each SIGHUP, and reloads the certificates when their files change. With
@@ -210,9 +218,13 @@ func (r *reloader) warnOfExpiry(certs *watchedCertificates) {
 		return
 	}
 	certs.warned = time.Now()
+	warning := certs.warning
+	if time.Now().After(expires) {
+		warning = certs.expired
+	}
 	r.log.WithFields(logrus.Fields{
 		logfield.Expires: expires.UTC().Format(time.RFC3339), logfield.HoursLeft: int(time.Until(expires).Hours()),
-	}).Warn(certs.warning)
+	}).Warn(warning)
 }
 
 // checkRegular rejects files that cannot be read twice. A pipe that was read at the start has no

@@ -156,7 +156,7 @@ func (t *timeline) stillDown(n *status.Node) []string {
 	var down, still []string
 	for i := range n.Members {
 		m := &n.Members[i]
-		isDown := m.State == status.StateDown || m.State == status.StateUnreachable
+		isDown := m.State == status.StateDown || m.State == status.StateUnreachable || m.State == status.StateRefused
 		if n.Membership.Role != status.RoleVoter || !isDown || m.Self {
 			continue
 		}

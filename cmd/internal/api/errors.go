@@ -25,7 +25,8 @@ func ErrorOf(err error) *client.Error {
 	if e, ok := errors.AsType[*dmutex.NoQuorumError](err); ok {
 		causes := e.Unwrap()
 		message := strings.TrimSuffix(e.Error(), ": "+causes[len(causes)-1].Error())
-		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: status.Waiting{Missing: e.Missing, Starting: e.Starting}}
+		waiting := status.Waiting{Missing: e.Missing, Diagnosis: e.Diagnosis, Starting: e.Starting}
+		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: waiting}
 	}
 	if errors.Is(err, dmutex.ErrOverloaded) {
 		return &client.Error{Code: codeOf(err), Message: strings.TrimSuffix(err.Error(), ": "+context.DeadlineExceeded.Error())}
@@ -77,6 +78,7 @@ func lossOf(cause error) *client.Error {
 		failure.By = lost.By
 		failure.Since = status.Duration(lost.Unrenewed)
 		failure.Missing = lost.Missing
+		failure.Diagnosis = lost.Diagnosis
 	}
 	return failure
 }

@@ -170,6 +170,9 @@ func (l *lease) stillWaiting() error {
 	if len(w.Missing)+len(w.Starting) > 0 && errors.Is(l.server.cfg.Node.Ready(), dmutex.ErrNoQuorum) {
 		response.NoQuorum = true
 		response.Message = "the agent has no quorum; repeat the call, or ask another agent"
+		if w.Diagnosis != "" {
+			response.Message = "the agent has no quorum: " + w.Diagnosis
+		}
 	}
 	return response
 }
@@ -399,8 +402,8 @@ func (l *lease) report() *status.LeaseResponse {
 		response.NowNS = int64(now)
 		response.DeadlineNS = int64(deadline)
 	}
-	if since, missing := l.held.Renewal(); since > 0 {
-		response.Losing = &status.Waiting{Since: status.Duration(since), Missing: missing}
+	if since, missing, diagnosis := l.held.Renewal(); since > 0 {
+		response.Losing = &status.Waiting{Since: status.Duration(since), Missing: missing, Diagnosis: diagnosis}
 	}
 	return response
 }

@@ -1,16 +1,17 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -114,7 +115,8 @@ func (l *commandLease) lossReason(at time.Duration) string {
 	case l.agentStopped:
 		return "the agent was stopped, and no agent took the lock over in time; if one runs, its log says why"
 	case client.CodeOf(l.lastErr) == client.CodeNoQuorum:
-		return "not renewed: too few members answered"
+		failure, _ := errors.AsType[*client.Error](l.lastErr)
+		return "not renewed: " + cmp.Or(console.Escape(failure.Diagnosis), "too few members answered")
 	case errors.Is(l.lastErr, client.ErrRotating):
 		return "not renewed: " + console.Escape(l.lastErr.Error())
 	case client.CodeOf(l.lastErr) == client.CodeNotHeld, unreachable != nil && unreachable.Timeout == 0:
@@ -149,7 +151,7 @@ func describeStall(e *client.Error) string {
 		text += fmt.Sprintf(" for %v", time.Duration(e.Since).Round(time.Millisecond))
 	}
 	if len(e.Missing) > 0 {
-		text += ", no answer from " + strings.Join(e.Missing, ", ")
+		text += ", " + console.Escape(cmp.Or(e.Diagnosis, status.Diagnosis(nil, e.Missing)))
 	}
 	return text
 }

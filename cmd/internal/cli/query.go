@@ -194,7 +194,7 @@ func newLocksCommand(streams Streams) *cobra.Command {
 			if name != "" && len(cluster.Locks) == 0 {
 				text = "under " + console.Escape(name) + " " + text
 			}
-			return view{response: cluster, text: text + silentText(cluster.Silent), noQuorum: cluster.NoQuorum}, err
+			return view{response: cluster, text: text + silentText(&cluster), noQuorum: cluster.NoQuorum}, err
 		}
 		lock, err := agent.InspectLock(ctx, name)
 		text := lockText(&lock)
@@ -242,7 +242,7 @@ func newMembersCommand(streams Streams) *cobra.Command {
 func newTreeCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: func(ctx context.Context, agent *client.Client, name string) (view, error) {
 		cluster, err := agent.Inspect(ctx, client.Query{Lock: name})
-		return view{response: cluster, text: treeText(&cluster) + silentText(cluster.Silent)}, err
+		return view{response: cluster, text: treeText(&cluster) + silentText(&cluster)}, err
 	}}
 	return q.command(&cobra.Command{
 		Use:   "tree [NAME]",

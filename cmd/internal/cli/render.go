@@ -192,6 +192,8 @@ func lockText(l *status.Lock) string {
 	switch why := l.WhyUnavailable(); {
 	case why != "":
 		b.WriteString(line("%s %s", l.Name, why))
+	case l.Diagnosis != "":
+		b.WriteString(line("%s", l.Diagnosis))
 	case len(l.Missing) > 0:
 		b.WriteString(line("down or starting: %s", strings.Join(l.Missing, ", ")))
 	}
@@ -389,11 +391,15 @@ func quorumMark(l *status.Lock, m *status.Member) (mark string) {
 	return mark
 }
 
-func silentText(silent []string) string {
-	if len(silent) == 0 {
+// silentText accounts for the members that did not answer an inspection.
+func silentText(c *status.Cluster) string {
+	if len(c.Silent) == 0 {
 		return ""
 	}
-	return line("no answer from %s", strings.Join(silent, ", "))
+	isRefused := func(name string) bool {
+		return slices.ContainsFunc(c.Members, func(m status.Member) bool { return m.Name == name && m.State == status.StateRefused })
+	}
+	return line("%s", status.Diagnosis(c.Diagnoses, slices.DeleteFunc(slices.Clone(c.Silent), isRefused)))
 }
 
 // historyText renders the history with times from the agent's clock, in the local time zone.

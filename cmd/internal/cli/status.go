@@ -66,6 +66,10 @@ func actionsText(c *status.Cluster) string {
 		return ""
 	}
 	var b strings.Builder
+	for _, diagnosis := range c.Diagnoses {
+		_, advice, _ := strings.Cut(diagnosis, ": ")
+		b.WriteString(line("To do: %s", advice))
+	}
 	add := func(state status.MemberState, format string) {
 		if names := neededVoters(c, state); names != nil {
 			b.WriteString(line("To do: "+format, strings.Join(names, ", ")))
@@ -85,7 +89,8 @@ func actionsText(c *status.Cluster) string {
 	add(status.StateMismatch, `compare the output of "dmutex agent --check" here and on %s`)
 	pending := strings.Join(c.Membership.Pending, "; ")
 	isPending := pending != "" && strings.HasSuffix(c.Reason, pending) // The pending steps follow.
-	if !c.Ready && !isPending {
+	isDiagnosed := len(c.Diagnoses) > 0 && strings.Contains(c.Reason, c.Diagnoses[0])
+	if !c.Ready && !isPending && !isDiagnosed {
 		b.WriteString(line("Not ready: %s", c.Reason))
 	}
 	return b.String()

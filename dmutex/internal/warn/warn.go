@@ -4,6 +4,7 @@ package warn
 
 import (
 	"math"
+	"strings"
 	"sync"
 	"time"
 )
@@ -74,6 +75,18 @@ func (t *Tracker[T]) Interrupt(key string) {
 	defer t.mu.Unlock()
 	if c := t.conditions[key]; c != nil {
 		c.first = time.Now()
+	}
+}
+
+// Prolong keeps the reported conditions whose keys have the prefix from being resolved, as if they
+// had been observed now.
+func (t *Tracker[T]) Prolong(prefix string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for key, c := range t.conditions {
+		if c.reported && strings.HasPrefix(key, prefix) {
+			c.latest = time.Now()
+		}
 	}
 }
 

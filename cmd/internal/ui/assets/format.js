@@ -37,6 +37,7 @@ export function healthText(cluster) {
 /** whyNot explains why a lock cannot be acquired. It returns "" if the lock is available. */
 export function whyNot(lock) {
   if (lock.available) return "";
+  if (lock.diagnosis) return "cannot be acquired: " + printable(lock.diagnosis);
   const missing = names(lock.missing);
   const starting = names(lock.starting);
   if (starting.length && starting.length === missing.length) {
@@ -95,7 +96,7 @@ export function startsText(members) {
 /** stateText describes the state of a member, including any problem. */
 export function stateText(m) {
   if (m.state === "mismatch") return "other settings";
-  const word = ["joining", "failing"].includes(m.state) ? m.state : stateOf(m);
+  const word = ["joining", "failing", "refused"].includes(m.state) ? m.state : stateOf(m);
   if (m.disk_error) return word + ", cannot write to its disk";
   if (m.no_answer_at) return "cannot reach this agent at " + printable(m.no_answer_at);
   if (m.state === "unreachable") return "unreachable from here";
@@ -109,12 +110,13 @@ export function detailsText(m, ageOf) {
   return [m.addr, m.version, expiry].filter(Boolean).map(printable).join(", ");
 }
 
-/** noticesText lists the pending steps of a change, and the warnings. It adds the hints if all is well. */
+/** noticesText lists the diagnoses, the pending steps of a change, and the warnings. It adds the hints if all is well. */
 export function noticesText(cluster) {
+  const diagnoses = (cluster.diagnoses ?? []).map((diagnosis) => "Cause: " + diagnosis);
   const pending = (cluster.membership?.pending ?? []).map((step) => "Pending: " + step);
   const warnings = (cluster.warnings ?? []).map((warning) => "Warning: " + warning);
   const hints = (cluster.health === "passing" ? (cluster.hints ?? []) : []).map((hint) => "Hint: " + hint);
-  return [...pending, ...warnings, ...hints].map(printable).join("\n");
+  return [...diagnoses, ...pending, ...warnings, ...hints].map(printable).join("\n");
 }
 
 /** configurationText gives the version of the configuration, its voters and the learners. */

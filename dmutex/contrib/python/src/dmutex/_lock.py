@@ -126,7 +126,8 @@ class Lock:
         state = self._agents.get(lock_path(self.name))
         held = any(holder["holds"] for holder in state.get("holders") or ())
         if not held and not state["available"]:
-            raise UnavailableError(f"no quorum: the holder of {self.name!r} is unknown", "no_quorum")
+            cause = state.get("diagnosis", "no quorum")
+            raise UnavailableError(f"the holder of {self.name!r} is unknown: {cause}", "no_quorum")
         return held
 
     def __enter__(self) -> Lease:

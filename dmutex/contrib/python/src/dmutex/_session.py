@@ -141,8 +141,9 @@ class Session(threading.Thread):
                 elif response.get("code") != "waiting":
                     raise LockError(f"the server at {self.agent} is not an agent: check DMUTEX_API")
                 if several and response.get("no_quorum"):
-                    raise UnavailableError(f"the agent at {self.agent} has no quorum: "
-                                           'check "dmutex members"', "no_quorum")
+                    cause = response.get("diagnosis", 'check "dmutex members"')
+                    raise UnavailableError(f"the agent at {self.agent} has no quorum: {cause}",
+                                           "no_quorum")
                 if response.get("warning", warning) != warning:
                     warning = response["warning"]
                     log.warning("%s", warning)

@@ -1,0 +1,231 @@
+// The tests repeat thousands of handshakes, and the classic key exchange is faster.
+//go:debug tlsmlkem=0
+
+package diagnosis
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/cli"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+const (
+	peerPort = 7946
+	apiPort  = 7980
+	// delay is the one-way delay of all links.
+	delay = 5 * time.Millisecond
+	// edge is the name of the client node.
+	edge = "edge"
+)
+
+func members() []string { return []string{"h1", "h2", "h3"} }
+
+func TestMain(m *testing.M) {
+	// "dmutex lock" handles signals. The goroutines for that must start outside of a bubble.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGWINCH)
+	m.Run()
+}
+
+// cluster has three members and a client node.
+type cluster struct {
+	t      *testing.T
+	dir    string
+	net    *dmutextest.TCPNetwork
+	ca     *mtls.CA
+	agents map[string]*process
+}
+
+// simulate runs a test in virtual time. All nodes have valid certificates, and none has started.
+func simulate(t *testing.T, test func(c *cluster)) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := append(members(), edge)
+		c := &cluster{t: t, dir: dir, net: dmutextest.NewTCPNetwork(1, nodes...), agents: make(map[string]*process)}
+		c.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: delay} })
+		c.write("token", []byte(strings.Repeat("0123456789abcdef", 2)))
+		c.ca = c.newCA(year)
+		c.issue(c.ca, year, nodes...)
+		defer func() {
+			for name := range c.agents {
+				c.stop(name, os.Kill)
+			}
+			time.Sleep(time.Minute)
+		}()
+		test(c)
+	})
+}
+
+const year = 365 * 24 * time.Hour
+
+func (c *cluster) must(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *cluster) path(name string) string { return filepath.Join(c.dir, name) }
+
+func (c *cluster) write(name string, text []byte) {
+	c.must(os.MkdirAll(filepath.Dir(c.path(name)), 0o700))
+	c.must(os.WriteFile(c.path(name), text, 0o600))
+}
+
+func (c *cluster) newCA(life time.Duration) *mtls.CA {
+	key, _, err := mtls.NewKey()
+	c.must(err)
+	ca, err := mtls.NewCA("dmutex", key, time.Now(), time.Now().Add(life))
+	c.must(err)
+	return ca
+}
+
+// certificate returns a new certificate and its key.
+func (c *cluster) certificate(ca *mtls.CA, name string, from, until time.Time) (cert *x509.Certificate, keyPEM []byte) {
+	id := mtls.Identity{Cluster: "dmutex", Role: mtls.RoleMember, Name: name}
+	if name == edge {
+		id.Role = mtls.RoleClient
+	}
+	template, err := mtls.Template(id, from, until)
+	c.must(err)
+	key, keyPEM, err := mtls.NewKey()
+	c.must(err)
+	cert, err = ca.Sign(template, key.Public())
+	c.must(err)
+	return cert, keyPEM
+}
+
+// issue gives nodes new certificates, and makes them trust only that CA.
+func (c *cluster) issue(ca *mtls.CA, life time.Duration, names ...string) {
+	for _, name := range names {
+		cert, key := c.certificate(ca, name, time.Now(), time.Now().Add(life))
+		c.write(name+"/"+mtls.CAFile, mtls.EncodeCert(ca.Cert))
+		c.write(name+"/"+mtls.CertFile, mtls.EncodeCert(cert))
+		c.write(name+"/"+mtls.KeyFile, key)
+	}
+}
+
+// start starts agents. An agent without a directory of credentials runs without TLS.
+func (c *cluster) start(names ...string) {
+	var peers []string
+	for _, name := range members() {
+		peers = append(peers, name+"="+c.net.Machine(name).Addr(peerPort))
+	}
+	for _, name := range names {
+		args := append(c.apiFlags(name), "--name", name, "--peers", strings.Join(peers, ","), "--state", c.path("absent/state"))
+		if name == edge {
+			args = append(args, "--client")
+		} else {
+			args = append(args, "--bootstrap", strings.Join(members(), ","))
+		}
+		if _, err := os.Stat(c.path(name)); err == nil {
+			args = append(args, "--keys", c.path(name))
+		} else {
+			args = append(args, "--insecure")
+		}
+		p := &process{Process: c.net.Machine(name).Start(), started: make(chan struct{}), exited: make(chan struct{})}
+		c.agents[name] = p
+		go func() {
+			defer close(p.exited)
+			defer p.Kill()
+			cli.Run(context.Background(), append([]string{"agent"}, args...), cli.Streams{Out: p, Err: p, Host: p})
+		}()
+		select {
+		case <-p.started:
+		case <-p.exited:
+			c.t.Fatalf("%s does not start: %s", name, p.log())
+		}
+	}
+}
+
+func (c *cluster) stop(name string, sig os.Signal) {
+	p := c.agents[name]
+	delete(c.agents, name)
+	p.Signal(sig)
+	<-p.exited
+}
+
+func (c *cluster) node(name string) *dmutex.Node { return c.agents[name].node.Load() }
+
+func (c *cluster) apiFlags(name string) []string {
+	return []string{"--api", c.net.Machine(name).Addr(apiPort), "--api-token-file", c.path("token")}
+}
+
+// command runs dmutex on the machine of a node, and returns its output on one line.
+func (c *cluster) command(name, line string) string {
+	in, err := os.Open(os.DevNull)
+	c.must(err)
+	defer in.Close()
+	out, err := os.CreateTemp(c.dir, "output")
+	c.must(err)
+	defer out.Close()
+	p := &process{Process: c.net.Machine(name).Start()}
+	defer p.Kill()
+	cli.Run(c.t.Context(), append(strings.Fields(line), c.apiFlags(name)...), cli.Streams{In: in, Out: out, Err: out, Host: p})
+	text, err := os.ReadFile(out.Name())
+	c.must(err)
+	return strings.Join(strings.Fields(string(text)), " ")
+}
+
+// process is one run of dmutex. It implements agent.Host, and records its log.
+type process struct {
+	*dmutextest.Process
+
+	node            atomic.Pointer[dmutex.Node]
+	started, exited chan struct{}
+
+	mu    sync.Mutex
+	lines []string
+}
+
+func (*process) Reserve() error          { return nil }
+func (*process) IsOwnIP(netip.Addr) bool { return false }
+func (*process) MaxConns() int           { return 100 }
+
+func (p *process) Start(cfg dmutex.Config) (*dmutex.Node, error) {
+	n, err := dmutex.Start(cfg)
+	if err == nil {
+		p.node.Store(n)
+		close(p.started)
+	}
+	return n, err
+}
+
+func (p *process) Write(line []byte) (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lines = append(p.lines, string(line))
+	return len(line), nil
+}
+
+// log returns the log without the warnings that every agent of these tests has at its start.
+func (p *process) log() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return strings.Join(slices.DeleteFunc(slices.Clone(p.lines), func(line string) bool {
+		return strings.Contains(line, "expires soon") || strings.Contains(line, "can reach the API")
+	}), "")
+}
+
+// limited makes a call of the library with a time limit, and returns the text of its error.
+func (c *cluster) limited(call func(ctx context.Context) error) string {
+	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
+	defer cancel()
+	return fmt.Sprint(call(ctx))
+}

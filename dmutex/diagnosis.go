@@ -1,0 +1,149 @@
+package dmutex
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+// diagnose explains why this node cannot connect to some of the missing members. It returns one
+// sentence for each known cause, and the members about which nothing but their silence is known.
+// Each sentence names the problem, and says after a colon what to do.
+func (n *Node) diagnose(missing []string) (diagnoses, silent []string) {
+	if len(missing) == 0 {
+		return nil, nil
+	}
+	if own := n.cfg.certificateProblem(time.Now()); own != "" {
+		return []string{own}, nil
+	}
+	refused := make(map[mtls.Reason][]string)
+	for _, name := range missing {
+		if reason := n.net.refusal(name); describeRefusal(reason, []string{name}) != "" {
+			refused[reason] = append(refused[reason], name)
+		} else {
+			silent = append(silent, name)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(refused)) {
+		diagnoses = append(diagnoses, describeRefusal(reason, refused[reason]))
+	}
+	return diagnoses, silent
+}
+
+// diagnosis accounts for all missing members in one text. It returns an empty string if nothing but
+// their silence is known.
+func (n *Node) diagnosis(missing []string) string {
+	diagnoses, silent := n.diagnose(missing)
+	if len(diagnoses) == 0 {
+		return ""
+	}
+	return status.Diagnosis(diagnoses, silent)
+}
+
+// isRefused reports whether there is a known cause for which this node cannot connect to a member.
+func (n *Node) isRefused(name string) bool {
+	diagnoses, _ := n.diagnose([]string{name})
+	return name != n.cfg.Name && len(diagnoses) > 0
+}
+
+// describeRefusal returns the diagnosis for members whose handshakes fail for the same reason. It
+// returns an empty string if the reason does not identify a cause.
+func describeRefusal(reason mtls.Reason, names []string) string {
+	certificate := func(one, several string) string {
+		if len(names) == 1 {
+			return "the certificate of " + subject(names, one, several)
+		}
+		return "the certificates of " + subject(names, one, several)
+	}
+	const configureTLS = ": give all nodes certificates, or none"
+	switch reason {
+	case mtls.ReasonExpired:
+		return certificate("has", "have") + " expired: renew the certificates, or correct the clock of this host"
+	case mtls.ReasonNotYetValid:
+		return certificate("is", "are") + " not valid yet: synchronize the clocks of the hosts"
+	case mtls.ReasonUnknownCA:
+		return certificate("is", "are") + " from a CA that this node does not trust: compare ca.crt on the hosts"
+	case mtls.ReasonWrongName:
+		return certificate("is", "are") + " for another node: compare the certificates with the addresses in peers"
+	case mtls.ReasonWrongRole:
+		return certificate("is", "are") + " not for a member: give each member a member's certificate"
+	case mtls.ReasonRejected:
+		return "the certificate of this node is rejected by " + commas(names) + `: run "dmutex status" or read the log there for the reason`
+	case mtls.ReasonPlain:
+		return "TLS is configured on this node, but not on " + commas(names) + configureTLS
+	case mtls.ReasonTLS:
+		return "TLS is configured on " + commas(names) + ", but not on this node" + configureTLS
+	default:
+		return ""
+	}
+}
+
+// certificateProblem returns the diagnosis for a node whose own certificate is not valid at the
+// given time, and an empty string for any other node.
+func (c *Config) certificateProblem(now time.Time) string {
+	switch creds := c.credentials(); {
+	case creds == nil:
+		return ""
+	case now.After(creds.CAExpires()):
+		return "the certificate of this node's CA has expired: replace the CA, and issue new certificates"
+	case now.After(creds.Expires()):
+		return "the certificate of this node has expired: renew it"
+	case now.Before(creds.ValidFrom()):
+		return "the certificate of this node is not valid yet: correct the clock of this host"
+	}
+	return ""
+}
+
+// diagnosedStatus returns the status of the core, and corrects the advice about the membership. The
+// core reports silence for all nodes that it has not heard, whatever the reason.
+func (l *loop) diagnosedStatus() node.Status {
+	s := l.core.Status(l.now)
+	m := &s.Membership
+	if len(m.Pending) == 0 && !m.NeedsBootstrap {
+		return s
+	}
+	for name := range *l.node.monitor.addrs.Load() {
+		isAwaited := func(p node.PeerStatus) bool {
+			mayStillReply := p.Up || p.Dialing
+			return p.Name == name && mayStillReply
+		}
+		switch {
+		case l.node.isRefused(name):
+			m.NeedsBootstrap = false // The member may well belong to a cluster.
+			replaceSilence(m.Pending, name, "has no connection with this node")
+		case slices.ContainsFunc(s.Peers, isAwaited):
+			replaceSilence(m.Pending, name, "is being contacted")
+		}
+	}
+	return s
+}
+
+// replaceSilence corrects the pending steps that say that the named node does not answer.
+func replaceSilence(steps []string, name, state string) {
+	for i, step := range steps {
+		isAbout := strings.HasPrefix(step, name+" ") || strings.Contains(step, " "+name+", which ")
+		if before, claims := strings.CutSuffix(step, "does not answer"); isAbout && claims {
+			steps[i] = before + state
+		}
+	}
+}
+
+// updateDiagnosis notifies the waiting calls if the cause for missing members has changed. The core
+// reports only that the missing members have changed.
+func (l *loop) updateDiagnosis() {
+	diagnosis := l.node.diagnosis(l.node.monitor.silent)
+	if diagnosis == l.diagnosis {
+		return
+	}
+	l.diagnosis = diagnosis
+	for _, c := range l.calls {
+		if len(c.reported.Missing) > 0 {
+			c.report(c.reported)
+		}
+	}
+}
