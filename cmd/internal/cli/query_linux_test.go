@@ -116,7 +116,7 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 		}
 		text = shown(t, apis[0], "events")
 		lost := strings.Index(text, `lock "nightly" was lost on `+host+`: forced by "ann, ticket 4711"`)
-		acquired := strings.Index(text, "nightly acquired by "+host+" (the victim)")
+		acquired := strings.Index(text, " by "+host+" (the victim)") // After 2 s, "acquired" becomes "is held".
 		if lost < 0 || acquired < lost {
 			t.Errorf("events shows %s, want the loss before the lock", text)
 		}
