@@ -63,7 +63,12 @@ func TestLeaseWithATicketSurvivesCleanRestarts(t *testing.T) {
 
 func TestResumedMemberIsReadyAfterOneRoundTrip(t *testing.T) {
 	atSite(t, "found abc abc, wait, cut a", func(t *testing.T, s *site) {
-		if err := s.run("a").Ready(); !errors.Is(err, ErrNoQuorum) {
+		partitioned := s.run("a")
+		if err := partitioned.Ready(); !errors.Is(err, ErrConnecting) {
+			t.Errorf("at the start: got %v, want ErrConnecting", err)
+		}
+		time.Sleep(lanTTL / 8)
+		if err := partitioned.Ready(); !errors.Is(err, ErrNoQuorum) {
 			t.Errorf("partitioned: got %v, want ErrNoQuorum", err)
 		}
 		s.do("heal a")

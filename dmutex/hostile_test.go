@@ -143,8 +143,12 @@ func TestUnauthenticatedPeersAreRefused(t *testing.T) {
 		t.Run(c.who, func(t *testing.T) {
 			counted := func() uint64 { return snapshot(g.target()).Refused[c.reason] }
 			before := counted()
-			if got := g.probe(c.config, c.send); len(got) > 0 {
-				t.Errorf("the peer received %q, want nothing", got)
+			want := ""
+			if c.config == nil {
+				want = mtls.Mismatch
+			}
+			if got := g.probe(c.config, c.send); string(got) != want {
+				t.Errorf("the peer received %q, want %q", got, want)
 			}
 			testutil.Eventually(t, "the refusal to be counted", func() bool { return counted() > before })
 			testutil.Eventually(t, fmt.Sprintf("the log to say %q", c.reason), func() bool { return strings.Contains(g.log.String(), string(c.reason)) })

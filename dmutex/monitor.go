@@ -381,9 +381,11 @@ func (m *monitor) tlsRefused(e mtls.Error, peer string, addr net.Addr, inbound b
 		m.observe(refusalKey(e.Reason, ""), 0, warning, "no inbound connection has recently been refused: "+string(e.Reason))
 		return
 	}
-	warning.Message = "outbound connection refused: " + e.Error()
-	warning.Diagnosis = describeRefusal(e.Reason, []string{peer})
-	if warning.Diagnosis == "" {
+	if diagnosis := describeRefusal(e.Reason, []string{peer}); diagnosis != "" {
+		warning.Message = diagnosis
+		warning.Err = &e
+	} else {
+		warning.Message = "outbound connection refused: " + e.Error()
 		m.dialFailed(peer, e.Error())
 	}
 	var delay time.Duration

@@ -92,7 +92,7 @@ func TestPlaintextAndTLSRefuseEachOther(t *testing.T) {
 	f.live["b"].Send(request("b", "a", 1))
 	eventually(t, "a to refuse TLS", func() bool { return f.watch["a"].Stats()[mtls.ReasonTLS] > 0 })
 	eventually(t, "both to know the cause", func() bool {
-		return f.live["b"].Refusal("a") == mtls.ReasonPlain && a.Refusal("b") == mtls.ReasonTLS
+		return f.live["b"].Refusal("a") == mtls.ReasonPlain && a.(*TCP).Refusal("b") == mtls.ReasonTLS
 	})
 	hb.wait(t, "the hint that a is down", func(r *recorder) bool { return r.refused["a"] > 0 })
 	if toA, toB := ha.copy().messages, hb.copy().messages; len(toA)+len(toB) != 0 {

@@ -16,7 +16,7 @@ import (
 
 func TestImportsOnlyTheStandardLibrary(t *testing.T) {
 	const module = "github.com/treequorum/dmutex/"
-	allowed := []string{module + "dmutex/status", module + "dmutex/period", module + "transport/access"}
+	allowed := []string{module + "dmutex/status", module + "dmutex/period", module + "transport/access", module + "transport/mss"}
 	for dirs := []string{"."}; len(dirs) > 0; dirs = dirs[1:] {
 		pkg, err := build.ImportDir(dirs[0], 0)
 		if err != nil {
