@@ -23,7 +23,7 @@ func TestAddresses(t *testing.T) {
 		"a:1,":                             "host:port",
 		"a:1/v1":                           "host:port",
 		"ftp://a:1":                        "host:port",
-		"https://a#b:1":                 "host:port",
+		"https://a#b:1":                    "host:port",
 		strings.Repeat("a:1,", 64) + "b:1": "at most 64",
 	} {
 		c, got := New(Config{Addr: addr}), ""

@@ -233,10 +233,14 @@ func (c *Client) markRotation(to agent, err error) error {
 	return &UnreachableError{Addr: to.String(), Err: fmt.Errorf("%w: %s", ErrRotating, cause)}
 }
 
+// suspensionSlack is how late a timeout may be noticed by a process that has not been suspended.
+const suspensionSlack = 100 * time.Millisecond
+
 // exchange sends a request as it is, and decodes the response.
 func (c *Client) exchange(ctx context.Context, to agent, request *http.Request, result any, timeout time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	began := c.cfg.Clock()
 	response, err := to.transport.RoundTrip(request.WithContext(limited))
 	if err == nil {
 		err = decodeResponse(response, result)
@@ -248,12 +252,13 @@ func (c *Client) exchange(ctx context.Context, to agent, request *http.Request, 
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	suspended := c.cfg.Clock()-began > timeout+suspensionSlack
 	c.agents.recheck(ctx)
 	if limited.Err() != nil {
 		c.agents.noteSilence(to)
-		return &UnreachableError{Addr: to.String(), Timeout: timeout.Round(time.Millisecond)}
+		return &UnreachableError{Addr: to.String(), Timeout: timeout.Round(time.Millisecond), suspended: suspended}
 	}
-	return &UnreachableError{Addr: to.String(), Err: err}
+	return &UnreachableError{Addr: to.String(), Err: err, suspended: suspended}
 }
 
 // decodeResponse decodes a successful response into result, or returns the agent's error.

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"go/build"
+	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -259,4 +262,29 @@ func TestPasswordInAnAddressIsRefusedAndNotShown(t *testing.T) {
 			t.Errorf("%s: %v, want advice without the password", addr, err)
 		}
 	}
+}
+
+// A process that is suspended during its first call may see the timeout before the response.
+func TestSuspendedCallerDoesNotBlameTheAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		var suspended atomic.Int64
+		var dials atomic.Int32
+		c := New(Config{
+			Clock: func() time.Duration { return time.Since(began) + time.Duration(suspended.Load()) },
+			Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				if dials.Add(1) == 1 {
+					suspended.Store(int64(time.Minute))
+				}
+				<-ctx.Done()
+				return nil, ctx.Err()
+			},
+		})
+		retries := 0
+		_, err := c.Lock(t.Context(), "a", Options{OnRetry: func(error) { retries++ }})
+		if retries != 1 {
+			t.Errorf("got %v after %d retries, want one retry", err, retries)
+		}
+		time.Sleep(time.Minute) // The abandoned dials end.
+	})
 }

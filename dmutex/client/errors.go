@@ -137,6 +137,8 @@ type UnreachableError struct {
 	Err error
 	// Timeout is how long the call waited for a response. It is zero if Err is set.
 	Timeout time.Duration
+
+	suspended bool // This process was suspended at the timeout, so it may have missed the response.
 }
 
 // Error names the address and the likely cause.

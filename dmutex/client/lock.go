@@ -359,6 +359,9 @@ func (a *acquisition) mayRetry(err error) bool {
 	case a.opts.MaxWait > 0:
 		return elapsed < a.opts.MaxWait
 	}
+	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.suspended {
+		return true
+	}
 	return a.client.responded.Load() || elapsed < startupPatience
 }
 
