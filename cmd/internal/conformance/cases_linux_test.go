@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"context"
 	"net/http"
 	"os"
 	"os/exec"
@@ -170,14 +171,13 @@ func lateResponse(r *trial) {
 
 // staleGrant delays a grant until it is no longer valid, and lets a rival hold the lock by then.
 func staleGrant(r *trial) {
-	granted, taken := make(chan struct{}), make(chan struct{})
+	granted := make(chan struct{})
+	taken, markTaken := context.WithCancel(r.t.Context())
+	defer markTaken() // After a failure, the proxy cannot close until the call has ended.
 	r.inject("acquire", func(c *call) {
 		code, body := r.forward(c)
 		close(granted)
-		select {
-		case <-taken:
-		case <-r.t.Context().Done():
-		}
+		<-taken.Done()
 		time.Sleep(time.Until(c.arrived.Add(2400 * time.Millisecond)))
 		r.respond(c, code, body)
 	}, r.pass)
@@ -185,7 +185,7 @@ func staleGrant(r *trial) {
 	<-granted
 	r.force()
 	r.takeOver()
-	close(taken)
+	markTaken()
 	if r.answer() == "ok" {
 		r.t.Error("the client holds the lock together with its rival")
 	}
