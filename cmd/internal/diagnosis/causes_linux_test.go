@@ -56,8 +56,10 @@ func causes() []cause {
 		{"certificate of a client expires", expire(edge), edge, ownExpired, "", ""},
 		{"certificates of the others expire", expire("h2", "h3"), "h1", "certificates? of h[23, h]+ ha(s|ve) expired", "", ""},
 		{"all certificates expire", expire("h1", "h2", "h3"), "h1", ownExpired, "", ""},
-		{"CA expires", func(c *cluster) { c.issue(c.newCA(shortLife), year, "h1", "h2", "h3", edge) },
-			"h1", "certificate of this node's CA has expired", "", ""},
+		{
+			"CA expires", func(c *cluster) { c.issue(c.newCA(shortLife), year, "h1", "h2", "h3", edge) },
+			"h1", "certificate of this node's CA has expired", "", "",
+		},
 		{"foreign CA at the first start", foreign("h1"), "h1", "certificates? of h[23, h]+ (is|are) from a CA", "", ""},
 		{"client with a foreign CA", foreign(edge), edge, "certificates? of h[123, h]+ (is|are) from a CA", "", ""},
 		{"only the others distrust the CA", func(c *cluster) {
@@ -65,10 +67,14 @@ func causes() []cause {
 			c.issue(other, year, "h1")
 			c.write("h1/"+mtls.CAFile, append(mtls.EncodeCert(other.Cert), mtls.EncodeCert(c.ca.Cert)...))
 		}, "h1", "certificate of this node is rejected", "", ""},
-		{"certificates are not valid yet", func(c *cluster) { c.impersonate(time.Hour, map[string]string{"h2": "h2", "h3": "h3"}) },
-			"h1", "certificates? of h[23, h]+ (is|are) not valid yet", "", ""},
-		{"certificates are swapped", func(c *cluster) { c.impersonate(0, map[string]string{"h2": "h3", "h3": "h2"}) },
-			"h1", "certificates? of h[23, h]+ (is|are) for another node", "", ""},
+		{
+			"certificates are not valid yet", func(c *cluster) { c.impersonate(time.Hour, map[string]string{"h2": "h2", "h3": "h3"}) },
+			"h1", "certificates? of h[23, h]+ (is|are) not valid yet", "", "",
+		},
+		{
+			"certificates are swapped", func(c *cluster) { c.impersonate(0, map[string]string{"h2": "h3", "h3": "h2"}) },
+			"h1", "certificates? of h[23, h]+ (is|are) for another node", "", "",
+		},
 		{"TLS only here", plain("h2", "h3", edge), "h1", "TLS is configured on this node, but not on h[23]", "", ""},
 		{"TLS only there", plain(edge), edge, "TLS is configured on h[123, h]+, but not on this node", "", ""},
 	}

@@ -150,7 +150,7 @@ func get(ctx context.Context, client *http.Client, address string) error {
 // statusError describes a response that has failed, with the start of its body on one line.
 func statusError(response *http.Response) error {
 	body, _ := io.ReadAll(io.LimitReader(response.Body, maxBodyBytes)) // A part of the body is useful too.
-	text := withoutSecrets(string(body), response.Request) // An error page may repeat the request.
+	text := withoutSecrets(string(body), response.Request)             // An error page may repeat the request.
 	text = strings.Join(strings.Fields(text), " ")
 	if text == "" {
 		return fmt.Errorf("HTTP status %.80s", response.Status)
