@@ -31,9 +31,9 @@ const (
 	unknownNameTime = 90 * time.Second
 	// maxNotices bounds the notices that the log gets about one version of the configuration.
 	maxNotices = 256
-	// maxLimitWarnings is the number of semaphores that get a warning of their own about different
-	// limits. All further ones share one warning.
-	maxLimitWarnings = 16
+	// maxSimilarWarnings is the number of locks or leases with the same problem that each get a
+	// warning of their own. All further ones share one warning.
+	maxSimilarWarnings = 16
 )
 
 // monitor warns about conditions that an operator should correct. Only the loop may call check and
@@ -42,6 +42,7 @@ type monitor struct {
 	node       *Node
 	events     *emitter
 	conditions *warn.Tracker[Event]
+	losing     *warn.Tracker[Event] // the leases that are not renewed, by ID
 	limits     *warn.Tracker[Event] // the semaphores whose callers disagree on the limit, by name
 	ttl        *leaseTTLs
 	addrs      atomic.Pointer[map[string]string] // the addresses of all members, by name
@@ -75,6 +76,7 @@ func newMonitor(n *Node) *monitor {
 		conditions:   warn.NewTracker(n.events.emit),
 		limits:       warn.NewTracker(n.events.emit),
 		ttl:          n.ttl,
+		losing:       warn.NewTracker(n.events.emit),
 		dialFailures: make(map[string]dialFailure),
 		notices:      make(map[string]node.Instant),
 	}
@@ -127,6 +129,7 @@ func (m *monitor) check(l *loop) {
 		}, "the other members reach this node again")
 	}
 	m.conditions.Sweep()
+	m.losing.Sweep()
 	m.limits.Sweep()
 }
 
@@ -315,27 +318,31 @@ func (m *monitor) checkToken(waited time.Duration) {
 // leaseNotRenewed warns about a lease that is about to be lost.
 func (m *monitor) leaseNotRenewed(losing Event) {
 	losing.Message = "the lease has not been renewed, and will be lost unless members answer"
-	m.observe("losing "+losing.LeaseID, 0, losing, "the lease is renewed again")
+	m.observeOneOfMany(m.losing, losing.LeaseID, losing, "the lease is renewed again")
 }
 
 // leaseEnded forgets the warning about a lease. The warning counts as resolved if the lease was
 // renewed again before it ended.
 func (m *monitor) leaseEnded(id string, renewed bool) {
 	if renewed {
-		m.conditions.End("losing " + id)
+		m.losing.End(id)
 	} else {
-		m.conditions.Forget("losing " + id)
+		m.losing.Forget(id)
 	}
 }
 
 // limitsDiffer warns that the callers of a semaphore disagree on its limit.
 func (m *monitor) limitsDiffer(warning Event) {
-	key := warning.Lock
-	if !m.limits.HasRoomFor(key, maxLimitWarnings) {
+	m.observeOneOfMany(m.limits, warning.Lock, warning, "no caller has recently waited behind a caller with another limit")
+}
+
+// observeOneOfMany records a problem that any number of locks can have at once.
+func (m *monitor) observeOneOfMany(tracker *warn.Tracker[Event], key string, warning Event, resolved string) {
+	if !tracker.HasRoomFor(key, maxSimilarWarnings) {
 		key = ""
 		warning.Message += "; the log omits further locks with this problem"
 	}
-	m.observeIn(m.limits, key, 0, warning, "no caller has recently waited behind a caller with another limit")
+	m.observeIn(tracker, key, 0, warning, resolved)
 }
 
 // configMismatch warns about a node with an incompatible configuration.

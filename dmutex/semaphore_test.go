@@ -98,7 +98,7 @@ func TestDifferentLimitsCauseOneWarning(t *testing.T) {
 func TestDifferentLimitsOfManyLocksCauseFewWarnings(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		const text = "callers disagree on the limit"
-		for i := range 3 * maxLimitWarnings {
+		for i := range 3 * maxSimilarWarnings {
 			name := "db" + strconv.Itoa(i)
 			s.fill(name, "aaa")
 			_, err := s.at("y").Semaphore(name, 2, WithMaxWait(lanTTL)).Lock(t.Context())
@@ -106,7 +106,7 @@ func TestDifferentLimitsOfManyLocksCauseFewWarnings(t *testing.T) {
 				t.Fatalf("got %#v, want a BusyError with the warning", err)
 			}
 		}
-		s.wantLogged("y", maxLimitWarnings+1, "warning", text)
+		s.wantLogged("y", maxSimilarWarnings+1, "warning", text)
 		s.wantLogged("y", 1, "warning", "the log omits further locks")
 	})
 }

@@ -13,7 +13,7 @@ import (
 // checkInvariants checks the conditions that must hold for a node between any two calls.
 func checkInvariants(n *Node) error {
 	return errors.Join(checkTimers(n), checkLocks(n), checkSessions(n), checkFloors(n), checkRequests(n), checkLayouts(n),
-		checkNames(n), checkSemaphores(n), checkIdle(n))
+		checkTallies(n), checkNames(n), checkSemaphores(n), checkIdle(n))
 }
 
 // checkLayouts checks that the peers are exactly the voters of the configurations in use.
@@ -35,6 +35,34 @@ func checkLayouts(n *Node) error {
 	}
 	if slices.ContainsFunc(n.requests, func(r *request) bool { return len(r.progress) != len(n.peers) }) {
 		return errors.New("a request has not followed the peers")
+	}
+	return nil
+}
+
+// checkTallies checks the counts that KeepAlives use. They may lag only while the pacer has work.
+func checkTallies(n *Node) error {
+	if n.pacer.pos != 0 || n.closed || n.stopped {
+		return nil
+	}
+	farBack := 0
+	requests := make([]int, len(n.peers))
+	for _, r := range n.requests {
+		if r.state != requestHolding && !r.needsFreshVotes() {
+			farBack++
+		}
+		for i := range n.peers {
+			if r.isAt(&n.peers[i]) {
+				requests[i]++
+			}
+		}
+	}
+	for i := range n.peers {
+		if p := &n.peers[i]; p.requests != requests[i] {
+			return fmt.Errorf("R8: %s should have %d requests, counted %d", p.name, requests[i], p.requests)
+		}
+	}
+	if farBack != n.farBack {
+		return fmt.Errorf("R53: %d requests are far back, counted %d", farBack, n.farBack)
 	}
 	return nil
 }
@@ -281,14 +309,16 @@ func checkRequest(n *Node, r *request) error {
 	switch {
 	case (l.lease != nil) != (r.state == requestHolding):
 		return fmt.Errorf("state %d, lease %v", r.state, l.lease != nil)
+	case r.expired && r.postponed && n.pacer.pos != 0: // R56
+		return nil
 	case (l.lease == nil && len(l.queue) == 0) != (r.state == requestCached):
 		return fmt.Errorf("state %d, %d callers wait", r.state, len(l.queue))
 	case r.state == requestCached && (r.contended() || r.announced):
 		return errors.New("R51: kept from others")
 	case l.lease != nil && !holds(n, l.name, n.now):
 		return errors.New("I2: a lease is kept after its deadline")
-	case l.lease != nil && r.promised < n.earliestDeadline:
-		return fmt.Errorf("R20: the lease ends at %d, but the next check is at %d", r.promised, n.earliestDeadline)
+	case l.lease != nil && (r.deadline.pos == 0 || r.promised < r.deadline.at), l.lease == nil && r.deadline.pos != 0:
+		return fmt.Errorf("R20: the lease ends at %d, but the next check is at %d", r.promised, r.deadline.at)
 	case l.lease != nil && !isListed(n, l.lease):
 		return errors.New("the lease is of no call")
 	case r.timer.pos == 0 && (n.pacer.pos == 0 || !slices.Contains(n.pacer.backlog, r)): // R56

@@ -29,6 +29,8 @@ type queuedRequest struct {
 
 func (q *queuedRequest) isGranted() bool { return q.number != 0 }
 
+func (q *queuedRequest) waits() bool { return !q.isGranted() }
+
 func (q *queuedRequest) requestID() RequestID { return RequestID{q.session.key.inc, q.id} }
 
 // before defines the order of a queue (R2). A node that already holds the lock comes first, because

@@ -357,14 +357,15 @@ func locksOf(names []string) []string {
 }
 
 // grants returns the granted requests of a session, sorted by name.
-func (s *session) grants() []*queuedRequest {
-	var grants []*queuedRequest
-	for _, name := range sortedKeys(s.requests) {
-		if q := s.requests[name]; q.isGranted() {
-			grants = append(grants, q)
-		}
+func (s *session) grants() []*queuedRequest { return s.requestsWhere((*queuedRequest).isGranted) }
+
+// requestsWhere returns the selected requests of a session, sorted by name.
+func (s *session) requestsWhere(selected func(*queuedRequest) bool) []*queuedRequest {
+	var found []*queuedRequest
+	for _, name := range keysWhere(s.requests, selected) {
+		found = append(found, s.requests[name])
 	}
-	return grants
+	return found
 }
 
 // handleKeepAlive acknowledges a KeepAlive.
@@ -443,6 +444,13 @@ func (mb *member) unreachableAddr(p *peer) string {
 	return cmp.Or(p.addr, p.name)
 }
 
+// mayBlockOthers reports whether a request has a grant for which another request may be waiting.
+func (mb *member) mayBlockOthers(q *queuedRequest) bool {
+	hasRelated := q.lock.parsed.Role == RoleSlot || len(mb.lockNames[q.lock.name]) > 0
+	mayHaveWaiters := len(q.lock.queue) > 0 || hasRelated
+	return q.isGranted() && mayHaveWaiters
+}
+
 // handleDisconnect marks the sessions of a node whose connections have ended. Its grants stay,
 // because the node may still be running. The next waiter for each of its locks is notified at once,
 // so that the waiter can try other members (R21). The remaining waiters find out when they retry.
@@ -450,7 +458,7 @@ func (mb *member) handleDisconnect(name string) {
 	for _, s := range mb.byName[name] {
 		s.disconnected = true
 		sameLock := func(a, b *queuedRequest) bool { return a.lock == b.lock }
-		for _, q := range slices.CompactFunc(s.grants(), sameLock) {
+		for _, q := range slices.CompactFunc(s.requestsWhere(mb.mayBlockOthers), sameLock) {
 			if l := q.lock; len(l.queue) > 0 {
 				mb.sendQueued(l, l.queue[max(0, mb.nextLive(l))])
 			}

@@ -92,10 +92,14 @@ func (n *Node) TakeOutput() Output {
 
 // NextTick returns when Tick must be called next. A call of any other method may change that time.
 func (n *Node) NextTick() Instant {
-	if at, ok := n.timers.next(); ok {
-		return at
+	next, ok := n.timers.next()
+	if !ok {
+		next = n.now.Add(n.timing.keepAliveIdle)
 	}
-	return n.now.Add(n.timing.keepAliveIdle)
+	if deadline, ok := n.deadlines.next(); ok {
+		return min(next, deadline)
+	}
+	return next
 }
 
 // SetWallClock reports the wall clock in nanoseconds since the Unix epoch. It should be called

@@ -30,7 +30,7 @@ type noImports struct{}
 func (noImports) Import(string) (*types.Package, error) { return nil, errors.New("not imported") }
 
 // impurities lists the forbidden imports, goroutines, channels and map iterations in the files.
-// Only sortedKeys and firstKeys may range over a map, because the order differs from run to run.
+// Only keysWhere and firstKeys may range over a map, because the order differs from run to run.
 func impurities(t *testing.T, files map[string]string) []string {
 	t.Helper()
 	fset := token.NewFileSet()
@@ -54,7 +54,7 @@ func impurities(t *testing.T, files map[string]string) []string {
 			}
 		}
 		for _, decl := range f.Decls {
-			if fn, ok := decl.(*ast.FuncDecl); ok && (fn.Name.Name == "sortedKeys" || fn.Name.Name == "firstKeys") {
+			if fn, ok := decl.(*ast.FuncDecl); ok && (fn.Name.Name == "keysWhere" || fn.Name.Name == "firstKeys") {
 				continue
 			}
 			if gen, ok := decl.(*ast.GenDecl); ok && gen.Tok == token.VAR && !onlyErrors(gen) {
@@ -137,7 +137,7 @@ func f(m map[int]int, c chan int) {
 	_ = time.Now()
 	_ = maps.Keys(m)
 }
-func sortedKeys(m map[int]int) { for range m {} }
+func keysWhere(m map[int]int) { for range m {} }
 `
 	found := impurities(t, map[string]string{"x.go": impure})
 	if len(found) != 9 { // The channel type counts as one.

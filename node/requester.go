@@ -58,6 +58,9 @@ type request struct {
 	index     int  // The request's index in requestTable.requests.
 	marked    bool // The request must be examined in this step.
 	postponed bool // The request waits in the backlog of the pacer (R56).
+	tally     tally
+	deadline  deadlineTimer // The request's entry in requestTable.deadlines.
+	expired   bool          // The lease has expired, and the request ends when it is next examined (R56).
 	local     *localLock
 	tree      *quorum.Tree // The tree that treeOf last returned.
 	state     requestState
@@ -104,6 +107,7 @@ type progress struct {
 	sent        Instant     // When the Request was sent.
 	sentInc     Incarnation // The member's incarnation when the Request was sent.
 	sentSession uint64      // The session number when the Request was sent.
+	sentResumes int         // The value of peer.resumes when the Request was sent.
 	sentInfo    callerInfo  // The description of the caller that was last sent to the member.
 	announced   bool        // The member was notified that the request holds the lock.
 	resend      bool        // The Request must be repeated as soon as the member is ready.
@@ -170,13 +174,18 @@ func (r *request) heldFor(now Instant) Duration {
 // work advances a request that a message, a timer or a call has affected. It acts on the request's
 // state and sets the request's timer.
 func (rq *requester) work(r *request) {
-	switch r.state {
-	case requestHolding:
+	switch {
+	case r.expired:
+		rq.endRequest(r)
+	case r.state == requestHolding:
 		rq.workHolding(r)
-	case requestCached:
+	case r.state == requestCached:
 		rq.workCached(r)
-	case requestWaiting, requestWithdrawn:
+	default:
 		rq.workWaiting(r)
+	}
+	if r.local != nil { // The request has not ended.
+		rq.recount(r)
 	}
 }
 
@@ -191,7 +200,7 @@ func (rq *requester) newRequest(l *localLock) {
 	clear(r.progress)
 	rq.counter++
 	*r = request{
-		progress: r.progress, local: l, tree: rq.tree(rq.latest(), l.name),
+		progress: r.progress, deadline: deadlineTimer{request: r}, local: l, tree: rq.tree(rq.latest(), l.name),
 		time: rq.nextTimestamp(rq.now), id: RequestID{rq.inc, rq.counter}, index: len(rq.requests),
 	}
 	l.req = r
@@ -222,6 +231,7 @@ func (rq *requester) endRequest(r *request) {
 		unreported = Outcome{}
 	}
 	rq.timers.stop(r)
+	rq.setTally(r, tally{})
 	r.marked = false
 	r.postponed = false
 	rq.heartbeat.endVoteRequest(r)

@@ -218,7 +218,8 @@ func (rq *requester) sendRequests(r *request) {
 		if pr.sentSession == 0 && pr.sentInc == p.inc {
 			pr.sentSession = p.session
 		}
-		resend := pr.resend && !p.notReady
+		forgotten := pr.resend || pr.sentResumes != p.resumes
+		resend := forgotten && !p.notReady
 		due := resend || rq.now >= rq.retryAt(r, i, try)
 		if r.contacted.Has(i) && pr.sentInc == p.inc && pr.sentSession == p.session && !due {
 			continue
@@ -232,6 +233,7 @@ func (rq *requester) sendRequests(r *request) {
 		pr.sent = rq.now
 		pr.sentInc = p.inc
 		pr.sentSession = p.session
+		pr.sentResumes = p.resumes
 		pr.sentInfo = r.callerInfo()
 		pr.sentAnnouncement = r.announcement
 		pr.resend = false

@@ -54,6 +54,7 @@ type caller struct {
 	since         Instant  // When the caller got the lease.
 	calledAt      Instant  // When the call began.
 	pending       bool     // The caller has the lease but has not been notified yet.
+	awaitsRenewal bool     // The caller is in callTable.unnotified.
 	local         *localLock
 	limitReported bool // EventLimitMismatch has been emitted.
 	stepDown      stepDown
@@ -138,7 +139,7 @@ func (rq *requester) enqueue(c *caller, name string) {
 		rq.callers.fail(l, failTries)
 	case l.req == nil:
 		rq.newRequest(l)
-	case c.try, c.watch, c.semaphore != nil, l.req.state == requestCached:
+	case c.try, c.watch, c.semaphore != nil, l.req.state == requestCached, l.req.expired:
 		rq.mark(l.req)
 	}
 }
@@ -262,8 +263,8 @@ type callTable struct {
 	validity *validity
 
 	byID map[CallID]*caller
-	// The notification of some caller may be waiting for a renewal of its lease (R19).
-	renewalAwaited bool
+	// The callers whose notification may be waiting for a renewal of their leases (R19).
+	unnotified []*caller
 }
 
 // lease returns the caller with the given ID if that caller holds a lease and has been notified of
@@ -331,18 +332,24 @@ func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	return until >= ct.now.Add(margin) || ct.now >= c.since.Add(ct.timing.notifyBy)
 }
 
+// awaitRenewal makes the next KeepAliveAck wake the request of a caller that awaits its notification.
+func (ct *callTable) awaitRenewal(c *caller) {
+	if !c.awaitsRenewal {
+		c.awaitsRenewal = true
+		ct.unnotified = append(ct.unnotified, c)
+	}
+}
+
 // markUnnotified schedules the requests whose callers await their notification, because a renewal may
 // have made their leases stable (R19).
 func (ct *callTable) markUnnotified() {
-	if !ct.renewalAwaited {
-		return
-	}
-	ct.renewalAwaited = false
-	for _, r := range ct.table.requests {
-		if c := r.local.lease; c != nil && c.awaitsNotification() {
-			ct.table.markPaced(r)
+	for _, c := range ct.unnotified {
+		c.awaitsRenewal = false
+		if c.hasLease() && c.awaitsNotification() {
+			ct.table.markPaced(c.local.req)
 		}
 	}
+	ct.unnotified = nil
 }
 
 // wake schedules the next step of the semaphore call to which a caller belongs, if there is one.

@@ -1,10 +1,6 @@
 package node
 
-import (
-	"slices"
-
-	"github.com/treequorum/dmutex/quorum"
-)
+import "github.com/treequorum/dmutex/quorum"
 
 // heartbeat sends the KeepAlives that keep this node's grants and queued requests alive at each
 // member. One KeepAlive covers all locks, so a lease costs no periodic messages of its own. While
@@ -62,7 +58,7 @@ func (hb *heartbeat) interval() Duration {
 		return hb.timing.keepAliveMajority
 	case hb.table.holding > 0:
 		return hb.timing.keepAliveHolding
-	case slices.ContainsFunc(hb.table.requests, (*request).needsFreshVotes),
+	case hb.table.farBack < len(hb.table.requests),
 		len(hb.table.requests) == 0 && hb.now < hb.activeUntil: // R53
 		return hb.waitingInterval()
 	}
@@ -100,7 +96,7 @@ func (hb *heartbeat) sendKeepAlive(p *peer) {
 		hb.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: hb.now})
 	}
 	hb.sendToMember(p, &Message{
-		Type: MsgKeepAlive, Echo: p.lastAckSent, NeedMajority: hb.askedMajority, Requests: hb.table.requestsAt(p),
+		Type: MsgKeepAlive, Echo: p.lastAckSent, NeedMajority: hb.askedMajority, Requests: uint32(p.requests),
 	})
 }
 

@@ -31,7 +31,7 @@ func (rq *requester) workHolding(r *request) {
 		rq.lose(r)
 		return
 	}
-	rq.earliestDeadline = min(rq.earliestDeadline, until)
+	rq.deadlines.set(&r.deadline, until)
 	up := rq.upSet()
 	rq.announceHolder(r)
 	// R48: a lease that began during a drain could be too short to survive the restart.
@@ -91,12 +91,13 @@ func (rq *requester) reliesOnPredecessor(r *request) bool {
 	return false
 }
 
-// scheduleHolder sets the timer of a holding request. The timer fires at the deadline at the
-// latest. If the caller has not been notified yet, the next KeepAliveAck wakes the request too.
+// scheduleHolder sets the timer of a holding request. The timer usually fires well before the
+// deadline, so that the pacer can spread the work of extending many deadlines (R56).
+// If the caller has not been notified yet, the next KeepAliveAck wakes the request too.
 func (rq *requester) scheduleHolder(r *request, until, votes Instant) {
-	next := rq.nextRetry(r, until)
+	next := rq.nextRetry(r, min(until, rq.now.Add(rq.timing.recheck)))
 	if c := r.local.lease; c.awaitsNotification() { // R19
-		rq.callers.renewalAwaited = true
+		rq.callers.awaitRenewal(c)
 		if by := c.since.Add(rq.timing.notifyBy); by > rq.now {
 			next = min(next, by)
 		}
@@ -138,32 +139,24 @@ func (rq *requester) announceHolder(r *request) {
 	}
 }
 
-// expire ends the leases whose deadline has passed (R20). It must run before everything else in a
-// step, because a KeepAlive to this node's own member would renew grants that have already expired.
-func (rq *requester) expire() {
-	rq.earliestDeadline = forever
-	var lost []*request
-	for _, r := range rq.requests {
-		if r.state != requestHolding {
-			continue
-		}
-		until := r.promised
-		if until <= rq.now {
-			until = rq.validity.leaseDeadlines(r).until
-		}
-		if until <= rq.now {
-			lost = append(lost, r)
-		} else {
-			rq.earliestDeadline = min(rq.earliestDeadline, until)
-		}
+// deadlineTimer fires when the last known deadline of a lease has passed.
+type deadlineTimer struct {
+	timer
+	request *request
+}
+
+// checkDeadline ends a lease whose deadline has passed, unless it has been renewed (R20).
+func (rq *requester) checkDeadline(r *request) {
+	if until := rq.validity.leaseDeadlines(r).until; until > rq.now {
+		rq.deadlines.set(&r.deadline, until)
+		return
 	}
-	for _, r := range lost {
-		rq.lose(r)
-	}
+	rq.lose(r)
 }
 
 // lose ends a lease whose deadline has passed. The loss is final, and no later reply revives the
-// lease (R20). The caller gets EventLost, and the members get a Release.
+// lease (R20). The caller gets EventLost at once. The Releases are paced, because thousands of them
+// would displace the KeepAlives that renew the remaining leases (R56).
 func (rq *requester) lose(r *request) {
 	l := r.local
 	loss := LossExpired
@@ -173,7 +166,9 @@ func (rq *requester) lose(r *request) {
 	}
 	rq.losePlace(l.lease) // R23: a caller that was not notified yet waits again.
 	rq.callers.endLease(l, loss, "")
-	rq.endRequest(r)
+	rq.setState(r, requestWithdrawn)
+	r.expired = true
+	rq.markPaced(r)
 }
 
 // sessionEnded is called when a member's reply shows that the member has timed this node out and

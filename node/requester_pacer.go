@@ -1,38 +1,50 @@
 package node
 
-// batchSize is the number of held locks that a node re-examines in one pacing interval.
+// batchSize is the number of requests that a node re-examines in one pacing interval.
 const batchSize = 256
 
-// pacer spreads the periodic work for held locks over time (R56).
+// pacer spreads the periodic work for requests over time (R56).
 //
-// When a member fails or returns, every held lock must be re-examined. Doing that for thousands of
+// When a member fails or returns, every request must be re-examined. Doing that for thousands of
 // locks in one step would delay KeepAlives and their answers. More members would then look failed,
 // which causes more of the same work, until the leases expire.
 type pacer struct {
 	timer
 	intervalEnd Instant    // When the current pacing interval ends.
-	used        int        // The number of held locks scheduled in the current interval.
+	used        int        // The number of requests scheduled in the current interval.
 	backlog     []*request // The requests that wait for a later interval, oldest first.
+
+	// A pass visits all requests, from the last to the first. It misses none when a request ends,
+	// because the last request then moves to a lower index.
+	unvisited int  // The number of requests that the current pass has yet to visit.
+	repeat    bool // Another pass must follow the current one.
 }
 
-// markPaced schedules a request to be examined in this step. If the request holds its lock and
-// batchSize held locks have already been scheduled in the current pacing interval, markPaced
+// markPaced schedules a request to be examined in this step. If the request holds or has lost its
+// lock, and batchSize requests have already been scheduled in the current pacing interval, markPaced
 // postpones the request to a later interval.
 func (rt *requestTable) markPaced(r *request) {
 	p := &rt.pacer
+	paced := r.state == requestHolding || r.expired
 	switch {
 	case r.postponed, r.marked:
-	case r.state != requestHolding, len(p.backlog) == 0 && rt.takeFromBatch():
+	case !paced, len(p.backlog) == 0 && rt.takeFromBatch():
 		rt.mark(r)
 	default:
 		r.postponed = true
 		p.backlog = append(p.backlog, r)
-		rt.schedulePacer()
+		rt.timers.setEarlier(p, p.intervalEnd)
 	}
 }
 
-// takeFromBatch reports whether one more held lock may be examined in the current pacing interval,
-// and counts that lock.
+// markAllPaced schedules all requests to be examined, as fast as the pacing allows.
+func (rt *requestTable) markAllPaced() {
+	rt.pacer.repeat = true
+	rt.markNextBatch()
+}
+
+// takeFromBatch reports whether one more request may be examined in the current pacing interval, and
+// counts that request.
 func (rt *requestTable) takeFromBatch() bool {
 	p := &rt.pacer
 	if rt.now >= p.intervalEnd {
@@ -43,27 +55,37 @@ func (rt *requestTable) takeFromBatch() bool {
 	return p.used <= batchSize
 }
 
-// markNextBatch schedules as many postponed requests as the current interval allows.
+// markNextBatch schedules as many requests as the current interval allows. The backlog and the pass
+// take turns, so that neither can starve the other.
 func (rt *requestTable) markNextBatch() {
 	p := &rt.pacer
-	for ; len(p.backlog) > 0 && rt.takeFromBatch(); p.backlog = p.backlog[1:] {
-		// The flag is cleared if the request ended in the backlog.
-		if r := p.backlog[0]; r.postponed {
+	for p.continuesPass(len(rt.requests)) || len(p.backlog) > 0 {
+		if !rt.takeFromBatch() {
+			rt.timers.setEarlier(p, p.intervalEnd)
+			return
+		}
+		passIsNext := len(p.backlog) == 0 || p.used%2 == 0
+		if p.unvisited > 0 && passIsNext {
+			p.unvisited--
+			rt.mark(rt.requests[p.unvisited])
+			continue
+		}
+		if r := p.backlog[0]; r.postponed { // The flag is cleared if the request has ended.
 			r.postponed = false
 			rt.mark(r)
 		}
+		p.backlog = p.backlog[1:]
 	}
-	if len(p.backlog) > 0 {
-		rt.schedulePacer()
-	}
+	p.backlog = nil
 }
 
-// schedulePacer sets the timer for the next batch. A postponed request may have no timer of its
-// own, so the pacer also wakes the node when the first lease expires (R20).
-func (rt *requestTable) schedulePacer() {
-	next := rt.pacer.intervalEnd
-	if rt.earliestDeadline > rt.now {
-		next = min(next, rt.earliestDeadline)
+// continuesPass reports whether a pass over the given number of requests is in progress. It begins
+// the next pass if one is due.
+func (p *pacer) continuesPass(requests int) bool {
+	p.unvisited = min(p.unvisited, requests)
+	if p.unvisited == 0 && p.repeat {
+		p.unvisited = requests
+		p.repeat = false
 	}
-	rt.timers.setEarlier(&rt.pacer, next)
+	return p.unvisited > 0
 }

@@ -22,7 +22,7 @@ func TestR56_HeldLocksAreReexaminedInBatches(t *testing.T) {
 	s.waitWith(oneT/16, "a", "b", "c")
 	s.n.Hint(s.now, Hint{Kind: HintRefused, Peer: "c"})
 	for _, want := range []int{batchSize + 10, 10, 0} {
-		if got := len(s.n.pacer.backlog); got != want {
+		if got := s.n.pacer.unvisited; got != want {
 			t.Fatalf("%d locks are postponed, want %d", got, want)
 		}
 		s.now = s.now.Add(oneT / 512)
@@ -55,7 +55,7 @@ func TestR56_PostponedLocksAreLostExactlyAtTheirDeadline(t *testing.T) {
 	s.n.Tick(s.now)
 	s.n.reexamine = true
 	s.n.Tick(s.now)
-	if len(s.n.pacer.backlog) == 0 {
+	if s.n.pacer.unvisited == 0 {
 		t.Fatal("no lock is postponed")
 	}
 	for _, r := range s.n.requests { // A request whose timer has fired has no timer while it is postponed.
@@ -67,5 +67,12 @@ func TestR56_PostponedLocksAreLostExactlyAtTheirDeadline(t *testing.T) {
 	s.n.Tick(deadline)
 	if got := s.n.stats.Lost; got != locks {
 		t.Errorf("%d locks are lost at the deadline, want %d", got, locks)
+	}
+	if got := len(to(s.take(), "a", MsgRelease)); got > batchSize {
+		t.Errorf("%d Releases are sent to one member at once, want at most %d", got, batchSize)
+	}
+	s.wait(oneT / 64)
+	if len(s.n.requests) > 0 {
+		t.Errorf("%d lost locks are not released", len(s.n.requests))
 	}
 }

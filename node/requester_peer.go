@@ -56,7 +56,9 @@ type peer struct {
 	busyUntil    Instant // Until this time, the member counts as having no room for this node.
 	dialingUntil Instant // Until this time, a dial of the member may still succeed (HintDialing).
 
-	window window // The flow control for the Requests of held locks (R55).
+	requests int    // The number of this node's requests that the member should have (R8).
+	resumes  int    // How often the member has resumed from a checkpoint, without its queues (R16).
+	window   window // The flow control for the Requests of held locks (R55).
 
 	failed        bool    // The member missed a reply deadline or refused the connection.
 	notReady      bool    // The member replied with NotReady.
@@ -310,7 +312,7 @@ func (sh *shared) acceptSession(p *peer, session uint64) bool {
 		}
 		p.grants = expiry{} // The expiry times belong to the higher session, not to this one.
 	}
-	sh.reexamine = sh.reexamine || p.session != 0
+	sh.reexamine = true
 	p.session = session
 	return true
 }

@@ -1,5 +1,7 @@
 package node
 
+import "github.com/treequorum/dmutex/quorum"
+
 // requestTable holds the node's requests and decides when each one is examined next.
 type requestTable struct {
 	*shared
@@ -12,12 +14,12 @@ type requestTable struct {
 	counter    uint64                // The counter of the latest request ID.
 	holding    int                   // The number of requests that hold their lock.
 	cached     int                   // The number of cached requests (R51).
-	pacer      pacer                 // Postpones work for held locks when there are many (R56).
+	farBack    int                   // The number of requests that need no fresh votes (R53).
+	pacer      pacer                 // Postpones work when there are many requests (R56).
 
-	// earliestDeadline is a lower bound on the deadlines of all leases. It saves a scan of all
-	// requests in most steps. The bound stays valid because a deadline can move back only in a step
-	// that examines its request.
-	earliestDeadline Instant
+	// deadlines orders the holding requests by a lower bound on their deadlines (R20). The bound stays
+	// valid because a deadline can move back only in a step that examines its request.
+	deadlines timers
 }
 
 // local returns the local state of a lock, and creates it if necessary. The caller must then start
@@ -66,15 +68,40 @@ func (rt *requestTable) current(m *Message) *request {
 	return l.req
 }
 
-// requestsAt returns the number of requests that a member should have (R8).
-func (rt *requestTable) requestsAt(p *peer) uint32 {
-	var count uint32
-	for _, r := range rt.requests {
-		if r.isAt(p) {
-			count++
+// tally is what one request contributes to the counts on which KeepAlives depend. With these counts,
+// the cost of a KeepAlive does not depend on the number of requests.
+type tally struct {
+	members quorum.Set // The members that should have the request (R8).
+	farBack bool       // The request needs no fresh votes (R53).
+}
+
+// recount updates the counts after a request may have changed.
+func (rt *requestTable) recount(r *request) {
+	now := tally{farBack: r.state != requestHolding && !r.needsFreshVotes()}
+	for i := range r.contacted.All() {
+		if r.isAt(&rt.peers[i]) {
+			now.members = now.members.With(i)
 		}
 	}
-	return count
+	rt.setTally(r, now)
+}
+
+// setTally replaces the contribution of a request to the counts.
+func (rt *requestTable) setTally(r *request, t tally) {
+	if t == r.tally {
+		return
+	}
+	count := func(by int) {
+		for i := range r.tally.members.All() {
+			rt.peers[i].requests += by
+		}
+		if r.tally.farBack {
+			rt.farBack += by
+		}
+	}
+	count(-1)
+	r.tally = t
+	count(+1)
 }
 
 // isAt reports whether a member has the request, or will have it after a retry. A substituted
@@ -104,6 +131,9 @@ func (rt *requestTable) setState(r *request, state requestState) {
 			rt.cached += by
 		case requestWaiting, requestWithdrawn:
 		}
+	}
+	if state != requestHolding {
+		rt.deadlines.stop(&r.deadline)
 	}
 	count(-1)
 	r.state = state

@@ -264,6 +264,7 @@ func (r *request) renumber(was numbering, before, peers []peer) {
 	}
 	r.progress = all
 	r.contacted = was.of(r.contacted)
+	r.tally.members = was.of(r.tally.members)
 	r.targets = was.of(r.targets)
 	r.blocked = was.of(r.blocked)
 }

@@ -150,9 +150,16 @@ func firstKeys[V any](m map[string]V, after string, most int) []string {
 // sortedKeys returns the keys of a map in order. The core never ranges over a map directly, because
 // the random order would make runs irreproducible.
 func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K {
-	keys := make([]K, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
+	return keysWhere(m, func(V) bool { return true })
+}
+
+// keysWhere is like sortedKeys, but returns only the keys of the selected values.
+func keysWhere[K cmp.Ordered, V any](m map[K]V, selected func(V) bool) []K {
+	var keys []K
+	for k, v := range m {
+		if selected(v) {
+			keys = append(keys, k)
+		}
 	}
 	slices.Sort(keys)
 	return keys

@@ -39,6 +39,7 @@ func (h *timers) set(owner timerOwner, at Instant) {
 	if t.pos == 0 {
 		heap.Push(&h.heap, t)
 	} else {
+		h.heap[t.pos-1] = heapEntry{at, t.seq, t}
 		heap.Fix(&h.heap, t.pos-1)
 	}
 }
@@ -74,7 +75,14 @@ func (h *timers) next() (Instant, bool) {
 }
 
 // timerHeap implements heap.Interface.
-type timerHeap []*timer
+type timerHeap []heapEntry
+
+// heapEntry repeats the sort key of a timer, which saves most cache misses in a large heap.
+type heapEntry struct {
+	at  Instant
+	seq uint64
+	*timer
+}
 
 func (h timerHeap) Len() int { return len(h) }
 
@@ -93,15 +101,16 @@ func (h timerHeap) Swap(i, j int) {
 
 // Push is called by container/heap only.
 func (h *timerHeap) Push(t any) {
-	*h = append(*h, t.(*timer))
+	added := t.(*timer)
+	*h = append(*h, heapEntry{added.at, added.seq, added})
 	(*h)[len(*h)-1].pos = len(*h)
 }
 
 // Pop is called by container/heap only.
 func (h *timerHeap) Pop() any {
 	last := len(*h) - 1
-	t := (*h)[last]
-	(*h)[last] = nil
+	t := (*h)[last].timer
+	(*h)[last] = heapEntry{}
 	*h = (*h)[:last]
 	t.pos = 0
 	return t

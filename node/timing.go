@@ -28,6 +28,7 @@ type timing struct {
 	keepAliveMajority Duration // The KeepAlive interval of a holder in the majority fallback.
 	activeLinger      Duration // How long KeepAlives stay frequent after the last request (R53).
 	pacing            Duration // The interval between two batches of work for held locks (R56).
+	recheck           Duration // The longest time until a holder computes its deadline again (R56).
 	// Requests far back in a long queue retry at multiples of this (R53).
 	alignment Duration
 	// How long the majority fallback is requested after a tree quorum is up again.
@@ -87,6 +88,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		keepAliveMajority: ttl / 24,
 		activeLinger:      2 * ttl,
 		pacing:            ttl / 512,
+		recheck:           Duration(t*(million-d)/million) - ttl/4,
 		alignment:         ttl / 64,
 		majorityLinger:    2 * ttl,
 		replyTimeout:      ttl / 24,

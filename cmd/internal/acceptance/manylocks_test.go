@@ -11,13 +11,13 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
 )
@@ -27,6 +27,8 @@ const (
 	holderVariable = "DMUTEX_TEST_HOLDER"
 	// maxLocks is the documented limit of locks that one node holds or waits for.
 	maxLocks = 10_000
+	// holderQuota is the percentage of a core on which a node must keep that many locks.
+	holderQuota = 7
 )
 
 // The tests in this file do not run in parallel with others, which would distort their results.
@@ -54,12 +56,12 @@ func TestManyLocksCostLittleCPU(t *testing.T) {
 	})
 }
 
-func TestManyLocksSurviveOnATenthOfACore(t *testing.T) {
+func TestManyLocksSurviveOnASmallQuota(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		c, h := startHolder(t, 3)
 		h.wantHeld(maxLocks, maxLocks)
-		time.Sleep(ttl)
-		defer h.throttle()()
+		h.awaitGrants(c, "n1", "n2")
+		limitCPU(t, h.Process, holderQuota)
 		time.Sleep(4 * ttl)
 		h.wantHeld(0, maxLocks)
 
@@ -68,8 +70,7 @@ func TestManyLocksSurviveOnATenthOfACore(t *testing.T) {
 		time.Sleep(ttl)
 		c.launch("n1")
 		c.awaitReady("n1")
-		time.Sleep(4 * ttl)
-		h.wantHeld(0, maxLocks)
+		h.awaitGrants(c, "n1")
 
 		t.Log("     n2 crashes, so every lock depends on a new grant from n1")
 		c.kill("n2")
@@ -78,26 +79,23 @@ func TestManyLocksSurviveOnATenthOfACore(t *testing.T) {
 	})
 }
 
+// The remaining four members have no tree quorum for some locks, which then depend on the majority.
 func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
-	stall.Try(t, func(t testing.TB) {
-		c, h := startHolder(t, 7)
-		h.wantHeld(maxLocks, maxLocks)
-		time.Sleep(ttl)
-		defer h.throttle()()
-		for _, victims := range [][]string{{"n1", "n2", "n3"}, {"n4", "n5", "n6"}} {
-			t.Logf("     %v crash and restart", victims)
-			for _, name := range victims {
-				c.kill(name)
-			}
-			time.Sleep(2 * ttl)
-			for _, name := range victims {
-				c.launch(name)
-			}
-			c.awaitReady(victims...)
-			time.Sleep(6 * ttl)
-			h.wantHeld(0, maxLocks)
+	c, h := startHolder(t, 7)
+	h.wantHeld(maxLocks, maxLocks)
+	h.awaitGrants(c, "n1", "n2", "n3", "n4", "n5", "n6")
+	limitCPU(t, h.Process, holderQuota)
+	for _, victims := range [][]string{{"n1", "n2", "n3"}, {"n4", "n5", "n6"}} {
+		t.Logf("     %v crash and restart", victims)
+		c.kill(victims...)
+		time.Sleep(2 * ttl) // The outage outlasts the grants of the victims.
+		h.wantHeld(0, maxLocks)
+		for _, name := range victims {
+			c.launch(name)
 		}
-	})
+		c.awaitReady(victims...)
+		h.awaitGrants(c, victims...)
+	}
 }
 
 // lockHolder is a process that embeds the last member and holds many locks.
@@ -145,23 +143,34 @@ func (h *lockHolder) wantHeld(total, want int) {
 	if held < want { // Leases were lost.
 		reporter = stall.Timing(h.t)
 	}
-	expect(reporter, held == want, "the holder has %d locks, want %d", held, want)
+	if held != want {
+		reporter.Fatalf("the holder has %d locks, want %d", held, want)
+	}
 }
 
-// throttle lets the holder run for 10 ms in every 100 ms, as a container with a CPU limit of 0.1
-// does. It returns a function that ends the throttling.
-func (h *lockHolder) throttle() (stop func()) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for ctx.Err() == nil {
-			_ = h.Signal(syscall.SIGSTOP)
-			time.Sleep(90 * time.Millisecond)
-			_ = h.Signal(syscall.SIGCONT)
-			time.Sleep(10 * time.Millisecond)
-		}
-	})
-	return func() { cancel(); wg.Wait() }
+// awaitGrants waits until each of the given members has granted all locks. It checks meanwhile that
+// the holder loses none.
+func (h *lockHolder) awaitGrants(c *cluster, members ...string) {
+	h.t.Helper()
+	began := time.Now()
+	for _, name := range members {
+		poll.Until(h.t, 40*ttl, name+" has granted all locks", func() bool {
+			time.Sleep(ttl / 3) // Counting the locks costs the holder processor time.
+			h.wantHeld(0, maxLocks)
+			return c.grantsAll(name)
+		})
+	}
+	h.t.Logf("     %v have granted all locks after %v", members, time.Since(began).Round(time.Second))
+}
+
+// grantsAll reports whether the metrics of a member show a grant or a queue for all locks.
+func (c *cluster) grantsAll(member string) bool {
+	resp, err := c.HTTP(member).Get("http://" + c.API(member) + "/metrics")
+	c.must(err)
+	defer resp.Body.Close()
+	metrics, err := io.ReadAll(resp.Body)
+	c.must(err)
+	return regexp.MustCompile(fmt.Sprintf(`(?m)^dmutex_locks\b.* %d$`, maxLocks)).Match(metrics)
 }
 
 // runHolder is the main function of a lockHolder. For each number on standard input, it requests
@@ -191,7 +200,7 @@ func runHolder(peers string) int {
 		}
 		held := 0
 		for _, lease := range leases {
-			if lease.Remaining() > 0 {
+			if lease.Context().Err() == nil {
 				held++
 			}
 		}
