@@ -23,7 +23,7 @@
 //
 // # Files
 //
-//	options.go, profiles.go  what a seed decides
+//	options.go, profiles*.go what a seed decides
 //	sim.go, events.go        the event loop and the phases
 //	clock.go, network.go     clocks and message delivery
 //	geography.go             sites with unequal delays
@@ -35,6 +35,7 @@
 //	values.go                the workload that uses values, and power failures
 //	faults.go, targets.go    fault injection
 //	heal.go                  faults that persist into the final phase
+//	slowlinks.go             links that become slow
 //	restarts.go              clean restarts
 //	operators*.go            edits of the list, wipes and retired hosts
 //	repair.go                the phase in which the cluster must reach the final list
