@@ -127,7 +127,8 @@ func (s *watchers) checkHolders(p *process, e *node.Event) {
 // checkViews periodically compares all views with the true holders while the cluster is healthy.
 func (s *watchers) checkViews() {
 	s.after(s.opt.TTL/8, s.checkViews)
-	if s.now < s.callers.healthySince() {
+	// A late message renews the session of a dead holder, whose grants must expire first.
+	if s.now < max(s.callers.healthySince(), s.net.lateUntil.add(settleTime*s.opt.TTL)) {
 		return
 	}
 	for _, p := range s.procs {
