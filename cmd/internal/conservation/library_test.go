@@ -1,0 +1,361 @@
+//go:build linux
+
+package conservation
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+func (o *op) lock(opts ...dmutex.Option) *dmutex.Lease {
+	lease, err := o.node.Mutex(o.name, opts...).Lock(o.ctx)
+	o.ok(err)
+	return lease
+}
+
+// pair returns the lock, and another one that sorts before it.
+func (o *op) pair() []*dmutex.Mutex {
+	return []*dmutex.Mutex{o.node.Mutex(o.name), o.node.Mutex("a" + o.name)}
+}
+
+func succeed(context.Context) error { return nil }
+func fail(context.Context) error    { return errWork }
+
+func set(data string) func(dmutex.Value) dmutex.Value {
+	return func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte(data)} }
+}
+
+// firstOf returns the error of the first result of a watch.
+func firstOf(watch func(func([]status.Holder, error) bool)) error {
+	for _, err := range watch {
+		return err
+	}
+	return context.Canceled
+}
+
+func libraryRows() []row {
+	return slices.Concat(lockRows(), waitRows(), kindRows(), endRows(), valueRows(), queryRows())
+}
+
+func lockRows() []row {
+	return []row{
+		{"Node.Mutex, Mutex.Lock, Mutex.TryLock, Lease.Token, Lease.Unlock, WithLabel, WithToken, WithLongHold", "success, and after Unlock", func(o *op) {
+			lease := o.lock(dmutex.WithLabel(o.name), dmutex.WithToken(), dmutex.WithLongHold())
+			o.ok(errOf(lease.Token(o.ctx)))
+			o.ok(lease.Unlock())
+			lease, err := o.node.Mutex(o.name).TryLock(o.ctx)
+			o.ok(err)
+			o.ok(lease.Unlock())
+			o.is(dmutex.ErrNotHeld, lease.Unlock())
+			o.is(dmutex.ErrNotHeld, errOf(lease.Token(o.ctx)))
+			o.is(dmutex.ErrNotHeld, errOf(lease.Value(o.ctx)))
+		}},
+		{"Mutex.Lock", "a cached lock", func(o *op) {
+			for range 10 {
+				o.ok(o.lock().Unlock())
+			}
+			o.occupy()()
+		}},
+		{"Mutex.Lock, Node.Watch", "a lasting mutex with lasting watchers", func(o *op) {
+			lease, err := o.held.mutexes[o.node].Lock(o.ctx)
+			o.ok(err)
+			time.Sleep(moment)
+			o.ok(lease.Unlock())
+		}},
+		{"Mutex.Lock", "the context refers to the lease", func(o *op) {
+			type request struct{ lease *dmutex.Lease }
+			r := new(request)
+			o.ctx = context.WithValue(o.ctx, request{}, r)
+			r.lease = o.lock()
+			o.ok(r.lease.Unlock())
+		}},
+		{"Node.Do, Node.TryDo, LeaseFrom", "success, failure, deadlock and panic", func(o *op) {
+			o.ok(o.node.Do(o.ctx, o.name, func(ctx context.Context) error {
+				o.is(dmutex.ErrDeadlock, o.node.Do(ctx, o.name, succeed))
+				lease, _ := dmutex.LeaseFrom(ctx)
+				return errOf(lease.Token(ctx))
+			}))
+			o.is(errWork, o.node.TryDo(o.ctx, o.name, fail))
+			defer func() { o.require(recover() != nil, "no panic") }()
+			o.ok(o.node.Do(o.ctx, o.name, func(context.Context) error { panic(errWork) }))
+		}},
+		{"Lease.Context, Lease.ID, Lease.Name, Lease.Remaining, Lease.RequestID, Lease.Slot, Lease.StepDownRequested", "a lasting lease", func(o *op) {
+			l := o.held.leases[o.node]
+			_ = []any{l.ID(), l.Name(), l.Remaining(), l.RequestID(), l.Slot(), l.StepDownRequested()}
+			o.ok(errOf(l.Token(o.ctx)))
+			o.ok(o.node.Do(l.Context(), o.name, succeed))
+		}},
+	}
+}
+
+func waitRows() []row {
+	return []row{
+		{"Mutex.Lock, Mutex.TryLock, Node.Do, Node.TryDo, WithMaxWait, BusyError.Error, BusyError.Unwrap", "busy, timeout and cancel", func(o *op) {
+			defer o.occupy()()
+			o.is(dmutex.ErrBusy, errOf(o.node.Mutex(o.name).TryLock(o.ctx)))
+			o.is(dmutex.ErrBusy, o.node.TryDo(o.ctx, o.name, succeed))
+			o.is(dmutex.ErrBusy, o.node.Do(o.ctx, o.name, succeed, dmutex.WithMaxWait(moment)))
+			o.is(context.Canceled, errOf(o.node.Mutex(o.name).Lock(o.canceled())))
+			o.is(dmutex.ErrBusy, errOf(o.node.DoOnce(o.ctx, o.name, "ever", succeed, dmutex.WithMaxWait(moment))))
+			o.is(context.Canceled, o.node.Update(o.canceled(), o.name, set("")))
+			o.is(context.Canceled, o.node.ForgetJob(o.canceled(), o.name))
+		}},
+		{"Mutex.Lock, OnWaiting", "waits for another node, and for its own", func(o *op) {
+			o.occupyFor(3 * time.Second)
+			lease := o.lock(dmutex.OnWaiting(func(status.Waiting) {}))
+			o.is(dmutex.ErrBusy, o.node.TryDo(o.ctx, o.name, succeed))
+			defer o.meanwhile(func() { o.ok(o.lock().Unlock()) })()
+			o.ok(lease.Unlock())
+		}},
+		{"LockAll, TryLockAll, Leases.Context, Leases.Unlock", "busy, cancel and success", func(o *op) {
+			o.occupyFor(time.Second)
+			o.is(dmutex.ErrBusy, errOf(dmutex.TryLockAll(o.ctx, o.pair()...)))
+			o.is(context.Canceled, errOf(dmutex.LockAll(o.canceled(), o.pair()...)))
+			leases, err := dmutex.LockAll(o.ctx, o.pair()...)
+			o.ok(err)
+			o.ok(leases.Context().Err())
+			o.ok(leases.Unlock())
+		}},
+		{"Mutex.Lock, Node.Semaphore, LockAll, Node.DoOnce, Node.Watch, Node.PeekValue, Node.ForceUnlock", "bad input", func(o *op) {
+			bad := o.name + "\x00"
+			for _, err := range []error{
+				errOf(o.node.Mutex(bad).Lock(o.ctx)), errOf(o.node.Semaphore(o.name, -1).Lock(o.ctx)), errOf(dmutex.LockAll(o.ctx)),
+				errOf(o.node.DoOnce(o.ctx, o.name, bad, succeed)), firstOf(o.node.Watch(o.ctx, bad)), errOf(o.node.PeekValue(o.ctx, bad)),
+				errOf(o.node.ForceUnlock(o.ctx, o.name, bad, o.name)), o.node.RequestStepDown(o.ctx, o.name, bad, o.name, ""),
+				errOf(o.node.InspectLock(o.ctx, bad)), errOf(o.node.Job(o.ctx, bad)), o.node.SetPeers([]dmutex.Peer{{Name: bad}}),
+			} {
+				o.require(err != nil, "bad input is accepted")
+			}
+		}},
+	}
+}
+
+func kindRows() []row {
+	return []row{
+		{"Shared", "success, no token, and busy", func(o *op) {
+			release := o.occupy(dmutex.Shared())
+			lease := o.lock(dmutex.Shared())
+			o.is(dmutex.ErrInvalidUse, errOf(lease.Token(o.ctx)))
+			o.is(dmutex.ErrInvalidUse, errOf(lease.Value(o.ctx)))
+			o.ok(lease.Unlock())
+			release()
+			defer o.occupy()()
+			o.is(context.Canceled, o.node.Do(o.canceled(), o.name, succeed, dmutex.Shared()))
+		}},
+		{"Node.Semaphore, Semaphore.Lock, Semaphore.TryLock", "success, busy, cancel, and a wait", func(o *op) {
+			semaphore := o.node.Semaphore(o.name, 1)
+			lease, err := semaphore.TryLock(o.ctx)
+			o.ok(err)
+			o.is(dmutex.ErrBusy, errOf(semaphore.TryLock(o.ctx)))
+			o.is(context.Canceled, errOf(semaphore.Lock(o.canceled())))
+			time.AfterFunc(moment, func() { _ = lease.Unlock() })
+			next, err := semaphore.Lock(o.ctx)
+			o.ok(err)
+			o.ok(next.Unlock())
+		}},
+		{"Semaphore.Lock", "the limits differ", func(o *op) {
+			for range 2 {
+				lease, err := o.rival.Semaphore(o.name, 2).Lock(o.ctx)
+				o.ok(err)
+				defer lease.Unlock()
+			}
+			var warned bool
+			warn := dmutex.OnWaiting(func(w status.Waiting) { warned = warned || w.Warning != "" })
+			o.is(dmutex.ErrBusy, errOf(o.node.Semaphore(o.name, 1, warn, dmutex.WithMaxWait(time.Second)).Lock(o.ctx)))
+			o.require(warned, "no warning")
+		}},
+	}
+}
+
+func endRows() []row {
+	return []row{
+		{"Lease.Context, LostError.Error, LostError.Unwrap", "asked to step down, and forced", func(o *op) {
+			lease := o.lock()
+			o.stepDown(lease.ID())
+			<-lease.StepDownRequested()
+			o.force(lease.ID())
+			<-lease.Context().Done()
+			o.is(dmutex.ErrLost, lease.Unlock())
+		}},
+		{"Node.ForceUnlock, Node.RequestStepDown", "a lease that is dropped, and an ended one", func(o *op) {
+			id := o.lock().ID()
+			o.ok(o.node.RequestStepDown(o.ctx, o.name, id, o.name, ""))
+			o.ok(errOf(o.node.ForceUnlock(o.ctx, o.name, id, o.name)))
+			lease := o.lock()
+			o.ok(lease.Unlock())
+			o.is(dmutex.ErrNotHeld, errOf(o.node.ForceUnlock(o.ctx, o.name, lease.ID(), o.name)))
+			o.is(dmutex.ErrNotHeld, o.node.RequestStepDown(o.ctx, o.name, lease.ID(), o.name, ""))
+		}},
+		{"WithMaxHold", "overdue, and never unlocked", func(o *op) {
+			<-o.lock(dmutex.WithMaxHold(3 * time.Second)).Context().Done()
+		}},
+	}
+}
+
+func valueRows() []row {
+	return []row{
+		{"Node.Update, Node.PeekValue, Node.ListValues, Lease.Value, Lease.Update", "success, too large, and deletion", func(o *op) {
+			o.ok(o.node.Update(o.ctx, o.name, set(o.name)))
+			o.ok(errOf(o.node.PeekValue(o.ctx, o.name)))
+			o.ok(errOf(o.node.ListValues(o.ctx, o.name, "")))
+			lease := o.lock()
+			o.ok(errOf(lease.Value(o.ctx)))
+			o.is(dmutex.ErrValueTooLarge, lease.Update(o.ctx, set(string(make([]byte, dmutex.MaxValueBytes+1)))))
+			o.ok(lease.Update(o.ctx, set("")))
+			o.ok(lease.Unlock())
+		}},
+		{"Node.Update", "a value that expires", func(o *op) {
+			o.ok(o.node.Update(o.ctx, o.name, func(dmutex.Value) dmutex.Value {
+				return dmutex.Value{Data: []byte(o.name), Expires: o.node.Now().Add(time.Second)}
+			}))
+		}},
+		{"Lease.Value, Lease.Update", "a lasting lease", func(o *op) {
+			o.ok(o.held.leases[o.node].Update(o.ctx, set(o.name)))
+			o.ok(errOf(o.held.leases[o.node].Value(o.ctx)))
+		}},
+		{"Node.DoOnce, Node.Job, Node.ForgetJob, WithAttempts", "a failure, no attempts left, a success and a skip", func(o *op) {
+			o.is(errWork, errOf(o.node.DoOnce(o.ctx, o.name, "ever", fail, dmutex.WithAttempts(1))))
+			o.is(dmutex.ErrNoAttemptsLeft, errOf(o.node.DoOnce(o.ctx, o.name, "ever", fail, dmutex.WithAttempts(1))))
+			o.ok(o.node.ForgetJob(o.ctx, o.name))
+			o.ok(errOf(o.node.DoOnce(o.ctx, o.name, "ever", succeed)))
+			o.ok(errOf(o.node.DoOnce(o.ctx, o.name, "ever", fail)))
+			o.ok(errOf(o.node.Job(o.ctx, o.name)))
+			o.ok(o.node.ForgetJob(o.ctx, o.name))
+		}},
+	}
+}
+
+func queryRows() []row {
+	return []row{
+		{"Node.Inspect, Node.InspectLock, Node.Jobs", "success", func(o *op) {
+			defer o.takeTurn()()
+			defer o.occupy()()
+			o.ok(errOf(o.node.Inspect(o.ctx, o.name)))
+			o.ok(errOf(o.node.InspectLock(o.ctx, o.name)))
+			o.ok(errOf(o.node.Jobs(o.ctx)))
+		}},
+		{"Node.Watch", "a break, a change, and cancel", func(o *op) {
+			o.ok(firstOf(o.node.Watch(o.ctx, o.name)))
+			o.occupyFor(time.Second)
+			drain(o.node.Watch(o.within(2*time.Second), o.name))
+		}},
+		{"Node.Status, Node.Ready, Node.Name, Node.Now, Node.Done, Node.Err, Node.Proxy, Node.SetPeers", "success", func(o *op) {
+			n := o.node
+			_ = []any{n.Status(), n.Name(), n.Now(), n.Done(), n.Proxy().Unclaimed()}
+			o.ok(errors.Join(n.Ready(), n.Err(), n.SetPeers(o.config(o.name, true).Peers)))
+		}},
+	}
+}
+
+// memberRows returns the rows that do not run on a client node.
+func memberRows() []row {
+	return []row{
+		{"Node.RequestStepDown", "no successor, not permitted, and a handoff", func(o *op) {
+			lease := o.lock()
+			o.is(dmutex.ErrNoSuccessor, o.node.RequestStepDown(o.ctx, o.name, lease.ID(), o.name, "caller"))
+			o.is(dmutex.ErrNotPermitted, errOf(o.clientNode.ForceUnlock(o.ctx, o.name, lease.ID(), o.name)))
+			defer o.meanwhile(func() { o.ok(o.client.Do(o.ctx, o.name, succeed)) })()
+			defer lease.Unlock()
+			o.ok(o.node.RequestStepDown(o.ctx, o.name, lease.ID(), o.name, "caller"))
+		}},
+		{"the collector of metrics", "success", func(o *op) { o.ok(errOf(o.metrics.Gather())) }},
+	}
+}
+
+// startGuest starts a client node with a fresh name. The caller must close it, or kill its process.
+func (o *op) startGuest(change func(*dmutex.Config)) (kill func()) {
+	process := o.net.Machine("guest").Start()
+	cfg := o.config(o.name, true)
+	change(&cfg)
+	process.Configure(&cfg)
+	node, err := dmutex.Start(cfg)
+	o.ok(err)
+	o.node = node
+	return func() {
+		process.Kill()
+		<-node.Done()
+	}
+}
+
+// setupRows returns the calls that configure, start and close nodes.
+func setupRows() []row {
+	return []row{
+		{"DefaultLANConfig, DefaultWANConfig, DefaultLocalConfig, ParsePeers, Version, Config.Validate, Config.Check, Config.ListenAddr, " +
+			"Config.Hook, FieldError.Error, FieldError.Unwrap, Start, Recover", "good and bad settings", func(o *op) {
+			cfg := o.config(o.name, true)
+			o.hosts["guest"].Configure(&cfg)
+			_ = []any{dmutex.DefaultWANConfig(), dmutex.DefaultLocalConfig(), dmutex.Version(), cfg.ListenAddr(o.ctx), errOf(cfg.Check(o.ctx))}
+			o.ok(errOf(dmutex.ParsePeers([]string{o.name + "=10.0.0.1"})))
+			cfg.LeaseTTL = -1
+			for _, err := range []error{cfg.Validate(), errOf(dmutex.Start(cfg)), dmutex.Recover(cfg, func(status.Recovery) bool { return false })} {
+				o.require(err != nil && !errors.Is(err, errWork) && err.Error() != "", err)
+			}
+		}},
+		{"Config.LoadCredentials, NewTLS, TLS.Expires, TLS.Reload, TLS.Replace", "success, and bad input", func(o *op) {
+			read := func(name string) []byte { return first(os.ReadFile(o.keys("member") + "/" + name)) }
+			ca, cert, key := read("ca.crt"), read("tls.crt"), read("tls.key")
+			o.ok(errOf(dmutex.NewTLS(ca, cert, key)))
+			o.ok(o.memberTLS.Replace(ca, cert, key))
+			o.ok(o.memberTLS.Reload())
+			o.require(o.memberTLS.Replace(ca, cert, nil) != nil, o.memberTLS.Expires())
+			o.require(new(dmutex.Config).LoadCredentials(o.path(o.name)) != nil, "missing credentials are accepted")
+		}},
+		{"Start, Node.Close", "a standalone node with a state directory", func(o *op) {
+			defer o.takeTurn()()
+			cfg := dmutex.DefaultLocalConfig()
+			cfg.Name = "alone"
+			cfg.Standalone = true
+			cfg.Peers = []dmutex.Peer{{Name: cfg.Name, Addr: o.addr("guest", dmutex.DefaultPort)}}
+			cfg.StateDir = o.path("alone")
+			o.hosts["guest"].Configure(&cfg)
+			node, err := dmutex.Start(cfg)
+			o.ok(err)
+			o.ok(node.Do(o.ctx, o.name, succeed))
+			o.ok(node.Close(o.ctx))
+		}},
+	}
+}
+
+func libraryFaultRows() []row {
+	return []row{
+		{"Lease.Token, Lease.Update, Mutex.Lock, NoQuorumError.Error, NoQuorumError.Unwrap", "timeout, loss, and no quorum", func(o *op) {
+			lease := o.lock()
+			o.isolate(o.node.Name())
+			o.is(dmutex.ErrNoQuorum, errOf(lease.Token(o.within(moment))))
+			o.require(lease.Update(o.within(moment), set("")) != nil, "written")
+			o.is(dmutex.ErrLost, errOf(lease.Value(o.ctx)))
+			o.is(dmutex.ErrLost, lease.Unlock())
+			o.is(dmutex.ErrNoQuorum, o.node.TryDo(o.ctx, o.name, succeed))
+			o.is(dmutex.ErrNoQuorum, o.node.Do(o.ctx, o.name, succeed, dmutex.WithMaxWait(moment)))
+			o.is(dmutex.ErrNoQuorum, firstOf(o.node.Watch(o.ctx, o.name)))
+			o.is(dmutex.ErrNoQuorum, errOf(o.node.PeekValue(o.ctx, o.name)))
+			o.is(dmutex.ErrNoQuorum, o.node.Ready())
+			o.require(errOf(o.node.Jobs(o.canceled())) != nil, "listed")
+			_, _ = o.node.Inspect(o.canceled(), o.name)
+		}},
+		{"Node.Do", "almost lost", func(o *op) {
+			o.ok(o.node.Do(o.ctx, o.name, func(context.Context) error {
+				o.isolate(o.node.Name())
+				time.Sleep(ttl / 2)
+				o.net.Heal()
+				time.Sleep(ttl)
+				return nil
+			}))
+		}},
+		{"Node.DoOnce", "the success is not recorded", func(o *op) {
+			o.is(dmutex.ErrNotRecorded, errOf(o.node.DoOnce(o.ctx, o.name, "ever", func(context.Context) error {
+				o.isolate(o.node.Name())
+				return nil
+			})))
+			time.Sleep(ttl)
+			o.net.Heal()
+			o.ok(o.rival.ForgetJob(o.ctx, o.name))
+		}},
+	}
+}

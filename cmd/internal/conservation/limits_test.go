@@ -1,0 +1,97 @@
+//go:build linux
+
+package conservation
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// smallStore is the number of values that fit into a member with small limits.
+const smallStore = 10
+
+// statelessRows returns the rows for members without state directories, and an agent that is a
+// client. Client nodes come and go here too, and the history is read, because both are cheaper.
+func statelessRows() []row {
+	return slices.Concat(onBothNodes([]row{
+		{"Lease.Token, Lease.Update, Node.PeekValue, Node.DoOnce", "no state directory", func(o *op) {
+			lease := o.lock()
+			o.is(dmutex.ErrNoStateDir, errOf(lease.Token(o.ctx)))
+			o.is(dmutex.ErrNoStateDir, lease.Update(o.ctx, set(o.name)))
+			o.ok(lease.Unlock())
+			o.is(dmutex.ErrNoStateDir, errOf(o.node.PeekValue(o.ctx, o.name)))
+			o.is(dmutex.ErrNoStateDir, errOf(o.node.DoOnce(o.ctx, o.name, "ever", succeed)))
+		}},
+	}), []row{
+		{"POST acquire, client.Lease.Token, client.Client.SetValue", "no state directory", func(o *op) {
+			o.poll(503, "POST acquire", status.AcquireRequest{Token: true})
+			lease := o.clientLock(client.Options{})
+			o.hasCode(client.CodeNoStorage, errOf(lease.Token(o.ctx)))
+			o.hasCode(client.CodeNoStorage, errOf(lease.SetValue(o.ctx, client.Write{})))
+			o.ok(lease.Unlock(o.ctx))
+		}},
+		{"GET /v1/events, client.Client.History", "success", func(o *op) { o.ok(errOf(o.client.History(o.ctx))) }},
+		{"Start, Node.Close", "a client node closes with a holder, a waiter and a watcher", func(o *op) {
+			defer o.startGuest(func(*dmutex.Config) {})()
+			lease := o.lock()
+			defer o.meanwhile(func() { o.is(dmutex.ErrClosed, o.node.Do(o.ctx, o.name, succeed)) })()
+			defer o.meanwhile(func() { drain(o.node.Watch(o.ctx, o.name)) })()
+			context.AfterFunc(lease.Context(), func() { _ = lease.Unlock() })
+			o.ok(o.node.Close(o.ctx))
+			o.is(dmutex.ErrClosed, o.node.Do(o.ctx, o.name, succeed))
+		}},
+		{"Start", "a client node dies with a holder and a watcher", func(o *op) {
+			defer time.Sleep(2 * ttl) // The members report a limited number of expired leases at a time.
+			defer o.startGuest(func(*dmutex.Config) {})()
+			o.lock()
+			go drain(o.node.Watch(o.ctx, o.name))
+			time.Sleep(3 * time.Second)
+		}},
+		{"Start", "a client node with other settings, and one of another cluster", func(o *op) {
+			for _, change := range []func(*dmutex.Config){
+				func(cfg *dmutex.Config) { cfg.LeaseTTL *= 2 },
+				func(cfg *dmutex.Config) { cfg.Cluster = o.name },
+			} {
+				kill := o.startGuest(change)
+				err := o.node.Do(o.canceled(), o.name, succeed)
+				kill()
+				o.require(err != nil, "acquired")
+			}
+		}},
+	})
+}
+
+// fillStore stores values until there is no room for more.
+func (o *op) fillStore() {
+	o.inject(func() func() {
+		go func() {
+			for i := range smallStore {
+				_ = o.rival.Update(o.ctx, fmt.Sprint("filler", i), func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte("x")} })
+			}
+		}()
+		return nil
+	})
+	time.Sleep(time.Second)
+}
+
+// fullRows returns the rows in which a limit has been reached.
+func fullRows() []row {
+	return []row{
+		{"Node.Update, client.Client.SetValue", "the store is full", func(o *op) {
+			o.fillStore()
+			o.is(dmutex.ErrStoreFull, o.node.Update(o.ctx, o.name, set(o.name)))
+			o.hasCode(client.CodeStoreFull, errOf(o.client.SetValue(o.ctx, o.name, client.Write{Data: []byte(o.name)}, 0)))
+		}},
+		{"Node.Update, POST acquire", "the disks are full", func(o *op) {
+			o.fillDisks()
+			o.require(o.node.Update(o.within(ttl), o.name, set(o.name)) != nil, "written")
+			o.require(errOf(o.client.SetValue(o.within(ttl), o.name, client.Write{Data: []byte(o.name)}, 0)) != nil, "written")
+		}},
+	}
+}

@@ -1,0 +1,260 @@
+//go:build linux
+
+package conservation
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/cmd/internal/cli"
+	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/metrics"
+)
+
+const (
+	ttl = 20 * time.Second
+	// settleTime is long enough to close idle connections.
+	settleTime = 5 * ttl
+
+	apiPort        = 7980
+	monitoringPort = 7990
+
+	adminToken = "a-secret-of-a-test-for-an-operator"
+)
+
+// kind describes a cluster.
+type kind struct {
+	tls       bool // The nodes use certificates.
+	lasting   bool // The cluster has the leases and the watches of type lasting.
+	stateless bool // The members have no state directories, and the agent is a client.
+	small     bool // The nodes have small limits, and disks that can fail.
+}
+
+// world is a cluster of three members. The rows use its agent, its member and its client node. The
+// rival is another member, which competes with them.
+type world struct {
+	kind
+
+	t       *testing.T
+	dir     string
+	net     *dmutextest.TCPNetwork
+	members []string
+	hosts   map[string]*host
+	used    usage        // The latest measurement.
+	names   atomic.Int64 // The number of names that have been used.
+
+	member, clientNode, rival *dmutex.Node
+	memberTLS                 *dmutex.TLS
+	metrics                   *prometheus.Registry // The metrics of member and clientNode.
+
+	client   *client.Client
+	stranger *client.Client  // Its API token is wrong.
+	pooled   *http.Transport // It opens as many connections as it needs.
+	single   *http.Transport // It has one connection, which stays open between the measurements.
+	held     lasting
+}
+
+func newWorld(t *testing.T, k kind) *world {
+	w := &world{kind: k, t: t, dir: t.TempDir(), members: []string{"agent", "member", "rival"}, hosts: make(map[string]*host)}
+	names := []string{"agent", "member", "rival", "spare", "app", "caller", "guest"}
+	w.net = dmutextest.NewTCPNetwork(1, names...)
+	for _, name := range names {
+		machine := w.net.Machine(name)
+		machine.Limits.ClockError = ttl / 2
+		machine.Limits.Marks = waveSize
+		if k.small {
+			machine.Limits.Values = smallStore
+			machine.Limits.Tokens = 1
+		}
+		w.hosts[name] = &host{Process: machine.Start(), memoryDisk: k.small}
+	}
+	if k.tls {
+		nodes := []keygen.Node{{Name: "agent", Member: true}, {Name: "member", Member: true}, {Name: "rival", Member: true}, {Name: "app"}}
+		_, err := keygen.Make(keygen.Config{Dir: w.path("keys"), Days: 365, Now: time.Now(), Nodes: nodes})
+		w.check(err)
+	}
+	if k.stateless {
+		w.members[0] = "spare"
+		w.startNode("spare")
+	}
+	w.startAgent()
+	w.member = w.startNode("member")
+	w.rival = w.startNode("rival")
+	w.clientNode = w.startNode("app")
+	w.metrics = prometheus.NewRegistry()
+	for _, n := range []*dmutex.Node{w.member, w.clientNode} {
+		prometheus.WrapRegistererWith(prometheus.Labels{"instance": n.Name()}, w.metrics).MustRegister(metrics.NewCollector(n))
+	}
+	time.Sleep(3 * ttl)
+	w.connect()
+	if k.lasting {
+		w.runWave(row{"setup", "lasting leases", w.held.acquire}, 1)
+	}
+	return w
+}
+
+func (w *world) check(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) path(name string) string { return filepath.Join(w.dir, name) }
+
+func (w *world) addr(machine string, port uint16) string { return w.net.Machine(machine).Addr(port) }
+
+// freshName returns a name that has not been used. All names have the same length.
+func (w *world) freshName() string { return fmt.Sprintf("n%07d", w.names.Add(1)) }
+
+// config returns the configuration of a node of the library.
+func (w *world) config(name string, isClient bool) dmutex.Config {
+	cfg := dmutex.DefaultLANConfig()
+	cfg.Name = name
+	cfg.LeaseTTL = ttl
+	cfg.Client = isClient
+	for _, member := range w.members {
+		cfg.Peers = append(cfg.Peers, dmutex.Peer{Name: member, Addr: w.addr(member, dmutex.DefaultPort)})
+	}
+	if !isClient && !w.stateless {
+		cfg.StateDir = w.path(name)
+		cfg.Bootstrap = w.members
+	}
+	return cfg
+}
+
+// startNode starts a node of the library on the machine with the same name.
+func (w *world) startNode(name string) *dmutex.Node {
+	cfg := w.config(name, name == "app")
+	if w.tls {
+		w.check(cfg.LoadCredentials(w.keys(name)))
+	}
+	switch name {
+	case "member":
+		log := logrus.New()
+		log.SetOutput(io.Discard)
+		cfg.Logger = log
+		w.memberTLS = cfg.TLS
+	case "app":
+		cfg.Slog = slog.New(slog.NewTextHandler(io.Discard, nil))
+		cfg.OnEvent = func(dmutex.Event) {}
+		cfg.ProtocolEvents = true
+	}
+	w.hosts[name].Configure(&cfg)
+	n, err := dmutex.Start(cfg)
+	w.check(err)
+	w.t.Cleanup(func() { _ = n.Close(context.Background()) })
+	return n
+}
+
+// keys returns the directory with the credentials of a node.
+func (w *world) keys(name string) string { return w.path("keys/" + name) }
+
+// startAgent runs the command "dmutex agent" until the test ends.
+func (w *world) startAgent() {
+	w.setTokens()
+	var peers []string
+	for _, name := range w.members {
+		peers = append(peers, name+"="+w.addr(name, dmutex.DefaultPort))
+	}
+	args := []string{
+		"agent", "--name", "agent", "--peers", strings.Join(peers, ","), "--ttl", ttl.String(), "--api-token-file", w.path("tokens"),
+		"--api", w.addr("agent", apiPort), "--monitoring", w.addr("agent", monitoringPort),
+	}
+	if w.stateless {
+		args = append(args, "--client", "--log-level", "debug", "--log-format", "json")
+	} else {
+		args = append(args, "--state", w.path("agent"), "--bootstrap", strings.Join(w.members, ","))
+	}
+	if w.tls {
+		args = append(args, "--keys", w.keys("agent"))
+	} else {
+		args = append(args, "--insecure")
+	}
+	var running sync.WaitGroup
+	running.Go(func() {
+		var log lastLine
+		if status := cli.Run(w.t.Context(), args, cli.Streams{Out: &log, Err: &log, Host: w.hosts["agent"]}); status != 0 {
+			w.t.Errorf("the agent has exited with %d: %s", status, log.text[:log.length])
+		}
+	})
+	w.t.Cleanup(func() {
+		running.Wait()
+		time.Sleep(settleTime) // No goroutine may outlive the bubble.
+	})
+}
+
+// setTokens writes the agent's file of API tokens, with the given ones in addition to the usual ones.
+func (w *world) setTokens(more ...string) {
+	tokens := append(more, adminToken, tokenFor("lock", "n"))
+	w.check(os.WriteFile(w.path("tokens"), []byte(strings.Join(tokens, "\n")), 0o600))
+	w.check(os.WriteFile(w.path("token"), []byte(adminToken), 0o600))
+}
+
+// connect creates the callers of the agent.
+func (w *world) connect() {
+	w.client = client.New(w.clientConfig(w.hosts["caller"].Process))
+	wrong := w.clientConfig(w.hosts["caller"].Process)
+	wrong.TokenFile = ""
+	wrong.Token = tokenFor("admin", "wrong")
+	w.stranger = client.New(wrong)
+	w.pooled = &http.Transport{DialContext: w.hosts["caller"].Dial, MaxIdleConnsPerHost: waveSize}
+	w.single = &http.Transport{DialContext: w.hosts["agent"].Dial, MaxConnsPerHost: 1}
+}
+
+func (w *world) clientConfig(from *dmutextest.Process) client.Config {
+	return client.Config{
+		Addr: w.addr("agent", apiPort), TokenFile: w.path("token"), Host: "caller", Dial: from.Dial, IsOwnIP: func(netip.Addr) bool { return false },
+	}
+}
+
+// lastLine is a log that keeps only its last line, in constant space.
+type lastLine struct {
+	text   [1024]byte
+	length int
+}
+
+func (l *lastLine) Write(line []byte) (int, error) {
+	l.length = copy(l.text[:], line)
+	return len(line), nil
+}
+
+// host is a process on a simulated machine. It implements agent.Host.
+type host struct {
+	*dmutextest.Process
+
+	memoryDisk bool
+}
+
+// Configure keeps the state directory on the real disk, unless the disk must be able to fail. A
+// disk in memory would count as heap.
+func (h *host) Configure(cfg *dmutex.Config) {
+	dir := cfg.StateDir
+	if !h.memoryDisk {
+		cfg.StateDir = ""
+	}
+	h.Process.Configure(cfg)
+	cfg.StateDir = dir
+}
+
+func (*host) Reserve() error                                { return nil }
+func (*host) IsOwnIP(netip.Addr) bool                       { return false }
+func (*host) MaxConns() int                                 { return 4 * fillers }
+func (*host) Start(cfg dmutex.Config) (*dmutex.Node, error) { return dmutex.Start(cfg) }
