@@ -130,14 +130,14 @@ func largeArrays() map[string]int {
 // entries count as small objects, or a buffer that is as large as the largest burst so far.
 func growsByChance(function string) bool {
 	const core = "github.com/treequorum/dmutex/node.(*shared)."
-	return hasPrefix(function, "internal/runtime/maps.", "runtime.map", "time.", "crypto/tls.", core+"send", core+"emit")
+	return hasPrefix(function, "internal/runtime/maps.", "runtime.map", "runtime.(*timers).", "crypto/tls.", core+"send", core+"emit")
 }
 
 // allocator returns the innermost function of a stack that does not just allocate for its caller.
 func allocator(stack []uintptr) string {
 	for frames := runtime.CallersFrames(stack); ; {
 		frame, more := frames.Next()
-		if !more || !hasPrefix(frame.Function, "runtime.", "bytes.", "slices.") || hasPrefix(frame.Function, "runtime.map") {
+		if !more || !hasPrefix(frame.Function, "runtime.", "bytes.", "slices.") || growsByChance(frame.Function) {
 			return frame.Function
 		}
 	}

@@ -201,7 +201,7 @@ func (w *world) startAgent() {
 	})
 }
 
-// setTokens writes the agent's file of API tokens, with the given ones in addition to the usual ones.
+// setTokens writes the agent's file of API tokens, with the usual ones and some more.
 func (w *world) setTokens(more ...string) {
 	tokens := append(more, adminToken, tokenFor("lock", "n"))
 	w.check(os.WriteFile(w.path("tokens"), []byte(strings.Join(tokens, "\n")), 0o600))
