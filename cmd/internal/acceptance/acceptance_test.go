@@ -52,6 +52,8 @@ var (
 	ticks      = flag.Int("ticks", 2, "for how many minutes TestCron runs")
 	powerCuts  = flag.Int("power-cuts", 10, "how often TestPowerCuts cuts the power of each file system")
 	storeNames = flag.Int64("names", 250_000, "how many names TestStoreNeverFillsForGood stores and deletes")
+	soakFor    = flag.Duration("soak-for", 0, "how long TestSoak runs at most (default: it is skipped)")
+	soakLeases = flag.Int64("soak-leases", 500_000, "after how many leases TestSoak ends")
 	killAtCall = flag.Int("call", 0, "the only system call after which TestCrashAtEachSystemCall kills (default each)")
 
 	leaderChanges = flag.Int("leader-changes", 6, "how many hangs and handoffs TestLeaderBehindProxy plays")
