@@ -45,8 +45,8 @@ func LockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
 }
 
 // TryLockAll is like [LockAll], but uses [Mutex.TryLock]. If a lock is busy, TryLockAll releases
-// the locks that it has acquired, and returns a [BusyError] that names the busy lock. It starts again
-// only once. If it loses a lock in its second attempt too, the error matches [ErrLost].
+// the locks that it has acquired, and returns a [BusyError] that names the busy lock. It starts
+// again only once. If it loses a lock in its second attempt too, the error matches [ErrLost].
 func TryLockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
 	return lockAll(ctx, mutexes, true)
 }

@@ -35,9 +35,9 @@ var (
 	// changes. With several agents, an error matches ErrTLS only if TLS has failed with every
 	// agent.
 	ErrTLS = errors.New("dmutex: caller and agent disagree about TLS")
-	// ErrTooSlow means that the agent has granted the lock, but that its responses arrive too late to
-	// keep a lease. That happens if a round trip takes more than a third of the lease TTL. The error
-	// is an [*UnreachableError], and the lock has been released.
+	// ErrTooSlow means that the agent has granted the lock, but that its responses arrive too late
+	// to keep a lease. That happens if a round trip takes more than a third of the lease TTL. The
+	// error is an [*UnreachableError], and the lock has been released.
 	ErrTooSlow = errors.New("it responds too slowly")
 	// ErrUnlocked is the cause of a lease's context after [Lease.Unlock].
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")

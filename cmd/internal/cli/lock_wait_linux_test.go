@@ -81,8 +81,8 @@ func TestLockWithALimitEndsOverASlowLink(t *testing.T) {
 	}
 }
 
-// slowProxy returns the address of a proxy that delays the responses of an agent, and hides that the
-// agent has the caller's clock.
+// slowProxy returns the address of a proxy that delays the responses of an agent, and hides that
+// the agent has the caller's clock.
 func slowProxy(t testing.TB, address string, delay time.Duration, validMS string) string {
 	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
 	forward.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }

@@ -95,7 +95,8 @@ func (a *agent) usualTTL() time.Duration {
 
 func (a *agent) addr() string { return a.machine.Addr(apiPort) }
 
-// writeConfig writes the agent's configuration file. The caller must hold the mutex of the settings.
+// writeConfig writes the agent's configuration file. The caller must hold the mutex of the
+// settings.
 func (a *agent) writeConfig(membersTTL time.Duration) {
 	var addrs []string
 	for _, name := range a.peers {

@@ -22,7 +22,8 @@ const (
 // zones returns the time zones of the callers.
 func zones() []string { return []string{"UTC", "Asia/Kathmandu", "America/Sao_Paulo"} }
 
-// startTime returns when a run begins. With time zones, a day ends for some callers while they work.
+// startTime returns when a run begins. With time zones, a day ends for some callers while they
+// work.
 func (tr *trace) startTime() time.Time {
 	if !tr.enables(timeZones) {
 		return time.Now()
@@ -30,6 +31,7 @@ func (tr *trace) startTime() time.Time {
 	midnight := pick(tr.random("midnight"),
 		time.Date(2000, time.April, 30, 18, 15, 0, 0, time.UTC), // A week and a month end in Kathmandu.
 		time.Date(2000, time.October, 8, 3, 0, 0, 0, time.UTC),  // São Paulo skips its midnight.
+		time.Date(2000, time.January, 2, 0, 0, 0, 0, time.UTC),  // The day ends only in UTC.
 	)
 	return midnight.Add(-workTime) // A period begins 10 seconds early.
 }
@@ -51,7 +53,8 @@ func (w *world) skewClocks(machines []string) {
 	}
 }
 
-// stepClock sets the wall clock of one agent far ahead or back. The clocks of a majority stay right.
+// stepClock sets the wall clock of one agent far ahead or back. The clocks of a majority stay
+// right.
 func stepClock(in *incident) func() {
 	step := pick(in.random, -1, time.Duration(1)) * in.between(2*clockError, 30*day)
 	in.announce(in.agent.name, step)

@@ -43,7 +43,7 @@ func mutants() []mutant {
 		{"a job runs after its success", "dmutex/jobdecision.go", "if later || succeeded {", "if later || succeeded && run.Attempt == 1 {"},
 		{"a short period shortens the life of a record", "dmutex/jobdecision.go", "next.Expires = stored.Expires", ""},
 		{"a job ignores its time zone", "dmutex/jobdecision.go", "period.Parse(request.Period)", `period.Parse(request.Period[:slices.Index([]byte(request.Period+" "), ' ')])`},
-		{"a caller keeps a lock that it cannot use", client + "lock.go", "if a.wasted <= ttl/2 {", "if true {"},
+		{"a slow node keeps its grants", "node/requester_detector.go", "sh.answeredWithin(p, sh.timing.grantValidity)", "!sh.suspected(p)"},
 		{"a removed token is only retired", api + "auth.go", "for _, c := range added {", `for _, c := range []caller{{Scope: apitoken.Scope{Role: apitoken.Admin}}} {`},
 		{"the agent drops the caller's host", api + "lease.go", " Host: request.Host,", ""},
 		{"a member counts itself before it stops", stop, "case p.Name == all.Self:\n\t\tcase problem", "case problem"},

@@ -57,8 +57,8 @@ func changeTTL(in *incident) func() {
 	return undo
 }
 
-// restartMembers restarts one member after the other without waiting, as OPERATING.md says. A member
-// that another fault controls is restarted when that fault has ended.
+// restartMembers restarts one member after the other without waiting, as OPERATING.md says. A
+// member that another fault controls is restarted when that fault has ended.
 func (in *incident) restartMembers() {
 	for _, i := range in.Perm(len(in.members)) {
 		a := in.agents[i]
@@ -76,6 +76,23 @@ func (in *incident) restartMembers() {
 
 // tokenOf returns the API token of a caller.
 func tokenOf(caller string) string { return apiToken + "-" + caller }
+
+// revokeWithoutFaults lets a caller in the healed cluster try to keep a lease for longer than its
+// revoked API token allows.
+func (w *world) revokeWithoutFaults() {
+	if !w.enables("revocation") {
+		return
+	}
+	w.notef("PHASE a revocation without faults")
+	c := pick(w.random("revocation"), w.callers...)
+	c.start()
+	defer c.client.Close()
+	if h, lease := c.lock(c.unique(), c.anyKind()); h != nil {
+		in := &incident{world: w, random: c.fork(), kind: "withdraw a token", caller: c, lasts: revocationTime + ttl/10}
+		in.run(fault{inject: withdrawToken}, func() {})
+		c.unlock(h, lease)
+	}
+}
 
 // withdrawToken removes the API token of a caller from the list of all agents, or replaces it.
 func withdrawToken(in *incident) func() {

@@ -87,6 +87,7 @@ func (w *world) run() {
 	w.checkAllMayStop()
 	w.checkValues()
 	w.handOffWithoutFaults()
+	w.revokeWithoutFaults()
 	w.competeOverSlowLinks()
 	if longRest {
 		w.notef("PHASE the client rests")
