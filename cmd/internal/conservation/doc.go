@@ -9,6 +9,8 @@
 // Every route in docs/openapi.json, and every function and method that docs/api.txt lists for the
 // packages dmutex and client, needs a row. Also add a row for each new outcome.
 //
+// The tests run on Linux, and not with the race detector, which would make them take minutes.
+//
 // To find out what a leaking row keeps, compare the heap profiles of two measurements:
 //
 //	go test ./cmd/internal/conservation -run Conservation/healthy -rows 'Client.Do:' -profiles /tmp
