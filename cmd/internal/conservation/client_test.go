@@ -31,7 +31,8 @@ func clientRows() []row {
 
 func clientLeaseRows() []row {
 	return []row{
-		{"client.Client.Lock, client.Client.TryLock, client.Lease.Token, client.Lease.Unlock, client.Lease.UnlockAfter, client.Lease.GiveUp",
+		{
+			"client.Client.Lock, client.Client.TryLock, client.Lease.Token, client.Lease.Unlock, client.Lease.UnlockAfter, client.Lease.GiveUp",
 			"each kind of lock, and each way to end it", func(o *op) {
 				lease := o.clientLock(client.Options{Label: o.name, Brief: true})
 				o.ok(errOf(lease.Token(o.ctx)))
@@ -43,7 +44,8 @@ func clientLeaseRows() []row {
 				lease, err := o.client.TryLock(o.ctx, o.name, client.Options{Limit: 2, PrefetchToken: true})
 				o.ok(err)
 				o.ok(lease.GiveUp(o.ctx, errWork))
-			}},
+			},
+		},
 		{"client.Client.Do, client.LeaseFrom", "success and failure", func(o *op) {
 			o.ok(o.client.Do(o.ctx, o.name, func(ctx context.Context) error { return first(client.LeaseFrom(ctx)).Context().Err() }))
 			o.is(errWork, o.client.Do(o.ctx, o.name, fail))
@@ -59,7 +61,8 @@ func clientLeaseRows() []row {
 			time.Sleep(moment)
 			o.ok(conn.Close())
 		}},
-		{"client.Client.RequestStepDown, client.Client.ForceUnlock, client.Lease.StepDownRequested, client.Lease.StepDownReason",
+		{
+			"client.Client.RequestStepDown, client.Client.ForceUnlock, client.Lease.StepDownRequested, client.Lease.StepDownReason",
 			"asked to step down, and forced", func(o *op) {
 				lease := o.clientLock(client.Options{OnRenewal: func(error) {}})
 				o.ok(o.client.RequestStepDown(o.ctx, o.name, lease.ID(), o.name, ""))
@@ -69,7 +72,8 @@ func clientLeaseRows() []row {
 				o.is(client.ErrLost, errOf(lease.Value(o.ctx)))
 				o.is(client.ErrLost, lease.Unlock(o.ctx))
 				o.hasCode(client.CodeNotHeld, o.client.RequestStepDown(o.ctx, o.name, lease.ID(), o.name, ""))
-			}},
+			},
+		},
 		{"client.New, client.Client.Close", "the caller dies", func(o *op) {
 			process := o.net.Machine("caller").Start()
 			doomed := client.New(o.clientConfig(process))
@@ -105,7 +109,7 @@ func clientWaitRows() []row {
 			o.hasCode(client.CodeInvalidName, o.client.Do(o.ctx, o.name+"\x00", succeed))
 			o.hasCode(client.CodeInvalidName, firstOf(o.client.Watch(o.ctx, o.name+"\x00")))
 			o.require(errOf(o.client.DoOnce(o.ctx, o.name, o.name, succeed)) != nil, "a bad period is accepted")
-			o.hasCode(client.CodeUnauthorized, o.stranger.Do(o.ctx, o.name, succeed))
+			o.hasCode(client.CodeUnauthorized, o.unauthorized.Do(o.ctx, o.name, succeed))
 		}},
 	}
 }
@@ -132,7 +136,8 @@ func clientStorageRows() []row {
 			d.Lock = o.name
 			o.is(client.ErrLost, errOf(d.Value(o.ctx, cfg)))
 		}},
-		{"client.Client.DoOnce, client.Lease.BeginJob, client.Lease.FinishJob, client.Client.Job, client.Client.ForgetJob",
+		{
+			"client.Client.DoOnce, client.Lease.BeginJob, client.Lease.FinishJob, client.Client.Job, client.Client.ForgetJob",
 			"a failure, no attempts left, a success and a skip", func(o *op) {
 				o.is(errWork, errOf(o.client.DoOnce(o.ctx, o.name, "ever", fail)))
 				o.is(client.ErrNoAttemptsLeft, errOf(o.client.DoOnce(o.ctx, o.name, "ever", fail, client.Options{Attempts: 1})))
@@ -140,7 +145,8 @@ func clientStorageRows() []row {
 				o.ok(errOf(o.client.DoOnce(o.ctx, o.name, "ever", fail)))
 				o.ok(errOf(o.client.Job(o.ctx, o.name)))
 				o.ok(o.client.ForgetJob(o.ctx, o.name, 0))
-			}},
+			},
+		},
 	}
 }
 

@@ -318,7 +318,7 @@ func agentRows() []row {
 		o.ok(errOf(io.WriteString(conn, text)))
 		return conn
 	}
-	stranger := func(what string, port uint16) row {
+	unauthenticated := func(what string, port uint16) row {
 		return row{what, "garbage, and silence", func(o *op) {
 			for _, text := range []string{strings.Repeat(o.name+"\r\n", 8), ""} {
 				conn := connect(o, port, text)
@@ -328,8 +328,8 @@ func agentRows() []row {
 		}}
 	}
 	return []row{
-		stranger("the port of the API", apiPort),
-		stranger("the port of the members", dmutex.DefaultPort),
+		unauthenticated("the port of the API", apiPort),
+		unauthenticated("the port of the members", dmutex.DefaultPort),
 		{"the port for monitoring", "success, and a bad path", func(o *op) {
 			o.poll(200, "GET http://"+o.addr("agent", monitoringPort)+"/readyz", nil)
 			o.poll(404, "GET http://"+o.addr("agent", monitoringPort)+"/"+o.name, nil)

@@ -129,8 +129,8 @@ func largeArrays() map[string]int {
 // growsByChance reports whether a function allocates the table of a map or of the timers, whose
 // entries count as small objects, or a buffer that is as large as the largest burst so far.
 func growsByChance(function string) bool {
-	const core = "github.com/treequorum/dmutex/node.(*shared)."
-	return hasPrefix(function, "internal/runtime/maps.", "runtime.map", "runtime.(*timers).", "crypto/tls.", core+"send", core+"emit")
+	const core = "github.com/treequorum/dmutex/node."
+	return hasPrefix(function, "internal/runtime/maps.", "runtime.map", "runtime.(*timers).", "crypto/tls.", core+"(*outbox).", core+"(*shared).send")
 }
 
 // allocator returns the innermost function of a stack that does not just allocate for its caller.

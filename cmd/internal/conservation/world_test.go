@@ -64,11 +64,11 @@ type world struct {
 	memberTLS                 *dmutex.TLS
 	metrics                   *prometheus.Registry // The metrics of member and clientNode.
 
-	client   *client.Client
-	stranger *client.Client  // Its API token is wrong.
-	pooled   *http.Transport // It opens as many connections as it needs.
-	single   *http.Transport // It has one connection, which stays open between the measurements.
-	held     lasting
+	client       *client.Client
+	unauthorized *client.Client  // Its API token is wrong.
+	pooled       *http.Transport // It opens as many connections as it needs.
+	single       *http.Transport // It has one connection, which stays open between the measurements.
+	held         lasting
 }
 
 func newWorld(t *testing.T, k kind) *world {
@@ -214,7 +214,7 @@ func (w *world) connect() {
 	wrong := w.clientConfig(w.hosts["caller"].Process)
 	wrong.TokenFile = ""
 	wrong.Token = tokenFor("admin", "wrong")
-	w.stranger = client.New(wrong)
+	w.unauthorized = client.New(wrong)
 	w.pooled = &http.Transport{DialContext: w.hosts["caller"].Dial, MaxIdleConnsPerHost: waveSize}
 	w.single = &http.Transport{DialContext: w.hosts["agent"].Dial, MaxConnsPerHost: 1}
 }
