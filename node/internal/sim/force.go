@@ -58,6 +58,9 @@ func (s *callers) watchedBy(c *call, d node.Duration) {
 
 func (s *callers) forceLater(lock, holder string, id node.RequestID, lease node.CallID) {
 	p := s.procs[s.rand.IntN(len(s.procs))]
+	if s.opt.scenario != nil { // A scenario needs an operator who may act.
+		p = s.voters[0]
+	}
 	life := p.life
 	if chance(s.rand, 0.3) {
 		lease = 0 // Members know only the request, and not the lease.
