@@ -275,3 +275,17 @@ func TestV13_CatchUpCopiesOnlyTheMissedWrites(t *testing.T) {
 		}
 	}
 }
+
+// Each Seal raises the high-water mark of its locks. A holder on a slow link would never get its
+// fencing token if the voters repeated a purge that cannot succeed.
+func TestV11_NoPurgeWhileAVoterIsDown(t *testing.T) {
+	wantStory(t, 3, "0 Seals", func(c *cluster) string {
+		c.preload(1, func(i int) value.Record { return lasting(value.SpaceUser, i, "") })
+		c.crash("c")
+		c.run(oneT)
+		c.reset()
+		c.run(purgeTime)
+		seals := slices.DeleteFunc(c.sent, func(m Message) bool { return m.Value == nil || m.Value.Kind != value.Seal })
+		return fmt.Sprint(len(seals), " Seals")
+	})
+}

@@ -156,6 +156,8 @@ func (h valueHost) IsLearner() bool {
 	return h.n.latest().Committed() && h.n.disk.present && !h.n.isVoter && !h.IsVoter()
 }
 
+func (h valueHost) AllVotersUp() bool { return h.n.latest().members.Minus(h.n.upSet()).Empty() }
+
 func (h valueHost) Send(to string, m *value.Message) {
 	t := MsgValue
 	if m.Kind.IsReply() {

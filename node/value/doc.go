@@ -94,6 +94,7 @@
 //	    - A node works on at most 256 reads and writes at the same time. Further ones wait.
 //	V11 Purges
 //	    - A voter sends a Seal under a new ballot for the records that two sweeps have found dead.
+//	    - It does so only while all voters are up.
 //	    - A voter promises that ballot as for a Read.
 //	    - It stores each record unless it has a newer one.
 //	    - It replies once those records are in its log.

@@ -23,6 +23,8 @@ type Host interface {
 	// IsLearner reports whether the node has a state directory, and is a voter neither of the latest
 	// configuration nor of the one that its replies name.
 	IsLearner() bool
+	// AllVotersUp reports whether every voter of the latest configuration answers in time.
+	AllVotersUp() bool
 	// Send queues a message for the named node, which may be this node. Losing it is safe.
 	Send(to string, m *Message)
 

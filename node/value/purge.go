@@ -33,7 +33,8 @@ func (m *Machine) sweep() {
 			e.sweeps = min(e.sweeps+1, purgeAfter)
 		}
 	}
-	if m.purge.request == nil {
+	// A purge needs all voters. One that cannot succeed would only outbid the holders of its locks.
+	if m.purge.request == nil && m.host.AllVotersUp() {
 		m.sealPage(Key{})
 	}
 }
