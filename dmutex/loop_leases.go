@@ -12,7 +12,8 @@ import (
 const (
 	// leaseBatch is the number of leases that one step checks at most.
 	leaseBatch = 256
-	// maxLeasePause bounds the pause between two batches, which also delays the time limits of leases.
+	// maxLeasePause bounds the pause between two batches, which also delays the time limits of
+	// leases.
 	maxLeasePause = 10 * time.Millisecond
 )
 
@@ -40,8 +41,8 @@ func (l *loop) nextLeaseCheck() node.Instant {
 
 // scheduleCheck sets the time of a lease's next check, unless the core no longer holds the lease.
 //
-// Leases are checked together with the members, which saves wakeups. Checking a lease costs far more
-// than holding it, so a node with many leases skips up to three of those checks.
+// Leases are checked together with the members, which saves wakeups. Checking a lease costs far
+// more than holding it, so a node with many leases skips up to three of those checks.
 func (l *loop) scheduleCheck(lease *leaseState) {
 	if l.leases[lease.id.Call] != lease {
 		return
@@ -58,8 +59,8 @@ func (l *loop) scheduleCheck(lease *leaseState) {
 	l.schedule.set(lease, max(next, l.now+1))
 }
 
-// checkLease warns about a lease that is not renewed, has no token, or was dropped without Unlock. It
-// also ends a lease that has reached its time limit.
+// checkLease warns about a lease that is not renewed, has no token, or was dropped without Unlock.
+// It also ends a lease that has reached its time limit.
 func (l *loop) checkLease(lease *leaseState) {
 	if lease.dropped.CompareAndSwap(true, false) {
 		l.node.events.emit(lease.event(EventWarning, fmt.Sprintf("the lease from %s was dropped without Unlock: "+

@@ -56,7 +56,8 @@ type hybridClock struct {
 	wallOffset int64     // This node's wall clock minus its monotonic clock.
 	// The wall time that a majority of members has reached, minus this node's monotonic clock.
 	agreedOffset int64
-	// The highest agreedOffset that other nodes may have. It is higher only while members are silent.
+	// The highest agreedOffset that other nodes may have. It is higher only while members are
+	// silent.
 	horizonOffset int64
 }
 

@@ -55,10 +55,10 @@ const (
 // request is this node's attempt to acquire and hold one lock.
 type request struct {
 	timer
-	index     int  // The request's index in requestTable.requests.
-	marked    bool // The request must be examined in this step.
-	postponed bool // The request waits in the backlog of the pacer (R56).
-	tally     tally
+	index     int           // The request's index in requestTable.requests.
+	marked    bool          // The request must be examined in this step.
+	postponed bool          // The request waits in the backlog of the pacer (R56).
+	tally     tally         // What the request contributes to the counts of the requestTable.
 	deadline  deadlineTimer // The request's entry in requestTable.deadlines.
 	expired   bool          // The lease has expired, and the request ends when it is next examined (R56).
 	local     *localLock

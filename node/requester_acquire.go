@@ -82,8 +82,8 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 }
 
 // withdrawForQuorum withdraws a request that lacks a quorum (R23). Only the first time does it keep
-// its place. Otherwise a node whose links keep failing would return to the front of the queues again
-// and again, and never use its grants.
+// its place. Otherwise a node whose links keep failing would return to the front of the queues
+// again and again, and never use its grants.
 func (rq *requester) withdrawForQuorum(r *request) {
 	rq.stats.Withdrawals++
 	rq.setState(r, requestWithdrawn)
@@ -128,8 +128,8 @@ func (rq *requester) reissue(r *request) {
 	rq.observe(Event{Type: EventRequested, Lock: r.local.name, ID: r.id, Previous: previous})
 }
 
-// losePlace makes the later requests of a caller queue behind those of all other waiters, because it
-// could not use its grants (R23). An ordinary request gets a new timestamp anyway.
+// losePlace makes the later requests of a caller queue behind those of all other waiters, because
+// it could not use its grants (R23). An ordinary request gets a new timestamp anyway.
 func (rq *requester) losePlace(c *caller) {
 	c.promotion = 0
 	if c.semaphore != nil {

@@ -332,7 +332,8 @@ func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	return until >= ct.now.Add(margin) || ct.now >= c.since.Add(ct.timing.notifyBy)
 }
 
-// awaitRenewal makes the next KeepAliveAck wake the request of a caller that awaits its notification.
+// awaitRenewal makes the next KeepAliveAck wake the request of a caller that awaits its
+// notification.
 func (ct *callTable) awaitRenewal(c *caller) {
 	if !c.awaitsRenewal {
 		c.awaitsRenewal = true

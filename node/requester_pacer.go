@@ -21,8 +21,8 @@ type pacer struct {
 }
 
 // markPaced schedules a request to be examined in this step. If the request holds or has lost its
-// lock, and batchSize requests have already been scheduled in the current pacing interval, markPaced
-// postpones the request to a later interval.
+// lock, and batchSize requests have already been scheduled in the current pacing interval,
+// markPaced postpones the request to a later interval.
 func (rt *requestTable) markPaced(r *request) {
 	p := &rt.pacer
 	paced := r.state == requestHolding || r.expired
@@ -43,8 +43,8 @@ func (rt *requestTable) markAllPaced() {
 	rt.markNextBatch()
 }
 
-// takeFromBatch reports whether one more request may be examined in the current pacing interval, and
-// counts that request.
+// takeFromBatch reports whether one more request may be examined in the current pacing interval,
+// and counts that request.
 func (rt *requestTable) takeFromBatch() bool {
 	p := &rt.pacer
 	if rt.now >= p.intervalEnd {

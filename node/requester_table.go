@@ -17,8 +17,8 @@ type requestTable struct {
 	farBack    int                   // The number of requests that need no fresh votes (R53).
 	pacer      pacer                 // Postpones work when there are many requests (R56).
 
-	// deadlines orders the holding requests by a lower bound on their deadlines (R20). The bound stays
-	// valid because a deadline can move back only in a step that examines its request.
+	// deadlines orders the holding requests by a lower bound on their deadlines (R20). The bound
+	// stays valid because a deadline can move back only in a step that examines its request.
 	deadlines timers
 }
 
@@ -68,8 +68,8 @@ func (rt *requestTable) current(m *Message) *request {
 	return l.req
 }
 
-// tally is what one request contributes to the counts on which KeepAlives depend. With these counts,
-// the cost of a KeepAlive does not depend on the number of requests.
+// tally is what one request contributes to the counts on which KeepAlives depend. With these
+// counts, the cost of a KeepAlive does not depend on the number of requests.
 type tally struct {
 	members quorum.Set // The members that should have the request (R8).
 	farBack bool       // The request needs no fresh votes (R53).

@@ -27,7 +27,7 @@ type timing struct {
 	keepAliveHolding  Duration // The KeepAlive interval of a holder, or of a distant waiter.
 	keepAliveMajority Duration // The KeepAlive interval of a holder in the majority fallback.
 	activeLinger      Duration // How long KeepAlives stay frequent after the last request (R53).
-	pacing            Duration // The interval between two batches of work for held locks (R56).
+	pacing            Duration // The interval between two batches of work for requests (R56).
 	recheck           Duration // The longest time until a holder computes its deadline again (R56).
 	// Requests far back in a long queue retry at multiples of this (R53).
 	alignment Duration

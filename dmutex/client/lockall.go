@@ -51,7 +51,7 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 		name := names[len(held)]
 		a := &acquisition{client: c, name: name, opts: locks[name], try: try, start: start, failed: failed, beganAgain: beganAgain}
 		err := held.add(ctx, a)
-		turnsAway := len(a.failed) > len(failed) // Each agent is asked, whatever the time.
+		failedOver := len(a.failed) > len(failed) // Each agent is tried, even after MaxWait.
 		failed = a.failed
 		if err == nil {
 			continue
@@ -60,12 +60,12 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 		if !errors.Is(err, errEarlierLost) {
 			return nil, err
 		}
-		if !turnsAway && !a.mayBeginAgain() {
+		if !failedOver && !a.mayBeginAgain() {
 			return nil, &Error{Code: CodeNotHeld, Reason: ReasonExpired, Message: fmt.Sprintf(
 				"a lease ended while the lock %q was being acquired, and no time is left to begin again; repeat the call", name)}
 		}
 		held = nil
-		beganAgain = beganAgain || !turnsAway
+		beganAgain = beganAgain || !failedOver
 	}
 	return held, nil
 }

@@ -202,7 +202,8 @@ func memberScenarios() []alertScenario {
 	}
 }
 
-// In scrapeScenarios, Prometheus sees only a part of the cluster, and must claim no more than it sees.
+// In scrapeScenarios, Prometheus sees only a part of the cluster, and must claim no more than it
+// sees.
 func scrapeScenarios() []alertScenario {
 	const blind = "DmutexNoMemberScraped"
 	target := func(node string) string { return `DmutexTargetDown instance="` + node + `"` }

@@ -164,8 +164,9 @@ func (h *hosts) build(ctx context.Context, delay time.Duration) error {
 	return nil
 }
 
-// limitPackets lowers the MTU of the bridge's ports, which the hosts cannot notice. It also disables
-// segmentation offload, because offloaded packets are exempt from the MTU. It does nothing for zero.
+// limitPackets lowers the MTU of the bridge's ports, which the hosts cannot notice. It also
+// disables segmentation offload, because offloaded packets are exempt from the MTU. It does nothing
+// for zero.
 func (h *hosts) limitPackets(ctx context.Context, mtu int) error {
 	if mtu == 0 {
 		return nil

@@ -23,8 +23,8 @@ func (s *served) waits(c *call) { s.waiting[c.id] = c }
 
 func (s *served) isExempt(p *process) bool { return slices.Contains(s.exempt, p) }
 
-// mayWait reports whether a call may last for as long as the faults do. A TryLock must end even at a
-// node that reaches no quorum.
+// mayWait reports whether a call may last for as long as the faults do. A TryLock must end even at
+// a node that reaches no quorum.
 func (s *served) mayWait(c *call) bool {
 	tries := c.try && !c.holds
 	return s.isExempt(c.who) && !tries

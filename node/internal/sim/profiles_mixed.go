@@ -19,9 +19,9 @@ func SlowLinksProfile(o *Options) {
 	o.Half = KeepSlow
 }
 
-// MixedProfile combines the features that each have a profile of their own. It adds some of these to
-// another profile: readers and semaphores, handoffs, clean restarts, cached locks, resting clients,
-// very late messages, slow links, and clients with a shorter TTL.
+// MixedProfile combines the features that each have a profile of their own. It adds some of these
+// to another profile: readers and semaphores, handoffs, clean restarts, cached locks, resting
+// clients, very late messages, slow links, and clients with a shorter TTL.
 func MixedProfile(o *Options) {
 	r := rand.New(rand.NewPCG(o.Seed, 99))
 	o.Members = min(o.Members, 5)

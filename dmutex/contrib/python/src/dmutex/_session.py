@@ -21,7 +21,7 @@ from ._agents import MAX_WAIT, POLL_MS, POLL_TIMEOUT, Agent, Agents, lock_path, 
 from ._clock import STEP, Latch, Stopwatch, now
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
 
-CALL_TIMEOUT = 1.0  # It limits one release, and one renewal unless the lease is long.
+CALL_TIMEOUT = 1.0  # The time limit of a release, and the lowest time limit of a renewal.
 TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailable agent.
 
 
