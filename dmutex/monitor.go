@@ -142,7 +142,7 @@ func (m *monitor) noteFirstConfiguration(s *node.Status) {
 	m.joined = true
 	m.conditions.Interrupt("no quorum")
 	for i := range s.Peers {
-		m.conditions.Interrupt("silent " + s.Peers[i].Name)
+		m.conditions.Interrupt(silenceKey(s.Peers[i].Name))
 	}
 }
 
@@ -203,7 +203,7 @@ func (m *monitor) checkMembers(s *node.Status, delay time.Duration) {
 	byName := func(p node.PeerStatus, name string) int { return cmp.Compare(p.Name, name) }
 	for _, name := range m.voters {
 		if _, stays := slices.BinarySearchFunc(s.Peers, name, byName); !stays {
-			m.conditions.Forget("silent " + name) // A former member may be switched off for good.
+			m.conditions.Forget(silenceKey(name)) // A former member may be switched off for good.
 		}
 	}
 	m.voters = m.voters[:0]
@@ -251,20 +251,20 @@ func (m *monitor) checkMember(p *node.PeerStatus, delay time.Duration) {
 	case m.node.isRefused(p.Name): // tlsRefused has logged the cause.
 		m.conditions.Prolong(refusalKey("", p.Name))
 		m.conditions.Prolong(refusalKey("", "")) // The member may have stopped dialing.
-		m.conditions.Prolong("silent " + p.Name)
+		m.conditions.Prolong(silenceKey(p.Name))
 	default:
 		m.conditions.Prolong(refusalKey("", p.Name)) // Silence does not show that a refusal is over.
 		if p.Incarnation.IsZero() {
 			delay = max(delay, restartTime) // The member has never answered, and may still be booting.
 		}
-		m.observe("silent "+p.Name, delay, Event{
+		m.observe(silenceKey(p.Name), delay, Event{
 			Message: "member does not answer; locks keep working while a majority answers: " +
 				"check that it is running at this address",
 			Node: p.Name,
 			Addr: m.addresses(p.Name),
 		}, "member answers again")
 		if m.noQuorum { // Members do not return all at once, so the delay begins when the quorum is back.
-			m.conditions.Interrupt("silent " + p.Name)
+			m.conditions.Interrupt(silenceKey(p.Name))
 		}
 	}
 }
@@ -341,6 +341,7 @@ func (m *monitor) observeOneOfMany(tracker *warn.Tracker[Event], key string, war
 	if !tracker.HasRoomFor(key, maxSimilarWarnings) {
 		key = ""
 		warning.Message += "; the log omits further locks with this problem"
+		resolved = "no further lock has recently had the problem that the log omitted"
 	}
 	m.observeIn(tracker, key, 0, warning, resolved)
 }
@@ -429,6 +430,10 @@ func (m *monitor) whyUnconnected(name string, resolver *transport.Resolver) stri
 	}
 	return ""
 }
+
+// silenceKey identifies the condition that a member does not answer. The quotes keep the key of one
+// member from being a prefix of another member's key.
+func silenceKey(name string) string { return fmt.Sprintf("silent %q", name) }
 
 // refusalKey identifies the condition that connections are refused. dialed is the name of the
 // member that this node dialed, or empty for inbound connections. An empty reason yields the prefix
