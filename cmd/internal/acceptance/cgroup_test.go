@@ -7,52 +7,57 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-
-	"github.com/treequorum/dmutex/cmd/internal/fleet"
 )
 
 const cgroupRoot = "/sys/fs/cgroup"
 
-// limitCPU gives a process a quota of the given percentage of a core, as the CPU limit of a container
-// does. It skips the test if the kernel refuses.
-func limitCPU(t testing.TB, p *fleet.Process, percent int) {
+// limitCPU gives a process a quota of the given percentage of a core, as the CPU limit of a
+// container does.
+func limitCPU(t testing.TB, pid, percent int) {
 	t.Helper()
-	quota := fmt.Sprint(percent * 1000) // The default period is 100,000 microseconds.
-	confine(t, p, "cpu", map[string]string{"cpu.max": quota, "cpu.cfs_quota_us": quota})
+	quota := percent * 1000 // The default period is 100,000 microseconds.
+	confine(t, pid, "cpu", quota, "cpu.max", "cpu.cfs_quota_us")
 }
 
-// confine moves a process into a new cgroup until the test ends. The limits map the names of the
-// controller's files to their contents, for both versions of cgroups.
-func confine(t testing.TB, p *fleet.Process, controller string, limits map[string]string) {
+// limitMemory limits the memory that a process allocates from now on.
+func limitMemory(t testing.TB, pid, mebibytes int) {
+	t.Helper()
+	confine(t, pid, "memory", mebibytes<<20, "memory.max", "memory.limit_in_bytes")
+}
+
+// confine moves a process into a new cgroup until the test ends. The files are those that hold the
+// limit in the two versions of cgroups. The test is skipped if the machine permits no such cgroup.
+func confine(t testing.TB, pid int, controller string, limit int, files ...string) {
 	t.Helper()
 	parent := filepath.Join(cgroupRoot, controller)
 	if _, err := os.Stat(parent); err != nil { // Version 2 has one hierarchy for all controllers.
 		parent = cgroupRoot
 	}
-	group, err := os.MkdirTemp(parent, "dmutex-test-")
+	group, err := os.MkdirTemp(parent, "dmutex-test-") //nolint:usetesting // A cgroup is no temporary directory.
 	if err != nil {
 		t.Skipf("this test needs root and cgroups: %v", err)
 	}
-	pid := fmt.Sprint(p.PID())
 	t.Cleanup(func() {
-		_ = writeExisting(filepath.Join(parent, "cgroup.procs"), pid) // The process may have ended.
+		_ = writeControl(parent, "cgroup.procs", pid) // The process may have ended.
 		_ = os.Remove(group)
 	})
 	limited := false
-	for file, limit := range limits {
-		limited = writeExisting(filepath.Join(group, file), limit) == nil || limited
+	for _, file := range files {
+		limited = writeControl(group, file, limit) == nil || limited
 	}
 	if !limited {
 		t.Skipf("this test needs the controller %s in %s", controller, parent)
 	}
-	if err := writeExisting(filepath.Join(group, "cgroup.procs"), pid); err != nil {
+	if err := writeControl(group, "cgroup.procs", pid); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func writeExisting(path, text string) error {
+// writeControl writes a number to a file that the kernel provides.
+func writeControl(group, file string, value int) error {
+	path := filepath.Join(group, file)
 	if _, err := os.Stat(path); err != nil {
 		return err
 	}
-	return os.WriteFile(path, []byte(text), 0)
+	return os.WriteFile(path, fmt.Append(nil, value), 0)
 }

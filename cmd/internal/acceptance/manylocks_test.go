@@ -61,7 +61,7 @@ func TestManyLocksSurviveOnASmallQuota(t *testing.T) {
 		c, h := startHolder(t, 3)
 		h.wantHeld(maxLocks, maxLocks)
 		h.awaitGrants(c, "n1", "n2")
-		limitCPU(t, h.Process, holderQuota)
+		limitCPU(t, h.PID(), holderQuota)
 		time.Sleep(4 * ttl)
 		h.wantHeld(0, maxLocks)
 
@@ -84,7 +84,7 @@ func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
 	c, h := startHolder(t, 7)
 	h.wantHeld(maxLocks, maxLocks)
 	h.awaitGrants(c, "n1", "n2", "n3", "n4", "n5", "n6")
-	limitCPU(t, h.Process, holderQuota)
+	limitCPU(t, h.PID(), holderQuota)
 	for _, victims := range [][]string{{"n1", "n2", "n3"}, {"n4", "n5", "n6"}} {
 		t.Logf("     %v crash and restart", victims)
 		c.kill(victims...)

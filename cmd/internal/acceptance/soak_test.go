@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -57,15 +56,12 @@ func TestSoak(t *testing.T) {
 		t.Skip(`this test needs -soak-for; ".ci/long soak" runs it at full length`)
 	}
 	program, limit := buildWith(t), chartMemoryLimit(t)
-	groups := []string{memoryCgroup(t, limit), memoryCgroup(t, limit), memoryCgroup(t, limit)}
 	s := &soak{cluster: start(t, fleet.Config{
-		Members: fleet.Names(len(groups)), ProgramOn: func(string) []string { return []string{program} },
+		Members: fleet.Names(3), ProgramOn: func(string) []string { return []string{program} },
 		Flags: func(string) []string { return []string{"--ttl", soakTTL.String()} },
 	})}
-	for i, name := range s.Nodes() {
-		if groups[i] != "" {
-			s.must(os.WriteFile(groups[i]+"/cgroup.procs", []byte(strconv.Itoa(s.pid(name))), 0o600))
-		}
+	for _, name := range s.Nodes() {
+		limitMemory(t, s.pid(name), limit)
 	}
 	leader := s.lock("n1", "leader", "--", "sleep", "infinity")
 	leaseID := s.awaitLease("leader")
@@ -87,25 +83,6 @@ func TestSoak(t *testing.T) {
 		expect(t, math.Abs(last-second) <= second*soakTolerance, "%s has used %.1f MiB in the second third, and %.1f MiB in the last", name, second, last)
 		expect(t, s.peakMemory(name) <= limit, "%s has used at most %d of %d MiB", name, s.peakMemory(name), limit)
 	}
-}
-
-// memoryCgroup returns a new cgroup with a limit in MiB, or "" if the machine permits none.
-func memoryCgroup(t *testing.T, limit int) string {
-	t.Helper()
-	for root, file := range map[string]string{"/sys/fs/cgroup/memory": "memory.limit_in_bytes", "/sys/fs/cgroup": "memory.max"} {
-		dir, err := os.MkdirTemp(root, "dmutex-test") //nolint:usetesting // A cgroup cannot be in the temporary directory.
-		if err != nil {
-			continue
-		}
-		t.Cleanup(func() { poll.Until(t, patience, "an empty cgroup", func() bool { return os.Remove(dir) == nil }) })
-		path := filepath.Join(dir, file)
-		if _, err := os.Stat(path); err == nil && os.WriteFile(path, []byte(strconv.Itoa(limit<<20)), 0o600) == nil {
-			t.Logf("     %s is %d MiB", path, limit)
-			return dir
-		}
-	}
-	t.Log("     this machine permits no cgroup, so the limit of memory is only compared with the peak")
-	return ""
 }
 
 func (s *soak) pid(name string) int {
