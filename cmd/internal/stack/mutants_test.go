@@ -44,6 +44,7 @@ func mutants() []mutant {
 		{"a short period shortens the life of a record", "dmutex/jobdecision.go", "next.Expires = stored.Expires", ""},
 		{"a job ignores its time zone", "dmutex/jobdecision.go", "period.Parse(request.Period)", `period.Parse(request.Period[:slices.Index([]byte(request.Period+" "), ' ')])`},
 		{"a slow node keeps its grants", "node/requester_detector.go", "sh.answeredWithin(p, sh.timing.grantValidity)", "!sh.suspected(p)"},
+		{"retries outlast MaxWait", client + "lock.go", "return elapsed < a.opts.MaxWait", "return true"},
 		{"a removed token is only retired", api + "auth.go", "for _, c := range added {", `for _, c := range []caller{{Scope: apitoken.Scope{Role: apitoken.Admin}}} {`},
 		{"the agent drops the caller's host", api + "lease.go", " Host: request.Host,", ""},
 		{"a member counts itself before it stops", stop, "case p.Name == all.Self:\n\t\tcase problem", "case problem"},
