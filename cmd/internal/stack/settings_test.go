@@ -68,6 +68,7 @@ func (in *incident) restartMembers() {
 			defer func() { <-a.control }()
 			if p := a.current.Load(); p.ttl != in.membersTTL() {
 				in.endanger(hazard{}, func() { a.signal(sig) })()
+				time.Sleep(ttl / 60) // Unlike a kernel, the simulation frees the state directory late.
 			}
 		})
 		time.Sleep(in.between(ttl/30, ttl/2))
