@@ -104,7 +104,7 @@ func BenchmarkKeepAliveRound(b *testing.B) {
 					n.heartbeat.keepAliveSoon()
 					n.Tick(c.now)
 				})
-				for len(c.flight) > 0 { // The time stands still, so no other work becomes due.
+				for len(c.flight) > 0 { // The time does not advance, so no other work becomes due.
 					m := c.flight[0].m
 					c.flight = c.flight[1:]
 					c.step(m.To, func(n *Node) { n.Step(c.now, m) })
