@@ -37,7 +37,7 @@ var (
 	ErrTLS = errors.New("dmutex: caller and agent disagree about TLS")
 	// ErrTooSlow means that the agent has granted the lock, but that its responses arrive too late
 	// to keep a lease. That happens if a round trip takes more than a third of the lease TTL. The
-	// error is an [*UnreachableError], and the lock has been released.
+	// error is an [*UnreachableError], and the lease has been released or left to expire.
 	ErrTooSlow = errors.New("it responds too slowly")
 	// ErrUnlocked is the cause of a lease's context after [Lease.Unlock].
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")
@@ -109,6 +109,8 @@ type Error struct {
 	// Waiting describes the lock, as far as the agent knows it. In an error about the caller's own
 	// lease, Since is the time since the members last renewed that lease.
 	status.Waiting
+
+	unextended bool // The client has given up a new lease that the members did not extend.
 }
 
 // Error returns the message.

@@ -28,6 +28,8 @@ const (
 
 	retryPause      = 50 * time.Millisecond
 	overloadedPause = 500 * time.Millisecond // Frequent retries would add to the agent's load.
+	// unusablePause leaves the lock to other callers after this one could not keep its lease.
+	unusablePause = 10 * time.Second
 
 	// These are the limits on retrying while the agent is unavailable.
 	// TryLock retries this long, to outlast a restart of the agent.
@@ -72,7 +74,8 @@ type Options struct {
 	// OnWaiting is called every two seconds while Lock waits in the queue.
 	OnWaiting func(status.Waiting)
 	// OnRetry is called before Lock repeats a request. The error either shows that the agent is
-	// unavailable, or matches ErrLost if the lease ended before Lock could return it.
+	// unavailable or cannot keep a lease, or matches ErrLost if the lease ended before Lock could
+	// return it.
 	OnRetry func(error)
 	// OnRenewal is called after each attempt to renew the lease, with nil if the lease is healthy.
 	// CodeNoQuorum means that the agent responds but the members are not extending the lease.
@@ -86,7 +89,8 @@ type Options struct {
 // Lock retries while the agent is unavailable, and keeps its place in the queue across a clean
 // restart. If no agent has ever responded to this Client and MaxWait is zero, Lock gives up after
 // two seconds. If there are several agents, Lock turns to the next one with a new request, and
-// tries each of them before it gives up.
+// tries each of them before it gives up. If a new lease cannot be kept, Lock releases it. It asks
+// again after ten seconds, unless less than 15 seconds of MaxWait remain.
 //
 // The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrBusy] if
 // MaxWait passed while another caller held the lock, and [ErrTooSlow] if the agent's responses
@@ -216,16 +220,44 @@ func (a *acquisition) checkRepetition(ctx context.Context, ttl, took time.Durati
 	if a.wasted <= ttl/2 {
 		return err
 	}
-	a.withdraw(ctx, a.agent, a.secret)
-	a.secret = rand.Text()
-	a.stale = nil
+	outcome := a.releaseUnusable(ctx)
 	if took < ttl/8 { // The link is fast enough, so the lease had almost no validity.
-		return &Error{Code: CodeNoQuorum, Message: `the members do not extend the new lease, so the lock was released; check "dmutex members"`}
+		return &Error{Code: CodeNoQuorum, unextended: true, Message: fmt.Sprintf(
+			`the members do not extend the new lease, so %s; check "dmutex members"`, outcome)}
 	}
 	a.client.agents.noteSilence(a.agent)
 	return &UnreachableError{Addr: a.agent.String(), Err: fmt.Errorf(
-		"%w: a response took %v, and the lease TTL is %v, so the lock was released; use a nearer agent or a longer ttl",
-		ErrTooSlow, took.Round(time.Millisecond), ttl)}
+		"%w: a response took %v, and the lease TTL is %v, so %s; use a nearer agent or a longer ttl",
+		ErrTooSlow, took.Round(time.Millisecond), ttl, outcome)}
+}
+
+// releaseUnusable releases a lease that the caller cannot keep, and describes the outcome. Unlike
+// withdraw, it allows for a slow link, on which the call may first have to connect.
+func (a *acquisition) releaseUnusable(ctx context.Context) (outcome string) {
+	request := status.ReleaseRequest{Secret: a.secret}
+	err := a.client.callLease(ctx, a.agent, a.name, "release", request, &struct{}{}, a.client.pollTimeout())
+	if ctx.Err() == nil { // Otherwise run withdraws the request.
+		a.secret = rand.Text()
+	}
+	a.stale = nil
+	a.wasted = 0
+	if err != nil && !errors.Is(err, ErrLost) {
+		return "the lease was left to expire"
+	}
+	return "the lock was released"
+}
+
+// isUnusable reports whether err means that checkRepetition has given up a lease.
+func isUnusable(err error) bool {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.unextended
+	}
+	return errors.Is(err, ErrTooSlow)
+}
+
+// mayPause reports whether there is time for unusablePause and another acquire call.
+func (a *acquisition) mayPause() bool {
+	return !a.hurried && a.remainingWait() > unusablePause+acquireTimeout
 }
 
 // handleWaiting handles the response that the request is still queued. It returns that response as
@@ -303,9 +335,10 @@ func (c *Client) pollTimeout() time.Duration {
 // handleFailure prepares the next acquire call, or returns the error that ends the acquisition. If
 // the agent is at fault, each of the other agents is asked before the acquisition pauses or ends.
 func (a *acquisition) handleFailure(ctx context.Context, err error) error {
+	delaysOthers := attempt{a.agent, err}.timedOut() || isUnusable(err)
 	switch {
 	case a.agent == (agent{}): // No agent is left in this round.
-	case a.canFailOver(ctx, err), a.pinned && attempt{a.agent, err}.timedOut():
+	case a.canFailOver(ctx, err), a.pinned && delaysOthers:
 		a.failed = append(a.failed, attempt{a.agent, err})
 		a.leave(ctx, err)
 		if a.pinned {
@@ -318,8 +351,8 @@ func (a *acquisition) handleFailure(ctx context.Context, err error) error {
 	if !a.mayRetry(err) && !slices.ContainsFunc(a.failed, func(f attempt) bool { return a.mayRetry(f.err) }) {
 		return err
 	}
-	a.failed = nil
 	a.prepareRetry(ctx, err)
+	a.failed = nil
 	return nil
 }
 
@@ -352,6 +385,8 @@ func (a *acquisition) mayRetry(err error) bool {
 		return reasonOf(err) != ReasonForced && a.mayBeginAgain()
 	case CodeOf(err) == codeWaiting:
 		return true
+	case isUnusable(err):
+		return a.mayPause()
 	case !isTemporary(err):
 		return false
 	case a.try || a.hurried:
@@ -374,10 +409,13 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 		a.opts.OnRetry(err)
 	}
 	pause := retryPause
+	unusable := isUnusable(err) || slices.ContainsFunc(a.failed, func(f attempt) bool { return isUnusable(f.err) })
 	switch {
 	case errors.Is(err, ErrLost):
 		a.secret = rand.Text() // A secret is valid for only one lease.
 		a.beganAgain = true
+	case unusable && a.mayPause():
+		pause = unusablePause
 	case CodeOf(err) == CodeOverloaded, errors.Is(err, ErrRotating):
 		pause = overloadedPause
 	}

@@ -111,11 +111,48 @@ func TestLockRetriesWhileTheAgentIsUnavailable(t *testing.T) {
 
 func TestLockReleasesWhatItCannotUse(t *testing.T) {
 	const late = `lease valid_ms:2000,ttl_ms:3000`
+	const advice = `use a nearer agent or a longer ttl) ErrTooSlow`
+	limited := Options{MaxWait: 15 * time.Second}
 	play(t, []scenario{
-		{"after two slow repetitions", one, lock(Options{}), `
+		{"after two slow repetitions", one, lock(limited), `
+			0-2400/1200 A x/acquire ...s1,poll_ms:2000} -> after 1200 ` + late + `
+			3600 A x/release {secret:s1} -> after 1200 ok
+			4800 = unreachable(A, it responds too slowly: a response took 1.2s...was released; ` + advice},
+		{"it reports no release that has failed", one, lock(limited), `
 			0-2400/1200 A x/acquire ...s1,poll_ms:2000} -> after 1200 ` + late + `
 			3600 A x/release {secret:s1} -> silent
-			3850 = unreachable(A, it responds too slowly: a response took 1.2s...) ErrTooSlow`},
+			8600 = unreachable(A, ...was left to expire; ` + advice},
+		{"a long wait continues after a pause", one, lock(Options{}), `
+			0-2400/1200 A x/acquire ...s1,poll_ms:2000} -> after 1200 ` + late + `
+			3600 A x/release {secret:s1} -> ok
+			3600 OnRetry unreachable(A, ...ErrTooSlow
+			13600-14800/1200 A x/acquire ...s2,poll_ms:2000} -> after 1200 ` + late + `
+			16000 A x/acquire ...s2,poll_ms:2000} -> lease
+			16000 A x/release {secret:L} -> ok
+			16000 = <nil>`},
+		{"also if the members do not extend the lease", one, lock(Options{}), `
+			0-1550/50 A x/acquire ... -> lease valid_ms:0,ttl_ms:3000
+			1600 A x/release {secret:s1} -> ok
+			1600 OnRetry no_quorum
+			11600 A x/acquire ...s2,poll_ms:2000} -> lease
+			11600 A x/release {secret:L} -> ok
+			11600 = <nil>`},
+		{"also if all agents are slow", two, lock(Options{}), `
+			0-2400/1200 A x/acquire ... -> after 1200 ` + late + `
+			3600 A x/release {secret:s1} -> ok
+			3600-6000/1200 B x/acquire ... -> after 1200 ` + late + `
+			7200 B x/release {secret:s2} -> ok
+			7200 OnRetry unreachable(A, ...ErrTooSlow
+			8000 cancel
+			8000 = stop`},
+		{"LockAll keeps no lock during the pause", one, lockAll(Options{}), `
+			0 A a/acquire ... -> lease
+			0-2400/1200 A b/acquire ... -> after 1200 ` + late + `
+			25 A a/watch ... -> silent
+			3600 A b/release {secret:s2} -> ok
+			3600 A a/release {secret:L} -> ok
+			13600 A a/acquire ... -> busy
+			13600 = 0 busy ErrBusy <nil>`},
 		{"not after one", one, lock(Options{}), `
 			0-2900/2900 A x/acquire ...s1,poll_ms:2000} -> after 2900 ` + late + `
 			5800 A x/acquire ...s1,poll_ms:2000} -> ` + late + `
@@ -129,7 +166,7 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 			0-2000/2000 A x/acquire ... -> after 2000 ` + late + `
 			4000 A x/release {secret:s1} -> ok
 			4000 = unreachable(A, ...ErrTooSlow`},
-		{"also if each lease ends before its repetition arrives", one, lock(Options{}), `
+		{"also if each lease ends before its repetition arrives", one, lock(Options{MaxWait: 20 * time.Second}), `
 			0 A x/acquire ...s1,poll_ms:2000} -> after 4000 ` + late + `
 			4000 A x/acquire ...s1,poll_ms:2000} -> after 4000 not_held reason:"ttl"
 			8000 OnRetry not_held ttl ErrLost
@@ -143,7 +180,7 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 			3600 B x/acquire ...s2,poll_ms:2000} -> lease
 			3600 B x/release {secret:L} -> ok
 			3600 = <nil>`},
-		{"it does not blame a fast link", one, lock(Options{}), `
+		{"it does not blame a fast link", one, lock(limited), `
 			0-1550/50 A x/acquire ... -> lease valid_ms:0,ttl_ms:3000
 			1600 A x/release {secret:s1} -> ok
 			1600 = no_quorum`},

@@ -288,7 +288,8 @@ func (r *lockRun) onRetry(err error) {
 	if r.isStranded() {
 		r.service.SetProblem(problemOf(err))
 	}
-	if console.IsTerminal(r.files.err) || r.isStranded() || time.Since(r.lastContact) >= silentOutage {
+	noteworthy := r.isStranded() || errors.Is(err, client.ErrTooSlow) || time.Since(r.lastContact) >= silentOutage
+	if console.IsTerminal(r.files.err) || noteworthy {
 		r.reportWaiting(r.opts.subject(), agentError(err).Error())
 	}
 }

@@ -1,0 +1,105 @@
+//go:build linux
+
+package stack
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+// standby waits without a limit, and calls lead while it holds slowLock.
+type standby func(c *caller, lead func(context.Context) error) error
+
+func standbyWith(opts client.Options) standby {
+	return func(c *caller, lead func(context.Context) error) error {
+		return c.client.Do(c.ctx, slowLock, lead, opts)
+	}
+}
+
+func standbyOfTwoLocks(c *caller, lead func(context.Context) error) error {
+	leases, err := c.client.LockAll(c.ctx, map[string]client.Options{slowLock: {}, slowLock + "er": {}})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = leases.Unlock(c.ctx) }() // If this fails, the leases expire.
+	return lead(c.ctx)
+}
+
+// A standby on a slow link does not block the lock, even if an operator has made it the successor.
+// It keeps waiting, and leads when the link has recovered.
+func TestSlowStandbyLeadsLater(t *testing.T) {
+	standbys := map[string]standby{
+		"mutex": standbyWith(client.Options{}), "reader": standbyWith(client.Options{Shared: true}),
+		"slot": standbyWith(client.Options{Limit: 2}), "two locks": standbyOfTwoLocks,
+	}
+	for kind, wait := range standbys {
+		for remote, trip := range map[bool]time.Duration{false: ttl * 29 / 30, true: ttl * 6 / 10} {
+			t.Run(fmt.Sprintf("%s, remote agent %v", kind, remote), func(t *testing.T) {
+				runTrace(t, &trace{features: []string{"client node"}}, func(w *world) {
+					defer w.stop()
+					if w.boot() {
+						time.Sleep(settleTime)
+						w.promoteSlowStandby(wait, remote, trip)
+					}
+				})
+			})
+		}
+	}
+}
+
+// promoteSlowStandby slows the links of the client agent's machine. The standby runs there, and
+// uses either that agent or a remote one.
+func (w *world) promoteSlowStandby(wait standby, remote bool, trip time.Duration) {
+	near := w.agents[0].newLocalCaller("near")
+	defer near.client.Close()
+	far := w.clientAgent().newLocalCaller("far")
+	if remote {
+		far.client.Close()
+		far.addrs = []string{w.agents[1].addr()}
+		far.start()
+	}
+	defer far.client.Close()
+	leader, err := near.client.Lock(w.ctx, slowLock, client.Options{})
+	if err != nil {
+		w.foundf("standby: there is no leader", "%v", err)
+		return
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- wait(far, func(context.Context) error { return nil }) }()
+	time.Sleep(ttl)
+	w.leases.noteStepDown(leader.ID())
+	if err := near.client.RequestStepDown(w.ctx, slowLock, leader.ID(), near.name, far.name); err != nil {
+		w.notef("near cannot promote far: %v", err) // Only an exclusive waiter can be a successor.
+	}
+	for step := range time.Duration(20) {
+		w.setRoundTrip(w.clientAgent(), trip*(step+1)/20)
+		time.Sleep(ttl / 3)
+	}
+	_ = leader.Unlock(w.ctx) // If this fails, the lease expires.
+	for range 8 {
+		near.acquireWithin(longestTurn)()
+		time.Sleep(ttl)
+	}
+	w.setRoundTrip(w.clientAgent(), 0)
+	select {
+	case err := <-ended:
+		if err != nil {
+			w.foundf("standby: it gives up", "%v", err)
+		}
+	case <-time.After(10 * ttl):
+		w.foundf("standby: it does not lead", "the link has been fast for %v", 10*ttl)
+	}
+}
+
+// setRoundTrip sets the round trip between an agent's machine and all members.
+func (w *world) setRoundTrip(a *agent, trip time.Duration) {
+	for _, name := range w.members {
+		w.changeLink(a.name, name, func(l *dmutextest.Link) { l.Delay = trip / 2 })
+		w.changeLink(name, a.name, func(l *dmutextest.Link) { l.Delay = trip / 2 })
+	}
+}
