@@ -42,7 +42,8 @@ var cases = []faultCase{
 		r.expectHeldFor(3 * time.Second)
 	}},
 	{2, "a link that is too slow for a try", 1, func(r *trial) { tooSlow(r, "lock 0", 1300*time.Millisecond) }},
-	{2, "a link that is too slow for a long wait", 1, func(r *trial) { tooSlow(r, "lock 600", 1300*time.Millisecond) }},
+	{2, "a link that is too slow for a short wait", 1, func(r *trial) { tooSlow(r, "lock 12", 1300*time.Millisecond) }},
+	{2, "a slow link that recovers during a long wait", 1, slowLinkRecovers},
 	{2, "a link that is slower than the validity", 1, func(r *trial) { tooSlow(r, "lock 0", 2600*time.Millisecond) }},
 	{3, "long work", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
@@ -200,6 +201,18 @@ func tooSlow(r *trial, command string, roundTrip time.Duration) {
 	}
 	poll.Until(r.t, patience, "the client releases the lock", func() bool { return len(r.seen("release")) > 0 })
 	r.takeOver()
+}
+
+// slowLinkRecovers checks that a client that may wait releases a lock that it cannot keep, and
+// acquires it later.
+func slowLinkRecovers(r *trial) {
+	r.inject("", r.slowLink(1300*time.Millisecond))
+	r.send("lock 600")
+	poll.Until(r.t, patience, "the client releases the lock", func() bool { return len(r.seen("release")) > 0 })
+	r.inject("", r.pass)
+	if got := r.answer(); got != "ok" {
+		r.t.Fatalf("the client answers %q, want ok", got)
+	}
 }
 
 func lossByDeadline(r *trial, f fault) {

@@ -27,6 +27,7 @@ MAX_RESPONSE_BYTES = 1 << 20
 FAILURE_MEMORY = 30.0  # How long an agent that has failed is tried last.
 SEGMENT_SIZE = 1200  # Some tunnels silently drop larger TCP segments.
 STARTUP_PATIENCE = 2.0  # If no agent has ever responded, the address may be wrong.
+TOO_SLOW_PAUSE = 10.0  # How long a caller that could not keep a lease leaves the lock to others.
 POLL_MS = 1000  # How long an agent delays its response to a call that waits.
 POLL_TIMEOUT = 3.0
 MAX_WAIT = 86400.0  # The longest wait that an agent accepts. Each call restarts it.
@@ -138,12 +139,17 @@ class Agents:
             limit = math.inf if patience is None else patience
             if limit > MAX_WAIT and not self._responded:
                 limit = STARTUP_PATIENCE
-            if now() - began >= limit or best.code == "too_slow":  # A retry would block others.
+            left = limit - (now() - began)
+            may_pause = left > 1.5 * TOO_SLOW_PAUSE
+            if left <= 0 or (best.code == "too_slow" and not may_pause):
                 raise best
             if not warned and now() - began > 2 * STARTUP_PATIENCE:
                 log.warning("still retrying: %s", best)
                 warned = True
-            for _ in range(10 if best.code == "overloaded" else 2):
+            steps = 10 if best.code == "overloaded" else 2
+            if may_pause and any(error.code == "too_slow" for error in errors):
+                steps = round(TOO_SLOW_PAUSE / STEP)
+            for _ in range(steps):
                 pause()
 
     def get(self, target: str, patience: float | None = 1) -> dict[str, Any]:

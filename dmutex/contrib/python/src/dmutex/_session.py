@@ -123,9 +123,9 @@ class Session(threading.Thread):
                 if error.code != "unreachable":
                     raise
                 self._wait_in_queue(several)  # The lost response may have granted the lock.
-        except UnavailableError:
+        except UnavailableError as error:
             self._raise_if_canceled()
-            if several:
+            if several or error.code == "too_slow":
                 self._withdraw()
             raise
 
