@@ -40,7 +40,7 @@ func TestManyLocksCostLittleCPU(t *testing.T) {
 		var base time.Duration
 		for _, locks := range []int{1, 1000, maxLocks} {
 			h.wantHeld(locks, locks)
-			time.Sleep(ttl) // The holder requests the grants of all members after a third of the TTL.
+			time.Sleep(ttl) // The holder announces its leases after two seconds.
 			before := cpuTime(t, h.Process)
 			time.Sleep(period)
 			perSecond := (cpuTime(t, h.Process) - before) / (period / time.Second)
@@ -191,7 +191,8 @@ func runHolder(peers string) int {
 			return 0
 		}
 		for len(leases) < total {
-			lease, err := node.Mutex(fmt.Sprint("lock-", len(leases))).Lock(context.Background())
+			// Without a long hold, a lease survives only short stalls until it has all grants.
+			lease, err := node.Mutex(fmt.Sprint("lock-", len(leases)), dmutex.WithLongHold()).Lock(context.Background())
 			if err != nil {
 				fmt.Fprintln(os.Stderr, err)
 				break
