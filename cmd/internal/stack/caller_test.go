@@ -140,7 +140,11 @@ func (c *caller) callWithLimit(what string, limit time.Duration, f func(context.
 }
 
 func (c *caller) callWithin(what string, timeout time.Duration, f func(context.Context) error) error {
-	const grace = 5 * time.Second // A failed call may still withdraw or release what it has acquired.
+	// After its context has ended, a call may take one lease TTL to record a job and release its lock.
+	grace := ttl + 2*time.Second
+	if c.enables("change the ttl") {
+		grace += longTTL - ttl
+	}
 	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
 	began := time.Now()
