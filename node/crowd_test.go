@@ -104,11 +104,12 @@ func BenchmarkKeepAliveRound(b *testing.B) {
 					n.heartbeat.keepAliveSoon()
 					n.Tick(c.now)
 				})
-				for len(c.flight) > 0 { // The time does not advance, so no other work becomes due.
-					m := c.flight[0].m
-					c.flight = c.flight[1:]
+				// The time does not advance, so no other work becomes due.
+				for i := 0; i < len(c.flight); i++ {
+					m := c.flight[i].m
 					c.step(m.To, func(n *Node) { n.Step(c.now, m) })
 				}
+				c.flight = c.flight[:0] // Garbage of the benchmark would cost more in the larger heap.
 			}
 		})
 	}
