@@ -136,9 +136,23 @@ func (rq *requester) useConfiguration(next *membership.Configuration) {
 	if previous := rq.latest().Configuration; next.Follows(previous) {
 		configs = append(configs, previous)
 	}
+	if !rq.latest().Committed() {
+		rq.forgetMissedReplies()
+	}
 	rq.learnedAt = rq.now
 	rq.setLayouts(configs)
 	rq.heartbeat.keepAliveSoon()
+}
+
+// forgetMissedReplies clears the missed deadlines of the members that have sent a message. A node
+// drops their replies until it has a configuration (R37), so they were not silent.
+func (sh *shared) forgetMissedReplies() {
+	for i := range sh.peers {
+		if p := &sh.peers[i]; p.ttl != 0 {
+			p.failed = false
+			p.awaitingSince = 0
+		}
+	}
 }
 
 // retirePrevious stops using the previous configuration once a majority votes under the current

@@ -122,6 +122,16 @@ func TestR37_NoRequestBeforeTheFirstConfigurationIsWritten(t *testing.T) {
 	}
 }
 
+func TestR37_RepliesBeforeTheFirstConfigurationAreNoSilence(t *testing.T) {
+	s := newVersionedClient(t)
+	s.answer("b", Message{Type: MsgKeepAliveAck, Cluster: 1, Directory: 2})
+	s.wait(oneT / 8)
+	s.teach("a", configuration(1, "abc"))
+	if b, c := s.n.isUp(s.n.peer("b")), s.n.isUp(s.n.peer("c")); !b || c {
+		t.Errorf("b, which has replied, is up: %v; c, which is silent, is up: %v", b, c)
+	}
+}
+
 func TestR37_VotesOfAReplacedDirectoryAreForgotten(t *testing.T) {
 	s := newVersionedClient(t, configuration(1, "abc"))
 	s.answer("c", Message{Type: MsgKeepAliveAck, Vote: VoteMajority})
