@@ -3,6 +3,7 @@ package dmutex
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -44,6 +45,26 @@ const (
 // The other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that ended before any
 // member was asked.
 func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error) {
+	return repeatAfterJoining(ctx, n, lock, n.inspectCluster)
+}
+
+// repeatAfterJoining runs an inspection, and repeats it if it has found no quorum while this node
+// joined its cluster. Until then, the members could not answer, so they were not silent.
+func repeatAfterJoining[T any](ctx context.Context, n *Node, lock string, run func(context.Context, string) (T, error)) (T, error) {
+	joined := func() (yes bool) {
+		n.step(func(l *loop) { yes = l.core.Configuration() != nil })
+		return yes
+	}
+	early := !joined()
+	result, err := run(ctx, lock)
+	if early && errors.Is(err, ErrNoQuorum) && joined() && ctx.Err() == nil {
+		return run(ctx, lock)
+	}
+	return result, err
+}
+
+// inspectCluster implements [Node.Inspect].
+func (n *Node) inspectCluster(ctx context.Context, lock string) (status.Cluster, error) {
 	var named status.Lock
 	var namedErr error
 	var wg sync.WaitGroup
@@ -90,6 +111,11 @@ func (n *Node) InspectLock(ctx context.Context, name string) (status.Lock, error
 	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
 		return status.Lock{}, err
 	}
+	return repeatAfterJoining(ctx, n, name, n.inspectLock)
+}
+
+// inspectLock implements [Node.InspectLock].
+func (n *Node) inspectLock(ctx context.Context, name string) (status.Lock, error) {
 	reports, err := n.collect(ctx, name)
 	if err != nil {
 		return status.Lock{}, err

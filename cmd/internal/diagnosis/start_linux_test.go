@@ -74,8 +74,12 @@ func TestStartClaimsNoSilence(t *testing.T) {
 		}
 	}
 	for name, start := range map[string]func(*cluster){
-		"new cluster":           func(c *cluster) { c.start(all...) },
-		"distant members":       distant(func(c *cluster) { c.start(all...) }),
+		"new cluster":     func(c *cluster) { c.start(all...) },
+		"distant members": distant(func(c *cluster) { c.start(all...) }),
+		"distant members, read later": distant(func(c *cluster) {
+			c.start(all...)
+			time.Sleep(1950 * time.Millisecond) // The first inspections end just after the bootstrap.
+		}),
 		"distant crash":         distant(restart(os.Kill, all...)),
 		"distant clean restart": distant(restart(os.Interrupt, all...)),
 		"one after another": func(c *cluster) {
