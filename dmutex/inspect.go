@@ -208,13 +208,14 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 			return n.closedError()
 		}
 	}
+	diagnosis := n.diagnosis(silent)
 	if name != "" {
-		locks[0].Diagnosis = n.diagnosis(silent)
+		locks[0].Diagnosis = diagnosis
 	}
 	if reports.HasQuorum() {
 		return nil
 	}
-	return &NoQuorumError{Lock: name, Missing: silent, Diagnosis: n.diagnosis(silent), Starting: starting, Members: len(reports.Members)}
+	return &NoQuorumError{Lock: name, Missing: silent, Diagnosis: diagnosis, Starting: starting, Members: len(reports.Members)}
 }
 
 // awaitsFirstStart reports whether the named member runs, but has no cluster yet. Such a member

@@ -314,7 +314,8 @@ func TestGiveUpCountsAsOneLossAndReleasesTheLock(t *testing.T) {
 		w.net.SetOffline("n01", true)
 		time.Sleep(2 * time.Second)
 		w.net.SetOffline("n01", false)
-		since, missing, _ := proxyLease{lease}.Renewal()
+		losing := proxyLease{lease}.Renewal()
+		since, missing := time.Duration(losing.Since), losing.Missing
 		if since < time.Second || since > lanTTL || len(missing) != 2 {
 			t.Errorf("Renewal returns %v and %v, want about 2s and two members", since, missing)
 		}

@@ -177,14 +177,15 @@ func (l proxyLease) Deadline() time.Duration {
 }
 
 // Renewal implements proxy.Lease.
-func (l proxyLease) Renewal() (since time.Duration, missing []string, diagnosis string) {
+func (l proxyLease) Renewal() (w status.Waiting) {
 	l.node.step(func(loop *loop) {
 		if r := &l.renewal; r.losing {
-			since = time.Duration(loop.now.Sub(r.at))
-			missing = slices.Clone(r.missing)
+			w.Since = status.Duration(loop.since(r.at))
+			w.Missing = slices.Clone(r.missing)
 		}
 	})
-	return since, missing, l.node.diagnosis(missing)
+	w.Diagnosis = l.node.diagnosis(w.Missing)
+	return w
 }
 
 // StepDown implements proxy.Lease.

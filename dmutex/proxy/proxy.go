@@ -152,9 +152,9 @@ type Lease interface {
 	// now on.
 	Deadline() time.Duration
 
-	// Renewal reports how long ago the members last renewed the lease, which members do not answer,
-	// and the diagnosis for those. It returns zero values unless the lease is about to be lost.
-	Renewal() (since time.Duration, missing []string, diagnosis string)
+	// Renewal returns the zero value unless the lease is about to be lost. Since is then the time
+	// since the members last renewed the lease, and Missing and Diagnosis explain why.
+	Renewal() status.Waiting
 
 	// StepDown returns an operator's latest request to step down, or the zero value. The request
 	// survives a restart of the node.

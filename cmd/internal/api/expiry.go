@@ -267,7 +267,7 @@ func (l *lease) endingAtExpiry(reason client.Reason) proxy.Ending {
 	if l.held == nil || ending.GaveUp {
 		return ending
 	}
-	if unrenewed, _, _ := l.held.Renewal(); unrenewed > 0 {
+	if l.held.Renewal().Since > 0 {
 		ending.Detail = "the caller was gone when the lease was about to expire"
 		ending.GaveUp = true
 	}

@@ -402,8 +402,8 @@ func (l *lease) report() *status.LeaseResponse {
 		response.NowNS = int64(now)
 		response.DeadlineNS = int64(deadline)
 	}
-	if since, missing, diagnosis := l.held.Renewal(); since > 0 {
-		response.Losing = &status.Waiting{Since: status.Duration(since), Missing: missing, Diagnosis: diagnosis}
+	if losing := l.held.Renewal(); losing.Since > 0 {
+		response.Losing = &losing
 	}
 	return response
 }
