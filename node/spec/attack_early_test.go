@@ -44,17 +44,8 @@ var earlyAttacks = []attack{
 		c.restart(Process{1, 1})
 		completeEarly(c)
 	}},
-	{"R66: only a member's current process accepts early", 3, fallingToken, func(c *cluster) {
-		g := Grant{Link{Process{1, 2}, y.Requester}, Exclusive, 0, 1, 1}
-		c.Give(g)
-		c.acceptEarly(g, 1)
-		releaseAfterToken(c)
-		c.restart(g.From)
-		c.evidence[y][1] = Support{Grant: g}
-		completeEarly(c)
-	}},
 	{"R66: an early acceptance does not precede its grant", 3, fallingToken, func(c *cluster) {
-		g := Grant{c.link(1, y), Exclusive, 0, 1, 1}
+		g := Grant{c.link(1, y), Exclusive, 0, 1, 1, 0}
 		c.acceptEarly(g, 1)
 		releaseAfterToken(c)
 		c.Give(g)
@@ -130,7 +121,7 @@ var earlyAttacks = []attack{
 		c.giveEarly(y, 1, 3, 4)
 		c.acquireByMajority(x, VoteMajority, 0, 1, 2)
 		c.commit(x, 2, 0, 1, 2)
-		c.Wait(voteTTL)
+		c.Wait(ttl)
 		c.answer(y, VoteTree, 0, 3, 4)
 		c.begin(y, c.leaseOn(y, of(3, 4), of(0, 3, 4)))
 		c.deliverEarly(y, 1, 3, 4)

@@ -33,6 +33,26 @@ var lockAttacks = []attack{
 		c.EndSession(c.link(1, x), 1)
 		c.acquire(y, 1, 2)
 	}},
+	{"R10: a grant belongs to the current session", 3, twoHolders, func(c *cluster) {
+		c.EndSession(c.link(1, x), 1)
+		c.answer(x, VoteTree, 1)
+		c.give(x, VoteTree, 0)
+		c.EndSession(c.link(1, x), 2)
+		c.evidence[x][1] = Support{Grant{c.link(1, x), Exclusive, 1, 1, 1, 0}, c.evidence[x][1].Renewal, Reply{}}
+		c.Give(c.evidence[x][1].Grant)
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+		c.acquire(y, 1, 2)
+	}},
+	{"R11: a later session does not renew a grant", 3, twoHolders, func(c *cluster) {
+		loseSession(c)
+		c.answer(x, VoteTree, 1)
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+	}},
+	{"R17: only the process that gave a grant renews it", 3, twoHolders, func(c *cluster) {
+		loseSession(c)
+		c.evidence[x][1] = Support{Grant: c.evidence[x][1].Grant, Renewal: c.evidence[x][0].Renewal}
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+	}},
 	{"R11: a grant counts only for the member that gave it", 3, twoHolders, func(c *cluster) {
 		c.give(x, VoteTree, 0)
 		c.evidence[x][1] = c.evidence[x][0]
@@ -48,11 +68,6 @@ var lockAttacks = []attack{
 	{"R12: a grant counts only for the requester that received it", 3, twoHolders, func(c *cluster) {
 		c.acquire(x, 0, 1)
 		c.begin(y, c.leaseOn(x, of(0, 1), of(0, 1)))
-	}},
-	{"R13: the startup wait lasts for one TTL", 3, twoHolders, func(c *cluster) {
-		c.acquire(x, 0, 1)
-		c.Start(Process{1, 2}, c.now)
-		c.acquire(y, 1, 2)
 	}},
 	{"R14: a member changes its vote only after the previous vote has expired", 5, twoHolders, func(c *cluster) {
 		c.give(x, VoteTree, 3, 4)
@@ -149,7 +164,7 @@ var lockAttacks = []attack{
 	}},
 	{"the grant was sent", 3, twoHolders, func(c *cluster) {
 		c.give(x, VoteTree, 0)
-		c.evidence[x][1] = Support{Grant: Grant{c.link(1, x), Exclusive, 0, 1, 1}}
+		c.evidence[x][1] = Support{Grant: Grant{c.link(1, x), Exclusive, 0, 1, 1, 0}}
 		c.answer(x, VoteTree, 1)
 		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
 		c.acquire(y, 1, 2)
@@ -183,18 +198,6 @@ var lockAttacks = []attack{
 		c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
 		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
 	}},
-	{"assumeOwnTTLsAreShorter", 3, twoHolders, func(c *cluster) {
-		if c.waived == "assumeOwnTTLsAreShorter" {
-			c.Shorter = map[Requester]Time{x.Requester: -ttl}
-		}
-		c.give(x, VoteTree, 0, 1)
-		l := c.leaseOn(x, of(0, 1), of(0, 1))
-		l.Deadline += ttl
-		c.begin(x, l)
-		c.Wait(ttl)
-		c.Start(Process{1, 2}, c.now-ttl)
-		c.acquire(y, 1, 2)
-	}},
 	{"R20: only a holder commits a token", 3, fallingToken, func(c *cluster) {
 		overtakeProposal(c)
 		c.give(x, VoteTree, 0, 1)
@@ -223,7 +226,7 @@ var lockAttacks = []attack{
 	{"R27: the accepting members are a majority", 5, fallingToken, func(c *cluster) {
 		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
 		c.commit(y, 2, 0, 1, 2)
-		c.Wait(voteTTL)
+		c.Wait(ttl)
 		holdByVote(c)
 		c.propose(x, 1, 3, 4)
 		c.deliverWith(x, 1, of(3, 4), of(3, 4), c.lease[x])
@@ -250,7 +253,17 @@ var shareAttacks = []attack{
 	}},
 }
 
-var attacks = slices.Concat(lockAttacks, shareAttacks, versionAttacks, earlyAttacks)
+var attacks = slices.Concat(lockAttacks, shareAttacks, ownTTLAttacks, restartAttacks, versionAttacks, earlyAttacks)
+
+// loseSession lets the grant of member 1 to x end with its session. Then y acquires the lock, and x
+// gets the grant of member 0.
+func loseSession(c *cluster) {
+	c.give(x, VoteTree, 1)
+	c.Wait(ttl)
+	c.EndSession(c.link(1, x), 1)
+	c.acquire(y, 1, 2)
+	c.give(x, VoteTree, 0)
+}
 
 // holdBySingleGrant lets y begin a lease beside that of x, with one grant and one further vote.
 func holdBySingleGrant(c *cluster) {

@@ -21,6 +21,7 @@ var (
 type cluster struct {
 	*Lock
 	evidence map[Owner]map[Member]Support
+	ownTTL   map[Owner]Time
 	voters   []Quorum // The voters of each version.
 	number   int      // The latest grant number.
 	tokens   []Token  // The committed tokens, in the order of their commits.
@@ -33,6 +34,7 @@ func newCluster(t *testing.T, size int) *cluster {
 	t.Helper()
 	c := &cluster{
 		evidence: map[Owner]map[Member]Support{x: {}, y: {}, readerX: {}, readerY: {}},
+		ownTTL:   map[Owner]Time{},
 		voters:   []Quorum{1<<size - 1},
 	}
 	c.Lock = New(Settings{
@@ -89,10 +91,10 @@ func (c *cluster) answer(r Owner, v Vote, members ...Member) {
 func (c *cluster) give(r Owner, v Vote, members ...Member) {
 	for _, m := range members {
 		c.number++
-		g := Grant{c.link(m, r), r.Share, c.session[c.link(m, r)], 1, c.number}
-		c.Give(g)
+		g := Grant{c.link(m, r), r.Share, c.session[c.link(m, r)], 1, c.number, c.ownTTL[r]}
 		c.evidence[r][m] = Support{Grant: g}
 		c.answer(r, v, m)
+		c.Give(g)
 	}
 }
 

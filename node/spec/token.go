@@ -99,7 +99,6 @@ func (s *Lock) AcceptEarly(g Grant, t Token) {
 		s.rule("R42: a member repeats no early acceptance that its configuration's mark covers",
 			t > s.versionMark[s.named[m]])
 	s.require("R66: an early acceptance does not precede its grant", s.grants[g])
-	s.require("R66: only a member's current process accepts early", s.running[m] == g.From.Incarnation)
 	s.require("R66: only a settled member accepts early", s.IsSettled(m))
 	s.require("R66: an early proposal is above the high-water mark, or has set it", t > s.mark[m] || again)
 	s.require("R66: an early proposal is not above the written ceiling", t <= s.ceiling[m])
