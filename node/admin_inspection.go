@@ -147,7 +147,7 @@ func (n *Node) report(lock, after string) *Report {
 	}
 	if n.starting {
 		r.Vote = VoteNone
-		r.StartupWaitLeft = max(0, n.startup.at.Sub(n.now))
+		r.StartupWaitLeft = n.startupWaitLeft()
 	}
 	size := 0
 	for _, name := range n.namesToReport(lock, after) {

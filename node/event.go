@@ -150,6 +150,9 @@ const (
 	// EndExpired means that the member heard nothing from the requester for a lease TTL plus the
 	// clock drift (R10).
 	EndExpired EndReason = "session_expired"
+	// EndTimedOut means that the requester was silent for the request's own TTL plus the clock
+	// drift (R72).
+	EndTimedOut EndReason = "ttl_expired"
 	// EndShutdown means that the requester shut down.
 	EndShutdown EndReason = "shutdown"
 )
@@ -184,6 +187,9 @@ type WaitInfo struct {
 	// Starting lists the members that respond but have just started and must not grant locks yet,
 	// in sorted order.
 	Starting []string
+	// StartupWait is the time until enough of those members may grant locks. It is zero if the call
+	// does not wait for them, or if they are too few.
+	StartupWait Duration
 	// Promoted reports that an operator has chosen the call as the next holder (R69).
 	Promoted bool
 	// Mismatched lists the members with incompatible settings, in sorted order.

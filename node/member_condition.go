@@ -18,6 +18,8 @@ type Condition struct {
 	JobsFull       bool   // The member also refuses jobs under new names.
 	ValuesLow      bool   // At most a quarter of the room for values is left.
 
+	StartupWait Duration // The rest of the startup wait (R13).
+
 	RefusesConnections bool // The member has recently had no room for a connection.
 }
 
@@ -35,12 +37,13 @@ func (n *Node) SetConnections(c Connections) { n.connections = c }
 type reportedCondition struct {
 	Condition
 	until   Instant // When the report becomes outdated.
+	readyAt Instant // When the startup wait of the member ends.
 	version uint64  // The version that the member named in that message.
 }
 
 // noteCondition records the Condition in a message from a member.
 func (sh *shared) noteCondition(p *peer, m *Message) {
-	p.reported = reportedCondition{m.Condition, sh.now.Add(sh.timing.ttl), m.Version}
+	p.reported = reportedCondition{m.Condition, sh.now.Add(sh.timing.ttl), sh.now.Add(min(m.Condition.StartupWait, maxStartupWait)), m.Version}
 }
 
 // SetDiskError sets the DiskError of this node's [Condition]. The text must be printable, and must
@@ -64,6 +67,7 @@ func (mb *member) condition() Condition {
 		JobsFull:       mb.valueMachine.Full(value.SpaceJob),
 		ValuesLow:      values >= limits.Values-limits.Values/4,
 
+		StartupWait:        mb.startupWaitLeft(),
 		RefusesConnections: mb.connections.Refusing,
 	}
 }

@@ -59,7 +59,7 @@ func (mb *member) handleRequest(s *session, m *Message) {
 	case mb.closed:
 		mb.notReady(s, m, ReasonShuttingDown)
 		return
-	case mb.starting: // R13
+	case mb.starting && !mb.acceptsInStartupWait(s, m): // R13
 		mb.notReady(s, m, ReasonStarting)
 		return
 	}
@@ -119,7 +119,7 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 	q := mb.freeRequests.get()
 	*q = queuedRequest{
 		session: s, lock: l, name: m.Lock, shared: m.Lock != l.name, id: m.ID.Counter, time: m.RequestTime,
-		holding: m.Holding, early: m.Token, info: m.callerInfo(), queuedAt: mb.now,
+		holding: m.Holding, early: m.Token, ttl: m.RequestTTL, info: m.callerInfo(), queuedAt: mb.now,
 	}
 	mb.addRequest(q)
 	mb.insert(l, q) // R2
@@ -244,6 +244,7 @@ func (mb *member) grant(l *lockState, q *queuedRequest) {
 	mb.grantNumber++
 	q.grantState = grantState{number: mb.grantNumber, since: mb.now, holds: q.holding}
 	l.grants = append(l.grants, q)
+	mb.watchSilence(q)
 	mb.sendGrant(q, mb.acceptEarly(q))
 	if mb.observing {
 		mb.emit(Event{Type: EventGranted, Peer: q.session.key.name, Lock: q.name, ID: q.requestID()})
@@ -474,9 +475,10 @@ func (mb *member) endQueued(q *queuedRequest, end EndReason) {
 	mb.notifyFront(l)
 }
 
-// observeEnd emits EventEnded for a request or a grant that is about to end.
+// observeEnd emits EventEnded for a request or a grant that is about to end. It reports a timeout
+// even if tracing is off, because no message reveals it.
 func (mb *member) observeEnd(q *queuedRequest, end EndReason) {
-	if mb.observing {
+	if mb.observing || end == EndTimedOut {
 		mb.emit(Event{
 			Type: EventEnded, Peer: q.session.key.name, Lock: q.name, ID: q.requestID(), End: end,
 			WasGranted: q.isGranted(),

@@ -79,8 +79,9 @@ type timedOutLease struct {
 	lock   string
 	holder WaitReport
 	token  uint64
+	ownTTL bool    // The request has its own TTL, so the votes for it may outlast its grants (R72).
 	began  Instant // When the lease began.
-	at     Instant // When the latest session of the holder timed out.
+	at     Instant // When the request, or a later session of the holder, timed out.
 
 	askUntil Instant    // When this member stops asking the others. It is zero once it has stopped.
 	asked    Instant    // When the current round began.
@@ -184,12 +185,12 @@ func (hl *holderLog) sessionTimedOut(s *session) {
 			lease.at = hl.now
 		}
 	}
-	var leases []*queuedRequest
-	for _, name := range sortedKeys(s.requests) {
-		if q := s.requests[name]; q.announcement.Long {
-			leases = append(leases, q)
-		}
-	}
+	hl.requestsTimedOut(s.allRequests())
+}
+
+// requestsTimedOut is like sessionTimedOut, for some requests of a session (R72).
+func (hl *holderLog) requestsTimedOut(requests []*queuedRequest) {
+	leases := slices.DeleteFunc(slices.Clone(requests), func(q *queuedRequest) bool { return !q.announcement.Long })
 	// The oldest leases come first, in case there is no room for all.
 	slices.SortStableFunc(leases, func(a, b *queuedRequest) int { return cmp.Compare(a.leaseBegan, b.leaseBegan) })
 	for _, q := range leases {
@@ -206,7 +207,7 @@ func (hl *holderLog) remember(q *queuedRequest) {
 	}
 	lease := &timedOutLease{
 		lock: q.name, holder: hl.member.waitReport(q, q.leaseBegan), token: q.announcement.Token, began: q.leaseBegan,
-		at: hl.now, askUntil: hl.now.Add(hl.timing.expiryInquiry),
+		at: hl.now, askUntil: hl.now.Add(hl.timing.expiryInquiry), ownTTL: q.ttl != 0,
 	}
 	hl.timedOut = append(hl.timedOut, lease)
 	hl.timers.set(lease, hl.now)
@@ -263,7 +264,10 @@ func (hl *holderLog) ask(lease *timedOutLease) {
 // has been silent since.
 func (hl *holderLog) handleTimeout(m *Message) {
 	lease := hl.find(m.Holder, m.ID)
-	if lease == nil || hl.member.sessions[lease.session()] != nil || hl.changing() {
+	if lease == nil || hl.changing() {
+		return
+	}
+	if s := hl.member.sessions[lease.session()]; s != nil && s.lastHeard >= lease.at {
 		return
 	}
 	hl.send(&Message{
@@ -274,7 +278,8 @@ func (hl *holderLog) handleTimeout(m *Message) {
 
 // handleTimeoutReply reports a lease as expired once a majority had no session with its holder at
 // the start of one round. A holder needs valid replies from a majority (R19, R34), and a reply
-// expires before its session does (R10).
+// expires before its session does (R10). A lease with its own TTL can outlast a majority's grants
+// by their votes, but not a tree quorum's.
 func (hl *holderLog) handleTimeoutReply(m *Message) {
 	lease := hl.find(m.Holder, m.ID)
 	if lease == nil || lease.askUntil == 0 || m.Round != uint64(lease.asked) {
@@ -285,7 +290,8 @@ func (hl *holderLog) handleTimeoutReply(m *Message) {
 		return
 	}
 	lease.without = lease.without.With(hl.peer(m.From).id)
-	if hl.hasQuorum(lease.without) {
+	mayHoldByVotes := lease.ownTTL && !hl.tree(hl.latest(), lease.lock).Contains(lease.without)
+	if hl.hasQuorum(lease.without) && !mayHoldByVotes {
 		lease.expired = true
 		hl.conclude(lease, EventLeaseEnded, Outcome{Reason: string(LossExpired), Detail: lease.holder.Node + " stopped answering"})
 	}

@@ -15,6 +15,7 @@ type queuedRequest struct {
 	time     Timestamp // The timestamp that orders the request.
 	holding  bool      // The requester holds the lock and wants an additional grant.
 	early    uint64    // The early proposal of a fencing token, or zero (R66).
+	ttl      Duration  // The request's own TTL, or zero (R72).
 	info     callerInfo
 	queuedAt Instant // When the request arrived.
 	ahead    int     // The position that the latest Queued reported.
@@ -108,5 +109,5 @@ func (mb *member) nextLive(l *lockState) int { return slices.IndexFunc(l.queue, 
 // a dead node would block the lock until that node's session times out. Waiters near the front send
 // frequent KeepAlives, so a short silence is enough for suspicion.
 func (mb *member) isLive(q *queuedRequest) bool {
-	return !q.session.disconnected && mb.now < q.session.lastHeard.Add(mb.timing.retry+mb.timing.replyTimeout)
+	return !q.session.disconnected && mb.now < q.session.lastHeard.Add(min(mb.timing.suspicion, mb.timeoutOf(q)))
 }

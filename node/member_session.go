@@ -18,7 +18,8 @@ type session struct {
 	key sessionKey
 	// The session number, which rises with each new session.
 	number uint64
-	ttl    Duration // The requester's own TTL, or the member's if it has none (R72).
+	// No grant of the session ends after a shorter silence than this (R10, R72).
+	timeout Duration
 	// The latest send time received, on the requester's clock.
 	sent Instant
 	// When the value in sent was received, on the member's clock.
@@ -184,9 +185,9 @@ func (st *sessionTable) removeRequest(q *queuedRequest) {
 }
 
 // openSession adds a session and starts its timeout.
-func (st *sessionTable) openSession(key sessionKey, number uint64, ttl Duration, lastHeard Instant) *session {
+func (st *sessionTable) openSession(key sessionKey, number uint64, lastHeard Instant) *session {
 	s := &session{
-		key: key, number: number, ttl: cmp.Or(ttl, st.timing.ttl), lastHeard: lastHeard, openedAt: lastHeard,
+		key: key, number: number, timeout: st.timing.sessionTimeout, lastHeard: lastHeard, openedAt: lastHeard,
 		requests: make(map[string]*queuedRequest), client: st.peer(key.name) == nil,
 	}
 	st.sessions[key] = s
@@ -194,7 +195,7 @@ func (st *sessionTable) openSession(key sessionKey, number uint64, ttl Duration,
 	if s.client {
 		st.clients++
 	}
-	st.timers.set(s, lastHeard.Add(st.timeoutOf(s)))
+	st.timers.set(s, lastHeard.Add(s.timeout))
 	return s
 }
 
@@ -306,16 +307,17 @@ func (mb *member) findOrOpenSession(m *Message) *session {
 		return nil
 	}
 	mb.sessionNumber++
-	return mb.openSession(key, mb.sessionNumber, m.TTL, mb.now)
+	return mb.openSession(key, mb.sessionNumber, mb.now)
 }
 
-// checkSession ends a session that has timed out (R10). Messages do not reset the session's timer,
-// so the timer is rescheduled here if the requester has been heard in the meantime.
+// checkSession ends a session or the grants that have timed out (R10, R72). Messages do not reset
+// the session's timer, so the timer is rescheduled here if the requester has been heard since.
 func (mb *member) checkSession(s *session) {
 	if !s.goodbye {
-		if until := s.lastHeard.Add(mb.timeoutOf(s)); until > mb.now {
+		if mb.now < s.lastHeard.Add(mb.timing.sessionTimeout) {
 			s.rotateEnded(mb)
-			mb.timers.set(s, until)
+			mb.endSilentGrants(s)
+			mb.timers.set(s, s.lastHeard.Add(s.timeout))
 			return
 		}
 		mb.holderLog.sessionTimedOut(s)
@@ -327,11 +329,19 @@ func (mb *member) checkSession(s *session) {
 // endSession ends all grants and requests of a session, and stops counting its requester as one
 // that needs the majority fallback.
 func (mb *member) endSession(s *session, end EndReason) {
-	// A session can have several requests for one lock. All of them end before any waiter is
-	// granted or notified, so that nothing is sent in the session that is ending.
-	names := sortedKeys(s.requests)
-	for _, name := range names {
-		q := s.requests[name]
+	mb.endRequests(s.allRequests(), end)
+	s.ended = [2]map[string]uint64{}
+	mb.watchTable.endWatches(s)
+	s.unchecked = nil
+	mb.setVoteRequest(s, false)
+}
+
+// endRequests ends requests of one session, which must be sorted by name. Several of them may be for
+// one lock. All end before any waiter is granted or notified, so that nothing is sent about them.
+func (mb *member) endRequests(requests []*queuedRequest, end EndReason) {
+	var names []string
+	for _, q := range requests {
+		names = append(names, q.name)
 		mb.observeEnd(q, end)
 		mb.remove(q)
 	}
@@ -341,10 +351,6 @@ func (mb *member) endSession(s *session, end EndReason) {
 			mb.notifyFront(l)
 		}
 	}
-	s.ended = [2]map[string]uint64{}
-	mb.watchTable.endWatches(s)
-	s.unchecked = nil
-	mb.setVoteRequest(s, false)
 }
 
 // locksOf replaces the sorted names of requests by those of their locks. It lists a lock only once,
@@ -358,6 +364,11 @@ func locksOf(names []string) []string {
 
 // grants returns the granted requests of a session, sorted by name.
 func (s *session) grants() []*queuedRequest { return s.requestsWhere((*queuedRequest).isGranted) }
+
+// allRequests returns the granted and waiting requests of a session, sorted by name.
+func (s *session) allRequests() []*queuedRequest {
+	return s.requestsWhere(func(*queuedRequest) bool { return true })
+}
 
 // requestsWhere returns the selected requests of a session, sorted by name.
 func (s *session) requestsWhere(selected func(*queuedRequest) bool) []*queuedRequest {
@@ -382,7 +393,7 @@ func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
 		Sent: mb.now, Wall: mb.wallTime(mb.now), AcceptsTokens: mb.highWater.acceptsTokens(),
 		HighWater: mb.highWater.highest, Condition: mb.condition(),
 	})
-	if latest {
+	if latest && !mb.starting {
 		mb.findEnded(s, m.Requests)
 	}
 }

@@ -307,8 +307,8 @@ func TestR13_StandaloneSkipsTheWaitAndServesNobody(t *testing.T) {
 	}
 }
 
-// A member casts a different vote only T/3(1+d) after its last reply with the previous vote. In
-// between it casts no vote, or the previous one if the vote request is withdrawn.
+// A member casts a different vote only when the previous one has expired. In between it casts no
+// vote, or the previous one if the vote request is withdrawn.
 func TestR14_NoOtherVoteBeforeTheSilence(t *testing.T) {
 	s := newMember(t, nil)
 	vote := func(name string, want bool) Vote {
@@ -338,7 +338,9 @@ func TestR14_NoOtherVoteBeforeTheSilence(t *testing.T) {
 	expect("after the silence", vote("x", true), VoteMajority)
 	expect("still", vote("x", true), VoteMajority)
 	expect("back", vote("x", false), VoteNone)
-	s.wait(silence)
+	s.wait(s.n.timing.sessionTimeout - 1)
+	expect("back one nanosecond early", vote("x", false), VoteNone)
+	s.wait(1)
 	expect("back after the silence", vote("x", false), VoteTree)
 }
 

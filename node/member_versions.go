@@ -23,12 +23,13 @@ func (mb *member) nameLatestVersion() {
 	if mb.named == version {
 		return
 	}
-	until := mb.votedAt.Add(mb.timing.voteGap)
+	until := mb.voteExpiry()
 	if mb.voted == VoteTree && mb.now < until {
 		mb.timers.set(&mb.settling, until)
 		return
 	}
 	mb.named = version
+	mb.allowsReclaims = false // R13
 	mb.isVoter = mb.membership.IsVoter()
 	if version > 1 && mb.membership.CanVote() { // No reply counts under a version before the first.
 		mb.settledAt = mb.now.Add(mb.timing.sessionTimeout)

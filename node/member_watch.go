@@ -53,7 +53,7 @@ func (wt *watchTable) handleWatch(m *Message) {
 		wt.replyBusy(m)
 		return
 	}
-	s.limits.watch.add(wt.now, min(s.ttl, Second)/(4*MaxWatches))
+	s.limits.watch.add(wt.now, min(wt.timing.ttl, Second)/(4*MaxWatches))
 	w := wt.watched[m.Lock]
 	report := wt.report(m.Lock)
 	if w == nil {

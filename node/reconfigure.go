@@ -144,12 +144,25 @@ func (sh *shared) admits(p, namesake *peer, m *Message) bool {
 	otherDirectory := p == nil && namesake != nil && c.members.Has(namesake.id)
 	periodic := m.Type == MsgKeepAlive || m.isProbe()
 	differs := otherCluster || otherDirectory || m.Version != c.Version
-	if periodic && differs {
+	if periodic && differs && sh.mayInform(namesake) {
 		sh.membership.Inform(m.header())
 	}
 	// A node without a configuration admits requests of any cluster, but only to refuse them.
 	foreign := otherCluster && c.Committed()
 	return !otherDirectory && !foreign
+}
+
+// mayInform limits the Hellos that the KeepAlives of a member cause, because a request with its own
+// TTL can make those KeepAlives frequent (R72). The argument is nil for any other node.
+func (sh *shared) mayInform(p *peer) bool {
+	if p == nil {
+		return true
+	}
+	if sh.now < p.nextInform {
+		return false
+	}
+	p.nextInform = sh.now.Add(sh.timing.keepAliveHolding)
+	return true
 }
 
 // noteVersion records the version that a member's reply names. If that version is unknown, the node

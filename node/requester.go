@@ -72,6 +72,11 @@ type request struct {
 	targets   quorum.Set // The members whose grants are wanted now.
 	blocked   quorum.Set // The members whose grant belongs to a node that may be dead.
 
+	// These fields describe the request's own TTL (R72), which never changes under one ID.
+	ttl       Duration // It is zero if the request has the members' TTL.
+	ownTiming *timing  // It is nil in that case.
+	ttlSince  Instant  // When the KeepAlives began to follow that TTL.
+
 	yields map[string]progress // The grants that were yielded to removed members, by name (R18).
 
 	wantsVotes    bool         // The request needs the majority fallback (R33).
@@ -118,6 +123,7 @@ type progress struct {
 	number    uint64      // The grant number, or zero if there is no grant.
 	inc       Incarnation // The incarnation that gave the grant.
 	session   uint64      // The session in which the grant was given.
+	until     Instant     // When the grant expires by the request's own TTL (R72).
 	highWater uint64      // The lock's highest fencing token, as the Grant reported it.
 	// The version under which the member accepted the early proposal with this grant, or zero.
 	acceptedEarly uint64
@@ -204,6 +210,9 @@ func (rq *requester) newRequest(l *localLock) {
 		time: rq.nextTimestamp(rq.now), id: RequestID{rq.inc, rq.counter}, index: len(rq.requests),
 	}
 	l.req = r
+	if len(l.queue) > 0 {
+		rq.setTTL(r, l.queue[0].ttl)
+	}
 	if len(l.queue) > 0 && l.queue[0].token && !l.queue[0].isTurn() {
 		r.early = rq.tokens.earlyProposal(r.time)
 	}
@@ -232,6 +241,7 @@ func (rq *requester) endRequest(r *request) {
 	}
 	rq.timers.stop(r)
 	rq.setTally(r, tally{})
+	rq.setTTL(r, 0)
 	r.marked = false
 	r.postponed = false
 	rq.heartbeat.endVoteRequest(r)

@@ -10,12 +10,17 @@ import (
 // any longer, selects the members to contact, sends the Requests that are due, and starts the lease
 // once the grants suffice.
 func (rq *requester) workWaiting(r *request) {
-	up := rq.upSet()
+	up := rq.upFor(r)
 	ahead := rq.membersAhead()
 	rq.checkQuorum(r, up, ahead)
 	rq.callers.failExpiredCalls(r)
 	if len(r.local.queue) == 0 { // No caller wants the lock any more.
 		rq.endRequest(r)
+		return
+	}
+	if !r.servesNextCaller() { // R72: the request keeps its place, but needs a new ID.
+		rq.withdraw(r)
+		rq.setTTL(r, r.local.queue[0].ttl)
 		return
 	}
 	rq.followPromotion(r)
@@ -56,7 +61,7 @@ func (sh *shared) mayRequest() bool {
 // The members in ahead do not count, because they grant only under a version that this node has not
 // written. While there is such a member, or one that is stuck, the withdrawal is not delayed (R43).
 func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
-	enough := rq.canHold(r, up.Minus(ahead))
+	enough := rq.hasQuorum(up.Minus(ahead))
 	switch {
 	case !enough && rq.anyMismatch():
 		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29
@@ -64,7 +69,7 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 		r.noQuorumSince = 0
 	default:
 		r.noQuorumSince = cmp.Or(r.noQuorumSince, rq.now)
-		due := rq.now >= r.noQuorumSince.Add(rq.timing.withdraw) || !ahead.Empty() || rq.anyStuck()
+		due := rq.now >= r.noQuorumSince.Add(rq.timingOf(r).withdraw) || !ahead.Empty() || rq.anyStuck()
 		if r.state == requestWaiting && due {
 			rq.withdrawForQuorum(r)
 		}
@@ -78,6 +83,8 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 	}
 	if enough {
 		rq.reissue(r)
+	} else {
+		rq.preferLongerTTL(r)
 	}
 }
 
@@ -96,20 +103,6 @@ func (rq *requester) withdrawForQuorum(r *request) {
 		}
 	}
 	r.lackedQuorum = true
-}
-
-// canHold reports whether the grants of the given members would let a request hold its lock (R23).
-// Without a tree quorum, that takes their votes too, which expire sooner than grants (R34).
-func (rq *requester) canHold(r *request, up quorum.Set) bool {
-	if l := rq.latest(); rq.treeOf(r, l).Contains(l.ranks(up)) {
-		return rq.hasQuorum(up)
-	}
-	for i := range up.All() {
-		if !rq.answeredWithin(&rq.peers[i], rq.timing.voteValidity) {
-			up = up.Without(i)
-		}
-	}
-	return rq.hasQuorum(up)
 }
 
 // reissue restarts a withdrawn request. The request gets a new ID, so that no late grant for the
@@ -242,6 +235,7 @@ func (rq *requester) sendRequests(r *request) {
 			Type: MsgRequest, Lock: r.local.name, ID: r.id, RequestTime: r.time,
 			Holding: r.state == requestHolding, Since: r.heldFor(rq.now), Token: r.early,
 			Announcement: pr.sentAnnouncement, Outcome: r.outcome,
+			RequestTTL: r.ttl, Reclaims: rq.reclaimedVersion(r, i),
 		}))
 	}
 }
@@ -249,9 +243,10 @@ func (rq *requester) sendRequests(r *request) {
 // scheduleWaiter sets the timer of a waiting request to its next retry, withdrawal or TryLock
 // deadline.
 func (rq *requester) scheduleWaiter(r *request) {
-	next := rq.nextRetry(r, rq.now.Add(rq.timing.retry))
+	tm := rq.timingOf(r)
+	next := rq.nextRetry(r, rq.now.Add(tm.retry))
 	if r.noQuorumSince != 0 && r.state == requestWaiting {
-		next = min(next, r.noQuorumSince.Add(rq.timing.withdraw))
+		next = min(next, r.noQuorumSince.Add(tm.withdraw))
 	}
 	for _, c := range r.local.queue {
 		if !c.try {

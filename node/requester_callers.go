@@ -20,6 +20,9 @@ type CallOptions struct {
 	// LongHold requests grants from a majority at once (R65), and from all members as soon as the
 	// lock is held. The lease then survives the failure of a member even right after it begins.
 	LongHold bool
+	// TTL is the lease's own TTL, from 1 ms to 300 s (R72). Zero means that of the members, which is
+	// also the upper limit of its effect. A TTL implies LongHold.
+	TTL Duration
 	// Token announces a call of [Node.RequestToken]. The fencing token then usually arrives with
 	// the grants of a majority, without a round trip of its own (R66). It has no effect with Shared.
 	Token bool
@@ -45,7 +48,8 @@ type caller struct {
 	tryUntil  Instant // When a TryLock fails at the latest, or zero if not computed yet.
 	busyAt    Instant // When a TryLock fails because another node holds the lock, or zero.
 	longHold  bool
-	token     bool // The caller has announced that it will request a fencing token.
+	ttl       Duration // The value of CallOptions.TTL.
+	token     bool     // The caller has announced that it will request a fencing token.
 	watch     bool
 	resumable bool // The call is saved across a clean restart of this node.
 	// The call was restored after a restart, and its owner has not reconnected yet.
@@ -118,8 +122,8 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 	}
 	c := &caller{
 		id: call, info: callerInfo{opt.Label, opt.Host, max(0, opt.PID), opt.Limit}, try: opt.Try,
-		longHold: opt.LongHold, token: opt.Token && !opt.Shared, watch: opt.Watch, resumable: opt.Resumable,
-		calledAt: rq.now,
+		longHold: opt.LongHold || opt.TTL != 0, token: opt.Token && !opt.Shared, watch: opt.Watch, resumable: opt.Resumable,
+		calledAt: rq.now, ttl: opt.TTL,
 	}
 	if opt.Limit > 1 {
 		rq.semaphores.start(lock, c)
@@ -241,13 +245,13 @@ const maxHandoffs = 8
 // periodic Validate.
 func (rq *requester) passOn(l *localLock) {
 	r := l.req
-	handoffsEnd := max(r.heldSince, r.contendedAt).Add(rq.timing.handoff)
+	handoffsEnd := max(r.heldSince, r.contendedAt).Add(rq.timingOf(r).handoff)
 	withinBounds := r.handoffs < maxHandoffs && rq.now < handoffsEnd
 	// R59: a later call would keep the turn from earlier calls while it waits behind exclusive
 	// callers.
 	mayPass := withinBounds && l.parsed.Role != RoleQueue
 	mayHandOff := !r.contended() || mayPass
-	if len(l.queue) > 0 && mayHandOff {
+	if len(l.queue) > 0 && mayHandOff && r.servesNextCaller() { // R72
 		r.handoffs++
 		rq.callers.startLease(l)
 		return
@@ -318,18 +322,19 @@ func (ct *callTable) startLease(l *localLock) {
 // until the lease expires.
 func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	c := r.local.lease
-	if r.contended() && until < ct.now.Add(ct.timing.voteMargin) && ct.validity.countsLastVote(r) {
+	tm := ct.timingOf(r)
+	if r.contended() && until < ct.now.Add(tm.voteMargin) && ct.validity.countsLastVote(r) {
 		return false
 	}
-	replyTimeout := ct.timing.replyTimeoutFor(ct.maxRoundTrip(up))
+	replyTimeout := tm.replyTimeoutFor(ct.maxRoundTrip(up))
 	if ct.changing() && !ct.validity.holdsByTree(r, up) && !ct.outlastsVersionSwitch(until, replyTimeout) {
 		return false
 	}
-	margin := max(replyTimeout, ct.timing.minMargin)
+	margin := max(replyTimeout, tm.minMargin)
 	if c.longHold || ct.changing() {
-		margin = ct.timing.majorityMargin
+		margin = tm.majorityMargin
 	}
-	return until >= ct.now.Add(margin) || ct.now >= c.since.Add(ct.timing.notifyBy)
+	return until >= ct.now.Add(margin) || ct.now >= c.since.Add(tm.notifyBy)
 }
 
 // awaitRenewal makes the next KeepAliveAck wake the request of a caller that awaits its
@@ -483,14 +488,15 @@ func (ct *callTable) failureReason(r *request) FailureReason {
 
 // waitInfo summarizes what the members have reported about a lock that local callers wait for.
 func (ct *callTable) waitInfo(l *localLock) WaitInfo {
-	var info WaitInfo
+	info := WaitInfo{StartupWait: ct.untilQuorumStarts()}
+	up := ct.upFor(l.req)
 	for i := range ct.peers {
 		p := &ct.peers[i]
 		switch {
 		case p.client: // The node is no longer a member.
 		case ct.isStarting(p):
 			info.Starting = append(info.Starting, p.name)
-		case ct.isUp(p):
+		case up.Has(i):
 		case ct.now < p.busyUntil:
 			info.Busy = append(info.Busy, p.name)
 		default:
@@ -590,11 +596,11 @@ func (ct *callTable) reportOtherLimit(c *caller, name string, id RequestID, info
 	}
 }
 
-// sameWaitInfo compares all fields except Since, which changes continuously.
+// sameWaitInfo compares all fields except for the values of the times, which change continuously.
 func sameWaitInfo(a, b *WaitInfo) bool {
 	return a.Queued == b.Queued && a.Owner == b.Owner && a.OwnerHolds == b.OwnerHolds &&
 		a.OwnerShares == b.OwnerShares && a.Label == b.Label && a.PID == b.PID && a.Limit == b.Limit &&
-		a.Host == b.Host && a.Ahead == b.Ahead && a.Promoted == b.Promoted &&
+		a.Host == b.Host && a.Ahead == b.Ahead && a.Promoted == b.Promoted && (a.StartupWait == 0) == (b.StartupWait == 0) &&
 		slices.Equal(a.Unreachable, b.Unreachable) && slices.Equal(a.Starting, b.Starting) &&
 		slices.Equal(a.Mismatched, b.Mismatched) && slices.Equal(a.Busy, b.Busy)
 }

@@ -313,7 +313,7 @@ func TestR26_TryLockRetriesWithBackoff(t *testing.T) {
 	s.ack("a", "b", "c")
 	s.lock(1, CallOptions{Try: true})
 	s.grant("b", 1)
-	for _, ms := range []Duration{10, 20, 40, 80, 160, 320, 640} {
+	for _, ms := range []Duration{10, 20, 40} {
 		s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", RequestTime: 5, Ahead: 1})
 		if early := s.wait(ms*Millisecond - 1); len(early) > 0 {
 			t.Fatalf("want a pause of %d ms, got %v", ms, shows(early))

@@ -123,3 +123,26 @@ func (sh *shared) isStarting(p *peer) bool {
 	failed := p.failed && sh.latest().Committed()
 	return p.starting && !failed && !sh.suspected(p)
 }
+
+// untilQuorumStarts returns the time until so many members have ended their startup waits that a
+// quorum is up. It returns zero if a quorum is up already, or if too few members are starting.
+func (sh *shared) untilQuorumStarts() Duration {
+	ready := sh.upSet()
+	var wait Duration
+	for !sh.hasQuorum(ready) {
+		var next *peer
+		for i := range sh.peers {
+			p := &sh.peers[i]
+			earlier := next == nil || p.reported.readyAt < next.reported.readyAt
+			if !ready.Has(i) && sh.isStarting(p) && earlier {
+				next = p
+			}
+		}
+		if next == nil {
+			return 0
+		}
+		ready = ready.With(next.id)
+		wait = max(0, next.reported.readyAt.Sub(sh.now))
+	}
+	return wait
+}

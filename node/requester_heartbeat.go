@@ -14,7 +14,7 @@ type heartbeat struct {
 	lastKeepAlive Instant // When KeepAlives were last sent or skipped.
 	activeUntil   Instant // Until this time, the node expects another request (R53).
 	votesWanted   int     // The number of requests that need the majority fallback.
-	treeLostAt    Instant // When a request last found no tree quorum among the members that are up.
+	lingerUntil   Instant // Until when the majority fallback is requested on behalf of past requests.
 	askedMajority bool    // The latest KeepAlives asked for the majority fallback.
 }
 
@@ -22,7 +22,7 @@ type heartbeat struct {
 func (rq *requester) startRequester() {
 	rq.stayAwake()
 	rq.heartbeat.sendKeepAlives()
-	rq.timers.set(&rq.peerTimer, rq.now.Add(rq.timing.keepAliveIdle))
+	rq.timers.set(&rq.peerTimer, rq.now.Add(rq.pacedTiming.keepAliveIdle))
 }
 
 // checkPeers sends the KeepAlives that are due and detects members whose replies are overdue.
@@ -34,7 +34,8 @@ func (rq *requester) checkPeers() {
 	if rq.now >= rq.heartbeat.lastKeepAlive.Add(every) {
 		rq.heartbeat.sendOrSkipKeepAlives() // R71
 	}
-	next := rq.heartbeat.lastKeepAlive.Add(every)
+	// The timer also drives the retries for values and for the membership, which follow the pace.
+	next := min(rq.heartbeat.lastKeepAlive.Add(every), rq.now.Add(rq.heartbeat.intervalFor(&rq.pacedTiming)))
 	for i := range rq.peers {
 		p := &rq.peers[i]
 		if p.mismatch && rq.now >= p.mismatchAt.Add(2*rq.timing.ttl) {
@@ -50,30 +51,41 @@ func (rq *requester) checkPeers() {
 	rq.timers.setEarlier(&rq.peerTimer, next)
 }
 
-// interval returns the time between KeepAlives. It is shorter while this node holds a lock or may
-// hold one soon, so that a partition finds the lease with most of its validity left.
+// interval returns the time between KeepAlives. It follows the shortest TTL of a request (R72).
+// While members are missing, it follows the pace, so that their return is noticed soon (R53).
 func (hb *heartbeat) interval() Duration {
+	tm := hb.table.shortestTiming()
+	if tm.ttl > tm.pace && hb.missesMembers() {
+		tm = &hb.pacedTiming
+	}
+	return hb.intervalFor(tm)
+}
+
+// missesMembers reports whether a request lacks a tree quorum, or this node lacks any quorum.
+func (hb *heartbeat) missesMembers() bool { return hb.votesWanted > 0 || !hb.hasQuorum(hb.upSet()) }
+
+// intervalFor returns the time between KeepAlives under one TTL. It is shorter while this node holds
+// a lock or may hold one soon, so that a partition finds the lease with most of its validity left.
+func (hb *heartbeat) intervalFor(tm *timing) Duration {
 	switch {
-	case hb.table.holding > 0 && hb.askedMajority:
-		return hb.timing.keepAliveMajority
 	case hb.table.holding > 0:
-		return hb.timing.keepAliveHolding
+		return tm.keepAliveHolding
 	case hb.table.farBack < len(hb.table.requests),
 		len(hb.table.requests) == 0 && hb.now < hb.activeUntil: // R53
-		return hb.waitingInterval()
+		return hb.waitingInterval(tm)
 	}
-	return hb.timing.keepAliveIdle
+	return tm.keepAliveIdle
 }
 
 // waitingInterval returns the time between the KeepAlives of a node that may hold a lock soon
 // (R53). The next reply must arrive before a vote expires. Otherwise a lease could begin and expire
 // before its caller is notified, and the same could happen to every later request.
-func (hb *heartbeat) waitingInterval() Duration {
-	replyTimeout := hb.timing.replyTimeoutFor(hb.maxRoundTrip(hb.upSet()))
-	if hb.timing.keepAliveWaiting+replyTimeout > hb.timing.voteValidity {
-		return hb.timing.keepAliveHolding
+func (hb *heartbeat) waitingInterval(tm *timing) Duration {
+	replyTimeout := tm.replyTimeoutFor(hb.maxRoundTrip(hb.upSet()))
+	if tm.keepAliveWaiting+replyTimeout > tm.treeVoteValidity {
+		return tm.keepAliveHolding
 	}
-	return hb.timing.keepAliveWaiting
+	return tm.keepAliveWaiting
 }
 
 // sendKeepAlives sends a KeepAlive to every member, which renews all grants of this node.
@@ -129,14 +141,18 @@ func (hb *heartbeat) handleProbeReply(p *peer) {
 // A holder also asks if its lease depends on the fallback although a tree quorum is up. Another node
 // has requested those votes, and that node may stop requesting them at any time.
 func (hb *heartbeat) updateVoteRequest(r *request, up quorum.Set) {
+	if r.ttl != 0 && !hb.hasQuorum(up) { // No vote can help a TTL that is too short for the links.
+		up = hb.upSet()
+	}
+	linger := hb.timingOf(r).majorityLinger
 	switch {
 	case !hb.treeOf(r, hb.latest()).Contains(hb.latest().ranks(up)):
 		r.treeLostAt = hb.now
-		hb.treeLostAt = hb.now
+		hb.lingerUntil = max(hb.lingerUntil, hb.now.Add(linger))
 		hb.requestVotes(r)
 	case !r.wantsVotes && !r.byMajority:
 	case r.state != requestHolding:
-		if hb.now >= r.treeLostAt.Add(hb.timing.majorityLinger) {
+		if hb.now >= r.treeLostAt.Add(linger) {
 			hb.endVoteRequest(r)
 		}
 	case hb.validity.holdsByTree(r, up):
@@ -177,8 +193,7 @@ func (hb *heartbeat) needsMajority() bool {
 	if hb.votesWanted > 0 {
 		return true
 	}
-	recentlyLost := hb.treeLostAt != 0 && hb.now < hb.treeLostAt.Add(hb.timing.majorityLinger)
-	return recentlyLost && hb.table.holding == 0
+	return hb.now < hb.lingerUntil && hb.table.holding == 0
 }
 
 // handleKeepAliveAck records a member's wall clock and its highest fencing token. It also records
@@ -199,6 +214,7 @@ func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	if p.reportsRival {
 		rq.timers.setEarlier(&rq.peerTimer, rq.now)
 	}
+	rq.extendShortGrants(p, m)
 	rq.callers.markUnnotified()
 }
 

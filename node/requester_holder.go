@@ -8,7 +8,7 @@ func (rq *requester) hold(r *request, d deadlines) {
 	// their permission expires soon. Repeat the Requests as a holder, which moves them to the front
 	// of the members' queues (R24). The same applies if the caller needs the grants of a majority,
 	// and other nodes may have some of them (R65).
-	votesExpire := d.votes < rq.now.Add(rq.timing.voteMargin)
+	votesExpire := d.votes < rq.now.Add(rq.timingOf(r).voteMargin)
 	competesForMajority := r.contended() && r.local.wantsMajority()
 	if votesExpire || competesForMajority {
 		for i := range r.progress {
@@ -32,7 +32,7 @@ func (rq *requester) workHolding(r *request) {
 		return
 	}
 	rq.deadlines.set(&r.deadline, until)
-	up := rq.upSet()
+	up := rq.upFor(r)
 	rq.announceHolder(r)
 	// R48: a lease that began during a drain could be too short to survive the restart.
 	if rq.drainingSince == 0 && r.local.lease.awaitsNotification() && rq.callers.mayNotify(r, until, up) {
@@ -67,9 +67,10 @@ func (rq *requester) repairQuorum(r *request, d deadlines, up quorum.Set) {
 
 // needsAllGrants reports whether it is time for a holder to request grants from all members (R24).
 func (rq *requester) needsAllGrants(r *request, d deadlines) bool {
-	votesExpire := d.votes < rq.now.Add(rq.timing.voteMargin)
+	tm := rq.timingOf(r)
+	votesExpire := d.votes < rq.now.Add(tm.voteMargin)
 	atRisk := votesExpire || r.wantsVotes || rq.changing() || rq.drainingSince != 0 || rq.reliesOnPredecessor(r)
-	heldLong := rq.now >= r.heldSince.Add(rq.timing.askAll) || r.local.lease.hasLongLease(rq.now) // R24, R63
+	heldLong := rq.now >= r.heldSince.Add(tm.askAll) || r.local.lease.hasLongLease(rq.now) // R24, R63
 	return atRisk || heldLong || r.local.wantsAllGrants() || rq.tokens.needsGrants(r)
 }
 
@@ -81,7 +82,7 @@ func (l *localLock) wantsAllGrants() bool {
 }
 
 // reliesOnPredecessor reports whether a request has a grant from a member that has restarted since.
-// Such a grant is still valid, but it will not be renewed (R17).
+// Such a grant is still valid, but it will not be renewed unless the holder reclaims it (R13, R17).
 func (rq *requester) reliesOnPredecessor(r *request) bool {
 	for i := range r.targets.All() {
 		if pr := &r.progress[i]; pr.number != 0 && pr.inc != rq.peers[i].inc {
@@ -95,10 +96,11 @@ func (rq *requester) reliesOnPredecessor(r *request) bool {
 // deadline, so that the pacer can spread the work of extending many deadlines (R56).
 // If the caller has not been notified yet, the next KeepAliveAck wakes the request too.
 func (rq *requester) scheduleHolder(r *request, until, votes Instant) {
-	next := rq.nextRetry(r, min(until, rq.now.Add(rq.timing.recheck)))
+	tm := rq.timingOf(r)
+	next := rq.nextRetry(r, min(until, rq.now.Add(tm.recheck)))
 	if c := r.local.lease; c.awaitsNotification() { // R19
 		rq.callers.awaitRenewal(c)
-		if by := c.since.Add(rq.timing.notifyBy); by > rq.now {
+		if by := c.since.Add(tm.notifyBy); by > rq.now {
 			next = min(next, by)
 		}
 	}
@@ -106,14 +108,14 @@ func (rq *requester) scheduleHolder(r *request, until, votes Instant) {
 		next = min(next, long)
 	}
 	if r.wantsVotes {
-		next = min(next, rq.now.Add(rq.timing.holderRetry))
+		next = min(next, rq.now.Add(tm.holderRetry))
 	}
 	if r.local.commit.active {
-		next = min(next, rq.now.Add(rq.timing.holderRetry))
+		next = min(next, rq.now.Add(tm.holderRetry))
 	}
 	if r.targets != quorum.All(len(rq.peers)) {
-		next = min(next, r.heldSince.Add(rq.timing.askAll))
-		next = min(next, max(rq.now+1, votes.Add(-rq.timing.voteMargin)))
+		next = min(next, r.heldSince.Add(tm.askAll))
+		next = min(next, max(rq.now+1, votes.Add(-tm.voteMargin)))
 	}
 	rq.timers.set(r, next)
 }
@@ -165,7 +167,11 @@ func (rq *requester) lose(r *request) {
 		loss = LossPartitioned
 	}
 	rq.losePlace(l.lease) // R23: a caller that was not notified yet waits again.
+	unused := l.lease.pending
 	rq.callers.endLease(l, loss, "")
+	if unused {
+		rq.preferLongerTTL(r)
+	}
 	rq.setState(r, requestWithdrawn)
 	r.expired = true
 	rq.markPaced(r)
@@ -185,7 +191,7 @@ func (rq *requester) sessionEnded(p *peer) {
 			// of a loss. Releasing the other grants would only let another node in sooner.
 			continue
 		}
-		if pr := &r.progress[p.id]; pr.number != 0 && pr.inc == p.inc && pr.session == p.session {
+		if pr := &r.progress[p.id]; pr.inc == p.inc && rq.validity.grantExpiry(r, p.id) > rq.now {
 			r.promised = 0
 			rq.mark(r)
 		}

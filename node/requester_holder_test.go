@@ -200,7 +200,7 @@ func TestR19_ContendedLeaseIsNotReportedOnALastVote(t *testing.T) {
 	for _, name := range letters(7) {
 		s.votes[name] = VoteNone
 	}
-	s.waitWith(s.n.timing.voteValidity-oneT/7, s.n.cfg.Members...)
+	s.waitWith(s.n.timing.treeVoteValidity-oneT/7, s.n.cfg.Members...)
 	for i := range path.All() {
 		s.grant(s.n.peers[i].name, 1)
 	}

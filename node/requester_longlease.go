@@ -59,10 +59,10 @@ func (r *request) updateAnnouncement(now Instant) {
 }
 
 // needsRequest reports whether member i has yet to grant a request, or to confirm the announcement
-// of its long lease (R16, R63).
+// of its long lease (R13, R16, R63).
 func (rq *requester) needsRequest(r *request, i int) bool {
 	pr := &r.progress[i]
 	// A member that has restarted learns of the lease with its next grant.
 	unconfirmed := r.announcement.Long && pr.confirmed != r.announcement && pr.inc == rq.peers[i].inc
-	return unconfirmed || rq.validity.grantExpiry(r, i) <= rq.now
+	return unconfirmed || rq.validity.grantExpiry(r, i) <= rq.now || rq.reclaimedVersion(r, i) != 0
 }

@@ -15,9 +15,11 @@ type peer struct {
 	directory uint64   // The member's directory ID, or zero in a fixed list (R37).
 	named     uint64   // The highest version that the member's current process has named (R38).
 	client    bool     // The node reports that it is not a voter.
-	ttl       Duration // The lease TTL in the member's latest message, or zero (R72).
+	ttl       Duration // The lease TTL in the member's latest message, or zero (R29).
 	// The earliest time at which the member gets another Hello because it is behind (R43).
 	nextHello Instant
+	// The earliest time at which a KeepAlive of the member under another version causes a Hello.
+	nextInform Instant
 
 	// These fields decide how long the member's grants, and its support for a kind of quorum (its
 	// vote), remain valid.
@@ -80,8 +82,8 @@ type previousIncarnation struct {
 	Grants  expiry
 }
 
-// maxPrevious bounds the previous incarnations that are remembered for one member. An incarnation
-// grants nothing until its startup wait ends, so in practice only one of them has valid grants.
+// maxPrevious bounds the previous incarnations that are remembered for one member. Holders reclaim
+// their grants from each new incarnation, so in practice only one of them has valid grants.
 const maxPrevious = 4
 
 // validUntil returns when a grant from the given incarnation and session expires (R17), or zero if
@@ -328,15 +330,15 @@ func (sh *shared) handleEcho(p *peer, m *Message) {
 	if m.Echo <= 0 || m.Echo > sh.now {
 		return
 	}
-	if !m.Starting { // R13
+	if m.renewsGrants(sh.now) {
 		p.grants.renew(m.Version, m.Echo.Add(sh.timing.grantValidity))
 	}
 	p.vote = m.Vote
 	switch m.Vote { // A reply extends only the kind of quorum that it supports.
 	case VoteTree:
-		p.treeVote.renew(m.Version, m.Echo.Add(sh.timing.voteValidity))
+		p.treeVote.renew(m.Version, m.Echo.Add(sh.timing.treeVoteValidity))
 	case VoteMajority:
-		p.majorityVote = max(p.majorityVote, m.Echo.Add(sh.timing.voteValidity))
+		p.majorityVote = max(p.majorityVote, m.Echo.Add(sh.timing.grantValidity))
 	case VoteNone:
 	}
 	// A round trip of about a lease TTL or more indicates a stalled process and not a slow network,

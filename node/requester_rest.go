@@ -8,14 +8,9 @@ import "slices"
 //
 // Safety does not depend on resting, because a skipped KeepAlive has the same effect as a lost one.
 
-const (
-	// A resting client sends one in this many rounds of KeepAlives, so that it follows changes of
-	// the members.
-	restRounds = 64
-	// connectRoundTrips is the number of round trips in which a node connects to a member: one each
-	// for TCP, TLS and the transport's hello.
-	connectRoundTrips = 3
-)
+// connectRoundTrips is the number of round trips in which a node connects to a member: one each for
+// TCP, TLS and the transport's hello.
+const connectRoundTrips = 3
 
 // rest is the state of a client's rest (R71).
 type rest struct {
@@ -34,7 +29,9 @@ func (hb *heartbeat) sendOrSkipKeepAlives() {
 		return
 	}
 	hb.idleRounds++
-	if hb.idleRounds%restRounds == mix(hb.cfg.seed(), 0)%restRounds {
+	// A resting client still sends one round in each cycle, so that it follows changes of the members.
+	cycle := uint64(max(1, hb.timing.rest/hb.timing.keepAliveIdle))
+	if hb.idleRounds%cycle == mix(hb.cfg.seed(), 0)%cycle {
 		hb.sendKeepAlives()
 		return
 	}

@@ -24,27 +24,28 @@ func (rq *requester) nextRetry(r *request, next Instant) Instant {
 // TryLock that waits for the request, or nil.
 func (rq *requester) retryAt(r *request, i int, try *caller) Instant {
 	pr := &r.progress[i]
+	tm := rq.timingOf(r)
 	switch {
 	case pr.sentAnnouncement != r.announcement: // R63
 		return rq.now
 	case r.state == requestHolding:
-		return pr.sent.Add(rq.timing.holderRetry)
+		return pr.sent.Add(tm.holderRetry)
 	// A TryLock retries quickly, because the member learns only from its Validate whether the
 	// granted node holds the lock, and reports that in a later reply (R26).
 	case try != nil:
 		trip := rq.maxRoundTrip(r.targets)
 		// Allow one round trip for the Validate. Adding the elapsed time doubles each pause.
-		pause := rq.timing.tryGrace + trip + max(0, pr.sent.Sub(try.calledAt))
-		return pr.sent.Add(min(rq.timing.retry, trip+min(pause, rq.timing.replyTimeout/2)))
+		pause := tm.tryGrace + trip + max(0, pr.sent.Sub(try.calledAt))
+		return pr.sent.Add(min(tm.retry, trip+min(pause, tm.replyTimeout/2)))
 	// A Grant may have been lost while the member was down.
 	case !pr.queuedSinceSent(), pr.queuedAt < rq.peers[i].upChangedAt:
-		return pr.sent.Add(rq.timing.retry)
+		return pr.sent.Add(tm.retry)
 	}
-	at := pr.sent.Add(rq.timing.retry << pr.backOff)
+	at := pr.sent.Add(tm.retry << pr.backOff)
 	// Requests that are far back in a long queue retry at common multiples of the wall clock. The
 	// member then handles many retries in one wakeup, and a wakeup costs more than a message does.
 	if pr.farBack() {
-		at -= Instant(uint64(int64(at)+rq.wallOffset) % uint64(rq.timing.alignment))
+		at -= Instant(uint64(int64(at)+rq.wallOffset) % uint64(tm.alignment))
 	}
 	return at
 }

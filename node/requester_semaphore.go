@@ -185,6 +185,7 @@ func (st *semaphoreTable) updateWait(s *semaphoreCall) {
 	}
 	s.wait.Unreachable = info.Unreachable
 	s.wait.Starting = info.Starting
+	s.wait.StartupWait = info.StartupWait
 	s.wait.Mismatched = info.Mismatched
 }
 

@@ -9,6 +9,7 @@ type requestTable struct {
 	locals     map[string]*localLock // The locks that this node holds or wants, by name.
 	localNames nameIndex             // Indexes the shares, slots and semaphore queues in locals.
 	requests   []*request            // All requests, in any state.
+	short      []*request            // The requests with their own TTLs, the shortest first (R72).
 	marked     []*request            // The requests that must be examined before this step ends.
 	free       freeList[request]     // Ended requests whose memory can be reused.
 	counter    uint64                // The counter of the latest request ID.

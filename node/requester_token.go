@@ -167,7 +167,7 @@ func (tc *committer) sendCommit(r *request, i int) {
 	p := &tc.peers[i]
 	c := &r.progress[i].commit
 	token := r.local.commit.token
-	recentlySent := c.sentToken == token && tc.now < c.sent.Add(tc.timing.holderRetry)
+	recentlySent := c.sentToken == token && tc.now < c.sent.Add(tc.timingOf(r).holderRetry)
 	if recentlySent || tc.accepted(r, i, p.named) {
 		return
 	}

@@ -109,7 +109,7 @@ func TestR66_MemberRefusesButStillGrants(t *testing.T) {
 		"a member that is not settled": {101, func(s *solo) {
 			s.teach("a", configuration(2, "abcd"))
 			s.write(true)
-			s.waitWith(s.n.timing.voteGap, "a", "c", "d")
+			s.waitWith(s.n.timing.treeVoteGap, "a", "c", "d")
 		}},
 	} {
 		s := newVoter(t)

@@ -41,7 +41,7 @@ func (rq *requester) updateAgreedTime() {
 	before := rq.hybridClock
 	rq.agreedOffset = kthLargest(rq.values, quorum.Majority(len(rq.peers)))
 	rq.horizonOffset = rq.horizon()
-	ttl := int64(rq.timing.membersTTL)
+	ttl := int64(rq.timing.ttl)
 	switch jump := rq.agreedOffset - before.agreedOffset; {
 	case jump < -ttl, jump > ttl:
 		rq.renewTimestamps(-1)

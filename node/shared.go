@@ -14,7 +14,9 @@ import (
 type shared struct {
 	cfg    Config // The settings at the start, with default limits filled in.
 	timing timing
-	// The members' TTL as a client has learned it (R72). It is zero before that, and at a member.
+	// The durations for a TTL of timing.pace. They apply while rare KeepAlives would delay a call.
+	pacedTiming timing
+	// The members' TTL as a client has learned it (R29). It is zero before that, and at a member.
 	learnedTTL Duration
 	// A hash of the settings that must be equal throughout the cluster (R29).
 	fingerprint uint64
@@ -77,7 +79,9 @@ func (sh *shared) send(m *Message) {
 	m.From = sh.cfg.Name
 	m.FromIncarnation = sh.inc
 	m.Fingerprint = sh.fingerprint
-	m.TTL = sh.cfg.LeaseTTL
+	if sh.membership.CanVote() {
+		m.TTL = sh.timing.ttl
+	}
 	m.Timestamp = sh.nextTimestamp(sh.now)
 	m.Directory = sh.membership.Self().Directory
 	m.Cluster = sh.latest().Cluster

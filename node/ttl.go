@@ -2,46 +2,46 @@ package node
 
 import "cmp"
 
-// All members have the same lease TTL (R29). A client learns that TTL from their messages, and uses
-// it unless the client has a shorter one of its own (R72).
-//
-// A shorter TTL is safe because it only makes the client stop relying on a reply sooner. The
-// startup wait, the pause between votes and the settling depend on the members' TTL, and therefore
-// cover the replies to every client. Only the session timeout follows the client's TTL.
+// All members have the same lease TTL, and a client learns it from their messages (R29).
 
-// provisionalTTL paces a client without a TTL until it has heard from a member. Such a client has
-// no grant yet, so safety does not depend on this value.
-const provisionalTTL = 3 * Second
+// LeaseTTL returns the TTL of the members, or zero at a client that has not heard from one yet.
+func (n *Node) LeaseTTL() Duration { return n.membersTTL() }
 
-// LeaseTTL returns the TTL of this node's leases, and the TTL of the members. Both are provisional
-// at a client that has not heard from a member yet.
-func (n *Node) LeaseTTL() (own, members Duration) { return n.timing.ttl, n.timing.membersTTL }
+func (sh *shared) membersTTL() Duration {
+	if sh.membership.CanVote() {
+		return sh.timing.ttl
+	}
+	return sh.learnedTTL
+}
 
-// deriveTiming derives the durations from the settings, and from what a client has learned.
+// deriveTiming derives the durations from the settings, and from what a client has learned. A
+// client has no grant before it has learned the TTL, so safety does not depend on its own setting.
 func (sh *shared) deriveTiming() {
-	t := newTiming(cmp.Or(sh.cfg.LeaseTTL, sh.learnedTTL, provisionalTTL), sh.cfg.Drift)
-	t.membersTTL = max(t.ttl, sh.learnedTTL)
-	t.versionSwitch = newTiming(t.membersTTL, sh.cfg.Drift).versionSwitch // The members set this pace.
+	t := newTiming(cmp.Or(sh.learnedTTL, sh.cfg.LeaseTTL, MaxPace), sh.cfg.Drift)
 	sh.timing = t
+	sh.pacedTiming = newTiming(t.pace, sh.cfg.Drift)
 }
 
 // setMembersTTL makes a client use what it has learned about the members' TTL.
-func (sh *shared) setMembersTTL(ttl Duration) {
-	sh.learnedTTL = ttl
-	sh.deriveTiming()
-	sh.membership.SetTTL(int64(sh.timing.ttl))
-	sh.valueMachine.SetTTL(int64(sh.timing.ttl))
+func (rq *requester) setMembersTTL(ttl Duration) {
+	rq.learnedTTL = ttl
+	rq.deriveTiming()
+	rq.membership.SetTTL(int64(rq.timing.ttl))
+	rq.valueMachine.SetTTL(int64(rq.timing.ttl), int64(rq.timing.pace))
+	for _, r := range rq.short {
+		r.ownTiming = rq.newOwnTiming(r.ttl)
+	}
 }
 
 // checkTTL records the lease TTL of a message, and reports whether it is compatible with this
-// node's (R29, R72). The argument namesake is the voter with the sender's name, or nil.
+// node's (R29). The argument namesake is the voter with the sender's name, or nil.
 func (rq *requester) checkTTL(namesake *peer, m *Message) bool {
 	if namesake != nil {
 		namesake.ttl = m.TTL
 	}
 	switch {
-	case rq.membership.CanVote() && namesake == nil && m.Directory == 0: // The sender is a client.
-		return m.TTL <= rq.timing.ttl
+	case m.TTL == 0: // The sender is a client.
+		return true
 	case rq.membership.CanVote():
 		return m.TTL == rq.timing.ttl
 	case namesake == nil: // No reply of this sender counts (R37).
@@ -50,13 +50,13 @@ func (rq *requester) checkTTL(namesake *peer, m *Message) bool {
 	rq.learnTTL(m.TTL)
 	// The members that a client knows may all have been replaced, so it accepts a configuration from
 	// a node with any TTL.
-	return m.Membership != nil || rq.acceptsMemberTTL(m.TTL)
+	return m.Membership != nil || m.TTL == rq.learnedTTL
 }
 
 // learnTTL makes a client follow the TTL that a member has just reported, if more members report
-// that TTL than the current one. One misconfigured member thus does not affect the client (R72).
+// that TTL than the current one. One misconfigured member thus does not affect the client (R29).
 func (rq *requester) learnTTL(ttl Duration) {
-	if ttl == 0 || ttl == rq.learnedTTL {
+	if ttl == rq.learnedTTL {
 		return
 	}
 	if rq.learnedTTL != 0 && rq.countReports(ttl) <= rq.countReports(rq.learnedTTL) {
@@ -66,7 +66,7 @@ func (rq *requester) learnTTL(ttl Duration) {
 	rq.reexamine = true
 	rq.timers.setEarlier(&rq.peerTimer, rq.now) // It was set for the previous TTL.
 	for i := range rq.peers {
-		if other := &rq.peers[i]; other.mismatch && rq.acceptsMemberTTL(other.ttl) {
+		if other := &rq.peers[i]; other.mismatch && other.ttl == ttl {
 			rq.setMismatch(other, false)
 			rq.heartbeat.keepAliveSoon()
 		}
@@ -81,14 +81,4 @@ func (pt *peerTable) countReports(ttl Duration) (count int) {
 		}
 	}
 	return count
-}
-
-// acceptsMemberTTL reports whether a client may use the replies of a member with the given TTL.
-func (sh *shared) acceptsMemberTTL(ttl Duration) bool {
-	return ttl == sh.learnedTTL && sh.timing.ttl <= ttl
-}
-
-// timeoutOf returns how long a member keeps a session without a message (R10, R72).
-func (st *sessionTable) timeoutOf(s *session) Duration {
-	return withDrift(s.ttl, st.cfg.Drift)
 }

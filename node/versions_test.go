@@ -164,7 +164,7 @@ func TestR39_MemberPausesItsTreeVotes(t *testing.T) {
 		vote    Vote
 	}{
 		{0, 1, VoteNone},
-		{s.n.timing.voteGap - 1, 1, VoteNone},
+		{s.n.timing.treeVoteGap - 1, 1, VoteNone},
 		{1, 2, VoteNone},
 		{s.n.timing.sessionTimeout - 1, 2, VoteNone},
 		{1, 2, VoteTree},
@@ -182,7 +182,7 @@ func TestR39_RemovedMemberGrantsUntilItNamesTheVersion(t *testing.T) {
 	s.teach("a", configuration(2, "ac"))
 	s.write(true)
 	s.one(s.request("y", 1, 1), "y", MsgGrant)
-	s.wait(s.n.timing.voteGap)
+	s.wait(s.n.timing.treeVoteGap)
 	if m := s.one(s.request("y", 2, 1), "y", MsgNotReady); m.Reason != ReasonNotMember {
 		t.Errorf("got the reason %v, want %v", m.Reason, ReasonNotMember)
 	}

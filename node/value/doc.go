@@ -22,8 +22,8 @@
 //	dead      A record is dead if it has no value, or if its value has been expired for 6G.
 //	period    The longer of G/16 and T. A member sweeps its records once in each period.
 //
-// T is the lease TTL. G is the error that the wall clocks of a majority of the voters must not
-// exceed. Only expiry depends on G.
+// T is the lease TTL, and P is the pace of package node. G is the error that the wall clocks of a
+// majority of the voters must not exceed. Only expiry depends on G.
 //
 // # Messages
 //
@@ -64,7 +64,7 @@
 //	    - A node uses the wall clocks that the voters have reported within T.
 //	    - A value has expired when the clocks of a majority have reached its expiry.
 //	    - A value is live if the clocks of a majority are less than 2G beyond its expiry.
-//	    - A read of a value that is neither expired nor live fails after T.
+//	    - A read of a value that is neither expired nor live fails after P.
 //	    - The clocks disagree if the time that a majority has reached is more than 2G before the time
 //	      that a majority has not passed.
 //	    - A write of a new expiry fails at once if the clocks are unknown or disagree, because its

@@ -69,6 +69,8 @@ type Config struct {
 	Name string
 	// TTL is the lease TTL in nanoseconds.
 	TTL int64
+	// Pace is the time from which retries and their limits are derived, in nanoseconds.
+	Pace int64
 	// ClockError bounds the error of the wall clocks of a majority, in nanoseconds.
 	ClockError int64
 	// Limit is the number of records at which a member refuses new keys (V10).
@@ -145,8 +147,11 @@ func (m *Machine) Step(from membership.Header, msg *Message) {
 	}
 }
 
-// SetTTL replaces [Config].TTL. A client calls it when it learns the TTL of the members.
-func (m *Machine) SetTTL(ttl int64) { m.cfg.TTL = ttl }
+// SetTTL replaces [Config].TTL and Pace. A client calls it when it learns the TTL of the members.
+func (m *Machine) SetTTL(ttl, pace int64) {
+	m.cfg.TTL = ttl
+	m.cfg.Pace = pace
+}
 
 // Advance repeats requests, and does all other work that is due. It must be called at least every
 // T/4, and should be called when the configuration changes.

@@ -58,7 +58,7 @@ func (m *Machine) broadcast(r *round) {
 // repeat broadcasts the request of a round again if the replies are overdue, or if the
 // configuration has changed. A new client starts its first rounds before it knows any voter.
 func (m *Machine) repeat(r *round) {
-	if m.elapsed(r.sent, m.cfg.TTL/8) || r.version != m.host.Configurations()[0].Version {
+	if m.elapsed(r.sent, m.cfg.Pace/8) || r.version != m.host.Configurations()[0].Version {
 		m.broadcast(r)
 	}
 }
@@ -90,7 +90,7 @@ func (m *Machine) majority(r *round, configs []*membership.Configuration) []enve
 }
 
 // refusal returns the failure of an incomplete round, or nil if the round should continue. A round
-// fails at once if the refusals leave no majority. It fails after T if there is any refusal,
+// fails at once if the refusals leave no majority. It fails after P if there is any refusal,
 // because the other voters are then evidently too few.
 func (m *Machine) refusal(r *round) *Result {
 	configs := m.host.Configurations()
@@ -105,7 +105,7 @@ func (m *Machine) refusal(r *round) *Result {
 		return nil
 	}
 	voters := len(configs[0].Voters)
-	if voters-len(result.Members) >= quorum.Majority(voters) && !m.elapsed(r.began, m.cfg.TTL) {
+	if voters-len(result.Members) >= quorum.Majority(voters) && !m.elapsed(r.began, m.cfg.Pace) {
 		return nil
 	}
 	if result.Failure < NoDirectory || result.Failure > Full { // A member cannot report other failures.

@@ -161,7 +161,7 @@ func (m *Machine) Appended(ok bool) {
 		t.synced = t.issued
 	} else {
 		t.pending = slices.Concat(t.writing.Records, t.pending)
-		t.retryAt = m.host.Now() + m.cfg.TTL/4
+		t.retryAt = m.host.Now() + m.cfg.Pace/4
 	}
 	t.writing = nil
 	t.failing = !ok

@@ -211,7 +211,7 @@ func (m *Machine) advanceWriter(w *writer) {
 	case w.request != nil:
 		m.repeat(&w.round)
 		m.checkRound(w)
-	case m.elapsed(w.busySince, m.cfg.TTL): // V6
+	case m.elapsed(w.busySince, m.cfg.Pace): // V6
 		m.fail(w, &Result{Failure: m.clockFailure()})
 	default:
 		m.proceed(w)

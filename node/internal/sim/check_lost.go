@@ -21,7 +21,7 @@ func (s *callers) checkLost(c *call, e *node.Event) {
 	switch {
 	case !orderly && s.opt.hasFaults() && c.acquired < s.healthySince() && s.excuse(excuseLossInFaults):
 	case orderly && nearDeath && s.excuse(excuseDeadWaiter):
-	case orderly && c.who.hasShortTTL() && outlastsShortTTL && s.excuse(excuseShortLease):
+	case orderly && c.ttl != 0 && outlastsShortTTL && s.excuse(excuseShortLease):
 	default:
 		s.report(&Violation{Kind: "lost", Text: fmt.Sprintf(
 			"%s call %d has lost %s although no fault explains that: %v", c.who.name, c.id, c.lock, e.Loss)})

@@ -97,7 +97,7 @@ func (s *watchers) checkAnswerAges(p *process, now node.Instant) {
 	if p.closing || p.core.NextTick() <= now {
 		return
 	}
-	ttl, _ := p.core.LeaseTTL()
+	ttl := p.core.LeaseTTL()
 	for _, v := range p.views {
 		for i := range v.holders {
 			v.ttl = max(v.ttl, ttl)

@@ -11,7 +11,7 @@ import (
 func SlowLinksProfile(o *Options) {
 	r := rand.New(rand.NewPCG(o.Seed, 18))
 	o.Members = pick(r, 3, 3, 4, 5, 5, 7, 7, 9)
-	Profiles()[pick(r, "", "", "", "kinds", "kinds", "values", "cached", "client-ttl", "geography", "mixed")](o)
+	Profiles()[pick(r, "", "", "", "kinds", "kinds", "values", "cached", "ttls", "geography", "mixed")](o)
 	o.Profile = "slow"
 	o.Clients = max(o.Clients, 1)
 	o.Faulty = min(o.Faulty, 4*o.TTL)
@@ -21,7 +21,7 @@ func SlowLinksProfile(o *Options) {
 
 // MixedProfile combines the features that each have a profile of their own. It adds some of these
 // to another profile: readers and semaphores, handoffs, clean restarts, cached locks, resting
-// clients, very late messages, slow links, and clients with a shorter TTL.
+// clients, very late messages, slow links, and calls with their own TTLs.
 func MixedProfile(o *Options) {
 	r := rand.New(rand.NewPCG(o.Seed, 99))
 	o.Members = min(o.Members, 5)
@@ -37,7 +37,7 @@ func MixedProfile(o *Options) {
 	mixCalls(r, o)
 	mixFaults(r, o)
 	if chance(r, 0.7) {
-		addClientTTL(r, o)
+		o.Short = drawShort(r)
 	}
 }
 
@@ -89,11 +89,4 @@ func addRests(o *Options, pause, faulty node.Duration) {
 	o.Calls.Again = 0
 	o.Calls.Think = pause
 	o.Faulty = max(o.Faulty, faulty)
-}
-
-// addClientTTL adds clients with a shorter TTL than the members, and clients that learn their TTL.
-func addClientTTL(r *rand.Rand, o *Options) {
-	o.Clients = max(o.Clients, 2)
-	shortest := 16 * o.longestDelay() // Users must choose at least eight round trips.
-	o.ClientTTL = min(o.TTL, max(shortest, o.TTL/pick[node.Duration](r, 2, 4, 20)))
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 
@@ -57,14 +58,15 @@ func (s *injector) slowFor(p *process, d node.Duration) {
 // its own. The two directions of a link may differ.
 func (s *injector) slowDown(p *process, ramp node.Duration) {
 	r := s.net.rand
-	trip := drawRoundTrip(r, p.leaseTTL())
+	ttl := cmp.Or(s.opt.drawCallTTL(r), s.opt.TTL)
+	trip := drawRoundTrip(r, ttl)
 	uneven := chance(r, 0.3)
-	period := pick(r, 0, 0, upTo(r, 2*p.leaseTTL()))
+	period := pick(r, 0, 0, upTo(r, 2*ttl))
 	s.trace("%s becomes SLOW within %s (round trip %s, uneven %v, period %s)",
 		p.name, seconds(ramp), seconds(trip), uneven, seconds(period))
 	for _, other := range s.procs {
 		if uneven {
-			trip = pick(r, 0, drawRoundTrip(r, p.leaseTTL()))
+			trip = pick(r, 0, drawRoundTrip(r, ttl))
 		}
 		out := pick(r, trip/2, trip/2, upTo(r, trip))
 		jitter := pick(r, 0, 0, trip/50, trip/5)

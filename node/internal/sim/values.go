@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -299,7 +300,7 @@ func (s *values) beginPeek(p *process, query value.Query) {
 		s.trace("%s peeks at %+v", p.name, query)
 		id := peekID{p.index, life, p.core.Values().Scan(now, query)}
 		s.peeks[id] = &peek{who: p, life: life, query: query, began: s.now}
-		ttl, _ := p.core.LeaseTTL() // It is provisional at a client that has reached no member yet.
+		ttl := cmp.Or(p.core.LeaseTTL(), max(p.runs.ttl, node.MaxPace)) // A client may have reached no member yet.
 		s.after(2*max(ttl, s.opt.TTL), func() { s.checkPeekEnded(id) })
 	})
 }

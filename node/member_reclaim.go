@@ -1,0 +1,43 @@
+package node
+
+// The startup wait outlasts the grants of a member's predecessor, so the crashes of a majority would
+// end every lease. A holder can therefore reclaim such a grant from the new process (R13).
+//
+// That is safe because the predecessor had stopped when the holder still counted its grant. No
+// conflicting grant of this member was valid then, and none can become valid again. The argument
+// needs a state directory, which only one process can use at a time.
+
+// acceptsInStartupWait reports whether the member serves a Request although it is starting.
+//
+// The predecessor must have named the present version. If it had only written that version, its
+// votes for the tree under the previous one might still be valid (R39).
+func (mb *member) acceptsInStartupWait(s *session, m *Message) bool {
+	if !mb.allowsReclaims || !mb.startupWaitIsWritten() { // R45
+		return false
+	}
+	if q := s.requests[m.Lock]; q != nil && q.id == m.ID.Counter {
+		return true
+	}
+	return m.ToIncarnation == mb.inc && m.Reclaims == mb.named
+}
+
+// renewsInStartupWait reports whether a reply renews the grants of a session although the member is
+// starting. The session then has a request that was reclaimed under the present version.
+func (mb *member) renewsInStartupWait(s *session) bool {
+	return mb.allowsReclaims && len(s.requests) > 0
+}
+
+// reclaimedVersion returns the version under which a holder still counts a grant that a predecessor
+// of member i has given. It returns zero if there is no such grant to reclaim.
+func (rq *requester) reclaimedVersion(r *request, i int) uint64 {
+	p := &rq.peers[i]
+	if r.state != requestHolding || r.progress[i].inc == p.inc || p.directory == 0 {
+		return 0
+	}
+	for k := range rq.layouts {
+		if version := rq.layouts[k].Version; rq.validity.grantExpiryUnder(r, i, version) > rq.now {
+			return version
+		}
+	}
+	return 0
+}

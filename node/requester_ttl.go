@@ -1,0 +1,111 @@
+package node
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// A request may have its own TTL, which is shorter than that of the members (R72). A member then
+// ends the request's grant after that much silence, although the session continues. Later replies
+// do not show that, so only the time proves that a grant still exists. member_ttl.go has the
+// member's side.
+
+// timingOf returns the durations that apply to a request.
+func (sh *shared) timingOf(r *request) *timing { return cmp.Or(r.ownTiming, &sh.timing) }
+
+// newOwnTiming returns the durations of a request with the given TTL.
+func (sh *shared) newOwnTiming(ttl Duration) *timing {
+	return new(newTiming(min(ttl, sh.timing.ttl), sh.cfg.Drift))
+}
+
+// setTTL gives a request its own TTL, or none if ttl is zero. No member may know the request's ID.
+func (rt *requestTable) setTTL(r *request, ttl Duration) {
+	if r.ttl != 0 {
+		i, _ := slices.BinarySearchFunc(rt.short, r, compareTTLs)
+		rt.short = slices.Delete(rt.short, i, i+1)
+	}
+	r.ttl = ttl
+	r.ownTiming = nil
+	if ttl == 0 {
+		return
+	}
+	r.ownTiming = rt.newOwnTiming(ttl)
+	r.ttlSince = rt.now
+	i, _ := slices.BinarySearchFunc(rt.short, r, compareTTLs)
+	rt.short = slices.Insert(rt.short, i, r)
+	rt.timers.setEarlier(&rt.peerTimer, rt.now) // The KeepAlives may have to become faster.
+}
+
+func compareTTLs(a, b *request) int {
+	return cmp.Or(cmp.Compare(a.ttl, b.ttl), cmp.Compare(a.local.name, b.local.name))
+}
+
+// shortestTiming returns the durations of the request with the shortest TTL.
+func (rt *requestTable) shortestTiming() *timing {
+	if len(rt.short) == 0 {
+		return &rt.timing
+	}
+	return rt.short[0].ownTiming
+}
+
+// servesNextCaller reports whether the request has the TTL that the first waiting caller wants.
+func (r *request) servesNextCaller() bool { return r.local.queue[0].ttl == r.ttl }
+
+// countFromGrant starts the validity of a grant at the echo in its Grant message. A later echo that
+// has arrived first must not count, because the member may have ended the grant in between.
+func (rq *requester) countFromGrant(r *request, pr *progress, m *Message) {
+	if pr.number != m.Number || pr.inc != m.FromIncarnation {
+		pr.until = 0
+	}
+	if r.ttl != 0 && m.renewsGrants(rq.now) {
+		pr.until = max(pr.until, m.Echo.Add(r.ownTiming.grantValidity))
+	}
+}
+
+// extendShortGrants lets a KeepAliveAck extend the grants of the requests with their own TTLs. A
+// grant that has expired is requested again.
+func (rq *requester) extendShortGrants(p *peer, m *Message) {
+	if !m.renewsGrants(rq.now) {
+		return
+	}
+	for _, r := range rq.short {
+		switch pr := &r.progress[p.id]; {
+		case pr.until == 0, pr.inc != m.FromIncarnation:
+		case pr.until > rq.now: // R72
+			pr.until = max(pr.until, m.Echo.Add(r.ownTiming.grantValidity))
+		default:
+			pr.until = 0
+			rq.markPaced(r)
+		}
+	}
+}
+
+// upFor returns the members that are up, and that answer in time for the TTL of a request (R21).
+func (sh *shared) upFor(r *request) quorum.Set {
+	up := sh.upSet()
+	if r.ttl == 0 || sh.now < r.ttlSince.Add(r.ownTiming.grantValidity) {
+		return up
+	}
+	for i := range up.All() {
+		if !sh.answeredWithin(&sh.peers[i], r.ownTiming.grantValidity) {
+			up = up.Without(i)
+		}
+	}
+	return up
+}
+
+// preferLongerTTL moves the first caller with a longer TTL to the head of the local queue, if the
+// members are too slow only for the request's TTL. Otherwise that caller would wait forever.
+func (rq *requester) preferLongerTTL(r *request) {
+	if r.ttl == 0 || !rq.hasQuorum(rq.upSet()) {
+		return
+	}
+	queue := r.local.queue
+	if i := slices.IndexFunc(queue, func(c *caller) bool { return c.ttl == 0 || c.ttl > r.ttl }); i > 0 {
+		longer := queue[i]
+		copy(queue[1:], queue[:i])
+		queue[0] = longer
+	}
+}
