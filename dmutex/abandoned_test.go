@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/sirupsen/logrus"
 
@@ -19,7 +20,8 @@ func TestDroppedLeaseIsLoggedWithItsCallSite(t *testing.T) {
 	var out testutil.Log
 	logger := logrus.New()
 	logger.SetOutput(&out)
-	cfg := dmutex.DefaultLocalConfig()
+	cfg := dmutex.DefaultConfig()
+	cfg.LeaseTTL = time.Second
 	cfg.Name, cfg.Peers, cfg.Standalone, cfg.Logger = "a", []dmutex.Peer{{Name: "a"}}, true, logger
 	n, err := dmutex.Start(cfg)
 	if err != nil {

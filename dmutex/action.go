@@ -14,7 +14,7 @@ import (
 )
 
 // firstActionRetry is the first pause before an action is repeated. The pause doubles up to an
-// eighth of the lease TTL, which stays well below the members' rate limit.
+// eighth of the pace, which stays well below the members' rate limit.
 const firstActionRetry = 100 * time.Millisecond
 
 // ForceUnlock ends a lease on any node of the cluster. The holder's node ends the lease with
@@ -150,7 +150,7 @@ func (n *Node) promote(ctx context.Context, name string, lease ident.Lease, host
 	// An inspection shows only the first callers of each node, so the nodes themselves must be asked.
 	onePerNode := slices.CompactFunc(slices.Clone(waiters), func(a, b status.Waiter) bool { return a.Node == b.Node })
 	for _, w := range onePerNode {
-		limited, cancel := context.WithTimeout(ctx, n.ttl.members()/2)
+		limited, cancel := context.WithTimeout(ctx, n.ttl.get()/2)
 		err := n.promoteAt(limited, name, &w, host)
 		cancel()
 		if !errors.Is(err, ErrNoSuccessor) || ctx.Err() != nil {
@@ -248,7 +248,7 @@ func (n *Node) act(ctx context.Context, a *node.Action) (node.Event, error) {
 		return node.Event{}, n.closedError()
 	}
 	defer n.rounds.close(round)
-	for pause := firstActionRetry; ; pause = max(pause, min(2*pause, n.ttl.members()/8)) {
+	for pause := firstActionRetry; ; pause = max(pause, min(2*pause, n.ttl.pace()/8)) {
 		replaced := false
 		if !n.step(func(l *loop) {
 			a.Time = cmp.Or(a.Time, l.core.Timestamp(l.now))

@@ -106,7 +106,8 @@ func TestNewAnswerReplacesSavedAddress(t *testing.T) {
 	t.Parallel()
 	addr := freePeers(t, 1)[0].Addr
 	_, port, _ := net.SplitHostPort(addr)
-	cfg := DefaultLocalConfig()
+	cfg := DefaultConfig()
+	cfg.LeaseTTL = time.Second
 	cfg.Name, cfg.Peers, cfg.StateDir = "a", []Peer{{"a", "h1.example:" + port}, {"b", "h2.example:1"}}, t.TempDir()
 	cfg.hooks.Lookup = newNameServer(map[string]string{"h1.example": "127.0.0.1", "h2.example": "127.0.0.3"}).lookup
 	stale := `{"hosts": {"h1.example:` + port + `": ["192.0.2.1:` + port + `"], "h2.example:1": ["127.0.0.1:1"]}}`
@@ -130,7 +131,8 @@ func TestRestartFollowsAMovedNameAndWarnsOfUnknownHosts(t *testing.T) {
 	addr := freePeers(t, 1)[0].Addr
 	_, port, _ := net.SplitHostPort(addr)
 	dns := newNameServer(map[string]string{"h1.example": "127.0.0.1"})
-	cfg := DefaultLocalConfig()
+	cfg := DefaultConfig()
+	cfg.LeaseTTL = time.Second
 	cfg.Name, cfg.Peers, cfg.StateDir = "a", []Peer{{"a", "h1.example:" + port}}, t.TempDir()
 	cfg.Listen, cfg.hooks.Lookup = cfg.Peers[0].Addr, dns.lookup
 	n, err := Start(cfg)

@@ -56,7 +56,8 @@ func TestListenAddr(t *testing.T) {
 		{"hunt1:1", "hunt2:1", "10.0.0.1:1", "10.0.0.1:1", ""},
 		{"hunt1:1", "hunt2:1", ":1", ":1", ""},
 	} {
-		cfg := DefaultLANConfig()
+		cfg := DefaultConfig()
+		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.Listen, cfg.hooks.Lookup = "a", c.listen, hosts
 		cfg.Peers = []Peer{{"b", c.other}, {"a", c.own}}
 		got, warning := cfg.listenAddr(t.Context(), cfg.ownAddr(nil))
@@ -80,7 +81,8 @@ func TestListenAddrWithTLS(t *testing.T) {
 		{"[2001:db8::1]:7946", "", "[2001:db8::1]:7946"},
 		{"localhost:1", "", "localhost:1"},
 	} {
-		cfg := DefaultLANConfig()
+		cfg := DefaultConfig()
+		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.Listen, cfg.TLS = "a", c.listen, &TLS{}
 		cfg.Peers = []Peer{{"a", c.own}, {"b", "localhost:2"}}
 		cfg.hooks.Lookup = func(_ context.Context, addr string) ([]netip.AddrPort, error) {
@@ -101,7 +103,8 @@ func TestStartListensOnAllInterfacesIfItsNameIsLoopback(t *testing.T) {
 		t.Fatal(err)
 	}
 	log, lines := test.NewNullLogger()
-	cfg := DefaultLocalConfig()
+	cfg := DefaultConfig()
+	cfg.LeaseTTL = time.Second
 	cfg.Name, cfg.Logger, cfg.hooks.Lookup = "a", log, hostsFile(map[string]string{"hunt1": "127.0.1.1"})
 	cfg.Peers = []Peer{{"a", "hunt1:" + port}, {"b", "hunt2:7946"}}
 	n, err := Start(cfg)
@@ -136,7 +139,7 @@ func TestUnknownNameCausesAWarningOnlyIfItStaysUnknown(t *testing.T) {
 		events := newEmitter(cfg)
 		defer events.queue.Close()
 		defer events.log.Close()
-		m := newMonitor(&Node{cfg: *cfg, ttl: newLeaseTTLs(cfg), events: events})
+		m := newMonitor(&Node{cfg: *cfg, ttl: newMembersTTL(cfg), events: events})
 		for minutes, want := range []int{0, 1} {
 			for range 60 {
 				m.checkNames(hosts)
@@ -165,7 +168,7 @@ func TestNameServerOutageIsLoggedOnce(t *testing.T) {
 		events := newEmitter(cfg)
 		defer events.queue.Close()
 		defer events.log.Close()
-		m := newMonitor(&Node{cfg: *cfg, ttl: newLeaseTTLs(cfg), events: events})
+		m := newMonitor(&Node{cfg: *cfg, ttl: newMembersTTL(cfg), events: events})
 		pass := func(d time.Duration) (texts []string) {
 			for began := time.Now(); time.Since(began) < d; time.Sleep(100 * time.Millisecond) {
 				m.checkNames(hosts)
@@ -221,7 +224,8 @@ func TestCredentialsOfAnotherMembersHostAreRefused(t *testing.T) {
 		{"this machine has another address than before", self, self + " h2.example", false},
 		{"not on the list", "x", "h1.example h2.example", false},
 	} {
-		cfg := DefaultLANConfig()
+		cfg := DefaultConfig()
+		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.hooks.Lookup = c.name, hostsFile(hosts)
 		if cfg.Peers, err = ParsePeers(strings.Fields(c.peers)); err != nil {
 			t.Fatal(err)
@@ -243,7 +247,8 @@ func TestCredentialsOfAnotherMembersHostAreRefused(t *testing.T) {
 // A name server that does not answer delays the check by two seconds at most.
 func TestUnresolvedPeersAreNamedInAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := DefaultLANConfig()
+		cfg := DefaultConfig()
+		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.Client = "a", true
 		cfg.Peers = []Peer{{"h1", "h1.example:1"}, {"h2", "h2.example:1"}, {"h33", "h33.example:1"}}
 		known := hostsFile(map[string]string{"h1.example": "192.0.2.1", "h2.example": "192.0.2.2"})

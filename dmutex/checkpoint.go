@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"sync/atomic"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -54,6 +55,7 @@ type savedCall struct {
 	Shared  bool           `json:"shared,omitempty"`
 	Limit   int            `json:"limit,omitempty"`
 	Host    string         `json:"host,omitempty"`
+	TTL     time.Duration  `json:"ttl,omitempty"`
 	Slot    int            `json:"slot,omitempty"`
 	Request node.RequestID `json:"request,omitzero"`
 	Label   string         `json:"label,omitempty"`
@@ -209,7 +211,7 @@ var errSlowDisk = errors.New("a write to the state directory does not finish: ch
 // meanwhile, because its leases may not outlast a pause for a disk that hangs. The rehearsal syncs
 // the directory as often as the next process does before it renews a lease.
 func (n *Node) rehearseHandoff() error {
-	ctx, cancel := context.WithTimeout(context.Background(), n.ttl.own()/2)
+	ctx, cancel := context.WithTimeout(context.Background(), n.ttl.get()/2)
 	defer cancel()
 	disk := n.state.store.Disk
 	rehearse := func() error {
@@ -244,7 +246,7 @@ func (n *Node) rehearseHandoff() error {
 // After a success, the other writers of the state directory remain excluded, because the files must
 // not change once the next process has read them.
 func (n *Node) saveCheckpoint(saved *checkpoint) error {
-	ctx, cancel := context.WithTimeout(context.Background(), n.ttl.own()/3)
+	ctx, cancel := context.WithTimeout(context.Background(), n.ttl.get()/3)
 	defer cancel()
 	// The goroutine that sets decided first either publishes the draft or abandons it.
 	var decided atomic.Bool

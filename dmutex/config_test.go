@@ -52,7 +52,8 @@ func TestValidateErrorsExplainTheFix(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			cfg := DefaultLANConfig()
+			cfg := DefaultConfig()
+			cfg.LeaseTTL = 3 * time.Second
 			cfg.Name, cfg.Peers = "a", three
 			tt.change(&cfg)
 			err := cfg.Validate()
@@ -65,7 +66,7 @@ func TestValidateErrorsExplainTheFix(t *testing.T) {
 
 func TestStartRejectsALeaseTTLOutOfRange(t *testing.T) {
 	for _, ttl := range []time.Duration{0, -1, -time.Hour, MinLeaseTTL - 1, MaxLeaseTTL + 1, 100 * 365 * 24 * time.Hour, math.MaxInt64, math.MinInt64} {
-		cfg := DefaultLANConfig()
+		cfg := DefaultConfig()
 		cfg.Name, cfg.Peers, cfg.LeaseTTL = "a", []Peer{{"a", "127.0.0.1:1"}}, ttl
 		if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), "choose 200ms to 5m0s") {
 			t.Errorf("lease TTL of %v: %v, want an error with the range", ttl, err)
@@ -83,7 +84,8 @@ func TestValidateRejectsDuplicatePeers(t *testing.T) {
 		"own address for b's":  {[]Peer{{"a", "127.0.0.1:1"}, {"b", "127.0.0.1:1"}, {"c", "127.0.0.1:3"}}, `"a" and "b" have the same address`},
 		"two others, one port": {[]Peer{{"a", "127.0.0.1:1"}, {"b", "127.0.0.1:2"}, {"c", "127.0.0.1:2"}}, `"b" and "c" have the same address`},
 	} {
-		cfg := DefaultLANConfig()
+		cfg := DefaultConfig()
+		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.Peers = "a", c.peers
 		if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", what, err, c.want)
@@ -101,7 +103,7 @@ func TestValidateReportsAllErrorsAtOnce(t *testing.T) {
 }
 
 func TestLockNames(t *testing.T) {
-	cfg := DefaultLocalConfig()
+	cfg := DefaultConfig()
 	cfg.Name, cfg.Standalone, cfg.Peers = "dev", true, []Peer{{Name: "dev"}}
 	cfg.LeaseTTL = time.Minute // This is longer than any stall of a busy machine.
 	n, err := Start(cfg)

@@ -25,7 +25,7 @@ const roundTrip = 2 * time.Millisecond
 func withClients(t *testing.T, count int, test func(t *testing.T, c *dmutextest.Cluster, clients []*dmutex.Node)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{Clients: count, Config: func(string) dmutex.Config { return dmutex.DefaultLANConfig() }})
+		c := dmutextest.NewMemory(t, dmutextest.Options{Clients: count, Config: func(string) dmutex.Config { return dmutex.DefaultConfig() }})
 		c.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
 		time.Sleep(5 * time.Second) // The nodes measure their round trips, and vote for the tree.
 		var clients []*dmutex.Node

@@ -15,7 +15,7 @@
 //	)
 //
 //	func main() {
-//		cfg := dmutex.DefaultLANConfig()
+//		cfg := dmutex.DefaultConfig()
 //		cfg.Name = os.Args[1]
 //		cfg.Peers = []dmutex.Peer{
 //			{Name: "a", Addr: "10.0.0.1:7946"},

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -58,7 +59,8 @@ func TestDirectoryInMemoryCausesAWarning(t *testing.T) {
 		t.Skip(err)
 	}
 	defer os.RemoveAll(dir)
-	cfg := DefaultLocalConfig()
+	cfg := DefaultConfig()
+	cfg.LeaseTTL = time.Second
 	cfg.Name, cfg.Peers, cfg.Bootstrap, cfg.StateDir = "a", []Peer{{"a", "127.0.0.1:1"}}, []string{"a"}, filepath.Join(dir, "new")
 	if warnings, err := cfg.Check(t.Context()); err != nil || !strings.Contains(strings.Join(warnings, ""), "is in memory") {
 		t.Errorf("got %q and %v, want a warning about the file system", warnings, err)

@@ -39,10 +39,10 @@ const (
 	// EventReleased reports that a lease was unlocked. It sets RequestID, LeaseID, Held and Detail.
 	// Reason is "released", or "expired" if an agent has unlocked it for a caller that is gone.
 	EventReleased EventKind = "released"
-	// EventLosing warns that a lease has not been renewed for a quarter of the lease TTL, or is
+	// EventLosing warns that a lease has not been renewed for a quarter of its TTL, or is
 	// otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and
 	// Missing. A lease can be lost without this warning, for example while the process is paused.
-	// On a node with more than 256 leases, the warning can be late by a quarter of the lease TTL.
+	// On a node with more than 256 leases, the warning can be up to 750 ms late.
 	EventLosing EventKind = "losing"
 	// EventRenewed reports that a lease was renewed after EventLosing. It sets RequestID, LeaseID
 	// and Remaining.
@@ -118,8 +118,8 @@ const (
 	// EventQueued reports that this member queued a request. It sets Behind.
 	EventQueued EventKind = "queued"
 	// EventEnded reports that a request or its grant ended at this member. It sets Granted and
-	// Reason, which is "released", "stale", "yielded", "superseded", "session_expired" or
-	// "shutdown".
+	// Reason, which is "released", "stale", "yielded", "superseded", "session_expired",
+	// "ttl_expired" or "shutdown".
 	EventEnded EventKind = "ended"
 	// EventStarted reports that the startup wait of this member is over.
 	EventStarted EventKind = "started"

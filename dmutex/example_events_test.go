@@ -12,7 +12,7 @@ import (
 // node, and Close waits for the queued ones.
 func ExampleEvent() {
 	ctx := context.Background()
-	cfg := dmutex.DefaultLocalConfig()
+	cfg := dmutex.DefaultConfig()
 	cfg.Name, cfg.Peers, cfg.Standalone = "a", []dmutex.Peer{{Name: "a"}}, true
 	cfg.LeaseTTL = 5 * time.Second // This is longer than any stall of a busy machine.
 	cfg.OnEvent = func(e dmutex.Event) {

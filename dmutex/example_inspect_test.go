@@ -92,7 +92,7 @@ func ExampleOnWaiting() {
 // not listen on a port.
 func ExampleConfig_client() {
 	peers, _ := dmutex.ParsePeers([]string{"a=10.0.0.1:7946", "b=10.0.0.2:7946", "c=10.0.0.3:7946"})
-	cfg := dmutex.DefaultLANConfig()
+	cfg := dmutex.DefaultConfig()
 	cfg.Name, cfg.Peers, cfg.Client = "worker-17", peers, true
 	fmt.Println(cfg.Validate())
 

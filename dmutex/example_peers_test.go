@@ -11,7 +11,7 @@ import (
 // Members with state directories can be replaced while locks stay held. Their first start needs a
 // bootstrap list.
 func ExampleConfig_bootstrap() {
-	cfg := dmutex.DefaultLANConfig()
+	cfg := dmutex.DefaultConfig()
 	cfg.Name = "a"
 	cfg.Peers = []dmutex.Peer{
 		{Name: "a", Addr: "a.example.com:7946"},

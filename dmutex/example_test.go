@@ -18,7 +18,7 @@ func startStandalone() (n *dmutex.Node, stop func()) {
 	if err != nil {
 		panic(err)
 	}
-	cfg := dmutex.DefaultWANConfig()
+	cfg := dmutex.DefaultConfig()
 	cfg.Name = "a"
 	cfg.Peers = []dmutex.Peer{{Name: "a"}}
 	cfg.StateDir = dir
@@ -41,7 +41,8 @@ func Example() {
 	}
 	defer os.RemoveAll(dir)
 
-	cfg := dmutex.DefaultLocalConfig()
+	cfg := dmutex.DefaultConfig()
+	cfg.LeaseTTL = time.Second // A short TTL shortens the startup wait.
 	cfg.Name = "a"
 	cfg.Peers = []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:0"}} // A real cluster lists several.
 	cfg.StateDir = dir

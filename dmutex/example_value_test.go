@@ -19,7 +19,8 @@ func ExampleNode_DoOnce() {
 	}
 	defer os.RemoveAll(dir)
 
-	cfg := dmutex.DefaultLocalConfig()
+	cfg := dmutex.DefaultConfig()
+	cfg.LeaseTTL = time.Second // A short TTL shortens the startup wait.
 	cfg.Name = "a"
 	cfg.Peers = []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:0"}} // A real cluster lists several.
 	cfg.StateDir = dir

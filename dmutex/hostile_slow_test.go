@@ -57,7 +57,7 @@ func TestRemovingACAEndsItsConnections(t *testing.T) {
 	})
 	defer closeAll(t, nodes)
 	start := func(issuer *testCA, name string) *Node {
-		cfg := DefaultLocalConfig()
+		cfg := DefaultConfig()
 		pair := issuer.Client(cfg.Cluster, name)
 		creds, err := NewTLS(both, pair.Cert, pair.Key)
 		if err != nil {

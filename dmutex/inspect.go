@@ -16,14 +16,11 @@ import (
 )
 
 const (
-	// maxInspectTime bounds how long an inspection waits for members, unless patientTicks applies.
+	// maxInspectTime bounds how long an inspection waits for members, unless it is patient.
 	maxInspectTime = 2 * time.Second
-	// retryTicks is the number of an inspection's ticks, each a twenty-fourth of the lease TTL,
+	// retryTicks is the number of an inspection's ticks, each a twenty-fourth of the pace,
 	// after which an unanswered query is repeated.
 	retryTicks = 4
-	// patientTicks is the number of ticks for which an inspection without a majority waits for
-	// members that have answered recently. They may only be late because of their load.
-	patientTicks = 8
 	// firstBusyPause is the shortest pause before a busy member is asked again. It then doubles.
 	firstBusyPause = 500 * time.Millisecond
 	// availabilityBatch is the number of locks whose availability is computed in one step.
@@ -245,17 +242,18 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 	}
 	defer n.rounds.close(round)
 	in := &inspection{
-		Reports: inspect.Reports{Self: n.cfg.Name},
-		node:    n,
-		lock:    lock,
-		round:   round.number,
-		queries: make(map[string]query),
-		pause:   min(firstBusyPause, n.ttl.members()/6),
+		Reports:      inspect.Reports{Self: n.cfg.Name},
+		node:         n,
+		lock:         lock,
+		round:        round.number,
+		queries:      make(map[string]query),
+		pause:        min(firstBusyPause, n.ttl.pace()/6),
+		patientTicks: int(8 * n.ttl.get() / n.ttl.pace()),
 	}
 	in.begin()
-	timeout := time.NewTimer(min(maxInspectTime, n.ttl.members()))
+	timeout := time.NewTimer(min(maxInspectTime, n.ttl.get()))
 	defer timeout.Stop()
-	ticker := time.NewTicker(n.ttl.members() / 24)
+	ticker := time.NewTicker(n.ttl.pace() / 24)
 	defer ticker.Stop()
 	for waiting := true; waiting && in.sendQueries(); {
 		select {
@@ -284,17 +282,18 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 }
 
 // inspection is an inspection in progress. It measures time in ticks of a twenty-fourth of the
-// lease TTL.
+// pace; see proxy.Pace.
 type inspection struct {
 	inspect.Reports
 
-	node    *Node
-	lock    string // the lock to inspect, or empty for all locks
-	round   uint64
-	queries map[string]query // the latest query to each member
-	ticks   int
-	overdue bool // whether the usual time for answers is over
-	settled int  // one more than the tick at which the last member answered, or zero
+	node         *Node
+	lock         string // the lock to inspect, or empty for all locks
+	round        uint64
+	queries      map[string]query // the latest query to each member
+	ticks        int
+	patientTicks int  // the number of ticks in a third of the lease TTL
+	overdue      bool // whether the usual time for answers is over
+	settled      int  // one more than the tick at which the last member answered, or zero
 
 	pause  time.Duration    // the minimum length of the next pause
 	resume <-chan time.Time // fires when busy members may be asked again; nil outside a pause
@@ -353,7 +352,9 @@ func (in *inspection) readStatus(l *loop) {
 
 // sendQueries requests the pages that are missing. It reports whether more answers are expected.
 func (in *inspection) sendQueries() (expected bool) {
-	patient := in.ticks < patientTicks && in.MayBeLate()
+	// Without a majority, wait longer for members that have answered recently. They may only be late
+	// because of their load or their distance.
+	patient := in.ticks < in.patientTicks && in.MayBeLate()
 	if in.overdue && !patient {
 		return false
 	}

@@ -27,7 +27,7 @@ type diskHealth struct {
 // reportDisk passes the health of the disk to the core, which reports it to the other nodes.
 func (l *loop) reportDisk() {
 	d := &l.disk
-	overdue := func(began node.Instant) bool { return began != 0 && l.since(began) > l.node.ttl.members() }
+	overdue := func(began node.Instant) bool { return began != 0 && l.since(began) > l.node.ttl.pace() }
 	text := ""
 	if err := cmp.Or(d.writeErr, d.appendErr, d.checkErr); err != nil {
 		text = reportable(err.Error())

@@ -28,7 +28,7 @@ func (l *loop) checkLeases() {
 		l.checkLease(lease)
 		l.scheduleCheck(lease)
 	}
-	l.schedulePause = l.after(min(l.node.ttl.own()/256, maxLeasePause))
+	l.schedulePause = l.after(min(l.node.ttl.pace()/256, maxLeasePause))
 }
 
 // nextLeaseCheck returns when checkLeases has work, or zero if there is no lease.
@@ -47,10 +47,9 @@ func (l *loop) scheduleCheck(lease *leaseState) {
 	if l.leases[lease.id.Call] != lease {
 		return
 	}
-	ttl := l.node.ttl.own()
 	skipped := min(len(l.leases)/leaseBatch, 3)
-	next := l.alarms.check.Add(node.Duration(ttl/16) * node.Duration(skipped))
-	if warnAt := lease.renewal.warnAt(ttl); warnAt > l.now {
+	next := l.alarms.check.Add(node.Duration(l.node.ttl.pace()/16) * node.Duration(skipped))
+	if warnAt := lease.renewal.warnAt(lease.ttl()); warnAt > l.now {
 		next = min(next, warnAt)
 	}
 	if lease.due != 0 {
@@ -77,7 +76,7 @@ func (l *loop) checkLease(lease *leaseState) {
 	default:
 		// The holder gets one lease TTL to stop its work before the lock is released.
 		l.lose(lease, LossOverdue, "")
-		l.endAfter(lease, l.node.ttl.own())
+		l.endAfter(lease, lease.ttl())
 	}
 }
 
@@ -106,7 +105,7 @@ func (l *loop) checkRenewal(lease *leaseState) {
 		event.Remaining = -l.since(deadline)
 		l.node.events.emit(event)
 	}
-	if !r.losing && l.now < r.warnAt(l.node.ttl.own()) {
+	if !r.losing && l.now < r.warnAt(lease.ttl()) {
 		return
 	}
 	event := lease.event(EventLosing, "the lease is about to be lost")

@@ -107,7 +107,7 @@ func (l *loop) contactProblems(p *node.PeerStatus) []problem {
 			resolved: p.Name + " is no longer stuck at an older configuration",
 		})
 	}
-	ttl := l.node.ttl.members()
+	ttl := l.node.ttl.get()
 	if p.Slow {
 		all = append(all, problem{
 			key: "slow " + p.Name,
@@ -163,7 +163,7 @@ func (l *loop) clockProblems(s *node.Status) []problem {
 			key:      "clock " + name,
 			text:     fmt.Sprintf("the clock of %s is %v %s the members%s", name, offset.Abs().Round(time.Second), direction, advice),
 			resolved: "the clock of " + name + " agrees with the members again",
-			delay:    l.node.ttl.members(), // The clocks of all hosts may just have been set.
+			delay:    l.node.ttl.get(), // The clocks of all hosts may just have been set.
 		})
 	}
 	check(l.node.cfg.Name, l.node.cfg.hooks.Wall().UnixNano())

@@ -18,7 +18,7 @@ func inCluster(t *testing.T, test func(t *testing.T, c *dmutextest.Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(string) dmutex.Config {
-			cfg := dmutex.DefaultLANConfig()
+			cfg := dmutex.DefaultConfig()
 			cfg.LeaseTTL = clusterTTL
 			return cfg
 		}})

@@ -19,7 +19,7 @@ func tcpStarter(t *testing.T) func(name string, peers []Peer, change func(*Confi
 	ca := newTestCA(t)
 	return func(name string, peers []Peer, change func(*Config)) *Node {
 		t.Helper()
-		cfg := DefaultLocalConfig()
+		cfg := DefaultConfig()
 		cfg.Name, cfg.Peers, cfg.LeaseTTL, cfg.StateDir = name, peers, 2*time.Second, t.TempDir()
 		if change != nil {
 			change(&cfg)

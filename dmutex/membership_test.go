@@ -316,7 +316,8 @@ func TestBootstrapIsValidated(t *testing.T) {
 		"bootstrap list is empty":   func(c *Config) { c.Bootstrap = []string{"a", ""} },
 		"at most 127 can be member": func(c *Config) { c.Bootstrap = make([]string, MaxMembers+1) },
 	} {
-		cfg := DefaultLANConfig()
+		cfg := DefaultConfig()
+		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.Peers, cfg.Bootstrap, cfg.StateDir = "a", peersOf("abc"), letters("abc"), t.TempDir()
 		change(&cfg)
 		if err, ok := errors.AsType[*FieldError](cfg.Validate()); !ok || err.Field != "Bootstrap" || !strings.Contains(err.Error(), want) {

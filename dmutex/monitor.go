@@ -44,7 +44,7 @@ type monitor struct {
 	conditions *warn.Tracker[Event]
 	losing     *warn.Tracker[Event] // the leases that are not renewed, by ID
 	limits     *warn.Tracker[Event] // the semaphores whose callers disagree on the limit, by name
-	ttl        *leaseTTLs
+	ttl        *membersTTL
 	addrs      atomic.Pointer[map[string]string] // the addresses of all members, by name
 
 	mu           sync.Mutex
@@ -113,7 +113,7 @@ func (m *monitor) check(l *loop) {
 	m.checkCertificate()
 	m.noteFirstConfiguration(&s)
 	m.checkMembership(l, &s)
-	delay := min(m.ttl.members(), restartTime)
+	delay := min(m.ttl.get(), restartTime)
 	m.noQuorum = m.checkQuorum(s, delay)
 	if m.noQuorum {
 		delay = warn.Never // The warning about the quorum already names the missing members.
@@ -192,7 +192,7 @@ func (m *monitor) notice(l *loop, text string) {
 	switch first, seen := m.notices[text]; {
 	case !seen && len(m.notices) < maxNotices:
 		m.notices[text] = l.now
-	case first != 0 && l.since(first) >= 2*m.ttl.members():
+	case first != 0 && l.since(first) >= 2*m.ttl.get():
 		m.notices[text] = 0
 		m.events.emit(Event{Kind: EventNotice, Message: text})
 	}
@@ -232,7 +232,7 @@ func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 		delay = 0 // A configuration mismatch does not end by itself.
 	case !ok: // This node is behind, and may be about to catch up.
 	case len(tooFew.Starting) > 0 && tooFew.Members-len(tooFew.Missing) >= s.Majority:
-		delay = 2 * m.ttl.members() // The starting members will soon grant locks, unless they keep restarting.
+		delay = 2 * m.ttl.get() // The starting members will soon grant locks, unless they keep restarting.
 	default:
 		warning.Addr = m.addresses(tooFew.Missing...)
 	}
@@ -306,7 +306,7 @@ func (m *monitor) checkNames(resolver *transport.Resolver) {
 // checkToken warns if a lease has waited for its fencing token for a long time while members are
 // silent. Without a quorum, the warning about the quorum names those members.
 func (m *monitor) checkToken(waited time.Duration) {
-	if len(m.silent) > 0 && !m.noQuorum && waited >= min(m.ttl.members(), restartTime) {
+	if len(m.silent) > 0 && !m.noQuorum && waited >= min(m.ttl.get(), restartTime) {
 		m.observe("no tokens", 0, Event{
 			Message: "no fencing tokens: " + tokenAdvice,
 			Missing: m.silent,

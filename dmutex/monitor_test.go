@@ -20,7 +20,7 @@ func TestLostLeasesAreNotReportedAsRenewed(t *testing.T) {
 		events := newEmitter(cfg)
 		defer events.queue.Close()
 		defer events.log.Close()
-		m := newMonitor(&Node{cfg: *cfg, ttl: newLeaseTTLs(cfg), events: events})
+		m := newMonitor(&Node{cfg: *cfg, ttl: newMembersTTL(cfg), events: events})
 		for i := range maxSimilarWarnings + 1 {
 			m.leaseNotRenewed(Event{LeaseID: strconv.Itoa(i)})
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -47,7 +48,7 @@ type Mutex struct {
 	node *Node
 	name string
 	opts lockOptions
-	err  error // set if the name, the label, the host or the ticket is invalid
+	err  error // set if the name or an option is invalid
 }
 
 // Mutex returns a handle for the named lock. The name has 1 to 255 bytes of UTF-8 without control
@@ -66,6 +67,9 @@ func (n *Node) Mutex(name string, opts ...Option) *Mutex {
 	if m.err == nil && m.opts.ticket != "" {
 		m.err = checkName("ticket", m.opts.ticket, MaxLabelBytes)
 	}
+	if m.err == nil {
+		m.err = checkOwnTTL(m.opts.ttl)
+	}
 	return m
 }
 
@@ -76,18 +80,18 @@ func (m *Mutex) host() string { return cmp.Or(m.opts.host, m.node.cfg.Name) }
 //
 // Nodes are served in the order of their requests. The callers on one node share one request, and
 // are served in the order of their calls. While other nodes wait, a node hands the lock to at most
-// eight more of its own callers, for at most a quarter of the lease TTL.
+// eight more of its own callers, for at most 750 ms. That time and the ones of 125 ms below are
+// proportionally shorter with a lease TTL below 3 seconds.
 //
 // A node may cache a lock that it has acquired eight times in a row without contention. It then
-// keeps its grants for a twenty-fourth of the lease TTL after each Unlock, so that the next Lock
-// needs no message. Another node waits one round trip longer for a cached lock. If the caching node
-// crashes at that moment, other nodes wait as if it had held the lock. [WithLongHold] disables
-// caching.
+// keeps its grants for 125 ms after each Unlock, so that the next Lock needs no message. Another
+// node waits one round trip longer for a cached lock. If the caching node crashes at that moment,
+// other nodes wait as if it had held the lock. [WithLongHold] disables caching.
 //
 // When ctx ends, Lock returns at once with an error that matches ctx's error. The error is a
 // [BusyError] if another caller was ahead, and a [NoQuorumError] if too few members answered. Lock
-// can also fail with [ErrInvalidName], [ErrClosed], [ErrConfigMismatch] or [ErrOverloaded]. After
-// any error, the lock is not held and the call has left the queue.
+// can also fail with [ErrInvalidName], [ErrInvalidUse], [ErrClosed], [ErrConfigMismatch] or
+// [ErrOverloaded]. After any error, the lock is not held and the call has left the queue.
 //
 // Locks are not reentrant. If ctx is derived from the context of a lease that holds this lock on
 // this node, as in a nested call of [Node.Do], Lock returns [ErrDeadlock] if either caller is
@@ -101,9 +105,9 @@ func (m *Mutex) Lock(ctx context.Context) (*Lease, error) {
 }
 
 // TryLock acquires the lock only if it is free. It decides within two round trips to the farthest
-// member that is up, plus a twenty-fourth of the lease TTL. If another node holds the lock, TryLock
-// waits up to 10 ms for a release that may be in flight, and then returns a [BusyError]. Its other
-// errors are those of [Mutex.Lock].
+// member that is up, plus 125 ms at most. If another node holds the lock, TryLock waits up to 10 ms
+// for a release that may be in flight, and then returns a [BusyError]. Its other errors are
+// those of [Mutex.Lock].
 //
 // While members fail or change, a new lease can be about to expire. TryLock then also blocks until
 // the members have renewed that lease, and may fail if the lease expires first.
@@ -124,11 +128,12 @@ type call struct {
 	reported status.Waiting // the latest argument of report
 }
 
-// result is the outcome of a call. Either lease or failed is set.
+// result is the outcome of a call. One of lease, refusal and failed is set.
 type result struct {
-	lease  *leaseState
-	failed *node.Event
-	status *node.Status // set if the failure is a missing quorum or a mismatch
+	lease   *leaseState
+	refusal error
+	failed  *node.Event
+	status  *node.Status // set if the failure is a missing quorum or a mismatch
 }
 
 // lock acquires a lease that is still valid when lock returns. If the process was paused for so
@@ -181,6 +186,8 @@ func (m *Mutex) acquire(ctx context.Context, try bool, waiting *async.Notifier[s
 		cause = contextError(ctx)
 	}
 	switch {
+	case r.refusal != nil:
+		return nil, r.refusal
 	case r.lease == nil:
 		return nil, c.failure(r, cause)
 	case ctx.Err() != nil:
@@ -227,6 +234,7 @@ func (n *Node) noQuorum(e *node.Event, s *node.Status, cause error) *NoQuorumErr
 	err.Missing = slices.DeleteFunc(slices.Clone(e.Wait.Unreachable), answers)
 	err.Diagnosis = n.diagnosis(err.Missing)
 	err.Starting = e.Wait.Starting
+	err.StartupWait = time.Duration(e.Wait.StartupWait)
 	err.Members = int(n.voters.Load())
 	err.cause = cause
 	return err
@@ -261,5 +269,6 @@ func (c *call) waitingFor(e *node.Event) status.Waiting {
 		WriterWaits: w.OwnerShares && c.mutex.opts.shared,
 		Missing:     w.Unreachable,
 		Starting:    w.Starting,
+		StartupWait: status.Duration(w.StartupWait),
 	}
 }

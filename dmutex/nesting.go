@@ -33,7 +33,7 @@ func (m *Mutex) lockNested(ctx context.Context, held []*leaseState) (*Lease, err
 		return nil, fmt.Errorf("%w: the context of this call belongs to a lease that already holds lock %q; "+
 			"locks are not reentrant, so continue without locking again", ErrDeadlock, m.name)
 	}
-	threshold := nestedWaitTTLs * m.node.ttl.members()
+	threshold := nestedWaitTTLs * m.node.ttl.get()
 	defer time.AfterFunc(threshold, func() {
 		m.node.step(func(*loop) { m.warnOfNestedWait(enclosingLeases(ctx), threshold) })
 	}).Stop()

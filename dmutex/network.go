@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/addrcache"
@@ -63,7 +64,7 @@ func (w *network) open() error {
 	}
 	w.tcp = transport.NewTCP(transport.TCPConfig{
 		Name: cfg.Name, Cluster: cfg.Cluster, Peers: cfg.addresses(), Port: w.port, Dial: cfg.hooks.Dial, Seed: cfg.hooks.Seed,
-		Resolver: w.resolver, TLS: cfg.credentials(), Watch: w.refused, Limits: connectionLimits(w.node.ttl.own()),
+		Resolver: w.resolver, TLS: cfg.credentials(), Watch: w.refused, Limits: connectionLimits(w.node.ttl.get()),
 	})
 	w.transport = w.tcp
 	if err := w.transport.Start(w); err != nil {
@@ -77,19 +78,19 @@ func (w *network) open() error {
 
 // connectionLimits derives the transport's timeouts from the lease TTL.
 func connectionLimits(ttl time.Duration) transport.Limits {
-	longestIdle := min(30*time.Second, 10*ttl)
+	pace := proxy.Pace(ttl)
 	return transport.Limits{
 		// A message that has been queued for this long can be dropped, because the core has already
 		// sent it again.
 		QueueAge:   min(2*time.Second, ttl/2),
-		BackoffMax: min(time.Second, ttl/4),
+		BackoffMax: pace / 4,
 		Dial:       max(250*time.Millisecond, min(5*time.Second, ttl/2)),
 		// A connection is suspect after this silence: keep-alives are at most a quarter of the TTL
 		// apart, and their replies take at most an eighth.
 		Silence: max(250*time.Millisecond, ttl*3/8),
 
-		IdleBackoffMin: min(ttl, longestIdle/4),
-		IdleBackoffMax: longestIdle,
+		IdleBackoffMin: pace,
+		IdleBackoffMax: 10 * pace,
 	}
 }
 

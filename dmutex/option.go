@@ -33,15 +33,17 @@ type lockOptions struct {
 	label     string
 	longHold  bool
 	token     bool
+	ttl       time.Duration
 	maxWait   time.Duration
 	maxHold   time.Duration
 	attempts  int
 	onWaiting func(status.Waiting)
 
 	// Only a proxy sets these fields. See proxy.Request.
-	host   string
-	pid    int
-	ticket string
+	host    string
+	pid     int
+	ticket  string
+	capsTTL bool // whether a ttl above the members' is lowered instead of refused
 }
 
 // Shared makes the caller a reader. Any number of readers can hold a lock at the same time. A
@@ -73,7 +75,7 @@ func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWa
 // limit.
 //
 // After the lease's context has ended, the lock stays held until Unlock is called, for one more
-// lease TTL at most. The holder must stop its work within that time. Work that continues is not
+// TTL of the lease at most. The holder must stop its work within that time. Work that continues is not
 // protected, except by a resource that checks the fencing token.
 func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHold = d } }
 
@@ -82,9 +84,22 @@ func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHo
 // even if it fails or its host dies. The option has no effect on other calls.
 func WithAttempts(n int) Option { return func(o *lockOptions) { o.attempts = n } }
 
+// WithTTL gives the lease a shorter TTL than [Config].LeaseTTL. If this node dies, the lock is then
+// free after ttl × (1 + MaxClockDrift). In return, the lease survives only outages of about half of
+// ttl. Other leases keep their TTLs, on this node and on the same lock.
+//
+// Choose at least eight times the round trip to a majority of the members. The node sends 16
+// keep-alives to each member per ttl while it holds the lock, and half as many while it waits. A
+// change of the members or a switch to majority quorums can end the lease.
+//
+// WithTTL implies [WithLongHold]. If ttl is zero, the option has no effect. If ttl is shorter than
+// [MinLeaseTTL] or longer than the members' TTL, the call fails with [ErrInvalidUse].
+func WithTTL(ttl time.Duration) Option { return func(o *lockOptions) { o.ttl = ttl } }
+
 // WithLongHold announces that the lock will be held for a long time. The node then requests grants
 // from the nearest majority together with its tree quorum, and from all members as soon as it holds
-// the lock. Without this option, it contacts further members only after a third of the lease TTL.
+// the lock. Without this option, it contacts further members only after a second, or after a
+// third of the lease TTL if that is shorter.
 //
 // A long hold takes more messages, but its lease survives member failures from the start. A free
 // lock still takes one round trip, to the farthest member of the quorum and the majority. The node

@@ -229,7 +229,7 @@ func pipesWithTTLs(t *testing.T, members, clients time.Duration) *pipes {
 }
 
 func (p *pipes) start(name string, dial func(context.Context, netip.AddrPort) (net.Conn, error)) *Node {
-	cfg := DefaultLANConfig()
+	cfg := DefaultConfig()
 	cfg.Name, cfg.Peers, cfg.LeaseTTL = name, p.peers, p.clientTTL
 	if cfg.Client = !cfg.isListed(); !cfg.Client {
 		withStateDir(&cfg)

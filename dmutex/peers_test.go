@@ -3,6 +3,7 @@ package dmutex
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
 // A peer without a name is named after its host, however its address is written.
@@ -56,7 +57,8 @@ func TestNameThatMatchesOnlyAnAddressGetsAdvice(t *testing.T) {
 		{"h1:1", "h1:1 h2", `write its entry as NAME=ADDRESS, like "h1:1=h1:1"`},
 		{"h3", "h1:1 h2", "(h1, h2): add it"},
 	} {
-		cfg := DefaultLANConfig()
+		cfg := DefaultConfig()
+		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name = test.name
 		cfg.Peers, _ = ParsePeers(strings.Fields(test.peers))
 		if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), test.want) {

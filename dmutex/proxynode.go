@@ -35,6 +35,8 @@ func (p proxyNode) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, erro
 		o.host = r.Host
 		o.shared = r.Shared
 		o.token = r.Token
+		o.ttl = r.TTL
+		o.capsTTL = true
 	})
 	if r.Limit != 0 {
 		m.setLimit(r.Limit)
@@ -99,7 +101,7 @@ func (p proxyNode) SaveAddress(hostPort string, addr netip.AddrPort) {
 func (p proxyNode) AnnounceStop() { p.node.step(func(l *loop) { l.core.AnnounceStop() }) }
 
 // LeaseTTL implements proxy.Node.
-func (p proxyNode) LeaseTTL() time.Duration { return p.node.ttl.own() }
+func (p proxyNode) LeaseTTL() time.Duration { return p.node.ttl.get() }
 
 // Suspends implements proxy.Node.
 func (p proxyNode) Suspends() bool { return p.node.state.checkpoints }
@@ -169,6 +171,9 @@ type proxyLease struct{ *Lease }
 
 // Host implements proxy.Lease.
 func (l proxyLease) Host() string { return l.host }
+
+// TTL implements proxy.Lease.
+func (l proxyLease) TTL() time.Duration { return l.ttl() }
 
 // Deadline implements proxy.Lease.
 func (l proxyLease) Deadline() time.Duration {

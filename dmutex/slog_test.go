@@ -19,7 +19,8 @@ func TestSlogReceivesTheLinesOfItsLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		var level slog.LevelVar
-		cfg := dmutex.DefaultLANConfig()
+		cfg := dmutex.DefaultConfig()
+		cfg.LeaseTTL = 3 * time.Second
 		cfg.Slog = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: &level}))
 		n := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1, Config: func(string) dmutex.Config { return cfg }}).Node("n01")
 		_ = n.Do(t.Context(), "quiet", workForAMinute, dmutex.WithMaxHold(time.Second))

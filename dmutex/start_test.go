@@ -35,7 +35,7 @@ func (f *flooded) Close(context.Context) error {
 }
 
 func TestStandaloneNodeGrantsAtOnce(t *testing.T) {
-	cfg := DefaultLocalConfig()
+	cfg := DefaultConfig()
 	cfg.Name, cfg.Standalone, cfg.Peers = "dev", true, []Peer{{Name: "dev"}}
 	cfg.LeaseTTL = time.Minute // This is longer than any stall of a busy machine.
 	n, err := Start(cfg)
@@ -60,7 +60,8 @@ func TestStartNamesThePortThatIsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	cfg := DefaultLANConfig()
+	cfg := DefaultConfig()
+	cfg.LeaseTTL = 3 * time.Second
 	cfg.Name, cfg.Peers = "a", []Peer{{"a", l.Addr().String()}}
 	if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), l.Addr().String()) {
 		t.Errorf("Start on a taken port: %v, want an error that names %v", err, l.Addr())
@@ -68,7 +69,8 @@ func TestStartNamesThePortThatIsInUse(t *testing.T) {
 }
 
 func TestStartDoesNotChangeTheConfig(t *testing.T) {
-	cfg := DefaultLocalConfig()
+	cfg := DefaultConfig()
+	cfg.LeaseTTL = time.Second
 	peers := freePeers(t, 1)
 	cfg.Name, cfg.Peers = "n01", peers
 	n, err := Start(cfg)
@@ -89,7 +91,8 @@ type flooded struct {
 
 func TestFailedStartReturnsWhileMessagesArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := DefaultLANConfig()
+		cfg := DefaultConfig()
+		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.Peers = "a", []Peer{{"a", "a:1"}}
 		cfg.hooks.Transport = &flooded{delivered: make(chan struct{})}
 		cfg.hooks.NewMutex = testbed.NewMutex

@@ -258,7 +258,7 @@ func (n *Node) runsWithoutWriting(err error) bool {
 // goroutine because the loop must not wait for a disk.
 func (n *Node) maintainStateDir() {
 	store := n.state.store
-	ticker := time.NewTicker(n.ttl.members() / 4)
+	ticker := time.NewTicker(n.ttl.pace() / 4)
 	defer ticker.Stop()
 	for {
 		select {
@@ -274,13 +274,13 @@ func (n *Node) maintainStateDir() {
 }
 
 // checkDisk finds out whether a write would succeed. An idle member rarely syncs, so it probes
-// its disk every two lease TTLs. While the disk fails, every check probes it.
+// its disk at every eighth check. While the disk fails, every check probes it.
 func (n *Node) checkDisk() {
 	var probe bool
 	n.step(func(l *loop) {
 		d := &l.disk
 		d.checkBegan = l.now
-		due := d.checkErr != nil || l.since(d.probedAt) >= 2*n.ttl.members()
+		due := d.checkErr != nil || l.since(d.probedAt) >= 2*n.ttl.pace()
 		probe = due && !n.cfg.Client
 		if probe {
 			d.probedAt = l.now

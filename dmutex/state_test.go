@@ -49,7 +49,8 @@ func TestUnusableStateDirIsAnError(t *testing.T) {
 }
 
 func TestCheckReportsADamagedLog(t *testing.T) {
-	cfg := DefaultLocalConfig()
+	cfg := DefaultConfig()
+	cfg.LeaseTTL = time.Second
 	cfg.Name, cfg.Peers, cfg.Standalone, cfg.StateDir = "a", []Peer{{Name: "a"}}, true, t.TempDir()
 	n, err := Start(cfg)
 	if err != nil {

@@ -76,7 +76,7 @@ func startTCPWith(t testing.TB, members int, change func(*Config)) []*Node {
 	nodes := make([]*Node, 0, members)
 	var ahead atomic.Int64
 	for _, p := range peers {
-		cfg := DefaultLocalConfig()
+		cfg := DefaultConfig()
 		cfg.LeaseTTL = realTTL
 		cfg.Name, cfg.Peers = p.Name, peers
 		cfg.hooks.Now = func() time.Duration { return proxy.Now() + time.Duration(ahead.Load()) }

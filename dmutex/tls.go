@@ -60,7 +60,7 @@ func (c *Config) LoadCredentials(dir string) error {
 	next.TLS = &TLS{creds}
 	next.Name = cmp.Or(c.Name, id.Name)
 	next.Client = c.Client || id.Role == mtls.RoleClient
-	if c.Cluster == "" || c.Cluster == DefaultLANConfig().Cluster {
+	if c.Cluster == "" || c.Cluster == DefaultConfig().Cluster {
 		next.Cluster = id.Cluster
 	}
 	if err := next.validateTLS(); err != nil {

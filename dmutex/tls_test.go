@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -39,7 +40,8 @@ func TestValidateTLS(t *testing.T) {
 		"zero":               {func(c *Config) { c.TLS = &TLS{} }, "the credentials are empty"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := DefaultLANConfig()
+			cfg := DefaultConfig()
+			cfg.LeaseTTL = 3 * time.Second
 			cfg.Name, cfg.Peers = "a", []Peer{{"a", "127.0.0.1:1"}, {"b", "127.0.0.1:2"}, {"c", "127.0.0.1:3"}}
 			c.change(&cfg)
 			err := cfg.Validate()
@@ -121,7 +123,7 @@ func writeCredentials(t testing.TB, dir string, texts map[string][]byte) {
 func TestLoadCredentialsSetsTheIdentity(t *testing.T) {
 	ca := newTestCA(t)
 	a, ops, anybody := ca.Member("prod", "a"), ca.Client("prod", "ops"), ca.Client("prod", "")
-	byDefault := DefaultLANConfig().Cluster
+	byDefault := DefaultConfig().Cluster
 	for name, test := range map[string]struct {
 		set  Config // Only Name, Cluster and Client are set.
 		pair certPair
@@ -163,7 +165,7 @@ func TestTLSEndToEnd(t *testing.T) {
 		secure(t, ca, c)
 	})
 	defer closeAll(t, nodes)
-	cfg := DefaultLocalConfig()
+	cfg := DefaultConfig()
 	cfg.Name, cfg.Peers, cfg.Client, cfg.TLS = "client", nodes[0].cfg.Peers, true, newTLS(t, ca, ca.Client(cfg.Cluster, ""))
 	cfg.LeaseTTL = nodes[0].cfg.LeaseTTL
 	client, err := Start(cfg)

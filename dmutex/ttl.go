@@ -3,62 +3,98 @@ package dmutex
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/node"
 )
 
-// leaseTTLs holds the TTLs from which a node derives its timeouts. A client learns the members' TTL
-// while it runs, so they can change. The methods are safe for concurrent use.
-type leaseTTLs struct{ ownNanos, membersNanos atomic.Int64 }
+// membersTTL holds the lease TTL of the members. A client learns it while it runs, so it can
+// change. The methods are safe for concurrent use.
+type membersTTL struct{ nanos atomic.Int64 }
 
-// newLeaseTTLs returns the TTLs that apply until the core has started.
-func newLeaseTTLs(cfg *Config) *leaseTTLs {
-	t := new(leaseTTLs)
-	ttl := node.Duration(cmp.Or(cfg.LeaseTTL, DefaultLANConfig().LeaseTTL))
-	t.set(ttl, ttl)
+// newMembersTTL returns the TTL that applies until a client has learned that of the members.
+func newMembersTTL(cfg *Config) *membersTTL {
+	t := new(membersTTL)
+	t.nanos.Store(int64(cmp.Or(cfg.LeaseTTL, DefaultLeaseTTL)))
 	return t
 }
 
-// own returns the TTL of this node's leases.
-func (t *leaseTTLs) own() time.Duration { return time.Duration(t.ownNanos.Load()) }
+// get returns the TTL. Only waits that depend on leases or on the rate of keep-alives follow it.
+func (t *membersTTL) get() time.Duration { return time.Duration(t.nanos.Load()) }
 
-// members returns the TTL of the members. It applies to waits that no lease depends on.
-func (t *leaseTTLs) members() time.Duration { return time.Duration(t.membersNanos.Load()) }
+// pace returns the time from which retries and timeouts are derived.
+func (t *membersTTL) pace() time.Duration { return proxy.Pace(t.get()) }
 
-func (t *leaseTTLs) set(own, members node.Duration) {
-	t.ownNanos.Store(int64(own))
-	t.membersNanos.Store(int64(members))
+// ttl returns the TTL of the lease.
+func (l *leaseState) ttl() time.Duration {
+	members := l.node.ttl.get()
+	return min(cmp.Or(l.ownTTL, members), members)
 }
 
-// followTTLs applies the TTLs of the core if they have changed.
-func (l *loop) followTTLs() {
-	ttl := l.node.ttl
-	own, members := l.core.LeaseTTL()
-	if time.Duration(own) == ttl.own() && time.Duration(members) == ttl.members() {
+// checkOwnTTL rejects the TTL of a call if it is too short for any cluster.
+func checkOwnTTL(ttl time.Duration) error {
+	if ttl != 0 && ttl < MinLeaseTTL {
+		return fmt.Errorf("%w: a lease TTL of %v is too short: choose at least %v", ErrInvalidUse, ttl, MinLeaseTTL)
+	}
+	return nil
+}
+
+// coreTTL returns the TTL that the core gets for a call. A call whose TTL is not shorter than the
+// members' shares its request with the calls that have none.
+func (l *loop) coreTTL(o *lockOptions) node.Duration {
+	if members := l.core.LeaseTTL(); members != 0 && node.Duration(o.ttl) >= members {
+		return 0
+	}
+	return node.Duration(min(o.ttl, MaxLeaseTTL))
+}
+
+// refuseLongTTL fails a call whose TTL is longer than the members', and reports whether it did.
+func (l *loop) refuseLongTTL(c *call) bool {
+	o := &c.mutex.opts
+	members := time.Duration(l.core.LeaseTTL())
+	if members == 0 || o.ttl <= members || o.capsTTL {
+		return false
+	}
+	c.result <- result{refusal: fmt.Errorf("%w: a lease TTL of %v is longer than the members' %v: "+
+		"choose at most that, or raise Config.LeaseTTL (an agent's setting ttl) on all members",
+		ErrInvalidUse, o.ttl, members)}
+	return true
+}
+
+// followTTL applies the TTL that a client has learned, if it is new.
+func (l *loop) followTTL() {
+	learned := l.core.LeaseTTL()
+	if learned == 0 || learned == l.learnedTTL {
 		return
 	}
-	ttl.set(own, members)
+	l.learnedTTL = learned
+	ttl := l.node.ttl
+	ttl.nanos.Store(int64(learned))
 	if tcp := l.node.net.tcp; tcp != nil {
-		tcp.SetLimits(connectionLimits(ttl.own()))
+		tcp.SetLimits(connectionLimits(ttl.get()))
 	}
-	l.checkBy(l.after(ttl.own() / 16))
+	l.checkBy(l.after(ttl.pace() / 16))
+	for _, id := range slices.Sorted(maps.Keys(l.calls)) {
+		if l.refuseLongTTL(l.calls[id]) {
+			delete(l.calls, id)
+			l.core.Cancel(l.now, id)
+		}
+	}
+	l.flush()
 }
 
 // ttlConflict explains why the lease TTL keeps this node from using one of the named members. It
 // returns an empty string if the TTL is not the cause.
 func ttlConflict(s *node.Status, members []string) string {
-	if s.MembersTTL != 0 && s.LeaseTTL > s.MembersTTL {
-		return fmt.Sprintf("the lease TTL of this client is %v, which is longer than the members' %v: "+
-			"lower it, or leave it unset to use the members'", time.Duration(s.LeaseTTL), time.Duration(s.MembersTTL))
-	}
 	for i := range s.Peers {
 		p := &s.Peers[i]
-		if p.LeaseTTL != 0 && p.LeaseTTL != s.MembersTTL && slices.Contains(members, p.Name) {
+		if p.LeaseTTL != 0 && p.LeaseTTL != s.LeaseTTL && slices.Contains(members, p.Name) {
 			return fmt.Sprintf("%s has a lease TTL of %v instead of %v: give all members the same one",
-				p.Name, time.Duration(p.LeaseTTL), time.Duration(s.MembersTTL))
+				p.Name, time.Duration(p.LeaseTTL), time.Duration(s.LeaseTTL))
 		}
 	}
 	return ""

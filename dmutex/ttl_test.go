@@ -38,8 +38,8 @@ func TestLockOfACrashedClientIsFreeAfterItsTTL(t *testing.T) {
 			waiting := lockLater(t.Context(), w.node(1).Mutex("x"))
 			time.Sleep(3 * test.members)
 			s := client.Status()
-			if time.Duration(s.LeaseTTL) != test.want || time.Duration(s.MembersTTL) != test.members || client.Proxy().LeaseTTL() != test.want {
-				t.Errorf("%+v: the client reports the TTLs %v and %v", test, s.LeaseTTL, s.MembersTTL)
+			if time.Duration(s.LeaseTTL) != test.want || client.Proxy().LeaseTTL() != test.want {
+				t.Errorf("%+v: the client reports the TTLs %v and %v", test, s.LeaseTTL, 0)
 			}
 			if left := held.Remaining(); left < test.want/2 || left > test.want {
 				t.Errorf("%+v: the lease has %v left", test, left)

@@ -108,7 +108,7 @@ func (v *versions) frames(dst io.Writer, src *bufio.Reader, who string) {
 
 // start starts a member or a client, and closes it when the test ends.
 func (v *versions) start(name string) *Node {
-	cfg := DefaultLocalConfig()
+	cfg := DefaultConfig()
 	cfg.Name, cfg.LeaseTTL, cfg.Client = name, 3*time.Second, true
 	for _, p := range v.peers {
 		if p.Name == name {

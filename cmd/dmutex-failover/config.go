@@ -87,7 +87,7 @@ func readConfig(path, name, command string) (*config, error) {
 // initNode builds and validates the configuration of the dmutex node.
 func (c *config) initNode(name string) (err error) {
 	n := &c.node
-	*n = dmutex.DefaultWANConfig()
+	*n = dmutex.DefaultConfig()
 	n.Name = name
 	n.Listen = c.Listen
 	n.StateDir = c.State

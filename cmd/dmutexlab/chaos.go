@@ -63,7 +63,7 @@ type chaosCommand struct {
 
 // newChaosCommand returns the subcommand that injects random faults and stores its exit status.
 func newChaosCommand(status *int) *cobra.Command {
-	c := chaosCommand{options: chaos.Options{TTL: dmutex.DefaultLocalConfig().LeaseTTL}} // The agents use the local profile.
+	c := chaosCommand{options: chaos.Options{TTL: time.Second}} // The agents use the local profile.
 	cmd := &cobra.Command{
 		Use:   "chaos",
 		Short: "Inject random faults into real agents and check the guarantees",

@@ -19,15 +19,15 @@ import (
 const startTime = dmutex.MaxLeaseTTL * 2
 
 // Options describes a [Cluster]. The zero value selects three members with
-// [dmutex.DefaultLocalConfig].
+// [dmutex.DefaultConfig] with a lease TTL of 1 second.
 type Options struct {
 	// Nodes is the number of members, or zero for three. They are named n01, n02 and so on.
 	Nodes int
 	// Clients is the number of client nodes. They are named c01, c02 and so on.
 	Clients int
 	// Config returns the configuration of the named node. If it is nil, all nodes use
-	// DefaultLocalConfig. The cluster overwrites Name, Peers, Bootstrap, Listen and Client.
-	// Shared settings must be equal for all names, but a client may have a shorter LeaseTTL.
+	// that default. The cluster overwrites Name, Peers, Bootstrap, Listen and Client.
+	// Shared settings must be equal for all names, but a client may leave LeaseTTL zero.
 	Config func(name string) dmutex.Config
 	// NoStateDirs runs the members without state directories, and therefore with a fixed list of
 	// members, and without fencing tokens and values. Otherwise, each member whose Config has no
@@ -215,7 +215,8 @@ func (c *Cluster) start(name string) (*dmutex.Node, error) {
 }
 
 func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
-	cfg := dmutex.DefaultLocalConfig()
+	cfg := dmutex.DefaultConfig()
+	cfg.LeaseTTL = time.Second
 	if c.opts.Config != nil {
 		cfg = c.opts.Config(name)
 	}

@@ -19,7 +19,7 @@ import (
 const ttl = 3 * time.Second // This is longer than a busy machine stalls.
 
 func withTestTTL(string) dmutex.Config {
-	cfg := dmutex.DefaultLocalConfig()
+	cfg := dmutex.DefaultConfig()
 	cfg.LeaseTTL = ttl
 	return cfg
 }

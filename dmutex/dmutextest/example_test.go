@@ -23,7 +23,7 @@ func updater(n *dmutex.Node, working chan<- string) error {
 
 // fast selects a short lease TTL, so that a partitioned node loses its lock quickly.
 func fast(string) dmutex.Config {
-	cfg := dmutex.DefaultLocalConfig()
+	cfg := dmutex.DefaultConfig()
 	cfg.LeaseTTL = dmutex.MinLeaseTTL
 	return cfg
 }

@@ -38,6 +38,10 @@ const (
 // returned, so that the next call finds the holders without asking the members again.
 const WatchLinger = 5 * time.Second
 
+// Pace returns the time from which retries and timeouts are derived under a lease TTL. It is the
+// TTL, or 3 seconds if that is shorter, so that a long TTL slows down no call.
+func Pace(ttl time.Duration) time.Duration { return min(ttl, time.Duration(node.MaxPace)) }
+
 // ErrSuspended is part of the cause of a lease's context when the node was closed and has saved the
 // lease for its next process. The lock stays held until [Lease.Deadline]. The cause also matches
 // dmutex.ErrClosed.
@@ -69,8 +73,8 @@ type Node interface {
 	// toward the node's limit until [WatchLinger] after the last call.
 	AwaitHolders(ctx context.Context, lock string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error)
 
-	// LeaseTTL returns the TTL of the node's leases. It does not block. The result is provisional at
-	// a client without a TTL of its own until a member has answered, and follows the members' TTL.
+	// LeaseTTL returns the TTL of the members. It does not block. At a client, the result is
+	// provisional until a member has answered.
 	LeaseTTL() time.Duration
 
 	// AnnounceStop reports to the nodes that inspect this one that it will stop soon, so that they do
@@ -112,6 +116,9 @@ type Request struct {
 	PID int
 	// LongHold has the effect of dmutex.WithLongHold.
 	LongHold bool
+	// TTL is the longest TTL that the lease may have, or zero. If it is shorter than the members',
+	// it has the effect of dmutex.WithTTL. Otherwise it has no effect.
+	TTL time.Duration
 	// Token has the effect of dmutex.WithToken.
 	Token bool
 	// Shared has the effect of dmutex.Shared.
@@ -129,7 +136,7 @@ type Request struct {
 	// If the node suspends, a lease with a ticket ends with [ErrSuspended], and [Node.Claim]
 	// recovers it in the next process. A waiting call with a ticket ends with dmutex.ErrClosed. A
 	// call with the same ticket regains its place in the queue if it reaches the next process
-	// within a quarter of the lease TTL or half a second, whichever is longer.
+	// within a quarter of the [Pace] or half a second, whichever is longer.
 	Ticket string
 }
 
@@ -147,6 +154,9 @@ type Lease interface {
 
 	// Host returns [Request.Host], or the name of the node if that was empty.
 	Host() string
+
+	// TTL returns the shorter of [Request.TTL] and the members' TTL.
+	TTL() time.Duration
 
 	// Deadline returns the reading of [Now] at which the lease expires if no member answers from
 	// now on.

@@ -13,11 +13,8 @@ type Node struct {
 	Addr string `json:"addr,omitempty"`
 	// Standalone reports whether the node is a cluster of its own that serves only one machine.
 	Standalone bool `json:"standalone,omitempty"`
-	// LeaseTTL is the TTL of this node's leases. It is zero at a client without a TTL of its own
-	// until a member has answered.
+	// LeaseTTL is the lease TTL of the members. It is zero at a client until a member has answered.
 	LeaseTTL Duration `json:"ttl_ms"`
-	// MembersTTL is the lease TTL of the members. It is zero at a client until a member has answered.
-	MembersTTL Duration `json:"members_ttl_ms"`
 	// MaxClockDrift is the configured bound on the rate error of clocks.
 	MaxClockDrift float64 `json:"max_clock_drift"`
 	// Peers maps the names of the configured members to their addresses.

@@ -187,6 +187,19 @@ type Waiting struct {
 	Diagnosis string `json:"diagnosis,omitempty"`
 	// Starting lists the members that are in their startup wait, sorted by name.
 	Starting []string `json:"starting,omitempty"`
+	// StartupWait is the time until enough members in Starting grant locks. It is zero if the call
+	// does not wait for them, or if they are too few for a quorum.
+	StartupWait Duration `json:"startup_wait_ms,omitempty"`
+}
+
+// Startup describes a wait for members that are in their startup wait. The time that is left is
+// omitted if it is zero.
+func Startup(members []string, left time.Duration) string {
+	text := "waiting for the startup of " + strings.Join(members, ", ")
+	if left == 0 {
+		return text
+	}
+	return fmt.Sprintf("%s (%v left)", text, (left + time.Second - 1).Truncate(time.Second))
 }
 
 // String explains to a person why the call waits. The text does not depend on Since, so it only
@@ -211,7 +224,7 @@ func (w Waiting) String() string {
 		reasons = append(reasons, cmp.Or(w.Diagnosis, Diagnosis(nil, w.Missing)))
 	}
 	if len(w.Starting) > 0 {
-		reasons = append(reasons, "waiting for the startup of "+strings.Join(w.Starting, ", "))
+		reasons = append(reasons, Startup(w.Starting, time.Duration(w.StartupWait)))
 	}
 	return cmp.Or(strings.Join(reasons, "; "), "not granted yet")
 }

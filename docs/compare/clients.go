@@ -49,7 +49,7 @@ func (h held) keep(ctx context.Context, ttl time.Duration) {
 }
 
 func dmutexConfig(name string, v view) dmutex.Config {
-	cfg := dmutex.DefaultLANConfig()
+	cfg := dmutex.DefaultConfig()
 	cfg.Name = name
 	cfg.LeaseTTL = v.ttl
 	for i, addr := range v.addrs {

@@ -60,7 +60,8 @@ func TestCrowd(t *testing.T) {
 // client starts a client node in this process.
 func (c *cluster) client(name string) *dmutex.Node {
 	c.t.Helper()
-	cfg := dmutex.DefaultLANConfig()
+	cfg := dmutex.DefaultConfig()
+	cfg.LeaseTTL = 3 * time.Second
 	cfg.Name, cfg.Peers, cfg.Client = name, c.Peers(c.Nodes()[0]), true
 	n, err := dmutex.Start(cfg)
 	if err != nil {

@@ -23,7 +23,7 @@ func startNodes(t testing.TB, members, clients int) *dmutextest.Cluster {
 	t.Helper()
 	c := dmutextest.New(t, dmutextest.Options{
 		Nodes: members, Clients: clients,
-		Config: func(string) dmutex.Config { return dmutex.DefaultLANConfig() },
+		Config: func(string) dmutex.Config { return dmutex.DefaultConfig() },
 	})
 	time.Sleep(3 * ttl) // A new cluster requests majority votes at first.
 	return c

@@ -73,7 +73,7 @@ func TestThousandClients(t *testing.T) {
 
 // startFleet starts the clients in this process.
 func startFleet(c *cluster, keys string) (clients []*dmutex.Node) {
-	cfg := dmutex.DefaultLANConfig()
+	cfg := dmutex.DefaultConfig()
 	c.must(cfg.LoadCredentials(keys))
 	cfg.Peers, cfg.Client, cfg.LeaseTTL = c.Peers("n1"), true, fleetTTL
 	for i := range fleetSize {

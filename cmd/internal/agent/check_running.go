@@ -34,17 +34,9 @@ func (c *config) runningAgent(ctx context.Context) *status.Node {
 // agent.
 func (c *config) timingWarnings(running *status.Node) []string {
 	ttl := time.Duration(running.LeaseTTL)
-	members := time.Duration(running.MembersTTL)
-	sameDrift := c.node.MaxClockDrift == running.MaxClockDrift
-	next := cmp.Or(c.node.LeaseTTL, members, ttl)
-	switch {
-	case c.node.Client && members != 0 && next > members:
-		return []string{fmt.Sprintf("the members will refuse this client, because its lease TTL of %v is longer than their %v: "+
-			"lower it, or leave it unset to use theirs", next, members)}
-	case sameDrift && next == ttl:
+	sameTTL := c.node.Client || c.node.LeaseTTL == ttl
+	if sameTTL && c.node.MaxClockDrift == running.MaxClockDrift {
 		return nil
-	case sameDrift && c.node.Client:
-		return []string{fmt.Sprintf("the running agent has a lease TTL of %v: a restart with another TTL ends its leases", ttl)}
 	}
 	return []string{fmt.Sprintf("the running agent has a lease TTL of %v and a clock drift of %v: to change them, restart all agents "+
 		"one after the other; locks may be lost until all have the same values", ttl, running.MaxClockDrift)}

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -19,20 +18,6 @@ func TestCheckWarnsOfAnotherTTLOrDrift(t *testing.T) {
 		running := &status.Node{LeaseTTL: status.Duration(test.ttl), MaxClockDrift: test.drift}
 		if got := c.timingWarnings(running); len(got) != test.warnings {
 			t.Errorf("TTL %v, drift %v: got %q, want %d warnings", test.ttl, test.drift, got, test.warnings)
-		}
-	}
-}
-
-func TestCheckComparesAClientsTTLWithThatOfTheMembers(t *testing.T) {
-	running := &status.Node{LeaseTTL: status.Duration(time.Second), MembersTTL: status.Duration(5 * time.Second), MaxClockDrift: 0.1}
-	for ttl, want := range map[time.Duration]string{
-		time.Second: "[]", 0: "ends its leases", 2 * time.Second: "ends its leases", 6 * time.Second: "will refuse this client",
-	} {
-		c := defaultConfig()
-		c.node.Client = true
-		c.node.LeaseTTL = ttl
-		if got := fmt.Sprint(c.timingWarnings(running)); !strings.Contains(got, want) {
-			t.Errorf("TTL %v: got %s, want %q", ttl, got, want)
 		}
 	}
 }

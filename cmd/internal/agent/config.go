@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/sirupsen/logrus"
 	"github.com/spf13/pflag"
@@ -69,7 +70,7 @@ type config struct {
 
 func defaultConfig() *config {
 	return &config{
-		node: dmutex.DefaultLANConfig(), profile: "lan", api: client.DefaultAddr, logLevel: logrus.InfoLevel, logFormat: "text",
+		node: dmutex.DefaultConfig(), profile: "lan", api: client.DefaultAddr, logLevel: logrus.InfoLevel, logFormat: "text",
 		sources: make(map[string]string), invalid: make(map[string]bool), parsed: make(map[string]string),
 	}
 }
@@ -120,9 +121,7 @@ func (c *config) apply(setting *pflag.Flag, in input) error {
 		errs = append(errs, fmt.Errorf("%s: %w", in.source, err))
 	}
 	if setting.Name == "profile" {
-		c.node = map[string]func() dmutex.Config{
-			"local": dmutex.DefaultLocalConfig, "lan": dmutex.DefaultLANConfig, "wan": dmutex.DefaultWANConfig,
-		}[c.profile]()
+		c.node.LeaseTTL = map[string]time.Duration{"local": time.Second, "lan": 3 * time.Second, "wan": 10 * time.Second}[c.profile]
 	}
 	return errors.Join(errs...)
 }

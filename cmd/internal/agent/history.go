@@ -513,7 +513,7 @@ type nodeLogKey struct{}
 func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
 	h.self = cfg.Name
 	h.started = time.Now()
-	h.quietUntil = h.started.Add(catchUpTime(cmp.Or(cfg.LeaseTTL, dmutex.DefaultLANConfig().LeaseTTL)))
+	h.quietUntil = h.started.Add(catchUpTime(cmp.Or(cfg.LeaseTTL, dmutex.DefaultConfig().LeaseTTL)))
 	log.AddHook(h)
 	cfg.Logger = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true))
 	cfg.OnEvent = h.record

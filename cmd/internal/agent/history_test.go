@@ -35,7 +35,8 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 		events, log := new(history), logrus.New()
 		log.SetOutput(io.Discard)
 		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
-			cfg := dmutex.DefaultLocalConfig()
+			cfg := dmutex.DefaultConfig()
+			cfg.LeaseTTL = time.Second
 			if name == "n01" {
 				events.attach(log, &cfg)
 			}
@@ -99,7 +100,8 @@ func TestHistoryMergesOnlyEqualEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := new(history)
 		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
-			cfg := dmutex.DefaultLocalConfig()
+			cfg := dmutex.DefaultConfig()
+			cfg.LeaseTTL = time.Second
 			if name == "n01" {
 				cfg.OnEvent = events.record
 			}

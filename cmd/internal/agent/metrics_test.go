@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/sirupsen/logrus"
 
@@ -15,7 +16,8 @@ import (
 
 // The API serves the metrics of the node and the runtime. If there is a token, it protects them.
 func TestMetricsAreServed(t *testing.T) {
-	cfg := dmutex.DefaultLocalConfig()
+	cfg := dmutex.DefaultConfig()
+	cfg.LeaseTTL = time.Second
 	cfg.Name, cfg.Peers, cfg.Standalone = devName, []dmutex.Peer{{Name: devName}}, true
 	node, err := dmutex.Start(cfg)
 	if err != nil {

@@ -42,7 +42,8 @@ func watchedCluster(t *testing.T) (*dmutextest.Cluster, *history) {
 	h, log := new(history), logrus.New()
 	log.SetOutput(io.Discard)
 	c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
-		cfg := dmutex.DefaultLANConfig()
+		cfg := dmutex.DefaultConfig()
+		cfg.LeaseTTL = 3 * time.Second
 		if name == "n01" {
 			h.attach(log, &cfg)
 		}

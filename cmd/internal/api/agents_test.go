@@ -50,7 +50,7 @@ func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pai
 		began, log := time.Now(), logrus.New()
 		log.SetOutput(io.Discard)
 		p.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3, Config: func(string) dmutex.Config {
-			cfg := dmutex.DefaultLocalConfig()
+			cfg := dmutex.DefaultConfig()
 			cfg.LeaseTTL = ttl
 			return cfg
 		}})

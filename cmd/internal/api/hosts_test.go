@@ -53,7 +53,7 @@ func onHosts(t *testing.T, f func(t *testing.T, h *hosts)) {
 		h.net = dmutextest.NewTCPNetwork(1, append(agentHosts(), "web")...)
 		dir := t.TempDir()
 		h.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3, Config: func(name string) dmutex.Config {
-			cfg := dmutex.DefaultLocalConfig()
+			cfg := dmutex.DefaultConfig()
 			cfg.LeaseTTL, cfg.StateDir = testTTL, filepath.Join(dir, name)
 			return cfg
 		}})

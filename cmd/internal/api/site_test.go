@@ -54,7 +54,7 @@ func atSite(t *testing.T, members int, withState bool, f func(t *testing.T, s *s
 			s.stateDir = t.TempDir()
 		}
 		s.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: members, NoStateDirs: !withState, Config: func(name string) dmutex.Config {
-			cfg := dmutex.DefaultLocalConfig()
+			cfg := dmutex.DefaultConfig()
 			cfg.LeaseTTL, cfg.Standalone = testTTL, members == 1
 			if name == "n01" {
 				cfg.StateDir = s.stateDir

@@ -14,7 +14,7 @@ func startEmbeddedMember(t testing.TB, opts dmutextest.Options) *dmutextest.Clus
 	t.Helper()
 	opts.Nodes = 1
 	opts.Config = func(string) dmutex.Config {
-		cfg := dmutex.DefaultLANConfig()
+		cfg := dmutex.DefaultConfig()
 		cfg.LeaseTTL = testTTL
 		return cfg
 	}

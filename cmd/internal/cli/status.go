@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -137,13 +136,10 @@ func wrapLines(text string) string {
 
 // ttlText formats the lease TTL of a node, and that of the members if it differs.
 func ttlText(n *status.Node) string {
-	switch {
-	case n.LeaseTTL == 0:
+	if n.LeaseTTL == 0 {
 		return "unknown"
-	case n.MembersTTL == 0 || n.MembersTTL == n.LeaseTTL:
-		return time.Duration(n.LeaseTTL).String()
 	}
-	return fmt.Sprintf("%v (members: %v)", time.Duration(n.LeaseTTL), time.Duration(n.MembersTTL))
+	return time.Duration(n.LeaseTTL).String()
 }
 
 // nodeText describes the agent that answered.

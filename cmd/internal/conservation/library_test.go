@@ -286,11 +286,11 @@ func (o *op) startGuest(change func(*dmutex.Config)) (kill func()) {
 // setupRows returns the calls that configure, start and close nodes.
 func setupRows() []row {
 	return []row{
-		{"DefaultLANConfig, DefaultWANConfig, DefaultLocalConfig, ParsePeers, Version, Config.Validate, Config.Check, Config.ListenAddr, " +
+		{"DefaultConfig, DefaultConfig, DefaultConfig, ParsePeers, Version, Config.Validate, Config.Check, Config.ListenAddr, " +
 			"Config.Hook, FieldError.Error, FieldError.Unwrap, Start, Recover", "good and bad settings", func(o *op) {
 			cfg := o.config(o.name, true)
 			o.hosts["guest"].Configure(&cfg)
-			_ = []any{dmutex.DefaultWANConfig(), dmutex.DefaultLocalConfig(), dmutex.Version(), cfg.ListenAddr(o.ctx), errOf(cfg.Check(o.ctx))}
+			_ = []any{dmutex.DefaultConfig(), dmutex.DefaultConfig(), dmutex.Version(), cfg.ListenAddr(o.ctx), errOf(cfg.Check(o.ctx))}
 			o.ok(errOf(dmutex.ParsePeers([]string{o.name + "=10.0.0.1"})))
 			cfg.LeaseTTL = -1
 			for _, err := range []error{cfg.Validate(), errOf(dmutex.Start(cfg)), dmutex.Recover(cfg, func(status.Recovery) bool { return false })} {
@@ -308,7 +308,8 @@ func setupRows() []row {
 		}},
 		{"Start, Node.Close", "a standalone node with a state directory", func(o *op) {
 			defer o.takeTurn()()
-			cfg := dmutex.DefaultLocalConfig()
+			cfg := dmutex.DefaultConfig()
+			cfg.LeaseTTL = time.Second
 			cfg.Name = "alone"
 			cfg.Standalone = true
 			cfg.Peers = []dmutex.Peer{{Name: cfg.Name, Addr: o.addr("guest", dmutex.DefaultPort)}}

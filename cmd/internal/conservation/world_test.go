@@ -126,7 +126,7 @@ func (w *world) freshName() string { return fmt.Sprintf("n%07d", w.names.Add(1))
 
 // config returns the configuration of a node of the library.
 func (w *world) config(name string, isClient bool) dmutex.Config {
-	cfg := dmutex.DefaultLANConfig()
+	cfg := dmutex.DefaultConfig()
 	cfg.Name = name
 	cfg.LeaseTTL = ttl
 	cfg.Client = isClient

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
@@ -96,7 +97,8 @@ func flagRows(cmd *cobra.Command) (rows [][]string) {
 // it reads their descriptors.
 func metricRows(t *testing.T) (rows [][]string) {
 	t.Helper()
-	cfg := dmutex.DefaultLocalConfig()
+	cfg := dmutex.DefaultConfig()
+	cfg.LeaseTTL = time.Second
 	cfg.Name, cfg.Peers, cfg.Standalone = "a", []dmutex.Peer{{Name: "a"}}, true
 	node, err := dmutex.Start(cfg)
 	if err != nil {

@@ -41,7 +41,7 @@ func simulate(t *testing.T, way string, skew time.Duration, job func(ctx context
 	synctest.Test(t, func(t *testing.T) {
 		h := &hosts{t: t, way: way, job: job, stops: map[string]func(){}, offsets: map[string]time.Duration{"n01": skew, "n03": -skew}}
 		h.Cluster = dmutextest.NewMemory(t, dmutextest.Options{
-			ClockOffsets: h.offsets, Config: func(string) dmutex.Config { return dmutex.DefaultLANConfig() },
+			ClockOffsets: h.offsets, Config: func(string) dmutex.Config { return dmutex.DefaultConfig() },
 		})
 		h.heal()
 		sleepUntil(tickAt(time.Now())+1, interval/2)

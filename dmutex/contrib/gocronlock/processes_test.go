@@ -90,7 +90,8 @@ func freePeers() string {
 // runHost runs a member and one scheduler for each way, until standard input closes. The schedulers
 // of the hosts fire 200 ms apart.
 func runHost(t *testing.T, name, dir string, peers []string) {
-	cfg := dmutex.DefaultLANConfig()
+	cfg := dmutex.DefaultConfig()
+	cfg.LeaseTTL = 3 * time.Second
 	cfg.Name, cfg.Peers, cfg.Bootstrap, cfg.StateDir = name, must(dmutex.ParsePeers(peers)), processNames, filepath.Join(dir, name)
 	node := must(dmutex.Start(cfg))
 	defer node.Close(context.Background())
