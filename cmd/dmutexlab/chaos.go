@@ -19,7 +19,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 )
 
