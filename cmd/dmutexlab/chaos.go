@@ -62,7 +62,7 @@ type chaosCommand struct {
 
 // newChaosCommand returns the subcommand that injects random faults and stores its exit status.
 func newChaosCommand(status *int) *cobra.Command {
-	c := chaosCommand{options: chaos.Options{TTL: time.Second}} // The agents use the local profile.
+	c := chaosCommand{options: chaos.Options{TTL: time.Second}} // A short TTL lets leases expire often.
 	cmd := &cobra.Command{
 		Use:   "chaos",
 		Short: "Inject random faults into real agents and check the guarantees",
@@ -207,7 +207,7 @@ func (c *chaosCommand) injectFaults(ctx context.Context) (report *chaos.Report, 
 	cfg := fleet.Config{
 		Members: fleet.Names(c.nodes), Network: fleet.Relays, Seed: c.options.Seed, Logs: c.logs, Tokens: true,
 		Lock:  client.Options{Label: "chaos", Brief: c.options.Cached},
-		Flags: func(name string) []string { return c.agentFlags(dir, name) },
+		Flags: func(name string) []string { return append(c.agentFlags(dir, name), "--ttl", c.options.TTL.String()) },
 	}
 	if c.netns {
 		cfg.Network = fleet.Hosts

@@ -48,7 +48,7 @@ func newFleet(cfg fleet.Config, cluster string) (*fleet.Fleet, error) {
 		return nil, fmt.Errorf("find the program that runs the agents: %w", err)
 	}
 	cfg.Program = []string{self}
-	cfg.Env = []string{fleet.ProgramVariable + "=1", "DMUTEX_PROFILE=local", "DMUTEX_CLUSTER=" + cluster}
+	cfg.Env = []string{fleet.ProgramVariable + "=1", "DMUTEX_CLUSTER=" + cluster}
 	return fleet.New(cfg)
 }
 

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// ttl is the lease TTL of the default profile.
-	ttl = 3 * time.Second
+	// ttl is the lease TTL of the agents, unless a test sets another.
+	ttl = fleet.TestTTL
 	// shortTTL is the lease TTL of tests that check only safety.
 	shortTTL = time.Second
 	// bound limits the failover time after a crash: the lease TTL with clock drift, plus 2 s.

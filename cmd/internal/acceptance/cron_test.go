@@ -82,7 +82,7 @@ func startCronHosts(t testing.TB, count int, flags, job string) *cronHosts {
 	program, err := os.Executable()
 	c.cluster = newCluster(t, fleet.Config{
 		Members: hosts(count), Network: fleet.Hosts,
-		Flags: func(string) []string { return []string{"--insecure", "--profile", "wan"} }, // A busy machine does not stall for 10 s.
+		Flags: func(string) []string { return []string{"--insecure", "--ttl", "10s"} }, // A busy machine does not stall for 10 s.
 		ProgramOn: func(host string) []string {
 			return []string{"unshare", "--uts", "--fork", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", bootScript, c.path(host), program}
 		},

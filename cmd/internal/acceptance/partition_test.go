@@ -66,7 +66,7 @@ func spread(results []partitionTimes, of func(partitionTimes) time.Duration) str
 func partitionHolder(t testing.TB, links func(from, to string) dmutextest.Link) partitionTimes {
 	t.Helper()
 	c := start(t, fleet.Config{Members: fleet.Names(3), Network: fleet.Relays, Flags: func(string) []string {
-		return []string{"--profile", "local", "--ttl", cutTTL.String()}
+		return []string{"--ttl", cutTTL.String()}
 	}})
 	j := newJournal(t)
 	holder := c.lock("n1", "job", "--", "sh", "-c", stubborn(j))

@@ -71,6 +71,9 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 	background, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go newReloader(background, a).run(background, hangups)
+	if c.ignoresTTL() {
+		go warnOfIgnoredTTL(background, a.log, c.parsed["ttl"], a.node.Status)
+	}
 	if !c.node.Client { // Holders do not report to a client, so its timeline stays unknown.
 		go a.history.watch(background)
 	}
@@ -143,7 +146,7 @@ func (a *agent) serve(ctx context.Context) error {
 	go func() { served <- a.server.Serve(a.listener) }()
 	cfg := &a.config.node
 	a.log.WithFields(logrus.Fields{
-		logfield.Members: len(cfg.Peers), logfield.Client: cfg.Client, logfield.TTL: describeTTL(cfg.LeaseTTL),
+		logfield.Members: len(cfg.Peers), logfield.Client: cfg.Client, logfield.TTL: describeTTL(cfg),
 		logfield.Addr: a.node.Status().Addr, logfield.API: a.listener.Addr().String(),
 		logfield.Page: a.pageURL(), logfield.PID: os.Getpid(),
 	}).Info("agent started")
@@ -169,14 +172,6 @@ func (a *agent) serve(ctx context.Context) error {
 	case err := <-served:
 		return fmt.Errorf("the HTTP API failed: %w", err)
 	}
-}
-
-// describeTTL formats the setting "ttl", which is zero at a client that uses the members' TTL.
-func describeTTL(ttl time.Duration) string {
-	if ttl == 0 {
-		return "auto"
-	}
-	return ttl.String()
 }
 
 // shutdown waits for the holders to finish unless their leases can be saved for the next agent, and

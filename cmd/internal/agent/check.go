@@ -139,13 +139,17 @@ func currentUser() string {
 }
 
 func (c *config) hints() []string {
+	hints := []string{}
 	switch n := len(c.node.Peers); {
 	case n == 2:
-		return []string{"with 2 members, both must be up to acquire a lock: use 3, 5 or 7"}
+		hints = append(hints, "with 2 members, both must be up to acquire a lock: use 3, 5 or 7")
 	case n > 0 && n%2 == 0:
-		return []string{fmt.Sprintf("%d members survive no more failures than %d, because their majority is %d: use 3, 5 or 7", n, n-1, n/2+1)}
+		hints = append(hints, fmt.Sprintf("%d members survive no more failures than %d, because their majority is %d: use 3, 5 or 7", n, n-1, n/2+1))
 	}
-	return []string{}
+	if c.ignoresTTL() {
+		hints = append(hints, ignoredTTLAdvice)
+	}
+	return hints
 }
 
 // effective lists the value and the source of every setting. The argument listen is the address on
@@ -159,7 +163,7 @@ func (c *config) effective(listen string) []Setting {
 			s.Value = "(invalid)"
 		case s.Name == "listen":
 			s.Value = listen
-		case s.Name == "ttl" && c.node.Client && !c.setsTTL():
+		case s.Name == "ttl" && c.node.Client:
 			s.Value = ""
 			s.Source = "the members"
 		}
@@ -178,8 +182,6 @@ func (c *config) sourceOf(name string) string {
 		return shortSource(c.sources[name], name)
 	case c.Dev && name == "name", c.Dev && name == "peers":
 		return "--dev"
-	case name == "ttl":
-		return "profile " + c.profile
 	case name == "name" && c.node.Name != "", name == "listen" && c.ownAddress() != "" && !c.node.Client:
 		return "peers"
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/sirupsen/logrus"
 	"github.com/spf13/pflag"
@@ -43,7 +42,6 @@ type config struct {
 	Options
 
 	node        dmutex.Config
-	profile     string
 	keysDir     string
 	insecure    bool
 	api         string
@@ -70,7 +68,7 @@ type config struct {
 
 func defaultConfig() *config {
 	return &config{
-		node: dmutex.DefaultConfig(), profile: "lan", api: client.DefaultAddr, logLevel: logrus.InfoLevel, logFormat: "text",
+		node: dmutex.DefaultConfig(), api: client.DefaultAddr, logLevel: logrus.InfoLevel, logFormat: "text",
 		sources: make(map[string]string), invalid: make(map[string]bool), parsed: make(map[string]string),
 	}
 }
@@ -120,9 +118,6 @@ func (c *config) apply(setting *pflag.Flag, in input) error {
 		c.invalid[setting.Name] = true
 		errs = append(errs, fmt.Errorf("%s: %w", in.source, err))
 	}
-	if setting.Name == "profile" {
-		c.node.LeaseTTL = map[string]time.Duration{"local": time.Second, "lan": 3 * time.Second, "wan": 10 * time.Second}[c.profile]
-	}
 	return errors.Join(errs...)
 }
 
@@ -142,7 +137,7 @@ func (c *config) complete(ctx context.Context) error {
 		errs = append(errs, c.withSources(errors.New("a client does not listen: remove either --listen or --client"), "client", "listen"))
 	}
 	errs = append(errs, c.loadCredentials(), c.withSources(c.deriveName(), "listen"))
-	if c.node.Client && !c.setsTTL() {
+	if c.node.Client {
 		c.node.LeaseTTL = 0 // The client uses the TTL of the members.
 	}
 	var skip []string // Each mistake is reported once, without its consequences.
@@ -161,8 +156,11 @@ func (c *config) complete(ctx context.Context) error {
 	return errors.Join(append(errs, c.validate(skip...), c.withSources(c.checkExposed(ctx), "listen", "peers"), c.completeAPI(ctx))...)
 }
 
-// setsTTL reports whether the lease TTL comes from a setting, and not from the default.
-func (c *config) setsTTL() bool { return c.sources["ttl"] != "" || c.sources["profile"] != "" }
+// differs reports whether next has another value for a setting that this node uses.
+func (c *config) differs(next *config, setting string) bool {
+	ignored := c.node.Client && setting == "ttl"
+	return !ignored && next.parsed[setting] != c.parsed[setting]
+}
 
 func (c *config) noPeersError() error {
 	if c.File == "" {

@@ -171,7 +171,7 @@ func (r *reloader) reloadSettings() error {
 	r.setPeers(next.node.Peers, next.node.Bootstrap)
 	r.monitoring = monitoring
 	changed := slices.DeleteFunc(slices.Sorted(maps.Keys(next.parsed)), func(name string) bool {
-		return Reloadable(name) || next.parsed[name] == r.config.parsed[name]
+		return Reloadable(name) || !r.config.differs(next, name)
 	})
 	if names := strings.Join(changed, ", "); names != "" {
 		r.log.WithField(logfield.Settings, names).Warnf("needs a restart: %s changed in the file, but this agent still uses the old values", names)

@@ -22,13 +22,10 @@ const EnvPrefix = "DMUTEX_"
 const stateVariable = "STATE_DIRECTORY"
 
 // settings returns one flag for each setting, bound to its field in c. The default of each flag is
-// the current value of its field. The flags are in the order in which they are applied. The setting
-// "profile" is first, because it resets the configuration of the node.
+// the current value of its field.
 func (c *config) settings() *pflag.FlagSet {
 	s := pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.SortFlags = false
-	s.Var(choice{&c.profile, Choices("profile")}, "profile", "`NAME` of the network: local, lan or wan; "+
-		"it sets the default --ttl to 1s (one machine), 3s (one site) or 10s (several sites)")
 	s.StringVar(&c.node.Name, "name", c.node.Name, "`NAME` of this node (default: the name in its certificate, or the peer at --listen)")
 	s.StringVar(&c.node.Listen, "listen", c.node.Listen, "`HOST:PORT` on which to listen for other nodes "+
 		"(default: this node's address in --peers, or all interfaces with --keys and a host name)")
@@ -39,7 +36,7 @@ func (c *config) settings() *pflag.FlagSet {
 	s.Var(boolValue{&c.node.Client}, "client", "run as a client, which is a node that does not vote; a client does not listen for other nodes")
 	s.StringVar(&c.node.Cluster, "cluster", c.node.Cluster, "`NAME` of the cluster")
 	s.DurationVar(&c.node.LeaseTTL, "ttl", c.node.LeaseTTL, "lease TTL: the `TIME` for which a silent holder keeps its lock; from 200ms to 5m; "+
-		"must be the same on all members, and --profile changes the default; a client uses the members' unless it sets a shorter one")
+		"must be the same on all members; a client ignores it and uses theirs")
 	s.Float64Var(&c.node.MaxClockDrift, "max-clock-drift", c.node.MaxClockDrift,
 		"largest error in the rate of any clock, as a `FRACTION`; above 0 and at most 0.2; must be the same on all nodes")
 	s.StringVar(&c.keysDir, "keys", c.keysDir, "`DIR` with this node's certificates; \"dmutex keygen\" creates it")
@@ -64,7 +61,7 @@ func settingFlags() *pflag.FlagSet { return defaultConfig().settings() }
 
 // appliesToDev reports whether a setting can be combined with --dev.
 func appliesToDev(setting string) bool {
-	return slices.Contains([]string{"profile", "ttl", "api", TokenFileFlag, certFileFlag, keyFileFlag, monitoringFlag, "log-level", "log-format"}, setting)
+	return slices.Contains([]string{"ttl", "api", TokenFileFlag, certFileFlag, keyFileFlag, monitoringFlag, "log-level", "log-format"}, setting)
 }
 
 // Reloadable reports whether a running agent applies a change of a setting in its file.
@@ -75,7 +72,6 @@ func Reloadable(setting string) bool {
 // Choices returns the usual values of a setting, or nil if the setting has no fixed set of values.
 func Choices(setting string) []string {
 	return map[string][]string{
-		"profile":    {"local", "lan", "wan"},
 		"log-level":  {"error", "warn", "info", "debug"},
 		"log-format": {"text", "json"},
 	}[setting]

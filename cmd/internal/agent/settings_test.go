@@ -1,10 +1,10 @@
 package agent
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -48,10 +48,6 @@ func TestFlagsOverrideTheEnvironmentWhichOverridesTheFile(t *testing.T) {
 		get             func(*config) any
 		want            [4]any // default, file, env, flag
 	}{
-		{
-			"profile", `"local"`, "wan", "lan", func(c *config) any { return c.profile },
-			[4]any{"lan", "local", "wan", "lan"},
-		},
 		{"name", `"x"`, "y", "z", func(c *config) any { return c.node.Name }, [4]any{"", "x", "y", "z"}},
 		{"listen", `":1"`, ":2", ":3", func(c *config) any { return c.node.Listen }, [4]any{"", ":1", ":2", ":3"}},
 		{"peers", `["a=h:1", "b=h:2"]`, "c=h:3,d=h:4", "e=h:5", func(c *config) any { return c.node.Peers }, [4]any{
@@ -67,7 +63,7 @@ func TestFlagsOverrideTheEnvironmentWhichOverridesTheFile(t *testing.T) {
 		{"cluster", `"x"`, "y", "z", func(c *config) any { return c.node.Cluster }, [4]any{"dmutex", "x", "y", "z"}},
 		{
 			"ttl", `"1s"`, "2s", "4s", func(c *config) any { return c.node.LeaseTTL },
-			[4]any{3 * time.Second, time.Second, 2 * time.Second, 4 * time.Second},
+			[4]any{15 * time.Second, time.Second, 2 * time.Second, 4 * time.Second},
 		},
 		{"max-clock-drift", "0.05", "0.06", "0.07", func(c *config) any { return c.node.MaxClockDrift }, [4]any{0.1, 0.05, 0.06, 0.07}},
 		{
@@ -114,25 +110,6 @@ func TestFlagsOverrideTheEnvironmentWhichOverridesTheFile(t *testing.T) {
 	}
 }
 
-func TestClientUsesTheMembersTTLUnlessItSetsOne(t *testing.T) {
-	for line, want := range map[string]time.Duration{"": 0, `ttl = "3s"`: 3 * time.Second, `profile = "local"`: time.Second} {
-		c, err := settingsFrom(t, []string{"--client", "--insecure", "--name", "x", "--peers", "a=127.0.0.1:1"}, nil, line, false)
-		if err = errors.Join(err, c.complete(t.Context())); err != nil || c.node.LeaseTTL != want {
-			t.Errorf("with %q: got the TTL %v and the error %v, want %v", line, c.node.LeaseTTL, err, want)
-		}
-	}
-}
-
-func TestProfileOnlyChangesDefaults(t *testing.T) {
-	c, err := settingsFrom(t, []string{"--profile", "wan"}, nil, "ttl = \"5s\"\nname = \"a\"\n", false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if c.node.LeaseTTL != 5*time.Second || c.node.Name != "a" || c.profile != "wan" {
-		t.Errorf("got %+v", c.node)
-	}
-}
-
 func TestPeersAreListedOrRepeated(t *testing.T) {
 	want := []dmutex.Peer{{Name: "a", Addr: "h:1"}, {Name: "h", Addr: "h:2"}, {Name: "c", Addr: "h:3"}}
 	for _, flags := range [][]string{
@@ -163,8 +140,8 @@ func TestInvalidSettingsNameTheirSource(t *testing.T) {
 			"all at once",
 			[]string{"--ttl", "x"},
 			map[string]string{"DMUTEX_LOG_LEVEL": "loud", "DMUTEX_CLIENT": "maybe"},
-			"profile = \"moon\"", false,
-			[]string{"--ttl", "DMUTEX_LOG_LEVEL", "DMUTEX_CLIENT", "profile"},
+			"log-format = \"xml\"", false,
+			[]string{"--ttl", "DMUTEX_LOG_LEVEL", "DMUTEX_CLIENT", "log-format"},
 		},
 		{"unknown key", nil, nil, "peesr = [\"a=h:1\"]", false, []string{"peesr", "no such setting"}},
 		{"table", nil, nil, "[peers]\na = \"h:1\"", false, []string{"peers"}},
@@ -281,8 +258,8 @@ func TestMisspelledSettingsGetASuggestion(t *testing.T) {
 }
 
 func TestCheckDoesNotShowADefaultForAnInvalidValue(t *testing.T) {
-	got := Check(t.Context(), Options{Flags: parsedFlags(t, "--profile", "WAN"), Dev: true}).Settings[0]
-	if want := (Setting{Name: "profile", Value: "(invalid)", Source: "--profile"}); got != want {
+	got := Check(t.Context(), Options{Flags: parsedFlags(t, "--ttl", "soon"), Dev: true}).Settings
+	if want := (Setting{Name: "ttl", Value: "(invalid)", Source: "--ttl"}); !slices.Contains(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

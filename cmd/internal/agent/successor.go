@@ -54,12 +54,9 @@ func (c *config) compareWithFiles(ctx context.Context) error {
 // is none.
 func (c *config) settingAgainstRestart(next *config) string {
 	for _, setting := range []string{"ttl", "max-clock-drift", "cluster"} {
-		if next.parsed[setting] != c.parsed[setting] {
+		if c.differs(next, setting) {
 			return setting
 		}
-	}
-	if c.node.Client && next.setsTTL() != c.setsTTL() {
-		return "ttl"
 	}
 	knowsRole := next.keysDir == "" || next.sources["client"] != "" // Otherwise it is in an unread certificate.
 	// The file may now state the name or the directory that this agent has derived by itself.

@@ -62,7 +62,7 @@ func TestCheckExplainsErrors(t *testing.T) {
 		{"an empty list of peers", "peers = []", nil, nil, []string{"a.toml:1: peers: ", "list every member"}},
 		{"no peers", "", nil, nil, []string{"list all members with --peers"}},
 		{"no peers in the file", "log-level = \"info\"", nil, nil, []string{"list all members in ", "a.toml, as in peers = ["}},
-		{"profile", "", map[string]string{"DMUTEX_PROFILE": "moon"}, nil, []string{"DMUTEX_PROFILE: ", "use local, lan or wan"}},
+		{"log format", "", map[string]string{"DMUTEX_LOG_FORMAT": "xml"}, nil, []string{"DMUTEX_LOG_FORMAT: ", "use text or json"}},
 		{"log level", "log-level = \"loud\"", nil, nil, []string{"a.toml:1: log-level", "use error, warn, info or debug"}},
 		{"switch", "client = \"perhaps\"", nil, nil, []string{"a.toml:1: client", "write true or false"}},
 		{"no keys there", peers + "keys = \"nowhere\"", nil, nil, []string{"a.toml:2: keys: ", "nowhere has no ca.crt, tls.crt, tls.key"}},
@@ -160,7 +160,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	t.Setenv("DMUTEX_API_TOKEN", strings.Repeat("s", 44))
 	t.Setenv("DMUTEX_LOG_LEVELS", "x")
 	file := "# members\npeers = [\n  \"a=127.0.0.1:1\",\n  \"b=127.0.0.1:2\",\n]\nbootstrap = [\"a\", \"b\"]\n"
-	args := []string{"--name", "b", "--profile", "wan", "--state", t.TempDir(), "--json"}
+	args := []string{"--name", "b", "--ttl", "10s", "--state", t.TempDir(), "--json"}
 	status, out, stderr := checkAgent(t, file, args...)
 	if status != exitOK {
 		t.Fatalf("status %d: %s%s", status, out, stderr)
@@ -174,15 +174,15 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 		got[s.Name] = s.Value + " from " + filepath.Base(s.Source)
 	}
 	for name, want := range map[string]string{
-		"peers": "a=127.0.0.1:1,b=127.0.0.1:2 from a.toml:2", "name": "b from --name", "profile": "wan from --profile",
-		"ttl": "10s from profile wan", "listen": "127.0.0.1:2 from peers", "log-level": "debug from DMUTEX_LOG_LEVEL",
+		"peers": "a=127.0.0.1:1,b=127.0.0.1:2 from a.toml:2", "name": "b from --name",
+		"ttl": "10s from --ttl", "listen": "127.0.0.1:2 from peers", "log-level": "debug from DMUTEX_LOG_LEVEL",
 		"cluster": "dmutex from default", "api": client.DefaultAddr + " from default", "api-token": "(hidden) from DMUTEX_API_TOKEN",
 	} {
 		if got[name] != want {
 			t.Errorf("%s is %q, want %q", name, got[name], want)
 		}
 	}
-	if len(report.Settings) != 21 || report.Version != 1 || len(report.Errors) != 0 {
+	if len(report.Settings) != 20 || report.Version != 1 || len(report.Errors) != 0 {
 		t.Errorf("%d settings, version %d, errors %q", len(report.Settings), report.Version, report.Errors)
 	}
 	if strings.Contains(out, "ssss") {

@@ -11,7 +11,6 @@ func TestCompletions(t *testing.T) {
 	t.Setenv("DMUTEX_API", "127.0.0.1:1") // Nothing listens there.
 	for args, want := range map[string]string{
 		"agent --log-level ":  "error\nwarn\ninfo\ndebug\n:4",
-		"agent --profile ":    "local\nlan\nwan\n:4",
 		"agent --log-format ": "text\njson\n:4",
 		"unlock --force ":     ":4",
 		"locks ":              ":4",

@@ -30,7 +30,6 @@ func TestPicture(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		cfg := FleetConfig(7)
 		cfg.Program = []string{program}
-		cfg.Env = []string{"DMUTEX_PROFILE=local"}
 		f, err := fleet.New(cfg)
 		if err != nil {
 			t.Fatal(err)

@@ -44,7 +44,7 @@ func testClients(t *testing.T, bin string) {
 // startAgent starts a cluster of one member, and returns the address of its API.
 func startAgent(t *testing.T, bin string) string {
 	t.Helper()
-	agents, err := fleet.New(fleet.Config{Members: fleet.Names(1), Program: []string{filepath.Join(bin, "dmutex")}})
+	agents, err := fleet.New(fleet.Config{Members: fleet.Names(1), Program: []string{filepath.Join(bin, "dmutex")}, Env: []string{"DMUTEX_TTL=3s"}})
 	if err != nil {
 		t.Fatal(err)
 	}

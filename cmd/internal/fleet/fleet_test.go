@@ -27,9 +27,9 @@ func TestKilledMemberRestartsAtItsAddress(t *testing.T) {
 			Members: fleet.Names(3), Others: []string{"client"},
 			Flags: func(name string) []string {
 				if name == "client" {
-					return []string{"--client", "--profile", "local"}
+					return []string{"--client"}
 				}
-				return []string{"--profile", "local"}
+				return []string{"--ttl", "1s"}
 			},
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

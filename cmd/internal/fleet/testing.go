@@ -3,6 +3,7 @@ package fleet
 import (
 	"os"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
@@ -11,8 +12,13 @@ import (
 // dmutex program. Their main function must check it.
 const ProgramVariable = "TEST_PROGRAM"
 
+// TestTTL is the lease TTL of the agents of [NewForTest]. It is shorter than the default, because
+// tests wait in real time for the startup of members and for the expiry of leases.
+const TestTTL = 3 * time.Second
+
 // NewForTest is like [New], but it closes the fleet when the test ends. The agents are processes of
 // the test binary; see [ProgramVariable]. If the test fails, the agents' output is logged.
+// The agents use [TestTTL], unless cfg.Flags or cfg.Env sets another.
 func NewForTest(t testing.TB, cfg Config) *Fleet {
 	t.Helper()
 	self, err := os.Executable()
@@ -20,6 +26,7 @@ func NewForTest(t testing.TB, cfg Config) *Fleet {
 		t.Fatal(err)
 	}
 	cfg.Program = []string{self}
+	cfg.Env = append([]string{"DMUTEX_TTL=" + TestTTL.String()}, cfg.Env...)
 	cfg.Env = append(cfg.Env, ProgramVariable+"=1", "GORACE=atexit_sleep_ms=0") // The race detector would delay every exit.
 	f, err := New(cfg)
 	if err != nil {

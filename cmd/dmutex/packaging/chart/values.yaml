@@ -11,7 +11,7 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Settings of the agents: profile, ttl, max-clock-drift, log-level and log-format. See docs/REFERENCE.md.
+# Settings of the agents: ttl (15s by default), max-clock-drift, log-level and log-format. See docs/REFERENCE.md.
 settings: {}
 
 # Whether pods with empty volumes found a new cluster. With auto, they do so only during "helm install".

@@ -54,7 +54,7 @@ def start_agent(program, tmp_path_factory):
         agents.append(subprocess.Popen(
             [program, "agent", "--name", "a", "--peers", peers or "a=" + free_address(),
              "--bootstrap", bootstrap, "--state", tmp_path_factory.mktemp("agent") / "state",
-             "--api", api, *flags], env=env))
+             "--api", api, "--ttl", "3s", *flags], env=env))
         return api, agents[-1]
 
     yield start

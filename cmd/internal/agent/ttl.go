@@ -1,0 +1,46 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+const ignoredTTLAdvice = `a client ignores the setting "ttl" and uses the members' lease TTL: ` +
+	`for a faster failover of one lock, use "dmutex lock --ttl"`
+
+// ignoresTTL reports whether this node is a client that has the setting "ttl". That is no error,
+// because members and clients can share a configuration file.
+func (c *config) ignoresTTL() bool { return c.node.Client && c.sources["ttl"] != "" }
+
+// warnOfIgnoredTTL waits until a client has learned the members' TTL, or until ctx ends. It logs a
+// warning if that TTL is not the configured one.
+func warnOfIgnoredTTL(ctx context.Context, log logrus.FieldLogger, configured string, current func() status.Node) {
+	ticker := time.NewTicker(statusInterval)
+	defer ticker.Stop()
+	var members time.Duration
+	for members == 0 {
+		select {
+		case <-ticker.C:
+			members = time.Duration(current().LeaseTTL)
+		case <-ctx.Done():
+			return
+		}
+	}
+	if members.String() != configured {
+		log.WithField(logfield.TTL, members.String()).Warn(ignoredTTLAdvice)
+	}
+}
+
+// describeTTL formats the lease TTL of a node that has just started.
+func describeTTL(cfg *dmutex.Config) string {
+	if cfg.Client {
+		return "auto"
+	}
+	return cfg.LeaseTTL.String()
+}
