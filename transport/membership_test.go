@@ -27,14 +27,15 @@ func sampleMembership() *membership.Message {
 }
 
 // goldenMembership begins the fields of a membership message, and encodes sampleMembership.
-const goldenMembership = "dc001204c3010203040593060708" + "94" + "95a161a3683a31c2c309" + "95a162a0c3c30a" + "95a163a0c3c200" + "95a164a3683a32c2c200"
+const goldenMembership = "dc001304c3010203040593060708" + "94" + "95a161a3683a31c2c309" + "95a162a0c3c30a" + "95a163a0c3c200" + "95a164a3683a32c2c200"
 
 func TestGoldenTrailer(t *testing.T) {
 	m := sample(node.MsgKeepAliveAck)
 	at := len(encode(t, m)) - 1
 	m.Starting = true
 	m.TTL = 5
-	if got, want := encode(t, m)[at:], "\x92\xc3\x05"; string(got) != want {
+	m.Renews = true
+	if got, want := encode(t, m)[at:], "\x93\xc3\x05\xc3"; string(got) != want {
 		t.Errorf("the trailer is %x, want %x", got, want)
 	}
 }
@@ -116,7 +117,7 @@ func withTable(t testing.TB, table string) []byte {
 	m := sample(node.MsgMembership)
 	m.Membership = &membership.Message{Kind: membership.Hello}
 	m.Condition = node.Condition{}
-	const rest = "\xa0\xc2\xc2\xc2\xc2\xc2\xc2\xa0\xc2\x90" // The condition and the trailer follow the table.
+	const rest = "\xa0\xc2\xc2\xc2\xc2\xc2\xc2\xa0\xc2\x00\x90" // The condition and the trailer follow the table.
 	p := encode(t, m)
 	return append(p[:len(p)-len(rest)-1], table+rest...)
 }

@@ -97,7 +97,7 @@ func directoryScenarios() []Scenario {
 			length: 4, plays: func(s *script) { copyRunsBeside(s, (*disk).copy) },
 		},
 		{
-			Name: "impatient", Shows: "a client with a much longer lease TTL contacts members that have just started; only it is refused",
+			Name: "impatient", Shows: "a client with a much longer lease TTL contacts members that have just started; it uses theirs",
 			length: 3, plays: clientWithLongTTL,
 		},
 		{
@@ -308,6 +308,7 @@ func clientWithLongTTL(s *script) {
 
 func shorterTTL(s *script) {
 	s.lock(0, firstClient)
+	s.isolate(490, 3000, "x") // The holder cannot reclaim its grants.
 	s.setTTL(500, "ab", s.opt.TTL/3)
 	s.lock(900, root)
 	s.lock(1700, root) // The first call may fail, because no majority with the same TTL is ready.
@@ -318,6 +319,7 @@ func longerTTLOnFullDisk(s *script) {
 	s.fillDisks(1500, 4500, "ab")
 	s.setTTL(1600, "ab", s.opt.TTL)
 	s.contend(2900, 4500, "x")
+	s.isolate(2990, 4500, "x") // The holder cannot reclaim its grants.
 	s.setTTL(3000, "ab", s.opt.TTL/3)
 	s.contend(3500, 4500, "y")
 }
