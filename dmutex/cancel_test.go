@@ -65,7 +65,7 @@ func TestTimedOutLockDoesNotAcquireLater(t *testing.T) {
 		if arrived.Load() {
 			t.Fatal("a's Request was at the root before b acquired the lock: it was not delayed")
 		}
-		time.Sleep(5 * lanTTL)
+		time.Sleep(5 * testTTL)
 		if a.Status().Counters.Acquired != 0 || lease.Remaining() == 0 || !arrived.Load() {
 			t.Errorf("a took the lock %d times, b has %v left, the late Request arrived: %v; want 0, some, and true",
 				a.Status().Counters.Acquired, lease.Remaining(), arrived.Load())
@@ -97,7 +97,7 @@ func TestCanceledLockReturnsAtOnceAndLeavesNoState(t *testing.T) {
 			ctx, cancel := context.WithCancel(context.Background())
 			after := time.Duration(rnd.Int64N(int64(2 * oneWay)))
 			if round%2 == 0 && (blackHole || contended) {
-				after = time.Duration(rnd.Int64N(int64(2 * lanTTL)))
+				after = time.Duration(rnd.Int64N(int64(2 * testTTL)))
 			}
 			if blackHole && round%4 == 0 {
 				time.AfterFunc(after/2, func() { w.net.SetOffline("a", true) })
@@ -119,7 +119,7 @@ func TestCanceledLockReturnsAtOnceAndLeavesNoState(t *testing.T) {
 			if !errors.Is(g.err, context.Canceled) || took != 0 || errors.Is(g.err, ErrBusy) && !contended {
 				t.Errorf("round %d, canceled after %v: %v after another %v, want canceled and at once", round, after, g.err, took)
 			}
-			if late := after > lanTTL/2; contended && late && !errors.Is(g.err, ErrBusy) || blackHole && late && !errors.Is(g.err, ErrNoQuorum) {
+			if late := after > testTTL/2; contended && late && !errors.Is(g.err, ErrBusy) || blackHole && late && !errors.Is(g.err, ErrNoQuorum) {
 				t.Errorf("round %d: %v, want the reason for the wait", round, g.err)
 			}
 			if !blackHole && !contended {

@@ -67,13 +67,13 @@ func TestResumedMemberIsReadyAfterOneRoundTrip(t *testing.T) {
 		if err := partitioned.Ready(); !errors.Is(err, ErrConnecting) {
 			t.Errorf("at the start: got %v, want ErrConnecting", err)
 		}
-		time.Sleep(lanTTL / 8)
+		time.Sleep(testTTL / 8)
 		if err := partitioned.Ready(); !errors.Is(err, ErrNoQuorum) {
 			t.Errorf("partitioned: got %v, want ErrNoQuorum", err)
 		}
 		s.do("heal a")
 		a := s.run("a")
-		if time.Sleep(lanTTL / 100); a.Ready() != nil {
+		if time.Sleep(testTTL / 100); a.Ready() != nil {
 			t.Errorf("after a round trip: %v", a.Ready())
 		}
 	})
@@ -85,10 +85,10 @@ func TestUnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 		s.run("a")
 		go func() { _, _ = s.at("b").ForceUnlock(t.Context(), "l", "", "operator") }()
 		mustUnlock(t, mustLock(t, s.at("c").Mutex("l")))
-		if late := time.Duration(s.at("c").now()) - (proxyLease{lease}).Deadline(); late < 0 || late > lanTTL/100 {
+		if late := time.Duration(s.at("c").now()) - (proxyLease{lease}).Deadline(); late < 0 || late > testTTL/100 {
 			t.Errorf("the next caller acquired the lock %v after the deadline, want a round trip", late)
 		}
-		time.Sleep(lanTTL)
+		time.Sleep(testTTL)
 		s.at("a").step(func(l *loop) {
 			if len(l.unclaimed) > 0 {
 				t.Errorf("the tickets %v remain", l.unclaimed)
@@ -106,7 +106,7 @@ func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
 				go func() {
 					_ = n.Do(t.Context(), "l", func(context.Context) error { served <- ticket; return nil }, withTicket(ticket))
 				}()
-				time.Sleep(lanTTL / 100)
+				time.Sleep(testTTL / 100)
 			}
 		}
 		wait("a", "1", "2", "dead")
@@ -197,15 +197,15 @@ func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 			}
 			return n
 		}
-		const startupWait = lanTTL * 11 / 10
-		start(lanTTL, 0)
+		const startupWait = testTTL * 11 / 10
+		start(testTTL, 0)
 		s.do("stop a, wait")
-		start(lanTTL, 0)
+		start(testTTL, 0)
 		s.hosts.Kill("a")
-		start(lanTTL, startupWait)
+		start(testTTL, startupWait)
 		s.do("stop a, wait")
-		mustLock(t, start(lanTTL, startupWait).Mutex("l", withTicket("t")))
-		start(lanTTL, 0)
+		mustLock(t, start(testTTL, startupWait).Mutex("l", withTicket("t")))
+		start(testTTL, 0)
 		start(time.Second, startupWait)
 	})
 }
@@ -234,7 +234,7 @@ func TestStandaloneNodeWaitsIfItsDirectoryMayBeStale(t *testing.T) {
 			s.runStandalone(s.disk("a"))
 			s.stop("a")
 			n := s.runStandalone(stale(s.memory("a")))
-			if got, want := time.Duration(statusOf(n).StartupWaitLeft), lanTTL*11/10; got != want {
+			if got, want := time.Duration(statusOf(n).StartupWaitLeft), testTTL*11/10; got != want {
 				t.Errorf("%s: the startup wait is %v, want %v", name, got, want)
 			}
 		})
@@ -268,7 +268,7 @@ func TestStandaloneNodeDoesNotResumeFromAStaleCheckpoint(t *testing.T) {
 // A checkpoint with the longer lease TTL would outlast the startup wait in the state directory.
 func TestMemberSavesNoCheckpointBeforeItsLeaseTTLIsWritten(t *testing.T) {
 	atSite(t, "found a a, wait, stop a", func(t *testing.T, s *site) {
-		s.ttl = 3 * lanTTL
+		s.ttl = 3 * testTTL
 		s.start("a", func(c *Config) {
 			s.settings("run", "a", "a")(c)
 			c.hooks.Disk = withFault(s.disk("a"), func(op, name string) error {

@@ -32,8 +32,8 @@ func TestLeasesIgnoreWallClocks(t *testing.T) {
 				next := lockLater(t.Context(), w.node((i+1)%3+1).Mutex("x"))
 				for step := range 6 { // This takes three lease TTLs.
 					jump[(i+step)%3].Add(int64(300-200*((round+step)%4)) * int64(time.Second))
-					time.Sleep(lanTTL / 2)
-					if left := held.Remaining(); left < lanTTL/2 {
+					time.Sleep(testTTL / 2)
+					if left := held.Remaining(); left < testTTL/2 {
 						t.Errorf("n%02d: remaining %v after a jump, want at least half the lease TTL", i+1, left)
 					}
 				}
@@ -62,7 +62,7 @@ func TestMemberRejoinsAfterItsWallClockWasSetBack(t *testing.T) {
 		w.start("n02", func(c *Config) {
 			c.hooks.Wall = func() time.Time { return time.Now().Add(time.Hour) }
 		})
-		time.Sleep(2 * lanTTL)
+		time.Sleep(2 * testTTL)
 		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
 		w.hosts.Kill("n02")
 		w.net.SetOffline("n02", true)
@@ -71,10 +71,10 @@ func TestMemberRejoinsAfterItsWallClockWasSetBack(t *testing.T) {
 		w.net.SetOffline("n02", false)
 		began := time.Now()
 		mustUnlock(t, mustLock(t, n.Mutex("x")))
-		if took := time.Since(began); took > 2*lanTTL {
-			t.Errorf("the member acquired a lock %v after its network returned, want at most %v", took, 2*lanTTL)
+		if took := time.Since(began); took > 2*testTTL {
+			t.Errorf("the member acquired a lock %v after its network returned, want at most %v", took, 2*testTTL)
 		}
-		time.Sleep(2 * lanTTL)
+		time.Sleep(2 * testTTL)
 		if err := n.Ready(); err != nil {
 			t.Errorf("Ready: %v", err)
 		}

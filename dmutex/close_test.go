@@ -121,7 +121,7 @@ func TestCloseDoesNotWaitForALeaseThatLockNeverReturned(t *testing.T) {
 		if _, err := n.Mutex("x").Lock(ctx); !errors.Is(err, ErrClosed) {
 			t.Errorf("lock: %v, want ErrClosed", err)
 		}
-		if took := receive(t, closed); took >= lanTTL/4 {
+		if took := receive(t, closed); took >= testTTL/4 {
 			t.Errorf("Close took %v, as if it had waited for a holder", took)
 		}
 	})

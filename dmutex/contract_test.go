@@ -246,7 +246,7 @@ func TestEachLeaseEndsAtItsOwnLimit(t *testing.T) {
 }
 
 func TestCloseEndsWaitingCallsAtOnceAndLimitsItsWaitForHolders(t *testing.T) {
-	for ttl, want := range map[time.Duration]time.Duration{lanTTL: lanTTL / 4, time.Minute: maxCloseWait} {
+	for ttl, want := range map[time.Duration]time.Duration{testTTL: testTTL / 4, time.Minute: maxCloseWait} {
 		atSiteWithTTL(t, ttl, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
 			x := s.at("x") // A client saves nothing, so its tickets have no effect.
 			lease, began := mustLock(t, x.Mutex("l", withTicket("holder"))), time.Now()

@@ -21,7 +21,8 @@ var observers = flag.Int("observers", 50, "the number of nodes that watch the le
 // roundTrip is the time that a message and its reply take in these tests.
 const roundTrip = 2 * time.Millisecond
 
-// withClients runs a test on three members and the given number of clients. The lease TTL is 3 s.
+// withClients runs a test on three members and the given number of clients. They have the default
+// configuration.
 func withClients(t *testing.T, count int, test func(t *testing.T, c *dmutextest.Cluster, clients []*dmutex.Node)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

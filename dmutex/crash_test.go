@@ -21,7 +21,7 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 				defer w.close()
 				b := w.client("b")
 				held := w.holdByOnePath()
-				time.Sleep(lanTTL / 10)
+				time.Sleep(testTTL / 10)
 				wiped := time.Now()
 				w.restart("n04")
 				var granted time.Time
@@ -36,7 +36,7 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 				if cut {
 					free = lostAt(t, held, LossPartitioned)
 				} else {
-					time.Sleep(3 * lanTTL)
+					time.Sleep(3 * testTTL)
 					expectWaiting(t, next, "a still holds the lock")
 					free = time.Now()
 					mustUnlock(t, held)
@@ -46,15 +46,15 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 					t.Fatalf("b: %v, %v after a's lease had ended, want the lock after that", g.err, g.at.Sub(free))
 				}
 				t.Logf("a's lease ended %v after the restart, b acquired the lock %v later", free.Sub(wiped), g.at.Sub(free))
-				if limit := 2*time.Second + lanTTL*11/10; g.at.Sub(free) > limit {
+				if limit := 2*time.Second + testTTL*11/10; g.at.Sub(free) > limit {
 					t.Errorf("b waited %v after a's lease had ended, want at most %v", g.at.Sub(free), limit)
 				}
 				mustUnlock(t, g.lease)
-				time.Sleep(2 * lanTTL)
+				time.Sleep(2 * testTTL)
 				mustUnlock(t, mustLock(t, b.Mutex("x", WithLongHold())))
 				w.tap.watch(nil)
-				if abstained := granted.Sub(wiped); granted.IsZero() || abstained < lanTTL*11/10 {
-					t.Errorf("n04 granted %v after its restart, want at least %v", abstained, lanTTL*11/10)
+				if abstained := granted.Sub(wiped); granted.IsZero() || abstained < testTTL*11/10 {
+					t.Errorf("n04 granted %v after its restart, want at least %v", abstained, testTTL*11/10)
 				}
 			})
 		})
@@ -71,7 +71,7 @@ func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
 		for _, name := range []string{"n06", "n07"} {
 			w.crash(name)
 		}
-		time.Sleep(lanTTL)
+		time.Sleep(testTTL)
 		held := w.holdByOnePath()
 		forgot := w.tap.granters("a", "x")[1:] // These are n04 and one of its descendants.
 		if !slices.Contains(forgot, "n04") {
@@ -88,9 +88,9 @@ func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
 		// members do answer, so the reason is not a partition.
 		free := lostAt(t, held, LossExpired)
 		g := receive(t, next)
-		if g.err != nil || !g.at.After(free) || g.at.Sub(began) < lanTTL*11/10 {
+		if g.err != nil || !g.at.After(free) || g.at.Sub(began) < testTTL*11/10 {
 			t.Fatalf("b: %v after %v, want the lock after the startup wait of %v and after a's loss at %v",
-				g.err, g.at.Sub(began), lanTTL*11/10, free.Sub(began))
+				g.err, g.at.Sub(began), testTTL*11/10, free.Sub(began))
 		}
 		t.Logf("a was notified %v after the restart, b acquired the lock after %v", free.Sub(began), g.at.Sub(began))
 		if err := held.Unlock(); !errors.Is(err, ErrLost) {

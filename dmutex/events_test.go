@@ -128,9 +128,9 @@ func TestEventsOfLosses(t *testing.T) {
 		time.Sleep(time.Second)
 		w.net.SetOffline("n01", true)
 		<-cut.Context().Done()
-		time.Sleep(2 * lanTTL)
+		time.Sleep(2 * testTTL)
 		w.net.SetOffline("n01", false)
-		time.Sleep(lanTTL)
+		time.Sleep(testTTL)
 		for _, c := range []struct {
 			node, id string
 			want     []string

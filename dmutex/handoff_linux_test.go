@@ -72,15 +72,15 @@ func TestNodeThatCannotSaveItsLeasesKeepsThem(t *testing.T) {
 		"failing rename":         {fault: fails("rename", syscall.EIO), reason: "input/output"},
 		"files of another owner": {fault: fails("own", syscall.EPERM), reason: "does not belong"},
 		"disk that just filled":  {fault: atCheckpoint(fails("write", syscall.ENOSPC)), reason: "no space"},
-		"hanging remove":         {fault: atCheckpoint(hangs("remove", lanTTL/2)), reason: slow},
-		"hanging create":         {fault: atCheckpoint(hangs("create", lanTTL/2)), reason: slow},
-		"hanging write":          {fault: atCheckpoint(hangs("write", lanTTL/2)), reason: slow},
+		"hanging remove":         {fault: atCheckpoint(hangs("remove", testTTL/2)), reason: slow},
+		"hanging create":         {fault: atCheckpoint(hangs("create", testTTL/2)), reason: slow},
+		"hanging write":          {fault: atCheckpoint(hangs("write", testTTL/2)), reason: slow},
 		"hanging check": {
-			fault: hangs("check", lanTTL), reason: slow,
-			before: func(*site, *Lease) { time.Sleep(lanTTL / 4) },
+			fault: hangs("check", testTTL), reason: slow,
+			before: func(*site, *Lease) { time.Sleep(testTTL / 4) },
 		},
 		"hanging log of values": {
-			fault: hangs("append", lanTTL), reason: slow,
+			fault: hangs("append", testTTL), reason: slow,
 			before: func(s *site, lease *Lease) {
 				_ = lease.Update(s.t.Context(), func(Value) Value { return Value{Data: []byte("v")} })
 			},
@@ -113,7 +113,7 @@ func TestNodeThatCannotSaveItsLeasesKeepsThem(t *testing.T) {
 func TestNodeWithASlowDiskKeepsItsLeases(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(_ *testing.T, s *site) {
 		disk, lease := s.runOnBreakableDisk()
-		disk.fault.Store(new(hangs("sync", lanTTL/3)))
+		disk.fault.Store(new(hangs("sync", testTTL/3)))
 		s.wantDrain(lease, "does not finish")
 	})
 }
@@ -133,13 +133,13 @@ func TestHangingDiskDoesNotPauseTheNode(t *testing.T) {
 			for _, name := range letters("lmnopqrs") {
 				leases = append(leases, mustLock(t, a.Mutex(name, withTicket("t"))))
 			}
-			disk.fault.Store(new(hangs(op, lanTTL)))
-			time.Sleep(lanTTL / 4)
+			disk.fault.Store(new(hangs(op, testTTL)))
+			time.Sleep(testTTL / 4)
 			if err := a.Proxy().Suspend(); err == nil {
 				t.Fatalf("%s: the node has stopped", op)
 			}
 			for _, lease := range leases {
-				if left := lease.Remaining(); left < lanTTL/6 {
+				if left := lease.Remaining(); left < testTTL/6 {
 					t.Errorf("%s: %s has %v left", op, lease.Name(), left)
 				}
 				_ = lease.Unlock()
@@ -167,7 +167,7 @@ func TestNodeThatCannotWriteCheckpointsKeepsItsLeases(t *testing.T) {
 func TestNodeStopsIfItsCheckpointMayAppear(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		disk, lease := s.runOnBreakableDisk()
-		disk.fault.Store(new(atCheckpoint(hangs("rename", lanTTL/2))))
+		disk.fault.Store(new(atCheckpoint(hangs("rename", testTTL/2))))
 		if err := s.at("a").Proxy().Suspend(); err != nil {
 			t.Errorf("got %v, want that the node has stopped", err)
 		}

@@ -29,7 +29,7 @@ func (f *quietFault) apply(op, name string) error {
 		return nil
 	}
 	for f.Load() == "hang" {
-		time.Sleep(lanTTL / 8)
+		time.Sleep(testTTL / 8)
 	}
 	if errno, ok := map[any]error{"full": syscall.ENOSPC, "break": syscall.EIO}[f.Load()]; ok {
 		return &fs.PathError{Op: "write", Path: name, Err: errno}

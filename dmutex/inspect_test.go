@@ -166,7 +166,7 @@ func TestInspectOmitsStaleDataOfSilentMembers(t *testing.T) {
 			t.Errorf("want all fields of a member that answers, got %+v", m)
 		}
 		w.net.SetOffline("n02", true)
-		time.Sleep(lanTTL)
+		time.Sleep(testTTL)
 		if m := look("n02"); m.Responds() || m.RTT != 0 || m.Vote != "" || m.Session != 0 || m.Started.IsZero() {
 			t.Errorf("want only the start time of a silent member, got %+v", m)
 		}
@@ -240,7 +240,7 @@ func TestInspectFloodIsLimited(t *testing.T) {
 func TestInspectDistinguishesStartingMembers(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		s.do("kill abc, run abc abc")
-		time.Sleep(lanTTL / 2)
+		time.Sleep(testTTL / 2)
 		if info, _ := s.at("a").InspectLock(t.Context(), "l"); !info.AwaitsStartup() {
 			t.Errorf("got %+v, want that all missing members are starting", info)
 		}
@@ -264,7 +264,7 @@ func TestInspectionShowsTheNearestQuorum(t *testing.T) {
 		want(1, "[n01 n03]", "[n02]", 2*oneWay)
 		want(3, "[n02 n03]", "[]", 2*oneWay)
 		w.crash("n02")
-		time.Sleep(lanTTL)
+		time.Sleep(testTTL)
 		want(1, "[n01 n03]", "[]", 2*oneWay)
 	})
 }

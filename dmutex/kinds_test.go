@@ -143,7 +143,7 @@ func (tr *transcript) add(values ...any) {
 func useEveryKind(t *testing.T, s *site, name string, tr *transcript) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	opts := []Option{WithMaxWait(lanTTL), OnWaiting(func(w status.Waiting) { tr.add(w, w.Blocker()) })}
+	opts := []Option{WithMaxWait(testTTL), OnWaiting(func(w status.Waiting) { tr.add(w, w.Blocker()) })}
 	go func() {
 		for holders, err := range s.at("y").Watch(ctx, name) {
 			tr.add(holders, err)

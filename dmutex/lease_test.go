@@ -109,7 +109,7 @@ func TestTokenErrorNamesTheMissingMembers(t *testing.T) {
 		defer w.close()
 		w.restartOnFullDisk("n02")
 		w.crash("n03")
-		time.Sleep(2 * lanTTL)
+		time.Sleep(2 * testTTL)
 		wantTokenTimeout(t, w.node(1), "no answer from n03 (1 of 3 members); "+tokenAdvice)
 	})
 }
@@ -122,7 +122,7 @@ func TestMajorityWithFullDisksDelaysAToken(t *testing.T) {
 		w.restartOnFullDisk("n03")
 		wantTokenTimeout(t, w.node(1), "all members are up, but too few accepted the fencing token in time: check the members' logs for disk errors")
 		w.memory("n02").SetFull(false)
-		if _, err := nextToken(t.Context(), w.node(1), 2*lanTTL); err != nil {
+		if _, err := nextToken(t.Context(), w.node(1), 2*testTTL); err != nil {
 			t.Errorf("after a majority can write again: %v, want a token", err)
 		}
 	})
@@ -133,7 +133,7 @@ func TestMajorityWithFullDisksDelaysAToken(t *testing.T) {
 func wantTokenTimeout(t *testing.T, n *Node, reason string) {
 	t.Helper()
 	lease := mustLock(t, n.Mutex("x"))
-	ctx, cancel := context.WithTimeout(t.Context(), 2*lanTTL)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*testTTL)
 	defer cancel()
 	_, err := lease.Token(ctx)
 	want := `dmutex: lock "x" is held, but has no fencing token yet: ` + reason + ": "
@@ -255,15 +255,15 @@ func TestEachOfManyLeasesHasACurrentDeadlineAndIsWarnedBeforeItsLoss(t *testing.
 		})
 		defer w.close()
 		leases := holdMany(t, w.node(1))
-		time.Sleep(2 * lanTTL)
-		want := lanTTL*9/10 - lanTTL/16 - 2*oneWay // The last keep-alive is at most lanTTL/16 old.
+		time.Sleep(2 * testTTL)
+		want := testTTL*9/10 - testTTL/16 - 2*oneWay // The last keep-alive is at most testTTL/16 old.
 		for _, lease := range leases {
 			if got := lease.Remaining(); got < want {
 				t.Fatalf("lock %s has %v left, want at least %v", lease.Name(), got, want)
 			}
 		}
 		w.net.SetOffline("n01", true)
-		time.Sleep(lanTTL * 2 / 3)
+		time.Sleep(testTTL * 2 / 3)
 		if got := warned.Load(); got != manyLeases {
 			t.Errorf("%d leases were warned within two thirds of the lease TTL, want %d", got, manyLeases)
 		}

@@ -26,11 +26,11 @@ func TestPartitionedHolderIsNotifiedBeforeTheNextHolderAcquires(t *testing.T) {
 		inbound, outbound bool
 		limit             time.Duration // the longest time from the partition to the next lease
 	}{
-		{"both ways", true, true, lanTTL*11/10 + 2*time.Second},
+		{"both ways", true, true, testTTL*11/10 + 2*time.Second},
 		// After one lease TTL of silence, the holder stops sending to a member, so even its Release
 		// is not sent. The member then waits for the end of the session.
-		{"inbound only", true, false, lanTTL + lanTTL*11/10},
-		{"outbound only", false, true, lanTTL*11/10 + 2*time.Second},
+		{"inbound only", true, false, testTTL + testTTL*11/10},
+		{"outbound only", false, true, testTTL*11/10 + 2*time.Second},
 	} {
 		t.Run(way.name, func(t *testing.T) {
 			var latest, next time.Duration
@@ -63,7 +63,7 @@ func partitionHolder(t *testing.T, seed uint64, inbound, outbound bool) (notifie
 			t.Fatal(err)
 		}
 		second := lockLater(t.Context(), w.node(2).Mutex("x"))
-		time.Sleep(time.Duration(rnd.Int64N(int64(2 * lanTTL))))
+		time.Sleep(time.Duration(rnd.Int64N(int64(2 * testTTL))))
 		up := func(up bool) {
 			for _, p := range w.peers[1:] {
 				w.net.SetCut(p.Name, "n01", !up && inbound)
@@ -73,7 +73,7 @@ func partitionHolder(t *testing.T, seed uint64, inbound, outbound bool) (notifie
 		expectWaiting(t, second, "n01 holds")
 		cut := time.Now()
 		up(false)
-		time.AfterFunc(3*lanTTL, func() { up(true) })
+		time.AfterFunc(3*testTTL, func() { up(true) })
 		notified = lostAt(t, held, LossPartitioned).Sub(cut)
 		if late := w.sinceDeadline(held); late != 0 {
 			t.Errorf("seed %d: notified %v after the deadline, want no delay", seed, late)
@@ -141,7 +141,7 @@ func TestNextHolderAcquiresSoonAfterACrash(t *testing.T) {
 			mustLock(t, w.hosts.Node(name).Mutex("x"))
 			b := w.client("b")
 			next := lockLater(t.Context(), b.Mutex("x"))
-			time.Sleep(time.Duration(rnd.Int64N(int64(2 * lanTTL))))
+			time.Sleep(time.Duration(rnd.Int64N(int64(2 * testTTL))))
 			expectWaiting(t, next, "it is held")
 			crashed := time.Now()
 			w.crash(name)
@@ -151,7 +151,7 @@ func TestNextHolderAcquiresSoonAfterACrash(t *testing.T) {
 			}
 			took := g.at.Sub(crashed)
 			worst = max(worst, took)
-			if limit := lanTTL*11/10 + 2*time.Second; took > limit || took < lanTTL*8/10 {
+			if limit := testTTL*11/10 + 2*time.Second; took > limit || took < testTTL*8/10 {
 				t.Errorf("seed %d: next holder %v after the crash, want at most %v, and not before the session is over", seed, took, limit)
 			}
 			mustUnlock(t, g.lease)
@@ -193,8 +193,8 @@ func TestLostLeaseIsNeverRevived(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		resumed := pause(a, 2*lanTTL)
-		time.Sleep(2*lanTTL - 1)
+		resumed := pause(a, 2*testTTL)
+		time.Sleep(2*testTTL - 1)
 		if left := held.Remaining(); left != 0 {
 			t.Errorf("remaining %v while paused for longer than the lease TTL, want 0", left)
 		}
@@ -202,7 +202,7 @@ func TestLostLeaseIsNeverRevived(t *testing.T) {
 		if err := context.Cause(held.Context()); !errors.Is(err, ErrLost) {
 			t.Errorf("first call after the pause: %v, want ErrLost", err)
 		}
-		time.Sleep(2 * lanTTL) // The members answer again, which must not renew the lease.
+		time.Sleep(2 * testTTL) // The members answer again, which must not renew the lease.
 		if err := held.Unlock(); !errors.Is(err, ErrLost) {
 			t.Errorf("unlock: %v, want ErrLost", err)
 		}
@@ -316,7 +316,7 @@ func TestGiveUpCountsAsOneLossAndReleasesTheLock(t *testing.T) {
 		w.net.SetOffline("n01", false)
 		losing := proxyLease{lease}.Renewal()
 		since, missing := time.Duration(losing.Since), losing.Missing
-		if since < time.Second || since > lanTTL || len(missing) != 2 {
+		if since < time.Second || since > testTTL || len(missing) != 2 {
 			t.Errorf("Renewal returns %v and %v, want about 2s and two members", since, missing)
 		}
 		clear(missing) // The caller owns the result.

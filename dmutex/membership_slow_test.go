@@ -83,7 +83,7 @@ func TestMembersChangeOverTCP(t *testing.T) {
 	mustUnlock(t, lease)
 }
 
-// M05: a second process runs with a copy of a member's directory.
+// A second process runs with a copy of a member's directory.
 func TestStatusWarnsOfAMemberThatRunsTwice(t *testing.T) {
 	t.Parallel()
 	start, peers, disk := tcpStarter(t), freePeers(t, 3), new(statedir.Memory)

@@ -146,18 +146,16 @@ func TestClientFindsTheMembersThroughAFormerOne(t *testing.T) {
 	})
 }
 
-// M01
 func TestMajorityIsEnoughForTokens(t *testing.T) {
 	for _, how := range []string{"stop", "kill"} {
 		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 			token := s.tokenAbove(0, "a", time.Second)
 			s.do("kill c, " + how + " b, wait, run b abc")
-			s.tokenAbove(token, "a", lanTTL)
+			s.tokenAbove(token, "a", testTTL)
 		})
 	}
 }
 
-// M02
 func TestTokensRiseWhateverTheWallClocksSay(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		first := s.tokenAbove(0, "a", time.Second)
@@ -170,7 +168,7 @@ func TestTokensRiseWhateverTheWallClocksSay(t *testing.T) {
 		for _, wall := range []time.Duration{0, -time.Hour, 0} {
 			s.walls = map[string]time.Duration{"a": wall, "b": wall, "c": wall}
 			s.do("stop abc, wait, run abc abc")
-			token = s.tokenAbove(token, "c", lanTTL)
+			token = s.tokenAbove(token, "c", testTTL)
 		}
 	})
 }
@@ -185,13 +183,13 @@ func TestTokenRisesAfterAPowerFailureOfAll(t *testing.T) {
 				s.start(name, s.settings("run", name, "abc"))
 			}
 			began := time.Now()
-			s.tokenAbove(token, up[:1], 2*lanTTL)
-			t.Logf("without %s, the token took %.2f lease TTLs", down, float64(time.Since(began))/float64(lanTTL))
+			s.tokenAbove(token, up[:1], 2*testTTL)
+			t.Logf("without %s, the token took %.2f lease TTLs", down, float64(time.Since(began))/float64(testTTL))
 		})
 	}
 }
 
-// M03: the only member holds a lock, and the two new nodes cannot reach it.
+// The only member holds a lock, and the two new nodes cannot reach it.
 func TestNewNodesWaitForTheClusterThatTheyJoin(t *testing.T) {
 	for verb, want := range map[string]string{"run": "waits to be added", "found": "waits for a, which does not answer"} {
 		atSite(t, "found a a, wait", func(t *testing.T, s *site) {
@@ -213,7 +211,7 @@ func TestNewNodesWaitForTheClusterThatTheyJoin(t *testing.T) {
 	}
 }
 
-// M04: m sleeps through one change, and returns in a partition during the next one.
+// M sleeps through one change, and returns in a partition during the next one.
 func TestMemberThatMissedAChangeCausesNoSecondHolder(t *testing.T) {
 	atSite(t, "found azm azm, wait, kill m, run bc azmbc, set az azmbc, wait, wait", func(t *testing.T, s *site) {
 		s.wantVoters("a", "abcmz")
@@ -231,16 +229,17 @@ func TestMemberThatMissedAChangeCausesNoSecondHolder(t *testing.T) {
 	})
 }
 
-// M06
 func TestClientWithALongTTLStopsNobody(t *testing.T) {
 	atSite(t, "found abc abc", func(t *testing.T, s *site) {
 		x := s.start("x", func(c *Config) { c.Peers, c.Client, c.LeaseTTL = peersOf("abc"), true, MaxLeaseTTL })
-		token := s.tokenAbove(0, "a", lanTTL)
+		token := s.tokenAbove(0, "a", testTTL)
 		s.do("kill bc, run bc abc")
-		s.tokenAbove(token, "a", lanTTL)
-		if _, err := x.Mutex("l").Lock(t.Context()); !errors.Is(err, ErrConfigMismatch) {
-			t.Errorf("the client: %v, want ErrConfigMismatch", err)
+		s.tokenAbove(token, "a", testTTL)
+		lease := mustLock(t, x.Mutex("l"))
+		if left := lease.Remaining(); left > testTTL {
+			t.Errorf("the client's lease has %v left, want at most the members' TTL", left)
 		}
+		mustUnlock(t, lease)
 	})
 }
 
@@ -362,7 +361,7 @@ func TestVoterIsReadyOnlyWhenItIsSettled(t *testing.T) {
 				t.Errorf("%s has %+v and is ready: %v, want an unsettled voter of version 2", name, got.Membership, got.Ready)
 			}
 		}
-		time.Sleep(lanTTL * 11 / 10)
+		time.Sleep(testTTL * 11 / 10)
 		s.wantVoters("abcd", "abcd")
 		s.do("kill d, wait")
 		s.wantVoters("abc", "abcd") // Readiness does not depend on a spare member.
@@ -372,7 +371,7 @@ func TestVoterIsReadyOnlyWhenItIsSettled(t *testing.T) {
 // A rolling restart stops the next member at the moment at which this one is ready.
 func TestReadyMemberAcceptsTokens(t *testing.T) {
 	atSite(t, "found abc abc, wait, kill a, run a abc", func(t *testing.T, s *site) {
-		for began := time.Now(); s.at("a").Ready() != nil && time.Since(began) < 2*lanTTL; {
+		for began := time.Now(); s.at("a").Ready() != nil && time.Since(began) < 2*testTTL; {
 			time.Sleep(time.Millisecond)
 		}
 		var accepts bool
@@ -397,7 +396,7 @@ func TestInspectDuringAChange(t *testing.T) {
 			if err != nil || len(info.Members) != 4 || len(info.Locks) != 1 || info.Locks[0].Holders[0].Node != "e" || len(info.Locks[0].Holders[0].Granted) < 2 {
 				t.Fatalf("got %+v, %v, want 4 members and the lock of e", info, err)
 			}
-			time.Sleep(lanTTL / 8)
+			time.Sleep(testTTL / 8)
 		}
 	})
 }

@@ -195,14 +195,14 @@ func TestOnWaitingNamesAHolderOnTheSameNode(t *testing.T) {
 
 // In docker/libkv#186, one of the ways in which a lock could end did not wake the waiters.
 func TestWaiterWakesHoweverALeaseEnds(t *testing.T) {
-	session := lanTTL*11/10 + 2*time.Second
+	session := testTTL*11/10 + 2*time.Second
 	for _, c := range []struct {
 		how   string
 		limit time.Duration
 		end   func(w *world, a *Node, l *Lease)
 	}{
 		{"unlock", 2 * oneWay, func(_ *world, _ *Node, l *Lease) { _ = l.Unlock() }},
-		{"unlock, Release lost", lanTTL/4 + 4*oneWay, func(w *world, a *Node, l *Lease) {
+		{"unlock, Release lost", testTTL/4 + 4*oneWay, func(w *world, a *Node, l *Lease) {
 			w.tap.set(func(m *node.Message) bool { return m.Type == node.MsgRelease }, nil)
 			_ = l.Unlock()
 			time.Sleep(oneWay)
@@ -212,11 +212,11 @@ func TestWaiterWakesHoweverALeaseEnds(t *testing.T) {
 			context.AfterFunc(l.Context(), func() { _ = l.Unlock() })
 			_ = a.Close(context.Background())
 		}},
-		{"close, holder does not unlock", lanTTL/4 + 2*oneWay, func(_ *world, a *Node, _ *Lease) { _ = a.Close(context.Background()) }},
+		{"close, holder does not unlock", testTTL/4 + 2*oneWay, func(_ *world, a *Node, _ *Lease) { _ = a.Close(context.Background()) }},
 		{"crash", session, func(w *world, _ *Node, _ *Lease) { w.crash("a") }},
 		{"crash and restart", session, func(w *world, _ *Node, _ *Lease) { w.restart("a") }},
 		{"partitioned", session, func(w *world, _ *Node, _ *Lease) { w.net.SetOffline("a", true) }},
-		{"paused", session, func(_ *world, a *Node, _ *Lease) { pause(a, 4*lanTTL) }},
+		{"paused", session, func(_ *world, a *Node, _ *Lease) { pause(a, 4*testTTL) }},
 	} {
 		t.Run(c.how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -329,7 +329,7 @@ func TestNothingIsRenewedAfterUnlock(t *testing.T) {
 			mustUnlock(t, mustLock(t, b.Mutex("x")))
 			slowest = max(slowest, time.Since(begin))
 		}
-		time.Sleep(3 * lanTTL)
+		time.Sleep(3 * testTTL)
 		w.tap.set(nil, nil)
 		t.Logf("%d times: the lock was free %v after an Unlock at the latest; %d late messages", cycles, slowest, late)
 		if slowest > 10*oneWay {
@@ -359,7 +359,7 @@ func TestLateUnlockDoesNotAffectTheNextHolder(t *testing.T) {
 		if err := first.Unlock(); !errors.Is(err, ErrNotHeld) {
 			t.Errorf("another one: %v, want ErrNotHeld", err)
 		}
-		time.Sleep(3 * lanTTL)
+		time.Sleep(3 * testTTL)
 		if second.Remaining() == 0 {
 			t.Errorf("the second lease ended: %v", context.Cause(second.Context()))
 		}

@@ -63,7 +63,7 @@ func expectOverload(t *testing.T, n *Node, mayWork ...string) {
 		t.Errorf("Ready: %v, want overload", err)
 	}
 	for name, call := range callsThatNeedMembers(n) {
-		for _, wait := range []time.Duration{lanTTL / 3, 3 * lanTTL} {
+		for _, wait := range []time.Duration{testTTL / 3, 3 * testTTL} {
 			ctx, cancel := context.WithTimeout(t.Context(), wait)
 			if err := call(ctx); !isOnlyOverload(err) && (err != nil || !slices.Contains(mayWork, name)) {
 				t.Errorf("%s within %v: %v, want overload", name, wait, err)
@@ -81,7 +81,7 @@ func TestCrowdOfInspectionsHearsOverload(t *testing.T) {
 		for i := range 60 {
 			clients = append(clients, w.start(fmt.Sprint("c", i), func(c *Config) { c.Client = true }))
 		}
-		time.Sleep(lanTTL / 3)
+		time.Sleep(testTTL / 3)
 		const each = 16
 		var overloaded atomic.Int32
 		var wg sync.WaitGroup
@@ -144,7 +144,7 @@ func TestClientWithoutSessionHearsOverload(t *testing.T) {
 		for _, p := range w.peers {
 			w.crash(p.Name)
 		}
-		time.Sleep(2 * lanTTL)
+		time.Sleep(2 * testTTL)
 		if err := late.Ready(); !errors.Is(err, ErrNoQuorum) {
 			t.Errorf("after the members have crashed: %v, want no quorum", err)
 		}
@@ -212,11 +212,11 @@ func (l *pipeListener) Accept() (net.Conn, error) {
 	}
 }
 
-func newPipes(t *testing.T) *pipes { return pipesWithTTLs(t, lanTTL, lanTTL) }
+func newPipes(t *testing.T) *pipes { return pipesWithTTLs(t, testTTL, testTTL) }
 
 func pipesWithTTLs(t *testing.T, members, clients time.Duration) *pipes {
 	p := &pipes{t: t, began: time.Now(), disks: make(map[string]*statedir.Memory), ttl: members, clientTTL: clients}
-	t.Cleanup(func() { time.Sleep(lanTTL) }) // The relays end.
+	t.Cleanup(func() { time.Sleep(testTTL) }) // The relays end.
 	for i := range 3 {
 		p.peers = append(p.peers, Peer{Name: fmt.Sprint("n", i), Addr: fmt.Sprint("127.0.0.1:", i+1)})
 	}
@@ -339,8 +339,8 @@ func TestFirstCallOfIdleClientSucceedsAfterOutage(t *testing.T) {
 			return conn, err
 		})
 		for name, call := range callsThatNeedMembers(n) {
-			for _, outage := range []time.Duration{lanTTL / 10, 5 * lanTTL} {
-				time.Sleep(4 * lanTTL)
+			for _, outage := range []time.Duration{testTTL / 10, 5 * testTTL} {
+				time.Sleep(4 * testTTL)
 				before := n.net.tcp.Stats().Dials
 				down.Store(true)
 				for _, conn := range conns.Range {
@@ -362,11 +362,11 @@ func TestFirstCallOfIdleClientSucceedsAfterOutage(t *testing.T) {
 // When the next member stops, an idle client is still in its pause before it dials the previous
 // one.
 func TestIdleClientStaysReadyInASlowRollingRestart(t *testing.T) {
-	for _, away := range []time.Duration{7 * lanTTL, 20 * lanTTL} {
+	for _, away := range []time.Duration{7 * testTTL, 20 * testTTL} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPipes(t)
 			n := p.start("c", p.dial)
-			time.Sleep(5 * lanTTL)
+			time.Sleep(5 * testTTL)
 			var restarted atomic.Bool
 			go func() {
 				defer restarted.Store(true)
@@ -406,7 +406,7 @@ func TestStatusShowsClientsAndRefusedConnections(t *testing.T) {
 			}
 			return c
 		}
-		c := inspect(lanTTL)
+		c := inspect(testTTL)
 		for i, m := range c.Members {
 			if m.Clients != 1 || (m.RefusedConnections > 0) != (i == 0) {
 				t.Errorf("%s has %d clients and has refused %d connections, want 1, and refusals only at n0", m.Name, m.Clients, m.RefusedConnections)

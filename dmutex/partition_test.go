@@ -131,10 +131,10 @@ func TestLocksWorkDuringPartialPartitions(t *testing.T) {
 				}
 				stop()
 				t.Logf("%d visits, %d of them while broken; longest gap %v broken, %v whole; %v", r.Total(), inBroken, broken, whole, r.Visits())
-				if limit := 2*lanTTL + lanTTL/2; whole > limit {
+				if limit := 2*testTTL + testTTL/2; whole > limit {
 					t.Errorf("%v without a visit after healing, want at most %v", whole, limit)
 				}
-				if c.grants && broken > 2*lanTTL+lanTTL/2 {
+				if c.grants && broken > 2*testTTL+testTTL/2 {
 					t.Errorf("%v without a visit while a majority is connected, want at most 2.5 lease TTLs", broken)
 				}
 				if !c.grants && broken < 20*time.Second {
@@ -183,7 +183,7 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 		for i, r := range resources {
 			gap := r.Gap()
 			t.Logf("lock %d: %d visits while three were paused, at most %v apart", i, r.Total()-before[i], gap)
-			if gap > lanTTL*11/10+2*time.Second {
+			if gap > testTTL*11/10+2*time.Second {
 				t.Errorf("lock %d: %v without a visit while a majority ran", i, gap)
 			}
 		}
@@ -241,14 +241,14 @@ func TestSilentMemberCostsOneTimeout(t *testing.T) {
 			time.Sleep(max(0, 2*time.Second-time.Since(begin)))
 			after := locks(1000)
 			t.Logf("%s down: first lock %v, then at most %v; %v before", gone, first, after[len(after)-1], before[len(before)-1])
-			if limit := lanTTL/24 + 4*oneWay; first > limit {
+			if limit := testTTL/24 + 4*oneWay; first > limit {
 				t.Errorf("first lock %v after %s went down, want one timeout and two round trips: %v", first, gone, limit)
 			}
 			if worst := after[len(after)-1]; worst > 2*before[len(before)-1] {
 				t.Errorf("a lock took %v from 2s after %s went down, want at most twice the %v before", worst, gone, before[len(before)-1])
 			}
 			w.net.SetOffline(gone, false)
-			time.Sleep(3 * lanTTL)
+			time.Sleep(3 * testTTL)
 		}
 	})
 }
@@ -299,7 +299,7 @@ func TestWaitingWithoutAQuorumIsIdle(t *testing.T) {
 		for _, p := range w.peers[3:] {
 			w.net.SetOffline(p.Name, true)
 		}
-		time.Sleep(lanTTL) // Wait until the votes of the missing members have expired.
+		time.Sleep(testTTL) // Wait until the votes of the missing members have expired.
 		n := w.node(1)
 		const callers = 100
 		var wg sync.WaitGroup
@@ -338,7 +338,7 @@ func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 		for _, p := range w.peers[3:] {
 			w.net.SetOffline(p.Name, true)
 		}
-		time.Sleep(lanTTL)
+		time.Sleep(testTTL)
 		ctx, cancel := context.WithCancel(t.Context())
 		var canceled, served sync.WaitGroup
 		var late time.Duration
@@ -423,7 +423,7 @@ func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 			}
 		})
 		r := testutil.NewResource(t)
-		stop := visitors(t, r, "x", 5*time.Millisecond, lanTTL/2, b)
+		stop := visitors(t, r, "x", 5*time.Millisecond, testTTL/2, b)
 		visits := 0
 		for i := range 200 {
 			// Half of the calls time out before their Request is repeated.

@@ -43,7 +43,7 @@ func TestSavedLeasesAreListedInOrderAndKeepTheirLimits(t *testing.T) {
 }
 
 func TestSavedCallWaitsForItsCallerForALimitedTime(t *testing.T) {
-	for ttl, limit := range map[time.Duration]time.Duration{time.Second: time.Second / 2, lanTTL: lanTTL / 4} {
+	for ttl, limit := range map[time.Duration]time.Duration{time.Second: time.Second / 2, testTTL: testTTL / 4} {
 		atSiteWithTTL(t, ttl, "found abc abc, wait", func(t *testing.T, s *site) {
 			mustLock(t, s.at("b").Mutex("l"))
 			queue(t, s.at("a").Mutex("l", withTicket("t")))

@@ -55,7 +55,7 @@ func (s *site) wantJob(name string, want bool) {
 func TestRecoverFromALostMajority(t *testing.T) {
 	for _, copied := range []bool{false, true} {
 		atSite(t, "found abc abc, client x abc, wait, cut a", func(t *testing.T, s *site) {
-			token := s.tokenAbove(0, "b", lanTTL) // The survivor does not know this token.
+			token := s.tokenAbove(0, "b", testTTL) // The survivor does not know this token.
 			s.do("wipe bc, heal a, run bc abc, wait")
 			_ = s.wantNoLock("a")
 			s.stop("a")
@@ -109,7 +109,7 @@ func TestRecoveryKeepsTheWritesThatAMemberHadMissed(t *testing.T) {
 			s.wantJob("a", true)
 			written := time.Now()
 			s.do(end)
-			time.Sleep(catchUpPause + lanTTL)
+			time.Sleep(catchUpPause + testTTL)
 			s.do("wipe ab")
 			if r := s.mustRecover("c"); r.Values != 1 || r.Jobs != 1 || r.CaughtUp.Before(written) || r.CaughtUp.After(time.Now()) {
 				t.Errorf("%s: got %+v, want a value, a job and a time after %v", outage, r, written)
@@ -136,7 +136,7 @@ func TestRecoverRefusesAMemberThatNeverHadTheValues(t *testing.T) {
 	for _, end := range []string{"stop a", "kill a", "stop cb, wait, stop a", "stop abc, run a abc, wait, stop a"} {
 		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 			s.set("a", "l", "v")
-			token := s.tokenAbove(0, "a", lanTTL)
+			token := s.tokenAbove(0, "a", testTTL)
 			s.do("wipe ab, run ab abc, wait, " + end)
 			_, err := s.recover("run", "a", "abc", true)
 			wantStateDirError(t, err, "a member that has them, such as c;")
@@ -146,7 +146,7 @@ func TestRecoverRefusesAMemberThatNeverHadTheValues(t *testing.T) {
 				t.Fatalf("%s: got %+v and %v, want a recovery without values", end, r, err)
 			}
 			s.do("run a a, wait")
-			s.tokenAbove(token, "a", lanTTL)
+			s.tokenAbove(token, "a", testTTL)
 		})
 	}
 }

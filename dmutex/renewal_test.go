@@ -122,7 +122,7 @@ func TestNoLosingEventOnASlowButSteadyNetwork(t *testing.T) {
 			var seen warnings
 			w.startEach(seen.listen)
 			defer w.close()
-			time.Sleep(lanTTL) // The first start takes several round trips.
+			time.Sleep(testTTL) // The first start takes several round trips.
 			for range 20 {
 				lease := mustLock(t, w.node(1).Mutex("x"))
 				time.Sleep(2 * time.Second)
@@ -190,19 +190,19 @@ func TestRenewalsContinueAfterFailures(t *testing.T) {
 				w.net.SetOffline(name, lost)
 			}
 		}
-		least := lanTTL
+		least := testTTL
 		for round := range 20 {
 			cut(round, true)
 			for range 20 {
-				time.Sleep(lanTTL / 60)
+				time.Sleep(testTTL / 60)
 				least = min(least, held.Remaining())
 			}
 			cut(round, false)
 			if err := context.Cause(held.Context()); err != nil {
 				t.Fatalf("round %d: %v, want it held", round, err)
 			}
-			time.Sleep(lanTTL)
-			if left := held.Remaining(); left < lanTTL/2 {
+			time.Sleep(testTTL)
+			if left := held.Remaining(); left < testTTL/2 {
 				t.Errorf("round %d: remaining %v at rest, want at least half the lease TTL", round, left)
 			}
 		}
@@ -244,7 +244,7 @@ func TestNoLosingEventAfterTheLoss(t *testing.T) {
 		defer w.close()
 		lostAt(t, mustLock(t, w.node(1).Mutex("x", WithLongHold(), WithMaxHold(time.Second))), LossOverdue)
 		w.net.SetOffline("n01", true)
-		time.Sleep(2 * lanTTL)
+		time.Sleep(2 * testTTL)
 		synctest.Wait()
 		if len(seen.events) > 0 {
 			t.Errorf("got %+v after the loss, want no event", seen.events)

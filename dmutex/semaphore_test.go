@@ -39,7 +39,7 @@ func TestSemaphoreAdmitsItsLimit(t *testing.T) {
 		if wg.Wait(); most != 3 {
 			t.Errorf("at most %d workers ran at a time, want 3", most)
 		}
-		time.Sleep(lanTTL)
+		time.Sleep(testTTL)
 		s.expectNoState()
 	})
 }
@@ -59,12 +59,12 @@ func (s *site) fill(lock, names string, opts ...Option) (held Leases) {
 func TestFullSemaphoreIsBusyUnderItsOwnName(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		held := s.fill("db", "abx")
-		sem := s.at("y").Semaphore("db", 3, WithMaxWait(lanTTL))
+		sem := s.at("y").Semaphore("db", 3, WithMaxWait(testTTL))
 		wantError(t, errorOf(sem.TryLock(t.Context())), ErrBusy, `lock "db" is busy`)
 		began := time.Now()
 		wantError(t, errorOf(sem.Lock(t.Context())), ErrBusy, `lock "db" is busy`, "one of its 3 slots")
-		if waited := time.Since(began); waited != lanTTL {
-			t.Errorf("Lock waited for %v, want %v", waited, lanTTL)
+		if waited := time.Since(began); waited != testTTL {
+			t.Errorf("Lock waited for %v, want %v", waited, testTTL)
 		}
 		mustUnlock(t, held[1])
 		time.Sleep(quiet)
@@ -78,19 +78,19 @@ func TestDifferentLimitsCauseOneWarning(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		const text = "callers disagree on the limit"
 		s.fill("db", "aaa")
-		_, _ = s.at("x").Semaphore("db", 3, WithMaxWait(lanTTL)).Lock(t.Context())
+		_, _ = s.at("x").Semaphore("db", 3, WithMaxWait(testTTL)).Lock(t.Context())
 		s.wantLogged("x", 0, "warning", text)
 		for range 2 {
 			var warned atomic.Bool
 			notice := OnWaiting(func(w status.Waiting) { warned.Store(strings.Contains(w.Warning, text)) })
-			_, err := s.at("y").Semaphore("db", 2, WithMaxWait(lanTTL), notice).Lock(t.Context())
+			_, err := s.at("y").Semaphore("db", 2, WithMaxWait(testTTL), notice).Lock(t.Context())
 			busy, ok := errors.AsType[*BusyError](err)
 			if !ok || !strings.Contains(busy.Warning, "this caller uses 2, and a caller on a uses 3, so up to 3 ") || !warned.Load() {
 				t.Errorf("got %#v, and OnWaiting was warned: %v; want both with the warning", err, warned.Load())
 			}
 		}
 		s.wantLogged("y", 1, "warning", text)
-		_, _ = s.at("b").Mutex("db", WithMaxWait(lanTTL)).Lock(t.Context())
+		_, _ = s.at("b").Mutex("db", WithMaxWait(testTTL)).Lock(t.Context())
 		s.wantLogged("b", 0, "warning", text) // An exclusive caller has no limit to disagree on.
 	})
 }
@@ -101,7 +101,7 @@ func TestDifferentLimitsOfManyLocksCauseFewWarnings(t *testing.T) {
 		for i := range 3 * maxSimilarWarnings {
 			name := "db" + strconv.Itoa(i)
 			s.fill(name, "aaa")
-			_, err := s.at("y").Semaphore(name, 2, WithMaxWait(lanTTL)).Lock(t.Context())
+			_, err := s.at("y").Semaphore(name, 2, WithMaxWait(testTTL)).Lock(t.Context())
 			if busy, ok := errors.AsType[*BusyError](err); !ok || !strings.Contains(busy.Warning, text) {
 				t.Fatalf("got %#v, want a BusyError with the warning", err)
 			}

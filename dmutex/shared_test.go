@@ -76,7 +76,7 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 func TestWriterLearnsThatItWaitsForAReader(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		mustLock(t, s.at("x").Mutex("l", Shared(), WithLabel("report")))
-		_, err := s.at("y").Mutex("l", WithMaxWait(lanTTL)).Lock(t.Context())
+		_, err := s.at("y").Mutex("l", WithMaxWait(testTTL)).Lock(t.Context())
 		wantError(t, err, ErrBusy, "a reader on x has held it", "report")
 	})
 }
@@ -143,7 +143,7 @@ func TestDeadlockIsReportedOnlyIfItIsCertain(t *testing.T) {
 				l := acquiredLater(t, lockLater(ctx, m))
 				ctx, held = l.Context(), append(held, l)
 			}
-			ctx, cancel := context.WithTimeout(ctx, lanTTL)
+			ctx, cancel := context.WithTimeout(ctx, testTTL)
 			l, err := c.inner.Lock(ctx)
 			if cancel(); errors.Is(err, ErrDeadlock) != c.certain || !c.certain && (err != nil || l.Unlock() != nil) {
 				t.Errorf("%s: got %v, want ErrDeadlock: %v", name, err, c.certain)

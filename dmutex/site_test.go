@@ -31,7 +31,7 @@ type site struct {
 // atSite runs a test in virtual time, after the given steps.
 func atSite(t *testing.T, steps string, test func(*testing.T, *site)) {
 	t.Helper()
-	atSiteWithTTL(t, lanTTL, steps, test)
+	atSiteWithTTL(t, testTTL, steps, test)
 }
 
 // atSiteWithTTL is atSite with another lease TTL. A long TTL makes long spans of virtual time
@@ -184,7 +184,7 @@ func (s *site) wantWarning(name, text string) {
 // wantNoLock checks that a node cannot acquire the lock "l" for several lease TTLs.
 func (s *site) wantNoLock(name string) error {
 	s.t.Helper()
-	_, err := s.at(name).Mutex("l", WithMaxWait(5*lanTTL)).Lock(s.t.Context())
+	_, err := s.at(name).Mutex("l", WithMaxWait(5*testTTL)).Lock(s.t.Context())
 	if err == nil {
 		s.t.Fatalf("%s has acquired the lock", name)
 	}

@@ -100,7 +100,7 @@ func TestSlowDiskDelaysNoLockButDelaysClose(t *testing.T) {
 			if op == "write" && slow.CompareAndSwap(true, false) {
 				writing.Store(true)
 				defer writing.Store(false)
-				time.Sleep(20 * lanTTL)
+				time.Sleep(20 * testTTL)
 			}
 			return nil
 		})
@@ -140,13 +140,13 @@ func TestCopiedDirectoryJoinsAsANewMember(t *testing.T) {
 // The longer startup wait outlasts a restart within it, and is forgotten after it.
 func TestStateFileKeepsALongerPreviousTTL(t *testing.T) {
 	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
-		for i, ttl := range []time.Duration{lanTTL, lanTTL, time.Second} {
+		for i, ttl := range []time.Duration{testTTL, testTTL, time.Second} {
 			s.hosts.Kill("a")
 			n := s.start("a", func(c *Config) { s.settings("run", "a", "a")(c); c.LeaseTTL = time.Second })
 			if got, want := time.Duration(statusOf(n).StartupWaitLeft), ttl*11/10; got != want {
 				t.Errorf("start %d waits for %v, want %v", i+1, got, want)
 			}
-			time.Sleep(time.Duration(i+1) * lanTTL * 2 / 3)
+			time.Sleep(time.Duration(i+1) * testTTL * 2 / 3)
 		}
 	})
 }

@@ -14,7 +14,7 @@ const handoffSite = "found abc abc, client x abc, client y abc, wait"
 
 // handOff asks the holder of l to step down, on the node c.
 func (s *site) handOff(leaseID, successor string) error {
-	ctx, cancel := context.WithTimeout(s.t.Context(), 2*lanTTL)
+	ctx, cancel := context.WithTimeout(s.t.Context(), 2*testTTL)
 	defer cancel()
 	return s.at("c").RequestStepDown(ctx, "l", leaseID, "ann", successor)
 }
@@ -25,7 +25,7 @@ func TestStepDownIsASignalOfItsOwn(t *testing.T) {
 			lease := mustLock(t, s.at(holder).Mutex("l"))
 			next := waitInBackground(t, s.at("b").Mutex("l"))
 			wantError(t, s.handOff("", ""), nil)
-			time.Sleep(3 * lanTTL)
+			time.Sleep(3 * testTTL)
 			if !isClosed(lease.StepDownRequested()) || lease.Context().Err() != nil {
 				t.Errorf("%s: want the signal and a valid lease, got the cause %v", holder, context.Cause(lease.Context()))
 			}
@@ -86,7 +86,7 @@ func TestRefusedHandoffLeavesTheHolderAlone(t *testing.T) {
 			t.Error("the holder was asked to step down")
 		}
 		mustUnlock(t, lease)
-		time.Sleep(2 * lanTTL)
+		time.Sleep(2 * testTTL)
 		wantError(t, s.handOff("", "db"), ErrInvalidUse, "shared lock")
 	})
 }

@@ -36,7 +36,7 @@ func TestTokenArrivesWithTheGrants(t *testing.T) {
 				})
 				var last uint64
 				for i, n := range []*Node{w.node(1), w.node(2), w.client("c"), w.node(3)} {
-					time.Sleep(lanTTL)
+					time.Sleep(testTTL)
 					began := time.Now()
 					lease, err := n.Mutex("x", WithToken()).lock(t.Context(), i%2 == 1)
 					if err != nil {
@@ -120,7 +120,7 @@ func TestTokenNeedsStateDirs(t *testing.T) {
 // wantNoToken acquires a lock, and checks that Token fails at once and that the lock stays held.
 func wantNoToken(t *testing.T, what string, lock func(context.Context) (*Lease, error)) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), lanTTL)
+	ctx, cancel := context.WithTimeout(t.Context(), testTTL)
 	defer cancel()
 	lease, err := lock(ctx)
 	if err != nil {
@@ -134,6 +134,6 @@ func wantNoToken(t *testing.T, what string, lock func(context.Context) (*Lease, 
 	if took := time.Since(began); took != 0 {
 		t.Errorf("%s: Token took %v, want it to return at once", what, took)
 	}
-	time.Sleep(2 * lanTTL) // A lease that waited for its token would cause a warning by now.
+	time.Sleep(2 * testTTL) // A lease that waited for its token would cause a warning by now.
 	mustUnlock(t, lease)
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 // worldWithTTL returns three ready members with the given lease TTL.
@@ -20,61 +22,132 @@ func worldWithTTL(t *testing.T, ttl time.Duration) *world {
 	return w
 }
 
-func (w *world) clientWithTTL(name string, ttl time.Duration) *Node {
-	return w.start(name, func(c *Config) { c.Client, c.LeaseTTL = true, ttl })
+// newClient starts a client that has not heard from a member yet.
+func (w *world) newClient(name string) *Node {
+	return w.start(name, func(c *Config) { c.Client, c.LeaseTTL = true, 0 })
 }
 
-func TestLockOfACrashedClientIsFreeAfterItsTTL(t *testing.T) {
-	for _, test := range []struct{ members, own, want time.Duration }{
-		{10 * time.Second, 500 * time.Millisecond, 500 * time.Millisecond},
-		{10 * time.Second, 0, 10 * time.Second},
-		{MinLeaseTTL, 0, MinLeaseTTL},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			w := worldWithTTL(t, test.members)
-			defer w.close()
-			client := w.clientWithTTL("edge", test.own)
-			held := mustLock(t, client.Mutex("x"))
-			waiting := lockLater(t.Context(), w.node(1).Mutex("x"))
-			time.Sleep(3 * test.members)
-			s := client.Status()
-			if time.Duration(s.LeaseTTL) != test.want || client.Proxy().LeaseTTL() != test.want {
-				t.Errorf("%+v: the client reports the TTLs %v and %v", test, s.LeaseTTL, 0)
-			}
-			if left := held.Remaining(); left < test.want/2 || left > test.want {
-				t.Errorf("%+v: the lease has %v left", test, left)
-			}
-			crashed := time.Now()
-			w.crash("edge")
-			mustUnlock(t, receive(t, waiting).lease)
-			if took := time.Since(crashed); took < test.want || took > test.want*11/10+2*oneWay {
-				t.Errorf("%+v: the next holder has the lock after %v", test, took)
-			}
-		})
+// lockers returns a function for each kind of lock, which acquires the lock x.
+func lockers() map[string]func(context.Context, *Node, ...Option) (*Lease, error) {
+	return map[string]func(context.Context, *Node, ...Option) (*Lease, error){
+		"mutex": func(ctx context.Context, n *Node, opts ...Option) (*Lease, error) {
+			return n.Mutex("x", opts...).Lock(ctx)
+		},
+		"reader": func(ctx context.Context, n *Node, opts ...Option) (*Lease, error) {
+			return n.Mutex("x", append(opts, Shared())...).Lock(ctx)
+		},
+		"slot": func(ctx context.Context, n *Node, opts ...Option) (*Lease, error) {
+			return n.Semaphore("x", 3, opts...).Lock(ctx)
+		},
 	}
+}
+
+// forEachLocker runs a test for each kind of lock, on a member and on a new client.
+func forEachLocker(t *testing.T, test func(*testing.T, *world, *Node, func(...Option) (*Lease, error))) {
+	t.Helper()
+	for kind, lock := range lockers() {
+		for _, name := range []string{"n03", "edge"} {
+			t.Run(kind+" on "+name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					w := worldWithTTL(t, DefaultLeaseTTL)
+					defer w.close()
+					n := w.node(3)
+					if name != n.Name() {
+						n = w.newClient(name)
+					}
+					test(t, w, n, func(opts ...Option) (*Lease, error) { return lock(t.Context(), n, opts...) })
+				})
+			})
+		}
+	}
+}
+
+func TestLockOfAPartitionedNodeIsFreeAfterTheTTLOfItsLease(t *testing.T) {
+	const ttl = 500 * time.Millisecond
+	forEachLocker(t, func(t *testing.T, w *world, n *Node, lock func(...Option) (*Lease, error)) {
+		short, err := lock(WithTTL(ttl))
+		if err != nil {
+			t.Fatal(err)
+		}
+		patient := mustLock(t, n.Mutex("job"))
+		waiting := lockLater(t.Context(), w.node(1).Mutex("x"))
+		time.Sleep(2 * DefaultLeaseTTL)
+		if left := short.Remaining(); left < ttl/2 || left > ttl || (proxyLease{short}).TTL() != ttl {
+			t.Errorf("the lease has %v left, and a TTL of %v", left, proxyLease{short}.TTL())
+		}
+		began := time.Now()
+		w.net.SetOffline(n.Name(), true)
+		next := receive(t, waiting).lease
+		if took := time.Since(began); took > ttl*11/10+6*oneWay || !short.hasEnded() {
+			t.Errorf("the next holder has the lock after %v; the first lease has ended: %v", took, short.hasEnded())
+		}
+		mustUnlock(t, next)
+		time.Sleep(time.Until(began.Add(9 * time.Second)))
+		w.net.SetOffline(n.Name(), false)
+		time.Sleep(DefaultLeaseTTL)
+		mustUnlock(t, patient)
+		_ = short.Unlock() // Ignore the error: the lease was lost.
+	})
+}
+
+func TestTTLOutOfRangeIsRefusedWithoutWaiting(t *testing.T) {
+	forEachLocker(t, func(t *testing.T, w *world, n *Node, lock func(...Option) (*Lease, error)) {
+		for _, test := range []struct {
+			ttl  time.Duration
+			want string
+		}{
+			{DefaultLeaseTTL + 1, "longer than the members' 15s: choose at most that, or raise Config.LeaseTTL"},
+			{time.Hour, "longer than the members' 15s"},
+			{MinLeaseTTL - 1, "choose at least 200ms"},
+			{-time.Second, "choose at least 200ms"},
+		} {
+			began := time.Now()
+			_, err := lock(WithTTL(test.ttl))
+			if !errors.Is(err, ErrInvalidUse) || !strings.Contains(err.Error(), test.want) || time.Since(began) > 2*oneWay {
+				t.Errorf("%v: got %v after %v, want %q", test.ttl, err, time.Since(began), test.want)
+			}
+		}
+		for _, ttl := range []time.Duration{0, MinLeaseTTL, DefaultLeaseTTL} {
+			lease, err := lock(WithTTL(ttl))
+			if err != nil {
+				t.Fatalf("%v: %v", ttl, err)
+			}
+			mustUnlock(t, lease)
+		}
+		time.Sleep(time.Second)
+		w.expectNoState()
+	})
+}
+
+func TestProxyLowersALongTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := worldWithTTL(t, time.Second)
+		defer w.close()
+		for _, n := range []*Node{w.node(1), w.newClient("edge")} {
+			lease, err := n.Proxy().Lock(t.Context(), proxy.Request{Lock: n.Name(), TTL: time.Hour})
+			if err != nil || lease.TTL() != time.Second || lease.Remaining() > time.Second {
+				t.Fatalf("%s: got %v, want a lease with the members' TTL", n.Name(), err)
+			}
+			if got := time.Duration(n.Status().LeaseTTL); got != time.Second || n.Proxy().LeaseTTL() != got {
+				t.Errorf("%s reports a TTL of %v", n.Name(), got)
+			}
+			_ = lease.Unlock() // The error does not matter here.
+		}
+	})
 }
 
 func TestMismatchNamesBothTTLs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := worldWithTTL(t, time.Second)
 		defer w.close()
-		client := w.clientWithTTL("edge", 2*time.Second)
 		w.crash("n03")
-		member := w.start("n03", func(c *Config) { c.LeaseTTL = 500 * time.Millisecond })
-		for n, want := range map[*Node]string{
-			client: "the lease TTL of this client is 2s, which is longer than the members' 1s",
-			member: "has a lease TTL of 1s instead of 500ms",
-		} {
-			_, err := n.Mutex("x").Lock(t.Context())
-			for _, err := range []error{err, n.Ready()} {
-				if !errors.Is(err, ErrConfigMismatch) || !strings.Contains(err.Error(), want) {
-					t.Errorf("%s: got %v, want a mismatch with %q", n.Name(), err, want)
-				}
+		n := w.start("n03", func(c *Config) { c.LeaseTTL = 500 * time.Millisecond })
+		const want = "has a lease TTL of 1s instead of 500ms"
+		_, err := n.Mutex("x").Lock(t.Context())
+		for _, err := range []error{err, n.Ready()} {
+			if !errors.Is(err, ErrConfigMismatch) || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want a mismatch with %q", err, want)
 			}
-		}
-		c, err := client.Inspect(t.Context(), "")
-		if want := "This agent acquires no lock, because the lease TTL of this client is 2s"; !strings.HasPrefix(c.Summary, want) {
-			t.Errorf("the summary is %q (%v), want it to begin with %q", c.Summary, err, want)
 		}
 	})
 }
@@ -152,7 +225,7 @@ func TestFirstCallOfAClientTakesOnlyRoundTrips(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := worldWithTTL(t, 10*time.Second)
 				defer w.close()
-				client := w.clientWithTTL("edge", 0)
+				client := w.newClient("edge")
 				began := time.Now()
 				err := call(t.Context(), client)
 				if took := time.Since(began); err != nil || took > 6*2*oneWay {

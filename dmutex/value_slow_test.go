@@ -24,16 +24,16 @@ func TestFullStoreStartsAndTransfers(t *testing.T) {
 	start, peers, count := tcpStarter(t), freePeers(t, 4), node.DefaultLimits().Values
 	members := make([]*Node, 3)
 	for i := range members {
-		members[i] = start(peers[i].Name, peers[:3], func(c *Config) { c.LeaseTTL, c.Bootstrap = lanTTL, []string{"n01", "n02", "n03"} })
+		members[i] = start(peers[i].Name, peers[:3], func(c *Config) { c.LeaseTTL, c.Bootstrap = testTTL, []string{"n01", "n02", "n03"} })
 	}
-	client := start("x", peers[:3], func(c *Config) { c.LeaseTTL, c.Client, c.StateDir = lanTTL, true, "" })
+	client := start("x", peers[:3], func(c *Config) { c.LeaseTTL, c.Client, c.StateDir = testTTL, true, "" })
 	leases := []*Lease{mustLock(t, client.Mutex("0"))}
 	for i, old := range members {
 		awaitReady(t, members...)
 		closeAll(t, []*Node{old})
 		preload(t, statedir.NewOS(old.cfg.StateDir), old.Name(), count, strings.Repeat("v", MaxValueBytes))
 		began := time.Now()
-		members[i] = start(old.Name(), peers[:3], func(c *Config) { c.LeaseTTL, c.StateDir = lanTTL, old.cfg.StateDir })
+		members[i] = start(old.Name(), peers[:3], func(c *Config) { c.LeaseTTL, c.StateDir = testTTL, old.cfg.StateDir })
 		t.Logf("%s started with %d values in %v", old.Name(), statusOf(members[i]).Values, time.Since(began).Round(time.Millisecond))
 	}
 	awaitReady(t, members...)
@@ -47,7 +47,7 @@ func TestFullStoreStartsAndTransfers(t *testing.T) {
 	t.Logf("the first update, which rewrites the logs, took %v", time.Since(began).Round(time.Millisecond))
 
 	began = time.Now()
-	added := start("n04", peers, func(c *Config) { c.LeaseTTL = lanTTL })
+	added := start("n04", peers, func(c *Config) { c.LeaseTTL = testTTL })
 	setPeersOn(t, peers, append(members, added)...)
 	for s := statusOf(added); s.Copying || s.Values < count; s = statusOf(added) {
 		if time.Sleep(20 * time.Millisecond); time.Since(began) > 10*time.Minute {

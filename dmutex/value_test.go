@@ -181,7 +181,7 @@ func TestValuesNeedAMajority(t *testing.T) {
 
 func TestSlowLogDelaysOnlyUpdates(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
-		s.disks["a"] = withFault(s.disk("a"), hangs("append", 10*lanTTL))
+		s.disks["a"] = withFault(s.disk("a"), hangs("append", 10*testTTL))
 		s.do("found a a, wait, run a a")
 		done := make(chan error, 1)
 		go func() { done <- s.at("a").Update(t.Context(), "l", increment) }()

@@ -72,7 +72,7 @@ func TestWatchYieldsEachKindOfHolder(t *testing.T) {
 		leader := mustLock(t, s.at("x").Mutex("l", WithLabel(":80")))
 		f.want(t, "x:80")
 		next := queue(t, s.at("a").Mutex("l", WithLabel(":81")))
-		time.Sleep(2 * lanTTL)
+		time.Sleep(2 * testTTL)
 		f.want(t, "no new element")
 		mustUnlock(t, leader)
 		f.want(t, "a:81")
@@ -92,15 +92,15 @@ func TestWatchersOfOneNameShareOneWatch(t *testing.T) {
 		mustLock(t, s.at("x").Mutex("l"))
 		sentInOneTTL := func() uint64 {
 			before := snapshot(y).Core.Sent[node.MsgWatch]
-			time.Sleep(lanTTL)
+			time.Sleep(testTTL)
 			return snapshot(y).Core.Sent[node.MsgWatch] - before
 		}
 		firstCtx, endFirst := context.WithCancel(t.Context())
 		follow(firstCtx, y, "l").want(t, "x")
 		alone := sentInOneTTL()
 		for holders := range y.Watch(t.Context(), "l") {
-			if since := time.Duration(holders[0].Since); since < lanTTL || since > 2*lanTTL {
-				t.Errorf("a later watcher sees a lease that is %v old, want a little over %v", since, lanTTL)
+			if since := time.Duration(holders[0].Since); since < testTTL || since > 2*testTTL {
+				t.Errorf("a later watcher sees a lease that is %v old, want a little over %v", since, testTTL)
 			}
 			holders[0].Node = "changed by the caller"
 			break

@@ -21,6 +21,19 @@ func (mb *member) acceptsInStartupWait(s *session, m *Message) bool {
 	return m.ToIncarnation == mb.inc && m.Reclaims == mb.named
 }
 
+// noteReclaimedVote lets a starting member continue its predecessor's vote for the majority. That
+// vote was still valid after the predecessor had stopped, so no vote for the tree can be valid.
+func (mb *member) noteReclaimedVote(m *Message) {
+	if mb.starting && m.ReclaimsVote && m.ToIncarnation == mb.inc {
+		mb.voted = VoteMajority
+	}
+}
+
+// votesInStartupWait reports whether a starting member repeats a vote that was reclaimed from it.
+func (mb *member) votesInStartupWait() bool {
+	return mb.allowsReclaims && mb.voted == VoteMajority && mb.majorityRequests > 0
+}
+
 // renewsInStartupWait reports whether a reply renews the grants of a session although the member is
 // starting. The session then has a request that was reclaimed under the present version.
 func (mb *member) renewsInStartupWait(s *session) bool {

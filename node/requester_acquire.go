@@ -231,11 +231,12 @@ func (rq *requester) sendRequests(r *request) {
 		pr.sentAnnouncement = r.announcement
 		pr.resend = false
 		pr.announced = r.state == requestHolding
+		reclaims := rq.reclaimedVersion(r, i)
 		rq.sendToMember(p, pr.sentInfo.describe(&Message{
 			Type: MsgRequest, Lock: r.local.name, ID: r.id, RequestTime: r.time,
 			Holding: r.state == requestHolding, Since: r.heldFor(rq.now), Token: r.early,
 			Announcement: pr.sentAnnouncement, Outcome: r.outcome,
-			RequestTTL: r.ttl, Reclaims: rq.reclaimedVersion(r, i),
+			RequestTTL: r.ttl, Reclaims: reclaims, ReclaimsVote: reclaims != 0 && p.majorityVote > rq.now,
 		}))
 	}
 }

@@ -13,6 +13,7 @@ type heartbeat struct {
 
 	lastKeepAlive Instant // When KeepAlives were last sent or skipped.
 	activeUntil   Instant // Until this time, the node expects another request (R53).
+	queriesUntil  Instant // Until this time, a query may wait for a member that has failed (R53).
 	votesWanted   int     // The number of requests that need the majority fallback.
 	lingerUntil   Instant // Until when the majority fallback is requested on behalf of past requests.
 	askedMajority bool    // The latest KeepAlives asked for the majority fallback.
@@ -52,13 +53,21 @@ func (rq *requester) checkPeers() {
 }
 
 // interval returns the time between KeepAlives. It follows the shortest TTL of a request (R72).
-// While members are missing, it follows the pace, so that their return is noticed soon (R53).
+// It follows the pace while a call may wait for a member to return, or to be suspected (R53).
 func (hb *heartbeat) interval() Duration {
 	tm := hb.table.shortestTiming()
-	if tm.ttl > tm.pace && hb.missesMembers() {
+	if tm.ttl > tm.pace && (hb.now < hb.queriesUntil || hb.missesMembers()) {
 		tm = &hb.pacedTiming
 	}
 	return hb.intervalFor(tm)
+}
+
+// beginQuery prepares for an inspection or a watch. Both wait for every member that is up, and only
+// a KeepAlive reveals that a member has failed.
+func (hb *heartbeat) beginQuery() {
+	hb.wake()
+	hb.queriesUntil = hb.now.Add(hb.timing.pace)
+	hb.timers.setEarlier(&hb.peerTimer, max(hb.now, hb.lastKeepAlive.Add(hb.interval())))
 }
 
 // missesMembers reports whether a request lacks a tree quorum, or this node lacks any quorum.

@@ -32,7 +32,11 @@ const (
 // startCluster starts three members in virtual time, and returns a collector for each of them.
 func startCluster(t *testing.T) (*dmutextest.Cluster, []prometheus.Collector) {
 	t.Helper()
-	c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(string) dmutex.Config { return dmutex.DefaultConfig() }})
+	c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(string) dmutex.Config {
+		cfg := dmutex.DefaultConfig()
+		cfg.LeaseTTL = ttl
+		return cfg
+	}})
 	c.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Delay: oneWay} })
 	var collectors []prometheus.Collector
 	for _, name := range c.Names() {

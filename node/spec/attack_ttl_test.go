@@ -79,7 +79,19 @@ var restartAttacks = []attack{
 		c.give(y, NoVote, 2)
 		c.begin(y, c.leaseOn(y, of(1, 2), of(1, 2)))
 	}},
-	{"R13: a member casts no vote during its startup wait", 7, twoHolders, func(c *cluster) {
+	{"R13: a requester reclaims only a vote for the majority that is still valid", 7, twoHolders, func(c *cluster) {
+		holdBeforeTheRestart(c)
+		c.ReclaimVote(Process{2, 2}, c.leaseOn(x, 0, 0))
+		c.acquireByMajority(y, VoteMajority, 2, 4, 5, 6)
+	}},
+	{"R13: a requester reclaims a vote only from a process that has started", 7, twoHolders, func(c *cluster) {
+		c.answer(y, VoteMajority, 2)
+		c.ReclaimVote(Process{2, 2}, c.leaseOn(y, 0, 0))
+		c.Wait(ttl)
+		holdBeforeTheRestart(c)
+		c.acquireByMajority(y, VoteMajority, 2, 4, 5, 6)
+	}},
+	{"R13: during its startup wait, a member casts only a vote that was reclaimed from it", 7, twoHolders, func(c *cluster) {
 		c.acquireByMajority(y, VoteMajority, 2, 4, 5, 6)
 		c.Start(Process{2, 2}, c.now)
 		c.give(x, VoteTree, 0, 1, 3)
@@ -97,6 +109,17 @@ var restartAttacks = []attack{
 		c.name(0, 1, 2)
 		c.acquireWithoutVotes(y, 0, 1, 2)
 	}},
+}
+
+// holdBeforeTheRestart lets x hold the lock with the vote of member 2, which then restarts. The
+// successor may grant to y, because y has reclaimed the grant of the predecessor.
+func holdBeforeTheRestart(c *cluster) {
+	c.give(y, VoteTree, 2)
+	c.give(x, VoteTree, 0, 1, 3)
+	c.answer(x, VoteTree, 2)
+	c.begin(x, c.leaseOn(x, of(0, 1, 3), of(0, 1, 2, 3)))
+	c.Start(Process{2, 2}, c.now)
+	c.reclaim(y, Process{2, 2})
 }
 
 // shortLease returns a lease on the grants of the members that lasts for half of shortTTL.

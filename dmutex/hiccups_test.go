@@ -1,0 +1,188 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// survivedOutage is the outage that a lease survives with the default configuration.
+const survivedOutage = 9 * time.Second
+
+// defaultWorld returns ready members with the default lease TTL.
+func defaultWorld(t *testing.T, members int) *world {
+	t.Helper()
+	return newWorld(t, members).startEach(func(c *Config) { c.LeaseTTL = DefaultLeaseTTL })
+}
+
+// hiccups returns faults that a lease of the given node must survive. Each blocks while it lasts.
+// The argument others names the running members except for the holder.
+func hiccups(w *world, holder *Node, others []string) map[string]func() {
+	setOffline := func(offline bool, names ...string) {
+		for _, name := range names {
+			w.net.SetOffline(name, offline)
+		}
+	}
+	offline := func(names ...string) {
+		setOffline(true, names...)
+		time.Sleep(survivedOutage)
+		setOffline(false, names...)
+	}
+	crash := func(gap time.Duration) {
+		for _, name := range others {
+			w.crash(name)
+		}
+		time.Sleep(gap)
+		for _, name := range others {
+			w.start(name, func(c *Config) { c.LeaseTTL = DefaultLeaseTTL })
+		}
+	}
+	return map[string]func(){
+		"the holder is partitioned": func() { offline(holder.Name()) },
+		"the network is down":       func() { offline(others...) },
+		"the holder is paused":      func() { <-pause(holder, survivedOutage) },
+		"the others crash":          func() { crash(time.Second) },
+		"the others reboot":         func() { crash(survivedOutage) },
+		"the others keep crashing": func() {
+			for range 10 {
+				crash(time.Second)
+				time.Sleep(2 * time.Second)
+			}
+		},
+	}
+}
+
+// Enough locks are held that some have no tree quorum while members are down.
+func TestLeasesSurviveHiccupsWhileAMajorityIsUp(t *testing.T) {
+	for _, size := range []struct{ members, down int }{{3, 0}, {3, 1}, {5, 2}} {
+		for _, holder := range []string{"n01", "edge"} {
+			for fault := range hiccups(nil, nil, nil) {
+				t.Run(fmt.Sprintf("%d of %d down, %s holds, %s", size.down, size.members, holder, fault), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						w := defaultWorld(t, size.members)
+						defer w.close()
+						surviveHiccup(t, w, size.down, holder, fault)
+					})
+				})
+			}
+		}
+	}
+}
+
+func surviveHiccup(t *testing.T, w *world, down int, holder, fault string) {
+	var others []string
+	for i, p := range w.peers {
+		switch {
+		case i >= len(w.peers)-down:
+			w.crash(p.Name)
+		case p.Name != holder:
+			others = append(others, p.Name)
+		}
+	}
+	n := w.node(1)
+	if holder != n.Name() {
+		n = w.newClient(holder)
+	}
+	var leases []*Lease
+	for i := range 12 {
+		leases = append(leases, mustLockWithin(t, n.Mutex(fmt.Sprint("job", i), WithLongHold()), DefaultLeaseTTL))
+	}
+	time.Sleep(time.Second)
+	hiccups(w, n, others)[fault]()
+	time.Sleep(2 * DefaultLeaseTTL)
+	for _, lease := range leases {
+		if err := lease.Unlock(); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// timedCalls returns one call for each way in which a node uses the members. The lock "held" is
+// held by another node.
+func timedCalls() map[string]func(context.Context, *Node) error {
+	nothing := func(context.Context) error { return nil }
+	token := func(ctx context.Context) error {
+		lease, _ := LeaseFrom(ctx)
+		return errorOf(lease.Token(ctx))
+	}
+	return map[string]func(context.Context, *Node) error{
+		"Do":        func(ctx context.Context, n *Node) error { return n.Do(ctx, "x", nothing) },
+		"long hold": func(ctx context.Context, n *Node) error { return n.Do(ctx, "x", nothing, WithLongHold()) },
+		"reader":    func(ctx context.Context, n *Node) error { return n.Do(ctx, "x", nothing, Shared()) },
+		"Token":     func(ctx context.Context, n *Node) error { return n.Do(ctx, "x", token) },
+		"WithToken": func(ctx context.Context, n *Node) error { return n.Do(ctx, "x", token, WithToken()) },
+		"Semaphore": func(ctx context.Context, n *Node) error {
+			lease, err := n.Semaphore("x", 3).Lock(ctx)
+			if err != nil {
+				return err
+			}
+			return lease.Unlock()
+		},
+		"TryDo": func(ctx context.Context, n *Node) error {
+			if err := n.TryDo(ctx, "held", nothing); !errors.Is(err, ErrBusy) && !errors.Is(err, ErrNoQuorum) {
+				return fmt.Errorf("the lock is not busy: %w", err)
+			}
+			return nil
+		},
+		"Update": func(ctx context.Context, n *Node) error {
+			return n.Update(ctx, "x", func(Value) Value { return Value{Data: []byte("v"), Expires: time.Now().Add(time.Hour)} })
+		},
+		"PeekValue": func(ctx context.Context, n *Node) error { return errorOf(n.PeekValue(ctx, "x")) },
+		"Jobs":      func(ctx context.Context, n *Node) error { return errorOf(n.Jobs(ctx)) },
+		"Inspect":   func(ctx context.Context, n *Node) error { return errorOf(n.Inspect(ctx, "held")) },
+		"Watch": func(ctx context.Context, n *Node) error {
+			for _, err := range n.Watch(ctx, "held") {
+				return err
+			}
+			return nil
+		},
+	}
+}
+
+// slowestCalls returns the longest time of each call, whichever of two members has just died.
+func slowestCalls(t *testing.T, ttl time.Duration, caller string, dies bool) map[string]time.Duration {
+	slowest := make(map[string]time.Duration)
+	synctest.Test(t, func(t *testing.T) {
+		configure := func(c *Config) { c.LeaseTTL = ttl }
+		w := newWorld(t, 3).startEach(configure)
+		defer w.close()
+		defer mustUnlock(t, mustLock(t, w.newClient("holder").Mutex("held", WithLongHold())))
+		n := w.node(1)
+		if caller != n.Name() {
+			n = w.newClient(caller)
+		}
+		for _, victim := range []string{"n02", "n03"} {
+			for _, name := range slices.Sorted(maps.Keys(timedCalls())) {
+				time.Sleep(3 * ttl) // A client rests by then.
+				w.net.SetOffline(victim, dies)
+				began := time.Now()
+				if err := timedCalls()[name](t.Context(), n); err != nil {
+					t.Errorf("%s at a TTL of %v: %v", name, ttl, err)
+				}
+				slowest[name] = max(slowest[name], time.Since(began))
+				w.net.SetOffline(victim, false)
+			}
+		}
+	})
+	return slowest
+}
+
+func TestDefaultTTLSlowsDownNoCall(t *testing.T) {
+	for _, caller := range []string{"n01", "edge"} {
+		for _, dies := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, a member dies: %v", caller, dies), func(t *testing.T) {
+				reference := slowestCalls(t, 3*time.Second, caller, dies)
+				for name, took := range slowestCalls(t, DefaultLeaseTTL, caller, dies) {
+					if took > reference[name]+2*oneWay {
+						t.Errorf("%s takes %v, but %v at a TTL of 3s", name, took, reference[name])
+					}
+				}
+			})
+		}
+	}
+}
