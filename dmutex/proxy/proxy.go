@@ -119,6 +119,8 @@ type Request struct {
 	// TTL is the longest TTL that the lease may have, or zero. If it is shorter than the members',
 	// it has the effect of dmutex.WithTTL. Otherwise it has no effect.
 	TTL time.Duration
+	// StrictTTL refuses a TTL that is longer than the members', as dmutex.WithTTL does.
+	StrictTTL bool
 	// Token has the effect of dmutex.WithToken.
 	Token bool
 	// Shared has the effect of dmutex.Shared.

@@ -15,9 +15,11 @@ type AcquireRequest struct {
 	// WaitMS is how long the request may wait in the queue, at most a day. With zero, the call
 	// fails as soon as the lock is known to be busy.
 	WaitMS int64 `json:"wait_ms,omitempty"`
-	// TTLMS is how long each renewal keeps the lease, from 100 milliseconds to an hour. The default
-	// is the agent's lease TTL.
+	// TTLMS is how long each renewal keeps the lease, from 200 milliseconds to an hour. The default
+	// is the members' lease TTL. A shorter TTL also frees the lock sooner if the agent dies.
 	TTLMS int64 `json:"ttl_ms,omitempty"`
+	// StrictTTL refuses a TTLMS that is longer than the members' lease TTL. It requires TTLMS.
+	StrictTTL bool `json:"strict_ttl,omitempty"`
 	// Label describes the caller to waiters and operators, in at most 128 bytes.
 	Label string `json:"label,omitempty"`
 	// Host names the caller's host to waiters and operators, in at most 128 bytes. The default is

@@ -23,7 +23,7 @@ import (
 const (
 	maxBodyBytes   = 4 << 10
 	minSecretBytes = 16
-	minTTLMS       = 100
+	minTTLMS       = 200 // This is dmutex.MinLeaseTTL.
 	maxTTLMS       = 3_600_000
 	maxWaitMS      = 86_400_000
 )
@@ -38,6 +38,8 @@ func validateAcquire(r *status.AcquireRequest) error {
 	switch {
 	case r.TTLMS != omittedTTLMS && !validTTL:
 		return badRequest("ttl_ms is %d: use %d to %d milliseconds, or omit it", r.TTLMS, minTTLMS, maxTTLMS)
+	case r.StrictTTL && !validTTL:
+		return badRequest("strict_ttl requires a ttl_ms of at least %d milliseconds", minTTLMS)
 	case r.Secret != "" && len(r.Secret) < minSecretBytes:
 		return badRequest("the secret is too short: use at least %d random characters, or omit it", minSecretBytes)
 	case namesLease(r.Secret):

@@ -82,7 +82,7 @@ func (l *lease) serveDelegated(ctx context.Context, header http.Header, mode acc
 	if err != nil && header.Get(sequenceHeader) != "" {
 		return nil, badRequest("the header %s is not a number: omit it, or send the number that the agent has issued", sequenceHeader)
 	}
-	ctx, cancel := withStorageTimeout(ctx, client.StorageTTLs*l.server.ttl())
+	ctx, cancel := withStorageTimeout(ctx, l.server.storageTimeout())
 	defer cancel()
 	if err := l.acquireGate(ctx, sequence); err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func (l *lease) admitDelegated(secret string, sequence uint64, mode access) erro
 }
 
 // acquireGate blocks until no other delegated call runs, or takes the gate that is reserved for
-// this sequence number. It leaves the call at least one lease TTL of its timeout.
+// this sequence number. It leaves the call at least a fifth of its timeout.
 func (l *lease) acquireGate(ctx context.Context, sequence uint64) error {
 	if l.claimReservation(sequence) {
 		return nil
@@ -126,7 +126,7 @@ func (l *lease) acquireGate(ctx context.Context, sequence uint64) error {
 	select {
 	case l.gate <- struct{}{}:
 		return nil
-	case <-time.After((client.StorageTTLs - 1) * l.server.ttl()):
+	case <-time.After(l.server.storageTimeout() - l.server.pace()):
 		return &client.Error{Code: client.CodeOverloaded, Message: "too many calls under this lease are waiting for its value: try again later"}
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -149,5 +149,5 @@ func (l *lease) releaseGate(issued bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.reservation = time.AfterFunc(l.server.ttl()/4, func() { <-l.gate })
+	l.reservation = time.AfterFunc(l.server.pace()/4, func() { <-l.gate })
 }

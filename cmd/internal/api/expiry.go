@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -60,14 +61,24 @@ func (l *lease) extend(d time.Duration) {
 }
 
 // shorten ends the lease within d, unless it is renewed or its command is running. If a response
-// has told the caller that it holds the lock, d must be at least the agent's TTL, because a
-// response may promise the lock for that long.
+// has told the caller that it holds the lock, d must be at least l.ttl(), because a response
+// may promise the lock for that long.
 func (l *lease) shorten(d time.Duration) {
 	l.terms.Expires = min(l.terms.Expires, l.server.cfg.Clock()+d)
 }
 
-// shortTTL is how long a lease lasts when there is no proof that its caller is still there.
-func (l *lease) shortTTL() time.Duration { return min(l.terms.TTL, l.server.ttl()) }
+// ttl returns the TTL that the lease has at the members, which is the shorter of ttl_ms and the
+// members' own. The lease lasts this long when there is no proof that its caller is still there.
+func (l *lease) ttl() time.Duration {
+	if l.held != nil {
+		return l.held.TTL()
+	}
+	members := l.server.ttl()
+	return min(cmp.Or(l.terms.TTL, members), members)
+}
+
+// pace is like [Server.pace], but follows the TTL of the lease.
+func (l *lease) pace() time.Duration { return proxy.Pace(l.ttl()) }
 
 // register records the command that will run under the lease.
 func (l *lease) register(command status.Command) error {
@@ -229,9 +240,9 @@ func (l *lease) expire() (reason client.Reason, keeper int) {
 		return "", 0
 	}
 	now := l.server.cfg.Clock()
-	if stall := now - l.checkAt; stall > l.server.ttl()/8 {
+	if stall := now - l.checkAt; stall > l.pace()/8 {
 		// The agent was paused, so a renewal or a release may be waiting to be read.
-		l.extend(min(stall, l.shortTTL()))
+		l.extend(min(stall, l.ttl()))
 	}
 	switch {
 	case l.seesCaller() && !l.callerAlive():

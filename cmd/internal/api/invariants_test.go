@@ -54,7 +54,7 @@ func (s *site) checkResponse(target, body string, header http.Header, got *reply
 		"it must not be cached":            header.Get("Cache-Control") == "no-store",
 		"an error has a message":           (got.Code == "") == (got.Message == ""),
 		"only acquire reveals the secret":  got.Secret+got.ValueSecret == "" || strings.HasSuffix(target, "/acquire"),
-		"valid_ms allows for the drift":    0 <= got.ValidMS && got.ValidMS <= testTTL.Milliseconds()*9/11,
+		"valid_ms allows for the drift":    0 <= got.ValidMS && got.ValidMS <= min(got.TTLMS, s.ttl.Milliseconds())*9/11,
 		"deadline_ns agrees with valid_ms": got.NowNS == 0 || (max(0, got.DeadlineNS-got.NowNS)/1e6*9/11-got.ValidMS)/2 == 0,
 	} {
 		if !holds {

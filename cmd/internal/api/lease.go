@@ -103,6 +103,7 @@ func (l *lease) startWaiting(request *status.AcquireRequest) {
 	opts := proxy.Request{
 		Lock: l.name, Try: request.WaitMS == 0, Label: request.Label, Ticket: l.ticket, LongHold: !request.Brief, OnWaiting: l.onWaiting,
 		Shared: request.Shared, Limit: request.Limit, Token: request.Token || request.TokenWaitMS > 0, Host: request.Host,
+		TTL: l.terms.TTL, StrictTTL: request.StrictTTL,
 	}
 	if request.Process.PID > 1 {
 		opts.PID = request.Process.PID
@@ -163,8 +164,10 @@ func hasNews(before, after *status.Waiting) bool {
 // l.mu.
 func (l *lease) stillWaiting() error {
 	w := l.waiting
-	if w.Holder != "" { // The node reports a new holder, but not the passing of time.
-		w.Since += status.Duration(time.Since(l.waitingAt))
+	age := status.Duration(time.Since(l.waitingAt)) // The node does not report the passing of time.
+	w.StartupWait = max(0, w.StartupWait-age)
+	if w.Holder != "" {
+		w.Since += age
 	}
 	response := &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: w}
 	if len(w.Missing)+len(w.Starting) > 0 && errors.Is(l.server.cfg.Node.Ready(), dmutex.ErrNoQuorum) {
@@ -190,6 +193,9 @@ func (l *lease) onResult(held proxy.Lease, err error) {
 	default:
 		l.stopWaiting()
 		l.adopt(held)
+		// The request now blocks the lock, so a caller that is between two polls must return soon.
+		l.shorten(l.pace())
+		l.scheduleCheck()
 	}
 }
 
@@ -207,7 +213,7 @@ func (l *lease) stopWaiting() {
 func (l *lease) adopt(held proxy.Lease) {
 	l.held = held
 	l.adoptedAt = l.server.cfg.Clock()
-	l.terms.TTL = cmp.Or(l.terms.TTL, l.server.ttl()) // A client may have learned its TTL only now.
+	l.terms.TTL = cmp.Or(l.terms.TTL, held.TTL()) // A client may have learned the TTL only now.
 	if !l.terms.Shared && held.Slot() == 0 {
 		l.server.leases.setExclusive(l)
 	}

@@ -103,8 +103,8 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 	}
 	// A caller that keeps repeating the call does not receive the responses in time. It cannot use
 	// the lock, so it must not keep it.
-	if !l.reported || s.cfg.Clock() < l.adoptedAt+s.ttl() {
-		l.extend(l.shortTTL())
+	if !l.reported || s.cfg.Clock() < l.adoptedAt+l.ttl() {
+		l.extend(l.ttl())
 	}
 	response := l.report()
 	response.Secret = secret + l.secretSuffix()
@@ -152,7 +152,7 @@ func (s *Server) newLease(name, ticket string, t terms) *lease {
 // awaitToken waits for the fencing token if the acquire call asks for one. If a required token does
 // not arrive, awaitToken releases the lock. The caller must hold l.mu.
 func (l *lease) awaitToken(ctx context.Context, request *status.AcquireRequest) error {
-	timeout := min(milliseconds(request.TokenWaitMS), l.server.ttl()/4)
+	timeout := min(milliseconds(request.TokenWaitMS), l.pace()/4)
 	if request.Token {
 		timeout = requiredTokenTime
 	}
@@ -192,7 +192,7 @@ func (l *lease) abandon() {
 	switch {
 	case l.reported || l.calls > 0: // Another call has received the lease, or is waiting for it.
 	case l.retriable:
-		l.terms.Expires = l.server.cfg.Clock() + l.server.ttl()/4
+		l.terms.Expires = l.server.cfg.Clock() + min(l.server.pace()/4, l.ttl())
 	default:
 		l.unlock(client.ReasonReleased, proxy.Ending{})
 	}
@@ -263,7 +263,7 @@ func (l *lease) renew() error {
 	case l.server.drainIsOver():
 		return errClosing()
 	case l.server.isDraining():
-		l.extend(l.shortTTL())
+		l.extend(l.ttl())
 	default:
 		l.extend(l.terms.TTL)
 	}

@@ -104,13 +104,13 @@ func (l *lease) stopFollowing() {
 	}
 }
 
-// onRevoked leaves the caller one lease TTL to renew with another token. No response has promised
-// the lock for longer. The caller must hold l.mu.
+// onRevoked leaves the caller one TTL of its lease to renew with another token. No response has
+// promised the lock for longer. The caller must hold l.mu.
 func (l *lease) onRevoked() {
 	l.revoked = true
-	l.shorten(l.server.ttl())
+	l.shorten(l.ttl())
 	if l.supervisesCommand() { // The caller may be suspended, so that only its command has kept the lease.
-		l.extend(l.server.ttl())
+		l.extend(l.ttl())
 	}
 	l.saveIfStopping()
 	l.scheduleCheck()

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
 )
 
 // script plays one story of testdata/scripts.txt, which describes the format.
@@ -29,7 +31,11 @@ func TestScripts(t *testing.T) {
 	for _, story := range strings.Split(string(scripts), "\n\n")[1:] {
 		lines := strings.Split(strings.TrimSpace(story), "\n")
 		t.Run(lines[0], func(t *testing.T) {
-			atSite(t, 3, !strings.Contains(lines[0], "without state"), func(_ *testing.T, site *site) {
+			ttl := testTTL
+			if strings.Contains(lines[0], "at the default") {
+				ttl = dmutex.DefaultLeaseTTL
+			}
+			atSiteWithTTL(t, ttl, 3, !strings.Contains(lines[0], "without state"), func(_ *testing.T, site *site) {
 				s := &script{site: site}
 				for _, line := range lines[1:] {
 					s.play(line)
@@ -61,6 +67,8 @@ func (s *script) play(line string) {
 		"kill":     func() { s.processes.kill(n) },
 		"maxconns": func() { s.server.cfg.MaxConns = func() int { return n } },
 		"isolate":  func() { s.cluster.Links().Isolate("n01") },
+		"heal":     func() { s.cluster.Links().Heal() },
+		"crash":    s.crashOthers,
 		"drain":    func() { s.server.Drain() },
 		"stopping": func() { s.delays.Store("Suspend", time.Second/10); s.background.Go(s.restart) },
 		"restart":  s.restart,
@@ -76,6 +84,16 @@ func (s *script) play(line string) {
 	sleep(0)
 	action()
 	sleep(0)
+}
+
+// crashOthers crashes the other members, and starts them again at once.
+func (s *script) crashOthers() {
+	for _, name := range []string{"n02", "n03"} {
+		s.cluster.Kill(name)
+		if _, err := s.cluster.Restart(name); err != nil {
+			s.t.Error(err)
+		}
+	}
 }
 
 // request makes a call, checks the response, and returns the secret in it.

@@ -223,5 +223,8 @@ func (l logWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// ttl returns the TTL of the node's leases, which can change at a client.
+// ttl returns the lease TTL of the members, which can change at a client.
 func (s *Server) ttl() time.Duration { return s.cfg.Locks.LeaseTTL() }
+
+// pace returns the time from which the server derives the timeouts that no promise depends on.
+func (s *Server) pace() time.Duration { return proxy.Pace(s.ttl()) }

@@ -64,7 +64,7 @@ func (l *lease) prepareStop(drain bool) {
 		// would only block other waiters.
 		l.refuse(errClosing())
 	case drain:
-		l.shorten(l.server.ttl())
+		l.shorten(l.ttl())
 		l.scheduleCheck()
 		l.notify()
 	default:
@@ -110,7 +110,7 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 // awaitStorageCalls waits briefly for the storage calls that are running. A restart in the middle
 // of a write would leave its caller unable to tell whether the write has taken effect.
 func (s *Server) awaitStorageCalls() {
-	timeout := time.After(s.ttl() / 4)
+	timeout := time.After(s.pace() / 4)
 	for _, l := range s.leases.close() {
 		select {
 		case l.storing <- struct{}{}:
@@ -159,8 +159,8 @@ func (s *Server) restoreLeases() {
 		l.reported = true
 		// The saved expiry may be earlier than what the caller was promised, because the previous
 		// agent may have responded again after it saved the lease. No such promise exceeds the
-		// agent's TTL.
-		l.extend(s.ttl())
+		// TTL of the lease.
+		l.extend(held.TTL())
 		s.leases.restore(l)
 		l.followToken(token)
 		l.adopt(held)

@@ -27,6 +27,7 @@ import (
 // site is an agent on n01 of a real cluster, in virtual time. Most tests use the lock x.
 type site struct {
 	t         *testing.T
+	ttl       time.Duration // The members' lease TTL.
 	began     time.Time
 	stalled   atomic.Int64 // Nanoseconds that are added to the server's clock.
 	cluster   *dmutextest.Cluster
@@ -44,18 +45,23 @@ type site struct {
 
 func atSite(t *testing.T, members int, withState bool, f func(t *testing.T, s *site)) {
 	t.Helper()
+	atSiteWithTTL(t, testTTL, members, withState, f)
+}
+
+func atSiteWithTTL(t *testing.T, ttl time.Duration, members int, withState bool, f func(t *testing.T, s *site)) {
+	t.Helper()
 	if withState && runtime.GOOS != "linux" {
 		t.Skip("clean restarts need Linux")
 	}
 	inVirtualTime(t, func(t *testing.T) {
 		defer time.AfterFunc(10*time.Minute, func() { panic(t.Name() + " waits forever") }).Stop()
-		s := &site{t: t, began: time.Now(), spec: readSpec(t), processes: newFakeProcesses()}
+		s := &site{t: t, ttl: ttl, began: time.Now(), spec: readSpec(t), processes: newFakeProcesses()}
 		if withState {
 			s.stateDir = t.TempDir()
 		}
 		s.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: members, NoStateDirs: !withState, Config: func(name string) dmutex.Config {
 			cfg := dmutex.DefaultConfig()
-			cfg.LeaseTTL, cfg.Standalone = testTTL, members == 1
+			cfg.LeaseTTL, cfg.Standalone = ttl, members == 1
 			if name == "n01" {
 				cfg.StateDir = s.stateDir
 			}

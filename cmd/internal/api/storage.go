@@ -76,7 +76,7 @@ func (s *Server) inOrder(ctx context.Context, name string, header http.Header, m
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := withStorageTimeout(ctx, client.StorageTTLs*s.ttl())
+	ctx, cancel := withStorageTimeout(ctx, s.storageTimeout())
 	defer cancel()
 	return l.store(ctx, func() error { return l.advance(secret, sequence, mode) }, work)
 }
@@ -141,6 +141,10 @@ func (l *lease) explain(err error) error {
 	}
 	return l.server.blameDisks(ErrorOf(err))
 }
+
+// storageTimeout returns the time limit of a storage call, which is at most
+// [client.StorageTimeout]. The TTL of the lease is irrelevant, because it makes no disk faster.
+func (s *Server) storageTimeout() time.Duration { return 5 * s.pace() }
 
 // withStorageTimeout limits a read or a write. A plain timeout would be reported as "busy", which
 // tells the caller that nothing has changed.
