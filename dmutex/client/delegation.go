@@ -37,7 +37,7 @@ type Delegation struct {
 	ServerName string `json:"server_name,omitempty"`
 	// Secret is the value secret of the lease.
 	Secret string `json:"value_secret"`
-	// TTLMS is the agent's lease TTL in milliseconds.
+	// TTLMS is the TTL of the lease in milliseconds.
 	TTLMS int64 `json:"ttl_ms"`
 }
 
@@ -56,9 +56,9 @@ func (l *Lease) Delegate() Delegation {
 // [Client.PeekValue]. Of cfg, it uses only TLS, CAFile and Dial.
 //
 // Value retries for up to a minute while the agent is restarting or overloaded, but gives up on an
-// agent that is unreachable for one lease TTL. Each attempt blocks for five lease TTLs at most. The
-// error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrLost] if the
-// lease has ended.
+// agent that is unreachable for the TTL of the lease. Each attempt blocks for 15 seconds at most.
+// The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrLost] if
+// the lease has ended.
 func (d Delegation) Value(ctx context.Context, cfg Config) (status.Value, error) {
 	c := d.client(cfg)
 	defer c.Close()
@@ -133,7 +133,7 @@ func (d Delegation) send(ctx context.Context, c *Client, method string, sequence
 	if sequence != 0 {
 		request.Header.Set("Lease-Sequence", strconv.FormatUint(sequence, 10))
 	}
-	err = c.send(ctx, to, request, &v, StorageTTLs*d.ttl()+responseSlack)
+	err = c.send(ctx, to, request, &v, StorageTimeout+responseSlack)
 	return v, err
 }
 

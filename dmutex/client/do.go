@@ -11,13 +11,17 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
+// cleanupTime limits the release of a lock, and the record of a job's result, after the caller's
+// context has ended.
+const cleanupTime = 1250 * time.Millisecond
+
 // Do acquires the named lock, calls f, and releases the lock when f returns or panics. It accepts
 // one Options at most.
 //
 // The context that f receives is derived from ctx, and also ends when the lock is lost. The
 // function must stop its work then. The lock stays held until f returns, even after ctx has ended.
 // Use [LeaseFrom] in f to obtain the lease and its fencing token. If ctx has ended, the release
-// takes half a lease TTL at most.
+// takes 1.25 seconds at most.
 //
 // If the lock cannot be acquired, Do returns the error of [Client.Lock] without calling f.
 // Otherwise it returns the error of f. If the lock was lost before f returned, the error also
@@ -47,7 +51,7 @@ func (c *Client) Do(ctx context.Context, name string, f func(ctx context.Context
 // are those of [Client.Lock] and [Lease.BeginJob]. The wait for the lock ends after 7 days. If ran
 // is true, the error is that of Do, or matches [ErrNotRecorded] if f returned nil but its success
 // was not recorded. A run whose ctx has ended counts as failed, because f may have stopped early.
-// Recording that takes half a lease TTL at most.
+// Recording that takes 1.25 seconds at most.
 func (c *Client) DoOnce(
 	ctx context.Context, name, period string, f func(ctx context.Context) error, opts ...Options,
 ) (ran bool, err error) {
@@ -116,7 +120,7 @@ func (l *Lease) do(ctx context.Context, f func(context.Context) error) (err erro
 	defer stop(nil)
 	defer context.AfterFunc(l.Context(), func() { stop(context.Cause(l.Context())) })()
 	defer func() {
-		cleanup, cancel := l.cleanupContext(ctx)
+		cleanup, cancel := cleanupContext(ctx)
 		defer cancel()
 		// After any other error, the lock was held until now, and the lease expires.
 		if loss := l.Unlock(cleanup); errors.Is(loss, ErrLost) && !errors.Is(err, ErrLost) {
@@ -130,7 +134,7 @@ func (l *Lease) do(ctx context.Context, f func(context.Context) error) (err erro
 func (l *Lease) runJob(ctx context.Context, f func(context.Context) error) (err error) {
 	failure := errors.New("the function did not return")
 	defer func() {
-		cleanup, cancel := l.cleanupContext(ctx)
+		cleanup, cancel := cleanupContext(ctx)
 		defer cancel()
 		if unrecorded := cmp.Or(l.FinishJob(cleanup, failure), failure); err == nil && unrecorded != nil {
 			err = fmt.Errorf("%w: %w", ErrNotRecorded, unrecorded)
@@ -141,11 +145,11 @@ func (l *Lease) runJob(ctx context.Context, f func(context.Context) error) (err 
 	return err
 }
 
-// cleanupContext returns a context that outlasts ctx by half a lease TTL.
-func (l *Lease) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+// cleanupContext returns a context that outlasts ctx by cleanupTime.
+func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	cleanup, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
-		sleep(cleanup, l.ttl/2)
+		sleep(cleanup, cleanupTime)
 		cancel(context.Cause(ctx))
 	})
 	return cleanup, func() {

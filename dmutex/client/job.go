@@ -9,11 +9,15 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
+// finishPatience limits the time for which FinishJob is repeated. It exceeds the longest startup
+// wait of a member.
+const finishPatience = 10 * time.Minute
+
 // BeginJob decides whether the caller runs the job that has the name of this lock. If it does,
 // BeginJob has recorded the attempt on a majority of the members. Most programs use [Client.DoOnce]
 // instead. After an error, the caller must not run the job, but the attempt may count.
 //
-// BeginJob blocks for five lease TTLs at most, and starts over if the agent restarts. Its error is
+// BeginJob blocks for 15 seconds at most, and starts over if the agent restarts. Its error is
 // an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the
 // lease has ended, and [ErrNoAttemptsLeft] if the attempts of the period are used up.
 func (l *Lease) BeginJob(ctx context.Context, request status.BeginRequest) (response status.BeginResponse, err error) {
@@ -26,8 +30,17 @@ func (l *Lease) BeginJob(ctx context.Context, request status.BeginRequest) (resp
 // FinishJob records the result of the attempt that [Lease.BeginJob] has begun. A nil failure means
 // that the job has succeeded. Call FinishJob before [Lease.Unlock]. After an error, another caller
 // may run the job again. FinishJob blocks and fails like BeginJob.
+//
+// Members that have crashed renew a lease in their startup wait, but store nothing. If too few
+// members store the result, FinishJob therefore retries while the lease lasts, for 10 minutes at most.
 func (l *Lease) FinishJob(ctx context.Context, failure error) error {
-	return l.callJob(ctx, "finish", status.ResultOf(failure, time.Now()), &struct{}{})
+	ended := time.Now()
+	for {
+		err := l.callJob(ctx, "finish", status.ResultOf(failure, ended), &struct{}{})
+		if CodeOf(err) != CodeNoQuorum || l.Remaining() == 0 || time.Since(ended) >= finishPatience || !sleep(ctx, retryPause) {
+			return err
+		}
+	}
 }
 
 // callJob makes a storage call for a job, and repeats the call if necessary.

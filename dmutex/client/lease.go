@@ -87,7 +87,7 @@ func (l *Lease) Slot() int { return l.slot }
 // Agent returns the IP address and port of the agent that has granted the lease.
 func (l *Lease) Agent() string { return l.agent.ipPort }
 
-// TTL returns the agent's lease TTL.
+// TTL returns [Options.TTL], or the members' lease TTL if that is zero.
 func (l *Lease) TTL() time.Duration { return l.ttl }
 
 // Context returns a context that is canceled when the lease ends. Its cause is [ErrUnlocked], or an

@@ -46,32 +46,45 @@ func clock(f func(time.Duration) time.Duration) Config {
 const (
 	acquired  = "0 A x/acquire ... -> lease"
 	resumable = acquired + " resumable:true"
-	watching  = "\n25 A x/watch {secret:L,wait_ms:4000} -> silent"
+	watching  = "\n25 A x/watch {secret:L,wait_ms:188} -> silent"
 )
 
 func TestLeaseRenewsItself(t *testing.T) {
 	play(t, []scenario{
-		{"from the time of sending, never backward, and beyond the context of Lock", one, idle(Options{}, 4100), acquired + `
+		{"from the time of sending, never backward, and beyond the context of Lock", one, idle(Options{}, 1100), acquired + `
 			10 cancel
-			25 A x/watch {secret:L,wait_ms:4000} -> after 4000 lease
-			4025 A x/watch {secret:L,wait_ms:4000} -> after 2 lease valid_ms:1000,losing:{missing:["n2"]}
-			4030 A x/watch {secret:L,wait_ms:4000} -> after 10 lease valid_ms:1000,restarting:true
-			4040 A x/watch {secret:L,wait_ms:4000} -> silent
-			4025 OnRenewal <nil>
-			4027 OnRenewal no_quorum  n2
-			4040 OnRenewal closed
-			4100 = 1m0.025s 55.925s`},
-		{"more often if the deadline is near, and without a wait after a stale response or an error", one, idle(Options{}, 40000), acquired + ` valid_ms:3000
-			25 A x/watch {secret:L,wait_ms:1000} -> after 2000 lease valid_ms:4000
-			2025 OnRenewal <nil>
-			2025 A x/watch {secret:L} -> internal
-			2025 OnRenewal internal
-			2075 A x/watch {secret:L} -> lease
-			2075 OnRenewal <nil>
-			2080 A x/watch {secret:L,wait_ms:4000} -> silent
-			38080 OnRenewal unreachable(A, 36s)
-			38130 A x/watch {secret:L} -> silent
-			40000 = 1m2.075s 22.075s`},
+			25 A x/watch {secret:L,wait_ms:188} -> after 1000 lease
+			1025 A x/watch {secret:L,wait_ms:188} -> after 2 lease valid_ms:1000,losing:{missing:["n2"]}
+			1030 A x/watch {secret:L,wait_ms:188} -> after 10 lease valid_ms:1000,restarting:true
+			1040 A x/watch {secret:L,wait_ms:188} -> silent
+			1025 OnRenewal <nil>
+			1027 OnRenewal no_quorum  n2
+			1040 OnRenewal closed
+			1100 = 1m0.025s 58.925s`},
+		{"more often if the deadline is near, and without a wait after a stale response or an error", one, idle(Options{}, 1100), acquired + ` valid_ms:1500
+			25 A x/watch {secret:L,wait_ms:47} -> after 1000 lease valid_ms:2000
+			1025 OnRenewal <nil>
+			1025 A x/watch {secret:L} -> internal
+			1025 OnRenewal internal
+			1075 A x/watch {secret:L} -> lease
+			1075 OnRenewal <nil>
+			1080 A x/watch {secret:L,wait_ms:188} -> silent
+			1100 = 1m1.075s 59.975s`},
+		{"on another connection if one is stuck", one, idle(Options{}, 3400), acquired + watching + `
+			1713 A x/watch {secret:L} -> silent
+			3263 A x/watch {secret:L} -> lease
+			3263 OnRenewal unreachable(A, 1.688s)
+			3313 A x/watch {secret:L} -> silent
+			3400 = 1m3.263s 59.863s`},
+		{"over a link that is slow, for half of the TTL", one, idle(Options{}, 7400), acquired + ` ttl_ms:8000
+			25 A x/watch {secret:L,wait_ms:188} -> after 3000 lease
+			1713 A x/watch {secret:L} -> silent
+			3025 OnRenewal <nil>
+			3025 A x/watch {secret:L,wait_ms:188} -> silent
+			4713-6263/1550 A x/watch {secret:L} -> silent
+			7213 OnRenewal unreachable(A, 4.188s)
+			7263 A x/watch {secret:L} -> silent
+			7400 = 1m0.025s 52.625s`},
 		{"sooner if the TTL is short", one, idle(Options{}, 1100), acquired + ` ttl_ms:320
 			5 A x/watch {secret:L,wait_ms:20} -> silent
 			1025 OnRenewal unreachable(A, 1.02s)
@@ -94,7 +107,7 @@ func TestLeaseEnds(t *testing.T) {
 	paused := clock(func(d time.Duration) time.Duration { return d + min(d/(20*time.Millisecond), 1)*time.Hour })
 	play(t, []scenario{
 		{"at once if the agent reports a loss", one, idle(Options{}, 1000), acquired + ` valid_ms:32025
-			25 A x/watch {secret:L,wait_ms:4000} -> after 75 not_held reason:"forced"
+			25 A x/watch {secret:L,wait_ms:188} -> after 75 not_held reason:"forced"
 			100 ended: not_held forced ErrLost
 			1000 = 32.025s 0s`},
 		{"without leaving a renewal behind", one, idle(Options{}, 1000), acquired + ` valid_ms:100
@@ -107,6 +120,7 @@ func TestLeaseEnds(t *testing.T) {
 			25 A x/watch ... -> after 100 lease valid_ms:2000
 			125 OnRenewal <nil>
 			125 A x/watch ... -> silent
+			1672 A x/watch ... -> silent
 			2025 ended: not_held expired ErrLost
 			9000 = 2.025s 0s`},
 		{"at the deadline on Config.Clock if the agent has forgotten it", slow, hold(Options{}, func(w *world, _ *Lease) { w.sleepUntil(9000) }), acquired + ` valid_ms:2000
@@ -191,6 +205,7 @@ func TestTokenAndRegisterWaitForTheAgent(t *testing.T) {
 			27 = 9 <nil>`},
 		{"Token retries until there is one", one, token, acquired + watching + `
 			0 A x/watch {secret:L,wait_ms:2000,token:true} -> after 2000 lease
+			1713 A x/watch {secret:L} -> silent
 			2000 A x/watch {secret:L,wait_ms:2000,token:true} -> closed
 			2050 A x/watch {secret:L,wait_ms:2000,token:true} -> lease token:"9"
 			2050 = 9 <nil>`},
@@ -249,9 +264,16 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 	at := func(second int) time.Time { return epoch.Add(time.Duration(second) * time.Second) }
 	play(t, []scenario{
 		{"Value acquires, reads and releases", one, value, `
-			0 A x/acquire {wait_ms:60000,label:value,secret:s1,poll_ms:2000,brief:true} -> lease
+			0 A x/acquire {wait_ms:60000,ttl_ms:3000,label:value,secret:s1,poll_ms:2000,brief:true} -> lease
 			0 A GET x/value Lease-Secret=L Lease-Sequence=1 -> ok data:"NDE="
 			0 = 41 <nil>` + released},
+		{"Value takes the members' TTL if the link is too slow for a short one", one, value, `
+			0-2400/1200 A x/acquire ...ttl_ms:3000,label:value,secret:s1,poll_ms:2000,brief:true} -> after 1200 lease valid_ms:2000,ttl_ms:3000
+			3600 A x/release {secret:s1} -> ok
+			3600 A x/acquire {wait_ms:56400,label:value,secret:s2,poll_ms:2000,brief:true} -> lease
+			3600 A GET x/value ... -> ok data:"NDE="
+			3600 A x/release {secret:L} -> ok
+			3600 = 41 <nil>`},
 		{"Value retries for one second", one, value, `
 			0-1000/50 A dial -> refused
 			1000 = ...refused)`},
@@ -269,20 +291,20 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 		{"a write is never repeated", two, setValue(Write{}), resumable + released + `
 			0 A PUT x/value ... -> closed
 			0 =  closed`},
-		{"calls run one at a time, for five TTLs at most", one, hold(Options{}, func(w *world, l *Lease) {
+		{"calls run one at a time, for 15 s at most, however short the TTL is", one, hold(Options{}, func(w *world, l *Lease) {
 			read := func(ctx context.Context) { _, err := l.Value(ctx); w.returns(err) }
 			go read(context.Background())
 			w.sleepUntil(1)
 			read(w.ctx)
 			read(context.Background())
-		}), acquired + ` ttl_ms:1600
+		}), acquired + ` ttl_ms:256
 			0 A GET x/value Lease-Secret=L Lease-Sequence=1 -> silent
 			10 cancel
 			10 = stop
-			25 A x/watch ... -> not_held reason:"unknown"
-			8500 = unreachable(A, 8.5s)
-			8500 A GET x/value Lease-Secret=L Lease-Sequence=2 -> ok
-			8500 = <nil>`},
+			4 A x/watch ... -> not_held reason:"unknown"
+			15500 = unreachable(A, 15.5s)
+			15500 A GET x/value Lease-Secret=L Lease-Sequence=2 -> ok
+			15500 = <nil>`},
 		{"BeginJob starts over after a restart or a duplicate", one, hold(Options{}, func(w *world, l *Lease) {
 			check, err := l.BeginJob(w.ctx, status.BeginRequest{Period: "daily", Asked: at(1), Now: at(2)})
 			w.returns(check.Run, err)
@@ -306,6 +328,13 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			0-1/1 A x/finish ... {state:failed,detail:broken,now:2000-01-01T00:00:00Z} -> after 1 out_of_order
 			2 = out_of_order
 			2 = json: ...`},
+		{"FinishJob waits for members that store nothing, while the lease lasts", one, hold(Options{}, func(w *world, l *Lease) {
+			w.returns(l.FinishJob(w.ctx, nil))
+		}), acquired + ` valid_ms:40000
+			25 A x/watch ... -> not_held reason:"unknown"
+			0-30100/15050 A x/finish ... {state:succeeded,now:2000-01-01T00:00:00Z} -> after 15000 no_quorum
+			40000 ended: not_held expired ErrLost
+			45100 = no_quorum`},
 		{"ForgetJob acquires, deletes and releases", one, func(w *world) { w.returns(w.ForgetJob(w.ctx, "x", time.Second)) }, released + `
 			0 A x/acquire {wait_ms:1000,... -> lease
 			0 A x/forget Lease-Secret=L Lease-Sequence=1 {} -> no_storage

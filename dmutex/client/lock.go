@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -47,6 +48,11 @@ type Options struct {
 	// MaxWait limits how long Lock waits. Zero means no limit. Unlike a context deadline, it
 	// produces an error that explains why the lock was not available.
 	MaxWait time.Duration
+	// TTL gives the lease a shorter TTL than the members have, like dmutex.WithTTL. The lock is then
+	// free sooner if this program or its agent dies, but the lease survives only outages of about
+	// half of that time. Zero means the members' TTL. If TTL is shorter than 200 ms or longer than the
+	// members', the call fails with [CodeBadRequest] without waiting for the lock.
+	TTL time.Duration
 	// Shared makes the caller a reader, which holds the lock together with other readers. A caller
 	// without Shared and Limit is a writer. A reader has no fencing token, and cannot use the
 	// lock's value.
@@ -113,7 +119,8 @@ type acquisition struct {
 	name    string
 	opts    Options
 	try     bool
-	hurried bool // As in TryLock, an unavailable agent is retried only for tryPatience.
+	hurried bool          // As in TryLock, an unavailable agent is retried only for tryPatience.
+	maxTTL  time.Duration // It limits the TTL of the lease, unless it is zero or opts has a TTL.
 	secret  string
 	start   time.Time // MaxWait counts from this time.
 
@@ -316,7 +323,7 @@ func (a *acquisition) request() status.AcquireRequest {
 	request := status.AcquireRequest{
 		Secret: a.secret, WaitMS: ceilMS(a.remainingWait()), PollMS: pollTime.Milliseconds(), Label: a.opts.Label,
 		Shared: a.opts.Shared, Limit: a.opts.Limit, Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process,
-		Host: a.client.cfg.Host,
+		Host: a.client.cfg.Host, TTLMS: cmp.Or(a.opts.TTL, a.maxTTL).Milliseconds(), StrictTTL: a.opts.TTL != 0,
 	}
 	if a.opts.PrefetchToken && !a.opts.Shared {
 		request.TokenWaitMS = prefetchTime.Milliseconds()

@@ -149,6 +149,7 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 			0 A a/acquire ... -> lease
 			0-2400/1200 A b/acquire ... -> after 1200 ` + late + `
 			25 A a/watch ... -> silent
+			1713-3263/1550 A a/watch ... -> silent
 			3600 A b/release {secret:s2} -> ok
 			3600 A a/release {secret:L} -> ok
 			13600 A a/acquire ... -> busy
@@ -197,6 +198,7 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> silent
 			25 A a/watch ... -> silent
+			1713-4813/1550 A a/watch ... -> silent
 			5000 A b/release {secret:s2} -> ok
 			5000 A a/release {secret:L} -> ok
 			5050 A a/acquire ... -> busy

@@ -19,6 +19,9 @@ const (
 	firstWatchDelay = 25 * time.Millisecond
 	// minRenewInterval limits the rate of renewals, however quickly the agent responds.
 	minRenewInterval = 5 * time.Millisecond
+	// maxPace is the longest TTL that sets the pace of renewals, as in package proxy. The deadline
+	// that the caller knows then lags so little that the caller is as patient as its lease.
+	maxPace = 3 * time.Second
 )
 
 // warningOf returns the problem that a successful response reports, or nil.
@@ -93,21 +96,49 @@ func (l *Lease) keepRenewing(ctx context.Context) {
 	}
 }
 
-// renewInterval returns how long the agent should wait before it answers a renewal. The agent
-// extends a lease sixteen times per TTL. When members are down, the deadline is closer and is
-// extended more often, so the client renews more often too.
+// renewInterval returns how long the agent should wait before it answers a renewal. When the
+// deadline is close, the caller must learn of its extension at once, so the client renews more often.
 func (l *Lease) renewInterval() time.Duration {
 	if l.untilDeadline() < l.ttl/2 {
-		return l.ttl / 64
+		return l.pace() / 64
 	}
-	return l.ttl / 16
+	return l.pace() / 16
 }
 
-// renew makes one watch call. It ends the lease if the agent reports that the lease has ended.
+func (l *Lease) pace() time.Duration { return min(l.ttl, maxPace) }
+
+// renew makes a watch call, and waits for its response for half of the TTL, because the link may be
+// slow. The connection may also be stuck in the backoff of TCP after an outage. While the response
+// is overdue, renew therefore tries other connections, and fails as soon as one of them works.
 func (l *Lease) renew(ctx context.Context, request status.WatchRequest) (response *status.LeaseResponse, fresh bool, err error) {
+	wait := time.Duration(request.WaitMS) * time.Millisecond
+	if l.ttl > maxPace {
+		var abandon context.CancelCauseFunc
+		ctx, abandon = context.WithCancelCause(ctx)
+		defer abandon(nil)
+		overdue := wait + maxPace/2
+		defer time.AfterFunc(overdue, func() {
+			l.renewUntilAnswered(ctx)
+			abandon(&UnreachableError{Addr: l.agent.String(), Timeout: overdue})
+		}).Stop()
+	}
+	return l.watch(ctx, request, wait+max(l.ttl/2, time.Second))
+}
+
+// renewUntilAnswered makes short calls until the agent responds or ctx is done.
+func (l *Lease) renewUntilAnswered(ctx context.Context) {
+	for {
+		_, _, err := l.watch(ctx, status.WatchRequest{}, maxPace/2)
+		if (attempt{l.agent, err}).responded() || !sleep(ctx, retryPause) {
+			return
+		}
+	}
+}
+
+// watch makes one watch call. It ends the lease if the agent reports that the lease has ended.
+func (l *Lease) watch(ctx context.Context, request status.WatchRequest, timeout time.Duration) (response *status.LeaseResponse, fresh bool, err error) {
 	request.Secret = l.secret
 	response = &status.LeaseResponse{}
-	timeout := time.Duration(request.WaitMS)*time.Millisecond + max(l.ttl/2, time.Second)
 	sent := l.client.cfg.Clock()
 	err = l.client.callLease(ctx, l.agent, l.name, "watch", request, response, timeout)
 	l.checkDeadline()

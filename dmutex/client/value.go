@@ -13,9 +13,9 @@ import (
 
 // These limits are part of the agent's API.
 const (
-	// StorageTTLs is the number of lease TTLs within which an agent answers a call that reads or
-	// writes a value, once it holds the lock.
-	StorageTTLs = 5
+	// StorageTimeout is the time within which an agent answers a call that reads or writes a value,
+	// once it holds the lock.
+	StorageTimeout = 15 * time.Second
 	// MaxRetention is the longest TTL of a value: ten years.
 	MaxRetention = 3650 * 24 * time.Hour
 )
@@ -60,7 +60,8 @@ func (c *Client) ListValues(ctx context.Context, prefix, after string) (status.V
 }
 
 // Value acquires a lock, reads its value, and releases the lock. It waits for the lock for at most
-// wait. If wait is zero, it waits until ctx is done.
+// wait. If wait is zero, it waits until ctx is done. The lease has a TTL of 3 seconds, so that a
+// caller that dies does not block the lock for long.
 //
 // If the agent is unavailable, Value retries for one second. Its error is an [*Error], an
 // [*UnreachableError], or the cause of ctx. The error matches [ErrBusy] if another caller held the
@@ -87,10 +88,18 @@ func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.D
 	return v, err
 }
 
-// underLock acquires a lock, calls work, and releases the lock.
+// underLock acquires a lock, calls work, and releases the lock. The lease has a short TTL, unless a
+// link is too slow for that.
 func (c *Client) underLock(ctx context.Context, name string, wait time.Duration, work func(*Lease) error) error {
 	opts := Options{Label: "value", MaxWait: wait, Brief: true}
-	lease, err := (&acquisition{client: c, name: name, opts: opts, hurried: true, start: time.Now()}).run(ctx)
+	start := time.Now()
+	acquire := func(maxTTL time.Duration) (*Lease, error) {
+		return (&acquisition{client: c, name: name, opts: opts, hurried: true, maxTTL: maxTTL, start: start}).run(ctx)
+	}
+	lease, err := acquire(maxPace)
+	if isUnusable(err) {
+		lease, err = acquire(0)
+	}
 	if err != nil {
 		return err
 	}
@@ -98,7 +107,7 @@ func (c *Client) underLock(ctx context.Context, name string, wait time.Duration,
 	return work(lease)
 }
 
-// Value returns the value of the lock. It blocks for five lease TTLs at most and does not retry.
+// Value returns the value of the lock. It blocks for 15 seconds at most and does not retry.
 // Its error is an [*Error], an [*UnreachableError], or the cause of ctx. The error matches
 // [ErrLost] if the lease has ended. For a shared lease or a slot it has [CodeBadRequest]; use
 // [Client.PeekValue] instead. The calls of one lease that use its value or its job run one at a
@@ -134,5 +143,5 @@ func (l *Lease) callStorage(ctx context.Context, method, call string, body, resu
 	l.sequence++
 	request.Header.Set("Lease-Secret", l.secret)
 	request.Header.Set("Lease-Sequence", strconv.FormatUint(l.sequence, 10))
-	return l.client.send(ctx, l.agent, request, result, StorageTTLs*l.ttl+responseSlack)
+	return l.client.send(ctx, l.agent, request, result, StorageTimeout+responseSlack)
 }

@@ -46,6 +46,10 @@ func clientLeaseRows() []row {
 				o.ok(lease.GiveUp(o.ctx, errWork))
 			},
 		},
+		{"client.Client.Do", "an own TTL, and one that is too long", func(o *op) {
+			o.ok(o.client.Do(o.ctx, o.name, succeed, client.Options{TTL: ttl / 2}))
+			o.hasCode(client.CodeBadRequest, o.client.Do(o.ctx, o.name, succeed, client.Options{TTL: 2 * ttl}))
+		}},
 		{"client.Client.Do, client.LeaseFrom", "success and failure", func(o *op) {
 			o.ok(o.client.Do(o.ctx, o.name, func(ctx context.Context) error { return first(client.LeaseFrom(ctx)).Context().Err() }))
 			o.is(errWork, o.client.Do(o.ctx, o.name, fail))
