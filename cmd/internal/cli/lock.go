@@ -34,7 +34,8 @@ type lockOptions struct {
 	try          bool
 	requireToken bool
 	label        string
-	grace        time.Duration // Zero means a twelfth of the lease TTL.
+	ttl          time.Duration // Zero means the members' lease TTL.
+	grace        time.Duration // Zero means a twelfth of the lease's TTL.
 	stopTimeout  time.Duration
 	once         string        // The period of a job. If it is empty, the command always runs.
 	period       period.Period // The parsed form of once.
@@ -82,14 +83,15 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.VarPF(negated{&o.shared}, "exclusive", "x", "exclude all other holders; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
 	flags.StringVar(&o.label, "label", "", "describe the holder to others with this `TEXT`; at most 128 bytes (default: the first three words of CMD)")
 	flags.BoolVar(&o.requireToken, "require-token", false, "do not start CMD without a fencing token")
-	addFlagGroup(flags, "Acquiring", "wait", "try", "limit", "shared", "label", "require-token")
+	flags.DurationVar(&o.ttl, "ttl", 0, "shorten the lease TTL to `TIME`, for a faster failover; at least 200ms (default: the members' setting ttl)")
+	addFlagGroup(flags, "Acquiring", "wait", "try", "limit", "shared", "label", "require-token", "ttl")
 	flags.StringVar(&o.once, "once", "", "skip CMD if it has succeeded on any machine in this `PERIOD`, such as daily, hourly or 15m")
 	flags.IntVar(&o.attempts, "attempts", status.DefaultAttempts, "start CMD at most `N` times a period; it needs --once, and 1 means at most once")
 	addFlagGroup(flags, "Jobs that run once", "once", "attempts")
 	flags.Var((*daysValue)(&o.maxHold), "max-hold", "stop CMD after this `TIME`, and exit with 124; at most 3650d, where a day is 24 hours")
 	flags.Var((*daysValue)(&o.stopTimeout), "stop-timeout", "`TIME` from SIGTERM to SIGKILL; it applies while the lock is still held, as at --max-hold")
 	flags.DurationVar(&o.grace, "grace", 0, "`TIME` from SIGTERM to SIGKILL if the lock is about to be lost; "+
-		"the default is 1/12 of the lease TTL (250ms), and the maximum is 1/4")
+		"the default is 1/12 of the lease's TTL (1.25s), and the maximum is 1/8")
 	addFlagGroup(flags, "Stopping CMD", "max-hold", "stop-timeout")
 	o.health.define(flags)
 	o.agent.define(flags, streams.Host)
@@ -154,8 +156,6 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 		return usageErrorf("--try and --wait exclude each other")
 	case wait < 0:
 		return usageErrorf("--wait %v: a time cannot be negative", wait)
-	case flags.Changed("grace") && o.grace <= 0:
-		return usageErrorf("--grace %v: it must be more than 0", o.grace)
 	case needsCommand && len(o.command) == 0:
 		return usageErrorf("a job with --once or --max-hold needs a command: write -- CMD after the flags")
 	case o.busyStatus < 0 || o.busyStatus > 255:
@@ -165,7 +165,7 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	case flags.Changed("wait"):
 		o.wait = &wait
 	}
-	if err := cmp.Or(o.checkJob(flags), o.checkKind(flags), o.health.check(flags, o.command)); err != nil {
+	if err := cmp.Or(o.checkTimes(flags), o.checkJob(flags), o.checkKind(flags), o.health.check(flags, o.command)); err != nil {
 		return err
 	}
 	if !flags.Changed("label") {
@@ -181,9 +181,27 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	return o.agent.complete() // This comes last, because it may wait for a name server.
 }
 
-// checkGrace validates --grace, which depends on the agent's lease TTL.
+// checkTimes validates --ttl and --grace as far as that is possible without an agent.
+func (o *lockOptions) checkTimes(flags *pflag.FlagSet) error {
+	switch {
+	case flags.Changed("grace") && o.grace <= 0:
+		return usageErrorf("--grace %v: it must be more than 0", o.grace)
+	case !flags.Changed("ttl"):
+		return nil
+	case o.ttl < dmutex.MinLeaseTTL:
+		return usageErrorf("--ttl %v is too short: choose at least %v", o.ttl, dmutex.MinLeaseTTL)
+	case o.ttl > dmutex.MaxLeaseTTL:
+		return usageErrorf("--ttl %v is too long: choose at most the members' setting ttl, which cannot exceed %v", o.ttl, dmutex.MaxLeaseTTL)
+	}
+	o.ttl = o.ttl.Truncate(time.Millisecond) // The API has no finer unit.
+	return o.checkGrace(o.ttl)
+}
+
+// checkGrace validates --grace for the TTL of the lease. SIGTERM is due two grace periods before the
+// deadline, so the deadline of a lease that is being renewed must stay further away than that. It
+// comes within a third of the TTL for a remote caller while the members switch to majority quorums.
 func (o *lockOptions) checkGrace(ttl time.Duration) error {
-	if limit := ttl / 4; o.grace > limit {
+	if limit := ttl / 8; o.grace > limit {
 		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", o.grace, ttl, limit)
 	}
 	return nil

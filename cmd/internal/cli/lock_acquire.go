@@ -21,13 +21,16 @@ import (
 const (
 	// silentWait is how long "dmutex lock" waits for a lock before it prints why it is waiting.
 	silentWait = 2 * time.Second
-	// silentOutage is how long the agent may be unavailable before that is reported, if standard
-	// error is not a terminal. Cron mails all output, and a restart is not worth a mail.
+	// silentOutage is the shortest outage of the agent, and the shortest startup wait, that is
+	// reported if standard error is not a terminal. Cron mails all output, and a restart is not worth
+	// a mail.
 	silentOutage = 10 * time.Second
 	// longNestedWait is how long a nested "dmutex lock" waits before it warns of a deadlock.
 	longNestedWait = 10 * time.Second
 	// queryTime limits a query that delays the next poll for the lock.
 	queryTime = 500 * time.Millisecond
+	// tokenPatience is how long a command waits for a fencing token that it does not require.
+	tokenPatience = 750 * time.Millisecond
 	// tokenAdvice explains why there can be a lease without a fencing token.
 	tokenAdvice = `a majority of the members must record it, and "dmutex status" shows which are down or cannot write to their disks`
 )
@@ -72,7 +75,7 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 	}
 	agent := r.opts.agent.client()
 	opts := client.Options{
-		Label: r.opts.label, Shared: r.opts.shared, Limit: r.opts.limit, PrefetchToken: true,
+		Label: r.opts.label, Shared: r.opts.shared, Limit: r.opts.limit, TTL: r.opts.ttl, PrefetchToken: true,
 		Process:   status.Process{PID: os.Getpid(), Start: runner.Processes{}.StartTime(os.Getpid()), Namespace: runner.Processes{}.Namespace()},
 		OnWaiting: onWaiting, OnRetry: r.onRetry,
 	}
@@ -138,10 +141,10 @@ func (r *lockRun) checkUsage(ctx context.Context) error {
 	return checkNotNested(ctx, r.opts.agent.client(), r.opts.names...)
 }
 
-// checkGraceAtAgent asks an agent for its lease TTL, and validates --grace. It returns nil if no
-// agent answers, and the next call then asks again.
+// checkGraceAtAgent validates --grace for a lease with the members' TTL. It returns nil if no agent
+// knows that TTL, and the next call then asks again.
 func (r *lockRun) checkGraceAtAgent(ctx context.Context) error {
-	if r.opts.grace == 0 || r.checkedGrace {
+	if r.opts.grace == 0 || r.opts.ttl != 0 || r.checkedGrace {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, queryTime)
@@ -209,11 +212,10 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 	if r.opts.shared {
 		return nil
 	}
-	patience := min(time.Second, lease.TTL()/4)
 	acquired := time.Now()
 	reported := false
 	for {
-		limited, cancel := context.WithTimeout(ctx, patience)
+		limited, cancel := context.WithTimeout(ctx, tokenPatience)
 		token, err := lease.Token(limited)
 		cancel()
 		switch {
@@ -232,7 +234,7 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			return lease.notStarted()
 		case async.IsClosed(lease.set.Stopping()): // The command will not start.
 			return nil
-		case lease.agentWasAwayWithin(patience): // The agent was unavailable, so wait for the token once more.
+		case lease.agentWasAwayWithin(tokenPatience): // The agent was unavailable, so wait for the token once more.
 		case !r.opts.requireToken:
 			r.warnOfEmptyToken(lease, tokenAdvice+" (--require-token waits for one)")
 			return nil
@@ -254,9 +256,9 @@ func (r *lockRun) warnOfEmptyToken(lease *commandLease, reason string) {
 }
 
 // onWaiting reports why the lock is not available. Without a terminal it reports only missing
-// members, because waiting for another holder or for a startup is normal. Members must be missing
-// in two consecutive polls, because they also appear to be missing for a moment while they learn
-// of a new configuration.
+// members and a long startup wait, because waiting for another holder is normal. Members must be
+// missing in two consecutive polls, because they also appear to be missing for a moment while they
+// learn of a new configuration.
 func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 	r.lastContact = time.Now()
 	r.reportRecovery()
@@ -265,8 +267,11 @@ func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 	r.warnOfNesting(ctx, w)
 	missing := w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0
 	stillMissing := missing && r.wereMissing
-	if console.IsTerminal(r.files.err) || stillMissing {
-		r.reportWaiting(cmp.Or(w.Lock, r.opts.subject()), console.Escape(w.String()))
+	longStartup := silentWait+time.Duration(w.StartupWait) >= silentOutage
+	if console.IsTerminal(r.files.err) || stillMissing || longStartup {
+		timeless := *w
+		timeless.StartupWait = 0
+		r.reportWaiting(cmp.Or(w.Lock, r.opts.subject()), timeless.String(), console.Escape(w.String()))
 	}
 	r.wereMissing = missing
 	if stillMissing {
@@ -290,7 +295,8 @@ func (r *lockRun) onRetry(err error) {
 	}
 	noteworthy := r.isStranded() || errors.Is(err, client.ErrTooSlow) || time.Since(r.lastContact) >= silentOutage
 	if console.IsTerminal(r.files.err) || noteworthy {
-		r.reportWaiting(r.opts.subject(), agentError(err).Error())
+		reason := agentError(err).Error()
+		r.reportWaiting(r.opts.subject(), reason, reason)
 	}
 }
 
@@ -320,10 +326,10 @@ func (r *lockRun) reportRetry(err error) {
 	r.printf("%s; nothing had started under the lock, so asking again", console.Escape(err.Error()))
 }
 
-// reportWaiting prints the reason for a long wait, unless it has not changed.
-func (r *lockRun) reportWaiting(lock, reason string) {
+// reportWaiting prints a text that explains a long wait, unless the reason has not changed.
+func (r *lockRun) reportWaiting(lock, reason, text string) {
 	if reason != r.lastReport && time.Since(r.asked) >= silentWait {
-		r.printf("waiting for %s: %s", lock, reason)
+		r.printf("waiting for %s: %s", lock, text)
 		r.lastReport = reason
 	}
 }

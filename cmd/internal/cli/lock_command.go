@@ -31,12 +31,13 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	command.Grace = leases.grace
 	command.StopTimeout = r.opts.stopTimeout
 	command.NeverSuspend = r.opts.health.enabled()
-	command.Tick = leases.ttl() / 16
+	command.Tick = leases.tick()
 	command.Register = func(g runner.Group) error { return leases.register(ctx, g) }
 	command.Monitor = func() ([]net.Conn, error) { return leases.monitor(ctx) }
 	command.Warn = func(err error) { console.PrintError(r.files.err, fmt.Errorf("warning: %w", err)) }
 	command.Watch = func(ctx context.Context) { r.watch(ctx, leases, command.Env) }
 	result, err := runner.Run(command)
+	r.interrupted = result.Interrupt != nil
 	if result.Aborted {
 		leases.stop(unhealthyError("SIGABRT, which systemd sends when the watchdog expires"))
 	}
@@ -126,7 +127,7 @@ func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-
 	r.printf("holding %s%s until standard input is closed or a signal arrives", lease.Name(), details)
 	r.service.SetRole(systemd.Leader)
 	eof := notifyEOF(r.files.in)
-	ticker := time.NewTicker(lease.TTL() / 16)
+	ticker := time.NewTicker(leases.tick())
 	defer ticker.Stop()
 	for !lease.mustStop() {
 		select {
@@ -138,9 +139,11 @@ func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-
 			return leases.releaseAfterStop(ctx)
 		case <-eof:
 		case <-signals:
+			r.interrupted = true
 		case <-ctx.Done():
+			r.interrupted = true
 		}
-		_ = lease.Unlock(context.WithoutCancel(ctx)) // If this fails, the lease expires.
+		leases.release(context.WithoutCancel(ctx), nil)
 		return nil
 	}
 	return leases.giveUp(ctx, lease.lostError(runner.Now()))

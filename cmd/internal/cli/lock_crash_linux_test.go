@@ -18,7 +18,7 @@ const (
 	sleeper  = `echo $$; exec sleep 600` // It prints its process ID. Unlike loop, it does not fork.
 	stubborn = `trap '' TERM; ` + sleeper
 	// crashGrace leaves a busy machine time to kill many commands at once.
-	crashGrace = testTTL / 5
+	crashGrace = testTTL / 8
 )
 
 // holder is a "dmutex lock" whose command runs.
@@ -53,7 +53,7 @@ func startHoldersOfThree(t testing.TB, api, script string) []holder {
 	for i := range stall.Runs {
 		n := strconv.Itoa(i)
 		h := holder{lock: "b" + n, launched: time.Now()}
-		h.process = launchJob(t, api, "lock", "a"+n, h.lock, "c"+n, "--grace", "10s", "--", "sh", "-c", script)
+		h.process = launchJob(t, api, "lock", "a"+n, h.lock, "c"+n, "--grace", "7s", "--", "sh", "-c", script)
 		h.pid = h.number()
 		holders = append(holders, h)
 	}

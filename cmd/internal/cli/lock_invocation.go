@@ -13,6 +13,9 @@ import (
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
+// cleanupTime limits the record of a job's result, and then the release, after an interrupt.
+const cleanupTime = 1250 * time.Millisecond
+
 // lockRun is one invocation of "dmutex lock".
 type lockRun struct {
 	opts     *lockOptions
@@ -30,6 +33,7 @@ type lockRun struct {
 	warnedOfLimit  bool      // The warning about callers with another limit has been printed.
 	checkedNesting bool      // The wait has been long enough to check for an enclosing lock.
 	checkedGrace   bool      // An agent has reported its lease TTL for the check of --grace.
+	interrupted    bool      // A signal has asked this process to exit.
 }
 
 // notStartedError means that a lease ended before any work began under it. It is therefore safe to
@@ -107,18 +111,28 @@ func (r *lockRun) acquireAndRun(ctx context.Context) error {
 	waiting, stopWaiting := cancelOnSignal(ctx, signals)
 	err := r.acquire(waiting, leases)
 	if sig := stopWaiting(); sig != nil {
+		r.interrupted = true
 		err = endedBy(sig)
 	}
 	switch {
 	case err != nil:
 		r.finishJob(ctx, leases.each[0], err)
-		_ = leases.held.Unlock(ctx) // If this fails, the leases expire.
+		leases.release(ctx, nil)
 		return r.opts.applyBusyStatus(err)
 	case r.program == "":
 		return r.holdUntilEOF(ctx, leases, signals)
 	}
 	command.Signals = signals
 	return r.runCommand(ctx, leases, command)
+}
+
+// cleanupContext returns the context for a call that follows the work. Such a call waits for a
+// restarting agent for as long as the lease lasts, unless this process has been asked to exit.
+func (r *lockRun) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if !r.interrupted {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeoutCause(ctx, cleanupTime, fmt.Errorf("no confirmation within %v", cleanupTime))
 }
 
 // cancelOnSignal returns a context that is canceled when a signal arrives. The function stop ends

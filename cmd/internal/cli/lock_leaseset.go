@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -97,12 +98,17 @@ func (s *leaseSet) releaseAfterStop(ctx context.Context) error {
 // release releases the leases with the result of their work. If a release fails, the agent sees
 // this process exit, or the lease expires.
 func (s *leaseSet) release(ctx context.Context, result error) {
+	ctx, cancel := s.run.cleanupContext(ctx)
+	defer cancel()
 	for _, lease := range slices.Backward(s.held) {
 		_ = lease.UnlockAfter(ctx, result)
 	}
 }
 
 func (s *leaseSet) ttl() time.Duration { return s.held[0].TTL() }
+
+// tick returns the longest time between two checks of the deadline.
+func (s *leaseSet) tick() time.Duration { return proxy.Pace(s.ttl()) / 16 }
 
 // Deadline implements [runner.Lease]. It returns the earliest deadline.
 func (s *leaseSet) Deadline() time.Duration {
@@ -131,11 +137,12 @@ func (s *leaseSet) weakest() *commandLease {
 }
 
 // awaitUsable blocks until the deadline is far enough away that a command would not be terminated
-// immediately. While members are down, a new lease can be short at first. Over a slow link it can
-// stay short, so awaitUsable gives up after one lease TTL.
+// between two renewals. While members are down, a new lease can be short at first. Over a slow link
+// it can stay short, so awaitUsable gives up after one TTL.
 func (s *leaseSet) awaitUsable(ctx context.Context) error {
 	timeout := time.After(s.ttl())
-	for l := s.weakest(); l.Remaining() <= 2*s.grace; l = s.weakest() {
+	renewalGap := s.ttl() / 12 // The node extends a lease every sixteenth of its TTL, and the caller polls.
+	for l := s.weakest(); l.Remaining() <= 2*s.grace+renewalGap; l = s.weakest() {
 		select {
 		case <-s.renewed:
 		case <-time.After(l.Remaining()):

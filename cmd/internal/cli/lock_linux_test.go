@@ -211,18 +211,40 @@ func TestGraceMustFitTheLease(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
-		launch(t, api, "lock", "a", "--try", "--grace", (testTTL / 4).String(), "--", "true").want(0)
+		launch(t, api, "lock", "a", "--try", "--grace", (testTTL / 8).String(), "--", "true").want(0)
 		launch(t, api, "lock", "a", "--", "sh", "-c", "echo held; read x").wantLine("held")
 		for name, test := range map[string]struct{ api, args string }{
 			"a busy lock":               {api, "a --try"},
+			"an own TTL, no agent":      {"127.0.0.1:1", "a --ttl " + testTTL.String()},
 			"a late agent, a busy lock": {withoutFirstStatus(t, api), "a"},
 			"a late agent, a free lock": {withoutFirstStatus(t, api), "b"},
 		} {
 			t.Log(name)
-			p := launch(t, test.api, strings.Fields("lock "+test.args+" --grace "+(testTTL/4+1).String()+" -- echo ran")...)
+			p := launch(t, test.api, strings.Fields("lock "+test.args+" --grace "+(testTTL/8+1).String()+" -- echo ran")...)
 			p.want(exitUsage)
 			p.wantMessage("--grace")
 		}
+	})
+}
+
+// An own TTL sets the grace, and must not exceed the members' TTL.
+func TestOwnTTL(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		agent, api := startAgent(t, "--dev", "--ttl", longTTL)
+		job := launch(t, api, "lock", "a", "--", "sh", "-c", "echo held; read x")
+		job.wantLine("held")
+		for _, args := range []string{"a", "a --try", "a --shared", "a --limit 2", "a --once daily", "b a"} {
+			p := launch(t, api, strings.Fields("lock "+args+" --ttl 61s -- echo ran")...)
+			p.want(exitUsage)
+			p.wantMessage("setting ttl")
+		}
+		leader := launch(t, api, "lock", "b", "--ttl", testTTL.String(), "--", "sh", "-c", "trap '' TERM; echo held; read x")
+		leader.wantLine("held")
+		agent.signal(syscall.SIGKILL)
+		leader.want(exitLost)
+		job.signal(syscall.SIGTERM) // It does not wait a minute for the agent.
+		job.want(-int(syscall.SIGTERM))
 	})
 }
 

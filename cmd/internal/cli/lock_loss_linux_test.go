@@ -127,7 +127,7 @@ func TestLateRenewalStillCountsAsALoss(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		p := launch(t, f.API("n3"), "lock", "a", "--wait", "20s", "--grace", "500ms", "--", "sh", "-c",
+		p := launch(t, f.API("n3"), "lock", "a", "--wait", "20s", "--grace", "375ms", "--", "sh", "-c",
 			"trap 'echo told' TERM; echo in; while :; do sleep 0.05; done")
 		p.wantLine("in")
 		others(f.Stop)

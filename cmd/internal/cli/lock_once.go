@@ -106,6 +106,8 @@ func (r *lockRun) finishJob(ctx context.Context, lease *commandLease, exit error
 	if exit != nil { // The record is short, and already has the name.
 		failure = errors.New(strings.TrimPrefix(exit.Error(), lease.Name()+" was "))
 	}
+	ctx, cancel := r.cleanupContext(ctx)
+	defer cancel()
 	switch err := lease.FinishJob(ctx, failure); {
 	case err == nil:
 	case exit == nil:

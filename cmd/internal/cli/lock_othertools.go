@@ -47,7 +47,7 @@ func otherFlagAdvice(flag string) string {
 		return `omit it; at a terminal, lock says why it waits, and "dmutex events" shows for how long`
 	case "-V", "--version":
 		return `write "dmutex version"`
-	case "-limit", "-shared", "-wait", "-once", "-attempts":
+	case "-limit", "-shared", "-wait", "-ttl", "-once", "-attempts":
 		return "write -" + flag
 	case "-name":
 		return "write --label TEXT"
@@ -115,8 +115,8 @@ func explainLockValue(invalid *pflag.InvalidValueError) error {
 	value := invalid.GetValue()
 	_, notNumber := strconv.ParseFloat(value, 64)
 	switch {
-	case flag == "wait" && notNumber == nil:
-		return fmt.Errorf("a time needs its unit: write --wait %ss", value)
+	case slices.Contains([]string{"wait", "ttl"}, flag) && notNumber == nil:
+		return fmt.Errorf("a time needs its unit: write --%s %ss", flag, value)
 	case flag == "try" && isDuration(value):
 		return errTryWithTime(value)
 	case flag == "help":

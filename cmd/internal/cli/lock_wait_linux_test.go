@@ -63,14 +63,14 @@ func TestLockWithALimitEndsOverASlowLink(t *testing.T) {
 		message   string
 	}{
 		"too slow for a lease":        {time.Second, "$1", "responds too slowly"},
-		"too slow to start a command": {300 * time.Millisecond, "1400", "nothing has started under the lock"},
-		"a lease that stays short":    {0, "900", "its renewals arrive too late"},
+		"too slow to start a command": {300 * time.Millisecond, "1000", "nothing has started under the lock"},
+		"a lease that stays short":    {0, "600", "its renewals arrive too late"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
 				_, address := startAgent(t, "--dev")
-				far := launch(t, slowProxy(t, address, test.roundTrip, test.validMS), "lock", "a", "--try", "--grace", "500ms", "--", "true")
+				far := launch(t, slowProxy(t, address, test.roundTrip, test.validMS), "lock", "a", "--try", "--grace", "250ms", "--", "true")
 				far.want(exitUnavailable)
 				if !strings.Contains(far.stderr.String(), test.message) {
 					stall.Timing(t).Errorf("the messages lack %q: %s", test.message, &far.stderr)

@@ -80,7 +80,7 @@ func TestJobCleansUpBeforeACrashedDevAgentGrantsAgain(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		agent, address := startAgent(t, "--dev", "--api", freeAddresses(t, 1)[0])
 		mark := filepath.Join(t.TempDir(), "clean")
-		p := launch(t, address, "lock", "a", "--grace", "400ms", "--", "sh", "-c", `trap ': > "$0"; exit' TERM; echo $$; read x`, mark)
+		p := launch(t, address, "lock", "a", "--grace", "250ms", "--", "sh", "-c", `trap ': > "$0"; exit' TERM; echo $$; read x`, mark)
 		pid := p.number()
 		agent.signal(syscall.SIGKILL)
 		agent.status()
