@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"bytes"
 	"context"
 	"net/http"
 	"os"
@@ -23,6 +24,7 @@ import (
 const (
 	closed   = `{"code":"closed","message":"the agent is stopping"}`
 	noQuorum = `{"code":"waiting","message":"the agent has no quorum","no_quorum":true}`
+	tooFew   = `{"code":"no_quorum","message":"too few members responded in time"}`
 )
 
 // faultCase checks one rule of docs/CLIENTS.md.
@@ -49,6 +51,8 @@ var cases = []faultCase{
 		r.expect("lock 0", "ok")
 		r.expectHeldFor(6 * time.Second)
 	}},
+	{3, "the members' TTL, and a shorter one", 1, ownTTL},
+	{4, "one renewal hangs under a long TTL", 1, hangUnderLongTTL},
 	{4, "failed renewals", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
 		r.inject("renew", r.loseResponse, r.reply(503, closed), r.reply(502, "Bad Gateway"), r.reply(200, `{"valid_`), r.pass)
@@ -97,6 +101,10 @@ var cases = []faultCase{
 		r.expect("release", "lost")
 	}},
 	{10, "a delayed write", 1, delayedWrite},
+	{10, "members that cannot store a result yet", 1, func(r *trial) {
+		r.inject("finish", r.reply(503, tooFew), r.reply(503, tooFew), r.pass)
+		r.expect("job", "ok")
+	}},
 	{11, "a silent agent", 2, func(r *trial) { failover(r, hang) }},
 	{11, "a dead agent", 2, func(r *trial) { failover(r, disconnect) }},
 	{11, "a stopping agent", 2, func(r *trial) { failover(r, r.reply(503, closed)) }},
@@ -212,6 +220,32 @@ func slowLinkRecovers(r *trial) {
 	r.inject("", r.pass)
 	if got := r.answer(); got != "ok" {
 		r.t.Fatalf("the client answers %q, want ok", got)
+	}
+}
+
+// ownTTL checks that a client names a TTL only if its caller does, and keeps such a lease.
+func ownTTL(r *trial) {
+	r.expect("lock 0", "ok")
+	r.expect("release", "ok")
+	r.expect("ttl 1", "ok")
+	r.expect("lock 0", "ok")
+	r.expectHeldFor(2 * time.Second)
+	r.expect("job", "ok")
+	for i, c := range r.seen("acquire") {
+		if i == 0 && bytes.Contains(c.body, []byte("ttl_ms")) || i > 0 && !regexp.MustCompile(`"ttl_ms": ?1000\b`).Match(c.body) {
+			r.t.Errorf("the acquire call %d is %s", i, c.body)
+		}
+	}
+}
+
+// hangUnderLongTTL checks that a long TTL slows down neither the renewals nor their retries.
+func hangUnderLongTTL(r *trial) {
+	long := r.reply(200, `{"secret":"s","id":"i","ttl_ms":60000,"valid_ms":44000}`)
+	r.inject("", long, long, long, long, hang, long)
+	r.expect("lock 0", "ok")
+	poll.Until(r.t, patience, "the client renews", func() bool { return len(r.seen("renew")) >= 5 })
+	if took := r.seen("renew")[4].arrived.Sub(r.seen("acquire")[0].arrived); took > 5*time.Second {
+		stall.Timing(r.t).Errorf("the client repeated its fourth renewal after %v", took)
 	}
 }
 

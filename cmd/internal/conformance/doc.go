@@ -2,13 +2,15 @@
 // HTTP API, at least one for each rule of docs/CLIENTS.md. They need Linux and the build tag slow.
 //
 // A client takes part through a driver: a program that receives the name of a lock as its argument,
-// and the agents in DMUTEX_API. It uses a TTL of 3 seconds, and reads one command from each line:
+// and the agents in DMUTEX_API. It reads one command from each line:
 //
+//	ttl SECONDS    sets the TTL of later leases; without it, the driver names no TTL
 //	lock SECONDS   acquires the lock with this timeout; 0 does not wait, and SIGINT cancels the wait
 //	check          checks the lease
 //	await          waits until the client reports the loss of the lease
 //	set TEXT       writes the value of the lock
 //	release        releases the lock
+//	job            runs a job that succeeds, once ever, without holding the lock before
 //
 // It answers each command with one line: ok, busy, canceled, lost, or "error: MESSAGE".
 package conformance

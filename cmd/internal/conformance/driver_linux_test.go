@@ -38,16 +38,21 @@ func drive(name string) {
 	defer stop()
 	agents := client.New(client.Config{Addr: os.Getenv("DMUTEX_API")})
 	var lease *client.Lease
+	var ttl time.Duration
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		var err error
 		switch command, argument, _ := strings.Cut(lines.Text(), " "); command {
+		case "ttl":
+			ttl, err = time.ParseDuration(argument + "s")
+		case "job":
+			_, err = agents.DoOnce(ctx, name, "ever", func(context.Context) error { return nil }, client.Options{TTL: ttl})
 		case "lock":
 			lock := agents.Lock
 			wait, _ := time.ParseDuration(argument + "s")
 			if wait == 0 {
 				lock = agents.TryLock
 			}
-			lease, err = lock(ctx, name, client.Options{MaxWait: wait})
+			lease, err = lock(ctx, name, client.Options{MaxWait: wait, TTL: ttl})
 		case "check":
 			err = context.Cause(lease.Context())
 		case "await":

@@ -65,7 +65,7 @@ def start_agent(program, tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def api(start_agent):
-    address, _ = start_agent()
+    address, _ = start_agent("--ttl", "15s")
     assert is_free("ready", dmutex.Client(address), timeout=60)
     return address
 

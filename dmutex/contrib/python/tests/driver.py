@@ -6,16 +6,23 @@ import sys
 import dmutex
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # A background job inherits SIG_IGN.
-lock = dmutex.lock(sys.argv[1], ttl=3)  # The Go client has this TTL.
+ttl = None
+lock = dmutex.lock(sys.argv[1])
 
 
 def perform(command: str, argument: str) -> str:
+    global lock, ttl
     if command == "lock":
         return "ok" if lock.acquire(timeout=float(argument)) else "busy"
     if command == "await":
         lock.lease.lost.wait()
         return "lost"
-    if command == "check":
+    if command == "ttl":
+        ttl = float(argument)
+        lock = dmutex.lock(sys.argv[1], ttl=ttl)
+    elif command == "job":
+        dmutex.once(sys.argv[1], "ever", id, ttl=ttl)
+    elif command == "check":
         lock.lease.check()
     elif command == "set":
         lock.lease.set(argument)

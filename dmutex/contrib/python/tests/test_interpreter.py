@@ -209,3 +209,23 @@ def test_a_signal_handler_stores_a_value(name, python):
             lease.get()
     """).wait(20) == 0
     assert dmutex.peek(name) == b"checkpoint"
+
+
+@pytest.mark.parametrize("is_job", [False, True])
+def test_an_interrupt_does_not_wait_for_a_dead_agent(name, start_agent, is_job):
+    api, agent = start_agent("--ttl", "8s")
+    client = dmutex.Client(api)
+    interrupted = []
+
+    def work(lease):
+        agent.kill()
+        agent.wait()
+        interrupted.append(time.monotonic())
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        if is_job:
+            client.once(name, "ever", work, timeout=60)
+        with client.lock(name, timeout=60) as lease:
+            work(lease)
+    assert time.monotonic() - interrupted[0] < 4  # The lease is valid for over 5 s.

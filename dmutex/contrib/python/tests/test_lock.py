@@ -109,7 +109,7 @@ def test_odd_names(odd, program):
 
 
 @pytest.mark.parametrize("name, options", [
-    ("", {}), ("a\r\nb", {}), ("é" * 128, {}), (b"a", {}), ("\udc80", {}), ("a", {"ttl": 0}),
+    ("", {}), ("a\r\nb", {}), ("é" * 128, {}), (b"a", {}), ("\udc80", {}), ("a", {"ttl": 0.19}),
     ("a", {"timeout": -2}), ("a", {"timeout": float("nan")}), ("a", {"limit": 0}),
     ("a", {"limit": 2, "shared": True}),
 ])

@@ -8,17 +8,21 @@ import functools
 import inspect
 import os
 import socket
+import time
 import zoneinfo
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 
 from ._agents import POLL_MS, Agents, lock_path, log
+from ._clock import STEP, now
 from ._errors import LockError
 from ._lease import Lease
-from ._lock import Lock
+from ._lock import Lock, is_interrupt
+from ._session import CLEANUP_TIME
 
 MAX_JOB_WAIT = 7 * 86400.0  # The record of a job may expire in a longer wait.
+FINISH_PATIENCE = 600.0  # It exceeds the longest startup wait of a member.
 
 # Clients with the same settings share what they have learned about their agents.
 _agents_for = functools.lru_cache(maxsize=64)(Agents)
@@ -59,28 +63,31 @@ class Client:
 
     def lock(
         self, name: str, *, timeout: float | None = None, shared: bool = False,
-        limit: int | None = None, label: str = "", ttl: float = 15,
+        limit: int | None = None, label: str = "", ttl: float | None = None,
     ) -> Lock:
         """Return the lock with this name, without acquiring it.
 
         timeout limits the wait for the lock, after which "with" raises LockTimeoutError. 0 does not
         wait. shared makes the caller a reader. limit makes the lock a semaphore with that many
-        slots. label describes the holder to others. ttl is how long the lease outlasts a pause of
-        this process, and how long others wait if the process dies.
+        slots. label describes the holder to others. ttl is how many seconds the lease outlasts a
+        pause of this process, and how long others wait if the process dies. The default is the
+        members' lease TTL. A shorter one also frees the lock sooner if the agent dies.
         """
-        if not 1 <= ttl <= 3600:
-            raise ValueError(f"ttl is {ttl}: use 1 to 3600 seconds")
+        if ttl is not None and not 0.2 <= ttl <= 3600:
+            raise ValueError(f"ttl is {ttl}: use 0.2 to 3600 seconds, or None")
         if limit is not None and (shared or not 1 <= limit <= 256):
             raise ValueError(f"limit is {limit}: use 1 to 256 slots, and not together with shared")
         options = {
             "shared": shared, "limit": limit or 0, "token": not shared, "label": label,
-            "ttl_ms": round(ttl * 1000), "host": socket.gethostname(),
+            "host": socket.gethostname(),
         }
+        if ttl is not None:
+            options["ttl_ms"] = round(ttl * 1000)
         return Lock(self._agents(), name, options, timeout)
 
     def once(
         self, name: str, period: str, job: Callable[[Lease], object], *,
-        attempts: int | None = None, timeout: float | None = None,
+        attempts: int | None = None, timeout: float | None = None, ttl: float | None = None,
     ) -> bool:
         """Call job(lease) under the lock, unless the job has succeeded in this period on any host.
 
@@ -88,6 +95,7 @@ class Client:
         or "15m". Any exception of the job is recorded as a failure, and propagates. When the
         attempts of a period (3 by default) are used up, the call raises LockError. If it raises
         after the job has returned, the success may not be recorded, so the job may run again.
+        timeout and ttl are as in lock().
         """
         if inspect.iscoroutinefunction(job) or not callable(job):
             raise TypeError("the job must be a plain function that takes the lease")
@@ -95,7 +103,7 @@ class Client:
             raise ValueError(f"attempts is {attempts}: allow 1 or more")
         request = {"period": _with_zone(period), "attempts": attempts or 0, "asked": _wall_clock()}
         wait = MAX_JOB_WAIT if timeout is None or timeout == -1 else min(timeout, MAX_JOB_WAIT)
-        with self.lock(name, timeout=wait) as lease:
+        with self.lock(name, timeout=wait, ttl=ttl) as lease:
             decision = lease._store("POST", "begin", dict(request, now=_wall_clock()))
             if "warning" in decision:
                 log.warning("%s", decision["warning"])
@@ -135,9 +143,25 @@ def _run_job(lease: Lease, job: Callable[[Lease], object]) -> None:
     except BaseException as error:
         failure = {"state": "failed", "detail": repr(error)[:80], "now": _wall_clock()}
         with contextlib.suppress(LockError):  # The attempt counts as failed in any case.
-            lease._store("POST", "finish", failure)
+            if is_interrupt(error):
+                lease._store("POST", "finish", failure, CLEANUP_TIME)
+            else:
+                _finish_job(lease, failure)
         raise
-    lease._store("POST", "finish", {"state": "succeeded", "now": _wall_clock()})
+    _finish_job(lease, {"state": "succeeded", "now": _wall_clock()})
+
+
+def _finish_job(lease: Lease, result: dict[str, str]) -> None:
+    """Retry while the lease lasts. Members in their startup wait renew it, but store nothing."""
+    give_up_at = now() + FINISH_PATIENCE
+    while True:
+        try:
+            lease._store("POST", "finish", result)
+            return
+        except LockError as error:
+            if error.code != "no_quorum" or now() >= give_up_at:
+                raise
+        time.sleep(STEP)
 
 
 def _wall_clock() -> str:

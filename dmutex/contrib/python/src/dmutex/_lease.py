@@ -84,13 +84,15 @@ class Lease:
             body["ttl_ms"] = math.ceil(ttl * 1000)
         self._store("PUT", "value", body)
 
-    def _store(self, method: str, call: str, body: object) -> dict[str, Any]:
+    def _store(
+        self, method: str, call: str, body: object, limit: float = STORAGE_TIMEOUT
+    ) -> dict[str, Any]:
         """Make a numbered call for the value or the job. Repeating such a call is harmless."""
         session = self._session
         self.check()  # After a fork, the mutex may be held forever.
         with self._storing:
             stopwatch = Stopwatch()
-            overdue = stopwatch.after(STORAGE_TIMEOUT, lambda: session.loss is not None)
+            overdue = stopwatch.after(limit, lambda: session.loss is not None)
             while True:
                 give_up = stopwatch.after(ATTEMPT_TIMEOUT, overdue)
                 headers = (f"Lease-Secret: {session.grant['secret']}\r\n"

@@ -154,7 +154,7 @@ class Lock:
     def __exit__(
         self, kind: object, error: object, traceback: object, entered: Sequence[Session] = ()
     ) -> None:
-        session = self._end_statement(entered)
+        session = self._end_statement(entered, error)
         # The garbage collector can close a generator in a session's thread, which must not block.
         if session and not isinstance(threading.current_thread(), Session):
             session.finished.wait()
@@ -164,7 +164,7 @@ class Lock:
     async def __aexit__(
         self, kind: object, error: object, traceback: object, entered: Sequence[Session] = ()
     ) -> None:
-        if session := self._end_statement(entered):
+        if session := self._end_statement(entered, error):
             await session.finished.wait_async()
             _report(session, error)
 
@@ -176,10 +176,11 @@ class Lock:
         entered.append(session)
         return session
 
-    def _end_statement(self, entered: Sequence[Session]) -> Session | None:
+    def _end_statement(self, entered: Sequence[Session], error: object) -> Session | None:
         session = entered[0] if entered else self._stacked_session()
         if not session:
             return None
+        session.interrupted = is_interrupt(error)
         session.ending.open()
         return session if session.pid == os.getpid() else None
 
@@ -243,8 +244,12 @@ def _seconds(timeout: float | None) -> float | None:
     return timeout
 
 
+def is_interrupt(error: object) -> bool:
+    """Report whether an exception is an interrupt, an exit or a cancellation."""
+    return error is not None and not isinstance(error, Exception)
+
+
 def _report(session: Session, error: object) -> None:
     """Raise the loss of a lease, unless that would hide an interrupt, an exit or a cancellation."""
-    replaceable = error is None or isinstance(error, Exception)
-    if session.loss and replaceable and not isinstance(error, LockNotOwnedError):
+    if session.loss and not is_interrupt(error) and not isinstance(error, LockNotOwnedError):
         raise LockNotOwnedError(str(session.loss), reason=session.loss.reason)

@@ -23,6 +23,8 @@ from ._errors import LockError, LockNotOwnedError, LockTimeoutError, Unavailable
 
 CALL_TIMEOUT = 1.0  # The time limit of a release, and the lowest time limit of a renewal.
 TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailable agent.
+RENEW_INTERVAL = 0.25  # However long the TTL is, a holder learns of a loss within this time.
+CLEANUP_TIME = 1.0  # How long a call waits for an unavailable agent after an interrupt.
 
 
 class Session(threading.Thread):
@@ -43,6 +45,7 @@ class Session(threading.Thread):
         self.grant: dict[str, Any] = {}  # The response to acquire.
         self.failure: Exception | None = None  # Why the lock was not acquired.
         self.loss: LockNotOwnedError | None = None
+        self.interrupted = False  # The caller must not wait long for the release.
         self.lost = _Lost(self)
         self.step_down = threading.Event()
 
@@ -205,8 +208,8 @@ class Session(threading.Thread):
         valid = response.get("valid_ms", 0) / 1000
         self._deadline = max(self._deadline, sent + valid)
         self._patience = max(self._patience, started + valid)
-        self._renew_at = sent + valid / 8
-        self._renew_limit = max(CALL_TIMEOUT, valid / 2)
+        self._renew_at = sent + min(valid / 8, RENEW_INTERVAL)
+        self._renew_limit = max(CALL_TIMEOUT, min(valid / 2, POLL_TIMEOUT))
         if "step_down" in response:
             self.step_down.set()
 
@@ -227,7 +230,7 @@ class Session(threading.Thread):
         if not self.is_ending():
             self._expire(cause)
         # The work may still be running, so the lock must not be released yet.
-        expired = self._stopwatch.after(self.options["ttl_ms"] / 1000, self.is_ending)
+        expired = self._stopwatch.after(self.grant["ttl_ms"] / 1000, self.is_ending)
         while not expired():
             self.ending.step()
 
@@ -239,6 +242,7 @@ class Session(threading.Thread):
         """Release the lock, and set loss unless it is certain that the lock was held until now."""
         in_time = now() < self._deadline
         body = {"secret": self.grant["secret"], "gave_up": self.loss is not None}
+        overdue = self._stopwatch.after(CLEANUP_TIME)
         while True:
             try:
                 self._call("release", body, self._stopwatch.after(CALL_TIMEOUT))
@@ -249,7 +253,8 @@ class Session(threading.Thread):
                     self.lose(error)
                 return
             except LockError as error:
-                if self.loss or self._stopwatch.read() >= self._patience:
+                hurried = self.interrupted and overdue()
+                if self.loss or hurried or self._stopwatch.read() >= self._patience:
                     if not in_time:
                         self._expire(error)
                     return
