@@ -28,6 +28,8 @@ const (
 	maxValues = 200
 	// clockError is so small that members catch up and purge once in each lease TTL.
 	clockError = 2 * ttl
+	// busyTime is how long a busy machine can delay a step.
+	busyTime = 5 * time.Millisecond
 	// restartDelay is how long the service manager waits before it restarts an agent that has
 	// failed.
 	restartDelay = time.Second
@@ -71,7 +73,7 @@ func newAgent(w *world, name string) *agent {
 	a.machine.Limits.Values = maxValues
 	a.machine.Limits.ClockError = clockError
 	if w.enables("busy machines") {
-		a.machine.Busy = 5 * time.Millisecond
+		a.machine.Busy = busyTime
 	}
 	a.setDisk(dmutextest.Disk{})
 	return a
@@ -84,14 +86,6 @@ func (a *agent) setDisk(d dmutextest.Disk) {
 }
 
 func (a *agent) isClient() bool { return !slices.Contains(a.members, a.name) }
-
-// usualTTL returns the agent's lease TTL, unless a fault has changed it.
-func (a *agent) usualTTL() time.Duration {
-	if a.isClient() && a.nemesis.shortTTL {
-		return shortTTL
-	}
-	return ttl
-}
 
 func (a *agent) addr() string { return a.machine.Addr(apiPort) }
 
@@ -109,9 +103,6 @@ func (a *agent) writeConfig(membersTTL time.Duration) {
 		text += "client = true\n"
 	} else {
 		text += fmt.Sprintf("bootstrap = %q\nttl = %q\n", strings.Join(a.bootstrap, ","), membersTTL)
-	}
-	if a.isClient() && a.nemesis.shortTTL {
-		text += fmt.Sprintf("ttl = %q\n", shortTTL)
 	}
 	if a.enables("tls") {
 		text += fmt.Sprintf("keys = %q\n", a.path("keys/"+a.name))

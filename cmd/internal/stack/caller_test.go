@@ -140,11 +140,8 @@ func (c *caller) callWithLimit(what string, limit time.Duration, f func(context.
 }
 
 func (c *caller) callWithin(what string, timeout time.Duration, f func(context.Context) error) error {
-	// After its context has ended, a call may take one lease TTL to record a job and release its lock.
-	grace := ttl + 2*time.Second
-	if c.enables("change the ttl") {
-		grace += longTTL - ttl
-	}
+	// After its context has ended, a call may still record a job and release its locks.
+	const grace = 5 * time.Second
 	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
 	began := time.Now()
@@ -174,7 +171,7 @@ func outcomeOf(err error) string {
 
 // options returns the options of a call for an exclusive lease.
 func (c *caller) options() client.Options {
-	return client.Options{Label: c.unique(), Brief: c.oneIn(2), PrefetchToken: c.oneIn(2)}
+	return client.Options{Label: c.unique(), Brief: c.oneIn(2), PrefetchToken: c.oneIn(2), TTL: c.anyTTL()}
 }
 
 // checkHost checks the host that is shown for a call. The label of a call begins with the name of
@@ -199,7 +196,7 @@ func (c *caller) lock(name string, opts client.Options) (h *holding, lease *clie
 	if way <= 1 && c.oneIn(2) {
 		call = func(what string, f func(context.Context) error) error { return c.callWithLimit(what, opts.MaxWait, f) }
 	}
-	err := call(fmt.Sprintf("locks %s (shared %v)", name, opts.Shared), func(ctx context.Context) (err error) {
+	err := call(fmt.Sprintf("locks %s (shared %v, TTL %v)", name, opts.Shared, opts.TTL), func(ctx context.Context) (err error) {
 		lease, err = lock(ctx, name, opts)
 		return err
 	})
@@ -217,9 +214,12 @@ func (c *caller) lock(name string, opts client.Options) (h *holding, lease *clie
 func (c *caller) adopt(lease *client.Lease, opts client.Options) *holding {
 	h := c.leases.begin(&holding{
 		caller: c, agent: c.agentAt[lease.Agent()], name: lease.Name(), id: lease.ID(), slot: lease.Slot(),
-		shared: opts.Shared, brief: opts.Brief, limit: opts.Limit, remaining: lease.Remaining, stepDown: lease.StepDownRequested(),
+		shared: opts.Shared, brief: opts.Brief, limit: opts.Limit, ttl: opts.TTL, remaining: lease.Remaining, stepDown: lease.StepDownRequested(),
 		killed: c.process.Killed(),
 	})
+	if !opts.Brief {
+		go c.supervise(h, lease, c.graceShare, func() bool { return h.danger() == 0 && !async.IsClosed(h.killed) })
+	}
 	process := c.process
 	context.AfterFunc(lease.Context(), func() {
 		if cause := context.Cause(lease.Context()); errors.Is(cause, client.ErrLost) && !async.IsClosed(process.Killed()) {

@@ -25,6 +25,7 @@ type holding struct {
 	name, id      string
 	slot, limit   int
 	shared, brief bool
+	ttl           time.Duration        // The TTL that the caller has chosen, or zero.
 	remaining     func() time.Duration // It returns how much longer the caller counts on the lock.
 	stepDown      <-chan struct{}      // It is nil for a caller without package client.
 	killed        <-chan struct{}      // It is closed when the process of such a caller crashes.
@@ -37,6 +38,15 @@ type holding struct {
 // believes reports whether the caller may be working under a lease that no operator has ended.
 func (h *holding) believes() bool {
 	return !h.releasing.Load() && !h.forced.Load() && h.remaining() > 0
+}
+
+// danger rates the recent hazards for the lease.
+func (h *holding) danger() int {
+	path := []string{h.caller.name, h.agent.name}
+	if home := h.caller.home; home != nil {
+		path = append(path, linkName(home.name, h.agent.name))
+	}
+	return h.caller.nemesis.dangerFor(h.ttl != 0, time.Now(), path)
 }
 
 // leaseChecker checks exclusion, deadlines and fencing tokens as callers see them.
@@ -210,11 +220,7 @@ func (k *leaseChecker) checkLoss(h *holding, cause error) {
 	if h.brief { // A new lease without WithLongHold may not survive any outage.
 		survives = 0
 	}
-	path := []string{h.caller.name, h.agent.name}
-	if home := h.caller.home; home != nil {
-		path = append(path, linkName(home.name, h.agent.name))
-	}
-	if !forced && k.nemesis.danger(path...) <= survives {
+	if !forced && h.danger() <= survives {
 		k.foundf("liveness: a lease is lost without a hazard", "%s has lost %s: %v", h.caller.name, h.id, cause)
 	}
 }

@@ -45,6 +45,7 @@ func faults() []fault {
 		{name: "stall all agents", inject: everywhere(stallAgent), longest: shortOutage, flaky: true},
 		{name: "isolate all", inject: everywhere(isolate), longest: ttl, flaky: true},
 		{name: "errors on all disks", inject: everywhere(diskFault(dmutextest.Disk{Errors: 0.5})), longest: outage, flaky: true},
+		{name: "crash a majority", inject: crashMajority, longest: ttl / 3, flaky: true},
 		{name: "blackout", inject: everywhere(powerOff), longest: ttl / 3, flaky: true},
 	}
 }
@@ -204,6 +205,22 @@ func (in *incident) kill() {
 }
 
 func crash(in *incident) func() { return in.stopAgent(in.kill) }
+
+// crashMajority kills a majority of the members. That is one mild hazard for the holders on other
+// nodes, which reclaim their grants.
+func crashMajority(in *incident) func() {
+	undo := in.endanger(hazard{mild: true}, func() {})
+	var crashes []func() func()
+	for _, i := range in.Perm(len(in.members))[:len(in.members)/2+1] {
+		one := &incident{world: in.world, kind: in.kind, agent: in.agents[i], lasts: in.lasts}
+		crashes = append(crashes, func() func() { return one.stopAgentWith(hazard{machine: one.agent.name}, one.kill) })
+	}
+	restart := atOnce(crashes)
+	return func() {
+		restart()
+		undo()
+	}
+}
 
 // stopWith stops the agent cleanly. It must either drain or pass its leases to the next process.
 func stopWith(sig os.Signal) func(*incident) func() {

@@ -72,7 +72,7 @@ func (c *caller) askForJob(name, length string, attempts int) {
 // doOnce calls Client.DoOnce. That method reads the true time, so a caller with a wrong clock takes
 // its steps one by one.
 func (c *caller) doOnce(ctx context.Context, name string, request status.BeginRequest, work func(context.Context) error) (ran bool, err error) {
-	opts := client.Options{Attempts: request.Attempts, Label: c.unique()}
+	opts := client.Options{Attempts: request.Attempts, Label: c.unique(), TTL: c.anyTTL()}
 	if request.Asked.Equal(time.Now()) {
 		return c.client.DoOnce(ctx, name, request.Period, work, opts)
 	}

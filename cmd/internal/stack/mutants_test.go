@@ -25,7 +25,7 @@ func mutants() []mutant {
 		{"the agent ignores the node's deadline", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "deadline = l.terms.Expires"},
 		{"the agent ignores its own TTL", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "_ = deadline"},
 		{"the agent ignores drift", api + "lease.go", " * (1 - cfg.Drift) / (1 + cfg.Drift))", ")"},
-		{"an abandoned acquire never expires", api + "leasecalls.go", "Clock() + l.server.ttl()/4", "Clock() + time.Hour"},
+		{"an abandoned acquire never expires", api + "leasecalls.go", "Clock() + min(l.server.pace()/4, l.ttl())", "Clock() + time.Hour"},
 		{"an update takes an earlier result", "dmutex/value.go", "if q.outstanding { // The previous", "if false { //"},
 		{"a late write is accepted", api + "storage.go", "mode&writes != 0 && sequence <= l.terms.Sequence", "false"},
 		{"a repeated write is accepted", api + "storage.go", "sequence <= l.terms.Sequence", "sequence < l.terms.Sequence"},
@@ -35,7 +35,7 @@ func mutants() []mutant {
 		{"a half-close cancels the call", api + "halfclose.go", "if !p.probe() {", "if close(p.probed); true {"},
 		{"a reserved connection leaks", api + "table.go", "if l.terms.Polls {\n\t\tt.conns.add(l.prefix, -1)", "if l.terms.Polls && l.reported {\n\t\tt.conns.add(l.prefix, -1)"},
 		{"a prefix has no share", api + "share.go", `return prefix == "" ||`, "return true ||"},
-		{"a revoked token keeps its leases", api + "revocation.go", "l.shorten(l.server.ttl())", ""},
+		{"a revoked token keeps its leases", api + "revocation.go", "l.shorten(l.ttl())", ""},
 		{"deleted names keep their places", "node/value/purge.go", "if len(sealed) > 0 {", "if false {"},
 		{"a member does not catch up", "node/value/member.go", "return !found &&", "return false && !found &&"},
 		{"a job has a further attempt", "dmutex/jobdecision.go", ">= d.attemptsAllowed(", "> d.attemptsAllowed("},
@@ -58,6 +58,10 @@ func mutants() []mutant {
 		{"the status does not wake a client", "node/admin.go", "n.heartbeat.wake()", ""},
 		{"a scrape wakes a client", "dmutex/proxynode.go", "if !n.cfg.Client { // A scrape", "if true { //"},
 		{"a client rests for good", "node/requester_rest.go", "hb.idleRounds++", "hb.idleRounds = mix(hb.cfg.seed(), 0) + 1"},
+		{"the agent drops the TTL of a lease", api + "lease.go", "TTL: l.terms.TTL, StrictTTL: request.StrictTTL,", ""},
+		{"a command drops its TTL", "cmd/internal/cli/lock_acquire.go", " TTL: r.opts.ttl,", ""},
+		{"the grace may be too long", "cmd/internal/cli/lock.go", "limit := ttl / 8", "limit := ttl / 4"},
+		{"a holder reclaims no grant", "node/member_reclaim.go", "return m.ToIncarnation == mb.inc &&", "return false &&"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }

@@ -38,8 +38,6 @@ type incident struct {
 
 // nemesis is the state of the faults.
 type nemesis struct {
-	shortTTL bool // The client node has a shorter lease TTL than the members.
-
 	active sync.WaitGroup // The incidents that have not been undone.
 	healed chan struct{}
 	single sync.Map // The names of the single faults that have an incident now.
@@ -201,7 +199,7 @@ func (in *incident) mayLoseMember() bool {
 type hazard struct {
 	machine   string // The machine whose leases are at risk, or empty for all machines.
 	mild      bool
-	oneMember bool      // The fault affects only one member, which even a lease with a short TTL survives.
+	oneMember string    // The only member that the fault affects. Short leases of other nodes survive that.
 	absent    *agent    // A member that must become a voter again before the period ends, or nil.
 	end       time.Time // It is zero while the period lasts.
 
@@ -255,7 +253,7 @@ func (in *incident) memberOutage(undo func()) func() {
 	if in.lasts >= shortOutage {
 		undo = in.endanger(hazard{machine: in.agent.name}, undo)
 	}
-	return in.endanger(hazard{mild: true, oneMember: true}, undo)
+	return in.endanger(hazard{mild: true, oneMember: in.agent.name}, undo)
 }
 
 // danger rates the recent hazards for the given machines: 0 for none, 1 for a mild one, and more if
@@ -263,15 +261,19 @@ func (in *incident) memberOutage(undo func()) func() {
 func (n *nemesis) danger(machines ...string) int { return n.dangerSince(time.Now(), machines...) }
 
 // dangerSince is like danger, for the whole time since an earlier instant.
-func (n *nemesis) dangerSince(since time.Time, machines ...string) (level int) {
+func (n *nemesis) dangerSince(since time.Time, machines ...string) int {
+	return n.dangerFor(false, since, machines)
+}
+
+// dangerFor is like dangerSince. short is true for a lease with a shorter TTL than the members'.
+func (n *nemesis) dangerFor(short bool, since time.Time, machines []string) (level int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	short := n.shortTTL && slices.Contains(machines, clientNode)
 	for _, h := range n.hazards {
 		recent := h.end.IsZero() || since.Sub(h.end) < aftermath || h.absent != nil
 		switch {
 		case !recent || h.machine != "" && !slices.Contains(machines, h.machine):
-		case h.mild && (h.oneMember || !short):
+		case h.mild && !short, h.oneMember != "" && !slices.Contains(machines, h.oneMember):
 			level++
 		default:
 			level += 2

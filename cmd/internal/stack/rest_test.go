@@ -57,11 +57,10 @@ func (a *agent) checkRestedReadiness() {
 func (a *agent) checkRest() {
 	time.Sleep(dmutexproxy.WatchLinger + 3*ttl) // The latest watch ends, and the client begins to rest.
 	before := a.scrape()["dmutex_messages_total"]
-	own := time.Duration(a.current.Load().node.Load().Status().LeaseTTL) // It may be shorter than ttl.
-	ready := a.monitor(20 * own)
+	ready := a.monitor(20 * ttl)
 	// Two rounds can fall into that time, and each KeepAlive has a reply.
 	if got := a.scrape()["dmutex_messages_total"] - before; got > float64(2*2*len(a.members)) || !ready {
-		a.foundf("rest: an idle client is not silent and ready", "%v messages in %v, ready %v", got, 20*own, ready)
+		a.foundf("rest: an idle client is not silent and ready", "%v messages in %v, ready %v", got, 20*ttl, ready)
 	}
 }
 

@@ -3,6 +3,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -36,7 +37,7 @@ func slowAgent(in *incident) func() {
 	for _, other := range others {
 		end = in.endanger(hazard{machine: linkName(in.agent.name, other)}, end)
 	}
-	return in.slowDown(in.agent.name, others, in.agent.usualTTL(), end)
+	return in.slowDown(in.agent.name, others, cmp.Or(in.ownTTL(in.random, 1), ttl), end)
 }
 
 // slowDown raises the round trip between a machine and others, at once or gradually, and returns

@@ -35,6 +35,7 @@ func TestWholeStack(t *testing.T) {
 
 // runTrace runs one simulation, and reports its findings. It also reports a run that never ends.
 func runTrace(t *testing.T, tr *trace, run func(*world)) {
+	startSignalHandling()
 	done := make(chan struct{})
 	defer close(done)
 	go tr.watchProgress(done)

@@ -38,6 +38,8 @@ func workloads() []workload {
 		{"watch", watch},
 		{"caller crashes", crashWhileHolding},
 		{"plain HTTP", holdOverPlainHTTP},
+		{"library", holdHotWith(holdInLibrary)},
+		{"command", holdHotWith(holdWithCommand)},
 		{"abandoned polls", abandonPoll},
 	}
 }

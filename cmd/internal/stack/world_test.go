@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	ttl         = 3 * time.Second // The default lease TTL.
-	shortTTL    = time.Second     // The lease TTL of the client node in some runs.
+	ttl         = 3 * time.Second // The usual lease TTL of the members.
+	shortTTL    = time.Second     // The members never have a lease TTL as short as this.
 	callerCount = 6
 	clientNode  = "edge" // The name of the node that is not a member.
 	apiToken    = "0123456789abcdef0123456789abcdef"
@@ -42,9 +42,13 @@ type world struct {
 	dir     string          // The directory of the configuration files.
 	net     *dmutextest.TCPNetwork
 	members []string
-	agents  []*agent // The members, and sometimes a client node.
-	callers []*caller
-	proxy   *proxy
+	// roundTrip is the longest round trip of a link without faults, including the work at its ends.
+	roundTrip time.Duration
+	// graceShare is the longest --grace as a fraction of the lease's TTL.
+	graceShare float64
+	agents     []*agent // The members, and sometimes a client node.
+	callers    []*caller
+	proxy      *proxy
 
 	settings settings
 	nemesis  nemesis
@@ -89,6 +93,7 @@ func (w *world) run() {
 	w.handOffWithoutFaults()
 	w.revokeWithoutFaults()
 	w.competeOverSlowLinks()
+	w.expireWithoutFaults()
 	if longRest {
 		w.notef("PHASE the client rests")
 		w.clientAgent().checkRest()
@@ -100,6 +105,7 @@ func (w *world) run() {
 func newWorld(t *testing.T, tr *trace, dir string) *world {
 	tr.began = time.Now()
 	w := &world{trace: tr, t: t, ctx: t.Context(), dir: dir}
+	w.settings.ttl = ttl
 	w.leases.world = w
 	w.handoffs.world = w
 	w.nemesis.healed = make(chan struct{})
@@ -110,12 +116,15 @@ func newWorld(t *testing.T, tr *trace, dir string) *world {
 	nodes := slices.Clone(w.members)
 	if w.enables("client node") || w.enables(restingClient) {
 		nodes = append(nodes, clientNode)
-		w.nemesis.shortTTL = w.enables("short TTL")
 	}
 	callers := numbered("c", callerCount)
 	w.net = dmutextest.NewTCPNetwork(w.seed, slices.Concat(nodes, callers, []string{"proxy"})...)
 	delay := d.between(100*time.Microsecond, 30*time.Millisecond)
 	w.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: delay, Jitter: delay / 2} })
+	w.roundTrip = 3 * delay
+	if w.enables("busy machines") {
+		w.roundTrip += 4 * busyTime
+	}
 	w.skewClocks(slices.Concat(nodes, callers))
 	for _, name := range nodes {
 		w.agents = append(w.agents, newAgent(w, name))
@@ -149,7 +158,6 @@ func (w *world) boot() bool {
 		w.makeCertificates()
 	}
 	w.editSettings(func(s *settings) {
-		s.ttl = ttl
 		s.tokens = make(map[string]string)
 		for _, c := range w.callers {
 			s.tokens[c.name] = c.token
@@ -158,9 +166,10 @@ func (w *world) boot() bool {
 	for _, a := range w.agents {
 		go a.supervise()
 	}
-	for deadline := time.Now().Add(4 * ttl); slices.ContainsFunc(w.agents, (*agent).isStarting); {
+	limit := 4 * w.membersTTL()
+	for deadline := time.Now().Add(limit); slices.ContainsFunc(w.agents, (*agent).isStarting); {
 		if time.Now().After(deadline) {
-			w.foundf("liveness: a new cluster does not become ready", "after %v", 4*ttl)
+			w.foundf("liveness: a new cluster does not become ready", "after %v", limit)
 			return false
 		}
 		time.Sleep(ttl / 8)
@@ -168,6 +177,7 @@ func (w *world) boot() bool {
 	for _, a := range w.agents {
 		a.reload(w.members)
 	}
+	w.graceShare = w.askForGraceShare()
 	return true
 }
 

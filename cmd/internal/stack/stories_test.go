@@ -1,0 +1,344 @@
+//go:build linux
+
+package stack
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// This file has the stories that depend on the lease TTL of the members.
+
+// defaultGraceShare is the default of --grace as a fraction of the lease's TTL.
+const defaultGraceShare = 1.0 / 12
+
+// runWithTTL runs a story in a healthy cluster of so many members, and with a client node.
+func runWithTTL(t *testing.T, members int, leaseTTL, roundTrip time.Duration, story func(*world)) {
+	t.Helper()
+	tr := &trace{features: []string{"client node"}}
+	for pick(tr.random("world"), 3, 3, 5) != members {
+		tr.seed++
+	}
+	runTrace(t, tr, func(w *world) {
+		w.settings.ttl = leaseTTL
+		w.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+		defer w.stop()
+		if w.boot() {
+			story(w)
+		}
+	})
+}
+
+// newRemoteCaller starts a caller on the machine c1, which uses no other agent.
+func (a *agent) newRemoteCaller() *caller {
+	c := a.newLocalCaller("c1")
+	c.machine = a.net.Machine("c1")
+	c.home = nil
+	c.start()
+	return c
+}
+
+// runCommand holds a lock during work, and checks that "dmutex lock" would not stop its command.
+func (c *caller) runCommand(name string, opts client.Options, graceShare float64, work func()) {
+	defer c.client.Close()
+	lease, err := c.client.Lock(c.ctx, name, opts)
+	if err != nil {
+		c.foundf("liveness: a lock fails", "%s: %v", name, err)
+		return
+	}
+	h := c.leases.begin(&holding{caller: c, name: name, id: lease.ID(), remaining: lease.Remaining})
+	go func() {
+		if !c.supervise(h, lease, graceShare, func() bool { return true }) {
+			c.foundf("grace: a command does not start", "%s", name)
+		}
+	}()
+	work()
+	if lease.Remaining() == 0 {
+		c.foundf("liveness: a lease is lost", "%s: %v", name, context.Cause(lease.Context()))
+	}
+	c.unlock(h, lease)
+}
+
+// stopFor ends the processes of agents with a signal, and returns the function that starts them.
+func stopFor(sig os.Signal, agents ...*agent) (start func()) {
+	var stops []func() func()
+	for _, a := range agents {
+		stops = append(stops, func() func() {
+			a.control <- struct{}{}
+			a.signal(sig)
+			return func() { <-a.control }
+		})
+	}
+	return atOnce(stops)
+}
+
+// isolateMachine drops the packets between a machine and all agents.
+func (w *world) isolateMachine(name string) (heal func()) {
+	set := func(cut bool) {
+		for _, other := range w.nodesBesides(nil) {
+			if other != name {
+				w.changeLink(name, other, func(l *dmutextest.Link) { l.Cut = cut })
+				w.changeLink(other, name, func(l *dmutextest.Link) { l.Cut = cut })
+			}
+		}
+	}
+	set(true)
+	return func() { set(false) }
+}
+
+// No permitted grace stops a command whose lease is being renewed. The links are as slow as the
+// guides allow. Under a lease with the members' TTL, two of five members also fail. Some of the
+// names then have no tree quorum.
+func TestLongestGraceStopsNoCommand(t *testing.T) {
+	for _, test := range []struct{ members, own, roundTrip time.Duration }{
+		{ttl, 0, time.Millisecond},
+		{dmutex.DefaultLeaseTTL, 0, time.Millisecond},
+		{dmutex.DefaultLeaseTTL, dmutex.MinLeaseTTL, dmutex.MinLeaseTTL / 8},
+		{dmutex.DefaultLeaseTTL, 5 * time.Second, 5 * time.Second / 8},
+	} {
+		t.Run(fmt.Sprint(test), func(t *testing.T) {
+			t.Parallel()
+			runWithTTL(t, 5, test.members, test.roundTrip, func(w *world) {
+				lasts := test.members
+				if test.own != 0 {
+					lasts = 2 * test.own
+				}
+				crash := func() func() { return stopFor(os.Kill, w.agents[3:5]...) }
+				if test.own == 0 {
+					time.AfterFunc(lasts/4, func() { time.AfterFunc(2*lasts, crash()) })
+					w.runCommands(test.own, lasts)
+					w.runCommands(test.own, lasts)
+					time.Sleep(2 * lasts)
+					return
+				}
+				w.runCommands(test.own, lasts)
+				defer crash()()
+				time.Sleep(test.members)
+				w.runCommands(test.own, lasts)
+			})
+		})
+	}
+}
+
+// runCommands runs commands with the longest grace at a member and at a client, from local and remote
+// callers. Their names have all rotations of the tree.
+func (w *world) runCommands(own, lasts time.Duration) {
+	var commands []func() func()
+	for i, name := range w.namesOfAllRotations() {
+		for j, c := range []*caller{w.agents[0].newLocalCaller("local"), []*agent{w.agents[0], w.clientAgent()}[i%2].newRemoteCaller()} {
+			commands = append(commands, func() func() {
+				c.runCommand(name[j], client.Options{TTL: own}, w.graceShare, func() { time.Sleep(lasts) })
+				return nil
+			})
+		}
+	}
+	atOnce(commands)
+}
+
+// namesOfAllRotations returns two names for each member that can be the root of a tree.
+func (w *world) namesOfAllRotations() [][]string {
+	names := make([][]string, len(w.members))
+	for i, found := 0, 0; found < 2*len(names); i++ {
+		name := fmt.Sprint("x", i)
+		if root := quorum.Rotation(name, len(names)); len(names[root]) < 2 {
+			names[root] = append(names[root], name)
+			found++
+		}
+	}
+	return names
+}
+
+// At the default, a command survives each of these outages, whenever it begins.
+func TestCallerIsAsPatientAsItsLease(t *testing.T) {
+	for name, test := range map[string]struct {
+		lasts  time.Duration
+		remote bool
+		begin  func(a *agent) (end func())
+	}{
+		"a clean restart":               {5 * time.Second, false, func(a *agent) func() { return stopFor(syscall.SIGTERM, a) }},
+		"a freeze":                      {9 * time.Second, false, func(a *agent) func() { return a.current.Load().Pause() }},
+		"a partition":                   {9 * time.Second, false, func(a *agent) func() { return a.isolateMachine(a.name) }},
+		"a remote agent restarts":       {5 * time.Second, true, func(a *agent) func() { return stopFor(syscall.SIGTERM, a) }},
+		"a remote agent is frozen":      {7 * time.Second, true, func(a *agent) func() { return a.current.Load().Pause() }},
+		"a remote agent is partitioned": {6 * time.Second, true, func(a *agent) func() { return a.isolateMachine("c1") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runWithTTL(t, 3, dmutex.DefaultLeaseTTL, time.Millisecond, func(w *world) {
+				const phases = 6
+				for phase := range time.Duration(phases) {
+					c := w.agents[0].newLocalCaller("local")
+					if test.remote {
+						c = w.agents[0].newRemoteCaller()
+					}
+					c.runCommand("job", client.Options{}, defaultGraceShare, func() {
+						time.Sleep(2*time.Second + phase*dmutex.DefaultLeaseTTL/16/phases)
+						end := test.begin(w.agents[0])
+						time.Sleep(test.lasts)
+						end()
+						time.Sleep(6 * time.Second)
+					})
+				}
+			})
+		})
+	}
+}
+
+// The result of a job is recorded although a majority is in its startup wait when the job ends.
+func TestJobOutlastsTheStartupWait(t *testing.T) {
+	runWithTTL(t, 3, dmutex.DefaultLeaseTTL, time.Millisecond, func(w *world) {
+		c := w.agents[0].newLocalCaller("local")
+		defer c.client.Close()
+		for _, own := range []time.Duration{0, 5 * time.Second} {
+			ran, err := c.client.DoOnce(w.ctx, fmt.Sprint("job", own), "ever", func(context.Context) error {
+				time.AfterFunc(time.Second, stopFor(os.Kill, w.agents[1:3]...))
+				return nil
+			}, client.Options{TTL: own})
+			if !ran || err != nil {
+				w.foundf("jobs: a result is not recorded", "with the TTL %v: ran %v: %v", own, ran, err)
+			}
+		}
+	})
+}
+
+// timedCall prepares a situation at the first agent, and returns the call whose time counts.
+type timedCall func(c *caller, a *agent) (call func(), undo func())
+
+func timedCalls() map[string]timedCall {
+	write := func(c *caller) func() {
+		return func() { _, _ = c.client.SetValue(c.ctx, "x", client.Write{Data: []byte("1")}, time.Minute) }
+	}
+	return map[string]timedCall{
+		"a write": func(c *caller, _ *agent) (func(), func()) { return write(c), func() {} },
+		"a write after the host of another writer has died": func(c *caller, _ *agent) (func(), func()) {
+			doomed := c.agents[1]
+			doomed.setDisk(dmutextest.Disk{Latency: time.Second})
+			c.agents[2].setDisk(dmutextest.Disk{Latency: time.Second})
+			writer := doomed.newLocalCaller("doomed")
+			go write(writer)()
+			time.Sleep(ttl / 10)
+			writer.process.Kill()
+			start := stopFor(os.Kill, doomed)
+			c.eachAgent(func(a *agent) { a.setDisk(dmutextest.Disk{}) })
+			return write(c), start
+		},
+		"a write to disks that are too slow": func(c *caller, _ *agent) (func(), func()) {
+			c.eachAgent(func(a *agent) { a.setDisk(dmutextest.Disk{Hangs: true}) })
+			return write(c), func() { c.eachAgent(func(a *agent) { a.setDisk(dmutextest.Disk{}) }) }
+		},
+		"the news of an extended deadline": func(c *caller, _ *agent) (func(), func()) {
+			renewed := make(chan error, 100)
+			lease, _ := c.client.Lock(c.ctx, "x", client.Options{OnRenewal: func(err error) { renewed <- err }})
+			return func() { <-renewed }, func() { _ = lease.Unlock(c.ctx) }
+		},
+		"the end of an interrupted job without an agent": func(c *caller, a *agent) (func(), func()) {
+			ctx, interrupt := context.WithCancel(c.ctx)
+			ended := make(chan struct{})
+			go func() {
+				defer close(ended)
+				_, _ = c.client.DoOnce(ctx, "x", "ever", func(ctx context.Context) error { <-ctx.Done(); return nil })
+			}()
+			time.Sleep(ttl / 3)
+			return func() { interrupt(); <-ended }, stopFor(os.Kill, a)
+		},
+		"the end of an interrupted command without an agent": func(c *caller, a *agent) (func(), func()) {
+			ctx, interrupt := context.WithCancel(c.ctx)
+			ended := make(chan struct{})
+			go func() {
+				defer close(ended)
+				holdWithCommand(ctx, c.callers[0], a, "x", client.Options{})
+			}()
+			time.Sleep(ttl / 3)
+			return func() { interrupt(); <-ended }, stopFor(os.Kill, a)
+		},
+		"a lock behind a waiter that has crashed": func(c *caller, a *agent) (func(), func()) {
+			lease, _ := c.client.Lock(c.ctx, "x", client.Options{})
+			waiter := a.newLocalCaller("waiter")
+			ctx, cancel := context.WithCancel(c.ctx)
+			go func() { _, _ = waiter.client.Lock(ctx, "x", client.Options{}) }()
+			time.Sleep(ttl / 3)
+			waiter.process.Kill()
+			_ = lease.Unlock(c.ctx)
+			return write(c), cancel
+		},
+	}
+}
+
+// No call is slower at the default than with a lease TTL of 3 s.
+func TestLongTTLSlowsNoCall(t *testing.T) {
+	for name, prepare := range timedCalls() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			took := make(map[time.Duration]time.Duration)
+			for _, leaseTTL := range []time.Duration{ttl, dmutex.DefaultLeaseTTL} {
+				runWithTTL(t, 3, leaseTTL, time.Millisecond, func(w *world) {
+					c := w.agents[0].newLocalCaller("local")
+					defer c.client.Close()
+					call, undo := prepare(c, w.agents[0])
+					began := time.Now()
+					call()
+					took[leaseTTL] = time.Since(began)
+					undo()
+					time.Sleep(leaseTTL) // The leases of dead callers expire.
+				})
+			}
+			const phase = ttl / 16 // A fault can strike at any time between two KeepAlives.
+			if took[dmutex.DefaultLeaseTTL] > took[ttl]+phase {
+				t.Errorf("the call takes these times for each TTL: %v", took)
+			}
+		})
+	}
+}
+
+// The short TTL of a write suffices on the slowest links that the default permits.
+func TestWriteOverSlowLinks(t *testing.T) {
+	runWithTTL(t, 3, dmutex.DefaultLeaseTTL, dmutex.DefaultLeaseTTL/8, func(w *world) {
+		if exit, output := w.agents[0].command("value", "x", "--set", "1"); exit != 0 {
+			w.foundf("values: a write fails over slow links", "%s", output)
+		}
+	})
+}
+
+// A client agent learns the members' TTL from the first of them that it reaches.
+func TestTTLAtAClientThatHasYetToLearnIt(t *testing.T) {
+	runWithTTL(t, 3, ttl, time.Millisecond, func(w *world) {
+		edge := w.clientAgent()
+		for _, own := range []time.Duration{shortTTL, ttl + time.Millisecond, 2 * dmutex.DefaultLeaseTTL} {
+			w.agents[0].newLocalCaller("holder").runCommand("busy", client.Options{}, defaultGraceShare, func() {
+				start := stopFor(os.Kill, edge)
+				time.AfterFunc(ttl/6, w.isolateMachine(edge.name))
+				start()
+				time.Sleep(ttl / 30)
+				exit, output := w.runLock(w.ctx, "c1", "lock", "busy", "--wait", "9s", "--ttl", own.String(),
+					"--api", edge.addr(), "--api-token-file", w.path("token"))
+				if refused := exit == exitUsage && strings.Contains(output, "setting ttl"); refused != (own > ttl) {
+					w.foundf("calls: --ttl is not checked", "%v: exit status %d: %s", own, exit, output)
+				}
+			})
+		}
+	})
+}
+
+// Even without a terminal, a waiting "dmutex lock" shows once what is left of a long startup wait.
+func TestLockShowsTheStartupWait(t *testing.T) {
+	runWithTTL(t, 3, dmutex.DefaultLeaseTTL, time.Millisecond, func(w *world) {
+		stopFor(os.Kill, w.agents[:3]...)()
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(w.ctx, 17*time.Second)
+		defer cancel()
+		_, output := w.runLock(ctx, "c1", "lock", "x", "--api", w.agents[0].addr(), "--api-token-file", w.path("token"))
+		if !strings.Contains(output, "(14s left)") || strings.Count(output, "startup") != 1 || !strings.Contains(output, "holding x") {
+			w.foundf("status: the startup wait is not shown", "%s", output)
+		}
+	})
+}
