@@ -21,7 +21,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/cmd/internal/health"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
@@ -38,7 +37,10 @@ const (
 type leaderUnit struct {
 	args []string // The arguments of dmutex, up to the command.
 
-	restartDelay, interval, startPeriod time.Duration
+	restartDelay, interval, startPeriod, watchdog time.Duration
+	retries                                       int
+
+	ttl time.Duration // The lease TTL of the agents.
 }
 
 func readLeaderUnit(t testing.TB) leaderUnit {
@@ -59,14 +61,16 @@ func readLeaderUnit(t testing.TB) leaderUnit {
 		return d
 	}
 	find(`(Restart=always)`)
+	retries, _ := strconv.Atoi(find(`--health-retries (\d+)`)) // The pattern matches only a number.
 	return leaderUnit{
+		retries: retries, watchdog: duration("WatchdogSec="), ttl: ttl,
 		args:         strings.Fields(find(`ExecStart=dmutex (lock .*) -- `)),
 		restartDelay: duration("RestartSec="), interval: duration("--health-interval "), startPeriod: duration("--health-start-period "),
 	}
 }
 
 // detection is the longest time from a hang to the end of the last failed check.
-func (u leaderUnit) detection() time.Duration { return (1 + health.DefaultRetries) * u.interval }
+func (u leaderUnit) detection() time.Duration { return time.Duration(1+u.retries) * u.interval }
 
 // withoutChecks returns the unit without its flags for health checks.
 func (u leaderUnit) withoutChecks() leaderUnit {
@@ -131,7 +135,7 @@ func (e *election) path(name string) string { return filepath.Join(e.dir, name) 
 
 func (e *election) flags(string) []string {
 	members := strings.Join(e.hosts, ",")
-	return []string{"--insecure", "--config", e.path("agent.toml"), "--peers", members, "--bootstrap", members}
+	return []string{"--insecure", "--config", e.path("agent.toml"), "--peers", members, "--bootstrap", members, "--ttl", e.unit.ttl.String()}
 }
 
 // programOn gives each process the name of its host, by which --to selects a candidate.

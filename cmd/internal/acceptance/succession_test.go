@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/dmutex"
 )
 
 const (
@@ -20,6 +21,8 @@ const (
 	never = time.Duration(-1)
 	// stopTimeout is the default of --stop-timeout.
 	stopTimeout = 10 * time.Second
+	// survivedPause is the pause that a lease with the default TTL survives.
+	survivedPause = 9 * time.Second
 )
 
 // succession is a row of the table "How long does a failover take?" in docs/LEADER.md.
@@ -52,8 +55,14 @@ func (s *succession) cell() string {
 
 func successions(u leaderUnit) []succession {
 	return slices.Concat(promptSuccessions(), expiringSuccessions(), slowSuccessions(u), []succession{{
-		text:  "Its agent is [restarted or upgraded](OPERATING.md#restart), and is back within about 2 s (on Linux).",
-		limit: never, faults: map[string]leaderFault{"the agent restarts": {do: func(e *election) { e.restartAgent(h1) }}},
+		text:  "Its agent is [restarted or upgraded](OPERATING.md#restart), and is back within about 9 s (on Linux).",
+		limit: never, faults: map[string]leaderFault{
+			"the agent restarts":        {do: func(e *election) { e.restartAgent(h1, 0) }},
+			"the agent restarts slowly": {do: func(e *election) { e.restartAgent(h1, survivedPause-overhead) }},
+		},
+	}, {
+		text:  "Its host is frozen for up to 9 s.",
+		limit: never, faults: map[string]leaderFault{"the host is frozen briefly": {do: freezeLeader}},
 	}, {
 		text:  "The service hangs, and has neither a health check nor a watchdog.",
 		limit: never, faults: map[string]leaderFault{"a hang without a check": {unchecked: true, do: signalLeader(syscall.SIGSTOP)}},
@@ -90,7 +99,7 @@ func promptSuccessions() []succession {
 			"the agents restart in a handoff": {before: func(e *election) {
 				beginHandoff(e)
 				for _, host := range e.hosts {
-					e.restartAgent(host)
+					e.restartAgent(host, 0)
 				}
 			}, do: func(e *election) { e.repair(h1, lingering) }, next: h3},
 		},
@@ -98,7 +107,7 @@ func promptSuccessions() []succession {
 }
 
 func expiringSuccessions() []succession {
-	const expiry = ttl * 11 / 10
+	const expiry = dmutex.DefaultLeaseTTL * 11 / 10
 	inHandoff := func(do func(*election)) leaderFault {
 		return leaderFault{before: beginHandoff, do: func(e *election) {
 			do(e)
@@ -191,10 +200,23 @@ func beginHandoff(e *election) {
 	e.awaitWord("term", 0)
 }
 
-func (e *election) restartAgent(host string) {
+func (e *election) restartAgent(host string, gap time.Duration) {
 	e.must(e.Shutdown(e.t.Context(), host))
+	time.Sleep(gap)
 	e.launch(host)
 	e.awaitReady(host)
+}
+
+// freezeLeader pauses the agent, "dmutex lock" and the service on h1.
+func freezeLeader(e *election) {
+	e.awaitWord("checked", 0)
+	e.must(e.Stop(h1))
+	e.candidates[h1].signal(syscall.SIGSTOP)
+	e.signalService(h1, syscall.SIGSTOP)
+	time.Sleep(survivedPause)
+	e.signalService(h1, syscall.SIGCONT)
+	e.candidates[h1].signal(syscall.SIGCONT)
+	e.must(e.Continue(h1))
 }
 
 // killCandidate kills "dmutex lock" and its service, as systemd does when the main process dies.
@@ -235,7 +257,12 @@ func TestSuccessionTable(t *testing.T) {
 			documented = append(documented, strings.TrimSpace(cells[1]+"|"+cells[2]))
 		}
 	}
-	for _, row := range successions(readLeaderUnit(t)) {
+	unit := readLeaderUnit(t)
+	// A service feeds its watchdog after half of WatchdogSec.
+	if tolerated := min(unit.watchdog/2, unit.detection()-unit.interval); tolerated <= survivedPause {
+		t.Errorf("the unit stops a leader after a pause of %v, which its lease survives", tolerated)
+	}
+	for _, row := range successions(unit) {
 		played = append(played, row.text+" | "+row.cell())
 	}
 	if !slices.Equal(documented, played) {
@@ -249,6 +276,7 @@ func TestSuccessionTimes(t *testing.T) {
 	needsElection(t)
 	t.Parallel()
 	unit := readLeaderUnit(t)
+	unit.ttl = dmutex.DefaultLeaseTTL
 	for _, row := range successions(unit) {
 		for name, fault := range row.faults {
 			t.Run(name, func(t *testing.T) {
