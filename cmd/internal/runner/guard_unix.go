@@ -84,6 +84,7 @@ func runGuard(args []string, stderr io.Writer) int {
 	g.report(started)
 	g.flush()
 	g.catchSignals() // This takes a millisecond, during which the supervisor registers the command.
+	lockMemory()
 	g.loop()
 	return 0
 }

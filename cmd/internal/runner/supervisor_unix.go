@@ -49,7 +49,8 @@ type supervisor struct {
 //
 // Run changes the signal handling of this process, makes it a subreaper, and reaps all of its
 // children. The process must have no children except those of [Prepare] and [Check], and calls
-// must not overlap. Run stops the delivery of cfg.Signals.
+// must not overlap. Run stops the delivery of cfg.Signals. On Linux, it locks the memory of this
+// process if it may.
 //
 // An error explains why the command was not run, or why it was killed although its lease was
 // healthy.
@@ -80,6 +81,7 @@ func Run(cfg *Config) (Result, error) {
 	defer signal.Stop(cfg.Signals) // On macOS, taking the terminal catches a signal again.
 	defer s.terminal.take(s.guard.group.ID)
 	s.register()
+	lockMemory()
 	s.loop()
 	held := cfg.holdsLease()
 	s.watcher.close()

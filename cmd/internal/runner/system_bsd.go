@@ -33,6 +33,9 @@ func setProcessName(string) {}
 // Reserve does nothing on this system.
 func Reserve(_, _ int) error { return nil }
 
+// lockMemory does nothing, because this system has no cgroups.
+func lockMemory() {}
+
 func checkSandbox() error { return nil }
 
 func checkRoomForHelper() error { return nil }

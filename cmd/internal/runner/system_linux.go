@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -22,6 +23,16 @@ func helperProgram() (path, name string, err error) { return selfPath, os.Args[0
 
 // setProcessName sets the name by which killall finds this process.
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
+
+// lockMemory keeps the pages of this process in memory. A command that fills their common cgroup
+// would otherwise evict this program's code, and each page fault would wait behind the command's
+// reads until the lease is lost.
+//
+// The lock begins after a delay, so that short commands do not pay for it. It needs the capability
+// IPC_LOCK or an unlimited RLIMIT_MEMLOCK, and the process continues without it otherwise.
+func lockMemory() {
+	time.AfterFunc(200*time.Millisecond, func() { _ = unix.Mlockall(unix.MCL_CURRENT | unix.MCL_ONFAULT) })
+}
 
 // checkSandbox returns an error if this process lacks the means to supervise a command.
 func checkSandbox() error { return cmp.Or(checkCalls(), checkProc()) }
