@@ -62,8 +62,12 @@ func dialDmutex(_ context.Context, v view) (client, error) {
 	cfg := dmutexConfig(rand.Text(), v)
 	cfg.Client = true
 	node, err := dmutex.Start(cfg)
+	var opts []dmutex.Option
+	if v.ttl == shortTTL { // Every other TTL is that of the members.
+		opts = append(opts, dmutex.WithTTL(v.ttl))
+	}
 	return func(ctx context.Context, name string) (held, error) {
-		lease, err := node.Mutex(name).Lock(ctx)
+		lease, err := node.Mutex(name, opts...).Lock(ctx)
 		if err != nil {
 			return held{}, err
 		}
