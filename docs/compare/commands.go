@@ -1,9 +1,7 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -14,8 +12,8 @@ import (
 func (c *cluster) timeCommand(ctx context.Context, server int, name string) (time.Duration, error) {
 	line := slices.Concat(c.commands[server], []string{name, "--", "true"})
 	start := time.Now()
-	if out, err := command(ctx, line[0], line[1:]...).CombinedOutput(); err != nil {
-		return 0, fmt.Errorf("%q: %w: %s", line, err, bytes.TrimSpace(out))
+	if _, err := output(command(ctx, line[0], line[1:]...)); err != nil {
+		return 0, err
 	}
 	return time.Since(start), nil
 }

@@ -8,17 +8,18 @@ import (
 	"strings"
 )
 
-// These lines enclose the part of a document that -update replaces.
+// These lines enclose the parts of a document that -update replaces.
 const (
 	beginResults = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -update -->\n"
+	beginFaults  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -faults all -update -->\n"
 	endResults   = "<!-- End of the results. -->\n"
 )
 
 // updateDocuments writes the results of one run into all files that show them.
 func updateDocuments(t *table, full string) error {
 	return errors.Join(
-		replaceResults("README.md", full),
-		replaceResults(filepath.Join(repository, "docs", "internals", "WHY-NOT-RAFT.md"), againstRaft(t)),
+		replaceResults("README.md", beginResults, full),
+		replaceResults(filepath.Join(repository, "docs", "internals", "WHY-NOT-RAFT.md"), beginResults, againstRaft(t)),
 		os.WriteFile("chart.svg", []byte(chart(t)), 0o644),
 	)
 }
@@ -32,15 +33,15 @@ func againstRaft(t *table) string {
 	return markdownTable(fiveSites, rows, titleDmutex, titleEtcd, titleBestEtcd)
 }
 
-func replaceResults(path, results string) error {
+func replaceResults(path, begin, results string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	before, rest, _ := strings.Cut(string(text), beginResults)
+	before, rest, _ := strings.Cut(string(text), begin)
 	_, after, ok := strings.Cut(rest, endResults)
 	if !ok {
-		return fmt.Errorf("%s has no place for the results: add the lines %q and %q", path, beginResults, endResults)
+		return fmt.Errorf("%s has no place for the results: add the lines %q and %q", path, begin, endResults)
 	}
-	return os.WriteFile(path, []byte(before+beginResults+"\n"+results+"\n"+endResults+after), 0o644)
+	return os.WriteFile(path, []byte(before+begin+"\n"+results+"\n"+endResults+after), 0o644)
 }

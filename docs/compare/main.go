@@ -1,5 +1,6 @@
 // Compare measures dmutex, redsync, redislock and etcd side by side, on localhost and between
-// simulated sites. README.md says what the rows mean.
+// simulated sites. With -faults, it measures which faults a job survives under dmutex, etcd and
+// Consul. README.md says what the rows mean.
 package main
 
 import (
@@ -24,6 +25,7 @@ type options struct {
 	rounds        int
 	duration      time.Duration
 	sites, update bool
+	faults        string
 }
 
 func main() {
@@ -32,16 +34,21 @@ func main() {
 	flag.DurationVar(&o.duration, "duration", time.Second, "how long one measurement on localhost runs")
 	flag.BoolVar(&o.sites, "sites", true, "also measure between three and five sites")
 	flag.BoolVar(&o.update, "update", false, "write the results into the documents and chart.svg")
+	flag.StringVar(&o.faults, "faults", "", "instead of the benchmark, run jobs under faults, as root; `SYSTEM` is dmutex, etcd, consul or all")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	var err error
-	switch args := flag.Args(); { // The program also runs itself as a member and as clients.
+	switch args := flag.Args(); { // The program also runs itself as a member, clients and a job.
 	case len(args) > 3 && args[0] == "member":
 		err = runMember(ctx, args[1], args[2], args[3:])
 	case len(args) > 4 && args[0] == "clients":
 		err = runClients(ctx, args[1], args[2], args[3], args[4:])
+	case len(args) > 1 && args[0] == "job":
+		err = runJob(ctx, args[1:])
 	case len(args) > 0 || o.rounds < 1 || o.duration <= 0:
 		err = errors.New("give -rounds and -duration above 0, and no arguments")
+	case o.faults != "":
+		err = compareFaults(ctx, o, os.Stdout, os.Stderr)
 	default:
 		err = compare(ctx, o, os.Stdout, os.Stderr)
 	}

@@ -52,12 +52,12 @@ func runOutages(ctx context.Context, s system, v view) error {
 	return err
 }
 
-// A trial reports whether a new holder survives an outage that begins after a delay.
-type trial func(ctx context.Context, after, length time.Duration) (bool, error)
+// An outageTrial reports whether a new holder survives an outage that begins after a delay.
+type outageTrial func(ctx context.Context, after, length time.Duration) (bool, error)
 
 // longestOutage returns the longest outage below ttl that all holders survive. It uses a binary
 // search, because trying all lengths at once would overload a small machine.
-func longestOutage(ctx context.Context, ttl time.Duration, try trial) (time.Duration, error) {
+func longestOutage(ctx context.Context, ttl time.Duration, try outageTrial) (time.Duration, error) {
 	var survived time.Duration
 	for lost := ttl; lost-survived > outageStep; {
 		length := ((survived + lost) / 2).Truncate(outageStep)
@@ -78,7 +78,7 @@ func longestOutage(ctx context.Context, ttl time.Duration, try trial) (time.Dura
 	return survived, nil
 }
 
-// survives is a trial with a client that reaches the servers through a link of its own.
+// survives is an outageTrial with a client that reaches the servers through a link of its own.
 func survives(ctx context.Context, s system, v view, after, length time.Duration) (_ bool, err error) {
 	var l link
 	if v.addrs, err = l.connect(ctx, v.addrs); err != nil {

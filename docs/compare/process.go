@@ -68,6 +68,15 @@ func (p *process) kill() error {
 	return err
 }
 
+// output runs a command, and returns what it has printed. An error includes that text.
+func output(cmd *exec.Cmd) (string, error) {
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("%q: %w: %s", cmd.Args, err, bytes.TrimSpace(out))
+	}
+	return string(out), nil
+}
+
 // startClients starts a process with clients of c. Their connections end with that process.
 func (c *cluster) startClients(ctx context.Context, role string, ttl time.Duration) (*process, error) {
 	return startProcess(ctx, append([]string{"", "clients", role, c.title, ttl.String()}, c.listen...)...)

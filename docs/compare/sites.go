@@ -18,7 +18,7 @@ const (
 	fiveSites  = "five sites"
 )
 
-// The lease TTLs in all systems. The first two are dmutex's defaults for one site and for a WAN.
+// The lease TTLs of the benchmark, which are the same in all systems.
 const (
 	localTTL = 3 * time.Second
 	sitesTTL = 10 * time.Second
@@ -133,9 +133,12 @@ func (p pass) run(ctx context.Context, workloads []siteWorkload) error {
 func (p pass) lockName() string { return p.rotated(newName()) }
 
 // rotated extends a name so that its quorum tree has the rotation of the pass.
-func (p pass) rotated(base string) string {
+func (p pass) rotated(base string) string { return rotatedName(base, p.number, len(p.listen)) }
+
+// rotatedName extends a name so that its quorum tree of n members has the given rotation.
+func rotatedName(base string, rotation, n int) string {
 	for i := 0; ; i++ {
-		if name := fmt.Sprint(base, "-", i); quorum.Rotation(name, len(p.listen)) == p.number {
+		if name := fmt.Sprint(base, "-", i); quorum.Rotation(name, n) == rotation {
 			return name
 		}
 	}

@@ -20,6 +20,7 @@ const (
 	titleRedsync   = "redsync"
 	titleEtcd      = "etcd"
 	titleBestEtcd  = "etcd, best leader"
+	titleConsul    = "Consul"
 	titleRedsync1  = "redsync, 1 Redis"
 	titleRedislock = "redislock, 1 Redis"
 )
@@ -57,15 +58,26 @@ func allSystems() []system {
 
 // installed returns the systems that can run here, and prints the names of the missing ones to w.
 func installed(w io.Writer) []system {
-	return slices.DeleteFunc(allSystems(), func(s system) bool {
-		for _, program := range s.needs {
-			if _, err := exec.LookPath(program); err != nil {
-				fmt.Fprintf(w, "leaving out %q: %s is not on PATH; README.md says how to get it\n", s.title, program)
-				return true
-			}
+	return slices.DeleteFunc(allSystems(), func(s system) bool { return !isInstalled(w, s.title, s.needs) })
+}
+
+// isInstalled reports whether all programs of a system are installed. If not, it says so on w.
+func isInstalled(w io.Writer, title string, programs []string) bool {
+	program := missing(programs...)
+	if program != "" {
+		fmt.Fprintf(w, "leaving out %q: %s is not on PATH; README.md says how to get it\n", title, program)
+	}
+	return program == ""
+}
+
+// missing returns the first of the programs that is not on PATH, or else the empty string.
+func missing(programs ...string) string {
+	for _, program := range programs {
+		if _, err := exec.LookPath(program); err != nil {
+			return program
 		}
-		return false
-	})
+	}
+	return ""
 }
 
 func prepareRedis(_ context.Context, _ *lab, c *cluster) (servers [][]string, _ error) {

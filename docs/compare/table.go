@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// A figure is one measured value, which is a duration in seconds, a rate per second or a fraction.
+// A figure is one measured value, such as a duration in seconds, a rate per second or a fraction.
 type figure struct {
 	label string
 	value float64
@@ -66,7 +66,7 @@ func (t *table) markdown() string {
 			n = len(rest)
 		}
 		b.WriteString(markdownTable(rest[0].setting, rest[:n],
-			titleDmutex, titleRedsync, titleEtcd, titleBestEtcd, titleRedsync1, titleRedislock) + "\n")
+			titleDmutex, titleRedsync, titleEtcd, titleBestEtcd, titleConsul, titleRedsync1, titleRedislock) + "\n")
 		rest = rest[n:]
 	}
 	return b.String()
@@ -143,13 +143,20 @@ func footer(o options) string {
 			modules[m.Path] = m.Version
 		}
 	}
-	const version = `\d+\.\d+\.\d+`
 	return fmt.Sprintf("%s, %s/%s with %d cores; rounds: %d of %v; %s, dmutex %s,\n"+
 		"redsync %s, redislock %s, go-redis %s, Redis %s, etcd %s with client %s.\n",
 		time.Now().Format(time.DateOnly), runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), o.rounds, o.duration, runtime.Version(),
-		findInOutput(`\S+`, "git", "describe", "--tags", "--always", "--dirty"),
+		dmutexVersion(),
 		modules["github.com/go-redsync/redsync/v4"], modules["github.com/bsm/redislock"], modules["github.com/redis/go-redis/v9"],
-		findInOutput(version, "redis-server", "--version"), findInOutput(version, "etcd", "--version"), modules["go.etcd.io/etcd/client/v3"])
+		programVersion("redis-server"), programVersion("etcd"), modules["go.etcd.io/etcd/client/v3"])
+}
+
+func dmutexVersion() string {
+	return findInOutput(`\S+`, "git", "describe", "--tags", "--always", "--dirty")
+}
+
+func programVersion(program string) string {
+	return findInOutput(`\d+\.\d+\.\d+`, program, "--version")
 }
 
 // findInOutput returns the first match of pattern in a program's output.

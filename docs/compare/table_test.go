@@ -60,7 +60,7 @@ func TestUpdateReplacesOnlyTheResults(t *testing.T) {
 		"a\n" + beginResults + "b\n":                        "a\n" + beginResults + "b\n",
 	} {
 		os.WriteFile(path, []byte(before), 0o600)
-		err := replaceResults(path, "new\n")
+		err := replaceResults(path, beginResults, "new\n")
 		if got, _ := os.ReadFile(path); string(got) != want || (err == nil) != strings.Contains(want, "new") {
 			t.Errorf("got %q and the error %v, want %q", got, err, want)
 		}

@@ -1,0 +1,15 @@
+//go:build !linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+)
+
+var errNeedsLinux = errors.New("-faults needs the namespaces and cgroups of Linux")
+
+func compareFaults(context.Context, options, io.Writer, io.Writer) error { return errNeedsLinux }
+
+func runJob(context.Context, []string) error { return errNeedsLinux }
