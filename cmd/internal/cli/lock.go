@@ -198,8 +198,8 @@ func (o *lockOptions) checkTimes(flags *pflag.FlagSet) error {
 }
 
 // checkGrace validates --grace for the TTL of the lease. SIGTERM is due two grace periods before the
-// deadline, so the deadline of a lease that is being renewed must stay further away than that. It
-// comes within a third of the TTL for a remote caller while the members switch to majority quorums.
+// deadline, so the deadline of a lease that is being renewed must stay further away than that. For
+// a remote caller on links with round trips of an eighth of the TTL, it comes within a third.
 func (o *lockOptions) checkGrace(ttl time.Duration) error {
 	if limit := ttl / 8; o.grace > limit {
 		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", o.grace, ttl, limit)

@@ -228,9 +228,9 @@ func ownTTL(r *trial) {
 	r.expect("lock 0", "ok")
 	r.expect("release", "ok")
 	r.expect("ttl 1", "ok")
+	r.expect("job", "ok")
 	r.expect("lock 0", "ok")
 	r.expectHeldFor(2 * time.Second)
-	r.expect("job", "ok")
 	for i, c := range r.seen("acquire") {
 		if i == 0 && bytes.Contains(c.body, []byte("ttl_ms")) || i > 0 && !regexp.MustCompile(`"ttl_ms": ?1000\b`).Match(c.body) {
 			r.t.Errorf("the acquire call %d is %s", i, c.body)

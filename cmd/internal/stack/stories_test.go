@@ -165,12 +165,13 @@ func TestCallerIsAsPatientAsItsLease(t *testing.T) {
 		remote bool
 		begin  func(a *agent) (end func())
 	}{
-		"a clean restart":               {5 * time.Second, false, func(a *agent) func() { return stopFor(syscall.SIGTERM, a) }},
-		"a freeze":                      {9 * time.Second, false, func(a *agent) func() { return a.current.Load().Pause() }},
-		"a partition":                   {9 * time.Second, false, func(a *agent) func() { return a.isolateMachine(a.name) }},
-		"a remote agent restarts":       {5 * time.Second, true, func(a *agent) func() { return stopFor(syscall.SIGTERM, a) }},
-		"a remote agent is frozen":      {7 * time.Second, true, func(a *agent) func() { return a.current.Load().Pause() }},
-		"a remote agent is partitioned": {6 * time.Second, true, func(a *agent) func() { return a.isolateMachine("c1") }},
+		"a clean restart":                {5 * time.Second, false, func(a *agent) func() { return stopFor(syscall.SIGTERM, a) }},
+		"a freeze":                       {9 * time.Second, false, func(a *agent) func() { return a.current.Load().Pause() }},
+		"a partition":                    {9 * time.Second, false, func(a *agent) func() { return a.isolateMachine(a.name) }},
+		"a remote agent restarts":        {5 * time.Second, true, func(a *agent) func() { return stopFor(syscall.SIGTERM, a) }},
+		"a remote agent loses its peers": {9 * time.Second, true, func(a *agent) func() { return a.isolateMachine(a.name) }},
+		"a remote agent is frozen":       {7 * time.Second, true, func(a *agent) func() { return a.current.Load().Pause() }},
+		"a remote agent is partitioned":  {6 * time.Second, true, func(a *agent) func() { return a.isolateMachine("c1") }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
