@@ -262,7 +262,8 @@ func TestDevAfterCrash(t *testing.T) {
 		c.lock("dev", "job", q.journal.worker("next", 50)...).want(0)
 		q.programs[0].want(70)
 		entries := q.journal.entries(t)
-		expect(t, overlaps(entries) == 0, "%d overlaps; the next job began %.1f s after the crash",
-			overlaps(entries), by(entries, "next")[0].at.Sub(killed).Seconds())
+		waited := by(entries, "next")[0].at.Sub(killed)
+		expect(t, overlaps(entries) == 0 && waited >= ttl, "%d overlaps; the next job began %.1f s after the crash",
+			overlaps(entries), waited.Seconds())
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 // agent is a running node with its HTTP API.
@@ -30,6 +31,7 @@ type agent struct {
 	listener  net.Listener
 	stops     chan os.Signal // receives SIGINT and SIGTERM
 	temporary bool           // whether the state directory is removed when the agent stops
+	activity  *activity      // nil without --dev, and with a temporary state directory
 }
 
 // Run runs an agent until it receives SIGINT or SIGTERM, ctx ends, or the node fails. It writes its
@@ -64,6 +66,7 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 			defer os.RemoveAll(c.node.StateDir)
 		}
 	}
+	defer func() { a.activity.close() }()
 	if err := a.start(ctx); err != nil {
 		return err
 	}
@@ -99,15 +102,12 @@ func (a *agent) start(ctx context.Context) (err error) {
 	// Starting the node removes its checkpoint file, and only a clean shutdown writes a new one. So
 	// SIGINT and SIGTERM must be caught from here on.
 	c.Host.Notify(a.stops, os.Interrupt, syscall.SIGTERM)
-	if a.node, err = c.Host.Start(c.node); err != nil {
+	locks, err := a.startNode()
+	if err != nil {
 		_ = a.listener.Close()
 		return fmt.Errorf("cannot start: %w", c.attribute(err))
 	}
 	a.history.node.Store(a.node)
-	locks := a.node.Proxy()
-	if a.temporary {
-		locks = withoutSuccessor{locks}
-	}
 	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
 	a.server = api.NewServer(api.ServerConfig{
 		Node: a.node, Locks: locks, Drift: c.node.MaxClockDrift,
@@ -117,6 +117,27 @@ func (a *agent) start(ctx context.Context) (err error) {
 	})
 	a.logWarnings()
 	return nil
+}
+
+// startNode starts the node, and returns the interface through which the API acquires locks.
+func (a *agent) startNode() (_ proxy.Node, err error) {
+	c := a.config
+	if c.Dev && !a.temporary {
+		if a.activity, err = c.prepareDev(); err != nil {
+			return nil, err
+		}
+	}
+	a.node, err = c.Host.Start(c.node)
+	switch {
+	case err != nil:
+		return nil, err
+	case a.temporary:
+		return withoutSuccessor{a.node.Proxy()}, nil
+	case a.activity != nil:
+		a.activity.Node = a.node.Proxy()
+		return a.activity, nil
+	}
+	return a.node.Proxy(), nil
 }
 
 // isExposed reports whether other machines can reach the API.

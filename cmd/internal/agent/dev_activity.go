@@ -1,0 +1,125 @@
+package agent
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/proxy"
+)
+
+// activityFile is the file in the state directory of --dev that holds a reading of the host's
+// clock. That clock starts at zero when the machine boots, so the file need not be synced.
+const activityFile = "activity"
+
+// activity is a node that records when a caller last received the deadline of a lease. After a
+// crash, the next agent with --dev needs a startup wait only if that time is recent. The
+// record is zero while no lease is held.
+type activity struct {
+	proxy.Node
+
+	now  func() time.Duration
+	file *os.File
+
+	mu   sync.Mutex
+	held int // the number of leases that were not released, including lost ones
+}
+
+// prepareDev opens the record of an agent with --dev, and cancels the startup wait if that is safe.
+func (c *config) prepareDev() (*activity, error) {
+	a, idle, err := openActivity(c.node.StateDir, c.Host.Now)
+	if err == nil {
+		// After an error the node waits, or reports the problem of its directory when it starts.
+		_ = proxy.SkipStartupWait(c.node.StateDir, c.node.Name, idle)
+	}
+	return a, err
+}
+
+// openActivity opens the record in a state directory. It also returns a time for which no caller
+// has received the deadline of a lease that may be held. The caller must call close.
+func openActivity(dir string, now func() time.Duration) (_ *activity, idle time.Duration, err error) {
+	entries, _ := os.ReadDir(dir) // After an error, the file cannot be opened either.
+	file, err := os.OpenFile(filepath.Join(dir, activityFile), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, 0, err
+	}
+	a := &activity{now: now, file: file}
+	var last time.Duration
+	switch err := binary.Read(file, binary.BigEndian, &last); {
+	case err != nil && len(entries) > 0: // The record of the previous agent is lost.
+		last = now()
+	case last > now(): // The machine has restarted.
+		last = 0
+	}
+	a.write(last)
+	return a, now() - last, nil
+}
+
+// close closes the record. The receiver may be nil.
+func (a *activity) close() {
+	if a != nil {
+		_ = a.file.Close() // Each write has reported its own error.
+	}
+}
+
+// write replaces the record. If that fails, it deletes the file, so that the next agent waits.
+func (a *activity) write(last time.Duration) {
+	text, _ := binary.Append(nil, binary.BigEndian, last) // Every duration has an encoding.
+	if _, err := a.file.WriteAt(text, 0); err != nil && !errors.Is(err, os.ErrClosed) {
+		_ = os.Remove(a.file.Name())
+	}
+}
+
+// record adds to the number of leases, and writes the record.
+func (a *activity) record(added int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.held += added
+	if a.held == 0 && len(a.Unclaimed()) == 0 {
+		a.write(0)
+	} else {
+		a.write(a.now())
+	}
+}
+
+// Lock implements proxy.Node.
+func (a *activity) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, error) {
+	return a.track(a.Node.Lock(ctx, r))
+}
+
+// Claim implements proxy.Node.
+func (a *activity) Claim(ctx context.Context, lock, ticket string) (proxy.Lease, error) {
+	return a.track(a.Node.Claim(ctx, lock, ticket))
+}
+
+// track counts a lease until it is released.
+func (a *activity) track(lease proxy.Lease, err error) (proxy.Lease, error) {
+	if err != nil {
+		return nil, err
+	}
+	a.record(+1)
+	context.AfterFunc(lease.Context(), func() {
+		if errors.Is(context.Cause(lease.Context()), dmutex.ErrUnlocked) {
+			a.record(-1)
+		}
+	})
+	return recordedLease{lease, a}, nil
+}
+
+// recordedLease is a lease whose deadline reaches a caller only after it has been recorded.
+type recordedLease struct {
+	proxy.Lease
+
+	activity *activity
+}
+
+// Deadline implements proxy.Lease.
+func (l recordedLease) Deadline() time.Duration {
+	defer l.activity.record(0)
+	return l.Lease.Deadline()
+}

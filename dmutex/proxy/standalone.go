@@ -1,0 +1,33 @@
+package proxy
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+)
+
+// SkipStartupWait lets a standalone node start at once if none of its leases can still be valid.
+// Call it before the node starts, with the node's state directory and name. It waits for the disk.
+//
+// The caller must know that no process has been given the deadline of a lease during the last idle
+// time. Otherwise a lock can have two holders. The startup wait is skipped only if idle is at least
+// as long. SkipStartupWait does not change a directory that is empty, a copy, or that of a cluster.
+func SkipStartupWait(dir, name string, idle time.Duration) error {
+	disk := statedir.NewOS(dir)
+	if state, err := statedir.Peek(disk, name); state == nil || state.StartupWait == 0 {
+		return err
+	}
+	store, err := statedir.Open(disk, name)
+	if err != nil {
+		return fmt.Errorf("skip the startup wait: %w", err)
+	}
+	defer store.Close()
+	state := store.State
+	isStandalone := store.Origin == statedir.Original && !state.Membership.Configuration.Committed()
+	if !isStandalone || idle < time.Duration(state.StartupWait) {
+		return nil
+	}
+	state.StartupWait = 0
+	return store.Write(&state)
+}
