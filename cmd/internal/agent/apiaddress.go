@@ -11,6 +11,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
@@ -22,7 +23,7 @@ func (c *config) savedAPI(ctx context.Context) string {
 		return c.api
 	}
 	text, _ := os.ReadFile(filepath.Join(c.node.StateDir, addrcache.File)) // Without the file, ask a name server.
-	addr := addrcache.Decode(text).ListenAddr(ctx, c.api, addrcache.SystemLookup, c.node.LeaseTTL/32)
+	addr := addrcache.Decode(text).ListenAddr(ctx, c.api, addrcache.SystemLookup, proxy.Pace(c.node.LeaseTTL)/32)
 	if c.tokens == nil && !addrcache.IsLoopback(addr) {
 		return c.api
 	}

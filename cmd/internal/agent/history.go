@@ -15,6 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/transport/advice"
 )
@@ -42,9 +43,12 @@ const (
 // history keeps a readable list of what happened at an agent during the last hour. It receives the
 // events of the node through record, and the agent's own log lines through a hook.
 type history struct {
-	// Until this time, events about members are omitted, because the members are still connecting or
-	// in their startup wait.
+	// Until this time, events about members are omitted, because the members are still connecting.
+	connectedBy time.Time
+	// Until this time, members that have started with this one may be in their startup wait. Only
+	// failures and the returns of failed members are recorded.
 	quietUntil time.Time
+	wentDown   sync.Map // The names of the members whose failure was recorded before quietUntil.
 	started    time.Time
 	timeline   timeline
 	self       string                      // The name of the node.
@@ -271,8 +275,22 @@ func (h *history) setDetail(key entryKey, detail string) bool {
 	return true
 }
 
+// isPartOfStart reports whether an event about a member is normal after the start of this node.
+func (h *history) isPartOfStart(e *dmutex.Event) bool {
+	switch {
+	case e.Time.After(h.quietUntil):
+		return false
+	case !e.Time.After(h.connectedBy):
+		return true
+	case e.Kind == dmutex.EventMemberDown:
+		h.wentDown.Store(e.Node, true)
+	}
+	_, failed := h.wentDown.Load(e.Node)
+	return !failed
+}
+
 func (h *history) member(e *dmutex.Event) {
-	if !e.Time.After(h.quietUntil) {
+	if h.isPartOfStart(e) {
 		return
 	}
 	isIn := func(state status.MemberState) bool {
@@ -513,7 +531,9 @@ type nodeLogKey struct{}
 func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
 	h.self = cfg.Name
 	h.started = time.Now()
-	h.quietUntil = h.started.Add(catchUpTime(cmp.Or(cfg.LeaseTTL, dmutex.DefaultConfig().LeaseTTL)))
+	ttl := cmp.Or(cfg.LeaseTTL, dmutex.DefaultLeaseTTL)
+	h.connectedBy = h.started.Add(catchUpTime(proxy.Pace(ttl)))
+	h.quietUntil = h.started.Add(catchUpTime(ttl))
 	log.AddHook(h)
 	cfg.Logger = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true))
 	cfg.OnEvent = h.record

@@ -95,6 +95,23 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 	})
 }
 
+// At the default TTL, the members' startup wait is not recorded, but a failure during it is.
+func TestHistoryRecordsAFailureSoonAfterTheStart(t *testing.T) {
+	events := new(history)
+	events.attach(logrus.New(), new(dmutex.DefaultConfig()))
+	record := func(after time.Duration, kind dmutex.EventKind, member string) {
+		events.record(dmutex.Event{Time: events.started.Add(after), Kind: kind, Node: member})
+	}
+	record(0, dmutex.EventMemberDown, "b")
+	record(time.Second, dmutex.EventMemberStarting, "b")
+	record(5*time.Second, dmutex.EventMemberDown, "c")
+	record(17*time.Second, dmutex.EventMemberUp, "b")
+	record(20*time.Second, dmutex.EventMemberUp, "c")
+	if got, want := events.seen(), "c is up\nc is down"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // Entries for the same lock are not merged if their labels or their outcomes differ.
 func TestHistoryMergesOnlyEqualEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
