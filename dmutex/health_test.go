@@ -169,7 +169,7 @@ func statusText(s *status.Cluster) string {
 func phrasesOfCauses() []string {
 	return []string{
 		"dmutex recover", "free some space", "check the disk", "not writable", "does not finish", "stuck", "other settings",
-		"synchronize the clocks", "dmutex values", "too slowly", "cannot finish starting", "in a moment", "no answer from",
+		"synchronize the clocks", "dmutex values", "too slowly", "cannot finish starting", "locks can be acquired in", "no answer from",
 	}
 }
 
@@ -345,7 +345,7 @@ func TestNoLockIsAvailableWhileAMajorityStarts(t *testing.T) {
 	atClinic(t, func(c *clinic) {
 		c.do("found abc abc, wait, kill ab, run ab abc")
 		s, _ := c.at("c").Inspect(c.t.Context(), "")
-		if c.wantPhrases(&s, "warning|in a moment"); s.Available {
+		if c.wantPhrases(&s, "warning|locks can be acquired in"); s.Available {
 			t.Error("locks are available, want that they are not")
 		}
 	})

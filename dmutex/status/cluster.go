@@ -162,6 +162,8 @@ type Member struct {
 	// Started is when the member's process started, by its own wall clock. A clean restart does not
 	// change it. It is zero if the member has never answered.
 	Started time.Time `json:"started,omitzero"`
+	// StartupWait is the rest of the time for which the member grants nothing after its start.
+	StartupWait Duration `json:"startup_wait_ms,omitempty"`
 
 	// The following fields are only set while the member answers.
 
@@ -196,8 +198,6 @@ type Member struct {
 	Answered bool `json:"answered,omitempty"`
 	// Start is [CleanStart], or the reason why the member could not continue from a checkpoint.
 	Start string `json:"start,omitempty"`
-	// StartupWait is the rest of the time for which the member grants nothing after its start.
-	StartupWait Duration `json:"startup_wait_ms,omitempty"`
 	// IssuesTokens reports whether the member can take part in issuing fencing tokens.
 	IssuesTokens bool `json:"issues_tokens,omitempty"`
 	// Sessions is the number of nodes that the member hears from.

@@ -16,7 +16,8 @@ const (
 	// HealthPassing means that all members are up, and that locks, fencing tokens, values and jobs
 	// work through the inspecting node.
 	HealthPassing Health = "passing"
-	// HealthWarning means that something is wrong, but locks can be acquired now or in a moment.
+	// HealthWarning means that something is wrong, but locks can be acquired now or after a
+	// startup wait.
 	HealthWarning Health = "warning"
 	// HealthCritical means that locks cannot be acquired through the inspecting node.
 	HealthCritical Health = "critical"
@@ -28,11 +29,8 @@ const ExpiryWarning = 14 * 24 * time.Hour
 // maxNames is the number of members that a summary names in one phrase. It counts larger groups.
 const maxNames = 4
 
-// Phrases that several summaries share.
-const (
-	noLockUntil = "no lock can be acquired here until "
-	inAMoment   = "locks can be acquired in a moment"
-)
+// noLockUntil is a phrase that several summaries share.
+const noLockUntil = "no lock can be acquired here until "
 
 // Assess computes Health and Summary from the other fields. The summary first names the problems in
 // Diagnoses and those of the inspecting node, then the members that are missing, then the
@@ -85,7 +83,7 @@ func (c *Cluster) assessLocks() (Health, []string) {
 	case c.Standalone && c.Available:
 		return HealthPassing, []string{"this agent runs alone (--dev): its locks are valid on this machine only"}
 	case m.Role == RoleLearner && m.Version == 0:
-		return HealthCritical, append([]string{"this agent has not joined a cluster yet"}, m.Pending...)
+		return HealthCritical, c.joining()
 	}
 	var parts []string
 	t := tallyOf(c.voters())
@@ -109,6 +107,20 @@ func (c *Cluster) assessLocks() (Health, []string) {
 		parts = append(parts, outlook)
 	}
 	return health, parts
+}
+
+// joining describes an agent that knows no cluster. A new cluster forms only after the startup wait
+// of its last member.
+func (c *Cluster) joining() []string {
+	parts := []string{"this agent has not joined a cluster yet"}
+	var left Duration
+	for i := range c.Members {
+		left = max(left, c.Members[i].StartupWait)
+	}
+	if left > 0 {
+		parts = append(parts, fmt.Sprintf("the startup wait ends in %v", wholeSeconds(time.Duration(left))))
+	}
+	return append(parts, c.Membership.Pending...)
 }
 
 // sentence joins the parts of a summary. It capitalizes the first part, which must therefore not
@@ -193,6 +205,8 @@ type tally struct {
 	mismatch []string
 	left     []string
 
+	waits []Duration // the rest of the startup wait of each member in starting
+
 	unreaching []string // members that cannot reach the inspecting node, whatever their state
 }
 
@@ -211,6 +225,7 @@ func tallyOf(members []Member) tally {
 			t.up++
 		case StateStarting:
 			t.starting = append(t.starting, m.Name)
+			t.waits = append(t.waits, m.StartupWait)
 		case StateJoining:
 			t.joining = append(t.joining, m.Name)
 		case StateFailing:
@@ -271,7 +286,7 @@ func (t *tally) recovery() (Health, string) {
 	needed := -t.spare() - len(t.starting)
 	switch {
 	case needed <= 0 && len(t.starting) > 0:
-		return HealthWarning, inAMoment
+		return HealthWarning, t.afterStartup()
 	case needed > len(down) && len(t.mismatch) > 0:
 		return HealthCritical, noLockUntil + "the settings are compatible"
 	case needed <= 0 || needed > len(down):
@@ -287,6 +302,16 @@ func (t *tally) recovery() (Health, string) {
 		return HealthCritical, noLockUntil + enumerate(down, "or") + " is up"
 	}
 	return HealthCritical, noLockUntil + fmt.Sprintf("%d of %s are up", needed, enumerate(down, "and"))
+}
+
+// afterStartup says when a majority of the members will have ended their startup wait.
+func (t *tally) afterStartup() string {
+	waits := slices.Sorted(slices.Values(t.waits))
+	left := waits[max(0, -t.spare()-1)]
+	if left == 0 {
+		return "locks can be acquired after the startup wait"
+	}
+	return fmt.Sprintf("locks can be acquired in %v", wholeSeconds(time.Duration(left)))
 }
 
 // enumerate formats names as "a, b and c" with the given conjunction.

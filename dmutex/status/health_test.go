@@ -20,7 +20,7 @@ func clusterOf(text string) *Cluster {
 		case '+':
 			m.State = StateUp
 		case '~':
-			m.State = StateStarting
+			m.State, m.StartupWait = StateStarting, Duration(time.Duration(9-i)*time.Second-time.Millisecond)
 		case 's':
 			m.State = StateMismatch
 		case 'j':
@@ -57,9 +57,9 @@ func TestSummary(t *testing.T) {
 			"a+ b- c- d- e+ f+ g+":             "7 members, 4 up; b, c and d are down; if one more fails, no lock can be acquired",
 			"a+ b- c- d- e- f- g+ h+ i+ j+ k+": "11 members, 6 up; 5 members are down; if one more fails, no lock can be acquired",
 
-			"a~ b~ c~":       "All 3 members have just started; locks can be acquired in a moment",
+			"a~ b~ c~":       "All 3 members have just started; locks can be acquired in 8s",
 			"a+ b~ c+":       "3 members, 2 up; b has just started; if one more fails, no lock can be acquired",
-			"a+ b~ c~ d- e-": "5 members, 1 up; d and e are down; b and c have just started; locks can be acquired in a moment",
+			"a+ b~ c~ d- e-": "5 members, 1 up; d and e are down; b and c have just started; locks can be acquired in 8s",
 
 			"a+ b+ cs":             "3 members, 2 up; c has other settings than this agent; if one more fails, no lock can be acquired",
 			"a+ b! c!":             "This agent cannot be reached by b and c; all 3 members are up; if one more fails, no lock can be acquired",
@@ -143,6 +143,10 @@ func TestSummaryOfTheMembership(t *testing.T) {
 		{changing + allUp, func(c *Cluster) { delete(c.Peers, "c") }},
 		{changing + allUp, func(c *Cluster) { c.Membership.Learners = []string{"d"} }},
 		{"warning: This agent is not a voter yet; a" + allUp, func(c *Cluster) { c.Membership.Role = RoleLearner }},
+		{"critical: This agent has not joined a cluster yet; the startup wait ends in 9s", func(c *Cluster) {
+			c.Membership = Membership{Role: RoleLearner}
+			c.Members[0].StartupWait, c.Members[1].StartupWait = Duration(time.Second), Duration(8500*time.Millisecond)
+		}},
 		{"critical: This agent has not joined a cluster yet; it waits for b", func(c *Cluster) {
 			c.Membership = Membership{Role: RoleLearner, Pending: []string{"it waits for b"}}
 		}},

@@ -31,6 +31,9 @@ type Lock struct {
 	Diagnosis string `json:"diagnosis,omitempty"`
 	// Starting lists the members in Missing that are in their startup wait.
 	Starting []string `json:"starting,omitempty"`
+	// StartupWait is the time until enough members in Starting grant locks. It is zero if the lock
+	// does not depend on them, or if they are too few for a quorum.
+	StartupWait Duration `json:"startup_wait_ms,omitempty"`
 	// Available reports whether the members that are not missing can grant the lock.
 	Available bool `json:"available"`
 	// Needed is set if the lock is not available. It is one of the smallest sets of missing members
@@ -64,7 +67,7 @@ func (l *Lock) WhyUnavailable() string {
 		return "cannot be acquired: " + l.Diagnosis
 	}
 	if l.AwaitsStartup() {
-		return "cannot be acquired yet: waiting for the startup of " + strings.Join(l.Starting, ", ")
+		return "cannot be acquired yet: " + Startup(l.Starting, time.Duration(l.StartupWait))
 	}
 	text := fmt.Sprintf("cannot be acquired: %s %s missing", strings.Join(l.Missing, ", "), plural(len(l.Missing), "is", "are"))
 	if n := len(l.Needed); 0 < n && n < len(l.Missing) {
@@ -199,7 +202,12 @@ func Startup(members []string, left time.Duration) string {
 	if left == 0 {
 		return text
 	}
-	return fmt.Sprintf("%s (%v left)", text, (left + time.Second - 1).Truncate(time.Second))
+	return fmt.Sprintf("%s (%v left)", text, wholeSeconds(left))
+}
+
+// wholeSeconds rounds the rest of a wait up, so that the wait is over at the stated time.
+func wholeSeconds(left time.Duration) time.Duration {
+	return (left + time.Second - 1).Truncate(time.Second)
 }
 
 // String explains to a person why the call waits. The text does not depend on Since, so it only

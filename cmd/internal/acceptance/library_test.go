@@ -17,13 +17,17 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// startNodes starts a cluster in this process, with real sockets and the LAN profile. This measures
-// the library alone, on one clock.
+// startNodes starts a cluster in this process, with real sockets and a short TTL. This measures the
+// library alone, on one clock.
 func startNodes(t testing.TB, members, clients int) *dmutextest.Cluster {
 	t.Helper()
 	c := dmutextest.New(t, dmutextest.Options{
 		Nodes: members, Clients: clients,
-		Config: func(string) dmutex.Config { return dmutex.DefaultConfig() },
+		Config: func(string) dmutex.Config {
+			cfg := dmutex.DefaultConfig()
+			cfg.LeaseTTL = ttl
+			return cfg
+		},
 	})
 	time.Sleep(3 * ttl) // A new cluster requests majority votes at first.
 	return c

@@ -281,10 +281,11 @@ func roundTripText(d status.Duration) string {
 // memberStateText describes the state of a member, including any problem with it.
 func memberStateText(m *status.Member) string {
 	text := stateText(m.State)
+	isWaiting := m.State == status.StateStarting || m.State == status.StateJoining
 	switch {
 	case !m.DownSince.IsZero() && m.State == status.StateDown:
 		text += " since " + timeCell(m.DownSince, time.RFC3339)
-	case m.StartupWait > 0 && m.State == status.StateStarting:
+	case m.StartupWait > 0 && isWaiting:
 		text += ", ready in " + m.StartupWait.String()
 	}
 	if m.DiskError != "" {

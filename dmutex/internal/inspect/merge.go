@@ -29,12 +29,13 @@ func (all *Reports) Locks() []status.Lock {
 }
 
 // Lock merges the reports about one lock, including its readers and the slots of its semaphore. It
-// does not set the fields that describe availability.
+// sets StartupWait, but none of the other fields that describe availability.
 //
 // The caller of a semaphore waits at the semaphore's queue, and may request any number of slots at
 // the same time. Those attempts are not listed as waiters, so that the caller appears only once.
 func (all *Reports) Lock(name string) status.Lock {
 	lock := status.Lock{Name: name, Holders: []status.Holder{}, Waiters: []status.Waiter{}}
+	lock.StartupWait = status.Duration(all.untilQuorumStarts())
 	var attempts []status.Caller
 	parts := all.partsOf(name)
 	splitHolders(parts)

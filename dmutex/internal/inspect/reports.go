@@ -97,6 +97,23 @@ func (all *Reports) Granters() (able, missing []string) {
 	return able, missing
 }
 
+// untilQuorumStarts returns the time until a majority of the members have ended their startup wait.
+// Before the first start of a cluster, members answer no inspection, so only the status knows it.
+func (all *Reports) untilQuorumStarts() node.Duration {
+	var waits []node.Duration
+	for _, name := range all.Members {
+		if all.Answered(name) {
+			waits = append(waits, all.Of(name).StartupWaitLeft)
+		}
+	}
+	majority := max(1, all.Status.Majority)
+	if len(waits) < majority {
+		return all.Status.QuorumStartsIn
+	}
+	slices.Sort(waits)
+	return waits[majority-1]
+}
+
 // HasQuorum reports whether enough members have answered that every holder must appear in some
 // report. During a membership change, that takes a majority of each configuration.
 func (all *Reports) HasQuorum() bool {

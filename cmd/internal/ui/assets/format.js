@@ -21,6 +21,11 @@ export function duration(ms) {
   return pair(days + "d", (hours % 24) + "h");
 }
 
+/** timeLeft formats the rest of a wait. It rounds up, so that the wait is over at the stated time. */
+function timeLeft(ms) {
+  return duration(Math.ceil(ms / 1000) * 1000);
+}
+
 /** ago formats the age of an event. */
 export function ago(ms) {
   return ms < 1000 ? "now" : duration(ms) + " ago";
@@ -41,7 +46,8 @@ export function whyNot(lock) {
   const missing = names(lock.missing);
   const starting = names(lock.starting);
   if (starting.length && starting.length === missing.length) {
-    return `cannot be acquired yet: waiting for the startup of ${starting.join(", ")}`;
+    const left = lock.startup_wait_ms ? ` (${timeLeft(lock.startup_wait_ms)} left)` : "";
+    return `cannot be acquired yet: waiting for the startup of ${starting.join(", ")}${left}`;
   }
   const enough = names(lock.needed);
   const some = enough.length && enough.length < missing.length;
@@ -100,6 +106,7 @@ export function stateText(m) {
   if (m.disk_error) return word + ", cannot write to its disk";
   if (m.no_answer_at) return "cannot reach this agent at " + printable(m.no_answer_at);
   if (m.state === "unreachable") return "unreachable from here";
+  if (["starting", "joining"].includes(m.state) && m.startup_wait_ms) return `${word}, ready in ${timeLeft(m.startup_wait_ms)}`;
   return word;
 }
 

@@ -1,0 +1,35 @@
+package status_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+// The members restart two seconds apart, so locks work after the startup wait of the second one.
+func TestInspectionShowsTheRestOfTheStartupWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(string) dmutex.Config { return dmutex.DefaultConfig() }})
+		for _, name := range c.Names() {
+			c.Kill(name)
+		}
+		for _, name := range c.Names() {
+			if _, err := c.Restart(name); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(2 * time.Second)
+		}
+		for _, name := range c.Names() {
+			s, _ := c.Node(name).Inspect(t.Context(), "x")
+			if want := "All 3 members have just started; locks can be acquired in 13s"; s.Summary != want {
+				t.Errorf("%s: got %q, want %q", name, s.Summary, want)
+			}
+			if got, want := s.Lock.WhyUnavailable(), "cannot be acquired yet: waiting for the startup of n01, n02, n03 (13s left)"; got != want {
+				t.Errorf("%s: got %q, want %q", name, got, want)
+			}
+		}
+	})
+}
