@@ -35,7 +35,7 @@ func TestConfigHasDefaults(t *testing.T) {
 	must(t, err)
 	s := c.Services[0]
 	got := fmt.Sprintln(c.node.LeaseTTL, c.Interval, c.Timeout, c.Failures, c.Successes, c.Agree, s.lockName(), s.record.(*rfc2136Record).server)
-	if want := "10s 5s 3s 3 3 3 dns/www.example.com/A ns:53\n"; got != want {
+	if want := "15s 5s 3s 3 3 3 dns/www.example.com/A ns:53\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

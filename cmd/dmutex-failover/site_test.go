@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
 )
 
 func TestEachChangeIsWrittenOnce(t *testing.T) {
@@ -79,12 +81,13 @@ func TestARemovalPrecedesAnAddition(t *testing.T) {
 }
 
 func TestAnotherSiteCompletesAnInterruptedChange(t *testing.T) {
+	const expiry = dmutex.DefaultLeaseTTL * 11 / 10
 	for name, tt := range map[string]struct {
 		fault func(h *harness, writer string)
 		after time.Duration
 	}{
-		"killed":      {func(h *harness, writer string) { h.Kill(writer) }, 13 * time.Second},
-		"partitioned": {func(h *harness, writer string) { h.Links().Isolate(writer) }, 13 * time.Second},
+		"killed":      {func(h *harness, writer string) { h.Kill(writer) }, expiry + 2*time.Second},
+		"partitioned": {func(h *harness, writer string) { h.Links().Isolate(writer) }, expiry + 2*time.Second},
 		"blocked":     {func(*harness, string) {}, opTimeout + time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
