@@ -162,6 +162,15 @@ func memberScenarios() []alertScenario {
 			s.kill("b", "1 1 1 0 0 1")
 			s.kill("c", "1 1 1 1 1 0 0 1")
 		}, nil},
+		{"startup wait of all members", func(s series) {
+			const once = "1 0 1"
+			s.set("abcd", "dmutex_quorum_up{}", once)
+			s.set("abcd", "dmutex_values_writable{}", once)
+			s.set("abc", billingHeld, "100 stale 10")
+			for _, member := range []string{"a", "b", "c"} {
+				s.set("abcd", `dmutex_member_up{member="`+member+`"}`, once)
+			}
+		}, nil},
 		{"restart that a resting client sees late", func(s series) {
 			s.kill("c", "1 0 0 1")
 			s.set("d", `dmutex_member_up{member="c"}`, "1 1 0 0 0 1")
@@ -357,7 +366,7 @@ func writeFile(t *testing.T, dir, name, text string) (path string) {
 func output(t *testing.T, program string, args ...string) string {
 	t.Helper()
 	if _, err := exec.LookPath(program); err != nil {
-		t.Skipf("the alerts are not tested: install the program %s", program)
+		t.Skipf("this test needs the program %s", program)
 	}
 	text, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
 	if err != nil {

@@ -3,6 +3,9 @@
 # The labels cluster, namespace and job together identify a cluster, and the first two may be absent.
 # The name of the scrape job must contain "dmutex".
 #
+# The delays of the alerts outlast the startup wait at the default lease TTL. With a "ttl" above 25s,
+# add the difference to each delay.
+#
 # To be alerted when a lock has no holder, name it in a rule file of your own, which an upgrade does
 # not replace. Repeat the rule for each lock:
 #
@@ -24,7 +27,7 @@ groups:
           max by (cluster, namespace, job) (dmutex_quorum_up)
 
       # The nodes whose view of their cluster counts: the connected members, or else the connected
-      # clients. The view of a resting client can be 16 lease TTLs old.
+      # clients. The view of a resting client can be 48 seconds old.
       - record: dmutex:observer
         expr: |
           dmutex:connected and on (cluster, namespace, job, instance) dmutex_member_self

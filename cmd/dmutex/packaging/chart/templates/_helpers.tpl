@@ -22,6 +22,11 @@ dmutex://{{ .Values.tls.cluster | default (printf "%s.%s" (include "dmutex.name"
 {{ .Values.voters | default .Values.replicas | int }}
 {{- end }}
 
+{{/* The lease TTL in whole seconds. Helm parses a duration only to add it to a date. */}}
+{{- define "dmutex.ttlSeconds" -}}
+{{ toDate "2006Z07" "1970Z" | mustDateModify (.Values.settings.ttl | default "15s") | unixEpoch }}
+{{- end }}
+
 {{/* Helm reads a tag of digits as a floating-point number, which it would print with an exponent. */}}
 {{- define "dmutex.image" -}}
 {{- $tag := .Values.image.tag | default .Chart.AppVersion -}}

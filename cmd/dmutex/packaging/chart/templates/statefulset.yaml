@@ -1,4 +1,5 @@
 {{- $name := include "dmutex.name" . -}}
+{{- $ttl := include "dmutex.ttlSeconds" . | int -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -24,7 +25,8 @@ spec:
       {{- include "dmutex.podSettings" . | nindent 6 }}
       # Commands inside the pod reach the pod's own agent under the name in its certificate.
       hostAliases: [{ip: 127.0.0.1, hostnames: [{{ include "dmutex.host" . }}]}]
-      terminationGracePeriodSeconds: 60 # An agent may take the lease TTL and 30 s to drain, and 10 s to close.
+      # An agent may take the lease TTL and 30 s to drain, and a third of the TTL and 5 s to close.
+      terminationGracePeriodSeconds: {{ add $ttl (div $ttl 3) 40 }}
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{ toJson . }}
       {{- end }}
@@ -66,8 +68,10 @@ spec:
             - {name: monitoring, containerPort: 7990}
           livenessProbe:
             httpGet: {path: /healthz, port: monitoring}
+            periodSeconds: 10
             timeoutSeconds: 5
-            failureThreshold: 6
+            # An agent is not killed during a pause that its leases can survive.
+            failureThreshold: {{ max 6 (add (div $ttl 10) 2) }}
           readinessProbe:
             httpGet: {path: /readyz, port: monitoring}
             # Unlike minReadySeconds, this delay also applies to the PodDisruptionBudget.

@@ -1,0 +1,51 @@
+package docs
+
+import (
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// Kubernetes kills no agent that is stopping, or whose pause its leases can survive.
+func TestTimesOfTheChartFollowTheTTL(t *testing.T) {
+	t.Parallel()
+	for _, setting := range []string{"", "500ms", "59.9s", "1m30s", "5m"} {
+		ttl, values := dmutex.DefaultLeaseTTL, "tls.existingSecret=a,api.existingSecret=b,bootstrap=false"
+		if setting != "" {
+			ttl, _ = time.ParseDuration(setting)
+			values += ",settings.ttl=" + setting
+		}
+		manifest := output(t, "helm", "template", "dmutex", filepath.Join(root, chart), "--set", values, "--show-only", "templates/statefulset.yaml")
+		number := func(key string) time.Duration {
+			n, _ := strconv.Atoi(regexp.MustCompile(key + `: (\d+)`).FindStringSubmatch(manifest)[1])
+			return time.Duration(n)
+		}
+		stop := ttl + 30*time.Second + ttl/3 + 5*time.Second
+		if grace := number("terminationGracePeriodSeconds") * time.Second; grace <= stop || grace > stop+10*time.Second {
+			t.Errorf("with a TTL of %v, a stop may take %v, and Kubernetes waits %v", ttl, stop, grace)
+		}
+		if pause := (number("failureThreshold") - 1) * number("periodSeconds") * time.Second; pause < ttl {
+			t.Errorf("with a TTL of %v, Kubernetes kills an agent after a pause of %v", ttl, pause)
+		}
+	}
+}
+
+// Prometheus may see a startup wait for one more scrape interval than it lasts.
+func TestAlertsOutlastTheStartupWait(t *testing.T) {
+	const scrapeInterval = 30 * time.Second
+	cfg := dmutex.DefaultConfig()
+	least := time.Duration(float64(cfg.LeaseTTL)*(1+cfg.MaxClockDrift)) + scrapeInterval
+	delays := regexp.MustCompile(`(?m)^ +for: (.*)$`).FindAllStringSubmatch(read(t, alertsFile), -1)
+	if len(delays) == 0 {
+		t.Error("no alert has a delay")
+	}
+	for _, match := range delays {
+		if delay, err := time.ParseDuration(match[1]); err != nil || delay <= least {
+			t.Errorf("an alert fires after %s, want more than %v: %v", match[1], least, err)
+		}
+	}
+}
