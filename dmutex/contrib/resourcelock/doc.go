@@ -17,7 +17,8 @@
 // dmutex lock for the whole term would therefore be wrong: a partitioned leader loses that lock
 // seconds before its elector stops it. Instead, the election record is the durable value of the
 // lock, and each write is a compare-and-swap, as it is for a Kubernetes Lease. The lock is held
-// only during a write. The members need state directories.
+// only during a write, and with a short TTL, so a candidate that dies in a write blocks the record
+// for 6.6 seconds at most with the default [Config].Timeout. The members need state directories.
 //
 // # Guarantee
 //

@@ -133,6 +133,20 @@ func (e *election) partition(name string, d time.Duration) {
 	e.heal()
 }
 
+// partitionInWrite lets a follower attempt a write, as its elector does after a pause. It partitions
+// the follower while it holds the lock.
+func (e *election) partitionInWrite(name string) {
+	ctx, cancel := context.WithTimeout(context.Background(), DefaultTimeout)
+	defer cancel()
+	healed := make(chan struct{})
+	time.AfterFunc(35*time.Millisecond, func() {
+		defer close(healed)
+		e.partition(name, 40*time.Second)
+	})
+	_, _ = nodeStore{e.Node(name), DefaultTimeout}.swap(ctx, "operator", nil, nil)
+	<-healed
+}
+
 // awaitWrite blocks until the candidate starts a write, and delays the response to that write.
 func (e *election) awaitWrite(candidate string, delay time.Duration) {
 	started := make(chan struct{})
@@ -176,7 +190,7 @@ func (s observedStore) swap(ctx context.Context, name string, old, data []byte) 
 }
 
 func adapter(e *election, name string) resourcelock.Interface {
-	lock, _ := newLock(observedStore{nodeStore{e.Node(name)}, e}, Config{Name: "operator", Identity: name})
+	lock, _ := newLock(observedStore{nodeStore{e.Node(name), DefaultTimeout}, e}, Config{Name: "operator", Identity: name})
 	return lock
 }
 
@@ -231,6 +245,11 @@ func TestLeaderSurvives(t *testing.T) {
 		"PartitionedFollower": func(e *election, leader string) {
 			if name := e.Names()[e.rand.IntN(3)]; name != leader {
 				e.partition(name, 40*time.Second)
+			}
+		},
+		"FollowerDiesInWrite": func(e *election, leader string) {
+			if name := e.Names()[e.rand.IntN(3)]; name != leader {
+				e.partitionInWrite(name)
 			}
 		},
 	} {

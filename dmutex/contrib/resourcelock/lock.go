@@ -72,7 +72,9 @@ type record struct {
 
 // ForNode returns a lock that uses a node in this process. It fails if cfg is invalid. The caller
 // still owns the node, and closes it after the elector has returned.
-func ForNode(node *dmutex.Node, cfg Config) (*Lock, error) { return newLock(nodeStore{node}, cfg) }
+func ForNode(node *dmutex.Node, cfg Config) (*Lock, error) {
+	return newLock(nodeStore{node, cmp.Or(cfg.Timeout, DefaultTimeout)}, cfg)
+}
 
 // ForClient returns a lock that uses an agent. The API token of c needs the role "lock" for the
 // lock's name. ForClient does not connect to the agent, and fails only if cfg is invalid.

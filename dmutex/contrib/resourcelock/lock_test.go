@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
@@ -202,6 +203,29 @@ func startAgent(t *testing.T, tokens ...string) (*client.Client, string) {
 		} else if time.Now().After(deadline) {
 			t.Fatal(err)
 		}
+	}
+}
+
+// The TTL of a write is never above the members', and suffices for the slowest link that the
+// timeout permits.
+func TestWriteWithAnyTTLOfTheMembers(t *testing.T) {
+	for ttl, roundTrip := range map[time.Duration]time.Duration{
+		dmutex.MinLeaseTTL: time.Millisecond, dmutex.DefaultLeaseTTL: DefaultTimeout / 5, time.Second: 50 * time.Millisecond,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := dmutextest.NewMemory(t, dmutextest.Options{Clients: 1, Config: func(string) dmutex.Config {
+				cfg := dmutex.DefaultConfig()
+				cfg.LeaseTTL = ttl
+				return cfg
+			}})
+			c.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+			time.Sleep(20 * time.Second)
+			for _, name := range c.Names() {
+				if err := must(ForNode(c.Node(name), Config{Name: name})).Create(t.Context(), heldBy(name)); err != nil {
+					t.Errorf("%s, with a TTL of %v: %v", name, ttl, err)
+				}
+			}
+		})
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -18,7 +19,21 @@ type store interface {
 	swap(ctx context.Context, name string, old, data []byte) (bool, error)
 }
 
-type nodeStore struct{ node *dmutex.Node }
+// nodeStore is the store of an embedded node.
+type nodeStore struct {
+	node    *dmutex.Node
+	timeout time.Duration // the limit of a write
+}
+
+// writeTTL returns the TTL of the lease for a write, or zero for the members' TTL. A candidate that
+// dies in a write must not block the record until the leader misses its RenewDeadline.
+//
+// A write takes three round trips, so three times its timeout is a TTL that suffices on every link
+// on which the write can succeed.
+func (s nodeStore) writeTTL() time.Duration {
+	members := time.Duration(s.node.Status().LeaseTTL)
+	return min(max(3*s.timeout, dmutex.MinLeaseTTL), members)
+}
 
 func (s nodeStore) peek(ctx context.Context, name string) ([]byte, error) {
 	v, err := s.node.PeekValue(ctx, name)
@@ -32,10 +47,11 @@ func (s nodeStore) swap(ctx context.Context, name string, old, data []byte) (swa
 			return dmutex.Value{Data: data}
 		}
 		return v
-	})
+	}, dmutex.WithTTL(s.writeTTL()))
 	return swapped, err
 }
 
+// clientStore is the store of an agent. The client chooses a short TTL for each write by itself.
 type clientStore struct{ client *client.Client }
 
 func (s clientStore) peek(ctx context.Context, name string) ([]byte, error) {
