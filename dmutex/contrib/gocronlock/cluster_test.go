@@ -64,7 +64,11 @@ func (h *hosts) heal() {
 
 func (h *hosts) start(name string) {
 	clock := skewed(h.offsets[name])
-	h.stops[name] = sync.OnceFunc(startScheduler(h.way, h.Node(name), config(h.t), clock, func(ctx context.Context) error {
+	cfg := config(h.t)
+	if h.way != "Elector" { // The periods are shorter than the default TTL.
+		cfg.Options = []dmutex.Option{dmutex.WithTTL(3 * time.Second)}
+	}
+	h.stops[name] = sync.OnceFunc(startScheduler(h.way, h.Node(name), cfg, clock, func(ctx context.Context) error {
 		h.mu.Lock()
 		h.executions, h.running = append(h.executions, execution{name, tickAt(clock.Now())}), h.running+1
 		h.mostAtOnce = max(h.mostAtOnce, h.running)
@@ -246,6 +250,41 @@ func TestLeaderFromTheFuture(t *testing.T) {
 			h.t.Errorf("the last run is %v", last)
 		}
 	})
+}
+
+// The leader dies just before a tick. Its successor must take over within the window, whatever the
+// members' TTL is.
+func TestTickSurvivesTheDeathOfTheLeader(t *testing.T) {
+	for _, test := range []struct{ ttl, window time.Duration }{
+		{dmutex.DefaultLeaseTTL, 4 * time.Second},
+		{dmutex.DefaultLeaseTTL, 15 * time.Second},
+		{dmutex.DefaultLeaseTTL, time.Hour},
+		{time.Second, 4 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := dmutextest.NewMemory(t, dmutextest.Options{Clients: 1, Config: func(string) dmutex.Config {
+				cfg := dmutex.DefaultConfig()
+				cfg.LeaseTTL = test.ttl
+				return cfg
+			}})
+			c.Kill("c01")
+			var log strings.Builder
+			cfg := Config{Name: "service", Logger: slog.New(slog.NewTextHandler(&log, nil))}
+			leader := must(NewElector(must(c.Restart("c01")), cfg, test.window)) // The client has yet to learn the TTL.
+			defer leader.Close()
+			time.Sleep(time.Second)
+			successor := must(NewElector(c.Node("n01"), config(t), test.window))
+			defer successor.Close()
+			time.Sleep(time.Second)
+			if log.Len() > 0 {
+				t.Errorf("%+v: the leader has logged %s", test, &log)
+			}
+			c.Links().Isolate("c01")
+			if err := successor.IsLeader(t.Context()); err != nil {
+				t.Errorf("%+v: %v", test, err)
+			}
+		})
+	}
 }
 
 func TestLeaderStepsDown(t *testing.T) {

@@ -20,9 +20,10 @@
 // A scheduler fires no tick while it waits for the Locker. Ticks that pass during a long run can
 // therefore be merged or dropped, and a dropped tick is not repeated.
 //
-// Another node can act only after the lease TTL has passed. If the leader of an Elector dies less
-// than the lease TTL before a tick, that tick is late. It is lost if it would be later than
-// the Elector's window.
+// Another node can act only after the dead node's lease has expired, which takes 16.5 seconds by
+// default. For a Locker with shorter periods, add [dmutex.WithTTL] to [Config].Options. An Elector
+// chooses a TTL that fits into its window. If its leader dies just before a tick, that tick is late.
+// It can be lost if the window is shorter than 4 seconds.
 //
 // # Schedules
 //

@@ -1,6 +1,7 @@
 package gocronlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,8 @@ const (
 	maxClockLead = time.Minute
 	// campaignPause is the time between a failure and the next candidacy.
 	campaignPause = time.Second
+	// minTTL is the shortest TTL that an Elector chooses. It suffices between continents.
+	minTTL = 3 * time.Second
 )
 
 // Elector implements gocron.Elector with one lock, which the leader holds. Pass it to
@@ -62,6 +65,10 @@ type term struct {
 // The window separates one tick from the next, and must be equal on all schedulers. Two schedulers
 // that fire less than window apart, each by its own clock, fire for the same tick. Choose half the
 // shortest time between two ticks.
+//
+// The leader's lease has a TTL of three quarters of the window, so that the successor of a dead
+// leader still runs the tick. That TTL is at least 3 seconds, and at most the members'. To choose
+// another, add [dmutex.WithTTL] to the options.
 func NewElector(node *dmutex.Node, cfg Config, window time.Duration) (*Elector, error) {
 	if window <= 0 {
 		return nil, fmt.Errorf("gocronlock: the window is %v: set it to half the shortest time between two ticks", window)
@@ -136,11 +143,15 @@ func (e *Elector) setTerm(t *term) {
 // campaign leads whenever it can, until ctx ends or the node stops.
 func (e *Elector) campaign(ctx context.Context) {
 	defer close(e.done)
-	opts := slices.Concat(e.cfg.Options, []dmutex.Option{dmutex.WithLongHold()})
 	for {
+		ttl := e.leaseTTL()
+		opts := slices.Concat([]dmutex.Option{dmutex.WithTTL(ttl)}, e.cfg.Options, []dmutex.Option{dmutex.WithLongHold()})
 		err := e.node.Do(ctx, e.cfg.Name, e.lead, opts...)
 		if ctx.Err() != nil || e.node.Err() != nil {
 			return
+		}
+		if ttl != e.leaseTTL() { // A client has learned that the members' TTL is shorter.
+			continue
 		}
 		_ = e.cfg.report("this node cannot lead", e.cfg.Name, err)
 		select {
@@ -149,6 +160,13 @@ func (e *Elector) campaign(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// leaseTTL returns the TTL for the leader's lease.
+func (e *Elector) leaseTTL() time.Duration {
+	ttl := max(e.window/4*3, minTTL)
+	members := time.Duration(e.node.Status().LeaseTTL) // It is zero until a client has learned it.
+	return min(ttl, cmp.Or(members, dmutex.MaxLeaseTTL))
 }
 
 // lead reads the last tick of the previous leader, and then holds the lease until ctx ends or an
