@@ -76,11 +76,11 @@ func (c *cluster) expectTimeLeft(ends time.Time, pattern string, args ...string)
 	expect(c.t, left-time.Second < shown && shown < left+slack, "%v shows %q when %.1f s are left", p, match[0], left.Seconds())
 }
 
-// stopAgentOfSlowJob drains an agent whose job needs most of the longest grace period to exit.
+// stopAgentOfSlowJob drains an agent whose job needs longer to exit than Node.Close waits.
 func (c *cluster) stopAgentOfSlowJob() {
 	j := newJournal(c.t)
 	script := fmt.Sprintf(`%s; trap 'sleep 3; say out; exit' TERM; say in; while sleep 0.1; do say tick; done`, j.writerFunc("slow"))
-	slow := c.lock("n1", "job", "--grace", (dmutex.DefaultLeaseTTL / 4).String(), "--", "sh", "-c", script)
+	slow := c.lock("n1", "job", "--", "sh", "-c", script)
 	poll.Until(c.t, patience, "the slow job", func() bool { return j.has("slow", 0) })
 	next := c.lock("n2", "job", j.worker("next", 1)...)
 	stopped := time.Now()

@@ -168,6 +168,8 @@ func machines(t testing.TB, bin, script string) *exec.Cmd {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The agents use a short lease TTL, so a script that waits for one TTL need not wait as long.
+	script = strings.ReplaceAll(script, "sleep 16 ", "sleep 4 ")
 	file := filepath.Join(t.TempDir(), "script")
 	if err := os.WriteFile(file, []byte(script), 0o600); err != nil {
 		t.Fatal(err)
@@ -177,7 +179,7 @@ func machines(t testing.TB, bin, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "unshare", "--fork", "--pid", "--mount-proc", "--mount", "--net", "--kill-child",
 		"bash", filepath.Join(data, "machines.sh"), file)
 	cmd.Dir = t.TempDir()
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Join(data, "bin")+":"+bin+":"+os.Getenv("PATH"), "TMPDIR="+t.TempDir())
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Join(data, "bin")+":"+bin+":"+os.Getenv("PATH"), "TMPDIR="+t.TempDir(), "DMUTEX_TTL=3s")
 	cmd.WaitDelay = 5 * time.Second
 	return cmd
 }
