@@ -29,9 +29,8 @@ const (
 )
 
 const (
-	renewalAdvice  = `run "dmutex keygen --renew" and copy this node's directory again`
-	expiryWarning  = "the certificate of this node or of its CA expires soon, and other nodes will then reject this node: " + renewalAdvice
-	expiredWarning = "the certificate of this node or of its CA has expired, and other nodes reject this node: " + renewalAdvice
+	renewalAdvice = `run "dmutex keygen --renew" and copy this node's directory again`
+	expiryWarning = "the certificate of this node or of its CA expires soon, and other nodes will then reject this node: " + renewalAdvice
 )
 
 // certificates is the part of [dmutex.TLS] that a reloader uses.
@@ -46,7 +45,7 @@ type watchedCertificates struct {
 
 	name    string // the name of the set in the log
 	warning string // the log line for a certificate that expires soon
-	expired string // the log line for a certificate that has expired
+	expired string // the log line for a certificate that has expired, unless the node logs that
 	files   []string
 	stamp   string    // the fingerprint of the files just before they were last read
 	warned  time.Time // the time of the last expiry warning
@@ -89,7 +88,7 @@ func newReloader(ctx context.Context, a *agent) *reloader {
 // watchCredentials describes the files of the node's certificates.
 func (c *config) watchCredentials(certs certificates) *watchedCertificates {
 	return &watchedCertificates{
-		certificates: certs, name: "certificates", warning: expiryWarning, expired: expiredWarning,
+		certificates: certs, name: "certificates", warning: expiryWarning,
 		files: mtls.Files(c.keysDir), stamp: c.keysStamp,
 	}
 }
@@ -221,6 +220,9 @@ func (r *reloader) warnOfExpiry(certs *watchedCertificates) {
 	warning := certs.warning
 	if time.Now().After(expires) {
 		warning = certs.expired
+	}
+	if warning == "" {
+		return
 	}
 	r.log.WithFields(logrus.Fields{
 		logfield.Expires: expires.UTC().Format(time.RFC3339), logfield.HoursLeft: int(time.Until(expires).Hours()),
