@@ -224,7 +224,7 @@ func TestHoldersAndWaitersLearnTheCause(t *testing.T) {
 func TestCausesChange(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.start(members()...)
-		time.Sleep(10 * time.Second)
+		time.Sleep(3 * startupWait)
 		c.stop("h2", os.Interrupt)
 		c.issue(c.newCA(year), year, "h2")
 		c.start("h2")

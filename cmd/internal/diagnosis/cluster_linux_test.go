@@ -31,6 +31,10 @@ const (
 	apiPort  = 7980
 	// delay is the one-way delay of all links.
 	delay = 5 * time.Millisecond
+	// ttl is the lease TTL of the members.
+	ttl = 3 * time.Second
+	// startupWait is the startup wait of a member.
+	startupWait = ttl * 11 / 10
 	// edge is the name of the client node.
 	edge = "edge"
 )
@@ -132,7 +136,7 @@ func (c *cluster) start(names ...string) {
 		if name == edge {
 			args = append(args, "--client")
 		} else {
-			args = append(args, "--bootstrap", strings.Join(members(), ","))
+			args = append(args, "--bootstrap", strings.Join(members(), ","), "--ttl", ttl.String())
 		}
 		if _, err := os.Stat(c.path(name)); err == nil {
 			args = append(args, "--keys", c.path(name))

@@ -14,7 +14,7 @@ import (
 // watchStart reads the outputs of all agents until they are ready. All members run and reach each
 // other, so no output may claim that one of them is silent.
 func (c *cluster) watchStart() {
-	const startTime = 5 * time.Second
+	const startTime = startupWait + 1700*time.Millisecond
 	var mu sync.Mutex
 	seen := make(map[string]bool)
 	var readers sync.WaitGroup
@@ -60,7 +60,7 @@ func TestStartClaimsNoSilence(t *testing.T) {
 	restart := func(sig os.Signal, names ...string) func(*cluster) {
 		return func(c *cluster) {
 			c.start(all...)
-			time.Sleep(10 * time.Second)
+			time.Sleep(3 * startupWait)
 			for _, name := range names {
 				c.stop(name, sig)
 			}
@@ -78,7 +78,7 @@ func TestStartClaimsNoSilence(t *testing.T) {
 		"distant members": distant(func(c *cluster) { c.start(all...) }),
 		"distant members, read later": distant(func(c *cluster) {
 			c.start(all...)
-			time.Sleep(1950 * time.Millisecond) // The first inspections end just after the bootstrap.
+			time.Sleep(startupWait - 1350*time.Millisecond) // The first inspections end just after the bootstrap.
 		}),
 		"distant crash":         distant(restart(os.Kill, all...)),
 		"distant clean restart": distant(restart(os.Interrupt, all...)),
