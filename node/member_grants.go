@@ -63,7 +63,7 @@ func (mb *member) handleRequest(s *session, m *Message) {
 		mb.notReady(s, m, ReasonStarting)
 		return
 	}
-	mb.noteReclaimedVote(m)
+	mb.noteReclaimedVote(s, m)
 	q := s.requests[m.Lock]
 	// Ignore a delayed Request, whose process has been replaced (R12) or whose ID has already been
 	// released (R3).

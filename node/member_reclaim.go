@@ -23,15 +23,16 @@ func (mb *member) acceptsInStartupWait(s *session, m *Message) bool {
 
 // noteReclaimedVote lets a starting member continue its predecessor's vote for the majority. That
 // vote was still valid after the predecessor had stopped, so no vote for the tree can be valid.
-func (mb *member) noteReclaimedVote(m *Message) {
+func (mb *member) noteReclaimedVote(s *session, m *Message) {
 	if mb.starting && m.ReclaimsVote && m.ToIncarnation == mb.inc {
-		mb.voted = VoteMajority
+		s.reclaimedVote = true
 	}
 }
 
-// votesInStartupWait reports whether a starting member repeats a vote that was reclaimed from it.
-func (mb *member) votesInStartupWait() bool {
-	return mb.allowsReclaims && mb.voted == VoteMajority && mb.majorityRequests > 0
+// votesInStartupWait reports whether a starting member repeats a reclaimed vote in a reply. Only the
+// session that has reclaimed the vote gets it, so a false claim misleads no other node.
+func (mb *member) votesInStartupWait(s *session) bool {
+	return mb.allowsReclaims && s.reclaimedVote && mb.majorityRequests > 0
 }
 
 // renewsInStartupWait reports whether a reply renews the grants of a session although the member is

@@ -71,6 +71,18 @@ func TestR13_MemberServesOnlyReclaimsThatAreSafe(t *testing.T) {
 	}
 }
 
+func TestR13_OnlyTheNodeThatHasReclaimedAVoteGetsIt(t *testing.T) {
+	s := newStartingVoter(t, 1)
+	s.ask("x", Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Holding: true, Reclaims: 1, ReclaimsVote: true})
+	vote := func(name string, needsMajority bool) Vote {
+		return s.one(s.ask(name, Message{Type: MsgKeepAlive, NeedMajority: needsMajority}), name, MsgKeepAliveAck).Vote
+	}
+	got := [...]Vote{vote("x", false), vote("x", true), vote("y", true)}
+	if want := [...]Vote{VoteNone, VoteMajority, VoteNone}; got != want {
+		t.Errorf("got the votes %v, want %v", got, want)
+	}
+}
+
 func TestR13_MemberRenewsAReclaimedGrantOnlyUnderItsVersion(t *testing.T) {
 	s := newStartingVoter(t, 1)
 	renewal := func() Message {

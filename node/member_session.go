@@ -40,6 +40,7 @@ type session struct {
 	omitted       bool
 	client        bool                      // The requester was not a voter when the session began.
 	wantsMajority bool                      // The requester asks for the majority fallback.
+	reclaimedVote bool                      // The requester has reclaimed a vote for the majority (R13).
 	requests      map[string]*queuedRequest // The granted or queued requests, by their names.
 	watches       map[string]Instant        // When the watch of each watched lock expires (R61).
 	unchecked     []string                  // The requests that findEnded has yet to check, oldest first.
