@@ -34,8 +34,8 @@ const firstActionRetry = 100 * time.Millisecond
 //
 // ForceUnlock returns [ErrNotHeld] if the lock is free or the lease has ended. It returns
 // [ErrHolderSilent] if the holder's node does not answer, which includes the time in which that
-// node restarts. The lease of a dead or partitioned node ends by itself,
-// LeaseTTL × (1 + MaxClockDrift) after the members last heard from it. The other errors are
+// node restarts. The lease of a dead or partitioned node ends by itself when the members have not
+// heard from it for its TTL × (1 + MaxClockDrift). The other errors are
 // [ErrInvalidName], [ErrOverloaded] and [ErrClosed].
 func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error) {
 	lease, err := n.selectLease(ctx, lock, leaseID, who)

@@ -81,7 +81,9 @@
 // The file docs/GUARANTEES.md lists the actions of an operator that are outside this promise.
 //
 // A holder keeps its lock as long as its node runs and reaches a quorum. If the node cannot reach a
-// quorum, the lease's context ends before any other caller acquires the lock.
+// quorum, the lease's context ends before any other caller acquires the lock. By default, a lease
+// survives an outage of 9 seconds, and the lock of a dead holder is free after 16.5 seconds.
+// [WithTTL] shortens both times for one lease.
 //
 // No waiter starves. Nodes are served in the order of their requests, and the callers on one node
 // are served in the order of their calls. Only [Node.RequestStepDown] changes that order.
@@ -113,10 +115,11 @@
 //
 // # Starting and stopping
 //
-// A member that starts does not know what its previous process granted. It therefore grants nothing
-// during a startup wait of LeaseTTL × (1 + MaxClockDrift), which is 3.3 seconds by default. The
-// other members keep granting locks in the meantime. If all members start together, Lock blocks for
-// that time. On Linux, [Config].StateDir lets a member skip the wait after a clean restart.
+// A member that starts does not know what its previous process granted. It therefore grants no new
+// lease during a startup wait of LeaseTTL × (1 + MaxClockDrift), which is 16.5 seconds by default.
+// The other members keep granting locks in the meantime. If all members start together, Lock blocks
+// for that time. A member with a [Config].StateDir renews existing leases during its wait. On
+// Linux, it also skips the wait after a clean restart.
 //
 // # Security
 //

@@ -1,11 +1,24 @@
 package node
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
 
 // newStartingVoter returns the voter b of the given configuration, just after a crash.
 func newStartingVoter(t *testing.T, version uint64) *solo {
 	t.Helper()
-	return newSolo(t, "b", 3, func(cfg *Config) { cfg.PersistentState = voterState("b", configuration(version, "abc")) })
+	return newMutatedStartingVoter(t, version, "")
+}
+
+// newMutatedStartingVoter is like newStartingVoter, for a voter that has the named mutant.
+func newMutatedStartingVoter(t *testing.T, version uint64, bug string) *solo {
+	t.Helper()
+	return newSolo(t, "b", 3, func(cfg *Config) {
+		cfg.PersistentState = voterState("b", configuration(version, "abc"))
+		mutant.Enable(cfg, bug)
+	})
 }
 
 // reclaim sends the Request of a holder that counts a predecessor's grant under a version. It
@@ -50,7 +63,6 @@ func TestR13_MemberServesOnlyReclaimsThatAreSafe(t *testing.T) {
 	for what, refuses := range map[string]func() bool{
 		"a holder without a grant":          func() bool { return !newStartingVoter(t, 1).reclaim(0, Incarnation{}) },
 		"a copy for an earlier incarnation": func() bool { return !newStartingVoter(t, 1).reclaim(1, Incarnation{Start: 1, Random: 1}) },
-		"a version that was only written":   func() bool { return !newStartingVoter(t, 2).reclaim(1, Incarnation{}) },
 		"a member without a directory":      func() bool { return !newSolo(t, "b", 3, nil).reclaim(1, Incarnation{}) },
 		"a member whose TTL is not written": func() bool {
 			s := newSolo(t, "b", 3, func(cfg *Config) {
@@ -75,7 +87,8 @@ func TestR13_OnlyTheNodeThatHasReclaimedAVoteGetsIt(t *testing.T) {
 	s := newStartingVoter(t, 1)
 	s.ask("x", Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Holding: true, Reclaims: 1, ReclaimsVote: true})
 	vote := func(name string, needsMajority bool) Vote {
-		return s.one(s.ask(name, Message{Type: MsgKeepAlive, NeedMajority: needsMajority}), name, MsgKeepAliveAck).Vote
+		s.ask(name, Message{Type: MsgKeepAlive, NeedMajority: needsMajority})
+		return s.one(s.all, name, MsgKeepAliveAck).Vote
 	}
 	got := [...]Vote{vote("x", false), vote("x", true), vote("y", true)}
 	if want := [...]Vote{VoteNone, VoteMajority, VoteNone}; got != want {
@@ -83,20 +96,38 @@ func TestR13_OnlyTheNodeThatHasReclaimedAVoteGetsIt(t *testing.T) {
 	}
 }
 
-func TestR13_MemberRenewsAReclaimedGrantOnlyUnderItsVersion(t *testing.T) {
-	s := newStartingVoter(t, 1)
-	renewal := func() Message {
-		s.keepAlive("x")
-		return s.one(s.all, "x", MsgKeepAliveAck)
+func TestR13_StoryOfAReclaimUnderAVersionThatWasOnlyWritten(t *testing.T) {
+	grants := func(bug string) bool { return newMutatedStartingVoter(t, 2, bug).reclaim(1, Incarnation{}) }
+	if grants("") {
+		t.Error("the member grants")
 	}
-	if renewal().Renews || !s.reclaim(1, Incarnation{}) {
-		t.Fatal("the member must renew nothing at first, and must grant the reclaim")
+	if mutant.Instrumented() && !grants("ReclaimedUnderAnyVersion") {
+		t.Error("the story does not catch the mutant")
 	}
-	if m := renewal(); !m.Renews || m.Vote != VoteNone {
-		t.Errorf("got %+v, want a renewal without a vote", m)
+}
+
+func TestR13_StoryOfAReclaimedGrantAndALaterVersion(t *testing.T) {
+	renewals := func(bug string) (renews [3]bool) {
+		s := newMutatedStartingVoter(t, 1, bug)
+		for i, step := range []func(){
+			func() {},
+			func() { s.reclaim(1, Incarnation{}) },
+			func() {
+				s.teach("a", configuration(2, "abcd"))
+				s.write(true)
+			},
+		} {
+			step()
+			s.keepAlive("x")
+			renews[i] = s.one(s.all, "x", MsgKeepAliveAck).Renews
+		}
+		return renews
 	}
-	s.teach("a", configuration(2, "abcd"))
-	if s.write(true); renewal().Renews {
-		t.Error("the member renews under a version that its predecessor has not named")
+	want := [3]bool{false, true, false}
+	if got := renewals(""); got != want {
+		t.Errorf("the replies renew: %v, want %v", got, want)
+	}
+	if mutant.Instrumented() && renewals("ReclaimsOutlastVersion") == want {
+		t.Error("the story does not catch the mutant")
 	}
 }

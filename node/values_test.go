@@ -180,7 +180,7 @@ func wantStory(t *testing.T, members int, want string, story func(*cluster) stri
 }
 
 func TestStoriesCatchMutants(t *testing.T) {
-	mutanttest.Run(t, `^TestV\d+_|^TestR32_ClientThatClaims|^TestR71_Story`)
+	mutanttest.Run(t, `^TestV\d+_|^TestR32_ClientThatClaims|^TestR\d+_Story`)
 }
 
 // outcome describes a result for wantStory.
