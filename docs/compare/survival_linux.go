@@ -126,25 +126,26 @@ func (l *faultLab) measure(ctx context.Context, services []service) (string, err
 	return t.markdown() + further.markdown() + faultsFooter(), verdict
 }
 
-// runTrials first runs the trials that mostly wait. The trials with a load follow, and take turns.
+// runTrials first runs the many trials that mostly wait. The trials that need a quiet machine
+// follow: those that measure a time, and those with a load, which take turns.
 func (l *faultLab) runTrials(ctx context.Context, s service, faults []fault) (trialSet, error) {
-	var waiting, loaded trialSet
+	var crowded, quiet trialSet
 	for _, f := range faults {
+		name := strings.Join(regexp.MustCompile(`\w+`).FindAllString(f.label, -1), "-")
 		for number := range trials {
-			name := strings.Join(regexp.MustCompile(`\w+`).FindAllString(f.label, -1), "-")
-			t := &trial{service: s, fault: f, number: number, logs: filepath.Join(l.logs, s.title, fmt.Sprint(name, ".", number))}
-			if f.load == "" {
-				waiting = append(waiting, t)
-				continue
+			logs := filepath.Join(l.logs, s.title, fmt.Sprint(name, ".", number))
+			t := &trial{service: s, fault: f, number: number, logs: logs, volume: l.volume}
+			if f.load != "" || f.label == deadHost().label {
+				quiet = append(quiet, t)
+			} else {
+				crowded = append(crowded, t)
 			}
-			t.volume = l.volume
-			loaded = append(loaded, t)
 		}
 	}
-	if err := l.runTogether(ctx, waiting, s.parallel); err != nil {
+	if err := l.runTogether(ctx, crowded, s.parallel); err != nil {
 		return nil, err
 	}
-	return slices.Concat(waiting, loaded), l.runTogether(ctx, loaded, s.parallel)
+	return slices.Concat(crowded, quiet), l.runTogether(ctx, quiet, s.parallel)
 }
 
 func (l *faultLab) runTogether(ctx context.Context, set trialSet, limit int) error {

@@ -32,7 +32,7 @@ type trial struct {
 	fault
 	number    int
 	logs      string  // The directory for the logs of the hosts.
-	volume    *volume // Nil unless the fault has a load.
+	volume    *volume // Used only if the fault has a load.
 	container map[string]cgroup
 	hosts     []*host
 	jobs      []string // The file of each job, which is named after its lock.
