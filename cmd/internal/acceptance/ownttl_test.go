@@ -11,6 +11,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // ownTTL is the flag of the leader and of its standby.
@@ -26,7 +27,7 @@ func TestLeaderFailsOverBesideAPatientJob(t *testing.T) {
 		s := startSite(t, setup{ttl: dmutex.DefaultLeaseTTL}, hosts(3))
 		began := time.Now()
 		jobs := newJournal(t)
-		job := s.lock("h1", "job", "--", "sh", "-c", jobs.writerFunc("job")+"; trap 'exit 0' TERM; say in; sleep 3600 & wait")
+		job := s.lock("h1", "job", "--", "sh", "-c", jobs.idler("job"))
 		poll.Until(t, patience, "the job", func() bool { return jobs.has("job", 0) })
 		var took []time.Duration
 		for i := range 10 {
@@ -48,6 +49,35 @@ func TestLeaderFailsOverBesideAPatientJob(t *testing.T) {
 		times := span(took)
 		expect(stall.Timing(t), took[len(took)/2] <= time.Second, "the next leader, 10 times: %s (min / median / max)", times)
 	})
+}
+
+// Neither "dmutex lock" nor its guard stops a command with the longest grace when two of five members
+// die, although one of the names then has no tree quorum.
+func TestLongestGraceUnderTheMajorityRule(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := startMembers(t, 5)
+		j := newJournal(t)
+		commands := make(map[int]*program) // There is one for each rotation of the tree.
+		for i := 0; len(commands) < 5; i++ {
+			name := fmt.Sprint("job", i)
+			if root := quorum.Rotation(name, 5); commands[root] == nil {
+				commands[root] = c.lock("n1", name, "--grace", (ttl / 8).String(), "--", "sh", "-c", j.idler(name))
+				poll.Until(t, patience, "the command", func() bool { return j.has(name, 0) })
+			}
+		}
+		settle()
+		c.kill("n4", "n5")
+		time.Sleep(3 * ttl)
+		for _, p := range commands {
+			_ = p.Signal(syscall.SIGTERM) // This fails if the program has exited.
+			p.want(0)
+		}
+	})
+}
+
+// idler writes "in", and exits with 0 on SIGTERM.
+func (j journal) idler(who string) string {
+	return j.writerFunc(who) + "; trap 'kill $!; exit 0' TERM; sleep 3600 & say in; wait"
 }
 
 // startCandidates starts a leader on h1 and a standby on another host, and lets them settle.

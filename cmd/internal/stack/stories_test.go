@@ -5,6 +5,7 @@ package stack
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"os"
 	"strings"
 	"syscall"
@@ -14,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -320,14 +322,29 @@ func TestTTLAtAClientThatHasYetToLearnIt(t *testing.T) {
 				time.AfterFunc(ttl/6, w.isolateMachine(edge.name))
 				start()
 				time.Sleep(ttl / 30)
+				go edge.checkValidity(own)
 				exit, output := w.runLock(w.ctx, "c1", "lock", "busy", "--wait", "9s", "--ttl", own.String(),
 					"--api", edge.addr(), "--api-token-file", w.path("token"))
 				if refused := exit == exitUsage && strings.Contains(output, "setting ttl"); refused != (own > ttl) {
 					w.foundf("calls: --ttl is not checked", "%v: exit status %d: %s", own, exit, output)
 				}
+				time.Sleep(2 * ttl) // The other lease expires.
 			})
 		}
 	})
+}
+
+// checkValidity checks that a lease over plain HTTP has the shorter of its own TTL and the members'.
+func (a *agent) checkValidity(own time.Duration) {
+	p := plainClient{process: a.machine.Start(), addr: a.addr()}
+	defer p.process.Kill()
+	var lease status.LeaseResponse
+	request := status.AcquireRequest{WaitMS: ttl.Milliseconds(), TTLMS: own.Milliseconds()}
+	err := p.call(a.ctx, http.MethodPost, fmt.Sprint("free", own), "acquire", nil, request, &lease)
+	share := float64(lease.ValidMS) / float64(min(own, ttl).Milliseconds())
+	if err != nil || lease.TTLMS != request.TTLMS || share < 0.6 || share > 0.75 {
+		a.foundf("calls: a lease has the wrong TTL", "%v: %+v, %v", own, lease, err)
+	}
 }
 
 // Even without a terminal, a waiting "dmutex lock" shows once what is left of a long startup wait.
