@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
@@ -33,10 +34,12 @@ func TestLeaderFailsOverBesideAPatientJob(t *testing.T) {
 		for i := range 10 {
 			round := s.startCandidates(fmt.Sprint("leader", i), hosts(3)[1+i%2])
 			cut := time.Now()
+			s.must(s.Stop("h1")) // Unlike the packet filters, this takes effect at once.
 			s.Faults().Isolate("h1")
 			round.holder.want(70)
 			_, next := round.turns()
 			expect(t, overlaps(round.journal.entries(t)) == 0, "the leaders did not overlap")
+			s.must(s.Continue("h1"))
 			took = append(took, next.at.Sub(cut))
 			time.Sleep(time.Until(cut.Add(down)))
 			s.Faults().Heal()
@@ -55,19 +58,20 @@ func TestLeaderFailsOverBesideAPatientJob(t *testing.T) {
 // die, although one of the names then has no tree quorum.
 func TestLongestGraceUnderTheMajorityRule(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startMembers(t, 5)
+		const leaseTTL = dmutex.DefaultLeaseTTL
+		c := start(t, fleet.Config{Members: fleet.Names(5), Flags: func(string) []string { return []string{"--ttl", leaseTTL.String()} }})
 		j := newJournal(t)
 		commands := make(map[int]*program) // There is one for each rotation of the tree.
 		for i := 0; len(commands) < 5; i++ {
 			name := fmt.Sprint("job", i)
 			if root := quorum.Rotation(name, 5); commands[root] == nil {
-				commands[root] = c.lock("n1", name, "--grace", (ttl / 8).String(), "--", "sh", "-c", j.idler(name))
+				commands[root] = c.lock("n1", name, "--grace", (leaseTTL / 8).String(), "--", "sh", "-c", j.idler(name))
 				poll.Until(t, patience, "the command", func() bool { return j.has(name, 0) })
 			}
 		}
 		settle()
 		c.kill("n4", "n5")
-		time.Sleep(3 * ttl)
+		time.Sleep(2 * leaseTTL)
 		for _, p := range commands {
 			_ = p.Signal(syscall.SIGTERM) // This fails if the program has exited.
 			p.want(0)

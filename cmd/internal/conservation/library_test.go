@@ -56,6 +56,10 @@ func lockRows() []row {
 			o.is(dmutex.ErrNotHeld, errOf(lease.Token(o.ctx)))
 			o.is(dmutex.ErrNotHeld, errOf(lease.Value(o.ctx)))
 		}},
+		{"WithTTL", "success, and a TTL that is too long", func(o *op) {
+			o.ok(o.lock(dmutex.WithTTL(ttl / 2)).Unlock())
+			o.is(dmutex.ErrInvalidUse, o.node.Do(o.ctx, o.name, succeed, dmutex.WithTTL(2*ttl)))
+		}},
 		{"Mutex.Lock", "a cached lock", func(o *op) {
 			for range 10 {
 				o.ok(o.lock().Unlock())
@@ -286,11 +290,11 @@ func (o *op) startGuest(change func(*dmutex.Config)) (kill func()) {
 // setupRows returns the calls that configure, start and close nodes.
 func setupRows() []row {
 	return []row{
-		{"DefaultConfig, DefaultConfig, DefaultConfig, ParsePeers, Version, Config.Validate, Config.Check, Config.ListenAddr, " +
+		{"DefaultConfig, ParsePeers, Version, Config.Validate, Config.Check, Config.ListenAddr, " +
 			"Config.Hook, FieldError.Error, FieldError.Unwrap, Start, Recover", "good and bad settings", func(o *op) {
 			cfg := o.config(o.name, true)
 			o.hosts["guest"].Configure(&cfg)
-			_ = []any{dmutex.DefaultConfig(), dmutex.DefaultConfig(), dmutex.Version(), cfg.ListenAddr(o.ctx), errOf(cfg.Check(o.ctx))}
+			_ = []any{dmutex.DefaultConfig(), dmutex.Version(), cfg.ListenAddr(o.ctx), errOf(cfg.Check(o.ctx))}
 			o.ok(errOf(dmutex.ParsePeers([]string{o.name + "=10.0.0.1"})))
 			cfg.LeaseTTL = -1
 			for _, err := range []error{cfg.Validate(), errOf(dmutex.Start(cfg)), dmutex.Recover(cfg, func(status.Recovery) bool { return false })} {
