@@ -4,6 +4,7 @@ package acceptance
 
 import (
 	"fmt"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -12,7 +13,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/quorum"
 )
 
 // ownTTL is the flag of the leader and of its standby.
@@ -61,17 +61,18 @@ func TestLongestGraceUnderTheMajorityRule(t *testing.T) {
 		const leaseTTL = dmutex.DefaultLeaseTTL
 		c := start(t, fleet.Config{Members: fleet.Names(5), Flags: func(string) []string { return []string{"--ttl", leaseTTL.String()} }})
 		j := newJournal(t)
-		commands := make(map[int]*program) // There is one for each rotation of the tree.
-		for i := 0; len(commands) < 5; i++ {
-			name := fmt.Sprint("job", i)
-			if root := quorum.Rotation(name, 5); commands[root] == nil {
-				commands[root] = c.lock("n1", name, "--grace", (leaseTTL / 8).String(), "--", "sh", "-c", j.idler(name))
-				poll.Until(t, patience, "the command", func() bool { return j.has(name, 0) })
-			}
+		var commands []*program
+		for i := range 5 { // These names have all rotations of the tree.
+			name := fmt.Sprint("x", i)
+			commands = append(commands, c.lock("n1", name, "--grace", (leaseTTL/8).String(), "--", "sh", "-c", j.idler(name)))
+			poll.Until(t, patience, "the command", func() bool { return j.has(name, 0) })
 		}
 		settle()
 		c.kill("n4", "n5")
 		time.Sleep(2 * leaseTTL)
+		locks := c.dmutex("n1", "locks", "--json")
+		locks.wait()
+		expect(stall.Timing(t), strings.Contains(locks.output(), `"majority"`), "a lease needs the majority rule")
 		for _, p := range commands {
 			_ = p.Signal(syscall.SIGTERM) // This fails if the program has exited.
 			p.want(0)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -16,7 +17,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/quorum"
 )
 
 // This file has the stories that depend on the lease TTL of the members.
@@ -115,49 +115,50 @@ func TestLongestGraceStopsNoCommand(t *testing.T) {
 				if test.own != 0 {
 					lasts = 2 * test.own
 				}
-				crash := func() func() { return stopFor(os.Kill, w.agents[3:5]...) }
+				crashed := make(chan func(), 1)
+				crash := func() { crashed <- stopFor(os.Kill, w.agents[3:5]...) }
 				if test.own == 0 {
-					time.AfterFunc(lasts/4, func() { time.AfterFunc(2*lasts, crash()) })
+					time.AfterFunc(lasts/4, crash)
 					w.runCommands(test.own, lasts)
+				} else {
 					w.runCommands(test.own, lasts)
-					time.Sleep(2 * lasts)
-					return
+					crash()
+					time.Sleep(test.members)
 				}
-				w.runCommands(test.own, lasts)
-				defer crash()()
-				time.Sleep(test.members)
-				w.runCommands(test.own, lasts)
+				if byMajority := w.runCommands(test.own, lasts); byMajority != 2 {
+					t.Errorf("%d leases need the majority rule, want a local and a remote one", byMajority)
+				}
+				(<-crashed)()
 			})
 		})
 	}
 }
 
 // runCommands runs commands with the longest grace at a member and at a client, from local and remote
-// callers. Their names have all rotations of the tree.
-func (w *world) runCommands(own, lasts time.Duration) {
+// callers. It returns the number of leases that need the majority rule in the end.
+func (w *world) runCommands(own, lasts time.Duration) int32 {
 	var commands []func() func()
-	for i, name := range w.namesOfAllRotations() {
-		for j, c := range []*caller{w.agents[0].newLocalCaller("local"), []*agent{w.agents[0], w.clientAgent()}[i%2].newRemoteCaller()} {
-			commands = append(commands, func() func() {
-				c.runCommand(name[j], client.Options{TTL: own}, w.graceShare, func() { time.Sleep(lasts) })
-				return nil
-			})
+	var byMajority atomic.Int32
+	operator := w.agents[0].newLocalCaller("operator")
+	defer operator.client.Close()
+	// Each group of five names has all rotations of the tree.
+	for i, name := range strings.Fields("x0 x1 x2 x3 x4  x5 x6 x7 x9 x12") {
+		c := w.agents[0].newLocalCaller("local")
+		if i >= 5 {
+			c = []*agent{w.agents[0], w.clientAgent()}[i%2].newRemoteCaller()
 		}
+		commands = append(commands, func() func() {
+			c.runCommand(name, client.Options{TTL: own}, w.graceShare, func() {
+				time.Sleep(lasts)
+				if lock, _ := operator.client.InspectLock(c.ctx, name); len(lock.Holders) > 0 && lock.Holders[0].Rule == "majority" {
+					byMajority.Add(1)
+				}
+			})
+			return nil
+		})
 	}
 	atOnce(commands)
-}
-
-// namesOfAllRotations returns two names for each member that can be the root of a tree.
-func (w *world) namesOfAllRotations() [][]string {
-	names := make([][]string, len(w.members))
-	for i, found := 0, 0; found < 2*len(names); i++ {
-		name := fmt.Sprint("x", i)
-		if root := quorum.Rotation(name, len(names)); len(names[root]) < 2 {
-			names[root] = append(names[root], name)
-			found++
-		}
-	}
-	return names
+	return byMajority.Load()
 }
 
 // At the default, a command survives each of these outages, whenever it begins.

@@ -147,7 +147,7 @@ func startSignalHandling() {
 // holdWithCommand runs "dmutex lock" without a command, and with the longest grace. It runs on a
 // remote machine, because a local agent would watch the real process.
 func holdWithCommand(ctx context.Context, c *caller, a *agent, name string, opts client.Options) {
-	host := strings.Split(c.name, ".")[0]
+	host, _, _ := strings.Cut(c.name, ".")
 	args := []string{"lock", name, "--label", opts.Label, "--api", a.addr(), "--api-token-file", c.path("token"), fmt.Sprint("--shared=", opts.Shared)}
 	if opts.Limit > 0 {
 		args = append(args, fmt.Sprint("--limit=", opts.Limit))
