@@ -99,8 +99,8 @@ func (s *site) startTwin() {
 	s.start([]string{"h1", "h2", "h3=" + s.address(spare)}, spare)
 }
 
-// A client with a much longer lease TTL runs in the first seconds of a cluster. Only that client is
-// refused.
+// A client with a much longer lease TTL runs in the first seconds of a cluster. It uses the members'
+// TTL, and disturbs nobody.
 func TestClientWithALongTTL(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
@@ -109,7 +109,7 @@ func TestClientWithALongTTL(t *testing.T) {
 		s.ttl = 5 * time.Minute
 		s.start(hosts(3), clientHost)
 		s.ttl = ttl
-		s.lock(clientHost, "other", "--wait", "3s", "--", "true").want(69)
+		s.lock(clientHost, "own", "--", "true").want(0)
 		s.kill(clientHost)
 		s.lock("h3", "other", "--wait", "3s", "--", "true").want(0)
 		s.expectServed(job)
