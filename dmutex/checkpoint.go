@@ -86,6 +86,7 @@ func (n *Node) startCore() (core *node.Node, saved *checkpoint, err error) {
 	}
 	n.state.start = cold.reason
 	cfg.StartMode = cold.reason
+	cfg.CheckpointRemains = n.checkpointRemains()
 	switch {
 	case cold.problem != nil:
 		n.events.emit(Event{
@@ -103,6 +104,15 @@ func (n *Node) startCore() (core *node.Node, saved *checkpoint, err error) {
 	}
 	core, err = node.New(cfg, n.now(), cfg.Incarnation.Start)
 	return core, saved, err
+}
+
+// checkpointRemains reports whether the state directory may still hold a checkpoint.
+func (n *Node) checkpointRemains() bool {
+	if n.state.store == nil {
+		return false
+	}
+	_, err := n.state.store.Disk.Stat(checkpointFile)
+	return !errors.Is(err, fs.ErrNotExist)
 }
 
 // mayHaveForgottenGrants reports whether a standalone node needs a startup wait even if its state

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
@@ -262,6 +263,44 @@ func TestStandaloneNodeDoesNotResumeFromAStaleCheckpoint(t *testing.T) {
 		if left := time.Until(deadline); left > 0 {
 			t.Errorf("the lock has a second holder %v before the deadline of the first one", left)
 		}
+	})
+}
+
+// The second of three processes cannot remove a checkpoint, and crashes in its startup wait. The
+// third process resumes from that checkpoint, so the second one must not have renewed a lease.
+func TestMemberRenewsNoLeaseWhileACheckpointRemains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1).startAll()
+		defer w.close()
+		first := mustLock(t, w.client("edge").Mutex("l"))
+		if err := w.node(1).Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		w.start("n01", func(c *Config) { c.hooks.Disk = withFault(c.hooks.Disk, keepsCheckpoint) })
+		time.Sleep(testTTL * 2 / 3)
+		w.net.SetOffline("edge", true)
+		resumed := w.restart("n01")
+		mustUnlock(t, mustLock(t, resumed.Mutex("l")))
+		if start := resumed.Status().Start; start != status.CleanStart || first.Remaining() > 0 {
+			t.Errorf("the lock has a second holder while the first has %v left; start: %s", first.Remaining(), start)
+		}
+		_ = first.Unlock() // Ignore the error: the lease was lost.
+	})
+}
+
+func TestLeaseKeepsItsTTLAcrossACleanRestart(t *testing.T) {
+	const ttl = testTTL / 2
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		mustLock(t, s.at("a").Mutex("l", withTicket("t"), WithTTL(ttl)))
+		after, err := s.run("a").Proxy().Claim(t.Context(), "l", "t")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.do("wait")
+		if left := after.Remaining(); after.TTL() != ttl || left < ttl/2 || left > ttl {
+			t.Errorf("the lease has a TTL of %v, and %v left", after.TTL(), left)
+		}
+		mustUnlock(t, after.(proxyLease).Lease)
 	})
 }
 

@@ -94,7 +94,12 @@ func WithAttempts(n int) Option { return func(o *lockOptions) { o.attempts = n }
 //
 // WithTTL implies [WithLongHold]. If ttl is zero, the option has no effect. If ttl is shorter than
 // [MinLeaseTTL] or longer than the members' TTL, the call fails with [ErrInvalidUse].
-func WithTTL(ttl time.Duration) Option { return func(o *lockOptions) { o.ttl = ttl } }
+func WithTTL(ttl time.Duration) Option {
+	return func(o *lockOptions) {
+		o.ttl = ttl
+		o.longHold = o.longHold || ttl != 0
+	}
+}
 
 // WithLongHold announces that the lock will be held for a long time. The node then requests grants
 // from the nearest majority together with its tree quorum, and from all members as soon as it holds

@@ -7,6 +7,12 @@ package node
 // conflicting grant of this member was valid then, and none can become valid again. The argument
 // needs a state directory, which only one process can use at a time.
 
+// mayServeReclaims reports whether a new incarnation can be sure that no predecessor runs again. A
+// predecessor that resumed from a checkpoint would not know of the grants that were renewed since.
+func (mb *member) mayServeReclaims() bool {
+	return mb.disk.present && !mb.cfg.CheckpointRemains && !mb.cfg.Standalone && mb.latest().Committed()
+}
+
 // acceptsInStartupWait reports whether the member serves a Request although it is starting.
 //
 // The predecessor must have named the present version. If it had only written that version, its

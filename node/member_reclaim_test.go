@@ -71,6 +71,13 @@ func TestR13_MemberServesOnlyReclaimsThatAreSafe(t *testing.T) {
 			})
 			return !s.reclaim(1, Incarnation{})
 		},
+		"a checkpoint that remains": func() bool {
+			s := newSolo(t, "b", 3, func(cfg *Config) {
+				cfg.PersistentState = voterState("b", configuration(1, "abc"))
+				cfg.CheckpointRemains = true
+			})
+			return !s.reclaim(1, Incarnation{})
+		},
 		"a member that has resumed": func() bool {
 			s := newStartingVoter(t, 1)
 			s.restart(0)

@@ -13,7 +13,8 @@ func (mb *member) timeoutOf(q *queuedRequest) Duration {
 
 // watchSilence makes the timer of a session fire in time for the timeout of a grant.
 func (mb *member) watchSilence(q *queuedRequest) {
-	if s, timeout := q.session, mb.timeoutOf(q); timeout < s.timeout {
+	s := q.session
+	if timeout := mb.timeoutOf(q); timeout < s.timeout {
 		s.timeout = timeout
 		mb.timers.setEarlier(s, s.lastHeard.Add(timeout))
 	}

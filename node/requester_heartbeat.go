@@ -56,7 +56,7 @@ func (rq *requester) checkPeers() {
 // It follows the pace while a call may wait for a member to return, or to be suspected (R53).
 func (hb *heartbeat) interval() Duration {
 	tm := hb.table.shortestTiming()
-	if tm.ttl > tm.pace && (hb.now < hb.queriesUntil || hb.missesMembers()) {
+	if tm.ttl > tm.pace && hb.awaitsMembers() {
 		tm = &hb.pacedTiming
 	}
 	return hb.intervalFor(tm)
@@ -70,8 +70,11 @@ func (hb *heartbeat) beginQuery() {
 	hb.timers.setEarlier(&hb.peerTimer, max(hb.now, hb.lastKeepAlive.Add(hb.interval())))
 }
 
-// missesMembers reports whether a request lacks a tree quorum, or this node lacks any quorum.
-func (hb *heartbeat) missesMembers() bool { return hb.votesWanted > 0 || !hb.hasQuorum(hb.upSet()) }
+// awaitsMembers reports whether a query is recent, a request lacks a tree quorum, or this node lacks
+// any quorum.
+func (hb *heartbeat) awaitsMembers() bool {
+	return hb.now < hb.queriesUntil || hb.votesWanted > 0 || !hb.hasQuorum(hb.upSet())
+}
 
 // intervalFor returns the time between KeepAlives under one TTL. It is shorter while this node holds
 // a lock or may hold one soon, so that a partition finds the lease with most of its validity left.

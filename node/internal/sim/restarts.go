@@ -190,6 +190,7 @@ func (s *restarter) resume(p *process, cfg *node.Config) (*node.Node, *saved) {
 	if s.mishap() {
 		s.trace("%s runs AN OLDER VERSION", p.name)
 		left.skipped = true
+		cfg.CheckpointRemains = true
 		return nil, nil
 	}
 	if s.opt.Mutant != "CheckpointUsedTwice" || left.calls != nil {
