@@ -3,12 +3,14 @@
 package stack
 
 import (
+	"context"
 	"os"
 	"slices"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
@@ -220,6 +222,27 @@ func crashMajority(in *incident) func() {
 		restart()
 		undo()
 	}
+}
+
+// crashMajorityWithoutFaults crashes a majority of the healed cluster while each agent holds a lock.
+// No other hazard then excuses a loss.
+func (w *world) crashMajorityWithoutFaults() {
+	if !w.enables("crash a majority") || w.enables("small limits") {
+		return
+	}
+	w.notef("PHASE a majority crashes without other faults")
+	d := w.random("crash a majority")
+	ctx, stop := context.WithCancel(w.ctx)
+	var holders sync.WaitGroup
+	for _, a := range w.agents {
+		holders.Go(func() { holdWithClient(ctx, nil, a, "held at "+a.name, client.Options{}) })
+	}
+	time.Sleep(d.between(ttl/3, ttl))
+	in := &incident{world: w, random: d, kind: "crash a majority", lasts: d.between(ttl/60, ttl/3)}
+	in.run(fault{inject: crashMajority}, func() {})
+	time.Sleep(aftermath)
+	stop()
+	holders.Wait()
 }
 
 // stopWith stops the agent cleanly. It must either drain or pass its leases to the next process.

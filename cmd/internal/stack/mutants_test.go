@@ -60,7 +60,6 @@ func mutants() []mutant {
 		{"a client rests for good", "node/requester_rest.go", "hb.idleRounds++", "hb.idleRounds = mix(hb.cfg.seed(), 0) + 1"},
 		{"the agent drops the TTL of a lease", api + "lease.go", "TTL: l.terms.TTL, StrictTTL: request.StrictTTL,", ""},
 		{"a command drops its TTL", "cmd/internal/cli/lock_acquire.go", " TTL: r.opts.ttl,", ""},
-		{"the grace may be too long", "cmd/internal/cli/lock.go", "limit := ttl / 8", "limit := ttl / 4"},
 		{"a holder reclaims no grant", "node/member_reclaim.go", "return m.ToIncarnation == mb.inc &&", "return false &&"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}

@@ -93,6 +93,7 @@ func (w *world) run() {
 	w.handOffWithoutFaults()
 	w.revokeWithoutFaults()
 	w.competeOverSlowLinks()
+	w.crashMajorityWithoutFaults()
 	w.expireWithoutFaults()
 	if longRest {
 		w.notef("PHASE the client rests")
