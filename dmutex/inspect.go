@@ -126,7 +126,7 @@ func (n *Node) inspectLock(ctx context.Context, name string) (status.Lock, error
 func addReport(m *status.Member, r *node.Report) {
 	m.Answered = true
 	m.Start = r.StartMode
-	m.StartupWait = status.Duration(r.StartupWaitLeft)
+	m.StartupWait = cmp.Or(m.StartupWait, status.Duration(r.StartupWaitLeft)) // The report is older.
 	m.IssuesTokens = r.AcceptsTokens
 	m.Vote = r.Vote.String()
 	m.Version = cmp.Or(m.Version, r.Version)

@@ -125,11 +125,18 @@ func (sh *shared) isStarting(p *peer) bool {
 }
 
 // untilQuorumStarts returns the time until so many members have ended their startup waits that a
-// quorum is up. It returns zero if a quorum is up already, or if too few members are starting.
+// quorum is up. It returns zero if a quorum is up already, or if too few members are starting. The
+// first start of a cluster needs all members.
 func (sh *shared) untilQuorumStarts() Duration {
 	ready := sh.upSet()
 	var wait Duration
-	for !sh.hasQuorum(ready) {
+	suffices := func() bool {
+		if sh.latest().Committed() {
+			return sh.hasQuorum(ready)
+		}
+		return ready.Len() == len(sh.peers)
+	}
+	for !suffices() {
 		var next *peer
 		for i := range sh.peers {
 			p := &sh.peers[i]

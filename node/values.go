@@ -159,6 +159,8 @@ func (h valueHost) IsLearner() bool {
 
 func (h valueHost) AllVotersUp() bool { return h.n.latest().members.Minus(h.n.upSet()).Empty() }
 
+func (h valueHost) QuorumUp() bool { return h.n.hasQuorum(h.n.upSet()) }
+
 func (h valueHost) Send(to string, m *value.Message) {
 	t := MsgValue
 	if m.Kind.IsReply() {

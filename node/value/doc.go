@@ -79,7 +79,7 @@
 //	    - A scan takes the newest record of each key among the replies.
 //	    - The result includes every write that was finished before the scan began.
 //	    - The result can include a write that is never finished.
-//	    - A scan fails unless it is complete within T.
+//	    - A scan fails unless it is complete within T. It fails after P if no majority is up.
 //	V9  Transfer
 //	    - A voter of a new version scans all records, and counts only replies that name that version.
 //	    - The voter helps to choose the next version only after those records are in its log.

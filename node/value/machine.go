@@ -25,6 +25,8 @@ type Host interface {
 	IsLearner() bool
 	// AllVotersUp reports whether every voter of the latest configuration answers in time.
 	AllVotersUp() bool
+	// QuorumUp reports whether a majority of the voters answer in time.
+	QuorumUp() bool
 	// Send queues a message for the named node, which may be this node. Losing it is safe.
 	Send(to string, m *Message)
 

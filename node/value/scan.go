@@ -45,26 +45,37 @@ func (m *Machine) handleScanReply(e envelope) {
 // advanceScan reports the result of a scan if there is one, and returns true in that case.
 // Otherwise it repeats the request when that is due.
 func (m *Machine) advanceScan(s *scan) bool {
-	var result *Result
-	overdue := m.elapsed(s.began, m.cfg.TTL)
-	timeout := NoQuorum
-	switch replies := m.majority(&s.round, m.host.Configurations()); {
-	case replies == nil:
-		result = m.refusal(&s.round)
-	case !overdue:
-		result = m.scanResult(s.request.Key.Space, replies)
-	case m.scanResult(s.request.Key.Space, replies) == nil:
-		timeout = m.clockFailure()
-	}
-	if result == nil && overdue { // V8: older replies may be from before a purge.
-		result = &Result{Failure: timeout}
-	}
+	result := m.scanOutcome(s)
 	if result == nil {
 		m.repeat(&s.round)
 		return false
 	}
 	m.host.Report(0, s.request.Round, result)
 	return true
+}
+
+// scanOutcome returns the result of a scan, or nil if it has none yet. A scan waits longer than the
+// pace only for the replies of a majority that is up, which may be distant.
+func (m *Machine) scanOutcome(s *scan) *Result {
+	late := m.elapsed(s.began, m.cfg.Pace)
+	overdue := m.elapsed(s.began, m.cfg.TTL)
+	replies := m.majority(&s.round, m.host.Configurations())
+	if replies == nil {
+		hopeless := late && !m.host.QuorumUp()
+		givesUp := overdue || hopeless
+		if refusal := m.refusal(&s.round); refusal != nil || !givesUp {
+			return refusal
+		}
+		return &Result{Failure: NoQuorum}
+	}
+	result := m.scanResult(s.request.Key.Space, replies)
+	switch {
+	case result == nil && late:
+		return &Result{Failure: m.clockFailure()}
+	case overdue: // V8: older replies may be from before a purge.
+		return &Result{Failure: NoQuorum}
+	}
+	return result
 }
 
 // scanResult returns the live records of one space among the replies of a majority. It returns nil

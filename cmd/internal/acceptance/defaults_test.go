@@ -71,8 +71,8 @@ func (c *cluster) expectTimeLeft(ends time.Time, pattern string, args ...string)
 	}
 	shown, _ := time.ParseDuration(match[1])
 	left := ends.Sub(p.ended)
-	// Before the first start, the time is that of a member's last keep-alive, and it is rounded up.
-	const slack = dmutex.DefaultLeaseTTL/4 + time.Second
+	// The time is rounded up, and the command takes time to print it.
+	const slack = 3 * time.Second
 	expect(c.t, left-time.Second < shown && shown < left+slack, "%v shows %q when %.1f s are left", p, match[0], left.Seconds())
 }
 

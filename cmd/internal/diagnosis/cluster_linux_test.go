@@ -32,7 +32,7 @@ const (
 	// delay is the one-way delay of all links.
 	delay = 5 * time.Millisecond
 	// ttl is the lease TTL of the members.
-	ttl = 3 * time.Second
+	ttl = dmutex.DefaultLeaseTTL
 	// startupWait is the startup wait of a member.
 	startupWait = ttl * 11 / 10
 	// edge is the name of the client node.
