@@ -1,7 +1,7 @@
 package node
 
-// The startup wait outlasts the grants of a member's predecessor, so the crashes of a majority would
-// end every lease. A holder can therefore reclaim such a grant from the new process (R13).
+// The startup wait outlasts the grants of a member's predecessor, so the crashes of a majority
+// would end every lease. A holder can therefore reclaim such a grant from the new process (R13).
 //
 // That is safe because the predecessor had stopped when the holder still counted its grant. No
 // conflicting grant of this member was valid then, and none can become valid again. The argument
@@ -35,8 +35,9 @@ func (mb *member) noteReclaimedVote(s *session, m *Message) {
 	}
 }
 
-// votesInStartupWait reports whether a starting member repeats a reclaimed vote in a reply. Only the
-// session that has reclaimed the vote gets it, so a false claim misleads no other node.
+// votesInStartupWait reports whether a starting member repeats a reclaimed vote in a reply. Only
+// the session that has reclaimed the vote receives it, so a false claim cannot mislead another
+// node.
 func (mb *member) votesInStartupWait(s *session) bool {
 	return mb.allowsReclaims && s.reclaimedVote && mb.majorityRequests > 0
 }

@@ -337,8 +337,9 @@ func (mb *member) endSession(s *session, end EndReason) {
 	mb.setVoteRequest(s, false)
 }
 
-// endRequests ends requests of one session, which must be sorted by name. Several of them may be for
-// one lock. All end before any waiter is granted or notified, so that nothing is sent about them.
+// endRequests ends requests of one session, which must be sorted by name. Several of them may be
+// for one lock. All end before any waiter is granted or notified, so that nothing is sent about
+// them.
 func (mb *member) endRequests(requests []*queuedRequest, end EndReason) {
 	var names []string
 	for _, q := range requests {

@@ -358,7 +358,8 @@ func TestR14_LateKeepAliveDoesNotChangeTheVoteRequest(t *testing.T) {
 	}
 }
 
-// A vote is valid for T/3(1-d) from its own echo. Replies without that vote do not extend it.
+// A vote for the tree is valid for T/3(1-d) from its own echo. Replies without that vote do not
+// extend it.
 func TestR14_VoteCountsFromItsEcho(t *testing.T) {
 	s := newSolo(t, "x", 3, nil)
 	sent := s.now

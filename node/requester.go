@@ -73,9 +73,9 @@ type request struct {
 	blocked   quorum.Set // The members whose grant belongs to a node that may be dead.
 
 	// These fields describe the request's own TTL (R72), which never changes under one ID.
-	ttl       Duration // It is zero if the request has the members' TTL.
-	ownTiming *timing  // It is nil in that case.
-	ttlSince  Instant  // When the KeepAlives began to follow that TTL.
+	ttl       Duration // The request's own TTL, or zero if it has the members' TTL.
+	ownTiming *timing  // The durations that follow from ttl, or nil if ttl is zero.
+	ttlSince  Instant  // When the KeepAlives began to follow ttl.
 
 	yields map[string]progress // The grants that were yielded to removed members, by name (R18).
 

@@ -53,7 +53,8 @@ func (rq *requester) checkPeers() {
 }
 
 // interval returns the time between KeepAlives. It follows the shortest TTL of a request (R72).
-// It follows the pace while a call may wait for a member to return, or to be suspected (R53).
+// It follows the pace instead while a call may wait for a member to return, or to be suspected
+// (R53).
 func (hb *heartbeat) interval() Duration {
 	tm := hb.table.shortestTiming()
 	if tm.ttl > tm.pace && hb.awaitsMembers() {
@@ -70,14 +71,15 @@ func (hb *heartbeat) beginQuery() {
 	hb.timers.setEarlier(&hb.peerTimer, max(hb.now, hb.lastKeepAlive.Add(hb.interval())))
 }
 
-// awaitsMembers reports whether a query is recent, a request lacks a tree quorum, or this node lacks
-// any quorum.
+// awaitsMembers reports whether a query is recent, a request lacks a tree quorum, or this node
+// lacks any quorum.
 func (hb *heartbeat) awaitsMembers() bool {
 	return hb.now < hb.queriesUntil || hb.votesWanted > 0 || !hb.hasQuorum(hb.upSet())
 }
 
-// intervalFor returns the time between KeepAlives under one TTL. It is shorter while this node holds
-// a lock or may hold one soon, so that a partition finds the lease with most of its validity left.
+// intervalFor returns the time between KeepAlives under one TTL. It is shorter while this node
+// holds a lock or may hold one soon, so that a partition finds the lease with most of its validity
+// left.
 func (hb *heartbeat) intervalFor(tm *timing) Duration {
 	switch {
 	case hb.table.holding > 0:

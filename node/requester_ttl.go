@@ -20,7 +20,8 @@ func (sh *shared) newOwnTiming(ttl Duration) *timing {
 	return new(newTiming(min(ttl, sh.timing.ttl), sh.cfg.Drift))
 }
 
-// setTTL gives a request its own TTL, or none if ttl is zero. No member may know the request's ID.
+// setTTL gives a request its own TTL, or none if ttl is zero. The request's ID must not have been
+// sent to any member.
 func (rt *requestTable) setTTL(r *request, ttl Duration) {
 	if r.ttl != 0 {
 		i, _ := slices.BinarySearchFunc(rt.short, r, compareTTLs)

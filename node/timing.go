@@ -1,7 +1,7 @@
 package node
 
-// MaxPace is the longest TTL that sets the pace of retries and timeouts. A longer TTL only makes
-// leases more patient and KeepAlives rarer. It slows down no call.
+// MaxPace is the longest TTL that sets the pace of retries and timeouts. A longer TTL only lets
+// leases survive longer outages, and makes KeepAlives rarer. It does not slow down calls.
 const MaxPace = 3 * Second
 
 // timing holds every duration that the rules use. All are derived from a lease TTL and the drift
@@ -19,7 +19,7 @@ type timing struct {
 	sessionTimeout   Duration // The longest time that a member keeps the grants of a silent node (R10).
 	treeVoteValidity Duration // How long a reply's support for tree quorums lasts (R14).
 	treeVoteGap      Duration // A member's pause between that support and support for majorities (R14).
-	startupWait      Duration // How long a member must not grant after it starts (R13).
+	startupWait      Duration // How long a member gives no new grant after it starts (R13).
 
 	// The remaining durations affect only liveness and performance. The following ones scale with
 	// the TTL, because they depend on the durations above or on the rate of KeepAlives.
