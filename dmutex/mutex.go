@@ -80,8 +80,8 @@ func (m *Mutex) host() string { return cmp.Or(m.opts.host, m.node.cfg.Name) }
 //
 // Nodes are served in the order of their requests. The callers on one node share one request, and
 // are served in the order of their calls. While other nodes wait, a node hands the lock to at most
-// eight more of its own callers, for at most 750 ms. That time and the ones of 125 ms below are
-// proportionally shorter with a lease TTL below 3 seconds.
+// eight more of its own callers, for at most 750 ms. With a lease TTL below 3 seconds, that limit
+// and the other times of Lock and TryLock shrink in proportion.
 //
 // A node may cache a lock that it has acquired eight times in a row without contention. It then
 // keeps its grants for 125 ms after each Unlock, so that the next Lock needs no message. Another

@@ -74,9 +74,9 @@ func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWa
 // hangs or a forgotten Unlock then cannot block the lock forever. If d is not positive, there is no
 // limit.
 //
-// After the lease's context has ended, the lock stays held until Unlock is called, for one more
-// TTL of the lease at most. The holder must stop its work within that time. Work that continues is not
-// protected, except by a resource that checks the fencing token.
+// After the lease's context has ended, the lock stays held until Unlock is called, but for at most
+// one more TTL of the lease. The holder must stop its work within that time. Work that continues is
+// not protected, except by a resource that checks the fencing token.
 func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHold = d } }
 
 // WithAttempts limits how often [Node.DoOnce] starts a job in one period, on all nodes together.

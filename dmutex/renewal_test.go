@@ -112,8 +112,8 @@ func TestRenewedEventFollowsLosingIfThePartitionHeals(t *testing.T) {
 	})
 }
 
-// Votes last a third of the lease TTL. They are therefore renewed in time as long as a round trip
-// takes at most a sixth of it.
+// Votes for the tree last a third of the lease TTL. They are therefore renewed in time as long as a
+// round trip takes at most a sixth of it.
 func TestNoLosingEventOnASlowButSteadyNetwork(t *testing.T) {
 	for _, oneWay := range []time.Duration{10 * time.Millisecond, 150 * time.Millisecond, 250 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
@@ -211,8 +211,8 @@ func TestRenewalsContinueAfterFailures(t *testing.T) {
 	})
 }
 
-// A lease that depends on votes never has more than a third of the lease TTL left, so Remaining
-// must not lag behind the core.
+// A lease that depends on votes for the tree never has more than a third of the lease TTL left, so
+// Remaining must not lag behind the core.
 func TestDeadlineThatDependsOnVotesIsCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7).startWithSameTree()

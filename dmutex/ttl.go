@@ -43,8 +43,8 @@ func checkOwnTTL(ttl time.Duration) error {
 	return nil
 }
 
-// coreTTL returns the TTL that the core gets for a call. A call whose TTL is not shorter than the
-// members' shares its request with the calls that have none.
+// coreTTL returns the TTL that is passed to the core for a call. A call whose TTL is not shorter
+// than the members' shares its request with the calls that have none.
 func (l *loop) coreTTL(o *lockOptions) node.Duration {
 	if members := l.core.LeaseTTL(); members != 0 && node.Duration(o.ttl) >= members {
 		return 0

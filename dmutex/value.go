@@ -101,8 +101,8 @@ func (n *Node) Update(ctx context.Context, name string, f func(old Value) Value,
 }
 
 // PeekValue returns the value of the named lock without acquiring the lock, or the zero Value if it
-// has none. It blocks until a majority of the members has answered, or for about 3 seconds if too few
-// are up, and for one lease TTL at most. The caller owns the result.
+// has none. It blocks until a majority of the members has answered, or for about 3 seconds if too
+// few are up, and for one lease TTL at most. The caller owns the result.
 //
 // The result reflects every Update that returned nil before the call. It may also show a write that
 // has not finished and later vanishes. Use PeekValue to display a value, and [Node.Update] to act

@@ -31,7 +31,7 @@ import (
 //
 // The result is a hint. Only a [Lease] gives the right to act. A connected node learns of a new
 // holder about one round trip after that holder has acquired the lock. A holder that has crashed or
-// is partitioned is shown until its lease has expired at the members, which takes 3.3 seconds by
+// is partitioned is shown until its lease has expired at the members, which takes 16.5 seconds by
 // default. Short leases may be skipped. A slow loop does not delay other callers, and continues
 // with the latest state.
 //

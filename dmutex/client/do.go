@@ -11,8 +11,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// cleanupTime limits the release of a lock, and the record of a job's result, after the caller's
-// context has ended.
+// cleanupTime limits the time for releasing a lock, and for recording a job's result, after the
+// caller's context has ended.
 const cleanupTime = 1250 * time.Millisecond
 
 // Do acquires the named lock, calls f, and releases the lock when f returns or panics. It accepts
@@ -51,7 +51,7 @@ func (c *Client) Do(ctx context.Context, name string, f func(ctx context.Context
 // are those of [Client.Lock] and [Lease.BeginJob]. The wait for the lock ends after 7 days. If ran
 // is true, the error is that of Do, or matches [ErrNotRecorded] if f returned nil but its success
 // was not recorded. A run whose ctx has ended counts as failed, because f may have stopped early.
-// Recording that takes 1.25 seconds at most.
+// Recording that failure takes 1.25 seconds at most.
 func (c *Client) DoOnce(
 	ctx context.Context, name, period string, f func(ctx context.Context) error, opts ...Options,
 ) (ran bool, err error) {

@@ -38,8 +38,8 @@
 // cannot be interrupted. A process can be paused right after such a check. Only a fencing token
 // protects against that: see [Lease.Token].
 //
-// A lease has the members' TTL, which is 15 seconds by default. [Options.TTL] gives it a shorter one,
-// so that another program takes over sooner.
+// A lease has the members' TTL, which is 15 seconds by default. [Options.TTL] gives it a shorter
+// TTL, so that another program takes over sooner.
 //
 // # Several agents
 //

@@ -31,9 +31,9 @@ func (l *Lease) BeginJob(ctx context.Context, request status.BeginRequest) (resp
 // that the job has succeeded. Call FinishJob before [Lease.Unlock]. After an error, another caller
 // may run the job again. FinishJob blocks and fails like BeginJob.
 //
-// Members that have crashed renew a lease in their startup wait, but store nothing. If too few
-// members store the result, FinishJob therefore retries while the lease lasts, for 10 minutes at
-// most.
+// Members that have crashed renew leases during their startup wait, but cannot store a result. If
+// too few members store the result, FinishJob therefore retries while the lease lasts, for 10
+// minutes at most.
 func (l *Lease) FinishJob(ctx context.Context, failure error) error {
 	ended := time.Now()
 	for {

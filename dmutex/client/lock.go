@@ -49,8 +49,8 @@ type Options struct {
 	// produces an error that explains why the lock was not available.
 	MaxWait time.Duration
 	// TTL gives the lease a shorter TTL than the members have, like dmutex.WithTTL. The lock is then
-	// free sooner if this program or its agent dies, but the lease survives only outages of about
-	// half of that time. Zero means the members' TTL. If TTL is shorter than 200 ms or longer than the
+	// free sooner if this program or its agent dies, but the lease survives only outages of about half
+	// of the TTL. Zero means the members' TTL. If TTL is shorter than 200 ms or longer than the
 	// members', the call fails with [CodeBadRequest] without waiting for the lock.
 	TTL time.Duration
 	// Shared makes the caller a reader, which holds the lock together with other readers. A caller
@@ -120,7 +120,7 @@ type acquisition struct {
 	opts    Options
 	try     bool
 	hurried bool          // As in TryLock, an unavailable agent is retried only for tryPatience.
-	maxTTL  time.Duration // It limits the TTL of the lease, unless it is zero or opts has a TTL.
+	maxTTL  time.Duration // The upper limit of the lease's TTL, or zero. opts.TTL overrides it.
 	secret  string
 	start   time.Time // MaxWait counts from this time.
 

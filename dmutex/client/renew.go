@@ -19,8 +19,8 @@ const (
 	firstWatchDelay = 25 * time.Millisecond
 	// minRenewInterval limits the rate of renewals, however quickly the agent responds.
 	minRenewInterval = 5 * time.Millisecond
-	// maxPace is the longest TTL that sets the pace of renewals, as in package proxy. The deadline
-	// that the caller knows then lags so little that the caller is as patient as its lease.
+	// maxPace is the longest TTL that sets the pace of renewals, as in package proxy. Frequent
+	// renewals keep the caller's deadline close to the agent's, so both survive the same outages.
 	maxPace = 3 * time.Second
 )
 
@@ -97,7 +97,8 @@ func (l *Lease) keepRenewing(ctx context.Context) {
 }
 
 // renewInterval returns how long the agent should wait before it answers a renewal. When the
-// deadline is close, the caller must learn of its extension at once, so the client renews more often.
+// deadline is close, the caller must learn of its extension at once, so the client renews more
+// often.
 func (l *Lease) renewInterval() time.Duration {
 	if l.untilDeadline() < l.ttl/2 {
 		return l.pace() / 64

@@ -19,7 +19,7 @@ import (
 const startTime = dmutex.MaxLeaseTTL * 2
 
 // Options describes a [Cluster]. The zero value selects three members with
-// [dmutex.DefaultConfig] with a lease TTL of 1 second.
+// [dmutex.DefaultConfig] and a lease TTL of 1 second.
 type Options struct {
 	// Nodes is the number of members, or zero for three. They are named n01, n02 and so on.
 	Nodes int

@@ -10,9 +10,10 @@ import (
 // SkipStartupWait lets a standalone node start at once if none of its leases can still be valid.
 // Call it before the node starts, with the node's state directory and name. It waits for the disk.
 //
-// The caller must know that no process has been given the deadline of a lease during the last idle
-// time. Otherwise a lock can have two holders. The startup wait is skipped only if idle is at least
-// as long. SkipStartupWait does not change a directory that is empty, a copy, or that of a cluster.
+// The argument idle is the time since any process last received the deadline of a lease. If it is
+// too high, a lock can have two holders. The startup wait is skipped only if idle is at least as
+// long as that wait. SkipStartupWait does not change a directory that is empty, is a copy, or
+// belongs to a cluster.
 func SkipStartupWait(dir, name string, idle time.Duration) error {
 	disk := statedir.NewOS(dir)
 	if state, err := statedir.Peek(disk, name); state == nil || state.StartupWait == 0 {

@@ -162,7 +162,7 @@ type Member struct {
 	// Started is when the member's process started, by its own wall clock. A clean restart does not
 	// change it. It is zero if the member has never answered.
 	Started time.Time `json:"started,omitzero"`
-	// StartupWait is the rest of the time for which the member grants nothing after its start.
+	// StartupWait is the remaining time of the member's startup wait.
 	StartupWait Duration `json:"startup_wait_ms,omitempty"`
 
 	// The following fields are only set while the member answers.

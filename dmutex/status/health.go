@@ -205,7 +205,7 @@ type tally struct {
 	mismatch []string
 	left     []string
 
-	waits []Duration // the rest of the startup wait of each member in starting
+	waits []Duration // the remaining startup wait of each member in starting
 
 	unreaching []string // members that cannot reach the inspecting node, whatever their state
 }
@@ -304,7 +304,7 @@ func (t *tally) recovery() (Health, string) {
 	return HealthCritical, noLockUntil + fmt.Sprintf("%d of %s are up", needed, enumerate(down, "and"))
 }
 
-// afterStartup says when a majority of the members will have ended their startup wait.
+// afterStartup describes when a majority of the members will have ended their startup wait.
 func (t *tally) afterStartup() string {
 	waits := slices.Sorted(slices.Values(t.waits))
 	left := waits[max(0, -t.spare()-1)]

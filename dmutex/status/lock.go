@@ -195,7 +195,7 @@ type Waiting struct {
 	StartupWait Duration `json:"startup_wait_ms,omitempty"`
 }
 
-// Startup describes a wait for members that are in their startup wait. The time that is left is
+// Startup describes a wait for members that are in their startup wait. The remaining time is
 // omitted if it is zero.
 func Startup(members []string, left time.Duration) string {
 	text := "waiting for the startup of " + strings.Join(members, ", ")
@@ -205,7 +205,7 @@ func Startup(members []string, left time.Duration) string {
 	return fmt.Sprintf("%s (%v left)", text, wholeSeconds(left))
 }
 
-// wholeSeconds rounds the rest of a wait up, so that the wait is over at the stated time.
+// wholeSeconds rounds the remaining time up, so that the wait is over at the stated time.
 func wholeSeconds(left time.Duration) time.Duration {
 	return (left + time.Second - 1).Truncate(time.Second)
 }

@@ -22,8 +22,8 @@
 //
 // Another node can act only after the dead node's lease has expired, which takes 16.5 seconds by
 // default. For a Locker with shorter periods, add [dmutex.WithTTL] to [Config].Options. An Elector
-// chooses a TTL that fits into its window. If its leader dies just before a tick, that tick is late.
-// It can be lost if the window is shorter than 4 seconds.
+// chooses a TTL that fits into its window. If its leader dies just before a tick, that tick is
+// late. The tick can be lost if the window is shorter than 4 seconds.
 //
 // # Schedules
 //

@@ -133,8 +133,8 @@ func (e *election) partition(name string, d time.Duration) {
 	e.heal()
 }
 
-// partitionInWrite lets a follower attempt a write, as its elector does after a pause. It partitions
-// the follower while it holds the lock.
+// partitionInWrite lets a follower attempt a write, as its elector does after a pause. It
+// partitions the follower while it holds the lock.
 func (e *election) partitionInWrite(name string) {
 	ctx, cancel := context.WithTimeout(context.Background(), DefaultTimeout)
 	defer cancel()

@@ -22,7 +22,7 @@ from ._lock import Lock, is_interrupt
 from ._session import CLEANUP_TIME
 
 MAX_JOB_WAIT = 7 * 86400.0  # The record of a job may expire in a longer wait.
-FINISH_PATIENCE = 600.0  # It exceeds the longest startup wait of a member.
+FINISH_PATIENCE = 600.0  # Longer than the longest startup wait of a member.
 
 # Clients with the same settings share what they have learned about their agents.
 _agents_for = functools.lru_cache(maxsize=64)(Agents)
