@@ -99,8 +99,8 @@ func (s *site) startTwin() {
 	s.start([]string{"h1", "h2", "h3=" + s.address(spare)}, spare)
 }
 
-// A client with a much longer lease TTL runs in the first seconds of a cluster. It uses the members'
-// TTL, and disturbs nobody.
+// A client with a much longer lease TTL runs in the first seconds of a cluster. It uses the
+// members' TTL, and does not affect other nodes.
 func TestClientWithALongTTL(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {

@@ -54,8 +54,8 @@ func TestLeaderFailsOverBesideAPatientJob(t *testing.T) {
 	})
 }
 
-// Neither "dmutex lock" nor its guard stops a command with the longest grace when two of five members
-// die, although one of the names then has no tree quorum.
+// Neither "dmutex lock" nor its guard stops a command with the longest grace when two of five
+// members die, although one of the names then has no tree quorum.
 func TestLongestGraceUnderTheMajorityRule(t *testing.T) {
 	check(t, func(t testing.TB) {
 		const leaseTTL = dmutex.DefaultLeaseTTL

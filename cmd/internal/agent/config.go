@@ -156,7 +156,7 @@ func (c *config) complete(ctx context.Context) error {
 	return errors.Join(append(errs, c.validate(skip...), c.withSources(c.checkExposed(ctx), "listen", "peers"), c.completeAPI(ctx))...)
 }
 
-// differs reports whether next has another value for a setting that this node uses.
+// differs reports whether next has a different value for a setting that this node uses.
 func (c *config) differs(next *config, setting string) bool {
 	ignored := c.node.Client && setting == "ttl"
 	return !ignored && next.parsed[setting] != c.parsed[setting]

@@ -40,8 +40,9 @@ func (c *config) prepareDev() (*activity, error) {
 	return a, err
 }
 
-// openActivity opens the record in a state directory. It also returns a time for which no caller
-// has received the deadline of a lease that may be held. The caller must call close.
+// openActivity opens the record in a state directory. It also returns a lower bound on the time
+// since a caller last received the deadline of a lease that may still be held. The caller must call
+// close.
 func openActivity(dir string, now func() time.Duration) (_ *activity, idle time.Duration, err error) {
 	entries, _ := os.ReadDir(dir) // After an error, the file cannot be opened either.
 	file, err := os.OpenFile(filepath.Join(dir, activityFile), os.O_RDWR|os.O_CREATE, 0o600)

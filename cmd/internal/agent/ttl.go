@@ -14,8 +14,8 @@ import (
 const ignoredTTLAdvice = `a client ignores the setting "ttl" and uses the members' lease TTL: ` +
 	`for a faster failover of one lock, use "dmutex lock --ttl"`
 
-// ignoresTTL reports whether this node is a client that has the setting "ttl". That is no error,
-// because members and clients can share a configuration file.
+// ignoresTTL reports whether this node is a client that has the setting "ttl". That is not an
+// error, because members and clients can share a configuration file.
 func (c *config) ignoresTTL() bool { return c.node.Client && c.sources["ttl"] != "" }
 
 // warnOfIgnoredTTL waits until a client has learned the members' TTL, or until ctx ends. It logs a

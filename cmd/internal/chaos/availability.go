@@ -59,7 +59,7 @@ func newConnectivity(nodes []string, ttl, settle, now time.Duration) *connectivi
 }
 
 // up records that a node is running. If fresh is set, the node has just started, and counts as
-// healthy only after the startup wait in which it grants nothing.
+// healthy only after the startup wait in which it grants no new lock.
 func (c *connectivity) up(node string, fresh bool, now time.Duration) {
 	from := now
 	if fresh {

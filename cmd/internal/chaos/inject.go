@@ -237,7 +237,7 @@ func (i *injector) pause(ctx context.Context, f *injection) error {
 }
 
 // markUp records that a node is running again. fresh is true if the node has just started and
-// grants nothing yet.
+// grants no new lock yet.
 func (i *injector) markUp(node string, fresh bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()

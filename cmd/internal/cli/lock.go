@@ -197,9 +197,10 @@ func (o *lockOptions) checkTimes(flags *pflag.FlagSet) error {
 	return o.checkGrace(o.ttl)
 }
 
-// checkGrace validates --grace for the TTL of the lease. SIGTERM is due two grace periods before the
-// deadline, so the deadline of a lease that is being renewed must stay further away than that. For
-// a remote caller on links with round trips of an eighth of the TTL, it comes within a third.
+// checkGrace validates --grace for the TTL of the lease. SIGTERM is due two grace periods before
+// the deadline, so the deadline of a lease that is being renewed must stay further away than that.
+// For a remote caller with round trips of an eighth of the TTL, the deadline can be as close as a
+// third of the TTL.
 func (o *lockOptions) checkGrace(ttl time.Duration) error {
 	if limit := ttl / 8; o.grace > limit {
 		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", o.grace, ttl, limit)

@@ -13,7 +13,8 @@ import (
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
-// cleanupTime limits the record of a job's result, and then the release, after an interrupt.
+// cleanupTime limits each call after an interrupt: recording a job's result, and releasing the
+// locks.
 const cleanupTime = 1250 * time.Millisecond
 
 // lockRun is one invocation of "dmutex lock".

@@ -50,7 +50,7 @@ type supervisor struct {
 // Run changes the signal handling of this process, makes it a subreaper, and reaps all of its
 // children. The process must have no children except those of [Prepare] and [Check], and calls
 // must not overlap. Run stops the delivery of cfg.Signals. On Linux, it locks the memory of this
-// process if it may.
+// process if it has the privilege.
 //
 // An error explains why the command was not run, or why it was killed although its lease was
 // healthy.

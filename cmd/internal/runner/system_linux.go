@@ -28,8 +28,8 @@ func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(na
 // would otherwise evict this program's code, and each page fault would wait behind the command's
 // reads until the lease is lost.
 //
-// The lock begins after a delay, so that short commands do not pay for it. It needs the capability
-// IPC_LOCK or an unlimited RLIMIT_MEMLOCK, and the process continues without it otherwise.
+// The pages are locked after a delay, so that short commands avoid the cost. Locking needs the
+// capability IPC_LOCK or an unlimited RLIMIT_MEMLOCK. If it fails, the process continues.
 func lockMemory() {
 	time.AfterFunc(200*time.Millisecond, func() { _ = unix.Mlockall(unix.MCL_CURRENT | unix.MCL_ONFAULT) })
 }

@@ -224,8 +224,8 @@ func crashMajority(in *incident) func() {
 	}
 }
 
-// crashMajorityWithoutFaults crashes a majority of the healed cluster while each agent holds a lock.
-// No other hazard then excuses a loss.
+// crashMajorityWithoutFaults crashes a majority of the healed cluster while each agent holds a
+// lock. No other hazard then excuses a loss.
 func (w *world) crashMajorityWithoutFaults() {
 	if !w.enables("crash a majority") || w.enables("small limits") {
 		return

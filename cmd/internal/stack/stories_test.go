@@ -24,7 +24,7 @@ import (
 // defaultGraceShare is the default of --grace as a fraction of the lease's TTL.
 const defaultGraceShare = 1.0 / 12
 
-// runWithTTL runs a story in a healthy cluster of so many members, and with a client node.
+// runWithTTL runs a story in a healthy cluster with the given number of members and a client node.
 func runWithTTL(t *testing.T, members int, leaseTTL, roundTrip time.Duration, story func(*world)) {
 	t.Helper()
 	tr := &trace{features: []string{"client node"}}
@@ -134,8 +134,8 @@ func TestLongestGraceStopsNoCommand(t *testing.T) {
 	}
 }
 
-// runCommands runs commands with the longest grace at a member and at a client, from local and remote
-// callers. It returns the number of leases that need the majority rule in the end.
+// runCommands runs commands with the longest grace at a member and at a client, from local and
+// remote callers. It returns the number of leases that need the majority rule in the end.
 func (w *world) runCommands(own, lasts time.Duration) int32 {
 	var commands []func() func()
 	var byMajority atomic.Int32
@@ -335,7 +335,8 @@ func TestTTLAtAClientThatHasYetToLearnIt(t *testing.T) {
 	})
 }
 
-// checkValidity checks that a lease over plain HTTP has the shorter of its own TTL and the members'.
+// checkValidity checks that a lease over plain HTTP has the shorter of its own TTL and the
+// members'.
 func (a *agent) checkValidity(own time.Duration) {
 	p := plainClient{process: a.machine.Start(), addr: a.addr()}
 	defer p.process.Kill()

@@ -31,7 +31,7 @@ const (
 	exitLost  = 70
 )
 
-// ownTTL returns zero, or a TTL that suffices for calls that take so many round trips.
+// ownTTL returns zero, or a TTL that suffices for calls that take the given number of round trips.
 func (w *world) ownTTL(d random, trips time.Duration) time.Duration {
 	shortest := max(dmutex.MinLeaseTTL, 10*trips*w.roundTrip)
 	longest := ttl - time.Millisecond
@@ -182,7 +182,8 @@ func (w *world) runLock(ctx context.Context, machine string, args ...string) (ex
 	return exit, string(text)
 }
 
-// askForGraceShare returns the longest --grace that "dmutex lock" permits, as a fraction of the TTL.
+// askForGraceShare returns the longest --grace that "dmutex lock" permits, as a fraction of the
+// TTL.
 func (w *world) askForGraceShare() float64 {
 	_, output := w.agents[0].command("lock", "x", "--ttl", "1m", "--grace", "1m")
 	_, text, _ := strings.Cut(output, "choose at most ")
@@ -193,9 +194,9 @@ func (w *world) askForGraceShare() float64 {
 	return longest.Minutes()
 }
 
-// supervise follows a lease as "dmutex lock" does, and checks that no command would be stopped while
-// mustSurvive is true. The grace is the given fraction of the TTL. It reports whether the command
-// would have started.
+// supervise follows a lease as "dmutex lock" does, and checks that no command would be stopped
+// while mustSurvive is true. The grace is the given fraction of the TTL. It reports whether the
+// command would have started.
 func (c *caller) supervise(h *holding, lease *client.Lease, share float64, mustSurvive func() bool) (started bool) {
 	grace := time.Duration(share * float64(lease.TTL()))
 	spare := func() time.Duration { return lease.Remaining() - 2*grace }
@@ -227,8 +228,8 @@ func (c *caller) supervise(h *holding, lease *client.Lease, share float64, mustS
 	return true
 }
 
-// expireWithoutFaults cuts the power of an agent's machine in the healed cluster. Each lock that the
-// agent holds must be free by the TTL of its own lease.
+// expireWithoutFaults cuts the power of an agent's machine in the healed cluster. Each lock that
+// the agent holds must be free by the TTL of its own lease.
 func (w *world) expireWithoutFaults() {
 	if !w.enables(ownTTLs) || w.enables("small limits") {
 		return
@@ -262,9 +263,9 @@ func (w *world) expireWithoutFaults() {
 	time.Sleep(aftermath)
 }
 
-// succeed acquires a lock whose holder has the TTL held, and whose agent will lose power. The members
-// must wait for that TTL on the slowest clock. Meanwhile, the successor's next KeepAlive and its
-// reply timeout show which member is down.
+// succeed acquires a lock whose holder has the TTL in the argument held, and whose agent will lose
+// power. The members must wait for that TTL on the slowest clock. Meanwhile, the successor's next
+// KeepAlive and its reply timeout show which member is down.
 func (a *agent) succeed(name string, held, own time.Duration, cutAt *atomic.Pointer[time.Time]) {
 	c := a.newLocalCaller("successor")
 	defer c.client.Close()
