@@ -191,7 +191,7 @@ func (o *lockOptions) checkTimes(flags *pflag.FlagSet) error {
 	case o.ttl < dmutex.MinLeaseTTL:
 		return usageErrorf("--ttl %v is too short: choose at least %v", o.ttl, dmutex.MinLeaseTTL)
 	case o.ttl > dmutex.MaxLeaseTTL:
-		return usageErrorf("--ttl %v is too long: choose at most the members' setting ttl, which cannot exceed %v", o.ttl, dmutex.MaxLeaseTTL)
+		return usageErrorf("--ttl %v is too long: choose at most the members' setting ttl, which is %v by default", o.ttl, dmutex.DefaultLeaseTTL)
 	}
 	o.ttl = o.ttl.Truncate(time.Millisecond) // The API has no finer unit.
 	return o.checkGrace(o.ttl)
