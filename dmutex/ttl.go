@@ -60,7 +60,7 @@ func (l *loop) refuseLongTTL(c *call) bool {
 		return false
 	}
 	c.result <- result{refusal: fmt.Errorf("%w: a lease TTL of %v is longer than the members' %v: "+
-		"choose at most that, or raise Config.LeaseTTL (an agent's setting ttl) on all members",
+		"choose at most that, or raise the setting ttl (in Go, Config.LeaseTTL) on all members",
 		ErrInvalidUse, o.ttl, members)}
 	return true
 }

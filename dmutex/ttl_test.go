@@ -96,7 +96,7 @@ func TestTTLOutOfRangeIsRefusedWithoutWaiting(t *testing.T) {
 			ttl  time.Duration
 			want string
 		}{
-			{DefaultLeaseTTL + 1, "longer than the members' 15s: choose at most that, or raise Config.LeaseTTL"},
+			{DefaultLeaseTTL + 1, "longer than the members' 15s: choose at most that, or raise the setting ttl"},
 			{time.Hour, "longer than the members' 15s"},
 			{MinLeaseTTL - 1, "choose at least 200ms"},
 			{-time.Second, "choose at least 200ms"},
