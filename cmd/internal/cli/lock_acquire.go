@@ -265,7 +265,7 @@ func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 	r.warnOfLimit(w)
 	r.warnOfLongWait(w)
 	r.warnOfNesting(ctx, w)
-	missing := w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0
+	missing := w.Holder == "" && len(w.Missing) > 0 && w.StartupWait == 0
 	stillMissing := missing && r.wereMissing
 	longStartup := silentWait+time.Duration(w.StartupWait) >= silentOutage
 	if console.IsTerminal(r.files.err) || stillMissing || longStartup {

@@ -15,6 +15,7 @@ import (
 func TestOnlyLastingOutagesAreReportedWithoutATerminal(t *testing.T) {
 	missing := status.Waiting{Lock: "a", Missing: []string{"n1", "n2"}}
 	starting := status.Waiting{Lock: "a", Starting: []string{"n1", "n2"}}
+	tooFew := status.Waiting{Lock: "a", Missing: missing.Missing, Starting: []string{"n3"}}
 	for name, test := range map[string]struct {
 		polls []status.Waiting
 		want  string
@@ -23,6 +24,7 @@ func TestOnlyLastingOutagesAreReportedWithoutATerminal(t *testing.T) {
 		"after the startup": {[]status.Waiting{starting, missing}, ""},
 		"interrupted":       {[]status.Waiting{missing, starting, missing}, ""},
 		"lasting":           {[]status.Waiting{missing, missing, missing}, "dmutex: waiting for a: no answer from n1, n2\n"},
+		"too few start":     {[]status.Waiting{tooFew, tooFew}, "dmutex: waiting for a: " + tooFew.String() + "\n"},
 	} {
 		var mail strings.Builder
 		r := &lockRun{
