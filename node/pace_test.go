@@ -83,3 +83,20 @@ func TestWaiterLearnsTheRestOfTheStartupWait(t *testing.T) {
 		t.Errorf("the call would wait for %d ns, want %d", got, want)
 	}
 }
+
+// A queued waiter expects no reply, so only a KeepAlive reveals that one of its members has died.
+func TestLongTTLDelaysNoHandoffAfterTheDeathOfAMember(t *testing.T) {
+	for _, victim := range []string{"b", "c"} {
+		for phase := range Duration(4) {
+			c := startedCluster(t, 3, longTTL)
+			c.run(2 * longTTL)
+			held := c.holdWith("x", "L", CallOptions{LongHold: true})
+			next := c.lock("a", "L")
+			c.run(longTTL + phase*longTTL/32)
+			c.crash(victim)
+			c.unlock("x", held)
+			c.run(MaxPace/8 + MaxPace/24 + 6*c.delay)
+			c.mustAcquire("a", next)
+		}
+	}
+}

@@ -40,6 +40,7 @@ func (rq *requester) workWaiting(r *request) {
 			rq.hold(r, d)
 			return
 		}
+		rq.heartbeat.awaitRemainingGrants(r)
 	}
 	rq.callers.notifyWaiters(r)
 	rq.scheduleWaiter(r)

@@ -71,6 +71,15 @@ func (hb *heartbeat) beginQuery() {
 	hb.timers.setEarlier(&hb.peerTimer, max(hb.now, hb.lastKeepAlive.Add(hb.interval())))
 }
 
+// awaitRemainingGrants makes KeepAlives follow the pace while a contended request has some of its
+// grants (R53). A member that has queued the request owes no reply, so only a KeepAlive reveals its
+// death.
+func (hb *heartbeat) awaitRemainingGrants(r *request) {
+	if hb.timing.ttl > hb.timing.pace && r.contended() && !hb.validity.validGrants(r, hb.now).Empty() {
+		hb.beginQuery()
+	}
+}
+
 // awaitsMembers reports whether a query is recent, a request lacks a tree quorum, or this node
 // lacks any quorum.
 func (hb *heartbeat) awaitsMembers() bool {
