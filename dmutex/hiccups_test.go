@@ -48,6 +48,14 @@ func hiccups(w *world, holder *Node, others []string) map[string]func() {
 		"the holder is paused":      func() { <-pause(holder, survivedOutage) },
 		"the others crash":          func() { crash(time.Second) },
 		"the others reboot":         func() { crash(survivedOutage) },
+		"the others crash, and then restart": func() {
+			crash(time.Second)
+			time.Sleep(time.Second)
+			for _, name := range others {
+				_ = w.hosts.Node(name).Close(w.t.Context()) // An error shows as a lost lease.
+				w.start(name, func(c *Config) { c.LeaseTTL = DefaultLeaseTTL })
+			}
+		},
 		"the others keep crashing": func() {
 			for range 10 {
 				crash(time.Second)

@@ -31,6 +31,12 @@ func (s *solo) reclaim(version uint64, to Incarnation) bool {
 	return receivers(out, MsgGrant) == "x"
 }
 
+// reclaimWithVote reclaims a grant under the first version, together with a vote for the majority.
+func (s *solo) reclaimWithVote() {
+	s.tb.Helper()
+	s.ask("x", Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Holding: true, Reclaims: 1, ReclaimsVote: true})
+}
+
 func TestR13_LeasesSurviveTheCrashesOfAMajority(t *testing.T) {
 	kinds := map[string]CallOptions{"mutex": {}, "reader": {Shared: true}, "slot": {Limit: 3}, "short": {TTL: oneT * 3 / 4}}
 	for kind, opt := range kinds {
@@ -59,6 +65,16 @@ func TestR13_LeasesSurviveTheCrashesOfAMajority(t *testing.T) {
 	}
 }
 
+func TestR13_ReclaimsContinueAfterACleanRestart(t *testing.T) {
+	s := newStartingVoter(t, 1)
+	s.reclaimWithVote()
+	s.restart(0)
+	s.ask("x", Message{Type: MsgKeepAlive, NeedMajority: true})
+	if m := s.one(s.all, "x", MsgKeepAliveAck); !m.Starting || !m.Renews || m.Vote != VoteMajority {
+		t.Errorf("got %+v, want a renewal and a vote during the startup wait", m)
+	}
+}
+
 func TestR13_MemberServesOnlyReclaimsThatAreSafe(t *testing.T) {
 	for what, refuses := range map[string]func() bool{
 		"a holder without a grant":          func() bool { return !newStartingVoter(t, 1).reclaim(0, Incarnation{}) },
@@ -78,11 +94,6 @@ func TestR13_MemberServesOnlyReclaimsThatAreSafe(t *testing.T) {
 			})
 			return !s.reclaim(1, Incarnation{})
 		},
-		"a member that has resumed": func() bool {
-			s := newStartingVoter(t, 1)
-			s.restart(0)
-			return !s.reclaim(1, Incarnation{})
-		},
 	} {
 		if !refuses() {
 			t.Errorf("the member grants in the case of %s", what)
@@ -92,7 +103,7 @@ func TestR13_MemberServesOnlyReclaimsThatAreSafe(t *testing.T) {
 
 func TestR13_OnlyTheNodeThatHasReclaimedAVoteGetsIt(t *testing.T) {
 	s := newStartingVoter(t, 1)
-	s.ask("x", Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Holding: true, Reclaims: 1, ReclaimsVote: true})
+	s.reclaimWithVote()
 	vote := func(name string, needsMajority bool) Vote {
 		s.ask(name, Message{Type: MsgKeepAlive, NeedMajority: needsMajority})
 		return s.one(s.all, name, MsgKeepAliveAck).Vote
