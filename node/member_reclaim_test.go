@@ -114,6 +114,26 @@ func TestR13_OnlyTheNodeThatHasReclaimedAVoteGetsIt(t *testing.T) {
 	}
 }
 
+// A member that has omitted grants cannot know whether a reclaim conflicts with one of them.
+func TestR13_StoryOfAReclaimBesideOmittedGrants(t *testing.T) {
+	grants := func(bug string) bool {
+		c := emptyClusterWith(t, 3, func(cfg *Config) {
+			cfg.Limits.SavedGrants = 1
+			mutant.Enable(cfg, bug)
+		})
+		c.run(2 * oneT)
+		c.holdMany("b", 2)
+		a := c.resume("a")
+		return a.starting && a.acceptsInStartupWait(a.byName["b"][0], &Message{ToIncarnation: a.inc, Reclaims: a.named})
+	}
+	if grants("") {
+		t.Error("the member accepts the reclaim")
+	}
+	if mutant.Instrumented() && !grants("ReclaimedBesideOmittedGrants") {
+		t.Error("the story does not catch the mutant")
+	}
+}
+
 func TestR13_StoryOfAReclaimUnderAVersionThatWasOnlyWritten(t *testing.T) {
 	grants := func(bug string) bool { return newMutatedStartingVoter(t, 2, bug).reclaim(1, Incarnation{}) }
 	if grants("") {

@@ -355,7 +355,8 @@ func routeFaultRows() []row {
 			lease := o.acquire(status.AcquireRequest{TTLMS: longWaitMS})
 			o.isolate("agent")
 			o.abandon("PUT value", status.WriteRequest{Data: []byte{}}, under(lease, 1)...)
-			o.poll(409, "POST begin", begin(1), under(lease, 2)...)
+			o.poll(503, "POST begin", begin(1), under(lease, 2)...) // Its time limit ends before the lease.
+			o.poll(409, "POST begin", begin(1), under(lease, 3)...)
 			o.poll(409, "POST watch", status.WatchRequest{Secret: lease.Secret, WaitMS: longWaitMS})
 			o.poll(503, "POST acquire", status.AcquireRequest{WaitMS: 100})
 			o.poll(503, "POST acquire", status.AcquireRequest{})

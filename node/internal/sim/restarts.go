@@ -22,9 +22,10 @@ type RestartOptions struct {
 
 // saved is what a clean stop has left on a machine.
 type saved struct {
-	checkpoint []byte
-	calls      []*call
-	skipped    bool // A process has run since without using the checkpoint.
+	checkpoint  []byte
+	calls       []*call
+	participant *participant // The incarnation that has stopped.
+	skipped     bool         // A process has run since without using the checkpoint.
 }
 
 // restarter simulates clean restarts: it stops nodes, stores their checkpoints and resumes them.
@@ -120,7 +121,7 @@ func (s *restarter) suspend(p *process) {
 	if err != nil {
 		s.fail("%s cannot write its checkpoint: %v", p.name, err)
 	}
-	left := &saved{checkpoint: text}
+	left := &saved{participant: p.participant, checkpoint: text}
 	deadlines := checkpoint.Deadlines()
 	for i := range p.slots {
 		if c := p.slots[i].call; c != nil {
