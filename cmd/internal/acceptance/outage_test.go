@@ -21,7 +21,7 @@ import (
 // All links go down briefly, as when a switch restarts, and every holder keeps its lock. Commands
 // tolerate a shorter outage than plain leases, because a command is stopped two grace periods
 // before its deadline. A command survives 5T/8 in the worst case, so the outage of 3T/5 has
-// a margin of only T/40. docs/LIMITS.md promises T/2.
+// a margin of only T/40.
 func TestOutageTakesNoLock(t *testing.T) {
 	needsHosts(t)
 	t.Parallel()
