@@ -42,7 +42,7 @@ const (
 	// EventLosing warns that a lease has not been renewed for a quarter of its TTL, or is
 	// otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and
 	// Missing. A lease can be lost without this warning, for example while the process is paused.
-	// On a node with more than 256 leases, the warning can be up to 750 ms late.
+	// On a node with more than 256 leases, the warning can be 750 ms late by default.
 	EventLosing EventKind = "losing"
 	// EventRenewed reports that a lease was renewed after EventLosing. It sets RequestID, LeaseID
 	// and Remaining.

@@ -127,7 +127,7 @@ func TestJobRunsEachDayAroundAChangeOfTheClock(t *testing.T) {
 		}
 		for _, change := range c.changes {
 			t.Run(c.period+" "+c.zone+" "+change, func(t *testing.T) {
-				atSiteWithTTL(t, MaxLeaseTTL, "", func(t *testing.T, s *site) {
+				atSite(t, "", func(t *testing.T, s *site) {
 					tick, _ := time.ParseInLocation("2006-01-02 15:04", change+" "+c.at, zone)
 					clock, _ := time.Parse("15:04", c.at)
 					time.Sleep(time.Until(tick.Add(-26 * time.Hour)))
@@ -136,6 +136,9 @@ func TestJobRunsEachDayAroundAChangeOfTheClock(t *testing.T) {
 						at := time.Date(tick.Year(), tick.Month(), tick.Day()+days, clock.Hour(), clock.Minute(), 0, 0, zone)
 						// The second caller is an hour late, which is the same reading if that hour is repeated.
 						for i, late := range []time.Duration{0, time.Hour, 15 * time.Hour} {
+							s.do("stop abc") // A stopped node makes virtual time cheap.
+							time.Sleep(time.Until(at.Add(late - time.Minute)))
+							s.do("run abc abc")
 							time.Sleep(time.Until(at.Add(late)))
 							if ran, err := s.at("abc"[i:i+1]).DoOnce(t.Context(), "job", c.period+" "+c.zone, succeed); ran != (i == 0) || err != nil {
 								t.Errorf("at %v, ran is %t and the error is %v", time.Now().In(zone), ran, err)

@@ -48,7 +48,7 @@ func (l *loop) scheduleCheck(lease *leaseState) {
 		return
 	}
 	skipped := min(len(l.leases)/leaseBatch, 3)
-	next := l.alarms.check.Add(node.Duration(l.node.ttl.pace()/16) * node.Duration(skipped))
+	next := l.alarms.check.Add(node.Duration(l.node.ttl.checkInterval()) * node.Duration(skipped))
 	if warnAt := lease.renewal.warnAt(lease.ttl()); warnAt > l.now {
 		next = min(next, warnAt)
 	}

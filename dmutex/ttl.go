@@ -29,6 +29,10 @@ func (t *membersTTL) get() time.Duration { return time.Duration(t.nanos.Load()) 
 // pace returns the time from which retries and timeouts are derived.
 func (t *membersTTL) pace() time.Duration { return proxy.Pace(t.get()) }
 
+// checkInterval returns the time between the loop's periodic checks. No call waits for a check, so
+// the interval grows with a TTL above the default.
+func (t *membersTTL) checkInterval() time.Duration { return max(t.pace()/16, t.get()/80) }
+
 // ttl returns the TTL of the lease.
 func (l *leaseState) ttl() time.Duration {
 	members := l.node.ttl.get()
@@ -77,7 +81,7 @@ func (l *loop) followTTL() {
 	if tcp := l.node.net.tcp; tcp != nil {
 		tcp.SetLimits(connectionLimits(ttl.get()))
 	}
-	l.checkBy(l.after(ttl.pace() / 16))
+	l.checkBy(l.after(ttl.checkInterval()))
 	for _, id := range slices.Sorted(maps.Keys(l.calls)) {
 		if l.refuseLongTTL(l.calls[id]) {
 			delete(l.calls, id)
