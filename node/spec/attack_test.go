@@ -43,6 +43,17 @@ var lockAttacks = []attack{
 		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
 		c.acquire(y, 1, 2)
 	}},
+	{"R10: a reply belongs to the current session", 3, twoHolders, func(c *cluster) {
+		loseSession(c)
+		reply := Reply{c.link(1, x), 0, c.now, VoteTree, 0}
+		c.Answer(reply)
+		c.evidence[x][1] = Support{c.evidence[x][1].Grant, reply, reply}
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+	}},
+	{"R19, R34: a lease begins only with a quorum", 3, twoHolders, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.begin(y, c.leaseOn(y, 0, 0))
+	}},
 	{"R11: a later session does not renew a grant", 3, twoHolders, func(c *cluster) {
 		loseSession(c)
 		c.answer(x, VoteTree, 1)

@@ -49,6 +49,12 @@ func TestSpecificationAgreesWithGo(t *testing.T) {
 		if seed%3 == 1 { // These runs also start with a second version.
 			return append(slices.Clone(opening), newStep("Choose", choice))
 		}
+		if seed%6 == 2 { // In these runs, a member has changed to a vote for the majority.
+			reply := spec.Reply{Echo: 4, Vote: spec.VoteMajority}
+			voted := spec.Lease{Deadline: 6, Evidence: map[spec.Member]spec.Support{0: {Voted: reply}}}
+			return append(slices.Clone(opening), newStep("Wait", spec.Time(2)), newStep("Answer", reply),
+				newStep("ReclaimVote", spec.Process{}, voted))
+		}
 		return slices.Clone(opening)
 	}
 

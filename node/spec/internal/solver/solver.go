@@ -53,7 +53,7 @@ func CVC5(t testing.TB) *Solver {
 	t.Helper()
 	// By default cvc5 gives up when no pattern matches a quantifier. It also merges nested
 	// quantifiers, and then fails to find their instances.
-	s := find(t, "", "cvc5", "--lang=smt2", "--rlimit-per=1000000",
+	s := find(t, "", "cvc5", "--lang=smt2", "--rlimit-per=5000000",
 		"--full-saturate-quant", "--prenex-quant=none")
 	s.isolated = true
 	return s
