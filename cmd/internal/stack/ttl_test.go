@@ -97,7 +97,8 @@ func holdWithHTTP(ctx context.Context, c *caller, a *agent, name string, opts cl
 
 // holdInLibrary uses the node of an agent as a program uses an embedded node.
 func holdInLibrary(ctx context.Context, c *caller, a *agent, name string, opts client.Options) {
-	node := a.current.Load().node.Load()
+	process := a.current.Load()
+	node := process.node.Load()
 	if node == nil {
 		return
 	}
@@ -126,7 +127,8 @@ func holdInLibrary(ctx context.Context, c *caller, a *agent, name string, opts c
 		},
 	})
 	for ctx.Err() == nil && held.Err() == nil {
-		deadline.Store(int64(a.machine.Now() + lease.Remaining()))
+		// A pause freezes the clock of the process, and with it the remaining time.
+		deadline.Store(int64(process.Now() + lease.Remaining()))
 		time.Sleep(dmutex.MinLeaseTTL / 4)
 	}
 	if held.Err() != nil && h.danger() == 0 && !strings.Contains(context.Cause(held).Error(), string(dmutex.LossForced)) {
