@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,9 +14,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
-// activityFile is the file in the state directory of --dev that holds a reading of the host's
-// clock. That clock starts at zero when the machine boots, so the file need not be synced.
-const activityFile = "activity"
+const (
+	// activityFile is the file in the state directory of --dev that holds a reading of the host's
+	// clock. That clock starts at zero when the machine boots, so the file need not be synced.
+	activityFile = "activity"
+	// windowsLockFile is the file that even a new state directory has while it is locked on Windows.
+	windowsLockFile = "lock"
+)
 
 // activity is a node that records when a caller last received the deadline of a lease. After a
 // crash, the next agent with --dev needs a startup wait only if that time is recent. The
@@ -31,34 +36,45 @@ type activity struct {
 }
 
 // prepareDev opens the record of an agent with --dev, and cancels the startup wait if that is safe.
-func (c *config) prepareDev() (*activity, error) {
-	a, idle, err := openActivity(c.node.StateDir, c.Host.Now)
-	if err == nil {
-		// After an error the node waits, or reports the problem of its directory when it starts.
-		_ = proxy.SkipStartupWait(c.node.StateDir, c.node.Name, idle)
-	}
+// The caller must close the record, also after an error.
+func (c *config) prepareDev() (a *activity, err error) {
+	err = proxy.SkipStartupWait(c.node.StateDir, c.node.Name, func() (idle time.Duration, err error) {
+		a, idle, err = openActivity(c.node.StateDir, c.Host.Now)
+		return idle, err
+	})
 	return a, err
 }
 
-// openActivity opens the record in a state directory. It also returns a lower bound on the time
-// since a caller last received the deadline of a lease that may still be held. The caller must call
-// close.
+// openActivity takes over the record in a state directory, which must be locked. It also returns a
+// lower bound on the time since a caller last received the deadline of a lease that may still be
+// held. The caller must call close.
 func openActivity(dir string, now func() time.Duration) (_ *activity, idle time.Duration, err error) {
-	entries, _ := os.ReadDir(dir) // After an error, the file cannot be opened either.
-	file, err := os.OpenFile(filepath.Join(dir, activityFile), os.O_RDWR|os.O_CREATE, 0o600)
+	last := lastActivity(dir, now)
+	path := filepath.Join(dir, activityFile)
+	// The previous agent may not have exited yet, and its late writes must not reach the new file.
+	// If the removal fails, as it does on Windows in that case, the agents share the file.
+	_ = os.Remove(path)
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, 0, err
 	}
 	a := &activity{now: now, file: file}
-	var last time.Duration
-	switch err := binary.Read(file, binary.BigEndian, &last); {
-	case err != nil && len(entries) > 0: // The record of the previous agent is lost.
-		last = now()
-	case last > now(): // The machine has restarted.
-		last = 0
-	}
 	a.write(last)
 	return a, now() - last, nil
+}
+
+// lastActivity reads the record. It returns the current time if a previous agent's record is lost.
+func lastActivity(dir string, now func() time.Duration) (last time.Duration) {
+	entries, _ := os.ReadDir(dir) // After an error, no record can be created either.
+	isState := func(e os.DirEntry) bool { return e.Name() != windowsLockFile }
+	text, _ := os.ReadFile(filepath.Join(dir, activityFile)) // After an error, decoding fails.
+	switch _, err := binary.Decode(text, binary.BigEndian, &last); {
+	case err != nil && slices.ContainsFunc(entries, isState):
+		return now()
+	case last > now(): // The machine has restarted.
+		return 0
+	}
+	return last
 }
 
 // close closes the record. The receiver may be nil.
