@@ -9,6 +9,7 @@ import (
 
 	"github.com/sirupsen/logrus"
 
+	"github.com/treequorum/dmutex/dmutex/logfield"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -38,6 +39,19 @@ func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestExpiryIsLoggedWithTheIDsOfTheRequestAndTheLease(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
+		s.supervised()
+		info, _ := s.cluster.Node("n01").Inspect(t.Context(), "x")
+		holder := info.Lock.Holders[0]
+		s.processes.kill(callerPID, guardPID, groupPID)
+		sleep(testTTL)
+		if got := s.log.LastEntry().Data; got[logfield.RequestID] != holder.RequestID || got[logfield.LeaseID] != holder.LeaseID {
+			t.Errorf("got the fields %v, want the request %s and the lease %s", got, holder.RequestID, holder.LeaseID)
+		}
+	})
 }
 
 // The agent waits for the exits, so it needs neither time nor frequent checks to notice them.
