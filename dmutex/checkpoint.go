@@ -94,7 +94,9 @@ func (n *Node) startCore() (core *node.Node, saved *checkpoint, err error) {
 			Message: "starting without a checkpoint: " + cold.reason,
 			Err:     cold.problem,
 		})
-	case n.cfg.StateDir != "" && !n.cfg.Standalone:
+	case n.state.store == nil:
+	case n.cfg.Standalone && n.state.store.State.StartupWait == 0: // The node starts at once.
+	default:
 		n.events.emit(Event{Kind: EventNotice, Message: "starting without a checkpoint: " + cold.reason})
 	}
 	if n.cfg.Standalone && n.mayHaveForgottenGrants(cold) {

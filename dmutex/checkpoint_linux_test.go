@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -208,6 +209,23 @@ func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 		mustLock(t, start(testTTL, startupWait).Mutex("l", withTicket("t")))
 		start(testTTL, 0)
 		start(time.Second, startupWait)
+	})
+}
+
+func TestStandaloneNodeLogsItsStartupWait(t *testing.T) {
+	const wait = "is in its startup wait, and grants no new lock for another"
+	atSite(t, "", func(t *testing.T, s *site) {
+		s.runStandalone(s.disk("a"))
+		s.do("wait")
+		s.wantLogged("a", 0, "info", "")
+		s.hosts.Kill("a")
+		s.runStandalone(s.disk("a"))
+		synctest.Wait()
+		s.wantLogged("a", 1, "info", "it did not stop cleanly")
+		s.wantLogged("a", 1, "info", fmt.Sprint(wait, " ", testTTL*11/10))
+		s.runStandalone(s.disk("a")) // A clean restart does not end the wait.
+		synctest.Wait()
+		s.wantLogged("a", 2, "info", wait)
 	})
 }
 

@@ -149,7 +149,18 @@ func (n *Node) startLoop() error {
 		n.events.warn("the state directory is a copy, so this node joins as a new member: " +
 			"never run the original as well")
 	}
+	if n.cfg.Standalone {
+		l.announceStartupWait()
+	}
 	return nil
+}
+
+// announceStartupWait logs the startup wait of a standalone node, if it has one. Unlike the members
+// of a cluster, such a node normally starts at once.
+func (l *loop) announceStartupWait() {
+	if s := l.core.Status(l.now); s.Starting {
+		l.node.events.emit(Event{Kind: EventNotice, Message: advice.TrimPrefixes(startingError(s.StartupWaitLeft).Error())})
+	}
 }
 
 // openStateDir locks and reads the state directory, if the node has one. If the directory cannot be
