@@ -61,7 +61,7 @@ func (b *bucket) add(now Instant, cost Duration) { b.emptyAt = max(b.emptyAt, no
 func (n *Node) Inspect(now Instant, member string, round uint64, lock, after string) {
 	n.settle(now)
 	defer n.settle(now)
-	n.heartbeat.beginQuery()
+	n.heartbeat.followPace()
 	if p := n.peer(member); p != nil && !n.stopped {
 		n.send(&Message{
 			Type: MsgInspect, To: member, ToIncarnation: p.inc, Round: round, Lock: lock,

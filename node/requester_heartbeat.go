@@ -13,7 +13,7 @@ type heartbeat struct {
 
 	lastKeepAlive Instant // When KeepAlives were last sent or skipped.
 	activeUntil   Instant // Until this time, the node expects another request (R53).
-	queriesUntil  Instant // Until this time, a query may wait for a member that has failed (R53).
+	pacedUntil    Instant // Until this time, a call may wait for a member that has failed (R53).
 	votesWanted   int     // The number of requests that need the majority fallback.
 	lingerUntil   Instant // Until when the majority fallback is requested on behalf of past requests.
 	askedMajority bool    // The latest KeepAlives asked for the majority fallback.
@@ -63,11 +63,11 @@ func (hb *heartbeat) interval() Duration {
 	return hb.intervalFor(tm)
 }
 
-// beginQuery prepares for an inspection or a watch. Both wait for every member that is up, and only
-// a KeepAlive reveals that a member has failed.
-func (hb *heartbeat) beginQuery() {
+// followPace makes KeepAlives follow the pace for a while (R53). Inspections, watches and contended
+// requests need that, because they wait for members whose failure only a KeepAlive reveals.
+func (hb *heartbeat) followPace() {
 	hb.wake()
-	hb.queriesUntil = hb.now.Add(hb.timing.pace)
+	hb.pacedUntil = hb.now.Add(hb.timing.pace)
 	hb.timers.setEarlier(&hb.peerTimer, max(hb.now, hb.lastKeepAlive.Add(hb.interval())))
 }
 
@@ -76,14 +76,14 @@ func (hb *heartbeat) beginQuery() {
 // death.
 func (hb *heartbeat) awaitRemainingGrants(r *request) {
 	if hb.timing.ttl > hb.timing.pace && r.contended() && !hb.validity.validGrants(r, hb.now).Empty() {
-		hb.beginQuery()
+		hb.followPace()
 	}
 }
 
-// awaitsMembers reports whether a query is recent, a request lacks a tree quorum, or this node
-// lacks any quorum.
+// awaitsMembers reports whether followPace is in effect, a request lacks a tree quorum, or this
+// node lacks any quorum.
 func (hb *heartbeat) awaitsMembers() bool {
-	return hb.now < hb.queriesUntil || hb.votesWanted > 0 || !hb.hasQuorum(hb.upSet())
+	return hb.now < hb.pacedUntil || hb.votesWanted > 0 || !hb.hasQuorum(hb.upSet())
 }
 
 // intervalFor returns the time between KeepAlives under one TTL. It is shorter while this node

@@ -50,7 +50,7 @@ const maxBusyDoublings = 3
 func (n *Node) Watch(now Instant, lock string) bool {
 	n.settle(now)
 	defer n.settle(now)
-	n.heartbeat.beginQuery()
+	n.heartbeat.followPace()
 	o := &n.observer
 	if o.watches[lock] == nil && len(o.watches) < MaxWatches {
 		w := &watch{lock: lock, began: n.now, answers: make(map[string]answer)}

@@ -55,7 +55,7 @@ func mutants() []mutant {
 		{"the client ignores a step-down", client + "renew.go", "if r.StepDown != (status.StepDown{}) {", "if r.StepDown.Draining {"},
 		{"a client does not refuse an operator", "dmutex/action.go", "n.cfg.Client && lease.Node != n.cfg.Name", "false"},
 		{"a remote holder passes /leaderz", api + "leader.go", "return !remote && l.isValid()", "return remote || l.isValid()"},
-		{"the status does not wake a client", "node/admin.go", "n.heartbeat.beginQuery()", ""},
+		{"the status does not wake a client", "node/admin.go", "n.heartbeat.followPace()", ""},
 		{"a scrape wakes a client", "dmutex/proxynode.go", "if !n.cfg.Client { // A scrape", "if true { //"},
 		{"a client rests for good", "node/requester_rest.go", "hb.idleRounds++", "hb.idleRounds = mix(hb.cfg.seed(), 0) + 1"},
 		{"the agent drops the TTL of a lease", api + "lease.go", "TTL: l.terms.TTL, StrictTTL: request.StrictTTL,", ""},
