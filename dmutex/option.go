@@ -34,16 +34,16 @@ type lockOptions struct {
 	longHold  bool
 	token     bool
 	ttl       time.Duration
+	strictTTL bool // whether a ttl above the members' is refused instead of lowered
 	maxWait   time.Duration
 	maxHold   time.Duration
 	attempts  int
 	onWaiting func(status.Waiting)
 
 	// Only a proxy sets these fields. See proxy.Request.
-	host    string
-	pid     int
-	ticket  string
-	capsTTL bool // whether a ttl above the members' is lowered instead of refused
+	host   string
+	pid    int
+	ticket string
 }
 
 // Shared makes the caller a reader. Any number of readers can hold a lock at the same time. A
@@ -97,6 +97,7 @@ func WithAttempts(n int) Option { return func(o *lockOptions) { o.attempts = n }
 func WithTTL(ttl time.Duration) Option {
 	return func(o *lockOptions) {
 		o.ttl = ttl
+		o.strictTTL = true
 		o.longHold = o.longHold || ttl != 0
 	}
 }

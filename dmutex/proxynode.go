@@ -36,7 +36,7 @@ func (p proxyNode) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, erro
 		o.shared = r.Shared
 		o.token = r.Token
 		o.ttl = r.TTL
-		o.capsTTL = !r.StrictTTL
+		o.strictTTL = r.StrictTTL
 	})
 	if r.Limit != 0 {
 		m.setLimit(r.Limit)

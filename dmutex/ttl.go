@@ -14,17 +14,20 @@ import (
 
 // membersTTL holds the lease TTL of the members. A client learns it while it runs, so it can
 // change. The methods are safe for concurrent use.
-type membersTTL struct{ nanos atomic.Int64 }
+type membersTTL struct {
+	provisional time.Duration // It applies until the core knows the TTL.
+	learned     atomic.Int64  // The TTL that the core knows, in nanoseconds, or zero.
+}
 
 // newMembersTTL returns the TTL that applies until a client has learned that of the members.
 func newMembersTTL(cfg *Config) *membersTTL {
-	t := new(membersTTL)
-	t.nanos.Store(int64(cmp.Or(cfg.LeaseTTL, DefaultLeaseTTL)))
-	return t
+	return &membersTTL{provisional: cmp.Or(cfg.LeaseTTL, DefaultLeaseTTL)}
 }
 
 // get returns the TTL. Only waits that depend on leases or on the rate of keep-alives follow it.
-func (t *membersTTL) get() time.Duration { return time.Duration(t.nanos.Load()) }
+func (t *membersTTL) get() time.Duration {
+	return cmp.Or(time.Duration(t.learned.Load()), t.provisional)
+}
 
 // pace returns the time from which retries and timeouts are derived.
 func (t *membersTTL) pace() time.Duration { return proxy.Pace(t.get()) }
@@ -60,7 +63,7 @@ func (l *loop) coreTTL(o *lockOptions) node.Duration {
 func (l *loop) refuseLongTTL(c *call) bool {
 	o := &c.mutex.opts
 	members := time.Duration(l.core.LeaseTTL())
-	if members == 0 || o.ttl <= members || o.capsTTL {
+	if members == 0 || o.ttl <= members || !o.strictTTL {
 		return false
 	}
 	c.result <- result{refusal: fmt.Errorf("%w: a lease TTL of %v is longer than the members' %v: "+
@@ -71,13 +74,12 @@ func (l *loop) refuseLongTTL(c *call) bool {
 
 // followTTL applies the TTL that a client has learned, if it is new.
 func (l *loop) followTTL() {
-	learned := l.core.LeaseTTL()
-	if learned == 0 || learned == l.learnedTTL {
+	ttl := l.node.ttl
+	learned := int64(l.core.LeaseTTL())
+	if learned == 0 || learned == ttl.learned.Load() {
 		return
 	}
-	l.learnedTTL = learned
-	ttl := l.node.ttl
-	ttl.nanos.Store(int64(learned))
+	ttl.learned.Store(learned)
 	if tcp := l.node.net.tcp; tcp != nil {
 		tcp.SetLimits(connectionLimits(ttl.get()))
 	}
