@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -340,4 +341,11 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			0 A x/forget Lease-Secret=L Lease-Sequence=1 {} -> no_storage
 			0 = no_storage`},
 	})
+}
+
+// The client has its own constant, so that programs do not link the protocol.
+func TestPaceIsThatOfTheAgent(t *testing.T) {
+	if want := proxy.Pace(time.Hour); maxPace != want {
+		t.Errorf("maxPace is %v, want %v", maxPace, want)
+	}
 }
