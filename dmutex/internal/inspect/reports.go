@@ -98,7 +98,8 @@ func (all *Reports) Granters() (able, missing []string) {
 }
 
 // untilQuorumStarts returns the time until a majority of the members have ended their startup wait.
-// Before the first start of a cluster, members answer no inspection, so only the status knows it.
+// It prefers the reports, because the core counts a member as starting only after a refusal. Before
+// the first start of a cluster, members answer no inspection, so only the status knows the time.
 func (all *Reports) untilQuorumStarts() node.Duration {
 	var waits []node.Duration
 	for _, name := range all.Members {
