@@ -200,6 +200,9 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 				batch[i].Missing = missing
 				batch[i].Starting = starting
 				l.describeQuorum(&batch[i], able)
+				if core.Membership.Version == 0 { // A first start needs more than a quorum.
+					batch[i].Needed = nil
+				}
 			}
 		}) {
 			return n.closedError()

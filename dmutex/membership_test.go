@@ -211,6 +211,33 @@ func TestNewNodesWaitForTheClusterThatTheyJoin(t *testing.T) {
 	}
 }
 
+// A first start needs all members, and a node that joins a cluster needs more than a majority too.
+func TestNodeWithoutAClusterDoesNotSayThatAMajorityIsEnough(t *testing.T) {
+	for _, script := range []string{"found a abc", "found ab abc, wait", "found abc abcde, wait", "run a abc, wait"} {
+		atSite(t, script, func(t *testing.T, s *site) {
+			info, _ := s.at("a").Inspect(t.Context(), "l")
+			if why := info.Lock.WhyUnavailable(); info.Lock.Needed != nil || why == "" {
+				t.Errorf("%s: the lock needs %v, and %s", script, info.Lock.Needed, why)
+			}
+		})
+	}
+}
+
+// replaceSilence depends on the wording of the core.
+func TestSilenceInAPendingStepCanBeCorrected(t *testing.T) {
+	for script, want := range map[string]string{
+		"found abc abcd, wait":                    "the first start waits for d, which is refused",
+		"found abc abc, wait, set abc abcd, wait": "d is to be added, but is refused",
+	} {
+		atSite(t, script, func(t *testing.T, s *site) {
+			steps := s.at("a").Status().Membership.Pending
+			if replaceSilence(steps, "d", "is refused"); !slices.Contains(steps, want) {
+				t.Errorf("got %q, want %q", steps, want)
+			}
+		})
+	}
+}
+
 // M sleeps through one change, and returns in a partition during the next one.
 func TestMemberThatMissedAChangeCausesNoSecondHolder(t *testing.T) {
 	atSite(t, "found azm azm, wait, kill m, run bc azmbc, set az azmbc, wait, wait", func(t *testing.T, s *site) {

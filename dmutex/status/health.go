@@ -120,7 +120,7 @@ func (c *Cluster) joining() []string {
 	if left > 0 {
 		parts = append(parts, fmt.Sprintf("the startup wait ends in %v", wholeSeconds(time.Duration(left))))
 	}
-	return append(parts, c.Membership.Pending...)
+	return parts
 }
 
 // sentence joins the parts of a summary. It capitalizes the first part, which must therefore not

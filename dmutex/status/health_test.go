@@ -147,7 +147,7 @@ func TestSummaryOfTheMembership(t *testing.T) {
 			c.Membership = Membership{Role: RoleLearner}
 			c.Members[0].StartupWait, c.Members[1].StartupWait = Duration(time.Second), Duration(8500*time.Millisecond)
 		}},
-		{"critical: This agent has not joined a cluster yet; it waits for b", func(c *Cluster) {
+		{"critical: This agent has not joined a cluster yet", func(c *Cluster) { // Pending is shown separately.
 			c.Membership = Membership{Role: RoleLearner, Pending: []string{"it waits for b"}}
 		}},
 	} {
