@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -73,6 +74,12 @@ func Diagnosis(diagnoses, silent []string) string {
 		parts = append(parts, "no answer from "+strings.Join(silent, ", "))
 	}
 	return strings.Join(parts, "; ")
+}
+
+// WhyMissing returns the diagnosis for missing members. If it is empty, the result says that they
+// do not answer.
+func WhyMissing(diagnosis string, missing []string) string {
+	return cmp.Or(diagnosis, Diagnosis(nil, missing))
 }
 
 // assessLocks rates whether the inspecting node can acquire locks, and returns the reasons.

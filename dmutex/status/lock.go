@@ -230,7 +230,7 @@ func (w Waiting) String() string {
 		reasons = append(reasons, w.firstInLine())
 	}
 	if len(w.Missing) > 0 {
-		reasons = append(reasons, cmp.Or(w.Diagnosis, Diagnosis(nil, w.Missing)))
+		reasons = append(reasons, WhyMissing(w.Diagnosis, w.Missing))
 	}
 	if len(w.Starting) > 0 {
 		reasons = append(reasons, Startup(w.Starting, time.Duration(w.StartupWait)))

@@ -442,7 +442,7 @@ func (h *history) failed(e *dmutex.Event) {
 		failure.detail += "; " + e.OtherHost + " was ahead"
 	}
 	if len(e.Missing) > 0 {
-		failure.detail += "; " + cmp.Or(e.Diagnosis, status.Diagnosis(nil, e.Missing))
+		failure.detail += "; " + status.WhyMissing(e.Diagnosis, e.Missing)
 	}
 	h.add(failure)
 }

@@ -151,7 +151,7 @@ func describeStall(e *client.Error) string {
 		text += fmt.Sprintf(" for %v", time.Duration(e.Since).Round(time.Millisecond))
 	}
 	if len(e.Missing) > 0 {
-		text += ", " + console.Escape(cmp.Or(e.Diagnosis, status.Diagnosis(nil, e.Missing)))
+		text += ", " + console.Escape(status.WhyMissing(e.Diagnosis, e.Missing))
 	}
 	return text
 }
