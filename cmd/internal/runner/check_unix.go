@@ -116,10 +116,10 @@ func superviseCheck(ctx context.Context, line string, deadline time.Duration) er
 	if err != nil {
 		return explain(err)
 	}
-	deadman, _ := newDeadman(cmd.Process.Pid) // Run has warned if the kernel does not provide it.
-	deadman.set(deadline + lastResort)
+	deadman, _ := newDeadman(cmd.Process.Pid, deadline+lastResort) // Run has warned if the kernel does not provide it.
+	defer deadman.disarm()
 	err = cmd.Wait()
-	for hasOrphans(cmd.Process.Pid) {
+	for hasOrphans(cmd.Process.Pid, 0) { // The shell is reaped, so a process with its ID is a later one.
 		killAll(cmd.Process.Pid, 0)
 		time.Sleep(5 * time.Millisecond) // Nothing announces a process that was forked meanwhile.
 	}

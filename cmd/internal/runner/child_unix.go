@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/cmd/internal/runner/machine"
 )
 
 // child represents the user's command within the guard, the helper process that is its parent.
@@ -15,8 +17,7 @@ type child struct {
 	pid   int
 	start uint64 // The start time of the process, which distinguishes it from a later one with the same ID.
 	gate  int
-	// events delivers reportStopped and reportExited. It is closed when all of the command's
-	// processes have exited.
+	// events delivers messageStopped, and the events Exit and Empty.
 	events chan message
 }
 
@@ -44,7 +45,6 @@ func startChild(path string, argv, env []string) (*child, error) {
 // parent-death signal when the thread that forked exits.
 func (c *child) run(gate int, path string, argv, env []string, started chan<- error) {
 	runtime.LockOSThread()
-	defer close(c.events)
 	pid, err := startGate(gate, path, argv, env)
 	if err != nil {
 		started <- err
@@ -54,7 +54,8 @@ func (c *child) run(gate int, path string, argv, env []string, started chan<- er
 	c.start = Processes{}.StartTime(pid)
 	started <- nil
 	c.wait()
-	awaitOrphans(pid)
+	awaitOrphans(pid, c.start)
+	c.events <- eventMessage(machine.Event{Kind: machine.Empty})
 }
 
 // wait reports the stops and the exit of the command. It also reaps the orphans that this process
@@ -66,17 +67,17 @@ func (c *child) wait() {
 		switch {
 		case errors.Is(err, unix.EINTR):
 		case err != nil: // There is no child, so the command was reaped elsewhere.
-			c.events <- message{kind: reportExited, value: statusSignal + uint64(unix.SIGKILL)}
+			c.events <- eventMessage(exitEvent(machine.BySignal, statusSignal+int(unix.SIGKILL)))
 			return
 		case pid != c.pid:
 		case ws.Exited():
-			c.events <- message{kind: reportExited, value: uint64(ws.ExitStatus())}
+			c.events <- eventMessage(exitEvent(machine.ByItself, ws.ExitStatus()))
 			return
 		case ws.Signaled():
-			c.events <- message{kind: reportExited, value: statusSignal + uint64(ws.Signal()), extra: 1}
+			c.events <- eventMessage(exitEvent(machine.BySignal, statusSignal+int(ws.Signal())))
 			return
 		default: // On macOS, the methods Stopped and StopSignal do not recognize SIGSTOP.
-			c.events <- message{kind: reportStopped, value: uint64(uint8(ws >> 8))}
+			c.events <- message{Kind: messageStopped, Signal: int32(uint8(ws >> 8))}
 		}
 	}
 }
@@ -91,9 +92,7 @@ func (c *child) open() {
 // it continues the stopped processes of the group, so that they can handle the request.
 func (c *child) signal(sig unix.Signal) {
 	_ = unix.Kill(-c.pid, sig)
-	switch sig {
-	case unix.SIGTERM, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT:
-	default:
+	if !machine.AsksToStop(sig) {
 		return
 	}
 	isStoppedMember := func(s procStat) bool { return s.pgrp == c.pid && s.state == 'T' }

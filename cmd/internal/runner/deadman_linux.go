@@ -2,25 +2,51 @@ package runner
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"os"
+	"os/signal"
+	"runtime"
+	"strings"
+	"syscall"
 	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
+// deadmanName is the name of the process of a dead man's switch. The kernel keeps 15 bytes.
+const deadmanName = "dmutex-deadman"
+
 // deadman is a dead man's switch: it makes the kernel kill the command's process group if the guard
-// stops running. It needs no process to be scheduled, so it works even if the guard and the
-// supervisor are both stopped or dead.
+// dies or stops moving the switch's time. It works even if all of our processes are stopped.
 //
-// A POSIX timer sends SIGKILL to the guard, which takes effect on a stopped process too. The guard
-// owns both ends of a pipe whose I/O signal is SIGKILL, addressed to the group. When the guard dies,
-// the kernel closes one end first and sends that signal on behalf of the other end.
+// The switch is a child process that owns a POSIX timer and both ends of a pipe. The timer sends it
+// SIGKILL, and so does the death of the guard. The I/O signal of the pipe is SIGKILL too, addressed
+// to the group. When the process dies, the kernel closes one end first, and sends that signal on
+// behalf of the other end. A timer in the guard would kill the only process that can still reach
+// the descendants outside the group.
+//
+// The process is a member of the group, and blocks all signals. Its pending signals therefore show
+// what the group has received, for example from the keyboard. Only a wait with WALL sees it.
 type deadman struct {
-	timer int32
-	pipe  [2]int
-	at    time.Duration // When the timer fires, or zero if the switch is not armed.
+	pid    int // It is zero if there is no process.
+	socket int // It carries new times to the process.
 }
+
+// deadmanProcess holds the arguments of the forked process, which has no Go runtime. See [gate].
+type deadmanProcess struct {
+	socket, parent uintptr
+	pipe           [2]int
+	name           [16]byte
+	event          sigevent
+	timer          int32
+	when           unix.ItimerSpec // A zero time disarms the switch.
+	errors         timerErrors
+}
+
+// timerErrors is the answer of the forked process after it has started its timer.
+type timerErrors struct{ create, set syscall.Errno }
 
 // sigevent is the kernel's struct of that name, which has 64 bytes on every architecture.
 type sigevent struct {
@@ -29,62 +55,184 @@ type sigevent struct {
 	_      [64 - 4 - unsafe.Sizeof(uintptr(0))]byte // Zero selects SIGEV_SIGNAL.
 }
 
-// newDeadman returns a switch for a process group. The switch is not armed yet. If the kernel
-// refuses the timer or the pipe, newDeadman returns an error together with a switch that uses
-// only the remaining mechanism.
-func newDeadman(group int) (*deadman, error) {
-	const invalid = -1
-	d := &deadman{timer: invalid, pipe: [2]int{invalid, invalid}}
-	return d, cmp.Or(d.createTimer(), d.createPipe(group))
-}
-
-func (d *deadman) createTimer() error {
-	event := sigevent{signal: int32(unix.SIGKILL)}
-	_, _, errno := unix.Syscall(unix.SYS_TIMER_CREATE, unix.CLOCK_BOOTTIME,
-		uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&d.timer)))
-	if errno != 0 {
-		return os.NewSyscallError("timer_create", errno)
+// newDeadman returns a switch for a process group, which fires at the given reading of [Now]. After
+// an error, the switch does as much as the kernel permits. The caller must disarm it.
+//
+// The switch also fires if the calling thread exits, which only that of a locked goroutine does.
+func newDeadman(group int, at time.Duration) (*deadman, error) {
+	d := &deadman{}
+	p := &deadmanProcess{parent: uintptr(os.Getpid()), event: sigevent{signal: int32(unix.SIGKILL)}, when: timerAt(at)}
+	copy(p.name[:], deadmanName)
+	if err := openPipe(&p.pipe); err != nil {
+		return d, err
 	}
-	return d.setTimer(0)
-}
-
-func (d *deadman) createPipe(group int) error {
-	if err := unix.Pipe2(d.pipe[:], unix.O_CLOEXEC); err != nil {
-		return os.NewSyscallError("pipe2", err)
+	defer closeAll(p.pipe[:]...)
+	if err := cmp.Or(p.control(unix.F_SETOWN, -group), p.control(unix.F_SETSIG, int(unix.SIGKILL))); err != nil {
+		return d, err
 	}
-	return cmp.Or(d.control(unix.F_SETOWN, -group), d.control(unix.F_SETSIG, int(unix.SIGKILL)), d.control(unix.F_SETFL, 0))
+	ends, err := newSocketPair(unix.SOCK_SEQPACKET)
+	if err != nil {
+		return d, err
+	}
+	p.socket = uintptr(ends[1])
+	d.socket = ends[0]
+	d.pid, err = p.start()
+	closeAll(ends[1])
+	if err != nil {
+		closeAll(ends[0])
+		return d, err
+	}
+	return d, cmp.Or(d.awaitTimer(), os.NewSyscallError("setpgid", unix.Setpgid(d.pid, group)), unix.SetNonblock(d.socket, true))
 }
 
-// set arms the switch so that it fires at the given reading of [Now], or when the guard dies. Zero
-// disarms the switch.
+func timerAt(at time.Duration) unix.ItimerSpec {
+	return unix.ItimerSpec{Value: unix.NsecToTimespec(int64(at))}
+}
+
+// awaitTimer blocks until the process has armed the switch.
+func (d *deadman) awaitTimer() error {
+	var answer timerErrors
+	for {
+		_, err := unix.Read(d.socket, unsafe.Slice((*byte)(unsafe.Pointer(&answer)), unsafe.Sizeof(answer)))
+		switch {
+		case answer.create != 0:
+			return os.NewSyscallError("timer_create", answer.create)
+		case answer.set != 0:
+			return os.NewSyscallError("timer_settime", answer.set)
+		case !errors.Is(err, unix.EINTR):
+			return os.NewSyscallError("read", err)
+		}
+	}
+}
+
+// set makes the switch fire at the given reading of [Now]. It does not block. If the process has
+// died or does not read, the switch has fired or keeps its earlier time.
 func (d *deadman) set(at time.Duration) {
-	if at == d.at {
+	if d.pid == 0 {
 		return
 	}
-	// The calls below fail only if they have failed in newDeadman.
-	switch {
-	case at == 0:
-		_ = d.control(unix.F_SETFL, 0)
-	case d.at == 0:
-		_ = d.control(unix.F_SETFL, unix.O_ASYNC)
-	}
-	d.at = at
-	_ = d.setTimer(at)
+	when := timerAt(at)
+	_, _ = unix.Write(d.socket, unsafe.Slice((*byte)(unsafe.Pointer(&when)), unsafe.Sizeof(when)))
+	_ = unix.Kill(d.pid, unix.SIGCONT) // SIGSTOP may have reached it together with the group.
 }
 
-func (d *deadman) setTimer(at time.Duration) error {
-	when := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(at))}
-	_, _, errno := unix.Syscall6(unix.SYS_TIMER_SETTIME, uintptr(d.timer), unix.TIMER_ABSTIME,
-		uintptr(unsafe.Pointer(&when)), 0, 0, 0)
-	if errno != 0 {
-		return os.NewSyscallError("timer_settime", errno)
+// disarm ends the switch without firing it, and reaps its process.
+func (d *deadman) disarm() {
+	d.set(0)
+	for d.pid != 0 {
+		if _, err := unix.Wait4(d.pid, nil, unix.WALL, nil); !errors.Is(err, unix.EINTR) {
+			closeAll(d.socket)
+			d.pid = 0
+		}
 	}
-	return nil
+}
+
+// groupSignals returns the signals that the group has received, except those that it ignores from
+// the start, as under nohup.
+func (d *deadman) groupSignals() (signals []unix.Signal) {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", d.pid))
+	_, rest, _ := strings.Cut(string(text), "\nShdPnd:")
+	var pending uint64
+	_, _ = fmt.Sscanf(rest, "%x", &pending) // Without a process, no signal is known.
+	for sig := unix.SIGHUP; pending != 0; sig++ {
+		if pending&1 != 0 && !signal.Ignored(sig) {
+			signals = append(signals, sig)
+		}
+		pending >>= 1
+	}
+	return signals
+}
+
+// isDeadman reports whether a process is the dead man's switch of any command.
+func isDeadman(pid int) bool {
+	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
+	return string(name) == deadmanName+"\n"
 }
 
 // control calls fcntl for both ends of the pipe.
-func (d *deadman) control(command, argument int) error {
-	_, errRead := unix.FcntlInt(uintptr(d.pipe[0]), command, argument)
-	_, errWrite := unix.FcntlInt(uintptr(d.pipe[1]), command, argument)
+func (p *deadmanProcess) control(command, argument int) error {
+	_, errRead := unix.FcntlInt(uintptr(p.pipe[0]), command, argument)
+	_, errWrite := unix.FcntlInt(uintptr(p.pipe[1]), command, argument)
 	return os.NewSyscallError("fcntl", cmp.Or(errRead, errWrite))
+}
+
+// start creates the process with all signals blocked.
+func (p *deadmanProcess) start() (pid int, err error) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	var all, old unix.Sigset_t
+	for i := range all.Val {
+		all.Val[i] = ^all.Val[i]
+	}
+	if err := unix.PthreadSigmask(unix.SIG_SETMASK, &all, &old); err != nil {
+		return 0, os.NewSyscallError("rt_sigprocmask", err)
+	}
+	defer func() { _ = unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil) }()
+	child, errno := p.fork()
+	if errno != 0 {
+		return 0, os.NewSyscallError("clone", errno)
+	}
+	return int(child), nil
+}
+
+// fork creates the process, and returns only in the parent. The functions that run in the child
+// must neither allocate nor grow the stack.
+//
+//go:nosplit
+//go:norace
+func (p *deadmanProcess) fork() (pid uintptr, errno syscall.Errno) {
+	pid, _, errno = syscall.RawSyscall6(unix.SYS_CLONE, 0, 0, 0, 0, 0, 0)
+	if pid != 0 || errno != 0 {
+		return pid, errno
+	}
+	p.setAsync(unix.O_ASYNC)
+	if p.arm() && p.followTimes() {
+		p.setAsync(0)
+	}
+	_, _, errno = syscall.RawSyscall6(unix.SYS_EXIT_GROUP, 0, 0, 0, 0, 0, 0)
+	return 0, errno
+}
+
+// setAsync turns the signal of the pipe on or off.
+//
+//go:nosplit
+//go:norace
+func (p *deadmanProcess) setAsync(flags uintptr) {
+	_, _, _ = syscall.RawSyscall6(unix.SYS_FCNTL, uintptr(p.pipe[0]), unix.F_SETFL, flags, 0, 0, 0)
+	_, _, _ = syscall.RawSyscall6(unix.SYS_FCNTL, uintptr(p.pipe[1]), unix.F_SETFL, flags, 0, 0, 0)
+}
+
+// arm ties the process to its parent, starts the timer, and reports the result to the parent. It
+// returns false if the parent has died.
+//
+//go:nosplit
+//go:norace
+func (p *deadmanProcess) arm() bool {
+	_, _, _ = syscall.RawSyscall6(unix.SYS_PRCTL, unix.PR_SET_NAME, uintptr(unsafe.Pointer(&p.name)), 0, 0, 0, 0)
+	_, _, _ = syscall.RawSyscall6(unix.SYS_PRCTL, unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0, 0)
+	_, _, p.errors.create = syscall.RawSyscall6(unix.SYS_TIMER_CREATE, unix.CLOCK_BOOTTIME,
+		uintptr(unsafe.Pointer(&p.event)), uintptr(unsafe.Pointer(&p.timer)), 0, 0, 0)
+	_, _, p.errors.set = syscall.RawSyscall6(unix.SYS_TIMER_SETTIME, uintptr(p.timer), unix.TIMER_ABSTIME,
+		uintptr(unsafe.Pointer(&p.when)), 0, 0, 0)
+	_, _, _ = syscall.RawSyscall6(unix.SYS_WRITE, p.socket, uintptr(unsafe.Pointer(&p.errors)), unsafe.Sizeof(p.errors), 0, 0, 0)
+	parent, _, _ := syscall.RawSyscall6(unix.SYS_GETPPID, 0, 0, 0, 0, 0, 0)
+	return parent == p.parent
+}
+
+// followTimes sets the timer to each time that the parent sends. It returns true at a zero time,
+// and false after an error. No signal interrupts the read, because all are blocked.
+//
+//go:nosplit
+//go:norace
+func (p *deadmanProcess) followTimes() bool {
+	for {
+		n, _, _ := syscall.RawSyscall6(unix.SYS_READ, p.socket, uintptr(unsafe.Pointer(&p.when)), unsafe.Sizeof(p.when), 0, 0, 0)
+		if n != unsafe.Sizeof(p.when) {
+			return false
+		}
+		if p.when.Value.Sec == 0 && p.when.Value.Nsec == 0 {
+			return true
+		}
+		_, _, _ = syscall.RawSyscall6(unix.SYS_TIMER_SETTIME, uintptr(p.timer), unix.TIMER_ABSTIME, uintptr(unsafe.Pointer(&p.when)), 0, 0, 0)
+	}
 }

@@ -13,14 +13,12 @@
 //
 // # Terminating the command
 //
+// The state machines in package machine make all decisions. This package observes their events, and
+// carries out their actions.
+//
 // Two grace periods before the deadline, the guard sends SIGTERM to the command's group. One grace
 // period before the deadline, the guard and the supervisor both send SIGKILL to the group and to
 // every descendant that has left it. Both are subreapers, so they can find these descendants.
-//
-// A command is also stopped while its lease is healthy: at Config.Limit, and by Lease.Stopping.
-// SIGKILL then follows SIGTERM after Config.StopTimeout, or one grace period before the deadline if
-// that is earlier. The same applies to the processes that remain after a signal has killed the
-// command.
 //
 // Either process, or both, can fail without endangering the lock:
 //
@@ -28,10 +26,11 @@
 //   - If the supervisor dies, the guard terminates the command immediately and exits last.
 //   - If the guard is stopped, the supervisor continues it.
 //   - If the guard dies, the kernel kills the command's group and the supervisor kills the rest.
-//   - If both are stopped, a timer in the kernel kills the guard shortly before the deadline.
+//   - If both are stopped, the kernel kills the group one grace period before the deadline.
 //
-// If neither process can act, descendants that have left the group with setsid or setpgid are out
-// of reach. deadman_linux.go explains the kernel's part.
+// While neither process can act, descendants that have left the group with setsid or setpgid are
+// out of reach. The kernel's part is the dead man's switch, a small child process of the guard that
+// deadman_linux.go explains.
 //
 // # macOS
 //
@@ -41,9 +40,10 @@
 //
 // # Windows
 //
-// There is no guard, and no helper process. The command is created inside a Job Object, which its
-// descendants cannot leave, and which the kernel kills when the supervisor ends. Ctrl-Break takes
-// the place of SIGTERM. Nothing stops the command while the supervisor is paused.
+// There is no helper process, so the supervisor runs both state machines. The command is created
+// inside a Job Object, which its descendants cannot leave, and which the kernel kills when the
+// supervisor ends. Ctrl-Break takes the place of SIGTERM. Nothing stops the command while the
+// supervisor is paused.
 //
 // # What the host must provide
 //

@@ -19,7 +19,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
-// The guard exits after the deadline, so that the agent sees that nothing is left. The continued
+// The guard exits after the command, so that the agent sees that nothing is left. The continued
 // supervisor must report a loss, even if Config.Limit has passed in the meantime.
 func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 	t.Parallel()
@@ -36,12 +36,7 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 			poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
 			s.wantNotBefore(Now(), deadline-2*s.grace)
 			poll.Until(t, patience, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
-			switch early := deadline - Now(); {
-			case early > s.grace/2:
-				t.Errorf("the guard went %v before the deadline", early)
-			case early > 0: // The kernel kills a guard that is half a grace period late.
-				stall.Timing(t).Errorf("the guard was late, and went %v before the deadline", early)
-			}
+			time.Sleep(deadline - Now())
 			s.signal(syscall.SIGCONT)
 			s.want(0, true)
 		})
@@ -49,7 +44,6 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 }
 
 // Only the guard can kill a process outside the command's group while the supervisor is stopped.
-// The long grace period keeps the kernel's timer from killing a guard that a stall has delayed.
 func TestGuardKillsAllProcessesOfAStoppedSupervisor(t *testing.T) {
 	t.Parallel()
 	stall.Repeat(t, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/cmd/internal/runner/machine"
 )
 
 // guardFiles is the first argument of the guard process, the command's parent, encoded as JSON. The
@@ -28,73 +28,70 @@ type guardFiles struct {
 
 // guardTerms is what the guard learns only when the lock is held, encoded as JSON.
 type guardTerms struct {
-	Grace, StopTimeout, Limit, Tick, Deadline time.Duration
+	machine.Terms
+
+	Tick time.Duration
 	// Env holds the command's variables, separated by zero bytes. JSON would alter a string that is
 	// not UTF-8.
 	Env []byte
 }
 
-// guard is the helper process that is the parent of the command. It terminates the command when the
-// lease's deadline approaches on its own clock, or when the supervisor (the process that called
-// Run) dies.
+// guard is the helper process that is the parent of the command. It carries out the actions of
+// [machine.Guard].
 type guard struct {
-	guardFiles
-	guardTerms
-
-	child     *child
-	deadman   *deadman
-	signals   chan os.Signal // The signals that the guard itself receives.
-	relay     relay
-	cleanUpAt time.Duration // When the command's leftover processes are terminated, or 0.
-	schedule  schedule
-	mayOpen   bool // The supervisor (the parent process) has allowed the command to execute.
-	opened    bool // The child has been told to execute the command.
-	suspended bool // The supervisor (the parent process) is stopped together with the command, as by Ctrl-Z.
-	orphaned  bool // The supervisor (the parent process) has exited.
-	exited    bool // The command itself has exited.
-	over      bool // All of the command's processes have exited, so their IDs may be reused.
-	dismissed bool
-	unsent    []message // Messages to the parent process that are not yet sent, at most one of each kind.
+	files    guardFiles
+	terms    guardTerms
+	machine  machine.Guard
+	observed []machine.Event // The guard's own observations for the next step.
+	reports  outbox
+	child    *child
+	deadman  *deadman
+	signals  chan os.Signal // The signals that the guard itself receives.
+	relay    relay
+	orphaned bool // The supervisor has exited, so there are no further orders.
 
 	connections []int // The connections to the agent, which are watched while the job is suspended.
 }
 
-// runGuard is the main function of the guard, the command's parent. It returns when the supervisor
-// (the process that called Run) orders it to exit, or when the supervisor and all processes of the
-// command have exited.
+// runGuard is the main function of the guard, the command's parent. It returns when all processes
+// of the command have exited, or when the supervisor has let them continue without the lock.
 func runGuard(args []string, stderr io.Writer) int {
 	g := &guard{relay: newRelay(), signals: make(chan os.Signal, 16)}
-	if len(args) < 3 || json.Unmarshal([]byte(args[0]), &g.guardFiles) != nil {
+	if len(args) < 3 || json.Unmarshal([]byte(args[0]), &g.files) != nil {
 		return refuseDirectCall(stderr)
 	}
+	g.reports.fd = g.files.Events
 	err := g.setUp()
 	if err == nil {
-		g.schedule = schedule{grace: g.Grace, stopTimeout: g.StopTimeout, limit: g.Limit}
-		env := strings.FieldsFunc(string(g.Env), func(r rune) bool { return r == 0 })
+		env := strings.FieldsFunc(string(g.terms.Env), func(r rune) bool { return r == 0 })
 		g.child, err = startChild(args[1], args[2:], env)
 	}
 	if err != nil {
-		_ = sendMessage(g.Events, message{kind: reportFailed, text: advice.Add(err).Error()})
+		failed := message{Kind: messageFailed}
+		failed.setError(err)
+		g.reports.send(&failed)
 		return statusCannotExecute
 	}
-	started := message{kind: reportStarted, value: uint64(g.child.pid), extra: g.child.start}
-	if g.deadman, err = newDeadman(g.child.pid); err != nil { // The guard and the supervisor still enforce the lease.
-		started.text = advice.Add(err).Error()
+	var switchAt time.Duration
+	g.machine, switchAt = machine.NewGuard(g.terms.Terms)
+	started := message{Kind: messageStarted, PID: int32(g.child.pid), Start: g.child.start}
+	if g.deadman, err = newDeadman(g.child.pid, switchAt); err != nil { // The guard and the supervisor still enforce the lease.
+		started.setError(err)
 	}
-	g.report(started)
-	g.flush()
+	g.reports.send(&started)
 	g.catchSignals() // This takes a millisecond, during which the supervisor registers the command.
 	lockMemory()
 	g.loop()
+	g.deadman.disarm()
 	return 0
 }
 
 // setUp makes this process a subreaper, starts its threads, and then waits for its terms. It fails
 // if the supervisor exits without sending them.
 func (g *guard) setUp() error {
-	unix.CloseOnExec(g.Control)
-	unix.CloseOnExec(g.Events)
-	if err := errors.Join(unix.SetNonblock(g.Control, true), unix.SetNonblock(g.Events, true), becomeSubreaper()); err != nil {
+	unix.CloseOnExec(g.files.Control)
+	unix.CloseOnExec(g.files.Events)
+	if err := errors.Join(unix.SetNonblock(g.files.Control, true), unix.SetNonblock(g.files.Events, true), becomeSubreaper()); err != nil {
 		return err
 	}
 	limitProcessors()
@@ -104,9 +101,9 @@ func (g *guard) setUp() error {
 	}
 	// With a different name, the guard survives "killall dmutex" and can terminate the command.
 	setProcessName("dmutex-guard")
-	terms := os.NewFile(uintptr(g.Terms), "terms")
+	terms := os.NewFile(uintptr(g.files.Terms), "terms")
 	defer func() { _ = terms.Close() }()
-	return json.NewDecoder(terms).Decode(&g.guardTerms)
+	return json.NewDecoder(terms).Decode(&g.terms)
 }
 
 // catchSignals ensures that only SIGKILL can terminate this process. It must return before the
@@ -123,194 +120,152 @@ func (g *guard) catchSignals() {
 	}
 }
 
-// loop handles orders, signals and the lease's deadline until the guard process can exit.
+// loop makes a step after each order, signal and exit, until the state machine has finished.
 func (g *guard) loop() {
-	readable := newReadiness(g.Control)
+	readable := newReadiness(g.files.Control)
 	defer readable.stop()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		// Read the supervisor's messages before the clock. One of them may extend the lease's
-		// deadline, and that extension is valid even if it arrives late.
-		g.readOrders(readable)
-		g.forwardSignals()
-		done := g.poll()
-		g.deadman.set(g.lastResort())
-		if done {
-			return
+		orders := g.readOrders(readable)
+		actions, next := g.machine.Step(Now(), append(orders, g.observe()...)...)
+		for i := range actions {
+			if actions[i].Kind == machine.Finish {
+				return
+			}
+			g.carryOut(&actions[i])
 		}
-		// Let the command execute only after the deadline was checked, because this process may
-		// have been stopped while the lease ran out.
-		if g.mayOpen && !g.opened && !g.schedule.ending {
-			g.opened = true
-			g.child.open()
-		}
-		g.flush()
-		timer.Reset(g.wait())
+		g.reports.flush()
+		timer.Reset(g.forwardSignals(min(next-Now(), g.terms.Tick)))
 		select {
 		case <-timer.C:
 		case <-readable.ready:
 			readable.received()
 		case sig := <-g.signals:
 			g.onSignal(sig)
-		case event, open := <-g.child.events:
-			g.onChild(event, open)
+		case m := <-g.child.events:
+			g.onChild(&m)
 		}
 	}
 }
 
-// readOrders handles all pending messages from the supervisor, the process that called Run.
-func (g *guard) readOrders(readable *readiness) {
+// readOrders returns all pending orders of the supervisor.
+func (g *guard) readOrders(readable *readiness) (orders []machine.Event) {
 	for !g.orphaned {
-		r, passed, err := receiveMessage(g.Control)
-		switch {
-		case errors.Is(err, unix.EAGAIN):
+		m, passed, err := receiveMessage(g.files.Control)
+		if errors.Is(err, unix.EAGAIN) {
 			readable.arm()
-			return
-		case err != nil:
-			g.onOrphaned()
-			return
+			break
 		}
-		g.onOrder(r, passed)
+		order := m.event()
+		if err != nil {
+			g.orphaned = true
+			order.Kind = machine.PeerExit
+		}
+		// An open copy of a connection would keep the agent from noticing the supervisor's death.
+		if order.Kind != machine.Renew {
+			closeAll(g.connections...)
+			g.connections = passed
+		}
+		orders = append(orders, order)
+	}
+	return orders
+}
+
+// observe returns what has happened to the processes since the previous step.
+func (g *guard) observe() []machine.Event {
+	for len(g.signals) > 0 {
+		g.onSignal(<-g.signals)
+	}
+	events := g.observed
+	g.observed = nil
+	if g.machine.State() != machine.Suspended {
+		return events
+	}
+	if g.stoppedWithClosedConnection(os.Getppid()) {
+		events = append(events, machine.Event{Kind: machine.AgentClosed})
+	}
+	processes, complete := descendants(g.child.pid, g.deadman.pid)
+	if !complete || slices.ContainsFunc(processes, func(s procStat) bool { return s.state != 'T' && s.state != 't' }) {
+		events = append(events, machine.Event{Kind: machine.Awake})
+	}
+	return events
+}
+
+func (g *guard) onSignal(received os.Signal) {
+	if sig, ok := received.(unix.Signal); ok {
+		g.relay.recordDelivery(sig, Now(), true)
+		g.observed = append(g.observed, machine.Event{Kind: machine.Broadcast, Signal: sig})
 	}
 }
 
-// setSuspended records whether the job is suspended, and which connections to the agent to watch
-// meanwhile. It closes the previous connections, because an open copy would keep the agent from
-// noticing the death of the process that called Run.
-func (g *guard) setSuspended(suspended bool, connections []int) {
-	closeAll(g.connections...)
-	g.suspended = suspended
-	g.connections = connections
+func (g *guard) onChild(m *message) {
+	switch {
+	case m.Event == machine.Exit:
+		for _, sig := range g.deadman.groupSignals() {
+			g.observed = append(g.observed, machine.Event{Kind: machine.Broadcast, Signal: sig})
+		}
+		g.observed = append(g.observed, m.event())
+	case m.Event == machine.Empty:
+		g.observed = append(g.observed, m.event())
+	// The command of a suspended job can run and stop again, as a nested "dmutex lock" does when its
+	// agent restarts. The supervisor would read that report only after it had continued the command.
+	case g.machine.State() != machine.Suspended:
+		g.reports.send(m)
+	}
 }
 
-func (g *guard) onOrder(r message, passed []int) {
-	switch r.kind {
-	case orderDeadline:
-		g.Deadline = time.Duration(r.value)
-	case orderOpen:
-		g.mayOpen = true
-	case orderTerminate:
-		g.end(time.Duration(r.value), broadcastSpread)
-	case orderForward:
-		g.relay.forward(unix.Signal(r.value), Now())
-	case orderCleanUp:
-		g.cleanUpAt = Now() + broadcastSpread
-	case orderSuspend:
-		g.setSuspended(true, passed)
-	case orderResume:
-		g.setSuspended(false, nil)
+func (g *guard) carryOut(a *machine.Action) {
+	switch a.Kind {
+	case machine.Arm:
+		g.deadman.set(a.At)
+	case machine.Execute:
+		g.child.open()
+	case machine.Continue:
 		g.relay.recordDelivery(unix.SIGCONT, Now(), false) // The supervisor will forward its own SIGCONT.
 		g.child.signal(unix.SIGCONT)
-	case orderExit:
-		g.dismissed = true
-	case reportStarted, reportFailed, reportStopped, reportTerminating, reportExited, reportEmpty:
-	}
-}
-
-// onOrphaned terminates the command after the process that called Run has died, because nobody
-// renews the lease any more.
-func (g *guard) onOrphaned() {
-	g.orphaned = true
-	g.setSuspended(false, nil)
-	if !g.dismissed {
-		g.end(min(Now()+g.schedule.grace, g.Deadline-g.schedule.grace), 0)
-	}
-}
-
-// end sends SIGTERM to the command within delay, and SIGKILL no later than killAt.
-func (g *guard) end(killAt, delay time.Duration) {
-	if g.schedule.end(Now(), killAt) {
-		g.terminate(delay)
-	}
-}
-
-func (g *guard) terminate(delay time.Duration) {
-	g.reportTermination()
-	g.relay.terminate(Now(), delay)
-	g.forwardSignals()
-}
-
-// reportTermination notifies the supervisor (the process that called Run) that the command is being
-// terminated. This report must precede the report of the exit, so that the supervisor knows that
-// the command did not exit by itself.
-func (g *guard) reportTermination() {
-	r := message{kind: reportTerminating}
-	if g.schedule.overdue {
-		r.value = 1
-	}
-	if !g.opened {
-		r.extra = 1
-	}
-	g.report(r)
-	g.flush()
-}
-
-// poll reads the clock and terminates or kills the command if that is due. It reports whether the
-// guard should exit. After the command and the deadline have both ended, the guard exits even if
-// its parent, the supervisor, is alive. Otherwise a stopped supervisor would block the lock,
-// because the agent keeps the lease while the guard runs.
-func (g *guard) poll() bool {
-	switch {
-	case g.dismissed, g.over && g.orphaned:
-		return true
-	case g.over:
-		return Now() >= g.Deadline && len(g.unsent) == 0
-	case g.paused():
-		g.pollSuspended()
-		return false
-	}
-	switch g.schedule.step(Now(), g.Deadline) {
-	case actTerminate:
-		g.terminate(0)
-	case actKill:
-		g.reportTermination()
+	case machine.Forward:
+		g.relay.forward(a.Event.Signal, Now())
+	case machine.TerminateGroup:
+		g.relay.terminate(Now())
+	case machine.TerminateRest:
+		g.terminateRest()
+	case machine.KillAll:
 		killAll(g.child.pid, 0)
-	case actNothing:
-		if g.schedule.killed {
-			killAll(g.child.pid, 0) // Kill the processes that were forked meanwhile.
+	case machine.Send:
+		report := eventMessage(a.Event)
+		g.reports.send(&report)
+	case machine.WakePeer:
+		if !g.orphaned {
+			wake(os.Getppid())
 		}
+	case machine.Finish:
 	}
-	g.over = g.schedule.ending && g.child.events == nil
-	return g.over && g.orphaned
 }
 
-// lastResort returns when the kernel must kill the command unless the guard has run again. It
-// returns zero if no process is left that the lease must limit.
-func (g *guard) lastResort() time.Duration {
-	const whileSuspended = 2 * time.Second
-	at := g.Deadline - g.schedule.grace/2
-	switch {
-	case !g.mayOpen, g.dismissed, g.over, g.schedule.killed, g.exited && !g.schedule.ending:
-		return 0
-	case g.paused(): // A stopped command may outlast the deadline, for as long as the guard watches it.
-		return max(at, Now()+whileSuspended)
+// forwardSignals sends the relay's signals that are due, unless they would continue a suspended
+// command. It returns the time until the next one, or wait if that is shorter.
+func (g *guard) forwardSignals(wait time.Duration) time.Duration {
+	if g.machine.State() == machine.Suspended {
+		return wait
 	}
-	return at
+	now := Now()
+	for sig := g.relay.next(now); sig != 0; sig = g.relay.next(now) {
+		g.child.signal(sig)
+	}
+	return g.relay.wait(now, wait)
 }
 
-// paused reports whether the command is suspended and not being terminated.
-func (g *guard) paused() bool { return g.suspended && !g.schedule.ending }
-
-// pollSuspended watches a job that is suspended, as by Ctrl-Z. A stopped command is not terminated
-// at the deadline, because the supervisor (the process that called Run) checks the lease before it
-// continues the command. If any of the command's processes may be running, all are killed.
-//
-// The guard wakes the supervisor when Config.Limit is reached. It also wakes the supervisor when
-// the agent closes a connection. The agent may be restarting, so that the supervisor must contact
-// its successor, or it may be draining. Or the lease was forced, and a single SIGCONT would run the
-// command without the lock.
-func (g *guard) pollSuspended() {
-	limitReached := g.schedule.limit != 0 && Now() >= g.schedule.limit
-	if limitReached || g.stoppedWithClosedConnection(os.Getppid()) {
-		wake(os.Getppid())
-	}
-	if Now() < g.Deadline-g.schedule.grace {
-		return
-	}
-	processes, complete := descendants(g.child.pid, 0)
-	if !complete || slices.ContainsFunc(processes, func(s procStat) bool { return s.state != 'T' && s.state != 't' }) {
-		g.schedule.killNow(Now()) // The next poll kills the command.
+// terminateRest sends SIGTERM to each process that has not just received it. SIGKILL follows for
+// any process that is missed.
+func (g *guard) terminateRest() {
+	g.forwardSignals(0)
+	processes, _ := descendants(g.child.pid, g.deadman.pid)
+	for _, s := range processes {
+		if !g.relay.recentlyTerminated(s.pgrp == g.child.pid, Now()) {
+			_ = unix.Kill(s.pid, unix.SIGTERM)
+			_ = unix.Kill(s.pid, unix.SIGCONT)
+		}
 	}
 }
 
@@ -321,62 +276,7 @@ func (g *guard) pollSuspended() {
 // message is pending after the stop, g.connections is therefore current. A wake-up for a replaced
 // connection would look like the user's request to continue the job.
 func (g *guard) stoppedWithClosedConnection(supervisor int) bool {
-	return isStopped(supervisor) && !hasEvent(g.Control, unix.POLLIN) && peerClosed(g.connections)
-}
-
-// wait returns the time until the next poll.
-func (g *guard) wait() time.Duration {
-	const whileDying, whileSuspended = 10 * time.Millisecond, 250 * time.Millisecond
-	switch {
-	case g.over:
-		return g.Tick
-	case g.paused():
-		return min(g.Tick, whileSuspended)
-	}
-	wait := g.schedule.wait(Now(), g.Deadline, g.Tick)
-	if g.schedule.killed { // Nothing announces a process that was forked just before its parent died.
-		wait = min(wait, whileDying)
-	}
-	if g.cleanUpAt != 0 {
-		wait = min(wait, g.cleanUpAt-Now())
-	}
-	return g.relay.wait(Now(), wait)
-}
-
-func (g *guard) onChild(r message, open bool) {
-	if !open {
-		g.child.events = nil
-		g.report(message{kind: reportEmpty})
-		return
-	}
-	// The command of a suspended job can run and stop again, as a nested "dmutex lock" does when its
-	// agent restarts. The supervisor would read that report only after it had continued the command.
-	if r.kind == reportStopped && g.paused() {
-		return
-	}
-	g.exited = r.kind == reportExited
-	g.report(r)
-}
-
-// report queues a message to the supervisor (the parent process), unless one of the same kind is
-// still queued. Nothing is lost: two pending reports that the command has stopped would suspend the
-// supervisor only once.
-func (g *guard) report(r message) {
-	for _, u := range g.unsent {
-		if u.kind == r.kind {
-			return
-		}
-	}
-	g.unsent = append(g.unsent, r)
-}
-
-func (g *guard) flush() {
-	for len(g.unsent) > 0 {
-		if errors.Is(sendMessage(g.Events, g.unsent[0]), unix.EAGAIN) {
-			return
-		}
-		g.unsent = g.unsent[1:] // The report was sent, or the supervisor has exited.
-	}
+	return isStopped(supervisor) && !hasEvent(g.files.Control, unix.POLLIN) && peerClosed(g.connections)
 }
 
 // readiness signals when a descriptor is readable, without reading from it.

@@ -16,30 +16,34 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/treequorum/dmutex/cmd/internal/runner/machine"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
 // guardHandle lets the process that called Run control the guard, the helper process that is the
 // command's parent.
 type guardHandle struct {
-	group  Group
-	files  guardFiles
-	events chan message  // It is closed when the guard has exited.
-	gone   chan struct{} // It is closed when the guard has been reaped.
+	group   Group
+	files   guardFiles
+	orders  outbox
+	reports chan message  // It is closed when the guard has exited.
+	gone    chan struct{} // It is closed when the guard has been reaped.
 	// noDeadman says why the dead man's switch is incomplete. It is empty if the switch works.
 	noDeadman string
+	// connections are attached to the next order Suspend. The guard watches them meanwhile.
+	connections []int
 }
 
-// startGuard returns a guard whose child waits for orderOpen in order to execute the command.
-func startGuard(cfg *Config) (*guardHandle, error) {
-	if g := cfg.standby.take(); g != nil && g.start(cfg) == nil {
+// startGuard returns a guard whose child waits for the order Start in order to execute the command.
+func startGuard(cfg *Config, terms machine.Terms) (*guardHandle, error) {
+	if g := cfg.standby.take(); g != nil && g.start(cfg, terms) == nil {
 		return g, nil
 	}
 	g, err := spawnGuard(cfg) // The prepared guard is missing, or was killed while it waited.
 	if err != nil {
 		return nil, err
 	}
-	return g, g.start(cfg)
+	return g, g.start(cfg, terms)
 }
 
 // spawnGuard starts the guard, the helper process that becomes the command's parent. The guard does
@@ -65,7 +69,7 @@ func spawnGuard(cfg *Config) (*guardHandle, error) {
 	}
 	return &guardHandle{
 		group: Group{Guard: pid, GuardStart: Processes{}.StartTime(pid)},
-		files: ours, events: make(chan message, 8), gone: make(chan struct{}),
+		files: ours, orders: outbox{fd: ours.Control}, reports: make(chan message, 8), gone: make(chan struct{}),
 	}, nil
 }
 
@@ -79,18 +83,15 @@ func (g *guardHandle) discard() {
 }
 
 // start sends the guard its terms, and waits until the command's process exists.
-func (g *guardHandle) start(cfg *Config) error {
-	terms := guardTerms{
-		Grace: cfg.Grace, StopTimeout: cfg.StopTimeout, Limit: cfg.Limit, Tick: cfg.Tick,
-		Deadline: cfg.Lease.Deadline(), Env: []byte(strings.Join(cfg.Env, "\x00")),
-	}
+func (g *guardHandle) start(cfg *Config, terms machine.Terms) error {
+	all := guardTerms{Terms: terms, Tick: cfg.Tick, Env: []byte(strings.Join(cfg.Env, "\x00"))}
 	go func() { // A large environment does not fit into the pipe.
 		pipe := os.NewFile(uintptr(g.files.Terms), "terms")
-		_ = json.NewEncoder(pipe).Encode(terms) // If the guard has died, awaitStart reports that.
+		_ = json.NewEncoder(pipe).Encode(all) // If the guard has died, awaitStart reports that.
 		_ = pipe.Close()
 	}()
-	g.wake()
-	go g.read(os.NewFile(uintptr(g.files.Events), "guard"))
+	wake(g.group.Guard)
+	go readReports(os.NewFile(uintptr(g.files.Events), "guard"), g.reports)
 	go g.wait()
 	return g.awaitStart()
 }
@@ -133,34 +134,34 @@ func (g *guardHandle) awaitStart() error {
 	const patience = 10 * time.Second
 	var err error
 	select {
-	case r := <-g.events:
-		switch r.kind {
-		case reportStarted:
-			g.group.ID = int(r.value)
-			g.group.LeaderStart = r.extra
-			g.noDeadman = r.text
+	case m := <-g.reports:
+		switch m.Kind {
+		case messageStarted:
+			g.group.ID = int(m.PID)
+			g.group.LeaderStart = m.Start
+			g.noDeadman = m.text()
 			return nil
-		case reportFailed:
-			err = errors.New(r.text)
+		case messageFailed:
+			err = errors.New(m.text())
 		default:
 			err = ErrGuardGone
 		}
 	case <-time.After(patience):
 		err = fmt.Errorf("it did not begin within %v", patience)
 	}
-	g.dismiss()()
+	g.close()
 	return fmt.Errorf("cannot start the command: %w", err)
 }
 
-func (g *guardHandle) read(events *os.File) {
-	defer close(g.events)
+func readReports(events *os.File, reports chan<- message) {
+	defer close(reports)
 	defer func() { _ = events.Close() }()
 	for {
 		var b [messageSize]byte
 		if _, err := io.ReadFull(events, b[:]); err != nil {
 			return
 		}
-		g.events <- parseMessage(b[:])
+		reports <- parseMessage(&b)
 	}
 }
 
@@ -176,12 +177,10 @@ func (g *guardHandle) wait() {
 	}
 }
 
-// wake continues the guard, the command's parent process, if it has been stopped. A stopped guard
-// could neither terminate the command nor report its exit, so the lock would stay held.
-func (g *guardHandle) wake() {
-	if (Processes{}).StartTime(g.group.Guard) == g.group.GuardStart {
-		wake(g.group.Guard)
-	}
+// isStopped reports whether a signal has stopped the guard.
+func (g *guardHandle) isStopped() bool {
+	s, err := readStat(g.group.Guard)
+	return err == nil && s.start == g.group.GuardStart && s.state == 'T'
 }
 
 // wake continues a process if a signal has stopped it.
@@ -197,37 +196,24 @@ func isStopped(pid int) bool {
 	return err == nil && s.state == 'T'
 }
 
-// send sends a message to the guard process, and reports whether the message was queued.
-func (g *guardHandle) send(kind messageKind, value time.Duration) bool {
-	return sendMessage(g.files.Control, message{kind: kind, value: uint64(value)}) == nil
-}
-
-// suspend notifies the guard process that this process is about to be suspended. It passes on the
-// connections to the agent, which the guard watches meanwhile.
-func (g *guardHandle) suspend(connections []int) {
-	if len(connections) == 0 || unix.Sendmsg(g.files.Control, message{kind: orderSuspend}.bytes(), unix.UnixRights(connections...), nil, 0) != nil {
-		g.send(orderSuspend, 0)
+// order passes an event to the guard. It does not block.
+func (g *guardHandle) order(e machine.Event) {
+	m := eventMessage(e)
+	attach := e.Kind == machine.Suspend && len(g.connections) > 0 && len(g.orders.unsent) == 0
+	if !attach || unix.Sendmsg(g.files.Control, m.bytes(), unix.UnixRights(g.connections...), nil, 0) != nil {
+		g.orders.send(&m)
 	}
 }
 
-// dismiss makes the guard process exit, and leaves the command's remaining processes running. It
-// must be called exactly once. The returned function waits for the exit.
-func (g *guardHandle) dismiss() (wait func()) {
+// close waits for the guard to exit, and kills a guard that does not. It must be called exactly
+// once.
+func (g *guardHandle) close() {
 	const patience = time.Second
-	g.send(orderExit, 0)
 	closeAll(g.files.Control)
-	return func() {
-		if !async.Wait(patience, g.gone) { // The guard process is probably stopped, so do not wait for it.
-			_ = unix.Kill(g.group.Guard, unix.SIGKILL)
-		}
+	if !async.Wait(patience, g.gone) { // The guard process is probably stopped.
+		_ = unix.Kill(g.group.Guard, unix.SIGKILL)
 	}
 }
 
 // signal sends sig to the command's group, if the group still exists.
 func (g *guardHandle) signal(sig unix.Signal) { _ = unix.Kill(-g.group.ID, sig) }
-
-// forward makes the guard process, the command's parent, forward a signal to the command.
-func (g *guardHandle) forward(sig unix.Signal) { g.send(orderForward, time.Duration(sig)) }
-
-// terminate makes the guard process terminate the command, and kill it no later than killAt.
-func (g *guardHandle) terminate(killAt time.Duration) { g.send(orderTerminate, killAt) }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/runner/machine"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -202,7 +203,7 @@ func TestContinuedCommandOfASuspendedJobIsKilled(t *testing.T) {
 			stall.Sleep(100 * time.Millisecond) // The guard learns of the suspension.
 			_ = unix.Kill(g.Guard, unix.SIGSTOP)
 			_ = unix.Kill(g.ID, unix.SIGCONT)
-			time.Sleep(2 * time.Second) // The kernel's timer is due by now. See guard.lastResort.
+			time.Sleep(2 * time.Second) // The kernel's timer is due by now. See machine.Guard.
 			s.wantKilled("the kernel's timer", g.ID)
 		},
 	} {
@@ -308,7 +309,11 @@ func TestStopDuringASuspensionDoesNotSuspendTheJobAgain(t *testing.T) {
 	t.Parallel()
 	j := suspendJob(t, `"$@"`)
 	guard := int(j.guard.Load())
-	poll.Until(t, patience, "the guard knows of the suspension", func() bool { return countSockets(guard) == 2 })
+	sockets := 2 // They lead to the supervisor and to the dead man's switch.
+	if usesMacOSFiles() {
+		sockets = 1
+	}
+	poll.Until(t, patience, "the guard knows of the suspension", func() bool { return countSockets(guard) > sockets })
 	_ = unix.Kill(j.command, unix.SIGCONT)
 	_ = unix.Kill(j.command, unix.SIGSTOP)
 	poll.Until(t, patience, "the command has stopped again", func() bool { return isStopped(j.command) })
@@ -336,6 +341,7 @@ func TestSupervisorWithoutAConnectionIsWokenAgain(t *testing.T) {
 		_ = unix.Kill(j.supervisor, unix.SIGSTOP)
 		j.send("lost")
 		j.wantKilled("the loss", j.command)
+		_ = unix.Kill(j.supervisor, unix.SIGCONT) // SIGSTOP may have taken effect only after the kill.
 		j.want(0, true)
 	})
 }
@@ -363,11 +369,11 @@ func TestOnlyACurrentConnectionWakesTheSupervisor(t *testing.T) {
 	_ = unix.Kill(pid, unix.SIGSTOP)
 	poll.Until(t, patience, "the supervisor has stopped", func() bool { return isStopped(pid) })
 
-	g := &guard{guardFiles: theirs, connections: connection[:1]}
+	g := &guard{files: theirs, connections: connection[:1]}
 	if !g.stoppedWithClosedConnection(pid) {
 		t.Error("the guard ignores a closed connection")
 	}
-	(&guardHandle{files: ours}).suspend(nil)
+	(&guardHandle{orders: outbox{fd: ours.Control}}).order(machine.Event{Kind: machine.Suspend})
 	if g.stoppedWithClosedConnection(pid) {
 		t.Error("the guard acts on a connection that a pending order replaces")
 	}

@@ -11,8 +11,20 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/treequorum/dmutex/cmd/internal/runner/machine"
 	"github.com/treequorum/dmutex/transport/async"
 )
+
+// jobControl is the state with which the supervisor makes the command behave like a shell's job.
+type jobControl struct {
+	terminal      *terminal
+	forwarded     uint64 // One bit for each signal that was forwarded to the command.
+	stopForwarded bool   // A stop signal was forwarded to the command.
+	hungUp        bool   // The command was sent SIGHUP because it cannot have the terminal.
+	// Until this time, processes of the command may still stop for the terminal although they have
+	// just received it.
+	lentUntil time.Duration
+}
 
 // onSignal handles a signal that this process has received. While the command has the terminal,
 // keyboard signals go to the command directly.
@@ -34,23 +46,20 @@ func (s *supervisor) onSignal(received os.Signal) {
 		s.stopCommand()
 	case unix.SIGCONT:
 		s.terminal.give(s.guard.group.ID)
-		s.guard.forward(sig)
-	case unix.SIGABRT: // No SIGTERM follows, because it would cut short the command's core dump.
-		s.guard.forward(sig)
-		s.stopped = s.schedule.stop(Now()) || s.stopped
+		s.postSignal(sig)
 	default:
 		s.forwarded |= 1 << sig
-		s.guard.forward(sig)
+		s.postSignal(sig)
 	}
 }
 
 // deathBy returns how this process should exit after sig has killed the command. This process kills
 // itself with the same signal if it had forwarded the signal, or if the signal came from the
-// keyboard.
+// keyboard. A signal to all processes can kill the command before this process forwards it.
 func (s *supervisor) deathBy(sig unix.Signal) Death {
 	keyboardSignal := sig == unix.SIGINT || sig == unix.SIGQUIT
 	switch {
-	case s.forwarded&(1<<sig) != 0:
+	case s.forwarded&(1<<sig) != 0, s.result.Interrupt == sig:
 		return Death{Signal: sig}
 	case keyboardSignal && s.terminal.isWith(s.guard.group.ID):
 		return Death{Signal: sig, Job: true}
@@ -79,7 +88,7 @@ func (s *supervisor) onStopped(sig unix.Signal) {
 		s.guard.signal(unix.SIGCONT)
 	case wanted && s.terminal != nil && !hasJobControl():
 		s.hangUp()
-	case s.schedule.healthy:
+	case s.state() >= machine.Exited:
 		if !wanted { // A command that needs the terminal would only stop again.
 			s.guard.signal(unix.SIGCONT)
 		}
@@ -98,21 +107,24 @@ func (s *supervisor) onStopped(sig unix.Signal) {
 
 // continueStragglers continues processes that have stopped although their group now has the
 // terminal. Password prompts such as those of ssh and sudo catch SIGTTIN or SIGTTOU, clean up, and
-// then stop themselves. That can happen after the group was continued.
-func (s *supervisor) continueStragglers() {
+// then stop themselves. That can happen after the group was continued. continueStragglers returns
+// the time until it must be called again, because nothing announces such a stop.
+func (s *supervisor) continueStragglers() time.Duration {
+	const interval = 50 * time.Millisecond
 	if Now() >= s.lentUntil || !s.terminal.isWith(s.guard.group.ID) {
-		return
+		return machine.Never
 	}
 	// The command's state is read last, because Ctrl-Z can stop the whole group during the scan.
 	processes, _ := descendants(s.guard.group.ID, s.guard.group.Guard)
 	if stat, err := readStat(s.guard.group.ID); err != nil || stat.state == 'T' {
-		return // If the command itself has stopped, its parent reports that and onStopped handles it.
+		return interval // If the command itself has stopped, its parent reports that and onStopped handles it.
 	}
 	for _, stat := range processes {
 		if stat.pgrp == s.guard.group.ID && stat.state == 'T' {
 			_ = unix.Kill(stat.pid, unix.SIGCONT)
 		}
 	}
+	return interval
 }
 
 // hangUp terminates a command that needs the terminal although no shell can bring its job to the
@@ -123,27 +135,20 @@ func (s *supervisor) hangUp() {
 		return
 	}
 	s.hungUp = true
-	s.guard.forward(unix.SIGHUP)
+	s.post(machine.Event{Kind: machine.Signal, Signal: unix.SIGHUP})
 }
 
 // suspend stops target, so that the shell sees a stopped job. The target is the ID of this process,
-// or 0 for its group. After this process is continued, suspend checks the lease, and only then
-// continues the command.
+// or 0 for its group. After this process is continued, the next step checks the lease, and only
+// then continues the command.
 func (s *supervisor) suspend(target int, sig unix.Signal) {
 	s.lentUntil = 0
 	s.terminal.take(s.guard.group.ID)
 	if hasJobControl() {
 		s.staySuspended(target, sig)
 	}
-	if async.IsClosed(s.lost) {
-		s.schedule.killNow(Now())
-	}
-	if s.poll() || s.schedule.ending {
-		return
-	}
-	s.sendDeadline()
 	s.terminal.give(s.guard.group.ID)
-	s.guard.send(orderResume, 0)
+	s.post(machine.Event{Kind: machine.Resume})
 }
 
 // staySuspended stops target, and returns when the user continues the job or the command must be
@@ -171,12 +176,19 @@ func (s *supervisor) staySuspended(target int, sig unix.Signal) {
 // SIGCONT.
 func (s *supervisor) sleep(target int, sig unix.Signal, conns []net.Conn, continued <-chan os.Signal) bool {
 	const stopTime = 250 * time.Millisecond // The stop signal has taken effect by then.
-	var connections []int
 	for _, conn := range conns {
 		defer func() { _ = conn.Close() }()
-		connections = append(connections, duplicate(conn)...)
+		s.guard.connections = append(s.guard.connections, duplicate(conn)...)
 	}
-	s.guard.suspend(connections)
+	defer func() {
+		closeAll(s.guard.connections...)
+		s.guard.connections = nil
+	}()
+	s.post(machine.Event{Kind: machine.Suspend})
+	s.step()
+	if s.state() >= machine.Exited {
+		return false
+	}
 	_ = unix.Kill(target, sig)
 	select {
 	case <-continued:
@@ -186,8 +198,7 @@ func (s *supervisor) sleep(target int, sig unix.Signal, conns []net.Conn, contin
 		case <-time.After(stopTime):
 		}
 	}
-	closed := peerClosed(connections)
-	closeAll(connections...)
+	closed := peerClosed(s.guard.connections)
 	s.awaitRenewal()
 	return closed
 }
@@ -201,7 +212,7 @@ func (s *supervisor) awaitAgent(resumed func() bool) (conns []net.Conn, ok bool)
 		return nil, true
 	}
 	for !resumed() && !s.mustEnd() {
-		s.sendDeadline()
+		s.step() // The guard needs the renewals.
 		if conns, err := s.cfg.Monitor(); err == nil {
 			return conns, true
 		}
@@ -213,7 +224,7 @@ func (s *supervisor) awaitAgent(resumed func() bool) (conns []net.Conn, ok bool)
 // mustEnd reports whether the state of the lease requires the termination of the command.
 func (s *supervisor) mustEnd() bool {
 	lease := s.cfg.Lease
-	return async.IsClosed(lease.Lost()) || async.IsClosed(lease.Stopping()) || Now() >= s.schedule.due(lease.Deadline())
+	return async.IsClosed(lease.Lost()) || async.IsClosed(lease.Stopping()) || Now() >= lease.Deadline()-2*s.cfg.Grace
 }
 
 // awaitRenewal gives the agent's client in this process time to learn what happened to the lease
@@ -227,9 +238,7 @@ func (s *supervisor) awaitRenewal() {
 	late := time.After(catchUp)
 	for {
 		select {
-		case <-s.lost:
-			s.lost = nil
-			s.schedule.killNow(Now())
+		case <-s.cfg.Lease.Lost():
 			return
 		case <-s.cfg.Lease.Renewed():
 		case <-loss:

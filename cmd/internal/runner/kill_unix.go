@@ -4,41 +4,61 @@ package runner
 
 import (
 	"os"
-	"slices"
 
 	"golang.org/x/sys/unix"
 )
 
 // killAll sends SIGKILL to the group and to every descendant of this process except spared. It
-// returns the results of descendants. Processes that are forked meanwhile are killed by the next
-// call.
-func killAll(group, spared int) (living []procStat, complete bool) {
+// reports false if the processes could not be listed.
+//
+// The children of a killed process move to a subreaper, where the current pass may have looked
+// already. So killAll repeats the search for as long as it finds new processes.
+func killAll(group, spared int) (complete bool) {
+	const maxPasses = 100 // The caller must handle its other events too.
 	_ = unix.Kill(-group, unix.SIGKILL)
-	living, complete = descendants(group, spared)
-	for _, s := range living {
-		_ = unix.Kill(s.pid, unix.SIGKILL)
+	known := map[int]bool{spared: true}
+	for range maxPasses {
+		before := len(known)
+		complete = visitDescendants(group, func(pid int) {
+			if !known[pid] {
+				known[pid] = true
+				_ = unix.Kill(pid, unix.SIGKILL)
+			}
+		})
+		if len(known) == before {
+			break
+		}
 	}
-	return living, complete
+	return complete
 }
 
 // descendants returns the running members of the group and the running descendants of this process,
-// except spared. It includes the descendants of zombies. If complete is false, the list of
-// processes could not be read, and further processes may be running.
+// except spared. If complete is false, further processes may be running.
 func descendants(group, spared int) (living []procStat, complete bool) {
-	parents := make(map[int]int)
-	complete = scanProcesses(func(s procStat) {
-		parents[s.pid] = s.ppid
-		if s.running() {
+	complete = visitDescendants(group, func(pid int) {
+		if s, err := readStat(pid); err == nil && pid != spared && s.running() {
 			living = append(living, s)
 		}
 	})
+	return living, complete
+}
+
+// scanDescendants is visitDescendants for a kernel that cannot list the children of a process. It
+// reads the status of every process on the machine.
+func scanDescendants(group int, visit func(pid int)) (complete bool) {
+	parents := make(map[int]int)
+	groups := make(map[int]int)
+	complete = scanProcesses(func(s procStat) {
+		parents[s.pid] = s.ppid
+		groups[s.pid] = s.pgrp
+	})
 	self := os.Getpid()
-	return slices.DeleteFunc(living, func(s procStat) bool {
-		if s.pid == self || s.pid == spared {
-			return true
+	for pid, pgrp := range groups {
+		if pgrp == group || isDescendant(pid, self, parents) {
+			visit(pid)
 		}
-		return s.pgrp != group && !isDescendant(s.pid, self, parents)
-	}), complete
+	}
+	return complete
 }
 
 // isDescendant reports whether pid descends from ancestor. The table is not an atomic snapshot and

@@ -6,89 +6,95 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/cmd/internal/runner/machine"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
-// messageKind is the type of a message between the supervisor (the process that called Run) and the
-// guard (the command's parent).
-type messageKind uint64
+// messageKind is the type of a message between the supervisor and the guard.
+type messageKind uint8
 
-// The supervisor (the process that called Run) sends these orders to the guard, the command's
-// parent.
+// Both processes send messageEvent. Only the guard sends the others.
 const (
-	orderDeadline  messageKind = iota + 1 // The lease's deadline has moved to value.
-	orderOpen                             // Let the waiting child execute the command.
-	orderTerminate                        // Terminate the command, and kill it by the time in value.
-	orderForward                          // Forward the signal in value to the command.
-	orderCleanUp                          // Terminate the processes that the command has left behind.
-	// The sender is about to be suspended. Connections to the agent may be attached.
-	orderSuspend
-	orderResume // The sender is no longer suspended, so continue the command.
-	orderExit   // Exit, and leave the remaining processes running.
+	messageEvent messageKind = iota + 1 // An event for the receiver's state machine.
+	// The command's process exists and is waiting, with the ID in PID and the start time in Start. If
+	// the kernel does not provide the dead man's switch, Text says why.
+	messageStarted
+	messageFailed  // The command could not be started. Text says why.
+	messageStopped // Signal has stopped the command.
 )
 
-// The guard (the command's parent) sends these reports to the supervisor, the process that called
-// Run.
-const (
-	// The command's process exists, but waits for orderOpen. value is its process ID, and extra is
-	// its start time. If the kernel does not provide the dead man's switch, text says why.
-	reportStarted messageKind = iota + 101
-	reportFailed              // The command could not be started. text says why.
-	reportStopped             // The signal in value has stopped the command.
-	// The guard is terminating the command. value is 1 if the reason is Config.Limit. extra is 1 if
-	// the command never began to execute.
-	reportTerminating
-	// The command has exited with the status in value. extra is 1 if a signal killed it.
-	reportExited
-	reportEmpty // All processes of the command have exited.
-)
+// messageSize is the size of each encoded message. The kernel writes so few bytes atomically.
+const messageSize = 256
 
-// message is an order to the guard process or a report from it. Each message is small enough that
-// the kernel writes it atomically.
+// message is an order to the guard or a report from it.
 type message struct {
-	kind         messageKind
-	value, extra uint64
-	text         string // It is truncated to maxText bytes.
+	Kind        messageKind
+	Event       machine.EventKind
+	Status      machine.Status
+	Signal, PID int32
+	Deadline    time.Duration
+	Start       uint64
+	Text        [220]byte
 }
 
-// All messages have the same size.
-const (
-	maxText     = 232
-	messageSize = 3*8 + maxText
-)
-
-func (r message) bytes() []byte {
-	b := binary.LittleEndian.AppendUint64(make([]byte, 0, messageSize), uint64(r.kind))
-	b = binary.LittleEndian.AppendUint64(b, r.value)
-	b = binary.LittleEndian.AppendUint64(b, r.extra)
-	copy(b[len(b):messageSize], r.text)
-	return b[:messageSize]
+func eventMessage(e machine.Event) message {
+	return message{Kind: messageEvent, Event: e.Kind, Status: e.Status, Signal: int32(e.Signal), Deadline: e.Deadline}
 }
 
-func parseMessage(b []byte) message {
-	return message{
-		kind:  messageKind(binary.LittleEndian.Uint64(b)),
-		value: binary.LittleEndian.Uint64(b[8:]),
-		extra: binary.LittleEndian.Uint64(b[16:]),
-		text:  unix.ByteSliceToString(b[24:]),
-	}
+func (m *message) event() machine.Event {
+	return machine.Event{Kind: m.Event, Status: m.Status, Signal: unix.Signal(m.Signal), Deadline: m.Deadline}
 }
 
-// sendMessage writes to a non-blocking descriptor. An error means that the reader has exited or has
-// not read for a very long time.
-func sendMessage(fd int, r message) error {
-	for {
-		_, err := unix.Write(fd, r.bytes())
-		if !errors.Is(err, unix.EINTR) {
-			return err
+// setError stores the beginning of an error's text.
+func (m *message) setError(err error) { copy(m.Text[:], advice.Add(err).Error()) }
+
+func (m *message) text() string { return unix.ByteSliceToString(m.Text[:]) }
+
+func (m *message) bytes() []byte {
+	b := make([]byte, messageSize)
+	_, _ = binary.Encode(b, binary.NativeEndian, m) // All fields have a fixed size, and they fit.
+	return b
+}
+
+func parseMessage(b *[messageSize]byte) (m message) {
+	_, _ = binary.Decode(b[:], binary.NativeEndian, &m)
+	return m
+}
+
+// outbox sends messages to a non-blocking descriptor, and keeps those that a stopped reader has no
+// room for. A message replaces an unsent one of its kind, so the outbox stays small.
+type outbox struct {
+	fd     int
+	unsent []message
+}
+
+func (o *outbox) send(m *message) {
+	o.unsent = slices.DeleteFunc(o.unsent, func(old message) bool {
+		return old.Kind == m.Kind && old.Event == m.Event && old.Signal == m.Signal
+	})
+	o.unsent = append(o.unsent, *m)
+	o.flush()
+}
+
+func (o *outbox) flush() {
+	for len(o.unsent) > 0 {
+		switch _, err := unix.Write(o.fd, o.unsent[0].bytes()); {
+		case errors.Is(err, unix.EAGAIN):
+			return
+		case !errors.Is(err, unix.EINTR): // The message was sent, or the reader has exited.
+			o.unsent = o.unsent[1:]
 		}
 	}
 }
 
 // receiveMessage reads a message and the attached descriptors from a non-blocking socket. It
 // returns unix.EAGAIN if there is no message, and io.EOF if the writer has exited.
-func receiveMessage(fd int) (r message, passed []int, err error) {
+func receiveMessage(fd int) (m message, passed []int, err error) {
 	var b [messageSize]byte
 	rights := make([]byte, unix.CmsgSpace(4*MaxLocks))
 	for {
@@ -103,7 +109,7 @@ func receiveMessage(fd int) (r message, passed []int, err error) {
 			if messages, _ := unix.ParseSocketControlMessage(rights[:size]); len(messages) > 0 {
 				passed, _ = unix.ParseUnixRights(&messages[0])
 			}
-			return parseMessage(b[:]), passed, nil
+			return parseMessage(&b), passed, nil
 		}
 	}
 }

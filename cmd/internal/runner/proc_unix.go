@@ -28,6 +28,12 @@ func (Processes) StartTime(pid int) uint64 {
 	return s.start
 }
 
+// parentOf returns the parent of a process, or 0 if the process is not visible.
+func parentOf(pid int) int {
+	s, _ := readStat(pid)
+	return s.ppid
+}
+
 // Alive reports whether the process with this ID and start time is running. A zombie is not.
 func (Processes) Alive(pid int, start uint64) bool {
 	s, err := readStat(pid)

@@ -3,19 +3,15 @@
 package runner
 
 import (
-	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/cmd/internal/runner/machine"
 )
 
-const (
-	// broadcastSpread is the longest time between the first and the last delivery of a signal that
-	// is sent to many processes, even on a busy machine.
-	broadcastSpread = 200 * time.Millisecond
-	// repeatWindow is how long after a SIGTERM no second SIGTERM is sent to the command.
-	repeatWindow = 5 * time.Second
-)
+// repeatWindow is how long after a SIGTERM no second SIGTERM is sent to the command.
+const repeatWindow = 5 * time.Second
 
 // relay decides which signals the guard, the command's parent process, forwards to the command. It
 // has no clock of its own.
@@ -49,14 +45,12 @@ func (r *relay) recordDelivery(sig unix.Signal, now time.Duration, all bool) {
 // forward schedules the delivery to the command of a signal that the process that called Run has
 // received. As in the kernel, a signal that arrives again while it is pending is delivered once.
 func (r *relay) forward(sig unix.Signal, now time.Duration) {
-	r.enqueue(sig, now, broadcastSpread, broadcastSpread)
+	r.enqueue(sig, now, machine.Spread, machine.Spread)
 }
 
-// terminate schedules SIGTERM within delay. At host shutdown the agent and the command are signaled
+// terminate schedules SIGTERM at once. At host shutdown the agent and the command are signaled
 // together, so the command may already have received SIGTERM.
-func (r *relay) terminate(now, delay time.Duration) {
-	r.enqueue(unix.SIGTERM, now, delay, repeatWindow)
-}
+func (r *relay) terminate(now time.Duration) { r.enqueue(unix.SIGTERM, now, 0, repeatWindow) }
 
 // enqueue schedules sig after delay, unless the command has received it within the window.
 func (r *relay) enqueue(sig unix.Signal, now, delay, window time.Duration) {
@@ -99,37 +93,4 @@ func (r *relay) wait(now, tick time.Duration) time.Duration {
 		tick = min(tick, due-now)
 	}
 	return max(0, tick)
-}
-
-func (g *guard) onSignal(sig os.Signal) {
-	if s, ok := sig.(unix.Signal); ok {
-		g.relay.recordDelivery(s, Now(), true)
-	}
-}
-
-// forwardSignals sends the signals that are due to the command and to the processes that it has
-// left behind.
-func (g *guard) forwardSignals() {
-	// Read this process's own signals first. It may have been paused, and they show which signals
-	// the command already has.
-	for len(g.signals) > 0 {
-		g.onSignal(<-g.signals)
-	}
-	if g.over || g.paused() {
-		return
-	}
-	now := Now()
-	for sig := g.relay.next(now); sig != 0; sig = g.relay.next(now) {
-		g.child.signal(sig)
-	}
-	if g.cleanUpAt != 0 && now >= g.cleanUpAt {
-		g.cleanUpAt = 0
-		processes, _ := descendants(g.child.pid, 0) // SIGKILL follows for any process that is missed.
-		for _, s := range processes {
-			if !g.relay.recentlyTerminated(s.pgrp == g.child.pid, now) {
-				_ = unix.Kill(s.pid, unix.SIGTERM)
-				_ = unix.Kill(s.pid, unix.SIGCONT)
-			}
-		}
-	}
 }

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/cmd/internal/runner/machine"
 )
 
 // ErrNotRegistered means that the command was not run because [Config.Register] failed. The error
@@ -97,11 +97,11 @@ type Config struct {
 	Signals chan os.Signal
 
 	standby standby // The guard process that Prepare has started, if any.
+	nesting nesting
 }
 
-// holdsLease reports whether the lease is far enough from its end that a command may still run.
-func (c *Config) holdsLease() bool {
-	return !async.IsClosed(c.Lease.Lost()) && Now() < c.Lease.Deadline()-c.Grace
+func (c *Config) terms() machine.Terms {
+	return machine.Terms{Grace: c.Grace, StopTimeout: c.StopTimeout, Limit: c.Limit, Deadline: c.Lease.Deadline()}
 }
 
 // Result describes how the command ended.

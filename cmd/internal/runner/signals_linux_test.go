@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/runner/machine"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -47,7 +48,7 @@ func TestSignalToAllArrivesOnce(t *testing.T) {
 				}
 				s.wantLine("TERM")
 				sent := Now()
-				poll.Until(t, patience, "the grace is over", func() bool { return Now() > sent+2*broadcastSpread+testGrace })
+				poll.Until(t, patience, "the grace is over", func() bool { return Now() > sent+2*machine.Spread+testGrace })
 				s.signal(syscall.SIGWINCH)
 				s.wantLineAfterSignal("TERM", "WINCH")
 				if o := s.result(); o.lost || o.status != 4 && o.status != statusSignal+int(syscall.SIGTERM) {

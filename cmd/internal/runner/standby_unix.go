@@ -19,7 +19,7 @@ type standby struct {
 
 // Prepare starts the guard process in advance, so that its startup overlaps with the wait for the
 // lock. It uses only the Path, the Args and the streams of cfg, which must not change afterwards.
-// Call cancel when cfg is no longer needed, whether or not it was passed to [Run].
+// Call cancel after the release of the lock, whether or not cfg was passed to [Run].
 func Prepare(cfg *Config) (cancel func()) {
 	s := &cfg.standby
 	// Before Linux 4.11, a subreaper adopts only the orphans of the children that it starts later.
@@ -30,6 +30,7 @@ func Prepare(cfg *Config) (cancel func()) {
 	return func() {
 		expiry.Stop()
 		s.discard()
+		cfg.nesting.release()
 	}
 }
 

@@ -4,4 +4,4 @@ package runner
 type standby struct{}
 
 // Prepare does nothing on this system.
-func Prepare(*Config) (cancel func()) { return func() {} }
+func Prepare(cfg *Config) (cancel func()) { return cfg.nesting.release }

@@ -314,23 +314,6 @@ func TestStopBeforeTheRegistrationPreventsTheStart(t *testing.T) {
 	})
 }
 
-// The loop may read the registration first although the stop has come earlier.
-func TestRegistrationYieldsToAPendingStop(t *testing.T) {
-	t.Parallel()
-	ours, theirs, err := channels()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer closeAll(append(ours.all(), theirs.all()...)...)
-	stopping := make(chan struct{})
-	close(stopping)
-	s := &supervisor{guard: &guardHandle{files: ours}, stopping: stopping}
-	s.onRegistered(nil)
-	if order, _, err := receiveMessage(theirs.Control); err != nil || order.kind != orderTerminate {
-		t.Errorf("the guard got the order %d (%v), want %d", order.kind, err, orderTerminate)
-	}
-}
-
 func TestCommandWaitsForItsRegistration(t *testing.T) {
 	t.Parallel()
 	stall.Repeat(t, func(t *testing.T) {

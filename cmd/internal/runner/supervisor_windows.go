@@ -3,15 +3,12 @@ package runner
 import (
 	"fmt"
 	"io"
+	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/runner/machine"
 	"github.com/treequorum/dmutex/transport/advice"
-	"github.com/treequorum/dmutex/transport/async"
 )
-
-// settleTime is how long the descendants of a command that has exited may take to exit too, before
-// they are asked to stop.
-const settleTime = 200 * time.Millisecond
 
 // Helper returns false, because Run starts no helper processes on this system.
 func Helper([]string, io.Writer) (status int, is bool) { return 0, false }
@@ -19,17 +16,16 @@ func Helper([]string, io.Writer) (status int, is bool) { return 0, false }
 // Reserve does nothing on this system.
 func Reserve(_, _ int) error { return nil }
 
-// supervisor is the state of one call of Run.
+// supervisor is the state of one call of Run. This system has no guard process, so it carries out
+// the actions of both state machines.
 type supervisor struct {
-	cfg      *Config
-	job      *job
-	schedule schedule
-	watcher  watcher
-	exited   bool // The command itself has exited.
-	// The command has exited by itself within its lease. Only its descendants may be terminated.
-	finished  bool
-	cleanUpAt time.Duration // When the descendants of a finished command are terminated.
-	result    Result
+	supervision
+
+	job        *job
+	guard      machine.Guard
+	guardNext  time.Duration   // When the guard's next step is due.
+	observed   []machine.Event // The exit of the command, until the guard has seen it.
+	terminated bool            // Ctrl-Break has been sent in place of SIGTERM.
 }
 
 // Run runs a command under a lease, and blocks until the command and all of its descendants have
@@ -44,108 +40,82 @@ func Run(cfg *Config) (Result, error) {
 		return Result{Status: statusCannotExecute, NotStarted: true}, err
 	}
 	defer j.close()
-	s := &supervisor{
-		cfg: cfg, job: j,
-		schedule: schedule{grace: cfg.Grace, stopTimeout: cfg.StopTimeout, limit: cfg.Limit},
-		watcher:  watcher{cfg: cfg},
-	}
-	s.start()
+	terms := cfg.terms()
+	s := &supervisor{supervision: newSupervision(cfg, terms), job: j}
+	s.guard, _ = machine.NewGuard(terms)
+	s.post(machine.Event{Kind: machine.Start})
 	s.loop()
-	held := cfg.holdsLease()
-	s.watcher.close()
-	s.result.stopSignals(cfg.Signals)
-	s.result.TerminatedAt = s.schedule.terminatedAt
-	if !s.finished {
-		s.result.Overdue = s.schedule.overdue
-		s.result.Stopped = !s.schedule.overdue && s.schedule.healthy && held
-		s.result.Lost = !s.result.Overdue && !s.result.Stopped
-	}
-	return s.result, nil
+	return s.conclude(), nil
 }
 
-// start lets the command execute, unless it would have to be terminated at once. A virus scanner
-// can delay the creation of a process for longer than a lease lasts.
-func (s *supervisor) start() {
-	if async.IsClosed(s.cfg.Lease.Lost()) {
-		s.schedule.killNow(Now())
-	}
-	if async.IsClosed(s.cfg.Lease.Stopping()) {
-		s.schedule.stop(Now())
-	}
-	s.schedule.step(Now(), s.cfg.Lease.Deadline())
-	if s.schedule.ending {
-		s.result.NotStarted = true
-		s.job.kill()
-		return
-	}
-	s.job.resume()
-}
-
-// loop handles signals and changes of the lease until all processes have exited.
+// loop makes a step after each signal, change of the lease, and exit.
 func (s *supervisor) loop() {
-	lost := s.cfg.Lease.Lost()
-	stopping := s.cfg.Lease.Stopping()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for !s.exited || !s.job.isEmpty() {
-		s.poll()
-		s.watcher.update(!s.exited && !s.schedule.ending)
-		timer.Reset(s.wait())
+	for s.step(); !s.finished; s.step() {
+		wait := min(s.wait(), s.guardNext-Now())
+		if s.job.exited == nil {
+			wait = min(wait, jobPollInterval)
+		}
+		timer.Reset(wait)
 		select {
 		case <-timer.C:
+		case <-s.lost:
+		case <-s.stopping:
 		case status := <-s.job.exited:
-			s.onExited(status)
+			// Windows does not report whether a process was killed, so its descendants can never be
+			// assumed to be meant for the background.
+			s.job.exited = nil
+			s.observed = append(s.observed, exitEvent(machine.BySignal, status))
 		case sig := <-s.cfg.Signals:
-			s.result.noteSignal(sig)
-			s.watcher.noteSignal(sig)
-			s.job.interrupt()
-		case <-lost:
-			lost = nil
-			s.schedule.killNow(Now())
-		case <-stopping:
-			stopping = nil
-			s.stop()
+			number, _ := sig.(syscall.Signal)
+			s.postSignal(number)
 		}
 	}
 }
 
-// poll reads the clock, and terminates or kills the processes if that is due.
-func (s *supervisor) poll() {
-	if s.finished && Now() >= s.cleanUpAt {
-		s.stop()
-	}
-	if s.schedule.step(Now(), s.cfg.Lease.Deadline()) == actTerminate {
-		s.job.interrupt()
-	}
-	if s.schedule.killed { // A process may have been created during the previous call.
-		s.job.kill()
-	}
-}
-
-// wait returns the time until the next poll.
-func (s *supervisor) wait() time.Duration {
-	wait := s.schedule.wait(Now(), s.cfg.Lease.Deadline(), s.cfg.Tick)
-	if s.exited {
-		return min(wait, jobPollInterval)
-	}
-	return wait
-}
-
-// stop terminates the processes while the lease is healthy, unless termination has already begun.
-func (s *supervisor) stop() {
-	if s.schedule.stop(Now()) {
-		s.job.interrupt()
+// step lets the machines take turns until the guard has nothing more to report.
+func (s *supervisor) step() {
+	for first := true; first || len(s.pending) > 0; first = false {
+		var orders []machine.Event
+		for _, a := range s.decide() {
+			switch a.Kind {
+			case machine.Send:
+				orders = append(orders, a.Event)
+			case machine.Finish:
+				s.finished = true
+				return
+			default: // The guard kills in the same step.
+			}
+		}
+		s.stepGuard(orders)
 	}
 }
 
-// onExited handles the exit of the command itself. Windows does not report whether a process was
-// killed, so its descendants can never be assumed to be meant for the background.
-func (s *supervisor) onExited(status int) {
-	s.exited = true
-	s.result.Status = status
-	if async.IsClosed(s.cfg.Lease.Lost()) || Now() >= s.cfg.Lease.Deadline() {
-		s.schedule.killNow(Now())
+func (s *supervisor) stepGuard(events []machine.Event) {
+	events = append(events, s.observed...)
+	s.observed = nil
+	if s.job.exited == nil && s.job.isEmpty() {
+		events = append(events, machine.Event{Kind: machine.Empty})
 	}
-	s.finished = !s.schedule.ending
-	s.cleanUpAt = Now() + settleTime
+	var actions []machine.Action
+	actions, s.guardNext = s.guard.Step(Now(), events...)
+	for _, a := range actions {
+		switch a.Kind {
+		case machine.Execute:
+			s.job.resume()
+		case machine.Forward:
+			s.job.interrupt()
+		case machine.TerminateGroup, machine.TerminateRest:
+			if !s.terminated { // Ctrl-Break reaches the same processes each time.
+				s.terminated = true
+				s.job.interrupt()
+			}
+		case machine.KillAll:
+			s.job.kill()
+		case machine.Send:
+			s.post(a.Event)
+		default: // The Job Object is the dead man's switch, and nothing is ever suspended.
+		}
+	}
 }

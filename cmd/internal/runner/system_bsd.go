@@ -68,25 +68,36 @@ func newSocketPair(kind int) ([2]int, error) {
 // becomeSubreaper does nothing. Orphans pass to process 1, so only their group identifies them.
 func becomeSubreaper() error { return nil }
 
-// hasOrphans reports whether the reaped leader of a group has left any process in that group.
-func hasOrphans(group int) bool {
-	_, running := Processes{}.GroupMember(group, 0) // A process with the leader's ID is a later one.
+// visitDescendants calls visit for each member of the group and each descendant of this process.
+func visitDescendants(group int, visit func(pid int)) (complete bool) {
+	return scanDescendants(group, visit)
+}
+
+// hasOrphans reports whether any process of a group remains.
+func hasOrphans(group int, leaderStart uint64) bool {
+	_, running := Processes{}.GroupMember(group, leaderStart)
 	return running
 }
 
 // awaitOrphans blocks until hasOrphans returns false.
-func awaitOrphans(group int) {
-	for hasOrphans(group) {
+func awaitOrphans(group int, leaderStart uint64) {
+	for hasOrphans(group, leaderStart) {
 		time.Sleep(20 * time.Millisecond) // Only the parent of a process is notified of its exit.
 	}
 }
 
 // deadman does nothing, because this kernel cannot kill a group on behalf of a stopped process.
-type deadman struct{}
+type deadman struct{ pid int }
 
-func newDeadman(int) (*deadman, error) { return &deadman{}, nil }
+func newDeadman(int, time.Duration) (*deadman, error) { return &deadman{}, nil }
 
 func (*deadman) set(time.Duration) {}
+
+func (*deadman) disarm() {}
+
+func (*deadman) groupSignals() []unix.Signal { return nil }
+
+func isDeadman(int) bool { return false }
 
 // Check returns nil, because the agent does not observe processes on this system. See [BootID].
 func (Processes) Check() error { return nil }

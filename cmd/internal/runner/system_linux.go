@@ -58,9 +58,9 @@ func becomeSubreaper() error {
 	return os.NewSyscallError("prctl", unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 }
 
-// hasOrphans reports whether the reaped leader of a group has left any process behind. This process
-// must be a subreaper. It reaps the children that have exited.
-func hasOrphans(int) bool {
+// hasOrphans reports whether any process of a command remains. This process must be a subreaper.
+// It reaps the children that have exited.
+func hasOrphans(int, uint64) bool {
 	for {
 		if pid, err := unix.Wait4(-1, nil, unix.WNOHANG, nil); pid <= 0 {
 			return !errors.Is(err, unix.ECHILD)
@@ -69,7 +69,7 @@ func hasOrphans(int) bool {
 }
 
 // awaitOrphans blocks until hasOrphans would return false.
-func awaitOrphans(int) {
+func awaitOrphans(int, uint64) {
 	for {
 		if _, err := unix.Wait4(-1, nil, 0, nil); err != nil && !errors.Is(err, unix.EINTR) {
 			return
@@ -86,18 +86,7 @@ func (Processes) Namespace() uint64 {
 	return info.Ino
 }
 
-// IsDescendant reports whether a process is a descendant of this process.
-func (Processes) IsDescendant(pid int) bool {
-	const maxDepth = 64
-	for range maxDepth {
-		s, err := readStat(pid)
-		if err != nil || s.ppid == os.Getpid() {
-			return err == nil
-		}
-		pid = s.ppid
-	}
-	return false
-}
+func (Processes) IsDescendant(pid int) bool { return hasAncestor(pid, os.Getpid()) }
 
 // AwaitExit blocks until a process has exited or ctx is done. It returns nil only if the process
 // has exited. It uses one file descriptor. It fails at once before Linux 5.3, and in a sandbox that

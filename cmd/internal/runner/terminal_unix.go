@@ -111,7 +111,7 @@ func sharesJob() bool {
 	var job []int
 	scanProcesses(func(s procStat) {
 		parents[s.pid] = s.ppid
-		if s.pgrp == group && s.pid != self && s.running() {
+		if s.pgrp == group && s.pid != self && s.running() && !isDeadman(s.pid) {
 			job = append(job, s.pid)
 		}
 	})

@@ -1,0 +1,241 @@
+package machine
+
+import (
+	"cmp"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// spec is what the documentation promises after the events so far. It never reads the state of the
+// guard, so that it does not repeat a mistake of the machines.
+type spec struct {
+	limit       time.Duration
+	causes      uint8 // One bit for each cause that the result may name.
+	interrupted bool  // The command was asked to stop before it exited.
+	mustEnd     bool  // No process may remain at the release.
+	hit         bool  // The guard or the kernel has terminated or killed the command itself.
+	terminating bool
+	evaded      bool
+	// A process was paused, or events have raced with each other, so the next two times are unknown.
+	delayed     bool
+	terminateAt time.Duration // When SIGTERM is due.
+	killAt      time.Duration // When SIGKILL is due, apart from the deadline.
+	exitedAt    time.Duration
+	continuedAt time.Duration // When another program has continued a suspended process.
+}
+
+func newSpec(limit time.Duration) spec {
+	return spec{limit: cmp.Or(limit, Never), terminateAt: Never, killAt: Never, exitedAt: Never, continuedAt: Never}
+}
+
+// expect records a reason to end the processes.
+func (s *spec) expect(cause Cause, terminateAt, killAt time.Duration) {
+	s.causes |= 1 << cause
+	s.killAt = min(s.killAt, killAt)
+	s.mustEnd = s.mustEnd || s.exitedAt == Never
+	if !s.terminating {
+		s.terminating = true
+		s.terminateAt = terminateAt
+	}
+}
+
+// onTime records the causes that the clock permits.
+func (s *spec) onTime(w *world) {
+	if w.now >= leaseTime-2*grace { // A paused process may have missed the renewals.
+		s.causes |= 1 << LeaseEnded
+	}
+	if w.now >= s.limit {
+		s.causes |= 1 << Overdue
+	}
+}
+
+// expire records the termination that the clock requires.
+func (s *spec) expire(w *world) {
+	switch {
+	case s.terminating, s.delayed:
+	case w.now >= s.limit:
+		s.expect(Overdue, w.now, w.now+stopTimeout)
+	case w.now >= w.deadline-2*grace:
+		s.expect(LeaseEnded, w.now, w.now+grace)
+	}
+}
+
+func (s *spec) onStop(w *world, terminateAt time.Duration) {
+	mustEnd := s.mustEnd
+	s.expect(Requested, terminateAt, w.now+Spread+stopTimeout)
+	s.mustEnd = mustEnd || s.reaches(w)
+}
+
+func (s *spec) onSignal(w *world, sig syscall.Signal) {
+	if sig == syscall.SIGALRM {
+		return
+	}
+	s.interrupted = true
+	switch {
+	case s.exitedAt != Never && !s.terminating:
+		s.onStop(w, w.now+Spread)
+	case sig == syscall.SIGABRT:
+		s.onStop(w, Never)
+	default:
+		s.mustEnd = s.mustEnd || s.reaches(w)
+	}
+}
+
+// reaches reports whether a request to stop comes early enough to apply to the descendants.
+func (s *spec) reaches(w *world) bool {
+	return s.exitedAt == Never || w.now < s.exitedAt+Spread
+}
+
+func (s *spec) onExit(w *world, ending Ending) {
+	switch {
+	case s.terminating:
+		s.terminateAt = min(s.terminateAt, w.now+Spread)
+	case s.interrupted || ending == BySignal:
+		s.expect(Leftovers, w.now+Spread, w.now+Spread+stopTimeout)
+	}
+	s.exitedAt = w.now
+}
+
+// checkKill checks that SIGKILL does not come early.
+func (x *explorer) checkKill(w *world) {
+	s := &w.spec
+	s.hit = s.hit || w.processes[leader] != absent
+	due := w.now >= min(s.killAt, w.deadline-grace)
+	x.require(due || s.delayed || w.isEmpty() || !w.executed, "SIGKILL comes early")
+	x.require(s.causes != 0 || s.mustEnd || s.interrupted, "SIGKILL has no reason")
+}
+
+func (x *explorer) checkGuardAction(w *world, a Action) {
+	s := &w.spec
+	switch a.Kind {
+	case Execute:
+		x.require(w.registered && !w.executed, "the command starts without its registration, or twice")
+		x.require(w.now < min(w.deadline-2*grace, s.limit), "the command starts too late")
+	case Continue:
+		x.require(w.now < w.deadline-grace, "the command is continued after its lease")
+	case TerminateGroup, TerminateRest:
+		x.require(s.delayed || w.now >= s.terminateAt, "SIGTERM comes early, or twice")
+		x.require(a.Kind == TerminateGroup || w.processes[leader] == absent, "SIGTERM misses the group")
+		x.require(a.Kind == TerminateRest || w.processes[leader] != absent || w.observed != "", "SIGTERM misses the outsiders")
+		s.hit = s.hit || w.processes[leader] != absent
+		s.terminateAt = Never
+		if a.Kind == TerminateGroup && w.processes[leader] == absent {
+			s.terminateAt = w.now + Spread
+		}
+	case Finish:
+		x.require(w.isEmpty() || w.supervisor.Status().Ending == ByItself, "the guard exits before the processes")
+		x.require(w.isEmpty() || !s.mustEnd, "the switch is disarmed although a process must end")
+	default:
+	}
+}
+
+// checkForwarding checks that each signal to the supervisor reaches a command that runs, and that
+// no other signal does.
+func (x *explorer) checkForwarding(w *world, events []Event, actions []Action) {
+	var want, got []syscall.Signal
+	for _, e := range events {
+		if e.Kind == Signal && w.guard.State() < Killing {
+			want = append(want, e.Signal)
+		}
+	}
+	for _, a := range actions {
+		if a.Kind == Forward {
+			got = append(got, a.Event.Signal)
+		}
+	}
+	x.require(slices.Equal(got, want), "the wrong signals are forwarded")
+}
+
+func (x *explorer) checkSupervisorAction(w *world, a Action) {
+	switch {
+	case a.Kind == Finish:
+		x.checkRelease(w)
+	case a.Event.Kind == Start:
+		x.require(!w.lost && !w.stopping, "the command is started after a loss or a request to stop")
+	case a.Event.Kind == Resume:
+		x.require(!w.lost, "the command is resumed after a loss")
+	case a.Event.Kind == Detach:
+		x.require(w.now >= w.spec.exitedAt+Spread, "a signal to all processes may still be on its way")
+	}
+}
+
+// checkRelease checks the main rule: after any request to stop, all processes of the command end
+// before the release. It also checks the result.
+func (x *explorer) checkRelease(w *world) {
+	s := &w.spec
+	result := w.supervisor.Status()
+	own := result.Cause == NoCause || result.Cause == Leftovers
+	x.require(w.isEmpty() || !s.mustEnd, "the lock is released beside a process that must end")
+	x.require(w.isEmpty() || result.Cause == NoCause, "the result claims that all processes have ended")
+	x.require(w.processes[leader] == absent && !w.nested, "the lock is released beside a command")
+	x.require(own || s.causes&(1<<result.Cause) != 0, "the result names a cause that has not occurred")
+	x.require(!own || !s.hit || s.delayed, "a terminated command counts as having ended by itself")
+	x.require(!own || result.Code == exitCode, "the exit status is lost")
+	x.require(result.Cause != Requested || !w.lost, "a stop hides the loss of the lease")
+	x.require(result.Started || !w.executed, "a command that has run counts as not started")
+	knows := s.causes&(1<<PeerDied) == 0
+	x.require(!result.Started || w.executed || !knows, "a command that has not run counts as started")
+	finishedFirst := s.exitedAt < w.now && !s.hit && !s.interrupted && !w.stopping && result.Ending == ByItself
+	x.require(own || !finishedFirst || s.delayed || s.causes&(1<<Overdue|1<<LeaseEnded) != 0, "a successful command counts as terminated")
+}
+
+// checkAtRest checks a world in which neither machine has anything to do before time passes.
+func (x *explorer) checkAtRest(w *world) {
+	s := &w.spec
+	s.expire(w)
+	detached := w.parent.life == absent && w.guard.State() == Detached
+	if w.isEmpty() {
+		x.require(w.parent.life != alive, "the guard stays after the last process")
+		x.require(w.holder.life != alive || w.parent.life >= stopped || w.killedAt == w.now, "the lock is not released")
+	}
+	if w.isEmpty() || detached {
+		return
+	}
+	x.checkPlatforms(w)
+	x.checkSuspension(w)
+	if s.delayed {
+		return
+	}
+	bothDead := w.holder.life == absent && w.parent.life == absent
+	killAt := min(s.killAt, w.deadline-grace)
+	x.require(bothDead || w.now < killAt || s.evaded, "SIGKILL is late")
+	x.require(bothDead || w.now < s.terminateAt || w.now >= killAt, "SIGTERM is late")
+	x.require(bothDead || w.executed || !w.registered && !s.terminating, "the command neither starts nor ends")
+	x.require(s.terminating || s.reaches(w) || w.nested, "the daemons of a command delay the release")
+}
+
+// checkPlatforms checks the rows of the table of platforms, and the dead man's switch. The next
+// holder can start at the deadline, and SIGKILL is promised one grace period earlier.
+func (x *explorer) checkPlatforms(w *world) {
+	s := &w.spec
+	wasSuspended := s.continuedAt != Never || w.guard.State() == Suspended
+	switchBy := w.deadline - grace
+	if wasSuspended {
+		switchBy = max(switchBy, w.now+suspendedSwitch)
+	}
+	groupExists := w.processes[leader] != absent || w.processes[worker] != absent
+	x.require(w.platform != linux || !groupExists || w.switchAt <= switchBy, "the dead man's switch is not armed")
+	killBy := w.deadline - grace
+	if s.evaded {
+		killBy = w.deadline
+	}
+	if s.continuedAt != Never {
+		killBy = max(killBy, s.continuedAt) + tick
+	}
+	canAct := w.holder.life == alive || w.parent.life == alive
+	x.require(w.now < killBy || !canAct || !w.runs(leader, worker, outsider), "a process runs beside the next holder")
+	x.require(!w.lost || w.holder.life != alive || s.evaded, "a process outlives the loss of the lease")
+	x.require(w.holder.life != alive || w.parent.life != stopped || w.now < w.holder.timer, "the guard stays paused")
+	x.require(w.platform != windows || w.holder.life != absent, "a process outlives its job object")
+}
+
+// checkSuspension checks that a job stays suspended only while it has nothing to do.
+func (x *explorer) checkSuspension(w *world) {
+	bothRun := w.holder.life == alive && w.parent.life == alive
+	x.require(!bothRun || w.processes[leader] != stopped || w.guard.State() == Terminating, "the command stays suspended")
+	if !w.suspended || w.guard.State() != Suspended || w.parent.life != alive {
+		return
+	}
+	x.require(w.parent.timer <= w.now+tick, "the guard does not watch a suspended job")
+}

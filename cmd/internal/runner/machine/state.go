@@ -1,0 +1,103 @@
+package machine
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	// Never is the time of something that is not scheduled.
+	Never = time.Duration(math.MaxInt64)
+	// Spread is the longest time between the first and the last delivery of a signal that is sent to
+	// many processes, even on a busy machine.
+	Spread = 200 * time.Millisecond
+	// killInterval is the time between two attempts to kill. Nothing announces a process that was
+	// forked during an attempt.
+	killInterval = 10 * time.Millisecond
+)
+
+// Terms are the times that apply to one command. Points in time are readings of the lease's clock.
+type Terms struct {
+	// Grace is the time between SIGTERM and SIGKILL if the lease is about to be lost. It is also the
+	// shortest time between SIGKILL and the deadline.
+	Grace time.Duration
+	// StopTimeout is the time between SIGTERM and SIGKILL while the lease is healthy.
+	StopTimeout time.Duration
+	// Limit is when the command is terminated even if the lease is healthy. Zero means no limit.
+	Limit time.Duration
+	// Deadline is the time until which the lock is certainly held.
+	Deadline time.Duration
+}
+
+// killTime returns the latest time at which the processes of a running command are killed.
+func (t *Terms) killTime() time.Duration { return t.Deadline - t.Grace }
+
+// State is a stage in the life of a command. A state is left only for a later one, except that a
+// suspended command can run again.
+type State uint8
+
+// These are the states. The package documentation lists their transitions.
+const (
+	Waiting     State = iota // The command's process exists, but has not executed the command.
+	Running                  // The command runs.
+	Suspended                // The command and the supervisor are stopped, as by Ctrl-Z.
+	Exited                   // The command has exited by itself. Its descendants may remain.
+	Terminating              // The processes receive SIGTERM, and have a limited time to exit.
+	Killing                  // The processes receive SIGKILL until none is left.
+	Detached                 // The descendants of an exited command continue without the lock.
+	Done                     // All processes have exited.
+)
+
+// Cause is the first reason for which processes were terminated or killed.
+type Cause uint8
+
+// These are the causes.
+const (
+	NoCause    Cause = iota // Nothing was terminated.
+	Leftovers               // The command had exited, so only its descendants were terminated.
+	Requested               // The event Stop or SIGABRT has asked for it.
+	Overdue                 // Terms.Limit was reached.
+	LeaseEnded              // The lease was lost, or its deadline was close.
+	Refused                 // The command could not be registered with the agent.
+	PeerDied                // The supervisor or the guard has died.
+)
+
+// Ending says how the command's own process has ended.
+type Ending uint8
+
+// These are the endings.
+const (
+	NotEnded Ending = iota
+	ByItself
+	BySignal
+)
+
+// Status is what a machine knows about the command.
+type Status struct {
+	State   State
+	Cause   Cause
+	Started bool // The command may have begun to execute.
+	Ending  Ending
+	Code    uint32 // The exit status as a shell would report it, unless Ending is NotEnded.
+}
+
+// move changes the state, provided that it is from.
+func (s *Status) move(from, to State) {
+	if s.State == from {
+		s.State = to
+	}
+}
+
+// end advances to Terminating or Killing, unless that state has been reached.
+func (s *Status) end(state State, cause Cause) {
+	if s.State >= state {
+		return
+	}
+	s.State = state
+	if s.Ending != NotEnded {
+		cause = Leftovers
+	}
+	if s.Cause == NoCause {
+		s.Cause = cause
+	}
+}

@@ -1,0 +1,42 @@
+package runner
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// nesting tells a supervisor whether nested commands use its lease. Each of them holds a shared
+// flock on the supervisor's directory in /proc, which the kernel releases when it exits.
+type nesting struct {
+	directory *os.File // It is nil before the first call of close.
+}
+
+// close admits no further nested commands, and returns true, unless one is running.
+func (n *nesting) close() bool {
+	if n.directory == nil {
+		n.directory, _ = os.Open("/proc/self") // Without /proc, no command can have joined.
+	}
+	return !errors.Is(unix.Flock(int(n.directory.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
+}
+
+// release undoes close. Call it after the lock has been released.
+func (n *nesting) release() { _ = n.directory.Close() }
+
+// joinNesting makes close return false in another process, until this process exits.
+func joinNesting(supervisor int) error {
+	fd, err := unix.Open(fmt.Sprintf("/proc/%d", supervisor), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return ErrNotNested
+	}
+	if err = unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB); err == nil {
+		return nil
+	}
+	closeAll(fd)
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return ErrCommandExited
+	}
+	return ErrNotNested
+}
