@@ -4,11 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -28,6 +31,9 @@ type enclosingLease struct {
 
 	ID        string `json:"id"`
 	Exclusive bool   `json:"exclusive"`
+	Shared    bool   `json:"shared,omitempty"`
+	// Caller is the "dmutex lock" that holds the lease.
+	Caller status.Process `json:"caller"`
 	// CAFile is the absolute path of --api-ca-file, or empty for the CAs of the system.
 	CAFile string `json:"ca_file,omitempty"`
 	// CA has the certificates of CAFile, for a command that may not read that file. It is empty if
@@ -50,20 +56,75 @@ func describeLeases(leases *leaseSet) string {
 	opts := leases.run.opts
 	all := make(map[string]enclosingLease)
 	maps.Copy(all, opts.enclosing)
-	described := enclosingLease{Exclusive: !opts.shared && opts.limit == 0}
+	described := enclosingLease{Exclusive: !opts.shared && opts.limit == 0, Shared: opts.shared, Caller: thisProcess()}
 	if opts.agent.caFile != "" {
 		described.CAFile, _ = filepath.Abs(opts.agent.caFile) // It fails only without a working directory.
 	}
 	if ca := certificatesIn(opts.agent.ca); len(ca)*len(leases.each) <= maxCABytes {
 		described.CA = ca
 	}
-	for _, l := range leases.each {
+	for _, l := range leases.held {
 		described.Delegation = l.Delegate()
 		described.ID = l.ID()
 		all[l.Name()] = described
 	}
 	text, _ := json.Marshal(all) // Plain fields cannot fail to encode.
 	return string(text)
+}
+
+func thisProcess() status.Process {
+	var processes runner.Processes
+	return status.Process{PID: os.Getpid(), Start: processes.StartTime(os.Getpid()), Namespace: processes.Namespace()}
+}
+
+// isEnclosing reports whether an enclosing "dmutex lock" holds the named lock. A process can inherit
+// DMUTEX_LOCKS and outlive the lease, so the agent must confirm that the lease is still held.
+func isEnclosing(ctx context.Context, agent *client.Client, name string) bool {
+	leases, _ := enclosingLeases() // A malformed variable names no lease.
+	lease, named := leases[name]
+	if !named {
+		return false
+	}
+	lock, _ := agent.InspectLock(ctx, name) // If the agent is unavailable, the next call reports that.
+	return slices.ContainsFunc(lock.Holders, func(h status.Holder) bool { return h.LeaseID == lease.ID })
+}
+
+func nestingError(lock string) error {
+	return usageErrorf("this process runs under the lock %s already and could wait for itself; use another name, or do this outside the lock", lock)
+}
+
+// checkNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which could
+// deadlock.
+func checkNotNested(ctx context.Context, agent *client.Client, lock string) error {
+	if isEnclosing(ctx, agent, lock) {
+		return nestingError(lock)
+	}
+	return nil
+}
+
+// joinEnclosing reports whether the command can run under the leases of enclosing commands. That
+// is the case for a reader whose locks are all held by enclosing readers. A lease of its own would
+// queue behind a writer that waits for them. Any other use of an enclosing lock is an error.
+func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
+	var inherited []string
+	for _, name := range r.opts.names {
+		outer, named := r.opts.enclosing[name]
+		if !named {
+			continue
+		}
+		err := runner.Join(outer.Caller.PID, outer.Caller.Start) // It comes first, because the lease may end meanwhile.
+		switch {
+		case errors.Is(err, runner.ErrCommandExited), !isEnclosing(ctx, r.opts.agent.client(), name):
+		case err != nil, !outer.Shared, !r.opts.shared, r.program == "":
+			return false, nestingError(name)
+		default:
+			inherited = append(inherited, name)
+		}
+	}
+	if len(inherited) > 0 && len(inherited) < len(r.opts.names) {
+		return false, usageErrorf("this process runs under the lock %s already; name only the other locks", inherited[0])
+	}
+	return len(inherited) > 0, nil
 }
 
 // certificatesIn returns only the certificates of a PEM file, which might also contain a key.

@@ -7,12 +7,10 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/transport/async"
@@ -37,8 +35,11 @@ const (
 
 // acquire blocks until all locks are held and work can begin under their leases.
 func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
-	if err := r.checkUsage(ctx); err != nil {
+	if joined, err := r.checkUsage(ctx); err != nil {
 		return err
+	} else if joined {
+		leases.attachEnclosing()
+		return nil
 	}
 	if r.opts.isJob() {
 		var cancel context.CancelFunc
@@ -48,7 +49,7 @@ func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
 	if err := r.lockAll(ctx, leases); err != nil {
 		return err
 	}
-	if err := r.opts.checkGrace(leases.ttl()); err != nil { // No agent may have answered checkUsage.
+	if err := r.opts.checkGrace(leases.ttl); err != nil { // No agent may have answered checkUsage.
 		return err
 	}
 	for _, lease := range leases.each {
@@ -76,8 +77,7 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 	agent := r.opts.agent.client()
 	opts := client.Options{
 		Label: r.opts.label, Shared: r.opts.shared, Limit: r.opts.limit, TTL: r.opts.ttl, PrefetchToken: true,
-		Process:   status.Process{PID: os.Getpid(), Start: runner.Processes{}.StartTime(os.Getpid()), Namespace: runner.Processes{}.Namespace()},
-		OnWaiting: onWaiting, OnRetry: r.onRetry,
+		Process: thisProcess(), OnWaiting: onWaiting, OnRetry: r.onRetry,
 	}
 	switch {
 	case r.opts.wait != nil:
@@ -128,17 +128,17 @@ func (r *lockRun) waitIsOver() bool {
 func (r *lockRun) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.asked)) }
 
 // checkUsage finds the usage errors that only an agent can reveal, before any lock is requested. It
-// takes at most half of the remaining --wait.
-func (r *lockRun) checkUsage(ctx context.Context) error {
+// takes at most half of the remaining --wait. It also returns the result of joinEnclosing.
+func (r *lockRun) checkUsage(ctx context.Context) (joined bool, _ error) {
 	if r.opts.wait != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, r.waitLeft()/2)
 		defer cancel()
 	}
 	if err := r.checkGraceAtAgent(ctx); err != nil {
-		return err
+		return false, err
 	}
-	return checkNotNested(ctx, r.opts.agent.client(), r.opts.names...)
+	return r.joinEnclosing(ctx)
 }
 
 // checkGraceAtAgent validates --grace for a lease with the members' TTL. It returns nil if no agent
@@ -157,32 +157,6 @@ func (r *lockRun) checkGraceAtAgent(ctx context.Context) error {
 	return r.opts.checkGrace(time.Duration(node.LeaseTTL))
 }
 
-// checkNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which could
-// deadlock.
-func checkNotNested(ctx context.Context, agent *client.Client, locks ...string) error {
-	if lock := enclosingLock(ctx, agent, func(name string) bool { return slices.Contains(locks, name) }); lock != "" {
-		return usageErrorf("this process runs under the lock %s already and could wait for itself; use another name, or do this outside the lock", lock)
-	}
-	return nil
-}
-
-// enclosingLock returns a lock that an enclosing "dmutex lock" holds and whose name matches, or "".
-// A process can inherit DMUTEX_LOCKS and outlive the lease, so the agent must confirm that the
-// lease is still held.
-func enclosingLock(ctx context.Context, agent *client.Client, matches func(name string) bool) string {
-	leases, _ := enclosingLeases() // A malformed variable names no lease.
-	for _, name := range slices.Sorted(maps.Keys(leases)) {
-		if !matches(name) {
-			continue
-		}
-		lock, _ := agent.InspectLock(ctx, name) // If the agent is unavailable, the next call reports that.
-		if slices.ContainsFunc(lock.Holders, func(h status.Holder) bool { return h.LeaseID == leases[name].ID }) {
-			return name
-		}
-	}
-	return ""
-}
-
 // warnOfNesting warns once of a long wait under an enclosing "dmutex lock", because that wait may
 // be a deadlock.
 func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
@@ -192,9 +166,10 @@ func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
 	r.checkedNesting = true
 	ctx, cancel := context.WithTimeout(ctx, queryTime)
 	defer cancel()
-	if outer := console.Escape(enclosingLock(ctx, r.opts.agent.client(), func(string) bool { return true })); outer != "" {
+	outer := slices.Sorted(maps.Keys(r.opts.enclosing))
+	if i := slices.IndexFunc(outer, func(name string) bool { return isEnclosing(ctx, r.opts.agent.client(), name) }); i >= 0 {
 		r.printf(`waiting for %[1]s under the lock %[2]s: %[3]s; if that caller waits for %[2]s, this is a deadlock. `+
-			`To prevent it, acquire both with "dmutex lock %[2]s %[1]s -- CMD"`, console.Escape(w.Lock), outer, console.Escape(w.String()))
+			`To prevent it, acquire both with "dmutex lock %[2]s %[1]s -- CMD"`, console.Escape(w.Lock), console.Escape(outer[i]), console.Escape(w.String()))
 	}
 }
 

@@ -96,10 +96,10 @@ func environment(leases *leaseSet) []string {
 			env = append(env, fmt.Sprintf("%s_%d=%s", token, i+1, tokenText(l.token)))
 		}
 	}
-	if first.Slot() > 0 {
+	if leases.run.opts.limit > 0 && first.Slot() > 0 {
 		env = append(env, slot+"="+strconv.Itoa(first.Slot()))
 	}
-	return append(env, lock+"="+first.Name(), outerLocks+"="+describeLeases(leases), token+"="+tokenText(first.token))
+	return append(env, lock+"="+leases.run.opts.names[0], outerLocks+"="+describeLeases(leases), token+"="+tokenText(first.token))
 }
 
 // tokenText formats a fencing token. It returns an empty string for zero.

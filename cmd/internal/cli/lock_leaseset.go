@@ -31,7 +31,8 @@ type leaseSet struct {
 	stopping chan struct{} // Closed when cause is set.
 	cause    error         // Why the work must stop although the leases are healthy.
 
-	held  client.Leases
+	held  client.Leases // It is empty if the command runs under the leases of enclosing commands.
+	ttl   time.Duration
 	lost  <-chan struct{}
 	grace time.Duration
 }
@@ -50,11 +51,19 @@ func (s *leaseSet) attach(held client.Leases) {
 	}
 	s.held = held
 	s.lost = held.Context().Done()
-	s.grace = cmp.Or(s.run.opts.grace, s.ttl()/12)
+	s.ttl = held[0].TTL()
+	s.grace = cmp.Or(s.run.opts.grace, s.ttl/12)
 	close(s.attached)
 	for _, lease := range s.each {
 		go s.stopOnStepDown(lease)
 	}
+}
+
+// attachEnclosing makes the set stand for the leases of enclosing commands, whose supervisors
+// enforce the deadlines. There is no grace period, because these supervisors stop waiting for the
+// command when this process dies.
+func (s *leaseSet) attachEnclosing() {
+	s.ttl = time.Duration(s.run.opts.enclosing[s.run.opts.names[0]].TTLMS) * time.Millisecond
 }
 
 // stop ends the work under the leases, or prevents its start. "dmutex lock" then releases the
@@ -105,15 +114,14 @@ func (s *leaseSet) release(ctx context.Context, result error) {
 	}
 }
 
-func (s *leaseSet) ttl() time.Duration { return s.held[0].TTL() }
-
 // tick returns the longest time between two checks of the deadline.
-func (s *leaseSet) tick() time.Duration { return proxy.Pace(s.ttl()) / 16 }
+func (s *leaseSet) tick() time.Duration { return proxy.Pace(s.ttl) / 16 }
 
 // Deadline implements [runner.Lease]. It returns the earliest deadline.
 func (s *leaseSet) Deadline() time.Duration {
-	earliest := s.held[0].Deadline()
-	for _, lease := range s.held[1:] {
+	const fiftyYears = 50 * 365 * 24 * time.Hour // The kernel's timers may count seconds in 32 bits.
+	earliest := fiftyYears
+	for _, lease := range s.held {
 		earliest = min(earliest, lease.Deadline())
 	}
 	return earliest
@@ -140,8 +148,8 @@ func (s *leaseSet) weakest() *commandLease {
 // between two renewals. While members are down, a new lease can be short at first. Over a slow link
 // it can stay short, so awaitUsable gives up after one TTL.
 func (s *leaseSet) awaitUsable(ctx context.Context) error {
-	timeout := time.After(s.ttl())
-	renewalGap := s.ttl() / 12 // The node extends a lease every sixteenth of its TTL, and the caller polls.
+	timeout := time.After(s.ttl)
+	renewalGap := s.ttl / 12 // The node extends a lease every sixteenth of its TTL, and the caller polls.
 	for l := s.weakest(); l.Remaining() <= 2*s.grace+renewalGap; l = s.weakest() {
 		select {
 		case <-s.renewed:

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -307,6 +308,73 @@ func TestNestedLockIsRefused(t *testing.T) {
 	p = launch(t, address, "lock", "a", "--", exe, "lock", "a", "--api", other, "--", "echo", "ran")
 	p.wantLine("ran")
 	p.want(0)
+}
+
+// A second shared lease would wait behind the writer, which waits for the first.
+func TestNestedReaderRunsUnderTheEnclosingLease(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	reader := launch(t, address, "lock", "-s", "a", "--", "sh", "-c", `echo held; read line
+"$0" lock -s a -- "$0" lock other -- "$0" lock -s a -- sh -c 'echo "$DMUTEX_LOCK $DMUTEX_TOKEN."; exit 3'; echo $?
+"$0" lock -s a --max-hold 1ms -- sleep 100; echo $?`, self(t))
+	reader.wantLine("held")
+	writer := launch(t, address, "lock", "a", "--", "echo", "wrote")
+	awaitWaiters(t, address, 1)
+	_ = reader.stdin.Close()
+	reader.wantLine("a .")
+	reader.wantLine("3")
+	reader.wantLine(strconv.Itoa(exitOverdue))
+	reader.want(0)
+	writer.wantLine("wrote")
+}
+
+func TestOnlyAReaderNestsInAReader(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	for _, test := range []struct{ outer, inner, want string }{
+		{"-s a", "a -- true", "could wait for itself"},
+		{"b", "-s b -- true", "could wait for itself"},
+		{"-s c", "-s c", "could wait for itself"},
+		{"--limit 2 d", "-s d -- true", "could wait for itself"},
+		{"-s e", "-s e f -- true", "name only the other locks"},
+	} {
+		p := launch(t, address, slices.Concat(strings.Fields("lock "+test.outer+" --"), []string{self(t), "lock"}, strings.Fields(test.inner))...)
+		p.want(exitUsage)
+		p.wantMessage(test.want)
+	}
+}
+
+// The enclosing command exits by itself, but the nested reader is not a daemon without a lock.
+func TestEnclosingLeaseOutlastsANestedReader(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	started := filepath.Join(t.TempDir(), "started")
+	reader := launch(t, address, "lock", "-s", "a", "--", "sh", "-c", `exec 3<&0
+"$0" lock -s a -- sh -c ': >"$0"; read line; echo finished' "$1" <&3 &
+until [ -e "$1" ]; do sleep 0.01; done; echo exiting`, self(t), started)
+	reader.wantLine("exiting")
+	launch(t, address, "lock", "a", "--wait", "1s", "--", "true").want(exitBusy)
+	_ = reader.stdin.Close()
+	reader.wantLine("finished")
+	reader.want(0)
+}
+
+// The release after a command that leaves a process behind is delayed for a moment.
+func TestLastBackgroundProcessMayLockAgain(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	p := launch(t, address, "lock", "a", "--", "sh", "-c",
+		`(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; sleep 0.1; "$0" lock a -- echo again) &`, self(t))
+	p.wantLine("again")
+}
+
+func self(t testing.TB) string {
+	t.Helper()
+	exe, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return exe
 }
 
 // A background process inherits DMUTEX_LOCKS, but may acquire the lock once that lease has ended.
