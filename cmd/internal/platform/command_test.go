@@ -78,7 +78,7 @@ func (e ending) test(t testing.TB) {
 	holder := j.lock(t, f, "n1", slices.Concat(e.flags, []string{"--stop-timeout", "1s", "--"}, command)...)
 	j.awaitStart(t)
 	next := j.lock(t, f, "n2", "--wait", patience.String(), "--", j.self, workArgument, successor)
-	awaitWaiter(t, f, next)
+	awaitWaiter(t, f, "n2", next)
 	e.cause(t, f, holder)
 	if status := exitStatus(t, next); status != 0 {
 		fleet.Reporter(t, status).Fatalf("the next holder exited with %d", status)
@@ -100,11 +100,11 @@ func (e ending) test(t testing.TB) {
 	}
 }
 
-// awaitWaiter waits until the next holder has requested the lock from the agent of n2.
-func awaitWaiter(t testing.TB, f *fleet.Fleet, next *fleet.Process) {
+// awaitWaiter waits until the next holder has requested the lock from the agent of a member.
+func awaitWaiter(t testing.TB, f *fleet.Fleet, member string, next *fleet.Process) {
 	t.Helper()
 	poll.Until(t, patience, "the next holder waits", func() bool {
-		status, err := f.Status(t.Context(), "n2")
+		status, err := f.Status(t.Context(), member)
 		return (err == nil && status.Waiting > 0) || async.IsClosed(next.Done())
 	})
 }

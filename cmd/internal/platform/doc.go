@@ -1,3 +1,4 @@
 // Package platform tests the promises that depend on the operating system, with real processes. The
-// same tests run on Linux, macOS and Windows.
+// fast tests run on Linux, macOS and Windows alike. With the build tag slow, Linux also runs random
+// scripts under random faults.
 package platform
