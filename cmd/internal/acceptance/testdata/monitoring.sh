@@ -45,5 +45,5 @@ for host in h1 h2 h3; do
 done
 await "h1 passes the check for the leader" answers 'h1:7990/leaderz?lock=billing' 200
 await "h2 fails it" answers 'h2:7990/leaderz?lock=billing' 503
-sleep 4 # A lease that is no longer renewed has ended by then.
+sleep 17 # At the default TTL, a lease that is no longer renewed has ended by then.
 await "the leader and the standbys were never interrupted" undisturbed

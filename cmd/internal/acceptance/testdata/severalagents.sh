@@ -52,7 +52,7 @@ await "only h1 passes the health check" leads_alone h1
 rm api.token && dmutex keygen --out api.token >>start.log
 for host in h1 h2 h3 h4; do scp api.token $host:/etc/dmutex/; done
 for host in h1 h2 h3; do ssh $host systemctl restart dmutex-agent; done
-sleep 4 # A lease that is no longer renewed has ended by then.
+sleep 17 # At the default TTL, a lease that is no longer renewed has ended by then.
 await "h1 still serves after a new token and a restart of all agents" serves h1
 
 ssh h3 systemctl stop dmutex-agent
@@ -68,5 +68,5 @@ await "the callers on h4 hold their locks" jobs_are 'length == 24'
 await "they have spread over the agents" jobs_are 'map(.node) | unique | length >= 2'
 others=$(on h2 dmutex locks job/ --json | jq '[.locks[].holders[] | select(.node != "h1.example.net")] | length')
 ip link set port1 down
-sleep 5 # The leases of h1 have ended by then.
+sleep 17 # The leases of h1 have ended by then.
 await "$others of 24 callers survive the loss of h1" jobs_are "length == $others"
