@@ -70,6 +70,7 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 	if err := a.start(ctx); err != nil {
 		return err
 	}
+	c.Host.LockMemory()
 	defer c.keepAPIAddress(ctx, a.node, a.listener, a.log)()
 	background, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -24,6 +24,8 @@ type Host interface {
 	// Reserve returns an error unless the machine has the threads, memory and descriptors for an
 	// agent. See [runner.Reserve].
 	Reserve() error
+	// LockMemory keeps other processes from evicting the pages of this one. See [runner.LockMemory].
+	LockMemory()
 	// Listen is like [net.Listen].
 	Listen(network, address string) (net.Listener, error)
 	// Dial is like [net.Dialer.DialContext].
@@ -73,6 +75,8 @@ func (localHost) Notify(c chan<- os.Signal, signals ...os.Signal) { signal.Notif
 func (localHost) Configure(*dmutex.Config) {}
 
 func (localHost) Start(cfg dmutex.Config) (*dmutex.Node, error) { return dmutex.Start(cfg) }
+
+func (localHost) LockMemory() { runner.LockMemory() }
 
 func (localHost) Reserve() error {
 	const (

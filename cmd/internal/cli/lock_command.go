@@ -126,6 +126,7 @@ func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-
 	}
 	r.printf("holding %s%s until standard input is closed or a signal arrives", lease.Name(), details)
 	r.service.SetRole(systemd.Leader)
+	agent.OrLocal(r.opts.agent.host).LockMemory()
 	eof := notifyEOF(r.files.in)
 	ticker := time.NewTicker(leases.tick())
 	defer ticker.Stop()

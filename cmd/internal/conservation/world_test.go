@@ -254,6 +254,7 @@ func (h *host) Configure(cfg *dmutex.Config) {
 	cfg.StateDir = dir
 }
 
+func (*host) LockMemory()                                   {}
 func (*host) Reserve() error                                { return nil }
 func (*host) IsOwnIP(netip.Addr) bool                       { return false }
 func (*host) MaxConns() int                                 { return 4 * fillers }

@@ -198,6 +198,7 @@ type process struct {
 	lines []string
 }
 
+func (*process) LockMemory()             {}
 func (*process) Reserve() error          { return nil }
 func (*process) IsOwnIP(netip.Addr) bool { return false }
 func (*process) MaxConns() int           { return 100 }

@@ -67,6 +67,24 @@ func TestServiceExamplesFindTheProgramAndStopBeforeTheAgent(t *testing.T) {
 	}
 }
 
+// Under the default limit of 8 MiB, dmutex cannot lock all of its code in memory.
+func TestUnitsLetTheProgramLockItsCode(t *testing.T) {
+	units := texts(t, ".service")
+	for _, b := range blocks(t) {
+		if strings.Contains(b.text, "ExecStart=") {
+			units[b.String()] = b.text
+		}
+	}
+	if len(units) < 2 {
+		t.Fatalf("found %d units, want at least those of the agent and of a leader", len(units))
+	}
+	for name, text := range units {
+		if limit := unitKeys(t, text)["[Service]LimitMEMLOCK"]; limit != "32M" {
+			t.Errorf("%s: LimitMEMLOCK is %q, want 32M", name, limit)
+		}
+	}
+}
+
 // unitKeys parses a systemd unit. The keys of the result have the form "[Section]Key".
 func unitKeys(t testing.TB, text string) map[string]string {
 	t.Helper()

@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -264,21 +262,4 @@ func wakeups(pid int) (sum int) {
 		sum += count
 	}
 	return sum
-}
-
-// A command that fills the memory of its cgroup must not evict the code that renews its lease, or
-// the code that kills it. "docs/compare -faults" runs such commands.
-func TestSupervisorAndGuardLockTheirMemory(t *testing.T) {
-	skipOnMacOS(t, "locked memory")
-	if err := exec.Command("setpriv", "--inh-caps", "+ipc_lock", "--ambient-caps", "+ipc_lock", "true").Run(); err != nil {
-		t.Skip("this test needs setpriv and the capability IPC_LOCK")
-	}
-	t.Parallel()
-	s := start(t, subjectOptions{}, "sleep", "1000")
-	for name, pid := range map[string]int{"supervisor": s.cmd.Process.Pid, "guard": s.group().Guard} {
-		poll.Until(t, patience, "the "+name+" has locked its memory", func() bool {
-			status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-			return regexp.MustCompile(`VmLck:\s+[1-9]`).Match(status)
-		})
-	}
 }

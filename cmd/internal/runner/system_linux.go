@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -23,16 +22,6 @@ func helperProgram() (path, name string, err error) { return selfPath, os.Args[0
 
 // setProcessName sets the name by which killall finds this process.
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
-
-// lockMemory keeps the pages of this process in memory. A command that fills their common cgroup
-// would otherwise evict this program's code, and each page fault would wait behind the command's
-// reads until the lease is lost.
-//
-// The pages are locked after a delay, so that short commands avoid the cost. Locking needs the
-// capability IPC_LOCK or an unlimited RLIMIT_MEMLOCK. If it fails, the process continues.
-func lockMemory() {
-	time.AfterFunc(200*time.Millisecond, func() { _ = unix.Mlockall(unix.MCL_CURRENT | unix.MCL_ONFAULT) })
-}
 
 // checkSandbox returns an error if this process lacks the means to supervise a command.
 func checkSandbox() error { return cmp.Or(checkCalls(), checkProc()) }

@@ -209,6 +209,9 @@ func (a *agent) command(args ...string) (status int, output string) {
 // Reserve implements agent.Host.
 func (*process) Reserve() error { return nil }
 
+// LockMemory implements agent.Host.
+func (*process) LockMemory() {}
+
 // IsOwnIP implements agent.Host. A machine has only the address that its callers dial.
 func (*process) IsOwnIP(netip.Addr) bool { return false }
 

@@ -1,0 +1,209 @@
+package runner
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// memlockDelay spares short commands the cost of locking memory.
+	memlockDelay = 200 * time.Millisecond
+	// maxMemlockPause ends the search for further pages in use. By then, the heap has its usual size.
+	maxMemlockPause = 5 * time.Minute
+	// maxLockedInUse keeps a large heap from being locked, which would split it into many mappings.
+	maxLockedInUse = 32 << 20
+	// maxFoundRegion lets a limit be used up, because mlock2 locks all of a region or nothing.
+	maxFoundRegion = 256 << 10
+	// lockOnFault is the flag MLOCK_ONFAULT, with which a page is locked from its first use on.
+	// Loading the unused code too would take 5 MiB more from the command's memory.
+	lockOnFault = 1
+)
+
+// The bits of an entry of /proc/self/pagemap.
+const (
+	pagePresent = 1 << 63
+	pageSwapped = 1 << 62
+	pageOfFile  = 1 << 61 // The page is not a modified copy.
+)
+
+// LockMemory keeps the pages that this process uses in memory, as far as RLIMIT_MEMLOCK allows. A
+// job that fills their common cgroup would otherwise evict them, and each page fault would wait
+// behind the job's reads until a lease is lost. A process that calls [Run] need not call it.
+//
+// LockMemory does not block, and ignores all failures. Its background work makes one system call at
+// a time, and opens one file at a time.
+func LockMemory() { lockProgramOr(lockUsedCode) }
+
+// lockMemory is [LockMemory] for the supervisor and the guard. They run the same file, so the code
+// that one of them locks serves both, and they can divide it if it exceeds the limit of each.
+func lockMemory() {
+	lockProgramOr(func(program []region) {
+		tables, rest := cutTables(program)
+		if slices.Index(os.Args, guardArgument) == 1 {
+			tables.call(unix.SYS_MLOCK, 0) // This loads the pages that only the supervisor uses.
+		} else {
+			lockUsedCode(rest)
+		}
+	})
+}
+
+// lockProgramOr locks the whole program and its data, or else calls lockPart.
+func lockProgramOr(lockPart func(program []region)) {
+	time.AfterFunc(memlockDelay, func() {
+		program, _ := readMappings()
+		if lockWhole(program) {
+			lockInUse(memlockDelay, dataMappings) // The host may have swap space.
+		} else {
+			lockPart(program)
+		}
+	})
+}
+
+// lockUsedCode locks the parts of the program that this process uses from now on.
+func lockUsedCode(program []region) {
+	unmapCode(program) // Much of the mapped code has run only during the start of the process.
+	runtime.GC()       // The code of the garbage collector is needed later.
+	lockInUse(memlockDelay, func() []region { return program })
+}
+
+// cutTables cuts as much as RLIMIT_MEMLOCK allows from the end of the largest region. The linker
+// puts the tables of all functions there. Each garbage collection reads other pages of them, so
+// the pages that have been used so far are not enough.
+func cutTables(program []region) (tables region, rest []region) {
+	var limit unix.Rlimit
+	_ = unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit) // After an error, nothing is cut.
+	largest := slices.MaxFunc(program, func(a, b region) int { return cmp.Compare(a.size(), b.size()) })
+	size := uintptr(min(limit.Cur, uint64(largest.size())))
+	size -= size % uintptr(os.Getpagesize())
+	tables = region{start: largest.end - size, end: largest.end}
+	rest = slices.Clone(program)
+	rest[slices.Index(rest, largest)].end = tables.start
+	return tables, rest
+}
+
+// A region is a range of addresses.
+type region struct {
+	start, end uintptr
+	writable   bool
+}
+
+func (r region) size() uintptr { return r.end - r.start }
+
+// call makes a system call whose first arguments are the region, and reports whether it succeeded.
+func (r region) call(number, argument uintptr) bool {
+	_, _, errno := unix.Syscall(number, r.start, r.size(), argument)
+	return errno == 0
+}
+
+// lockWhole locks all of the regions, or none of them. It succeeds if there are none.
+func lockWhole(regions []region) bool {
+	for _, r := range regions {
+		if !r.call(unix.SYS_MLOCK2, lockOnFault) {
+			_ = unix.Munlockall()
+			return false
+		}
+	}
+	return true
+}
+
+// lockInUse locks the pages of the regions that this process has used, and repeats that after
+// pauses that double. RLIMIT_MEMLOCK counts unused addresses too, even with lockOnFault.
+func lockInUse(pause time.Duration, regions func() []region) {
+	var total uintptr
+	for _, r := range findPages(regions(), pagePresent|pageSwapped) {
+		total += r.size()
+		if total > maxLockedInUse {
+			return
+		}
+		r.call(unix.SYS_MLOCK2, lockOnFault)
+	}
+	if pause < maxMemlockPause {
+		time.AfterFunc(pause, func() { lockInUse(2*pause, regions) })
+	}
+}
+
+// unmapCode makes the read-only pages of the regions count as unused. They stay in the page cache.
+// It skips the pages that the dynamic linker or a debugger has modified, which would be lost.
+func unmapCode(regions []region) {
+	for _, r := range findPages(regions, pageOfFile) {
+		if !r.writable {
+			r.call(unix.SYS_MADVISE, unix.MADV_DONTNEED)
+		}
+	}
+}
+
+// readMappings returns the mappings of the program with its libraries, and those of its other data.
+func readMappings() (program, data []region) {
+	maps, err := os.Open("/proc/self/maps")
+	if err != nil {
+		return nil, nil
+	}
+	defer func() { _ = maps.Close() }()
+	for lines := bufio.NewScanner(maps); lines.Scan(); {
+		line := lines.Text()
+		var r region
+		var mode string
+		if _, err := fmt.Sscanf(line, "%x-%x %s", &r.start, &r.end, &mode); err != nil || mode[0] != 'r' {
+			continue
+		}
+		r.writable = strings.Contains(mode, "w")
+		switch {
+		case strings.Contains(line, " /"):
+			program = append(program, r)
+		case r.writable:
+			data = append(data, r)
+		}
+	}
+	return program, data
+}
+
+func dataMappings() []region {
+	_, data := readMappings()
+	return data
+}
+
+// findPages returns the parts of the regions whose pages have any of the given bits.
+func findPages(regions []region, bits uint64) (found []region) {
+	pagemap, err := os.Open("/proc/self/pagemap")
+	if err != nil {
+		return nil
+	}
+	defer func() { _ = pagemap.Close() }()
+	pageSize := uintptr(os.Getpagesize())
+	entry := make([]byte, 8)
+	entries := bufio.NewReader(nil)
+	offset := func(address uintptr) int64 { return int64(address/pageSize) * int64(len(entry)) }
+	for _, r := range regions {
+		entries.Reset(io.NewSectionReader(pagemap, offset(r.start), offset(r.size())))
+		for page := r.start; page < r.end; page += pageSize {
+			if _, err := io.ReadFull(entries, entry); err != nil {
+				return found
+			}
+			if binary.NativeEndian.Uint64(entry)&bits != 0 {
+				found = appendPage(found, region{page, page + pageSize, r.writable})
+			}
+		}
+	}
+	return found
+}
+
+// appendPage extends the last of the regions by a page if possible, and otherwise appends the page.
+func appendPage(regions []region, page region) []region {
+	if len(regions) > 0 && page.start%maxFoundRegion != 0 {
+		if last := &regions[len(regions)-1]; last.end == page.start && last.writable == page.writable {
+			last.end = page.end
+			return regions
+		}
+	}
+	return append(regions, page)
+}
