@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -126,6 +127,7 @@ func (t *trial) confine(args []string) ([]string, error) {
 	if args[0], err = t.volume.store(program, math.MaxInt64); err != nil {
 		return nil, err
 	}
+	args = slices.Concat(t.launcher, args)
 	for _, group := range t.container {
 		args = group.enter(args)
 	}

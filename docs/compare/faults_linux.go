@@ -15,6 +15,7 @@ type fault struct {
 	lockFlags []string // Further flags of the command that acquires the lock.
 	ownDisks  bool     // Each server has a file system of its own, which a step can freeze.
 	load      string   // The load of the only job, which then runs in a small container.
+	launcher  []string // The command line that sets the user and the limits in that container.
 }
 
 // A step is one action of a fault.
@@ -43,7 +44,7 @@ func commonFaults() []fault {
 		{label: "all disks stall for 20 s", steps: []step{stallDisk(everyone, 20*s)}, ownDisks: true},
 		{label: "the job has 64 busy threads on a tenth of a core", steps: []step{startLoad}, load: loadCPU},
 		{label: "the job fills its memory", steps: []step{startLoad}, load: loadMemory},
-		{label: "the job reads with 32 threads in 128 MiB", steps: []step{startLoad}, load: loadReads},
+		{label: "the job reads with 32 threads in 128 MiB", steps: []step{startLoad}, load: loadReads + "32"},
 	}
 }
 

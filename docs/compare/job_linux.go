@@ -10,6 +10,7 @@ import (
 	"os/signal"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -19,7 +20,7 @@ import (
 const (
 	loadCPU    = "cpu"
 	loadMemory = "memory"
-	loadReads  = "reads"
+	loadReads  = "reads-" // The number of threads follows.
 )
 
 const (
@@ -76,14 +77,16 @@ func runLoad(ctx context.Context, load, path string) error {
 		return onThreads(ctx, 64, func(int) error { return nil })
 	case loadMemory:
 		return fillMemory(ctx, data)
-	case loadReads:
-		buffers := make([][readBytes]byte, 32)
-		return onThreads(ctx, len(buffers), func(i int) error {
-			_, err := data.ReadAt(buffers[i][:], rand.Int64N(dataBytes/readBytes)*readBytes)
-			return err
-		})
 	}
-	return fmt.Errorf("no load %q", load)
+	threads, err := strconv.Atoi(strings.TrimPrefix(load, loadReads))
+	if err != nil {
+		return fmt.Errorf("no load %q", load)
+	}
+	buffers := make([][readBytes]byte, threads)
+	return onThreads(ctx, threads, func(i int) error {
+		_, err := data.ReadAt(buffers[i][:], rand.Int64N(dataBytes/readBytes)*readBytes)
+		return err
+	})
 }
 
 // fillMemory uses most of the container's memory, and reads random pages of a mapped file.
