@@ -125,7 +125,7 @@ func (a *agent) startNode() (_ proxy.Node, err error) {
 	c := a.config
 	if c.Dev && !a.temporary {
 		if a.activity, err = c.prepareDev(); err != nil {
-			return nil, err
+			return nil, &ConfigError{err} // As for any agent whose state directory is unusable.
 		}
 	}
 	a.node, err = c.Host.Start(c.node)

@@ -73,8 +73,9 @@ func TestDevThatCannotStartLeavesTheRecordAlone(t *testing.T) {
 				return running.activity.Lock(t.Context(), proxy.Request{Lock: "a"})
 			})
 			// The second agent reads its clock between reading the record and writing it.
-			if _, err := startDevNode(t, dir, func() time.Duration { _, _ = acquire(); return now }); err == nil {
-				t.Error("a second agent has started in the directory")
+			_, err = startDevNode(t, dir, func() time.Duration { _, _ = acquire(); return now })
+			if _, ok := errors.AsType[*ConfigError](err); !ok {
+				t.Errorf("the second agent got %v, want a ConfigError", err)
 			}
 			lease, err := acquire()
 			if err != nil {
