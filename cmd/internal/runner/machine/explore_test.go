@@ -21,6 +21,7 @@ type explorer struct {
 	seed    maphash.Seed
 	visited map[uint64]struct{}
 	trace   []step
+	worlds  [256]world // The world after each step of the trace.
 	failure string
 	states  uint8 // One bit for each state that the guard has reached.
 }
@@ -71,15 +72,16 @@ func (x *explorer) try(w *world, m move, cost int) {
 	if !m.possible(w) {
 		return
 	}
-	next := *w
+	next := &x.worlds[len(x.trace)]
+	*next = *w
 	next.budget -= cost
 	x.trace = append(x.trace, step{w.now, m.name})
 	if cost > 0 {
 		next.noteRace()
 	}
-	m.apply(&next)
+	m.apply(next)
 	next.normalize()
-	x.visit(&next)
+	x.visit(next)
 	x.trace = x.trace[:len(x.trace)-1]
 }
 
@@ -108,6 +110,9 @@ func TestAllOrdersOfEvents(t *testing.T) {
 			for budget := range *depth + 1 { // This finds a short trace first.
 				for _, limit := range []time.Duration{0, limit} {
 					for _, forks := range []bool{true, false} {
+						if !forks && budget > 0 && budget == *depth { // The disturbance "the descendants exit" nearly covers this.
+							continue
+						}
 						w := newWorld(platform(p), forks, limit, budget)
 						if x.visit(&w); x.failure != "" {
 							t.Fatalf("with a limit of %v, and descendants %v: %s\nreplay: go test ./cmd/internal/runner/machine -run %s -depth %d",

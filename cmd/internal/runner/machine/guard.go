@@ -116,7 +116,6 @@ func (g *Guard) onSignal(now time.Duration, e Event) {
 // onExit handles the exit of the command itself. Only a command that nothing has asked to stop can
 // have meant its descendants to continue.
 func (g *Guard) onExit(now time.Duration, exit Status) {
-	g.expire(now) // A command that exits this late does not count as successful.
 	g.status.Ending = exit.Ending
 	g.status.Code = exit.Code
 	g.status.State = max(g.status.State, Exited)

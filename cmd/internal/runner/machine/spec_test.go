@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// spec is what the documentation promises after the events so far. It never reads the state of the
-// guard, so that it does not repeat a mistake of the machines.
+// spec is what the documentation promises after the events so far. It follows the world and not the
+// machines, so that it does not repeat their mistakes.
 type spec struct {
 	limit       time.Duration
 	causes      uint8 // One bit for each cause that the result may name.
@@ -16,12 +16,13 @@ type spec struct {
 	mustEnd     bool  // No process may remain at the release.
 	hit         bool  // The guard or the kernel has terminated or killed the command itself.
 	terminating bool
-	evaded      bool
 	// A process was paused, or events have raced with each other, so the next two times are unknown.
 	delayed     bool
 	terminateAt time.Duration // When SIGTERM is due.
 	killAt      time.Duration // When SIGKILL is due, apart from the deadline.
 	exitedAt    time.Duration
+	reported    Status // The guard's latest report.
+	stopOrdered bool
 	continuedAt time.Duration // When another program has continued a suspended process.
 }
 
@@ -123,6 +124,9 @@ func (x *explorer) checkGuardAction(w *world, a Action) {
 		if a.Kind == TerminateGroup && w.processes[leader] == absent {
 			s.terminateAt = w.now + Spread
 		}
+	case Send:
+		x.require(a.Event.Status != s.reported && a.Event.Status.State >= Exited, "the guard sends a needless report")
+		s.reported = a.Event.Status
 	case Finish:
 		x.require(w.isEmpty() || w.supervisor.Status().Ending == ByItself, "the guard exits before the processes")
 		x.require(w.isEmpty() || !s.mustEnd, "the switch is disarmed although a process must end")
@@ -130,12 +134,20 @@ func (x *explorer) checkGuardAction(w *world, a Action) {
 	}
 }
 
-// checkForwarding checks that each signal to the supervisor reaches a command that runs, and that
-// no other signal does.
-func (x *explorer) checkForwarding(w *world, events []Event, actions []Action) {
+// checkGuardStep checks what the guard passes on. Each signal to the supervisor reaches the command,
+// and no other signal does. A suspended job stays stopped for as long as it has nothing to do.
+func (x *explorer) checkGuardStep(w *world, before State, events []Event, actions []Action) {
+	takes := func(kind ActionKind) bool {
+		return slices.ContainsFunc(actions, func(a Action) bool { return a.Kind == kind })
+	}
+	state := w.guard.State()
+	hasWork := state > Suspended || state == Suspended && (contains(events, AgentClosed) || w.now >= w.spec.limit)
+	x.require(takes(WakePeer) == (before == Suspended && hasWork), "the supervisor of a suspended job is woken at the wrong time")
+	x.require(!takes(Continue) || contains(events, Resume), "the command is continued without an order")
+	x.require(!contains(events, Awake) || w.now < w.guard.terms.killTime() || state != Suspended, "a suspended command runs too long")
 	var want, got []syscall.Signal
 	for _, e := range events {
-		if e.Kind == Signal && w.guard.State() < Killing {
+		if e.Kind == Signal && state < Killing {
 			want = append(want, e.Signal)
 		}
 	}
@@ -153,6 +165,9 @@ func (x *explorer) checkSupervisorAction(w *world, a Action) {
 		x.checkRelease(w)
 	case a.Event.Kind == Start:
 		x.require(!w.lost && !w.stopping, "the command is started after a loss or a request to stop")
+	case a.Event.Kind == Stop:
+		x.require(!w.spec.stopOrdered, "the supervisor repeats an order")
+		w.spec.stopOrdered = true
 	case a.Event.Kind == Resume:
 		x.require(!w.lost, "the command is resumed after a loss")
 	case a.Event.Kind == Detach:
@@ -170,7 +185,7 @@ func (x *explorer) checkRelease(w *world) {
 	x.require(w.isEmpty() || result.Cause == NoCause, "the result claims that all processes have ended")
 	x.require(w.processes[leader] == absent && !w.nested, "the lock is released beside a command")
 	x.require(own || s.causes&(1<<result.Cause) != 0, "the result names a cause that has not occurred")
-	x.require(!own || !s.hit || s.delayed, "a terminated command counts as having ended by itself")
+	x.require(!own || !s.hit, "a terminated command counts as having ended by itself")
 	x.require(!own || result.Code == exitCode, "the exit status is lost")
 	x.require(result.Cause != Requested || !w.lost, "a stop hides the loss of the lease")
 	x.require(result.Started || !w.executed, "a command that has run counts as not started")
@@ -192,6 +207,11 @@ func (x *explorer) checkAtRest(w *world) {
 	if w.isEmpty() || detached {
 		return
 	}
+	if w.killedAt == w.now && w.processes[worker] == absent { // The outsider has evaded the kill.
+		repeats := func(h host) bool { return h.life != alive || h.timer == w.now+tick }
+		x.require(repeats(w.holder) && repeats(w.parent), "the kill is not repeated")
+		return
+	}
 	x.checkPlatforms(w)
 	x.checkSuspension(w)
 	if s.delayed {
@@ -199,7 +219,7 @@ func (x *explorer) checkAtRest(w *world) {
 	}
 	bothDead := w.holder.life == absent && w.parent.life == absent
 	killAt := min(s.killAt, w.deadline-grace)
-	x.require(bothDead || w.now < killAt || s.evaded, "SIGKILL is late")
+	x.require(bothDead || w.now < killAt, "SIGKILL is late")
 	x.require(bothDead || w.now < s.terminateAt || w.now >= killAt, "SIGTERM is late")
 	x.require(bothDead || w.executed || !w.registered && !s.terminating, "the command neither starts nor ends")
 	x.require(s.terminating || s.reaches(w) || w.nested, "the daemons of a command delay the release")
@@ -217,20 +237,16 @@ func (x *explorer) checkPlatforms(w *world) {
 	groupExists := w.processes[leader] != absent || w.processes[worker] != absent
 	x.require(w.platform != linux || !groupExists || w.switchAt <= switchBy, "the dead man's switch is not armed")
 	killBy := w.deadline - grace
-	if s.evaded {
-		killBy = w.deadline
-	}
 	if s.continuedAt != Never {
 		killBy = max(killBy, s.continuedAt) + tick
 	}
 	canAct := w.holder.life == alive || w.parent.life == alive
 	x.require(w.now < killBy || !canAct || !w.runs(leader, worker, outsider), "a process runs beside the next holder")
-	x.require(!w.lost || w.holder.life != alive || s.evaded, "a process outlives the loss of the lease")
-	x.require(w.holder.life != alive || w.parent.life != stopped || w.now < w.holder.timer, "the guard stays paused")
+	x.require(!w.lost || w.holder.life != alive, "a process outlives the loss of the lease")
 	x.require(w.platform != windows || w.holder.life != absent, "a process outlives its job object")
 }
 
-// checkSuspension checks that a job stays suspended only while it has nothing to do.
+// checkSuspension checks that a suspended job is watched, and that a resumed one runs.
 func (x *explorer) checkSuspension(w *world) {
 	bothRun := w.holder.life == alive && w.parent.life == alive
 	x.require(!bothRun || w.processes[leader] != stopped || w.guard.State() == Terminating, "the command stays suspended")

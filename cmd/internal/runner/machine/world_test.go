@@ -10,7 +10,7 @@ import (
 const (
 	tick        = Spread
 	grace       = 2 * tick
-	stopTimeout = 3 * tick
+	stopTimeout = 6 * tick
 	leaseTime   = 8 * tick
 	renewal     = 4 * tick
 	limit       = 2 * tick
@@ -89,7 +89,7 @@ type world struct {
 	observed      queue // The events that the guard has observed itself.
 	processes     [3]life
 	switchAt      time.Duration
-	killedAt      time.Duration // When the supervisor last found a process to kill.
+	killedAt      time.Duration // When a machine last found a process to kill.
 
 	forks      bool // The command starts descendants.
 	evades     bool // The next attempt to kill misses the outsider, as after a fork.
@@ -157,9 +157,6 @@ func (x *explorer) stepSupervisor(w *world, n int, more ...Event) {
 		case WakePeer:
 			w.parent.life = alive
 		case KillAll:
-			if !w.isEmpty() {
-				w.killedAt = w.now
-			}
 			x.killAll(w)
 		case Finish:
 			w.released = true
@@ -169,6 +166,7 @@ func (x *explorer) stepSupervisor(w *world, n int, more ...Event) {
 			x.require(false, "the supervisor takes an action of the guard")
 		}
 	}
+	x.require(w.parent.life != stopped || w.released, "the guard stays paused")
 }
 
 // stepGuard gives the guard n of its orders. Its own observations follow the last order.
@@ -184,8 +182,9 @@ func (x *explorer) stepGuard(w *world, n int) {
 		events = append(events, x.pop(&w.observed, len(w.observed))...)
 	}
 	w.spec.expire(w)
+	before := w.guard.State()
 	actions, next := w.guard.Step(w.now, events...)
-	x.checkForwarding(w, events, actions)
+	x.checkGuardStep(w, before, events, actions)
 	for _, a := range actions {
 		x.checkGuardAction(w, a)
 		x.carryOut(w, a)
@@ -274,6 +273,9 @@ func (x *explorer) end(w *world, ending Ending, processes ...int) {
 
 func (x *explorer) killAll(w *world) {
 	x.checkKill(w)
+	if !w.isEmpty() {
+		w.killedAt = w.now
+	}
 	x.end(w, BySignal, leader, worker)
 	if !w.evades {
 		x.end(w, BySignal, outsider)
@@ -284,6 +286,7 @@ func (x *explorer) killAll(w *world) {
 // fireSwitch is the kernel's part of the dead man's switch.
 func (x *explorer) fireSwitch(w *world) {
 	if w.platform == linux && w.switchAt != Never {
+		x.require(w.guard.State() != Suspended || w.parent.life != alive || w.parent.timer < w.now, "the switch kills a suspended job")
 		x.checkKill(w)
 		x.end(w, BySignal, leader, worker)
 	}
@@ -291,10 +294,11 @@ func (x *explorer) fireSwitch(w *world) {
 }
 
 // passTime advances the clock to the next timer, or to the next time that the properties mention.
+// A guard in the middle of a termination also runs without a timer, as at each of its ticks.
 func (x *explorer) passTime(w *world) {
 	x.checkAtRest(w)
 	next := w.deadline + suspendedSwitch + 2*tick
-	times := []time.Duration{w.switchAt, w.deadline - grace, w.deadline, w.spec.terminateAt, w.spec.killAt}
+	times := []time.Duration{w.switchAt, w.deadline - 2*grace, w.deadline - grace, w.deadline, w.spec.terminateAt, w.spec.killAt}
 	for _, h := range []host{w.holder, w.parent} {
 		if h.life == alive {
 			times = append(times, h.timer)
@@ -311,6 +315,9 @@ func (x *explorer) passTime(w *world) {
 	}
 	w.now = next
 	w.spec.onTime(w)
+	if w.guard.State() == Terminating && w.now == w.deadline-2*grace {
+		w.parent.timer = w.now
+	}
 	if w.now >= w.switchAt {
 		x.fireSwitch(w)
 	}
@@ -334,8 +341,8 @@ func (w *world) isAtRest() bool { return !supervisorIsDue(w) && !guardIsDue(w) }
 // noteRace must be called before an event from outside.
 func (w *world) noteRace() { w.spec.delayed = w.spec.delayed || !w.isAtRest() }
 
-// ordinaryMoves returns the steps of the machines, the start and the exit of the command, and the
-// passing of time.
+// ordinaryMoves returns the steps of the machines, the start and the exit of the command, the end
+// of a pause, and the passing of time.
 func (x *explorer) ordinaryMoves() []move {
 	return []move{
 		{"the supervisor runs", supervisorIsDue, func(w *world) { x.stepSupervisor(w, len(w.holder.inbox)) }},
@@ -355,6 +362,13 @@ func (x *explorer) ordinaryMoves() []move {
 		{"the command exits", func(w *world) bool { return w.runs(leader) }, func(w *world) {
 			w.noteRace()
 			x.end(w, ByItself, leader)
+		}},
+		{"the supervisor continues", func(w *world) bool { return w.holder.life == stopped && w.platform != windows }, x.continueSupervisor},
+		{"the guard continues", func(w *world) bool { return w.parent.life >= stopped }, func(w *world) {
+			w.parent.life = alive
+			if w.platform == windows {
+				x.continueSupervisor(w)
+			}
 		}},
 		{"time passes", func(w *world) bool { return w.isAtRest() && !w.isOver() }, x.passTime},
 	}
@@ -410,10 +424,7 @@ func (x *explorer) commandMoves() []move {
 			func(w *world) { x.end(w, BySignal, leader) },
 		},
 		{"the descendants exit", forked, func(w *world) { x.end(w, ByItself, worker, outsider) }},
-		{"the outsider forks", func(w *world) bool { return w.runs(outsider) && !w.spec.evaded }, func(w *world) {
-			w.evades = true
-			w.spec.evaded = true
-		}},
+		{"the outsider forks", func(w *world) bool { return w.runs(outsider) }, func(w *world) { w.evades = true }},
 		{"a nested command starts", func(w *world) bool { return forked(w) && w.runs(leader) }, func(w *world) { w.nested = true }},
 	}
 }
@@ -446,13 +457,6 @@ func (x *explorer) faultMoves() []move {
 		{"the guard is paused", onUnix(guardRuns), pause(absent, stopped)},
 		{"the guard is frozen", onUnix(guardRuns), pause(absent, frozen)},
 		{"both are paused", func(w *world) bool { return supervisorRuns(w) && guardRuns(w) }, pause(stopped, stopped)},
-		{"the supervisor continues", onUnix(func(w *world) bool { return w.holder.life == stopped }), x.continueSupervisor},
-		{"the guard continues", func(w *world) bool { return w.parent.life >= stopped }, func(w *world) {
-			w.parent.life = alive
-			if w.platform == windows {
-				x.continueSupervisor(w)
-			}
-		}},
 		{"Ctrl-Z", onUnix(func(w *world) bool { return supervisorRuns(w) && w.runs(leader) }), x.suspend},
 		{"a stopped process continues", func(w *world) bool { return w.processes[worker] == stopped }, func(w *world) {
 			w.processes[worker] = alive
