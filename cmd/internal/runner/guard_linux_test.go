@@ -81,6 +81,40 @@ func TestKernelKillsTheGroupIfSupervisorAndGuardAreStopped(t *testing.T) {
 	})
 }
 
+// A guard that is late is still the only process that can reach the descendants outside the group.
+func TestGuardSurvivesTheDeadMansSwitch(t *testing.T) {
+	skipOnMacOS(t, "the dead man's switch")
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		s, pids := startStubborn(t, subjectOptions{grace: longGrace})
+		g := s.group()
+		deadline := Now() + 1700*time.Millisecond
+		s.expireAt(deadline, g.ID)
+		s.stopBefore(deadline)
+		_ = unix.Kill(g.Guard, unix.SIGSTOP)
+		time.Sleep(deadline - Now())
+		_ = unix.Kill(g.Guard, unix.SIGCONT)
+		s.wantKilled("the guard's return", pids...)
+	})
+}
+
+// The process of the switch stops with the command's group, but must still receive the renewals.
+func TestStoppedGroupOutlastsItsFirstDeadline(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		s := start(t, subjectOptions{lease: 2 * time.Second}, "sh", "-c", `echo up; read x; exit 4`)
+		g := s.group()
+		s.wantLine("up")
+		_ = unix.Kill(-g.ID, unix.SIGSTOP)
+		first := s.deadline
+		s.setDeadline(Now() + time.Hour)
+		time.Sleep(first - Now())
+		_ = unix.Kill(-g.ID, unix.SIGCONT)
+		_ = s.stdin.Close()
+		s.want(4, false)
+	})
+}
+
 func TestKernelKillsTheGroupIfTheGuardDiesBesideAStoppedSupervisor(t *testing.T) {
 	skipOnMacOS(t, "the dead man's switch")
 	t.Parallel()

@@ -130,6 +130,17 @@ func TestInterruptKeyReachesAPipeline(t *testing.T) {
 	s.want(7, false)
 }
 
+// Ctrl-C reaches neither the supervisor nor the guard, and a background process ignores it.
+func TestTrappedInterruptKeyLeavesNothing(t *testing.T) {
+	skipOnMacOS(t, "the dead man's switch")
+	t.Parallel()
+	s, person := startAtTerminal(t, subjectOptions{}, "sh", "-c", `trap 'exit 1' INT; sh -c 'echo $$; exec sleep 1000' & wait`)
+	worker := s.number()
+	write(t, person, "\x03")
+	s.want(1, false)
+	s.wantDead("the result", worker)
+}
+
 // No shell can bring an orphaned job to the foreground, so the job must not wait for that while it
 // holds the lock.
 func TestOrphanedJobThatWantsTheTerminalEnds(t *testing.T) {

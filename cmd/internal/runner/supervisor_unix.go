@@ -157,6 +157,7 @@ func (s *supervisor) onReport(m message, open bool) {
 	case m.Kind == messageStopped:
 		s.onStopped(unix.Signal(m.Signal))
 	default:
+		s.cfg.nesting.close() // The guard reports no state before the end of the command.
 		s.post(m.event())
 	}
 }

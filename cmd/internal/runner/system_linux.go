@@ -75,6 +75,7 @@ func (Processes) Namespace() uint64 {
 	return info.Ino
 }
 
+// IsDescendant reports whether a process is a descendant of this process.
 func (Processes) IsDescendant(pid int) bool { return hasAncestor(pid, os.Getpid()) }
 
 // AwaitExit blocks until a process has exited or ctx is done. It returns nil only if the process
