@@ -80,7 +80,7 @@ func runGuard(args []string, stderr io.Writer) int {
 	}
 	g.reports.send(&started)
 	g.catchSignals() // This takes a millisecond, during which the supervisor registers the command.
-	lockMemory()
+	lockGuardMemory()
 	g.loop()
 	g.deadman.disarm()
 	return 0

@@ -44,16 +44,20 @@ const (
 // a time, and opens one file at a time.
 func LockMemory() { lockProgramOr(lockUsedCode) }
 
-// lockMemory is [LockMemory] for the supervisor and the guard. They run the same file, so the code
-// that one of them locks serves both, and they can divide it if it exceeds the limit of each.
-func lockMemory() {
+// lockSupervisorMemory is [LockMemory] for the supervisor. The guard runs the same file, so the code
+// that one of them locks serves both, and they divide it if it exceeds the limit of each.
+func lockSupervisorMemory() {
 	lockProgramOr(func(program []region) {
-		tables, rest := cutTables(program)
-		if slices.Index(os.Args, guardArgument) == 1 {
-			tables.call(unix.SYS_MLOCK, 0) // This loads the pages that only the supervisor uses.
-		} else {
-			lockUsedCode(rest)
-		}
+		_, rest := cutTables(program)
+		lockUsedCode(rest)
+	})
+}
+
+// lockGuardMemory locks what lockSupervisorMemory omits.
+func lockGuardMemory() {
+	lockProgramOr(func(program []region) {
+		tables, _ := cutTables(program)
+		tables.call(unix.SYS_MLOCK, 0) // This loads the pages that only the supervisor uses.
 	})
 }
 

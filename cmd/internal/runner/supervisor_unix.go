@@ -55,7 +55,7 @@ func Run(cfg *Config) (Result, error) {
 	defer s.terminal.take(s.guard.group.ID)
 	defer s.guard.close()
 	s.register()
-	lockMemory()
+	lockSupervisorMemory()
 	s.loop()
 	result := s.conclude()
 	switch status := s.machine.Status(); {

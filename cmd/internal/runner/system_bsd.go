@@ -33,8 +33,10 @@ func setProcessName(string) {}
 // Reserve does nothing on this system.
 func Reserve(_, _ int) error { return nil }
 
-// lockMemory does nothing, because this system has no cgroups.
-func lockMemory() {}
+// lockSupervisorMemory and lockGuardMemory do nothing, because this system has no cgroups.
+func lockSupervisorMemory() {}
+
+func lockGuardMemory() {}
 
 func checkSandbox() error { return nil }
 
