@@ -45,7 +45,7 @@ func fixed(script string, steps ...step) scenario {
 }
 
 func TestRandomScripts(t *testing.T) {
-	const lanes = 6
+	const lanes = 8
 	needUtilities(t)
 	loadHost(t)
 	firstSeed := testseed.New(t)
