@@ -5,23 +5,36 @@
 // passes orders to the guard, and kills the processes itself if the guard fails. Each receives
 // [Event] values, and returns [Action] values that package runner carries out in order.
 //
-// Both move through the same states. The guard reports its state from Exited on, and the
-// supervisor follows it. D is the deadline of the lease, and G is the grace period.
+// The table shows the transitions of the guard. The termination time is two grace periods before
+// the deadline of the lease, and the kill time is one grace period before it. [AsksToStop] lists
+// the stop requests.
 //
-//	from                event                                             to
-//	Waiting             the command is registered                         Running
-//	Waiting             anything that would terminate it                  Killing
-//	Running             the job is suspended, and resumed                 Suspended, and back
-//	Running, Suspended  the command exits by itself                       Exited
-//	Running, Suspended  it exits by a signal, or after a request to stop  Terminating
-//	Running, Exited     D-2G, or the limit                                Terminating
-//	Running to Exited   Stop, SIGABRT, or the death of the supervisor     Terminating
-//	Exited              a signal that asks it to stop                     Terminating
-//	Exited              0.2 s have passed, and no nested command runs     Detached
-//	Terminating         its timeout, or D-G                               Killing
-//	Suspended           a process runs at D-G or later                    Killing
-//	up to Terminating   a loss, the guard's death, the dead man's switch  Killing
-//	up to Killing       the last process has exited                       Done
+//	from                        event                                              to
+//	Waiting                     the command is registered                          Running
+//	Waiting                     any event that would terminate a running command   Killing
+//	Running                     the job is suspended                               Suspended
+//	Suspended                   the job is resumed                                 Running
+//	Running, Suspended          the command exits by itself                        Exited
+//	Running, Suspended          it exits by a signal, or after a stop request      Terminating
+//	Running, Exited             the termination time, or Terms.Limit               Terminating
+//	Running, Suspended, Exited  Stop, SIGABRT to the supervisor, or its death      Terminating
+//	Exited                      a stop request                                     Terminating
+//	Exited                      Detach                                             Detached
+//	Terminating                 the timeout of the termination, or the kill time   Killing
+//	Suspended                   a process runs at the kill time or later           Killing
+//	any before Killing          Kill, or the time of the dead man's switch         Killing
+//	any                         the last process has exited                        Done
+//
+// The guard reports its state from Exited on, and the supervisor follows these reports. The
+// supervisor is never Suspended, and makes these transitions by itself:
+//
+//	from                        event                                              to
+//	Waiting                     the command is registered                          Running
+//	any before Terminating      Stop                                               Terminating
+//	any before Killing          Kill, the kill time, or the death of the guard     Killing
+//	any                         the last process has exited after the guard        Done
+//
+// In Exited, the supervisor sends Detach after 0.2 s in which no nested command has run.
 //
 // The dead man's switch is armed in all states but Detached and Done, and the lock is released
 // only in these two.

@@ -35,11 +35,11 @@ const (
 	Report    EventKind = iota + 41 // The guard has reached Event.Status.
 	Nested                          // A nested command still uses the lease.
 	PeerPause                       // The guard's process is stopped.
-	PeerExit                        // The process of the other machine has exited.
+	PeerExit                        // The process of the other state machine has exited.
 	Empty                           // All processes of the command have exited.
 )
 
-// Event is an input of a machine. Each kind names the fields that it uses.
+// Event is an input of a state machine. Each kind names the fields that it uses.
 type Event struct {
 	Kind     EventKind
 	Signal   syscall.Signal
@@ -57,16 +57,16 @@ const (
 	Continue                             // Send SIGCONT to the command's group.
 	Forward                              // Send Action.Event.Signal to the command's group.
 	TerminateGroup                       // Send SIGTERM to the command's group.
-	TerminateRest                        // Send SIGTERM to each process that has not just had one.
+	TerminateRest                        // Send SIGTERM to each process that has had none recently.
 	KillAll                              // Send SIGKILL to all processes of the command.
-	Send                                 // Pass Action.Event to the other machine.
-	WakePeer                             // Continue the other machine's process if it is stopped.
+	Send                                 // Pass Action.Event to the other state machine.
+	WakePeer                             // Continue the peer's process if it is stopped.
 	// Finish is the last action. The guard disarms the dead man's switch and exits. The supervisor
 	// releases the lock.
 	Finish
 )
 
-// Action is an output of a machine. Each kind names the fields that it uses.
+// Action is an output of a state machine. Each kind names the fields that it uses.
 type Action struct {
 	Kind  ActionKind
 	Event Event

@@ -9,7 +9,7 @@ import (
 const (
 	// suspendedInterval is the time between two checks of a suspended command.
 	suspendedInterval = 250 * time.Millisecond
-	// suspendedSwitch is how long the guard may fail to check a suspended command after its deadline.
+	// suspendedSwitch is how far each check of a suspended command postpones the dead man's switch.
 	suspendedSwitch = 2 * time.Second
 )
 
@@ -173,7 +173,7 @@ func (g *Guard) arm(now time.Duration) []Action {
 }
 
 // needsSupervisor reports whether the supervisor of a suspended job has work to do. An agent that
-// closes a connection may be restarting or draining, or the lease may have been forced.
+// closes a connection may be restarting or draining, or an operator may have forced the unlock.
 func (g *Guard) needsSupervisor(now time.Duration, events []Event) bool {
 	if g.status.State == Suspended {
 		return now >= g.terms.Limit || contains(events, AgentClosed)
@@ -206,7 +206,7 @@ func (g *Guard) signal(now time.Duration, events []Event) (actions []Action) {
 	return append(actions, Action{Kind: TerminateRest})
 }
 
-// next returns when a timer expires.
+// next returns the time at which Step must be called again.
 func (g *Guard) next(now time.Duration) time.Duration {
 	switch g.status.State {
 	case Suspended:

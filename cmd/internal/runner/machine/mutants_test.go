@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// mutant is a slip of one line, and the violation that the exploration must report for it.
+// mutant is a bug in one line, and the violation that the exploration must report for it.
 type mutant struct{ name, file, old, new, want string }
 
 func mutants() []mutant {

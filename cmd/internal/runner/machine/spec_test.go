@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// spec is what the documentation promises after the events so far. It follows the world and not the
-// machines, so that it does not repeat their mistakes.
+// spec is what the documentation promises after the events so far. It follows the world and not
+// the machines, so that it does not repeat their mistakes.
 type spec struct {
 	limit       time.Duration
 	causes      uint8 // One bit for each cause that the result may name.
@@ -134,8 +134,8 @@ func (x *explorer) checkGuardAction(w *world, a Action) {
 	}
 }
 
-// checkGuardStep checks what the guard passes on. Each signal to the supervisor reaches the command,
-// and no other signal does. A suspended job stays stopped for as long as it has nothing to do.
+// checkGuardStep checks what the guard passes on. Each signal to the supervisor reaches the
+// command, and no other signal does. A suspended job stays stopped while it has nothing to do.
 func (x *explorer) checkGuardStep(w *world, before State, events []Event, actions []Action) {
 	takes := func(kind ActionKind) bool {
 		return slices.ContainsFunc(actions, func(a Action) bool { return a.Kind == kind })

@@ -8,8 +8,8 @@ import (
 const (
 	// Never is the time of something that is not scheduled.
 	Never = time.Duration(math.MaxInt64)
-	// Spread is the longest time between the first and the last delivery of a signal that is sent to
-	// many processes, even on a busy machine.
+	// Spread is the longest time between the first and the last delivery of a signal that is sent
+	// to many processes, even on a busy machine.
 	Spread = 200 * time.Millisecond
 	// killInterval is the time between two attempts to kill. Nothing announces a process that was
 	// forked during an attempt.
@@ -18,8 +18,8 @@ const (
 
 // Terms are the times that apply to one command. Points in time are readings of the lease's clock.
 type Terms struct {
-	// Grace is the time between SIGTERM and SIGKILL if the lease is about to be lost. It is also the
-	// shortest time between SIGKILL and the deadline.
+	// Grace is the time between SIGTERM and SIGKILL if the lease is about to be lost. It is also
+	// the shortest time between SIGKILL and the deadline.
 	Grace time.Duration
 	// StopTimeout is the time between SIGTERM and SIGKILL while the lease is healthy.
 	StopTimeout time.Duration
@@ -72,7 +72,7 @@ const (
 	BySignal
 )
 
-// Status is what a machine knows about the command.
+// Status is what a state machine knows about the command.
 type Status struct {
 	State   State
 	Cause   Cause
@@ -88,7 +88,8 @@ func (s *Status) move(from, to State) {
 	}
 }
 
-// end advances to Terminating or Killing, unless that state has been reached.
+// end advances to Terminating or Killing, unless that state has been reached. It keeps the first
+// cause. After the exit of the command itself, the cause is always Leftovers.
 func (s *Status) end(state State, cause Cause) {
 	if s.State >= state {
 		return

@@ -10,7 +10,7 @@ import (
 type Supervisor struct {
 	terms    Terms
 	status   Status
-	detachAt time.Duration // When the descendants of a command that has exited are left alone.
+	detachAt time.Duration // When Detach is due, after the command has exited by itself.
 }
 
 // NewSupervisor returns the supervisor of a command whose guard has received the same terms.
