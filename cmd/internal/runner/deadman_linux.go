@@ -24,11 +24,12 @@ const deadmanName = "dmutex-deadman"
 // The switch is a child process that owns a POSIX timer and both ends of a pipe. The timer sends it
 // SIGKILL, and so does the death of the guard. The I/O signal of the pipe is SIGKILL too, addressed
 // to the group. When the process dies, the kernel closes one end first, and sends that signal on
-// behalf of the other end. A timer in the guard would kill the only process that can still reach
-// the descendants outside the group.
+// behalf of the other end. The timer is not in the guard, because the guard must survive it in
+// order to kill the descendants outside the group.
 //
 // The process is a member of the group, and blocks all signals. Its pending signals therefore show
-// what the group has received, for example from the keyboard. Only a wait with WALL sees it.
+// what the group has received, for example from the keyboard. The process has no exit signal, so
+// wait4 ignores it without the flag WALL.
 type deadman struct {
 	pid    int // It is zero if there is no process.
 	socket int // It carries new times to the process.
@@ -58,7 +59,8 @@ type sigevent struct {
 // newDeadman returns a switch for a process group, which fires at the given reading of [Now]. After
 // an error, the switch does as much as the kernel permits. The caller must disarm it.
 //
-// The switch also fires if the calling thread exits, which only that of a locked goroutine does.
+// The switch also fires if the calling thread exits. The Go runtime ends a thread only if a
+// goroutine exits while it is locked to that thread.
 func newDeadman(group int, at time.Duration) (*deadman, error) {
 	d := &deadman{}
 	p := &deadmanProcess{parent: uintptr(os.Getpid()), event: sigevent{signal: int32(unix.SIGKILL)}, when: timerAt(at)}
@@ -127,8 +129,8 @@ func (d *deadman) disarm() {
 	}
 }
 
-// groupSignals returns the signals that the group has received, except those that it ignores from
-// the start, as under nohup.
+// groupSignals returns the signals that the command's group has received. It omits the signals that
+// were already ignored when this program started, as under nohup.
 func (d *deadman) groupSignals() (signals []unix.Signal) {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", d.pid))
 	_, rest, _ := strings.Cut(string(text), "\nShdPnd:")

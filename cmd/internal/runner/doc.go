@@ -6,15 +6,16 @@
 // On Unix three processes are involved. The supervisor is the process that calls [Run]. It starts
 // the guard, which is the same program again (see [Helper]). The guard starts the command as the
 // leader of a new process group. The guard also has its own process group, so neither the terminal
-// nor a signal to the job reaches it.
+// nor a signal to the job reaches it. Linux has a fourth process, the dead man's switch.
 //
 // The guard is a large program, so [Prepare] starts it while the supervisor still waits for the
 // lock.
 //
 // # Terminating the command
 //
-// The state machines in package machine make all decisions. This package observes their events, and
-// carries out their actions.
+// The state machines in package machine decide when the command is terminated and killed. This
+// package observes their events, and carries out their actions. It handles the terminal and job
+// control by itself.
 //
 // Two grace periods before the deadline, the guard sends SIGTERM to the command's group. One grace
 // period before the deadline, the guard and the supervisor both send SIGKILL to the group and to
@@ -31,6 +32,11 @@
 // While neither process can act, descendants that have left the group with setsid or setpgid are
 // out of reach. The kernel's part is the dead man's switch, a small child process of the guard that
 // deadman_linux.go explains.
+//
+// # Nested commands
+//
+// A descendant of the command can use the command's lease (see [Join]). If the command exits by
+// itself, the supervisor waits for such descendants. All others continue without the lock.
 //
 // # macOS
 //
@@ -77,7 +83,7 @@
 // # The terminal
 //
 // A new process group has no access to the terminal. The command receives the terminal at its start
-// if the terminal is its standard input and no other process in the job, such as a pager, could need
-// it. Otherwise the command receives the terminal when it stops with SIGTTIN or SIGTTOU. The rest of
-// the job gets the terminal back in the same way.
+// if the terminal is its standard input and no other process in the job, such as a pager, could
+// need it. Otherwise the command receives the terminal when it stops with SIGTTIN or SIGTTOU. The
+// rest of the job gets the terminal back in the same way.
 package runner

@@ -75,8 +75,8 @@ func runGuard(args []string, stderr io.Writer) int {
 	var switchAt time.Duration
 	g.machine, switchAt = machine.NewGuard(g.terms.Terms)
 	started := message{Kind: messageStarted, PID: int32(g.child.pid), Start: g.child.start}
-	if g.deadman, err = newDeadman(g.child.pid, switchAt); err != nil { // The guard and the supervisor still enforce the lease.
-		started.setError(err)
+	if g.deadman, err = newDeadman(g.child.pid, switchAt); err != nil {
+		started.setError(err) // The guard and the supervisor still enforce the lease.
 	}
 	g.reports.send(&started)
 	g.catchSignals() // This takes a millisecond, during which the supervisor registers the command.
@@ -208,8 +208,9 @@ func (g *guard) onChild(m *message) {
 		g.observed = append(g.observed, m.event())
 	case m.Event == machine.Empty:
 		g.observed = append(g.observed, m.event())
-	// The command of a suspended job can run and stop again, as a nested "dmutex lock" does when its
-	// agent restarts. The supervisor would read that report only after it had continued the command.
+	// The command of a suspended job can run and stop again, as a nested "dmutex lock" does when
+	// its agent restarts. Such a stop is not reported, because the supervisor would read the report
+	// only after it had continued the command.
 	case g.machine.State() != machine.Suspended:
 		g.reports.send(m)
 	}

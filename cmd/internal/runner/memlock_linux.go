@@ -18,11 +18,13 @@ import (
 const (
 	// memlockDelay spares short commands the cost of locking memory.
 	memlockDelay = 200 * time.Millisecond
-	// maxMemlockPause ends the search for further pages in use. By then, the heap has its usual size.
+	// maxMemlockPause is the pause at which lockInUse stops repeating. By then, the heap has its
+	// usual size.
 	maxMemlockPause = 5 * time.Minute
 	// maxLockedInUse keeps a large heap from being locked, which would split it into many mappings.
 	maxLockedInUse = 32 << 20
-	// maxFoundRegion lets a limit be used up, because mlock2 locks all of a region or nothing.
+	// maxFoundRegion is the largest region that findPages returns. mlock2 locks all of a region or
+	// nothing, so small regions make better use of RLIMIT_MEMLOCK.
 	maxFoundRegion = 256 << 10
 	// lockOnFault is the flag MLOCK_ONFAULT, with which a page is locked from its first use on.
 	// Loading the unused code too would take 5 MiB more from the command's memory.
@@ -44,8 +46,9 @@ const (
 // a time, and opens one file at a time.
 func LockMemory() { lockProgramOr(lockUsedCode) }
 
-// lockSupervisorMemory is [LockMemory] for the supervisor. The guard runs the same file, so the code
-// that one of them locks serves both, and they divide it if it exceeds the limit of each.
+// lockSupervisorMemory is [LockMemory] for the supervisor. The guard runs the same file, so a page
+// that either process locks serves both. If the program exceeds RLIMIT_MEMLOCK, the guard locks the
+// function tables (see cutTables), and the supervisor locks the other pages that it uses.
 func lockSupervisorMemory() {
 	lockProgramOr(func(program []region) {
 		_, rest := cutTables(program)
@@ -81,8 +84,8 @@ func lockUsedCode(program []region) {
 }
 
 // cutTables cuts as much as RLIMIT_MEMLOCK allows from the end of the largest region. The linker
-// puts the tables of all functions there. Each garbage collection reads other pages of them, so
-// the pages that have been used so far are not enough.
+// puts the runtime's function tables there. Each garbage collection can read different pages of
+// these tables, so it is not enough to lock the pages that have been used so far.
 func cutTables(program []region) (tables region, rest []region) {
 	var limit unix.Rlimit
 	_ = unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit) // After an error, nothing is cut.

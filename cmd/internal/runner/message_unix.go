@@ -21,14 +21,14 @@ type messageKind uint8
 // Both processes send messageEvent. Only the guard sends the others.
 const (
 	messageEvent messageKind = iota + 1 // An event for the receiver's state machine.
-	// The command's process exists and is waiting, with the ID in PID and the start time in Start. If
-	// the kernel does not provide the dead man's switch, Text says why.
+	// The command's process exists and is waiting, with the ID in PID and the start time in Start.
+	// If the kernel does not provide the dead man's switch, Text says why.
 	messageStarted
 	messageFailed  // The command could not be started. Text says why.
 	messageStopped // Signal has stopped the command.
 )
 
-// messageSize is the size of each encoded message. The kernel writes so few bytes atomically.
+// messageSize is the size of each encoded message. A write of this size is atomic.
 const messageSize = 256
 
 // message is an order to the guard or a report from it.
@@ -98,7 +98,8 @@ func receiveMessage(fd int) (m message, passed []int, err error) {
 	var b [messageSize]byte
 	rights := make([]byte, unix.CmsgSpace(4*MaxLocks))
 	for {
-		n, size, _, _, err := unix.Recvmsg(fd, b[:], rights, 0) // The guard starts no process after its first order.
+		// No child inherits the descriptors, because the guard starts none after its first order.
+		n, size, _, _, err := unix.Recvmsg(fd, b[:], rights, 0)
 		switch {
 		case errors.Is(err, unix.EINTR):
 		case err != nil:

@@ -8,13 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nesting tells a supervisor whether nested commands use its lease. Each of them holds a shared
-// flock on the supervisor's directory in /proc, which the kernel releases when it exits.
+// nesting lets a supervisor check whether nested commands use its lease. Each of them holds a
+// shared flock on the supervisor's directory in /proc, which the kernel releases when it exits.
 type nesting struct {
 	directory *os.File // It is nil before the first call of close.
 }
 
-// close admits no further nested commands, and returns true, unless one is running.
+// close returns false if a nested command is running. Otherwise it makes all later calls of [Join]
+// fail, and returns true.
 func (n *nesting) close() bool {
 	if n.directory == nil {
 		n.directory, _ = os.Open("/proc/self") // Without /proc, no command can have joined.

@@ -18,7 +18,7 @@ type supervision struct {
 	next     time.Duration   // When the next step is due.
 	finished bool
 	lost     <-chan struct{} // It is Lease.Lost until a step has seen the loss, and then nil.
-	stopping <-chan struct{} // It is the same for Lease.Stopping.
+	stopping <-chan struct{} // It is Lease.Stopping until a step has seen it closed, and then nil.
 	watcher  watcher
 	result   Result
 }
