@@ -77,8 +77,8 @@ func thisProcess() status.Process {
 	return status.Process{PID: os.Getpid(), Start: processes.StartTime(os.Getpid()), Namespace: processes.Namespace()}
 }
 
-// isEnclosing reports whether an enclosing "dmutex lock" holds the named lock. A process can inherit
-// DMUTEX_LOCKS and outlive the lease, so the agent must confirm that the lease is still held.
+// isEnclosing reports whether an enclosing "dmutex lock" holds the named lock. A process can
+// inherit DMUTEX_LOCKS and outlive the lease, so the agent must confirm that it is still held.
 func isEnclosing(ctx context.Context, agent *client.Client, name string) bool {
 	leases, _ := enclosingLeases() // A malformed variable names no lease.
 	lease, named := leases[name]
@@ -103,8 +103,9 @@ func checkNotNested(ctx context.Context, agent *client.Client, lock string) erro
 }
 
 // joinEnclosing reports whether the command can run under the leases of enclosing commands. That
-// is the case for a reader whose locks are all held by enclosing readers. A lease of its own would
-// queue behind a writer that waits for them. Any other use of an enclosing lock is an error.
+// is the case for a reader whose locks are all held by enclosing readers. A request of its own
+// could queue behind a writer that waits for the enclosing readers, which would deadlock. Any other
+// use of an enclosing lock is an error.
 func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 	var inherited []string
 	for _, name := range r.opts.names {
@@ -112,7 +113,8 @@ func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 		if !named {
 			continue
 		}
-		err := runner.Join(outer.Caller.PID, outer.Caller.Start) // It comes first, because the lease may end meanwhile.
+		// Join must precede isEnclosing, or the lease could be released between the two calls.
+		err := runner.Join(outer.Caller.PID, outer.Caller.Start)
 		switch {
 		case errors.Is(err, runner.ErrCommandExited), !isEnclosing(ctx, r.opts.agent.client(), name):
 		case err != nil, !outer.Shared, !r.opts.shared, r.program == "":

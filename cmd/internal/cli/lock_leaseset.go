@@ -60,8 +60,8 @@ func (s *leaseSet) attach(held client.Leases) {
 }
 
 // attachEnclosing makes the set stand for the leases of enclosing commands, whose supervisors
-// enforce the deadlines. There is no grace period, because these supervisors stop waiting for the
-// command when this process dies.
+// enforce the deadlines. The grace period stays zero: if this process dies, those supervisors may
+// release the leases, so the guard must kill the command at once.
 func (s *leaseSet) attachEnclosing() {
 	s.ttl = time.Duration(s.run.opts.enclosing[s.run.opts.names[0]].TTLMS) * time.Millisecond
 }
@@ -117,7 +117,8 @@ func (s *leaseSet) release(ctx context.Context, result error) {
 // tick returns the longest time between two checks of the deadline.
 func (s *leaseSet) tick() time.Duration { return proxy.Pace(s.ttl) / 16 }
 
-// Deadline implements [runner.Lease]. It returns the earliest deadline.
+// Deadline implements [runner.Lease]. It returns the earliest deadline. Under the leases of
+// enclosing commands, it returns a time that is never reached.
 func (s *leaseSet) Deadline() time.Duration {
 	const fiftyYears = 50 * 365 * 24 * time.Hour // The kernel's timers may count seconds in 32 bits.
 	earliest := fiftyYears
