@@ -10,8 +10,8 @@ import (
 // Call it before the node starts, with the node's state directory and name. It waits for the disk,
 // and fails if another process uses the directory.
 //
-// It calls idle once while it holds the lock of the directory, so no node runs there meanwhile. The
-// function returns the time since any process last received the deadline of a lease. If that time
+// It calls idle once while it holds the lock of the directory, so no node runs there meanwhile.
+// idle must return the time since any process last received the deadline of a lease. If that time
 // is too high, a lock can have two holders. The startup wait is skipped only if the time is at
 // least as long as that wait. SkipStartupWait returns the error of idle. It does not change the
 // state in a directory that is empty, is a copy, or belongs to a cluster.

@@ -76,8 +76,8 @@ func Diagnosis(diagnoses, silent []string) string {
 	return strings.Join(parts, "; ")
 }
 
-// WhyMissing returns the diagnosis for missing members. If it is empty, the result says that they
-// do not answer.
+// WhyMissing returns the diagnosis for missing members. If the diagnosis is empty, the result says
+// that these members do not answer.
 func WhyMissing(diagnosis string, missing []string) string {
 	return cmp.Or(diagnosis, Diagnosis(nil, missing))
 }

@@ -37,8 +37,8 @@ type Lock struct {
 	// Available reports whether the members that are not missing can grant the lock.
 	Available bool `json:"available"`
 	// Needed is set if the lock is not available. It is one of the smallest sets of missing members
-	// whose return would make the lock available. It is empty if the inspecting node has not joined a
-	// cluster yet.
+	// whose return would make the lock available. It is empty if the inspecting node has not
+	// joined a cluster yet.
 	Needed []string `json:"needed,omitempty"`
 	// Quorum lists the members from which the inspecting node would request the lock now: its
 	// nearest tree quorum, or all members if there is none. A call with a fencing token or a long

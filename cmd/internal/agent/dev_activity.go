@@ -18,7 +18,7 @@ const (
 	// activityFile is the file in the state directory of --dev that holds a reading of the host's
 	// clock. That clock starts at zero when the machine boots, so the file need not be synced.
 	activityFile = "activity"
-	// windowsLockFile is the file that even a new state directory has while it is locked on Windows.
+	// windowsLockFile locks a state directory on Windows. It exists even in a new directory.
 	windowsLockFile = "lock"
 )
 

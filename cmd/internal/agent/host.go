@@ -24,7 +24,7 @@ type Host interface {
 	// Reserve returns an error unless the machine has the threads, memory and descriptors for an
 	// agent. See [runner.Reserve].
 	Reserve() error
-	// LockMemory keeps other processes from evicting the pages of this one. See [runner.LockMemory].
+	// LockMemory keeps other processes from evicting the agent's pages. See [runner.LockMemory].
 	LockMemory()
 	// Listen is like [net.Listen].
 	Listen(network, address string) (net.Listener, error)
