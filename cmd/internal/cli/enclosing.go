@@ -117,7 +117,9 @@ func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 		err := runner.Join(outer.Caller.PID, outer.Caller.Start)
 		switch {
 		case errors.Is(err, runner.ErrCommandExited), !isEnclosing(ctx, r.opts.agent.client(), name):
-		case err != nil, !outer.Shared, !r.opts.shared, r.program == "":
+		case outer.Shared && !r.opts.shared:
+			return false, usageErrorf("this process runs under the shared lock %s and would wait for itself; add --shared, or do this outside the lock", name)
+		case err != nil, !outer.Shared, r.program == "":
 			return false, nestingError(name)
 		default:
 			inherited = append(inherited, name)

@@ -35,7 +35,7 @@ const (
 
 // acquire blocks until all locks are held and work can begin under their leases.
 func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
-	if joined, err := r.checkUsage(ctx); err != nil {
+	if joined, err := r.consultAgent(ctx); err != nil {
 		return err
 	} else if joined {
 		leases.attachEnclosing()
@@ -49,7 +49,7 @@ func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
 	if err := r.lockAll(ctx, leases); err != nil {
 		return err
 	}
-	if err := r.opts.checkGrace(leases.ttl); err != nil { // No agent may have answered checkUsage.
+	if err := r.opts.checkGrace(leases.ttl); err != nil { // No agent may have answered consultAgent.
 		return err
 	}
 	for _, lease := range leases.each {
@@ -68,7 +68,7 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 	ctx, refuse := context.WithCancelCause(ctx)
 	defer refuse(nil)
 	onWaiting := func(w status.Waiting) {
-		if err := r.checkGraceAtAgent(ctx); err != nil { // No agent may have answered checkUsage.
+		if err := r.checkGraceAtAgent(ctx); err != nil { // No agent may have answered consultAgent.
 			refuse(err)
 			return
 		}
@@ -127,9 +127,9 @@ func (r *lockRun) waitIsOver() bool {
 // waitLeft returns the remaining time of --wait.
 func (r *lockRun) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.asked)) }
 
-// checkUsage finds the usage errors that only an agent can reveal, before any lock is requested. It
+// consultAgent finds the usage errors that only an agent can reveal, before any lock is requested. It
 // takes at most half of the remaining --wait. It also returns the result of joinEnclosing.
-func (r *lockRun) checkUsage(ctx context.Context) (joined bool, _ error) {
+func (r *lockRun) consultAgent(ctx context.Context) (joined bool, _ error) {
 	if r.opts.wait != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, r.waitLeft()/2)

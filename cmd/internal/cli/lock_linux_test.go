@@ -332,7 +332,7 @@ func TestOnlyAReaderNestsInAReader(t *testing.T) {
 	t.Parallel()
 	_, address := startAgent(t, "--dev", "--ttl", longTTL)
 	for _, test := range []struct{ outer, inner, want string }{
-		{"-s a", "a -- true", "could wait for itself"},
+		{"-s a", "a -- true", "add --shared"},
 		{"b", "-s b -- true", "could wait for itself"},
 		{"-s c", "-s c", "could wait for itself"},
 		{"--limit 2 d", "-s d -- true", "could wait for itself"},

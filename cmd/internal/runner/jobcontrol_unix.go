@@ -224,7 +224,12 @@ func (s *supervisor) awaitAgent(resumed func() bool) (conns []net.Conn, ok bool)
 // mustEnd reports whether the state of the lease requires the termination of the command.
 func (s *supervisor) mustEnd() bool {
 	lease := s.cfg.Lease
-	return async.IsClosed(lease.Lost()) || async.IsClosed(lease.Stopping()) || Now() >= lease.Deadline()-2*s.cfg.Grace
+	return async.IsClosed(lease.Lost()) || async.IsClosed(lease.Stopping()) || s.nearsDeadline()
+}
+
+func (s *supervisor) nearsDeadline() bool {
+	terms := s.cfg.terms()
+	return Now() >= terms.TerminationTime()
 }
 
 // awaitRenewal gives the agent's client in this process time to learn what happened to the lease
@@ -246,7 +251,7 @@ func (s *supervisor) awaitRenewal() {
 		case <-late:
 			return
 		}
-		if loss == nil && Now() < s.cfg.Lease.Deadline()-2*s.cfg.Grace {
+		if loss == nil && !s.nearsDeadline() {
 			return
 		}
 	}

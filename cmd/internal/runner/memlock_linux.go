@@ -68,7 +68,7 @@ func lockGuardMemory() {
 func lockProgramOr(lockPart func(program []region)) {
 	time.AfterFunc(memlockDelay, func() {
 		program, _ := readMappings()
-		if lockWhole(program) {
+		if locked := lockWhole(program); locked {
 			lockInUse(memlockDelay, dataMappings) // The host may have swap space.
 		} else {
 			lockPart(program)

@@ -170,11 +170,11 @@ func SurviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPI
 
 // noteSignal records SIGABRT, and the first request to terminate.
 func (r *Result) noteSignal(sig os.Signal) {
-	switch sig {
-	case syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT:
-		r.Interrupt = cmp.Or(r.Interrupt, sig)
-	case syscall.SIGABRT:
+	switch number, _ := sig.(syscall.Signal); {
+	case number == syscall.SIGABRT:
 		r.Aborted = true
+	case machine.AsksToStop(number):
+		r.Interrupt = cmp.Or(r.Interrupt, sig)
 	}
 }
 

@@ -119,8 +119,8 @@ func (s *supervisor) step() {
 	if s.guard.reports == nil && !hasOrphans(s.guard.group.ID, s.guard.group.LeaderStart) {
 		s.post(machine.Event{Kind: machine.Empty})
 	}
-	if s.state() == machine.Exited && !s.cfg.nesting.close() {
-		s.post(machine.Event{Kind: machine.Nested})
+	if s.state() == machine.Exited {
+		s.closeNesting()
 	}
 	for _, a := range s.decide() {
 		switch a.Kind {
@@ -136,6 +136,13 @@ func (s *supervisor) step() {
 		}
 	}
 	s.guard.orders.flush()
+}
+
+// closeNesting admits no further nested commands, or else reports those that still run.
+func (s *supervisor) closeNesting() {
+	if closed := s.cfg.nesting.close(); !closed {
+		s.post(machine.Event{Kind: machine.Nested})
+	}
 }
 
 // killAll spares the guard, which must exit last because the agent keeps the lease while it runs.
@@ -157,7 +164,7 @@ func (s *supervisor) onReport(m message, open bool) {
 	case m.Kind == messageStopped:
 		s.onStopped(unix.Signal(m.Signal))
 	default:
-		s.cfg.nesting.close() // The guard reports no state before the end of the command.
+		s.closeNesting() // The guard reports no state before the end of the command.
 		s.post(m.event())
 	}
 }

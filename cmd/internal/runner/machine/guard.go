@@ -156,7 +156,7 @@ func (g *Guard) expire(now time.Duration) {
 
 // terminationTime returns when the limit or the deadline terminates a running command.
 func (g *Guard) terminationTime() time.Duration {
-	return min(g.terms.Limit, g.terms.killTime()-g.terms.Grace)
+	return min(g.terms.Limit, g.terms.TerminationTime())
 }
 
 // arm moves the dead man's switch to the time at which the guard itself would kill.

@@ -32,6 +32,9 @@ type Terms struct {
 // killTime returns the latest time at which the processes of a running command are killed.
 func (t *Terms) killTime() time.Duration { return t.Deadline - t.Grace }
 
+// TerminationTime returns when the deadline terminates a running command.
+func (t *Terms) TerminationTime() time.Duration { return t.killTime() - t.Grace }
+
 // State is a stage in the life of a command. A state is left only for a later one, except that a
 // suspended command can run again.
 type State uint8
