@@ -115,7 +115,7 @@ func (l *lease) callerAlive() bool {
 // commandProcess reports whether any process of the command may be running, and returns one of
 // them. Processes that have left the command's group are covered by the guard, the command's
 // parent, which exits after them. If the guard is killed, they become children of the calling
-// process.
+// process. A guard that outlasts the renewals may be paused, so only its children count then.
 func (l *lease) commandProcess() (pid int, running bool) {
 	if !l.supervisesCommand() {
 		return 0, false
@@ -123,14 +123,20 @@ func (l *lease) commandProcess() (pid int, running bool) {
 	processes := l.server.cfg.Processes
 	guard := l.terms.Command.Guard
 	group := l.terms.Command.Group
-	if processes.Alive(guard.PID, guard.Start) {
+	guardAlive := processes.Alive(guard.PID, guard.Start)
+	if guardAlive && l.server.cfg.Clock() < l.terms.Expires {
 		return guard.PID, true
 	}
 	pid, running = processes.GroupMember(group.PID, group.Start)
-	if running || !l.callerAlive() {
-		return pid, running
+	switch {
+	case running:
+		return pid, true
+	case guardAlive:
+		return processes.Child(guard.PID)
+	case l.callerAlive():
+		return processes.Child(l.terms.Caller.PID)
 	}
-	return processes.Child(l.terms.Caller.PID)
+	return 0, false
 }
 
 // isAcquiring reports whether an acquire call is still blocked on this lease, which therefore must

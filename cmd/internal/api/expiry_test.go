@@ -18,9 +18,9 @@ func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
 		first []int
 		last  int
 	}{
-		"guard":  {[]int{callerPID, groupPID, orphanPID}, guardPID},
-		"group":  {[]int{callerPID, guardPID, orphanPID}, groupPID},
-		"orphan": {[]int{guardPID, groupPID}, orphanPID},
+		"child of a paused guard": {[]int{callerPID, groupPID}, orphanPID},
+		"group":                   {[]int{callerPID, guardPID, orphanPID}, groupPID},
+		"orphan":                  {[]int{guardPID, groupPID}, orphanPID},
 	} {
 		for _, restart := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {

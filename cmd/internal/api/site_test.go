@@ -226,7 +226,7 @@ const (
 )
 
 // fakeProcesses is a process table. Each start time equals the process ID, until a test changes it.
-// The orphan is a child of the caller that has left the command's group.
+// The orphan is a child of the guard, or else of the caller, that has left the command's group.
 type fakeProcesses struct {
 	starts sync.Map
 	exits  map[int]chan struct{}

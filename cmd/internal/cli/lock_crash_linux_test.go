@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/client"
 )
@@ -219,6 +222,48 @@ func TestStoppedLockKillsItsCommand(t *testing.T) {
 }
 
 // The loss of any one lock kills the command, without a grace period.
+// The dead man's switch spares the guard, which must not keep the lock after the command is gone.
+func TestLockIsFreedBesideAStoppedGuard(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev")
+	h := startHolders(t, address, 1, sleeper)[0]
+	guard, _ := runner.Processes{}.Child(h.cmd.Process.Pid)
+	h.signal(syscall.SIGSTOP)
+	poll.Until(t, patience, "the guard has stopped", func() bool {
+		_ = syscall.Kill(guard, syscall.SIGSTOP)
+		return stopped(t, h.cmd.Process.Pid) && stopped(t, guard)
+	})
+	launch(t, address, "lock", h.lock, "--wait", "10s", "--", "true").want(0)
+	h.wantDead("the next holder")
+}
+
+// The enclosing switch kills the nested "dmutex lock", whose guard knows no deadline.
+func TestStoppedNestedReaderEndsWithTheEnclosingLease(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev")
+	p := launchJob(t, address, "lock", "-s", "a", "--", "sh", "-c", `echo $PPID; "$0" lock -s a -- sh -c 'echo $PPID; echo $$; exec sleep 600'`, self(t))
+	guards, worker := []int{p.number(), p.number()}, p.number()
+	nested := parentOf(t, guards[1])
+	for _, pid := range []int{p.cmd.Process.Pid, nested} {
+		_ = syscall.Kill(pid, syscall.SIGSTOP)
+		poll.Until(t, patience, "the supervisor has stopped", func() bool { return stopped(t, pid) })
+	}
+	for _, pid := range guards {
+		_ = syscall.Kill(pid, syscall.SIGSTOP)
+	}
+	poll.Until(t, patience, "the nested command is dead", func() bool { return !runs(worker) })
+}
+
+func parentOf(t testing.TB, pid int) (parent int) {
+	t.Helper()
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(text), "\nPPid:")
+	if _, err := fmt.Sscan(rest, &parent); err != nil {
+		t.Fatal(err)
+	}
+	return parent
+}
+
 func TestForcedUnlockEndsTheCommand(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
