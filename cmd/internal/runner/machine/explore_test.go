@@ -6,6 +6,7 @@ import (
 	"hash/maphash"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -31,10 +32,11 @@ type step struct {
 	name string
 }
 
-func newExplorer() *explorer {
+// newExplorer returns an explorer in whose worlds the given signal asks the command to stop.
+func newExplorer(request syscall.Signal) *explorer {
 	x := &explorer{seed: maphash.MakeSeed(), visited: make(map[uint64]struct{})}
 	x.ordinary = x.ordinaryMoves()
-	x.disturbances = slices.Concat(x.leaseMoves(), x.commandMoves(), x.faultMoves())
+	x.disturbances = slices.Concat(x.leaseMoves(), x.commandMoves(request), x.faultMoves())
 	return x
 }
 
@@ -106,25 +108,30 @@ func TestAllOrdersOfEvents(t *testing.T) {
 	for p, name := range []string{linux: "Linux", macOS: "macOS", windows: "Windows"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x := newExplorer()
-			for budget := range *depth + 1 { // This finds a short trace first.
-				for _, limit := range []time.Duration{0, limit} {
-					for _, forks := range []bool{true, false} {
-						if !forks && budget > 0 && budget == *depth { // The disturbance "the descendants exit" nearly covers this.
-							continue
-						}
-						w := newWorld(platform(p), forks, limit, budget)
-						if x.visit(&w); x.failure != "" {
-							t.Fatalf("with a limit of %v, and descendants %v: %s\nreplay: go test ./cmd/internal/runner/machine -run %s -depth %d",
-								limit, forks, x.failure, t.Name(), budget)
-						}
-					}
-				}
-			}
-			t.Logf("%d worlds", len(x.visited))
-			if platform(p) != windows && x.states != 1<<(Done+1)-1 {
-				t.Errorf("the guard has reached only the states %08b", x.states)
+			explore(t, platform(p), syscall.SIGTERM, *depth)
+			for _, request := range []syscall.Signal{syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT} {
+				explore(t, platform(p), request, 1)
 			}
 		})
+	}
+}
+
+func explore(t *testing.T, p platform, request syscall.Signal, depth int) {
+	x := newExplorer(request)
+	for budget := range depth + 1 { // This finds a short trace first.
+		for _, limit := range []time.Duration{0, limit} {
+			worlds := []world{newWorld(p, true, limit, budget), newWorld(p, false, limit, max(0, budget-1))}
+			for i := range worlds {
+				if x.visit(&worlds[i]); x.failure != "" {
+					t.Fatalf("with the signal %d, a limit of %v, and descendants %v: %s\n"+
+						"replay: go test ./cmd/internal/runner/machine -run %s -depth %d",
+						request, limit, worlds[i].forks, x.failure, t.Name(), budget)
+				}
+			}
+		}
+	}
+	t.Logf("signal %d: %d worlds", request, len(x.visited))
+	if p != windows && x.states != 1<<(Done+1)-1 {
+		t.Errorf("the guard has reached only the states %08b", x.states)
 	}
 }

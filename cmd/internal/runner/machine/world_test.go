@@ -405,7 +405,7 @@ func (x *explorer) leaseMoves() []move {
 }
 
 // commandMoves returns the signals, and the disturbances that come from the command.
-func (x *explorer) commandMoves() []move {
+func (x *explorer) commandMoves(request syscall.Signal) []move {
 	signal := func(name string, sig syscall.Signal) move {
 		return move{name + " to the supervisor", func(w *world) bool { return w.holder.life != absent }, func(w *world) {
 			x.push(&w.holder.inbox, Event{Kind: Signal, Signal: sig})
@@ -414,7 +414,7 @@ func (x *explorer) commandMoves() []move {
 	}
 	forked := func(w *world) bool { return w.runs(worker) }
 	return []move{
-		signal("SIGTERM", syscall.SIGTERM), signal("SIGABRT", syscall.SIGABRT), signal("SIGALRM", syscall.SIGALRM),
+		signal("the request", request), signal("SIGABRT", syscall.SIGABRT), signal("SIGALRM", syscall.SIGALRM),
 		{"SIGINT to the group", func(w *world) bool { return w.runs(leader) && w.platform == linux }, func(w *world) {
 			x.push(&w.observed, Event{Kind: Broadcast, Signal: syscall.SIGINT})
 			w.spec.onSignal(w, syscall.SIGINT)
