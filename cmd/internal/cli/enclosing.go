@@ -34,6 +34,8 @@ type enclosingLease struct {
 	Shared    bool   `json:"shared,omitempty"`
 	// Caller is the "dmutex lock" that holds the lease.
 	Caller status.Process `json:"caller"`
+	// API is the --api of that caller.
+	API string `json:"api"`
 	// CAFile is the absolute path of --api-ca-file, or empty for the CAs of the system.
 	CAFile string `json:"ca_file,omitempty"`
 	// CA has the certificates of CAFile, for a command that may not read that file. It is empty if
@@ -56,7 +58,7 @@ func describeLeases(leases *leaseSet) string {
 	opts := leases.run.opts
 	all := make(map[string]enclosingLease)
 	maps.Copy(all, opts.enclosing)
-	described := enclosingLease{Exclusive: !opts.shared && opts.limit == 0, Shared: opts.shared, Caller: thisProcess()}
+	described := enclosingLease{Exclusive: !opts.shared && opts.limit == 0, Shared: opts.shared, Caller: thisProcess(), API: opts.agent.addr}
 	if opts.agent.caFile != "" {
 		described.CAFile, _ = filepath.Abs(opts.agent.caFile) // It fails only without a working directory.
 	}
@@ -77,16 +79,17 @@ func thisProcess() status.Process {
 	return status.Process{PID: os.Getpid(), Start: processes.StartTime(os.Getpid()), Namespace: processes.Namespace()}
 }
 
-// isEnclosing reports whether an enclosing "dmutex lock" holds the named lock. A process can
-// inherit DMUTEX_LOCKS and outlive the lease, so the agent must confirm that it is still held.
-func isEnclosing(ctx context.Context, agent *client.Client, name string) bool {
+// isEnclosing reports whether an enclosing "dmutex lock" holds the named lock. A process can inherit
+// DMUTEX_LOCKS and outlive the lease, or use another cluster, so the agent must confirm the lease.
+// After an error, the result is false.
+func isEnclosing(ctx context.Context, agent *client.Client, name string) (bool, error) {
 	leases, _ := enclosingLeases() // A malformed variable names no lease.
 	lease, named := leases[name]
 	if !named {
-		return false
+		return false, nil
 	}
-	lock, _ := agent.InspectLock(ctx, name) // If the agent is unavailable, the next call reports that.
-	return slices.ContainsFunc(lock.Holders, func(h status.Holder) bool { return h.LeaseID == lease.ID })
+	lock, err := agent.InspectLock(ctx, name)
+	return slices.ContainsFunc(lock.Holders, func(h status.Holder) bool { return h.LeaseID == lease.ID }), err
 }
 
 func nestingError(lock string) error {
@@ -96,7 +99,7 @@ func nestingError(lock string) error {
 // checkNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which could
 // deadlock.
 func checkNotNested(ctx context.Context, agent *client.Client, lock string) error {
-	if isEnclosing(ctx, agent, lock) {
+	if held, _ := isEnclosing(ctx, agent, lock); held { // If the agent is unavailable, the next call reports that.
 		return nestingError(lock)
 	}
 	return nil
@@ -115,8 +118,12 @@ func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 		}
 		// Join must precede isEnclosing, or the lease could be released between the two calls.
 		err := runner.Join(outer.Caller.PID, outer.Caller.Start)
+		held, unavailable := isEnclosing(ctx, r.opts.agent.client(), name)
+		if unavailable != nil { // The enclosing command outlasts a restart of its agent.
+			held = err == nil && outer.API == r.opts.agent.addr
+		}
 		switch {
-		case errors.Is(err, runner.ErrCommandExited), !isEnclosing(ctx, r.opts.agent.client(), name):
+		case errors.Is(err, runner.ErrCommandExited), !held:
 		case outer.Shared && !r.opts.shared:
 			return false, usageErrorf("this process runs under the shared lock %s and would wait for itself; add --shared, or do this outside the lock", name)
 		case err != nil, !outer.Shared, r.program == "":

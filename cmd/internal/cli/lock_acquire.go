@@ -127,8 +127,8 @@ func (r *lockRun) waitIsOver() bool {
 // waitLeft returns the remaining time of --wait.
 func (r *lockRun) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.asked)) }
 
-// consultAgent finds the usage errors that only an agent can reveal, before any lock is requested. It
-// takes at most half of the remaining --wait. It also returns the result of joinEnclosing.
+// consultAgent finds the usage errors that only an agent can reveal, before any lock is requested.
+// It takes at most half of the remaining --wait. It also returns the result of joinEnclosing.
 func (r *lockRun) consultAgent(ctx context.Context) (joined bool, _ error) {
 	if r.opts.wait != nil {
 		var cancel context.CancelFunc
@@ -167,7 +167,11 @@ func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
 	ctx, cancel := context.WithTimeout(ctx, queryTime)
 	defer cancel()
 	outer := slices.Sorted(maps.Keys(r.opts.enclosing))
-	if i := slices.IndexFunc(outer, func(name string) bool { return isEnclosing(ctx, r.opts.agent.client(), name) }); i >= 0 {
+	isHeld := func(name string) bool {
+		held, _ := isEnclosing(ctx, r.opts.agent.client(), name) // Without an answer, there is no warning.
+		return held
+	}
+	if i := slices.IndexFunc(outer, isHeld); i >= 0 {
 		r.printf(`waiting for %[1]s under the lock %[2]s: %[3]s; if that caller waits for %[2]s, this is a deadlock. `+
 			`To prevent it, acquire both with "dmutex lock %[2]s %[1]s -- CMD"`, console.Escape(w.Lock), console.Escape(outer[i]), console.Escape(w.String()))
 	}

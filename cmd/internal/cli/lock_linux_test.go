@@ -328,6 +328,29 @@ func TestNestedReaderRunsUnderTheEnclosingLease(t *testing.T) {
 	writer.wantLine("wrote")
 }
 
+func TestReaderNestsWhileItsCommandIsTerminated(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	reader := launch(t, address, "lock", "-s", "a", "--", "sh", "-c",
+		`trap '"$0" lock -s a -- echo cleaned; exit' TERM; sleep 100 & echo held; wait`, self(t))
+	reader.wantLine("held")
+	launch(t, address, "lock", "a", "--", "true")
+	awaitWaiters(t, address, 1)
+	launch(t, address, "unlock", "a")
+	reader.wantLine("cleaned")
+}
+
+func TestReaderNestsWhileItsAgentIsAway(t *testing.T) {
+	t.Parallel()
+	agent, address := startAgent(t, "--dev", "--ttl", longTTL)
+	reader := launch(t, address, "lock", "-s", "a", "--", "sh", "-c", `echo held; read line; "$0" lock -s a --wait 1s -- echo nested`, self(t))
+	reader.wantLine("held")
+	agent.signal(syscall.SIGSTOP)
+	defer agent.signal(syscall.SIGCONT)
+	_ = reader.stdin.Close()
+	reader.wantLine("nested")
+}
+
 func TestOnlyAReaderNestsInAReader(t *testing.T) {
 	t.Parallel()
 	_, address := startAgent(t, "--dev", "--ttl", longTTL)

@@ -101,6 +101,7 @@ func (g *guard) setUp() error {
 	}
 	// With a different name, the guard survives "killall dmutex" and can terminate the command.
 	setProcessName("dmutex-guard")
+	continueWhenOrphaned()
 	terms := os.NewFile(uintptr(g.files.Terms), "terms")
 	defer func() { _ = terms.Close() }()
 	return json.NewDecoder(terms).Decode(&g.terms)

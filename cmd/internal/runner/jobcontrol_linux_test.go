@@ -141,6 +141,27 @@ func TestTrappedInterruptKeyLeavesNothing(t *testing.T) {
 	s.wantDead("the result", worker)
 }
 
+// The test holds the flock of a nested command, so the supervisor waits after the command's exit.
+func TestInterruptKeyEndsTheWaitForANestedCommand(t *testing.T) {
+	skipOnMacOS(t, "the wait for nested commands")
+	t.Parallel()
+	s, person := startAtTerminal(t, subjectOptions{}, "sh", "-c", `sleep 1000 & echo $!; read x`)
+	worker := s.number()
+	nested, err := os.Open(fmt.Sprintf("/proc/%d/fd", s.cmd.Process.Pid))
+	if err != nil || unix.Flock(int(nested.Fd()), unix.LOCK_SH) != nil {
+		t.Fatal("cannot join the supervisor:", err)
+	}
+	defer nested.Close()
+	write(t, person, "\n")
+	poll.Until(t, patience, "the supervisor has the terminal", func() bool {
+		group, _ := unix.IoctlGetInt(int(person.Fd()), unix.TIOCGPGRP)
+		return group == s.cmd.Process.Pid
+	})
+	write(t, person, "\x03")
+	s.want(0, false)
+	s.wantDead("the result", worker)
+}
+
 // No shell can bring an orphaned job to the foreground, so the job must not wait for that while it
 // holds the lock.
 func TestOrphanedJobThatWantsTheTerminalEnds(t *testing.T) {

@@ -71,6 +71,9 @@ func (s *supervisor) deathBy(sig unix.Signal) Death {
 // after the command is, because it must keep enforcing the lease on a command that ignores the
 // request.
 func (s *supervisor) stopCommand() {
+	if s.machine.Status().Ending != machine.NotEnded { // Nothing would report the stop of its descendants.
+		return
+	}
 	s.stopForwarded = true
 	s.guard.signal(unix.SIGTSTP)
 }

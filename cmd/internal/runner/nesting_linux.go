@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nesting lets a supervisor check whether nested commands use its lease. Each of them holds a
-// shared flock on the supervisor's directory in /proc, which the kernel releases when it exits.
+// nesting shows a supervisor whether nested commands use its lease. Each of them holds a shared
+// flock on the supervisor's directory /proc/PID/fd, which other users cannot open.
 type nesting struct {
 	directory *os.File // It is nil before the first call of close.
 }
@@ -18,17 +18,20 @@ type nesting struct {
 // fail, and returns true.
 func (n *nesting) close() bool {
 	if n.directory == nil {
-		n.directory, _ = os.Open("/proc/self") // Without /proc, no command can have joined.
+		n.directory, _ = os.Open("/proc/self/fd") // Without /proc, no command can have joined.
 	}
 	return !errors.Is(unix.Flock(int(n.directory.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
-// release undoes close. Call it after the lock has been released.
-func (n *nesting) release() { _ = n.directory.Close() }
+// release undoes close.
+func (n *nesting) release() {
+	_ = n.directory.Close()
+	n.directory = nil
+}
 
 // joinNesting makes close return false in another process, until this process exits.
 func joinNesting(supervisor int) error {
-	fd, err := unix.Open(fmt.Sprintf("/proc/%d", supervisor), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(fmt.Sprintf("/proc/%d/fd", supervisor), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return ErrNotNested
 	}

@@ -164,8 +164,21 @@ func (s *supervisor) onReport(m message, open bool) {
 	case m.Kind == messageStopped:
 		s.onStopped(unix.Signal(m.Signal))
 	default:
-		s.closeNesting() // The guard reports no state before the end of the command.
+		s.onState(m.Status.State)
 		s.post(m.event())
+	}
+}
+
+// onState prepares for a state that the guard has reported. In Exited, the command's group has no
+// leader that could react to the keyboard, and a new nested command could outlive the lease.
+func (s *supervisor) onState(state machine.State) {
+	switch state {
+	case machine.Exited:
+		s.terminal.reclaim(s.guard.group.ID)
+		s.closeNesting()
+	case machine.Terminating:
+		s.cfg.nesting.release() // A nested command ends before the release too.
+	default:
 	}
 }
 

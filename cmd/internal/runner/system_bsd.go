@@ -30,6 +30,9 @@ func helperProgram() (path, name string, err error) {
 // setProcessName does nothing, because helperProgram has named the process.
 func setProcessName(string) {}
 
+// continueWhenOrphaned does nothing, because the kernel continues an orphaned group by itself.
+func continueWhenOrphaned() {}
+
 // Reserve does nothing on this system.
 func Reserve(_, _ int) error { return nil }
 

@@ -23,6 +23,10 @@ func helperProgram() (path, name string, err error) { return selfPath, os.Args[0
 // setProcessName sets the name by which killall finds this process.
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
 
+// continueWhenOrphaned makes the kernel continue this process when its parent dies, in case it is
+// stopped then. checkSandbox has checked that the call is permitted.
+func continueWhenOrphaned() { _ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGCONT), 0, 0, 0) }
+
 // checkSandbox returns an error if this process lacks the means to supervise a command.
 func checkSandbox() error { return cmp.Or(checkCalls(), checkProc()) }
 
