@@ -418,6 +418,7 @@ func TestCommandInheritsTheLimitOfOpenFiles(t *testing.T) {
 // The gate is a copy of the guard. It must not keep the guard's signal handlers, which need the Go
 // runtime.
 func TestGateHasNoSignalHandlers(t *testing.T) {
+	skipOnMacOS(t, "a gate without the Go runtime")
 	t.Parallel()
 	g := start(t, subjectOptions{manual: true}, "true").group()
 	poll.Until(t, patience, "the gate waits without handlers", func() bool {
