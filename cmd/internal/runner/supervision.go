@@ -57,7 +57,7 @@ func (s *supervision) decide() []machine.Action {
 	s.pending = nil
 	status := s.machine.Status()
 	s.watcher.update(status.State == machine.Running)
-	if status.Cause != machine.NoCause && s.result.TerminatedAt == 0 {
+	if status.Cause > machine.Leftovers && s.result.TerminatedAt == 0 {
 		s.result.TerminatedAt = Now()
 	}
 	return actions
