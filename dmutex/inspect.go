@@ -366,6 +366,9 @@ func (in *inspection) sendQueries() (expected bool) {
 	for _, p := range in.Status.Peers {
 		r := in.Of(p.Name)
 		if r.Complete {
+			// A member's problems arrive with its heartbeats, which may lag behind its report.
+			problemsUnknown := p.Up && !p.Self && !p.Heard
+			expected = expected || problemsUnknown
 			continue
 		}
 		// A member that is considered down gets only a short chance to answer.

@@ -13,6 +13,18 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
+// Otherwise the status would show a member with a full disk as healthy.
+func TestInspectionWaitsForTheProblemsOfAMemberThatHasAnswered(t *testing.T) {
+	for _, heard := range []bool{false, true} {
+		var in inspection
+		in.Status.Peers = []node.PeerStatus{{Name: "a", Up: true, Heard: heard}}
+		in.Add(&node.Report{Node: "a"})
+		if waits := in.sendQueries(); waits == heard {
+			t.Errorf("the member's condition is known: %v, and the inspection waits: %v", heard, waits)
+		}
+	}
+}
+
 // Members and clients all see the same holder and waiters.
 func TestInspectFromEachNode(t *testing.T) {
 	for _, size := range []int{1, 3, 7} {
