@@ -6,8 +6,11 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -36,15 +39,36 @@ func (w *world) stopAllThatMay() {
 			continue
 		}
 		defer restart()
-		w.eachAgent(func(other *agent) {
-			answered := func(m status.Member) bool { return m.Name == other.name && m.Answered }
-			if other == a || !slices.ContainsFunc(cluster.Members, answered) {
-				return
-			}
-			if failed, err := other.probe(); err != nil {
-				w.foundf("ok-to-stop: yes, but a "+failed+" fails afterward", "on %s without %s: %v", other.name, a.name, err)
-			}
-		})
+		w.probeWithout(a, &cluster)
+	}
+}
+
+// probeWithout checks the voters that have answered the agent before it stopped. The probes run at
+// the same time, so one of them may use up the room for values that the verdict has promised.
+func (w *world) probeWithout(stopped *agent, cluster *status.Cluster) {
+	var passed atomic.Bool
+	var full sync.Map
+	found := func(other *agent, failed string, err any) {
+		w.foundf("ok-to-stop: yes, but a "+failed+" fails afterward", "on %s without %s: %v", other.name, stopped.name, err)
+	}
+	w.eachAgent(func(other *agent) {
+		answered := func(m status.Member) bool { return m.Name == other.name && m.Answered }
+		if other == stopped || !slices.ContainsFunc(cluster.Members, answered) {
+			return
+		}
+		switch failed, err := other.probe(); {
+		case err == nil:
+			passed.Store(true)
+		case client.CodeOf(err) == client.CodeStoreFull:
+			full.Store(other, err)
+		default:
+			found(other, failed, err)
+		}
+	})
+	for other, err := range full.Range {
+		if !passed.Load() || !w.isStoreNearlyFull() {
+			found(other.(*agent), "value", err)
+		}
 	}
 }
 
