@@ -262,7 +262,7 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 		select {
 		case e := <-round.answers:
 			in.handle(&e)
-			if in.Status.Outdated {
+			if in.Status.Outdated || slices.ContainsFunc(in.Status.Peers, lacksCondition) {
 				n.step(in.readStatus)
 			}
 		case <-in.resume:
@@ -353,6 +353,10 @@ func (in *inspection) readStatus(l *loop) {
 	}
 }
 
+// lacksCondition reports whether the problems of a member that is up are unknown. They arrive with
+// its heartbeats, which may lag behind its report.
+func lacksCondition(p node.PeerStatus) bool { return p.Up && !p.Self && !p.Heard }
+
 // sendQueries requests the pages that are missing. It reports whether more answers are expected.
 func (in *inspection) sendQueries() (expected bool) {
 	// Without a majority, wait longer for members that have answered recently. They may only be late
@@ -366,9 +370,7 @@ func (in *inspection) sendQueries() (expected bool) {
 	for _, p := range in.Status.Peers {
 		r := in.Of(p.Name)
 		if r.Complete {
-			// A member's problems arrive with its heartbeats, which may lag behind its report.
-			problemsUnknown := p.Up && !p.Self && !p.Heard
-			expected = expected || problemsUnknown
+			expected = expected || lacksCondition(p)
 			continue
 		}
 		// A member that is considered down gets only a short chance to answer.
