@@ -41,6 +41,10 @@ await "two standbys wait" has_standbys
 await "only the leader's agent passes the health check" leads_alone "$first"
 for host in h1 h2 h3; do await "the follower on $host finds $first" follows $host "$first"; done
 
+# The members record a lease only after it has lasted for two seconds.
+has_announced() { for host in h1 h2 h3; do on $host dmutex events | grep "billing is held by $first.example.net" || return 1; done; }
+await "the history of each member lists the leader" has_announced
+
 ssh "$first" systemctl restart dmutex-agent
 await "$first still serves after a restart of its agent" serves "$first"
 await "its agent passes the health check again" leads_alone "$first"
