@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -50,6 +51,7 @@ func LockMemory() { lockProgramOr(lockUsedCode) }
 // that either process locks serves both. If the program exceeds RLIMIT_MEMLOCK, the guard locks the
 // function tables (see cutTables), and the supervisor locks the other pages that it uses.
 func lockSupervisorMemory() {
+	time.AfterFunc(memlockDelay/2, shrinkHeap)
 	lockProgramOr(func(program []region) {
 		_, rest := cutTables(program)
 		lockUsedCode(rest)
@@ -62,6 +64,13 @@ func lockGuardMemory() {
 		tables, _ := cutTables(program)
 		tables.call(unix.SYS_MLOCK, 0) // This loads the pages that only the supervisor uses.
 	})
+}
+
+// shrinkHeap lowers the smallest heap from 4 MiB to 1 MiB, and returns the garbage of the start.
+// Locked memory is no longer available to the command.
+func shrinkHeap() {
+	debug.SetGCPercent(25)
+	debug.FreeOSMemory()
 }
 
 // lockProgramOr locks the whole program and its data, or else calls lockPart.
