@@ -46,7 +46,11 @@ func (h *holding) danger() int {
 	if home := h.caller.home; home != nil {
 		path = append(path, linkName(home.name, h.agent.name))
 	}
-	return h.caller.nemesis.dangerFor(h.ttl != 0, time.Now(), path)
+	level := h.caller.nemesis.dangerFor(h.ttl != 0, time.Now(), path)
+	if far := h.caller.proxied && 2*h.caller.roundTrip > farRoundTrip; far && h.caller.nemesis.wasProlonged(path) {
+		level++
+	}
+	return level
 }
 
 // leaseChecker checks exclusion, deadlines and fencing tokens as callers see them.

@@ -199,6 +199,7 @@ func (in *incident) mayLoseMember() bool {
 type hazard struct {
 	machine   string // The machine whose leases are at risk, or empty for all machines.
 	mild      bool
+	prolonged bool      // The backoff of TCP can prolong the outage to 1.4 s.
 	oneMember string    // The only member that the fault affects. Short leases of other nodes survive that.
 	absent    *agent    // A member that must become a voter again before the period ends, or nil.
 	end       time.Time // It is zero while the period lasts.
@@ -210,6 +211,10 @@ const (
 	// shortOutage is the longest outage that is mild. A holder survives 1.5 s, including the
 	// backoff of TCP.
 	shortOutage = 1300 * time.Millisecond
+	// briefOutage replaces shortOutage for a caller whose round trips through the proxy exceed
+	// farRoundTrip. They use up the margin between the backoff of TCP and the caller's deadline.
+	briefOutage  = 500 * time.Millisecond
+	farRoundTrip = 100 * time.Millisecond
 	// aftermath is how long after a hazard a lease can still be lost through it.
 	aftermath = 2 * ttl
 )
@@ -244,7 +249,7 @@ func (n *nemesis) noteVoter(a *agent) {
 
 // outage starts the hazard of an interruption that lasts as long as the incident.
 func (in *incident) outage(machine string, undo func()) func() {
-	return in.endanger(hazard{machine: machine, mild: in.lasts < shortOutage}, undo)
+	return in.endanger(hazard{machine: machine, mild: in.lasts < shortOutage, prolonged: in.lasts >= briefOutage}, undo)
 }
 
 // memberOutage is like outage, for an agent that the other nodes cannot use. That is a mild hazard
@@ -263,6 +268,16 @@ func (n *nemesis) danger(machines ...string) int { return n.dangerSince(time.Now
 // dangerSince is like danger, for the whole time since an earlier instant.
 func (n *nemesis) dangerSince(since time.Time, machines ...string) int {
 	return n.dangerFor(false, since, machines)
+}
+
+// wasProlonged reports whether one of the machines has recently had an outage that was not brief.
+func (n *nemesis) wasProlonged(machines []string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.ContainsFunc(n.hazards, func(h *hazard) bool {
+		recent := h.end.IsZero() || time.Since(h.end) < aftermath
+		return recent && h.prolonged && slices.Contains(machines, h.machine)
+	})
 }
 
 // dangerFor is like dangerSince. short is true for a lease with a shorter TTL than the members'.
