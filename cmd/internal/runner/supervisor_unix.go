@@ -98,6 +98,9 @@ func (s *supervisor) loop() {
 		timer.Reset(min(s.wait(), s.continueStragglers()))
 		select {
 		case <-timer.C:
+			if len(s.cfg.Signals) > 0 { // This process may have been paused.
+				s.onSignal(<-s.cfg.Signals)
+			}
 		case <-s.cfg.Lease.Renewed():
 		case <-s.lost:
 		case <-s.stopping:

@@ -31,7 +31,7 @@ func mutants() []mutant {
 		{"the supervisor trusts the guard", "supervisor.go", "if now >= s.terms.killTime() {", "if false {", ""},
 		{"a dead guard counts as done", "supervisor.go", "s.kill(PeerDied)", "s.status.State = Done", ""},
 		{"daemons outlive a loss", "supervisor.go", "reported.State = Killing", "", ""},
-		{"a nested command is a daemon", "supervisor.go", "case Nested:", "case Awake:", ""},
+		{"a nested command is a daemon", "supervisor.go", "state == Exited && now >= s.detachAt", "state == Exited", ""},
 		{"a command starts after a stop", "supervisor.go", "state == Running && before == Waiting", "before == Waiting", ""},
 	}
 }

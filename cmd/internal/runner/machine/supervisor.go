@@ -33,6 +33,10 @@ func (s *Supervisor) Step(now, deadline time.Duration, events ...Event) (actions
 	if now >= s.terms.killTime() {
 		s.kill(LeaseEnded)
 	}
+	// Detach needs a step without events. Nested is one, and a request to stop may follow another.
+	if now >= s.detachAt && len(events) > 0 {
+		s.detachAt = now + Spread
+	}
 	for _, e := range events {
 		if s.handle(now, e) {
 			orders = append(orders, e)
@@ -72,8 +76,6 @@ func (s *Supervisor) handle(now time.Duration, e Event) (isOrder bool) {
 		s.kill(PeerDied)
 	case Report:
 		s.onReport(now, e.Status)
-	case Nested:
-		s.detachAt = now + Spread
 	case Empty:
 		s.status.State = Done
 	default:
