@@ -33,7 +33,7 @@ func (s *Supervisor) Step(now, deadline time.Duration, events ...Event) (actions
 	if now >= s.terms.killTime() {
 		s.kill(LeaseEnded)
 	}
-	// Detach needs a step without events. Nested is one, and a request to stop may follow another.
+	// Any event postpones Detach. A nested command may still run, or a request to stop may be unread.
 	if now >= s.detachAt && len(events) > 0 {
 		s.detachAt = now + Spread
 	}
