@@ -119,7 +119,7 @@ func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 		// Join must precede isEnclosing, or the lease could be released between the two calls.
 		err := runner.Join(outer.Caller.PID, outer.Caller.Start)
 		held, unavailable := isEnclosing(ctx, r.opts.agent.client(), name)
-		if unavailable != nil { // The enclosing command outlasts a restart of its agent.
+		if unavailable != nil && outer.Shared && r.opts.shared { // The enclosing command outlasts a restart of its agent.
 			held = err == nil && outer.API == r.opts.agent.addr
 		}
 		switch {
