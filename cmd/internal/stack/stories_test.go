@@ -343,6 +343,10 @@ func (a *agent) checkValidity(own time.Duration) {
 	var lease status.LeaseResponse
 	request := status.AcquireRequest{WaitMS: ttl.Milliseconds(), TTLMS: own.Milliseconds()}
 	err := p.call(a.ctx, http.MethodPost, fmt.Sprint("free", own), "acquire", nil, request, &lease)
+	if err == nil { // The first grants may answer requests that an outage has delayed.
+		time.Sleep(min(own, ttl) / 8)
+		err = p.call(a.ctx, http.MethodPost, fmt.Sprint("free", own), "renew", nil, status.WatchRequest{Secret: lease.Secret}, &lease)
+	}
 	share := float64(lease.ValidMS) / float64(min(own, ttl).Milliseconds())
 	if err != nil || lease.TTLMS != request.TTLMS || share < 0.6 || share > 0.75 {
 		a.foundf("calls: a lease has the wrong TTL", "%v: %+v, %v", own, lease, err)
