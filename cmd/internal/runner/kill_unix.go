@@ -61,18 +61,7 @@ func scanDescendants(group int, visit func(pid int)) (complete bool) {
 	return complete
 }
 
-// isDescendant reports whether pid descends from ancestor. The table is not an atomic snapshot and
-// may contain a cycle, so the number of steps is limited.
+// isDescendant is like hasAncestor, for a table of the parents of all processes.
 func isDescendant(pid, ancestor int, parents map[int]int) bool {
-	for range len(parents) {
-		parent, ok := parents[pid]
-		if !ok || parent == 0 {
-			return false
-		}
-		if parent == ancestor {
-			return true
-		}
-		pid = parent
-	}
-	return false
+	return reachesAncestor(pid, ancestor, len(parents), func(child int) int { return parents[child] })
 }

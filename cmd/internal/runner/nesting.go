@@ -28,15 +28,3 @@ func Join(supervisor int, start uint64) error {
 	}
 	return ErrCommandExited // The supervisor has exited too.
 }
-
-// hasAncestor reports whether a process descends from another one.
-func hasAncestor(pid, ancestor int) bool {
-	const maxDepth = 64
-	for range maxDepth {
-		pid = parentOf(pid)
-		if pid == 0 || pid == ancestor {
-			return pid != 0
-		}
-	}
-	return false
-}
