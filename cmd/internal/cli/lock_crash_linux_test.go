@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"os"
 	"slices"
 	"strconv"
@@ -221,7 +220,6 @@ func TestStoppedLockKillsItsCommand(t *testing.T) {
 	})
 }
 
-// The loss of any one lock kills the command, without a grace period.
 // The dead man's switch spares the guard, which must not keep the lock after the command is gone.
 func TestLockIsFreedBesideAStoppedGuard(t *testing.T) {
 	t.Parallel()
@@ -241,9 +239,9 @@ func TestLockIsFreedBesideAStoppedGuard(t *testing.T) {
 func TestStoppedNestedReaderEndsWithTheEnclosingLease(t *testing.T) {
 	t.Parallel()
 	_, address := startAgent(t, "--dev")
-	p := launchJob(t, address, "lock", "-s", "a", "--", "sh", "-c", `echo $PPID; "$0" lock -s a -- sh -c 'echo $PPID; echo $$; exec sleep 600'`, self(t))
-	guards, worker := []int{p.number(), p.number()}, p.number()
-	nested := parentOf(t, guards[1])
+	p := launchJob(t, address, "lock", "-s", "a", "--", "sh", "-c",
+		`echo $$; echo $PPID; exec "$0" lock -s a -- sh -c 'echo $PPID; echo $$; exec sleep 600'`, os.Args[0])
+	nested, guards, worker := p.number(), []int{p.number(), p.number()}, p.number()
 	for _, pid := range []int{p.cmd.Process.Pid, nested} {
 		_ = syscall.Kill(pid, syscall.SIGSTOP)
 		poll.Until(t, patience, "the supervisor has stopped", func() bool { return stopped(t, pid) })
@@ -254,16 +252,7 @@ func TestStoppedNestedReaderEndsWithTheEnclosingLease(t *testing.T) {
 	poll.Until(t, patience, "the nested command is dead", func() bool { return !runs(worker) })
 }
 
-func parentOf(t testing.TB, pid int) (parent int) {
-	t.Helper()
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	_, rest, _ := strings.Cut(string(text), "\nPPid:")
-	if _, err := fmt.Sscan(rest, &parent); err != nil {
-		t.Fatal(err)
-	}
-	return parent
-}
-
+// The loss of any one lock kills the command, without a grace period.
 func TestForcedUnlockEndsTheCommand(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)

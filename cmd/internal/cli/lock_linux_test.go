@@ -316,7 +316,7 @@ func TestNestedReaderRunsUnderTheEnclosingLease(t *testing.T) {
 	_, address := startAgent(t, "--dev", "--ttl", longTTL)
 	reader := launch(t, address, "lock", "-s", "a", "--", "sh", "-c", `echo held; read line
 "$0" lock -s a -- "$0" lock other -- "$0" lock -s a -- sh -c 'echo "$DMUTEX_LOCK $DMUTEX_TOKEN."; exit 3'; echo $?
-"$0" lock -s a --max-hold 1ms -- sleep 100; echo $?`, self(t))
+"$0" lock -s a --max-hold 1ms -- sleep 100; echo $?`, os.Args[0])
 	reader.wantLine("held")
 	writer := launch(t, address, "lock", "a", "--", "echo", "wrote")
 	awaitWaiters(t, address, 1)
@@ -332,7 +332,7 @@ func TestReaderNestsWhileItsCommandIsTerminated(t *testing.T) {
 	t.Parallel()
 	_, address := startAgent(t, "--dev", "--ttl", longTTL)
 	reader := launch(t, address, "lock", "-s", "a", "--", "sh", "-c",
-		`trap '"$0" lock -s a -- echo cleaned; exit' TERM; sleep 100 & echo held; wait`, self(t))
+		`trap '"$0" lock -s a -- echo cleaned; exit' TERM; sleep 100 & echo held; wait`, os.Args[0])
 	reader.wantLine("held")
 	launch(t, address, "lock", "a", "--", "true")
 	awaitWaiters(t, address, 1)
@@ -343,7 +343,7 @@ func TestReaderNestsWhileItsCommandIsTerminated(t *testing.T) {
 func TestReaderNestsWhileItsAgentIsAway(t *testing.T) {
 	t.Parallel()
 	agent, address := startAgent(t, "--dev", "--ttl", longTTL)
-	reader := launch(t, address, "lock", "-s", "a", "--", "sh", "-c", `echo held; read line; "$0" lock -s a --wait 1s -- echo nested`, self(t))
+	reader := launch(t, address, "lock", "-s", "a", "--", "sh", "-c", `echo held; read line; "$0" lock -s a --wait 1s -- echo nested`, os.Args[0])
 	reader.wantLine("held")
 	agent.signal(syscall.SIGSTOP)
 	defer agent.signal(syscall.SIGCONT)
@@ -361,7 +361,7 @@ func TestOnlyAReaderNestsInAReader(t *testing.T) {
 		{"--limit 2 d", "-s d -- true", "could wait for itself"},
 		{"-s e", "-s e f -- true", "name only the other locks"},
 	} {
-		p := launch(t, address, slices.Concat(strings.Fields("lock "+test.outer+" --"), []string{self(t), "lock"}, strings.Fields(test.inner))...)
+		p := launch(t, address, slices.Concat(strings.Fields("lock "+test.outer+" --"), []string{os.Args[0], "lock"}, strings.Fields(test.inner))...)
 		p.want(exitUsage)
 		p.wantMessage(test.want)
 	}
@@ -374,7 +374,7 @@ func TestEnclosingLeaseOutlastsANestedReader(t *testing.T) {
 	started := filepath.Join(t.TempDir(), "started")
 	reader := launch(t, address, "lock", "-s", "a", "--", "sh", "-c", `exec 3<&0
 "$0" lock -s a -- sh -c ': >"$0"; read line; echo finished' "$1" <&3 &
-until [ -e "$1" ]; do sleep 0.01; done; echo exiting`, self(t), started)
+until [ -e "$1" ]; do sleep 0.01; done; echo exiting`, os.Args[0], started)
 	reader.wantLine("exiting")
 	launch(t, address, "lock", "a", "--wait", "1s", "--", "true").want(exitBusy)
 	_ = reader.stdin.Close()
@@ -387,17 +387,8 @@ func TestLastBackgroundProcessMayLockAgain(t *testing.T) {
 	t.Parallel()
 	_, address := startAgent(t, "--dev", "--ttl", longTTL)
 	p := launch(t, address, "lock", "a", "--", "sh", "-c",
-		`(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; sleep 0.1; "$0" lock a -- echo again) &`, self(t))
+		`(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; sleep 0.1; "$0" lock a -- echo again) &`, os.Args[0])
 	p.wantLine("again")
-}
-
-func self(t testing.TB) string {
-	t.Helper()
-	exe, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return exe
 }
 
 // A background process inherits DMUTEX_LOCKS, but may acquire the lock once that lease has ended.
