@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // This file connects a node to its membership.Machine.
@@ -68,6 +69,7 @@ func (n *Node) followMembership() {
 
 // advanceMembership runs the periodic work of the membership machine.
 func (n *Node) advanceMembership() {
+	n.informed.expire(n.now)
 	if !n.closed && !n.stopped {
 		n.nameLatestVersion()
 		n.retirePrevious()
@@ -144,7 +146,7 @@ func (sh *shared) admits(p, namesake *peer, m *Message) bool {
 	otherDirectory := p == nil && namesake != nil && c.members.Has(namesake.id)
 	periodic := m.Type == MsgKeepAlive || m.isProbe()
 	differs := otherCluster || otherDirectory || m.Version != c.Version
-	if periodic && differs && sh.mayInform(namesake) {
+	if periodic && differs && sh.mayInform(m) {
 		sh.membership.Inform(m.header())
 	}
 	// A node without a configuration admits requests of any cluster, but only to refuse them.
@@ -152,16 +154,36 @@ func (sh *shared) admits(p, namesake *peer, m *Message) bool {
 	return !otherDirectory && !foreign
 }
 
-// mayInform limits the Hellos that the KeepAlives of a member cause, because a request with its own
-// TTL can make those KeepAlives frequent (R72). The argument is nil for any other node.
-func (sh *shared) mayInform(p *peer) bool {
-	if p == nil {
-		return true
+// informed is the set of processes that this node has recently informed of its configuration.
+type informed struct {
+	processes map[sessionKey]bool
+	until     Instant // When the set expires.
+}
+
+// expire empties the set if it is due.
+func (in *informed) expire(now Instant) {
+	if now >= in.until {
+		in.processes = nil
 	}
-	if sh.now < p.nextInform {
+}
+
+// mayInform limits the Hellos that the KeepAlives of a process cause, because a request with its
+// own TTL can make those KeepAlives frequent (R72). If more processes ask than this node can serve,
+// it informs the others without remembering them, so that they cannot crowd out a voter.
+func (sh *shared) mayInform(m *Message) bool {
+	in := &sh.informed
+	in.expire(sh.now)
+	sender := sessionKey{m.From, m.FromIncarnation}
+	if in.processes[sender] {
 		return false
 	}
-	p.nextInform = sh.now.Add(sh.timing.keepAliveHolding)
+	if in.processes == nil {
+		in.processes = make(map[sessionKey]bool)
+		in.until = sh.now.Add(sh.timing.keepAliveHolding)
+	}
+	if len(in.processes) < sh.cfg.Limits.Clients+quorum.MaxMembers {
+		in.processes[sender] = true
+	}
 	return true
 }
 

@@ -1,12 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // emptyCluster starts n nodes with empty state directories, and with themselves as the bootstrap.
@@ -551,6 +553,62 @@ func TestR43_MemberThatIsBehindGetsOneHelloInEachTTL(t *testing.T) {
 	}
 	if hellos != 4 {
 		t.Errorf("a has sent %d Hellos to d in four lease TTLs, want 4", hellos)
+	}
+}
+
+// A request with its own TTL makes KeepAlives frequent. Whoever sends them under another version,
+// they must not cause more membership messages than those of an ordinary holder.
+func TestR72_FrequentKeepAlivesCauseFewHellos(t *testing.T) {
+	for name, m := range map[string]Message{
+		"a voter":           {From: "a", Type: MsgKeepAlive, Version: 2},
+		"a client":          {From: "y", Type: MsgKeepAlive, Version: 2},
+		"an unknown voter":  {From: "d", Type: MsgKeepAlive, Version: 2, Directory: 4},
+		"a probe":           {From: "y", Type: MsgInspect, Version: 2},
+		"another cluster":   {From: "y", Type: MsgKeepAlive, Version: 1, Cluster: 99},
+		"another directory": {From: "a", Type: MsgKeepAlive, Version: 1, Directory: 99},
+	} {
+		c := durableCluster(t, 3)
+		c.crash("a")
+		b := c.nodes["b"]
+		m.To, m.FromIncarnation, m.Fingerprint = "b", Incarnation{Start: 1, Random: 1}, b.fingerprint
+		m.Cluster = cmp.Or(m.Cluster, b.latest().Cluster)
+		if disk := c.disks[m.From]; disk != nil {
+			m.Directory = cmp.Or(m.Directory, disk.Membership.Directory)
+		}
+		for range 200 {
+			b.Step(c.clock("b"), m)
+			c.collect("b")
+			c.run(oneT / 200)
+		}
+		_, sent := c.count()
+		if got := sent[MsgMembership] + sent[MsgMembershipReply]; got < 8 || got > 16 {
+			t.Errorf("%s: b has sent %d membership messages within T, want 8 to 16", name, got)
+		}
+	}
+}
+
+// The limit on Hellos applies to each process, so a restarted client learns the configuration at
+// once. The member remembers a bounded number of processes, and only briefly.
+func TestR72_EachProcessIsInformed(t *testing.T) {
+	c := emptyClusterWith(t, 1, func(cfg *Config) { cfg.Limits.Clients = 1 })
+	c.run(2 * oneT)
+	c.reset()
+	a := c.nodes["a"]
+	const processes = 2 * quorum.MaxMembers
+	for i := range int64(processes) {
+		a.Step(c.clock("a"), Message{
+			Type: MsgKeepAlive, From: "y", To: "a", FromIncarnation: Incarnation{Start: i + 1}, Fingerprint: a.fingerprint,
+		})
+		c.collect("a")
+	}
+	if _, sent := c.count(); sent[MsgMembershipReply] != processes {
+		t.Errorf("a has informed %d processes, want %d", sent[MsgMembershipReply], processes)
+	}
+	if got := len(a.informed.processes); got > 1+quorum.MaxMembers {
+		t.Errorf("a remembers %d processes, want at most %d", got, 1+quorum.MaxMembers)
+	}
+	if c.run(oneT / 2); a.informed.processes != nil {
+		t.Errorf("a still remembers %d processes", len(a.informed.processes))
 	}
 }
 

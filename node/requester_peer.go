@@ -18,8 +18,6 @@ type peer struct {
 	ttl       Duration // The lease TTL in the member's latest message, or zero (R29).
 	// The earliest time at which the member gets another Hello because it is behind (R43).
 	nextHello Instant
-	// The earliest time at which a KeepAlive of the member under another version causes a Hello.
-	nextInform Instant
 
 	// These fields decide how long the member's grants, and its support for a kind of quorum (its
 	// vote), remain valid.

@@ -44,6 +44,7 @@ type shared struct {
 		Voters []string
 		peers  []string // The desired peers at that time.
 	}
+	informed     informed
 	disk         disk
 	valueMachine *value.Machine // Stores, reads and writes the values of locks.
 
