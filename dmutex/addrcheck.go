@@ -49,7 +49,7 @@ func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
 			warnings = append(warnings, volatile.Error())
 		}
 	}
-	return append(warnings, c.stateWarnings(state, stateErr)...), err
+	return append(warnings, stateWarnings(stateErr)...), err
 }
 
 // ListenAddr returns the address on which a node with this valid configuration would listen, as

@@ -104,7 +104,11 @@ func (c *Config) certificateProblem(now time.Time) string {
 func (l *loop) diagnosedStatus() node.Status {
 	s := l.core.Status(l.now)
 	m := &s.Membership
-	if len(m.Pending) == 0 && !m.NeedsBootstrap {
+	if advice := l.initAdvice(&s); advice != "" {
+		m.Pending = []string{advice}
+		return s
+	}
+	if len(m.Pending) == 0 {
 		return s
 	}
 	for name := range *l.node.monitor.addrs.Load() {
@@ -114,7 +118,6 @@ func (l *loop) diagnosedStatus() node.Status {
 		}
 		switch {
 		case l.node.isRefused(name):
-			m.NeedsBootstrap = false // The member may well belong to a cluster.
 			replaceSilence(m.Pending, name, "has no connection with this node")
 		case slices.ContainsFunc(s.Peers, isAwaited):
 			replaceSilence(m.Pending, name, "is being contacted")
@@ -133,16 +136,18 @@ func replaceSilence(steps []string, name, state string) {
 	}
 }
 
-// updateDiagnosis notifies the waiting calls if the cause for missing members has changed. The core
-// reports only that the missing members have changed.
-func (l *loop) updateDiagnosis() {
+// updateDiagnosis notifies the waiting calls if the cause for missing members or the advice about a
+// missing cluster has changed. The core reports only that the missing members have changed.
+func (l *loop) updateDiagnosis(s *node.Status) {
 	diagnosis := l.node.diagnosis(l.node.monitor.silent)
-	if diagnosis == l.diagnosis {
+	noCluster := l.initAdvice(s)
+	if diagnosis == l.diagnosis && noCluster == l.noCluster {
 		return
 	}
 	l.diagnosis = diagnosis
+	l.noCluster = noCluster
 	for _, c := range l.calls {
-		if len(c.reported.Missing) > 0 {
+		if len(c.reported.Missing) > 0 || len(c.reported.Starting) > 0 {
 			c.report(c.reported)
 		}
 	}

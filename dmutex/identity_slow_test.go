@@ -47,6 +47,7 @@ func (m *moving) start(name string, peers []Peer) *Node {
 	if err != nil {
 		m.t.Fatal(err)
 	}
+	initInBackground(m.t, n)
 	return n
 }
 

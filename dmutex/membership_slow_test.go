@@ -57,7 +57,8 @@ func TestMembersChangeOverTCP(t *testing.T) {
 	t.Parallel()
 	start, peers := tcpStarter(t), freePeers(t, 4)
 	asClient := func(c *Config) { c.Client, c.StateDir = true, "" }
-	a := start("n01", peers[:1], func(c *Config) { c.Bootstrap = []string{"n01"} })
+	a := start("n01", peers[:1], nil)
+	mustInit(t, a)
 	x := start("x", peers[:1], asClient)
 	lease := mustLock(t, x.Mutex("held"))
 	b, c := start("n02", peers[:3], nil), start("n03", peers[:3], nil)
@@ -87,9 +88,9 @@ func TestMembersChangeOverTCP(t *testing.T) {
 func TestStatusWarnsOfAMemberThatRunsTwice(t *testing.T) {
 	t.Parallel()
 	start, peers, disk := tcpStarter(t), freePeers(t, 3), new(statedir.Memory)
-	names := []string{"n01", "n02"}
-	a := start("n01", peers[:2], func(c *Config) { c.Bootstrap = names })
-	b := start("n02", peers[:2], func(c *Config) { c.Bootstrap, c.hooks.Disk = names, disk })
+	a := start("n01", peers[:2], nil)
+	b := start("n02", peers[:2], func(c *Config) { c.hooks.Disk = disk })
+	mustInit(t, a)
 	lease := mustLock(t, b.Mutex("l"))
 	twin := start("n02", peers[:2], func(c *Config) { c.Listen, c.hooks.Disk = peers[2].Addr, disk.Copy() })
 	testutil.Eventually(t, "the warning", func() bool { return strings.Contains(strings.Join(a.Status().Warnings, ""), "n02 runs twice") })

@@ -24,8 +24,9 @@ func TestFullStoreStartsAndTransfers(t *testing.T) {
 	start, peers, count := tcpStarter(t), freePeers(t, 4), node.DefaultLimits().Values
 	members := make([]*Node, 3)
 	for i := range members {
-		members[i] = start(peers[i].Name, peers[:3], func(c *Config) { c.LeaseTTL, c.Bootstrap = testTTL, []string{"n01", "n02", "n03"} })
+		members[i] = start(peers[i].Name, peers[:3], func(c *Config) { c.LeaseTTL = testTTL })
 	}
+	mustInit(t, members[0])
 	client := start("x", peers[:3], func(c *Config) { c.LeaseTTL, c.Client, c.StateDir = testTTL, true, "" })
 	leases := []*Lease{mustLock(t, client.Mutex("0"))}
 	for i, old := range members {

@@ -62,7 +62,6 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		{"127.0.0.1:2", "", "b="},
 		{"a=", "e=", `"a"`},
 		{`state = "state"`, "", `add the line state = "/var/lib/dmutex-failover"`},
-		{"# more", `bootstrap = ["b", "b"]`, "in the bootstrap list twice"},
 		{"# more", "agree = 5", "agree must be 1 to 4"},
 		{"# more", "agree = -1", "agree must be 1 to 4"},
 		{"# more", "failures = 0", "1 or more"},

@@ -130,7 +130,7 @@ func TestSummaryOfTheMembership(t *testing.T) {
 	}{
 		{"passing: A" + allUp, func(c *Cluster) { // The member d belongs only to the previous configuration.
 			c.Members = append(c.Members, Member{Name: "d", State: StateDown})
-			c.Membership.Pending, c.Hints = []string{"d is removed and may be switched off"}, []string{"delete it"}
+			c.Membership.Pending = []string{"d is removed and may be switched off"}
 		}},
 		{"passing: A" + allUp, func(c *Cluster) { c.Membership.Role, c.Peers = RoleClient, nil }},
 		{"warning: A" + allUp + "; the disk is full", func(c *Cluster) { c.Warnings = []string{"the disk is full: free it"} }},

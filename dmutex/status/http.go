@@ -173,6 +173,13 @@ type ForceRequest struct {
 	LeaseID string `json:"lease_id"`
 }
 
+// InitRequest is the body of POST /v1/init. The response is a [Node].
+type InitRequest struct {
+	// Before, unless it is zero, is the time from which the agent begins no founding. The agent's
+	// wall clock decides.
+	Before time.Time `json:"before,omitzero"`
+}
+
 // StepDownRequest is the body of POST /v1/locks/{name}/step-down. The response is a [StepDown].
 type StepDownRequest struct {
 	// Who identifies the operator and the motive, in 1 to 128 bytes.

@@ -194,6 +194,8 @@ type Waiting struct {
 	// StartupWait is the time until enough members in Starting grant locks. It is zero if the call
 	// does not wait for them, or if they are too few for a quorum.
 	StartupWait Duration `json:"startup_wait_ms,omitempty"`
+	// Joining is set if the waiting node finds no cluster. It tells a person what the node waits for.
+	Joining string `json:"joining,omitempty"`
 }
 
 // Startup describes a wait for members that are in their startup wait. The remaining time is
@@ -232,7 +234,9 @@ func (w Waiting) String() string {
 	if len(w.Missing) > 0 {
 		reasons = append(reasons, WhyMissing(w.Diagnosis, w.Missing))
 	}
-	if len(w.Starting) > 0 {
+	if w.Joining != "" { // Members without a cluster also count as starting.
+		reasons = append(reasons, w.Joining)
+	} else if len(w.Starting) > 0 {
 		reasons = append(reasons, Startup(w.Starting, time.Duration(w.StartupWait)))
 	}
 	return cmp.Or(strings.Join(reasons, "; "), "not granted yet")

@@ -277,7 +277,7 @@ x is held by c (c:80), fencing token 7, acquired 1h0m0s earlier`
 // The history recognizes three events of the node by their wording.
 func TestSpecialMessagesExist(t *testing.T) {
 	for message, file := range map[string]string{
-		silentMember: "monitor.go", omittedHolders: "event.go", bootstrapHint: "loop_problems.go",
+		silentMember: "monitor.go", omittedHolders: "event.go",
 	} {
 		source, err := os.ReadFile(filepath.Join("../../../dmutex", file))
 		if err != nil || !strings.Contains(string(source), `"`+message) {

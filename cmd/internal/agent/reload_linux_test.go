@@ -71,7 +71,7 @@ func runReloadTest(t *testing.T, f func(r *reloadTest), flags ...string) {
 		c.keysStamp = fingerprint(mtls.Files(dir))
 		go (&reloader{
 			config: c, log: logrus.NewEntry(r.log), certs: []*watchedCertificates{c.watchCredentials(r)},
-			setPeers: func([]dmutex.Peer, []string) {}, setTokens: func(tokens ...string) { r.token = tokens[0] },
+			setPeers: func([]dmutex.Peer) {}, setTokens: func(tokens ...string) { r.token = tokens[0] },
 			setMonitoring: func(string) {},
 		}).run(t.Context(), r.hangups)
 		synctest.Wait()
@@ -155,7 +155,7 @@ func TestSIGHUPAppliesTheLogLevelAndNamesOtherChanges(t *testing.T) {
 			{"ttl = \"4s\"\ncluster = \"x\"", logrus.InfoLevel, "needs a restart: cluster, ttl changed", 1},
 			{"ttl = 4\nlog-level = \"debug\"", logrus.InfoLevel, "cannot reload the settings", 1},
 			{"peers = [\"a=h\", \"a=h\"]\nlog-level = \"debug\"", logrus.InfoLevel, "listed twice", 1},
-			{"ttl = \"2s\"\nbootstrap = [\"a\"]", logrus.InfoLevel, "needs a restart", 0},
+			{"ttl = \"2s\"", logrus.InfoLevel, "needs a restart", 0},
 			{"ttl = \"1ms\"", logrus.InfoLevel, "cannot reload the settings", 1},
 			{"ttl = \"2s\"", logrus.InfoLevel, "settings", 0},
 		} {

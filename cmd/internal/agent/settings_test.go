@@ -56,9 +56,6 @@ func TestFlagsOverrideTheEnvironmentWhichOverridesTheFile(t *testing.T) {
 			[]dmutex.Peer{{Name: "c", Addr: "h:3"}, {Name: "d", Addr: "h:4"}},
 			[]dmutex.Peer{{Name: "e", Addr: "h:5"}},
 		}},
-		{"bootstrap", `["a", "b"]`, "c,d", "e", func(c *config) any { return c.node.Bootstrap }, [4]any{
-			[]string(nil), []string{"a", "b"}, []string{"c", "d"}, []string{"e"},
-		}},
 		{"client", "true", "false", "true", func(c *config) any { return c.node.Client }, [4]any{false, true, false, true}},
 		{"cluster", `"x"`, "y", "z", func(c *config) any { return c.node.Cluster }, [4]any{"dmutex", "x", "y", "z"}},
 		{

@@ -25,10 +25,13 @@ func ErrorOf(err error) *client.Error {
 	if e, ok := errors.AsType[*dmutex.NoQuorumError](err); ok {
 		causes := e.Unwrap()
 		message := strings.TrimSuffix(e.Error(), ": "+causes[len(causes)-1].Error())
-		waiting := status.Waiting{Missing: e.Missing, Diagnosis: e.Diagnosis, Starting: e.Starting, StartupWait: status.Duration(e.StartupWait)}
+		waiting := status.Waiting{
+			Missing: e.Missing, Diagnosis: e.Diagnosis, Joining: e.Joining,
+			Starting: e.Starting, StartupWait: status.Duration(e.StartupWait),
+		}
 		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: waiting}
 	}
-	if errors.Is(err, dmutex.ErrOverloaded) {
+	if errors.Is(err, dmutex.ErrOverloaded) || errors.Is(err, dmutex.ErrConfigMismatch) {
 		return &client.Error{Code: codeOf(err), Message: strings.TrimSuffix(err.Error(), ": "+context.DeadlineExceeded.Error())}
 	}
 	return &client.Error{Code: codeOf(err), Message: err.Error()}

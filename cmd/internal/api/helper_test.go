@@ -99,7 +99,7 @@ func (n *fakeNode) Suspend() error { return errors.ErrUnsupported }
 
 func (*fakeNode) SaveAddress(string, netip.AddrPort) {}
 
-func (n *fakeNode) Reconfigure(map[string]string, []string) error { return errors.ErrUnsupported }
+func (n *fakeNode) Init(context.Context) error { return errors.ErrUnsupported }
 
 func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, error) {
 	if name == "bad" {

@@ -46,6 +46,7 @@ func permissions() map[string]string {
 		"GET /v1/cluster?lock={name}":        "YYY YYY --- ... ... .",
 		"GET /v1/cluster?cached&lock={name}": "YYY YYY --- ... ... .",
 		"GET /v1/status":                     "YYY YYY YYY ... ... .",
+		"POST /v1/init":                      "--Y --- --- ... ... .",
 		"GET /v1/events":                     "YYY --- --- ... ... .",
 		"GET /metrics":                       "YYY --- --- ... ... .",
 		"GET /healthz":                       "YYY YYY YYY YYY YYY Y",

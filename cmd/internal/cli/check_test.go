@@ -58,7 +58,6 @@ func TestCheckExplainsErrors(t *testing.T) {
 		{"port 0", "", map[string]string{"DMUTEX_PEERS": "a=h:1,b=h:0"}, nil, []string{"DMUTEX_PEERS: ", "other nodes cannot dial port"}},
 		{"not on the list", peers + "name = \"x\"", nil, nil, []string{`a.toml:2: name: "x" is not one of the peers`}},
 		{"no state directory", peers + "name = \"a\"", nil, nil, []string{`add the line state = "/var/lib/dmutex" to `, "a.toml"}},
-		{"a name twice in bootstrap", peers + "bootstrap = [\"b\", \"b\"]", nil, []string{"--name", "a", "--state", t.TempDir()}, []string{"a.toml:2: bootstrap: "}},
 		{"an empty list of peers", "peers = []", nil, nil, []string{"a.toml:1: peers: ", "list every member"}},
 		{"no peers", "", nil, nil, []string{"list all members with --peers"}},
 		{"no peers in the file", "log-level = \"info\"", nil, nil, []string{"list all members in ", "a.toml, as in peers = ["}},
@@ -136,17 +135,6 @@ func TestCheckHintsAtEvenNumbers(t *testing.T) {
 	}
 }
 
-// An empty node whose bootstrap setting differs from its peers would wait forever. An empty node
-// without that setting waits to be added to a cluster.
-func TestCheckWarnsOfABootstrapThatDiffersFromThePeers(t *testing.T) {
-	for bootstrap, warns := range map[string]bool{"c,b,a": false, "a,b": true, "a,b,x": true, "b,c": true, "": true} {
-		status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3", "--state", t.TempDir(), "--bootstrap", bootstrap)
-		if status != exitOK || strings.Contains(stderr, "bootstrap") != warns {
-			t.Errorf("%s: status %d, %q; want 0, and a warning: %t", bootstrap, status, stderr, warns)
-		}
-	}
-}
-
 // Members on other machines cannot reach a member that listens on a loopback address.
 func TestCheckWarnsOfLoopback(t *testing.T) {
 	status, out, stderr := checkAgent(t, "", "--name", "a", "--peers", "a=127.0.0.1:1,b=10.0.0.2:1,c=10.0.0.3:1", "--state", t.TempDir())
@@ -159,7 +147,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	t.Setenv("DMUTEX_LOG_LEVEL", "debug")
 	t.Setenv("DMUTEX_API_TOKEN", strings.Repeat("s", 44))
 	t.Setenv("DMUTEX_LOG_LEVELS", "x")
-	file := "# members\npeers = [\n  \"a=127.0.0.1:1\",\n  \"b=127.0.0.1:2\",\n]\nbootstrap = [\"a\", \"b\"]\n"
+	file := "# members\npeers = [\n  \"a=127.0.0.1:1\",\n  \"b=127.0.0.1:2\",\n]\n"
 	args := []string{"--name", "b", "--ttl", "10s", "--state", t.TempDir(), "--json"}
 	status, out, stderr := checkAgent(t, file, args...)
 	if status != exitOK {
@@ -182,7 +170,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 			t.Errorf("%s is %q, want %q", name, got[name], want)
 		}
 	}
-	if len(report.Settings) != 20 || report.Version != 1 || len(report.Errors) != 0 {
+	if len(report.Settings) != 19 || report.Version != 1 || len(report.Errors) != 0 {
 		t.Errorf("%d settings, version %d, errors %q", len(report.Settings), report.Version, report.Errors)
 	}
 	if strings.Contains(out, "ssss") {

@@ -235,9 +235,9 @@ func (r *lockRun) warnOfEmptyToken(lease *commandLease, reason string) {
 }
 
 // onWaiting reports why the lock is not available. Without a terminal it reports only missing
-// members and a long startup wait, because waiting for another holder is normal. Members must be
-// missing in two consecutive polls, because they also appear to be missing for a moment while they
-// learn of a new configuration.
+// members, a missing cluster and a long startup wait, because waiting for another holder is normal.
+// Members must be missing in two consecutive polls, because they also appear to be missing for a
+// moment while they learn of a new configuration.
 func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 	r.lastContact = time.Now()
 	r.reportRecovery()
@@ -247,7 +247,7 @@ func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 	missing := w.Holder == "" && len(w.Missing) > 0 && w.StartupWait == 0
 	stillMissing := missing && r.wereMissing
 	longStartup := silentWait+time.Duration(w.StartupWait) >= silentOutage
-	if console.IsTerminal(r.files.err) || stillMissing || longStartup {
+	if console.IsTerminal(r.files.err) || stillMissing || longStartup || w.Joining != "" {
 		timeless := *w
 		timeless.StartupWait = 0
 		r.reportWaiting(cmp.Or(w.Lock, r.opts.subject()), timeless.String(), console.Escape(w.String()))

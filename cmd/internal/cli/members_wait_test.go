@@ -37,7 +37,7 @@ func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
 			})
 		}))
 		ctx, cancel := context.WithCancel(t.Context())
-		err := (&conditions{voters: []string{"a", "b"}, wait: time.Hour}).await(ctx, &apiAccess{addr: server.Listener.Addr().String()}, cancelOnWrite(cancel))
+		err := awaitConditions(ctx, &conditions{voters: []string{"a", "b"}, wait: time.Hour}, &apiAccess{addr: server.Listener.Addr().String()}, cancelOnWrite(cancel))
 		if (err == nil) != (c.waits == "") || err != nil && (ctx.Err() == nil || !strings.Contains(err.Error(), c.waits)) {
 			t.Errorf("%+v: got %v", c, err)
 		}
@@ -63,7 +63,7 @@ func TestWaitForVotersGivesUpOnlyIfTLSFailsWithEveryAgent(t *testing.T) {
 		down + "," + plain[0]:     exitUnavailable,
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
-		err := (&conditions{voters: []string{"a"}, wait: time.Hour}).await(ctx, &apiAccess{addr: addr}, cancelOnWrite(cancel))
+		err := awaitConditions(ctx, &conditions{voters: []string{"a"}, wait: time.Hour}, &apiAccess{addr: addr}, cancelOnWrite(cancel))
 		got, waited := exitOf(err).status, ctx.Err() != nil
 		if got != want || waited != (want == exitUnavailable) || !strings.Contains(err.Error(), "does not use TLS") {
 			t.Errorf("%s: got the status %d and %q (waited: %v), want the status %d and the TLS error", addr, got, err, waited, want)
@@ -135,4 +135,8 @@ func TestOKToStopRefusesANameOfSeveralAgents(t *testing.T) {
 			t.Errorf("%s: got %v", ips, err)
 		}
 	}
+}
+
+func awaitConditions(ctx context.Context, c *conditions, access *apiAccess, log io.Writer) error {
+	return await(ctx, c.wait, log, func(ctx context.Context) error { return c.check(ctx, access) })
 }

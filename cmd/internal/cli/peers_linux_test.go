@@ -51,23 +51,6 @@ func awaitOutput(t testing.TB, address, command, text string, present bool) {
 	})
 }
 
-func TestSIGHUPAppliesTheBootstrapSetting(t *testing.T) {
-	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		file, peers := filepath.Join(t.TempDir(), "a.toml"), "a="+freeAddresses(t, 1)[0]
-		writePeers(t, file, peers)
-		p, address := startAgent(t, "--config", file, "--state", t.TempDir(), "--ttl", "500ms")
-		awaitOutput(t, address, "members", "Pending: this node waits to be added", true)
-		writePeers(t, file, peers, `bootstrap = ["a"]`)
-		p.signal(syscall.SIGHUP)
-		awaitOutput(t, address, "members", "Voters (configuration version 1): a", true)
-		awaitOutput(t, address, "status", "Warning: ", true) // This one name could form a second cluster.
-		writePeers(t, file, peers)
-		p.signal(syscall.SIGHUP)
-		awaitOutput(t, address, "status", "Warning: ", false)
-	})
-}
-
 // A member that is no longer among its own peers starts, because it is a voter until it is removed.
 func TestLeavingMemberStarts(t *testing.T) {
 	t.Parallel()

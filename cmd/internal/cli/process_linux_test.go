@@ -23,7 +23,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex"
 )
 
 func TestMain(m *testing.M) {
@@ -300,18 +299,13 @@ func kill(t testing.TB, f *fleet.Fleet, names ...string) {
 	}
 }
 
-// startFounder is like startAgent, for a member of a new cluster with these peers.
+// startFounder is like startAgent, for a member of a new cluster with these peers. It runs "dmutex
+// init" in the background.
 func startFounder(t testing.TB, peers string, args ...string) (*process, string) {
 	t.Helper()
-	parsed, err := dmutex.ParsePeers(agent.SplitList(peers))
-	if err != nil {
-		t.Fatal(err)
-	}
-	flags := []string{"--peers", peers, "--state", t.TempDir()}
-	for _, p := range parsed {
-		flags = append(flags, "--bootstrap", p.Name)
-	}
-	return startAgent(t, append(flags, args...)...)
+	p, api := startAgent(t, append([]string{"--peers", peers, "--state", t.TempDir()}, args...)...)
+	launch(t, api, "init")
+	return p, api
 }
 
 // startAgent starts an agent and returns it with the address of its API.

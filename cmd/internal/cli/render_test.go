@@ -48,14 +48,12 @@ down or starting: c
 		"change": {summaryText(&status.Cluster{Summary: "All is well.", Node: status.Node{
 			Membership: status.Membership{Version: 4, Voters: []string{"a", "b"}, Learners: []string{"c"}, Pending: []string{"c is about to be added"}},
 			Warnings:   []string{"the disk is full"},
-			Hints:      []string{"delete the bootstrap setting"},
 		}}), `
 All is well.
 Voters (configuration version 4): a, b
 Learners: c
 Warning: the disk is full
 Pending: c is about to be added
-Hint: delete the bootstrap setting
 
 `},
 		"no configuration": {configurationText(&status.Membership{}), "\nVoters: none are known yet\n"},

@@ -47,9 +47,10 @@ func (r *rotation) issue() (ofAgent, ofCallers map[string][]byte) {
 }
 
 func (r *rotation) start() {
-	r.agent, _ = startFounder(r.t, "a="+r.peer, "--name", "a", "--insecure", "--state", r.path("state"),
+	r.agent, _ = startAgent(r.t, "--peers", "a="+r.peer, "--name", "a", "--insecure", "--state", r.path("state"),
 		"--api", r.address, "--ttl", "10s", "--api-token-file", r.path("tokens"),
 		"--api-cert-file", r.path("tls.crt"), "--api-key-file", r.path("tls.key"))
+	r.launch("init")
 }
 
 // launch starts a caller.

@@ -80,7 +80,7 @@ func TestStatusFitsItsWidth(t *testing.T) {
 		c := clusterWith(host, status.StateUp, status.StateDown, status.StateUnreachable, status.StateStarting,
 			status.StateJoining, status.StateFailing, status.StateMismatch, status.StateLeft)
 		sentence := host + " has a problem: " + strings.Repeat("repair it, ", 20) + "and see /" + strings.Repeat("p", 150)
-		c.Warnings, c.Hints, c.Membership.Pending, c.Membership.Learners = []string{sentence}, []string{sentence}, []string{sentence}, []string{host}
+		c.Warnings, c.Membership.Pending, c.Membership.Learners = []string{sentence}, []string{sentence}, []string{host}
 		c.Reason, c.Outage, c.Addr, c.Truncated = sentence, sentence, host+":7946", true
 		for i := range c.Members {
 			m := &c.Members[i]

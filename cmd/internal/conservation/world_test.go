@@ -102,7 +102,8 @@ func newWorld(t *testing.T, k kind) *world {
 	for _, n := range []*dmutex.Node{w.member, w.clientNode} {
 		prometheus.WrapRegistererWith(prometheus.Labels{"instance": n.Name()}, w.metrics).MustRegister(metrics.NewCollector(n))
 	}
-	time.Sleep(3 * ttl)
+	w.check(w.member.Init(t.Context()))
+	time.Sleep(2 * ttl)
 	w.connect()
 	if k.lasting {
 		w.runWave(row{"setup", "lasting leases", w.held.acquire}, 1)
@@ -135,7 +136,6 @@ func (w *world) config(name string, isClient bool) dmutex.Config {
 	}
 	if !isClient && !w.stateless {
 		cfg.StateDir = w.path(name)
-		cfg.Bootstrap = w.members
 	}
 	return cfg
 }
@@ -181,7 +181,7 @@ func (w *world) startAgent() {
 	if w.stateless {
 		args = append(args, "--client", "--log-level", "debug", "--log-format", "json")
 	} else {
-		args = append(args, "--state", w.path("agent"), "--bootstrap", strings.Join(w.members, ","))
+		args = append(args, "--state", w.path("agent"))
 	}
 	if w.tls {
 		args = append(args, "--keys", w.keys("agent"))

@@ -20,7 +20,7 @@ const (
 	// silence matches the claims that members are down, and the advice for that.
 	silence = `no answer|(does|do) not answer|(is|are|\]) down|down or starting|reaches no|network|start the (agent|missing)|is running at`
 	// otherCauses matches all claims that are wrong while certificates are refused.
-	otherCauses = silence + `|no longer refused|recently been refused|is stopping|disk|set bootstrap`
+	otherCauses = silence + `|no longer refused|recently been refused|is stopping|disk|dmutex init`
 	// shortLife is the life of a certificate that expires during a test.
 	shortLife = 30 * time.Second
 	// recheck is the longest time for which a connection outlives a certificate.

@@ -125,8 +125,16 @@ func (c *cluster) issue(ca *mtls.CA, life time.Duration, names ...string) {
 	}
 }
 
-// start starts agents. An agent without a directory of credentials runs without TLS.
+// start starts agents, and lets each found the cluster.
 func (c *cluster) start(names ...string) {
+	for _, name := range names {
+		c.launch(name)
+		go func(n *dmutex.Node) { _ = n.Init(c.t.Context()) }(c.node(name))
+	}
+}
+
+// launch starts agents. An agent without a directory of credentials runs without TLS.
+func (c *cluster) launch(names ...string) {
 	var peers []string
 	for _, name := range members() {
 		peers = append(peers, name+"="+c.net.Machine(name).Addr(peerPort))
@@ -136,7 +144,7 @@ func (c *cluster) start(names ...string) {
 		if name == edge {
 			args = append(args, "--client")
 		} else {
-			args = append(args, "--bootstrap", strings.Join(members(), ","), "--ttl", ttl.String())
+			args = append(args, "--ttl", ttl.String())
 		}
 		if _, err := os.Stat(c.path(name)); err == nil {
 			args = append(args, "--keys", c.path(name))

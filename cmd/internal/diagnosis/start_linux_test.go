@@ -78,7 +78,7 @@ func TestStartClaimsNoSilence(t *testing.T) {
 		"distant members": distant(func(c *cluster) { c.start(all...) }),
 		"distant members, read later": distant(func(c *cluster) {
 			c.start(all...)
-			time.Sleep(startupWait - 1350*time.Millisecond) // The first inspections end just after the bootstrap.
+			time.Sleep(startupWait - 1350*time.Millisecond) // The first inspections end just after the founding.
 		}),
 		"distant crash":         distant(restart(os.Kill, all...)),
 		"distant clean restart": distant(restart(os.Interrupt, all...)),

@@ -99,7 +99,7 @@ func packagedSettings(t testing.TB, bin string) string {
 	t.Helper()
 	dir := t.TempDir()
 	run(t, dir, filepath.Join(bin, "dmutex"), "keygen", "--ca", "keys", "--member", "h1.example.net")
-	text := strings.NewReplacer("#peers", "peers", "#bootstrap", "bootstrap", "/var/lib/dmutex", dir+"/state", "/etc/dmutex", dir+"/keys/h1.example.net").Replace(read(t, "cmd/dmutex/packaging/agent.toml"))
+	text := strings.NewReplacer("#peers", "peers", "/var/lib/dmutex", dir+"/state", "/etc/dmutex", dir+"/keys/h1.example.net").Replace(read(t, "cmd/dmutex/packaging/agent.toml"))
 	config := filepath.Join(dir, "agent.toml")
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

@@ -46,7 +46,7 @@ type agent struct {
 	control chan struct{}
 	retired chan struct{}
 
-	peers, bootstrap []string // They are guarded by the mutex of the settings.
+	peers []string // They are guarded by the mutex of the settings.
 }
 
 // process is one run of the dmutex command. It implements agent.Host.
@@ -65,7 +65,6 @@ type process struct {
 func newAgent(w *world, name string) *agent {
 	a := &agent{world: w, name: name, machine: w.net.Machine(name), control: make(chan struct{}, 1), retired: make(chan struct{})}
 	a.peers = w.members
-	a.bootstrap = w.members
 	a.machine.ClockRate = w.clockRate(name)
 	if w.enables("small limits") {
 		a.machine.Limits = dmutextest.Limits{Calls: 8, Queue: 2, Grants: 2, Tokens: 4}
@@ -102,7 +101,7 @@ func (a *agent) writeConfig(membersTTL time.Duration) {
 	if a.isClient() {
 		text += "client = true\n"
 	} else {
-		text += fmt.Sprintf("bootstrap = %q\nttl = %q\n", strings.Join(a.bootstrap, ","), membersTTL)
+		text += fmt.Sprintf("ttl = %q\n", membersTTL)
 	}
 	if a.enables("tls") {
 		text += fmt.Sprintf("keys = %q\n", a.path("keys/"+a.name))
@@ -114,10 +113,7 @@ func (a *agent) writeConfig(membersTTL time.Duration) {
 
 // reload changes the agent's peers.
 func (a *agent) reload(peers []string) {
-	a.editSettings(func(*settings) {
-		a.peers = peers
-		a.bootstrap = nil
-	})
+	a.editSettings(func(*settings) { a.peers = peers })
 	a.current.Load().Signal(syscall.SIGHUP)
 }
 

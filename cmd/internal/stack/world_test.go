@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -167,19 +169,48 @@ func (w *world) boot() bool {
 	for _, a := range w.agents {
 		go a.supervise()
 	}
+	began := time.Now()
 	limit := 4 * w.membersTTL()
-	for deadline := time.Now().Add(limit); slices.ContainsFunc(w.agents, (*agent).isStarting); {
+	if !w.found(limit) {
+		return false
+	}
+	for deadline := began.Add(limit); slices.ContainsFunc(w.agents, (*agent).isStarting); {
 		if time.Now().After(deadline) {
 			w.foundf("liveness: a new cluster does not become ready", "after %v", limit)
 			return false
 		}
 		time.Sleep(ttl / 8)
 	}
-	for _, a := range w.agents {
-		a.reload(w.members)
-	}
 	w.graceShare = w.askForGraceShare()
 	return true
+}
+
+// found runs "dmutex init" on one member and on some other agents at once, and reports whether all
+// of these commands have succeeded with the same cluster.
+func (w *world) found(limit time.Duration) bool {
+	first := pick(w.random("init"), w.members...)
+	var mu sync.Mutex
+	clusters := make(map[string]bool)
+	founded := false
+	failed := false
+	w.eachAgent(func(a *agent) {
+		if a.name != first && pick(w.random("init", a.name), false, true) {
+			return
+		}
+		status, output := a.command("init", "--wait", limit.String())
+		mu.Lock()
+		defer mu.Unlock()
+		if status != 0 {
+			failed = true
+			w.foundf("liveness: a new cluster does not become ready", "init on %s: %s", a.name, output)
+		}
+		clusters[regexp.MustCompile(`the cluster [0-9a-f]{16}`).FindString(output)] = true
+		founded = founded || strings.Contains(output, "founded the cluster")
+	})
+	if !failed && (len(clusters) != 1 || !founded) {
+		w.foundf("agent: init does not report one new cluster", "%v, founded: %t", clusters, founded)
+	}
+	return !failed
 }
 
 func (w *world) makeCertificates() {

@@ -309,17 +309,7 @@ func TestScreenshot(t *testing.T) {
 func playTwoMinutes(t testing.TB) *agents {
 	t.Helper()
 	hosts := strings.Fields("berlin dublin madrid oslo paris")
-	bootstrap := strings.Join(hosts, ",")
-	var all *fleet.Fleet
-	all = fleet.NewForTest(t, fleet.Config{Members: hosts, NoPeers: true, Flags: func(name string) []string {
-		var peers []string
-		for _, p := range all.Peers(name) {
-			peers = append(peers, p.Name+"="+p.Addr)
-		}
-		return []string{"--peers", strings.Join(peers, ","), "--bootstrap", bootstrap}
-	}})
-	f := startFleet(t, all)
-	bootstrap = "" // The page would ask to delete this setting.
+	f := startAgents(t, hosts...)
 	f.must(f.Shutdown(t.Context(), "paris"))
 	f.must(f.Start(t.Context(), "paris"))
 	began := time.Now()

@@ -117,13 +117,12 @@ export function detailsText(m, ageOf) {
   return [m.addr, m.version, expiry].filter(Boolean).map(printable).join(", ");
 }
 
-/** noticesText lists the diagnoses, the pending steps of a change, and the warnings. It adds the hints if all is well. */
+/** noticesText lists the diagnoses, the pending steps of a change, and the warnings. */
 export function noticesText(cluster) {
   const diagnoses = (cluster.diagnoses ?? []).map((diagnosis) => "Cause: " + diagnosis);
   const pending = (cluster.membership?.pending ?? []).map((step) => "Pending: " + step);
   const warnings = (cluster.warnings ?? []).map((warning) => "Warning: " + warning);
-  const hints = (cluster.health === "passing" ? (cluster.hints ?? []) : []).map((hint) => "Hint: " + hint);
-  return [...diagnoses, ...pending, ...warnings, ...hints].map(printable).join("\n");
+  return [...diagnoses, ...pending, ...warnings].map(printable).join("\n");
 }
 
 /** configurationText gives the version of the configuration, its voters and the learners. */
