@@ -71,7 +71,7 @@ func (l *loop) followInits() {
 	l.inits = slices.DeleteFunc(l.inits, l.completeInit)
 	if founding := len(l.inits) > 0 && !l.node.cfg.Client; founding != l.founding {
 		l.founding = founding
-		l.setFounding()
+		l.core.SetFounding(l.now, founding)
 	}
 }
 
@@ -125,26 +125,9 @@ func (l *loop) initAdvice(s *node.Status) string {
 	case len(absent) == 0:
 		return "the cluster waits for " + status.InitCommand + ": run it on one member if this is the first start; " +
 			`if the cluster has existed before, restore a backup or use "dmutex recover" instead`
-	case s.Membership.NeedsBootstrap || heardByClient:
+	case s.Membership.NeedsFounding || heardByClient:
 		return "this node needs " + commas(absent) + " to find its cluster; " +
 			"only if the cluster is new, it waits for " + status.InitCommand + " once all members run"
 	}
 	return ""
-}
-
-// setFounding passes the permission to found a cluster to the core.
-func (l *loop) setFounding() {
-	cfg := Config{Name: l.node.cfg.Name}
-	for name, addr := range *l.node.peers.Load() {
-		cfg.Peers = append(cfg.Peers, Peer{name, addr})
-	}
-	members, addrs := cfg.members()
-	_ = l.core.SetPeers(l.now, members, addrs, l.founders(members)) // The peers have not changed.
-}
-
-func (l *loop) founders(members []string) []string {
-	if l.founding {
-		return members
-	}
-	return nil
 }

@@ -14,24 +14,36 @@ import (
 // ErrFixedList is the error of [Node.SetPeers] for a change that needs state directories.
 var ErrFixedList = membership.ErrFixedList
 
-// SetPeers replaces [Config].Members, Addrs and Bootstrap. The node keeps the map, which must not
-// be modified afterwards. The configuration follows later, when a majority of the voters agree.
+// SetPeers replaces [Config].Members and Addrs. The node keeps the map, which must not be
+// modified afterwards. The configuration follows later, when a majority of the voters agree.
 //
 // A member of a fixed list can change only addresses, and gets [ErrFixedList] otherwise. A client
 // cannot list itself. After an error, nothing has changed.
-func (n *Node) SetPeers(now Instant, members []string, addrs map[string]string, bootstrap []string) error {
+func (n *Node) SetPeers(now Instant, members []string, addrs map[string]string) error {
 	n.settle(now)
 	defer n.settle(now)
 	next := n.cfg
 	next.Members = members
 	next.Addrs = addrs
-	next.Bootstrap = bootstrap
 	if err := next.validate(); err != nil {
 		return err
 	}
 	n.heartbeat.wake()
 	defer n.followMembership()
 	return n.membership.SetDesired(next.desired())
+}
+
+// SetFounding turns founding on or off. While it is on, the node proposes its peers as the voters
+// of a new cluster, once all of them answer, have the same peers and have empty state directories.
+// One node's switch is enough, and a proposal may still be committed after it is turned off.
+//
+// The switch is off in every new process, also after [Resume]. It has no effect on a node that
+// knows a cluster, has no state directory or is standalone.
+func (n *Node) SetFounding(now Instant, founding bool) {
+	n.membership.SetFounding(founding) // The timers that are due must not see the previous value.
+	n.settle(now)
+	n.advanceMembership()
+	n.settle(now)
 }
 
 // Configuration returns the latest committed configuration that the node uses, or nil if the node

@@ -11,23 +11,21 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// emptyCluster starts n nodes with empty state directories, and with themselves as the bootstrap.
+// emptyCluster starts n nodes with empty state directories, and turns founding on at "a".
 func emptyCluster(tb testing.TB, n int) *cluster {
 	tb.Helper()
-	return emptyClusterWith(tb, n, func(*Config) {})
+	return emptyClusterWith(tb, n, nil)
 }
 
 // emptyClusterWith is like emptyCluster, and lets change alter the configuration of each node.
 func emptyClusterWith(tb testing.TB, n int, change func(*Config)) *cluster {
 	tb.Helper()
-	c := newCluster(tb, 0, func(cfg *Config) {
-		cfg.Bootstrap = letters(n)
-		change(cfg)
-	})
+	c := newCluster(tb, 0, change)
 	c.disks = map[string]*PersistentState{}
 	for _, name := range letters(n) {
 		c.join(name, letters(n))
 	}
+	c.setFounding(true, "a")
 	return c
 }
 
@@ -37,6 +35,7 @@ func durableCluster(tb testing.TB, n int) *cluster {
 	c := emptyCluster(tb, n)
 	c.run(2 * oneT)
 	c.wantVoters(strings.Join(letters(n), ""), letters(n)...)
+	c.setFounding(false, "a")
 	c.reset()
 	return c
 }
@@ -52,9 +51,18 @@ func (c *cluster) join(name string, peers []string) {
 func (c *cluster) setPeers(peers []string, names ...string) {
 	c.tb.Helper()
 	for _, name := range names {
-		if err := c.nodes[name].SetPeers(c.clock(name), peers, nil, nil); err != nil {
+		if err := c.nodes[name].SetPeers(c.clock(name), peers, nil); err != nil {
 			c.tb.Fatal(err)
 		}
+		c.collect(name)
+	}
+}
+
+// setFounding turns founding on or off at the named nodes.
+func (c *cluster) setFounding(founding bool, names ...string) {
+	c.tb.Helper()
+	for _, name := range names {
+		c.nodes[name].SetFounding(c.clock(name), founding)
 		c.collect(name)
 	}
 }
@@ -179,7 +187,7 @@ func TestM1_ClientCannotAnnounceAConfiguration(t *testing.T) {
 	}
 }
 
-func TestM2_BootstrapWaitsForEveryFounder(t *testing.T) {
+func TestM2_FoundingWaitsForEveryFounder(t *testing.T) {
 	c := emptyCluster(t, 3)
 	c.crash("c")
 	c.run(5 * oneT)
@@ -190,16 +198,83 @@ func TestM2_BootstrapWaitsForEveryFounder(t *testing.T) {
 	c.wantVoters("abc", "a", "b", "c")
 }
 
-func TestM2_EmptyNodeWithoutBootstrapWaits(t *testing.T) {
+func TestM2_EmptyNodeWaitsUntilFoundingIsOn(t *testing.T) {
 	c := newCluster(t, 0, nil)
 	c.disks = map[string]*PersistentState{}
 	c.join("a", letters(1))
-	if c.run(5 * oneT); !c.membership("a").NeedsBootstrap {
-		t.Errorf("got %+v, want the node to ask for a bootstrap list", c.membership("a"))
+	if c.run(5 * oneT); !c.membership("a").NeedsFounding {
+		t.Errorf("got %+v, want the node to ask for a founding", c.membership("a"))
+	}
+	c.setFounding(true, "a")
+	c.wantVoters("a", "a")
+}
+
+func TestM2_FoundingEndsWithTheSwitchOrTheProcess(t *testing.T) {
+	for name, end := range map[string]func(*cluster){
+		"turned off": func(c *cluster) { c.setFounding(false, "a") },
+		"crash":      func(c *cluster) { c.start("a") },
+		"clean restart": func(c *cluster) {
+			old := c.nodes["a"]
+			cfg := old.cfg
+			cfg.PersistentState = c.disks["a"]
+			var err error
+			if c.nodes["a"], err = Resume(cfg, suspend(old, c.clock("a")), c.clock("a"), int64(c.now)); err != nil {
+				c.tb.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := emptyCluster(t, 3)
+			c.crash("c")
+			c.run(2 * oneT)
+			end(c)
+			c.start("c")
+			c.run(5 * oneT)
+			c.wantVoters("", letters(3)...)
+		})
 	}
 }
 
-func TestM2_BootstrapSurvivesAWipedFounder(t *testing.T) {
+// The driver may turn founding off late, for example after a pause of its process.
+func TestM2_OverdueTimerFoundsNothingWhenFoundingEnds(t *testing.T) {
+	c := emptyCluster(t, 1)
+	c.now = c.now.Add(2 * oneT) // The startup wait has ended, but the node has not noticed that.
+	c.setFounding(false, "a")
+	c.run(oneT)
+	c.wantVoters("", "a")
+}
+
+func TestM2_FoundingAtEveryMemberGivesOneCluster(t *testing.T) {
+	c := emptyCluster(t, 3)
+	c.setFounding(false, "a")
+	c.run(2 * oneT)
+	c.setFounding(true, letters(3)...)
+	c.setFounding(false, letters(3)...) // Each member has already written its proposal.
+	c.run(oneT / 8)
+	c.wantVoters("abc", letters(3)...)
+	if a, b := c.membership("a"), c.membership("b"); a.Cluster != b.Cluster {
+		t.Errorf("got the clusters %x and %x, want one", a.Cluster, b.Cluster)
+	}
+}
+
+func TestM2_WipedMajorityFoundsNothing(t *testing.T) {
+	c := durableCluster(t, 3)
+	cluster := c.membership("c").Cluster
+	c.crash("c")
+	c.join("a", letters(3))
+	c.join("b", letters(3))
+	c.setFounding(true, "a", "b")
+	c.run(5 * oneT)
+	c.wantVoters("", "a", "b")
+	c.start("c")
+	if c.run(5 * oneT); c.membership("a").Cluster != cluster {
+		t.Errorf("got %+v, want the cluster %x", c.membership("a"), cluster)
+	}
+}
+
+// Member "b" has written a proposal with the previous directory of "c". It withdraws only while
+// founding is on, so "a" must name it.
+func TestM2_FoundingSurvivesAWipedFounder(t *testing.T) {
 	c := emptyCluster(t, 3)
 	c.run(oneT)
 	c.stuck["c"] = true
@@ -208,6 +283,9 @@ func TestM2_BootstrapSurvivesAWipedFounder(t *testing.T) {
 	c.stuck["c"] = false
 	c.join("c", letters(3))
 	c.run(4 * oneT)
+	c.wantPending("a", `the first start waits for b, which is part of an unfinished first start: run "dmutex init" there too`)
+	c.setFounding(true, "b")
+	c.run(oneT)
 	c.wantVoters("abc", "a", "b", "c")
 }
 
@@ -215,6 +293,7 @@ func TestM2_BootstrapSurvivesAWipedFounder(t *testing.T) {
 // Founders that proposed again at once could therefore make each other withdraw without end.
 func TestM2_FounderWaitsAfterAWithdrawal(t *testing.T) {
 	c := emptyCluster(t, 3)
+	c.setFounding(true, "b")
 	c.run(oneT)
 	c.stuck["c"] = true
 	c.run(oneT)
@@ -234,6 +313,7 @@ func TestM2_FounderWaitsAfterAWithdrawal(t *testing.T) {
 // withdrew after a wrong edit of their peers, that cluster would lose its majority for good.
 func TestM2_EditOfThePeersAloneDoesNotWithdrawAProposal(t *testing.T) {
 	c := emptyCluster(t, 3)
+	c.setFounding(true, "b", "c")
 	c.filter = func(m *Message) verdict {
 		if m.From == "a" && m.Membership != nil && m.Membership.Configuration != nil {
 			return drop
@@ -242,6 +322,7 @@ func TestM2_EditOfThePeersAloneDoesNotWithdrawAProposal(t *testing.T) {
 	}
 	c.run(2 * oneT)
 	c.wantVoters("abc", "a")
+	c.setFounding(false, "b", "c")
 	c.crash("a")
 	c.setPeers([]string{"b", "c"}, "b", "c")
 	c.run(3 * oneT)
@@ -254,10 +335,11 @@ func TestM2_EditOfThePeersAloneDoesNotWithdrawAProposal(t *testing.T) {
 	}
 }
 
-func TestM2_NoBootstrapBesideAClusterWithOtherSettings(t *testing.T) {
+func TestM2_NoFoundingBesideAClusterWithOtherSettings(t *testing.T) {
 	c := durableCluster(t, 3)
-	c.change = func(cfg *Config) { cfg.Bootstrap, cfg.Drift = letters(1), testDrift/2 }
+	c.change = func(cfg *Config) { cfg.Drift = testDrift / 2 }
 	c.join("a", letters(1))
+	c.setFounding(true, "a")
 	c.run(5 * oneT)
 	c.wantVoters("", "a")
 }
@@ -295,6 +377,7 @@ func TestM3_ClientMovesToANewCluster(t *testing.T) {
 	for _, name := range letters(3) {
 		c.join(name, letters(3))
 	}
+	c.setFounding(true, "a")
 	call := c.lock("x", "L")
 	c.run(3 * oneT)
 	c.mustAcquire("x", call)
@@ -303,10 +386,10 @@ func TestM3_ClientMovesToANewCluster(t *testing.T) {
 // foundOther starts a second cluster.
 func (c *cluster) foundOther(names ...string) {
 	c.tb.Helper()
-	c.change = func(cfg *Config) { cfg.Bootstrap = names }
 	for _, name := range names {
 		c.join(name, names)
 	}
+	c.setFounding(true, names[0])
 	c.run(2 * oneT)
 }
 
@@ -629,7 +712,7 @@ func TestR44_FixedListRefusesOthers(t *testing.T) {
 		if got := c.membership("a").Conflicts; len(got) != 1 || !strings.HasPrefix(got[0].Reason, want) {
 			t.Errorf("a reports %q, want that c %s", got, want)
 		}
-		if err := c.nodes["a"].SetPeers(c.clock("a"), letters(4), nil, nil); !errors.Is(err, ErrFixedList) {
+		if err := c.nodes["a"].SetPeers(c.clock("a"), letters(4), nil); !errors.Is(err, ErrFixedList) {
 			t.Errorf("SetPeers returns %v, want %v", err, ErrFixedList)
 		}
 	}
@@ -641,6 +724,7 @@ func TestR43_ReturningVoterLearnsTheConfiguration(t *testing.T) {
 	t.Run("with an old version", func(t *testing.T) { testReturningVoter(durableCluster(t, 3)) })
 	t.Run("with no version", func(t *testing.T) {
 		c := emptyCluster(t, 3)
+		c.setFounding(true, "b", "c")
 		c.filter = func(m *Message) verdict { // The founder "c" misses the commit of version 1.
 			if m.To == "c" && m.Membership != nil &&
 				(m.Membership.Configuration.Committed() || c.disks["c"].Membership.Configuration != nil) {

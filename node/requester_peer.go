@@ -283,7 +283,7 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 		p.busyUntil = sh.now.Add(sh.timing.ttl)
 	}
 	sh.endDialing(p)
-	if m.Session == 0 && m.Reason == ReasonStarting { // Before the bootstrap, a refusal is the only reply.
+	if m.Session == 0 && m.Reason == ReasonStarting { // Before the founding, a refusal is the only reply.
 		p.awaitingSince = 0
 		p.failed = false
 	}

@@ -118,7 +118,7 @@ func TestR71_WorkWakesAClient(t *testing.T) {
 		"Watch":    func(n *Node, now Instant) { n.Watch(now, "L") },
 		"Inspect":  func(n *Node, now Instant) { n.Inspect(now, "a", 1, "", "") },
 		"Scan":     func(n *Node, now Instant) { n.Values().Scan(now, value.Query{Space: value.SpaceUser}) },
-		"SetPeers": func(n *Node, now Instant) { _ = n.SetPeers(now, letters(4), nil, nil) },
+		"SetPeers": func(n *Node, now Instant) { _ = n.SetPeers(now, letters(4), nil) },
 	} {
 		c := restingCluster(t, 3, 2*Millisecond)
 		work(c.nodes["x"], c.clock("x"))

@@ -58,13 +58,14 @@ func newCluster(l Layout, o Options, out outage) (*cluster, error) {
 	}
 	for site, name := range l.Sites {
 		core, err := node.New(node.Config{
-			Name: name, Members: l.Sites, Bootstrap: l.Sites, PersistentState: new(node.PersistentState),
+			Name: name, Members: l.Sites, PersistentState: new(node.PersistentState),
 			LeaseTTL: node.Duration(o.TTL), Drift: drift, Tracer: o.tracer,
 			Incarnation: node.Incarnation{Start: wallClock, Random: c.rand.Uint64()},
 		}, c.instant(), wallClock+int64(c.now))
 		if err != nil {
 			return nil, err
 		}
+		core.SetFounding(c.instant(), true)
 		m := &member{site: site, core: core, busyTo: make([]time.Duration, len(l.Sites))}
 		c.members = append(c.members, m)
 		c.drain(m)

@@ -31,7 +31,7 @@ type Voter struct {
 type Configuration struct {
 	// Cluster is the cluster ID. It is zero only in the placeholder of [Machine.Configuration].
 	Cluster uint64
-	// Version counts from 1. It is zero in a bootstrap proposal, which is not committed.
+	// Version counts from 1. It is zero in the proposal of a new cluster, which is not committed.
 	Version uint64
 	// Voters are sorted by name.
 	Voters []Voter

@@ -48,16 +48,16 @@
 //	    - A wiped directory is therefore a dead voter plus a new learner.
 //	    - A node without a directory can ask for a configuration, but it cannot announce one in a
 //	      Hello.
-//	M2  Bootstrap
-//	    - An empty node proposes version 1 only while its peers equal its bootstrap list.
+//	M2  Founding
+//	    - Founding is a switch that an operator turns on at one node or several. It is never stored.
+//	    - An empty node proposes its peers as version 1 only while founding is on.
 //	    - Each of these founders must report that it is empty, ready and has the same peers.
 //	    - The cluster ID is a hash of the founders' names and directory IDs.
-//	    - An empty node writes the first proposal that has its directory ID.
+//	    - An empty node writes the first proposal that has its directory ID, even if founding is off.
 //	    - Version 1 is committed when every founder has written the proposal.
 //	    - The high-water mark of version 1 is the founders' highest wall clock, in microseconds.
 //	    - A node withdraws from an uncommitted proposal only by drawing a new directory ID.
-//	    - It withdraws only to join a committed cluster, or while its peers equal its bootstrap
-//	      list.
+//	    - It withdraws only to join a committed cluster, or while founding is on.
 //	    - After it has withdrawn from a hopeless proposal, it makes no proposal for T/4.
 //	M3  Learning
 //	    - A node adopts any higher version of its cluster, and uses that version once it is written.

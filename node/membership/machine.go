@@ -28,14 +28,12 @@ type Host interface {
 }
 
 // Desired is the part of a node's settings that an operator can change at any time. A [Machine]
-// keeps the slices and the map, which must not be modified afterwards.
+// keeps the slice and the map, which must not be modified afterwards.
 type Desired struct {
 	// Peers are the names that should be voters, sorted.
 	Peers []string
 	// Addrs maps the names of peers to their addresses.
 	Addrs map[string]string
-	// Bootstrap lists the founders of a new cluster, sorted. It is empty if there are none.
-	Bootstrap []string
 }
 
 // Config configures a [Machine].
@@ -73,8 +71,10 @@ type Machine struct {
 	greetedAt int64     // When Hellos were last sent.
 	ready     bool      // The result of Host.Ready in the latest call of Advance.
 	removed   []removal // The voters that were removed recently.
-	// No bootstrap is proposed before this time, because a cluster with other settings exists.
-	bootstrapAfter int64
+
+	founding bool // The node may propose its peers as version 1 (M2).
+	// The node makes no proposal before this time, because a cluster with other settings exists.
+	foundAfter int64
 	// The node has withdrawn from a proposal, and makes no new one before this time (M2).
 	retryAfter int64
 
@@ -138,9 +138,8 @@ func (m *Machine) listed() bool { return slices.Contains(m.cfg.Peers, m.cfg.Name
 // fixed reports whether this node is a member of a fixed list.
 func (m *Machine) fixed() bool { return !m.cfg.Durable && m.listed() }
 
-// SetDesired replaces the peers, their addresses and the bootstrap list. A member of a fixed list
-// can change only addresses, and a client cannot become a member. After an error, nothing has
-// changed.
+// SetDesired replaces the peers and their addresses. A member of a fixed list can change only
+// addresses, and a client cannot become a member. After an error, nothing has changed.
 func (m *Machine) SetDesired(d Desired) error {
 	changed := !slices.Equal(d.Peers, m.cfg.Peers)
 	switch {
@@ -199,7 +198,7 @@ func (m *Machine) update(modify func(*State)) {
 }
 
 // resetIdentity draws a new directory ID, which makes this node a new learner (M1). It discards a
-// bootstrap proposal, because the proposal was made for the previous ID.
+// proposal of version 1, because the proposal was made for the previous ID.
 func (m *Machine) resetIdentity() {
 	id := m.draw()
 	m.update(func(s *State) {
@@ -238,7 +237,7 @@ func (m *Machine) Advance() {
 	if m.state.Configuration.Committed() {
 		m.propose()
 	} else {
-		m.bootstrap()
+		m.found()
 	}
 }
 

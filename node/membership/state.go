@@ -24,7 +24,7 @@ type State struct {
 	// Directory is the directory ID. If it is zero, the machine draws a new ID. A driver that
 	// detects a copied directory therefore only has to reset this field (M1).
 	Directory uint64
-	// Configuration is the latest committed configuration, a bootstrap proposal, or nil.
+	// Configuration is the latest committed configuration, a proposal of version 1, or nil.
 	Configuration *Configuration
 	// Promised is the highest ballot that this voter has promised for the next version.
 	Promised Ballot

@@ -26,7 +26,7 @@ type Status struct {
 	Role  Role
 	// Voters and Learners are sorted names. A client knows no learners.
 	Voters, Learners []string
-	// Pending describes to an operator what the bootstrap or the next step waits for, and which
+	// Pending describes to an operator what the founding or the next step waits for, and which
 	// nodes were removed recently. Each element is one clause without final punctuation.
 	Pending []string
 	// Conflicts lists the nodes that answer but cannot be in one cluster with this node.
@@ -35,8 +35,8 @@ type Status struct {
 	Duplicates []string
 	// Replaced lists the voters that are down while another directory answers under their name.
 	Replaced []string
-	// NeedsBootstrap reports that the node is empty, has no bootstrap list and finds no cluster.
-	NeedsBootstrap bool
+	// NeedsFounding reports that the node is empty and finds no cluster, and that founding is off.
+	NeedsFounding bool
 }
 
 // Conflict describes a node that cannot be in one cluster with this node.
@@ -93,8 +93,8 @@ func (m *Machine) Status() Status {
 		s.Replaced = r.replaced()
 		s.Pending = r.pendingSteps()
 	case s.Role == RoleLearner:
-		s.NeedsBootstrap = m.state.Configuration == nil && m.cfg.Bootstrap == nil && m.ready && s.Conflicts == nil
-		s.Pending = r.pendingBootstrap()
+		s.NeedsFounding = m.state.Configuration == nil && !m.founding && m.ready && s.Conflicts == nil
+		s.Pending = r.pendingFounding()
 	}
 	return s
 }
@@ -175,18 +175,16 @@ func (r reporter) hasNewDirectory(v Voter) bool {
 	return isThisNode || r.successor(v) != nil
 }
 
-// pendingBootstrap describes what a node without a committed configuration waits for.
-func (r reporter) pendingBootstrap() []string {
+// pendingFounding describes what a node without a committed configuration waits for.
+func (r reporter) pendingFounding() []string {
 	switch proposal := r.state.Configuration; {
 	case proposal.Committed():
 		return []string{"this node has yet to write the configuration to its state directory"}
 	case proposal != nil:
 		return []string{"the first start waits for " + strings.Join(r.missingFounders(proposal), ", ")}
-	case r.cfg.Bootstrap == nil:
+	case !r.founding:
 		return []string{"this node waits to be added to a cluster"}
-	case !slices.Equal(r.cfg.Bootstrap, r.cfg.Peers):
-		return []string{"this node waits to be added to a cluster, because its bootstrap list differs from its peers"}
-	case r.host.Now() < r.bootstrapAfter:
+	case r.host.Now() < r.foundAfter:
 		return []string{"this node does not found a cluster, because it hears one that has other settings"}
 	}
 	var pending []string

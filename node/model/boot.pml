@@ -1,5 +1,5 @@
 /*
- * The bootstrap of a cluster (M2).
+ * The founding of a cluster (M2).
  *
  * Property: two clusters never have a state directory in common, neither as a founder nor as a
  * later voter.
@@ -91,7 +91,7 @@ inline check() {
 	if
 	:: committed[1] && committed[2] ->
 #ifdef CLAIM_ONE_CLUSTER
-		/* This stronger claim is false: hosts that share no directory can bootstrap twice. */
+		/* This stronger claim is false: hosts that share no directory can found two clusters. */
 		assert(two_clusters);
 #endif
 		if

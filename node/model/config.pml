@@ -176,8 +176,8 @@ inline commit() {
 	printf("version %d has the voters %d\n", latest, next_voters)
 }
 
-/* bootstrap commits version 1 with any number of founders. boot.pml has the details. */
-inline bootstrap() {
+/* found commits version 1 with any number of founders. boot.pml has the details. */
+inline found() {
 	pick_host(h);
 	next_voters = BIT(h + 1) - 1;
 	commit();
@@ -399,7 +399,7 @@ inline end_step() {
 }
 
 active proctype world() {
-	atomic { bootstrap(); end_step() }
+	atomic { found(); end_step() }
 	do
 	:: atomic {
 		if

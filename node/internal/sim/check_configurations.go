@@ -3,20 +3,21 @@ package sim
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/treequorum/dmutex/node/membership"
 )
 
 // history records the committed configurations of a run. It checks that each version of a cluster
 // has one configuration, that neighboring versions differ by one voter, that no directory is a
-// voter in two clusters, and that a cluster is founded only by all hosts of a bootstrap line.
+// voter in two clusters, and that no directory forgets its cluster. It also checks that each
+// cluster is founded by all peers of a node that proposed it while founding was on.
 type history struct {
 	*sim
 	versions  map[version]*membership.Configuration
-	clusters  []uint64                  // The cluster IDs, in the order of their bootstraps.
+	clusters  []uint64                  // The cluster IDs, in the order in which they were founded.
 	clusterOf map[uint64]uint64         // The cluster of each directory that has been a voter.
-	founders  map[string]bool           // The bootstrap lines that cores have had.
+	proposed  map[uint64]bool           // The clusters that were proposed while founding was on.
+	withdrawn bool                      // A node has withdrawn from a proposal, and has thus given up its directory ID.
 	latest    *membership.Configuration // The highest version of the newest cluster, or nil.
 }
 
@@ -26,15 +27,44 @@ type version struct{ cluster, number uint64 }
 func newHistory(s *sim) history {
 	return history{
 		sim: s, versions: make(map[version]*membership.Configuration),
-		clusterOf: make(map[uint64]uint64), founders: make(map[string]bool),
+		clusterOf: make(map[uint64]uint64), proposed: make(map[uint64]bool),
 	}
 }
 
-// allowBootstrap records that a core has been given a bootstrap line.
-func (h *history) allowBootstrap(names []string) { h.founders[strings.Join(names, " ")] = true }
+// noteFounding records the peers of a process if founding is on.
+func (p *process) noteFounding() {
+	if p.inits > 0 && !p.hadFoundingOn(p.runs.peers) {
+		p.mayPropose = append(p.mayPropose, p.runs.peers)
+	}
+}
 
-// observe checks a configuration that a node writes or uses. It ignores nil, and a bootstrap
-// proposal.
+// hadFoundingOn reports whether founding has been on with these peers since the previous write. The
+// write of a proposal can wait for that one, so founding may be off by the time that it begins.
+func (p *process) hadFoundingOn(peers []string) bool {
+	return slices.ContainsFunc(p.mayPropose, func(list []string) bool { return slices.Equal(list, peers) })
+}
+
+// observeWrite checks a state that a node begins to write.
+func (h *history) observeWrite(p *process, next *membership.State) {
+	before := &p.written.Membership
+	c := next.Configuration
+	if known := before.Configuration; known.Committed() {
+		if !c.Committed() || c.Cluster != known.Cluster {
+			h.violate("%s forgets %s", p.name, describeConfiguration(known))
+		}
+	}
+	if before.Directory != 0 && next.Directory != before.Directory {
+		h.withdrawn = true
+	}
+	if c != nil && !c.Committed() && p.hadFoundingOn(c.Names()) {
+		h.proposed[c.Cluster] = true
+	}
+	p.mayPropose = nil
+	p.noteFounding()
+	h.observe(p, c)
+}
+
+// observe checks a configuration that a node writes or uses. It ignores nil, and a proposal.
 func (h *history) observe(p *process, c *membership.Configuration) {
 	if !c.Committed() {
 		return
@@ -70,8 +100,8 @@ func (h *history) checkNew(c *membership.Configuration) {
 			h.violate("%s follows %s, so the step is not one voter", describeConfiguration(c), describeConfiguration(before))
 		}
 	}
-	if c.Version == 1 && !h.founders[strings.Join(c.Names(), " ")] {
-		h.violate("the voters of %s are in no bootstrap line", describeConfiguration(c))
+	if c.Version == 1 && !h.proposed[c.Cluster] {
+		h.violate("no node has proposed %s with these peers while founding was on", describeConfiguration(c))
 	}
 	for _, v := range c.Voters {
 		if other, voted := h.clusterOf[v.Directory]; voted && other != c.Cluster {

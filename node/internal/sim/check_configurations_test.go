@@ -20,23 +20,30 @@ func TestHistorySeesConflictingConfigurations(t *testing.T) {
 		next *membership.Configuration
 		kind string
 	}{
-		"the same configuration":      {configurationOf(1, 1, 1, 2, 3), ""},
-		"one voter less":              {configurationOf(1, 2, 1, 2), ""},
-		"a cluster of empty hosts":    {configurationOf(2, 1, 4, 5, 6), ""},
-		"other voters in one version": {configurationOf(1, 1, 1, 2), "configurations"},
-		"two voters less":             {configurationOf(1, 2, 1), "configurations"},
-		"a swapped directory":         {configurationOf(1, 2, 1, 2, 4), "configurations"},
-		"too few founders":            {configurationOf(2, 1, 4, 5), "configurations"},
-		"a directory in two clusters": {configurationOf(2, 1, 4, 5, 3), "configurations"},
+		"the same configuration":       {configurationOf(1, 1, 1, 2, 3), ""},
+		"one voter less":               {configurationOf(1, 2, 1, 2), ""},
+		"a cluster of empty hosts":     {configurationOf(2, 1, 4, 5, 6), ""},
+		"other voters in one version":  {configurationOf(1, 1, 1, 2), "configurations"},
+		"two voters less":              {configurationOf(1, 2, 1), "configurations"},
+		"a swapped directory":          {configurationOf(1, 2, 1, 2, 4), "configurations"},
+		"a cluster without a proposal": {configurationOf(3, 1, 4, 5, 6), "configurations"},
+		"a directory in two clusters":  {configurationOf(2, 1, 4, 5, 3), "configurations"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := scenarioNamed("handoff").Options(false)
 			o.NoSpec = true
 			s := newSim(o, 0)
-			s.history.allowBootstrap(s.operators.lists[0])
+			s.history.proposed = map[uint64]bool{1: true, 2: true}
 			s.history.observe(s.procs[0], configurationOf(1, 1, 1, 2, 3))
 			s.history.observe(s.procs[1], tt.next)
 			wantKind(t, s.violation, tt.kind)
 		})
 	}
+}
+
+func TestHistorySeesADirectoryForgetItsCluster(t *testing.T) {
+	s := newSim(scenarioNamed("handoff").Options(false), 0)
+	s.procs[0].written.Membership.Configuration = configurationOf(1, 1, 1, 2, 3)
+	s.history.observeWrite(s.procs[0], &membership.State{Directory: 4})
+	wantKind(t, s.violation, "configurations")
 }

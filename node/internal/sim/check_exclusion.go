@@ -78,7 +78,7 @@ func (x *exclusion) check(t moment, c *claim) *Violation {
 	for _, o := range x.claims[c.lock] {
 		switch {
 		case o == c, !o.conflicts(c.target), c.announced && o.who == c.who:
-		case o.cluster != c.cluster && x.excuse(excuseSecondBootstrap):
+		case o.cluster != c.cluster && x.excuse(excuseSecondCluster):
 		case o.live(t) && x.doubt != nil && x.doubt(c, o) && x.excuse(excuseDuplicateHolders):
 		case o.live(t):
 			return &Violation{Kind: "exclusion", At: node.Duration(t), Text: fmt.Sprintf(

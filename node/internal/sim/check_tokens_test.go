@@ -22,7 +22,7 @@ func TestTokensMustRise(t *testing.T) {
 // Tokens of different clusters are unrelated, but they must still rise within each cluster.
 func TestTokensRiseWithinEachCluster(t *testing.T) {
 	k := newTokens(acceptAll)
-	k.excuse = func(e Excuse) bool { return e == excuseSecondBootstrap }
+	k.excuse = func(e Excuse) bool { return e == excuseSecondCluster }
 	wantKind(t, k.committed("L", leasedToken{k.lease("L"), 1000, "a", 1}), "")
 	for token := range uint64(100) {
 		wantKind(t, k.committed("L", leasedToken{k.lease("L"), token, "b", 2}), "")

@@ -71,7 +71,7 @@ type attempt struct {
 
 // of returns the register of a key in a cluster.
 func (rs *registers) of(cluster uint64, key value.Key) *register {
-	if all := rs.history.clusters; len(all) > 0 && cluster != all[0] && !rs.excuse(excuseSecondBootstrap) {
+	if all := rs.history.clusters; len(all) > 0 && cluster != all[0] && !rs.excuse(excuseSecondCluster) {
 		cluster = all[0]
 	}
 	r := rs.byKey[registerKey{key, cluster}]

@@ -68,7 +68,7 @@ func (p *process) write(state node.PersistentState) {
 	s.stats.Writes++
 	s.trace("%s writes %s", p.name, describeState(&state))
 	p.disk.writing = &state
-	s.history.observe(p, state.Membership.Configuration)
+	s.history.observeWrite(p, &state.Membership)
 	s.after(s.writeTime(s.rand), func() {
 		if p.life == life && p.disk.writing == &state {
 			ok := p.finishWrite()

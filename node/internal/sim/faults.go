@@ -76,7 +76,7 @@ func (s *injector) next() {
 	})
 }
 
-// allowed reports whether a fault may be injected now. Most runs wait for the bootstrap,
+// allowed reports whether a fault may be injected now. Most runs wait for the founding,
 // because a cluster whose founders never run together grants no lock.
 func (s *injector) allowed() bool {
 	return !s.opt.hasMembership() || s.opt.Faults.Early || s.history.latest != nil

@@ -113,7 +113,7 @@ func (s *restarter) insertRestart() {
 // steps of the script in which a write of the state or of the log begins or ends.
 //
 // The result is nil if the specification does not cover the scenario, because the lease TTL
-// changes, or because of a recovery or a second bootstrap. It is also nil for a scenario with
+// changes, or because of a recovery or a second founding. It is also nil for a scenario with
 // several locks, which has too many writes.
 func (sc *Scenario) insertions() []Insertion {
 	if sc.locks > 1 {

@@ -11,25 +11,25 @@ import (
 // ChangeOptions describe the operators of a cluster with state directories. Unless Orderly is set,
 // the operators follow no rules: they give any list of peers to any host at any time.
 type ChangeOptions struct {
-	Spares  int           // The number of hosts that are switched off at first.
-	Every   node.Duration // The mean time between two edits of the list, or zero for none.
-	Orderly bool          // The operators follow the guide, so no lease may be lost.
-	Restart float64       // The share of hosts that get a list by a restart instead of a reload.
-	Dead    float64       // The share of orderly changes in which the removed hosts die first.
+	Spares   int           // The number of hosts that are switched off at first.
+	Every    node.Duration // The mean time between two edits of the list, or zero for none.
+	Orderly  bool          // The operators follow the guide, so no lease may be lost.
+	KeepList bool          // Every edit repeats the first list.
+	Restart  float64       // The share of hosts that get a list by a restart instead of a reload.
+	Dead     float64       // The share of orderly changes in which the removed hosts die first.
 
-	TTL       float64 // The share of edits that change the lease TTL too.
-	Bootstrap float64 // The share of edits that delete the bootstrap line, or set it to the list.
-	Retire    float64 // The share of edits after which a host is switched off for a long time.
-	Wipe      float64 // The share of edits after which a directory is wiped or replaced by a copy.
-	Reckless  bool    // A wipe may destroy the majority of the voters.
-	Ambush    float64 // The share of commits that are followed at once by a partition or by crashes.
+	TTL      float64 // The share of edits that change the lease TTL too.
+	Init     float64 // The share of edits after which some hosts get a call of Init.
+	Retire   float64 // The share of edits after which a host is switched off for a long time.
+	Wipe     float64 // The share of edits after which a directory is wiped or replaced by a copy.
+	Reckless bool    // A wipe may destroy the majority of the voters.
+	Ambush   float64 // The share of commits that are followed at once by a partition or by crashes.
 }
 
 // settings are the lines of a node's configuration file that operators edit.
 type settings struct {
-	peers     []string // The sorted names.
-	bootstrap []string // The sorted names, or nil without that line.
-	ttl       node.Duration
+	peers []string // The sorted names.
+	ttl   node.Duration
 }
 
 // method is the way in which a node gets new settings.
@@ -77,6 +77,9 @@ func (s *operators) hosts() []*process {
 
 // drawList returns a list that was used before, a variation of the voters, or a random list.
 func (s *operators) drawList() []string {
+	if s.opt.Change.KeepList {
+		return s.lists[0]
+	}
 	hosts := s.hosts()
 	var list []string
 	changes := 1 + s.rand.IntN(len(hosts))
@@ -109,10 +112,7 @@ func (s *operators) edit() {
 	if chance(s.rand, opt.TTL) {
 		next.ttl = ttl / 3
 	}
-	editsBootstrap := chance(s.rand, opt.Bootstrap)
-	if editsBootstrap && chance(s.rand, 0.5) {
-		next.bootstrap = next.peers
-	}
+	callsInit := chance(s.rand, opt.Init)
 	s.stats.Edits++
 	s.trace("NEW LIST %v", next.peers)
 	share := pick(s.rand, 0.2, 0.6, 0.8, 1, 1, 1)
@@ -123,16 +123,15 @@ func (s *operators) edit() {
 			continue
 		}
 		s.after(upTo(s.rand, spread), func() {
-			own := next
-			if !editsBootstrap {
-				own.bootstrap = p.config.bootstrap
-			}
 			switch {
 			case s.quiet:
 			case chance(s.rand, 0.1): // The node reads the file at its next start.
-				p.config = own
+				p.config = next
 			default:
-				s.give(p, own, s.drawMethod())
+				s.give(p, next, s.drawMethod())
+				if callsInit && chance(s.rand, 0.5) {
+					s.founders.call(p, upTo(s.rand, 3*ttl))
+				}
 			}
 		})
 	}
@@ -162,7 +161,7 @@ func (s *operators) give(p *process, c settings, how method) {
 	case how == byReload && p.canReload(c):
 		p.hint(p.life, func(now node.Instant) {
 			s.trace("%s RELOADS with %v", p.name, c.peers)
-			if err := p.core.SetPeers(now, c.peers, addresses(c.peers), p.bootstrapLine(c)); err != nil {
+			if err := p.core.SetPeers(now, c.peers, addresses(c.peers)); err != nil {
 				s.fail("%s refuses the peers %v: %v", p.name, c.peers, err)
 			}
 			p.runs = c

@@ -15,7 +15,7 @@ type Ending uint8
 
 const (
 	endedByItself      Ending = iota // The operators only gave the list to every node.
-	endedLateBootstrap               // The faults had prevented the bootstrap.
+	endedLateFounding                // The faults had prevented the founding.
 	endedRecovered                   // Half of the voters had lost their directories.
 	endedCommitLost                  // Every directory that knew the last commit was lost.
 	endedClusterLost                 // No directory knew the cluster, so the hosts founded a new one.
@@ -27,11 +27,11 @@ const (
 func (e Ending) String() string {
 	return [endOfEndings]string{
 		endedByItself:      "reached the final list by themselves",
-		endedLateBootstrap: "reached it after a bootstrap that the faults had prevented",
+		endedLateFounding:  "reached it after a founding that the faults had prevented",
 		endedRecovered:     "needed recover, because half of the voters had lost their directories",
 		endedCommitLost:    "needed recover, because every directory that knew the last commit was lost",
-		endedClusterLost:   "needed a new bootstrap, because no directory knew the cluster",
-		endedSecondCluster: "had a second bootstrap on empty hosts; the older cluster was wiped",
+		endedClusterLost:   "needed a new founding, because no directory knew the cluster",
+		endedSecondCluster: "had init found a second cluster on empty hosts; the older cluster was wiped",
 	}[e]
 }
 
@@ -45,11 +45,12 @@ const (
 
 // repair is the phase between the faults and the liveness checks in which operators give one list
 // to every node. The cluster must reach that list by itself if a majority of the voters have kept
-// their directories. Otherwise the operators run recover, or bootstrap a new cluster.
+// their directories. Otherwise the operators run recover, or found a new cluster.
 type repair struct {
 	*sim
 	active   bool
 	final    settings
+	founding bool // The operators run init until a directory knows a cluster.
 	ending   Ending
 	began    moment
 	seen     *membership.Configuration // The latest configuration at the previous poll.
@@ -83,13 +84,20 @@ func (r *repair) begin(finished func()) {
 		r.final.peers = r.operators.drawList()
 	}
 	r.trace("THE FINAL LIST is %v", r.final.peers)
-	if r.history.latest == nil {
-		r.ending = endedLateBootstrap
-		r.final.bootstrap = r.final.peers
-	}
 	r.removeTwins()
 	r.giveFinalList()
+	if r.history.latest == nil {
+		r.found(endedLateFounding)
+	}
 	r.poll()
+}
+
+// found runs init at one host of the final list, until a directory knows a cluster.
+func (r *repair) found(ending Ending) {
+	r.ending = ending
+	r.founding = true
+	listed := slices.DeleteFunc(r.operators.hosts(), func(p *process) bool { return !slices.Contains(r.final.peers, p.name) })
+	r.founders.repeat(pick(r.rand, listed...), func() bool { return r.seen != nil })
 }
 
 // removeTwins switches one of two hosts with the same name off for good. It keeps the voter.
@@ -227,16 +235,15 @@ func (r *repair) wipeOtherClusters() *membership.Configuration {
 
 // help is called when the cluster has stalled at the given configuration, which may be nil.
 func (r *repair) help(known *membership.Configuration) {
+	// After an edit of the peers, a founder may give up its directory ID, which is like a wipe.
+	withdrew := r.history.withdrawn && r.stats.Edits > 0
 	switch {
-	// A founder that gets another bootstrap line may give up its directory ID, which is a wipe.
-	case r.history.latest != nil && !r.mayHaveLostDirectory() && len(r.history.founders) == 1:
+	case r.history.latest != nil && !r.mayHaveLostDirectory() && !withdrew:
 		r.violate("the change has stalled, although no host was wiped")
-	case known == nil && r.final.bootstrap == nil:
-		r.ending = endedClusterLost
-		r.final.bootstrap = r.final.peers
-		r.giveFinalList()
+	case known == nil && !r.founding:
+		r.found(endedClusterLost)
 	case known == nil:
-		r.violate("the bootstrap has stalled")
+		r.violate("the founding has stalled")
 	case r.hasMajority(known):
 		r.violate("the change has stalled, although a majority of the voters have their directories")
 	case r.hasMajority(r.history.latest):

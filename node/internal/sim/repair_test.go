@@ -12,7 +12,10 @@ func TestRepairEndings(t *testing.T) {
 		"one directory is lost":    {func(s *script) { s.wipe(0, "a") }, endedByItself, ""},
 		"two directories are lost": {func(s *script) { s.wipe(0, "ab") }, endedRecovered, ""},
 		"all directories are lost": {func(s *script) { s.wipe(900, "abc") }, endedClusterLost, ""},
-		"empty hosts bootstrap":    {func(s *script) { s.wipe(-1000, "abc") }, endedSecondCluster, ""},
+		"init runs on empty hosts": {func(s *script) {
+			s.wipe(-1000, "abc")
+			s.runInit(-1000, 1000, "a")
+		}, endedSecondCluster, ""},
 		"the majority stalls": {func(s *script) {
 			s.wipe(0, "a")
 			s.isolate(0, 30_000, "b")

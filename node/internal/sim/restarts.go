@@ -70,7 +70,7 @@ func (s *restarter) longestDowntime() node.Duration {
 }
 
 // allBack reports whether all nodes are past their first startup wait, and have run for a few round
-// trips. Slow disks can delay the bootstrap, and a node is starting until it has a configuration.
+// trips. Slow disks can delay the founding, and a node is starting until it has a configuration.
 func (s *restarter) allBack() bool {
 	return s.now > moment(3*s.opt.TTL) && !slices.ContainsFunc(s.procs, func(p *process) bool {
 		return p.core == nil || p.core.Configuration() == nil || p.stopping || s.now < p.began.add(s.opt.TTL/16)

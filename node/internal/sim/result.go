@@ -39,7 +39,7 @@ type Stats struct {
 	SettledViews  uint64 // Comparisons of a watcher's view with the true holders.
 	Replaced      uint64 // Processes that stopped because of a newer incarnation.
 	Edits         uint64 // Lists that operators gave to nodes.
-	Steps         uint64 // Configurations that were committed after a bootstrap.
+	Steps         uint64 // Configurations that were committed after a founding.
 	Wipes         uint64 // State directories that were wiped or replaced by a copy.
 	Writes        uint64 // Writes to state directories.
 	TornWrites    uint64 // Writes that failed or were interrupted.
@@ -161,7 +161,7 @@ func (s Stats) String() string {
 		s.Shares, s.Slots, s.Nested, s.Views, s.SettledViews)
 	fmt.Fprintf(&b, "log of holders: %d lines\n", s.HolderLines)
 	fmt.Fprintf(&b, "specification: %d deadlines and %d tokens checked; the check ended early in %d runs "+
-		"because of another lease TTL, a recovery or a second bootstrap, and in %d because a member ran twice\nexcused:",
+		"because of another lease TTL, a recovery or a second founding, and in %d because a member ran twice\nexcused:",
 		s.SpecDeadlines, s.SpecTokens, s.Excused[excuseNewSettings], s.Excused[excuseMixedDuplicates])
 	for e := Excuse(1); e < endOfExcuses; e++ {
 		fmt.Fprintf(&b, " %v %d", e, s.Excused[e])

@@ -127,9 +127,9 @@ func (s *script) fillDisks(from, to node.Duration, who string) {
 	s.each(from, who, func(p *process) { s.injector.fillDisk(p, (to-from)*s.opt.TTL/1000) })
 }
 
-// setBootstrap edits the bootstrap line of some hosts. They read it together with their next list.
-func (s *script) setBootstrap(when node.Duration, who, founders string) {
-	s.each(when, who, func(p *process) { p.config.bootstrap = s.list(founders) })
+// runInit turns founding on at some hosts for an interval.
+func (s *script) runInit(from, to node.Duration, who string) {
+	s.each(from, who, func(p *process) { s.founders.call(p, (to-from)*s.opt.TTL/1000) })
 }
 
 // setWall sets the error of the wall clocks of some machines.

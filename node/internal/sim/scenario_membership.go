@@ -68,11 +68,11 @@ func carelessScenarios() []Scenario {
 		},
 		{
 			Name: "grow", Shows: "one member grows to three, but the new hosts cannot reach it; they wait",
-			mutant: "BootstrapByMajority", kind: "configurations", length: 9, alone: true, spares: 2, plays: growsWhileUnreachable,
+			mutant: "FoundedByMajority", kind: "configurations", length: 9, alone: true, spares: 2, plays: growsWhileUnreachable,
 		},
 		{
 			Name: "unaware", Shows: "a learner that has written nothing is not added, so it may found a cluster of its own",
-			mutant: "EmptyLearnerAdded", kind: "configurations", length: 4, spares: 1, plays: emptyLearnerBootstraps,
+			mutant: "EmptyLearnerAdded", kind: "configurations", length: 4, spares: 1, plays: emptyLearnerFounds,
 		},
 		{
 			Name: "emigrant", Shows: "a holder is given the peers of another cluster, and stays until it has released its lock",
@@ -231,15 +231,15 @@ func removedHostsReturn(s *script) {
 
 func growsWhileUnreachable(s *script) {
 	s.separate(0, 4000, "a", "bc")
-	s.setBootstrap(0, "bc", "abc")
 	s.give(0, "abc", "abc", byReload)
+	s.runInit(0, 8000, "bc")
 	s.contend(2000, 3900, "bx")
 	s.holds(3800, s.index('x'))
 	s.waits(3800, 'b')
 	s.hasVoters(8000, "abc")
 }
 
-func emptyLearnerBootstraps(s *script) {
+func emptyLearnerFounds(s *script) {
 	s.isolate(0, 1400, "d")
 	s.give(0, "d", "abcd", byReload)
 	s.fillDisks(1300, 2000, "d")
@@ -247,14 +247,14 @@ func emptyLearnerBootstraps(s *script) {
 	s.isolate(1450, 4000, "d")
 	s.switchOff(1500, "d")
 	s.switchOn(2100, "d")
-	s.setBootstrap(3000, "d", "d")
 	s.give(3000, "d", "d", byReload)
+	s.runInit(3000, 3700, "d")
 	s.hasVoters(3700, "d")
 }
 
 func holderGetsOtherPeers(s *script) {
-	s.setBootstrap(0, "d", "d")
 	s.give(0, "d", "d", byReload)
+	s.runInit(0, 2000, "d")
 	s.contend(1000, 4000, "xy")
 	s.give(1500, "x", "d", byReload)
 }

@@ -245,8 +245,10 @@ func pageArrivesAfterPurge(s *script) {
 	s.readWithout("c")
 }
 
+// In forgetArrivesAfterWrite, only c purges, so its Forget reaches a and b over the network.
 func forgetArrivesAfterWrite(s *script) {
 	s.missDeletion()
+	s.lose(0, s.end(), s.sent(value.Seal, "ab", ""))
 	s.replay(0, 3500, 4000, s.sent(value.Forget, "", ""))
 	s.loseCatchUps(3500, s.end())
 	s.update(3500, 3600, 'x', change{kind: writeNew})

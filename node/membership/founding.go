@@ -2,8 +2,12 @@ package membership
 
 import "slices"
 
-// bootstrap takes the next step toward version 1 (M2).
-func (m *Machine) bootstrap() {
+// SetFounding turns founding on or off (M2). The switch is not part of the [State], and takes
+// effect with the next call of [Machine.Advance].
+func (m *Machine) SetFounding(founding bool) { m.founding = founding }
+
+// found takes the next step toward version 1 (M2).
+func (m *Machine) found() {
 	proposal := m.state.Configuration
 	switch {
 	case proposal == nil:
@@ -25,13 +29,13 @@ func (m *Machine) bootstrap() {
 	}
 }
 
-// DelayBootstrap reports that a member of an existing cluster was heard, but that its settings
+// DelayFounding reports that a member of an existing cluster was heard, but that its settings
 // differ from this node's. The machine cannot join that cluster, and must not found a second one.
-func (m *Machine) DelayBootstrap() { m.bootstrapAfter = m.host.Now() + m.cfg.TTL }
+func (m *Machine) DelayFounding() { m.foundAfter = m.host.Now() + m.cfg.TTL }
 
 // proposeFounders writes a proposal if every founder is empty, ready and has the same peers.
 func (m *Machine) proposeFounders() {
-	if !slices.Equal(m.cfg.Peers, m.cfg.Bootstrap) || m.host.Now() < max(m.bootstrapAfter, m.retryAfter) {
+	if !m.founding || m.host.Now() < max(m.foundAfter, m.retryAfter) {
 		return
 	}
 	var founders []Voter
@@ -52,8 +56,10 @@ func (m *Machine) obstacle(c *contact) string {
 		return "does not answer"
 	case c.Directory == 0:
 		return "has no state directory"
-	case c.Configuration != nil:
+	case c.Configuration.Committed():
 		return "is not empty"
+	case c.Configuration != nil:
+		return `is part of an unfinished first start: run "dmutex init" there too`
 	case !slices.Equal(c.Peers, m.cfg.Peers):
 		return "has other peers"
 	case !c.Ready:
@@ -89,9 +95,9 @@ func (m *Machine) missingFounders(proposal *Configuration) []string {
 // another proposal. A founder is gone if it was wiped, or was taken out of the peers.
 //
 // A founder that is gone may have committed the proposal, and a withdrawal then costs that cluster
-// a voter. The node therefore withdraws only while its settings ask it to found a cluster.
+// a voter. The node therefore withdraws only while founding is on.
 func (m *Machine) isHopeless(proposal *Configuration) bool {
-	if !slices.Equal(m.cfg.Peers, m.cfg.Bootstrap) {
+	if !m.founding {
 		return false
 	}
 	for _, name := range m.cfg.Peers {
