@@ -42,7 +42,10 @@ func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
 	if hosts.warning != "" {
 		warnings = append(warnings, hosts.warning)
 	}
-	if c.StateDir != "" {
+	if problem := c.certificateProblem(time.Now()); problem != "" {
+		warnings = append(warnings, problem)
+	}
+	if c.StateDir != "" && c.Name != "" {
 		err = errors.Join(err, inField("StateDir", statedir.CheckLog(c.disk(), c.Name)))
 		warnings = append(warnings, c.fileSystemWarnings(c.disk())...)
 		if volatile := c.checkDurability(c.disk()); volatile != nil {
@@ -164,13 +167,13 @@ func (c *Config) checkHosts(ctx context.Context) (hosts unresolvedHosts, err err
 // addresses are then probably out of date.
 func (c *Config) checkMachine(found [][]netip.AddrPort) error {
 	own := slices.IndexFunc(c.Peers, func(p Peer) bool { return p.Name == c.Name })
-	if own < 0 || len(found[own]) == 0 || addr.IsLocal(found[own]) || addr.IsHostname(c.Peers[own].Addr) {
+	if own < 0 || len(found[own]) == 0 || addr.IsLocal(found[own]) || addr.IsHostname(hostOf(c.Peers[own])) {
 		return nil
 	}
 	for i, p := range c.Peers {
 		switch {
 		case addrcache.IsLoopback(p.Addr), !addr.IsLocal(found[i]): // A loopback address may be a tunnel.
-		case c.TLS != nil:
+		case !c.certificateExpiry().IsZero(): // The name comes from a certificate.
 			return inField("TLS", fmt.Errorf("these are the credentials of %s, but this machine is %s: "+
 				"install those of %[2]s", c.Name, p.Name))
 		default:

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // lockMessages returns the number of messages that the nodes have sent, excluding keep-alives.
@@ -105,7 +106,7 @@ func BenchmarkLockUnlockParallel(b *testing.B) {
 func BenchmarkTLS(b *testing.B) {
 	for _, members := range []int{3, 7} {
 		b.Run(fmt.Sprintf("n=%d", members), func(b *testing.B) {
-			ca := newTestCA(b)
+			ca := testca.New(b)
 			plain := startSteady(b, members)
 			defer closeAll(b, plain)
 			secured := startSteadyWith(b, members, func(c *Config) { secure(b, ca, c) })
@@ -134,7 +135,7 @@ func BenchmarkTLS(b *testing.B) {
 
 // BenchmarkLockUnlockTLS is BenchmarkLockUnlock with TLS, for its allocations.
 func BenchmarkLockUnlockTLS(b *testing.B) {
-	ca := newTestCA(b)
+	ca := testca.New(b)
 	nodes := startSteadyWith(b, 7, func(c *Config) { secure(b, ca, c) })
 	defer closeAll(b, nodes)
 	b.ReportAllocs()

@@ -60,7 +60,7 @@ func describeRefusal(reason mtls.Reason, names []string) string {
 		}
 		return "the certificates of " + subject(names, one, several)
 	}
-	const configureTLS = ": give all nodes certificates, or none"
+	const configureTLS = ": give credentials to all nodes, or to none"
 	switch reason {
 	case mtls.ReasonExpired:
 		return certificate("has", "have") + " expired: renew the certificates, or correct the clock of this host"
@@ -68,8 +68,10 @@ func describeRefusal(reason mtls.Reason, names []string) string {
 		return certificate("is", "are") + " not valid yet: synchronize the clocks of the hosts"
 	case mtls.ReasonUnknownCA:
 		return certificate("is", "are") + " from a CA that this node does not trust: compare ca.crt on the hosts"
+	case mtls.ReasonOtherSecret:
+		return "the secret of this node differs from that of " + commas(names) + ": copy the cluster's current secret to all hosts"
 	case mtls.ReasonWrongName:
-		return certificate("is", "are") + " for another node: compare the certificates with the addresses in peers"
+		return "another node answers at the address of " + commas(names) + ": compare its name and cluster with the entry in peers"
 	case mtls.ReasonWrongRole:
 		return certificate("is", "are") + " not for a member: give each member a member's certificate"
 	case mtls.ReasonRejected:
@@ -87,7 +89,7 @@ func describeRefusal(reason mtls.Reason, names []string) string {
 // given time, and an empty string for any other node.
 func (c *Config) certificateProblem(now time.Time) string {
 	switch creds := c.credentials(); {
-	case creds == nil:
+	case c.certificateExpiry().IsZero():
 		return ""
 	case now.After(creds.CAExpires()):
 		return "the certificate of this node's CA has expired: replace the CA, and issue new certificates"

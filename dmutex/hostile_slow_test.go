@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 func TestIncompleteHandshakesAreLimitedAndTimeOut(t *testing.T) {
@@ -42,10 +43,10 @@ func TestIncompleteHandshakesAreLimitedAndTimeOut(t *testing.T) {
 // closes the existing ones.
 func TestRemovingACAEndsItsConnections(t *testing.T) {
 	t.Parallel()
-	ca, next := newTestCA(t), newTestCA(t)
+	ca, next := testca.New(t), testca.New(t)
 	both := append(append([]byte(nil), ca.PEM...), next.PEM...)
 	var certs []*TLS
-	var pairs []certPair
+	var pairs []testca.Pair
 	nodes := startTCPWith(t, 3, func(c *Config) {
 		pair := next.Member(c.Cluster, c.Name)
 		c.TLS = newTLS(t, ca, ca.Member(c.Cluster, c.Name))
@@ -56,7 +57,7 @@ func TestRemovingACAEndsItsConnections(t *testing.T) {
 		certs, pairs = append(certs, c.TLS), append(pairs, pair)
 	})
 	defer closeAll(t, nodes)
-	start := func(issuer *testCA, name string) *Node {
+	start := func(issuer *testca.CA, name string) *Node {
 		cfg := DefaultConfig()
 		pair := issuer.Client(cfg.Cluster, name)
 		creds, err := NewTLS(both, pair.Cert, pair.Key)

@@ -21,12 +21,13 @@ import (
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // busyCluster is a cluster with TLS whose members constantly hand off one lock.
 type busyCluster struct {
 	t        *testing.T
-	ca       *testCA
+	ca       *testca.CA
 	nodes    []*Node
 	log      testutil.Log
 	resource *testutil.Resource
@@ -34,7 +35,7 @@ type busyCluster struct {
 
 func newBusyCluster(t *testing.T) *busyCluster {
 	t.Helper()
-	g := &busyCluster{t: t, ca: newTestCA(t), resource: testutil.NewResource(t)}
+	g := &busyCluster{t: t, ca: testca.New(t), resource: testutil.NewResource(t)}
 	logger := logrus.New()
 	logger.SetOutput(&g.log)
 	g.nodes = startTCPWith(t, 3, func(c *Config) {
@@ -116,9 +117,9 @@ func (g *busyCluster) probe(config *tls.Config, send []byte) []byte {
 // granting locks.
 func TestUnauthenticatedPeersAreRefused(t *testing.T) {
 	g := newBusyCluster(t)
-	ca, other := g.ca, newTestCA(t)
+	ca, other := g.ca, testca.New(t)
 	asMember, asClient := rawHello(1, "n02", "n01"), rawHello(2, "x", "n01")
-	with := func(p certPair) *tls.Config { return insecureTLS(t, p, mtls.Protocol) }
+	with := func(p testca.Pair) *tls.Config { return testca.InsecureConfig(t, p, mtls.Protocol) }
 	for _, c := range []struct {
 		who    string
 		config *tls.Config // nil for a connection without TLS
@@ -126,11 +127,11 @@ func TestUnauthenticatedPeersAreRefused(t *testing.T) {
 		reason mtls.Reason
 	}{
 		{"plain node", nil, asMember, mtls.ReasonPlain},
-		{"without a certificate", with(certPair{}), asMember, mtls.ReasonNoCertificate},
+		{"without a certificate", with(testca.Pair{}), asMember, mtls.ReasonNoCertificate},
 		{"another CA", with(other.Member("dmutex", "n02")), asMember, mtls.ReasonUnknownCA},
 		{"another cluster", with(ca.Member("prod", "n02")), asMember, mtls.ReasonWrongName},
-		{"expired", with(ca.Member("dmutex", "n02", certExpired)), asMember, mtls.ReasonExpired},
-		{"not valid yet", with(ca.Member("dmutex", "n02", certNotYetValid)), asMember, mtls.ReasonNotYetValid},
+		{"expired", with(ca.Member("dmutex", "n02", testca.Expired)), asMember, mtls.ReasonExpired},
+		{"not valid yet", with(ca.Member("dmutex", "n02", testca.NotYetValid)), asMember, mtls.ReasonNotYetValid},
 		{"member as another", with(ca.Member("dmutex", "n03")), asMember, mtls.ReasonWrongName},
 		{"client as member", with(ca.Client("dmutex", "")), asMember, mtls.ReasonWrongRole},
 		{"client as another", with(ca.Client("dmutex", "y")), asClient, mtls.ReasonWrongName},
@@ -138,7 +139,7 @@ func TestUnauthenticatedPeersAreRefused(t *testing.T) {
 		{"server's certificate", with(ca.Client("dmutex", "x", func(c *x509.Certificate) {
 			c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 		})), asClient, mtls.ReasonWrongRole},
-		{"web client", insecureTLS(t, ca.Client("dmutex", "x"), "h2"), nil, mtls.ReasonOther},
+		{"web client", testca.InsecureConfig(t, ca.Client("dmutex", "x"), "h2"), nil, mtls.ReasonOther},
 	} {
 		t.Run(c.who, func(t *testing.T) {
 			counted := func() uint64 { return snapshot(g.target()).Refused[c.reason] }
@@ -163,18 +164,18 @@ func TestUnauthenticatedPeersAreRefused(t *testing.T) {
 // A client that finds an imposter at a member's address counts the refusal, and acquires its locks
 // from the other members.
 func TestNodeSendsNothingToAnImposter(t *testing.T) {
-	ca, other := newTestCA(t), newTestCA(t)
+	ca, other := testca.New(t), testca.New(t)
 	nodes := startTLS(t, ca, 3)
 	defer closeAll(t, nodes)
 	for name, c := range map[string]struct {
-		pair certPair // empty for a connection without TLS
+		pair testca.Pair // empty for a connection without TLS
 		want mtls.Reason
 	}{
 		"another member's certificate": {ca.Member("dmutex", "n01"), mtls.ReasonWrongName},
 		"client's certificate":         {ca.Client("dmutex", "n03"), mtls.ReasonWrongRole},
 		"another CA":                   {other.Member("dmutex", "n03"), mtls.ReasonUnknownCA},
-		"expired":                      {ca.Member("dmutex", "n03", certExpired), mtls.ReasonExpired},
-		"plain":                        {certPair{}, mtls.ReasonPlain},
+		"expired":                      {ca.Member("dmutex", "n03", testca.Expired), mtls.ReasonExpired},
+		"plain":                        {testca.Pair{}, mtls.ReasonPlain},
 	} {
 		t.Run(name, func(t *testing.T) {
 			heard := make(chan []byte, 64)
@@ -201,7 +202,7 @@ func TestNodeSendsNothingToAnImposter(t *testing.T) {
 
 // imposter accepts connections, presents a certificate, and forwards what it then receives to
 // heard.
-func imposter(t *testing.T, p certPair, heard chan<- []byte) (addr string) {
+func imposter(t *testing.T, p testca.Pair, heard chan<- []byte) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -220,7 +221,7 @@ func imposter(t *testing.T, p certPair, heard chan<- []byte) (addr string) {
 			_, _ = conn.Write(rawHello(1, "n03", ""))
 			return
 		}
-		secure := tls.Server(conn, insecureTLS(t, p, mtls.Protocol))
+		secure := tls.Server(conn, testca.InsecureConfig(t, p, mtls.Protocol))
 		var buf [256]byte
 		if n, _ := secure.Read(buf[:]); n > 0 {
 			heard <- buf[:n]
@@ -240,7 +241,7 @@ func imposter(t *testing.T, p certPair, heard chan<- []byte) (addr string) {
 
 func TestConnectionFloodLeavesNothingOpen(t *testing.T) {
 	g := newBusyCluster(t)
-	config := insecureTLS(t, certPair{}, mtls.Protocol)
+	config := testca.InsecureConfig(t, testca.Pair{}, mtls.Protocol)
 	for i := range 2000 {
 		conn, err := net.Dial("tcp", g.target().Status().Addr)
 		if err != nil {

@@ -11,12 +11,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // tcpStarter returns a function that starts nodes with TLS and gossip, and closes them with the
 // test.
 func tcpStarter(t *testing.T) func(name string, peers []Peer, change func(*Config)) *Node {
-	ca := newTestCA(t)
+	ca := testca.New(t)
 	return func(name string, peers []Peer, change func(*Config)) *Node {
 		t.Helper()
 		cfg := DefaultConfig()

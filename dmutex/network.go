@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -234,7 +235,12 @@ func (w *network) startGossip() (err error) {
 	w.gossip, err = gossip.Start(gossip.Config{
 		Name: cfg.Name, Members: members, TTL: cfg.LeaseTTL,
 		Metadata: func() gossip.Metadata {
-			return gossip.Metadata{Version: version, Addr: addr, CertExpiry: cfg.certificateExpiry()}
+			return gossip.Metadata{
+				Version:    version,
+				Addr:       addr,
+				CertExpiry: cfg.certificateExpiry(),
+				Secrets:    strings.Join(cfg.fingerprints(), " "),
+			}
 		},
 		Send: func(to, payload string) {
 			w.transport.Send(node.Message{Type: node.MsgGossip, From: cfg.Name, To: to, Payload: payload})

@@ -13,9 +13,10 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
-func newTLS(t testing.TB, ca *testCA, p certPair) *TLS {
+func newTLS(t testing.TB, ca *testca.CA, p testca.Pair) *TLS {
 	t.Helper()
 	tls, err := NewTLS(ca.PEM, p.Cert, p.Key)
 	if err != nil {
@@ -25,7 +26,7 @@ func newTLS(t testing.TB, ca *testCA, p certPair) *TLS {
 }
 
 func TestValidateTLS(t *testing.T) {
-	ca := newTestCA(t)
+	ca := testca.New(t)
 	for name, c := range map[string]struct {
 		change func(*Config)
 		want   string // a part of the error, or empty if the configuration is valid
@@ -53,9 +54,9 @@ func TestValidateTLS(t *testing.T) {
 }
 
 func TestFailedReloadKeepsThePreviousCredentials(t *testing.T) {
-	ca, other := newTestCA(t), newTestCA(t)
+	ca, other := testca.New(t), testca.New(t)
 	dir := t.TempDir()
-	write := func(ca []byte, p certPair) {
+	write := func(ca []byte, p testca.Pair) {
 		writeCredentials(t, dir, map[string][]byte{"ca.crt": ca, "tls.crt": p.Cert, "tls.key": p.Key})
 	}
 	good := ca.Member("dmutex", "a")
@@ -69,18 +70,18 @@ func TestFailedReloadKeepsThePreviousCredentials(t *testing.T) {
 	another := ca.Member("dmutex", "a")
 	for name, c := range map[string]struct {
 		ca   []byte
-		pair certPair
+		pair testca.Pair
 		want string
 	}{
 		"no CA":            {nil, good, "ca.crt: found 0 PEM certificates"},
 		"a node as CA":     {good.Cert, good, "is not a CA"},
 		"a key as CA":      {good.Key, good, `"PRIVATE KEY"`},
 		"another CA":       {other.PEM, good, "unknown CA"},
-		"another key":      {ca.PEM, certPair{Cert: good.Cert, Key: another.Key}, "does not match"},
+		"another key":      {ca.PEM, testca.Pair{Cert: good.Cert, Key: another.Key}, "does not match"},
 		"another name":     {ca.PEM, ca.Member("dmutex", "b"), "this node is dmutex://dmutex/member/a"},
-		"expired":          {ca.PEM, ca.Member("dmutex", "a", certExpired), "expired"},
-		"not valid yet":    {ca.PEM, ca.Member("dmutex", "a", certNotYetValid), "not valid yet"},
-		"garbage for cert": {ca.PEM, certPair{Cert: []byte("x"), Key: good.Key}, "tls.crt and "},
+		"expired":          {ca.PEM, ca.Member("dmutex", "a", testca.Expired), "expired"},
+		"not valid yet":    {ca.PEM, ca.Member("dmutex", "a", testca.NotYetValid), "not valid yet"},
+		"garbage for cert": {ca.PEM, testca.Pair{Cert: []byte("x"), Key: good.Key}, "tls.crt and "},
 	} {
 		write(c.ca, c.pair)
 		if err := tls.Reload(); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -121,12 +122,12 @@ func writeCredentials(t testing.TB, dir string, texts map[string][]byte) {
 
 // LoadCredentials changes nothing if the files are invalid or contradict the configuration.
 func TestLoadCredentialsSetsTheIdentity(t *testing.T) {
-	ca := newTestCA(t)
+	ca := testca.New(t)
 	a, ops, anybody := ca.Member("prod", "a"), ca.Client("prod", "ops"), ca.Client("prod", "")
 	byDefault := DefaultConfig().Cluster
 	for name, test := range map[string]struct {
 		set  Config // Only Name, Cluster and Client are set.
-		pair certPair
+		pair testca.Pair
 		want Config // ignored if err is set, because the configuration must then be unchanged
 		err  string
 	}{
@@ -138,7 +139,7 @@ func TestLoadCredentialsSetsTheIdentity(t *testing.T) {
 		"another name":        {Config{Name: "b"}, a, Config{}, "is for dmutex://prod/member/a, but this node is dmutex://prod/member/b"},
 		"another cluster":     {Config{Cluster: "test"}, a, Config{}, "is for dmutex://prod/member/a, but this node is dmutex://test/member/a"},
 		"another role":        {Config{Client: true}, a, Config{}, "is for dmutex://prod/member/a, but this node is dmutex://prod/client/a"},
-		"bad certificate":     {Config{Name: "a"}, certPair{}, Config{}, "tls.crt and "},
+		"bad certificate":     {Config{Name: "a"}, testca.Pair{}, Config{}, "tls.crt and "},
 	} {
 		dir := t.TempDir()
 		writeCredentials(t, dir, map[string][]byte{"ca.crt": ca.PEM, "tls.crt": test.pair.Cert, "tls.key": test.pair.Key})
@@ -159,7 +160,7 @@ func TestLoadCredentialsSetsTheIdentity(t *testing.T) {
 
 func TestTLSEndToEnd(t *testing.T) {
 	defer goleak.VerifyNone(t)
-	ca := newTestCA(t)
+	ca := testca.New(t)
 	nodes := startTCPWith(t, 3, func(c *Config) {
 		withStateDir(c)
 		secure(t, ca, c)

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/transport/internal/testca"
+	"github.com/treequorum/dmutex/transport/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 

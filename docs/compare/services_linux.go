@@ -59,15 +59,15 @@ func list(hosts []*host, format string) string {
 // dmutexAgents is the path of the dmutex program.
 type dmutexAgents string
 
-// prepare sets the agents up as docs/START.md does, with certificates and state directories.
+// prepare sets the agents up as docs/START.md does, with a secret and state directories.
 func (program dmutexAgents) prepare(ctx context.Context, hosts []*host) ([]string, error) {
 	keys := filepath.Join(filepath.Dir(hosts[0].dir), "keys")
 	for _, h := range hosts {
 		h.restartLine = []string{
-			string(program), "agent", "--peers", list(hosts, "NAME=ADDR:7946"), "--keys", filepath.Join(keys, h.name), "--state", "state",
+			string(program), "agent", "--peers", list(hosts, "NAME=ADDR:7946"), "--keys", filepath.Join(keys, "member"), "--state", "state",
 		}
 	}
-	_, err := hosts[0].query(ctx, string(program), "keygen", "--ca", keys, "--member", list(hosts, "NAME"))
+	_, err := hosts[0].query(ctx, string(program), "keygen", "--keys", keys)
 	return []string{"--bootstrap", list(hosts, "NAME")}, err
 }
 

@@ -225,7 +225,9 @@ func TestLargestStateFitsOneFrame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, numbered(transport.MaxMembers, strings.Repeat("n", transport.MaxNodeName-3))...)
 		g, other := c.start(c.names[0]), c.names[1]
-		metadata := Metadata{strings.Repeat("v", maxVersionBytes), strings.Repeat("a", maxAddrBytes), time.Unix(2e9, 0)}
+		metadata := Metadata{
+			Version: strings.Repeat("v", maxVersionBytes), Addr: strings.Repeat("a", maxAddrBytes), Secrets: strings.Repeat("s", maxSecretsBytes),
+		}
 		state := message(msgPushPull, fields{"Nodes": len(c.names) - 1})
 		for _, name := range c.names[1:] {
 			state += encode(alive(name, fields{"Name": name, "Meta": metadata.encode()}))
@@ -328,7 +330,7 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 func TestInvalidMetadataIsLeftOut(t *testing.T) {
 	for encoded, want := range map[string]Metadata{
 		"":                                 {},
-		"v1\nh:1\n1\na later field":        {"v1", "h:1", time.Unix(1, 0).UTC()},
+		"v1\nh:1\n1\nab cd\na later field": {"v1", "h:1", time.Unix(1, 0).UTC(), "ab cd"},
 		"\x1b[2J\nh:1\n999999999999":       {Addr: "h:1"},
 		strings.Repeat("v", 65) + "\n\n-1": {},
 	} {
@@ -336,7 +338,7 @@ func TestInvalidMetadataIsLeftOut(t *testing.T) {
 			t.Errorf("decodeMetadata(%q) = %+v, want %+v", encoded, got, want)
 		}
 	}
-	if got := (Metadata{Version: "a\nb", Addr: "h:1"}).encode(); !slices.Equal(got, []byte("\nh:1\n")) {
+	if got := (Metadata{Version: "a\nb", Addr: "h:1"}).encode(); !slices.Equal(got, []byte("\nh:1\n\n")) {
 		t.Errorf("encode() = %q, want the version left out", got)
 	}
 }

@@ -13,6 +13,7 @@ import (
 const (
 	maxVersionBytes = 64
 	maxAddrBytes    = 160
+	maxSecretsBytes = 26 // A member has either secrets or an expiry.
 )
 
 // Metadata is what a member publishes about itself. A text that is too long or not printable is
@@ -22,9 +23,11 @@ type Metadata struct {
 	Version string
 	// Addr is the member's host:port according to its own configuration, at most 160 bytes.
 	Addr string
-	// CertExpiry is when the member's certificate expires, in whole seconds. It is zero without
-	// TLS.
+	// CertExpiry is when the member's certificate expires, in whole seconds. It is zero without a
+	// certificate from the user's own CA.
 	CertExpiry time.Time
+	// Secrets has the fingerprints of the member's secrets, separated by spaces.
+	Secrets string
 }
 
 // encode returns one field per line. A later version may append lines.
@@ -33,7 +36,12 @@ func (m Metadata) encode() []byte {
 	if !m.CertExpiry.IsZero() {
 		expiry = strconv.FormatInt(m.CertExpiry.Unix(), 10)
 	}
-	fields := []string{printable(m.Version, maxVersionBytes), printable(m.Addr, maxAddrBytes), expiry}
+	fields := []string{
+		printable(m.Version, maxVersionBytes),
+		printable(m.Addr, maxAddrBytes),
+		expiry,
+		printable(m.Secrets, maxSecretsBytes),
+	}
 	return []byte(strings.Join(fields, "\n"))
 }
 
@@ -41,8 +49,13 @@ func (m Metadata) encode() []byte {
 func decodeMetadata(b []byte) Metadata {
 	version, rest, _ := strings.Cut(string(b), "\n")
 	addr, rest, _ := strings.Cut(rest, "\n")
-	expiry, _, _ := strings.Cut(rest, "\n")
-	m := Metadata{Version: printable(version, maxVersionBytes), Addr: printable(addr, maxAddrBytes)}
+	expiry, rest, _ := strings.Cut(rest, "\n")
+	secrets, _, _ := strings.Cut(rest, "\n")
+	m := Metadata{
+		Version: printable(version, maxVersionBytes),
+		Addr:    printable(addr, maxAddrBytes),
+		Secrets: printable(secrets, maxSecretsBytes),
+	}
 	// A time after the year 9999 cannot be marshaled to JSON, so it would break the status page.
 	const lastSecond = 253402300799
 	if seconds, err := strconv.ParseInt(expiry, 10, 64); err == nil && seconds > 0 && seconds <= lastSecond {

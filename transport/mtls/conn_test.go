@@ -15,8 +15,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/treequorum/dmutex/transport/internal/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -248,7 +248,7 @@ func TestHandshakeIsBounded(t *testing.T) {
 
 func TestRecheckDetectsExpiryAndRemovedCA(t *testing.T) {
 	ca, next := testca.New(t), testca.New(t)
-	a, pair := ca.Credentials(ca.Member("c", "a")), ca.Member("c", "b")
+	a, pair := ca.Credentials(ca.Member("c", "a")), ca.Member("c", "b", testca.ValidFor(time.Hour))
 	b := ca.Credentials(pair)
 	x, y := pipe(t)
 	done := server(b, y)

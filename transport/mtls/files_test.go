@@ -20,7 +20,7 @@ func TestWorldAccessibleSecretsAreRefused(t *testing.T) {
 		if err := os.Chmod(path, mode); err != nil {
 			t.Fatal(err)
 		}
-		text, err := ReadSecret(path)
+		text, err := ReadPrivateFile(path)
 		if want == "" && (err != nil || string(text) != "secret") || want != "" && (err == nil || text != nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("mode %o: %q, %v; want an error about %q", mode, text, err, want)
 		}

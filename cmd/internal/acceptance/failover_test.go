@@ -223,7 +223,7 @@ func startFailover(t testing.TB, program string) *failover {
 		f.addrs, f.servers[addr] = append(f.addrs, addr), f.startWebserver(host)
 	}
 	f.ns = f.startNameserver("ns", f.addrs)
-	if p := f.dmutex("", "keygen", "--ca", filepath.Join(dir, "keys"), "--member", strings.Join(names, ",")); p.wait() != 0 {
+	if p := f.dmutex("", "keygen", "--keys", filepath.Join(dir, "keys")); p.wait() != 0 {
 		t.Fatalf("%v: %s", p, p.output())
 	}
 	f.must(os.WriteFile(filepath.Join(dir, "tsig"), []byte("hmac-sha256:failover:"+tsigSecret), 0o600))
@@ -233,7 +233,7 @@ func startFailover(t testing.TB, program string) *failover {
 	}
 	for i, name := range names {
 		config := fmt.Appendf(nil, failoverConfig,
-			strings.Join(peers, `", "`), strings.Join(names, `", "`), "keys/"+name, f.StateDir(name),
+			strings.Join(peers, `", "`), strings.Join(names, `", "`), "keys/member", f.StateDir(name),
 			*cutTTL, interval, failures, ipOf(f.address("ns")), strings.Join(f.addrs, `", "`))
 		f.must(os.WriteFile(filepath.Join(dir, name+".toml"), config, 0o600))
 		cmd := f.On(name, "--config", name+".toml")

@@ -5,7 +5,6 @@ package acceptance
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
@@ -21,11 +20,11 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/freeport"
-	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/transport/async"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 const (
@@ -143,16 +142,12 @@ func newFlooded(t testing.TB, useTLS bool) *flooded {
 // restartWithTLS replaces the flooded agent by one that the fleet does not track, because the fleet
 // cannot use TLS.
 func (a *flooded) restartWithTLS() {
-	made, err := keygen.Make(keygen.Config{Dir: a.t.TempDir(), Days: 365, Now: time.Now(), Nodes: []keygen.Node{{Member: true, Name: "127.0.0.1"}}})
-	a.must(err)
-	files := mtls.Files(made.Nodes[0].Path)
-	ca, err := os.ReadFile(files[0])
-	a.must(err)
-	a.trust = &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "127.0.0.1", MinVersion: tls.VersionTLS12}
-	a.trust.RootCAs.AppendCertsFromPEM(ca)
+	ca := testca.New(a.t)
+	dir := ca.Write(a.t.TempDir(), ca.Server("127.0.0.1"))
+	a.trust = &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1", MinVersion: tls.VersionTLS12}
 	a.must(a.Shutdown(a.t.Context(), floodedAgent))
 	cmd := a.AgentCommand(floodedAgent)
-	cmd.Args = append(cmd.Args, "--api-cert-file", files[1], "--api-key-file", files[2])
+	cmd.Args = append(cmd.Args, "--api-cert-file", filepath.Join(dir, mtls.CertFile), "--api-key-file", filepath.Join(dir, mtls.KeyFile))
 	a.untracked = a.daemon(floodedAgent, cmd)
 	poll.Until(a.t, patience, "the agent is ready", func() bool {
 		node, err := a.otherCaller().Status(a.t.Context())

@@ -3,11 +3,7 @@
 package acceptance
 
 import (
-	"crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
 	"net/url"
 	"os"
@@ -24,6 +20,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 const (
@@ -45,7 +42,7 @@ type monitored struct {
 
 func startMonitored(t testing.TB) *monitored {
 	t.Helper()
-	m := &monitored{site: startSite(t, setup{ttl: ttl}, hosts(3))}
+	m := &monitored{site: startSite(t, setup{ttl: ttl, ca: testca.New(t)}, hosts(3))}
 	for _, host := range hosts(3) {
 		m.configureMonitoring(host, hosts(3), "")
 		m.hangUp(host)
@@ -179,9 +176,9 @@ func (m *monitored) startClient() {
 	names, err := os.ReadFile(m.path("hosts"))
 	m.must(err)
 	m.write("hosts", fmt.Sprintln(string(names)+ipOf(m.address(clientHost)), clientHost))
-	m.dmutex("", "keygen", "--ca", m.path("api"), "--member", "localhost", "--days", "100").want(0)
+	m.ca.Write(m.path("api"), m.ca.Server("localhost"))
 	m.configureMonitoring(clientHost, hosts(3),
-		fmt.Sprintf("api-cert-file = %q\napi-key-file = %q\n", m.path("api/localhost/tls.crt"), m.path("api/localhost/tls.key")))
+		fmt.Sprintf("api-cert-file = %q\napi-key-file = %q\n", m.path("api/tls.crt"), m.path("api/tls.key")))
 	m.client = m.daemon("the client", m.AgentCommand(clientHost))
 }
 
@@ -236,27 +233,19 @@ func (m *monitored) breakStorage() {
 }
 
 func (m *monitored) breakCertificates() {
-	renew := func(days string) {
-		m.dmutex("", "keygen", "--ca", m.path("keys"), "--renew", "--member", "h1", "--days", days).want(0)
-		m.dmutex("", "keygen", "--ca", m.path("api"), "--renew", "--days", days).want(0)
-	}
-	renew("5")
-	m.trustCAFor(20)
+	m.renewCertificates(5*day, 20*day)
 	m.awaitAlerts("old certificates", "DmutexCertificateExpiresSoon h1", "DmutexCAExpiresSoon", "DmutexAPICertificateExpiresSoon "+clientHost)
-	renew("100")
-	m.trustCAFor(1000)
+	m.renewCertificates(100*day, 1000*day)
 	m.awaitAlerts("new certificates")
 }
 
-// trustCAFor gives all agents a certificate of their CA that expires after some days.
-func (m *monitored) trustCAFor(days int) {
-	pair, err := tls.LoadX509KeyPair(m.path("keys/ca.crt"), m.path("keys/ca.key"))
-	m.must(err)
-	pair.Leaf.NotAfter = time.Now().AddDate(0, 0, days)
-	der, err := x509.CreateCertificate(rand.Reader, pair.Leaf, pair.Leaf, pair.Leaf.PublicKey, pair.PrivateKey)
-	m.must(err)
+// renewCertificates sets the lifetime of the certificates of h1 and of the API, and that of the CA.
+func (m *monitored) renewCertificates(life, caLife time.Duration) {
+	m.ca = m.ca.Reissue(testca.ValidFor(caLife))
+	m.ca.Write(m.path("keys", "h1"), m.ca.Member("dmutex", "h1", testca.ValidFor(life)))
+	m.ca.Write(m.path("api"), m.ca.Server("localhost", testca.ValidFor(life)))
 	for _, host := range append(hosts(3), clientHost) {
-		m.write("keys/"+host+"/ca.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
+		m.write("keys/"+host+"/ca.crt", string(m.ca.PEM))
 		m.hangUp(host)
 	}
 }

@@ -35,10 +35,10 @@ const (
 func TestThousandClients(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		keys := filepath.Join(t.TempDir(), "keys")
-		c := newCluster(t, fleet.Config{Members: fleet.Names(3), Flags: func(name string) []string {
-			return []string{"--keys", filepath.Join(keys, name), "--ttl", fleetTTL.String()}
+		c := newCluster(t, fleet.Config{Members: fleet.Names(3), Flags: func(string) []string {
+			return []string{"--keys", filepath.Join(keys, "member"), "--ttl", fleetTTL.String()}
 		}})
-		if p := c.dmutex("", "keygen", "--ca", keys, "--member", "n1,n2,n3", "--client-any"); p.wait() != 0 {
+		if p := c.dmutex("", "keygen", "--keys", keys); p.wait() != 0 {
 			t.Fatalf("%v: %s", p, p.output())
 		}
 		for _, member := range c.Nodes() {

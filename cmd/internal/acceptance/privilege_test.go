@@ -14,6 +14,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // secureAgent is an agent whose API uses TLS, and has a token for each role.
@@ -30,9 +31,11 @@ func startSecure(t testing.TB) *secureAgent {
 	t.Helper()
 	s := &secureAgent{cluster: newCluster(t, fleet.Config{Members: fleet.Names(1)}), dir: t.TempDir()}
 	s.api = "https://localhost" + strings.TrimPrefix(s.API("n1"), "127.0.0.1")
+	for _, dir := range []string{"old", "new"} {
+		ca := testca.New(t)
+		ca.Write(s.path(dir), ca.Server("localhost"))
+	}
 	for _, args := range [][]string{
-		{"--ca", s.path("old"), "--member", "localhost"},
-		{"--ca", s.path("new"), "--member", "localhost"},
 		{"--out", s.path("admin")},
 		{"--out", s.path("read"), "--role", "read"},
 		{"--out", s.path("lock"), "--role", "lock", "--prefix", "billing/"},
@@ -57,7 +60,7 @@ func (s *secureAgent) startAgent(ca string) {
 
 // install writes the files of the agent.
 func (s *secureAgent) install(ca string, tokens ...string) {
-	for target, sources := range map[string][]string{"tokens": tokens, "tls.crt": {ca + "/localhost/tls.crt"}, "tls.key": {ca + "/localhost/tls.key"}} {
+	for target, sources := range map[string][]string{"tokens": tokens, "tls.crt": {ca + "/tls.crt"}, "tls.key": {ca + "/tls.key"}} {
 		var all []byte
 		for _, source := range sources {
 			text, err := os.ReadFile(s.path(source))

@@ -18,10 +18,10 @@ import (
 func TestProbesCauseNoWarning(t *testing.T) {
 	check(t, func(t testing.TB) {
 		keys := t.TempDir()
-		c := newCluster(t, fleet.Config{Members: fleet.Names(1), APIToken: "a-token-of-a-test-0123456789", Flags: func(name string) []string {
-			return []string{"--keys", filepath.Join(keys, name)}
+		c := newCluster(t, fleet.Config{Members: fleet.Names(1), APIToken: "a-token-of-a-test-0123456789", Flags: func(string) []string {
+			return []string{"--keys", filepath.Join(keys, "member")}
 		}})
-		c.dmutex("", "keygen", "--ca", keys, "--member", "n1").want(0)
+		c.dmutex("", "keygen", "--keys", keys).want(0)
 		c.startAll()
 		agent, err := c.Agent("n1")
 		c.must(err)

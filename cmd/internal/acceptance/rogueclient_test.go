@@ -19,6 +19,7 @@ import (
 	"github.com/treequorum/dmutex/node"      //nolint:depguard // The test breaks the protocol.
 	"github.com/treequorum/dmutex/transport" //nolint:depguard // The test breaks the protocol.
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // startWithClients starts three members and the client e. It returns the directory of the
@@ -29,7 +30,13 @@ func startWithClients(t testing.TB) (c *cluster, keys string) {
 	c = newCluster(t, fleet.Config{Members: fleet.Names(3), Others: []string{"e"}, Flags: func(name string) []string {
 		return []string{"--keys", filepath.Join(keys, name)}
 	}})
-	c.dmutex("", "keygen", "--ca", keys, "--member", "n1,n2,n3", "--client", "e,rogue", "--client-any").want(0)
+	ca := testca.New(t)
+	for _, name := range fleet.Names(3) {
+		ca.Write(filepath.Join(keys, name), ca.Member("dmutex", name))
+	}
+	for dir, name := range map[string]string{"e": "e", "rogue": "rogue", "client": ""} {
+		ca.Write(filepath.Join(keys, dir), ca.Client("dmutex", name))
+	}
 	c.startAll()
 	c.launch("e")
 	c.awaitReady("e")

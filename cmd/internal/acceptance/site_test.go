@@ -22,6 +22,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 const (
@@ -34,6 +35,7 @@ type setup struct {
 	ttl       time.Duration
 	roundTrip time.Duration
 	programs  map[string][]string // The hosts that run another program than this build.
+	ca        *testca.CA          // The CA of the hosts' certificates, or nil if they have a secret.
 }
 
 // site is a realistic deployment. Each host has a host name, credentials and a configuration file.
@@ -78,17 +80,32 @@ func newSite(t testing.TB, with setup) *site {
 	})
 	s.jobs = newJobs(s.cluster)
 	s.publish(hosts(8))
-	if p := s.dmutex("", "keygen", "--ca", s.path("keys"), "--member", strings.Join(hosts(8), ","), "--client", clientHost); p.wait() != 0 {
-		t.Fatalf("%v: %s", p, p.output())
+	s.dmutex("", "keygen", "--keys", s.path("keys")).want(0)
+	if s.ca != nil {
+		s.ca.Write(s.keys(clientHost), s.ca.Client("dmutex", clientHost))
+		for _, name := range hosts(8) {
+			s.ca.Write(s.keys(name), s.ca.Member("dmutex", name))
+		}
 	}
 	return s
+}
+
+// keys returns the directory with the credentials of a node.
+func (s *site) keys(name string) string {
+	switch {
+	case s.ca != nil:
+		return s.path("keys", name)
+	case name == clientHost:
+		return s.path("keys", "client")
+	}
+	return s.path("keys", "member")
 }
 
 func (s *site) path(parts ...string) string { return filepath.Join(s.dir, filepath.Join(parts...)) }
 
 func (s *site) flags(host string) []string {
 	name := strings.Replace(host, spare, "h3", 1)
-	flags := []string{"--name", name, "--keys", s.path("keys", name), "--config", s.path(host + ".toml"), "--ttl", s.ttl.String()}
+	flags := []string{"--name", name, "--keys", s.keys(name), "--config", s.path(host + ".toml"), "--ttl", s.ttl.String()}
 	if *logs != "" {
 		flags = append(flags, "--log-level", "debug")
 	}

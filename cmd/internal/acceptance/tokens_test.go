@@ -40,7 +40,7 @@ func TestWrongWallClocks(t *testing.T) {
 	program := buildWithClockOffset(t)
 	t.Run("one member boots a day ahead", func(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
-			s := startSiteWithClocks(t, program)
+			s := startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: map[string][]string{}}, hosts(3))
 			s.kill("h1")
 			s.boot(program, day, "h1")
 			s.awaitReadyz("h1")
@@ -53,7 +53,7 @@ func TestWrongWallClocks(t *testing.T) {
 	})
 	t.Run("all lose power, and two boot a day behind", func(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
-			s := startSiteWithClocks(t, program)
+			s := startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: map[string][]string{}}, hosts(3))
 			before := s.token("h3")
 			s.kill(hosts(3)...)
 			began := time.Now()
@@ -98,21 +98,6 @@ var clockOffset = func() int64 {
 
 func withClockOffset(program string, offset time.Duration) []string {
 	return []string{"env", "CLOCK_OFFSET=" + strconv.Itoa(int(offset.Seconds())), program}
-}
-
-// startSiteWithClocks starts three members whose certificates are a week old, so that they are also
-// valid for a clock that is behind.
-func startSiteWithClocks(t testing.TB, program string) *site {
-	t.Helper()
-	s := newSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: map[string][]string{"h1": withClockOffset(program, -7*day)}})
-	s.must(os.RemoveAll(s.path("keys")))
-	if p := s.dmutex("h1", "keygen", "--ca", s.path("keys"), "--member", "h1,h2,h3"); p.wait() != 0 {
-		t.Fatalf("%v: %s", p, p.output())
-	}
-	clear(s.programs)
-	s.bootstrap(hosts(3), hosts(3)...)
-	s.awaitReadyz(hosts(3)...)
-	return s
 }
 
 // boot starts agents whose wall clocks are off, and checks that their histories show the offset.

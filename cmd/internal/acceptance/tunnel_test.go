@@ -22,11 +22,11 @@ func TestTunnelThatDropsLargePackets(t *testing.T) {
 		keys, token := t.TempDir(), keygen.NewSecret()
 		c := newCluster(t, fleet.Config{
 			Members: fleet.Names(3), Network: fleet.Hosts, MTU: 1280, APIToken: token,
-			Flags: func(name string) []string {
-				return []string{"--keys", filepath.Join(keys, name), "--api", "0.0.0.0:7980", "--monitoring", "0.0.0.0:7990"}
+			Flags: func(string) []string {
+				return []string{"--keys", filepath.Join(keys, "member"), "--api", "0.0.0.0:7980", "--monitoring", "0.0.0.0:7990"}
 			},
 		})
-		c.dmutex("", "keygen", "--ca", keys, "--member", "n1,n2,n3").want(0)
+		c.dmutex("", "keygen", "--keys", keys).want(0)
 		c.startAll()
 		n1, large := "http://"+ipOf(c.address("n1")), strings.Repeat("x", 3000)
 

@@ -124,24 +124,18 @@ func TestTLS(t *testing.T) {
 		c := newCluster(t, fleet.Config{Members: fleet.Names(3), Others: []string{"x", "bare"}, Flags: func(name string) []string {
 			switch name {
 			case "x":
-				return []string{"--client", "--keys", filepath.Join(foreign, name)}
+				return []string{"--client", "--keys", filepath.Join(foreign, "client")}
 			case "bare":
 				return []string{"--client", "--insecure"}
 			}
-			return []string{"--keys", filepath.Join(dir, name)}
+			return []string{"--keys", filepath.Join(dir, "member")}
 		}})
-		keygen := func(dir string, more ...string) {
-			p := c.dmutex("", append([]string{"keygen", "--ca", dir, "--member", "n1,n2,n3", "--client", "x"}, more...)...)
-			if p.wait() != 0 {
-				t.Fatalf("%v: %s", p, p.output())
-			}
-		}
-		keygen(dir)
-		keygen(foreign)
+		c.dmutex("", "keygen", "--keys", dir).want(0)
+		c.dmutex("", "keygen", "--keys", foreign).want(0)
 		c.startAll()
 		begin := time.Now()
 		holder := c.hold("n1", "held", newJournal(t))
-		for _, outsider := range []string{"x", "bare"} { // x uses another CA, and bare has no certificate.
+		for _, outsider := range []string{"x", "bare"} { // x has another secret, and bare has none.
 			c.launch(outsider)
 			c.lock(outsider, "other", "--wait", "2s", "--", "true").want(69)
 			c.kill(outsider)
@@ -149,16 +143,6 @@ func TestTLS(t *testing.T) {
 		open := c.dmutex("", "agent", "--name", "n1", "--peers", "n1="+c.address("n1"), "--listen", "0.0.0.0:0", "--api", "127.0.0.1:0")
 		open.want(64)
 		expect(t, strings.Contains(open.output(), "--insecure"), "an agent without keys on all addresses explains what is missing")
-		keygen(dir, "--renew")
-		for _, member := range c.Nodes() {
-			agent, err := c.Agent(member)
-			if err == nil {
-				err = agent.Signal(syscall.SIGHUP)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		openHostileConnections(t, c.address("n1"))
 		c.lockAll("other", "during the attack")
 		holder.holds(begin)

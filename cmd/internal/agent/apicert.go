@@ -57,7 +57,7 @@ func (c *apiCertificate) files() []string { return []string{c.certFile, c.keyFil
 // Reload reads the files again. After an error, the previous certificate remains.
 func (c *apiCertificate) Reload() error {
 	certText, certErr := mtls.ReadFile(c.certFile)
-	keyText, keyErr := mtls.ReadSecret(c.keyFile)
+	keyText, keyErr := mtls.ReadPrivateFile(c.keyFile)
 	if err := cmp.Or(certErr, keyErr); err != nil {
 		return fmt.Errorf("cannot read the certificate of the API: %w", err)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 const (
@@ -57,7 +58,7 @@ func (r *reloadTest) locked(f func()) {
 
 func runReloadTest(t *testing.T, f func(r *reloadTest), flags ...string) {
 	t.Helper()
-	dir := filepath.Join(testKeys(t, 30, keygen.Node{Member: true, Name: "a"}), "a")
+	dir := certifiedMember(t, testca.New(t), "a")
 	synctest.Test(t, func(t *testing.T) {
 		r := &reloadTest{t: t, dir: dir, hangups: make(chan os.Signal), expires: time.Now().Add(365 * day)}
 		r.log, r.lines = test.NewNullLogger()
@@ -236,7 +237,7 @@ func TestAutoReloadActsLikeSIGHUPWhenAFileChanges(t *testing.T) {
 
 func TestCertificateThatChangesDuringTheStartIsReloaded(t *testing.T) {
 	c := defaultConfig()
-	c.keysDir = filepath.Join(testKeys(t, 30, keygen.Node{Member: true, Name: "a"}), "a")
+	c.keysDir = certifiedMember(t, testca.New(t), "a")
 	if err := errors.Join(c.loadCredentials(), os.WriteFile(filepath.Join(c.keysDir, mtls.CertFile), nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}

@@ -16,10 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 const (
@@ -145,14 +144,8 @@ func TestCallThatNoTokenPermitsIsDenied(t *testing.T) {
 func TestPreviousCAIsTrustedUntilTheAgentHasLeftIt(t *testing.T) {
 	certs, cas := map[rune]*tls.Certificate{}, map[rune]string{}
 	for _, name := range "abc" {
-		made, err := keygen.Make(keygen.Config{Dir: t.TempDir(), Days: 1, Now: time.Now(), Nodes: []keygen.Node{{Member: true, Name: "127.0.0.1"}}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		files := mtls.Files(made.Nodes[0].Path)
-		ca, _ := os.ReadFile(files[0])
-		cert, _ := tls.LoadX509KeyPair(files[1], files[2])
-		certs[name], cas[name] = &cert, string(ca)
+		ca := testca.New(t)
+		certs[name], cas[name] = ca.KeyPair(ca.Server("127.0.0.1")), string(ca.PEM)
 	}
 	ports := map[byte]string{}
 	for name, cert := range certs {

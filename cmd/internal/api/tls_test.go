@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"io"
 	"net"
 	"net/netip"
@@ -14,26 +13,15 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
-// certify returns the certificate that "dmutex keygen" creates for a member, and its CA.
-func certify(t *testing.T, member string) (*tls.Certificate, *tls.Config) {
+// certify returns a certificate for a host, and the configuration of a caller that trusts its CA.
+func certify(t *testing.T, host string) (*tls.Certificate, *tls.Config) {
 	t.Helper()
-	made, err := keygen.Make(keygen.Config{Dir: t.TempDir(), Days: 1, Now: time.Now(), Nodes: []keygen.Node{{Member: true, Name: member}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	files := mtls.Files(made.Nodes[0].Path)
-	ca, _ := mtls.ReadFile(files[0])
-	cert, err := tls.LoadX509KeyPair(files[1], files[2])
-	trust := &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
-	if err != nil || !trust.RootCAs.AppendCertsFromPEM(ca) {
-		t.Fatalf("cannot read %v: %v", files, err)
-	}
-	return &cert, trust
+	ca := testca.New(t)
+	return ca.KeyPair(ca.Server(host)), &tls.Config{RootCAs: ca.Pool(), MinVersion: tls.VersionTLS12}
 }
 
 // serveOnLoopback starts a server whose locks are all busy, and returns its port.

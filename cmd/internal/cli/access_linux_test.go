@@ -48,7 +48,7 @@ func TestInvalidTokensAreExplained(t *testing.T) {
 		{[]string{"lock", "a", "--api-ca-file", good}, "", "has no certificate"},
 		{[]string{"keygen", "--role", "root"}, "", "read, lock or admin"},
 		{[]string{"keygen", "--prefix", ""}, "", "omit it"},
-		{[]string{"keygen", "--role", "read", "--ca", t.TempDir()}, "", "cannot be combined"},
+		{[]string{"keygen", "--role", "read", "--keys", t.TempDir()}, "", "cannot be combined"},
 		{[]string{"lock", "a", "--api", "192.0.2.1:1"}, "", "--api-token-file"},
 	}
 	for _, test := range tests {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // checkAgent runs agent --check with the text of a configuration file, and returns its output.
@@ -67,7 +68,7 @@ func TestCheckExplainsErrors(t *testing.T) {
 		{"no keys there", peers + "keys = \"nowhere\"", nil, nil, []string{"a.toml:2: keys: ", "nowhere has no ca.crt, tls.crt, tls.key"}},
 		{"open token", peers, nil, []string{"--name", "a", "--api-token-file", open}, []string{"--api-token-file: ", "chmod 600"}},
 		{"API for all", peers + "api = \"0.0.0.0:1\"", nil, []string{"--name", "a"}, []string{"--api-token-file", "--api is from ", "a.toml:2"}},
-		{"without keys", "peers = [\"a=10.0.0.1:1\"]\nname = \"a\"", nil, nil, []string{"dmutex keygen --ca DIR", "--peers is from ", "a.toml:1"}},
+		{"without keys", "peers = [\"a=10.0.0.1:1\"]\nname = \"a\"", nil, nil, []string{"dmutex keygen --keys DIR", "--peers is from ", "a.toml:1"}},
 		{"port to listen on", peers + "listen = \"127.0.0.1:99999\"", nil, []string{"--name", "a"}, []string{"a.toml:2: listen: ", `"99999" is not a port`}},
 		{"own port", "peers = [\"a=127.0.0.1:1\", \"b=127.0.0.1:99999\"]", nil, []string{"--name", "b"}, []string{"a.toml:1: peers: ", `port "99999"`}},
 		{"a number for a name", peers + "name = 3", nil, nil, []string{"a.toml:2: name", `must be a string: write it in quotes, like "3"`}},
@@ -191,14 +192,18 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	}
 }
 
-func TestCheckShowsTheSettingsFromTheCertificate(t *testing.T) {
+func TestCheckShowsTheSettingsFromTheCredentials(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "keys")
-	if status, _, stderr := run(t, "keygen", "--ca", dir, "--cluster", "prod", "--member", "a", "--client", "ops"); status != exitOK {
+	if status, _, stderr := run(t, "keygen", "--keys", dir); status != exitOK {
 		t.Fatalf("keygen: %d, %s", status, stderr)
 	}
+	ca := testca.New(t)
+	ca.Write(filepath.Join(dir, "a"), ca.Member("prod", "a"))
+	ca.Write(filepath.Join(dir, "ops"), ca.Client("prod", "ops"))
 	for node, want := range map[string][]string{
-		"a":   {"name a certificate", "cluster prod certificate", "client false certificate", "listen 127.0.0.1:1 peers"},
-		"ops": {"name ops certificate", "cluster prod certificate", "client true certificate", "listen - default"},
+		"client": {"cluster dmutex default", "client true secret", "listen - default"},
+		"a":      {"name a certificate", "cluster prod certificate", "client false certificate", "listen 127.0.0.1:1 peers"},
+		"ops":    {"name ops certificate", "cluster prod certificate", "client true certificate", "listen - default"},
 	} {
 		status, out, stderr := checkAgent(t, "", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3", "--keys", filepath.Join(dir, node), "--state", t.TempDir())
 		if status != exitOK {

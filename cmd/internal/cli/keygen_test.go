@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"strings"
@@ -25,109 +26,63 @@ func TestKeygenCreatesAToken(t *testing.T) {
 	}
 }
 
-func TestKeygenExplainsHowToCopyTheCertificates(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "keys")
-	status, stdout, stderr := run(t, "keygen", "--ca", dir, "--cluster", "prod", "--member", "h1.example.net,h2.example.net,2001:db8::1", "--client", "ops", "--client-any")
-	if status != exitOK {
-		t.Fatalf("status %d, %s", status, stderr)
+// testSecrets creates the secrets of a cluster.
+func testSecrets(t testing.TB) *keygen.Secrets {
+	t.Helper()
+	made, err := keygen.MakeSecrets(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, want := range []string{
-		"created  " + filepath.Join(dir, "ca.key") + `: the CA of cluster "prod", until `,
-		"created  " + filepath.Join(dir, "h1.example.net") + `: member "h1.example.net", until `,
-		"created  " + filepath.Join(dir, "client") + `: clients of any name, until `,
-		"keep " + filepath.Join(dir, "ca.key") + " here",
-		"\n  for host in h1.example.net h2.example.net ops; do scp " + shellWord(dir) + "/$host/* root@$host:/etc/dmutex/; done\n",
-		"\n  scp " + shellWord(filepath.Join(dir, "2001+3adb8+3a+3a1")) + "/* root@HOST:/etc/dmutex/\n",
-		"\n  scp " + shellWord(filepath.Join(dir, "client")) + "/* root@HOST:/etc/dmutex/\n",
-	} {
-		if !strings.Contains(stdout, want) {
-			t.Errorf("%q is not in\n%s", want, stdout)
+	return made
+}
+
+func TestKeygenCreatesTheSecretOnce(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "keys")
+	member, client := filepath.Join(dir, "member", "secret"), filepath.Join(dir, "client", "secret")
+	var outputs []string
+	for _, action := range []string{"created ", "kept "} {
+		status, stdout, stderr := run(t, "keygen", "--keys", dir)
+		rest, ok := strings.CutPrefix(stdout, action+member+": ")
+		secret, _ := os.ReadFile(member)
+		if status != exitOK || !ok || !strings.Contains(rest, client) || strings.Contains(stdout, strings.TrimSpace(string(secret))) {
+			t.Errorf("status %d, %q, %q; want both paths after %q, and no secret", status, stdout, stderr, action)
 		}
+		outputs = append(outputs, rest)
+	}
+	if outputs[0] != outputs[1] {
+		t.Errorf("the fingerprint has changed: %q", outputs)
 	}
 }
 
-func TestKeygenDistinguishesNewAndExistingFiles(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "keys")
-	for _, test := range []struct {
-		when, remove string
-		args         []string
-		want         []string
-	}{
-		{"at first", "", nil, []string{"created  " + dir + "/ca.key", "created  " + dir + "/a"}},
-		{"with one more", "", []string{"--member", "b"}, []string{"existing " + dir + "/ca.key", "existing " + dir + "/a", "created  " + dir + "/b"}},
-		{"with --renew", "", []string{"--renew"}, []string{"existing " + dir + "/ca.key", "renewed  " + dir + "/a"}},
-		{"with a key alone", "a/tls.crt", nil, []string{"renewed  " + dir + "/a"}},
-		{"with the CA's key alone", "ca.crt", []string{"--renew"}, []string{"renewed  " + dir + "/ca.key"}},
-	} {
-		if test.remove != "" {
-			if err := os.Remove(filepath.Join(dir, test.remove)); err != nil {
-				t.Fatal(err)
-			}
+func TestKeygenRefusesToOrphanOrMisuseASecret(t *testing.T) {
+	made := testSecrets(t)
+	dir := filepath.Dir(filepath.Dir(made.MemberFile))
+	ofClients, _ := os.ReadFile(made.ClientFile)
+	for text, want := range map[string]string{"": "is missing", "short": "too short", string(ofClients): "has the clients' secret"} {
+		_ = os.Remove(made.MemberFile)
+		if text != "" {
+			_ = os.WriteFile(made.MemberFile, []byte(text), 0o600)
 		}
-		status, stdout, stderr := run(t, append([]string{"keygen", "--ca", dir, "--member", "a"}, test.args...)...)
-		for _, want := range test.want {
-			if status != exitOK || !strings.Contains(stdout, filepath.FromSlash(want)+": ") {
-				t.Errorf("%s: status %d, %q is not in\n%s%s", test.when, status, want, stdout, stderr)
-			}
+		status, _, stderr := run(t, "keygen", "--keys", dir)
+		if after, _ := os.ReadFile(made.ClientFile); status != exitFailure || !strings.Contains(stderr, want) || !bytes.Equal(after, ofClients) {
+			t.Errorf("status %d, %q; want a failure with %q that changes nothing", status, stderr, want)
 		}
 	}
 }
 
 func TestKeygenUsageErrors(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "keys")
-	for _, test := range []struct {
-		args   []string
-		status int
-		want   string
-	}{
-		{[]string{"--member", "a"}, exitUsage, "--ca"},
-		{[]string{"--ca", ""}, exitUsage, "--ca"},
-		{[]string{"--ca", dir, "--out", "x"}, exitUsage, "--out"},
-		{[]string{"--ca", dir, "x"}, exitUsage, "x"},
-		{[]string{"--ca", dir, "--member", "a=10.0.0.1:7946"}, exitUsage, `the name alone, "a"`},
-		{[]string{"--ca", dir, "--member", "h1.example.net:7946"}, exitUsage, `the name alone, "h1.example.net"`},
-		{[]string{"--ca", dir, "--member", "h1:22946,h2:22946"}, exitUsage, `the name alone, "h1"`},
-		{[]string{"--ca", dir, "--member", "a\u202eb"}, exitUsage, "U+202E"},
-		{[]string{"--ca", dir, "--member", strings.Repeat("x", 129)}, exitUsage, "129 bytes"},
-		{[]string{"--ca", dir, "--cluster", "a b", "--member", "a"}, exitUsage, "cluster name"},
-		{[]string{"--ca", dir, "--member", "a", "--client", "a"}, exitUsage, "the same directory"},
-		{[]string{"--ca", dir, "--member", "a", "--days", "0"}, exitUsage, "0 days"},
+	for want, args := range map[string][]string{
+		"--keys": {"--keys", ""},
+		"--out":  {"--keys", dir, "--out", "x"},
+		"x":      {"--keys", dir, "x"},
 	} {
-		status, stdout, stderr := run(t, append([]string{"keygen"}, test.args...)...)
-		if status != test.status || !strings.Contains(stderr, test.want) || stdout != "" {
-			t.Errorf("keygen %q: status %d, %q, %q; want status %d and a message about %q", test.args, status, stdout, stderr, test.status, test.want)
+		status, stdout, stderr := run(t, append([]string{"keygen"}, args...)...)
+		if status != exitUsage || !strings.Contains(stderr, want) || stdout != "" {
+			t.Errorf("keygen %q: status %d, %q, %q; want a usage error about %q", args, status, stdout, stderr, want)
 		}
 	}
 	if _, err := os.Stat(dir); err == nil {
 		t.Error("a wrong call made the directory")
-	}
-}
-
-func TestWordsAreQuotedForAShell(t *testing.T) {
-	for word, want := range map[string]string{
-		"a-b_1.x/y:z": "a-b_1.x/y:z", "": "''", "a b": "'a b'", "$x": "'$x'", "it's": `'it'\''s'`, "a;b": "'a;b'", "ü": "'ü'",
-	} {
-		if got := shellWord(word); got != want {
-			t.Errorf("%q became %s, want %s", word, got, want)
-		}
-	}
-}
-
-// keygen and the agent derive the same name from a peer, and --check prints the peers as given.
-func TestCertificatesMatchPeersWithPorts(t *testing.T) {
-	for _, test := range []struct{ members, directory, peers string }{
-		{"localhost", "localhost", "localhost:22946"},
-		{"127.0.0.1,127.0.0.2", "127.0.0.1", "127.0.0.1:22946,127.0.0.2:22946"},
-		{"127.0.0.1:1,127.0.0.1:2", "127.0.0.1+3*1", "127.0.0.1:1,127.0.0.1:2"},
-	} {
-		dir := t.TempDir()
-		if status, _, stderr := run(t, "keygen", "--ca", dir, "--member", test.members); status != 0 {
-			t.Fatalf("keygen for %s: status %d, %s", test.members, status, stderr)
-		}
-		keys, _ := filepath.Glob(filepath.Join(dir, test.directory))
-		status, stdout, stderr := run(t, "agent", "--check", "--api", "127.0.0.1:2", "--keys", keys[0], "--state", t.TempDir(), "--peers", test.peers)
-		if status != 0 || !strings.Contains(stdout, " "+test.peers+" ") {
-			t.Errorf("peers %s: got status %d, want 0 and these peers:\n%s%s", test.peers, status, stdout, stderr)
-		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // rotation is an agent with TLS and an API token, and the files of its callers.
@@ -38,12 +39,9 @@ func (r *rotation) write(files map[string][]byte) {
 
 // issue returns the files of the agent and those of its callers, with a new token and a new CA.
 func (r *rotation) issue() (ofAgent, ofCallers map[string][]byte) {
-	keys, token := testKeys(r.t, 30, keygen.Node{Member: true, Name: "127.0.0.1"}), []byte(keygen.NewSecret())
-	read := func(name string) []byte {
-		text, _ := os.ReadFile(filepath.Join(keys, "127.0.0.1", name))
-		return text
-	}
-	return map[string][]byte{"tokens": token, "tls.crt": read("tls.crt"), "tls.key": read("tls.key")}, map[string][]byte{"token": token, "ca.crt": read("ca.crt")}
+	ca, token := testca.New(r.t), []byte(keygen.NewSecret())
+	pair := ca.Server("127.0.0.1")
+	return map[string][]byte{"tokens": token, "tls.crt": pair.Cert, "tls.key": pair.Key}, map[string][]byte{"token": token, "ca.crt": ca.PEM}
 }
 
 func (r *rotation) start() {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -305,10 +306,18 @@ func setupRows() []row {
 			read := func(name string) []byte { return first(os.ReadFile(o.keys("member") + "/" + name)) }
 			ca, cert, key := read("ca.crt"), read("tls.crt"), read("tls.key")
 			o.ok(errOf(dmutex.NewTLS(ca, cert, key)))
-			o.ok(o.memberTLS.Replace(ca, cert, key))
+			o.ok(o.memberTLS.Replace(append(ca, '\n'), cert, key)) // Each change replaces the connections.
 			o.ok(o.memberTLS.Reload())
 			o.require(o.memberTLS.Replace(ca, cert, nil) != nil, o.memberTLS.Expires())
 			o.require(new(dmutex.Config).LoadCredentials(o.path(o.name)) != nil, "missing credentials are accepted")
+		}},
+		{"Config.UseSecret, Config.OwnName, TLS.ReplaceSecret, TLS.Fingerprints", "success, and bad input", func(o *op) {
+			cfg := dmutex.Config{Name: o.name, Cluster: "dmutex"}
+			o.require(cfg.UseSecret("short") != nil, "a short secret is accepted")
+			o.ok(cfg.UseSecret(keygen.NewSecret()))
+			o.ok(cfg.TLS.ReplaceSecret(keygen.NewSecret()))
+			o.ok(errOf(cfg.OwnName()))
+			o.require(cfg.TLS.ReplaceSecret("") != nil, cfg.TLS.Fingerprints())
 		}},
 		{"Start, Node.Close", "a standalone node with a state directory", func(o *op) {
 			defer o.takeTurn()()

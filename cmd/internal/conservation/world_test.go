@@ -21,11 +21,11 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
-	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/metrics"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 const (
@@ -86,9 +86,11 @@ func newWorld(t *testing.T, k kind) *world {
 		w.hosts[name] = &host{Process: machine.Start(), memoryDisk: k.small}
 	}
 	if k.tls {
-		nodes := []keygen.Node{{Name: "agent", Member: true}, {Name: "member", Member: true}, {Name: "rival", Member: true}, {Name: "app"}}
-		_, err := keygen.Make(keygen.Config{Dir: w.path("keys"), Days: 365, Now: time.Now(), Nodes: nodes})
-		w.check(err)
+		ca := testca.New(w.t)
+		for _, name := range []string{"agent", "member", "rival"} {
+			ca.Write(w.keys(name), ca.Member("dmutex", name))
+		}
+		ca.Write(w.keys("app"), ca.Client("dmutex", "app"))
 	}
 	if k.stateless {
 		w.members[0] = "spare"

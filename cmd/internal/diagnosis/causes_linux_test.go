@@ -3,9 +3,11 @@ package diagnosis
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -24,7 +26,7 @@ const (
 	// shortLife is the life of a certificate that expires during a test.
 	shortLife = 30 * time.Second
 	// recheck is the longest time for which a connection outlives a certificate.
-	recheck = time.Minute
+	recheck = time.Minute + 5*time.Second
 	// quietPeriod exceeds the time after which the log reports the end of a condition.
 	quietPeriod = 22 * time.Second
 )
@@ -65,7 +67,7 @@ func causes() []cause {
 		{"only the others distrust the CA", func(c *cluster) {
 			other := c.newCA(year)
 			c.issue(other, year, "h1")
-			c.write("h1/"+mtls.CAFile, append(mtls.EncodeCert(other.Cert), mtls.EncodeCert(c.ca.Cert)...))
+			c.write("h1/"+mtls.CAFile, slices.Concat(other.PEM, c.ca.PEM))
 		}, "h1", "certificate of this node is rejected", "", ""},
 		{
 			"certificates are not valid yet", func(c *cluster) { c.impersonate(time.Hour, map[string]string{"h2": "h2", "h3": "h3"}) },
@@ -73,20 +75,27 @@ func causes() []cause {
 		},
 		{
 			"certificates are swapped", func(c *cluster) { c.impersonate(0, map[string]string{"h2": "h3", "h3": "h2"}) },
-			"h1", "certificates? of h[23, h]+ (is|are) for another node", "", "",
+			"h1", "another node answers at the address of h[23]", "", "",
 		},
+		{"another secret at the first start", func(c *cluster) {
+			c.share("h2", "h3", edge)
+			c.share("h1")
+		}, "h1", "secret of this node differs from that of h[23]", "", ""},
+		{"client with another secret", func(c *cluster) {
+			c.share("h1", "h2", "h3")
+			c.share(edge)
+		}, edge, "secret of this node differs from that of h[123]", "", ""},
+		{"a secret among certificates", func(c *cluster) { c.share(edge) }, edge, "secret of this node differs from that of h[123]", "", ""},
 		{"TLS only here", plain("h2", "h3", edge), "h1", "TLS is configured on this node, but not on h[23]", "", ""},
 		{"TLS only there", plain(edge), edge, "TLS is configured on h[123, h]+, but not on this node", "", ""},
 	}
 }
 
 // impersonate answers handshakes at the addresses of members with certificates that no agent would
-// start with. The map has the name in the certificate of each member.
+// present. The map has the name in the certificate of each member.
 func (c *cluster) impersonate(validIn time.Duration, names map[string]string) {
 	for member, name := range names {
-		cert, key := c.certificate(c.ca, name, time.Now().Add(validIn), time.Now().Add(year))
-		pair, err := tls.X509KeyPair(mtls.EncodeCert(cert), key)
-		c.must(err)
+		pair := *c.ca.KeyPair(c.ca.Member("dmutex", name, func(cert *x509.Certificate) { cert.NotBefore = time.Now().Add(validIn) }))
 		p := &process{Process: c.net.Machine(member).Start(), exited: make(chan struct{})}
 		c.agents[member] = p
 		listener, err := p.Listen("tcp", c.net.Machine(member).Addr(peerPort))

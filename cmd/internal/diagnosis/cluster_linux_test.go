@@ -5,7 +5,6 @@ package diagnosis
 
 import (
 	"context"
-	"crypto/x509"
 	"fmt"
 	"net/netip"
 	"os"
@@ -21,9 +20,11 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
+	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 const (
@@ -52,7 +53,7 @@ type cluster struct {
 	t      *testing.T
 	dir    string
 	net    *dmutextest.TCPNetwork
-	ca     *mtls.CA
+	ca     *testca.CA
 	agents map[string]*process
 }
 
@@ -92,36 +93,25 @@ func (c *cluster) write(name string, text []byte) {
 	c.must(os.WriteFile(c.path(name), text, 0o600))
 }
 
-func (c *cluster) newCA(life time.Duration) *mtls.CA {
-	key, _, err := mtls.NewKey()
-	c.must(err)
-	ca, err := mtls.NewCA("dmutex", key, time.Now(), time.Now().Add(life))
-	c.must(err)
-	return ca
-}
-
-// certificate returns a new certificate and its key.
-func (c *cluster) certificate(ca *mtls.CA, name string, from, until time.Time) (cert *x509.Certificate, keyPEM []byte) {
-	id := mtls.Identity{Cluster: "dmutex", Role: mtls.RoleMember, Name: name}
-	if name == edge {
-		id.Role = mtls.RoleClient
-	}
-	template, err := mtls.Template(id, from, until)
-	c.must(err)
-	key, keyPEM, err := mtls.NewKey()
-	c.must(err)
-	cert, err = ca.Sign(template, key.Public())
-	c.must(err)
-	return cert, keyPEM
-}
+func (c *cluster) newCA(life time.Duration) *testca.CA { return testca.New(c.t, testca.ValidFor(life)) }
 
 // issue gives nodes new certificates, and makes them trust only that CA.
-func (c *cluster) issue(ca *mtls.CA, life time.Duration, names ...string) {
+func (c *cluster) issue(ca *testca.CA, life time.Duration, names ...string) {
 	for _, name := range names {
-		cert, key := c.certificate(ca, name, time.Now(), time.Now().Add(life))
-		c.write(name+"/"+mtls.CAFile, mtls.EncodeCert(ca.Cert))
-		c.write(name+"/"+mtls.CertFile, mtls.EncodeCert(cert))
-		c.write(name+"/"+mtls.KeyFile, key)
+		issue := ca.Member
+		if name == edge {
+			issue = ca.Client
+		}
+		ca.Write(c.path(name), issue("dmutex", name, testca.ValidFor(life)))
+	}
+}
+
+// share replaces the credentials of nodes by a new secret.
+func (c *cluster) share(names ...string) {
+	secret := keygen.NewSecret()
+	for _, name := range names {
+		c.must(os.RemoveAll(c.path(name)))
+		c.write(name+"/"+mtls.SecretFile, []byte(secret))
 	}
 }
 

@@ -64,31 +64,29 @@ func testConfigurationErrors(t *testing.T, bin string) {
 	needMachines(t)
 	checkScript(t, bin, `
 exec 2>&1
-dmutex keygen --ca keys --days 9 --member h1.example.net,h2.example.net,h3.example.net >keygen.out
-scp keys/h1.example.net/* h2:/etc/dmutex/
+dmutex keygen --keys keys >keygen.out
+scp keys/client/secret h2:/etc/dmutex/
 ssh h2 bash -u <<'END'
 echo 'peers = ["h1.example.net", "h2.example.net", "h3.example.net"]' >/etc/dmutex/agent.toml
 echo 'keys = "/etc/dmutex"' >>/etc/dmutex/agent.toml
+dmutex agent --check --config /etc/dmutex/agent.toml
+# prints: error: /etc/dmutex/agent.toml:2: keys: this is the clients' secret, but this node is a member
+dmutex agent --config /etc/dmutex/agent.toml
+echo "exit status $?"
+# prints: dmutex: cannot start: /etc/dmutex/agent.toml:2: keys: this is the clients' secret
+# prints: exit status 64
+END
+scp keys/member/secret h2:/etc/dmutex/
+ssh h2 bash -u <<'END'
 dmutex agent --config /etc/dmutex/agent.toml
 # prints: add the line state = "/var/lib/dmutex" to /etc/dmutex/agent.toml
 echo 'state = "/var/lib/dmutex"' >>/etc/dmutex/agent.toml
-dmutex agent --check --config /etc/dmutex/agent.toml
-# prints: error: /etc/dmutex/agent.toml:2: keys: these are the credentials of h1.example.net, but this machine is h2.example.net: install those of h2.example.net
-dmutex agent --config /etc/dmutex/agent.toml
-echo "exit status $?"
-# prints: dmutex: cannot start: /etc/dmutex/agent.toml:2: keys: these are the credentials of h1.example.net
-# prints: exit status 64
-END
-scp keys/h2.example.net/* h2:/etc/dmutex/
-ssh h2 bash -eu <<'END'
+dmutex agent --check --config /etc/dmutex/agent.toml --name h1.example.net
+# prints: this node is named h1.example.net, but this machine is h2.example.net
 sed -i s/h3/h33/ /etc/dmutex/agent.toml
 dmutex agent --check --config /etc/dmutex/agent.toml
 # prints: warning: h33.example.net cannot be
-# prints: warning: the certificate of this node or of its CA expires soon
-# prints: the configuration is valid, and the certificate expires on 2
-systemctl enable --now dmutex-agent
-until dmutex status | grep expires; do sleep 0.1; done
-# prints: The certificate of this agent expires in 8 days; 
+# prints: the configuration is valid
 END
 `)
 }
@@ -98,10 +96,10 @@ END
 func packagedSettings(t testing.TB, bin string) string {
 	t.Helper()
 	dir := t.TempDir()
-	run(t, dir, filepath.Join(bin, "dmutex"), "keygen", "--ca", "keys", "--member", "h1.example.net")
-	text := strings.NewReplacer("#peers", "peers", "/var/lib/dmutex", dir+"/state", "/etc/dmutex", dir+"/keys/h1.example.net").Replace(read(t, "cmd/dmutex/packaging/agent.toml"))
+	run(t, dir, filepath.Join(bin, "dmutex"), "keygen", "--keys", "keys")
+	text := strings.NewReplacer("#peers", "peers", "/var/lib/dmutex", dir+"/state", "/etc/dmutex", dir+"/keys/member").Replace(read(t, "cmd/dmutex/packaging/agent.toml"))
 	config := filepath.Join(dir, "agent.toml")
-	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
+	if err := os.WriteFile(config, []byte(text+`name = "h1.example.net"`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return config

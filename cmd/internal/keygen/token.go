@@ -9,10 +9,10 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// secretBytes is the number of random bytes in an API token.
+// secretBytes is the number of random bytes in a secret.
 const secretBytes = 32
 
-// NewSecret returns the secret of a new API token: 32 random bytes in base64.
+// NewSecret returns a new secret for a cluster or an API token: 32 random bytes in base64.
 func NewSecret() string {
 	var key [secretBytes]byte
 	_, _ = rand.Read(key[:]) // rand.Read never returns an error.
@@ -22,13 +22,13 @@ func NewSecret() string {
 // WriteToken writes a token to a new file that only its owner can read. It fails if the file
 // exists.
 func WriteToken(path, token string) error {
-	return writeNew(path, []byte(token+"\n"), modeSecret)
+	return writeNew(path, []byte(token+"\n"), modeToken)
 }
 
 // ReadTokens reads the API tokens in a file, of which there is at least one. See
 // [apitoken.ParseList] for the format.
 func ReadTokens(path string) ([]string, error) {
-	text, err := mtls.ReadSecret(path)
+	text, err := mtls.ReadPrivateFile(path)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -104,11 +105,18 @@ func (a *agent) writeConfig(membersTTL time.Duration) {
 		text += fmt.Sprintf("ttl = %q\n", membersTTL)
 	}
 	if a.enables("tls") {
-		text += fmt.Sprintf("keys = %q\n", a.path("keys/"+a.name))
+		text += fmt.Sprintf("keys = %q\n", filepath.Dir(a.secretFile()))
 	} else {
 		text += "insecure = true\n"
 	}
 	a.writeFile(a.name+".toml", text)
+}
+
+func (a *agent) secretFile() string {
+	if a.isClient() {
+		return a.path("keys/client/secret")
+	}
+	return a.path("keys/member/secret")
 }
 
 // reload changes the agent's peers.

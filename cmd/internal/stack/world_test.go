@@ -158,7 +158,7 @@ func (w *world) clockRate(machine string) float64 {
 // boot founds the cluster, and reports whether all agents have become ready.
 func (w *world) boot() bool {
 	if w.enables("tls") {
-		w.makeCertificates()
+		w.makeSecrets()
 	}
 	w.editSettings(func(s *settings) {
 		s.tokens = make(map[string]string)
@@ -213,12 +213,8 @@ func (w *world) found(limit time.Duration) bool {
 	return !failed
 }
 
-func (w *world) makeCertificates() {
-	cfg := keygen.Config{Dir: w.path("keys"), Days: 365, Now: time.Now()}
-	for _, a := range w.agents {
-		cfg.Nodes = append(cfg.Nodes, keygen.Node{Member: !a.isClient(), Name: a.name})
-	}
-	if _, err := keygen.Make(cfg); err != nil {
+func (w *world) makeSecrets() {
+	if _, err := keygen.MakeSecrets(w.path("keys")); err != nil {
 		w.t.Fatal(err)
 	}
 }

@@ -91,14 +91,21 @@ func IsLocal(addrs []netip.AddrPort) bool {
 	})
 }
 
-// IsHostname reports whether the host of "host:port" is this machine's host name, with or without
-// a domain.
-func IsHostname(addr string) bool {
-	host, _, _ := net.SplitHostPort(addr)
+// IsHostname reports whether host is this machine's host name. One of the two may lack the domain.
+func IsHostname(host string) bool {
 	own, err := os.Hostname()
-	if err != nil {
-		return false
+	return err == nil && sameHost(own, host)
+}
+
+func sameHost(a, b string) bool {
+	short := func(name string) string {
+		label, _, _ := strings.Cut(name, ".")
+		return label
 	}
-	short, _, _ := strings.Cut(host, ".")
-	return strings.EqualFold(own, host) || strings.EqualFold(own, short)
+	a = strings.TrimSuffix(strings.ToLower(a), ".")
+	b = strings.TrimSuffix(strings.ToLower(b), ".")
+	if net.ParseIP(a) != nil || net.ParseIP(b) != nil {
+		return a == b
+	}
+	return a == b || a == short(b) || b == short(a)
 }

@@ -70,8 +70,8 @@ type Snapshot struct {
 	Transport         transport.Stats
 	Port              transport.PortStats
 	Refused           map[mtls.Reason]uint64
-	CertificateExpiry time.Time // zero without TLS
-	CAExpiry          time.Time // zero without TLS
+	CertificateExpiry time.Time // zero without a certificate from the user's own CA
+	CAExpiry          time.Time // zero without a certificate from the user's own CA
 
 	Outage string // what fails on this node although locks work
 }

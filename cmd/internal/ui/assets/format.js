@@ -114,7 +114,8 @@ export function stateText(m) {
 export function detailsText(m, ageOf) {
   const age = ageOf(m.certificate_expiry);
   const expiry = m.certificate_expiry && (age < 0 ? "certificate expires in " + duration(-age) : "certificate expired " + ago(age));
-  return [m.addr, m.version, expiry].filter(Boolean).map(printable).join(", ");
+  const secrets = m.secrets && "secret " + m.secrets.join(" and ");
+  return [m.addr, m.version, secrets, expiry].filter(Boolean).map(printable).join(", ");
 }
 
 /** noticesText lists the diagnoses, the pending steps of a change, and the warnings. */

@@ -174,13 +174,13 @@ def test_once_names_the_time_zone(name, python, program, monkeypatch):
 def test_tls_and_a_replaced_token(name, program, start_agent, tmp_path, monkeypatch):
     plain = os.environ["DMUTEX_API"]
     monkeypatch.chdir(tmp_path)
-    subprocess.run([program, "keygen", "--ca", "keys", "--member", "localhost"], check=True)
+    subprocess.run("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost "
+                   "-addext subjectAltName=DNS:localhost -keyout api.key -out api.crt".split(), check=True)
     subprocess.run([program, "keygen", "--out", "token"], check=True)
-    api, agent = start_agent("--api-token-file", "token", "--api-cert-file", "keys/localhost/tls.crt",
-                             "--api-key-file", "keys/localhost/tls.key")
+    api, agent = start_agent("--api-token-file", "token", "--api-cert-file", "api.crt", "--api-key-file", "api.key")
     monkeypatch.setenv("DMUTEX_API", api.replace("127.0.0.1", "localhost"))
     monkeypatch.setenv("DMUTEX_API_TOKEN_FILE", "token")
-    monkeypatch.setenv("DMUTEX_API_CA_FILE", "keys/localhost/ca.crt")
+    monkeypatch.setenv("DMUTEX_API_CA_FILE", "api.crt")
     assert is_free(name, timeout=60)
     for client, message in [
         (dmutex.Client(api), "cannot verify"), (dmutex.Client("http://" + api), "requires TLS"),

@@ -23,25 +23,6 @@ type CA struct {
 	Key  crypto.Signer
 }
 
-// NewCA creates a self-signed CA for a cluster. The CA can sign node certificates, but it cannot
-// sign another CA.
-func NewCA(cluster string, key crypto.Signer, notBefore, notAfter time.Time) (*CA, error) {
-	template := &x509.Certificate{
-		Subject:               pkix.Name{CommonName: "dmutex CA", Organization: []string{cluster}},
-		NotBefore:             notBefore,
-		NotAfter:              notAfter,
-		IsCA:                  true,
-		BasicConstraintsValid: true,
-		MaxPathLenZero:        true,
-		KeyUsage:              x509.KeyUsageCertSign,
-	}
-	cert, err := (&CA{Cert: template, Key: key}).Sign(template, key.Public())
-	if err != nil {
-		return nil, err
-	}
-	return &CA{Cert: cert, Key: key}, nil
-}
-
 // Template returns the unsigned certificate for a node. It fails if the identity is invalid.
 func Template(id Identity, notBefore, notAfter time.Time) (*x509.Certificate, error) {
 	uri, err := id.URI()
@@ -94,9 +75,9 @@ func EncodeCert(cert *x509.Certificate) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
 }
 
-// DecodeCerts returns the certificates in a PEM text, which may have none. It fails if the text has
+// decodeCerts returns the certificates in a PEM text, which may have none. It fails if the text has
 // a block that is damaged or is not a certificate.
-func DecodeCerts(text []byte) ([]*x509.Certificate, error) {
+func decodeCerts(text []byte) ([]*x509.Certificate, error) {
 	var certs []*x509.Certificate
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {

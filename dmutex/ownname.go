@@ -1,0 +1,96 @@
+package dmutex
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+
+	"github.com/treequorum/dmutex/dmutex/internal/addr"
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/transport/access"
+	"github.com/treequorum/dmutex/transport/addrcache"
+)
+
+// OwnName returns Name if it is set. Otherwise a client is named after its machine, and a member
+// after the one peer that has the address Listen, or this machine's host name or IP address. A
+// former member has the name in its StateDir. The error is a [FieldError] for Name.
+//
+// OwnName asks no name server, so that a member can start without one.
+func (c *Config) OwnName() (string, error) {
+	hostname, _ := os.Hostname() // After an error, the host name is empty.
+	switch {
+	case c.Name != "":
+		return c.Name, nil
+	case !c.Client:
+	case hostname == "" || hostname == "localhost":
+		return "", inField("Name", errors.New("this machine has no unique host name: give the client a name that no other node has"))
+	default:
+		return hostname, nil
+	}
+	own := c.ownPeers()
+	if len(own) == 1 {
+		return own[0], nil
+	}
+	if len(own) > 1 {
+		return "", inField("Name", fmt.Errorf("several peers are on this machine (%s): set the name of this member", commas(own)))
+	}
+	if name := c.formerName(); name != "" {
+		return name, nil
+	}
+	return "", inField("Name", fmt.Errorf("none of the peers (%s) has the host name %q or an IP address of this machine: "+
+		"set the name of this member, or make this node a client", commas(slices.Sorted(maps.Keys(c.addresses()))), hostname))
+}
+
+// ownPeers returns the names of the peers that this node may be.
+func (c *Config) ownPeers() []string {
+	var names []string
+	for _, p := range c.Peers {
+		switch {
+		case c.Name != "":
+			if p.Name == c.Name {
+				return []string{p.Name}
+			}
+		case c.Listen != "" && p.Addr == c.Listen:
+			return []string{p.Name}
+		case c.isOnThisMachine(p):
+			names = append(names, p.Name)
+		}
+	}
+	return names
+}
+
+func (c *Config) isOnThisMachine(p Peer) bool {
+	if addr.IsHostname(p.Name) {
+		return true
+	}
+	if addrcache.IsLoopback(p.Addr) { // Such an address may be a tunnel to another machine.
+		return len(c.Peers) == 1
+	}
+	if ip, err := netip.ParseAddr(hostOf(p)); err == nil {
+		return access.IsOwnIP(ip)
+	}
+	return addr.IsHostname(hostOf(p))
+}
+
+// formerName returns the name in the state directory, unless a peer has that name. The clone of a
+// member's machine must not take the member's name.
+func (c *Config) formerName() string {
+	if c.StateDir == "" {
+		return ""
+	}
+	name := statedir.Owner(c.disk())
+	if _, listed := c.addresses()[name]; listed {
+		return ""
+	}
+	return name
+}
+
+// hostOf returns the host in a peer's address, or an empty string if the address is invalid.
+func hostOf(p Peer) string {
+	host, _, _ := net.SplitHostPort(p.Addr)
+	return host
+}
