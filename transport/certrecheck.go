@@ -3,6 +3,7 @@ package transport
 import (
 	"time"
 
+	"github.com/treequorum/dmutex/transport/async"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -26,24 +27,43 @@ func (t *TCP) recheckAll() {
 	}
 }
 
-// recheck closes a connection whose peer is no longer authorized. It is also called for each new
-// connection, because the credentials or the peers may have changed during the handshake.
+// recheck replaces or closes a connection whose credentials are out of date. It is also called for
+// each new connection, because the credentials or the peers may have changed during the handshake.
+//
+// A peer whose certificate no longer verifies may have a newer one. Its connection therefore stays
+// open for the time of one handshake, in which the dialing end can replace it. Closing it is not
+// reported, because a peer that lacks valid credentials is refused when it connects again.
 func (t *TCP) recheck(l *link, now time.Time) {
 	secure, ok := l.conn.(*mtls.Conn)
 	if !ok {
 		return
 	}
-	t.revoke(l, secure.Recheck(now))
-	t.revoke(l, t.checkName(l.peer, l.client))
-}
-
-// revoke closes and reports a connection if err is not nil.
-func (t *TCP) revoke(l *link, err error) {
-	if err != nil {
-		l.once.Do(func() {
-			t.count.add(&t.count.Revoked, 1)
-			t.cfg.Watch.Refused(err, l.peer, l.conn.RemoteAddr(), l.inbound)
-			l.end()
+	t.recheckName(l)
+	trusted := secure.Recheck(now) == nil
+	if !trusted || secure.Outdated() {
+		async.Signal(l.outdated)
+	}
+	if !trusted {
+		time.AfterFunc(t.limits.Load().Handshake, func() {
+			if secure.Recheck(time.Now()) != nil {
+				t.revoke(l)
+			}
 		})
 	}
+}
+
+// recheckName closes and reports the connection of a client whose name has become a member's.
+func (t *TCP) recheckName(l *link) {
+	if err := t.checkName(l.peer, l.client); err != nil {
+		t.cfg.Watch.Refused(err, l.peer, l.conn.RemoteAddr(), l.inbound)
+		t.revoke(l)
+	}
+}
+
+// revoke closes and counts a connection, unless it is closed already.
+func (t *TCP) revoke(l *link) {
+	l.once.Do(func() {
+		t.count.add(&t.count.Revoked, 1)
+		l.end()
+	})
 }

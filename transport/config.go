@@ -55,7 +55,8 @@ type Limits struct {
 	// sooner after a partition.
 	Dial time.Duration
 	// Handshake is the timeout for the TLS handshake and the exchange of hellos on an outbound
-	// connection (default 5 s). [PortConfig] has the timeout for inbound connections.
+	// connection (default 5 s). [PortConfig] has the timeout for inbound connections. It is also
+	// how long a connection stays open after its peer's certificate has stopped being valid.
 	Handshake time.Duration
 	// Recheck is the interval at which the certificates of open connections are verified again
 	// (default 1 minute). They are also verified whenever the credentials are replaced.

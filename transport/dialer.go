@@ -90,7 +90,8 @@ func (d *dialer) run() {
 		}
 		for l != nil {
 			since := time.Now()
-			next := d.replaceIfSilent(l)
+			next := make(chan *link, 1)
+			d.t.wg.Go(func() { next <- d.replacement(l) })
 			stop := context.AfterFunc(d.ctx, l.close)
 			d.busy = false
 			d.refusal.Store(nil)
@@ -110,48 +111,72 @@ func (d *dialer) run() {
 	d.t.count.add(&d.t.count.DroppedBroken, d.q.discard())
 }
 
-// replaceIfSilent dials a second connection when l has been silent for too long. If l is still
-// silent when that dial succeeds, it closes l. Once l is closed, the returned channel yields the
-// replacement, or nil if there is none.
+// replacement blocks until it has a connection that replaces l, which it closes or supersedes. It
+// returns nil if l ends first.
 //
-// A member that is late does not need more handshakes, so an idle node dials no second connection.
-func (d *dialer) replaceIfSilent(l *link) <-chan *link {
-	replacement := make(chan *link, 1)
-	d.t.wg.Go(func() {
-		defer close(replacement)
-		silence := d.t.limits.Load().Silence
-		for left := silence; ; left = silence - l.unanswered() {
-			select {
-			case <-time.After(max(left, silence/16)):
-			case <-d.woken:
-			case <-l.dead:
-				return
-			case <-d.t.closing: // The link flushes its queue itself.
-				return
-			}
-			idle := d.t.idle.Load()
-			if idle && l.abandoned() {
-				l.close()
-				return
-			}
-			if idle || !l.silent() {
-				continue
-			}
-			next, err := d.dial()
-			switch {
-			case errors.Is(err, mtls.ErrBusy):
-				async.Wait(d.t.limits.Load().BackoffMax, l.dead)
-			case err != nil: // The member is unreachable, so keep l.
-			case !l.silent(), d.stopped():
-				next.close()
-			default:
-				replacement <- next
-				l.close()
-				return
-			}
+// It dials a second connection when l has been silent for too long, and uses that connection if l
+// is still silent afterward. A member that is late does not need more handshakes, so an idle node
+// does not react to silence in this way.
+func (d *dialer) replacement(l *link) *link {
+	silence := d.t.limits.Load().Silence
+	for left := silence; ; left = silence - l.unanswered() {
+		select {
+		case <-time.After(max(left, silence/16)):
+		case <-d.woken:
+		case <-l.outdated:
+			return d.supersede(l)
+		case <-l.dead:
+			return nil
+		case <-d.t.closing: // The link flushes its queue itself.
+			return nil
 		}
-	})
-	return replacement
+		idle := d.t.idle.Load()
+		if idle && l.abandoned() {
+			l.close()
+			return nil
+		}
+		if idle || !l.silent() {
+			continue
+		}
+		next, err := d.dial()
+		switch {
+		case errors.Is(err, mtls.ErrBusy):
+			async.Wait(d.t.limits.Load().BackoffMax, l.dead)
+		case err != nil: // The member is unreachable, so keep l.
+		case !l.silent(), d.stopped():
+			next.close()
+		default:
+			l.close()
+			return next
+		}
+	}
+}
+
+// supersede dials until it has a connection with the current credentials of both ends, while l
+// keeps carrying messages. It returns nil if l ends first.
+func (d *dialer) supersede(l *link) *link {
+	for {
+		next, err := d.dial()
+		if err == nil {
+			close(l.superseded)
+			if l.silent() { // Its writer may be blocked.
+				l.close()
+			}
+			return next
+		}
+		delay := d.t.limits.Load().BackoffMax
+		if d.t.idle.Load() {
+			delay = d.idleBackoff()
+		}
+		select {
+		case <-time.After(delay):
+		case <-d.woken:
+		case <-l.dead:
+			return nil
+		case <-d.t.closing:
+			return nil
+		}
+	}
 }
 
 // wait blocks until the next dial is due. It returns false if the dialer is stopped.

@@ -52,6 +52,9 @@
 // listed. A client must use the name in its certificate, or any name if the certificate has none.
 // A client may never use the name of a listed member.
 //
+// When a node's credentials change, or its peer's certificate stops being valid, the dialing end
+// opens a new connection before it closes the old one. No message is lost (certrecheck.go).
+//
 // With or without TLS, a message whose sender differs from the hello is dropped and counted. So is
 // a reply on an inbound connection, and a message of a client that claims a directory ID. The
 // connection stays open, because the peer is known and would only dial again.
@@ -59,8 +62,8 @@
 // # Goroutines
 //
 // For each outbound connection, [TCP] runs a reader, a dialer that also writes, and a goroutine
-// that replaces the connection if it falls silent. For each inbound connection it runs a reader and
-// a writer. With TLS, one more goroutine verifies certificates periodically. [Port] runs one
-// goroutine that accepts connections, and a short-lived one for each new connection. [Network] runs
-// one goroutine for each node. Close stops all of them.
+// that replaces the connection if it falls silent or is outdated. For each inbound connection it
+// runs a reader and a writer. With TLS, one more goroutine verifies certificates periodically.
+// [Port] runs one goroutine that accepts connections, and a short-lived one for each new
+// connection. [Network] runs one goroutine for each node. Close stops all of them.
 package transport

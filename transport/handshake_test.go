@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/transport/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // dialTLS connects to b with a certificate and sends the given bytes.
@@ -102,8 +102,12 @@ func TestPlaintextAndTLSRefuseEachOther(t *testing.T) {
 
 // Inbound and outbound connections are closed when their CA is no longer trusted. All other
 // connections stay open.
-func TestRemovedCAClosesConnections(t *testing.T) {
-	f := newSecureFabric(t)
+func TestRemovedCAClosesConnections(t *testing.T) { synctest.Test(t, testRemovedCAClosesConnections) }
+
+func testRemovedCAClosesConnections(t *testing.T) {
+	f := newVirtualFabric()
+	f.tls = true
+	f.lim.Handshake = time.Second
 	ha, hb, hc := newRecorder(), newRecorder(), newRecorder()
 	a, b := f.start(t, "a", false, ha), f.start(t, "b", false, hb)
 	f.start(t, "c", false, hc)
@@ -173,8 +177,8 @@ func TestExpiredCertificateClosesConnection(t *testing.T) {
 		x.Send(request("x", "b", 1))
 		hb.waitCount(t, 1)
 		eventually(t, "b to close the connection", func() bool { return b.Stats().Revoked == 1 })
-		if late := time.Since(end); late < 0 || late > 2*f.lim.Recheck {
-			t.Errorf("closed %v after its certificate expired, want at most two recheck intervals", late)
+		if late := time.Since(end); late < 0 || late > 2*f.lim.Recheck+f.lim.Handshake {
+			t.Errorf("closed %v after its certificate expired, want at most two recheck intervals and a handshake", late)
 		}
 		eventually(t, "b to refuse the next connection", func() bool { return f.watch["b"].Stats()[mtls.ReasonExpired] >= 2 })
 	})

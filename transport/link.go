@@ -2,6 +2,7 @@ package transport
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -39,6 +40,9 @@ type link struct {
 	once    sync.Once
 	dead    chan struct{} // closed by close
 	began   time.Time
+	// outdated is signaled when the credentials of either end are out of date. The dialer then opens
+	// another connection, and closes superseded.
+	outdated, superseded chan struct{}
 	// awaitingSince is the time of the first write after the latest read, in nanoseconds since
 	// began. It is zero if nothing has been written since that read.
 	awaitingSince atomic.Int64
@@ -55,6 +59,7 @@ func newLink(t *TCP, conn net.Conn, br *bufio.Reader, name string, inbound bool,
 	return &link{
 		t: t, conn: conn, br: br, peer: name, inbound: inbound, q: q, began: time.Now(),
 		dead: make(chan struct{}), writing: async.NewMutex(),
+		outdated: make(chan struct{}, 1), superseded: make(chan struct{}),
 	}
 }
 
@@ -75,7 +80,7 @@ func (l *link) abandoned() bool {
 	return l.unanswered() >= l.t.limits.Load().IdleBackoffMax && l.unansweredWrites.Load() >= maxUnansweredWrites
 }
 
-// serve reads and writes messages until the connection is closed.
+// serve reads and writes messages until the connection is closed or superseded.
 func (t *TCP) serve(l *link) {
 	if !t.addLink(l) {
 		l.close()
@@ -176,21 +181,34 @@ func (l *link) deliver(m node.Message) {
 	l.t.handler.Deliver(m)
 }
 
-// write sends queued messages until the connection is closed or the transport closes.
+// write sends queued messages until the connection is closed or superseded, or the transport
+// closes.
 func (l *link) write() {
-	defer l.close()
-	for {
-		if !l.flush() {
-			return
-		}
+	for l.flush() {
 		select {
 		case <-l.q.ready:
 		case <-l.dead:
+			return
+		case <-l.superseded:
+			l.t.wg.Go(l.linger)
 			return
 		case <-l.t.closing:
 			l.finish()
 			return
 		}
+	}
+	l.close()
+}
+
+// linger closes a superseded connection after the peer's last replies have arrived on it. It first
+// lets the peer register the new connection, because the peer would otherwise consider this node
+// gone.
+func (l *link) linger() {
+	defer l.close()
+	defer context.AfterFunc(l.t.ctx, l.close)()
+	limits := l.t.limits.Load()
+	if !async.Wait(limits.Drain, l.dead) && closeWrite(l.conn) == nil {
+		async.Wait(limits.Read, l.dead)
 	}
 }
 
@@ -230,6 +248,7 @@ func (l *link) flush() bool {
 // close could send a reset, which would make the peer discard a Goodbye that it has not read yet.
 // TCP.Close limits the wait by closing the link.
 func (l *link) finish() {
+	defer l.close()
 	if !l.flush() || closeWrite(l.conn) != nil {
 		return
 	}

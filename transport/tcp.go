@@ -163,7 +163,7 @@ func (t *TCP) startDialer(name string, q *queue) {
 func (t *TCP) SetPeers(addrs map[string]string) {
 	t.setAddrs(addrs)
 	for _, l := range t.allLinks() {
-		t.revoke(l, t.checkName(l.peer, l.client))
+		t.recheckName(l)
 	}
 }
 
