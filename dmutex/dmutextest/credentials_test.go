@@ -1,0 +1,236 @@
+//go:build slow
+
+package dmutextest_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
+)
+
+// rotation is a cluster of three members and two clients whose credentials a test replaces.
+type rotation struct {
+	t      *testing.T
+	random *rand.Rand
+	net    *dmutextest.TCPNetwork
+	nodes  map[string]*dmutex.Node
+	tls    map[string]*dmutex.TLS
+	hosts  []*dmutextest.Process
+
+	mu       sync.Mutex
+	problems []string
+}
+
+func rotationMembers() []string { return []string{"a", "b", "c"} }
+func rotationNodes() []string   { return append(rotationMembers(), "busy", "idle") }
+
+func (r *rotation) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *rotation) problemf(format string, args ...any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.problems = append(r.problems, fmt.Sprintf(format, args...))
+}
+
+func (r *rotation) start(name string, ttl time.Duration, secure func(*dmutex.Config)) {
+	cfg := dmutex.DefaultConfig()
+	cfg.Name, cfg.LeaseTTL, cfg.Client = name, ttl, !slices.Contains(rotationMembers(), name)
+	for _, member := range rotationMembers() {
+		cfg.Peers = append(cfg.Peers, dmutex.Peer{Name: member, Addr: r.net.Machine(member).Addr(dmutex.DefaultPort)})
+	}
+	cfg.OnEvent = func(e dmutex.Event) {
+		if slices.Contains([]dmutex.EventKind{dmutex.EventWarning, dmutex.EventLosing, dmutex.EventLost, dmutex.EventMemberDown}, e.Kind) {
+			r.problemf("%s: %v %s %s", name, e.Kind, e.Node, e.Message)
+		}
+	}
+	host := r.net.Machine(name).Start()
+	host.Configure(&cfg)
+	r.hosts = append(r.hosts, host)
+	secure(&cfg)
+	n, err := dmutex.Start(cfg)
+	r.must(err)
+	r.nodes[name], r.tls[name] = n, cfg.TLS
+}
+
+func (r *rotation) sockets() (open int) {
+	for _, host := range r.hosts {
+		open += host.Sockets()
+	}
+	return open
+}
+
+// pass changes all nodes in a random order. It does so at once, or with pauses.
+func (r *rotation) pass(roundTrip time.Duration, change func(name string)) {
+	longest := []time.Duration{0, roundTrip, 10 * roundTrip}[r.random.IntN(3)]
+	for _, i := range r.random.Perm(len(r.nodes)) {
+		change(rotationNodes()[i])
+		time.Sleep(time.Duration(r.random.Int64N(int64(longest) + 1)))
+	}
+	time.Sleep(roundTrip) // A handshake that has begun still has the previous credentials.
+}
+
+// lockInTurn acquires free locks until ctx ends, and reports each call that takes longer than one
+// round trip.
+func (r *rotation) lockInTurn(ctx context.Context, name string, roundTrip time.Duration) {
+	for i := 0; ctx.Err() == nil; i++ {
+		began := time.Now()
+		lease, err := r.nodes[name].Mutex(fmt.Sprint(name, i)).Lock(context.WithoutCancel(ctx))
+		if took := time.Since(began); err != nil || took > roundTrip*11/10 {
+			r.problemf("%s: a free lock took %v: %v", name, took, err)
+		}
+		if err == nil {
+			_ = lease.Unlock()
+		}
+		time.Sleep(roundTrip / 2)
+	}
+}
+
+// rotator returns the function that sets the first credentials of a node, and the function that
+// replaces the credentials of all nodes once.
+type rotator func(r *rotation, roundTrip time.Duration) (secure func(*dmutex.Config), rotate func())
+
+func replacingSecrets(r *rotation, roundTrip time.Duration) (func(*dmutex.Config), func()) {
+	var round int
+	text := func(name string, rounds ...int) (text string) {
+		for _, round := range rounds {
+			text += fmt.Sprintf("%032d\n", round)
+		}
+		if slices.Contains(rotationMembers(), name) {
+			return text
+		}
+		secrets, err := mtls.ParseSecrets(text)
+		r.must(err)
+		return secrets.ClientText()
+	}
+	return func(cfg *dmutex.Config) { r.must(cfg.UseSecret(text(cfg.Name, 0))) }, func() {
+		round++
+		r.pass(roundTrip, func(name string) { r.must(r.tls[name].ReplaceSecret(text(name, round-1, round))) })
+		r.pass(roundTrip, func(name string) { r.must(r.tls[name].ReplaceSecret(text(name, round))) })
+	}
+}
+
+// certificates gives each node a certificate from the current CA, and makes it trust given CAs.
+type certificates struct {
+	*rotation
+	ca   *testca.CA
+	life time.Duration
+}
+
+func (c *certificates) issue(name string) testca.Pair {
+	if slices.Contains(rotationMembers(), name) {
+		return c.ca.Member("dmutex", name, testca.ValidFor(c.life))
+	}
+	return c.ca.Client("dmutex", name, testca.ValidFor(c.life))
+}
+
+func (c *certificates) secure(cfg *dmutex.Config) {
+	var err error
+	pair := c.issue(cfg.Name)
+	cfg.TLS, err = dmutex.NewTLS(c.ca.PEM, pair.Cert, pair.Key)
+	c.must(err)
+}
+
+func (c *certificates) install(roundTrip time.Duration, trusted ...[]byte) {
+	c.pass(roundTrip, func(name string) {
+		pair := c.issue(name)
+		c.must(c.tls[name].Replace(slices.Concat(trusted...), pair.Cert, pair.Key))
+	})
+}
+
+func replacingCAs(r *rotation, roundTrip time.Duration) (func(*dmutex.Config), func()) {
+	c := &certificates{r, testca.New(r.t), time.Hour}
+	return c.secure, func() {
+		old, next := c.ca, testca.New(r.t)
+		c.install(roundTrip, old.PEM, next.PEM)
+		c.ca = next
+		c.install(roundTrip, old.PEM, next.PEM)
+		c.install(roundTrip, next.PEM)
+	}
+}
+
+// renewingCertificates renews the certificates once, and then lets the previous ones expire while
+// connections still use them.
+func renewingCertificates(r *rotation, roundTrip time.Duration) (func(*dmutex.Config), func()) {
+	c := &certificates{r, testca.New(r.t), 100 * time.Second}
+	return c.secure, func() {
+		if c.life < time.Hour {
+			c.life = time.Hour
+			c.install(roundTrip, c.ca.PEM)
+		}
+		time.Sleep(20 * time.Second)
+	}
+}
+
+// While the credentials are replaced ten times, a leader keeps its lock, no call takes longer than
+// usual, nothing is logged as a warning, and no connection is left over.
+func TestReplacingCredentialsInterruptsNothing(t *testing.T) {
+	for name, c := range map[string]struct {
+		rotator        rotator
+		roundTrip, ttl time.Duration
+	}{
+		"secret between continents":  {replacingSecrets, 300 * time.Millisecond, dmutex.DefaultLeaseTTL},
+		"secret with a short TTL":    {replacingSecrets, 10 * time.Millisecond, 500 * time.Millisecond},
+		"CA between continents":      {replacingCAs, 300 * time.Millisecond, dmutex.DefaultLeaseTTL},
+		"renewal between continents": {renewingCertificates, 300 * time.Millisecond, dmutex.DefaultLeaseTTL},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { rotateTenTimes(t, c.rotator, c.roundTrip, c.ttl) })
+		})
+	}
+}
+
+func rotateTenTimes(t *testing.T, rotator rotator, roundTrip, ttl time.Duration) {
+	r := &rotation{
+		t: t, random: rand.New(rand.NewPCG(1, 2)), net: dmutextest.NewTCPNetwork(1, rotationNodes()...),
+		nodes: make(map[string]*dmutex.Node), tls: make(map[string]*dmutex.TLS),
+	}
+	r.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+	secure, rotate := rotator(r, roundTrip)
+	for _, name := range rotationNodes() {
+		r.start(name, ttl, secure)
+		defer r.nodes[name].Close(context.Background())
+	}
+	time.Sleep(2 * ttl)
+	lease, err := r.nodes["a"].Mutex("leader", dmutex.WithLongHold()).Lock(t.Context())
+	r.must(err)
+	r.mu.Lock()
+	r.problems = nil
+	r.mu.Unlock()
+	sockets := r.sockets()
+
+	ctx, stop := context.WithCancel(t.Context())
+	var callers sync.WaitGroup
+	for _, name := range []string{"b", "busy"} {
+		callers.Go(func() { r.lockInTurn(ctx, name, roundTrip) })
+	}
+	for range 10 {
+		rotate()
+	}
+	time.Sleep(2 * ttl)
+	stop()
+	callers.Wait()
+	r.must(lease.Unlock())
+	if open := r.sockets(); open != sockets {
+		t.Errorf("%d sockets are open, and were %d", open, sockets)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.problems) > 0 {
+		t.Errorf("%d problems, beginning with %q", len(r.problems), r.problems[:min(5, len(r.problems))])
+	}
+}
