@@ -38,9 +38,27 @@ func TestMajorityIssuesTokens(t *testing.T) {
 func TestWrongWallClocks(t *testing.T) {
 	needsHosts(t)
 	program := buildWithClockOffset(t)
+	start := func(t testing.TB) *site {
+		return startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: make(map[string][]string)}, hosts(3))
+	}
+	t.Run("ten years pass, and nothing expires", func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			s := start(t)
+			before := s.token("h1")
+			for _, name := range hosts(3) { // The members connect across the difference, too.
+				s.kill(name)
+				s.boot(program, 3653*day, name)
+				s.awaitReadyz(hosts(3)...)
+			}
+			expectHigherToken(t, before, s.token("h2"))
+			members := s.dmutex("h1", "members")
+			members.wait()
+			expect(t, !strings.Contains(strings.ToLower(members.output()), "expire"), "something expires: %s", members.output())
+		})
+	})
 	t.Run("one member boots a day ahead", func(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
-			s := startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: map[string][]string{}}, hosts(3))
+			s := start(t)
 			s.kill("h1")
 			s.boot(program, day, "h1")
 			s.awaitReadyz("h1")
@@ -53,7 +71,7 @@ func TestWrongWallClocks(t *testing.T) {
 	})
 	t.Run("all lose power, and two boot a day behind", func(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
-			s := startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: map[string][]string{}}, hosts(3))
+			s := start(t)
 			before := s.token("h3")
 			s.kill(hosts(3)...)
 			began := time.Now()

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -226,6 +227,31 @@ func TestHoldersAndWaitersLearnTheCause(t *testing.T) {
 		c.expect("h1", map[string]string{
 			"the loss": fmt.Sprint(context.Cause(lease.Context())), "the wait": waiting.String(), "events": c.command("h1", "events"),
 		}, "certificates of h2, h3 have expired", "no answer|is running at")
+	})
+}
+
+// An agent starts with an expired certificate, names only that cause, and joins once the
+// certificate is renewed. The renewal needs no other member.
+func TestAgentStartsAfterItsCertificateHasExpired(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.issue(c.ca, shortLife, members()...)
+		c.start(members()...)
+		time.Sleep(shortLife + recheck)
+		c.stop("h3", os.Kill)
+		c.stop("h1", os.Kill)
+		c.start("h1")
+		time.Sleep(startupWait)
+		outputs := c.statusOutputs("h1")
+		outputs["log"] = c.agents["h1"].log()
+		c.expect("h1", outputs, "certificate of this node has expired", otherCauses)
+
+		c.issue(c.ca, year, "h1", "h2")
+		c.agents["h1"].Signal(syscall.SIGHUP)
+		c.agents["h2"].Signal(syscall.SIGHUP)
+		time.Sleep(2 * startupWait)
+		lease, err := c.node("h1").Mutex("x").TryLock(c.t.Context())
+		c.must(err)
+		c.must(lease.Unlock())
 	})
 }
 

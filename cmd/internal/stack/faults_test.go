@@ -42,6 +42,7 @@ func faults() []fault {
 		{name: "remove a member", inject: removeMember, longest: 2 * outage},
 		{name: wrongClock, inject: stepClock, longest: 2 * outage, flaky: true, single: true},
 		{name: "change the ttl", inject: changeTTL, longest: 2 * outage, flaky: true, single: true},
+		{name: "replace the secret", inject: replaceSecret, longest: outage, flaky: true, single: true},
 		{name: "withdraw a token", inject: withdrawToken, longest: 4 * outage, flaky: true, single: true},
 
 		{name: "stall all agents", inject: everywhere(stallAgent), longest: shortOutage, flaky: true},

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/keygen"
 )
 
 // longTTL is the longest lease TTL that an operator chooses.
@@ -73,6 +75,33 @@ func (in *incident) restartMembers() {
 		})
 		time.Sleep(in.between(ttl/30, ttl/2))
 	}
+}
+
+// replaceSecret adds a new secret at all agents, and later deletes the old one, as KEYS.md says. It
+// endangers no lease.
+func replaceSecret(in *incident) func() {
+	in.announce()
+	if !in.enables("tls") {
+		return func() {}
+	}
+	const file = "keys/member/secret"
+	distribute := func(text string) {
+		in.editSettings(func(*settings) {
+			in.writeFile(file, text)
+			in.makeSecrets()
+		})
+		for _, a := range in.agents {
+			a.current.Load().Signal(syscall.SIGHUP)
+		}
+		time.Sleep(ttl) // The operator checks the fingerprints.
+	}
+	old, err := os.ReadFile(in.path(file))
+	if err != nil {
+		in.t.Error(err)
+	}
+	next := keygen.NewSecret()
+	distribute(string(old) + "\n" + next)
+	return func() { distribute(next) }
 }
 
 // tokenOf returns the API token of a caller.

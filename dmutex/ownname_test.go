@@ -1,0 +1,48 @@
+package dmutex
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestOwnName(t *testing.T) {
+	hostname, err := os.Hostname()
+	if err != nil || hostname == "localhost" {
+		t.Skip("this machine has no name of its own")
+	}
+	short, _, _ := strings.Cut(hostname, ".")
+	used := DefaultConfig()
+	used.Name, used.Peers, used.StateDir = "old", []Peer{{"old", "127.0.0.1:0"}}, t.TempDir()
+	n, err := Start(used)
+	if err != nil {
+		t.Fatal(err)
+	}
+	closeAll(t, []*Node{n})
+	for name, c := range map[string]struct {
+		cfg         Config
+		peers       string
+		want, fails string
+	}{
+		"set":                   {Config{Name: "x"}, "a=" + hostname, "x", ""},
+		"client":                {Config{Client: true}, "a=192.0.2.1", hostname, ""},
+		"host":                  {Config{}, "a=192.0.2.1 b=" + strings.ToUpper(short), "b", ""},
+		"name behind NAT":       {Config{}, "a=192.0.2.1 " + short + "=192.0.2.2", short, ""},
+		"listen address":        {Config{Listen: "127.0.0.1:2"}, "a=127.0.0.1:1 b=127.0.0.1:2", "b", ""},
+		"alone on loopback":     {Config{}, "a=127.0.0.1", "a", ""},
+		"tunnel to another":     {Config{}, "a=127.0.0.1 b=192.0.2.1", "", "none of the peers (a, b)"},
+		"longer host name":      {Config{}, "a=" + short + "0.example.net", "", "none of the peers"},
+		"two on this machine":   {Config{}, "a=" + short + ":1 b=" + short + ":2", "", "several peers"},
+		"former member":         {Config{StateDir: used.StateDir}, "a=192.0.2.1", "old", ""},
+		"clone of a member":     {Config{StateDir: used.StateDir}, "old=192.0.2.1", "", "none of the peers"},
+		"directory of a former": {Config{StateDir: used.StateDir}, "a=" + short, "a", ""},
+	} {
+		if c.cfg.Peers, err = ParsePeers(strings.Fields(c.peers)); err != nil {
+			t.Fatal(err)
+		}
+		got, err := c.cfg.OwnName()
+		if got != c.want || (err == nil) != (c.fails == "") || err != nil && !strings.Contains(err.Error(), c.fails) {
+			t.Errorf("%s: got %q and %v, want %q and %q", name, got, err, c.want, c.fails)
+		}
+	}
+}
