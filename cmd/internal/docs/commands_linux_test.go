@@ -88,6 +88,7 @@ func testCommands(t *testing.T, bin string) {
 	}
 	scripts["OPERATING.md"] = holdLock + scripts["OPERATING.md"] + releaseLock
 	scripts["MEMBERS.md"], scripts["MEMBERS.md with dead hosts"] = memberChanges(t)
+	scripts["KEYS.md"], scripts["KEYS.md with certificates"] = credentialChanges(t)
 	for file, script := range scripts {
 		if !slices.Contains([]string{"README.md", "START.md", "FAILOVER.md"}, file) {
 			script = start + script
@@ -110,16 +111,42 @@ until [ -e held ]; do sleep 0.1; done
 	releaseLock = "until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done\nrm held\nwait $holder\n"
 )
 
-// memberChanges returns two scripts from the commands of MEMBERS.md. Both hold a lock while the
-// members change. The second one also kills the hosts that the guide replaces.
-func memberChanges(t testing.TB) (alive, dead string) {
+// stepsOf returns the scripts of a document's blocks.
+func stepsOf(t testing.TB, file string) (steps []string) {
 	t.Helper()
-	var steps []string
-	for _, b := range blocksOf("", read(t, "docs/MEMBERS.md")) {
+	for _, b := range blocksOf("", read(t, file)) {
 		if b.script() != "" {
 			steps = append(steps, b.script())
 		}
 	}
+	return steps
+}
+
+// credentialChanges returns two scripts from the commands of KEYS.md, which hold a lock while the
+// credentials change. The second one also renews the certificates while the first host is dead.
+func credentialChanges(t testing.TB) (secret, certificates string) {
+	t.Helper()
+	steps := stepsOf(t, "docs/KEYS.md")
+	ownCA, renewal, nextCA := steps[2], steps[3], steps[4]
+	const dies = `ssh h1 systemctl kill -s KILL dmutex-agent
+rm "$MACHINES/h1.pid"
+cp next.crt ca.crt && cp next.key ca.key
+ssh h3 cat /etc/dmutex/tls.crt >before.crt
+`
+	const renewed = `# prints: h1.example.net was not updated
+ssh h3 cat /etc/dmutex/tls.crt | cmp -s - before.crt || echo "h3 is renewed"
+# prints: h3 is renewed
+ssh h3 dmutex lock x -- true
+`
+	return holdLock + steps[0] + steps[1] + releaseLock,
+		ownCA + holdLock + renewal + nextCA + releaseLock + dies + renewal + renewed
+}
+
+// memberChanges returns two scripts from the commands of MEMBERS.md. Both hold a lock while the
+// members change. The second one also kills the hosts that the guide replaces.
+func memberChanges(t testing.TB) (alive, dead string) {
+	t.Helper()
+	steps := stepsOf(t, "docs/MEMBERS.md")
 	sameName, newName, last := steps[0], steps[1], len(steps)-1
 	dies := func(host string) string {
 		return "ssh " + host + " 'systemctl kill -s KILL dmutex-agent; rm -r /var/lib/dmutex /etc/dmutex/*'\n" +
