@@ -13,6 +13,7 @@
 //	sh calls                  runs against a local agent (only in HTTP.md)
 //	LANGUAGE client           runs against a local agent (only in HTTP.md)
 //	sh leader                 runs in package acceptance, like "sh follower" and "haproxy"
+//	yaml playbook.yml         runs in .ci/package (only in START.md)
 //	sh kubernetes             runs in package kubernetes, also with "template" or "recover"
 //
 // The "sh run" blocks of a document form one bash script. The comment "# prints: TEXT" requires

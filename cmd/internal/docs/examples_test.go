@@ -21,6 +21,7 @@ func TestEveryShellBlockIsRunOrGivesAReason(t *testing.T) {
 		case b.file == "LEADER.md" && (b.info == "sh leader" || b.info == "sh follower" || b.info == "haproxy"):
 		case b.file == "METRICS.md" && slices.Contains([]string{"sh monitoring", "yaml prometheus.yml", "yaml locks.yml"}, b.info):
 		case b.file == "KUBERNETES-OPERATING.md" && b.info == "yaml values.yaml":
+		case b.file == "START.md" && b.info == "yaml playbook.yml":
 		case strings.Contains(b.info, excerptOf):
 		case strings.HasPrefix(b.file, "KUBERNETES") && slices.Contains([]string{"sh kubernetes", "sh kubernetes template", "sh kubernetes recover"}, b.info):
 		case b.info == "text", b.info == "go", b.info == "toml", skipped && len(reason) > 5:
