@@ -26,8 +26,8 @@ type Lock struct {
 	// Missing lists the members that did not answer or are in their startup wait, sorted by name.
 	Missing []string `json:"missing,omitempty"`
 	// Diagnosis explains to a person why the members in Missing do not answer, for example because
-	// of an expired certificate. It is empty if nothing but their silence is known. It is always
-	// empty in a list of locks.
+	// of an expired certificate. It is empty if nothing but their silence is known. In a list of
+	// locks, it is set only if the inspecting node finds no cluster.
 	Diagnosis string `json:"diagnosis,omitempty"`
 	// Starting lists the members in Missing that are in their startup wait.
 	Starting []string `json:"starting,omitempty"`

@@ -177,8 +177,10 @@ func (r reporter) hasNewDirectory(v Voter) bool {
 
 // pendingFounding describes what a node without a committed configuration waits for.
 func (r reporter) pendingFounding() []string {
-	switch proposal := r.state.Configuration; {
-	case proposal.Committed():
+	proposal := r.state.Configuration
+	isAgreed := proposal != nil && r.missingFounders(proposal) == nil
+	switch {
+	case proposal.Committed(), isAgreed:
 		return []string{"this node has yet to write the configuration to its state directory"}
 	case proposal != nil:
 		return []string{"the first start waits for " + strings.Join(r.missingFounders(proposal), ", ")}
