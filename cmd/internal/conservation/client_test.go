@@ -156,6 +156,10 @@ func clientStorageRows() []row {
 
 func clientQueryRows() []row {
 	return []row{
+		{"client.Client.Init, POST /v1/init", "the cluster exists", func(o *op) {
+			defer o.takeTurn()()
+			o.ok(errOf(o.client.Init(o.ctx, time.Time{})))
+		}},
 		{"client.Client.Status, client.Client.Inspect, client.Client.InspectLock, client.Client.Jobs, client.Client.Resolve", "success", func(o *op) {
 			defer o.takeTurn()()
 			o.ok(errOf(o.client.Status(o.ctx)))

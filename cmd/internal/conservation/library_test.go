@@ -250,10 +250,10 @@ func queryRows() []row {
 			o.occupyFor(time.Second)
 			drain(o.node.Watch(o.within(2*time.Second), o.name))
 		}},
-		{"Node.Status, Node.Ready, Node.Name, Node.Now, Node.Done, Node.Err, Node.Proxy, Node.SetPeers", "success", func(o *op) {
+		{"Node.Status, Node.Ready, Node.Name, Node.Now, Node.Done, Node.Err, Node.Proxy, Node.SetPeers, Node.Init", "success", func(o *op) {
 			n := o.node
 			_ = []any{n.Status(), n.Name(), n.Now(), n.Done(), n.Proxy().Unclaimed()}
-			o.ok(errors.Join(n.Ready(), n.Err(), n.SetPeers(o.config(o.name, true).Peers)))
+			o.ok(errors.Join(n.Ready(), n.Err(), n.Init(o.ctx), n.SetPeers(o.config(o.name, true).Peers)))
 		}},
 	}
 }

@@ -176,7 +176,11 @@ func (c *cluster) expectCause(name string, outputs map[string]string, want strin
 	c.t.Helper()
 	c.expect(name, outputs, want, otherCauses)
 	c.expect(name, map[string]string{"status": outputs["status"], "status page": outputs["status page"]}, "^(The )?"+want, otherCauses)
-	c.expect(name, map[string]string{"log": c.agents[name].log()}, want, otherCauses)
+	log := c.agents[name].log()
+	if _, later, joined := strings.Cut(log, "is committed"); joined { // Until then, a client rightly names init.
+		log = later
+	}
+	c.expect(name, map[string]string{"log": log}, want, otherCauses)
 	first := regexp.MustCompile(`level=warning msg=.*`).FindString(c.agents[name].log())
 	c.expect(name, map[string]string{"first warning": first}, `msg="[^"]*(certificate|TLS)`, otherCauses)
 }

@@ -38,6 +38,8 @@ const (
 	startupWait = ttl * 11 / 10
 	// edge is the name of the client node.
 	edge = "edge"
+	// apiToken is the API token of all agents.
+	apiToken = "0123456789abcdef0123456789abcdef"
 )
 
 func members() []string { return []string{"h1", "h2", "h3"} }
@@ -64,7 +66,7 @@ func simulate(t *testing.T, test func(c *cluster)) {
 		nodes := append(members(), edge)
 		c := &cluster{t: t, dir: dir, net: dmutextest.NewTCPNetwork(1, nodes...), agents: make(map[string]*process)}
 		c.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: delay} })
-		c.write("token", []byte(strings.Repeat("0123456789abcdef", 2)))
+		c.write("token", []byte(apiToken))
 		c.ca = c.newCA(year)
 		c.issue(c.ca, year, nodes...)
 		defer func() {
@@ -171,18 +173,28 @@ func (c *cluster) apiFlags(name string) []string {
 
 // command runs dmutex on the machine of a node, and returns its output on one line.
 func (c *cluster) command(name, line string) string {
+	_, output := c.run(name, line)
+	return output
+}
+
+// run is like command, and also returns the exit status.
+func (c *cluster) run(name, line string) (status int, output string) {
+	return c.runIn(&process{Process: c.net.Machine(name).Start()}, name, line)
+}
+
+// runIn is like run, in a process that the caller may kill.
+func (c *cluster) runIn(p *process, name, line string) (status int, output string) {
 	in, err := os.Open(os.DevNull)
 	c.must(err)
 	defer in.Close()
 	out, err := os.CreateTemp(c.dir, "output")
 	c.must(err)
 	defer out.Close()
-	p := &process{Process: c.net.Machine(name).Start()}
 	defer p.Kill()
-	cli.Run(c.t.Context(), append(strings.Fields(line), c.apiFlags(name)...), cli.Streams{In: in, Out: out, Err: out, Host: p})
+	status = cli.Run(c.t.Context(), append(strings.Fields(line), c.apiFlags(name)...), cli.Streams{In: in, Out: out, Err: out, Host: p})
 	text, err := os.ReadFile(out.Name())
 	c.must(err)
-	return strings.Join(strings.Fields(string(text)), " ")
+	return status, strings.Join(strings.Fields(string(text)), " ")
 }
 
 // process is one run of dmutex. It implements agent.Host, and records its log.
