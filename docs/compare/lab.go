@@ -41,6 +41,7 @@ type cluster struct {
 	// sites belong to proxies.
 	reach    [][]string
 	commands [][]string // For each server, the command line that lacks only a lock and a command.
+	initLine []string   // The command line that founds the cluster, if it needs one.
 	clients  []client   // One client at each site, or several on localhost.
 	updaters []updater  // One updater at each site, if the system has a dialUpdater.
 }
@@ -112,6 +113,9 @@ func (l *lab) startAll(ctx context.Context, systems []system, s setting) ([]*clu
 		return nil, err
 	}
 	for _, c := range set {
+		if err := c.found(ctx); err != nil {
+			return nil, fmt.Errorf("%s: %w", c.title, err)
+		}
 		if err := c.connect(ctx); err != nil {
 			return nil, fmt.Errorf("%s: %w", c.title, err)
 		}
@@ -170,6 +174,17 @@ func (c *cluster) connect(ctx context.Context) error {
 		}
 		return err
 	})
+}
+
+// found runs the command that founds the cluster, if there is one.
+func (c *cluster) found(ctx context.Context) error {
+	if c.initLine == nil {
+		return nil
+	}
+	if out, err := command(ctx, c.initLine[0], c.initLine[1:]...).CombinedOutput(); err != nil {
+		return fmt.Errorf("found the cluster: %w: %s", err, bytes.TrimSpace(out))
+	}
+	return nil
 }
 
 // serve starts a server of c in a new directory. The run fails if that server exits.

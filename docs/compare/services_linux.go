@@ -18,6 +18,8 @@ type service struct {
 	failover time.Duration // How long after a fault a job may still be killed or replaced.
 	// prepare sets host.restartLine, and returns the further flags for the first start.
 	prepare func(ctx context.Context, hosts []*host) ([]string, error)
+	// initLine, if set, is the command line that founds the cluster once all servers run.
+	initLine []string
 	// probe fails until the cluster is complete. It reports whether the host's server is the leader.
 	probe func(ctx context.Context, h *host, hosts []*host) (bool, error)
 	// lock returns the command line that lacks only the command to run under the lock.
@@ -30,7 +32,7 @@ func allServices(program string) []service {
 	return []service{
 		{
 			title: titleDmutex, parallel: 26, renewal: time.Second, failover: 25 * time.Second,
-			prepare: agents.prepare, probe: agents.probe,
+			prepare: agents.prepare, initLine: []string{program, "init"}, probe: agents.probe,
 			lock: func(name string) []string { return []string{program, "lock", name, "--"} },
 		},
 		{
@@ -68,7 +70,7 @@ func (program dmutexAgents) prepare(ctx context.Context, hosts []*host) ([]strin
 		}
 	}
 	_, err := hosts[0].query(ctx, string(program), "keygen", "--keys", keys)
-	return []string{"--bootstrap", list(hosts, "NAME")}, err
+	return nil, err
 }
 
 // probe calls the first host the leader, because dmutex has none.

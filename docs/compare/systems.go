@@ -150,10 +150,11 @@ func prepareAgents(_ context.Context, l *lab, c *cluster) (servers [][]string, _
 			names = append(names, p.Name)
 		}
 		servers = append(servers, []string{
-			l.program, "agent", "--name", names[i], "--peers", strings.Join(peers, ","), "--bootstrap", strings.Join(names, ","),
+			l.program, "agent", "--name", names[i], "--peers", strings.Join(peers, ","),
 			"--state", "state", "--ttl", c.ttl.String(), "--api", api, "--insecure", "--log-level", "error",
 		})
 		c.commands = append(c.commands, []string{l.program, "lock", "--api", api})
+		c.initLine = []string{l.program, "init", "--api", api}
 	}
 	return servers, nil
 }
@@ -172,11 +173,11 @@ func runMember(ctx context.Context, name, ttl string, addrs []string) error {
 	}
 	cfg := dmutexConfig(name, view{addrs: addrs, ttl: leaseTTL})
 	cfg.StateDir = "state" // Each server runs in its own directory.
-	for _, p := range cfg.Peers {
-		cfg.Bootstrap = append(cfg.Bootstrap, p.Name)
-	}
 	node, err := dmutex.Start(cfg)
 	if err != nil {
+		return err
+	}
+	if err := node.Init(ctx); err != nil { // No server ever restarts.
 		return err
 	}
 	select {

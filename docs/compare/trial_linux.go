@@ -119,6 +119,11 @@ func startCluster(ctx context.Context, t *trial) error {
 			return err
 		}
 	}
+	if t.initLine != nil {
+		if _, err := t.hosts[0].query(ctx, t.initLine...); err != nil {
+			return fmt.Errorf("found the cluster: %w", err)
+		}
+	}
 	leads := make([]bool, len(t.hosts))
 	for i, h := range t.hosts {
 		err := poll(ctx, patience, 2*time.Second, func() (err error) {

@@ -100,7 +100,7 @@ func TestBadNights(t *testing.T) {
 					s.sh(fmt.Sprintf("mkdir %[1]s; mount -t tmpfs -o size=128k,mode=700 tmpfs %[1]s", host))
 					t.Cleanup(func() { s.must(syscall.Unmount(s.StateDir(host), syscall.MNT_DETACH)) })
 				}
-				s.bootstrap(hosts(3), hosts(3)...)
+				s.found(hosts(3), hosts(3)...)
 				s.awaitReadyz(hosts(3)...)
 				night.run(s)
 			})

@@ -120,6 +120,7 @@ func startElection(t testing.TB, unit leaderUnit) *election {
 	for _, host := range e.hosts {
 		e.launch(host)
 	}
+	e.Init(e.hosts...)
 	e.awaitReady(e.hosts...)
 	t.Cleanup(e.checkExclusion)
 	e.startCandidate(h1)
@@ -135,7 +136,7 @@ func (e *election) path(name string) string { return filepath.Join(e.dir, name) 
 
 func (e *election) flags(string) []string {
 	members := strings.Join(e.hosts, ",")
-	return []string{"--insecure", "--config", e.path("agent.toml"), "--peers", members, "--bootstrap", members, "--ttl", e.unit.ttl.String()}
+	return []string{"--insecure", "--config", e.path("agent.toml"), "--peers", members, "--ttl", e.unit.ttl.String()}
 }
 
 // programOn gives each process the name of its host, by which --to selects a candidate.

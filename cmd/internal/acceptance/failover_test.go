@@ -41,7 +41,6 @@ const (
 
 	failoverConfig = `
 peers = ["%s"]
-bootstrap = ["%s"]
 keys = %q
 state = %q
 ttl = "%v"
@@ -231,15 +230,26 @@ func startFailover(t testing.TB, program string) *failover {
 	for _, name := range names {
 		f.sites, peers = append(f.sites, ipOf(f.address(name))), append(peers, name+"="+f.address(name))
 	}
-	for i, name := range names {
+	for _, name := range names {
 		config := fmt.Appendf(nil, failoverConfig,
-			strings.Join(peers, `", "`), strings.Join(names, `", "`), "keys/member", f.StateDir(name),
+			strings.Join(peers, `", "`), "keys/member", f.StateDir(name),
 			*cutTTL, interval, failures, ipOf(f.address("ns")), strings.Join(f.addrs, `", "`))
 		f.must(os.WriteFile(filepath.Join(dir, name+".toml"), config, 0o600))
+	}
+	start := func(name string) *fleet.Process {
 		cmd := f.On(name, "--config", name+".toml")
 		cmd.Dir = dir
-		f.processes[f.sites[i]] = f.daemon(name, cmd)
+		return f.daemon(name, cmd)
 	}
+	for i, name := range names[1:] {
+		f.processes[f.sites[i+1]] = start(name)
+	}
+	found := f.On(names[0], "-init", "--config", names[0]+".toml")
+	found.Dir = dir
+	if output, err := found.CombinedOutput(); err != nil {
+		t.Fatalf("-init: %v: %s", err, output)
+	}
+	f.processes[f.sites[0]] = start(names[0])
 	f.awaitAllUp()
 	return f
 }
@@ -261,7 +271,7 @@ func (f *failover) awaitAllUp() {
 
 // failFirstServer makes the first web server fail, and returns the time of the failure. It chooses
 // the moment just after most sites have checked the server, so that detection takes longest. Such a
-// moment exists because the sites started together.
+// moment exists because most sites started together.
 func (f *failover) failFirstServer() time.Time {
 	w := f.servers[f.addrs[0]]
 	most := func() bool { return w.checksSince(time.Now().Add(-interval/2)) >= majority }

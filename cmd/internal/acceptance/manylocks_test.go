@@ -180,8 +180,11 @@ func runHolder(peers string) int {
 	cfg.LeaseTTL = 3 * time.Second
 	cfg.Peers, _ = dmutex.ParsePeers(strings.Split(peers, ",")) // Start rejects an empty list.
 	cfg.Name, cfg.Slog = fmt.Sprint("n", len(cfg.Peers)), slog.Default()
-	cfg.Bootstrap, cfg.StateDir = fleet.Names(len(cfg.Peers)), os.Getenv("DMUTEX_STATE")
+	cfg.StateDir = os.Getenv("DMUTEX_STATE")
 	node, err := dmutex.Start(cfg)
+	if err == nil {
+		err = node.Init(context.Background())
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

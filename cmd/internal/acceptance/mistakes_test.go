@@ -11,7 +11,7 @@ import (
 // members did not agree on their configuration.
 
 // A cluster grows from one member to three while the first member's port is closed. The new hosts
-// must wait, even if their settings allow a bootstrap.
+// must wait, even if init runs on them.
 func TestGrowFromOneUnreachableMember(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
@@ -19,7 +19,7 @@ func TestGrowFromOneUnreachableMember(t *testing.T) {
 		s.Faults().Isolate("h1")
 		s.awaitPartition("h3", "h1")
 		s.jobs.contend(s.ttl/4, list...)
-		s.bootstrap(list, "h2", "h3")
+		s.found(list, "h2", "h3")
 		s.awaitMembers("h2", "waits for h1")
 		time.Sleep(5 * s.ttl)
 		expect(t, s.jobs.holds("h2", "h3") == 0, "%d locks at the new hosts, and %d at h1", s.jobs.holds("h2", "h3"), s.jobs.holds("h1"))

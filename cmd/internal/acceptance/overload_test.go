@@ -44,6 +44,7 @@ func TestThousandClients(t *testing.T) {
 		for _, member := range c.Nodes() {
 			c.launch(member)
 		}
+		c.Init(c.Nodes()...)
 		clients := startFleet(c, filepath.Join(keys, "client"))
 		defer closeAll(clients)
 		c.awaitClients()

@@ -48,7 +48,7 @@ func (o *outages) run() error {
 	if err := o.boot(); err != nil {
 		return err
 	}
-	if o.choice.IntN(6) == 0 { // The members are rewriting their logs, catching up or bootstrapping.
+	if o.choice.IntN(6) == 0 { // The members are rewriting their logs, catching up or joining.
 		time.Sleep(o.upTo(shortTTL * 3 / 2))
 		return o.cutPower(o.choice.IntN(20))
 	}

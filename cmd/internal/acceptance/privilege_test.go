@@ -44,7 +44,7 @@ func startSecure(t testing.TB) *secureAgent {
 	}
 	s.install("old", "read", "lock", "admin")
 	s.flags = []string{
-		"agent", "--peers", "n1=" + s.address("n1"), "--name", "n1", "--bootstrap", "n1", "--api", s.API("n1"),
+		"agent", "--peers", "n1=" + s.address("n1"), "--name", "n1", "--api", s.API("n1"),
 		"--api-token-file", s.path("tokens"), "--api-cert-file", s.path("tls.crt"), "--api-key-file", s.path("tls.key"),
 	}
 	s.startAgent("old")
@@ -55,7 +55,7 @@ func (s *secureAgent) path(name string) string { return filepath.Join(s.dir, nam
 
 func (s *secureAgent) startAgent(ca string) {
 	s.agent = s.dmutex("", append(slices.Clone(s.flags), "--state", s.StateDir("n1"))...)
-	poll.Until(s.t, patience, "the agent is ready", func() bool { return s.as(ca, "read", "status").wait() == 0 })
+	poll.Until(s.t, patience, "the agent is ready", func() bool { return s.as(ca, "admin", "init").wait() == 0 })
 }
 
 // install writes the files of the agent.

@@ -25,7 +25,7 @@ func TestProbesCauseNoWarning(t *testing.T) {
 		c.startAll()
 		agent, err := c.Agent("n1")
 		c.must(err)
-		poll.Until(t, patience, "the last warning of the start", func() bool { return strings.Contains(agent.Stderr(), "bootstrap setting") })
+		poll.Until(t, patience, "the last line of the start", func() bool { return strings.Contains(agent.Stderr(), "is committed") })
 		before := agent.Stderr()
 		for _, addr := range []string{c.address("n1"), c.API("n1")} { // These are the probes of a load balancer.
 			for _, linger := range []int{-1, 0} {

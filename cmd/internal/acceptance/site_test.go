@@ -57,11 +57,11 @@ func hosts(n int) []string {
 	return names
 }
 
-// startSite creates a site, and bootstraps a cluster of the listed members.
+// startSite creates a site, and founds a cluster of the listed members.
 func startSite(t testing.TB, with setup, list []string) *site {
 	t.Helper()
 	s := newSite(t, with)
-	s.bootstrap(list, list...)
+	s.found(list, list...)
 	s.awaitReadyz(list...)
 	return s
 }
@@ -125,27 +125,22 @@ func (s *site) publish(at []string) {
 	s.must(os.WriteFile(s.path("hosts"), text, 0o600))
 }
 
-// configure writes the configuration file of a host, with the list as the value of each setting.
-func (s *site) configure(list []string, host string, settings ...string) {
-	var text []byte
-	for _, setting := range settings {
-		text = fmt.Appendf(text, "%s = [\"%s\"]\n", setting, strings.Join(list, `", "`))
-	}
+// configure writes the configuration file of a host, with the list as its peers.
+func (s *site) configure(list []string, host string) {
+	text := fmt.Appendf(nil, "peers = [\"%s\"]\n", strings.Join(list, `", "`))
 	s.must(os.WriteFile(s.path(host+".toml"), text, 0o600))
 }
 
-// bootstrap starts agents that may form a new cluster, and does not wait until they are ready.
-func (s *site) bootstrap(list []string, names ...string) {
-	for _, name := range names {
-		s.configure(list, name, "peers", "bootstrap")
-		s.launch(name)
-	}
+// found starts agents that may found a new cluster, and does not wait until they are ready.
+func (s *site) found(list []string, names ...string) {
+	s.start(list, names...)
+	s.Init(names...)
 }
 
 // start starts agents with the list as their peers, and does not wait until they are ready.
 func (s *site) start(list []string, names ...string) {
 	for _, name := range names {
-		s.configure(list, name, "peers")
+		s.configure(list, name)
 		s.launch(name)
 	}
 }
@@ -174,7 +169,7 @@ func (s *site) restart(list []string, name string) {
 }
 
 func (s *site) reload(list []string, name string) {
-	s.configure(list, name, "peers")
+	s.configure(list, name)
 	agent, err := s.Agent(name)
 	s.must(err)
 	s.must(agent.Signal(syscall.SIGHUP))

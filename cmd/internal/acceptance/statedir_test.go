@@ -257,7 +257,7 @@ func TestBadStateDirectory(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
 				s := newSiteWithSmallDisk(t, ttl)
-				s.bootstrap(hosts(3), hosts(3)...)
+				s.found(hosts(3), hosts(3)...)
 				s.awaitReadyz(hosts(3)...)
 				q := s.lineUp("job", "h3", "h1")
 				next := m.apply(s)
@@ -308,7 +308,7 @@ func TestUnusableStateDirectory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
 				s := newSiteWithSmallDisk(t, shortTTL)
-				s.bootstrap(hosts(3), hosts(3)...)
+				s.found(hosts(3), hosts(3)...)
 				s.jobs.contend(moment, hosts(3)...)
 				s.awaitReadyz(hosts(3)...)
 				before := s.token("h3")
@@ -338,7 +338,7 @@ func TestFullDisk(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
 		s, list := newSiteWithSmallDisk(t, shortTTL), hosts(4)
-		s.bootstrap(hosts(3), hosts(3)...)
+		s.found(hosts(3), hosts(3)...)
 		s.jobs.contend(moment, "h1", "h2")
 		s.awaitReadyz(hosts(3)...)
 		before := s.token("h1")

@@ -27,7 +27,7 @@ import (
 const writeCalls = "mkdirat,openat,fchmod,fchown,write,pwrite64,fsync,close,?renameat,renameat2,unlinkat"
 
 // TestCrashAtEachSystemCall kills h3 after the first system call on its state directory, then in a new
-// cluster after the second one, and so on. The run covers every kind of write: the bootstrap, a token
+// cluster after the second one, and so on. The run covers every kind of write: the founding, a token
 // ceiling, the steps of Paxos, a new configuration, a checkpoint, and the creation of values.log
 // and an append to it. h3 must then start as the same voter. A majority that needs h3
 // must issue a higher token, and find the last acknowledged value or a later one.
@@ -143,11 +143,11 @@ func killWithTracer(thread int) {
 
 func (v *victim) isKilled() bool { return v.calls.Load() >= v.killAt }
 
-// liveUntilKilled takes h3 through a bootstrap, writes of a value, the addition of h4, a clean
+// liveUntilKilled takes h3 through a founding, writes of a value, the addition of h4, a clean
 // restart and further writes. It returns true as soon as h3 is killed.
 func (v *victim) liveUntilKilled() bool {
-	v.bootstrap(hosts(3), "h1", "h2")
-	v.configure(hosts(3), "h3", "peers", "bootstrap")
+	v.found(hosts(3), "h1", "h2")
+	v.configure(hosts(3), "h3")
 	v.run()
 	if v.killedBefore("the first locks", func() bool { return v.isReady(1) && v.jobs.holds("h1") > 4 }) || v.killedDuringWrites() {
 		return true

@@ -92,9 +92,10 @@ func freePeers() string {
 func runHost(t *testing.T, name, dir string, peers []string) {
 	cfg := dmutex.DefaultConfig()
 	cfg.LeaseTTL = 3 * time.Second
-	cfg.Name, cfg.Peers, cfg.Bootstrap, cfg.StateDir = name, must(dmutex.ParsePeers(peers)), processNames, filepath.Join(dir, name)
+	cfg.Name, cfg.Peers, cfg.StateDir = name, must(dmutex.ParsePeers(peers)), filepath.Join(dir, name)
 	node := must(dmutex.Start(cfg))
 	defer node.Close(context.Background())
+	go node.Init(t.Context())
 	clock := skewed(time.Duration(slices.Index(processNames, name)) * 200 * time.Millisecond)
 	for _, way := range processWays {
 		file := must(os.OpenFile(filepath.Join(dir, way), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600))

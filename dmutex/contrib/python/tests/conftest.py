@@ -46,21 +46,23 @@ def program(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def start_agent(program, tmp_path_factory):
-    agents = []
+    processes = []
 
-    def start(*flags, peers=None, bootstrap="a"):
+    def start(*flags, peers=None):
         api = free_address()
         env = {k: v for k, v in os.environ.items() if not k.startswith("DMUTEX_")}
-        agents.append(subprocess.Popen(
+        agent = subprocess.Popen(
             [program, "agent", "--name", "a", "--peers", peers or "a=" + free_address(),
-             "--bootstrap", bootstrap, "--state", tmp_path_factory.mktemp("agent") / "state",
-             "--api", api, "--ttl", "3s", *flags], env=env))
-        return api, agents[-1]
+             "--state", tmp_path_factory.mktemp("agent") / "state",
+             "--api", api, "--ttl", "3s", *flags], env=env)
+        init = subprocess.Popen([program, "init", "--api", api], env=env)
+        processes.extend([agent, init])
+        return api, agent
 
     yield start
-    for agent in agents:
-        agent.kill()
-        agent.wait()
+    for process in processes:
+        process.kill()
+        process.wait()
 
 
 @pytest.fixture(scope="session")

@@ -181,6 +181,7 @@ def test_tls_and_a_replaced_token(name, program, start_agent, tmp_path, monkeypa
     monkeypatch.setenv("DMUTEX_API", api.replace("127.0.0.1", "localhost"))
     monkeypatch.setenv("DMUTEX_API_TOKEN_FILE", "token")
     monkeypatch.setenv("DMUTEX_API_CA_FILE", "api.crt")
+    subprocess.run([program, "init"], check=True)
     assert is_free(name, timeout=60)
     for client, message in [
         (dmutex.Client(api), "cannot verify"), (dmutex.Client("http://" + api), "requires TLS"),
@@ -244,7 +245,7 @@ def test_the_size_of_a_value(name):
 
 def test_locked_does_not_guess_without_a_quorum(start_agent, name):
     peers = f"a={free_address()},b={free_address()}"
-    api, _ = start_agent(peers=peers, bootstrap="a,b")
+    api, _ = start_agent(peers=peers)
 
     def code():
         with pytest.raises(dmutex.UnavailableError) as raised:
