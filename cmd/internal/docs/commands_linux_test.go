@@ -61,9 +61,10 @@ func testGoProgram(t *testing.T) {
 	run(t, root, "go", "build", "-o", filepath.Join(dir, "app"), filepath.Join(dir, "main.go"))
 	checkScript(t, dir, `
 app a >> a 2>&1 &
-until grep "no answer from b, c" a; do sleep 0.1; done
-# prints: no answer from b, c
+until grep "needs b, c to find" a; do sleep 0.1; done
+# prints: needs b, c to find
 app b >> b 2>&1 &
+app c init
 app c >> c 2>&1 &
 until grep "a holds the lock" a && grep "b holds the lock" b && grep "c holds the lock" c; do sleep 0.1; done
 kill $!
