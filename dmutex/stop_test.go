@@ -145,3 +145,55 @@ func TestOKToStopWaitsUntilANewVoterHasCopiedTheValues(t *testing.T) {
 		s.wantVerdict("a", "", "bc")
 	})
 }
+
+// A client may still dial the previous address of a member that all voters have found again.
+func TestOKToStopProtectsTheLocksOfClients(t *testing.T) {
+	for kind, lock := range map[string]func(*Node) *Mutex{
+		"mutex":  func(n *Node) *Mutex { return n.Mutex("leader") },
+		"reader": func(n *Node) *Mutex { return n.Mutex("leader", Shared()) },
+		"slot":   func(n *Node) *Mutex { return n.Semaphore("leader", 2).mutex },
+	} {
+		t.Run(kind, func(t *testing.T) {
+			atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
+				lease := mustLock(t, lock(s.at("x")))
+				s.split("x", "c", true)
+				s.do("kill c, run c abc, wait")
+				s.wantVerdict("a", "x would lose the lock leader, because it does not reach c", "")
+				s.wantVerdict("b", "x would lose the lock leader, because it does not reach c", "")
+				s.split("x", "c", false)
+				s.do("wait")
+				s.wantVerdict("a", "", "bc")
+				s.do("wait")
+				if err := context.Cause(lease.Context()); err != nil {
+					t.Errorf("the lease has ended: %v", err)
+				}
+			})
+		})
+	}
+}
+
+// A short lease has the grants of only one quorum, although its holder reaches all members.
+func TestOKToStopIgnoresShortLeases(t *testing.T) {
+	atSite(t, "found abc abc, client xy abc, wait", func(t *testing.T, s *site) {
+		ctx, cancel := context.WithTimeout(t.Context(), 4*s.ttl)
+		defer cancel()
+		for _, name := range letters("xy") {
+			go func() {
+				for ctx.Err() == nil {
+					if lease, err := s.at(name).Mutex("busy").Lock(ctx); err == nil {
+						time.Sleep(s.ttl / 20)
+						_ = lease.Unlock()
+					}
+				}
+			}()
+		}
+		for ; ctx.Err() == nil; time.Sleep(s.ttl / 7) {
+			for _, name := range letters("abc") {
+				if c, _ := s.at(name).Inspect(t.Context(), ""); !c.OKToStop {
+					t.Errorf("%s must not stop: %s", name, c.WhyNotStop)
+				}
+			}
+		}
+		s.do("wait")
+	})
+}

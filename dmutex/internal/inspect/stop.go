@@ -18,7 +18,8 @@ type Clocks struct {
 }
 
 // WhyNotStop explains why locks and values might not stay available if the inspecting node stops.
-// It returns an empty string if they stay available at every other voter that is in contact.
+// It returns an empty string if they stay available at every other voter that is in contact, and if
+// the clients keep the locks that they hold.
 //
 // The inspecting node's own view is not enough, because it may be the only link between the others.
 // Each of the other voters must therefore report that it can use a majority of healthy voters.
@@ -48,7 +49,7 @@ func (all *Reports) WhyNotStop(clocks Clocks) string {
 			return why
 		}
 	}
-	return ""
+	return all.whyClientNeeds(healthy)
 }
 
 // summarize joins the first problems of the other voters. Without a problem, the cluster is too
@@ -146,4 +147,49 @@ func (all *Reports) whyNeeds(p *node.PeerStatus, healthy []string) string {
 		return fmt.Sprintf("%s would have no quorum, because it does not reach %s", p.Name, strings.Join(unusable, ", "))
 	}
 	return ""
+}
+
+// whyClientNeeds explains why a client may need the inspecting node to keep a lock, or returns an
+// empty string. Clients answer no inspection of all locks. But a holder soon sends its request to
+// every member that it reaches (R24), so the members' reports show which ones it does not reach.
+func (all *Reports) whyClientNeeds(healthy []string) string {
+	soon := min(all.Status.LeaseTTL, node.MaxPace)
+	for _, l := range all.Of(all.Self).List {
+		for _, g := range l.Grants {
+			if g.Since < soon || slices.Contains(all.Members, g.Node) {
+				continue
+			}
+			unreached := slices.DeleteFunc(slices.Clone(healthy), func(member string) bool {
+				return all.mayHaveRequest(member, l.Name, g.Node)
+			})
+			if len(healthy)-len(unreached) < all.Status.Majority && all.isGrantedElsewhere(l.Name, g.Node) {
+				return fmt.Sprintf("%s would lose the lock %s, because it does not reach %s",
+					g.Node, userName(l.Name), strings.Join(unreached, ", "))
+			}
+		}
+	}
+	return ""
+}
+
+// mayHaveRequest reports whether a member lists a request of the client for the lock, or may have
+// left one out of its report.
+func (all *Reports) mayHaveRequest(member, lock, client string) bool {
+	if r := all.Of(member); r.More && lock > r.Last() {
+		return true
+	}
+	l := all.lockReport(member, lock)
+	queued := slices.ContainsFunc(l.Queue, func(w node.WaitReport) bool { return w.Node == client })
+	return queued || isGrantedTo(l.Grants, client) || int(l.Granted) > len(l.Grants)
+}
+
+// isGrantedElsewhere reports whether another member has granted the lock to the client too.
+// Otherwise the client only waits, or has released the lock during the inspection.
+func (all *Reports) isGrantedElsewhere(lock, client string) bool {
+	return slices.ContainsFunc(all.Members, func(member string) bool {
+		return member != all.Self && isGrantedTo(all.lockReport(member, lock).Grants, client)
+	})
+}
+
+func isGrantedTo(grants []node.GrantReport, client string) bool {
+	return slices.ContainsFunc(grants, func(g node.GrantReport) bool { return g.Node == client })
 }
