@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -82,7 +83,8 @@ func (cancel cancelOnWrite) Write(b []byte) (int, error) {
 func TestOKToStopSucceedsOnlyAfterAnExplicitYes(t *testing.T) {
 	const (
 		yes = `{"node":"a","ok_to_stop":true}`
-		no  = `{"node":"a","why_not_stop":"b is down"}`
+		no  = `{"node":"a","why_not_stop":"b is down","peers":{"a":"127.0.0.1:1","b":"127.0.0.1:2","c":"127.0.0.1:3"}}`
+		two = `{"node":"a","why_not_stop":"add a third member","peers":{"a":"a:1","b":"b:1"}}`
 	)
 	for _, c := range []struct {
 		flags     string
@@ -97,6 +99,7 @@ func TestOKToStopSucceedsOnlyAfterAnExplicitYes(t *testing.T) {
 		{"--json", []string{no}, exitUnavailable, `"ok_to_stop":false`, "a must not stop"},
 		{"--json", []string{yes}, 0, `"ok_to_stop":true`, ""},
 		{"--wait 1h", []string{no, yes}, 0, "a may stop", "dmutex: waiting: a must not stop: b is down\n"},
+		{"--wait 1h", []string{two, yes}, exitUnavailable, "", "dmutex: a must not stop: add a third member\n"},
 		{"--wait 1ns", []string{no}, exitUnavailable, "", "dmutex: gave up after 1ns: a must not stop: b is down\n"},
 		{"--wait-for a,b --wait 0", []string{yes}, exitUnavailable, "", "has not joined"},
 		{"--wait -1s", []string{yes}, exitUsage, "", "negative"},
@@ -119,6 +122,21 @@ func TestOKToStopSucceedsOnlyAfterAnExplicitYes(t *testing.T) {
 			t.Errorf("%+v: got %d, %q and %q", c, status, out, log)
 		}
 		server.Close()
+	}
+}
+
+func TestOKToStopWaitsUnlessAllNamesAreDeleted(t *testing.T) {
+	lookup := func(_ context.Context, addr string) ([]netip.AddrPort, error) {
+		if addr == "known" {
+			return nil, nil
+		}
+		return nil, &net.DNSError{IsNotFound: addr == "deleted"}
+	}
+	for last, want := range map[string]bool{"known": true, "unanswered": true, "deleted": false} {
+		node := status.Node{Peers: map[string]string{"a": "deleted", "b": "deleted", "c": last}}
+		if got := maySpareLater(t.Context(), &node, lookup); got != want {
+			t.Errorf("two names are deleted, and one is %s: got %t", last, got)
+		}
 	}
 }
 
