@@ -395,7 +395,7 @@ func TestAlertsOfTheChart(t *testing.T) {
 	t.Parallel()
 	values := writeFile(t, t.TempDir(), "values.yaml", guideBlock(t, "KUBERNETES-OPERATING.md", "yaml values.yaml"))
 	manifest := output(t, "helm", "template", "dmutex", filepath.Join(root, chart), "--namespace", "default", "--values", values,
-		"--set", "tls.existingSecret=a,api.existingSecret=b,bootstrap=false", "--show-only", "templates/prometheusrule.yaml")
+		"--set", ownSecrets+",initBefore=2030-01-31", "--show-only", "templates/prometheusrule.yaml")
 	_, rules, _ := strings.Cut(manifest, "\nspec:\n")
 	playScenarios(t, func(changed series) []map[string]string {
 		return slices.Concat(changed.input(`job="dmutex",namespace="other"`), healthyCluster().input(`job="dmutex-2",namespace="default"`))

@@ -23,7 +23,8 @@ func TestEveryShellBlockIsRunOrGivesAReason(t *testing.T) {
 		case b.file == "KUBERNETES-OPERATING.md" && b.info == "yaml values.yaml":
 		case b.file == "START.md" && b.info == "yaml playbook.yml":
 		case strings.Contains(b.info, excerptOf):
-		case strings.HasPrefix(b.file, "KUBERNETES") && slices.Contains([]string{"sh kubernetes", "sh kubernetes template", "sh kubernetes recover"}, b.info):
+		case strings.HasPrefix(b.file, "KUBERNETES") && regexp.MustCompile(`^sh kubernetes( (template|secret|recover|uninstall))?$`).MatchString(b.info):
+		case b.file == "BACKUP.md" && slices.Contains([]string{"sh kubernetes backup", "sh kubernetes restore"}, b.info):
 		case b.info == "text", b.info == "go", b.info == "toml", skipped && len(reason) > 5:
 		default:
 			t.Errorf("%v: the info string is %q; want sh run, sh run on MACHINE, sh skip: REASON, go, toml or text", b, b.info)

@@ -4,6 +4,7 @@ package kubernetes
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -29,6 +30,7 @@ const (
 // cluster is a Kubernetes cluster that lasts as long as its test.
 type cluster struct {
 	*testing.T
+	name string // the name for .ci/cluster
 	dir  string // the directory of .ci/cluster
 	logs string // the directory with the logs of all containers, including deleted ones
 }
@@ -38,7 +40,9 @@ func startCluster(t *testing.T, nodes int) *cluster {
 	if os.Getenv("CLUSTER") == "" {
 		t.Skip("run these tests with .ci/kubernetes")
 	}
-	c := &cluster{T: t, dir: "/tmp/" + os.Getenv("CLUSTER")}
+	t.Parallel()
+	name := os.Getenv("CLUSTER") + "-" + strings.ToLower(rand.Text()[:4])
+	c := &cluster{T: t, name: name, dir: "/tmp/" + name}
 	t.Cleanup(func() { c.sh(".ci/cluster down") })
 	c.sh(".ci/cluster up %d && .ci/cluster load dist/dmutex-image.tar", nodes)
 	c.sh("kubectl label namespace default pod-security.kubernetes.io/enforce=restricted")
@@ -55,7 +59,7 @@ func (c *cluster) try(format string, args ...any) (string, error) {
 	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", fmt.Sprintf(format, args...))
 	cmd.WaitDelay = 10 * time.Second // A child of a killed script can keep the output open.
 	cmd.Dir = root
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Join(c.dir, "bin")+":"+os.Getenv("PATH"), "CHART="+chart)
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Join(c.dir, "bin")+":"+os.Getenv("PATH"), "CHART="+chart, "CLUSTER="+c.name)
 	out, err := cmd.CombinedOutput()
 	if ctx.Err() != nil {
 		err = fmt.Errorf("the script did not end within %v", scriptTimeout)
@@ -112,8 +116,8 @@ func (c *cluster) install(flags string) {
 	c.Helper()
 	began := time.Now()
 	c.sh("helm install dmutex $CHART %s", flags)
-	c.Logf("helm install took %.0f s", time.Since(began).Seconds())
 	c.awaitVoters(3)
+	c.Logf("the installation took %.0f s", time.Since(began).Seconds())
 }
 
 func (c *cluster) upgrade(values string) {
@@ -155,4 +159,23 @@ func (c *cluster) field(objects, path string) []string {
 func (c *cluster) processes() []string {
 	c.Helper()
 	return c.field("pods dmutex-0 dmutex-1 dmutex-2", ".status.containerStatuses[0].containerID")
+}
+
+// evict returns a script that evicts a pod, as a drain does.
+func evict(pod string) string {
+	return fmt.Sprintf(`echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' |
+		kubectl create --raw /api/v1/namespaces/default/pods/%[1]s/eviction -f -`, pod)
+}
+
+// expectNoCluster checks that a repeated init Job refuses to found a cluster, and that none exists.
+func (c *cluster) expectNoCluster() {
+	c.Helper()
+	c.await("the Job gives up", func() (any, bool) {
+		return c.outputs("dmutex-init-*", "init"), c.grep("dmutex-init-*", "init", "the members have no cluster") != nil
+	})
+	for _, pod := range []string{"dmutex-0", "dmutex-1", "dmutex-2"} {
+		if s := c.status(pod); s.Name == "" || s.Membership.Version != 0 {
+			c.Fatalf("want %s to run without a cluster, got %+v", pod, s.Node)
+		}
+	}
 }

@@ -60,23 +60,48 @@ func TestDeletedPod(t *testing.T) {
 	c.expectTerms("candidate", 2)
 }
 
-// The second restart renews the certificates. The sidecars keep their previous one meanwhile.
+// The rollout begins while another member restarts, which Kubernetes does not wait for.
 func TestRollingRestart(t *testing.T) {
 	c := startBusy(t)
-	expiry := c.status("dmutex-0").CertificateExpiry
-	for _, restart := range []string{"kubectl rollout restart statefulset/dmutex", "helm upgrade dmutex $CHART --reuse-values --set tls.serial=2"} {
-		before, began := c.processes(), time.Now()
-		c.sh("%s && kubectl rollout status statefulset/dmutex --timeout=%v", restart, patience)
-		c.Logf("%s took %.0f s", restart, time.Since(began).Seconds())
-		c.awaitVoters(3)
-		if after := c.processes(); slices.ContainsFunc(after, func(id string) bool { return slices.Contains(before, id) }) {
-			t.Errorf("%s left a pod running: %q, then %q", restart, before, after)
-		}
-	}
-	if renewed := c.status("dmutex-0").CertificateExpiry; !renewed.After(expiry) {
-		t.Errorf("the certificate expires at %v, as before the renewal", renewed)
+	before, began := c.processes(), time.Now()
+	c.deleteMembers("", "dmutex-0")
+	c.sh("kubectl rollout restart statefulset/dmutex && kubectl rollout status statefulset/dmutex --timeout=%v", patience)
+	c.Logf("the rollout took %.0f s", time.Since(began).Seconds())
+	c.awaitVoters(3)
+	if after := c.processes(); slices.ContainsFunc(after, func(id string) bool { return slices.Contains(before, id) }) {
+		t.Errorf("the rollout left a pod running: %q, then %q", before, after)
 	}
 	c.expectUndisturbed()
+}
+
+// The leader's name server caches for longer than dnsCacheSeconds, so a new pod is ready before the
+// leader's sidecar can reach it.
+func TestRollingRestartWithStaleDNS(t *testing.T) {
+	for name, restart := range map[string]func(*cluster){
+		"rollout": func(c *cluster) {
+			c.sh("kubectl rollout restart statefulset/dmutex && kubectl rollout status statefulset/dmutex --timeout=%v", patience)
+		},
+		"drain": func(c *cluster) {
+			for _, pod := range []string{"dmutex-0", "dmutex-1"} {
+				uid := c.field("pod "+pod, ".metadata.uid")[0]
+				c.eventually("%s", evict(pod))
+				c.eventually("! kubectl get pods -o yaml | grep %s", uid)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := startCluster(t, 1)
+			c.install("")
+			const dns = "      dnsPolicy: None\n      dnsConfig: {nameservers: [10.99.0.2], searches: [cluster.local], options: [{name: ndots, value: '5'}]}\n"
+			c.apply("candidate", c.example("candidate", candidate()...)+dns)
+			c.leader("candidate", "")
+			began := time.Now()
+			restart(c)
+			c.awaitVoters(3)
+			c.Logf("the %s took %.0f s", name, time.Since(began).Seconds())
+			c.expectTerms("candidate", 1)
+		})
+	}
 }
 
 // The test does nothing to shorten the delays of kubelet and of the DNS cache.
@@ -121,7 +146,7 @@ func TestScaleDownToOne(t *testing.T) {
 func (c *cluster) loseVolumes(pods ...string) {
 	c.Helper()
 	c.sh("kubectl delete --wait=false pvc state-%s", strings.Join(pods, " state-"))
-	c.deleteMembers("", pods...)
+	c.deleteMembers("--grace-period=1", pods...) // The pods must not wait for each other.
 }
 
 func TestLostVolume(t *testing.T) {
@@ -141,21 +166,24 @@ func TestLostVolume(t *testing.T) {
 }
 
 func TestLossOfAllVolumesFoundsNoSecondCluster(t *testing.T) {
-	c := startCluster(t, 3)
-	c.install("")
-	c.upgrade("settings.log-level=info")
-	c.sh("helm rollback dmutex 1") // This revision was the one that founded the cluster.
+	c := startCluster(t, 1)
+	date := time.Now().Add(2 * time.Minute)
+	c.install("--set initBefore=" + date.UTC().Format(time.RFC3339))
+	time.Sleep(time.Until(date))
 	c.loseVolumes("dmutex-0", "dmutex-1", "dmutex-2")
-	c.await("all pods ask for the bootstrap setting", func() (any, bool) {
-		lines := c.grep("dmutex-?", "agent", "has an empty state directory and finds no cluster")
-		return lines, len(lines) >= 3
-	})
-	c.sh("helm upgrade dmutex $CHART --reuse-values")
-	time.Sleep(2 * time.Minute) // This outlasts the delays of kubelet and of the DNS cache.
-	if s := c.status("dmutex-0"); s.Name == "" || s.Membership.Version != 0 {
-		t.Fatalf("want a running pod without a cluster, got %+v", s.Node)
+	for _, script := range []string{
+		"helm upgrade dmutex $CHART --reuse-values",
+		"helm upgrade dmutex $CHART --install --reset-values",
+		"kubectl delete configmap dmutex && helm upgrade dmutex $CHART --install --reset-values", // It has the date.
+	} {
+		c.sh("%s", script)
+		if jobs := c.sh("kubectl get jobs -o name"); jobs != "" {
+			t.Errorf("after %s, there is %s", script, jobs)
+		}
 	}
-	c.upgrade("bootstrap=true")
+	c.sh("helm rollback dmutex 1") // This revision has the Job that founded the cluster.
+	c.expectNoCluster()
+	c.sh("kubectl exec dmutex-0 -- dmutex init")
 	c.awaitVoters(3)
 }
 

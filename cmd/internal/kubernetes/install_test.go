@@ -8,77 +8,106 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/freeport"
 )
 
-// awaitNoBootstrap waits until no running member has the bootstrap setting.
-func (c *cluster) awaitNoBootstrap() {
-	c.Helper()
-	for _, pod := range []string{"dmutex-0", "dmutex-1", "dmutex-2"} {
-		c.await(pod+" has no bootstrap setting", func() (any, bool) {
-			s := c.status(pod)
-			return s.Hints, s.Ready && len(s.Hints) == 0
-		})
-	}
-}
-
 func TestInstallOnThreeNodes(t *testing.T) {
-	c := startBusy(t)
+	c := startCluster(t, 3)
+	c.install("--wait")
+	c.startWorkload()
 	nodes := c.field("pods -l app.kubernetes.io/name=dmutex", ".spec.nodeName")
 	if slices.Sort(nodes); !slices.Equal(nodes, []string{"n1", "n2", "n3"}) {
 		t.Errorf("the members run on %q, want one on each node", nodes)
 	}
-	c.expectOnlyOwnKey("dmutex-0")
-	c.expectOnlyOwnKey("dmutex-2")
-	c.awaitNoBootstrap()
+	c.expectNoExpiry()
 	for _, line := range c.grep("*", "agent", "level=") {
 		// While the DNS cache hides the other members, it is true that no lock can be acquired.
 		if !strings.Contains(line, "level=info") && !strings.Contains(line, "has not joined a cluster yet") {
 			t.Errorf("a healthy first start logs: %s", line)
 		}
 	}
-	const evict = `echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "POD"}}' |
-		kubectl create --raw /api/v1/namespaces/default/pods/POD/eviction -f -`
-	c.sh("%s", strings.ReplaceAll(evict, "POD", "dmutex-0"))
+	c.sh("%s", evict("dmutex-0"))
 	c.eventually("kubectl get pod dmutex-0 | grep '0/1 *Running'")
-	c.refuses(strings.ReplaceAll(evict, "POD", "dmutex-1"), "disruption budget")
+	c.refuses(evict("dmutex-1"), "disruption budget")
 	c.awaitVoters(3)
 	c.expectUndisturbed()
 }
 
-// expectOnlyOwnKey searches all files that a member's process can see for private keys.
-func (c *cluster) expectOnlyOwnKey(pod string) {
+// expectNoExpiry checks that no credential expires within 99 years.
+func (c *cluster) expectNoExpiry() {
 	c.Helper()
-	c.sh(`kubectl debug %s --container search --target agent --image busybox:1.37 --profile restricted -- sh -c \
-		'cd /proc/1/root; find . \( -path ./proc -o -path ./sys -o -path ./dev \) -prune -o -type f -print |
-		xargs grep -l "^-----BEGIN .*PRIVATE KEY" | xargs sha256sum; echo done'`, pod)
-	c.await("the search in "+pod, func() (any, bool) { return c.outputs(pod, "search"), c.grep(pod, "search", "done") != nil })
-	own := c.sh(`kubectl get secret dmutex-members -o jsonpath='{.data.%s\.key}' | base64 -d | sha256sum | cut -c1-64`, pod)
-	if got, want := c.grep(pod, "search", ""), []string{own + "  ./etc/dmutex/keys/tls.key", "done"}; !slices.Equal(got, want) {
-		c.Errorf("%s can read %q, want %q", pod, got, want)
+	if expiry := c.status("dmutex-0").CertificateExpiry; !expiry.IsZero() {
+		c.Errorf("the credentials of a member expire at %v", expiry)
 	}
+	c.sh(`kubectl get secret dmutex-api -o jsonpath='{.data.tls\.crt}' | base64 -d | openssl x509 -checkend %d`, 99*365*24*60*60)
 }
 
-// The first installation names an image that does not exist. It also has a single member and no TLS
-// for the API.
+// The first installation names an image that does not exist, and too many members. It also has no
+// TLS for the API.
 func TestUpgradeCompletesAFailedInstallation(t *testing.T) {
 	c := startCluster(t, 1)
-	c.refuses("helm install dmutex $CHART --set image.tag=missing,replicas=1,api.tls=false --timeout 10s", "post-install")
-	if got, want := c.field("job dmutex-bootstrap", ".spec.template.spec.volumes[0].secret.secretName")[0], "dmutex-token-read"; got != want {
-		c.Errorf("the Job that waits for the voters mounts %s, want %s", got, want)
-	}
-	c.sh("helm upgrade dmutex $CHART --reuse-values --set image.tag=dev --wait")
-	c.awaitVoters(1)
-	c.refuses("kubectl get configmap dmutex-bootstrap", "not found")
+	c.refuses("helm install dmutex $CHART --set image.tag=missing,replicas=5,api.tls=false --wait --timeout 10s", "INSTALLATION FAILED")
+	c.upgrade("image.tag=dev,replicas=3")
+	c.sh("kubectl delete --wait=false pods -l app.kubernetes.io/instance=dmutex")
+	c.awaitVoters(3)
 }
 
-// Helm gives up before the hooks have finished, but the members still found the cluster.
-func TestUnfinishedInstallationIsNotScaledDown(t *testing.T) {
+// Helm gives up early, but the members still found the cluster. It outlasts a restart of all pods
+// and a new installation, in which the pods must not block each other.
+func TestInterruptedAndRepeatedInstallation(t *testing.T) {
 	c := startCluster(t, 1)
-	c.refuses("helm install dmutex $CHART --timeout 1s", "post-install")
-	c.sh("kubectl rollout status statefulset/dmutex")
-	c.refuses("helm upgrade dmutex $CHART --reuse-values --set replicas=1", "upgrade with replicas=3 first")
+	c.refuses("helm install dmutex $CHART --wait --timeout 1s", "INSTALLATION FAILED")
+	c.awaitVoters(3)
+	c.sh("kubectl exec dmutex-0 -- dmutex value kept --set precious")
+	began := time.Now()
+	c.deleteMembers("", "dmutex-0", "dmutex-1", "dmutex-2")
+	c.awaitVoters(3)
+	c.Logf("the restart of all pods took %.0f s", time.Since(began).Seconds())
+	began = time.Now()
+	c.sh("helm uninstall dmutex && kubectl wait --for=delete pod/dmutex-{0,1,2} --timeout=90s")
+	c.Logf("the pods were gone after %.0f s", time.Since(began).Seconds())
+	c.install("--wait")
+	c.sh("kubectl exec dmutex-1 -- dmutex value kept | grep precious")
+}
+
+// The pods of this test never start, because only the objects matter.
+func TestUpgradeKeepsTheCredentials(t *testing.T) {
+	c := startCluster(t, 1)
+	const objects = "kubectl get secret/dmutex-members secret/dmutex-client secret/dmutex-api configmap/dmutex " +
+		"-o jsonpath='{..data} {..annotations}'"
+	c.sh("helm install dmutex $CHART --set image.tag=missing")
+	before := c.sh(objects)
+	c.sh("kubectl delete secret dmutex-client && helm upgrade dmutex $CHART --reuse-values")
+	if c.sh(objects) != before {
+		t.Error("an upgrade has changed a credential, or the date of the first start")
+	}
+	for _, secret := range []string{"dmutex-api", "dmutex-members"} {
+		c.sh("kubectl delete secret %s", secret)
+		c.refuses("helm upgrade dmutex $CHART --reuse-values", "the Secret "+secret+" is missing")
+		c.sh("helm rollback dmutex")
+	}
+	if c.sh(objects) != before {
+		t.Error("a rollback has not restored the credentials")
+	}
+}
+
+// The chart derives the same clients' secret as keygen, for each line of an existing Secret.
+func TestExistingSecret(t *testing.T) {
+	c := startCluster(t, 1)
+	c.sh(`cd %s
+		tar -xOf $OLDPWD/dist/dmutex-image.tar layer.tar | tar -x
+		for keys in a b; do usr/local/bin/dmutex keygen --keys $keys; done
+		kubectl create secret generic own --from-file=secret=<(cat ?/member/secret)
+		helm install dmutex $OLDPWD/$CHART --set tls.existingSecret=own,replicas=1
+		kubectl get secret dmutex-client -o jsonpath={.data.secret} | base64 -d | diff - <(cat ?/client/secret)`, t.TempDir())
+	c.awaitVoters(1)
+	began := time.Now()
+	c.deleteMembers("", "dmutex-0")
+	if took := time.Since(began); took > time.Minute {
+		t.Errorf("the only member has waited for %v before it stopped", took)
+	}
 }
 
 // No Prometheus runs here, so curl follows the ServiceMonitor.
@@ -103,6 +132,8 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"api.tokens.admin.role=read":                "reserved",
 		"api.tokens.read.role=admin":                "reserved",
 		"api.tokens.lock.prefix=":                   "prefix",
+		"initBefore=tomorrow":                       "initBefore",
+		"initBefore=2030-13-01":                     "month out of range",
 		"voters=4":                                  "exceeds replicas=3",
 		"tls.issuerRef.kind=Issuer":                 "has no name",
 		"tls.issuerRef.name=a,tls.existingSecret=b": "one source",
@@ -111,13 +142,13 @@ func TestBadValuesAreRefused(t *testing.T) {
 	}
 	c.sh("helm install other $CHART --namespace new --create-namespace --dry-run=server && helm lint --strict $CHART")
 	c.refuses("helm template dmutex $CHART", "Helm cannot see the cluster")
-	c.refuses("helm template dmutex $CHART --set tls.existingSecret=a,api.existingSecret=b", "bootstrap (true for")
+	c.refuses("helm template dmutex $CHART --set tls.existingSecret=a,api.existingSecret=b", "initBefore (a time")
 }
 
 // No cert-manager runs here, so the test reads what the chart would request from it.
 func TestRenderedValues(t *testing.T) {
 	c := startCluster(t, 1)
-	const certManager = "--set tls.issuerRef.name=ca,tls.issuerRef.kind=ClusterIssuer,api.existingSecret=a,bootstrap=false"
+	const certManager = "--set tls.issuerRef.name=ca,tls.issuerRef.kind=ClusterIssuer,api.existingSecret=a,initBefore=2030-01-31"
 	for flags, lines := range map[string][]string{
 		"--dry-run=server --values <(echo 'image: {tag: 20261227}')": {`image: "dmutex:20261227"`},
 		"--dry-run=server --set api.tokens=null":                     {"name: dmutex-token-read"},
@@ -125,7 +156,7 @@ func TestRenderedValues(t *testing.T) {
 			`csi.cert-manager.io/issuer-name: "ca"`,
 			`csi.cert-manager.io/issuer-kind: "ClusterIssuer"`,
 			"csi.cert-manager.io/uri-sans: dmutex://dmutex.default/member/${POD_NAME}",
-			"csi.cert-manager.io/dns-names: dmutex.default.svc,${POD_NAME}.dmutex.default.svc",
+			`dnsNames: ["dmutex.default.svc","*.dmutex.default.svc","dmutex","dmutex.default"]`,
 			`uris: ["dmutex://dmutex.default/client"]`,
 		},
 	} {
@@ -135,7 +166,7 @@ func TestRenderedValues(t *testing.T) {
 				t.Errorf("%s: the manifests lack the line %s", flags, line)
 			}
 		}
-		if flags == certManager && strings.Contains(out, "tls.key:") {
+		if flags == certManager && strings.Contains(out, "tls.key\":") {
 			t.Errorf("%s: the chart creates a private key", flags)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // keepLogs links the log of each container into c.logs before kubelet deletes it. The tests read
 // these files instead of asking the API server, which cannot reach a partitioned node.
 func (c *cluster) keepLogs() {
-	c.logs = c.dir + "-" + c.Name()
+	c.logs = c.dir + "-logs"
 	if err := os.Mkdir(c.logs, 0o700); err != nil {
 		c.Fatal(err)
 	}

@@ -23,8 +23,19 @@ const (
 	done`
 )
 
+// candidate returns the command of a pod that competes for the leadership.
+func candidate() []string {
+	return []string{"/opt/dmutex/dmutex", "lock", "candidate", "--", "sh", "-c", leaderScript}
+}
+
 // deploy applies the chart's example of a leader under another name and with another command.
 func (c *cluster) deploy(name string, command ...string) {
+	c.Helper()
+	c.apply(name, c.example(name, command...))
+}
+
+// example returns the manifest for deploy. It ends with the specification of the pod.
+func (c *cluster) example(name string, command ...string) string {
 	c.Helper()
 	example, err := os.ReadFile(filepath.Join(root, chart, "examples/leader.yaml"))
 	if err != nil {
@@ -32,7 +43,13 @@ func (c *cluster) deploy(name string, command ...string) {
 	}
 	list, _ := json.Marshal(command) // Strings can always be encoded.
 	text := regexp.MustCompile(`command: \[/opt.*\n.*args: .*`).ReplaceAllLiteralString(string(example), "command: "+string(list))
-	c.sh("kubectl apply -f - <<'END'\n%sEND", strings.ReplaceAll(text, ": leader", ": "+name))
+	return strings.ReplaceAll(text, ": leader", ": "+name)
+}
+
+// apply applies the manifest of a Deployment, and waits for its pods.
+func (c *cluster) apply(name, manifest string) {
+	c.Helper()
+	c.sh("kubectl apply -f - <<'END'\n%sEND", manifest)
 	c.sh("kubectl rollout status deployment/%s --timeout=%v", name, patience)
 }
 
@@ -122,7 +139,7 @@ func (c *cluster) expectTerms(deployment string, want int) {
 // startWorkload starts three candidates for one leadership, and three probers.
 func (c *cluster) startWorkload() {
 	c.Helper()
-	c.deploy("candidate", "/opt/dmutex/dmutex", "lock", "candidate", "--", "sh", "-c", leaderScript)
+	c.deploy("candidate", candidate()...)
 	c.deploy("prober", "sh", "-c", proberScript)
 	c.leader("candidate", "")
 }

@@ -31,4 +31,4 @@ spec:
             defaultMode: 0440
             sources:
               - secret: {name: dmutex-token-operator}
-              - secret: {name: dmutex-client, items: [{key: ca.crt, path: ca.crt}]}
+              - secret: {name: dmutex-api, items: [{key: ca.crt, path: ca.crt}]}

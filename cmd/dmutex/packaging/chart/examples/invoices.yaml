@@ -24,4 +24,4 @@ spec:
             defaultMode: 0440
             sources:
               - secret: {name: dmutex-token-billing}
-              - secret: {name: dmutex-client, items: [{key: ca.crt, path: ca.crt}]}
+              - secret: {name: dmutex-api, items: [{key: ca.crt, path: ca.crt}]}
