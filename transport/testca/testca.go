@@ -95,7 +95,7 @@ func (ca *CA) Server(host string, options ...Option) Pair {
 			c.DNSNames = []string{host}
 		}
 	}
-	return ca.Member("test", host, append([]Option{forHost}, options...)...)
+	return ca.Member("test", "server", append([]Option{forHost}, options...)...)
 }
 
 // Write writes p and the CA's certificate to a directory, which it creates if necessary. It returns

@@ -115,7 +115,7 @@ func TestInvalidCredentialsAreExplained(t *testing.T) {
 			"is for dmutex://dmutex/member/b, but this node is dmutex://dmutex/member/a", "use the name, cluster and role from the certificate",
 		}},
 		{"another cluster", file("a"), []string{"--cluster=prod"}, "", []string{"this node is dmutex://prod/member/a"}},
-		{"a client's as a member", file("ops"), []string{"--name=a", "--client=false"}, "", []string{"this node is dmutex://dmutex/member/a"}},
+		{"a client's as a member", file("ops"), []string{"--name=a", "--client=false"}, "", []string{"is for dmutex://dmutex/client/ops"}},
 		{"not on the list", file("x"), nil, "", []string{`certificate: "x" is not one of the peers`, `"x=ADDRESS"`}},
 		{"another key", with(map[string]string{"tls.key": file("b", "tls.key")}), nil, "", []string{"tls.crt and ", "does not match"}},
 		{"swapped", with(map[string]string{"tls.key": file("a", "tls.crt"), "tls.crt": file("a", "tls.key")}), nil, "", []string{"tls.crt and ", "switched"}},
