@@ -71,7 +71,7 @@ func describeRefusal(reason mtls.Reason, names []string) string {
 	case mtls.ReasonOtherSecret:
 		return "the secret of this node differs from that of " + commas(names) + ": copy the cluster's current secret to all hosts"
 	case mtls.ReasonWrongName:
-		return "another node answers at the address of " + commas(names) + ": compare its name and cluster with the entry in peers"
+		return "another node answers at the address of " + commas(names) + ": compare the names and addresses in peers with the hosts"
 	case mtls.ReasonWrongRole:
 		return certificate("is", "are") + " not for a member: give each member a member's certificate"
 	case mtls.ReasonRejected:

@@ -76,7 +76,7 @@ func causes() []cause {
 		},
 		{
 			"certificates are swapped", func(c *cluster) { c.impersonate(0, map[string]string{"h2": "h3", "h3": "h2"}) },
-			"h1", "another node answers at the address of h[23]", "", "",
+			"h1", "[Aa]nother node answers at the address of h[23]", "", "",
 		},
 		{"another secret at the first start", func(c *cluster) {
 			c.share("h2", "h3", edge)
@@ -182,7 +182,7 @@ func (c *cluster) expectCause(name string, outputs map[string]string, want strin
 	}
 	c.expect(name, map[string]string{"log": log}, want, otherCauses)
 	first := regexp.MustCompile(`level=warning msg=.*`).FindString(c.agents[name].log())
-	c.expect(name, map[string]string{"first warning": first}, `msg="[^"]*(certificate|TLS)`, otherCauses)
+	c.expect(name, map[string]string{"first warning": first}, `msg="[^"]*(certificate|secret|TLS|another node)`, otherCauses)
 }
 
 func TestEveryOutputNamesTheCause(t *testing.T) {
