@@ -59,6 +59,9 @@ func TestUpgradeCompletesAFailedInstallation(t *testing.T) {
 func TestInterruptedAndRepeatedInstallation(t *testing.T) {
 	c := startCluster(t, 1)
 	c.refuses("helm install dmutex $CHART --wait --timeout 1s", "INSTALLATION FAILED")
+	c.eventually("kubectl get pod dmutex-0 | grep '0/1 *Running'")
+	// The members may vote before they are ready, so a scale-down must already wait for them.
+	c.sh("helm upgrade dmutex $CHART --set replicas=1 --dry-run=server | grep -e --wait-for=dmutex-0")
 	c.awaitVoters(3)
 	c.sh("kubectl exec dmutex-0 -- dmutex value kept --set precious")
 	began := time.Now()

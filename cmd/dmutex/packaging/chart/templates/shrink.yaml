@@ -3,12 +3,16 @@ In a scale-down, the members must remove the surplus voters before Kubernetes st
 hooks. The first creates a ConfigMap that the pods prefer to their usual one. The second is a Job that waits for
 the voters. The third deletes the ConfigMap.
 
-The hooks would block an upgrade that repairs an installation whose pods cannot start, so it has none.
+The hooks need a running member. An upgrade omits them if it repairs an installation whose pods cannot start.
 */}}
 {{- $name := include "dmutex.name" . }}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $unfinished := and (include "dmutex.mayInit" .) (not (dig "status" "readyReplicas" 0 $running)) }}
-{{- if and (lt (int .Values.replicas) (dig "spec" "replicas" 0 $running | int)) (not $unfinished) }}
+{{- $previous := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | int }}
+{{- $phases := list }}
+{{- range until $previous }}
+{{- $phases = lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name .) | dig "status" "phase" "" | append $phases }}
+{{- end }}
+{{- $repairs := and (include "dmutex.mayInit" .) (not (has "Running" $phases)) }}
+{{- if and (lt (int .Values.replicas) $previous) (not $repairs) }}
 {{- $args := list "members" }}
 {{- range until (include "dmutex.voters" . | int) }}
 {{- $args = append $args (printf "--wait-for=%s-%d" $name .) }}
