@@ -69,20 +69,25 @@ func (c *cluster) allOutputs(name string) map[string]string {
 	for source, text := range c.statusOutputs(name) {
 		outputs[source] = text
 	}
+	outputs["/readyz"] = c.get(name, "/readyz")
+	outputs["log"] = c.agents[name].log()
+	return outputs
+}
+
+// get returns the body of a response of an agent.
+func (c *cluster) get(name, path string) string {
 	p := c.net.Machine(name).Start()
 	defer p.Kill()
 	prober := http.Client{Transport: &http.Transport{DialContext: p.Dial, DisableKeepAlives: true}}
-	request, err := http.NewRequestWithContext(c.t.Context(), http.MethodGet, "http://"+c.net.Machine(name).Addr(apiPort)+"/readyz", nil)
+	request, err := http.NewRequestWithContext(c.t.Context(), http.MethodGet, "http://"+c.net.Machine(name).Addr(apiPort)+path, nil)
 	c.must(err)
-	request.Header.Set("Authorization", "Bearer "+apiToken) // Without a token, the response has no reason.
+	request.Header.Set("Authorization", "Bearer "+apiToken) // Without a token, a probe gets no reason.
 	response, err := prober.Do(request)
 	c.must(err)
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	c.must(err)
-	outputs["/readyz"] = string(body)
-	outputs["log"] = c.agents[name].log()
-	return outputs
+	return string(body)
 }
 
 func TestEveryOutputSaysThatTheClusterWaitsForInit(t *testing.T) {
@@ -109,6 +114,8 @@ func TestEveryOutputSaysThatTheClusterWaitsForInit(t *testing.T) {
 				}
 				c.expectInit("h2", "--before 1999-12-31", statusFailure, "date of --before has passed.*restore a backup", "gave up")
 				c.expectNoCluster()
+				alerting := map[string]string{"metrics": c.get("h1", "/metrics")} // DmutexNoQuorum fires on this value.
+				c.expect("h1", alerting, `(?m)^dmutex_quorum_up\S* 0$`, `(?m)^dmutex_quorum_up\S* 1`)
 				time.Sleep(5 * time.Minute)
 				c.expect("h1", map[string]string{"log": c.agents["h1"].log()}, "level=warning.*"+awaitsInit, silence)
 			})
