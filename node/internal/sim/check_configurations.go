@@ -38,8 +38,15 @@ func (p *process) noteFounding() {
 	}
 }
 
-// hadFoundingOn reports whether founding has been on with these peers since the previous write. The
-// write of a proposal can wait for that one, so founding may be off by the time that it begins.
+// forgetFounding ends the right to propose once founding is off and every state is written. Until
+// then, the write of a proposal may be waiting for an earlier write.
+func (p *process) forgetFounding() {
+	if p.inits == 0 && !p.unwritten {
+		p.mayPropose = nil
+	}
+}
+
+// hadFoundingOn reports whether the process may have proposed these peers.
 func (p *process) hadFoundingOn(peers []string) bool {
 	return slices.ContainsFunc(p.mayPropose, func(list []string) bool { return slices.Equal(list, peers) })
 }
@@ -59,8 +66,6 @@ func (h *history) observeWrite(p *process, next *membership.State) {
 	if c != nil && !c.Committed() && p.hadFoundingOn(c.Names()) {
 		h.proposed[c.Cluster] = true
 	}
-	p.mayPropose = nil
-	p.noteFounding()
 	h.observe(p, c)
 }
 

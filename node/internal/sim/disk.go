@@ -68,6 +68,7 @@ func (p *process) write(state node.PersistentState) {
 	s.stats.Writes++
 	s.trace("%s writes %s", p.name, describeState(&state))
 	p.disk.writing = &state
+	p.unwritten = true
 	s.history.observeWrite(p, &state.Membership)
 	s.after(s.writeTime(s.rand), func() {
 		if p.life == life && p.disk.writing == &state {
@@ -75,6 +76,7 @@ func (p *process) write(state node.PersistentState) {
 			p.hint(life, func(now node.Instant) {
 				if ok {
 					p.written = state
+					p.unwritten = false
 				}
 				p.core.Written(now, ok)
 			})

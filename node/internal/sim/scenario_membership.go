@@ -75,6 +75,10 @@ func carelessScenarios() []Scenario {
 			mutant: "EmptyLearnerAdded", kind: "configurations", length: 4, spares: 1, plays: emptyLearnerFounds,
 		},
 		{
+			Name: "latecomer", Shows: "init gives up on a missing host; when that host starts, no cluster is founded",
+			mutant: "FoundingStaysOn", kind: "configurations", length: 4, plays: hostStartsAfterInit,
+		},
+		{
 			Name: "emigrant", Shows: "a holder is given the peers of another cluster, and stays until it has released its lock",
 			mutant: "LeaseChangesCluster", kind: "exclusion", length: 5, spares: 1, plays: holderGetsOtherPeers,
 		},
@@ -250,6 +254,13 @@ func emptyLearnerFounds(s *script) {
 	s.give(3000, "d", "d", byReload)
 	s.runInit(3000, 3700, "d")
 	s.hasVoters(3700, "d")
+}
+
+func hostStartsAfterInit(s *script) {
+	s.wipe(0, "abc")
+	s.switchOff(0, "c")
+	s.runInit(0, 1500, "a")
+	s.switchOn(2000, "c")
 }
 
 func holderGetsOtherPeers(s *script) {
