@@ -74,6 +74,7 @@ linters:
             - github.com/treequorum/dmutex/transport/fdlimit
             - github.com/treequorum/dmutex/transport/mss
             - github.com/treequorum/dmutex/transport/mtls # its files
+            - github.com/treequorum/dmutex/transport/testca
         example: # people copy it
           files: ["**/cmd/dmutex-failover/*.go", "!$test"]
           deny:
@@ -91,6 +92,7 @@ linters:
           files: ["!$test"]
           deny:
             - {pkg: github.com/chromedp, desc: only tests drive a browser}
+            - {pkg: github.com/treequorum/dmutex/transport/testca, desc: only tests have a CA}
         codec-only:
           files: ["!**/transport/*.go", "!**/transport/gossip/*.go"]
           deny:
