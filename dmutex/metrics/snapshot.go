@@ -242,7 +242,7 @@ func (c *collector) addPortMetrics() {
 				"no_certificate": r[mtls.ReasonNoCertificate], "unknown_ca": r[mtls.ReasonUnknownCA], "expired": r[mtls.ReasonExpired],
 				"wrong_name": r[mtls.ReasonWrongName], "wrong_role": r[mtls.ReasonWrongRole], "plain_connection": r[mtls.ReasonPlain],
 				"tls_connection": r[mtls.ReasonTLS], "by_peer": r[mtls.ReasonByPeer], "other": r[mtls.ReasonOther],
-				"not_yet_valid": r[mtls.ReasonNotYetValid], "rejected": r[mtls.ReasonRejected],
+				"not_yet_valid": r[mtls.ReasonNotYetValid], "rejected": r[mtls.ReasonRejected], "other_secret": r[mtls.ReasonOtherSecret],
 			}
 		})
 }
