@@ -173,7 +173,7 @@ func (c *Config) checkMachine(found [][]netip.AddrPort) error {
 	for i, p := range c.Peers {
 		switch {
 		case addrcache.IsLoopback(p.Addr), !addr.IsLocal(found[i]): // A loopback address may be a tunnel.
-		case !c.certificateExpiry().IsZero(): // The name comes from a certificate.
+		case c.hasCertificate(): // The name comes from a certificate.
 			return inField("TLS", fmt.Errorf("these are the credentials of %s, but this machine is %s: "+
 				"install those of %[2]s", c.Name, p.Name))
 		default:

@@ -89,7 +89,7 @@ func describeRefusal(reason mtls.Reason, names []string) string {
 // given time, and an empty string for any other node.
 func (c *Config) certificateProblem(now time.Time) string {
 	switch creds := c.credentials(); {
-	case c.certificateExpiry().IsZero():
+	case !c.hasCertificate():
 		return ""
 	case now.After(creds.CAExpires()):
 		return "the certificate of this node's CA has expired: replace the CA, and issue new certificates"

@@ -75,7 +75,7 @@ func (l *loop) followInits() {
 	}
 }
 
-// completeInit delivers the result of a call if it has one, and reports whether it has.
+// completeInit delivers the result of a call that is over, and reports whether it was over.
 func (l *loop) completeInit(c initCall) bool {
 	switch cause := c.contextError(); {
 	case isClosed(l.node.closing):
@@ -90,7 +90,7 @@ func (l *loop) completeInit(c initCall) bool {
 	return true
 }
 
-// initError says why this node knows no cluster yet.
+// initError explains why this node knows no cluster yet.
 func (l *loop) initError(cause error) error {
 	s := l.diagnosedStatus()
 	s.Starting = false // The other members matter more than this node's own startup wait.
@@ -102,31 +102,31 @@ func (l *loop) initError(cause error) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// initAdvice says what to do about a node that finds no cluster while no call of Init runs on it.
-// It returns an empty string for any other node.
+// initAdvice returns the advice for an operator if this node finds no cluster and is not founding
+// one. Otherwise it returns an empty string.
 //
-// Only if all members answer without a cluster is it certain that they wait for Init. A member that
-// does not answer may know the cluster.
+// The advice asks for Init only if all members answer without a cluster, because a silent member
+// may know the cluster.
 func (l *loop) initAdvice(s *node.Status) string {
 	if s.Membership.Version > 0 || len(s.Membership.Conflicts) > 0 || l.founding {
 		return ""
 	}
-	var absent []string
+	var silent []string
 	for i := range s.Peers {
 		switch p := &s.Peers[i]; {
 		case p.Mismatch || l.node.isRefused(p.Name):
 			return "" // The member may well belong to a cluster.
 		case !p.Self && !p.Starting: // A member without a cluster answers that it is starting.
-			absent = append(absent, p.Name)
+			silent = append(silent, p.Name)
 		}
 	}
-	heardByClient := l.node.cfg.Client && len(absent) < len(s.Peers)
+	heardByClient := l.node.cfg.Client && len(silent) < len(s.Peers)
 	switch {
-	case len(absent) == 0:
+	case len(silent) == 0:
 		return "the cluster waits for " + status.InitCommand + ": run it on one member if this is the first start; " +
 			`if the cluster has existed before, restore a backup or use "dmutex recover" instead`
 	case s.Membership.NeedsFounding || heardByClient:
-		return "this node needs " + commas(absent) + " to find its cluster; " +
+		return "this node needs " + commas(silent) + " to find its cluster; " +
 			"only if the cluster is new, it waits for " + status.InitCommand + " once all members run"
 	}
 	return ""

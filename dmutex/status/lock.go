@@ -194,7 +194,7 @@ type Waiting struct {
 	// StartupWait is the time until enough members in Starting grant locks. It is zero if the call
 	// does not wait for them, or if they are too few for a quorum.
 	StartupWait Duration `json:"startup_wait_ms,omitempty"`
-	// Joining is set if the waiting node finds no cluster. It tells a person what the node waits for.
+	// Joining is set if the waiting node finds no cluster. It describes what the node waits for.
 	Joining string `json:"joining,omitempty"`
 }
 

@@ -13,7 +13,7 @@ import (
 const (
 	maxVersionBytes = 64
 	maxAddrBytes    = 160
-	maxSecretsBytes = 26 // A member has either secrets or an expiry.
+	maxSecretsBytes = 26 // Three fingerprints. A member with secrets sends no expiry.
 )
 
 // Metadata is what a member publishes about itself. A text that is too long or not printable is

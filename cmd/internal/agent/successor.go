@@ -58,7 +58,7 @@ func (c *config) settingAgainstRestart(next *config) string {
 			return setting
 		}
 	}
-	knowsRole := next.keysDir == "" || next.sources["client"] != "" // Otherwise it is in an unread certificate.
+	knowsRole := next.keysDir == "" || next.sources["client"] != "" // Otherwise the unread credentials set it.
 	// The file may now state the name or the directory that this agent has derived by itself.
 	switch n := &next.node; {
 	case knowsRole && n.Client != c.node.Client:

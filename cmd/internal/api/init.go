@@ -8,8 +8,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// initTimeout bounds POST /v1/init. A caller that vanishes without closing its connection can
-// therefore not leave the permission to found a cluster behind.
+// initTimeout bounds POST /v1/init. A caller that vanishes without closing its connection
+// therefore cannot leave founding turned on.
 const initTimeout = 2 * time.Second
 
 // serveInit serves POST /v1/init.
