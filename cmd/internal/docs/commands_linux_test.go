@@ -139,7 +139,9 @@ ssh h3 cat /etc/dmutex/tls.crt | cmp -s - before.crt || echo "h3 is renewed"
 # prints: h3 is renewed
 ssh h3 dmutex lock x -- true
 `
-	return holdLock + steps[0] + steps[1] + releaseLock,
+	const noNewline = "truncate --size -1 keys/member/secret\n" // Other tools often omit it.
+	const twoSecrets = "echo $(grep -c . keys/client/secret) secrets\n# prints: 2 secrets\n"
+	return holdLock + noNewline + steps[0] + twoSecrets + steps[1] + releaseLock,
 		ownCA + holdLock + renewal + nextCA + releaseLock + dies + renewal + renewed
 }
 
