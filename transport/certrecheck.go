@@ -14,9 +14,8 @@ func (t *TCP) recheckAll() {
 	defer tick.Stop()
 	for {
 		changed := t.cfg.TLS.Changed() // Get the channel first, so that no replacement is missed.
-		now := time.Now()
 		for _, l := range t.allLinks() {
-			t.recheck(l, now)
+			t.recheck(l, time.Now())
 		}
 		select {
 		case <-changed:
@@ -27,24 +26,31 @@ func (t *TCP) recheckAll() {
 	}
 }
 
-// recheck replaces or closes a connection whose credentials are out of date. It is also called for
-// each new connection, because the credentials or the peers may have changed during the handshake.
+// recheckNew verifies a new connection, because the credentials or the peers may have changed
+// during its handshake. The peer gains no time by stalling that handshake.
+func (t *TCP) recheckNew(l *link) {
+	if secure, ok := l.conn.(*mtls.Conn); ok {
+		t.recheck(l, secure.Began())
+	}
+}
+
+// recheck replaces or closes a connection whose credentials are out of date.
 //
 // A peer whose certificate no longer verifies may have a newer one. Its connection therefore stays
-// open for the time of one handshake, in which the dialing end can replace it. Closing it is not
-// reported, because a peer that lacks valid credentials is refused when it connects again.
-func (t *TCP) recheck(l *link, now time.Time) {
+// open for the time of one handshake after since, in which the dialing end can replace it. Closing
+// it is not reported, because a peer without valid credentials is refused when it connects again.
+func (t *TCP) recheck(l *link, since time.Time) {
 	secure, ok := l.conn.(*mtls.Conn)
 	if !ok {
 		return
 	}
 	t.recheckName(l)
-	trusted := secure.Recheck(now) == nil
+	trusted := secure.Recheck(time.Now()) == nil
 	if !trusted || secure.Outdated() {
 		async.Signal(l.outdated)
 	}
 	if !trusted {
-		time.AfterFunc(t.limits.Load().Handshake, func() {
+		time.AfterFunc(t.limits.Load().Handshake-time.Since(since), func() {
 			if secure.Recheck(time.Now()) != nil {
 				t.revoke(l)
 			}

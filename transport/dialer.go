@@ -35,7 +35,7 @@ type dialer struct {
 	name string
 	addr string
 	q    *queue
-	rng  *rand.Rand // backoff jitter; used only by run
+	rng  *rand.Rand // backoff jitter; used by run and replacement in turn
 
 	ctx    context.Context //nolint:containedctx // It lasts as long as the dialer.
 	retire context.CancelFunc
@@ -99,13 +99,14 @@ func (d *dialer) run() {
 			d.t.serve(l)
 			d.link.Store(nil)
 			stop()
-			if time.Since(since) >= d.t.limits.Load().BackoffMax {
+			stable := time.Since(since) >= d.t.limits.Load().BackoffMax
+			l = <-next // The backoff belongs to replacement until it returns.
+			if stable {
 				d.failures = 0 // The connection was stable, so redial at once.
 				d.idleBound = 0
 			} else {
 				d.failures++
 			}
-			l = <-next
 		}
 	}
 	d.t.count.add(&d.t.count.DroppedBroken, d.q.discard())

@@ -1,14 +1,18 @@
 package transport
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"net"
+	"net/netip"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -143,6 +147,66 @@ func testRemovedCAClosesConnections(t *testing.T) {
 	if a, b := a.Stats().Revoked, b.Stats().Revoked; a != 1 || b != 1 {
 		t.Errorf("a has closed %d connections and b %d, want one each", a, b)
 	}
+}
+
+// A peer gains no time by stalling a handshake that began before its CA was removed.
+func TestStalledHandshakeDoesNotDelayRevocation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		f.tls = true
+		f.lim.Handshake = 5 * time.Second
+		f.start(t, "b", false, newRecorder())
+		conn := tls.Client(pipeTo(f.ports["b"]), testca.InsecureConfig(t, f.ca.Member("test", "a"), mtls.Protocol))
+		defer conn.Close()
+		next := testca.New(t)
+		pair := next.Member("test", "b")
+		if err := errors.Join(conn.Handshake(), f.creds["b"].Replace(next.PEM, pair.Cert, pair.Key)); err != nil {
+			t.Fatal(err)
+		}
+		removed := time.Now()
+		time.Sleep(f.lim.Handshake - time.Millisecond)
+		if _, err := conn.Write(opening(t, helloOf(roleMember, "a"))); err != nil {
+			t.Fatal(err)
+		}
+		_, _ = io.Copy(io.Discard, conn)
+		if open := time.Since(removed); open != f.lim.Handshake {
+			t.Errorf("the connection was closed after %v, want %v", open, f.lim.Handshake)
+		}
+	})
+}
+
+// The race detector checks this test. The old connection ends while its replacement backs off.
+func TestMemberStopsWhileAnIdleClientReplacesItsConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		f.tls = true
+		var unreachable atomic.Bool
+		dial := f.dial
+		f.dial = func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+			if unreachable.Load() {
+				time.Sleep(2 * time.Second)
+				return nil, context.DeadlineExceeded
+			}
+			return dial(ctx, to)
+		}
+		hb := newRecorder()
+		f.start(t, "b", false, hb)
+		f.start(t, "x", true, newRecorder()).Send(request("x", "b", 1))
+		hb.hasNow(t, 1)
+		f.live["x"].SetIdle(true)
+		unreachable.Store(true)
+		pair := f.ca.Client("test", "x")
+		if err := f.creds["x"].Replace(f.ca.PEM, pair.Cert, pair.Key); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		f.stop(t, "b")
+		unreachable.Store(false)
+		time.Sleep(2 * time.Second)
+		f.start(t, "b", false, hb)
+		f.live["x"].Send(request("x", "b", 2))
+		hb.waitCount(t, 2)
+	})
 }
 
 // A client's TLS handshake completes before the server has verified its certificate. The client

@@ -86,7 +86,7 @@ func (t *TCP) serve(l *link) {
 		l.close()
 		return
 	}
-	t.recheck(l, time.Now())
+	t.recheckNew(l)
 	t.wg.Go(l.read)
 	l.write()
 	if t.removeLink(l) {
