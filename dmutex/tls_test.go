@@ -105,7 +105,7 @@ func TestFailedReloadKeepsThePreviousCredentials(t *testing.T) {
 	if err := os.Remove(key); err != nil {
 		t.Fatal(err)
 	}
-	if err := tls.Reload(); err == nil || !strings.Contains(err.Error(), key) {
+	if err := tls.Reload(); err == nil || !strings.Contains(err.Error(), dir+" has no tls.key") {
 		t.Errorf("Reload without the key: %v, want the name of its file", err)
 	}
 }
