@@ -283,7 +283,7 @@ func TestM2_FoundingSurvivesAWipedFounder(t *testing.T) {
 	c.stuck["c"] = false
 	c.join("c", letters(3))
 	c.run(4 * oneT)
-	c.wantPending("a", `the first start waits for b, which is part of an unfinished first start: run "dmutex init" there too`)
+	c.wantPending("a", `the first start waits for b, which is part of an unfinished first start: run init there too`)
 	c.setFounding(true, "b")
 	c.run(oneT)
 	c.wantVoters("abc", "a", "b", "c")

@@ -2,10 +2,14 @@ package transport
 
 import (
 	"errors"
+	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // echo replies to each request.
@@ -113,5 +117,64 @@ func BenchmarkDecode(b *testing.B) {
 		if _, err := dec.message(p); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+// BenchmarkTenThousandClientsConnect measures both ends of the connections, 128 at a time.
+func BenchmarkTenThousandClientsConnect(b *testing.B) {
+	ca := testca.New(b)
+	b.Run("certificates", func(b *testing.B) {
+		connectClients(b, ca.Credentials(ca.Member("test", "b")), ca.Credentials(ca.Client("test", "")))
+	})
+	fromSecrets := func(text string, id mtls.Identity) (*mtls.Credentials, string) {
+		secrets, err := mtls.ParseSecrets(text)
+		if err != nil {
+			b.Fatal(err)
+		}
+		creds, err := mtls.FromSecrets(secrets, id, "")
+		if err != nil {
+			b.Fatal(err)
+		}
+		return creds, secrets.ClientText()
+	}
+	var text string
+	for count := 1; count <= 2; count++ {
+		text += fmt.Sprintf("%032d\n", count)
+		member, ofClients := fromSecrets(text, mtls.Identity{Cluster: "test", Role: mtls.RoleMember, Name: "b"})
+		client, _ := fromSecrets(ofClients, mtls.Identity{Cluster: "test", Role: mtls.RoleClient})
+		b.Run(fmt.Sprint("secrets=", count), func(b *testing.B) { connectClients(b, member, client) })
+	}
+}
+
+func connectClients(b *testing.B, ofMember, ofClients *mtls.Credentials) {
+	const clients, concurrent = 10_000, 128
+	port, err := Listen("127.0.0.1:0", PortConfig{TLS: ofMember})
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer port.Close()
+	member := NewTCP(TCPConfig{Name: "b", Cluster: "test", Port: port, TLS: ofMember})
+	if err := member.Start(newRecorder()); err != nil {
+		b.Fatal(err)
+	}
+	defer closeNow(b, member)
+	for b.Loop() {
+		var started atomic.Int32
+		var wg sync.WaitGroup
+		for i := range concurrent {
+			client := NewTCP(TCPConfig{Name: fmt.Sprint("c", i), Cluster: "test", TLS: ofClients})
+			d := newDialer(client, "b", port.Addr().String(), nil)
+			wg.Go(func() {
+				for started.Add(1) <= clients {
+					l, err := d.dial()
+					if err != nil {
+						b.Error(err)
+						return
+					}
+					l.close()
+				}
+			})
+		}
+		wg.Wait()
 	}
 }

@@ -59,7 +59,7 @@ func (m *Machine) obstacle(c *contact) string {
 	case c.Configuration.Committed():
 		return "is not empty"
 	case c.Configuration != nil:
-		return `is part of an unfinished first start: run "dmutex init" there too`
+		return "is part of an unfinished first start: run init there too"
 	case !slices.Equal(c.Peers, m.cfg.Peers):
 		return "has other peers"
 	case !c.Ready:

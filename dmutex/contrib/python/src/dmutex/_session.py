@@ -144,7 +144,8 @@ class Session(threading.Thread):
                 elif response.get("code") != "waiting":
                     raise LockError(f"the server at {self.agent} is not an agent: check DMUTEX_API")
                 if several and response.get("no_quorum"):
-                    cause = response.get("diagnosis", 'check "dmutex members"')
+                    cause = (response.get("diagnosis") or response.get("joining")
+                             or 'check "dmutex members"')
                     raise UnavailableError(f"the agent at {self.agent} has no quorum: {cause}",
                                            "no_quorum")
                 if response.get("warning", warning) != warning:
