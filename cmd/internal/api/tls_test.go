@@ -51,7 +51,7 @@ func TestTLSVerifiesTheNameAndExplainsMistakes(t *testing.T) {
 	_, otherCA := certify(t, "agents.example")
 	secure, plain := serveOnLoopback(t, cert), serveOnLoopback(t, nil)
 	later := trust.Clone()
-	later.Time = func() time.Time { return time.Now().AddDate(0, 0, 2) }
+	later.Time = func() time.Time { return time.Now().AddDate(2, 0, 0) }
 	for name, test := range map[string]struct {
 		addr  string
 		trust *tls.Config

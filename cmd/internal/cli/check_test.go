@@ -65,7 +65,7 @@ func TestCheckExplainsErrors(t *testing.T) {
 		{"log format", "", map[string]string{"DMUTEX_LOG_FORMAT": "xml"}, nil, []string{"DMUTEX_LOG_FORMAT: ", "use text or json"}},
 		{"log level", "log-level = \"loud\"", nil, nil, []string{"a.toml:1: log-level", "use error, warn, info or debug"}},
 		{"switch", "client = \"perhaps\"", nil, nil, []string{"a.toml:1: client", "write true or false"}},
-		{"no keys there", peers + "keys = \"nowhere\"", nil, nil, []string{"a.toml:2: keys: ", "nowhere has no ca.crt, tls.crt, tls.key"}},
+		{"no keys there", peers + "keys = \"nowhere\"", nil, nil, []string{"a.toml:2: keys: ", `nowhere has no file "secret"`}},
 		{"open token", peers, nil, []string{"--name", "a", "--api-token-file", open}, []string{"--api-token-file: ", "chmod 600"}},
 		{"API for all", peers + "api = \"0.0.0.0:1\"", nil, []string{"--name", "a"}, []string{"--api-token-file", "--api is from ", "a.toml:2"}},
 		{"without keys", "peers = [\"a=10.0.0.1:1\"]\nname = \"a\"", nil, nil, []string{"dmutex keygen --keys DIR", "--peers is from ", "a.toml:1"}},

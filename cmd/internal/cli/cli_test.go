@@ -122,7 +122,7 @@ func TestUsageErrors(t *testing.T) {
 		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c"}, "run this node as a client"},
 		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "a", "--client"}, "run it as a member"},
 		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c", "--client", "--listen", ":1"}, "remove either --listen or --client"},
-		{[]string{"agent", "--peers", "a=h:1,b=h:2,c=h:3"}, "--name a, b or c"},
+		{[]string{"agent", "--peers", "a=h:1,b=h:2,c=h:3"}, "--name: none of the peers (a, b, c)"},
 		{[]string{"agent", "--dev", "--client=perhaps"}, "--client"},
 		{[]string{"agent", "--peers", "a=127.0.0.1:1", "--name", "a"}, "add --state /var/lib/dmutex"},
 		{[]string{"recover"}, "--config"},

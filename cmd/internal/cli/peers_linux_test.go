@@ -27,7 +27,7 @@ func TestSIGHUPAppliesThePeers(t *testing.T) {
 	p, address := startAgent(t, "--config", file, "--client")
 	for _, step := range []struct{ peers, says, bAt string }{
 		{"b=127.0.0.1:2", "applied the new peers", "127.0.0.1:2"},
-		{"b=192.0.2.1:1", "without certificates", "127.0.0.1:2"},
+		{"b=192.0.2.1:1", "without a secret", "127.0.0.1:2"},
 		{"b=127.0.0.1:3,a=127.0.0.1:4", "is on the list of peers", "127.0.0.1:2"},
 		{"b=127.0.0.1:1", "applied the new peers", "127.0.0.1:1"}, // those of the start
 	} {
@@ -78,7 +78,7 @@ func TestLeavingMemberIsNotExposed(t *testing.T) {
 	p.signal(syscall.SIGTERM)
 	p.want(exitOK)
 	t.Setenv("STATE_DIRECTORY", state+":/another")
-	if status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", "b=127.0.0.1:1"); !strings.Contains(stderr, "192.0.2.1:1 without certificates") {
+	if status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", "b=127.0.0.1:1"); !strings.Contains(stderr, "192.0.2.1:1 without a secret") {
 		t.Errorf("status %d: %s", status, stderr)
 	}
 }

@@ -62,9 +62,9 @@ Pending: c is about to be added
 			{Name: "a", State: status.StateUp, Clients: 1000},
 			{Name: "b", State: status.StateUp, Clients: 768, RefusedConnections: 12},
 		}), `
-MEMBER  STATE   ADDRESS  VOTE  SESSION  ROUND TRIP  CLIENTS           STARTED  VERSION  CERT EXPIRES
-a       [+] up  -        -     -        -           1000              -        -        -
-b       [+] up  -        -     -        -           768 (12 refused)  -        -        -
+MEMBER  STATE   ADDRESS  VOTE  SESSION  ROUND TRIP  CLIENTS           STARTED  VERSION
+a       [+] up  -        -     -        -           1000              -        -
+b       [+] up  -        -     -        -           768 (12 refused)  -        -
 `},
 		"members": {membersText([]status.Member{
 			{Name: "a", State: status.StateUp, Self: true, Vote: "tree", Started: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Version: "v1.2.3", Addr: "h1:7946", CertificateExpiry: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)},

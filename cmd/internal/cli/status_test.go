@@ -67,7 +67,8 @@ func TestStatusLeadsWithWhatToDo(t *testing.T) {
 func TestStatusShowsTheProtocolOnlyIfVerbose(t *testing.T) {
 	c := clusterWith("", status.StateUp)
 	c.Locks = []status.Lock{{Name: "x", Available: true, Holders: []status.Holder{{Holds: true}}}}
-	for _, detail := range []string{"FENCING TOKEN", "PID", "ROUND TRIP", "VOTE", "SESSION", "CERT EXPIRES", "configuration version 1", "Quorum tree"} {
+	c.Members[0].Secrets, c.Members[0].CertificateExpiry = []string{"0123abcd"}, time.Now().AddDate(1, 0, 0)
+	for _, detail := range []string{"FENCING TOKEN", "PID", "ROUND TRIP", "VOTE", "SESSION", "SECRETS", "CERT EXPIRES", "configuration version 1", "Quorum tree"} {
 		if strings.Contains(statusText(c, false), detail) || !strings.Contains(statusText(c, true), detail) {
 			t.Errorf("%q must appear only with -v", detail)
 		}

@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"regexp"
@@ -66,9 +67,7 @@ func (c *cluster) wipe(names ...string) {
 // allOutputs returns the outputs of all commands and calls on a node, its probe and its log.
 func (c *cluster) allOutputs(name string) map[string]string {
 	outputs := c.failures(name)
-	for source, text := range c.statusOutputs(name) {
-		outputs[source] = text
-	}
+	maps.Copy(outputs, c.statusOutputs(name))
 	outputs["/readyz"] = c.get(name, "/readyz")
 	outputs["log"] = c.agents[name].log()
 	return outputs

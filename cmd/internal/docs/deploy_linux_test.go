@@ -73,7 +73,7 @@ dmutex agent --check --config /etc/dmutex/agent.toml
 # prints: error: /etc/dmutex/agent.toml:2: keys: this is the clients' secret, but this node is a member
 dmutex agent --config /etc/dmutex/agent.toml
 echo "exit status $?"
-# prints: dmutex: cannot start: /etc/dmutex/agent.toml:2: keys: this is the clients' secret
+# prints: dmutex: /etc/dmutex/agent.toml:2: keys: this is the clients' secret
 # prints: exit status 64
 END
 scp keys/member/secret h2:/etc/dmutex/
