@@ -42,7 +42,7 @@ func newStatusCommand(streams Streams) *cobra.Command {
 func statusText(c *status.Cluster, verbose bool) string {
 	holders := holderRows(c.Locks...)
 	members := memberRows(c.Members)
-	deleteColumns(members, "VOTE", "SESSION", "STARTED", "VERSION", "CERT EXPIRES")
+	deleteColumns(members, "VOTE", "SESSION", "STARTED", "VERSION", "SECRETS", "CERT EXPIRES")
 	if !verbose {
 		deleteColumns(holders, "AGENT", "PID", "FENCING TOKEN")
 		deleteColumns(members, "ADDRESS", "ROUND TRIP")
