@@ -69,6 +69,13 @@ func TestCronLineRunsOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		hosts := startMembers(t, fleet.Config{Members: fleet.Names(5)})
+		for _, name := range fleet.Names(5) { // Until the cluster exists, a waiting caller rightly says so.
+			launch(t, hosts.API(name), "init").want(0)
+		}
+		kill(t, hosts, fleet.Names(5)...)
+		if err := hosts.StartMembers(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 		if mail := cronRun(t, exe+" lock a -- true", hosts); mail != "" {
 			stall.Timing(t).Fatalf("on machines that have just started cron mails %q, want nothing", mail)
 		}
