@@ -96,7 +96,7 @@ func floods() map[string]flood {
 		"Cached inspections":                          {overloads: true, run: greedy("read", 20, get("/v1/cluster?cached&lock=NAME"))},
 		"Peeks and lists of values":                   {run: greedy("read", 200, get("/v1/values?limit=10000", "/v1/locks/NAME/value"))},
 		"Updates of values and jobs, and the disks":   {run: greedy("lock", 200, (*intruder).write)},
-		"Forced unlocks and step-downs":               {overloads: true, run: greedy("admin", 50, (*intruder).force)},
+		"Forced unlocks, step-downs and `init`":       {overloads: true, run: greedy("admin", 50, (*intruder).force)},
 		"Waits for the exit of a process":             {run: greedy("lock", 8, (*intruder).hoardWithProcess)},
 		"The checkpoint":                              {overloads: true, restarts: true, run: greedy("lock", 8, (*intruder).hoard)},
 		"Fencing tokens":                              {run: greedy("lock", 50, (*intruder).churn)},
