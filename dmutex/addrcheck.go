@@ -144,7 +144,7 @@ func (c *Config) checkHosts(ctx context.Context) (hosts unresolvedHosts, err err
 	var unanswered []string
 	var cause error
 	for i, p := range c.Peers {
-		host, _, _ := net.SplitHostPort(p.Addr) // Validate has checked the address.
+		host := hostOf(p)
 		if dnsErr, ok := errors.AsType[*net.DNSError](errs[i]); ok && dnsErr.IsNotFound {
 			hosts.unknown = append(hosts.unknown, host)
 		} else if errs[i] != nil {
