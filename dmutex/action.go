@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -37,12 +38,12 @@ const firstActionRetry = 100 * time.Millisecond
 // node restarts. The lease of a dead or partitioned node ends by itself when the members have not
 // heard from it for its TTL × (1 + MaxClockDrift). The other errors are
 // [ErrInvalidName], [ErrOverloaded] and [ErrClosed].
-func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error) {
+func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (wire.Forced, error) {
 	lease, err := n.selectLease(ctx, lock, leaseID, who)
 	if err != nil {
-		return status.Forced{}, err
+		return wire.Forced{}, err
 	}
-	forced := status.Forced{Lock: lock, Node: lease.Node, RequestID: lease.RequestID(), LeaseID: lease.String()}
+	forced := wire.Forced{Lock: lock, Node: lease.Node, RequestID: lease.RequestID(), LeaseID: lease.String()}
 	forced.Host, err = n.actOnLease(ctx, lease, &node.Action{Kind: node.ActionForce, Lock: lock, Operator: who})
 	n.events.emit(Event{
 		Kind: EventForced, Message: "requested a forced unlock",
@@ -50,7 +51,7 @@ func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (stat
 		By: who, Err: err,
 	})
 	if err != nil {
-		return status.Forced{}, err
+		return wire.Forced{}, err
 	}
 	return forced, nil
 }

@@ -8,13 +8,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node"
 )
 
 // force forces an unlock of lock L, with a timeout of one minute.
-func force(t *testing.T, n *Node, leaseID ...string) (status.Forced, error) {
+func force(t *testing.T, n *Node, leaseID ...string) (wire.Forced, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

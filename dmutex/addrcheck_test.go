@@ -14,7 +14,7 @@ import (
 
 	"github.com/sirupsen/logrus/hooks/test"
 
-	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/transport"
 )
 

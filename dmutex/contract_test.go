@@ -8,8 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -55,7 +56,7 @@ func callsOn(ctx context.Context, l *Lease) map[string]func() error {
 		"Value":     func() error { return errorOf(l.Value(ctx)) },
 		"Update":    func() error { return l.Update(ctx, increment) },
 		"BeginJob":  func() error { return errorOf(proxyLease{l}.BeginJob(ctx, beginNow("daily"))) },
-		"FinishJob": func() error { return proxyLease{l}.FinishJob(ctx, status.FinishRequest{}) },
+		"FinishJob": func() error { return proxyLease{l}.FinishJob(ctx, wire.FinishRequest{}) },
 		"ForgetJob": func() error { return proxyLease{l}.ForgetJob(ctx) },
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/internal/logging"
-	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/advice"
 	"github.com/treequorum/dmutex/transport/async"

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // Each member's log says who has held a lock, with which token, and how the lease has ended.

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/period"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/period"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/advice"
 )
@@ -47,7 +47,7 @@ func (n *Node) DoOnce(
 ) (ran bool, err error) {
 	m := n.Mutex(name, opts...)
 	wall := n.cfg.hooks.Wall
-	request := status.BeginRequest{Period: period, Attempts: m.opts.attempts, Asked: wall()} // O1
+	request := wire.BeginRequest{Period: period, Attempts: m.opts.attempts, Asked: wall()} // O1
 	lease, err := m.lockForJob(ctx, &request)
 	if err != nil {
 		return false, err
@@ -68,7 +68,7 @@ func (n *Node) DoOnce(
 
 // lockForJob validates a request, and then acquires the lock. It warns of a long wait, and limits
 // the wait (O8).
-func (m *Mutex) lockForJob(ctx context.Context, request *status.BeginRequest) (*Lease, error) {
+func (m *Mutex) lockForJob(ctx context.Context, request *wire.BeginRequest) (*Lease, error) {
 	var err error
 	if request.Period, err = period.Qualify(request.Period); err != nil {
 		return nil, fmt.Errorf("%w: job %q: %w", ErrInvalidUse, m.name, err)
@@ -77,8 +77,8 @@ func (m *Mutex) lockForJob(ctx context.Context, request *status.BeginRequest) (*
 	if err := cmp.Or(err, m.opts.checkValue(m.name, value.SpaceJob)); err != nil {
 		return nil, err
 	}
-	if m.opts.maxWait <= 0 || m.opts.maxWait > status.MaxJobWait {
-		m.opts.maxWait = status.MaxJobWait
+	if m.opts.maxWait <= 0 || m.opts.maxWait > wire.MaxJobWait {
+		m.opts.maxWait = wire.MaxJobWait
 	}
 	defer time.AfterFunc(job.period.Span(), func() {
 		m.node.step(func(*loop) {
@@ -97,7 +97,7 @@ func (m *Mutex) lockForJob(ctx context.Context, request *status.BeginRequest) (*
 func (l *leaseState) runJob(ctx context.Context, f func(context.Context) error) (err error) {
 	failure := errors.New("the function did not return")
 	defer func() {
-		result := status.ResultOf(failure, l.node.cfg.hooks.Wall())
+		result := wire.ResultOf(failure, l.node.cfg.hooks.Wall())
 		if unrecorded := cmp.Or(l.finishJob(context.WithoutCancel(ctx), result), failure); err == nil && unrecorded != nil {
 			err = fmt.Errorf("%w: %w", ErrNotRecorded, unrecorded)
 		}
@@ -108,14 +108,14 @@ func (l *leaseState) runJob(ctx context.Context, f func(context.Context) error) 
 }
 
 // beginJob implements proxy.Lease.BeginJob.
-func (l *leaseState) beginJob(ctx context.Context, request status.BeginRequest) (status.BeginResponse, error) {
+func (l *leaseState) beginJob(ctx context.Context, request wire.BeginRequest) (wire.BeginResponse, error) {
 	job, err := newJobDecision(l.name, request)
 	if err != nil {
-		return status.BeginResponse{}, err
+		return wire.BeginResponse{}, err
 	}
 	job.lease = leaseKeyOf(l.id)
 	job.host = l.host
-	var response status.BeginResponse
+	var response wire.BeginResponse
 	// A skipped run usually writes nothing. It may rely on a write that never finishes, which is
 	// harmless.
 	err = l.modify(ctx, value.SpaceJob, func(old Value) (next *Value, err error) {
@@ -129,7 +129,7 @@ func (l *leaseState) beginJob(ctx context.Context, request status.BeginRequest) 
 	})
 	if err != nil {
 		l.setJobResult("the job was not run: " + advice.TrimPrefixes(err.Error()))
-		return status.BeginResponse{}, err
+		return wire.BeginResponse{}, err
 	}
 	l.setJobResult("the job began, and reported no result")
 	if !response.Run {
@@ -142,7 +142,7 @@ func (l *leaseState) beginJob(ctx context.Context, request status.BeginRequest) 
 }
 
 // finishJob implements proxy.Lease.FinishJob.
-func (l *leaseState) finishJob(ctx context.Context, result status.FinishRequest) error {
+func (l *leaseState) finishJob(ctx context.Context, result wire.FinishRequest) error {
 	l.setJobResult(result.String())
 	return l.modify(ctx, value.SpaceJob, func(old Value) (*Value, error) {
 		record, _ := decodeJobRecord(old.Data)

@@ -10,16 +10,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/value"
 )
 
 const day = 24 * time.Hour
 
 // beginNow returns the request of a caller that has not waited.
-func beginNow(period string) status.BeginRequest {
-	return status.BeginRequest{Period: period, Asked: time.Now(), Now: time.Now()}
+func beginNow(period string) wire.BeginRequest {
+	return wire.BeginRequest{Period: period, Asked: time.Now(), Now: time.Now()}
 }
 
 // wantRun asks for the daily job "job", and checks whether it runs.
@@ -334,5 +335,5 @@ func TestRecordFollowsALongerPeriod(t *testing.T) {
 // Go parses this offset, but could not encode the record again.
 func TestJobRefusesAnImpossibleTime(t *testing.T) {
 	now := time.Now().In(time.FixedZone("", 24*60*60))
-	wantError(t, errorOf(newJobDecision("job", status.BeginRequest{Period: "daily", Asked: now, Now: now})), ErrInvalidUse, "offset")
+	wantError(t, errorOf(newJobDecision("job", wire.BeginRequest{Period: "daily", Asked: now, Now: now})), ErrInvalidUse, "offset")
 }

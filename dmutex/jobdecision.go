@@ -6,8 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/period"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // These rules decide whether a caller runs a job. The times are readings of each caller's own wall
@@ -35,7 +36,7 @@ const jobClockSlack = time.Minute
 // jobDecision has the inputs of the decision whether one caller runs a job.
 type jobDecision struct {
 	name    string
-	request status.BeginRequest
+	request wire.BeginRequest
 	period  period.Period
 	// The period that contains the request. Both are zero for the period "ever".
 	start, end time.Time
@@ -47,7 +48,7 @@ type jobDecision struct {
 }
 
 // newJobDecision validates a request.
-func newJobDecision(name string, request status.BeginRequest) (*jobDecision, error) {
+func newJobDecision(name string, request wire.BeginRequest) (*jobDecision, error) {
 	if err := request.Validate(); err != nil {
 		return nil, fmt.Errorf("%w: job %q: %w", ErrInvalidUse, name, err)
 	}
@@ -60,31 +61,31 @@ func newJobDecision(name string, request status.BeginRequest) (*jobDecision, err
 }
 
 // decide applies the rules to the stored record. It also returns the value to write, or nil.
-func (d *jobDecision) decide(stored Value) (status.BeginResponse, *Value, error) {
+func (d *jobDecision) decide(stored Value) (wire.BeginResponse, *Value, error) {
 	record, ok := decodeJobRecord(stored.Data)
 	if !ok && len(stored.Data) > 0 { // O8
-		return status.BeginResponse{}, nil, fmt.Errorf("dmutex: the record of job %q is unreadable: "+
+		return wire.BeginResponse{}, nil, fmt.Errorf("dmutex: the record of job %q is unreadable: "+
 			"run the same version on all nodes, or forget the job", d.name)
 	}
 	if record.Lease == d.lease && record.Runs[0].State == "" {
 		// The call is repeated, and the first write of this attempt may not have finished.
-		return status.BeginResponse{Run: true}, &stored, nil
+		return wire.BeginResponse{Run: true}, &stored, nil
 	}
 	warning := cmp.Or(d.dropFutureRuns(&record), d.checkZone(&record))
 	last, skips := d.reasonToSkip(&record)
 	behind, err := d.checkClock(skips)
 	switch {
 	case err != nil:
-		return status.BeginResponse{}, nil, err
+		return wire.BeginResponse{}, nil, err
 	case skips:
-		return status.BeginResponse{Last: last.status(), Warning: cmp.Or(behind, warning)}, keepLife(stored, d.lengthen(&record)), nil
+		return wire.BeginResponse{Last: last.status(), Warning: cmp.Or(behind, warning)}, keepLife(stored, d.lengthen(&record)), nil
 	case d.attemptsMade(&record) >= d.attemptsAllowed(&record): // O4
 		latest := d.runsInPeriod(&record)[0]
-		return status.BeginResponse{}, nil, fmt.Errorf("%w: for %q, attempt %d %v; "+
+		return wire.BeginResponse{}, nil, fmt.Errorf("%w: for %q, attempt %d %v; "+
 			"to run it again, allow more attempts or forget the job",
 			ErrNoAttemptsLeft, d.name, latest.Attempt, latest.status())
 	}
-	return status.BeginResponse{Run: true, Warning: warning}, keepLife(stored, d.addAttempt(&record)), nil
+	return wire.BeginResponse{Run: true, Warning: warning}, keepLife(stored, d.addAttempt(&record)), nil
 }
 
 // keepLife returns next, which may be nil, with an expiry that is not earlier than that of stored.
@@ -139,9 +140,9 @@ func (d *jobDecision) attemptsAllowed(record *jobRecord) int {
 	case d.request.Attempts > 0:
 		return d.request.Attempts
 	case d.attemptsMade(record) > 0:
-		return min(status.DefaultAttempts, record.Attempts)
+		return min(wire.DefaultAttempts, record.Attempts)
 	}
-	return status.DefaultAttempts
+	return wire.DefaultAttempts
 }
 
 // addAttempt adds the caller's run to the record, and returns the value to write (O5).
@@ -177,7 +178,7 @@ func (d *jobDecision) inOwnPeriod(record *jobRecord) *Value {
 	record.Overdue = overdue.UnixMilli()
 	// The caller's clock may be behind, so the record also outlasts the next period of the members.
 	expires := slices.MaxFunc([]time.Time{overdue, d.endOfNextPeriod(d.members)}, time.Time.Compare)
-	return &Value{Data: record.encode(), Expires: expires.Add(status.MaxJobWait)}
+	return &Value{Data: record.encode(), Expires: expires.Add(wire.MaxJobWait)}
 }
 
 // endOfNextPeriod returns the end of the period after the one that contains t.
@@ -236,7 +237,7 @@ func (d *jobDecision) checkClock(skips bool) (warning string, _ error) {
 	now := d.request.Now
 	ahead := max(now.Sub(d.members), d.request.Asked.Sub(d.members)) // The clock may have been set back since.
 	switch {
-	case now.Sub(d.request.Asked) > status.MaxJobWait: // The wait is limited, so the clock has jumped.
+	case now.Sub(d.request.Asked) > wire.MaxJobWait: // The wait is limited, so the clock has jumped.
 		return "", fmt.Errorf("%w: by the clock of this host, job %q was requested more than 7 days ago, "+
 			"so it is unknown whether it has run since: check the clock, and start the job again", ErrClocksDisagree, d.name)
 	case ahead > d.clockLimit():

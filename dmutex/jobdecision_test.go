@@ -8,8 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/period"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // march returns a time such as "4 03:00" in March 2027, in UTC unless an offset follows.
@@ -112,7 +113,7 @@ func TestJobRules(t *testing.T) {
 			var stored Value
 			for i, c := range calls {
 				now := cmp.Or(c.now, c.asked)
-				d, _ := newJobDecision("job", status.BeginRequest{Period: cmp.Or(c.period, "daily"), Asked: march(t, c.asked), Now: march(t, now)})
+				d, _ := newJobDecision("job", wire.BeginRequest{Period: cmp.Or(c.period, "daily"), Asked: march(t, c.asked), Now: march(t, now)})
 				d.lease, d.host, d.members = fmt.Sprint(i), "h", march(t, cmp.Or(c.members, now))
 				response, next, err := d.decide(stored)
 				runs := c.want == succeeded || c.want == failed || c.want == dies
@@ -137,7 +138,7 @@ func TestShorterPeriodDoesNotShortenTheLifeOfARecord(t *testing.T) {
 		var expires time.Time
 		for i, text := range []string{long, "hourly", "1m", "daily"} {
 			now := march(t, "4 03:00").Add(time.Duration(i) * 24 * time.Hour)
-			d, _ := newJobDecision("job", status.BeginRequest{Period: text, Attempts: 9, Asked: now, Now: now})
+			d, _ := newJobDecision("job", wire.BeginRequest{Period: text, Attempts: 9, Asked: now, Now: now})
 			d.lease, d.members = text, now
 			_, next, err := d.decide(stored)
 			if err != nil {

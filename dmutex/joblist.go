@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node/value"
 )
 

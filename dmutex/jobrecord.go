@@ -11,8 +11,8 @@ import (
 	"unicode"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
-	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/period"
 )
 
 // With these limits, the latest run and the last success always fit into a value.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 func TestSavedLeasesAreListedInOrderAndKeepTheirLimits(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // threeAndTwo starts the members a, b and c, and the clients x and y.
@@ -90,7 +90,7 @@ func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 			wantError(t, errorOf(l.Value(ctx)), ErrInvalidUse, "PeekValue", l.Name())
 			wantError(t, l.Update(ctx, keep), ErrInvalidUse, "PeekValue")
 			wantError(t, errorOf(proxyLease{l}.BeginJob(ctx, beginNow("hourly"))), ErrInvalidUse, "job")
-			wantError(t, proxyLease{l}.FinishJob(ctx, status.FinishRequest{}), ErrInvalidUse, "job")
+			wantError(t, proxyLease{l}.FinishJob(ctx, wire.FinishRequest{}), ErrInvalidUse, "job")
 		}
 		wantError(t, errorOf(reader.Token(ctx)), ErrInvalidUse, "no fencing token")
 		mustUnlock(t, reader)

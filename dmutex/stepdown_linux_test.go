@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const handoffSite = "found abc abc, client x abc, client y abc, wait"
@@ -59,7 +59,7 @@ func TestChosenSuccessorIsNext(t *testing.T) {
 				}
 				successor := fmt.Sprint("web", len(nodes)-1)
 				wantError(t, s.handOff(holder.ID(), successor), nil)
-				if got := holder.StepDown(); got != (status.StepDown{By: "ann", Successor: successor}) {
+				if got := holder.StepDown(); got != (wire.StepDown{By: "ann", Successor: successor}) {
 					t.Errorf("%s: the holder has the request %+v", nodes, got)
 				}
 				wantError(t, holder.Unlock(), nil)

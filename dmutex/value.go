@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/value"
 )
 
@@ -127,21 +128,21 @@ func (n *Node) PeekValue(ctx context.Context, name string) (Value, error) {
 //
 // ListValues acquires no lock, and blocks and fails like [Node.PeekValue]. The pages are not a
 // snapshot, but they contain each value that exists during the whole listing exactly once.
-func (n *Node) ListValues(ctx context.Context, prefix, after string) (status.ValueList, error) {
+func (n *Node) ListValues(ctx context.Context, prefix, after string) (wire.ValueList, error) {
 	for _, name := range []string{prefix, after} {
 		if err := checkName("lock name", cmp.Or(name, "-"), MaxLockNameBytes); err != nil {
-			return status.ValueList{}, err
+			return wire.ValueList{}, err
 		}
 	}
 	queries := []value.Query{{After: max(prefix, after)}}
 	if after < prefix { // The page after the prefix lacks the value whose name is the prefix.
 		queries = slices.Insert(queries, 0, value.Query{Lock: prefix})
 	}
-	list := status.ValueList{Values: []status.ValueInfo{}}
+	list := wire.ValueList{Values: []status.ValueInfo{}}
 	for _, query := range queries {
 		page, err := n.scan(ctx, query)
 		if err != nil {
-			return status.ValueList{}, err
+			return wire.ValueList{}, err
 		}
 		for _, r := range page.Records {
 			if strings.HasPrefix(r.Lock, prefix) {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/inspect"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node"
 )
 

@@ -1,11 +1,7 @@
 // Package status describes the state of a dmutex cluster: its members, its locks and their holders.
 //
-// The same types are returned by the library (dmutex.Node.Status and dmutex.Node.Inspect), served
-// as JSON by the agent's HTTP API, and returned by package client. They are plain data, and the
-// caller owns every value that it receives.
-//
-// The package also defines the other bodies of the HTTP API, such as [AcquireRequest] and
-// [LeaseResponse]. The body of an error response is client.Error.
+// Package dmutex returns these types, and the HTTP API serves them as JSON. They are plain data, and
+// the caller owns every value that it receives.
 //
 // Later versions may add fields. A field is only removed or redefined when [Version] changes.
 package status

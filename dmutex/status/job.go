@@ -1,12 +1,8 @@
 package status
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
 	"time"
-
-	"github.com/treequorum/dmutex/dmutex/period"
 )
 
 // JobState describes a job or one of its runs in one word.
@@ -100,76 +96,4 @@ func (r JobRun) String() string {
 		text += " (" + r.Detail + ")"
 	}
 	return text
-}
-
-// MaxJobWait is how long a job may wait for its lock. The record of a run outlasts its period by
-// more than this time. A caller that has waited for longer might miss a run.
-const MaxJobWait = 7 * 24 * time.Hour
-
-// DefaultAttempts is the number of attempts that a job has in each period, unless its caller
-// chooses another number.
-const DefaultAttempts = 3
-
-// BeginRequest asks to begin a run of a job, and is the body of POST /v1/locks/{name}/begin. The
-// times are readings of the caller's wall clock.
-type BeginRequest struct {
-	// Period is the period in which the job runs once. See package period. If it names no time zone,
-	// that of Asked applies.
-	Period string `json:"period"`
-	// Attempts limits the runs in one period. Zero means [DefaultAttempts], or the limit of an
-	// earlier run in the period if that is lower.
-	Attempts int `json:"attempts,omitempty"`
-	// Asked is when the run was requested, before it waited for the lock.
-	Asked time.Time `json:"asked"`
-	// Now is when the caller sent this request.
-	Now time.Time `json:"now"`
-}
-
-// Validate returns an error if a field is invalid.
-func (r *BeginRequest) Validate() error {
-	if r.Attempts < 0 {
-		return fmt.Errorf("a job cannot have %d attempts: allow 1 or more", r.Attempts)
-	}
-	if _, err := json.Marshal(r); err != nil { // Go parses some times that it refuses to encode.
-		return errors.New("a time is out of range: send a reading of a wall clock, with its real UTC offset")
-	}
-	_, err := period.Parse(r.Period)
-	return err
-}
-
-// BeginResponse is the decision whether a caller runs a job.
-type BeginResponse struct {
-	// Run reports that the caller must run the job, and that its attempt is recorded.
-	Run bool `json:"run"`
-	// Last is the run because of which the caller skips the job. It is zero if Run is set.
-	Last JobRun `json:"last,omitzero"`
-	// Warning describes a wrong clock or time zone that may have affected the decision. It is
-	// usually empty.
-	Warning string `json:"warning,omitempty"`
-}
-
-// FinishRequest reports the result of a run, and is the body of POST /v1/locks/{name}/finish.
-type FinishRequest struct {
-	// State is [JobSucceeded] or [JobFailed].
-	State JobState `json:"state"`
-	// Detail says why the run has failed. The record keeps its first 80 bytes.
-	Detail string `json:"detail,omitempty"`
-	// Now is when the run ended, by the caller's wall clock.
-	Now time.Time `json:"now"`
-}
-
-// String describes the result, for example as "the job failed: exit status 1".
-func (r FinishRequest) String() string {
-	if r.Detail == "" {
-		return "the job " + string(r.State)
-	}
-	return fmt.Sprintf("the job %s: %.80s", r.State, r.Detail)
-}
-
-// ResultOf returns the result of a run that has ended with an error, or with nil.
-func ResultOf(failure error, now time.Time) FinishRequest {
-	if failure == nil {
-		return FinishRequest{State: JobSucceeded, Now: now}
-	}
-	return FinishRequest{State: JobFailed, Detail: fmt.Sprintf("%.80s", failure.Error()), Now: now}
 }

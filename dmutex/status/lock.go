@@ -294,15 +294,6 @@ func (w Waiting) caller() string {
 	return fmt.Sprintf(" (%s, pid %d)", w.Label, w.PID)
 }
 
-// Forced identifies a lease that was ended by a forced unlock.
-type Forced struct {
-	Lock      string `json:"lock"`
-	Host      string `json:"host"`
-	Node      string `json:"node"`
-	RequestID string `json:"request_id"`
-	LeaseID   string `json:"lease_id"`
-}
-
 // plural returns one if count is 1, and many otherwise.
 func plural(count int, one, many string) string {
 	if count == 1 {

@@ -2,14 +2,6 @@ package status
 
 import "time"
 
-// ValueList is one page of a list of values. It is also the response to GET /v1/values.
-type ValueList struct {
-	// Values describes the values of the page, sorted by name. It can be empty even if Next is set.
-	Values []ValueInfo `json:"values"`
-	// Next is the name after which the next page begins. It is empty on the last page.
-	Next string `json:"next,omitempty"`
-}
-
 // ValueInfo describes a value without its data.
 type ValueInfo struct {
 	// Name is the name of the value's lock.

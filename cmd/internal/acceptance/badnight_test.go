@@ -13,6 +13,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // outcome is the exit status of a caller, and a text that it prints. An empty text means that the
@@ -148,7 +149,7 @@ func (n *badNight) run(s *site) {
 func (c *cluster) jobStates(agent string) string {
 	p := c.dmutex(agent, "jobs", "nightly", "--json")
 	p.want(0)
-	var list status.JobList
+	var list wire.JobList
 	c.must(json.Unmarshal([]byte(p.output()), &list))
 	if len(list.Jobs) == 0 {
 		return ""

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // TestCommandSpeed prints how long "dmutex lock x -- true" takes with three agents, and how soon

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // floodVariable makes the test binary run a flood. A process of its own keeps its goroutines from
@@ -284,7 +284,7 @@ func (in *intruder) hoard() { in.keep(in.newName(), "") }
 
 func (in *intruder) hoardWithProcess() {
 	var processes runner.Processes
-	self, _ := json.Marshal(status.Process{PID: os.Getpid(), Start: processes.StartTime(os.Getpid()), Namespace: processes.Namespace()})
+	self, _ := json.Marshal(wire.Process{PID: os.Getpid(), Start: processes.StartTime(os.Getpid()), Namespace: processes.Namespace()})
 	in.keep(in.newName(), fmt.Sprintf(`,"boot_id":%q,"process":%s`, runner.BootID(), self))
 }
 

@@ -21,7 +21,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/freeport"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/transport/async"
 	"github.com/treequorum/dmutex/transport/mtls"
 	"github.com/treequorum/dmutex/transport/testca"

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/node/testseed"
 )
 

@@ -19,8 +19,9 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // edit replaces a text in a source file of the program.
@@ -142,7 +143,7 @@ var errLostWrite = errors.New("an acknowledged write is lost")
 // verify compares all values with the ledger. No write may be in progress.
 func (l *ledger) verify(ctx context.Context, agent *client.Client) error {
 	listed := make(map[string]bool)
-	for page := (status.ValueList{}); ; {
+	for page := (wire.ValueList{}); ; {
 		var err error
 		if page, err = agent.ListValues(ctx, "", page.Next); err != nil {
 			return err

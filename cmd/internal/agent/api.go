@@ -9,10 +9,10 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/ui"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 func TestDevKnowsHowLongNoLeaseWasValid(t *testing.T) {

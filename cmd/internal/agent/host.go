@@ -12,7 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/transport/access"
 	"github.com/treequorum/dmutex/transport/fdlimit"
 	"github.com/treequorum/dmutex/transport/mss"

@@ -8,6 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -39,7 +40,7 @@ func catchUpTime(leaseTTL time.Duration) time.Duration { return leaseTTL * 3 / 2
 
 // span is a period of a timeline. The times of the embedded Span are not set.
 type span struct {
-	status.Span
+	wire.Span
 
 	began, ended time.Time
 }
@@ -74,18 +75,18 @@ func (t *timeline) lease(e *dmutex.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.spans = slices.DeleteFunc(t.spans, func(s *span) bool {
-		mayContinue := s.Ongoing || s.Reason == status.SpanUnobserved
+		mayContinue := s.Ongoing || s.Reason == wire.SpanUnobserved
 		return mayContinue && s.RequestID == e.RequestID && s.Name == e.Lock
 	})
-	s := &span{began: e.Time.Add(-e.Held), Span: status.Span{
-		Kind: status.SpanLease, Name: e.Lock, Ongoing: true, Host: e.Host, Label: e.Label,
+	s := &span{began: e.Time.Add(-e.Held), Span: wire.Span{
+		Kind: wire.SpanLease, Name: e.Lock, Ongoing: true, Host: e.Host, Label: e.Label,
 		RequestID: e.RequestID, Shared: e.Shared, Slot: e.Slot, Job: jobResult(e),
 	}}
 	switch e.Kind {
 	case dmutex.EventLeaseEnded:
 		s.end(e.Time, e.Reason)
 	case dmutex.EventHolderUnreachable:
-		s.end(e.Time, status.SpanUnobserved)
+		s.end(e.Time, wire.SpanUnobserved)
 	default:
 	}
 	t.add(s, e.Time)
@@ -94,7 +95,7 @@ func (t *timeline) lease(e *dmutex.Event) {
 // jobResult returns the result of the job that ran under an event's lease, if there is one.
 func jobResult(e *dmutex.Event) status.JobState {
 	for _, state := range []status.JobState{status.JobSucceeded, status.JobFailed} {
-		if strings.HasPrefix(e.Detail, status.FinishRequest{State: state}.String()) {
+		if strings.HasPrefix(e.Detail, wire.FinishRequest{State: state}.String()) {
 			return state
 		}
 	}
@@ -107,14 +108,14 @@ func (t *timeline) omitted(now time.Time) {
 	defer t.mu.Unlock()
 	since := now.Add(-omissionDelay)
 	t.loseTrack(since)
-	t.add(&span{Span: status.Span{Kind: status.SpanUnknown}, began: since, ended: now}, now)
+	t.add(&span{Span: wire.Span{Kind: wire.SpanUnknown}, began: since, ended: now}, now)
 }
 
 // loseTrack ends the spans of all leases that are not known to have ended.
 func (t *timeline) loseTrack(at time.Time) {
 	for _, s := range t.spans {
-		if s.Kind == status.SpanLease && s.Ongoing {
-			s.end(latest(at, s.began), status.SpanUnobserved)
+		if s.Kind == wire.SpanLease && s.Ongoing {
+			s.end(latest(at, s.began), wire.SpanUnobserved)
 		}
 	}
 }
@@ -145,8 +146,8 @@ func (t *timeline) sample(n *status.Node, now time.Time) {
 	if !isVoter { // Holders do not report to a former voter.
 		t.loseTrack(t.sampled)
 	}
-	t.setOngoing(status.SpanUnknown, unknown, now)
-	t.setOngoing(status.SpanOutage, t.stillDown(n), now)
+	t.setOngoing(wire.SpanUnknown, unknown, now)
+	t.setOngoing(wire.SpanOutage, t.stillDown(n), now)
 	t.sampled = now
 }
 
@@ -171,7 +172,7 @@ func (t *timeline) stillDown(n *status.Node) []string {
 
 // setOngoing begins and ends spans of one kind, so that exactly those with the names are ongoing.
 // A new span begins at the previous sample.
-func (t *timeline) setOngoing(kind status.SpanKind, names []string, now time.Time) {
+func (t *timeline) setOngoing(kind wire.SpanKind, names []string, now time.Time) {
 	for _, s := range t.spans {
 		if s.Kind != kind || !s.Ongoing {
 			continue
@@ -183,19 +184,19 @@ func (t *timeline) setOngoing(kind status.SpanKind, names []string, now time.Tim
 		}
 	}
 	for _, name := range names {
-		t.add(&span{Span: status.Span{Kind: kind, Name: name, Ongoing: true}, began: t.sampled}, now)
+		t.add(&span{Span: wire.Span{Kind: kind, Name: name, Ongoing: true}, began: t.sampled}, now)
 	}
 }
 
 // lastHour returns the spans that overlap the last hour.
-func (t *timeline) lastHour(now time.Time) []status.Span {
+func (t *timeline) lastHour(now time.Time) []wire.Span {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	before := &span{
-		Span:  status.Span{Kind: status.SpanUnknown, Ongoing: t.sampled.IsZero()},
+		Span:  wire.Span{Kind: wire.SpanUnknown, Ongoing: t.sampled.IsZero()},
 		began: now.Add(-historySpan), ended: t.complete,
 	}
-	spans := []status.Span{}
+	spans := []wire.Span{}
 	for _, s := range append([]*span{before}, t.spans...) {
 		shown := s.Span
 		shown.Began = status.Duration(now.Sub(s.began))

@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // wantSpans compares the spans of a timeline with lines that give their ages in whole minutes.
@@ -103,12 +104,12 @@ func TestTimelineAdmitsOmittedLeases(t *testing.T) {
 		}
 		time.Sleep(2 * omissionDelay)
 		spans := h.lastHour().Spans
-		if i := slices.IndexFunc(spans, func(s status.Span) bool { return s.Ongoing }); i >= 0 {
+		if i := slices.IndexFunc(spans, func(s wire.Span) bool { return s.Ongoing }); i >= 0 {
 			t.Errorf("%+v has not ended", spans[i])
 		}
 		release := status.Duration(2 * omissionDelay)
-		if !slices.ContainsFunc(spans, func(s status.Span) bool {
-			return s.Kind == status.SpanUnknown && s.Ended < release && release < s.Began
+		if !slices.ContainsFunc(spans, func(s wire.Span) bool {
+			return s.Kind == wire.SpanUnknown && s.Ended < release && release < s.Began
 		}) {
 			t.Error("the time of the releases is not unknown")
 		}
@@ -125,7 +126,7 @@ func TestTimelineAdmitsWhatItHasMissed(t *testing.T) {
 		tl.sample(n, time.Now())
 		tl.lease(&dmutex.Event{
 			Kind: dmutex.EventLeaseEnded, Time: time.Now(), Lock: "job", Host: "b", RequestID: "2", Held: 5 * time.Minute,
-			Reason: "released", Detail: status.ResultOf(io.EOF, time.Now()).String(),
+			Reason: "released", Detail: wire.ResultOf(io.EOF, time.Now()).String(),
 		})
 		wantSpans(t, tl, "unknown 60-10", "unknown 10-now", "lease x a 190-now", "lease job b 5-0 released failed")
 		n.Membership.Role = status.RoleClient

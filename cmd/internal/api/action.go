@@ -7,8 +7,8 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/dmutex/logfield"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // validateAction only checks that the operator and the lease are named. The node checks the rest.
@@ -24,8 +24,8 @@ func validateAction(who, leaseID string) error {
 
 // force serves POST /v1/locks/{name}/force.
 func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
-	validate := func(request *status.ForceRequest) error { return validateAction(request.Who, request.LeaseID) }
-	withBody(validate, func(ctx context.Context, name string, request *status.ForceRequest) (any, error) {
+	validate := func(request *wire.ForceRequest) error { return validateAction(request.Who, request.LeaseID) }
+	withBody(validate, func(ctx context.Context, name string, request *wire.ForceRequest) (any, error) {
 		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 		defer cancel()
 		forced, err := s.cfg.Node.ForceUnlock(ctx, name, request.LeaseID, request.Who)
@@ -38,15 +38,15 @@ func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
 
 // stepDown serves POST /v1/locks/{name}/step-down.
 func (s *Server) stepDown(w http.ResponseWriter, r *http.Request, name string) {
-	validate := func(request *status.StepDownRequest) error { return validateAction(request.Who, request.LeaseID) }
-	withBody(validate, func(ctx context.Context, name string, request *status.StepDownRequest) (any, error) {
+	validate := func(request *wire.StepDownRequest) error { return validateAction(request.Who, request.LeaseID) }
+	withBody(validate, func(ctx context.Context, name string, request *wire.StepDownRequest) (any, error) {
 		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 		defer cancel()
 		err := s.cfg.Node.RequestStepDown(ctx, name, request.LeaseID, request.Who, request.Successor)
 		s.audit(r, name, "delivered", err, logrus.Fields{
 			logfield.LeaseID: request.LeaseID, logfield.Who: request.Who, logfield.OtherHost: request.Successor,
 		}).Info("an operator requested a step-down")
-		return status.StepDown{By: request.Who, Successor: request.Successor}, err
+		return wire.StepDown{By: request.Who, Successor: request.Successor}, err
 	})(w, r, name)
 }
 

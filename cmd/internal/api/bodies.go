@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file decodes and validates the bodies of requests. Package status defines their types.
@@ -32,7 +32,7 @@ const (
 // expect a lease that never expires.
 const omittedTTLMS = math.MinInt64
 
-func validateAcquire(r *status.AcquireRequest) error {
+func validateAcquire(r *wire.AcquireRequest) error {
 	wantsToken := r.Token || r.TokenWaitMS != 0
 	validTTL := minTTLMS <= r.TTLMS && r.TTLMS <= maxTTLMS
 	switch {
@@ -56,16 +56,16 @@ func validateAcquire(r *status.AcquireRequest) error {
 	return errors.Join(validateWait("wait_ms", r.WaitMS), validateWait("poll_ms", r.PollMS), validateWait("token_wait_ms", r.TokenWaitMS))
 }
 
-func validateRenew(r *status.RenewRequest) error { return validateSecret(r.Secret) }
+func validateRenew(r *wire.RenewRequest) error { return validateSecret(r.Secret) }
 
-func validateRelease(r *status.ReleaseRequest) error {
-	if err := proxy.CheckName("detail", r.Detail, 0, status.MaxDetailBytes); err != nil {
+func validateRelease(r *wire.ReleaseRequest) error {
+	if err := proxy.CheckName("detail", r.Detail, 0, wire.MaxDetailBytes); err != nil {
 		return badRequest("%v", err)
 	}
 	return validateSecret(r.Secret)
 }
 
-func validateWatch(r *status.WatchRequest) error {
+func validateWatch(r *wire.WatchRequest) error {
 	return errors.Join(validateSecret(r.Secret), validateWait("wait_ms", r.WaitMS))
 }
 

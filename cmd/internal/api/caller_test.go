@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // A process of another machine or PID namespace may have the ID and the start time of a process
@@ -35,7 +35,7 @@ func TestOnlyALocalCallerIsWatched(t *testing.T) {
 				r, w := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://localhost/v1/locks/x/acquire", strings.NewReader(body)), httptest.NewRecorder()
 				r.RemoteAddr = test.from
 				s.server.Handler().ServeHTTP(w, r)
-				var lease status.LeaseResponse
+				var lease wire.LeaseResponse
 				if err := json.Unmarshal(w.Body.Bytes(), &lease); err != nil || w.Code != 200 || (lease.DeadlineNS != 0) != test.sharesClock {
 					t.Errorf("got %d %s, want a reading of the agent's clock: %v", w.Code, w.Body, test.sharesClock)
 				}

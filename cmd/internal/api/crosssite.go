@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/treequorum/dmutex/cmd/internal/ui"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // checkOrigin refuses requests that a web page could make a browser send. A page from another site

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // This file serves the delegated calls, which read or write a value with the value secret of a

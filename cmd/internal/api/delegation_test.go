@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // delegate stands for the processes that have the value secret of a lease of x.
@@ -39,15 +39,15 @@ func (s *site) delegate(fields string) delegate {
 	}}
 }
 
-func (d delegate) read() (status.Value, error) {
+func (d delegate) read() (wire.Value, error) {
 	return d.delegation.Value(d.t.Context(), client.Config{Dial: d.dial})
 }
 
-func (d delegate) write(w client.Write) (status.Value, error) {
+func (d delegate) write(w client.Write) (wire.Value, error) {
 	return d.delegation.SetValue(d.t.Context(), client.Config{Dial: d.dial}, w)
 }
 
-func (d delegate) set(data string) (status.Value, error) {
+func (d delegate) set(data string) (wire.Value, error) {
 	return d.write(client.Write{Data: []byte(data)})
 }
 
@@ -75,7 +75,7 @@ func TestAbandonedWriteNeverFollowsACallOfAnotherProcess(t *testing.T) {
 	atSite(t, 3, true, func(_ *testing.T, s *site) {
 		d := s.delegate("")
 		defer d.release()
-		for _, later := range []func() (status.Value, error){d.read, func() (status.Value, error) { return d.set("b") }} {
+		for _, later := range []func() (wire.Value, error){d.read, func() (wire.Value, error) { return d.set("b") }} {
 			for restartAt := range 4 {
 				maybeRestart := func(step int) {
 					if step == restartAt {

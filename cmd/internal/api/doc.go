@@ -1,4 +1,4 @@
-// Package api is the HTTP server of an agent. Package dmutex/client is its client library, and
+// Package api is the HTTP server of an agent. Package dmutex/x/client is its client library, and
 // docs/HTTP-REFERENCE.md describes the protocol.
 //
 // # Leases

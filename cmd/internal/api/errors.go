@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // ErrorOf converts an error to the body of an error response.

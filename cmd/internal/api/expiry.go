@@ -8,10 +8,10 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/logfield"
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // One rule decides how long a lease lasts: while it is renewed, or while its command runs. If the
@@ -50,7 +50,7 @@ type Processes interface {
 // canSee reports whether the agent can observe a process. In another PID namespace the same ID
 // belongs to another process, so the start time must match. Process 1 is excluded because all
 // orphans are its children.
-func (s *Server) canSee(p status.Process) bool {
+func (s *Server) canSee(p wire.Process) bool {
 	return p.PID > 1 && p.Start != 0 && s.cfg.Processes.StartTime(p.PID) == p.Start
 }
 
@@ -81,15 +81,15 @@ func (l *lease) ttl() time.Duration {
 func (l *lease) pace() time.Duration { return proxy.Pace(l.ttl()) }
 
 // register records the command that will run under the lease.
-func (l *lease) register(command status.Command) error {
+func (l *lease) register(command wire.Command) error {
 	switch {
 	case l.terms.Command == command:
-	case l.terms.Command != status.Command{}:
+	case l.terms.Command != wire.Command{}:
 		return badRequest("another command is already registered for this lease")
 	default:
 		l.terms.Command = command
 		if !l.server.canSee(command.Group) || !l.server.canSee(command.Guard) {
-			l.terms.Caller = status.Process{}
+			l.terms.Caller = wire.Process{}
 		}
 		l.saveIfStopping()
 	}
@@ -102,10 +102,10 @@ func (l *lease) register(command status.Command) error {
 	return nil
 }
 
-func (l *lease) seesCaller() bool { return l.terms.Caller != status.Process{} }
+func (l *lease) seesCaller() bool { return l.terms.Caller != wire.Process{} }
 
 func (l *lease) supervisesCommand() bool {
-	return l.seesCaller() && l.terms.Command != status.Command{}
+	return l.seesCaller() && l.terms.Command != wire.Command{}
 }
 
 func (l *lease) callerAlive() bool {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/dmutex/logfield"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
@@ -126,7 +126,7 @@ func TestLeaseCountsAsLostIfItsCommandWasAborted(t *testing.T) {
 		s.want("200", "x/release", s.supervised().body())
 		wantLost(0, "after a release")
 		failed := s.supervised()
-		for _, invalid := range []string{`a\nb`, `\u001b[2J`, strings.Repeat("x", status.MaxDetailBytes+1)} {
+		for _, invalid := range []string{`a\nb`, `\u001b[2J`, strings.Repeat("x", wire.MaxDetailBytes+1)} {
 			s.want("400 bad_request", "x/release", failed.with(`"detail":"`+invalid+`"`))
 		}
 		s.want("200", "x/release", failed.with(`"gave_up":true,"detail":"it hangs"`))

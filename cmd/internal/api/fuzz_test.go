@@ -6,8 +6,8 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // Any body is either accepted within the size limit or refused as a bad request.
@@ -16,12 +16,12 @@ func FuzzRequestBody(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		checkBody(t, text, &status.AcquireRequest{TTLMS: minTTLMS}, validateAcquire)
-		checkBody(t, text, &status.WatchRequest{}, validateWatch)
-		checkBody(t, text, &status.ReleaseRequest{}, validateRelease)
-		checkBody(t, text, &status.WriteRequest{}, validateWrite)
-		checkBody(t, text, &status.BeginRequest{}, validateBegin)
-		checkBody(t, text, &status.FinishRequest{}, validateFinish)
+		checkBody(t, text, &wire.AcquireRequest{TTLMS: minTTLMS}, validateAcquire)
+		checkBody(t, text, &wire.WatchRequest{}, validateWatch)
+		checkBody(t, text, &wire.ReleaseRequest{}, validateRelease)
+		checkBody(t, text, &wire.WriteRequest{}, validateWrite)
+		checkBody(t, text, &wire.BeginRequest{}, validateBegin)
+		checkBody(t, text, &wire.FinishRequest{}, validateFinish)
 	})
 }
 

@@ -19,10 +19,11 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -108,14 +109,14 @@ func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, err
 	return status.Lock{Name: name, Quorum: []string{"a", "b"}, Missing: []string{"c"}, Available: true}, nil
 }
 
-func (n *fakeNode) ForceUnlock(_ context.Context, lock, leaseID, who string) (status.Forced, error) {
+func (n *fakeNode) ForceUnlock(_ context.Context, lock, leaseID, who string) (wire.Forced, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if who == "" {
-		return status.Forced{}, dmutex.ErrInvalidName
+		return wire.Forced{}, dmutex.ErrInvalidName
 	}
 	n.forces = append(n.forces, who+" "+leaseID)
-	return status.Forced{Lock: lock, Host: "web", Node: "b", RequestID: "b.1.2.3", LeaseID: "b.1.2.3.4"}, n.forceErr
+	return wire.Forced{Lock: lock, Host: "web", Node: "b", RequestID: "b.1.2.3", LeaseID: "b.1.2.3.4"}, n.forceErr
 }
 
 func (n *fakeNode) RequestStepDown(_ context.Context, _, leaseID, who, successor string) error {
@@ -148,8 +149,8 @@ func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 		w := &world{t: t, began: time.Now(), node: &fakeNode{}, listener: newTestListener()}
 		w.server = NewServer(ServerConfig{
 			Node: w.node, Locks: w.node, Clock: w.clock, MaxLeases: maxLeases, Log: log,
-			History: func() status.History {
-				return status.History{Entries: []status.HistoryEntry{{Text: "b is up"}, {Text: "b is down"}}}
+			History: func() wire.History {
+				return wire.History{Entries: []wire.HistoryEntry{{Text: "b is up"}, {Text: "b is down"}}}
 			},
 		})
 		served := make(chan error, 1)

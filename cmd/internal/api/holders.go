@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file implements the long poll for the holders of a lock.
@@ -50,7 +51,7 @@ func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, name string)
 
 // awaitHolders returns the holders of a lock as soon as their index differs from the given one, or
 // when wait has passed. It fails if the holders are still unknown after inspectTimeout.
-func (s *Server) awaitHolders(ctx context.Context, name, index string, wait time.Duration) (*status.HoldersResponse, error) {
+func (s *Server) awaitHolders(ctx context.Context, name, index string, wait time.Duration) (*wire.HoldersResponse, error) {
 	from := callerOf(ctx)
 	free, err := s.pools.watches.take(claim{from.Prefix, name, 1})
 	if err != nil {
@@ -77,7 +78,7 @@ func (s *Server) awaitHolders(ctx context.Context, name, index string, wait time
 	if err != nil {
 		return nil, err
 	}
-	return &status.HoldersResponse{Index: indexOf(holders), Holders: holders}, nil
+	return &wire.HoldersResponse{Index: indexOf(holders), Holders: holders}, nil
 }
 
 // parseHoldersQuery rejects unknown parameters, because a misspelled "index" would turn a loop of

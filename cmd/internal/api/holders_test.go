@@ -12,13 +12,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/metrics"
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
-func (s *site) holders(query string) (response status.HoldersResponse) {
+func (s *site) holders(query string) (response wire.HoldersResponse) {
 	s.t.Helper()
 	if code, body := s.get("/v1/locks/x/holders" + query); code != http.StatusOK || json.Unmarshal([]byte(body), &response) != nil || response.Holders == nil {
 		s.t.Errorf("holders%s: got %d %s", query, code, body)
@@ -29,7 +29,7 @@ func (s *site) holders(query string) (response status.HoldersResponse) {
 func TestLongPollReturnsAtAChangeAndItsIndexSurvivesARestart(t *testing.T) {
 	atSite(t, 3, true, func(t *testing.T, s *site) {
 		nobody := s.holders("")
-		poll := inBackground(func() status.HoldersResponse { return s.holders("?index=" + nobody.Index) })
+		poll := inBackground(func() wire.HoldersResponse { return s.holders("?index=" + nobody.Index) })
 		if sleep(10 * testTTL); len(poll) > 0 {
 			t.Fatal("the poll returned without a change")
 		}

@@ -20,9 +20,9 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // hosts are three machines with an agent each, and the machine "web" without one, in virtual time.
@@ -376,7 +376,7 @@ func TestLeaderWithARemoteLeaseIsFoundOnItsOwnHost(t *testing.T) {
 				start, process := h.stop("n01"), h.net.Machine("n01").Start()
 				c := h.caller("n01", client.Config{Addr: h.addr("n01") + "," + h.addr("n02"), Dial: process.Dial})
 				// As in "dmutex lock", the context of this lease does not end at its deadline.
-				lease, err := c.Lock(t.Context(), "x", client.Options{Process: status.Process{PID: 2}})
+				lease, err := c.Lock(t.Context(), "x", client.Options{Process: wire.Process{PID: 2}})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // initTimeout bounds POST /v1/init. A caller that vanishes without closing its connection
@@ -14,11 +14,11 @@ const initTimeout = 2 * time.Second
 
 // serveInit serves POST /v1/init.
 func (s *Server) serveInit(w http.ResponseWriter, r *http.Request, name string) {
-	serveCall(w, r, name, new(status.InitRequest), func(*status.InitRequest) error { return nil }, s.found)
+	serveCall(w, r, name, new(wire.InitRequest), func(*wire.InitRequest) error { return nil }, s.found)
 }
 
 // found lets the node found a cluster, and returns its status if it then knows one.
-func (s *Server) found(ctx context.Context, _ string, request *status.InitRequest) (any, error) {
+func (s *Server) found(ctx context.Context, _ string, request *wire.InitRequest) (any, error) {
 	// Round strips the monotonic reading, so the deadline also passes while the machine sleeps.
 	deadline := time.Now().Add(initTimeout).Round(0)
 	if !request.Before.IsZero() && request.Before.Before(deadline) {

@@ -9,8 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file has the checks that the shared helpers make in every test.
@@ -44,7 +45,7 @@ func wantNothingLeft(t *testing.T, s *Server) {
 
 // checkResponse checks what holds for all responses, and records the promise that one makes.
 func (s *site) checkResponse(target, body string, header http.Header, got *reply) {
-	var request status.RenewRequest
+	var request wire.RenewRequest
 	_ = json.Unmarshal([]byte(body), &request) // An invalid body gets no lease.
 	if got.ID != "" {
 		s.promises.Store(got, request.Secret+" "+got.Secret)
@@ -65,7 +66,7 @@ func (s *site) checkResponse(target, body string, header http.Header, got *reply
 
 // forgetPromises is called before a release, which ends the promises of its lease.
 func (s *site) forgetPromises(body string) {
-	var request status.ReleaseRequest
+	var request wire.ReleaseRequest
 	_ = json.Unmarshal([]byte(body), &request) // An invalid body releases nothing.
 	for got, secrets := range s.promises.Range {
 		if request.Secret != "" && strings.Contains(secrets.(string), request.Secret) {

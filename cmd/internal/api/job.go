@@ -10,24 +10,25 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/cmd/internal/apitoken"
-	"github.com/treequorum/dmutex/dmutex/logfield"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file implements the calls for jobs that run once. The agent keeps no state for a job,
 // because the job's record names the lease of its latest run. A job therefore survives a restart
 // with its lease.
 
-func validateBegin(r *status.BeginRequest) error {
+func validateBegin(r *wire.BeginRequest) error {
 	if err := r.Validate(); err != nil {
 		return badRequest("%v", err)
 	}
 	return errors.Join(validateTime("asked", r.Asked), validateTime("now", r.Now))
 }
 
-func validateFinish(r *status.FinishRequest) error {
+func validateFinish(r *wire.FinishRequest) error {
 	if r.State != status.JobSucceeded && r.State != status.JobFailed {
 		return badRequest("state is %.20q: use %q or %q", r.State, status.JobSucceeded, status.JobFailed)
 	}
@@ -43,7 +44,7 @@ func validateTime(field string, t time.Time) error {
 
 // begin serves POST /v1/locks/{name}/begin. It logs a skipped run, because "dmutex lock" prints
 // nothing under cron.
-func (s *Server) begin(ctx context.Context, name string, held proxy.Lease, request *status.BeginRequest) (any, error) {
+func (s *Server) begin(ctx context.Context, name string, held proxy.Lease, request *wire.BeginRequest) (any, error) {
 	response, err := held.BeginJob(ctx, *request)
 	if err == nil && !response.Run {
 		s.logJob(name, held).Infof("the job was skipped, because an earlier run %v", response.Last)
@@ -53,7 +54,7 @@ func (s *Server) begin(ctx context.Context, name string, held proxy.Lease, reque
 
 // finish serves POST /v1/locks/{name}/finish. It logs the result, because the members log only the
 // leases that last for 2 seconds.
-func (s *Server) finish(ctx context.Context, name string, held proxy.Lease, request *status.FinishRequest) (any, error) {
+func (s *Server) finish(ctx context.Context, name string, held proxy.Lease, request *wire.FinishRequest) (any, error) {
 	err := held.FinishJob(ctx, *request)
 	if err == nil {
 		s.logJob(name, held).Info(request.String())
@@ -90,7 +91,7 @@ func (s *Server) getJobs(w http.ResponseWriter, r *http.Request, _ string) {
 		return
 	}
 	jobs = slices.DeleteFunc(jobs, func(j status.Job) bool { return !selects(ctx, query, j.Name) })
-	var list status.JobList
+	var list wire.JobList
 	list.Jobs, list.Omitted = truncate(jobs, limit)
 	writeJSON(w, http.StatusOK, list)
 }

@@ -6,13 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // beginNow returns the request of a job that has one attempt in each minute.
-func beginNow() status.BeginRequest {
-	return status.BeginRequest{Period: "1m", Attempts: 1, Asked: time.Now(), Now: time.Now()}
+func beginNow() wire.BeginRequest {
+	return wire.BeginRequest{Period: "1m", Attempts: 1, Asked: time.Now(), Now: time.Now()}
 }
 
 // runJob records a successful run under a lease.

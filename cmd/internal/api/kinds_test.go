@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // These tests cover semaphores, shared locks, several locks, and the health check for a leader.
@@ -203,7 +204,7 @@ func TestLockAllBeginsAgainIfAnEarlierLockIsLost(t *testing.T) {
 // The context of a supervised lease does not end if a crashed agent forgets that lease.
 func TestLockAllNeverReturnsAnExpiredSupervisedLease(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
-		blocker, opts := s.hold("n02", "y"), client.Options{Process: status.Process{PID: callerPID, Start: callerPID}}
+		blocker, opts := s.hold("n02", "y"), client.Options{Process: wire.Process{PID: callerPID, Start: callerPID}}
 		result := s.lockAll(map[string]client.Options{"x": opts, "y": opts})
 		sleep(time.Second)
 		_ = s.server.http.Close()

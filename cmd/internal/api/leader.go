@@ -7,8 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file decides whether the holder of a lock runs on the agent's host. If the holder has its
@@ -53,11 +54,11 @@ func (s *Server) serveConfirm(w http.ResponseWriter, r *http.Request, name strin
 		writeError(w, badRequest("this call comes from another host: send it to the agent on the holder's host"))
 		return
 	}
-	withBody(func(*status.Confirmation) error { return nil }, s.confirm)(w, r, name)
+	withBody(func(*wire.Confirmation) error { return nil }, s.confirm)(w, r, name)
 }
 
 // confirm answers the checks up to request.Check, and waits for a later one.
-func (s *Server) confirm(ctx context.Context, name string, request *status.Confirmation) (any, error) {
+func (s *Server) confirm(ctx context.Context, name string, request *wire.Confirmation) (any, error) {
 	prefix := callerOf(ctx).Prefix
 	if err := s.leases.takeSpareConn(prefix); err != nil {
 		return nil, err
@@ -82,7 +83,7 @@ func (s *Server) confirm(ctx context.Context, name string, request *status.Confi
 	case <-s.closing:
 		return nil, errClosing()
 	}
-	return &status.Confirmation{Check: int64(s.confirmers.latestCheck(name))}, nil
+	return &wire.Confirmation{Check: int64(s.confirmers.latestCheck(name))}, nil
 }
 
 // isHeldOnThisHost reports whether the members know an exclusive holder on the agent's host, whose

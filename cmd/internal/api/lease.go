@@ -9,9 +9,10 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -46,10 +47,10 @@ type lease struct {
 
 	// These fields are set once the lock is held.
 	held             proxy.Lease
-	adoptedAt        time.Duration   // When held was set, as a reading of ServerConfig.Clock.
-	stopNotify       func() bool     // It cancels the callback that runs when the node's lease ends.
-	reported         bool            // A response has told the caller that it holds the lock.
-	reportedStepDown status.StepDown // The request to step down in the latest response.
+	adoptedAt        time.Duration // When held was set, as a reading of ServerConfig.Clock.
+	stopNotify       func() bool   // It cancels the callback that runs when the node's lease ends.
+	reported         bool          // A response has told the caller that it holds the lock.
+	reportedStepDown wire.StepDown // The request to step down in the latest response.
 	fetchingToken    bool
 	tokenRefusal     *client.Error // The reason why the members issue no fencing token, or nil.
 
@@ -80,9 +81,9 @@ type terms struct {
 	// APIToken describes the API token that the caller has used last.
 	APIToken usedToken `json:"api_token,omitzero"`
 	// Caller is the calling process. It is zero if the agent cannot see the caller or its command.
-	Caller status.Process `json:"caller,omitzero"`
+	Caller wire.Process `json:"caller,omitzero"`
 	// Command is the command that the caller has registered, or zero.
-	Command status.Command `json:"command,omitzero"`
+	Command wire.Command `json:"command,omitzero"`
 	// InitStart is the start time of process 1, which identifies the agent's PID namespace.
 	InitStart uint64 `json:"init_start,omitempty"`
 	// Token is the fencing token, or zero if it has not been fetched.
@@ -94,7 +95,7 @@ type terms struct {
 }
 
 // startWaiting requests the lock in the background. The caller must hold l.mu.
-func (l *lease) startWaiting(request *status.AcquireRequest) {
+func (l *lease) startWaiting(request *wire.AcquireRequest) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	l.cancelWait = cancel
 	// Most callers hold their locks for a long time, so LongHold is the default. It collects grants
@@ -233,7 +234,7 @@ func (l *lease) adopt(held proxy.Lease) {
 
 // stepDown returns why the holder should release the lock, or zero. l.held must not be nil. The
 // caller must hold l.mu.
-func (l *lease) stepDown() status.StepDown {
+func (l *lease) stepDown() wire.StepDown {
 	request := l.held.StepDown()
 	request.Draining = l.server.isDraining()
 	return request
@@ -387,7 +388,7 @@ func (l *lease) isValid() bool {
 }
 
 // report returns the response that promises the lock to the caller. The caller must hold l.mu.
-func (l *lease) report() *status.LeaseResponse {
+func (l *lease) report() *wire.LeaseResponse {
 	cfg := &l.server.cfg
 	l.reported = true
 	l.reportedStepDown = l.stepDown()
@@ -398,7 +399,7 @@ func (l *lease) report() *status.LeaseResponse {
 	}
 	deadline = min(deadline, l.terms.Expires)
 	now := cfg.Clock()
-	response := &status.LeaseResponse{
+	response := &wire.LeaseResponse{
 		ID: l.held.ID(), Slot: l.held.Slot(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.terms.Token,
 		// The agent's clock may run fast while the caller's clock runs slow.
 		ValidMS:   int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),

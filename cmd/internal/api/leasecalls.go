@@ -9,9 +9,9 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -34,20 +34,20 @@ const codeWaiting client.Code = "waiting"
 // caller on another machine. It also ignores a process in another PID namespace. Otherwise the exit
 // of an unrelated process with the same ID could release the lock.
 func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name string) {
-	acquire := func(ctx context.Context, name string, request *status.AcquireRequest) (any, error) {
+	acquire := func(ctx context.Context, name string, request *wire.AcquireRequest) (any, error) {
 		remote := s.isRemote(r)
 		if remote { // The clones of a running virtual machine have the same boot ID.
 			ip, _, _ := net.SplitHostPort(r.RemoteAddr)
 			request.Host = cmp.Or(request.Host, ip)
 			request.BootID = ""
-			request.Process = status.Process{}
+			request.Process = wire.Process{}
 		}
 		if request.Process.Namespace != s.cfg.PIDNamespace {
-			request.Process = status.Process{}
+			request.Process = wire.Process{}
 		}
 		return s.acquire(ctx, name, request, remote)
 	}
-	serveCall(w, r, name, &status.AcquireRequest{TTLMS: omittedTTLMS}, validateAcquire, acquire)
+	serveCall(w, r, name, &wire.AcquireRequest{TTLMS: omittedTTLMS}, validateAcquire, acquire)
 }
 
 // isRemote reports whether a request may come from another host. A container with a network of its
@@ -63,7 +63,7 @@ func (s *Server) isRemote(r *http.Request) bool {
 
 // acquire waits for the lock, and returns the lease. If remote is set, the caller runs on another
 // host.
-func (s *Server) acquire(ctx context.Context, name string, request *status.AcquireRequest, remote bool) (any, error) {
+func (s *Server) acquire(ctx context.Context, name string, request *wire.AcquireRequest, remote bool) (any, error) {
 	secret := cmp.Or(request.Secret, rand.Text())
 	l, err := s.openAndLockLease(callerOf(ctx), name, secret, request)
 	if err != nil {
@@ -114,7 +114,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 
 // openAndLockLease returns the lease for an acquire call, with its mutex held. It creates the lease
 // unless the call repeats an earlier one.
-func (s *Server) openAndLockLease(from caller, name, secret string, request *status.AcquireRequest) (*lease, error) {
+func (s *Server) openAndLockLease(from caller, name, secret string, request *wire.AcquireRequest) (*lease, error) {
 	created := s.newLease(name, ticketOf(name, secret), terms{
 		TTL: milliseconds(max(0, request.TTLMS)), Shared: request.Shared, Polls: request.PollMS > 0,
 		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
@@ -151,7 +151,7 @@ func (s *Server) newLease(name, ticket string, t terms) *lease {
 
 // awaitToken waits for the fencing token if the acquire call asks for one. If a required token does
 // not arrive, awaitToken releases the lock. The caller must hold l.mu.
-func (l *lease) awaitToken(ctx context.Context, request *status.AcquireRequest) error {
+func (l *lease) awaitToken(ctx context.Context, request *wire.AcquireRequest) error {
 	timeout := min(milliseconds(request.TokenWaitMS), l.pace()/4)
 	if request.Token {
 		timeout = requiredTokenTime
@@ -199,13 +199,13 @@ func (l *lease) abandon() {
 }
 
 // renew serves POST /v1/locks/{name}/renew.
-func (s *Server) renew(ctx context.Context, name string, request *status.RenewRequest) (any, error) {
-	return s.watch(ctx, name, &status.WatchRequest{Secret: request.Secret})
+func (s *Server) renew(ctx context.Context, name string, request *wire.RenewRequest) (any, error) {
+	return s.watch(ctx, name, &wire.WatchRequest{Secret: request.Secret})
 }
 
 // watch serves POST /v1/locks/{name}/watch. It renews the lease, and then delays its response until
 // the lease changes or wait_ms has passed.
-func (s *Server) watch(ctx context.Context, name string, request *status.WatchRequest) (any, error) {
+func (s *Server) watch(ctx context.Context, name string, request *wire.WatchRequest) (any, error) {
 	l, err := s.leases.find(ticketOf(name, request.Secret))
 	if err != nil {
 		return nil, err
@@ -225,7 +225,7 @@ func (s *Server) watch(ctx context.Context, name string, request *status.WatchRe
 	if err := l.renew(); err != nil {
 		return nil, err
 	}
-	if request.Command != (status.Command{}) {
+	if request.Command != (wire.Command{}) {
 		if err := l.register(request.Command); err != nil {
 			return nil, err
 		}
@@ -272,7 +272,7 @@ func (l *lease) renew() error {
 
 // release serves POST /v1/locks/{name}/release. It also accepts the secret of a request, whose
 // caller may not know yet whether the lock has been acquired.
-func (s *Server) release(_ context.Context, name string, request *status.ReleaseRequest) (any, error) {
+func (s *Server) release(_ context.Context, name string, request *wire.ReleaseRequest) (any, error) {
 	l, err := s.leases.withdraw(ticketOf(name, request.Secret))
 	if err != nil {
 		return nil, err
@@ -285,5 +285,5 @@ func (s *Server) release(_ context.Context, name string, request *status.Release
 	if !l.unlock(client.ReasonReleased, proxy.Ending{Detail: request.Detail, GaveUp: request.GaveUp}) {
 		return nil, cmp.Or(l.ended, errClosing())
 	}
-	return &status.ReleaseResponse{Released: true}, nil
+	return &wire.ReleaseResponse{Released: true}, nil
 }

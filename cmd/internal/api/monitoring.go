@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/apitoken"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // The monitoring listener serves four routes of the API to anyone who can reach it. It has its own

@@ -14,8 +14,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // specPart is any object of docs/openapi.json.
@@ -98,13 +99,13 @@ func checkSchema(t *testing.T, schema specPart, value any) {
 func TestOpenAPIHasTheRealFields(t *testing.T) {
 	spec := readSpec(t)
 	for suffix, bodies := range map[string][2]any{
-		"/acquire": {&status.AcquireRequest{}, &status.LeaseResponse{}},
-		"/renew":   {&status.RenewRequest{}, &status.LeaseResponse{}},
-		"/watch":   {&status.WatchRequest{}, &status.LeaseResponse{}},
-		"/release": {&status.ReleaseRequest{}, &status.ReleaseResponse{}},
-		"/confirm": {&status.Confirmation{}, &status.Confirmation{}},
-		"/begin":   {&status.BeginRequest{}, &status.BeginResponse{}},
-		"/finish":  {&status.FinishRequest{}, &struct{}{}},
+		"/acquire": {&wire.AcquireRequest{}, &wire.LeaseResponse{}},
+		"/renew":   {&wire.RenewRequest{}, &wire.LeaseResponse{}},
+		"/watch":   {&wire.WatchRequest{}, &wire.LeaseResponse{}},
+		"/release": {&wire.ReleaseRequest{}, &wire.ReleaseResponse{}},
+		"/confirm": {&wire.Confirmation{}, &wire.Confirmation{}},
+		"/begin":   {&wire.BeginRequest{}, &wire.BeginResponse{}},
+		"/finish":  {&wire.FinishRequest{}, &struct{}{}},
 		"/forget":  {&struct{}{}, &struct{}{}},
 	} {
 		checkSchema(t, spec.call(suffix, "requestBody", "content", "application/json", "schema"), bodies[0])
@@ -117,12 +118,12 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		}
 	}
 	for name, body := range map[string]any{
-		"WriteRequest": &status.WriteRequest{}, "Value": &status.Value{}, "JobList": &status.JobList{},
-		"ValueList": &status.ValueList{}, "ValueInfo": &status.ValueInfo{}, "Job": &status.Job{}, "JobRun": &status.JobRun{},
+		"WriteRequest": &wire.WriteRequest{}, "Value": &wire.Value{}, "JobList": &wire.JobList{},
+		"ValueList": &wire.ValueList{}, "ValueInfo": &status.ValueInfo{}, "Job": &status.Job{}, "JobRun": &status.JobRun{},
 	} {
 		checkSchema(t, spec.at("components", "schemas", name), body)
 	}
-	checkSchema(t, spec.at("components", "schemas", "Holders"), &status.HoldersResponse{})
+	checkSchema(t, spec.at("components", "schemas", "Holders"), &wire.HoldersResponse{})
 	for field, limits := range map[string][2]float64{"limit": {0, dmutex.MaxLimit}, "wait_ms": {0, maxWaitMS}, "ttl_ms": {minTTLMS, maxTTLMS}} {
 		if said := spec.at("components", "schemas", "AcquireRequest", "properties", field); said["minimum"] != limits[0] || said["maximum"] != limits[1] {
 			t.Errorf("%s has the limits %v, but openapi.json has %v", field, limits, said)
@@ -133,7 +134,7 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 // The schemas of the status list only the most useful fields.
 func TestOpenAPIHasOnlyRealFieldsOfTheStatus(t *testing.T) {
 	spec := readSpec(t)
-	for _, value := range []any{status.Cluster{}, status.Node{}, status.Membership{}, status.Member{}, status.Forced{}} {
+	for _, value := range []any{status.Cluster{}, status.Node{}, status.Membership{}, status.Member{}, wire.Forced{}} {
 		goType := reflect.TypeOf(value)
 		properties := spec.at("components", "schemas", goType.Name(), "properties")
 		if len(properties) == 0 {
@@ -160,7 +161,7 @@ func TestReferenceHasTheRealErrors(t *testing.T) {
 		listed = append(listed, row[2])
 	}
 	codes := []string{string(codeWaiting)}
-	for _, constant := range regexp.MustCompile(`\tCode\w+ +Code = "(\w+)"`).FindAllStringSubmatch(document(t, "../dmutex/client/errors.go"), -1) {
+	for _, constant := range regexp.MustCompile(`\tCode\w+ +Code = "(\w+)"`).FindAllStringSubmatch(document(t, "../dmutex/x/client/errors.go"), -1) {
 		codes = append(codes, constant[1])
 	}
 	slices.Sort(listed)

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // callWith makes a call for the lock x with an API token, and returns the status and the response.

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/apitoken"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // permissions is the expected access to each route. A new route fails the tests until it is listed
@@ -117,7 +117,7 @@ func (s *site) access(request, name string, tokens ...string) (got string) {
 
 func TestEachRouteIsRefusedOutsideItsRoleAndPrefix(t *testing.T) {
 	atSite(t, 1, true, func(t *testing.T, s *site) {
-		s.server.cfg.History, s.server.cfg.Metrics = func() status.History { return status.History{} }, http.RedirectHandler("/", http.StatusFound)
+		s.server.cfg.History, s.server.cfg.Metrics = func() wire.History { return wire.History{} }, http.RedirectHandler("/", http.StatusFound)
 		global, limited, replaced := tokensOf("", "1"), tokensOf("billing/", "2"), tokensOf("billing/", "3")
 		s.server.SetTokens(replaced...)
 		s.server.SetTokens(slices.Concat(global, limited)...)

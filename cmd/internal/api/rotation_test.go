@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/testca"
 )
 
@@ -199,7 +199,7 @@ func TestPreviousCAIsTrustedUntilTheAgentHasLeftIt(t *testing.T) {
 func (h *hosts) confirmForever(ctx context.Context, host, token string) {
 	transport := &http.Transport{DialContext: h.net.Machine(host).Start().Dial}
 	defer transport.CloseIdleConnections()
-	var check status.Confirmation
+	var check wire.Confirmation
 	for ctx.Err() == nil {
 		body := strings.NewReader(fmt.Sprintf(`{"check":%d}`, check.Check))
 		request, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+h.addr(host)+"/v1/locks/x/confirm", body)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // The secret of a lease is the secret of its request, followed by a suffix that is derived from the

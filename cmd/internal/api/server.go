@@ -15,8 +15,8 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/fdlimit"
 )
 
@@ -67,7 +67,7 @@ type ServerConfig struct {
 	Metrics http.Handler
 	// History returns the agent's last hour, without Version and Node. If it is nil, GET /v1/events
 	// fails.
-	History func() status.History
+	History func() wire.History
 	// Tokens lists the API tokens, one of which a request must carry, unless the list is empty.
 	Tokens []string
 	// Certificate returns the current certificate of the API. If it is nil, the API does not use

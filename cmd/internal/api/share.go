@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // One rule divides every resource of an agent: the API tokens with one prefix may together hold no

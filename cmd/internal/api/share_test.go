@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 func adminOf(prefix string) string { return tokensOf(prefix, prefix)[2] }

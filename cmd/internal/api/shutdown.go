@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // An agent stops in one of two ways. It first tries to save its leases for the next agent process,
@@ -151,7 +151,7 @@ func (s *Server) restoreLeases() {
 		}
 		l := s.newLease(saved.Lock, saved.Ticket, t)
 		if l.seesCaller() && t.InitStart != s.cfg.Processes.StartTime(1) {
-			l.terms.Caller = status.Process{} // This agent runs in another PID namespace.
+			l.terms.Caller = wire.Process{} // This agent runs in another PID namespace.
 		}
 		token := s.auth.restore(t.APIToken, saved.Lock)
 		l.prefix = token.Prefix

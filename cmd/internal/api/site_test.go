@@ -19,9 +19,9 @@ import (
 	logtest "github.com/sirupsen/logrus/hooks/test"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // site is an agent on n01 of a real cluster, in virtual time. Most tests use the lock x.
@@ -120,7 +120,7 @@ func (s *site) restart() {
 
 // reply is the response to any call.
 type reply struct {
-	status.LeaseResponse
+	wire.LeaseResponse
 	client.Error
 
 	text     string    // The body.

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // This file orders the storage calls, which read or write the value or the job record of a lock

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -132,7 +132,7 @@ func TestAbandonedWriteOfTheClientNeverFollowsALaterOne(t *testing.T) {
 				conn, err := s.dial(ctx, network, addr)
 				return &delayingConn{Conn: conn, armed: armed, held: held}, err
 			}})
-			write := func(ctx context.Context, w client.Write) (status.Value, error) { return c.SetValue(ctx, "x", w, 0) }
+			write := func(ctx context.Context, w client.Write) (wire.Value, error) { return c.SetValue(ctx, "x", w, 0) }
 			if leased {
 				lease, _ := c.Lock(t.Context(), "x", client.Options{})
 				defer s.unlock(lease)

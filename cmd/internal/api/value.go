@@ -10,11 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file implements the calls that read and write the value of a lock.
@@ -22,7 +23,7 @@ import (
 // maxRetentionMS limits the TTL of a value.
 const maxRetentionMS = int64(client.MaxRetention / time.Millisecond)
 
-func validateWrite(r *status.WriteRequest) error {
+func validateWrite(r *wire.WriteRequest) error {
 	switch size := max(len(r.Data), len(r.IfData)); {
 	case r.Data == nil:
 		return badRequest(`data is missing: send the new value in base64, or "" to delete the value`)
@@ -85,13 +86,13 @@ func (s *Server) getValues(w http.ResponseWriter, r *http.Request, _ string) {
 }
 
 // listValues joins the pages of the node until it has enough values, or its time is running out.
-func (s *Server) listValues(ctx context.Context, query url.Values) (status.ValueList, error) {
-	list := status.ValueList{Values: []status.ValueInfo{}, Next: query.Get("after")}
+func (s *Server) listValues(ctx context.Context, query url.Values) (wire.ValueList, error) {
+	list := wire.ValueList{Values: []status.ValueInfo{}, Next: query.Get("after")}
 	limit, err := parseLimit(query)
 	// Omitting other names would not be enough, because Next could reveal one.
 	prefix, overlaps := commonNames(query.Get("prefix"), callerOf(ctx).Prefix)
 	if err != nil || !overlaps {
-		return status.ValueList{Values: list.Values}, err
+		return wire.ValueList{Values: list.Values}, err
 	}
 	for began := time.Now(); ; {
 		page, err := s.cfg.Node.ListValues(ctx, prefix, list.Next)
@@ -101,7 +102,7 @@ func (s *Server) listValues(ctx context.Context, query url.Values) (status.Value
 		list.Values = append(list.Values, page.Values...)
 		list.Next = page.Next
 		if len(list.Values) > limit {
-			return status.ValueList{Values: list.Values[:limit], Next: list.Values[limit-1].Name}, nil
+			return wire.ValueList{Values: list.Values[:limit], Next: list.Values[limit-1].Name}, nil
 		}
 		if list.Next == "" || len(list.Values) == limit || time.Since(began) >= scanTimeout/4 {
 			return list, nil
@@ -137,8 +138,8 @@ func (s *Server) readOrPeek(ctx context.Context, name string, held proxy.Lease, 
 }
 
 // write changes the value, unless the request compares it and finds other data.
-func (s *Server) write(ctx context.Context, name string, held proxy.Lease, request *status.WriteRequest) (any, error) {
-	var value *status.Value
+func (s *Server) write(ctx context.Context, name string, held proxy.Lease, request *wire.WriteRequest) (any, error) {
+	var value *wire.Value
 	var mismatch bool
 	err := held.Update(ctx, func(data []byte, expires time.Time) ([]byte, time.Time) {
 		mismatch = request.IfData != nil && !bytes.Equal(data, request.IfData)
@@ -156,13 +157,13 @@ func (s *Server) write(ctx context.Context, name string, held proxy.Lease, reque
 }
 
 // expiryOf returns the time at which the value of a write expires, or zero.
-func (s *Server) expiryOf(request *status.WriteRequest) time.Time {
+func (s *Server) expiryOf(request *wire.WriteRequest) time.Time {
 	if request.TTLMS == 0 || len(request.Data) == 0 {
 		return time.Time{}
 	}
 	return s.cfg.Node.Now().Add(milliseconds(request.TTLMS))
 }
 
-func valueResponse(data []byte, expires time.Time) *status.Value {
-	return &status.Value{Data: append([]byte{}, data...), Expires: expires.UTC()} // A nil slice would be encoded as null.
+func valueResponse(data []byte, expires time.Time) *wire.Value {
+	return &wire.Value{Data: append([]byte{}, data...), Expires: expires.UTC()} // A nil slice would be encoded as null.
 }

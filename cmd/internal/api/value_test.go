@@ -16,15 +16,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // wantValue checks the result of a call that returns a value.
-func (s *site) wantValue(data string, wantErr error) func(status.Value, error) {
-	return func(v status.Value, err error) {
+func (s *site) wantValue(data string, wantErr error) func(wire.Value, error) {
+	return func(v wire.Value, err error) {
 		s.t.Helper()
 		if string(v.Data) != data || !errors.Is(err, wantErr) {
 			s.t.Errorf("got %.40q and %v, want %.40q and %v", v.Data, err, data, wantErr)
@@ -118,7 +118,7 @@ func TestConcurrentSwapsLoseNoIncrement(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 8 {
 			wg.Go(func() {
-				seen, err := status.Value{}, client.ErrMismatch
+				seen, err := wire.Value{}, client.ErrMismatch
 				for errors.Is(err, client.ErrMismatch) {
 					count, _ := strconv.Atoi(string(seen.Data))
 					seen, err = s.client.SetValue(t.Context(), "x", swap(string(seen.Data), strconv.Itoa(count+1)), 0)
@@ -217,7 +217,7 @@ func TestTokensNeedStateDirectories(t *testing.T) {
 				t.Errorf("%s: got %v, want the code %s and what to set", call, err, client.CodeNoStorage)
 			}
 		}
-		_, err := s.server.acquire(t.Context(), "x", &status.AcquireRequest{Token: true, WaitMS: 1000}, false)
+		_, err := s.server.acquire(t.Context(), "x", &wire.AcquireRequest{Token: true, WaitMS: 1000}, false)
 		wantRefusal("acquire", err)
 		lease, err := s.client.TryLock(t.Context(), "x", client.Options{PrefetchToken: true})
 		if err != nil {

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // These constants describe the locks that the workers use if Options.Agent is set.

@@ -7,7 +7,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 const (

@@ -12,8 +12,9 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // outerLocks is the environment variable that describes the leases under which a command runs. It
@@ -33,7 +34,7 @@ type enclosingLease struct {
 	Exclusive bool   `json:"exclusive"`
 	Shared    bool   `json:"shared,omitempty"`
 	// Caller is the "dmutex lock" that holds the lease.
-	Caller status.Process `json:"caller"`
+	Caller wire.Process `json:"caller"`
 	// API is the --api of that caller.
 	API string `json:"api"`
 	// CAFile is the absolute path of --api-ca-file, or empty for the CAs of the system.
@@ -74,9 +75,9 @@ func describeLeases(leases *leaseSet) string {
 	return string(text)
 }
 
-func thisProcess() status.Process {
+func thisProcess() wire.Process {
 	var processes runner.Processes
-	return status.Process{PID: os.Getpid(), Start: processes.StartTime(os.Getpid()), Namespace: processes.Namespace()}
+	return wire.Process{PID: os.Getpid(), Start: processes.StartTime(os.Getpid()), Namespace: processes.Namespace()}
 }
 
 // isEnclosing reports whether an enclosing "dmutex lock" holds the named lock. A process can inherit
@@ -150,10 +151,10 @@ func certificatesIn(text []byte) string {
 }
 
 // use reads the value under the lease, or changes it if write is not nil.
-func (l *enclosingLease) use(ctx context.Context, host agent.Host, write *client.Write) (status.Value, error) {
+func (l *enclosingLease) use(ctx context.Context, host agent.Host, write *client.Write) (wire.Value, error) {
 	access := apiAccess{caFile: l.CAFile, ca: []byte(l.CA)}
 	if err := access.loadCA(); err != nil {
-		return status.Value{}, usageErrorf("%w", err)
+		return wire.Value{}, usageErrorf("%w", err)
 	}
 	cfg := client.Config{TLS: access.tls, CAFile: l.CAFile, Dial: agent.OrLocal(host).Dial}
 	if write == nil {

@@ -9,8 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 func newJobsCommand(streams Streams) *cobra.Command {
@@ -55,9 +56,9 @@ func fetchJobs(ctx context.Context, agent *client.Client, name string) (view, er
 	job, err := agent.Job(ctx, name)
 	if job.Name == "" {
 		text := line(`%s has no recorded run; "dmutex jobs" lists the jobs`, name)
-		return view{response: status.JobList{Jobs: []status.Job{}}, text: text}, err
+		return view{response: wire.JobList{Jobs: []status.Job{}}, text: text}, err
 	}
-	return view{response: status.JobList{Jobs: []status.Job{job}}, text: jobText(&job, time.Now())}, nil
+	return view{response: wire.JobList{Jobs: []status.Job{job}}, text: jobText(&job, time.Now())}, nil
 }
 
 // forgetJob implements "dmutex jobs --forget". It looks the job up first, to report a mistyped

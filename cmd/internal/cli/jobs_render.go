@@ -7,11 +7,12 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // jobsText renders a list of jobs. A sentence below the table explains each job that needs
 // attention.
-func jobsText(list status.JobList, prefix string, now time.Time) string {
+func jobsText(list wire.JobList, prefix string, now time.Time) string {
 	switch {
 	case len(list.Jobs) == 0 && prefix != "":
 		return line("no job under %s has a recorded run", prefix)

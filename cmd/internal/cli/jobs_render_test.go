@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 func TestJobsText(t *testing.T) {
@@ -27,7 +28,7 @@ func TestJobsText(t *testing.T) {
 	overdue, migration := job("report", run(status.JobSucceeded, 1, "")), job("schema", run(status.JobSucceeded, 1, ""))
 	overdue.State, overdue.Next = status.JobOverdue, began
 	migration.Period, migration.Next = "ever", time.Time{}
-	list := status.JobList{Omitted: 2, Jobs: []status.Job{
+	list := wire.JobList{Omitted: 2, Jobs: []status.Job{
 		job("backup", run(status.JobSucceeded, 1, "")), job("index", run(status.JobRunning, 1, "")), failed,
 		job("prune", run(status.JobUnknown, 1, "")), overdue, migration,
 		{Name: "x", State: status.JobUnknown},

@@ -15,10 +15,10 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/period"
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/period"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // defaultStopTimeout is the default of --stop-timeout. Docker has the same default.
@@ -86,7 +86,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.DurationVar(&o.ttl, "ttl", 0, "shorten the lease TTL to `TIME`, for a faster failover; at least 200ms (default: the members' setting ttl)")
 	addFlagGroup(flags, "Acquiring", "wait", "try", "limit", "shared", "label", "require-token", "ttl")
 	flags.StringVar(&o.once, "once", "", "skip CMD if it has succeeded on any machine in this `PERIOD`, such as daily, hourly or 15m")
-	flags.IntVar(&o.attempts, "attempts", status.DefaultAttempts, "start CMD at most `N` times a period; it needs --once, and 1 means at most once")
+	flags.IntVar(&o.attempts, "attempts", wire.DefaultAttempts, "start CMD at most `N` times a period; it needs --once, and 1 means at most once")
 	addFlagGroup(flags, "Jobs that run once", "once", "attempts")
 	flags.Var((*daysValue)(&o.maxHold), "max-hold", "stop CMD after this `TIME`, and exit with 124; at most 3650d, where a day is 24 hours")
 	flags.Var((*daysValue)(&o.stopTimeout), "stop-timeout", "`TIME` from SIGTERM to SIGKILL; it applies while the lock is still held, as at --max-hold")

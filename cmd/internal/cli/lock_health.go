@@ -13,7 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/health"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/systemd"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // minHealthInterval leaves a check the time to start.
@@ -111,7 +111,7 @@ func (r *lockRun) reportCheck(failures int, err error) {
 func unhealthyError(reason string) error {
 	const (
 		format = "the command was stopped because it is unhealthy (%s)"
-		room   = status.MaxDetailBytes - len(format) + len("%s")
+		room   = wire.MaxDetailBytes - len(format) + len("%s")
 	)
 	if len(reason) > room {
 		reason = strings.ToValidUTF8(reason[:room-len("...")], "") + "..."

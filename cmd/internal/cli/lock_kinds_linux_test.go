@@ -21,7 +21,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // holdWith starts "dmutex lock" with the given arguments. Its command prints the expansion of text,

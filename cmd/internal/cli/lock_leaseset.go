@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // giveUpTime limits the release calls after a lease was lost. It is short because the agent is
@@ -167,7 +167,7 @@ func (s *leaseSet) awaitUsable(ctx context.Context) error {
 
 // register reports the command to the agent, once for each lease.
 func (s *leaseSet) register(ctx context.Context, g runner.Group) error {
-	command := status.Command{Group: status.Process{PID: g.ID, Start: g.LeaderStart}, Guard: status.Process{PID: g.Guard, Start: g.GuardStart}}
+	command := wire.Command{Group: wire.Process{PID: g.ID, Start: g.LeaderStart}, Guard: wire.Process{PID: g.Guard, Start: g.GuardStart}}
 	for _, lease := range s.held {
 		if err := lease.Register(ctx, command); err != nil {
 			return err

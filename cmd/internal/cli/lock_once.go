@@ -11,9 +11,10 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/period"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file implements "dmutex lock --once". The agent's node decides whether the job is due, from
@@ -44,7 +45,7 @@ func (o *lockOptions) checkJob(flags *pflag.FlagSet) (err error) {
 // limitJobWait returns a context that ends the wait for the lock after 7 days. By then, the record
 // of another machine's run may have expired.
 func (r *lockRun) limitJobWait(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithDeadlineCause(ctx, r.asked.Add(status.MaxJobWait),
+	return context.WithDeadlineCause(ctx, r.asked.Add(wire.MaxJobWait),
 		fmt.Errorf(`%s was not run, because it has waited for its lock for 7 days: check "dmutex locks %[1]s"`, r.opts.subject()))
 }
 
@@ -66,7 +67,7 @@ func (r *lockRun) warnOfLongWait(w *status.Waiting) {
 // beginJob returns nil if the job must run, and its attempt is recorded. If the job is skipped, the
 // error has the status exitOK.
 func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
-	request := status.BeginRequest{Period: r.opts.once, Attempts: r.opts.attempts, Asked: r.asked, Now: time.Now()}
+	request := wire.BeginRequest{Period: r.opts.once, Attempts: r.opts.attempts, Asked: r.asked, Now: time.Now()}
 	response, err := lease.BeginJob(ctx, request)
 	lost := func() bool { return errors.Is(err, client.ErrLost) || lease.mustStop() }
 	switch {

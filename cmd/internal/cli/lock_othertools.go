@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/dmutex/period"
+	"github.com/treequorum/dmutex/dmutex/x/period"
 )
 
 // This file explains to users of flock(1) and "consul lock" what to type. The flags are those of

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {

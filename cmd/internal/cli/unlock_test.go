@@ -10,8 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // codeStaleID makes a scripted agent refuse only the lease IDs that stand for a first lease.
@@ -23,7 +24,7 @@ func scriptedAgent(t *testing.T, refusal client.Code, states ...status.Lock) str
 	t.Helper()
 	var inspections atomic.Int32
 	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var body any = status.StepDown{}
+		var body any = wire.StepDown{}
 		switch {
 		case r.Method == http.MethodGet:
 			body = states[min(int(inspections.Add(1)), len(states))-1]

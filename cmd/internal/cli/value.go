@@ -12,8 +12,8 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // defaultLockWait is how long a command waits for a lock that it needs only for a moment.
@@ -153,16 +153,16 @@ func (o *valueOptions) onlyPrints() bool { return o.write() == nil && !o.compare
 // call reads or changes the value. Inside "dmutex lock" of the same name it never acquires the
 // lock, because a process that has outlived its lease would then overwrite the work of later
 // holders.
-func (o *valueOptions) call(ctx context.Context) (status.Value, error) {
+func (o *valueOptions) call(ctx context.Context) (wire.Value, error) {
 	leases, err := enclosingLeases()
 	if err != nil {
-		return status.Value{}, err
+		return wire.Value{}, err
 	}
 	if lease, ok := leases[o.name]; ok {
 		return o.callUnder(ctx, &lease)
 	}
 	if err := o.agent.complete(); err != nil {
-		return status.Value{}, err
+		return wire.Value{}, err
 	}
 	switch agent := o.agent.client(); {
 	case o.onlyPrints():
@@ -175,9 +175,9 @@ func (o *valueOptions) call(ctx context.Context) (status.Value, error) {
 }
 
 // callUnder is like call, under the lease of an enclosing "dmutex lock".
-func (o *valueOptions) callUnder(ctx context.Context, lease *enclosingLease) (status.Value, error) {
+func (o *valueOptions) callUnder(ctx context.Context, lease *enclosingLease) (wire.Value, error) {
 	if !lease.Exclusive && !o.onlyPrints() {
-		return status.Value{}, usageErrorf("--set, --delete and --if need an exclusive lock, but this process holds %s with --shared or --limit: "+
+		return wire.Value{}, usageErrorf("--set, --delete and --if need an exclusive lock, but this process holds %s with --shared or --limit: "+
 			"lock it without these flags, or use the value of another name", o.name)
 	}
 	value, err := lease.use(ctx, o.agent.host, o.write())
@@ -194,7 +194,7 @@ func (o *valueOptions) callUnder(ctx context.Context, lease *enclosingLease) (st
 
 // printValue prints the data of a value and a newline, unless there is no value. It escapes the
 // data only for a terminal, so that a script receives the exact bytes.
-func printValue(out io.Writer, value status.Value) error {
+func printValue(out io.Writer, value wire.Value) error {
 	text := string(value.Data)
 	if text == "" {
 		return nil

@@ -8,14 +8,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 func newValuesCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: func(ctx context.Context, agent *client.Client, prefix string) (view, error) {
 		values, err := listValues(ctx, agent, prefix)
-		return view{response: status.ValueList{Values: values}, text: valuesText(values, prefix)}, err
+		return view{response: wire.ValueList{Values: values}, text: valuesText(values, prefix)}, err
 	}}
 	return q.command(&cobra.Command{
 		Use:   "values [PREFIX]",

@@ -15,7 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // driverVariable makes the test binary the driver of the Go client.

@@ -23,8 +23,8 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -136,7 +136,7 @@ func (r *trial) respond(c *call, code int, body []byte) {
 	if code == 0 {
 		disconnect(c)
 	}
-	var lease status.LeaseResponse
+	var lease wire.LeaseResponse
 	_ = json.Unmarshal(body, &lease)
 	r.mu.Lock()
 	if deadline := c.arrived.Add(time.Duration(lease.ValidMS) * time.Millisecond); lease.ValidMS > 0 && deadline.After(r.promised) {

@@ -8,8 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 func (o *op) clientLock(opts client.Options) *client.Lease {
@@ -59,7 +60,7 @@ func clientLeaseRows() []row {
 			l := o.held.clientLease
 			_ = []any{l.Agent(), l.Context(), l.Deadline(), l.ID(), l.Name(), l.Remaining(), l.Slot(), l.TTL(), l.StepDownRequested()}
 			o.ok(errOf(l.Token(o.ctx)))
-			o.ok(l.Register(o.ctx, status.Command{}))
+			o.ok(l.Register(o.ctx, wire.Command{}))
 			conn, err := l.Monitor(o.ctx)
 			o.ok(err)
 			time.Sleep(moment)

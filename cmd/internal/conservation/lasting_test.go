@@ -8,8 +8,9 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // fillers is the number of leases that displace the agent's history, and its table of ended leases.
@@ -23,9 +24,9 @@ func fillTables(o *op) {
 	endTurn := o.takeTurn()
 	time.Sleep(time.Second / 5) // The members report five leases in a second to the timeline.
 	endTurn()
-	lease := o.acquire(status.AcquireRequest{})
+	lease := o.acquire(wire.AcquireRequest{})
 	time.Sleep(3 * time.Second) // They report only long leases.
-	o.call(http.StatusOK, "POST release", status.ReleaseRequest{Secret: lease.Secret, GaveUp: true})
+	o.call(http.StatusOK, "POST release", wire.ReleaseRequest{Secret: lease.Secret, GaveUp: true})
 }
 
 // watchedLock is the name of a lock that the nodes and the Go client watch all the time.
@@ -37,7 +38,7 @@ type lasting struct {
 	mutexes map[*dmutex.Node]*dmutex.Mutex // They refer to watchedLock.
 
 	clientLease, delegated *client.Lease
-	httpLease              status.LeaseResponse
+	httpLease              wire.LeaseResponse
 	httpLock               string
 }
 
@@ -60,10 +61,10 @@ func (l *lasting) acquire(o *op) {
 	}
 	o.name = o.freshName()
 	l.httpLock = o.name
-	l.httpLease = o.acquire(status.AcquireRequest{})
+	l.httpLease = o.acquire(wire.AcquireRequest{})
 	go func() { // The renewals also keep the single connection open.
 		for o.ctx.Err() == nil {
-			o.send(o.single, "POST renew", status.RenewRequest{Secret: l.httpLease.Secret})
+			o.send(o.single, "POST renew", wire.RenewRequest{Secret: l.httpLease.Secret})
 			time.Sleep(ttl / 2)
 		}
 	}()

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // smallStore is the number of values that fit into a member with small limits.
@@ -30,7 +30,7 @@ func statelessRows() []row {
 		}},
 	}), []row{
 		{"POST acquire, client.Lease.Token, client.Client.SetValue", "no state directory", func(o *op) {
-			o.poll(503, "POST acquire", status.AcquireRequest{Token: true})
+			o.poll(503, "POST acquire", wire.AcquireRequest{Token: true})
 			lease := o.clientLock(client.Options{})
 			o.hasCode(client.CodeNoStorage, errOf(lease.Token(o.ctx)))
 			o.hasCode(client.CodeNoStorage, errOf(lease.SetValue(o.ctx, client.Write{})))

@@ -15,9 +15,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // send makes a request such as "GET /healthz", or "POST acquire" for a call of the lock. The
@@ -86,18 +86,18 @@ func decode[T any](o *op, text []byte) (result T) {
 	return result
 }
 
-func (o *op) acquire(request status.AcquireRequest, headers ...string) status.LeaseResponse {
+func (o *op) acquire(request wire.AcquireRequest, headers ...string) wire.LeaseResponse {
 	o.t.Helper()
-	return decode[status.LeaseResponse](o, o.call(http.StatusOK, "POST acquire", request, headers...))
+	return decode[wire.LeaseResponse](o, o.call(http.StatusOK, "POST acquire", request, headers...))
 }
 
-func (o *op) release(lease status.LeaseResponse) {
+func (o *op) release(lease wire.LeaseResponse) {
 	o.t.Helper()
-	o.call(http.StatusOK, "POST release", status.ReleaseRequest{Secret: lease.Secret, Detail: o.name})
+	o.call(http.StatusOK, "POST release", wire.ReleaseRequest{Secret: lease.Secret, Detail: o.name})
 }
 
 // under returns the headers of a storage call.
-func under(lease status.LeaseResponse, sequence int) []string {
+func under(lease wire.LeaseResponse, sequence int) []string {
 	return []string{"Lease-Secret", lease.Secret, "Lease-Sequence", strconv.Itoa(sequence)}
 }
 
@@ -111,8 +111,8 @@ func tokenFor(role, prefix string) string {
 
 func bearer(token string) []string { return []string{"Authorization", "Bearer " + token} }
 
-func begin(attempts int) status.BeginRequest {
-	return status.BeginRequest{Period: "ever", Attempts: attempts, Asked: time.Now(), Now: time.Now()}
+func begin(attempts int) wire.BeginRequest {
+	return wire.BeginRequest{Period: "ever", Attempts: attempts, Asked: time.Now(), Now: time.Now()}
 }
 
 const longWaitMS = 60_000
@@ -124,36 +124,36 @@ func routeRows() []row {
 func leaseRouteRows() []row {
 	return []row{
 		{"POST acquire, POST renew, POST watch, POST release", "success with a scoped token, and after the release", func(o *op) {
-			lease := o.acquire(status.AcquireRequest{Label: o.name, Host: o.name}, bearer(tokenFor("lock", "n"))...)
-			o.call(200, "POST renew", status.RenewRequest{Secret: lease.Secret})
-			o.call(200, "POST watch", status.WatchRequest{Secret: lease.Secret, Token: true, WaitMS: 100})
+			lease := o.acquire(wire.AcquireRequest{Label: o.name, Host: o.name}, bearer(tokenFor("lock", "n"))...)
+			o.call(200, "POST renew", wire.RenewRequest{Secret: lease.Secret})
+			o.call(200, "POST watch", wire.WatchRequest{Secret: lease.Secret, Token: true, WaitMS: 100})
 			o.release(lease)
-			o.call(409, "POST renew", status.RenewRequest{Secret: lease.Secret})
-			o.call(409, "POST release", status.ReleaseRequest{Secret: lease.Secret})
+			o.call(409, "POST renew", wire.RenewRequest{Secret: lease.Secret})
+			o.call(409, "POST release", wire.ReleaseRequest{Secret: lease.Secret})
 		}},
 		{"POST acquire", "a token, and a repeated request", func(o *op) {
-			o.acquire(status.AcquireRequest{Token: true, Secret: o.secret()})
-			o.release(o.acquire(status.AcquireRequest{Token: true, Secret: o.secret()}))
+			o.acquire(wire.AcquireRequest{Token: true, Secret: o.secret()})
+			o.release(o.acquire(wire.AcquireRequest{Token: true, Secret: o.secret()}))
 		}},
 		{"POST acquire, POST release", "the release overtakes the request", func(o *op) {
-			o.call(409, "POST release", status.ReleaseRequest{Secret: o.secret()})
-			o.call(409, "POST acquire", status.AcquireRequest{Secret: o.secret()})
+			o.call(409, "POST release", wire.ReleaseRequest{Secret: o.secret()})
+			o.call(409, "POST acquire", wire.AcquireRequest{Secret: o.secret()})
 		}},
 		{"POST renew, POST watch", "a lasting lease", func(o *op) {
 			o.name = o.held.httpLock
-			o.call(200, "POST renew", status.RenewRequest{Secret: o.held.httpLease.Secret})
-			o.call(200, "POST watch", status.WatchRequest{Secret: o.held.httpLease.Secret, WaitMS: 1})
-			o.abandon("POST watch", status.WatchRequest{Secret: o.held.httpLease.Secret, WaitMS: longWaitMS})
+			o.call(200, "POST renew", wire.RenewRequest{Secret: o.held.httpLease.Secret})
+			o.call(200, "POST watch", wire.WatchRequest{Secret: o.held.httpLease.Secret, WaitMS: 1})
+			o.abandon("POST watch", wire.WatchRequest{Secret: o.held.httpLease.Secret, WaitMS: longWaitMS})
 		}},
 		{"POST confirm, GET /leaderz", "a local leader, a confirmed one, and none", func(o *op) {
-			lease := o.acquire(status.AcquireRequest{})
+			lease := o.acquire(wire.AcquireRequest{})
 			o.call(200, "GET /leaderz?lock="+o.name, nil)
 			o.release(lease)
 			o.call(503, "GET /leaderz?lock="+o.name, nil)
 			local := &http.Transport{DialContext: o.hosts["agent"].Dial}
 			defer local.CloseIdleConnections()
 			defer o.meanwhile(func() {
-				check := decode[status.Confirmation](o, o.exchange(local, 200, "POST confirm", status.Confirmation{}, nil))
+				check := decode[wire.Confirmation](o, o.exchange(local, 200, "POST confirm", wire.Confirmation{}, nil))
 				o.exchange(local, 200, "POST confirm", check, nil)
 			})()
 			o.poll(200, "GET /leaderz?lock="+o.name, nil)
@@ -165,26 +165,26 @@ func waitRouteRows() []row {
 	return []row{
 		{"POST acquire", "busy, timeout and disconnect", func(o *op) {
 			defer o.occupy()()
-			o.poll(409, "POST acquire", status.AcquireRequest{})
-			o.poll(409, "POST acquire", status.AcquireRequest{WaitMS: 100})
-			o.abandon("POST acquire", status.AcquireRequest{WaitMS: longWaitMS})
+			o.poll(409, "POST acquire", wire.AcquireRequest{})
+			o.poll(409, "POST acquire", wire.AcquireRequest{WaitMS: 100})
+			o.abandon("POST acquire", wire.AcquireRequest{WaitMS: longWaitMS})
 		}},
 		{"POST acquire, POST release", "a poll that is withdrawn, and one whose caller dies", func(o *op) {
 			defer o.occupy()()
-			o.poll(202, "POST acquire", status.AcquireRequest{Secret: o.secret(), WaitMS: longWaitMS, PollMS: 100})
-			o.call(200, "POST release", status.ReleaseRequest{Secret: o.secret()})
-			o.poll(202, "POST acquire", status.AcquireRequest{Secret: o.secret() + "2", WaitMS: longWaitMS, PollMS: 100})
+			o.poll(202, "POST acquire", wire.AcquireRequest{Secret: o.secret(), WaitMS: longWaitMS, PollMS: 100})
+			o.call(200, "POST release", wire.ReleaseRequest{Secret: o.secret()})
+			o.poll(202, "POST acquire", wire.AcquireRequest{Secret: o.secret() + "2", WaitMS: longWaitMS, PollMS: 100})
 			time.Sleep(2 * ttl)
 		}},
 		{"POST acquire", "the wait ends between two polls", func(o *op) {
 			defer o.occupy()()
-			request := status.AcquireRequest{Secret: o.secret(), WaitMS: 1000, PollMS: 100}
+			request := wire.AcquireRequest{Secret: o.secret(), WaitMS: 1000, PollMS: 100}
 			o.poll(202, "POST acquire", request)
 			time.Sleep(2 * time.Second)
 			o.poll(409, "POST acquire", request)
 		}},
 		{"GET holders", "an answer, a timeout, a disconnect and a change", func(o *op) {
-			poll := "GET holders?index=" + decode[status.HoldersResponse](o, o.call(200, "GET holders", nil)).Index
+			poll := "GET holders?index=" + decode[wire.HoldersResponse](o, o.call(200, "GET holders", nil)).Index
 			o.poll(200, poll+"&wait_ms=100", nil)
 			o.abandon(poll, nil)
 			wait := o.meanwhile(func() { o.poll(200, poll, nil) })
@@ -198,23 +198,23 @@ func waitRouteRows() []row {
 func endRouteRows() []row {
 	return []row{
 		{"POST acquire, POST renew", "the caller dies", func(o *op) {
-			lease := o.acquire(status.AcquireRequest{TTLMS: 1000})
+			lease := o.acquire(wire.AcquireRequest{TTLMS: 1000})
 			time.Sleep(2 * time.Second)
-			o.call(409, "POST renew", status.RenewRequest{Secret: lease.Secret})
+			o.call(409, "POST renew", wire.RenewRequest{Secret: lease.Secret})
 		}},
 		{"POST force, POST watch", "success", func(o *op) {
-			lease := o.acquire(status.AcquireRequest{})
-			wait := o.meanwhile(func() { o.poll(409, "POST watch", status.WatchRequest{Secret: lease.Secret, WaitMS: longWaitMS}) })
-			o.poll(200, "POST force", status.ForceRequest{Who: o.name, LeaseID: lease.ID})
+			lease := o.acquire(wire.AcquireRequest{})
+			wait := o.meanwhile(func() { o.poll(409, "POST watch", wire.WatchRequest{Secret: lease.Secret, WaitMS: longWaitMS}) })
+			o.poll(200, "POST force", wire.ForceRequest{Who: o.name, LeaseID: lease.ID})
 			wait()
 		}},
 		{"POST step-down", "no successor, success, and an ended lease", func(o *op) {
-			lease := o.acquire(status.AcquireRequest{})
-			o.poll(409, "POST step-down", status.StepDownRequest{Who: o.name, LeaseID: lease.ID, Successor: o.name})
-			o.poll(200, "POST step-down", status.StepDownRequest{Who: o.name, LeaseID: lease.ID})
+			lease := o.acquire(wire.AcquireRequest{})
+			o.poll(409, "POST step-down", wire.StepDownRequest{Who: o.name, LeaseID: lease.ID, Successor: o.name})
+			o.poll(200, "POST step-down", wire.StepDownRequest{Who: o.name, LeaseID: lease.ID})
 			o.release(lease)
-			o.poll(409, "POST step-down", status.StepDownRequest{Who: o.name, LeaseID: lease.ID})
-			o.poll(409, "POST force", status.ForceRequest{Who: o.name, LeaseID: lease.ID})
+			o.poll(409, "POST step-down", wire.StepDownRequest{Who: o.name, LeaseID: lease.ID})
+			o.poll(409, "POST force", wire.ForceRequest{Who: o.name, LeaseID: lease.ID})
 		}},
 	}
 }
@@ -222,24 +222,24 @@ func endRouteRows() []row {
 func storageRouteRows() []row {
 	return []row{
 		{"PUT value, GET value", "success, mismatch, out of order, and deletion", func(o *op) {
-			lease := o.acquire(status.AcquireRequest{})
-			o.poll(200, "PUT value", status.WriteRequest{Data: []byte(o.name)}, under(lease, 1)...)
+			lease := o.acquire(wire.AcquireRequest{})
+			o.poll(200, "PUT value", wire.WriteRequest{Data: []byte(o.name)}, under(lease, 1)...)
 			o.call(200, "GET value", nil, under(lease, 2)...)
 			o.call(200, "GET value", nil)
-			o.call(409, "PUT value", status.WriteRequest{Data: []byte("a"), IfData: []byte("b")}, under(lease, 3)...)
-			o.call(409, "PUT value", status.WriteRequest{Data: []byte("a")}, under(lease, 1)...)
-			o.poll(200, "PUT value", status.WriteRequest{Data: []byte{}}, under(lease, 4)...)
+			o.call(409, "PUT value", wire.WriteRequest{Data: []byte("a"), IfData: []byte("b")}, under(lease, 3)...)
+			o.call(409, "PUT value", wire.WriteRequest{Data: []byte("a")}, under(lease, 1)...)
+			o.poll(200, "PUT value", wire.WriteRequest{Data: []byte{}}, under(lease, 4)...)
 			o.release(lease)
 		}},
 		{"POST begin, POST finish, POST forget", "a failure, no attempts left, a success and a skip", func(o *op) {
-			lease := o.acquire(status.AcquireRequest{})
+			lease := o.acquire(wire.AcquireRequest{})
 			o.poll(200, "POST begin", begin(1), under(lease, 1)...)
-			o.poll(200, "POST finish", status.ResultOf(errWork, time.Now()), under(lease, 2)...)
+			o.poll(200, "POST finish", wire.ResultOf(errWork, time.Now()), under(lease, 2)...)
 			o.release(lease)
-			lease = o.acquire(status.AcquireRequest{})
+			lease = o.acquire(wire.AcquireRequest{})
 			o.poll(409, "POST begin", begin(1), under(lease, 1)...)
 			o.poll(200, "POST forget", nil, under(lease, 2)...)
-			o.poll(400, "POST finish", status.ResultOf(nil, time.Now()), under(lease, 3)...)
+			o.poll(400, "POST finish", wire.ResultOf(nil, time.Now()), under(lease, 3)...)
 			o.release(lease)
 		}},
 	}
@@ -288,16 +288,16 @@ func refusalRows() []row {
 			o.call(404, "POST "+o.name, nil)
 			o.call(405, "GET acquire", nil)
 			o.call(400, "GET holders?"+o.name, nil)
-			o.call(400, "POST acquire", status.AcquireRequest{Limit: -1})
+			o.call(400, "POST acquire", wire.AcquireRequest{Limit: -1})
 			o.call(413, "POST acquire", strings.Repeat(o.name, 600))
 			o.name += "%00"
 			o.call(400, "POST acquire", nil)
 			o.call(400, "GET holders", nil)
 		}},
 		{"POST renew, PUT value, GET value", "an unknown lease", func(o *op) {
-			o.call(409, "POST renew", status.RenewRequest{Secret: o.secret()})
-			o.call(409, "GET value", nil, under(status.LeaseResponse{Secret: o.secret()}, 1)...)
-			o.call(409, "PUT value", status.WriteRequest{Data: []byte{}}, "Value-Secret", o.secret())
+			o.call(409, "POST renew", wire.RenewRequest{Secret: o.secret()})
+			o.call(409, "GET value", nil, under(wire.LeaseResponse{Secret: o.secret()}, 1)...)
+			o.call(409, "PUT value", wire.WriteRequest{Data: []byte{}}, "Value-Secret", o.secret())
 		}},
 		{"POST acquire", "a malformed body", func(o *op) { o.call(400, "POST acquire", o.name) }},
 	}
@@ -343,7 +343,7 @@ func agentRows() []row {
 				time.Sleep(moment)
 			}
 			reload(token)
-			o.acquire(status.AcquireRequest{}, bearer(token)...)
+			o.acquire(wire.AcquireRequest{}, bearer(token)...)
 			reload()
 		}},
 	}
@@ -352,19 +352,19 @@ func agentRows() []row {
 func routeFaultRows() []row {
 	return []row{
 		{"POST watch, POST acquire, PUT value, POST begin", "loss, and no quorum", func(o *op) {
-			lease := o.acquire(status.AcquireRequest{TTLMS: longWaitMS})
+			lease := o.acquire(wire.AcquireRequest{TTLMS: longWaitMS})
 			o.isolate("agent")
-			o.abandon("PUT value", status.WriteRequest{Data: []byte{}}, under(lease, 1)...)
+			o.abandon("PUT value", wire.WriteRequest{Data: []byte{}}, under(lease, 1)...)
 			o.poll(503, "POST begin", begin(1), under(lease, 2)...) // Its time limit ends before the lease.
 			o.poll(409, "POST begin", begin(1), under(lease, 3)...)
-			o.poll(409, "POST watch", status.WatchRequest{Secret: lease.Secret, WaitMS: longWaitMS})
-			o.poll(503, "POST acquire", status.AcquireRequest{WaitMS: 100})
-			o.poll(503, "POST acquire", status.AcquireRequest{})
+			o.poll(409, "POST watch", wire.WatchRequest{Secret: lease.Secret, WaitMS: longWaitMS})
+			o.poll(503, "POST acquire", wire.AcquireRequest{WaitMS: 100})
+			o.poll(503, "POST acquire", wire.AcquireRequest{})
 		}},
 		{"POST acquire", "no token without a quorum", func(o *op) {
-			o.acquire(status.AcquireRequest{Secret: o.secret()})
+			o.acquire(wire.AcquireRequest{Secret: o.secret()})
 			o.isolate("agent")
-			o.poll(503, "POST acquire", status.AcquireRequest{Secret: o.secret(), Token: true})
+			o.poll(503, "POST acquire", wire.AcquireRequest{Secret: o.secret(), Token: true})
 		}},
 		{"GET holders, GET value, GET /v1/values, GET /v1/jobs, GET /v1/cluster, GET /readyz", "no quorum", func(o *op) {
 			o.isolate("agent")
@@ -377,8 +377,8 @@ func routeFaultRows() []row {
 		{"POST force, POST step-down", "the holder is silent", func(o *op) {
 			lease := o.lock()
 			o.isolate("member")
-			o.abandon("POST force", status.ForceRequest{Who: o.name, LeaseID: lease.ID()})
-			code, text := o.send(o.pooled, "POST step-down", status.StepDownRequest{Who: o.name, LeaseID: lease.ID()})
+			o.abandon("POST force", wire.ForceRequest{Who: o.name, LeaseID: lease.ID()})
+			code, text := o.send(o.pooled, "POST step-down", wire.StepDownRequest{Who: o.name, LeaseID: lease.ID()})
 			o.require(code >= 409, string(text)) // The first calls time out, and the others find no room or no lease.
 			_ = lease.Unlock()
 		}},

@@ -8,7 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // TTL is the lease TTL of the agents. It makes a short lease last long enough for a person to see.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // ReadValue reads the value of a lock under that lock. It waits at an agent until ctx is done.

@@ -5,7 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 
-	"github.com/treequorum/dmutex/cmd/internal/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 

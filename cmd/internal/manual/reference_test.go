@@ -137,7 +137,7 @@ func metricRows(t *testing.T) (rows [][]string) {
 // logFieldRows describes the constants of package logfield by their comments.
 func logFieldRows(t *testing.T) (rows [][]string) {
 	t.Helper()
-	file, err := parser.ParseFile(token.NewFileSet(), "../../../dmutex/logfield/logfield.go", nil, parser.ParseComments)
+	file, err := parser.ParseFile(token.NewFileSet(), "../../../dmutex/x/logfield/logfield.go", nil, parser.ParseComments)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // Now reads the clock on which lease deadlines are measured. See [proxy.Now].

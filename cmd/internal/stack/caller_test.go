@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/transport/async"
 )
 

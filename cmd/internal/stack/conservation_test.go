@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -62,8 +62,8 @@ func (w *world) checkConservation() {
 func (w *world) checkNames() {
 	time.Sleep(time.Until(w.values.expiry.Add(6 * clockError))) // That is the half hour of LIMITS.md.
 	time.Sleep(5 * ttl)                                         // A purge takes so long, once all members are connected.
-	var values status.ValueList
-	var jobs status.JobList
+	var values wire.ValueList
+	var jobs wire.JobList
 	for command, list := range map[string]any{"values": &values, "jobs": &jobs} {
 		if exit, output := w.agents[0].command(command, "--json"); exit != 0 || json.Unmarshal([]byte(output), list) != nil {
 			w.foundf("conservation: a healed cluster does not list its "+command, "%s", output)
@@ -117,13 +117,13 @@ func (a *agent) checkShare() {
 	p := plainClient{process: a.machine.Start(), addr: a.addr()}
 	defer p.process.Kill()
 	header := http.Header{"Authorization": {"Bearer " + token}}
-	request := status.AcquireRequest{Secret: apiToken, WaitMS: ttl.Milliseconds(), PollMS: ttl.Milliseconds(), TTLMS: time.Hour.Milliseconds()}
+	request := wire.AcquireRequest{Secret: apiToken, WaitMS: ttl.Milliseconds(), PollMS: ttl.Milliseconds(), TTLMS: time.Hour.Milliseconds()}
 	held := 0
 	for i := range pollingCallers {
-		var lease status.LeaseResponse
+		var lease wire.LeaseResponse
 		name := fmt.Sprint("greedy", i)
 		if p.call(a.ctx, http.MethodPost, name, "acquire", header, request, &lease) == nil &&
-			p.call(a.ctx, http.MethodPost, name, "renew", header, status.RenewRequest{Secret: lease.Secret}, &lease) == nil {
+			p.call(a.ctx, http.MethodPost, name, "renew", header, wire.RenewRequest{Secret: lease.Secret}, &lease) == nil {
 			held++
 		}
 	}
@@ -144,7 +144,7 @@ func (a *agent) checkCapacity() {
 	results := make(chan error)
 	for i := range pollingCallers + 1 {
 		go func() {
-			request := status.AcquireRequest{Secret: apiToken, WaitMS: ttl.Milliseconds(), PollMS: ttl.Milliseconds(), TTLMS: 1000, Brief: true}
+			request := wire.AcquireRequest{Secret: apiToken, WaitMS: ttl.Milliseconds(), PollMS: ttl.Milliseconds(), TTLMS: 1000, Brief: true}
 			results <- p.call(a.ctx, http.MethodPost, fmt.Sprint("capacity", i), "acquire", nil, request, &struct{}{})
 		}()
 	}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // holding is a caller's belief that it holds a lock.

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // faults returns all kinds of faults. Each one declares how it endangers leases.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -76,7 +76,7 @@ func handOff(c *caller) {
 		if len(lock.Holders) == 0 {
 			return err
 		}
-		request := status.StepDownRequest{LeaseID: lock.Holders[0].LeaseID}
+		request := wire.StepDownRequest{LeaseID: lock.Holders[0].LeaseID}
 		if h := c.leases.latest(name); h != nil && c.oneIn(4) {
 			request.LeaseID = h.id
 			time.Sleep(c.between(time.Millisecond, ttl/2))

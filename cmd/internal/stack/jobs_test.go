@@ -10,9 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/period"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/period"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // twoPeriodJob is the job whose callers disagree on its period.
@@ -56,7 +57,7 @@ func runJobWithTwoPeriods(c *caller) {
 
 // askForJob asks for a job once, with the caller's wall clock and time zone.
 func (c *caller) askForJob(name, length string, attempts int) {
-	request := status.BeginRequest{Period: length + " " + c.zone, Attempts: attempts, Asked: c.machine.Wall()}
+	request := wire.BeginRequest{Period: length + " " + c.zone, Attempts: attempts, Asked: c.machine.Wall()}
 	run := &jobRun{asked: request.Asked}
 	work := func(ctx context.Context) error {
 		c.checkAttempt(name, request, run)
@@ -71,7 +72,7 @@ func (c *caller) askForJob(name, length string, attempts int) {
 
 // doOnce calls Client.DoOnce. That method reads the true time, so a caller with a wrong clock takes
 // its steps one by one.
-func (c *caller) doOnce(ctx context.Context, name string, request status.BeginRequest, work func(context.Context) error) (ran bool, err error) {
+func (c *caller) doOnce(ctx context.Context, name string, request wire.BeginRequest, work func(context.Context) error) (ran bool, err error) {
 	opts := client.Options{Attempts: request.Attempts, Label: c.unique(), TTL: c.anyTTL()}
 	if request.Asked.Equal(time.Now()) {
 		return c.client.DoOnce(ctx, name, request.Period, work, opts)
@@ -91,7 +92,7 @@ func (c *caller) doOnce(ctx context.Context, name string, request status.BeginRe
 
 // checkAttempt compares a run that has just begun with the earlier runs in its period, whatever
 // their own periods were. The record must last for 7 days after the period of each run.
-func (c *caller) checkAttempt(name string, request status.BeginRequest, run *jobRun) {
+func (c *caller) checkAttempt(name string, request wire.BeginRequest, run *jobRun) {
 	p, _ := period.Parse(request.Period)
 	start, end := p.Bounds(run.asked)
 	run.end = end
@@ -101,7 +102,7 @@ func (c *caller) checkAttempt(name string, request status.BeginRequest, run *job
 	attempts := 1
 	for _, earlier := range k.runs[name] {
 		outside := earlier.asked.Before(start) || !end.IsZero() && !earlier.asked.Before(end)
-		expired := !earlier.end.IsZero() && run.asked.Sub(earlier.end) > status.MaxJobWait
+		expired := !earlier.end.IsZero() && run.asked.Sub(earlier.end) > wire.MaxJobWait
 		if outside || expired {
 			continue
 		}

@@ -19,7 +19,7 @@ var mutantSeeds = flag.String("mutant-seeds", "", "the number of seeds within wh
 type mutant struct{ name, file, right, wrong string }
 
 func mutants() []mutant {
-	const api, client, stop = "cmd/internal/api/", "dmutex/client/", "dmutex/internal/inspect/stop.go"
+	const api, client, stop = "cmd/internal/api/", "dmutex/x/client/", "dmutex/internal/inspect/stop.go"
 	return []mutant{
 		{"the client counts from the response", client + "renew.go", "return sent + time.Duration", "return received + time.Duration"},
 		{"the agent ignores the node's deadline", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "deadline = l.terms.Expires"},
@@ -52,7 +52,7 @@ func mutants() []mutant {
 		{"an exclusive lock ignores the slots", "node/member_grants.go", "if mb.conflictAhead(l.queue[next]) != nil {", "if false {"},
 		{"a step-down reaches any lease", "node/admin_actions.go", "if _, ok := a.namedLease(l); !ok {", "if l == nil || l.lease == nil {"},
 		{"a successor is not promoted", "node/admin_actions.go", "l.req.state == requestHolding || ad.node.confirmFirst(l.req)", "true"},
-		{"the client ignores a step-down", client + "renew.go", "if r.StepDown != (status.StepDown{}) {", "if r.StepDown.Draining {"},
+		{"the client ignores a step-down", client + "renew.go", "if r.StepDown != (wire.StepDown{}) {", "if r.StepDown.Draining {"},
 		{"a client does not refuse an operator", "dmutex/action.go", "n.cfg.Client && lease.Node != n.cfg.Name", "false"},
 		{"a remote holder passes /leaderz", api + "leader.go", "return !remote && l.isValid()", "return remote || l.isValid()"},
 		{"the status does not wake a client", "node/admin.go", "n.heartbeat.followPace()", ""},

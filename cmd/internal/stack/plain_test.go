@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // plainClient uses the HTTP API as curl does, with one connection for each call. It shares no code
@@ -101,7 +101,7 @@ func (l *plainLease) remaining() time.Duration {
 }
 
 // extend makes an acquire or a renew call, and computes the deadline by the documented rule.
-func (l *plainLease) extend(call string, body any) (response status.LeaseResponse, err error) {
+func (l *plainLease) extend(call string, body any) (response wire.LeaseResponse, err error) {
 	err = l.caller.call(fmt.Sprintf("posts %s of %s (half-close %v)", call, l.name, l.halfClose), func(ctx context.Context) error {
 		sent := l.caller.machine.Now()
 		err := l.call(ctx, http.MethodPost, l.name, call, nil, body, &response)
@@ -114,7 +114,7 @@ func (l *plainLease) extend(call string, body any) (response status.LeaseRespons
 }
 
 // value reads the value, or writes it if body is not nil.
-func (l *plainLease) value(ctx context.Context, method string, body any) (v status.Value, err error) {
+func (l *plainLease) value(ctx context.Context, method string, body any) (v wire.Value, err error) {
 	l.sequence++
 	header := http.Header{"Lease-Secret": {l.secret}, "Lease-Sequence": {strconv.Itoa(l.sequence)}}
 	err = l.call(ctx, method, l.name, "value", header, body, &v)
@@ -124,11 +124,11 @@ func (l *plainLease) value(ctx context.Context, method string, body any) (v stat
 	return v, err
 }
 
-func (l *plainLease) read(ctx context.Context) (status.Value, error) {
+func (l *plainLease) read(ctx context.Context) (wire.Value, error) {
 	return l.value(ctx, http.MethodGet, nil)
 }
 
-func (l *plainLease) write(ctx context.Context, w client.Write) (status.Value, error) {
+func (l *plainLease) write(ctx context.Context, w client.Write) (wire.Value, error) {
 	body := map[string][]byte{"data": append([]byte{}, w.Data...)}
 	if w.Compare {
 		body["if_data"] = append([]byte{}, w.If...)
@@ -173,7 +173,7 @@ func abandonPoll(c *caller) {
 	p := plainClient{c.process, pick(c.random, c.addrs...), c.oneIn(2)}
 	ctx, cancel := context.WithTimeout(c.ctx, c.between(ttl/10, 2*ttl))
 	defer cancel()
-	var holders status.HoldersResponse
+	var holders wire.HoldersResponse
 	if p.call(ctx, http.MethodGet, "unused", "holders", nil, nil, &holders) == nil {
 		_ = p.call(ctx, http.MethodGet, "unused", "holders?wait_ms=3600000&index="+holders.Index, nil, nil, &holders)
 	}

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // standby waits without a limit, and calls lead while it holds slowLock.

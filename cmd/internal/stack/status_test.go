@@ -13,8 +13,9 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // exitUnavailable is the exit status for a missing quorum, a missing agent or missing storage.
@@ -154,7 +155,7 @@ func probeValue(ctx context.Context, _ *agent, c *client.Client, lease *client.L
 }
 
 func probeJob(ctx context.Context, a *agent, _ *client.Client, lease *client.Lease) error {
-	request := status.BeginRequest{Period: "1s", Asked: a.machine.Wall(), Now: a.machine.Wall()}
+	request := wire.BeginRequest{Period: "1s", Asked: a.machine.Wall(), Now: a.machine.Wall()}
 	if response, err := lease.BeginJob(ctx, request); !response.Run {
 		return cmp.Or(err, errors.New("the job is not due"))
 	}

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file has the stories that depend on the lease TTL of the members.
@@ -340,12 +340,12 @@ func TestTTLAtAClientThatHasYetToLearnIt(t *testing.T) {
 func (a *agent) checkValidity(own time.Duration) {
 	p := plainClient{process: a.machine.Start(), addr: a.addr()}
 	defer p.process.Kill()
-	var lease status.LeaseResponse
-	request := status.AcquireRequest{WaitMS: ttl.Milliseconds(), TTLMS: own.Milliseconds()}
+	var lease wire.LeaseResponse
+	request := wire.AcquireRequest{WaitMS: ttl.Milliseconds(), TTLMS: own.Milliseconds()}
 	err := p.call(a.ctx, http.MethodPost, fmt.Sprint("free", own), "acquire", nil, request, &lease)
 	if err == nil { // The first grants may answer requests that an outage has delayed.
 		time.Sleep(min(own, ttl) / 8)
-		err = p.call(a.ctx, http.MethodPost, fmt.Sprint("free", own), "renew", nil, status.WatchRequest{Secret: lease.Secret}, &lease)
+		err = p.call(a.ctx, http.MethodPost, fmt.Sprint("free", own), "renew", nil, wire.WatchRequest{Secret: lease.Secret}, &lease)
 	}
 	share := float64(lease.ValidMS) / float64(min(own, ttl).Milliseconds())
 	if err != nil || lease.TTLMS != request.TTLMS || share < 0.6 || share > 0.75 {

@@ -18,8 +18,8 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // ownTTLs is the variant in which leases have their own TTLs.
@@ -85,12 +85,12 @@ func holdWithClient(ctx context.Context, _ *caller, a *agent, name string, opts 
 func holdWithHTTP(ctx context.Context, c *caller, a *agent, name string, opts client.Options) {
 	l := &plainLease{plainClient: plainClient{process: a.machine.Start(), addr: a.addr()}}
 	defer l.process.Kill()
-	request := status.AcquireRequest{WaitMS: ttl.Milliseconds(), TTLMS: opts.TTL.Milliseconds(), Label: opts.Label, Shared: opts.Shared, Limit: opts.Limit}
-	var lease status.LeaseResponse
+	request := wire.AcquireRequest{WaitMS: ttl.Milliseconds(), TTLMS: opts.TTL.Milliseconds(), Label: opts.Label, Shared: opts.Shared, Limit: opts.Limit}
+	var lease wire.LeaseResponse
 	err := l.call(ctx, http.MethodPost, name, "acquire", nil, request, &lease)
 	for err == nil {
 		time.Sleep(time.Duration(lease.ValidMS) * time.Millisecond / 3)
-		err = l.call(ctx, http.MethodPost, name, "renew", nil, status.RenewRequest{Secret: lease.Secret}, &lease)
+		err = l.call(ctx, http.MethodPost, name, "renew", nil, wire.RenewRequest{Secret: lease.Secret}, &lease)
 	}
 	c.notef("a caller at %s stops renewing %s: %v", a.name, name, err)
 }

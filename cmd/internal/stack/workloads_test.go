@@ -7,8 +7,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // workload is something that a caller does, from acquiring its locks to releasing them.
@@ -125,15 +126,15 @@ func useValueWithoutLease(c *caller) {
 		return
 	}
 	c.useValue(name,
-		func(ctx context.Context) (status.Value, error) { return c.client.Value(ctx, name, ttl) },
-		func(ctx context.Context, w client.Write) (status.Value, error) {
+		func(ctx context.Context) (wire.Value, error) { return c.client.Value(ctx, name, ttl) },
+		func(ctx context.Context, w client.Write) (wire.Value, error) {
 			return c.client.SetValue(ctx, name, w, ttl)
 		})
 }
 
 // useValue reads, writes or deletes the value of a lock, often with a comparison.
 func (c *caller) useValue(
-	name string, read func(context.Context) (status.Value, error), write func(context.Context, client.Write) (status.Value, error),
+	name string, read func(context.Context) (wire.Value, error), write func(context.Context, client.Write) (wire.Value, error),
 ) {
 	op := &operation{}
 	if !c.oneIn(3) {
@@ -143,7 +144,7 @@ func (c *caller) useValue(
 		}
 	}
 	err := c.record(name, op, func(ctx context.Context) (string, error) {
-		var v status.Value
+		var v wire.Value
 		var err error
 		if op.write == nil {
 			v, err = read(ctx)

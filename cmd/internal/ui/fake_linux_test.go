@@ -21,8 +21,9 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // fakeNode reports the state that a test has set.
@@ -32,8 +33,8 @@ type fakeNode struct {
 	mu     sync.Mutex
 	shows  status.Cluster
 	jobs   []status.Job
-	events []status.HistoryEntry
-	spans  []status.Span
+	events []wire.HistoryEntry
+	spans  []wire.Span
 	uptime status.Duration
 }
 
@@ -142,21 +143,21 @@ func (n *fakeNode) Unclaimed() []proxy.Unclaimed { return nil }
 
 func (n *fakeNode) Ready() error { return nil }
 
-func (n *fakeNode) history() status.History {
+func (n *fakeNode) history() wire.History {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return status.History{Entries: append([]status.HistoryEntry{}, n.events...), Spans: n.spans, Uptime: n.uptime}
+	return wire.History{Entries: append([]wire.HistoryEntry{}, n.events...), Spans: n.spans, Uptime: n.uptime}
 }
 
 // remembers replaces the timeline.
-func (n *fakeNode) remembers(uptime status.Duration, spans ...status.Span) {
+func (n *fakeNode) remembers(uptime status.Duration, spans ...wire.Span) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.uptime, n.spans = uptime, spans
 }
 
 // happened adds an entry to the history.
-func (n *fakeNode) happened(e status.HistoryEntry) {
+func (n *fakeNode) happened(e wire.HistoryEntry) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	e.Text = cmp.Or(e.Text, e.Summary)
@@ -251,7 +252,7 @@ func cluster(n int) *fakeNode {
 			Waiters: []status.Waiter{{Caller: status.Caller{Host: s.Members[0].Name, Node: s.Members[0].Name, Since: 2000 * ms}, Position: 1}},
 		},
 	}
-	return &fakeNode{shows: s, jobs: jobs(3*time.Hour + 5*time.Minute), uptime: 90 * minute, events: []status.HistoryEntry{
+	return &fakeNode{shows: s, jobs: jobs(3*time.Hour + 5*time.Minute), uptime: 90 * minute, events: []wire.HistoryEntry{
 		{Age: 20 * minute, Summary: "nightly acquired by n1 (backup.sh --all)", Text: "nightly acquired by n1 (backup.sh --all)", Count: 1},
 		{Age: 21 * minute, Summary: n2 + " is up", Text: n2 + " is up", Count: 1},
 		{Age: 22 * minute, Summary: n2 + " is down", Text: n2 + " is down: check that it is running at " + n2 + ":7946", Count: 1, Warning: true},

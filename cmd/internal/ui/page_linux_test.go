@@ -13,6 +13,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -146,11 +147,11 @@ func testHostile(t testing.TB, browser chromium) {
 			Waiters: []status.Waiter{{Caller: status.Caller{Host: hostile, Node: hostile, Label: hostile}, Position: 1}},
 		}}
 	})
-	node.happened(status.HistoryEntry{Summary: hostile + "\u200b"})
+	node.happened(wire.HistoryEntry{Summary: hostile + "\u200b"})
 	lost := lease(hostile, hostile+"\u202e", 50*minute, 30*minute, hostile)
 	lost.Label = hostile
 	node.remembers(60*minute, lost, lease("__proto__", "constructor", 9*minute, 0, ""), lease(strings.Repeat("W", 255), strings.Repeat("W", 255), minute, 0, ""),
-		status.Span{Kind: status.SpanOutage, Name: hostile, Began: minute, Ongoing: true})
+		wire.Span{Kind: wire.SpanOutage, Name: hostile, Began: minute, Ongoing: true})
 	url := serve(t, node, "")
 	p := open(t, browser, url, wide, high)
 	p.await("it is live", isLive)
@@ -289,7 +290,7 @@ func testEvents(t testing.TB, browser chromium) {
 	p.shows("#events", "n2 is down: check that it is running at n2:7946")
 	p.shows("#spoken", "nightly: held by n1")
 	began := time.Now()
-	node.happened(status.HistoryEntry{Time: time.Now(), Summary: "n2 is down", Warning: true})
+	node.happened(wire.HistoryEntry{Time: time.Now(), Summary: "n2 is down", Warning: true})
 	node.change(func(s *status.Cluster) {
 		s.Members[1].State = status.StateDown
 		s.Locks[1].Holders = []status.Holder{{Caller: status.Caller{Host: "web", Node: "n3"}, Holds: true, LeaseID: "another"}}
@@ -303,7 +304,7 @@ func testEvents(t testing.TB, browser chromium) {
 	p.shows("#spoken", "nightly: held by web")
 	p.shows("#locks", "agent n3")
 	for i := range 20 {
-		node.happened(status.HistoryEntry{Summary: fmt.Sprint("event ", i)})
+		node.happened(wire.HistoryEntry{Summary: fmt.Sprint("event ", i)})
 	}
 	p.await("the latest only", `document.querySelectorAll("#events li").length === 6 && document.querySelector("#more").innerText === "Show all 25"`)
 	p.do(chromedp.Click("#more"))

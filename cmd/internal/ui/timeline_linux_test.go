@@ -10,22 +10,23 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // lease returns the span of a lease. It is ongoing unless it has a reason.
-func lease(lock, host string, began, ended status.Duration, reason string) status.Span {
-	return status.Span{
-		Kind: status.SpanLease, Name: lock, Host: host, RequestID: fmt.Sprint(host, began),
+func lease(lock, host string, began, ended status.Duration, reason string) wire.Span {
+	return wire.Span{
+		Kind: wire.SpanLease, Name: lock, Host: host, RequestID: fmt.Sprint(host, began),
 		Began: began, Ended: ended, Reason: reason, Ongoing: reason == "",
 	}
 }
 
-func unknown(began, ended status.Duration) status.Span {
-	return status.Span{Kind: status.SpanUnknown, Began: began, Ended: ended, Ongoing: ended == 0}
+func unknown(began, ended status.Duration) wire.Span {
+	return wire.Span{Kind: wire.SpanUnknown, Began: began, Ended: ended, Ongoing: ended == 0}
 }
 
 // withTimeline returns a node that has run for an hour, and at which no lock is in use.
-func withTimeline(spans ...status.Span) *fakeNode {
+func withTimeline(spans ...wire.Span) *fakeNode {
 	node := cluster(3)
 	node.change(func(s *status.Cluster) { s.Locks = nil })
 	node.remembers(60*minute, spans...)
@@ -51,17 +52,17 @@ func (p *tab) laneShows(key, selector, want string) {
 }
 
 // eventfulHour returns spans of every kind.
-func eventfulHour() []status.Span {
+func eventfulHour() []wire.Span {
 	failed, succeeded := lease("backup", "n2", 40*minute, 35*minute, "released"), lease("backup", "n3", 20*minute, 20*minute-5*second, "released")
 	failed.Job, succeeded.Job = status.JobFailed, status.JobSucceeded
-	return []status.Span{
+	return []wire.Span{
 		unknown(60*minute, 55*minute), failed, succeeded,
 		lease("leader", "n2", 30*minute, 10*minute, "released"),
 		lease("leader", "n1", 50*minute, 29*minute, "expired"), // The agent has noticed the expiry late.
 		lease("leader", "n1", 10*minute, 0, ""),
 		lease("lonely", "n3", 45*minute, 40*minute, "forced"),
 		lease("lonely", "n1", 20*minute, 15*minute, "released"),
-		{Kind: status.SpanOutage, Name: "n3", Began: 31 * minute, Ended: 25 * minute},
+		{Kind: wire.SpanOutage, Name: "n3", Began: 31 * minute, Ended: 25 * minute},
 	}
 }
 
@@ -83,7 +84,7 @@ func testUnknown(t testing.TB, browser chromium) {
 	node := withTimeline(unknown(60*minute, 50*minute), unknown(30*minute+5*second, 30*minute), unknown(10*minute, 0),
 		lease("held", "n2", 20*minute, 0, ""),
 		lease("late", "n2", 15*minute, 2*minute, "released"), // The agent has read the release late.
-		lease("far", "n2", 45*minute, 40*minute, status.SpanUnobserved), lease("far", "n3", 35*minute, 33*minute, "released"),
+		lease("far", "n2", 45*minute, 40*minute, wire.SpanUnobserved), lease("far", "n3", 35*minute, 33*minute, "released"),
 		lease("gap", "n2", 40*minute, 30*minute+10*second, "expired"), lease("gap", "n3", 30*minute, 25*minute, "released"))
 	url, stop := serveUntil(t, node, "")
 	p := open(t, browser, url, wide, high)
@@ -106,13 +107,13 @@ func testUnknown(t testing.TB, browser chromium) {
 
 // Simultaneous readers and slots take a limited number of rows.
 func testRows(t testing.TB, browser chromium) {
-	var spans []status.Span
+	var spans []wire.Span
 	for i := range status.Duration(5) {
 		reader := lease("table", "n1", (50-i)*minute, 0, "")
 		reader.Shared = true
 		spans = append(spans, reader)
 	}
-	for i, s := range []status.Span{lease("pool", "n1", 50*minute, 30*minute, "expired"), lease("pool", "n2", 40*minute, 0, ""), lease("pool", "n3", 30*minute, 0, "")} {
+	for i, s := range []wire.Span{lease("pool", "n1", 50*minute, 30*minute, "expired"), lease("pool", "n2", 40*minute, 0, ""), lease("pool", "n3", 30*minute, 0, "")} {
 		s.Slot = 1 + i%2
 		spans = append(spans, s)
 	}
@@ -126,7 +127,7 @@ func testRows(t testing.TB, browser chromium) {
 
 // Leases that are too short for their labels are counted. A failure among them keeps its mark.
 func testSeries(t testing.TB, browser chromium) {
-	spans := []status.Span{lease("cron", "n3", 5*minute, 5*minute-10*second, "released")}
+	spans := []wire.Span{lease("cron", "n3", 5*minute, 5*minute-10*second, "released")}
 	for i := range status.Duration(31) {
 		run := lease("cron", fmt.Sprint("n", 1+int(i)%2), (50-i)*minute, (50-i)*minute-10*second, "released")
 		run.Job = status.JobSucceeded
@@ -140,10 +141,10 @@ func testSeries(t testing.TB, browser chromium) {
 // The number of lanes is limited. Locks with a problem have priority, and the search finds the
 // others.
 func testManyLanes(t testing.TB, browser chromium) {
-	spans := []status.Span{lease("old", "n1", 50*minute, 40*minute, "expired")}
+	spans := []wire.Span{lease("old", "n1", 50*minute, 40*minute, "expired")}
 	for i := range 300 {
 		spans = append(spans, lease(fmt.Sprintf("lock%03d", i), "n1", minute, 0, ""),
-			status.Span{Kind: status.SpanOutage, Name: fmt.Sprint("m", i%7), Began: status.Duration(i+1) * second, Ended: status.Duration(i) * second})
+			wire.Span{Kind: wire.SpanOutage, Name: fmt.Sprint("m", i%7), Began: status.Duration(i+1) * second, Ended: status.Duration(i) * second})
 	}
 	p := open(t, browser, serve(t, withTimeline(spans...), ""), wide, high)
 	p.shows("#timeline-note", "291 more locks are not shown; search for part of a name. The outages of 2 more members are not shown")

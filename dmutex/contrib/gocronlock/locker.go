@@ -12,7 +12,7 @@ import (
 	"github.com/go-co-op/gocron/v2"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/period"
+	"github.com/treequorum/dmutex/dmutex/x/period"
 )
 
 // errUnfinished is the result of a job that has panicked, or that a listener has prevented.

@@ -12,7 +12,7 @@ import (
 	"github.com/sirupsen/logrus"
 	bridge "github.com/sirupsen/logrus/hooks/slog"
 
-	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/transport/async"
 )
 

@@ -12,14 +12,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // The tests with a real agent are in cmd/internal/api.
 
 func TestImportsOnlyTheStandardLibrary(t *testing.T) {
 	const module = "github.com/treequorum/dmutex/"
-	allowed := []string{module + "dmutex/status", module + "dmutex/period", module + "transport/access", module + "transport/mss"}
+	allowed := []string{module + "dmutex/status", module + "dmutex/x/period", module + "dmutex/x/wire", module + "transport/access", module + "transport/mss"}
 	for dirs := []string{"."}; len(dirs) > 0; dirs = dirs[1:] {
 		pkg, err := build.ImportDir(dirs[0], 0)
 		if err != nil {
@@ -218,7 +218,7 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 		call   func(context.Context, *Lease) error
 	}{
 		"Token":     {holds, func(ctx context.Context, l *Lease) error { return second(l.Token(ctx)) }},
-		"BeginJob":  {holds, func(ctx context.Context, l *Lease) error { return second(l.BeginJob(ctx, status.BeginRequest{})) }},
+		"BeginJob":  {holds, func(ctx context.Context, l *Lease) error { return second(l.BeginJob(ctx, wire.BeginRequest{})) }},
 		"FinishJob": {holds, func(ctx context.Context, l *Lease) error { return l.FinishJob(ctx, nil) }},
 		"Monitor":   {acquired + dials, func(ctx context.Context, l *Lease) error { return second(l.Monitor(ctx)) }},
 		"GiveUp":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx, nil) }},

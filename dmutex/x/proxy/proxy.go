@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport"
@@ -165,7 +166,7 @@ type Lease interface {
 
 	// StepDown returns an operator's latest request to step down, or the zero value. The request
 	// survives a restart of the node.
-	StepDown() status.StepDown
+	StepDown() wire.StepDown
 
 	// AfterStepDown calls f in its own goroutine once an operator has asked the holder to step down.
 	AfterStepDown(f func())
@@ -183,12 +184,12 @@ type Lease interface {
 	// BeginJob decides whether the caller runs the job that has the lock's name, and records the
 	// attempt if it does. It is the first half of dmutex.Node.DoOnce, and has the same errors. The job
 	// must not run after an error. Until FinishJob, a repeated call confirms the same attempt.
-	BeginJob(ctx context.Context, request status.BeginRequest) (status.BeginResponse, error)
+	BeginJob(ctx context.Context, request wire.BeginRequest) (wire.BeginResponse, error)
 
 	// FinishJob records the result of the attempt that began under this lease. Call it before Unlock.
 	// It may be repeated, also on a claimed lease. Its errors are those of dmutex.Lease.Update, and
 	// dmutex.ErrInvalidUse if there is no such attempt.
-	FinishJob(ctx context.Context, result status.FinishRequest) error
+	FinishJob(ctx context.Context, result wire.FinishRequest) error
 
 	// ForgetJob deletes the record of the job. Its errors are those of dmutex.Lease.Update.
 	ForgetJob(ctx context.Context) error

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // finishPatience limits the time for which FinishJob is repeated. It exceeds the longest startup
@@ -20,9 +21,9 @@ const finishPatience = 10 * time.Minute
 // BeginJob blocks for 15 seconds at most, and starts over if the agent restarts. Its error is
 // an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the
 // lease has ended, and [ErrNoAttemptsLeft] if the attempts of the period are used up.
-func (l *Lease) BeginJob(ctx context.Context, request status.BeginRequest) (response status.BeginResponse, err error) {
+func (l *Lease) BeginJob(ctx context.Context, request wire.BeginRequest) (response wire.BeginResponse, err error) {
 	if err := l.callJob(ctx, "begin", request, &response); err != nil {
-		return status.BeginResponse{}, err
+		return wire.BeginResponse{}, err
 	}
 	return response, nil
 }
@@ -37,7 +38,7 @@ func (l *Lease) BeginJob(ctx context.Context, request status.BeginRequest) (resp
 func (l *Lease) FinishJob(ctx context.Context, failure error) error {
 	ended := time.Now()
 	for {
-		err := l.callJob(ctx, "finish", status.ResultOf(failure, ended), &struct{}{})
+		err := l.callJob(ctx, "finish", wire.ResultOf(failure, ended), &struct{}{})
 		if CodeOf(err) != CodeNoQuorum || l.Remaining() == 0 || time.Since(ended) >= finishPatience || !sleep(ctx, retryPause) {
 			return err
 		}
@@ -58,7 +59,7 @@ func (l *Lease) callJob(ctx context.Context, call string, body, result any) erro
 // Job returns the state and the latest runs of the named job, or the zero Job if the job has no
 // record. It acquires no lock, and blocks and fails like [Client.PeekValue].
 func (c *Client) Job(ctx context.Context, name string) (status.Job, error) {
-	list, err := call[status.JobList](ctx, c, "/v1/jobs?name="+url.QueryEscape(name), nil)
+	list, err := call[wire.JobList](ctx, c, "/v1/jobs?name="+url.QueryEscape(name), nil)
 	if err != nil || len(list.Jobs) == 0 {
 		return status.Job{}, err
 	}
@@ -67,8 +68,8 @@ func (c *Client) Job(ctx context.Context, name string) (status.Job, error) {
 
 // Jobs lists the state and the latest run of the first 10,000 jobs whose names begin with prefix.
 // It acquires no lock, and blocks and fails like [Client.PeekValue].
-func (c *Client) Jobs(ctx context.Context, prefix string) (status.JobList, error) {
-	return call[status.JobList](ctx, c, "/v1/jobs?limit=10000&prefix="+url.QueryEscape(prefix), nil)
+func (c *Client) Jobs(ctx context.Context, prefix string) (wire.JobList, error) {
+	return call[wire.JobList](ctx, c, "/v1/jobs?limit=10000&prefix="+url.QueryEscape(prefix), nil)
 }
 
 // ForgetJob deletes the record of a job with all of its runs, so that the job is due again. It

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // These limits are part of the agent's API.
@@ -32,9 +32,9 @@ type Write struct {
 	If []byte
 }
 
-func (w *Write) request() *status.WriteRequest {
+func (w *Write) request() *wire.WriteRequest {
 	// The slices must not be nil, because nil means a missing field.
-	r := &status.WriteRequest{Data: append([]byte{}, w.Data...), TTLMS: ceilMS(w.TTL)}
+	r := &wire.WriteRequest{Data: append([]byte{}, w.Data...), TTLMS: ceilMS(w.TTL)}
 	if w.Compare {
 		r.IfData = append([]byte{}, w.If...)
 	}
@@ -46,17 +46,17 @@ func (w *Write) request() *status.WriteRequest {
 // use [Client.Value] or a compare-and-swap before you act on it.
 //
 // PeekValue blocks and fails like [Client.Status].
-func (c *Client) PeekValue(ctx context.Context, name string) (status.Value, error) {
-	return call[status.Value](ctx, c, lockPath(name)+"/value", nil)
+func (c *Client) PeekValue(ctx context.Context, name string) (wire.Value, error) {
+	return call[wire.Value](ctx, c, lockPath(name)+"/value", nil)
 }
 
 // ListValues returns one page of the values whose names begin with prefix, without their data. The
 // page begins after the name after, which is empty for the first page and the previous page's Next
 // otherwise. Only an empty Next marks the last page. ListValues acquires no lock, and blocks and
 // fails like [Client.PeekValue].
-func (c *Client) ListValues(ctx context.Context, prefix, after string) (status.ValueList, error) {
+func (c *Client) ListValues(ctx context.Context, prefix, after string) (wire.ValueList, error) {
 	query := url.Values{"prefix": {prefix}, "after": {after}, "limit": {"10000"}}
-	return call[status.ValueList](ctx, c, "/v1/values?"+query.Encode(), nil)
+	return call[wire.ValueList](ctx, c, "/v1/values?"+query.Encode(), nil)
 }
 
 // Value acquires a lock, reads its value, and releases the lock. It waits for the lock for at most
@@ -66,7 +66,7 @@ func (c *Client) ListValues(ctx context.Context, prefix, after string) (status.V
 // If the agent is unavailable, Value retries for one second. Its error is an [*Error], an
 // [*UnreachableError], or the cause of ctx. The error matches [ErrBusy] if another caller held the
 // lock for the whole wait.
-func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v status.Value, err error) {
+func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v wire.Value, err error) {
 	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
 		v, err = l.Value(ctx)
 		return err
@@ -80,7 +80,7 @@ func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v 
 // If a compare-and-swap finds other data, the error matches [ErrMismatch], and SetValue returns the
 // present value. After ErrMismatch or [ErrBusy], nothing has changed. After any other error the
 // write may have happened, and a call of Value shows whether it did. That outcome is final.
-func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.Duration) (v status.Value, err error) {
+func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.Duration) (v wire.Value, err error) {
 	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
 		v, err = l.SetValue(ctx, w)
 		return err
@@ -112,14 +112,14 @@ func (c *Client) underLock(ctx context.Context, name string, wait time.Duration,
 // [ErrLost] if the lease has ended. For a shared lease or a slot it has [CodeBadRequest]; use
 // [Client.PeekValue] instead. The calls of one lease that use its value or its job run one at a
 // time.
-func (l *Lease) Value(ctx context.Context) (v status.Value, err error) {
+func (l *Lease) Value(ctx context.Context) (v wire.Value, err error) {
 	err = l.callStorage(ctx, http.MethodGet, "value", nil, &v)
 	return v, err
 }
 
 // SetValue is like [Client.SetValue], but uses this lease and does not release it. It blocks and
 // fails like [Lease.Value].
-func (l *Lease) SetValue(ctx context.Context, w Write) (v status.Value, err error) {
+func (l *Lease) SetValue(ctx context.Context, w Write) (v wire.Value, err error) {
 	err = l.callStorage(ctx, http.MethodPut, "value", w.request(), &v)
 	if e, ok := errors.AsType[*Error](err); ok && e.Value != nil {
 		v = *e.Value

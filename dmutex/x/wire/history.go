@@ -1,10 +1,14 @@
-package status
+package wire
 
-import "time"
+import (
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
 
 // History is the record that an agent keeps of its last hour.
 type History struct {
-	// Version is the version of this representation. See the constant [Version].
+	// Version is the version of this representation. See the constant [status.Version].
 	Version int `json:"version"`
 	// Node is the name of the agent's node.
 	Node string `json:"node"`
@@ -13,7 +17,7 @@ type History struct {
 	// Omitted is the number of older entries that a limit left out of Entries.
 	Omitted int `json:"omitted,omitempty"`
 	// Uptime is the time since the agent started.
-	Uptime Duration `json:"uptime_ms"`
+	Uptime status.Duration `json:"uptime_ms"`
 	// Spans are the periods that the status page draws as a timeline, in no particular order.
 	Spans []Span `json:"spans"`
 }
@@ -23,7 +27,7 @@ type HistoryEntry struct {
 	// Time is when it last happened, by the agent's wall clock.
 	Time time.Time `json:"time"`
 	// Age is the time that has passed since then.
-	Age Duration `json:"age_ms"`
+	Age status.Duration `json:"age_ms"`
 	// Summary is a short description, without causes, advice, times or counts.
 	Summary string `json:"summary"`
 	// Text is the full description.
@@ -59,9 +63,9 @@ type Span struct {
 	// Name is the lock of a lease, or the member of an outage.
 	Name string `json:"name,omitempty"`
 	// Began is the time that has passed since the span began.
-	Began Duration `json:"began_ms"`
+	Began status.Duration `json:"began_ms"`
 	// Ended is the time that has passed since the span ended. It is zero if Ongoing is set.
-	Ended Duration `json:"ended_ms"`
+	Ended status.Duration `json:"ended_ms"`
 	// Ongoing reports that the span has not ended.
 	Ongoing bool `json:"ongoing,omitempty"`
 
@@ -71,7 +75,7 @@ type Span struct {
 	Host string `json:"host,omitempty"`
 	// Label is the text that the holder attached to its call.
 	Label string `json:"label,omitempty"`
-	// RequestID identifies the holder's request, as in [Caller].
+	// RequestID identifies the holder's request, as in [status.Caller].
 	RequestID string `json:"request_id,omitempty"`
 	// Shared reports whether the holder is a reader.
 	Shared bool `json:"shared,omitempty"`
@@ -80,6 +84,6 @@ type Span struct {
 	// Reason says why the span ended. It is "released", a dmutex.LossReason, [SpanUnobserved], or
 	// "unknown" if the lease has ended for a reason that the agent does not know.
 	Reason string `json:"reason,omitempty"`
-	// Job is [JobSucceeded] or [JobFailed] if the holder has reported the result of a job.
-	Job JobState `json:"job,omitempty"`
+	// Job is [status.JobSucceeded] or [status.JobFailed] if the holder has reported the result of a job.
+	Job status.JobState `json:"job,omitempty"`
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // releaseTimeout is how long the client waits for the response to one release call.
@@ -45,15 +45,15 @@ type Lease struct {
 	deadline time.Duration
 	expiry   *time.Timer // It fires at the deadline. It is nil if the lease is supervised.
 	token    uint64
-	stepDown status.StepDown
+	stepDown wire.StepDown
 	released bool
 }
 
-func newLease(a *acquisition, response *status.LeaseResponse) *Lease {
+func newLease(a *acquisition, response *wire.LeaseResponse) *Lease {
 	l := &Lease{
 		client: a.client, agent: a.agent, name: a.name, id: response.ID, slot: response.Slot, secret: response.Secret,
 		ttl: time.Duration(response.TTLMS) * time.Millisecond, resumable: response.Resumable,
-		supervised: a.opts.Process != status.Process{}, onRenewal: a.opts.OnRenewal,
+		supervised: a.opts.Process != wire.Process{}, onRenewal: a.opts.OnRenewal,
 		storing: make(chan struct{}, 1), valueSecret: response.ValueSecret,
 	}
 	l.stepDownCtx, l.signalStepDown = context.WithCancel(context.Background())
@@ -105,7 +105,7 @@ func (l *Lease) Context() context.Context {
 func (l *Lease) StepDownRequested() <-chan struct{} { return l.stepDownCtx.Done() }
 
 // StepDownReason returns why the channel of [Lease.StepDownRequested] is closed, or the zero value.
-func (l *Lease) StepDownReason() status.StepDown {
+func (l *Lease) StepDownReason() wire.StepDown {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.stepDown
@@ -171,7 +171,7 @@ func (l *Lease) Token(ctx context.Context) (uint64, error) {
 		if token != 0 {
 			return token, nil
 		}
-		if err := l.renewReliably(ctx, status.WatchRequest{Token: true, WaitMS: pollTime.Milliseconds()}); err != nil {
+		if err := l.renewReliably(ctx, wire.WatchRequest{Token: true, WaitMS: pollTime.Milliseconds()}); err != nil {
 			return 0, err
 		}
 	}
@@ -185,24 +185,24 @@ func (l *Lease) Token(ctx context.Context) (uint64, error) {
 // until the deadline of the lease or until ctx is done. If it fails, the lease expires within its
 // TTL.
 func (l *Lease) Unlock(ctx context.Context) error {
-	return l.release(ctx, status.ReleaseRequest{})
+	return l.release(ctx, wire.ReleaseRequest{})
 }
 
 // UnlockAfter is like [Lease.Unlock], and reports the result of the work, which is nil after a
-// success. The agent's events show the first [status.MaxDetailBytes] of its text. The logs of all
+// success. The agent's events show the first [wire.MaxDetailBytes] of its text. The logs of all
 // members show that text too if the lease has lasted for 2 seconds.
 func (l *Lease) UnlockAfter(ctx context.Context, result error) error {
-	return l.release(ctx, status.ReleaseRequest{Detail: detailOf(result)})
+	return l.release(ctx, wire.ReleaseRequest{Detail: detailOf(result)})
 }
 
 // GiveUp is like [Lease.UnlockAfter], for a caller that has aborted its work, for example because
 // the deadline was near or its service was unhealthy. The agent counts the lease as lost. The
 // failure may be nil.
 func (l *Lease) GiveUp(ctx context.Context, failure error) error {
-	return l.release(ctx, status.ReleaseRequest{Detail: detailOf(failure), GaveUp: true})
+	return l.release(ctx, wire.ReleaseRequest{Detail: detailOf(failure), GaveUp: true})
 }
 
-// detailOf returns a text that the agent accepts as [status.ReleaseRequest.Detail].
+// detailOf returns a text that the agent accepts as [wire.ReleaseRequest.Detail].
 func detailOf(result error) string {
 	if result == nil {
 		return ""
@@ -213,10 +213,10 @@ func detailOf(result error) string {
 		}
 		return ' '
 	}, result.Error())
-	return strings.ToValidUTF8(text[:min(len(text), status.MaxDetailBytes)], "") // The limit may split the last character.
+	return strings.ToValidUTF8(text[:min(len(text), wire.MaxDetailBytes)], "") // The limit may split the last character.
 }
 
-func (l *Lease) release(ctx context.Context, request status.ReleaseRequest) error {
+func (l *Lease) release(ctx context.Context, request wire.ReleaseRequest) error {
 	l.checkDeadline()
 	l.mu.Lock()
 	again := l.released

@@ -8,11 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/proxy"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
-var process = status.Process{PID: 7, Start: 8}
+var process = wire.Process{PID: 7, Start: 8}
 
 func (w *world) sleepUntil(ms time.Duration) {
 	time.Sleep(time.Until(epoch.Add(ms * time.Millisecond)))
@@ -157,7 +157,7 @@ func TestAgentsClockIsTrustedOnlyIfItMatchesTheClients(t *testing.T) {
 		"a clock ahead":       {102 * second, 105 * second, 102 * time.Second},
 		"a clock behind":      {99 * second, 103 * second, 102 * time.Second},
 	} {
-		response := status.LeaseResponse{ValidMS: 2000, NowNS: test.now, DeadlineNS: test.deadline}
+		response := wire.LeaseResponse{ValidMS: 2000, NowNS: test.now, DeadlineNS: test.deadline}
 		if got := deadlineOf(&response, sent, received); got != test.want {
 			t.Errorf("%s: got %v, want %v", name, got, test.want)
 		}
@@ -218,7 +218,7 @@ func TestTokenAndRegisterWaitForTheAgent(t *testing.T) {
 			10 ended: not_held expired ErrLost
 			10 = 0 not_held expired ErrLost`},
 		{"Register retries until the context is done", one, hold(Options{}, func(w *world, l *Lease) {
-			w.returns(l.Register(w.ctx, status.Command{Group: process}))
+			w.returns(l.Register(w.ctx, wire.Command{Group: process}))
 		}), acquired + watching + `
 			0-50/50 A x/watch {secret:L,command:{group:{pid:7,start:8},guard:{pid:0,start:0}}} -> overloaded
 			60 cancel
@@ -307,7 +307,7 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			15500 A GET x/value Lease-Secret=L Lease-Sequence=2 -> ok
 			15500 = <nil>`},
 		{"BeginJob starts over after a restart or a duplicate", one, hold(Options{}, func(w *world, l *Lease) {
-			check, err := l.BeginJob(w.ctx, status.BeginRequest{Period: "daily", Asked: at(1), Now: at(2)})
+			check, err := l.BeginJob(w.ctx, wire.BeginRequest{Period: "daily", Asked: at(1), Now: at(2)})
 			w.returns(check.Run, err)
 		}), resumable + watching + `
 			0 A x/begin Lease-Secret=L Lease-Sequence=1 {period:daily,asked:2000-01-01T00:00:01Z,now:2000-01-01T00:00:02Z} -> closed
@@ -315,7 +315,7 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			50 A x/begin Lease-Secret=L Lease-Sequence=3 ... -> ok run:true
 			50 = true <nil>`},
 		{"BeginJob starts over only until the context is done", one, hold(Options{}, func(w *world, l *Lease) {
-			_, err := l.BeginJob(w.ctx, status.BeginRequest{})
+			_, err := l.BeginJob(w.ctx, wire.BeginRequest{})
 			w.returns(err)
 		}), resumable + `
 			0 A x/begin ... -> closed
@@ -323,7 +323,7 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			10 = closed`},
 		{"a call of a job repeats a duplicate only once, and sends no invalid time", one, hold(Options{}, func(w *world, l *Lease) {
 			w.returns(l.FinishJob(w.ctx, errors.New("broken")))
-			_, err := l.BeginJob(w.ctx, status.BeginRequest{Asked: epoch.AddDate(9000, 0, 0)})
+			_, err := l.BeginJob(w.ctx, wire.BeginRequest{Asked: epoch.AddDate(9000, 0, 0)})
 			w.returns(err)
 		}), resumable + `
 			0-1/1 A x/finish ... {state:failed,detail:broken,now:2000-01-01T00:00:00Z} -> after 1 out_of_order

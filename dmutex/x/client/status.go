@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // statusTimeout bounds the calls in this file. An agent waits 6 seconds at most for other nodes.
@@ -39,7 +40,7 @@ func (c *Client) Status(ctx context.Context) (status.Node, error) {
 // and the caller may repeat the call. The other errors and the timeout are those of
 // [Client.Status].
 func (c *Client) Init(ctx context.Context, before time.Time) (status.Node, error) {
-	return call[status.Node](ctx, c, "/v1/init", status.InitRequest{Before: before})
+	return call[status.Node](ctx, c, "/v1/init", wire.InitRequest{Before: before})
 }
 
 // Inspect makes the agent ask all members for their state. It is not an error if too few members
@@ -58,16 +59,16 @@ func (c *Client) InspectLock(ctx context.Context, name string) (status.Lock, err
 }
 
 // History returns what has happened at the agent in the last hour.
-func (c *Client) History(ctx context.Context) (status.History, error) {
-	return call[status.History](ctx, c, "/v1/events?limit=1000", nil)
+func (c *Client) History(ctx context.Context) (wire.History, error) {
+	return call[wire.History](ctx, c, "/v1/events?limit=1000", nil)
 }
 
 // ForceUnlock ends a lease on any node of the cluster. Take leaseID from [Client.InspectLock]. The
 // who argument identifies the operator and the motive in 1 to 128 bytes. The error has
 // [CodeNotHeld] if there is no such lease, and [CodeHolderSilent] if the holder's node does not
 // answer.
-func (c *Client) ForceUnlock(ctx context.Context, name, leaseID, who string) (status.Forced, error) {
-	return call[status.Forced](ctx, c, lockPath(name)+"/force", status.ForceRequest{Who: who, LeaseID: leaseID})
+func (c *Client) ForceUnlock(ctx context.Context, name, leaseID, who string) (wire.Forced, error) {
+	return call[wire.Forced](ctx, c, lockPath(name)+"/force", wire.ForceRequest{Who: who, LeaseID: leaseID})
 }
 
 // RequestStepDown asks the holder of a lease to finish its work and unlock, and returns when the
@@ -75,8 +76,8 @@ func (c *Client) ForceUnlock(ctx context.Context, name, leaseID, who string) (st
 // acquires the lock next. The error has [CodeNoSuccessor] if there is no such waiter. The other
 // arguments and errors are those of [Client.ForceUnlock].
 func (c *Client) RequestStepDown(ctx context.Context, name, leaseID, who, successor string) error {
-	request := status.StepDownRequest{Who: who, LeaseID: leaseID, Successor: successor}
-	_, err := call[status.StepDown](ctx, c, lockPath(name)+"/step-down", request)
+	request := wire.StepDownRequest{Who: who, LeaseID: leaseID, Successor: successor}
+	_, err := call[wire.StepDown](ctx, c, lockPath(name)+"/step-down", request)
 	return err
 }
 

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/period"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/period"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // cleanupTime limits the time for releasing a lock, and for recording a job's result, after the
@@ -63,8 +63,8 @@ func (c *Client) DoOnce(
 	if err != nil {
 		return false, err
 	}
-	if options.MaxWait <= 0 || options.MaxWait > status.MaxJobWait {
-		options.MaxWait = status.MaxJobWait
+	if options.MaxWait <= 0 || options.MaxWait > wire.MaxJobWait {
+		options.MaxWait = wire.MaxJobWait
 	}
 	err = c.Do(ctx, name, func(ctx context.Context) error {
 		lease, _ := LeaseFrom(ctx)
@@ -82,12 +82,12 @@ func (c *Client) DoOnce(
 }
 
 // newBeginRequest notes the time of a job's request, and validates it before any wait.
-func newBeginRequest(text string, opts Options) (status.BeginRequest, error) {
+func newBeginRequest(text string, opts Options) (wire.BeginRequest, error) {
 	text, err := period.Qualify(text)
 	if opts.Shared || opts.Limit != 0 {
 		err = errors.New("a job needs an exclusive lock: remove Shared and Limit")
 	}
-	request := status.BeginRequest{Period: text, Attempts: opts.Attempts, Asked: time.Now()}
+	request := wire.BeginRequest{Period: text, Attempts: opts.Attempts, Asked: time.Now()}
 	if err := cmp.Or(err, request.Validate()); err != nil {
 		return request, &Error{Code: CodeBadRequest, Message: err.Error()}
 	}

@@ -1,14 +1,12 @@
-package status
+package wire
 
 import (
 	"encoding/json"
 	"errors"
 	"time"
-)
 
-// This file contains the bodies of the agent's HTTP API, as in docs/openapi.json. The agent
-// and package client both use them. A field whose name ends in MS is a number of milliseconds, and
-// one whose name ends in NS is a number of nanoseconds.
+	"github.com/treequorum/dmutex/dmutex/status"
+)
 
 // AcquireRequest is the body of POST /v1/locks/{name}/acquire. Every field is optional.
 type AcquireRequest struct {
@@ -118,7 +116,7 @@ type LeaseResponse struct {
 	Token uint64 `json:"token,omitempty,string"`
 	// Losing is nil unless too few members respond to extend the lease. Its Since is the time since
 	// the members last renewed the lease, and its Missing names the members that do not respond.
-	Losing *Waiting `json:"losing,omitempty"`
+	Losing *status.Waiting `json:"losing,omitempty"`
 	// Resumable reports that the lease survives a clean restart of the agent.
 	Resumable bool `json:"resumable,omitempty"`
 	// StepDown asks the caller to finish its work and release the lock, unless it is zero.
@@ -196,7 +194,7 @@ type HoldersResponse struct {
 	// on every agent and across restarts. Compare indexes only for equality.
 	Index string `json:"index"`
 	// Holders has at most 128 entries. It is empty, but not nil, if nobody holds the lock.
-	Holders []Holder `json:"holders"`
+	Holders []status.Holder `json:"holders"`
 }
 
 // Value is the small durable value of a lock, and the response to GET and PUT
@@ -235,7 +233,24 @@ func (d *ExpectedData) UnmarshalJSON(text []byte) error {
 // JobList is the response to GET /v1/jobs.
 type JobList struct {
 	// Jobs are sorted by name.
-	Jobs []Job `json:"jobs"`
+	Jobs []status.Job `json:"jobs"`
 	// Omitted is the number of further jobs that the limit has left out.
 	Omitted int `json:"omitted,omitempty"`
+}
+
+// ValueList is one page of a list of values. It is also the response to GET /v1/values.
+type ValueList struct {
+	// Values describes the values of the page, sorted by name. It can be empty even if Next is set.
+	Values []status.ValueInfo `json:"values"`
+	// Next is the name after which the next page begins. It is empty on the last page.
+	Next string `json:"next,omitempty"`
+}
+
+// Forced identifies a lease that was ended by a forced unlock.
+type Forced struct {
+	Lock      string `json:"lock"`
+	Host      string `json:"host"`
+	Node      string `json:"node"`
+	RequestID string `json:"request_id"`
+	LeaseID   string `json:"lease_id"`
 }

@@ -11,7 +11,7 @@
 //		"log"
 //		"time"
 //
-//		"github.com/treequorum/dmutex/dmutex/client"
+//		"github.com/treequorum/dmutex/dmutex/x/client"
 //	)
 //
 //	func main() {
@@ -80,7 +80,7 @@
 //
 // # Values and jobs
 //
-// Each lock has a small durable [status.Value], which only its holder can change: see
+// Each lock has a small durable [wire.Value], which only its holder can change: see
 // [Client.SetValue] and [Lease.SetValue]. [Client.DoOnce] runs a job that several machines start
 // once in each period.
 //

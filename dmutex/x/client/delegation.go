@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -59,7 +59,7 @@ func (l *Lease) Delegate() Delegation {
 // agent that is unreachable for the TTL of the lease. Each attempt blocks for 15 seconds at most.
 // The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrLost] if
 // the lease has ended.
-func (d Delegation) Value(ctx context.Context, cfg Config) (status.Value, error) {
+func (d Delegation) Value(ctx context.Context, cfg Config) (wire.Value, error) {
 	c := d.client(cfg)
 	defer c.Close()
 	return d.call(ctx, c, http.MethodGet, 0, nil)
@@ -67,7 +67,7 @@ func (d Delegation) Value(ctx context.Context, cfg Config) (status.Value, error)
 
 // SetValue is like [Client.SetValue], but uses the delegated lease. It blocks and fails like
 // [Delegation.Value]. Under a shared lease or a slot, the error has [CodeBadRequest].
-func (d Delegation) SetValue(ctx context.Context, cfg Config, w Write) (v status.Value, err error) {
+func (d Delegation) SetValue(ctx context.Context, cfg Config, w Write) (v wire.Value, err error) {
 	c := d.client(cfg)
 	defer c.Close()
 	var sequence uint64
@@ -97,7 +97,7 @@ func (d Delegation) client(cfg Config) *Client {
 
 // call repeats a request while the agent is unavailable. A write keeps its sequence number, which
 // the agent accepts only once.
-func (d Delegation) call(ctx context.Context, c *Client, method string, sequence uint64, body any) (status.Value, error) {
+func (d Delegation) call(ctx context.Context, c *Client, method string, sequence uint64, body any) (wire.Value, error) {
 	began := time.Now()
 	var down time.Duration // How long the agent has been unreachable. Time in its queue does not count.
 	for {
@@ -120,7 +120,7 @@ func (d Delegation) call(ctx context.Context, c *Client, method string, sequence
 	}
 }
 
-func (d Delegation) send(ctx context.Context, c *Client, method string, sequence uint64, body any) (v status.Value, err error) {
+func (d Delegation) send(ctx context.Context, c *Client, method string, sequence uint64, body any) (v wire.Value, err error) {
 	to, err := c.choose(ctx, new(round), dialTimeout)
 	if err != nil {
 		return v, err

@@ -18,7 +18,7 @@ import (
 	"strings"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/transport/access"
 )
 

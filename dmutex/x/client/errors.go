@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // These errors are for use with [errors.Is].
@@ -99,7 +100,7 @@ type Error struct {
 	// By identifies the operator who ended the lease. It is set only with ReasonForced.
 	By string `json:"by,omitempty"`
 	// Value is the present value of the lock. It is set only with CodeMismatch.
-	Value *status.Value `json:"value,omitempty"`
+	Value *wire.Value `json:"value,omitempty"`
 	// Sequence is the number with which a write must be repeated. It is set only with
 	// CodeSequenceNeeded.
 	Sequence uint64 `json:"sequence,omitempty"`

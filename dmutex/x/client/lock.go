@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -75,7 +76,7 @@ type Options struct {
 	// Process identifies the calling process to the agent. It requires [Config.BootID]. Because the
 	// agent may keep such a lease without renewals, the lease's context is not canceled when the
 	// deadline passes. The caller must enforce [Lease.Deadline] itself.
-	Process status.Process
+	Process wire.Process
 
 	// OnWaiting is called every two seconds while Lock waits in the queue.
 	OnWaiting func(status.Waiting)
@@ -182,7 +183,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	}
 	request := a.request()
 	sent := a.client.cfg.Clock()
-	var response status.LeaseResponse
+	var response wire.LeaseResponse
 	err := a.sendOrMoveToLocal(ctx, request, &response)
 	a.stale = nil
 	if errors.Is(err, errLocalIsReady) {
@@ -241,7 +242,7 @@ func (a *acquisition) checkRepetition(ctx context.Context, ttl, took time.Durati
 // releaseUnusable releases a lease that the caller cannot keep, and describes the outcome. Unlike
 // withdraw, it allows for a slow link, on which the call may first have to connect.
 func (a *acquisition) releaseUnusable(ctx context.Context) (outcome string) {
-	request := status.ReleaseRequest{Secret: a.secret}
+	request := wire.ReleaseRequest{Secret: a.secret}
 	err := a.client.callLease(ctx, a.agent, a.name, "release", request, &struct{}{}, a.client.pollTimeout())
 	if ctx.Err() == nil { // Otherwise run withdraws the request.
 		a.secret = rand.Text()
@@ -269,7 +270,7 @@ func (a *acquisition) mayPause() bool {
 
 // handleWaiting handles the response that the request is still queued. It returns that response as
 // an error if the acquisition should turn to another agent.
-func (a *acquisition) handleWaiting(request status.AcquireRequest, response *Error) error {
+func (a *acquisition) handleWaiting(request wire.AcquireRequest, response *Error) error {
 	a.promoted = response.Promoted
 	if a.opts.OnWaiting != nil {
 		a.opts.OnWaiting(response.Waiting)
@@ -290,7 +291,7 @@ func (a *acquisition) handleWaiting(request status.AcquireRequest, response *Err
 // send sends an acquire call. If the connection breaks, send repeats the call once before the
 // acquisition turns to another agent. The agent may have acquired the lock already, and another
 // agent would then find the lock busy.
-func (a *acquisition) send(ctx context.Context, request status.AcquireRequest, response *status.LeaseResponse) error {
+func (a *acquisition) send(ctx context.Context, request wire.AcquireRequest, response *wire.LeaseResponse) error {
 	err := a.client.callLease(ctx, a.agent, a.name, "acquire", request, response, a.timeout())
 	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.Timeout == 0 && a.client.agents.hasSeveral() {
 		return a.client.callLease(ctx, a.agent, a.name, "acquire", request, response, a.timeout())
@@ -319,8 +320,8 @@ func (a *acquisition) timeout() time.Duration {
 }
 
 // request returns the body of the next acquire call.
-func (a *acquisition) request() status.AcquireRequest {
-	request := status.AcquireRequest{
+func (a *acquisition) request() wire.AcquireRequest {
+	request := wire.AcquireRequest{
 		Secret: a.secret, WaitMS: ceilMS(a.remainingWait()), PollMS: pollTime.Milliseconds(), Label: a.opts.Label,
 		Shared: a.opts.Shared, Limit: a.opts.Limit, Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process,
 		Host: a.client.cfg.Host, TTLMS: cmp.Or(a.opts.TTL, a.maxTTL).Milliseconds(), StrictTTL: a.opts.TTL != 0,
@@ -434,7 +435,7 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 func (a *acquisition) withdraw(ctx context.Context, from agent, secret string) {
 	const timeout = 250 * time.Millisecond
 	if from != (agent{}) {
-		_ = a.client.callLease(context.WithoutCancel(ctx), from, a.name, "release", status.ReleaseRequest{Secret: secret}, &struct{}{}, timeout)
+		_ = a.client.callLease(context.WithoutCancel(ctx), from, a.name, "release", wire.ReleaseRequest{Secret: secret}, &struct{}{}, timeout)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // watchPause is the time between two polls of Watch while the holders are unknown.
@@ -36,7 +37,7 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Hold
 		var at agent     // The agent that has answered the previous poll, or zero.
 		for {
 			var err error
-			var response status.HoldersResponse
+			var response wire.HoldersResponse
 			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d", lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
 			at, err = c.tryEach(ctx, at, func(to agent) error {
 				return c.doAt(ctx, to, http.MethodGet, target, nil, &response, c.pollTimeout())

@@ -10,7 +10,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 )
 
 // warningOf returns the problem that a successful response reports, or nil.
-func warningOf(r *status.LeaseResponse) error {
+func warningOf(r *wire.LeaseResponse) error {
 	switch {
 	case r.Restarting:
 		return &Error{Code: CodeClosed, Message: "the agent is restarting"}
@@ -38,7 +38,7 @@ func warningOf(r *status.LeaseResponse) error {
 
 // deadlineOf returns the deadline on the client's clock, given the times at which the request was
 // sent and the response was received.
-func deadlineOf(r *status.LeaseResponse, sent, received time.Duration) time.Duration {
+func deadlineOf(r *wire.LeaseResponse, sent, received time.Duration) time.Duration {
 	// Equal boot IDs do not prove that the clocks are equal, because of time namespaces. The
 	// agent's reading must also lie between the client's two readings.
 	if now := time.Duration(r.NowNS); r.DeadlineNS != 0 && sent <= now && now <= received {
@@ -50,7 +50,7 @@ func deadlineOf(r *status.LeaseResponse, sent, received time.Duration) time.Dura
 // update applies the response to a request that was sent at the given time. It reports whether the
 // response is fresh, which means that more than half of the lease time that it reports still
 // remains.
-func (l *Lease) update(r *status.LeaseResponse, sent time.Duration) (fresh bool) {
+func (l *Lease) update(r *wire.LeaseResponse, sent time.Duration) (fresh bool) {
 	now := l.client.cfg.Clock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,7 +59,7 @@ func (l *Lease) update(r *status.LeaseResponse, sent time.Duration) (fresh bool)
 	if l.expiry != nil && !l.released {
 		l.expiry.Reset(l.deadline - now)
 	}
-	if r.StepDown != (status.StepDown{}) {
+	if r.StepDown != (wire.StepDown{}) {
 		l.stepDown = r.StepDown
 		l.signalStepDown()
 	}
@@ -72,7 +72,7 @@ func (l *Lease) keepRenewing(ctx context.Context) {
 	pause := min(firstWatchDelay, l.ttl/64)
 	fresh := true
 	for sleep(ctx, pause) {
-		var request status.WatchRequest
+		var request wire.WatchRequest
 		if fresh {
 			request.WaitMS = ceilMS(l.renewInterval())
 		}
@@ -111,7 +111,7 @@ func (l *Lease) pace() time.Duration { return min(l.ttl, maxPace) }
 // renew makes a watch call, and waits for its response for half of the TTL, because the link may be
 // slow. The connection may also be stuck in the backoff of TCP after an outage. While the response
 // is overdue, renew therefore tries other connections, and fails as soon as one of them works.
-func (l *Lease) renew(ctx context.Context, request status.WatchRequest) (response *status.LeaseResponse, fresh bool, err error) {
+func (l *Lease) renew(ctx context.Context, request wire.WatchRequest) (response *wire.LeaseResponse, fresh bool, err error) {
 	wait := time.Duration(request.WaitMS) * time.Millisecond
 	if l.ttl > maxPace {
 		var abandon context.CancelCauseFunc
@@ -129,7 +129,7 @@ func (l *Lease) renew(ctx context.Context, request status.WatchRequest) (respons
 // renewUntilAnswered makes short calls until the agent responds or ctx is done.
 func (l *Lease) renewUntilAnswered(ctx context.Context) {
 	for {
-		_, _, err := l.watch(ctx, status.WatchRequest{}, maxPace/2)
+		_, _, err := l.watch(ctx, wire.WatchRequest{}, maxPace/2)
 		if (attempt{l.agent, err}).responded() || !sleep(ctx, retryPause) {
 			return
 		}
@@ -137,9 +137,9 @@ func (l *Lease) renewUntilAnswered(ctx context.Context) {
 }
 
 // watch makes one watch call. It ends the lease if the agent reports that the lease has ended.
-func (l *Lease) watch(ctx context.Context, request status.WatchRequest, timeout time.Duration) (response *status.LeaseResponse, fresh bool, err error) {
+func (l *Lease) watch(ctx context.Context, request wire.WatchRequest, timeout time.Duration) (response *wire.LeaseResponse, fresh bool, err error) {
 	request.Secret = l.secret
-	response = &status.LeaseResponse{}
+	response = &wire.LeaseResponse{}
 	sent := l.client.cfg.Clock()
 	err = l.client.callLease(ctx, l.agent, l.name, "watch", request, response, timeout)
 	l.checkDeadline()
@@ -149,11 +149,11 @@ func (l *Lease) watch(ctx context.Context, request status.WatchRequest, timeout 
 	if errors.Is(err, ErrLost) && reasonOf(err) != ReasonUnknown {
 		l.lose(err)
 	}
-	return &status.LeaseResponse{}, false, err
+	return &wire.LeaseResponse{}, false, err
 }
 
 // renewReliably repeats a watch call until the agent responds, the lease ends, or ctx is done.
-func (l *Lease) renewReliably(ctx context.Context, request status.WatchRequest) error {
+func (l *Lease) renewReliably(ctx context.Context, request wire.WatchRequest) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(l.ctx, func() { cancel(context.Cause(l.ctx)) })()
@@ -169,8 +169,8 @@ func (l *Lease) renewReliably(ctx context.Context, request status.WatchRequest) 
 // Register reports the command that is about to run under the lease. The command must not start
 // until Register has returned nil. Otherwise the agent could release the lock when the caller dies,
 // while the command is still running. Register retries until the lease ends or ctx is done.
-func (l *Lease) Register(ctx context.Context, command status.Command) error {
-	return l.renewReliably(ctx, status.WatchRequest{Command: command})
+func (l *Lease) Register(ctx context.Context, command wire.Command) error {
+	return l.renewReliably(ctx, wire.WatchRequest{Command: command})
 }
 
 // apiToken returns the API token for a call that cannot be repeated with another token. If the
@@ -179,7 +179,7 @@ func (l *Lease) apiToken(ctx context.Context) (token string) {
 	ctx, cancel := context.WithTimeout(ctx, responseSlack)
 	defer cancel()
 	known, _ := l.client.creds.currentTokens(ctx, false) // There is no error, because a token has acquired the lease.
-	request, err := newRequest(l.agent, http.MethodPost, lockPath(l.name)+"/watch", status.WatchRequest{Secret: l.secret})
+	request, err := newRequest(l.agent, http.MethodPost, lockPath(l.name)+"/watch", wire.WatchRequest{Secret: l.secret})
 	if len(known) == 1 || err != nil {
 		return known[0].text
 	}
@@ -194,7 +194,7 @@ func (l *Lease) apiToken(ctx context.Context) (token string) {
 // caller that is about to be suspended passes it to another process, which wakes the caller when
 // the connection is closed. The caller must not read from the connection, and must close it.
 func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
-	body := status.WatchRequest{Secret: l.secret, WaitMS: maxWait.Milliseconds()}
+	body := wire.WatchRequest{Secret: l.secret, WaitMS: maxWait.Milliseconds()}
 	request, err := newRequest(l.agent, http.MethodPost, lockPath(l.name)+"/watch", body)
 	if err != nil {
 		return nil, err
@@ -213,7 +213,7 @@ func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
 	// If the agent stops for a restart, its response carries the lease's final deadline. The
 	// restarted agent must renew the lease before then.
 	go func() {
-		var last status.LeaseResponse
+		var last wire.LeaseResponse
 		if response, err := http.ReadResponse(bufio.NewReader(conn), request); err == nil && decodeResponse(response, &last) == nil {
 			l.update(&last, sent)
 		}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file serves a caller that has an agent on its own host, but had to turn to a remote agent.
@@ -36,7 +36,7 @@ func (a *acquisition) moveTo(to agent) {
 
 // sendOrMoveToLocal is like send. If the request waits at a remote agent and a local agent becomes
 // ready, sendOrMoveToLocal moves the request there, and returns errLocalIsReady.
-func (a *acquisition) sendOrMoveToLocal(ctx context.Context, request status.AcquireRequest, response *status.LeaseResponse) error {
+func (a *acquisition) sendOrMoveToLocal(ctx context.Context, request wire.AcquireRequest, response *wire.LeaseResponse) error {
 	if a.local || a.pinned || a.promoted || request.WaitMS == 0 || !a.client.agents.hasSeveral() {
 		return a.send(ctx, request, response)
 	}
@@ -92,7 +92,7 @@ func (l *Lease) keepConfirming() {
 func (l *Lease) confirmAt(local agent) {
 	// The lease is checked after each response, so each call proves that the lease was valid after
 	// the check of /leaderz had begun.
-	body := new(status.Confirmation) // Each response becomes the next request.
+	body := new(wire.Confirmation) // Each response becomes the next request.
 	for l.Remaining() > 0 {
 		began := time.Now()
 		if l.client.callLease(l.ctx, local, l.name, "confirm", *body, body, failoverTimeout) != nil {
