@@ -14,11 +14,11 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/server"
 )
 
 // agent is a running node with its HTTP API.
@@ -27,7 +27,7 @@ type agent struct {
 	log       *logrus.Entry
 	node      *dmutex.Node
 	history   history
-	server    *api.Server
+	server    *server.Server
 	listener  net.Listener
 	stops     chan os.Signal // receives SIGINT and SIGTERM
 	temporary bool           // whether the state directory is removed when the agent stops
@@ -110,7 +110,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	a.history.node.Store(a.node)
 	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
-	a.server = api.NewServer(api.ServerConfig{
+	a.server = server.New(server.Config{
 		Node: a.node, Locks: locks, Drift: c.node.MaxClockDrift,
 		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns, IsOwnIP: c.Host.IsOwnIP, Hostname: hostname,
 		Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,

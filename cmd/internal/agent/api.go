@@ -10,9 +10,9 @@ import (
 	"syscall"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/cmd/internal/ui"
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/server"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
@@ -110,7 +110,7 @@ func (a *agent) pageURL() string {
 	if a.config.apiCert != nil {
 		scheme = "https://"
 	}
-	return scheme + dialAddr(a.listener.Addr()) + ui.Path
+	return scheme + dialAddr(a.listener.Addr()) + server.PagePath
 }
 
 // dialAddr returns the address at which a program on this machine reaches a listener.

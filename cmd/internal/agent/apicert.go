@@ -85,7 +85,7 @@ func isValidNow(cert *x509.Certificate) bool {
 // Expires returns the time at which the certificate expires.
 func (c *apiCertificate) Expires() time.Time { return c.current.Load().Leaf.NotAfter }
 
-// getter returns the value for [api.ServerConfig.Certificate]. The receiver may be nil.
+// getter returns the value for [server.Config.Certificate]. The receiver may be nil.
 func (c *apiCertificate) getter() func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if c == nil {
 		return nil

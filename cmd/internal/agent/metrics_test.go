@@ -10,8 +10,8 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/server"
 )
 
 // The API serves the metrics of the node and the runtime. If there is a token, it protects them.
@@ -26,14 +26,14 @@ func TestMetricsAreServed(t *testing.T) {
 	defer func() { _ = node.Close(context.Background()) }()
 	log := logrus.New()
 	log.SetOutput(t.Output())
-	server := api.NewServer(api.ServerConfig{Node: node, Locks: node.Proxy(), Log: log, Metrics: metricsHandler(node, nil)})
+	api := server.New(server.Config{Node: node, Locks: node.Proxy(), Log: log, Metrics: metricsHandler(node, nil)})
 	get := func(token string) (int, string) {
 		r := httptest.NewRequest(http.MethodGet, "http://127.0.0.1:7980/metrics", nil)
 		if token != "" {
 			r.Header.Set("Authorization", "Bearer "+token)
 		}
 		w := httptest.NewRecorder()
-		server.Handler().ServeHTTP(w, r)
+		api.Handler().ServeHTTP(w, r)
 		return w.Code, w.Body.String()
 	}
 	status, text := get("")
@@ -45,7 +45,7 @@ func TestMetricsAreServed(t *testing.T) {
 			t.Errorf("status %d, and no %q", status, line)
 		}
 	}
-	server.SetTokens("a-token-of-a-test-0123456789")
+	api.SetTokens("a-token-of-a-test-0123456789")
 	if status, text := get(""); status != http.StatusUnauthorized || strings.Contains(text, "dmutex_") {
 		t.Errorf("without the token: status %d: %.200s", status, text)
 	}

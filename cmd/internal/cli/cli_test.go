@@ -14,10 +14,10 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/server"
 )
 
 // The advice names the systemd service if that is installed. It never recommends --dev.
@@ -232,7 +232,7 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 		{errors.New("odd"), client.CodeInternal, 69},
 	}
 	for _, test := range tests {
-		failure := api.ErrorOf(test.err)
+		failure := server.ErrorOf(test.err)
 		if failure.Code != test.code {
 			t.Errorf("%v: code %q, want %q", test.err, failure.Code, test.code)
 		}
@@ -241,7 +241,7 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 			t.Errorf("%v: %v, want status %d", test.err, agentError(failure), test.status)
 		}
 	}
-	busy := api.ErrorOf(&dmutex.BusyError{Waiting: status.Waiting{Lock: "a", Holder: "b", Ahead: 2, Since: 1500000000}})
+	busy := server.ErrorOf(&dmutex.BusyError{Waiting: status.Waiting{Lock: "a", Holder: "b", Ahead: 2, Since: 1500000000}})
 	if busy.Holder != "b" || busy.Ahead != 2 || busy.Since != 1500*ms {
 		t.Errorf("the facts of a busy lock became %+v", busy)
 	}

@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/server"
 )
 
 // watchInterval is the time between two queries with --watch.
@@ -189,7 +189,7 @@ func (q *query) followHolders(ctx context.Context, name string) error {
 func newLocksCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: func(ctx context.Context, agent *client.Client, name string) (view, error) {
 		if isPrefix(name) {
-			cluster, err := agent.Inspect(ctx, client.Query{Prefix: name, Limit: api.MaxLimit})
+			cluster, err := agent.Inspect(ctx, client.Query{Prefix: name, Limit: server.MaxLimit})
 			text := locksText(&cluster)
 			if name != "" && len(cluster.Locks) == 0 {
 				text = "under " + console.Escape(name) + " " + text

@@ -6,6 +6,8 @@ import (
 	"errors"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // Processes reports on the processes of this machine. The zero value is ready to use.
@@ -47,7 +49,7 @@ func (Processes) Alive(pid int, start uint64) bool {
 
 // GroupMember reports whether any process in the group is running, and returns one of them. Zombies
 // are not running. leaderStart is the start time of the group's leader. The process ID is
-// [UnknownPID] if the group may have a member that this process cannot see.
+// [wire.UnknownPID] if the group may have a member that this process cannot see.
 func (Processes) GroupMember(group int, leaderStart uint64) (pid int, running bool) {
 	if errors.Is(unix.Kill(-group, 0), unix.ESRCH) {
 		return 0, false
@@ -69,18 +71,18 @@ func (Processes) GroupMember(group int, leaderStart uint64) (pid int, running bo
 	// If the scan saw no member although the kernel still knows the group, the members are hidden
 	// from this user.
 	if !seen && !errors.Is(unix.Kill(-group, 0), unix.ESRCH) {
-		return UnknownPID, true
+		return wire.UnknownPID, true
 	}
 	return pid, running
 }
 
 // Child reports whether any child of a process is running, and returns one of them. Zombies are not
-// running. It returns [UnknownPID] and true if this process lacks the resources to find out.
+// running. It returns [wire.UnknownPID] and true if this process lacks the resources to find out.
 func (Processes) Child(parent int) (pid int, running bool) {
 	return findRunning(func(s procStat) bool { return s.ppid == parent })
 }
 
-// findRunning returns a running process that matches. It returns [UnknownPID] and true if it may
+// findRunning returns a running process that matches. It returns [wire.UnknownPID] and true if it may
 // have missed one.
 func findRunning(matches func(procStat) bool) (pid int, found bool) {
 	complete := scanProcesses(func(s procStat) {
@@ -89,7 +91,7 @@ func findRunning(matches func(procStat) bool) (pid int, found bool) {
 		}
 	})
 	if pid == 0 && !complete {
-		pid = UnknownPID
+		pid = wire.UnknownPID
 	}
 	return pid, pid != 0
 }

@@ -24,9 +24,6 @@ var ErrGuardGone = errors.New("the guard process of the command was killed, and 
 // MaxLocks is the number of locks under which one command can run.
 const MaxLocks = 64
 
-// UnknownPID stands for a process that may be running, but whose ID is unknown.
-const UnknownPID = -1
-
 // These are the exit statuses that shells use.
 const (
 	statusCannotExecute = 126

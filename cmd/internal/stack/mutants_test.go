@@ -19,7 +19,7 @@ var mutantSeeds = flag.String("mutant-seeds", "", "the number of seeds within wh
 type mutant struct{ name, file, right, wrong string }
 
 func mutants() []mutant {
-	const api, client, stop = "cmd/internal/api/", "dmutex/x/client/", "dmutex/internal/inspect/stop.go"
+	const api, client, stop = "dmutex/x/server/", "dmutex/x/client/", "dmutex/internal/inspect/stop.go"
 	return []mutant{
 		{"the client counts from the response", client + "renew.go", "return sent + time.Duration", "return received + time.Duration"},
 		{"the agent ignores the node's deadline", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "deadline = l.terms.Expires"},

@@ -18,17 +18,17 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/server"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // fakeNode reports the state that a test has set.
 type fakeNode struct {
-	api.Node // The page calls none of the remaining methods.
+	server.Node // The page calls none of the remaining methods.
 
 	mu     sync.Mutex
 	shows  status.Cluster
@@ -181,7 +181,7 @@ func serveUntil(t testing.TB, node *fakeNode, token string) (url string, stop fu
 	t.Helper()
 	log := logrus.New()
 	log.SetOutput(io.Discard)
-	server := api.NewServer(api.ServerConfig{
+	api := server.New(server.Config{
 		Node: node, Locks: node, Clock: func() time.Duration { return 0 }, Processes: nobody{}, Log: log,
 		Tokens: strings.Fields(token), History: node.history,
 	})
@@ -190,11 +190,11 @@ func serveUntil(t testing.TB, node *fakeNode, token string) (url string, stop fu
 		t.Fatal(err)
 	}
 	served := make(chan error, 1)
-	go func() { served <- server.Serve(listener) }()
+	go func() { served <- api.Serve(listener) }()
 	return "http://" + listener.Addr().String() + "/ui", func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		if err := errors.Join(server.Shutdown(ctx, func() error { return nil }), <-served); err != nil {
+		if err := errors.Join(api.Shutdown(ctx, func() error { return nil }), <-served); err != nil {
 			t.Error(err)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
-// The tests with a real agent are in cmd/internal/api.
+// The tests with a real agent are in dmutex/x/server.
 
 func TestImportsOnlyTheStandardLibrary(t *testing.T) {
 	const module = "github.com/treequorum/dmutex/"

@@ -50,6 +50,9 @@ type AcquireRequest struct {
 	Process Process `json:"process,omitzero"`
 }
 
+// UnknownPID stands for a process that may be running, but whose ID is unknown.
+const UnknownPID = -1
+
 // Process identifies a process on Linux.
 type Process struct {
 	// PID is the process ID.

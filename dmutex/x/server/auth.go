@@ -1,0 +1,267 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
+)
+
+// bearerPrefix precedes the token in the Authorization header.
+const bearerPrefix = "Bearer "
+
+// firstLogInterval is the initial time between two log lines about refused requests. It doubles
+// while the refusals continue, up to an hour.
+const firstLogInterval = 10 * time.Second
+
+type tokenHash = [sha256.Size]byte
+
+// caller is what the API token of a request permits. The zero value permits nothing.
+type caller struct {
+	apitoken.Scope
+
+	validity *validity // The lifetime of the token, or nil if no token is required.
+	hash     tokenHash // The hash of the token, or zero if no token is required.
+	retired  bool      // The token is no longer in the list, and is valid only for existing leases.
+}
+
+// usedToken is what a lease saves of its caller's API token. The next agent thus knows the share of
+// the lease, and can retire or revoke a token that has been removed from the list.
+type usedToken struct {
+	Hash []byte `json:"hash"`
+	// PrefixBytes is the length of the token's prefix, with which the name of the lock begins.
+	PrefixBytes int `json:"prefix_bytes,omitempty"`
+	// Until is when the token is or was revoked. It is zero if the token is in the list.
+	Until time.Duration `json:"until_ns,omitempty"`
+}
+
+// callerKey is the context key of a request's caller.
+type callerKey struct{}
+
+// unrestricted is the caller that has every permission.
+func unrestricted() caller { return caller{Scope: apitoken.Scope{Role: apitoken.Admin}} }
+
+// isCurrent reports whether the caller has a token that is in the agent's list, or needs none.
+func (c caller) isCurrent() bool { return c.Role != apitoken.None && !c.retired }
+
+// authorize returns an error unless the caller may use a route for the named lock.
+func (c caller) authorize(to *route, name string) error {
+	ofLease := to.reach == oneLease || to.reach == oneValue
+	switch {
+	case to.role == apitoken.None:
+		return nil
+	case c.Role == apitoken.None, c.retired && !ofLease:
+		return errUnauthorized()
+	case to.reach == oneLock, ofLease:
+		return c.require(to.role, name)
+	case to.reach == allLocks && c.Prefix != "":
+		return c.denied(to.role, "without a prefix, because the response can name any lock")
+	}
+	return c.require(to.role, c.Prefix)
+}
+
+// require returns an error unless the caller has a role for the named lock.
+func (c caller) require(role apitoken.Role, name string) error {
+	if c.Role < role || !c.Covers(name) {
+		return c.denied(role, fmt.Sprintf("for the lock %.255q", name))
+	}
+	return nil
+}
+
+func (c caller) denied(role apitoken.Role, where string) error {
+	has := "the role " + c.Role.String()
+	if c.Prefix != "" {
+		has += fmt.Sprintf(" for names that begin with %q", c.Prefix)
+	}
+	return &client.Error{Code: client.CodePermissionDenied, Message: fmt.Sprintf(
+		`this call needs the role %[1]v %[2]s, but the API token has %[3]s: use another token, as created by "dmutex keygen --role %[1]v"`,
+		role, where, has)}
+}
+
+// attach stores c in the context of the request, where callerOf finds it.
+func (c caller) attach(r *http.Request) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), callerKey{}, c))
+}
+
+// callerOf returns the caller of the request that has this context. A context without a caller
+// permits nothing.
+func callerOf(ctx context.Context) caller {
+	c, _ := ctx.Value(callerKey{}).(caller)
+	return c
+}
+
+// authenticator checks API tokens. It is safe for concurrent use.
+type authenticator struct {
+	log   logrus.FieldLogger
+	clock func() time.Duration
+
+	mu       sync.Mutex
+	callers  map[tokenHash]caller // The listed and recently removed tokens, or none if no token is required.
+	refused  int                  // The number of refused requests since the last log line.
+	loggedAt time.Time            // The time of the last log line.
+	interval time.Duration        // The time until the next log line is allowed.
+}
+
+// setTokens replaces the list of API tokens, and retires or revokes the removed ones. If the list
+// is empty, no token is required, and none is revoked.
+func (a *authenticator) setTokens(tokens []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	next := make(map[tokenHash]caller)
+	added := make(map[tokenHash]caller)
+	for _, token := range tokens {
+		hash := sha256.Sum256([]byte(token))
+		scope, _, _ := apitoken.Parse(token) // The scope of a malformed token permits nothing.
+		c := caller{Scope: scope, hash: hash, validity: a.callers[hash].validity}
+		if c.validity == nil || !c.validity.reinstate() {
+			c.validity = newValidity()
+			added[hash] = c
+		}
+		next[hash] = c
+	}
+	for hash, c := range a.callers {
+		if _, listed := next[hash]; listed || len(tokens) == 0 {
+			continue
+		}
+		if !c.retired {
+			c.retired = true
+			c.validity.endAt(a.revocationTime(c, added), a.clock())
+		}
+		if c.validity.check() == nil {
+			next[hash] = c
+		}
+	}
+	a.callers = next
+}
+
+// revocationTime returns when a token that is removed now is revoked. The token is revoked at once,
+// unless one of the added tokens replaces it.
+func (a *authenticator) revocationTime(removed caller, added map[tokenHash]caller) time.Duration {
+	for _, c := range added {
+		if c.isCurrent() && c.Prefix == removed.Prefix && min(c.Role, removed.Role) >= apitoken.Lock {
+			return a.clock() + retirementTime
+		}
+	}
+	return a.clock()
+}
+
+// save returns what the next agent needs to know about the token of a lease.
+func (a *authenticator) save(c caller) usedToken {
+	if c.validity == nil {
+		return usedToken{}
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return usedToken{Hash: c.hash[:], PrefixBytes: len(c.Prefix), Until: c.validity.until}
+}
+
+// restore returns the token of a lease that the previous agent has saved. A token that is no longer
+// in the list is retired or revoked. For that decision, all listed tokens count as added.
+func (a *authenticator) restore(token usedToken, lock string) caller {
+	if len(token.Hash) != sha256.Size || token.PrefixBytes < 0 || token.PrefixBytes > len(lock) {
+		return caller{}
+	}
+	hash := tokenHash(token.Hash)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if _, known := a.callers[hash]; !known && len(a.callers) > 0 {
+		scope := apitoken.Scope{Role: apitoken.Lock, Prefix: lock[:token.PrefixBytes]}
+		c := caller{Scope: scope, hash: hash, validity: newValidity(), retired: true}
+		c.validity.endAt(cmp.Or(token.Until, a.revocationTime(c, a.callers)), a.clock())
+		a.callers[hash] = c
+	}
+	return a.callers[hash]
+}
+
+// hashOf returns the hash of the request's API token. A malformed Authorization header counts as an
+// empty token. Comparing hashes keeps the timing independent of the correct token.
+func hashOf(r *http.Request) tokenHash {
+	values := r.Header.Values("Authorization")
+	if len(values) != 1 || len(values[0]) < len(bearerPrefix) || !strings.EqualFold(values[0][:len(bearerPrefix)], bearerPrefix) {
+		return sha256.Sum256(nil)
+	}
+	return sha256.Sum256([]byte(strings.TrimSpace(values[0][len(bearerPrefix):])))
+}
+
+// identify returns what the token of a request permits.
+func (a *authenticator) identify(r *http.Request) caller {
+	if !a.requiresToken() {
+		return unrestricted()
+	}
+	hash := hashOf(r)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if c := a.callers[hash]; c.validity.check() == nil {
+		return c
+	}
+	return caller{}
+}
+
+func (a *authenticator) requiresToken() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.callers) > 0
+}
+
+// refuse responds to a request that reaches no handler.
+func (a *authenticator) refuse(w http.ResponseWriter, r *http.Request, err error) {
+	code := client.CodeOf(err)
+	if code == client.CodeUnauthorized {
+		w.Header().Set("WWW-Authenticate", strings.TrimSpace(bearerPrefix))
+	}
+	denied := code == client.CodeUnauthorized || code == client.CodePermissionDenied
+	if denied && !a.isRoutineRead(r) {
+		a.logRefusal(r.RemoteAddr)
+	}
+	writeError(w, err)
+}
+
+// isRoutineRead reports whether a request only reads, and carries either no token or a valid one.
+// Its refusal is routine: that is how the status page learns that it needs a token, and what its
+// token permits.
+func (a *authenticator) isRoutineRead(r *http.Request) bool {
+	reads := slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodOptions}, r.Method)
+	wrongToken := len(r.Header.Values("Authorization")) > 0 && !a.identify(r).isCurrent()
+	return reads && !wrongToken
+}
+
+func errUnauthorized() error {
+	return &client.Error{
+		Code: client.CodeUnauthorized,
+		Message: "this agent requires its API token: pass --api-token-file or set DMUTEX_API_TOKEN_FILE, " +
+			`or send the header "Authorization: Bearer TOKEN"`,
+	}
+}
+
+// logRefusal counts a refused request, and logs the count at increasing intervals.
+func (a *authenticator) logRefusal(remote string) {
+	a.mu.Lock()
+	a.refused++
+	now := time.Now()
+	count := a.refused
+	elapsed := now.Sub(a.loggedAt)
+	due := elapsed >= a.interval
+	if due {
+		if elapsed >= 2*a.interval { // The refusals had stopped, so the backoff starts again.
+			a.interval = firstLogInterval / 2
+		}
+		a.loggedAt = now
+		a.refused = 0
+		a.interval = min(2*a.interval, time.Hour)
+	}
+	a.mu.Unlock()
+	if due {
+		a.log.WithFields(logrus.Fields{logfield.From: remote, logfield.Requests: count}).Warn("the API refused requests without a valid API token")
+	}
+}

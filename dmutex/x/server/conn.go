@@ -1,0 +1,204 @@
+package server
+
+import (
+	"container/list"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+// This file bounds the memory and the CPU time that one connection can use before a handler sees
+// its request. listener.go bounds the number of connections.
+
+const (
+	// maxHeaderBytes limits a request line and its header. net/http allows 4 KiB more.
+	maxHeaderBytes = 4 << 10
+	// maxHeaderLines limits the lines of a header. net/http needs about 100 bytes for each line,
+	// however short it is, and has no such limit.
+	maxHeaderLines = 100
+	// maxHandshakeBytes limits what a peer may send during the TLS handshake.
+	maxHandshakeBytes = 8 << 10
+)
+
+// conn is a connection that a [connLimiter] has accepted.
+type conn struct {
+	net.Conn // The socket, or the TLS connection on top of it.
+
+	socket  *meteredSocket
+	limiter *connLimiter
+	source  string // The IP address of the peer.
+
+	// Only Read uses these fields.
+	handshake *tls.Conn // It is nil without TLS, and after the handshake.
+	lines     lineCounter
+
+	wasAnonymous bool // The latest request had no valid token. Only handlers use this field.
+
+	// The mutex of the limiter guards these fields.
+	anonymous     *list.Element // The entry in connLimiter.anonymous, or nil.
+	authenticated bool
+	prefix        string // The prefix whose share an authenticated connection counts against.
+}
+
+// connOf returns the connection of a request, or nil. Some tests have no connection.
+func connOf(r *http.Request) *conn {
+	c, _ := r.Context().Value(connKey{}).(*conn)
+	return c
+}
+
+// Read implements [net.Conn]. The first call performs the TLS handshake.
+func (c *conn) Read(p []byte) (int, error) {
+	if c.handshake != nil {
+		err := c.socket.handshake(c.handshake)
+		c.handshake = nil
+		if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil {
+			refuseInPlainText(c.socket, http.StatusBadRequest, "Client sent an HTTP request to an HTTPS server.")
+		}
+		if err != nil {
+			c.limiter.log.Debugf("http: TLS handshake error from %s: %v", c.source, err)
+			return 0, io.EOF
+		}
+	}
+	if c.lines.isOverLimit() {
+		return 0, io.EOF
+	}
+	n, err := c.Conn.Read(p)
+	c.lines.count(p[:n])
+	if c.lines.isOverLimit() {
+		refuseInPlainText(c.Conn, http.StatusRequestHeaderFieldsTooLarge,
+			fmt.Sprintf("The request has too many lines: send at most %d.", maxHeaderLines))
+		_ = c.CloseWrite() // net/http must not add a response of its own.
+		return 0, io.EOF
+	}
+	return n, err
+}
+
+// CloseWrite shuts down the sending side. net/http calls it if a request is partly unread.
+func (c *conn) CloseWrite() error { return closeWrite(c.Conn) }
+
+func closeWrite(c net.Conn) error {
+	if half, ok := c.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return nil
+}
+
+// refuseInPlainText responds to a request that net/http will not see.
+func refuseInPlainText(to net.Conn, code int, text string) {
+	accepts(to, fmt.Appendf(nil, "HTTP/1.0 %d %s\r\nContent-Length: %d\r\n\r\n%s\n", code, http.StatusText(code), len(text)+1, text))
+}
+
+// lineCounter counts the lines since the last empty line. It does not know where a request begins,
+// so the few lines of a body count toward the next header.
+type lineCounter struct {
+	lines  int
+	length int  // The bytes of the current line.
+	last   byte // The last of those bytes.
+}
+
+func (lc *lineCounter) isOverLimit() bool { return lc.lines > maxHeaderLines }
+
+func (lc *lineCounter) count(data []byte) {
+	for _, b := range data {
+		switch {
+		case lc.isOverLimit():
+			return
+		case b != '\n':
+			lc.length++
+			lc.last = b
+			continue
+		case lc.length == 0, lc.length == 1 && lc.last == '\r':
+			lc.lines = 0
+		default:
+			lc.lines++
+		}
+		lc.length = 0
+	}
+}
+
+// meteredSocket is the socket below a connection. Until the header of the first request has
+// arrived, it limits how many connections use the CPU at the same time. A flood of handshakes or
+// requests would otherwise delay the renewals of leases. It also limits the input of the TLS
+// handshake.
+type meteredSocket struct {
+	net.Conn
+
+	turns   chan struct{} // See connLimiter.turns.
+	hasTurn atomic.Bool
+	// graceEnd is the Unix time in nanoseconds from which the limiter may close the connection,
+	// unless it has been authenticated.
+	graceEnd atomic.Int64
+
+	// Only the goroutine that reads the first request changes these fields.
+	metered       bool
+	handshakeLeft int // The number of bytes that the peer may still send, or -1 outside of a handshake.
+}
+
+// handshake performs the TLS handshake. The read deadline of the first request applies to it.
+func (m *meteredSocket) handshake(secure *tls.Conn) error {
+	_ = m.SetWriteDeadline(time.Now().Add(headerTimeout)) // If this fails, so does the handshake.
+	m.handshakeLeft = maxHandshakeBytes
+	err := secure.Handshake() //nolint:noctx // The deadlines end it.
+	m.handshakeLeft = -1
+	return errors.Join(err, m.SetWriteDeadline(time.Time{}))
+}
+
+// Read implements [net.Conn].
+func (m *meteredSocket) Read(p []byte) (int, error) {
+	if !m.metered {
+		return m.Conn.Read(p)
+	}
+	m.endTurn()
+	switch {
+	case m.handshakeLeft == 0:
+		return 0, fmt.Errorf("the handshake has more than %d bytes", maxHandshakeBytes)
+	case m.handshakeLeft > 0:
+		p = p[:min(len(p), m.handshakeLeft)]
+	}
+	n, err := m.Conn.Read(p)
+	if m.handshakeLeft > 0 {
+		m.handshakeLeft -= n
+	}
+	if err == nil {
+		m.awaitTurn()
+	}
+	return n, err
+}
+
+// Write implements [net.Conn].
+func (m *meteredSocket) Write(p []byte) (int, error) {
+	m.endTurn()
+	return m.Conn.Write(p)
+}
+
+// CloseWrite shuts down the sending side.
+func (m *meteredSocket) CloseWrite() error { return closeWrite(m.Conn) }
+
+// awaitTurn blocks until the connection may use the CPU. The peer does not cause that wait, so its
+// grace period is suspended meanwhile.
+func (m *meteredSocket) awaitTurn() {
+	began := time.Now()
+	m.graceEnd.Add(int64(time.Hour))
+	m.turns <- struct{}{}
+	m.graceEnd.Add(int64(time.Since(began) - time.Hour))
+	m.hasTurn.Store(true)
+}
+
+func (m *meteredSocket) endTurn() {
+	if m.hasTurn.Swap(false) {
+		<-m.turns
+	}
+}
+
+// stopMetering is called when the first request has been read, or has failed.
+func (m *meteredSocket) stopMetering() {
+	if m.metered {
+		m.metered = false
+		m.endTurn()
+	}
+}

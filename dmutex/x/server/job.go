@@ -1,0 +1,112 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
+)
+
+// This file implements the calls for jobs that run once. The agent keeps no state for a job,
+// because the job's record names the lease of its latest run. A job therefore survives a restart
+// with its lease.
+
+func validateBegin(r *wire.BeginRequest) error {
+	if err := r.Validate(); err != nil {
+		return badRequest("%v", err)
+	}
+	return errors.Join(validateTime("asked", r.Asked), validateTime("now", r.Now))
+}
+
+func validateFinish(r *wire.FinishRequest) error {
+	if r.State != status.JobSucceeded && r.State != status.JobFailed {
+		return badRequest("state is %.20q: use %q or %q", r.State, status.JobSucceeded, status.JobFailed)
+	}
+	return validateTime("now", r.Now)
+}
+
+func validateTime(field string, t time.Time) error {
+	if t.IsZero() {
+		return badRequest(`%s is missing: send a reading of your wall clock, such as "2026-03-04T03:00:00.25Z"`, field)
+	}
+	return nil
+}
+
+// begin serves POST /v1/locks/{name}/begin. It logs a skipped run, because "dmutex lock" prints
+// nothing under cron.
+func (s *Server) begin(ctx context.Context, name string, held proxy.Lease, request *wire.BeginRequest) (any, error) {
+	response, err := held.BeginJob(ctx, *request)
+	if err == nil && !response.Run {
+		s.logJob(name, held).Infof("the job was skipped, because an earlier run %v", response.Last)
+	}
+	return response, err
+}
+
+// finish serves POST /v1/locks/{name}/finish. It logs the result, because the members log only the
+// leases that last for 2 seconds.
+func (s *Server) finish(ctx context.Context, name string, held proxy.Lease, request *wire.FinishRequest) (any, error) {
+	err := held.FinishJob(ctx, *request)
+	if err == nil {
+		s.logJob(name, held).Info(request.String())
+	}
+	return struct{}{}, err
+}
+
+func (s *Server) logJob(name string, held proxy.Lease) *logrus.Entry {
+	return s.cfg.Log.WithFields(logrus.Fields{logfield.Lock: name, logfield.Host: held.Host(), logfield.LeaseID: held.ID()})
+}
+
+// forget serves POST /v1/locks/{name}/forget.
+func (s *Server) forget(ctx context.Context, name string, held proxy.Lease, _ *struct{}) (any, error) {
+	err := held.ForgetJob(ctx)
+	if err == nil {
+		s.cfg.Log.Infof("%s is due again, because a caller deleted its record", name)
+	}
+	return struct{}{}, err
+}
+
+// getJobs serves GET /v1/jobs.
+func (s *Server) getJobs(w http.ResponseWriter, r *http.Request, _ string) {
+	query := r.URL.Query()
+	limit, err := parseLimit(query)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	ctx, cancel := withStorageTimeout(r.Context(), scanTimeout)
+	defer cancel()
+	jobs, err := s.readJobs(ctx, query)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	jobs = slices.DeleteFunc(jobs, func(j status.Job) bool { return !selects(ctx, query, j.Name) })
+	var list wire.JobList
+	list.Jobs, list.Omitted = truncate(jobs, limit)
+	writeJSON(w, http.StatusOK, list)
+}
+
+// readJobs reads the job that the parameter name selects, or all jobs without that parameter.
+func (s *Server) readJobs(ctx context.Context, query url.Values) ([]status.Job, error) {
+	if !query.Has("name") {
+		return s.cfg.Node.Jobs(ctx)
+	}
+	if err := callerOf(ctx).require(apitoken.Read, query.Get("name")); err != nil {
+		return nil, err
+	}
+	job, err := s.cfg.Node.Job(ctx, query.Get("name"))
+	if job.Name == "" {
+		return []status.Job{}, err // A nil slice would be encoded as null.
+	}
+	return []status.Job{job}, nil
+}

@@ -1,0 +1,141 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
+)
+
+// beginNow returns the request of a job that has one attempt in each minute.
+func beginNow() wire.BeginRequest {
+	return wire.BeginRequest{Period: "1m", Attempts: 1, Asked: time.Now(), Now: time.Now()}
+}
+
+// runJob records a successful run under a lease.
+func runJob(ctx context.Context, lease *client.Lease) error {
+	if response, err := lease.BeginJob(ctx, beginNow()); !response.Run {
+		return err
+	}
+	return lease.FinishJob(ctx, nil)
+}
+
+func (s *site) wantJob(name string, want status.JobState) status.Job {
+	s.t.Helper()
+	job, err := s.client.Job(s.t.Context(), name)
+	if err != nil || job.State != want {
+		s.t.Errorf("job %q: got %+v and %v, want the state %q", name, job, err, want)
+	}
+	return job
+}
+
+func TestJobIsRecordedAcrossARestart(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		ctx, lease, request := t.Context(), s.lock(client.Options{}), beginNow()
+		wantRun := func(want bool) {
+			t.Helper()
+			if response, err := lease.BeginJob(ctx, request); err != nil || response.Run != want {
+				t.Errorf("got %+v and %v, want a run: %t", response, err, want)
+			}
+		}
+		wantRun(true)
+		s.stop()
+		s.start()
+		wantRun(true) // A caller that has missed the response repeats its call, and has the same attempt.
+		s.wantJob("x", status.JobRunning)
+		s.stop()
+		recorded := inBackground(func() error { return lease.FinishJob(ctx, nil) })
+		s.start()
+		if err := errors.Join(<-recorded, lease.FinishJob(ctx, errors.New("too late"))); err != nil {
+			t.Errorf("FinishJob during a restart: %v", err)
+		}
+		wantRun(false)
+		request.Now = request.Now.Add(time.Hour)
+		if _, err := lease.BeginJob(ctx, request); client.CodeOf(err) != client.CodeClockSkew {
+			t.Errorf("with a clock that is an hour ahead: got %v, want the code %s", err, client.CodeClockSkew)
+		}
+		s.wantValue("", nil)(lease.SetValue(ctx, client.Write{})) // The value is separate from the record.
+		if err := s.client.ForgetJob(ctx, "x", time.Second); !errors.Is(err, client.ErrBusy) {
+			t.Errorf("ForgetJob while the lock is held: got %v, want busy", err)
+		}
+		s.unlock(lease)
+		for prefix, want := range map[string]int{"": 1, "x": 1, "y": 0} {
+			if list, err := s.client.Jobs(ctx, prefix); err != nil || len(list.Jobs) != want {
+				t.Errorf("prefix %q: got %+v and %v, want %d jobs", prefix, list, err, want)
+			}
+		}
+		if job := s.wantJob("x", status.JobSucceeded); len(job.Runs) != 1 {
+			t.Errorf("got the runs %+v, want one", job.Runs)
+		}
+		s.wantJob("w", "")
+		if _, err := s.client.Job(ctx, ""); client.CodeOf(err) != client.CodeInvalidName {
+			t.Errorf("a job without a name: got %v, want the code %s", err, client.CodeInvalidName)
+		}
+		if err := s.client.ForgetJob(ctx, "x", time.Second); err != nil {
+			t.Error(err)
+		}
+		s.wantJob("x", "")
+	})
+}
+
+func TestClientDo(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		ctx, failure := t.Context(), errors.New("the work has failed")
+		err := s.client.Do(ctx, "x", func(ctx context.Context) error {
+			lease, _ := client.LeaseFrom(ctx)
+			if _, err := s.client.ForceUnlock(ctx, "x", lease.ID(), "ann"); err != nil && ctx.Err() == nil {
+				t.Error(err)
+			}
+			<-ctx.Done()
+			return failure
+		})
+		if !errors.Is(err, failure) || !errors.Is(err, client.ErrLost) {
+			t.Errorf("after a loss: got %v, want the error of the work and ErrLost", err)
+		}
+		func() {
+			defer func() { _ = recover() }()
+			_ = s.client.Do(ctx, "x", func(context.Context) error { panic("bug") })
+		}()
+		if err := s.client.Do(ctx, "x", func(context.Context) error { return nil }, client.Options{MaxWait: time.Second}); err != nil {
+			t.Errorf("after a panic: %v", err)
+		}
+		if err := s.client.Do(ctx, "x", nil, client.Options{}, client.Options{}); client.CodeOf(err) != client.CodeBadRequest {
+			t.Errorf("with two Options: got %v", err)
+		}
+	})
+}
+
+func TestClientDoOnce(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		failure := errors.New("no space left")
+		want := func(ctx context.Context, attempts int, f func(context.Context) error, wantRan bool, wantErr error, state status.JobState) {
+			t.Helper()
+			if ran, err := s.client.DoOnce(ctx, "x", "ever", f, client.Options{Attempts: attempts}); ran != wantRan || !errors.Is(err, wantErr) {
+				t.Errorf("got %t and %v, want %t and %v", ran, err, wantRan, wantErr)
+			}
+			s.wantJob("x", state)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		want(ctx, 0, func(context.Context) error { cancel(); return nil }, true, client.ErrNotRecorded, status.JobFailed)
+		ctx = t.Context()
+		want(ctx, 0, func(context.Context) error { return failure }, true, failure, status.JobFailed)
+		func() {
+			defer func() { _ = recover() }()
+			_, _ = s.client.DoOnce(ctx, "x", "ever", func(context.Context) error { panic("bug") })
+		}()
+		want(ctx, 0, nil, false, client.ErrNoAttemptsLeft, status.JobFailed)
+		want(ctx, 4, func(context.Context) error { return nil }, true, nil, status.JobSucceeded)
+		want(ctx, 9, nil, false, nil, status.JobSucceeded)
+
+		defer s.unlock(s.lock(client.Options{})) // An invalid call fails without a wait for the lock.
+		for period, opts := range map[string]client.Options{"7h": {}, "daily": {Attempts: -1}, "ever": {Shared: true}, "1h": {Limit: 2}} {
+			if _, err := s.client.DoOnce(ctx, "x", period, nil, opts); client.CodeOf(err) != client.CodeBadRequest {
+				t.Errorf("%s with %+v: got %v, want the code %s", period, opts, err, client.CodeBadRequest)
+			}
+		}
+	})
+}

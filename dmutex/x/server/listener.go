@@ -1,0 +1,283 @@
+package server
+
+import (
+	"container/list"
+	"crypto/tls"
+	"errors"
+	"log"
+	"net"
+	"net/http"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/async"
+)
+
+const (
+	// maxAnonymous limits the connections that have not carried a valid token.
+	maxAnonymous = 1024
+	// idleGrace is how long a connection may take to authenticate, or wait between requests, while
+	// other connections are waiting to be accepted.
+	idleGrace = 250 * time.Millisecond
+	// burstPatience is how long maxAnonymous connections count as a burst of callers, and not as a
+	// flood. A host that opens so many connections is slow to use each of them.
+	burstPatience = time.Second
+	// burstCredit prolongs a burst for each connection that authenticates. A burst thus continues only
+	// while callers make room faster than headerTimeout does.
+	burstCredit = headerTimeout / maxAnonymous
+)
+
+// limitedServer is an HTTP server whose memory is bounded, whatever unauthenticated peers send.
+// The API and the monitoring listener each have one. A connection is anonymous until a handler
+// calls [authenticateConn].
+type limitedServer struct {
+	*http.Server
+
+	limiter *connLimiter
+}
+
+// newLimitedServer returns a server for at most maxConns connections. It uses TLS unless
+// certificate is nil.
+func newLimitedServer(handler http.Handler, maxConns func() int,
+	certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error), logger logrus.FieldLogger,
+) limitedServer {
+	limiter := &connLimiter{
+		limit: maxConns, log: logger, sources: make(map[string]int), idle: make(map[*conn]time.Time),
+		turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), freed: make(chan struct{}, 1), closed: make(chan struct{}),
+	}
+	if certificate != nil {
+		// HTTP/2 is not offered, because the limits count one connection for each blocking call.
+		limiter.tls = &tls.Config{GetCertificate: certificate, MinVersion: tls.VersionTLS12}
+	}
+	return limitedServer{limiter: limiter, Server: &http.Server{
+		Handler:                      limitBody(limitAnonymousRequests(handler)),
+		DisableGeneralOptionsHandler: true, // That handler would bypass the limits.
+		ConnContext:                  withConn,
+		ConnState:                    limiter.track,
+		ReadHeaderTimeout:            headerTimeout,
+		IdleTimeout:                  idleTimeout,
+		MaxHeaderBytes:               maxHeaderBytes,
+		ErrorLog:                     log.New(logWriter{logger}, "", 0),
+	}}
+}
+
+// Serve accepts requests until the server is shut down, and then returns nil. Call it only once.
+func (s limitedServer) Serve(listener net.Listener) error {
+	s.limiter.Listener = listener
+	if err := s.Server.Serve(s.limiter); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
+
+// limitAnonymousRequests closes a connection after its second request in a row without a valid
+// token. A caller can thus probe /readyz first, but an anonymous peer cannot fill the buffers of
+// its socket with responses, and a revoked token cannot keep its connections.
+func limitAnonymousRequests(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c := connOf(r)
+		if c.wasAnonymous {
+			w.Header().Set("Connection", "close")
+		}
+		c.wasAnonymous = true
+		next.ServeHTTP(w, r)
+	})
+}
+
+// authenticateConn protects the connection of a request from anonymous peers. The connection
+// remains anonymous, and ends after the response, if the prefix has used up its share of
+// connections.
+func authenticateConn(w http.ResponseWriter, r *http.Request, prefix string) {
+	c := connOf(r)
+	switch {
+	case c == nil:
+	case c.limiter.authenticate(c, prefix):
+		c.wasAnonymous = false
+		w.Header().Del("Connection")
+	default:
+		w.Header().Set("Connection", "close")
+	}
+}
+
+// connLimiter is a listener that limits the connections of an [http.Server]. At a limit, it ends
+// anonymous or idle connections, and new connections wait in the backlog of the socket. The wait is
+// short, because [limits] leaves some connections to requests that have a timeout.
+type connLimiter struct {
+	net.Listener
+
+	limit  func() int
+	tls    *tls.Config // It is nil without TLS.
+	log    logrus.FieldLogger
+	failed rareWarning   // Used only by Accept.
+	turns  chan struct{} // It has an element for each new connection that is using the CPU.
+	freed  chan struct{} // Signaled when a connection ends or is authenticated.
+	closed chan struct{}
+	once   sync.Once
+
+	mu            sync.Mutex
+	anonymous     list.List      // The connections that are not authenticated, oldest first.
+	sources       map[string]int // The number of anonymous connections from each IP address.
+	authenticated usage
+	idle          map[*conn]time.Time // The time since which each authenticated connection has been idle.
+	fullAt        time.Time           // When a connection has last waited because of maxAnonymous.
+	burstEnd      time.Time           // See isBurst.
+}
+
+// Accept returns the next connection as soon as there is room for it.
+func (l *connLimiter) Accept() (net.Conn, error) {
+	socket, err := l.Listener.Accept()
+	if err != nil {
+		if advice.For(err) != "" {
+			l.failed.warn(l.log, "the API cannot accept connections: "+advice.Add(err).Error())
+		}
+		return nil, err
+	}
+	metered := &meteredSocket{Conn: socket, turns: l.turns, metered: true, handshakeLeft: -1}
+	c := &conn{Conn: metered, socket: metered, limiter: l}
+	c.source, _, _ = net.SplitHostPort(socket.RemoteAddr().String()) // After an error, the source is empty.
+	if l.tls != nil {
+		c.handshake = tls.Server(metered, l.tls)
+		c.Conn = c.handshake
+	}
+	for !l.admit(c) {
+		if evicted := l.makeRoom(); evicted != nil {
+			_ = evicted.socket.Close()
+			continue
+		}
+		select {
+		case <-l.freed:
+		case <-time.After(idleGrace / 10):
+		case <-l.closed:
+			_ = socket.Close()
+			return nil, net.ErrClosed
+		}
+	}
+	return c, nil
+}
+
+// Close closes the listener and ends a blocked Accept.
+func (l *connLimiter) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	return l.Listener.Close()
+}
+
+// admit adds an anonymous connection, and reports whether there was room for it.
+func (l *connLimiter) admit(c *conn) bool {
+	limit := l.limit()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.anonymous.Len() >= min(maxAnonymous, limit-l.authenticated.total) {
+		return false
+	}
+	c.socket.graceEnd.Store(time.Now().Add(idleGrace).UnixNano())
+	c.anonymous = l.anonymous.PushBack(c)
+	l.sources[c.source]++
+	return true
+}
+
+// makeRoom removes the oldest anonymous connection whose grace period has ended, and returns it for
+// the caller to close. It spares an IP address that has less than half the average number of
+// connections, so that a flood does not affect slow callers on other hosts. If authenticated
+// connections have left too little room, makeRoom also ends those that have been idle for
+// idleGrace.
+func (l *connLimiter) makeRoom() *conn {
+	limit := l.limit()
+	now := time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.isBurst(now) {
+		return nil
+	}
+	for e := l.anonymous.Front(); e != nil; e = e.Next() {
+		c := e.Value.(*conn)
+		if c.socket.graceEnd.Load() <= now.UnixNano() && 2*l.sources[c.source]*len(l.sources) >= l.anonymous.Len() {
+			l.removeAnonymous(c)
+			return c
+		}
+	}
+	if !l.isCrowded(limit) {
+		return nil
+	}
+	for c, since := range l.idle {
+		if now.Sub(since) >= idleGrace {
+			_ = c.SetReadDeadline(now) // The server closes the connection when its read fails.
+		}
+	}
+	return nil
+}
+
+// isBurst reports whether maxAnonymous connections are open that probably belong to callers. None
+// of them is closed then. A new burst begins only after a pause, so that a lasting flood gets
+// burstPatience only once. The caller must hold l.mu.
+func (l *connLimiter) isBurst(now time.Time) bool {
+	if l.anonymous.Len() < maxAnonymous {
+		return false
+	}
+	switch waited := now.Sub(l.fullAt); {
+	case waited >= headerTimeout:
+		l.burstEnd = now.Add(burstPatience)
+	case len(l.turns) == cap(l.turns) && l.fullAt.Before(l.burstEnd): // The callers are waiting for the agent.
+		l.burstEnd = l.burstEnd.Add(waited)
+	}
+	l.fullAt = now
+	return now.Before(l.burstEnd)
+}
+
+// isCrowded reports whether the authenticated connections alone nearly reach the limit. Anonymous
+// peers cannot cause that. The caller must hold l.mu.
+func (l *connLimiter) isCrowded(limit int) bool {
+	return l.authenticated.total >= limit-extraConns(limit)/2
+}
+
+// removeAnonymous stops counting an anonymous connection. The caller must hold l.mu.
+func (l *connLimiter) removeAnonymous(c *conn) {
+	l.anonymous.Remove(c.anonymous)
+	c.anonymous = nil
+	l.sources[c.source]--
+	if l.sources[c.source] == 0 {
+		delete(l.sources, c.source)
+	}
+	async.Signal(l.freed)
+}
+
+// authenticate counts a connection against the share of a prefix, and reports whether it may stay
+// open after its request. No connection may stay open while the server is crowded, because clients
+// that reuse their connections quickly are never idle for long, and would keep others out.
+func (l *connLimiter) authenticate(c *conn, prefix string) (keepAlive bool) {
+	limit := l.limit()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.anonymous != nil && l.authenticated.allows(prefix, 1, limit) {
+		l.removeAnonymous(c)
+		c.authenticated = true
+		c.prefix = prefix
+		l.authenticated.add(prefix, 1)
+		l.burstEnd = l.burstEnd.Add(min(burstCredit, burstPatience-time.Until(l.burstEnd)))
+	}
+	return c.authenticated && !l.isCrowded(limit)
+}
+
+// track records when a connection becomes idle or active, and when it closes.
+func (l *connLimiter) track(nc net.Conn, state http.ConnState) {
+	c := nc.(*conn)
+	if state != http.StateNew {
+		c.socket.stopMetering()
+	}
+	ended := state == http.StateClosed || state == http.StateHijacked
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.idle, c)
+	switch {
+	case c.authenticated && state == http.StateIdle:
+		l.idle[c] = time.Now()
+	case c.authenticated && ended:
+		l.authenticated.add(c.prefix, -1)
+		async.Signal(l.freed)
+	case c.anonymous != nil && ended:
+		l.removeAnonymous(c)
+	}
+}

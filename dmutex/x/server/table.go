@@ -1,0 +1,240 @@
+package server
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/transport/advice"
+)
+
+// maxEnded is the number of ended leases for which the agent can still report the reason.
+const maxEnded = 1000
+
+// leaseTable holds the leases of a server and enforces the limits on them. A lease may call the
+// table while it holds its own mutex, so the table never locks a lease.
+type leaseTable struct {
+	limits func() limits
+	log    logrus.FieldLogger
+
+	mu         sync.Mutex
+	active     map[string]*lease // The leases that wait for a lock or hold one, by the key from ticketOf.
+	exclusive  map[string]*lease // The active leases that hold a lock exclusively, by the lock's name.
+	ended      map[string]*client.Error
+	endedOrder []string      // The keys of ended, oldest first.
+	leases     usage         // The active leases.
+	conns      usage         // The connections that are reserved for blocking calls.
+	spareConns usage         // The part of conns that takeSpareConn has reserved.
+	closed     bool          // No more leases are admitted.
+	empty      chan struct{} // Closed when the table is closed and has no active lease.
+	overloaded rareWarning
+}
+
+func newLeaseTable(limits func() limits, log logrus.FieldLogger) *leaseTable {
+	return &leaseTable{
+		limits: limits, log: log,
+		active: map[string]*lease{}, exclusive: map[string]*lease{}, ended: map[string]*client.Error{}, empty: make(chan struct{}),
+	}
+}
+
+// find returns the active lease with this key (see ticketOf), or the reason why there is none.
+func (t *leaseTable) find(ticket string) (*lease, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if l := t.active[ticket]; l != nil {
+		return l, nil
+	}
+	if err := t.ended[ticket]; err != nil {
+		return nil, err
+	}
+	if t.closed { // The lease may have been saved for the next agent, and have been forgotten here.
+		return nil, errClosing()
+	}
+	return nil, errUnknownLease()
+}
+
+// withdraw is like find. If the ticket is unknown, its acquire call may still be on its way, so the
+// table refuses that call from now on.
+func (t *leaseTable) withdraw(ticket string) (*lease, error) {
+	t.mu.Lock()
+	if !t.closed && t.active[ticket] == nil && t.ended[ticket] == nil {
+		t.remember(ticket, errUnknownLease())
+	}
+	t.mu.Unlock()
+	return t.find(ticket)
+}
+
+// admit adds l to the table and returns it. If an active lease has the same lock name and secret,
+// admit returns that lease instead. A caller with a retired token cannot add a lease.
+func (t *leaseTable) admit(l *lease, from caller) (*lease, error) {
+	limits := t.limits()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case t.active[l.ticket] != nil:
+		return t.active[l.ticket], nil
+	case from.retired:
+		return nil, errUnauthorized()
+	case t.ended[l.ticket] != nil:
+		response := t.ended[l.ticket]
+		if isWaitFailure(response) {
+			delete(t.ended, l.ticket)
+		}
+		return nil, response
+	case t.closed:
+		return nil, errClosing()
+	case len(t.active) >= limits.leases:
+		return nil, t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers that hold a lock or wait for one; "+
+			"try again later", limits.leases))
+	case !t.leases.allows(l.prefix, 1, limits.leases):
+		return nil, t.refuse(errShareUsedUp(l.prefix, "leases and waiters").Message)
+	}
+	if err := t.checkConn(&t.conns, l.prefix, limits.blocked); err != nil {
+		return nil, err
+	}
+	t.insert(l)
+	return l, nil
+}
+
+// isFull reports whether a limit makes admit refuse every new lease.
+func (t *leaseTable) isFull() bool {
+	limits := t.limits()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.active) >= limits.leases || t.conns.total >= limits.blocked
+}
+
+// restore adds a lease of the previous agent. No limit applies, because it was admitted before.
+func (t *leaseTable) restore(l *lease) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.insert(l)
+}
+
+func (t *leaseTable) insert(l *lease) {
+	t.active[l.ticket] = l
+	t.leases.add(l.prefix, 1)
+	if l.terms.Polls {
+		t.conns.add(l.prefix, 1)
+	}
+}
+
+// setExclusive records that an active lease has acquired its lock exclusively.
+func (t *leaseTable) setExclusive(l *lease) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.exclusive[l.name] = l
+}
+
+// findExclusive returns the active lease that holds the lock exclusively, or nil.
+func (t *leaseTable) findExclusive(name string) *lease {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.exclusive[name]
+}
+
+// retire removes a lease that has ended. If remember is set, find reports why it ended.
+func (t *leaseTable) retire(l *lease, remember bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.active, l.ticket)
+	if t.exclusive[l.name] == l {
+		delete(t.exclusive, l.name)
+	}
+	t.leases.add(l.prefix, -1)
+	if l.terms.Polls {
+		t.conns.add(l.prefix, -1)
+	}
+	if t.closed && len(t.active) == 0 {
+		close(t.empty)
+	}
+	if remember {
+		t.remember(l.ticket, l.ended)
+	}
+}
+
+// remember stores the response to all further calls with a ticket. The caller must hold t.mu.
+func (t *leaseTable) remember(ticket string, response *client.Error) {
+	t.ended[ticket] = response
+	t.endedOrder = append(t.endedOrder, ticket)
+	if len(t.endedOrder) > maxEnded {
+		delete(t.ended, t.endedOrder[0])
+		t.endedOrder[0] = "" // The array would keep the key alive.
+		t.endedOrder = t.endedOrder[1:]
+	}
+}
+
+// takeConn reserves a connection for a blocking call.
+func (t *leaseTable) takeConn(prefix string) error {
+	limits := t.limits()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.checkConn(&t.conns, prefix, limits.blocked); err != nil {
+		return err
+	}
+	t.conns.add(prefix, 1)
+	return nil
+}
+
+func (t *leaseTable) freeConn(prefix string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.conns.add(prefix, -1)
+}
+
+// takeSpareConn is like takeConn, but leaves half of the connections to other calls. Otherwise the
+// long polls of followers could keep a leader from acquiring its lock.
+func (t *leaseTable) takeSpareConn(prefix string) error {
+	limits := t.limits()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.checkConn(&t.spareConns, prefix, limits.blocked-limits.blocked/2); err != nil {
+		return err
+	}
+	if err := t.checkConn(&t.conns, prefix, limits.blocked); err != nil {
+		return err
+	}
+	t.spareConns.add(prefix, 1)
+	t.conns.add(prefix, 1)
+	return nil
+}
+
+func (t *leaseTable) freeSpareConn(prefix string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.spareConns.add(prefix, -1)
+	t.conns.add(prefix, -1)
+}
+
+// checkConn returns an error unless a prefix may add one connection to conns. The caller must
+// hold t.mu.
+func (t *leaseTable) checkConn(conns *usage, prefix string, limit int) error {
+	switch {
+	case conns.total >= limit:
+		return t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers with an open connection; "+
+			"try again later, or %s for the agent", limit, advice.RaiseFileLimit))
+	case !conns.allows(prefix, 1, limit):
+		return t.refuse(errShareUsedUp(prefix, "connections for blocking calls").Message)
+	}
+	return nil
+}
+
+func (t *leaseTable) refuse(message string) error {
+	t.overloaded.warn(t.log, "callers are refused: "+message)
+	return &client.Error{Code: client.CodeOverloaded, Message: message}
+}
+
+// close stops admitting leases and returns the active ones.
+func (t *leaseTable) close() []*lease {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.closed && len(t.active) == 0 {
+		close(t.empty)
+	}
+	t.closed = true
+	return slices.Collect(maps.Values(t.active))
+}

@@ -1,0 +1,169 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
+)
+
+// This file implements the calls that read and write the value of a lock.
+
+// maxRetentionMS limits the TTL of a value.
+const maxRetentionMS = int64(client.MaxRetention / time.Millisecond)
+
+func validateWrite(r *wire.WriteRequest) error {
+	switch size := max(len(r.Data), len(r.IfData)); {
+	case r.Data == nil:
+		return badRequest(`data is missing: send the new value in base64, or "" to delete the value`)
+	case size > dmutex.MaxValueBytes:
+		return badRequest("the data has %d bytes, but a value has at most %d", size, dmutex.MaxValueBytes)
+	case r.TTLMS < 0 || r.TTLMS > maxRetentionMS:
+		return badRequest("ttl_ms is %d: use 1 to %d milliseconds, or omit it for a value that never expires", r.TTLMS, maxRetentionMS)
+	}
+	return nil
+}
+
+// getValue serves GET /v1/locks/{name}/value. Without the headers of a storage call, it only peeks.
+func (s *Server) getValue(w http.ResponseWriter, r *http.Request, name string) {
+	from := callerOf(r.Context())
+	peeks := r.Header[secretHeader] == nil && r.Header[sequenceHeader] == nil
+	denied := from.require(apitoken.Lock, name)
+	switch {
+	case r.URL.RawQuery != "":
+		writeError(w, badRequest("this call takes no query: "+
+			"to read under the lock, send the headers %s and %s", secretHeader, sequenceHeader))
+	case isDelegated(r):
+		withValueSecret(s, reads, validateNothing, s.readOrPeek)(w, r, name)
+	case peeks && from.retired:
+		writeError(w, errUnauthorized())
+	case peeks:
+		s.pools.scans.serve(withBody(validateNothing, s.peek))(w, r, name)
+	case denied != nil:
+		writeError(w, denied)
+	default:
+		withStorage(s, reads|ofValue, validateNothing, s.read)(w, r, name)
+	}
+}
+
+// putValue serves PUT /v1/locks/{name}/value.
+func (s *Server) putValue(w http.ResponseWriter, r *http.Request, name string) {
+	if isDelegated(r) {
+		withValueSecret(s, writes, validateWrite, s.write)(w, r, name)
+		return
+	}
+	withStorage(s, writes|ofValue, validateWrite, s.write)(w, r, name)
+}
+
+func (s *Server) peek(ctx context.Context, name string, _ *struct{}) (any, error) {
+	ctx, cancel := withStorageTimeout(ctx, scanTimeout)
+	defer cancel()
+	value, err := s.cfg.Node.PeekValue(ctx, name)
+	return valueResponse(value.Data, value.Expires), err
+}
+
+// getValues serves GET /v1/values.
+func (s *Server) getValues(w http.ResponseWriter, r *http.Request, _ string) {
+	ctx, cancel := withStorageTimeout(r.Context(), scanTimeout)
+	defer cancel()
+	list, err := s.listValues(ctx, r.URL.Query())
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	writeJSON(w, http.StatusOK, list)
+}
+
+// listValues joins the pages of the node until it has enough values, or its time is running out.
+func (s *Server) listValues(ctx context.Context, query url.Values) (wire.ValueList, error) {
+	list := wire.ValueList{Values: []status.ValueInfo{}, Next: query.Get("after")}
+	limit, err := parseLimit(query)
+	// Omitting other names would not be enough, because Next could reveal one.
+	prefix, overlaps := commonNames(query.Get("prefix"), callerOf(ctx).Prefix)
+	if err != nil || !overlaps {
+		return wire.ValueList{Values: list.Values}, err
+	}
+	for began := time.Now(); ; {
+		page, err := s.cfg.Node.ListValues(ctx, prefix, list.Next)
+		if err != nil {
+			return list, err
+		}
+		list.Values = append(list.Values, page.Values...)
+		list.Next = page.Next
+		if len(list.Values) > limit {
+			return wire.ValueList{Values: list.Values[:limit], Next: list.Values[limit-1].Name}, nil
+		}
+		if list.Next == "" || len(list.Values) == limit || time.Since(began) >= scanTimeout/4 {
+			return list, nil
+		}
+	}
+}
+
+// commonNames returns the prefix of the names that begin with both a and b, if there are any.
+func commonNames(a, b string) (prefix string, ok bool) {
+	return max(a, b), strings.HasPrefix(max(a, b), min(a, b))
+}
+
+func (*Server) read(ctx context.Context, _ string, held proxy.Lease, _ *struct{}) (value any, err error) {
+	err = held.Update(ctx, func(data []byte, expires time.Time) ([]byte, time.Time) {
+		value = valueResponse(data, expires)
+		return data, expires
+	})
+	return value, err
+}
+
+// readOrPeek reads the value, or peeks if the lease is shared or a slot. A process that has only
+// the value secret could not peek otherwise.
+func (s *Server) readOrPeek(ctx context.Context, name string, held proxy.Lease, body *struct{}) (any, error) {
+	value, err := s.read(ctx, name, held, body)
+	if !errors.Is(err, dmutex.ErrInvalidUse) {
+		return value, err
+	}
+	value, err = s.peek(ctx, name, body)
+	if held.Remaining() == 0 {
+		return nil, errUnknownLease()
+	}
+	return value, err
+}
+
+// write changes the value, unless the request compares it and finds other data.
+func (s *Server) write(ctx context.Context, name string, held proxy.Lease, request *wire.WriteRequest) (any, error) {
+	var value *wire.Value
+	var mismatch bool
+	err := held.Update(ctx, func(data []byte, expires time.Time) ([]byte, time.Time) {
+		mismatch = request.IfData != nil && !bytes.Equal(data, request.IfData)
+		if !mismatch {
+			data = request.Data
+			expires = s.expiryOf(request)
+		}
+		value = valueResponse(data, expires)
+		return data, expires
+	})
+	if err == nil && mismatch {
+		err = &client.Error{Code: client.CodeMismatch, Message: fmt.Sprintf("the value of %q is not the expected one", name), Value: value}
+	}
+	return value, err
+}
+
+// expiryOf returns the time at which the value of a write expires, or zero.
+func (s *Server) expiryOf(request *wire.WriteRequest) time.Time {
+	if request.TTLMS == 0 || len(request.Data) == 0 {
+		return time.Time{}
+	}
+	return s.cfg.Node.Now().Add(milliseconds(request.TTLMS))
+}
+
+func valueResponse(data []byte, expires time.Time) *wire.Value {
+	return &wire.Value{Data: append([]byte{}, data...), Expires: expires.UTC()} // A nil slice would be encoded as null.
+}
