@@ -15,6 +15,9 @@ import (
 // memberlist allocates memory according to the lengths and counts that a message claims, and it
 // expands compressed and nested messages. The checks in this file accept only what a member sends:
 // flat msgpack maps of short values, which are all present in the payload.
+//
+// The program that embeds dmutex chooses the release of memberlist, so the checks must protect the
+// oldest release that go.mod permits.
 
 // These message types are part of memberlist's wire format.
 const (
@@ -35,6 +38,7 @@ const (
 	maxPacketBytes = 2 << 10 // memberlist fills a packet up to 1,400 bytes
 	maxFields      = 16      // memberlist's largest message has eight fields
 	maxValueBytes  = 256
+	versionBytes   = 6 // the protocol versions of a node
 	// maxNodes leaves room for former members, which memberlist remembers for a while.
 	maxNodes = 3 * transport.MaxMembers
 )
@@ -44,7 +48,7 @@ var errMalformed = errors.New("gossip: malformed message")
 // header holds the fields that were read from the first message of a packet.
 type header struct {
 	kind  byte
-	seqNo uint32 // set for pings and acknowledgments
+	seqNo uint32 // set for the messages of a probe
 }
 
 // checkPacket checks a packet and returns the header of its first message. Only the first message
@@ -145,11 +149,24 @@ func checkMap(dec *msgpack.Decoder) (map[string]uint64, error) {
 		if _, duplicate := numbers[string(key)]; duplicate {
 			return nil, fmt.Errorf("%w: duplicate field %q", errMalformed, key)
 		}
-		if numbers[string(key)], err = readScalar(dec); err != nil {
+		if numbers[string(key)], err = readField(dec, string(key)); err != nil {
 			return nil, fmt.Errorf("%w: field %q: %w", errMalformed, key, err)
 		}
 	}
 	return numbers, nil
+}
+
+// readField reads the value of a field. Before v0.7, memberlist indexes the protocol versions of a
+// node without checking their number.
+func readField(dec *msgpack.Decoder, key string) (uint64, error) {
+	if key != "Vsn" {
+		return readScalar(dec)
+	}
+	versions, err := readBytes(dec)
+	if err == nil && len(versions) < versionBytes {
+		return 0, fmt.Errorf("only %d protocol versions", len(versions))
+	}
+	return 0, err
 }
 
 // readScalar reads a value that is not an array or a map. It returns zero unless the value is an

@@ -55,9 +55,10 @@ type tunnel struct {
 
 // ping is a probe that the local member has sent.
 type ping struct {
-	to      string
-	sent    time.Time
-	relayed bool // another member has forwarded an acknowledgment
+	to       string
+	sent     time.Time
+	indirect bool // other members have been asked to probe the target
+	relayed  bool // another member has forwarded an acknowledgment
 }
 
 var _ memberlist.NodeAwareTransport = (*tunnel)(nil)
@@ -82,8 +83,9 @@ func (t *tunnel) deliver(from, payload string) {
 		if err != nil {
 			return
 		}
-		if first.kind == msgAck {
-			t.recordAck(from, first.seqNo)
+		// Before v0.7, memberlist crashes on the acknowledgment of a ping that it is about to send.
+		if first.kind == msgAck && !t.recordAck(from, first.seqNo) {
+			return
 		}
 		t.deliverPacket(data)
 	case prefixState:
@@ -108,13 +110,13 @@ func (t *tunnel) deliverState(data []byte, reply func([]byte)) {
 }
 
 // recordAck notes whether a ping was acknowledged by its target or by way of another member.
-// memberlist does not expose the difference.
-func (t *tunnel) recordAck(from string, seqNo uint32) {
+// memberlist does not expose the difference. recordAck reports whether the ping was outstanding.
+func (t *tunnel) recordAck(from string, seqNo uint32) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p, ok := t.pings[seqNo]
 	if !ok {
-		return
+		return false
 	}
 	p.relayed = from != p.to
 	t.pings[seqNo] = p
@@ -122,15 +124,18 @@ func (t *tunnel) recordAck(from string, seqNo uint32) {
 		delete(t.pings, seqNo)
 	}
 	t.onProbed(p.to, p.relayed)
+	return true
 }
 
-// forgetPingsBefore discards pings that memberlist no longer waits for.
+// forgetPingsBefore discards pings that memberlist no longer waits for. A ping that no other member
+// was asked to repeat shows nothing about relays. Before v0.6, memberlist picks those members by
+// trial, and sometimes finds none in a small cluster.
 func (t *tunnel) forgetPingsBefore(limit time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.pings, func(_ uint32, p ping) bool {
 		expired := p.sent.Before(limit)
-		if expired && !p.relayed {
+		if expired && p.indirect && !p.relayed {
 			t.onProbed(p.to, false)
 		}
 		return expired
@@ -145,11 +150,23 @@ func (t *tunnel) WriteToAddress(b []byte, to memberlist.Address) (time.Time, err
 	if t.closed {
 		return now, net.ErrClosed
 	}
-	if first, err := checkPacket(b); err == nil && first.kind == msgPing {
-		t.pings[first.seqNo] = ping{to: to.Name, sent: now}
+	if first, err := checkPacket(b); err == nil {
+		t.recordProbe(first, to.Name, now)
 	}
 	t.send(to.Name, prefixPacket+string(b))
 	return now, nil
+}
+
+// recordProbe notes an outgoing message if it is a direct or an indirect ping. The caller holds mu.
+func (t *tunnel) recordProbe(sent header, to string, now time.Time) {
+	p, outstanding := t.pings[sent.seqNo]
+	switch {
+	case sent.kind == msgPing:
+		t.pings[sent.seqNo] = ping{to: to, sent: now}
+	case sent.kind == msgIndirectPing && outstanding:
+		p.indirect = true
+		t.pings[sent.seqNo] = p
+	}
 }
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport. The stream has nothing to read: the

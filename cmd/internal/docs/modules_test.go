@@ -15,7 +15,7 @@ const self = "github.com/treequorum/dmutex"
 func TestTheLibraryNeedsNoNewModule(t *testing.T) {
 	allowed := strings.Fields(`
 		github.com/google/btree github.com/hashicorp/errwrap github.com/hashicorp/go-immutable-radix
-		github.com/hashicorp/go-metrics github.com/hashicorp/go-msgpack/v2 github.com/hashicorp/go-multierror
+		github.com/armon/go-metrics github.com/hashicorp/go-msgpack/v2 github.com/hashicorp/go-multierror
 		github.com/hashicorp/go-sockaddr github.com/hashicorp/golang-lru github.com/hashicorp/memberlist
 		github.com/miekg/dns github.com/sean-/seed github.com/sirupsen/logrus github.com/vmihailenco/msgpack/v5
 		github.com/vmihailenco/tagparser/v2 golang.org/x/net golang.org/x/sys`)
