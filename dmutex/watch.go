@@ -35,6 +35,9 @@ import (
 // default. Short leases may be skipped. A slow loop does not delay other callers, and continues
 // with the latest state.
 //
+// A node never shows a lease of its own that has been unlocked or lost, or that an earlier process
+// of the node has held. Other nodes may still show that lease.
+//
 // The loop blocks between changes, and ends without an error when ctx ends. If fewer than a
 // majority of the members answer, Watch yields one [NoQuorumError], and yields the holders again
 // when a majority is back. It yields [ErrOverloaded] in the same way while members are too busy to
@@ -115,7 +118,8 @@ func (n *Node) addWatcher(name string) (watcher, error) {
 
 // watch is the core's one watch of a lock, which all watchers of the lock share.
 type watch struct {
-	latest   *watchState // nil until the core has reported a state
+	reported *watchState // the core's latest report, or nil
+	latest   *watchState // that report as corrected by this node's own leases, or nil
 	watchers map[watcher]bool
 	linger   *time.Timer // While it is set, the watch continues even without watchers.
 }
@@ -140,15 +144,30 @@ func (w watcher) put(state *watchState) {
 	w <- state
 }
 
-// watchState is the core's report about a watched lock. It is immutable.
+// watchedHolder is one holder of a watched lock.
+type watchedHolder struct {
+	node.WaitReport
+	at  node.Instant // the time to which Since refers
+	own *leaseState  // the lease if this node holds it, or nil
+}
+
+// is reports whether both describe the same lease.
+func (h *watchedHolder) is(other *watchedHolder) bool {
+	return h.own == other.own && h.SameCaller(&other.WaitReport)
+}
+
+// watchState is the state of a watched lock. It is immutable.
 type watchState struct {
-	at       node.Instant // when the core reported the state
-	holders  []node.WaitReport
+	holders  []*watchedHolder
 	noQuorum *NoQuorumError
 	busy     []string // the busy members, if the holders are unknown because of them
 }
 
-// result returns a copy of the state for one caller, with the holders' times as of now.
+// isKnown reports whether the state has holders, as opposed to an error.
+func (s *watchState) isKnown() bool { return s != nil && s.noQuorum == nil && s.busy == nil }
+
+// result returns a copy of the state for one caller, with the holders' times as of now. It must not
+// be called in a step.
 func (s *watchState) result(now node.Instant) ([]status.Holder, error) {
 	if s.busy != nil {
 		return nil, overloadError(s.busy, nil)
@@ -159,10 +178,14 @@ func (s *watchState) result(now node.Instant) ([]status.Holder, error) {
 		err.Starting = slices.Clone(err.Starting)
 		return nil, &err
 	}
-	holders := make([]status.Holder, len(s.holders))
-	for i, w := range s.holders {
-		holders[i] = inspect.Watched(w)
-		holders[i].Since += status.Duration(now.Sub(s.at))
+	holders := make([]status.Holder, 0, len(s.holders))
+	for _, h := range s.holders {
+		if h.own != nil && !h.own.isHeld() { // The loop may not have noticed yet, as after a pause.
+			continue
+		}
+		holder := inspect.Watched(h.WaitReport)
+		holder.Since += status.Duration(now.Sub(h.at))
+		holders = append(holders, holder)
 	}
 	return holders, nil
 }
@@ -216,17 +239,67 @@ func (l *loop) endUnusedWatch(name string) {
 	}
 }
 
-// holdersChanged passes the new state of a lock to its watchers.
+// holdersChanged records the core's new report about a lock.
 func (l *loop) holdersChanged(e *node.Event) {
 	shared := l.watches[e.Lock]
 	if shared == nil {
 		return
 	}
-	shared.latest = &watchState{at: l.now, holders: e.Holders, busy: e.Wait.Busy}
+	shared.reported = &watchState{busy: e.Wait.Busy}
+	for _, h := range e.Holders {
+		shared.reported.holders = append(shared.reported.holders, &watchedHolder{WaitReport: h, at: l.now})
+	}
 	if e.Failure == node.FailNoQuorum {
-		shared.latest.noQuorum = l.node.noQuorum(e, l.status(), nil)
+		shared.reported.noQuorum = l.node.noQuorum(e, l.status(), nil)
 	}
-	for w := range shared.watchers {
-		w.put(shared.latest)
+	l.reviseWatch(e.Lock)
+}
+
+// reviseWatch schedules a lock for [loop.notifyWatchers], if the lock is watched.
+func (l *loop) reviseWatch(name string) {
+	if l.watches[name] != nil && !slices.Contains(l.revisedWatches, name) {
+		l.revisedWatches = append(l.revisedWatches, name)
 	}
+}
+
+// notifyWatchers passes the states that have changed in this step to their watchers.
+func (l *loop) notifyWatchers() {
+	for _, name := range l.revisedWatches {
+		shared := l.watches[name]
+		if shared == nil || shared.reported == nil {
+			continue
+		}
+		state := l.withOwnLeases(name, shared.reported)
+		bothKnown := state.isKnown() && shared.latest.isKnown()
+		sameHolders := bothKnown && slices.EqualFunc(state.holders, shared.latest.holders, (*watchedHolder).is)
+		if sameHolders || state == shared.latest {
+			continue
+		}
+		shared.latest = state
+		for w := range shared.watchers {
+			w.put(state)
+		}
+	}
+	l.revisedWatches = l.revisedWatches[:0]
+}
+
+// withOwnLeases corrects a report by what this node knows about itself. The members report a lease
+// until its Release arrives, and that of a crashed process until it expires. They also learn late
+// that a request has passed to the next local caller.
+func (l *loop) withOwnLeases(name string, reported *watchState) *watchState {
+	if !reported.isKnown() {
+		return reported
+	}
+	state := new(watchState)
+	held := l.core.OwnLeases(name)
+	for _, h := range reported.holders {
+		own, holds := held[h.ID]
+		switch lease := l.leases[own.Call]; {
+		case h.Node != l.node.cfg.Name:
+			state.holders = append(state.holders, h)
+		case holds && lease != nil && !lease.hasEnded():
+			state.holders = append(state.holders, &watchedHolder{WaitReport: own.WaitReport, at: l.now, own: lease})
+		}
+	}
+	return state
 }

@@ -192,3 +192,74 @@ func TestWatchEndsWithAnErrorThatLasts(t *testing.T) {
 		wantError(t, errors.Join(errorsOf("0")...), ErrClosed)
 	})
 }
+
+// holdersNow describes the first element of a new watch.
+func holdersNow(t *testing.T, n *Node, name string) string {
+	t.Helper()
+	for holders, err := range n.Watch(t.Context(), name) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		return describeHolders(holders)
+	}
+	return "no element"
+}
+
+// The members still report each of these leases when its node already knows that it is over. See
+// TestElectionWait in etcd.
+func TestNodeNeverShowsItsOwnEndedLease(t *testing.T) {
+	const maxHold = 2 * testTTL
+	endings := map[string]func(s *site, name string, lease *Lease){
+		"unlocked": func(_ *site, _ string, lease *Lease) { _ = lease.Unlock() },
+		"overdue":  func(_ *site, _ string, lease *Lease) { <-lease.Context().Done() },
+		"forced": func(s *site, _ string, lease *Lease) {
+			go func() { _, _ = s.at("b").ForceUnlock(s.t.Context(), "l", lease.ID(), "operator") }()
+			<-lease.Context().Done()
+		},
+		"restarted": func(s *site, name string, _ *Lease) {
+			verb := map[string]string{"a": "run", "x": "client"}[name]
+			_ = errors.Join(s.step("kill", name, ""), s.step(verb, name, "abc"))
+		},
+	}
+	kinds := map[string]Option{"exclusive": WithLabel(""), "reader": Shared(), "slot": func(o *lockOptions) { o.limit = 2 }}
+	for ending, end := range endings {
+		for kind, option := range kinds {
+			for _, name := range letters("ax") {
+				t.Run(ending+"/"+kind+"/"+name, func(t *testing.T) {
+					atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+						lease := mustLock(t, s.at(name).Mutex("l", option, WithMaxHold(maxHold)))
+						f := follow(t.Context(), s.at(name), "l")
+						time.Sleep(quiet)
+						if got := holdersNow(t, s.at(name), "l"); !strings.HasPrefix(got, name) {
+							t.Fatalf("the watch yields %q while %s holds the lock", got, name)
+						}
+						end(s, name, lease)
+						if got := holdersNow(t, s.at(name), "l"); got != "" {
+							t.Errorf("a new watch yields %q", got)
+						}
+						if ending != "restarted" {
+							f.want(t, "")
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+// Callers on one node share a request, so the members do not learn of such a handoff at once.
+func TestWatchShowsTheNextCallerOfTheSameNodeAtOnce(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		x := s.at("x")
+		first := mustLock(t, x.Mutex("l", WithLabel(":80")))
+		next := queue(t, x.Mutex("l", WithLabel(":81")))
+		f := follow(t.Context(), x, "l")
+		f.want(t, "x:80")
+		mustUnlock(t, first)
+		if got := holdersNow(t, x, "l"); got == "x:80" {
+			t.Errorf("the watch yields %q after that caller has unlocked", got)
+		}
+		acquiredLater(t, next)
+		f.want(t, "x:81")
+	})
+}

@@ -92,8 +92,8 @@ type WaitReport struct {
 	Since  Duration  // How long the request has been granted or queued.
 }
 
-// sameCaller reports whether both reports describe the same request and the same caller.
-func (w *WaitReport) sameCaller(other *WaitReport) bool {
+// SameCaller reports whether both reports describe the same request and the same caller.
+func (w *WaitReport) SameCaller(other *WaitReport) bool {
 	return w.ID == other.ID && w.Label == other.Label && w.Host == other.Host &&
 		w.PID == other.PID && w.Limit == other.Limit
 }

@@ -139,7 +139,7 @@ func (wt *watchTable) update(w *watchedLock) {
 	wt.announceWatch(w)
 	report := wt.report(w.lock)
 	grants := report.List[0].Grants
-	same := func(a, b GrantReport) bool { return a.Holds == b.Holds && a.sameCaller(&b.WaitReport) }
+	same := func(a, b GrantReport) bool { return a.Holds == b.Holds && a.SameCaller(&b.WaitReport) }
 	if slices.EqualFunc(grants, w.reported, same) {
 		return
 	}

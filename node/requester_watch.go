@@ -69,6 +69,31 @@ func (n *Node) Unwatch(now Instant, lock string) {
 	}
 }
 
+// OwnLease is a lease that a call of this node holds.
+type OwnLease struct {
+	Call CallID
+	WaitReport
+}
+
+// OwnLeases returns this node's leases of a lock, of its shares and of its slots, by request. Unlike
+// the members' reports in [EventHolders], the result does not lag behind. OwnLeases does not advance
+// the time, and produces no output.
+func (n *Node) OwnLeases(lock string) map[RequestID]OwnLease {
+	leases := make(map[RequestID]OwnLease)
+	for _, name := range n.localNames.namesOf(lock) {
+		l := n.locals[name]
+		if l == nil || l.lease == nil || l.parsed.Role == RoleQueue {
+			continue
+		}
+		c := l.lease
+		leases[l.req.id] = OwnLease{Call: c.id, WaitReport: WaitReport{
+			Node: n.cfg.Name, ID: l.req.id, Label: c.info.label, Host: c.info.host, PID: c.info.pid,
+			Shared: l.isShare(), Limit: c.info.limit, Slot: l.parsed.Slot(), Time: l.req.time, Since: n.now.Sub(c.since),
+		}}
+	}
+	return leases
+}
+
 // handleReply records a member's report, unless a later report has already arrived.
 func (o *observer) handleReply(m *Message) {
 	w := o.watches[m.Lock]
@@ -177,7 +202,7 @@ func (o *observer) reportHolders(w *watch, answered quorum.Set) {
 	holders := o.holders(w, answered, candidates)
 	w.settleBy = cmp.Or(w.settleBy, o.now.Add(o.timing.retry))
 	settled := min(granted, MaxReportHolders) == len(holders) && o.upSet().Minus(answered).Empty()
-	same := func(a, b WaitReport) bool { return a.sameCaller(&b) }
+	same := func(a, b WaitReport) bool { return a.SameCaller(&b) }
 	unchanged := w.known && slices.EqualFunc(holders, w.holders, same)
 	premature := !w.known && !settled && o.now < w.settleBy
 	if unchanged || premature {

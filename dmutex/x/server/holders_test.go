@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/metrics"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
@@ -158,6 +159,21 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 			if client.CodeOf(err) != client.CodeInvalidName {
 				t.Fatalf("got %v, want an invalid name", err)
 			}
+		}
+	})
+}
+
+func TestAgentShowsNoLeaseOfItsOwnThatIsOver(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
+		s.cluster.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: 20 * time.Millisecond} })
+		lease := s.hold("n01", "x")
+		sleep(testTTL / 10)
+		if got := s.holders(""); len(got.Holders) != 1 {
+			t.Fatalf("got %+v, want the holder", got)
+		}
+		_ = lease.Unlock()
+		if got := s.holders(""); len(got.Holders) > 0 {
+			t.Errorf("got %+v right after Unlock", got)
 		}
 	})
 }
