@@ -137,7 +137,7 @@ func TestUnknownNameCausesAWarningOnlyIfItStaysUnknown(t *testing.T) {
 		logger, lines := test.NewNullLogger()
 		cfg := &Config{Logger: logger, Name: "a", Peers: []Peer{{"a", "10.0.0.1:1"}, {"b", "new:1"}}}
 		events := newEmitter(cfg)
-		defer events.queue.Close()
+		defer events.subscribers.close()
 		defer events.log.Close()
 		m := newMonitor(&Node{cfg: *cfg, ttl: newMembersTTL(cfg), events: events})
 		for minutes, want := range []int{0, 1} {
@@ -166,7 +166,7 @@ func TestNameServerOutageIsLoggedOnce(t *testing.T) {
 		logger, lines := test.NewNullLogger()
 		cfg := &Config{Logger: logger, Name: "a", Peers: []Peer{{"a", "hunt1:1"}, {"b", "hunt2:1"}, {"c", "hunt3:1"}, {"d", "10.0.0.4:1"}}}
 		events := newEmitter(cfg)
-		defer events.queue.Close()
+		defer events.subscribers.close()
 		defer events.log.Close()
 		m := newMonitor(&Node{cfg: *cfg, ttl: newMembersTTL(cfg), events: events})
 		pass := func(d time.Duration) (texts []string) {

@@ -13,13 +13,10 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/internal/logging"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/advice"
-	"github.com/treequorum/dmutex/transport/async"
 )
-
-// eventQueueSize is the number of events that can wait for a slow Config.OnEvent.
-const eventQueueSize = 1024
 
 // callbackTimeout bounds how long a node that stops waits for callbacks that block.
 const callbackTimeout = time.Second
@@ -208,6 +205,11 @@ func (k EventKind) isAboutHolder() bool {
 	return k == EventNewHolder || k == EventLeaseEnded || k == EventHolderUnreachable
 }
 
+// isForOperators reports whether the message is the main content of the kind's events.
+func (k EventKind) isForOperators() bool {
+	return k == EventNotice || k == EventWarning || k == EventResolved
+}
+
 // level returns the level of the kind's log lines. Routine events are only logged for debugging.
 func (k EventKind) level() logrus.Level {
 	switch k {
@@ -263,21 +265,21 @@ func durationText(d time.Duration) string {
 	return d.String()
 }
 
-// emitter delivers a node's events to its log and to Config.OnEvent. Every log line of a node is an
+// emitter delivers a node's events to its log and its subscribers. Every log line of a node is an
 // event. The methods are safe for concurrent use and do not block.
 type emitter struct {
-	self     string // the name of this node
-	log      *logging.Logger
-	onEvent  func(Event) // may be nil
-	protocol bool        // whether onEvent also receives protocol events
-	queue    *async.Queue
+	self        string // the name of this node
+	log         *logging.Logger
+	subscribers subscribers
+	protocol    bool // whether the subscribers also receive protocol events
 }
 
 func newEmitter(cfg *Config) *emitter {
-	return &emitter{
-		self: cfg.Name, log: logging.New(cfg.Name, cfg.Logger, cfg.Slog),
-		onEvent: cfg.OnEvent, protocol: cfg.ProtocolEvents, queue: async.NewQueue(eventQueueSize, callbackTimeout),
+	em := &emitter{self: cfg.Name, log: logging.New(cfg.Name, cfg.Logger, cfg.Slog), protocol: cfg.ProtocolEvents}
+	if cfg.OnEvent != nil {
+		em.subscribers.add(cfg.OnEvent)
 	}
+	return em
 }
 
 // wants reports whether anyone receives events of the kind. Callers use it to avoid building
@@ -287,7 +289,7 @@ func (em *emitter) wants(kind EventKind) bool {
 }
 
 func (em *emitter) delivers(kind EventKind) bool {
-	if em.onEvent == nil {
+	if !em.subscribers.exist.Load() {
 		return false
 	}
 	return em.protocol || !kind.isProtocol()
@@ -310,9 +312,8 @@ func (em *emitter) emit(e Event) {
 		}
 		em.log.Log(e.Time, level, e.Message, fields)
 	}
-	if em.delivers(e.Kind) {
-		e.Missing = slices.Clone(e.Missing)
-		em.queue.Put(func() { em.onEvent(e) })
+	if em.delivers(e.Kind) || e.Kind.isForOperators() {
+		em.subscribers.publish(&e)
 	}
 }
 
@@ -350,7 +351,7 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 	case node.EventHoldersOmitted:
 		em.emit(Event{
 			Kind: EventWarning, Message: "the log of holders is incomplete, because too many leases began or ended",
-			Err: fmt.Errorf("%d lines were omitted", c.Omitted),
+			Reason: proxy.ReasonHoldersOmitted, Err: fmt.Errorf("%d lines were omitted", c.Omitted),
 		})
 	case node.EventRequested:
 		em.emitRequest(c, name, Event{

@@ -18,7 +18,7 @@ func TestLostLeasesAreNotReportedAsRenewed(t *testing.T) {
 		logger, lines := test.NewNullLogger()
 		cfg := &Config{Logger: logger, Name: "a"}
 		events := newEmitter(cfg)
-		defer events.queue.Close()
+		defer events.subscribers.close()
 		defer events.log.Close()
 		m := newMonitor(&Node{cfg: *cfg, ttl: newMembersTTL(cfg), events: events})
 		for i := range maxSimilarWarnings + 1 {

@@ -41,9 +41,10 @@ type lockOptions struct {
 	onWaiting func(status.Waiting)
 
 	// Only a proxy sets these fields. See proxy.Request.
-	host   string
-	pid    int
-	ticket string
+	host    string
+	pid     int
+	ticket  string
+	proxied bool
 }
 
 // Shared makes the caller a reader. Any number of readers can hold a lock at the same time. A

@@ -16,6 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/history"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/server"
@@ -26,7 +27,7 @@ type agent struct {
 	config    *config
 	log       *logrus.Entry
 	node      *dmutex.Node
-	history   history
+	history   history.History
 	server    *server.Server
 	listener  net.Listener
 	stops     chan os.Signal // receives SIGINT and SIGTERM
@@ -78,9 +79,7 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 	if c.ignoresTTL() {
 		go warnOfIgnoredTTL(background, a.log, c.parsed["ttl"], a.node.Status)
 	}
-	if !c.node.Client { // Holders do not report to a client, so its timeline stays unknown.
-		go a.history.watch(background)
-	}
+	go a.server.ProbeNode(background)
 	systemd := dialSystemd(a.log)
 	defer systemd.Close()
 	go reportTo(background, systemd, a.node.Ready)
@@ -93,7 +92,8 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 // start opens the port of the API, and starts the node.
 func (a *agent) start(ctx context.Context) (err error) {
 	c := a.config
-	a.history.attach(a.log.Logger, &c.node)
+	a.log.Logger.AddHook(&a.history)
+	c.node.Logger = history.NodeLogger(a.log.Logger)
 	for _, name := range unknownVariables(os.Environ()) {
 		a.log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + suggestVariable(name))
 	}
@@ -108,13 +108,13 @@ func (a *agent) start(ctx context.Context) (err error) {
 		_ = a.listener.Close()
 		return fmt.Errorf("cannot start: %w", c.attribute(err))
 	}
-	a.history.node.Store(a.node)
+	_ = a.history.Follow(a.node) // If the node has stopped, serve reports why.
 	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
 	a.server = server.New(server.Config{
 		Node: a.node, Locks: locks, Drift: c.node.MaxClockDrift,
 		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns, IsOwnIP: c.Host.IsOwnIP, Hostname: hostname,
 		Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
-		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node, c.apiCert), History: a.history.lastHour,
+		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node, c.apiCert), History: a.history.LastHour,
 	})
 	a.logWarnings()
 	return nil
@@ -133,7 +133,7 @@ func (a *agent) startNode() (_ proxy.Node, err error) {
 	case err != nil:
 		return nil, err
 	case a.temporary:
-		return withoutSuccessor{a.node.Proxy()}, nil
+		return proxy.WithoutSuccessor(a.node.Proxy()), nil
 	case a.activity != nil:
 		a.activity.Node = a.node.Proxy()
 		return a.activity, nil

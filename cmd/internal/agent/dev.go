@@ -8,8 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // devName is the name of the only member of a --dev cluster.
@@ -31,10 +29,3 @@ func devStateDir(address string) (dir string, temporary bool, err error) {
 	}
 	return dir, false, nil
 }
-
-// withoutSuccessor is a node whose state directory is removed when the agent stops. The agent must
-// therefore wait for its holders instead of saving their leases.
-type withoutSuccessor struct{ proxy.Node }
-
-// Suspends implements proxy.Node.
-func (withoutSuccessor) Suspends() bool { return false }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/dmutex/x/history"
 )
 
 // helpOf returns the help of a command.
@@ -71,7 +71,7 @@ func TestHelpShowsOnlyWhatMostUsersNeed(t *testing.T) {
 func TestManualStatesTheLimits(t *testing.T) {
 	for command, phrase := range map[string]string{
 		"status": fmt.Sprintf("the first %d locks", statusLocks),
-		"events": fmt.Sprintf("keeps %d,%03d lines", agent.MaxHistory/1000, agent.MaxHistory%1000),
+		"events": fmt.Sprintf("keeps %d,%03d lines", history.MaxEntries/1000, history.MaxEntries%1000),
 	} {
 		text, err := os.ReadFile("../manual/text/" + command + ".txt")
 		if err != nil || !strings.Contains(strings.Join(strings.Fields(string(text)), " "), phrase) {

@@ -6,15 +6,15 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/history"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // fillers is the number of leases that displace the agent's history, and its table of ended leases.
-const fillers = agent.MaxHistory + 50
+const fillers = history.MaxEntries + 50
 
 func filler() row { return row{"the filler", "a long lease that is given up", fillTables} }
 

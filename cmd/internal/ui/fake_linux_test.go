@@ -26,9 +26,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
+// locksNode has the methods of proxy.Node at a lower depth than those of server.Node.
+type locksNode struct{ proxy.Node }
+
 // fakeNode reports the state that a test has set.
 type fakeNode struct {
 	server.Node // The page calls none of the remaining methods.
+	locksNode
 
 	mu     sync.Mutex
 	shows  status.Cluster

@@ -3,6 +3,7 @@ package logging
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"maps"
 	"slices"
@@ -62,6 +63,28 @@ func (l *Logger) Log(at time.Time, level logrus.Level, text string, fields logru
 	} else {
 		l.lost++
 	}
+}
+
+// NewLogrus returns a logger that passes its lines to l.
+func (l *Logger) NewLogrus() *logrus.Logger {
+	log := logrus.New()
+	log.SetOutput(io.Discard)
+	log.SetLevel(logrus.DebugLevel) // The level of the destination applies.
+	log.SetFormatter(forwarder{l})
+	return log
+}
+
+// forwarder queues each line of a logrus.Logger instead of formatting it.
+type forwarder struct{ to *Logger }
+
+// Format implements [logrus.Formatter]. It returns no text.
+func (f forwarder) Format(e *logrus.Entry) ([]byte, error) {
+	if f.to.Enabled(e.Level) {
+		fields := logrus.Fields{}
+		maps.Copy(fields, e.Data)
+		f.to.Log(e.Time, e.Level, e.Message, fields)
+	}
+	return nil, nil
 }
 
 // Dropped returns the number of lines that were dropped because the destination was too slow.

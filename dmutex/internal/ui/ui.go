@@ -4,6 +4,7 @@ import (
 	"embed"
 	"net/http"
 	"path"
+	"strings"
 )
 
 // Path is the URL path of the page. The other files are below this path.
@@ -44,6 +45,17 @@ func Handler() http.Handler {
 		header.Set("Cross-Origin-Resource-Policy", "same-origin")
 		_, _ = w.Write(body) // An error means that the client has gone.
 	})
+}
+
+// Redirect sends a request for the root of the API to the page. The target is relative, because the
+// API may be mounted below a prefix.
+func Redirect(w http.ResponseWriter, r *http.Request) {
+	target := "." + Path
+	if root, _, _ := strings.Cut(r.RequestURI, "?"); root != "" && !strings.HasSuffix(root, "/") {
+		target = "./" + path.Base(root) + Path
+	}
+	w.Header().Set("Location", target)
+	w.WriteHeader(http.StatusFound)
 }
 
 // Serves reports whether a URL path names a file of the page. It does not clean the path.

@@ -13,6 +13,7 @@ package apitoken
 import (
 	"errors"
 	"fmt"
+	"iter"
 	"net/url"
 	"slices"
 	"strings"
@@ -128,22 +129,39 @@ func parseScope(parts []string) (Scope, error) {
 // ParseList returns the tokens in a text, one on each line. It ignores empty lines and lines that
 // start with #. The list must have 1 to [MaxTokens] tokens.
 func ParseList(text string) ([]string, error) {
+	return collect("line", access.TokenLines(text))
+}
+
+// CheckList returns an error unless the tokens meet the conditions of [ParseList].
+func CheckList(tokens []string) error {
+	_, err := collect("token", func(yield func(int, string) bool) {
+		for i, token := range tokens {
+			if !yield(i+1, token) {
+				return
+			}
+		}
+	})
+	return err
+}
+
+// collect validates numbered tokens. An error names its token by the unit and the number.
+func collect(unit string, numbered iter.Seq2[int, string]) ([]string, error) {
 	var tokens []string
 	scopes := make(map[string]Scope) // The key is the secret.
-	for number, line := range access.TokenLines(text) {
-		scope, secret, err := Parse(line)
+	for number, token := range numbered {
+		scope, secret, err := Parse(token)
 		if err != nil {
-			return nil, fmt.Errorf("line %d: %w", number, err)
+			return nil, fmt.Errorf("%s %d: %w", unit, number, err)
 		}
 		if other, seen := scopes[secret]; seen && other != scope {
-			return nil, fmt.Errorf("line %d: an earlier API token has the same secret, so the holder of one could derive the other: "+
-				"create each API token with dmutex keygen", number)
+			return nil, fmt.Errorf("%s %d: an earlier API token has the same secret, so the holder of one could derive the other: "+
+				"create each API token with dmutex keygen", unit, number)
 		}
 		scopes[secret] = scope
-		tokens = append(tokens, line)
+		tokens = append(tokens, token)
 	}
 	if len(tokens) == 0 || len(tokens) > MaxTokens {
-		return nil, fmt.Errorf("there are %d API tokens: list 1 to %d, one on each line, as created by dmutex keygen", len(tokens), MaxTokens)
+		return nil, fmt.Errorf("there are %d API tokens: list 1 to %d, as created by dmutex keygen", len(tokens), MaxTokens)
 	}
 	return tokens, nil
 }

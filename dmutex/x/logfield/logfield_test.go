@@ -94,7 +94,7 @@ func TestLogFieldsAreTheSameEverywhere(t *testing.T) {
 	}
 	fset := token.NewFileSet()
 	files := 0
-	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir("../../..", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}

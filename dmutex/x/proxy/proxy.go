@@ -14,6 +14,8 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/sirupsen/logrus"
+
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node"
@@ -95,7 +97,40 @@ type Node interface {
 	// SaveAddress records addr as the address of hostPort, and replaces the entry of any earlier
 	// call. It does not block. The node writes the entry to its state directory later.
 	SaveAddress(hostPort string, addr netip.AddrPort)
+
+	// Go calls f in a goroutine of the node. The channel closing is closed when the node begins to
+	// close, and stopped when it has stopped. A node that fails closes only stopped. Close waits for
+	// f to return, for one second after the stop at most. If the node has already stopped, Go
+	// returns dmutex.ErrClosed and does not call f.
+	Go(f func(closing, stopped <-chan struct{})) error
+
+	// Clock reads the node's clock for leases. Outside of tests, that is [Now].
+	Clock() time.Duration
+
+	// MaxClockDrift returns the node's bound on the rate error of clocks.
+	MaxClockDrift() float64
+
+	// NewLogger returns a logger that writes to the node's log, and never blocks.
+	NewLogger() *logrus.Logger
+
+	// Leads reports whether the program itself holds a lock exclusively, rather than on behalf of
+	// another process. It does not wait for the network.
+	Leads(lock string) bool
 }
+
+// EventSource is implemented by the [Node] of a dmutex.Node. E is dmutex.Event, which this package
+// cannot import.
+type EventSource[E any] interface {
+	// Subscribe calls f with the node's first notices and warnings, and then with each new event.
+	// The calls run in order on one goroutine. Events are dropped while f is too slow.
+	Subscribe(f func(E))
+}
+
+// These values of dmutex.Event.Reason identify warnings.
+const (
+	ReasonMemberSilent   = "member_silent"   // The member in Node does not answer at Addr.
+	ReasonHoldersOmitted = "holders_omitted" // The node has omitted events about holders.
+)
 
 // Request describes one call of [Node.Lock].
 type Request struct {
@@ -156,8 +191,8 @@ type Lease interface {
 	// TTL returns the shorter of [Request.TTL] and the members' TTL.
 	TTL() time.Duration
 
-	// Deadline returns the reading of [Now] at which the lease expires if no member answers from
-	// now on.
+	// Deadline returns the reading of [Node.Clock] at which the lease expires if no member answers
+	// from now on.
 	Deadline() time.Duration
 
 	// Renewal returns the zero value unless the lease is about to be lost. Since is then the time

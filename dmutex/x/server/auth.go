@@ -196,7 +196,7 @@ func hashOf(r *http.Request) tokenHash {
 
 // identify returns what the token of a request permits.
 func (a *authenticator) identify(r *http.Request) caller {
-	if !a.requiresToken() {
+	if !a.requiresToken() && mountOf(r.Context()) == nil {
 		return unrestricted()
 	}
 	hash := hashOf(r)
@@ -223,6 +223,9 @@ func (a *authenticator) refuse(w http.ResponseWriter, r *http.Request, err error
 	denied := code == client.CodeUnauthorized || code == client.CodePermissionDenied
 	if denied && !a.isRoutineRead(r) {
 		a.logRefusal(r.RemoteAddr)
+	}
+	if code == client.CodeUnauthorized && !a.requiresToken() {
+		err = errNoTokens()
 	}
 	writeError(w, err)
 }

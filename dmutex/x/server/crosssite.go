@@ -24,7 +24,7 @@ func checkOrigin(next http.Handler, anyHost func() bool) http.Handler {
 				Code:    client.CodeForbidden,
 				Message: "this Host is refused; use 127.0.0.1, [::1] or localhost",
 			})
-		case ui.AllowsBrowserRequest(r):
+		case ui.AllowsBrowserRequest(r), isMountedPageFile(r):
 			next.ServeHTTP(w, r)
 		case len(r.Header.Values("Origin")) > 0, crossSite(r.Header.Get("Sec-Fetch-Site")):
 			writeError(w, &client.Error{

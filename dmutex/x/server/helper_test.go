@@ -50,9 +50,13 @@ func (l *testListener) dial(ctx context.Context, network, _ string) (net.Conn, e
 	return l.process.Dial(ctx, network, l.Addr().String())
 }
 
+// locksNode has the methods of proxy.Node at a lower depth than those of Node.
+type locksNode struct{ proxy.Node }
+
 // fakeNode is a node with scripted status. The tests of leases use a real cluster instead.
 type fakeNode struct {
 	Node // It is nil, so the methods for values and jobs panic.
+	locksNode
 
 	notReady error
 	forceErr error
@@ -91,6 +95,8 @@ func (n *fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]s
 }
 
 func (n *fakeNode) AnnounceStop() {}
+
+func (n *fakeNode) Leads(string) bool { return false }
 
 func (n *fakeNode) LeaseTTL() time.Duration { return testTTL }
 

@@ -41,7 +41,7 @@ func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, name string)
 	}
 	defer s.leases.freeSpareConn(prefix)
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // The call may block for longer than limitBody allows.
-	response, err := s.awaitHolders(r.Context(), name, index, milliseconds(waitMS))
+	response, err := s.awaitHolders(r.Context(), name, index, pollTime(r.Context(), waitMS))
 	if err != nil {
 		writeError(w, err)
 		return

@@ -24,16 +24,16 @@ const (
 	confirmTimeout = 250 * time.Millisecond
 )
 
-// leader serves /leaderz?lock=NAME. It responds with 200 if a caller on this host holds the lock
-// exclusively, and with 503 otherwise. It needs no API token, because a load balancer should not
-// have the right to unlock. It therefore reveals nothing else, not even whether the lock is in use,
-// and it sends no message to other nodes.
+// leader serves /leaderz?lock=NAME. It responds with 200 if this process or a caller on this host
+// holds the lock exclusively, and with 503 otherwise. It needs no API token, because a load balancer
+// should not have the right to unlock. It therefore reveals nothing else, not even whether the lock
+// is in use, and it sends no message to other nodes.
 func (s *Server) leader(w http.ResponseWriter, r *http.Request, _ string) {
 	name := r.URL.Query().Get("lock")
 	switch l := s.leases.findExclusive(name); {
 	case name == "":
 		writeError(w, badRequest("the name of the lock is missing: use %s?lock=NAME", leaderPath))
-	case l != nil && l.isLocalLeader(), s.confirmers.check(name, s.cfg.Clock()):
+	case l != nil && l.isLocalLeader(), s.cfg.Locks.Leads(name), s.confirmers.check(name, s.cfg.Clock()):
 		writeJSON(w, http.StatusOK, readiness{Status: "leader"})
 	default:
 		writeJSON(w, http.StatusServiceUnavailable, readiness{Status: "not the leader"})

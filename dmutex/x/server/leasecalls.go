@@ -35,10 +35,12 @@ const codeWaiting client.Code = "waiting"
 // of an unrelated process with the same ID could release the lock.
 func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name string) {
 	acquire := func(ctx context.Context, name string, request *wire.AcquireRequest) (any, error) {
-		remote := s.isRemote(r)
-		if remote { // The clones of a running virtual machine have the same boot ID.
+		if s.hasRemoteAddress(r) {
 			ip, _, _ := net.SplitHostPort(r.RemoteAddr)
 			request.Host = cmp.Or(request.Host, ip)
+		}
+		remote := s.isRemote(r)
+		if remote { // The clones of a running virtual machine have the same boot ID.
 			request.BootID = ""
 			request.Process = wire.Process{}
 		}
@@ -50,9 +52,15 @@ func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name strin
 	serveCall(w, r, name, &wire.AcquireRequest{TTLMS: omittedTTLMS}, validateAcquire, acquire)
 }
 
-// isRemote reports whether a request may come from another host. A container with a network of its
-// own counts as another host.
+// isRemote reports whether a request may come from another host. That is true of every request on
+// a program's own server, because a reverse proxy makes all callers seem local.
 func (s *Server) isRemote(r *http.Request) bool {
+	return mountOf(r.Context()) != nil || s.hasRemoteAddress(r)
+}
+
+// hasRemoteAddress reports whether the connection of a request comes from another host. A container
+// with a network of its own counts as another host.
+func (s *Server) hasRemoteAddress(r *http.Request) bool {
 	local, overTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	from, _ := netip.ParseAddrPort(r.RemoteAddr) // An invalid address counts as remote.
 	if !overTCP || from.Addr().IsLoopback() || from.Addr() == local.AddrPort().Addr().Unmap() {
@@ -77,7 +85,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *wire.Acquire
 		return nil, err
 	}
 	before := l.waiting
-	err = l.await(ctx, cmp.Or(milliseconds(request.PollMS), untilWaitEnds), func() bool {
+	err = l.await(ctx, cmp.Or(pollTime(ctx, request.PollMS), untilWaitEnds), func() bool {
 		news := request.PollMS > 0 && hasNews(&before, &l.waiting)
 		return l.held != nil || news
 	})
@@ -240,7 +248,7 @@ func (s *Server) watch(ctx context.Context, name string, request *wire.WatchRequ
 	}
 	// The error means that too many calls are blocking already. The watch then responds at once,
 	// like a plain renewal.
-	_ = l.await(ctx, milliseconds(request.WaitMS), changed)
+	_ = l.await(ctx, pollTime(ctx, request.WaitMS), changed)
 	l.sync()
 	if l.ended != nil && !l.suspended {
 		return nil, l.ended

@@ -47,7 +47,7 @@ func newLimitedServer(handler http.Handler, maxConns func() int,
 ) limitedServer {
 	limiter := &connLimiter{
 		limit: maxConns, log: logger, sources: make(map[string]int), idle: make(map[*conn]time.Time),
-		turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), freed: make(chan struct{}, 1), closed: make(chan struct{}),
+		turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), freed: make(chan struct{}, 1),
 	}
 	if certificate != nil {
 		// HTTP/2 is not offered, because the limits count one connection for each blocking call.
@@ -65,10 +65,11 @@ func newLimitedServer(handler http.Handler, maxConns func() int,
 	}}
 }
 
-// Serve accepts requests until the server is shut down, and then returns nil. Call it only once.
+// Serve accepts requests until the server is shut down, and then returns nil. Several listeners
+// share the limits.
 func (s limitedServer) Serve(listener net.Listener) error {
-	s.limiter.Listener = listener
-	if err := s.Server.Serve(s.limiter); !errors.Is(err, http.ErrServerClosed) {
+	limited := &limitedListener{Listener: listener, limiter: s.limiter, closed: make(chan struct{})}
+	if err := s.Server.Serve(limited); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
@@ -103,20 +104,15 @@ func authenticateConn(w http.ResponseWriter, r *http.Request, prefix string) {
 	}
 }
 
-// connLimiter is a listener that limits the connections of an [http.Server]. At a limit, it ends
-// anonymous or idle connections, and new connections wait in the backlog of the socket. The wait is
-// short, because [limits] leaves some connections to requests that have a timeout.
+// connLimiter limits the connections of an [http.Server]. At a limit, it ends anonymous or idle
+// connections, and new connections wait in the backlog of the socket. The wait is short, because
+// [limits] leaves some connections to requests that have a timeout.
 type connLimiter struct {
-	net.Listener
-
-	limit  func() int
-	tls    *tls.Config // It is nil without TLS.
-	log    logrus.FieldLogger
-	failed rareWarning   // Used only by Accept.
-	turns  chan struct{} // It has an element for each new connection that is using the CPU.
-	freed  chan struct{} // Signaled when a connection ends or is authenticated.
-	closed chan struct{}
-	once   sync.Once
+	limit func() int
+	tls   *tls.Config // It is nil without TLS.
+	log   logrus.FieldLogger
+	turns chan struct{} // It has an element for each new connection that is using the CPU.
+	freed chan struct{} // Signaled when a connection ends or is authenticated.
 
 	mu            sync.Mutex
 	anonymous     list.List      // The connections that are not authenticated, oldest first.
@@ -127,12 +123,23 @@ type connLimiter struct {
 	burstEnd      time.Time           // See isBurst.
 }
 
+// limitedListener accepts connections within the limits of a [connLimiter].
+type limitedListener struct {
+	net.Listener
+
+	limiter *connLimiter
+	failed  rareWarning // Used only by Accept.
+	closed  chan struct{}
+	once    sync.Once
+}
+
 // Accept returns the next connection as soon as there is room for it.
-func (l *connLimiter) Accept() (net.Conn, error) {
-	socket, err := l.Listener.Accept()
+func (ll *limitedListener) Accept() (net.Conn, error) {
+	l := ll.limiter
+	socket, err := ll.Listener.Accept()
 	if err != nil {
 		if advice.For(err) != "" {
-			l.failed.warn(l.log, "the API cannot accept connections: "+advice.Add(err).Error())
+			ll.failed.warn(l.log, "the API cannot accept connections: "+advice.Add(err).Error())
 		}
 		return nil, err
 	}
@@ -151,7 +158,7 @@ func (l *connLimiter) Accept() (net.Conn, error) {
 		select {
 		case <-l.freed:
 		case <-time.After(idleGrace / 10):
-		case <-l.closed:
+		case <-ll.closed:
 			_ = socket.Close()
 			return nil, net.ErrClosed
 		}
@@ -160,9 +167,9 @@ func (l *connLimiter) Accept() (net.Conn, error) {
 }
 
 // Close closes the listener and ends a blocked Accept.
-func (l *connLimiter) Close() error {
-	l.once.Do(func() { close(l.closed) })
-	return l.Listener.Close()
+func (ll *limitedListener) Close() error {
+	ll.once.Do(func() { close(ll.closed) })
+	return ll.Listener.Close()
 }
 
 // admit adds an anonymous connection, and reports whether there was room for it.

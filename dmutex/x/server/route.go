@@ -73,7 +73,7 @@ func (s *Server) newRoutes() []route {
 		{get, readyPath, apitoken.None, noLocks, s.ready},
 		{get, leaderPath, apitoken.None, noLocks, s.leader},
 		{get, ui.Path, apitoken.None, noLocks, unnamed(ui.Handler())},
-		{get, rootPath, apitoken.None, noLocks, unnamed(http.RedirectHandler(ui.Path, http.StatusFound))},
+		{get, rootPath, apitoken.None, noLocks, unnamed(http.HandlerFunc(ui.Redirect))},
 	}
 }
 

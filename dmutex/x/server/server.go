@@ -42,7 +42,7 @@ const (
 // isProbe reports whether a path is one that load balancers check.
 func isProbe(path string) bool { return path == healthPath || path == readyPath || path == leaderPath }
 
-// Config configures a [Server]. Node, Locks, TTL, Clock, Processes and Log are required.
+// Config configures a [Server]. Node, Locks, Clock and Log are required.
 type Config struct {
 	// Node answers the queries about locks and members, and passes on the requests of operators.
 	Node Node
@@ -58,7 +58,8 @@ type Config struct {
 	BootID string
 	// PIDNamespace identifies the PID namespace in which Processes looks up process IDs.
 	PIDNamespace uint64
-	// Processes reports whether callers and their commands are still running.
+	// Processes reports whether callers and their commands are still running. It is required
+	// if BootID is set.
 	Processes Processes
 	// IsOwnIP reports whether an IP address belongs to the agent's host. If it is nil, only loopback
 	// addresses and the address that a caller has dialed do.
@@ -101,8 +102,9 @@ type Server struct {
 	confirmers  confirmers
 	exitWatches atomic.Int64 // The number of leases that wait for the exit of a process.
 
-	stop    atomic.Pointer[stopMode] // It is nil until the server begins to stop.
-	closing chan struct{}            // Closed when the server begins to stop.
+	stop        atomic.Pointer[stopMode] // It is nil until the server begins to stop.
+	closing     chan struct{}            // Closed when the server begins to stop.
+	nodeStopped atomic.Bool              // Set by FollowNode.
 }
 
 // New returns a server that has taken over the leases of the previous agent. Call Serve to
@@ -128,7 +130,11 @@ func New(cfg Config) *Server {
 // listed end unless another token renews them; see revocation.go.
 func (s *Server) SetTokens(tokens ...string) { s.auth.setTokens(tokens) }
 
-// Handler returns the handler of all requests.
+// RequiresToken reports whether the server has API tokens.
+func (s *Server) RequiresToken() bool { return s.auth.requiresToken() }
+
+// Handler returns the handler of all requests on the server's own listeners. See also
+// [Server.ServeMounted].
 func (s *Server) Handler() http.Handler {
 	anyHost := func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }
 	return allowHalfClose(checkOrigin(http.HandlerFunc(s.dispatch), anyHost))
@@ -145,13 +151,11 @@ func limitBody(next http.Handler) http.Handler {
 	})
 }
 
-// Serve accepts requests until Shutdown is called, and then returns nil.
-func (s *Server) Serve(listener net.Listener) error {
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
-	go s.liveness.run(ctx, s.cfg.Node.Ready)
-	return s.http.Serve(listener)
-}
+// Serve accepts requests until the server has stopped, and then returns nil. It closes the listener.
+func (s *Server) Serve(listener net.Listener) error { return s.http.Serve(listener) }
+
+// ProbeNode checks for /healthz whether the node responds. It blocks until ctx is done.
+func (s *Server) ProbeNode(ctx context.Context) { s.liveness.run(ctx, s.cfg.Node.Ready) }
 
 // metrics serves GET /metrics with the same write deadline as other responses.
 func (s *Server) metrics(w http.ResponseWriter, r *http.Request, _ string) {

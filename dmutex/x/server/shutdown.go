@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
+	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -11,7 +13,7 @@ import (
 
 // An agent stops in one of two ways. It first tries to save its leases for the next agent process,
 // and then exits at once. If that fails for any reason, it drains: it asks the holders to finish,
-// and waits for them.
+// and waits for them. The server of an embedded node always drains, and the node does the waiting.
 
 // drainTime is how long a stopping agent continues to renew leases while it waits for their holders
 // to finish.
@@ -19,8 +21,8 @@ const drainTime = 25 * time.Second
 
 // stopMode records how a server is stopping.
 type stopMode struct {
-	drain bool
-	since time.Duration
+	drain      bool
+	renewUntil time.Duration // The reading of Config.Clock at which a drain stops renewing leases.
 }
 
 func (s *Server) isClosing() bool { return s.stop.Load() != nil }
@@ -30,18 +32,18 @@ func (s *Server) isRestarting() bool { return s.isClosing() && !s.stop.Load().dr
 func (s *Server) isDraining() bool { return s.isClosing() && s.stop.Load().drain }
 
 func (s *Server) drainIsOver() bool {
-	return s.isDraining() && s.cfg.Clock()-s.stop.Load().since >= drainTime
+	return s.isDraining() && s.cfg.Clock() >= s.stop.Load().renewUntil
 }
 
 // Drain makes the server ask the holders to finish, even if its node could save their leases for
 // the next agent. Call it before Shutdown if the agent will not be restarted. It does not block.
-func (s *Server) Drain() { s.beginStop(true) }
+func (s *Server) Drain() { s.beginStop(stopMode{drain: true, renewUntil: s.cfg.Clock() + drainTime}) }
 
 // beginStop stops admitting callers and prepares each lease for the restart or the stop. A restart
 // can become a drain, but a drain is final.
-func (s *Server) beginStop(drain bool) {
+func (s *Server) beginStop(mode stopMode) {
 	before := s.stop.Load()
-	if s.isDraining() || !s.stop.CompareAndSwap(before, &stopMode{drain: drain, since: s.cfg.Clock()}) {
+	if s.isDraining() || !s.stop.CompareAndSwap(before, &mode) {
 		return
 	}
 	if before == nil {
@@ -49,7 +51,7 @@ func (s *Server) beginStop(drain bool) {
 		s.cfg.Locks.AnnounceStop()
 	}
 	for _, l := range s.leases.close() {
-		l.prepareStop(drain)
+		l.prepareStop(mode.drain)
 	}
 }
 
@@ -78,7 +80,11 @@ func (l *lease) prepareStop(drain bool) {
 // If ctx is done while leases remain, Shutdown does not call closeNode, because that would release
 // locks that may still be in use.
 func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
-	s.beginStop(!s.cfg.Locks.Suspends())
+	if s.cfg.Locks.Suspends() {
+		s.beginStop(stopMode{})
+	} else {
+		s.Drain()
+	}
 	if s.isRestarting() {
 		s.awaitStorageCalls()
 		if err := s.cfg.Locks.Suspend(); err != nil {
@@ -99,12 +105,37 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	if err == nil {
 		err = closeNode()
 	}
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), responseTime)
+	s.closeConns(responseTime)
+	return err
+}
+
+// FollowNode stops the server with a node that its program closes. It replaces ProbeNode and
+// Shutdown, and has the arguments that proxy.Node.Go passes. While the node closes, the server asks
+// the holders to finish, and renews their leases for as long as the node does.
+func (s *Server) FollowNode(closing, stopped <-chan struct{}) {
+	const responseTime = 750 * time.Millisecond // The node waits a second for this function.
+	ctx, cancel := context.WithCancel(context.Background())
+	var probes sync.WaitGroup
+	probes.Go(func() { s.ProbeNode(ctx) })
+	select {
+	case <-closing:
+	case <-stopped:
+	}
+	s.beginStop(stopMode{drain: true, renewUntil: math.MaxInt64})
+	<-stopped
+	s.nodeStopped.Store(true)
+	cancel()
+	probes.Wait()
+	s.closeConns(responseTime)
+}
+
+// closeConns closes the listeners, waits for the last responses, and closes all connections.
+func (s *Server) closeConns(responseTime time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), responseTime)
 	defer cancel()
-	if s.http.Shutdown(last) != nil { // A client is not reading its response.
+	if s.http.Shutdown(ctx) != nil { // A client is not reading its response.
 		_ = s.http.Close()
 	}
-	return err
 }
 
 // awaitStorageCalls waits briefly for the storage calls that are running. A restart in the middle

@@ -157,7 +157,7 @@ export class Feed {
 
   #fetch(path, signal) {
     const headers = this.#token ? { Authorization: "Bearer " + this.#token } : {};
-    return fetch(path, { headers, signal, cache: "no-store", credentials: "omit", redirect: "error" });
+    return fetch(path, { headers, signal, cache: "no-store", credentials: "same-origin", redirect: "error" });
   }
 
   async #read(run) {

@@ -1,4 +1,7 @@
-package agent
+// Package history records the last hour of a node, for "dmutex events" and the status page.
+//
+// This package is not covered by the compatibility promise of package dmutex.
+package history
 
 import (
 	"cmp"
@@ -8,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -19,11 +21,14 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const (
-	// MaxHistory is the number of entries that an agent keeps.
-	MaxHistory = 1000
+	// MaxEntries is the number of entries that a history keeps.
+	MaxEntries = 1000
+	// maxNoteBytes limits each text of a program's note.
+	maxNoteBytes = 1024
 	// historySpan is the age at which an entry is no longer shown.
 	historySpan = time.Hour
 	// mergeWindow is how soon an event must recur to share a history entry with its previous
@@ -34,15 +39,10 @@ const (
 	lateAnnouncement = 5 * time.Second
 )
 
-// These are the beginnings of the node's messages that the history treats specially.
-const (
-	silentMember   = "member does not answer"
-	omittedHolders = "the log of holders is incomplete"
-)
-
-// history keeps a readable list of what happened at an agent during the last hour. It receives the
-// events of the node through record, and the agent's own log lines through a hook.
-type history struct {
+// History keeps a readable list of what happened at a node during the last hour. It receives the
+// events of the node, and the lines of a log as its hook. The zero value is ready to use. The
+// methods are safe for concurrent use.
+type History struct {
 	// Until this time, events about members are omitted, because the members are still connecting.
 	connectedBy time.Time
 	// Until this time, members that have started with this one may be in their startup wait. Only
@@ -51,8 +51,8 @@ type history struct {
 	wentDown   sync.Map // The names of the members whose failure was recorded before quietUntil.
 	started    time.Time
 	timeline   timeline
-	self       string                      // The name of the node.
-	node       atomic.Pointer[dmutex.Node] // It is nil until the node has started.
+	self       string       // The name of the node.
+	node       *dmutex.Node // It is nil before Follow.
 
 	mu       sync.Mutex
 	warnings list.List // of *entry, oldest first
@@ -86,7 +86,7 @@ func (e *entry) key() entryKey {
 
 // add records an entry, and merges it with the previous equal entry if that one is recent. The
 // agent calls add twice for every lock, so add must run in constant time.
-func (h *history) add(e entry) {
+func (h *History) add(e entry) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.added++
@@ -103,12 +103,12 @@ func (h *history) add(e entry) {
 		h.latest = make(map[entryKey]*list.Element)
 	}
 	h.latest[e.key()] = h.listOf(&e).PushBack(&e)
-	if h.warnings.Len()+h.others.Len() > MaxHistory {
+	if h.warnings.Len()+h.others.Len() > MaxEntries {
 		h.remove(cmp.Or(h.others.Front(), h.warnings.Front()))
 	}
 }
 
-func (h *history) listOf(e *entry) *list.List {
+func (h *History) listOf(e *entry) *list.List {
 	if e.warning {
 		return &h.warnings
 	}
@@ -116,7 +116,7 @@ func (h *history) listOf(e *entry) *list.List {
 }
 
 // remove deletes an entry and returns it.
-func (h *history) remove(element *list.Element) *entry {
+func (h *History) remove(element *list.Element) *entry {
 	e := element.Value.(*entry)
 	h.listOf(e).Remove(element)
 	if h.latest[e.key()] == element {
@@ -127,7 +127,7 @@ func (h *history) remove(element *list.Element) *entry {
 
 // take removes and returns the latest entry with the given key. It returns nil if there is no
 // recent one.
-func (h *history) take(key entryKey, now time.Time) *entry {
+func (h *History) take(key entryKey, now time.Time) *entry {
 	element := h.latest[key]
 	if element == nil || now.Sub(element.Value.(*entry).last) >= mergeWindow {
 		return nil
@@ -137,14 +137,14 @@ func (h *history) take(key entryKey, now time.Time) *entry {
 
 // takeUnfinished removes and returns the entry about the event's request that a later event may
 // replace. It returns nil if there is no recent one.
-func (h *history) takeUnfinished(e *dmutex.Event) *entry {
+func (h *History) takeUnfinished(e *dmutex.Event) *entry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.take(entryKey{request: e.RequestID}, e.Time)
 }
 
 // newestFirst returns all entries. The caller must not modify them.
-func (h *history) newestFirst() []*entry {
+func (h *History) newestFirst() []*entry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var all []*entry
@@ -158,7 +158,7 @@ func (h *history) newestFirst() []*entry {
 }
 
 // entries returns the entries of the last hour, most recent first.
-func (h *history) entries() []wire.HistoryEntry {
+func (h *History) entries() []wire.HistoryEntry {
 	entries := []wire.HistoryEntry{}
 	for _, e := range h.newestFirst() {
 		age := time.Since(e.last)
@@ -176,28 +176,61 @@ func (h *history) entries() []wire.HistoryEntry {
 	return entries
 }
 
-// lastHour returns the entries and the spans of the last hour.
-func (h *history) lastHour() wire.History {
+// LastHour returns the entries and the spans of the last hour.
+func (h *History) LastHour() wire.History {
 	return wire.History{Entries: h.entries(), Uptime: status.Duration(time.Since(h.started)), Spans: h.timeline.lastHour(time.Now())}
 }
 
-// watch samples the status of the node until ctx ends. No event reports the loss of the quorum at
+// Follow makes the history record the events of a node, until the node stops. Call it once, right
+// after the start of the node. It returns dmutex.ErrClosed if the node has stopped.
+func (h *History) Follow(node *dmutex.Node) error {
+	locks := node.Proxy()
+	h.node = node
+	h.begin(node.Name(), locks.LeaseTTL())
+	locks.(proxy.EventSource[dmutex.Event]).Subscribe(h.record)
+	if node.Status().Membership.Role == status.RoleClient {
+		return node.Err() // Holders do not report to a client, so its timeline stays unknown.
+	}
+	return locks.Go(func(_, stopped <-chan struct{}) { h.watch(stopped) })
+}
+
+// begin records that a node has just started.
+func (h *History) begin(name string, leaseTTL time.Duration) {
+	h.self = name
+	h.started = time.Now()
+	h.connectedBy = h.started.Add(catchUpTime(proxy.Pace(leaseTTL)))
+	h.quietUntil = h.started.Add(catchUpTime(leaseTTL))
+}
+
+// watch samples the status of the node until it stops. No event reports the loss of the quorum at
 // once, or a pause of this process.
-func (h *history) watch(ctx context.Context) {
-	for {
-		select {
-		case <-time.After(sampleInterval): // A ticker could fire twice in a row after a pause.
-			if time.Now().After(h.quietUntil) {
-				h.timeline.sample(new(h.node.Load().Status()), time.Now())
-			}
-		case <-ctx.Done():
-			return
+func (h *History) watch(stopped <-chan struct{}) {
+	for !async.Wait(sampleInterval, stopped) { // A ticker could fire twice in a row after a pause.
+		if time.Now().After(h.quietUntil) {
+			h.timeline.sample(new(h.node.Status()), time.Now())
 		}
 	}
 }
 
+// Note adds a notice or a warning of the program, with the current time.
+func (h *History) Note(e *dmutex.Event) {
+	text := e.Message
+	if subject := cmp.Or(e.Lock, e.Node); subject != "" {
+		text = subject + ": " + text
+	}
+	h.add(entry{
+		last: time.Now(), summary: shorten(summaryOf(e.Message)), text: shorten(text),
+		detail: shorten(details(fieldsOf(e))), warning: e.Kind == dmutex.EventWarning,
+	})
+}
+
+// shorten returns a copy of the first maxNoteBytes of a text.
+func shorten(text string) string {
+	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), maxNoteBytes)], ""))
+}
+
 // record adds an event of the node to the history, if the event is of interest to an operator.
-func (h *history) record(e dmutex.Event) {
+func (h *History) record(e dmutex.Event) {
 	switch e.Kind {
 	case dmutex.EventAcquired:
 		h.acquired(&e)
@@ -217,13 +250,7 @@ func (h *history) record(e dmutex.Event) {
 	case dmutex.EventFailed:
 		h.failed(&e)
 	case dmutex.EventLost:
-		lost := dmutex.LostError{
-			Lock: e.Lock, Reason: dmutex.LossReason(e.Reason), Unrenewed: e.Unrenewed, Missing: e.Missing, Diagnosis: e.Diagnosis, By: e.By,
-		}
-		text := fmt.Sprintf("lock %q was lost", e.Lock)
-		detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text)
-		detail += explanation(&e)
-		h.add(entry{last: e.Time, summary: summarize(&e, "lost on"), text: text + " on " + e.Host, detail: detail, reason: withoutDurations(detail), warning: true})
+		h.lost(&e)
 	case dmutex.EventStepDown:
 		h.stepDown(&e)
 	case dmutex.EventMemberUp, dmutex.EventMemberStarting, dmutex.EventMemberDown:
@@ -234,25 +261,39 @@ func (h *history) record(e dmutex.Event) {
 	}
 }
 
+// lost records the loss of a lease of this node.
+func (h *History) lost(e *dmutex.Event) {
+	lost := dmutex.LostError{Lock: e.Lock, Reason: dmutex.LossReason(e.Reason), Missing: e.Missing, Diagnosis: e.Diagnosis, By: e.By}
+	reason := lost.Error() + withoutDurations(e.Detail) // Losses that differ only in their times are merged.
+	lost.Unrenewed = e.Unrenewed
+	text := fmt.Sprintf("lock %q was lost", e.Lock)
+	detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text) + explanation(e)
+	h.add(entry{last: e.Time, summary: summarize(e, "lost on"), text: text + " on " + e.Host, detail: detail, reason: reason, warning: true})
+}
+
 // notice records a notice or a warning of the node.
-func (h *history) notice(e *dmutex.Event) {
-	switch {
-	case strings.HasPrefix(e.Message, silentMember):
+func (h *History) notice(e *dmutex.Event) {
+	switch e.Reason {
+	case proxy.ReasonMemberSilent:
 		h.stillDown(e)
 		return
-	case strings.HasPrefix(e.Message, omittedHolders):
+	case proxy.ReasonHoldersOmitted:
 		h.timeline.omitted(e.Time)
 	}
-	fields := logrus.Fields{
+	h.message(e.Time, cmp.Or(e.Lock, e.Node), e.Message, e.Kind == dmutex.EventWarning, fieldsOf(e))
+}
+
+// fieldsOf returns the fields that explain a warning.
+func fieldsOf(e *dmutex.Event) logrus.Fields {
+	return logrus.Fields{
 		logfield.Error: e.Err, logfield.Diagnosis: e.Diagnosis, logfield.Missing: strings.Join(e.Missing, ", "),
 		logfield.Addr: e.Addr, logfield.Host: e.Host,
 	}
-	h.message(e.Time, cmp.Or(e.Lock, e.Node), e.Message, e.Kind == dmutex.EventWarning, fields)
 }
 
 // stillDown adds advice to the entry about a member that is down. It adds the entry if the member
 // has never been up.
-func (h *history) stillDown(e *dmutex.Event) {
+func (h *History) stillDown(e *dmutex.Event) {
 	down := entry{last: e.Time, text: e.Node + " is down", detail: ": check that it is running at " + e.Addr, warning: true}
 	if !h.setDetail(down.key(), down.detail) {
 		h.add(down)
@@ -260,7 +301,7 @@ func (h *history) stillDown(e *dmutex.Event) {
 }
 
 // setDetail replaces the detail of the latest entry with a key, and reports whether there is one.
-func (h *history) setDetail(key entryKey, detail string) bool {
+func (h *History) setDetail(key entryKey, detail string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	element := h.latest[key]
@@ -274,7 +315,7 @@ func (h *history) setDetail(key entryKey, detail string) bool {
 }
 
 // isPartOfStart reports whether an event about a member is normal after the start of this node.
-func (h *history) isPartOfStart(e *dmutex.Event) bool {
+func (h *History) isPartOfStart(e *dmutex.Event) bool {
 	switch {
 	case e.Time.After(h.quietUntil):
 		return false
@@ -287,14 +328,13 @@ func (h *history) isPartOfStart(e *dmutex.Event) bool {
 	return !failed
 }
 
-func (h *history) member(e *dmutex.Event) {
+func (h *History) member(e *dmutex.Event) {
 	if h.isPartOfStart(e) {
 		return
 	}
 	isIn := func(state status.MemberState) bool {
-		node := h.node.Load()
 		matches := func(m status.Member) bool { return m.Name == e.Node && m.State == state }
-		return node != nil && slices.ContainsFunc(node.Status().Members, matches)
+		return h.node != nil && slices.ContainsFunc(h.node.Status().Members, matches)
 	}
 	switch {
 	case e.Kind == dmutex.EventMemberUp:
@@ -345,7 +385,7 @@ func explanation(e *dmutex.Event) string {
 
 // newHolder records a long lease of any node. For a caller of this agent, the entry replaces the
 // one about the acquisition.
-func (h *history) newHolder(e *dmutex.Event) {
+func (h *History) newHolder(e *dmutex.Event) {
 	h.takeUnfinished(e)
 	detail := tokenOf(e)
 	if e.Held >= lateAnnouncement { // The holder has reached this member late.
@@ -357,7 +397,7 @@ func (h *history) newHolder(e *dmutex.Event) {
 
 // leaseEnded records the end of a long lease of any node. For a caller of this agent, the entry
 // replaces the one about the release, and a loss already has its entry.
-func (h *history) leaseEnded(e *dmutex.Event) {
+func (h *History) leaseEnded(e *dmutex.Event) {
 	released := e.Reason == "released"
 	if h.takeUnfinished(e) == nil && e.Node == h.self && !released {
 		return
@@ -408,7 +448,7 @@ func describeEnd(e *dmutex.Event) string {
 	}
 }
 
-func (h *history) stepDown(e *dmutex.Event) {
+func (h *History) stepDown(e *dmutex.Event) {
 	text := fmt.Sprintf("%s asked %s to step down from %s", e.By, e.Host, subjectOf(e))
 	if e.OtherHost != "" {
 		text += " in favor of " + e.OtherHost
@@ -416,12 +456,12 @@ func (h *history) stepDown(e *dmutex.Event) {
 	h.add(entry{last: e.Time, text: text})
 }
 
-func (h *history) acquired(e *dmutex.Event) {
+func (h *History) acquired(e *dmutex.Event) {
 	text := subjectOf(e) + " acquired by " + holderOf(e)
 	h.add(entry{last: e.Time, summary: summarize(e, "acquired by"), text: text, request: e.RequestID})
 }
 
-func (h *history) released(e *dmutex.Event) {
+func (h *History) released(e *dmutex.Event) {
 	released := entry{last: e.Time, summary: summarizeEnd(e), detail: after(e.Held) + explanation(e), reason: withoutDurations(e.Detail)}
 	released.warning = jobResult(e) == status.JobFailed
 	if acquired := h.takeUnfinished(e); acquired != nil {
@@ -433,7 +473,7 @@ func (h *history) released(e *dmutex.Event) {
 	h.add(released)
 }
 
-func (h *history) failed(e *dmutex.Event) {
+func (h *History) failed(e *dmutex.Event) {
 	text := e.Lock + " not acquired by " + e.Host + ": " + strings.ReplaceAll(e.Reason, "_", " ")
 	failure := entry{last: e.Time, text: text, detail: after(e.Waited)}
 	if e.Node != "" {
@@ -466,11 +506,8 @@ func after(d time.Duration) string {
 // message adds a notice or a warning to the history. The subject is the lock or the member that it
 // concerns, if any. Notices with a subject are omitted, because other entries already cover locks
 // and members.
-func (h *history) message(at time.Time, subject, text string, warning bool, fields logrus.Fields) {
-	summary := text
-	for _, separator := range []string{": ", "; ", ", and ", ", so ", ", because ", ", although "} {
-		summary, _, _ = strings.Cut(summary, separator)
-	}
+func (h *History) message(at time.Time, subject, text string, warning bool, fields logrus.Fields) {
+	summary := summaryOf(text)
 	switch {
 	case !warning && subject == "":
 		h.add(entry{last: at, summary: summary, text: text})
@@ -479,6 +516,14 @@ func (h *history) message(at time.Time, subject, text string, warning bool, fiel
 	case warning:
 		h.add(entry{last: at, summary: subject + ": " + summary, text: subject + ": " + text, detail: details(fields), warning: true})
 	}
+}
+
+// summaryOf returns the first clause of a message.
+func summaryOf(text string) string {
+	for _, separator := range []string{": ", "; ", ", and ", ", so ", ", because ", ", although "} {
+		text, _, _ = strings.Cut(text, separator)
+	}
+	return text
 }
 
 // details formats the fields that explain a warning.
@@ -510,11 +555,11 @@ func fieldText(fields logrus.Fields, name string) string {
 }
 
 // Levels implements logrus.Hook.
-func (h *history) Levels() []logrus.Level { return logrus.AllLevels[:logrus.InfoLevel+1] }
+func (h *History) Levels() []logrus.Level { return logrus.AllLevels[:logrus.InfoLevel+1] }
 
-// Fire implements logrus.Hook. It records the agent's own log lines. It skips the lines of the node,
-// which arrive as events.
-func (h *history) Fire(e *logrus.Entry) error {
+// Fire implements logrus.Hook. It records the lines of the agent or of the HTTP server. It skips
+// the lines of the node, which arrive as events.
+func (h *History) Fire(e *logrus.Entry) error {
 	if e.Context == nil || e.Context.Value(nodeLogKey{}) == nil {
 		h.message(e.Time, fieldText(e.Data, logfield.Lock), e.Message, e.Level <= logrus.WarnLevel, e.Data)
 	}
@@ -524,15 +569,8 @@ func (h *history) Fire(e *logrus.Entry) error {
 // nodeLogKey marks the context of the node's log lines.
 type nodeLogKey struct{}
 
-// attach makes the history record the lines of log, and the events of the node that will be started
-// with cfg.
-func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
-	h.self = cfg.Name
-	h.started = time.Now()
-	ttl := cmp.Or(cfg.LeaseTTL, dmutex.DefaultLeaseTTL)
-	h.connectedBy = h.started.Add(catchUpTime(proxy.Pace(ttl)))
-	h.quietUntil = h.started.Add(catchUpTime(ttl))
-	log.AddHook(h)
-	cfg.Logger = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true))
-	cfg.OnEvent = h.record
+// NodeLogger returns the logger for a node whose log goes to a logger with a History as its hook.
+// The hook skips the lines of the result.
+func NodeLogger(log *logrus.Logger) logrus.FieldLogger {
+	return log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true))
 }

@@ -1,13 +1,10 @@
-package agent
+package history
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -15,14 +12,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/sirupsen/logrus"
-
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
 // seen returns the text of each entry on its own line, most recent first.
-func (h *history) seen() string {
+func (h *History) seen() string {
 	var lines []string
 	for _, e := range h.entries() {
 		lines = append(lines, e.Text)
@@ -32,16 +27,15 @@ func (h *history) seen() string {
 
 func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		events, log := new(history), logrus.New()
-		log.SetOutput(io.Discard)
+		events := new(History)
 		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
 			cfg := dmutex.DefaultConfig()
 			cfg.LeaseTTL = time.Second
-			if name == "n01" {
-				events.attach(log, &cfg)
-			}
 			return cfg
 		}})
+		if err := events.Follow(c.Node("n01")); err != nil {
+			t.Fatal(err)
+		}
 		lock := func(node, name string) *dmutex.Lease {
 			lease, err := c.Node(node).Mutex(name, dmutex.WithLabel("job")).Lock(t.Context())
 			if err != nil {
@@ -97,8 +91,8 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 
 // At the default TTL, the members' startup wait is not recorded, but a failure during it is.
 func TestHistoryRecordsAFailureSoonAfterTheStart(t *testing.T) {
-	events := new(history)
-	events.attach(logrus.New(), new(dmutex.DefaultConfig()))
+	events := new(History)
+	events.begin("a", 15*time.Second)
 	record := func(after time.Duration, kind dmutex.EventKind, member string) {
 		events.record(dmutex.Event{Time: events.started.Add(after), Kind: kind, Node: member})
 	}
@@ -115,7 +109,7 @@ func TestHistoryRecordsAFailureSoonAfterTheStart(t *testing.T) {
 // Entries for the same lock are not merged if their labels or their outcomes differ.
 func TestHistoryMergesOnlyEqualEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		events := new(history)
+		events := new(History)
 		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
 			cfg := dmutex.DefaultConfig()
 			cfg.LeaseTTL = time.Second
@@ -163,7 +157,7 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 		"two reasons":           {lost("partitioned", time.Second), lost("expired", time.Second), 2},
 		"two long leases":       {ended("1"), ended("2"), 2},
 	} {
-		events := new(history)
+		events := new(History)
 		for _, e := range []dmutex.Event{test.a, test.b, test.a} {
 			e.Time = time.Now()
 			events.record(e)
@@ -177,7 +171,7 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 // A lock that is acquired every second takes one line, and does not displace other entries.
 func TestHistoryMergesRepeatedEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		events := new(history)
+		events := new(History)
 		events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "weekly", RequestID: "w"})
 		time.Sleep(30 * time.Minute)
 		events.record(dmutex.Event{Kind: dmutex.EventMemberDown, Time: time.Now(), Node: "b"})
@@ -191,11 +185,11 @@ func TestHistoryMergesRepeatedEntries(t *testing.T) {
 		if got := events.seen(); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		for i := range 2 * MaxHistory {
+		for i := range 2 * MaxEntries {
 			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: fmt.Sprint(i), RequestID: fmt.Sprint(i)})
 		}
-		if got := events.entries(); len(got) != MaxHistory || got[len(got)-1].Text != "b is down" {
-			t.Errorf("%d events, the oldest %+v; want %d, and the member that is down among them", len(got), got[len(got)-1], MaxHistory)
+		if got := events.entries(); len(got) != MaxEntries || got[len(got)-1].Text != "b is down" {
+			t.Errorf("%d events, the oldest %+v; want %d, and the member that is down among them", len(got), got[len(got)-1], MaxEntries)
 		}
 		time.Sleep(historySpan + time.Second)
 		if got := events.seen(); got != "" {
@@ -205,21 +199,21 @@ func TestHistoryMergesRepeatedEntries(t *testing.T) {
 }
 
 func TestFullHistoryAllocatesLittle(t *testing.T) {
-	events, locks := new(history), 0
+	events, locks := new(History), 0
 	lockAndUnlock := func() {
 		locks++
 		name := fmt.Sprint(locks)
 		events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: name, RequestID: name})
 		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: name, RequestID: name})
 	}
-	testing.AllocsPerRun(MaxHistory, lockAndUnlock)
+	testing.AllocsPerRun(MaxEntries, lockAndUnlock)
 	if got := testing.AllocsPerRun(100, lockAndUnlock); got > 12 {
 		t.Errorf("a lock allocates %v times in a full log, want at most 12", got)
 	}
 }
 
 func TestHistoryListsEachHolderOnceAndKeepsReadersApart(t *testing.T) {
-	h := &history{self: "a"}
+	h := &History{self: "a"}
 	for _, e := range []dmutex.Event{
 		{Kind: dmutex.EventNewHolder, Lock: "x", RequestID: "c1", Node: "c", Label: "c:80", Token: 7, Held: time.Hour},
 		{Kind: dmutex.EventLeaseEnded, Lock: "x", RequestID: "c1", Node: "c", Token: 7, Held: 2 * time.Hour, Reason: "expired", Detail: "c stopped answering"},
@@ -271,17 +265,5 @@ x is held by c (c:80), fencing token 7, acquired 1h0m0s earlier`
 	}
 	if !slices.Equal(summaries, wantSummaries) {
 		t.Errorf("got the summaries %q, want %q", summaries, wantSummaries)
-	}
-}
-
-// The history recognizes three events of the node by their wording.
-func TestSpecialMessagesExist(t *testing.T) {
-	for message, file := range map[string]string{
-		silentMember: "monitor.go", omittedHolders: "event.go",
-	} {
-		source, err := os.ReadFile(filepath.Join("../../../dmutex", file))
-		if err != nil || !strings.Contains(string(source), `"`+message) {
-			t.Errorf("no message in dmutex/%s begins with %q (error: %v)", file, message, err)
-		}
 	}
 }

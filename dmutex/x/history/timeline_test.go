@@ -1,4 +1,4 @@
-package agent
+package history
 
 import (
 	"fmt"
@@ -8,8 +8,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
@@ -38,20 +36,17 @@ func wantSpans(t *testing.T, tl *timeline, want ...string) {
 }
 
 // watchedCluster returns a cluster, and the history of its member n01.
-func watchedCluster(t *testing.T) (*dmutextest.Cluster, *history) {
+func watchedCluster(t *testing.T) (*dmutextest.Cluster, *History) {
 	t.Helper()
-	h, log := new(history), logrus.New()
-	log.SetOutput(io.Discard)
+	h := new(History)
 	c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
 		cfg := dmutex.DefaultConfig()
 		cfg.LeaseTTL = 3 * time.Second
-		if name == "n01" {
-			h.attach(log, &cfg)
-		}
 		return cfg
 	}})
-	h.node.Store(c.Node("n01"))
-	go h.watch(t.Context())
+	if err := h.Follow(c.Node("n01")); err != nil {
+		t.Fatal(err)
+	}
 	return c, h
 }
 
@@ -103,7 +98,7 @@ func TestTimelineAdmitsOmittedLeases(t *testing.T) {
 			_ = lease.Unlock()
 		}
 		time.Sleep(2 * omissionDelay)
-		spans := h.lastHour().Spans
+		spans := h.LastHour().Spans
 		if i := slices.IndexFunc(spans, func(s wire.Span) bool { return s.Ongoing }); i >= 0 {
 			t.Errorf("%+v has not ended", spans[i])
 		}

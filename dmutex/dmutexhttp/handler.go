@@ -1,0 +1,174 @@
+package dmutexhttp
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/history"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/server"
+	"github.com/treequorum/dmutex/transport/access"
+	"github.com/treequorum/dmutex/transport/fdlimit"
+)
+
+// Options configure a [Handler]. The zero value permits only [Handler.Serve] on a loopback address.
+type Options struct {
+	// Tokens lists 1 to 256 API tokens, as "dmutex keygen" creates them, each with its role and its
+	// prefix. Unless it is nil, every request needs one, except for the probes and the files of the
+	// status page. An empty list that is not nil is an error.
+	Tokens []string
+	// Metrics serves /metrics, for example promhttp.Handler(). If it is nil, there is no such path.
+	Metrics http.Handler
+	// GetCertificate makes [Handler.Serve] use TLS. It is called for each handshake.
+	GetCertificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+}
+
+// Handler is the HTTP API of one node. It stops with the node, and needs no call to close it. Its
+// methods are safe for concurrent use.
+type Handler struct {
+	node    *dmutex.Node
+	history history.History
+	server  *server.Server
+}
+
+// ListenAndServe serves the API of a node on a loopback address, such as "127.0.0.1:7980", without
+// API tokens. Every user of the machine can then acquire and end all locks.
+//
+// ListenAndServe blocks, and has the results of [Handler.Serve]. It also fails if it cannot listen.
+func ListenAndServe(addr string, node *dmutex.Node) error {
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		return fmt.Errorf("dmutex: cannot serve the HTTP API: %w", err)
+	}
+	defer listener.Close()
+	if !isLoopback(listener.Addr()) {
+		return errNeedsTokens(addr)
+	}
+	h, err := NewHandler(node, Options{})
+	if err != nil {
+		return err
+	}
+	return h.Serve(listener)
+}
+
+// NewHandler returns the HTTP API of a node. Call it once, right after [dmutex.Start], because the
+// events that the API shows begin with this call. The handler writes to the node's log.
+//
+// The error is [dmutex.ErrInvalid] if a token is malformed or short enough to guess, and
+// [dmutex.ErrClosed] if the node has stopped.
+func NewHandler(node *dmutex.Node, opts Options) (*Handler, error) {
+	if opts.Tokens != nil {
+		if err := checkTokens(opts.Tokens); err != nil {
+			return nil, err
+		}
+	}
+	h := &Handler{node: node}
+	if err := h.history.Follow(node); err != nil {
+		return nil, err
+	}
+	locks := node.Proxy()
+	log := locks.NewLogger()
+	log.AddHook(&h.history)
+	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
+	h.server = server.New(server.Config{
+		Node: node, Locks: proxy.WithoutSuccessor(locks), Clock: locks.Clock, Drift: locks.MaxClockDrift(),
+		Log: log, History: h.history.LastHour, Metrics: opts.Metrics,
+		Tokens: opts.Tokens, Certificate: opts.GetCertificate, AnyHost: true,
+		Hostname: hostname, IsOwnIP: access.IsOwnIP, MaxConns: maxConns,
+	})
+	if err := locks.Go(h.server.FollowNode); err != nil {
+		return nil, err
+	}
+	return h, nil
+}
+
+// maxConns returns half of an agent's limit, because the program needs file descriptors too.
+func maxConns() int { return fdlimit.API() / 2 }
+
+// ServeHTTP serves a request on the program's own server. Behind a reverse proxy every caller seems
+// to be local, so ServeHTTP trusts no address. Without an API token it serves only /healthz,
+// /readyz, /leaderz and the files of the status page, even if the handler has no tokens. Middleware
+// that authenticates callers itself must set the header "Authorization: Bearer TOKEN". For the same
+// reason, /leaderz ignores the leases that were acquired through ServeHTTP.
+//
+// Calls may block for longer than the server's timeouts, so ServeHTTP lifts those for its requests.
+// If middleware prevents that, polls return early instead. The limits on connections are left to
+// the server. After the node has stopped, the response is 503 with the code "closed".
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.server.ServeMounted(w, r) }
+
+// Serve serves the API on a listener, with the agent's limits on connections. The listener must not
+// use TLS itself; see [Options]. Serve may be called for several listeners.
+//
+// Unless the listener has a loopback address, Serve fails with [dmutex.ErrInvalid] if the handler
+// has no tokens. Set tokens too if a proxy forwards other machines to a loopback address.
+//
+// Serve blocks until the node has stopped, and then returns nil. It returns an error if the
+// listener fails or is closed earlier. It always closes the listener.
+func (h *Handler) Serve(l net.Listener) error {
+	if !isLoopback(l.Addr()) && !h.server.RequiresToken() {
+		_ = l.Close()
+		return errNeedsTokens(l.Addr().String())
+	}
+	return h.server.Serve(l)
+}
+
+// ServeMonitoring serves only /metrics, /healthz, /readyz and /leaderz, without TLS and without a
+// token. It blocks until the node has stopped or the listener is closed, and then returns nil. It
+// always closes the listener.
+func (h *Handler) ServeMonitoring(l net.Listener) error {
+	served := make(chan struct{})
+	defer close(served)
+	err := h.node.Proxy().Go(func(_, stopped <-chan struct{}) {
+		select {
+		case <-stopped:
+			_ = l.Close()
+			<-served
+		case <-served:
+		}
+	})
+	if err != nil { // The node has stopped.
+		_ = l.Close()
+	}
+	return h.server.ServeMonitoring(l)
+}
+
+// SetTokens replaces the API tokens. The leases of a removed token end unless their holders renew
+// them with another token. If the list is empty or has an invalid token, SetTokens returns
+// [dmutex.ErrInvalid] and changes nothing.
+func (h *Handler) SetTokens(tokens []string) error {
+	if err := checkTokens(tokens); err != nil {
+		return err
+	}
+	h.server.SetTokens(tokens...)
+	return nil
+}
+
+// Record shows an event of the program on the status page and in "dmutex events". It is a warning
+// if its kind is [dmutex.EventWarning], and a notice otherwise. The entry has the current time, the
+// event's Lock or Node, and the first 1,024 bytes of its Message and of its Err. Record does not
+// block, and does not write to the log.
+func (h *Handler) Record(e dmutex.Event) { h.history.Note(&e) }
+
+func checkTokens(tokens []string) error {
+	if err := apitoken.CheckList(tokens); err != nil {
+		return fmt.Errorf("%w: the tokens of the HTTP API: %w", dmutex.ErrInvalidUse, err)
+	}
+	return nil
+}
+
+// isLoopback reports whether only this machine can reach an address. That is unknown for addresses
+// other than those of TCP.
+func isLoopback(addr net.Addr) bool {
+	tcp, ok := addr.(*net.TCPAddr)
+	return ok && tcp.IP.IsLoopback()
+}
+
+func errNeedsTokens(addr string) error {
+	return fmt.Errorf(`%w: %q is not a loopback address, so the HTTP API needs an API token: `+
+		`create one with "dmutex keygen", and pass it to dmutexhttp.NewHandler`, dmutex.ErrInvalidUse, addr)
+}

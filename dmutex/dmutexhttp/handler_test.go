@@ -1,0 +1,188 @@
+package dmutexhttp_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
+)
+
+const noToken = "Authorization: "
+
+func TestCallerHoldsALockByTheClockOfTheNode(t *testing.T) {
+	bothWays(t, func(t *testing.T, s *site) {
+		lease := s.want(200, "POST", "/v1/locks/x/acquire", `{}`)
+		if lease.Resumable {
+			t.Error("the lease claims to outlast a restart of the program")
+		}
+		for range 6 {
+			time.Sleep(ttl / 2)
+			s.want(200, "POST", "/v1/locks/x/renew", lease.with(""))
+		}
+		time.Sleep(ttl - time.Second)
+		if s.isFree("x") {
+			t.Error("the lock is free before its lease has expired")
+		}
+		time.Sleep(2 * time.Second)
+		if !s.isFree("x") {
+			t.Error("the lease has not expired")
+		}
+	})
+}
+
+func TestInvalidTokensAreErrors(t *testing.T) {
+	bothWays(t, func(t *testing.T, s *site) {
+		for _, tokens := range [][]string{
+			{}, {""}, {"secret"}, {token, ""}, {token + "\n"}, {"# a comment that is long"}, {"read:*:"}, {token, "read:*:" + token},
+		} {
+			_, err := dmutexhttp.NewHandler(s.node, dmutexhttp.Options{Tokens: tokens})
+			for _, err := range []error{err, s.handler.SetTokens(tokens)} {
+				if !errors.Is(err, dmutex.ErrInvalidUse) || strings.Contains(err.Error(), token) {
+					t.Errorf("%q: got %v, want an error that quotes no token", tokens, err)
+				}
+			}
+		}
+		if s.handler.SetTokens(nil) == nil {
+			t.Error("SetTokens accepts nil")
+		}
+		s.want(401, "GET", "/v1/status", "", noToken)
+		s.want(200, "GET", "/v1/status", "")
+		if err := s.handler.SetTokens([]string{"another-" + token}); err != nil {
+			t.Fatal(err)
+		}
+		s.want(401, "GET", "/v1/status", "")
+	})
+}
+
+// addressedListener is a listener that claims an address.
+type addressedListener struct {
+	net.Listener
+	addr net.Addr
+}
+
+func (l addressedListener) Addr() net.Addr { return l.addr }
+
+func TestOnlyALoopbackAddressNeedsNoToken(t *testing.T) {
+	atSite(t, dmutexhttp.Options{}, func(t *testing.T, s *site) {
+		for _, addr := range []net.Addr{
+			&net.TCPAddr{}, &net.TCPAddr{IP: net.IPv4zero}, &net.TCPAddr{IP: net.IPv6unspecified},
+			&net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}, &net.UnixAddr{Name: "127.0.0.1:80"},
+		} { // The port is free again only if Serve has closed the listener.
+			if err := s.handler.Serve(addressedListener{s.listen(1), addr}); !errors.Is(err, dmutex.ErrInvalidUse) {
+				t.Errorf("%v: got %v, want a refusal", addr, err)
+			}
+		}
+		l := s.listen(1)
+		go s.handler.Serve(addressedListener{l, &net.TCPAddr{IP: net.IPv6loopback}})
+		s.addr = l.Addr().String()
+		s.want(403, "GET", "/v1/status", "", noToken) // The Host header is not that of a loopback address.
+
+		s.addr = s.mount(80, &http.Server{Handler: s.handler})
+		if got := s.want(401, "GET", "/v1/status", ""); !strings.Contains(got.text, "Options.Tokens") {
+			t.Errorf("a mounted handler without tokens responds with %s", got.text)
+		}
+	})
+}
+
+func TestLeaderProbeReportsTheProgramsOwnLease(t *testing.T) {
+	bothWays(t, func(t *testing.T, s *site) {
+		hold := func(m interface {
+			Lock(context.Context) (*dmutex.Lease, error)
+		}) *dmutex.Lease {
+			lease, err := m.Lock(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = lease.Unlock() })
+			return lease
+		}
+		own := hold(s.node.Mutex("own"))
+		hold(s.node.Mutex("partitioned"))
+		hold(s.node.Mutex("shared", dmutex.Shared()))
+		hold(s.node.Semaphore("slots", 1))
+		hold(s.cluster.Node("n02").Mutex("other"))
+		s.want(200, "GET", "/leaderz?lock=own", "", noToken)
+		_ = own.Unlock()
+		for _, name := range []string{"own", "shared", "slots", "other", "unused"} {
+			s.want(503, "GET", "/leaderz?lock="+name, "", noToken)
+		}
+
+		// The caller seems to be local. On the program's server, it may be behind a proxy.
+		lease := s.want(200, "POST", "/v1/locks/caller/acquire", `{}`)
+		if got := s.call("GET", "/leaderz?lock=caller", "", noToken); (got.status == 200) != (s.served != nil) {
+			t.Errorf("for the lease of a caller: %d %s", got.status, got.text)
+		}
+		s.want(200, "POST", "/v1/locks/caller/release", lease.with(""))
+
+		s.cluster.Links().Isolate("n01")
+		time.Sleep(ttl)
+		s.want(503, "GET", "/leaderz?lock=partitioned", "", noToken)
+	})
+}
+
+func TestEventsAndLog(t *testing.T) {
+	bothWays(t, func(t *testing.T, s *site) {
+		lease, err := s.node.Mutex("x").Lock(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer lease.Unlock()
+		s.want(200, "POST", "/v1/locks/x/force", fmt.Sprintf(`{"who":"ann","lease_id":%q}`, lease.ID()))
+		s.handler.Record(dmutex.Event{Kind: dmutex.EventNotice, Lock: "dns", Message: "the record has moved"})
+		s.handler.Record(dmutex.Event{Kind: dmutex.EventWarning, Message: strings.Repeat("w", 1<<20), Err: errors.New("no disk")})
+		time.Sleep(time.Second)
+		events := s.want(200, "GET", "/v1/events", "").text
+		for _, want := range []string{
+			"starting without a checkpoint", // The node has emitted it before the handler existed.
+			`was lost on n01: forced by \"ann\"`, "an operator requested a forced unlock", "dns: the record has moved", "ww: no disk",
+		} {
+			if strings.Count(events, want) == 0 || len(events) > 10_000 {
+				t.Errorf("the events lack %q, or are too long:\n%.10000s", want, events)
+			}
+		}
+		if log := s.log.String(); strings.Count(log, "an operator requested a forced unlock") != 1 {
+			t.Errorf("the node's log lacks the audit line:\n%s", log)
+		}
+	})
+}
+
+func TestMonitoringStopsWithTheNode(t *testing.T) {
+	metrics := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "up 1") })
+	atSite(t, dmutexhttp.Options{Tokens: []string{token}, Metrics: metrics}, func(t *testing.T, s *site) {
+		l := s.listen(7990)
+		s.addr = l.Addr().String()
+		served := make(chan error, 1)
+		go func() { served <- s.handler.ServeMonitoring(l) }()
+		if got := s.want(200, "GET", "/metrics", "", noToken); got.text != "up 1" {
+			t.Errorf("the metrics are %q", got.text)
+		}
+		s.want(200, "GET", "/readyz", "", noToken)
+		s.want(404, "GET", "/v1/status", "")
+		if err := s.node.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(<-served, s.handler.ServeMonitoring(s.listen(7990))); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestDependencies(t *testing.T) {
+	list, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
+	if err != nil {
+		t.Skipf("cannot run go list: %v", err)
+	}
+	for _, unwanted := range []string{"dmutex/cmd/", "prometheus", "spf13", "testing\n"} {
+		if strings.Contains(string(list), unwanted) {
+			t.Errorf("a program that imports this package links %q", unwanted)
+		}
+	}
+}

@@ -1,0 +1,21 @@
+package proxy
+
+import "context"
+
+// WithoutSuccessor returns a Node for a process whose leases no later process resumes. It saves no
+// lease when it closes, and offers none that an earlier process has saved.
+func WithoutSuccessor(n Node) Node { return withoutSuccessor{n} }
+
+type withoutSuccessor struct{ Node }
+
+// Lock implements [Node].
+func (n withoutSuccessor) Lock(ctx context.Context, r Request) (Lease, error) {
+	r.Ticket = ""
+	return n.Node.Lock(ctx, r)
+}
+
+// Unclaimed implements [Node].
+func (withoutSuccessor) Unclaimed() []Unclaimed { return nil }
+
+// Suspends implements [Node].
+func (withoutSuccessor) Suspends() bool { return false }
