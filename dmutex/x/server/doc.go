@@ -1,5 +1,7 @@
-// Package server is the HTTP server of an agent. Package dmutex/x/client is its client library, and
-// docs/HTTP-REFERENCE.md describes the protocol.
+// Package server is the HTTP server of an agent, and of a program that uses package dmutexhttp.
+// Package dmutex/x/client is its client library, and docs/HTTP-REFERENCE.md describes the protocol.
+//
+// This package is not covered by the compatibility promise of package dmutex.
 //
 // # Leases
 //
@@ -47,6 +49,8 @@
 // token of a request against that table, before the body is read. The response is 401 without a
 // valid token, and 403 if the token's role or prefix does not permit the call. A call with a
 // value secret needs no token. revocation.go ends the calls and the leases of a removed token.
+//
+// mount.go serves requests that arrive on a program's own server. Those always need a token.
 //
 // # Limits
 //

@@ -50,7 +50,7 @@ type Processes interface {
 // belongs to another process, so the start time must match. Process 1 is excluded because all
 // orphans are its children.
 func (s *Server) canSee(p wire.Process) bool {
-	return p.PID > 1 && p.Start != 0 && s.cfg.Processes.StartTime(p.PID) == p.Start
+	return s.cfg.Processes != nil && p.PID > 1 && p.Start != 0 && s.cfg.Processes.StartTime(p.PID) == p.Start
 }
 
 // extend keeps the lease for at least d from now. It never shortens the lease, so concurrent calls

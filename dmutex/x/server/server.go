@@ -58,8 +58,8 @@ type Config struct {
 	BootID string
 	// PIDNamespace identifies the PID namespace in which Processes looks up process IDs.
 	PIDNamespace uint64
-	// Processes reports whether callers and their commands are still running. It is required
-	// if BootID is set.
+	// Processes reports whether callers and their commands are still running. If it is nil,
+	// the server watches no process.
 	Processes Processes
 	// IsOwnIP reports whether an IP address belongs to the agent's host. If it is nil, only loopback
 	// addresses and the address that a caller has dialed do.
