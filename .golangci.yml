@@ -49,7 +49,7 @@ linters:
           deny:
             - {pkg: github.com/treequorum/dmutex/quorum, desc: ask package node}
         dmutextest:
-          files: ["**/dmutex/dmutextest/**/*.go", "!$test"]
+          files: ["**/dmutex/dmutextest/**/*.go", "**/dmutex/x/lab/*.go", "!$test"]
           deny:
             - {pkg: github.com/treequorum/dmutex/quorum, desc: use package dmutex}
             - {pkg: github.com/treequorum/dmutex/node, desc: use package dmutex}

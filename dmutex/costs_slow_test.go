@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 func TestWaitersForSlotsSendFewMessages(t *testing.T) {
 	const slots, waiters, seconds = 50, 200, 6
-	withClients(t, slots+waiters, func(t *testing.T, c *dmutextest.Cluster, clients []*dmutex.Node) {
+	withClients(t, slots+waiters, func(t *testing.T, c *lab.Cluster, clients []*dmutex.Node) {
 		for _, n := range clients {
 			go func() { _, _ = n.Semaphore("db", slots).Lock(t.Context()) }()
 		}

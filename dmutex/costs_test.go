@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // The tests in this file measure semaphores, shared locks and watches in virtual time, where the
@@ -23,11 +23,11 @@ const roundTrip = 2 * time.Millisecond
 
 // withClients runs a test on three members and the given number of clients. They have the default
 // configuration.
-func withClients(t *testing.T, count int, test func(t *testing.T, c *dmutextest.Cluster, clients []*dmutex.Node)) {
+func withClients(t *testing.T, count int, test func(t *testing.T, c *lab.Cluster, clients []*dmutex.Node)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{Clients: count, Config: func(string) dmutex.Config { return dmutex.DefaultConfig() }})
-		c.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+		c := lab.NewMemory(t, lab.Options{Clients: count, Config: func(string) dmutex.Config { return dmutex.DefaultConfig() }})
+		c.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 		time.Sleep(5 * time.Second) // The nodes measure their round trips, and vote for the tree.
 		var clients []*dmutex.Node
 		for _, name := range c.Names()[3:] {
@@ -39,7 +39,7 @@ func withClients(t *testing.T, count int, test func(t *testing.T, c *dmutextest.
 
 // messagesDuring returns the number of messages that all nodes send while f runs, without
 // keep-alives.
-func messagesDuring(c *dmutextest.Cluster, f func()) uint64 {
+func messagesDuring(c *lab.Cluster, f func()) uint64 {
 	sent := func() (sum uint64) {
 		for _, name := range c.Names() {
 			sum += c.Node(name).Status().Counters.LockMessages
@@ -52,7 +52,7 @@ func messagesDuring(c *dmutextest.Cluster, f func()) uint64 {
 }
 
 func TestFreeSlotAndFreeShareTakeOneRoundTrip(t *testing.T) {
-	withClients(t, 2, func(t *testing.T, c *dmutextest.Cluster, clients []*dmutex.Node) {
+	withClients(t, 2, func(t *testing.T, c *lab.Cluster, clients []*dmutex.Node) {
 		n := clients[0]
 		if _, err := clients[1].Mutex("read", dmutex.Shared()).Lock(t.Context()); err != nil {
 			t.Fatal(err)
@@ -83,7 +83,7 @@ func TestFreeSlotAndFreeShareTakeOneRoundTrip(t *testing.T) {
 // The time counts from the moment at which the previous leader resigns, so it includes the handoff.
 func TestObserversLearnOfANewLeaderWithinTwoRoundTrips(t *testing.T) {
 	const terms = 4
-	withClients(t, 2+*observers, func(t *testing.T, _ *dmutextest.Cluster, clients []*dmutex.Node) {
+	withClients(t, 2+*observers, func(t *testing.T, _ *lab.Cluster, clients []*dmutex.Node) {
 		var mu sync.Mutex
 		learned := make(map[string][]time.Time) // when each observer learned of a label
 		for _, n := range clients[2:] {

@@ -74,7 +74,7 @@ func TestDoReportsALossOnce(t *testing.T) {
 		withTwo(t, func(t *testing.T, c *dmutextest.Cluster, a, _ *dmutex.Node) {
 			var own error
 			err := a.Do(t.Context(), "x", func(ctx context.Context) error {
-				c.Links().Isolate(a.Name())
+				c.Isolate(a.Name())
 				<-ctx.Done()
 				if !errors.Is(context.Cause(ctx), dmutex.ErrLost) {
 					t.Errorf("the context ended with %v, want the loss", context.Cause(ctx))

@@ -22,7 +22,7 @@ func inCluster(t *testing.T, test func(t *testing.T, c *dmutextest.Cluster)) {
 			cfg.LeaseTTL = clusterTTL
 			return cfg
 		}})
-		c.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: 10 * time.Millisecond} })
+		c.SetLink(dmutextest.Link{Delay: 10 * time.Millisecond})
 		test(t, c)
 	})
 }

@@ -41,9 +41,7 @@ func newNight(t *testing.T, seed uint64) *night {
 		cfg.LeaseTTL = onceTTL
 		return cfg
 	}})
-	n.c.Links().SetAll(func(string, string) dmutextest.Link {
-		return dmutextest.Link{Delay: time.Millisecond, Jitter: 39 * time.Millisecond}
-	})
+	n.c.SetLink(dmutextest.Link{Delay: time.Millisecond, Jitter: 39 * time.Millisecond})
 	n.job = n.upTo(40 * time.Second)
 	return n
 }
@@ -102,7 +100,7 @@ func TestOnceEachNight(t *testing.T) {
 			for _, host := range n.c.Names() {
 				if host != who {
 					_, err := n.c.Restart(host)
-					if err = errors.Join(err, n.c.AwaitReady(n.t.Context())); err != nil {
+					if err = errors.Join(err, n.c.WaitReady(n.t.Context())); err != nil {
 						n.t.Error(err)
 					}
 				}
@@ -110,9 +108,9 @@ func TestOnceEachNight(t *testing.T) {
 		},
 		"the host dies after its success": func(n *night, who string) { n.c.Kill(who) },
 		"the host is partitioned after its success": func(n *night, who string) {
-			n.c.Links().Isolate(who)
+			n.c.Isolate(who)
 			time.Sleep(n.upTo(3 * onceTTL))
-			n.c.Links().Heal()
+			n.c.Heal()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -62,7 +62,7 @@ func withService(t *testing.T, cfg config, s service, test func(h *harness)) {
 		h.latency = map[netip.Addr]time.Duration{}
 		h.failure = errors.New(strings.Repeat("ü\n", 100)) // This text is not a valid lock label.
 		h.Cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 5, Config: func(string) dmutex.Config { return dmutex.DefaultConfig() }})
-		h.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: 40 * time.Millisecond} })
+		h.SetLink(dmutextest.Link{Delay: 40 * time.Millisecond})
 		var wg sync.WaitGroup
 		t.Cleanup(wg.Wait)
 		for _, name := range h.Names() {

@@ -87,7 +87,7 @@ func TestAnotherSiteCompletesAnInterruptedChange(t *testing.T) {
 		after time.Duration
 	}{
 		"killed":      {func(h *harness, writer string) { h.Kill(writer) }, expiry + 2*time.Second},
-		"partitioned": {func(h *harness, writer string) { h.Links().Isolate(writer) }, expiry + 2*time.Second},
+		"partitioned": {func(h *harness, writer string) { h.Isolate(writer) }, expiry + 2*time.Second},
 		"blocked":     {func(*harness, string) {}, opTimeout + time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -141,10 +141,10 @@ func TestVotesReturnAfterAPartition(t *testing.T) {
 	withTwoServers(t, testConfig(), func(h *harness) {
 		h.fail(1, 2)
 		h.expectWrites(10*time.Second, "")
-		h.Links().Isolate("n01")
+		h.Isolate("n01")
 		h.fail(1, 3)
 		h.expectWrites(time.Minute, "")
-		h.Links().Heal()
+		h.Heal()
 		h.expectWrites(20*time.Second, "remove 1")
 	})
 }

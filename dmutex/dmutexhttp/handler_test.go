@@ -122,7 +122,7 @@ func TestLeaderProbeReportsTheProgramsOwnLease(t *testing.T) {
 		}
 		s.want(200, "POST", "/v1/locks/caller/release", lease.with(""))
 
-		s.cluster.Links().Isolate("n01")
+		s.cluster.Isolate("n01")
 		time.Sleep(ttl)
 		s.want(503, "GET", "/leaderz?lock=partitioned", "", noToken)
 	})

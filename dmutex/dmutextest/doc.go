@@ -5,12 +5,9 @@
 //
 //	c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3})
 //	lease, err := c.Node("n01").Mutex("report").Lock(ctx)
-//	c.Links().Isolate("n01")
+//	c.Isolate("n01")
 //	<-lease.Context().Done()
 //
 // [NewMemory] starts a cluster on an in-memory network. Inside a [testing/synctest] bubble it runs
 // in virtual time, so leases expire without real waiting. [New] starts a cluster on real sockets.
-// [Links] provides the fault-injecting relays on their own, for nodes in other processes.
-//
-// A [TCPNetwork] runs whole programs in virtual time, on machines with sockets, clocks and disks.
 package dmutextest

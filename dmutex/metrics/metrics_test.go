@@ -37,7 +37,7 @@ func startCluster(t *testing.T) (*dmutextest.Cluster, []prometheus.Collector) {
 		cfg.LeaseTTL = ttl
 		return cfg
 	}})
-	c.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Delay: oneWay} })
+	c.SetLink(dmutextest.Link{Delay: oneWay})
 	var collectors []prometheus.Collector
 	for _, name := range c.Names() {
 		collectors = append(collectors, NewCollector(c.Node(name)))
@@ -100,7 +100,7 @@ func TestCallsAndLeasesAreCounted(t *testing.T) {
 		if _, err := last.Token(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		c.Links().Isolate("n01")
+		c.Isolate("n01")
 		<-last.Context().Done()
 
 		m := read(t, collectors[0])

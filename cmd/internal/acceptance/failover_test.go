@@ -22,7 +22,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/node/testseed"
 )
 
@@ -309,9 +309,9 @@ func (f *failover) killSite(site string) { f.must(f.processes[site].Kill()) }
 // partitionSite partitions a site from the other sites. The site can still reach the web servers
 // and the name server.
 func (f *failover) partitionSite(site string) {
-	f.Faults().SetAll(func(from, to string) dmutextest.Link {
+	f.Faults().SetAll(func(from, to string) lab.Link {
 		ends := []string{ipOf(f.address(from)), ipOf(f.address(to))}
-		return dmutextest.Link{Cut: slices.Contains(ends, site) && len(without(ends, f.sites)) == 0}
+		return lab.Link{Cut: slices.Contains(ends, site) && len(without(ends, f.sites)) == 0}
 	})
 }
 

@@ -14,14 +14,14 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // startNodes starts a cluster in this process, with real sockets and a short TTL. This measures the
 // library alone, on one clock.
-func startNodes(t testing.TB, members, clients int) *dmutextest.Cluster {
+func startNodes(t testing.TB, members, clients int) *lab.Cluster {
 	t.Helper()
-	c := dmutextest.New(t, dmutextest.Options{
+	c := lab.New(t, lab.Options{
 		Nodes: members, Clients: clients,
 		Config: func(string) dmutex.Config {
 			cfg := dmutex.DefaultConfig()
@@ -34,13 +34,13 @@ func startNodes(t testing.TB, members, clients int) *dmutextest.Cluster {
 }
 
 // delay sets the round trip of all links, and waits until the nodes have measured it.
-func delay(c *dmutextest.Cluster, roundTrip time.Duration) {
-	c.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+func delay(c *lab.Cluster, roundTrip time.Duration) {
+	c.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 	time.Sleep(2 * ttl)
 }
 
 // timeLocks acquires and releases n different locks, and returns the sorted latencies.
-func timeLocks(t testing.TB, c *dmutextest.Cluster, nodes []string, prefix string, n int) []time.Duration {
+func timeLocks(t testing.TB, c *lab.Cluster, nodes []string, prefix string, n int) []time.Duration {
 	t.Helper()
 	took := make([]time.Duration, 0, n)
 	for i := range n {
@@ -87,7 +87,7 @@ func TestHandoffLatency(t *testing.T) {
 
 // timeHandoffs passes one lock among the nodes, and returns the sorted durations of n handoffs. A
 // handoff lasts from Unlock on one node until Lock returns on the next.
-func timeHandoffs(t testing.TB, c *dmutextest.Cluster, nodes []string, n int) []time.Duration {
+func timeHandoffs(t testing.TB, c *lab.Cluster, nodes []string, n int) []time.Duration {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

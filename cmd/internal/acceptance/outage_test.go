@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // All links go down briefly, as when a switch restarts, and every holder keeps its lock. Commands
@@ -154,7 +154,7 @@ func settle() { time.Sleep(ttl/3 + rand.N(ttl/4)) }
 
 // outage blocks all links for the given time.
 func (c *cluster) outage(down time.Duration) {
-	c.Faults().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Cut: true} })
+	c.Faults().SetAll(func(string, string) lab.Link { return lab.Link{Cut: true} })
 	time.Sleep(down)
 	c.Faults().Heal()
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // partitionTimes holds the measurements of one partition.
@@ -36,8 +36,8 @@ func TestPartitionedHolderStopsFirst(t *testing.T) {
 			var results []partitionTimes
 			for range *cutRuns {
 				stall.Try(t, func(t testing.TB) {
-					seen := partitionHolder(t, func(from, to string) dmutextest.Link {
-						return dmutextest.Link{Cut: from == "n1" && way.out || to == "n1" && way.in}
+					seen := partitionHolder(t, func(from, to string) lab.Link {
+						return lab.Link{Cut: from == "n1" && way.out || to == "n1" && way.in}
 					})
 					if !t.Failed() {
 						results = append(results, seen)
@@ -63,7 +63,7 @@ func spread(results []partitionTimes, of func(partitionTimes) time.Duration) str
 }
 
 // partitionHolder partitions n1 while it holds a lock for which n3 waits.
-func partitionHolder(t testing.TB, links func(from, to string) dmutextest.Link) partitionTimes {
+func partitionHolder(t testing.TB, links func(from, to string) lab.Link) partitionTimes {
 	t.Helper()
 	c := start(t, fleet.Config{Members: fleet.Names(3), Network: fleet.Relays, Flags: func(string) []string {
 		return []string{"--ttl", cutTTL.String()}

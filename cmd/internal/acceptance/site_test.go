@@ -19,9 +19,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/testca"
 )
 
@@ -255,8 +255,8 @@ func (s *site) token(name string) uint64 {
 // partition separates the two sides. Hosts that are on neither side reach all others.
 func (s *site) partition(side, other []string) {
 	across := func(a, b string) bool { return slices.Contains(side, a) && slices.Contains(other, b) }
-	s.Faults().SetAll(func(from, to string) dmutextest.Link {
-		return dmutextest.Link{Cut: across(from, to) || across(to, from)}
+	s.Faults().SetAll(func(from, to string) lab.Link {
+		return lab.Link{Cut: across(from, to) || across(to, from)}
 	})
 }
 

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
@@ -15,7 +15,7 @@ func TestDevKnowsHowLongNoLeaseWasValid(t *testing.T) {
 	const uptime, ran, down = time.Hour, time.Minute, 7 * time.Second
 	type run struct {
 		first, second proxy.Lease
-		cluster       *dmutextest.Cluster
+		cluster       *lab.Cluster
 		dir           string
 		boot          *time.Time
 	}
@@ -33,7 +33,7 @@ func TestDevKnowsHowLongNoLeaseWasValid(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := run{cluster: dmutextest.NewMemory(t, dmutextest.Options{}), dir: t.TempDir()}
+				r := run{cluster: lab.NewMemory(t, lab.Options{}), dir: t.TempDir()}
 				r.boot = new(time.Now().Add(-uptime))
 				open := func() (*activity, time.Duration) {
 					a, idle, err := openActivity(r.dir, func() time.Duration { return time.Since(*r.boot) })

@@ -8,7 +8,7 @@ import (
 
 	logtest "github.com/sirupsen/logrus/hooks/test"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 func TestMonitoringAddress(t *testing.T) {
@@ -42,7 +42,7 @@ func TestMonitoringAddress(t *testing.T) {
 type simulatedHost struct {
 	Host
 
-	process *dmutextest.Process
+	process *lab.Process
 }
 
 func (h simulatedHost) Listen(network, addr string) (net.Listener, error) {
@@ -50,7 +50,7 @@ func (h simulatedHost) Listen(network, addr string) (net.Listener, error) {
 }
 
 func TestMonitoringFollowsItsSetting(t *testing.T) {
-	machine := dmutextest.NewTCPNetwork(1, "a").Machine("a")
+	machine := lab.NewTCPNetwork(1, "a").Machine("a")
 	host := simulatedHost{process: machine.Start()}
 	defer host.process.Kill()
 	first, second, taken := machine.Addr(7990), machine.Addr(7991), machine.Addr(7992)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // never is the time since which an impaired node or link counts as healthy. It is later than any
@@ -79,7 +79,7 @@ func (c *connectivity) set(node string, from, now time.Duration) {
 
 // link records the combined effect of all faults on the traffic from one node to another. It needs
 // the combined effect because delays that are harmless separately can add up.
-func (c *connectivity) link(from, to string, l dmutextest.Link, now time.Duration) {
+func (c *connectivity) link(from, to string, l lab.Link, now time.Duration) {
 	i := slices.Index(c.nodes, from)
 	j := slices.Index(c.nodes, to)
 	before := c.broken[i][j] || c.broken[j][i]

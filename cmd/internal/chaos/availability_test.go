@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const second = time.Second
 
 // The cluster has three nodes. The lease TTL is 1 s, so the startup wait is 1.1 s.
 func TestQuorateSeconds(t *testing.T) {
-	cut := dmutextest.Link{Cut: true}
+	cut := lab.Link{Cut: true}
 	for _, tc := range []struct {
 		name    string
 		settle  time.Duration
@@ -47,30 +47,30 @@ func TestQuorateSeconds(t *testing.T) {
 		{"one way cut, and the third down", 0, func(w *connectivity) {
 			w.down("n03", 0)
 			w.link("n01", "n02", cut, second*11/10)
-			w.link("n01", "n02", dmutextest.Link{}, second*12/10)
+			w.link("n01", "n02", lab.Link{}, second*12/10)
 		}, []bool{true, false, true, true}},
 		{"a link is healthy only when both directions are", 0, func(w *connectivity) {
 			w.down("n03", 0)
 			w.link("n01", "n02", cut, second*11/10)
 			w.link("n02", "n01", cut, second*12/10)
-			w.link("n01", "n02", dmutextest.Link{}, second*13/10)
-			w.link("n02", "n01", dmutextest.Link{}, second*25/10)
+			w.link("n01", "n02", lab.Link{}, second*13/10)
+			w.link("n02", "n01", lab.Link{}, second*25/10)
 		}, []bool{true, false, false, true}},
 		{"two neighbors in a chain are a majority", 0, func(w *connectivity) {
 			w.link("n01", "n03", cut, 0)
 		}, []bool{true, true, true, true}},
 		{"a short delay is not a partition", 0, func(w *connectivity) {
 			w.down("n03", 0)
-			w.link("n01", "n02", dmutextest.Link{Delay: second / 20}, second)
+			w.link("n01", "n02", lab.Link{Delay: second / 20}, second)
 		}, []bool{true, true, true, true}},
 		{"a long delay counts as a partition", 0, func(w *connectivity) {
 			w.down("n03", 0)
-			w.link("n01", "n02", dmutextest.Link{Delay: second / 20, Jitter: 1}, second*25/10)
+			w.link("n01", "n02", lab.Link{Delay: second / 20, Jitter: 1}, second*25/10)
 		}, []bool{true, true, false, false}},
 		{"a harmless change does not restart the settling time", second / 2, func(w *connectivity) {
 			w.down("n03", 0)
-			w.link("n01", "n02", dmutextest.Link{Delay: second / 50}, second)
-			w.link("n01", "n02", dmutextest.Link{}, second*11/10)
+			w.link("n01", "n02", lab.Link{Delay: second / 50}, second)
+			w.link("n01", "n02", lab.Link{}, second*11/10)
 		}, []bool{true, true, true, true}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -87,10 +87,10 @@ func TestQuorateSeconds(t *testing.T) {
 // Each of the two delays is harmless, but together they exceed the limit of 50 ms.
 func TestDelaysAddUp(t *testing.T) {
 	ripple := func() *injection {
-		return &injection{Fault: Fault{Kind: Ripple, Nodes: []string{"n01"}, Link: dmutextest.Link{Delay: second / 50, Jitter: second / 100}}}
+		return &injection{Fault: Fault{Kind: Ripple, Nodes: []string{"n01"}, Link: lab.Link{Delay: second / 50, Jitter: second / 100}}}
 	}
 	target := newFakeCluster(3, "")
-	i := newInjector(&run{target: target, plan: &Plan{Nodes: names(3)}, Options: Options{TTL: second}}, dmutextest.Link{})
+	i := newInjector(&run{target: target, plan: &Plan{Nodes: names(3)}, Options: Options{TTL: second}}, lab.Link{})
 	first, other := ripple(), ripple()
 	for _, step := range []struct {
 		what    string

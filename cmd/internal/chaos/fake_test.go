@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // fakeCluster is a target that is correct except for the named defect. It runs in virtual time
@@ -25,7 +25,7 @@ type fakeCluster struct {
 	locks  map[string]*fakeLease // The latest lease of each lock.
 	values map[string]string
 	tokens uint64
-	links  map[route]dmutextest.Link
+	links  map[route]lab.Link
 	calls  []string // The operations on nodes, in order.
 	resets int
 }
@@ -39,7 +39,7 @@ type fakeNode struct {
 func newFakeCluster(n int, defect string) *fakeCluster {
 	f := &fakeCluster{
 		names: names(n), ttl: time.Second, epoch: time.Now(), defect: defect, values: make(map[string]string),
-		nodes: make(map[string]*fakeNode), locks: make(map[string]*fakeLease), links: make(map[route]dmutextest.Link),
+		nodes: make(map[string]*fakeNode), locks: make(map[string]*fakeLease), links: make(map[route]lab.Link),
 	}
 	for _, name := range f.names {
 		f.nodes[name] = &fakeNode{}
@@ -205,13 +205,13 @@ func (l *fakeLease) Release() {
 // fakeLinks records the state of each link.
 type fakeLinks struct{ *fakeCluster }
 
-func (f fakeLinks) Set(from, to string, l dmutextest.Link) {
+func (f fakeLinks) Set(from, to string, l lab.Link) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.links[route{from, to}] = l
 }
 
-func (f fakeLinks) SetAll(each func(from, to string) dmutextest.Link) {
+func (f fakeLinks) SetAll(each func(from, to string) lab.Link) {
 	for _, from := range f.names {
 		for _, to := range f.names {
 			if from != to {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // Kind is a kind of fault.
@@ -84,7 +84,7 @@ type Fault struct {
 	// of its tree, provided that this node is healthy at the time.
 	Prefer string `json:"prefer,omitempty"`
 	// Link is the effect of a network fault on the affected links.
-	Link dmutextest.Link `json:"link,omitzero"`
+	Link lab.Link `json:"link,omitzero"`
 }
 
 // The values of Fault.Prefer.

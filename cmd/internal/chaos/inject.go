@@ -7,13 +7,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // injector applies the faults of a plan to the target. Each fault runs in its own goroutine.
 type injector struct {
 	run  *run
-	base dmutextest.Link
+	base lab.Link
 
 	mu           sync.Mutex
 	connectivity *connectivity
@@ -35,7 +35,7 @@ type injection struct {
 	begin, end time.Duration // Relative to the start of the plan. end is zero while the fault lasts.
 }
 
-func newInjector(r *run, base dmutextest.Link) *injector {
+func newInjector(r *run, base lab.Link) *injector {
 	i := &injector{
 		run: r, base: base, alias: make(map[string]string), active: make(map[string]int),
 		down: make(map[string]bool), links: make(map[route]map[*injection]bool),
@@ -267,7 +267,7 @@ func (i *injector) relink(f *injection, on bool) {
 }
 
 // merged returns the combined effect of all active faults on the traffic from one node to another.
-func (i *injector) merged(way route) dmutextest.Link {
+func (i *injector) merged(way route) lab.Link {
 	l := i.base
 	for f := range i.links[way] {
 		m := f.Link

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // Limits of a plan.
@@ -275,21 +275,21 @@ func (p *planner) duration(k Kind) time.Duration {
 }
 
 // link chooses the effect of a fault on the network.
-func (p *planner) link(k Kind) dmutextest.Link {
+func (p *planner) link(k Kind) lab.Link {
 	switch k {
 	case Isolate, Deaf, Mute, Cut, OneWay, Split, Bridge:
-		return dmutextest.Link{Cut: true}
+		return lab.Link{Cut: true}
 	case Slow:
-		return dmutextest.Link{Delay: p.ttls(0.05, 0.4), Jitter: p.ttls(0, 0.2)}
+		return lab.Link{Delay: p.ttls(0.05, 0.4), Jitter: p.ttls(0, 0.2)}
 	case Throttle:
-		return dmutextest.Link{BytesPerSecond: 2000 + p.rand.IntN(8000)}
+		return lab.Link{BytesPerSecond: 2000 + p.rand.IntN(8000)}
 	case Loss:
-		return dmutextest.Link{Loss: 0.05 + p.rand.Float64()*0.45}
+		return lab.Link{Loss: 0.05 + p.rand.Float64()*0.45}
 	case Flip:
-		return dmutextest.Link{Flip: 0.02 + p.rand.Float64()*0.2}
+		return lab.Link{Flip: 0.02 + p.rand.Float64()*0.2}
 	case Ripple:
-		return dmutextest.Link{Delay: p.ttls(0, 0.01), Jitter: p.ttls(0, 0.01)}
+		return lab.Link{Delay: p.ttls(0, 0.01), Jitter: p.ttls(0, 0.01)}
 	default:
-		return dmutextest.Link{}
+		return lab.Link{}
 	}
 }

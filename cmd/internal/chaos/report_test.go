@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // sampleReport returns the report of a small run.
@@ -74,7 +74,7 @@ func TestSkippedFaultIsExplained(t *testing.T) {
 		f := newFakeCluster(3, "")
 		r := newRun(f, o, plan, nil)
 		r.start = f.Now()
-		i := newInjector(r, dmutextest.Link{})
+		i := newInjector(r, lab.Link{})
 		i.down["n01"] = true
 		i.play(t.Context())
 		if want := "skipped kill n01: " + skipReason; i.skipped != 1 || !slices.Equal(lines, []string{want}) {

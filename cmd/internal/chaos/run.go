@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // Typical values and limits of Options.
@@ -192,9 +192,9 @@ func (r *run) execute(parent context.Context) (*Report, error) {
 
 // startCluster starts all nodes. The fault phase starts when their startup wait has ended.
 func (r *run) startCluster(ctx context.Context) error {
-	base := dmutextest.Link{Delay: r.RTT / 2}
+	base := lab.Link{Delay: r.RTT / 2}
 	if r.RTT > 0 {
-		r.target.Faults().SetAll(func(_, _ string) dmutextest.Link { return base })
+		r.target.Faults().SetAll(func(_, _ string) lab.Link { return base })
 	}
 	if err := r.target.StartAll(ctx); err != nil {
 		return fmt.Errorf("start the cluster: %w", err)

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // runFake runs a fake cluster with the default workload in virtual time.
@@ -47,7 +47,7 @@ func TestRunPassesACorrectCluster(t *testing.T) {
 			t.Errorf("%d of %d seconds were quorate, want at least a third of 120", a.Quorate, a.Seconds)
 		}
 		for way, l := range f.links {
-			if l != (dmutextest.Link{Delay: rtt / 2}) {
+			if l != (lab.Link{Delay: rtt / 2}) {
 				t.Errorf("at the end the link %v is %+v, want only the delay of half the round trip", way, l)
 			}
 		}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // Target is a cluster into which faults can be injected. Its methods are called concurrently, but
@@ -58,11 +58,11 @@ type Target interface {
 	CompareAndSwap(ctx context.Context, node, lock, expected, next string) (found string, err error)
 }
 
-// Network is the part of [dmutextest.Faults] that both relays and packet filters provide. That
+// Network is the part of [lab.Faults] that both relays and packet filters provide. That
 // interface documents the methods.
 type Network interface {
-	Set(from, to string, l dmutextest.Link)
-	SetAll(f func(from, to string) dmutextest.Link)
+	Set(from, to string, l lab.Link)
+	SetAll(f func(from, to string) lab.Link)
 	Isolate(names ...string)
 	Heal()
 	Break(a, b string)

@@ -6,11 +6,11 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // startEmbeddedMember starts a cluster with the single member n01 in this process.
-func startEmbeddedMember(t testing.TB, opts dmutextest.Options) *dmutextest.Cluster {
+func startEmbeddedMember(t testing.TB, opts lab.Options) *lab.Cluster {
 	t.Helper()
 	opts.Nodes = 1
 	opts.Config = func(string) dmutex.Config {
@@ -18,11 +18,11 @@ func startEmbeddedMember(t testing.TB, opts dmutextest.Options) *dmutextest.Clus
 		cfg.LeaseTTL = testTTL
 		return cfg
 	}
-	return dmutextest.New(t, opts)
+	return lab.New(t, opts)
 }
 
 // startClientOf starts an agent as a client of that cluster, and returns the address of its API.
-func startClientOf(t testing.TB, cluster *dmutextest.Cluster) string {
+func startClientOf(t testing.TB, cluster *lab.Cluster) string {
 	t.Helper()
 	_, address := startAgent(t, "--name", "app", "--client", "--peers", "n01="+cluster.Node("n01").Status().Addr)
 	return address
@@ -32,7 +32,7 @@ func startClientOf(t testing.TB, cluster *dmutextest.Cluster) string {
 func TestLockWorksWithoutTokens(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		address := startClientOf(t, startEmbeddedMember(t, dmutextest.Options{NoStateDirs: true}))
+		address := startClientOf(t, startEmbeddedMember(t, lab.Options{NoStateDirs: true}))
 
 		p := launch(t, address, "lock", "a", "--", "sh", "-c", `echo "token: $DMUTEX_TOKEN."`)
 		p.wantLine("token: .")

@@ -19,7 +19,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // A suspended waiter that is granted the lock must not block others. When it is continued, it
@@ -152,7 +152,7 @@ func TestLimitedWaitEndsThoughTheAgentHangs(t *testing.T) {
 func TestWaitForARequiredTokenIsLimited(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		cluster := startEmbeddedMember(t, dmutextest.Options{})
+		cluster := startEmbeddedMember(t, lab.Options{})
 		cluster.SetDiskFull("n01", true)
 		cluster.Kill("n01")
 		if _, err := cluster.Restart("n01"); err != nil {

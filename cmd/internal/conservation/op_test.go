@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const (
@@ -161,8 +161,8 @@ func (o *op) inject(fault func() (heal func())) {
 // isolate cuts a machine off from all others, except that callers still reach the agent.
 func (o *op) isolate(machine string) {
 	o.inject(func() func() {
-		o.net.SetAll(func(from, to string) dmutextest.Link {
-			return dmutextest.Link{Cut: (from == machine) != (to == machine) && from != "caller" && to != "caller"}
+		o.net.SetAll(func(from, to string) lab.Link {
+			return lab.Link{Cut: (from == machine) != (to == machine) && from != "caller" && to != "caller"}
 		})
 		return o.net.Heal
 	})
@@ -178,14 +178,14 @@ func (o *op) isolateCaller() {
 
 // fillDisks makes all writes of the members fail.
 func (o *op) fillDisks() {
-	set := func(d dmutextest.Disk) {
+	set := func(d lab.Disk) {
 		for _, name := range o.members {
 			o.net.Machine(name).SetDisk(d)
 		}
 	}
 	o.inject(func() func() {
-		set(dmutextest.Disk{Full: true})
-		return func() { set(dmutextest.Disk{}) }
+		set(lab.Disk{Full: true})
+		return func() { set(lab.Disk{}) }
 	})
 }
 

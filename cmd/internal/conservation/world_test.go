@@ -22,9 +22,9 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/metrics"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/testca"
 )
 
@@ -54,7 +54,7 @@ type world struct {
 
 	t       *testing.T
 	dir     string
-	net     *dmutextest.TCPNetwork
+	net     *lab.TCPNetwork
 	members []string
 	hosts   map[string]*host
 	used    usage        // The latest measurement.
@@ -74,7 +74,7 @@ type world struct {
 func newWorld(t *testing.T, k kind) *world {
 	w := &world{kind: k, t: t, dir: t.TempDir(), members: []string{"agent", "member", "rival"}, hosts: make(map[string]*host)}
 	names := []string{"agent", "member", "rival", "spare", "app", "caller", "guest"}
-	w.net = dmutextest.NewTCPNetwork(1, names...)
+	w.net = lab.NewTCPNetwork(1, names...)
 	for _, name := range names {
 		machine := w.net.Machine(name)
 		machine.Limits.ClockError = ttl / 2
@@ -221,7 +221,7 @@ func (w *world) connect() {
 	w.single = &http.Transport{DialContext: w.hosts["agent"].Dial, MaxConnsPerHost: 1}
 }
 
-func (w *world) clientConfig(from *dmutextest.Process) client.Config {
+func (w *world) clientConfig(from *lab.Process) client.Config {
 	return client.Config{
 		Addr: w.addr("agent", apiPort), TokenFile: w.path("token"), Host: "caller", Dial: from.Dial, IsOwnIP: func(netip.Addr) bool { return false },
 	}
@@ -240,7 +240,7 @@ func (l *lastLine) Write(line []byte) (int, error) {
 
 // host is a process on a simulated machine. It implements agent.Host.
 type host struct {
-	*dmutextest.Process
+	*lab.Process
 
 	memoryDisk bool
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/mtls"
 	"github.com/treequorum/dmutex/transport/testca"
 )
@@ -54,7 +54,7 @@ func TestMain(m *testing.M) {
 type cluster struct {
 	t      *testing.T
 	dir    string
-	net    *dmutextest.TCPNetwork
+	net    *lab.TCPNetwork
 	ca     *testca.CA
 	agents map[string]*process
 }
@@ -64,8 +64,8 @@ func simulate(t *testing.T, test func(c *cluster)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := append(members(), edge)
-		c := &cluster{t: t, dir: dir, net: dmutextest.NewTCPNetwork(1, nodes...), agents: make(map[string]*process)}
-		c.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: delay} })
+		c := &cluster{t: t, dir: dir, net: lab.NewTCPNetwork(1, nodes...), agents: make(map[string]*process)}
+		c.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: delay} })
 		c.write("token", []byte(apiToken))
 		c.ca = c.newCA(year)
 		c.issue(c.ca, year, nodes...)
@@ -199,7 +199,7 @@ func (c *cluster) runIn(p *process, name, line string) (status int, output strin
 
 // process is one run of dmutex. It implements agent.Host, and records its log.
 type process struct {
-	*dmutextest.Process
+	*lab.Process
 
 	node            atomic.Pointer[dmutex.Node]
 	started, exited chan struct{}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const (
@@ -132,10 +132,10 @@ func TestFirstStartAlarmsNobody(t *testing.T) {
 			}
 		},
 		"a round trip of 300 ms and slow disks": func(c *cluster) {
-			c.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: 150 * time.Millisecond} })
+			c.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: 150 * time.Millisecond} })
 			c.launch(members()...)
 			for _, name := range members() {
-				c.net.Machine(name).SetDisk(dmutextest.Disk{Latency: 500 * time.Millisecond})
+				c.net.Machine(name).SetDisk(lab.Disk{Latency: 500 * time.Millisecond})
 			}
 		},
 	} {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // watchStart reads the outputs of all agents until they are ready. All members run and reach each
@@ -69,7 +69,7 @@ func TestStartClaimsNoSilence(t *testing.T) {
 	}
 	distant := func(start func(*cluster)) func(*cluster) {
 		return func(c *cluster) {
-			c.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: 60 * time.Millisecond} })
+			c.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: 60 * time.Millisecond} })
 			start(c)
 		}
 	}

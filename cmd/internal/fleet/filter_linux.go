@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -74,7 +74,7 @@ func (h *hosts) rules(to string) []string {
 }
 
 // actions returns the nft statements that apply the faults in l to incoming packets.
-func actions(l dmutextest.Link, reset bool) []string {
+func actions(l lab.Link, reset bool) []string {
 	const drop, tcp = "counter drop", "meta l4proto tcp "
 	switch {
 	case reset:
@@ -108,13 +108,13 @@ func (h *hosts) check(from, to string) {
 }
 
 // Set implements chaos.Network. It takes effect within tens of milliseconds.
-func (h *hosts) Set(from, to string, l dmutextest.Link) {
+func (h *hosts) Set(from, to string, l lab.Link) {
 	h.check(from, to)
 	h.change(func() { h.links[[2]string{from, to}] = l })
 }
 
 // SetAll implements chaos.Network.
-func (h *hosts) SetAll(f func(from, to string) dmutextest.Link) {
+func (h *hosts) SetAll(f func(from, to string) lab.Link) {
 	h.change(func() {
 		for dir := range h.links {
 			h.links[dir] = f(dir[0], dir[1])
@@ -135,7 +135,7 @@ func (h *hosts) Isolate(names ...string) {
 }
 
 // Heal implements chaos.Network.
-func (h *hosts) Heal() { h.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{} }) }
+func (h *hosts) Heal() { h.SetAll(func(string, string) lab.Link { return lab.Link{} }) }
 
 // Break implements chaos.Network. It also refuses new connections for a moment.
 func (h *hosts) Break(a, b string) {

@@ -20,7 +20,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const (
@@ -53,7 +53,7 @@ type hosts struct {
 	err       error         // A packet filter rejected an update, so faults may be missing.
 
 	mu     sync.Mutex
-	links  map[[2]string]dmutextest.Link
+	links  map[[2]string]lab.Link
 	resets map[[2]string]int
 }
 
@@ -118,13 +118,13 @@ func makeHosts(ctx context.Context, names []string, delay time.Duration) (*hosts
 	}
 	h := &hosts{
 		id: fmt.Sprintf("%s%d-%d-", prefix, os.Getpid(), rand.Uint32()), names: names, installed: make(map[string][]string),
-		links: make(map[[2]string]dmutextest.Link), resets: make(map[[2]string]int),
+		links: make(map[[2]string]lab.Link), resets: make(map[[2]string]int),
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
 	}
 	for _, from := range names {
 		for _, to := range names {
 			if from != to {
-				h.links[[2]string{from, to}] = dmutextest.Link{}
+				h.links[[2]string{from, to}] = lab.Link{}
 			}
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // patience limits waits for events that take milliseconds. short is how long a test waits for a
@@ -43,7 +43,7 @@ func makeTestHosts(t *testing.T, names ...string) *hosts {
 }
 
 // setOnly sets one link and heals all others.
-func (h *hosts) setOnly(t *testing.T, from, to string, l dmutextest.Link) {
+func (h *hosts) setOnly(t *testing.T, from, to string, l lab.Link) {
 	t.Helper()
 	h.Heal()
 	h.Set(from, to, l)
@@ -123,12 +123,12 @@ func TestPartitionedHostsSeeSilence(t *testing.T) {
 		name string
 		from string
 		to   string
-		link dmutextest.Link
+		link lab.Link
 		b, c bool
 	}{
-		{"both ways from b", "b", "a", dmutextest.Link{Cut: true}, false, true},
-		{"answers to b", "a", "b", dmutextest.Link{Cut: true}, false, true},
-		{"somewhere else", "b", "c", dmutextest.Link{Cut: true}, true, true},
+		{"both ways from b", "b", "a", lab.Link{Cut: true}, false, true},
+		{"answers to b", "a", "b", lab.Link{Cut: true}, false, true},
+		{"somewhere else", "b", "c", lab.Link{Cut: true}, true, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -144,7 +144,7 @@ func TestPartitionedHostsSeeSilence(t *testing.T) {
 			}
 		})
 	}
-	h.setOnly(t, "b", "a", dmutextest.Link{})
+	h.setOnly(t, "b", "a", lab.Link{})
 	if !reach(t, h, "b", tcp, patience) {
 		t.Error("no connection after healing")
 	}
@@ -153,14 +153,14 @@ func TestPartitionedHostsSeeSilence(t *testing.T) {
 			t.Errorf("a link to a host that does not exist: %q", message)
 		}
 	}()
-	h.Set("a", "x", dmutextest.Link{Cut: true})
+	h.Set("a", "x", lab.Link{Cut: true})
 }
 
 func TestResetRefusesConnections(t *testing.T) {
 	h := makeTestHosts(t, "a", "b")
 	tcp, _, _ := listen(t, h, "a")
 	h.resets[[2]string{"b", "a"}] = 1
-	h.setOnly(t, "b", "a", dmutextest.Link{})
+	h.setOnly(t, "b", "a", lab.Link{})
 	if conn, err := h.dial("b")(t.Context(), "tcp4", tcp); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("dial: %v, %v, want connection refused", conn, err)
 	}
@@ -172,18 +172,18 @@ func TestHostsDropAndThrottlePackets(t *testing.T) {
 	const sent, size = 400, 100
 	for _, tt := range []struct {
 		name        string
-		link        dmutextest.Link
+		link        lab.Link
 		least, most int
 	}{
-		{"half", dmutextest.Link{Loss: 0.5}, 120, 280},
-		{"slow", dmutextest.Link{BytesPerSecond: 2000}, 1, 300}, // The limit allows a burst of 16 KiB.
+		{"half", lab.Link{Loss: 0.5}, 120, 280},
+		{"slow", lab.Link{BytesPerSecond: 2000}, 1, 300}, // The limit allows a burst of 16 KiB.
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			h := makeTestHosts(t, "a", "b")
 			_, udp, packets := listen(t, h, "a")
 			h.setOnly(t, "b", "a", tt.link)
 			send(t, h, udp, sent, make([]byte, size))
-			h.setOnly(t, "b", "a", dmutextest.Link{})
+			h.setOnly(t, "b", "a", lab.Link{})
 			send(t, h, udp, 1, make([]byte, 1)) // This marks the end. The receive buffer has room for it.
 			if err := packets.SetReadDeadline(time.Now().Add(patience)); err != nil {
 				t.Fatal(err)

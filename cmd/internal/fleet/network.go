@@ -10,7 +10,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/freeport"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // Network selects how the members of a fleet are connected.
@@ -50,7 +50,7 @@ func newNetwork(cfg *Config) (network, error) {
 	case Hosts:
 		return newHosts(cfg)
 	case Relays:
-		links, err := dmutextest.NewLinks(dmutextest.LinksConfig{Members: cfg.Members, Seed: cfg.Seed})
+		links, err := lab.NewLinks(lab.LinksConfig{Members: cfg.Members, Seed: cfg.Seed})
 		return &loopback{cfg: cfg, links: links}, err
 	default:
 		return &loopback{cfg: cfg}, nil
@@ -60,7 +60,7 @@ func newNetwork(cfg *Config) (network, error) {
 // loopback implements [Direct] and [Relays].
 type loopback struct {
 	cfg   *Config
-	links *dmutextest.Links // The relays between the members, or nil for Direct.
+	links *lab.Links // The relays between the members, or nil for Direct.
 
 	mu      sync.Mutex
 	apis    map[string]string

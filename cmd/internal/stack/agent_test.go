@@ -16,7 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -41,7 +41,7 @@ type agent struct {
 	*world
 
 	name    string
-	machine *dmutextest.Machine
+	machine *lab.Machine
 	current atomic.Pointer[process]
 	// control is held by a fault that stops or pauses the agent. No process starts meanwhile.
 	control chan struct{}
@@ -52,7 +52,7 @@ type agent struct {
 
 // process is one run of the dmutex command. It implements agent.Host.
 type process struct {
-	*dmutextest.Process
+	*lab.Process
 
 	agent    *agent
 	started  time.Time
@@ -68,19 +68,19 @@ func newAgent(w *world, name string) *agent {
 	a.peers = w.members
 	a.machine.ClockRate = w.clockRate(name)
 	if w.enables("small limits") {
-		a.machine.Limits = dmutextest.Limits{Calls: 8, Queue: 2, Grants: 2, Tokens: 4}
+		a.machine.Limits = lab.Limits{Calls: 8, Queue: 2, Grants: 2, Tokens: 4}
 	}
 	a.machine.Limits.Values = maxValues
 	a.machine.Limits.ClockError = clockError
 	if w.enables("busy machines") {
 		a.machine.Busy = busyTime
 	}
-	a.setDisk(dmutextest.Disk{})
+	a.setDisk(lab.Disk{})
 	return a
 }
 
 // setDisk sets the faults of the disk. Its latency is at least that of a working disk.
-func (a *agent) setDisk(d dmutextest.Disk) {
+func (a *agent) setDisk(d lab.Disk) {
 	d.Latency = max(d.Latency, a.random("disk", a.name).between(100*time.Microsecond, 5*time.Millisecond))
 	a.machine.SetDisk(d)
 }

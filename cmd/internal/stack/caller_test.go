@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -26,8 +26,8 @@ type caller struct {
 	name      string
 	token     string // Its API token.
 	zone      string // The name of its time zone.
-	machine   *dmutextest.Machine
-	process   *dmutextest.Process
+	machine   *lab.Machine
+	process   *lab.Process
 	addrs     []string // The addresses of its agents, or of their proxy.
 	agentAt   map[string]*agent
 	home      *agent // The agent on the caller's machine, or nil.

@@ -1,6 +1,6 @@
 // Package stack has only tests. They simulate the whole stack in virtual time: callers, net/http,
 // the dmutex command, its agents, the transport and the state directories, on the machines of a
-// dmutextest.TCPNetwork. Only the supervision of commands by "dmutex lock" is left out.
+// lab.TCPNetwork. Only the supervision of commands by "dmutex lock" is left out.
 //
 // In a run, callers first work while faults come and go. The remaining faults are then frozen, and
 // every agent that "dmutex members --ok-to-stop" permits to stop is crashed. Finally all faults are

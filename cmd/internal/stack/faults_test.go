@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // faults returns all kinds of faults. Each one declares how it endangers leases.
@@ -27,10 +27,10 @@ func faults() []fault {
 		{name: "firewall", inject: forgetConnections, longest: ttl / 2, flaky: true},
 		{name: "partition", inject: partition, longest: outage},
 		{name: "isolate", inject: isolate, longest: outage},
-		{name: "full disk", inject: diskFault(dmutextest.Disk{Full: true}), longest: repair},
-		{name: "hanging disk", inject: diskFault(dmutextest.Disk{Hangs: true}), longest: repair},
-		{name: "slow disk", inject: diskFault(dmutextest.Disk{Latency: ttl / 6}), longest: outage, flaky: true},
-		{name: "disk errors", inject: diskFault(dmutextest.Disk{Errors: 0.2}), longest: outage, flaky: true},
+		{name: "full disk", inject: diskFault(lab.Disk{Full: true}), longest: repair},
+		{name: "hanging disk", inject: diskFault(lab.Disk{Hangs: true}), longest: repair},
+		{name: "slow disk", inject: diskFault(lab.Disk{Latency: ttl / 6}), longest: outage, flaky: true},
+		{name: "disk errors", inject: diskFault(lab.Disk{Errors: 0.2}), longest: outage, flaky: true},
 		{name: "pause", inject: pause, longest: outage},
 		{name: "crash", inject: crash, longest: outage},
 		{name: "drain", inject: stopWith(os.Interrupt), longest: outage},
@@ -47,7 +47,7 @@ func faults() []fault {
 
 		{name: "stall all agents", inject: everywhere(stallAgent), longest: shortOutage, flaky: true},
 		{name: "isolate all", inject: everywhere(isolate), longest: ttl, flaky: true},
-		{name: "errors on all disks", inject: everywhere(diskFault(dmutextest.Disk{Errors: 0.5})), longest: outage, flaky: true},
+		{name: "errors on all disks", inject: everywhere(diskFault(lab.Disk{Errors: 0.5})), longest: outage, flaky: true},
 		{name: "crash a majority", inject: crashMajority, longest: ttl / 3, flaky: true},
 		{name: "blackout", inject: everywhere(powerOff), longest: ttl / 3, flaky: true},
 	}
@@ -131,8 +131,8 @@ func losePackets(in *incident) func() {
 	in.announce(in.agent.name)
 	set := func(loss float64) {
 		for _, other := range append(in.nodesBesides(in.agent), remoteMachines()...) {
-			in.changeLink(in.agent.name, other, func(l *dmutextest.Link) { l.Loss = loss })
-			in.changeLink(other, in.agent.name, func(l *dmutextest.Link) { l.Loss = loss })
+			in.changeLink(in.agent.name, other, func(l *lab.Link) { l.Loss = loss })
+			in.changeLink(other, in.agent.name, func(l *lab.Link) { l.Loss = loss })
 		}
 	}
 	set(pick(in.random, 0.03, 0.2))
@@ -166,7 +166,7 @@ func forgetConnections(in *incident) func() {
 	})
 }
 
-func diskFault(d dmutextest.Disk) func(*incident) func() {
+func diskFault(d lab.Disk) func(*incident) func() {
 	return func(in *incident) func() {
 		if repair := in.breakDisk(d); repair != nil {
 			return in.endanger(hazard{mild: true}, repair)
@@ -260,7 +260,7 @@ func stopWith(sig os.Signal) func(*incident) func() {
 // restartWithoutDisk restarts an agent that cannot write a checkpoint, and must therefore drain.
 func restartWithoutDisk(in *incident) func() {
 	return in.stopAgent(func() {
-		if repair := in.breakDisk(pick(in.random, dmutextest.Disk{Full: true}, dmutextest.Disk{Hangs: true}, dmutextest.Disk{Errors: 1})); repair != nil {
+		if repair := in.breakDisk(pick(in.random, lab.Disk{Full: true}, lab.Disk{Hangs: true}, lab.Disk{Errors: 1})); repair != nil {
 			defer repair()
 		}
 		in.agent.signal(syscall.SIGTERM)
@@ -269,7 +269,7 @@ func restartWithoutDisk(in *incident) func() {
 
 // restartOnSlowDisk costs no lease, because the agent drains if the disk is too slow.
 func restartOnSlowDisk(in *incident) func() {
-	repair := in.breakDisk(dmutextest.Disk{Latency: in.between(ttl/60, ttl/3)})
+	repair := in.breakDisk(lab.Disk{Latency: in.between(ttl/60, ttl/3)})
 	if repair == nil {
 		return nil
 	}

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // fault is one kind of fault.
@@ -126,7 +126,7 @@ func (in *incident) cut(machine string, others []string) (undo func()) {
 	in.announce(machine, mode, others)
 	count := func(delta int) {
 		for _, ends := range directions {
-			in.changeLink(ends[0], ends[1], func(l *dmutextest.Link) {
+			in.changeLink(ends[0], ends[1], func(l *lab.Link) {
 				in.nemesis.cuts[ends] += delta
 				l.Cut = in.nemesis.cuts[ends] > 0
 			})
@@ -137,7 +137,7 @@ func (in *incident) cut(machine string, others []string) (undo func()) {
 }
 
 // changeLink calls change with the mutex of the nemesis held.
-func (w *world) changeLink(from, to string, change func(*dmutextest.Link)) {
+func (w *world) changeLink(from, to string, change func(*lab.Link)) {
 	w.nemesis.mu.Lock()
 	defer w.nemesis.mu.Unlock()
 	link := w.net.Link(from, to)
@@ -146,7 +146,7 @@ func (w *world) changeLink(from, to string, change func(*dmutextest.Link)) {
 }
 
 // breakDisk gives the agent's disk a fault, unless it has one.
-func (in *incident) breakDisk(d dmutextest.Disk) (undo func()) {
+func (in *incident) breakDisk(d lab.Disk) (undo func()) {
 	n := &in.nemesis
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -157,7 +157,7 @@ func (in *incident) breakDisk(d dmutextest.Disk) (undo func()) {
 	n.disks[in.agent] = true
 	in.agent.setDisk(d)
 	return func() {
-		in.agent.setDisk(dmutextest.Disk{})
+		in.agent.setDisk(lab.Disk{})
 		time.Sleep(ttl / 4) // An operation that the fault has affected may still be in progress.
 		n.mu.Lock()
 		defer n.mu.Unlock()

@@ -18,15 +18,15 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // plainClient uses the HTTP API as curl does, with one connection for each call. It shares no code
 // with package client.
 type plainClient struct {
-	process   *dmutextest.Process
+	process   *lab.Process
 	addr      string
 	halfClose bool // It shuts down its sending side after each request.
 }

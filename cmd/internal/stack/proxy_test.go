@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 type proxy struct {
 	*world
 
-	process *dmutextest.Process
+	process *lab.Process
 
 	mu     sync.Mutex
 	random random

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	dmutexproxy "github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
@@ -82,7 +82,7 @@ func (a *agent) checkPartitionDuringRest() {
 // cutFrom drops the agent's packets to exactly the given members.
 func (a *agent) cutFrom(members ...string) {
 	for _, name := range a.members {
-		a.changeLink(a.name, name, func(l *dmutextest.Link) { l.Cut = slices.Contains(members, name) })
+		a.changeLink(a.name, name, func(l *lab.Link) { l.Cut = slices.Contains(members, name) })
 	}
 }
 
@@ -91,7 +91,7 @@ func (a *agent) cutFrom(members ...string) {
 func runWithRestingClient(t *testing.T, roundTrip time.Duration, story func(edge *agent)) {
 	for seed := range uint64(3) {
 		runTrace(t, &trace{seed: seed, features: []string{restingClient, "tls"}}, func(w *world) {
-			w.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+			w.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 			defer w.stop()
 			if w.boot() {
 				time.Sleep(settleTime)
@@ -123,12 +123,12 @@ func TestStatusOfARestingClientIsCurrent(t *testing.T) {
 		time.Sleep(restTime + settleTime)
 		// The client rests, and remembers n1 as down and all others as up.
 		edge.cutFrom()
-		edge.agents[0].setDisk(dmutextest.Disk{Full: true})
+		edge.agents[0].setDisk(lab.Disk{Full: true})
 		time.Sleep(3 * ttl)
 		if r := edge.report(); r.Members[0].State != status.StateUp || r.Members[0].DiskError == "" {
 			edge.foundf("status: it is outdated", "%+v", r.Members[0])
 		}
-		edge.agents[0].setDisk(dmutextest.Disk{})
+		edge.agents[0].setDisk(lab.Disk{})
 
 		time.Sleep(settleTime)
 		edge.checkPartitionDuringRest()

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const (
@@ -55,8 +55,8 @@ func (in *incident) slowDown(machine string, others []string, leaseTTL time.Dura
 	in.announce(machine, others, "round trip", trip, "outward", out*steps, "within", steps*interval)
 	add := func(steps time.Duration) {
 		for _, other := range others {
-			in.changeLink(machine, other, func(l *dmutextest.Link) { l.Delay += steps * out })
-			in.changeLink(other, machine, func(l *dmutextest.Link) { l.Delay += steps * back })
+			in.changeLink(machine, other, func(l *lab.Link) { l.Delay += steps * out })
+			in.changeLink(other, machine, func(l *lab.Link) { l.Delay += steps * back })
 		}
 	}
 	for range steps {

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // standby waits without a limit, and calls lead while it holds slowLock.
@@ -99,7 +99,7 @@ func (w *world) promoteSlowStandby(wait standby, remote bool, trip time.Duration
 // setRoundTrip sets the round trip between an agent's machine and all members.
 func (w *world) setRoundTrip(a *agent, trip time.Duration) {
 	for _, name := range w.members {
-		w.changeLink(a.name, name, func(l *dmutextest.Link) { l.Delay = trip / 2 })
-		w.changeLink(name, a.name, func(l *dmutextest.Link) { l.Delay = trip / 2 })
+		w.changeLink(a.name, name, func(l *lab.Link) { l.Delay = trip / 2 })
+		w.changeLink(name, a.name, func(l *lab.Link) { l.Delay = trip / 2 })
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -33,7 +33,7 @@ func runWithTTL(t *testing.T, members int, leaseTTL, roundTrip time.Duration, st
 	}
 	runTrace(t, tr, func(w *world) {
 		w.settings.ttl = leaseTTL
-		w.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+		w.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 		defer w.stop()
 		if w.boot() {
 			story(w)
@@ -89,8 +89,8 @@ func (w *world) isolateMachine(name string) (heal func()) {
 	set := func(cut bool) {
 		for _, other := range w.nodesBesides(nil) {
 			if other != name {
-				w.changeLink(name, other, func(l *dmutextest.Link) { l.Cut = cut })
-				w.changeLink(other, name, func(l *dmutextest.Link) { l.Cut = cut })
+				w.changeLink(name, other, func(l *lab.Link) { l.Cut = cut })
+				w.changeLink(other, name, func(l *lab.Link) { l.Cut = cut })
 			}
 		}
 	}
@@ -226,19 +226,19 @@ func timedCalls() map[string]timedCall {
 		"a write": func(c *caller, _ *agent) (func(), func()) { return write(c), func() {} },
 		"a write after the host of another writer has died": func(c *caller, _ *agent) (func(), func()) {
 			doomed := c.agents[1]
-			doomed.setDisk(dmutextest.Disk{Latency: time.Second})
-			c.agents[2].setDisk(dmutextest.Disk{Latency: time.Second})
+			doomed.setDisk(lab.Disk{Latency: time.Second})
+			c.agents[2].setDisk(lab.Disk{Latency: time.Second})
 			writer := doomed.newLocalCaller("doomed")
 			go write(writer)()
 			time.Sleep(ttl / 10)
 			writer.process.Kill()
 			start := stopFor(os.Kill, doomed)
-			c.eachAgent(func(a *agent) { a.setDisk(dmutextest.Disk{}) })
+			c.eachAgent(func(a *agent) { a.setDisk(lab.Disk{}) })
 			return write(c), start
 		},
 		"a write to disks that are too slow": func(c *caller, _ *agent) (func(), func()) {
-			c.eachAgent(func(a *agent) { a.setDisk(dmutextest.Disk{Hangs: true}) })
-			return write(c), func() { c.eachAgent(func(a *agent) { a.setDisk(dmutextest.Disk{}) }) }
+			c.eachAgent(func(a *agent) { a.setDisk(lab.Disk{Hangs: true}) })
+			return write(c), func() { c.eachAgent(func(a *agent) { a.setDisk(lab.Disk{}) }) }
 		},
 		"the news of an extended deadline": func(c *caller, _ *agent) (func(), func()) {
 			renewed := make(chan error, 100)

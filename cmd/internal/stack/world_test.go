@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const (
@@ -42,7 +42,7 @@ type world struct {
 	t       *testing.T
 	ctx     context.Context // It lasts as long as the run.
 	dir     string          // The directory of the configuration files.
-	net     *dmutextest.TCPNetwork
+	net     *lab.TCPNetwork
 	members []string
 	// roundTrip is the longest round trip of a link without faults, including the work at its ends.
 	roundTrip time.Duration
@@ -121,9 +121,9 @@ func newWorld(t *testing.T, tr *trace, dir string) *world {
 		nodes = append(nodes, clientNode)
 	}
 	callers := numbered("c", callerCount)
-	w.net = dmutextest.NewTCPNetwork(w.seed, slices.Concat(nodes, callers, []string{"proxy"})...)
+	w.net = lab.NewTCPNetwork(w.seed, slices.Concat(nodes, callers, []string{"proxy"})...)
 	delay := d.between(100*time.Microsecond, 30*time.Millisecond)
-	w.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: delay, Jitter: delay / 2} })
+	w.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: delay, Jitter: delay / 2} })
 	w.roundTrip = 3 * delay
 	if w.enables("busy machines") {
 		w.roundTrip += 4 * busyTime

@@ -59,7 +59,7 @@ func sleepUntil(tick int64, after time.Duration) {
 }
 
 func (h *hosts) heal() {
-	h.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Delay: time.Millisecond} })
+	h.SetLink(dmutextest.Link{Delay: time.Millisecond})
 }
 
 func (h *hosts) start(name string) {
@@ -93,7 +93,7 @@ func (h *hosts) last() execution {
 
 // powerOff kills a host without closing its connections.
 func (h *hosts) powerOff(name string) {
-	h.Links().Isolate(name)
+	h.Isolate(name)
 	h.Kill(name)
 	h.stops[name]()
 }
@@ -180,7 +180,7 @@ func TestLostLeaseCancelsJob(t *testing.T) {
 	simulate(t, "NewJob", 200*time.Millisecond, firstRun(untilCanceled), func(h *hosts) {
 		first := tickAt(time.Now()) + 1
 		sleepUntil(first, 500*time.Millisecond)
-		h.Links().Isolate("n01")
+		h.Isolate("n01")
 		h.wantNodes(first, "n01", "n02")
 		if _, most := h.history(); most != 1 {
 			h.t.Errorf("%d runs overlapped", most)
@@ -279,7 +279,7 @@ func TestTickSurvivesTheDeathOfTheLeader(t *testing.T) {
 			if log.Len() > 0 {
 				t.Errorf("%+v: the leader has logged %s", test, &log)
 			}
-			c.Links().Isolate("c01")
+			c.Isolate("c01")
 			if err := successor.IsLeader(t.Context()); err != nil {
 				t.Errorf("%+v: %v", test, err)
 			}
@@ -331,7 +331,7 @@ func TestErrors(t *testing.T) {
 			t.Errorf("a second call for one tick: %v, with the log %q", err, &log)
 		}
 		lock := must(locker.Lock(t.Context(), "other"))
-		cluster.Links().Isolate("n01")
+		cluster.Isolate("n01")
 		if err := lock.Unlock(t.Context()); !errors.Is(err, dmutex.ErrNotRecorded) || !strings.Contains(log.String(), "may repeat") {
 			t.Errorf("Unlock during a partition: %v, with the log %q", err, &log)
 		}

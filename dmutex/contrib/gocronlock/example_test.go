@@ -11,12 +11,12 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/contrib/gocronlock"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // Three schedulers fire for the same tick, and one of them runs the job.
 func Example() {
-	cluster, err := dmutextest.StartMemory(context.Background(), dmutextest.Options{}) // A program calls dmutex.Start.
+	cluster, err := lab.StartMemory(context.Background(), lab.Options{}) // A program calls dmutex.Start.
 	if err != nil {
 		log.Fatal(err)
 	}

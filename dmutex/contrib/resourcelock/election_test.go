@@ -109,9 +109,7 @@ func (e *election) count(candidate string, change int) {
 }
 
 func (e *election) heal() {
-	e.Links().SetAll(func(_, _ string) dmutextest.Link {
-		return dmutextest.Link{Delay: 10 * time.Millisecond, Jitter: 5 * time.Millisecond}
-	})
+	e.SetLink(dmutextest.Link{Delay: 10 * time.Millisecond, Jitter: 5 * time.Millisecond})
 }
 
 func (e *election) upTo(d time.Duration) time.Duration { return time.Duration(e.rand.Int64N(int64(d))) }
@@ -128,7 +126,7 @@ func (e *election) settledLeader() string {
 }
 
 func (e *election) partition(name string, d time.Duration) {
-	e.Links().Isolate(name)
+	e.Isolate(name)
 	time.Sleep(d)
 	e.heal()
 }

@@ -9,7 +9,7 @@ import (
 	"k8s.io/client-go/tools/leaderelection"
 
 	"github.com/treequorum/dmutex/dmutex/contrib/resourcelock"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // This example uses the elector of client-go with an embedded node. The directory example has a
@@ -17,7 +17,7 @@ import (
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	cluster, err := dmutextest.StartMemory(ctx, dmutextest.Options{}) // A program calls dmutex.Start.
+	cluster, err := lab.StartMemory(ctx, lab.Options{}) // A program calls dmutex.Start.
 	if err != nil {
 		log.Fatal(err)
 	}

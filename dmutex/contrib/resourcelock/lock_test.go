@@ -218,7 +218,7 @@ func TestWriteWithAnyTTLOfTheMembers(t *testing.T) {
 				cfg.LeaseTTL = ttl
 				return cfg
 			}})
-			c.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+			c.SetLink(dmutextest.Link{Delay: roundTrip / 2})
 			time.Sleep(20 * time.Second)
 			for _, name := range c.Names() {
 				if err := must(ForNode(c.Node(name), Config{Name: name})).Create(t.Context(), heldBy(name)); err != nil {

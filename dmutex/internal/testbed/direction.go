@@ -9,7 +9,7 @@ import (
 )
 
 // Link describes what happens to the traffic of one direction. Its fields are documented at
-// dmutextest.Link, which is converted to this type.
+// lab.Link, which is converted to this type.
 type Link struct {
 	Delay, Jitter  time.Duration
 	Loss           float64
@@ -18,7 +18,7 @@ type Link struct {
 	Flip           float64
 }
 
-// Counters counts the traffic of one direction. Its fields are documented at dmutextest.Counters.
+// Counters counts the traffic of one direction. Its fields are documented at lab.Counters.
 type Counters struct{ Bytes, Packets, Dropped, Delayed, Flipped uint64 }
 
 // Blocked reports whether no traffic gets through.

@@ -60,7 +60,7 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 			t.Errorf("got %v, want that it is busy", err)
 		}
 		lock("n01", "report")
-		c.Links().Isolate("n01")
+		c.Isolate("n01")
 		time.Sleep(5 * time.Second)
 		got := strings.Split(events.seen(), "\n")
 		want := []string{

@@ -73,11 +73,11 @@ func TestTimelineShowsAFailoverAndAPartition(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		c.Links().Isolate("n01")
+		c.Isolate("n01")
 		time.Sleep(time.Minute)
 		wantSpans(t, &h.timeline, "unknown 60-4", "lease leader n03 4-3 expired", "outage n03 3-2",
 			"lease leader n02 3-1 unobserved", "unknown 1-now", "outage n02 1-now", "outage n03 1-now")
-		c.Links().Heal()
+		c.Heal()
 		time.Sleep(time.Minute)
 		wantSpans(t, &h.timeline, "unknown 60-5", "lease leader n03 5-4 expired", "outage n03 4-3",
 			"lease leader n02 4-now", "unknown 2-1", "outage n02 2-1", "outage n03 2-1")

@@ -15,8 +15,8 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // These are the addresses of the agents on n01 and n02. The node n03 has no agent.
@@ -25,7 +25,7 @@ const firstAgent, secondAgent = "10.0.0.1:7980", "10.0.0.2:7980"
 // pair is a cluster with two agents, a name server, and a caller of both, in virtual time.
 type pair struct {
 	t         *testing.T
-	cluster   *dmutextest.Cluster
+	cluster   *lab.Cluster
 	servers   map[string]*Server
 	listeners map[string]*testListener
 	client    *client.Client
@@ -49,7 +49,7 @@ func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pai
 		p := &pair{t: t, servers: map[string]*Server{}, listeners: map[string]*testListener{}, answer: []string{firstAgent, secondAgent}}
 		began, log := time.Now(), logrus.New()
 		log.SetOutput(io.Discard)
-		p.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3, Config: func(string) dmutex.Config {
+		p.cluster = lab.NewMemory(t, lab.Options{Nodes: 3, Config: func(string) dmutex.Config {
 			cfg := dmutex.DefaultConfig()
 			cfg.LeaseTTL = ttl
 			return cfg
@@ -264,7 +264,7 @@ func TestWaiterStaysWithAnAgentThatHasAQuorum(t *testing.T) {
 func TestLimitedWaitEndsIfNoAgentHasAQuorum(t *testing.T) {
 	const ttl = 2 * time.Minute
 	withPairAndTTL(t, ttl, func(t *testing.T, p *pair) {
-		p.cluster.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Cut: true} })
+		p.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Cut: true} })
 		sleep(ttl)
 		ctx, cancel := context.WithTimeout(t.Context(), ttl)
 		defer cancel()
@@ -375,7 +375,7 @@ func TestWithdrawnSecretIsNotUsedAgain(t *testing.T) {
 				p.set(func() { acquires = append(acquires, secret[:26]) })
 			}
 		}
-		p.cluster.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Cut: true} })
+		p.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Cut: true} })
 		sleep(testTTL)
 		began := time.Now()
 		_, err := p.client.Lock(t.Context(), "x", client.Options{MaxWait: 7 * time.Second})

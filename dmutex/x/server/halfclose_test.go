@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // sendAndShut sends a request and shuts down the sending side of the connection.
@@ -39,7 +39,7 @@ func wantResponse(t *testing.T, conn io.Reader, request, want string) {
 
 func TestCallerThatHalfClosesGetsItsResponse(t *testing.T) {
 	atSite(t, 3, true, func(t *testing.T, s *site) {
-		s.cluster.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: 20 * time.Millisecond} })
+		s.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: 20 * time.Millisecond} })
 		lease := s.want("200", "x/acquire", `{"ttl_ms":20000}`)
 		header := []string{secretHeader + ": " + lease.Secret, sequenceHeader + ": 1"}
 		for _, test := range [][2]string{

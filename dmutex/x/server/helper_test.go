@@ -19,9 +19,9 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
@@ -35,11 +35,11 @@ const (
 type testListener struct {
 	net.Listener
 
-	process *dmutextest.Process
+	process *lab.Process
 }
 
 func newTestListener() *testListener {
-	machine := dmutextest.NewTCPNetwork(1, "agent").Machine("agent")
+	machine := lab.NewTCPNetwork(1, "agent").Machine("agent")
 	process := machine.Start()
 	listener, _ := process.Listen("tcp", machine.Addr(7980)) // The port is free.
 	return &testListener{listener, process}

@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/metrics"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
@@ -165,7 +165,7 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 
 func TestAgentShowsNoLeaseOfItsOwnThatIsOver(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
-		s.cluster.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: 20 * time.Millisecond} })
+		s.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: 20 * time.Millisecond} })
 		lease := s.hold("n01", "x")
 		sleep(testTTL / 10)
 		if got := s.holders(""); len(got.Holders) != 1 {

@@ -20,8 +20,8 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -29,8 +29,8 @@ import (
 type hosts struct {
 	t       *testing.T
 	began   time.Time
-	cluster *dmutextest.Cluster
-	net     *dmutextest.TCPNetwork
+	cluster *lab.Cluster
+	net     *lab.TCPNetwork
 	tokens  []string // The API tokens of the next agent that starts.
 	agents  map[string]*hostAgent
 }
@@ -38,7 +38,7 @@ type hosts struct {
 type hostAgent struct {
 	*Server
 
-	process *dmutextest.Process
+	process *lab.Process
 }
 
 func agentHosts() []string { return []string{"n01", "n02", "n03"} }
@@ -50,9 +50,9 @@ func onHosts(t *testing.T, f func(t *testing.T, h *hosts)) {
 	}
 	inVirtualTime(t, func(t *testing.T) {
 		h := &hosts{t: t, began: time.Now(), tokens: []string{testToken}, agents: map[string]*hostAgent{}}
-		h.net = dmutextest.NewTCPNetwork(1, append(agentHosts(), "web")...)
+		h.net = lab.NewTCPNetwork(1, append(agentHosts(), "web")...)
 		dir := t.TempDir()
-		h.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3, Config: func(name string) dmutex.Config {
+		h.cluster = lab.NewMemory(t, lab.Options{Nodes: 3, Config: func(name string) dmutex.Config {
 			cfg := dmutex.DefaultConfig()
 			cfg.LeaseTTL, cfg.StateDir = testTTL, filepath.Join(dir, name)
 			return cfg
@@ -359,15 +359,15 @@ func TestLeaderCheckPassesOnlyOnTheHostOfTheHolder(t *testing.T) {
 }
 
 func TestLeaderWithARemoteLeaseIsFoundOnItsOwnHost(t *testing.T) {
-	for what, end := range map[string]func(*hosts, *dmutextest.Process, *client.Lease) (undo func()){
-		"it unlocks": func(h *hosts, _ *dmutextest.Process, l *client.Lease) func() {
+	for what, end := range map[string]func(*hosts, *lab.Process, *client.Lease) (undo func()){
+		"it unlocks": func(h *hosts, _ *lab.Process, l *client.Lease) func() {
 			_ = l.Unlock(h.t.Context())
 			return func() {}
 		},
-		"it is killed": func(_ *hosts, p *dmutextest.Process, _ *client.Lease) func() { p.Kill(); return func() {} },
-		"it is paused": func(_ *hosts, p *dmutextest.Process, _ *client.Lease) func() { return p.Pause() },
-		"it is partitioned": func(h *hosts, _ *dmutextest.Process, _ *client.Lease) func() {
-			h.net.Set("n01", "n02", dmutextest.Link{Cut: true})
+		"it is killed": func(_ *hosts, p *lab.Process, _ *client.Lease) func() { p.Kill(); return func() {} },
+		"it is paused": func(_ *hosts, p *lab.Process, _ *client.Lease) func() { return p.Pause() },
+		"it is partitioned": func(h *hosts, _ *lab.Process, _ *client.Lease) func() {
+			h.net.Set("n01", "n02", lab.Link{Cut: true})
 			return h.net.Heal
 		},
 	} {

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -252,7 +252,7 @@ func TestLockAllDoesNotDelayAnAgentThatDrains(t *testing.T) {
 func TestTokenTakesNoRoundTripOfItsOwn(t *testing.T) {
 	const roundTrip = 20 * time.Millisecond
 	atSite(t, 5, true, func(t *testing.T, s *site) {
-		s.cluster.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+		s.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 		takes := func(roundTrips time.Duration, what string, f func()) {
 			t.Helper()
 			sleep(2 * testTTL)

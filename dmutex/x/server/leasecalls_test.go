@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const (
@@ -250,7 +250,7 @@ func TestNobodyAcquiresTheLockBeforeThePromisedDeadline(t *testing.T) {
 func TestValidityLeavesTimeToRenew(t *testing.T) {
 	for _, members := range []int{3, 7} {
 		atSite(t, members, false, func(t *testing.T, s *site) {
-			s.cluster.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Delay: 20 * time.Millisecond} })
+			s.cluster.Links().SetAll(func(_, _ string) lab.Link { return lab.Link{Delay: 20 * time.Millisecond} })
 			time.Sleep(2 * testTTL)
 			lease := s.want("200", "x/acquire", "")
 			valid, least := lease.ValidMS, lease.ValidMS

@@ -16,7 +16,7 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // serveLimited serves a handler on a real socket, and returns a function that connects to it.
@@ -170,7 +170,7 @@ func TestMemoryBeforeAuthenticationIsBounded(t *testing.T) {
 // first request.
 func TestAnonymousPeersEvictNoCaller(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
-		network := dmutextest.NewTCPNetwork(1, "agent", "flood", "far")
+		network := lab.NewTCPNetwork(1, "agent", "flood", "far")
 		addr := network.Machine("agent").Addr(7980)
 		listener, _ := network.Machine("agent").Start().Listen("tcp", addr)
 		handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { authenticateConn(w, r, "") })

@@ -19,8 +19,8 @@ import (
 	logtest "github.com/sirupsen/logrus/hooks/test"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -30,7 +30,7 @@ type site struct {
 	ttl       time.Duration // The members' lease TTL.
 	began     time.Time
 	stalled   atomic.Int64 // Nanoseconds that are added to the server's clock.
-	cluster   *dmutextest.Cluster
+	cluster   *lab.Cluster
 	stateDir  string
 	tokens    []string // The API tokens of the next server.
 	spec      specPart
@@ -59,7 +59,7 @@ func atSiteWithTTL(t *testing.T, ttl time.Duration, members int, withState bool,
 		if withState {
 			s.stateDir = t.TempDir()
 		}
-		s.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: members, NoStateDirs: !withState, Config: func(name string) dmutex.Config {
+		s.cluster = lab.NewMemory(t, lab.Options{Nodes: members, NoStateDirs: !withState, Config: func(name string) dmutex.Config {
 			cfg := dmutex.DefaultConfig()
 			cfg.LeaseTTL, cfg.Standalone = ttl, members == 1
 			if name == "n01" {

@@ -1,4 +1,4 @@
-package dmutextest_test
+package lab_test
 
 import (
 	"context"
@@ -12,8 +12,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const ttl = 3 * time.Second // This is longer than a busy machine stalls.
@@ -28,15 +28,15 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // onBoth runs a test on an in-memory network in virtual time. With the build tag slow, it runs the
 // test again on real sockets. Those runs mostly wait, so the tests run in parallel.
-func onBoth(t *testing.T, opts dmutextest.Options, test func(t *testing.T, c *dmutextest.Cluster)) {
+func onBoth(t *testing.T, opts lab.Options, test func(t *testing.T, c *lab.Cluster)) {
 	t.Helper()
 	t.Parallel()
 	opts.Config = withTestTTL
 	t.Run("memory", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) { test(t, dmutextest.NewMemory(t, opts)) })
+		synctest.Test(t, func(t *testing.T) { test(t, lab.NewMemory(t, opts)) })
 	})
 	if onSockets {
-		t.Run("sockets", func(t *testing.T) { test(t, dmutextest.New(t, opts)) })
+		t.Run("sockets", func(t *testing.T) { test(t, lab.New(t, opts)) })
 	}
 }
 
@@ -78,7 +78,7 @@ func awaitLoss(t *testing.T, lease *dmutex.Lease) dmutex.LossReason {
 
 // A killed node releases nothing, so the others must wait until its session expires.
 func TestKillReleasesNothing(t *testing.T) {
-	onBoth(t, dmutextest.Options{}, func(t *testing.T, c *dmutextest.Cluster) {
+	onBoth(t, lab.Options{}, func(t *testing.T, c *lab.Cluster) {
 		lease := lock(t, c.Node("n02"), "x")
 		start := time.Now()
 		c.Kill("n02")
@@ -100,7 +100,7 @@ func TestKillReleasesNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := c.AwaitReady(t.Context()); err != nil {
+		if err := c.WaitReady(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if c.Node("n02") != again {
@@ -114,7 +114,7 @@ func TestKillReleasesNothing(t *testing.T) {
 // would grant the lock to the dead waiter, and the next waiter would wait for its session to
 // expire.
 func TestKillClosesConnections(t *testing.T) {
-	onBoth(t, dmutextest.Options{Clients: 1}, func(t *testing.T, c *dmutextest.Cluster) {
+	onBoth(t, lab.Options{Clients: 1}, func(t *testing.T, c *lab.Cluster) {
 		lease := lock(t, c.Node("n01"), "x")
 		queued := make(chan struct{})
 		onWaiting := sync.OnceFunc(func() { close(queued) })
@@ -137,7 +137,7 @@ func TestKillClosesConnections(t *testing.T) {
 // TestKillReleasesNothing.
 func TestCloseReleasesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{Config: withTestTTL})
+		c := lab.NewMemory(t, lab.Options{Config: withTestTTL})
 		lease := lock(t, c.Node("n02"), "x")
 		go func() {
 			<-lease.Context().Done()
@@ -155,7 +155,7 @@ func TestCloseReleasesAtOnce(t *testing.T) {
 }
 
 func TestIsolatedHolderIsNotifiedFirst(t *testing.T) {
-	onBoth(t, dmutextest.Options{}, func(t *testing.T, c *dmutextest.Cluster) {
+	onBoth(t, lab.Options{}, func(t *testing.T, c *lab.Cluster) {
 		lease := lock(t, c.Node("n01"), "x")
 		c.Links().Isolate("n01")
 		next := lock(t, c.Node("n02"), "x")
@@ -164,7 +164,7 @@ func TestIsolatedHolderIsNotifiedFirst(t *testing.T) {
 		}
 		// On real sockets the process may have stalled. It then cannot know that it was
 		// partitioned.
-		_, sockets := c.Links().(*dmutextest.Links)
+		_, sockets := c.Links().(*lab.Links)
 		if got := awaitLoss(t, lease); got != dmutex.LossPartitioned && (!sockets || got != dmutex.LossExpired) {
 			t.Errorf("lost: %s, want partitioned", got)
 		}
@@ -175,7 +175,7 @@ func TestIsolatedHolderIsNotifiedFirst(t *testing.T) {
 }
 
 func TestLocksWorkWithoutTheRoot(t *testing.T) {
-	onBoth(t, dmutextest.Options{Nodes: 7}, func(t *testing.T, c *dmutextest.Cluster) {
+	onBoth(t, lab.Options{Nodes: 7}, func(t *testing.T, c *lab.Cluster) {
 		cluster, _ := c.Node("n01").Inspect(context.Background(), "x")
 		root := cluster.Tree[0].Name
 		c.Kill(root)
@@ -188,11 +188,11 @@ func TestLocksWorkWithoutTheRoot(t *testing.T) {
 }
 
 func TestOneWayPartitionReachesClients(t *testing.T) {
-	onBoth(t, dmutextest.Options{Clients: 1}, func(t *testing.T, c *dmutextest.Cluster) {
+	onBoth(t, lab.Options{Clients: 1}, func(t *testing.T, c *lab.Cluster) {
 		lease := lock(t, c.Node("c01"), "x")
 		// Members reply on the connections that the client has dialed.
 		for _, name := range []string{"n01", "n02", "n03"} {
-			c.Links().Set(name, "c01", dmutextest.Link{Cut: true})
+			c.Links().Set(name, "c01", lab.Link{Cut: true})
 		}
 		awaitLoss(t, lease)
 		c.Links().Heal()
@@ -204,7 +204,7 @@ func TestOneWayPartitionReachesClients(t *testing.T) {
 // other as reachable.
 func TestNodesInMemoryStayReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{})
+		c := lab.NewMemory(t, lab.Options{})
 		for range 600 {
 			time.Sleep(100 * time.Millisecond)
 			for _, name := range c.Names() {
@@ -219,12 +219,12 @@ func TestNodesInMemoryStayReady(t *testing.T) {
 // Delays are exact in virtual time, so acquiring a free lock takes exactly one round trip.
 func TestDelayInMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{})
-		c.Links().SetAll(func(_, to string) dmutextest.Link {
+		c := lab.NewMemory(t, lab.Options{})
+		c.Links().SetAll(func(_, to string) lab.Link {
 			if to == "n01" {
-				return dmutextest.Link{Delay: 30 * time.Millisecond}
+				return lab.Link{Delay: 30 * time.Millisecond}
 			}
-			return dmutextest.Link{Delay: 10 * time.Millisecond}
+			return lab.Link{Delay: 10 * time.Millisecond}
 		})
 		time.Sleep(ttl)
 		start := time.Now()
@@ -238,9 +238,9 @@ func TestDelayInMemory(t *testing.T) {
 
 func TestLossInMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{Seed: 7})
+		c := lab.NewMemory(t, lab.Options{Seed: 7})
 		before := c.Links().Counters("n01", "n02")
-		c.Links().Set("n01", "n02", dmutextest.Link{Loss: 0.5})
+		c.Links().Set("n01", "n02", lab.Link{Loss: 0.5})
 		time.Sleep(100 * ttl)
 		after := c.Links().Counters("n01", "n02")
 		sent, lost := after.Packets-before.Packets, after.Dropped-before.Dropped
@@ -255,13 +255,13 @@ func TestLossInMemory(t *testing.T) {
 
 func TestMemoryRejectsByteLevelFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1, Clients: 1})
+		c := lab.NewMemory(t, lab.Options{Nodes: 1, Clients: 1})
 		defer func() {
 			if recover() == nil {
 				t.Error("flipping bits in memory did not panic")
 			}
 		}()
-		c.Links().Set("n01", "c01", dmutextest.Link{Flip: 0.1})
+		c.Links().Set("n01", "c01", lab.Link{Flip: 0.1})
 	})
 }
 
@@ -269,11 +269,11 @@ func TestRealSocketsAreRefusedInABubble(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if _, err := dmutextest.Start(ctx, dmutextest.Options{}); err == nil || !strings.Contains(err.Error(), "use NewMemory") {
+		if _, err := lab.Start(ctx, lab.Options{}); err == nil || !strings.Contains(err.Error(), "use NewMemory") {
 			t.Errorf("got %v, want an error that recommends NewMemory", err)
 		}
 	})
-	links, err := dmutextest.NewLinks(dmutextest.LinksConfig{Members: []string{"a"}})
+	links, err := lab.NewLinks(lab.LinksConfig{Members: []string{"a"}})
 	if err != nil {
 		t.Fatalf("outside of a bubble: %v", err)
 	}
@@ -285,13 +285,13 @@ func TestRealSocketsAreRefusedInABubble(t *testing.T) {
 func TestFailedStartLeavesNothingRunning(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	bad := func(string) dmutex.Config { return dmutex.Config{} }
-	for _, start := range []func(context.Context, dmutextest.Options) (*dmutextest.Cluster, error){dmutextest.Start, dmutextest.StartMemory} {
-		if _, err := start(t.Context(), dmutextest.Options{Config: bad}); err == nil {
+	for _, start := range []func(context.Context, lab.Options) (*lab.Cluster, error){lab.Start, lab.StartMemory} {
+		if _, err := start(t.Context(), lab.Options{Config: bad}); err == nil {
 			t.Error("a cluster without a lease TTL starts")
 		}
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
-		if _, err := start(ended, dmutextest.Options{}); !errors.Is(err, context.Canceled) {
+		if _, err := start(ended, lab.Options{}); !errors.Is(err, context.Canceled) {
 			t.Errorf("an ended context: %v", err)
 		}
 	}
@@ -315,7 +315,7 @@ func token(t *testing.T, n *dmutex.Node) (token uint64) {
 // The network has no delay, so virtual time would stop if two nodes kept answering each other.
 func TestWipedMemberJoinsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{})
+		c := lab.NewMemory(t, lab.Options{})
 		before := token(t, c.Node("n01"))
 		for _, step := range []struct {
 			stop    func(string)
@@ -323,7 +323,7 @@ func TestWipedMemberJoinsAgain(t *testing.T) {
 		}{{c.Kill, 1}, {c.Wipe, 3}} {
 			step.stop("n01")
 			n, err := c.Restart("n01")
-			if err := errors.Join(err, c.AwaitReady(t.Context())); err != nil {
+			if err := errors.Join(err, c.WaitReady(t.Context())); err != nil {
 				t.Fatal(err)
 			}
 			if got := n.Status().Membership; got.Version != step.version || token(t, n) <= before {
@@ -335,7 +335,7 @@ func TestWipedMemberJoinsAgain(t *testing.T) {
 
 func TestFullDiskCausesAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{})
+		c := lab.NewMemory(t, lab.Options{})
 		for _, full := range []bool{true, false} {
 			c.SetDiskFull("n02", full)
 			time.Sleep(time.Second)
@@ -348,7 +348,7 @@ func TestFullDiskCausesAWarning(t *testing.T) {
 
 func TestMembersWithoutStateDirsHaveAFixedList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{NoStateDirs: true, Clients: 1})
+		c := lab.NewMemory(t, lab.Options{NoStateDirs: true, Clients: 1})
 		if got := c.Node("c01").Status().Membership; !got.Fixed {
 			t.Errorf("got %+v, want a fixed list", got)
 		}

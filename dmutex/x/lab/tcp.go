@@ -1,4 +1,4 @@
-package dmutextest
+package lab
 
 import (
 	"context"

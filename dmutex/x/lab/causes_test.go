@@ -1,4 +1,4 @@
-package dmutextest_test
+package lab_test
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 func TestErrorOfALockBlamesNoMemberThatAnswers(t *testing.T) {
@@ -23,7 +23,7 @@ func TestErrorOfALockBlamesNoMemberThatAnswers(t *testing.T) {
 		"this node misses a change": {5, []string{"n01"}, []string{"n02"}, "stuck at an older configuration"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: test.nodes})
+			c := lab.NewMemory(t, lab.Options{Nodes: test.nodes})
 			for _, node := range test.full {
 				c.SetDiskFull(node, true)
 			}
@@ -49,7 +49,7 @@ func TestLateForcedUnlockNeverEndsTheNextLease(t *testing.T) {
 		"slot":  func(n *dmutex.Node, ctx context.Context) (*dmutex.Lease, error) { return n.Semaphore("x", 1).Lock(ctx) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := dmutextest.NewMemory(t, dmutextest.Options{})
+			c := lab.NewMemory(t, lab.Options{})
 			first, _ := lock(c.Node("n01"), t.Context())
 			next := make(chan *dmutex.Lease)
 			go func() {

@@ -1,6 +1,6 @@
 //go:build !slow
 
-package dmutextest_test
+package lab_test
 
 // onSockets reports whether onBoth also uses real sockets, which takes seconds for each test.
 const onSockets = false

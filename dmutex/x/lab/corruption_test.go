@@ -1,6 +1,6 @@
 //go:build slow
 
-package dmutextest_test
+package lab_test
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 var (
@@ -22,11 +22,11 @@ var (
 // served within two lease TTLs after the last flip.
 func TestFlippedBitsCauseNoOverlap(t *testing.T) {
 	t.Parallel()
-	c := dmutextest.New(t, dmutextest.Options{Nodes: 3, Clients: 1, Config: withTestTTL})
+	c := lab.New(t, lab.Options{Nodes: 3, Clients: 1, Config: withTestTTL})
 
 	ctx, cancel := context.WithTimeout(t.Context(), *flipFor)
 	defer cancel()
-	c.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Flip: *flips} })
+	c.Links().SetAll(func(_, _ string) lab.Link { return lab.Link{Flip: *flips} })
 	resource := testutil.NewResource(t)
 	var all sync.WaitGroup
 	for _, name := range c.Names() {

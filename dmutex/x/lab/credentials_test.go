@@ -1,6 +1,6 @@
 //go:build slow
 
-package dmutextest_test
+package lab_test
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/mtls"
 	"github.com/treequorum/dmutex/transport/testca"
 )
@@ -22,10 +22,10 @@ import (
 type rotation struct {
 	t      *testing.T
 	random *rand.Rand
-	net    *dmutextest.TCPNetwork
+	net    *lab.TCPNetwork
 	nodes  map[string]*dmutex.Node
 	tls    map[string]*dmutex.TLS
-	hosts  []*dmutextest.Process
+	hosts  []*lab.Process
 
 	mu       sync.Mutex
 	problems []string
@@ -196,10 +196,10 @@ func TestReplacingCredentialsInterruptsNothing(t *testing.T) {
 
 func rotateTenTimes(t *testing.T, rotator rotator, roundTrip, ttl time.Duration) {
 	r := &rotation{
-		t: t, random: rand.New(rand.NewPCG(1, 2)), net: dmutextest.NewTCPNetwork(1, rotationNodes()...),
+		t: t, random: rand.New(rand.NewPCG(1, 2)), net: lab.NewTCPNetwork(1, rotationNodes()...),
 		nodes: make(map[string]*dmutex.Node), tls: make(map[string]*dmutex.TLS),
 	}
-	r.net.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+	r.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 	secure, rotate := rotator(r, roundTrip)
 	for _, name := range rotationNodes() {
 		r.start(name, ttl, secure)

@@ -1,6 +1,7 @@
-package dmutextest
+package lab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -137,7 +138,7 @@ func (c *Cluster) found(ctx context.Context) error {
 			return fmt.Errorf("dmutextest: the cluster is not ready: %w", err)
 		}
 	}
-	return c.AwaitReady(ctx)
+	return c.WaitReady(ctx)
 }
 
 func numbered(prefix string, n int) []string {
@@ -158,6 +159,29 @@ func (c *Cluster) Links() Faults {
 		return c.links
 	}
 	return c.memory
+}
+
+// SetLinks replaces the Link of all directions from one node to another. An empty name stands for
+// every node. SetLinks panics if there is no such direction.
+func (c *Cluster) SetLinks(from, to string, l Link) {
+	m := c.matrix()
+	found := false
+	for _, p := range m.pairs {
+		if cmp.Or(from, p.from) == p.from && cmp.Or(to, p.to) == p.to {
+			m.Set(p.from, p.to, l)
+			found = true
+		}
+	}
+	if !found && from+to != "" {
+		m.check(from, to)
+	}
+}
+
+func (c *Cluster) matrix() *matrix {
+	if c.links != nil {
+		return c.links.matrix
+	}
+	return c.memory.matrix
 }
 
 // Node returns the named node. After Kill it returns the stopped node, until Restart replaces it.
@@ -183,7 +207,7 @@ func (c *Cluster) Kill(name string) {
 
 // Restart starts a new process for the named node, after killing the old one if necessary. On real
 // sockets the node gets a new address. Restart does not wait for the node's startup wait, which
-// lasts a little longer than the lease TTL; see [Cluster.AwaitReady].
+// lasts a little longer than the lease TTL; see [Cluster.WaitReady].
 func (c *Cluster) Restart(name string) (*dmutex.Node, error) {
 	c.Kill(name)
 	return c.start(name)
@@ -259,9 +283,9 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 	return cfg
 }
 
-// AwaitReady waits until every running node is ready ([dmutex.Node.Ready]) and sees all running
+// WaitReady waits until every running node is ready ([dmutex.Node.Ready]) and sees all running
 // members as up. If ctx is done first, the error describes what is missing.
-func (c *Cluster) AwaitReady(ctx context.Context) error {
+func (c *Cluster) WaitReady(ctx context.Context) error {
 	poll := time.NewTicker(5 * time.Millisecond)
 	defer poll.Stop()
 	for {

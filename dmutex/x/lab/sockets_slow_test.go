@@ -1,5 +1,5 @@
 //go:build slow
 
-package dmutextest_test
+package lab_test
 
 const onSockets = true
