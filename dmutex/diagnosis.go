@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/explain"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -42,7 +42,7 @@ func (n *Node) diagnosis(missing []string) string {
 	if len(diagnoses) == 0 {
 		return ""
 	}
-	return status.Diagnosis(diagnoses, silent)
+	return explain.Diagnosis(diagnoses, silent)
 }
 
 // isRefused reports whether there is a known cause for which this node cannot connect to a member.
@@ -142,12 +142,12 @@ func replaceSilence(steps []string, name, state string) {
 // missing cluster has changed. The core reports only that the missing members have changed.
 func (l *loop) updateDiagnosis(s *node.Status) {
 	diagnosis := l.node.diagnosis(l.node.monitor.silent)
-	noCluster := l.initAdvice(s)
-	if diagnosis == l.diagnosis && noCluster == l.noCluster {
+	joining := l.initAdvice(s)
+	if diagnosis == l.diagnosis && joining == l.joining {
 		return
 	}
 	l.diagnosis = diagnosis
-	l.noCluster = noCluster
+	l.joining = joining
 	for _, c := range l.calls {
 		if len(c.reported.Missing) > 0 || len(c.reported.Starting) > 0 {
 			c.report(c.reported)

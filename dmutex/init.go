@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -123,11 +122,11 @@ func (l *loop) initAdvice(s *node.Status) string {
 	heardByClient := l.node.cfg.Client && len(silent) < len(s.Peers)
 	switch {
 	case len(silent) == 0:
-		return "the cluster waits for " + status.InitCommand + ": run it on one member if this is the first start; " +
+		return `the cluster waits for "dmutex init": run it on one member if this is the first start; ` +
 			`if the cluster has existed before, restore a backup or use "dmutex recover" instead`
 	case s.Membership.NeedsFounding || heardByClient:
 		return "this node needs " + commas(silent) + " to find its cluster; " +
-			"only if the cluster is new, it waits for " + status.InitCommand + " once all members run"
+			`only if the cluster is new, it waits for "dmutex init" once all members run`
 	}
 	return ""
 }

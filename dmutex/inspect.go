@@ -183,11 +183,11 @@ func (n *Node) tree(lock string) (places []status.TreeMember) {
 func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []status.Lock) error {
 	able, missing := reports.Granters()
 	var core node.Status
-	var noCluster string
+	var joining string
 	if len(missing) > 0 {
 		n.step(func(l *loop) {
 			core = l.core.Status(l.now)
-			noCluster = l.initAdvice(&core)
+			joining = l.initAdvice(&core)
 		})
 	}
 	var silent, starting []string
@@ -203,7 +203,7 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 			for i := range batch {
 				batch[i].Missing = missing
 				batch[i].Starting = starting
-				batch[i].Diagnosis = noCluster
+				batch[i].Diagnosis = joining
 				l.describeQuorum(&batch[i], able)
 				if core.Membership.Version == 0 { // A first start needs more than a quorum.
 					batch[i].Needed = nil
@@ -215,12 +215,12 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 	}
 	diagnosis := n.diagnosis(silent)
 	if name != "" {
-		locks[0].Diagnosis = cmp.Or(diagnosis, noCluster)
+		locks[0].Diagnosis = cmp.Or(diagnosis, joining)
 	}
 	if reports.HasQuorum() {
 		return nil
 	}
-	return &NoQuorumError{Lock: name, Missing: silent, Diagnosis: diagnosis, Joining: noCluster, Starting: starting, Members: len(reports.Members)}
+	return &NoQuorumError{Lock: name, Missing: silent, Diagnosis: diagnosis, Joining: joining, Starting: starting, Members: len(reports.Members)}
 }
 
 // awaitsFirstStart reports whether the named member runs, but has no cluster yet. Such a member

@@ -243,7 +243,7 @@ func (n *Node) noQuorum(e *node.Event, s *node.Status, cause error) *NoQuorumErr
 // report passes the reason for the wait to the caller, with the current diagnosis.
 func (c *call) report(w status.Waiting) {
 	w.Diagnosis = c.mutex.node.diagnosis(w.Missing)
-	w.Joining = c.mutex.node.loop.noCluster
+	w.Joining = c.mutex.node.loop.joining
 	c.reported = w
 	w.Missing = slices.Clone(w.Missing) // The caller owns its copy.
 	c.waiting.Notify(w)

@@ -3,8 +3,5 @@
 // Package dmutex returns these types, and the HTTP API serves them as JSON. They are plain data, and
 // the caller owns every value that it receives.
 //
-// Later versions may add fields. A field is only removed or redefined when [Version] changes.
+// Later versions may add fields. A field is only removed or redefined when the Version of [Node] changes.
 package status
-
-// Version is the version of the JSON representation.
-const Version = 1

@@ -1,12 +1,13 @@
 package status
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/x/explain"
 )
 
 // Health rates a cluster in one word. The values are those that Consul's health checks use.
@@ -23,9 +24,6 @@ const (
 	// HealthCritical means that locks cannot be acquired through the inspecting node.
 	HealthCritical Health = "critical"
 )
-
-// ExpiryWarning is how long before its certificate expires a node's health becomes a warning.
-const ExpiryWarning = 14 * 24 * time.Hour
 
 // maxNames is the number of members that a summary names in one phrase. It counts larger groups.
 const maxNames = 4
@@ -64,22 +62,6 @@ func (c *Cluster) Assess() {
 	}
 	c.Health = health
 	c.Summary = sentence(parts)
-}
-
-// Diagnosis accounts for missing members in one text. It lists the sentences about the known causes
-// first, and then the members about which nothing but their silence is known.
-func Diagnosis(diagnoses, silent []string) string {
-	parts := slices.Clone(diagnoses)
-	if len(silent) > 0 {
-		parts = append(parts, "no answer from "+strings.Join(silent, ", "))
-	}
-	return strings.Join(parts, "; ")
-}
-
-// WhyMissing returns the diagnosis for missing members. If the diagnosis is empty, the result says
-// that these members do not answer.
-func WhyMissing(diagnosis string, missing []string) string {
-	return cmp.Or(diagnosis, Diagnosis(nil, missing))
 }
 
 // assessLocks rates whether the inspecting node can acquire locks, and returns the reasons.
@@ -125,7 +107,7 @@ func (c *Cluster) joining() []string {
 		left = max(left, c.Members[i].StartupWait)
 	}
 	if left > 0 {
-		parts = append(parts, fmt.Sprintf("the startup wait ends in %v", wholeSeconds(time.Duration(left))))
+		parts = append(parts, fmt.Sprintf("the startup wait ends in %v", explain.WholeSeconds(time.Duration(left))))
 	}
 	return parts
 }
@@ -156,7 +138,7 @@ func (c *Cluster) expiry() string {
 	const subject, day = "the certificate of this agent ", 24 * time.Hour
 	left := time.Until(c.CertificateExpiry)
 	switch {
-	case c.CertificateExpiry.IsZero(), left > ExpiryWarning:
+	case c.CertificateExpiry.IsZero(), left > explain.ExpiryWarning:
 		return ""
 	case left <= 0:
 		return subject + "has expired"
@@ -318,7 +300,7 @@ func (t *tally) afterStartup() string {
 	if left == 0 {
 		return "locks can be acquired after the startup wait"
 	}
-	return fmt.Sprintf("locks can be acquired in %v", wholeSeconds(time.Duration(left)))
+	return fmt.Sprintf("locks can be acquired in %v", explain.WholeSeconds(time.Duration(left)))
 }
 
 // enumerate formats names as "a, b and c" with the given conjunction.

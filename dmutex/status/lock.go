@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/x/explain"
 )
 
 // Lock is the state of one lock, merged from the answers of several nodes.
@@ -68,7 +70,7 @@ func (l *Lock) WhyUnavailable() string {
 		return "cannot be acquired: " + l.Diagnosis
 	}
 	if l.AwaitsStartup() {
-		return "cannot be acquired yet: " + Startup(l.Starting, time.Duration(l.StartupWait))
+		return "cannot be acquired yet: " + explain.Startup(l.Starting, time.Duration(l.StartupWait))
 	}
 	text := fmt.Sprintf("cannot be acquired: %s %s missing", strings.Join(l.Missing, ", "), plural(len(l.Missing), "is", "are"))
 	if n := len(l.Needed); 0 < n && n < len(l.Missing) {
@@ -198,21 +200,6 @@ type Waiting struct {
 	Joining string `json:"joining,omitempty"`
 }
 
-// Startup describes a wait for members that are in their startup wait. The remaining time is
-// omitted if it is zero.
-func Startup(members []string, left time.Duration) string {
-	text := "waiting for the startup of " + strings.Join(members, ", ")
-	if left == 0 {
-		return text
-	}
-	return fmt.Sprintf("%s (%v left)", text, wholeSeconds(left))
-}
-
-// wholeSeconds rounds the remaining time up, so that the wait is over at the stated time.
-func wholeSeconds(left time.Duration) time.Duration {
-	return (left + time.Second - 1).Truncate(time.Second)
-}
-
 // String explains to a person why the call waits. The text does not depend on Since, so it only
 // changes when the situation does.
 func (w Waiting) String() string {
@@ -232,12 +219,12 @@ func (w Waiting) String() string {
 		reasons = append(reasons, w.firstInLine())
 	}
 	if len(w.Missing) > 0 {
-		reasons = append(reasons, WhyMissing(w.Diagnosis, w.Missing))
+		reasons = append(reasons, explain.WhyMissing(w.Diagnosis, w.Missing))
 	}
 	if w.Joining != "" { // Members without a cluster also count as starting.
 		reasons = append(reasons, w.Joining)
 	} else if len(w.Starting) > 0 {
-		reasons = append(reasons, Startup(w.Starting, time.Duration(w.StartupWait)))
+		reasons = append(reasons, explain.Startup(w.Starting, time.Duration(w.StartupWait)))
 	}
 	return cmp.Or(strings.Join(reasons, "; "), "not granted yet")
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/explain"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -151,7 +151,7 @@ func describeStall(e *client.Error) string {
 		text += fmt.Sprintf(" for %v", time.Duration(e.Since).Round(time.Millisecond))
 	}
 	if len(e.Missing) > 0 {
-		text += ", " + console.Escape(status.WhyMissing(e.Diagnosis, e.Missing))
+		text += ", " + console.Escape(explain.WhyMissing(e.Diagnosis, e.Missing))
 	}
 	return text
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
@@ -34,7 +35,7 @@ func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
 			_ = json.NewEncoder(w).Encode(status.Node{
-				Version: status.Version, Name: c.name, Members: make([]status.Member, c.members), Membership: status.Membership{Version: c.version, Voters: c.voters},
+				Version: wire.Version, Name: c.name, Members: make([]status.Member, c.members), Membership: status.Membership{Version: c.version, Voters: c.voters},
 			})
 		}))
 		ctx, cancel := context.WithCancel(t.Context())

@@ -17,7 +17,7 @@ import (
 
 const (
 	// awaitsInit matches the advice for members that all lack a cluster.
-	awaitsInit = `the cluster waits for \\?"dmutex init\\?" \(Node.Init in Go\).* existed before, restore a backup or use \\?"dmutex recover`
+	awaitsInit = `the cluster waits for \\?"dmutex init\\?".* existed before, restore a backup or use \\?"dmutex recover`
 	// alarming matches what a new user must not see during a normal first start.
 	alarming = silence + `|level=(warning|error)|no quorum|not ready|not a settled|cannot|fail|recover`
 

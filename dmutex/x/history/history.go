@@ -17,6 +17,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/explain"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -480,7 +481,7 @@ func (h *History) failed(e *dmutex.Event) {
 		failure.detail += "; " + e.OtherHost + " was ahead"
 	}
 	if len(e.Missing) > 0 {
-		failure.detail += "; " + status.WhyMissing(e.Diagnosis, e.Missing)
+		failure.detail += "; " + explain.WhyMissing(e.Diagnosis, e.Missing)
 	}
 	h.add(failure)
 }

@@ -148,7 +148,7 @@ func (s *Server) getHistory(_ context.Context, query url.Values, _ string) (wire
 	}
 	limit, err := parseLimit(query)
 	history := s.cfg.History()
-	history.Version = status.Version
+	history.Version = wire.Version
 	history.Node = s.cfg.Node.Status().Name
 	history.Entries, history.Omitted = truncate(history.Entries, limit)
 	return history, err

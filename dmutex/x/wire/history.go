@@ -8,7 +8,7 @@ import (
 
 // History is the record that an agent keeps of its last hour.
 type History struct {
-	// Version is the version of this representation. See the constant [status.Version].
+	// Version is the version of this representation. See the constant [Version].
 	Version int `json:"version"`
 	// Node is the name of the agent's node.
 	Node string `json:"node"`

@@ -1,0 +1,47 @@
+// Package explain has the phrases and thresholds with which the library and the programs describe
+// the same situation in the same way.
+//
+// This package is not covered by the compatibility promise of package dmutex.
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// ExpiryWarning is how long before its certificate expires a node's health becomes a warning.
+const ExpiryWarning = 14 * 24 * time.Hour
+
+// Diagnosis accounts for missing members in one text. It lists the sentences about the known causes
+// first, and then the members about which nothing but their silence is known.
+func Diagnosis(diagnoses, silent []string) string {
+	parts := slices.Clone(diagnoses)
+	if len(silent) > 0 {
+		parts = append(parts, "no answer from "+strings.Join(silent, ", "))
+	}
+	return strings.Join(parts, "; ")
+}
+
+// WhyMissing returns the diagnosis for missing members. If the diagnosis is empty, the result says
+// that these members do not answer.
+func WhyMissing(diagnosis string, missing []string) string {
+	return cmp.Or(diagnosis, Diagnosis(nil, missing))
+}
+
+// Startup describes a wait for members that are in their startup wait. The remaining time is
+// omitted if it is zero.
+func Startup(members []string, left time.Duration) string {
+	text := "waiting for the startup of " + strings.Join(members, ", ")
+	if left == 0 {
+		return text
+	}
+	return fmt.Sprintf("%s (%v left)", text, WholeSeconds(left))
+}
+
+// WholeSeconds rounds the remaining time up, so that the wait is over at the stated time.
+func WholeSeconds(left time.Duration) time.Duration {
+	return (left + time.Second - 1).Truncate(time.Second)
+}
