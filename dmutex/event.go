@@ -21,7 +21,8 @@ import (
 // callbackTimeout bounds how long a node that stops waits for callbacks that block.
 const callbackTimeout = time.Second
 
-// EventKind is the kind of an [Event]. Later versions may add kinds.
+// EventKind is the kind of an [Event]. Later versions may add kinds. The requests and grants of the
+// protocol are not events, but the log has them at the level Debug.
 type EventKind string
 
 // Events about the Lock calls and leases of this node. They all set Lock and Host. The events of a
@@ -97,31 +98,6 @@ const (
 	EventResolved EventKind = "resolved"
 )
 
-// Events about the protocol, which require [Config].ProtocolEvents. They all set Lock and
-// RequestID, except for EventStarted. The events at a member also set Node to the requesting node.
-// One call of a semaphore can make several requests. Slot is set if a request is for a slot.
-const (
-	// EventRequested reports that this node sent a request to the members. If the request replaces
-	// a withdrawn one, it sets Replaces.
-	EventRequested EventKind = "requested"
-	// EventWithdrawn reports that this node withdrew a request, because too few members are up,
-	// or because this node has not written the members' configuration. The Lock calls behind the
-	// request continue to wait.
-	EventWithdrawn EventKind = "withdrawn"
-	// EventToken reports that a lease has received its fencing token. It sets LeaseID and Token.
-	EventToken EventKind = "token"
-	// EventGranted reports that this member granted a request.
-	EventGranted EventKind = "granted"
-	// EventQueued reports that this member queued a request. It sets Behind.
-	EventQueued EventKind = "queued"
-	// EventEnded reports that a request or its grant ended at this member. It sets Granted and
-	// Reason, which is "released", "stale", "yielded", "superseded", "session_expired",
-	// "ttl_expired" or "shutdown".
-	EventEnded EventKind = "ended"
-	// EventStarted reports that the startup wait of this member is over.
-	EventStarted EventKind = "started"
-)
-
 // Event describes something that happened at one node. Each [EventKind] documents the fields that
 // it sets in addition to Time, Kind and Message. The receiver owns the event and its slices.
 type Event struct {
@@ -181,23 +157,6 @@ type Event struct {
 	By string
 	// Err is the error that caused the event.
 	Err error
-
-	// Replaces is the ID of the withdrawn request whose place in the queue this request takes.
-	Replaces string
-	// Behind is the ID of the request that has this member's grant.
-	Behind string
-	// Granted reports whether the request had this member's grant.
-	Granted bool
-}
-
-// isProtocol reports whether the kind requires Config.ProtocolEvents.
-func (k EventKind) isProtocol() bool {
-	switch k {
-	case EventRequested, EventWithdrawn, EventToken, EventGranted, EventQueued, EventEnded, EventStarted:
-		return true
-	default:
-		return false
-	}
 }
 
 // isAboutHolder reports whether the kind belongs to a voter's log of holders.
@@ -228,7 +187,7 @@ func (e *Event) fields() logrus.Fields {
 		logfield.Lock: e.Lock, logfield.RequestID: e.RequestID, logfield.LeaseID: e.LeaseID, logfield.Label: e.Label,
 		logfield.Host: e.Host, logfield.OtherHost: e.OtherHost,
 		logfield.Peer: e.Node, logfield.Addr: e.Addr, logfield.Reason: e.Reason, logfield.Who: e.By,
-		logfield.Replaces: e.Replaces, logfield.Behind: e.Behind, logfield.Detail: e.Detail, logfield.Diagnosis: e.Diagnosis,
+		logfield.Detail: e.Detail, logfield.Diagnosis: e.Diagnosis,
 		logfield.Waited: durationText(e.Waited), logfield.Held: durationText(e.Held),
 		logfield.Unrenewed: durationText(e.Unrenewed), logfield.Remaining: durationText(e.Remaining),
 	}
@@ -251,9 +210,6 @@ func (e *Event) fields() logrus.Fields {
 	if e.Kind.isAboutHolder() {
 		fields[logfield.Since] = e.Time.Add(-e.Held).Format(time.RFC3339)
 	}
-	if e.Kind == EventEnded {
-		fields[logfield.Granted] = e.Granted
-	}
 	return fields
 }
 
@@ -266,16 +222,15 @@ func durationText(d time.Duration) string {
 }
 
 // emitter delivers a node's events to its log and its subscribers. Every log line of a node is an
-// event. The methods are safe for concurrent use and do not block.
+// event, except for those in trace.go. The methods are safe for concurrent use and do not block.
 type emitter struct {
 	self        string // the name of this node
 	log         *logging.Logger
 	subscribers subscribers
-	protocol    bool // whether the subscribers also receive protocol events
 }
 
 func newEmitter(cfg *Config) *emitter {
-	em := &emitter{self: cfg.Name, log: logging.New(cfg.Name, cfg.Logger, cfg.Slog), protocol: cfg.ProtocolEvents}
+	em := &emitter{self: cfg.Name, log: logging.New(cfg.Name, cfg.Logger, cfg.Slog)}
 	if cfg.OnEvent != nil {
 		em.subscribers.add(cfg.OnEvent)
 	}
@@ -285,14 +240,7 @@ func newEmitter(cfg *Config) *emitter {
 // wants reports whether anyone receives events of the kind. Callers use it to avoid building
 // frequent events that nobody receives.
 func (em *emitter) wants(kind EventKind) bool {
-	return em.delivers(kind) || em.log.Enabled(kind.level())
-}
-
-func (em *emitter) delivers(kind EventKind) bool {
-	if !em.subscribers.exist.Load() {
-		return false
-	}
-	return em.protocol || !kind.isProtocol()
+	return em.subscribers.exist.Load() || em.log.Enabled(kind.level())
 }
 
 // emit sets the time of an event and delivers it.
@@ -312,7 +260,7 @@ func (em *emitter) emit(e Event) {
 		}
 		em.log.Log(e.Time, level, e.Message, fields)
 	}
-	if em.delivers(e.Kind) || e.Kind.isForOperators() {
+	if em.subscribers.exist.Load() || e.Kind.isForOperators() {
 		em.subscribers.publish(&e)
 	}
 }
@@ -336,8 +284,6 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 		em.emit(Event{Kind: EventMemberStarting, Message: "member is in its startup wait", Node: c.Peer})
 	case node.EventPeerDown:
 		em.emit(Event{Kind: EventMemberDown, Message: "member is down", Node: c.Peer})
-	case node.EventStartupWaitOver:
-		em.emit(Event{Kind: EventStarted, Message: "the startup wait is over"})
 	case node.EventNewHolder:
 		message := "the lock has a new holder"
 		if c.Returned {
@@ -353,35 +299,8 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 			Kind: EventWarning, Message: "the log of holders is incomplete, because too many leases began or ended",
 			Reason: proxy.ReasonHoldersOmitted, Err: fmt.Errorf("%d lines were omitted", c.Omitted),
 		})
-	case node.EventRequested:
-		em.emitRequest(c, name, Event{
-			Kind:     EventRequested,
-			Message:  "requested the lock",
-			Replaces: ident.Request(em.self, c.Previous),
-		})
-	case node.EventWithdrawn:
-		em.emitRequest(c, name, Event{
-			Kind:    EventWithdrawn,
-			Message: "withdrew the request, because too few members can grant the lock to this node",
-		})
-	case node.EventGranted:
-		em.emitRequest(c, name, Event{Kind: EventGranted, Message: "granted the request", Node: c.Peer})
-	case node.EventQueued:
-		em.emitRequest(c, name, Event{
-			Kind:    EventQueued,
-			Message: "queued the request",
-			Node:    c.Peer,
-			Behind:  ident.Request(c.Owner, c.OwnerID),
-		})
-	case node.EventEnded:
-		em.emitRequest(c, name, Event{
-			Kind:    EventEnded,
-			Message: "the request ended at this member",
-			Node:    c.Peer,
-			Reason:  string(c.End),
-			Granted: c.WasGranted,
-		})
 	default:
+		em.traceCore(c, name)
 	}
 }
 
@@ -398,18 +317,5 @@ func (em *emitter) emitHolder(c *node.Event, kind EventKind, message string) {
 		e.By = e.Detail
 		e.Detail = ""
 	}
-	em.emit(e)
-}
-
-// emitRequest emits an event about a request of e.Node, or of this node if e.Node is empty.
-func (em *emitter) emitRequest(c *node.Event, name node.LockName, e Event) {
-	requester := e.Node
-	if requester == "" {
-		requester = em.self
-	}
-	e.Lock = c.Lock
-	e.RequestID = ident.Request(requester, c.ID)
-	e.Shared = name.Role == node.RoleShare
-	e.Slot = name.Slot()
 	em.emit(e)
 }

@@ -5,12 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
 )
 
 // eventLog collects events as lines of the form "NODE KIND DETAILS".
@@ -54,19 +59,41 @@ func (l *eventLog) listener(name string) func(Event) {
 			EventReleased: fmt.Sprintf(" after %v", e.Held),
 			EventLosing:   fmt.Sprint(" ", e.Missing),
 			EventLost:     fmt.Sprintf(" %s %q", e.Reason, e.By),
-			EventGranted:  " to " + e.Node,
-			EventQueued:   fmt.Sprintf(" of %s behind %.3s", e.Node, e.Behind),
-			EventEnded:    fmt.Sprintf(" of %s %s %v", e.Node, e.Reason, e.Granted),
 			EventForced:   fmt.Sprintf(" at %s by %q: %v", e.Node, e.By, e.Err),
 		}
 		l.add(e.RequestID, "%s", strings.TrimSpace(fmt.Sprintf("%s %s %s%s", name, e.Kind, cmp.Or(e.Lock, e.Node), details[e.Kind])))
 	}
 }
 
+// Levels implements [logrus.Hook].
+func (*eventLog) Levels() []logrus.Level { return []logrus.Level{logrus.DebugLevel} }
+
+// Fire implements [logrus.Hook]. It records the log lines about the protocol.
+func (l *eventLog) Fire(e *logrus.Entry) error {
+	f := e.Data
+	line := map[string]string{
+		"the startup wait is over":         "started",
+		"requested the lock":               fmt.Sprint("requested ", f[logfield.Lock]),
+		"granted the request":              fmt.Sprintf("granted %s to %s", f[logfield.Lock], f[logfield.Peer]),
+		"queued the request":               fmt.Sprintf("queued %s of %s behind %.3s", f[logfield.Lock], f[logfield.Peer], f[logfield.Behind]),
+		"the request ended at this member": fmt.Sprintf("ended %s of %s %s %v", f[logfield.Lock], f[logfield.Peer], f[logfield.Reason], f[logfield.Granted]),
+	}[e.Message]
+	if id, _ := f[logfield.RequestID].(string); line != "" {
+		l.add(id, "%s %s", f[logfield.Node], line)
+	}
+	return nil
+}
+
+// listening starts members whose events and log lines are recorded. Lines and events arrive on
+// different goroutines, so their order among each other is arbitrary.
 func listening(t *testing.T, members int) (*world, *eventLog) {
 	t.Helper()
 	l := &eventLog{}
-	return newWorld(t, members).startEach(func(c *Config) { c.OnEvent, c.ProtocolEvents = l.listener(c.Name), true; c.hooks.NoRotation = true }), l
+	log := logrus.New()
+	log.SetOutput(io.Discard)
+	log.SetLevel(logrus.DebugLevel)
+	log.AddHook(l)
+	return newWorld(t, members).startEach(func(c *Config) { c.OnEvent, c.Logger = l.listener(c.Name), log; c.hooks.NoRotation = true }), l
 }
 
 // containsInOrder reports whether want is a subsequence of got.
@@ -101,9 +128,11 @@ func TestEventsOfAHandoff(t *testing.T) {
 			node, id string
 			want     []string
 		}{
-			{"n01", "", []string{"n01 started", "n01 requested x", "n01 acquired x \"one\" after 20ms", "n01 released x after 1.01s"}},
-			{"n01", first.RequestID(), []string{"n01 requested x", "n01 acquired x \"one\" after 20ms", "n01 released x after 1.01s"}},
-			{"n03", next.RequestID(), []string{"n03 requested x", "n03 failed x busy \"n01\"", "n03 released x after 0s"}},
+			{"n01", "", []string{"n01 started", "n01 requested x"}},
+			{"n01", first.RequestID(), []string{"n01 requested x"}},
+			{"n01", first.RequestID(), []string{"n01 acquired x \"one\" after 20ms", "n01 released x after 1.01s"}},
+			{"n03", next.RequestID(), []string{"n03 requested x"}},
+			{"n03", next.RequestID(), []string{"n03 failed x busy \"n01\"", "n03 released x after 0s"}},
 			{"n02", first.RequestID(), []string{"n02 granted x to n01", "n02 ended x of n01 released true"}},
 			{"n02", next.RequestID(), []string{"n02 queued x of n03 behind n01", "n02 granted x to n03", "n02 ended x of n03 released true"}},
 		} {
@@ -136,7 +165,8 @@ func TestEventsOfLosses(t *testing.T) {
 			want     []string
 		}{
 			{"n01", forced.RequestID(), []string{`n01 lost x forced "ann"`}},
-			{"n02", forced.RequestID(), []string{"n02 ended x of n01 released true", `n02 forced x at n01 by "ann": <nil>`}},
+			{"n02", forced.RequestID(), []string{"n02 ended x of n01 released true"}},
+			{"n02", forced.RequestID(), []string{`n02 forced x at n01 by "ann": <nil>`}},
 			{"n01", cut.RequestID(), []string{"n01 losing x [n02 n03]", `n01 lost x partitioned ""`}},
 			{"n02", cut.RequestID(), []string{"n02 granted x to n01", "n02 ended x of n01 session_expired true"}},
 			{"n02", "", []string{"n02 member_down n01", "n02 member_up n01"}},

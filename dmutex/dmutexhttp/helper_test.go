@@ -19,6 +19,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const (
@@ -78,7 +79,7 @@ func atSite(t *testing.T, opts dmutexhttp.Options, f func(t *testing.T, s *site)
 		if s.handler, err = dmutexhttp.NewHandler(s.node, opts); err != nil {
 			t.Fatal(err)
 		}
-		machine := dmutextest.NewTCPNetwork(1, "host").Machine("host")
+		machine := lab.NewTCPNetwork(1, "host").Machine("host")
 		process := machine.Start()
 		s.dial = process.Dial
 		s.listen = func(port uint16) net.Listener {

@@ -155,9 +155,8 @@ func (w *world) startNode(name string) *dmutex.Node {
 		cfg.Logger = log
 		w.memberTLS = cfg.TLS
 	case "app":
-		cfg.Slog = slog.New(slog.NewTextHandler(io.Discard, nil))
+		cfg.Slog = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		cfg.OnEvent = func(dmutex.Event) {}
-		cfg.ProtocolEvents = true
 	}
 	w.hosts[name].Configure(&cfg)
 	n, err := dmutex.Start(cfg)
