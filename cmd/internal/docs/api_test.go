@@ -23,15 +23,14 @@ import (
 
 var update = flag.Bool("update", false, "rewrite docs/api.txt")
 
-const apiHeader = `# The exported symbols of all packages that other modules can import, and the commands and flags of dmutex.
-# A package's documentation says if it is outside the promise of compatibility.
+const apiHeader = `# The exported symbols of the packages that the compatibility promise covers, and the commands and flags of dmutex.
 # Regenerate this file with: go test ./cmd/internal/docs -run TestAPIListing -update
 `
 
 // The listing is derived from the syntax alone, so the adapters' dependencies are not needed.
 func TestAPIListing(t *testing.T) {
 	lines := commandAPI(cli.NewCommand(cli.Streams{}))
-	for dir, files := range importablePackages(t) {
+	for dir, files := range promisedPackages(t) {
 		for _, line := range packageAPI(files) {
 			lines = append(lines, "pkg "+dir+", "+line)
 		}
@@ -125,7 +124,7 @@ func importablePackages(t *testing.T) map[string][]*ast.File {
 		if strings.HasSuffix(path, "_test.go") || strings.Contains("/"+dir+"/", "/internal/") || strings.Contains(dir+"/", "/testdata/") {
 			continue
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), path, sources[path], parser.SkipObjectResolution)
+		file, err := parser.ParseFile(token.NewFileSet(), path, sources[path], parser.SkipObjectResolution|parser.ParseComments)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,6 +8,8 @@
 // PREFIX is percent-encoded. An agent compares the whole token with those in its list, so a caller
 // that edits the role or the prefix has an unknown token. No form has exactly two parts, so a token
 // that is cut off before its secret is invalid.
+//
+// This package is not covered by the compatibility promise of package dmutex.
 package apitoken
 
 import (

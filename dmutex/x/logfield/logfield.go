@@ -1,5 +1,7 @@
 // Package logfield names the fields of log lines. The library and the dmutex program use the same
-// names, and so can your own lines about the same things. The file docs/REFERENCE.md lists them.
+// names. The file docs/REFERENCE.md lists them.
+//
+// This package is not covered by the compatibility promise of package dmutex.
 package logfield
 
 // The field names. Each comment describes the field's value.

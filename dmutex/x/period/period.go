@@ -17,6 +17,8 @@
 //
 // Each period begins 10 seconds early, or a quarter of its length if that is shorter. A scheduler
 // may start a job on a machine whose clock is slightly behind its own.
+//
+// This package is not covered by the compatibility promise of package dmutex.
 package period
 
 import (
