@@ -11,6 +11,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
 
@@ -27,7 +28,7 @@ func TestDroppedLeaseIsLoggedWithItsCallSite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer n.Close(context.Background())
+	defer testbed.Stop(n)
 	lock := func(name string) *dmutex.Lease {
 		lease, err := n.Mutex(name).Lock(t.Context())
 		if err != nil {

@@ -18,37 +18,18 @@ import (
 // eighth of the pace, which stays well below the members' rate limit.
 const firstActionRetry = 100 * time.Millisecond
 
-// ForceUnlock ends a lease on any node of the cluster. The holder's node ends the lease with
-// [LossForced] and releases the lock. The holder's program still has to stop by itself, as after
-// any loss. Until it does, it can write to a resource that does not check fencing tokens.
-//
-// The leaseID selects the lease; take it from an inspection. If that lease has already ended, its
-// successor is not affected. If leaseID is empty, ForceUnlock inspects the lock and ends the lease
-// that it finds. If it finds several readers or several holders of a semaphore, it ends none of
-// them and returns [ErrInvalidUse]. The who argument identifies the operator and the motive in 1 to
-// 128 bytes, and is passed to the holder.
-//
-// A client can end only the leases of its own node, and gets [ErrNotPermitted] for any other lease.
-//
-// ForceUnlock blocks until the holder's node has confirmed, or until ctx ends. Repeating a recent
-// successful call with the same leaseID succeeds again, so it is safe to retry.
-//
-// ForceUnlock returns [ErrNotHeld] if the lock is free or the lease has ended. It returns
-// [ErrHolderSilent] if the holder's node does not answer, which includes the time in which that
-// node restarts. The lease of a dead or partitioned node ends by itself when the members have not
-// heard from it for its TTL × (1 + MaxClockDrift). The other errors are
-// [ErrInvalidName], [ErrOverloaded] and [ErrClosed].
-func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (wire.Forced, error) {
-	lease, err := n.selectLease(ctx, lock, leaseID, who)
+// forceUnlock implements backend.
+func (n *Node) forceUnlock(ctx context.Context, lock string, r UnlockRequest) (wire.Forced, error) {
+	lease, err := n.selectLease(r.LeaseID)
 	if err != nil {
 		return wire.Forced{}, err
 	}
 	forced := wire.Forced{Lock: lock, Node: lease.Node, RequestID: lease.RequestID(), LeaseID: lease.String()}
-	forced.Host, err = n.actOnLease(ctx, lease, &node.Action{Kind: node.ActionForce, Lock: lock, Operator: who})
+	forced.Host, err = n.actOnLease(ctx, lease, &node.Action{Kind: node.ActionForce, Lock: lock, Operator: r.By})
 	n.events.emit(Event{
 		Kind: EventForced, Message: "requested a forced unlock",
 		Lock: lock, RequestID: forced.RequestID, LeaseID: forced.LeaseID, Node: forced.Node, Host: forced.Host,
-		By: who, Err: err,
+		By: r.By, Err: err,
 	})
 	if err != nil {
 		return wire.Forced{}, err
@@ -56,49 +37,27 @@ func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (wire
 	return forced, nil
 }
 
-// RequestStepDown asks the holder of a lease, on any node of the cluster, to finish its work and
-// unlock. The holder learns of it from [Lease.StepDownRequested], and keeps the lock until it
-// unlocks. The arguments lock, leaseID and who are those of [Node.ForceUnlock].
-//
-// If successor is not empty, it is the host of a waiter, as in [status.Caller]. That waiter
-// first moves to the front of the queue, and then acquires the lock before any other caller. If it
-// stops waiting or its node fails, the usual order applies. It keeps its new place even if the
-// holder never unlocks. Both the holder and the waiter must be exclusive callers. A client
-// cannot choose a successor, and gets [ErrNotPermitted].
-//
-// RequestStepDown blocks until the holder's node has confirmed the request, or until ctx ends. Use
-// [Node.Watch] to wait for the next holder. It is safe to repeat the call with the same leaseID.
-//
-// If no caller waits on the successor's host, or if its node does not answer, RequestStepDown
-// returns [ErrNoSuccessor] without asking the holder. Its other errors are those of ForceUnlock.
-func (n *Node) RequestStepDown(ctx context.Context, lock, leaseID, who, successor string) error {
-	if n.cfg.Client && successor != "" {
+// requestStepDown implements backend.
+func (n *Node) requestStepDown(ctx context.Context, lock string, r UnlockRequest) error {
+	if n.cfg.Client && r.Successor != "" {
 		return n.notPermitted("choose the next holder of a lock")
 	}
-	lease, err := n.selectLease(ctx, lock, leaseID, who)
-	if err == nil && successor != "" {
-		err = n.promote(ctx, lock, lease, successor)
+	lease, err := n.selectLease(r.LeaseID)
+	if err == nil && r.Successor != "" {
+		err = n.promote(ctx, lock, lease, r.Successor)
 	}
 	if err != nil {
 		return err
 	}
-	_, err = n.actOnLease(ctx, lease, &node.Action{Kind: node.ActionStepDown, Lock: lock, Operator: who, Successor: successor})
+	_, err = n.actOnLease(ctx, lease, &node.Action{Kind: node.ActionStepDown, Lock: lock, Operator: r.By, Successor: r.Successor})
 	return err
 }
 
-// selectLease validates the arguments of an operator, and returns the lease that they select.
-func (n *Node) selectLease(ctx context.Context, lock, leaseID, who string) (ident.Lease, error) {
-	err := errors.Join(checkName("lock name", lock, MaxLockNameBytes), checkName("who", who, MaxLabelBytes))
-	if err == nil && leaseID == "" {
-		leaseID, err = n.currentLease(ctx, lock)
-	}
-	if err != nil {
-		return ident.Lease{}, err
-	}
+// selectLease parses the ID of a lease, and checks that this node may act on that lease.
+func (n *Node) selectLease(leaseID string) (ident.Lease, error) {
 	lease, ok := ident.ParseLease(leaseID)
 	if !ok {
-		return ident.Lease{}, fmt.Errorf("%w: %q is not a lease ID: copy the ID from the list of the lock's holders",
-			ErrInvalidName, leaseID)
+		return ident.Lease{}, errorf(ErrInvalid, "%q is not a lease ID: copy the ID from the list of the lock's holders", leaseID)
 	}
 	if n.cfg.Client && lease.Node != n.cfg.Name { // The members would drop the action.
 		return ident.Lease{}, n.notPermitted(fmt.Sprintf("end a lease of %q", lease.Node))
@@ -108,36 +67,14 @@ func (n *Node) selectLease(ctx context.Context, lock, leaseID, who string) (iden
 
 // notPermitted returns the error for an action that this node may not perform as a client.
 func (n *Node) notPermitted(action string) error {
-	return fmt.Errorf(`%w: %q is a client, and only a member may %s: run "dmutex unlock" on a member's agent`,
+	return fmt.Errorf(`%w: %q is a client, and only a member may %s: run "dmutex unlock" on a member`,
 		ErrNotPermitted, n.cfg.Name, action)
-}
-
-// currentLease returns the ID of the lease that holds a lock.
-func (n *Node) currentLease(ctx context.Context, name string) (string, error) {
-	lock, err := n.InspectLock(ctx, name)
-	switch {
-	case err != nil && !errors.Is(err, ErrNoQuorum):
-		return "", err
-	case len(lock.Holders) > 1:
-		return "", fmt.Errorf("%w: lock %q has %d holders: "+
-			"inspect the lock, and give the ID of the lease that you mean, such as %s",
-			ErrInvalidUse, name, len(lock.Holders), lock.Holders[0].LeaseID)
-	case len(lock.Holders) == 1:
-		return lock.Holders[0].LeaseID, nil
-	case !lock.Available:
-		return "", fmt.Errorf("%w: no answer from %s, and no other member knows the holder of %q",
-			ErrHolderSilent, commas(lock.Missing), name)
-	}
-	return "", fmt.Errorf("%w: nobody holds %q", ErrNotHeld, name)
 }
 
 // promote moves the first waiter on a host to the front of the queue, provided that the lease still
 // holds the lock.
 func (n *Node) promote(ctx context.Context, name string, lease ident.Lease, host string) error {
-	if err := checkName("successor", host, MaxLabelBytes); err != nil {
-		return err
-	}
-	lock, err := n.InspectLock(ctx, name)
+	lock, err := n.inspectLock(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -203,8 +140,7 @@ func checkExclusiveHolder(lock *status.Lock, lease ident.Lease) error {
 	case i < 0:
 		return leaseEnded(lock.Name, lease)
 	case !lock.Holders[i].Exclusive():
-		return fmt.Errorf("%w: %q is held as a shared lock or a semaphore, which has no single successor: omit the successor",
-			ErrInvalidUse, lock.Name)
+		return errorf(ErrInvalid, "%q is held as a shared lock or a semaphore, which has no single successor: omit the successor", lock.Name)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ func force(t *testing.T, n *Node, leaseID ...string) (wire.Forced, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	return n.ForceUnlock(ctx, "L", strings.Join(leaseID, ""), "anna: job 7 is stuck")
+	return proxy.Of(n).ForceUnlock(ctx, "L", strings.Join(leaseID, ""), "anna: job 7 is stuck")
 }
 
 // The holder is notified after one one-way delay, or after two if it is a client. The waiter then
@@ -86,10 +86,10 @@ func TestClientActsOnlyOnItsOwnLeases(t *testing.T) {
 			w.client("c2")
 			operator, lease := w.hosts.Node("c2"), mustLock(t, w.hosts.Node(holder).Mutex("L"))
 			began := time.Now()
-			if err := operator.RequestStepDown(t.Context(), "L", lease.ID(), "anna", "c2"); !errors.Is(err, ErrNotPermitted) {
+			if err := operator.Mutex("L").RequestStepDown(t.Context(), UnlockRequest{LeaseID: lease.ID(), By: "anna", Successor: "c2"}); !errors.Is(err, ErrNotPermitted) {
 				t.Errorf("%s: a handoff: got %v", holder, err)
 			}
-			if err := operator.RequestStepDown(t.Context(), "L", lease.ID(), "anna", ""); !errors.Is(err, want) {
+			if err := operator.Mutex("L").RequestStepDown(t.Context(), UnlockRequest{LeaseID: lease.ID(), By: "anna"}); !errors.Is(err, want) {
 				t.Errorf("%s: a step-down: got %v, want %v", holder, err, want)
 			}
 			if _, err := force(t, operator, lease.ID()); !errors.Is(err, want) || time.Since(began) > 0 {
@@ -118,7 +118,7 @@ func lateForce(t *testing.T, n *Node, seen string, next *Lease) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	// The call succeeds, because the holder's node remembers that it has ended this lease by force.
-	if _, err := n.ForceUnlock(ctx, "L", seen, "late"); err != nil {
+	if err := n.Mutex("L").ForceUnlock(ctx, UnlockRequest{LeaseID: seen, By: "late"}); err != nil {
 		t.Errorf("a late Force: got %v", err)
 	}
 	if next.Remaining() <= 0 {
@@ -158,12 +158,12 @@ func TestForceUnlockSparesTheNextLocalHolder(t *testing.T) {
 // Other members relay the message if the operator's node cannot reach the holder. If no member can
 // reach the holder, the error says when its lease expires.
 func TestForceUnlockWithoutAnIDNeedsExactlyOneHolder(t *testing.T) {
-	for readers, want := range []error{ErrNotHeld, nil, ErrInvalidUse, ErrInvalidUse} {
+	for readers, want := range []error{ErrNotHeld, nil, ErrInvalid, ErrInvalid} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 3).startAll()
 			defer w.close()
 			for i := range readers {
-				_ = mustLock(t, w.node(i+1).Mutex("L", Shared()))
+				_ = mustLock(t, w.node(i+1).Mutex("L", WithShared()))
 			}
 			if _, err := force(t, w.node(1)); !errors.Is(err, want) {
 				t.Errorf("%d readers: got %v, want %v", readers, err, want)
@@ -191,7 +191,7 @@ func TestForceUnlockOfAPartitionedHolder(t *testing.T) {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), 2500*time.Millisecond)
 		defer cancel()
-		_, err := w.node(1).ForceUnlock(ctx, "L", "", "anna")
+		err := w.node(1).Mutex("L").ForceUnlock(ctx, UnlockRequest{By: "anna"})
 		if !errors.Is(err, ErrHolderSilent) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "3.3s") {
 			t.Errorf("want ErrHolderSilent that says when the lease ends, got %v", err)
 		}
@@ -242,7 +242,7 @@ func TestForceUnlockDoesNotWaitForInspections(t *testing.T) {
 		w.net.SetCut("n03", "n02", true) // Inspections now wait for n03.
 		inspected := make(chan error, 10*proxy.MaxInspections)
 		for range cap(inspected) {
-			go func() { _, err := w.node(2).Inspect(context.Background(), ""); inspected <- err }()
+			go func() { _, err := w.node(2).Inspect(context.Background()); inspected <- err }()
 		}
 		synctest.Wait()
 		began := time.Now()
@@ -263,7 +263,7 @@ func TestForceUnlockOfAPreviousProcessReturnsErrNotHeld(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		lease := mustLock(t, w.node(1).Mutex("L"))
-		info, err := w.node(2).InspectLock(t.Context(), "L")
+		info, err := w.node(2).Mutex("L").Inspect(t.Context())
 		if err != nil || len(info.Holders) != 1 {
 			t.Fatalf("inspection: %+v, %v", info, err)
 		}
@@ -274,7 +274,7 @@ func TestForceUnlockOfAPreviousProcessReturnsErrNotHeld(t *testing.T) {
 		for i := range w.peers {
 			begin := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-			_, err := w.node(i+1).ForceUnlock(ctx, "L", info.Holders[0].LeaseID, "ann")
+			err := w.node(i+1).Mutex("L").ForceUnlock(ctx, UnlockRequest{LeaseID: info.Holders[0].LeaseID, By: "ann"})
 			cancel()
 			if !errors.Is(err, ErrNotHeld) || time.Since(begin) > time.Second {
 				t.Errorf("through %s: %v after %v, want ErrNotHeld at once", w.node(i+1).Name(), err, time.Since(begin))
@@ -295,21 +295,27 @@ func TestForceUnlockRejectsInvalidArguments(t *testing.T) {
 		w := newWorld(t, 1).startAll()
 		ctx := context.Background()
 		for what, call := range map[string]func() error{
-			"no name":     func() error { _, err := w.node(1).ForceUnlock(ctx, "", "", "x"); return err },
-			"no operator": func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", ""); return err },
-			"a newline":   func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", "a\nb"); return err },
-			"short ID":    func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "1.2", "x"); return err },
-			"request ID":  func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "a.2.3.4", "x"); return err },
+			"no name":     func() error { err := w.node(1).Mutex("").ForceUnlock(ctx, UnlockRequest{By: "x"}); return err },
+			"no operator": func() error { err := w.node(1).Mutex("L").ForceUnlock(ctx, UnlockRequest{}); return err },
+			"a newline":   func() error { err := w.node(1).Mutex("L").ForceUnlock(ctx, UnlockRequest{By: "a\nb"}); return err },
+			"short ID": func() error {
+				err := w.node(1).Mutex("L").ForceUnlock(ctx, UnlockRequest{LeaseID: "1.2", By: "x"})
+				return err
+			},
+			"request ID": func() error {
+				err := w.node(1).Mutex("L").ForceUnlock(ctx, UnlockRequest{LeaseID: "a.2.3.4", By: "x"})
+				return err
+			},
 		} {
-			if err := call(); !errors.Is(err, ErrInvalidName) {
-				t.Errorf("%s: want ErrInvalidName, got %v", what, err)
+			if err := call(); !errors.Is(err, ErrInvalid) {
+				t.Errorf("%s: want ErrInvalid, got %v", what, err)
 			}
 		}
 		w.close()
-		if _, err := w.node(1).Inspect(ctx, ""); !errors.Is(err, ErrClosed) {
+		if _, err := w.node(1).Inspect(ctx); !errors.Is(err, ErrClosed) {
 			t.Errorf("want ErrClosed, got %v", err)
 		}
-		if _, err := w.node(1).ForceUnlock(ctx, "L", "", "x"); !errors.Is(err, ErrClosed) {
+		if err := w.node(1).Mutex("L").ForceUnlock(ctx, UnlockRequest{By: "x"}); !errors.Is(err, ErrClosed) {
 			t.Errorf("want ErrClosed, got %v", err)
 		}
 	})

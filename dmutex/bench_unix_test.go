@@ -26,7 +26,7 @@ func BenchmarkWaitingWithoutQuorum(b *testing.B) {
 	for i := range 100 {
 		wg.Go(func() {
 			if lease, err := nodes[i%3].Mutex(fmt.Sprint(i)).Lock(ctx); err == nil {
-				b.Errorf("%s has the lock without a quorum", lease.node.Name())
+				b.Errorf("%s has the lock without a quorum", nodeOf(lease.state.locker).Name())
 				_ = lease.Unlock()
 			}
 		})

@@ -37,23 +37,23 @@ func TestLeaseWithATicketSurvivesCleanRestarts(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		before, plain := mustLock(t, s.at("a").Mutex("l", withTicket("t"))), mustLock(t, s.at("a").Mutex("plain"))
 		token, _ := before.Token(t.Context())
-		proxyLease{before}.SetNote([]byte("note"))
+		newProxyLease(before).SetNote([]byte("note"))
+		unlockOnStepDown(plain)
 		s.run("a")
-		if err := before.Unlock(); !errors.Is(err, proxy.ErrSuspended) || !errors.Is(plain.Unlock(), ErrLost) {
-			t.Errorf("got %v, want proxy.ErrSuspended, and a loss without a ticket", err)
-		}
+		wantError(t, before.Unlock(), proxy.ErrSuspended)
+		wantError(t, plain.Unlock(), ErrNotHeld)
 		a := s.run("a")
-		if got := a.Proxy().Unclaimed(); len(got) != 1 || got[0].Ticket != "t" || string(got[0].Note) != "note" {
+		if got := proxy.Of(a).Unclaimed(); len(got) != 1 || got[0].Ticket != "t" || string(got[0].Note) != "note" {
 			t.Errorf("got %q, want the lease with its note", got)
 		}
-		after, err := a.Proxy().Claim(t.Context(), "l", "t")
+		after, err := proxy.Of(a).Claim(t.Context(), "l", "t")
 		if err != nil {
 			t.Fatal(err)
 		}
 		if again, _ := after.Token(t.Context()); again != token || after.ID() != before.ID() {
 			t.Errorf("got %v with token %d, want %v with %d", after, again, before, token)
 		}
-		if _, err := a.Proxy().Claim(t.Context(), "l", "t"); !errors.Is(err, ErrNotHeld) {
+		if _, err := proxy.Of(a).Claim(t.Context(), "l", "t"); !errors.Is(err, ErrNotHeld) {
 			t.Errorf("a second claim: got %v, want ErrNotHeld", err)
 		}
 		mustUnlock(t, mustLock(t, a.Mutex("plain")))
@@ -66,8 +66,8 @@ func TestLeaseWithATicketSurvivesCleanRestarts(t *testing.T) {
 func TestResumedMemberIsReadyAfterOneRoundTrip(t *testing.T) {
 	atSite(t, "found abc abc, wait, cut a", func(t *testing.T, s *site) {
 		partitioned := s.run("a")
-		if err := partitioned.Ready(); !errors.Is(err, ErrConnecting) {
-			t.Errorf("at the start: got %v, want ErrConnecting", err)
+		if err := partitioned.Ready(); !errors.Is(err, errConnecting) {
+			t.Errorf("at the start: got %v, want errConnecting", err)
 		}
 		time.Sleep(testTTL / 8)
 		if err := partitioned.Ready(); !errors.Is(err, ErrNoQuorum) {
@@ -85,9 +85,9 @@ func TestUnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		lease := mustLock(t, s.at("a").Mutex("l", withTicket("t")))
 		s.run("a")
-		go func() { _, _ = s.at("b").ForceUnlock(t.Context(), "l", "", "operator") }()
+		go func() { _ = s.at("b").Mutex("l").ForceUnlock(t.Context(), UnlockRequest{By: "operator"}) }()
 		mustUnlock(t, mustLock(t, s.at("c").Mutex("l")))
-		if late := time.Duration(s.at("c").now()) - (proxyLease{lease}).Deadline(); late < 0 || late > testTTL/100 {
+		if late := time.Duration(s.at("c").now()) - newProxyLease(lease).Deadline(); late < 0 || late > testTTL/100 {
 			t.Errorf("the next caller acquired the lock %v after the deadline, want a round trip", late)
 		}
 		time.Sleep(testTTL)
@@ -106,7 +106,7 @@ func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
 			for _, ticket := range tickets {
 				n := s.at(name)
 				go func() {
-					_ = n.Do(t.Context(), "l", func(context.Context) error { served <- ticket; return nil }, withTicket(ticket))
+					_ = n.Mutex("l", withTicket(ticket)).Do(t.Context(), func(context.Context, *Lease) error { served <- ticket; return nil })
 				}()
 				time.Sleep(testTTL / 100)
 			}
@@ -310,7 +310,7 @@ func TestLeaseKeepsItsTTLAcrossACleanRestart(t *testing.T) {
 	const ttl = testTTL / 2
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		mustLock(t, s.at("a").Mutex("l", withTicket("t"), WithTTL(ttl)))
-		after, err := s.run("a").Proxy().Claim(t.Context(), "l", "t")
+		after, err := proxy.Of(s.run("a")).Claim(t.Context(), "l", "t")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -354,7 +354,7 @@ func TestStandaloneNodeResumesOnlyIfCallsRemain(t *testing.T) {
 		}
 		restart("its state directory is empty")
 		n := restart("it held no locks when it stopped")
-		mustLock(t, n.Mutex("l")) // This lease ends with the process, so no grant remains.
+		unlockOnStepDown(mustLock(t, n.Mutex("l"))) // This lease ends with the process, so no grant remains.
 		queue(t, n.Mutex("l", withTicket("t")))
 		restart(status.CleanStart)
 		s.hosts.Kill("a")
@@ -364,13 +364,13 @@ func TestStandaloneNodeResumesOnlyIfCallsRemain(t *testing.T) {
 
 func TestReadersAndSlotsSurviveACleanRestart(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
-		before := map[string]*Lease{"reader": mustLock(t, s.at("a").Mutex("l", Shared(), withTicket("reader")))}
+		before := map[string]*Lease{"reader": mustLock(t, s.at("a").Mutex("l", WithShared(), withTicket("reader")))}
 		for _, ticket := range letters("123") {
-			before[ticket] = mustLock(t, s.at("a").Semaphore("db", 3, withTicket(ticket)).mutex)
+			before[ticket] = mustLock(t, s.at("a").Mutex("db", WithSlots(3), withTicket(ticket)))
 		}
 		f := follow(t.Context(), s.at("y"), "l")
 		f.want(t, "a(shared)")
-		a := s.run("a").Proxy()
+		a := proxy.Of(s.run("a"))
 		if _, err := a.Lock(t.Context(), proxy.Request{Lock: "l", Ticket: "reader", Try: true}); !errors.Is(err, ErrBusy) {
 			t.Errorf("a writer with the ticket of a reader: got %v, want ErrBusy", err)
 		}
@@ -381,12 +381,12 @@ func TestReadersAndSlotsSurviveACleanRestart(t *testing.T) {
 				t.Fatalf("%+v: got %+v, %v, want %+v", u, l, err, was)
 			}
 			after = append(after, l.(proxyLease).Lease)
-			wantError(t, errorOf(l.(proxyLease).Value(t.Context())), ErrInvalidUse)
+			wantError(t, errorOf(l.(proxyLease).Value(t.Context())), ErrInvalid)
 		}
 		s.do("run bc abc, wait")
 		f.want(t, "no new element")
 		s.wantBusy("l", true)
-		wantError(t, errorOf(s.at("x").Semaphore("db", 3).TryLock(t.Context())), ErrBusy)
+		wantError(t, errorOf(s.at("x").Mutex("db", WithSlots(3)).TryLock(t.Context())), ErrBusy)
 		if err := after.Unlock(); err != nil || len(after) != len(before) {
 			t.Errorf("%d of %d leases were claimed, and Unlock returns %v", len(after), len(before), err)
 		}
@@ -396,11 +396,11 @@ func TestReadersAndSlotsSurviveACleanRestart(t *testing.T) {
 
 func TestWaitingReadersAndWorkersKeepTheirPlaces(t *testing.T) {
 	for name, handle := range map[string]func(*Node, ...Option) *Mutex{
-		"a reader": func(n *Node, opts ...Option) *Mutex { return n.Mutex("l", append(opts, Shared())...) },
-		"a worker": func(n *Node, opts ...Option) *Mutex { return n.Semaphore("l", 2, opts...).mutex },
+		"a reader": func(n *Node, opts ...Option) *Mutex { return n.Mutex("l", append(opts, WithShared())...) },
+		"a worker": func(n *Node, opts ...Option) *Mutex { return n.Mutex("l", append(opts, WithSlots(2))...) },
 	} {
 		atSite(t, threeAndTwo, func(t *testing.T, s *site) {
-			held, rival := s.fill("l", "xx"), s.at("y").Semaphore("l", 2).mutex
+			held, rival := s.fill("l", "xx"), s.at("y").Mutex("l", WithSlots(2))
 			queue(t, handle(s.at("a"), withTicket("t")))
 			later := queue(t, rival)
 			s.stop("a")
@@ -408,8 +408,8 @@ func TestWaitingReadersAndWorkersKeepTheirPlaces(t *testing.T) {
 			again := queue(t, handle(s.run("a"), withTicket("t")))
 			s.do("wait")
 			mustUnlock(t, held[0])
-			if l := acquiredLater(t, again); l.kind != handle(s.at("a")).opts.kind || l.Slot() != min(1, l.limit) {
-				t.Errorf("%s has the lease %+v", name, l.leaseState)
+			if l := acquiredLater(t, again); l.state.kind != handle(s.at("a")).opts.kind || l.Slot() != min(1, l.state.limit) {
+				t.Errorf("%s has the lease %+v", name, l.state)
 			}
 			expectWaiting(t, later, name+" came first")
 		})

@@ -3,91 +3,11 @@ package dmutex
 import (
 	"context"
 	"errors"
-	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
-
-func TestCloseEndsCallsAndLeases(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
-		defer w.close()
-		lease := mustLock(t, w.node(1).Mutex("x"))
-		failed := make(chan error, 1)
-		go func() {
-			_, err := w.node(1).Mutex("x").Lock(context.Background())
-			failed <- err
-		}()
-		got := make(chan *Lease, 1)
-		go func() { got <- mustLock(t, w.node(2).Mutex("x")) }()
-		time.Sleep(time.Second)
-		begin := time.Now()
-		if err := w.node(1).Close(t.Context()); err != nil {
-			t.Fatalf("close: %v", err)
-		}
-		if err := receive(t, failed); !errors.Is(err, ErrClosed) {
-			t.Errorf("waiting call: %v, want ErrClosed", err)
-		}
-		var lost *LostError
-		if !errors.As(context.Cause(lease.Context()), &lost) || lost.Reason != LossClosed {
-			t.Errorf("cause %v, want lost because closed", context.Cause(lease.Context()))
-		}
-		second := receive(t, got)
-		if took := time.Since(begin); took > 3*time.Second/4+2*oneWay {
-			t.Errorf("the next holder acquired the lock %v after Close, want at most a quarter of the lease TTL", took)
-		}
-		mustUnlock(t, second)
-		if _, err := w.node(1).Mutex("x").Lock(t.Context()); !errors.Is(err, ErrClosed) || !errors.Is(w.node(1).Err(), ErrClosed) {
-			t.Errorf("lock after close: %v, want ErrClosed", err)
-		}
-	})
-}
-
-// A holder that stops when its context ends must have stopped before another node acquires the
-// lock. That also applies when the context ends because the node closes.
-func TestCloseWaitsForHoldersToUnlock(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
-		defer w.close()
-		resource := testutil.NewResource(t)
-		const stopping = 200 * time.Millisecond
-		started, ended := make(chan struct{}), make(chan error, 1)
-		go func() {
-			ended <- w.node(1).Do(context.Background(), "x", func(ctx context.Context) error {
-				leave := resource.Enter("n01")
-				close(started)
-				<-ctx.Done()
-				time.Sleep(stopping)
-				leave()
-				return nil
-			})
-		}()
-		receive(t, started)
-		served := make(chan struct{})
-		go func() {
-			lease := mustLock(t, w.node(2).Mutex("x"))
-			leave := resource.Enter("n02")
-			leave()
-			mustUnlock(t, lease)
-			close(served)
-		}()
-		time.Sleep(time.Second)
-		begin := time.Now()
-		if err := w.node(1).Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		receive(t, served)
-		if took := time.Since(begin); took > stopping+time.Second/10 {
-			t.Errorf("close and handoff took %v, want little more than the holder's %v", took, stopping)
-		}
-		if err := receive(t, ended); !errors.Is(err, ErrLost) {
-			t.Errorf("Do of the closed node: %v, want ErrLost", err)
-		}
-	})
-}
 
 // lateContext calls f during the second call of Err. Lock makes that call after it has received the
 // lease and before it returns.
@@ -127,33 +47,39 @@ func TestCloseDoesNotWaitForALeaseThatLockNeverReturned(t *testing.T) {
 	})
 }
 
-// A lease that Close ends counts as lost, even if its holder unlocks it in time.
-func TestCloseReportsEachLeaseAsLostOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, l := listening(t, 3)
-		defer w.close()
-		n := w.node(1)
+// A standalone node must not take an abandoned lease for a clean stop, after which it would have no
+// startup wait.
+func TestAbandonedLeaseOutlastsARestart(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		n := s.runStandalone(s.disk("a"))
 		lease := mustLock(t, n.Mutex("x"))
-		var loss uint64
-		context.AfterFunc(lease.Context(), func() {
-			loss = n.Status().Counters.Lost
-			if err := lease.Unlock(); !errors.Is(err, ErrLost) {
-				t.Errorf("unlock: %v, want ErrLost", err)
-			}
-		})
-		if err := n.Close(context.Background()); err != nil {
-			t.Error(err)
+		promised := lease.Remaining()
+		closeWithin(n, 0)
+		closed := time.Now()
+		mustUnlock(t, mustLock(t, s.runStandalone(s.disk("a")).Mutex("x")))
+		if took := time.Since(closed); took < promised {
+			t.Errorf("the next process has the lock after %v, want at least %v", took, promised)
 		}
-		got := l.of("n01", lease.RequestID())
-		if !slices.Contains(got, `n01 lost x closed ""`) || slices.Contains(got, "n01 released x after 0s") || loss != 1 {
-			t.Errorf("reported %q and counted %v losses, want one loss and no release", got, loss)
+	})
+}
+
+func TestCloseWarnsOfAHolderThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		defer w.close()
+		log := startLogged(w, "n01")
+		lease := mustLock(t, w.node(1).Mutex("x"))
+		time.AfterFunc(3*testTTL, func() { mustUnlock(t, lease) })
+		wantError(t, w.node(1).Close(t.Context()), nil)
+		if got := log.String(); strings.Count(got, `waits until \"x\" is unlocked`) != 1 {
+			t.Errorf("got the log %q, want one warning about the holder", got)
 		}
 	})
 }
 
 // When Close cancels a call that has the lock but has not returned yet, the lock goes to the next
-// local caller. That caller must not start to work under a lock that is about to be released.
-func TestCloseEndsALeaseThatItHandsOff(t *testing.T) {
+// local caller. That caller must not receive it.
+func TestCloseRefusesALeaseThatItHandsOff(t *testing.T) {
 	for ms := 20; ms < 60; ms += 3 { // A long hold returns some time after it has a tree quorum.
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 7).startAll()
@@ -166,11 +92,7 @@ func TestCloseEndsALeaseThatItHandsOff(t *testing.T) {
 					return
 				}
 				if isClosed(closing) {
-					got := time.Now()
-					<-lease.Context().Done()
-					if late := time.Since(got); late > 0 {
-						t.Errorf("closed after %d ms: Lock returned a lease that ended only %v later", ms, late)
-					}
+					t.Errorf("closed after %d ms: Lock returned a lease afterward", ms)
 				}
 				_ = lease.Unlock()
 			}
@@ -178,6 +100,7 @@ func TestCloseEndsALeaseThatItHandsOff(t *testing.T) {
 			time.Sleep(time.Millisecond)
 			go lock()
 			time.Sleep(time.Duration(ms) * time.Millisecond)
+			synctest.Wait()
 			close(closing)
 			if err := n.Close(context.Background()); err != nil {
 				t.Error(err)

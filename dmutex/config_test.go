@@ -112,12 +112,12 @@ func TestLockNames(t *testing.T) {
 	}
 	defer n.Close(context.Background())
 	for _, name := range []string{"", strings.Repeat("x", 256), "a\xff", "a\nb", "a\x00", "a\x1b[31m", "a\u202eb", "a\u2028", "a\u0085", "a\u200bb", "\ufeffa", "a\u00adb"} {
-		if _, err := n.Mutex(name).Lock(t.Context()); !errors.Is(err, ErrInvalidName) {
-			t.Errorf("lock of %q: %v, want ErrInvalidName", name, err)
+		if _, err := n.Mutex(name).Lock(t.Context()); !errors.Is(err, ErrInvalid) {
+			t.Errorf("lock of %q: %v, want ErrInvalid", name, err)
 		}
 	}
-	if _, err := n.Mutex("x", WithLabel("a\nb")).Lock(t.Context()); !errors.Is(err, ErrInvalidName) {
-		t.Errorf("label with a line break: %v, want ErrInvalidName", err)
+	if _, err := n.Mutex("x", WithLabel("a\nb")).Lock(t.Context()); !errors.Is(err, ErrInvalid) {
+		t.Errorf("label with a line break: %v, want ErrInvalid", err)
 	}
 	for _, name := range []string{"x", strings.Repeat("x", 255), "dns/é/😀 with spaces"} {
 		lease, err := n.Mutex(name).Lock(t.Context())

@@ -16,7 +16,7 @@ import (
 
 // The tests in this file check the promises that many methods share, for each of those methods.
 
-func succeed(context.Context) error { return nil }
+func succeed(context.Context, *Lease) error { return nil }
 
 func anyHolders([]status.Holder) bool { return true }
 
@@ -33,19 +33,19 @@ func callsOf(ctx context.Context, n *Node, lock string) map[string]func() error 
 	return map[string]func() error{
 		"Lock":              func() error { return unlocked(n.Mutex(lock, WithLabel("l"), withTicket("t")).Lock(ctx)) },
 		"TryLock":           func() error { return unlocked(n.Mutex(lock).TryLock(ctx)) },
-		"Semaphore.Lock":    func() error { return unlocked(n.Semaphore(lock, MaxLimit).Lock(ctx)) },
-		"Semaphore.TryLock": func() error { return unlocked(n.Semaphore(lock, 1).TryLock(ctx)) },
+		"Semaphore.Lock":    func() error { return unlocked(n.Mutex(lock, WithSlots(MaxSlots)).Lock(ctx)) },
+		"Semaphore.TryLock": func() error { return unlocked(n.Mutex(lock, WithSlots(1)).TryLock(ctx)) },
 		"LockAll":           func() error { return unlocked(LockAll(ctx, n.Mutex(lock))) },
 		"TryLockAll":        func() error { return unlocked(TryLockAll(ctx, n.Mutex(lock))) },
-		"proxy.Lock":        func() error { return unlocked(n.Proxy().Lock(ctx, proxy.Request{Lock: lock})) },
-		"Do":                func() error { return n.Do(ctx, lock, succeed) },
-		"TryDo":             func() error { return n.TryDo(ctx, lock, succeed) },
-		"DoOnce":            func() error { return errorOf(n.DoOnce(ctx, lock, "daily", succeed)) },
-		"Update":            func() error { return n.Update(ctx, lock, increment) },
-		"ForgetJob":         func() error { return n.ForgetJob(ctx, lock) },
-		"PeekValue":         func() error { return errorOf(n.PeekValue(ctx, lock)) },
-		"Job":               func() error { return errorOf(n.Job(ctx, lock)) },
-		"AwaitHolders":      func() error { return errorOf(n.Proxy().AwaitHolders(ctx, lock, 0, anyHolders)) },
+		"proxy.Lock":        func() error { return unlocked(proxy.Of(n).Lock(ctx, proxy.Request{Lock: lock})) },
+		"Do":                func() error { return n.Mutex(lock).Do(ctx, succeed) },
+		"TryDo":             func() error { return n.Mutex(lock).TryDo(ctx, succeed) },
+		"DoOnce":            func() error { return errorOf(n.Mutex(lock).DoOnce(ctx, Schedule{Period: "daily"}, succeed)) },
+		"Update":            func() error { return n.Mutex(lock).Update(ctx, increment) },
+		"ForgetJob":         func() error { return n.Mutex(lock).ForgetJob(ctx) },
+		"PeekValue":         func() error { return errorOf(n.Mutex(lock).Peek(ctx)) },
+		"Job":               func() error { return errorOf(n.Mutex(lock).Job(ctx)) },
+		"AwaitHolders":      func() error { return errorOf(proxy.Of(n).AwaitHolders(ctx, lock, 0, anyHolders)) },
 	}
 }
 
@@ -55,9 +55,9 @@ func callsOn(ctx context.Context, l *Lease) map[string]func() error {
 		"Token":     func() error { return errorOf(l.Token(ctx)) },
 		"Value":     func() error { return errorOf(l.Value(ctx)) },
 		"Update":    func() error { return l.Update(ctx, increment) },
-		"BeginJob":  func() error { return errorOf(proxyLease{l}.BeginJob(ctx, beginNow("daily"))) },
-		"FinishJob": func() error { return proxyLease{l}.FinishJob(ctx, wire.FinishRequest{}) },
-		"ForgetJob": func() error { return proxyLease{l}.ForgetJob(ctx) },
+		"BeginJob":  func() error { return errorOf(newProxyLease(l).BeginJob(ctx, beginNow("daily"))) },
+		"FinishJob": func() error { return newProxyLease(l).FinishJob(ctx, wire.FinishRequest{}) },
+		"ForgetJob": func() error { return newProxyLease(l).ForgetJob(ctx) },
 	}
 }
 
@@ -86,20 +86,20 @@ func wantInterrupted(t *testing.T, calls map[string]func() error, interrupt func
 func TestEveryCallChecksItsNameAndLeavesNothing(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		a := s.at("a")
-		for lock, want := range map[string]error{"l": nil, "": ErrInvalidName} {
+		for lock, want := range map[string]error{"l": nil, "": ErrInvalid} {
 			for name, call := range callsOf(t.Context(), a, lock) {
 				if err := call(); !errors.Is(err, want) {
 					t.Errorf("%s of %q returned %v, want %v", name, lock, err, want)
 				}
 			}
 		}
-		wantError(t, a.Do(t.Context(), "l", succeed, WithLabel("\n")), ErrInvalidName, "label")
-		wantError(t, errorOf(a.Semaphore("", 0).Lock(t.Context())), ErrInvalidName)
-		wantError(t, errorOf(a.Proxy().Claim(t.Context(), "l", "\n")), ErrInvalidName, "ticket")
+		wantError(t, a.Mutex("l", WithLabel("\n")).Do(t.Context(), succeed), ErrInvalid, "label")
+		wantError(t, errorOf(a.Mutex("", WithSlots(0)).Lock(t.Context())), ErrInvalid)
+		wantError(t, errorOf(proxy.Of(a).Claim(t.Context(), "l", "\n")), ErrInvalid, "ticket")
 		s.do("wait")
 		s.expectNoState()
 		s.stop("a")
-		wantError(t, errorOf(a.Proxy().Claim(t.Context(), "l", "t")), ErrClosed)
+		wantError(t, errorOf(proxy.Of(a).Claim(t.Context(), "l", "t")), ErrClosed)
 	})
 }
 
@@ -111,9 +111,11 @@ func TestEveryCallEndsWithItsContextOrItsNode(t *testing.T) {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			defer cancel(nil)
 			calls := callsOf(ctx, a, "l")
-			calls["nested Do"] = func() error { return a.Do(context.WithValue(ctx, leaseKey{}, remote), "l", succeed, WithMaxWait(day)) }
-			calls["Jobs"] = func() error { return errorOf(a.Jobs(ctx)) }
-			calls["ForceUnlock"] = func() error { return errorOf(a.ForceUnlock(ctx, "l", remote.ID(), "me")) }
+			calls["nested Do"] = func() error {
+				return a.Mutex("l", WithMaxWait(day)).Do(context.WithValue(ctx, leaseKey{}, remote), succeed)
+			}
+			calls["Jobs"] = func() error { return errorOf(collect(a.Jobs(ctx, ""))) }
+			calls["ForceUnlock"] = func() error { return errorOf(proxy.Of(a).ForceUnlock(ctx, "l", remote.ID(), "me")) }
 			interrupt := map[error]func(){cause: func() { cancel(cause) }, ErrClosed: func() { s.stop("a") }}
 			wantInterrupted(t, calls, interrupt[want], want)
 			mustUnlock(t, remote)
@@ -133,7 +135,7 @@ func TestEveryCallOfALeaseEndsWithItsContextOrItsLease(t *testing.T) {
 			interrupt := map[string]func(){
 				"cancel":  func() { cancel(cause) },
 				"unlock":  func() { mustUnlock(t, lease) },
-				"give up": func() { _ = proxyLease{lease}.End(proxy.Ending{GaveUp: true}) },
+				"give up": func() { _ = newProxyLease(lease).End(proxy.Ending{GaveUp: true}) },
 				"crash":   func() { s.crash("a") },
 				"replace": func() { s.at("a").step(func(l *loop) { l.handle(&node.Event{Type: node.EventReplaced}) }) },
 			}
@@ -183,7 +185,7 @@ func TestContextOfALeaseHasOnlyTheValuesOfItsCall(t *testing.T) {
 		}
 		contexts := []context.Context{held.Context(), held[0].Context()}
 		for i, ctx := range contexts {
-			lease, _ := LeaseFrom(ctx)
+			lease := ctx.Value(leaseKey{})
 			if _, limited := ctx.Deadline(); limited || ctx.Err() != nil || ctx.Value(key{}) != "v" || lease != held[0] {
 				t.Errorf("context %d is %v, want only the values and the first lease", i, ctx)
 			}
@@ -191,7 +193,7 @@ func TestContextOfALeaseHasOnlyTheValuesOfItsCall(t *testing.T) {
 		token, _ := held[0].Token(t.Context())
 		wantError(t, held.Unlock(), nil)
 		for _, ctx := range append(contexts, held[1].Context()) {
-			wantError(t, context.Cause(ctx), ErrUnlocked)
+			wantError(t, context.Cause(ctx), ErrNotHeld)
 		}
 		if again, err := held[0].Token(ctx); again != token || err != nil {
 			t.Errorf("after Unlock: got the token %d and %v, want %d", again, err, token)
@@ -202,29 +204,30 @@ func TestContextOfALeaseHasOnlyTheValuesOfItsCall(t *testing.T) {
 func TestLockIsHeldUntilTheFunctionReturnsOrPanics(t *testing.T) {
 	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
 		a := s.at("a")
-		for _, run := range []func(context.Context, string, func(context.Context) error, ...Option) error{
-			a.Do, a.TryDo,
-			func(ctx context.Context, name string, f func(context.Context) error, opts ...Option) error {
-				return errorOf(a.DoOnce(ctx, name, "daily", f, opts...))
+		type work = func(context.Context, *Lease) error
+		for _, run := range []func(*Mutex, context.Context, work) error{
+			(*Mutex).Do, (*Mutex).TryDo, (*Mutex).Lead,
+			func(m *Mutex, ctx context.Context, f work) error {
+				return errorOf(m.DoOnce(ctx, Schedule{Period: "daily"}, f))
 			},
-			func(ctx context.Context, name string, f func(context.Context) error, opts ...Option) error {
-				return a.Update(ctx, name, func(v Value) Value { _ = f(ctx); return v }, opts...)
+			func(m *Mutex, ctx context.Context, f work) error {
+				return m.Update(ctx, func(v Value) Value { _ = f(ctx, nil); return v })
 			},
 		} {
 			ctx, cancel := context.WithCancel(t.Context())
 			func() {
 				defer func() { _ = recover() }()
-				t.Errorf("got %v, want the function's panic", run(ctx, "l", func(ctx context.Context) error {
+				t.Errorf("got %v, want the function's panic", run(a.Mutex("l", WithLabel("my label")), ctx, func(ctx context.Context, _ *Lease) error {
 					cancel()
 					wantError(t, ctx.Err(), context.Canceled)
-					wantError(t, a.Do(t.Context(), "l", succeed, WithMaxWait(quiet)), ErrBusy, "my label")
+					wantError(t, a.Mutex("l", WithMaxWait(quiet)).Do(t.Context(), succeed), ErrBusy, "my label")
 					panic("in the function")
-				}, WithLabel("my label")))
+				}))
 			}()
-			wantError(t, a.TryDo(t.Context(), "l", succeed), nil)
+			wantError(t, a.Mutex("l").TryDo(t.Context(), succeed), nil)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		wantError(t, a.Update(ctx, "l", func(v Value) Value { cancel(); return increment(v) }), context.Canceled)
+		wantError(t, a.Mutex("l").Update(ctx, func(v Value) Value { cancel(); return increment(v) }), context.Canceled)
 		s.wantValue("a", "l", "")
 	})
 }
@@ -246,19 +249,17 @@ func TestEachLeaseEndsAtItsOwnLimit(t *testing.T) {
 	})
 }
 
-func TestCloseEndsWaitingCallsAtOnceAndLimitsItsWaitForHolders(t *testing.T) {
-	for ttl, want := range map[time.Duration]time.Duration{testTTL: testTTL / 4, time.Minute: maxCloseWait} {
-		atSiteWithTTL(t, ttl, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
-			x := s.at("x") // A client saves nothing, so its tickets have no effect.
-			lease, began := mustLock(t, x.Mutex("l", withTicket("holder"))), time.Now()
-			lock := func(opts ...Option) func() error {
-				return func() error { return x.Do(t.Context(), "l", succeed, opts...) }
-			}
-			wantInterrupted(t, map[string]func() error{"plain": lock(), "ticket": lock(withTicket("t"))}, func() { go s.stop("x") }, ErrClosed)
-			wantError(t, context.Cause(lease.Context()), ErrLost, "closed")
-			if receive(t, x.Done()); time.Since(began) != want {
-				t.Errorf("Close took %v, want %v", time.Since(began), want)
-			}
-		})
-	}
+func TestCloseOfAClientIgnoresTickets(t *testing.T) {
+	atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
+		x := s.at("x") // A client saves nothing.
+		lease := mustLock(t, x.Mutex("l", withTicket("holder")))
+		lock := func(opts ...Option) func() error {
+			return func() error { return x.Mutex("l", opts...).Do(t.Context(), succeed) }
+		}
+		closeNode := func() { go func() { wantError(t, x.Close(t.Context()), nil) }() }
+		wantInterrupted(t, map[string]func() error{"plain": lock(), "ticket": lock(withTicket("t"))}, closeNode, ErrClosed)
+		receive(t, lease.StepDownRequested())
+		mustUnlock(t, lease)
+		receive(t, x.Done())
+	})
 }

@@ -54,14 +54,14 @@ func messagesDuring(c *lab.Cluster, f func()) uint64 {
 func TestFreeSlotAndFreeShareTakeOneRoundTrip(t *testing.T) {
 	withClients(t, 2, func(t *testing.T, c *lab.Cluster, clients []*dmutex.Node) {
 		n := clients[0]
-		if _, err := clients[1].Mutex("read", dmutex.Shared()).Lock(t.Context()); err != nil {
+		if _, err := clients[1].Mutex("read", dmutex.WithShared()).Lock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		for name, lock := range map[string]func(context.Context) (*dmutex.Lease, error){
-			"one of 3 slots":        n.Semaphore("small", 3).Lock,
-			"one of 50 slots":       n.Semaphore("large", 50).Lock,
-			"a free shared lock":    n.Mutex("free", dmutex.Shared()).Lock,
-			"beside another reader": n.Mutex("read", dmutex.Shared()).Lock,
+			"one of 3 slots":        n.Mutex("small", dmutex.WithSlots(3)).Lock,
+			"one of 50 slots":       n.Mutex("large", dmutex.WithSlots(50)).Lock,
+			"a free shared lock":    n.Mutex("free", dmutex.WithShared()).Lock,
+			"beside another reader": n.Mutex("read", dmutex.WithShared()).Lock,
 		} {
 			var took time.Duration
 			messages := messagesDuring(c, func() {
@@ -88,7 +88,7 @@ func TestObserversLearnOfANewLeaderWithinTwoRoundTrips(t *testing.T) {
 		learned := make(map[string][]time.Time) // when each observer learned of a label
 		for _, n := range clients[2:] {
 			go func() {
-				for holders := range n.Watch(t.Context(), "leader") {
+				for holders := range n.Mutex("leader").Watch(t.Context()) {
 					mu.Lock()
 					for _, h := range holders {
 						learned[h.Label] = append(learned[h.Label], time.Now())

@@ -23,7 +23,7 @@ func withTwo(t *testing.T, test func(t *testing.T, c *dmutextest.Cluster, a, b *
 	})
 }
 
-func workForAMinute(ctx context.Context) error {
+func workForAMinute(ctx context.Context, _ *dmutex.Lease) error {
 	time.Sleep(time.Minute)
 	return ctx.Err()
 }
@@ -32,9 +32,9 @@ func TestMaxWaitLimitsOnlyTheWait(t *testing.T) {
 	withTwo(t, func(t *testing.T, _ *dmutextest.Cluster, a, b *dmutex.Node) {
 		began, limit := time.Now(), dmutex.WithMaxWait(2*time.Second)
 		first := make(chan error)
-		go func() { first <- a.Do(t.Context(), "x", workForAMinute, limit) }()
+		go func() { first <- a.Mutex("x", limit).Do(t.Context(), workForAMinute) }()
 		time.Sleep(time.Second)
-		err := b.Do(t.Context(), "x", workForAMinute, limit)
+		err := b.Mutex("x", limit).Do(t.Context(), workForAMinute)
 		if !errors.Is(err, dmutex.ErrBusy) || !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 3*time.Second {
 			t.Errorf("at %v: %v, want busy at 3s", time.Since(began), err)
 		}
@@ -49,37 +49,36 @@ func TestTryDoDoesNotWait(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		began := time.Now()
-		err := a.TryDo(ctx, "x", func(context.Context) error { return b.TryDo(ctx, "x", workForAMinute) })
+		err := a.Mutex("x").TryDo(ctx, func(context.Context, *dmutex.Lease) error { return b.Mutex("x").TryDo(ctx, workForAMinute) })
 		if busy, ok := errors.AsType[*dmutex.BusyError](err); !ok || busy.Holder != a.Name() || time.Since(began) > time.Second {
 			t.Errorf("after %v: %v, want an immediate BusyError that names %s", time.Since(began), err, a.Name())
 		}
 		time.Sleep(time.Second) // Wait for the Release to arrive.
-		if err := b.TryDo(t.Context(), "x", workForAMinute); err != nil {
+		if err := b.Mutex("x").TryDo(t.Context(), workForAMinute); err != nil {
 			t.Errorf("of a free lock: %v", err)
 		}
 	})
 }
 
 func TestDoReportsALossOnce(t *testing.T) {
-	for name, result := range map[string]func(context.Context) error{
-		"nothing":   func(context.Context) error { return nil },
-		"its error": context.Context.Err,
-		"its cause": context.Cause,
-		"no token": func(ctx context.Context) error {
-			lease, _ := dmutex.LeaseFrom(ctx)
+	for name, result := range map[string]func(context.Context, *dmutex.Lease) error{
+		"nothing":   func(context.Context, *dmutex.Lease) error { return nil },
+		"its error": func(ctx context.Context, _ *dmutex.Lease) error { return ctx.Err() },
+		"its cause": func(ctx context.Context, _ *dmutex.Lease) error { return context.Cause(ctx) },
+		"no token": func(ctx context.Context, lease *dmutex.Lease) error {
 			_, err := lease.Token(ctx)
 			return fmt.Errorf("write: %w", err)
 		},
 	} {
 		withTwo(t, func(t *testing.T, c *dmutextest.Cluster, a, _ *dmutex.Node) {
 			var own error
-			err := a.Do(t.Context(), "x", func(ctx context.Context) error {
+			err := a.Mutex("x").Do(t.Context(), func(ctx context.Context, lease *dmutex.Lease) error {
 				c.Isolate(a.Name())
 				<-ctx.Done()
 				if !errors.Is(context.Cause(ctx), dmutex.ErrLost) {
 					t.Errorf("the context ended with %v, want the loss", context.Cause(ctx))
 				}
-				own = result(ctx)
+				own = result(ctx, lease)
 				return own
 			})
 			if !errors.Is(err, dmutex.ErrLost) || own != nil && !errors.Is(err, own) ||
@@ -95,8 +94,8 @@ func TestNestedDoOfTheSameLockReturnsErrDeadlock(t *testing.T) {
 		locks []string
 		want  error
 	}{
-		{[]string{"a", "a"}, dmutex.ErrDeadlock},
-		{[]string{"a", "b", "a"}, dmutex.ErrDeadlock},
+		{[]string{"a", "a"}, dmutex.ErrInvalid},
+		{[]string{"a", "b", "a"}, dmutex.ErrInvalid},
 		{[]string{"a", "b", "c"}, nil},
 	} {
 		withTwo(t, func(t *testing.T, _ *dmutextest.Cluster, a, _ *dmutex.Node) {
@@ -105,8 +104,8 @@ func TestNestedDoOfTheSameLockReturnsErrDeadlock(t *testing.T) {
 				if len(locks) == 0 {
 					return nil
 				}
-				inner := func(ctx context.Context) error { return nest(ctx, locks[1:]) }
-				return a.Do(ctx, locks[0], inner, dmutex.WithMaxWait(time.Minute))
+				inner := func(ctx context.Context, _ *dmutex.Lease) error { return nest(ctx, locks[1:]) }
+				return a.Mutex(locks[0], dmutex.WithMaxWait(time.Minute)).Do(ctx, inner)
 			}
 			if err := nest(t.Context(), test.locks); !errors.Is(err, test.want) {
 				t.Errorf("nested locks %v: %v, want %v", test.locks, err, test.want)
@@ -122,7 +121,7 @@ func TestContextOfAReleasedLeaseMayLockAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx := context.WithoutCancel(lease.Context())
-		if err := errors.Join(lease.Unlock(), a.Do(ctx, "x", workForAMinute)); err != nil {
+		if err := errors.Join(lease.Unlock(), a.Mutex("x").Do(ctx, workForAMinute)); err != nil {
 			t.Errorf("locking again after Unlock: %v, want nil", err)
 		}
 	})
@@ -131,14 +130,14 @@ func TestContextOfAReleasedLeaseMayLockAgain(t *testing.T) {
 func TestDoOnceDoesNotCountInterruptedWorkAsDone(t *testing.T) {
 	withTwo(t, func(t *testing.T, _ *dmutextest.Cluster, a, b *dmutex.Node) {
 		ctx, cancel := context.WithCancel(t.Context())
-		_, err := a.DoOnce(ctx, "x", "hourly", func(context.Context) error {
+		_, err := a.Mutex("x").DoOnce(ctx, dmutex.Schedule{Period: "hourly"}, func(context.Context, *dmutex.Lease) error {
 			cancel()
 			return nil
 		})
 		if !errors.Is(err, dmutex.ErrNotRecorded) || !errors.Is(err, context.Canceled) {
 			t.Errorf("the interrupted run returned %v, want ErrNotRecorded and context.Canceled", err)
 		}
-		if ran, err := b.DoOnce(t.Context(), "x", "hourly", workForAMinute); !ran || err != nil {
+		if ran, err := b.Mutex("x").DoOnce(t.Context(), dmutex.Schedule{Period: "hourly"}, workForAMinute); !ran || err != nil {
 			t.Errorf("the next node: ran = %v, err = %v, want true and nil", ran, err)
 		}
 	})

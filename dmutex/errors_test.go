@@ -72,8 +72,8 @@ func TestNoQuorumErrorDistinguishesStartingFromMissingMembers(t *testing.T) {
 		if !ok || fmt.Sprint(none.Starting) != "[n01 n02]" || fmt.Sprint(none.Missing) != "[n03]" {
 			t.Errorf("lock: %v, want n01 and n02 starting and n03 missing", err)
 		}
-		if err := w.node(1).Ready(); !errors.Is(err, ErrStarting) {
-			t.Errorf("ready: %v, want ErrStarting", err)
+		if err := w.node(1).Ready(); !errors.Is(err, errStarting) {
+			t.Errorf("ready: %v, want errStarting", err)
 		}
 		time.Sleep(4 * time.Second)
 		if err := w.node(1).Ready(); err != nil {

@@ -49,7 +49,7 @@ const (
 	// Held. Reason, Unrenewed, Missing and By are those of the [LostError]. After [LossGivenUp],
 	// Detail is the holder's explanation.
 	EventLost EventKind = "lost"
-	// EventForced reports the result of a [Node.ForceUnlock] on this node. It sets RequestID,
+	// EventForced reports the result of a [Mutex.ForceUnlock] on this node. It sets RequestID,
 	// LeaseID, Node and By. If the lease has ended, Err is nil and Host is that of the holder.
 	EventForced EventKind = "forced"
 	// EventStepDown reports that an operator has asked the holder of a lease to step down. It sets

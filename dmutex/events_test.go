@@ -121,20 +121,20 @@ func TestEventsOfAHandoff(t *testing.T) {
 		next := receive(t, second).lease
 		mustUnlock(t, next)
 		time.Sleep(time.Second)
-		if first.RequestID() == next.RequestID() || !strings.HasPrefix(first.RequestID(), "n01.") || !strings.HasPrefix(first.ID(), first.RequestID()+".") {
-			t.Errorf("ids %q and %q", first.RequestID(), next.RequestID())
+		if requestID(first) == requestID(next) || !strings.HasPrefix(requestID(first), "n01.") || !strings.HasPrefix(first.ID(), requestID(first)+".") {
+			t.Errorf("ids %q and %q", requestID(first), requestID(next))
 		}
 		for _, c := range []struct {
 			node, id string
 			want     []string
 		}{
 			{"n01", "", []string{"n01 started", "n01 requested x"}},
-			{"n01", first.RequestID(), []string{"n01 requested x"}},
-			{"n01", first.RequestID(), []string{"n01 acquired x \"one\" after 20ms", "n01 released x after 1.01s"}},
-			{"n03", next.RequestID(), []string{"n03 requested x"}},
-			{"n03", next.RequestID(), []string{"n03 failed x busy \"n01\"", "n03 released x after 0s"}},
-			{"n02", first.RequestID(), []string{"n02 granted x to n01", "n02 ended x of n01 released true"}},
-			{"n02", next.RequestID(), []string{"n02 queued x of n03 behind n01", "n02 granted x to n03", "n02 ended x of n03 released true"}},
+			{"n01", requestID(first), []string{"n01 requested x"}},
+			{"n01", requestID(first), []string{"n01 acquired x \"one\" after 20ms", "n01 released x after 1.01s"}},
+			{"n03", requestID(next), []string{"n03 requested x"}},
+			{"n03", requestID(next), []string{"n03 failed x busy \"n01\"", "n03 released x after 0s"}},
+			{"n02", requestID(first), []string{"n02 granted x to n01", "n02 ended x of n01 released true"}},
+			{"n02", requestID(next), []string{"n02 queued x of n03 behind n01", "n02 granted x to n03", "n02 ended x of n03 released true"}},
 		} {
 			if got := l.of(c.node, c.id); !containsInOrder(got, c.want) {
 				t.Errorf("%s of %s: want %q in order, got %q", c.node, c.id, c.want, got)
@@ -150,7 +150,7 @@ func TestEventsOfLosses(t *testing.T) {
 		defer w.close()
 		forced := mustLock(t, w.node(1).Mutex("x"))
 		time.Sleep(time.Second)
-		if _, err := w.node(2).ForceUnlock(t.Context(), "x", forced.ID(), "ann"); err != nil {
+		if err := w.node(2).Mutex("x").ForceUnlock(t.Context(), UnlockRequest{LeaseID: forced.ID(), By: "ann"}); err != nil {
 			t.Fatal(err)
 		}
 		cut := mustLock(t, w.node(1).Mutex("x", WithLongHold()))
@@ -164,11 +164,11 @@ func TestEventsOfLosses(t *testing.T) {
 			node, id string
 			want     []string
 		}{
-			{"n01", forced.RequestID(), []string{`n01 lost x forced "ann"`}},
-			{"n02", forced.RequestID(), []string{"n02 ended x of n01 released true"}},
-			{"n02", forced.RequestID(), []string{`n02 forced x at n01 by "ann": <nil>`}},
-			{"n01", cut.RequestID(), []string{"n01 losing x [n02 n03]", `n01 lost x partitioned ""`}},
-			{"n02", cut.RequestID(), []string{"n02 granted x to n01", "n02 ended x of n01 session_expired true"}},
+			{"n01", requestID(forced), []string{`n01 lost x forced "ann"`}},
+			{"n02", requestID(forced), []string{"n02 ended x of n01 released true"}},
+			{"n02", requestID(forced), []string{`n02 forced x at n01 by "ann": <nil>`}},
+			{"n01", requestID(cut), []string{"n01 losing x [n02 n03]", `n01 lost x partitioned ""`}},
+			{"n02", requestID(cut), []string{"n02 granted x to n01", "n02 ended x of n01 session_expired true"}},
 			{"n02", "", []string{"n02 member_down n01", "n02 member_up n01"}},
 		} {
 			if got := l.of(c.node, c.id); !containsInOrder(got, c.want) {
@@ -208,7 +208,7 @@ func TestBlockedListenerLosesEventsAndDelaysNothing(t *testing.T) {
 		if calls != 1 {
 			t.Errorf("the listener received %d events, want only the one before Close", calls)
 		}
-		if _, err := n.ForceUnlock(context.Background(), "x", "1.2.3.4", "late"); err == nil {
+		if err := n.Mutex("x").ForceUnlock(context.Background(), UnlockRequest{LeaseID: "1.2.3.4", By: "late"}); err == nil {
 			t.Error("ForceUnlock succeeded on a closed node")
 		}
 	})
@@ -228,9 +228,7 @@ func TestListenerMayCloseItsNode(t *testing.T) {
 				if info := inspectLock(t, w.node(1), "x"); len(info.Holders) != 1 || info.Holders[0].LeaseID != e.LeaseID {
 					t.Errorf("seen from the listener: %+v", info.Holders)
 				}
-				if err := w.node(1).Close(context.Background()); err != nil {
-					t.Error(err)
-				}
+				closeWithin(w.node(1), time.Second)
 				closed <- time.Since(began)
 			}
 		})
@@ -253,7 +251,7 @@ func TestCloseDeliversQueuedEvents(t *testing.T) {
 		w := newWorld(t, 1).startEach(func(c *Config) { c.OnEvent = l.listener(c.Name) })
 		lease := mustLock(t, w.node(1).Mutex("x"))
 		w.close()
-		if got := l.of("n01 lost", lease.RequestID()); !slices.Equal(got, []string{`n01 lost x closed ""`}) {
+		if got := l.of("n01 lost", requestID(lease)); !slices.Equal(got, []string{`n01 lost x closed ""`}) {
 			t.Errorf("got %q", got)
 		}
 	})

@@ -34,7 +34,7 @@ func ExampleEvent() {
 	_, _ = n.Mutex("nightly").TryLock(ctx)
 	_ = first.Unlock()
 	_, _ = n.Mutex("nightly", dmutex.WithLabel("report")).Lock(ctx)
-	_, _ = n.ForceUnlock(ctx, "nightly", "", "ann")
+	_ = n.Mutex("nightly").ForceUnlock(ctx, dmutex.UnlockRequest{By: "ann"})
 	_ = n.Close(ctx)
 	// Output:
 	// nightly: acquired by "backup"

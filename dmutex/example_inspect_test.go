@@ -7,16 +7,17 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
-func ExampleNode_Inspect() {
+func ExampleLocker_Inspect() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 	lease, _ := n.Mutex("nightly", dmutex.WithLabel("backup of db1")).Lock(ctx)
 	defer lease.Unlock()
 
-	info, err := n.Inspect(ctx, "")
+	info, err := n.Inspect(ctx)
 	for _, l := range info.Locks {
 		fmt.Printf("%s: %s on node %s, %d wait\n", l.Name, l.Holders[0].Label, l.Holders[0].Node, l.Waiting)
 	}
@@ -27,14 +28,14 @@ func ExampleNode_Inspect() {
 }
 
 // Passing the lease ID ensures that only the inspected lease ends, and not a later one.
-func ExampleNode_ForceUnlock() {
+func ExampleMutex_ForceUnlock() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 	lease, _ := n.Mutex("nightly").Lock(ctx)
 
-	info, _ := n.InspectLock(ctx, "nightly")
-	forced, err := n.ForceUnlock(ctx, "nightly", info.Holders[0].LeaseID, "ops: it hangs")
+	info, _ := n.Mutex("nightly").Inspect(ctx)
+	forced, err := proxy.Of(n).ForceUnlock(ctx, "nightly", info.Holders[0].LeaseID, "ops: it hangs")
 	fmt.Println("told node", forced.Node, err)
 
 	<-lease.Context().Done()
@@ -47,13 +48,13 @@ func ExampleNode_ForceUnlock() {
 }
 
 // The lease stays valid after the request, so the holder can clean up before it unlocks.
-func ExampleNode_RequestStepDown() {
+func ExampleMutex_RequestStepDown() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 	lease, _ := n.Mutex("billing").Lock(ctx)
 
-	fmt.Println(n.RequestStepDown(ctx, "billing", lease.ID(), "ops: maintenance", ""))
+	fmt.Println(n.Mutex("billing").RequestStepDown(ctx, dmutex.UnlockRequest{LeaseID: lease.ID(), By: "ops: maintenance"}))
 
 	select {
 	case <-lease.StepDownRequested():
@@ -68,13 +69,13 @@ func ExampleNode_RequestStepDown() {
 }
 
 // The callback runs on a separate goroutine while Lock waits.
-func ExampleOnWaiting() {
+func ExampleWithProgress() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 	first, _ := n.Mutex("report").Lock(ctx)
 
-	second := n.Mutex("report", dmutex.OnWaiting(func(w status.Waiting) {
+	second := n.Mutex("report", dmutex.WithProgress(func(w status.Waiting) {
 		fmt.Println("waiting for node", w.Holder)
 		first.Unlock()
 	}))

@@ -10,15 +10,15 @@ import (
 
 // A leader election. Each candidate calls Do with its address as the label, and calls it again if
 // it wants to lead again after a loss. Followers watch the lock, usually on other nodes.
-func ExampleNode_Watch() {
+func ExampleMutex_Watch() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 
-	lead := func(ctx context.Context) error { <-ctx.Done(); return nil } // Lead until ctx ends.
-	go n.Do(ctx, "leader", lead, dmutex.WithLabel("10.0.0.1:8080"), dmutex.WithLongHold())
+	lead := func(ctx context.Context, _ *dmutex.Lease) error { <-ctx.Done(); return nil } // Lead until ctx ends.
+	go n.Mutex("leader", dmutex.WithLabel("10.0.0.1:8080"), dmutex.WithLongHold()).Do(ctx, lead)
 
-	for holders, err := range n.Watch(ctx, "leader") {
+	for holders, err := range n.Mutex("leader").Watch(ctx) {
 		if err == nil && len(holders) > 0 { // Otherwise no leader is known.
 			fmt.Println("the leader is at", holders[0].Label)
 			break // A real follower continues, to learn of the next leader.
@@ -28,14 +28,14 @@ func ExampleNode_Watch() {
 }
 
 // At most 3 of 10 workers run at a time, on whichever nodes they are.
-func ExampleNode_Semaphore() {
+func ExampleWithSlots() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 	var workers sync.WaitGroup
 	for range 10 {
 		workers.Go(func() {
-			if lease, err := n.Semaphore("db", 3).Lock(ctx); err == nil {
+			if lease, err := n.Mutex("db", dmutex.WithSlots(3)).Lock(ctx); err == nil {
 				defer lease.Unlock()
 				fmt.Print(lease.Slot() <= 3, " ") // Work until lease.Context() ends.
 			}
@@ -64,19 +64,19 @@ func ExampleLockAll() {
 }
 
 // Readers hold a lock together. A writer needs no option, and excludes all readers.
-func ExampleShared() {
+func ExampleWithShared() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
-	work := func(context.Context) error { return nil }
+	work := func(context.Context, *dmutex.Lease) error { return nil }
 
-	reader, err := n.Mutex("config", dmutex.Shared()).Lock(ctx)
+	reader, err := n.Mutex("config", dmutex.WithShared()).Lock(ctx)
 	if err != nil {
 		panic(err)
 	}
-	fmt.Println("another reader:", n.TryDo(ctx, "config", work, dmutex.Shared()) == nil)
-	fmt.Println("a writer:", n.TryDo(ctx, "config", work) == nil)
-	fmt.Println("a writer after Unlock:", reader.Unlock() == nil && n.Do(ctx, "config", work) == nil)
+	fmt.Println("another reader:", n.Mutex("config", dmutex.WithShared()).TryDo(ctx, work) == nil)
+	fmt.Println("a writer:", n.Mutex("config").TryDo(ctx, work) == nil)
+	fmt.Println("a writer after Unlock:", reader.Unlock() == nil && n.Mutex("config").Do(ctx, work) == nil)
 	// Output:
 	// another reader: true
 	// a writer: false

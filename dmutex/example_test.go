@@ -67,12 +67,12 @@ func Example() {
 	// unlock: <nil>
 }
 
-func ExampleNode_Do() {
+func ExampleMutex_Do() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 
-	err := n.Do(ctx, "dns/example.com", func(ctx context.Context) error {
+	err := n.Mutex("dns/example.com").Do(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
 		// Stop the work when ctx ends, because the lock may have been lost.
 		fmt.Println("working, lost:", ctx.Err() != nil)
 		return nil
@@ -89,24 +89,24 @@ func ExampleWithMaxHold() {
 	n, stop := startStandalone()
 	defer stop()
 
-	err := n.Do(ctx, "report", func(ctx context.Context) error {
+	err := n.Mutex("report", dmutex.WithMaxHold(20*time.Millisecond)).Do(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
 		<-ctx.Done()
 		return nil
-	}, dmutex.WithMaxHold(20*time.Millisecond))
+	})
 	fmt.Println(err)
 	// Output:
 	// dmutex: lock "report" was lost: overdue
 }
 
 // A periodic task can skip its turn instead of waiting for the lock.
-func ExampleNode_TryDo() {
+func ExampleMutex_TryDo() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 
 	other, _ := n.Mutex("sweep").Lock(ctx)
 	for range 2 {
-		err := n.TryDo(ctx, "sweep", func(context.Context) error {
+		err := n.Mutex("sweep").TryDo(ctx, func(context.Context, *dmutex.Lease) error {
 			fmt.Println("sweeping")
 			return nil
 		})
@@ -127,22 +127,21 @@ func ExampleWithMaxWait() {
 
 	other, _ := n.Mutex("backup").Lock(ctx)
 	defer other.Unlock()
-	err := n.Do(ctx, "backup", func(context.Context) error {
+	err := n.Mutex("backup", dmutex.WithMaxWait(20*time.Millisecond)).Do(ctx, func(context.Context, *dmutex.Lease) error {
 		return nil // The limit does not apply to the work, which may take hours.
-	}, dmutex.WithMaxWait(20*time.Millisecond))
+	})
 	fmt.Println("gave up:", errors.Is(err, context.DeadlineExceeded))
 	// Output:
 	// gave up: true
 }
 
 // The function that Do calls obtains the fencing token through its context.
-func ExampleLeaseFrom() {
+func ExampleLease_Token_inDo() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 
-	err := n.Do(ctx, "report", func(ctx context.Context) error {
-		lease, _ := dmutex.LeaseFrom(ctx)
+	err := n.Mutex("report").Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
 		wait, cancel := context.WithTimeout(ctx, 10*time.Second) // Token waits for a majority.
 		defer cancel()
 		token, err := lease.Token(wait) // Send the token with each write to the resource.
@@ -213,14 +212,14 @@ func ExampleLease_Context() {
 	lease, _ := n.Mutex("report").Lock(ctx)
 	defer lease.Unlock()
 
-	go n.Close(ctx) // Closing the node is one way to lose a lock.
+	go n.Mutex("report").ForceUnlock(ctx, dmutex.UnlockRequest{By: "ann"}) // That is one way to lose a lock.
 
 	<-lease.Context().Done()
 	if lost, ok := errors.AsType[*dmutex.LostError](context.Cause(lease.Context())); ok {
 		fmt.Println("lost:", lost.Reason)
 	}
 	// Output:
-	// lost: closed
+	// lost: forced
 }
 
 func ExampleParsePeers() {

@@ -36,7 +36,7 @@ func TestCachedSharesDoNotDelayAWriter(t *testing.T) {
 		for i := range clients {
 			client := w.start(fmt.Sprint("client", i), func(c *Config) { c.Client = true })
 			for range readersPerClient {
-				readers.Go(func() { read(client.Mutex("x", Shared())) })
+				readers.Go(func() { read(client.Mutex("x", WithShared())) })
 			}
 		}
 		time.Sleep(60 * delay)

@@ -41,7 +41,7 @@ func (s *site) runOnBreakableDisk() (*breakableDisk, *Lease) {
 // until it is unlocked.
 func (s *site) wantDrain(lease *Lease, reason string) {
 	s.t.Helper()
-	if err := s.at("a").Proxy().Suspend(); err == nil || !strings.Contains(err.Error(), reason) {
+	if err := proxy.Of(s.at("a")).Suspend(); err == nil || !strings.Contains(err.Error(), reason) {
 		s.t.Fatalf("got %v, want %q", err, reason)
 	}
 	for range 30 {
@@ -135,7 +135,7 @@ func TestHangingDiskDoesNotPauseTheNode(t *testing.T) {
 			}
 			disk.fault.Store(new(hangs(op, testTTL)))
 			time.Sleep(testTTL / 4)
-			if err := a.Proxy().Suspend(); err == nil {
+			if err := proxy.Of(a).Suspend(); err == nil {
 				t.Fatalf("%s: the node has stopped", op)
 			}
 			for _, lease := range leases {
@@ -168,7 +168,7 @@ func TestNodeStopsIfItsCheckpointMayAppear(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		disk, lease := s.runOnBreakableDisk()
 		disk.fault.Store(new(atCheckpoint(hangs("rename", testTTL/2))))
-		if err := s.at("a").Proxy().Suspend(); err != nil {
+		if err := proxy.Of(s.at("a")).Suspend(); err != nil {
 			t.Errorf("got %v, want that the node has stopped", err)
 		}
 		s.wantHandoff(lease)
@@ -178,10 +178,10 @@ func TestNodeStopsIfItsCheckpointMayAppear(t *testing.T) {
 // wantHandoff restarts a, and checks that its next process keeps the lease.
 func (s *site) wantHandoff(lease *Lease) {
 	s.t.Helper()
-	if err := s.at("a").Proxy().Suspend(); err != nil || !errors.Is(lease.Unlock(), proxy.ErrSuspended) {
+	if err := proxy.Of(s.at("a")).Suspend(); err != nil || !errors.Is(lease.Unlock(), proxy.ErrSuspended) {
 		s.t.Fatalf("got %v, want a suspended lease", err)
 	}
-	after, err := s.run("a").Proxy().Claim(s.t.Context(), "l", "t")
+	after, err := proxy.Of(s.run("a")).Claim(s.t.Context(), "l", "t")
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -115,15 +115,17 @@ func (c *clinic) try(n *Node) (failed []string) {
 			failed = append(failed, kind)
 		}
 	}
-	run("lock", func(ctx context.Context) error { return n.Do(ctx, name, func(context.Context) error { return nil }) })
+	run("lock", func(ctx context.Context) error {
+		return n.Mutex(name).Do(ctx, func(context.Context, *Lease) error { return nil })
+	})
 	if failed != nil {
 		return failed
 	}
 	run("token", func(ctx context.Context) error { _, err := nextToken(ctx, n, 3*c.ttl); return err })
-	run("value", func(ctx context.Context) error { return n.Update(ctx, name, increment) })
-	run("peek", func(ctx context.Context) error { _, err := n.PeekValue(ctx, name); return err })
+	run("value", func(ctx context.Context) error { return n.Mutex(name).Update(ctx, increment) })
+	run("peek", func(ctx context.Context) error { _, err := n.Mutex(name).Peek(ctx); return err })
 	run("job", func(ctx context.Context) error {
-		_, err := n.DoOnce(ctx, name, "1s", func(context.Context) error { return nil })
+		_, err := n.Mutex(name).DoOnce(ctx, Schedule{Period: "1s"}, func(context.Context, *Lease) error { return nil })
 		return err
 	})
 	return failed
@@ -135,7 +137,7 @@ func (c *clinic) examine() map[string]status.Cluster {
 	c.t.Helper()
 	all := make(map[string]status.Cluster)
 	for name, n := range c.hosts.Running() {
-		all[name], _ = n.Inspect(c.t.Context(), "")
+		all[name], _ = n.Inspect(c.t.Context())
 	}
 	// A client that has just learned of a change may use the previous configuration for 2T (R43).
 	time.Sleep(2 * c.ttl)
@@ -344,7 +346,7 @@ func TestStatusIsTrueIfDisksFailDuringAChange(t *testing.T) {
 func TestNoLockIsAvailableWhileAMajorityStarts(t *testing.T) {
 	atClinic(t, func(c *clinic) {
 		c.do("found abc abc, wait, kill ab, run ab abc")
-		s, _ := c.at("c").Inspect(c.t.Context(), "")
+		s, _ := c.at("c").Inspect(c.t.Context())
 		if c.wantPhrases(&s, "warning|locks can be acquired in"); s.Available {
 			t.Error("locks are available, want that they are not")
 		}
@@ -376,7 +378,7 @@ func TestNodeThatRefusesCallsIsCritical(t *testing.T) {
 			mustLock(c.t, c.at("x").Mutex("held"))
 			refuse(c.at("x"))
 			time.Sleep(oneWay)
-			s, _ := c.at("x").Inspect(c.t.Context(), "")
+			s, _ := c.at("x").Inspect(c.t.Context())
 			c.wantPhrases(&s, "critical|"+want)
 			if failed := c.try(c.at("x")); s.Ready || s.Available || !slices.Contains(failed, "lock") {
 				t.Errorf("%v fail, and the status is %+v; want no lock, and a node that is not ready", failed, s)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"iter"
 	"runtime"
 	"testing"
 	"time"
@@ -57,7 +58,7 @@ func mustLock(t testing.TB, m *Mutex) *Lease {
 	defer cancel()
 	lease, err := m.Lock(ctx)
 	if err != nil {
-		t.Fatalf("lock %q on %s: %v", m.name, m.node.Name(), err)
+		t.Fatalf("lock %q on %s: %v", m.name, nodeOf(m.locker).Name(), err)
 	}
 	return lease
 }
@@ -68,7 +69,7 @@ func mustLockWithin(t *testing.T, m *Mutex, limit time.Duration) *Lease {
 	defer cancel()
 	lease, err := m.Lock(ctx)
 	if err != nil {
-		t.Errorf("lock %q on %s: %v", m.name, m.node.Name(), err)
+		t.Errorf("lock %q on %s: %v", m.name, nodeOf(m.locker).Name(), err)
 		runtime.Goexit()
 	}
 	return lease
@@ -111,14 +112,14 @@ func lostAt(t *testing.T, l *Lease, reason LossReason) time.Time {
 	receive(t, l.Context().Done())
 	at := time.Now()
 	if lost, ok := errors.AsType[*LostError](context.Cause(l.Context())); !ok || lost.Reason != reason {
-		t.Errorf("the lease of %s ended with %v, want lost: %s", l.node.Name(), context.Cause(l.Context()), reason)
+		t.Errorf("the lease of %s ended with %v, want lost: %s", nodeOf(l.state.locker).Name(), context.Cause(l.Context()), reason)
 	}
 	return at
 }
 
 func inspectLock(t *testing.T, n *Node, name string) status.Lock {
 	t.Helper()
-	info, err := n.InspectLock(context.Background(), name)
+	info, err := n.Mutex(name).Inspect(context.Background())
 	if err != nil {
 		t.Fatalf("%s: inspect %q: %v", n.Name(), name, err)
 	}
@@ -145,4 +146,33 @@ func startLogged(w *world, name string) *testutil.Log {
 	log.SetOutput(out)
 	w.start(name, func(c *Config) { c.Logger = log })
 	return out
+}
+
+// nodeOf returns the node behind a Locker.
+func nodeOf(l *Locker) *Node { return l.backend.(*Node) }
+
+func requestID(l *Lease) string { return newProxyLease(l).RequestID() }
+
+// collect returns the elements of a list, and its error.
+func collect[T any](list iter.Seq2[T, error]) (all []T, _ error) {
+	for element, err := range list {
+		if err != nil {
+			return all, err
+		}
+		all = append(all, element)
+	}
+	return all, nil
+}
+
+// unlockOnStepDown unlocks a lease when its holder is asked to step down.
+func unlockOnStepDown(l *Lease) {
+	context.AfterFunc(l.state.stepDownContext(), func() { _ = l.Unlock() })
+}
+
+// closeWithin gives the holders of a node some time to unlock, and returns when it has stopped.
+func closeWithin(n *Node, d time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	defer cancel()
+	_ = n.Close(ctx) // The error only says that the time has passed.
+	<-n.Done()
 }

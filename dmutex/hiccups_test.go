@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // survivedOutage is the outage that a lease survives with the default configuration.
@@ -113,38 +115,37 @@ func surviveHiccup(t *testing.T, w *world, down int, holder, fault string) {
 // timedCalls returns one call for each way in which a node uses the members. The lock "held" is
 // held by another node.
 func timedCalls() map[string]func(context.Context, *Node) error {
-	nothing := func(context.Context) error { return nil }
-	token := func(ctx context.Context) error {
-		lease, _ := LeaseFrom(ctx)
+	nothing := func(context.Context, *Lease) error { return nil }
+	token := func(ctx context.Context, lease *Lease) error {
 		return errorOf(lease.Token(ctx))
 	}
 	return map[string]func(context.Context, *Node) error{
-		"Do":        func(ctx context.Context, n *Node) error { return n.Do(ctx, "x", nothing) },
-		"long hold": func(ctx context.Context, n *Node) error { return n.Do(ctx, "x", nothing, WithLongHold()) },
-		"reader":    func(ctx context.Context, n *Node) error { return n.Do(ctx, "x", nothing, Shared()) },
-		"Token":     func(ctx context.Context, n *Node) error { return n.Do(ctx, "x", token) },
-		"WithToken": func(ctx context.Context, n *Node) error { return n.Do(ctx, "x", token, WithToken()) },
+		"Do":        func(ctx context.Context, n *Node) error { return n.Mutex("x").Do(ctx, nothing) },
+		"long hold": func(ctx context.Context, n *Node) error { return n.Mutex("x", WithLongHold()).Do(ctx, nothing) },
+		"reader":    func(ctx context.Context, n *Node) error { return n.Mutex("x", WithShared()).Do(ctx, nothing) },
+		"Token":     func(ctx context.Context, n *Node) error { return n.Mutex("x").Do(ctx, token) },
+		"WithToken": func(ctx context.Context, n *Node) error { return n.Mutex("x", WithToken()).Do(ctx, token) },
 		"Semaphore": func(ctx context.Context, n *Node) error {
-			lease, err := n.Semaphore("x", 3).Lock(ctx)
+			lease, err := n.Mutex("x", WithSlots(3)).Lock(ctx)
 			if err != nil {
 				return err
 			}
 			return lease.Unlock()
 		},
 		"TryDo": func(ctx context.Context, n *Node) error {
-			if err := n.TryDo(ctx, "held", nothing); !errors.Is(err, ErrBusy) && !errors.Is(err, ErrNoQuorum) {
+			if err := n.Mutex("held").TryDo(ctx, nothing); !errors.Is(err, ErrBusy) && !errors.Is(err, ErrNoQuorum) {
 				return fmt.Errorf("the lock is not busy: %w", err)
 			}
 			return nil
 		},
 		"Update": func(ctx context.Context, n *Node) error {
-			return n.Update(ctx, "x", func(Value) Value { return Value{Data: []byte("v"), Expires: time.Now().Add(time.Hour)} })
+			return n.Mutex("x").Update(ctx, func(Value) Value { return Value{Data: []byte("v"), Expires: time.Now().Add(time.Hour)} })
 		},
-		"PeekValue": func(ctx context.Context, n *Node) error { return errorOf(n.PeekValue(ctx, "x")) },
-		"Jobs":      func(ctx context.Context, n *Node) error { return errorOf(n.Jobs(ctx)) },
-		"Inspect":   func(ctx context.Context, n *Node) error { return errorOf(n.Inspect(ctx, "held")) },
+		"PeekValue": func(ctx context.Context, n *Node) error { return errorOf(n.Mutex("x").Peek(ctx)) },
+		"Jobs":      func(ctx context.Context, n *Node) error { return errorOf(collect(n.Jobs(ctx, ""))) },
+		"Inspect":   func(ctx context.Context, n *Node) error { return errorOf(proxy.Of(n).Inspect(ctx, "held")) },
 		"Watch": func(ctx context.Context, n *Node) error {
-			for _, err := range n.Watch(ctx, "held") {
+			for _, err := range n.Mutex("held").Watch(ctx) {
 				return err
 			}
 			return nil

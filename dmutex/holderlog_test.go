@@ -14,7 +14,7 @@ import (
 // Each member's log says who has held a lock, with which token, and how the lease has ended.
 func TestMembersLogHowALongLeaseEnds(t *testing.T) {
 	endWith := func(ending proxy.Ending) func(*site, *Lease) {
-		return func(_ *site, l *Lease) { _ = proxyLease{l}.End(ending) }
+		return func(_ *site, l *Lease) { _ = newProxyLease(l).End(ending) }
 	}
 	for name, test := range map[string]struct {
 		end  func(*site, *Lease)
@@ -29,12 +29,13 @@ func TestMembersLogHowALongLeaseEnds(t *testing.T) {
 		"a dead caller": {endWith(proxy.Ending{Detail: "gone", Expired: true}), []string{"reason=expired", "detail=gone"}},
 		"a crash":       {func(s *site, _ *Lease) { s.do("kill x") }, []string{"reason=expired", `detail="x stopped answering"`}},
 		"a partition":   {func(s *site, _ *Lease) { s.do("cut x") }, []string{"reason=expired"}},
-		"a shutdown":    {func(s *site, _ *Lease) { s.do("stop x") }, []string{"reason=closed"}},
+		"a shutdown":    {func(s *site, l *Lease) { unlockOnStepDown(l); s.do("stop x") }, []string{"reason=released"}},
+		"a hung holder": {func(s *site, _ *Lease) { s.do("stop x") }, []string{"reason=expired"}},
 		"force": {func(s *site, l *Lease) {
-			_, _ = s.at("a").ForceUnlock(s.t.Context(), "deploy", l.ID(), "ann")
+			_ = s.at("a").Mutex("deploy").ForceUnlock(s.t.Context(), UnlockRequest{LeaseID: l.ID(), By: "ann"})
 		}, []string{"reason=forced", "who=ann"}},
 		"a step-down": {func(s *site, l *Lease) {
-			_ = s.at("a").RequestStepDown(s.t.Context(), "deploy", l.ID(), "ann", "")
+			_ = s.at("a").Mutex("deploy").RequestStepDown(s.t.Context(), UnlockRequest{LeaseID: l.ID(), By: "ann"})
 			_ = l.Unlock()
 		}, []string{"reason=released", "stepped down at the request of ann"}},
 	} {
@@ -63,7 +64,7 @@ func TestMembersLogHowALongLeaseEnds(t *testing.T) {
 
 func TestMembersLogTheResultOfALongJob(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-		_, _ = s.at("a").DoOnce(t.Context(), "nightly", "daily", func(context.Context) error {
+		_, _ = s.at("a").Mutex("nightly").DoOnce(t.Context(), Schedule{Period: "daily"}, func(context.Context, *Lease) error {
 			time.Sleep(time.Minute)
 			return errors.New("the disk is full")
 		})

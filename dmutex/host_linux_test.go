@@ -17,7 +17,7 @@ func (s *site) lockFor(name string, r proxy.Request) <-chan proxy.Lease {
 	held := make(chan proxy.Lease, 1)
 	n := s.at(name)
 	go func() {
-		lease, _ := n.Proxy().Lock(s.t.Context(), r)
+		lease, _ := proxy.Of(n).Lock(s.t.Context(), r)
 		held <- lease
 	}()
 	time.Sleep(quiet)
@@ -29,8 +29,8 @@ func (s *site) wantHosts(holder, waiters string) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
 	defer cancel()
-	lock, _ := s.at("c").InspectLock(ctx, "l")
-	cluster, _ := s.at("c").Inspect(ctx, "")
+	lock, _ := s.at("c").Mutex("l").Inspect(ctx)
+	cluster, _ := s.at("c").Inspect(ctx)
 	for _, l := range append(cluster.Locks, lock) {
 		var hosts []string
 		for _, w := range l.Waiters {
@@ -40,7 +40,7 @@ func (s *site) wantHosts(holder, waiters string) {
 			s.t.Errorf("an inspection shows %+v, want %s before %q", l, holder, waiters)
 		}
 	}
-	for holders := range s.at("c").Watch(ctx, "l") {
+	for holders := range s.at("c").Mutex("l").Watch(ctx) {
 		if len(holders) != 1 || holders[0].Host != holder {
 			s.t.Errorf("a watch shows %+v, want %s", holders, holder)
 		}
@@ -62,7 +62,7 @@ func TestCallersAreNamedByTheirHosts(t *testing.T) {
 			s.lockFor("b", proxy.Request{})
 			s.wantHosts("web2", "web3 b")
 			for range 2 { // The second call repeats the first one.
-				forced, err := s.at("c").ForceUnlock(t.Context(), "l", lease.ID(), "ops")
+				forced, err := proxy.Of(s.at("c")).ForceUnlock(t.Context(), "l", lease.ID(), "ops")
 				if err != nil || forced.Host != "web2" || forced.Node != agent {
 					t.Errorf("ForceUnlock returns %+v, %v, want web2 on %s", forced, err, agent)
 				}
@@ -79,7 +79,7 @@ func TestHostsSurviveCleanRestarts(t *testing.T) {
 			<-s.lockFor("a", proxy.Request{Host: given, Ticket: "t"})
 			s.run("b")
 			s.run("a")
-			lease, err := s.run("a").Proxy().Claim(t.Context(), "l", "t")
+			lease, err := proxy.Of(s.run("a")).Claim(t.Context(), "l", "t")
 			if err != nil || lease.Host() != want {
 				t.Fatalf("got %v, %v, want a lease of %s", lease, err, want)
 			}
@@ -110,7 +110,7 @@ func TestLockWithTheLongestNamesCanBeInspected(t *testing.T) {
 				t.Errorf("the report lists %d of %d waiters, want none of several", len(r.Queue), r.Queued)
 			}
 		})
-		lock, err := s.at("c").InspectLock(t.Context(), "l")
+		lock, err := s.at("c").Mutex("l").Inspect(t.Context())
 		if err != nil || len(lock.Missing) > 0 || len(lock.Holders) != node.MaxReportHolders || lock.Waiting != node.MaxReportQueue+1 {
 			t.Errorf("got %d holders, %d waiters and %v, without %v", len(lock.Holders), lock.Waiting, err, lock.Missing)
 		}

@@ -90,13 +90,13 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	notified := make(chan status.Waiting, 16)
-	waiting := lockLater(ctx, nodes[root].Mutex("x", OnWaiting(func(f status.Waiting) { notified <- f })))
+	waiting := lockLater(ctx, nodes[root].Mutex("x", WithProgress(func(f status.Waiting) { notified <- f })))
 	// The first notification may only name the members that have not answered yet.
 	for receive(t, notified).Holder != "n01" {
 	}
 	// After a third of the lease TTL, the waiter has yielded its grants to the holder.
 	testutil.Eventually(t, "the holder to have the grants of all members", func() bool {
-		l, err := nodes[0].InspectLock(ctx, "x")
+		l, err := nodes[0].Mutex("x").Inspect(ctx)
 		return err == nil && len(l.Holders) == 1 && len(l.Holders[0].Granted) == len(peers)
 	})
 	old := move()

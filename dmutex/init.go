@@ -27,7 +27,7 @@ import (
 //
 // Call Init only at a person's request, for example behind a flag for the first start. A program
 // that always calls it founds a second cluster whenever all members have lost their state
-// directories. That cluster has no values, and runs the jobs of [Node.DoOnce] again.
+// directories. That cluster has no values, and runs the jobs of [Mutex.DoOnce] again.
 func (n *Node) Init(ctx context.Context) error {
 	call := initCall{ctx: ctx, result: make(chan error, 1)}
 	n.step(func(l *loop) {
@@ -77,7 +77,7 @@ func (l *loop) followInits() {
 // completeInit delivers the result of a call that is over, and reports whether it was over.
 func (l *loop) completeInit(c initCall) bool {
 	switch cause := c.contextError(); {
-	case isClosed(l.node.closing):
+	case l.node.isClosing():
 		c.result <- ErrClosed
 	case l.core.Configuration() != nil:
 		c.result <- nil

@@ -27,22 +27,10 @@ const (
 	availabilityBatch = 64
 )
 
-// Inspect asks all members for their state, and reports the holders and the waiters of each lock.
-// If lock is not empty, the result also describes that lock and its quorum tree. See also
-// [Node.InspectLock], which is cheaper if only one lock matters.
-//
-// Inspect returns as soon as all members that are up have answered. It waits for 2 seconds or one
-// lease TTL, whichever is shorter. If ctx ends earlier, Inspect returns the answers that it has. A
-// member answers at most 32 queries of one node per second, and fewer if it has thousands of locks.
-// Inspect wakes a resting client, so its result is always current.
-//
-// Members that are late get at least a third of the lease TTL if the majority depends on them.
-// If fewer than a majority of the members answer, Inspect returns a partial result together with a
-// [NoQuorumError]. If that is only because members are busy, it returns [ErrOverloaded] instead.
-// The other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that ended before any
-// member was asked.
-func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error) {
-	return repeatAfterJoining(ctx, n, lock, n.inspectCluster)
+// inspect implements backend. If lock is not empty, the result also describes that lock and its
+// quorum tree.
+func (n *Node) inspect(ctx context.Context, lock string) (status.Cluster, error) {
+	return repeatAfterJoining(ctx, n, lock, n.inspectClusterOnce)
 }
 
 // repeatAfterJoining runs an inspection, and repeats it if it has found no quorum while this node
@@ -60,13 +48,12 @@ func repeatAfterJoining[T any](ctx context.Context, n *Node, lock string, run fu
 	return result, err
 }
 
-// inspectCluster implements [Node.Inspect].
-func (n *Node) inspectCluster(ctx context.Context, lock string) (status.Cluster, error) {
+func (n *Node) inspectClusterOnce(ctx context.Context, lock string) (status.Cluster, error) {
 	var named status.Lock
 	var namedErr error
 	var wg sync.WaitGroup
 	if lock != "" {
-		wg.Go(func() { named, namedErr = n.InspectLock(ctx, lock) })
+		wg.Go(func() { named, namedErr = n.inspectLock(ctx, lock) })
 	}
 	reports, err := n.collect(ctx, "")
 	wg.Wait()
@@ -101,18 +88,12 @@ func (n *Node) inspectCluster(ctx context.Context, lock string) (status.Cluster,
 	return c, n.addAvailability(reports, "", c.Locks)
 }
 
-// InspectLock is like [Node.Inspect], but reports only one lock. The lock need not be in use. If a
-// client holds the lock as a mutex, InspectLock also asks that client, whereas Inspect only reports
-// what the members know about it.
-func (n *Node) InspectLock(ctx context.Context, name string) (status.Lock, error) {
-	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
-		return status.Lock{}, err
-	}
-	return repeatAfterJoining(ctx, n, name, n.inspectLock)
+// inspectLock implements backend.
+func (n *Node) inspectLock(ctx context.Context, name string) (status.Lock, error) {
+	return repeatAfterJoining(ctx, n, name, n.inspectLockOnce)
 }
 
-// inspectLock implements [Node.InspectLock].
-func (n *Node) inspectLock(ctx context.Context, name string) (status.Lock, error) {
+func (n *Node) inspectLockOnce(ctx context.Context, name string) (status.Lock, error) {
 	reports, err := n.collect(ctx, name)
 	if err != nil {
 		return status.Lock{}, err

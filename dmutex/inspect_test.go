@@ -69,9 +69,9 @@ func checkHolder(t *testing.T, from string, info status.Lock, lease *Lease, toke
 		t.Fatalf("from %s: want a holder, got %+v", from, info)
 	}
 	h := info.Holders[0]
-	if h.Node != lease.node.Name() || !h.Holds || h.Label != "backup" || h.PID != 4711 || h.Token != token ||
+	if h.Node != nodeOf(lease.state.locker).Name() || !h.Holds || h.Label != "backup" || h.PID != 4711 || h.Token != token ||
 		h.Rule != "tree" || !h.Confirmed {
-		t.Errorf("from %s: want %s with label, pid and token %d by the tree, got %+v", from, lease.node.Name(), token, h)
+		t.Errorf("from %s: want %s with label, pid and token %d by the tree, got %+v", from, nodeOf(lease.state.locker).Name(), token, h)
 	}
 	if left := lease.Remaining(); h.Remaining <= 0 || time.Duration(h.Remaining) < left-time.Second/2 || time.Duration(h.Remaining) > left+time.Second/2 {
 		t.Errorf("from %s: remaining %v, the lease has %v", from, h.Remaining, left)
@@ -109,7 +109,7 @@ func TestInspectListsAllLocks(t *testing.T) {
 			mustLock(t, w.node(1+i%3).Mutex("lock "+string(rune('a'+i/100))+time.Duration(i).String()))
 		}
 		for _, n := range []*Node{c, w.node(1)} { // The client has a session only while it is awake.
-			info, err := n.Inspect(context.Background(), "")
+			info, err := n.Inspect(context.Background())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -142,11 +142,11 @@ func TestInspectNamesTheMissingMembers(t *testing.T) {
 		for i, dead := range []string{"n03", "n02"} {
 			w.net.SetOffline(dead, true)
 			began := time.Now()
-			info, err := w.node(1).InspectLock(t.Context(), "L")
+			info, err := w.node(1).Mutex("L").Inspect(t.Context())
 			if tooFew, ok := errors.AsType[*NoQuorumError](err); ok != (i == 1) || ok && !slices.Equal(tooFew.Missing, info.Missing) {
 				t.Errorf("%d of 3 are down: InspectLock returned %v", i+1, err)
 			}
-			if _, all := w.node(1).Inspect(t.Context(), ""); errors.Is(all, ErrNoQuorum) != (i == 1) {
+			if _, all := w.node(1).Inspect(t.Context()); errors.Is(all, ErrNoQuorum) != (i == 1) {
 				t.Errorf("%d of 3 are down: Inspect returned %v", i+1, all)
 			}
 			if took := time.Since(began); took > maxInspectTime {
@@ -167,7 +167,7 @@ func TestInspectOmitsStaleDataOfSilentMembers(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		look := func(name string) status.Member {
-			info, err := w.node(1).Inspect(t.Context(), "")
+			info, err := w.node(1).Inspect(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -195,7 +195,7 @@ func TestInspectWithACanceledContextFails(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		for range 32 {
-			if _, err := w.node(1).InspectLock(ctx, "L"); !errors.Is(err, context.Canceled) {
+			if _, err := w.node(1).Mutex("L").Inspect(ctx); !errors.Is(err, context.Canceled) {
 				t.Fatalf("want context.Canceled, got %v", err)
 			}
 		}
@@ -211,15 +211,15 @@ func TestInspectStandalone(t *testing.T) {
 		if info := inspectLock(t, n, "L"); len(info.Holders) != 1 || info.Holders[0].Label != "x" || !info.Available {
 			t.Errorf("want the holder, got %+v", info)
 		}
-		if _, err := n.ForceUnlock(context.Background(), "L", "", "me"); err != nil {
+		if err := n.Mutex("L").ForceUnlock(context.Background(), UnlockRequest{By: "me"}); err != nil {
 			t.Fatal(err)
 		}
 		var lost *LostError
 		if err := lease.Unlock(); !errors.As(err, &lost) || lost.Reason != LossForced || lost.By != "me" {
 			t.Errorf("want LossForced, got %v", err)
 		}
-		if _, err := n.InspectLock(context.Background(), ""); !errors.Is(err, ErrInvalidName) {
-			t.Errorf("want ErrInvalidName, got %v", err)
+		if _, err := n.Mutex("").Inspect(context.Background()); !errors.Is(err, ErrInvalid) {
+			t.Errorf("want ErrInvalid, got %v", err)
 		}
 	})
 }
@@ -243,7 +243,7 @@ func TestInspectFloodIsLimited(t *testing.T) {
 		if answers < 20 || answers > 40 {
 			t.Errorf("%d of 400 queries were answered, want about 32", answers)
 		}
-		if info, err := w.node(3).Inspect(context.Background(), ""); err != nil || !info.Members[1].Answered {
+		if info, err := w.node(3).Inspect(context.Background()); err != nil || !info.Members[1].Answered {
 			t.Errorf("want n02 to answer n03, got %+v, %v", info, err)
 		}
 	})
@@ -253,7 +253,7 @@ func TestInspectDistinguishesStartingMembers(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		s.do("kill abc, run abc abc")
 		time.Sleep(testTTL / 2)
-		if info, _ := s.at("a").InspectLock(t.Context(), "l"); !info.AwaitsStartup() {
+		if info, _ := s.at("a").Mutex("l").Inspect(t.Context()); !info.AwaitsStartup() {
 			t.Errorf("got %+v, want that all missing members are starting", info)
 		}
 	})

@@ -5,60 +5,64 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
-// The record of a job is a value of the job's lock, in a space that Update cannot reach. This file
-// reads and writes the record. jobdecision.go has the rules that decide whether a job runs.
+// Schedule says how often [Mutex.DoOnce] runs a job.
+type Schedule struct {
+	// Period is "hourly", "daily", "weekly", "monthly", "ever", or a duration that divides a day,
+	// such as "15m". It follows this machine's wall clock and time zone. If the hosts have different
+	// time zones, name one, as in "daily UTC" or "weekly Europe/Berlin". "daily@23:30" begins at
+	// that time instead of midnight, and a week begins on Monday. Each period begins 10 seconds early,
+	// or a quarter of its length if that is shorter, because the clocks of the hosts may differ.
+	Period string
+	// Attempts limits how often the job starts in one period, on all hosts together. Zero means 3.
+	// With 1, the job runs at most once in each period, even if it fails or its host dies.
+	Attempts int
+}
 
-// DoOnce runs a scheduled job once in each period, on one of the nodes that ask for it. An example
-// is a nightly report that every host's timer starts. DoOnce is like [Node.Do], but skips f if the
+// DoOnce runs a scheduled job once in each period, on one of the hosts that ask for it. An example
+// is a nightly report that every host's timer starts. DoOnce is like [Mutex.Do], but skips f if the
 // job has already succeeded. The result ran reports whether f was called.
 //
-// The period is "hourly", "daily", "weekly", "monthly", "ever", or a duration that divides a day,
-// such as "15m". It follows this machine's wall clock and time zone, and all callers of a job need
-// the same time zone. Package [period] has the details. The job is skipped if it has succeeded in
-// the period in which DoOnce was called, if a success began after that call, or if a later period
-// already has a run.
+// The job is skipped if it has succeeded in the period in which DoOnce was called, if a success
+// began after that call, or if a later period already has a run.
 //
 // DoOnce records an attempt on a majority of the members before it calls f, and the result before
-// it releases the lock. If f fails, or its host dies, the next caller makes another attempt. A
-// period has three attempts at most; see [WithAttempts]. After that, DoOnce returns
-// [ErrNoAttemptsLeft]. The first 80 bytes of f's error appear in [Node.Job]. The record survives
+// it releases the lock. If f fails, or its host dies, the next caller makes another attempt. If
+// the attempts of the period are used up, DoOnce returns
+// [ErrNoAttemptsLeft]. The first 80 bytes of f's error appear in [Mutex.Job]. The record survives
 // any crash or reboot, and expires 7 days after the end of the following period. A call with a
 // shorter period never makes it expire sooner.
 //
-// A call that has waited for the lock for a whole period, or for a day, logs one warning. The job
-// that holds the lock may hang; see [WithMaxHold]. The call fails after it has waited for 7 days.
+// A node logs one warning if a call has waited for the lock for a whole period, or for a day. The
+// job that holds the lock may hang; see [WithMaxHold]. The call fails after it has waited for 7 days.
 //
 // If ran is false, the other errors are those of [Mutex.Lock] and [Lease.Update]. In particular,
-// the error is [ErrNoStateDir] unless the members have a [Config].StateDir. It is
+// the error is [ErrNoStorage] unless the members have a [Config].StateDir. It is
 // [ErrClocksDisagree] if this machine's clock is wrong by more than a period or a day, and
-// [ErrInvalidUse] for an invalid period or the option [Shared]. If ran is true, the error is that
-// of Do, or [ErrNotRecorded] if f returned nil but its success was not recorded. A run whose ctx
-// has ended counts as failed, because f may have stopped early.
-func (n *Node) DoOnce(
-	ctx context.Context, name, period string, f func(ctx context.Context) error, opts ...Option,
-) (ran bool, err error) {
-	m := n.Mutex(name, opts...)
-	wall := n.cfg.hooks.Wall
-	request := wire.BeginRequest{Period: period, Attempts: m.opts.attempts, Asked: wall()} // O1
+// [ErrInvalid] for an invalid schedule, a reader or a semaphore. If ran is true, the error is that
+// of Do, or [ErrNotRecorded] if f returned nil but its success was not recorded. A run whose
+// context has ended counts as failed, because f may have stopped early.
+func (m *Mutex) DoOnce(ctx context.Context, s Schedule, f func(context.Context, *Lease) error) (ran bool, err error) {
+	wall := m.locker.backend.wall
+	request := wire.BeginRequest{Period: s.Period, Attempts: s.Attempts, Asked: wall()} // O1
 	lease, err := m.lockForJob(ctx, &request)
 	if err != nil {
 		return false, err
 	}
-	err = lease.do(ctx, func(ctx context.Context) error {
+	err = lease.do(ctx, func(ctx context.Context, _ *Lease) error {
 		request.Now = wall()
-		if response, err := lease.beginJob(ctx, request); !response.Run {
+		if response, err := lease.backend.beginJob(ctx, request); !response.Run {
 			return err
 		}
-		if !lease.isHeld() { // The process was paused, and another run may have succeeded since.
-			return lease.endError()
+		if !lease.backend.isHeld() { // The process was paused, and another run may have succeeded since.
+			return lease.state.endError()
 		}
 		ran = true
 		return lease.runJob(ctx, f)
@@ -71,44 +75,65 @@ func (n *Node) DoOnce(
 func (m *Mutex) lockForJob(ctx context.Context, request *wire.BeginRequest) (*Lease, error) {
 	var err error
 	if request.Period, err = period.Qualify(request.Period); err != nil {
-		return nil, fmt.Errorf("%w: job %q: %w", ErrInvalidUse, m.name, err)
+		return nil, errorf(ErrInvalid, "job %q: %w", m.name, err)
 	}
 	job, err := newJobDecision(m.name, *request)
-	if err := cmp.Or(err, m.opts.checkValue(m.name, value.SpaceJob)); err != nil {
+	if err := cmp.Or(m.err, err, m.opts.checkValue(m.name, value.SpaceJob)); err != nil {
 		return nil, err
 	}
+	limited := *m
 	if m.opts.maxWait <= 0 || m.opts.maxWait > wire.MaxJobWait {
-		m.opts.maxWait = wire.MaxJobWait
+		limited.opts.maxWait = wire.MaxJobWait
 	}
-	defer time.AfterFunc(job.period.Span(), func() {
-		m.node.step(func(*loop) {
-			m.node.events.emit(Event{
-				Kind: EventWarning,
-				Lock: m.name,
-				Message: fmt.Sprintf("a job has waited for its lock for %v: "+
-					"check whether the holder hangs, and limit how long the job may hold the lock", job.period.Span()),
-			})
-		})
-	}).Stop()
-	return m.Lock(ctx)
+	defer m.locker.warnAfter(job.period.Span(), func() (Event, bool) {
+		return Event{
+			Kind: EventWarning,
+			Lock: m.name,
+			Message: fmt.Sprintf("a job has waited for its lock for %v: "+
+				"check whether the holder hangs, and limit how long the job may hold the lock", job.period.Span()),
+		}, true
+	})()
+	return limited.Lock(ctx)
 }
 
 // runJob calls f, and records its result even if f panics or ctx has ended.
-func (l *leaseState) runJob(ctx context.Context, f func(context.Context) error) (err error) {
+func (l *Lease) runJob(ctx context.Context, f func(context.Context, *Lease) error) (err error) {
 	failure := errors.New("the function did not return")
 	defer func() {
-		result := wire.ResultOf(failure, l.node.cfg.hooks.Wall())
-		if unrecorded := cmp.Or(l.finishJob(context.WithoutCancel(ctx), result), failure); err == nil && unrecorded != nil {
+		unrecorded := cmp.Or(l.backend.recordResult(context.WithoutCancel(ctx), failure), failure)
+		if err == nil && unrecorded != nil {
 			err = fmt.Errorf("%w: %w", ErrNotRecorded, unrecorded)
 		}
 	}()
-	err = f(ctx)
+	err = f(ctx, l)
 	failure = cmp.Or(err, context.Cause(ctx))
 	return err
 }
 
+// Job returns the state and the latest runs of the job that has this lock's name, or the zero Job if
+// there is no record. It acquires no lock, and blocks and fails like [Mutex.Peek]. If the latest run
+// has no result, Job also blocks like [Mutex.Inspect], to learn whether that run still holds the
+// lock. The caller owns the result.
+func (m *Mutex) Job(ctx context.Context) (status.Job, error) {
+	if m.err != nil {
+		return status.Job{}, m.err
+	}
+	return m.locker.backend.job(ctx, m.name)
+}
+
+// ForgetJob deletes the record of the job with all of its runs, so that the next [Mutex.DoOnce] runs
+// the job. It acquires the lock, and therefore waits for a run that is in progress. It returns nil
+// if there is no record. Its errors are those of [Mutex.Update].
+func (m *Mutex) ForgetJob(ctx context.Context) error {
+	return m.write(ctx, value.SpaceJob, func(l *Lease) error { return l.backend.forgetJob(ctx) })
+}
+
+// The record of a job is a value of the job's lock, in a space that Update cannot reach. The
+// functions below read and write the record at a node. jobdecision.go has the rules that decide
+// whether a job runs.
+
 // beginJob implements proxy.Lease.BeginJob.
-func (l *leaseState) beginJob(ctx context.Context, request wire.BeginRequest) (wire.BeginResponse, error) {
+func (l *localLease) beginJob(ctx context.Context, request wire.BeginRequest) (wire.BeginResponse, error) {
 	job, err := newJobDecision(l.name, request)
 	if err != nil {
 		return wire.BeginResponse{}, err
@@ -141,14 +166,18 @@ func (l *leaseState) beginJob(ctx context.Context, request wire.BeginRequest) (w
 	return response, nil
 }
 
+// recordResult implements leaseBackend.
+func (l *localLease) recordResult(ctx context.Context, failure error) error {
+	return l.finishJob(ctx, wire.ResultOf(failure, l.node.wall()))
+}
+
 // finishJob implements proxy.Lease.FinishJob.
-func (l *leaseState) finishJob(ctx context.Context, result wire.FinishRequest) error {
+func (l *localLease) finishJob(ctx context.Context, result wire.FinishRequest) error {
 	l.setJobResult(result.String())
 	return l.modify(ctx, value.SpaceJob, func(old Value) (*Value, error) {
 		record, _ := decodeJobRecord(old.Data)
 		if record.Lease != leaseKeyOf(l.id) {
-			return nil, fmt.Errorf("%w: the record of job %q has no run under this lease: begin a run first",
-				ErrInvalidUse, l.name)
+			return nil, errorf(ErrInvalid, "the record of job %q has no run under this lease: begin a run first", l.name)
 		}
 		if run := &record.Runs[0]; run.State == "" { // A repeated call only confirms the first result.
 			run.State = result.State
@@ -159,11 +188,7 @@ func (l *leaseState) finishJob(ctx context.Context, result wire.FinishRequest) e
 	})
 }
 
-// ForgetJob deletes the record of a job with all of its runs, so that the next [Node.DoOnce] runs
-// the job. It acquires the job's lock, and therefore waits for a run that is in progress. It
-// returns nil if the job has no record. Its errors are those of [Node.Update].
-func (n *Node) ForgetJob(ctx context.Context, name string, opts ...Option) error {
-	return n.Mutex(name, opts...).update(ctx, value.SpaceJob, deleteValue)
+// forgetJob implements proxy.Lease.ForgetJob.
+func (l *localLease) forgetJob(ctx context.Context) error {
+	return l.modify(ctx, value.SpaceJob, func(Value) (*Value, error) { return new(Value), nil })
 }
-
-func deleteValue(Value) Value { return Value{} }

@@ -86,9 +86,9 @@ func TestJobRunsEachNightDespiteAPartition(t *testing.T) {
 // The record of a monthly job outlasts the next month, so that the job can be reported as overdue.
 func TestJobGivesUpAfterSevenDaysAndItsRecordOutlastsTheNextPeriod(t *testing.T) {
 	atSiteWithTTL(t, MaxLeaseTTL, "found a a, wait", func(t *testing.T, s *site) {
-		wantError(t, errorOf(s.at("a").DoOnce(t.Context(), "job", "monthly UTC", succeed)), nil)
+		wantError(t, errorOf(s.at("a").Mutex("job").DoOnce(t.Context(), Schedule{Period: "monthly UTC"}, succeed)), nil)
 		lease, began := mustLock(t, s.at("a").Mutex("job")), time.Now()
-		_, err := s.at("a").DoOnce(t.Context(), "job", "monthly UTC", nil, WithMaxWait(8*day))
+		_, err := s.at("a").Mutex("job", WithMaxWait(8*day)).DoOnce(t.Context(), Schedule{Period: "monthly UTC"}, nil)
 		if wantError(t, err, ErrBusy, "deadline exceeded"); time.Since(began) != 7*day {
 			t.Errorf("DoOnce waited for %v, want 7 days", time.Since(began))
 		}
@@ -101,7 +101,7 @@ func TestJobGivesUpAfterSevenDaysAndItsRecordOutlastsTheNextPeriod(t *testing.T)
 		}{{-2 * time.Hour, status.JobSucceeded}, {0, status.JobOverdue}, {7*day - 2*time.Hour, status.JobOverdue}, {7 * day, ""}} {
 			time.Sleep(time.Until(march.Add(c.after)))
 			s.do("run a a, wait")
-			if job, err := s.at("a").Job(t.Context(), "job"); err != nil || job.State != c.want {
+			if job, err := s.at("a").Mutex("job").Job(t.Context()); err != nil || job.State != c.want {
 				t.Errorf("at %v, Job returned %+v and %v, want the state %q", time.Now(), job, err, c.want)
 			}
 			s.do("stop a")
@@ -140,7 +140,7 @@ func TestJobRunsEachDayAroundAChangeOfTheClock(t *testing.T) {
 							time.Sleep(time.Until(at.Add(late - time.Minute)))
 							s.do("run abc abc")
 							time.Sleep(time.Until(at.Add(late)))
-							if ran, err := s.at("abc"[i:i+1]).DoOnce(t.Context(), "job", c.period+" "+c.zone, succeed); ran != (i == 0) || err != nil {
+							if ran, err := s.at("abc"[i:i+1]).Mutex("job").DoOnce(t.Context(), Schedule{Period: c.period + " " + c.zone}, succeed); ran != (i == 0) || err != nil {
 								t.Errorf("at %v, ran is %t and the error is %v", time.Now().In(zone), ran, err)
 							}
 						}
@@ -163,13 +163,13 @@ func TestDeadJobsAreFoundAmongManyLocks(t *testing.T) {
 				if i < c.dead {
 					host, name = "x", fmt.Sprint("y", i)
 				}
-				go s.at(host).DoOnce(ctx, name, "ever", func(ctx context.Context) error { <-ctx.Done(); return nil })
+				go s.at(host).Mutex(name).DoOnce(ctx, Schedule{Period: "ever"}, func(ctx context.Context, _ *Lease) error { <-ctx.Done(); return nil })
 			}
 			s.do("wait, kill x, wait")
 			for i := range c.locks {
 				defer mustUnlock(t, mustLock(t, s.at("c").Mutex(fmt.Sprint("l", i))))
 			}
-			jobs, err := s.at("a").Jobs(ctx)
+			jobs, err := collect(s.at("a").Jobs(ctx, ""))
 			if len(jobs) != c.running+c.dead || err != nil {
 				t.Fatalf("got %d jobs and %v", len(jobs), err)
 			}

@@ -26,7 +26,7 @@ func beginNow(period string) wire.BeginRequest {
 // wantRun asks for the daily job "job", and checks whether it runs.
 func (s *site) wantRun(name string, want bool) {
 	s.t.Helper()
-	ran, err := s.at(name).DoOnce(s.t.Context(), "job", "daily", func(context.Context) error { return nil }, WithMaxWait(10*s.ttl))
+	ran, err := s.at(name).Mutex("job", WithMaxWait(10*s.ttl)).DoOnce(s.t.Context(), Schedule{Period: "daily"}, func(context.Context, *Lease) error { return nil })
 	if ran != want || err != nil {
 		s.t.Errorf("%s: ran is %v and the error is %v, want %v and nil", name, ran, err, want)
 	}
@@ -46,7 +46,7 @@ func (s *site) follow(plan schedule) (runs []time.Duration, errs map[string][]er
 	var wg sync.WaitGroup
 	first := time.Now().Add(3 * time.Minute).Truncate(time.Minute)
 	errs = make(map[string][]error)
-	job := func(context.Context) error {
+	job := func(context.Context, *Lease) error {
 		mu.Lock()
 		run := len(runs)
 		runs = append(runs, time.Since(first))
@@ -60,7 +60,7 @@ func (s *site) follow(plan schedule) (runs []time.Duration, errs map[string][]er
 		for _, host := range letters("abc") {
 			wg.Go(func() {
 				time.Sleep(time.Until(first) + time.Duration(tick)*plan.period - s.walls[host]%day)
-				if _, err := s.at(host).DoOnce(s.t.Context(), "job", plan.period.String()+" UTC", job); err != nil {
+				if _, err := s.at(host).Mutex("job").DoOnce(s.t.Context(), Schedule{Period: plan.period.String() + " UTC"}, job); err != nil {
 					mu.Lock()
 					defer mu.Unlock()
 					errs[host] = append(errs[host], err)
@@ -87,7 +87,7 @@ func TestJobStaysDone(t *testing.T) {
 				s.wantRun(c.runner, true)
 				s.do(c.steps)
 				s.wantRun("b", false)
-				if jobs, err := s.at("c").Jobs(t.Context()); err != nil || len(jobs) != 1 || jobs[0].Latest().Host != c.runner {
+				if jobs, err := collect(s.at("c").Jobs(t.Context(), "")); err != nil || len(jobs) != 1 || jobs[0].Latest().Host != c.runner {
 					t.Errorf("Jobs returned %+v and %v, want the run on %s", jobs, err, c.runner)
 				}
 			})
@@ -99,7 +99,7 @@ func TestHostWhoseClockIsBehindDoesNotRunAndWarnsWhenItSkips(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
 		s.walls["c"] = -365 * day
 		s.do("found abc abc, wait")
-		_, err := s.at("c").DoOnce(t.Context(), "job", "daily", func(context.Context) error { return nil })
+		_, err := s.at("c").Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily"}, func(context.Context, *Lease) error { return nil })
 		wantError(t, err, ErrClocksDisagree, "correct the clock")
 		s.wantRun("a", true)
 		s.wantRun("b", false)
@@ -118,7 +118,7 @@ func TestJobFailsWhileTheClocksOfTheMembersDisagree(t *testing.T) {
 		s.walls["b"] = -365 * day
 		s.do("found abc abc, wait, kill c, wait")
 		for _, name := range []string{"a", "b"} {
-			ran, err := s.at(name).DoOnce(t.Context(), "job", "daily", func(context.Context) error { return nil })
+			ran, err := s.at(name).Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily"}, func(context.Context, *Lease) error { return nil })
 			if wantError(t, err, ErrClocksDisagree, "synchronize the clocks"); ran {
 				t.Errorf("the job ran on %s", name)
 			}
@@ -145,11 +145,11 @@ func TestJobRunsAgainIfItsSuccessWasNotRecorded(t *testing.T) {
 	}{
 		"its host dies":           {"kill a", "wait", ErrLost},
 		"its host is partitioned": {"cut a", "wait", ErrLost},
-		"the disks are full":      {"fill abc", "kill abc, free abc, run abc abc, wait", ErrDiskFailed},
+		"the disks are full":      {"fill abc", "kill abc, free abc, run abc abc, wait", ErrNoStorage},
 	} {
 		t.Run(name, func(t *testing.T) {
 			atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-				ran, err := s.at("a").DoOnce(t.Context(), "job", "daily", func(context.Context) error { s.do(c.fault); return nil })
+				ran, err := s.at("a").Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily"}, func(context.Context, *Lease) error { s.do(c.fault); return nil })
 				if !ran || !errors.Is(err, ErrNotRecorded) || !errors.Is(err, c.cause) {
 					t.Errorf("ran is %v and the error is %v, want ErrNotRecorded and %v", ran, err, c.cause)
 				}
@@ -163,22 +163,22 @@ func TestJobRunsAgainIfItsSuccessWasNotRecorded(t *testing.T) {
 func TestJobsAreListedAndForgotten(t *testing.T) {
 	atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
 		const count = 250 // With long names, the list has several pages.
-		name := func(i int) string { return fmt.Sprintf("%0*d", MaxLockNameBytes, i) }
+		name := func(i int) string { return fmt.Sprintf("%0*d", MaxNameBytes, i) }
 		asked := time.Now()
 		var wg sync.WaitGroup
 		for i := range count {
 			wg.Go(func() {
-				_, _ = s.at("a").DoOnce(t.Context(), name(i), "daily", func(context.Context) error { time.Sleep(time.Second); return nil })
+				_, _ = s.at("a").Mutex(name(i)).DoOnce(t.Context(), Schedule{Period: "daily"}, func(context.Context, *Lease) error { time.Sleep(time.Second); return nil })
 			})
 		}
 		wg.Wait()
 		s.wantRun("a", true)
 		s.set("b", "job", "") // The lock's own value is separate from the job's record.
 		s.wantRun("b", false)
-		if err := s.at("x").ForgetJob(t.Context(), "job"); err != nil {
+		if err := s.at("x").Mutex("job").ForgetJob(t.Context()); err != nil {
 			t.Error(err)
 		}
-		jobs, err := s.at("x").Jobs(t.Context())
+		jobs, err := collect(s.at("x").Jobs(t.Context(), ""))
 		if err != nil || len(jobs) != count {
 			t.Fatalf("got %d jobs and %v, want %d", len(jobs), err, count)
 		}
@@ -190,20 +190,20 @@ func TestJobsAreListedAndForgotten(t *testing.T) {
 		}
 		s.wantRun("b", true)
 		defer mustUnlock(t, mustLock(t, s.at("b").Mutex("job"))) // An invalid call fails without a wait.
-		wantError(t, errorOf(s.at("a").DoOnce(t.Context(), "job", "7h", nil)), ErrInvalidUse, "divides a day")
-		wantError(t, errorOf(s.at("a").DoOnce(t.Context(), "job", "daily", nil, WithAttempts(-1))), ErrInvalidUse, "attempts")
+		wantError(t, errorOf(s.at("a").Mutex("job").DoOnce(t.Context(), Schedule{Period: "7h"}, nil)), ErrInvalid, "divides a day")
+		wantError(t, errorOf(s.at("a").Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily", Attempts: -1}, nil)), ErrInvalid, "attempts")
 	})
 }
 
 func TestJobCountsFromItsCallAndWarnsOfALongWait(t *testing.T) {
 	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
 		a, failure := s.at("a"), errors.New("the job failed")
-		wantError(t, errorOf(a.DoOnce(t.Context(), "job", "1s", func(context.Context) error { return failure })), failure)
+		wantError(t, errorOf(a.Mutex("job").DoOnce(t.Context(), Schedule{Period: "1s"}, func(context.Context, *Lease) error { return failure })), failure)
 		for _, c := range []struct{ wait, warnings int }{{900, 0}, {3000, 1}} {
 			blocker, asked, wait := mustLock(t, a.Mutex("job")), time.Now(), time.Duration(c.wait)*time.Millisecond
 			time.AfterFunc(wait, func() { _ = blocker.Unlock() })
-			wantError(t, errorOf(a.DoOnce(t.Context(), "job", "1s", succeed, WithMaxWait(time.Minute))), nil)
-			job, err := a.Job(t.Context(), "job")
+			wantError(t, errorOf(a.Mutex("job", WithMaxWait(time.Minute)).DoOnce(t.Context(), Schedule{Period: "1s"}, succeed)), nil)
+			job, err := a.Mutex("job").Job(t.Context())
 			if run := job.Latest(); err != nil || !run.Asked.Equal(asked.Truncate(time.Millisecond)) || run.Began.Sub(run.Asked) != wait {
 				t.Errorf("got %+v and %v, want a run that was asked for at %v and waited %v", job, err, asked, wait)
 			}
@@ -216,8 +216,8 @@ func TestJobCountsFromItsCallAndWarnsOfALongWait(t *testing.T) {
 // wantJobState checks what a node reports about the job "job", alone and in the list.
 func (s *site) wantJobState(name string, want status.JobState) status.Job {
 	s.t.Helper()
-	job, err := s.at(name).Job(s.t.Context(), "job")
-	jobs, listErr := s.at(name).Jobs(s.t.Context())
+	job, err := s.at(name).Mutex("job").Job(s.t.Context())
+	jobs, listErr := collect(s.at(name).Jobs(s.t.Context(), ""))
 	if err != nil || listErr != nil || len(jobs) != 1 || job.State != want || jobs[0].State != want {
 		s.t.Errorf("%s reports %+v and %+v with %v and %v, want the state %s", name, job, jobs, err, listErr, want)
 	}
@@ -232,14 +232,14 @@ func TestAttemptsAreLimited(t *testing.T) {
 			var wg sync.WaitGroup
 			for _, host := range letters("abcabcabcabc") {
 				wg.Go(func() {
-					fail := func(context.Context) error { runs.Add(1); return errors.New("no\nspace left") }
-					if _, err := s.at(host).DoOnce(t.Context(), "job", "daily", fail, WithAttempts(attempts)); errors.Is(err, ErrNoAttemptsLeft) {
+					fail := func(context.Context, *Lease) error { runs.Add(1); return errors.New("no\nspace left") }
+					if _, err := s.at(host).Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily", Attempts: attempts}, fail); errors.Is(err, ErrNoAttemptsLeft) {
 						refused.Add(1)
 					}
 				})
 			}
 			wg.Wait()
-			wantError(t, errorOf(s.at("c").DoOnce(t.Context(), "job", "daily", nil)), ErrNoAttemptsLeft) // It names no limit.
+			wantError(t, errorOf(s.at("c").Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily"}, nil)), ErrNoAttemptsLeft) // It names no limit.
 			job := s.wantJobState("b", status.JobFailed)
 			if run := job.Latest(); int(runs.Load()) != want || int(refused.Load()) != 12-want || run.Attempt != want || run.Detail != "no space left" {
 				t.Errorf("with %d attempts, the job ran %d times, %d calls were refused, and the latest run is %+v", want, runs.Load(), refused.Load(), run)
@@ -252,7 +252,7 @@ func TestAttemptsAreLimited(t *testing.T) {
 func TestRunWithoutAResult(t *testing.T) {
 	for _, c := range []struct{ runner, fault string }{{"a", "kill a"}, {"a", "cut a"}, {"x", "kill x"}, {"a", "kill abc, run abc abc"}} {
 		atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
-			_, _ = s.at(c.runner).DoOnce(t.Context(), "job", "daily", func(context.Context) error {
+			_, _ = s.at(c.runner).Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily"}, func(context.Context, *Lease) error {
 				s.wantJobState("b", status.JobRunning)
 				s.do(c.fault + ", wait")
 				return nil
@@ -261,7 +261,7 @@ func TestRunWithoutAResult(t *testing.T) {
 			other := mustLock(t, s.at("b").Mutex("job"))
 			s.wantJobState("c", status.JobUnknown)
 			mustUnlock(t, other)
-			_, err := s.at("b").DoOnce(t.Context(), "job", "daily", nil, WithAttempts(1))
+			_, err := s.at("b").Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily", Attempts: 1}, nil)
 			wantError(t, err, ErrNoAttemptsLeft, "began on "+c.runner, "without a result")
 			s.wantRun("b", true)
 		})
@@ -272,18 +272,20 @@ func TestPanicOfAJobIsRecordedAsAFailure(t *testing.T) {
 	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
 		defer s.wantJobState("a", status.JobFailed)
 		defer func() { _ = recover() }()
-		_, _ = s.at("a").DoOnce(t.Context(), "job", "daily", func(context.Context) error { panic("bug") })
+		_, _ = s.at("a").Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily"}, func(context.Context, *Lease) error { panic("bug") })
 	})
 }
 
 func TestJobDoesNotStartWithoutItsRecord(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		s.do("fill abc")
-		wantError(t, errorOf(s.at("a").DoOnce(t.Context(), "job", "daily", nil)), ErrDiskFailed)
+		wantError(t, errorOf(s.at("a").Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily"}, nil)), ErrNoStorage)
 		s.do("kill abc, free abc, run abc abc, wait")
 		for _, data := range []string{"garbage", "{}", `{"r":[{"a":9e18}]}`, `{"r":[{"a":999999999999999}]}`, `{"r":[{"z":86400}]}`} {
-			wantError(t, s.at("a").Mutex("job").update(t.Context(), value.SpaceJob, setTo(data)), nil)
-			if _, err := s.at("b").DoOnce(t.Context(), "job", "daily", nil); err == nil || !strings.Contains(err.Error(), "forget the job") {
+			wantError(t, s.at("a").Mutex("job").Do(t.Context(), func(ctx context.Context, l *Lease) error {
+				return newProxyLease(l).modify(ctx, value.SpaceJob, func(Value) (*Value, error) { return &Value{Data: []byte(data)}, nil })
+			}), nil)
+			if _, err := s.at("b").Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily"}, nil); err == nil || !strings.Contains(err.Error(), "forget the job") {
 				t.Errorf("%s: got %v, want an error with advice", data, err)
 			}
 			s.wantJobState("c", status.JobUnknown)
@@ -303,7 +305,7 @@ func TestSkippedJobWritesNothing(t *testing.T) {
 // A run that records its result and releases its lock during a query was never without a result.
 func TestJobThatEndsDuringAQueryIsNotUnknown(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-		go s.at("a").DoOnce(t.Context(), "job", "daily", func(context.Context) error { time.Sleep(2 * time.Second); return nil })
+		go s.at("a").Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily"}, func(context.Context, *Lease) error { time.Sleep(2 * time.Second); return nil })
 		time.Sleep(time.Second)
 		inspections := s.at("b").rounds.inspections
 		for range proxy.MaxInspections { // The query finds no result, and its inspection then has to wait.
@@ -319,7 +321,7 @@ func TestRecordFollowsALongerPeriod(t *testing.T) {
 		atSite(t, "found a a, wait", func(t *testing.T, s *site) {
 			s.wantRun("a", true)
 			for range 2 {
-				if ran, err := s.at("a").DoOnce(t.Context(), "job", period, succeed); ran || err != nil {
+				if ran, err := s.at("a").Mutex("job").DoOnce(t.Context(), Schedule{Period: period}, succeed); ran || err != nil {
 					t.Errorf("%s at %v: got %t and %v, want a skipped run", period, time.Now(), ran, err)
 				}
 				s.wantJobState("a", status.JobSucceeded)
@@ -335,5 +337,5 @@ func TestRecordFollowsALongerPeriod(t *testing.T) {
 // Go parses this offset, but could not encode the record again.
 func TestJobRefusesAnImpossibleTime(t *testing.T) {
 	now := time.Now().In(time.FixedZone("", 24*60*60))
-	wantError(t, errorOf(newJobDecision("job", wire.BeginRequest{Period: "daily", Asked: now, Now: now})), ErrInvalidUse, "offset")
+	wantError(t, errorOf(newJobDecision("job", wire.BeginRequest{Period: "daily", Asked: now, Now: now})), ErrInvalid, "offset")
 }

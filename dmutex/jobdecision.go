@@ -50,7 +50,7 @@ type jobDecision struct {
 // newJobDecision validates a request.
 func newJobDecision(name string, request wire.BeginRequest) (*jobDecision, error) {
 	if err := request.Validate(); err != nil {
-		return nil, fmt.Errorf("%w: job %q: %w", ErrInvalidUse, name, err)
+		return nil, errorf(ErrInvalid, "job %q: %w", name, err)
 	}
 	p, _ := period.Parse(request.Period)
 	request.Asked = p.In(request.Asked.Round(0))

@@ -14,14 +14,8 @@ import (
 	"github.com/treequorum/dmutex/node/value"
 )
 
-// Job returns the state and the latest runs of the named job, or the zero Job if the job has no
-// record. It acquires no lock, and blocks and fails like [Node.PeekValue]. If the latest run has no
-// result, Job also blocks like [Node.InspectLock], to learn whether that run still holds the lock.
-// The caller owns the result.
-func (n *Node) Job(ctx context.Context, name string) (status.Job, error) {
-	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
-		return status.Job{}, err
-	}
+// job implements backend.
+func (n *Node) job(ctx context.Context, name string) (status.Job, error) {
 	jobs, err := n.readJobs(ctx, name, 1)
 	if len(jobs) == 0 {
 		return status.Job{}, err
@@ -29,13 +23,10 @@ func (n *Node) Job(ctx context.Context, name string) (status.Job, error) {
 	return jobs[0], nil
 }
 
-// Jobs returns the state and the latest run of every job of [Node.DoOnce] and "dmutex lock --once",
-// sorted by name. It omits jobs whose records have expired. The caller owns the result.
-//
-// Jobs acquires no lock, and any node can answer. It blocks and fails like [Node.Job], with one
-// round trip for every 50 jobs or so.
-func (n *Node) Jobs(ctx context.Context) ([]status.Job, error) {
-	return n.readJobs(ctx, "", math.MaxInt)
+// listJobs implements backend.
+func (n *Node) listJobs(ctx context.Context, prefix string) ([]status.Job, error) {
+	jobs, err := n.readJobs(ctx, "", math.MaxInt)
+	return slices.DeleteFunc(jobs, func(job status.Job) bool { return !strings.HasPrefix(job.Name, prefix) }), err
 }
 
 // listedJob is a job whose latest run may still be running.

@@ -21,7 +21,7 @@ func TestBlockedCallbacksDelayNeitherLeasesNorClose(t *testing.T) {
 		w := newWorld(t, 3).startEach(func(c *Config) { c.OnEvent = func(Event) { block() } })
 		one, two := w.node(1), w.node(2)
 		other := mustLock(t, two.Mutex("waited for"))
-		waiting := lockLater(t.Context(), one.Mutex("waited for", OnWaiting(func(status.Waiting) { block() })))
+		waiting := lockLater(t.Context(), one.Mutex("waited for", WithProgress(func(status.Waiting) { block() })))
 		held := mustLock(t, one.Mutex("held"))
 		ended := held.Context()
 		time.Sleep(time.Second)
@@ -60,7 +60,7 @@ func TestBlockedOnWaitingDelaysNoLock(t *testing.T) {
 		release := make(chan struct{})
 		defer close(release)
 		called := make(chan struct{}, 1)
-		blocks := OnWaiting(func(status.Waiting) { called <- struct{}{}; <-release })
+		blocks := WithProgress(func(status.Waiting) { called <- struct{}{}; <-release })
 		first := mustLock(t, w.node(1).Mutex("x"))
 		second := lockLater(t.Context(), w.node(2).Mutex("x", blocks))
 		receive(t, called)
@@ -82,7 +82,7 @@ func TestSlowOnWaitingReceivesOnlyTheLatestState(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		var ahead []int
-		waits := OnWaiting(func(f status.Waiting) {
+		waits := WithProgress(func(f status.Waiting) {
 			ahead = append(ahead, f.Ahead)
 			time.Sleep(time.Minute)
 		})
@@ -141,32 +141,6 @@ func wantTokenTimeout(t *testing.T, n *Node, reason string) {
 		t.Errorf("token: %v, want %s", err, want)
 	}
 	mustUnlock(t, lease)
-}
-
-func TestLeaseFromReturnsTheInnermostLease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1).startAll()
-		defer w.close()
-		if l, ok := LeaseFrom(t.Context()); ok || l != nil {
-			t.Errorf("without a lease: %v, %v", l, ok)
-		}
-		err := w.node(1).Do(t.Context(), "outer", func(ctx context.Context) error {
-			inner, err := w.node(1).Mutex("inner").Lock(ctx)
-			if err != nil {
-				return err
-			}
-			if l, _ := LeaseFrom(ctx); l == nil || l.Name() != "outer" {
-				t.Errorf("in Do: %v", l)
-			}
-			if l, _ := LeaseFrom(inner.Context()); l != inner {
-				t.Errorf("from Context: %v, want %v", l, inner)
-			}
-			return inner.Unlock()
-		})
-		if err != nil {
-			t.Error(err)
-		}
-	})
 }
 
 // A long hold has the grants of a majority, even while all other nodes wait. Its deadline is

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 )
@@ -19,26 +18,26 @@ type Leases []*Lease
 // LockAll blocks until it holds all of the given locks or ctx ends. The caller must call
 // [Leases.Unlock].
 //
-//	held, err := dmutex.LockAll(ctx, node.Mutex(from), node.Mutex(to))
+//	held, err := dmutex.LockAll(ctx, locks.Mutex(from), locks.Mutex(to))
 //	if err != nil {
 //		return err
 //	}
 //	defer held.Unlock()
 //	return transfer(held.Context(), from, to) // The context ends if either lock is lost.
 //
-// Unlike in [Node.Do], the end of ctx does not end the context of the leases. If the work may succeed
+// Unlike in [Mutex.Do], the end of ctx does not end the context of the leases. If the work may succeed
 // after a loss, return the error of [Leases.Unlock] too.
 //
 // LockAll acquires the locks one by one in the order of their names, whatever the order of the
 // arguments. Calls of LockAll therefore never deadlock with each other, as nested calls of
-// [Node.Do] can. While LockAll waits for a lock, it holds the earlier ones. If it loses an
+// [Mutex.Do] can. While LockAll waits for a lock, it holds the earlier ones. If it loses an
 // earlier lock or is asked to step down from one, it releases all and starts again.
 //
-// Each lock keeps its options, so some locks may be [Shared]. [WithMaxWait] limits the sum of the
+// Each lock keeps its options, so some locks may be shared. [WithMaxWait] limits the sum of the
 // waits for its own lock, so use ctx to limit the whole call. [WithMaxHold] counts from when
 // LockAll returns.
 //
-// LockAll returns [ErrInvalidUse] if it is given no lock, or the same name twice. Its other errors
+// LockAll returns [ErrInvalid] if it is given no lock, or the same name twice. Its other errors
 // are those of [Mutex.Lock]. After any error, none of the locks is held.
 func LockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
 	return lockAll(ctx, mutexes, false)
@@ -52,22 +51,22 @@ func TryLockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
 }
 
 // Context returns a context that ends as soon as one of the leases ends. It is otherwise like
-// [Lease.Context], and [LeaseFrom] finds the first lease in it. If the leases are not from one
-// call, the context has already ended with the cause [ErrInvalidUse].
+// [Lease.Context]. If the leases are not from one call, the context has already ended with the
+// cause [ErrInvalid].
 func (ls Leases) Context() context.Context {
-	isForeign := func(l *Lease) bool { return l.group == nil || l.group != ls[0].group }
+	isForeign := func(l *Lease) bool { return l.state.group == nil || l.state.group != ls[0].state.group }
 	if len(ls) == 0 || slices.ContainsFunc(ls, isForeign) {
 		ctx, cancel := context.WithCancelCause(context.Background())
-		cancel(fmt.Errorf("%w: these leases are not the result of one call of LockAll: use the context of each lease",
-			ErrInvalidUse))
+		cancel(errorf(ErrInvalid, "these leases are not the result of one call of LockAll: use the context of each lease"))
 		return ctx
 	}
-	ls[0].group.isHeld() // This ends the context if a deadline has passed.
-	return context.WithValue(ls[0].group.ctx, leaseKey{}, ls[0])
+	group := ls[0].state.group
+	group.isHeld() // This ends the context if a deadline has passed.
+	return context.WithValue(group.ctx, leaseKey{}, ls[0])
 }
 
-// Unlock releases all locks. It does not wait for the network. It returns nil if all of them were
-// still held, and otherwise joins the errors of [Lease.Unlock].
+// Unlock releases all locks. It returns nil if all of them were still held, and otherwise joins the
+// errors of [Lease.Unlock].
 func (ls Leases) Unlock() error {
 	var errs []error
 	for _, l := range ls {
@@ -95,7 +94,7 @@ func lockAll(ctx context.Context, mutexes []*Mutex, try bool) (Leases, error) {
 		}
 		// Release all locks, because acquiring only the lost lock again would break the order.
 		_ = held.Unlock() // Ignore the error: a lost lease is released too.
-		interrupted := lost || slices.ContainsFunc(held, askedToStepDown)
+		interrupted := lost || slices.ContainsFunc(held, (*Lease).isAskedToStepDown)
 		retry := interrupted && ctx.Err() == nil
 		if err != nil && !retry {
 			return nil, err
@@ -124,20 +123,18 @@ func lockWithinTotalWait() lockFunc {
 	}
 }
 
-func askedToStepDown(l *Lease) bool { return isClosed(l.StepDownRequested()) }
-
 // checkDistinct returns an error for an empty list, an invalid lock or a repeated name. The locks
 // must be sorted by name.
 func checkDistinct(sorted []*Mutex) error {
 	if len(sorted) == 0 {
-		return fmt.Errorf("%w: no lock was given: pass at least one", ErrInvalidUse)
+		return errorf(ErrInvalid, "no lock was given: pass at least one")
 	}
 	for i, m := range sorted {
 		switch {
 		case m.err != nil:
 			return m.err
 		case i > 0 && m.name == sorted[i-1].name:
-			return fmt.Errorf("%w: lock %q was given twice: pass each name once", ErrInvalidUse, m.name)
+			return errorf(ErrInvalid, "lock %q was given twice: pass each name once", m.name)
 		}
 	}
 	return nil
@@ -150,7 +147,7 @@ func inOrderOf(mutexes, sorted []*Mutex, held Leases) Leases {
 	for i, m := range sorted {
 		arranged[slices.Index(mutexes, m)] = held[i]
 		if m.opts.maxHold > 0 {
-			m.node.step(func(l *loop) { l.endAfter(held[i].leaseState, m.opts.maxHold) })
+			held[i].backend.limitHold(m.opts.maxHold)
 		}
 	}
 	return arranged
@@ -158,7 +155,9 @@ func inOrderOf(mutexes, sorted []*Mutex, held Leases) Leases {
 
 // leaseGroup joins the leases of one attempt of LockAll. It does not change after LockAll returns.
 type leaseGroup struct {
-	leases []*leaseState
+	// The elements are copies. The state of a lease refers to its group, and must not keep the
+	// holder's Lease alive.
+	leases []*Lease
 	ctx    context.Context //nolint:containedctx // It ends with the first of the leases.
 	cancel context.CancelCauseFunc
 }
@@ -183,19 +182,20 @@ func (g *leaseGroup) acquire(ctx context.Context, mutexes []*Mutex, lock lockFun
 		if err != nil {
 			return held, err
 		}
-		g.add(lease.leaseState)
+		g.add(*lease)
 		held = append(held, lease)
-		defer context.AfterFunc(lease.stepDownContext(), cancel)()
+		defer context.AfterFunc(lease.state.stepDownContext(), cancel)()
 	}
 	return held, nil
 }
 
 // add makes the end of a lease end the group's context.
-func (g *leaseGroup) add(l *leaseState) {
+func (g *leaseGroup) add(lease Lease) {
+	l := lease.state
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.group = g
-	g.leases = append(g.leases, l)
+	g.leases = append(g.leases, &lease)
 	if l.cause != nil {
 		g.cancel(l.cause)
 	}
@@ -205,7 +205,7 @@ func (g *leaseGroup) add(l *leaseState) {
 // and with that lease the group's context.
 func (g *leaseGroup) isHeld() bool {
 	for _, l := range g.leases {
-		l.isHeld()
+		l.backend.isHeld()
 	}
 	return g.ctx.Err() == nil
 }

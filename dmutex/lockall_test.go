@@ -49,9 +49,9 @@ func TestLockAllHoldsNothingAfterAnError(t *testing.T) {
 		defer cancel()
 		wantError(t, errorOf(LockAll(short, x.Mutex("q"), x.Mutex("p"))), context.DeadlineExceeded, `lock "q" is busy`)
 		wantError(t, errorOf(TryLockAll(ctx, x.Mutex("q"), x.Mutex("p"))), ErrBusy, `lock "q" is busy`)
-		wantError(t, errorOf(LockAll(ctx, x.Mutex("p"), x.Mutex("o"), x.Mutex("p", Shared()))), ErrInvalidUse, `"p" was given twice`)
-		wantError(t, errorOf(LockAll(ctx, x.Mutex("q"), x.Mutex("z\n"))), ErrInvalidName)
-		wantError(t, errorOf(LockAll(ctx)), ErrInvalidUse)
+		wantError(t, errorOf(LockAll(ctx, x.Mutex("p"), x.Mutex("o"), x.Mutex("p", WithShared()))), ErrInvalid, `"p" was given twice`)
+		wantError(t, errorOf(LockAll(ctx, x.Mutex("q"), x.Mutex("z\n"))), ErrInvalid)
+		wantError(t, errorOf(LockAll(ctx)), ErrInvalid)
 		if leases := x.Status().Leases; leases != 0 {
 			t.Errorf("x holds %d leases, want none", leases)
 		}
@@ -64,7 +64,7 @@ func TestLockAllStartsAgainIfAnEarlierLockIsLost(t *testing.T) {
 		blocker := mustLock(t, y.Mutex("r"))
 		result := lockAllLater(t, x.Mutex("p"), x.Mutex("q"), x.Mutex("r"))
 		rival := lockAllLater(t, y.Mutex("p"), y.Mutex("q"))
-		if _, err := s.at("a").ForceUnlock(t.Context(), "p", "", "operator"); err != nil {
+		if err := s.at("a").Mutex("p").ForceUnlock(t.Context(), UnlockRequest{By: "operator"}); err != nil {
 			t.Fatal(err)
 		}
 		// The rival gets q only if x releases it while r is still busy.
@@ -88,7 +88,7 @@ func TestMaxWaitEndsALockAllThatKeepsStartingAgain(t *testing.T) {
 		}()
 		for range 3 {
 			time.Sleep(time.Second)
-			_, _ = s.at("a").ForceUnlock(t.Context(), "p", "", "operator") // At the end, nobody holds it.
+			_ = s.at("a").Mutex("p").ForceUnlock(t.Context(), UnlockRequest{By: "operator"}) // At the end, nobody holds it.
 		}
 		if len(failed) == 0 {
 			t.Error("the call still waits after 3s")
@@ -100,17 +100,17 @@ func TestMaxWaitEndsALockAllThatKeepsStartingAgain(t *testing.T) {
 func TestContextOfLeasesEndsWithTheFirstLease(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		x := s.at("x")
-		held := receive(t, lockAllLater(t, x.Mutex("p"), x.Mutex("q", Shared())))
+		held := receive(t, lockAllLater(t, x.Mutex("p"), x.Mutex("q", WithShared())))
 		ctx := held.Context()
-		wantError(t, errorOf(x.Mutex("q", WithMaxWait(time.Second)).Lock(ctx)), ErrDeadlock)
+		wantError(t, errorOf(x.Mutex("q", WithMaxWait(time.Second)).Lock(ctx)), ErrInvalid)
 		wantError(t, errorOf(s.at("y").Mutex("q", WithMaxWait(quiet)).Lock(ctx)), ErrBusy) // Only x would wait for itself.
 		if err := held[0].Update(ctx, func(Value) Value { return Value{Data: []byte("v")} }); err != nil {
 			t.Errorf("the value of an exclusive lease: %v", err)
 		}
 		for _, mixed := range []Leases{nil, {mustLock(t, x.Mutex("r"))}, {held[0], receive(t, lockAllLater(t, x.Mutex("s")))[0]}} {
-			wantError(t, context.Cause(mixed.Context()), ErrInvalidUse)
+			wantError(t, context.Cause(mixed.Context()), ErrInvalid)
 		}
-		if _, err := s.at("a").ForceUnlock(t.Context(), "q", "", "operator"); err != nil {
+		if err := s.at("a").Mutex("q").ForceUnlock(t.Context(), UnlockRequest{By: "operator"}); err != nil {
 			t.Fatal(err)
 		}
 		wantError(t, context.Cause(ctx), ErrLost, `"q" was lost: forced`)
@@ -136,10 +136,10 @@ func TestMaxHoldCountsFromTheEndOfLockAll(t *testing.T) {
 func TestLongWaitUnderAnotherLockCausesAWarning(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		blocker := mustLock(t, s.at("a").Mutex("q"))
-		nested := lockLater(mustLock(t, s.at("x").Mutex("p")).Context(), s.at("x").Mutex("q", Shared()))
+		nested := lockLater(mustLock(t, s.at("x").Mutex("p")).Context(), s.at("x").Mutex("q", WithShared()))
 		outer := mustLock(t, s.at("b").Mutex("released"))
-		formerlyNested := lockLater(context.WithoutCancel(outer.Context()), s.at("b").Mutex("q", Shared()))
-		together := lockAllLater(t, s.at("y").Mutex("o"), s.at("y").Mutex("q", Shared()))
+		formerlyNested := lockLater(context.WithoutCancel(outer.Context()), s.at("b").Mutex("q", WithShared()))
+		together := lockAllLater(t, s.at("y").Mutex("o"), s.at("y").Mutex("q", WithShared()))
 		mustUnlock(t, outer)
 		time.Sleep(2 * testTTL)
 		s.wantLogged("x", 0, "warning", "")

@@ -43,7 +43,7 @@ func (l *loop) nextLeaseCheck() node.Instant {
 //
 // Leases are checked together with the members, which saves wakeups. Checking a lease costs far
 // more than holding it, so a node with many leases skips up to three of those checks.
-func (l *loop) scheduleCheck(lease *leaseState) {
+func (l *loop) scheduleCheck(lease *localLease) {
 	if l.leases[lease.id.Call] != lease {
 		return
 	}
@@ -60,7 +60,7 @@ func (l *loop) scheduleCheck(lease *leaseState) {
 
 // checkLease warns about a lease that is not renewed, has no token, or was dropped without Unlock.
 // It also ends a lease that has reached its time limit.
-func (l *loop) checkLease(lease *leaseState) {
+func (l *loop) checkLease(lease *localLease) {
 	if lease.dropped.CompareAndSwap(true, false) {
 		l.node.events.emit(lease.event(EventWarning, fmt.Sprintf("the lease from %s was dropped without Unlock: "+
 			"the lock stays held until this node stops or an operator forces an unlock", lease.lockSite())))
@@ -82,7 +82,7 @@ func (l *loop) checkLease(lease *leaseState) {
 
 // readDeadline copies the current deadline of a lease from the core. It reports false if the core
 // no longer holds the lease.
-func (l *loop) readDeadline(lease *leaseState) (node.Instant, bool) {
+func (l *loop) readDeadline(lease *localLease) (node.Instant, bool) {
 	deadline, ok := l.core.Deadline(l.now, lease.id.Call)
 	if ok {
 		lease.deadline.Store(int64(deadline))
@@ -92,7 +92,7 @@ func (l *loop) readDeadline(lease *leaseState) (node.Instant, bool) {
 
 // checkRenewal reports when the renewals of a lease stop, and when they resume. It ignores a lease
 // that has ended, whose lock is only held to let its holder stop.
-func (l *loop) checkRenewal(lease *leaseState) {
+func (l *loop) checkRenewal(lease *localLease) {
 	deadline, ok := l.readDeadline(lease)
 	if !ok || lease.hasEnded() {
 		return
@@ -123,10 +123,10 @@ func (l *loop) checkRenewal(lease *leaseState) {
 }
 
 // leaseSchedule is a heap of leases, ordered by the time of their next check.
-type leaseSchedule []*leaseState
+type leaseSchedule []*localLease
 
 // set adds a lease, or changes the time of its check.
-func (s *leaseSchedule) set(lease *leaseState, at node.Instant) {
+func (s *leaseSchedule) set(lease *localLease, at node.Instant) {
 	scheduled := lease.checkAt != 0
 	lease.checkAt = at
 	if scheduled {
@@ -136,7 +136,7 @@ func (s *leaseSchedule) set(lease *leaseState, at node.Instant) {
 	}
 }
 
-func (s *leaseSchedule) remove(lease *leaseState) { heap.Remove(s, lease.index) }
+func (s *leaseSchedule) remove(lease *localLease) { heap.Remove(s, lease.index) }
 
 func (s *leaseSchedule) Len() int { return len(*s) }
 
@@ -151,7 +151,7 @@ func (s *leaseSchedule) Swap(i, j int) {
 
 // Push is called by container/heap only.
 func (s *leaseSchedule) Push(lease any) {
-	*s = append(*s, lease.(*leaseState))
+	*s = append(*s, lease.(*localLease))
 	(*s)[len(*s)-1].index = len(*s) - 1
 }
 

@@ -33,7 +33,7 @@ func TestCachedLockReadsTheClockThreeTimes(t *testing.T) {
 		if got, took := reads.Load(), time.Since(began); got != 300 || took != 0 {
 			t.Errorf("100 locks took %d readings and %v, want 300 and no time", got, took)
 		}
-		if info, err := w.node(2).InspectLock(t.Context(), "L"); err != nil || len(info.Holders) != 0 || info.Waiting != 0 {
+		if info, err := w.node(2).Mutex("L").Inspect(t.Context()); err != nil || len(info.Holders) != 0 || info.Waiting != 0 {
 			t.Errorf("others see %+v, %v; want it free", info, err)
 		}
 	})

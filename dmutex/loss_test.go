@@ -314,14 +314,14 @@ func TestGiveUpCountsAsOneLossAndReleasesTheLock(t *testing.T) {
 		w.net.SetOffline("n01", true)
 		time.Sleep(2 * time.Second)
 		w.net.SetOffline("n01", false)
-		losing := proxyLease{lease}.Renewal()
+		losing := newProxyLease(lease).Renewal()
 		since, missing := time.Duration(losing.Since), losing.Missing
 		if since < time.Second || since > testTTL || len(missing) != 2 {
 			t.Errorf("Renewal returns %v and %v, want about 2s and two members", since, missing)
 		}
 		clear(missing) // The caller owns the result.
-		_ = proxyLease{lease}.End(proxy.Ending{GaveUp: true})
-		_ = proxyLease{lease}.End(proxy.Ending{GaveUp: true})
+		_ = newProxyLease(lease).End(proxy.Ending{GaveUp: true})
+		_ = newProxyLease(lease).End(proxy.Ending{GaveUp: true})
 		lost, ok := errors.AsType[*LostError](context.Cause(lease.Context()))
 		if !ok || lost.Reason != LossGivenUp || lost.Unrenewed != since || !slices.Equal(lost.Missing, []string{"n02", "n03"}) {
 			t.Errorf("the loss is %v, want LossGivenUp with n02 and n03 missing", lost)

@@ -57,12 +57,12 @@ func TestMaxHoldReleasesTheLockOfABlockedFunction(t *testing.T) {
 		hangs, result := make(chan struct{}), make(chan error, 1)
 		began := time.Now()
 		go func() {
-			result <- c.Node("n01").Do(t.Context(), "x", func(ctx context.Context) error {
+			result <- c.Node("n01").Mutex("x", dmutex.WithMaxHold(time.Minute)).Do(t.Context(), func(ctx context.Context, _ *dmutex.Lease) error {
 				<-ctx.Done()
 				notified <- time.Since(began)
 				<-hangs
 				return nil
-			}, dmutex.WithMaxHold(time.Minute))
+			})
 		}()
 		time.Sleep(time.Second)
 		wantBetween(t, "time until the next lease", time.Second+waitFor(t, c.Node("n02")), time.Minute+clusterTTL, time.Minute+clusterTTL+100*time.Millisecond)
@@ -79,18 +79,18 @@ func TestMaxHoldReleasesTheLockWhenTheFunctionReturns(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *dmutextest.Cluster) {
 		stopped := make(chan error, 1)
 		go func() {
-			stopped <- c.Node("n01").Do(t.Context(), "x", func(ctx context.Context) error {
+			stopped <- c.Node("n01").Mutex("x", dmutex.WithMaxHold(time.Minute)).Do(t.Context(), func(ctx context.Context, _ *dmutex.Lease) error {
 				<-ctx.Done()
 				time.Sleep(time.Second) // The work takes a second to stop.
 				return context.Cause(ctx)
-			}, dmutex.WithMaxHold(time.Minute))
+			})
 		}()
 		time.Sleep(time.Second)
 		wantBetween(t, "time until the next lease", time.Second+waitFor(t, c.Node("n02")), time.Minute+time.Second, time.Minute+time.Second+100*time.Millisecond)
 		if err := <-stopped; !errors.Is(err, dmutex.ErrLost) {
 			t.Errorf("Do returned %v, want ErrLost", err)
 		}
-		if err := c.Node("n01").Do(t.Context(), "x", func(context.Context) error { return nil }, dmutex.WithMaxHold(time.Minute)); err != nil {
+		if err := c.Node("n01").Mutex("x", dmutex.WithMaxHold(time.Minute)).Do(t.Context(), func(context.Context, *dmutex.Lease) error { return nil }); err != nil {
 			t.Errorf("a short lease: %v", err)
 		}
 	})

@@ -3,78 +3,50 @@ package dmutex
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"slices"
-	"time"
+	"iter"
 
-	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/node/value"
 )
 
-// Do acquires the named lock, calls f, and releases the lock when f returns or panics.
+// Mutex is a handle for a named lock. All handles with the same name refer to the same lock, on every
+// node of the cluster. A Mutex is safe for concurrent use, and each call acquires its own lease. It
+// is not reentrant. [WithShared] and [WithSlots] select other kinds of locks.
+type Mutex struct {
+	locker *Locker
+	name   string
+	opts   lockOptions
+	err    error // set if the name or an option is invalid
+}
+
+// Do acquires the lock, calls f, and releases the lock when f returns or panics. The function must
+// not unlock the lease itself.
 //
-// The context that f receives is derived from ctx, and also ends when the lock is lost. The
-// function must stop its work then. The lock stays held until f returns, even after ctx has ended.
-// Use [LeaseFrom] in f to obtain the lease and its fencing token.
+// The context that f receives is derived from ctx. It also ends when the lock is lost, and when
+// the [Locker] is closed. The function must stop its work then. Unless the lock is lost, it stays
+// held until f returns, even after that context has ended.
 //
 // If the lock cannot be acquired, Do returns the error of [Mutex.Lock] without calling f. Otherwise
 // it returns the error of f. If the lock was lost before f returned, the error also matches
 // [LostError].
-func (n *Node) Do(ctx context.Context, name string, f func(ctx context.Context) error, opts ...Option) error {
-	lease, err := n.Mutex(name, opts...).Lock(ctx)
+func (m *Mutex) Do(ctx context.Context, f func(context.Context, *Lease) error) error {
+	lease, err := m.Lock(ctx)
 	if err != nil {
 		return err
 	}
 	return lease.do(ctx, f)
 }
 
-// TryDo is like [Node.Do], but uses [Mutex.TryLock]. If the lock is busy, TryDo returns a
+// TryDo is like [Mutex.Do], but uses [Mutex.TryLock]. If the lock is busy, TryDo returns a
 // [BusyError] without calling f.
-func (n *Node) TryDo(ctx context.Context, name string, f func(ctx context.Context) error, opts ...Option) error {
-	lease, err := n.Mutex(name, opts...).TryLock(ctx)
+func (m *Mutex) TryDo(ctx context.Context, f func(context.Context, *Lease) error) error {
+	lease, err := m.TryLock(ctx)
 	if err != nil {
 		return err
 	}
 	return lease.do(ctx, f)
 }
-
-// Mutex is a handle for a named lock. All Mutex values with the same name refer to the same lock,
-// on every node of the cluster. A Mutex is safe for concurrent use. It is not reentrant. With the
-// option [Shared], it is the readers' side of a read/write lock.
-type Mutex struct {
-	node *Node
-	name string
-	opts lockOptions
-	err  error // set if the name or an option is invalid
-}
-
-// Mutex returns a handle for the named lock. The name has 1 to 255 bytes of UTF-8 without control
-// characters. If the name is invalid, Lock and TryLock return [ErrInvalidName].
-func (n *Node) Mutex(name string, opts ...Option) *Mutex {
-	m := &Mutex{node: n, name: name, err: checkName("lock name", name, MaxLockNameBytes)}
-	for _, o := range opts {
-		o(&m.opts)
-	}
-	if m.err == nil && m.opts.label != "" {
-		m.err = checkName("label", m.opts.label, MaxLabelBytes)
-	}
-	if m.err == nil && m.opts.host != "" {
-		m.err = checkName("host", m.opts.host, MaxLabelBytes)
-	}
-	if m.err == nil && m.opts.ticket != "" {
-		m.err = checkName("ticket", m.opts.ticket, MaxLabelBytes)
-	}
-	if m.err == nil {
-		m.err = checkOwnTTL(m.opts.ttl)
-	}
-	return m
-}
-
-// host returns the host of the mutex's callers. It is never empty.
-func (m *Mutex) host() string { return cmp.Or(m.opts.host, m.node.cfg.Name) }
 
 // Lock blocks until it has acquired the lock or ctx ends. The caller must call [Lease.Unlock].
 //
@@ -90,13 +62,14 @@ func (m *Mutex) host() string { return cmp.Or(m.opts.host, m.node.cfg.Name) }
 //
 // When ctx ends, Lock returns at once with an error that matches ctx's error. The error is a
 // [BusyError] if another caller was ahead, and a [NoQuorumError] if too few members answered. Lock
-// can also fail with [ErrInvalidName], [ErrInvalidUse], [ErrClosed], [ErrConfigMismatch] or
-// [ErrOverloaded]. After any error, the lock is not held and the call has left the queue.
+// can also fail with [ErrInvalid], [ErrClosed], [ErrConfigMismatch] or [ErrOverloaded].
+// After any error, the lock is not held and the call has left the queue.
 //
-// Locks are not reentrant. If ctx is derived from the context of a lease that holds this lock on
-// this node, as in a nested call of [Node.Do], Lock returns [ErrDeadlock] if either caller is
-// exclusive. If ctx belongs to any other lease, the node logs a warning once the call has waited
-// for three lease TTLs. Use [LockAll] to hold several locks without the risk of a deadlock.
+// Locks are not reentrant. If ctx is derived from the context of a lease that holds this lock
+// through the same [Locker], as in a nested call of [Mutex.Do], Lock returns [ErrInvalid] if it would
+// certainly wait for that lease. If ctx belongs to any other lease, a node logs a warning once the
+// call has waited for 45 seconds by default. Use [LockAll] to hold several locks without the risk of
+// a deadlock.
 func (m *Mutex) Lock(ctx context.Context) (*Lease, error) {
 	if held := enclosingLeases(ctx); len(held) > 0 && m.err == nil {
 		return m.lockNested(ctx, held)
@@ -113,29 +86,6 @@ func (m *Mutex) Lock(ctx context.Context) (*Lease, error) {
 // the members have renewed that lease, and may fail if the lease expires first.
 func (m *Mutex) TryLock(ctx context.Context) (*Lease, error) { return m.lock(ctx, true) }
 
-// call is a Lock or TryLock in progress.
-type call struct {
-	mutex   *Mutex
-	values  context.Context //nolint:containedctx // Only its values are passed on to the lease's context.
-	result  chan result     // receives exactly one result from the loop
-	waiting *async.Notifier[status.Waiting]
-
-	// These fields belong to the loop.
-	id       node.CallID
-	began    node.Instant
-	canceled bool           // whether the caller's context has ended
-	warning  string         // set once the call has waited behind a caller with another limit
-	reported status.Waiting // the latest argument of report
-}
-
-// result is the outcome of a call. One of lease, refusal and failed is set.
-type result struct {
-	lease   *leaseState
-	refusal error
-	failed  *node.Event
-	status  *node.Status // set if the failure is a missing quorum or a mismatch
-}
-
 // lock acquires a lease that is still valid when lock returns. If the process was paused for so
 // long that the new lease has already expired, lock tries again.
 func (m *Mutex) lock(ctx context.Context, try bool) (*Lease, error) {
@@ -147,129 +97,120 @@ func (m *Mutex) lock(ctx context.Context, try bool) (*Lease, error) {
 		ctx, cancel = context.WithTimeout(ctx, m.opts.maxWait)
 		defer cancel()
 	}
-	waiting := async.NewNotifier(m.opts.onWaiting, &m.node.background)
-	defer waiting.Stop()
-	for {
-		lease, err := m.acquire(ctx, try, waiting)
+	for ctx.Err() == nil {
+		lease, err := m.locker.backend.acquire(ctx, m, try)
 		if err != nil {
 			return nil, err
 		}
-		if lease.isHeld() {
-			return lease.handOut(), nil
+		if err = m.refuseLateLease(ctx); err == nil && lease.backend.isHeld() {
+			return lease, nil
 		}
-		_ = lease.unlock() // Close waits for every lease to be unlocked, including lost ones.
+		_ = lease.Unlock() // Ignore the error: a lost lease is released too.
+		if err != nil {
+			return nil, err
+		}
 	}
+	return nil, fmt.Errorf("dmutex: lock %q: the context ended before the lock was requested: %w",
+		m.name, contextError(ctx))
 }
 
-// acquire makes one call to the loop and waits for its result.
-func (m *Mutex) acquire(ctx context.Context, try bool, waiting *async.Notifier[status.Waiting]) (*leaseState, error) {
-	if ctx.Err() != nil {
-		return nil, fmt.Errorf("dmutex: lock %q: the context ended before the lock was requested: %w",
-			m.name, contextError(ctx))
-	}
-	c := &call{mutex: m, values: ctx, result: make(chan result, 1), waiting: waiting}
-	if !m.node.step(func(l *loop) { l.lock(c, try) }) {
-		return nil, m.node.closedError()
-	}
-	var r result
-	var cause error
-	select {
-	case r = <-c.result:
-	case <-m.node.stopped:
-		return nil, m.node.closedError()
-	case <-ctx.Done():
-		// After this step the result has been sent. The call may have succeeded in the meantime.
-		if !m.node.step(func(l *loop) { l.cancel(c) }) {
-			return nil, m.node.closedError()
-		}
-		r = <-c.result
-		cause = contextError(ctx)
-	}
+// refuseLateLease returns an error if the caller must not receive the lease that was just granted.
+func (m *Mutex) refuseLateLease(ctx context.Context) error {
 	switch {
-	case r.refusal != nil:
-		return nil, r.refusal
-	case r.lease == nil:
-		return nil, c.failure(r, cause)
 	case ctx.Err() != nil:
-		_ = r.lease.unlock() // Ignore the error: a lost lease is released too.
-		return nil, fmt.Errorf("dmutex: lock %q: acquired only after the context ended, and released again: %w",
+		return fmt.Errorf("dmutex: lock %q: acquired only after the context ended, and released again: %w",
 			m.name, contextError(ctx))
+	case m.locker.isClosing():
+		return ErrClosed
 	}
-	return r.lease, nil
+	return nil
 }
 
-// failure converts the core's report of a failed call to an error. The cause is the context's
-// error, or nil if the call failed for another reason.
-func (c *call) failure(r result, cause error) error {
-	m := c.mutex
-	e := r.failed
-	switch e.Failure {
-	case node.FailBusy:
-		return &BusyError{Waiting: c.waitingFor(e), cause: cause}
-	case node.FailNoQuorum:
-		return m.node.noQuorum(e, r.status, cause)
-	case node.FailMismatch:
-		return mismatchError(e.Wait.Mismatched, r.status, cause)
-	case node.FailOverloaded:
-		if r.status != nil && r.status.CrowdedOut {
-			return overloadError(e.Wait.Busy, cause)
-		}
-		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock "+
-			"or of %d readers of one lock, it requests too many slots of semaphores, "+
-			"or too many nodes wait for this lock; try again later",
-			ErrOverloaded, m.name, node.DefaultLimits().Calls, node.MaxShares)
-	case node.FailClosed:
-		return m.node.closedError()
-	}
-	return errors.New("dmutex: " + string(e.Failure))
+// Update acquires the lock, calls [Lease.Update], and releases the lock. To leave the value as it
+// is, f returns its argument. Returning the zero Value deletes the value. Update returns the errors
+// of [Mutex.Lock] and of Lease.Update.
+//
+// Inside [Mutex.Do] of the same lock, Update fails with [ErrInvalid]. Call Lease.Update there.
+func (m *Mutex) Update(ctx context.Context, f func(old Value) Value) error {
+	return m.write(ctx, value.SpaceUser, func(l *Lease) error { return l.Update(ctx, f) })
 }
 
-// noQuorum converts an event that reports a missing quorum. The cause may be nil.
-func (n *Node) noQuorum(e *node.Event, s *node.Status, cause error) *NoQuorumError {
-	answers := func(name string) bool {
-		return slices.ContainsFunc(s.Peers, func(p node.PeerStatus) bool { return p.Name == name && answersInVain(s, &p) })
+// write acquires the lock, calls a function that writes to the given space, and releases the lock.
+func (m *Mutex) write(ctx context.Context, space value.Space, f func(*Lease) error) error {
+	if err := cmp.Or(m.err, m.opts.checkValue(m.name, space)); err != nil {
+		return err
 	}
-	err := n.absentMembersOf(s)
-	err.Lock = e.Lock
-	err.Missing = slices.DeleteFunc(slices.Clone(e.Wait.Unreachable), answers)
-	err.Diagnosis = n.diagnosis(err.Missing)
-	err.Starting = e.Wait.Starting
-	err.StartupWait = time.Duration(e.Wait.StartupWait)
-	err.Members = int(n.voters.Load())
-	err.cause = cause
-	return err
+	lease, err := m.Lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lease.Unlock() }() // A write that has finished stands, even if the lease is lost.
+	return f(lease)
 }
 
-// report passes the reason for the wait to the caller, with the current diagnosis.
-func (c *call) report(w status.Waiting) {
-	w.Diagnosis = c.mutex.node.diagnosis(w.Missing)
-	w.Joining = c.mutex.node.loop.joining
-	c.reported = w
-	w.Missing = slices.Clone(w.Missing) // The caller owns its copy.
-	c.waiting.Notify(w)
+// Peek returns the lock's value without acquiring the lock, or the zero Value if it has none. It
+// blocks until a majority of the members has answered, or for about 3 seconds if too few are up,
+// and for one lease TTL at most. The caller owns the result.
+//
+// The result reflects every Update that returned nil before the call. It may also show a write that
+// has not finished and later vanishes. Use Peek to display a value, and [Mutex.Update] to act on one.
+//
+// The errors are [ErrInvalid], [ErrNoQuorum], [ErrOverloaded], [ErrNoStorage], [ErrClocksDisagree],
+// [ErrClosed], and the error of ctx.
+func (m *Mutex) Peek(ctx context.Context) (Value, error) {
+	if m.err != nil {
+		return Value{}, m.err
+	}
+	return m.locker.backend.peekValue(ctx, m.name)
 }
 
-// waitingFor converts an event that describes what the call waits for.
-func (c *call) waitingFor(e *node.Event) status.Waiting {
-	w := &e.Wait
-	return status.Waiting{
-		Lock:        e.Lock,
-		RequestID:   ident.Request(c.mutex.node.cfg.Name, e.ID),
-		Ahead:       w.Ahead,
-		Promoted:    w.Promoted,
-		Holder:      w.Owner,
-		Host:        cmp.Or(w.Host, w.Owner),
-		Holds:       w.OwnerHolds,
-		Label:       w.Label,
-		PID:         w.PID,
-		Since:       status.Duration(w.Since),
-		Shared:      w.OwnerShares,
-		Limit:       w.Limit,
-		OwnLimit:    c.mutex.opts.limit,
-		Warning:     c.warning,
-		WriterWaits: w.OwnerShares && c.mutex.opts.shared,
-		Missing:     w.Unreachable,
-		Starting:    w.Starting,
-		StartupWait: status.Duration(w.StartupWait),
+// Watch yields the holders of the lock: first the present ones, and then again after each
+// change. It does not acquire the lock. Use it for leader election, in which each candidate calls
+// [Mutex.Lead] with its address as the label ([WithLabel]), and the followers watch:
+//
+//	for holders, err := range locks.Mutex("leader").Watch(ctx) {
+//		if err != nil || len(holders) == 0 {
+//			log.Print("no leader is known")
+//			continue
+//		}
+//		log.Print("the leader is at ", holders[0].Label)
+//	}
+//
+// The holders are nobody, one exclusive holder, or the readers and the holders of a
+// semaphore's slots. The list has at most 128 entries. Their Token and Granted are not set, and
+// Confirmed is false. The caller owns each slice.
+//
+// The result is a hint. Only a [Lease] gives the right to act. A connected node learns of a new
+// holder about one round trip after that holder has acquired the lock. A holder that has crashed or
+// is partitioned is shown until its lease has expired at the members, which takes 16.5 seconds by
+// default. Short leases may be skipped. A slow loop does not delay other callers, and continues
+// with the latest state.
+//
+// A node never shows a lease of its own that has been unlocked or lost, or that an earlier process
+// of the node has held. Other nodes may still show that lease.
+//
+// The loop blocks between changes, and ends without an error when ctx ends. If fewer than a
+// majority of the members answer, Watch yields one [NoQuorumError], and yields the holders again
+// when a majority is back. It yields [ErrOverloaded] in the same way while members are too busy to
+// serve the watch, and [ErrNoAgent] while no agent answers. Any other error is the last element, such
+// as [ErrInvalid], [ErrClosed], or [ErrOverloaded] if the node already watches 256 other names. The
+// holders are nil with any error.
+//
+// All loops on one node that watch the same name share one watch, so further loops cause no further
+// messages. A watched lock is not cached.
+func (m *Mutex) Watch(ctx context.Context) iter.Seq2[[]status.Holder, error] {
+	if m.err != nil {
+		return func(yield func([]status.Holder, error) bool) { yield(nil, m.err) }
 	}
+	return m.locker.backend.watch(ctx, m.name)
+}
+
+// Inspect is like [Locker.Inspect], but reports only this lock, which need not be in use. If a
+// client holds the lock exclusively, Inspect also asks that client, whereas Locker.Inspect only
+// reports what the members know about it.
+func (m *Mutex) Inspect(ctx context.Context) (status.Lock, error) {
+	if m.err != nil {
+		return status.Lock{}, m.err
+	}
+	return m.locker.backend.inspectLock(ctx, m.name)
 }

@@ -184,7 +184,9 @@ func TestOnWaitingNamesAHolderOnTheSameNode(t *testing.T) {
 		first := mustLock(t, w.node(1).Mutex("x"))
 		notified := make(chan status.Waiting, 16)
 		done := make(chan *Lease, 1)
-		go func() { done <- mustLock(t, w.node(1).Mutex("x", OnWaiting(func(f status.Waiting) { notified <- f }))) }()
+		go func() {
+			done <- mustLock(t, w.node(1).Mutex("x", WithProgress(func(f status.Waiting) { notified <- f })))
+		}()
 		if f := receive(t, notified); f.Holder != "n01" || !f.Holds {
 			t.Errorf("got %+v, want n01 as the holder", f)
 		}
@@ -209,10 +211,10 @@ func TestWaiterWakesHoweverALeaseEnds(t *testing.T) {
 			w.tap.set(nil, nil)
 		}},
 		{"close", 2 * oneWay, func(_ *world, a *Node, l *Lease) {
-			context.AfterFunc(l.Context(), func() { _ = l.Unlock() })
+			unlockOnStepDown(l)
 			_ = a.Close(context.Background())
 		}},
-		{"close, holder does not unlock", testTTL/4 + 2*oneWay, func(_ *world, a *Node, _ *Lease) { _ = a.Close(context.Background()) }},
+		{"close, holder does not unlock", session, func(_ *world, a *Node, _ *Lease) { closeWithin(a, 0) }},
 		{"crash", session, func(w *world, _ *Node, _ *Lease) { w.crash("a") }},
 		{"crash and restart", session, func(w *world, _ *Node, _ *Lease) { w.restart("a") }},
 		{"partitioned", session, func(w *world, _ *Node, _ *Lease) { w.net.SetOffline("a", true) }},

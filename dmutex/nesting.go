@@ -13,38 +13,44 @@ import (
 // warning. It is well above the time for which a crashed holder blocks a lock.
 const nestedWaitTTLs = 3
 
+// leaseKey is the context key of the innermost lease to which a context belongs.
+type leaseKey struct{}
+
 // enclosingLeases returns the leases that are still held and to which ctx belongs, innermost first.
 // Each lease keeps the context of its own Lock call, which leads to the leases that enclose it.
-func enclosingLeases(ctx context.Context) []*leaseState {
-	var all []*leaseState
-	for lease, ok := LeaseFrom(ctx); ok; lease, ok = LeaseFrom(lease.values) {
-		if lease.group != nil {
-			all = append(all, lease.group.leases...)
-		} else {
-			all = append(all, lease.leaseState)
+func enclosingLeases(ctx context.Context) []*Lease {
+	var all []*Lease
+	for {
+		lease, ok := ctx.Value(leaseKey{}).(*Lease)
+		switch {
+		case !ok:
+			return slices.DeleteFunc(all, func(l *Lease) bool { return l.state.hasEnded() })
+		case lease.state.group != nil:
+			all = append(all, lease.state.group.leases...)
+		default:
+			all = append(all, lease)
 		}
+		ctx = lease.state.values
 	}
-	return slices.DeleteFunc(all, (*leaseState).hasEnded)
 }
 
 // lockNested is Lock for a caller that already holds the given leases.
-func (m *Mutex) lockNested(ctx context.Context, held []*leaseState) (*Lease, error) {
+func (m *Mutex) lockNested(ctx context.Context, held []*Lease) (*Lease, error) {
 	if m.isBlockedBy(held) {
-		return nil, fmt.Errorf("%w: the context of this call belongs to a lease that already holds lock %q; "+
-			"locks are not reentrant, so continue without locking again", ErrDeadlock, m.name)
+		return nil, errorf(ErrInvalid, "deadlock: the context of this call belongs to a lease that already holds lock %q; "+
+			"locks are not reentrant, so continue without locking again", m.name)
 	}
-	threshold := nestedWaitTTLs * m.node.ttl.get()
-	defer time.AfterFunc(threshold, func() {
-		m.node.step(func(*loop) { m.warnOfNestedWait(enclosingLeases(ctx), threshold) })
-	}).Stop()
+	threshold := nestedWaitTTLs * held[0].backend.ttl()
+	warning := func() (Event, bool) { return m.nestedWaitWarning(enclosingLeases(ctx), threshold) }
+	defer m.locker.warnAfter(threshold, warning)()
 	return m.lock(ctx, false)
 }
 
 // isBlockedBy reports whether the leases conflict with every request that this handle could make.
-func (m *Mutex) isBlockedBy(held []*leaseState) bool {
+func (m *Mutex) isBlockedBy(held []*Lease) bool {
 	isBlocked := func(wanted node.LockName) bool {
-		return slices.ContainsFunc(held, func(l *leaseState) bool {
-			return l.node == m.node && wanted.Conflicts(l.part(l.name, l.slot))
+		return slices.ContainsFunc(held, func(l *Lease) bool {
+			return l.state.locker == m.locker && wanted.Conflicts(l.state.part(l.Name(), l.Slot()))
 		})
 	}
 	for slot := 1; slot <= max(1, m.opts.limit); slot++ {
@@ -67,20 +73,21 @@ func (k kind) part(lock string, slot int) node.LockName {
 	return node.LockName{Lock: lock}
 }
 
-// warnOfNestedWait warns of a possible deadlock, unless the caller no longer holds any lease.
-func (m *Mutex) warnOfNestedWait(held []*leaseState, waited time.Duration) {
+// nestedWaitWarning describes a possible deadlock. It reports false if the caller no longer holds
+// any lease.
+func (m *Mutex) nestedWaitWarning(held []*Lease, waited time.Duration) (Event, bool) {
 	if len(held) == 0 {
-		return
+		return Event{}, false
 	}
 	advice := "if another caller acquires these locks in the opposite order, both wait forever; " +
 		"acquire them in the same order everywhere, as dmutex.LockAll does"
-	if held[0].name == m.name {
+	if held[0].Name() == m.name {
 		advice = "if the callers ahead wait for the first lease to end, all wait forever; " +
 			"do not acquire a lock again while holding it"
 	}
-	m.node.events.emit(Event{
+	return Event{
 		Kind: EventWarning, Lock: m.name, Label: m.opts.label, Waited: waited,
 		Message: fmt.Sprintf("possible deadlock: a caller that holds lock %q has waited for lock %q for %v: %s",
-			held[0].name, m.name, waited, advice),
-	})
+			held[0].Name(), m.name, waited, advice),
+	}, true
 }

@@ -55,7 +55,7 @@ func (n *night) start(host string, after time.Duration) {
 	n.finished.Go(func() {
 		time.Sleep(after)
 		for {
-			ran, err := n.c.Node(host).DoOnce(n.t.Context(), "nightly", "daily", func(ctx context.Context) error { return n.work(ctx, host) })
+			ran, err := n.c.Node(host).Mutex("nightly").DoOnce(n.t.Context(), dmutex.Schedule{Period: "daily"}, func(ctx context.Context, _ *dmutex.Lease) error { return n.work(ctx, host) })
 			if ran && err == nil {
 				n.done <- host
 			}

@@ -1,13 +1,22 @@
 package dmutex
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// Option configures how a lock is acquired and held.
+// Limits on names, labels, values and semaphores.
+const (
+	MaxNameBytes  = 255  // The limit for the name of a lock.
+	MaxLabelBytes = 128  // The limit for a label, a host, and [UnlockRequest].By.
+	MaxValueBytes = 1024 // The limit for [Value].Data.
+	MaxSlots      = 256  // The limit for [WithSlots].
+)
+
+// Option configures how all calls of a [Mutex] acquire and hold its lock.
 type Option func(*lockOptions)
 
 // kind distinguishes mutexes, readers and semaphores. The zero kind is an exclusive mutex.
@@ -30,6 +39,7 @@ func (k kind) metered() meter.Kind {
 type lockOptions struct {
 	kind
 
+	semaphore bool // whether WithSlots was given, possibly with an invalid limit
 	label     string
 	longHold  bool
 	token     bool
@@ -37,8 +47,7 @@ type lockOptions struct {
 	strictTTL bool // whether a ttl above the members' is refused instead of lowered
 	maxWait   time.Duration
 	maxHold   time.Duration
-	attempts  int
-	onWaiting func(status.Waiting)
+	progress  func(status.Waiting)
 
 	// Only a proxy sets these fields. See proxy.Request.
 	host    string
@@ -47,20 +56,72 @@ type lockOptions struct {
 	proxied bool
 }
 
-// Shared makes the caller a reader. Any number of readers can hold a lock at the same time. A
+// check returns an error if an option of the named lock is invalid.
+func (o *lockOptions) check(lock string) error {
+	switch {
+	case o.semaphore && (o.limit < 1 || o.limit > MaxSlots):
+		return errorf(ErrInvalid, "the limit of semaphore %q is %d: use 1 to %d", lock, o.limit, MaxSlots)
+	case o.semaphore && o.shared:
+		return errorf(ErrInvalid, "lock %q cannot be both shared and a semaphore: use a limit to admit some holders, "+
+			"or a shared lock to admit all readers", lock)
+	}
+	return cmp.Or(
+		checkOptional("label", o.label, MaxLabelBytes),
+		checkOptional("host", o.host, MaxLabelBytes),
+		checkOptional("ticket", o.ticket, MaxLabelBytes),
+		checkOwnTTL(o.ttl),
+	)
+}
+
+func checkLockName(name string) error { return checkName("lock name", name, MaxNameBytes) }
+
+func checkPrefix(prefix string) error { return checkOptional("prefix", prefix, MaxNameBytes) }
+
+// checkOptional is like checkName, but accepts an empty text.
+func checkOptional(what, text string, limit int) error {
+	if text == "" {
+		return nil
+	}
+	return checkName(what, text, limit)
+}
+
+// WithShared makes the caller a reader. Any number of readers can hold a lock at the same time. A
 // [Mutex] without this option is a writer, and excludes all readers and all other writers:
 //
-//	err = node.Do(ctx, "config", read, dmutex.Shared()) // a reader
-//	err = node.Do(ctx, "config", write)                 // a writer
+//	err = locks.Mutex("config", dmutex.WithShared()).Do(ctx, read)
+//	err = locks.Mutex("config").Do(ctx, write)
 //
 // Readers and writers wait in one queue, so neither starves: a reader that arrives after a waiting
 // writer is served after that writer. A reader that acquires the same lock a second time can
 // therefore deadlock, as with [sync.RWMutex]. A reader cannot become a writer without unlocking.
 //
-// A shared lease has no fencing token and no [Value]. [Lease.Token], [Lease.Value], [Lease.Update],
-// [Node.Update] and [Node.DoOnce] return [ErrInvalidUse] for a reader. Use [Node.PeekValue] to read
-// the value. At most 1,024 readers on one node can hold or wait for the same lock.
-func Shared() Option { return func(o *lockOptions) { o.shared = true } }
+// A reader has no fencing token and no [Value], and cannot run a job of [Mutex.DoOnce]. Such calls
+// return [ErrInvalid]. Use [Mutex.Peek] to read the value. At most 1,024 readers on one node can
+// hold or wait for the same lock.
+func WithShared() Option { return func(o *lockOptions) { o.shared = true } }
+
+// WithSlots makes the lock a semaphore with n slots, of which each call acquires one; see
+// [Lease.Slot]. The number is from 1 to [MaxSlots]. The option cannot be combined with [WithShared].
+// Each slot has its own sequence of fencing tokens, and no [Value].
+//
+// [Mutex.Lock] first requests one slot at random, which takes one round trip if that slot is free.
+// Otherwise the caller joins a queue, which admits about one caller in two round trips. A semaphore
+// therefore suits jobs and pools, but not the limiting of a high rate of requests. [Mutex.TryLock]
+// tries 1, 3, 7 and more slots in turn. It returns [ErrOverloaded] if the calls of one node try
+// more than 10,000 slots per second.
+//
+// The cluster does not store n, so all callers should pass the same number. If they differ, the
+// number of holders never exceeds the highest one, and a node logs a warning.
+//
+// A Mutex of the same name without this option excludes the holders of all slots, for example
+// during maintenance. While it waits, later callers of the semaphore wait behind it. Readers and the
+// holders of slots do not exclude each other.
+func WithSlots(n int) Option {
+	return func(o *lockOptions) {
+		o.semaphore = true
+		o.limit = n
+	}
+}
 
 // WithLabel attaches a description of the caller, which waiters and operators see on all nodes. The
 // label has at most 128 bytes.
@@ -68,7 +129,7 @@ func WithLabel(label string) Option { return func(o *lockOptions) { o.label = la
 
 // WithMaxWait limits the wait for the lock to d. The error then matches [context.DeadlineExceeded],
 // and is usually a [BusyError] or a [NoQuorumError]. Unlike a deadline on the context, the limit
-// does not apply to the function of [Node.Do]. If d is not positive, there is no limit.
+// does not apply to the function of [Mutex.Do]. If d is not positive, there is no limit.
 func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWait = d } }
 
 // WithMaxHold ends the lease with [LossOverdue] if it is not unlocked within d. A function that
@@ -80,12 +141,7 @@ func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWa
 // not protected, except by a resource that checks the fencing token.
 func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHold = d } }
 
-// WithAttempts limits how often [Node.DoOnce] starts a job in one period, on all nodes together.
-// The default, and the meaning of zero, is 3. With 1, the job runs at most once in each period,
-// even if it fails or its host dies. The option has no effect on other calls.
-func WithAttempts(n int) Option { return func(o *lockOptions) { o.attempts = n } }
-
-// WithTTL gives the lease a shorter TTL than [Config].LeaseTTL. If this node dies, the lock is then
+// WithTTL gives the lease a shorter TTL than [Config].LeaseTTL. If the holder dies, the lock is then
 // free after ttl × (1 + MaxClockDrift). In return, the lease survives only outages of about half of
 // ttl. Other leases keep their TTLs, on this node and on the same lock.
 //
@@ -94,7 +150,7 @@ func WithAttempts(n int) Option { return func(o *lockOptions) { o.attempts = n }
 // change of the members or a switch to majority quorums can end the lease.
 //
 // WithTTL implies [WithLongHold]. If ttl is zero, the option has no effect. If ttl is shorter than
-// [MinLeaseTTL] or longer than the members' TTL, the call fails with [ErrInvalidUse].
+// 200 ms or longer than the members' TTL, the call fails with [ErrInvalid].
 func WithTTL(ttl time.Duration) Option {
 	return func(o *lockOptions) {
 		o.ttl = ttl
@@ -105,8 +161,8 @@ func WithTTL(ttl time.Duration) Option {
 
 // WithLongHold announces that the lock will be held for a long time. The node then requests grants
 // from the nearest majority together with its tree quorum, and from all members as soon as it holds
-// the lock. Without this option, it contacts further members only after a second, or after a
-// third of the lease TTL if that is shorter.
+// the lock. Without this option, it contacts further members only after a second, or sooner with a
+// lease TTL below 3 seconds. With [Connect], every lease is a long hold.
 //
 // A long hold takes more messages, but its lease survives member failures from the start. A free
 // lock still takes one round trip, to the farthest member of the quorum and the majority. The node
@@ -117,12 +173,13 @@ func WithLongHold() Option { return func(o *lockOptions) { o.longHold = true } }
 // token in its requests for the lock, and sends them to the nearest majority together with its tree
 // quorum. The token usually arrives with the grants, so that it takes no round trip of its own. If
 // the members cannot accept the proposal, Token takes one round trip, as it does without this
-// option. WithToken has no effect on a [Shared] lock.
+// option. WithToken has no effect for a reader.
 func WithToken() Option { return func(o *lockOptions) { o.token = true } }
 
-// OnWaiting calls f whenever the reason for waiting changes while a call waits for its lock.
+// WithProgress calls f whenever the reason for waiting changes while a call waits for its lock. With
+// [Connect], it is called every two seconds instead, and whenever no agent answers.
 //
 // The function runs on its own goroutine, so a slow f delays nobody. Calls to f for one Lock never
 // overlap. If several changes happen during a call to f, only the latest is reported. The last call
 // may still be running when Lock returns.
-func OnWaiting(f func(status.Waiting)) Option { return func(o *lockOptions) { o.onWaiting = f } }
+func WithProgress(f func(status.Waiting)) Option { return func(o *lockOptions) { o.progress = f } }

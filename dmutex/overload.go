@@ -83,10 +83,7 @@ func busyMembers(s *node.Status) (names []string) {
 func overloadError(busy []string, cause error) error {
 	err := fmt.Errorf(`%w: %s busy: try again later, and check the warnings of "dmutex status" on a member`,
 		ErrOverloaded, subject(busy, "is", "are"))
-	if cause != nil {
-		return fmt.Errorf("%w: %w", err, cause)
-	}
-	return err
+	return wrapCause(err, cause)
 }
 
 // crowdedOut returns an overloadError if this node lacks a quorum only because members are busy,

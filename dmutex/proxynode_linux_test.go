@@ -12,9 +12,9 @@ func TestSavedLeasesAreListedInOrderAndKeepTheirLimits(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		type key struct{}
 		for _, name := range letters("rqp") {
-			proxyLease{mustLock(t, s.at("a").Mutex(name, withTicket("t"), WithMaxHold(time.Second)))}.SetNote([]byte(name))
+			newProxyLease(mustLock(t, s.at("a").Mutex(name, withTicket("t"), WithMaxHold(time.Second)))).SetNote([]byte(name))
 		}
-		due, a := time.Now().Add(time.Second), s.run("a").Proxy()
+		due, a := time.Now().Add(time.Second), proxy.Of(s.run("a"))
 		wantUnclaimed := func(want string) {
 			t.Helper()
 			got := ""
@@ -51,7 +51,7 @@ func TestSavedCallWaitsForItsCallerForALimitedTime(t *testing.T) {
 			for _, other := range []proxy.Request{{Try: true}, {Shared: true}} { // Neither may take its place.
 				ctx, cancel := context.WithTimeout(t.Context(), quiet)
 				other.Lock, other.Ticket = "l", "t"
-				wantError(t, errorOf(a.Proxy().Lock(ctx, other)), ErrBusy)
+				wantError(t, errorOf(proxy.Of(a).Lock(ctx, other)), ErrBusy)
 				cancel()
 			}
 			time.Sleep(limit - time.Since(began) - 1)

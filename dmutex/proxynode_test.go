@@ -16,7 +16,7 @@ import (
 
 func TestProxyRequestHasTheEffectOfTheOptions(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
-		ctx, x := t.Context(), s.at("x").Proxy()
+		ctx, x := t.Context(), proxy.Of(s.at("x"))
 		for _, r := range []proxy.Request{
 			{Lock: "p", Label: "label", PID: 7, Token: true, Ticket: "t"}, {Lock: "q", Shared: true}, {Lock: "r", Limit: 1, LongHold: true},
 		} {
@@ -28,7 +28,7 @@ func TestProxyRequestHasTheEffectOfTheOptions(t *testing.T) {
 			if _, err := lease.Token(ctx); r.Token && (err != nil || time.Since(began) > 0) {
 				t.Errorf("Token returned %v after %v, want a token at once", err, time.Since(began))
 			}
-			if l.ticket != r.Ticket || lease.Deadline()-time.Duration(l.node.now()) != lease.Remaining() {
+			if l.ticket != r.Ticket || lease.Deadline()-time.Duration(nodeOf(l.state.locker).now()) != lease.Remaining() {
 				t.Errorf("%+v: the lease has the ticket %q and the deadline %v", r, l.ticket, lease.Deadline())
 			}
 			time.Sleep(quiet)
@@ -37,7 +37,7 @@ func TestProxyRequestHasTheEffectOfTheOptions(t *testing.T) {
 			}
 			waits := make(chan status.Waiting, 16)
 			short, cancel := context.WithTimeout(ctx, quiet)
-			_, err = s.at("y").Proxy().Lock(short, proxy.Request{Lock: r.Lock, Limit: r.Limit, OnWaiting: func(w status.Waiting) { waits <- w }})
+			_, err = proxy.Of(s.at("y")).Lock(short, proxy.Request{Lock: r.Lock, Limit: r.Limit, OnWaiting: func(w status.Waiting) { waits <- w }})
 			cancel()
 			wantError(t, err, ErrBusy)
 			w := receive(t, waits)
@@ -50,7 +50,7 @@ func TestProxyRequestHasTheEffectOfTheOptions(t *testing.T) {
 
 func TestProxyLeaseCopiesItsNoteAndPassesOnItsValue(t *testing.T) {
 	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
-		lease, expires := proxyLease{mustLock(t, s.at("a").Mutex("l"))}, time.Now().Add(day)
+		lease, expires := newProxyLease(mustLock(t, s.at("a").Mutex("l"))), time.Now().Add(day)
 		note := make([]byte, proxy.MaxNoteBytes+1)
 		lease.SetNote(note[1:])
 		if note[1] = 1; len(lease.note) != proxy.MaxNoteBytes || lease.note[0] != 0 {
@@ -62,7 +62,7 @@ func TestProxyLeaseCopiesItsNoteAndPassesOnItsValue(t *testing.T) {
 		wantError(t, lease.Update(t.Context(), func([]byte, time.Time) ([]byte, time.Time) { return []byte("v"), expires }), nil)
 		wantError(t, errorOf(lease.BeginJob(t.Context(), beginNow("daily"))), nil)
 		wantError(t, lease.ForgetJob(t.Context()), nil)
-		if job, err := s.at("a").Job(t.Context(), "l"); job.Name != "" || err != nil {
+		if job, err := s.at("a").Mutex("l").Job(t.Context()); job.Name != "" || err != nil {
 			t.Errorf("got %+v and %v, want no job", job, err)
 		}
 		_ = lease.Update(t.Context(), func(data []byte, at time.Time) ([]byte, time.Time) { return append(data, 'w'), at })
@@ -79,7 +79,7 @@ func TestAwaitHoldersWaitsAndItsWatchLingers(t *testing.T) {
 		await := func(wait time.Duration, until, want string, after time.Duration) {
 			t.Helper()
 			began, calls := time.Now(), 0
-			got, err := s.at("y").Proxy().AwaitHolders(ctx, "l", wait, func(h []status.Holder) bool {
+			got, err := proxy.Of(s.at("y")).AwaitHolders(ctx, "l", wait, func(h []status.Holder) bool {
 				if calls++; calls > 10 {
 					t.Fatal("AwaitHolders is in a busy loop")
 				}
@@ -100,7 +100,7 @@ func TestAwaitHoldersWaitsAndItsWatchLingers(t *testing.T) {
 			t.Errorf("got %d and then %d watches, want 1 and 0", before, snapshot(s.at("y")).Watches)
 		}
 		s.do("cut y")
-		wantError(t, errorOf(s.at("y").Proxy().AwaitHolders(ctx, "l", day, func([]status.Holder) bool { return false })), ErrNoQuorum)
+		wantError(t, errorOf(proxy.Of(s.at("y")).AwaitHolders(ctx, "l", day, func([]status.Holder) bool { return false })), ErrNoQuorum)
 	})
 }
 
@@ -123,16 +123,16 @@ func TestObserversAndListenersLearnOfEachCallAndLease(t *testing.T) {
 		x := s.start("x", func(c *Config) { s.settings("client", "x", "abc")(c); c.OnEvent = func(e Event) { events <- e } })
 		s.do("wait")
 		proxyNode{x}.Observe(&seen)
-		slot := mustLock(t, x.Semaphore("s", 1, WithLabel("mine")).mutex)
+		slot := mustLock(t, x.Mutex("s", WithSlots(1), WithLabel("mine")))
 		_, _ = slot.Token(t.Context())
 		_, _ = x.Mutex("s", WithMaxWait(time.Second)).Lock(t.Context())
-		reader := mustLock(t, x.Mutex("r", Shared()))
+		reader := mustLock(t, x.Mutex("r", WithShared()))
 		if got := snapshot(x); got.Leases != 2 || got.Waiting != 0 || got.Received[node.MsgGrant] == 0 {
 			t.Errorf("got %+v, want two leases and their grants", got)
 		}
 		mustUnlock(t, slot)
 		time.Sleep(time.Second)
-		_, _ = x.ForceUnlock(t.Context(), "r", reader.ID(), "me")
+		_ = x.Mutex("r").ForceUnlock(t.Context(), UnlockRequest{LeaseID: reader.ID(), By: "me"})
 		if lost, _ := errors.AsType[*LostError](reader.Unlock()); lost == nil || lost.Lock != "r" || lost.LeaseID != reader.ID() || lost.By != "me" || lost.Unrenewed != 0 {
 			t.Errorf("got %+v, want a loss that names the lease and the operator", lost)
 		}
@@ -140,7 +140,7 @@ func TestObserversAndListenersLearnOfEachCallAndLease(t *testing.T) {
 		for len(events) > 0 {
 			if e := <-events; slices.Contains([]EventKind{EventAcquired, EventFailed, EventReleased, EventLost, EventForced}, e.Kind) {
 				heard.add(e.Kind, e.Lock, e.Shared, e.Slot, e.Node, e.Label, e.Reason, e.By, e.Waited, e.Held)
-				if l := map[string]*Lease{"s": slot, "r": reader}[e.Lock]; e.Kind != EventFailed && (e.LeaseID != l.ID() || e.RequestID != l.RequestID()) {
+				if l := map[string]*Lease{"s": slot, "r": reader}[e.Lock]; e.Kind != EventFailed && (e.LeaseID != l.ID() || e.RequestID != requestID(l)) {
 					t.Errorf("got %+v, want the IDs of %s", e, l.ID())
 				}
 			}

@@ -26,7 +26,7 @@ func TestHealedPartitionIsNotReportedAsUnreachable(t *testing.T) {
 			results, _ := watchReady(w.node(3), span)
 			w.net.SetOffline("n03", false)
 			after, _ := watchReady(w.node(3), 5*ttl)
-			if results = append(results, after...); slices.Contains(results, ErrUnreachable.Error()) || results[len(results)-1] != isReady {
+			if results = append(results, after...); slices.Contains(results, errUnreachable.Error()) || results[len(results)-1] != isReady {
 				t.Errorf("partitioned for %v: Ready returned %v", span, results)
 			}
 		}

@@ -38,7 +38,7 @@ func (s *site) mustRecover(name string) status.Recovery {
 // wantData checks the data of a value, as the named node reads it.
 func (s *site) wantData(name, lock, want string) {
 	s.t.Helper()
-	if got, err := s.at(name).PeekValue(s.t.Context(), lock); err != nil || string(got.Data) != want {
+	if got, err := s.at(name).Mutex(lock).Peek(s.t.Context()); err != nil || string(got.Data) != want {
 		s.t.Errorf("%s finds %q in %s and %v, want %q", name, got.Data, lock, err, want)
 	}
 }
@@ -46,7 +46,7 @@ func (s *site) wantData(name, lock, want string) {
 // wantJob checks whether the job "job" runs when the named node requests it.
 func (s *site) wantJob(name string, want bool) {
 	s.t.Helper()
-	ran, err := s.at(name).DoOnce(s.t.Context(), "job", "daily", func(context.Context) error { return nil })
+	ran, err := s.at(name).Mutex("job").DoOnce(s.t.Context(), Schedule{Period: "daily"}, func(context.Context, *Lease) error { return nil })
 	if err != nil || ran != want {
 		s.t.Errorf("on %s, the job has run: %v, %v; want %v", name, ran, err, want)
 	}

@@ -23,7 +23,7 @@ func (w *warnings) listen(c *Config) {
 }
 
 func isLosing(l *Lease) bool {
-	since := time.Duration(proxyLease{l}.Renewal().Since)
+	since := time.Duration(newProxyLease(l).Renewal().Since)
 	return since > 0
 }
 

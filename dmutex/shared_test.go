@@ -52,13 +52,13 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		var readers Leases
 		for _, name := range letters("aax") {
-			readers = append(readers, mustLock(t, s.at(name).Mutex("l", Shared())))
+			readers = append(readers, mustLock(t, s.at(name).Mutex("l", WithShared())))
 		}
 		time.Sleep(quiet)
 		wantError(t, errorOf(s.at("y").Mutex("l").TryLock(t.Context())), ErrBusy, `lock "l" is busy`)
 		writer := queue(t, s.at("b").Mutex("l"))
-		late := queue(t, s.at("a").Mutex("l", Shared()))
-		wantError(t, errorOf(s.at("y").Mutex("l", Shared()).TryLock(t.Context())), ErrBusy, "a writer is next in line")
+		late := queue(t, s.at("a").Mutex("l", WithShared()))
+		wantError(t, errorOf(s.at("y").Mutex("l", WithShared()).TryLock(t.Context())), ErrBusy, "a writer is next in line")
 		for _, reader := range readers {
 			expectWaiting(t, writer, "a reader holds the lock")
 			mustUnlock(t, reader)
@@ -75,7 +75,7 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 
 func TestWriterLearnsThatItWaitsForAReader(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
-		mustLock(t, s.at("x").Mutex("l", Shared(), WithLabel("report")))
+		mustLock(t, s.at("x").Mutex("l", WithShared(), WithLabel("report")))
 		_, err := s.at("y").Mutex("l", WithMaxWait(testTTL)).Lock(t.Context())
 		wantError(t, err, ErrBusy, "a reader on x has held it", "report")
 	})
@@ -85,43 +85,43 @@ func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		ctx, a := t.Context(), s.at("a")
 		keep := func(old Value) Value { t.Error("the update ran"); return old }
-		reader := mustLock(t, a.Mutex("r", Shared()))
-		for _, l := range []*Lease{reader, mustLock(t, a.Semaphore("one", 1).mutex), mustLock(t, a.Semaphore("many", MaxLimit).mutex)} {
-			wantError(t, errorOf(l.Value(ctx)), ErrInvalidUse, "PeekValue", l.Name())
-			wantError(t, l.Update(ctx, keep), ErrInvalidUse, "PeekValue")
-			wantError(t, errorOf(proxyLease{l}.BeginJob(ctx, beginNow("hourly"))), ErrInvalidUse, "job")
-			wantError(t, proxyLease{l}.FinishJob(ctx, wire.FinishRequest{}), ErrInvalidUse, "job")
+		reader := mustLock(t, a.Mutex("r", WithShared()))
+		for _, l := range []*Lease{reader, mustLock(t, a.Mutex("one", WithSlots(1))), mustLock(t, a.Mutex("many", WithSlots(MaxSlots)))} {
+			wantError(t, errorOf(l.Value(ctx)), ErrInvalid, "Mutex.Peek", l.Name())
+			wantError(t, l.Update(ctx, keep), ErrInvalid, "Mutex.Peek")
+			wantError(t, errorOf(newProxyLease(l).BeginJob(ctx, beginNow("hourly"))), ErrInvalid, "job")
+			wantError(t, newProxyLease(l).FinishJob(ctx, wire.FinishRequest{}), ErrInvalid, "job")
 		}
-		wantError(t, errorOf(reader.Token(ctx)), ErrInvalidUse, "no fencing token")
+		wantError(t, errorOf(reader.Token(ctx)), ErrInvalid, "no fencing token")
 		mustUnlock(t, reader)
 
 		// These calls must fail without waiting for the lock.
 		mustLock(t, s.at("b").Mutex("r"))
-		opts := []Option{Shared(), WithMaxWait(time.Second)}
-		wantError(t, a.Update(ctx, "r", keep, opts...), ErrInvalidUse, "PeekValue")
-		wantError(t, errorOf(a.DoOnce(ctx, "r", "hourly", nil, opts...)), ErrInvalidUse, "job")
+		opts := []Option{WithShared(), WithMaxWait(time.Second)}
+		wantError(t, a.Mutex("r", opts...).Update(ctx, keep), ErrInvalid, "Mutex.Peek")
+		wantError(t, errorOf(a.Mutex("r", opts...).DoOnce(ctx, Schedule{Period: "hourly"}, nil)), ErrInvalid, "job")
 	})
 }
 
 func TestInvalidKindsAreRefused(t *testing.T) {
 	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
 		ctx, a := t.Context(), s.at("a")
-		for _, limit := range []int{-1, 0, MaxLimit + 1} {
-			wantError(t, errorOf(a.Semaphore("l", limit).Lock(ctx)), ErrInvalidUse, "use 1 to 256")
+		for _, limit := range []int{-1, 0, MaxSlots + 1} {
+			wantError(t, errorOf(a.Mutex("l", WithSlots(limit)).Lock(ctx)), ErrInvalid, "use 1 to 256")
 		}
-		wantError(t, errorOf(a.Semaphore("l", 2, Shared()).TryLock(ctx)), ErrInvalidUse, "both shared and a semaphore")
-		wantError(t, errorOf(a.Semaphore("", 2).Lock(ctx)), ErrInvalidName)
-		wantError(t, errorOf(a.Mutex("l\x1fs1").Lock(ctx)), ErrInvalidName)
-		wantError(t, errorOf(a.Proxy().Lock(ctx, proxy.Request{Lock: "l", Limit: -1})), ErrInvalidUse)
-		wantError(t, errorOf(a.Proxy().Lock(ctx, proxy.Request{Lock: "l", Limit: 2, Shared: true})), ErrInvalidUse)
+		wantError(t, errorOf(a.Mutex("l", WithSlots(2), WithShared()).TryLock(ctx)), ErrInvalid, "both shared and a semaphore")
+		wantError(t, errorOf(a.Mutex("", WithSlots(2)).Lock(ctx)), ErrInvalid)
+		wantError(t, errorOf(a.Mutex("l\x1fs1").Lock(ctx)), ErrInvalid)
+		wantError(t, errorOf(proxy.Of(a).Lock(ctx, proxy.Request{Lock: "l", Limit: -1})), ErrInvalid)
+		wantError(t, errorOf(proxy.Of(a).Lock(ctx, proxy.Request{Lock: "l", Limit: 2, Shared: true})), ErrInvalid)
 	})
 }
 
 func TestDeadlockIsReportedOnlyIfItIsCertain(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		a := s.at("a")
-		mutex, reader := a.Mutex("l"), a.Mutex("l", Shared())
-		one, two := a.Semaphore("l", 1).mutex, a.Semaphore("l", 2).mutex
+		mutex, reader := a.Mutex("l"), a.Mutex("l", WithShared())
+		one, two := a.Mutex("l", WithSlots(1)), a.Mutex("l", WithSlots(2))
 		for name, c := range map[string]struct {
 			outer   []*Mutex
 			inner   *Mutex
@@ -145,8 +145,8 @@ func TestDeadlockIsReportedOnlyIfItIsCertain(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(ctx, testTTL)
 			l, err := c.inner.Lock(ctx)
-			if cancel(); errors.Is(err, ErrDeadlock) != c.certain || !c.certain && (err != nil || l.Unlock() != nil) {
-				t.Errorf("%s: got %v, want ErrDeadlock: %v", name, err, c.certain)
+			if cancel(); errors.Is(err, ErrInvalid) != c.certain || !c.certain && (err != nil || l.Unlock() != nil) {
+				t.Errorf("%s: got %v, want ErrInvalid: %v", name, err, c.certain)
 			}
 			if err := held.Unlock(); err != nil {
 				t.Fatal(err)

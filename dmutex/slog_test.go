@@ -23,10 +23,10 @@ func TestSlogReceivesTheLinesOfItsLevel(t *testing.T) {
 		cfg.LeaseTTL = 3 * time.Second
 		cfg.Slog = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: &level}))
 		n := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1, Config: func(string) dmutex.Config { return cfg }}).Node("n01")
-		_ = n.Do(t.Context(), "quiet", workForAMinute, dmutex.WithMaxHold(time.Second))
+		_ = n.Mutex("quiet", dmutex.WithMaxHold(time.Second)).Do(t.Context(), workForAMinute)
 		level.Set(slog.LevelDebug)
 		time.Sleep(cfg.LeaseTTL)
-		_ = n.Do(t.Context(), "loud", workForAMinute)
+		_ = n.Mutex("loud").Do(t.Context(), workForAMinute)
 		_ = n.Close(context.Background())
 		for line, want := range map[string]int{
 			`level=WARN msg="lock was lost" held=1s host=n01 lease_id=\S+ lock=quiet node=n01 reason=overdue request_id=\S+\n`: 1,

@@ -45,7 +45,7 @@ func TestStandaloneNodeGrantsAtOnce(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	defer n.Close(context.Background())
 	ran := false
-	err = n.Do(t.Context(), "x", func(ctx context.Context) error {
+	err = n.Mutex("x").Do(t.Context(), func(ctx context.Context, _ *Lease) error {
 		ran = ctx.Err() == nil
 		return nil
 	})

@@ -73,7 +73,7 @@ func TestMemberOnAFullDiskGrantsAndWarns(t *testing.T) {
 		s.wantWarning("a", "free some space")
 		s.wantLogged("a", 2, "warning", "the state directory is not writable") // Each process warns once.
 		mustUnlock(t, mustLock(t, s.at("b").Mutex("l")))                       // The lock needs the grant of a.
-		if info, _ := s.at("a").Inspect(t.Context(), ""); info.Health != status.HealthWarning || !snapshot(s.at("a")).DiskFailing {
+		if info, _ := s.at("a").Inspect(t.Context()); info.Health != status.HealthWarning || !snapshot(s.at("a")).DiskFailing {
 			t.Errorf("got %s: %s, want a warning, also in the metrics", info.Health, info.Summary)
 		}
 		s.do("free a")

@@ -16,7 +16,7 @@ const handoffSite = "found abc abc, client x abc, client y abc, wait"
 func (s *site) handOff(leaseID, successor string) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*testTTL)
 	defer cancel()
-	return s.at("c").RequestStepDown(ctx, "l", leaseID, "ann", successor)
+	return s.at("c").Mutex("l").RequestStepDown(ctx, UnlockRequest{LeaseID: leaseID, By: "ann", Successor: successor})
 }
 
 func TestStepDownIsASignalOfItsOwn(t *testing.T) {
@@ -79,7 +79,7 @@ func TestRefusedHandoffLeavesTheHolderAlone(t *testing.T) {
 		s.lockFor("b", proxy.Request{Host: "reader", Shared: true})
 		s.lockFor("y", proxy.Request{Host: "db"})
 		wantError(t, s.handOff("", "reader"), ErrNoSuccessor, "choose one of db")
-		wantError(t, s.handOff("", "a\n"), ErrInvalidName)
+		wantError(t, s.handOff("", "a\n"), ErrInvalid)
 		s.do("cut y")
 		wantError(t, s.handOff("", "db"), ErrNoSuccessor, "has not confirmed")
 		if isClosed(lease.StepDownRequested()) {
@@ -87,7 +87,7 @@ func TestRefusedHandoffLeavesTheHolderAlone(t *testing.T) {
 		}
 		mustUnlock(t, lease)
 		time.Sleep(2 * testTTL)
-		wantError(t, s.handOff("", "db"), ErrInvalidUse, "shared lock")
+		wantError(t, s.handOff("", "db"), ErrInvalid, "shared lock")
 	})
 }
 
@@ -95,7 +95,7 @@ func TestStepDownSurvivesARestart(t *testing.T) {
 	atSite(t, handoffSite, func(t *testing.T, s *site) {
 		<-s.lockFor("a", proxy.Request{Ticket: "t"})
 		wantError(t, s.handOff("", ""), nil)
-		lease, err := s.run("a").Proxy().Claim(t.Context(), "l", "t")
+		lease, err := proxy.Of(s.run("a")).Claim(t.Context(), "l", "t")
 		if err != nil || lease.StepDown().By != "ann" {
 			t.Errorf("the claimed lease has lost the request: %v", err)
 		}

@@ -11,7 +11,7 @@ import (
 // yes. After a yes, it crashes the node, and checks that values work at the named other nodes.
 func (s *site) wantVerdict(name, why, others string) {
 	s.t.Helper()
-	c, _ := s.at(name).Inspect(s.t.Context(), "")
+	c, _ := s.at(name).Inspect(s.t.Context())
 	if c.OKToStop != (why == "") || !strings.Contains(c.WhyNotStop, why) {
 		s.t.Fatalf("%s: OKToStop is %v because of %q, want the reason %q", name, c.OKToStop, c.WhyNotStop, why)
 	}
@@ -21,7 +21,7 @@ func (s *site) wantVerdict(name, why, others string) {
 	s.crash(name)
 	for _, other := range letters(others) {
 		ctx, cancel := context.WithTimeout(s.t.Context(), 4*s.ttl)
-		err := s.at(other).Update(ctx, "v", func(Value) Value { return Value{Data: []byte(other), Expires: time.Now().Add(time.Hour)} })
+		err := s.at(other).Mutex("v").Update(ctx, func(Value) Value { return Value{Data: []byte(other), Expires: time.Now().Add(time.Hour)} })
 		cancel()
 		if err != nil {
 			s.t.Errorf("without %s, a write on %s fails: %v", name, other, err)
@@ -130,7 +130,7 @@ func TestOKToStopWaitsUntilANewVoterHasCopiedTheValues(t *testing.T) {
 		s.do("run abc abc")
 		refusals := 0
 		for range 100 {
-			c, _ := s.at("a").Inspect(t.Context(), "")
+			c, _ := s.at("a").Inspect(t.Context())
 			if c.OKToStop {
 				break
 			}
@@ -150,8 +150,8 @@ func TestOKToStopWaitsUntilANewVoterHasCopiedTheValues(t *testing.T) {
 func TestOKToStopProtectsTheLocksOfClients(t *testing.T) {
 	for kind, lock := range map[string]func(*Node) *Mutex{
 		"mutex":  func(n *Node) *Mutex { return n.Mutex("leader") },
-		"reader": func(n *Node) *Mutex { return n.Mutex("leader", Shared()) },
-		"slot":   func(n *Node) *Mutex { return n.Semaphore("leader", 2).mutex },
+		"reader": func(n *Node) *Mutex { return n.Mutex("leader", WithShared()) },
+		"slot":   func(n *Node) *Mutex { return n.Mutex("leader", WithSlots(2)) },
 	} {
 		t.Run(kind, func(t *testing.T) {
 			atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
@@ -189,7 +189,7 @@ func TestOKToStopIgnoresShortLeases(t *testing.T) {
 		}
 		for ; ctx.Err() == nil; time.Sleep(s.ttl / 7) {
 			for _, name := range letters("abc") {
-				if c, _ := s.at(name).Inspect(t.Context(), ""); !c.OKToStop {
+				if c, _ := s.at(name).Inspect(t.Context()); !c.OKToStop {
 					t.Errorf("%s must not stop: %s", name, c.WhyNotStop)
 				}
 			}

@@ -84,7 +84,7 @@ func TestTokenOfTheGrantsIsNotTheBallotOfAValue(t *testing.T) {
 			}
 			mustUnlock(t, lease)
 		}
-		if value, err := s.at("b").PeekValue(t.Context(), "l"); err != nil || string(value.Data) != "4" {
+		if value, err := s.at("b").Mutex("l").Peek(t.Context()); err != nil || string(value.Data) != "4" {
 			t.Errorf("got the value %q and %v, want 4", value.Data, err)
 		}
 	})
@@ -107,8 +107,8 @@ func TestTokenNeedsStateDirs(t *testing.T) {
 			n := s.at(name)
 			wantNoToken(t, role+", mutex", n.Mutex("l").Lock)
 			wantNoToken(t, role+", mutex WithToken", n.Mutex("l", WithToken()).Lock)
-			wantNoToken(t, role+", slot", n.Semaphore("slots", 2).Lock)
-			wantNoToken(t, role+", slot WithToken", n.Semaphore("slots", 2, WithToken()).Lock)
+			wantNoToken(t, role+", slot", n.Mutex("slots", WithSlots(2)).Lock)
+			wantNoToken(t, role+", slot WithToken", n.Mutex("slots", WithSlots(2), WithToken()).Lock)
 			s.wantLogged(name, 0, "warning", "no fencing tokens")
 		}
 		if got := commits.Load(); got != 0 {
@@ -128,8 +128,8 @@ func wantNoToken(t *testing.T, what string, lock func(context.Context) (*Lease, 
 	}
 	began := time.Now()
 	token, err := lease.Token(ctx)
-	if token != 0 || !errors.Is(err, ErrNoStateDir) || !strings.Contains(err.Error(), "Config.StateDir") {
-		t.Errorf("%s: got the token %d and %v, want ErrNoStateDir and the name of the setting", what, token, err)
+	if token != 0 || !errors.Is(err, ErrNoStorage) || !strings.Contains(err.Error(), "Config.StateDir") {
+		t.Errorf("%s: got the token %d and %v, want ErrNoStorage and the name of the setting", what, token, err)
 	}
 	if took := time.Since(began); took != 0 {
 		t.Errorf("%s: Token took %v, want it to return at once", what, took)

@@ -22,7 +22,7 @@ func (em *emitter) trace(message string, fields logrus.Fields) {
 }
 
 // traceToken logs that a lease has received its fencing token.
-func (em *emitter) traceToken(lease *leaseState, token uint64) {
+func (em *emitter) traceToken(lease *localLease, token uint64) {
 	if em.traces() {
 		e := lease.event("", "received a fencing token")
 		e.Token = token

@@ -37,7 +37,7 @@ func (t *membersTTL) pace() time.Duration { return proxy.Pace(t.get()) }
 func (t *membersTTL) checkInterval() time.Duration { return max(t.pace()/16, t.get()/80) }
 
 // ttl returns the TTL of the lease.
-func (l *leaseState) ttl() time.Duration {
+func (l *localLease) ttl() time.Duration {
 	members := l.node.ttl.get()
 	return min(cmp.Or(l.ownTTL, members), members)
 }
@@ -45,7 +45,7 @@ func (l *leaseState) ttl() time.Duration {
 // checkOwnTTL rejects the TTL of a call if it is too short for any cluster.
 func checkOwnTTL(ttl time.Duration) error {
 	if ttl != 0 && ttl < MinLeaseTTL {
-		return fmt.Errorf("%w: a lease TTL of %v is too short: choose at least %v", ErrInvalidUse, ttl, MinLeaseTTL)
+		return errorf(ErrInvalid, "a lease TTL of %v is too short: choose at least %v", ttl, MinLeaseTTL)
 	}
 	return nil
 }
@@ -66,9 +66,8 @@ func (l *loop) refuseLongTTL(c *call) bool {
 	if members == 0 || o.ttl <= members || !o.strictTTL {
 		return false
 	}
-	c.result <- result{refusal: fmt.Errorf("%w: a lease TTL of %v is longer than the members' %v: "+
-		"choose at most that, or raise the setting ttl (in Go, Config.LeaseTTL) on all members",
-		ErrInvalidUse, o.ttl, members)}
+	c.result <- result{refusal: errorf(ErrInvalid, "a lease TTL of %v is longer than the members' %v: "+
+		"choose at most that, or raise the setting ttl (in Go, Config.LeaseTTL) on all members", o.ttl, members)}
 	return true
 }
 

@@ -34,10 +34,10 @@ func lockers() map[string]func(context.Context, *Node, ...Option) (*Lease, error
 			return n.Mutex("x", opts...).Lock(ctx)
 		},
 		"reader": func(ctx context.Context, n *Node, opts ...Option) (*Lease, error) {
-			return n.Mutex("x", append(opts, Shared())...).Lock(ctx)
+			return n.Mutex("x", append(opts, WithShared())...).Lock(ctx)
 		},
 		"slot": func(ctx context.Context, n *Node, opts ...Option) (*Lease, error) {
-			return n.Semaphore("x", 3, opts...).Lock(ctx)
+			return n.Mutex("x", append(opts, WithSlots(3))...).Lock(ctx)
 		},
 	}
 }
@@ -72,14 +72,14 @@ func TestLockOfAPartitionedNodeIsFreeAfterTheTTLOfItsLease(t *testing.T) {
 		patient := mustLock(t, n.Mutex("job"))
 		waiting := lockLater(t.Context(), w.node(1).Mutex("x"))
 		time.Sleep(2 * DefaultLeaseTTL)
-		if left := short.Remaining(); left < ttl/2 || left > ttl || (proxyLease{short}).TTL() != ttl {
-			t.Errorf("the lease has %v left, and a TTL of %v", left, proxyLease{short}.TTL())
+		if left := short.Remaining(); left < ttl/2 || left > ttl || newProxyLease(short).TTL() != ttl {
+			t.Errorf("the lease has %v left, and a TTL of %v", left, newProxyLease(short).TTL())
 		}
 		began := time.Now()
 		w.net.SetOffline(n.Name(), true)
 		next := receive(t, waiting).lease
-		if took := time.Since(began); took > ttl*11/10+6*oneWay || !short.hasEnded() {
-			t.Errorf("the next holder has the lock after %v; the first lease has ended: %v", took, short.hasEnded())
+		if took := time.Since(began); took > ttl*11/10+6*oneWay || !short.state.hasEnded() {
+			t.Errorf("the next holder has the lock after %v; the first lease has ended: %v", took, short.state.hasEnded())
 		}
 		mustUnlock(t, next)
 		time.Sleep(time.Until(began.Add(9 * time.Second)))
@@ -103,7 +103,7 @@ func TestTTLOutOfRangeIsRefusedWithoutWaiting(t *testing.T) {
 		} {
 			began := time.Now()
 			_, err := lock(WithTTL(test.ttl))
-			if !errors.Is(err, ErrInvalidUse) || !strings.Contains(err.Error(), test.want) || time.Since(began) > 2*oneWay {
+			if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), test.want) || time.Since(began) > 2*oneWay {
 				t.Errorf("%v: got %v after %v, want %q", test.ttl, err, time.Since(began), test.want)
 			}
 		}
@@ -124,11 +124,11 @@ func TestProxyLowersALongTTL(t *testing.T) {
 		w := worldWithTTL(t, time.Second)
 		defer w.close()
 		for _, n := range []*Node{w.node(1), w.newClient("edge")} {
-			lease, err := n.Proxy().Lock(t.Context(), proxy.Request{Lock: n.Name(), TTL: time.Hour})
+			lease, err := proxy.Of(n).Lock(t.Context(), proxy.Request{Lock: n.Name(), TTL: time.Hour})
 			if err != nil || lease.TTL() != time.Second || lease.Remaining() > time.Second {
 				t.Fatalf("%s: got %v, want a lease with the members' TTL", n.Name(), err)
 			}
-			if got := time.Duration(n.Status().LeaseTTL); got != time.Second || n.Proxy().LeaseTTL() != got {
+			if got := time.Duration(n.Status().LeaseTTL); got != time.Second || proxy.Of(n).LeaseTTL() != got {
 				t.Errorf("%s reports a TTL of %v", n.Name(), got)
 			}
 			_ = lease.Unlock() // The error does not matter here.
@@ -195,19 +195,19 @@ func (c lossyConn) Write(b []byte) (int, error) {
 func TestFirstCallOfAClientTakesOnlyRoundTrips(t *testing.T) {
 	calls := map[string]func(context.Context, *Node) error{
 		"PeekValue": func(ctx context.Context, n *Node) error {
-			_, err := n.PeekValue(ctx, "x")
+			_, err := n.Mutex("x").Peek(ctx)
 			return err
 		},
 		"Jobs": func(ctx context.Context, n *Node) error {
-			_, err := n.Jobs(ctx)
+			_, err := collect(n.Jobs(ctx, ""))
 			return err
 		},
 		"Inspect": func(ctx context.Context, n *Node) error {
-			_, err := n.Inspect(ctx, "x")
+			_, err := proxy.Of(n).Inspect(ctx, "x")
 			return err
 		},
 		"Watch": func(ctx context.Context, n *Node) error {
-			for _, err := range n.Watch(ctx, "x") {
+			for _, err := range n.Mutex("x").Watch(ctx) {
 				return err
 			}
 			return nil

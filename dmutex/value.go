@@ -14,9 +14,6 @@ import (
 	"github.com/treequorum/dmutex/node/value"
 )
 
-// MaxValueBytes is the maximum size of a value's data.
-const MaxValueBytes = value.MaxData
-
 // Value is the small durable value of a lock. Only the lock's holder can write it. The zero Value
 // stands for a lock that has no value.
 //
@@ -53,68 +50,17 @@ func (v Value) stored() value.Value {
 	return value.Value{Data: string(v.Data), Expires: v.Expires.UnixNano()}
 }
 
-// Update replaces the lock's value with the result of f, which receives the current value. It
-// blocks until a majority of the members has synced the result to disk. The first Update of a lease
-// usually takes two round trips, and each further one takes one.
-//
-// Once Update has returned nil, every later holder finds the new value or a later one until it
-// expires, whatever crashes or reboots. That assumes that a majority of the members keeps its state
-// directories. After an error, the write may or may not have happened. The next successful Update
-// or [Lease.Value] shows which is the case, and that outcome is final.
-//
-// Update calls f at most once, on the caller's goroutine. The function owns its argument, and
-// Update copies the result. Act on the value that f received only after Update has returned nil,
-// because it may stem from a failed write that later disappears. The updates of one lease run one
-// at a time, so f must not call Update or Value.
-//
-// If ctx ends first, the error matches ctx's error. If the lease ends first, the error is a
-// [LostError], [ErrNotHeld] or [ErrClosed]. The other errors are [ErrValueTooLarge],
-// [ErrStoreFull], [ErrNoStateDir], [ErrDiskFailed],
-// [ErrClocksDisagree] and [ErrNoQuorum]. The lock stays held after these errors.
-//
-// Only an exclusive lease has a value. On a [Shared] lease or the slot of a [Semaphore], Update and
-// Value return [ErrInvalidUse]. Use [Node.PeekValue] to read the value without the lock.
-func (l *Lease) Update(ctx context.Context, f func(old Value) Value) error {
-	return l.update(ctx, value.SpaceUser, f)
-}
-
-// Value returns the lock's value, or the zero Value if it has none. The caller owns the result.
-//
-// Value is a [Lease.Update] that changes nothing, and it blocks and fails in the same way. Once
-// either has succeeded, Value needs no further messages.
-func (l *Lease) Value(ctx context.Context) (Value, error) {
-	// Writing the value back keeps any later read from finding an older one.
-	var current Value
-	if err := l.Update(ctx, func(old Value) Value { current = old; return old }); err != nil {
-		return Value{}, err
+// checkSize returns an error if the value of the named lock is too large.
+func (v Value) checkSize(lock string) error {
+	if len(v.Data) > MaxValueBytes {
+		return errorf(ErrInvalid, "the value of lock %q is too large: it has %d bytes, but at most %d fit; "+
+			"store the data elsewhere, and a reference to it here", lock, len(v.Data), MaxValueBytes)
 	}
-	return current, nil
+	return nil
 }
 
-// Update acquires the named lock, calls [Lease.Update], and releases the lock. To leave the value
-// as it is, f returns its argument. Returning the zero Value deletes the value. Update returns the
-// errors of [Mutex.Lock] and of Lease.Update, and [ErrInvalidUse] with the option [Shared].
-//
-// Inside [Node.Do] or [Node.DoOnce] of the same lock, Update fails with [ErrDeadlock]. Call
-// Lease.Update on the lease from [LeaseFrom] instead.
-func (n *Node) Update(ctx context.Context, name string, f func(old Value) Value, opts ...Option) error {
-	return n.Mutex(name, opts...).update(ctx, value.SpaceUser, f)
-}
-
-// PeekValue returns the value of the named lock without acquiring the lock, or the zero Value if it
-// has none. It blocks until a majority of the members has answered, or for about 3 seconds if too
-// few are up, and for one lease TTL at most. The caller owns the result.
-//
-// The result reflects every Update that returned nil before the call. It may also show a write that
-// has not finished and later vanishes. Use PeekValue to display a value, and [Node.Update] to act
-// on one.
-//
-// The errors are [ErrInvalidName], [ErrNoQuorum], [ErrOverloaded], [ErrNoStateDir],
-// [ErrClocksDisagree], [ErrClosed], and the error of ctx.
-func (n *Node) PeekValue(ctx context.Context, name string) (Value, error) {
-	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
-		return Value{}, err
-	}
+// peekValue implements backend.
+func (n *Node) peekValue(ctx context.Context, name string) (Value, error) {
 	page, err := n.scan(ctx, value.Query{Space: value.SpaceUser, Lock: name})
 	if err != nil || len(page.Records) == 0 {
 		return Value{}, err
@@ -122,18 +68,8 @@ func (n *Node) PeekValue(ctx context.Context, name string) (Value, error) {
 	return valueOf(page.Records[0].Value), nil
 }
 
-// ListValues returns one page of the values whose names begin with prefix, without their data. The
-// page begins after the name after, which is empty for the first page and the previous page's Next
-// otherwise. Only an empty Next marks the last page. The caller owns the result.
-//
-// ListValues acquires no lock, and blocks and fails like [Node.PeekValue]. The pages are not a
-// snapshot, but they contain each value that exists during the whole listing exactly once.
-func (n *Node) ListValues(ctx context.Context, prefix, after string) (wire.ValueList, error) {
-	for _, name := range []string{prefix, after} {
-		if err := checkName("lock name", cmp.Or(name, "-"), MaxLockNameBytes); err != nil {
-			return wire.ValueList{}, err
-		}
-	}
+// listValues implements backend. It returns the page that begins after the given name.
+func (n *Node) listValues(ctx context.Context, prefix, after string) (wire.ValueList, error) {
 	queries := []value.Query{{After: max(prefix, after)}}
 	if after < prefix { // The page after the prefix lacks the value whose name is the prefix.
 		queries = slices.Insert(queries, 0, value.Query{Lock: prefix})
@@ -186,19 +122,6 @@ func (n *Node) membersTime() (now time.Time, failure value.Failure) {
 	return time.Unix(0, nanoseconds), 0
 }
 
-// update acquires the lock, updates one of its values, and releases the lock.
-func (m *Mutex) update(ctx context.Context, space value.Space, f func(Value) Value) error {
-	if err := m.opts.checkValue(m.name, space); err != nil {
-		return err
-	}
-	lease, err := m.Lock(ctx)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = lease.Unlock() }() // A write that has finished stands, even if the lease is lost.
-	return lease.update(ctx, space, f)
-}
-
 // checkValue returns an error unless a lease of this kind may use the lock's value in the space.
 func (k kind) checkValue(lock string, space value.Space) error {
 	holder := "a reader"
@@ -209,13 +132,11 @@ func (k kind) checkValue(lock string, space value.Space) error {
 		holder = "the holder of a slot"
 	}
 	if space == value.SpaceJob {
-		return fmt.Errorf("%w: %s of lock %q cannot run a job once, "+
-			"because other holders could run it at the same time: acquire the lock exclusively",
-			ErrInvalidUse, holder, lock)
+		return errorf(ErrInvalid, "%s of lock %q cannot run a job once, "+
+			"because other holders could run it at the same time: acquire the lock exclusively", holder, lock)
 	}
-	return fmt.Errorf("%w: %s of lock %q cannot use its value, because only an exclusive lease has one: "+
-		`read the value without the lock (Node.PeekValue, or "dmutex value NAME"), or acquire the lock exclusively`,
-		ErrInvalidUse, holder, lock)
+	return errorf(ErrInvalid, "%s of lock %q cannot use its value, because only an exclusive lease has one: "+
+		`read the value without the lock (Mutex.Peek, or "dmutex value NAME"), or acquire the lock exclusively`, holder, lock)
 }
 
 // valueQueue serializes the updates of one lease, because the core accepts one operation at a time.
@@ -227,7 +148,7 @@ type valueQueue struct {
 }
 
 // valueQueue returns the lease's queue. It is created on first use, to keep Lock cheap.
-func (l *leaseState) valueQueue() *valueQueue {
+func (l *localLease) valueQueue() *valueQueue {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.updates == nil {
@@ -236,14 +157,14 @@ func (l *leaseState) valueQueue() *valueQueue {
 	return l.updates
 }
 
-// update implements [Lease.Update] for either of the lock's values.
-func (l *leaseState) update(ctx context.Context, space value.Space, f func(Value) Value) error {
-	return l.modify(ctx, space, func(old Value) (*Value, error) { return new(f(old)), nil })
+// updateValue implements leaseBackend.
+func (l *localLease) updateValue(ctx context.Context, f func(Value) Value) error {
+	return l.modify(ctx, value.SpaceUser, func(old Value) (*Value, error) { return new(f(old)), nil })
 }
 
 // modify reads a value, and writes the result of f. If that result is nil, modify writes nothing,
 // and returns the error of f. The value that f received is then only tentative.
-func (l *leaseState) modify(ctx context.Context, space value.Space, f func(Value) (*Value, error)) error {
+func (l *localLease) modify(ctx context.Context, space value.Space, f func(Value) (*Value, error)) error {
 	if err := l.checkValue(l.name, space); err != nil {
 		return err
 	}
@@ -265,25 +186,23 @@ func (l *leaseState) modify(ctx context.Context, space value.Space, f func(Value
 	if result == nil {
 		return err
 	}
-	next := result.stored()
-	if len(next.Data) > MaxValueBytes {
-		return fmt.Errorf("%w: %d bytes for lock %q, but at most %d fit: "+
-			"store the data elsewhere, and a reference to it here",
-			ErrValueTooLarge, len(next.Data), l.name, MaxValueBytes)
+	if err := result.checkSize(l.name); err != nil {
+		return err
 	}
+	next := result.stored()
 	write := func(loop *loop) bool { return loop.core.Values().Write(loop.now, l.id.Call, space, next) }
 	_, err = l.operate(ctx, q, write)
 	return err
 }
 
 // operate starts a read or a write in the core, and waits for its result.
-func (l *leaseState) operate(ctx context.Context, q *valueQueue, start func(*loop) bool) (value.Value, error) {
+func (l *localLease) operate(ctx context.Context, q *valueQueue, start func(*loop) bool) (value.Value, error) {
 	if ctx.Err() != nil {
 		return value.Value{}, l.interrupted(ctx)
 	}
 	// The core still holds an overdue lease that has ended, but its holder must not write.
 	if !l.node.step(func(loop *loop) { q.outstanding = !l.hasEnded() && start(loop) }) {
-		<-l.node.done // The node ends all leases while it stops.
+		<-l.ended // The node ends all leases while it stops.
 	}
 	if !q.outstanding {
 		return value.Value{}, l.endError()
@@ -301,7 +220,7 @@ func (l *leaseState) operate(ctx context.Context, q *valueQueue, start func(*loo
 
 // await waits for the result of the outstanding operation. It reports false if ctx or the lease
 // ends first.
-func (l *leaseState) await(ctx context.Context, q *valueQueue) (value.Result, bool) {
+func (l *localLease) await(ctx context.Context, q *valueQueue) (value.Result, bool) {
 	select {
 	case result := <-q.results:
 		q.outstanding = false
@@ -348,10 +267,11 @@ func (n *Node) valueError(lock string, r *value.Result) error {
 	case 0:
 		return nil
 	case value.NoDirectory:
-		return fmt.Errorf("%w (%s): values and the records of jobs need one, so set Config.StateDir on every member, "+
-			`or the setting "state" on every agent`, ErrNoStateDir, members)
+		return errorf(ErrNoStorage, "members have no state directory (%s): values and the records of jobs need one, "+
+			`so set Config.StateDir on every member, or the setting "state" on every agent`, members)
 	case value.DiskFailed:
-		return fmt.Errorf("%w (%s): check the warnings in the status of these members", ErrDiskFailed, members)
+		return errorf(ErrNoStorage, "members cannot write to their state directories (%s): "+
+			"check the warnings in the status of these members", members)
 	case value.Full:
 		return fmt.Errorf("%w (%s), so there is no room for the new name %q: "+
 			`delete values or jobs that are no longer needed; "dmutex values" and "dmutex jobs" list them`,

@@ -190,7 +190,7 @@ func load(t testing.TB, n *Node) (passed *atomic.Int64, stop func()) {
 	for range 4 {
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				err := n.Do(ctx, "load", func(context.Context) error { return nil })
+				err := n.Mutex("load").Do(ctx, func(context.Context, *Lease) error { return nil })
 				if err != nil && ctx.Err() == nil {
 					t.Error(err)
 				}

@@ -16,7 +16,7 @@ func visit(ctx context.Context, r *testutil.Resource, m *Mutex, hold time.Durati
 	if err != nil {
 		return err
 	}
-	leave := r.Enter(m.node.Name())
+	leave := r.Enter(nodeOf(m.locker).Name())
 	select {
 	case <-time.After(hold):
 	case <-lease.Context().Done():

@@ -13,40 +13,8 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// Watch yields the holders of the named lock: first the present ones, and then again after each
-// change. It does not acquire the lock. Use it for leader election, in which each candidate calls
-// [Node.Do] with its address as the label ([WithLabel]), and the followers watch:
-//
-//	for holders, err := range node.Watch(ctx, "leader") {
-//		if err != nil || len(holders) == 0 {
-//			log.Print("no leader is known")
-//			continue
-//		}
-//		log.Print("the leader is at ", holders[0].Label)
-//	}
-//
-// The holders are nobody, one exclusive holder, or the [Shared] readers and the holders of a
-// [Semaphore]'s slots. The list has at most 128 entries. Their Token and Granted are not set, and
-// Confirmed is false. The caller owns each slice.
-//
-// The result is a hint. Only a [Lease] gives the right to act. A connected node learns of a new
-// holder about one round trip after that holder has acquired the lock. A holder that has crashed or
-// is partitioned is shown until its lease has expired at the members, which takes 16.5 seconds by
-// default. Short leases may be skipped. A slow loop does not delay other callers, and continues
-// with the latest state.
-//
-// A node never shows a lease of its own that has been unlocked or lost, or that an earlier process
-// of the node has held. Other nodes may still show that lease.
-//
-// The loop blocks between changes, and ends without an error when ctx ends. If fewer than a
-// majority of the members answer, Watch yields one [NoQuorumError], and yields the holders again
-// when a majority is back. It yields [ErrOverloaded] in the same way while members are too busy to
-// serve the watch. Any other error is the last element: [ErrInvalidName], [ErrClosed], or
-// [ErrOverloaded] if the node already watches 256 other names. The holders are nil with any error.
-//
-// All loops on one node that watch the same name share one watch, so further loops cause no further
-// messages. A watched lock is not cached.
-func (n *Node) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
+// watch implements backend.
+func (n *Node) watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
 	return func(yield func([]status.Holder, error) bool) {
 		changes, err := n.addWatcher(name)
 		if err != nil {
@@ -105,7 +73,7 @@ func (n *Node) awaitHolders(ctx context.Context, name string, wait time.Duration
 
 // addWatcher returns a new watcher of a lock. The caller must remove it with [loop.unwatch].
 func (n *Node) addWatcher(name string) (watcher, error) {
-	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
+	if err := checkName("lock name", name, MaxNameBytes); err != nil {
 		return nil, err
 	}
 	w := make(watcher, 1)
@@ -148,7 +116,7 @@ func (w watcher) put(state *watchState) {
 type watchedHolder struct {
 	node.WaitReport
 	at  node.Instant // the time to which Since refers
-	own *leaseState  // the lease if this node holds it, or nil
+	own *localLease  // the lease if this node holds it, or nil
 }
 
 // is reports whether both describe the same lease.

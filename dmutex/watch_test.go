@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -41,7 +42,7 @@ func follow(ctx context.Context, n *Node, name string) follower {
 	f := make(follower, 64)
 	go func() {
 		defer close(f)
-		for holders, err := range n.Watch(ctx, name) {
+		for holders, err := range n.Mutex(name).Watch(ctx) {
 			if err != nil {
 				f <- err.Error()
 			} else {
@@ -78,7 +79,7 @@ func TestWatchYieldsEachKindOfHolder(t *testing.T) {
 		f.want(t, "a:81")
 		mustUnlock(t, acquiredLater(t, next))
 		f.want(t, "")
-		readers := Leases{mustLock(t, s.at("a").Mutex("l", Shared())), mustLock(t, s.at("x").Mutex("l", Shared()))}
+		readers := Leases{mustLock(t, s.at("a").Mutex("l", WithShared())), mustLock(t, s.at("x").Mutex("l", WithShared()))}
 		f.want(t, "a(shared) x(shared)")
 		_ = readers.Unlock()
 		s.fill("l", "xx")
@@ -98,7 +99,7 @@ func TestWatchersOfOneNameShareOneWatch(t *testing.T) {
 		firstCtx, endFirst := context.WithCancel(t.Context())
 		follow(firstCtx, y, "l").want(t, "x")
 		alone := sentInOneTTL()
-		for holders := range y.Watch(t.Context(), "l") {
+		for holders := range y.Mutex("l").Watch(t.Context()) {
 			if since := time.Duration(holders[0].Since); since < testTTL || since > 2*testTTL {
 				t.Errorf("a later watcher sees a lease that is %v old, want a little over %v", since, testTTL)
 			}
@@ -125,7 +126,7 @@ func TestSlowWatcherGetsTheLatestStateAndDelaysNobody(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		fast := follow(t.Context(), s.at("y"), "l")
 		var seen []string
-		for holders := range s.at("y").Watch(t.Context(), "l") {
+		for holders := range s.at("y").Mutex("l").Watch(t.Context()) {
 			if seen = append(seen, describeHolders(holders)); len(seen) == 2 {
 				break
 			}
@@ -152,7 +153,7 @@ func TestWatchReportsAMissingQuorumOnceAndContinues(t *testing.T) {
 			t.Errorf("got %q and %d more, want one NoQuorumError", got, len(f))
 		}
 		for range 2 {
-			_, err := s.at("y").Proxy().AwaitHolders(t.Context(), "l", 0, anyHolders)
+			_, err := proxy.Of(s.at("y")).AwaitHolders(t.Context(), "l", 0, anyHolders)
 			wantError(t, err, ErrNoQuorum, "no answer from a, b, c")
 			if missing, ok := errors.AsType[*NoQuorumError](err); ok {
 				clear(missing.Missing) // Each caller owns its error.
@@ -174,7 +175,7 @@ func TestWatchEndsWithAnErrorThatLasts(t *testing.T) {
 		errorsOf := func(name string) (all []error) {
 			ctx, cancel := context.WithTimeout(t.Context(), quiet)
 			defer cancel()
-			for _, err := range a.Watch(ctx, name) {
+			for _, err := range a.Mutex(name).Watch(ctx) {
 				all = append(all, err)
 			}
 			return all
@@ -183,7 +184,7 @@ func TestWatchEndsWithAnErrorThatLasts(t *testing.T) {
 			follow(t.Context(), a, strconv.Itoa(i))
 		}
 		time.Sleep(quiet)
-		for name, want := range map[string]error{"": ErrInvalidName, "one more": ErrOverloaded, "0": nil} {
+		for name, want := range map[string]error{"": ErrInvalid, "one more": ErrOverloaded, "0": nil} {
 			if got := errorsOf(name); len(got) != 1 || !errors.Is(got[0], want) {
 				t.Errorf("%q: got %v, want only %v", name, got, want)
 			}
@@ -196,7 +197,7 @@ func TestWatchEndsWithAnErrorThatLasts(t *testing.T) {
 // holdersNow describes the first element of a new watch.
 func holdersNow(t *testing.T, n *Node, name string) string {
 	t.Helper()
-	for holders, err := range n.Watch(t.Context(), name) {
+	for holders, err := range n.Mutex(name).Watch(t.Context()) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -213,7 +214,9 @@ func TestNodeNeverShowsItsOwnEndedLease(t *testing.T) {
 		"unlocked": func(_ *site, _ string, lease *Lease) { _ = lease.Unlock() },
 		"overdue":  func(_ *site, _ string, lease *Lease) { <-lease.Context().Done() },
 		"forced": func(s *site, _ string, lease *Lease) {
-			go func() { _, _ = s.at("b").ForceUnlock(s.t.Context(), "l", lease.ID(), "operator") }()
+			go func() {
+				_ = s.at("b").Mutex("l").ForceUnlock(s.t.Context(), UnlockRequest{LeaseID: lease.ID(), By: "operator"})
+			}()
 			<-lease.Context().Done()
 		},
 		"restarted": func(s *site, name string, _ *Lease) {
@@ -221,7 +224,7 @@ func TestNodeNeverShowsItsOwnEndedLease(t *testing.T) {
 			_ = errors.Join(s.step("kill", name, ""), s.step(verb, name, "abc"))
 		},
 	}
-	kinds := map[string]Option{"exclusive": WithLabel(""), "reader": Shared(), "slot": func(o *lockOptions) { o.limit = 2 }}
+	kinds := map[string]Option{"exclusive": WithLabel(""), "reader": WithShared(), "slot": func(o *lockOptions) { o.limit = 2 }}
 	for ending, end := range endings {
 		for kind, option := range kinds {
 			for _, name := range letters("ax") {

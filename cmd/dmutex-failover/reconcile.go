@@ -94,22 +94,26 @@ func (st *site) reconcile(ctx context.Context, s *service, agreed verdicts) (boo
 		return true, nil
 	}
 	// Every site that agrees queues for the lock, so another site continues if the holder dies.
-	return false, st.node.Do(ctx, s.lockName(), func(ctx context.Context) error { return st.apply(ctx, s, agreed, c) },
-		dmutex.WithLabel(string(c.action)+" "+c.addr.String()), dmutex.WithMaxWait(opTimeout), dmutex.WithMaxHold(opTimeout),
-		dmutex.WithLongHold(), dmutex.WithToken())
+	m := st.node.Mutex(s.lockName(),
+		dmutex.WithLabel(string(c.action)+" "+c.addr.String()),
+		dmutex.WithMaxWait(opTimeout),
+		dmutex.WithMaxHold(opTimeout),
+		dmutex.WithLongHold(),
+		dmutex.WithToken(),
+	)
+	return false, m.Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error { return st.apply(ctx, lease, s, agreed, c) })
 }
 
 // apply makes a change, and must be called under the lock. The wait for the lock may have been
 // long, so apply first reads the record, checks the servers and counts the votes again. The votes,
 // which are the other sites' check results, are counted last so that they are recent.
-func (st *site) apply(ctx context.Context, s *service, agreed verdicts, c change) error {
+func (st *site) apply(ctx context.Context, lease *dmutex.Lease, s *service, agreed verdicts, c change) error {
 	skip := func(why string) error {
 		st.recordDecision(s, "skipped", "action", c.action, "address", c.addr, "why", why)
 		return nil
 	}
 	read := async(func() (state, error) { return s.read(ctx) })
 	confirmed := st.confirm(ctx, s, c.conditions)
-	lease, _ := dmutex.LeaseFrom(ctx)
 	token, err := lease.Token(ctx)
 	if err != nil {
 		return fmt.Errorf("get a fencing token: %w", err)

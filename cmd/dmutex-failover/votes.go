@@ -78,7 +78,7 @@ func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) 
 	ctx, cancel := context.WithCancel(ctx)
 	// A label must not contain control characters, and ASCII can be truncated at any byte.
 	label := strings.Trim(strconv.QuoteToASCII(why), `"`)
-	hold := func(ctx context.Context) error {
+	hold := func(ctx context.Context, _ *dmutex.Lease) error {
 		st.requestCount()
 		st.announce(ctx)
 		<-ctx.Done()
@@ -88,7 +88,7 @@ func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) 
 	wg.Go(func() {
 		for again := true; again; again = wait(ctx, time.After(time.Second)) {
 			// Ignore the error: the node logs why a lock is lost, and which members do not answer.
-			_ = st.node.Do(ctx, ballot+"/"+st.node.Name(), hold, dmutex.WithLabel(label[:min(len(label), dmutex.MaxLabelBytes)]))
+			_ = st.node.Mutex(ballot+"/"+st.node.Name(), dmutex.WithLabel(label[:min(len(label), dmutex.MaxLabelBytes)])).Do(ctx, hold)
 		}
 	})
 	return func() {
@@ -101,15 +101,15 @@ func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) 
 // their next poll would have found the vote anyway.
 func (st *site) announce(ctx context.Context) {
 	// Ignore the error: without the announcement, the vote only counts a little later.
-	_ = st.node.Do(ctx, votesLock, func(ctx context.Context) error {
+	_ = st.node.Mutex(votesLock, dmutex.WithShared()).Do(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
 		wait(ctx, time.After(pollInterval))
 		return nil
-	}, dmutex.Shared())
+	})
 }
 
 // watchLoop requests a count whenever the readers of votesLock change, until ctx ends.
 func (st *site) watchLoop(ctx context.Context) {
-	for range st.node.Watch(ctx, votesLock) { //nolint:errcheck // countLoop still polls, and the node logs the missing members.
+	for range st.node.Mutex(votesLock).Watch(ctx) { //nolint:errcheck // countLoop still polls, and the node logs the missing members.
 		st.requestCount()
 	}
 }
@@ -120,7 +120,7 @@ type votes map[string][]string
 // count inspects the cluster and returns the check results that the sites currently publish. It
 // fails if fewer than a majority of the sites answer.
 func (st *site) count(ctx context.Context) (votes, error) {
-	cluster, err := st.node.Inspect(ctx, "")
+	cluster, err := st.node.Inspect(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -71,12 +71,12 @@ func NewHandler(node *dmutex.Node, opts Options) (*Handler, error) {
 	if err := h.history.Follow(node); err != nil {
 		return nil, err
 	}
-	locks := node.Proxy()
+	locks := proxy.Of(node)
 	log := locks.NewLogger()
 	log.AddHook(&h.history)
 	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
 	h.server = server.New(server.Config{
-		Node: node, Locks: proxy.WithoutSuccessor(locks), Clock: locks.Clock, Drift: locks.MaxClockDrift(),
+		Node: server.NodeOf(node), Locks: proxy.WithoutSuccessor(locks), Clock: locks.Clock, Drift: locks.MaxClockDrift(),
 		Log: log, History: h.history.LastHour, Metrics: opts.Metrics,
 		Tokens: opts.Tokens, Certificate: opts.GetCertificate, AnyHost: true,
 		Hostname: hostname, IsOwnIP: access.IsOwnIP, MaxConns: maxConns,
@@ -123,7 +123,7 @@ func (h *Handler) Serve(l net.Listener) error {
 func (h *Handler) ServeMonitoring(l net.Listener) error {
 	served := make(chan struct{})
 	defer close(served)
-	err := h.node.Proxy().Go(func(_, stopped <-chan struct{}) {
+	err := proxy.Of(h.node).Go(func(_, stopped <-chan struct{}) {
 		select {
 		case <-stopped:
 			_ = l.Close()
@@ -156,7 +156,7 @@ func (h *Handler) Record(e dmutex.Event) { h.history.Note(&e) }
 
 func checkTokens(tokens []string) error {
 	if err := apitoken.CheckList(tokens); err != nil {
-		return fmt.Errorf("%w: the tokens of the HTTP API: %w", dmutex.ErrInvalidUse, err)
+		return fmt.Errorf("%w: the tokens of the HTTP API: %w", dmutex.ErrInvalid, err)
 	}
 	return nil
 }
@@ -170,5 +170,5 @@ func isLoopback(addr net.Addr) bool {
 
 func errNeedsTokens(addr string) error {
 	return fmt.Errorf(`%w: %q is not a loopback address, so the HTTP API needs an API token: `+
-		`create one with "dmutex keygen", and pass it to dmutexhttp.NewHandler`, dmutex.ErrInvalidUse, addr)
+		`create one with "dmutex keygen", and pass it to dmutexhttp.NewHandler`, dmutex.ErrInvalid, addr)
 }

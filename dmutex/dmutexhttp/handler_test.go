@@ -45,7 +45,7 @@ func TestInvalidTokensAreErrors(t *testing.T) {
 		} {
 			_, err := dmutexhttp.NewHandler(s.node, dmutexhttp.Options{Tokens: tokens})
 			for _, err := range []error{err, s.handler.SetTokens(tokens)} {
-				if !errors.Is(err, dmutex.ErrInvalidUse) || strings.Contains(err.Error(), token) {
+				if !errors.Is(err, dmutex.ErrInvalid) || strings.Contains(err.Error(), token) {
 					t.Errorf("%q: got %v, want an error that quotes no token", tokens, err)
 				}
 			}
@@ -76,7 +76,7 @@ func TestOnlyALoopbackAddressNeedsNoToken(t *testing.T) {
 			&net.TCPAddr{}, &net.TCPAddr{IP: net.IPv4zero}, &net.TCPAddr{IP: net.IPv6unspecified},
 			&net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}, &net.UnixAddr{Name: "127.0.0.1:80"},
 		} { // The port is free again only if Serve has closed the listener.
-			if err := s.handler.Serve(addressedListener{s.listen(1), addr}); !errors.Is(err, dmutex.ErrInvalidUse) {
+			if err := s.handler.Serve(addressedListener{s.listen(1), addr}); !errors.Is(err, dmutex.ErrInvalid) {
 				t.Errorf("%v: got %v, want a refusal", addr, err)
 			}
 		}
@@ -106,8 +106,8 @@ func TestLeaderProbeReportsTheProgramsOwnLease(t *testing.T) {
 		}
 		own := hold(s.node.Mutex("own"))
 		hold(s.node.Mutex("partitioned"))
-		hold(s.node.Mutex("shared", dmutex.Shared()))
-		hold(s.node.Semaphore("slots", 1))
+		hold(s.node.Mutex("shared", dmutex.WithShared()))
+		hold(s.node.Mutex("slots", dmutex.WithSlots(1)))
 		hold(s.cluster.Node("n02").Mutex("other"))
 		s.want(200, "GET", "/leaderz?lock=own", "", noToken)
 		_ = own.Unlock()

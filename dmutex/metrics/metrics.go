@@ -15,6 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -30,7 +31,7 @@ const acquired = "acquired"
 // The caller registers the collector, and unregisters it before registering that of another node.
 // To export several nodes at once, give each its own label with [prometheus.WrapRegistererWith].
 func NewCollector(n *dmutex.Node) prometheus.Collector {
-	c := newCollector(n.Proxy().(meter.Source))
+	c := newCollector(proxy.Of(n).(meter.Source))
 	c.source.Observe(c)
 	return c
 }

@@ -61,12 +61,12 @@ func TestEachKindIsCounted(t *testing.T) {
 		n := c.Node("n01")
 		lock(t, n)
 		for range 2 {
-			_, _ = n.Mutex("config", dmutex.Shared()).Lock(t.Context())
+			_, _ = n.Mutex("config", dmutex.WithShared()).Lock(t.Context())
 		}
 		for range 4 {
-			_, _ = n.Semaphore("db", 3, dmutex.WithMaxWait(time.Second)).Lock(t.Context())
+			_, _ = n.Mutex("db", dmutex.WithSlots(3), dmutex.WithMaxWait(time.Second)).Lock(t.Context())
 		}
-		for range n.Watch(t.Context(), "x") {
+		for range n.Mutex("x").Watch(t.Context()) {
 			read(t, collectors[0]).want(t, map[string]float64{
 				"dmutex_acquired_leases_total{exclusive}": 1,
 				"dmutex_acquired_leases_total{shared}":    2,
@@ -390,8 +390,8 @@ func TestJobIsExportedOnEveryNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, collectors := startCluster(t)
 		var ended time.Time
-		if _, err := c.Node("n01").DoOnce(t.Context(), "job", "2m", func(context.Context) error {
-			job, _ := c.Node("n01").Job(t.Context(), "job")
+		if _, err := c.Node("n01").Mutex("job").DoOnce(t.Context(), dmutex.Schedule{Period: "2m"}, func(context.Context, *dmutex.Lease) error {
+			job, _ := c.Node("n01").Mutex("job").Job(t.Context())
 			time.Sleep(time.Until(job.Latest().Began.Add(5 * time.Second)))
 			ended = time.Now()
 			return nil

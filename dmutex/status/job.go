@@ -24,7 +24,7 @@ const (
 	JobOverdue JobState = "overdue"
 )
 
-// Job is the record of a job of dmutex.Node.DoOnce or "dmutex lock --once". If the record is
+// Job is the record of a job of dmutex.Mutex.DoOnce or "dmutex lock --once". If the record is
 // unreadable, only Name and State are set.
 type Job struct {
 	// Name is the name of the job's lock.

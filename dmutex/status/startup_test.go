@@ -7,6 +7,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // The members restart two seconds apart, so locks work after the startup wait of the second one.
@@ -23,7 +24,7 @@ func TestInspectionShowsTheRestOfTheStartupWait(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}
 		for _, name := range c.Names() {
-			s, _ := c.Node(name).Inspect(t.Context(), "x")
+			s, _ := proxy.Of(c.Node(name)).Inspect(t.Context(), "x")
 			if want := "All 3 members have just started; locks can be acquired in 13s"; s.Summary != want {
 				t.Errorf("%s: got %q, want %q", name, s.Summary, want)
 			}

@@ -36,7 +36,7 @@ func dialDmutexUpdater(v view) (updater, error) {
 	cfg.Client = true
 	node, err := dmutex.Start(cfg)
 	return func(ctx context.Context, name string) (count uint64, err error) {
-		err = node.Update(ctx, name, func(value dmutex.Value) dmutex.Value {
+		err = node.Mutex(name).Update(ctx, func(value dmutex.Value) dmutex.Value {
 			value.Data, count = incremented(value.Data)
 			return value
 		})

@@ -39,7 +39,7 @@ func TestCrowd(t *testing.T) {
 			n := c.client(fmt.Sprint("w", i))
 			nodes = append(nodes, n)
 			wg.Go(func() {
-				if err := n.Do(ctx, "crowded", func(context.Context) error { served.Add(1); return nil }); err != nil && ctx.Err() == nil {
+				if err := n.Mutex("crowded").Do(ctx, func(context.Context, *dmutex.Lease) error { served.Add(1); return nil }); err != nil && ctx.Err() == nil {
 					stall.Timing(t).Error(err)
 				}
 			})

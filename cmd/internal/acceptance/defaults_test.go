@@ -76,7 +76,7 @@ func (c *cluster) expectTimeLeft(ends time.Time, pattern string, args ...string)
 	expect(c.t, left-time.Second < shown && shown < left+slack, "%v shows %q when %.1f s are left", p, match[0], left.Seconds())
 }
 
-// stopAgentOfSlowJob drains an agent whose job needs longer to exit than Node.Close waits.
+// stopAgentOfSlowJob drains an agent whose job needs longer to exit than Locker.Close waits.
 func (c *cluster) stopAgentOfSlowJob() {
 	j := newJournal(c.t)
 	script := fmt.Sprintf(`%s; trap 'sleep 3; say out; exit' TERM; say in; while sleep 0.1; do say tick; done`, j.writerFunc("slow"))

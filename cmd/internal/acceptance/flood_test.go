@@ -21,7 +21,9 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/freeport"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/async"
 	"github.com/treequorum/dmutex/transport/mtls"
 	"github.com/treequorum/dmutex/transport/testca"
@@ -211,7 +213,7 @@ func (a *flooded) useEverything(name string) error {
 	for _, watchErr = range c.Watch(ctx, "other/held") {
 		break
 	}
-	ran, jobErr := c.DoOnce(ctx, name+"/job", "daily", func(context.Context) error { return nil })
+	ran, jobErr := lab.Connect(c).Mutex(name+"/job").DoOnce(ctx, dmutex.Schedule{Period: "daily"}, func(context.Context, *dmutex.Lease) error { return nil })
 	if jobErr == nil && !ran {
 		jobErr = errors.New("the job has not run")
 	}

@@ -94,7 +94,7 @@ func timeHandoffs(t testing.TB, c *lab.Cluster, nodes []string, n int) []time.Du
 	var mu sync.Mutex // Guards took and released.
 	var took []time.Duration
 	var released time.Time
-	turn := func(context.Context) error {
+	turn := func(context.Context, *dmutex.Lease) error {
 		mu.Lock()
 		defer mu.Unlock()
 		took = append(took, time.Since(released))
@@ -109,7 +109,7 @@ func timeHandoffs(t testing.TB, c *lab.Cluster, nodes []string, n int) []time.Du
 	for _, name := range nodes {
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				if err := c.Node(name).Do(ctx, "baton", turn); err != nil && ctx.Err() == nil {
+				if err := c.Node(name).Mutex("baton").Do(ctx, turn); err != nil && ctx.Err() == nil {
 					stall.Timing(t).Error(err) // The lease was lost.
 					cancel()
 				}

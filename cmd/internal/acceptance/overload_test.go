@@ -110,7 +110,7 @@ func inspectAtOnce(t testing.TB, clients []*dmutex.Node) {
 	began := time.Now()
 	for _, n := range clients {
 		wg.Go(func() {
-			switch _, err := n.Inspect(t.Context(), ""); {
+			switch _, err := n.Inspect(t.Context()); {
 			case err == nil:
 				answered.Add(1)
 			case errors.Is(err, dmutex.ErrOverloaded):

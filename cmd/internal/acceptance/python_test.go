@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/node/testseed"
 )
 
@@ -101,11 +101,11 @@ func (c *fencedCounter) delayHolder(ctx context.Context, d time.Duration) {
 
 // increment is a Go caller. It does what dmutex/contrib/python/tests/counter.py does.
 func (c *fencedCounter) increment(running context.Context, api, caller string) {
-	agents := client.New(client.Config{Addr: api})
-	defer agents.Close()
+	locks, _ := dmutex.Connect(dmutex.Remote{Addr: api}) // The fleet's addresses are valid.
+	defer func() { _ = locks.Close(context.Background()) }()
+	counter := locks.Mutex("counter", dmutex.WithMaxWait(5*time.Second), dmutex.WithToken())
 	for running.Err() == nil {
-		_ = agents.Do(running, "counter", func(ctx context.Context) error { // The faults cause errors.
-			lease, _ := client.LeaseFrom(ctx)
+		_ = counter.Do(running, func(ctx context.Context, lease *dmutex.Lease) error { // The faults cause errors.
 			token, err := lease.Token(ctx)
 			if err != nil {
 				return err
@@ -115,7 +115,7 @@ func (c *fencedCounter) increment(running context.Context, api, caller string) {
 				c.write(token, count+1, caller)
 			}
 			return nil
-		}, client.Options{MaxWait: 5 * time.Second, PrefetchToken: true})
+		})
 	}
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const (
@@ -219,7 +220,7 @@ func (s *soak) count(context.Context) error {
 
 func (s *soak) lockFree(ctx context.Context, agent string) error {
 	began := time.Now()
-	return s.Client(agent).Do(ctx, s.freshName(), func(ctx context.Context) error {
+	return lab.Connect(s.Client(agent)).Mutex(s.freshName()).Do(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.latencies = append(s.latencies, time.Since(began))
@@ -262,7 +263,7 @@ func (s *soak) writeValue(ctx context.Context, agent string) error {
 }
 
 func (s *soak) runJob(ctx context.Context, agent string) error {
-	_, err := s.Client(agent).DoOnce(ctx, oneOf("job/", soakNames/10), "1s", func(context.Context) error { return nil })
+	_, err := lab.Connect(s.Client(agent)).Mutex(oneOf("job/", soakNames/10)).DoOnce(ctx, dmutex.Schedule{Period: "1s"}, func(context.Context, *dmutex.Lease) error { return nil })
 	return errors.Join(err, s.count(ctx))
 }
 
@@ -298,18 +299,18 @@ func (s *soak) handOff(ctx context.Context, agent string) error {
 	notify := sync.OnceFunc(func() { close(queued) })
 	go func() {
 		defer notify()
-		result <- waiter.Do(ctx, name, func(ctx context.Context) error {
-			next, _ := client.LeaseFrom(ctx)
+		m := lab.Connect(waiter).Mutex(name, dmutex.WithProgress(func(status.Waiting) { notify() }))
+		result <- m.Do(ctx, func(ctx context.Context, next *dmutex.Lease) error {
 			_, err := own.ForceUnlock(ctx, name, next.ID(), "the soak")
 			return err
-		}, client.Options{OnWaiting: func(status.Waiting) { notify() }})
+		})
 	}()
 	<-queued
 	time.Sleep(2 * time.Second)
 	err = own.RequestStepDown(ctx, name, lease.ID(), "the soak", "successor")
 	err = errors.Join(err, lease.Unlock(ctx))
 	s.leases.Add(2)
-	if forced := <-result; !errors.Is(forced, client.ErrLost) {
+	if forced := <-result; !errors.Is(forced, dmutex.ErrLost) {
 		return errors.Join(err, fmt.Errorf("the successor's lease was not forced: %w", forced))
 	}
 	return err
@@ -353,5 +354,6 @@ func (s *soak) killCommand(ctx context.Context, agent string) error {
 		time.Sleep(time.Second / 2)
 	}
 	s.leases.Add(1)
-	return errors.Join(p.Kill(), s.Client(agent).Do(ctx, name, s.count))
+	count := func(ctx context.Context, _ *dmutex.Lease) error { return s.count(ctx) }
+	return errors.Join(p.Kill(), lab.Connect(s.Client(agent)).Mutex(name).Do(ctx, count))
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // storeLimit is the number of names that a member stores.
@@ -188,7 +189,7 @@ func (c *cluster) forLongNames(count int64, f func(ctx context.Context, name str
 	for range storeWriters {
 		writers.Go(func() {
 			for i := next.Add(1); i <= count && !c.t.Failed(); i = next.Add(1) {
-				if err := f(c.t.Context(), fmt.Sprintf("%0*d", dmutex.MaxLockNameBytes, i)); err != nil {
+				if err := f(c.t.Context(), fmt.Sprintf("%0*d", dmutex.MaxNameBytes, i)); err != nil {
 					c.t.Error(err)
 				}
 			}
@@ -199,6 +200,6 @@ func (c *cluster) forLongNames(count int64, f func(ctx context.Context, name str
 
 // recordJob records a success of the named job through n1.
 func (c *cluster) recordJob(ctx context.Context, name string) error {
-	_, err := c.Client("n1").DoOnce(ctx, name, "hourly", func(context.Context) error { return nil })
+	_, err := lab.Connect(c.Client("n1")).Mutex(name).DoOnce(ctx, dmutex.Schedule{Period: "hourly"}, func(context.Context, *dmutex.Lease) error { return nil })
 	return err
 }

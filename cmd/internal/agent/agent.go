@@ -111,7 +111,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	_ = a.history.Follow(a.node) // If the node has stopped, serve reports why.
 	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
 	a.server = server.New(server.Config{
-		Node: a.node, Locks: locks, Drift: c.node.MaxClockDrift,
+		Node: server.NodeOf(a.node), Locks: locks, Drift: c.node.MaxClockDrift,
 		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns, IsOwnIP: c.Host.IsOwnIP, Hostname: hostname,
 		Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
 		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node, c.apiCert), History: a.history.LastHour,
@@ -133,12 +133,12 @@ func (a *agent) startNode() (_ proxy.Node, err error) {
 	case err != nil:
 		return nil, err
 	case a.temporary:
-		return proxy.WithoutSuccessor(a.node.Proxy()), nil
+		return proxy.WithoutSuccessor(proxy.Of(a.node)), nil
 	case a.activity != nil:
-		a.activity.Node = a.node.Proxy()
+		a.activity.Node = proxy.Of(a.node)
 		return a.activity, nil
 	}
-	return a.node.Proxy(), nil
+	return proxy.Of(a.node), nil
 }
 
 // isExposed reports whether other machines can reach the API.
@@ -211,7 +211,7 @@ func (a *agent) shutdown(ctx context.Context) error {
 		// often delivers two signals at once.
 		debounce = 500 * time.Millisecond
 	)
-	ttl := a.node.Proxy().LeaseTTL()
+	ttl := proxy.Of(a.node).LeaseTTL()
 	done := make(chan error, 1)
 	go func() {
 		drainCtx, cancel := context.WithTimeout(ctx, ttl+drainMargin)

@@ -34,11 +34,11 @@ func (c *config) savedAPI(ctx context.Context) string {
 // name now resolves to another address, it saves the new address for the next start instead.
 func (c *config) saveAPIAddress(ctx context.Context, node *dmutex.Node, bound netip.AddrPort, log logrus.FieldLogger) {
 	saved := netip.AddrPortFrom(bound.Addr().Unmap(), bound.Port())
-	node.Proxy().SaveAddress(c.api, saved)
+	proxy.Of(node).SaveAddress(c.api, saved)
 	cache := addrcache.Cache{c.api: {saved}}
 	current := netip.MustParseAddrPort(cache.ListenAddr(ctx, c.api, addrcache.SystemLookup, time.Minute))
 	if current != saved {
-		node.Proxy().SaveAddress(c.api, current)
+		proxy.Of(node).SaveAddress(c.api, current)
 		log.Warnf("the API listens on the saved address %s, but %s now resolves to %s: restart the agent to use the new address",
 			saved, c.api, current)
 	}
@@ -48,7 +48,7 @@ func (c *config) saveAPIAddress(ctx context.Context, node *dmutex.Node, bound ne
 // can use its state directory. The returned function stops the work and waits for it.
 func (c *config) keepAPIAddress(ctx context.Context, node *dmutex.Node, listener net.Listener, log logrus.FieldLogger) (stop func()) {
 	bound, ok := listener.Addr().(*net.TCPAddr)
-	if !ok || !node.Proxy().Suspends() || !addrcache.NeedsLookup(c.api) {
+	if !ok || !proxy.Of(node).Suspends() || !addrcache.NeedsLookup(c.api) {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -121,7 +121,7 @@ func (a *activity) track(lease proxy.Lease, err error) (proxy.Lease, error) {
 	}
 	a.record(+1)
 	context.AfterFunc(lease.Context(), func() {
-		if errors.Is(context.Cause(lease.Context()), dmutex.ErrUnlocked) {
+		if errors.Is(context.Cause(lease.Context()), dmutex.ErrNotHeld) {
 			a.record(-1)
 		}
 	})

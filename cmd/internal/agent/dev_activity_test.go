@@ -44,7 +44,7 @@ func TestDevKnowsHowLongNoLeaseWasValid(t *testing.T) {
 					return a, idle
 				}
 				a, _ := open()
-				a.Node = r.cluster.Node("n01").Proxy()
+				a.Node = proxy.Of(r.cluster.Node("n01"))
 				for lock, lease := range map[string]*proxy.Lease{"a": &r.first, "b": &r.second} {
 					var err error
 					if *lease, err = a.Lock(t.Context(), proxy.Request{Lock: lock}); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/server"
 )
 
@@ -26,7 +27,7 @@ func TestMetricsAreServed(t *testing.T) {
 	defer func() { _ = node.Close(context.Background()) }()
 	log := logrus.New()
 	log.SetOutput(t.Output())
-	api := server.New(server.Config{Node: node, Locks: node.Proxy(), Log: log, Metrics: metricsHandler(node, nil)})
+	api := server.New(server.Config{Node: server.NodeOf(node), Locks: proxy.Of(node), Log: log, Metrics: metricsHandler(node, nil)})
 	get := func(token string) (int, string) {
 		r := httptest.NewRequest(http.MethodGet, "http://127.0.0.1:7980/metrics", nil)
 		if token != "" {

@@ -20,7 +20,7 @@ func agentError(err error) error {
 	switch client.CodeOf(err) {
 	case client.CodeBusy, client.CodeOverloaded:
 		status = exitBusy
-	case client.CodeInvalidName, client.CodeBadRequest, client.CodeUnauthorized:
+	case client.CodeBadRequest, client.CodeUnauthorized:
 		status = exitUsage
 	case client.CodeStoreFull:
 		status = exitStoreFull

@@ -228,7 +228,7 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 		{&dmutex.NoQuorumError{Lock: "a", Missing: []string{"b"}}, client.CodeNoQuorum, 69},
 		{dmutex.ErrConfigMismatch, client.CodeConfigMismatch, 69},
 		{dmutex.ErrClosed, client.CodeClosed, 69},
-		{dmutex.ErrInvalidName, client.CodeInvalidName, 64},
+		{dmutex.ErrInvalid, client.CodeBadRequest, 64},
 		{errors.New("odd"), client.CodeInternal, 69},
 	}
 	for _, test := range tests {

@@ -36,7 +36,7 @@ func newJobsCommand(streams Streams) *cobra.Command {
 		case len(args) > 0 || q.json || q.watch:
 			return usageErrorf("--forget takes one NAME, and excludes --json and --watch")
 		}
-		if err := checkName("job name", *name, 1, dmutex.MaxLockNameBytes); err != nil {
+		if err := checkName("job name", *name, 1, dmutex.MaxNameBytes); err != nil {
 			return err
 		}
 		if err := q.agent.complete(); err != nil {

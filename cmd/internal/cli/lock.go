@@ -78,7 +78,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 		"the default is to wait forever, but only 2s for an agent that has never responded")
 	flags.BoolVar(&o.try, "try", false, "give up at once if the lock is held; give up after a second if no agent responds")
 	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit with `N` if another caller holds the lock; 0 also suppresses the message")
-	flags.IntVar(&o.limit, "limit", 0, fmt.Sprintf("let up to `N` commands hold the lock at a time; at most %d", dmutex.MaxLimit))
+	flags.IntVar(&o.limit, "limit", 0, fmt.Sprintf("let up to `N` commands hold the lock at a time; at most %d", dmutex.MaxSlots))
 	flags.BoolVarP(&o.shared, "shared", "s", false, "hold the lock together with other readers")
 	flags.VarPF(negated{&o.shared}, "exclusive", "x", "exclude all other holders; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
 	flags.StringVar(&o.label, "label", "", "describe the holder to others with this `TEXT`; at most 128 bytes (default: the first three words of CMD)")
@@ -135,7 +135,7 @@ func (o *lockOptions) checkNames() error {
 		return usageErrorf("there are %d names: a command can hold at most %d locks", len(o.names), runner.MaxLocks)
 	}
 	for i, name := range o.names {
-		if err := checkName("lock name", name, 1, dmutex.MaxLockNameBytes); err != nil {
+		if err := checkName("lock name", name, 1, dmutex.MaxNameBytes); err != nil {
 			return err
 		}
 		if slices.Contains(o.names[:i], name) {
@@ -212,11 +212,11 @@ func (o *lockOptions) checkGrace(ttl time.Duration) error {
 // support.
 func (o *lockOptions) checkKind(flags *pflag.FlagSet) error {
 	several := len(o.names) > 1
-	validLimit := 1 <= o.limit && o.limit <= dmutex.MaxLimit
+	validLimit := 1 <= o.limit && o.limit <= dmutex.MaxSlots
 	oneMutex := !o.shared && o.limit <= 0 && !several
 	switch {
 	case flags.Changed("limit") && !validLimit:
-		return usageErrorf("--limit %d: choose 1 to %d", o.limit, dmutex.MaxLimit)
+		return usageErrorf("--limit %d: choose 1 to %d", o.limit, dmutex.MaxSlots)
 	case o.limit > 0 && o.shared:
 		return usageErrorf("--shared and --limit exclude each other: use --shared for any number of readers, or --limit for a semaphore")
 	case o.limit > 0 && several:

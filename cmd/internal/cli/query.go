@@ -48,7 +48,7 @@ func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra
 		if err := usageArgs(cobra.MaximumNArgs(maxArgs))(cmd, args); err != nil || len(args) == 0 {
 			return err
 		}
-		return checkName("lock name", args[0], 1, dmutex.MaxLockNameBytes)
+		return checkName("lock name", args[0], 1, dmutex.MaxNameBytes)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := q.agent.complete(); err != nil {

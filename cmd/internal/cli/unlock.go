@@ -52,7 +52,7 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 				return err
 			}
 			o.name = args[0]
-			return checkName("lock name", o.name, 1, dmutex.MaxLockNameBytes)
+			return checkName("lock name", o.name, 1, dmutex.MaxNameBytes)
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := o.check(cmd.Flags(), streams); err != nil {

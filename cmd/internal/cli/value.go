@@ -117,7 +117,7 @@ func (o *valueOptions) check(flags *pflag.FlagSet) error {
 		return usageErrorf("the text has %d bytes, but a value has at most %d: store the data elsewhere, and a reference to it here",
 			size, dmutex.MaxValueBytes)
 	}
-	return checkName("lock name", o.name, 1, dmutex.MaxLockNameBytes)
+	return checkName("lock name", o.name, 1, dmutex.MaxNameBytes)
 }
 
 func (o *valueOptions) run(ctx context.Context, out io.Writer) error {

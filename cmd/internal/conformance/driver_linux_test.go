@@ -15,7 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex"
 )
 
 // driverVariable makes the test binary the driver of the Go client.
@@ -36,8 +36,8 @@ func TestMain(m *testing.M) {
 func drive(name string) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	agents := client.New(client.Config{Addr: os.Getenv("DMUTEX_API")})
-	var lease *client.Lease
+	locks, _ := dmutex.Connect(dmutex.Remote{Addr: os.Getenv("DMUTEX_API")}) // The address is valid.
+	var lease *dmutex.Lease
 	var ttl time.Duration
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		var err error
@@ -45,23 +45,24 @@ func drive(name string) {
 		case "ttl":
 			ttl, err = time.ParseDuration(argument + "s")
 		case "job":
-			_, err = agents.DoOnce(ctx, name, "ever", func(context.Context) error { return nil }, client.Options{TTL: ttl})
+			nothing := func(context.Context, *dmutex.Lease) error { return nil }
+			_, err = locks.Mutex(name, dmutex.WithTTL(ttl)).DoOnce(ctx, dmutex.Schedule{Period: "ever"}, nothing)
 		case "lock":
-			lock := agents.Lock
 			wait, _ := time.ParseDuration(argument + "s")
+			lock := (*dmutex.Mutex).Lock
 			if wait == 0 {
-				lock = agents.TryLock
+				lock = (*dmutex.Mutex).TryLock
 			}
-			lease, err = lock(ctx, name, client.Options{MaxWait: wait, TTL: ttl})
+			lease, err = lock(locks.Mutex(name, dmutex.WithMaxWait(wait), dmutex.WithTTL(ttl)), ctx)
 		case "check":
 			err = context.Cause(lease.Context())
 		case "await":
 			<-lease.Context().Done()
 			err = context.Cause(lease.Context())
 		case "set":
-			_, err = lease.SetValue(ctx, client.Write{Data: []byte(argument)})
+			err = lease.Update(ctx, func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte(argument)} })
 		case "release":
-			err = lease.Unlock(ctx)
+			err = lease.Unlock()
 		}
 		fmt.Println(answerOf(ctx, err))
 	}
@@ -73,9 +74,9 @@ func answerOf(ctx context.Context, err error) string {
 		return "ok"
 	case ctx.Err() != nil:
 		return "canceled"
-	case errors.Is(err, client.ErrBusy):
+	case errors.Is(err, dmutex.ErrBusy):
 		return "busy"
-	case errors.Is(err, client.ErrLost):
+	case errors.Is(err, dmutex.ErrLost):
 		return "lost"
 	}
 	return "error: " + err.Error()

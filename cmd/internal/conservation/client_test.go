@@ -8,8 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -47,13 +49,25 @@ func clientLeaseRows() []row {
 				o.ok(lease.GiveUp(o.ctx, errWork))
 			},
 		},
-		{"client.Client.Do", "an own TTL, and one that is too long", func(o *op) {
-			o.ok(o.client.Do(o.ctx, o.name, succeed, client.Options{TTL: ttl / 2}))
-			o.hasCode(client.CodeBadRequest, o.client.Do(o.ctx, o.name, succeed, client.Options{TTL: 2 * ttl}))
+		{"Connect, Mutex.Do", "an own TTL, and one that is too long", func(o *op) {
+			o.ok(o.remote.Mutex(o.name, dmutex.WithTTL(ttl/2)).Do(o.ctx, succeed))
+			o.is(dmutex.ErrInvalid, o.remote.Mutex(o.name, dmutex.WithTTL(2*ttl)).Do(o.ctx, succeed))
 		}},
-		{"client.Client.Do, client.LeaseFrom", "success and failure", func(o *op) {
-			o.ok(o.client.Do(o.ctx, o.name, func(ctx context.Context) error { return first(client.LeaseFrom(ctx)).Context().Err() }))
-			o.is(errWork, o.client.Do(o.ctx, o.name, fail))
+		{"Connect, Mutex.Do, Mutex.Lead, Mutex.Update", "success, failure, and an overdue lease", func(o *op) {
+			o.ok(o.remote.Mutex(o.name, dmutex.WithMaxHold(time.Hour)).Lead(o.ctx, succeed))
+			o.is(errWork, o.remote.Mutex(o.name).Do(o.ctx, fail))
+			o.ok(o.remote.Mutex(o.name).Update(o.ctx, set("")))
+			o.is(dmutex.ErrLost, o.remote.Mutex(o.name, dmutex.WithMaxHold(moment)).Do(o.ctx, func(ctx context.Context, _ *dmutex.Lease) error {
+				<-ctx.Done()
+				return nil
+			}))
+		}},
+		{"Connect, Locker.WaitReady, Locker.Close", "a Locker that abandons a lease", func(o *op) {
+			locks := lab.Connect(o.client)
+			o.ok(locks.WaitReady(o.ctx))
+			o.ok(errOf(locks.Mutex(o.name).Lock(o.ctx)))
+			o.is(context.Canceled, locks.Close(o.canceled()))
+			o.ok(o.remote.Mutex(o.name).Do(o.ctx, succeed))
 		}},
 		{"client.Lease.Agent, client.Lease.Context, client.Lease.Deadline, client.Lease.ID, client.Lease.Name, client.Lease.Remaining, " +
 			"client.Lease.Slot, client.Lease.TTL, client.Lease.Register, client.Lease.Monitor", "a lasting lease", func(o *op) {
@@ -96,7 +110,7 @@ func clientWaitRows() []row {
 		{"client.Client.Lock, client.Client.TryLock, client.CodeOf, client.Error.Error, client.Error.Is", "busy, timeout, cancel, and a wait", func(o *op) {
 			o.occupyFor(3 * time.Second)
 			o.is(client.ErrBusy, errOf(o.client.TryLock(o.ctx, o.name, client.Options{})))
-			o.is(client.ErrBusy, o.client.Do(o.ctx, o.name, succeed, client.Options{MaxWait: moment}))
+			o.is(dmutex.ErrBusy, o.remote.Mutex(o.name, dmutex.WithMaxWait(moment)).Do(o.ctx, succeed))
 			o.is(client.ErrBusy, errOf(o.client.Value(o.ctx, o.name, moment)))
 			o.is(context.Canceled, errOf(o.client.Lock(o.canceled(), o.name, client.Options{})))
 			o.ok(o.clientLock(client.Options{OnWaiting: func(status.Waiting) {}}).Unlock(o.ctx))
@@ -110,11 +124,10 @@ func clientWaitRows() []row {
 			o.ok(leases.Context().Err())
 			o.ok(leases.Unlock(o.ctx))
 		}},
-		{"client.Client.Lock, client.Client.Watch, client.Client.DoOnce", "bad input, and unauthorized", func(o *op) {
-			o.hasCode(client.CodeInvalidName, o.client.Do(o.ctx, o.name+"\x00", succeed))
-			o.hasCode(client.CodeInvalidName, firstOf(o.client.Watch(o.ctx, o.name+"\x00")))
-			o.require(errOf(o.client.DoOnce(o.ctx, o.name, o.name, succeed)) != nil, "a bad period is accepted")
-			o.hasCode(client.CodeUnauthorized, o.unauthorized.Do(o.ctx, o.name, succeed))
+		{"client.Client.Lock, client.Client.Watch", "bad input, and unauthorized", func(o *op) {
+			o.hasCode(client.CodeBadRequest, errOf(o.client.Lock(o.ctx, o.name+"\x00", client.Options{})))
+			o.hasCode(client.CodeBadRequest, firstOf(o.client.Watch(o.ctx, o.name+"\x00")))
+			o.hasCode(client.CodeUnauthorized, errOf(o.unauthorized.Lock(o.ctx, o.name, client.Options{})))
 		}},
 	}
 }
@@ -142,12 +155,12 @@ func clientStorageRows() []row {
 			o.is(client.ErrLost, errOf(d.Value(o.ctx, cfg)))
 		}},
 		{
-			"client.Client.DoOnce, client.Lease.BeginJob, client.Lease.FinishJob, client.Client.Job, client.Client.ForgetJob",
+			"Mutex.DoOnce, client.Lease.BeginJob, client.Lease.FinishJob, client.Client.Job, client.Client.ForgetJob",
 			"a failure, no attempts left, a success and a skip", func(o *op) {
-				o.is(errWork, errOf(o.client.DoOnce(o.ctx, o.name, "ever", fail)))
-				o.is(client.ErrNoAttemptsLeft, errOf(o.client.DoOnce(o.ctx, o.name, "ever", fail, client.Options{Attempts: 1})))
-				o.ok(errOf(o.client.DoOnce(o.ctx, o.name, "ever", succeed)))
-				o.ok(errOf(o.client.DoOnce(o.ctx, o.name, "ever", fail)))
+				o.is(errWork, errOf(o.remote.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever"}, fail)))
+				o.is(dmutex.ErrNoAttemptsLeft, errOf(o.remote.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever", Attempts: 1}, fail)))
+				o.ok(errOf(o.remote.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever"}, succeed)))
+				o.ok(errOf(o.remote.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever"}, fail)))
 				o.ok(errOf(o.client.Job(o.ctx, o.name)))
 				o.ok(o.client.ForgetJob(o.ctx, o.name, 0))
 			},
@@ -190,14 +203,14 @@ func clientFaultRows() []row {
 			o.unreachable(errOf(o.client.Status(o.ctx)))
 			o.unreachable(firstOf(o.client.Watch(o.ctx, o.name)))
 		}},
-		{"client.Client.DoOnce, client.Client.Lock, client.Client.Watch", "loss, and no quorum", func(o *op) {
-			o.is(client.ErrLost, errOf(o.client.DoOnce(o.ctx, o.name, "ever", func(context.Context) error {
+		{"Mutex.DoOnce, client.Client.Lock, client.Client.Watch", "loss, and no quorum", func(o *op) {
+			o.is(dmutex.ErrLost, errOf(o.remote.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error {
 				o.isolate("agent")
 				return nil
 			})))
-			o.hasCode(client.CodeNoQuorum, o.client.Do(o.ctx, o.name, succeed, client.Options{MaxWait: time.Second}))
+			o.is(dmutex.ErrNoQuorum, o.remote.Mutex(o.name, dmutex.WithMaxWait(time.Second)).Do(o.ctx, succeed))
 			o.hasCode(client.CodeNoQuorum, firstOf(o.client.Watch(o.ctx, o.name)))
-			o.ok(o.rival.ForgetJob(o.ctx, o.name))
+			o.ok(o.rival.Mutex(o.name).ForgetJob(o.ctx))
 		}},
 	}
 }

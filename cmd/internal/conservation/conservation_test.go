@@ -170,7 +170,7 @@ func routes(t *testing.T) (all []string) {
 	return all
 }
 
-// publicCalls returns the functions and methods of the libraries, as "Node.Do" for package dmutex,
+// publicCalls returns the functions and methods of the libraries, as "Mutex.Do" for package dmutex,
 // and as "client.Client.Do" for package client. A test of package docs keeps api.txt current.
 func publicCalls(t *testing.T) (all []string) {
 	pattern := regexp.MustCompile(`(?m)^pkg dmutex(?:/(client))?, (?:func|method \(\*?(\w+)\)) (\w+)`)

@@ -52,7 +52,7 @@ func (l *lasting) acquire(o *op) {
 		l.leases[o.node] = lease
 		l.mutexes[o.node] = o.node.Mutex(watchedLock)
 		o.t.Cleanup(func() { _ = lease.Unlock() })
-		go drain(o.node.Watch(o.ctx, watchedLock))
+		go drain(o.node.Mutex(watchedLock).Watch(o.ctx))
 	}
 	go drain(o.client.Watch(o.ctx, watchedLock))
 	for _, lease := range []**client.Lease{&l.clientLease, &l.delegated} {

@@ -5,6 +5,7 @@ package conservation
 import (
 	"context"
 	"errors"
+	"iter"
 	"os"
 	"slices"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 func (o *op) lock(opts ...dmutex.Option) *dmutex.Lease {
@@ -25,15 +27,15 @@ func (o *op) pair() []*dmutex.Mutex {
 	return []*dmutex.Mutex{o.node.Mutex(o.name), o.node.Mutex("a" + o.name)}
 }
 
-func succeed(context.Context) error { return nil }
-func fail(context.Context) error    { return errWork }
+func succeed(context.Context, *dmutex.Lease) error { return nil }
+func fail(context.Context, *dmutex.Lease) error    { return errWork }
 
 func set(data string) func(dmutex.Value) dmutex.Value {
 	return func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte(data)} }
 }
 
 // firstOf returns the error of the first result of a watch.
-func firstOf(watch func(func([]status.Holder, error) bool)) error {
+func firstOf[T any](watch iter.Seq2[T, error]) error {
 	for _, err := range watch {
 		return err
 	}
@@ -46,7 +48,7 @@ func libraryRows() []row {
 
 func lockRows() []row {
 	return []row{
-		{"Node.Mutex, Mutex.Lock, Mutex.TryLock, Lease.Token, Lease.Unlock, WithLabel, WithToken, WithLongHold", "success, and after Unlock", func(o *op) {
+		{"Locker.Mutex, Mutex.Lock, Mutex.TryLock, Lease.Token, Lease.Unlock, WithLabel, WithToken, WithLongHold", "success, and after Unlock", func(o *op) {
 			lease := o.lock(dmutex.WithLabel(o.name), dmutex.WithToken(), dmutex.WithLongHold())
 			o.ok(errOf(lease.Token(o.ctx)))
 			o.ok(lease.Unlock())
@@ -59,7 +61,7 @@ func lockRows() []row {
 		}},
 		{"WithTTL", "success, and a TTL that is too long", func(o *op) {
 			o.ok(o.lock(dmutex.WithTTL(ttl / 2)).Unlock())
-			o.is(dmutex.ErrInvalidUse, o.node.Do(o.ctx, o.name, succeed, dmutex.WithTTL(2*ttl)))
+			o.is(dmutex.ErrInvalid, o.node.Mutex(o.name, dmutex.WithTTL(2*ttl)).Do(o.ctx, succeed))
 		}},
 		{"Mutex.Lock", "a cached lock", func(o *op) {
 			for range 10 {
@@ -67,7 +69,7 @@ func lockRows() []row {
 			}
 			o.occupy()()
 		}},
-		{"Mutex.Lock, Node.Watch", "a lasting mutex with lasting watchers", func(o *op) {
+		{"Mutex.Lock, Mutex.Watch", "a lasting mutex with lasting watchers", func(o *op) {
 			lease, err := o.held.mutexes[o.node].Lock(o.ctx)
 			o.ok(err)
 			time.Sleep(moment)
@@ -80,41 +82,40 @@ func lockRows() []row {
 			r.lease = o.lock()
 			o.ok(r.lease.Unlock())
 		}},
-		{"Node.Do, Node.TryDo, LeaseFrom", "success, failure, deadlock and panic", func(o *op) {
-			o.ok(o.node.Do(o.ctx, o.name, func(ctx context.Context) error {
-				o.is(dmutex.ErrDeadlock, o.node.Do(ctx, o.name, succeed))
-				lease, _ := dmutex.LeaseFrom(ctx)
+		{"Mutex.Do, Mutex.TryDo, LeaseFrom", "success, failure, deadlock and panic", func(o *op) {
+			o.ok(o.node.Mutex(o.name).Do(o.ctx, func(ctx context.Context, lease *dmutex.Lease) error {
+				o.is(dmutex.ErrInvalid, o.node.Mutex(o.name).Do(ctx, succeed))
 				return errOf(lease.Token(ctx))
 			}))
-			o.is(errWork, o.node.TryDo(o.ctx, o.name, fail))
+			o.is(errWork, o.node.Mutex(o.name).TryDo(o.ctx, fail))
 			defer func() { o.require(recover() != nil, "no panic") }()
-			o.ok(o.node.Do(o.ctx, o.name, func(context.Context) error { panic(errWork) }))
+			o.ok(o.node.Mutex(o.name).Do(o.ctx, func(context.Context, *dmutex.Lease) error { panic(errWork) }))
 		}},
-		{"Lease.Context, Lease.ID, Lease.Name, Lease.Remaining, Lease.RequestID, Lease.Slot, Lease.StepDownRequested", "a lasting lease", func(o *op) {
+		{"Lease.Context, Lease.ID, Lease.Name, Lease.Remaining, Lease.Slot, Lease.StepDownRequested", "a lasting lease", func(o *op) {
 			l := o.held.leases[o.node]
-			_ = []any{l.ID(), l.Name(), l.Remaining(), l.RequestID(), l.Slot(), l.StepDownRequested()}
+			_ = []any{l.ID(), l.Name(), l.Remaining(), l.Slot(), l.StepDownRequested()}
 			o.ok(errOf(l.Token(o.ctx)))
-			o.ok(o.node.Do(l.Context(), o.name, succeed))
+			o.ok(o.node.Mutex(o.name).Do(l.Context(), succeed))
 		}},
 	}
 }
 
 func waitRows() []row {
 	return []row{
-		{"Mutex.Lock, Mutex.TryLock, Node.Do, Node.TryDo, WithMaxWait, BusyError.Error, BusyError.Unwrap", "busy, timeout and cancel", func(o *op) {
+		{"Mutex.Lock, Mutex.TryLock, Mutex.Do, Mutex.TryDo, WithMaxWait, BusyError.Error, BusyError.Unwrap", "busy, timeout and cancel", func(o *op) {
 			defer o.occupy()()
 			o.is(dmutex.ErrBusy, errOf(o.node.Mutex(o.name).TryLock(o.ctx)))
-			o.is(dmutex.ErrBusy, o.node.TryDo(o.ctx, o.name, succeed))
-			o.is(dmutex.ErrBusy, o.node.Do(o.ctx, o.name, succeed, dmutex.WithMaxWait(moment)))
+			o.is(dmutex.ErrBusy, o.node.Mutex(o.name).TryDo(o.ctx, succeed))
+			o.is(dmutex.ErrBusy, o.node.Mutex(o.name, dmutex.WithMaxWait(moment)).Do(o.ctx, succeed))
 			o.is(context.Canceled, errOf(o.node.Mutex(o.name).Lock(o.canceled())))
-			o.is(dmutex.ErrBusy, errOf(o.node.DoOnce(o.ctx, o.name, "ever", succeed, dmutex.WithMaxWait(moment))))
-			o.is(context.Canceled, o.node.Update(o.canceled(), o.name, set("")))
-			o.is(context.Canceled, o.node.ForgetJob(o.canceled(), o.name))
+			o.is(dmutex.ErrBusy, errOf(o.node.Mutex(o.name, dmutex.WithMaxWait(moment)).DoOnce(o.ctx, dmutex.Schedule{Period: "ever"}, succeed)))
+			o.is(context.Canceled, o.node.Mutex(o.name).Update(o.canceled(), set("")))
+			o.is(context.Canceled, o.node.Mutex(o.name).ForgetJob(o.canceled()))
 		}},
 		{"Mutex.Lock, OnWaiting", "waits for another node, and for its own", func(o *op) {
 			o.occupyFor(3 * time.Second)
-			lease := o.lock(dmutex.OnWaiting(func(status.Waiting) {}))
-			o.is(dmutex.ErrBusy, o.node.TryDo(o.ctx, o.name, succeed))
+			lease := o.lock(dmutex.WithProgress(func(status.Waiting) {}))
+			o.is(dmutex.ErrBusy, o.node.Mutex(o.name).TryDo(o.ctx, succeed))
 			defer o.meanwhile(func() { o.ok(o.lock().Unlock()) })()
 			o.ok(lease.Unlock())
 		}},
@@ -127,13 +128,13 @@ func waitRows() []row {
 			o.ok(leases.Context().Err())
 			o.ok(leases.Unlock())
 		}},
-		{"Mutex.Lock, Node.Semaphore, LockAll, Node.DoOnce, Node.Watch, Node.PeekValue, Node.ForceUnlock", "bad input", func(o *op) {
+		{"Mutex.Lock, Node.Semaphore, LockAll, Mutex.DoOnce, Mutex.Watch, Mutex.Peek, Mutex.ForceUnlock", "bad input", func(o *op) {
 			bad := o.name + "\x00"
 			for _, err := range []error{
-				errOf(o.node.Mutex(bad).Lock(o.ctx)), errOf(o.node.Semaphore(o.name, -1).Lock(o.ctx)), errOf(dmutex.LockAll(o.ctx)),
-				errOf(o.node.DoOnce(o.ctx, o.name, bad, succeed)), firstOf(o.node.Watch(o.ctx, bad)), errOf(o.node.PeekValue(o.ctx, bad)),
-				errOf(o.node.ForceUnlock(o.ctx, o.name, bad, o.name)), o.node.RequestStepDown(o.ctx, o.name, bad, o.name, ""),
-				errOf(o.node.InspectLock(o.ctx, bad)), errOf(o.node.Job(o.ctx, bad)), o.node.SetPeers([]dmutex.Peer{{Name: bad}}),
+				errOf(o.node.Mutex(bad).Lock(o.ctx)), errOf(o.node.Mutex(o.name, dmutex.WithSlots(-1)).Lock(o.ctx)), errOf(dmutex.LockAll(o.ctx)),
+				errOf(o.node.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: bad}, succeed)), firstOf(o.node.Mutex(bad).Watch(o.ctx)), errOf(o.node.Mutex(bad).Peek(o.ctx)),
+				errOf(proxy.Of(o.node).ForceUnlock(o.ctx, o.name, bad, o.name)), o.node.Mutex(o.name).RequestStepDown(o.ctx, dmutex.UnlockRequest{LeaseID: bad, By: o.name}),
+				errOf(o.node.Mutex(bad).Inspect(o.ctx)), errOf(o.node.Mutex(bad).Job(o.ctx)), o.node.SetPeers([]dmutex.Peer{{Name: bad}}),
 			} {
 				o.require(err != nil, "bad input is accepted")
 			}
@@ -144,17 +145,17 @@ func waitRows() []row {
 func kindRows() []row {
 	return []row{
 		{"Shared", "success, no token, and busy", func(o *op) {
-			release := o.occupy(dmutex.Shared())
-			lease := o.lock(dmutex.Shared())
-			o.is(dmutex.ErrInvalidUse, errOf(lease.Token(o.ctx)))
-			o.is(dmutex.ErrInvalidUse, errOf(lease.Value(o.ctx)))
+			release := o.occupy(dmutex.WithShared())
+			lease := o.lock(dmutex.WithShared())
+			o.is(dmutex.ErrInvalid, errOf(lease.Token(o.ctx)))
+			o.is(dmutex.ErrInvalid, errOf(lease.Value(o.ctx)))
 			o.ok(lease.Unlock())
 			release()
 			defer o.occupy()()
-			o.is(context.Canceled, o.node.Do(o.canceled(), o.name, succeed, dmutex.Shared()))
+			o.is(context.Canceled, o.node.Mutex(o.name, dmutex.WithShared()).Do(o.canceled(), succeed))
 		}},
 		{"Node.Semaphore, Semaphore.Lock, Semaphore.TryLock", "success, busy, cancel, and a wait", func(o *op) {
-			semaphore := o.node.Semaphore(o.name, 1)
+			semaphore := o.node.Mutex(o.name, dmutex.WithSlots(1))
 			lease, err := semaphore.TryLock(o.ctx)
 			o.ok(err)
 			o.is(dmutex.ErrBusy, errOf(semaphore.TryLock(o.ctx)))
@@ -166,13 +167,13 @@ func kindRows() []row {
 		}},
 		{"Semaphore.Lock", "the limits differ", func(o *op) {
 			for range 2 {
-				lease, err := o.rival.Semaphore(o.name, 2).Lock(o.ctx)
+				lease, err := o.rival.Mutex(o.name, dmutex.WithSlots(2)).Lock(o.ctx)
 				o.ok(err)
 				defer lease.Unlock()
 			}
 			var warned bool
-			warn := dmutex.OnWaiting(func(w status.Waiting) { warned = warned || w.Warning != "" })
-			o.is(dmutex.ErrBusy, errOf(o.node.Semaphore(o.name, 1, warn, dmutex.WithMaxWait(time.Second)).Lock(o.ctx)))
+			warn := dmutex.WithProgress(func(w status.Waiting) { warned = warned || w.Warning != "" })
+			o.is(dmutex.ErrBusy, errOf(o.node.Mutex(o.name, dmutex.WithSlots(1), warn, dmutex.WithMaxWait(time.Second)).Lock(o.ctx)))
 			o.require(warned, "no warning")
 		}},
 	}
@@ -188,14 +189,14 @@ func endRows() []row {
 			<-lease.Context().Done()
 			o.is(dmutex.ErrLost, lease.Unlock())
 		}},
-		{"Node.ForceUnlock, Node.RequestStepDown", "a lease that is dropped, and an ended one", func(o *op) {
+		{"Mutex.ForceUnlock, Mutex.RequestStepDown", "a lease that is dropped, and an ended one", func(o *op) {
 			id := o.lock().ID()
-			o.ok(o.node.RequestStepDown(o.ctx, o.name, id, o.name, ""))
-			o.ok(errOf(o.node.ForceUnlock(o.ctx, o.name, id, o.name)))
+			o.ok(o.node.Mutex(o.name).RequestStepDown(o.ctx, dmutex.UnlockRequest{LeaseID: id, By: o.name}))
+			o.ok(errOf(proxy.Of(o.node).ForceUnlock(o.ctx, o.name, id, o.name)))
 			lease := o.lock()
 			o.ok(lease.Unlock())
-			o.is(dmutex.ErrNotHeld, errOf(o.node.ForceUnlock(o.ctx, o.name, lease.ID(), o.name)))
-			o.is(dmutex.ErrNotHeld, o.node.RequestStepDown(o.ctx, o.name, lease.ID(), o.name, ""))
+			o.is(dmutex.ErrNotHeld, errOf(proxy.Of(o.node).ForceUnlock(o.ctx, o.name, lease.ID(), o.name)))
+			o.is(dmutex.ErrNotHeld, o.node.Mutex(o.name).RequestStepDown(o.ctx, dmutex.UnlockRequest{LeaseID: lease.ID(), By: o.name}))
 		}},
 		{"WithMaxHold", "overdue, and never unlocked", func(o *op) {
 			<-o.lock(dmutex.WithMaxHold(3 * time.Second)).Context().Done()
@@ -205,18 +206,18 @@ func endRows() []row {
 
 func valueRows() []row {
 	return []row{
-		{"Node.Update, Node.PeekValue, Node.ListValues, Lease.Value, Lease.Update", "success, too large, and deletion", func(o *op) {
-			o.ok(o.node.Update(o.ctx, o.name, set(o.name)))
-			o.ok(errOf(o.node.PeekValue(o.ctx, o.name)))
-			o.ok(errOf(o.node.ListValues(o.ctx, o.name, "")))
+		{"Mutex.Update, Mutex.Peek, Node.ListValues, Lease.Value, Lease.Update", "success, too large, and deletion", func(o *op) {
+			o.ok(o.node.Mutex(o.name).Update(o.ctx, set(o.name)))
+			o.ok(errOf(o.node.Mutex(o.name).Peek(o.ctx)))
+			o.ok(errOf(proxy.Of(o.node).ListValues(o.ctx, o.name, "")))
 			lease := o.lock()
 			o.ok(errOf(lease.Value(o.ctx)))
-			o.is(dmutex.ErrValueTooLarge, lease.Update(o.ctx, set(string(make([]byte, dmutex.MaxValueBytes+1)))))
+			o.is(dmutex.ErrInvalid, lease.Update(o.ctx, set(string(make([]byte, dmutex.MaxValueBytes+1)))))
 			o.ok(lease.Update(o.ctx, set("")))
 			o.ok(lease.Unlock())
 		}},
-		{"Node.Update", "a value that expires", func(o *op) {
-			o.ok(o.node.Update(o.ctx, o.name, func(dmutex.Value) dmutex.Value {
+		{"Mutex.Update", "a value that expires", func(o *op) {
+			o.ok(o.node.Mutex(o.name).Update(o.ctx, func(dmutex.Value) dmutex.Value {
 				return dmutex.Value{Data: []byte(o.name), Expires: o.node.Now().Add(time.Second)}
 			}))
 		}},
@@ -224,35 +225,35 @@ func valueRows() []row {
 			o.ok(o.held.leases[o.node].Update(o.ctx, set(o.name)))
 			o.ok(errOf(o.held.leases[o.node].Value(o.ctx)))
 		}},
-		{"Node.DoOnce, Node.Job, Node.ForgetJob, WithAttempts", "a failure, no attempts left, a success and a skip", func(o *op) {
-			o.is(errWork, errOf(o.node.DoOnce(o.ctx, o.name, "ever", fail, dmutex.WithAttempts(1))))
-			o.is(dmutex.ErrNoAttemptsLeft, errOf(o.node.DoOnce(o.ctx, o.name, "ever", fail, dmutex.WithAttempts(1))))
-			o.ok(o.node.ForgetJob(o.ctx, o.name))
-			o.ok(errOf(o.node.DoOnce(o.ctx, o.name, "ever", succeed)))
-			o.ok(errOf(o.node.DoOnce(o.ctx, o.name, "ever", fail)))
-			o.ok(errOf(o.node.Job(o.ctx, o.name)))
-			o.ok(o.node.ForgetJob(o.ctx, o.name))
+		{"Mutex.DoOnce, Mutex.Job, Mutex.ForgetJob, WithAttempts", "a failure, no attempts left, a success and a skip", func(o *op) {
+			o.is(errWork, errOf(o.node.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever", Attempts: 1}, fail)))
+			o.is(dmutex.ErrNoAttemptsLeft, errOf(o.node.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever", Attempts: 1}, fail)))
+			o.ok(o.node.Mutex(o.name).ForgetJob(o.ctx))
+			o.ok(errOf(o.node.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever"}, succeed)))
+			o.ok(errOf(o.node.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever"}, fail)))
+			o.ok(errOf(o.node.Mutex(o.name).Job(o.ctx)))
+			o.ok(o.node.Mutex(o.name).ForgetJob(o.ctx))
 		}},
 	}
 }
 
 func queryRows() []row {
 	return []row{
-		{"Node.Inspect, Node.InspectLock, Node.Jobs", "success", func(o *op) {
+		{"Locker.Inspect, Mutex.Inspect, Locker.Jobs", "success", func(o *op) {
 			defer o.takeTurn()()
 			defer o.occupy()()
-			o.ok(errOf(o.node.Inspect(o.ctx, o.name)))
-			o.ok(errOf(o.node.InspectLock(o.ctx, o.name)))
-			o.ok(errOf(o.node.Jobs(o.ctx)))
+			o.ok(errOf(proxy.Of(o.node).Inspect(o.ctx, o.name)))
+			o.ok(errOf(o.node.Mutex(o.name).Inspect(o.ctx)))
+			o.ok(firstOf(o.node.Jobs(o.ctx, "")))
 		}},
-		{"Node.Watch", "a break, a change, and cancel", func(o *op) {
-			o.ok(firstOf(o.node.Watch(o.ctx, o.name)))
+		{"Mutex.Watch", "a break, a change, and cancel", func(o *op) {
+			o.ok(firstOf(o.node.Mutex(o.name).Watch(o.ctx)))
 			o.occupyFor(time.Second)
-			drain(o.node.Watch(o.within(2*time.Second), o.name))
+			drain(o.node.Mutex(o.name).Watch(o.within(2 * time.Second)))
 		}},
 		{"Node.Status, Node.Ready, Node.Name, Node.Now, Node.Done, Node.Err, Node.Proxy, Node.SetPeers, Node.Init", "success", func(o *op) {
 			n := o.node
-			_ = []any{n.Status(), n.Name(), n.Now(), n.Done(), n.Proxy().Unclaimed()}
+			_ = []any{n.Status(), n.Name(), n.Now(), n.Done(), proxy.Of(n).Unclaimed()}
 			o.ok(errors.Join(n.Ready(), n.Err(), n.Init(o.ctx), n.SetPeers(o.config(o.name, true).Peers)))
 		}},
 	}
@@ -261,13 +262,13 @@ func queryRows() []row {
 // memberRows returns the rows that do not run on a client node.
 func memberRows() []row {
 	return []row{
-		{"Node.RequestStepDown", "no successor, not permitted, and a handoff", func(o *op) {
+		{"Mutex.RequestStepDown", "no successor, not permitted, and a handoff", func(o *op) {
 			lease := o.lock()
-			o.is(dmutex.ErrNoSuccessor, o.node.RequestStepDown(o.ctx, o.name, lease.ID(), o.name, "caller"))
-			o.is(dmutex.ErrNotPermitted, errOf(o.clientNode.ForceUnlock(o.ctx, o.name, lease.ID(), o.name)))
-			defer o.meanwhile(func() { o.ok(o.client.Do(o.ctx, o.name, succeed)) })()
+			o.is(dmutex.ErrNoSuccessor, o.node.Mutex(o.name).RequestStepDown(o.ctx, dmutex.UnlockRequest{LeaseID: lease.ID(), By: o.name, Successor: "caller"}))
+			o.is(dmutex.ErrNotPermitted, errOf(proxy.Of(o.clientNode).ForceUnlock(o.ctx, o.name, lease.ID(), o.name)))
+			defer o.meanwhile(func() { o.ok(o.remote.Mutex(o.name).Do(o.ctx, succeed)) })()
 			defer lease.Unlock()
-			o.ok(o.node.RequestStepDown(o.ctx, o.name, lease.ID(), o.name, "caller"))
+			o.ok(o.node.Mutex(o.name).RequestStepDown(o.ctx, dmutex.UnlockRequest{LeaseID: lease.ID(), By: o.name, Successor: "caller"}))
 		}},
 		{"the collector of metrics", "success", func(o *op) { o.ok(errOf(o.metrics.Gather())) }},
 	}
@@ -319,7 +320,7 @@ func setupRows() []row {
 			o.ok(errOf(cfg.OwnName()))
 			o.require(cfg.TLS.ReplaceSecret("") != nil, cfg.TLS.Fingerprints())
 		}},
-		{"Start, Node.Close", "a standalone node with a state directory", func(o *op) {
+		{"Start, Locker.Close", "a standalone node with a state directory", func(o *op) {
 			defer o.takeTurn()()
 			cfg := dmutex.DefaultConfig()
 			cfg.LeaseTTL = time.Second
@@ -330,7 +331,7 @@ func setupRows() []row {
 			o.hosts["guest"].Configure(&cfg)
 			node, err := dmutex.Start(cfg)
 			o.ok(err)
-			o.ok(node.Do(o.ctx, o.name, succeed))
+			o.ok(node.Mutex(o.name).Do(o.ctx, succeed))
 			o.ok(node.Close(o.ctx))
 		}},
 	}
@@ -345,16 +346,16 @@ func libraryFaultRows() []row {
 			o.require(lease.Update(o.within(moment), set("")) != nil, "written")
 			o.is(dmutex.ErrLost, errOf(lease.Value(o.ctx)))
 			o.is(dmutex.ErrLost, lease.Unlock())
-			o.is(dmutex.ErrNoQuorum, o.node.TryDo(o.ctx, o.name, succeed))
-			o.is(dmutex.ErrNoQuorum, o.node.Do(o.ctx, o.name, succeed, dmutex.WithMaxWait(moment)))
-			o.is(dmutex.ErrNoQuorum, firstOf(o.node.Watch(o.ctx, o.name)))
-			o.is(dmutex.ErrNoQuorum, errOf(o.node.PeekValue(o.ctx, o.name)))
+			o.is(dmutex.ErrNoQuorum, o.node.Mutex(o.name).TryDo(o.ctx, succeed))
+			o.is(dmutex.ErrNoQuorum, o.node.Mutex(o.name, dmutex.WithMaxWait(moment)).Do(o.ctx, succeed))
+			o.is(dmutex.ErrNoQuorum, firstOf(o.node.Mutex(o.name).Watch(o.ctx)))
+			o.is(dmutex.ErrNoQuorum, errOf(o.node.Mutex(o.name).Peek(o.ctx)))
 			o.is(dmutex.ErrNoQuorum, o.node.Ready())
-			o.require(errOf(o.node.Jobs(o.canceled())) != nil, "listed")
-			_, _ = o.node.Inspect(o.canceled(), o.name)
+			o.require(firstOf(o.node.Jobs(o.canceled(), "")) != nil, "listed")
+			_, _ = proxy.Of(o.node).Inspect(o.canceled(), o.name)
 		}},
-		{"Node.Do", "almost lost", func(o *op) {
-			o.ok(o.node.Do(o.ctx, o.name, func(context.Context) error {
+		{"Mutex.Do", "almost lost", func(o *op) {
+			o.ok(o.node.Mutex(o.name).Do(o.ctx, func(context.Context, *dmutex.Lease) error {
 				o.isolate(o.node.Name())
 				time.Sleep(ttl / 2)
 				o.net.Heal()
@@ -362,14 +363,14 @@ func libraryFaultRows() []row {
 				return nil
 			}))
 		}},
-		{"Node.DoOnce", "the success is not recorded", func(o *op) {
-			o.is(dmutex.ErrNotRecorded, errOf(o.node.DoOnce(o.ctx, o.name, "ever", func(context.Context) error {
+		{"Mutex.DoOnce", "the success is not recorded", func(o *op) {
+			o.is(dmutex.ErrNotRecorded, errOf(o.node.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error {
 				o.isolate(o.node.Name())
 				return nil
 			})))
 			time.Sleep(ttl)
 			o.net.Heal()
-			o.ok(o.rival.ForgetJob(o.ctx, o.name))
+			o.ok(o.rival.Mutex(o.name).ForgetJob(o.ctx))
 		}},
 	}
 }

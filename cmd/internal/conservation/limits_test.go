@@ -20,13 +20,13 @@ const smallStore = 10
 // client. Client nodes come and go here too, and the history is read, because both are cheaper.
 func statelessRows() []row {
 	return slices.Concat(onBothNodes([]row{
-		{"Lease.Token, Lease.Update, Node.PeekValue, Node.DoOnce", "no state directory", func(o *op) {
+		{"Lease.Token, Lease.Update, Mutex.Peek, Mutex.DoOnce", "no state directory", func(o *op) {
 			lease := o.lock()
-			o.is(dmutex.ErrNoStateDir, errOf(lease.Token(o.ctx)))
-			o.is(dmutex.ErrNoStateDir, lease.Update(o.ctx, set(o.name)))
+			o.is(dmutex.ErrNoStorage, errOf(lease.Token(o.ctx)))
+			o.is(dmutex.ErrNoStorage, lease.Update(o.ctx, set(o.name)))
 			o.ok(lease.Unlock())
-			o.is(dmutex.ErrNoStateDir, errOf(o.node.PeekValue(o.ctx, o.name)))
-			o.is(dmutex.ErrNoStateDir, errOf(o.node.DoOnce(o.ctx, o.name, "ever", succeed)))
+			o.is(dmutex.ErrNoStorage, errOf(o.node.Mutex(o.name).Peek(o.ctx)))
+			o.is(dmutex.ErrNoStorage, errOf(o.node.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever"}, succeed)))
 		}},
 	}), []row{
 		{"POST acquire, client.Lease.Token, client.Client.SetValue", "no state directory", func(o *op) {
@@ -37,20 +37,20 @@ func statelessRows() []row {
 			o.ok(lease.Unlock(o.ctx))
 		}},
 		{"GET /v1/events, client.Client.History", "success", func(o *op) { o.ok(errOf(o.client.History(o.ctx))) }},
-		{"Start, Node.Close", "a client node closes with a holder, a waiter and a watcher", func(o *op) {
+		{"Start, Locker.Close", "a client node closes with a holder, a waiter and a watcher", func(o *op) {
 			defer o.startGuest(func(*dmutex.Config) {})()
 			lease := o.lock()
-			defer o.meanwhile(func() { o.is(dmutex.ErrClosed, o.node.Do(o.ctx, o.name, succeed)) })()
-			defer o.meanwhile(func() { drain(o.node.Watch(o.ctx, o.name)) })()
+			defer o.meanwhile(func() { o.is(dmutex.ErrClosed, o.node.Mutex(o.name).Do(o.ctx, succeed)) })()
+			defer o.meanwhile(func() { drain(o.node.Mutex(o.name).Watch(o.ctx)) })()
 			context.AfterFunc(lease.Context(), func() { _ = lease.Unlock() })
 			o.ok(o.node.Close(o.ctx))
-			o.is(dmutex.ErrClosed, o.node.Do(o.ctx, o.name, succeed))
+			o.is(dmutex.ErrClosed, o.node.Mutex(o.name).Do(o.ctx, succeed))
 		}},
 		{"Start", "a client node dies with a holder and a watcher", func(o *op) {
 			defer time.Sleep(2 * ttl) // The members report a limited number of expired leases at a time.
 			defer o.startGuest(func(*dmutex.Config) {})()
 			o.lock()
-			go drain(o.node.Watch(o.ctx, o.name))
+			go drain(o.node.Mutex(o.name).Watch(o.ctx))
 			time.Sleep(3 * time.Second)
 		}},
 		{"Start", "a client node with other settings, and one of another cluster", func(o *op) {
@@ -59,7 +59,7 @@ func statelessRows() []row {
 				func(cfg *dmutex.Config) { cfg.Cluster = o.name },
 			} {
 				kill := o.startGuest(change)
-				err := o.node.Do(o.canceled(), o.name, succeed)
+				err := o.node.Mutex(o.name).Do(o.canceled(), succeed)
 				kill()
 				o.require(err != nil, "acquired")
 			}
@@ -72,7 +72,7 @@ func (o *op) fillStore() {
 	o.inject(func() func() {
 		go func() {
 			for i := range smallStore {
-				_ = o.rival.Update(o.ctx, fmt.Sprint("filler", i), func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte("x")} })
+				_ = o.rival.Mutex(fmt.Sprint("filler", i)).Update(o.ctx, func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte("x")} })
 			}
 		}()
 		return nil
@@ -83,14 +83,14 @@ func (o *op) fillStore() {
 // fullRows returns the rows in which a limit has been reached.
 func fullRows() []row {
 	return []row{
-		{"Node.Update, client.Client.SetValue", "the store is full", func(o *op) {
+		{"Mutex.Update, client.Client.SetValue", "the store is full", func(o *op) {
 			o.fillStore()
-			o.is(dmutex.ErrStoreFull, o.node.Update(o.ctx, o.name, set(o.name)))
+			o.is(dmutex.ErrStoreFull, o.node.Mutex(o.name).Update(o.ctx, set(o.name)))
 			o.hasCode(client.CodeStoreFull, errOf(o.client.SetValue(o.ctx, o.name, client.Write{Data: []byte(o.name)}, 0)))
 		}},
-		{"Node.Update, POST acquire", "the disks are full", func(o *op) {
+		{"Mutex.Update, POST acquire", "the disks are full", func(o *op) {
 			o.fillDisks()
-			o.require(o.node.Update(o.within(ttl), o.name, set(o.name)) != nil, "written")
+			o.require(o.node.Mutex(o.name).Update(o.within(ttl), set(o.name)) != nil, "written")
 			o.require(errOf(o.client.SetValue(o.within(ttl), o.name, client.Write{Data: []byte(o.name)}, 0)) != nil, "written")
 		}},
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 const (
@@ -145,11 +146,13 @@ func (o *op) occupy(opts ...dmutex.Option) (release func()) {
 func (o *op) occupyFor(d time.Duration) { time.AfterFunc(d, o.occupy()) }
 
 // force makes the rival end a lease.
-func (o *op) force(leaseID string) { o.ok(errOf(o.rival.ForceUnlock(o.ctx, o.name, leaseID, o.name))) }
+func (o *op) force(leaseID string) {
+	o.ok(errOf(proxy.Of(o.rival).ForceUnlock(o.ctx, o.name, leaseID, o.name)))
+}
 
 // stepDown makes the rival ask the holder of a lease to step down.
 func (o *op) stepDown(leaseID string) {
-	o.ok(o.rival.RequestStepDown(o.ctx, o.name, leaseID, o.name, ""))
+	o.ok(o.rival.Mutex(o.name).RequestStepDown(o.ctx, dmutex.UnlockRequest{LeaseID: leaseID, By: o.name}))
 }
 
 // inject waits for the other repetitions, and starts a fault that lasts until all have returned.

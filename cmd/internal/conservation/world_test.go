@@ -65,6 +65,7 @@ type world struct {
 	metrics                   *prometheus.Registry // The metrics of member and clientNode.
 
 	client       *client.Client
+	remote       *dmutex.Locker  // It uses client.
 	unauthorized *client.Client  // Its API token is wrong.
 	pooled       *http.Transport // It opens as many connections as it needs.
 	single       *http.Transport // It has one connection, which stays open between the measurements.
@@ -212,6 +213,7 @@ func (w *world) setTokens(more ...string) {
 // connect creates the callers of the agent.
 func (w *world) connect() {
 	w.client = client.New(w.clientConfig(w.hosts["caller"].Process))
+	w.remote = lab.Connect(w.client)
 	wrong := w.clientConfig(w.hosts["caller"].Process)
 	wrong.TokenFile = ""
 	wrong.Token = tokenFor("admin", "wrong")

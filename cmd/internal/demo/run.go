@@ -75,8 +75,12 @@ func countMessages(ctx context.Context, f *fleet.Fleet) (Messages, error) {
 	}
 	var costs []int
 	for _, node := range f.Nodes() {
-		nothing := func(context.Context) error { return nil }
-		if err := f.Client(node).Do(ctx, chaos.DemoLock, nothing, client.Options{Brief: true}); err != nil {
+		// The leases of dmutex.Connect are long holds, which take more messages.
+		lease, err := f.Client(node).Lock(ctx, chaos.DemoLock, client.Options{Brief: true})
+		if err == nil {
+			err = lease.Unlock(ctx)
+		}
+		if err != nil {
 			return Messages{}, fmt.Errorf("lock on %s: %w", node, err)
 		}
 		after, err := messagesSent(ctx, f)

@@ -113,7 +113,7 @@ func (c *cluster) impersonate(validIn time.Duration, names map[string]string) {
 
 // statusOutputs returns the outputs that describe the members, by their source.
 func (c *cluster) statusOutputs(name string) map[string]string {
-	page, _ := c.node(name).Inspect(c.t.Context(), "")
+	page, _ := c.node(name).Inspect(c.t.Context())
 	return map[string]string{
 		"status":      c.command(name, "status"),
 		"members":     c.command(name, "members"),
@@ -144,9 +144,9 @@ func (c *cluster) failures(name string) map[string]string {
 	}
 	for source, call := range map[string]func(ctx context.Context) error{
 		"Lock":    func(ctx context.Context) error { _, err := n.Mutex("g").Lock(ctx); return err },
-		"Inspect": func(ctx context.Context) error { _, err := n.Inspect(ctx, ""); return err },
+		"Inspect": func(ctx context.Context) error { _, err := n.Inspect(ctx); return err },
 		"Watch": func(ctx context.Context) error {
-			for _, err := range n.Watch(ctx, "h") {
+			for _, err := range n.Mutex("h").Watch(ctx) {
 				return err
 			}
 			return nil
@@ -219,7 +219,7 @@ func TestHoldersAndWaitersLearnTheCause(t *testing.T) {
 		defer lease.Unlock()
 		var mu sync.Mutex
 		var waiting status.Waiting
-		onWaiting := dmutex.OnWaiting(func(w status.Waiting) {
+		onWaiting := dmutex.WithProgress(func(w status.Waiting) {
 			mu.Lock()
 			defer mu.Unlock()
 			waiting = w

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/async"
@@ -33,8 +34,9 @@ type caller struct {
 	home      *agent // The agent on the caller's machine, or nil.
 	proxied   bool
 	client    *client.Client
-	patience  time.Duration // The longest timeout of a call.
-	steps     int           // The most steps under one lease.
+	locks     *dmutex.Locker // It uses client.
+	patience  time.Duration  // The longest timeout of a call.
+	steps     int            // The most steps under one lease.
 	serial    int
 	drainSeen time.Time         // When the caller noticed that its agent drains, or zero.
 	seen      map[string]string // The latest value of each lock that the caller has seen.
@@ -89,8 +91,24 @@ func (c *caller) start() {
 	c.process = c.machine.Start()
 	c.client = client.New(client.Config{
 		Addr: strings.Join(c.addrs, ","), Token: c.token, Dial: c.process.Dial, Clock: c.machine.Now, BootID: c.process.BootID(),
-		Host: c.name, IsOwnIP: c.isOwnIP,
+		Host: c.name, IsOwnIP: c.isOwnIP, Wall: c.machine.Wall,
 	})
+	c.locks = lab.Connect(c.client)
+}
+
+// mutex returns the handle of the public API that corresponds to some options of package client.
+func (c *caller) mutex(name string, o client.Options) *dmutex.Mutex {
+	opts := []dmutex.Option{dmutex.WithLabel(o.Label), dmutex.WithMaxWait(o.MaxWait), dmutex.WithTTL(o.TTL)}
+	if o.Shared {
+		opts = append(opts, dmutex.WithShared())
+	}
+	if o.Limit != 0 {
+		opts = append(opts, dmutex.WithSlots(o.Limit))
+	}
+	if o.PrefetchToken {
+		opts = append(opts, dmutex.WithToken())
+	}
+	return c.locks.Mutex(name, opts...)
 }
 
 func (c *caller) isOwnIP(ip netip.Addr) bool {

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
@@ -59,35 +59,16 @@ func runJobWithTwoPeriods(c *caller) {
 func (c *caller) askForJob(name, length string, attempts int) {
 	request := wire.BeginRequest{Period: length + " " + c.zone, Attempts: attempts, Asked: c.machine.Wall()}
 	run := &jobRun{asked: request.Asked}
-	work := func(ctx context.Context) error {
+	work := func(ctx context.Context, lease *dmutex.Lease) error {
 		c.checkAttempt(name, request, run)
-		return c.doJob(ctx, name)
+		return c.doJob(ctx, lease)
 	}
 	_ = c.call(fmt.Sprintf("runs %s (%s)", name, request.Period), func(ctx context.Context) error {
-		ran, err := c.doOnce(ctx, name, request, work)
+		m := c.locks.Mutex(name, dmutex.WithLabel(c.unique()), dmutex.WithTTL(c.anyTTL()))
+		ran, err := m.DoOnce(ctx, dmutex.Schedule{Period: request.Period, Attempts: attempts}, work)
 		run.succeeded.Store(ran && err == nil)
 		return err
 	})
-}
-
-// doOnce calls Client.DoOnce. That method reads the true time, so a caller with a wrong clock takes
-// its steps one by one.
-func (c *caller) doOnce(ctx context.Context, name string, request wire.BeginRequest, work func(context.Context) error) (ran bool, err error) {
-	opts := client.Options{Attempts: request.Attempts, Label: c.unique(), TTL: c.anyTTL()}
-	if request.Asked.Equal(time.Now()) {
-		return c.client.DoOnce(ctx, name, request.Period, work, opts)
-	}
-	err = c.client.Do(ctx, name, func(ctx context.Context) error {
-		lease, _ := client.LeaseFrom(ctx)
-		request.Now = c.machine.Wall()
-		if response, err := lease.BeginJob(ctx, request); !response.Run || lease.Remaining() == 0 {
-			return err
-		}
-		ran = true
-		failure := work(ctx)
-		return errors.Join(failure, lease.FinishJob(ctx, failure))
-	}, opts)
-	return ran, err
 }
 
 // checkAttempt compares a run that has just begun with the earlier runs in its period, whatever
@@ -122,8 +103,8 @@ func (c *caller) checkAttempt(name string, request wire.BeginRequest, run *jobRu
 }
 
 // doJob is the work of a job.
-func (c *caller) doJob(ctx context.Context, name string) error {
-	lease, _ := client.LeaseFrom(ctx)
+func (c *caller) doJob(ctx context.Context, lease *dmutex.Lease) error {
+	name := lease.Name()
 	switch c.IntN(8) {
 	case 0:
 		<-ctx.Done()
@@ -147,8 +128,8 @@ func forgetJob(c *caller) {
 	name := "job/" + c.name
 	forgotten := c.call("forgets "+name, func(ctx context.Context) error { return c.client.ForgetJob(ctx, name, ttl) }) == nil
 	_ = c.call("runs "+name, func(ctx context.Context) error {
-		ran, err := c.client.DoOnce(ctx, name, "ever", func(context.Context) error { return nil })
-		if forgotten && !ran && (err == nil || errors.Is(err, client.ErrNoAttemptsLeft)) {
+		ran, err := c.locks.Mutex(name).DoOnce(ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error { return nil })
+		if forgotten && !ran && (err == nil || errors.Is(err, dmutex.ErrNoAttemptsLeft)) {
 			c.foundf("jobs: a forgotten job does not run", "%s: %v", name, err)
 		}
 		return err

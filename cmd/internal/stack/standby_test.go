@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
@@ -17,7 +18,7 @@ type standby func(c *caller, lead func(context.Context) error) error
 
 func standbyWith(opts client.Options) standby {
 	return func(c *caller, lead func(context.Context) error) error {
-		return c.client.Do(c.ctx, slowLock, lead, opts)
+		return c.mutex(slowLock, opts).Do(c.ctx, func(ctx context.Context, _ *dmutex.Lease) error { return lead(ctx) })
 	}
 }
 

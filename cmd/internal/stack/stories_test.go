@@ -204,10 +204,10 @@ func TestJobOutlastsTheStartupWait(t *testing.T) {
 		c := w.agents[0].newLocalCaller("local")
 		defer c.client.Close()
 		for _, own := range []time.Duration{0, 5 * time.Second} {
-			ran, err := c.client.DoOnce(w.ctx, fmt.Sprint("job", own), "ever", func(context.Context) error {
+			ran, err := c.locks.Mutex(fmt.Sprint("job", own), dmutex.WithTTL(own)).DoOnce(w.ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error {
 				time.AfterFunc(time.Second, stopFor(os.Kill, w.agents[1:3]...))
 				return nil
-			}, client.Options{TTL: own})
+			})
 			if !ran || err != nil {
 				w.foundf("jobs: a result is not recorded", "with the TTL %v: ran %v: %v", own, ran, err)
 			}
@@ -250,7 +250,7 @@ func timedCalls() map[string]timedCall {
 			ended := make(chan struct{})
 			go func() {
 				defer close(ended)
-				_, _ = c.client.DoOnce(ctx, "x", "ever", func(ctx context.Context) error { <-ctx.Done(); return nil })
+				_, _ = c.locks.Mutex("x").DoOnce(ctx, dmutex.Schedule{Period: "ever"}, func(ctx context.Context, _ *dmutex.Lease) error { <-ctx.Done(); return nil })
 			}()
 			time.Sleep(ttl / 3)
 			return func() { interrupt(); <-ended }, stopFor(os.Kill, a)

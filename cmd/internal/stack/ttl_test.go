@@ -104,11 +104,11 @@ func holdInLibrary(ctx context.Context, c *caller, a *agent, name string, opts c
 	}
 	options := []dmutex.Option{dmutex.WithLabel(opts.Label), dmutex.WithTTL(opts.TTL), dmutex.WithLongHold()}
 	if opts.Shared {
-		options = append(options, dmutex.Shared())
+		options = append(options, dmutex.WithShared())
 	}
 	lock := node.Mutex(name, options...).Lock
 	if opts.Limit > 0 {
-		lock = node.Semaphore(name, opts.Limit, options...).Lock
+		lock = node.Mutex(name, append(options, dmutex.WithSlots(opts.Limit))...).Lock
 	}
 	lease, err := lock(ctx)
 	c.notef("a program in %s locks %s (shared %v, TTL %v): %v", a.name, name, opts.Shared, opts.TTL, err)

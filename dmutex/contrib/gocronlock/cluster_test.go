@@ -270,10 +270,10 @@ func TestTickSurvivesTheDeathOfTheLeader(t *testing.T) {
 			c.Kill("c01")
 			var log strings.Builder
 			cfg := Config{Name: "service", Logger: slog.New(slog.NewTextHandler(&log, nil))}
-			leader := must(NewElector(must(c.Restart("c01")), cfg, test.window)) // The client has yet to learn the TTL.
+			leader := must(NewElector(must(c.Restart("c01")).Locker, cfg, test.window)) // The client has yet to learn the TTL.
 			defer leader.Close()
 			time.Sleep(time.Second)
-			successor := must(NewElector(c.Node("n01"), config(t), test.window))
+			successor := must(NewElector(c.Node("n01").Locker, config(t), test.window))
 			defer successor.Close()
 			time.Sleep(time.Second)
 			if log.Len() > 0 {
@@ -294,7 +294,7 @@ func TestLeaderStepsDown(t *testing.T) {
 			if h.last().node == successor {
 				continue
 			}
-			if err := h.Node("n01").RequestStepDown(h.t.Context(), config(h.t).Name, "", "ann", successor); err != nil {
+			if err := h.Node("n01").Mutex(config(h.t).Name).RequestStepDown(h.t.Context(), dmutex.UnlockRequest{By: "ann", Successor: successor}); err != nil {
 				h.t.Error(err)
 			}
 			if time.Sleep(3 * interval); h.last().node != successor {
@@ -310,12 +310,12 @@ func TestErrors(t *testing.T) {
 		node, cfg := cluster.Node("n01"), config(t)
 		errorOf := func(_ any, err error) error { return err }
 		for want, err := range map[string]error{
-			"Config.Name":     errorOf(NewLocker(node, Config{}, nil)),
-			"Name is empty":   errorOf(NewElector(node, Config{}, interval)),
-			"the window":      errorOf(NewElector(node, cfg, 0)),
-			"is not a period": errorOf(NewLocker(node, cfg, map[string]string{"job": "7h"})),
-			"has no period":   errorOf(must(NewLocker(node, cfg, nil)).Lock(t.Context(), "job")),
-			"pass one":        errorOf(must(NewLocker(node, cfg, nil)).NewJob(nil, "job", schedule(), nil)),
+			"Config.Name":     errorOf(NewLocker(node.Locker, Config{}, nil)),
+			"Name is empty":   errorOf(NewElector(node.Locker, Config{}, interval)),
+			"the window":      errorOf(NewElector(node.Locker, cfg, 0)),
+			"is not a period": errorOf(NewLocker(node.Locker, cfg, map[string]string{"job": "7h"})),
+			"has no period":   errorOf(must(NewLocker(node.Locker, cfg, nil)).Lock(t.Context(), "job")),
+			"pass one":        errorOf(must(NewLocker(node.Locker, cfg, nil)).NewJob(nil, "job", schedule(), nil)),
 		} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want %q", err, want)
@@ -323,7 +323,7 @@ func TestErrors(t *testing.T) {
 		}
 		var log strings.Builder
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		locker := must(NewLocker(node, cfg, periods()))
+		locker := must(NewLocker(node.Locker, cfg, periods()))
 		if err := must(locker.Lock(t.Context(), "job")).Unlock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -347,7 +347,7 @@ func TestNewJobNeedsItsLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := must(gocron.NewScheduler())
 		defer s.Shutdown()
-		job := func(context.Context) error { t.Error("the job has run without its lock"); return nil }
+		job := func(context.Context, *dmutex.Lease) error { t.Error("the job has run without its lock"); return nil }
 		must(must(NewLocker(nil, config(t), periods())).NewJob(s, "job", schedule(), job, gocron.WithDisabledDistributedJobLocker(true)))
 		s.Start()
 		time.Sleep(2 * interval)
@@ -359,11 +359,11 @@ func TestPanicIsAFailure(t *testing.T) {
 		node, s := dmutextest.NewMemory(t, dmutextest.Options{}).Node("n01"), must(gocron.NewScheduler())
 		defer s.Shutdown()
 		var panics atomic.Int32
-		must(must(NewLocker(node, config(t), periods())).NewJob(s, "job", schedule(), func(context.Context) error { panic("bug") },
+		must(must(NewLocker(node.Locker, config(t), periods())).NewJob(s, "job", schedule(), func(context.Context, *dmutex.Lease) error { panic("bug") },
 			gocron.WithEventListeners(gocron.AfterJobRunsWithPanic(func(uuid.UUID, string, any) { panics.Add(1) }))))
 		s.Start()
 		time.Sleep(2*interval + time.Second)
-		if record := must(node.Job(t.Context(), "service/job")); panics.Load() == 0 || record.State != status.JobFailed {
+		if record := must(node.Mutex("service/job").Job(t.Context())); panics.Load() == 0 || record.State != status.JobFailed {
 			t.Errorf("after %d panics, the record is %+v", panics.Load(), record)
 		}
 	})
@@ -377,7 +377,7 @@ func TestJobsRunOncePerPeriodWheneverTheSchedulersStart(t *testing.T) {
 		var mu sync.Mutex
 		runs := map[string][]time.Time{}
 		for _, host := range cluster.Names() {
-			locker := must(NewLocker(cluster.Node(host), config(t), map[string]string{"fast": "20s", "slow": "1m"}))
+			locker := must(NewLocker(cluster.Node(host).Locker, config(t), map[string]string{"fast": "20s", "slow": "1m"}))
 			s := must(gocron.NewScheduler(gocron.WithDistributedLocker(locker)))
 			defer s.Shutdown()
 			for job, length := range lengths {

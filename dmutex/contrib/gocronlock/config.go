@@ -19,9 +19,10 @@ type Config struct {
 	// and the job's name. The lock of an Elector is Name.
 	Name string
 	// Options apply to each lock. For example, [dmutex.WithMaxHold] lets the next run of a Locker
-	// start if a job hangs, [dmutex.WithMaxWait] limits how late a run can start, and
-	// [dmutex.WithAttempts] limits the runs of a failing job.
+	// start if a job hangs, and [dmutex.WithMaxWait] limits how late a run can start.
 	Options []dmutex.Option
+	// Attempts limits the runs of a failing job of a Locker, as in [dmutex.Schedule].
+	Attempts int
 	// Logger receives the failures, which gocron would discard. The default is [slog.Default].
 	Logger *slog.Logger
 }

@@ -1,7 +1,6 @@
 package gocronlock
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,12 +31,12 @@ const (
 // is behind. gocron does not say which job is due, so this skips the ticks of all jobs. If the new
 // leader's clock is ahead, the ticks that it has already passed are lost.
 //
-// The leader steps down when "dmutex unlock" or [dmutex.Node.RequestStepDown] asks it to.
+// The leader steps down when "dmutex unlock" or [dmutex.Mutex.RequestStepDown] asks it to.
 //
 // gocron does not cancel a running job when the leadership ends. That job can overlap with the next
 // run on the new leader. Use [Locker.NewJob] for jobs that must not overlap.
 type Elector struct {
-	node   *dmutex.Node
+	locks  *dmutex.Locker
 	cfg    Config
 	window time.Duration
 	now    func() time.Time // reads the wall clock by which the scheduler fires
@@ -59,8 +58,8 @@ type term struct {
 }
 
 // NewElector starts a goroutine that competes for the leadership. It fails only if an argument
-// is invalid. After the scheduler has shut down, the caller must close the Elector, and then the
-// node.
+// is invalid. After the scheduler has shut down, the caller must close the Elector, and then
+// locks.
 //
 // The window separates one tick from the next, and must be equal on all schedulers. Two schedulers
 // that fire less than window apart, each by its own clock, fire for the same tick. Choose half the
@@ -69,7 +68,7 @@ type term struct {
 // The leader's lease has a TTL of three quarters of the window, so that the successor of a dead
 // leader still runs the tick. That TTL is at least 3 seconds, and at most the members'. To choose
 // another, add [dmutex.WithTTL] to the options.
-func NewElector(node *dmutex.Node, cfg Config, window time.Duration) (*Elector, error) {
+func NewElector(locks *dmutex.Locker, cfg Config, window time.Duration) (*Elector, error) {
 	if window <= 0 {
 		return nil, fmt.Errorf("gocronlock: the window is %v: set it to half the shortest time between two ticks", window)
 	}
@@ -77,7 +76,7 @@ func NewElector(node *dmutex.Node, cfg Config, window time.Duration) (*Elector, 
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	e := &Elector{node: node, cfg: cfg, window: window, now: time.Now, stop: stop, done: make(chan struct{}), changed: make(chan struct{})}
+	e := &Elector{locks: locks, cfg: cfg, window: window, now: time.Now, stop: stop, done: make(chan struct{}), changed: make(chan struct{})}
 	go e.campaign(ctx)
 	return e, nil
 }
@@ -140,17 +139,18 @@ func (e *Elector) setTerm(t *term) {
 	e.changed = make(chan struct{})
 }
 
-// campaign leads whenever it can, until ctx ends or the node stops.
+// campaign leads whenever it can, until ctx ends or the Locker is closed.
 func (e *Elector) campaign(ctx context.Context) {
 	defer close(e.done)
+	ttl := max(e.window/4*3, minTTL)
 	for {
-		ttl := e.leaseTTL()
-		opts := slices.Concat([]dmutex.Option{dmutex.WithTTL(ttl)}, e.cfg.Options, []dmutex.Option{dmutex.WithLongHold()})
-		err := e.node.Do(ctx, e.cfg.Name, e.lead, opts...)
-		if ctx.Err() != nil || e.node.Err() != nil {
+		opts := slices.Concat([]dmutex.Option{dmutex.WithTTL(ttl)}, e.cfg.Options)
+		err := e.locks.Mutex(e.cfg.Name, opts...).Lead(ctx, e.lead)
+		if ctx.Err() != nil || errors.Is(err, dmutex.ErrClosed) {
 			return
 		}
-		if ttl != e.leaseTTL() { // A client has learned that the members' TTL is shorter.
+		if ttl != 0 && errors.Is(err, dmutex.ErrInvalid) { // The members' TTL is shorter.
+			ttl = 0
 			continue
 		}
 		_ = e.cfg.report("this node cannot lead", e.cfg.Name, err)
@@ -162,17 +162,8 @@ func (e *Elector) campaign(ctx context.Context) {
 	}
 }
 
-// leaseTTL returns the TTL for the leader's lease.
-func (e *Elector) leaseTTL() time.Duration {
-	ttl := max(e.window/4*3, minTTL)
-	members := time.Duration(e.node.Status().LeaseTTL) // It is zero until a client has learned it.
-	return min(ttl, cmp.Or(members, dmutex.MaxLeaseTTL))
-}
-
-// lead reads the last tick of the previous leader, and then holds the lease until ctx ends or an
-// operator asks the leader to step down.
-func (e *Elector) lead(ctx context.Context) error {
-	lease, _ := dmutex.LeaseFrom(ctx)
+// lead reads the last tick of the previous leader, and then holds the lease until its term ends.
+func (e *Elector) lead(ctx context.Context, lease *dmutex.Lease) error {
 	v, err := lease.Value(ctx)
 	if err != nil {
 		return err
@@ -181,17 +172,31 @@ func (e *Elector) lead(ctx context.Context) error {
 	if len(v.Data) > 0 && last.UnmarshalText(v.Data) != nil {
 		return errors.New(`the value of the lock is not a time: choose another name, or delete the value with "dmutex value --delete"`)
 	}
-	if horizon := e.node.Now().Add(maxClockLead); last.After(horizon) {
-		_ = e.cfg.report("ticks may be lost or repeated", e.cfg.Name, fmt.Errorf("%w: the previous leader ran a tick at %s: correct its clock",
-			dmutex.ErrClocksDisagree, last.Format(time.RFC3339)))
-		last = horizon
+	last, err = e.limitLead(ctx, last)
+	if err != nil {
+		return err
 	}
 	e.setTerm(&term{lease: lease, first: last.Add(e.window)})
 	defer e.setTerm(nil)
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-lease.StepDownRequested():
-		return nil
+	<-ctx.Done()
+	if errors.Is(context.Cause(ctx), dmutex.ErrLost) {
+		_ = e.cfg.report("this node cannot lead", e.cfg.Name, context.Cause(ctx))
 	}
+	return nil
+}
+
+// limitLead returns the last tick of the previous leader, or an earlier time if that leader's clock
+// was too far ahead of the members' time.
+func (e *Elector) limitLead(ctx context.Context, last time.Time) (time.Time, error) {
+	if !last.After(e.now().Add(maxClockLead)) {
+		return last, nil
+	}
+	cluster, err := e.locks.Inspect(ctx)
+	horizon := cluster.Time.Add(maxClockLead)
+	if err != nil || !last.After(horizon) {
+		return last, err
+	}
+	_ = e.cfg.report("ticks may be lost or repeated", e.cfg.Name, fmt.Errorf("%w: the previous leader ran a tick at %s: correct its clock",
+		dmutex.ErrClocksDisagree, last.Format(time.RFC3339)))
+	return horizon, nil
 }

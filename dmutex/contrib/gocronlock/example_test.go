@@ -25,7 +25,7 @@ func Example() {
 	periods := map[string]string{"invoices": "daily@03:00 UTC"}
 	finished := make(chan struct{})
 	for _, name := range cluster.Names() {
-		locker, err := gocronlock.NewLocker(cluster.Node(name), gocronlock.Config{Name: "billing"}, periods)
+		locker, err := gocronlock.NewLocker(cluster.Node(name).Locker, gocronlock.Config{Name: "billing"}, periods)
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -58,7 +58,7 @@ func ExampleNewElector() {
 		log.Fatal(err)
 	}
 	defer node.Close(context.Background())
-	elector, err := gocronlock.NewElector(node, gocronlock.Config{Name: "billing"}, 30*time.Second)
+	elector, err := gocronlock.NewElector(node.Locker, gocronlock.Config{Name: "billing"}, 30*time.Second)
 	if err != nil {
 		log.Fatal(err)
 	}

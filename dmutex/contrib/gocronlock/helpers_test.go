@@ -52,9 +52,9 @@ func startScheduler(way string, node *dmutex.Node, cfg Config, clock skewedClock
 	opts, closeElector := []gocron.SchedulerOption{gocron.WithClock(clock)}, func() {}
 	switch way {
 	case "Locker":
-		opts = append(opts, gocron.WithDistributedLocker(must(NewLocker(node, cfg, periods()))))
+		opts = append(opts, gocron.WithDistributedLocker(must(NewLocker(node.Locker, cfg, periods()))))
 	case "Elector":
-		elector := must(NewElector(node, cfg, interval/2))
+		elector := must(NewElector(node.Locker, cfg, interval/2))
 		elector.now, closeElector = clock.Now, elector.Close
 		opts = append(opts, gocron.WithDistributedElector(elector))
 	case "PlainLock":
@@ -62,7 +62,7 @@ func startScheduler(way string, node *dmutex.Node, cfg Config, clock skewedClock
 	}
 	s := must(gocron.NewScheduler(opts...))
 	if way == "NewJob" {
-		must(must(NewLocker(node, cfg, periods())).NewJob(s, way, schedule(), job))
+		must(must(NewLocker(node.Locker, cfg, periods())).NewJob(s, way, schedule(), func(ctx context.Context, _ *dmutex.Lease) error { return job(ctx) }))
 	} else {
 		must(s.NewJob(schedule(), gocron.NewTask(job), gocron.WithName(way)))
 	}

@@ -18,7 +18,7 @@ import (
 // errUnfinished is the result of a job that has panicked, or that a listener has prevented.
 var errUnfinished = errors.New("gocronlock: the job did not return")
 
-// Locker implements gocron.Locker with [dmutex.Node.DoOnce]. Pass it to
+// Locker implements gocron.Locker with [dmutex.Mutex.DoOnce]. Pass it to
 // gocron.WithDistributedLocker or gocron.WithDistributedJobLocker. It is safe for concurrent use.
 //
 // The Locker runs each job once in each of its periods, at the first tick of any scheduler. It
@@ -28,20 +28,20 @@ var errUnfinished = errors.New("gocronlock: the job did not return")
 // therefore counts as done, and a job whose lease is lost continues while another node repeats it.
 // Create the job with [Locker.NewJob] to avoid both.
 type Locker struct {
-	node    *dmutex.Node
+	locks   *dmutex.Locker
 	cfg     Config
 	periods map[string]string
 }
 
 var _ gocron.Locker = (*Locker)(nil)
 
-// NewLocker returns a Locker, or an error if an argument is invalid. The caller still owns the
-// node, and closes it after the scheduler has shut down.
+// NewLocker returns a Locker, or an error if an argument is invalid. The caller still owns
+// locks, and closes it after the scheduler has shut down.
 //
-// The map holds the period of each job by the job's name, such as "daily" or "15m"; see package
-// [period]. If the scheduler does not use the local time zone, name its zone, as in "daily UTC".
+// The map holds the period of each job by the job's name, such as "daily" or "15m"; see
+// [dmutex.Schedule]. If the scheduler does not use the local time zone, name its zone, as in "daily UTC".
 // NewLocker copies the map.
-func NewLocker(node *dmutex.Node, cfg Config, periods map[string]string) (*Locker, error) {
+func NewLocker(locks *dmutex.Locker, cfg Config, periods map[string]string) (*Locker, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func NewLocker(node *dmutex.Node, cfg Config, periods map[string]string) (*Locke
 			return nil, fmt.Errorf("gocronlock: job %q: %w", job, err)
 		}
 	}
-	return &Locker{node, cfg, maps.Clone(periods)}, nil
+	return &Locker{locks, cfg, maps.Clone(periods)}, nil
 }
 
 // checkJob returns an error unless the Locker has a period for a job.
@@ -63,7 +63,7 @@ func (l *Locker) checkJob(job string) error {
 
 // Lock blocks while the job runs elsewhere or no quorum answers, until ctx ends. It returns
 // [ErrSkipped] if the job has already succeeded in this period. It fails if the job has no period.
-// Its other errors are those of [dmutex.Node.DoOnce]. After any error, gocron skips the run and
+// Its other errors are those of [dmutex.Mutex.DoOnce]. After any error, gocron skips the run and
 // schedules the next tick.
 //
 // The Unlock method of the result records the run on a majority of the members, and then releases
@@ -77,12 +77,12 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 }
 
 // NewJob adds a job to the scheduler, with the given name and with this Locker. Unlike a plain
-// task, f receives a context that also ends when the lease is lost, and from which
-// [dmutex.LeaseFrom] returns the lease. The run counts as done only if f returns nil. Otherwise the
+// task, f receives a context that also ends when the lease is lost, and the lease itself.
+// The run counts as done only if f returns nil. Otherwise the
 // next scheduler that fires in the period makes another attempt. NewJob fails if the job has no
 // period, and returns the errors of the scheduler's NewJob.
-func (l *Locker) NewJob(s gocron.Scheduler, name string, schedule gocron.JobDefinition, f func(context.Context) error,
-	opts ...gocron.JobOption,
+func (l *Locker) NewJob(s gocron.Scheduler, name string, schedule gocron.JobDefinition,
+	f func(context.Context, *dmutex.Lease) error, opts ...gocron.JobOption,
 ) (gocron.Job, error) {
 	if err := l.checkJob(name); err != nil {
 		return nil, err
@@ -94,7 +94,8 @@ func (l *Locker) NewJob(s gocron.Scheduler, name string, schedule gocron.JobDefi
 
 // run is a call of DoOnce whose function lasts from gocron's Lock until its Unlock.
 type run struct {
-	held   context.Context       //nolint:containedctx // It is the context of DoOnce's function.
+	held   context.Context //nolint:containedctx // It is the context of DoOnce's function.
+	lease  *dmutex.Lease
 	result atomic.Pointer[error] // the result of the job, or nil if gocron does not reveal it
 	finish chan error            // makes DoOnce's function return
 	done   chan error            // receives the result of DoOnce
@@ -116,15 +117,18 @@ func (l *Locker) start(ctx context.Context, job string) (*run, error) {
 		defer cancel()
 		defer detach()
 		message := "the job did not start"
-		ran, err := l.node.DoOnce(waiting, name, l.periods[job], func(held context.Context) error {
+		m := l.locks.Mutex(name, l.cfg.Options...)
+		schedule := dmutex.Schedule{Period: l.periods[job], Attempts: l.cfg.Attempts}
+		ran, err := m.DoOnce(waiting, schedule, func(held context.Context, lease *dmutex.Lease) error {
 			if !detach() {
 				return ctx.Err()
 			}
 			r.held = held
+			r.lease = lease
 			message = "the run has no recorded success, so another node may repeat it"
 			close(started)
 			return <-r.finish
-		}, l.cfg.Options...)
+		})
 		if !ran {
 			err = cmp.Or(err, ErrSkipped)
 		}
@@ -152,7 +156,7 @@ func (r *run) Unlock(ctx context.Context) error {
 // guardedJob is the locker and the task of one job, which lets the task find its run.
 type guardedJob struct {
 	locker *Locker
-	f      func(context.Context) error
+	f      func(context.Context, *dmutex.Lease) error
 	next   atomic.Pointer[run] // the run that holds the lock, until a task has claimed it
 }
 
@@ -176,7 +180,7 @@ func (j *guardedJob) task(ctx context.Context) error {
 	held, cancel := context.WithCancel(r.held)
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
-	err := j.f(held)
+	err := j.f(held, r.lease)
 	r.result.Store(&err)
 	return err
 }

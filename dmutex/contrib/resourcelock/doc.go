@@ -3,7 +3,7 @@
 // LeaderElectionResourceLockInterface. The leader then survives an outage of the API server, and
 // the candidates may run in different Kubernetes clusters.
 //
-//	lock, err := resourcelock.ForClient(agent, resourcelock.Config{Name: "billing/operator"})
+//	lock, err := resourcelock.New(locks, resourcelock.Config{Name: "billing/operator"})
 //	...
 //	manager, err := ctrl.NewManager(restConfig, ctrl.Options{
 //		LeaderElection:                      true,

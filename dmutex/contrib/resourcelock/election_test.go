@@ -141,7 +141,7 @@ func (e *election) partitionInWrite(name string) {
 		defer close(healed)
 		e.partition(name, 40*time.Second)
 	})
-	_, _ = nodeStore{e.Node(name), DefaultTimeout}.swap(ctx, "operator", nil, nil)
+	_, _ = lockerStore{e.Node(name).Locker, DefaultTimeout}.swap(ctx, "operator", nil, nil)
 	<-healed
 }
 
@@ -163,22 +163,23 @@ func (e *election) awaitWrite(candidate string, delay time.Duration) {
 
 // observedStore calls the election's onWrite, and sets its lastWrite.
 type observedStore struct {
-	nodeStore
-	e *election
+	lockerStore
+	e    *election
+	name string
 }
 
 func (s observedStore) swap(ctx context.Context, name string, old, data []byte) (bool, error) {
 	var delay time.Duration
 	s.e.mu.Lock()
 	if s.e.onWrite != nil {
-		delay = s.e.onWrite(s.node.Name())
+		delay = s.e.onWrite(s.name)
 	}
 	s.e.mu.Unlock()
-	swapped, err := s.nodeStore.swap(ctx, name, old, data)
+	swapped, err := s.lockerStore.swap(ctx, name, old, data)
 	select {
 	case <-time.After(delay):
 		if s.e.mu.Lock(); swapped && err == nil {
-			s.e.lastWrite[s.node.Name()] = time.Now()
+			s.e.lastWrite[s.name] = time.Now()
 		}
 		s.e.mu.Unlock()
 		return swapped, err
@@ -188,7 +189,7 @@ func (s observedStore) swap(ctx context.Context, name string, old, data []byte) 
 }
 
 func adapter(e *election, name string) resourcelock.Interface {
-	lock, _ := newLock(observedStore{nodeStore{e.Node(name), DefaultTimeout}, e}, Config{Name: "operator", Identity: name})
+	lock, _ := newLock(observedStore{lockerStore{e.Node(name).Locker, DefaultTimeout}, e, name}, Config{Name: "operator", Identity: name})
 	return lock
 }
 

@@ -23,7 +23,7 @@ func Example() {
 	}
 	defer cluster.Close()
 
-	lock, err := resourcelock.ForNode(cluster.Node("n01"), resourcelock.Config{Name: "billing/operator", Identity: "replica-1"})
+	lock, err := resourcelock.New(cluster.Node("n01").Locker, resourcelock.Config{Name: "billing/operator", Identity: "replica-1"})
 	if err != nil {
 		log.Fatal(err)
 	}

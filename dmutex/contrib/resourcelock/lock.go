@@ -15,7 +15,6 @@ import (
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 const (
@@ -35,14 +34,14 @@ type Config struct {
 	// the host name with a random suffix.
 	Identity string
 	// Timeout limits each read and each write of the record. A write takes three round trips to a
-	// majority of the members and one sync to disk. Timeout must be less than the elector's
+	// majority of the members and one sync to disk. Through an agent, it takes one more of each. Timeout must be less than the elector's
 	// LeaseDuration minus its RenewDeadline and its RetryPeriod. The default is DefaultTimeout.
 	Timeout time.Duration
 }
 
 // Lock is the resource lock of one candidate. It belongs to one elector: Get, Create and Update
-// must not be called concurrently. They block for at most [Config].Timeout. A Lock has no goroutine
-// and needs no closing.
+// must not be called concurrently. They block for at most [Config].Timeout. A Lock needs no
+// closing.
 type Lock struct {
 	cfg   Config
 	store store
@@ -70,15 +69,12 @@ type record struct {
 	Nonce string `json:"nonce"`
 }
 
-// ForNode returns a lock that uses a node in this process. It fails if cfg is invalid. The caller
-// still owns the node, and closes it after the elector has returned.
-func ForNode(node *dmutex.Node, cfg Config) (*Lock, error) {
-	return newLock(nodeStore{node, cmp.Or(cfg.Timeout, DefaultTimeout)}, cfg)
+// New returns a lock that uses a node in this process, or agents. It does not use the network, and
+// fails only if cfg is invalid. The API token for an agent needs the role "lock" for the lock's name.
+// The caller still owns locks, and closes it after the elector has returned.
+func New(locks *dmutex.Locker, cfg Config) (*Lock, error) {
+	return newLock(lockerStore{locks, cmp.Or(cfg.Timeout, DefaultTimeout)}, cfg)
 }
-
-// ForClient returns a lock that uses an agent. The API token of c needs the role "lock" for the
-// lock's name. ForClient does not connect to the agent, and fails only if cfg is invalid.
-func ForClient(c *client.Client, cfg Config) (*Lock, error) { return newLock(clientStore{c}, cfg) }
 
 func newLock(s store, cfg Config) (*Lock, error) {
 	if cfg.Identity == "" {

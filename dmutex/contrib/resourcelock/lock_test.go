@@ -130,27 +130,27 @@ func TestTakeoverFailsAfterARepeatedRenewal(t *testing.T) {
 	}
 }
 
-func TestForNode(t *testing.T) {
+func TestWithNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := dmutextest.NewMemory(t, dmutextest.Options{}).Node("n01")
 		defer must(node.Mutex("busy").Lock(t.Context())).Unlock()
-		testInterface(t, func(cfg Config) (*Lock, error) { return ForNode(node, cfg) })
+		testInterface(t, func(cfg Config) (*Lock, error) { return New(node.Locker, cfg) })
 	})
 }
 
-func TestForClient(t *testing.T) {
+func TestWithAgent(t *testing.T) {
 	c, _ := startAgent(t)
 	defer must(c.Lock(t.Context(), "busy", client.Options{})).Unlock(t.Context())
-	testInterface(t, func(cfg Config) (*Lock, error) { return ForClient(c, cfg) })
+	testInterface(t, func(cfg Config) (*Lock, error) { return New(c, cfg) })
 }
 
-func TestForClientFollowsItsTokenFile(t *testing.T) {
+func TestWithAgentFollowsItsTokenFile(t *testing.T) {
 	const reader, unknown = "read:*:the-token-of-a-reader", "a-token-that-the-agent-lacks"
 	_, addr := startAgent(t, reader)
 	file := filepath.Join(t.TempDir(), "token")
-	c := client.New(client.Config{Addr: addr, TokenFile: file})
-	defer c.Close()
-	l := must(ForClient(c, Config{Name: "operator", Identity: "a"}))
+	c := must(dmutex.Connect(dmutex.Remote{Addr: addr, TokenFile: file}))
+	defer c.Close(t.Context())
+	l := must(New(c, Config{Name: "operator", Identity: "a"}))
 	write := func(token string) {
 		if err := os.WriteFile(file, []byte(token), 0o600); err != nil {
 			t.Fatal(err)
@@ -195,7 +195,7 @@ func startAgent(t *testing.T, tokens ...string) (*client.Client, string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { agent.Wait() })
-	c := client.New(client.Config{Addr: addr, Token: adminToken})
+	c := must(dmutex.Connect(dmutex.Remote{Addr: addr, Token: adminToken}))
 	t.Cleanup(c.Close)
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		if _, err := c.Value(t.Context(), "ready", time.Second); err == nil {
@@ -221,7 +221,7 @@ func TestWriteWithAnyTTLOfTheMembers(t *testing.T) {
 			c.SetLink(dmutextest.Link{Delay: roundTrip / 2})
 			time.Sleep(20 * time.Second)
 			for _, name := range c.Names() {
-				if err := must(ForNode(c.Node(name), Config{Name: name})).Create(t.Context(), heldBy(name)); err != nil {
+				if err := must(New(c.Node(name).Locker, Config{Name: name})).Create(t.Context(), heldBy(name)); err != nil {
 					t.Errorf("%s, with a TTL of %v: %v", name, ttl, err)
 				}
 			}
@@ -259,12 +259,12 @@ func TestConfig(t *testing.T) {
 		"Identity": {Name: "operator", Identity: strings.Repeat("<", 100)}, // JSON needs six bytes for each.
 		"Timeout":  {Name: "operator", Timeout: -1},
 	} {
-		if _, err := ForNode(nil, cfg); err == nil || !strings.Contains(err.Error(), "Config."+field) {
+		if _, err := New(nil, cfg); err == nil || !strings.Contains(err.Error(), "Config."+field) {
 			t.Errorf("an invalid %s: %v", field, err)
 		}
 	}
 	cfg := Config{Name: "operator"}
-	if a, b := must(ForNode(nil, cfg)), must(ForNode(nil, cfg)); a.Identity() == b.Identity() {
+	if a, b := must(New(nil, cfg)), must(New(nil, cfg)); a.Identity() == b.Identity() {
 		t.Error("two candidates on one host have the same default identity")
 	}
 }

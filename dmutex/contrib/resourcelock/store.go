@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 )
+
+// minWriteTTL is the shortest TTL that a lease can have.
+const minWriteTTL = 200 * time.Millisecond
 
 // store reads and writes the values of locks. The values never expire, so that an election does not
 // depend on wall clocks.
@@ -19,50 +21,45 @@ type store interface {
 	swap(ctx context.Context, name string, old, data []byte) (bool, error)
 }
 
-// nodeStore is the store of an embedded node.
-type nodeStore struct {
-	node    *dmutex.Node
+// lockerStore is the store of a node or of agents.
+type lockerStore struct {
+	locks   *dmutex.Locker
 	timeout time.Duration // the limit of a write
 }
 
-// writeTTL returns the TTL of the lease for a write, or zero for the members' TTL. A candidate that
-// dies in a write must not block the record until the leader misses its RenewDeadline.
-//
-// A write takes three round trips, so three times its timeout is a TTL that suffices on every link
-// on which the write can succeed.
-func (s nodeStore) writeTTL() time.Duration {
-	members := time.Duration(s.node.Status().LeaseTTL)
-	return min(max(3*s.timeout, dmutex.MinLeaseTTL), members)
-}
-
-func (s nodeStore) peek(ctx context.Context, name string) ([]byte, error) {
-	v, err := s.node.PeekValue(ctx, name)
+func (s lockerStore) peek(ctx context.Context, name string) ([]byte, error) {
+	v, err := s.locks.Mutex(name).Peek(ctx)
 	return v.Data, err
 }
 
-func (s nodeStore) swap(ctx context.Context, name string, old, data []byte) (swapped bool, err error) {
-	err = s.node.Update(ctx, name, func(v dmutex.Value) dmutex.Value {
-		swapped = bytes.Equal(v.Data, old)
-		if swapped {
-			return dmutex.Value{Data: data}
-		}
-		return v
-	}, dmutex.WithTTL(s.writeTTL()))
-	return swapped, err
-}
-
-// clientStore is the store of an agent. The client chooses a short TTL for each write by itself.
-type clientStore struct{ client *client.Client }
-
-func (s clientStore) peek(ctx context.Context, name string) ([]byte, error) {
-	v, err := s.client.PeekValue(ctx, name)
-	return v.Data, err
-}
-
-func (s clientStore) swap(ctx context.Context, name string, old, data []byte) (bool, error) {
-	_, err := s.client.SetValue(ctx, name, client.Write{Data: data, Compare: true, If: old}, 0)
-	if errors.Is(err, client.ErrMismatch) {
-		return false, nil
+// swap returns as soon as ctx ends, although a call to an agent may need longer to clean up.
+func (s lockerStore) swap(ctx context.Context, name string, old, data []byte) (bool, error) {
+	var swapped bool
+	done := make(chan error, 1)
+	go func() {
+		done <- s.update(ctx, name, func(v dmutex.Value) dmutex.Value {
+			swapped = bytes.Equal(v.Data, old)
+			if swapped {
+				return dmutex.Value{Data: data}
+			}
+			return v
+		})
+	}()
+	select {
+	case err := <-done:
+		return swapped, err
+	case <-ctx.Done():
+		return false, ctx.Err()
 	}
-	return err == nil, err
+}
+
+// update uses a short TTL, because a candidate that dies in a write must not block the record until
+// the leader misses its RenewDeadline. A write takes at least three round trips, so three times its
+// timeout is a TTL that suffices on every link on which the write can succeed.
+func (s lockerStore) update(ctx context.Context, name string, f func(dmutex.Value) dmutex.Value) error {
+	err := s.locks.Mutex(name, dmutex.WithTTL(max(3*s.timeout, minWriteTTL))).Update(ctx, f)
+	if errors.Is(err, dmutex.ErrInvalid) { // The members' TTL is shorter.
+		return s.locks.Mutex(name).Update(ctx, f)
+	}
+	return err
 }

@@ -2,7 +2,6 @@ package testbed
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -114,16 +113,22 @@ func (h *Hosts[N]) Kill(name string) {
 	<-p.node.Done()
 }
 
-// Close shuts down all nodes gracefully, and returns when they have stopped completely.
-func (h *Hosts[N]) Close() error {
+// Close shuts down all nodes, and returns when they have stopped completely.
+func (h *Hosts[N]) Close() {
 	h.mu.Lock()
 	processes := slices.Collect(maps.Values(h.processes))
 	h.mu.Unlock()
-	errs := make([]error, len(processes))
 	var wg sync.WaitGroup
-	for i, p := range processes {
-		wg.Go(func() { errs[i] = p.node.Close(context.Background()) })
+	for _, p := range processes {
+		wg.Go(func() { Stop(p.node) })
 	}
 	wg.Wait()
-	return errors.Join(errs...)
+}
+
+// Stop closes a node without waiting for its holders, and returns when it has stopped completely.
+func Stop(n Node) {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = n.Close(ended) // The error only says that the context has ended.
+	<-n.Done()
 }

@@ -68,9 +68,9 @@ func NewScope(role, prefix string) (Scope, error) {
 	switch {
 	case scope.Role == None:
 		return Scope{}, errors.New("the role must be read, lock or admin")
-	case proxy.CheckName("prefix", prefix, 0, dmutex.MaxLockNameBytes) != nil:
+	case proxy.CheckName("prefix", prefix, 0, dmutex.MaxNameBytes) != nil:
 		return Scope{}, fmt.Errorf("the prefix must be the beginning of a lock name: at most %d bytes of UTF-8 without control characters",
-			dmutex.MaxLockNameBytes)
+			dmutex.MaxNameBytes)
 	}
 	return scope, nil
 }

@@ -44,7 +44,7 @@ type address struct {
 type agent struct {
 	*address
 
-	ip     netip.Addr
+	ip     netip.Addr // It is zero for a name that Config.DialNames leaves unresolved.
 	ipPort string
 }
 
@@ -100,6 +100,9 @@ func parseAddress(item string, cfg *Config, creds *credentials) (*address, error
 	a := &address{scheme: scheme, hostPort: hostPort, host: host, port: port, creds: creds, connect: cfg.Dial, isName: true}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		a.agents = []agent{a.agentAt(ip)}
+		a.isName = false
+	} else if cfg.DialNames {
+		a.agents = []agent{{address: a, ipPort: hostPort}}
 		a.isName = false
 	}
 	if scheme == "https" {

@@ -101,7 +101,7 @@ func (l *agentList) locals() []agent {
 // isLocal reports whether an agent is on this host, and is preferred to others for that reason. The
 // caller must hold l.mu.
 func (l *agentList) isLocal(a agent) bool {
-	if len(l.all) == 1 {
+	if len(l.all) == 1 || !a.ip.IsValid() {
 		return false
 	}
 	if time.Since(l.ownAt) >= minAnswerAge { // A host that is booting may receive its address late.

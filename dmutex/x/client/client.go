@@ -63,9 +63,13 @@ type Config struct {
 	// Dial opens a connection to an IP address and port. The default uses small TCP segments,
 	// because some tunnels silently drop large packets.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// DialNames passes host names to Dial instead of resolving them. Each must stand for one agent.
+	DialNames bool
 	// Clock is the monotonic clock on which deadlines are measured. The default is the monotonic
 	// clock of package time, which on most systems stops while the machine sleeps.
 	Clock func() time.Duration
+	// Wall is the clock by which jobs run. The default is [time.Now].
+	Wall func() time.Time
 	// BootID is the content of /proc/sys/kernel/random/boot_id. Set it only if Clock reads
 	// CLOCK_BOOTTIME. An agent on the same machine then reports exact deadlines, which are later
 	// than the ones that allow for clock drift.
@@ -92,6 +96,9 @@ func New(cfg Config) *Client {
 		start := time.Now()
 		cfg.Clock = func() time.Duration { return time.Since(start) }
 	}
+	if cfg.Wall == nil {
+		cfg.Wall = time.Now
+	}
 	if cfg.Dial == nil {
 		cfg.Dial = mss.Dial
 	}
@@ -110,6 +117,29 @@ func New(cfg Config) *Client {
 	c.agents.collect()
 	return c
 }
+
+// Preset holds a Client that dmutex.Connect uses instead of creating one. A dmutex.Remote embeds it,
+// and so needs no exported field for the clocks and the name server of a simulation.
+type Preset struct{ client *Client }
+
+func (p *Preset) set(c *Client) { p.client = c }
+
+// SetPreset stores a Client in a *dmutex.Remote.
+func SetPreset(remote interface{ set(*Client) }, c *Client) { remote.set(c) }
+
+// NewUnlessPreset returns the Client of p, or a new one if p is zero.
+func NewUnlessPreset(p Preset, cfg Config) *Client {
+	if p.client != nil {
+		return p.client
+	}
+	return New(cfg)
+}
+
+// Wall reads [Config.Wall].
+func (c *Client) Wall() time.Time { return c.cfg.Wall() }
+
+// Validate returns an error if [Config.Addr] is invalid. It does not use the network.
+func (c *Client) Validate() error { return c.agents.invalid }
 
 // hostname returns the name of this machine, or an empty string if an agent would refuse it.
 func hostname() string {

@@ -1,34 +1,6 @@
-// Package client acquires locks through a dmutex agent. Use it in programs that should not embed a
-// node, such as short-lived ones. It depends only on the standard library and on small
-// packages of this module.
-//
-// This program works with the agent that "dmutex agent --dev" starts:
-//
-//	package main
-//
-//	import (
-//		"context"
-//		"log"
-//		"time"
-//
-//		"github.com/treequorum/dmutex/dmutex/x/client"
-//	)
-//
-//	func main() {
-//		agent := client.New(client.Config{})
-//		err := agent.Do(context.Background(), "nightly", func(ctx context.Context) error {
-//			select {
-//			case <-time.After(time.Second): // Do the work here.
-//				return nil
-//			case <-ctx.Done(): // The lock is lost.
-//				return context.Cause(ctx)
-//			}
-//		}, client.Options{MaxWait: time.Minute})
-//		if err != nil {
-//			log.Fatal(err)
-//		}
-//		log.Print("finished")
-//	}
+// Package client makes the calls of an agent's HTTP API, for dmutex.Connect and for the commands of
+// the dmutex program. It is not covered by the compatibility promise of package dmutex. Other
+// programs use dmutex.Connect.
 //
 // # Leases
 //
@@ -81,8 +53,8 @@
 // # Values and jobs
 //
 // Each lock has a small durable [wire.Value], which only its holder can change: see
-// [Client.SetValue] and [Lease.SetValue]. [Client.DoOnce] runs a job that several machines start
-// once in each period.
+// [Client.SetValue] and [Lease.SetValue]. [Lease.BeginJob] and [Lease.FinishJob] record the runs of
+// a job.
 //
 // [Lease.Delegate] lets other processes use the value under the holder's lease.
 //

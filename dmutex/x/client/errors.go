@@ -23,9 +23,6 @@ var (
 	// ErrNoAttemptsLeft means that a job was not run, because all attempts of the period have been
 	// made without a recorded success.
 	ErrNoAttemptsLeft = errors.New("dmutex: the job has no attempts left in this period")
-	// ErrNotRecorded means that a job of [Client.DoOnce] has succeeded, but that its success may not
-	// have been recorded. Another caller may then run the job again.
-	ErrNotRecorded = errors.New("dmutex: the job's success was not recorded, so the job may run again")
 	// ErrRotating means that the API token in [Config.TokenFile] or the CAs in [Config.CAFile] have
 	// worked before, but fail now. The error is an [*UnreachableError], so calls that retry keep
 	// doing so. After five minutes without a success, the error has [CodeUnauthorized] or matches
@@ -67,8 +64,7 @@ const (
 	CodeClosed           Code = "closed"            // The agent is stopping or restarting.
 	CodeHolderSilent     Code = "holder_silent"     // The holder's node did not confirm an operator's request.
 	CodeNoSuccessor      Code = "no_successor"      // The chosen host has no waiter that can take the lock.
-	CodeInvalidName      Code = "invalid_name"      // The lock name or the label is invalid.
-	CodeBadRequest       Code = "bad_request"       // The request is malformed.
+	CodeBadRequest       Code = "bad_request"       // The request is malformed, or a name in it is invalid.
 	CodeUnauthorized     Code = "unauthorized"      // The API token is missing or wrong.
 	CodePermissionDenied Code = "permission_denied" // The API token lacks the role or the prefix, or the call needs a member.
 	CodeForbidden        Code = "forbidden"         // The request may have come from a web page.
@@ -176,7 +172,7 @@ func (e *tlsError) Unwrap() []error { return []error{ErrTLS, e.err} }
 func explainHandshake(err error) error {
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return &tlsError{err, "pass the certificate of the agent's CA with --api-ca-file, or in Config.CAFile in Go"}
+		return &tlsError{err, "pass the certificate of the agent's CA with --api-ca-file, or in Remote.CAFile in Go"}
 	case errors.As(err, new(x509.HostnameError)):
 		return &tlsError{err, "use a host that the agent's certificate lists, or add this host to that certificate"}
 	case errors.As(err, new(*tls.CertificateVerificationError)):

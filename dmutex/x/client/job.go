@@ -15,8 +15,7 @@ import (
 const finishPatience = 10 * time.Minute
 
 // BeginJob decides whether the caller runs the job that has the name of this lock. If it does,
-// BeginJob has recorded the attempt on a majority of the members. Most programs use [Client.DoOnce]
-// instead. After an error, the caller must not run the job, but the attempt may count.
+// BeginJob has recorded the attempt on a majority of the members. After an error, the caller must not run the job, but the attempt may count.
 //
 // BeginJob blocks for 15 seconds at most, and starts over if the agent restarts. Its error is
 // an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the
@@ -37,8 +36,9 @@ func (l *Lease) BeginJob(ctx context.Context, request wire.BeginRequest) (respon
 // minutes at most.
 func (l *Lease) FinishJob(ctx context.Context, failure error) error {
 	ended := time.Now()
+	result := wire.ResultOf(failure, l.client.Wall())
 	for {
-		err := l.callJob(ctx, "finish", wire.ResultOf(failure, ended), &struct{}{})
+		err := l.callJob(ctx, "finish", result, &struct{}{})
 		if CodeOf(err) != CodeNoQuorum || l.Remaining() == 0 || time.Since(ended) >= finishPatience || !sleep(ctx, retryPause) {
 			return err
 		}
@@ -76,5 +76,10 @@ func (c *Client) Jobs(ctx context.Context, prefix string) (wire.JobList, error) 
 // needs the job's lock, and waits and fails like [Client.Value]. It is not an error if there is no
 // record.
 func (c *Client) ForgetJob(ctx context.Context, name string, wait time.Duration) error {
-	return c.underLock(ctx, name, wait, func(l *Lease) error { return l.callJob(ctx, "forget", struct{}{}, &struct{}{}) })
+	return c.underLock(ctx, name, wait, func(l *Lease) error { return l.ForgetJob(ctx) })
+}
+
+// ForgetJob is like [Client.ForgetJob], but uses this lease. It blocks and fails like [Lease.BeginJob].
+func (l *Lease) ForgetJob(ctx context.Context) error {
+	return l.callJob(ctx, "forget", struct{}{}, &struct{}{})
 }

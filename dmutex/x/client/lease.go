@@ -104,6 +104,9 @@ func (l *Lease) Context() context.Context {
 // ends. Keep watching [Lease.Context] while cleaning up.
 func (l *Lease) StepDownRequested() <-chan struct{} { return l.stepDownCtx.Done() }
 
+// AfterStepDown calls f in its own goroutine once the channel of [Lease.StepDownRequested] is closed.
+func (l *Lease) AfterStepDown(f func()) { context.AfterFunc(l.stepDownCtx, f) }
+
 // StepDownReason returns why the channel of [Lease.StepDownRequested] is closed, or the zero value.
 func (l *Lease) StepDownReason() wire.StepDown {
 	l.mu.Lock()
@@ -165,16 +168,39 @@ func (l *Lease) lose(cause error) {
 // directories, Token fails at once with [CodeNoStorage], and the lock stays held.
 func (l *Lease) Token(ctx context.Context) (uint64, error) {
 	for {
-		l.mu.Lock()
-		token := l.token
-		l.mu.Unlock()
-		if token != 0 {
+		if token := l.KnownToken(); token != 0 {
 			return token, nil
 		}
 		if err := l.renewReliably(ctx, wire.WatchRequest{Token: true, WaitMS: pollTime.Milliseconds()}); err != nil {
 			return 0, err
 		}
 	}
+}
+
+// KnownToken returns the fencing token if it has arrived, and otherwise zero.
+func (l *Lease) KnownToken() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.token
+}
+
+// Abandon ends the lease without releasing its lock, which expires within the TTL. It does not block.
+// Later calls of [Lease.Unlock] return [ErrUnlocked].
+func (l *Lease) Abandon() {
+	l.markReleased()
+	l.lose(ErrUnlocked)
+}
+
+// markReleased stops the timer of the lease. It reports false if that has happened before.
+func (l *Lease) markReleased() (first bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	first = !l.released
+	l.released = true
+	if l.expiry != nil {
+		l.expiry.Stop()
+	}
+	return first
 }
 
 // Unlock ends the lease and cancels its context. Stop the work first, because the next caller
@@ -218,14 +244,7 @@ func detailOf(result error) string {
 
 func (l *Lease) release(ctx context.Context, request wire.ReleaseRequest) error {
 	l.checkDeadline()
-	l.mu.Lock()
-	again := l.released
-	l.released = true
-	if l.expiry != nil {
-		l.expiry.Stop()
-	}
-	l.mu.Unlock()
-	if again {
+	if !l.markReleased() {
 		return ErrUnlocked
 	}
 	l.cancel(ErrUnlocked)

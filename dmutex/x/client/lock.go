@@ -70,9 +70,6 @@ type Options struct {
 	// Brief declares that the lock will be held only for a moment. The agent then sends fewer
 	// messages, and may cache the lock for its next caller.
 	Brief bool
-	// Attempts limits how often [Client.DoOnce] starts a job in one period, for all callers together.
-	// Zero means 3. With 1, the job runs at most once in each period. Other calls ignore it.
-	Attempts int
 	// Process identifies the calling process to the agent. It requires [Config.BootID]. Because the
 	// agent may keep such a lease without renewals, the lease's context is not canceled when the
 	// deadline passes. The caller must enforce [Lease.Deadline] itself.

@@ -26,6 +26,8 @@ type Write struct {
 	Data []byte
 	// TTL is the time after which the value expires, at most [MaxRetention]. Zero means never.
 	TTL time.Duration
+	// Expires is the alternative to TTL. It is a time by the clocks of the members.
+	Expires time.Time
 	// Compare makes the write a compare-and-swap, which succeeds only if the present data equals If.
 	Compare bool
 	// If is the data that a compare-and-swap expects. Empty data expects that there is no value.
@@ -34,7 +36,7 @@ type Write struct {
 
 func (w *Write) request() *wire.WriteRequest {
 	// The slices must not be nil, because nil means a missing field.
-	r := &wire.WriteRequest{Data: append([]byte{}, w.Data...), TTLMS: ceilMS(w.TTL)}
+	r := &wire.WriteRequest{Data: append([]byte{}, w.Data...), TTLMS: ceilMS(w.TTL), Expires: w.Expires.UTC()}
 	if w.Compare {
 		r.IfData = append([]byte{}, w.If...)
 	}

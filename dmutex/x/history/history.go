@@ -185,7 +185,7 @@ func (h *History) LastHour() wire.History {
 // Follow makes the history record the events of a node, until the node stops. Call it once, right
 // after the start of the node. It returns dmutex.ErrClosed if the node has stopped.
 func (h *History) Follow(node *dmutex.Node) error {
-	locks := node.Proxy()
+	locks := proxy.Of(node)
 	h.node = node
 	h.begin(node.Name(), locks.LeaseTTL())
 	locks.(proxy.EventSource[dmutex.Event]).Subscribe(h.record)

@@ -120,7 +120,7 @@ func TestHistoryMergesOnlyEqualEntries(t *testing.T) {
 		}})
 		do := func(label string) {
 			time.Sleep(time.Second)
-			if err := c.Node("n01").Do(t.Context(), "nightly", func(context.Context) error { return nil }, dmutex.WithLabel(label)); err != nil {
+			if err := c.Node("n01").Mutex("nightly", dmutex.WithLabel(label)).Do(t.Context(), func(context.Context, *dmutex.Lease) error { return nil }); err != nil {
 				t.Error(err)
 			}
 		}

@@ -46,7 +46,9 @@ func TestErrorOfALockBlamesNoMemberThatAnswers(t *testing.T) {
 func TestLateForcedUnlockNeverEndsTheNextLease(t *testing.T) {
 	for name, lock := range map[string]func(*dmutex.Node, context.Context) (*dmutex.Lease, error){
 		"mutex": func(n *dmutex.Node, ctx context.Context) (*dmutex.Lease, error) { return n.Mutex("x").Lock(ctx) },
-		"slot":  func(n *dmutex.Node, ctx context.Context) (*dmutex.Lease, error) { return n.Semaphore("x", 1).Lock(ctx) },
+		"slot": func(n *dmutex.Node, ctx context.Context) (*dmutex.Lease, error) {
+			return n.Mutex("x", dmutex.WithSlots(1)).Lock(ctx)
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := lab.NewMemory(t, lab.Options{})
@@ -59,7 +61,7 @@ func TestLateForcedUnlockNeverEndsTheNextLease(t *testing.T) {
 			time.Sleep(time.Second)
 			_ = first.Unlock()
 			second := <-next
-			_, err := c.Node("n02").ForceUnlock(t.Context(), "x", first.RequestID()+".0", "operator")
+			err := c.Node("n02").Mutex("x").ForceUnlock(t.Context(), dmutex.UnlockRequest{LeaseID: first.ID()[:strings.LastIndexByte(first.ID(), '.')] + ".0", By: "operator"})
 			if !errors.Is(err, dmutex.ErrNotHeld) || second.Unlock() != nil {
 				t.Errorf("%s: got %v, want ErrNotHeld and an unharmed lease", name, err)
 			}

@@ -316,12 +316,12 @@ func (c *Cluster) ready() error {
 	return nil
 }
 
-// Close shuts down all nodes gracefully and closes the network. It returns when all goroutines of
-// the cluster have exited.
+// Close shuts down all nodes, without waiting for their holders, and closes the network. It returns
+// when all goroutines of the cluster have exited.
 func (c *Cluster) Close() error {
-	err := c.hosts.Close()
-	if c.links != nil {
-		err = errors.Join(err, c.links.Close())
+	c.hosts.Close()
+	if c.links == nil {
+		return nil
 	}
-	return err
+	return c.links.Close()
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 const ttl = 3 * time.Second // This is longer than a busy machine stalls.
@@ -118,7 +119,7 @@ func TestKillClosesConnections(t *testing.T) {
 		lease := lock(t, c.Node("n01"), "x")
 		queued := make(chan struct{})
 		onWaiting := sync.OnceFunc(func() { close(queued) })
-		waiter := c.Node("c01").Mutex("x", dmutex.OnWaiting(func(status.Waiting) { onWaiting() }))
+		waiter := c.Node("c01").Mutex("x", dmutex.WithProgress(func(status.Waiting) { onWaiting() }))
 		go func() { _, _ = waiter.Lock(t.Context()) }() // Kill makes the call fail.
 		<-queued
 
@@ -176,7 +177,7 @@ func TestIsolatedHolderIsNotifiedFirst(t *testing.T) {
 
 func TestLocksWorkWithoutTheRoot(t *testing.T) {
 	onBoth(t, lab.Options{Nodes: 7}, func(t *testing.T, c *lab.Cluster) {
-		cluster, _ := c.Node("n01").Inspect(context.Background(), "x")
+		cluster, _ := proxy.Of(c.Node("n01")).Inspect(context.Background(), "x")
 		root := cluster.Tree[0].Name
 		c.Kill(root)
 		for _, name := range c.Names() {
@@ -302,8 +303,7 @@ func token(t *testing.T, n *dmutex.Node) (token uint64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := n.Do(ctx, "l", func(ctx context.Context) (err error) {
-		lease, _ := dmutex.LeaseFrom(ctx)
+	if err := n.Mutex("l").Do(ctx, func(ctx context.Context, lease *dmutex.Lease) (err error) {
 		token, err = lease.Token(ctx)
 		return err
 	}); err != nil {
@@ -352,13 +352,12 @@ func TestMembersWithoutStateDirsHaveAFixedList(t *testing.T) {
 		if got := c.Node("c01").Status().Membership; !got.Fixed {
 			t.Errorf("got %+v, want a fixed list", got)
 		}
-		err := c.Node("c01").Do(t.Context(), "x", func(ctx context.Context) error {
-			lease, _ := dmutex.LeaseFrom(ctx)
+		err := c.Node("c01").Mutex("x").Do(t.Context(), func(ctx context.Context, lease *dmutex.Lease) error {
 			_, err := lease.Token(ctx)
 			return err
 		})
-		if !errors.Is(err, dmutex.ErrNoStateDir) {
-			t.Errorf("got %v, want the lock and then ErrNoStateDir for its token", err)
+		if !errors.Is(err, dmutex.ErrNoStorage) {
+			t.Errorf("got %v, want the lock and then ErrNoStorage for its token", err)
 		}
 		defer func() {
 			if recover() == nil {

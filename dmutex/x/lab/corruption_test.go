@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
@@ -32,7 +33,7 @@ func TestFlippedBitsCauseNoOverlap(t *testing.T) {
 	for _, name := range c.Names() {
 		all.Go(func() {
 			for ctx.Err() == nil {
-				err := c.Node(name).Do(ctx, "x", func(context.Context) error {
+				err := c.Node(name).Mutex("x").Do(ctx, func(context.Context, *dmutex.Lease) error {
 					leave := resource.Enter(name)
 					leave()
 					return nil

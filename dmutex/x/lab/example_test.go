@@ -8,11 +8,12 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // updater is the code under test. It works for as long as it holds a lock.
 func updater(n *dmutex.Node, working chan<- string) error {
-	return n.Do(context.Background(), "dns/example.com", func(ctx context.Context) error {
+	return n.Mutex("dns/example.com").Do(context.Background(), func(ctx context.Context, _ *dmutex.Lease) error {
 		working <- n.Name()
 		<-ctx.Done() // Real code would work here, and check ctx.
 		return nil
@@ -64,14 +65,14 @@ func ExampleCluster_Kill() {
 	}
 	defer c.Close()
 
-	cluster, _ := c.Node("n01").Inspect(context.Background(), "report")
+	cluster, _ := proxy.Of(c.Node("n01")).Inspect(context.Background(), "report")
 	root := cluster.Tree[0].Name
 	c.Kill(root)
 	for _, name := range c.Names() {
 		if name == root {
 			continue
 		}
-		err := c.Node(name).Do(ctx, "report", func(context.Context) error { return nil })
+		err := c.Node(name).Mutex("report").Do(ctx, func(context.Context, *dmutex.Lease) error { return nil })
 		if err != nil {
 			fmt.Println(name, err)
 		}

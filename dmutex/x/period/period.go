@@ -1,5 +1,5 @@
 // Package period divides time into the periods in each of which a job runs once. It defines the
-// periods of dmutex.Node.DoOnce, of "dmutex lock --once" and of the HTTP API, and depends only on
+// periods of dmutex.Mutex.DoOnce, of "dmutex lock --once" and of the HTTP API, and depends only on
 // the standard library.
 //
 // A period is written as LENGTH[@HH:MM][ ZONE]:

@@ -1,5 +1,5 @@
 // Package proxy is the interface for programs that acquire locks on behalf of other processes, as
-// the dmutex agent does. Call dmutex.Node.Proxy to obtain a [Node].
+// the dmutex agent does. Call [Of] to obtain a [Node].
 //
 // The processes on whose behalf such a program locks may outlive the program. Their leases must
 // therefore survive its restart, and their deadlines must be readable in another process.
@@ -50,6 +50,17 @@ func Pace(ttl time.Duration) time.Duration { return min(ttl, time.Duration(node.
 // dmutex.ErrClosed.
 var ErrSuspended = errors.New("the lease was saved for the node's next process")
 
+// Access holds a Node for [Of]. A dmutex.Node embeds it, and so needs no exported method.
+type Access struct{ node Node }
+
+// NewAccess returns the Access to a node.
+func NewAccess(node Node) Access { return Access{node} }
+
+func (a *Access) proxy() Node { return a.node }
+
+// Of returns the Node of a *dmutex.Node.
+func Of(node interface{ proxy() Node }) Node { return node.proxy() }
+
 // Node acquires locks on behalf of other processes. Its methods are safe for concurrent use.
 type Node interface {
 	// Lock blocks until it has acquired the lock or ctx ends. Its errors are those of
@@ -66,15 +77,26 @@ type Node interface {
 	// lease is not renewed, and ends at its deadline. The caller owns the result.
 	Unclaimed() []Unclaimed
 
-	// AwaitHolders is dmutex.Node.Watch in the form of a long poll. It blocks until the holders of
+	// AwaitHolders is dmutex.Mutex.Watch in the form of a long poll. It blocks until the holders of
 	// the lock are known, and then until done returns true or wait has passed since the call began.
 	// It returns the latest holders, which the caller owns. It calls done with each state of the
 	// holders, in the caller's goroutine.
 	//
-	// The errors are those of dmutex.Node.Watch, and the cause of ctx if ctx ends while the call
+	// The errors are those of dmutex.Mutex.Watch, and the cause of ctx if ctx ends while the call
 	// blocks. The call shares the watch of the lock with all other callers. That watch counts
 	// toward the node's limit until [WatchLinger] after the last call.
 	AwaitHolders(ctx context.Context, lock string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error)
+
+	// Inspect is dmutex.Locker.Inspect. If lock is not empty, the result also describes that lock and
+	// its quorum tree.
+	Inspect(ctx context.Context, lock string) (status.Cluster, error)
+
+	// ListValues returns one page of dmutex.Locker.Values. The page begins after the name after, which
+	// is empty for the first page and the previous page's Next otherwise.
+	ListValues(ctx context.Context, prefix, after string) (wire.ValueList, error)
+
+	// ForceUnlock is dmutex.Mutex.ForceUnlock, and also describes the lease that it has ended.
+	ForceUnlock(ctx context.Context, lock, leaseID, who string) (wire.Forced, error)
 
 	// LeaseTTL returns the TTL of the members. It does not block. At a client, the result is
 	// provisional until a member has answered.
@@ -88,9 +110,9 @@ type Node interface {
 	// requires Linux and a state directory.
 	Suspends() bool
 
-	// Suspend stops the node as dmutex.Node.Close does, but only if it can save the calls that have
+	// Suspend stops the node as dmutex.Locker.Close does, but only if it can save the calls that have
 	// a ticket. Otherwise it returns the reason, and the node keeps renewing their leases. The node
-	// may then acquire no further lock. Suspend blocks for 7/6 of the lease TTL at most.
+	// may then acquire no further lock. If all leases have a ticket, Suspend blocks for 7/6 of the lease TTL at most.
 	// Call it only once, and call Close afterwards in either case.
 	Suspend() error
 
@@ -154,13 +176,13 @@ type Request struct {
 	StrictTTL bool
 	// Token has the effect of dmutex.WithToken.
 	Token bool
-	// Shared has the effect of dmutex.Shared.
+	// Shared has the effect of dmutex.WithShared.
 	Shared bool
-	// Limit is the number of slots, as in dmutex.Node.Semaphore. It is zero for a mutex. A
-	// limit outside 0 to dmutex.MaxLimit, or a limit together with Shared, fails with
-	// dmutex.ErrInvalidUse.
+	// Limit is the number of slots, as in dmutex.WithSlots. It is zero for a mutex. A
+	// limit outside 0 to dmutex.MaxSlots, or a limit together with Shared, fails with
+	// dmutex.ErrInvalid.
 	Limit int
-	// OnWaiting has the effect of dmutex.OnWaiting. It may be nil.
+	// OnWaiting has the effect of dmutex.WithProgress. It may be nil.
 	OnWaiting func(status.Waiting)
 
 	// Ticket identifies the call across a restart. It is empty, or 1 to 128 bytes of text that are
@@ -178,12 +200,14 @@ type Request struct {
 type Lease interface {
 	// The methods of this group are those of dmutex.Lease.
 	ID() string
-	RequestID() string
 	Slot() int
 	Context() context.Context
 	Token(ctx context.Context) (uint64, error)
 	Remaining() time.Duration
 	Unlock() error
+
+	// RequestID identifies the request through which the node acquired the lock. It is a prefix of ID.
+	RequestID() string
 
 	// Host returns [Request.Host], or the name of the node if that was empty.
 	Host() string
@@ -217,13 +241,13 @@ type Lease interface {
 	Update(ctx context.Context, f func(data []byte, expires time.Time) ([]byte, time.Time)) error
 
 	// BeginJob decides whether the caller runs the job that has the lock's name, and records the
-	// attempt if it does. It is the first half of dmutex.Node.DoOnce, and has the same errors. The job
+	// attempt if it does. It is the first half of dmutex.Mutex.DoOnce, and has the same errors. The job
 	// must not run after an error. Until FinishJob, a repeated call confirms the same attempt.
 	BeginJob(ctx context.Context, request wire.BeginRequest) (wire.BeginResponse, error)
 
 	// FinishJob records the result of the attempt that began under this lease. Call it before Unlock.
 	// It may be repeated, also on a claimed lease. Its errors are those of dmutex.Lease.Update, and
-	// dmutex.ErrInvalidUse if there is no such attempt.
+	// dmutex.ErrInvalid if there is no such attempt.
 	FinishJob(ctx context.Context, result wire.FinishRequest) error
 
 	// ForgetJob deletes the record of the job. Its errors are those of dmutex.Lease.Update.

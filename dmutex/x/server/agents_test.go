@@ -17,6 +17,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // These are the addresses of the agents on n01 and n02. The node n03 has no agent.
@@ -57,7 +58,7 @@ func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pai
 		for addr, name := range map[string]string{firstAgent: "n01", secondAgent: "n02"} {
 			node, listener := p.cluster.Node(name), newTestListener()
 			server := New(Config{
-				Node: node, Locks: node.Proxy(), Drift: 0.1, Log: log, Tokens: []string{testToken}, AnyHost: true,
+				Node: NodeOf(node), Locks: proxy.Of(node), Drift: 0.1, Log: log, Tokens: []string{testToken}, AnyHost: true,
 				Clock: func() time.Duration { return time.Hour + time.Since(began) },
 			})
 			p.servers[addr], p.listeners[addr] = server, listener

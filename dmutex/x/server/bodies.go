@@ -46,8 +46,8 @@ func validateAcquire(r *wire.AcquireRequest) error {
 		return badRequest("the secret contains %q, like that of a lease: choose a new secret without that character", secretSeparator)
 	case r.PollMS != 0 && r.Secret == "":
 		return badRequest("poll_ms requires a secret, by which the agent recognizes the repeated call")
-	case r.Limit < 0 || r.Limit > dmutex.MaxLimit:
-		return badRequest("limit is %d: use 1 to %d slots, or omit it for a mutex", r.Limit, dmutex.MaxLimit)
+	case r.Limit < 0 || r.Limit > dmutex.MaxSlots:
+		return badRequest("limit is %d: use 1 to %d slots, or omit it for a mutex", r.Limit, dmutex.MaxSlots)
 	case r.Shared && r.Limit != 0:
 		return badRequest("shared and limit exclude each other: use shared for any number of readers, or limit for a semaphore")
 	case r.Shared && wantsToken:

@@ -49,7 +49,7 @@ func codeOf(err error) client.Code {
 		return client.CodeNotHeld
 	case errors.Is(err, dmutex.ErrConfigMismatch):
 		return client.CodeConfigMismatch
-	case errors.Is(err, dmutex.ErrNoStateDir), errors.Is(err, dmutex.ErrDiskFailed):
+	case errors.Is(err, dmutex.ErrNoStorage):
 		return client.CodeNoStorage
 	case errors.Is(err, dmutex.ErrStoreFull):
 		return client.CodeStoreFull
@@ -61,9 +61,7 @@ func codeOf(err error) client.Code {
 		return client.CodeNoQuorum
 	case errors.Is(err, dmutex.ErrOverloaded):
 		return client.CodeOverloaded
-	case errors.Is(err, dmutex.ErrInvalidName):
-		return client.CodeInvalidName
-	case errors.Is(err, dmutex.ErrInvalidUse):
+	case errors.Is(err, dmutex.ErrInvalid):
 		return client.CodeBadRequest
 	case errors.Is(err, dmutex.ErrClosed):
 		return client.CodeClosed
@@ -149,7 +147,7 @@ func statusOf(err error) int {
 	switch ErrorOf(err).Code {
 	case codeWaiting:
 		return http.StatusAccepted
-	case client.CodeInvalidName, client.CodeBadRequest:
+	case client.CodeBadRequest:
 		return http.StatusBadRequest
 	case client.CodeUnauthorized:
 		return http.StatusUnauthorized

@@ -10,6 +10,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -44,7 +45,7 @@ func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
 func TestExpiryIsLoggedWithTheIDsOfTheRequestAndTheLease(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
 		s.supervised()
-		info, _ := s.cluster.Node("n01").Inspect(t.Context(), "x")
+		info, _ := proxy.Of(s.cluster.Node("n01")).Inspect(t.Context(), "x")
 		holder := info.Lock.Holders[0]
 		s.processes.kill(callerPID, guardPID, groupPID)
 		sleep(testTTL)

@@ -110,7 +110,7 @@ func (n *fakeNode) Init(context.Context) error { return errors.ErrUnsupported }
 
 func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, error) {
 	if name == "bad" {
-		return status.Lock{}, &client.Error{Code: client.CodeInvalidName, Message: "a bad name"}
+		return status.Lock{}, &client.Error{Code: client.CodeBadRequest, Message: "a bad name"}
 	}
 	return status.Lock{Name: name, Quorum: []string{"a", "b"}, Missing: []string{"c"}, Available: true}, nil
 }
@@ -119,7 +119,7 @@ func (n *fakeNode) ForceUnlock(_ context.Context, lock, leaseID, who string) (wi
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if who == "" {
-		return wire.Forced{}, dmutex.ErrInvalidName
+		return wire.Forced{}, dmutex.ErrInvalid
 	}
 	n.forces = append(n.forces, who+" "+leaseID)
 	return wire.Forced{Lock: lock, Host: "web", Node: "b", RequestID: "b.1.2.3", LeaseID: "b.1.2.3.4"}, n.forceErr

@@ -142,8 +142,8 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 		var readers []*dmutex.Lease
 		for _, step := range []func(){
 			func() {},
-			func() { readers = append(readers, s.hold("n02", "x", dmutex.Shared())) },
-			func() { readers = append(readers, s.hold("n03", "x", dmutex.Shared())) },
+			func() { readers = append(readers, s.hold("n02", "x", dmutex.WithShared())) },
+			func() { readers = append(readers, s.hold("n03", "x", dmutex.WithShared())) },
 			s.restart,
 			func() { s.cluster.Links().Isolate("n01") },
 			func() { _, _ = readers[0].Unlock(), readers[1].Unlock(); s.cluster.Links().Heal() },
@@ -156,7 +156,7 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		for _, err := range s.client.Watch(t.Context(), "x\n") {
-			if client.CodeOf(err) != client.CodeInvalidName {
+			if client.CodeOf(err) != client.CodeBadRequest {
 				t.Fatalf("got %v, want an invalid name", err)
 			}
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -81,7 +82,7 @@ func (h *hosts) serve(host string) {
 		h.t.Fatal(err)
 	}
 	server := New(Config{
-		Node: node, Locks: node.Proxy(), Drift: 0.1, Log: log, Tokens: h.tokens, AnyHost: true, Hostname: host,
+		Node: NodeOf(node), Locks: proxy.Of(node), Drift: 0.1, Log: log, Tokens: h.tokens, AnyHost: true, Hostname: host,
 		Clock: func() time.Duration { return time.Hour + time.Since(h.began) },
 	})
 	h.agents[host] = &hostAgent{server, process}
@@ -178,9 +179,9 @@ func TestCallersPreferTheirOwnHostAndSpreadOverTheOthers(t *testing.T) {
 // everyCall returns each kind of call that chooses an agent.
 func everyCall() map[string]func(context.Context, *client.Client) error {
 	second := func(_ any, err error) error { return err }
-	nothing := func(context.Context) error { return nil }
+	nothing := func(context.Context, *dmutex.Lease) error { return nil }
 	return map[string]func(context.Context, *client.Client) error{
-		"Lock": func(ctx context.Context, c *client.Client) error { return c.Do(ctx, "y", nothing) },
+		"Lock": func(ctx context.Context, c *client.Client) error { return lab.Connect(c).Mutex("y").Do(ctx, nothing) },
 		"TryLock": func(ctx context.Context, c *client.Client) error {
 			lease, err := c.TryLock(ctx, "y", client.Options{})
 			if err != nil {
@@ -193,7 +194,7 @@ func everyCall() map[string]func(context.Context, *client.Client) error {
 			return errors.Join(err, leases.Unlock(ctx))
 		},
 		"DoOnce": func(ctx context.Context, c *client.Client) error {
-			return second(c.DoOnce(ctx, "job", "ever", nothing))
+			return second(lab.Connect(c).Mutex("job").DoOnce(ctx, dmutex.Schedule{Period: "ever"}, nothing))
 		},
 		"SetValue": func(ctx context.Context, c *client.Client) error {
 			return second(c.SetValue(ctx, "y", client.Write{Data: []byte("a")}, 0))

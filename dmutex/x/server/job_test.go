@@ -72,70 +72,12 @@ func TestJobIsRecordedAcrossARestart(t *testing.T) {
 			t.Errorf("got the runs %+v, want one", job.Runs)
 		}
 		s.wantJob("w", "")
-		if _, err := s.client.Job(ctx, ""); client.CodeOf(err) != client.CodeInvalidName {
-			t.Errorf("a job without a name: got %v, want the code %s", err, client.CodeInvalidName)
+		if _, err := s.client.Job(ctx, ""); client.CodeOf(err) != client.CodeBadRequest {
+			t.Errorf("a job without a name: got %v, want the code %s", err, client.CodeBadRequest)
 		}
 		if err := s.client.ForgetJob(ctx, "x", time.Second); err != nil {
 			t.Error(err)
 		}
 		s.wantJob("x", "")
-	})
-}
-
-func TestClientDo(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		ctx, failure := t.Context(), errors.New("the work has failed")
-		err := s.client.Do(ctx, "x", func(ctx context.Context) error {
-			lease, _ := client.LeaseFrom(ctx)
-			if _, err := s.client.ForceUnlock(ctx, "x", lease.ID(), "ann"); err != nil && ctx.Err() == nil {
-				t.Error(err)
-			}
-			<-ctx.Done()
-			return failure
-		})
-		if !errors.Is(err, failure) || !errors.Is(err, client.ErrLost) {
-			t.Errorf("after a loss: got %v, want the error of the work and ErrLost", err)
-		}
-		func() {
-			defer func() { _ = recover() }()
-			_ = s.client.Do(ctx, "x", func(context.Context) error { panic("bug") })
-		}()
-		if err := s.client.Do(ctx, "x", func(context.Context) error { return nil }, client.Options{MaxWait: time.Second}); err != nil {
-			t.Errorf("after a panic: %v", err)
-		}
-		if err := s.client.Do(ctx, "x", nil, client.Options{}, client.Options{}); client.CodeOf(err) != client.CodeBadRequest {
-			t.Errorf("with two Options: got %v", err)
-		}
-	})
-}
-
-func TestClientDoOnce(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		failure := errors.New("no space left")
-		want := func(ctx context.Context, attempts int, f func(context.Context) error, wantRan bool, wantErr error, state status.JobState) {
-			t.Helper()
-			if ran, err := s.client.DoOnce(ctx, "x", "ever", f, client.Options{Attempts: attempts}); ran != wantRan || !errors.Is(err, wantErr) {
-				t.Errorf("got %t and %v, want %t and %v", ran, err, wantRan, wantErr)
-			}
-			s.wantJob("x", state)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		want(ctx, 0, func(context.Context) error { cancel(); return nil }, true, client.ErrNotRecorded, status.JobFailed)
-		ctx = t.Context()
-		want(ctx, 0, func(context.Context) error { return failure }, true, failure, status.JobFailed)
-		func() {
-			defer func() { _ = recover() }()
-			_, _ = s.client.DoOnce(ctx, "x", "ever", func(context.Context) error { panic("bug") })
-		}()
-		want(ctx, 0, nil, false, client.ErrNoAttemptsLeft, status.JobFailed)
-		want(ctx, 4, func(context.Context) error { return nil }, true, nil, status.JobSucceeded)
-		want(ctx, 9, nil, false, nil, status.JobSucceeded)
-
-		defer s.unlock(s.lock(client.Options{})) // An invalid call fails without a wait for the lock.
-		for period, opts := range map[string]client.Options{"7h": {}, "daily": {Attempts: -1}, "ever": {Shared: true}, "1h": {Limit: 2}} {
-			if _, err := s.client.DoOnce(ctx, "x", period, nil, opts); client.CodeOf(err) != client.CodeBadRequest {
-				t.Errorf("%s with %+v: got %v, want the code %s", period, opts, err, client.CodeBadRequest)
-			}
-		}
 	})
 }

@@ -365,7 +365,7 @@ func (l *lease) fetchToken() {
 		switch {
 		case err == nil:
 			l.terms.Token = token
-		case errors.Is(err, dmutex.ErrNoStateDir):
+		case errors.Is(err, dmutex.ErrNoStorage):
 			l.tokenRefusal = ErrorOf(err)
 		default: // The lease has ended.
 			return

@@ -62,7 +62,7 @@ func TestInvalidCallsAreRefused(t *testing.T) {
 		}
 		s.want("400 bad_request", "x/release", "")
 		s.want("400 bad_request", "x/acquire?wait_ms=1", "")
-		s.want("400 invalid_name", "%00/acquire", "")
+		s.want("400 bad_request", "%00/acquire", "")
 		s.want("404 bad_request", "a/b/acquire", "")
 		s.want("404 bad_request", "/acquire", "")
 		s.want("413 bad_request", "x/acquire", strings.Repeat(" ", maxBodyBytes+1))
@@ -121,7 +121,7 @@ func TestWatchReturnsAsSoonAsTheLeaseChanges(t *testing.T) {
 			t.Error("it returned without the token")
 		}
 		watch := inBackground(func() *reply { return s.call(t.Context(), "x/watch", lease.with(`"wait_ms":1000`)) })
-		if _, err := s.cluster.Node("n02").ForceUnlock(t.Context(), "x", lease.ID, "the night shift"); err != nil {
+		if err := s.cluster.Node("n02").Mutex("x").ForceUnlock(t.Context(), dmutex.UnlockRequest{LeaseID: lease.ID, By: "the night shift"}); err != nil {
 			t.Fatal(err)
 		}
 		if got := <-watch; got.outcome != "409 not_held forced" || got.By != "the night shift" || time.Since(began) >= 2*time.Second {

@@ -146,8 +146,8 @@ func TestStatusAndHealth(t *testing.T) {
 func TestErrorsOfTheNodeHaveTheirDocumentedCodes(t *testing.T) {
 	for err, want := range map[error]string{
 		dmutex.ErrHolderSilent: "504 holder_silent", dmutex.ErrConfigMismatch: "503 config_mismatch", dmutex.ErrOverloaded: "503 overloaded",
-		dmutex.ErrStoreFull:  "507 store_full",
-		dmutex.ErrDiskFailed: "503 no_storage", dmutex.ErrNoQuorum: "503 no_quorum", dmutex.ErrClosed: "503 closed",
+		dmutex.ErrStoreFull: "507 store_full",
+		dmutex.ErrNoStorage: "503 no_storage", dmutex.ErrNoQuorum: "503 no_quorum", dmutex.ErrClosed: "503 closed",
 		context.DeadlineExceeded: "409 busy", io.EOF: "500 internal",
 	} {
 		if got := fmt.Sprint(statusOf(err), " ", ErrorOf(err).Code); got != want {

@@ -137,7 +137,7 @@ func TestNoOtherMemberMayStopDuringADrain(t *testing.T) {
 		defer s.unlock(s.lock(client.Options{}))
 		time.Sleep(time.Minute) // The members catch up.
 		for _, want := range []string{"", "n01 is stopping"} {
-			c, err := s.cluster.Node("n02").Inspect(t.Context(), "")
+			c, err := s.cluster.Node("n02").Inspect(t.Context())
 			if err != nil || c.OKToStop != (want == "") || !strings.Contains(c.WhyNotStop, want) {
 				t.Errorf("got %t, %q and %v, want %q", c.OKToStop, c.WhyNotStop, err, want)
 			}

@@ -21,6 +21,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -86,7 +87,7 @@ func (s *site) serve() {
 	log.SetOutput(io.Discard)
 	s.log = logtest.NewLocal(log)
 	server, listener := New(Config{
-		Node: node, Locks: checkedLocks{node.Proxy(), s}, Drift: 0.1, Log: log, Tokens: s.tokens,
+		Node: NodeOf(node), Locks: checkedLocks{proxy.Of(node), s}, Drift: 0.1, Log: log, Tokens: s.tokens,
 		Clock: func() time.Duration { return s.clock() + time.Duration(s.stalled.Load()) }, BootID: testBoot, Processes: s.processes,
 	}), newTestListener()
 	s.server = server
@@ -204,7 +205,7 @@ func (s *site) wantHeld(want bool, when string) {
 func (s *site) rival(node string) time.Time {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 10*testTTL)
 	defer cancel()
-	if err := s.cluster.Node(node).Do(ctx, "x", func(context.Context) error { return nil }); err != nil {
+	if err := s.cluster.Node(node).Mutex("x").Do(ctx, func(context.Context, *dmutex.Lease) error { return nil }); err != nil {
 		s.t.Error(err)
 	}
 	return time.Now()

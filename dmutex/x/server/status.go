@@ -28,22 +28,6 @@ const (
 	scanTimeout    = 2 * inspectTimeout // The limit for a read of values or jobs without a lock.
 )
 
-// Node is the part of a [dmutex.Node] that serves the calls without a lease.
-type Node interface {
-	Init(ctx context.Context) error
-	Ready() error
-	Status() status.Node
-	Inspect(ctx context.Context, lock string) (status.Cluster, error)
-	InspectLock(ctx context.Context, name string) (status.Lock, error)
-	ForceUnlock(ctx context.Context, lock, leaseID, who string) (wire.Forced, error)
-	RequestStepDown(ctx context.Context, lock, leaseID, who, successor string) error
-	PeekValue(ctx context.Context, name string) (dmutex.Value, error)
-	ListValues(ctx context.Context, prefix, after string) (wire.ValueList, error)
-	Job(ctx context.Context, name string) (status.Job, error)
-	Jobs(ctx context.Context) ([]status.Job, error)
-	Now() time.Time
-}
-
 // serveJSON returns a handler that responds with the result of get.
 func serveJSON[T any](get func(ctx context.Context, query url.Values, name string) (T, error)) handler {
 	return func(w http.ResponseWriter, r *http.Request, name string) {

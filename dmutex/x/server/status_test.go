@@ -36,7 +36,7 @@ func TestForce(t *testing.T) {
 		if want := []string{"ann 1.2.3.4"}; !reflect.DeepEqual(w.node.forces, want) {
 			t.Errorf("the node was given %q, want %q", w.node.forces, want)
 		}
-		for code, want := range map[client.Code]int{client.CodeNotHeld: 409, client.CodeHolderSilent: 504, client.CodeInvalidName: 400, client.CodeClosed: 503} {
+		for code, want := range map[client.Code]int{client.CodeNotHeld: 409, client.CodeHolderSilent: 504, client.CodeBadRequest: 400, client.CodeClosed: 503} {
 			w.node.forceErr = &client.Error{Code: code}
 			if status, body := w.raw(post("x/force", `{"who":"ann","lease_id":"1.2.3.4"}`)); status != want {
 				t.Errorf("%s: %d %s, want %d", code, status, body, want)

@@ -31,6 +31,8 @@ func validateWrite(r *wire.WriteRequest) error {
 		return badRequest("the data has %d bytes, but a value has at most %d", size, dmutex.MaxValueBytes)
 	case r.TTLMS < 0 || r.TTLMS > maxRetentionMS:
 		return badRequest("ttl_ms is %d: use 1 to %d milliseconds, or omit it for a value that never expires", r.TTLMS, maxRetentionMS)
+	case r.TTLMS != 0 && !r.Expires.IsZero():
+		return badRequest("both ttl_ms and expires are set: send only one of them")
 	}
 	return nil
 }
@@ -127,7 +129,7 @@ func (*Server) read(ctx context.Context, _ string, held proxy.Lease, _ *struct{}
 // the value secret could not peek otherwise.
 func (s *Server) readOrPeek(ctx context.Context, name string, held proxy.Lease, body *struct{}) (any, error) {
 	value, err := s.read(ctx, name, held, body)
-	if !errors.Is(err, dmutex.ErrInvalidUse) {
+	if !errors.Is(err, dmutex.ErrInvalid) {
 		return value, err
 	}
 	value, err = s.peek(ctx, name, body)
@@ -158,8 +160,11 @@ func (s *Server) write(ctx context.Context, name string, held proxy.Lease, reque
 
 // expiryOf returns the time at which the value of a write expires, or zero.
 func (s *Server) expiryOf(request *wire.WriteRequest) time.Time {
-	if request.TTLMS == 0 || len(request.Data) == 0 {
+	switch {
+	case len(request.Data) == 0:
 		return time.Time{}
+	case request.TTLMS == 0:
+		return request.Expires
 	}
 	return s.cfg.Node.Now().Add(milliseconds(request.TTLMS))
 }

@@ -65,7 +65,7 @@ func TestValuesAreListedInPagesWithinTheTokensPrefix(t *testing.T) {
 			data := strings.Repeat("x", dmutex.MaxValueBytes)
 			s.wantValue(data, nil)(s.client.SetValue(t.Context(), names[i], client.Write{Data: []byte(data)}, 0))
 		}
-		server := &Server{cfg: Config{Node: s.cluster.Node("n01")}}
+		server := &Server{cfg: Config{Node: NodeOf(s.cluster.Node("n01"))}}
 		for _, test := range []struct {
 			token, prefix, limit string
 			want                 []string

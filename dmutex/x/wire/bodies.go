@@ -170,11 +170,11 @@ type ReleaseResponse struct {
 type ForceRequest struct {
 	// Who identifies the operator and the motive, in 1 to 128 bytes.
 	Who string `json:"who"`
-	// LeaseID is the lease to end, as in [Holder.LeaseID].
+	// LeaseID is the lease to end, as in [status.Holder].
 	LeaseID string `json:"lease_id"`
 }
 
-// InitRequest is the body of POST /v1/init. The response is a [Node].
+// InitRequest is the body of POST /v1/init. The response is a [status.Node].
 type InitRequest struct {
 	// Before, unless it is zero, is the time from which the agent begins no founding. The agent's
 	// wall clock decides.
@@ -185,7 +185,7 @@ type InitRequest struct {
 type StepDownRequest struct {
 	// Who identifies the operator and the motive, in 1 to 128 bytes.
 	Who string `json:"who"`
-	// LeaseID is the lease whose holder should step down, as in [Holder.LeaseID].
+	// LeaseID is the lease whose holder should step down, as in [status.Holder].
 	LeaseID string `json:"lease_id"`
 	// Successor is the host of the waiter that should acquire the lock next. It is optional.
 	Successor string `json:"successor,omitempty"`
@@ -216,6 +216,8 @@ type WriteRequest struct {
 	Data []byte `json:"data"`
 	// TTLMS is the time after which the value expires, at most ten years. Zero means never.
 	TTLMS int64 `json:"ttl_ms,omitempty"`
+	// Expires is the alternative to TTLMS. It is a time by the clocks of the members.
+	Expires time.Time `json:"expires,omitzero"`
 	// IfData makes the write a compare-and-swap, unless it is nil.
 	IfData ExpectedData `json:"if_data,omitzero"`
 }

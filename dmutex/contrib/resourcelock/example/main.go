@@ -20,8 +20,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 	metrics "sigs.k8s.io/controller-runtime/pkg/metrics/server"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/contrib/resourcelock"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 func main() {
@@ -37,11 +37,14 @@ func main() {
 }
 
 func run(ctx context.Context, election resourcelock.Config) error {
-	agents := client.New(client.Config{
+	locks, err := dmutex.Connect(dmutex.Remote{
 		Addr: os.Getenv("DMUTEX_API"), TokenFile: os.Getenv("DMUTEX_API_TOKEN_FILE"), CAFile: os.Getenv("DMUTEX_API_CA_FILE"),
 	})
-	defer agents.Close()
-	lock, err := resourcelock.ForClient(agents, election)
+	if err != nil {
+		return err
+	}
+	defer locks.Close(context.Background())
+	lock, err := resourcelock.New(locks, election)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,148 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/async"
+)
+
+// call is a Lock or TryLock in progress.
+type call struct {
+	node    *Node
+	mutex   *Mutex
+	values  context.Context //nolint:containedctx // Only its values are passed on to the lease's context.
+	result  chan result     // receives exactly one result from the loop
+	waiting *async.Notifier[status.Waiting]
+
+	// These fields belong to the loop.
+	id       node.CallID
+	began    node.Instant
+	canceled bool           // whether the caller's context has ended
+	warning  string         // set once the call has waited behind a caller with another limit
+	reported status.Waiting // the latest argument of report
+}
+
+// result is the outcome of a call. One of lease, refusal and failed is set.
+type result struct {
+	lease   *localLease
+	refusal error
+	failed  *node.Event
+	status  *node.Status // set if the failure is a missing quorum or a mismatch
+}
+
+// acquire implements backend. It makes one call to the loop, and waits for its result.
+func (n *Node) acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error) {
+	waiting := async.NewNotifier(m.opts.progress, &n.background)
+	defer waiting.Stop()
+	c := &call{node: n, mutex: m, values: ctx, result: make(chan result, 1), waiting: waiting}
+	if !n.step(func(l *loop) { l.lock(c, try) }) {
+		return nil, n.closedError()
+	}
+	var r result
+	var cause error
+	select {
+	case r = <-c.result:
+	case <-n.stopped:
+		return nil, n.closedError()
+	case <-ctx.Done():
+		// After this step the result has been sent. The call may have succeeded in the meantime.
+		if !n.step(func(l *loop) { l.cancel(c) }) {
+			return nil, n.closedError()
+		}
+		r = <-c.result
+		cause = contextError(ctx)
+	}
+	switch {
+	case r.refusal != nil:
+		return nil, r.refusal
+	case r.lease == nil:
+		return nil, c.failure(r, cause)
+	}
+	return r.lease.handOut(), nil
+}
+
+// host returns the host of the caller. It is never empty.
+func (c *call) host() string { return cmp.Or(c.mutex.opts.host, c.node.cfg.Name) }
+
+// failure converts the core's report of a failed call to an error. The cause is the context's
+// error, or nil if the call failed for another reason.
+func (c *call) failure(r result, cause error) error {
+	e := r.failed
+	switch e.Failure {
+	case node.FailBusy:
+		return &BusyError{Waiting: c.waitingFor(e), cause: cause}
+	case node.FailNoQuorum:
+		return c.node.noQuorum(e, r.status, cause)
+	case node.FailMismatch:
+		return mismatchError(e.Wait.Mismatched, r.status, cause)
+	case node.FailOverloaded:
+		if r.status != nil && r.status.CrowdedOut {
+			return overloadError(e.Wait.Busy, cause)
+		}
+		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock "+
+			"or of %d readers of one lock, it requests too many slots of semaphores, "+
+			"or too many nodes wait for this lock; try again later",
+			ErrOverloaded, c.mutex.name, node.DefaultLimits().Calls, node.MaxShares)
+	case node.FailClosed:
+		return c.node.closedError()
+	}
+	return errors.New("dmutex: " + string(e.Failure))
+}
+
+// noQuorum converts an event that reports a missing quorum. The cause may be nil.
+func (n *Node) noQuorum(e *node.Event, s *node.Status, cause error) *NoQuorumError {
+	answers := func(name string) bool {
+		return slices.ContainsFunc(s.Peers, func(p node.PeerStatus) bool { return p.Name == name && answersInVain(s, &p) })
+	}
+	err := n.absentMembersOf(s)
+	err.Lock = e.Lock
+	err.Missing = slices.DeleteFunc(slices.Clone(e.Wait.Unreachable), answers)
+	err.Diagnosis = n.diagnosis(err.Missing)
+	err.Starting = e.Wait.Starting
+	err.StartupWait = time.Duration(e.Wait.StartupWait)
+	err.Members = int(n.voters.Load())
+	err.cause = cause
+	return err
+}
+
+// report passes the reason for the wait to the caller, with the current diagnosis.
+func (c *call) report(w status.Waiting) {
+	w.Diagnosis = c.node.diagnosis(w.Missing)
+	w.Joining = c.node.loop.joining
+	c.reported = w
+	w.Missing = slices.Clone(w.Missing) // The caller owns its copy.
+	c.waiting.Notify(w)
+}
+
+// waitingFor converts an event that describes what the call waits for.
+func (c *call) waitingFor(e *node.Event) status.Waiting {
+	w := &e.Wait
+	return status.Waiting{
+		Lock:        e.Lock,
+		RequestID:   ident.Request(c.node.cfg.Name, e.ID),
+		Ahead:       w.Ahead,
+		Promoted:    w.Promoted,
+		Holder:      w.Owner,
+		Host:        cmp.Or(w.Host, w.Owner),
+		Holds:       w.OwnerHolds,
+		Label:       w.Label,
+		PID:         w.PID,
+		Since:       status.Duration(w.Since),
+		Shared:      w.OwnerShares,
+		Limit:       w.Limit,
+		OwnLimit:    c.mutex.opts.limit,
+		Warning:     c.warning,
+		WriterWaits: w.OwnerShares && c.mutex.opts.shared,
+		Missing:     w.Unreachable,
+		Starting:    w.Starting,
+		StartupWait: status.Duration(w.StartupWait),
+	}
+}

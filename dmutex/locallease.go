@@ -1,0 +1,258 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/node"
+)
+
+// yieldInterval is the number of Unlock calls after which a caller yields its processor. A
+// goroutine that repeatedly locks and unlocks an uncontended lock may never block, and could
+// otherwise starve the goroutine that receives the requests of other nodes.
+const yieldInterval = 8
+
+// localLease is a lease of a node in this process. Its holder shares it with the loop.
+type localLease struct {
+	leaseState
+
+	node    *Node
+	id      ident.Lease
+	label   string
+	host    string // the caller's host; never empty
+	ticket  string
+	proxied bool          // whether the holder is another process
+	ownTTL  time.Duration // the TTL that the caller has requested, or zero
+
+	callers  [8]uintptr   // the stack of the Lock call, for the warning about a dropped lease
+	dropped  *atomic.Bool // set when the garbage collector has freed the Lease
+	deadline atomic.Int64 // the last deadline that the loop read from the core
+
+	// These fields belong to the loop.
+	since          node.Instant // when the lock was acquired
+	due            node.Instant // when the lease ends by itself, or zero
+	tokenRequested node.Instant // when the pending token was first requested, or zero
+	renewal        renewal
+	checkAt        node.Instant // when the lease is checked next
+	index          int          // the lease's position in the leaseSchedule
+
+	// The mutex of leaseState guards these fields.
+	note      []byte
+	jobResult string       // how the job under the lease has ended, or empty
+	ending    proxy.Ending // the holder's description of the lease's end, or zero
+	token     uint64
+	issued    chan struct{} // closed when token is set; created on first use
+	updates   *valueQueue
+}
+
+// handOut returns the Lease for the holder. If warnings are enabled, it arranges for the loop to
+// notice when the holder drops the Lease. The cleanup may only set a flag, because it runs on a
+// goroutine of the runtime, which does not belong to the synctest bubble of a test.
+//
+// The flag is an object of its own. The runtime keeps the argument of a cleanup alive, and the
+// state can refer to the Lease through a context or a callback, so neither would be freed.
+func (l *localLease) handOut() *Lease {
+	lease := &Lease{state: &l.leaseState, backend: l}
+	if l.node.events.wants(EventWarning) {
+		runtime.Callers(2, l.callers[:])
+		runtime.AddCleanup(lease, func(dropped *atomic.Bool) { dropped.Store(true) }, l.dropped)
+	}
+	return lease
+}
+
+// lockSite returns the file and line outside this package at which the lock was acquired.
+func (l *localLease) lockSite() string {
+	frames := runtime.CallersFrames(l.callers[:])
+	for {
+		frame, more := frames.Next()
+		if !more || !strings.Contains(frame.Function, "/dmutex/dmutex.") {
+			return fmt.Sprintf("%s:%d", frame.File, frame.Line)
+		}
+	}
+}
+
+// event returns an event about this lease.
+func (l *localLease) event(kind EventKind, message string) Event {
+	id := l.id.String()
+	return Event{
+		Kind:      kind,
+		Message:   message,
+		Lock:      l.name,
+		Host:      l.host,
+		Shared:    l.shared,
+		Slot:      l.slot,
+		LeaseID:   id,
+		RequestID: id[:strings.LastIndexByte(id, '.')],
+	}
+}
+
+// isHeld implements leaseBackend. If the last known deadline of the lease has passed, isHeld
+// first lets the loop process that, because the loop may not have run since this process was
+// paused.
+func (l *localLease) isHeld() bool {
+	if l.untilDeadline() <= 0 {
+		l.refresh()
+	}
+	return !l.hasEnded()
+}
+
+// refresh reads the current deadline from the core, unless the lease has ended. Reading deadlines
+// on demand keeps the cost of an idle lease low.
+func (l *localLease) refresh() {
+	if !l.hasEnded() {
+		l.node.step(func(loop *loop) { loop.readDeadline(l) })
+	}
+}
+
+func (l *localLease) untilDeadline() time.Duration {
+	return time.Duration(l.deadline.Load() - int64(l.node.now()))
+}
+
+func (l *localLease) leaseID() string { return l.id.String() }
+
+func (l *localLease) remaining() time.Duration {
+	l.refresh()
+	if l.hasEnded() {
+		return 0
+	}
+	return max(0, l.untilDeadline())
+}
+
+func (l *localLease) limitHold(d time.Duration) {
+	l.node.step(func(loop *loop) { loop.endAfter(l, d) })
+}
+
+func (l *localLease) awaitToken(ctx context.Context) (uint64, error) {
+	issued := l.tokenIssued()
+	if isClosed(issued) {
+		return l.token, nil
+	}
+	var err error
+	if !l.node.step(func(loop *loop) { err = loop.requestToken(l) }) && !l.hasEnded() {
+		err = l.node.closedError()
+	}
+	if err != nil {
+		return 0, err
+	}
+	select {
+	case <-issued:
+		return l.token, nil
+	case <-l.ended:
+		return 0, l.endError()
+	case <-ctx.Done():
+		return 0, l.tokenError(ctx)
+	}
+}
+
+func (l *localLease) release() (held bool) {
+	if !l.node.step(func(loop *loop) { held = loop.unlock(l) }) {
+		<-l.ended // The node ends all leases while it stops.
+	}
+	if l.id.Call%yieldInterval == 0 {
+		runtime.Gosched()
+	}
+	return held
+}
+
+// loss returns the error for a loss of this lease.
+func (l *localLease) loss(reason LossReason) *LostError {
+	return &LostError{Lock: l.name, LeaseID: l.id.String(), Reason: reason}
+}
+
+// setJobResult records the result of the job under the lease, for events and logs.
+func (l *localLease) setJobResult(text string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.jobResult = text
+}
+
+// outcome describes the end of a lease that its holder unlocks or has lost.
+func (l *localLease) outcome() node.Outcome {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	reason := node.OutcomeReleased
+	detail := cmp.Or(l.jobResult, l.ending.Detail)
+	lost, isLost := errors.AsType[*LostError](l.cause)
+	switch {
+	case l.ending.Expired:
+		reason = string(LossExpired)
+		detail = l.ending.Detail
+	case isLost:
+		reason = string(lost.Reason)
+		detail = l.ending.Detail
+	case l.stepDown.By != "" && detail == "":
+		detail = "stepped down at the request of " + l.stepDown.By
+	}
+	return node.Outcome{Reason: reason, Detail: printable(detail, node.MaxOutcomeDetail)}
+}
+
+// tokenIssued returns a channel that is closed when the lease has its token.
+func (l *localLease) tokenIssued() chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.issued == nil {
+		l.issued = make(chan struct{})
+	}
+	return l.issued
+}
+
+// setToken stores the token. Only the loop calls it.
+func (l *localLease) setToken(token uint64) {
+	if issued := l.tokenIssued(); !isClosed(issued) {
+		l.token = token
+		close(issued)
+	}
+}
+
+// tokenError explains why the token has not arrived before ctx ended.
+func (l *localLease) tokenError(ctx context.Context) error {
+	if l.hasCause() {
+		return l.endError()
+	}
+	if err := l.node.crowdedOut(ctx.Err()); err != nil {
+		return err
+	}
+	err := l.node.absentMembers()
+	err.Lock = l.name
+	err.forToken = true
+	err.cause = contextError(ctx)
+	return err
+}
+
+// renewal tracks the progress of a lease's deadline, in order to warn before the lease is lost.
+type renewal struct {
+	deadline node.Instant  // the latest deadline that was observed
+	at       node.Instant  // when the deadline was last observed to advance
+	span     node.Duration // the lease's remaining time when the deadline last advanced
+
+	warned  bool     // whether EventLosing has ever been emitted
+	losing  bool     // whether EventLosing has been emitted since the deadline last advanced
+	missing []string // the members that were silent when EventLosing was emitted
+}
+
+// observe records a deadline, and reports whether it has advanced.
+func (r *renewal) observe(deadline, now node.Instant) bool {
+	advanced := deadline > r.deadline
+	r.deadline = deadline
+	if advanced {
+		r.at = now
+		r.span = deadline.Sub(now)
+	}
+	return advanced
+}
+
+// warnAt returns when the lease counts as about to be lost. A deadline normally advances 16 times
+// per TTL, so the warning comes after four missed renewals. A lease that lacks the grants of a
+// majority is extended by shorter periods, and may not last that long. The warning for such a lease
+// comes when an eighth of its last period is left.
+func (r *renewal) warnAt(ttl time.Duration) node.Instant {
+	return r.deadline.Add(-max(r.span-node.Duration(ttl/4), r.span/8))
+}

@@ -1,0 +1,200 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
+)
+
+// readyPollInterval is the time between two checks of WaitReady.
+const readyPollInterval = 50 * time.Millisecond
+
+// Locker provides the locks of a cluster, either through a [Node] in this process or through agents.
+// Use [Start] or [Connect] to obtain one. Its methods are safe for concurrent use.
+type Locker struct {
+	backend backend
+
+	closing    context.Context //nolint:containedctx // It ends with the cause ErrClosed when Close is called.
+	beginClose context.CancelCauseFunc
+}
+
+// backend is a node in this process, or a client of agents. Its methods receive valid lock names.
+type backend interface {
+	// acquire makes one request for the lock. The lease may have expired when acquire returns.
+	acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error)
+	// ready returns nil if locks can be acquired, and otherwise says what is missing.
+	ready(ctx context.Context) error
+	// close implements Locker.Close, after Locker.closing has ended.
+	close(ctx context.Context) error
+	// wall reads the wall clock of this machine.
+	wall() time.Time
+	// warn logs a warning, if the backend has a log.
+	warn(Event)
+
+	inspect(ctx context.Context, lock string) (status.Cluster, error)
+	inspectLock(ctx context.Context, lock string) (status.Lock, error)
+	watch(ctx context.Context, lock string) iter.Seq2[[]status.Holder, error]
+	peekValue(ctx context.Context, lock string) (Value, error)
+	listValues(ctx context.Context, prefix, after string) (wire.ValueList, error)
+	job(ctx context.Context, lock string) (status.Job, error)
+	listJobs(ctx context.Context, prefix string) ([]status.Job, error)
+	forceUnlock(ctx context.Context, lock string, r UnlockRequest) (wire.Forced, error)
+	requestStepDown(ctx context.Context, lock string, r UnlockRequest) error
+}
+
+func newLocker(b backend) *Locker {
+	l := &Locker{backend: b}
+	l.closing, l.beginClose = context.WithCancelCause(context.Background())
+	return l
+}
+
+// Mutex returns a handle for the named lock. The name has 1 to 255 bytes of UTF-8 without control
+// characters. If the name or an option is invalid, all calls of the handle return [ErrInvalid].
+func (l *Locker) Mutex(name string, opts ...Option) *Mutex {
+	m := &Mutex{locker: l, name: name}
+	for _, o := range opts {
+		o(&m.opts)
+	}
+	m.err = cmp.Or(checkLockName(name), m.opts.check(name))
+	return m
+}
+
+// WaitReady blocks until locks can be acquired. Calling it is optional, because [Mutex.Lock] waits
+// too. Use it to report a wrong configuration when the program starts.
+//
+// If ctx ends first, the error matches ctx's error and says what is missing. It is then one of the
+// errors of [Node.Ready], or matches [ErrNoAgent]. WaitReady returns at once with [ErrClosed], and
+// if an agent refuses the API token ([ErrNotPermitted]) or TLS fails ([ErrConfigMismatch]).
+func (l *Locker) WaitReady(ctx context.Context) error {
+	reason := ErrNotReady
+	for {
+		err := l.backend.ready(ctx)
+		if err == nil || isPermanent(err) {
+			return err
+		}
+		if ctx.Err() == nil || !errors.Is(err, ctx.Err()) {
+			reason = err
+		}
+		if !sleep(ctx, readyPollInterval) {
+			return fmt.Errorf("%w: %w", reason, contextError(ctx))
+		}
+	}
+}
+
+// Inspect asks all members for their state, and reports the holders and the waiters of each lock.
+// [Mutex.Inspect] is cheaper if only one lock matters. The caller owns the result.
+//
+// Inspect returns as soon as all members that are up have answered. It waits for 2 seconds, or for
+// one lease TTL if that is shorter. If the majority depends on members that are late, a node waits
+// for 5 seconds by default. If ctx ends earlier, a node returns the answers that it has. A member
+// answers at most 32 queries of one node per second, and fewer if it has thousands of locks.
+//
+// If fewer than a majority of the members answer, Inspect returns a partial result together with a
+// [NoQuorumError]. If that is only because members are busy, it returns [ErrOverloaded] instead.
+// The other errors are [ErrClosed] and the error of ctx.
+func (l *Locker) Inspect(ctx context.Context) (status.Cluster, error) {
+	return l.backend.inspect(ctx, "")
+}
+
+// Jobs yields the state and the latest run of each job whose name begins with prefix, sorted by
+// name. That covers [Mutex.DoOnce] and "dmutex lock --once", but not records that have expired.
+//
+// Jobs acquires no lock. It blocks and fails like [Mutex.Job], with one round trip for every 50
+// jobs or so. An error is the last element. An agent lists 10,000 jobs at most, and
+// [ErrOverloaded] follows them if there are more.
+func (l *Locker) Jobs(ctx context.Context, prefix string) iter.Seq2[status.Job, error] {
+	return func(yield func(status.Job, error) bool) {
+		if err := checkPrefix(prefix); err != nil {
+			yield(status.Job{}, err)
+			return
+		}
+		jobs, err := l.backend.listJobs(ctx, prefix)
+		yieldPage(yield, jobs, err)
+	}
+}
+
+// Values yields a description of each value whose name begins with prefix, sorted by name. The list
+// is not a snapshot, but it has each value that exists during the whole loop exactly once.
+//
+// Values acquires no lock, and blocks and fails like [Mutex.Peek]. An error is the last element.
+func (l *Locker) Values(ctx context.Context, prefix string) iter.Seq2[status.ValueInfo, error] {
+	return func(yield func(status.ValueInfo, error) bool) {
+		if err := checkPrefix(prefix); err != nil {
+			yield(status.ValueInfo{}, err)
+			return
+		}
+		for after := ""; ; {
+			page, err := l.backend.listValues(ctx, prefix, after)
+			if !yieldPage(yield, page.Values, err) || page.Next == "" {
+				return
+			}
+			after = page.Next
+		}
+	}
+}
+
+// yieldPage yields some elements, and then err unless it is nil. It reports whether the loop
+// continues.
+func yieldPage[T any](yield func(T, error) bool, page []T, err error) bool {
+	for _, element := range page {
+		if !yield(element, nil) {
+			return false
+		}
+	}
+	if err != nil {
+		yield(*new(T), err)
+	}
+	return err == nil
+}
+
+// Close stops the Locker. It never frees a lock that is still held.
+//
+// Calls that wait for a lock return [ErrClosed], and so do later ones. The contexts of the running
+// functions of [Mutex.Do], [Mutex.Lead] and [Mutex.DoOnce] end with that cause, and all holders are
+// asked to step down; see [Lease.StepDownRequested]. Close then blocks until all leases have been
+// unlocked or lost. Until then, it renews them, so their holders can still write values. They must
+// pass [Lease.Context] to such calls, because that context has not ended.
+//
+// If ctx ends first, the remaining leases end with [LossClosed], and the error matches ctx's error.
+// Their locks are not released, but expire as after a crash, which takes 16.5 seconds by default.
+// Give ctx a deadline unless you trust every holder to return.
+//
+// A [Node] then stops, which takes 3 seconds at most, plus the time that its disk needs. If ctx
+// ends during that time, Close returns ctx's error, and the node continues to stop; see
+// [Node.Done]. Close may be called more than once, but a holder must not wait for it.
+func (l *Locker) Close(ctx context.Context) error {
+	l.beginClose(ErrClosed)
+	return l.backend.close(ctx)
+}
+
+func (l *Locker) isClosing() bool { return isClosed(l.closing.Done()) }
+
+// warnAfter logs a warning after d, unless the returned function is called before.
+func (l *Locker) warnAfter(d time.Duration, warning func() (Event, bool)) (stop func() bool) {
+	return time.AfterFunc(d, func() {
+		if e, ok := warning(); ok {
+			l.backend.warn(e)
+		}
+	}).Stop
+}
+
+// abandonedError returns the error of a Close whose context has ended while locks were held.
+func abandonedError(ctx context.Context, locks []string) error {
+	return fmt.Errorf("dmutex: closed before %s was unlocked, so the lock stays held until its lease expires: %w",
+		describeLocks(locks), contextError(ctx))
+}
+
+// describeLocks names the first of some locks, and counts the others.
+func describeLocks(locks []string) string {
+	if len(locks) == 1 {
+		return fmt.Sprintf("%q", locks[0])
+	}
+	return fmt.Sprintf("%q (one of %d)", slices.Min(locks), len(locks))
+}

@@ -1,0 +1,271 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"iter"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/explain"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
+)
+
+// maxListed is the highest number of locks or jobs that an agent lists.
+const maxListed = 10_000
+
+// Remote says how to reach the agents. The zero value stands for the agent on this machine.
+type Remote struct {
+	// Addr is the address of an agent's HTTP API, as host:port or https://host:port. The default is
+	// 127.0.0.1:7980. It may list up to 64 agents of one cluster, separated by commas, and a host name
+	// stands for all of its IP addresses. An agent on this machine is preferred, and a call that
+	// waits for a lock turns to the next agent if its own fails.
+	//
+	// A lease stays with the agent that has granted it, so do not put a load balancer in between.
+	Addr string
+	// Token is an API token. Leave it empty if the agents require none.
+	Token string
+	// TokenFile is the path of a file with an API token, whose changes are followed. Prefer it to
+	// Token in a program that runs for long.
+	TokenFile string
+	// TLS verifies the agents, usually only with RootCAs. If it is set, an address without a scheme
+	// uses TLS. If it is nil, https:// uses the CAs of the system.
+	TLS *tls.Config
+	// CAFile is the path of a PEM file with the CAs of the agents, whose changes are followed. If it
+	// is set, an address without a scheme uses TLS.
+	CAFile string
+	// Host names this machine to waiters and operators, in at most 128 bytes. The default is the host
+	// name.
+	Host string
+	// Dial opens the connections to the agents, for example through a proxy. It receives the host and
+	// port of an item of Addr. Host names are not resolved then, so each must stand for one agent.
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+
+	clientPreset
+}
+
+// clientPreset is embedded in Remote under this name, which keeps it out of the API.
+type clientPreset = client.Preset
+
+// Connect returns a Locker that acquires its locks through agents: "dmutex agent", or programs that
+// serve package dmutexhttp. It does not wait for them; see [Locker.WaitReady]. The caller must call
+// [Locker.Close]. The error is a [FieldError].
+//
+// The Locker behaves like that of a [Node], and returns the same errors, with these differences:
+//
+//   - Any call can fail with [ErrNoAgent]. [Mutex.Lock] keeps trying until its context ends. If that
+//     context has no deadline and no agent has ever answered, Lock gives up after 2 seconds.
+//   - Lock can return up to 350 ms after its context has ended, because it withdraws its request.
+//   - A lease survives a clean restart of its agent, but is lost if that agent crashes.
+//   - Every lease is a long hold, and [Lease.Unlock] waits for the agent.
+//   - There is no log.
+func Connect(r Remote) (*Locker, error) {
+	if err := checkOptional("host", r.Host, MaxLabelBytes); err != nil {
+		return nil, &FieldError{Field: "Host", Err: err, owner: "Remote"}
+	}
+	c := client.NewUnlessPreset(r.clientPreset, client.Config{
+		Addr:      r.Addr,
+		Token:     r.Token,
+		TokenFile: r.TokenFile,
+		TLS:       r.TLS,
+		CAFile:    r.CAFile,
+		Host:      r.Host,
+		Dial:      r.Dial,
+		DialNames: r.Dial != nil,
+		Clock:     proxy.Now,
+	})
+	if err := c.Validate(); err != nil {
+		return nil, &FieldError{Field: "Addr", Err: err, owner: "Remote"}
+	}
+	a := &agents{client: c, leases: make(map[*remoteLease]bool)}
+	a.closed, a.finishClose = context.WithCancelCause(context.Background())
+	a.locker = newLocker(a)
+	return a.locker, nil
+}
+
+// agents is the backend of Connect.
+type agents struct {
+	client    *client.Client
+	locker    *Locker
+	notifiers sync.WaitGroup // Nobody waits for these goroutines, because a callback may block.
+
+	closed      context.Context //nolint:containedctx // It ends with ErrClosed when Close stops waiting.
+	finishClose context.CancelCauseFunc
+
+	mu     sync.Mutex
+	calls  int                   // the number of running calls of acquire
+	leases map[*remoteLease]bool // the leases that an agent may still hold
+}
+
+// close implements backend.
+func (a *agents) close(ctx context.Context) error {
+	defer a.client.Close()
+	a.change(func() {})
+	select {
+	case <-a.closed.Done():
+		return nil
+	case <-ctx.Done():
+	}
+	var leases []*remoteLease
+	a.change(func() { leases = slices.Collect(maps.Keys(a.leases)) })
+	var held []string
+	for _, l := range leases {
+		if l.abandon() {
+			held = append(held, l.name)
+		}
+	}
+	a.finishClose(ErrClosed)
+	if len(held) > 0 {
+		return abandonedError(ctx, held)
+	}
+	return nil
+}
+
+// change calls f with a.mu held. If the Locker is closing, change then finishes that if no call and
+// no lease is left.
+func (a *agents) change(f func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	f()
+	if a.locker.isClosing() && a.calls+len(a.leases) == 0 {
+		a.finishClose(ErrClosed)
+	}
+}
+
+// wall implements backend.
+func (a *agents) wall() time.Time { return a.client.Wall() }
+
+// warn implements backend.
+func (*agents) warn(Event) {}
+
+// ask makes a call about the named lock that needs no lease, and converts its error.
+func ask[T any](ctx context.Context, a *agents, lock string, call func(context.Context) (T, error)) (T, error) {
+	bounded, stop := withEndOf(ctx, a.closed)
+	defer stop()
+	if err := context.Cause(a.closed); err != nil {
+		return *new(T), err
+	}
+	result, err := call(bounded)
+	if err != nil && bounded.Err() != nil {
+		return result, cmp.Or(contextError(ctx), ErrClosed)
+	}
+	return result, fromAgent(err, lock, nil)
+}
+
+// ready implements backend.
+func (a *agents) ready(ctx context.Context) error {
+	if a.locker.isClosing() {
+		return ErrClosed
+	}
+	s, err := ask(ctx, a, "", a.client.Status)
+	if err != nil || s.Ready {
+		return err
+	}
+	if tooFew := absentMembersIn(&s); 2*len(tooFew.Missing) >= len(s.Members) {
+		tooFew.text = s.Reason
+		return tooFew
+	}
+	return errorf(ErrNotReady, "%s", s.Reason)
+}
+
+// absentMembersIn returns an error that names the members that an agent's status shows as absent.
+func absentMembersIn(s *status.Node) *NoQuorumError {
+	err := &NoQuorumError{Members: len(s.Members)}
+	for i := range s.Members {
+		switch m := &s.Members[i]; {
+		case m.State == status.StateStarting:
+			err.Starting = append(err.Starting, m.Name)
+		case !m.Responds():
+			err.Missing = append(err.Missing, m.Name)
+		}
+	}
+	return err
+}
+
+// inspect implements backend.
+func (a *agents) inspect(ctx context.Context, lock string) (status.Cluster, error) {
+	c, err := ask(ctx, a, lock, func(ctx context.Context) (status.Cluster, error) {
+		return a.client.Inspect(ctx, client.Query{Lock: lock, Limit: maxListed})
+	})
+	if err == nil && c.NoQuorum {
+		tooFew := absentMembersIn(&c.Node)
+		tooFew.Missing = slices.Clone(c.Silent)
+		return c, tooFew
+	}
+	return c, err
+}
+
+// inspectLock implements backend.
+func (a *agents) inspectLock(ctx context.Context, name string) (status.Lock, error) {
+	lock, err := ask(ctx, a, name, func(ctx context.Context) (status.Lock, error) { return a.client.InspectLock(ctx, name) })
+	silent := slices.DeleteFunc(slices.Clone(lock.Missing), func(m string) bool { return slices.Contains(lock.Starting, m) })
+	if err == nil && !lock.Available && len(silent) > 0 {
+		text := fmt.Sprintf("no quorum for lock %q: %s", name, explain.WhyMissing(lock.Diagnosis, silent))
+		return lock, &NoQuorumError{Lock: name, Missing: silent, Starting: lock.Starting, text: text}
+	}
+	return lock, err
+}
+
+// watch implements backend.
+func (a *agents) watch(ctx context.Context, lock string) iter.Seq2[[]status.Holder, error] {
+	return func(yield func([]status.Holder, error) bool) {
+		bounded, stop := withEndOf(ctx, a.closed)
+		defer stop()
+		for holders, err := range a.client.Watch(bounded, lock) {
+			if !yield(holders, fromAgent(err, lock, nil)) {
+				return
+			}
+		}
+		if bounded.Err() != nil && ctx.Err() == nil {
+			yield(nil, ErrClosed)
+		}
+	}
+}
+
+// peekValue implements backend.
+func (a *agents) peekValue(ctx context.Context, lock string) (Value, error) {
+	v, err := ask(ctx, a, lock, func(ctx context.Context) (wire.Value, error) { return a.client.PeekValue(ctx, lock) })
+	return valueOf(Value(v).stored()), err
+}
+
+// listValues implements backend.
+func (a *agents) listValues(ctx context.Context, prefix, after string) (wire.ValueList, error) {
+	return ask(ctx, a, "", func(ctx context.Context) (wire.ValueList, error) { return a.client.ListValues(ctx, prefix, after) })
+}
+
+// job implements backend.
+func (a *agents) job(ctx context.Context, lock string) (status.Job, error) {
+	return ask(ctx, a, lock, func(ctx context.Context) (status.Job, error) { return a.client.Job(ctx, lock) })
+}
+
+// listJobs implements backend.
+func (a *agents) listJobs(ctx context.Context, prefix string) ([]status.Job, error) {
+	list, err := ask(ctx, a, "", func(ctx context.Context) (wire.JobList, error) { return a.client.Jobs(ctx, prefix) })
+	if list.Omitted > 0 {
+		err = fmt.Errorf("%w: the agent has left out %d further jobs: use a longer prefix", ErrOverloaded, list.Omitted)
+	}
+	return list.Jobs, err
+}
+
+// forceUnlock implements backend.
+func (a *agents) forceUnlock(ctx context.Context, lock string, r UnlockRequest) (wire.Forced, error) {
+	return ask(ctx, a, lock, func(ctx context.Context) (wire.Forced, error) {
+		return a.client.ForceUnlock(ctx, lock, r.LeaseID, r.By)
+	})
+}
+
+// requestStepDown implements backend.
+func (a *agents) requestStepDown(ctx context.Context, lock string, r UnlockRequest) error {
+	_, err := ask(ctx, a, lock, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, a.client.RequestStepDown(ctx, lock, r.LeaseID, r.By, r.Successor)
+	})
+	return err
+}

@@ -1,0 +1,126 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/transport/async"
+)
+
+// verdictTime is how long after its deadline a call waits for the agent to say why the lock was not
+// granted.
+const verdictTime = 100 * time.Millisecond
+
+// remoteCall is a Lock or TryLock in progress at an agent.
+type remoteCall struct {
+	mutex    *Mutex
+	progress *async.Notifier[status.Waiting]
+	obstacle error // the latest reason for waiting, as an error of package client, or nil
+}
+
+// acquire implements backend.
+func (a *agents) acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error) {
+	a.change(func() { a.calls++ })
+	defer a.change(func() { a.calls-- })
+	if a.locker.isClosing() {
+		return nil, ErrClosed
+	}
+	c := &remoteCall{mutex: m, progress: async.NewNotifier(m.opts.progress, &a.notifiers)}
+	defer c.progress.Stop()
+	lease := newRemoteLease(ctx, a, m)
+	opts := c.options(ctx)
+	opts.OnRenewal = lease.noteRenewal
+	lock := a.client.Lock
+	if try {
+		lock = a.client.TryLock
+	}
+	waiting, stop := withVerdictTime(ctx)
+	defer stop()
+	waiting, stop = withEndOf(waiting, a.locker.closing)
+	defer stop()
+	held, err := lock(waiting, m.name, opts)
+	if err != nil {
+		return nil, c.failure(ctx, err)
+	}
+	lease.start(held)
+	if m.opts.maxHold > 0 {
+		lease.limitHold(m.opts.maxHold)
+	}
+	return &Lease{state: &lease.leaseState, backend: lease}, nil
+}
+
+// withVerdictTime returns a context that ends when ctx is canceled, or verdictTime after its
+// deadline. The caller must call stop.
+func withVerdictTime(ctx context.Context) (_ context.Context, stop func()) {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	detach := context.AfterFunc(ctx, func() {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			sleep(longer, verdictTime)
+		}
+		cancel()
+	})
+	return longer, func() {
+		detach()
+		cancel()
+	}
+}
+
+// options returns the options for package client. The agent receives the deadline of ctx, because
+// only the agent can say why a wait has ended.
+func (c *remoteCall) options(ctx context.Context) client.Options {
+	o := &c.mutex.opts
+	opts := client.Options{
+		Label:         o.label,
+		TTL:           o.ttl,
+		Shared:        o.shared,
+		Limit:         o.limit,
+		PrefetchToken: o.token,
+		OnWaiting:     c.noteWaiting,
+		OnRetry:       c.noteRetry,
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		opts.MaxWait = max(time.Until(deadline), time.Nanosecond)
+	}
+	return opts
+}
+
+func (c *remoteCall) noteWaiting(w status.Waiting) {
+	c.obstacle = &client.Error{Code: client.CodeBusy, Waiting: w}
+	if w.Holder == "" {
+		message := fmt.Sprintf("no quorum for lock %q: %s", c.mutex.name, w.Blocker())
+		c.obstacle = &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: w}
+	}
+	w.Missing = slices.Clone(w.Missing) // The caller owns its copy.
+	c.progress.Notify(w)
+}
+
+func (c *remoteCall) noteRetry(err error) {
+	if !errors.Is(err, client.ErrLost) {
+		c.obstacle = err
+		c.progress.Notify(status.Waiting{Lock: c.mutex.name, Diagnosis: err.Error()})
+	}
+}
+
+// failure converts the error of package client.
+func (c *remoteCall) failure(ctx context.Context, err error) error {
+	if c.mutex.locker.isClosing() {
+		return ErrClosed
+	}
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		<-ctx.Done() // The timer of the context may be late.
+	}
+	cause := contextError(ctx)
+	interrupted := cause != nil && errors.Is(err, context.Canceled)
+	switch {
+	case !interrupted:
+		return fromAgent(err, c.mutex.name, cause)
+	case c.obstacle != nil:
+		return fromAgent(c.obstacle, c.mutex.name, cause)
+	}
+	return fmt.Errorf("dmutex: lock %q: the context ended before the agent had answered: %w", c.mutex.name, cause)
+}

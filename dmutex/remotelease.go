@@ -1,0 +1,209 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
+)
+
+// remoteLease is a lease that an agent holds for this process.
+type remoteLease struct {
+	leaseState
+
+	agents  *agents
+	held    *client.Lease
+	turn    limiter                      // holds an element while an update runs
+	renewal atomic.Pointer[client.Error] // why the members are not renewing the lease, or nil
+
+	freeing  sync.Once // frees or abandons the lock
+	agentErr error     // the result of freeing the lock
+}
+
+// newRemoteLease returns the lease for a call of m that has not been granted yet.
+func newRemoteLease(ctx context.Context, a *agents, m *Mutex) *remoteLease {
+	l := &remoteLease{agents: a, turn: make(limiter, 1)}
+	l.init(ctx, m)
+	return l
+}
+
+// start makes the lease follow the one that the agent has granted.
+func (l *remoteLease) start(held *client.Lease) {
+	l.held = held
+	l.slot = held.Slot()
+	l.agents.change(func() { l.agents.leases[l] = true })
+	detach := context.AfterFunc(l.locker.closing, func() { l.requestStepDown(wire.StepDown{Draining: true}) })
+	held.AfterStepDown(func() { l.requestStepDown(held.StepDownReason()) })
+	context.AfterFunc(held.Context(), func() {
+		detach()
+		l.isHeld()
+	})
+}
+
+// forget stops Close from waiting for the lease.
+func (l *remoteLease) forget() { l.agents.change(func() { delete(l.agents.leases, l) }) }
+
+// noteRenewal receives the result of each renewal.
+func (l *remoteLease) noteRenewal(err error) {
+	if e, _ := errors.AsType[*client.Error](err); err == nil || client.CodeOf(err) == client.CodeNoQuorum {
+		l.renewal.Store(e)
+	}
+}
+
+func (l *remoteLease) leaseID() string { return l.held.ID() }
+
+func (l *remoteLease) ttl() time.Duration { return l.held.TTL() }
+
+func (l *remoteLease) isHeld() bool {
+	if cause := context.Cause(l.held.Context()); errors.Is(cause, client.ErrLost) {
+		l.end(l.lossOf(cause))
+		l.forget()
+	}
+	return !l.hasCause()
+}
+
+// lossOf converts an error that matches client.ErrLost.
+func (l *remoteLease) lossOf(err error) *LostError {
+	e, _ := errors.AsType[*client.Error](err)
+	lost := lossFromAgent(e, l.name)
+	// The deadline passes here before the agent can report why the lease has expired.
+	if last := l.renewal.Load(); last != nil && len(last.Missing) > 0 && lost.Reason == LossExpired {
+		lost = lossFromAgent(last, l.name)
+		lost.Reason = LossPartitioned
+	}
+	lost.LeaseID = l.leaseID()
+	return lost
+}
+
+// loss returns the error for a loss that this process has decided.
+func (l *remoteLease) loss(reason LossReason) *LostError {
+	return &LostError{Lock: l.name, LeaseID: l.leaseID(), Reason: reason}
+}
+
+func (l *remoteLease) remaining() time.Duration {
+	remaining := l.held.Remaining()
+	if !l.isHeld() {
+		return 0
+	}
+	return remaining
+}
+
+func (l *remoteLease) limitHold(d time.Duration) {
+	go func() {
+		// The holder gets one lease TTL to stop its work before the lock is released.
+		if held := l.held.Context(); sleep(held, d) && l.end(l.loss(LossOverdue)) && sleep(held, l.ttl()) {
+			l.free()
+		}
+	}()
+}
+
+func (l *remoteLease) release() bool {
+	held := l.isHeld() && l.end(ErrNotHeld)
+	l.free()
+	if held && errors.Is(l.agentErr, client.ErrLost) { // The loss had not arrived yet.
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.cause = l.lossOf(l.agentErr)
+		return false
+	}
+	return held
+}
+
+// free asks the agent to release the lock of a lease that has ended. If that fails, the lock expires.
+func (l *remoteLease) free() {
+	l.freeing.Do(func() {
+		defer l.forget()
+		ctx, cancel := context.WithTimeout(l.agents.closed, l.ttl()/2)
+		defer cancel()
+		if lost, ok := errors.AsType[*LostError](l.endError()); ok && lost.Reason == LossOverdue {
+			l.agentErr = l.held.GiveUp(ctx, errors.New("the lease has exceeded its maximum hold time"))
+		} else {
+			l.agentErr = l.held.Unlock(ctx)
+		}
+	})
+}
+
+// abandon ends the lease without freeing its lock. It reports false if Unlock has been called.
+func (l *remoteLease) abandon() bool {
+	if l.unlocked.Load() {
+		return false
+	}
+	l.end(l.loss(LossClosed))
+	l.held.Abandon()
+	l.forget()
+	return true
+}
+
+// use makes a call under the lease, and converts its error. It ends the call when the lease ends.
+func (l *remoteLease) use(ctx context.Context, call func(context.Context) error) error {
+	if !l.isHeld() {
+		return l.endError()
+	}
+	bounded, stop := withEndOf(ctx, l.context())
+	defer stop()
+	err := call(bounded)
+	switch {
+	case err == nil:
+		return nil
+	case !l.isHeld():
+		return l.endError()
+	case ctx.Err() != nil:
+		return fmt.Errorf("dmutex: lock %q is held, but the context ended before the agent had answered: %w",
+			l.name, contextError(ctx))
+	case errors.Is(err, client.ErrLost):
+		l.end(l.lossOf(err))
+		return l.endError()
+	}
+	return fromAgent(err, l.name, nil)
+}
+
+func (l *remoteLease) awaitToken(ctx context.Context) (token uint64, err error) {
+	if token = l.held.KnownToken(); token != 0 {
+		return token, nil
+	}
+	err = l.use(ctx, func(ctx context.Context) (err error) {
+		token, err = l.held.Token(ctx)
+		return err
+	})
+	return token, err
+}
+
+func (l *remoteLease) updateValue(ctx context.Context, f func(Value) Value) error {
+	return l.use(ctx, func(ctx context.Context) error {
+		if !l.turn.acquire(ctx, nil) {
+			return ctx.Err()
+		}
+		defer l.turn.release()
+		read, err := l.held.Value(ctx)
+		if err != nil {
+			return err
+		}
+		old := Value(read).stored()
+		result := f(valueOf(old))
+		if err := result.checkSize(l.name); err != nil || result.stored() == old {
+			return err // The agent's read has already made the old value final.
+		}
+		next := valueOf(result.stored())
+		_, err = l.held.SetValue(ctx, client.Write{Data: next.Data, Expires: next.Expires})
+		return err
+	})
+}
+
+func (l *remoteLease) beginJob(ctx context.Context, request wire.BeginRequest) (response wire.BeginResponse, err error) {
+	err = l.use(ctx, func(ctx context.Context) (err error) {
+		response, err = l.held.BeginJob(ctx, request)
+		return err
+	})
+	return response, err
+}
+
+func (l *remoteLease) recordResult(ctx context.Context, failure error) error {
+	return l.use(ctx, func(ctx context.Context) error { return l.held.FinishJob(ctx, failure) })
+}
+
+func (l *remoteLease) forgetJob(ctx context.Context) error { return l.use(ctx, l.held.ForgetJob) }

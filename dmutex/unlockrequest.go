@@ -1,0 +1,99 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+)
+
+// UnlockRequest is an operator's request to end a lease.
+type UnlockRequest struct {
+	// LeaseID selects the lease; take it from [Mutex.Inspect]. If that lease has already ended, its
+	// successor is not affected. An empty LeaseID selects the only holder, and is [ErrInvalid] if
+	// there are several.
+	LeaseID string
+	// By says who asks and why, in 1 to 128 bytes. The holder and the logs receive it.
+	By string
+	// Successor is the host of the waiter that is to hold the lock next, as in [status.Caller]. It is
+	// optional, and ForceUnlock refuses it.
+	Successor string
+}
+
+// ForceUnlock ends a lease on any node of the cluster. The holder's node ends the lease with
+// [LossForced] and releases the lock. The holder's program still has to stop by itself, as after
+// any loss. Until it does, it can write to a resource that does not check fencing tokens.
+//
+// A client can end only the leases of its own node, and gets [ErrNotPermitted] for any other lease.
+//
+// ForceUnlock blocks until the holder's node has confirmed, or until ctx ends. Repeating a recent
+// successful call with the same LeaseID succeeds again, so it is safe to retry.
+//
+// ForceUnlock returns [ErrNotHeld] if the lock is free or the lease has ended. It returns
+// [ErrHolderSilent] if the holder's node does not answer, which includes the time in which that
+// node restarts. The lease of a dead or partitioned node ends by itself, after 16.5 seconds by
+// default. The other errors are [ErrInvalid], [ErrOverloaded] and [ErrClosed].
+func (m *Mutex) ForceUnlock(ctx context.Context, r UnlockRequest) error {
+	if r.Successor != "" {
+		return errorf(ErrInvalid, "a forced unlock cannot have a successor: request a step-down to %q first", r.Successor)
+	}
+	r, err := m.complete(ctx, r)
+	if err == nil {
+		_, err = m.locker.backend.forceUnlock(ctx, m.name, r)
+	}
+	return err
+}
+
+// RequestStepDown asks the holder of a lease, on any node of the cluster, to finish its work and
+// unlock. The holder learns of it from [Lease.StepDownRequested], and keeps the lock until it
+// unlocks. [Mutex.Lead] does that by itself.
+//
+// If the request has a successor, that waiter first moves to the front of the queue, and then
+// acquires the lock before any other caller. If it stops waiting or its node fails, the usual order
+// applies. It keeps its new place even if the holder never unlocks. Both the holder and the waiter
+// must be exclusive callers. A client cannot choose a successor, and gets [ErrNotPermitted].
+//
+// RequestStepDown blocks until the holder's node has confirmed the request, or until ctx ends. Use
+// [Mutex.Watch] to wait for the next holder. It is safe to repeat the call with the same LeaseID.
+//
+// If no caller waits on the successor's host, or if its node does not answer, RequestStepDown
+// returns [ErrNoSuccessor] without asking the holder. Its other errors are those of
+// [Mutex.ForceUnlock].
+func (m *Mutex) RequestStepDown(ctx context.Context, r UnlockRequest) error {
+	r, err := m.complete(ctx, r)
+	if err != nil {
+		return err
+	}
+	return m.locker.backend.requestStepDown(ctx, m.name, r)
+}
+
+// complete validates a request, and fills in its LeaseID.
+func (m *Mutex) complete(ctx context.Context, r UnlockRequest) (_ UnlockRequest, err error) {
+	err = cmp.Or(m.err, r.check())
+	if err == nil && r.LeaseID == "" {
+		r.LeaseID, err = m.currentLease(ctx)
+	}
+	return r, err
+}
+
+func (r *UnlockRequest) check() error {
+	return cmp.Or(checkName("who", r.By, MaxLabelBytes), checkOptional("successor", r.Successor, MaxLabelBytes))
+}
+
+// currentLease returns the ID of the lease that holds the lock.
+func (m *Mutex) currentLease(ctx context.Context) (string, error) {
+	lock, err := m.Inspect(ctx)
+	switch {
+	case err != nil && !errors.Is(err, ErrNoQuorum):
+		return "", err
+	case len(lock.Holders) > 1:
+		return "", errorf(ErrInvalid, "lock %q has %d holders: "+
+			"inspect the lock, and give the ID of the lease that you mean, such as %s", m.name, len(lock.Holders), lock.Holders[0].LeaseID)
+	case len(lock.Holders) == 1:
+		return lock.Holders[0].LeaseID, nil
+	case !lock.Available:
+		return "", fmt.Errorf("%w: no answer from %s, and no other member knows the holder of %q",
+			ErrHolderSilent, commas(lock.Missing), m.name)
+	}
+	return "", fmt.Errorf("%w: nobody holds %q", ErrNotHeld, m.name)
+}

@@ -1,0 +1,18 @@
+package lab
+
+import (
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+)
+
+// Connect is like [dmutex.Connect], but makes its calls through c. The Locker then has the clocks,
+// the network and the name server of c. It panics if the address of c is invalid.
+func Connect(c *client.Client) *dmutex.Locker {
+	var r dmutex.Remote
+	client.SetPreset(&r, c)
+	locks, err := dmutex.Connect(r)
+	if err != nil {
+		panic(err)
+	}
+	return locks
+}
