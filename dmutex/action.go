@@ -67,7 +67,8 @@ func (n *Node) selectLease(leaseID string) (ident.Lease, error) {
 
 // notPermitted returns the error for an action that this node may not perform as a client.
 func (n *Node) notPermitted(action string) error {
-	return fmt.Errorf(`%w: %q is a client, and only a member may %s: run "dmutex unlock" on a member`,
+	return fmt.Errorf(`%w: %q is a client, and only a member may %s: run "dmutex unlock" against the HTTP API of a member, `+
+		"which an embedded member serves with package dmutexhttp",
 		ErrNotPermitted, n.cfg.Name, action)
 }
 

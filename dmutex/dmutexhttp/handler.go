@@ -92,9 +92,9 @@ func maxConns() int { return fdlimit.API() / 2 }
 
 // ServeHTTP serves a request on the program's own server. Behind a reverse proxy every caller seems
 // to be local, so ServeHTTP trusts no address. Without an API token it serves only /healthz,
-// /readyz, /leaderz and the files of the status page, even if the handler has no tokens. Middleware
-// that authenticates callers itself must set the header "Authorization: Bearer TOKEN". For the same
-// reason, /leaderz ignores the leases that were acquired through ServeHTTP.
+// /readyz, /leaderz and the files of the status page, even if the handler has no tokens. For the
+// same reason, /leaderz ignores the leases that were acquired through ServeHTTP. Middleware that
+// authenticates callers itself must set the header "Authorization: Bearer TOKEN".
 //
 // Calls may block for longer than the server's timeouts, so ServeHTTP lifts those for its requests.
 // If middleware prevents that, polls return early instead. The limits on connections are left to

@@ -133,6 +133,7 @@ func (s *site) mount(port uint16, server *http.Server) string {
 type reply struct {
 	Code, Secret, Index string
 	Resumable           bool
+	ValidMS             int64                   `json:"valid_ms"`
 	StepDown            struct{ Draining bool } `json:"step_down"`
 
 	status int // It is zero if the call has failed.

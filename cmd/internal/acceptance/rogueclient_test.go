@@ -120,7 +120,7 @@ func TestClientCannotEndAnotherLease(t *testing.T) {
 		for _, flags := range [][]string{{"--force", "--yes"}, {}} {
 			unlock := c.job("e", append([]string{"unlock", "payroll"}, flags...)...)
 			unlock.want(77)
-			expect(t, strings.Contains(unlock.output(), "on a member's agent"), "%s", unlock.output())
+			expect(t, strings.Contains(unlock.output(), "against the HTTP API of a member"), "%s", unlock.output())
 		}
 		lock, err := c.Client("e").InspectLock(t.Context(), "payroll")
 		c.must(err)

@@ -80,12 +80,12 @@ func actionsText(c *status.Cluster) string {
 	if isDown && !slices.ContainsFunc(c.Members, answers) {
 		b.WriteString("To do: check the network of this host, because no other member answers\n")
 	}
-	add(status.StateDown, "start the agent or repair the network on %s")
+	add(status.StateDown, "start the member or repair the network on %s")
 	if isDown {
 		b.WriteString("If a host is lost, see " + SourceURL + "docs/MEMBERS.md\n")
 	}
 	add(status.StateUnreachable, "repair the network between this agent and %s")
-	add(status.StateMismatch, `compare the output of "dmutex agent --check" here and on %s`)
+	add(status.StateMismatch, "compare the cluster name, the lease TTL and the clock drift here and on %s")
 	pending := strings.Join(c.Membership.Pending, "; ")
 	isPending := pending != "" && strings.HasSuffix(c.Reason, pending) // The pending steps follow.
 	isDiagnosed := len(c.Diagnoses) > 0 && strings.Contains(c.Reason, c.Diagnoses[0])

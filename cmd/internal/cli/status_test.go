@@ -50,12 +50,12 @@ func TestStatusLeadsWithWhatToDo(t *testing.T) {
 		{removed, ""},
 		{refusing, ""},
 		{leaving, ""},
-		{founding, "To do: start the agent or repair the network on c\nPending: the first start waits for c\n"},
-		{clusterWith("", up, down, up), "To do: start the agent or repair the network on b\n" + lostHost},
+		{founding, "To do: start the member or repair the network on c\nPending: the first start waits for c\n"},
+		{clusterWith("", up, down, up), "To do: start the member or repair the network on b\n" + lostHost},
 		{clusterWith("", up, down, down), "To do: check the network of this host, because no other member answers\n" +
-			"To do: start the agent or repair the network on b, c\n" + lostHost + "Not ready: no quorum\n"},
+			"To do: start the member or repair the network on b, c\n" + lostHost + "Not ready: no quorum\n"},
 		{clusterWith("", up, status.StateUnreachable, status.StateMismatch), "To do: repair the network between this agent and b\n" +
-			"To do: compare the output of \"dmutex agent --check\" here and on c\nNot ready: no quorum\n"},
+			"To do: compare the cluster name, the lease TTL and the clock drift here and on c\nNot ready: no quorum\n"},
 	} {
 		lead, _, _ := strings.Cut(statusText(test.cluster, false), "\n\n")
 		if want := wrapLines(test.cluster.Summary) + "\n" + test.want; lead+"\n" != want {

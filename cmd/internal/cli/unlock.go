@@ -286,7 +286,7 @@ func (o *unlockOptions) confirm(holders []status.Holder, streams Streams) error 
 		fmt.Fprint(streams.Err, line("%s has held %s for %v", holderText(&h), o.name, h.Since))
 	}
 	if len(holders) > 1 {
-		return confirm(streams, "End all of these leases? Their commands are killed at once with SIGKILL, and cannot clean up.")
+		return confirm(streams, "End all of these leases? Their holders cannot clean up: a command is killed at once with SIGKILL.")
 	}
-	return confirm(streams, "End this lease? Its command is killed at once with SIGKILL, and cannot clean up.")
+	return confirm(streams, "End this lease? Its holder cannot clean up: a command is killed at once with SIGKILL.")
 }

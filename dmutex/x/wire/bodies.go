@@ -140,7 +140,8 @@ type StepDown struct {
 	By string `json:"by,omitempty"`
 	// Successor is the host that the operator has chosen as the next holder, or empty.
 	Successor string `json:"successor,omitempty"`
-	// Draining reports that the agent is shutting down for good. It renews the lease for 25 seconds.
+	// Draining reports that the agent is shutting down for good. It renews the lease for 25 seconds,
+	// and an embedded node for as long as its program waits.
 	Draining bool `json:"draining,omitempty"`
 }
 
