@@ -24,7 +24,8 @@ type Options struct {
 	Tokens []string
 	// Metrics serves /metrics, for example promhttp.Handler(). If it is nil, there is no such path.
 	Metrics http.Handler
-	// GetCertificate makes [Handler.Serve] use TLS. It is called for each handshake.
+	// GetCertificate makes [Handler.Serve] use TLS. It is called for each handshake. Without TLS,
+	// anyone on the network path can copy a token.
 	GetCertificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 }
 

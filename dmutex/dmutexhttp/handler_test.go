@@ -2,10 +2,13 @@ package dmutexhttp_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os/exec"
 	"strings"
 	"testing"
@@ -13,6 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
 const noToken = "Authorization: "
@@ -184,5 +188,47 @@ func TestDependencies(t *testing.T) {
 		if strings.Contains(string(list), unwanted) {
 			t.Errorf("a program that imports this package links %q", unwanted)
 		}
+	}
+}
+
+func TestServeUsesTLS(t *testing.T) {
+	example := httptest.NewTLSServer(nil) // Only its certificate is used.
+	example.Close()
+	getCertificate := func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &example.TLS.Certificates[0], nil }
+	atSite(t, dmutexhttp.Options{Tokens: []string{token}, GetCertificate: getCertificate}, func(t *testing.T, s *site) {
+		s.serve()
+		s.want(400, "GET", "/v1/status", "")
+		roots := x509.NewCertPool()
+		roots.AddCert(example.Certificate())
+		s.client.Transport = &http.Transport{DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := s.dial(ctx, network, addr)
+			return tls.Client(conn, &tls.Config{RootCAs: roots, ServerName: "example.com"}), err
+		}}
+		s.want(200, "GET", "/v1/status", "")
+	})
+}
+
+func TestListenAndServe(t *testing.T) {
+	node := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1}).Node("n01")
+	if err := dmutexhttp.ListenAndServe(":0", node); !errors.Is(err, dmutex.ErrInvalid) {
+		t.Errorf("on all addresses: got %v, want a refusal", err)
+	}
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &site{t: t, addr: taken.Addr().String(), client: &http.Client{Transport: new(http.Transport)}}
+	if dmutexhttp.ListenAndServe(s.addr, node) == nil {
+		t.Error("there is no error for a port that is taken")
+	}
+	taken.Close()
+	served := make(chan error, 1)
+	go func() { served <- dmutexhttp.ListenAndServe(s.addr, node) }()
+	for s.call("GET", "/healthz", "").status == 0 && len(served) == 0 {
+		time.Sleep(10 * time.Millisecond)
+	}
+	s.want(200, "GET", "/v1/status", "", noToken)
+	if err := errors.Join(node.Close(t.Context()), <-served); err != nil {
+		t.Error(err)
 	}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"net"
 	"net/http/httptest"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
@@ -88,26 +90,24 @@ func (e *embedded) want(node string, status int, text string, args ...string) {
 	}
 }
 
-// campaign makes a node wait for the lock a. Its term lasts until the channel that until returns is
-// closed. The name of the node is sent to leaders when the term begins.
-func (e *embedded) campaign(node string, leaders chan<- string, until func(*dmutex.Lease) <-chan struct{}) {
-	go func() {
-		lease, err := e.Node(node).Mutex("a", dmutex.WithLongHold()).Lock(e.t.Context())
-		if err != nil {
-			return // The test has ended, or fails for lack of this leader.
-		}
-		defer lease.Unlock()
+// campaign makes a node compete for the lock a, and sends its name to leaders when a term begins. A
+// leader that hangs ignores the end of its term. Any other leader then stops competing.
+func (e *embedded) campaign(node string, leaders chan<- string, hangs bool) {
+	campaign, stop := context.WithCancel(e.t.Context())
+	go e.Node(node).Mutex("a").Lead(campaign, func(term context.Context, _ *dmutex.Lease) error {
+		defer stop()
 		leaders <- node
-		select {
-		case <-until(lease):
-		case <-e.t.Context().Done():
+		<-term.Done()
+		if hangs {
+			<-campaign.Done()
 		}
-	}()
+		return nil
+	})
 }
 
 func TestUnlockMovesTheLeaderOfEmbeddedMembers(t *testing.T) {
 	t.Parallel()
-	hangs := func(*dmutex.Lease) <-chan struct{} { return nil }
+	const hangs = true
 	stall.Try(t, func(t testing.TB) {
 		e, leaders := startEmbedded(t), make(chan string, 4)
 		wantLeader := func(want string) {
@@ -119,7 +119,7 @@ func TestUnlockMovesTheLeaderOfEmbeddedMembers(t *testing.T) {
 		}
 		e.campaign("n01", leaders, hangs)
 		wantLeader("n01")
-		e.campaign("n02", leaders, (*dmutex.Lease).StepDownRequested)
+		e.campaign("n02", leaders, !hangs)
 		awaitWaiters(t, e.api["n01"], 1)
 
 		// The leader hangs, so only --force moves it, and only a member may do that.
@@ -164,4 +164,26 @@ func TestCommandsWorkAgainstAnEmbeddedNode(t *testing.T) {
 		poll.Until(t, patience, "n03 is down", func() bool { return e.Node("n01").Status().Members[2].State == status.StateDown })
 		e.want("n01", 0, "on n03", "status")
 	})
+}
+
+// The command takes longer than the lease TTL to clean up, and then saves its progress.
+func TestCommandCleansUpWhileAnEmbeddedNodeCloses(t *testing.T) {
+	t.Parallel()
+	const script = `trap 'sleep 3; "$0" value a --set saved; exit' TERM; echo held; while :; do sleep 0.05; done`
+	for _, node := range []string{"n01", "n02"} {
+		t.Run(node, func(t *testing.T) {
+			t.Parallel()
+			stall.Try(t, func(t testing.TB) {
+				e := startEmbedded(t)
+				holder := e.launch(node, "lock", "a", "--", "sh", "-c", script, os.Args[0])
+				holder.wantLine("held")
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				e.must(e.Node(node).Close(ctx))
+				holder.want(exitLost)
+				holder.wantMessage("shutting down")
+				e.want("n03", 0, "saved", "value", "a")
+			})
+		})
+	}
 }
