@@ -92,7 +92,7 @@ func (c *remoteCall) options(ctx context.Context) client.Options {
 func (c *remoteCall) noteWaiting(w status.Waiting) {
 	c.obstacle = &client.Error{Code: client.CodeBusy, Waiting: w}
 	if w.Holder == "" {
-		message := fmt.Sprintf("no quorum for lock %q: %s", c.mutex.name, w.Blocker())
+		message := fmt.Sprintf("no quorum for lock %q: %v", c.mutex.name, w)
 		c.obstacle = &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: w}
 	}
 	w.Missing = slices.Clone(w.Missing) // The caller owns its copy.

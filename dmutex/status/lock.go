@@ -220,6 +220,8 @@ func (w Waiting) String() string {
 	}
 	if len(w.Missing) > 0 {
 		reasons = append(reasons, explain.WhyMissing(w.Diagnosis, w.Missing))
+	} else if w.Diagnosis != "" {
+		reasons = append(reasons, w.Diagnosis)
 	}
 	if w.Joining != "" { // Members without a cluster also count as starting.
 		reasons = append(reasons, w.Joining)

@@ -1,0 +1,88 @@
+package dmutex_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+func TestConnectNamesTheInvalidField(t *testing.T) {
+	for field, r := range map[string]dmutex.Remote{"Addr": {Addr: "no port"}, "Host": {Host: "\n"}} {
+		_, err := dmutex.Connect(r)
+		if e, ok := errors.AsType[*dmutex.FieldError](err); !ok || e.Field != field || !strings.Contains(err.Error(), "Remote."+field) {
+			t.Errorf("got %v, want an error about %s", err, field)
+		}
+	}
+}
+
+// No name server knows the name of the agent.
+func TestConnectPassesHostNamesToDial(t *testing.T) {
+	n, stop := startStandalone()
+	defer stop()
+	handler, err := dmutexhttp.NewHandler(n, dmutexhttp.Options{Tokens: []string{suiteToken}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(handler)
+	defer server.Close()
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if addr != "up.invalid:443" {
+			return nil, errors.New("the proxy cannot reach " + addr)
+		}
+		return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
+	}
+	locks, err := dmutex.Connect(dmutex.Remote{Addr: "down.invalid:443,up.invalid:443", Token: suiteToken, Dial: dial})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(locks.Mutex("x").Do(t.Context(), nothing), locks.Close(t.Context())); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestWrongTokenIsNotRetried(t *testing.T) {
+	withAgent(t, func(_ *testing.T, s *suite) {
+		locks := s.connect("wrong-" + suiteToken)
+		s.want(locks.WaitReady(s.ctx), dmutex.ErrNotPermitted)
+		s.want(locks.Mutex("x").Lead(s.ctx, nothing), dmutex.ErrNotPermitted)
+	})
+}
+
+func TestCallsWithoutAnAgent(t *testing.T) {
+	withAgent(t, func(t *testing.T, s *suite) {
+		m := s.own.Mutex("x")
+		unlocked := s.lock(m)
+		lost := s.lock(s.own.Mutex("y"))
+		s.agent.stop()
+		s.want(unlocked.Unlock())
+		s.want(lost.Update(s.ctx, valueOf("v")), dmutex.ErrNoAgent)
+		s.want(second(m.Peek(s.ctx)), dmutex.ErrNoAgent)
+		s.want(m.TryDo(s.ctx, nothing), dmutex.ErrNoAgent)
+		s.want(s.connect(suiteToken).Mutex("x").Do(context.Background(), nothing), dmutex.ErrNoAgent)
+		s.want(m.Do(s.within(time.Minute), nothing), dmutex.ErrNoAgent, context.DeadlineExceeded)
+		s.want(s.own.WaitReady(s.within(time.Second)), dmutex.ErrNoAgent, context.DeadlineExceeded)
+		s.wantLoss(lost.Unlock(), lost, dmutex.LossExpired)
+
+		ctx, cancel := context.WithCancel(context.Background())
+		time.AfterFunc(time.Minute, cancel)
+		diagnoses := make(chan string, 1)
+		progress := func(w status.Waiting) {
+			select {
+			case diagnoses <- w.Diagnosis:
+			default:
+			}
+		}
+		s.want(s.connect(suiteToken).Mutex("x", dmutex.WithProgress(progress)).Lead(ctx, nothing), context.Canceled)
+		if got := <-diagnoses; !strings.Contains(got, "no agent answers") {
+			t.Errorf("the progress is %q, want the missing agent", got)
+		}
+	})
+}

@@ -1,0 +1,186 @@
+package dmutex_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
+)
+
+// The files suite_*_test.go test the public API. Each test runs once against a node, and once
+// against an agent. This file has their fixture.
+
+const (
+	suiteTTL   = 15 * time.Second
+	suiteToken = "0123456789abcdef0123456789abcdef"
+)
+
+// suite is a cluster of three members in virtual time.
+type suite struct {
+	*dmutextest.Cluster
+
+	t     *testing.T
+	ctx   context.Context //nolint:containedctx // It ends a test that hangs.
+	own   *dmutex.Locker  // the Locker under test, which uses the member n01
+	other *dmutex.Locker  // the member n02
+	agent *pipeListener   // nil if own is the node itself
+}
+
+func withNodeAndAgent(t *testing.T, test func(*testing.T, *suite)) {
+	t.Run("node", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, newSuite(t, false)) }) })
+	t.Run("agent", func(t *testing.T) { withAgent(t, test) })
+}
+
+func withAgent(t *testing.T, test func(*testing.T, *suite)) {
+	synctest.Test(t, func(t *testing.T) { test(t, newSuite(t, true)) })
+}
+
+func newSuite(t *testing.T, remote bool) *suite {
+	c := dmutextest.NewMemory(t, dmutextest.Options{
+		Config: func(string) dmutex.Config { return dmutex.DefaultConfig() },
+	})
+	c.SetLink(dmutextest.Link{Delay: 10 * time.Millisecond})
+	s := &suite{Cluster: c, t: t, own: c.Node("n01").Locker, other: c.Node("n02").Locker}
+	s.ctx = s.within(time.Hour)
+	if remote {
+		s.serveAgent()
+		s.own = s.connect(suiteToken)
+	}
+	s.want(s.own.WaitReady(s.ctx))
+	return s
+}
+
+// serveAgent serves the HTTP API of n01.
+func (s *suite) serveAgent() {
+	handler, err := dmutexhttp.NewHandler(s.Node("n01"), dmutexhttp.Options{Tokens: []string{suiteToken}})
+	s.want(err)
+	s.agent = &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	s.agent.server = &http.Server{Handler: handler}
+	go func() { _ = s.agent.server.Serve(s.agent) }()
+	s.t.Cleanup(s.agent.stop)
+}
+
+// connect returns a Locker that uses the agent. The clock of Connect itself is not virtual.
+func (s *suite) connect(token string) *dmutex.Locker {
+	locks := lab.Connect(client.New(client.Config{Token: token, Host: "n01", Dial: s.agent.dial}))
+	s.t.Cleanup(func() { _ = locks.Close(s.within(time.Second)) })
+	return locks
+}
+
+func (s *suite) within(d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	s.t.Cleanup(cancel)
+	return ctx
+}
+
+// want requires an error that matches all targets, or nil if there is no target.
+func (s *suite) want(err error, targets ...error) {
+	s.t.Helper()
+	if len(targets) == 0 && err != nil {
+		s.t.Errorf("got %v, want nil", err)
+	}
+	for _, target := range targets {
+		if !errors.Is(err, target) {
+			s.t.Errorf("got %v, want %v", err, target)
+		}
+	}
+}
+
+func (s *suite) wantLoss(err error, lease *dmutex.Lease, reason dmutex.LossReason) *dmutex.LostError {
+	s.t.Helper()
+	lost, ok := errors.AsType[*dmutex.LostError](err)
+	if !ok || lost.Reason != reason || lost.Lock != lease.Name() || lost.LeaseID != lease.ID() {
+		s.t.Fatalf("got %#v, want the loss of %s with the reason %s", err, lease.ID(), reason)
+	}
+	return lost
+}
+
+func (s *suite) lock(m *dmutex.Mutex) *dmutex.Lease {
+	s.t.Helper()
+	lease, err := m.Lock(s.ctx)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return lease
+}
+
+// wantHeld requires that another member finds a lock busy, or free.
+func (s *suite) wantHeld(name string, held bool) {
+	s.t.Helper()
+	err := s.other.Mutex(name, dmutex.WithMaxWait(time.Second)).Do(s.ctx, nothing)
+	if errors.Is(err, dmutex.ErrBusy) != held || !held && err != nil {
+		s.t.Errorf("%s: got %v, want held: %v", name, err, held)
+	}
+}
+
+// later calls f in a new goroutine.
+func later(f func() error) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- f() }()
+	return result
+}
+
+func nothing(context.Context, *dmutex.Lease) error { return nil }
+
+func second[T any](_ T, err error) error { return err }
+
+func valueOf(text string) func(dmutex.Value) dmutex.Value {
+	return func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte(text)} }
+}
+
+// everyKind returns the options of each kind of lock.
+func everyKind() map[string]dmutex.Option {
+	return map[string]dmutex.Option{
+		"mutex":   dmutex.WithLabel("mutex"),
+		"reader":  dmutex.WithShared(),
+		"slot":    dmutex.WithSlots(2),
+		"own TTL": dmutex.WithTTL(3 * time.Second),
+	}
+}
+
+// pipeListener connects the callers to an HTTP server in memory.
+type pipeListener struct {
+	server *http.Server
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func (l *pipeListener) dial(context.Context, string, string) (net.Conn, error) {
+	near, far := net.Pipe()
+	select {
+	case l.conns <- far:
+		return near, nil
+	case <-l.closed:
+		return nil, errors.New("connection refused")
+	}
+}
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *pipeListener) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	return nil
+}
+
+func (*pipeListener) Addr() net.Addr { return new(net.TCPAddr) }
+
+// stop closes the listener and all connections.
+func (l *pipeListener) stop() { _ = l.server.Close() }
