@@ -96,9 +96,9 @@ func (c *caller) start() {
 	c.locks = lab.Connect(c.client)
 }
 
-// mutex returns the handle of the public API that corresponds to some options of package client.
-func (c *caller) mutex(name string, o client.Options) *dmutex.Mutex {
-	opts := []dmutex.Option{dmutex.WithLabel(o.Label), dmutex.WithMaxWait(o.MaxWait), dmutex.WithTTL(o.TTL)}
+// mutexOf returns the handle of the public API that corresponds to some options of package client.
+func mutexOf(locks *dmutex.Locker, name string, o client.Options, opts ...dmutex.Option) *dmutex.Mutex {
+	opts = append(opts, dmutex.WithLabel(o.Label), dmutex.WithMaxWait(o.MaxWait), dmutex.WithTTL(o.TTL))
 	if o.Shared {
 		opts = append(opts, dmutex.WithShared())
 	}
@@ -108,7 +108,7 @@ func (c *caller) mutex(name string, o client.Options) *dmutex.Mutex {
 	if o.PrefetchToken {
 		opts = append(opts, dmutex.WithToken())
 	}
-	return c.locks.Mutex(name, opts...)
+	return locks.Mutex(name, opts...)
 }
 
 func (c *caller) isOwnIP(ip netip.Addr) bool {

@@ -137,7 +137,8 @@ func (k *leaseChecker) noteAcquired(id string) {
 // need a rival at the right moment, so this check is far more sensitive.
 func (k *leaseChecker) checkEnd(h *holding, e dmutex.Event) {
 	h.forced.Store(e.Reason == string(dmutex.LossForced))
-	if h.believes() {
+	keepsGrants := e.Reason == string(dmutex.LossClosed) // The members end such a lease; see checkLoggedEnd.
+	if h.believes() && !keepsGrants {
 		k.foundf("exclusion: a caller counts on a lease that has ended", "%s counts on %s for another %v, but it is %s %s",
 			h.caller.name, h.name, h.remaining(), e.Kind, e.Reason)
 	}

@@ -190,7 +190,7 @@ func (c *caller) useSlowLock(ctx context.Context, way int, try bool, opts client
 		_ = leases.Unlock(c.ctx) // If this fails, the leases expire.
 		return err
 	case way == 1 && !try:
-		return c.mutex(slowLock, opts).Do(ctx, func(context.Context, *dmutex.Lease) error { return nil })
+		return mutexOf(c.locks, slowLock, opts).Do(ctx, func(context.Context, *dmutex.Lease) error { return nil })
 	}
 	lease, err := lock(ctx, slowLock, opts)
 	if err == nil {

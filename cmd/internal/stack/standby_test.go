@@ -18,7 +18,7 @@ type standby func(c *caller, lead func(context.Context) error) error
 
 func standbyWith(opts client.Options) standby {
 	return func(c *caller, lead func(context.Context) error) error {
-		return c.mutex(slowLock, opts).Do(c.ctx, func(ctx context.Context, _ *dmutex.Lease) error { return lead(ctx) })
+		return mutexOf(c.locks, slowLock, opts).Do(c.ctx, func(ctx context.Context, _ *dmutex.Lease) error { return lead(ctx) })
 	}
 }
 

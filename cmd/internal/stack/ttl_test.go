@@ -102,15 +102,7 @@ func holdInLibrary(ctx context.Context, c *caller, a *agent, name string, opts c
 	if node == nil {
 		return
 	}
-	options := []dmutex.Option{dmutex.WithLabel(opts.Label), dmutex.WithTTL(opts.TTL), dmutex.WithLongHold()}
-	if opts.Shared {
-		options = append(options, dmutex.WithShared())
-	}
-	lock := node.Mutex(name, options...).Lock
-	if opts.Limit > 0 {
-		lock = node.Mutex(name, append(options, dmutex.WithSlots(opts.Limit))...).Lock
-	}
-	lease, err := lock(ctx)
+	lease, err := mutexOf(node.Locker, name, opts, dmutex.WithLongHold()).Lock(ctx)
 	c.notef("a program in %s locks %s (shared %v, TTL %v): %v", a.name, name, opts.Shared, opts.TTL, err)
 	if err != nil {
 		return

@@ -40,6 +40,7 @@ func workloads() []workload {
 		{"caller crashes", crashWhileHolding},
 		{"plain HTTP", holdOverPlainHTTP},
 		{"library", holdHotWith(holdInLibrary)},
+		{"closing programs", closeWhileHolding},
 		{"command", holdHotWith(holdWithCommand)},
 		{"abandoned polls", abandonPoll},
 	}
