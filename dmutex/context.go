@@ -41,6 +41,20 @@ func withEndOf(ctx, other context.Context) (_ context.Context, stop func()) {
 	}
 }
 
+// outlasting returns a context that has the values of ctx, and ends some time after ctx. That time is
+// the result of delay. The caller must call stop.
+func outlasting(ctx context.Context, delay func() time.Duration) (_ context.Context, stop func()) {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	detach := context.AfterFunc(ctx, func() {
+		sleep(longer, delay())
+		cancel()
+	})
+	return longer, func() {
+		detach()
+		cancel()
+	}
+}
+
 // sleep waits for d, and reports whether ctx is still active.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {

@@ -56,16 +56,16 @@ func (m *Mutex) DoOnce(ctx context.Context, s Schedule, f func(context.Context, 
 	if err != nil {
 		return false, err
 	}
-	err = lease.do(ctx, func(ctx context.Context, _ *Lease) error {
+	err = lease.do(ctx, func(held context.Context, _ *Lease) error {
 		request.Now = wall()
-		if response, err := lease.backend.beginJob(ctx, request); !response.Run {
+		if response, err := lease.backend.beginJob(held, request); !response.Run {
 			return err
 		}
 		if !lease.backend.isHeld() { // The process was paused, and another run may have succeeded since.
 			return lease.state.endError()
 		}
 		ran = true
-		return lease.runJob(ctx, f)
+		return lease.runJob(ctx, held, f)
 	})
 	return ran, err
 }
@@ -96,17 +96,17 @@ func (m *Mutex) lockForJob(ctx context.Context, request *wire.BeginRequest) (*Le
 	return limited.Lock(ctx)
 }
 
-// runJob calls f, and records its result even if f panics or ctx has ended.
-func (l *Lease) runJob(ctx context.Context, f func(context.Context, *Lease) error) (err error) {
+// runJob calls f with the context held. It records the result even if f panics or ctx has ended.
+func (l *Lease) runJob(ctx, held context.Context, f func(context.Context, *Lease) error) (err error) {
 	failure := errors.New("the function did not return")
 	defer func() {
-		unrecorded := cmp.Or(l.backend.recordResult(context.WithoutCancel(ctx), failure), failure)
+		unrecorded := cmp.Or(l.backend.recordResult(ctx, failure), failure)
 		if err == nil && unrecorded != nil {
 			err = fmt.Errorf("%w: %w", ErrNotRecorded, unrecorded)
 		}
 	}()
-	err = f(ctx, l)
-	failure = cmp.Or(err, context.Cause(ctx))
+	err = f(held, l)
+	failure = cmp.Or(err, context.Cause(held))
 	return err
 }
 
@@ -168,7 +168,7 @@ func (l *localLease) beginJob(ctx context.Context, request wire.BeginRequest) (w
 
 // recordResult implements leaseBackend.
 func (l *localLease) recordResult(ctx context.Context, failure error) error {
-	return l.finishJob(ctx, wire.ResultOf(failure, l.node.wall()))
+	return l.finishJob(context.WithoutCancel(ctx), wire.ResultOf(failure, l.node.wall()))
 }
 
 // finishJob implements proxy.Lease.FinishJob.

@@ -152,7 +152,7 @@ func (l *localLease) awaitToken(ctx context.Context) (uint64, error) {
 	}
 }
 
-func (l *localLease) release() (held bool) {
+func (l *localLease) release(context.Context) (held bool) {
 	if !l.node.step(func(loop *loop) { held = loop.unlock(l) }) {
 		<-l.ended // The node ends all leases while it stops.
 	}

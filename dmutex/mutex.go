@@ -105,7 +105,7 @@ func (m *Mutex) lock(ctx context.Context, try bool) (*Lease, error) {
 		if err = m.refuseLateLease(ctx); err == nil && lease.backend.isHeld() {
 			return lease, nil
 		}
-		_ = lease.Unlock() // Ignore the error: a lost lease is released too.
+		_ = lease.unlock(ctx) // Ignore the error: a lost lease is released too.
 		if err != nil {
 			return nil, err
 		}
@@ -144,7 +144,7 @@ func (m *Mutex) write(ctx context.Context, space value.Space, f func(*Lease) err
 	if err != nil {
 		return err
 	}
-	defer func() { _ = lease.Unlock() }() // A write that has finished stands, even if the lease is lost.
+	defer func() { _ = lease.unlock(ctx) }() // A write that has finished stands, even if the lease is lost.
 	return f(lease)
 }
 

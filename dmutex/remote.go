@@ -65,7 +65,8 @@ type clientPreset = client.Preset
 //     context has no deadline and no agent has ever answered, Lock gives up after 2 seconds.
 //   - Lock can return up to 350 ms after its context has ended, because it withdraws its request.
 //   - A lease survives a clean restart of its agent, but is lost if that agent crashes.
-//   - Every lease is a long hold, and [Lease.Unlock] waits for the agent.
+//   - Every lease is a long hold, and [Lease.Unlock] waits for the agent. Once their context has ended,
+//     [Mutex.Do] and [Mutex.Lead] wait for it for 1.25 seconds at most, and [Mutex.DoOnce] for 2.5.
 //   - There is no log.
 func Connect(r Remote) (*Locker, error) {
 	if err := checkOptional("host", r.Host, MaxLabelBytes); err != nil {

@@ -57,17 +57,12 @@ func (a *agents) acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error
 // withVerdictTime returns a context that ends when ctx is canceled, or verdictTime after its
 // deadline. The caller must call stop.
 func withVerdictTime(ctx context.Context) (_ context.Context, stop func()) {
-	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	detach := context.AfterFunc(ctx, func() {
+	return outlasting(ctx, func() time.Duration {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			sleep(longer, verdictTime)
+			return verdictTime
 		}
-		cancel()
+		return 0
 	})
-	return longer, func() {
-		detach()
-		cancel()
-	}
 }
 
 // options returns the options for package client. The agent receives the deadline of ctx, because

@@ -12,6 +12,14 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
+// cleanupTime limits the time for recording the result of a job, and that for releasing a lock,
+// once the caller's context has ended.
+const cleanupTime = 1250 * time.Millisecond
+
+func withCleanupTime(ctx context.Context) (_ context.Context, stop func()) {
+	return outlasting(ctx, func() time.Duration { return cleanupTime })
+}
+
 // remoteLease is a lease that an agent holds for this process.
 type remoteLease struct {
 	leaseState
@@ -97,14 +105,14 @@ func (l *remoteLease) limitHold(d time.Duration) {
 	go func() {
 		// The holder gets one lease TTL to stop its work before the lock is released.
 		if held := l.held.Context(); sleep(held, d) && l.end(l.loss(LossOverdue)) && sleep(held, l.ttl()) {
-			l.free()
+			l.free(context.Background())
 		}
 	}()
 }
 
-func (l *remoteLease) release() bool {
+func (l *remoteLease) release(ctx context.Context) bool {
 	held := l.isHeld() && l.end(ErrNotHeld)
-	l.free()
+	l.free(ctx)
 	if held && errors.Is(l.agentErr, client.ErrLost) { // The loss had not arrived yet.
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -115,10 +123,12 @@ func (l *remoteLease) release() bool {
 }
 
 // free asks the agent to release the lock of a lease that has ended. If that fails, the lock expires.
-func (l *remoteLease) free() {
+func (l *remoteLease) free(ctx context.Context) {
 	l.freeing.Do(func() {
 		defer l.forget()
-		ctx, cancel := context.WithTimeout(l.agents.closed, l.ttl()/2)
+		ctx, stop := withCleanupTime(ctx)
+		defer stop()
+		ctx, cancel := context.WithTimeout(ctx, l.ttl()/2)
 		defer cancel()
 		if lost, ok := errors.AsType[*LostError](l.endError()); ok && lost.Reason == LossOverdue {
 			l.agentErr = l.held.GiveUp(ctx, errors.New("the lease has exceeded its maximum hold time"))
@@ -203,6 +213,8 @@ func (l *remoteLease) beginJob(ctx context.Context, request wire.BeginRequest) (
 }
 
 func (l *remoteLease) recordResult(ctx context.Context, failure error) error {
+	ctx, stop := withCleanupTime(ctx)
+	defer stop()
 	return l.use(ctx, func(ctx context.Context) error { return l.held.FinishJob(ctx, failure) })
 }
 

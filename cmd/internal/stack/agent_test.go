@@ -224,7 +224,6 @@ func (p *process) MaxConns() int { return maxConns }
 
 // Start implements agent.Host.
 func (p *process) Start(cfg dmutex.Config) (*dmutex.Node, error) {
-	record := cfg.OnEvent
 	cfg.OnEvent = func(e dmutex.Event) {
 		if !p.isDead() {
 			p.agent.leases.observe(e)
@@ -234,7 +233,6 @@ func (p *process) Start(cfg dmutex.Config) (*dmutex.Node, error) {
 		if strings.HasSuffix(e.Message, "this node is a voter") {
 			p.agent.nemesis.noteVoter(p.agent)
 		}
-		record(e)
 	}
 	n, err := dmutex.Start(cfg)
 	p.node.Store(n)
