@@ -21,9 +21,9 @@ func TestDroppedLeaseIsLoggedWithItsCallSite(t *testing.T) {
 	var out testutil.Log
 	logger := logrus.New()
 	logger.SetOutput(&out)
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.LeaseTTL = time.Second
-	cfg.Name, cfg.Peers, cfg.Standalone, cfg.Logger = "a", []dmutex.Peer{{Name: "a"}}, true, logger
+	cfg.Name, cfg.Peers, cfg.Role, cfg.Logger = "a", []dmutex.Peer{{Name: "a"}}, dmutex.RoleStandalone, logger
 	n, err := dmutex.Start(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func (n *Node) forceUnlock(ctx context.Context, lock string, r UnlockRequest) (w
 
 // requestStepDown implements backend.
 func (n *Node) requestStepDown(ctx context.Context, lock string, r UnlockRequest) error {
-	if n.cfg.Client && r.Successor != "" {
+	if n.cfg.isClient() && r.Successor != "" {
 		return n.notPermitted("choose the next holder of a lock")
 	}
 	lease, err := n.selectLease(r.LeaseID)
@@ -59,7 +59,7 @@ func (n *Node) selectLease(leaseID string) (ident.Lease, error) {
 	if !ok {
 		return ident.Lease{}, errorf(ErrInvalid, "%q is not a lease ID: copy the ID from the list of the lock's holders", leaseID)
 	}
-	if n.cfg.Client && lease.Node != n.cfg.Name { // The members would drop the action.
+	if n.cfg.isClient() && lease.Node != n.cfg.Name { // The members would drop the action.
 		return ident.Lease{}, n.notPermitted(fmt.Sprintf("end a lease of %q", lease.Node))
 	}
 	return lease, nil

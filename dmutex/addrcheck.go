@@ -9,10 +9,12 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/addr"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/addrcache"
 	"github.com/treequorum/dmutex/transport/advice"
 )
@@ -20,17 +22,51 @@ import (
 // lookupTimeout bounds the time that one check waits for name servers.
 const lookupTimeout = 2 * time.Second
 
-// Check examines the environment in which a valid configuration would run. It resolves the host
-// names of all peers and reads StateDir, but changes nothing. It blocks for 4 seconds at most.
+// Check returns the errors of [Config.Validate], if there are any. Otherwise it examines the
+// environment in which the node would run. It resolves the host names of all peers, opens the port
+// for a moment, and reads StateDir. It changes nothing, and waits 6 seconds at most for name servers.
 //
-// The warnings describe problems that do not prevent a start, such as a host name that cannot be
-// resolved. [Start] logs the same warnings, but it first gives an unknown name 90 seconds to
-// appear.
+// The warnings describe problems that can end by themselves or do not prevent a start. Examples
+// are a host name that cannot be resolved, and a port that is in use, as it is while the node runs.
+// [Start] logs the same warnings, but it first gives an unknown name 90 seconds to appear.
 //
 // The error is a [FieldError] if this machine has the address of another member and not that of
 // Name. That happens when a configuration was copied from another host. The error is also a
-// FieldError if the log of values in StateDir is damaged, which [Config.Validate] does not read.
+// FieldError if the log of values in StateDir is damaged, which Validate does not read.
 func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
+	cfg, state, err := c.validated()
+	if err != nil {
+		return nil, err
+	}
+	warnings, err = cfg.checkEnvironment(ctx)
+	listen, _ := cfg.listenAddr(ctx, cfg.ownAddr(state)) // checkEnvironment has the warning.
+	return append(warnings, cfg.portWarnings(ctx, listen)...), err
+}
+
+// portWarnings tries to listen on the address of a member.
+func (c *Config) portWarnings(ctx context.Context, listen string) []string {
+	if listen == "" || c.Listener != nil {
+		return nil
+	}
+	hooks := c.hooks.WithDefaults()
+	lookup := func(_ context.Context, addr string) ([]netip.AddrPort, error) {
+		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+		defer cancel()
+		return hooks.Lookup(ctx, addr)
+	}
+	port, err := transport.Listen(listen, transport.PortConfig{Lookup: lookup, Listen: hooks.Listen})
+	switch {
+	case advice.Is(err, syscall.EADDRNOTAVAIL):
+		return []string{missingAddress(listen)}
+	case err != nil:
+		return []string{"a node would not start now: " + advice.TrimPrefixes(err.Error())}
+	}
+	_ = port.Close()
+	return nil
+}
+
+// checkEnvironment examines the host names and the state directory of a completed configuration.
+func (c *Config) checkEnvironment(ctx context.Context) (warnings []string, err error) {
 	state, stateErr := c.peekState()
 	if _, warning := c.listenAddr(ctx, c.ownAddr(state)); warning != "" {
 		warnings = append(warnings, warning)
@@ -55,19 +91,10 @@ func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
 	return append(warnings, stateWarnings(stateErr)...), err
 }
 
-// ListenAddr returns the address on which a node with this valid configuration would listen, as
-// host:port. The address is empty if the node would not listen. ListenAddr may have to resolve host
-// names, and blocks for 2 seconds at most.
-func (c *Config) ListenAddr(ctx context.Context) string {
-	state, _ := c.peekState() // Validate and Start report the error.
-	listen, _ := c.listenAddr(ctx, c.ownAddr(state))
-	return listen
-}
-
 // savedAddresses returns the addresses that the previous process of this node saved, or nil. A
 // restart has to finish before the leases expire, and a name server can take longer to answer.
 func (c *Config) savedAddresses() addrcache.Cache {
-	if c.StateDir == "" {
+	if c.StateDir == "" || c.Dial != nil {
 		return nil
 	}
 	text, _ := statedir.Read(c.disk(), addrcache.File) // Without the file, the node asks a name server.
@@ -77,18 +104,21 @@ func (c *Config) savedAddresses() addrcache.Cache {
 // listenAddr returns the address on which the node listens, and a warning if other members will
 // probably not reach that address. It resolves only host names that have no saved address.
 func (c *Config) listenAddr(ctx context.Context, ownAddr string) (listen, warning string) {
-	if c.Client || c.Standalone {
+	switch {
+	case c.Role != RoleMember:
 		return "", ""
+	case c.Listener != nil:
+		return c.chosenListenAddr(), ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	listen = cmp.Or(c.Listen, ownAddr)
 	_, port, _ := net.SplitHostPort(listen) // Validate has checked the address.
-	if c.Listen == "" && c.TLS != nil && addrcache.NeedsLookup(listen) && !addrcache.IsLoopback(listen) {
+	if c.Listen == "" && c.creds != nil && addrcache.NeedsLookup(listen) && !addrcache.IsLoopback(listen) {
 		return ":" + port, ""
 	}
 	saved := c.savedAddresses()
-	if !c.resolvesToLoopback(ctx, saved, listen) {
+	if c.Dial != nil || !c.resolvesToLoopback(ctx, saved, listen) { // A proxy may reach any address.
 		return listen, ""
 	}
 	for _, p := range c.Peers {
@@ -129,7 +159,7 @@ type unresolvedHosts struct {
 
 // checkHosts resolves the addresses of all peers, and returns those that cannot be resolved.
 func (c *Config) checkHosts(ctx context.Context) (hosts unresolvedHosts, err error) {
-	if c.Standalone {
+	if c.isStandalone() || c.Dial != nil {
 		return hosts, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
@@ -174,7 +204,7 @@ func (c *Config) checkMachine(found [][]netip.AddrPort) error {
 		switch {
 		case addrcache.IsLoopback(p.Addr), !addr.IsLocal(found[i]): // A loopback address may be a tunnel.
 		case c.hasCertificate(): // The name comes from a certificate.
-			return inField("TLS", fmt.Errorf("these are the credentials of %s, but this machine is %s: "+
+			return inField("Credentials", fmt.Errorf("these are the credentials of %s, but this machine is %s: "+
 				"install those of %[2]s", c.Name, p.Name))
 		default:
 			return inField("Name", fmt.Errorf("this node is named %s, but this machine is %s: "+

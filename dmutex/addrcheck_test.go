@@ -16,6 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/mtls"
 )
 
 // hostsFile returns a lookup function that resolves only the given host names.
@@ -56,15 +57,16 @@ func TestListenAddr(t *testing.T) {
 		{"hunt1:1", "hunt2:1", "10.0.0.1:1", "10.0.0.1:1", ""},
 		{"hunt1:1", "hunt2:1", ":1", ":1", ""},
 	} {
-		cfg := DefaultConfig()
+		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.Listen, cfg.hooks.Lookup = "a", c.listen, hosts
+		cfg.Role = RoleMember
 		cfg.Peers = []Peer{{"b", c.other}, {"a", c.own}}
 		got, warning := cfg.listenAddr(t.Context(), cfg.ownAddr(nil))
 		if got != c.want || (warning == "") != (c.warns == "") || !strings.Contains(warning, c.warns) {
 			t.Errorf("%+v: got %q, warning %q", c, got, warning)
 		}
-		cfg.Client = true
+		cfg.Role = RoleClient
 		if got, warning := cfg.listenAddr(t.Context(), cfg.ownAddr(nil)); got != "" || warning != "" {
 			t.Errorf("%+v: a client listens on %q, %q", c, got, warning)
 		}
@@ -81,9 +83,10 @@ func TestListenAddrWithTLS(t *testing.T) {
 		{"[2001:db8::1]:7946", "", "[2001:db8::1]:7946"},
 		{"localhost:1", "", "localhost:1"},
 	} {
-		cfg := DefaultConfig()
+		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
-		cfg.Name, cfg.Listen, cfg.TLS = "a", c.listen, &TLS{}
+		cfg.Name, cfg.Listen, cfg.creds = "a", c.listen, new(mtls.Credentials)
+		cfg.Role = RoleMember
 		cfg.Peers = []Peer{{"a", c.own}, {"b", "localhost:2"}}
 		cfg.hooks.Lookup = func(_ context.Context, addr string) ([]netip.AddrPort, error) {
 			if addr == "h1.example.net:7946" {
@@ -103,7 +106,7 @@ func TestStartListensOnAllInterfacesIfItsNameIsLoopback(t *testing.T) {
 		t.Fatal(err)
 	}
 	log, lines := test.NewNullLogger()
-	cfg := DefaultConfig()
+	cfg := insecureConfig()
 	cfg.LeaseTTL = time.Second
 	cfg.Name, cfg.Logger, cfg.hooks.Lookup = "a", log, hostsFile(map[string]string{"hunt1": "127.0.1.1"})
 	cfg.Peers = []Peer{{"a", "hunt1:" + port}, {"b", "hunt2:7946"}}
@@ -224,7 +227,7 @@ func TestCredentialsOfAnotherMembersHostAreRefused(t *testing.T) {
 		{"this machine has another address than before", self, self + " h2.example", false},
 		{"not on the list", "x", "h1.example h2.example", false},
 	} {
-		cfg := DefaultConfig()
+		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.hooks.Lookup = c.name, hostsFile(hosts)
 		if cfg.Peers, err = ParsePeers(strings.Fields(c.peers)); err != nil {
@@ -247,9 +250,9 @@ func TestCredentialsOfAnotherMembersHostAreRefused(t *testing.T) {
 // A name server that does not answer delays the check by two seconds at most.
 func TestUnresolvedPeersAreNamedInAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := DefaultConfig()
+		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
-		cfg.Name, cfg.Client = "a", true
+		cfg.Name, cfg.Role = "a", RoleClient
 		cfg.Peers = []Peer{{"h1", "h1.example:1"}, {"h2", "h2.example:1"}, {"h33", "h33.example:1"}}
 		known := hostsFile(map[string]string{"h1.example": "192.0.2.1", "h2.example": "192.0.2.2"})
 		away := func(ctx context.Context, _ string) ([]netip.AddrPort, error) {

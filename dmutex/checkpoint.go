@@ -95,11 +95,11 @@ func (n *Node) startCore() (core *node.Node, saved *checkpoint, err error) {
 			Err:     cold.problem,
 		})
 	case n.state.store == nil:
-	case n.cfg.Standalone && n.state.store.State.StartupWait == 0: // The node starts at once.
+	case n.cfg.isStandalone() && n.state.store.State.StartupWait == 0: // The node starts at once.
 	default:
 		n.events.emit(Event{Kind: EventNotice, Message: "starting without a checkpoint: " + cold.reason})
 	}
-	if n.cfg.Standalone && n.mayHaveForgottenGrants(cold) {
+	if n.cfg.isStandalone() && n.mayHaveForgottenGrants(cold) {
 		// The core treats this value as written. That is safe because a new core raises its ceiling,
 		// which causes a write, and a standalone node does not start if that write fails.
 		cfg.PersistentState.StartupWait = max(cfg.PersistentState.StartupWait, node.Duration(n.cfg.startupWait()))
@@ -145,9 +145,9 @@ func (n *Node) findCheckpoint() (*checkpoint, *coldStart) {
 	}
 	saved, cold := takeCheckpoint(n.state.store.Disk)
 	origin := n.state.store.Origin
-	clientHasCheckpoint := n.cfg.Client && saved != nil
+	clientHasCheckpoint := n.cfg.isClient() && saved != nil
 	switch {
-	case origin == statedir.Copied && n.cfg.Standalone:
+	case origin == statedir.Copied && n.cfg.isStandalone():
 		cold = &coldStart{
 			reason: "its state directory is a copy",
 			problem: errors.New("if the original has been used since the copy was made, fencing tokens can fall " +
@@ -158,7 +158,7 @@ func (n *Node) findCheckpoint() (*checkpoint, *coldStart) {
 	case cold != nil:
 	case origin == statedir.Empty && !clientHasCheckpoint: // A client has no state file.
 		cold = &coldStart{reason: "its state directory is empty"}
-	case saved == nil && n.cfg.Standalone && n.state.store.State.StartupWait == 0:
+	case saved == nil && n.cfg.isStandalone() && n.state.store.State.StartupWait == 0:
 		cold = &coldStart{reason: "it held no locks when it stopped"}
 	case saved == nil:
 		cold = &coldStart{reason: "it did not stop cleanly"}
@@ -293,7 +293,7 @@ func (n *Node) writeDraft(saved *checkpoint) error {
 		return err
 	}
 	n.net.saveAddresses()
-	if err := statedir.CheckOriginal(disk, n.cfg.Name); err != nil && !n.cfg.Client {
+	if err := statedir.CheckOriginal(disk, n.cfg.Name); err != nil && !n.cfg.isClient() {
 		return err
 	}
 	for _, name := range []string{checkpointFile, draftFile} { // Somebody may have restored old files.

@@ -184,7 +184,7 @@ func (s *site) runStandalone(disk statedir.Disk) *Node {
 	s.stop("a")
 	return s.start("a", func(c *Config) {
 		s.settings("run", "a", "a")(c)
-		c.Standalone, c.hooks.Disk = true, disk
+		c.Role, c.hooks.Disk = RoleStandalone, disk
 	})
 }
 

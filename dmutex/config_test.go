@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
 
 func TestValidateErrorsExplainTheFix(t *testing.T) {
@@ -19,10 +21,10 @@ func TestValidateErrorsExplainTheFix(t *testing.T) {
 		want   string // a part of the error, or empty if the configuration is valid
 	}{
 		{"valid", func(*Config) {}, ""},
-		{"client", func(c *Config) { c.Name, c.Client = "x", true }, ""},
-		{"no name", func(c *Config) { c.Name = "" }, "node name is empty"},
+		{"client", func(c *Config) { c.Name, c.Role = "x", RoleClient }, ""},
+		{"no name", func(c *Config) { c.Name = "" }, "set the name of this member"},
 		{"not among the peers", func(c *Config) { c.Name = "x" }, "add it to them, or run this node as a client"},
-		{"client on the list", func(c *Config) { c.Client = true }, "run it as a member"},
+		{"client on the list", func(c *Config) { c.Role = RoleClient }, "run it as a member"},
 		{"twice", func(c *Config) { c.Peers = append(three[:2:2], three[0]) }, `"a" is listed twice`},
 		{"no peers", func(c *Config) { c.Peers = nil }, "list every member"},
 		{"bad address", func(c *Config) { c.Peers = []Peer{{"a", "here"}} }, "write host:port"},
@@ -43,16 +45,16 @@ func TestValidateErrorsExplainTheFix(t *testing.T) {
 		{"too short", func(c *Config) { c.LeaseTTL = time.Millisecond }, "choose 200ms to 5m0s"},
 		{"too long", func(c *Config) { c.LeaseTTL = time.Hour }, "choose 200ms to 5m0s"},
 		{"drift", func(c *Config) { c.MaxClockDrift = 0.3 }, "above 0 and at most 0.2"},
-		{"no drift", func(c *Config) { c.MaxClockDrift = 0 }, "above 0 and at most 0.2"},
+		{"negative drift", func(c *Config) { c.MaxClockDrift = -0.1 }, "above 0 and at most 0.2"},
 		{"drift is no number", func(c *Config) { c.MaxClockDrift = math.NaN() }, "above 0 and at most 0.2"},
 		{"nil logger", func(c *Config) { c.Logger = (*logrus.Logger)(nil) }, "leave the field unset"},
 		{"nil entry", func(c *Config) { c.Logger = (*logrus.Entry)(nil) }, "leave the field unset"},
-		{"standalone of three", func(c *Config) { c.Standalone = true }, "Config.Standalone: a standalone node is the only member"},
+		{"standalone of three", func(c *Config) { c.Role = RoleStandalone }, "Config.Role: a standalone node is the only member"},
 		{"too many", func(c *Config) { c.Peers = make([]Peer, 200) }, "at most 127"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			cfg := DefaultConfig()
+			cfg := insecureConfig()
 			cfg.LeaseTTL = 3 * time.Second
 			cfg.Name, cfg.Peers = "a", three
 			tt.change(&cfg)
@@ -65,8 +67,8 @@ func TestValidateErrorsExplainTheFix(t *testing.T) {
 }
 
 func TestStartRejectsALeaseTTLOutOfRange(t *testing.T) {
-	for _, ttl := range []time.Duration{0, -1, -time.Hour, MinLeaseTTL - 1, MaxLeaseTTL + 1, 100 * 365 * 24 * time.Hour, math.MaxInt64, math.MinInt64} {
-		cfg := DefaultConfig()
+	for _, ttl := range []time.Duration{-1, -time.Hour, nodeconfig.MinLeaseTTL - 1, nodeconfig.MaxLeaseTTL + 1, 100 * 365 * 24 * time.Hour, math.MaxInt64, math.MinInt64} {
+		cfg := insecureConfig()
 		cfg.Name, cfg.Peers, cfg.LeaseTTL = "a", []Peer{{"a", "127.0.0.1:1"}}, ttl
 		if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), "choose 200ms to 5m0s") {
 			t.Errorf("lease TTL of %v: %v, want an error with the range", ttl, err)
@@ -84,7 +86,7 @@ func TestValidateRejectsDuplicatePeers(t *testing.T) {
 		"own address for b's":  {[]Peer{{"a", "127.0.0.1:1"}, {"b", "127.0.0.1:1"}, {"c", "127.0.0.1:3"}}, `"a" and "b" have the same address`},
 		"two others, one port": {[]Peer{{"a", "127.0.0.1:1"}, {"b", "127.0.0.1:2"}, {"c", "127.0.0.1:2"}}, `"b" and "c" have the same address`},
 	} {
-		cfg := DefaultConfig()
+		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.Peers = "a", c.peers
 		if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -94,8 +96,8 @@ func TestValidateRejectsDuplicatePeers(t *testing.T) {
 }
 
 func TestValidateReportsAllErrorsAtOnce(t *testing.T) {
-	cfg := Config{LeaseTTL: -1, MaxClockDrift: -1}
-	for _, want := range []string{"node name", "cluster name", "lease TTL", "drift", "no peers"} {
+	cfg := Config{Cluster: "\n", LeaseTTL: -1, MaxClockDrift: -1}
+	for _, want := range []string{"no credentials", "cluster name", "lease TTL", "drift", "no peers"} {
 		if err := cfg.Validate(); !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is missing in: %v", want, err)
 		}
@@ -103,8 +105,8 @@ func TestValidateReportsAllErrorsAtOnce(t *testing.T) {
 }
 
 func TestLockNames(t *testing.T) {
-	cfg := DefaultConfig()
-	cfg.Name, cfg.Standalone, cfg.Peers = "dev", true, []Peer{{Name: "dev"}}
+	cfg := insecureConfig()
+	cfg.Name, cfg.Role, cfg.Peers = "dev", RoleStandalone, []Peer{{Name: "dev"}}
 	cfg.LeaseTTL = time.Minute // This is longer than any stall of a busy machine.
 	n, err := Start(cfg)
 	if err != nil {
@@ -131,7 +133,7 @@ func TestLockNames(t *testing.T) {
 
 // Keep-alives are a quarter of the lease TTL apart, and their replies may take an eighth of it.
 func TestIdleConnectionsDoNotTimeOut(t *testing.T) {
-	for _, ttl := range []time.Duration{time.Second, 30 * time.Second, MaxLeaseTTL} {
+	for _, ttl := range []time.Duration{time.Second, 30 * time.Second, nodeconfig.MaxLeaseTTL} {
 		if got := connectionLimits(ttl).Silence; got < ttl/4+ttl/8 {
 			t.Errorf("lease TTL %v: a connection times out after %v, want %v at least", ttl, got, ttl/4+ttl/8)
 		}

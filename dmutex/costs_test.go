@@ -26,7 +26,7 @@ const roundTrip = 2 * time.Millisecond
 func withClients(t *testing.T, count int, test func(t *testing.T, c *lab.Cluster, clients []*dmutex.Node)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := lab.NewMemory(t, lab.Options{Clients: count, Config: func(string) dmutex.Config { return dmutex.DefaultConfig() }})
+		c := lab.NewMemory(t, lab.Options{Clients: count, Config: func(string) dmutex.Config { return dmutex.Config{} }})
 		c.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 		time.Sleep(5 * time.Second) // The nodes measure their round trips, and vote for the tree.
 		var clients []*dmutex.Node

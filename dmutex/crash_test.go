@@ -138,8 +138,8 @@ func TestRollingRestartKeepsLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 5).startAll()
 		defer w.close()
-		holder := w.start("holder", func(c *Config) { c.Client = true })
-		client := w.start("client", func(c *Config) { c.Client = true })
+		holder := w.start("holder", func(c *Config) { c.Role = RoleClient })
+		client := w.start("client", func(c *Config) { c.Role = RoleClient })
 		held := mustLock(t, holder.Mutex("held"))
 		var worst time.Duration
 		done := make(chan struct{})

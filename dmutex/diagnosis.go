@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -18,7 +19,7 @@ func (n *Node) diagnose(missing []string) (diagnoses, silent []string) {
 	if len(missing) == 0 {
 		return nil, nil
 	}
-	if own := n.cfg.certificateProblem(time.Now()); own != "" {
+	if own := cmp.Or(n.net.addressProblem(), n.cfg.certificateProblem(time.Now())); own != "" {
 		return []string{own}, nil
 	}
 	refused := make(map[mtls.Reason][]string)
@@ -88,17 +89,33 @@ func describeRefusal(reason mtls.Reason, names []string) string {
 // certificateProblem returns the diagnosis for a node whose own certificate is not valid at the
 // given time, and an empty string for any other node.
 func (c *Config) certificateProblem(now time.Time) string {
-	switch creds := c.credentials(); {
-	case !c.hasCertificate():
+	if !c.hasCertificate() {
 		return ""
-	case now.After(creds.CAExpires()):
+	}
+	switch valid := c.creds.Validity(); {
+	case now.After(valid.CAUntil):
 		return "the certificate of this node's CA has expired: replace the CA, and issue new certificates"
-	case now.After(creds.Expires()):
+	case now.After(valid.Until):
 		return "the certificate of this node has expired: renew it"
-	case now.Before(creds.ValidFrom()):
+	case now.Before(valid.From):
 		return "the certificate of this node is not valid yet: correct the clock of this host"
 	}
 	return ""
+}
+
+// addressProblem returns the diagnosis for a member that waits for its listen address, and an empty
+// string for any other node.
+func (w *network) addressProblem() string {
+	if !w.port.AwaitsAddress() {
+		return ""
+	}
+	return missingAddress(w.addr())
+}
+
+// missingAddress describes a listen address that this machine does not have.
+func missingAddress(listen string) string {
+	return "this member waits for its address " + listen + ", which this machine does not have: " +
+		"bring up that interface, or listen on an address of this machine"
 }
 
 // diagnosedStatus returns the status of the core, and corrects the advice about the membership. The

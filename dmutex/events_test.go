@@ -263,8 +263,8 @@ func TestEventsAreNotBuiltWithoutAListener(t *testing.T) {
 		t.Skip("the race detector allocates")
 	}
 	const want = 12 // for Lock and Unlock on a standalone node
-	cfg := DefaultConfig()
-	cfg.Name, cfg.Peers, cfg.Standalone = "a", []Peer{{Name: "a"}}, true
+	cfg := insecureConfig()
+	cfg.Name, cfg.Peers, cfg.Role = "a", []Peer{{Name: "a"}}, RoleStandalone
 	cfg.LeaseTTL = time.Minute // This is longer than any stall of a busy machine.
 	n, err := Start(cfg)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 // node, and Close waits for the queued ones.
 func ExampleEvent() {
 	ctx := context.Background()
-	cfg := dmutex.DefaultConfig()
-	cfg.Name, cfg.Peers, cfg.Standalone = "a", []dmutex.Peer{{Name: "a"}}, true
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
+	cfg.Name, cfg.Peers, cfg.Role = "a", []dmutex.Peer{{Name: "a"}}, dmutex.RoleStandalone
 	cfg.LeaseTTL = 5 * time.Second // This is longer than any stall of a busy machine.
 	cfg.OnEvent = func(e dmutex.Event) {
 		switch e.Kind {

@@ -93,13 +93,13 @@ func ExampleWithProgress() {
 // not listen on a port.
 func ExampleConfig_client() {
 	peers, _ := dmutex.ParsePeers([]string{"a=10.0.0.1:7946", "b=10.0.0.2:7946", "c=10.0.0.3:7946"})
-	cfg := dmutex.DefaultConfig()
-	cfg.Name, cfg.Peers, cfg.Client = "worker-17", peers, true
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
+	cfg.Name, cfg.Peers, cfg.Role = "worker-17", peers, dmutex.RoleClient
 	fmt.Println(cfg.Validate())
 
 	cfg.Name = "a"
 	fmt.Println(cfg.Validate())
 	// Output:
 	// <nil>
-	// dmutex: Config.Client: client "a" is on the list of peers: run it as a member, or give it another name
+	// dmutex: Config.Role: client "a" is on the list of peers: run it as a member, or give it another name
 }

@@ -11,19 +11,14 @@ import (
 )
 
 // startStandalone starts a cluster of one node, which needs no network. A real cluster lists
-// several Peers and does not set Standalone. The function stop closes the node, and deletes its
+// several Peers and has Credentials. The function stop closes the node, and deletes its
 // temporary state directory.
 func startStandalone() (n *dmutex.Node, stop func()) {
 	dir, err := os.MkdirTemp("", "dmutex")
 	if err != nil {
 		panic(err)
 	}
-	cfg := dmutex.DefaultConfig()
-	cfg.Name = "a"
-	cfg.Peers = []dmutex.Peer{{Name: "a"}}
-	cfg.StateDir = dir
-	cfg.Standalone = true
-	n, err = dmutex.Start(cfg)
+	n, err = dmutex.Start(dmutex.Config{Name: "a", Role: dmutex.RoleStandalone, StateDir: dir})
 	if err != nil {
 		panic(err)
 	}
@@ -41,7 +36,7 @@ func Example() {
 	}
 	defer os.RemoveAll(dir)
 
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.LeaseTTL = time.Second // A short TTL shortens the startup wait.
 	cfg.Name = "a"
 	cfg.Peers = []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:0"}} // A real cluster lists several.

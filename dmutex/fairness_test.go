@@ -34,7 +34,7 @@ func TestCachedSharesDoNotDelayAWriter(t *testing.T) {
 			}
 		}
 		for i := range clients {
-			client := w.start(fmt.Sprint("client", i), func(c *Config) { c.Client = true })
+			client := w.start(fmt.Sprint("client", i), func(c *Config) { c.Role = RoleClient })
 			for range readersPerClient {
 				readers.Go(func() { read(client.Mutex("x", WithShared())) })
 			}

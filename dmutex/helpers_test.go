@@ -14,6 +14,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
 
 var volume = flag.Int("volume", 1, "multiplies the number of rounds of the long tests")
@@ -175,4 +176,21 @@ func closeWithin(n *Node, d time.Duration) {
 	defer cancel()
 	_ = n.Close(ctx) // The error only says that the time has passed.
 	<-n.Done()
+}
+
+// insecureConfig returns the configuration of a node without TLS. It states the defaults, so that
+// tests can read them.
+func insecureConfig() Config {
+	return Config{
+		Credentials: Insecure(),
+		Cluster:     nodeconfig.DefaultCluster, LeaseTTL: nodeconfig.DefaultLeaseTTL, MaxClockDrift: nodeconfig.DefaultDrift,
+	}
+}
+
+// clientIf returns the role of a client or of a member.
+func clientIf(isClient bool) Role {
+	if isClient {
+		return RoleClient
+	}
+	return RoleMember
 }

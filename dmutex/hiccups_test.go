@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
@@ -19,7 +20,7 @@ const survivedOutage = 9 * time.Second
 // defaultWorld returns ready members with the default lease TTL.
 func defaultWorld(t *testing.T, members int) *world {
 	t.Helper()
-	return newWorld(t, members).startEach(func(c *Config) { c.LeaseTTL = DefaultLeaseTTL })
+	return newWorld(t, members).startEach(func(c *Config) { c.LeaseTTL = nodeconfig.DefaultLeaseTTL })
 }
 
 // hiccups returns faults that a lease of the given node must survive. Each blocks while it lasts.
@@ -41,7 +42,7 @@ func hiccups(w *world, holder *Node, others []string) map[string]func() {
 		}
 		time.Sleep(gap)
 		for _, name := range others {
-			w.start(name, func(c *Config) { c.LeaseTTL = DefaultLeaseTTL })
+			w.start(name, func(c *Config) { c.LeaseTTL = nodeconfig.DefaultLeaseTTL })
 		}
 	}
 	return map[string]func(){
@@ -55,7 +56,7 @@ func hiccups(w *world, holder *Node, others []string) map[string]func() {
 			time.Sleep(time.Second)
 			for _, name := range others {
 				_ = w.hosts.Node(name).Close(w.t.Context()) // An error shows as a lost lease.
-				w.start(name, func(c *Config) { c.LeaseTTL = DefaultLeaseTTL })
+				w.start(name, func(c *Config) { c.LeaseTTL = nodeconfig.DefaultLeaseTTL })
 			}
 		},
 		"the others keep crashing": func() {
@@ -100,11 +101,11 @@ func surviveHiccup(t *testing.T, w *world, down int, holder, fault string) {
 	}
 	var leases []*Lease
 	for i := range 12 {
-		leases = append(leases, mustLockWithin(t, n.Mutex(fmt.Sprint("job", i), WithLongHold()), DefaultLeaseTTL))
+		leases = append(leases, mustLockWithin(t, n.Mutex(fmt.Sprint("job", i), WithLongHold()), nodeconfig.DefaultLeaseTTL))
 	}
 	time.Sleep(time.Second)
 	hiccups(w, n, others)[fault]()
-	time.Sleep(2 * DefaultLeaseTTL)
+	time.Sleep(2 * nodeconfig.DefaultLeaseTTL)
 	for _, lease := range leases {
 		if err := lease.Unlock(); err != nil {
 			t.Error(err)
@@ -186,7 +187,7 @@ func TestDefaultTTLSlowsDownNoCall(t *testing.T) {
 		for _, dies := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, a member dies: %v", caller, dies), func(t *testing.T) {
 				reference := slowestCalls(t, 3*time.Second, caller, dies)
-				for name, took := range slowestCalls(t, DefaultLeaseTTL, caller, dies) {
+				for name, took := range slowestCalls(t, nodeconfig.DefaultLeaseTTL, caller, dies) {
 					if took > reference[name]+2*oneWay {
 						t.Errorf("%s takes %v, but %v at a TTL of 3s", name, took, reference[name])
 					}

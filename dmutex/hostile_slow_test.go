@@ -45,26 +45,17 @@ func TestRemovingACAEndsItsConnections(t *testing.T) {
 	t.Parallel()
 	ca, next := testca.New(t), testca.New(t)
 	both := append(append([]byte(nil), ca.PEM...), next.PEM...)
-	var certs []*TLS
 	var pairs []testca.Pair
 	nodes := startTCPWith(t, 3, func(c *Config) {
 		pair := next.Member(c.Cluster, c.Name)
-		c.TLS = newTLS(t, ca, ca.Member(c.Cluster, c.Name))
-		// The members already use the new CA.
-		if err := c.TLS.Replace(both, pair.Cert, pair.Key); err != nil {
-			t.Fatal(err)
-		}
-		certs, pairs = append(certs, c.TLS), append(pairs, pair)
+		c.Credentials = keyDir(t, both, pair) // The members already use the new CA.
+		pairs = append(pairs, pair)
 	})
 	defer closeAll(t, nodes)
 	start := func(issuer *testca.CA, name string) *Node {
-		cfg := DefaultConfig()
-		pair := issuer.Client(cfg.Cluster, name)
-		creds, err := NewTLS(both, pair.Cert, pair.Key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		cfg.Name, cfg.Peers, cfg.Client, cfg.TLS, cfg.LeaseTTL = name, nodes[0].cfg.Peers, true, creds, nodes[0].cfg.LeaseTTL
+		cfg := insecureConfig()
+		creds := keyDir(t, both, issuer.Client(cfg.Cluster, name))
+		cfg.Name, cfg.Peers, cfg.Role, cfg.Credentials, cfg.LeaseTTL = name, nodes[0].cfg.Peers, RoleClient, creds, nodes[0].cfg.LeaseTTL
 		n, err := Start(cfg)
 		if err != nil {
 			t.Fatal(err)
@@ -75,8 +66,8 @@ func TestRemovingACAEndsItsConnections(t *testing.T) {
 	defer old.Close(context.Background())
 	defer good.Close(context.Background())
 	lost, kept := mustLock(t, old.Mutex("x")), mustLock(t, good.Mutex("y"))
-	for i, c := range certs { // Remove the old CA.
-		if err := c.Replace(next.PEM, pairs[i].Cert, pairs[i].Key); err != nil {
+	for i, n := range nodes { // Remove the old CA.
+		if err := n.SetCredentials(keyDir(t, next.PEM, pairs[i])); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -180,8 +180,8 @@ func TestNodeSendsNothingToAnImposter(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			heard := make(chan []byte, 64)
 			addr := imposter(t, c.pair, heard)
-			cfg := DefaultConfig()
-			cfg.Name, cfg.Client, cfg.TLS = "client", true, newTLS(t, ca, ca.Client(cfg.Cluster, ""))
+			cfg := insecureConfig()
+			cfg.Name, cfg.Role, cfg.Credentials = "client", RoleClient, keyDir(t, ca.PEM, ca.Client(cfg.Cluster, ""))
 			cfg.LeaseTTL = nodes[0].cfg.LeaseTTL
 			cfg.Peers = append(append([]Peer(nil), nodes[0].cfg.Peers[:2]...), Peer{Name: "n03", Addr: addr})
 			client, err := Start(cfg)
@@ -255,8 +255,8 @@ func TestConnectionFloodLeavesNothingOpen(t *testing.T) {
 		conn.Close()
 	}
 	g.expectHandoffs()
-	cfg := DefaultConfig()
-	cfg.Name, cfg.Peers, cfg.Client, cfg.TLS = "new", g.nodes[0].cfg.Peers, true, newTLS(t, g.ca, g.ca.Client(cfg.Cluster, "new"))
+	cfg := insecureConfig()
+	cfg.Name, cfg.Peers, cfg.Role, cfg.Credentials = "new", g.nodes[0].cfg.Peers, RoleClient, keyDir(t, g.ca.PEM, g.ca.Client(cfg.Cluster, "new"))
 	cfg.LeaseTTL = g.nodes[0].cfg.LeaseTTL
 	client, err := Start(cfg)
 	if err != nil {

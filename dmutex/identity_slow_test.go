@@ -31,7 +31,7 @@ type moving struct {
 // start starts a member at a new address.
 func (m *moving) start(name string, peers []Peer) *Node {
 	m.t.Helper()
-	cfg := DefaultConfig()
+	cfg := insecureConfig()
 	cfg.Name, cfg.Peers, cfg.hooks.NoRotation = name, peers, true
 	cfg.LeaseTTL = 3 * time.Second // This is longer than any stall of a busy machine.
 	// The port is not ephemeral, so no other socket takes it after the member has moved.
@@ -170,8 +170,8 @@ func TestNewerClientReplacesAnOlderOneWithItsName(t *testing.T) {
 	nodes := startTCPWith(t, 3, func(c *Config) { c.LeaseTTL = 3 * time.Second })
 	defer closeAll(t, nodes)
 	start := func() *Node {
-		cfg := DefaultConfig()
-		cfg.Name, cfg.Peers, cfg.Client, cfg.LeaseTTL = "client", nodes[0].cfg.Peers, true, nodes[0].cfg.LeaseTTL
+		cfg := insecureConfig()
+		cfg.Name, cfg.Peers, cfg.Role, cfg.LeaseTTL = "client", nodes[0].cfg.Peers, RoleClient, nodes[0].cfg.LeaseTTL
 		n, err := Start(cfg)
 		if err != nil {
 			t.Fatal(err)

@@ -68,7 +68,7 @@ func (c initCall) contextError() error {
 // some call remains.
 func (l *loop) followInits() {
 	l.inits = slices.DeleteFunc(l.inits, l.completeInit)
-	if founding := len(l.inits) > 0 && !l.node.cfg.Client; founding != l.founding {
+	if founding := len(l.inits) > 0 && !l.node.cfg.isClient(); founding != l.founding {
 		l.founding = founding
 		l.core.SetFounding(l.now, founding)
 	}
@@ -119,7 +119,7 @@ func (l *loop) initAdvice(s *node.Status) string {
 			silent = append(silent, p.Name)
 		}
 	}
-	heardByClient := l.node.cfg.Client && len(silent) < len(s.Peers)
+	heardByClient := l.node.cfg.isClient() && len(silent) < len(s.Peers)
 	switch {
 	case len(silent) == 0:
 		return `the cluster waits for "dmutex init": run it on one member if this is the first start; ` +

@@ -205,7 +205,7 @@ func TestInspectWithACanceledContextFails(t *testing.T) {
 func TestInspectStandalone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1).withoutStateDirs()
-		n := w.start("n01", func(c *Config) { c.Standalone = true })
+		n := w.start("n01", func(c *Config) { c.Role = RoleStandalone })
 		defer w.close()
 		lease := mustLock(t, n.Mutex("L", WithLabel("x")))
 		if info := inspectLock(t, n, "L"); len(info.Holders) != 1 || info.Holders[0].Label != "x" || !info.Available {

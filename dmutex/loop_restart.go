@@ -59,7 +59,7 @@ func (l *loop) save(saved *checkpoint) error {
 // process then needs no startup wait, and may grant locks at once. A checkpoint would lack those
 // grants, so this process must not write one (R46). The argument may be nil.
 func (l *loop) leavesNothing(saved *checkpoint) bool {
-	return l.node.cfg.Standalone && saved.empty() && !l.core.Status(l.now).Starting
+	return l.node.cfg.isStandalone() && saved.empty() && !l.core.Status(l.now).Starting
 }
 
 // newCheckpoint returns the state for the next process.

@@ -18,9 +18,7 @@ func inCluster(t *testing.T, test func(t *testing.T, c *dmutextest.Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(string) dmutex.Config {
-			cfg := dmutex.DefaultConfig()
-			cfg.LeaseTTL = clusterTTL
-			return cfg
+			return dmutex.Config{LeaseTTL: clusterTTL}
 		}})
 		c.SetLink(dmutextest.Link{Delay: 10 * time.Millisecond})
 		test(t, c)

@@ -20,7 +20,7 @@ func tcpStarter(t *testing.T) func(name string, peers []Peer, change func(*Confi
 	ca := testca.New(t)
 	return func(name string, peers []Peer, change func(*Config)) *Node {
 		t.Helper()
-		cfg := DefaultConfig()
+		cfg := insecureConfig()
 		cfg.Name, cfg.Peers, cfg.LeaseTTL, cfg.StateDir = name, peers, 2*time.Second, t.TempDir()
 		if change != nil {
 			change(&cfg)
@@ -57,7 +57,7 @@ func setPeersOn(t testing.TB, peers []Peer, nodes ...*Node) {
 func TestMembersChangeOverTCP(t *testing.T) {
 	t.Parallel()
 	start, peers := tcpStarter(t), freePeers(t, 4)
-	asClient := func(c *Config) { c.Client, c.StateDir = true, "" }
+	asClient := func(c *Config) { c.Role, c.StateDir = RoleClient, "" }
 	a := start("n01", peers[:1], nil)
 	mustInit(t, a)
 	x := start("x", peers[:1], asClient)

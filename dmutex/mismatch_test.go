@@ -68,7 +68,7 @@ func TestNodeWithAShorterTTLCannotTakeALock(t *testing.T) {
 			w.start(w.peers[i].Name, func(c *Config) { c.LeaseTTL = ttl })
 		}
 		time.Sleep(40 * time.Second)
-		long, short := w.client("long"), w.start("short", func(c *Config) { c.Client, c.LeaseTTL = true, 10*time.Second })
+		long, short := w.client("long"), w.start("short", func(c *Config) { c.Role, c.LeaseTTL = RoleClient, 10*time.Second })
 		held := mustLock(t, long.Mutex("x"))
 		time.Sleep(5 * time.Second)
 		resumed := pause(long, 15*time.Second)

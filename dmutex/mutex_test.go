@@ -260,7 +260,7 @@ func TestDeadWaitersCostOneTimeoutInTotal(t *testing.T) {
 		var wg sync.WaitGroup
 		ctx, cancel := context.WithCancel(t.Context())
 		for i := range waiters {
-			n := w.start(fmt.Sprintf("w%03d", i), func(c *Config) { c.Client = true })
+			n := w.start(fmt.Sprintf("w%03d", i), func(c *Config) { c.Role = RoleClient })
 			wg.Go(func() {
 				if lease, err := n.Mutex("x").Lock(ctx); err == nil {
 					first <- lockResult{lease, nil, time.Now()}

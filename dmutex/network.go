@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -32,7 +34,7 @@ type network struct {
 	refused *mtls.Watcher // counts and reports failed TLS handshakes
 
 	ownAddr   string              // Config.ownAddr at the start
-	resolver  *transport.Resolver // nil if the node does not use TCP
+	resolver  *transport.Resolver // nil if the node does not use TCP, or has Config.Dial
 	port      *transport.Port     // nil if the node does not listen
 	transport transport.Transport // nil for a standalone node
 	tcp       *transport.TCP      // the transport, or nil if it is of another kind
@@ -57,7 +59,7 @@ func (w *network) open() error {
 			return err
 		}
 		return w.startGossip()
-	case cfg.Standalone:
+	case cfg.isStandalone():
 		return nil
 	}
 	if err := w.resolveAndListen(); err != nil {
@@ -65,7 +67,8 @@ func (w *network) open() error {
 	}
 	w.tcp = transport.NewTCP(transport.TCPConfig{
 		Name: cfg.Name, Cluster: cfg.Cluster, Peers: cfg.addresses(), Port: w.port, Dial: cfg.hooks.Dial, Seed: cfg.hooks.Seed,
-		Resolver: w.resolver, TLS: cfg.credentials(), Watch: w.refused, Limits: connectionLimits(w.node.ttl.get()),
+		Resolver: w.resolver, TLS: cfg.creds, Watch: w.refused, Limits: connectionLimits(w.node.ttl.get()),
+		DialPeer: w.programDialer(),
 	})
 	w.transport = w.tcp
 	if err := w.transport.Start(w); err != nil {
@@ -75,6 +78,22 @@ func (w *network) open() error {
 		w.hint(node.HintDialing, p.Name) // The first reply has to wait for a connection.
 	}
 	return w.startGossip()
+}
+
+// programDialer adapts Config.Dial, and returns nil if that is nil. It records errors for the status,
+// because only they can explain the refusal of a proxy.
+func (w *network) programDialer() func(ctx context.Context, name, addr string) (net.Conn, error) {
+	dial := w.node.cfg.Dial
+	if dial == nil {
+		return nil
+	}
+	return func(ctx context.Context, name, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, "tcp", addr)
+		if err != nil && ctx.Err() == nil {
+			w.node.monitor.dialFailed(name, err.Error())
+		}
+		return conn, err
+	}
 }
 
 // connectionLimits derives the transport's timeouts from the lease TTL.
@@ -100,9 +119,11 @@ func connectionLimits(ttl time.Duration) transport.Limits {
 func (w *network) resolveAndListen() error {
 	cfg := &w.node.cfg
 	saved := cfg.savedAddresses()
-	w.resolver = transport.NewResolver(cfg.hooks.Lookup)
-	w.resolver.Restore(saved)
-	w.refreshAddresses()
+	if cfg.Dial == nil {
+		w.resolver = transport.NewResolver(cfg.hooks.Lookup)
+		w.resolver.Restore(saved)
+		w.refreshAddresses()
+	}
 	if saved == nil {
 		hosts, err := cfg.checkHosts(context.Background())
 		if err != nil {
@@ -112,10 +133,13 @@ func (w *network) resolveAndListen() error {
 	}
 	listen, warning := cfg.listenAddr(context.Background(), w.ownAddr)
 	w.node.events.warn(warning)
-	if !cfg.Client {
+	if !cfg.isClient() {
 		if err := w.listen(listen, saved); err != nil {
 			return fmt.Errorf("dmutex: %w", err)
 		}
+	}
+	if w.port.AwaitsAddress() {
+		w.node.events.emit(Event{Kind: EventNotice, Message: "waiting for the address " + w.addr() + " to appear on this machine"})
 	}
 	if saved != nil {
 		w.node.background.Go(func() { w.recheckHosts(cfg, listen) })
@@ -137,18 +161,27 @@ func (w *network) reportHosts(hosts unresolvedHosts) {
 func (w *network) listen(addr string, saved addrcache.Cache) (err error) {
 	cfg := &w.node.cfg
 	portConfig := transport.PortConfig{
-		TLS:    cfg.credentials(),
+		TLS:    cfg.creds,
 		Watch:  w.refused,
 		Failed: w.node.monitor.acceptFailed,
 		Lookup: cfg.hooks.Lookup,
 		Listen: cfg.hooks.Listen,
 	}
-	if known := saved.ListenAddr(context.Background(), addr, cfg.hooks.Lookup, cfg.LeaseTTL/32); known != addr {
+	if cfg.Listener != nil {
+		w.port = transport.Serve(cfg.Listener, portConfig)
+		return nil
+	}
+	known := saved.ListenAddr(context.Background(), addr, cfg.hooks.Lookup, cfg.LeaseTTL/32)
+	if known != addr {
 		if w.port, err = transport.Listen(known, portConfig); err == nil {
 			return nil
 		}
 	}
+	portConfig.AwaitAddress = true
 	w.port, err = transport.Listen(addr, portConfig)
+	if _, unresolved := errors.AsType[*net.DNSError](err); unresolved && known != addr {
+		w.port, err = transport.Listen(known, portConfig) // The name server may come up with the address.
+	}
 	return err
 }
 
@@ -226,7 +259,7 @@ func (w *network) saveAddresses() {
 // clients do not.
 func (w *network) startGossip() (err error) {
 	cfg := &w.node.cfg
-	if cfg.Client {
+	if cfg.isClient() {
 		return nil
 	}
 	members, addrs := cfg.members()
@@ -306,6 +339,9 @@ func (w *network) close(crashed bool) {
 	}
 	w.resolver.Close()
 	w.closePort()
+	if w.port == nil {
+		w.node.cfg.closeListener()
+	}
 }
 
 func (w *network) closePort() {

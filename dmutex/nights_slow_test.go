@@ -37,9 +37,7 @@ const onceTTL = 3 * time.Second
 func newNight(t *testing.T, seed uint64) *night {
 	n := &night{t: t, rng: rand.New(rand.NewPCG(seed, 1)), done: make(chan string, 10)}
 	n.c = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 5, Seed: seed, Config: func(string) dmutex.Config {
-		cfg := dmutex.DefaultConfig()
-		cfg.LeaseTTL = onceTTL
-		return cfg
+		return dmutex.Config{LeaseTTL: onceTTL}
 	}})
 	n.c.SetLink(dmutextest.Link{Delay: time.Millisecond, Jitter: 39 * time.Millisecond})
 	n.job = n.upTo(40 * time.Second)

@@ -25,7 +25,7 @@ func (l *loop) hasWork() bool {
 // paceDials reports to the transport whether this node is an idle client. If the node has just
 // stopped being idle, paceDials reports to the core which members are being dialed.
 func (l *loop) paceDials() {
-	if !l.node.cfg.Client || l.node.net.tcp == nil {
+	if !l.node.cfg.isClient() || l.node.net.tcp == nil {
 		return
 	}
 	if l.lastWork == 0 || l.hasWork() { // A new node also dials without delay.
@@ -40,7 +40,7 @@ func (l *loop) paceDials() {
 // lost one. In a rolling restart, they have returned since the client last dialed them.
 func (l *loop) redialOthers(lost string) {
 	net := l.node.net
-	if !l.node.cfg.Client || net.tcp == nil {
+	if !l.node.cfg.isClient() || net.tcp == nil {
 		return
 	}
 	s := l.status()

@@ -15,17 +15,14 @@ import (
 	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
-// OwnName returns Name if it is set. Otherwise a client is named after its machine, and a member
-// after the one peer that has the address Listen, or this machine's host name or IP address. A
-// former member has the name in its StateDir. The error is a [FieldError] for Name.
-//
-// OwnName asks no name server, so that a member can start without one.
-func (c *Config) OwnName() (string, error) {
+// ownName returns Name, or the default that the documentation of that field describes. The error is
+// a [FieldError] for Name. It asks no name server, so that a member can start without one.
+func (c *Config) ownName() (string, error) {
 	hostname, _ := os.Hostname() // After an error, the host name is empty.
 	switch {
 	case c.Name != "":
 		return c.Name, nil
-	case !c.Client:
+	case !c.isClient():
 	case hostname == "" || hostname == "localhost":
 		return "", inField("Name", errors.New("this machine has no unique host name: give the client a name that no other node has"))
 	default:
@@ -38,7 +35,7 @@ func (c *Config) OwnName() (string, error) {
 	if len(own) > 1 {
 		return "", inField("Name", fmt.Errorf("several peers are on this machine (%s): set the name of this member", commas(own)))
 	}
-	if name := c.formerName(); name != "" {
+	if name := c.savedName(); name != "" {
 		return name, nil
 	}
 	return "", inField("Name", fmt.Errorf("none of the peers (%s) has the host name %q or an IP address of this machine: "+
@@ -54,7 +51,7 @@ func (c *Config) ownPeers() []string {
 			if p.Name == c.Name {
 				return []string{p.Name}
 			}
-		case c.Listen != "" && p.Addr == c.Listen:
+		case p.Addr != "" && p.Addr == c.chosenListenAddr():
 			return []string{p.Name}
 		case c.isOnThisMachine(p):
 			names = append(names, p.Name)
@@ -76,14 +73,19 @@ func (c *Config) isOnThisMachine(p Peer) bool {
 	return addr.IsHostname(hostOf(p))
 }
 
-// formerName returns the name in the state directory, unless a peer has that name. The clone of a
-// member's machine must not take the member's name.
-func (c *Config) formerName() string {
+// savedName returns the name in the state directory, if this node can safely use it.
+//
+// The clone of a member's machine must not take the member's name. A listed name is therefore used
+// only if the node will listen on that member's IP address, because it contacts nobody until this
+// machine has that address.
+func (c *Config) savedName() string {
 	if c.StateDir == "" {
 		return ""
 	}
 	name := statedir.Owner(c.disk())
-	if _, listed := c.addresses()[name]; listed {
+	address, listed := c.addresses()[name]
+	awaitsAddress := c.chosenListenAddr() == "" && !addrcache.NeedsLookup(address) && !addrcache.IsLoopback(address)
+	if listed && !awaitsAddress {
 		return ""
 	}
 	return name

@@ -57,7 +57,7 @@ func TestNameThatMatchesOnlyAnAddressGetsAdvice(t *testing.T) {
 		{"h1:1", "h1:1 h2", `write its entry as NAME=ADDRESS, like "h1:1=h1:1"`},
 		{"h3", "h1:1 h2", "(h1, h2): add it"},
 	} {
-		cfg := DefaultConfig()
+		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name = test.name
 		cfg.Peers, _ = ParsePeers(strings.Fields(test.peers))

@@ -32,10 +32,11 @@ import (
 // refuses a member that has joined the cluster but has not copied its values, unless the Peers list
 // no other voter.
 func Recover(cfg Config, confirm func(status.Recovery) bool) error {
-	if err := cfg.Validate(); err != nil {
+	cfg, _, err := cfg.validated()
+	if err != nil {
 		return err
 	}
-	if cfg.StateDir == "" || cfg.Client || cfg.Standalone {
+	if cfg.StateDir == "" || cfg.Role != RoleMember {
 		return inField("StateDir", errors.New("only a member with a state directory can recover a cluster: "+
 			"use the settings of such a member"))
 	}

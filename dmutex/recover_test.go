@@ -17,7 +17,7 @@ const catchUpPause = 300 * time.Second / 16
 // recover calls Recover for a member with the given peers. It returns what Recover has asked to
 // confirm.
 func (s *site) recover(verb, name, peers string, answer bool) (asked status.Recovery, err error) {
-	cfg := DefaultConfig()
+	cfg := insecureConfig()
 	cfg.LeaseTTL = 3 * time.Second
 	s.settings(verb, name, peers)(&cfg)
 	err = Recover(cfg, func(r status.Recovery) bool { asked = r; return answer })

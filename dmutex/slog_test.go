@@ -19,7 +19,7 @@ func TestSlogReceivesTheLinesOfItsLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		var level slog.LevelVar
-		cfg := dmutex.DefaultConfig()
+		cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 		cfg.LeaseTTL = 3 * time.Second
 		cfg.Slog = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: &level}))
 		n := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1, Config: func(string) dmutex.Config { return cfg }}).Node("n01")

@@ -35,8 +35,8 @@ func (f *flooded) Close(context.Context) error {
 }
 
 func TestStandaloneNodeGrantsAtOnce(t *testing.T) {
-	cfg := DefaultConfig()
-	cfg.Name, cfg.Standalone, cfg.Peers = "dev", true, []Peer{{Name: "dev"}}
+	cfg := insecureConfig()
+	cfg.Name, cfg.Role, cfg.Peers = "dev", RoleStandalone, []Peer{{Name: "dev"}}
 	cfg.LeaseTTL = time.Minute // This is longer than any stall of a busy machine.
 	n, err := Start(cfg)
 	if err != nil {
@@ -60,7 +60,7 @@ func TestStartNamesThePortThatIsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	cfg := DefaultConfig()
+	cfg := insecureConfig()
 	cfg.LeaseTTL = 3 * time.Second
 	cfg.Name, cfg.Peers = "a", []Peer{{"a", l.Addr().String()}}
 	if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), l.Addr().String()) {
@@ -69,7 +69,7 @@ func TestStartNamesThePortThatIsInUse(t *testing.T) {
 }
 
 func TestStartDoesNotChangeTheConfig(t *testing.T) {
-	cfg := DefaultConfig()
+	cfg := insecureConfig()
 	cfg.LeaseTTL = time.Second
 	peers := freePeers(t, 1)
 	cfg.Name, cfg.Peers = "n01", peers
@@ -91,7 +91,7 @@ type flooded struct {
 
 func TestFailedStartReturnsWhileMessagesArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := DefaultConfig()
+		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.Peers = "a", []Peer{{"a", "a:1"}}
 		cfg.hooks.Transport = &flooded{delivered: make(chan struct{})}

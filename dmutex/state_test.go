@@ -49,9 +49,9 @@ func TestUnusableStateDirIsAnError(t *testing.T) {
 }
 
 func TestCheckReportsADamagedLog(t *testing.T) {
-	cfg := DefaultConfig()
+	cfg := insecureConfig()
 	cfg.LeaseTTL = time.Second
-	cfg.Name, cfg.Peers, cfg.Standalone, cfg.StateDir = "a", []Peer{{Name: "a"}}, true, t.TempDir()
+	cfg.Name, cfg.Peers, cfg.Role, cfg.StateDir = "a", []Peer{{Name: "a"}}, RoleStandalone, t.TempDir()
 	n, err := Start(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -47,7 +47,7 @@ func withAgent(t *testing.T, test func(*testing.T, *suite)) {
 
 func newSuite(t *testing.T, remote bool) *suite {
 	c := dmutextest.NewMemory(t, dmutextest.Options{
-		Config: func(string) dmutex.Config { return dmutex.DefaultConfig() },
+		Config: func(string) dmutex.Config { return dmutex.Config{} },
 	})
 	c.SetLink(dmutextest.Link{Delay: 10 * time.Millisecond})
 	s := &suite{Cluster: c, t: t, own: c.Node("n01").Locker, other: c.Node("n02").Locker}

@@ -94,7 +94,7 @@ func TestTokenNeedsStateDirs(t *testing.T) {
 	atSite(t, "fixed abcde abcde, client x abcde, wait", func(t *testing.T, s *site) {
 		s.start("s", func(c *Config) {
 			s.settings("fixed", "s", "s")(c)
-			c.Standalone = true
+			c.Role = RoleStandalone
 		})
 		s.do("kill e, wait") // The warning about missing tokens needs a silent member.
 		var commits atomic.Int64

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node"
 )
@@ -21,7 +22,7 @@ type membersTTL struct {
 
 // newMembersTTL returns the TTL that applies until a client has learned that of the members.
 func newMembersTTL(cfg *Config) *membersTTL {
-	return &membersTTL{provisional: cmp.Or(cfg.LeaseTTL, DefaultLeaseTTL)}
+	return &membersTTL{provisional: cmp.Or(cfg.LeaseTTL, nodeconfig.DefaultLeaseTTL)}
 }
 
 // get returns the TTL. Only waits that depend on leases or on the rate of keep-alives follow it.
@@ -44,8 +45,8 @@ func (l *localLease) ttl() time.Duration {
 
 // checkOwnTTL rejects the TTL of a call if it is too short for any cluster.
 func checkOwnTTL(ttl time.Duration) error {
-	if ttl != 0 && ttl < MinLeaseTTL {
-		return errorf(ErrInvalid, "a lease TTL of %v is too short: choose at least %v", ttl, MinLeaseTTL)
+	if ttl != 0 && ttl < nodeconfig.MinLeaseTTL {
+		return errorf(ErrInvalid, "a lease TTL of %v is too short: choose at least %v", ttl, nodeconfig.MinLeaseTTL)
 	}
 	return nil
 }
@@ -56,7 +57,7 @@ func (l *loop) coreTTL(o *lockOptions) node.Duration {
 	if members := l.core.LeaseTTL(); members != 0 && node.Duration(o.ttl) >= members {
 		return 0
 	}
-	return node.Duration(min(o.ttl, MaxLeaseTTL))
+	return node.Duration(min(o.ttl, nodeconfig.MaxLeaseTTL))
 }
 
 // refuseLongTTL fails a call whose TTL is longer than the members', and reports whether it did.

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
@@ -24,7 +25,7 @@ func worldWithTTL(t *testing.T, ttl time.Duration) *world {
 
 // newClient starts a client that has not heard from a member yet.
 func (w *world) newClient(name string) *Node {
-	return w.start(name, func(c *Config) { c.Client, c.LeaseTTL = true, 0 })
+	return w.start(name, func(c *Config) { c.Role, c.LeaseTTL = RoleClient, 0 })
 }
 
 // lockers returns a function for each kind of lock, which acquires the lock x.
@@ -49,7 +50,7 @@ func forEachLocker(t *testing.T, test func(*testing.T, *world, *Node, func(...Op
 		for _, name := range []string{"n03", "edge"} {
 			t.Run(kind+" on "+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w := worldWithTTL(t, DefaultLeaseTTL)
+					w := worldWithTTL(t, nodeconfig.DefaultLeaseTTL)
 					defer w.close()
 					n := w.node(3)
 					if name != n.Name() {
@@ -71,7 +72,7 @@ func TestLockOfAPartitionedNodeIsFreeAfterTheTTLOfItsLease(t *testing.T) {
 		}
 		patient := mustLock(t, n.Mutex("job"))
 		waiting := lockLater(t.Context(), w.node(1).Mutex("x"))
-		time.Sleep(2 * DefaultLeaseTTL)
+		time.Sleep(2 * nodeconfig.DefaultLeaseTTL)
 		if left := short.Remaining(); left < ttl/2 || left > ttl || newProxyLease(short).TTL() != ttl {
 			t.Errorf("the lease has %v left, and a TTL of %v", left, newProxyLease(short).TTL())
 		}
@@ -84,7 +85,7 @@ func TestLockOfAPartitionedNodeIsFreeAfterTheTTLOfItsLease(t *testing.T) {
 		mustUnlock(t, next)
 		time.Sleep(time.Until(began.Add(9 * time.Second)))
 		w.net.SetOffline(n.Name(), false)
-		time.Sleep(DefaultLeaseTTL)
+		time.Sleep(nodeconfig.DefaultLeaseTTL)
 		mustUnlock(t, patient)
 		_ = short.Unlock() // Ignore the error: the lease was lost.
 	})
@@ -96,9 +97,9 @@ func TestTTLOutOfRangeIsRefusedWithoutWaiting(t *testing.T) {
 			ttl  time.Duration
 			want string
 		}{
-			{DefaultLeaseTTL + 1, "longer than the members' 15s: choose at most that, or raise the setting ttl"},
+			{nodeconfig.DefaultLeaseTTL + 1, "longer than the members' 15s: choose at most that, or raise the setting ttl"},
 			{time.Hour, "longer than the members' 15s"},
-			{MinLeaseTTL - 1, "choose at least 200ms"},
+			{nodeconfig.MinLeaseTTL - 1, "choose at least 200ms"},
 			{-time.Second, "choose at least 200ms"},
 		} {
 			began := time.Now()
@@ -107,7 +108,7 @@ func TestTTLOutOfRangeIsRefusedWithoutWaiting(t *testing.T) {
 				t.Errorf("%v: got %v after %v, want %q", test.ttl, err, time.Since(began), test.want)
 			}
 		}
-		for _, ttl := range []time.Duration{0, MinLeaseTTL, DefaultLeaseTTL} {
+		for _, ttl := range []time.Duration{0, nodeconfig.MinLeaseTTL, nodeconfig.DefaultLeaseTTL} {
 			lease, err := lock(WithTTL(ttl))
 			if err != nil {
 				t.Fatalf("%v: %v", ttl, err)

@@ -27,7 +27,7 @@ func TestFullStoreStartsAndTransfers(t *testing.T) {
 		members[i] = start(peers[i].Name, peers[:3], func(c *Config) { c.LeaseTTL = testTTL })
 	}
 	mustInit(t, members[0])
-	client := start("x", peers[:3], func(c *Config) { c.LeaseTTL, c.Client, c.StateDir = testTTL, true, "" })
+	client := start("x", peers[:3], func(c *Config) { c.LeaseTTL, c.Role, c.StateDir = testTTL, RoleClient, "" })
 	leases := []*Lease{mustLock(t, client.Mutex("0"))}
 	for i, old := range members {
 		awaitReady(t, members...)

@@ -108,11 +108,11 @@ func (v *versions) frames(dst io.Writer, src *bufio.Reader, who string) {
 
 // start starts a member or a client, and closes it when the test ends.
 func (v *versions) start(name string) *Node {
-	cfg := DefaultConfig()
-	cfg.Name, cfg.LeaseTTL, cfg.Client = name, 3*time.Second, true
+	cfg := insecureConfig()
+	cfg.Name, cfg.LeaseTTL, cfg.Role = name, 3*time.Second, RoleClient
 	for _, p := range v.peers {
 		if p.Name == name {
-			cfg.Client = false
+			cfg.Role = RoleMember
 		} else {
 			p = v.relay(name, p)
 		}

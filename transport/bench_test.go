@@ -131,7 +131,7 @@ func BenchmarkTenThousandClientsConnect(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		creds, err := mtls.FromSecrets(secrets, id, "")
+		creds, err := mtls.FromSecrets(secrets, id)
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -8,22 +8,37 @@ import (
 )
 
 // recheckAll verifies the certificates of all connections whenever the credentials are replaced,
-// and at least once per [Limits].Recheck. It returns when the transport closes.
+// and at least once per [Limits].Recheck. It also follows the renewals of a program's certificate,
+// which no handshake may reveal for a long time. It returns when the transport closes.
 func (t *TCP) recheckAll() {
 	tick := time.NewTicker(t.limits.Load().Recheck)
 	defer tick.Stop()
 	for {
 		changed := t.cfg.TLS.Changed() // Get the channel first, so that no replacement is missed.
 		for _, l := range t.allLinks() {
-			t.recheck(l, time.Now())
+			if !async.IsClosed(t.closing) { // Each check may wait for the program.
+				t.recheck(l, time.Now())
+			}
 		}
 		select {
 		case <-changed:
 		case <-tick.C:
+			t.cfg.TLS.Renew()
+		case <-t.cfg.TLS.RenewalDue():
+			t.cfg.TLS.Renew()
 		case <-t.closing:
 			return
 		}
 	}
+}
+
+// renewalDue returns a channel that receives when the dialer should replace a connection whose
+// certificates approach their expiry. The channel may be nil.
+func (l *link) renewalDue() <-chan time.Time {
+	if secure, ok := l.conn.(*mtls.Conn); ok {
+		return secure.RenewalDue()
+	}
+	return nil
 }
 
 // recheckNew verifies a new connection, because the credentials or the peers may have changed

@@ -27,6 +27,8 @@ type TCPConfig struct {
 	Port *Port
 	// Dial opens an outbound connection. If it is nil, [DialTCP] is used.
 	Dial func(ctx context.Context, to netip.AddrPort) (net.Conn, error)
+	// DialPeer takes the place of Resolver and Dial if it is set. It receives an entry of Peers.
+	DialPeer func(ctx context.Context, name, addr string) (net.Conn, error)
 	// Seed seeds the jitter of reconnects. Nodes should use different seeds, so that they do not
 	// all dial a restarted peer at the same time.
 	Seed uint64

@@ -120,11 +120,14 @@ func (d *dialer) run() {
 // does not react to silence in this way.
 func (d *dialer) replacement(l *link) *link {
 	silence := d.t.limits.Load().Silence
+	renewal := l.renewalDue()
 	for left := silence; ; left = silence - l.unanswered() {
 		select {
 		case <-time.After(max(left, silence/16)):
 		case <-d.woken:
 		case <-l.outdated:
+			return d.supersede(l)
+		case <-renewal:
 			return d.supersede(l)
 		case <-l.dead:
 			return nil
@@ -242,7 +245,7 @@ func (d *dialer) backoff() time.Duration {
 func (d *dialer) dial() (*link, error) {
 	t := d.t
 	t.count.add(&t.count.Dials, 1)
-	conn, err := t.cfg.Resolver.Dial(d.ctx, d.addr, t.limits.Load().Dial, t.cfg.Dial)
+	conn, err := d.connect()
 	if err != nil {
 		return nil, fmt.Errorf("transport: dial peer %q: %w", d.name, err)
 	}
@@ -259,6 +262,29 @@ func (d *dialer) dial() (*link, error) {
 		return nil, err
 	}
 	return l, nil
+}
+
+// connect opens a connection to the member.
+//
+// A member dials nobody while its machine lacks the address on which it listens. Its configuration
+// may be a copy from another machine, and it would then replace the real member.
+func (d *dialer) connect() (net.Conn, error) {
+	cfg := &d.t.cfg
+	timeout := d.t.limits.Load().Dial
+	switch {
+	case cfg.Port.AwaitsAddress():
+		return nil, syscall.EADDRNOTAVAIL
+	case cfg.DialPeer == nil:
+		return cfg.Resolver.Dial(d.ctx, d.addr, timeout, cfg.Dial)
+	}
+	ctx, cancel := context.WithTimeout(d.ctx, timeout)
+	defer cancel()
+	conn, err := cfg.DialPeer(ctx, d.name, d.addr)
+	if err != nil {
+		return nil, err
+	}
+	setSocketOptions(conn)
+	return conn, nil
 }
 
 // handshake performs the TLS handshake, if TLS is configured, and exchanges hellos.

@@ -27,7 +27,8 @@
 // A client without work backs off for longer, and dials at once when it gets work ([TCP.SetIdle]).
 //
 // A [Port] limits members and clients separately, both during and after the handshake
-// (admission.go). If it has no room for a peer, it replies that it is busy.
+// (admission.go). If it has no room for a peer, it replies that it is busy. A Port can wait for an
+// address that the machine does not have yet, and the transport dials nobody until then.
 //
 // # Wire format
 //
@@ -53,7 +54,8 @@
 // A client may never use the name of a listed member.
 //
 // When a node's credentials change, or its peer's certificate stops being valid, the dialing end
-// opens a new connection before it closes the old one. No message is lost (certrecheck.go).
+// opens a new connection before it closes the old one. No message is lost (certrecheck.go). With
+// the certificates of a program, it also does so when half of their remaining validity has passed.
 //
 // With or without TLS, a message whose sender differs from the hello is dropped and counted. So is
 // a reply on an inbound connection, and a message of a client that claims a directory ID. The

@@ -124,10 +124,14 @@ func (t *TCP) checkClaim(conn net.Conn, h *hello) error {
 		return nil
 	}
 	id := conn.(*mtls.Conn).Peer() // The Port uses the same credentials, so conn is a TLS connection.
+	claimed := mtls.RoleClient
+	if h.role == roleMember {
+		claimed = mtls.RoleMember
+	}
 	switch {
-	case (h.role == roleMember) != (id.Role == mtls.RoleMember):
+	case !id.PermitsRole(claimed):
 		return mtls.Refusalf(mtls.ReasonWrongRole, "the peer claims a role that its certificate for %s does not allow: "+
-			"set Client on that node to match the certificate", id)
+			"give that node the role in its certificate", id)
 	case id.Name != "" && id.Name != h.name:
 		return mtls.Refusalf(mtls.ReasonWrongName, "the peer claims the name %.130q, but its certificate is for %s: "+
 			"give each node its own certificate", h.name, id)

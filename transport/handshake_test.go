@@ -119,7 +119,7 @@ func testRemovedCAClosesConnections(t *testing.T) {
 	both := append(append([]byte(nil), f.ca.PEM...), next.PEM...)
 	replace := func(name string, roots []byte, p testca.Pair) {
 		t.Helper()
-		if err := f.creds[name].Replace(roots, p.Cert, p.Key); err != nil {
+		if err := f.creds[name].Replace(testca.Credentials(t, roots, p)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -160,7 +160,7 @@ func TestStalledHandshakeDoesNotDelayRevocation(t *testing.T) {
 		defer conn.Close()
 		next := testca.New(t)
 		pair := next.Member("test", "b")
-		if err := errors.Join(conn.Handshake(), f.creds["b"].Replace(next.PEM, pair.Cert, pair.Key)); err != nil {
+		if err := errors.Join(conn.Handshake(), f.creds["b"].Replace(testca.Credentials(t, next.PEM, pair))); err != nil {
 			t.Fatal(err)
 		}
 		removed := time.Now()
@@ -196,7 +196,7 @@ func TestMemberStopsWhileAnIdleClientReplacesItsConnection(t *testing.T) {
 		f.live["x"].SetIdle(true)
 		unreachable.Store(true)
 		pair := f.ca.Client("test", "x")
-		if err := f.creds["x"].Replace(f.ca.PEM, pair.Cert, pair.Key); err != nil {
+		if err := f.creds["x"].Replace(testca.Credentials(t, f.ca.PEM, pair)); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)

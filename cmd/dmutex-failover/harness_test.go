@@ -61,7 +61,7 @@ func withService(t *testing.T, cfg config, s service, test func(h *harness)) {
 		h := &harness{t: t, failingSites: map[netip.Addr][]string{}, addrs: slices.Clone(s.Addresses)}
 		h.latency = map[netip.Addr]time.Duration{}
 		h.failure = errors.New(strings.Repeat("ü\n", 100)) // This text is not a valid lock label.
-		h.Cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 5, Config: func(string) dmutex.Config { return dmutex.DefaultConfig() }})
+		h.Cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 5, Config: func(string) dmutex.Config { return dmutex.Config{} }})
 		h.SetLink(dmutextest.Link{Delay: 40 * time.Millisecond})
 		var wg sync.WaitGroup
 		t.Cleanup(wg.Wait)

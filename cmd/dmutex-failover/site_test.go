@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
 
 func TestEachChangeIsWrittenOnce(t *testing.T) {
@@ -81,7 +81,7 @@ func TestARemovalPrecedesAnAddition(t *testing.T) {
 }
 
 func TestAnotherSiteCompletesAnInterruptedChange(t *testing.T) {
-	const expiry = dmutex.DefaultLeaseTTL * 11 / 10
+	const expiry = nodeconfig.DefaultLeaseTTL * 11 / 10
 	for name, tt := range map[string]struct {
 		fault func(h *harness, writer string)
 		after time.Duration

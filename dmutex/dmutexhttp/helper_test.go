@@ -67,7 +67,7 @@ func atSite(t *testing.T, opts dmutexhttp.Options, f func(t *testing.T, s *site)
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{t: t, log: new(logBuffer)}
 		s.cluster = dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
-			cfg := dmutex.DefaultConfig()
+			cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 			cfg.LeaseTTL = ttl
 			if name == "n01" {
 				cfg.Slog = slog.New(slog.NewTextHandler(s.log, nil))

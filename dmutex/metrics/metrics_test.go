@@ -33,9 +33,7 @@ const (
 func startCluster(t *testing.T) (*dmutextest.Cluster, []prometheus.Collector) {
 	t.Helper()
 	c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(string) dmutex.Config {
-		cfg := dmutex.DefaultConfig()
-		cfg.LeaseTTL = ttl
-		return cfg
+		return dmutex.Config{LeaseTTL: ttl}
 	}})
 	c.SetLink(dmutextest.Link{Delay: oneWay})
 	var collectors []prometheus.Collector

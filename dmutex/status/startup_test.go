@@ -13,7 +13,7 @@ import (
 // The members restart two seconds apart, so locks work after the startup wait of the second one.
 func TestInspectionShowsTheRestOfTheStartupWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(string) dmutex.Config { return dmutex.DefaultConfig() }})
+		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(string) dmutex.Config { return dmutex.Config{} }})
 		for _, name := range c.Names() {
 			c.Kill(name)
 		}

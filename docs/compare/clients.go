@@ -49,7 +49,7 @@ func (h held) keep(ctx context.Context, ttl time.Duration) {
 }
 
 func dmutexConfig(name string, v view) dmutex.Config {
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.Name = name
 	cfg.LeaseTTL = v.ttl
 	for i, addr := range v.addrs {
@@ -60,7 +60,7 @@ func dmutexConfig(name string, v view) dmutex.Config {
 
 func dialDmutex(_ context.Context, v view) (client, error) {
 	cfg := dmutexConfig(rand.Text(), v)
-	cfg.Client = true
+	cfg.Role = dmutex.RoleClient
 	node, err := dmutex.Start(cfg)
 	var opts []dmutex.Option
 	if v.ttl == shortTTL { // Every other TTL is that of the members.

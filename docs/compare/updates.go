@@ -33,7 +33,7 @@ func incremented(old []byte) (next []byte, count uint64) {
 
 func dialDmutexUpdater(v view) (updater, error) {
 	cfg := dmutexConfig(rand.Text(), v)
-	cfg.Client = true
+	cfg.Role = dmutex.RoleClient
 	node, err := dmutex.Start(cfg)
 	return func(ctx context.Context, name string) (count uint64, err error) {
 		err = node.Mutex(name).Update(ctx, func(value dmutex.Value) dmutex.Value {

@@ -9,6 +9,7 @@ package mss
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"syscall"
@@ -24,7 +25,17 @@ func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 }
 
 // Listen is like [net.Listen].
-func Listen(network, address string) (net.Listener, error) {
+func Listen(network, address string) (net.Listener, error) { return listen(network, address, control) }
+
+// ListenAhead is like [Listen], but on Linux it accepts an IP address that this machine does not
+// have. The port is then taken, and connections arrive once the address has appeared.
+func ListenAhead(network, address string) (net.Listener, error) {
+	return listen(network, address, func(network, address string, socket syscall.RawConn) error {
+		return errors.Join(socket.Control(bindFreely), control(network, address, socket))
+	})
+}
+
+func listen(network, address string, control func(string, string, syscall.RawConn) error) (net.Listener, error) {
 	config := net.ListenConfig{Control: control}
 	config.SetMultipathTCP(false) // Most kernels do not support the limit for Multipath TCP.
 	return config.Listen(context.Background(), network, address)

@@ -271,7 +271,7 @@ func TestRecheckDetectsExpiryAndRemovedCA(t *testing.T) {
 	changed := a.Changed()
 	replace := func(roots []byte, p testca.Pair) {
 		t.Helper()
-		if err := a.Replace(roots, p.Cert, p.Key); err != nil {
+		if err := a.Replace(testca.Credentials(t, roots, p)); err != nil {
 			t.Fatal(err)
 		}
 	}

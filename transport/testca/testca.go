@@ -127,8 +127,14 @@ func (ca *CA) KeyPair(p Pair) *tls.Certificate {
 // Credentials returns credentials that present p and trust this CA.
 func (ca *CA) Credentials(p Pair) *mtls.Credentials {
 	ca.t.Helper()
-	c, err := mtls.New(ca.PEM, p.Cert, p.Key)
-	must(ca.t, err)
+	return Credentials(ca.t, ca.PEM, p)
+}
+
+// Credentials returns credentials that present p and trust the PEM-encoded CAs.
+func Credentials(t testing.TB, trusted []byte, p Pair) *mtls.Credentials {
+	t.Helper()
+	c, err := mtls.New(trusted, p.Cert, p.Key)
+	must(t, err)
 	return c
 }
 

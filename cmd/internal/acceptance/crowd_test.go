@@ -60,9 +60,9 @@ func TestCrowd(t *testing.T) {
 // client starts a client node in this process.
 func (c *cluster) client(name string) *dmutex.Node {
 	c.t.Helper()
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.LeaseTTL = 3 * time.Second
-	cfg.Name, cfg.Peers, cfg.Client = name, c.Peers(c.Nodes()[0]), true
+	cfg.Name, cfg.Peers, cfg.Role = name, c.Peers(c.Nodes()[0]), dmutex.RoleClient
 	n, err := dmutex.Start(cfg)
 	if err != nil {
 		c.t.Fatal(err)

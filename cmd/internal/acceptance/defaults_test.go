@@ -13,14 +13,14 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
 
 const (
 	// defaultTTL is the environment variable that makes the agents of a test use the default TTL.
 	defaultTTL = "DMUTEX_TTL="
 	// defaultStartupWait is the startup wait at the default settings.
-	defaultStartupWait = dmutex.DefaultLeaseTTL * 11 / 10
+	defaultStartupWait = nodeconfig.DefaultLeaseTTL * 11 / 10
 )
 
 // At the default TTL, a new cluster shows the rest of its startup wait, and grants the first lock

@@ -24,9 +24,7 @@ func startNodes(t testing.TB, members, clients int) *lab.Cluster {
 	c := lab.New(t, lab.Options{
 		Nodes: members, Clients: clients,
 		Config: func(string) dmutex.Config {
-			cfg := dmutex.DefaultConfig()
-			cfg.LeaseTTL = ttl
-			return cfg
+			return dmutex.Config{LeaseTTL: ttl}
 		},
 	})
 	time.Sleep(3 * ttl) // A new cluster requests majority votes at first.

@@ -176,7 +176,7 @@ func (c *cluster) grantsAll(member string) bool {
 // runHolder is the main function of a lockHolder. For each number on standard input, it requests
 // locks up to that total and prints how many it holds.
 func runHolder(peers string) int {
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.LeaseTTL = 3 * time.Second
 	cfg.Peers, _ = dmutex.ParsePeers(strings.Split(peers, ",")) // Start rejects an empty list.
 	cfg.Name, cfg.Slog = fmt.Sprint("n", len(cfg.Peers)), slog.Default()

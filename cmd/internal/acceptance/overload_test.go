@@ -74,9 +74,8 @@ func TestThousandClients(t *testing.T) {
 
 // startFleet starts the clients in this process.
 func startFleet(c *cluster, keys string) (clients []*dmutex.Node) {
-	cfg := dmutex.DefaultConfig()
-	c.must(cfg.LoadCredentials(keys))
-	cfg.Peers, cfg.Client, cfg.LeaseTTL = c.Peers("n1"), true, fleetTTL
+	cfg := dmutex.Config{Credentials: dmutex.KeyDir(keys)}
+	cfg.Peers, cfg.Role, cfg.LeaseTTL = c.Peers("n1"), dmutex.RoleClient, fleetTTL
 	for i := range fleetSize {
 		cfg.Name = fmt.Sprint("c", i)
 		n, err := dmutex.Start(cfg)

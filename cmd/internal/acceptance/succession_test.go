@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
 
 const (
@@ -107,7 +107,7 @@ func promptSuccessions() []succession {
 }
 
 func expiringSuccessions() []succession {
-	const expiry = dmutex.DefaultLeaseTTL * 11 / 10
+	const expiry = nodeconfig.DefaultLeaseTTL * 11 / 10
 	inHandoff := func(do func(*election)) leaderFault {
 		return leaderFault{before: beginHandoff, do: func(e *election) {
 			do(e)
@@ -276,7 +276,7 @@ func TestSuccessionTimes(t *testing.T) {
 	needsElection(t)
 	t.Parallel()
 	unit := readLeaderUnit(t)
-	unit.ttl = dmutex.DefaultLeaseTTL
+	unit.ttl = nodeconfig.DefaultLeaseTTL
 	for _, row := range successions(unit) {
 		for name, fault := range row.faults {
 			t.Run(name, func(t *testing.T) {

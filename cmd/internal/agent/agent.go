@@ -20,6 +20,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/server"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // agent is a running node with its HTTP API.
@@ -106,7 +107,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	locks, err := a.startNode()
 	if err != nil {
 		_ = a.listener.Close()
-		return fmt.Errorf("cannot start: %w", c.attribute(err))
+		return fmt.Errorf("cannot start: %w", c.attribute(suspectSecondAgent(err)))
 	}
 	_ = a.history.Follow(a.node) // If the node has stopped, serve reports why.
 	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
@@ -141,6 +142,17 @@ func (a *agent) startNode() (_ proxy.Node, err error) {
 	return proxy.Of(a.node), nil
 }
 
+// suspectSecondAgent replaces the library's error about a port that is in use. Unlike a program
+// that embeds a node, an agent knows that the port is not its own.
+func suspectSecondAgent(err error) error {
+	listen, ok := errors.AsType[*net.OpError](err)
+	if !ok || !advice.Is(err, syscall.EADDRINUSE) {
+		return err
+	}
+	return fmt.Errorf("address in use: TCP %s: another process listens there, perhaps a second agent: "+
+		"stop it or choose another address: %w", listen.Addr, listen)
+}
+
 // isExposed reports whether other machines can reach the API.
 func (a *agent) isExposed() bool { return !a.listener.Addr().(*net.TCPAddr).IP.IsLoopback() }
 
@@ -168,7 +180,7 @@ func (a *agent) serve(ctx context.Context) error {
 	go func() { served <- a.server.Serve(a.listener) }()
 	cfg := &a.config.node
 	a.log.WithFields(logrus.Fields{
-		logfield.Members: len(cfg.Peers), logfield.Client: cfg.Client, logfield.TTL: describeTTL(cfg),
+		logfield.Members: len(cfg.Peers), logfield.Client: a.config.isClient(), logfield.TTL: describeTTL(cfg),
 		logfield.Addr: a.node.Status().Addr, logfield.API: a.listener.Addr().String(),
 		logfield.Page: a.pageURL(), logfield.PID: os.Getpid(),
 	}).Info("agent started")

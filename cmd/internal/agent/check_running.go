@@ -17,7 +17,7 @@ const runningTimeout = time.Second
 // the agent that responds is another node.
 func (c *config) runningAgent(ctx context.Context) *status.Node {
 	addr, err := resolveAPI(c.savedAPI(ctx), c.tokens != nil)
-	if err != nil || c.node.Standalone {
+	if err != nil || c.Dev {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, runningTimeout)
@@ -34,7 +34,7 @@ func (c *config) runningAgent(ctx context.Context) *status.Node {
 // agent.
 func (c *config) timingWarnings(running *status.Node) []string {
 	ttl := time.Duration(running.LeaseTTL)
-	sameTTL := c.node.Client || c.node.LeaseTTL == ttl
+	sameTTL := c.isClient() || c.node.LeaseTTL == ttl
 	if sameTTL && c.node.MaxClockDrift == running.MaxClockDrift {
 		return nil
 	}

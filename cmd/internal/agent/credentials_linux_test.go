@@ -33,7 +33,7 @@ func secretDir(t testing.TB, text string, mode os.FileMode) string {
 // usedStateDir returns a state directory in which the named member has run.
 func usedStateDir(t testing.TB, name string) string {
 	t.Helper()
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.Name, cfg.Peers, cfg.StateDir = name, []dmutex.Peer{{Name: name, Addr: "127.0.0.1:0"}}, t.TempDir()
 	n, err := dmutex.Start(cfg)
 	if err == nil {
@@ -131,7 +131,8 @@ func TestInvalidCredentialsAreExplained(t *testing.T) {
 		{"secret on a client", members, []string{"--client"}, host, nil},
 		{"clients' secret", clients, nil, host, nil},
 		{"clients' secret beside a member", clients, []string{"--client", "--peers=c=" + host}, host, nil},
-		{"secret on an unknown host", members, nil, "", []string{"none of the peers (a, b) has the host name"}},
+		{"secret and an address to come", members, []string{"--state", used}, "a", nil},
+		{"secret on an unknown host", members, []string{"--state", t.TempDir()}, "", []string{"none of the peers (a, b) has the host name"}},
 		{"secret and invalid peers", members, []string{"--peers=c=0.0.0.0"}, "", []string{"--peers"}},
 		{"secret and an unlisted name", members, []string{"--name=x", "--state", t.TempDir()}, "", []string{`"x" is not one of the peers`}},
 		{"secret and an invalid cluster", members, []string{"--name=a", "--cluster=a b"}, "", []string{"--cluster: "}},
@@ -156,7 +157,7 @@ func TestInvalidCredentialsAreExplained(t *testing.T) {
 			flags := append([]string{peers, "--keys", test.keys, "--state", state}, test.flags...)
 			c, err := load(t.Context(), Options{Flags: parsedFlags(t, flags...)})
 			if len(test.want) == 0 {
-				if err != nil || c.node.Name != test.as || c.node.TLS == nil {
+				if err != nil || c.node.Name != test.as || c.sources["client"] == "" {
 					t.Errorf("name %q, %v; want %q", c.node.Name, err, test.as)
 				}
 				return

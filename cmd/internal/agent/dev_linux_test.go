@@ -38,7 +38,7 @@ func (h clockHost) Now() time.Duration { return h.now() }
 func startDevNode(t *testing.T, dir string, now func() time.Duration) (*agent, error) {
 	c := defaultConfig()
 	c.Dev, c.Host = true, clockHost{now: now}
-	c.node.Name, c.node.Peers, c.node.Standalone, c.node.StateDir = devName, []dmutex.Peer{{Name: devName}}, true, dir
+	c.node.Name, c.node.Peers, c.node.Role, c.node.StateDir = devName, []dmutex.Peer{{Name: devName}}, dmutex.RoleStandalone, dir
 	a := &agent{config: c}
 	t.Cleanup(func() { a.activity.close() })
 	_, err := a.startNode()

@@ -17,9 +17,9 @@ import (
 
 // The API serves the metrics of the node and the runtime. If there is a token, it protects them.
 func TestMetricsAreServed(t *testing.T) {
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.LeaseTTL = time.Second
-	cfg.Name, cfg.Peers, cfg.Standalone = devName, []dmutex.Peer{{Name: devName}}, true
+	cfg.Name, cfg.Peers, cfg.Role = devName, []dmutex.Peer{{Name: devName}}, dmutex.RoleStandalone
 	node, err := dmutex.Start(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -238,7 +238,7 @@ func TestAutoReloadActsLikeSIGHUPWhenAFileChanges(t *testing.T) {
 func TestCertificateThatChangesDuringTheStartIsReloaded(t *testing.T) {
 	c := defaultConfig()
 	c.keysDir = certifiedMember(t, testca.New(t), "a")
-	if err := errors.Join(c.loadCredentials(), os.WriteFile(filepath.Join(c.keysDir, mtls.CertFile), nil, 0o600)); err != nil {
+	if err := errors.Join(c.identify(), os.WriteFile(filepath.Join(c.keysDir, mtls.CertFile), nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {

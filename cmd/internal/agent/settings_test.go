@@ -56,7 +56,7 @@ func TestFlagsOverrideTheEnvironmentWhichOverridesTheFile(t *testing.T) {
 			[]dmutex.Peer{{Name: "c", Addr: "h:3"}, {Name: "d", Addr: "h:4"}},
 			[]dmutex.Peer{{Name: "e", Addr: "h:5"}},
 		}},
-		{"client", "true", "false", "true", func(c *config) any { return c.node.Client }, [4]any{false, true, false, true}},
+		{"client", "true", "false", "true", func(c *config) any { return c.isClient() }, [4]any{false, true, false, true}},
 		{"cluster", `"x"`, "y", "z", func(c *config) any { return c.node.Cluster }, [4]any{"dmutex", "x", "y", "z"}},
 		{
 			"ttl", `"1s"`, "2s", "4s", func(c *config) any { return c.node.LeaseTTL },
@@ -177,13 +177,13 @@ func TestBooleansAcceptYesAndNo(t *testing.T) {
 				return settingsFrom(t, nil, map[string]string{"DMUTEX_CLIENT": text}, "", false)
 			},
 		} {
-			if c, err := give(); err != nil || c.node.Client != want {
-				t.Errorf("source %d, %q: %v, %v; want %v", i, text, c.node.Client, err, want)
+			if c, err := give(); err != nil || c.isClient() != want {
+				t.Errorf("source %d, %q: %v, %v; want %v", i, text, c.isClient(), err, want)
 			}
 		}
 	}
-	if c, err := settingsFrom(t, []string{"--client"}, nil, "", false); err != nil || !c.node.Client {
-		t.Errorf("a switch alone: %v, %v", c.node.Client, err)
+	if c, err := settingsFrom(t, []string{"--client"}, nil, "", false); err != nil || !c.isClient() {
+		t.Errorf("a switch alone: %v, %v", c.isClient(), err)
 	}
 	if _, err := settingsFrom(t, nil, map[string]string{"DMUTEX_CLIENT": "perhaps"}, "", false); err == nil || !strings.Contains(err.Error(), "true or false") {
 		t.Errorf("got %v, want advice", err)
@@ -209,7 +209,7 @@ func TestDevIgnoresTheEnvironmentOfACluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.node.Name != devName || !c.node.Standalone || len(c.node.Peers) != 1 || c.api != "127.0.0.1:9" || c.node.LeaseTTL != 500*time.Millisecond {
+	if c.node.Name != devName || c.node.Role != dmutex.RoleStandalone || len(c.node.Peers) != 1 || c.api != "127.0.0.1:9" || c.node.LeaseTTL != 500*time.Millisecond {
 		t.Errorf("got %+v at %s", c.node, c.api)
 	}
 }

@@ -61,7 +61,7 @@ func (c *config) settingAgainstRestart(next *config) string {
 	knowsRole := next.keysDir == "" || next.sources["client"] != "" // Otherwise the unread credentials set it.
 	// The file may now state the name or the directory that this agent has derived by itself.
 	switch n := &next.node; {
-	case knowsRole && n.Client != c.node.Client:
+	case knowsRole && next.isClient() != c.isClient():
 		return "client"
 	case n.Name != "" && n.Name != c.node.Name:
 		return "name"

@@ -16,7 +16,7 @@ const ignoredTTLAdvice = `a client ignores the setting "ttl" and uses the member
 
 // ignoresTTL reports whether this node is a client that has the setting "ttl". That is not an
 // error, because members and clients can share a configuration file.
-func (c *config) ignoresTTL() bool { return c.node.Client && c.sources["ttl"] != "" }
+func (c *config) ignoresTTL() bool { return c.isClient() && c.sources["ttl"] != "" }
 
 // warnOfIgnoredTTL waits until a client has learned the members' TTL, or until ctx ends. It logs a
 // warning if that TTL is not the configured one.
@@ -39,7 +39,7 @@ func warnOfIgnoredTTL(ctx context.Context, log logrus.FieldLogger, configured st
 
 // describeTTL formats the lease TTL of a node that has just started.
 func describeTTL(cfg *dmutex.Config) string {
-	if cfg.Client {
+	if cfg.Role == dmutex.RoleClient {
 		return "auto"
 	}
 	return cfg.LeaseTTL.String()

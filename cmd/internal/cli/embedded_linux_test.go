@@ -36,9 +36,7 @@ func startEmbedded(t testing.TB) *embedded {
 	e := &embedded{t: t, api: map[string]string{}, tokenFile: filepath.Join(t.TempDir(), "token")}
 	e.must(os.WriteFile(e.tokenFile, []byte(embeddedToken), 0o600))
 	e.Cluster = dmutextest.New(t, dmutextest.Options{Clients: 1, Config: func(string) dmutex.Config {
-		cfg := dmutex.DefaultConfig()
-		cfg.LeaseTTL = testTTL
-		return cfg
+		return dmutex.Config{LeaseTTL: testTTL}
 	}})
 	for _, name := range []string{"n01", "n03", "c01"} {
 		handler, err := dmutexhttp.NewHandler(e.Node(name), dmutexhttp.Options{})

@@ -16,6 +16,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -188,10 +189,10 @@ func (o *lockOptions) checkTimes(flags *pflag.FlagSet) error {
 		return usageErrorf("--grace %v: it must be more than 0", o.grace)
 	case !flags.Changed("ttl"):
 		return nil
-	case o.ttl < dmutex.MinLeaseTTL:
-		return usageErrorf("--ttl %v is too short: choose at least %v", o.ttl, dmutex.MinLeaseTTL)
-	case o.ttl > dmutex.MaxLeaseTTL:
-		return usageErrorf("--ttl %v is too long: choose at most the members' setting ttl, which is %v by default", o.ttl, dmutex.DefaultLeaseTTL)
+	case o.ttl < nodeconfig.MinLeaseTTL:
+		return usageErrorf("--ttl %v is too short: choose at least %v", o.ttl, nodeconfig.MinLeaseTTL)
+	case o.ttl > nodeconfig.MaxLeaseTTL:
+		return usageErrorf("--ttl %v is too long: choose at most the members' setting ttl, which is %v by default", o.ttl, nodeconfig.DefaultLeaseTTL)
 	}
 	o.ttl = o.ttl.Truncate(time.Millisecond) // The API has no finer unit.
 	return o.checkGrace(o.ttl)

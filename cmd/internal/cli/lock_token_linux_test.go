@@ -14,9 +14,7 @@ func startEmbeddedMember(t testing.TB, opts lab.Options) *lab.Cluster {
 	t.Helper()
 	opts.Nodes = 1
 	opts.Config = func(string) dmutex.Config {
-		cfg := dmutex.DefaultConfig()
-		cfg.LeaseTTL = testTTL
-		return cfg
+		return dmutex.Config{LeaseTTL: testTTL}
 	}
 	return lab.New(t, opts)
 }

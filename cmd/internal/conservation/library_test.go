@@ -4,10 +4,13 @@ package conservation
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"iter"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
@@ -292,40 +295,44 @@ func (o *op) startGuest(change func(*dmutex.Config)) (kill func()) {
 // setupRows returns the calls that configure, start and close nodes.
 func setupRows() []row {
 	return []row{
-		{"DefaultConfig, ParsePeers, Version, Config.Validate, Config.Check, Config.ListenAddr, " +
+		{"ParsePeers, Version, Config.Validate, Config.Check, " +
 			"Config.Hook, FieldError.Error, FieldError.Unwrap, Start, Recover", "good and bad settings", func(o *op) {
 			cfg := o.config(o.name, true)
 			o.hosts["guest"].Configure(&cfg)
-			_ = []any{dmutex.DefaultConfig(), dmutex.Version(), cfg.ListenAddr(o.ctx), errOf(cfg.Check(o.ctx))}
+			_ = []any{dmutex.Version(), errOf(cfg.Check(o.ctx))}
 			o.ok(errOf(dmutex.ParsePeers([]string{o.name + "=10.0.0.1"})))
 			cfg.LeaseTTL = -1
 			for _, err := range []error{cfg.Validate(), errOf(dmutex.Start(cfg)), dmutex.Recover(cfg, func(status.Recovery) bool { return false })} {
 				o.require(err != nil && !errors.Is(err, errWork) && err.Error() != "", err)
 			}
 		}},
-		{"Config.LoadCredentials, NewTLS, TLS.Expires, TLS.Reload, TLS.Replace", "success, and bad input", func(o *op) {
-			read := func(name string) []byte { return first(os.ReadFile(o.keys("member") + "/" + name)) }
-			ca, cert, key := read("ca.crt"), read("tls.crt"), read("tls.key")
-			o.ok(errOf(dmutex.NewTLS(ca, cert, key)))
-			o.ok(o.memberTLS.Replace(append(ca, '\n'), cert, key)) // Each change replaces the connections.
-			o.ok(o.memberTLS.Reload())
-			o.require(o.memberTLS.Replace(ca, cert, nil) != nil, o.memberTLS.Expires())
-			o.require(new(dmutex.Config).LoadCredentials(o.path(o.name)) != nil, "missing credentials are accepted")
+		{"KeyDir, Certificates, Node.SetCredentials", "success, and bad input", func(o *op) {
+			dir := o.keys("member")
+			pair, err := tls.LoadX509KeyPair(dir+"/tls.crt", dir+"/tls.key")
+			o.ok(err)
+			own := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{pair}}
+			own.RootCAs.AppendCertsFromPEM(first(os.ReadFile(dir + "/ca.crt")))
+			identify := func(cert *x509.Certificate) (dmutex.Identity, error) {
+				return dmutex.Identity{Member: strings.HasPrefix(cert.URIs[0].Path, "/member/")}, nil
+			}
+			o.ok(o.keyedMember.SetCredentials(dmutex.Certificates(own, identify))) // Each change replaces the connections.
+			o.ok(o.keyedMember.SetCredentials(dmutex.KeyDir(dir)))
+			o.require(o.keyedMember.SetCredentials(dmutex.KeyDir(o.path(o.name))) != nil, "missing credentials are accepted")
 		}},
-		{"Config.UseSecret, Config.OwnName, TLS.ReplaceSecret, TLS.Fingerprints", "success, and bad input", func(o *op) {
-			cfg := dmutex.Config{Name: o.name, Cluster: "dmutex"}
-			o.require(cfg.UseSecret("short") != nil, "a short secret is accepted")
-			o.ok(cfg.UseSecret(keygen.NewSecret()))
-			o.ok(cfg.TLS.ReplaceSecret(keygen.NewSecret()))
-			o.ok(errOf(cfg.OwnName()))
-			o.require(cfg.TLS.ReplaceSecret("") != nil, cfg.TLS.Fingerprints())
+		{"Secret, Insecure", "success, and bad input", func(o *op) {
+			cfg := o.config(o.name, true)
+			o.ok(cfg.Validate())
+			cfg.Credentials = dmutex.Secret("short")
+			o.require(cfg.Validate() != nil, "a short secret is accepted")
+			cfg.Credentials = dmutex.Secret(keygen.NewSecret())
+			o.ok(cfg.Validate())
 		}},
 		{"Start, Locker.Close", "a standalone node with a state directory", func(o *op) {
 			defer o.takeTurn()()
-			cfg := dmutex.DefaultConfig()
+			cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 			cfg.LeaseTTL = time.Second
 			cfg.Name = "alone"
-			cfg.Standalone = true
+			cfg.Role = dmutex.RoleStandalone
 			cfg.Peers = []dmutex.Peer{{Name: cfg.Name, Addr: o.addr("guest", dmutex.DefaultPort)}}
 			cfg.StateDir = o.path("alone")
 			o.hosts["guest"].Configure(&cfg)

@@ -61,7 +61,7 @@ type world struct {
 	names   atomic.Int64 // The number of names that have been used.
 
 	member, clientNode, rival *dmutex.Node
-	memberTLS                 *dmutex.TLS
+	keyedMember               *dmutex.Node
 	metrics                   *prometheus.Registry // The metrics of member and clientNode.
 
 	client       *client.Client
@@ -130,10 +130,12 @@ func (w *world) freshName() string { return fmt.Sprintf("n%07d", w.names.Add(1))
 
 // config returns the configuration of a node of the library.
 func (w *world) config(name string, isClient bool) dmutex.Config {
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.Name = name
 	cfg.LeaseTTL = ttl
-	cfg.Client = isClient
+	if isClient {
+		cfg.Role = dmutex.RoleClient
+	}
 	for _, member := range w.members {
 		cfg.Peers = append(cfg.Peers, dmutex.Peer{Name: member, Addr: w.addr(member, dmutex.DefaultPort)})
 	}
@@ -147,14 +149,13 @@ func (w *world) config(name string, isClient bool) dmutex.Config {
 func (w *world) startNode(name string) *dmutex.Node {
 	cfg := w.config(name, name == "app")
 	if w.tls {
-		w.check(cfg.LoadCredentials(w.keys(name)))
+		cfg.Credentials = dmutex.KeyDir(w.keys(name))
 	}
 	switch name {
 	case "member":
 		log := logrus.New()
 		log.SetOutput(io.Discard)
 		cfg.Logger = log
-		w.memberTLS = cfg.TLS
 	case "app":
 		cfg.Slog = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		cfg.OnEvent = func(dmutex.Event) {}
@@ -162,6 +163,9 @@ func (w *world) startNode(name string) *dmutex.Node {
 	w.hosts[name].Configure(&cfg)
 	n, err := dmutex.Start(cfg)
 	w.check(err)
+	if name == "member" {
+		w.keyedMember = n
+	}
 	w.t.Cleanup(func() { _ = n.Close(context.Background()) })
 	return n
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/transport/mtls"
 	"github.com/treequorum/dmutex/transport/testca"
 )
@@ -33,7 +34,7 @@ const (
 	// delay is the one-way delay of all links.
 	delay = 5 * time.Millisecond
 	// ttl is the lease TTL of the members.
-	ttl = dmutex.DefaultLeaseTTL
+	ttl = nodeconfig.DefaultLeaseTTL
 	// startupWait is the startup wait of a member.
 	startupWait = ttl * 11 / 10
 	// edge is the name of the client node.

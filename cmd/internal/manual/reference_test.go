@@ -97,9 +97,9 @@ func flagRows(cmd *cobra.Command) (rows [][]string) {
 // it reads their descriptors.
 func metricRows(t *testing.T) (rows [][]string) {
 	t.Helper()
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.LeaseTTL = time.Second
-	cfg.Name, cfg.Peers, cfg.Standalone = "a", []dmutex.Peer{{Name: "a"}}, true
+	cfg.Name, cfg.Peers, cfg.Role = "a", []dmutex.Peer{{Name: "a"}}, dmutex.RoleStandalone
 	node, err := dmutex.Start(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -52,18 +52,16 @@ func closeWhileHolding(c *caller) {
 func (p *closingProgram) startNode() *dmutex.Node {
 	p.clock = p.net.Machine(p.name)
 	p.running = p.clock.Start()
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.Name = p.name + "-node-" + p.unique()
-	cfg.Client = true
+	cfg.Role = dmutex.RoleClient
 	for _, name := range p.members {
 		cfg.Peers = append(cfg.Peers, dmutex.Peer{Name: name, Addr: p.net.Machine(name).Addr(peerPort)})
 	}
 	cfg.OnEvent = p.leases.observe
 	p.running.Configure(&cfg)
 	if p.enables("tls") {
-		if err := cfg.LoadCredentials(p.path("keys/client")); err != nil {
-			p.t.Error(err)
-		}
+		cfg.Credentials = dmutex.KeyDir(p.path("keys/client"))
 	}
 	node, err := dmutex.Start(cfg)
 	if err != nil {

@@ -17,9 +17,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -141,7 +141,7 @@ func (l *plainLease) write(ctx context.Context, w client.Write) (wire.Value, err
 func holdOverPlainHTTP(c *caller) {
 	l := &plainLease{plainClient: plainClient{c.process, pick(c.random, c.addrs...), c.oneIn(3)}, caller: c, name: c.hotName()}
 	acquired, err := l.extend("acquire", map[string]any{
-		"wait_ms": pick(c.random, 0, 2000), "ttl_ms": c.between(dmutex.MinLeaseTTL, 2*ttl).Milliseconds(), "token": c.oneIn(2),
+		"wait_ms": pick(c.random, 0, 2000), "ttl_ms": c.between(nodeconfig.MinLeaseTTL, 2*ttl).Milliseconds(), "token": c.oneIn(2),
 	})
 	if err != nil {
 		return

@@ -16,6 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -104,9 +105,9 @@ func (w *world) isolateMachine(name string) (heal func()) {
 func TestLongestGraceStopsNoCommand(t *testing.T) {
 	for _, test := range []struct{ members, own, roundTrip time.Duration }{
 		{ttl, 0, time.Millisecond},
-		{dmutex.DefaultLeaseTTL, 0, time.Millisecond},
-		{dmutex.DefaultLeaseTTL, dmutex.MinLeaseTTL, dmutex.MinLeaseTTL / 8},
-		{dmutex.DefaultLeaseTTL, 5 * time.Second, 5 * time.Second / 8},
+		{nodeconfig.DefaultLeaseTTL, 0, time.Millisecond},
+		{nodeconfig.DefaultLeaseTTL, nodeconfig.MinLeaseTTL, nodeconfig.MinLeaseTTL / 8},
+		{nodeconfig.DefaultLeaseTTL, 5 * time.Second, 5 * time.Second / 8},
 	} {
 		t.Run(fmt.Sprint(test), func(t *testing.T) {
 			t.Parallel()
@@ -178,7 +179,7 @@ func TestCallerIsAsPatientAsItsLease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runWithTTL(t, 3, dmutex.DefaultLeaseTTL, time.Millisecond, func(w *world) {
+			runWithTTL(t, 3, nodeconfig.DefaultLeaseTTL, time.Millisecond, func(w *world) {
 				const phases = 6
 				for phase := range time.Duration(phases) {
 					c := w.agents[0].newLocalCaller("local")
@@ -186,7 +187,7 @@ func TestCallerIsAsPatientAsItsLease(t *testing.T) {
 						c = w.agents[0].newRemoteCaller()
 					}
 					c.runCommand("job", client.Options{}, defaultGraceShare, func() {
-						time.Sleep(2*time.Second + phase*dmutex.DefaultLeaseTTL/16/phases)
+						time.Sleep(2*time.Second + phase*nodeconfig.DefaultLeaseTTL/16/phases)
 						end := test.begin(w.agents[0])
 						time.Sleep(test.lasts)
 						end()
@@ -200,7 +201,7 @@ func TestCallerIsAsPatientAsItsLease(t *testing.T) {
 
 // The result of a job is recorded although a majority is in its startup wait when the job ends.
 func TestJobOutlastsTheStartupWait(t *testing.T) {
-	runWithTTL(t, 3, dmutex.DefaultLeaseTTL, time.Millisecond, func(w *world) {
+	runWithTTL(t, 3, nodeconfig.DefaultLeaseTTL, time.Millisecond, func(w *world) {
 		c := w.agents[0].newLocalCaller("local")
 		defer c.client.Close()
 		for _, own := range []time.Duration{0, 5 * time.Second} {
@@ -284,7 +285,7 @@ func TestLongTTLSlowsNoCall(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			took := make(map[time.Duration]time.Duration)
-			for _, leaseTTL := range []time.Duration{ttl, dmutex.DefaultLeaseTTL} {
+			for _, leaseTTL := range []time.Duration{ttl, nodeconfig.DefaultLeaseTTL} {
 				runWithTTL(t, 3, leaseTTL, time.Millisecond, func(w *world) {
 					c := w.agents[0].newLocalCaller("local")
 					defer c.client.Close()
@@ -297,7 +298,7 @@ func TestLongTTLSlowsNoCall(t *testing.T) {
 				})
 			}
 			const phase = ttl / 16 // A fault can strike at any time between two KeepAlives.
-			if took[dmutex.DefaultLeaseTTL] > took[ttl]+phase {
+			if took[nodeconfig.DefaultLeaseTTL] > took[ttl]+phase {
 				t.Errorf("the call takes these times for each TTL: %v", took)
 			}
 		})
@@ -306,7 +307,7 @@ func TestLongTTLSlowsNoCall(t *testing.T) {
 
 // The short TTL of a write suffices on the slowest links that the default permits.
 func TestWriteOverSlowLinks(t *testing.T) {
-	runWithTTL(t, 3, dmutex.DefaultLeaseTTL, dmutex.DefaultLeaseTTL/8, func(w *world) {
+	runWithTTL(t, 3, nodeconfig.DefaultLeaseTTL, nodeconfig.DefaultLeaseTTL/8, func(w *world) {
 		if exit, output := w.agents[0].command("value", "x", "--set", "1"); exit != 0 {
 			w.foundf("values: a write fails over slow links", "%s", output)
 		}
@@ -317,7 +318,7 @@ func TestWriteOverSlowLinks(t *testing.T) {
 func TestTTLAtAClientThatHasYetToLearnIt(t *testing.T) {
 	runWithTTL(t, 3, ttl, time.Millisecond, func(w *world) {
 		edge := w.clientAgent()
-		for _, own := range []time.Duration{shortTTL, ttl + time.Millisecond, 2 * dmutex.DefaultLeaseTTL} {
+		for _, own := range []time.Duration{shortTTL, ttl + time.Millisecond, 2 * nodeconfig.DefaultLeaseTTL} {
 			w.agents[0].newLocalCaller("holder").runCommand("busy", client.Options{}, defaultGraceShare, func() {
 				start := stopFor(os.Kill, edge)
 				time.AfterFunc(ttl/6, w.isolateMachine(edge.name))
@@ -355,7 +356,7 @@ func (a *agent) checkValidity(own time.Duration) {
 
 // Even without a terminal, a waiting "dmutex lock" shows once what is left of a long startup wait.
 func TestLockShowsTheStartupWait(t *testing.T) {
-	runWithTTL(t, 3, dmutex.DefaultLeaseTTL, time.Millisecond, func(w *world) {
+	runWithTTL(t, 3, nodeconfig.DefaultLeaseTTL, time.Millisecond, func(w *world) {
 		stopFor(os.Kill, w.agents[:3]...)()
 		time.Sleep(time.Second)
 		ctx, cancel := context.WithTimeout(w.ctx, 17*time.Second)

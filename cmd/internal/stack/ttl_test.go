@@ -19,6 +19,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -33,7 +34,7 @@ const (
 
 // ownTTL returns zero, or a TTL that suffices for calls that take the given number of round trips.
 func (w *world) ownTTL(d random, trips time.Duration) time.Duration {
-	shortest := max(dmutex.MinLeaseTTL, 10*trips*w.roundTrip)
+	shortest := max(nodeconfig.MinLeaseTTL, 10*trips*w.roundTrip)
 	longest := ttl - time.Millisecond
 	if w.enables("change the ttl") {
 		longest = shortTTL
@@ -121,7 +122,7 @@ func holdInLibrary(ctx context.Context, c *caller, a *agent, name string, opts c
 	for ctx.Err() == nil && held.Err() == nil {
 		// A pause freezes the clock of the process, and with it the remaining time.
 		deadline.Store(int64(process.Now() + lease.Remaining()))
-		time.Sleep(dmutex.MinLeaseTTL / 4)
+		time.Sleep(nodeconfig.MinLeaseTTL / 4)
 	}
 	if held.Err() != nil && h.danger() == 0 && !strings.Contains(context.Cause(held).Error(), string(dmutex.LossForced)) {
 		c.foundf("liveness: a lease of the library is lost without a hazard", "%s: %v", h.id, context.Cause(held))

@@ -18,6 +18,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 )
 
@@ -41,7 +42,7 @@ func simulate(t *testing.T, way string, skew time.Duration, job func(ctx context
 	synctest.Test(t, func(t *testing.T) {
 		h := &hosts{t: t, way: way, job: job, stops: map[string]func(){}, offsets: map[string]time.Duration{"n01": skew, "n03": -skew}}
 		h.Cluster = dmutextest.NewMemory(t, dmutextest.Options{
-			ClockOffsets: h.offsets, Config: func(string) dmutex.Config { return dmutex.DefaultConfig() },
+			ClockOffsets: h.offsets, Config: func(string) dmutex.Config { return dmutex.Config{} },
 		})
 		h.heal()
 		sleepUntil(tickAt(time.Now())+1, interval/2)
@@ -256,16 +257,14 @@ func TestLeaderFromTheFuture(t *testing.T) {
 // members' TTL is.
 func TestTickSurvivesTheDeathOfTheLeader(t *testing.T) {
 	for _, test := range []struct{ ttl, window time.Duration }{
-		{dmutex.DefaultLeaseTTL, 4 * time.Second},
-		{dmutex.DefaultLeaseTTL, 15 * time.Second},
-		{dmutex.DefaultLeaseTTL, time.Hour},
+		{nodeconfig.DefaultLeaseTTL, 4 * time.Second},
+		{nodeconfig.DefaultLeaseTTL, 15 * time.Second},
+		{nodeconfig.DefaultLeaseTTL, time.Hour},
 		{time.Second, 4 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := dmutextest.NewMemory(t, dmutextest.Options{Clients: 1, Config: func(string) dmutex.Config {
-				cfg := dmutex.DefaultConfig()
-				cfg.LeaseTTL = test.ttl
-				return cfg
+				return dmutex.Config{LeaseTTL: test.ttl}
 			}})
 			c.Kill("c01")
 			var log strings.Builder

@@ -53,7 +53,7 @@ func Example() {
 }
 
 func ExampleNewElector() {
-	node, err := dmutex.Start(dmutex.DefaultConfig()) // Also set Name, Peers and StateDir.
+	node, err := dmutex.Start(dmutex.Config{Credentials: dmutex.KeyDir("/etc/dmutex")}) // Also set Peers and StateDir.
 	if err != nil {
 		log.Fatal(err)
 	}

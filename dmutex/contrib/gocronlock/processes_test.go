@@ -90,7 +90,7 @@ func freePeers() string {
 // runHost runs a member and one scheduler for each way, until standard input closes. The schedulers
 // of the hosts fire 200 ms apart.
 func runHost(t *testing.T, name, dir string, peers []string) {
-	cfg := dmutex.DefaultConfig()
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 	cfg.LeaseTTL = 3 * time.Second
 	cfg.Name, cfg.Peers, cfg.StateDir = name, must(dmutex.ParsePeers(peers)), filepath.Join(dir, name)
 	node := must(dmutex.Start(cfg))

@@ -55,7 +55,7 @@ func elect(t *testing.T, newLock func(*election, string) resourcelock.Interface,
 	e := &election{rand: rand.New(rand.NewPCG(seed, 0)), leastGap: time.Hour, lastWrite: map[string]time.Time{}}
 	synctest.Test(t, func(t *testing.T) {
 		e.t, e.Cluster = t, dmutextest.NewMemory(t, dmutextest.Options{
-			Seed: seed, Config: func(string) dmutex.Config { return dmutex.DefaultConfig() },
+			Seed: seed, Config: func(string) dmutex.Config { return dmutex.Config{} },
 		})
 		e.heal()
 		var candidates sync.WaitGroup

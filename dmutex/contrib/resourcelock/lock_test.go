@@ -20,6 +20,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
 
 func must[T any](v T, err error) T {
@@ -210,13 +211,11 @@ func startAgent(t *testing.T, tokens ...string) (*client.Client, string) {
 // timeout permits.
 func TestWriteWithAnyTTLOfTheMembers(t *testing.T) {
 	for ttl, roundTrip := range map[time.Duration]time.Duration{
-		dmutex.MinLeaseTTL: time.Millisecond, dmutex.DefaultLeaseTTL: DefaultTimeout / 5, time.Second: 50 * time.Millisecond,
+		nodeconfig.MinLeaseTTL: time.Millisecond, nodeconfig.DefaultLeaseTTL: DefaultTimeout / 5, time.Second: 50 * time.Millisecond,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := dmutextest.NewMemory(t, dmutextest.Options{Clients: 1, Config: func(string) dmutex.Config {
-				cfg := dmutex.DefaultConfig()
-				cfg.LeaseTTL = ttl
-				return cfg
+				return dmutex.Config{LeaseTTL: ttl}
 			}})
 			c.SetLink(dmutextest.Link{Delay: roundTrip / 2})
 			time.Sleep(20 * time.Second)

@@ -29,9 +29,7 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := new(History)
 		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
-			cfg := dmutex.DefaultConfig()
-			cfg.LeaseTTL = time.Second
-			return cfg
+			return dmutex.Config{LeaseTTL: time.Second}
 		}})
 		if err := events.Follow(c.Node("n01")); err != nil {
 			t.Fatal(err)
@@ -111,7 +109,7 @@ func TestHistoryMergesOnlyEqualEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := new(History)
 		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
-			cfg := dmutex.DefaultConfig()
+			cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 			cfg.LeaseTTL = time.Second
 			if name == "n01" {
 				cfg.OnEvent = events.record

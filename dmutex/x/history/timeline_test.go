@@ -40,9 +40,7 @@ func watchedCluster(t *testing.T) (*dmutextest.Cluster, *History) {
 	t.Helper()
 	h := new(History)
 	c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
-		cfg := dmutex.DefaultConfig()
-		cfg.LeaseTTL = 3 * time.Second
-		return cfg
+		return dmutex.Config{LeaseTTL: 3 * time.Second}
 	}})
 	if err := h.Follow(c.Node("n01")); err != nil {
 		t.Fatal(err)

@@ -14,20 +14,22 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
 
 // startTime limits how long New and NewMemory wait for the cluster.
-const startTime = dmutex.MaxLeaseTTL * 2
+const startTime = nodeconfig.MaxLeaseTTL * 2
 
-// Options describes a [Cluster]. The zero value selects three members with
-// [dmutex.DefaultConfig] and a lease TTL of 1 second.
+// Options describes a [Cluster]. The zero value selects three members with a lease
+// TTL of 1 second.
 type Options struct {
 	// Nodes is the number of members, or zero for three. They are named n01, n02 and so on.
 	Nodes int
 	// Clients is the number of client nodes. They are named c01, c02 and so on.
 	Clients int
 	// Config returns the configuration of the named node. If it is nil, all nodes use
-	// that default. The cluster overwrites Name, Peers, Listen and Client.
+	// that default. The cluster overwrites Name, Peers, Listen and Role, except that a member may
+	// be standalone. Without Credentials, a node is [dmutex.Insecure].
 	// Shared settings must be equal for all names, but a client may leave LeaseTTL zero.
 	Config func(name string) dmutex.Config
 	// NoStateDirs runs the members without state directories, and therefore with a fixed list of
@@ -250,17 +252,23 @@ func (c *Cluster) start(name string) (*dmutex.Node, error) {
 }
 
 func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
-	cfg := dmutex.DefaultConfig()
-	cfg.LeaseTTL = time.Second
+	cfg := dmutex.Config{LeaseTTL: time.Second}
 	if c.opts.Config != nil {
 		cfg = c.opts.Config(name)
 	}
 	cfg.Name = name
-	cfg.Client = slices.Contains(c.clients, name)
+	cfg.Credentials = cmp.Or(cfg.Credentials, dmutex.Insecure())
+	isClient := slices.Contains(c.clients, name)
+	switch {
+	case isClient:
+		cfg.Role = dmutex.RoleClient
+	case cfg.Role != dmutex.RoleStandalone:
+		cfg.Role = dmutex.RoleMember
+	}
 	cfg.Listen = ""
 	if c.links != nil {
 		cfg.Peers = c.links.Peers(name)
-		if !cfg.Client {
+		if !isClient {
 			cfg.Listen = "127.0.0.1:0"
 		}
 	} else {
@@ -269,7 +277,7 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 	switch {
 	case c.opts.NoStateDirs:
 		cfg.StateDir = ""
-	case !cfg.Client && cfg.StateDir == "":
+	case !isClient && cfg.StateDir == "":
 		if c.disks[name] == nil {
 			c.disks[name] = new(statedir.Memory)
 		}

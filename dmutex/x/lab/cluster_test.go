@@ -20,9 +20,7 @@ import (
 const ttl = 3 * time.Second // This is longer than a busy machine stalls.
 
 func withTestTTL(string) dmutex.Config {
-	cfg := dmutex.DefaultConfig()
-	cfg.LeaseTTL = ttl
-	return cfg
+	return dmutex.Config{LeaseTTL: ttl}
 }
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -285,10 +283,10 @@ func TestRealSocketsAreRefusedInABubble(t *testing.T) {
 
 func TestFailedStartLeavesNothingRunning(t *testing.T) {
 	defer goleak.VerifyNone(t)
-	bad := func(string) dmutex.Config { return dmutex.Config{} }
+	bad := func(string) dmutex.Config { return dmutex.Config{LeaseTTL: -1} }
 	for _, start := range []func(context.Context, lab.Options) (*lab.Cluster, error){lab.Start, lab.StartMemory} {
 		if _, err := start(t.Context(), lab.Options{Config: bad}); err == nil {
-			t.Error("a cluster without a lease TTL starts")
+			t.Error("a cluster with a negative lease TTL starts")
 		}
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()

@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/transport/mtls"
 	"github.com/treequorum/dmutex/transport/testca"
 )
@@ -24,7 +27,6 @@ type rotation struct {
 	random *rand.Rand
 	net    *lab.TCPNetwork
 	nodes  map[string]*dmutex.Node
-	tls    map[string]*dmutex.TLS
 	hosts  []*lab.Process
 
 	mu       sync.Mutex
@@ -48,8 +50,7 @@ func (r *rotation) problemf(format string, args ...any) {
 }
 
 func (r *rotation) start(name string, ttl time.Duration, secure func(*dmutex.Config)) {
-	cfg := dmutex.DefaultConfig()
-	cfg.Name, cfg.LeaseTTL, cfg.Client = name, ttl, !slices.Contains(rotationMembers(), name)
+	cfg := dmutex.Config{Name: name, LeaseTTL: ttl}
 	for _, member := range rotationMembers() {
 		cfg.Peers = append(cfg.Peers, dmutex.Peer{Name: member, Addr: r.net.Machine(member).Addr(dmutex.DefaultPort)})
 	}
@@ -64,7 +65,7 @@ func (r *rotation) start(name string, ttl time.Duration, secure func(*dmutex.Con
 	secure(&cfg)
 	n, err := dmutex.Start(cfg)
 	r.must(err)
-	r.nodes[name], r.tls[name] = n, cfg.TLS
+	r.nodes[name] = n
 }
 
 func (r *rotation) sockets() (open int) {
@@ -117,10 +118,10 @@ func replacingSecrets(r *rotation, roundTrip time.Duration) (func(*dmutex.Config
 		r.must(err)
 		return secrets.ClientText()
 	}
-	return func(cfg *dmutex.Config) { r.must(cfg.UseSecret(text(cfg.Name, 0))) }, func() {
+	return func(cfg *dmutex.Config) { cfg.Credentials = dmutex.Secret(text(cfg.Name, 0)) }, func() {
 		round++
-		r.pass(roundTrip, func(name string) { r.must(r.tls[name].ReplaceSecret(text(name, round-1, round))) })
-		r.pass(roundTrip, func(name string) { r.must(r.tls[name].ReplaceSecret(text(name, round))) })
+		r.pass(roundTrip, func(name string) { r.must(r.nodes[name].SetCredentials(dmutex.Secret(text(name, round-1, round)))) })
+		r.pass(roundTrip, func(name string) { r.must(r.nodes[name].SetCredentials(dmutex.Secret(text(name, round)))) })
 	}
 }
 
@@ -138,18 +139,16 @@ func (c *certificates) issue(name string) testca.Pair {
 	return c.ca.Client("dmutex", name, testca.ValidFor(c.life))
 }
 
-func (c *certificates) secure(cfg *dmutex.Config) {
-	var err error
-	pair := c.issue(cfg.Name)
-	cfg.TLS, err = dmutex.NewTLS(c.ca.PEM, pair.Cert, pair.Key)
-	c.must(err)
+func (c *certificates) keyDir(name string, trusted ...[]byte) dmutex.Credentials {
+	dir := c.ca.Write(c.t.TempDir(), c.issue(name))
+	c.must(os.WriteFile(filepath.Join(dir, mtls.CAFile), slices.Concat(trusted...), 0o600))
+	return dmutex.KeyDir(dir)
 }
 
+func (c *certificates) secure(cfg *dmutex.Config) { cfg.Credentials = c.keyDir(cfg.Name, c.ca.PEM) }
+
 func (c *certificates) install(roundTrip time.Duration, trusted ...[]byte) {
-	c.pass(roundTrip, func(name string) {
-		pair := c.issue(name)
-		c.must(c.tls[name].Replace(slices.Concat(trusted...), pair.Cert, pair.Key))
-	})
+	c.pass(roundTrip, func(name string) { c.must(c.nodes[name].SetCredentials(c.keyDir(name, trusted...))) })
 }
 
 func replacingCAs(r *rotation, roundTrip time.Duration) (func(*dmutex.Config), func()) {
@@ -183,10 +182,10 @@ func TestReplacingCredentialsInterruptsNothing(t *testing.T) {
 		rotator        rotator
 		roundTrip, ttl time.Duration
 	}{
-		"secret between continents":  {replacingSecrets, 300 * time.Millisecond, dmutex.DefaultLeaseTTL},
+		"secret between continents":  {replacingSecrets, 300 * time.Millisecond, nodeconfig.DefaultLeaseTTL},
 		"secret with a short TTL":    {replacingSecrets, 10 * time.Millisecond, 500 * time.Millisecond},
-		"CA between continents":      {replacingCAs, 300 * time.Millisecond, dmutex.DefaultLeaseTTL},
-		"renewal between continents": {renewingCertificates, 300 * time.Millisecond, dmutex.DefaultLeaseTTL},
+		"CA between continents":      {replacingCAs, 300 * time.Millisecond, nodeconfig.DefaultLeaseTTL},
+		"renewal between continents": {renewingCertificates, 300 * time.Millisecond, nodeconfig.DefaultLeaseTTL},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { rotateTenTimes(t, c.rotator, c.roundTrip, c.ttl) })
@@ -197,7 +196,7 @@ func TestReplacingCredentialsInterruptsNothing(t *testing.T) {
 func rotateTenTimes(t *testing.T, rotator rotator, roundTrip, ttl time.Duration) {
 	r := &rotation{
 		t: t, random: rand.New(rand.NewPCG(1, 2)), net: lab.NewTCPNetwork(1, rotationNodes()...),
-		nodes: make(map[string]*dmutex.Node), tls: make(map[string]*dmutex.TLS),
+		nodes: make(map[string]*dmutex.Node),
 	}
 	r.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 	secure, rotate := rotator(r, roundTrip)

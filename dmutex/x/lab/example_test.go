@@ -8,6 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
@@ -22,9 +23,7 @@ func updater(n *dmutex.Node, working chan<- string) error {
 
 // fast selects a short lease TTL, so that a partitioned node loses its lock quickly.
 func fast(string) dmutex.Config {
-	cfg := dmutex.DefaultConfig()
-	cfg.LeaseTTL = dmutex.MinLeaseTTL
-	return cfg
+	return dmutex.Config{LeaseTTL: nodeconfig.MinLeaseTTL}
 }
 
 // The code under test stops working when it loses the lock, before another node acquires it. In

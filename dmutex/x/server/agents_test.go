@@ -51,9 +51,7 @@ func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pai
 		began, log := time.Now(), logrus.New()
 		log.SetOutput(io.Discard)
 		p.cluster = lab.NewMemory(t, lab.Options{Nodes: 3, Config: func(string) dmutex.Config {
-			cfg := dmutex.DefaultConfig()
-			cfg.LeaseTTL = ttl
-			return cfg
+			return dmutex.Config{LeaseTTL: ttl}
 		}})
 		for addr, name := range map[string]string{firstAgent: "n01", secondAgent: "n02"} {
 			node, listener := p.cluster.Node(name), newTestListener()

@@ -23,7 +23,7 @@ import (
 const (
 	maxBodyBytes   = 4 << 10
 	minSecretBytes = 16
-	minTTLMS       = 200 // This is dmutex.MinLeaseTTL.
+	minTTLMS       = 200 // This is nodeconfig.MinLeaseTTL.
 	maxTTLMS       = 3_600_000
 	maxWaitMS      = 86_400_000
 )

@@ -54,7 +54,7 @@ func onHosts(t *testing.T, f func(t *testing.T, h *hosts)) {
 		h.net = lab.NewTCPNetwork(1, append(agentHosts(), "web")...)
 		dir := t.TempDir()
 		h.cluster = lab.NewMemory(t, lab.Options{Nodes: 3, Config: func(name string) dmutex.Config {
-			cfg := dmutex.DefaultConfig()
+			cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 			cfg.LeaseTTL, cfg.StateDir = testTTL, filepath.Join(dir, name)
 			return cfg
 		}})

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
 
 // script plays one story of testdata/scripts.txt, which describes the format.
@@ -33,7 +33,7 @@ func TestScripts(t *testing.T) {
 		t.Run(lines[0], func(t *testing.T) {
 			ttl := testTTL
 			if strings.Contains(lines[0], "at the default") {
-				ttl = dmutex.DefaultLeaseTTL
+				ttl = nodeconfig.DefaultLeaseTTL
 			}
 			atSiteWithTTL(t, ttl, 3, !strings.Contains(lines[0], "without state"), func(_ *testing.T, site *site) {
 				s := &script{site: site}

@@ -61,8 +61,11 @@ func atSiteWithTTL(t *testing.T, ttl time.Duration, members int, withState bool,
 			s.stateDir = t.TempDir()
 		}
 		s.cluster = lab.NewMemory(t, lab.Options{Nodes: members, NoStateDirs: !withState, Config: func(name string) dmutex.Config {
-			cfg := dmutex.DefaultConfig()
-			cfg.LeaseTTL, cfg.Standalone = ttl, members == 1
+			cfg := dmutex.Config{Credentials: dmutex.Insecure()}
+			cfg.LeaseTTL = ttl
+			if members == 1 {
+				cfg.Role = dmutex.RoleStandalone
+			}
 			if name == "n01" {
 				cfg.StateDir = s.stateDir
 			}
