@@ -141,7 +141,7 @@ func TestTLSFailuresAreFinalAndNameTheirRemedy(t *testing.T) {
 			5000 = unreachable(A, context deadline exceeded)`},
 		{"an unknown CA", untrusted, tryLock, `
 			0 A dial -> tls
-			0 = ...--api-ca-file, or in Config.CAFile in Go) ErrTLS`},
+			0 = ...--api-ca-file, or in Remote.CAFile in Go) ErrTLS`},
 		{"another host", secure(addrA), tryLock, `
 			0 A dial -> tls
 			0 = ...add this host to that certificate) ErrTLS`},

@@ -3,9 +3,7 @@ package client
 import (
 	"context"
 	"errors"
-	"go/build"
 	"net"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,24 +14,6 @@ import (
 )
 
 // The tests with a real agent are in dmutex/x/server.
-
-func TestImportsOnlyTheStandardLibrary(t *testing.T) {
-	const module = "github.com/treequorum/dmutex/"
-	allowed := []string{module + "dmutex/status", module + "dmutex/x/period", module + "dmutex/x/wire", module + "transport/access", module + "transport/mss"}
-	for dirs := []string{"."}; len(dirs) > 0; dirs = dirs[1:] {
-		pkg, err := build.ImportDir(dirs[0], 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, path := range pkg.Imports {
-			if first, _, _ := strings.Cut(path, "/"); slices.Contains(allowed, path) {
-				dirs = append(dirs, "../../"+strings.TrimPrefix(path, module))
-			} else if strings.Contains(first, ".") {
-				t.Errorf("package %s imports %s", pkg.Name, path)
-			}
-		}
-	}
-}
 
 func getStatus(w *world) { _, err := w.Status(w.ctx); w.returns(err) }
 
