@@ -1,0 +1,411 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/testca"
+)
+
+// fleet is a set of programs in virtual time that bring their own sockets and certificates. Its
+// members are n0, n1 and n2.
+type fleet struct {
+	*pipes
+
+	ca    *testca.CA
+	dials atomic.Int64
+
+	mu       sync.Mutex
+	warnings []string
+}
+
+// fleetStart is the time after which the members of a fleet grant locks.
+const fleetStart = 20 * time.Second
+
+func inFleet(t *testing.T, name string, test func(t *testing.T, f *fleet)) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			f := &fleet{pipes: &pipes{t: t, began: time.Now()}, ca: testca.New(t)}
+			t.Cleanup(func() { time.Sleep(time.Minute) }) // The relays end.
+			for i := range 3 {
+				f.peers = append(f.peers, Peer{Name: fmt.Sprint("n", i), Addr: fmt.Sprint("192.0.2.", i+1, ":1")})
+			}
+			test(t, f)
+		})
+	})
+}
+
+// listen opens the port of a member.
+func (f *fleet) listen(addr string) net.Listener {
+	l := &pipeListener{netip.MustParseAddrPort(addr), make(chan net.Conn), make(chan struct{})}
+	f.listeners.Store(l.addr, l)
+	return l
+}
+
+// run starts a node with the peers, the network and the clock of the fleet.
+func (f *fleet) run(cfg Config) *Node {
+	f.t.Helper()
+	cfg.Peers = f.peers
+	cfg.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
+		f.dials.Add(1)
+		return f.dial(ctx, netip.MustParseAddrPort(addr))
+	}
+	cfg.OnEvent = func(e Event) {
+		if e.Kind == EventWarning || e.Kind == EventLosing || e.Kind == EventMemberDown {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.warnings = append(f.warnings, fmt.Sprintln(e.Kind, e.Message, e.Err))
+		}
+	}
+	cfg.hooks.Now = func() time.Duration { return time.Hour + time.Since(f.began) }
+	cfg.hooks.NewMutex = testbed.NewMutex
+	n, err := Start(cfg)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.t.Cleanup(func() { closeWithin(n, 0) })
+	return n
+}
+
+// runMembers starts the members, which find their own names, and waits until they grant locks.
+func (f *fleet) runMembers(credentials func(name string) Credentials) {
+	for _, p := range f.peers {
+		f.members = append(f.members, f.run(Config{Credentials: credentials(p.Name), Listener: f.listen(p.Addr)}))
+	}
+	time.Sleep(fleetStart)
+	f.takeWarnings()
+}
+
+func (f *fleet) takeWarnings() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer func() { f.warnings = nil }()
+	return strings.Join(f.warnings, "")
+}
+
+// issueFor returns a certificate for servers and clients, whose only name is a DNS name or a URI.
+func issueFor(ca *testca.CA, name string, options ...testca.Option) *tls.Certificate {
+	return ca.KeyPair(ca.Server(name, append(options, func(c *x509.Certificate) {
+		if uri, _ := url.Parse(name); uri.Scheme != "" {
+			c.DNSNames, c.URIs = nil, []*url.URL{uri}
+		}
+	})...))
+}
+
+// static returns the TLS configuration of a program with one certificate.
+func (f *fleet) static(name string, options ...testca.Option) *tls.Config {
+	return &tls.Config{RootCAs: f.ca.Pool(), Certificates: []tls.Certificate{*issueFor(f.ca, name, options...)}}
+}
+
+func (f *fleet) asking(get func() (*tls.Certificate, error)) *tls.Config {
+	return &tls.Config{RootCAs: f.ca.Pool(), GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return get() }}
+}
+
+// byDNSName accepts NAME.members.test and NAME.clients.test.
+func byDNSName(cert *x509.Certificate) (Identity, error) {
+	name, domain, _ := strings.Cut(cmp.Or(cert.DNSNames...), ".")
+	if domain != "members.test" && domain != "clients.test" {
+		return Identity{}, errors.New("it belongs to another service")
+	}
+	return Identity{Name: name, Member: domain == "members.test"}, nil
+}
+
+func TestProgramUsesItsOwnCertificates(t *testing.T) {
+	lockEverywhere := func(t *testing.T, f *fleet, client *Node) {
+		for i, n := range append(f.members, client) {
+			lockUnlock(t, n.Mutex("x"))
+			if want := []string{"n0", "n1", "n2", "app"}[i]; n.Name() != want {
+				t.Errorf("a node is named %q, want %q", n.Name(), want)
+			}
+		}
+		if got := f.takeWarnings(); strings.Contains(got, "warning") {
+			t.Errorf("got the warnings\n%s", got)
+		}
+	}
+	inFleet(t, "DNS names", func(t *testing.T, f *fleet) {
+		f.runMembers(func(name string) Credentials { return Certificates(f.static(name+".members.test"), byDNSName) })
+		lockEverywhere(t, f, f.run(Config{Credentials: Certificates(f.static("app.clients.test"), byDNSName)}))
+	})
+	inFleet(t, "SPIFFE IDs", func(t *testing.T, f *fleet) {
+		credentials := func(name string) Credentials {
+			cert := issueFor(f.ca, "spiffe://test/"+name)
+			get := func(info *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				return cert, info.SupportsCertificate(cert)
+			}
+			return Certificates(&tls.Config{RootCAs: f.ca.Pool(), GetClientCertificate: get}, func(cert *x509.Certificate) (Identity, error) {
+				name := strings.TrimPrefix(cert.URIs[0].Path, "/")
+				return Identity{Name: name, Member: name != "app"}, nil
+			})
+		}
+		f.runMembers(credentials)
+		lockEverywhere(t, f, f.run(Config{Credentials: credentials("app")}))
+	})
+	inFleet(t, "one SPIFFE ID for all hosts", func(t *testing.T, f *fleet) {
+		cert := issueFor(f.ca, "spiffe://test/locks")
+		get := func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return cert, hello.SupportsCertificate(cert)
+		}
+		shared := Certificates(&tls.Config{RootCAs: f.ca.Pool(), GetCertificate: get},
+			func(*x509.Certificate) (Identity, error) { return Identity{Member: true}, nil })
+		f.runMembers(func(string) Credentials { return shared })
+		lockEverywhere(t, f, f.run(Config{Credentials: shared, Name: "app", Role: RoleClient}))
+	})
+}
+
+func TestProgramRenewsShortLivedCertificates(t *testing.T) {
+	const life = 2 * time.Minute
+	for name, renewAfter := range map[string]time.Duration{"at half time": life / 2, "late": life - 5*time.Second, "at each call": 0} {
+		inFleet(t, name, func(t *testing.T, f *fleet) {
+			renewing := func(name string) Credentials {
+				var mu sync.Mutex
+				var cert *tls.Certificate
+				var issued time.Time
+				return Certificates(f.asking(func() (*tls.Certificate, error) {
+					mu.Lock()
+					defer mu.Unlock()
+					if time.Since(issued) >= renewAfter {
+						cert, issued = issueFor(f.ca, name, testca.ValidFor(life)), time.Now()
+					}
+					return cert, nil
+				}), byDNSName)
+			}
+			f.runMembers(func(name string) Credentials { return renewing(name + ".members.test") })
+			client := f.run(Config{Credentials: renewing("app.clients.test")})
+			lease := mustLock(t, client.Mutex("leader", WithLongHold()))
+			f.takeWarnings() // To a new client, all members are down at first.
+			f.dials.Store(0)
+			time.Sleep(2 * life)
+			mustUnlock(t, lease)
+			const connections = 9
+			if dials := f.dials.Load(); dials < 2*connections || dials > 2*connections*8 {
+				t.Errorf("%d connections were opened, want each of %d replaced 1 to 8 times for each certificate", dials, connections)
+			}
+			for _, n := range append(f.members, client) {
+				if s := snapshot(n); s.Transport.Revoked > 0 || !n.Status().CertificateExpiry.IsZero() {
+					t.Errorf("%s has closed %d connections, and announces the expiry %v", n.Name(), s.Transport.Revoked, s.CertificateExpiry)
+				}
+			}
+			if got := f.takeWarnings(); got != "" {
+				t.Errorf("got the warnings\n%s", got)
+			}
+		})
+	}
+	inFleet(t, "without any handshake", func(t *testing.T, f *fleet) {
+		f.peers = f.peers[:1]
+		f.runMembers(func(string) Credentials {
+			return Certificates(f.asking(func() (*tls.Certificate, error) {
+				return issueFor(f.ca, "n0.members.test", testca.ValidFor(30*time.Second)), nil
+			}), byDNSName)
+		})
+		time.Sleep(life)
+		if got := f.takeWarnings(); got != "" {
+			t.Errorf("got the warnings\n%s", got)
+		}
+	})
+}
+
+// The impostor runs at the address of n2. It dials the members, and they dial it.
+func TestNobodyPosesAsAMember(t *testing.T) {
+	onlyClients := func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }
+	for name, c := range map[string]struct {
+		certificate func(f *fleet) *tls.Certificate
+		want        mtls.Reason
+	}{
+		"a client":        {func(f *fleet) *tls.Certificate { return issueFor(f.ca, "n2.clients.test") }, mtls.ReasonWrongRole},
+		"another member":  {func(f *fleet) *tls.Certificate { return issueFor(f.ca, "n9.members.test") }, mtls.ReasonWrongName},
+		"another service": {func(f *fleet) *tls.Certificate { return issueFor(f.ca, "n2.web.test") }, mtls.ReasonWrongName},
+		"another CA":      {func(f *fleet) *tls.Certificate { return issueFor(testca.New(f.t), "n2.members.test") }, mtls.ReasonUnknownCA},
+		"expired":         {func(f *fleet) *tls.Certificate { return issueFor(f.ca, "n2.members.test", testca.Expired) }, mtls.ReasonExpired},
+		"no server usage": {func(f *fleet) *tls.Certificate { return issueFor(f.ca, "n2.members.test", onlyClients) }, mtls.ReasonWrongRole},
+	} {
+		inFleet(t, name, func(t *testing.T, f *fleet) {
+			forged := c.certificate(f)
+			member := f.run(Config{Listener: f.listen(f.peers[0].Addr), Credentials: Certificates(f.static("n0.members.test"),
+				func(cert *x509.Certificate) (Identity, error) {
+					if _, err := cert.Verify(x509.VerifyOptions{Roots: f.ca.Pool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}); err != nil {
+						t.Errorf("identify has got a certificate that does not verify: %v", err)
+					}
+					return byDNSName(cert)
+				})})
+			f.runImpostor(forged)
+			time.Sleep(fleetStart)
+			s := snapshot(member)
+			if s.Transport.Inbound+s.Transport.Outbound > 0 || s.Port.Accepted == 0 {
+				t.Errorf("the member has the connections %+v at the port %+v, want attempts but no connection", s.Transport, s.Port)
+			}
+			if got := member.net.refusal("n2"); got != c.want {
+				t.Errorf("the member has refused n2 with %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+// runImpostor starts a node that claims to be n2, on connections with the forged certificate.
+func (f *fleet) runImpostor(forged *tls.Certificate) {
+	hostile := testca.InsecureConfig(f.t, testca.Pair{}, ALPN)
+	hostile.Certificates = []tls.Certificate{*forged}
+	cfg := Config{Peers: f.peers, Name: "n2", Credentials: Insecure(), Listener: tls.NewListener(f.listen(f.peers[2].Addr), hostile)}
+	cfg.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
+		conn, err := f.dial(ctx, netip.MustParseAddrPort(addr))
+		if err != nil {
+			return nil, err
+		}
+		return abruptConn{tls.Client(conn, hostile), conn}, nil
+	}
+	cfg.hooks.Now = func() time.Duration { return time.Hour + time.Since(f.began) }
+	cfg.hooks.NewMutex = testbed.NewMutex
+	n, err := Start(cfg)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.t.Cleanup(func() { closeWithin(n, 0) })
+}
+
+// abruptConn closes a TLS connection without an alert.
+type abruptConn struct {
+	net.Conn
+
+	raw net.Conn
+}
+
+func (c abruptConn) Close() error { return c.raw.Close() }
+
+// The control for TestNobodyPosesAsAMember: its impostor succeeds with the right certificate.
+func TestImpostorWithTheMembersCertificateConnects(t *testing.T) {
+	inFleet(t, "n2", func(t *testing.T, f *fleet) {
+		member := f.run(Config{Listener: f.listen(f.peers[0].Addr), Credentials: Certificates(f.static("n0.members.test"), byDNSName)})
+		f.runImpostor(issueFor(f.ca, "n2.members.test"))
+		time.Sleep(fleetStart)
+		if s := snapshot(member).Transport; s.Inbound != 1 || s.Outbound != 1 {
+			t.Errorf("the member has the connections %+v, want one in each direction", s)
+		}
+	})
+}
+
+func TestDemotedMemberIsDisconnected(t *testing.T) {
+	inFleet(t, "SetCredentials", func(t *testing.T, f *fleet) {
+		f.runMembers(func(name string) Credentials { return Certificates(f.static(name+".members.test"), byDNSName) })
+		err := f.members[0].SetCredentials(Certificates(f.static("n0.members.test"), func(cert *x509.Certificate) (Identity, error) {
+			id, err := byDNSName(cert)
+			id.Member = id.Name != "n2"
+			return id, err
+		}))
+		time.Sleep(6 * time.Second)
+		if s := snapshot(f.members[0]).Transport; err != nil || s.Inbound != 1 || s.Outbound != 1 {
+			t.Errorf("got %v and the connections %+v, want only those of n1", err, s)
+		}
+	})
+}
+
+func TestFailingFunctionsOfTheProgramStallNothing(t *testing.T) {
+	for name, c := range map[string]struct {
+		fail func(ctx context.Context)
+		want string
+	}{
+		"panic": {func(context.Context) { panic("oops") }, "has panicked: oops"},
+		"block": {func(ctx context.Context) { <-ctx.Done() }, "has not returned within 1s"},
+	} {
+		for _, function := range []string{"identify", "GetCertificate"} {
+			inFleet(t, name+" in "+function, func(t *testing.T, f *fleet) {
+				var broken atomic.Value
+				enter := func(function string) {
+					if broken.Load() == function {
+						c.fail(t.Context())
+					}
+				}
+				f.runMembers(func(name string) Credentials {
+					cert := issueFor(f.ca, name+".members.test")
+					get := func() (*tls.Certificate, error) { enter("GetCertificate"); return cert, nil }
+					return Certificates(f.asking(get), func(cert *x509.Certificate) (Identity, error) { enter("identify"); return byDNSName(cert) })
+				})
+				lease := mustLock(t, f.members[0].Mutex("leader", WithLongHold()))
+				broken.Store(function)
+				client := f.run(Config{Credentials: Certificates(f.static("app.clients.test"), byDNSName)})
+				for i := range 20 {
+					mustUnlock(t, mustLockWithin(t, f.members[1].Mutex(fmt.Sprint(i)), 3*pipeRoundTrip))
+					time.Sleep(time.Second)
+				}
+				if usesPrevious := function == "GetCertificate"; (client.Ready() == nil) != usesPrevious {
+					t.Errorf("the readiness of a new client is %v", client.Ready())
+				}
+				if got := f.takeWarnings(); !strings.Contains(got, c.want) {
+					t.Errorf("got the warnings\n%swant %q", got, c.want)
+				}
+				broken.Store("")
+				lockUnlock(t, client.Mutex("x"))
+				mustUnlock(t, lease)
+			})
+		}
+	}
+}
+
+func TestRenewedCertificateMustBeForTheSameNode(t *testing.T) {
+	inFleet(t, "another name", func(t *testing.T, f *fleet) {
+		var swapped atomic.Bool
+		f.runMembers(func(name string) Credentials {
+			own, other := issueFor(f.ca, name+".members.test"), issueFor(f.ca, "n9.members.test")
+			return Certificates(f.asking(func() (*tls.Certificate, error) {
+				if swapped.Load() {
+					return other, nil
+				}
+				return own, nil
+			}), byDNSName)
+		})
+		swapped.Store(true)
+		lockUnlock(t, f.run(Config{Credentials: Certificates(f.static("app.clients.test"), byDNSName)}).Mutex("x"))
+		time.Sleep(fleetStart)
+		if got := f.takeWarnings(); !strings.Contains(got, "issue one for the same identity") || f.members[0].Status().Members[1].State != status.StateUp {
+			t.Errorf("got the warnings\n%swant one about the identity", got)
+		}
+	})
+}
+
+func TestUnusableCertificatesAreExplained(t *testing.T) {
+	inFleet(t, "Validate", func(t *testing.T, f *fleet) {
+		with := func(change func(*tls.Config)) Credentials {
+			c := f.static("n0.members.test")
+			change(c)
+			return Certificates(c, byDNSName)
+		}
+		asking := func(get func() (*tls.Certificate, error)) Credentials { return Certificates(f.asking(get), byDNSName) }
+		for want, credentials := range map[string]Credentials{
+			"configuration is nil":  Certificates(nil, byDNSName),
+			"a certificate is nil":  Certificates(f.static("n0.members.test"), nil),
+			"has no RootCAs":        with(func(c *tls.Config) { c.RootCAs, c.InsecureSkipVerify = nil, true }),
+			"compare RootCAs":       with(func(c *tls.Config) { c.RootCAs = x509.NewCertPool() }),
+			"has no certificate":    with(func(c *tls.Config) { c.Certificates = nil }),
+			"without a private key": with(func(c *tls.Config) { c.Certificates[0].PrivateKey = nil }),
+			"call VerifyPeerCertificate": with(func(c *tls.Config) {
+				c.VerifyPeerCertificate = func([][]byte, [][]*x509.Certificate) error { return nil }
+			}),
+			"or VerifyConnection":        with(func(c *tls.Config) { c.VerifyConnection = func(tls.ConnectionState) error { return nil } }),
+			"an empty certificate":       asking(func() (*tls.Certificate, error) { return nil, nil }),
+			"no certificate: sealed":     asking(func() (*tls.Certificate, error) { return nil, errors.New("sealed") }),
+			"not returned within 10s":    asking(func() (*tls.Certificate, error) { <-t.Context().Done(); return nil, nil }),
+			`"n0.web.test": it belongs`:  Certificates(f.static("n0.web.test"), byDNSName),
+			"is for dmutex://dmutex/cli": Certificates(f.static("n0.clients.test"), byDNSName),
+		} {
+			cfg := Config{Peers: f.peers, Credentials: credentials, Role: RoleMember}
+			err := cfg.Validate()
+			if invalid, ok := errors.AsType[*FieldError](err); !ok || invalid.Field != "Credentials" || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want an error of Credentials with %q", err, want)
+			}
+		}
+	})
+}
