@@ -49,7 +49,7 @@ type table struct {
 func tables() []table {
 	return []table{
 		{"healthy", kind{tls: true, lasting: true}, waveSize, slices.Concat(
-			routeRows(), refusalRows(), agentRows(), clientRows(), onBothNodes(libraryRows()), memberRows(), setupRows())},
+			routeRows(), refusalRows(), agentRows(), clientRows(), onBothNodes(libraryRows()), memberRows(), setupRows(), handlerRows())},
 		{"faults", kind{}, waveSize, slices.Concat(routeFaultRows(), clientFaultRows(), onBothNodes(libraryFaultRows()))},
 		{"stateless", kind{stateless: true}, 6 * waveSize, statelessRows()},
 		{"full", kind{small: true}, waveSize, fullRows()},
@@ -171,9 +171,9 @@ func routes(t *testing.T) (all []string) {
 }
 
 // publicCalls returns the functions and methods of the libraries, as "Mutex.Do" for package dmutex,
-// and as "client.Client.Do" for package client. A test of package docs keeps api.txt current.
+// and as "dmutexhttp.Handler.Serve" for others. A test of package docs keeps api.txt current.
 func publicCalls(t *testing.T) (all []string) {
-	pattern := regexp.MustCompile(`(?m)^pkg dmutex(?:/(client))?, (?:func|method \(\*?(\w+)\)) (\w+)`)
+	pattern := regexp.MustCompile(`(?m)^pkg dmutex(?:/(client|dmutexhttp))?, (?:func|method \(\*?(\w+)\)) (\w+)`)
 	for _, match := range pattern.FindAllStringSubmatch(string(document(t, "api.txt")), -1) {
 		all = append(all, strings.Join(slices.DeleteFunc(match[1:], func(part string) bool { return part == "" }), "."))
 	}

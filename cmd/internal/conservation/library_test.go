@@ -329,19 +329,25 @@ func setupRows() []row {
 		}},
 		{"Start, Locker.Close", "a standalone node with a state directory", func(o *op) {
 			defer o.takeTurn()()
-			cfg := dmutex.Config{Credentials: dmutex.Insecure()}
-			cfg.LeaseTTL = time.Second
-			cfg.Name = "alone"
-			cfg.Role = dmutex.RoleStandalone
-			cfg.Peers = []dmutex.Peer{{Name: cfg.Name, Addr: o.addr("guest", dmutex.DefaultPort)}}
-			cfg.StateDir = o.path("alone")
-			o.hosts["guest"].Configure(&cfg)
-			node, err := dmutex.Start(cfg)
-			o.ok(err)
+			node := o.startAlone()
 			o.ok(node.Mutex(o.name).Do(o.ctx, succeed))
 			o.ok(node.Close(o.ctx))
 		}},
 	}
+}
+
+// startAlone starts a standalone node with a state directory. The caller must have the turn.
+func (o *op) startAlone() *dmutex.Node {
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
+	cfg.LeaseTTL = time.Second
+	cfg.Name = "alone"
+	cfg.Role = dmutex.RoleStandalone
+	cfg.Peers = []dmutex.Peer{{Name: cfg.Name, Addr: o.addr("guest", dmutex.DefaultPort)}}
+	cfg.StateDir = o.path("alone")
+	o.hosts["guest"].Configure(&cfg)
+	node, err := dmutex.Start(cfg)
+	o.ok(err)
+	return node
 }
 
 func libraryFaultRows() []row {

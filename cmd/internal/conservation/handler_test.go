@@ -1,0 +1,41 @@
+//go:build linux && !race
+
+package conservation
+
+import (
+	"errors"
+	"net"
+	"net/http"
+	"net/http/httptest"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
+)
+
+// handlerRows cover the life of a handler. Its routes are those of the agent, which have their own
+// rows.
+func handlerRows() []row {
+	return []row{
+		{"dmutexhttp.NewHandler, dmutexhttp.ListenAndServe, dmutexhttp.Handler.Serve, dmutexhttp.Handler.ServeHTTP, " +
+			"dmutexhttp.Handler.ServeMonitoring, dmutexhttp.Handler.SetTokens, dmutexhttp.Handler.Record", "until the node closes", func(o *op) {
+			defer o.takeTurn()()
+			node := o.startAlone()
+			handler, err := dmutexhttp.NewHandler(node, dmutexhttp.Options{})
+			o.ok(err)
+			o.ok(handler.SetTokens([]string{adminToken}))
+			served := make(chan error, 2)
+			for port, serve := range map[uint16]func(net.Listener) error{apiPort: handler.Serve, monitoringPort: handler.ServeMonitoring} {
+				listener, err := o.hosts["guest"].Listen("tcp", o.addr("guest", port))
+				o.ok(err)
+				go func() { served <- serve(listener) }()
+			}
+			handler.Record(dmutex.Event{Message: o.name})
+			response, request := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/v1/events", nil)
+			request.Header.Set("Authorization", "Bearer "+adminToken)
+			handler.ServeHTTP(response, request)
+			o.require(response.Code == http.StatusOK, response.Code)
+			o.require(dmutexhttp.ListenAndServe("no port", node) != nil, "a bad address is accepted")
+			o.ok(errors.Join(node.Close(o.ctx), <-served, <-served))
+		}},
+	}
+}
