@@ -98,9 +98,7 @@ func TestOnlyALoopbackAddressNeedsNoToken(t *testing.T) {
 
 func TestLeaderProbeReportsTheProgramsOwnLease(t *testing.T) {
 	bothWays(t, func(t *testing.T, s *site) {
-		hold := func(m interface {
-			Lock(context.Context) (*dmutex.Lease, error)
-		}) *dmutex.Lease {
+		hold := func(m *dmutex.Mutex) *dmutex.Lease {
 			lease, err := m.Lock(t.Context())
 			if err != nil {
 				t.Fatal(err)

@@ -253,7 +253,7 @@ func (c *Client) markRotation(to agent, err error) error {
 		return err
 	}
 	cause := "the agent rejects the API token; put one of the agent's API tokens into " + c.cfg.TokenFile +
-		", or add this API token to the agent's file and send it SIGHUP"
+		", or add this API token to the agent's list and reload that"
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		cause = "the agent's certificate is from an unknown CA; add the agent's CA to " + c.cfg.CAFile
