@@ -36,12 +36,13 @@ func (m *Mutex) Lead(ctx context.Context, f func(context.Context, *Lease) error)
 		if err != nil && m.endsCampaign(ctx, err) {
 			return err
 		}
+		var resigned bool
 		var workErr error
 		if err == nil {
-			var resigned bool
-			if resigned, workErr = lease.lead(ctx, f); resigned {
-				return workErr
-			}
+			resigned, workErr = lease.lead(ctx, f)
+		}
+		if resigned {
+			return workErr
 		}
 		if ended := m.locker.pause(ctx, campaignPause); ended != nil {
 			return withWorkError(ended, workErr)

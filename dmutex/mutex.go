@@ -102,7 +102,8 @@ func (m *Mutex) lock(ctx context.Context, try bool) (*Lease, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err = m.refuseLateLease(ctx); err == nil && lease.backend.isHeld() {
+		err = m.refuseLateLease(ctx)
+		if err == nil && lease.backend.isHeld() {
 			return lease, nil
 		}
 		_ = lease.unlock(ctx) // Ignore the error: a lost lease is released too.

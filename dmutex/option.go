@@ -58,8 +58,9 @@ type lockOptions struct {
 
 // check returns an error if an option of the named lock is invalid.
 func (o *lockOptions) check(lock string) error {
+	validLimit := 1 <= o.limit && o.limit <= MaxSlots
 	switch {
-	case o.semaphore && (o.limit < 1 || o.limit > MaxSlots):
+	case o.semaphore && !validLimit:
 		return errorf(ErrInvalid, "the limit of semaphore %q is %d: use 1 to %d", lock, o.limit, MaxSlots)
 	case o.semaphore && o.shared:
 		return errorf(ErrInvalid, "lock %q cannot be both shared and a semaphore: use a limit to admit some holders, "+

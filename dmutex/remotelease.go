@@ -173,8 +173,8 @@ func (l *remoteLease) use(ctx context.Context, call func(context.Context) error)
 }
 
 func (l *remoteLease) awaitToken(ctx context.Context) (token uint64, err error) {
-	if token = l.held.KnownToken(); token != 0 {
-		return token, nil
+	if known := l.held.KnownToken(); known != 0 {
+		return known, nil
 	}
 	err = l.use(ctx, func(ctx context.Context) (err error) {
 		token, err = l.held.Token(ctx)

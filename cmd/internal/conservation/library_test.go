@@ -85,7 +85,7 @@ func lockRows() []row {
 			r.lease = o.lock()
 			o.ok(r.lease.Unlock())
 		}},
-		{"Mutex.Do, Mutex.TryDo, LeaseFrom", "success, failure, deadlock and panic", func(o *op) {
+		{"Mutex.Do, Mutex.TryDo", "success, failure, deadlock and panic", func(o *op) {
 			o.ok(o.node.Mutex(o.name).Do(o.ctx, func(ctx context.Context, lease *dmutex.Lease) error {
 				o.is(dmutex.ErrInvalid, o.node.Mutex(o.name).Do(ctx, succeed))
 				return errOf(lease.Token(ctx))
@@ -115,7 +115,7 @@ func waitRows() []row {
 			o.is(context.Canceled, o.node.Mutex(o.name).Update(o.canceled(), set("")))
 			o.is(context.Canceled, o.node.Mutex(o.name).ForgetJob(o.canceled()))
 		}},
-		{"Mutex.Lock, OnWaiting", "waits for another node, and for its own", func(o *op) {
+		{"Mutex.Lock, WithProgress", "waits for another node, and for its own", func(o *op) {
 			o.occupyFor(3 * time.Second)
 			lease := o.lock(dmutex.WithProgress(func(status.Waiting) {}))
 			o.is(dmutex.ErrBusy, o.node.Mutex(o.name).TryDo(o.ctx, succeed))
@@ -131,7 +131,7 @@ func waitRows() []row {
 			o.ok(leases.Context().Err())
 			o.ok(leases.Unlock())
 		}},
-		{"Mutex.Lock, Node.Semaphore, LockAll, Mutex.DoOnce, Mutex.Watch, Mutex.Peek, Mutex.ForceUnlock", "bad input", func(o *op) {
+		{"Mutex.Lock, WithSlots, LockAll, Mutex.DoOnce, Mutex.Watch, Mutex.Peek, Mutex.ForceUnlock", "bad input", func(o *op) {
 			bad := o.name + "\x00"
 			for _, err := range []error{
 				errOf(o.node.Mutex(bad).Lock(o.ctx)), errOf(o.node.Mutex(o.name, dmutex.WithSlots(-1)).Lock(o.ctx)), errOf(dmutex.LockAll(o.ctx)),
@@ -147,7 +147,7 @@ func waitRows() []row {
 
 func kindRows() []row {
 	return []row{
-		{"Shared", "success, no token, and busy", func(o *op) {
+		{"WithShared", "success, no token, and busy", func(o *op) {
 			release := o.occupy(dmutex.WithShared())
 			lease := o.lock(dmutex.WithShared())
 			o.is(dmutex.ErrInvalid, errOf(lease.Token(o.ctx)))
@@ -157,7 +157,7 @@ func kindRows() []row {
 			defer o.occupy()()
 			o.is(context.Canceled, o.node.Mutex(o.name, dmutex.WithShared()).Do(o.canceled(), succeed))
 		}},
-		{"Node.Semaphore, Semaphore.Lock, Semaphore.TryLock", "success, busy, cancel, and a wait", func(o *op) {
+		{"WithSlots, Mutex.Lock, Mutex.TryLock", "success, busy, cancel, and a wait", func(o *op) {
 			semaphore := o.node.Mutex(o.name, dmutex.WithSlots(1))
 			lease, err := semaphore.TryLock(o.ctx)
 			o.ok(err)
@@ -168,7 +168,7 @@ func kindRows() []row {
 			o.ok(err)
 			o.ok(next.Unlock())
 		}},
-		{"Semaphore.Lock", "the limits differ", func(o *op) {
+		{"WithSlots, Mutex.Lock", "the limits differ", func(o *op) {
 			for range 2 {
 				lease, err := o.rival.Mutex(o.name, dmutex.WithSlots(2)).Lock(o.ctx)
 				o.ok(err)
@@ -209,10 +209,10 @@ func endRows() []row {
 
 func valueRows() []row {
 	return []row{
-		{"Mutex.Update, Mutex.Peek, Node.ListValues, Lease.Value, Lease.Update", "success, too large, and deletion", func(o *op) {
+		{"Mutex.Update, Mutex.Peek, Locker.Values, Lease.Value, Lease.Update", "success, too large, and deletion", func(o *op) {
 			o.ok(o.node.Mutex(o.name).Update(o.ctx, set(o.name)))
 			o.ok(errOf(o.node.Mutex(o.name).Peek(o.ctx)))
-			o.ok(errOf(proxy.Of(o.node).ListValues(o.ctx, o.name, "")))
+			o.ok(firstOf(o.node.Values(o.ctx, o.name)))
 			lease := o.lock()
 			o.ok(errOf(lease.Value(o.ctx)))
 			o.is(dmutex.ErrInvalid, lease.Update(o.ctx, set(string(make([]byte, dmutex.MaxValueBytes+1)))))
@@ -228,7 +228,7 @@ func valueRows() []row {
 			o.ok(o.held.leases[o.node].Update(o.ctx, set(o.name)))
 			o.ok(errOf(o.held.leases[o.node].Value(o.ctx)))
 		}},
-		{"Mutex.DoOnce, Mutex.Job, Mutex.ForgetJob, WithAttempts", "a failure, no attempts left, a success and a skip", func(o *op) {
+		{"Mutex.DoOnce, Mutex.Job, Mutex.ForgetJob", "a failure, no attempts left, a success and a skip", func(o *op) {
 			o.is(errWork, errOf(o.node.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever", Attempts: 1}, fail)))
 			o.is(dmutex.ErrNoAttemptsLeft, errOf(o.node.Mutex(o.name).DoOnce(o.ctx, dmutex.Schedule{Period: "ever", Attempts: 1}, fail)))
 			o.ok(o.node.Mutex(o.name).ForgetJob(o.ctx))
@@ -254,7 +254,7 @@ func queryRows() []row {
 			o.occupyFor(time.Second)
 			drain(o.node.Mutex(o.name).Watch(o.within(2 * time.Second)))
 		}},
-		{"Node.Status, Node.Ready, Node.Name, Node.Now, Node.Done, Node.Err, Node.Proxy, Node.SetPeers, Node.Init", "success", func(o *op) {
+		{"Node.Status, Node.Ready, Node.Name, Node.Now, Node.Done, Node.Err, Node.SetPeers, Node.Init", "success", func(o *op) {
 			n := o.node
 			_ = []any{n.Status(), n.Name(), n.Now(), n.Done(), proxy.Of(n).Unclaimed()}
 			o.ok(errors.Join(n.Ready(), n.Err(), n.Init(o.ctx), n.SetPeers(o.config(o.name, true).Peers)))

@@ -3,7 +3,6 @@
 package conservation
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -42,7 +41,10 @@ func statelessRows() []row {
 			lease := o.lock()
 			defer o.meanwhile(func() { o.is(dmutex.ErrClosed, o.node.Mutex(o.name).Do(o.ctx, succeed)) })()
 			defer o.meanwhile(func() { drain(o.node.Mutex(o.name).Watch(o.ctx)) })()
-			context.AfterFunc(lease.Context(), func() { _ = lease.Unlock() })
+			go func() {
+				<-lease.StepDownRequested()
+				_ = lease.Unlock()
+			}()
 			o.ok(o.node.Close(o.ctx))
 			o.is(dmutex.ErrClosed, o.node.Mutex(o.name).Do(o.ctx, succeed))
 		}},

@@ -3,7 +3,6 @@
 package conservation
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -166,7 +165,10 @@ func (w *world) startNode(name string) *dmutex.Node {
 	if name == "member" {
 		w.keyedMember = n
 	}
-	w.t.Cleanup(func() { _ = n.Close(context.Background()) })
+	w.t.Cleanup(func() {
+		_ = n.Close(w.t.Context()) // The context has ended, so Close does not wait for the holders.
+		<-n.Done()
+	})
 	return n
 }
 

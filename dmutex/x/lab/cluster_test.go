@@ -132,14 +132,14 @@ func TestKillClosesConnections(t *testing.T) {
 	})
 }
 
-// A closed node releases its locks, so nobody waits. This is the control for
+// A holder that unlocks during Close frees its lock, so nobody waits. This is the control for
 // TestKillReleasesNothing.
 func TestCloseReleasesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := lab.NewMemory(t, lab.Options{Config: withTestTTL})
 		lease := lock(t, c.Node("n02"), "x")
 		go func() {
-			<-lease.Context().Done()
+			<-lease.StepDownRequested()
 			_ = lease.Unlock()
 		}()
 		start := time.Now()
