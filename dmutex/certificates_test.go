@@ -129,7 +129,7 @@ func byDNSName(cert *x509.Certificate) (Identity, error) {
 func TestProgramUsesItsOwnCertificates(t *testing.T) {
 	lockEverywhere := func(t *testing.T, f *fleet, client *Node) {
 		for i, n := range append(f.members, client) {
-			lockUnlock(t, n.Mutex("x"))
+			mustUnlock(t, mustLock(t, n.Mutex("x")))
 			if want := []string{"n0", "n1", "n2", "app"}[i]; n.Name() != want {
 				t.Errorf("a node is named %q, want %q", n.Name(), want)
 			}
@@ -348,7 +348,7 @@ func TestFailingFunctionsOfTheProgramStallNothing(t *testing.T) {
 					t.Errorf("got the warnings\n%swant %q", got, c.want)
 				}
 				broken.Store("")
-				lockUnlock(t, client.Mutex("x"))
+				mustUnlock(t, mustLock(t, client.Mutex("x")))
 				mustUnlock(t, lease)
 			})
 		}
@@ -368,7 +368,7 @@ func TestRenewedCertificateMustBeForTheSameNode(t *testing.T) {
 			}), byDNSName)
 		})
 		swapped.Store(true)
-		lockUnlock(t, f.run(Config{Credentials: Certificates(f.static("app.clients.test"), byDNSName)}).Mutex("x"))
+		mustUnlock(t, mustLock(t, f.run(Config{Credentials: Certificates(f.static("app.clients.test"), byDNSName)}).Mutex("x")))
 		time.Sleep(fleetStart)
 		if got := f.takeWarnings(); !strings.Contains(got, "issue one for the same identity") || f.members[0].Status().Members[1].State != status.StateUp {
 			t.Errorf("got the warnings\n%swant one about the identity", got)

@@ -77,7 +77,7 @@ func (c *Config) isOnThisMachine(p Peer) bool {
 //
 // The clone of a member's machine must not take the member's name. A listed name is therefore used
 // only if the node will listen on that member's IP address, because it contacts nobody until this
-// machine has that address.
+// machine has that address. The only member of a cluster would need no contact to grant locks.
 func (c *Config) savedName() string {
 	if c.StateDir == "" {
 		return ""
@@ -85,7 +85,8 @@ func (c *Config) savedName() string {
 	name := statedir.Owner(c.disk())
 	address, listed := c.addresses()[name]
 	awaitsAddress := c.chosenListenAddr() == "" && !addrcache.NeedsLookup(address) && !addrcache.IsLoopback(address)
-	if listed && !awaitsAddress {
+	isHarmless := awaitsAddress && len(c.Peers) > 1
+	if listed && !isHarmless {
 		return ""
 	}
 	return name

@@ -34,9 +34,10 @@ func TestOwnName(t *testing.T) {
 		"longer host name":      {Config{}, "a=" + short + "0.example.net", "", "none of the peers"},
 		"two on this machine":   {Config{}, "a=" + short + ":1 b=" + short + ":2", "", "several peers"},
 		"former member":         {Config{StateDir: used.StateDir}, "a=192.0.2.1", "old", ""},
-		"address to come":       {Config{StateDir: used.StateDir}, "old=192.0.2.1", "old", ""},
-		"clone on any address":  {Config{StateDir: used.StateDir, Listen: ":1"}, "old=192.0.2.1", "", "none of the peers"},
-		"clone of a named host": {Config{StateDir: used.StateDir}, "old=old.example.net", "", "none of the peers"},
+		"address to come":       {Config{StateDir: used.StateDir}, "old=192.0.2.1 b=192.0.2.9", "old", ""},
+		"clone of the only one": {Config{StateDir: used.StateDir}, "old=192.0.2.1", "", "none of the peers"},
+		"clone on any address":  {Config{StateDir: used.StateDir, Listen: ":1"}, "old=192.0.2.1 b=192.0.2.9", "", "none of the peers"},
+		"clone of a named host": {Config{StateDir: used.StateDir}, "old=old.example.net b=192.0.2.9", "", "none of the peers"},
 		"clone with a tunnel":   {Config{StateDir: used.StateDir}, "old=127.0.0.1 b=192.0.2.1", "", "none of the peers"},
 		"directory of a former": {Config{StateDir: used.StateDir}, "a=" + short, "a", ""},
 	} {

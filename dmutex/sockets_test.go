@@ -113,7 +113,7 @@ func TestNodesConnectThroughAProxy(t *testing.T) {
 	for tunnel := range p.tunnels.Range {
 		_ = tunnel.(net.Conn).Close()
 	}
-	lockUnlock(t, nodes[1].Mutex("after a restart of the proxy"))
+	mustUnlock(t, mustLock(t, nodes[1].Mutex("after a restart of the proxy")))
 	mustUnlock(t, lease)
 
 	cfg := Config{Name: "app", Role: RoleClient, Peers: []Peer{{"n01", "forbidden.invalid:1"}}}
@@ -195,7 +195,7 @@ func TestProgramSharesOnePortWithItsNode(t *testing.T) {
 		go func() { _ = server.ServeTLS(web, "", "") }()
 		t.Cleanup(func() { _ = errors.Join(server.Close(), port.Close()) })
 	})
-	lockUnlock(t, nodes[0].Mutex("x"))
+	mustUnlock(t, mustLock(t, nodes[0].Mutex("x")))
 	closeAll(t, nodes)
 	if !isClosed(nodes[0].cfg.Listener.(*pipeListener).closed) {
 		t.Error("the node has not closed its listener")
@@ -306,7 +306,7 @@ func TestMemberWaitsForItsAddress(t *testing.T) {
 			up.Store(true)
 			other := f.run(Config{Credentials: fleetSecret(), Listener: f.listen(f.peers[1].Addr)})
 			time.Sleep(fleetStart)
-			lockUnlock(t, other.Mutex("x"))
+			mustUnlock(t, mustLock(t, other.Mutex("x")))
 			if err := late.Ready(); err != nil {
 				t.Error(err)
 			}
