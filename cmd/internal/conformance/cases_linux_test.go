@@ -302,11 +302,11 @@ func canceledWait(r *trial) {
 
 func delayedWrite(r *trial) {
 	r.expect("lock 0", "ok")
-	r.inject("value", disconnect, r.pass)
+	r.inject("write", disconnect, r.pass)
 	r.send("set old")
 	r.answer() // The client may retry, or report the failure.
 	r.expect("set new", "ok")
-	if code, body := r.forward(r.seen("value")[0]); code != http.StatusConflict {
+	if code, body := r.forward(r.seen("write")[0]); code != http.StatusConflict {
 		r.t.Errorf("the delayed write got status %d: %s", code, body)
 	}
 }

@@ -109,6 +109,9 @@ func (r *trial) must(err error) {
 func (r *trial) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	c := &call{ResponseWriter: w, proxy: request.Host, request: request, arrived: time.Now()}
 	c.kind = strings.Replace(path.Base(request.URL.Path), "watch", "renew", 1)
+	if c.kind == "value" && request.Method == http.MethodPut { // A client may read before it writes.
+		c.kind = "write"
+	}
 	c.body, _ = io.ReadAll(request.Body)
 	r.mu.Lock()
 	r.calls = append(r.calls, c)

@@ -38,11 +38,19 @@ func set(data string) func(dmutex.Value) dmutex.Value {
 }
 
 // firstOf returns the error of the first result of a watch.
-func firstOf[T any](watch iter.Seq2[T, error]) error {
+func firstOf(watch iter.Seq2[[]status.Holder, error]) error {
 	for _, err := range watch {
 		return err
 	}
 	return context.Canceled
+}
+
+// errorOfList returns the error that ends a list, or nil.
+func errorOfList[T any](list iter.Seq2[T, error]) (err error) {
+	for _, err = range list {
+		continue
+	}
+	return err
 }
 
 func libraryRows() []row {
@@ -212,7 +220,7 @@ func valueRows() []row {
 		{"Mutex.Update, Mutex.Peek, Locker.Values, Lease.Value, Lease.Update", "success, too large, and deletion", func(o *op) {
 			o.ok(o.node.Mutex(o.name).Update(o.ctx, set(o.name)))
 			o.ok(errOf(o.node.Mutex(o.name).Peek(o.ctx)))
-			o.ok(firstOf(o.node.Values(o.ctx, o.name)))
+			o.ok(errorOfList(o.node.Values(o.ctx, o.name)))
 			lease := o.lock()
 			o.ok(errOf(lease.Value(o.ctx)))
 			o.is(dmutex.ErrInvalid, lease.Update(o.ctx, set(string(make([]byte, dmutex.MaxValueBytes+1)))))
@@ -247,7 +255,7 @@ func queryRows() []row {
 			defer o.occupy()()
 			o.ok(errOf(proxy.Of(o.node).Inspect(o.ctx, o.name)))
 			o.ok(errOf(o.node.Mutex(o.name).Inspect(o.ctx)))
-			o.ok(firstOf(o.node.Jobs(o.ctx, "")))
+			o.ok(errorOfList(o.node.Jobs(o.ctx, "")))
 		}},
 		{"Mutex.Watch", "a break, a change, and cancel", func(o *op) {
 			o.ok(firstOf(o.node.Mutex(o.name).Watch(o.ctx)))
@@ -364,7 +372,7 @@ func libraryFaultRows() []row {
 			o.is(dmutex.ErrNoQuorum, firstOf(o.node.Mutex(o.name).Watch(o.ctx)))
 			o.is(dmutex.ErrNoQuorum, errOf(o.node.Mutex(o.name).Peek(o.ctx)))
 			o.is(dmutex.ErrNoQuorum, o.node.Ready())
-			o.require(firstOf(o.node.Jobs(o.canceled(), "")) != nil, "listed")
+			o.require(errorOfList(o.node.Jobs(o.canceled(), "")) != nil, "listed")
 			_, _ = proxy.Of(o.node).Inspect(o.canceled(), o.name)
 		}},
 		{"Mutex.Do", "almost lost", func(o *op) {

@@ -57,7 +57,7 @@ func statelessRows() []row {
 		}},
 		{"Start", "a client node with other settings, and one of another cluster", func(o *op) {
 			for _, change := range []func(*dmutex.Config){
-				func(cfg *dmutex.Config) { cfg.MaxClockDrift /= 2 },
+				func(cfg *dmutex.Config) { cfg.MaxClockDrift = 0.05 },
 				func(cfg *dmutex.Config) { cfg.Cluster = o.name },
 			} {
 				kill := o.startGuest(change)
