@@ -13,7 +13,7 @@ import (
 // ALPN is the application protocol that nodes offer in the first message of TLS. A program that
 // shares one port with its node passes the connections that offer it to [Config].Listener,
 // undecrypted and from their first byte.
-const ALPN = mtls.Protocol
+const ALPN = "dmutex/1"
 
 // Credentials authenticate the nodes to each other, with mutual TLS 1.3. Create them with [Secret],
 // [KeyDir], [Certificates] or [Insecure]. [Start], [Config.Validate] and [Node.SetCredentials]
