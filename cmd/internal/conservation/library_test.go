@@ -304,7 +304,7 @@ func (o *op) startGuest(change func(*dmutex.Config)) (kill func()) {
 func setupRows() []row {
 	return []row{
 		{"ParsePeers, Version, Config.Validate, Config.Check, " +
-			"Config.Hook, FieldError.Error, FieldError.Unwrap, Start, Recover", "good and bad settings", func(o *op) {
+			"FieldError.Error, FieldError.Unwrap, Start, Recover", "good and bad settings", func(o *op) {
 			cfg := o.config(o.name, true)
 			o.hosts["guest"].Configure(&cfg)
 			_ = []any{dmutex.Version(), errOf(cfg.Check(o.ctx))}

@@ -287,7 +287,7 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 	if offset := c.opts.ClockOffsets[name]; offset != 0 {
 		hooks.Wall = func() time.Time { return time.Now().Add(offset) }
 	}
-	cfg.Hook(hooks)
+	testhook.Set(&cfg, hooks)
 	return cfg
 }
 

@@ -181,7 +181,7 @@ func (p *Process) Configure(cfg *dmutex.Config) {
 	if cfg.StateDir != "" {
 		hooks.Disk = p.openDisk()
 	}
-	cfg.Hook(hooks)
+	testhook.Set(cfg, hooks)
 }
 
 // Now is like [Machine.Now], but the clock does not advance while the process is paused.
