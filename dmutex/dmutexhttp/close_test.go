@@ -46,11 +46,11 @@ func (s *site) wantStopped() {
 	if _, err := dmutexhttp.NewHandler(s.node, dmutexhttp.Options{}); !errors.Is(err, dmutex.ErrClosed) {
 		s.t.Errorf("NewHandler: got %v, want ErrClosed", err)
 	}
-	if err := s.handler.Serve(s.listen(7980)); err != nil { // The port is free again.
+	if err := s.handler.Serve(s.listen(7980)); !errors.Is(err, dmutex.ErrClosed) { // The port is free again.
 		s.t.Errorf("a late Serve: %v", err)
 	}
 	if s.served != nil {
-		if err := <-s.served; err != nil {
+		if err := <-s.served; !errors.Is(err, dmutex.ErrClosed) {
 			s.t.Errorf("Serve: %v", err)
 		}
 		return

@@ -1,11 +1,13 @@
 package dmutexhttp
 
 import (
+	"cmp"
 	"crypto/tls"
 	"fmt"
 	"net"
 	"net/http"
 	"os"
+	"sync/atomic"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
@@ -108,34 +110,52 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.server.S
 // Unless the listener has a loopback address, Serve fails with [dmutex.ErrInvalid] if the handler
 // has no tokens. Set tokens too if a proxy forwards other machines to a loopback address.
 //
-// Serve blocks until the node has stopped, and then returns nil. It returns an error if the
-// listener fails or is closed earlier. It always closes the listener.
+// Serve blocks until the node has stopped, and then returns [dmutex.Node.Err], which matches
+// [dmutex.ErrClosed]. It returns another error if the listener fails or is closed earlier. It never
+// returns nil, and always closes the listener.
 func (h *Handler) Serve(l net.Listener) error {
 	if !isLoopback(l.Addr()) && !h.server.RequiresToken() {
 		_ = l.Close()
 		return errNeedsTokens(l.Addr().String())
 	}
-	return h.server.Serve(l)
+	if err := h.server.Serve(l); err != nil {
+		return err
+	}
+	return h.awaitNode()
+}
+
+// awaitNode waits for a node that is stopping, and returns the reason.
+func (h *Handler) awaitNode() error {
+	<-h.node.Done()
+	return h.node.Err()
 }
 
 // ServeMonitoring serves only /metrics, /healthz, /readyz and /leaderz, without TLS and without a
-// token. It blocks until the node has stopped or the listener is closed, and then returns nil. It
-// always closes the listener.
+// token. It blocks and returns like [Handler.Serve], and always closes the listener.
 func (h *Handler) ServeMonitoring(l net.Listener) error {
+	var nodeStops atomic.Bool
+	stop := func() {
+		nodeStops.Store(true)
+		_ = l.Close()
+	}
 	served := make(chan struct{})
-	defer close(served)
 	err := proxy.Of(h.node).Go(func(_, stopped <-chan struct{}) {
 		select {
 		case <-stopped:
-			_ = l.Close()
+			stop()
 			<-served
 		case <-served:
 		}
 	})
 	if err != nil { // The node has stopped.
-		_ = l.Close()
+		stop()
 	}
-	return h.server.ServeMonitoring(l)
+	err = h.server.ServeMonitoring(l)
+	close(served)
+	if nodeStops.Load() {
+		return h.awaitNode()
+	}
+	return cmp.Or(err, net.ErrClosed)
 }
 
 // SetTokens replaces the API tokens. The leases of a removed token end unless their holders renew

@@ -171,8 +171,22 @@ func TestMonitoringStopsWithTheNode(t *testing.T) {
 		if err := s.node.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(<-served, s.handler.ServeMonitoring(s.listen(7990))); err != nil {
-			t.Error(err)
+		for _, err := range []error{<-served, s.handler.ServeMonitoring(s.listen(7990))} {
+			if !errors.Is(err, dmutex.ErrClosed) {
+				t.Errorf("got %v, want ErrClosed", err)
+			}
+		}
+	})
+}
+
+func TestServingEndsWithTheListener(t *testing.T) {
+	atSite(t, dmutexhttp.Options{Tokens: []string{token}}, func(t *testing.T, s *site) {
+		for _, serve := range []func(net.Listener) error{s.handler.Serve, s.handler.ServeMonitoring} {
+			l := s.listen(7990)
+			time.AfterFunc(time.Second, func() { l.Close() })
+			if err := serve(l); !errors.Is(err, net.ErrClosed) {
+				t.Errorf("got %v, want net.ErrClosed", err)
+			}
 		}
 	})
 }
@@ -226,7 +240,10 @@ func TestListenAndServe(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	s.want(200, "GET", "/v1/status", "", noToken)
-	if err := errors.Join(node.Close(t.Context()), <-served); err != nil {
+	if err := node.Close(t.Context()); err != nil {
 		t.Error(err)
+	}
+	if err := <-served; !errors.Is(err, dmutex.ErrClosed) {
+		t.Errorf("got %v, want ErrClosed", err)
 	}
 }

@@ -35,7 +35,11 @@ func handlerRows() []row {
 			handler.ServeHTTP(response, request)
 			o.require(response.Code == http.StatusOK, response.Code)
 			o.require(dmutexhttp.ListenAndServe("no port", node) != nil, "a bad address is accepted")
-			o.ok(errors.Join(node.Close(o.ctx), <-served, <-served))
+			o.ok(node.Close(o.ctx))
+			for range 2 {
+				err := <-served
+				o.require(errors.Is(err, dmutex.ErrClosed), err)
+			}
 		}},
 	}
 }
