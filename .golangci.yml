@@ -79,6 +79,15 @@ linters:
           files: ["**/cmd/dmutex-failover/*.go", "!$test"]
           deny:
             - {pkg: github.com/treequorum/dmutex/cmd, desc: it uses only what other programs can}
+        examples: # people copy them, so they use only what the compatibility promise covers
+          list-mode: strict
+          files: ["**/cmd/examples/**/*.go", "!$test"]
+          allow:
+            - $gostd
+            - github.com/treequorum/dmutex/dmutex$
+            - github.com/treequorum/dmutex/dmutex/dmutexhttp
+            - github.com/treequorum/dmutex/dmutex/metrics
+            - github.com/treequorum/dmutex/dmutex/status
         gossip-only:
           files: ["!**/transport/gossip/*.go"]
           deny:
