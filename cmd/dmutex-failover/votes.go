@@ -84,13 +84,10 @@ func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) 
 		<-ctx.Done()
 		return ctx.Err()
 	}
+	m := st.node.Mutex(ballot+"/"+st.node.Name(), dmutex.WithLabel(label[:min(len(label), dmutex.MaxLabelBytes)]))
 	var wg sync.WaitGroup
-	wg.Go(func() {
-		for again := true; again; again = wait(ctx, time.After(time.Second)) {
-			// Ignore the error: the node logs why a lock is lost, and which members do not answer.
-			_ = st.node.Mutex(ballot+"/"+st.node.Name(), dmutex.WithLabel(label[:min(len(label), dmutex.MaxLabelBytes)])).Do(ctx, hold)
-		}
-	})
+	// Ignore the error: the node logs why a lock is lost, and which members do not answer.
+	wg.Go(func() { _ = m.Lead(ctx, hold) })
 	return func() {
 		cancel()
 		wg.Wait()
