@@ -37,8 +37,7 @@ const (
 	// EventReleased reports that a lease was unlocked. It sets RequestID, LeaseID, Held and Detail.
 	// Reason is "released", or "expired" if an agent has unlocked it for a caller that is gone.
 	EventReleased EventKind = "released"
-	// EventLosing warns that a lease has not been renewed for a quarter of its TTL, or is
-	// otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and
+	// EventLosing warns that a lease has not been renewed for 3.75 seconds with the default TTL, or is otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and
 	// Missing. A lease can be lost without this warning, for example while the process is paused.
 	// On a node with more than 256 leases, the warning can be 750 ms late by default.
 	EventLosing EventKind = "losing"
@@ -110,7 +109,7 @@ type Event struct {
 
 	// Lock is the name of the lock.
 	Lock string
-	// RequestID identifies a node's request to the members. See [Lease.RequestID].
+	// RequestID identifies a node's request to the members, as the debug log names it.
 	RequestID string
 	// LeaseID identifies a lease. See [Lease.ID].
 	LeaseID string
@@ -121,7 +120,7 @@ type Event struct {
 	OtherHost string
 	// Label is the label of a caller. See [WithLabel].
 	Label string
-	// Shared reports whether the call or the lease is that of a reader. See [Shared].
+	// Shared reports whether the call or the lease is that of a reader. See [WithShared].
 	Shared bool
 	// Slot is the slot of a semaphore that the lease holds, or zero. See [Lease.Slot].
 	Slot int

@@ -3,7 +3,6 @@ package dmutex_test
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 )
@@ -12,9 +11,7 @@ import (
 // node, and Close waits for the queued ones.
 func ExampleEvent() {
 	ctx := context.Background()
-	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
-	cfg.Name, cfg.Peers, cfg.Role = "a", []dmutex.Peer{{Name: "a"}}, dmutex.RoleStandalone
-	cfg.LeaseTTL = 5 * time.Second // This is longer than any stall of a busy machine.
+	cfg := dmutex.Config{Role: dmutex.RoleStandalone}
 	cfg.OnEvent = func(e dmutex.Event) {
 		switch e.Kind {
 		case dmutex.EventAcquired:

@@ -7,7 +7,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 func ExampleLocker_Inspect() {
@@ -35,15 +34,15 @@ func ExampleMutex_ForceUnlock() {
 	lease, _ := n.Mutex("nightly").Lock(ctx)
 
 	info, _ := n.Mutex("nightly").Inspect(ctx)
-	forced, err := proxy.Of(n).ForceUnlock(ctx, "nightly", info.Holders[0].LeaseID, "ops: it hangs")
-	fmt.Println("told node", forced.Node, err)
+	request := dmutex.UnlockRequest{LeaseID: info.Holders[0].LeaseID, By: "ops: it hangs"}
+	fmt.Println(n.Mutex("nightly").ForceUnlock(ctx, request))
 
 	<-lease.Context().Done()
 	if lost, ok := errors.AsType[*dmutex.LostError](context.Cause(lease.Context())); ok {
 		fmt.Println("lost:", lost.Reason, "by", lost.By)
 	}
 	// Output:
-	// told node a <nil>
+	// <nil>
 	// lost: forced by ops: it hangs
 }
 
@@ -93,8 +92,7 @@ func ExampleWithProgress() {
 // not listen on a port.
 func ExampleConfig_client() {
 	peers, _ := dmutex.ParsePeers([]string{"a=10.0.0.1:7946", "b=10.0.0.2:7946", "c=10.0.0.3:7946"})
-	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
-	cfg.Name, cfg.Peers, cfg.Role = "worker-17", peers, dmutex.RoleClient
+	cfg := dmutex.Config{Name: "worker-17", Role: dmutex.RoleClient, Peers: peers, Credentials: dmutex.Insecure()}
 	fmt.Println(cfg.Validate())
 
 	cfg.Name = "a"

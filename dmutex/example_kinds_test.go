@@ -8,15 +8,15 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// A leader election. Each candidate calls Do with its address as the label, and calls it again if
-// it wants to lead again after a loss. Followers watch the lock, usually on other nodes.
+// Each candidate calls Lead with its address as the label. Followers watch the lock, usually on
+// other nodes.
 func ExampleMutex_Watch() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 
 	lead := func(ctx context.Context, _ *dmutex.Lease) error { <-ctx.Done(); return nil } // Lead until ctx ends.
-	go n.Mutex("leader", dmutex.WithLabel("10.0.0.1:8080"), dmutex.WithLongHold()).Do(ctx, lead)
+	go n.Mutex("leader", dmutex.WithLabel("10.0.0.1:8080")).Lead(ctx, lead)
 
 	for holders, err := range n.Mutex("leader").Watch(ctx) {
 		if err == nil && len(holders) > 0 { // Otherwise no leader is known.

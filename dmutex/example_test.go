@@ -36,12 +36,12 @@ func Example() {
 	}
 	defer os.RemoveAll(dir)
 
-	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
-	cfg.LeaseTTL = time.Second // A short TTL shortens the startup wait.
-	cfg.Name = "a"
-	cfg.Peers = []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:0"}} // A real cluster lists several.
-	cfg.StateDir = dir
-	n, err := dmutex.Start(cfg)
+	n, err := dmutex.Start(dmutex.Config{
+		Peers:       []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:0"}}, // A real cluster lists several.
+		Credentials: dmutex.Insecure(),                               // A real cluster has a Secret.
+		StateDir:    dir,
+		LeaseTTL:    time.Second, // A short TTL shortens the startup wait.
+	})
 	if err != nil {
 		panic(err)
 	}
@@ -130,7 +130,7 @@ func ExampleWithMaxWait() {
 	// gave up: true
 }
 
-// The function that Do calls obtains the fencing token through its context.
+// The function that Do calls obtains the fencing token from its lease.
 func ExampleLease_Token_inDo() {
 	ctx := context.Background()
 	n, stop := startStandalone()

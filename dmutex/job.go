@@ -35,8 +35,7 @@ type Schedule struct {
 //
 // DoOnce records an attempt on a majority of the members before it calls f, and the result before
 // it releases the lock. If f fails, or its host dies, the next caller makes another attempt. If
-// the attempts of the period are used up, DoOnce returns
-// [ErrNoAttemptsLeft]. The first 80 bytes of f's error appear in [Mutex.Job]. The record survives
+// the attempts of the period are used up, DoOnce returns [ErrNoAttemptsLeft]. The first 80 bytes of f's error appear in [Mutex.Job]. The record survives
 // any crash or reboot, and expires 7 days after the end of the following period. A call with a
 // shorter period never makes it expire sooner.
 //

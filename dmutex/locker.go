@@ -91,8 +91,7 @@ func (l *Locker) WaitReady(ctx context.Context) error {
 // Inspect asks all members for their state, and reports the holders and the waiters of each lock.
 // [Mutex.Inspect] is cheaper if only one lock matters. The caller owns the result.
 //
-// Inspect returns as soon as all members that are up have answered. It waits for 2 seconds, or for
-// one lease TTL if that is shorter. If the majority depends on members that are late, a node waits
+// Inspect returns as soon as all members that are up have answered. It waits for 2 seconds, or less with a lease TTL below that. If the majority depends on members that are late, a node waits
 // for 5 seconds by default. If ctx ends earlier, a node returns the answers that it has. A member
 // answers at most 32 queries of one node per second, and fewer if it has thousands of locks.
 //

@@ -151,7 +151,7 @@ func (m *Mutex) write(ctx context.Context, space value.Space, f func(*Lease) err
 
 // Peek returns the lock's value without acquiring the lock, or the zero Value if it has none. It
 // blocks until a majority of the members has answered, or for about 3 seconds if too few are up,
-// and for one lease TTL at most. The caller owns the result.
+// and for 15 seconds at most with the default TTL. The caller owns the result.
 //
 // The result reflects every Update that returned nil before the call. It may also show a write that
 // has not finished and later vanishes. Use Peek to display a value, and [Mutex.Update] to act on one.

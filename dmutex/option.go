@@ -137,14 +137,11 @@ func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWa
 // hangs or a forgotten Unlock then cannot block the lock forever. If d is not positive, there is no
 // limit.
 //
-// After the lease's context has ended, the lock stays held until Unlock is called, but for at most
-// one more TTL of the lease. The holder must stop its work within that time. Work that continues is
+// After the lease's context has ended, the lock stays held until Unlock is called, but for at most 15 more seconds with the default TTL. The holder must stop its work within that time. Work that continues is
 // not protected, except by a resource that checks the fencing token.
 func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHold = d } }
 
-// WithTTL gives the lease a shorter TTL than [Config].LeaseTTL. If the holder dies, the lock is then
-// free after ttl × (1 + MaxClockDrift). In return, the lease survives only outages of about half of
-// ttl. Other leases keep their TTLs, on this node and on the same lock.
+// WithTTL gives the lease a shorter TTL than [Config].LeaseTTL. With one second, for example, the lock of a dead holder is free after 1.1 seconds. In return, the lease survives only outages of about 0.5 seconds. Both times scale with ttl. Other leases keep their TTLs, on this node and on the same lock.
 //
 // Choose at least eight times the round trip to a majority of the members. The node sends 16
 // keep-alives to each member per ttl while it holds the lock, and half as many while it waits. A

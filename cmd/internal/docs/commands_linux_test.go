@@ -25,9 +25,8 @@ func TestExamplesWork(t *testing.T) {
 	if _, err := fleet.Build(t.Context(), bin); err != nil {
 		t.Fatal(err)
 	}
-	run(t, root, "go", "build", "-o", bin, "./cmd/dmutex-failover")
+	run(t, root, "go", "build", "-o", bin, "./cmd/dmutex-failover", "./cmd/examples/wanagent")
 	t.Run("shell commands", func(t *testing.T) { testCommands(t, bin) })
-	t.Run("Go program", testGoProgram)
 	t.Run("HTTP clients", func(t *testing.T) { testClients(t, bin) })
 	t.Run("configuration errors", func(t *testing.T) { testConfigurationErrors(t, bin) })
 	t.Run("systemd unit", func(t *testing.T) { testUnit(t, bin) })
@@ -43,34 +42,6 @@ func run(t testing.TB, dir, name string, args ...string) string {
 		t.Fatalf("%s %q: %v\n%s", name, args, err, out)
 	}
 	return string(out)
-}
-
-// testGoProgram runs the program of EMBED.md. The first process must log which members it is
-// waiting for. When all three have started, they must take turns, and two must continue without the
-// third.
-func testGoProgram(t *testing.T) {
-	needMachines(t)
-	programs := slices.DeleteFunc(blocks(t), func(b block) bool { return b.file != "EMBED.md" || b.info != "go" })
-	if len(programs) != 1 {
-		t.Fatalf("EMBED.md has %d Go programs, want one", len(programs))
-	}
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(programs[0].text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	run(t, root, "go", "build", "-o", filepath.Join(dir, "app"), filepath.Join(dir, "main.go"))
-	checkScript(t, dir, `
-app a >> a 2>&1 &
-until grep "needs b, c to find" a; do sleep 0.1; done
-# prints: needs b, c to find
-app b >> b 2>&1 &
-app c init
-app c >> c 2>&1 &
-until grep "a holds the lock" a && grep "b holds the lock" b && grep "c holds the lock" c; do sleep 0.1; done
-kill $!
-truncate --size 0 a b
-until grep "a holds the lock" a && grep "b holds the lock" b; do sleep 0.1; done
-`)
 }
 
 // testCommands runs the blocks of each document in order, on a fresh set of machines. Most guides
@@ -91,7 +62,7 @@ func testCommands(t *testing.T, bin string) {
 	scripts["MEMBERS.md"], scripts["MEMBERS.md with dead hosts"] = memberChanges(t)
 	scripts["KEYS.md"], scripts["KEYS.md with certificates"] = credentialChanges(t)
 	for file, script := range scripts {
-		if !slices.Contains([]string{"README.md", "START.md", "FAILOVER.md"}, file) {
+		if !slices.Contains([]string{"README.md", "START.md", "FAILOVER.md", "EMBED.md"}, file) {
 			script = start + script
 		}
 		t.Run(file, func(t *testing.T) {

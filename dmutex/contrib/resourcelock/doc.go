@@ -3,6 +3,8 @@
 // LeaderElectionResourceLockInterface. The leader then survives an outage of the API server, and
 // the candidates may run in different Kubernetes clusters.
 //
+// [New] takes a [dmutex.Locker], which embeds a node or uses agents:
+//
 //	lock, err := resourcelock.New(locks, resourcelock.Config{Name: "billing/operator"})
 //	...
 //	manager, err := ctrl.NewManager(restConfig, ctrl.Options{

@@ -11,7 +11,7 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// Source is implemented by the value that dmutex.Node.Proxy returns.
+// Source is implemented by the value that proxy.Of returns.
 type Source interface {
 	// Snapshot returns the node's current figures. It reports false after the node has stopped.
 	Snapshot() (Snapshot, bool)

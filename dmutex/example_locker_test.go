@@ -1,0 +1,85 @@
+package dmutex_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// Each candidate calls Lead. Here an operator ends the first term, and the leader resigns in the
+// second.
+func ExampleMutex_Lead() {
+	ctx := context.Background()
+	n, stop := startStandalone()
+	defer stop()
+
+	terms := 0
+	err := n.Mutex("leader").Lead(ctx, func(term context.Context, _ *dmutex.Lease) error {
+		terms++
+		fmt.Println("leading in term", terms)
+		if terms == 2 {
+			return errors.New("resigned")
+		}
+		go n.Mutex("leader").RequestStepDown(ctx, dmutex.UnlockRequest{By: "ann"})
+		<-term.Done() // Work until the term ends.
+		return nil
+	})
+	fmt.Println(err)
+	// Output:
+	// leading in term 1
+	// leading in term 2
+	// resigned
+}
+
+// A holder saves its progress during a shutdown. Close keeps the lock held until it has returned.
+func ExampleLocker_Close() {
+	n, stop := startStandalone()
+	defer stop()
+
+	working := make(chan struct{})
+	go n.Mutex("import").Do(context.Background(), func(ctx context.Context, lease *dmutex.Lease) error {
+		close(working)
+		<-ctx.Done()
+		fmt.Println("stopping:", context.Cause(ctx))
+		progress := func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte("row 41")} }
+		err := lease.Update(lease.Context(), progress) // The context of the lease has not ended.
+		fmt.Println("saved:", err)
+		return err
+	})
+	<-working
+
+	closing, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	fmt.Println("closed:", n.Close(closing))
+	// Output:
+	// stopping: dmutex: closed
+	// saved: <nil>
+	// closed: <nil>
+}
+
+// A short-lived program locks through the agent on its machine.
+func ExampleConnect() {
+	ctx := context.Background()
+	locks, err := dmutex.Connect(dmutex.Remote{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer locks.Close(ctx)
+
+	starting, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if err := locks.WaitReady(starting); err != nil {
+		log.Print(err) // The error says what is missing.
+		return
+	}
+	err = locks.Mutex("nightly").Do(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
+		return backUp(ctx) // ctx ends if the lock is lost.
+	})
+	fmt.Println(err)
+}
+
+func backUp(context.Context) error { return nil }
