@@ -24,7 +24,8 @@ const lookupTimeout = 2 * time.Second
 
 // Check returns the errors of [Config.Validate], if there are any. Otherwise it examines the
 // environment in which the node would run. It resolves the host names of all peers, opens the port
-// for a moment, and reads StateDir. It changes nothing, and waits 6 seconds at most for name servers.
+// for a moment, and reads StateDir. It changes nothing, and waits 6 seconds at most for name
+// servers.
 //
 // The warnings describe problems that can end by themselves or do not prevent a start. Examples
 // are a host name that cannot be resolved, and a port that is in use, as it is while the node runs.

@@ -41,8 +41,8 @@ func withEndOf(ctx, other context.Context) (_ context.Context, stop func()) {
 	}
 }
 
-// outlasting returns a context that has the values of ctx, and ends some time after ctx. That time is
-// the result of delay. The caller must call stop.
+// outlasting returns a context that has the values of ctx, and ends some time after ctx. That time
+// is the result of delay. The caller must call stop.
 func outlasting(ctx context.Context, delay func() time.Duration) (_ context.Context, stop func()) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	detach := context.AfterFunc(ctx, func() {

@@ -37,9 +37,10 @@ const (
 	// EventReleased reports that a lease was unlocked. It sets RequestID, LeaseID, Held and Detail.
 	// Reason is "released", or "expired" if an agent has unlocked it for a caller that is gone.
 	EventReleased EventKind = "released"
-	// EventLosing warns that a lease has not been renewed for 3.75 seconds with the default TTL, or is otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and
-	// Missing. A lease can be lost without this warning, for example while the process is paused.
-	// On a node with more than 256 leases, the warning can be 750 ms late by default.
+	// EventLosing warns that a lease has not been renewed for 3.75 seconds with the default TTL, or is
+	// otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and Missing. A
+	// lease can be lost without this warning, for example while the process is paused. On a node with
+	// more than 256 leases, the warning can be 750 ms late by default.
 	EventLosing EventKind = "losing"
 	// EventRenewed reports that a lease was renewed after EventLosing. It sets RequestID, LeaseID
 	// and Remaining.

@@ -26,8 +26,8 @@ var initSeeds = flag.Int("init-seeds", 6, "the number of seeds of TestInitNeverF
 //   - No two directories ever hold different clusters.
 //   - A cluster exists only if a call of Init ran after the latest wipe of each of its founders.
 //
-// A member that knows a cluster must be wiped before it can be a founder. A second cluster therefore
-// needs a call of Init after the wipe of every member that knew the first one.
+// A member that knows a cluster must be wiped before it can be a founder. A second cluster
+// therefore needs a call of Init after the wipe of every member that knew the first one.
 func TestInitNeverFoundsTwoClusters(t *testing.T) {
 	first := testseed.New(t)
 	var total foundingCounts

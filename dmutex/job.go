@@ -35,12 +35,13 @@ type Schedule struct {
 //
 // DoOnce records an attempt on a majority of the members before it calls f, and the result before
 // it releases the lock. If f fails, or its host dies, the next caller makes another attempt. If
-// the attempts of the period are used up, DoOnce returns [ErrNoAttemptsLeft]. The first 80 bytes of f's error appear in [Mutex.Job]. The record survives
-// any crash or reboot, and expires 7 days after the end of the following period. A call with a
-// shorter period never makes it expire sooner.
+// the attempts of the period are used up, DoOnce returns [ErrNoAttemptsLeft]. The first 80 bytes of
+// f's error appear in [Mutex.Job]. The record survives any crash or reboot, and expires 7 days
+// after the end of the following period. A call with a shorter period never makes it expire sooner.
 //
 // A node logs one warning if a call has waited for the lock for a whole period, or for a day. The
-// job that holds the lock may hang; see [WithMaxHold]. The call fails after it has waited for 7 days.
+// job that holds the lock may hang; see [WithMaxHold]. The call fails after it has waited for 7
+// days.
 //
 // If ran is false, the other errors are those of [Mutex.Lock] and [Lease.Update]. In particular,
 // the error is [ErrNoStorage] unless the members have a [Config].StateDir. It is
@@ -109,10 +110,10 @@ func (l *Lease) runJob(ctx, held context.Context, f func(context.Context, *Lease
 	return err
 }
 
-// Job returns the state and the latest runs of the job that has this lock's name, or the zero Job if
-// there is no record. It acquires no lock, and blocks and fails like [Mutex.Peek]. If the latest run
-// has no result, Job also blocks like [Mutex.Inspect], to learn whether that run still holds the
-// lock. The caller owns the result.
+// Job returns the state and the latest runs of the job that has this lock's name, or the zero Job
+// if there is no record. It acquires no lock, and blocks and fails like [Mutex.Peek]. If the latest
+// run has no result, Job also blocks like [Mutex.Inspect], to learn whether that run still holds
+// the lock. The caller owns the result.
 func (m *Mutex) Job(ctx context.Context) (status.Job, error) {
 	if m.err != nil {
 		return status.Job{}, m.err
@@ -120,9 +121,9 @@ func (m *Mutex) Job(ctx context.Context) (status.Job, error) {
 	return m.locker.backend.job(ctx, m.name)
 }
 
-// ForgetJob deletes the record of the job with all of its runs, so that the next [Mutex.DoOnce] runs
-// the job. It acquires the lock, and therefore waits for a run that is in progress. It returns nil
-// if there is no record. Its errors are those of [Mutex.Update].
+// ForgetJob deletes the record of the job with all of its runs, so that the next [Mutex.DoOnce]
+// runs the job. It acquires the lock, and therefore waits for a run that is in progress. It returns
+// nil if there is no record. Its errors are those of [Mutex.Update].
 func (m *Mutex) ForgetJob(ctx context.Context) error {
 	return m.write(ctx, value.SpaceJob, func(l *Lease) error { return l.backend.forgetJob(ctx) })
 }

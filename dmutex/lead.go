@@ -16,8 +16,8 @@ var errStepDown = errors.New("dmutex: the leader was asked to step down")
 // Lead takes part in a leader election. It calls f each time this caller acquires the lock, and the
 // caller is the leader until f returns. The function must not unlock the lease itself.
 //
-// The context that f receives ends with the term. If the lock was lost, or an operator has asked the
-// leader to step down, Lead waits for f, discards its result, unlocks, and campaigns again. It
+// The context that f receives ends with the term. If the lock was lost, or an operator has asked
+// the leader to step down, Lead waits for f, discards its result, unlocks, and campaigns again. It
 // also keeps campaigning while there is no quorum or no agent answers. Use [WithProgress] to learn
 // of that.
 //

@@ -25,8 +25,8 @@ type Leases []*Lease
 //	defer held.Unlock()
 //	return transfer(held.Context(), from, to) // The context ends if either lock is lost.
 //
-// Unlike in [Mutex.Do], the end of ctx does not end the context of the leases. If the work may succeed
-// after a loss, return the error of [Leases.Unlock] too.
+// Unlike in [Mutex.Do], the end of ctx does not end the context of the leases. If the work may
+// succeed after a loss, return the error of [Leases.Unlock] too.
 //
 // LockAll acquires the locks one by one in the order of their names, whatever the order of the
 // arguments. Calls of LockAll therefore never deadlock with each other, as nested calls of

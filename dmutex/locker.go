@@ -16,8 +16,8 @@ import (
 // readyPollInterval is the time between two checks of WaitReady.
 const readyPollInterval = 50 * time.Millisecond
 
-// Locker provides the locks of a cluster, either through a [Node] in this process or through agents.
-// Use [Start] or [Connect] to obtain one. Its methods are safe for concurrent use.
+// Locker provides the locks of a cluster, either through a [Node] in this process or through
+// agents. Use [Start] or [Connect] to obtain one. Its methods are safe for concurrent use.
 type Locker struct {
 	backend backend
 
@@ -91,9 +91,10 @@ func (l *Locker) WaitReady(ctx context.Context) error {
 // Inspect asks all members for their state, and reports the holders and the waiters of each lock.
 // [Mutex.Inspect] is cheaper if only one lock matters. The caller owns the result.
 //
-// Inspect returns as soon as all members that are up have answered. It waits for 2 seconds, or less with a lease TTL below that. If the majority depends on members that are late, a node waits
-// for 5 seconds by default. If ctx ends earlier, a node returns the answers that it has. A member
-// answers at most 32 queries of one node per second, and fewer if it has thousands of locks.
+// Inspect returns as soon as all members that are up have answered. It waits for 2 seconds, or less
+// with a lease TTL below that. If the majority depends on members that are late, a node waits for 5
+// seconds by default. If ctx ends earlier, a node returns the answers that it has. A member answers
+// at most 32 queries of one node per second, and fewer if it has thousands of locks.
 //
 // If fewer than a majority of the members answer, Inspect returns a partial result together with a
 // [NoQuorumError]. If that is only because members are busy, it returns [ErrOverloaded] instead.

@@ -39,9 +39,9 @@ func (l *loop) awaitedLocks() (names []string) {
 	return names
 }
 
-// abandonLeases makes the node stop as in a crash, if any lease has not been unlocked. The node then
-// sends no Release and writes no checkpoint, so the members keep its grants until they expire. It
-// returns the names of those leases.
+// abandonLeases makes the node stop as in a crash, if any lease has not been unlocked. The node
+// then sends no Release and writes no checkpoint, so the members keep its grants until they expire.
+// It returns the names of those leases.
 func (l *loop) abandonLeases() []string {
 	if !l.closing && len(l.awaitedLocks()) > 0 {
 		l.beginClose()

@@ -10,9 +10,9 @@ import (
 	"github.com/treequorum/dmutex/node/value"
 )
 
-// Mutex is a handle for a named lock. All handles with the same name refer to the same lock, on every
-// node of the cluster. A Mutex is safe for concurrent use, and each call acquires its own lease. It
-// is not reentrant. [WithShared] and [WithSlots] select other kinds of locks.
+// Mutex is a handle for a named lock. All handles with the same name refer to the same lock, on
+// every node of the cluster. A Mutex is safe for concurrent use, and each call acquires its own
+// lease. It is not reentrant. [WithShared] and [WithSlots] select other kinds of locks.
 type Mutex struct {
 	locker *Locker
 	name   string
@@ -66,10 +66,10 @@ func (m *Mutex) TryDo(ctx context.Context, f func(context.Context, *Lease) error
 // After any error, the lock is not held and the call has left the queue.
 //
 // Locks are not reentrant. If ctx is derived from the context of a lease that holds this lock
-// through the same [Locker], as in a nested call of [Mutex.Do], Lock returns [ErrInvalid] if it would
-// certainly wait for that lease. If ctx belongs to any other lease, a node logs a warning once the
-// call has waited for 45 seconds by default. Use [LockAll] to hold several locks without the risk of
-// a deadlock.
+// through the same [Locker], as in a nested call of [Mutex.Do], Lock returns [ErrInvalid] if it
+// would certainly wait for that lease. If ctx belongs to any other lease, a node logs a warning
+// once the call has waited for 45 seconds by default. Use [LockAll] to hold several locks without
+// the risk of a deadlock.
 func (m *Mutex) Lock(ctx context.Context) (*Lease, error) {
 	if held := enclosingLeases(ctx); len(held) > 0 && m.err == nil {
 		return m.lockNested(ctx, held)
@@ -154,7 +154,8 @@ func (m *Mutex) write(ctx context.Context, space value.Space, f func(*Lease) err
 // and for 15 seconds at most with the default TTL. The caller owns the result.
 //
 // The result reflects every Update that returned nil before the call. It may also show a write that
-// has not finished and later vanishes. Use Peek to display a value, and [Mutex.Update] to act on one.
+// has not finished and later vanishes. Use Peek to display a value, and [Mutex.Update] to act on
+// one.
 //
 // The errors are [ErrInvalid], [ErrNoQuorum], [ErrOverloaded], [ErrNoStorage], [ErrClocksDisagree],
 // [ErrClosed], and the error of ctx.
@@ -193,9 +194,9 @@ func (m *Mutex) Peek(ctx context.Context) (Value, error) {
 // The loop blocks between changes, and ends without an error when ctx ends. If fewer than a
 // majority of the members answer, Watch yields one [NoQuorumError], and yields the holders again
 // when a majority is back. It yields [ErrOverloaded] in the same way while members are too busy to
-// serve the watch, and [ErrNoAgent] while no agent answers. Any other error is the last element, such
-// as [ErrInvalid], [ErrClosed], or [ErrOverloaded] if the node already watches 256 other names. The
-// holders are nil with any error.
+// serve the watch, and [ErrNoAgent] while no agent answers. Any other error is the last element,
+// such as [ErrInvalid], [ErrClosed], or [ErrOverloaded] if the node already watches 256 other
+// names. The holders are nil with any error.
 //
 // All loops on one node that watch the same name share one watch, so further loops cause no further
 // messages. A watched lock is not cached.

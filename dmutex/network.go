@@ -80,8 +80,8 @@ func (w *network) open() error {
 	return w.startGossip()
 }
 
-// programDialer adapts Config.Dial, and returns nil if that is nil. It records errors for the status,
-// because only they can explain the refusal of a proxy.
+// programDialer adapts Config.Dial, and returns nil if that is nil. It records errors for the
+// status, because only they can explain the refusal of a proxy.
 func (w *network) programDialer() func(ctx context.Context, name, addr string) (net.Conn, error) {
 	dial := w.node.cfg.Dial
 	if dial == nil {

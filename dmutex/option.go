@@ -102,8 +102,8 @@ func checkOptional(what, text string, limit int) error {
 func WithShared() Option { return func(o *lockOptions) { o.shared = true } }
 
 // WithSlots makes the lock a semaphore with n slots, of which each call acquires one; see
-// [Lease.Slot]. The number is from 1 to [MaxSlots]. The option cannot be combined with [WithShared].
-// Each slot has its own sequence of fencing tokens, and no [Value].
+// [Lease.Slot]. The number is from 1 to [MaxSlots]. The option cannot be combined with
+// [WithShared]. Each slot has its own sequence of fencing tokens, and no [Value].
 //
 // [Mutex.Lock] first requests one slot at random, which takes one round trip if that slot is free.
 // Otherwise the caller joins a queue, which admits about one caller in two round trips. A semaphore
@@ -115,8 +115,8 @@ func WithShared() Option { return func(o *lockOptions) { o.shared = true } }
 // number of holders never exceeds the highest one, and a node logs a warning.
 //
 // A Mutex of the same name without this option excludes the holders of all slots, for example
-// during maintenance. While it waits, later callers of the semaphore wait behind it. Readers and the
-// holders of slots do not exclude each other.
+// during maintenance. While it waits, later callers of the semaphore wait behind it. Readers and
+// the holders of slots do not exclude each other.
 func WithSlots(n int) Option {
 	return func(o *lockOptions) {
 		o.semaphore = true
@@ -137,11 +137,15 @@ func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWa
 // hangs or a forgotten Unlock then cannot block the lock forever. If d is not positive, there is no
 // limit.
 //
-// After the lease's context has ended, the lock stays held until Unlock is called, but for at most 15 more seconds with the default TTL. The holder must stop its work within that time. Work that continues is
-// not protected, except by a resource that checks the fencing token.
+// After the lease's context has ended, the lock stays held until Unlock is called, but for at most
+// 15 more seconds with the default TTL. The holder must stop its work within that time. Work that
+// continues is not protected, except by a resource that checks the fencing token.
 func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHold = d } }
 
-// WithTTL gives the lease a shorter TTL than [Config].LeaseTTL. With one second, for example, the lock of a dead holder is free after 1.1 seconds. In return, the lease survives only outages of about 0.5 seconds. Both times scale with ttl. Other leases keep their TTLs, on this node and on the same lock.
+// WithTTL gives the lease a shorter TTL than [Config].LeaseTTL. With one second, for example, the
+// lock of a dead holder is free after 1.1 seconds. In return, the lease survives only outages of
+// about 0.5 seconds. Both times scale with ttl. Other leases keep their TTLs, on this node and on
+// the same lock.
 //
 // Choose at least eight times the round trip to a majority of the members. The node sends 16
 // keep-alives to each member per ttl while it holds the lock, and half as many while it waits. A
@@ -174,8 +178,8 @@ func WithLongHold() Option { return func(o *lockOptions) { o.longHold = true } }
 // option. WithToken has no effect for a reader.
 func WithToken() Option { return func(o *lockOptions) { o.token = true } }
 
-// WithProgress calls f whenever the reason for waiting changes while a call waits for its lock. With
-// [Connect], it is called every two seconds instead, and whenever no agent answers.
+// WithProgress calls f whenever the reason for waiting changes while a call waits for its lock.
+// With [Connect], it is called every two seconds instead, and whenever no agent answers.
 //
 // The function runs on its own goroutine, so a slow f delays nobody. Calls to f for one Lock never
 // overlap. If several changes happen during a call to f, only the latest is reported. The last call

@@ -61,12 +61,13 @@ type clientPreset = client.Preset
 //
 // The Locker behaves like that of a [Node], and returns the same errors, with these differences:
 //
-//   - Any call can fail with [ErrNoAgent]. [Mutex.Lock] keeps trying until its context ends. If that
-//     context has no deadline and no agent has ever answered, Lock gives up after 2 seconds.
+//   - Any call can fail with [ErrNoAgent]. [Mutex.Lock] keeps trying until its context ends. If
+//     that context has no deadline and no agent has ever answered, Lock gives up after 2 seconds.
 //   - Lock can return up to 350 ms after its context has ended, because it withdraws its request.
 //   - A lease survives a clean restart of its agent, but is lost if that agent crashes.
-//   - Every lease is a long hold, and [Lease.Unlock] waits for the agent. Once their context has ended,
-//     [Mutex.Do] and [Mutex.Lead] wait for it for 1.25 seconds at most, and [Mutex.DoOnce] for 2.5.
+//   - Every lease is a long hold, and [Lease.Unlock] waits for the agent. Once their context has
+//     ended, [Mutex.Do] and [Mutex.Lead] wait for it for 1.25 seconds at most, and [Mutex.DoOnce]
+//     for 2.5.
 //   - There is no log.
 func Connect(r Remote) (*Locker, error) {
 	if err := checkOptional("host", r.Host, MaxLabelBytes); err != nil {

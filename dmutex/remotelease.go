@@ -122,7 +122,8 @@ func (l *remoteLease) release(ctx context.Context) bool {
 	return held
 }
 
-// free asks the agent to release the lock of a lease that has ended. If that fails, the lock expires.
+// free asks the agent to release the lock of a lease that has ended. If that fails, the lock
+// expires.
 func (l *remoteLease) free(ctx context.Context) {
 	l.freeing.Do(func() {
 		defer l.forget()

@@ -103,9 +103,11 @@ func wallTime(nanoseconds int64) time.Time {
 
 // Now returns the members' time, by which values expire. It is the time that the wall clocks of a
 // majority of the members have reached, so a minority of wrong clocks does not affect it. Now does
-// not wait for the network. It returns this machine's time if no majority has answered within the lease TTL (15 seconds by default), or if the clocks of the members that have answered disagree. An Update that sets a
-// new expiry fails in both cases, so call Now inside the function that you pass to Update.
-// A resting client continues from the clocks that the members last reported; see [Node.Status].
+// not wait for the network. It returns this machine's time if no majority has answered within the
+// lease TTL (15 seconds by default), or if the clocks of the members that have answered disagree.
+// An Update that sets a new expiry fails in both cases, so call Now inside the function that you
+// pass to Update. A resting client continues from the clocks that the members last reported; see
+// [Node.Status].
 func (n *Node) Now() time.Time {
 	now, _ := n.membersTime()
 	return now

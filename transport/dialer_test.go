@@ -269,8 +269,8 @@ func TestInboundConnectionSkipsBackoff(t *testing.T) {
 	})
 }
 
-// relayAfter writes to dst whatever it reads from src, after the given delay. It closes dst when src
-// has ended.
+// relayAfter writes to dst whatever it reads from src, after the given delay. It closes dst when
+// src has ended.
 func relayAfter(dst, src net.Conn, delay time.Duration) {
 	type segment struct {
 		data    []byte

@@ -32,8 +32,8 @@ type Options struct {
 }
 
 // Cluster is a set of nodes in this process, into which a test injects faults. Its methods are safe
-// for concurrent use, except that Kill, Wipe, Restart and Close must not be called concurrently with
-// each other.
+// for concurrent use, except that Kill, Wipe, Restart and Close must not be called concurrently
+// with each other.
 //
 // Methods that take a node's name panic if there is no such node, so that a test with a misspelled
 // name cannot pass.

@@ -163,8 +163,8 @@ func (s *state) renew() *ownCertificate {
 	return own
 }
 
-// identifyByProgram returns the identity that the program assigns to a chain. The program never sees
-// a certificate that does not verify.
+// identifyByProgram returns the identity that the program assigns to a chain. The program never
+// sees a certificate that does not verify.
 func (s *state) identifyByProgram(presented []*x509.Certificate, now time.Time) (Identity, error) {
 	p := s.program
 	leaf := presented[0]

@@ -140,7 +140,7 @@ func (w *wanAgents) kill(host string) {
 	w.must(err)
 }
 
-// replaceMember makes the client n4 a member in place of n3, by restarting one host after the other.
+// replaceMember makes the client n4 a member in place of n3, with a rolling restart.
 func (w *wanAgents) replaceMember() {
 	w.members = []string{"n1", "n2", "n4"}
 	for _, host := range []string{"n4", "n1", "n2"} {

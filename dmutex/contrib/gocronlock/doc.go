@@ -1,5 +1,6 @@
 // Package gocronlock runs the jobs of gocron schedulers (github.com/go-co-op/gocron/v2) on one of
-// several processes. Each process has a [dmutex.Locker], which embeds a node or uses agents. The members need state directories.
+// several processes. Each process has a [dmutex.Locker], which embeds a node or uses agents. The
+// members need state directories.
 //
 // A plain lock is not enough for that. The schedulers do not fire at the same instant, so a short
 // job has released its lock before the next scheduler requests it, and runs once on each of them.

@@ -39,8 +39,8 @@ var _ gocron.Locker = (*Locker)(nil)
 // locks, and closes it after the scheduler has shut down.
 //
 // The map holds the period of each job by the job's name, such as "daily" or "15m"; see
-// [dmutex.Schedule]. If the scheduler does not use the local time zone, name its zone, as in "daily UTC".
-// NewLocker copies the map.
+// [dmutex.Schedule]. If the scheduler does not use the local time zone, name its zone, as in "daily
+// UTC". NewLocker copies the map.
 func NewLocker(locks *dmutex.Locker, cfg Config, periods map[string]string) (*Locker, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err

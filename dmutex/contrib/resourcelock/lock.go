@@ -34,8 +34,9 @@ type Config struct {
 	// the host name with a random suffix.
 	Identity string
 	// Timeout limits each read and each write of the record. A write takes three round trips to a
-	// majority of the members and one sync to disk. Through an agent, it takes one more of each. Timeout must be less than the elector's
-	// LeaseDuration minus its RenewDeadline and its RetryPeriod. The default is DefaultTimeout.
+	// majority of the members and one sync to disk. Through an agent, it takes one more of each.
+	// Timeout must be less than the elector's LeaseDuration minus its RenewDeadline and its
+	// RetryPeriod. The default is DefaultTimeout.
 	Timeout time.Duration
 }
 
@@ -70,8 +71,8 @@ type record struct {
 }
 
 // New returns a lock that uses a node in this process, or agents. It does not use the network, and
-// fails only if cfg is invalid. The API token for an agent needs the role "lock" for the lock's name.
-// The caller still owns locks, and closes it after the elector has returned.
+// fails only if cfg is invalid. The API token for an agent needs the role "lock" for the lock's
+// name. The caller still owns locks, and closes it after the elector has returned.
 func New(locks *dmutex.Locker, cfg Config) (*Lock, error) {
 	return newLock(lockerStore{locks, cmp.Or(cfg.Timeout, DefaultTimeout)}, cfg)
 }

@@ -111,8 +111,8 @@ func (s *unsettledStore) swap(_ context.Context, _ string, old, data []byte) (bo
 	return true, nil
 }
 
-// The elector repeats a failed renewal with the same record. A follower that has seen only the first
-// attempt counts the lease from too early a time, so its takeover must fail.
+// The elector repeats a failed renewal with the same record. A follower that has seen only the
+// first attempt counts the lease from too early a time, so its takeover must fail.
 func TestTakeoverFailsAfterARepeatedRenewal(t *testing.T) {
 	store := new(unsettledStore)
 	a, b := must(newLock(store, Config{Name: "x", Identity: "a"})), must(newLock(store, Config{Name: "x", Identity: "b"}))

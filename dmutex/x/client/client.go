@@ -118,8 +118,8 @@ func New(cfg Config) *Client {
 	return c
 }
 
-// Preset holds a Client that dmutex.Connect uses instead of creating one. A dmutex.Remote embeds it,
-// and so needs no exported field for the clocks and the name server of a simulation.
+// Preset holds a Client that dmutex.Connect uses instead of creating one. A dmutex.Remote embeds
+// it, and so needs no exported field for the clocks and the name server of a simulation.
 type Preset struct{ client *Client }
 
 func (p *Preset) set(c *Client) { p.client = c }

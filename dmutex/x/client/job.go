@@ -15,7 +15,8 @@ import (
 const finishPatience = 10 * time.Minute
 
 // BeginJob decides whether the caller runs the job that has the name of this lock. If it does,
-// BeginJob has recorded the attempt on a majority of the members. After an error, the caller must not run the job, but the attempt may count.
+// BeginJob has recorded the attempt on a majority of the members. After an error, the caller must
+// not run the job, but the attempt may count.
 //
 // BeginJob blocks for 15 seconds at most, and starts over if the agent restarts. Its error is
 // an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the
@@ -79,7 +80,8 @@ func (c *Client) ForgetJob(ctx context.Context, name string, wait time.Duration)
 	return c.underLock(ctx, name, wait, func(l *Lease) error { return l.ForgetJob(ctx) })
 }
 
-// ForgetJob is like [Client.ForgetJob], but uses this lease. It blocks and fails like [Lease.BeginJob].
+// ForgetJob is like [Client.ForgetJob], but uses this lease. It blocks and fails like
+// [Lease.BeginJob].
 func (l *Lease) ForgetJob(ctx context.Context) error {
 	return l.callJob(ctx, "forget", struct{}{}, &struct{}{})
 }

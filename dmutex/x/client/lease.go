@@ -104,7 +104,8 @@ func (l *Lease) Context() context.Context {
 // ends. Keep watching [Lease.Context] while cleaning up.
 func (l *Lease) StepDownRequested() <-chan struct{} { return l.stepDownCtx.Done() }
 
-// AfterStepDown calls f in its own goroutine once the channel of [Lease.StepDownRequested] is closed.
+// AfterStepDown calls f in its own goroutine once the channel of [Lease.StepDownRequested] is
+// closed.
 func (l *Lease) AfterStepDown(f func()) { context.AfterFunc(l.stepDownCtx, f) }
 
 // StepDownReason returns why the channel of [Lease.StepDownRequested] is closed, or the zero value.
@@ -184,8 +185,8 @@ func (l *Lease) KnownToken() uint64 {
 	return l.token
 }
 
-// Abandon ends the lease without releasing its lock, which expires within the TTL. It does not block.
-// Later calls of [Lease.Unlock] return [ErrUnlocked].
+// Abandon ends the lease without releasing its lock, which expires within the TTL. It does not
+// block. Later calls of [Lease.Unlock] return [ErrUnlocked].
 func (l *Lease) Abandon() {
 	l.markReleased()
 	l.lose(ErrUnlocked)

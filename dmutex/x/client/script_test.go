@@ -25,8 +25,8 @@ import (
 	"time"
 )
 
-// A scenario runs a call against fake agents in virtual time. Its script lists all that must happen,
-// and nothing else may happen. Events of the same millisecond may happen in any order. The
+// A scenario runs a call against fake agents in virtual time. Its script lists all that must
+// happen, and nothing else may happen. Events of the same millisecond may happen in any order. The
 // exception is a probe of /readyz, which succeeds unless the script has a line for it. A line is
 //
 //	TIME EVENT [-> [after DELAY] ANSWER]
@@ -98,7 +98,8 @@ func play(t *testing.T, scenarios []scenario) {
 	}
 }
 
-// watchdog ends a scenario that stops virtual time. It counts ticks, so a stall does not trigger it.
+// watchdog ends a scenario that stops virtual time. It counts ticks, so a stall does not trigger
+// it.
 func watchdog(name string, done <-chan struct{}) {
 	for range 500 {
 		select {
@@ -290,7 +291,8 @@ func (w *world) serve(conn net.Conn, addr, kind string) {
 	}
 }
 
-// serveTLS adds TLS and a send buffer to conn. A failing handshake writes in both directions at once.
+// serveTLS adds TLS and a send buffer to conn. A failing handshake writes in both directions at
+// once.
 func serveTLS(conn net.Conn) net.Conn {
 	near, far := net.Pipe()
 	go func() { io.Copy(conn, far); far.Close() }()

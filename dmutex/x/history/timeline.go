@@ -69,8 +69,8 @@ func (t *timeline) add(s *span, now time.Time) {
 	t.complete = latest(t.complete, ended)
 }
 
-// lease records an event of the log of holders. Each event has the age of its lease, so the end of a
-// lease restores a span whose beginning is missing.
+// lease records an event of the log of holders. Each event has the age of its lease, so the end of
+// a lease restores a span whose beginning is missing.
 func (t *timeline) lease(e *dmutex.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -131,8 +131,8 @@ func TestTimelineAdmitsWhatItHasMissed(t *testing.T) {
 	})
 }
 
-// After a pause, the node takes all members for down until they answer, and needs half a lease TTL to
-// report the leases that have ended meanwhile.
+// After a pause, the node takes all members for down until they answer, and needs half a lease TTL
+// to report the leases that have ended meanwhile.
 func TestTimelineDistrustsTheEndOfAPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tl := new(timeline)

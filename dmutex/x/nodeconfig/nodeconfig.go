@@ -1,5 +1,6 @@
-// Package nodeconfig has the defaults and the limits of a dmutex.Config, and shows what dmutex.Start
-// would derive from one. The agent needs both to explain its settings before it starts a node.
+// Package nodeconfig has the defaults and the limits of a dmutex.Config, and shows what
+// dmutex.Start would derive from one. The agent needs both to explain its settings before it starts
+// a node.
 //
 // This package is not covered by the compatibility promise of package dmutex.
 package nodeconfig

@@ -112,8 +112,8 @@ type Node interface {
 
 	// Suspend stops the node as dmutex.Locker.Close does, but only if it can save the calls that have
 	// a ticket. Otherwise it returns the reason, and the node keeps renewing their leases. The node
-	// may then acquire no further lock. If all leases have a ticket, Suspend blocks for 7/6 of the lease TTL at most.
-	// Call it only once, and call Close afterwards in either case.
+	// may then acquire no further lock. If all leases have a ticket, Suspend blocks for 7/6 of the
+	// lease TTL at most. Call it only once, and call Close afterwards in either case.
 	Suspend() error
 
 	// SaveAddress records addr as the address of hostPort, and replaces the entry of any earlier
@@ -241,8 +241,8 @@ type Lease interface {
 	Update(ctx context.Context, f func(data []byte, expires time.Time) ([]byte, time.Time)) error
 
 	// BeginJob decides whether the caller runs the job that has the lock's name, and records the
-	// attempt if it does. It is the first half of dmutex.Mutex.DoOnce, and has the same errors. The job
-	// must not run after an error. Until FinishJob, a repeated call confirms the same attempt.
+	// attempt if it does. It is the first half of dmutex.Mutex.DoOnce, and has the same errors. The
+	// job must not run after an error. Until FinishJob, a repeated call confirms the same attempt.
 	BeginJob(ctx context.Context, request wire.BeginRequest) (wire.BeginResponse, error)
 
 	// FinishJob records the result of the attempt that began under this lease. Call it before Unlock.

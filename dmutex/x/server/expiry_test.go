@@ -187,8 +187,8 @@ func TestSlowLogDoesNotDelayTheEndOfALease(t *testing.T) {
 	})
 }
 
-// While a command runs, a response can promise more than the TTL of the lease. That promise must hold
-// even if the command exits and its caller stops renewing.
+// While a command runs, a response can promise more than the TTL of the lease. That promise must
+// hold even if the command exits and its caller stops renewing.
 func TestPromiseOutlastsTheCommandOfALivingCaller(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
 		lease := s.want("200", "x/acquire", `{"ttl_ms":300,`+callerField+"}")

@@ -40,8 +40,8 @@ func newInspectionCache(node Node) *inspectionCache {
 	return &inspectionCache{node: node, byLock: make(map[string]*inspection)}
 }
 
-// inspect is like Locker.Inspect, but may return a recent result. The caller must not modify it. The
-// inspection is not canceled with ctx, because other requests may be waiting for it.
+// inspect is like Locker.Inspect, but may return a recent result. The caller must not modify it.
+// The inspection is not canceled with ctx, because other requests may be waiting for it.
 func (c *inspectionCache) inspect(ctx context.Context, lock string) (status.Cluster, error) {
 	in, isNew, err := c.find(lock)
 	if err != nil {

@@ -25,9 +25,9 @@ const (
 )
 
 // leader serves /leaderz?lock=NAME. It responds with 200 if this process or a caller on this host
-// holds the lock exclusively, and with 503 otherwise. It needs no API token, because a load balancer
-// should not have the right to unlock. It therefore reveals nothing else, not even whether the lock
-// is in use, and it sends no message to other nodes.
+// holds the lock exclusively, and with 503 otherwise. It needs no API token, because a load
+// balancer should not have the right to unlock. It therefore reveals nothing else, not even whether
+// the lock is in use, and it sends no message to other nodes.
 func (s *Server) leader(w http.ResponseWriter, r *http.Request, _ string) {
 	name := r.URL.Query().Get("lock")
 	switch l := s.leases.findExclusive(name); {

@@ -270,7 +270,8 @@ func TestValidityLeavesTimeToRenew(t *testing.T) {
 	}
 }
 
-// A brief lease needs the grants of one path of the tree. Other leases collect those of all members.
+// A brief lease needs the grants of one path of the tree. Other leases collect those of all
+// members.
 func TestBriefLeasesCostFewerMessages(t *testing.T) {
 	atSite(t, 7, false, func(t *testing.T, s *site) {
 		messages := func(opts client.Options) uint64 {

@@ -20,8 +20,8 @@ type liveness struct {
 
 func (l *liveness) hangs() bool { return time.Duration(l.missed.Load())*probeInterval >= hangTime }
 
-// run probes the node until ctx is done. It counts ticks instead of reading a clock, so that a pause
-// of the machine or of this process is not blamed on the node.
+// run probes the node until ctx is done. It counts ticks instead of reading a clock, so that a
+// pause of the machine or of this process is not blamed on the node.
 func (l *liveness) run(ctx context.Context, probe func() error) {
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()

@@ -151,7 +151,8 @@ func limitBody(next http.Handler) http.Handler {
 	})
 }
 
-// Serve accepts requests until the server has stopped, and then returns nil. It closes the listener.
+// Serve accepts requests until the server has stopped, and then returns nil. It closes the
+// listener.
 func (s *Server) Serve(listener net.Listener) error { return s.http.Serve(listener) }
 
 // ProbeNode checks for /healthz whether the node responds. It blocks until ctx is done.

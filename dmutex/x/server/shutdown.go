@@ -74,8 +74,8 @@ func (l *lease) prepareStop(drain bool) {
 	}
 }
 
-// Shutdown stops the server. If the node cannot save its leases, or Drain was called, Shutdown first
-// waits until all leases have ended. It then calls closeNode and closes all connections.
+// Shutdown stops the server. If the node cannot save its leases, or Drain was called, Shutdown
+// first waits until all leases have ended. It then calls closeNode and closes all connections.
 //
 // If ctx is done while leases remain, Shutdown does not call closeNode, because that would release
 // locks that may still be in use.

@@ -84,6 +84,7 @@ type Span struct {
 	// Reason says why the span ended. It is "released", a dmutex.LossReason, [SpanUnobserved], or
 	// "unknown" if the lease has ended for a reason that the agent does not know.
 	Reason string `json:"reason,omitempty"`
-	// Job is [status.JobSucceeded] or [status.JobFailed] if the holder has reported the result of a job.
+	// Job is [status.JobSucceeded] or [status.JobFailed] if the holder has reported the result of a
+	// job.
 	Job status.JobState `json:"job,omitempty"`
 }
