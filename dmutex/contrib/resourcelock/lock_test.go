@@ -141,7 +141,7 @@ func TestWithNode(t *testing.T) {
 
 func TestWithAgent(t *testing.T) {
 	c, _ := startAgent(t)
-	defer must(c.Lock(t.Context(), "busy", client.Options{})).Unlock(t.Context())
+	defer must(c.Mutex("busy").Lock(t.Context())).Unlock()
 	testInterface(t, func(cfg Config) (*Lock, error) { return New(c, cfg) })
 }
 
@@ -178,8 +178,8 @@ func TestWithAgentFollowsItsTokenFile(t *testing.T) {
 const adminToken = "the-token-of-an-administrator"
 
 // startAgent builds and starts a standalone agent that accepts adminToken and the given tokens. It
-// waits until the agent stores values, and returns a client and the address.
-func startAgent(t *testing.T, tokens ...string) (*client.Client, string) {
+// waits until the agent stores values, and returns a Locker and the address.
+func startAgent(t *testing.T, tokens ...string) (*dmutex.Locker, string) {
 	program := filepath.Join(t.TempDir(), "dmutex")
 	build := exec.CommandContext(t.Context(), "go", "build", "-C", "../../..", "-o", program, "./cmd/dmutex")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -197,9 +197,9 @@ func startAgent(t *testing.T, tokens ...string) (*client.Client, string) {
 	}
 	t.Cleanup(func() { agent.Wait() })
 	c := must(dmutex.Connect(dmutex.Remote{Addr: addr, Token: adminToken}))
-	t.Cleanup(c.Close)
+	t.Cleanup(func() { c.Close(t.Context()) })
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		if _, err := c.Value(t.Context(), "ready", time.Second); err == nil {
+		if _, err := c.Mutex("ready").Peek(t.Context()); err == nil {
 			return c, addr
 		} else if time.Now().After(deadline) {
 			t.Fatal(err)
