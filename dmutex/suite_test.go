@@ -30,7 +30,7 @@ type suite struct {
 	*dmutextest.Cluster
 
 	t     *testing.T
-	ctx   context.Context //nolint:containedctx // It ends a test that hangs.
+	ctx   context.Context // It ends a test that hangs.
 	own   *dmutex.Locker  // the Locker under test, which uses the member n01
 	other *dmutex.Locker  // the member n02
 	agent *pipeListener   // nil if own is the node itself
