@@ -61,6 +61,11 @@ func usageErrorf(format string, args ...any) error {
 	return &exitError{status: exitUsage, err: fmt.Errorf(format, args...)}
 }
 
+// unavailablef reports a failure that may end once the agent or a quorum is available.
+func unavailablef(format string, args ...any) error {
+	return &exitError{status: exitUnavailable, err: fmt.Errorf(format, args...)}
+}
+
 // usageArgs turns the errors of check into usage errors.
 func usageArgs(check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -218,7 +217,7 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			r.warnOfEmptyToken(lease, tokenAdvice+" (--require-token waits for one)")
 			return nil
 		case r.waitIsOver():
-			return &exitError{status: exitUnavailable, err: fmt.Errorf("no fencing token for %s yet: %s", lease.Name(), tokenAdvice)}
+			return unavailablef("no fencing token for %s yet: %s", lease.Name(), tokenAdvice)
 		case !reported && time.Since(acquired) >= silentWait:
 			reported = true
 			r.printf("holding %s, waiting for its fencing token: %s", lease.Name(), tokenAdvice)

@@ -69,7 +69,7 @@ func (r *lockRun) exitOf(result runner.Result, err error) error {
 	case result.Overdue:
 		return &exitError{status: exitOverdue, err: fmt.Errorf("%s was terminated after %v (--max-hold)", r.opts.subject(), r.opts.maxHold)}
 	case errors.Is(err, runner.ErrNotRegistered):
-		return &exitError{status: exitUnavailable, err: err}
+		return unavailablef("%w", err)
 	case result.Status != 0:
 		return &exitError{status: result.Status, err: err, death: result.Death}
 	case err != nil:

@@ -87,7 +87,7 @@ func (r *lockRun) runUntilStarted(ctx context.Context) error {
 // gaveUpBeforeStart returns the error for a lease that has ended unused, if the lock may not be
 // requested again.
 func gaveUpBeforeStart(loss error) error {
-	return &exitError{status: exitUnavailable, err: fmt.Errorf("%s; nothing has started under the lock", console.Escape(loss.Error()))}
+	return unavailablef("%s; nothing has started under the lock", console.Escape(loss.Error()))
 }
 
 // countTrue returns the number of conditions that are true.

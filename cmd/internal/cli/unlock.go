@@ -219,7 +219,7 @@ func (o *unlockOptions) choose(lock *status.Lock) ([]status.Holder, error) {
 		}
 		return nil, nil
 	case len(holders) == 0 && !lock.Available:
-		return nil, &exitError{status: exitUnavailable, err: fmt.Errorf("the holder of %s is unknown, and the lock %s", o.name, lock.WhyUnavailable())}
+		return nil, unavailablef("the holder of %s is unknown, and the lock %s", o.name, lock.WhyUnavailable())
 	case len(holders) == 0:
 		return nil, &exitError{status: exitFailure, err: fmt.Errorf("nobody holds %s", o.name)}
 	case len(holders) > 1 && !o.all:

@@ -169,7 +169,7 @@ func (h *handoff) checkComplete(lock *status.Lock) error {
 	case hasNewHolder:
 		return nil
 	case !lock.Available:
-		return &exitError{status: exitUnavailable, err: fmt.Errorf("%s %s", h.name, lock.WhyUnavailable())}
+		return unavailablef("%s %s", h.name, lock.WhyUnavailable())
 	case hasCallers:
 		return &exitError{status: exitBusy, err: fmt.Errorf(
 			`%s was released, but no waiter has acquired it within %v: check "dmutex locks %[1]s"`, h.name, h.wait)}

@@ -187,7 +187,7 @@ func (o *valueOptions) callUnder(ctx context.Context, lease *enclosingLease) (wi
 		err = fmt.Errorf(`the enclosing "dmutex lock" no longer holds %s (%w)`, o.name, err)
 	case errors.Is(err, client.ErrTLS):
 	case unreachable, client.CodeOf(err) == client.CodeOverloaded: // An earlier attempt may have written.
-		err = &exitError{status: exitUnavailable, err: fmt.Errorf("cannot use the lease on %s: %w", o.name, err)}
+		err = unavailablef("cannot use the lease on %s: %w", o.name, err)
 	}
 	return value, err
 }
