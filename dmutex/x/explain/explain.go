@@ -15,6 +15,10 @@ import (
 // ExpiryWarning is how long before its certificate expires a node's health becomes a warning.
 const ExpiryWarning = 14 * 24 * time.Hour
 
+// NotSettled begins the reason why a learner or a new voter is not ready. A colon and the details
+// follow.
+const NotSettled = "this member is not a settled voter yet"
+
 // Diagnosis accounts for missing members in one text. It lists the sentences about the known causes
 // first, and then the members about which nothing but their silence is known.
 func Diagnosis(diagnoses, silent []string) string {
