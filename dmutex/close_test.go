@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // lateContext calls f during the second call of Err. Lock makes that call after it has received the
@@ -91,7 +93,7 @@ func TestCloseRefusesALeaseThatItHandsOff(t *testing.T) {
 				if err != nil {
 					return
 				}
-				if isClosed(closing) {
+				if async.IsClosed(closing) {
 					t.Errorf("closed after %d ms: Lock returned a lease afterward", ms)
 				}
 				_ = lease.Unlock()

@@ -6,15 +6,6 @@ import (
 	"time"
 )
 
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // contextError returns the error of a context that has ended, joined with its cause if the cause
 // adds information.
 func contextError(ctx context.Context) error {

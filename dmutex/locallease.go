@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // yieldInterval is the number of Unlock calls after which a caller yields its processor. A
@@ -132,7 +133,7 @@ func (l *localLease) limitHold(d time.Duration) {
 
 func (l *localLease) awaitToken(ctx context.Context) (uint64, error) {
 	issued := l.tokenIssued()
-	if isClosed(issued) {
+	if async.IsClosed(issued) {
 		return l.token, nil
 	}
 	var err error
@@ -206,7 +207,7 @@ func (l *localLease) tokenIssued() chan struct{} {
 
 // setToken stores the token. Only the loop calls it.
 func (l *localLease) setToken(token uint64) {
-	if issued := l.tokenIssued(); !isClosed(issued) {
+	if issued := l.tokenIssued(); !async.IsClosed(issued) {
 		l.token = token
 		close(issued)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // readyPollInterval is the time between two checks of WaitReady.
@@ -174,7 +175,7 @@ func (l *Locker) Close(ctx context.Context) error {
 	return l.backend.close(ctx)
 }
 
-func (l *Locker) isClosing() bool { return isClosed(l.closing.Done()) }
+func (l *Locker) isClosing() bool { return async.IsClosed(l.closing.Done()) }
 
 // warnAfter logs a warning after d, unless the returned function is called before.
 func (l *Locker) warnAfter(d time.Duration, warning func() (Event, bool)) (stop func() bool) {

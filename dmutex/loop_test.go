@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // Lock and Unlock read the clock once each. Lock reads it again to check that the lease is valid.
@@ -55,7 +57,7 @@ func TestBusyCallerDoesNotStarveOtherNodes(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	for turn, began := 0, time.Now(); !isClosed(done); turn++ {
+	for turn, began := 0, time.Now(); !async.IsClosed(done); turn++ {
 		if lockUnlock(t, nodes[0].Mutex("L")); turn == 100 {
 			close(kept)
 		}
@@ -77,7 +79,7 @@ func TestBusyCallerYields(t *testing.T) {
 		for range 100 {
 			lockUnlock(t, w.node(1).Mutex("L"))
 		}
-		if !isClosed(other) {
+		if !async.IsClosed(other) {
 			t.Error("no other goroutine ran during 100 locks")
 		}
 	})

@@ -25,6 +25,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/async"
 	"github.com/treequorum/dmutex/transport/testca"
 )
 
@@ -197,7 +198,7 @@ func TestProgramSharesOnePortWithItsNode(t *testing.T) {
 	})
 	mustUnlock(t, mustLock(t, nodes[0].Mutex("x")))
 	closeAll(t, nodes)
-	if !isClosed(nodes[0].cfg.Listener.(*pipeListener).closed) {
+	if !async.IsClosed(nodes[0].cfg.Listener.(*pipeListener).closed) {
 		t.Error("the node has not closed its listener")
 	}
 	browser := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool()}, DisableKeepAlives: true}}
@@ -225,7 +226,7 @@ func TestListenerIsAlwaysClosed(t *testing.T) {
 		if n, err := Start(cfg); err == nil {
 			closeAll(t, []*Node{n})
 		}
-		if !isClosed(listener.closed) {
+		if !async.IsClosed(listener.closed) {
 			t.Errorf("%s: the listener is open", name)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const handoffSite = "found abc abc, client x abc, client y abc, wait"
@@ -26,7 +27,7 @@ func TestStepDownIsASignalOfItsOwn(t *testing.T) {
 			next := waitInBackground(t, s.at("b").Mutex("l"))
 			wantError(t, s.handOff("", ""), nil)
 			time.Sleep(3 * testTTL)
-			if !isClosed(lease.StepDownRequested()) || lease.Context().Err() != nil {
+			if !async.IsClosed(lease.StepDownRequested()) || lease.Context().Err() != nil {
 				t.Errorf("%s: want the signal and a valid lease, got the cause %v", holder, context.Cause(lease.Context()))
 			}
 			mustUnlock(t, lease)
@@ -34,7 +35,7 @@ func TestStepDownIsASignalOfItsOwn(t *testing.T) {
 			wantError(t, s.handOff(lease.ID(), ""), ErrNotHeld)
 			s.lockFor("a", proxy.Request{Host: "web"})
 			wantError(t, s.handOff(lease.ID(), "web"), ErrNotHeld)
-			if isClosed(successor.StepDownRequested()) {
+			if async.IsClosed(successor.StepDownRequested()) {
 				t.Errorf("%s: a late request has reached the next lease", holder)
 			}
 		})
@@ -82,7 +83,7 @@ func TestRefusedHandoffLeavesTheHolderAlone(t *testing.T) {
 		wantError(t, s.handOff("", "a\n"), ErrInvalid)
 		s.do("cut y")
 		wantError(t, s.handOff("", "db"), ErrNoSuccessor, "has not confirmed")
-		if isClosed(lease.StepDownRequested()) {
+		if async.IsClosed(lease.StepDownRequested()) {
 			t.Error("the holder was asked to step down")
 		}
 		mustUnlock(t, lease)
