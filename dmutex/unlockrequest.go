@@ -77,7 +77,10 @@ func (m *Mutex) complete(ctx context.Context, r UnlockRequest) (_ UnlockRequest,
 }
 
 func (r *UnlockRequest) check() error {
-	return cmp.Or(checkName("who", r.By, MaxLabelBytes), checkOptional("successor", r.Successor, MaxLabelBytes))
+	return cmp.Or(
+		checkName("who (in Go, UnlockRequest.By)", r.By, MaxLabelBytes),
+		checkOptional("successor", r.Successor, MaxLabelBytes),
+	)
 }
 
 // currentLease returns the ID of the lease that holds the lock.

@@ -167,7 +167,7 @@ func (c *credentials) currentTokens(ctx context.Context, fresh bool) ([]knownTok
 		c.mu.Lock()
 	}
 	if len(c.tokens) == 0 {
-		return nil, fmt.Errorf("cannot read the API token in Config.TokenFile: %w", errors.Join(c.readErr, context.Cause(ctx)))
+		return nil, fmt.Errorf("cannot read the file of the API token: %w", errors.Join(c.readErr, context.Cause(ctx)))
 	}
 	return c.tokens, nil
 }
@@ -245,7 +245,7 @@ func (c *credentials) currentRoots() (*x509.CertPool, error) {
 	case err == nil:
 		c.roots = roots
 	case c.roots == nil:
-		return nil, &tlsError{err, "set Config.CAFile to the file of the CA, such as ca.crt"}
+		return nil, &tlsError{err, caRemedy}
 	}
 	return c.roots, nil
 }

@@ -159,6 +159,9 @@ func (e *UnreachableError) Error() string {
 // Unwrap returns the network error.
 func (e *UnreachableError) Unwrap() error { return e.Err }
 
+// caRemedy is the advice for a caller that lacks the CA of the agent.
+const caRemedy = "pass the certificate of the agent's CA with --api-ca-file, or in Remote.CAFile in Go"
+
 // tlsError is an [ErrTLS] with its cause and its remedy.
 type tlsError struct {
 	err    error
@@ -172,7 +175,7 @@ func (e *tlsError) Unwrap() []error { return []error{ErrTLS, e.err} }
 func explainHandshake(err error) error {
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return &tlsError{err, "pass the certificate of the agent's CA with --api-ca-file, or in Remote.CAFile in Go"}
+		return &tlsError{err, caRemedy}
 	case errors.As(err, new(x509.HostnameError)):
 		return &tlsError{err, "use a host that the agent's certificate lists, or add this host to that certificate"}
 	case errors.As(err, new(*tls.CertificateVerificationError)):
