@@ -132,7 +132,7 @@ func (m *Mutex) ForgetJob(ctx context.Context) error {
 // functions below read and write the record at a node. jobdecision.go has the rules that decide
 // whether a job runs.
 
-// beginJob implements proxy.Lease.BeginJob.
+// beginJob implements leaseBackend and proxy.Lease.BeginJob.
 func (l *localLease) beginJob(ctx context.Context, request wire.BeginRequest) (wire.BeginResponse, error) {
 	job, err := newJobDecision(l.name, request)
 	if err != nil {
@@ -188,7 +188,7 @@ func (l *localLease) finishJob(ctx context.Context, result wire.FinishRequest) e
 	})
 }
 
-// forgetJob implements proxy.Lease.ForgetJob.
+// forgetJob implements leaseBackend and proxy.Lease.ForgetJob.
 func (l *localLease) forgetJob(ctx context.Context) error {
 	return l.modify(ctx, value.SpaceJob, func(Value) (*Value, error) { return new(Value), nil })
 }

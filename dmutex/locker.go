@@ -30,7 +30,7 @@ type Locker struct {
 type backend interface {
 	// acquire makes one request for the lock. The lease may have expired when acquire returns.
 	acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error)
-	// ready returns nil if locks can be acquired, and otherwise says what is missing.
+	// ready returns nil if locks can be acquired, and otherwise an error that names the obstacle.
 	ready(ctx context.Context) error
 	// close implements Locker.Close, after Locker.closing has ended.
 	close(ctx context.Context) error

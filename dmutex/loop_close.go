@@ -1,16 +1,14 @@
 package dmutex
 
-import (
-	"github.com/treequorum/dmutex/dmutex/x/wire"
-)
+import "github.com/treequorum/dmutex/dmutex/x/wire"
 
 // survives reports whether the checkpoint will pass a lease on to the next process.
 func (l *loop) survives(lease *localLease) bool {
 	return l.node.state.checkpoints && lease.ticket != "" && !lease.hasEnded()
 }
 
-// beginClose ends the calls that will not survive the stop, and asks the holders of such leases to
-// step down. Their leases stay valid.
+// beginClose ends the calls that will not survive the stop, and asks the holder of each lease that
+// will not survive it to step down. The leases stay valid.
 func (l *loop) beginClose() {
 	l.closing = true
 	for id, c := range l.calls {
@@ -29,7 +27,7 @@ func (l *loop) beginClose() {
 	}
 }
 
-// awaitedLocks returns the name of each lease that must be unlocked before the node stops.
+// awaitedLocks returns the name of each lock that must be unlocked before the node stops.
 func (l *loop) awaitedLocks() (names []string) {
 	for _, lease := range l.leases {
 		if !l.survives(lease) {
@@ -41,7 +39,7 @@ func (l *loop) awaitedLocks() (names []string) {
 
 // abandonLeases makes the node stop as in a crash, if any lease has not been unlocked. The node
 // then sends no Release and writes no checkpoint, so the members keep its grants until they expire.
-// It returns the names of those leases.
+// It returns the names of their locks.
 func (l *loop) abandonLeases() []string {
 	if !l.closing && len(l.awaitedLocks()) > 0 {
 		l.beginClose()

@@ -110,7 +110,7 @@ type agents struct {
 // close implements backend.
 func (a *agents) close(ctx context.Context) error {
 	defer a.client.Close()
-	a.change(func() {})
+	a.change(func() {}) // This finishes closing if no call and no lease is left.
 	select {
 	case <-a.closed.Done():
 		return nil
@@ -131,8 +131,8 @@ func (a *agents) close(ctx context.Context) error {
 	return nil
 }
 
-// change calls f with a.mu held. If the Locker is closing, change then finishes that if no call and
-// no lease is left.
+// change calls f with a.mu held. If the Locker is closing and no call and no lease is left
+// afterward, change ends a.closed.
 func (a *agents) change(f func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -73,7 +73,7 @@ func (n *Node) awaitHolders(ctx context.Context, name string, wait time.Duration
 
 // addWatcher returns a new watcher of a lock. The caller must remove it with [loop.unwatch].
 func (n *Node) addWatcher(name string) (watcher, error) {
-	if err := checkName("lock name", name, MaxNameBytes); err != nil {
+	if err := checkLockName(name); err != nil {
 		return nil, err
 	}
 	w := make(watcher, 1)

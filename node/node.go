@@ -163,8 +163,8 @@ func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
 	return until, until > n.now
 }
 
-// Leaseholder returns the call that has the lease of a lock on this node. The lease may have expired
-// since the last step; see [Node.Deadline].
+// Leaseholder returns the call that has the lease of a lock on this node. The lease may have
+// expired since the last step; see [Node.Deadline].
 func (n *Node) Leaseholder(lock string) (CallID, bool) {
 	l := n.locals[lock]
 	if l == nil || l.lease == nil {

@@ -75,9 +75,9 @@ type OwnLease struct {
 	WaitReport
 }
 
-// OwnLeases returns this node's leases of a lock, of its shares and of its slots, by request. Unlike
-// the members' reports in [EventHolders], the result does not lag behind. OwnLeases does not advance
-// the time, and produces no output.
+// OwnLeases returns this node's leases of a lock, of its shares and of its slots, by request.
+// Unlike the members' reports in [EventHolders], the result does not lag behind. OwnLeases does not
+// advance the time, and produces no output.
 func (n *Node) OwnLeases(lock string) map[RequestID]OwnLease {
 	leases := make(map[RequestID]OwnLease)
 	for _, name := range n.localNames.namesOf(lock) {

@@ -76,8 +76,8 @@ func (c *apiCertificate) Reload() error {
 	return nil
 }
 
-// isValidNow reports whether callers would accept the dates of a certificate. It allows for an issuer
-// whose clock is a minute fast.
+// isValidNow reports whether callers would accept the dates of a certificate. It allows for an
+// issuer whose clock is a minute fast.
 func isValidNow(cert *x509.Certificate) bool {
 	return time.Until(cert.NotBefore) < time.Minute && time.Until(cert.NotAfter) > 0
 }

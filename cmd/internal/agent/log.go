@@ -43,8 +43,9 @@ func newAsyncLogger(c *config, w io.Writer) (log *logrus.Logger, closeLog func()
 	return log, out.Close
 }
 
-// escapingFormatter escapes unprintable characters, and adds advice to errors. Log lines can contain
-// names from unauthenticated peers, and the formatters of logrus do not escape all such characters.
+// escapingFormatter escapes unprintable characters, and adds advice to errors. Log lines can
+// contain names from unauthenticated peers, and the formatters of logrus do not escape all such
+// characters.
 type escapingFormatter struct{ logrus.Formatter }
 
 // Format implements [logrus.Formatter].

@@ -13,8 +13,8 @@ import (
 // successorCheckTime limits checkSuccessor, which may have to wait for a disk or a name server.
 const successorCheckTime = time.Second
 
-// checkSuccessor returns an error if an agent that starts with the present files could not take over
-// the leases of this one. It returns nil if it cannot tell in time.
+// checkSuccessor returns an error if an agent that starts with the present files could not take
+// over the leases of this one. It returns nil if it cannot tell in time.
 func (c *config) checkSuccessor(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, successorCheckTime)
 	defer cancel()
@@ -28,7 +28,8 @@ func (c *config) checkSuccessor(ctx context.Context) error {
 	}
 }
 
-// compareWithFiles implements checkSuccessor. It reads no pipe, whose content is for the next agent.
+// compareWithFiles implements checkSuccessor. It reads no pipe, whose content is for the next
+// agent.
 func (c *config) compareWithFiles(ctx context.Context) error {
 	if checkRegular(c.File) != nil {
 		return nil
@@ -50,8 +51,8 @@ func (c *config) compareWithFiles(ctx context.Context) error {
 }
 
 // settingAgainstRestart returns a setting with which the next agent would reject the checkpoint of
-// this one, or would be unreachable for its callers or its peers. It returns an empty string if there
-// is none.
+// this one, or would be unreachable for its callers or its peers. It returns an empty string if
+// there is none.
 func (c *config) settingAgainstRestart(next *config) string {
 	for _, setting := range []string{"ttl", "max-clock-drift", "cluster"} {
 		if c.differs(next, setting) {

@@ -261,7 +261,8 @@ func (r *run) awaitRecovery(ctx context.Context) Healing {
 	}
 }
 
-// recoveryProgress returns the longest wait since the faults ended, and the workers that still wait.
+// recoveryProgress returns the longest wait since the faults ended, and the workers that still
+// wait.
 func (r *run) recoveryProgress() (longest time.Duration, stuck []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

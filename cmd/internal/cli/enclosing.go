@@ -80,9 +80,9 @@ func thisProcess() wire.Process {
 	return wire.Process{PID: os.Getpid(), Start: processes.StartTime(os.Getpid()), Namespace: processes.Namespace()}
 }
 
-// isEnclosing reports whether an enclosing "dmutex lock" holds the named lock. A process can inherit
-// DMUTEX_LOCKS and outlive the lease, or use another cluster, so the agent must confirm the lease.
-// After an error, the result is false.
+// isEnclosing reports whether an enclosing "dmutex lock" holds the named lock. A process can
+// inherit DMUTEX_LOCKS and outlive the lease, or use another cluster, so the agent must confirm the
+// lease. After an error, the result is false.
 func isEnclosing(ctx context.Context, agent *client.Client, name string) (bool, error) {
 	leases, _ := enclosingLeases() // A malformed variable names no lease.
 	lease, named := leases[name]

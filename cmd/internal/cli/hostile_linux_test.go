@@ -50,7 +50,7 @@ func TestHostileNamesAreRejected(t *testing.T) {
 			answer, _ := io.ReadAll(resp.Body)
 			_ = resp.Body.Close()
 			if !bytes.Contains(answer, []byte(`"code":"bad_request"`)) || bytes.Contains(answer, []byte(text)) {
-				t.Errorf("%s as %q with %s: answered %s, want invalid_name, without the raw text", what, try.name, try.body, answer)
+				t.Errorf("%s as %q with %s: answered %s, want bad_request, without the raw text", what, try.name, try.body, answer)
 			}
 		}
 	}

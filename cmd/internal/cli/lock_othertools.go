@@ -134,8 +134,9 @@ func errTryWithTime(duration string) error {
 	return fmt.Errorf("--try takes no time: write --wait %s instead", duration)
 }
 
-// lockHelpFlag is the flag --help of the lock command. In "dmutex lock NAME df -h", the flag is meant
-// for the command. Printing the help would then report success although the command has not run.
+// lockHelpFlag is the flag --help of the lock command. In "dmutex lock NAME df -h", the flag is
+// meant for the command. Printing the help would then report success although the command has not
+// run.
 type lockHelpFlag struct {
 	pflag.Value
 

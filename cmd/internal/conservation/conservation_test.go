@@ -154,7 +154,7 @@ func TestEveryCallHasARow(t *testing.T) {
 }
 
 // routes returns the routes of the HTTP API, with "POST acquire" for a call of a lock. A test of
-// package api compares openapi.json with the routes that the server has.
+// package server compares openapi.json with the routes that the server has.
 func routes(t *testing.T) (all []string) {
 	var spec struct{ Paths map[string]map[string]any }
 	if err := json.Unmarshal(document(t, "openapi.json"), &spec); err != nil || len(spec.Paths) == 0 {

@@ -82,8 +82,8 @@ func (Processes) Child(parent int) (pid int, running bool) {
 	return findRunning(func(s procStat) bool { return s.ppid == parent })
 }
 
-// findRunning returns a running process that matches. It returns [wire.UnknownPID] and true if it may
-// have missed one.
+// findRunning returns a running process that matches. It returns [wire.UnknownPID] and true if it
+// may have missed one.
 func findRunning(matches func(procStat) bool) (pid int, found bool) {
 	complete := scanProcesses(func(s procStat) {
 		if matches(s) && s.running() {

@@ -154,8 +154,8 @@ func TestWatchYieldsEachChangeOnce(t *testing.T) {
 			6000 =`},
 		{"it turns to the next agent, and ends after any other error", three, watch(9), `
 			0 A GET x/holders... -> silent
-			3000 B GET x/holders... -> invalid_name
-			3000 yield 0 invalid_name
+			3000 B GET x/holders... -> bad_request
+			3000 yield 0 bad_request
 			3000 =`},
 		{"an invalid address ends it", Config{Addr: "a"}, watch(9), `
 			0 yield 0 the agent's address a must have the form ...

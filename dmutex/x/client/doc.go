@@ -65,6 +65,4 @@
 // the command runs, and releases it as soon as all of the processes have exited.
 //
 // The HTTP protocol is documented in docs/HTTP-REFERENCE.md in the repository.
-//
-// This package is not covered by the compatibility promise of package dmutex.
 package client

@@ -20,17 +20,16 @@ import (
 // startTime limits how long New and NewMemory wait for the cluster.
 const startTime = nodeconfig.MaxLeaseTTL * 2
 
-// Options describes a [Cluster]. The zero value selects three members with a lease
-// TTL of 1 second.
+// Options describes a [Cluster]. The zero value selects three members with a lease TTL of 1 second.
 type Options struct {
 	// Nodes is the number of members, or zero for three. They are named n01, n02 and so on.
 	Nodes int
 	// Clients is the number of client nodes. They are named c01, c02 and so on.
 	Clients int
-	// Config returns the configuration of the named node. If it is nil, all nodes use
-	// that default. The cluster overwrites Name, Peers, Listen and Role, except that a member may
-	// be standalone. Without Credentials, a node is [dmutex.Insecure].
-	// Shared settings must be equal for all names, but a client may leave LeaseTTL zero.
+	// Config returns the configuration of the named node. If it is nil, all nodes use that default.
+	// The cluster overwrites Name, Peers, Listen and Role, except that a member may be standalone.
+	// Without Credentials, a node is [dmutex.Insecure]. Shared settings must be equal for all names,
+	// but a client may leave LeaseTTL zero.
 	Config func(name string) dmutex.Config
 	// NoStateDirs runs the members without state directories, and therefore with a fixed list of
 	// members, and without fencing tokens and values. Otherwise, each member whose Config has no

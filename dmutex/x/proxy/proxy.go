@@ -178,9 +178,8 @@ type Request struct {
 	Token bool
 	// Shared has the effect of dmutex.WithShared.
 	Shared bool
-	// Limit is the number of slots, as in dmutex.WithSlots. It is zero for a mutex. A
-	// limit outside 0 to dmutex.MaxSlots, or a limit together with Shared, fails with
-	// dmutex.ErrInvalid.
+	// Limit is the number of slots, as in dmutex.WithSlots. It is zero for a mutex. A limit outside 0
+	// to dmutex.MaxSlots, or a limit together with Shared, fails with dmutex.ErrInvalid.
 	Limit int
 	// OnWaiting has the effect of dmutex.WithProgress. It may be nil.
 	OnWaiting func(status.Waiting)
@@ -223,11 +222,11 @@ type Lease interface {
 	// since the members last renewed the lease, and Missing and Diagnosis explain why.
 	Renewal() status.Waiting
 
-	// StepDown returns an operator's latest request to step down, or the zero value. The request
+	// StepDown returns the latest request to step down, or the zero value. The request of an operator
 	// survives a restart of the node.
 	StepDown() wire.StepDown
 
-	// AfterStepDown calls f in its own goroutine once an operator has asked the holder to step down.
+	// AfterStepDown calls f in its own goroutine once the holder has been asked to step down.
 	AfterStepDown(f func())
 
 	// End is Unlock with a description of the lease's end, for events, metrics and the members' logs.

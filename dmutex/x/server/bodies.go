@@ -13,17 +13,18 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
-// This file decodes and validates the bodies of requests. Package status defines their types.
+// This file decodes and validates the bodies of requests. Package wire defines their types.
 
 // These are the limits on the body of a call.
 const (
 	maxBodyBytes   = 4 << 10
 	minSecretBytes = 16
-	minTTLMS       = 200 // This is nodeconfig.MinLeaseTTL.
+	minTTLMS       = int64(nodeconfig.MinLeaseTTL / time.Millisecond)
 	maxTTLMS       = 3_600_000
 	maxWaitMS      = 86_400_000
 )

@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// cacheTime is how long the result of Locker.Inspect is reused after it has arrived.
+	// cacheTime is how long the result of Node.Inspect is reused after it has arrived.
 	cacheTime = 400 * time.Millisecond
 	// maxCached bounds the number of different locks that status pages can show at the same time.
 	maxCached = 8
 )
 
-// inspectionCache shares the results of Locker.Inspect, which queries every member, between HTTP
+// inspectionCache shares the results of Node.Inspect, which queries every member, between HTTP
 // requests. However many status pages poll an agent, the members then answer only a few queries per
 // second.
 type inspectionCache struct {
@@ -28,7 +28,7 @@ type inspectionCache struct {
 	byLock map[string]*inspection
 }
 
-// inspection is a call of Locker.Inspect that is in progress or has finished recently.
+// inspection is a call of Node.Inspect that is in progress or has finished recently.
 type inspection struct {
 	done    chan struct{} // closed when cluster and err are set
 	cluster status.Cluster
@@ -40,8 +40,8 @@ func newInspectionCache(node Node) *inspectionCache {
 	return &inspectionCache{node: node, byLock: make(map[string]*inspection)}
 }
 
-// inspect is like Locker.Inspect, but may return a recent result. The caller must not modify it.
-// The inspection is not canceled with ctx, because other requests may be waiting for it.
+// inspect is like Node.Inspect, but may return a recent result. The caller must not modify it. The
+// inspection is not canceled with ctx, because other requests may be waiting for it.
 func (c *inspectionCache) inspect(ctx context.Context, lock string) (status.Cluster, error) {
 	in, isNew, err := c.find(lock)
 	if err != nil {
@@ -61,7 +61,7 @@ func (c *inspectionCache) inspect(ctx context.Context, lock string) (status.Clus
 }
 
 // find returns the current inspection for a lock. If isNew is set, the caller has to call
-// Locker.Inspect and store the result.
+// Node.Inspect and store the result.
 func (c *inspectionCache) find(lock string) (in *inspection, isNew bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

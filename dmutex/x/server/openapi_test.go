@@ -124,7 +124,7 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		checkSchema(t, spec.at("components", "schemas", name), body)
 	}
 	checkSchema(t, spec.at("components", "schemas", "Holders"), &wire.HoldersResponse{})
-	for field, limits := range map[string][2]float64{"limit": {0, dmutex.MaxSlots}, "wait_ms": {0, maxWaitMS}, "ttl_ms": {minTTLMS, maxTTLMS}} {
+	for field, limits := range map[string][2]float64{"limit": {0, dmutex.MaxSlots}, "wait_ms": {0, maxWaitMS}, "ttl_ms": {float64(minTTLMS), maxTTLMS}} {
 		if said := spec.at("components", "schemas", "AcquireRequest", "properties", field); said["minimum"] != limits[0] || said["maximum"] != limits[1] {
 			t.Errorf("%s has the limits %v, but openapi.json has %v", field, limits, said)
 		}

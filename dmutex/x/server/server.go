@@ -58,8 +58,8 @@ type Config struct {
 	BootID string
 	// PIDNamespace identifies the PID namespace in which Processes looks up process IDs.
 	PIDNamespace uint64
-	// Processes reports whether callers and their commands are still running. If it is nil,
-	// the server watches no process.
+	// Processes reports whether callers and their commands are still running. If it is nil, the server
+	// watches no process.
 	Processes Processes
 	// IsOwnIP reports whether an IP address belongs to the agent's host. If it is nil, only loopback
 	// addresses and the address that a caller has dialed do.
@@ -107,8 +107,8 @@ type Server struct {
 	nodeStopped atomic.Bool              // Set by FollowNode.
 }
 
-// New returns a server that has taken over the leases of the previous agent. Call Serve to
-// accept requests.
+// New returns a server that has taken over the leases of the previous agent. Call Serve to accept
+// requests.
 func New(cfg Config) *Server {
 	cfg.MaxLeases = cmp.Or(cfg.MaxLeases, MaxLeases)
 	if cfg.MaxConns == nil {
