@@ -52,8 +52,9 @@ func (n *night) upTo(most time.Duration) time.Duration {
 func (n *night) start(host string, after time.Duration) {
 	n.finished.Go(func() {
 		time.Sleep(after)
+		work := func(ctx context.Context, _ *dmutex.Lease) error { return n.work(ctx, host) }
 		for {
-			ran, err := n.c.Node(host).Mutex("nightly").DoOnce(n.t.Context(), dmutex.Schedule{Period: "daily"}, func(ctx context.Context, _ *dmutex.Lease) error { return n.work(ctx, host) })
+			ran, err := n.c.Node(host).Mutex("nightly").DoOnce(n.t.Context(), dmutex.Schedule{Period: "daily"}, work)
 			if ran && err == nil {
 				n.done <- host
 			}

@@ -263,7 +263,8 @@ func (s *soak) writeValue(ctx context.Context, agent string) error {
 }
 
 func (s *soak) runJob(ctx context.Context, agent string) error {
-	_, err := lab.Connect(s.Client(agent)).Mutex(oneOf("job/", soakNames/10)).DoOnce(ctx, dmutex.Schedule{Period: "1s"}, func(context.Context, *dmutex.Lease) error { return nil })
+	m := lab.Connect(s.Client(agent)).Mutex(oneOf("job/", soakNames/10))
+	_, err := m.DoOnce(ctx, dmutex.Schedule{Period: "1s"}, func(context.Context, *dmutex.Lease) error { return nil })
 	return errors.Join(err, s.count(ctx))
 }
 

@@ -205,7 +205,8 @@ func TestJobOutlastsTheStartupWait(t *testing.T) {
 		c := w.agents[0].newLocalCaller("local")
 		defer c.client.Close()
 		for _, own := range []time.Duration{0, 5 * time.Second} {
-			ran, err := c.locks.Mutex(fmt.Sprint("job", own), dmutex.WithTTL(own)).DoOnce(w.ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error {
+			m := c.locks.Mutex(fmt.Sprint("job", own), dmutex.WithTTL(own))
+			ran, err := m.DoOnce(w.ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error {
 				time.AfterFunc(time.Second, stopFor(os.Kill, w.agents[1:3]...))
 				return nil
 			})
