@@ -62,7 +62,8 @@ type clientPreset = client.Preset
 // The Locker behaves like that of a [Node], and returns the same errors, with these differences:
 //
 //   - Any call can fail with [ErrNoAgent]. [Mutex.Lock] keeps trying until its context ends. If
-//     that context has no deadline and no agent has ever answered, Lock gives up after 2 seconds.
+//     no agent has ever answered, and the context has no deadline within a day, Lock gives up
+//     after 2 seconds.
 //   - Lock can return up to 350 ms after its context has ended, because it withdraws its request.
 //   - A lease survives a clean restart of its agent, but is lost if that agent crashes.
 //   - Every lease is a long hold, and [Lease.Unlock] waits for the agent. Once their context has

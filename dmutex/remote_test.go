@@ -3,6 +3,7 @@ package dmutex_test
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"net"
 	"net/http/httptest"
 	"strings"
@@ -12,6 +13,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 func TestConnectNamesTheInvalidField(t *testing.T) {
@@ -49,10 +52,12 @@ func TestConnectPassesHostNamesToDial(t *testing.T) {
 }
 
 func TestWrongTokenIsNotRetried(t *testing.T) {
-	withAgent(t, func(_ *testing.T, s *suite) {
+	withAgent(t, func(t *testing.T, s *suite) {
 		locks := s.connect("wrong-" + suiteToken)
 		s.want(locks.WaitReady(s.ctx), dmutex.ErrNotPermitted)
 		s.want(locks.Mutex("x").Lead(s.ctx, nothing), dmutex.ErrNotPermitted)
+		locks = lab.Connect(client.New(client.Config{TokenFile: t.TempDir() + "/absent", Dial: s.agent.dial}))
+		s.want(locks.Mutex("x").Lead(s.ctx, nothing), dmutex.ErrNotPermitted, fs.ErrNotExist)
 	})
 }
 
@@ -67,6 +72,11 @@ func TestCallsWithoutAnAgent(t *testing.T) {
 		s.want(second(m.Peek(s.ctx)), dmutex.ErrNoAgent)
 		s.want(m.TryDo(s.ctx, nothing), dmutex.ErrNoAgent)
 		s.want(s.connect(suiteToken).Mutex("x").Do(context.Background(), nothing), dmutex.ErrNoAgent)
+		began := time.Now()
+		_, err := s.connect(suiteToken).Mutex("x").DoOnce(context.Background(), dmutex.Schedule{Period: "ever"}, nothing)
+		if s.want(err, dmutex.ErrNoAgent); time.Since(began) > 3*time.Second {
+			t.Errorf("a job has waited for a wrong address for %v", time.Since(began))
+		}
 		s.want(m.Do(s.within(time.Minute), nothing), dmutex.ErrNoAgent, context.DeadlineExceeded)
 		s.want(s.own.WaitReady(s.within(time.Second)), dmutex.ErrNoAgent, context.DeadlineExceeded)
 		s.wantLoss(lost.Unlock(), lost, dmutex.LossExpired)

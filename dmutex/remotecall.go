@@ -16,6 +16,10 @@ import (
 // granted.
 const verdictTime = 100 * time.Millisecond
 
+// farDeadline is the time beyond which a deadline counts as none, so that a wrong address is
+// reported instead of being retried for days. The limit of DoOnce is such a deadline.
+const farDeadline = 24 * time.Hour
+
 // remoteCall is a Lock or TryLock in progress at an agent.
 type remoteCall struct {
 	mutex    *Mutex
@@ -78,7 +82,7 @@ func (c *remoteCall) options(ctx context.Context) client.Options {
 		OnWaiting:     c.noteWaiting,
 		OnRetry:       c.noteRetry,
 	}
-	if deadline, ok := ctx.Deadline(); ok {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= farDeadline {
 		opts.MaxWait = max(time.Until(deadline), time.Nanosecond)
 	}
 	return opts

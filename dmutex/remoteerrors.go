@@ -14,6 +14,8 @@ import (
 func fromAgent(err error, lock string, cause error) error {
 	e, answered := errors.AsType[*client.Error](err)
 	switch {
+	case errors.Is(err, client.ErrNoToken):
+		return errorf(ErrNotPermitted, "%w", err)
 	case errors.Is(err, client.ErrTLS):
 		return errorf(ErrConfigMismatch, "%w", wrapCause(err, cause))
 	case errors.As(err, new(*client.UnreachableError)):

@@ -112,8 +112,8 @@ func (c *Cluster) SetLink(l Link) {
 // Heal removes all faults of the network, including delays.
 func (c *Cluster) Heal() { c.lab.Links().Heal() }
 
-// Close shuts down all nodes gracefully and closes the network. It returns when all goroutines of
-// the cluster have exited. The end of the test calls it.
+// Close shuts down all nodes without waiting for their holders, and closes the network. It returns
+// when all goroutines of the cluster have exited. The end of the test calls it.
 func (c *Cluster) Close() error { return c.lab.Close() }
 
 // Link describes what happens to the traffic from one node to another. A Link without faults

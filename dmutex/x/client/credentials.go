@@ -167,7 +167,7 @@ func (c *credentials) currentTokens(ctx context.Context, fresh bool) ([]knownTok
 		c.mu.Lock()
 	}
 	if len(c.tokens) == 0 {
-		return nil, fmt.Errorf("cannot read the file of the API token: %w", errors.Join(c.readErr, context.Cause(ctx)))
+		return nil, fmt.Errorf("%w: %w", ErrNoToken, errors.Join(c.readErr, context.Cause(ctx)))
 	}
 	return c.tokens, nil
 }

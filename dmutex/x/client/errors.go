@@ -23,6 +23,8 @@ var (
 	// ErrNoAttemptsLeft means that a job was not run, because all attempts of the period have been
 	// made without a recorded success.
 	ErrNoAttemptsLeft = errors.New("dmutex: the job has no attempts left in this period")
+	// ErrNoToken means that [Config.TokenFile] has never had a usable API token.
+	ErrNoToken = errors.New("cannot read the file of the API token")
 	// ErrRotating means that the API token in [Config.TokenFile] or the CAs in [Config.CAFile] have
 	// worked before, but fail now. The error is an [*UnreachableError], so calls that retry keep
 	// doing so. After five minutes without a success, the error has [CodeUnauthorized] or matches
