@@ -407,5 +407,10 @@ func TestUnusableCertificatesAreExplained(t *testing.T) {
 				t.Errorf("got %v, want an error of Credentials with %q", err, want)
 			}
 		}
+		forgetful := func(*x509.Certificate) (Identity, error) { return Identity{Name: f.peers[0].Name}, nil }
+		cfg := Config{Peers: f.peers, Credentials: Certificates(f.static("n0.members.test"), forgetful)}
+		if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "Identity.Member") {
+			t.Errorf("got %v, want the advice to set Identity.Member", err)
+		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -76,7 +77,7 @@ func Connect(r Remote) (*Locker, error) {
 	}
 	c := client.NewUnlessPreset(r.clientPreset, client.Config{
 		Addr:      r.Addr,
-		Token:     r.Token,
+		Token:     strings.TrimSpace(r.Token),
 		TokenFile: r.TokenFile,
 		TLS:       r.TLS,
 		CAFile:    r.CAFile,

@@ -22,6 +22,8 @@ func fromAgent(err error, lock string, cause error) error {
 		return errorf(ErrNoAgent, "%w", wrapCause(err, cause))
 	case !answered:
 		return err
+	case e.Code == client.CodeUnauthorized:
+		return errorf(ErrNotPermitted, "%w; in Go, the token is Remote.TokenFile or Remote.Token", err)
 	case e.Reason != "":
 		return lossFromAgent(e, lock)
 	case e.Code == client.CodeBusy:
@@ -55,7 +57,6 @@ func classOf(code client.Code) error {
 		client.CodeOverloaded:       ErrOverloaded,
 		client.CodePermissionDenied: ErrNotPermitted,
 		client.CodeStoreFull:        ErrStoreFull,
-		client.CodeUnauthorized:     ErrNotPermitted,
 	}[code]
 }
 

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strings"
 	"sync/atomic"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -66,6 +67,7 @@ func ListenAndServe(addr string, node *dmutex.Node) error {
 // [dmutex.ErrClosed] if the node has stopped.
 func NewHandler(node *dmutex.Node, opts Options) (*Handler, error) {
 	if opts.Tokens != nil {
+		opts.Tokens = trimmed(opts.Tokens)
 		if err := checkTokens(opts.Tokens); err != nil {
 			return nil, err
 		}
@@ -162,6 +164,7 @@ func (h *Handler) ServeMonitoring(l net.Listener) error {
 // them with another token. If the list is empty or has an invalid token, SetTokens returns
 // [dmutex.ErrInvalid] and changes nothing.
 func (h *Handler) SetTokens(tokens []string) error {
+	tokens = trimmed(tokens)
 	if err := checkTokens(tokens); err != nil {
 		return err
 	}
@@ -174,6 +177,15 @@ func (h *Handler) SetTokens(tokens []string) error {
 // event's Lock or Node, and the first 1,024 bytes of its Message and of its Err. Record does not
 // block, and does not write to the log.
 func (h *Handler) Record(e dmutex.Event) { h.history.Note(&e) }
+
+// trimmed returns the tokens without surrounding white space, such as the newline of a file.
+func trimmed(tokens []string) []string {
+	all := make([]string, len(tokens))
+	for i, token := range tokens {
+		all[i] = strings.TrimSpace(token)
+	}
+	return all
+}
 
 func checkTokens(tokens []string) error {
 	if err := apitoken.CheckList(tokens); err != nil {

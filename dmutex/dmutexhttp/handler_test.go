@@ -45,7 +45,7 @@ func TestCallerHoldsALockByTheClockOfTheNode(t *testing.T) {
 func TestInvalidTokensAreErrors(t *testing.T) {
 	bothWays(t, func(t *testing.T, s *site) {
 		for _, tokens := range [][]string{
-			{}, {""}, {"secret"}, {token, ""}, {token + "\n"}, {"# a comment that is long"}, {"read:*:"}, {token, "read:*:" + token},
+			{}, {""}, {"secret"}, {token, ""}, {token + "\n" + token}, {"# a comment that is long"}, {"read:*:"}, {token, "read:*:" + token},
 		} {
 			_, err := dmutexhttp.NewHandler(s.node, dmutexhttp.Options{Tokens: tokens})
 			for _, err := range []error{err, s.handler.SetTokens(tokens)} {
@@ -59,7 +59,7 @@ func TestInvalidTokensAreErrors(t *testing.T) {
 		}
 		s.want(401, "GET", "/v1/status", "", noToken)
 		s.want(200, "GET", "/v1/status", "")
-		if err := s.handler.SetTokens([]string{"another-" + token}); err != nil {
+		if err := s.handler.SetTokens([]string{"another-" + token + "\n"}); err != nil {
 			t.Fatal(err)
 		}
 		s.want(401, "GET", "/v1/status", "")
