@@ -376,6 +376,31 @@ func TestRenewedCertificateMustBeForTheSameNode(t *testing.T) {
 	})
 }
 
+// A program that replaces its certificate and its key in two steps supplies a mixed pair meanwhile.
+func TestRenewedCertificateMustFitItsKey(t *testing.T) {
+	inFleet(t, "the key is late", func(t *testing.T, f *fleet) {
+		var step atomic.Int64
+		f.runMembers(func(name string) Credentials {
+			old, renewed := issueFor(f.ca, name+".members.test"), issueFor(f.ca, name+".members.test")
+			mixed := &tls.Certificate{Certificate: renewed.Certificate, PrivateKey: old.PrivateKey}
+			return Certificates(f.asking(func() (*tls.Certificate, error) {
+				return []*tls.Certificate{old, mixed, renewed}[step.Load()], nil
+			}), byDNSName)
+		})
+		for _, name := range []string{"during", "after"} {
+			step.Add(1)
+			client := f.run(Config{Credentials: Certificates(f.static(name+".clients.test"), byDNSName)})
+			time.Sleep(fleetStart)
+			if err := client.Ready(); err != nil {
+				t.Errorf("%s the renewal: %v", name, err)
+			}
+		}
+		if got := f.takeWarnings(); !strings.Contains(got, "does not belong to") {
+			t.Errorf("got the warnings\n%swant one about the key", got)
+		}
+	})
+}
+
 func TestUnusableCertificatesAreExplained(t *testing.T) {
 	inFleet(t, "Validate", func(t *testing.T, f *fleet) {
 		with := func(change func(*tls.Config)) Credentials {
@@ -391,6 +416,7 @@ func TestUnusableCertificatesAreExplained(t *testing.T) {
 			"compare RootCAs":       with(func(c *tls.Config) { c.RootCAs = x509.NewCertPool() }),
 			"has no certificate":    with(func(c *tls.Config) { c.Certificates = nil }),
 			"without a private key": with(func(c *tls.Config) { c.Certificates[0].PrivateKey = nil }),
+			"does not belong to":    with(func(c *tls.Config) { c.Certificates[0].PrivateKey = issueFor(f.ca, "other").PrivateKey }),
 			"call VerifyPeerCertificate": with(func(c *tls.Config) {
 				c.VerifyPeerCertificate = func([][]byte, [][]*x509.Certificate) error { return nil }
 			}),

@@ -2,6 +2,7 @@ package mtls
 
 import (
 	"cmp"
+	"crypto"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -125,25 +126,53 @@ func FromProgram(p *Program, cluster string) (*Credentials, error) {
 // the certificate is valid only at another time.
 func (s *state) fetch(timeout time.Duration) (*ownCertificate, error) {
 	p := s.program
-	pair, err := call(p.getting, timeout, p.get)
+	got, err := call(p.getting, timeout, p.supply)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("the program has supplied no certificate: %w", err)
-	case pair == nil || len(pair.Certificate) == 0 || pair.PrivateKey == nil:
+	case len(got.pair.Certificate) == 0 || got.pair.PrivateKey == nil:
 		return nil, errors.New("the program has supplied an empty certificate, or one without a private key")
 	}
-	chain, err := x509.ParseCertificates(slices.Concat(pair.Certificate...))
+	chain, err := x509.ParseCertificates(slices.Concat(got.pair.Certificate...))
 	if err != nil {
 		return nil, fmt.Errorf("this node's certificate: %w", err)
 	}
+	if len(chain) == 0 || !certifies(chain[0], got.public) {
+		return nil, errors.New("the program has supplied a private key that does not belong to its certificate")
+	}
 	if latest := p.latest.Load(); latest != nil && slices.EqualFunc(chain, latest.chain, (*x509.Certificate).Equal) {
-		return latest, nil
+		return &ownCertificate{latest.verifiedPeer, &got.pair}, nil // The key may have a new handle.
 	}
 	own, err := s.verifyOwn("this node's certificate", chain, nil)
 	if own == nil {
 		return nil, err
 	}
-	return &ownCertificate{own, pair}, err
+	return &ownCertificate{own, &got.pair}, err
+}
+
+// supplied is a copy of the program's certificate, which the program may change in place.
+type supplied struct {
+	pair   tls.Certificate
+	public crypto.PublicKey // that of the private key, or nil if the key cannot sign
+}
+
+// supply runs the program's code: its source of certificates, and a method of its key.
+func (p *Program) supply() (supplied, error) {
+	pair, err := p.get()
+	if err != nil || pair == nil {
+		return supplied{}, err
+	}
+	got := supplied{pair: *pair}
+	if key, ok := pair.PrivateKey.(crypto.Signer); ok {
+		got.public = key.Public()
+	}
+	return got, nil
+}
+
+// certifies reports whether a certificate is for a public key.
+func certifies(cert *x509.Certificate, public crypto.PublicKey) bool {
+	key, ok := cert.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
+	return ok && key.Equal(public)
 }
 
 // renew asks the program for its certificate, and returns the one to present. That is the previous
