@@ -8,10 +8,12 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
@@ -95,4 +97,38 @@ func TestCallsWithoutAnAgent(t *testing.T) {
 			t.Errorf("the progress is %q, want the missing agent", got)
 		}
 	})
+}
+
+// The caller of an agent relies on its lease until the deadline, even if the agent has restarted.
+func TestStandaloneNodeKeepsItsPromisesAcrossARestart(t *testing.T) {
+	for name, stop := range map[string]func(*suite){
+		"a crash": func(s *suite) { s.Kill("n01") },
+		"Close":   func(s *suite) { s.want(s.Node("n01").Close(s.within(time.Second)), context.DeadlineExceeded) },
+	} {
+		for _, forgets := range []bool{false, true} {
+			t.Run(name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					s := &suite{t: t, Cluster: dmutextest.NewMemory(t, dmutextest.Options{
+						Nodes: 1, NoStateDirs: forgets,
+						Config: func(string) dmutex.Config { return dmutex.Config{Role: dmutex.RoleStandalone} },
+					})}
+					s.ctx = s.within(time.Hour)
+					s.serveAgent()
+					lease, err := s.connect(suiteToken).Mutex("x").Lock(s.ctx)
+					if forgets && errors.Is(err, dmutex.ErrInvalid) && strings.Contains(err.Error(), "StateDir") {
+						s.want(s.Node("n01").Mutex("x").Do(s.ctx, nothing))
+						return
+					}
+					s.want(err)
+					s.agent.stop()
+					stop(s)
+					s.want(second(s.Restart("n01")))
+					s.want(s.lock(s.Node("n01").Mutex("x")).Unlock())
+					if left := lease.Remaining(); left > 0 {
+						t.Errorf("the lock had two holders, and the first relies on it for %v more", left)
+					}
+				})
+			})
+		}
+	}
 }

@@ -106,6 +106,10 @@ type Node interface {
 	// not count on it when they decide whether they may stop too. The node keeps working.
 	AnnounceStop()
 
+	// CheckStartupWait returns dmutex.ErrInvalid if the next process would not wait for the leases of
+	// this one to expire. That is true of a standalone node without a state directory.
+	CheckStartupWait() error
+
 	// Suspends reports whether closing the node tries to save the calls that have a ticket. That
 	// requires Linux and a state directory.
 	Suspends() bool
