@@ -99,7 +99,8 @@ func maxConns() int { return fdlimit.API() / 2 }
 // to be local, so ServeHTTP trusts no address. Without an API token it serves only /healthz,
 // /readyz, /leaderz and the files of the status page, even if the handler has no tokens. For the
 // same reason, /leaderz ignores the leases that were acquired through ServeHTTP. Middleware that
-// authenticates callers itself must set the header "Authorization: Bearer TOKEN".
+// authenticates callers itself must set the header "Authorization: Bearer TOKEN". As at an agent,
+// the value secret of a lease replaces the token for reading and writing that lock's value.
 //
 // Calls may block for longer than the server's timeouts, so ServeHTTP lifts those for its requests.
 // If middleware prevents that, polls return early instead. The limits on connections are left to
