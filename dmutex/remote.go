@@ -65,6 +65,8 @@ type clientPreset = client.Preset
 //   - Any call can fail with [ErrNoAgent]. [Mutex.Lock] keeps trying until its context ends. If
 //     no agent has ever answered, and the context has no deadline within a day, Lock gives up
 //     after 2 seconds.
+//   - If a context ends before the agent has answered, the error may match only the context's
+//     error, where a node would also say what the call was waiting for.
 //   - Lock can return up to 350 ms after its context has ended, because it withdraws its request.
 //   - A lease survives a clean restart of its agent, but is lost if that agent crashes.
 //   - Every lease is a long hold, and [Lease.Unlock] waits for the agent. Once their context has
@@ -134,13 +136,16 @@ func (a *agents) close(ctx context.Context) error {
 }
 
 // change calls f with a.mu held. If the Locker is closing and no call and no lease is left
-// afterward, change ends a.closed.
+// afterward, change ends a.closed. It then also closes the connections, because a call may outlast
+// Close, as the Unlock of a lost lease does.
 func (a *agents) change(f func()) {
 	a.mu.Lock()
-	defer a.mu.Unlock()
 	f()
-	if a.locker.isClosing() && a.calls+len(a.leases) == 0 {
+	finished := a.locker.isClosing() && a.calls+len(a.leases) == 0
+	a.mu.Unlock()
+	if finished {
 		a.finishClose(ErrClosed)
+		a.client.Close()
 	}
 }
 

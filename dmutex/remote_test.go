@@ -132,3 +132,16 @@ func TestStandaloneNodeKeepsItsPromisesAcrossARestart(t *testing.T) {
 		}
 	}
 }
+
+func TestUnlockAfterCloseLeavesNoConnection(t *testing.T) {
+	withAgent(t, func(t *testing.T, s *suite) {
+		lost := s.lock(s.own.Mutex("x"))
+		s.want(s.other.Mutex("x").ForceUnlock(s.ctx, dmutex.UnlockRequest{By: "ann"}))
+		s.want(s.own.Close(s.ctx))
+		s.wantLoss(lost.Unlock(), lost, dmutex.LossForced)
+		synctest.Wait()
+		if open := s.agent.open.Load(); open != 0 {
+			t.Errorf("%d connections are still open", open)
+		}
+	})
+}

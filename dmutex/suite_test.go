@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,7 +66,7 @@ func (s *suite) serveAgent() {
 	handler, err := dmutexhttp.NewHandler(s.Node("n01"), dmutexhttp.Options{Tokens: []string{suiteToken}})
 	s.want(err)
 	s.agent = &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
-	s.agent.server = &http.Server{Handler: handler}
+	s.agent.server = &http.Server{Handler: handler, ConnState: s.agent.count}
 	go func() { _ = s.agent.server.Serve(s.agent) }()
 	s.t.Cleanup(s.agent.stop)
 }
@@ -154,6 +155,11 @@ type pipeListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
 	once   sync.Once
+	open   atomic.Int64 // the number of connections that the server has
+}
+
+func (l *pipeListener) count(_ net.Conn, state http.ConnState) {
+	l.open.Add(map[http.ConnState]int64{http.StateNew: 1, http.StateClosed: -1}[state])
 }
 
 func (l *pipeListener) dial(context.Context, string, string) (net.Conn, error) {
