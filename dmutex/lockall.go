@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/ordered"
 )
 
 // Leases are the leases that one call of [LockAll] or [TryLockAll] has acquired, in the order of
@@ -61,7 +63,7 @@ func (ls Leases) Context() context.Context {
 		return ctx
 	}
 	group := ls[0].state.group
-	group.isHeld() // This ends the context if a deadline has passed.
+	group.checkDeadlines()
 	return context.WithValue(group.ctx, leaseKey{}, ls[0])
 }
 
@@ -85,24 +87,39 @@ func lockAll(ctx context.Context, mutexes []*Mutex, try bool) (Leases, error) {
 	if try {
 		lock = (*Mutex).TryLock
 	}
-	for first := true; ; first = false {
-		group := newLeaseGroup(ctx)
-		held, err := group.acquire(ctx, sorted, lock)
-		lost := !group.isHeld()
-		if err == nil && !lost {
-			return inOrderOf(mutexes, sorted, held), nil
-		}
-		// Release all locks, because acquiring only the lost lock again would break the order.
-		_ = held.Unlock() // Ignore the error: a lost lease is released too.
-		interrupted := lost || slices.ContainsFunc(held, (*Lease).isAskedToStepDown)
-		retry := interrupted && ctx.Err() == nil
-		if err != nil && !retry {
-			return nil, err
-		}
-		if try && lost && !first {
-			return nil, context.Cause(group.ctx)
+	restarted := false
+	held, err := ordered.Locks[*Lease]{
+		Count: len(sorted),
+		Lock: func(ctx context.Context, held []*Lease) (*Lease, error) {
+			unlimited := *sorted[len(held)]
+			unlimited.opts.maxHold = 0 // Otherwise the wait for a later lock would count as holding this one.
+			return lock(&unlimited, ctx)
+		},
+		StepDown: func(l *Lease) context.Context { return l.state.stepDownContext() },
+		Unlock:   func(held []*Lease) { _ = Leases(held).Unlock() }, // A lost lease is released too.
+		Restart: func(released []*Lease) error {
+			if try && restarted {
+				return firstLoss(released)
+			}
+			restarted = true
+			return nil
+		},
+	}.Acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	joinLeases(ctx, held)
+	return inOrderOf(mutexes, sorted, held), nil
+}
+
+// firstLoss returns the error of the first lease that was lost, or nil.
+func firstLoss(leases []*Lease) error {
+	for _, l := range leases {
+		if err := l.state.endError(); errors.Is(err, ErrLost) {
+			return err
 		}
 	}
+	return nil
 }
 
 // lockFunc acquires one lock.
@@ -153,7 +170,7 @@ func inOrderOf(mutexes, sorted []*Mutex, held Leases) Leases {
 	return arranged
 }
 
-// leaseGroup joins the leases of one attempt of LockAll. It does not change after LockAll returns.
+// leaseGroup joins the leases of one call of LockAll. It does not change after LockAll returns.
 type leaseGroup struct {
 	// The elements are copies. The state of a lease refers to its group, and must not keep the
 	// holder's Lease alive.
@@ -162,31 +179,13 @@ type leaseGroup struct {
 	cancel context.CancelCauseFunc
 }
 
-// newLeaseGroup returns an empty group whose context has the values of ctx.
-func newLeaseGroup(ctx context.Context) *leaseGroup {
+// joinLeases makes a group of some leases. Its context has the values of ctx.
+func joinLeases(ctx context.Context, leases []*Lease) {
 	g := new(leaseGroup)
 	g.ctx, g.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	return g
-}
-
-// acquire acquires the locks in turn. It stops waiting when one of the leases ends or is asked to
-// step down. It returns the leases that it has acquired, even with an error.
-func (g *leaseGroup) acquire(ctx context.Context, mutexes []*Mutex, lock lockFunc) (held Leases, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(g.ctx, cancel)()
-	for _, m := range mutexes {
-		unlimited := *m
-		unlimited.opts.maxHold = 0 // Otherwise the wait for a later lock would count as holding this one.
-		lease, err := lock(&unlimited, ctx)
-		if err != nil {
-			return held, err
-		}
-		g.add(*lease)
-		held = append(held, lease)
-		defer context.AfterFunc(lease.state.stepDownContext(), cancel)()
+	for _, l := range leases {
+		g.add(*l)
 	}
-	return held, nil
 }
 
 // add makes the end of a lease end the group's context.
@@ -201,11 +200,9 @@ func (g *leaseGroup) add(lease Lease) {
 	}
 }
 
-// isHeld reports whether all leases are still valid. It ends any lease whose deadline has passed,
-// and with that lease the group's context.
-func (g *leaseGroup) isHeld() bool {
+// checkDeadlines ends any lease whose deadline has passed, and with that lease the group's context.
+func (g *leaseGroup) checkDeadlines() {
 	for _, l := range g.leases {
 		l.backend.isHeld()
 	}
-	return g.ctx.Err() == nil
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/ordered"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
@@ -347,7 +348,7 @@ func (a *acquisition) handleFailure(ctx context.Context, err error) error {
 		a.failed = append(a.failed, attempt{a.agent, err})
 		a.leave(ctx, err)
 		if a.pinned {
-			return errEarlierLost
+			return ordered.ErrInterrupted
 		}
 		return nil
 	default:

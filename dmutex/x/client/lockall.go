@@ -7,11 +7,9 @@ import (
 	"maps"
 	"slices"
 	"time"
-)
 
-// errEarlierLost ends the wait for a lock because a lock that was acquired before it has ended or
-// was asked to step down, or because the agent of that lock has failed.
-var errEarlierLost = errors.New("dmutex: an earlier lock was lost")
+	"github.com/treequorum/dmutex/dmutex/internal/ordered"
+)
 
 // Leases are the leases of [Client.LockAll], sorted by the names of their locks.
 type Leases []*Lease
@@ -42,59 +40,42 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 	if len(locks) == 0 {
 		return nil, &Error{Code: CodeBadRequest, Message: "LockAll needs at least one lock"}
 	}
-	var held Leases
-	var failed round // A round through the agents continues when LockAll begins again.
 	names := slices.Sorted(maps.Keys(locks))
 	start := time.Now()
-	beganAgain := false
-	for len(held) < len(names) {
-		name := names[len(held)]
-		a := &acquisition{client: c, name: name, opts: locks[name], try: try, start: start, failed: failed, beganAgain: beganAgain}
-		err := held.add(ctx, a)
-		failedOver := len(a.failed) > len(failed) // Each agent is tried, even after MaxWait.
-		failed = a.failed
-		if err == nil {
-			continue
-		}
-		_ = held.Unlock(context.WithoutCancel(ctx)) // If this fails, the leases expire.
-		if !errors.Is(err, errEarlierLost) {
-			return nil, err
-		}
-		if !failedOver && !a.mayBeginAgain() {
-			return nil, &Error{Code: CodeNotHeld, Reason: ReasonExpired, Message: fmt.Sprintf(
-				"a lease ended while the lock %q was being acquired, and no time is left to begin again; repeat the call", name)}
-		}
-		held = nil
-		beganAgain = beganAgain || !failedOver
-	}
-	return held, nil
+	latest := new(acquisition) // A round through the agents continues when LockAll begins again.
+	failedOver := false        // The latest acquisition has turned to another agent.
+	return ordered.Locks[*Lease]{
+		Count: len(names),
+		Lock: func(ctx context.Context, held []*Lease) (*Lease, error) {
+			name := names[len(held)]
+			failed := latest.failed
+			latest = &acquisition{client: c, name: name, opts: locks[name], try: try, start: start, failed: failed, beganAgain: latest.beganAgain}
+			if len(held) > 0 {
+				latest.moveTo(held[0].agent)
+				latest.pinned = true
+			}
+			lease, err := latest.run(ctx)
+			failedOver = len(latest.failed) > len(failed)
+			return lease, err
+		},
+		StepDown: func(l *Lease) context.Context { return l.stepDownCtx },
+		Unlock:   func(held []*Lease) { _ = Leases(held).Unlock(context.WithoutCancel(ctx)) }, // If this fails, the leases expire.
+		Restart: func([]*Lease) error {
+			if failedOver { // Each agent is tried, even after MaxWait.
+				return nil
+			}
+			return latest.beginAgain()
+		},
+	}.Acquire(ctx)
 }
 
-// add acquires one more lock. It returns errEarlierLost if one of the leases ends meanwhile. It
-// also does so if one of them is asked to step down, because the caller cannot react yet.
-func (ls *Leases) add(ctx context.Context, a *acquisition) error {
-	earlier := *ls
-	if len(earlier) > 0 {
-		a.moveTo(earlier[0].agent)
-		a.pinned = true
-		var cancel context.CancelCauseFunc
-		ctx, cancel = context.WithCancelCause(ctx)
-		defer cancel(nil)
-		abort := func() { cancel(errEarlierLost) }
-		for _, l := range earlier {
-			defer context.AfterFunc(l.Context(), abort)()
-			defer context.AfterFunc(l.stepDownCtx, abort)()
-		}
+// beginAgain records that LockAll begins again after a loss, or returns an error if it may not.
+func (a *acquisition) beginAgain() error {
+	if !a.mayBeginAgain() {
+		return &Error{Code: CodeNotHeld, Reason: ReasonExpired, Message: fmt.Sprintf(
+			"a lease ended while the lock %q was being acquired, and no time is left to begin again; repeat the call", a.name)}
 	}
-	lease, err := a.run(ctx)
-	if err != nil {
-		return err
-	}
-	*ls = append(earlier, lease)
-	// The context of a supervised lease does not end at its deadline.
-	if slices.ContainsFunc(earlier, func(l *Lease) bool { return l.Remaining() == 0 }) {
-		return errEarlierLost
-	}
+	a.beganAgain = true
 	return nil
 }
 
