@@ -60,7 +60,8 @@ func (n runningNode) Job(ctx context.Context, name string) (status.Job, error) {
 	return n.Mutex(name).Job(ctx)
 }
 
-func (n runningNode) Jobs(ctx context.Context) (jobs []status.Job, _ error) {
+func (n runningNode) Jobs(ctx context.Context) ([]status.Job, error) {
+	jobs := []status.Job{} // A nil slice would be encoded as null.
 	for job, err := range n.Node.Jobs(ctx, "") {
 		if err != nil {
 			return nil, err
