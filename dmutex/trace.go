@@ -41,23 +41,22 @@ func (em *emitter) traceCore(c *node.Event, name node.LockName) {
 		Node: c.Peer, RequestID: ident.Request(cmp.Or(c.Peer, em.self), c.ID), Reason: string(c.End),
 	}
 	fields := request.fields()
-	addRequest := func(field, requester string, id node.RequestID) {
-		if !id.IsZero() {
-			fields[field] = ident.Request(requester, id)
-		}
-	}
 	switch c.Type {
 	case node.EventStartupWaitOver:
 		em.trace("the startup wait is over", logrus.Fields{})
 	case node.EventRequested:
-		addRequest(logfield.Replaces, em.self, c.Previous)
+		if !c.Previous.IsZero() {
+			fields[logfield.Replaces] = ident.Request(em.self, c.Previous)
+		}
 		em.trace("requested the lock", fields)
 	case node.EventWithdrawn:
 		em.trace("withdrew the request, because too few members can grant the lock to this node", fields)
 	case node.EventGranted:
 		em.trace("granted the request", fields)
 	case node.EventQueued:
-		addRequest(logfield.Behind, c.Owner, c.OwnerID)
+		if !c.OwnerID.IsZero() {
+			fields[logfield.Behind] = ident.Request(c.Owner, c.OwnerID)
+		}
 		em.trace("queued the request", fields)
 	case node.EventEnded:
 		fields[logfield.Granted] = c.WasGranted
