@@ -77,7 +77,11 @@ func (p *closingProgram) startNode() *dmutex.Node {
 func (p *closingProgram) newHolder() func() {
 	opts := p.anyKind()
 	opts.Label = "closing" // A node shows its own name as the host.
-	m := mutexOf(p.locks, p.hotName(), opts)
+	name := p.hotName()
+	if opts.Limit > 0 {
+		name = "pool"
+	}
+	m := mutexOf(p.locks, name, opts)
 	hold := pick(p.random, m.Do, m.Lead)
 	cleanup := p.between(time.Millisecond, 2*ttl)
 	return func() {
@@ -93,6 +97,12 @@ func (p *closingProgram) newHolder() func() {
 // counts on the last deadline of the lease, because Close must not have freed the lock.
 func (p *closingProgram) work(ctx context.Context, lease *dmutex.Lease, opts client.Options, cleanup time.Duration) {
 	var deadline atomic.Int64 // The checkers must not call a node.
+	readDeadline := func() {
+		if now, left := p.running.Now(), lease.Remaining(); left > 0 {
+			deadline.Store(int64(now + left))
+		}
+	}
+	readDeadline()
 	held := lease.Context()
 	h := p.leases.begin(&holding{
 		caller: p.caller, agent: p.agents[0], name: lease.Name(), id: lease.ID(),
@@ -106,10 +116,8 @@ func (p *closingProgram) work(ctx context.Context, lease *dmutex.Lease, opts cli
 	})
 	const step = shortTTL / 20
 	for cleanup > 0 && held.Err() == nil {
-		if now, left := p.running.Now(), lease.Remaining(); left > 0 {
-			deadline.Store(int64(now + left))
-		}
 		time.Sleep(step)
+		readDeadline()
 		if ctx.Err() != nil {
 			cleanup -= step
 		}

@@ -109,6 +109,7 @@ func holdInLibrary(ctx context.Context, c *caller, a *agent, name string, opts c
 		return
 	}
 	var deadline atomic.Int64 // The checkers must not call a node, which may be paused.
+	deadline.Store(int64(process.Now() + lease.Remaining()))
 	held := lease.Context()
 	h := c.leases.begin(&holding{
 		caller: c, agent: a, name: name, id: lease.ID(), slot: lease.Slot(), limit: opts.Limit, shared: opts.Shared, ttl: opts.TTL,
