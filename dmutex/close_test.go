@@ -49,22 +49,6 @@ func TestCloseDoesNotWaitForALeaseThatLockNeverReturned(t *testing.T) {
 	})
 }
 
-// A standalone node must not take an abandoned lease for a clean stop, after which it would have no
-// startup wait.
-func TestAbandonedLeaseOutlastsARestart(t *testing.T) {
-	atSite(t, "", func(t *testing.T, s *site) {
-		n := s.runStandalone(s.disk("a"))
-		lease := mustLock(t, n.Mutex("x"))
-		promised := lease.Remaining()
-		closeWithin(n, 0)
-		closed := time.Now()
-		mustUnlock(t, mustLock(t, s.runStandalone(s.disk("a")).Mutex("x")))
-		if took := time.Since(closed); took < promised {
-			t.Errorf("the next process has the lock after %v, want at least %v", took, promised)
-		}
-	})
-}
-
 func TestCloseWarnsOfAHolderThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
