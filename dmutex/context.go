@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // contextError returns the error of a context that has ended, joined with its cause if the cause
@@ -37,20 +39,11 @@ func withEndOf(ctx, other context.Context) (_ context.Context, stop func()) {
 func outlasting(ctx context.Context, delay func() time.Duration) (_ context.Context, stop func()) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	detach := context.AfterFunc(ctx, func() {
-		sleep(longer, delay())
+		async.Sleep(longer, delay())
 		cancel()
 	})
 	return longer, func() {
 		detach()
 		cancel()
 	}
-}
-
-// sleep waits for d, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

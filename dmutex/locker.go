@@ -83,7 +83,7 @@ func (l *Locker) WaitReady(ctx context.Context) error {
 		if ctx.Err() == nil || !errors.Is(err, ctx.Err()) {
 			reason = err
 		}
-		if !sleep(ctx, readyPollInterval) {
+		if !async.Sleep(ctx, readyPollInterval) {
 			return fmt.Errorf("%w: %w", reason, contextError(ctx))
 		}
 	}

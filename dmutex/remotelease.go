@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // cleanupTime limits the time for recording the result of a job, and that for releasing a lock,
@@ -104,7 +105,7 @@ func (l *remoteLease) remaining() time.Duration {
 func (l *remoteLease) limitHold(d time.Duration) {
 	go func() {
 		// The holder gets one lease TTL to stop its work before the lock is released.
-		if held := l.held.Context(); sleep(held, d) && l.end(l.loss(LossOverdue)) && sleep(held, l.ttl()) {
+		if held := l.held.Context(); async.Sleep(held, d) && l.end(l.loss(LossOverdue)) && async.Sleep(held, l.ttl()) {
 			l.free(context.Background())
 		}
 	}()

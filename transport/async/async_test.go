@@ -1,6 +1,7 @@
 package async
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"testing"
@@ -43,6 +44,23 @@ func TestNotifierPassesOnTheLatestValueUntilItIsStopped(t *testing.T) {
 		goroutines.Wait()
 		if want := []int{1, 3}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+func TestSleepEndsWithItsDurationOrItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		for _, want := range []struct {
+			sleep, elapsed time.Duration
+			active         bool
+		}{{2 * time.Second, 2 * time.Second, true}, {2 * time.Second, 3 * time.Second, false}, {0, 3 * time.Second, false}} {
+			active := Sleep(ctx, want.sleep)
+			if elapsed := time.Since(start); active != want.active || elapsed != want.elapsed {
+				t.Errorf("Sleep returned %v at %v, want %v at %v", active, elapsed, want.active, want.elapsed)
+			}
 		}
 	})
 }

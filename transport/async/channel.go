@@ -1,6 +1,9 @@
 package async
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 // IsClosed reports whether c is closed. Nothing may ever be sent on c.
 func IsClosed(c <-chan struct{}) bool {
@@ -29,6 +32,12 @@ func Wait(timeout time.Duration, done <-chan struct{}) bool {
 	case <-time.After(timeout):
 		return false
 	}
+}
+
+// Sleep blocks for d, or until ctx ends. It reports whether ctx is still active.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	Wait(d, ctx.Done())
+	return ctx.Err() == nil
 }
 
 // Mutex is a mutex for a holder that may wait for a disk or a network. Unlike with a [sync.Mutex],

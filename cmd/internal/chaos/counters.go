@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // These constants determine the counters of Options.Values.
@@ -37,7 +39,7 @@ type counters struct {
 func (c *counters) work(ctx context.Context, node string, random *rand.Rand) {
 	ttl := c.run.TTL
 	known := make(map[string]string)
-	for seq := 1; sleep(ctx, time.Duration(random.Int64N(int64(ttl/4)))); seq++ {
+	for seq := 1; async.Sleep(ctx, time.Duration(random.Int64N(int64(ttl/4)))); seq++ {
 		lock := fmt.Sprintf("counter-%d-%d", 1+c.run.elapsed()/(counterLifetime*ttl), 1+random.IntN(concurrentCounters))
 		if random.IntN(4) == 0 {
 			if op := c.perform(ctx, node, lock, operation{}); !op.failed {

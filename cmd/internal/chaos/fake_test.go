@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // fakeCluster is a target that is correct except for the named defect. It runs in virtual time
@@ -141,7 +142,7 @@ func (f *fakeCluster) Acquire(ctx context.Context, node, lock string) (Lease, er
 			return l, nil
 		}
 		f.mu.Unlock()
-		if !sleep(ctx, 5*time.Millisecond) {
+		if !async.Sleep(ctx, 5*time.Millisecond) {
 			return nil, ctx.Err()
 		}
 	}

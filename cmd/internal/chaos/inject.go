@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // injector applies the faults of a plan to the target. Each fault runs in its own goroutine.
@@ -72,7 +73,7 @@ func (i *injector) play(ctx context.Context) {
 }
 
 func (i *injector) sleepUntil(ctx context.Context, at time.Duration) bool {
-	return sleep(ctx, at-i.run.elapsed())
+	return async.Sleep(ctx, at-i.run.elapsed())
 }
 
 // skipReason explains why a planned fault was skipped.
@@ -152,7 +153,7 @@ func (i *injector) inject(ctx context.Context, f *injection) error {
 		recovery = i.run.TTL * 12 / 10
 	}
 	if err == nil && !i.run.healed() {
-		sleep(ctx, min(recovery, max(0, i.run.For-f.end)))
+		async.Sleep(ctx, min(recovery, max(0, i.run.For-f.end)))
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -188,7 +189,7 @@ func (i *injector) apply(ctx context.Context, f *injection) error {
 		return nil
 	default:
 		i.relink(f, true)
-		sleep(ctx, f.For)
+		async.Sleep(ctx, f.For)
 		i.relink(f, false)
 		return nil
 	}
@@ -206,7 +207,7 @@ func (i *injector) outage(ctx context.Context, f *injection, end func(string) er
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	if !sleep(ctx, f.For) {
+	if !async.Sleep(ctx, f.For) {
 		return nil
 	}
 	for _, n := range f.Nodes {
@@ -226,7 +227,7 @@ func (i *injector) pause(ctx context.Context, f *injection) error {
 			return err
 		}
 	}
-	sleep(ctx, f.For)
+	async.Sleep(ctx, f.For)
 	for _, n := range f.Nodes {
 		if err := i.run.target.Continue(n); err != nil {
 			return err

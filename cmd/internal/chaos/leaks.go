@@ -3,6 +3,8 @@ package chaos
 import (
 	"context"
 	"fmt"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // Leaks compares the resources of the longest-running node before and after a restart.
@@ -42,7 +44,7 @@ func (r *run) measureLeaks(ctx context.Context, l *Leaks) (err error) {
 
 // idleUsage measures a node after its sessions and timers have had time to expire.
 func (r *run) idleUsage(ctx context.Context, node string) (Usage, error) {
-	if !sleep(ctx, 2*r.TTL) {
+	if !async.Sleep(ctx, 2*r.TTL) {
 		return Usage{}, ctx.Err()
 	}
 	return r.target.Usage(ctx, node)

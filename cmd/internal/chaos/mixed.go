@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // These constants describe the locks that the workers use if Options.Agent is set.
@@ -60,7 +61,7 @@ func mixedCalls() []map[string]client.Options {
 func (m *mixed) work(ctx context.Context, node string, random *rand.Rand) {
 	ttl := int64(m.run.TTL)
 	calls := mixedCalls()
-	for sleep(ctx, time.Duration(random.Int64N(ttl/16))) {
+	for async.Sleep(ctx, time.Duration(random.Int64N(ttl/16))) {
 		work := time.Duration(random.Int64N(ttl / 8))
 		if random.IntN(30) == 0 {
 			work = time.Duration(random.Int64N(2 * ttl))
@@ -158,7 +159,7 @@ func (m *mixed) checkRecovery(ctx context.Context, report *Report) {
 
 // awaitObservers reports whether all observers show a holder before ctx is done.
 func (m *mixed) awaitObservers(ctx context.Context, label string) bool {
-	for sleep(ctx, m.run.TTL/64) {
+	for async.Sleep(ctx, m.run.TTL/64) {
 		m.mu.Lock()
 		behind := slices.ContainsFunc(m.run.plan.Nodes, func(node string) bool { return m.shown[node] != label })
 		m.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // Typical values and limits of Options.
@@ -255,7 +256,7 @@ func (r *run) awaitRecovery(ctx context.Context) Healing {
 	r.logf("The faults are over. Each of the %d workers must acquire a lock within %.1f s.", len(r.workers), bound.Seconds())
 	for {
 		longest, stuck := r.recoveryProgress()
-		if len(stuck) == 0 || r.target.Now() > healedAt+bound || !sleep(ctx, r.TTL/32) {
+		if len(stuck) == 0 || r.target.Now() > healedAt+bound || !async.Sleep(ctx, r.TTL/32) {
 			return Healing{LongestMS: milliseconds(longest), BoundMS: milliseconds(bound), Stuck: stuck}
 		}
 	}
@@ -386,13 +387,4 @@ func (r *run) notify(e Event) {
 		e.At = r.elapsed()
 		r.observe(e)
 	})
-}
-
-// sleep waits for d, and reports whether ctx is still active afterwards.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

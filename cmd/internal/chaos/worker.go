@@ -5,6 +5,8 @@ import (
 	"errors"
 	"math/rand/v2"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // cachedLock is the lock that Options.Cached adds.
@@ -33,7 +35,7 @@ type worker struct {
 func (w *worker) work(ctx context.Context) {
 	ttl := w.run.TTL
 	// At a fixed pace, the workers line up in order during the first lease.
-	sleep(ctx, w.run.pace*time.Duration(w.number)/time.Duration(len(w.run.workers)))
+	async.Sleep(ctx, w.run.pace*time.Duration(w.number)/time.Duration(len(w.run.workers)))
 	for ctx.Err() == nil {
 		lock := w.nextLock()
 		called := w.run.target.Now()
@@ -43,10 +45,10 @@ func (w *worker) work(ctx context.Context) {
 		case err == nil:
 			w.countReuse(lock, lease)
 			w.hold(ctx, lock, called, lease)
-			sleep(ctx, w.restTime())
+			async.Sleep(ctx, w.restTime())
 		case ctx.Err() == nil:
 			w.run.countError(err)
-			sleep(ctx, w.between(ttl/64, ttl/8))
+			async.Sleep(ctx, w.between(ttl/64, ttl/8))
 		}
 	}
 }

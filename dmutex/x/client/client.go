@@ -310,12 +310,3 @@ func decodeResponse(response *http.Response, result any) error {
 	}
 	return fmt.Errorf("%w: %s %.80q", errUnexpectedResponse, response.Status, text)
 }
-
-// sleep waits for d and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}

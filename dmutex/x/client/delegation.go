@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const (
@@ -114,7 +115,7 @@ func (d Delegation) call(ctx context.Context, c *Client, method string, sequence
 		if CodeOf(err) == CodeOverloaded {
 			pause = overloadedPause
 		}
-		if !sleep(ctx, pause) {
+		if !async.Sleep(ctx, pause) {
 			return v, context.Cause(ctx)
 		}
 	}

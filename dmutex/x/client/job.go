@@ -8,6 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // finishPatience limits the time for which FinishJob is repeated. It exceeds the longest startup
@@ -40,7 +41,7 @@ func (l *Lease) FinishJob(ctx context.Context, failure error) error {
 	result := wire.ResultOf(failure, l.client.Wall())
 	for {
 		err := l.callJob(ctx, "finish", result, &struct{}{})
-		if CodeOf(err) != CodeNoQuorum || l.Remaining() == 0 || time.Since(ended) >= finishPatience || !sleep(ctx, retryPause) {
+		if CodeOf(err) != CodeNoQuorum || l.Remaining() == 0 || time.Since(ended) >= finishPatience || !async.Sleep(ctx, retryPause) {
 			return err
 		}
 	}

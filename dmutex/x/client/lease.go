@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // releaseTimeout is how long the client waits for the response to one release call.
@@ -270,7 +271,7 @@ func (l *Lease) acrossRestarts(ctx context.Context, call func() error) error {
 		unreachable, _ := errors.AsType[*UnreachableError](err)
 		disconnected := unreachable != nil && unreachable.Timeout == 0
 		restarting := disconnected || CodeOf(err) == CodeClosed
-		if !restarting || !l.resumable || l.untilDeadline() <= 0 || !sleep(ctx, retryPause) {
+		if !restarting || !l.resumable || l.untilDeadline() <= 0 || !async.Sleep(ctx, retryPause) {
 			return err
 		}
 	}

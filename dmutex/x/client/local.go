@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // This file serves a caller that has an agent on its own host, but had to turn to a remote agent.
@@ -63,7 +64,7 @@ func (a *acquisition) sendOrMoveToLocal(ctx context.Context, request wire.Acquir
 // awaitLocal returns a local agent that is ready, or zero when ctx is done.
 func (a *acquisition) awaitLocal(ctx context.Context) agent {
 	backoff := time.Until(a.movedAt.Add(a.returnPause))
-	for pause := max(backoff, localPause); sleep(ctx, pause); pause = localPause {
+	for pause := max(backoff, localPause); async.Sleep(ctx, pause); pause = localPause {
 		if ready, _ := a.client.firstReady(ctx, a.client.agents.locals()); ready != (agent{}) {
 			return ready
 		}
@@ -81,7 +82,7 @@ func (a *acquisition) needsConfirmation() bool {
 // keepConfirming answers the checks of /leaderz at the local agent, for an exclusive lease that a
 // remote agent has granted. It returns when the lease ends.
 func (l *Lease) keepConfirming() {
-	for pause := firstWatchDelay; sleep(l.ctx, pause); pause = localPause {
+	for pause := firstWatchDelay; async.Sleep(l.ctx, pause); pause = localPause {
 		for _, local := range l.client.agents.locals() {
 			l.confirmAt(local)
 		}
@@ -98,6 +99,6 @@ func (l *Lease) confirmAt(local agent) {
 		if l.client.callLease(l.ctx, local, l.name, "confirm", *body, body, failoverTimeout) != nil {
 			return
 		}
-		sleep(l.ctx, minRenewInterval-time.Since(began))
+		async.Sleep(l.ctx, minRenewInterval-time.Since(began))
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/ordered"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const (
@@ -202,7 +203,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 		// was paused, or the link is slow. Repeating the acquire call renews the lease.
 		a.stale = lease
 		if response.ValidMS == 0 {
-			sleep(ctx, retryPause)
+			async.Sleep(ctx, retryPause)
 		}
 		return nil, nil
 	}
@@ -425,7 +426,7 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 	case CodeOf(err) == CodeOverloaded, errors.Is(err, ErrRotating):
 		pause = overloadedPause
 	}
-	sleep(ctx, pause)
+	async.Sleep(ctx, pause)
 }
 
 // withdraw removes the request from the queue. If that fails, the agent drops the request soon,

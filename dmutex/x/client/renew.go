@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const (
@@ -71,7 +72,7 @@ func (l *Lease) update(r *wire.LeaseResponse, sent time.Duration) (fresh bool) {
 func (l *Lease) keepRenewing(ctx context.Context) {
 	pause := min(firstWatchDelay, l.ttl/64)
 	fresh := true
-	for sleep(ctx, pause) {
+	for async.Sleep(ctx, pause) {
 		var request wire.WatchRequest
 		if fresh {
 			request.WaitMS = ceilMS(l.renewInterval())
@@ -130,7 +131,7 @@ func (l *Lease) renew(ctx context.Context, request wire.WatchRequest) (response 
 func (l *Lease) renewUntilAnswered(ctx context.Context) {
 	for {
 		_, _, err := l.watch(ctx, wire.WatchRequest{}, maxPace/2)
-		if (attempt{l.agent, err}).responded() || !sleep(ctx, retryPause) {
+		if (attempt{l.agent, err}).responded() || !async.Sleep(ctx, retryPause) {
 			return
 		}
 	}
@@ -161,7 +162,7 @@ func (l *Lease) renewReliably(ctx context.Context, request wire.WatchRequest) er
 		if _, _, err := l.renew(ctx, request); !isTemporary(err) {
 			return err
 		}
-		sleep(ctx, retryPause)
+		async.Sleep(ctx, retryPause)
 	}
 	return context.Cause(ctx)
 }

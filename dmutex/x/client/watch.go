@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // watchPause is the time between two polls of Watch while the holders are unknown.
@@ -57,7 +58,7 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Hold
 			index = response.Index
 			failed = err != nil
 			if index == "" {
-				sleep(ctx, watchPause)
+				async.Sleep(ctx, watchPause)
 			}
 		}
 	}
