@@ -5,25 +5,34 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // Schedule says how often [Mutex.DoOnce] runs a job.
 type Schedule struct {
-	// Period is "hourly", "daily", "weekly", "monthly", "ever", or a duration that divides a day,
-	// such as "15m". It follows this machine's wall clock and time zone. If the hosts have different
-	// time zones, name one, as in "daily UTC" or "weekly Europe/Berlin". "daily@23:30" begins at
-	// that time instead of midnight, and a week begins on Monday. Each period begins 10 seconds early,
+	// Period is "hourly", "daily", "weekly", "monthly", "ever", a duration that divides a day, such as
+	// "15m", or a cron expression with five fields, such as "0 3 * * 1-5". The periods of a cron
+	// expression last from one tick to the next, and a week begins on Monday.
+	//
+	// Periods follow this machine's wall clock and time zone. If the hosts have different time zones,
+	// name one, as in "daily UTC" or "0 3 * * 1-5 Europe/Berlin". Each period begins 10 seconds early,
 	// or a quarter of its length if that is shorter, because the clocks of the hosts may differ.
 	Period string
 	// Attempts limits how often the job starts in one period, on all hosts together. Zero means 3.
 	// With 1, the job runs at most once in each period, even if it fails or its host dies.
 	Attempts int
+	// RetryDelay is how long the caller waits after the first failure of a period, before it makes the
+	// next attempt. Each further failure doubles the delay, up to a tenth of the period or one hour.
+	// Zero means 30 seconds. If it is negative, the caller does not wait.
+	RetryDelay time.Duration
 }
 
 // DoOnce runs a scheduled job once in each period, on one of the hosts that ask for it. An example
@@ -34,10 +43,16 @@ type Schedule struct {
 // began after that call, or if a later period already has a run.
 //
 // DoOnce records an attempt on a majority of the members before it calls f, and the result before
-// it releases the lock. If f fails, or its host dies, the next caller makes another attempt. If
-// the attempts of the period are used up, DoOnce returns [ErrNoAttemptsLeft]. The first 80 bytes of
-// f's error appear in [Mutex.Job]. The record survives any crash or reboot, and expires 7 days
-// after the end of the following period. A call with a shorter period never makes it expire sooner.
+// it releases the lock. A call makes one attempt at most. If f fails, or its host dies, the next
+// caller makes another attempt, preferably on another host. If the attempts of the period are used
+// up, DoOnce returns [ErrNoAttemptsLeft]. The first 80 bytes of f's error appear in [Mutex.Job].
+// The record survives any crash or reboot, and expires 7 days after the end of the following
+// period. A call with a shorter period never makes it expire sooner.
+//
+// After a recorded failure, the next caller waits for [Schedule].RetryDelay without holding the
+// lock. That time counts toward [WithMaxWait], and [WithProgress] reports it. If the wait ends
+// during the delay, the error is a [BusyError]. With [Connect], DoOnce waits 5 minutes for an agent
+// that has never responded, unless the wait has a limit of a day or less.
 //
 // A node logs one warning if a call has waited for the lock for a whole period, or for a day. The
 // job that holds the lock may hang; see [WithMaxHold]. The call fails after it has waited for 7
@@ -50,15 +65,66 @@ type Schedule struct {
 // of Do, or [ErrNotRecorded] if f returned nil but its success was not recorded. A run whose
 // context has ended counts as failed, because f may have stopped early.
 func (m *Mutex) DoOnce(ctx context.Context, s Schedule, f func(context.Context, *Lease) error) (ran bool, err error) {
-	wall := m.locker.backend.wall
-	request := wire.BeginRequest{Period: s.Period, Attempts: s.Attempts, Asked: wall()} // O1
-	lease, err := m.lockForJob(ctx, &request)
+	call, err := m.newJobCall(s)
 	if err != nil {
 		return false, err
 	}
-	err = lease.do(ctx, func(held context.Context, _ *Lease) error {
-		request.Now = wall()
-		if response, err := lease.backend.beginJob(held, request); !response.Run {
+	defer call.progress.Stop()
+	for {
+		response, ran, err := call.attempt(ctx, f)
+		if response.Deferral == "" { // A deferred caller has done nothing, so a lost lease is harmless.
+			return ran, err
+		}
+		if err := call.awaitRetry(ctx, &response); err != nil {
+			return false, err
+		}
+	}
+}
+
+// jobCall is a DoOnce in progress.
+type jobCall struct {
+	mutex    *Mutex
+	request  wire.BeginRequest
+	span     time.Duration // See period.Period.Span.
+	deadline time.Time     // when the wait ends (O8)
+	progress *async.Notifier[status.Waiting]
+}
+
+// newJobCall validates a call of DoOnce.
+func (m *Mutex) newJobCall(s Schedule) (*jobCall, error) {
+	text, err := period.Qualify(s.Period)
+	if err != nil {
+		return nil, errorf(ErrInvalid, "job %q: %w", m.name, err)
+	}
+	delay := max(0, cmp.Or(s.RetryDelay, wire.DefaultRetryDelay))
+	request := wire.BeginRequest{Period: text, Attempts: s.Attempts, RetryDelayMS: new(delay.Milliseconds())}
+	request.Asked = m.locker.backend.wall() // O1
+	job, err := newJobDecision(m.name, request)
+	if err := cmp.Or(m.err, err, m.opts.checkValue(m.name, value.SpaceJob)); err != nil {
+		return nil, err
+	}
+	wait := wire.MaxJobWait
+	if m.opts.maxWait > 0 {
+		wait = min(wait, m.opts.maxWait)
+	}
+	return &jobCall{
+		mutex:    m,
+		request:  request,
+		span:     job.period.Span(),
+		deadline: time.Now().Add(wait),
+		progress: async.NewNotifier(m.opts.progress, new(sync.WaitGroup)), // The callback may block.
+	}, nil
+}
+
+// attempt acquires the lock, and calls f unless the response skips or defers the job.
+func (c *jobCall) attempt(ctx context.Context, f func(context.Context, *Lease) error) (response wire.BeginResponse, ran bool, _ error) {
+	lease, err := c.lock(ctx)
+	if err != nil {
+		return response, false, err
+	}
+	err = lease.do(ctx, func(held context.Context, _ *Lease) (err error) {
+		c.request.Now = c.mutex.locker.backend.wall()
+		if response, err = lease.backend.beginJob(held, c.request); !response.Run {
 			return err
 		}
 		if !lease.backend.isHeld() { // The process was paused, and another run may have succeeded since.
@@ -67,33 +133,45 @@ func (m *Mutex) DoOnce(ctx context.Context, s Schedule, f func(context.Context, 
 		ran = true
 		return lease.runJob(ctx, held, f)
 	})
-	return ran, err
+	return response, ran, err
 }
 
-// lockForJob validates a request, and then acquires the lock. It warns of a long wait, and limits
-// the wait (O8).
-func (m *Mutex) lockForJob(ctx context.Context, request *wire.BeginRequest) (*Lease, error) {
-	var err error
-	if request.Period, err = period.Qualify(request.Period); err != nil {
-		return nil, errorf(ErrInvalid, "job %q: %w", m.name, err)
+// lock acquires the lock before the deadline, and warns of a long wait.
+func (c *jobCall) lock(ctx context.Context) (*Lease, error) {
+	m := *c.mutex
+	m.opts.maxWait = max(time.Until(c.deadline), time.Nanosecond)
+	m.opts.agentWait = wire.JobAgentWait
+	if c.progress != nil {
+		m.opts.progress = c.progress.Notify
 	}
-	job, err := newJobDecision(m.name, *request)
-	if err := cmp.Or(m.err, err, m.opts.checkValue(m.name, value.SpaceJob)); err != nil {
-		return nil, err
-	}
-	limited := *m
-	if m.opts.maxWait <= 0 || m.opts.maxWait > wire.MaxJobWait {
-		limited.opts.maxWait = wire.MaxJobWait
-	}
-	defer m.locker.warnAfter(job.period.Span(), func() (Event, bool) {
+	defer m.locker.warnAfter(c.span, func() (Event, bool) {
 		return Event{
 			Kind: EventWarning,
 			Lock: m.name,
 			Message: fmt.Sprintf("a job has waited for its lock for %v: "+
-				"check whether the holder hangs, and limit how long the job may hold the lock", job.period.Span()),
+				"check whether the holder hangs, and limit how long the job may hold the lock", c.span),
 		}, true
 	})()
-	return limited.Lock(ctx)
+	return m.Lock(ctx)
+}
+
+// awaitRetry waits for the delay of a deferred caller.
+func (c *jobCall) awaitRetry(ctx context.Context, response *wire.BeginResponse) error {
+	m := c.mutex
+	c.request.Deferral = response.Deferral
+	waiting := status.Waiting{Lock: m.name, Diagnosis: "the job was " + response.Reason()}
+	c.progress.Notify(waiting)
+	ctx, cancel := context.WithDeadline(ctx, c.deadline)
+	defer cancel()
+	ctx, stop := withEndOf(ctx, m.locker.closing)
+	defer stop()
+	switch {
+	case async.Sleep(ctx, time.Duration(response.Delay)):
+		return nil
+	case m.locker.isClosing():
+		return ErrClosed
+	}
+	return &BusyError{Waiting: waiting, deferred: true, cause: contextError(ctx)}
 }
 
 // runJob calls f with the context held. It records the result even if f panics or ctx has ended.
@@ -158,7 +236,10 @@ func (l *localLease) beginJob(ctx context.Context, request wire.BeginRequest) (w
 	}
 	l.setJobResult("the job began, and reported no result")
 	if !response.Run {
-		l.setJobResult(fmt.Sprint("the job was skipped, because an earlier run ", response.Last))
+		l.setJobResult("the job was " + response.Reason())
+	}
+	if response.Deferral != "" { // This host's next caller must not pass those of other hosts.
+		l.node.step(func(loop *loop) { loop.core.PreventHandoff(l.id.Call) })
 	}
 	if response.Warning != "" {
 		l.node.events.emit(l.event(EventWarning, response.Warning))
@@ -180,12 +261,23 @@ func (l *localLease) finishJob(ctx context.Context, result wire.FinishRequest) e
 			return nil, errorf(ErrInvalid, "the record of job %q has no run under this lease: begin a run first", l.name)
 		}
 		if run := &record.Runs[0]; run.State == "" { // A repeated call only confirms the first result.
-			run.State = result.State
-			run.Detail = printable(result.Detail, maxDetailBytes)
-			run.Took = result.Now.Sub(run.began()).Milliseconds()
+			l.storeResult(run, result)
 		}
 		return &Value{Data: record.encode(), Expires: old.Expires}, nil
 	})
+}
+
+// storeResult sets the result of a run. If the members' time is unknown, no delay follows it.
+func (l *localLease) storeResult(run *storedRun, result wire.FinishRequest) {
+	run.State = result.State
+	run.Took = result.Now.Sub(run.began()).Milliseconds()
+	if result.State != status.JobFailed {
+		return
+	}
+	run.Detail = printable(result.Detail, maxDetailBytes)
+	if now, failure := l.node.membersTime(); failure == 0 {
+		run.Failed = now.UnixMilli()
+	}
 }
 
 // forgetJob implements leaseBackend and proxy.Lease.ForgetJob.

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
@@ -119,7 +118,7 @@ func TestJobRunsEachDayAroundAChangeOfTheClock(t *testing.T) {
 	}{
 		{"Europe/London", "daily", "00:00", []string{"2000-03-26", "2000-10-29"}},
 		{"Europe/Berlin", "daily", "02:30", []string{"2000-03-26", "2000-10-29"}},
-		{"Europe/Berlin", "daily@02:30", "02:30", []string{"2000-03-26", "2000-10-29"}},
+		{"Europe/Berlin", "30 2 * * *", "02:30", []string{"2000-03-26", "2000-10-29"}},
 		{"America/Los_Angeles", "daily", "03:00", []string{"2000-04-02", "2000-10-29"}},
 	} {
 		zone, err := time.LoadLocation(c.zone)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -233,7 +234,7 @@ func TestAttemptsAreLimited(t *testing.T) {
 			for _, host := range letters("abcabcabcabc") {
 				wg.Go(func() {
 					fail := func(context.Context, *Lease) error { runs.Add(1); return errors.New("no\nspace left") }
-					if _, err := s.at(host).Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily", Attempts: attempts}, fail); errors.Is(err, ErrNoAttemptsLeft) {
+					if _, err := s.at(host).Mutex("job").DoOnce(t.Context(), Schedule{Period: "daily", Attempts: attempts, RetryDelay: -1}, fail); errors.Is(err, ErrNoAttemptsLeft) {
 						refused.Add(1)
 					}
 				})
@@ -243,6 +244,42 @@ func TestAttemptsAreLimited(t *testing.T) {
 			job := s.wantJobState("b", status.JobFailed)
 			if run := job.Latest(); int(runs.Load()) != want || int(refused.Load()) != 12-want || run.Attempt != want || run.Detail != "no space left" {
 				t.Errorf("with %d attempts, the job ran %d times, %d calls were refused, and the latest run is %+v", want, runs.Load(), refused.Load(), run)
+			}
+		})
+	}
+}
+
+// The job fails on a, and then the clocks are changed. The next caller arrives 10 seconds later.
+func TestWrongClockDoesNotLengthenADelay(t *testing.T) {
+	for _, c := range []struct {
+		before, after string // the hosts whose clocks are wrong during and after the failure
+		off, want     time.Duration
+	}{
+		{"a", "a", time.Hour, 20 * time.Second},
+		{"a", "a", -time.Hour, 20 * time.Second},
+		{"b", "b", time.Hour, 20 * time.Second},
+		{"b", "b", -time.Hour, 20 * time.Second},
+		{"abc", "", time.Hour, 0},
+		{"", "abc", time.Hour, 0},
+		{"abc", "", 15 * time.Second, 25 * time.Second},
+	} {
+		atSite(t, "", func(t *testing.T, s *site) {
+			setClocks := func(wrong string) {
+				clear(s.walls)
+				for _, name := range letters(wrong) {
+					s.walls[name] = c.off
+				}
+			}
+			setClocks(c.before)
+			s.do("found abc abc, wait")
+			_, _ = s.at("a").Mutex("job").DoOnce(t.Context(), Schedule{Period: "ever"}, func(context.Context, *Lease) error { return io.EOF })
+			arrival := time.Now().Add(10 * time.Second)
+			setClocks(c.after)
+			s.do("stop abc, run abc abc")
+			time.Sleep(time.Until(arrival))
+			ran, err := s.at("b").Mutex("job").DoOnce(t.Context(), Schedule{Period: "ever"}, succeed)
+			if waited := time.Since(arrival); !ran || err != nil || waited.Round(time.Second) != c.want {
+				t.Errorf("%+v: got %v and %v after %v", c, ran, err, waited)
 			}
 		})
 	}

@@ -22,6 +22,7 @@ import (
 //   - O3. The job is skipped if the last success began after the caller's request.
 //   - O4. The caller fails if its period has as many runs as it allows. A caller that names no
 //     limit keeps a lower one of its period, so that an omitted flag cannot repeat a job.
+//     If an attempt is left, it follows a failure only after a delay; see jobdelay.go.
 //   - O5. An attempt is recorded before the job starts, and its result before the lock is released.
 //   - O6. Runs that only a wrong clock can have recorded are ignored, unless the period is "ever".
 //     They are deleted if that clock is wrong for all periods with which the job has run.
@@ -84,6 +85,9 @@ func (d *jobDecision) decide(stored Value) (wire.BeginResponse, *Value, error) {
 		return wire.BeginResponse{}, nil, fmt.Errorf("%w: for %q, attempt %d %v; "+
 			"to run it again, allow more attempts or forget the job",
 			ErrNoAttemptsLeft, d.name, latest.Attempt, latest.status())
+	}
+	if response, defers := d.deferral(&record); defers { // O4
+		return response, nil, nil
 	}
 	return wire.BeginResponse{Run: true, Warning: warning}, keepLife(stored, d.addAttempt(&record)), nil
 }
@@ -151,7 +155,12 @@ func (d *jobDecision) addAttempt(record *jobRecord) *Value {
 	record.Attempts = d.attemptsAllowed(record)
 	record.Lease = d.lease
 	record.Span = max(record.Span, int64(d.period.Span().Seconds()))
+	for i := range record.Runs { // Only the latest run needs this field, and a value has little room.
+		record.Runs[i].Failed = 0
+	}
 	record.Runs = slices.Insert(record.Runs, 0, run)
+	delay, _ := d.retryDelay(record)
+	record.Delay = delay.Milliseconds()
 	return d.inOwnPeriod(record)
 }
 
@@ -215,14 +224,12 @@ func (d *jobDecision) dropFutureRuns(record *jobRecord) (warning string) {
 // checkZone returns a warning if the caller of the latest run had other periods than this caller,
 // because of its time zone.
 func (d *jobDecision) checkZone(record *jobRecord) (warning string) {
-	if len(record.Runs) == 0 || d.end.IsZero() {
+	if len(record.Runs) == 0 {
 		return ""
 	}
 	theirs := record.Runs[0].asked()
 	ours := theirs.In(d.request.Asked.Location())
-	_, offset := ours.Zone()
-	difference := time.Duration(record.Runs[0].Offset-offset) * time.Second
-	if difference%d.period.Span() == 0 {
+	if d.period.Agree(theirs, ours) {
 		return ""
 	}
 	return fmt.Sprintf("the latest run, on %s, used the time zone UTC%s, but this one uses UTC%s, "+

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	_ "time/tzdata"
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/period"
@@ -87,6 +88,17 @@ func TestJobRules(t *testing.T) {
 			{asked: "5 05:01+09", want: skips, warning: "UTC+00:00, but this one uses UTC+09:00"},
 			{period: "hourly", asked: "5 05:01+09", want: skips},
 			{period: "daily UTC", asked: "5 05:01+09", want: skips},
+			{period: "0 * * * *", asked: "5 05:01+09", want: skips},
+			{period: "0 2,5,20 * * *", asked: "5 05:01+09", want: skips, warning: "UTC+00:00, but this one uses UTC+09:00"},
+		},
+		"a run on Sunday belongs to Friday": {
+			{period: "0 3 * * 1-5", asked: "5 03:00", want: succeeded},
+			{period: "0 3 * * 1-5", asked: "7 12:00", want: skips},
+			{period: "0 3 * * 1-5", asked: "8 02:59:50", want: succeeded},
+		},
+		"the limit for a clock follows the shortest gap": {
+			{period: "0 10,14,18 * * *", asked: "4 22:01:01", members: "4 18:00", want: "ahead of"},
+			{period: "0 10,14,18 * * *", asked: "4 22:01", members: "4 18:00", want: succeeded},
 		},
 		"a clock may be ahead by a day and a minute": {
 			{asked: "5 03:01:01", members: "4 03:00", want: "ahead of"},
@@ -154,21 +166,95 @@ func TestShorterPeriodDoesNotShortenTheLifeOfARecord(t *testing.T) {
 	}
 }
 
+// cronYear returns the ticks of 2027, as a cron daemon would fire them. It reads the clock each
+// minute, and fires for all readings that it has not reached before.
+func cronYear(zone *time.Location, fires func(reading time.Time) bool) (ticks []time.Time) {
+	reached := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+	for now := time.Date(2027, 1, 1, 0, 0, 0, 0, zone); now.Year() == 2027; now = now.Add(time.Minute) {
+		_, offset := now.Zone()
+		due := false
+		for ; reached.Unix() <= now.Unix()+int64(offset); reached = reached.Add(time.Minute) {
+			due = due || fires(reached)
+		}
+		if due {
+			ticks = append(ticks, now)
+		}
+	}
+	return ticks
+}
+
+// Three hosts call at each tick, and a late one calls just before the next tick. The job must run
+// once for each tick. It must be overdue only if a tick and the whole period after it have no run.
+func TestYearOfCronTicks(t *testing.T) {
+	at := func(r time.Time, hour, minute int) bool { return r.Hour() == hour && r.Minute() == minute }
+	for expression, fires := range map[string]func(time.Time) bool{
+		"0 3 * * 1-5":   func(r time.Time) bool { return at(r, 3, 0) && r.Weekday()%6 != 0 },
+		"30 2,14 * * *": func(r time.Time) bool { return at(r, 2, 30) || at(r, 14, 30) },
+		"0 0,12 * * *":  func(r time.Time) bool { return at(r, 0, 0) || at(r, 12, 0) },
+		"15 2 28 * *":   func(r time.Time) bool { return at(r, 2, 15) && r.Day() == 28 },
+		"0 0 31 * *":    func(r time.Time) bool { return at(r, 0, 0) && r.Day() == 31 },
+	} {
+		for _, name := range []string{"Europe/Berlin", "America/Santiago", "Australia/Lord_Howe"} {
+			zone, err := time.LoadLocation(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			followTicks(t, expression+" "+name, cronYear(zone, fires))
+		}
+	}
+}
+
+func followTicks(t *testing.T, text string, ticks []time.Time) {
+	var stored Value
+	isOverdue := func(now time.Time) bool {
+		record, _ := decodeJobRecord(stored.Data)
+		job := record.status("job")
+		markOverdue(&job, now)
+		return job.State == status.JobOverdue
+	}
+	for i, tick := range ticks[:len(ticks)-2] {
+		for caller, now := range []time.Time{tick.Add(-5 * time.Second), tick, tick.Add(time.Minute), ticks[i+1].Add(-11 * time.Second)} {
+			if isOverdue(now) || i > 0 && !stored.Expires.After(now) {
+				t.Fatalf("%s: at %v, the job is overdue or its record has expired", text, now)
+			}
+			d, _ := newJobDecision("job", wire.BeginRequest{Period: text, Asked: now.UTC(), Now: now.UTC()})
+			d.lease, d.members = fmt.Sprint(i, caller), now
+			response, next, err := d.decide(stored)
+			if response.Run != (caller == 0) || response.Warning != "" || err != nil {
+				t.Fatalf("%s: caller %d of the tick %v got %+v and %v", text, caller, tick, response, err)
+			}
+			if response.Run {
+				record, _ := decodeJobRecord(next.Data)
+				record.Runs[0].State = status.JobSucceeded
+				stored = Value{Data: record.encode(), Expires: next.Expires}
+			}
+		}
+		if isOverdue(ticks[i+2].Add(-11*time.Second)) || !isOverdue(ticks[i+2]) {
+			t.Fatalf("%s: without a run after %v, the job does not become overdue at %v", text, tick, ticks[i+2])
+		}
+	}
+}
+
 // The record keeps its latest run, its last success and the count of attempts, however long they
 // are.
 func TestJobRecordFitsIntoAValue(t *testing.T) {
 	for text, least := range map[string]int{strings.Repeat(`"`, 200): 2, "web-17.example.net": 8} {
 		success := storedRun{Host: printable(text, maxRunHostBytes), State: status.JobSucceeded, Asked: time.Now().UnixMilli(), Waited: 20, Took: 123456}
-		record := jobRecord{Period: "daily Europe/Berlin", Lease: "0123456789abcdef.123.456", Next: success.Asked, Overdue: success.Asked, Span: 86400}
+		record := jobRecord{Period: "daily Europe/Berlin", Lease: "0123456789abcdef.123.456", Next: success.Asked, Overdue: success.Asked, Span: 86400, Delay: 3598000}
 		if least == 2 {
 			record.Period, record.Lease = strings.Repeat("x", period.MaxBytes), strings.Repeat("f", 50)
-			success.Detail, success.Offset, success.Attempt, success.Waited, success.Took = printable(text, maxDetailBytes), -43200, math.MaxInt32, -1e13, -1e13
+			record.Attempts = math.MaxInt
+			success.Offset, success.Attempt, success.Waited, success.Took = -43200, math.MaxInt32, -1e13, -1e13
 		}
 		failure := success
-		failure.State = status.JobFailed
+		failure.State, failure.Failed = status.JobFailed, success.Asked
+		if least == 2 {
+			failure.Detail = printable(text, maxDetailBytes)
+		}
 		record.Runs = []storedRun{success}
 		for i := range 30 {
 			failure.Attempt = max(i, success.Attempt-i)
+			record.Runs[0].Failed = 0
 			record.Runs = append([]storedRun{failure}, record.Runs...)
 			data := record.encode()
 			got, ok := decodeJobRecord(data)

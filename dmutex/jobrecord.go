@@ -27,6 +27,7 @@ type jobRecord struct {
 	// These fields describe the latest run. See status.Job.
 	Period   string `json:"p"`
 	Attempts int    `json:"m"`
+	Delay    int64  `json:"d,omitempty"` // the milliseconds from a failure to the next attempt
 	Next     int64  `json:"n,omitempty"`
 	Overdue  int64  `json:"o,omitempty"`
 	Lease    string `json:"l"` // See leaseKeyOf.
@@ -47,6 +48,7 @@ type storedRun struct {
 	Took    int64           `json:"t,omitempty"` // the milliseconds from the start to the result
 	State   status.JobState `json:"s,omitempty"` // empty while the run has no result
 	Detail  string          `json:"d,omitempty"`
+	Failed  int64           `json:"f,omitempty"` // the members' time at the failure of the latest run
 }
 
 func newStoredRun(host string, attempt int, asked, began time.Time) storedRun {
@@ -136,6 +138,9 @@ func (r *jobRecord) status(name string) status.Job {
 	if r.Next != 0 {
 		job.Next = time.UnixMilli(r.Next).UTC()
 		job.Overdue = time.UnixMilli(r.Overdue).UTC()
+	}
+	if len(r.Runs) > 0 && r.Runs[0].Failed != 0 && r.Runs[0].Attempt < r.Attempts {
+		job.Retry = time.UnixMilli(r.Runs[0].Failed + r.Delay).UTC()
 	}
 	for i := range r.Runs {
 		job.Runs = append(job.Runs, r.Runs[i].status())

@@ -46,6 +46,7 @@ type lockOptions struct {
 	ttl       time.Duration
 	strictTTL bool // whether a ttl above the members' is refused instead of lowered
 	maxWait   time.Duration
+	agentWait time.Duration // see client.Options
 	maxHold   time.Duration
 	progress  func(status.Waiting)
 

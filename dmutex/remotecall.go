@@ -75,6 +75,7 @@ func (c *remoteCall) options(ctx context.Context) client.Options {
 	o := &c.mutex.opts
 	opts := client.Options{
 		Label:         o.label,
+		AgentWait:     o.agentWait,
 		TTL:           o.ttl,
 		Shared:        o.shared,
 		Limit:         o.limit,

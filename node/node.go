@@ -134,6 +134,14 @@ func (n *Node) Unlock(now Instant, call CallID) bool {
 	return n.unlock(call)
 }
 
+// PreventHandoff makes the Unlock of a call release the lock, so that the node's other callers wait
+// behind those of other nodes (R25). It does nothing if the call holds no lease.
+func (n *Node) PreventHandoff(call CallID) {
+	if c := n.callers.lease(call); c != nil {
+		c.noHandoff = true
+	}
+}
+
 // RequestToken requests the fencing token of a call's lease. The result is [EventToken], unless the
 // lease ends first. RequestToken does nothing if the call holds no lease or is a reader. It
 // returns [ErrNoDirectory] if the members cannot issue tokens.

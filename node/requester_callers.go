@@ -63,6 +63,7 @@ type caller struct {
 	limitReported bool // EventLimitMismatch has been emitted.
 	stepDown      stepDown
 	outcome       Outcome   // The argument of Node.Explain.
+	noHandoff     bool      // Node.PreventHandoff has been called.
 	promotion     Timestamp // The negated time at which an operator promoted the caller, or zero (R69).
 
 	// The semaphore call on whose behalf this caller waits, or nil. Such a caller has the ID of the
@@ -224,6 +225,8 @@ func (rq *requester) unlock(call CallID) bool {
 	case c.info.limit > 0: // R35: an inspection may know only the request of a slot's holder.
 		rq.endRequest(r)
 	case c.stepDown.asked: // R68: no local caller may pass a promoted request.
+		rq.endRequest(r)
+	case c.noHandoff: // R25
 		rq.endRequest(r)
 	case !c.longHold && rq.cache.shouldCache(r):
 		rq.cache.add(r)

@@ -32,10 +32,14 @@ type Job struct {
 	// State is the state of the latest run. [JobOverdue] replaces the states running and succeeded
 	// from the time Overdue on.
 	State JobState `json:"state"`
-	// Period is the period that the caller of the latest run has passed. See package period.
+	// Period is the period that the caller of the latest run has passed. See dmutex.Schedule.
 	Period string `json:"period,omitempty"`
 	// Attempts is the number of attempts in one period that the caller of the latest run allowed.
 	Attempts int `json:"attempts,omitempty"`
+	// Retry is when the next attempt of the period is due, by the members' clocks and with the delay
+	// that the caller of the latest run has passed. It is zero unless that run has failed, and an
+	// attempt is left.
+	Retry time.Time `json:"retry,omitzero"`
 	// Next is when the period after that of the latest run begins. It is zero for the period "ever".
 	Next time.Time `json:"next,omitzero"`
 	// Overdue is the end of the period after the one in which the latest run began. It is zero for

@@ -7,6 +7,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -24,10 +25,10 @@ func jobsText(list wire.JobList, prefix string, now time.Time) string {
 	for i := range list.Jobs {
 		j := &list.Jobs[i]
 		run := j.Latest()
-		length, _, _ := strings.Cut(j.Period, " ")
+		schedule, _ := period.Split(j.Period)
 		rows = append(rows, []string{
 			j.Name, string(j.State), cell(run.Host), timeCell(run.Began, time.RFC3339), between(run.Began, now),
-			tookCell(&run), cell(length), dueCell(j, now),
+			tookCell(&run), cell(schedule), dueCell(j, now),
 		})
 		if !j.OK() {
 			notes.WriteString(line("%s", jobSummary(j)))
@@ -73,10 +74,13 @@ func jobSummary(j *status.Job) string {
 func dueCell(j *status.Job, now time.Time) string {
 	run := j.Latest()
 	mayRepeat := run.State != status.JobSucceeded && run.Attempt < j.Attempts
+	retriesInPeriod := j.Next.IsZero() || j.Retry.Before(j.Next)
 	switch {
 	case len(j.Runs) == 0, run.State == status.JobRunning:
 		return "-"
-	case mayRepeat:
+	case now.Before(j.Retry) && retriesInPeriod:
+		return "in " + between(now, j.Retry)
+	case mayRepeat && !now.Before(j.Retry):
 		return "now"
 	case j.Next.IsZero():
 		return "never"
@@ -96,15 +100,15 @@ func tookCell(run *status.JobRun) string {
 // midnightHint returns a line of advice if a daily job was requested within an hour of midnight,
 // where its period ends. A job that starts at midnight exactly needs none.
 func midnightHint(j *status.Job) string {
-	length, _, _ := strings.Cut(j.Period, " ")
+	schedule, _ := period.Split(j.Period)
 	hour, minute, _ := j.Latest().Asked.Round(time.Minute).Clock()
 	justAfter := hour == 0 && minute > 0
 	nearMidnight := hour == 23 || justAfter
-	if length != "daily" || !nearMidnight {
+	if schedule != "daily" || !nearMidnight {
 		return ""
 	}
 	return line("hint: %s was requested at %02d:%02d, close to the end of a period; if its start can fall on either side "+
-		"of midnight, begin the period at its earliest start, as in --once daily@23:00", j.Name, hour, minute)
+		"of midnight, begin the period at its earliest start, as in --once '0 23 * * *'", j.Name, hour, minute)
 }
 
 // between formats the time from one clock reading to another. The clocks of two machines may

@@ -64,7 +64,7 @@ STARTED               AGO     HOST  ATTEMPT  STATE    TOOK   DETAIL
 func TestMidnightHint(t *testing.T) {
 	for text, want := range map[string]bool{
 		"daily 22:59:00": false, "daily 23:30:00": true, "daily 23:59:55": false, "daily 00:00:01": false, "daily 00:20:00": true,
-		"daily 01:00:00": false, "daily@23:00 23:30:00": false, "hourly 23:30:00": false,
+		"daily 01:00:00": false, "hourly 23:30:00": false,
 	} {
 		period, clock, _ := strings.Cut(text, " ")
 		asked, _ := time.Parse(time.RFC3339, "2026-03-04T"+clock+"+09:00")

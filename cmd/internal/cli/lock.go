@@ -41,6 +41,7 @@ type lockOptions struct {
 	once         string        // The period of a job. If it is empty, the command always runs.
 	period       period.Period // The parsed form of once.
 	attempts     int
+	retryDelay   time.Duration
 	busyStatus   int
 	maxHold      time.Duration // Zero means no limit.
 	health       healthOptions
@@ -76,7 +77,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.DurationVar(&wait, "wait", 0, "give up after this `TIME`, such as 30s; "+
-		"the default is to wait forever, but only 2s for an agent that has never responded")
+		"the default is to wait forever, but only 2s for an agent that has never responded, or 5m with --once")
 	flags.BoolVar(&o.try, "try", false, "give up at once if the lock is held; give up after a second if no agent responds")
 	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit with `N` if another caller holds the lock; 0 also suppresses the message")
 	flags.IntVar(&o.limit, "limit", 0, fmt.Sprintf("let up to `N` commands hold the lock at a time; at most %d", dmutex.MaxSlots))
@@ -86,9 +87,11 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.BoolVar(&o.requireToken, "require-token", false, "do not start CMD without a fencing token")
 	flags.DurationVar(&o.ttl, "ttl", 0, "shorten the lease TTL to `TIME`, for a faster failover; at least 200ms (default: the members' setting ttl)")
 	addFlagGroup(flags, "Acquiring", "wait", "try", "limit", "shared", "label", "require-token", "ttl")
-	flags.StringVar(&o.once, "once", "", "skip CMD if it has succeeded on any machine in this `PERIOD`, such as daily, hourly or 15m")
+	flags.StringVar(&o.once, "once", "", "skip CMD if it has succeeded on any machine in this `PERIOD`, such as daily, 15m or '0 3 * * 1-5'")
 	flags.IntVar(&o.attempts, "attempts", wire.DefaultAttempts, "start CMD at most `N` times a period; it needs --once, and 1 means at most once")
-	addFlagGroup(flags, "Jobs that run once", "once", "attempts")
+	flags.DurationVar(&o.retryDelay, "retry-delay", wire.DefaultRetryDelay, "wait for `TIME` after a failed attempt, "+
+		"and twice as long after each further one; 0 retries at once")
+	addFlagGroup(flags, "Jobs that run once", "once", "attempts", "retry-delay")
 	flags.Var((*daysValue)(&o.maxHold), "max-hold", "stop CMD after this `TIME`, and exit with 124; at most 3650d, where a day is 24 hours")
 	flags.Var((*daysValue)(&o.stopTimeout), "stop-timeout", "`TIME` from SIGTERM to SIGKILL; it applies while the lock is still held, as at --max-hold")
 	flags.DurationVar(&o.grace, "grace", 0, "`TIME` from SIGTERM to SIGKILL if the lock is about to be lost; "+
@@ -179,7 +182,17 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	if o.enclosing, err = enclosingLeases(); err != nil {
 		return err
 	}
-	return o.agent.complete() // This comes last, because it may wait for a name server.
+	err = o.agent.complete() // This comes last, because it may wait for a name server.
+	if _, unresolved := errors.AsType[*client.UnreachableError](err); unresolved && o.awaitsAgent() {
+		return nil
+	}
+	return err
+}
+
+// awaitsAgent reports whether the command waits for an agent that has never responded.
+func (o *lockOptions) awaitsAgent() bool {
+	waitingJob := o.isJob() && !o.try
+	return waitingJob || o.wait != nil
 }
 
 // checkTimes validates --ttl and --grace as far as that is possible without an agent.

@@ -12,6 +12,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -31,6 +32,24 @@ const (
 	// tokenAdvice explains why there can be a lease without a fencing token.
 	tokenAdvice = `a majority of the members must record it, and "dmutex status" shows which are down or cannot write to their disks`
 )
+
+// acquireWhenDue is like acquire, but also waits for the delays of a deferred job. The caller must
+// release the leases, even after an error.
+func (r *lockRun) acquireWhenDue(ctx context.Context) (*leaseSet, error) {
+	leases := newLeaseSet(r)
+	for {
+		err := r.acquire(ctx, leases)
+		deferred, ok := errors.AsType[*deferredError](err)
+		if !ok {
+			return leases, err
+		}
+		leases.release(ctx, nil)
+		leases = newLeaseSet(r)
+		if err := r.awaitRetry(ctx, deferred); err != nil {
+			return leases, err
+		}
+	}
+}
 
 // acquire blocks until all locks are held and work can begin under their leases.
 func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
@@ -83,6 +102,8 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 		opts.MaxWait = r.waitLeft()
 	case r.service != nil: // A standby also waits for an agent that has never responded.
 		opts.MaxWait = math.MaxInt64
+	case r.opts.isJob():
+		opts.AgentWait = wire.JobAgentWait
 	}
 	lock := agent.LockAll
 	if r.waitIsOver() { // This comes after waitLeft, because a MaxWait of zero would mean no limit.

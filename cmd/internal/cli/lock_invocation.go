@@ -25,6 +25,7 @@ type lockRun struct {
 	messages *console.AsyncWriter // Writes to standard error without blocking.
 	service  *systemd.Relay       // It is nil unless this process reports to systemd.
 	asked    time.Time            // When the lock was first requested.
+	deferral string               // The latest deferral of a job, or empty. See wire.BeginResponse.
 
 	lastReport     string    // The reason for waiting that was reported last.
 	lastContact    time.Time // When the agent last confirmed that the request is queued.
@@ -49,6 +50,9 @@ func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
 		return &exitError{status: exitCannotRun, err: err}
 	}
 	r := &lockRun{opts: opts, files: files, asked: time.Now()}
+	if opts.isJob() { // After a reboot, the agent may listen a few seconds later than the job starts.
+		r.lastContact = r.asked
+	}
 	if len(opts.command) > 0 {
 		path, status, err := runner.Find(opts.command[0])
 		if err != nil {
@@ -108,9 +112,8 @@ func (r *lockRun) acquireAndRun(ctx context.Context) error {
 	}
 	signals, stop := runner.Signals()
 	defer stop()
-	leases := newLeaseSet(r)
 	waiting, stopWaiting := cancelOnSignal(ctx, signals)
-	err := r.acquire(waiting, leases)
+	leases, err := r.acquireWhenDue(waiting)
 	if sig := stopWaiting(); sig != nil {
 		r.interrupted = true
 		err = endedBy(sig)

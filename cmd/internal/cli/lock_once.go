@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // This file implements "dmutex lock --once". The agent's node decides whether the job is due, from
@@ -30,6 +31,10 @@ func (o *lockOptions) checkJob(flags *pflag.FlagSet) (err error) {
 		return usageErrorf("--attempts %d: use 1 to run the job at most once in each period, or a higher number", o.attempts)
 	case !flags.Changed("once") && flags.Changed("attempts"):
 		return usageErrorf("--attempts needs a period: add --once, as in --once daily")
+	case o.retryDelay < 0:
+		return usageErrorf("--retry-delay %v: use 0 to retry at once, or a time such as 30s or 5m", o.retryDelay)
+	case !flags.Changed("once") && flags.Changed("retry-delay"):
+		return usageErrorf("--retry-delay needs a period: add --once, as in --once daily")
 	case !flags.Changed("once"):
 		return nil
 	case !flags.Changed("attempts"):
@@ -65,10 +70,16 @@ func (r *lockRun) warnOfLongWait(w *status.Waiting) {
 }
 
 // beginJob returns nil if the job must run, and its attempt is recorded. If the job is skipped, the
-// error has the status exitOK.
+// error has the status exitOK. If it is deferred, the error is a *deferredError.
 func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
-	request := wire.BeginRequest{Period: r.opts.once, Attempts: r.opts.attempts, Asked: r.asked, Now: time.Now()}
-	response, err := lease.BeginJob(ctx, request)
+	response, err := lease.BeginJob(ctx, wire.BeginRequest{
+		Period:       r.opts.once,
+		Attempts:     r.opts.attempts,
+		RetryDelayMS: new(r.opts.retryDelay.Milliseconds()),
+		Deferral:     r.deferral,
+		Asked:        r.asked,
+		Now:          time.Now(),
+	})
 	lost := func() bool { return errors.Is(err, client.ErrLost) || lease.mustStop() }
 	switch {
 	case errors.Is(err, client.ErrNoAttemptsLeft):
@@ -84,11 +95,50 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 		lease.attempted = true
 		return nil
 	}
+	if response.Deferral != "" {
+		r.deferral = response.Deferral
+		return &deferredError{
+			text:    lease.Name() + " was " + console.Escape(response.Reason()),
+			retryAt: time.Now().Add(time.Duration(response.Delay)),
+		}
+	}
 	if console.IsTerminal(r.files.err) { // Cron would mail this message. The agent logs it too.
 		r.printf(`skipped %[1]s, because an earlier run %[2]s; to run it again, use "dmutex jobs --forget %[1]s"`,
 			lease.Name(), console.Escape(response.Last.String()))
 	}
 	return &exitError{status: exitOK}
+}
+
+// deferredError means that a job must release its lock, and ask again later.
+type deferredError struct {
+	text    string
+	retryAt time.Time
+}
+
+func (e *deferredError) Error() string { return e.text }
+
+// awaitRetry blocks until the next attempt of a deferred job is due. If --wait or --try ends the
+// wait sooner, it fails as for a held lock.
+func (r *lockRun) awaitRetry(ctx context.Context, deferred *deferredError) error {
+	delay := time.Until(deferred.retryAt)
+	wait := delay
+	switch {
+	case r.opts.try:
+		wait = min(delay, 0)
+	case r.opts.wait != nil:
+		wait = min(delay, r.waitLeft())
+	}
+	if wait > 0 && console.IsTerminal(r.files.err) {
+		r.printf("waiting for the next attempt: %v", deferred)
+	}
+	switch {
+	case !async.Sleep(ctx, wait):
+		return ctx.Err()
+	case wait < delay:
+		return agentError(&client.Error{Code: client.CodeBusy, Message: deferred.text})
+	}
+	r.lastContact = time.Now() // The delay is not an outage of the agent.
+	return nil
 }
 
 // lostBeforeJob returns the error of a caller that has lost its lock between its attempt and the

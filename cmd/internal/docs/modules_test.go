@@ -17,8 +17,8 @@ func TestTheLibraryNeedsNoNewModule(t *testing.T) {
 		github.com/google/btree github.com/hashicorp/errwrap github.com/hashicorp/go-immutable-radix
 		github.com/armon/go-metrics github.com/hashicorp/go-msgpack/v2 github.com/hashicorp/go-multierror
 		github.com/hashicorp/go-sockaddr github.com/hashicorp/golang-lru github.com/hashicorp/memberlist
-		github.com/miekg/dns github.com/sean-/seed github.com/sirupsen/logrus github.com/vmihailenco/msgpack/v5
-		github.com/vmihailenco/tagparser/v2 golang.org/x/net golang.org/x/sys`)
+		github.com/miekg/dns github.com/netresearch/go-cron github.com/sean-/seed github.com/sirupsen/logrus
+		github.com/vmihailenco/msgpack/v5 github.com/vmihailenco/tagparser/v2 golang.org/x/net golang.org/x/sys`)
 	for _, module := range linkedModules(t, self+"/dmutex", self+"/dmutex/dmutextest") {
 		if module != self && !slices.Contains(allowed, module) {
 			t.Errorf("the library links %s: import it only from cmd/ or from a separate package", module)

@@ -22,7 +22,7 @@ func Example() {
 	}
 	defer cluster.Close()
 
-	periods := map[string]string{"invoices": "daily@03:00 UTC"}
+	periods := map[string]string{"invoices": "0 3 * * * UTC"}
 	finished := make(chan struct{})
 	for _, name := range cluster.Names() {
 		locker, err := gocronlock.NewLocker(cluster.Node(name).Locker, gocronlock.Config{Name: "billing"}, periods)

@@ -17,7 +17,7 @@ const finishPatience = 10 * time.Minute
 
 // BeginJob decides whether the caller runs the job that has the name of this lock. If it does,
 // BeginJob has recorded the attempt on a majority of the members. After an error, the caller must
-// not run the job, but the attempt may count.
+// not run the job, but the attempt may count. See [wire.BeginResponse] for a deferred caller.
 //
 // BeginJob blocks for 15 seconds at most, and starts over if the agent restarts. Its error is
 // an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the

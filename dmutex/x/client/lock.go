@@ -51,6 +51,9 @@ type Options struct {
 	// MaxWait limits how long Lock waits. Zero means no limit. Unlike a context deadline, it
 	// produces an error that explains why the lock was not available.
 	MaxWait time.Duration
+	// AgentWait is how long Lock waits for an agent that has never responded, if MaxWait is zero.
+	// Zero means two seconds.
+	AgentWait time.Duration
 	// TTL gives the lease a shorter TTL than the members have, like dmutex.WithTTL. The lock is then
 	// free sooner if this program or its agent dies, but the lease survives only outages of about half
 	// of the TTL. Zero means the members' TTL. If TTL is shorter than 200 ms or longer than the
@@ -94,9 +97,9 @@ type Options struct {
 //
 // Lock retries while the agent is unavailable, and keeps its place in the queue across a clean
 // restart. If no agent has ever responded to this Client and MaxWait is zero, Lock gives up after
-// two seconds. If there are several agents, Lock turns to the next one with a new request, and
-// tries each of them before it gives up. If a new lease cannot be kept, Lock releases it. It asks
-// again after ten seconds, unless less than 15 seconds of MaxWait remain.
+// AgentWait. If there are several agents, Lock turns to the next one with a new request, and tries
+// each of them before it gives up. If a new lease cannot be kept, Lock releases it. It asks again
+// after ten seconds, unless less than 15 seconds of MaxWait remain.
 //
 // The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrBusy] if
 // MaxWait passed while another caller held the lock, and [ErrTooSlow] if the agent's responses
@@ -404,7 +407,7 @@ func (a *acquisition) mayRetry(err error) bool {
 	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.suspended {
 		return true
 	}
-	return a.client.responded.Load() || elapsed < startupPatience
+	return a.client.responded.Load() || elapsed < cmp.Or(a.opts.AgentWait, startupPatience)
 }
 
 // mayBeginAgain reports whether the call may make a new request, after a lease has ended that its

@@ -1,19 +1,18 @@
 // Package period divides time into the periods in each of which a job runs once. It defines the
-// periods of dmutex.Mutex.DoOnce, of "dmutex lock --once" and of the HTTP API, and depends only on
-// the standard library.
+// periods of dmutex.Mutex.DoOnce, of "dmutex lock --once" and of the HTTP API.
 //
-// A period is written as LENGTH[@HH:MM][ ZONE]:
+// A period is written as SCHEDULE[ ZONE]:
 //
 //	hourly, daily, weekly, monthly   the periods of the calendar; a week begins on Monday
 //	15m, 6h                          any whole number of seconds that divides a day
 //	ever                             a single period without an end
-//	daily@23:30                      periods that begin at 23:30 instead of midnight
+//	0 3 * * 1-5                      from each tick of a cron expression to the next
 //	daily Europe/Berlin              periods in this time zone instead of the caller's
 //
-// Periods of more than an hour follow the calendar, so a day of 23 or 25 hours is one period. If a
-// change of the clock skips the start of such a period, the period begins with that change. If the
-// start is repeated, the period begins the first time. Periods of up to an hour follow elapsed
-// time, so a repeated hour has its own periods.
+// Cron expressions and periods of more than an hour follow the calendar, so a day of 23 or 25 hours
+// is one period. If a change of the clock skips the start of such a period, the period begins with
+// that change. If the start is repeated, the period begins the first time. Other periods follow
+// elapsed time, so a repeated hour has its own periods.
 //
 // Each period begins 10 seconds early, or a quarter of its length if that is shorter. A scheduler
 // may start a job on a machine whose clock is slightly behind its own.
@@ -29,65 +28,101 @@ import (
 )
 
 // MaxBytes is the maximum length of the text of a period, including its time zone.
-const MaxBytes = 80
+const MaxBytes = 160
 
 const (
-	day   = 24 * time.Hour
-	week  = 7 * day
-	month = 31 * day // The longest month stands for all months.
+	day  = 24 * time.Hour
+	week = 7 * day
 
 	maxEarly = 10 * time.Second
 
-	forms = "use hourly, daily, weekly, monthly, ever, or a duration that divides a day, such as 15m or 6h; " +
-		`a start and a time zone may follow, as in "daily@23:30 Europe/Berlin"`
+	forms = "use hourly, daily, weekly, monthly, ever, a duration that divides a day such as 15m, " +
+		`or the five fields of a cron expression; a time zone may follow, as in "0 3 * * 1-5 Europe/Berlin"`
 )
 
 // Period divides time into consecutive intervals. The zero Period is "ever".
 type Period struct {
-	length time.Duration  // Zero means that the only period has no end.
-	anchor time.Duration  // The time of day at which a period begins.
-	zone   *time.Location // Nil means the location of the time that a method receives.
+	ticks ticks          // Nil means that the only period has no end.
+	span  time.Duration  // The length of the shortest period, but a day at most.
+	zone  *time.Location // Nil means the location of the time that a method receives.
 }
+
+// ticks are the readings of a clock at which periods begin. See readingOf.
+type ticks interface {
+	// latest returns the last tick that is not after a reading.
+	latest(reading time.Time) time.Time
+	// next returns the tick that follows a tick.
+	next(tick time.Time) time.Time
+}
+
+// evenTicks are the multiples of a duration. They count from the zero time, which is a Monday.
+type evenTicks time.Duration
+
+func (e evenTicks) latest(reading time.Time) time.Time { return reading.Truncate(time.Duration(e)) }
+
+func (e evenTicks) next(tick time.Time) time.Time { return tick.Add(time.Duration(e)) }
 
 // Parse parses a period. The error lists the accepted forms.
 func Parse(text string) (Period, error) {
 	if len(text) > MaxBytes {
 		return Period{}, fmt.Errorf("the period has more than %d bytes: %s", MaxBytes, forms)
 	}
-	rest, zone, hasZone := strings.Cut(text, " ")
-	length, anchor, hasAnchor := strings.Cut(rest, "@")
-	p, ok := parseLength(length)
-	if !ok {
-		return Period{}, fmt.Errorf("%q is not a period: %s", text, forms)
+	schedule, zone := Split(text)
+	p, err := parseSchedule(schedule)
+	if err != nil || zone == "" {
+		return p, err
 	}
-	if hasAnchor {
-		clock, err := time.Parse("15:04", anchor)
-		if err != nil || p.length == 0 {
-			return Period{}, fmt.Errorf("the period %q cannot begin at %q: %s", length, anchor, forms)
-		}
-		p.anchor = time.Duration(clock.Hour())*time.Hour + time.Duration(clock.Minute())*time.Minute
-	}
-	if hasZone {
-		p.zone = loadZone(zone)
-		if p.zone == nil {
-			return Period{}, fmt.Errorf("cannot load the time zone %q: %s", zone, forms)
-		}
+	p.zone = loadZone(zone)
+	if p.zone == nil {
+		return Period{}, fmt.Errorf("cannot load the time zone %q: %s", zone, forms)
 	}
 	return p, nil
 }
 
-func parseLength(text string) (p Period, ok bool) {
-	named := map[string]time.Duration{"hourly": time.Hour, "daily": day, "1d": day, "weekly": week, "monthly": month, "ever": 0}
-	if length, ok := named[text]; ok {
-		return Period{length: length}, true
+// Split separates the text of a period from its time zone, which may be empty.
+func Split(text string) (schedule, zone string) {
+	fields := strings.Fields(text)
+	if len(fields) == 2 || len(fields) == cronFields+1 {
+		zone = fields[len(fields)-1]
+		fields = fields[:len(fields)-1]
 	}
-	length, err := time.ParseDuration(text)
-	return Period{length: length}, err == nil && length > 0 && length%time.Second == 0 && day%length == 0
+	return strings.Join(fields, " "), zone
 }
 
-// Span returns the length of a period, but a day at most. A caller that waits for longer than that
-// is unusually late, and a clock that differs by more is wrong.
-func (p Period) Span() time.Duration { return min(cmp.Or(p.length, day), day) }
+// parseSchedule parses a period without a time zone.
+func parseSchedule(text string) (Period, error) {
+	switch text {
+	case "ever":
+		return Period{}, nil
+	case "monthly":
+		return parseCron("0 0 1 * *")
+	}
+	if len(strings.Fields(text)) == cronFields {
+		p, err := parseCron(text)
+		if err != nil {
+			return Period{}, fmt.Errorf("the cron expression %q is invalid, because %w: %s", text, err, forms)
+		}
+		return p, nil
+	}
+	length, ok := parseLength(text)
+	if !ok {
+		return Period{}, fmt.Errorf("%q is not a period: %s", text, forms)
+	}
+	return Period{ticks: evenTicks(length), span: min(length, day)}, nil
+}
+
+func parseLength(text string) (_ time.Duration, ok bool) {
+	named := map[string]time.Duration{"hourly": time.Hour, "daily": day, "1d": day, "weekly": week}
+	if length, ok := named[text]; ok {
+		return length, true
+	}
+	length, err := time.ParseDuration(text)
+	return length, err == nil && length > 0 && length%time.Second == 0 && day%length == 0
+}
+
+// Span returns the length of the shortest period, but a day at most. A caller that waits for longer
+// than that is unusually late, and a clock that differs by more is wrong.
+func (p Period) Span() time.Duration { return cmp.Or(p.span, day) }
 
 // In returns t in the time zone of p. If p names no time zone, it returns t unchanged.
 func (p Period) In(t time.Time) time.Time {
@@ -100,47 +135,46 @@ func (p Period) In(t time.Time) time.Time {
 // Bounds returns the period that contains t. The period includes start, and excludes end. If p
 // names no time zone, the location of t applies. For "ever", both results are zero.
 func (p Period) Bounds(t time.Time) (start, end time.Time) {
-	if p.length == 0 {
+	if p.ticks == nil {
 		return time.Time{}, time.Time{}
 	}
-	early := min(maxEarly, p.length/4)
-	t = p.In(t.Round(0)).Add(early)
-	if p.length <= time.Hour {
-		start = t.Add(-p.sinceStart(readingOf(t)))
-		end = start.Add(p.length)
+	t = p.In(t.Round(0)).Add(p.early())
+	if _, even := p.ticks.(evenTicks); even && p.span <= time.Hour {
+		reading := readingOf(t)
+		start = t.Add(p.ticks.latest(reading).Sub(reading))
+		end = start.Add(p.span)
 	} else {
 		start, end = p.calendarBounds(t)
 	}
-	return start.Add(-early), end.Add(-early)
+	return start.Add(-p.early()), end.Add(-p.early())
 }
+
+// early returns how long before its tick a period begins.
+func (p Period) early() time.Duration { return min(maxEarly, p.span/4) }
 
 // calendarBounds returns the period of the calendar that contains t.
 func (p Period) calendarBounds(t time.Time) (start, end time.Time) {
-	reading := readingOf(t)
-	reading = reading.Add(-p.sinceStart(reading))
-	end = firstInstant(reading, t.Location())
+	tick := p.ticks.latest(readingOf(t))
+	end = firstInstant(tick, t.Location())
 	// The loop repeats if the clock was set back across the start of a period.
 	for !end.After(t) {
 		start = end
-		reading = p.next(reading)
-		end = firstInstant(reading, t.Location())
+		tick = p.ticks.next(tick)
+		end = firstInstant(tick, t.Location())
 	}
 	return start, end
 }
 
-// sinceStart returns how far a reading of the clock is from the start of its period.
-func (p Period) sinceStart(reading time.Time) time.Duration {
-	t := reading.Add(-p.anchor)
-	if p.length == month {
-		return t.Sub(time.Date(t.Year(), t.Month(), 1, 0, 0, 0, 0, time.UTC))
+// Agree reports whether two UTC offsets put an instant into periods with the same bounds. The
+// arguments are that instant with each of the offsets.
+func (p Period) Agree(a, b time.Time) bool {
+	if p.ticks == nil {
+		return true
 	}
-	return t.Sub(t.Truncate(p.length)) // Truncate counts from the zero time, which is a Monday.
-}
-
-// next returns the reading of the clock at which the following period begins.
-func (p Period) next(start time.Time) time.Time {
-	if p.length == month {
-		return start.AddDate(0, 1, 0)
+	bounds := func(t time.Time) [2]time.Duration {
+		reading := readingOf(t).Add(p.early())
+		start := p.ticks.latest(reading)
+		return [2]time.Duration{start.Sub(reading), p.ticks.next(start).Sub(reading)}
 	}
-	return start.Add(p.length)
+	return bounds(a) == bounds(b)
 }

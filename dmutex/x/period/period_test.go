@@ -20,8 +20,10 @@ func mustParse(t *testing.T, text string) Period {
 
 func TestParseRefusesWithTheAcceptedForms(t *testing.T) {
 	for _, text := range []string{
-		"", "nightly", "Daily", "7h", "48h", "168h", "744h", "2d", "0", "0s", "-1h", "500ms", "1.5s", "daily@", "daily@24:00", "daily@3",
-		"ever@03:00", "daily ", " daily", "daily Local", "daily Mars/Olympus", "daily ../../etc/passwd", "daily UTC UTC", strings.Repeat("0", 80) + "1h",
+		"", "nightly", "Daily", "7h", "48h", "168h", "744h", "2d", "0", "0s", "-1h", "500ms", "1.5s", "daily@23:30", "@daily",
+		"0 3 * *", "0 0 3 * * *", "60 3 * * *", "0 3 * * 8", "*/0 * * * *", "0 3 L * *", "H 3 * * *", ", 3 * * *", "TZ=UTC 0 3 * *",
+		"0 3 30 2 *", "0 3 31 4,6 *", "0 3 31 2 */2", "0 3 * * * Mars/Olympus", "0 3 * * * UTC UTC",
+		"daily Local", "daily Mars/Olympus", "daily ../../etc/passwd", "daily UTC UTC", strings.Repeat("0", MaxBytes) + "1h",
 	} {
 		if _, err := Parse(text); err == nil || !strings.Contains(err.Error(), "hourly, daily, weekly, monthly, ever") {
 			t.Errorf("%q: got %v, want an error that lists the forms", text, err)
@@ -34,15 +36,21 @@ func TestBounds(t *testing.T) {
 		{"daily UTC", "2027-03-04T23:59:49Z", "2027-03-03T23:59:50Z", "2027-03-04T23:59:50Z"},
 		{"daily UTC", "2027-03-04T23:59:50Z", "2027-03-04T23:59:50Z", "2027-03-05T23:59:50Z"},
 		{"daily", "2027-03-04T03:00:00+09:00", "2027-03-03T23:59:50+09:00", "2027-03-04T23:59:50+09:00"},
-		{"daily@23:30 UTC", "2027-03-04T00:10:00Z", "2027-03-03T23:29:50Z", "2027-03-04T23:29:50Z"},
+		{"30 23 * * * UTC", "2027-03-04T00:10:00Z", "2027-03-03T23:29:50Z", "2027-03-04T23:29:50Z"},
 		{"weekly UTC", "2027-01-03T12:00:00Z", "2026-12-27T23:59:50Z", "2027-01-03T23:59:50Z"}, // This is a Sunday.
 		{"monthly UTC", "2028-02-29T12:00:00Z", "2028-01-31T23:59:50Z", "2028-02-29T23:59:50Z"},
-		{"monthly@06:00 UTC", "2027-03-01T05:00:00Z", "2027-02-01T05:59:50Z", "2027-03-01T05:59:50Z"},
+		{"0 6 1 * * UTC", "2027-03-01T05:00:00Z", "2027-02-01T05:59:50Z", "2027-03-01T05:59:50Z"},
 		{"hourly Asia/Kolkata", "2027-03-04T03:00:00Z", "2027-03-04T07:59:50+05:30", "2027-03-04T08:59:50+05:30"},
-		{"hourly@00:20 UTC", "2027-03-04T03:00:00Z", "2027-03-04T02:19:50Z", "2027-03-04T03:19:50Z"},
+		{"20 * * * * UTC", "2027-03-04T03:00:00Z", "2027-03-04T02:19:50Z", "2027-03-04T03:19:50Z"},
 		{"4s UTC", "2027-03-04T03:00:00Z", "2027-03-04T02:59:59Z", "2027-03-04T03:00:03Z"},
-		{"daily@02:30 Europe/Berlin", "2027-03-28T03:00:00+02:00", "2027-03-28T01:59:50+01:00", "2027-03-29T02:29:50+02:00"},
-		{"daily@02:30 Europe/Berlin", "2027-10-31T02:10:00+01:00", "2027-10-31T02:29:50+02:00", "2027-11-01T02:29:50+01:00"},
+		{"30 2 * * * Europe/Berlin", "2027-03-28T03:00:00+02:00", "2027-03-28T01:59:50+01:00", "2027-03-29T02:29:50+02:00"},
+		{"30 2 * * * Europe/Berlin", "2027-10-31T02:10:00+01:00", "2027-10-31T02:29:50+02:00", "2027-11-01T02:29:50+01:00"},
+		{"0 3 * * mon-fri UTC", "2027-01-03T12:00:00Z", "2027-01-01T02:59:50Z", "2027-01-04T02:59:50Z"},
+		{"0  3\t* * 7 UTC", "2027-01-03T12:00:00Z", "2027-01-03T02:59:50Z", "2027-01-10T02:59:50Z"},
+		{"0 3 13 * 5 UTC", "2027-01-09T12:00:00Z", "2027-01-08T02:59:50Z", "2027-01-13T02:59:50Z"},  // Either field suffices.
+		{"0 3 */2 * 5 UTC", "2027-01-09T12:00:00Z", "2027-01-01T02:59:50Z", "2027-01-15T02:59:50Z"}, // Both must match.
+		{"0 3 29 2 * UTC", "2100-01-01T00:00:00Z", "2096-02-29T02:59:50Z", "2104-02-29T02:59:50Z"},
+		{"*/15 * * * * Europe/Berlin", "2027-10-31T02:10:00+01:00", "2027-10-31T02:44:50+02:00", "2027-10-31T02:59:50+01:00"},
 		{"ever", "2027-03-04T03:00:00Z", "0001-01-01T00:00:00Z", "0001-01-01T00:00:00Z"},
 	} {
 		at, _ := time.Parse(time.RFC3339, c.at)
@@ -58,7 +66,7 @@ func TestBounds(t *testing.T) {
 func TestPeriodsPartitionTime(t *testing.T) {
 	zones := []string{"Europe/Berlin", "America/Santiago", "America/Havana", "Australia/Lord_Howe", "Antarctica/Troll", "Pacific/Apia"}
 	for _, zone := range zones {
-		for _, length := range []string{"30m", "90m", "2h", "3h", "daily", "daily@02:30", "daily@23:30", "weekly", "monthly@00:30"} {
+		for _, length := range []string{"30m", "90m", "2h", "3h", "daily", "30 2 * * *", "30 23 * * *", "*/20 * * * 0,6", "weekly", "30 0 1 * *"} {
 			p := mustParse(t, length+" "+zone)
 			for _, year := range []int{2011, 2040} {
 				_, start := p.Bounds(time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC))
@@ -81,10 +89,10 @@ func TestPeriodsPartitionTime(t *testing.T) {
 func TestAYearOfTicks(t *testing.T) {
 	const hour = time.Hour
 	for _, c := range []struct {
-		period         string
-		at, from, to   time.Duration // The time of the first tick, and the range of the callers' delays.
-		catchUp        time.Duration // After each tenth tick, a further caller is this late.
-		needsOwnAnchor bool
+		period       string
+		at, from, to time.Duration // The time of the first tick, and the range of the callers' delays.
+		catchUp      time.Duration // After each tenth tick, a further caller is this late.
+		needsCron    bool
 	}{
 		{period: "daily America/Los_Angeles", at: 3 * hour, catchUp: 15 * hour},
 		{period: "daily Europe/London"},
@@ -95,23 +103,23 @@ func TestAYearOfTicks(t *testing.T) {
 		{period: "hourly Asia/Kolkata", from: -5 * time.Second, to: 5 * time.Second},
 		{period: "hourly America/New_York"},
 		{period: "15m UTC", to: 10 * time.Minute},
-		{period: "daily UTC", at: 1410 * time.Minute, to: hour, needsOwnAnchor: true},
-		{period: "daily@23:30 Europe/London", at: 1410 * time.Minute, to: hour},
-		{period: "daily UTC", at: 3 * hour, catchUp: 22 * hour, needsOwnAnchor: true},
-		{period: "daily@03:00 Europe/Berlin", at: 3 * hour, catchUp: 22 * hour},
-		{period: "daily@02:30 Europe/Berlin", at: 150 * time.Minute},
+		{period: "daily UTC", at: 1410 * time.Minute, to: hour, needsCron: true},
+		{period: "30 23 * * * Europe/London", at: 1410 * time.Minute, to: hour},
+		{period: "daily UTC", at: 3 * hour, catchUp: 22 * hour, needsCron: true},
+		{period: "0 3 * * * Europe/Berlin", at: 3 * hour, catchUp: 22 * hour},
+		{period: "30 2 * * * Europe/Berlin", at: 150 * time.Minute},
 	} {
 		type call struct {
 			at   time.Time
 			tick int
 		}
 		p, random := mustParse(t, c.period), rand.New(rand.NewPCG(1, 1))
-		runs := make([]int, 365*day/p.length)
+		runs := make([]int, 365*day/p.span)
 		var calls []call
 		for i := range runs {
-			since := c.at + time.Duration(i)*p.length
+			since := c.at + time.Duration(i)*p.span
 			tick := time.Date(2027, 1, 1, 0, 0, int(since/time.Second), 0, p.zone)
-			if p.length <= hour {
+			if p.span <= hour {
 				tick = time.Date(2027, 1, 1, 0, 0, 0, 0, p.zone).Add(since)
 			}
 			for range 3 {
@@ -130,10 +138,39 @@ func TestAYearOfTicks(t *testing.T) {
 			}
 		}
 		wrong := len(slices.DeleteFunc(runs, func(n int) bool { return n == 1 }))
-		if (wrong > 0) != c.needsOwnAnchor {
+		if (wrong > 0) != c.needsCron {
 			t.Errorf("%+v: %d ticks were missed or repeated", c, wrong)
 		}
 	}
+}
+
+func TestSpanIsTheShortestGap(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"* * * * *": time.Minute, "0 10,14,18 * * *": 4 * time.Hour, "0 3 * * 1-5": day, "0 3 1 * *": day, "monthly": day, "ever": day,
+		"*/7 * * * *": 4 * time.Minute, "0 1,23 * * *": 2 * time.Hour, "0 1,23 * * 1": 22 * time.Hour, "0 1,23 1,29 2,3 *": 2 * time.Hour,
+	} {
+		if got := mustParse(t, text).Span(); got != want {
+			t.Errorf("%s: got %v, want %v", text, got, want)
+		}
+	}
+}
+
+// Any text that Parse accepts puts each time into a period.
+func FuzzParse(f *testing.F) {
+	for _, text := range []string{"daily UTC", "15m", "0 3 * * 1-5 Europe/Berlin", "*/5 22-2 1,15 nov-feb ?", "0 0 29 2 */7"} {
+		f.Add(text, int64(1800000000))
+		f.Add(text, int64(-62135596800))
+	}
+	f.Fuzz(func(t *testing.T, text string, seconds int64) {
+		p, err := Parse(text)
+		at := time.Unix(seconds, 0).UTC()
+		if err != nil || p.ticks == nil || at.Year() < 0 || at.Year() > 9999 {
+			return
+		}
+		if start, end := p.Bounds(at); start.After(at) || !end.After(at) {
+			t.Errorf("%v is not in [%v, %v)", at, start, end)
+		}
+	})
 }
 
 func TestQualify(t *testing.T) {

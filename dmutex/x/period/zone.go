@@ -15,7 +15,7 @@ import (
 // be loaded. Package time silently uses UTC in that case.
 func Qualify(text string) (string, error) {
 	p, err := Parse(text)
-	if err != nil || p.zone != nil || p.length == 0 {
+	if err != nil || p.zone != nil || p.ticks == nil {
 		return text, err
 	}
 	name := time.Local.String()

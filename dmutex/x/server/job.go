@@ -42,12 +42,12 @@ func validateTime(field string, t time.Time) error {
 	return nil
 }
 
-// begin serves POST /v1/locks/{name}/begin. It logs a skipped run, because "dmutex lock" prints
-// nothing under cron.
+// begin serves POST /v1/locks/{name}/begin. It logs a skipped or deferred run, because
+// "dmutex lock" prints nothing under cron.
 func (s *Server) begin(ctx context.Context, name string, held proxy.Lease, request *wire.BeginRequest) (any, error) {
 	response, err := held.BeginJob(ctx, *request)
 	if err == nil && !response.Run {
-		s.logJob(name, held).Infof("the job was skipped, because an earlier run %v", response.Last)
+		s.logJob(name, held).Info("the job was " + response.Reason())
 	}
 	return response, err
 }

@@ -64,7 +64,7 @@ func (s specPart) lists(target string, status int, code client.Code) bool {
 func checkSchema(t *testing.T, schema specPart, value any) {
 	t.Helper()
 	types := map[reflect.Kind]string{
-		reflect.String: "string", reflect.Bool: "boolean", reflect.Slice: "array", reflect.Struct: "object", reflect.Pointer: "object",
+		reflect.String: "string", reflect.Bool: "boolean", reflect.Slice: "array", reflect.Struct: "object",
 		reflect.Int: "integer", reflect.Int64: "integer", reflect.Uint64: "integer",
 	}
 	required, _ := schema["required"].([]any)
@@ -76,6 +76,9 @@ func checkSchema(t *testing.T, schema specPart, value any) {
 		}
 		names = append(names, name)
 		want := types[field.Type.Kind()]
+		if field.Type.Kind() == reflect.Pointer {
+			want = types[field.Type.Elem().Kind()]
+		}
 		if strings.Contains(options, "string") || field.Type.AssignableTo(reflect.TypeFor[[]byte]()) || field.Type == reflect.TypeFor[time.Time]() {
 			want = "string"
 		}

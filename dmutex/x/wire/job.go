@@ -18,6 +18,14 @@ const MaxJobWait = 7 * 24 * time.Hour
 // chooses another number.
 const DefaultAttempts = 3
 
+// DefaultRetryDelay is the first delay between two attempts of a job, unless its caller chooses
+// another one.
+const DefaultRetryDelay = 30 * time.Second
+
+// JobAgentWait is how long a job waits for an agent that has never responded. After a reboot, a
+// scheduler may start the job before the agent listens.
+const JobAgentWait = 5 * time.Minute
+
 // BeginRequest asks to begin a run of a job, and is the body of POST /v1/locks/{name}/begin. The
 // times are readings of the caller's wall clock.
 type BeginRequest struct {
@@ -27,6 +35,11 @@ type BeginRequest struct {
 	// Attempts limits the runs in one period. Zero means [DefaultAttempts], or the limit of an
 	// earlier run in the period if that is lower.
 	Attempts int `json:"attempts,omitempty"`
+	// RetryDelayMS is the delay after the first failure of a period. Each further failure doubles it.
+	// If it is nil, the caller is never deferred.
+	RetryDelayMS *int64 `json:"retry_delay_ms,omitempty"`
+	// Deferral is that of the caller's previous response, if there was one.
+	Deferral string `json:"deferral,omitempty"`
 	// Asked is when the run was requested, before it waited for the lock.
 	Asked time.Time `json:"asked"`
 	// Now is when the caller sent this request.
@@ -37,6 +50,9 @@ type BeginRequest struct {
 func (r *BeginRequest) Validate() error {
 	if r.Attempts < 0 {
 		return fmt.Errorf("a job cannot have %d attempts: allow 1 or more", r.Attempts)
+	}
+	if r.RetryDelayMS != nil && *r.RetryDelayMS < 0 {
+		return errors.New("the retry delay is negative: use 0 to retry at once, or a longer time")
 	}
 	if _, err := json.Marshal(r); err != nil { // Go parses some times that it refuses to encode.
 		return errors.New("a time is out of range: send a reading of a wall clock, with its real UTC offset")
@@ -49,11 +65,29 @@ func (r *BeginRequest) Validate() error {
 type BeginResponse struct {
 	// Run reports that the caller must run the job, and that its attempt is recorded.
 	Run bool `json:"run"`
-	// Last is the run because of which the caller skips the job. It is zero if Run is set.
+	// Last is the run because of which the caller skips the job, or is deferred. It is zero if Run is
+	// set.
 	Last status.JobRun `json:"last,omitzero"`
+	// Deferral is set if the next attempt must wait. The caller releases the lock, waits for Delay,
+	// acquires the lock again, and repeats its request with this Deferral.
+	Deferral string `json:"deferral,omitempty"`
+	// Delay is how long a deferred caller waits. It may be zero.
+	Delay status.Duration `json:"delay_ms,omitempty"`
 	// Warning describes a wrong clock or time zone that may have affected the decision. It is
 	// usually empty.
 	Warning string `json:"warning,omitempty"`
+}
+
+// Reason explains why a caller does not run the job now, as in "skipped, because an earlier run
+// began on h1 ...".
+func (r *BeginResponse) Reason() string {
+	switch {
+	case r.Deferral == "":
+		return fmt.Sprint("skipped, because an earlier run ", r.Last)
+	case r.Delay == 0:
+		return fmt.Sprintf("deferred to let other hosts go first, because attempt %d %v", r.Last.Attempt, r.Last)
+	}
+	return fmt.Sprintf("deferred for %v, because attempt %d %v", r.Delay, r.Last.Attempt, r.Last)
 }
 
 // FinishRequest reports the result of a run, and is the body of POST /v1/locks/{name}/finish.

@@ -1,0 +1,199 @@
+package dmutex_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
+)
+
+func fail(context.Context, *dmutex.Lease) error { return io.EOF }
+
+// timeOf returns how long a call of a job waits before its attempt, rounded to whole seconds.
+func (s *suite) timeOf(locks *dmutex.Locker, schedule dmutex.Schedule, f work) time.Duration {
+	s.t.Helper()
+	asked, waited := time.Now(), time.Duration(-1)
+	_, err := locks.Mutex("job").DoOnce(s.t.Context(), schedule, func(ctx context.Context, lease *dmutex.Lease) error {
+		waited = time.Since(asked).Round(time.Second)
+		return f(ctx, lease)
+	})
+	if waited < 0 {
+		s.t.Errorf("the job did not run: %v", err)
+	}
+	return waited
+}
+
+// The database is away for 20 seconds (dkron-io/dkron#414).
+func TestJobOutlastsAnOutageOfItsDatabase(t *testing.T) {
+	withNodeAndAgent(t, func(t *testing.T, s *suite) {
+		back := time.Now().Add(20 * time.Second)
+		backup := func(context.Context, *dmutex.Lease) error {
+			if time.Now().Before(back) {
+				return io.EOF
+			}
+			return nil
+		}
+		var wg sync.WaitGroup
+		for _, locks := range []*dmutex.Locker{s.own, s.other, s.Node("n03").Locker} {
+			wg.Go(func() { _, _ = locks.Mutex("job").DoOnce(s.ctx, dmutex.Schedule{Period: "daily"}, backup) })
+		}
+		wg.Wait()
+		if job, err := s.own.Mutex("job").Job(s.ctx); job.State != status.JobSucceeded || len(job.Runs) != 2 {
+			t.Errorf("got %+v and %v, want a failure and a success", job, err)
+		}
+	})
+}
+
+// From the third attempt on, the job has failed on the same host, which then waits a little longer.
+func TestRetryDelayDoublesUpToItsLimit(t *testing.T) {
+	const second = time.Second
+	for _, c := range []struct {
+		period string
+		delay  time.Duration
+		want   []time.Duration
+	}{
+		{"daily UTC", 0, []time.Duration{30 * second, 62 * second, 122 * second}},
+		{"ever", 3 * second, []time.Duration{3 * second, 7 * second, 13 * second}},
+		{"ever", -1, []time.Duration{0, 0, 0}},
+		{"0,10 0 * * * UTC", 0, []time.Duration{30 * second, 60 * second, 60 * second}},
+		{"ever", 1 << 62, []time.Duration{time.Hour - 2*second}},
+	} {
+		t.Run(fmt.Sprint(c.period, " ", c.delay), func(t *testing.T) {
+			withNodeAndAgent(t, func(t *testing.T, s *suite) {
+				schedule := dmutex.Schedule{Period: c.period, Attempts: 9, RetryDelay: c.delay}
+				if waited := s.timeOf(s.other, schedule, fail); waited != 0 {
+					t.Errorf("the first attempt has waited for %v", waited)
+				}
+				for i, want := range c.want {
+					if got := s.timeOf(s.own, schedule, fail); got != want {
+						t.Errorf("attempt %d has waited for %v, want %v", i+2, got, want)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestOnlyARecordedFailureOfThePeriodDelaysAnAttempt(t *testing.T) {
+	withNodeAndAgent(t, func(t *testing.T, s *suite) {
+		schedule := dmutex.Schedule{Period: "5m"}
+		lose := func(ctx context.Context, _ *dmutex.Lease) error {
+			s.want(s.other.Mutex("job").ForceUnlock(s.ctx, dmutex.UnlockRequest{By: "ann"}))
+			<-ctx.Done()
+			return nil
+		}
+		want := func(why string, locks *dmutex.Locker, f work, delay time.Duration) {
+			t.Helper()
+			s.want(s.other.Mutex("job").Do(s.ctx, nothing)) // A forced lease keeps its lock for a while.
+			if got := s.timeOf(locks, schedule, f); got != delay {
+				t.Errorf("%s: the attempt has waited for %v, want %v", why, got, delay)
+			}
+		}
+		time.Sleep(time.Until(time.Now().Truncate(5 * time.Minute).Add(5*time.Minute - 15*time.Second)))
+		want("at first", s.own, fail, 0)
+		time.Sleep(10 * time.Second)
+		want("in the next period", s.own, fail, 0)
+		s.want(s.own.Mutex("job").ForgetJob(s.ctx))
+		schedule.Period = "ever"
+		want("after ForgetJob", s.own, lose, 0)
+		want("after a lost lock", s.other, fail, 0)
+		want("after the first failure", s.Node("n03").Locker, nothing, 30*time.Second)
+	})
+}
+
+func TestRetryDelayIsAWaitWithoutTheLock(t *testing.T) {
+	withNodeAndAgent(t, func(t *testing.T, s *suite) {
+		schedule := dmutex.Schedule{Period: "ever"}
+		s.timeOf(s.other, schedule, fail)
+		failed := time.Now()
+		if job, err := s.own.Mutex("job").Job(s.ctx); job.Retry.Sub(failed).Round(time.Second) != 30*time.Second {
+			t.Errorf("got %+v and %v, want a retry in 30s", job, err)
+		}
+		err := second(s.own.Mutex("job", dmutex.WithMaxWait(5*time.Second)).DoOnce(s.ctx, schedule, nil))
+		s.want(err, dmutex.ErrBusy, context.DeadlineExceeded)
+		if took := time.Since(failed).Round(time.Second); took != 5*time.Second || !strings.Contains(err.Error(), "deferred for 30s, because attempt 1") {
+			t.Errorf("got %v after %v, want the reason after 5s", err, took)
+		}
+		reasons := make(chan string, 9)
+		m := s.own.Mutex("job", dmutex.WithMaxHold(time.Second), dmutex.WithProgress(func(w status.Waiting) { reasons <- w.String() }))
+		result := later(func() error { return second(m.DoOnce(s.ctx, schedule, fail)) })
+		for !strings.Contains(<-reasons, "deferred for 25s") {
+		}
+		s.wantHeld("job", false)
+		if err := <-result; !errors.Is(err, io.EOF) || errors.Is(err, dmutex.ErrLost) {
+			t.Errorf("got %v, want only the error of the job", err)
+		}
+		result = later(func() error { return second(m.DoOnce(s.ctx, schedule, nil)) })
+		time.Sleep(time.Second)
+		s.want(s.own.Close(s.within(5 * time.Second)))
+		s.want(<-result, dmutex.ErrClosed)
+		if took := time.Since(failed); took > 40*time.Second {
+			t.Errorf("Close has ended the delay only after %v", took)
+		}
+	})
+}
+
+// The job always fails on n01, whose four callers arrive first (dkron-io/dkron#1585).
+func TestHostThatHasFailedLetsAnotherGoFirst(t *testing.T) {
+	for _, delay := range []time.Duration{0, -1, time.Second, 2 * time.Hour} {
+		for _, link := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 150 * time.Millisecond} {
+			t.Run(fmt.Sprint(delay, " ", link), func(t *testing.T) {
+				withNodeAndAgent(t, func(t *testing.T, s *suite) {
+					s.SetLink(dmutextest.Link{Delay: link})
+					schedule := dmutex.Schedule{Period: "10m", RetryDelay: delay}
+					var wg sync.WaitGroup
+					var once sync.Once
+					call := func(locks *dmutex.Locker, f work) {
+						for range 4 {
+							wg.Go(func() { _, _ = locks.Mutex("job").DoOnce(s.ctx, schedule, f) })
+						}
+					}
+					call(s.own, func(context.Context, *dmutex.Lease) error {
+						once.Do(func() { call(s.other, nothing) })
+						time.Sleep(4 * link)
+						return io.EOF
+					})
+					wg.Wait()
+					job, err := s.own.Mutex("job").Job(s.ctx)
+					if job.State != status.JobSucceeded || job.Latest().Attempt != 2 {
+						t.Errorf("got %+v and %v, want a success at the second attempt", job, err)
+					}
+				})
+			})
+		}
+	}
+}
+
+// After a power cut, a scheduler may start before the agent listens (dkron-io/dkron#256).
+func TestJobWaitsForItsAgent(t *testing.T) {
+	for _, late := range []time.Duration{4 * time.Second, 299 * time.Second, 301 * time.Second} {
+		withAgent(t, func(t *testing.T, s *suite) {
+			began := time.Now()
+			locks := lab.Connect(client.New(client.Config{Token: suiteToken, Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if time.Since(began) < late {
+					return nil, errors.New("connection refused")
+				}
+				return s.agent.dial(ctx, network, addr)
+			}}))
+			defer locks.Close(s.ctx)
+			s.want(locks.Mutex("job").Do(t.Context(), nothing), dmutex.ErrNoAgent)
+			began = time.Now()
+			ran, err := locks.Mutex("job").DoOnce(t.Context(), dmutex.Schedule{Period: "daily"}, nothing)
+			took := time.Since(began).Truncate(time.Second)
+			if inTime := late < 5*time.Minute; ran != inTime || errors.Is(err, dmutex.ErrNoAgent) == inTime || took != min(late, 5*time.Minute) {
+				t.Errorf("with an agent that is %v late, got %v and %v after %v", late, ran, err, took)
+			}
+		})
+	}
+}
