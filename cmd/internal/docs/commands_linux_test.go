@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -61,6 +62,7 @@ func testCommands(t *testing.T, bin string) {
 	scripts["OPERATING.md"] = holdLock + scripts["OPERATING.md"] + releaseLock
 	scripts["MEMBERS.md"], scripts["MEMBERS.md with dead hosts"] = memberChanges(t)
 	scripts["KEYS.md"], scripts["KEYS.md with certificates"] = credentialChanges(t)
+	scripts["REBOOT.md with expiring turns"] = expiringTurns(t)
 	for file, script := range scripts {
 		if !slices.Contains([]string{"README.md", "START.md", "FAILOVER.md", "EMBED.md"}, file) {
 			script = start + script
@@ -129,6 +131,34 @@ func memberChanges(t testing.TB) (alive, dead string) {
 	const stopped = "until ssh h1 dmutex members | grep 'no lock can be acquired'; do sleep 0.1; done\n"
 	return holdLock + strings.Join(steps[:last], "") + releaseLock,
 		holdLock + dies("h3") + sameName + dies("h3") + newName + releaseLock + dies("h2") + dies("h4") + stopped + steps[last]
+}
+
+// expiringTurns returns a script that installs the scripts of REBOOT.md with the edit that makes a
+// turn expire. Hosts then ask again for their turns, as cron does after a refused reboot.
+func expiringTurns(t testing.TB) string {
+	t.Helper()
+	edit := regexp.MustCompile("With `(--for 2h)` after `(.*?)`").FindStringSubmatch(read(t, "docs/REBOOT.md"))
+	if edit == nil {
+		t.Fatal("REBOOT.md does not say how to let a turn expire")
+	}
+	install := strings.Replace(stepsOf(t, "docs/REBOOT.md")[0], edit[2], edit[2]+" "+edit[1], 1)
+	return install + `
+for host in h1 h2; do ssh $host dmutex members --ok-to-stop --wait 1m; done
+ssh h1 dmutex value reboot --set h1.example.net --for 2s # The turn is almost over.
+ssh h1 /etc/dmutex/take-turn
+sleep 3
+ssh h2 '/etc/dmutex/take-turn || echo "the turn was extended"'
+# prints: the turn was extended
+
+ssh h1 'sed s/2h/2s/ /etc/dmutex/take-turn | sh'
+sleep 3
+ssh h2 '/etc/dmutex/take-turn && echo "the extended turn has expired"'
+# prints: the extended turn has expired
+
+ssh h1 '/etc/dmutex/end-turn; /etc/dmutex/take-turn || echo "the expired turn stays lost"'
+# prints: not rebooting: it is the turn of h2.example.net
+# prints: the expired turn stays lost
+`
 }
 
 // needMachines skips the test if this system cannot create the simulated machines.
