@@ -219,6 +219,8 @@ func TestTimelineOfAgents(t *testing.T) {
 		p.laneMatches("lock long", `^held by [^;]*; held by [^;]*; job failed on [^;]*; job succeeded on [^;]*$`)
 		// On a busy machine, a short job may last long enough to have a bar.
 		p.laneMatches("lock short", `^(held by [^;]*; )*job failed on [^;]*; job succeeded on [^;]*$`)
+		p.pinsAre("lock long", "failed succeeded")
+		p.pinsAre("lock short", "failed succeeded")
 		p.laneMatches("lock table", `^held by \S+ \(shared[^;]*so far; held by \S+ \(shared[^;]*so far$`)
 		p.laneMatches("lock pool", `^held by \S+ \(slot \d[^;]*so far; held by \S+ \(slot \d[^;]*so far$`)
 		p.laneMatches("member a", `^down for \w+, so far$`)

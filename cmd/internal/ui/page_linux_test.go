@@ -37,7 +37,7 @@ func TestPage(t *testing.T) {
 		"keyboard": testKeyboard, "many": testMany, "no quorum": testNoQuorum,
 		"prefix": testPrefix, "narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange, "kinds": testKinds,
 		"lanes": testLanes, "unknown": testUnknown, "rows": testRows, "many lanes": testManyLanes, "job marks": testJobMarks,
-		"series": testSeries, "days": testDays, "title": testTitle, "accessible states": testAccessibleStates,
+		"close marks": testCloseMarks, "series": testSeries, "days": testDays, "title": testTitle, "accessible states": testAccessibleStates,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, browser) })
 	}

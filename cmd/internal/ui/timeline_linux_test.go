@@ -4,6 +4,7 @@ package ui_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -125,7 +126,8 @@ func testRows(t testing.TB, browser chromium) {
 	p.await("five rows in all", `new Set([...document.querySelectorAll(".bar")].map((e) => e.getBoundingClientRect().top)).size === 5`)
 }
 
-// Leases that are too short for their labels are counted. A failure among them keeps its mark.
+// Leases that are too short for their labels are counted. A failure among them keeps its mark, and
+// so does the success that follows it.
 func testSeries(t testing.TB, browser chromium) {
 	spans := []wire.Span{lease("cron", "n3", 5*minute, 5*minute-10*second, "released")}
 	for i := range status.Duration(31) {
@@ -135,7 +137,7 @@ func testSeries(t testing.TB, browser chromium) {
 	}
 	spans[21].Job = status.JobFailed
 	p := open(t, browser, serve(t, withTimeline(spans...), ""), wide, high)
-	p.laneShows("lock cron", ".bar, .pin", "31 leases on 2 hosts 50-20, n3 5-5, failed 30, succeeded 20")
+	p.laneShows("lock cron", ".bar, .pin", "31 leases on 2 hosts 50-20, n3 5-5, failed 30, succeeded 29, succeeded 20")
 }
 
 // The number of lanes is limited. Locks with a problem have priority, and the search finds the
@@ -163,11 +165,71 @@ func testJobMarks(t testing.TB, browser chromium) {
 	node.jobs[1].Runs = append(node.jobs[1].Runs, earlier)
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.laneShows("lock report", ".pin", "succeeded 50, failed 30")
+	// A lease on host a lasts from -9000 to -5000. The runs of the record are most recent first.
 	const marks = `import(new URL("ui/lanes.js", location.href)).then(({arrange}) => arrange({filter: "", cluster: {locks: []},
-		history: {age: 0, uptime_ms: 0, current: true, spans: [{kind: "lease", name: "x", host: "a", began_ms: 9000, ended_ms: 5000, reason: "released", job: "failed"}]},
-		runs: [-5300, -20000].map((to) => ({name: "x", host: "a", state: "failed", to}))}).locks[0].marks.map((mark) => mark.at))`
-	if got := p.text(marks); got != "-20000,-5000" {
-		t.Errorf("the marks are at %s, want one for the short run and one for the long run", got)
+		history: {age: 0, uptime_ms: 0, current: true, spans: [{kind: "lease", name: "x", host: "a", began_ms: 9000, ended_ms: 5000, %s}]},
+		runs: [%s].map(([state, to]) => ({name: "x", host: "a", state, to}))}).locks[0].marks.map((mark) => mark.kind + " " + -mark.at))`
+	const failed, forced = `reason: "released", job: "failed"`, `reason: "forced"`
+	for _, test := range []struct{ lease, runs, want string }{
+		{failed, `["failed", -5300], ["failed", -20000]`, "failed 20000,failed 5000"},
+		{failed, `["failed", -4500], ["failed", -5300]`, "failed 5000,failed 4500"},
+		{failed, `["succeeded", -5100], ["failed", -5300]`, "failed 5000,succeeded 5000"},
+		{forced, `["succeeded", -4000], ["unknown", -8900]`, "lost 5000,succeeded 4000"},
+		{forced, `["unknown", -4000], ["unknown", -8900]`, "lost 5000,lost 4000"},
+	} {
+		if got := p.text(fmt.Sprintf(marks, test.lease, test.runs)); got != test.want {
+			t.Errorf("%s, and the runs %s: got the marks %q, want %q", test.lease, test.runs, got, test.want)
+		}
+	}
+}
+
+// pinsAre waits until the marks of a lane have these kinds from left to right. No mark may cover
+// another, or lie outside the lane.
+func (p *tab) pinsAre(key, want string) {
+	p.t.Helper()
+	p.await(key+" has the marks "+want, fmt.Sprintf(`[...document.querySelectorAll('#lanes [data-key="%s"] .pin')].map((e, i, all) => {
+		const [box, track, before] = [e, e.closest(".track"), all[i - 1]].map((e) => e?.getBoundingClientRect());
+		const isVisible = box.left >= (before?.right ?? track.left - box.width) && box.left <= track.right;
+		return isVisible ? e.classList[1] : "hidden";
+	}).join(" ") === %s`, key, quote(want)))
+}
+
+// Results that follow each other within seconds are all visible, and the latest one comes last. That
+// holds at both ends of a lane, on a phone, and whether a result is in a lease or in a job's record.
+func testCloseMarks(t testing.TB, browser chromium) {
+	const failed, succeeded = status.JobFailed, status.JobSucceeded
+	node := withTimeline()
+	node.jobs = nil
+	record := func(name string, age, step time.Duration, states ...status.JobState) {
+		job := status.Job{Name: name, State: states[len(states)-1]}
+		for i, state := range states {
+			run := status.JobRun{Host: fmt.Sprint("n", 1+i%3), State: state, Began: time.Now().Add(time.Duration(i)*step - age)}
+			job.Runs = slices.Insert(job.Runs, 0, run)
+		}
+		node.jobs = append(node.jobs, job)
+	}
+	leases := func(name string, states ...status.JobState) {
+		for i, state := range states {
+			began := 30*minute - status.Duration(i)*4*second
+			span := lease(name, fmt.Sprint("n", 1+i%3), began, began-3*second, "released")
+			span.Job = state
+			node.spans = append(node.spans, span)
+		}
+	}
+	record("just now", 2*time.Second, time.Second, failed, succeeded)
+	record("long ago", 58*time.Minute, time.Second, status.JobUnknown, failed, succeeded)
+	record("relapse", 30*time.Minute, time.Second, failed, succeeded, failed)
+	record("slow clock", 30*time.Minute, -time.Second, failed, succeeded)
+	leases("series", failed, failed, failed, succeeded)
+	leases("skipped", failed, "", "", succeeded, "")
+	url := serve(t, node, "")
+	for _, width := range []int64{wide, phoneWide} {
+		p := open(t, browser, url, width, high)
+		for _, name := range []string{"just now", "slow clock", "series", "skipped"} {
+			p.pinsAre("lock "+name, "failed succeeded")
+		}
+		p.pinsAre("lock long ago", "lost failed succeeded")
+		p.pinsAre("lock relapse", "succeeded failed")
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -163,6 +165,43 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 		if len(events.entries()) != test.entries {
 			t.Errorf("%s: got\n%s\nwant %d entries", name, events.seen(), test.entries)
 		}
+	}
+}
+
+// Each run of a job is counted under its own result, and the latest result comes first. Neither the
+// lengths of the runs nor the callers that skip the job or wait for their attempt change that.
+func TestHistoryShowsEachRunOfAJob(t *testing.T) {
+	const callers, failures = 6, 3
+	for long := range 1 << (failures + 1) { // Each bit makes one run long enough to be announced.
+		synctest.Test(t, func(t *testing.T) {
+			c, h := watchedCluster(t)
+			var runs atomic.Int32
+			job := func(context.Context, *dmutex.Lease) error {
+				run := runs.Add(1)
+				time.Sleep(time.Duration(long>>(run-1)&1) * 3 * time.Second)
+				if run <= failures {
+					return errors.New("no database")
+				}
+				return nil
+			}
+			var all sync.WaitGroup
+			for range callers {
+				all.Go(func() {
+					_, _ = c.Node("n01").Mutex("x").DoOnce(t.Context(), dmutex.Schedule{Period: "ever", Attempts: callers}, job)
+				})
+			}
+			all.Wait()
+			time.Sleep(5 * time.Second)
+			var got []string
+			for _, e := range h.entries() {
+				if e.Summary == "x failed on n01" || e.Summary == "x succeeded on n01" {
+					got = append(got, slices.Repeat(strings.Fields(e.Summary)[1:2], e.Count)...)
+				}
+			}
+			if want := []string{"succeeded", "failed", "failed", "failed"}; !slices.Equal(got, want) {
+				t.Errorf("with the long runs %04b: got %q, want %q, in\n%s", long, got, want, h.seen())
+			}
+		})
 	}
 }
 

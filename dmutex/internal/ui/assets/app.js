@@ -361,11 +361,11 @@ function whyNoRecord() {
 
 let records = new Map(); // the name of a job → { runs, complete }
 
-// finishedRuns returns the recorded runs that have a result, with times relative to now.
+// finishedRuns returns the recorded runs that have ended, with times relative to now.
 function finishedRuns() {
-  const hasResult = (run) => run.state === "succeeded" || run.state === "failed";
+  const hasEnded = (run) => run.state !== "running";
   return [...records].flatMap(([name, { runs }]) =>
-    runs.filter(hasResult).map((run) => ({ name, host: run.host, state: run.state, to: run.took_ms - feed.ageOf(run.began) })));
+    runs.filter(hasEnded).map((run) => ({ name, host: run.host, state: run.state, to: run.took_ms - feed.ageOf(run.began) })));
 }
 
 // fetchRuns updates the records. A list of jobs has only the latest run of each, so fetchRuns asks for

@@ -16,7 +16,7 @@ const MAX_ROWS = 3; // the number of simultaneous holders that a lane shows
  *
  *   history  the response of GET /v1/events, with its "age" and whether it is "current", or null
  *   cluster  the response of GET /v1/cluster, with the same two fields
- *   runs     the recorded runs of jobs, as { name, host, state, to }
+ *   runs     the recorded runs of jobs, as { name, host, state, to }, with the most recent run of a job first
  */
 export function arrange({ history, cluster, runs, selected, filter }) {
   const window = history ? windowOf(history.uptime_ms + history.age) : HOUR;
@@ -127,12 +127,31 @@ function laneOf(name, all, unknown) {
     if (lease.job) marks.push({ kind: lease.job, at: lease.to, host: lease.host });
     else if (isLost(lease)) marks.push(lossOf(lease, next, unknown));
   });
-  for (const run of runs) {
-    const isSame = (lease) => lease.job === run.state && lease.host === run.host && Math.abs(lease.to - run.to) < SAME_RUN;
-    if (!leases.some(isSame)) marks.push({ kind: run.state, at: Math.min(run.to, 0), host: run.host });
-  }
+  marks.push(...marksOfRuns(runs, leases));
   const last = Math.max(...all.map((item) => item.to));
   return { name, ...pack(leases), marks: marks.sort((a, b) => a.at - b.at), gaps, last };
+}
+
+// marksOfRuns returns the marks of the runs that have no lease in the lane. They keep the order of the
+// job's record, even if the clocks of their hosts disagree.
+function marksOfRuns(runs, leases) {
+  const unmatched = new Set(leases);
+  const marks = [];
+  let at = -HOUR;
+  for (const run of [...runs].reverse()) {
+    const own = [...unmatched].find((lease) => isLeaseOf(run, lease));
+    unmatched.delete(own);
+    at = Math.max(at, Math.min(own?.to ?? run.to, 0));
+    if (!own) marks.push({ kind: run.state === "unknown" ? "lost" : run.state, at, host: run.host });
+  }
+  return marks;
+}
+
+// isLeaseOf reports whether a job has run under a lease. The time of a run without a result is its start.
+function isLeaseOf(run, lease) {
+  if (lease.host !== run.host) return false;
+  if (run.state === "unknown") return Math.abs(lease.from - run.to) < SAME_RUN;
+  return lease.job === run.state && Math.abs(lease.to - run.to) < SAME_RUN;
 }
 
 // excludes reports whether two leases of one lock cannot be held at the same time.
@@ -167,7 +186,7 @@ function pack(periods) {
 
 /**
  * condense replaces each series of bars that are too short to tell apart by one bar that counts them.
- * A series keeps the mark of its last success, and all marks of problems.
+ * A series keeps all marks of problems, the first success after each, and its last success.
  */
 export function condense(lane, shortest) {
   const groups = [];
@@ -181,8 +200,32 @@ export function condense(lane, shortest) {
   }
   const bars = groups.flatMap((group) => (group.length < MIN_SERIES ? group : [seriesOf(group)]));
   const series = bars.filter((bar) => bar.count);
-  const isHidden = (mark) => mark.kind === "succeeded" && series.some((bar) => bar.from <= mark.at && mark.at < bar.to);
-  return { ...lane, bars, marks: lane.marks.filter((mark) => !isHidden(mark)) };
+  const isHidden = (mark, i) => {
+    const [previous = mark, next] = [lane.marks[i - 1], lane.marks[i + 1]];
+    const isRoutine = [previous, mark, next].every((other) => other?.kind === "succeeded");
+    return isRoutine && series.some((bar) => bar.from <= mark.at && next.at <= bar.to);
+  };
+  return { ...lane, bars, marks: lane.marks.filter((mark, i) => !isHidden(mark, i)) };
+}
+
+/**
+ * pinsOf returns the pins that show the marks of a lane, at least a distance apart. Marks that would
+ * cover each other share one pin for each kind. Those pins stand side by side, with the latest one last.
+ */
+export function pinsOf(marks, distance, window) {
+  const pins = [];
+  let adjacent = new Map(); // kind → pin, for the pins that the next mark may cover
+  for (const mark of [...marks].reverse()) {
+    const free = pins.length ? pins[0].at - distance : 0;
+    if (mark.at <= free) adjacent = new Map();
+    if (!adjacent.has(mark.kind)) {
+      pins.unshift({ kind: mark.kind, at: Math.min(mark.at, free), marks: [] });
+      adjacent.set(mark.kind, pins[0]);
+    }
+    adjacent.get(mark.kind).marks.unshift(mark);
+  }
+  // Move the pins that were pushed beyond the left edge back into the lane.
+  return pins.map((pin, i) => ({ ...pin, at: Math.min(0, Math.max(pin.at, i * distance - window)) }));
 }
 
 function seriesOf(bars) {

@@ -2,7 +2,7 @@
 
 import { fill, make, setText, sync } from "./dom.js";
 import { abbreviate, ago, count, duration, printable } from "./format.js";
-import { condense } from "./lanes.js";
+import { condense, pinsOf } from "./lanes.js";
 
 const COLORS = 8; // the number of holders' colors in the style sheet
 const CHARACTER = 7.3; // px per character of a label
@@ -12,7 +12,6 @@ const PADDING = 6; // px between a label and the edge of its bar
 const DESCRIBED = 8; // the number of bars and of marks that the description of a lane lists
 const TICK = 100; // px between two labels of the axis, at least
 const STEPS = [0.25, 0.5, 1, 2, 5, 10, 15, 30].map((minutes) => minutes * 60_000); // ms between those labels
-const SEVERITY = ["succeeded", "lost", "failover", "failed"];
 
 /** Timeline renders the lanes into a section of the page. */
 export class Timeline {
@@ -98,24 +97,13 @@ export class Timeline {
       gap.title = "Unknown: this agent was not running, was not a voter, had no quorum, or lost track of the holders";
       this.#place(gap, period.from, period.to);
     });
-    fill(bars, "span", lane.bars, (bar, period) => this.#drawBar(bar, period, lane));
-    fill(marks, "span", this.#cluster(lane.marks), (mark, group) => {
-      const worst = group.reduce((a, b) => (SEVERITY.indexOf(b.kind) >= SEVERITY.indexOf(a.kind) ? b : a));
-      mark.className = "pin " + worst.kind;
-      mark.title = group.slice(-DESCRIBED).map(describeMark).join("\n");
-      this.#place(mark, worst.at);
+    const pins = pinsOf(lane.marks, (MARK / this.#width) * this.#window, this.#window);
+    fill(bars, "span", lane.bars, (bar, period) => this.#drawBar(bar, period, { ...lane, pins }));
+    fill(marks, "span", pins, (mark, pin) => {
+      mark.className = "pin " + pin.kind;
+      mark.title = pin.marks.slice(-DESCRIBED).map(describeMark).join("\n");
+      this.#place(mark, pin.at);
     });
-  }
-
-  // cluster groups the marks that would cover each other.
-  #cluster(marks) {
-    const groups = [];
-    for (const mark of marks) {
-      const group = groups.at(-1);
-      if (group && this.#x(mark.at) - this.#x(group[0].at) < MARK) group.push(mark);
-      else groups.push([mark]);
-    }
-    return groups;
   }
 
   // drawBar puts the label inside the bar if it fits, and otherwise into a free space beside the bar.
@@ -138,7 +126,7 @@ export class Timeline {
   // widestStretch returns the widest part of a bar that no mark covers, in px from the bar's left edge.
   #widestStretch(bar, lane) {
     const [left, right] = [this.#x(bar.from), this.#x(bar.to)];
-    const marks = lane.marks.map((mark) => this.#x(mark.at)).filter((x) => x > left - MARK / 2 && x < right + MARK / 2);
+    const marks = lane.pins.map((pin) => this.#x(pin.at)).filter((x) => x > left - MARK / 2 && x < right + MARK / 2);
     const starts = [left, ...marks.map((x) => x + MARK / 2)];
     const ends = [...marks.map((x) => x - MARK / 2), right];
     const stretches = starts.map((start, i) => ({ offset: start - left + PADDING, room: ends[i] - start - 2 * PADDING }));
@@ -148,7 +136,7 @@ export class Timeline {
   // freeSide returns the side of a bar that has room for a label. The space before a bar must also
   // have room for the label of the previous bar.
   #freeSide(bar, lane, px) {
-    const marks = lane.marks.map((mark) => mark.at);
+    const marks = lane.pins.map((pin) => pin.at);
     const next = Math.min(bar.freeTo, marks.find((at) => at > bar.to) ?? 0);
     if (this.#x(next) - this.#x(bar.to) >= px + PADDING) return "after";
     const previous = Math.max(bar.freeFrom, marks.findLast((at) => at <= bar.from) ?? -Infinity);
@@ -184,11 +172,11 @@ function describeBar(bar) {
 
 function describeMark(mark) {
   const host = printable(mark.host);
-  const reason = printable(mark.reason).replaceAll("_", " ");
+  const reason = printable(mark.reason ?? "").replaceAll("_", " ");
   const what = {
     succeeded: `job succeeded on ${host}`,
     failed: `job failed on ${host}`,
-    lost: `${host} lost its lease (${reason})`,
+    lost: mark.reason ? `${host} lost its lease (${reason})` : `job without a result began on ${host}`,
     failover: `failover from ${host} (${reason}) to ${printable(mark.successor)}`,
   };
   return `${what[mark.kind]}, ${ago(-mark.at)}`;
