@@ -83,6 +83,7 @@ fuzz: ## each fuzz target for about a minute, and 5000 seeds of the simulator
 	go test ./node -run '^$$' -fuzz . -fuzztime 60000x -fuzzminimizetime 10x
 	go test ./dmutex/internal/ident -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex/internal/statedir -run '^$$' -fuzz . -fuzztime 60s
+	go test ./dmutex/x/period -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex/x/server -run '^$$' -fuzz . -fuzztime 60s
 	go test -tags slow ./node/internal/sim -timeout 30m -run TestFresh -fresh 5000
 

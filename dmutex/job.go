@@ -51,8 +51,7 @@ type Schedule struct {
 //
 // After a recorded failure, the next caller waits for [Schedule].RetryDelay without holding the
 // lock. That time counts toward [WithMaxWait], and [WithProgress] reports it. If the wait ends
-// during the delay, the error is a [BusyError]. With [Connect], DoOnce waits 5 minutes for an agent
-// that has never responded, unless the wait has a limit of a day or less.
+// during the delay, the error is a [BusyError].
 //
 // A node logs one warning if a call has waited for the lock for a whole period, or for a day. The
 // job that holds the lock may hang; see [WithMaxHold]. The call fails after it has waited for 7

@@ -166,6 +166,23 @@ func TestShorterPeriodDoesNotShortenTheLifeOfARecord(t *testing.T) {
 	}
 }
 
+// No caller waits for longer than a tenth of the period or an hour, whatever its options are.
+func TestRetryDelayHasALimit(t *testing.T) {
+	for text, limit := range map[string]time.Duration{"ever": time.Hour, "daily": time.Hour, "hourly": 6 * time.Minute, "1s": 100 * time.Millisecond, "0 3,4 * * *": 6 * time.Minute} {
+		for first, attempt := range map[int64]int{1: math.MaxInt32, 30000: 9, math.MaxInt64: 1} {
+			now := march(t, "4 03:00")
+			run := newStoredRun("h", attempt, now, now)
+			run.State, run.Failed = status.JobFailed, now.UnixMilli()
+			d, _ := newJobDecision("job", wire.BeginRequest{Period: text, Attempts: math.MaxInt, RetryDelayMS: &first, Asked: now, Now: now})
+			d.lease, d.host, d.members = "second", "h", now
+			response, next, err := d.decide(Value{Data: (&jobRecord{Lease: "first", Runs: []storedRun{run}}).encode()})
+			if response.Run || time.Duration(response.Delay) != limit || next != nil || err != nil {
+				t.Errorf("%s with %d ms after attempt %d: got %+v and %v, want the delay %v", text, first, attempt, response, err, limit)
+			}
+		}
+	}
+}
+
 // cronYear returns the ticks of 2027, as a cron daemon would fire them. It reads the clock each
 // minute, and fires for all readings that it has not reached before.
 func cronYear(zone *time.Location, fires func(reading time.Time) bool) (ticks []time.Time) {
@@ -206,9 +223,9 @@ func TestYearOfCronTicks(t *testing.T) {
 
 func followTicks(t *testing.T, text string, ticks []time.Time) {
 	var stored Value
+	var latest status.Job
 	isOverdue := func(now time.Time) bool {
-		record, _ := decodeJobRecord(stored.Data)
-		job := record.status("job")
+		job := latest
 		markOverdue(&job, now)
 		return job.State == status.JobOverdue
 	}
@@ -225,7 +242,9 @@ func followTicks(t *testing.T, text string, ticks []time.Time) {
 			}
 			if response.Run {
 				record, _ := decodeJobRecord(next.Data)
+				record.Runs = record.Runs[:1] // A full record would make the test slow.
 				record.Runs[0].State = status.JobSucceeded
+				latest = record.status("job")
 				stored = Value{Data: record.encode(), Expires: next.Expires}
 			}
 		}

@@ -64,7 +64,7 @@ type clientPreset = client.Preset
 //
 //   - Any call can fail with [ErrNoAgent]. [Mutex.Lock] keeps trying until its context ends. If
 //     no agent has ever answered, and the context has no deadline within a day, Lock gives up
-//     after 2 seconds.
+//     after 2 seconds, and [Mutex.DoOnce] after 5 minutes.
 //   - If a context ends before the agent has answered, the error may match only the context's
 //     error, where a node would also say what the call was waiting for.
 //   - Lock can return up to 350 ms after its context has ended, because it withdraws its request.

@@ -67,7 +67,6 @@ func TestRetryDelayDoublesUpToItsLimit(t *testing.T) {
 		{"ever", 3 * second, []time.Duration{3 * second, 7 * second, 13 * second}},
 		{"ever", -1, []time.Duration{0, 0, 0}},
 		{"0,10 0 * * * UTC", 0, []time.Duration{30 * second, 60 * second, 60 * second}},
-		{"ever", 1 << 62, []time.Duration{time.Hour - 2*second}},
 	} {
 		t.Run(fmt.Sprint(c.period, " ", c.delay), func(t *testing.T) {
 			withNodeAndAgent(t, func(t *testing.T, s *suite) {
@@ -146,7 +145,7 @@ func TestRetryDelayIsAWaitWithoutTheLock(t *testing.T) {
 
 // The job always fails on n01, whose four callers arrive first (dkron-io/dkron#1585).
 func TestHostThatHasFailedLetsAnotherGoFirst(t *testing.T) {
-	for _, delay := range []time.Duration{0, -1, time.Second, 2 * time.Hour} {
+	for _, delay := range []time.Duration{0, -1, time.Second, 1 << 62} {
 		for _, link := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 150 * time.Millisecond} {
 			t.Run(fmt.Sprint(delay, " ", link), func(t *testing.T) {
 				withNodeAndAgent(t, func(t *testing.T, s *suite) {

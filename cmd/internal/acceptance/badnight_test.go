@@ -114,7 +114,7 @@ func (n *badNight) run(s *site) {
 	wait, proceed := newGate(s.t)
 	ask := func(host, work string) *program {
 		command := []string{"--", "sh", "-c", journal.writerFunc(host) + "; say in; " + work}
-		return s.lock(host, "nightly", slices.Concat([]string{"--once", "ever"}, n.flags, command)...)
+		return s.lock(host, "nightly", slices.Concat([]string{"--once", "ever", "--retry-delay", "2s"}, n.flags, command)...)
 	}
 	if n.before != nil {
 		n.before(s)

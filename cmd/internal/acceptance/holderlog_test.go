@@ -30,7 +30,7 @@ func TestSurvivorsKnowWhoHeldALock(t *testing.T) {
 			})
 		}
 		job := func(agent, script string) *program {
-			return c.lock(agent, "nightly", "--once", "ever", "--", "sh", "-c", script)
+			return c.lock(agent, "nightly", "--once", "ever", "--retry-delay", "0", "--", "sh", "-c", script)
 		}
 		job("n1", "sleep 3; exit 3").want(3)
 		shows("n2", `detail="the job failed: exit status 3".* lock=nightly`, `nightly: the lease of .* was released after .*the job failed: exit status 3`)

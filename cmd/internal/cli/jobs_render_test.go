@@ -61,6 +61,19 @@ STARTED               AGO     HOST  ATTEMPT  STATE    TOOK   DETAIL
 	}
 }
 
+func TestDueCellShowsTheNextAttempt(t *testing.T) {
+	now := time.Date(2026, 3, 4, 3, 0, 0, 0, time.UTC)
+	for _, c := range []struct {
+		retry, next time.Duration
+		want        string
+	}{{25 * time.Second, time.Hour, "in 25s"}, {-time.Second, time.Hour, "now"}, {time.Minute, 10 * time.Second, "in 10s"}, {time.Minute, -time.Second, "now"}} {
+		job := status.Job{Attempts: 3, Retry: now.Add(c.retry), Next: now.Add(c.next), Runs: []status.JobRun{{Attempt: 1, State: status.JobFailed}}}
+		if got := dueCell(&job, now); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
 func TestMidnightHint(t *testing.T) {
 	for text, want := range map[string]bool{
 		"daily 22:59:00": false, "daily 23:30:00": true, "daily 23:59:55": false, "daily 00:00:01": false, "daily 00:20:00": true,

@@ -4,22 +4,26 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 )
 
 func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	for _, status := range []int{exitBusy, 3} {
-		p := launch(t, api, "lock", "a", "--once", "ever", "--", "sh", "-c", fmt.Sprintf("echo ran; exit %d", status))
+		p := launch(t, api, "lock", "a", "--once", "ever", "--retry-delay", "0", "--", "sh", "-c", fmt.Sprintf("echo ran; exit %d", status))
 		p.wantLine("ran")
 		p.want(status)
 	}
 	once := func(want string) {
 		t.Helper()
-		p := launch(t, api, "lock", "a", "--once", "ever", "--", "echo", "ran")
+		p := launch(t, api, "lock", "a", "--once", "ever", "--retry-delay", "0", "--", "echo", "ran")
 		p.wantLine(want)
 		p.want(0)
 		if text := p.stderr.String(); text != "" {
@@ -53,6 +57,38 @@ func TestOmittedAttemptsDoNotRepeatAJobThatRunsAtMostOnce(t *testing.T) {
 	launch(t, api, "lock", "a", "--once", "ever", "--", "true").want(exitNoAttempts)
 }
 
+func TestCallersDuringARetryDelay(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	job := func(flags ...string) []string {
+		return slices.Concat([]string{"lock", "a", "--once", "ever"}, flags, []string{"--", "echo", "ran"})
+	}
+	launch(t, api, "lock", "a", "--once", "ever", "--retry-delay", "10m", "--", "false").want(1)
+	if text := shown(t, api, "jobs"); !regexp.MustCompile(`ever +in (9m|10m0s)`).MatchString(text) {
+		t.Errorf("dmutex jobs prints %q, want when the next attempt is due", text)
+	}
+	for _, flags := range [][]string{{"--try"}, {"--wait", "0"}, {"--wait", "1s"}} {
+		p := launch(t, api, job(flags...)...)
+		p.want(exitBusy)
+		p.wantMessage("a was deferred for ")
+	}
+	launch(t, api, job("--try", "--busy-status", "0")...).want(0)
+
+	waiter := launch(t, api, job("--retry-delay", "1h")...)
+	poll.Until(t, patience, "the caller is deferred", func() bool {
+		return regexp.MustCompile(`the job was deferred for (59m|1h)`).MatchString(shown(t, api, "events"))
+	})
+	launch(t, api, "lock", "a", "--wait", "10s", "--", "true").want(0)
+	waiter.signal(syscall.SIGTERM)
+	waiter.want(-int(syscall.SIGTERM))
+
+	launch(t, api, "lock", "a", "--once", "ever", "--retry-delay", "0", "--", "false").want(1)
+	text := atTerminal(t, api, job("--retry-delay", "1500ms", "--max-hold", "2s")...)
+	if !strings.HasPrefix(text, "dmutex: waiting for the next attempt: a was deferred for ") || !strings.Contains(text, "ran") {
+		t.Errorf("at a terminal it wrote %q, want the reason for the delay and a run", text)
+	}
+}
+
 func TestBusyStatus(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
@@ -74,7 +110,7 @@ func TestInterruptedJobHasFailed(t *testing.T) {
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	const job = "trap 'exit 0' TERM INT HUP USR1; echo started; while :; do sleep 0.05; done"
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
-		p := launch(t, api, "lock", "a", "--once", "ever", "--", "sh", "-c", job)
+		p := launch(t, api, "lock", "a", "--once", "ever", "--retry-delay", "0", "--", "sh", "-c", job)
 		p.wantLine("started")
 		p.signal(sig)
 		p.want(-int(sig))
@@ -83,7 +119,7 @@ func TestInterruptedJobHasFailed(t *testing.T) {
 	p := launch(t, api, "lock", "a", "--once", "ever", "--", "sh", "-c", job)
 	p.want(exitNoAttempts)
 	p.wantMessage("interrupted by a signal")
-	p = launch(t, api, "lock", "a", "--once", "ever", "--attempts", "4", "--", "sh", "-c", job)
+	p = launch(t, api, "lock", "a", "--once", "ever", "--attempts", "4", "--retry-delay", "0", "--", "sh", "-c", job)
 	p.wantLine("started")
 	p.signal(syscall.SIGUSR1) // SIGUSR1 is not a request to terminate.
 	p.want(0)
@@ -105,6 +141,10 @@ func TestInvalidJobFlags(t *testing.T) {
 		{[]string{"a", "--once", "daily", "--attempts", "-1", "--", "true"}, "use 1"},
 		{[]string{"a", "--once", "daily", "--attempts", "0", "--", "true"}, "use 1"},
 		{[]string{"a", "--attempts", "1", "--", "true"}, "add --once"},
+		{[]string{"a", "--retry-delay", "1s", "--", "true"}, "add --once"},
+		{[]string{"a", "--once", "daily", "--retry-delay", "-1s", "--", "true"}, "use 0 to retry at once"},
+		{[]string{"a", "--once", "0 3 30 2 *", "--", "true"}, "never fires: use hourly"},
+		{[]string{"a", "--once", "0 24 * * *", "--", "true"}, "the five fields of a cron expression"},
 		{[]string{"a", "--max-hold", "-1s", "--", "true"}, "more than 0"},
 		{[]string{"a", "--once", "12h"}, "needs a command"},
 		{[]string{"a", "--max-hold", "2h"}, "needs a command"},
@@ -133,7 +173,7 @@ func TestJobFollowsTheTimeZoneOfItsCaller(t *testing.T) {
 		t.Fatal(err)
 	}
 	inZone := func(zone string) *process {
-		return launchCommand(t, api, exec.Command("env", "TZ="+zone, exe, "lock", "a", "--once", "daily", "--", "false"))
+		return launchCommand(t, api, exec.Command("env", "TZ="+zone, exe, "lock", "a", "--once", "daily", "--retry-delay", "0", "--", "false"))
 	}
 	p := inZone("Mars/Olympus")
 	p.want(exitUsage)

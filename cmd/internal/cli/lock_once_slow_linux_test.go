@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -60,7 +61,8 @@ func cronRun(t testing.TB, line string, hosts *fleet.Fleet) string {
 }
 
 // Five hosts run the line for cron at the same time. One of them runs the job, however short it is,
-// and cron has nothing to mail. If the job fails, the next host runs it.
+// and cron has nothing to mail. If the job fails, the next host runs it after a delay, which
+// outlasts an outage of its database (dkron-io/dkron#414).
 func TestCronLineRunsOnce(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
@@ -87,7 +89,7 @@ func TestCronLineRunsOnce(t *testing.T) {
 		}{
 			{"", "", 1},
 			{"sleep 0.3", "", 1},
-			{"mkdir " + dir + "/failed 2>/dev/null && { echo disk is full; exit 1; }", "disk is full\n", 2},
+			{"cd " + dir + "; [ -e back ] || echo $(($(date +%s) + 20)) >back; [ $(date +%s) -ge $(cat back) ] || { echo no database; exit 1; }", "no database\n", 2},
 		} {
 			script := fmt.Sprintf("#!/bin/sh\necho run >> %s/runs\n%s\nexit 0\n", dir, test.job)
 			if err := os.WriteFile(backup, []byte(script), 0o755); err != nil {
@@ -106,6 +108,26 @@ func TestCronLineRunsOnce(t *testing.T) {
 			}
 			_ = os.Remove(filepath.Join(dir, "runs"))
 			launch(t, hosts.API("n1"), "jobs", "--forget", "nightly").want(0)
+		}
+	})
+}
+
+// After a power cut, a timer may start a job before the agent listens (dkron-io/dkron#256).
+func TestJobWaitsForItsAgent(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		first, api := startAgent(t, "--dev")
+		first.signal(syscall.SIGTERM)
+		first.want(0)
+		job := launch(t, api, "lock", "a", "--once", "ever", "--", "echo", "ran")
+		for _, flags := range [][]string{{"--once", "ever", "--try"}, {"--once", "ever", "--wait", "1s"}, nil} {
+			launch(t, api, slices.Concat([]string{"lock", "a"}, flags, []string{"--", "true"})...).want(exitUnavailable)
+		}
+		startAgent(t, "--dev", "--api", api)
+		job.wantLine("ran")
+		job.want(0)
+		if text := job.stderr.String(); text != "" {
+			stall.Timing(t).Errorf("cron would mail %q", text)
 		}
 	})
 }

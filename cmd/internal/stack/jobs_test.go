@@ -26,8 +26,9 @@ type jobChecker struct {
 }
 
 type jobRun struct {
-	asked     time.Time   // When the run was requested, by the wall clock of its caller.
-	end       time.Time   // The end of its own period, or zero.
+	asked     time.Time // When the run was requested, by the wall clock of its caller.
+	end       time.Time // The end of its own period, or zero.
+	began     atomic.Bool
 	succeeded atomic.Bool // Its caller has learned that the success is recorded.
 }
 
@@ -36,7 +37,7 @@ func runJob(c *caller) {
 	attempts := pick(c.random, 1, 2, 3)
 	text := []string{1: "6s", 2: "ever", 3: "10s"}[attempts]
 	if attempts == 3 && c.enables(timeZones) {
-		text = "daily"
+		text = pick(c.random, "daily", "0 0 * * *")
 	}
 	for range 1 + c.IntN(3) {
 		c.askForJob(fmt.Sprint("job", attempts), text, attempts)
@@ -46,7 +47,7 @@ func runJob(c *caller) {
 // twoPeriods returns a long and a short period.
 func (w *world) twoPeriods() []string {
 	d := w.random("two periods")
-	return []string{pick(d, "ever", "ever", "monthly", "daily"), pick(d, "2s", "6s", "hourly")}
+	return []string{pick(d, "ever", "ever", "monthly", "daily"), pick(d, "2s", "6s", "hourly", "* * * * *")}
 }
 
 func runJobWithTwoPeriods(c *caller) {
@@ -60,15 +61,69 @@ func (c *caller) askForJob(name, length string, attempts int) {
 	request := wire.BeginRequest{Period: length + " " + c.zone, Attempts: attempts, Asked: c.machine.Wall()}
 	run := &jobRun{asked: request.Asked}
 	work := func(ctx context.Context, lease *dmutex.Lease) error {
+		if run.began.Swap(true) {
+			c.foundf("jobs: a caller makes two attempts", "%s", name)
+		}
 		c.checkAttempt(name, request, run)
 		return c.doJob(ctx, lease)
 	}
-	_ = c.call(fmt.Sprintf("runs %s (%s)", name, request.Period), func(ctx context.Context) error {
+	schedule := dmutex.Schedule{Period: request.Period, Attempts: attempts, RetryDelay: pick(c.random, -1, 0, ttl/30, ttl/3)}
+	_ = c.call(fmt.Sprintf("runs %s (%+v)", name, schedule), func(ctx context.Context) error {
 		m := c.locks.Mutex(name, dmutex.WithLabel(c.unique()), dmutex.WithTTL(c.anyTTL()))
-		ran, err := m.DoOnce(ctx, dmutex.Schedule{Period: request.Period, Attempts: attempts}, work)
+		ran, err := m.DoOnce(ctx, schedule, work)
 		run.succeeded.Store(ran && err == nil)
 		return err
 	})
+}
+
+// The job failingJob never succeeds. Its callers leave some attempts for retryWithoutFaults.
+const (
+	failingJob      = "failing job"
+	failingAttempts = 3
+	firstRetryDelay = ttl / 20
+)
+
+// runFailingJob makes an attempt that fails, unless a fault ends it in another way.
+func runFailingJob(c *caller) {
+	_ = c.call("runs "+failingJob, func(ctx context.Context) error {
+		_, err := c.attemptFailingJob(ctx, failingAttempts, func(ctx context.Context, lease *dmutex.Lease) { _ = c.doJob(ctx, lease) })
+		return err
+	})
+}
+
+func (c *caller) attemptFailingJob(ctx context.Context, attempts int, work func(context.Context, *dmutex.Lease)) (bool, error) {
+	schedule := dmutex.Schedule{Period: "ever", Attempts: attempts, RetryDelay: firstRetryDelay}
+	request := wire.BeginRequest{Period: schedule.Period, Attempts: attempts}
+	return c.locks.Mutex(failingJob).DoOnce(ctx, schedule, func(ctx context.Context, lease *dmutex.Lease) error {
+		c.checkAttempt(failingJob, request, &jobRun{asked: c.machine.Wall()})
+		work(ctx, lease)
+		return errors.New("the job has failed")
+	})
+}
+
+// retryWithoutFaults checks that each waiting caller of a job gets one of the remaining attempts,
+// whatever the faults have left in the record. One of the hosts has two callers.
+func (w *world) retryWithoutFaults() {
+	w.notef("PHASE a failing job is retried")
+	hosts := []string{"retry1", "retry1", "retry2"}
+	attempts := failingAttempts + len(hosts)
+	allDelays := firstRetryDelay << attempts
+	var callers sync.WaitGroup
+	for i, host := range hosts {
+		callers.Go(func() {
+			c := w.agents[i].newLocalCaller(host)
+			defer c.client.Close()
+			ran := false
+			err := c.callWithin("runs "+failingJob, allDelays+2*ttl, func(ctx context.Context) (err error) {
+				ran, err = c.attemptFailingJob(ctx, attempts, func(context.Context, *dmutex.Lease) {})
+				return err
+			})
+			if !ran {
+				w.foundf("jobs: a waiting caller does not get an attempt", "%s: %v", host, err)
+			}
+		})
+	}
+	callers.Wait()
 }
 
 // checkAttempt compares a run that has just begun with the earlier runs in its period, whatever

@@ -33,6 +33,7 @@ func workloads() []workload {
 		{"deleted values", useBriefValue},
 		{"jobs", runJob},
 		{"two periods", runJobWithTwoPeriods},
+		{"failing jobs", runFailingJob},
 		{"forgotten jobs", forgetJob},
 		{"forced unlocks", forceUnlock},
 		{"leaders", campaign},

@@ -92,6 +92,7 @@ func (w *world) run() {
 	w.checkStatus(true)
 	w.checkAllMayStop()
 	w.checkValues()
+	w.retryWithoutFaults()
 	w.handOffWithoutFaults()
 	w.revokeWithoutFaults()
 	w.competeOverSlowLinks()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 )
@@ -23,6 +24,8 @@ type Config struct {
 	Options []dmutex.Option
 	// Attempts limits the runs of a failing job of a Locker, as in [dmutex.Schedule].
 	Attempts int
+	// RetryDelay is the first delay between those runs, as in [dmutex.Schedule].
+	RetryDelay time.Duration
 	// Logger receives the failures, which gocron would discard. The default is [slog.Default].
 	Logger *slog.Logger
 }

@@ -38,9 +38,9 @@ var _ gocron.Locker = (*Locker)(nil)
 // NewLocker returns a Locker, or an error if an argument is invalid. The caller still owns
 // locks, and closes it after the scheduler has shut down.
 //
-// The map holds the period of each job by the job's name, such as "daily" or "15m"; see
-// [dmutex.Schedule]. If the scheduler does not use the local time zone, name its zone, as in "daily
-// UTC". NewLocker copies the map.
+// The map holds the period of each job by the job's name, such as "daily" or the job's cron
+// expression; see [dmutex.Schedule]. If the scheduler does not use the local time zone, name its
+// zone, as in "daily UTC". NewLocker copies the map.
 func NewLocker(locks *dmutex.Locker, cfg Config, periods map[string]string) (*Locker, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -61,10 +61,10 @@ func (l *Locker) checkJob(job string) error {
 	return nil
 }
 
-// Lock blocks while the job runs elsewhere or no quorum answers, until ctx ends. It returns
-// [ErrSkipped] if the job has already succeeded in this period. It fails if the job has no period.
-// Its other errors are those of [dmutex.Mutex.DoOnce]. After any error, gocron skips the run and
-// schedules the next tick.
+// Lock blocks while the job runs elsewhere, waits for its next attempt, or has no quorum, until ctx
+// ends. It returns [ErrSkipped] if the job has already succeeded in this period. It fails if the
+// job has no period. Its other errors are those of [dmutex.Mutex.DoOnce]. After any error, gocron
+// skips the run and schedules the next tick.
 //
 // The Unlock method of the result records the run on a majority of the members, and then releases
 // the lock. If it fails, another node may repeat the run.
@@ -118,7 +118,7 @@ func (l *Locker) start(ctx context.Context, job string) (*run, error) {
 		defer detach()
 		message := "the job did not start"
 		m := l.locks.Mutex(name, l.cfg.Options...)
-		schedule := dmutex.Schedule{Period: l.periods[job], Attempts: l.cfg.Attempts}
+		schedule := dmutex.Schedule{Period: l.periods[job], Attempts: l.cfg.Attempts, RetryDelay: l.cfg.RetryDelay}
 		ran, err := m.DoOnce(waiting, schedule, func(held context.Context, lease *dmutex.Lease) error {
 			if !detach() {
 				return ctx.Err()
