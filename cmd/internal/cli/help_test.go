@@ -57,7 +57,7 @@ func wantWidth(t *testing.T, text string, columns int) {
 func TestHelpShowsOnlyWhatMostUsersNeed(t *testing.T) {
 	for _, test := range []struct{ command, shown, hidden string }{
 		{"", "recover", "install"},
-		{"lock", "--attempts N start CMD at most N times a period (default 3) Stopping CMD:", "--grace"},
+		{"lock", "--attempts N start CMD at most N times a period (default 3) --retry-delay", "--grace"},
 		{"agent", "--ttl TIME", "--max-clock-drift"},
 		{"unlock", "SIGKILL, and cannot clean up", "at most 128 bytes"},
 	} {
