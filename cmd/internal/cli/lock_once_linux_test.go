@@ -144,7 +144,7 @@ func TestInvalidJobFlags(t *testing.T) {
 		{[]string{"a", "--retry-delay", "1s", "--", "true"}, "add --once"},
 		{[]string{"a", "--once", "daily", "--retry-delay", "-1s", "--", "true"}, "use 0 to retry at once"},
 		{[]string{"a", "--once", "0 3 30 2 *", "--", "true"}, "never fires: use hourly"},
-		{[]string{"a", "--once", "0 24 * * *", "--", "true"}, "the five fields of a cron expression"},
+		{[]string{"a", "--once", "0 24 * * *", "--", "true"}, `"24" does not select an hour (0-23): use hourly`},
 		{[]string{"a", "--max-hold", "-1s", "--", "true"}, "more than 0"},
 		{[]string{"a", "--once", "12h"}, "needs a command"},
 		{[]string{"a", "--max-hold", "2h"}, "needs a command"},

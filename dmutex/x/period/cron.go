@@ -2,6 +2,7 @@ package period
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -28,7 +29,7 @@ func parseCron(expression string) (Period, error) {
 	}
 	schedule, err := cron.NewParser(options).WithMaxSearchYears(searchYears).Parse(expression)
 	if err != nil {
-		return Period{}, err
+		return Period{}, fieldError(fields)
 	}
 	spec, _ := schedule.(*cron.SpecSchedule) // Only descriptors have other types.
 	spec.Location = time.UTC
@@ -38,6 +39,19 @@ func parseCron(expression string) (Period, error) {
 		return Period{}, errors.New("it never fires")
 	}
 	return Period{ticks: c, span: c.shortestGap(first)}, nil
+}
+
+// fieldError names the first invalid field of an expression. The messages of the parser refer to
+// its own options, which a user cannot set.
+func fieldError(fields []string) error {
+	options := []cron.ParseOption{cron.Minute, cron.Hour, cron.Dom, cron.Month, cron.Dow}
+	names := []string{"a minute (0-59)", "an hour (0-23)", "a day of the month (1-31)", "a month (1-12)", "a day of the week (0-7)"}
+	for i, field := range fields {
+		if _, err := cron.NewParser(options[i]).Parse(field); err != nil {
+			return fmt.Errorf("%q does not select %s", field, names[i])
+		}
+	}
+	return errors.New("its fields do not fit together")
 }
 
 func (c cronTicks) latest(reading time.Time) time.Time {
