@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/value"
@@ -165,7 +166,7 @@ func (c *jobCall) awaitRetry(ctx context.Context, response *wire.BeginResponse) 
 	ctx, stop := withEndOf(ctx, m.locker.closing)
 	defer stop()
 	switch {
-	case async.Sleep(ctx, time.Duration(response.Delay)):
+	case client.AwaitRetry(ctx, response, m.Job):
 		return nil
 	case m.locker.isClosing():
 		return ErrClosed

@@ -143,6 +143,26 @@ func TestRetryDelayIsAWaitWithoutTheLock(t *testing.T) {
 	})
 }
 
+func TestDelayEndsWhenItsFailureIsNoLongerTheLatestRun(t *testing.T) {
+	for _, forget := range []bool{true, false} {
+		withNodeAndAgent(t, func(t *testing.T, s *suite) {
+			s.timeOf(s.other, dmutex.Schedule{Period: "ever"}, fail)
+			failed := time.Now()
+			time.AfterFunc(7*time.Second, func() {
+				if forget {
+					s.want(s.other.Mutex("job").ForgetJob(s.ctx))
+				} else {
+					s.timeOf(s.other, dmutex.Schedule{Period: "ever", RetryDelay: -1}, nothing)
+				}
+			})
+			ran, err := s.own.Mutex("job").DoOnce(s.ctx, dmutex.Schedule{Period: "ever", RetryDelay: time.Minute}, nothing)
+			if took := time.Since(failed).Round(time.Second); ran != forget || err != nil || took != 10*time.Second {
+				t.Errorf("got %v and %v after %v, want %v after 10s", ran, err, took, forget)
+			}
+		})
+	}
+}
+
 // The job always fails on n01, whose four callers arrive first (dkron-io/dkron#1585).
 func TestHostThatHasFailedLetsAnotherGoFirst(t *testing.T) {
 	for _, delay := range []time.Duration{0, -1, time.Second, 1 << 62} {

@@ -15,7 +15,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
-	"github.com/treequorum/dmutex/transport/async"
 )
 
 // This file implements "dmutex lock --once". The agent's node decides whether the job is due, from
@@ -97,10 +96,7 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 	}
 	if response.Deferral != "" {
 		r.deferral = response.Deferral
-		return &deferredError{
-			text:    lease.Name() + " was " + console.Escape(response.Reason()),
-			retryAt: time.Now().Add(time.Duration(response.Delay)),
-		}
+		return &deferredError{response}
 	}
 	if console.IsTerminal(r.files.err) { // Cron would mail this message. The agent logs it too.
 		r.printf(`skipped %[1]s, because an earlier run %[2]s; to run it again, use "dmutex jobs --forget %[1]s"`,
@@ -110,32 +106,31 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 }
 
 // deferredError means that a job must release its lock, and ask again later.
-type deferredError struct {
-	text    string
-	retryAt time.Time
-}
+type deferredError struct{ response wire.BeginResponse }
 
-func (e *deferredError) Error() string { return e.text }
+func (e *deferredError) Error() string { return console.Escape(e.response.Reason()) }
 
 // awaitRetry blocks until the next attempt of a deferred job is due. If --wait or --try ends the
 // wait sooner, it fails as for a held lock.
 func (r *lockRun) awaitRetry(ctx context.Context, deferred *deferredError) error {
-	delay := time.Until(deferred.retryAt)
-	wait := delay
+	name := r.opts.subject()
+	busy := agentError(&client.Error{Code: client.CodeBusy, Message: fmt.Sprintf("%s was %v", name, deferred)})
 	switch {
-	case r.opts.try:
-		wait = min(delay, 0)
-	case r.opts.wait != nil:
-		wait = min(delay, r.waitLeft())
+	case deferred.response.Delay == 0:
+		return nil
+	case r.waitIsOver():
+		return busy
+	case console.IsTerminal(r.files.err):
+		r.printf("waiting for the next attempt: %v", busy)
 	}
-	if wait > 0 && console.IsTerminal(r.files.err) {
-		r.printf("waiting for the next attempt: %v", deferred)
+	if r.opts.wait != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, r.waitLeft(), busy)
+		defer cancel()
 	}
-	switch {
-	case !async.Sleep(ctx, wait):
-		return ctx.Err()
-	case wait < delay:
-		return agentError(&client.Error{Code: client.CodeBusy, Message: deferred.text})
+	read := func(ctx context.Context) (status.Job, error) { return r.opts.agent.client().Job(ctx, name) }
+	if !client.AwaitRetry(ctx, &deferred.response, read) {
+		return context.Cause(ctx)
 	}
 	r.lastContact = time.Now() // The delay is not an outage of the agent.
 	return nil

@@ -15,9 +15,12 @@ import (
 // wait of a member.
 const finishPatience = 10 * time.Minute
 
+// recordPollTime is the time between two reads of a job's record during a delay.
+const recordPollTime = 5 * time.Second
+
 // BeginJob decides whether the caller runs the job that has the name of this lock. If it does,
 // BeginJob has recorded the attempt on a majority of the members. After an error, the caller must
-// not run the job, but the attempt may count. See [wire.BeginResponse] for a deferred caller.
+// not run the job, but the attempt may count. See [AwaitRetry] for a deferred caller.
 //
 // BeginJob blocks for 15 seconds at most, and starts over if the agent restarts. Its error is
 // an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the
@@ -27,6 +30,20 @@ func (l *Lease) BeginJob(ctx context.Context, request wire.BeginRequest) (respon
 		return wire.BeginResponse{}, err
 	}
 	return response, nil
+}
+
+// AwaitRetry blocks for the delay of a deferred caller, and reports whether ctx is still active. It
+// calls read every five seconds, and ends the delay early if the job has run again or has been
+// forgotten. It ignores the errors of read.
+func AwaitRetry(ctx context.Context, deferred *wire.BeginResponse, read func(context.Context) (status.Job, error)) bool {
+	delay, cancel := context.WithTimeout(ctx, time.Duration(deferred.Delay))
+	defer cancel()
+	for async.Sleep(delay, recordPollTime) {
+		if job, err := read(delay); err == nil && !job.Latest().Began.Equal(deferred.Last.Began) {
+			break
+		}
+	}
+	return ctx.Err() == nil
 }
 
 // FinishJob records the result of the attempt that [Lease.BeginJob] has begun. A nil failure means
