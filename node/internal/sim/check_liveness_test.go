@@ -11,12 +11,13 @@ import (
 func TestServedSeesWhoWaitsTooLong(t *testing.T) {
 	p, q := &process{name: "p"}, &process{name: "q"}
 	s := &served{waiting: make(map[node.CallID]*call), bound: 100, ttl: 10, since: 1000, excuse: acceptAll}
+	s.isExempt = func(*process) bool { return false }
 	early, late := &call{id: 1, who: p, started: 10}, &call{id: 2, who: q, started: 1050}
 	s.waits(early)
 	s.waits(late)
 	wantKind(t, s.check(1100), "")
 	wantKind(t, s.check(1101), "served")
-	s.exempt = []*process{p}
+	s.isExempt = func(who *process) bool { return who == p }
 	wantKind(t, s.check(1101), "")
 	wantKind(t, s.check(1151), "served")
 	if s.over() {

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -10,18 +9,16 @@ import (
 // served checks liveness. After the faults, every waiter must get its lock within a bound, and
 // every holder must get its token and finish its updates of values.
 type served struct {
-	waiting map[node.CallID]*call
-	exempt  []*process // The processes that are still partitioned or slow.
-	excuse  func(Excuse) bool
-	bound   node.Duration
-	ttl     node.Duration
-	since   moment  // When the faults ended, or never.
-	longest float64 // The longest wait since the faults ended, in lease TTLs.
+	waiting  map[node.CallID]*call
+	isExempt func(*process) bool // Reports whether a process is still partitioned or slow.
+	excuse   func(Excuse) bool
+	bound    node.Duration
+	ttl      node.Duration
+	since    moment  // When the faults ended, or never.
+	longest  float64 // The longest wait since the faults ended, in lease TTLs.
 }
 
 func (s *served) waits(c *call) { s.waiting[c.id] = c }
-
-func (s *served) isExempt(p *process) bool { return slices.Contains(s.exempt, p) }
 
 // mayWait reports whether a call may last for as long as the faults do. A TryLock must end even at
 // a node that reaches no quorum.

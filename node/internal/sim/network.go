@@ -49,6 +49,11 @@ func (n *network) reset() {
 	n.loses = nil
 }
 
+// isGood reports whether a link is neither partitioned nor slow.
+func (n *network) isGood(from, to *process) bool {
+	return n.partitions[from.index][to.index] == 0 && n.slow[from.index][to.index] == slowdown{}
+}
+
 // slot stores a copy of a message that is sent now.
 func (n *network) slot(m *node.Message, now moment) int32 {
 	if k := len(n.free); k > 0 {

@@ -99,7 +99,6 @@ func (s *injector) keepSlow() {
 			s.stayDown(p)
 		case isVoter || chance(r, 0.7):
 			s.slowDown(p, ramp)
-			s.served.exempt = append(s.served.exempt, p)
 			s.served.bound += slowNodeCost(s.opt)
 		}
 	}
@@ -121,4 +120,4 @@ func slowNodeCost(o Options) node.Duration {
 }
 
 // isSlow reports whether the links of a process are still slow in the liveness phase.
-func (s *sim) isSlow(p *process) bool { return s.opt.Half == KeepSlow && s.served.isExempt(p) }
+func (s *sim) isSlow(p *process) bool { return s.opt.Half == KeepSlow && s.lacksMajority(p) }
