@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -228,24 +227,35 @@ func TestRejectedClientLearnsOfRefusal(t *testing.T) {
 	eventually(t, "b to count its refusal", func() bool { return f.watch["b"].Stats()[mtls.ReasonUnknownCA] > 0 })
 }
 
+// SECURITY.md promises a check once a minute, and the end of the connection 5 s later.
 func TestExpiredCertificateClosesConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newVirtualFabric()
-		f.tls = true
-		f.lim.Recheck, f.lim.Handshake = 20*time.Millisecond, time.Second
-		hb := newRecorder()
-		b := f.start(t, "b", false, hb)
-		end := time.Now().Add(2 * time.Second).Truncate(time.Second)
-		f.creds["x"] = f.ca.Credentials(f.ca.Client("test", "x", func(c *x509.Certificate) { c.NotAfter = end }))
-		x := f.start(t, "x", true, newRecorder())
-		x.Send(request("x", "b", 1))
-		hb.waitCount(t, 1)
-		eventually(t, "b to close the connection", func() bool { return b.Stats().Revoked == 1 })
-		if late := time.Since(end); late < 0 || late > 2*f.lim.Recheck+f.lim.Handshake {
-			t.Errorf("closed %v after its certificate expired, want at most two recheck intervals and a handshake", late)
-		}
-		eventually(t, "b to refuse the next connection", func() bool { return f.watch["b"].Stats()[mtls.ReasonExpired] >= 2 })
-	})
+	for _, validFor := range []time.Duration{time.Second, time.Minute - time.Second, time.Minute, time.Minute + time.Second} {
+		t.Run(validFor.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newVirtualFabric()
+				f.tls = true
+				f.lim = Limits{}
+				hb := newRecorder()
+				b := f.start(t, "b", false, hb)
+				f.creds["x"] = f.ca.Credentials(f.ca.Client("test", "x", testca.ValidFor(validFor)))
+				x := f.start(t, "x", true, newRecorder())
+				x.Send(request("x", "b", 1))
+				hb.hasNow(t, 1)
+				time.Sleep(validFor)
+				if b.Stats().Revoked != 0 {
+					t.Fatal("the connection was closed while its certificate was valid")
+				}
+				time.Sleep(65 * time.Second)
+				synctest.Wait()
+				if s := b.Stats(); s.Revoked != 1 || s.Inbound != 0 {
+					t.Errorf("65 s after the expiry, %d connections are closed and %d open, want 1 and 0", s.Revoked, s.Inbound)
+				}
+				refused := f.watch["b"].Stats()[mtls.ReasonExpired]
+				x.Send(request("x", "b", 2))
+				eventually(t, "b to refuse the next connection", func() bool { return f.watch["b"].Stats()[mtls.ReasonExpired] > refused })
+			})
+		})
+	}
 }
 
 func TestBothEndsReportMismatch(t *testing.T) {
