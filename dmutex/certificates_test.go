@@ -19,6 +19,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/mtls"
 	"github.com/treequorum/dmutex/transport/testca"
 )
@@ -439,4 +440,31 @@ func TestUnusableCertificatesAreExplained(t *testing.T) {
 			t.Errorf("got %v, want the advice to set Identity.Member", err)
 		}
 	})
+}
+
+// A member can learn of a voter before it learns that voter's address.
+func TestClientCannotUseTheNameOfAVoterWithoutAnAddress(t *testing.T) {
+	for name, connected := range map[string]bool{"a new client": false, "a connected client": true} {
+		inFleet(t, name, func(t *testing.T, f *fleet) {
+			f.runMembers(func(string) Credentials { return fleetSecret() })
+			runClient := func() *Node { return f.run(Config{Name: "n3", Role: RoleClient, Credentials: fleetSecret()}) }
+			var impostor *Node
+			if connected {
+				impostor = runClient()
+				mustUnlock(t, mustLock(t, impostor.Mutex("x")))
+			}
+			for _, n := range f.members {
+				n.followPeers(&node.Event{Addrs: n.cfg.addresses(), Voters: []string{"n0", "n1", "n2", "n3"}})
+			}
+			if !connected {
+				impostor = runClient()
+			}
+			if _, err := impostor.Mutex("y", WithMaxWait(fleetStart)).Lock(t.Context()); err == nil {
+				t.Error("the client has acquired a lock under the name of a voter")
+			}
+			if got, want := f.takeWarnings(), `a client uses the name of the member "n3"`; !strings.Contains(got, want) {
+				t.Errorf("got the warnings\n%swant %q", got, want)
+			}
+		})
+	}
 }

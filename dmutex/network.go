@@ -286,14 +286,19 @@ func (w *network) startGossip() (err error) {
 	return nil
 }
 
-// setPeers makes the transport and gossip follow the nodes that the core knows. A voter may lack an
-// address.
+// setPeers makes the transport and gossip follow the nodes that the core knows. A voter that lacks
+// an address is listed too, so that no client can use its name.
 func (w *network) setPeers(addrs map[string]string, voters []string) {
+	members := make(map[string]string)
+	for _, name := range voters {
+		members[name] = ""
+	}
+	maps.Copy(members, addrs)
 	if w.transport != nil {
-		w.transport.SetPeers(addrs)
+		w.transport.SetPeers(members)
 	}
 	if w.gossip != nil {
-		w.gossip.SetMembers(slices.Concat(slices.Collect(maps.Keys(addrs)), voters))
+		w.gossip.SetMembers(slices.Collect(maps.Keys(members)))
 	}
 }
 

@@ -308,6 +308,23 @@ func checkMismatch(t *testing.T, got, want MismatchError) {
 	}
 }
 
+func TestMemberWithoutAnAddressIsNotDialed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		hb := newRecorder()
+		f.start(t, "b", false, hb)
+		a := f.start(t, "a", false, newRecorder())
+		a.Send(request("a", "b", 1))
+		hb.hasNow(t, 1)
+		f.list("b", "")
+		a.Send(request("a", "b", 2))
+		time.Sleep(time.Second)
+		if s := a.Stats(); s.Outbound != 0 || s.DroppedNoRoute != 1 {
+			t.Errorf("%d connections and %d messages without a route, want 0 and 1", s.Outbound, s.DroppedNoRoute)
+		}
+	})
+}
+
 func TestClientIsDisconnectedWhenItsNameIsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()

@@ -40,7 +40,7 @@ type TCP struct {
 
 	mu      sync.RWMutex
 	handler Handler               // nil before Start
-	addrs   map[string]string     // member addresses by name
+	addrs   map[string]string     // member addresses by name; empty if unknown
 	dialers map[string]*dialer    // outbound side, by peer name
 	inbound map[string][]*link    // by peer name, oldest first
 	links   map[*link]struct{}    // all open connections
@@ -143,7 +143,7 @@ func linkTo(links []*link, process node.Incarnation) *link {
 func (t *TCP) queueForNewPeer(name string) *queue {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, listed := t.addrs[name]; !listed || async.IsClosed(t.closing) {
+	if t.addrs[name] == "" || async.IsClosed(t.closing) {
 		return nil
 	}
 	if t.dialers[name] == nil {
@@ -177,8 +177,8 @@ func (t *TCP) setAddrs(addrs map[string]string) {
 	}
 	t.addrs = maps.Clone(addrs)
 	for name, d := range t.dialers {
-		switch addr, listed := addrs[name]; {
-		case !listed:
+		switch addr := addrs[name]; {
+		case addr == "":
 			delete(t.dialers, name)
 			d.retire()
 		case addr != d.addr:

@@ -62,7 +62,7 @@ type Transport interface {
 	// map, never blocks, and may be called at any time. Messages that are queued for a member
 	// follow it to its new address, and they are dropped if the member is removed. Inbound
 	// connections stay open, with one exception: under TLS, a client is disconnected when its name
-	// becomes a member's.
+	// becomes a member's. An empty address lists a member that cannot be dialed.
 	SetPeers(addrs map[string]string)
 	// Stats returns the counters since Start. It does not block.
 	Stats() Stats
