@@ -329,7 +329,7 @@ func TestMemberWaitsForItsAddress(t *testing.T) {
 
 // The test assumes that this machine has no address in 192.0.2.0/24 or 2001:db8::/32.
 func TestSecondProcessFailsWhileTheFirstWaitsForItsAddress(t *testing.T) {
-	if runtime.GOOS != "linux" {
+	if runtime.GOOS != "linux" || os.Getenv("USES_MACOS_FILES") != "" { // .ci/macos sets the variable.
 		t.Skip("only Linux reserves the port of a missing address")
 	}
 	for _, host := range []string{"192.0.2.1", "[2001:db8::1]"} {
@@ -347,7 +347,7 @@ func TestSecondProcessFailsWhileTheFirstWaitsForItsAddress(t *testing.T) {
 			defer closeAll(t, []*Node{first})
 			cfg.Listen, cfg.StateDir = first.Status().Addr, filepath.Join(t.TempDir(), "state")
 			if strings.HasSuffix(cfg.Listen, ":0") {
-				t.Skip("this build does not reserve the port of a missing address")
+				t.Fatalf("the first process has the address %s, so it has not reserved a port", cfg.Listen)
 			}
 			if _, err := Start(cfg); !errors.Is(err, transport.ErrPortTaken) {
 				t.Errorf("the second process has got %v", err)
