@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -20,13 +21,13 @@ const ALPN = "dmutex/1"
 // report their errors, which never contain a secret. Credentials are immutable, and several nodes
 // may use the same value.
 type Credentials struct {
-	previewLink
+	hiddenPreviewer
 
 	source *source // nil in the zero value
 }
 
-// previewLink keeps the name of the embedded field unexported.
-type previewLink = nodeconfig.Link
+// hiddenPreviewer lets nodeconfig.Of call this package, which it cannot import.
+type hiddenPreviewer = hidden.Field[nodeconfig.Previewer]
 
 // source is the content of Credentials. At most one field is set, and none for Insecure.
 type source struct {
@@ -37,7 +38,9 @@ type source struct {
 }
 
 func newCredentials(s source) Credentials {
-	return Credentials{previewLink: nodeconfig.NewLink(previewer{}), source: &s}
+	c := Credentials{source: &s}
+	*hidden.Of(&c) = previewer{}
+	return c
 }
 
 // Secret takes the secret that all members share, or the secret of the clients. A secret has at

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/treequorum/dmutex/dmutex/internal/testhook"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -17,12 +16,10 @@ const standaloneName = "standalone"
 // complete returns a copy of c that has its defaults and its loaded credentials. The error is about
 // the name, the role or the credentials. The copy then takes no value from the credentials.
 func (c *Config) complete() (Config, error) {
-	given := *c
-	testhook.Move(&given, &given.hooks)
-	next := given
+	next := *c
 	err := next.identify()
 	if err != nil {
-		next = given
+		next = *c
 	}
 	next.Role = cmp.Or(next.Role, RoleMember)
 	next.Cluster = cmp.Or(next.Cluster, nodeconfig.DefaultCluster)

@@ -93,7 +93,7 @@ func listening(t *testing.T, members int) (*world, *eventLog) {
 	log.SetOutput(io.Discard)
 	log.SetLevel(logrus.DebugLevel)
 	log.AddHook(l)
-	return newWorld(t, members).startEach(func(c *Config) { c.OnEvent, c.Logger = l.listener(c.Name), log; c.hooks.NoRotation = true }), l
+	return newWorld(t, members).startEach(func(c *Config) { c.OnEvent, c.Logger = l.listener(c.Name), log; c.hooks().NoRotation = true }), l
 }
 
 // containsInOrder reports whether want is a subsequence of got.

@@ -32,14 +32,14 @@ type moving struct {
 func (m *moving) start(name string, peers []Peer) *Node {
 	m.t.Helper()
 	cfg := insecureConfig()
-	cfg.Name, cfg.Peers, cfg.hooks.NoRotation = name, peers, true
+	cfg.Name, cfg.Peers, cfg.hooks().NoRotation = name, peers, true
 	cfg.LeaseTTL = 3 * time.Second // This is longer than any stall of a busy machine.
 	// The port is not ephemeral, so no other socket takes it after the member has moved.
 	cfg.Listen = freePeers(m.t, 1)[0].Addr
-	cfg.hooks.Lookup = m.lookup
+	cfg.hooks().Lookup = m.lookup
 	withStateDir(&cfg)
-	cfg.hooks.Disk = cmp.Or(m.disks[name], cfg.hooks.Disk)
-	m.disks[name] = cfg.hooks.Disk
+	cfg.hooks().Disk = cmp.Or(m.disks[name], cfg.hooks().Disk)
+	m.disks[name] = cfg.hooks().Disk
 	m.mu.Lock()
 	m.addrs[name] = cfg.Listen
 	m.mu.Unlock()

@@ -233,7 +233,7 @@ func TestWaiterWhoseSessionEndedDoesNotAcquire(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL, c.hooks.NoRotation = ttl, true })
+				w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL, c.hooks().NoRotation = ttl, true })
 				defer w.close()
 				a, b := w.client("a"), w.client("b")
 				held := mustLock(t, a.Mutex("x"))
@@ -282,7 +282,7 @@ func TestLossIsReportedBeforeTheReleaseIsSent(t *testing.T) {
 		var lease *Lease
 		released := 0
 		w.startEach(func(c *Config) {
-			c.hooks.Transport = sendSpy{c.hooks.Transport, func(m node.Message) {
+			c.hooks().Transport = sendSpy{c.hooks().Transport, func(m node.Message) {
 				if m.Type == node.MsgRelease && lease != nil {
 					released++
 					if lease.Context().Err() == nil {

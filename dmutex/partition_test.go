@@ -290,8 +290,8 @@ func TestWaitingWithoutAQuorumIsIdle(t *testing.T) {
 		var reads atomic.Int64 // Each step of the loop reads the clock once.
 		for _, p := range w.peers {
 			w.start(p.Name, func(c *Config) {
-				if now := c.hooks.Now; p.Name == "n01" {
-					c.hooks.Now = func() time.Duration { reads.Add(1); return now() }
+				if now := c.hooks().Now; p.Name == "n01" {
+					c.hooks().Now = func() time.Duration { reads.Add(1); return now() }
 				}
 			})
 		}

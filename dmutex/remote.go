@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
@@ -50,11 +51,30 @@ type Remote struct {
 	// port of an item of Addr. Host names are not resolved then, so each must stand for one agent.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
-	clientPreset
+	hiddenClient
 }
 
-// clientPreset is embedded in Remote under this name, which keeps it out of the API.
-type clientPreset = client.Preset
+// hiddenClient lets package lab supply a client with the clocks and the name server of a
+// simulation.
+type hiddenClient = hidden.Field[*client.Client]
+
+// client returns the client that package lab has supplied, or else a new one.
+func (r *Remote) client() *client.Client {
+	if supplied := *hidden.Of(r); supplied != nil {
+		return supplied
+	}
+	return client.New(client.Config{
+		Addr:      r.Addr,
+		Token:     strings.TrimSpace(r.Token),
+		TokenFile: r.TokenFile,
+		TLS:       r.TLS,
+		CAFile:    r.CAFile,
+		Host:      r.Host,
+		Dial:      r.Dial,
+		DialNames: r.Dial != nil,
+		Clock:     proxy.Now,
+	})
+}
 
 // Connect returns a Locker that acquires its locks through agents: "dmutex agent", or programs that
 // serve package dmutexhttp. It does not wait for them; see [Locker.WaitReady]. The caller must call
@@ -77,17 +97,7 @@ func Connect(r Remote) (*Locker, error) {
 	if err := checkOptional("host", r.Host, MaxLabelBytes); err != nil {
 		return nil, &FieldError{Field: "Host", Err: err, owner: "Remote"}
 	}
-	c := client.NewUnlessPreset(r.clientPreset, client.Config{
-		Addr:      r.Addr,
-		Token:     strings.TrimSpace(r.Token),
-		TokenFile: r.TokenFile,
-		TLS:       r.TLS,
-		CAFile:    r.CAFile,
-		Host:      r.Host,
-		Dial:      r.Dial,
-		DialNames: r.Dial != nil,
-		Clock:     proxy.Now,
-	})
+	c := r.client()
 	if err := c.Validate(); err != nil {
 		return nil, &FieldError{Field: "Addr", Err: err, owner: "Remote"}
 	}

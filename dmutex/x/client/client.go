@@ -118,23 +118,6 @@ func New(cfg Config) *Client {
 	return c
 }
 
-// Preset holds a Client that dmutex.Connect uses instead of creating one. A dmutex.Remote embeds
-// it, and so needs no exported field for the clocks and the name server of a simulation.
-type Preset struct{ client *Client }
-
-func (p *Preset) set(c *Client) { p.client = c }
-
-// SetPreset stores a Client in a *dmutex.Remote.
-func SetPreset(remote interface{ set(*Client) }, c *Client) { remote.set(c) }
-
-// NewUnlessPreset returns the Client of p, or a new one if p is zero.
-func NewUnlessPreset(p Preset, cfg Config) *Client {
-	if p.client != nil {
-		return p.client
-	}
-	return New(cfg)
-}
-
 // Wall reads [Config.Wall].
 func (c *Client) Wall() time.Time { return c.cfg.Wall() }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
@@ -286,7 +287,7 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 	if offset := c.opts.ClockOffsets[name]; offset != 0 {
 		hooks.Wall = func() time.Time { return time.Now().Add(offset) }
 	}
-	testhook.Set(&cfg, hooks)
+	*hidden.Of(&cfg) = hooks
 	return cfg
 }
 

@@ -2,6 +2,7 @@ package lab
 
 import (
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
@@ -9,7 +10,7 @@ import (
 // the network and the name server of c. It panics if the address of c is invalid.
 func Connect(c *client.Client) *dmutex.Locker {
 	var r dmutex.Remote
-	client.SetPreset(&r, c)
+	*hidden.Of(&r) = c
 	locks, err := dmutex.Connect(r)
 	if err != nil {
 		panic(err)

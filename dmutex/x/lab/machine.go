@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
@@ -181,7 +182,7 @@ func (p *Process) Configure(cfg *dmutex.Config) {
 	if cfg.StateDir != "" {
 		hooks.Disk = p.openDisk()
 	}
-	testhook.Set(cfg, hooks)
+	*hidden.Of(cfg) = hooks
 }
 
 // Now is like [Machine.Now], but the clock does not advance while the process is paused.

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -68,20 +69,11 @@ type Previewer interface {
 	Preview(cfg any) (Preview, error)
 }
 
-// Link is embedded in dmutex.Credentials. It lets this package reach a [Previewer] without adding a
-// name to the API of package dmutex.
-type Link struct{ previewer Previewer }
-
-// NewLink returns a Link to p.
-func NewLink(p Previewer) Link { return Link{p} }
-
-func (l Link) link() Link { return l }
-
-// Of returns the preview of cfg, which is a *dmutex.Config. The first argument is its Credentials,
-// which must not be the zero value. Of may read the state directory, and changes nothing.
+// Of returns the preview of cfg, which is a *dmutex.Config. The first argument points to its
+// Credentials, which must not be zero. Of may read the state directory, and changes nothing.
 //
 // The error is a dmutex.FieldError that explains why the name or the role cannot be derived. The
 // preview then has the values of cfg and the defaults. Of does not validate the other fields.
-func Of(credentials interface{ link() Link }, cfg any) (Preview, error) {
-	return credentials.link().previewer.Preview(cfg)
+func Of(credentials hidden.Owner[Previewer], cfg any) (Preview, error) {
+	return (*hidden.Of(credentials)).Preview(cfg)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/sirupsen/logrus"
 
+	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node"
@@ -50,16 +51,8 @@ func Pace(ttl time.Duration) time.Duration { return min(ttl, time.Duration(node.
 // dmutex.ErrClosed.
 var ErrSuspended = errors.New("the lease was saved for the node's next process")
 
-// Access holds a Node for [Of]. A dmutex.Node embeds it, and so needs no exported method.
-type Access struct{ node Node }
-
-// NewAccess returns the Access to a node.
-func NewAccess(node Node) Access { return Access{node} }
-
-func (a *Access) proxy() Node { return a.node }
-
 // Of returns the Node of a *dmutex.Node.
-func Of(node interface{ proxy() Node }) Node { return node.proxy() }
+func Of(node hidden.Owner[Node]) Node { return *hidden.Of(node) }
 
 // Node acquires locks on behalf of other processes. Its methods are safe for concurrent use.
 type Node interface {
