@@ -163,11 +163,6 @@ func (l *localLease) release(context.Context) (held bool) {
 	return held
 }
 
-// loss returns the error for a loss of this lease.
-func (l *localLease) loss(reason LossReason) *LostError {
-	return &LostError{Lock: l.name, LeaseID: l.id.String(), Reason: reason}
-}
-
 // setJobResult records the result of the job under the lease, for events and logs.
 func (l *localLease) setJobResult(text string) {
 	l.mu.Lock()

@@ -86,6 +86,6 @@ func (l *loop) tryStop() bool {
 // endLeases ends the leases that are left after the node has stopped.
 func (l *loop) endLeases() {
 	for _, lease := range l.leases {
-		lease.end(lease.loss(LossClosed))
+		lease.end(lease.loss(lease.leaseID(), LossClosed))
 	}
 }

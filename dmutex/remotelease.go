@@ -30,7 +30,7 @@ type remoteLease struct {
 	turn    limiter                      // holds an element while an update runs
 	renewal atomic.Pointer[client.Error] // why the members are not renewing the lease, or nil
 
-	freeing  sync.Once // frees or abandons the lock
+	freeing  sync.Once // frees the lock
 	agentErr error     // the result of freeing the lock
 }
 
@@ -89,11 +89,6 @@ func (l *remoteLease) lossOf(err error) *LostError {
 	return lost
 }
 
-// loss returns the error for a loss that this process has decided.
-func (l *remoteLease) loss(reason LossReason) *LostError {
-	return &LostError{Lock: l.name, LeaseID: l.leaseID(), Reason: reason}
-}
-
 func (l *remoteLease) remaining() time.Duration {
 	remaining := l.held.Remaining()
 	if !l.isHeld() {
@@ -105,7 +100,7 @@ func (l *remoteLease) remaining() time.Duration {
 func (l *remoteLease) limitHold(d time.Duration) {
 	go func() {
 		// The holder gets one lease TTL to stop its work before the lock is released.
-		if held := l.held.Context(); async.Sleep(held, d) && l.end(l.loss(LossOverdue)) && async.Sleep(held, l.ttl()) {
+		if held := l.held.Context(); async.Sleep(held, d) && l.end(l.loss(l.leaseID(), LossOverdue)) && async.Sleep(held, l.ttl()) {
 			l.free(context.Background())
 		}
 	}()
@@ -145,7 +140,7 @@ func (l *remoteLease) abandon() bool {
 	if l.unlocked.Load() {
 		return false
 	}
-	l.end(l.loss(LossClosed))
+	l.end(l.loss(l.leaseID(), LossClosed))
 	l.held.Abandon()
 	l.forget()
 	return true
