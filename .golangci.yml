@@ -177,6 +177,10 @@ linters:
       # Only the solvers use the claims. The translator refuses any other function that is unused.
       - path: node/spec/proof\.go
         linters: [unused]
+      # The linter does not see that hidden.Of reaches an embedded hidden.Field.
+      - path: ^dmutex/
+        text: (field|type) hidden[A-Z]
+        linters: [unused]
       - path: node/internal/sim/
         linters: [forbidigo]
 formatters:
