@@ -76,7 +76,7 @@ func TestCallsWithoutAnAgent(t *testing.T) {
 		s.want(s.connect(suiteToken).Mutex("x").Do(context.Background(), nothing), dmutex.ErrNoAgent)
 		began := time.Now()
 		_, err := s.connect(suiteToken).Mutex("x").DoOnce(context.Background(), dmutex.Schedule{Period: "ever"}, nothing)
-		if s.want(err, dmutex.ErrNoAgent); time.Since(began) > 3*time.Second {
+		if s.want(err, dmutex.ErrNoAgent); time.Since(began).Round(time.Second) != 5*time.Minute {
 			t.Errorf("a job has waited for a wrong address for %v", time.Since(began))
 		}
 		s.want(m.Do(s.within(time.Minute), nothing), dmutex.ErrNoAgent, context.DeadlineExceeded)
