@@ -62,6 +62,7 @@ func testCommands(t *testing.T, bin string) {
 	scripts["OPERATING.md"] = holdLock + scripts["OPERATING.md"] + releaseLock
 	scripts["MEMBERS.md"], scripts["MEMBERS.md with dead hosts"] = memberChanges(t)
 	scripts["KEYS.md"], scripts["KEYS.md with certificates"] = credentialChanges(t)
+	scripts["REBOOT.md"] += memberIsDown
 	scripts["REBOOT.md with expiring turns"] = expiringTurns(t)
 	for file, script := range scripts {
 		if !slices.Contains([]string{"README.md", "START.md", "FAILOVER.md", "EMBED.md"}, file) {
@@ -132,6 +133,19 @@ func memberChanges(t testing.TB) (alive, dead string) {
 	return holdLock + strings.Join(steps[:last], "") + releaseLock,
 		holdLock + dies("h3") + sameName + dies("h3") + newName + releaseLock + dies("h2") + dies("h4") + stopped + steps[last]
 }
+
+// memberIsDown continues REBOOT.md. No host reboots or keeps the turn while a member is down.
+const memberIsDown = `ssh root@h1.example.net dmutex members --wait-for h1.example.net,h2.example.net,h3.example.net
+ssh root@h3.example.net systemctl kill -s KILL dmutex-agent
+ssh root@h1.example.net '/etc/dmutex/take-turn || echo "h1 must wait"'
+# prints: h1.example.net must not stop: 1 of 3 voters would remain, and 2 are needed: h3.example.net does not answer
+# prints: h1 must wait
+
+ssh root@h3.example.net systemctl start dmutex-agent
+ssh root@h2.example.net dmutex members --ok-to-stop --wait 1m
+ssh root@h2.example.net '/etc/dmutex/take-turn && echo "h2 may reboot"; /etc/dmutex/end-turn'
+# prints: h2 may reboot
+`
 
 // expiringTurns returns a script that installs the scripts of REBOOT.md with the edit that makes a
 // turn expire. Hosts then ask again for their turns, as cron does after a refused reboot.

@@ -14,6 +14,7 @@
 //	LANGUAGE client           runs against a local agent (only in HTTP.md)
 //	sh leader                 runs in package acceptance, like "sh follower" and "haproxy"
 //	yaml playbook.yml         runs in .ci/package (only in START.md)
+//	text                      a systemd unit or the script of SYSTEMD.md runs in .ci/package
 //	sh kubernetes             runs in package kubernetes, also with the name of a procedure
 //
 // The "sh run" blocks of a document form one bash script. The comment "# prints: TEXT" requires

@@ -47,11 +47,11 @@ func TestCronExamplesFindTheProgramWhereverItIsInstalled(t *testing.T) {
 }
 
 func TestServiceExamplesFindTheProgramAndStopBeforeTheAgent(t *testing.T) {
-	for file, found := range examples(t, "(?s)# /etc/systemd/system/[^`]*") {
+	for file, found := range examples(t, "(?s)# /etc/systemd/system/\\w+\\.service[^.][^`]*") {
 		for _, example := range found {
 			keys := unitKeys(t, example[0])
 			// systemd looks up a bare program name in all of installDirs.
-			if start := keys["[Service]ExecStart"]; !strings.HasPrefix(start, "dmutex ") {
+			if start := keys["[Service]ExecStart"]; !strings.HasPrefix(strings.TrimPrefix(start, "-"), "dmutex ") {
 				t.Errorf("%s: ExecStart is %q, want the program dmutex without a directory", file, start)
 			}
 			if after := keys["[Unit]After"]; after != "dmutex-agent.service" {
@@ -71,7 +71,7 @@ func TestServiceExamplesFindTheProgramAndStopBeforeTheAgent(t *testing.T) {
 func TestUnitsLetTheProgramLockItsCode(t *testing.T) {
 	units := texts(t, ".service")
 	for _, b := range blocks(t) {
-		if strings.Contains(b.text, "ExecStart=") {
+		if strings.Contains(b.text, "ExecStart=dmutex lock") {
 			units[b.String()] = b.text
 		}
 	}
