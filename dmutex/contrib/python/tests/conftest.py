@@ -1,6 +1,7 @@
 """Real agents for the tests. cmd/internal/conformance has the faults of agents and networks."""
 
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -37,6 +38,11 @@ def is_free(name, client=dmutex, timeout=0):
         return False
 
 
+def examples():
+    """Return the programs of README.md."""
+    return re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(), re.DOTALL)
+
+
 @pytest.fixture(scope="session")
 def program(tmp_path_factory):
     path = tmp_path_factory.mktemp("bin") / "dmutex"
@@ -48,8 +54,8 @@ def program(tmp_path_factory):
 def start_agent(program, tmp_path_factory):
     processes = []
 
-    def start(*flags, peers=None):
-        api = free_address()
+    def start(*flags, peers=None, api=None):
+        api = api or free_address()
         env = {k: v for k, v in os.environ.items() if not k.startswith("DMUTEX_")}
         agent = subprocess.Popen(
             [program, "agent", "--name", "a", "--peers", peers or "a=" + free_address(),
@@ -96,10 +102,10 @@ def python(name):
     """Start a script and return its process. A fragment gets imports and the variable name."""
     processes = []
 
-    def start(script):
+    def start(script, first=""):
         prelude = not script.startswith("import")
         head = f"import dmutex, os, sys, threading, time\nname = {name!r}\n" if prelude else ""
-        command = [sys.executable, "-uc", head + textwrap.dedent(script)]
+        command = [sys.executable, "-uc", f"{first}\n{head}{textwrap.dedent(script)}"]
         processes.append(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         return processes[-1]
 

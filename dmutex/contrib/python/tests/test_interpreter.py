@@ -5,7 +5,6 @@ import itertools
 import os
 import signal
 import sys
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -13,11 +12,11 @@ import pytest
 from conftest import is_free, until
 
 import dmutex
-from dmutex import _session
+from dmutex import _loop, _session
 
 
 def sessions():
-    return [t for t in threading.enumerate() if isinstance(t, _session.Session) and t.ident]
+    return _session._sessions(_loop.Loop.current())
 
 
 def test_an_interrupt_at_each_line_leaks_no_lease(name):
@@ -150,6 +149,30 @@ def test_the_exit_releases_unless_a_thread_may_work(name, python):
     assert not is_free(name)
 
 
+def test_the_exit_asks_daemon_threads_to_step_down(name, python, capfd):
+    process = python("""
+        held = threading.Event()
+        def lead():
+            while True:
+                with dmutex.lock(name) as lease:
+                    held.set()
+                    lease.step_down.wait()
+                    time.sleep(0.2)
+                    print("the work has ended")
+        for _ in range(3):
+            threading.Thread(target=lead, daemon=True).start()
+        held.wait()
+    """)
+    assert process.communicate(timeout=10)[0] == "the work has ended\n"
+    assert is_free(name, timeout=1)
+    assert "Traceback" not in capfd.readouterr().err
+
+
+def test_a_system_without_poll(name, python):
+    assert python("dmutex.lock(name).acquire()", first="import select; del select.poll").wait() == 0
+    assert is_free(name, timeout=10)
+
+
 def test_a_block_does_not_start_after_a_loss(name, force):
     async def hold():
         async with dmutex.lock(name):
@@ -160,7 +183,7 @@ def test_a_block_does_not_start_after_a_loss(name, force):
             task = asyncio.create_task(hold())
             await asyncio.sleep(0)
         [session] = [s for s in sessions() if s.lock_name == name and not s.is_ending()]
-        session.decided.wait()  # The event loop is blocked from the grant until the loss.
+        until(lambda: session.settled)  # The event loop is blocked from the grant until the loss.
         force(name)
         until(lambda: session.loss)
         await task
@@ -178,11 +201,10 @@ def test_the_garbage_collector_closes_a_generator(python):
         cycle = [generator()]
         cycle.append(cycle)
         next(cycle[0])
-        [session] = [t for t in threading.enumerate() if t.daemon]
+        [session] = dmutex._loop.Loop.current().tasks
         del cycle
         session.agents.call = lambda *a, call=session.agents.call: (gc.collect(), call(*a))[1]
-        session.join(10)
-        sys.exit(session.is_alive())
+        sys.exit(not session.finished.wait(10))
     """).wait(30) == 0
 
 
@@ -204,8 +226,8 @@ def test_a_signal_handler_stores_a_value(name, python):
         import signal
         with dmutex.lock(name) as lease:
             signal.signal(signal.SIGTERM, lambda *_: (lease.set("checkpoint"), sys.exit()))
-            sys.setprofile(lambda frame, *_: frame.f_code.co_name == "_exchange"
-                           and signal.raise_signal(signal.SIGTERM))
+            sys.setprofile(lambda frame, *_: frame.f_code.co_name == "result"
+                           and (sys.setprofile(None), signal.raise_signal(signal.SIGTERM)))
             lease.get()
     """).wait(20) == 0
     assert dmutex.peek(name) == b"checkpoint"

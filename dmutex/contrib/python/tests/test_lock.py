@@ -1,8 +1,6 @@
 """The API, against a healthy agent."""
 
 import asyncio
-import contextlib
-import json
 import os
 import pickle
 import signal
@@ -61,20 +59,6 @@ def test_threads_and_tasks_share_a_lock(name):
         list(pool.map(increment, range(40)))
     asyncio.run(main())
     assert dmutex.peek(name) == b"80"
-
-
-def test_a_block_releases_only_its_own_lease(name):
-    lock = dmutex.lock(name)
-    with ThreadPoolExecutor(1) as other:
-        with lock:
-            lock.release()
-            assert other.submit(lock.acquire).result()
-        assert other.submit(lock.owned).result()
-        other.submit(lock.release).result()
-        stack = contextlib.ExitStack()
-        stack.enter_context(lock)
-        other.submit(stack.close).result()
-    assert is_free(name, timeout=10)
 
 
 def test_reentry_is_an_error(name):
@@ -148,29 +132,6 @@ def test_the_end_of_the_block_reports_a_loss(name, force, error, expected):
     assert error in (raised.value, raised.value.__context__)
 
 
-def test_once_counts_failures(name):
-    async def asynchronous(lease):
-        pass
-
-    def generator(lease):
-        yield
-
-    jobs = {asynchronous: TypeError, generator: TypeError, lambda _: 1 / 0: ZeroDivisionError}
-    for job, error in jobs.items():
-        with pytest.raises(error):
-            dmutex.once(name, "ever", job, attempts=2)
-    with pytest.raises(dmutex.LockError) as raised:
-        dmutex.once(name, "ever", pytest.fail, attempts=2)
-    assert raised.value.code == "no_attempts_left"
-
-
-def test_once_names_the_time_zone(name, python, program, monkeypatch):
-    monkeypatch.setenv("TZ", "Europe/Berlin")
-    assert python("dmutex.once(name, 'daily', id)").wait() == 0
-    jobs = json.loads(subprocess.check_output([program, "jobs", "--json"]))["jobs"]
-    assert [j["period"] for j in jobs if j["name"] == name] == ["daily Europe/Berlin"]
-
-
 def test_tls_and_a_replaced_token(name, program, start_agent, tmp_path, monkeypatch):
     plain = os.environ["DMUTEX_API"]
     monkeypatch.chdir(tmp_path)
@@ -199,40 +160,22 @@ def test_tls_and_a_replaced_token(name, program, start_agent, tmp_path, monkeypa
     assert is_free(name, timeout=20)
 
 
-def test_once_rejects_an_asynchronous_generator(name):
-    async def job(lease):
-        yield
-
-    with pytest.raises(TypeError):
-        dmutex.once(name, "ever", job)
-    assert dmutex.once(name, "ever", id)
-
-
-def test_once_reports_a_wrong_address(python):
-    job = python(f"""
-        try:
-            dmutex.Client({free_address()!r}).once(name, "ever", id)
-        except dmutex.UnavailableError:
-            sys.exit(3)
-    """)
-    assert job.wait(20) == 3
-
-
-def test_an_exit_stack_never_releases_another_lease(name):
-    slots = dmutex.lock(name, limit=3)
-    with ThreadPoolExecutor(1) as other, slots as lease:
-        stack = contextlib.ExitStack()
-        other.submit(stack.enter_context, slots).result()
-        stack.close()
-        lease.check()
-
-        assert slots.acquire()
-        stack.enter_context(slots)
-        with pytest.raises(dmutex.LockError, match="which lease"):
-            other.submit(stack.close).result()
-        slots.release()
-        slots.release()
-        lease.check()
+def test_repr(name, force):
+    lock = dmutex.lock("r")
+    assert repr(lock) == "<dmutex.Lock 'r', not acquired>"
+    with lock as lease:
+        assert repr(lease) == f"<dmutex.Lease 'r' held token={lease.token} id={lease.id}>"
+        assert repr(lock) == f"<dmutex.Lock 'r', {lease!r}>"
+    assert " released " in repr(lease)
+    with pytest.raises(dmutex.LockNotOwnedError), lock as lease:
+        force("r")
+        lease.lost.wait()
+    assert " lost " in repr(lease)
+    assert repr(dmutex.lock("r", shared=True)) == "<dmutex.Lock 'r' shared, not acquired>"
+    slots = dmutex.lock(name, limit=2)
+    with slots, slots as lease:
+        assert repr(slots) == "<dmutex.Lock 'test_repr' limit=2, 2 leases>"
+        assert f" slot={lease.slot} " in repr(lease)
 
 
 def test_the_size_of_a_value(name):

@@ -3,10 +3,9 @@
 import re
 import subprocess
 
-from conftest import PACKAGE, is_free
+from conftest import examples, is_free
 
-LOCK, CHECK, JOB, LEADER, FOLLOWER, OTHERS = re.findall(
-    r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(), re.DOTALL)
+LOCK, CHECK, JOB, LEADER, FOLLOWER, OTHERS, _ = examples()  # servers.py runs the last one.
 
 
 def output(process):

@@ -2,56 +2,38 @@
 
 from __future__ import annotations
 
+import _socket
 import contextlib
 import json
-import logging
 import math
 import os
 import re
 import socket
 import ssl
-import sys
-import time
-from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
 from urllib.parse import quote
 
-from ._clock import STEP, Stopwatch, now
+from ._connection import MAX_RESPONSE_BYTES, Agent, Connection
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
+from ._loop import STEP, Limit, Task, run
+from ._waiting import now
 
 T = TypeVar("T")
-log = logging.getLogger("dmutex")
 
 MAX_AGENTS = 64
-MAX_RESPONSE_BYTES = 1 << 20
 FAILURE_MEMORY = 30.0  # How long an agent that has failed is tried last.
-SEGMENT_SIZE = 1200  # Some tunnels silently drop larger TCP segments.
 STARTUP_PATIENCE = 2.0  # If no agent has ever responded, the address may be wrong.
+MAX_RETRY_PAUSE = 2.0
 TOO_SLOW_PAUSE = 10.0  # How long a caller that could not keep a lease leaves the lock to others.
-POLL_MS = 1000  # How long an agent delays its response to a call that waits.
-POLL_TIMEOUT = 3.0
+SHORT_POLL = 1.0  # How long an agent delays its response to a call that also checks its health.
+LONG_POLL = 15.0  # The same for other calls. The agent cannot notice a frozen waiter meanwhile.
+POLL_SLACK = 2.0  # How late the response to a poll may be.
+POLL_TIMEOUT = SHORT_POLL + POLL_SLACK
 MAX_WAIT = 86400.0  # The longest wait that an agent accepts. Each call restarts it.
 
 ADDRESS = re.compile(r"(?:(https?)://)?(?:\[([\w:.%]+)\]|([\w.-]*)):(\d{1,5})/?", re.ASCII)
 TEMPORARY_CODES = ("closed", "config_mismatch", "internal", "no_quorum", "overloaded")
-
-
-class Agent(NamedTuple):
-    """One IP address of a host. A lease keeps its agent, whatever the name server says later."""
-
-    host: str
-    port: int
-    family: int
-    address: Any
-
-    def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
-
-    def is_local(self) -> bool:
-        with contextlib.suppress(OSError), socket.socket(self.family, socket.SOCK_DGRAM) as probe:
-            probe.connect(self.address)  # This only chooses a route.
-            return probe.getsockname()[0] in (self.address[0], "127.0.0.1")
-        return False
 
 
 def lock_path(name: str) -> str:
@@ -59,6 +41,11 @@ def lock_path(name: str) -> str:
         raise ValueError(f"the name {name!r:.80} is invalid: "
                          "use a str of 1 to 255 bytes without control characters")
     return "/v1/locks/" + quote(name, safe="").replace(".", "%2E")
+
+
+def needs_watching(agent: Agent, several: bool) -> bool:
+    """Report whether short polls are useful. A local agent's death closes its connections."""
+    return several or not agent.is_local
 
 
 class Agents:
@@ -85,6 +72,9 @@ class Agents:
         self._token_file = token_file
         self._ca_file = ca_file
         self._load_credentials()
+        self._fixed: set[Agent] = set()  # The agents, if no name server is needed to find them.
+        with contextlib.suppress(OSError):
+            self._fixed = {a for h in self._hosts for a in _resolve(*h, socket.AI_NUMERICHOST)}
         self._responded = False
         self._failed_at: dict[Agent, float] = {}
 
@@ -103,141 +93,142 @@ class Agents:
         except OSError as error:
             raise ValueError(f"cannot read the CA in {self._ca_file}: {error}") from None
 
-    def _ranked(self) -> list[Agent]:
-        """Look up the agents. Local ones come first, and those that have failed come last."""
+    def _look_up(self) -> set[Agent]:
         found = set()
         for host, port in self._hosts:
             with contextlib.suppress(OSError):
-                for family, *_, address in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
-                    found.add(Agent(host, port, family, address))
-        failed = {a: t for a, t in self._failed_at.copy().items() if now() - t < FAILURE_MEMORY}
+                found.update(_resolve(host, port))
+        return found
+
+    async def _ranked(self, task: Task) -> list[Agent]:
+        """Look up the agents. Local ones come first, and those that have failed come last."""
+        found = self._fixed or await task.after(math.inf, task.is_ending).offload(self._look_up)
+        failed = {a: t for a, t in self._failed_at.items() if now() - t < FAILURE_MEMORY}
         self._failed_at = failed
-        order = sorted(found, key=lambda a: (a in failed, not a.is_local(), os.urandom(4)))
+        order = sorted(found, key=lambda a: (a in failed, not a.is_local, os.urandom(4)))
         return order[:MAX_AGENTS]
 
-    def try_each(
-        self, use: Callable[[Agent, bool], T], patience: float | None, pause: Callable[[], object]
+    async def try_each(
+        self, task: Task, use: Callable[[Agent, bool], Awaitable[T]], patience: float,
+        startup_patience: float,
     ) -> T:
         """Call use(agent, there_are_others) until an agent is available, and return the result.
 
-        Each agent is tried at least once. Further rounds follow until the patience has passed.
+        Each agent is tried at least once. Further rounds follow until the patience has passed, or
+        the startup patience if no agent has ever responded.
         """
         began = now()
         warned = False
+        pause = 0.0
         while True:
-            agents = self._ranked()
+            round_began = now()
+            agents = await self._ranked(task)
             errors = []
             for agent in agents:
                 try:
-                    return use(agent, len(agents) > 1)
+                    return await use(agent, len(agents) > 1)
                 except UnavailableError as error:
+                    task.raise_if_canceled()
                     self._failed_at[agent] = now()
                     errors.append(error)
             unresolved = UnavailableError(f"cannot resolve the agent's host {self._hosts[0][0]}: "
                                           "check the address in DMUTEX_API", "unreachable")
             best = min([*errors, unresolved], key=lambda error: error.code == "unreachable")
-            limit = math.inf if patience is None else patience
-            if limit > MAX_WAIT and not self._responded:
-                limit = STARTUP_PATIENCE
-            left = limit - (now() - began)
+            left = (patience if self._responded else startup_patience) - (now() - began)
             may_pause = left > 1.5 * TOO_SLOW_PAUSE
             if left <= 0 or (best.code == "too_slow" and not may_pause):
                 raise best
             if not warned and now() - began > 2 * STARTUP_PATIENCE:
-                log.warning("still retrying: %s", best)
+                task.warn(f"still retrying: {best}")
                 warned = True
-            steps = 10 if best.code == "overloaded" else 2
-            if may_pause and any(error.code == "too_slow" for error in errors):
-                steps = round(TOO_SLOW_PAUSE / STEP)
-            for _ in range(steps):
-                pause()
+            shortest = 10 * STEP if best.code == "overloaded" else 2 * STEP
+            failed_at_once = now() - round_began < SHORT_POLL
+            pause = max(shortest, min(1.25 * pause, MAX_RETRY_PAUSE) if failed_at_once else 0)
+            too_slow = may_pause and any(error.code == "too_slow" for error in errors)
+            await task.pause(TOO_SLOW_PAUSE if too_slow else min(pause, left))
 
-    def get(self, target: str, patience: float | None = 1) -> dict[str, Any]:
-        """Make a call that needs no lease, at any agent."""
+    def get(self, target: str, waits: bool = False) -> dict[str, Any]:
+        """Make a call that needs no lease, at any agent. If it waits, it is a patient long poll."""
 
-        def use(agent: Agent, several: bool) -> dict[str, Any]:
-            return self.call(agent, "GET " + target, None, Stopwatch().after(POLL_TIMEOUT))
+        async def main(task: Task) -> dict[str, Any]:
+            async def use(agent: Agent, several: bool) -> dict[str, Any]:
+                poll = LONG_POLL if waits and not needs_watching(agent, several) else SHORT_POLL
+                request = f"GET {target}&wait_ms={poll * 1000:.0f}" if waits else f"GET {target}"
+                limit = task.after(poll + POLL_SLACK, task.is_ending)
+                with contextlib.closing(Connection(task.loop, agent)) as connection:
+                    return await self.call(connection, request, None, limit)
 
-        return self.try_each(use, patience, lambda: time.sleep(STEP))
+            if waits:
+                return await self.try_each(task, use, math.inf, STARTUP_PATIENCE)
+            return await self.try_each(task, use, 1, 1)
 
-    def call(
-        self, agent: Agent, request: str, body: object, give_up: Callable[[], bool],
-        headers: str = "",
+        return run(main)
+
+    async def call(
+        self, connection: Connection, request: str, body: object, limit: Limit, headers: str = ""
     ) -> dict[str, Any]:
         """Send a request such as "GET /path", and return the response or raise its error.
 
-        The call fails as soon as give_up() is true. A response with status 202 is returned.
+        The call fails as soon as the limit is over. A response with status 202 is returned.
         """
         try:
-            return self._call(agent, request, body, give_up, headers)
+            return await self._call(connection, request, body, limit, headers)
         except LockError as error:
             if error.code not in ("unauthorized", "permission_denied", "tls"):
                 raise
         # The files may have been replaced. A rejected request has had no effect.
         with contextlib.suppress(OSError, ValueError):
-            self._load_credentials()
-        return self._call(agent, request, body, give_up, headers)
+            await limit.offload(self._load_credentials)
+        return await self._call(connection, request, body, limit, headers)
 
-    def _call(
-        self, agent: Agent, request: str, body: object, give_up: Callable[[], bool], headers: str
+    async def _call(
+        self, connection: Connection, request: str, body: object, limit: Limit, headers: str
     ) -> dict[str, Any]:
+        agent = connection.agent
         content = "" if body is None else json.dumps(body)
         if self._token:
             headers += f"Authorization: Bearer {self._token}\r\n"
-        # With HTTP/1.0, the response is not chunked, and ends with the connection.
-        text = (f"{request} HTTP/1.0\r\nHost: {agent}\r\n{headers}"
+        # With HTTP/1.0, the response is not chunked.
+        text = (f"{request} HTTP/1.0\r\nHost: {agent}\r\nConnection: keep-alive\r\n{headers}"
                 f"Content-Length: {len(content)}\r\n\r\n{content}")
         try:
-            raw = _exchange(agent, self._tls, text.encode(), give_up)
-        except ssl.SSLCertVerificationError as error:
-            raise UnavailableError(f"cannot verify the agent at {agent} ({error.verify_message}): "
-                                   "check DMUTEX_API and DMUTEX_API_CA_FILE", "tls") from None
-        except OSError as error:
-            if getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
-                raise UnavailableError(f"the agent at {agent} does not use TLS: "
-                                       "write its address as http://host:port", "tls") from None
-            code = "timeout" if isinstance(error, socket.timeout) else "unreachable"
-            raise UnavailableError(f"no agent answers at {agent} ({error}): start one, "
-                                   "or set DMUTEX_API to its address", code) from None
-        status, response = _parse(agent, raw)
-        self._responded = True
-        if status in (200, 202):
+            raw = await connection.exchange(self._tls, text.encode(), limit)
+            status, response = _parse(agent, raw)
+            self._responded = True
+            if status not in (200, 202):
+                raise _error_of(response)
             return response
-        raise _error_of(response)
+        except Exception as error:
+            connection.close()
+            if isinstance(error, OSError):
+                raise _unavailable(agent, error) from None
+            raise
 
 
-def _exchange(
-    agent: Agent, tls: ssl.SSLContext | None, request: bytes, give_up: Callable[[], bool]
-) -> bytes:
-    """Return the raw response. Unlike a socket's timeout, give_up also limits a slow sender."""
+def _resolve(host: str, port: int, flags: int = 0) -> list[Agent]:
+    found = _socket.getaddrinfo(host.encode(), port, 0, socket.SOCK_STREAM, 0, flags)
+    return [Agent(host, port, family, address, _is_local(family, address))
+            for family, *_, address in found]
 
-    def finish(operation: Callable[[], T]) -> T:
-        while not give_up():
-            with contextlib.suppress(socket.timeout):
-                return operation()
-        raise socket.timeout("timed out")
 
-    with contextlib.ExitStack() as stack:
-        conn = stack.enter_context(socket.socket(agent.family))
-        conn.settimeout(STEP)
-        if sys.platform == "linux":
-            with contextlib.suppress(OSError):
-                conn.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_SIZE)
-        try:
-            conn.connect(agent.address)
-        except socket.timeout:
-            finish(lambda: conn.send(b""))  # This succeeds once the connection is established.
-        if tls:
-            conn.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            secure = tls.wrap_socket(conn, False, False, server_hostname=agent.host)
-            conn = stack.enter_context(secure)
-            finish(secure.do_handshake)
-        while request:
-            request = request[finish(lambda: conn.send(request)):]
-        response = b""
-        while len(response) < MAX_RESPONSE_BYTES and (part := finish(lambda: conn.recv(1 << 16))):
-            response += part
-    return response
+def _is_local(family: int, address: Any) -> bool:
+    with contextlib.suppress(OSError):
+        with contextlib.closing(_socket.socket(family, socket.SOCK_DGRAM)) as probe:
+            probe.connect(address)  # This only chooses a route.
+            return probe.getsockname()[0] in (address[0], "127.0.0.1")
+    return False
+
+
+def _unavailable(agent: Agent, error: OSError) -> UnavailableError:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return UnavailableError(f"cannot verify the agent at {agent} ({error.verify_message}): "
+                                "check DMUTEX_API and DMUTEX_API_CA_FILE", "tls")
+    if getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
+        return UnavailableError(f"the agent at {agent} does not use TLS: "
+                                "write its address as http://host:port", "tls")
+    code = "timeout" if isinstance(error, socket.timeout) else "unreachable"
+    return UnavailableError(f"no agent answers at {agent} ({error}): start one, "
+                            "or set DMUTEX_API to its address", code)
 
 
 def _parse(agent: Agent, raw: bytes) -> tuple[int, dict[str, Any]]:

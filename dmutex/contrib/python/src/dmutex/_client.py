@@ -6,22 +6,25 @@ import base64
 import contextlib
 import functools
 import inspect
+import math
 import os
 import socket
-import time
 import zoneinfo
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
 from typing import NamedTuple
 
-from ._agents import POLL_MS, Agents, lock_path, log
-from ._clock import STEP, now
-from ._errors import LockError
+from ._agents import Agents, lock_path
+from ._errors import LockError, LockNotOwnedError, LockTimeoutError
 from ._lease import Lease
-from ._lock import Lock, is_interrupt
+from ._lock import Lock, is_interrupt, seconds
+from ._loop import STEP, log
 from ._session import CLEANUP_TIME
+from ._waiting import now, sleep
 
 MAX_JOB_WAIT = 7 * 86400.0  # The record of a job may expire in a longer wait.
+AGENT_WAIT = 300.0  # How long a job without a timeout waits for an agent, which may be booting.
+MAX_RETRY_DELAY = 3600.0  # An agent delays no attempt for longer.
 FINISH_PATIENCE = 600.0  # Longer than the longest startup wait of a member.
 
 # Clients with the same settings share what they have learned about their agents.
@@ -87,29 +90,46 @@ class Client:
 
     def once(
         self, name: str, period: str, job: Callable[[Lease], object], *,
-        attempts: int | None = None, timeout: float | None = None, ttl: float | None = None,
+        attempts: int | None = None, retry_delay: float = 30.0, timeout: float | None = None,
+        ttl: float | None = None,
     ) -> bool:
         """Call job(lease) under the lock, unless the job has succeeded in this period on any host.
 
         Return whether the job was called. The period is as in "dmutex lock --once", such as "daily"
-        or "15m". Any exception of the job is recorded as a failure, and propagates. When the
-        attempts of a period (3 by default) are used up, the call raises LockError. If it raises
+        or "0 3 * * 1-5". Any exception of the job is recorded as a failure, and propagates. When
+        the attempts of a period (3 by default) are used up, the call raises LockError. If it raises
         after the job has returned, the success may not be recorded, so the job may run again.
-        timeout and ttl are as in lock().
+
+        A call makes at most one attempt. After another call's failure, it first waits for
+        retry_delay seconds without the lock, and each further failure doubles that. 0 retries at
+        once. timeout and ttl are as in lock(), and the timeout includes the delay. Without a
+        timeout, the call waits for 5 minutes if no agent has ever responded.
         """
         if inspect.iscoroutinefunction(job) or not callable(job):
             raise TypeError("the job must be a plain function that takes the lease")
         if attempts is not None and attempts < 1:
             raise ValueError(f"attempts is {attempts}: allow 1 or more")
-        request = {"period": _with_zone(period), "attempts": attempts or 0, "asked": _wall_clock()}
-        wait = MAX_JOB_WAIT if timeout is None or timeout == -1 else min(timeout, MAX_JOB_WAIT)
-        with self.lock(name, timeout=wait, ttl=ttl) as lease:
-            decision = lease._store("POST", "begin", dict(request, now=_wall_clock()))
-            if "warning" in decision:
-                log.warning("%s", decision["warning"])
-            if decision["run"]:
-                _run_job(lease, job)
-            return bool(decision["run"])
+        if not retry_delay >= 0:
+            raise ValueError(f"retry_delay is {retry_delay}: use 0 or more seconds")
+        request = {
+            "period": _with_zone(period), "attempts": attempts or 0, "asked": _wall_clock(),
+            "retry_delay_ms": math.ceil(min(retry_delay, MAX_RETRY_DELAY) * 1000),
+        }
+        wait = min(seconds(timeout), MAX_JOB_WAIT)
+        give_up_at = now() + wait
+        while True:
+            lock = self.lock(name, timeout=wait, ttl=ttl)
+            lock._startup_patience = AGENT_WAIT if seconds(timeout) == math.inf else wait
+            outcome = _attempt(lock, request, job)
+            if isinstance(outcome, bool):
+                return outcome
+            request["deferral"] = outcome.ticket
+            sleep(min(outcome.ends, give_up_at) - now())
+            if outcome.delay and outcome.ends > give_up_at:
+                left = math.ceil(outcome.ends - give_up_at)
+                raise LockTimeoutError(f"the job {name!r} has failed, and its next attempt is due "
+                                       f"in {left} s: call again then, or wait longer", "busy")
+            wait = max(0, give_up_at - now())
 
     def watch(self, name: str) -> Iterator[list[Holder]]:
         """Yield the holders of a lock now, and after each change. The list is empty if it is free.
@@ -120,8 +140,7 @@ class Client:
         agents = self._agents()
         index = ""
         while True:
-            target = f"{lock_path(name)}/holders?index={index}&wait_ms={POLL_MS}"
-            response = agents.get(target, patience=None)
+            response = agents.get(f"{lock_path(name)}/holders?index={index}", waits=True)
             if response["index"] != index:
                 index = response["index"]
                 yield [Holder(h["host"], h.get("label", ""), "shared" in h, h.get("slot", 0))
@@ -131,6 +150,35 @@ class Client:
         """Return the value of a lock without acquiring it. It may show a write that later fails."""
         response = self._agents().get(lock_path(name) + "/value")
         return base64.b64decode(response.get("data") or "")
+
+
+class _Deferral(NamedTuple):
+    """The agent's decision that a caller must wait before its attempt."""
+
+    ticket: str
+    delay: float
+    ends: float  # A reading of now().
+
+
+def _attempt(
+    lock: Lock, request: Mapping[str, object], job: Callable[[Lease], object]
+) -> bool | _Deferral:
+    """Run the job if it is due, and return whether it has run, or else the wait before that."""
+    deferral = None
+    try:
+        with lock as lease:
+            decision = lease._store("POST", "begin", dict(request, now=_wall_clock()))
+            if "deferral" in decision:
+                delay = decision.get("delay_ms", 0) / 1000
+                deferral = _Deferral(decision["deferral"], delay, now() + delay)
+            if "warning" in decision:
+                log.warning("%s", decision["warning"])
+            if decision["run"]:
+                _run_job(lease, job)
+    except LockNotOwnedError:
+        if not deferral:  # A deferred caller has done nothing, so its loss is harmless.
+            raise
+    return deferral or bool(decision["run"])
 
 
 def _run_job(lease: Lease, job: Callable[[Lease], object]) -> None:
@@ -161,7 +209,7 @@ def _finish_job(lease: Lease, result: dict[str, str]) -> None:
         except LockError as error:
             if error.code != "no_quorum" or now() >= give_up_at:
                 raise
-        time.sleep(STEP)
+        sleep(STEP)
 
 
 def _wall_clock() -> str:
@@ -170,7 +218,7 @@ def _wall_clock() -> str:
 
 def _with_zone(period: str) -> str:
     """Append the machine's time zone, so that a day with a change of the clock is one period."""
-    if " " in period or period == "ever":
+    if len(period.split()) not in (1, 5) or period == "ever":  # A cron expression has five fields.
         return period
     with contextlib.suppress(OSError, ValueError, LookupError):
         path = os.environ.get("TZ", "").lstrip(":") or os.readlink("/etc/localtime")

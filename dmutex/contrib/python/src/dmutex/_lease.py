@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import base64
+import collections
+import contextlib
 import itertools
 import math
 import threading
-import time
 from typing import Any
 
-from ._clock import STEP, Stopwatch
+from ._connection import Connection
 from ._errors import LockError, LockNotOwnedError
+from ._loop import STEP, Limit, Task, run
 from ._session import Session
 
 MAX_VALUE_BYTES = 1024
@@ -32,10 +34,15 @@ class Lease:
     def __init__(self, session: Session) -> None:
         self.name = session.lock_name
         self.lost: threading.Event = session.lost
-        self.step_down = session.step_down
+        self.step_down: threading.Event = session.step_down
         self._session = session
-        self._storing = threading.RLock()  # A signal handler may interrupt a call with its own.
+        self._storing: collections.deque[Task] = collections.deque()  # The first one may call.
         self._sequence = itertools.count(1)
+
+    def __repr__(self) -> str:
+        grant = self._session.grant
+        fields = "".join(f" {key}={grant[key]}" for key in ("token", "slot", "id") if key in grant)
+        return f"<dmutex.Lease {self.name!r} {self._session.state()}{fields}>"
 
     @property
     def id(self) -> str:
@@ -85,28 +92,51 @@ class Lease:
         self._store("PUT", "value", body)
 
     def _store(
-        self, method: str, call: str, body: object, limit: float = STORAGE_TIMEOUT
+        self, method: str, call: str, body: object, seconds: float = STORAGE_TIMEOUT
     ) -> dict[str, Any]:
         """Make a numbered call for the value or the job. Repeating such a call is harmless."""
         session = self._session
-        self.check()  # After a fork, the mutex may be held forever.
-        with self._storing:
-            stopwatch = Stopwatch()
-            overdue = stopwatch.after(limit, lambda: session.loss is not None)
+
+        async def main(task: Task) -> dict[str, Any]:
+            def is_futile() -> bool:
+                return task.is_ending() or session.is_ending() or session.loss is not None
+
+            self._storing.append(task)
+            try:
+                await task.after(math.inf, lambda: self._storing[0] is task or is_futile()).sleep()
+                request = f"{method} {session.path}/{call}"
+                return await self._send(request, body, task.after(seconds, is_futile))
+            finally:
+                self._storing.remove(task)
+                if self._storing:
+                    self._storing[0].wake()
+
+        self.check()
+        try:
+            return run(main)
+        except LockNotOwnedError:
+            raise
+        except LockError:
+            self.check()
+            raise
+
+    async def _send(self, request: str, body: object, overall: Limit) -> dict[str, Any]:
+        session = self._session
+        task = overall.task
+        with contextlib.closing(Connection(task.loop, session.connection.agent)) as connection:
             while True:
-                give_up = stopwatch.after(ATTEMPT_TIMEOUT, overdue)
+                limit = task.after(ATTEMPT_TIMEOUT, overall.is_over, STEP)
                 headers = (f"Lease-Secret: {session.grant['secret']}\r\n"
                            f"Lease-Sequence: {next(self._sequence)}\r\n")
                 try:
-                    request = f"{method} {session.path}/{call}"
-                    return session.agents.call(session.agent, request, body, give_up, headers)
+                    return await session.agents.call(connection, request, body, limit, headers)
                 except LockNotOwnedError as error:
                     if not session.is_ending():
                         session.lose(error)
                     raise
                 except LockError as error:
-                    if error.code in RETRIED_CODES:
-                        time.sleep(STEP)
-                    self.check()
-                    if error.code not in RETRIED_CODES or overdue():
+                    if error.code not in RETRIED_CODES:
+                        raise
+                    await task.after(STEP).sleep()
+                    if overall.is_over():
                         raise

@@ -2,60 +2,72 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import contextvars
 import functools
 import json
+import math
 import os
 import sys
-import threading
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
-from ._agents import MAX_WAIT, Agents, lock_path, log
-from ._clock import never
+from ._agents import MAX_WAIT, STARTUP_PATIENCE, Agents, lock_path
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
 from ._lease import Lease
+from ._loop import log
 from ._session import Session
+from ._waiting import current_caller
 
 F = TypeVar("F")
 
-# The sessions that the current context has started, with their callers. It detects re-entry.
-_started: contextvars.ContextVar[tuple[tuple[object, Session], ...]]
-_started = contextvars.ContextVar("dmutex", default=())
+# The sessions that the current context has started.
+_started: contextvars.ContextVar[tuple[Session, ...]] = contextvars.ContextVar("dmutex", default=())
+# The latest lookup of __exit__ in the current context, until __enter__ takes it.
+_next_block: contextvars.ContextVar[_Block | None] = contextvars.ContextVar("dmutex", default=None)
 
 
-def _caller() -> object:
-    """Return the current task, or else the current thread."""
-    with contextlib.suppress(RuntimeError):
-        return asyncio.current_task() or threading.current_thread()
-    return threading.current_thread()
+def _active_sessions() -> list[Session]:
+    return [s for s in _started.get() if s.settled and not (s.finished.is_set() or s.is_ending())]
+
+
+class _Block:
+    """One lookup of __exit__, and the session that this __exit__ will release."""
+
+    method: Callable[[], object]  # A weak reference to the result of the lookup.
+
+    def __init__(self, lock: Lock | None, code: object) -> None:
+        self.lock = lock  # It is None for a lookup in the class, as ExitStack makes.
+        self.code = code  # The function that has made the lookup.
+        self.caller = current_caller()
+        own = [s for s in _active_sessions() if s.caller == self.caller]
+        self.acquired = [s for s in own if not s.in_block]  # The caller's leases from acquire().
+        self.session: Session | None = None
 
 
 class _Exit:
-    """An __exit__ method that shows when its with statement has ended.
+    """An __exit__ method that knows its lease, whichever thread or task calls it.
 
-    KeyboardInterrupt can strike at the first instruction of __exit__, where nothing can catch it.
-    A with statement looks up that method just before it calls __enter__, and references it until
-    the statement ends. The session watches a weak reference, and releases the lock when it is dead.
-    The method also receives the statement's session, because another thread may call it.
+    A with statement and an ExitStack both look up __exit__ just before they call __enter__. Each
+    lookup returns a new function, to which that call of __enter__ attaches its session.
+
+    KeyboardInterrupt can strike at the first instruction of __exit__, where nothing can catch it. A
+    with statement references the function until it ends, so the session ends when it is gone.
     """
 
     def __init__(self, method: Callable[..., object]) -> None:
         self._method = method
 
     def __get__(self, lock: Lock | None, owner: object = None) -> Callable[..., object]:
-        if lock is None:
-            return self._method
-        entered: list[Session] = []
-        bound = functools.partial(self._method, lock, entered=entered)
-        lock._local.statement = (weakref.ref(bound), entered)
+        block = _Block(lock, sys._getframe(1).f_code)
+        bound = functools.partial(self._method, *([lock] if lock else []), block=block)
+        block.method = weakref.ref(bound)
+        _next_block.set(block)
         return bound
 
 
-def _ends_statement(method: F) -> F:
+def _ends_block(method: F) -> F:
     return cast(F, _Exit(cast(Any, method)))
 
 
@@ -73,15 +85,24 @@ class Lock:
         self.name = name
         self._agents = agents
         self._options = options
-        self._timeout = _seconds(timeout)
-        self._held: dict[Lease, object] = {}  # The caller of each lease.
-        self._local = threading.local()
+        self._timeout = seconds(timeout)
+        self._startup_patience: float | None = None  # A job waits longer for its first agent.
+        self._held: dict[Session, Lease] = {}
+        # The calls of __enter__ that no lookup of __exit__ has preceded, and no __exit__ has ended.
+        self._unpaired: list[Session] = []
+
+    def __repr__(self) -> str:
+        kind = f" limit={self._options['limit']}" if self._options["limit"] else ""
+        kind += " shared" if self._options["shared"] else ""
+        leases = list(self._leases().values())
+        state = leases[0] if len(leases) == 1 else f"{len(leases)} leases"
+        return f"<dmutex.Lock {self.name!r}{kind}, {state if leases else 'not acquired'}>"
 
     @property
     def lease(self) -> Lease:
         """The lease that this thread or task has acquired. Without one, it raises LockError."""
-        if lease := self._own():
-            return lease
+        if own := self._own():
+            return own[-1]
         raise LockError(f"this thread or task has not acquired the lock {self.name!r}: "
                         "use a lock only in the thread or task that has acquired it")
 
@@ -94,29 +115,35 @@ class Lock:
         """
         if not blocking and timeout not in (None, -1):
             raise ValueError("can't specify a timeout for a non-blocking call")
-        wait = self._timeout if timeout is None else _seconds(timeout)
-        session = self._prepare(wait if blocking else 0, never)
+        wait = self._timeout if timeout is None else seconds(timeout)
+        session = self._prepare(wait if blocking else 0)
         try:
-            session.start()
-            session.decided.wait()
+            session.start(session.main)
+            session.result()
             return bool(self._adopt(session))
         except LockTimeoutError:
             return False
         except BaseException:
-            session.ending.open()
+            session.cancel()
             raise
 
     def release(self) -> None:
-        """Release the lock. Raise LockNotOwnedError if it was lost since acquire()."""
+        """Release the lease of this thread's or task's latest acquire(), or end its block early.
+
+        It raises LockNotOwnedError if the lease was lost. If the caller is in a block and has
+        several leases of this object, it raises LockError, and releases none of them.
+        """
         session = self.lease._session
-        session.ending.open()
-        session.finished.wait()
-        _report(session, None)
+        if session.in_block and len(self._own()) > 1:
+            raise self._ambiguity()
+        if _end(session, None):
+            session.finished.wait()
+            _report(session, None)
 
     def owned(self) -> bool:
         """Report whether this thread or task holds the lock through this object."""
-        lease = self._own()
-        return lease is not None and not lease.lost.is_set()
+        own = self._own()
+        return bool(own) and not own[-1].lost.is_set()
 
     def locked(self) -> bool:
         """Ask an agent whether anyone holds the lock. The result is only a hint.
@@ -131,117 +158,137 @@ class Lock:
         return held
 
     def __enter__(self) -> Lease:
-        session = self._prepare_statement()
+        session, block = self._prepare_block(sys._getframe(1).f_code)
         try:
-            session.start()
-            session.decided.wait()
-            return self._adopt(session)
+            session.start(session.main)
+            session.result()
+            return self._enter(session, block)
         except BaseException:
-            session.ending.open()
+            session.cancel()
             raise
 
     async def __aenter__(self) -> Lease:
-        session = self._prepare_statement()
+        session, block = self._prepare_block(sys._getframe(1).f_code)
         try:
-            session.start()
-            await session.decided.wait_async()
-            return self._adopt(session)
+            session.start(session.main)
+            await session.result_async()
+            return self._enter(session, block)
         except BaseException:
-            session.ending.open()
+            session.cancel()
             raise
 
-    @_ends_statement
-    def __exit__(
-        self, kind: object, error: object, traceback: object, entered: Sequence[Session] = ()
-    ) -> None:
-        session = self._end_statement(entered, error)
-        # The garbage collector can close a generator in a session's thread, which must not block.
-        if session and not isinstance(threading.current_thread(), Session):
+    @_ends_block
+    def __exit__(self, kind: object, error: object, traceback: object, block: Any = None) -> None:
+        session = self._session_of(block)
+        if session and _end(session, error):
             session.finished.wait()
             _report(session, error)
 
-    @_ends_statement
+    @_ends_block
     async def __aexit__(
-        self, kind: object, error: object, traceback: object, entered: Sequence[Session] = ()
+        self, kind: object, error: object, traceback: object, block: Any = None
     ) -> None:
-        if session := self._end_statement(entered, error):
+        session = self._session_of(block)
+        if session and _end(session, error):
             await session.finished.wait_async()
             _report(session, error)
 
-    def _prepare_statement(self) -> Session:
-        statement, entered = vars(self._local).pop("statement", (lambda: None, []))
-        if statement() is None:  # The caller is not a with statement, but an ExitStack or the like.
-            return self._prepare(self._timeout, never)
-        session = self._prepare(self._timeout, lambda: statement() is None)
-        entered.append(session)
+    def _prepare_block(self, code: object) -> tuple[Session, _Block | None]:
+        """Return a new session, and the lookup of __exit__ that the calling function has made."""
+        block = _next_block.get()
+        _next_block.set(None)
+        session = self._prepare(self._timeout)
+        session.in_block = True
+        if not (block and block.code is code and block.lock in (None, self) and block.method()):
+            return session, None
+        if block.lock:  # In contrast, a program may drop an ExitStack in order to keep its locks.
+            method = block.method
+            session.abandoned = lambda: method() is None
+        return session, block
+
+    def _enter(self, session: Session, block: _Block | None) -> Lease:
+        lease = self._adopt(session)
+        if block:
+            block.session = session
+        else:
+            self._unpaired.append(session)
+        return lease
+
+    def _session_of(self, block: _Block) -> Session | None:
+        """Return the session that a call of __exit__ ends, even if it was released early."""
+        if block.session:
+            return block.session
+        # A wrapper has called __enter__ itself, or ExitStack.push has followed acquire.
+        unpaired = self._unpaired.copy()
+        own = [s for s in unpaired if s.caller == block.caller]
+        own += [s for s in block.acquired if s.options is self._options]
+        if not own and len(unpaired) > 1:
+            raise self._ambiguity()
+        session = max(own or unpaired, key=lambda s: s.began, default=None)
+        if session in unpaired:
+            self._unpaired.remove(session)
         return session
 
-    def _end_statement(self, entered: Sequence[Session], error: object) -> Session | None:
-        session = entered[0] if entered else self._stacked_session()
-        if not session:
-            return None
-        session.interrupted = is_interrupt(error)
-        session.ending.open()
-        return session if session.pid == os.getpid() else None
+    def _ambiguity(self) -> LockError:
+        return LockError(f"cannot determine which lease of {self.name!r} to release: "
+                         "use a separate lock object for each lease")
 
-    def _stacked_session(self) -> Session | None:
-        """Return the session of an ExitStack, which another thread or task may close."""
-        callers = {lease._session: caller for lease, caller in self._leases().items()}
-        candidates = [s for s in callers if s.abandoned is never]  # They have no with statement.
-        if own := [s for s in candidates if callers[s] is _caller()]:
-            return own[-1]
-        if len(candidates) > 1:
-            raise LockError(f"cannot determine which lease of {self.name!r} to release: "
-                            "use a separate lock object for each ExitStack")
-        return candidates[0] if candidates else None
-
-    def _prepare(self, timeout: float | None, abandoned: Callable[[], bool]) -> Session:
-        if sys.is_finalizing():  # Starting a thread would block forever.
+    def _prepare(self, timeout: float) -> Session:
+        if sys.is_finalizing():
             raise LockError(f"cannot acquire {self.name!r} while the interpreter is exiting")
-        caller = _caller()
-        active = [(c, s) for c, s in _started.get() if s.is_alive() and not s.is_ending()]
-        endless = timeout is None or timeout > MAX_WAIT
-        for other, session in active:
-            same = (other, session.agents, session.lock_name) == (caller, self._agents, self.name)
-            slots = session.options["limit"] and self._options["limit"]
-            if same and endless and not slots and not session.failure:
+        caller = current_caller()
+        active = _active_sessions()
+        endless = timeout > MAX_WAIT
+        for other in active:
+            same = (other.agents, other.lock_name) == (self._agents, self.name)
+            slots = other.options["limit"] and self._options["limit"]
+            if same and other.caller == caller and endless and not slots:
                 raise LockError(f"this thread or task has already acquired {self.name!r}, "
                                 "and locks are not reentrant: release it first")
         with contextlib.suppress(ValueError, TypeError):
             if self.name in json.loads(os.environ.get("DMUTEX_LOCKS", "{}")):
                 log.warning('an enclosing "dmutex lock" holds %r, and locks are not reentrant: '
                             "remove one of the two", self.name)
-        session = Session(self._agents, self.name, self._options, timeout, abandoned)
-        _started.set((*active, (caller, session)))
+        startup_patience = self._startup_patience
+        if startup_patience is None:
+            startup_patience = STARTUP_PATIENCE if endless else timeout
+        session = Session(self._agents, self.name, self._options, timeout, startup_patience)
+        _started.set((*active, session))
         return session
 
     def _adopt(self, session: Session) -> Lease:
-        if session.failure:
-            raise session.failure
         lease = Lease(session)
         lease.check()  # The caller may have been paused since the grant.
         self._leases()  # This drops the released leases.
-        self._held[lease] = _caller()
+        self._held[session] = lease
         return lease
 
-    def _leases(self) -> dict[Lease, object]:
-        """Return the leases that their callers have not released, with those callers."""
-        for lease in list(self._held):
-            if lease._session.is_ending():
-                self._held.pop(lease, None)
+    def _leases(self) -> dict[Session, Lease]:
+        """Return the leases that their callers have not released."""
+        for session in list(self._held):
+            if session.is_ending():
+                self._held.pop(session, None)
         return self._held.copy()
 
-    def _own(self) -> Lease | None:
-        caller = _caller()
-        return next((lease for lease, c in reversed(self._leases().items()) if c is caller), None)
+    def _own(self) -> list[Lease]:
+        caller = current_caller()
+        return [lease for session, lease in self._leases().items() if session.caller == caller]
 
 
-def _seconds(timeout: float | None) -> float | None:
+def seconds(timeout: float | None) -> float:
+    """Validate a timeout, and return it. The result is infinite if there is no limit."""
     if timeout is None or timeout == -1:
-        return None
+        return math.inf
     if not timeout >= 0:
         raise ValueError(f"the timeout is {timeout}: use 0 or more seconds, or None for no limit")
     return timeout
+
+
+def _end(session: Session, error: object) -> bool:
+    """Begin the release, and report whether the caller can wait for it."""
+    session.interrupted = is_interrupt(error)
+    session.cancel()
+    return session.loop.can_wait()
 
 
 def is_interrupt(error: object) -> bool:

@@ -1,75 +1,96 @@
 """The protocol of one lease, as docs/CLIENTS.md describes it.
 
-A background thread acquires, renews and releases the lease. The caller only opens a latch and waits
-for others, so neither KeyboardInterrupt nor a canceled task can interrupt the protocol.
+A task in the background thread acquires, renews and releases the lease. The caller only sets flags
+and waits for events, so neither KeyboardInterrupt nor a cancellation can interrupt the protocol.
 """
 
 from __future__ import annotations
 
 import atexit
 import contextlib
-import math
 import os
 import secrets
 import sys
 import threading
-import time
 from collections.abc import Callable
 from typing import Any
 
-from ._agents import MAX_WAIT, POLL_MS, POLL_TIMEOUT, Agent, Agents, lock_path, log
-from ._clock import STEP, Latch, Stopwatch, now
+from ._agents import (
+    LONG_POLL, MAX_WAIT, POLL_SLACK, POLL_TIMEOUT, SHORT_POLL, Agents, lock_path, needs_watching,
+)
+from ._connection import Agent, Connection
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
+from ._loop import STEP, Limit, Loop, Task, never
+from ._waiting import (
+    Event, cooperative_gate, current_caller, current_thread, native_gate, now, sleep,
+)
 
 CALL_TIMEOUT = 1.0  # The time limit of a release, and the lowest time limit of a renewal.
 TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailable agent.
 RENEW_INTERVAL = 0.25  # However long the TTL is, a holder learns of a loss within this time.
 CLEANUP_TIME = 1.0  # How long a call waits for an unavailable agent after an interrupt.
+EXIT_TIME = 3.0  # How long the exit of the interpreter waits for releases.
 
 
-class Session(threading.Thread):
-    """One request for a lock, and its lease. The timeout is None for a wait without a limit."""
+class Session(Task):
+    """One request for a lock, and its lease. Its result is known once the lock is held."""
 
-    agent: Agent  # It has the request or the lease.
+    connection: Connection  # Its agent has the request or the lease.
 
     def __init__(
-        self, agents: Agents, name: str, options: dict[str, Any], timeout: float | None,
-        abandoned: Callable[[], bool],
+        self, agents: Agents, name: str, options: dict[str, Any], timeout: float,
+        startup_patience: float,
     ) -> None:
-        super().__init__(name=f"dmutex {name}", daemon=True)
+        super().__init__()
         self.agents = agents
         self.lock_name = name
         self.path = lock_path(name)
         self.options = options
-        self.pid = os.getpid()
+        self.caller = current_caller()
+        self.thread = current_thread()
+        self.began = now()
+        self.in_block = False  # It belongs to a call of __enter__, and not of acquire.
+        self.abandoned: Callable[[], bool] = never  # Reports that its with statement has ended.
         self.grant: dict[str, Any] = {}  # The response to acquire.
-        self.failure: Exception | None = None  # Why the lock was not acquired.
         self.loss: LockNotOwnedError | None = None
         self.interrupted = False  # The caller must not wait long for the release.
         self.lost = _Lost(self)
-        self.step_down = threading.Event()
-
-        self.decided = Latch()  # The lock is held, or failure is set.
-        self.ending = Latch()  # The caller has stopped its work or its wait.
-        self.finished = Latch()  # The release is over.
+        self.step_down = Event()
+        self.finished = Event()  # The request or the lease has been released.
 
         self._timeout = timeout
-        self._wait_ends = now() + (math.inf if timeout is None else timeout)
-        self.abandoned = abandoned
+        self._startup_patience = startup_patience
         self._request = ""  # The secret of the request, while an agent may have it.
-        self._stopwatch = Stopwatch()
+        self._waits_at: Agent | None = None
+        self._trusts_agent = False  # The agent has responded, and no waiter has doubted it since.
         self._deadline = 0.0  # The lease is valid until this reading of now().
-        self._patience = 0.0  # The same deadline, as a reading of the stopwatch.
+        self._patience = 0.0  # The same deadline, as a reading of the task's clock.
         self._renew_at = 0.0
         self._renew_limit = CALL_TIMEOUT
         self._too_slow: UnavailableError | None = None  # Set after a late renewal of a new lease.
 
+    def is_inherited(self) -> bool:
+        return self.loop.pid != os.getpid()
+
     def is_ending(self) -> bool:
-        return self.ending.is_open or self.abandoned() or self.pid != os.getpid()
+        return self.canceled or self.abandoned() or self.is_inherited() or self._is_too_late()
+
+    def _is_too_late(self) -> bool:
+        """Report whether a daemon thread waits for a lock that the exit would leave unreleased."""
+        return not self.settled and self.loop.exiting not in (None, self.thread)
+
+    def state(self) -> str:
+        if self.is_inherited():
+            return "inherited"
+        if self.loss:
+            return "lost"
+        if self.is_ending():
+            return "released"
+        return "held" if now() < self._deadline else "unconfirmed"
 
     def confirm(self) -> LockNotOwnedError | None:
         """Return why the lease is not valid. Past the deadline, wait for a renewal or the loss."""
-        if self.pid != os.getpid():
+        if self.is_inherited():
             return LockNotOwnedError(f"the lease of {self.lock_name!r} belongs to the parent "
                                      "process: check it there, and pass its fencing token to "
                                      "the child")
@@ -79,7 +100,10 @@ class Session(threading.Thread):
                                          reason="released")
             if now() < self._deadline:
                 return None
-            time.sleep(STEP / 10)
+            if not self.loop.can_wait():
+                return LockNotOwnedError(f"a finalizer cannot confirm the lease of "
+                                         f"{self.lock_name!r}: check it earlier", reason="expired")
+            sleep(STEP / 10)
         return LockNotOwnedError(str(self.loss), reason=self.loss.reason)
 
     def lose(self, error: LockNotOwnedError) -> None:
@@ -88,96 +112,144 @@ class Session(threading.Thread):
             self.lost.set()
             self.step_down.set()
 
-    def run(self) -> None:
+    async def main(self) -> None:
         try:
-            patience = TRY_PATIENCE if self._timeout == 0 else self._timeout
-            self.agents.try_each(self._acquire_at, patience, self._pause)
-        except LockTimeoutError as error:
-            self.failure = error
+            least = TRY_PATIENCE if self._timeout == 0 else 0
+            await self.agents.try_each(self, self._acquire_at, max(least, self._timeout),
+                                       max(least, self._startup_patience))
         except Exception as error:
-            self.failure = error
-            self._withdraw()
+            if not isinstance(error, LockTimeoutError):
+                await self._withdraw()
+            await self._fail(error)
         else:
-            self.decided.open()
-            self._keep_renewing()
-            self._release()
-        finally:
-            self.decided.open()
-            self.finished.open()
+            self.settle()
+            await self._keep_renewing()
+            await self._release()
+            self._finish()
 
-    def _call(self, call: str, body: object, give_up: Callable[[], bool]) -> dict[str, Any]:
-        return self.agents.call(self.agent, f"POST {self.path}/{call}", body, give_up)
+    def _finish(self) -> None:
+        if hasattr(self, "connection"):
+            self.connection.close()
+        self.finished.set()
 
-    def _pause(self) -> None:
-        self._stopwatch.read()
-        self.ending.step()
-        self._raise_if_canceled()
+    async def _fail(self, error: Exception) -> None:
+        self._finish()
+        if self._is_too_late():  # Most daemon threads end with the process, and print no traceback.
+            await self.after(2 * EXIT_TIME).sleep()
+            error = UnavailableError(f"cannot acquire {self.lock_name!r} in a daemon thread while "
+                                     "the interpreter is exiting: stop the thread first", "closed")
+        self.settle(error=error)
 
-    def _raise_if_canceled(self) -> None:
-        if self.is_ending():
-            raise LockError("the wait for the lock was canceled")
+    async def _call(self, call: str, body: object, limit: Limit) -> dict[str, Any]:
+        return await self.agents.call(self.connection, f"POST {self.path}/{call}", body, limit)
 
-    def _acquire_at(self, agent: Agent, several: bool) -> None:
-        self.agent = agent
+    async def _acquire_at(self, agent: Agent, several: bool) -> None:
+        self.connection = Connection(self.loop, agent)
+        self._waits_at = agent
         try:
             try:
-                self._wait_in_queue(several)
+                await self._wait_in_queue(several)
             except UnavailableError as error:
                 if error.code != "unreachable":
                     raise
-                self._wait_in_queue(several)  # The lost response may have granted the lock.
+                await self._wait_in_queue(several)  # The lost response may have granted the lock.
         except UnavailableError as error:
-            self._raise_if_canceled()
+            self._resign(agent_failed=not self.is_ending())
+            self.raise_if_canceled()
             if several or error.code == "too_slow":
-                self._withdraw()
+                await self._withdraw()
+            self.connection.close()
             raise
+        finally:
+            self._resign(agent_failed=False)
 
-    def _wait_in_queue(self, several: bool) -> None:
-        overdue = self._stopwatch.after(max(0, self._wait_ends - now()) + POLL_TIMEOUT)
+    async def _wait_in_queue(self, several: bool) -> None:
+        agent = self.connection.agent
+        overdue = self.after(self._wait_left() + POLL_TIMEOUT)
         warning = None
-        while not overdue():
+        self._trusts_agent = False
+        while not overdue.is_over():
             try:
-                response = self._poll()
+                response = await self._poll(several)
                 if "secret" in response:
-                    if self._adopt(response):
+                    if await self._adopt(response):
                         return
                 elif response.get("code") != "waiting":
-                    raise LockError(f"the server at {self.agent} is not an agent: check DMUTEX_API")
+                    raise LockError(f"the server at {agent} is not an agent: check DMUTEX_API")
                 if several and response.get("no_quorum"):
                     cause = (response.get("diagnosis") or response.get("joining")
                              or 'check "dmutex members"')
-                    raise UnavailableError(f"the agent at {self.agent} has no quorum: {cause}",
+                    raise UnavailableError(f"the agent at {agent} has no quorum: {cause}",
                                            "no_quorum")
                 if response.get("warning", warning) != warning:
                     warning = response["warning"]
-                    log.warning("%s", warning)
+                    self.warn(str(warning))
             except LockNotOwnedError:  # The lease has ended before the caller learned of it.
                 self._request = ""
-            self._pause()
+            await self.pause(STEP)
         raise self._too_slow or UnavailableError(
-            f'the agent at {self.agent} has granted no valid lease in time: check "dmutex status"',
+            f'the agent at {agent} has granted no valid lease in time: check "dmutex status"',
             "timeout")
 
-    def _poll(self) -> dict[str, Any]:
-        self._raise_if_canceled()
-        self._request = self._request or secrets.token_hex(16)
-        wait = min(max(0, self._wait_ends - now()), MAX_WAIT)
-        limit = min(POLL_TIMEOUT, wait + CALL_TIMEOUT) if self._timeout else POLL_TIMEOUT
-        body = dict(self.options, secret=self._request, wait_ms=int(wait * 1000), poll_ms=POLL_MS)
-        return self._call("acquire", body, self._stopwatch.after(limit, self.is_ending))
+    def _wait_left(self) -> float:
+        return max(0, self.began + self._timeout - now())
 
-    def _adopt(self, grant: dict[str, Any]) -> bool:
+    async def _poll(self, several: bool) -> dict[str, Any]:
+        """Make a long poll, unless this waiter has to check the health of the agent.
+
+        One waiter of the process, the sentinel, does that for all others with short polls.
+        """
+        self.urgent = False
+        agent = self.connection.agent
+        if self._trusts_agent and needs_watching(agent, several):
+            self.loop.sentinels.setdefault(agent, self)
+        if self._trusts_agent and self.loop.sentinels.get(agent) is not self:
+            try:
+                return await self._ask(LONG_POLL, lambda: not self._trusts_agent)
+            except UnavailableError:
+                if self._trusts_agent:
+                    raise
+        self._trusts_agent = True
+        return await self._ask(SHORT_POLL, never)
+
+    async def _ask(self, poll: float, cancel: Callable[[], bool]) -> dict[str, Any]:
+        self.raise_if_canceled()
+        self._request = self._request or secrets.token_hex(16)
+        wait = min(self._wait_left(), MAX_WAIT)
+        limit = min(poll + POLL_SLACK, wait + CALL_TIMEOUT) if self._timeout else POLL_TIMEOUT
+        body = dict(self.options, secret=self._request, wait_ms=int(wait * 1000),
+                    poll_ms=int(poll * 1000))
+        give_up = self.after(limit, lambda: self.is_ending() or cancel())
+        return await self._call("acquire", body, give_up)
+
+    def _resign(self, agent_failed: bool) -> None:
+        """Stop being the sentinel. After a failure, each other waiter checks the agent itself."""
+        agent = self.connection.agent
+        self._waits_at = None
+        if self.loop.sentinels.get(agent) is not self:
+            return
+        del self.loop.sentinels[agent]
+        for other in reversed(_sessions(self.loop)):  # The newest one probably waits the longest.
+            if other._waits_at == agent:
+                self.loop.sentinels.setdefault(agent, other)
+                other._trusts_agent = False
+                other.wake()
+                if not agent_failed:
+                    return
+
+    async def _adopt(self, grant: dict[str, Any]) -> bool:
         """Renew a new lease, because only that starts its TTL. Report whether it is usable."""
         self.grant = grant
+        self.urgent = True
         self._deadline = self._patience = 0.0
-        began = self._stopwatch.read()
+        began = self.clock
         try:
-            self._renew(self._stopwatch.after(POLL_TIMEOUT, self.is_ending))
+            await self._renew(POLL_TIMEOUT, self.is_ending)
         except (LockNotOwnedError, UnavailableError):
-            if (took := self._stopwatch.read() - began) > CALL_TIMEOUT:
+            if (took := self.clock - began) > CALL_TIMEOUT:
                 self._note_late_renewal(took)
             raise
-        took = self._stopwatch.read() - began
+        took = self.clock - began
         if began + 2 * took + 2 * STEP < self._patience:  # The next response is in time too.
             return now() < self._deadline
         self._note_late_renewal(took)
@@ -187,25 +259,26 @@ class Session(threading.Thread):
         """Give up at the second late renewal. The first one may be an accident."""
         again = self._too_slow is not None
         error = UnavailableError(
-            f"the agent at {self.agent} responds too slowly to keep a lease (a renewal took "
-            f"{took:.1f} s), so the lock was released: use a nearer agent or a longer ttl",
+            f"the agent at {self.connection.agent} responds too slowly to keep a lease (a renewal "
+            f"took {took:.1f} s), so the lock was released: use a nearer agent or a longer ttl",
             "too_slow")
         self._too_slow = None if again else error
         if again:
             raise error
 
-    def _withdraw(self) -> None:
+    async def _withdraw(self) -> None:
         """Leave the queue. If that fails, the agent drops the request within its lease TTL."""
         limit = POLL_TIMEOUT if self.grant else 5 * STEP  # A renewed lease would last for its ttl.
         if self._request:
-            with contextlib.suppress(LockError):
-                self._call("release", {"secret": self._request}, self._stopwatch.after(limit))
+            with contextlib.suppress(Exception):
+                await self._call("release", {"secret": self._request}, self.after(limit))
         self._request = ""
 
-    def _renew(self, give_up: Callable[[], bool]) -> None:
+    async def _renew(self, seconds: float, cancel: Callable[[], bool]) -> None:
         sent = now()
-        started = self._stopwatch.read()
-        response = self._call("renew", {"secret": self.grant["secret"]}, give_up)
+        started = self.clock
+        limit = self.after(seconds, cancel, STEP)
+        response = await self._call("renew", {"secret": self.grant["secret"]}, limit)
         valid = response.get("valid_ms", 0) / 1000
         self._deadline = max(self._deadline, sent + valid)
         self._patience = max(self._patience, started + valid)
@@ -216,53 +289,58 @@ class Session(threading.Thread):
 
     def _must_stop(self) -> bool:
         """Report whether the caller is done, or the deadline would pass within the next step."""
-        return self.is_ending() or self._stopwatch.read() + STEP >= self._patience
+        return self.is_ending() or self.clock + STEP >= self._patience
 
-    def _keep_renewing(self) -> None:
+    async def _keep_renewing(self) -> None:
         cause: object = "the agent could not extend it"
-        while not self.loss and not self.ending.step() and not self._must_stop():
+        pause = STEP / 2
+        while True:
+            pause = min(max(pause, self._renew_at - now()), self._patience - self.clock - STEP)
+            await self.after(pause, self._must_stop).sleep()
+            if self.loss or self._must_stop():
+                break
             try:
-                if now() >= self._renew_at:
-                    self._renew(self._stopwatch.after(self._renew_limit, self._must_stop))
+                await self._renew(self._renew_limit, self._must_stop)
+                pause = STEP / 2
             except LockNotOwnedError as error:
                 self.lose(error)
             except Exception as error:  # The deadline stands, whatever has failed.
                 cause = error
+                pause = STEP
         if not self.is_ending():
             self._expire(cause)
+            self.connection.close()
         # The work may still be running, so the lock must not be released yet.
-        expired = self._stopwatch.after(self.grant["ttl_ms"] / 1000, self.is_ending)
-        while not expired():
-            self.ending.step()
+        await self.after(self.grant.get("ttl_ms", 0) / 1000, self.is_ending, RENEW_INTERVAL).sleep()
 
     def _expire(self, cause: object) -> None:
         self.lose(LockNotOwnedError(f"the lock {self.lock_name!r} was lost, because its lease was "
                                     f"not renewed in time: {cause}", reason="expired"))
 
-    def _release(self) -> None:
+    async def _release(self) -> None:
         """Release the lock, and set loss unless it is certain that the lock was held until now."""
         in_time = now() < self._deadline
         body = {"secret": self.grant["secret"], "gave_up": self.loss is not None}
-        overdue = self._stopwatch.after(CLEANUP_TIME)
+        overdue = self.after(CLEANUP_TIME)
         while True:
             try:
-                self._call("release", body, self._stopwatch.after(CALL_TIMEOUT))
+                await self._call("release", body, self.after(CALL_TIMEOUT))
                 return
             except LockNotOwnedError as error:
                 harmless = error.reason == "released" or (error.reason == "unknown" and in_time)
                 if not harmless:
                     self.lose(error)
                 return
-            except LockError as error:
-                hurried = self.interrupted and overdue()
-                if self.loss or hurried or self._stopwatch.read() >= self._patience:
+            except Exception as error:
+                hurried = self.interrupted and overdue.is_over()
+                if self.loss or hurried or self.clock >= self._patience:
                     if not in_time:
                         self._expire(error)
                     return
-            time.sleep(STEP)
+            await self.after(STEP).sleep()
 
 
-class _Lost(threading.Event):
+class _Lost(Event):
     """An event that is right even if the background thread has not yet run after a pause."""
 
     def __init__(self, session: Session) -> None:
@@ -279,13 +357,26 @@ class _Lost(threading.Event):
 
 @atexit.register
 def _release_at_exit() -> None:
-    """Release the remaining leases, unless a daemon thread may still be working under one."""
+    """Release the remaining leases. If other code may be working, ask its holders to step down."""
+    loop = Loop.existing()
+    if not loop:
+        return
+    sessions = _sessions(loop)
     threads = [t for t in threading.enumerate() if t is not threading.main_thread()]
-    sessions = [t for t in threads if isinstance(t, Session)]
-    if len(sessions) == len(threads):
+    greenlets = [s for s in sessions if not getattr(s.thread(), "dead", True)]
+    if threads or greenlets:
+        loop.exiting = current_thread()
+        for session in _sessions(loop):  # No other thread can acquire a lock from now on.
+            session.step_down.set()
+            loop.post(session.wake)
+    else:
         for session in sessions:
-            session.ending.open()
-    end = now() + POLL_TIMEOUT
-    for session in sessions:
-        while session.is_ending() and not session.finished.step() and now() < end:
-            pass
+            session.cancel()
+    end = now() + EXIT_TIME
+    for session in _sessions(loop):
+        if session.is_ending() or session.thread != loop.exiting:
+            session.finished.wait_at(cooperative_gate if loop.exiting else native_gate, end - now())
+
+
+def _sessions(loop: Loop) -> list[Session]:
+    return [task for task in loop.tasks.copy() if isinstance(task, Session)]

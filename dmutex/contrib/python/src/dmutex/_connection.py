@@ -1,0 +1,137 @@
+"""HTTP on a non-blocking socket."""
+
+from __future__ import annotations
+
+import _socket
+import contextlib
+import functools
+import os
+import re
+import socket
+import ssl
+import sys
+from collections.abc import Callable
+from typing import Any, NamedTuple, TypeVar
+
+from ._loop import READ, WRITE, Limit, Loop
+
+T = TypeVar("T")
+
+MAX_RESPONSE_BYTES = 1 << 20
+SEGMENT_SIZE = 1200  # Some tunnels silently drop larger TCP segments.
+
+CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *(\d{1,9})\b", re.IGNORECASE)
+
+
+class Agent(NamedTuple):
+    """One IP address of a host. A lease keeps its agent, whatever the name server says later."""
+
+    host: str
+    port: int
+    family: int
+    address: Any
+    is_local: bool
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class Connection:
+    """A connection to an agent, which opens when it is needed.
+
+    It stays open between calls, because each system call may have to wait for the GIL.
+    """
+
+    def __init__(self, loop: Loop, agent: Agent) -> None:
+        self.agent = agent
+        self._loop = loop
+        self._socket: _socket.socket | None = None
+        self._tls: ssl.SSLObject | None = None
+
+    def close(self) -> None:
+        if sock := self._socket:
+            self._socket = self._tls = None
+            sock.close()
+            self._loop.sockets.discard(sock)
+
+    async def exchange(self, tls: ssl.SSLContext | None, request: bytes, limit: Limit) -> bytes:
+        """Return the raw response to an HTTP/1.0 request. After an error, the caller must close."""
+        self._limit = limit
+        if limit.is_over():
+            raise socket.timeout("timed out")
+        if not self._socket:
+            await self._open(tls)
+        if self._tls:
+            await self._drive_tls(functools.partial(self._tls.write, request))
+        else:
+            await self._send(request)
+        response = b""
+        while len(response) < MAX_RESPONSE_BYTES and (part := await self._read()):
+            response += part
+            head, separator, content = response.partition(b"\r\n\r\n")
+            length = CONTENT_LENGTH.search(head)
+            if separator and length and len(content) >= int(length[1]):
+                if b"\r\nconnection: keep-alive" in head.lower():
+                    return response
+                break
+        self.close()
+        return response
+
+    async def _open(self, tls: ssl.SSLContext | None) -> None:
+        sock = self._socket = _socket.socket(self.agent.family)
+        self._loop.sockets.add(sock)
+        sock.setblocking(False)
+        if sys.platform == "linux":
+            with contextlib.suppress(OSError):
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_SIZE)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with contextlib.suppress(BlockingIOError):
+            sock.connect(self.agent.address)
+        await self._ready(WRITE)
+        if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            raise OSError(code, os.strerror(code))
+        if tls:
+            self._incoming = ssl.MemoryBIO()
+            self._outgoing = ssl.MemoryBIO()
+            name: Any = self.agent.host.encode()  # A str would import a codec in this thread.
+            self._tls = tls.wrap_bio(self._incoming, self._outgoing, server_hostname=name)
+            await self._drive_tls(self._tls.do_handshake)
+
+    async def _read(self) -> bytes:
+        if self._tls:
+            with contextlib.suppress(ssl.SSLEOFError, ssl.SSLZeroReturnError):
+                return await self._drive_tls(functools.partial(self._tls.read, 1 << 16))
+            return b""
+        return await self._receive()
+
+    async def _drive_tls(self, operation: Callable[[], T]) -> T:
+        while True:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                result = operation()
+                await self._send(self._outgoing.read())
+                return result
+            await self._send(self._outgoing.read())
+            if data := await self._receive():
+                self._incoming.write(data)
+            else:
+                self._incoming.write_eof()
+
+    async def _send(self, data: bytes) -> None:
+        assert self._socket
+        while data:
+            try:
+                data = data[self._socket.send(data):]
+            except BlockingIOError:
+                await self._ready(WRITE)
+
+    async def _receive(self) -> bytes:
+        assert self._socket
+        while True:
+            await self._ready(READ)
+            with contextlib.suppress(BlockingIOError):
+                return self._socket.recv(1 << 16)
+
+    async def _ready(self, events: int) -> None:
+        assert self._socket
+        if not await self._limit.sleep(self._socket.fileno(), events):
+            raise socket.timeout("timed out")

@@ -1,0 +1,134 @@
+"""Jobs that run once."""
+
+import json
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from conftest import free_address, is_free, until
+
+import dmutex
+
+
+def fail(name, **options):
+    with pytest.raises(ZeroDivisionError):
+        dmutex.once(name, "ever", lambda _: 1 / 0, **options)
+
+
+def test_once_counts_failures(name):
+    async def asynchronous(lease):
+        pass
+
+    def generator(lease):
+        yield
+
+    jobs = {asynchronous: TypeError, generator: TypeError, lambda _: 1 / 0: ZeroDivisionError}
+    for job, error in jobs.items():
+        with pytest.raises(error):
+            dmutex.once(name, "ever", job, attempts=2, retry_delay=0)
+    with pytest.raises(dmutex.LockError) as raised:
+        dmutex.once(name, "ever", pytest.fail, attempts=2)
+    assert raised.value.code == "no_attempts_left"
+
+
+@pytest.mark.parametrize("period, stored", [
+    ("daily", "daily Europe/Berlin"), ("0 3 * * 1-5", "0 3 * * 1-5 Europe/Berlin"), ("0 3 * * * UTC", "0 3 * * * UTC"),
+], ids=["daily", "cron", "zone"])
+def test_once_names_the_time_zone(name, python, program, monkeypatch, period, stored):
+    monkeypatch.setenv("TZ", "Europe/Berlin")
+    assert python(f"dmutex.once(name, {period!r}, id)").wait() == 0
+    jobs = json.loads(subprocess.check_output([program, "jobs", "--json"]))["jobs"]
+    assert [j["period"] for j in jobs if j["name"] == name] == [stored]
+
+
+def test_once_rejects_an_asynchronous_generator(name):
+    async def job(lease):
+        yield
+
+    with pytest.raises(TypeError):
+        dmutex.once(name, "ever", job)
+    assert dmutex.once(name, "ever", id, retry_delay=0)
+
+
+def test_once_reports_a_wrong_address(name, monkeypatch):
+    assert dmutex._client.AGENT_WAIT == 300
+    monkeypatch.setattr(dmutex._client, "AGENT_WAIT", 0.8)
+    for timeout, expected in (None, 0.8), (0.2, 0.2):
+        began = time.monotonic()
+        with pytest.raises(dmutex.UnavailableError):
+            dmutex.Client(free_address()).once(name, "ever", id, timeout=timeout)
+        assert expected <= time.monotonic() - began < expected + 0.5
+
+
+def test_once_waits_for_an_agent_that_starts_late(name, start_agent):
+    api = free_address()
+    with ThreadPoolExecutor(2) as pool:
+        jobs = [pool.submit(dmutex.Client(api).once, name, "ever", id, timeout=timeout)
+                for timeout in (None, 200_000)]
+        with pytest.raises(dmutex.UnavailableError):
+            dmutex.Client(api).lock(name).acquire()
+        time.sleep(0.5)
+        start_agent(api=api)
+        assert sorted(job.result(60) for job in jobs) == [False, True]
+
+
+def test_a_later_attempt_outlasts_an_outage(name):
+    attempts = []
+
+    def backup(lease):
+        attempts.append(time.monotonic())
+        if attempts[-1] - attempts[0] < 1.2:
+            raise ConnectionError("the database is away")
+
+    with ThreadPoolExecutor(4) as pool:
+        calls = [pool.submit(dmutex.once, name, "ever", backup, retry_delay=0.4) for _ in range(4)]
+    assert sorted(call.result() for call in calls if not call.exception()) in ([False, True], [False, False, True])
+    for number, (earlier, later) in enumerate(zip(attempts, attempts[1:])):
+        assert later - earlier >= 0.4 * 2**number
+
+
+@pytest.mark.parametrize("delay", [0, 0.3])
+def test_another_host_gets_the_next_attempt(name, python, program, delay):
+    script = """
+        import socket
+        from concurrent.futures import ThreadPoolExecutor
+        socket.gethostname = lambda: {host!r}
+        def job(lease):
+            lease.set(lease.get() + {host!r}.encode() + b" ")
+            assert {host!r} == "healthy"
+        with ThreadPoolExecutor(4) as pool:
+            for _ in range(4):
+                pool.submit(dmutex.once, name, "ever", job, retry_delay={delay})
+    """
+
+    def waiters():
+        return json.loads(subprocess.check_output([program, "locks", name, "--json"])).get("waiting")
+
+    with dmutex.lock(name):  # All callers of the broken host are first in the queue.
+        broken = python(script.format(host="broken", delay=delay))
+        until(lambda: waiters() == 4)
+        healthy = python(script.format(host="healthy", delay=delay))
+        until(lambda: waiters() == 8)
+    assert broken.wait(20) == healthy.wait(20) == 0
+    assert dmutex.peek(name) == b"broken healthy "
+
+
+def test_the_delay_counts_toward_the_timeout_and_leaves_the_lock_free(name):
+    fail(name)
+    with pytest.raises(dmutex.LockTimeoutError, match=r"due in [23]\d s"):
+        dmutex.once(name, "ever", pytest.fail, timeout=0)
+    began = time.monotonic()
+    with ThreadPoolExecutor(1) as pool:
+        deferred = pool.submit(dmutex.once, name, "ever", pytest.fail, timeout=1.5, retry_delay=float("inf"))
+        time.sleep(0.3)
+        assert is_free(name, timeout=0.7) and not deferred.done()
+        assert isinstance(deferred.exception(10), dmutex.LockTimeoutError)
+    assert time.monotonic() - began >= 1.5
+    assert dmutex.once(name, "ever", id, timeout=0, retry_delay=0)
+
+
+@pytest.mark.parametrize("delay", [-1, -0.0001, float("nan")])
+def test_an_invalid_retry_delay(name, delay):
+    with pytest.raises(ValueError, match="retry_delay"):
+        dmutex.once(name, "ever", pytest.fail, retry_delay=delay)
