@@ -84,10 +84,10 @@ func (a *agents) lock(agent, name, label string) *holder {
 	return a.run(agent, name, "--label", label, "--", "sh", "-c", "echo held; cat")
 }
 
-// job runs a script as a job, and waits until it has ended.
+// job runs a script as a job, also just after a failure, and waits until it has ended.
 func (a *agents) job(agent, name, period, script string) {
 	a.t.Helper()
-	<-a.run(agent, name, "--once", period, "--label", name+".sh", "--", "sh", "-c", script).Done()
+	<-a.run(agent, name, "--once", period, "--retry-delay", "0", "--label", name+".sh", "--", "sh", "-c", script).Done()
 }
 
 // run starts "dmutex lock".
