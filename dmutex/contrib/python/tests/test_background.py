@@ -115,23 +115,19 @@ def test_a_crowd_is_served_within_the_usual_limit_of_files(name, python):
     assert threads == "2" and float(seconds) < 3
 
 
-def test_a_crowd_and_busy_work_do_not_delay_a_renewal(name, python):
+def test_a_crowd_does_not_delay_a_renewal(name, python):
     assert python("""
-        import asyncio
+        import asyncio, secrets
         async def wait():
             async with dmutex.lock(name):
                 pass
         async def main():
-            async with dmutex.lock(name, ttl=2) as lease:
-                sys.setswitchinterval(1)  # All waiters begin before the background thread runs.
-                waiters = [asyncio.create_task(wait()) for _ in range(300)]
-                await asyncio.sleep(0)
-                sys.setswitchinterval(0.005)
-                end = time.monotonic() + 3
-                while time.monotonic() < end:
-                    pass
-                lease.check()
-                os._exit(0)
+            async with dmutex.lock(name, ttl=1) as lease:
+                # Each request now takes as long as it does while busy work competes for the GIL.
+                secrets.token_hex = lambda size: time.sleep(0.005) or os.urandom(size).hex()
+                waiters = [asyncio.create_task(wait()) for _ in range(400)]
+                await asyncio.sleep(2)
+                os._exit(lease.lost.is_set())
         asyncio.run(main())
     """).wait(30) == 0
 
