@@ -73,6 +73,17 @@ def test_once_waits_for_an_agent_that_starts_late(name, start_agent):
         assert sorted(job.result(60) for job in jobs) == [False, True]
 
 
+def test_forgetting_a_job_ends_its_delay(name, program, monkeypatch):
+    monkeypatch.setattr(dmutex._client, "RECORD_POLL", 0.1)
+    fail(name)
+    with ThreadPoolExecutor(1) as pool:
+        waiter = pool.submit(dmutex.once, name, "ever", id, retry_delay=600, timeout=20)
+        time.sleep(1)
+        assert not waiter.done()
+        subprocess.check_call([program, "jobs", "--forget", name])
+        assert waiter.result()
+
+
 def test_a_later_attempt_outlasts_an_outage(name):
     attempts = []
 

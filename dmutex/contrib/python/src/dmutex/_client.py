@@ -13,6 +13,7 @@ import zoneinfo
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
 from typing import NamedTuple
+from urllib.parse import quote
 
 from ._agents import Agents, lock_path
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError
@@ -25,6 +26,7 @@ from ._waiting import now, sleep
 MAX_JOB_WAIT = 7 * 86400.0  # The record of a job may expire in a longer wait.
 AGENT_WAIT = 300.0  # How long a job without a timeout waits for an agent, which may be booting.
 MAX_RETRY_DELAY = 3600.0  # An agent delays no attempt for longer.
+RECORD_POLL = 5.0  # The time between two reads of a job's record during a delay.
 FINISH_PATIENCE = 600.0  # Longer than the longest startup wait of a member.
 
 # Clients with the same settings share what they have learned about their agents.
@@ -124,12 +126,24 @@ class Client:
             if isinstance(outcome, bool):
                 return outcome
             request["deferral"] = outcome.ticket
-            sleep(min(outcome.ends, give_up_at) - now())
-            if outcome.delay and outcome.ends > give_up_at:
+            superseded = self._await_retry(name, outcome.failed_run, min(outcome.ends, give_up_at))
+            if outcome.delay and outcome.ends > give_up_at and not superseded:
                 left = math.ceil(outcome.ends - give_up_at)
                 raise LockTimeoutError(f"the job {name!r} has failed, and its next attempt is due "
                                        f"in {left} s: call again then, or wait longer", "busy")
             wait = max(0, give_up_at - now())
+
+    def _await_retry(self, name: str, failed_run: str, until: float) -> bool:
+        """Sleep until a reading of now(). Return True sooner if the job has another latest run."""
+        while until - now() > RECORD_POLL:
+            sleep(RECORD_POLL)
+            with contextlib.suppress(LockError):
+                jobs = self._agents().get("/v1/jobs?name=" + quote(name, safe=""))["jobs"]
+                runs = jobs[0].get("runs") if jobs else None
+                if not runs or runs[0]["began"] != failed_run:
+                    return True
+        sleep(until - now())
+        return False
 
     def watch(self, name: str) -> Iterator[list[Holder]]:
         """Yield the holders of a lock now, and after each change. The list is empty if it is free.
@@ -158,6 +172,7 @@ class _Deferral(NamedTuple):
     ticket: str
     delay: float
     ends: float  # A reading of now().
+    failed_run: str  # When the run began that has caused the wait.
 
 
 def _attempt(
@@ -170,7 +185,8 @@ def _attempt(
             decision = lease._store("POST", "begin", dict(request, now=_wall_clock()))
             if "deferral" in decision:
                 delay = decision.get("delay_ms", 0) / 1000
-                deferral = _Deferral(decision["deferral"], delay, now() + delay)
+                deferral = _Deferral(decision["deferral"], delay, now() + delay,
+                                     decision["last"]["began"])
             if "warning" in decision:
                 log.warning("%s", decision["warning"])
             if decision["run"]:
