@@ -1,8 +1,6 @@
 package node
 
 import (
-	"cmp"
-
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -66,11 +64,12 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 	switch {
 	case !enough && rq.anyMismatch():
 		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29
-	case enough:
+	case enough && r.noQuorumSince != 0:
 		r.noQuorumSince = 0
-	default:
-		r.noQuorumSince = cmp.Or(r.noQuorumSince, rq.now)
-		due := rq.now >= r.noQuorumSince.Add(rq.timingOf(r).withdraw) || !ahead.Empty() || rq.anyStuck()
+		r.steadyAt = rq.now.Add(rq.timingOf(r).steadyQuorum)
+	case !enough:
+		rq.noteMissingQuorum(r)
+		due := rq.now >= r.withdrawAt || !ahead.Empty() || rq.anyStuck()
 		if r.state == requestWaiting && due {
 			rq.withdrawForQuorum(r)
 		}
@@ -86,6 +85,19 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 		rq.reissue(r)
 	} else {
 		rq.preferLongerTTL(r)
+	}
+}
+
+// noteMissingQuorum starts the time after which a request is withdrawn (R23). A quorum that has
+// returned only for a moment does not restart that time. If replies take almost a TTL, each of them
+// brings its member up for a moment, but the grants may never be valid at the same time.
+func (rq *requester) noteMissingQuorum(r *request) {
+	if r.noQuorumSince != 0 {
+		return
+	}
+	r.noQuorumSince = rq.now
+	if rq.now >= r.steadyAt {
+		r.withdrawAt = rq.now.Add(rq.timingOf(r).withdraw)
 	}
 }
 
@@ -116,6 +128,7 @@ func (rq *requester) reissue(r *request) {
 	clear(r.progress)
 	clear(r.yields)
 	r.noQuorumSince = 0
+	r.steadyAt = 0
 	r.targets = quorum.Set{}
 	r.blocked = quorum.Set{}
 	r.handoffStart = 0
