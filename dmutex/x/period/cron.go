@@ -3,6 +3,7 @@ package period
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -19,17 +20,38 @@ const searchYears = 50
 // cronTicks are the ticks of a cron expression.
 type cronTicks struct{ spec *cron.SpecSchedule }
 
+// cronField describes one field of a cron expression.
+type cronField struct {
+	option cron.ParseOption
+	first  string // The lowest value.
+	name   string
+}
+
 // parseCron parses the five fields of a cron expression.
 func parseCron(expression string) (Period, error) {
-	options := cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow
 	fields := strings.Fields(expression)
+	var options cron.ParseOption
 	// As in crontab(5), a day needs to match only one of its two fields if both are restricted.
 	if !strings.HasPrefix(fields[2], "*") && !strings.HasPrefix(fields[4], "*") {
-		options |= cron.DowOrDom
+		options = cron.DowOrDom
 	}
-	schedule, err := cron.NewParser(options).WithMaxSearchYears(searchYears).Parse(expression)
+	for i, field := range [cronFields]cronField{
+		{cron.Minute, "0", "a minute (0-59)"},
+		{cron.Hour, "0", "an hour (0-23)"},
+		{cron.Dom, "1", "a day of the month (1-31)"},
+		{cron.Month, "1", "a month (1-12)"},
+		{cron.Dow, "0", "a day of the week (0-7)"},
+	} {
+		text := field.withoutLongSteps(fields[i])
+		if !field.accepts(text) { // The messages of the parser refer to options that a user cannot set.
+			return Period{}, fmt.Errorf("%q does not select %s", fields[i], field.name)
+		}
+		fields[i] = text
+		options |= field.option
+	}
+	schedule, err := cron.NewParser(options).WithMaxSearchYears(searchYears).Parse(strings.Join(fields, " "))
 	if err != nil {
-		return Period{}, fieldError(fields)
+		return Period{}, err
 	}
 	spec, _ := schedule.(*cron.SpecSchedule) // Only descriptors have other types.
 	spec.Location = time.UTC
@@ -41,17 +63,23 @@ func parseCron(expression string) (Period, error) {
 	return Period{ticks: c, span: c.shortestGap(first)}, nil
 }
 
-// fieldError names the first invalid field of an expression. The messages of the parser refer to
-// its own options, which a user cannot set.
-func fieldError(fields []string) error {
-	options := []cron.ParseOption{cron.Minute, cron.Hour, cron.Dom, cron.Month, cron.Dow}
-	names := []string{"a minute (0-59)", "an hour (0-23)", "a day of the month (1-31)", "a month (1-12)", "a day of the week (0-7)"}
-	for i, field := range fields {
-		if _, err := cron.NewParser(options[i]).Parse(field); err != nil {
-			return fmt.Errorf("%q does not select %s", field, names[i])
+func (f cronField) accepts(text string) bool {
+	_, err := cron.NewParser(f.option).Parse(text)
+	return err == nil
+}
+
+// withoutLongSteps replaces each range whose step exceeds it, such as */60, with its first value.
+// Cron accepts such a range, but the parser does not.
+func (f cronField) withoutLongSteps(text string) string {
+	items := strings.Split(text, ",")
+	for i, item := range items {
+		values, step, _ := strings.Cut(item, "/")
+		if n, _ := strconv.Atoi(step); n > 0 && f.accepts(values) && !f.accepts(item) {
+			first, _, _ := strings.Cut(values, "-")
+			items[i] = strings.Replace(first, "*", f.first, 1)
 		}
 	}
-	return errors.New("its fields do not fit together")
+	return strings.Join(items, ",")
 }
 
 func (c cronTicks) latest(reading time.Time) time.Time {
