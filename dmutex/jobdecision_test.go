@@ -166,6 +166,17 @@ func TestShorterPeriodDoesNotShortenTheLifeOfARecord(t *testing.T) {
 	}
 }
 
+// A single run with a short period must not make a record that lasts forever overdue forever.
+func TestJobIsOverdueForSevenDays(t *testing.T) {
+	overdue := march(t, "4 03:00")
+	for late, want := range map[time.Duration]bool{-1: false, 0: true, 7*day - 1: true, 7 * day: false} {
+		job := status.Job{State: status.JobSucceeded, Overdue: overdue}
+		if markOverdue(&job, overdue.Add(late)); job.OK() == want {
+			t.Errorf("after %v, the state is %s", late, job.State)
+		}
+	}
+}
+
 // No caller waits for longer than a tenth of the period or an hour, whatever its options are.
 func TestRetryDelayHasALimit(t *testing.T) {
 	for text, limit := range map[string]time.Duration{"ever": time.Hour, "daily": time.Hour, "hourly": 6 * time.Minute, "1s": 100 * time.Millisecond, "0 3,4 * * *": 6 * time.Minute} {

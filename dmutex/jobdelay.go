@@ -1,7 +1,7 @@
 package dmutex
 
 import (
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -22,31 +22,56 @@ const (
 // deferral returns the response that makes the caller wait before the next attempt, if it must.
 //
 // A caller waits once for each run, and never for longer than the whole delay, so no wall clock can
-// lengthen the wait. A host whose attempt has not succeeded is deferred even if no time remains,
-// because its caller then joins the queue behind those of the other hosts.
+// lengthen the wait. A host with a lower rank goes first: its callers wait for less time, and join
+// the queue again less often. The latter matters if there is no delay.
 func (d *jobDecision) deferral(record *jobRecord) (_ wire.BeginResponse, defers bool) {
 	runs := d.runsInPeriod(record)
-	if len(runs) == 0 || d.request.RetryDelayMS == nil || d.request.Deferral == record.Lease {
+	if len(runs) == 0 || d.request.RetryDelayMS == nil {
 		return wire.BeginResponse{}, false
 	}
-	host := printable(d.host, maxRunHostBytes)
-	failedHere := slices.ContainsFunc(runs, func(run storedRun) bool { return run.Host == host })
-	delay, headStart := d.retryDelay(record)
-	if failedHere {
-		delay += headStart
+	// A deferral has the key of the latest run, and a mark for each time that the caller was deferred.
+	marks, repeated := strings.CutPrefix(d.request.Deferral, record.Lease+"+")
+	deferrals := 0
+	if repeated {
+		deferrals = 1 + min(len(marks), 1)
 	}
 	latest := &runs[0]
+	rank, highest := d.rankOfHost(runs)
 	remaining := time.Duration(0)
-	if latest.Failed != 0 { // The members' time may have been set back since the failure.
-		elapsed := d.members.Sub(time.UnixMilli(latest.Failed)).Abs()
+	if !repeated && latest.Failed != 0 {
+		delay, headStart := d.retryDelay(record)
+		delay += headStart * time.Duration(rank) / time.Duration(highest)
+		elapsed := d.members.Sub(time.UnixMilli(latest.Failed)).Abs() // The clocks may have been set back.
 		remaining = max(0, delay-elapsed).Round(time.Millisecond)
 	}
-	response := wire.BeginResponse{Last: latest.status(), Deferral: record.Lease, Delay: status.Duration(remaining)}
-	return response, remaining > 0 || failedHere
+	return wire.BeginResponse{
+		Last:     latest.status(),
+		Deferral: record.Lease + strings.Repeat("+", deferrals+1),
+		Delay:    status.Duration(remaining),
+	}, remaining > 0 || deferrals < rank
+}
+
+// rankOfHost returns 0 if none of the runs was on the caller's host. The host of the latest run has
+// the highest rank, which is 2 if other hosts have runs too. Those have the rank 1.
+func (d *jobDecision) rankOfHost(runs []storedRun) (rank, highest int) {
+	host := printable(d.host, maxRunHostBytes)
+	highest = 1
+	for _, run := range runs {
+		if run.Host != runs[0].Host {
+			highest = 2
+		}
+		if run.Host == host {
+			rank = 1
+		}
+	}
+	if host == runs[0].Host {
+		rank = highest
+	}
+	return rank, highest
 }
 
 // retryDelay returns the delay that follows a failure of the latest attempt of the period. A host
-// on which the job has failed waits for headStart longer. The sum is within the limits.
+// on which the job has failed waits for up to headStart longer. The sum is within the limits.
 func (d *jobDecision) retryDelay(record *jobRecord) (delay, headStart time.Duration) {
 	if d.request.RetryDelayMS == nil {
 		return 0, 0

@@ -11,6 +11,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/value"
 )
 
@@ -149,9 +150,11 @@ func mayBeLease(h *status.Holder, key string) bool {
 	return strings.HasPrefix(key, requestKeyOf(id))
 }
 
-// markOverdue updates the state of a job if a whole period has passed without a run.
+// markOverdue updates the state of a job if a whole period has passed without a run. The state ends
+// when the record would expire with that period, although a longer period may keep the record.
 func markOverdue(job *status.Job, now time.Time) {
-	if job.OK() && !job.Overdue.IsZero() && !now.Before(job.Overdue) {
+	late := now.Sub(job.Overdue) // It is centuries for the period "ever".
+	if job.OK() && 0 <= late && late < wire.MaxJobWait {
 		job.State = status.JobOverdue
 	}
 }

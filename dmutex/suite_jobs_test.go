@@ -163,14 +163,19 @@ func TestDelayEndsWhenItsFailureIsNoLongerTheLatestRun(t *testing.T) {
 	}
 }
 
-// The job always fails on n01, whose four callers arrive first (dkron-io/dkron#1585).
+// The job always fails on n01, whose four callers arrive first (dkron-io/dkron#1585). It may have
+// failed once on the healthy host before.
 func TestHostThatHasFailedLetsAnotherGoFirst(t *testing.T) {
-	for _, delay := range []time.Duration{0, -1, time.Second, 1 << 62} {
-		for _, link := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 150 * time.Millisecond} {
+	for _, delay := range []time.Duration{0, -1, 5 * time.Second, 1 << 62} {
+		for i, link := range []time.Duration{time.Millisecond, 150 * time.Millisecond, 20 * time.Millisecond, 100 * time.Millisecond} {
+			failedBefore := i / 2
 			t.Run(fmt.Sprint(delay, " ", link), func(t *testing.T) {
 				withNodeAndAgent(t, func(t *testing.T, s *suite) {
 					s.SetLink(dmutextest.Link{Delay: link})
 					schedule := dmutex.Schedule{Period: "10m", RetryDelay: delay}
+					for range failedBefore {
+						s.timeOf(s.other, schedule, fail)
+					}
 					var wg sync.WaitGroup
 					var once sync.Once
 					call := func(locks *dmutex.Locker, f work) {
@@ -185,8 +190,8 @@ func TestHostThatHasFailedLetsAnotherGoFirst(t *testing.T) {
 					})
 					wg.Wait()
 					job, err := s.own.Mutex("job").Job(s.ctx)
-					if job.State != status.JobSucceeded || job.Latest().Attempt != 2 {
-						t.Errorf("got %+v and %v, want a success at the second attempt", job, err)
+					if job.State != status.JobSucceeded || job.Latest().Attempt != 2+failedBefore {
+						t.Errorf("got %+v and %v, want a success after one attempt on n01", job, err)
 					}
 				})
 			})
@@ -215,4 +220,16 @@ func TestJobWaitsForItsAgent(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestJobGivesUpFiveMinutesAfterItsAgentHasDied(t *testing.T) {
+	withAgent(t, func(t *testing.T, s *suite) {
+		defer s.lock(s.other.Mutex("job")).Unlock()
+		began := time.Now()
+		time.AfterFunc(time.Minute, s.agent.stop)
+		s.want(second(s.own.Mutex("job").DoOnce(t.Context(), dmutex.Schedule{Period: "daily"}, nil)), dmutex.ErrNoAgent)
+		if took := time.Since(began).Round(time.Second); took != 6*time.Minute {
+			t.Errorf("the call has ended after %v, want 6m", took)
+		}
+	})
 }

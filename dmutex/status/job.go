@@ -30,7 +30,7 @@ type Job struct {
 	// Name is the name of the job's lock.
 	Name string `json:"name"`
 	// State is the state of the latest run. [JobOverdue] replaces the states running and succeeded
-	// from the time Overdue on.
+	// for 7 days from the time Overdue on.
 	State JobState `json:"state"`
 	// Period is the period that the caller of the latest run has passed. See dmutex.Schedule.
 	Period string `json:"period,omitempty"`

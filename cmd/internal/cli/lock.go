@@ -77,7 +77,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.DurationVar(&wait, "wait", 0, "give up after this `TIME`, such as 30s; "+
-		"the default is to wait forever, but only 2s for an agent that has never responded, or 5m with --once")
+		"the default is to wait forever, but only 2s for an agent that has never responded; a job waits 5m for its agent")
 	flags.BoolVar(&o.try, "try", false, "give up at once if the lock is held; give up after a second if no agent responds")
 	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit with `N` if another caller holds the lock; 0 also suppresses the message")
 	flags.IntVar(&o.limit, "limit", 0, fmt.Sprintf("let up to `N` commands hold the lock at a time; at most %d", dmutex.MaxSlots))

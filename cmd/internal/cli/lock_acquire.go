@@ -100,10 +100,10 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 	switch {
 	case r.opts.wait != nil:
 		opts.MaxWait = r.waitLeft()
-	case r.service != nil: // A standby also waits for an agent that has never responded.
-		opts.MaxWait = math.MaxInt64
 	case r.opts.isJob():
 		opts.AgentWait = wire.JobAgentWait
+	case r.service != nil: // A standby also waits for an agent that has never responded.
+		opts.MaxWait = math.MaxInt64
 	}
 	lock := agent.LockAll
 	if r.waitIsOver() { // This comes after waitLeft, because a MaxWait of zero would mean no limit.

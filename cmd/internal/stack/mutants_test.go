@@ -43,7 +43,7 @@ func mutants() []mutant {
 		{"a job runs after its success", "dmutex/jobdecision.go", "if later || succeeded {", "if later || succeeded && run.Attempt == 1 {"},
 		{"a short period shortens the life of a record", "dmutex/jobdecision.go", "next.Expires = stored.Expires", ""},
 		{"a job ignores its time zone", "dmutex/jobdecision.go", "period.Parse(request.Period)", `period.Parse(func(text, _ string) string { return text }(period.Split(request.Period)))`},
-		{"a host that has failed is deferred forever", "dmutex/jobdelay.go", " || d.request.Deferral == record.Lease", ""},
+		{"a host that has failed is deferred forever", "dmutex/jobdelay.go", "deferrals < rank", "rank > 0"},
 		{"a deferred caller skips the job", "dmutex/job.go", `if response.Deferral == "" {`, "if true {"},
 		{"a slow node keeps its grants", "node/requester_detector.go", "sh.answeredWithin(p, sh.timing.grantValidity)", "!sh.suspected(p)"},
 		{"retries outlast MaxWait", client + "lock.go", "return elapsed < a.opts.MaxWait", "return true"},

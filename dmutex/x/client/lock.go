@@ -51,8 +51,8 @@ type Options struct {
 	// MaxWait limits how long Lock waits. Zero means no limit. Unlike a context deadline, it
 	// produces an error that explains why the lock was not available.
 	MaxWait time.Duration
-	// AgentWait is how long Lock waits for an agent that has never responded, if MaxWait is zero.
-	// Zero means two seconds.
+	// AgentWait limits how long Lock waits while no agent responds, if MaxWait is zero. Zero means
+	// two seconds if no agent has ever responded, and no limit otherwise.
 	AgentWait time.Duration
 	// TTL gives the lease a shorter TTL than the members have, like dmutex.WithTTL. The lock is then
 	// free sooner if this program or its agent dies, but the lease survives only outages of about half
@@ -97,9 +97,9 @@ type Options struct {
 //
 // Lock retries while the agent is unavailable, and keeps its place in the queue across a clean
 // restart. If no agent has ever responded to this Client and MaxWait is zero, Lock gives up after
-// AgentWait. If there are several agents, Lock turns to the next one with a new request, and tries
-// each of them before it gives up. If a new lease cannot be kept, Lock releases it. It asks again
-// after ten seconds, unless less than 15 seconds of MaxWait remain.
+// two seconds. If there are several agents, Lock turns to the next one with a new request, and
+// tries each of them before it gives up. If a new lease cannot be kept, Lock releases it. It asks
+// again after ten seconds, unless less than 15 seconds of MaxWait remain.
 //
 // The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrBusy] if
 // MaxWait passed while another caller held the lock, and [ErrTooSlow] if the agent's responses
@@ -130,6 +130,8 @@ type acquisition struct {
 	agent  agent // The agent that has the request, or zero if the next call must choose one.
 	pinned bool  // LockAll holds earlier locks at this agent, so the request must stay there.
 	failed round // The failures in the current round through the agents.
+	// When the current series of polls without a response began, or zero.
+	silentSince time.Time
 
 	beganAgain bool          // An earlier lease of this call has ended before the caller received it.
 	stale      *Lease        // The lease of the previous call, if it has arrived too late to be used.
@@ -158,6 +160,7 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 			}
 			return lease, nil
 		}
+		a.noteSilence(err)
 		if stale != nil && ctx.Err() == nil {
 			err = a.checkRepetition(ctx, stale.ttl, time.Since(began), err)
 		}
@@ -170,6 +173,15 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 			a.withdraw(ctx, a.agent, a.secret)
 			return nil, context.Cause(ctx)
 		}
+	}
+}
+
+// noteSilence tracks for how long no agent has responded. The argument is the result of a poll.
+func (a *acquisition) noteSilence(err error) {
+	if _, unreachable := errors.AsType[*UnreachableError](err); unreachable {
+		a.silentSince = cmp.Or(a.silentSince, time.Now())
+	} else {
+		a.silentSince = time.Time{}
 	}
 }
 
@@ -407,7 +419,10 @@ func (a *acquisition) mayRetry(err error) bool {
 	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.suspended {
 		return true
 	}
-	return a.client.responded.Load() || elapsed < cmp.Or(a.opts.AgentWait, startupPatience)
+	if a.opts.AgentWait > 0 {
+		return a.silentSince.IsZero() || time.Since(a.silentSince) < a.opts.AgentWait
+	}
+	return a.client.responded.Load() || elapsed < startupPatience
 }
 
 // mayBeginAgain reports whether the call may make a new request, after a lease has ended that its

@@ -22,8 +22,8 @@ const DefaultAttempts = 3
 // another one.
 const DefaultRetryDelay = 30 * time.Second
 
-// JobAgentWait is how long a job waits for an agent that has never responded. After a reboot, a
-// scheduler may start the job before the agent listens.
+// JobAgentWait is how long a job waits while no agent responds. After a reboot, a scheduler may
+// start the job before the agent listens.
 const JobAgentWait = 5 * time.Minute
 
 // BeginRequest asks to begin a run of a job, and is the body of POST /v1/locks/{name}/begin. The
