@@ -61,6 +61,17 @@ def test_once_reports_a_wrong_address(name, monkeypatch):
         assert expected <= time.monotonic() - began < expected + 0.5
 
 
+def test_once_gives_up_on_an_agent_that_has_died(name, start_agent, monkeypatch):
+    monkeypatch.setattr(dmutex._client, "AGENT_WAIT", 0.8)
+    api, agent = start_agent()
+    client = dmutex.Client(api)
+    assert is_free(name, client, timeout=60)
+    agent.kill()
+    agent.wait()
+    with pytest.raises(dmutex.UnavailableError):
+        client.once(name, "ever", id)
+
+
 def test_once_waits_for_an_agent_that_starts_late(name, start_agent):
     api = free_address()
     with ThreadPoolExecutor(2) as pool:

@@ -75,7 +75,7 @@ class Agents:
         self._fixed: set[Agent] = set()  # The agents, if no name server is needed to find them.
         with contextlib.suppress(OSError):
             self._fixed = {a for h in self._hosts for a in _resolve(*h, socket.AI_NUMERICHOST)}
-        self._responded = False
+        self._responded_at = -math.inf
         self._failed_at: dict[Agent, float] = {}
 
     def _load_credentials(self) -> None:
@@ -110,12 +110,13 @@ class Agents:
 
     async def try_each(
         self, task: Task, use: Callable[[Agent, bool], Awaitable[T]], patience: float,
-        startup_patience: float,
+        startup_patience: float, max_silence: float = math.inf,
     ) -> T:
         """Call use(agent, there_are_others) until an agent is available, and return the result.
 
         Each agent is tried at least once. Further rounds follow until the patience has passed, or
-        the startup patience if no agent has ever responded.
+        the startup patience if no agent has ever responded. They also end when no agent has
+        responded for max_silence.
         """
         began = now()
         warned = False
@@ -134,7 +135,8 @@ class Agents:
             unresolved = UnavailableError(f"cannot resolve the agent's host {self._hosts[0][0]}: "
                                           "check the address in DMUTEX_API", "unreachable")
             best = min([*errors, unresolved], key=lambda error: error.code == "unreachable")
-            left = (patience if self._responded else startup_patience) - (now() - began)
+            limit = patience if math.isfinite(self._responded_at) else startup_patience
+            left = min(began + limit, max(began, self._responded_at) + max_silence) - now()
             may_pause = left > 1.5 * TOO_SLOW_PAUSE
             if left <= 0 or (best.code == "too_slow" and not may_pause):
                 raise best
@@ -194,7 +196,7 @@ class Agents:
         try:
             raw = await connection.exchange(self._tls, text.encode(), limit)
             status, response = _parse(agent, raw)
-            self._responded = True
+            self._responded_at = now()
             if status not in (200, 202):
                 raise _error_of(response)
             return response

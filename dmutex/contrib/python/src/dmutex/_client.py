@@ -105,7 +105,7 @@ class Client:
         A call makes at most one attempt. After another call's failure, it first waits for
         retry_delay seconds without the lock, and each further failure doubles that. 0 retries at
         once. timeout and ttl are as in lock(), and the timeout includes the delay. Without a
-        timeout, the call waits for 5 minutes if no agent has ever responded.
+        timeout, the call waits for 5 minutes while no agent responds.
         """
         if inspect.iscoroutinefunction(job) or not callable(job):
             raise TypeError("the job must be a plain function that takes the lease")
@@ -121,7 +121,7 @@ class Client:
         give_up_at = now() + wait
         while True:
             lock = self.lock(name, timeout=wait, ttl=ttl)
-            lock._startup_patience = AGENT_WAIT if seconds(timeout) == math.inf else wait
+            lock._agent_wait = AGENT_WAIT if seconds(timeout) == math.inf else math.inf
             outcome = _attempt(lock, request, job)
             if isinstance(outcome, bool):
                 return outcome

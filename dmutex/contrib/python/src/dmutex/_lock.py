@@ -13,7 +13,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
-from ._agents import MAX_WAIT, STARTUP_PATIENCE, Agents, lock_path
+from ._agents import MAX_WAIT, Agents, lock_path
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
 from ._lease import Lease
 from ._loop import log
@@ -86,7 +86,7 @@ class Lock:
         self._agents = agents
         self._options = options
         self._timeout = seconds(timeout)
-        self._startup_patience: float | None = None  # A job waits longer for its first agent.
+        self._agent_wait: float | None = None  # How long a job waits while no agent responds.
         self._held: dict[Session, Lease] = {}
         # The calls of __enter__ that no lookup of __exit__ has preceded, and no __exit__ has ended.
         self._unpaired: list[Session] = []
@@ -249,10 +249,7 @@ class Lock:
             if self.name in json.loads(os.environ.get("DMUTEX_LOCKS", "{}")):
                 log.warning('an enclosing "dmutex lock" holds %r, and locks are not reentrant: '
                             "remove one of the two", self.name)
-        startup_patience = self._startup_patience
-        if startup_patience is None:
-            startup_patience = STARTUP_PATIENCE if endless else timeout
-        session = Session(self._agents, self.name, self._options, timeout, startup_patience)
+        session = Session(self._agents, self.name, self._options, timeout, self._agent_wait)
         _started.set((*active, session))
         return session
 

@@ -16,7 +16,8 @@ from collections.abc import Callable
 from typing import Any
 
 from ._agents import (
-    LONG_POLL, MAX_WAIT, POLL_SLACK, POLL_TIMEOUT, SHORT_POLL, Agents, lock_path, needs_watching,
+    LONG_POLL, MAX_WAIT, POLL_SLACK, POLL_TIMEOUT, SHORT_POLL, STARTUP_PATIENCE, Agents, lock_path,
+    needs_watching,
 )
 from ._connection import Agent, Connection
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
@@ -39,7 +40,7 @@ class Session(Task):
 
     def __init__(
         self, agents: Agents, name: str, options: dict[str, Any], timeout: float,
-        startup_patience: float,
+        agent_wait: float | None,
     ) -> None:
         super().__init__()
         self.agents = agents
@@ -59,7 +60,7 @@ class Session(Task):
         self.finished = Event()  # The request or the lease has been released.
 
         self._timeout = timeout
-        self._startup_patience = startup_patience
+        self._agent_wait = agent_wait
         self._request = ""  # The secret of the request, while an agent may have it.
         self._waits_at: Agent | None = None
         self._trusts_agent = False  # The agent has responded, and no waiter has doubted it since.
@@ -114,9 +115,11 @@ class Session(Task):
 
     async def main(self) -> None:
         try:
-            least = TRY_PATIENCE if self._timeout == 0 else 0
-            await self.agents.try_each(self, self._acquire_at, max(least, self._timeout),
-                                       max(least, self._startup_patience))
+            patience = self._timeout or TRY_PATIENCE
+            reports_wrong_address = patience > MAX_WAIT and not self._agent_wait
+            startup_patience = STARTUP_PATIENCE if reports_wrong_address else patience
+            await self.agents.try_each(self, self._acquire_at, patience, startup_patience,
+                                       self._agent_wait or math.inf)
         except Exception as error:
             if not isinstance(error, LockTimeoutError):
                 await self._withdraw()
