@@ -229,3 +229,36 @@ def test_the_thread_and_the_connections_end(name, python):
         while used() != (1, files):
             time.sleep(0.01)
     """).wait(20) == 0
+
+
+def test_a_waiter_keeps_no_finished_request_in_memory(name, python, api, monkeypatch):
+    monkeypatch.setenv("DMUTEX_API", api.replace("127.0.0.1", "localhost"))  # A lookup has no time limit.
+    with dmutex.lock(name):
+        process = python("""
+            import gc
+            threading.Thread(target=dmutex.lock(name).acquire, daemon=True).start()
+            for _ in range(200):
+                with dmutex.lock(name + "2"):
+                    pass
+            gc.collect()
+            print(sum(isinstance(o, dmutex._session.Session) for o in gc.get_objects()))
+        """)
+        assert int(process.communicate(timeout=30)[0]) < 50
+
+
+@linux
+def test_a_failure_of_the_thread_ends_all_leases_and_waits(name, python):
+    assert python("""
+        import pytest, resource
+        from concurrent.futures import ThreadPoolExecutor
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        with pytest.raises(dmutex.LockNotOwnedError), dmutex.lock(name, ttl=1) as lease:
+            waiter = ThreadPoolExecutor(1).submit(dmutex.lock(name).acquire)
+            time.sleep(0.2)
+            resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))  # This makes poll fail.
+            if not lease.step_down.wait(5):
+                os._exit(1)
+            assert isinstance(waiter.exception(5), dmutex.LockError)
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+        assert dmutex.lock(name).acquire(timeout=10)
+    """).wait(30) == 0

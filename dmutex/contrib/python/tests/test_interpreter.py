@@ -85,6 +85,22 @@ def test_a_pause_beyond_the_deadline_keeps_the_lock(python):
     assert paused.wait() == stuttering.wait() == 0
 
 
+def test_a_pause_while_connecting_is_no_failure_of_the_agent(python):
+    assert python("""
+        loop = dmutex._loop.Loop.current()
+        class Selector:
+            def __getattr__(self, method, real=loop._selector):
+                return getattr(real, method)
+            def poll(self, milliseconds, real=loop._selector):
+                if loop._owners:  # The socket connects at once, but another thread has the GIL.
+                    loop._selector = real
+                    time.sleep(3.2)
+                return real.poll(milliseconds)
+        loop._selector = Selector()
+        assert dmutex.lock(name).acquire(blocking=False)
+    """).wait(20) == 0
+
+
 def test_lost_is_right_just_after_a_pause(name, python):
     holder = python("""
         import signal

@@ -27,7 +27,7 @@ STARTUP_PATIENCE = 2.0  # If no agent has ever responded, the address may be wro
 MAX_RETRY_PAUSE = 2.0
 TOO_SLOW_PAUSE = 10.0  # How long a caller that could not keep a lease leaves the lock to others.
 SHORT_POLL = 1.0  # How long an agent delays its response to a call that also checks its health.
-LONG_POLL = 15.0  # The same for other calls. The agent cannot notice a frozen waiter meanwhile.
+LONG_POLL = 15.0  # How long it delays other responses. It cannot notice a frozen waiter meanwhile.
 POLL_SLACK = 2.0  # How late the response to a poll may be.
 POLL_TIMEOUT = SHORT_POLL + POLL_SLACK
 MAX_WAIT = 86400.0  # The longest wait that an agent accepts. Each call restarts it.
@@ -150,7 +150,7 @@ class Agents:
             await task.pause(TOO_SLOW_PAUSE if too_slow else min(pause, left))
 
     def get(self, target: str, waits: bool = False) -> dict[str, Any]:
-        """Make a call that needs no lease, at any agent. If it waits, it is a patient long poll."""
+        """Make a call that needs no lease, at any agent. With waits, it is a retried long poll."""
 
         async def main(task: Task) -> dict[str, Any]:
             async def use(agent: Agent, several: bool) -> dict[str, Any]:

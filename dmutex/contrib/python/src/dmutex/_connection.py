@@ -19,6 +19,7 @@ T = TypeVar("T")
 
 MAX_RESPONSE_BYTES = 1 << 20
 SEGMENT_SIZE = 1200  # Some tunnels silently drop larger TCP segments.
+CONNECT_STEP = 0.5  # How much of its time a call loses if the interpreter pauses while it connects.
 
 CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *(\d{1,9})\b", re.IGNORECASE)
 
@@ -51,16 +52,18 @@ class Connection:
     def close(self) -> None:
         if sock := self._socket:
             self._socket = self._tls = None
-            sock.close()
+            with contextlib.suppress(OSError):
+                sock.close()
             self._loop.sockets.discard(sock)
 
     async def exchange(self, tls: ssl.SSLContext | None, request: bytes, limit: Limit) -> bytes:
         """Return the raw response to an HTTP/1.0 request. After an error, the caller must close."""
-        self._limit = limit
         if limit.is_over():
             raise socket.timeout("timed out")
         if not self._socket:
+            self._limit = limit.in_steps(CONNECT_STEP)
             await self._open(tls)
+        self._limit = limit
         if self._tls:
             await self._drive_tls(functools.partial(self._tls.write, request))
         else:

@@ -28,7 +28,7 @@ class Lease:
     lease first if its deadline has passed. A release does not set the event.
 
     step_down is set when the holder should finish its work and release the lock: an operator has
-    asked for it, the agent is shutting down, or the lease is lost.
+    asked for it, the agent is shutting down, the interpreter is exiting, or the lease is lost.
     """
 
     def __init__(self, session: Session) -> None:
@@ -36,7 +36,7 @@ class Lease:
         self.lost: threading.Event = session.lost
         self.step_down: threading.Event = session.step_down
         self._session = session
-        self._storing: collections.deque[Task] = collections.deque()  # The first one may call.
+        self._storing: collections.deque[Task] = collections.deque()  # Only the first one runs.
         self._sequence = itertools.count(1)
 
     def __repr__(self) -> str:

@@ -38,7 +38,7 @@ class _Block:
     method: Callable[[], object]  # A weak reference to the result of the lookup.
 
     def __init__(self, lock: Lock | None, code: object) -> None:
-        self.lock = lock  # It is None for a lookup in the class, as ExitStack makes.
+        self.lock = lock  # None means a lookup in the class, which ExitStack makes.
         self.code = code  # The function that has made the lookup.
         self.caller = current_caller()
         own = [s for s in _active_sessions() if s.caller == self.caller]
@@ -201,7 +201,7 @@ class Lock:
         session.in_block = True
         if not (block and block.code is code and block.lock in (None, self) and block.method()):
             return session, None
-        if block.lock:  # In contrast, a program may drop an ExitStack in order to keep its locks.
+        if block.lock:  # This excludes an ExitStack, which a program may drop to keep its locks.
             method = block.method
             session.abandoned = lambda: method() is None
         return session, block

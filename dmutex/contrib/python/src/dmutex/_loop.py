@@ -1,8 +1,9 @@
 """The background thread, which makes all calls to agents.
 
 It is a native thread that runs coroutines on non-blocking sockets, so no agent delays another. It
-cannot use asyncio, whose sockets, selectors and threads gevent and eventlet replace. It runs no
-code of the program, not even a log handler, and it ends when it has nothing to do.
+cannot use asyncio, whose sockets, selectors and threads gevent and eventlet replace. It calls no
+code of the program, not even a log handler, although the garbage collector may run a finalizer in
+it. The thread ends when it has nothing to do.
 """
 
 from __future__ import annotations
@@ -96,6 +97,11 @@ class Task:
         self.settled = True
         self._news.set()
 
+    def abort(self, error: LockError) -> None:
+        """Notify the caller that the coroutine will never continue."""
+        if not self.settled:
+            self.settle(error=error)
+
     def warn(self, message: str) -> None:
         self._warnings.append(message)
         self._news.set()
@@ -157,6 +163,9 @@ class Limit:
     def is_over(self) -> bool:
         return self.task.clock >= self._end or self._cancel()
 
+    def in_steps(self, step: float) -> Limit:
+        return Limit(self.task, self._end, self._cancel, min(step, self._step))
+
     async def sleep(self, fd: int = -1, events: int = READ) -> bool:
         """Wait until the limit is over or a socket is ready, and report whether it is ready."""
         while not self.is_over():
@@ -177,7 +186,7 @@ class Limit:
 
 
 class _Wait(NamedTuple):
-    """What a task asks of the loop. Its result is whether the socket is ready."""
+    """A task's request to be suspended. Its result is whether the socket is ready."""
 
     seconds: float
     fd: int
@@ -249,7 +258,8 @@ class Loop:
         self._read_at = now()
         self._order = itertools.count()
         self._timers: list[tuple[float, int, Task]] = []
-        self._blocked: dict[Task, tuple[float, int, int]] = {}  # Since when, its timer and socket.
+        # For each suspended task: the start of its wait, the number of its timer, and its socket.
+        self._blocked: dict[Task, tuple[float, int, int]] = {}
         self._owners: dict[int, Task] = {}  # The task that waits for each socket.
         self._urgent: collections.deque[tuple[Task, bool | None]] = collections.deque()
         self._ready: collections.deque[tuple[Task, bool | None]] = collections.deque()
@@ -297,17 +307,34 @@ class Loop:
             signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
         while self._mailbox.calls and self._running.acquire(False):
             self._thread = _thread_id()
-            self._mailbox.deliver()
-            while self.tasks:
-                self._collect()
-                others = min(len(self._ready), max(BATCH, len(self._urgent)))
-                while self._urgent:
-                    self._advance(*self._urgent.popleft())
-                for _ in range(others):
-                    self._advance(*self._ready.popleft())
+            try:
+                self._run_tasks()
+            except Exception as error:  # For example, poll fails above the limit of open files.
+                self._abort_tasks(error)
             self._timers.clear()
             self._thread = None
             self._running.release()
+
+    def _run_tasks(self) -> None:
+        self._mailbox.deliver()
+        while self.tasks:
+            self._collect()
+            others = min(len(self._ready), max(BATCH, len(self._urgent)))
+            while self._urgent:
+                self._advance(*self._urgent.popleft())
+            for _ in range(others):
+                self._advance(*self._ready.popleft())
+
+    def _abort_tasks(self, cause: Exception) -> None:
+        """End all tasks, because a holder would otherwise never learn that renewals have ended."""
+        while self.tasks:
+            task, coroutine = self.tasks.popitem()
+            with contextlib.suppress(Exception):
+                self.resume(task, False)
+                coroutine.close()
+            task.abort(LockError(f"the background thread of dmutex has failed: {cause!r}"))
+        self._urgent.clear()
+        self._ready.clear()
 
     def _advance(self, task: Task, socket_is_ready: bool | None) -> None:
         try:
@@ -343,12 +370,15 @@ class Loop:
         self._read_at = reading
 
     def _next_timer(self) -> float:
-        while self._timers:
-            due, timer, task = self._timers[0]
-            if task in self._blocked and self._blocked[task][1] == timer:
-                return due
+        if len(self._timers) > 2 * len(self._blocked):  # Obsolete timers keep tasks in memory.
+            self._timers = sorted(filter(self._is_pending, self._timers))
+        while self._timers and not self._is_pending(self._timers[0]):
             heapq.heappop(self._timers)
-        return math.inf
+        return self._timers[0][0] if self._timers else math.inf
+
+    def _is_pending(self, entry: tuple[float, int, Task]) -> bool:
+        _, timer, task = entry
+        return task in self._blocked and self._blocked[task][1] == timer
 
 
 if sys.platform != "win32":

@@ -37,7 +37,7 @@ EXIT_TIME = 3.0  # How long the exit of the interpreter waits for releases.
 class Session(Task):
     """One request for a lock, and its lease. Its result is known once the lock is held."""
 
-    connection: Connection  # Its agent has the request or the lease.
+    connection: Connection  # The connection to the agent that has the request or the lease.
 
     def __init__(
         self, agents: Agents, name: str, options: dict[str, Any], timeout: float,
@@ -51,7 +51,7 @@ class Session(Task):
         self.caller = current_caller()
         self.thread = current_thread()
         self.began = now()
-        self.in_block = False  # It belongs to a call of __enter__, and not of acquire.
+        self.in_block = False  # The session began in __enter__, and not in acquire.
         self.abandoned: Callable[[], bool] = never  # Reports that its with statement has ended.
         self.grant: dict[str, Any] = {}  # The response to acquire.
         self.loss: LockNotOwnedError | None = None
@@ -64,7 +64,7 @@ class Session(Task):
         self._agent_wait = agent_wait
         self._request = ""  # The secret of the request, while an agent may have it.
         self._waits_at: Agent | None = None
-        self._trusts_agent = False  # The agent has responded, and no waiter has doubted it since.
+        self._trusts_agent = False  # If this is false, the next poll checks the agent's health.
         self._deadline = 0.0  # The lease is valid until this reading of now().
         self._patience = 0.0  # The same deadline, as a reading of the task's clock.
         self._renew_at = 0.0
@@ -113,6 +113,11 @@ class Session(Task):
             self.loss = error
             self.lost.set()
             self.step_down.set()
+
+    def abort(self, error: LockError) -> None:
+        self._expire(error)
+        self._finish()
+        super().abort(error)
 
     async def main(self) -> None:
         try:
@@ -209,14 +214,14 @@ class Session(Task):
             self.loop.sentinels.setdefault(agent, self)
         if self._trusts_agent and self.loop.sentinels.get(agent) is not self:
             try:
-                return await self._ask(LONG_POLL, lambda: not self._trusts_agent)
+                return await self._request_lock(LONG_POLL, lambda: not self._trusts_agent)
             except UnavailableError:
                 if self._trusts_agent:
                     raise
         self._trusts_agent = True
-        return await self._ask(SHORT_POLL, never)
+        return await self._request_lock(SHORT_POLL, never)
 
-    async def _ask(self, poll: float, cancel: Callable[[], bool]) -> dict[str, Any]:
+    async def _request_lock(self, poll: float, cancel: Callable[[], bool]) -> dict[str, Any]:
         self.raise_if_canceled()
         self._request = self._request or secrets.token_hex(16)
         wait = min(self._wait_left(), MAX_WAIT)

@@ -77,11 +77,11 @@ class Mailbox:
 
     def post(self, call: Callable[[], object]) -> None:
         self.calls.append(call)
-        with contextlib.suppress(BlockingIOError):  # The reader has been woken already.
+        with contextlib.suppress(BlockingIOError):  # A full buffer wakes the reader too.
             self.writer.send(b".")
 
     def deliver(self) -> None:
-        with contextlib.suppress(BlockingIOError):
+        with contextlib.suppress(OSError):
             self.reader.recv(1 << 16)
         for _ in range(len(self.calls)):
             self.calls.popleft()()
