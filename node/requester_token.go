@@ -236,6 +236,10 @@ func (tc *committer) handleCommitted(p *peer, m *Message) {
 		c.inc = m.FromIncarnation
 		c.session = m.Session
 		c.version = m.Version
+	case tc.accepted(r, p.id, p.named):
+		// The member has refused a repetition of the Commit that it accepted, for example because it
+		// has evicted the lock's mark since (R32). A new proposal could meet the same fate forever.
+		return
 	case m.HighWater >= m.Token:
 		r.outbid = true
 		tc.propose(r, m.HighWater)

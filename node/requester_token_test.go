@@ -18,6 +18,18 @@ func (s *solo) token(call CallID) uint64 {
 	return 0
 }
 
+// On a slow link, each Commit is repeated before its reply arrives. If the member evicts the lock's
+// mark in between, it refuses the repetition.
+func TestR27_RefusedRepetitionDoesNotUndoAnAcceptance(t *testing.T) {
+	s := newHolder(t)
+	s.requestToken(1)
+	s.committed("a", 1, 1, true)
+	s.none(s.committed("a", 1, 1, false), "b", MsgCommit)
+	if s.committed("b", 1, 1, true); s.token(1) != 1 {
+		t.Errorf("got token %d, want 1", s.token(1))
+	}
+}
+
 // A holder proposes one more than the highest mark in its grants. If a member reports a higher
 // mark, the holder proposes again above it. The caller gets the token when a majority has accepted
 // it.
