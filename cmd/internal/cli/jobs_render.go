@@ -100,15 +100,16 @@ func tookCell(run *status.JobRun) string {
 // midnightHint returns a line of advice if a daily job was requested within an hour of midnight,
 // where its period ends. A job that starts at midnight exactly needs none.
 func midnightHint(j *status.Job) string {
-	schedule, _ := period.Split(j.Period)
+	schedule, zone := period.Split(j.Period)
 	hour, minute, _ := j.Latest().Asked.Round(time.Minute).Clock()
 	justAfter := hour == 0 && minute > 0
 	nearMidnight := hour == 23 || justAfter
 	if schedule != "daily" || !nearMidnight {
 		return ""
 	}
-	return line("hint: %s was requested at %02d:%02d, close to the end of a period; if its start can fall on either side "+
-		"of midnight, begin the period at its earliest start, as in --once '0 23 * * *'", j.Name, hour, minute)
+	return line("hint: %s was requested at %02d:%02d, close to the change of periods; if its start can fall on either side "+
+		"of midnight, begin the period at its earliest start, as in --once '%s'",
+		j.Name, hour, minute, strings.TrimSpace("0 23 * * * "+zone))
 }
 
 // between formats the time from one clock reading to another. The clocks of two machines may
