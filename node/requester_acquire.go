@@ -69,7 +69,7 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 		r.steadyAt = rq.now.Add(rq.timingOf(r).steadyQuorum)
 	case !enough:
 		rq.noteMissingQuorum(r)
-		due := rq.now >= r.withdrawAt || !ahead.Empty() || rq.anyStuck()
+		due := rq.now >= rq.withdrawalTime(r) || !ahead.Empty() || rq.anyStuck()
 		if r.state == requestWaiting && due {
 			rq.withdrawForQuorum(r)
 		}
@@ -97,8 +97,13 @@ func (rq *requester) noteMissingQuorum(r *request) {
 	}
 	r.noQuorumSince = rq.now
 	if rq.now >= r.steadyAt {
-		r.withdrawAt = rq.now.Add(rq.timingOf(r).withdraw)
+		r.unsteadySince = rq.now
 	}
+}
+
+// withdrawalTime returns when a request that lacks a quorum is withdrawn (R23).
+func (rq *requester) withdrawalTime(r *request) Instant {
+	return r.unsteadySince.Add(rq.timingOf(r).withdraw)
 }
 
 // withdrawForQuorum withdraws a request that lacks a quorum (R23). Only the first time does it keep
@@ -261,7 +266,7 @@ func (rq *requester) scheduleWaiter(r *request) {
 	tm := rq.timingOf(r)
 	next := rq.nextRetry(r, rq.now.Add(tm.retry))
 	if r.noQuorumSince != 0 && r.state == requestWaiting {
-		next = min(next, r.noQuorumSince.Add(tm.withdraw))
+		next = min(next, rq.withdrawalTime(r))
 	}
 	for _, c := range r.local.queue {
 		if !c.try {
