@@ -83,8 +83,7 @@ type request struct {
 	byMajority    bool         // The lease has depended on the fallback, and may still do so (R33).
 	treeLostAt    Instant      // When the request last found no tree quorum up.
 	noQuorumSince Instant      // When the usable members stopped forming a quorum, or zero (R23).
-	steadyAt      Instant      // When a quorum that has returned counts as steady, or zero (R23).
-	unsteadySince Instant      // When the request last lost a steady quorum (R23).
+	unsteadySince Instant      // Like noQuorumSince, but only a steady quorum resets it (R23).
 	lackedQuorum  bool         // The request has been withdrawn for lack of a quorum (R23).
 	heldSince     Instant      // When the request began to hold the lock.
 	promised      Instant      // The highest deadline computed while holding the lock (R54).

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"cmp"
+
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -64,11 +66,14 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 	switch {
 	case !enough && rq.anyMismatch():
 		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29
-	case enough && r.noQuorumSince != 0:
+	case enough:
 		r.noQuorumSince = 0
-		r.steadyAt = rq.now.Add(rq.timingOf(r).steadyQuorum)
-	case !enough:
-		rq.noteMissingQuorum(r)
+		if r.unsteadySince != 0 && rq.hasSteadyQuorum(r, up.Minus(ahead)) {
+			r.unsteadySince = 0
+		}
+	default:
+		r.noQuorumSince = cmp.Or(r.noQuorumSince, rq.now)
+		r.unsteadySince = cmp.Or(r.unsteadySince, rq.now)
 		due := rq.now >= rq.withdrawalTime(r) || !ahead.Empty() || rq.anyStuck()
 		if r.state == requestWaiting && due {
 			rq.withdrawForQuorum(r)
@@ -88,17 +93,17 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 	}
 }
 
-// noteMissingQuorum starts the time after which a request is withdrawn (R23). A quorum that has
-// returned only for a moment does not restart that time. If replies take almost a TTL, each of them
+// hasSteadyQuorum reports whether a quorum of the members in up answers so early that its grants
+// last until the next KeepAlive is answered (R23). If replies take almost a TTL, each of them
 // brings its member up for a moment, but the grants may never be valid at the same time.
-func (rq *requester) noteMissingQuorum(r *request) {
-	if r.noQuorumSince != 0 {
-		return
+func (rq *requester) hasSteadyQuorum(r *request, up quorum.Set) bool {
+	tm := rq.timingOf(r)
+	for i := range up.All() {
+		if !rq.answeredWithin(&rq.peers[i], tm.grantValidity-tm.keepAliveWaiting) {
+			up = up.Without(i)
+		}
 	}
-	r.noQuorumSince = rq.now
-	if rq.now >= r.steadyAt {
-		r.unsteadySince = rq.now
-	}
+	return rq.hasQuorum(up)
 }
 
 // withdrawalTime returns when a request that lacks a quorum is withdrawn (R23).
@@ -133,7 +138,7 @@ func (rq *requester) reissue(r *request) {
 	clear(r.progress)
 	clear(r.yields)
 	r.noQuorumSince = 0
-	r.steadyAt = 0
+	r.unsteadySince = 0
 	r.targets = quorum.Set{}
 	r.blocked = quorum.Set{}
 	r.handoffStart = 0

@@ -34,7 +34,6 @@ type timing struct {
 	majorityLinger Duration
 	unreachable    Duration // How long a member must be unreachable before it is notified.
 	withdraw       Duration // How long a request waits without a majority (R23).
-	steadyQuorum   Duration // How long a majority must be up to restart that wait (R23).
 	notifyBy       Duration // How long a caller waits for the usual margin of its deadline (R19).
 	// A new lease with this validity outlasts a round trip of T/8, even on the fastest clock (R19).
 	minMargin Duration
@@ -101,7 +100,6 @@ func newTiming(ttl Duration, drift int64) timing {
 		// startup wait ends.
 		unreachable:    ttl / 8 * 5,
 		withdraw:       ttl / 2,
-		steadyQuorum:   ttl / 4,
 		notifyBy:       ttl / 8,
 		minMargin:      longer / 8,
 		majorityMargin: ttl / 2,
