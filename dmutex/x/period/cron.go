@@ -29,10 +29,10 @@ type cronField struct {
 
 // parseCron parses the five fields of a cron expression.
 func parseCron(expression string) (Period, error) {
-	fields := strings.Fields(expression)
+	texts := strings.Fields(expression)
 	var options cron.ParseOption
 	// As in crontab(5), a day needs to match only one of its two fields if both are restricted.
-	if !strings.HasPrefix(fields[2], "*") && !strings.HasPrefix(fields[4], "*") {
+	if !strings.HasPrefix(texts[2], "*") && !strings.HasPrefix(texts[4], "*") {
 		options = cron.DowOrDom
 	}
 	for i, field := range [cronFields]cronField{
@@ -42,14 +42,14 @@ func parseCron(expression string) (Period, error) {
 		{cron.Month, "1", "a month (1-12)"},
 		{cron.Dow, "0", "a day of the week (0-7)"},
 	} {
-		text := field.withoutLongSteps(fields[i])
+		text := field.withoutLongSteps(texts[i])
 		if !field.accepts(text) { // The messages of the parser refer to options that a user cannot set.
-			return Period{}, fmt.Errorf("%q does not select %s", fields[i], field.name)
+			return Period{}, fmt.Errorf("%q does not select %s", texts[i], field.name)
 		}
-		fields[i] = text
+		texts[i] = text
 		options |= field.option
 	}
-	schedule, err := cron.NewParser(options).WithMaxSearchYears(searchYears).Parse(strings.Join(fields, " "))
+	schedule, err := cron.MustNewParser(options).WithMaxSearchYears(searchYears).Parse(strings.Join(texts, " "))
 	if err != nil {
 		return Period{}, err
 	}
@@ -64,7 +64,7 @@ func parseCron(expression string) (Period, error) {
 }
 
 func (f cronField) accepts(text string) bool {
-	_, err := cron.NewParser(f.option).Parse(text)
+	_, err := cron.MustNewParser(f.option).Parse(text)
 	return err == nil
 }
 
