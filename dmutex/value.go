@@ -25,7 +25,7 @@ type Value struct {
 	// means that the value never expires, and so does any time after the year 2116.
 	//
 	// A cluster stores at most 100,000 values. While all voters are up, a name frees its place about
-	// a minute after its value is deleted, or half an hour after the value has expired.
+	// a minute after its value is deleted, or 20 minutes after the value has expired.
 	Expires time.Time
 }
 

@@ -40,21 +40,83 @@ func (c *cluster) preload(count int, record func(i int) value.Record) {
 	c.restart(letters(3)...)
 }
 
-// lasting returns a record that V7 never forgets.
+// lasting returns a record without an expiry.
 func lasting(space value.Space, i int, data string) value.Record {
 	key := value.Key{Space: space, Lock: fmt.Sprintf("order/%06d", i)}
-	return value.Record{Key: key, Value: value.Value{Data: data}, Ballot: 1, Keep: value.Never}
+	return value.Record{Key: key, Value: value.Value{Data: data}, Ballot: 1}
 }
 
-func TestV5_HolderWhoseValueWasPurgedLosesItsLease(t *testing.T) {
-	wantStory(t, 3, "conflict", func(c *cluster) string {
-		h := c.acquire("a", "L")
-		c.must(h.read())
-		c.must(h.write(value.Value{Data: "first"}, oneT))
-		c.rivalWrite("")
-		c.run(purgeTime)
-		return outcome(h.write(value.Value{Data: "second"}, oneT))
+func TestV5_HolderWhoseValueWasPurgedCannotWrite(t *testing.T) {
+	wantStory(t, 3, "no quorum, no quorum", func(c *cluster) string {
+		var got []string
+		for _, first := range []value.Value{{Data: "lasting"}, c.expiring("expiring", 100*oneT)} {
+			h := c.acquire("a", "L")
+			c.must(h.read())
+			c.must(h.write(first, oneT))
+			c.rivalWrite("")
+			c.run(purgeTime)
+			got = append(got, outcome(h.write(value.Value{Data: "second"}, 2*oneT)))
+			c.unlock("a", h.call)
+		}
+		return strings.Join(got, ", ")
 	}, "VanishedValueIgnored")
+}
+
+// The holder reads a value that only c has. Its Store is refused, and a and b reply first.
+func TestV5_UnfinishedValueDoesNotEndALease(t *testing.T) {
+	for reached, want := range map[string]string{"abc": "ok next", "ab": "no quorum"} {
+		c := valueCluster(t, 3)
+		c.abandon("c", "abc", value.Value{Data: "unfinished"})
+		h := c.acquire("a", "L")
+		c.only("ac")
+		if found := c.must(h.read()); found.Data != "unfinished" {
+			t.Fatalf("read %q, want the unfinished value", found.Data)
+		}
+		for _, name := range letters(3) { // An eviction has this effect.
+			c.nodes[name].highWater.raise(c.nodes["a"].highWater.highest + 1)
+		}
+		c.only(reached)
+		got := outcome(h.write(value.Value{Data: "next"}, 2*oneT))
+		if lost := c.event("a", EventLost, h.call) != nil; got != want || lost {
+			t.Errorf("with %s: got %q and lost %v, want %q and no loss", reached, got, lost, want)
+		}
+	}
+}
+
+// The holder gets no reply until its own value has expired and has been purged.
+func TestV5_PurgeOfAnExpiredWriteDoesNotEndALease(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.set("a", "L", value.Value{Data: "forever"})
+	h := c.acquire("a", "L")
+	c.must(h.read())
+	c.filter = func(m *Message) verdict {
+		if m.Value != nil && (m.Value.Kind == value.StoreReply || m.Value.Kind == value.Read) {
+			return drop
+		}
+		return pass
+	}
+	h.write(c.expiring("short", oneT), oneT+4*clockError+purgeTime)
+	c.wantRecords("0/0 0/0 0/0", letters(3)...)
+	c.filter = nil
+	c.must(c.result("a", oneT, func(Values, Instant) {}))
+}
+
+func TestV11_OlderValueDoesNotOutliveItsSuccessor(t *testing.T) {
+	replaceAndRead := func(c *cluster) string {
+		c.only("ab")
+		c.set("a", "L", c.expiring("short", oneT))
+		c.run(10 * oneT)
+		c.only("bc")
+		return c.get("b")
+	}
+	wantStory(t, 3, "", func(c *cluster) string {
+		c.set("a", "L", c.expiring("finished", 100*oneT))
+		return replaceAndRead(c)
+	}, "ForgottenAlone")
+	wantStory(t, 3, "", func(c *cluster) string {
+		c.abandon("c", "abc", c.expiring("unfinished", 100*oneT))
+		return replaceAndRead(c)
+	}, "ForgottenAlone")
 }
 
 // The node handles the last reply before its periodic work has noticed the timeout.
@@ -127,12 +189,11 @@ func TestV11_PurgeTakesManyPagesAndSparesLiveValues(t *testing.T) {
 	c.wantRecords("1000/1000 1000/1000 1000/1000", letters(3)...)
 }
 
-// The Keep of the first value outlasts the second one by far.
-func TestV11_ExpiredValueIsPurged6GAfterItsExpiry(t *testing.T) {
+func TestV11_ExpiredValueIsPurged4GAfterItsExpiry(t *testing.T) {
 	c := valueCluster(t, 3)
 	c.set("a", "L", value.Value{Data: "forever"})
 	c.set("a", "L", c.expiring("x", oneT))
-	c.run(oneT + 6*clockError)
+	c.run(oneT + 4*clockError)
 	if _, byType := c.count(); c.records("a") != "1/1" || byType[MsgValue] > 10 {
 		t.Errorf("got %s records and %d requests, want no purge yet", c.records("a"), byType[MsgValue])
 	}
@@ -190,7 +251,7 @@ func TestV11_ClientCannotPurge(t *testing.T) {
 	c := valueCluster(t, 3)
 	c.set("a", "L", value.Value{Data: "x"})
 	live := c.logs["a"][0]
-	deletion := value.Record{Key: live.Key, Ballot: live.Ballot + 1, Keep: value.Never}
+	deletion := value.Record{Key: live.Key, Ballot: live.Ballot + 1}
 	for _, name := range letters(3) {
 		c.requestAsClient(name, &value.Message{Kind: value.Forget, Records: []*value.Record{live}})
 		c.requestAsClient(name, &value.Message{Kind: value.Seal, Ballot: live.Ballot + 2, Records: []*value.Record{&deletion}})

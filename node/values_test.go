@@ -271,9 +271,10 @@ func TestV3_RoundsOfEachOperation(t *testing.T) {
 	wantRounds("a first read", 2, func() { c.must(h.write(c.must(h.read()), oneT)) })
 	wantRounds("a second read", 0, func() { c.must(h.write(c.must(h.read()), oneT)) })
 	wantRounds("a further write", 1, func() { c.must(h.write(c.expiring("x", oneT), oneT)) })
-	wantRounds("a write with a later expiry", 2, func() { c.must(h.write(c.expiring("y", 100*oneT), oneT)) })
+	wantRounds("a write with a later expiry", 1, func() { c.must(h.write(c.expiring("y", 100*oneT), oneT)) })
 	c.unlock("a", h.call)
-	wantRounds("an update with the same lifetime", 2, func() { c.set("a", "L", c.expiring("z", 100*oneT)) })
+	wantRounds("an update", 2, func() { c.set("a", "L", c.expiring("z", 100*oneT)) })
+	wantRounds("a new value", 2, func() { c.set("a", "M", value.Value{Data: "forever"}) })
 }
 
 func TestV4_FinishedWriteSurvivesAPowerFailure(t *testing.T) {
@@ -296,7 +297,7 @@ func TestV4_FinishedWriteSurvivesAPowerFailure(t *testing.T) {
 func (c *cluster) rivalWrite(data string) {
 	c.tb.Helper()
 	r := *c.logs["a"][0]
-	r.Ballot, r.Data = r.Ballot+10, data
+	r.Ballot, r.Value = r.Ballot+10, value.Value{Data: data}
 	for _, name := range letters(3) {
 		c.requestAsClient(name, &value.Message{Kind: value.Store, Records: []*value.Record{&r}})
 	}
@@ -393,43 +394,6 @@ func TestV6_ReadWaitsForTheWallClocks(t *testing.T) {
 	c.filter = nil
 	if late := c.result("a", oneT/2, func(Values, Instant) {}); early != nil || outcome(late) != "ok " {
 		t.Errorf("got %q without the clocks and %q with them, want a result only with them", outcome(early), outcome(late))
-	}
-}
-
-func TestV7_OlderValueDoesNotOutliveItsSuccessor(t *testing.T) {
-	replaceAndRead := func(c *cluster) string {
-		c.only("ab")
-		c.set("a", "L", c.expiring("short", oneT))
-		c.run(10 * oneT)
-		c.only("bc")
-		return c.get("b")
-	}
-	wantStory(t, 3, "", func(c *cluster) string {
-		c.set("a", "L", c.expiring("finished", 100*oneT))
-		return replaceAndRead(c)
-	}, "ForgottenAtExpiry")
-	wantStory(t, 3, "", func(c *cluster) string {
-		c.abandon("c", "abc", c.expiring("unfinished", 100*oneT))
-		return replaceAndRead(c)
-	}, "KeepNotExtended")
-	wantStory(t, 3, "", func(c *cluster) string {
-		c.abandon("c", "abc", c.expiring("unfinished", 100*oneT))
-		c.abandon("c", "bc", c.expiring("also unfinished", 100*oneT))
-		return replaceAndRead(c)
-	}, "UnfinishedKeepTrusted")
-}
-
-func TestV7_MemberForgetsARecord6GAfterItsKeep(t *testing.T) {
-	c := valueCluster(t, 3)
-	c.set("a", "L", c.expiring("x", oneT))
-	c.set("a", "M", value.Value{Data: "forever"})
-	for _, step := range []struct {
-		after Duration
-		want  int
-	}{{8*clockError - oneT/8, 2}, {oneT, 1}} {
-		if c.run(step.after); c.nodes["b"].Status(c.clock("b")).Values != step.want {
-			t.Errorf("at %d, b has the records %v, want %d", c.now, c.nodes["b"].Values().Records(), step.want)
-		}
 	}
 }
 
@@ -598,7 +562,7 @@ func TestV10_FailedDisksStopValuesButNotLocks(t *testing.T) {
 func TestV10_FullTableRefusesOnlyNewKeys(t *testing.T) {
 	c := valueCluster(t, 3)
 	for i := range 300 {
-		r := &value.Record{Key: value.Key{Lock: fmt.Sprint(i)}, Ballot: 1, Keep: value.Never}
+		r := &value.Record{Key: value.Key{Lock: fmt.Sprint(i)}, Ballot: 1}
 		c.logs["a"], c.logs["b"] = append(c.logs["a"], r), append(c.logs["b"], r)
 	}
 	c.restart("a", "b")
@@ -613,7 +577,7 @@ func TestV10_FullTableRefusesOnlyNewKeys(t *testing.T) {
 func TestV10_TableThatFillsUpAfterTheReadAcceptsTheWrite(t *testing.T) {
 	c := valueCluster(t, 3)
 	for i := range 299 {
-		r := &value.Record{Key: value.Key{Lock: fmt.Sprint(i)}, Ballot: 1, Keep: value.Never}
+		r := &value.Record{Key: value.Key{Lock: fmt.Sprint(i)}, Ballot: 1}
 		c.logs["a"], c.logs["b"] = append(c.logs["a"], r), append(c.logs["b"], r)
 	}
 	c.restart("a", "b")

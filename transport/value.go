@@ -57,6 +57,4 @@ func (c *coder) record(record **value.Record) {
 	num(c, "expires", &r.Expires, 0, uint64(value.Never))
 	num(c, "record's ballot", &r.Ballot, 0, math.MaxUint64)
 	num(c, "sequence number", &r.Sequence, 0, math.MaxUint64)
-	num(c, "keep", &r.Keep, 0, uint64(value.Never))
-	num(c, "secured", &r.Secured, 0, uint64(value.Never))
 }

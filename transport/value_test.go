@@ -19,13 +19,13 @@ func sampleValueMessage() *value.Message {
 		Kind: 2, Round: 60, Key: value.Key{Space: 1, Lock: "k"}, Ballot: 61, Single: true, More: true, Refusal: 3,
 		Repeated: true, CatchUp: true, Known: []uint64{67}, Last: value.Key{Space: 1, Lock: "z"},
 		Records: []*value.Record{{
-			Key: value.Key{Space: 1, Lock: "r"}, Value: value.Value{Data: "\x00\xff", Expires: 62}, Ballot: 63, Sequence: 64, Keep: 66, Secured: 65,
+			Key: value.Key{Space: 1, Lock: "r"}, Value: value.Value{Data: "\x00\xff", Expires: 62}, Ballot: 63, Sequence: 64,
 		}},
 	}
 }
 
 // goldenValueMessage is the encoding of sampleValueMessage.
-const goldenValueMessage = "9e023c01a16b3dc391" + "9801a172a200ff3e3f404241" + "c303" + "c391914301a17ac3"
+const goldenValueMessage = "9e023c01a16b3dc391" + "9601a172a200ff3e3f40" + "c303" + "c391914301a17ac3"
 
 func drawValueMessage(t *rapid.T) *value.Message {
 	key := func(minLen int) value.Key {
@@ -46,7 +46,6 @@ func drawValueMessage(t *rapid.T) *value.Message {
 			Key:    key(1),
 			Value:  value.Value{Data: string(rapid.SliceOfN(rapid.Byte(), 0, value.MaxData).Draw(t, "data")), Expires: instant.Draw(t, "expires")},
 			Ballot: rapid.Uint64().Draw(t, "ballot"), Sequence: rapid.Uint64().Draw(t, "sequence"),
-			Keep: instant.Draw(t, "keep"), Secured: instant.Draw(t, "secured"),
 		})
 	}
 	return m
@@ -56,7 +55,7 @@ func TestFullPageFitsAFrame(t *testing.T) {
 	for _, size := range [][2]int{{1, 0}, {32, 0}, {MaxLockName, 0}, {1, value.MaxData}, {MaxLockName, value.MaxData}} {
 		r := &value.Record{
 			Key: value.Key{Lock: strings.Repeat("n", size[0])}, Value: value.Value{Data: strings.Repeat("d", size[1]), Expires: value.Never - 1},
-			Ballot: math.MaxUint64, Sequence: math.MaxUint64, Keep: value.Never, Secured: value.Never,
+			Ballot: math.MaxUint64, Sequence: math.MaxUint64,
 		}
 		m := sample(node.MsgValueReply)
 		m.From, m.To, m.Value.Key.Lock = strings.Repeat("f", MaxNodeName), strings.Repeat("t", MaxNodeName), strings.Repeat("k", MaxLockName)
@@ -80,12 +79,12 @@ func TestFullCatchUpFitsAFrame(t *testing.T) {
 func TestRecordsAreValidated(t *testing.T) {
 	m := sample(node.MsgValueReply)
 	valid := string(encode(t, m))
-	const record = "\x98\x01\xa1r\xa2\x00\xff\x3e\x3f\x40\x42\x41"
+	const record = "\x96\x01\xa1r\xa2\x00\xff\x3e\x3f\x40"
 	for want, c := range map[string][2]string{
 		"data has 1025 bytes":    {"\xa2\x00\xff", "\xda\x04\x01" + strings.Repeat("d", value.MaxData+1)},
 		"lock is empty":          {"\xa1r", "\xa0"},
 		"has the control":        {"\xa1r", "\xa1\n"},
-		"keep is":                {"\x40\x42", "\x40\xcf\x40\x00\x00\x00\x00\x00\x00\x01"},
+		"expires is":             {"\xff\x3e", "\xff\xcf\x40\x00\x00\x00\x00\x00\x00\x01"},
 		"lock is missing":        {record, "\x90"},
 		"records has 641 values": {"\x91" + record, "\xdc\x02\x81" + strings.Repeat(record, 641)},
 	} {

@@ -1,36 +1,39 @@
 /*
- * The expiry of one lock's value, and when members may forget its record (V6, V7).
+ * The expiry of one lock's value, and when members may forget its record (V6, V11).
  *
- * Property: a reader never finds a live value that is older than the latest finished write.
+ * Properties: a reader never finds a live value that is older than the latest finished write. It
+ * never misses that write while it would take the value for live.
  *
  * Three members have fixed roles, and writers take turns, because values.pml checks concurrency.
- * Time is counted in units of G. Every reading of the clocks has the error, up to one unit, that is
- * worst for its purpose.
+ * All members seal a record in one step, because forget.pml checks the messages of a purge. Time is
+ * counted in units of G. Every reading of the clocks has the error, up to one unit, that is worst
+ * for its purpose.
  *
  * Parameters: the number of WRITES, and the END of time. Each macro that begins with WITHOUT_
  * removes one rule.
  */
 
-/* This is always 0. Spin prints its name if the assertion fails. */
-hidden byte value_returns;
+/* These are always 0. Spin prints their names if an assertion fails. */
+hidden byte value_returns, value_vanishes;
 
 #define MAX(a, b) ((a) > (b) -> (a) : (b))
 
 #ifdef WITHOUT_FULL_DELAY
-#define DELAY 5
+#define DELAY 3
 #else
-#define DELAY 6
+#define DELAY 4
 #endif
 
 #define LATE (END + 1) /* An expiry that is far away. */
 
 /* The records, by the order of their writes. Record 0 is none. An expiry of 0 means no value. */
-byte expires[WRITES + 1], keep[WRITES + 1], secured[WRITES + 1];
+byte expires[WRITES + 1];
 byte writes, finished; /* The latest write, and the latest finished write. */
 byte record[3];        /* The record of each member. */
+byte sealed;           /* The latest record that all members have sealed. */
 byte now = 3;
 
-byte h, found, goal; /* These belong to the current step. They are 0 between steps. */
+byte h, found; /* These belong to the current step. They are 0 between steps. */
 
 /* The two times that the clocks of the members give, at their worst. */
 #define REACHED (now + 1)
@@ -42,10 +45,12 @@ byte h, found, goal; /* These belong to the current step. They are 0 between ste
 #define IS_LIVE(r) (expires[r] > BOUND - 2)
 #endif
 
-#ifdef WITHOUT_KEEP
-#define IS_OUTDATED(r) (expires[r] <= REACHED)
+#define IS_DEAD(r) (expires[r] <= REACHED - DELAY)
+
+#ifdef WITHOUT_PURGE
+#define MAY_FORGET(r) IS_DEAD(r)
 #else
-#define IS_OUTDATED(r) (keep[r] <= REACHED - DELAY)
+#define MAY_FORGET(r) ((r) == sealed)
 #endif
 
 inline pick_member() {
@@ -63,33 +68,18 @@ inline read() {
 	printf("at %d a reader finds record %d\n", now, found);
 	if
 	:: found < finished && IS_LIVE(found) -> assert(value_returns)
+	:: found < finished && IS_LIVE(finished) -> assert(value_vanishes)
 	:: else
 	fi
 }
 
 /* write deletes the value, or writes one with an early or a late expiry. It may fail. */
 inline write() {
-	if
-	:: goal = 0
-	:: goal = REACHED + 2
-	:: goal = LATE
-	fi;
 	writes++;
-	expires[writes] = goal;
-	keep[writes] = MAX(keep[found], BOUND + 2);
-#ifdef WITHOUT_SECURED
-	secured[writes] = keep[found];
-#else
-	/* The writer may be the one that finished the previous write. */
-	secured[writes] = (found == finished -> keep[found] : secured[found]);
-#endif
 	if
-	:: goal > MAX(secured[writes], REACHED + 2) ->
-		keep[writes] = goal;
-#ifndef WITHOUT_EXTENSION
-		expires[writes] = expires[found]
-#endif
-	:: else
+	:: expires[writes] = 0
+	:: expires[writes] = now + 1
+	:: expires[writes] = LATE
 	fi;
 	pick_member();
 	record[h] = writes;
@@ -97,8 +87,19 @@ inline write() {
 	:: record[(h + 1) % 3] = writes; finished = writes
 	:: true
 	fi;
-	printf("record %d expires at %d and is kept until %d; the latest finished one is %d\n",
-		writes, expires[writes], keep[writes], finished)
+	printf("record %d expires at %d; the latest finished one is %d\n", writes, expires[writes], finished)
+}
+
+/* seal makes all members store the newest record if it is dead. That finishes its write. */
+inline seal() {
+	found = MAX(record[0], MAX(record[1], record[2]));
+	if
+	:: found && IS_DEAD(found) ->
+		record[0] = found; record[1] = found; record[2] = found;
+		sealed = found; finished = MAX(finished, found);
+		printf("at %d all members seal record %d\n", now, found)
+	:: else
+	fi
 }
 
 active proctype cluster() {
@@ -107,14 +108,15 @@ active proctype cluster() {
 		if
 		:: now < END -> now++
 		:: read()
-		:: writes < WRITES -> read(); write()
+		:: writes < WRITES -> write()
+		:: seal()
 		:: pick_member();
 			if
-			:: record[h] && IS_OUTDATED(record[h]) -> printf("at %d member %d forgets\n", now, h); record[h] = 0
+			:: record[h] && MAY_FORGET(record[h]) -> printf("at %d member %d forgets\n", now, h); record[h] = 0
 			:: else
 			fi
 		fi;
-		h = 0; found = 0; goal = 0
+		h = 0; found = 0
 	}
 	od
 }

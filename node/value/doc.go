@@ -17,9 +17,8 @@
 //	mark      The higher of a lock's token high-water mark and the ballot of its record.
 //	round     One request to the voters, which is repeated until a majority has replied.
 //	finished  A write is finished when its round is complete.
-//	Keep      The time until which members must remember a record, even if its value has expired.
 //	log       The file in which a member stores its records.
-//	dead      A record is dead if it has no value, or if its value has been expired for 6G.
+//	dead      A record is dead if it has no value, or if its value has been expired for 4G.
 //	period    The longer of G/16 and T. A member sweeps its records once in each period.
 //
 // T is the lease TTL, and P is the pace of package node. G is the error that the wall clocks of a
@@ -59,7 +58,8 @@
 //	    - A restart, an eviction or a new configuration can raise a mark above a writer's ballot.
 //	    - After such a refusal, the writer reads under a new ballot, and repeats its write.
 //	    - If that Read finds a record above the writer's previous ballot, the lease is lost.
-//	    - It is also lost if a value without an expiry has vanished, unless the writer deletes it.
+//	    - A writer that replaces a live value by a live one needs a promise that has a record.
+//	    - Without such a promise, its write fails after P, but its lease continues.
 //	V6  Expiry
 //	    - A node uses the wall clocks that the voters have reported within T.
 //	    - A value has expired when the clocks of a majority have reached its expiry.
@@ -70,11 +70,6 @@
 //	    - A write of a new expiry fails at once if the clocks are unknown or disagree, because its
 //	      caller had no reliable time to count from.
 //	    - A writer's first read therefore waits until the clocks of a majority are known.
-//	V7  Forgetting
-//	    - A record's Keep is at least the Keep that its writer has read, and at least 2G from now.
-//	    - A write may expire up to 2G from now, or up to the Keep of a finished write.
-//	    - For a later expiry, the writer first finishes a write of the old value with a longer Keep.
-//	    - A member forgets a record 6G after its Keep.
 //	V8  Scans
 //	    - A scan takes the newest record of each key among the replies.
 //	    - The result includes every write that was finished before the scan began.
@@ -93,6 +88,7 @@
 //	    - A member stores no ballot above its written token ceiling.
 //	    - A node works on at most 256 reads and writes at the same time. Further ones wait.
 //	V11 Purges
+//	    - A voter forgets a record only in a purge.
 //	    - A voter sends a Seal under a new ballot for the records that two sweeps have found dead.
 //	    - It does so only while all voters are up.
 //	    - A voter promises that ballot as for a Read.
@@ -102,8 +98,6 @@
 //	    - A member forgets exactly that record, at least 2T later.
 //	    - A member that forgets a record notes that in its log.
 //	    - It also discards the replies to the page that it is copying.
-//	    - A writer does not rely on the Keep of a record in which it has read no value.
-//	    - After V5, it does not rely on the Keep of any earlier write.
 //	V12 Joining
 //	    - A learner that has recent replies from a majority sets its log aside, and empties it.
 //	    - A learner is not ready before its log is empty.
@@ -129,14 +123,18 @@
 // finished under version v is in the logs of a majority of v+1 before v+2 is chosen (V9). A promise
 // under version v is covered by the high-water mark of v+2 (R42).
 //
-// A member may hold an older record that it never learns to be outdated. By V7, that record expires
-// at most 2G after the Keep of any later finished write. It has therefore expired for every reader
-// by the time that any member forgets the later write. A value without an expiry has an endless
-// Keep, so only a purge removes the record of its deletion.
+// A voter may hold an older record that it never learns to be outdated, so no voter forgets a record
+// on its own (V11). A purge removes only a dead record, in which no reader finds a live value. A
+// value therefore never disappears early. A holder that finds a value expired writes that there is
+// none (V3), so the value does not return even if the clocks go back.
 //
 // After a purge, no voter has an older record of the key, and each voter's mark refuses the Store
 // of one. An older record can still be on its way in the reply to a Scan, which is discarded (V8,
 // V11). It can also be in the log of a former voter, or arrive at a new one. V12 covers both cases.
+//
+// A lease is lost only to a record above a ballot that a majority has promised to its writer (V5).
+// Only a later holder can have written that record. A purge can remove the record of such a holder,
+// but it removes all older ones too. A promise that has an older record thus rules out that purge.
 //
 // The directory node/model contains Spin models of these rules.
 package value

@@ -43,35 +43,17 @@ func (m *Machine) liveValue(v Value) (Value, bool) {
 	return v, ok && v.Expires > bound-2*m.cfg.ClockError
 }
 
-// successor returns the record that a writer stores after current, in order to write goal (V7). The
-// record has the value of current if the Keep must be extended first. It has no ballot yet. The
-// result is nil if the wall clocks are not known.
-func (m *Machine) successor(current *Record, goal Value) *Record {
-	reached, bound, ok := m.host.WallClocks()
-	if !ok {
-		return nil
-	}
-	margin := 2 * m.cfg.ClockError
-	r := &Record{Key: current.Key, Value: goal, Keep: max(current.Keep, min(bound+margin, Never)), Secured: current.Secured}
-	if end := goal.end(); end > max(r.Secured, reached+margin) {
-		// Keep grows by twice the lifetime, so that the next writes need not extend it again.
-		r.Keep = max(r.Keep, end+min(end-reached, Never-end))
-		r.Value = current.Value
-	}
-	return r
+// isLive reports whether the wall clocks show that v is a value that has not expired (V6).
+func (m *Machine) isLive(v Value) bool {
+	v, known := m.liveValue(v)
+	return known && v.Data != ""
 }
 
-// isOutdated reports whether no reader needs a record any more (V7). The argument reached is the
-// first result of Host.WallClocks.
+// isDead reports whether no reader finds a live value in a record (V11). The argument reached is
+// the first result of Host.WallClocks.
 //
-// Every older record of the same key expires at most 2G after Keep. The clocks can make this member
-// forget G too early, and a reader can take a value for live 3G too long. The sum is 6G.
-func (m *Machine) isOutdated(r *Record, reached int64) bool {
-	return r.Keep <= reached-6*m.cfg.ClockError
-}
-
-// isDead reports whether every reader finds no value in a record (V11). The margin is that of
-// isOutdated.
+// This member's time can be G ahead, and a reader can take a value for live 3G too long.
 func (m *Machine) isDead(r *Record, reached int64) bool {
-	return r.Data == "" || r.end() <= reached-6*m.cfg.ClockError
+	longExpired := r.Expires != 0 && r.Expires <= reached-4*m.cfg.ClockError
+	return r.Data == "" || longExpired
 }

@@ -96,7 +96,7 @@ type Machine struct {
 	unsynced []envelope // The Stores and Seals whose replies wait for the log.
 	sweepAt  int64      // When the table is next searched for records to forget.
 	transfer transfer
-	purge    purge
+	purge    round // The Seal of the page of dead records that this voter is purging (V11).
 
 	lastRound  uint64
 	writers    []*writer // The writers are sorted by call.

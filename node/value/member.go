@@ -66,10 +66,9 @@ func (m *Machine) wantedBy(scan *Message) func(*entry) bool {
 		return func(*entry) bool { return true }
 	}
 	known := slices.Sorted(slices.Values(scan.Known))
-	reached, _, _ := m.host.WallClocks()
 	return func(e *entry) bool {
 		_, found := slices.BinarySearch(known, e.hash())
-		return !found && !e.sealed && !m.isOutdated(e.Record, reached)
+		return !found && !e.sealed
 	}
 }
 

@@ -50,7 +50,7 @@ const (
 	NoDirectory            // Members have no state directory.
 	DiskFailed             // Members cannot write their logs.
 	Full                   // Members have no room for another key.
-	NoQuorum               // No majority has replied to a scan, or has reported its wall clocks.
+	NoQuorum               // No majority has replied to a scan, has reported its clocks, or has the value (V5).
 	ClocksDisagree         // The wall clocks of the voters are too far apart to decide on an expiry.
 	Conflict               // Another holder has written the value, so the lease is lost.
 	Invalid                // The operation is invalid, or members refuse it for an unknown reason.

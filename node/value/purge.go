@@ -6,17 +6,13 @@ import (
 	"github.com/treequorum/dmutex/node/membership"
 )
 
-// This file removes records from a member's table (V7, V11 and V12).
-
-// purge is the state of a voter that makes all voters seal one page of its dead records after
-// another (V11). Its round is the Seal of the current page.
-type purge struct{ round }
+// This file removes records from a member's table (V11 and V12).
 
 // purgeAfter is the number of sweeps that must find a record dead and in the log before it is
 // purged. A writer thus has a whole period to replace the record, before a Seal outbids the writer.
 const purgeAfter = 2
 
-// sweep periodically forgets the records that no reader needs any more, and starts a purge.
+// sweep periodically forgets the records that all voters have sealed, and starts a purge.
 func (m *Machine) sweep() {
 	if m.Len() == 0 || m.host.Now() < m.sweepAt {
 		return
@@ -26,7 +22,7 @@ func (m *Machine) sweep() {
 		return
 	}
 	m.sweepAt = m.host.Now() + m.period()
-	m.forget(reached)
+	m.forget()
 	for i := range m.table.entries {
 		e := &m.table.entries[i]
 		if e.batch <= m.table.synced && m.isDead(e.Record, reached) {
@@ -39,13 +35,13 @@ func (m *Machine) sweep() {
 	}
 }
 
-// forget removes the records that are outdated (V7) or purged (V11).
-func (m *Machine) forget(reached int64) {
+// forget removes the records that all voters have sealed (V11).
+func (m *Machine) forget() {
 	t := &m.table
 	before := m.Len()
 	t.entries = slices.DeleteFunc(t.entries, func(e entry) bool {
 		purged := e.sealed && m.elapsed(e.sealedAt, 2*m.cfg.TTL) // Scans that saw an older record are over.
-		if !purged && !m.isOutdated(e.Record, reached) {
+		if !purged {
 			return false
 		}
 		t.pending = append(t.pending, &Record{Key: e.Key}) // A restart must not reload the record.
@@ -59,7 +55,7 @@ func (m *Machine) forget(reached int64) {
 
 // sealPage sends a Seal for the next page of records that are due, if there are any.
 func (m *Machine) sealPage(after Key) {
-	m.purge = purge{}
+	m.purge = round{}
 	due := func(e *entry) bool { return e.sweeps == purgeAfter && !e.sealed }
 	records, _ := page(m.table.between(after, Key{}), due)
 	if records == nil || !m.host.IsVoter() {
@@ -68,8 +64,8 @@ func (m *Machine) sealPage(after Key) {
 	// Of two voters that purge at the same time, one succeeds if their ballots differ.
 	rank := slices.Index(m.host.Configurations()[0].Names(), m.cfg.Name)
 	ballot := min(m.host.HighestToken()+1+uint64(rank), membership.MaxToken)
-	m.purge.round = m.newRound(Message{Kind: Seal, Ballot: ballot, Records: records})
-	m.broadcast(&m.purge.round)
+	m.purge = m.newRound(Message{Kind: Seal, Ballot: ballot, Records: records})
+	m.broadcast(&m.purge)
 }
 
 // advancePurge repeats a Seal for T. The purge then ends, and the next sweep starts another one.
@@ -77,9 +73,9 @@ func (m *Machine) advancePurge() {
 	switch p := &m.purge; {
 	case p.request == nil:
 	case m.elapsed(p.began, m.cfg.TTL):
-		*p = purge{}
+		*p = round{}
 	default:
-		m.repeat(&p.round)
+		m.repeat(p)
 	}
 }
 

@@ -56,30 +56,17 @@ func (v Value) Valid() bool {
 	return len(v.Data) <= MaxData && 0 <= v.Expires && v.Expires < Never
 }
 
-// end returns the time from which v reads as none.
-func (v Value) end() int64 {
-	if v.Data == "" {
-		return 0
-	}
-	return cmp.Or(v.Expires, Never)
-}
-
 // Record is what a member stores for one key. It is immutable, so it may be shared.
 type Record struct {
 	Key
 	Value
 	// Ballot identifies the writer, and Sequence counts the writes of that writer.
 	Ballot, Sequence uint64
-	// Keep is the time until which members must remember the record, even without a value (V7).
-	Keep int64
-	// Secured is the Keep of an earlier write that is known to be finished, or zero (V7).
-	Secured int64
 }
 
 // Valid reports whether all fields of r are in range.
 func (r *Record) Valid() bool {
-	return r != nil && r.Lock != "" && r.Value.Valid() && 0 < r.Ballot && r.Ballot <= membership.MaxToken &&
-		0 <= r.Secured && r.Secured <= r.Keep && r.Keep <= Never
+	return r != nil && r.Lock != "" && r.Value.Valid() && 0 < r.Ballot && r.Ballot <= membership.MaxToken
 }
 
 // IsRemoval reports whether r has only a key. In a log, such a record says that the member has

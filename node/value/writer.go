@@ -126,21 +126,15 @@ func (m *Machine) proceed(w *writer) {
 		_, failure := m.Time()
 		needsClocks := failure == NoQuorum && !w.finished
 		if v, known := m.liveValue(w.current.Value); known && !needsClocks { // V6
-			if v.Data == "" && !w.finished { // V11: the voters may be about to forget the record.
-				w.current.Secured = 0
-			}
 			m.succeed(w, v)
 		}
 	case w.finished && w.current.Value == *w.goal: // V3
 		m.succeed(w, *w.goal)
 	default:
-		if r := m.successor(&w.current, *w.goal); r != nil {
-			w.sequence++
-			r.Ballot = w.ballot
-			r.Sequence = w.sequence
-			w.round = m.newRound(Message{Kind: Store, Records: []*Record{r}})
-			m.broadcast(&w.round)
-		}
+		w.sequence++
+		r := &Record{Key: w.current.Key, Value: *w.goal, Ballot: w.ballot, Sequence: w.sequence}
+		w.round = m.newRound(Message{Kind: Store, Records: []*Record{r}})
+		m.broadcast(&w.round)
 	}
 }
 
@@ -163,13 +157,18 @@ func (m *Machine) checkRound(w *writer) {
 		}
 		return
 	}
+	if m.hasVanished(w, replies) { // V5
+		if m.elapsed(w.began, m.cfg.Pace) {
+			m.fail(w, &Result{Failure: NoQuorum})
+		}
+		return
+	}
 	request := w.request
 	w.round = round{}
 	w.busySince = m.host.Now()
 	if request.Kind == Store {
 		w.current = *request.Records[0]
 		w.finished = true
-		w.current.Secured = w.current.Keep // V7
 	} else if !m.takeBallot(w, request.Ballot, replies) {
 		m.fail(w, &Result{Failure: Conflict})
 		return
@@ -186,11 +185,7 @@ func (m *Machine) takeBallot(w *writer, ballot uint64, promises []envelope) bool
 	if previous != 0 {
 		// A refused Store may have reached some members, so only another write settles the value.
 		w.finished = false
-		w.current.Secured = 0 // V11: the refusal may stem from a purge.
-		if records == nil {
-			return !w.hasLostValue()
-		}
-		return records[0].Ballot <= previous
+		return records == nil || records[0].Ballot <= previous
 	}
 	if records != nil { // V3
 		w.current = *records[0]
@@ -198,11 +193,17 @@ func (m *Machine) takeBallot(w *writer, ballot uint64, promises []envelope) bool
 	return true
 }
 
-// hasLostValue reports whether a missing record proves that the writer's value was deleted under
-// another lease. A value without an expiry vanishes in no other way (V5).
-func (w *writer) hasLostValue() bool {
-	deleting := w.goal != nil && w.goal.Data == ""
-	return w.current.end() == Never && !deleting
+// hasVanished reports whether the promises for a new ballot contain no record, although a purge can
+// have removed neither the writer's value nor the one that it writes (V5).
+//
+// Another holder may have deleted the value, so the writer must not continue. The value may also
+// stem from an unfinished write that only the other voters have, so the lease is not lost.
+func (m *Machine) hasVanished(w *writer, promises []envelope) bool {
+	hasRecord := func(e envelope) bool { return len(e.Records) > 0 }
+	if !w.request.Repeated || slices.ContainsFunc(promises, hasRecord) {
+		return false
+	}
+	return m.isLive(w.current.Value) && m.isLive(*w.goal)
 }
 
 // advanceWriter repeats the request of a writer, or retries a step that waits for the wall clocks.

@@ -60,7 +60,7 @@ func (w *world) checkConservation() {
 // checkNames checks that each member stores exactly the names that have a value or the record of a
 // job. It must have caught up on the writes that it has missed, and have purged all other names.
 func (w *world) checkNames() {
-	time.Sleep(time.Until(w.values.expiry.Add(6 * clockError))) // That is the half hour of LIMITS.md.
+	time.Sleep(time.Until(w.values.expiry.Add(4 * clockError))) // Those are the 20 minutes of LIMITS.md.
 	time.Sleep(5 * ttl)                                         // A purge takes so long, once all members are connected.
 	var values wire.ValueList
 	var jobs wire.JobList

@@ -22,7 +22,7 @@ func batch(texts ...string) (records []*value.Record) {
 	for _, text := range texts {
 		records = append(records, &value.Record{
 			Key:   value.Key{Space: value.SpaceJob, Lock: "lock" + text[:min(len(text), 8)]},
-			Value: value.Value{Data: text, Expires: 3}, Ballot: 1, Sequence: 2, Keep: 5, Secured: 4,
+			Value: value.Value{Data: text, Expires: 3}, Ballot: 1, Sequence: 2,
 		})
 	}
 	return records
@@ -91,8 +91,8 @@ func wantLogRefused(t *testing.T, what string, disk Disk, reason string) {
 // Later versions must read this file.
 func TestLogFormatIsStable(t *testing.T) {
 	const want = "646d757465782076616c7565730a" + "0000000000000007" + "0000000000000008" + "0000000000000009" + "00000100" + "2a198d58" + // the header
-		"0000000000000001" + "0000000000000002" + "0000000000000003" + "0000000000000005" + "0000000000000004" + "01" + "0005" + "0001" +
-		"6c6f636b78" + "78" + "06e9f7e0"
+		"0000000000000001" + "0000000000000002" + "0000000000000003" + "01" + "0005" + "0001" +
+		"6c6f636b78" + "78" + "2b14c786"
 	text := appendRecord(logHeader{id: 7, caughtUp: 8, length: 9, salt: 0x100}.encode(), batch("x")[0], 0x100)
 	if got := hex.EncodeToString(text); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)

@@ -17,7 +17,7 @@ import (
 // The log file consists of a header and records. All numbers are big-endian.
 //
 //	header: logMagic, log ID (8 bytes), time of the catch-up (8), length (8), salt (4), checksum (4)
-//	record: ballot, sequence number, expires, keep, secured (8 each), space (1),
+//	record: ballot, sequence number, expires (8 each), space (1),
 //	        length of the lock's name (2), length of the data (2), name, data, checksum (4)
 //
 // After each sync, the header is overwritten with the new length of the file. A bad or missing
@@ -30,7 +30,7 @@ import (
 const (
 	logMagic     = "dmutex values\n"
 	headerSize   = len(logMagic) + 28 + crc32.Size
-	recordPrefix = 45       // The size of a record up to its name.
+	recordPrefix = 29       // The size of a record up to its name.
 	readBuffer   = 16 << 10 // No valid record comes close to this size.
 )
 
@@ -94,7 +94,7 @@ func encodedSize(records []*value.Record) (size int64) {
 
 func appendRecord(text []byte, r *value.Record, salt uint32) []byte {
 	start := len(text)
-	for _, number := range [...]uint64{r.Ballot, r.Sequence, uint64(r.Expires), uint64(r.Keep), uint64(r.Secured)} {
+	for _, number := range [...]uint64{r.Ballot, r.Sequence, uint64(r.Expires)} {
 		text = binary.BigEndian.AppendUint64(text, number)
 	}
 	text = append(text, byte(r.Space))
@@ -110,8 +110,8 @@ func readRecord(in *bufio.Reader, salt uint32) (r *value.Record, size int, err e
 	if err != nil {
 		return nil, 0, err
 	}
-	data := recordPrefix + int(binary.BigEndian.Uint16(text[41:]))
-	end := data + int(binary.BigEndian.Uint16(text[43:]))
+	data := recordPrefix + int(binary.BigEndian.Uint16(text[25:]))
+	end := data + int(binary.BigEndian.Uint16(text[27:]))
 	if end+crc32.Size > readBuffer {
 		return nil, 0, nil
 	}
@@ -120,9 +120,9 @@ func readRecord(in *bufio.Reader, salt uint32) (r *value.Record, size int, err e
 	}
 	number := func(i int) uint64 { return binary.BigEndian.Uint64(text[8*i:]) }
 	r = &value.Record{
-		Key:    value.Key{Space: value.Space(text[40]), Lock: string(text[recordPrefix:data])},
+		Key:    value.Key{Space: value.Space(text[24]), Lock: string(text[recordPrefix:data])},
 		Value:  value.Value{Data: string(text[data:end]), Expires: int64(number(2))},
-		Ballot: number(0), Sequence: number(1), Keep: int64(number(3)), Secured: int64(number(4)),
+		Ballot: number(0), Sequence: number(1),
 	}
 	if !r.Valid() && !r.IsRemoval() {
 		return nil, 0, nil

@@ -35,7 +35,7 @@ func purgeScenarios() []Scenario {
 		},
 		{
 			Name: "purge-empty", Shows: "a voter without a record seals a deletion, and then catches up from a voter that has the value",
-			mutant: "SealNotStored", length: 19, plays: emptyVoterCopiesValue,
+			mutant: "SealNotStored", length: 9, plays: emptyVoterCopiesValue,
 		},
 		{
 			Name: "purge-page", Shows: "a page with a deleted value arrives after the purge; it is discarded",
@@ -44,14 +44,6 @@ func purgeScenarios() []Scenario {
 		{
 			Name: "purge-forget", Shows: "a Forget arrives again after a new write; the new value stays",
 			mutant: "AnyRecordForgotten", length: 9, plays: forgetArrivesAfterWrite,
-		},
-		{
-			Name: "purge-keep", Shows: "a write that follows a sealed deletion reaches one voter; it does not return later",
-			mutant: "DeletionKeepTrusted", length: 18, plays: func(s *script) { writeFollowsSeal(s, false) },
-		},
-		{
-			Name: "purge-holder", Shows: "a holder deletes, and writes to one voter after the Seal; that write does not return later",
-			mutant: "KeepTrustedAfterRefusal", length: 18, plays: func(s *script) { writeFollowsSeal(s, true) },
 		},
 	}
 }
@@ -132,16 +124,6 @@ func (s *script) atFirstSeal(member string, plan func(now node.Duration)) {
 	})
 }
 
-// updateAgain makes the holder begin a further update under its present lease.
-func (s *script) updateAgain(when node.Duration, letter rune, how change) {
-	s.call(when, s.index(letter), func() {
-		if c := s.made[s.index(letter)]; c.holds && s.callers.calls[c.id] == c && len(c.updates) == 0 {
-			c.updates = []*update{s.values.newUpdate(c, value.SpaceUser, how)}
-			s.values.readLater(c, 0)
-		}
-	})
-}
-
 // missDeletion writes a value that never expires, and deletes it at a and b only.
 func (s *script) missDeletion() {
 	s.update(0, 100, 'x', change{kind: writeNew})
@@ -154,14 +136,6 @@ func (s *script) missDeletion() {
 func (s *script) readWithout(member string) {
 	s.avoid(s.end()-1000, s.end(), member)
 	s.update(s.end()-1000, s.end()-100, 'y', change{kind: writeBack})
-}
-
-// readAndForget reads at a and b. Their record of that read is forgotten by V7 within 9 seconds,
-// and no Seal takes it to c.
-func (s *script) readAndForget(when node.Duration) {
-	s.lose(when, s.end(), s.sent(value.Seal, "", ""))
-	s.avoid(when, when+200, "c")
-	s.update(when, when+100, 'y', change{kind: writeBack})
 }
 
 func voterMissesSeals(s *script) {
@@ -212,14 +186,14 @@ func sealIsNotSynced(s *script) {
 	s.readWithout("a")
 }
 
-// In emptyVoterCopiesValue, a and b have a value, and its deletion reaches only a. The Seal reaches
-// c before c catches up from b, and reaches b afterward.
+// In emptyVoterCopiesValue, a and b have a value, and its deletion reaches a first. The Seal reaches
+// c before c catches up from b. The deletion and the Seal reach b afterward.
 func emptyVoterCopiesValue(s *script) {
-	s.loseRequests(0, 400, "c", value.Store)
+	s.loseRequests(0, 5000, "c", value.Store)
 	s.update(0, 100, 'x', change{kind: writeNew})
-	s.loseRequests(200, 400, "b", value.Store)
-	s.try(200, 300, 'x', change{kind: writeNone})
-	var sealing, copying bool
+	s.update(200, 5000, 'x', change{kind: writeNone})
+	var copying, storing, sealing bool
+	s.lose(200, s.end(), func(m *node.Message) bool { return !storing && s.sent(value.Store, "", "b")(m) })
 	s.lose(0, s.end(), func(m *node.Message) bool {
 		if m.Value != nil && m.Value.CatchUp {
 			return !copying || !s.sent(value.Scan, "c", "b")(m)
@@ -227,11 +201,11 @@ func emptyVoterCopiesValue(s *script) {
 		return !sealing && s.sent(value.Seal, "", "b")(m)
 	})
 	s.atFirstSeal("a", func(now node.Duration) {
-		s.at(now+100, func() { copying = true })
-		s.at(now+500, func() { copying = false })
-		s.at(now+500, func() { sealing = true })
+		s.at(now+50, func() { copying = true })
+		s.at(now+350, func() { copying = false })
+		s.at(now+350, func() { storing = true })
+		s.at(now+650, func() { sealing = true })
 	})
-	s.readAndForget(7500)
 	s.readWithout("a")
 }
 
@@ -253,24 +227,6 @@ func forgetArrivesAfterWrite(s *script) {
 	s.loseCatchUps(3500, s.end())
 	s.update(3500, 3600, 'x', change{kind: writeNew})
 	s.readWithout("c")
-}
-
-// In writeFollowsSeal, the write reaches only c, while a and b are about to forget the deletion. It
-// is made under the lease of the deletion, or under a later one.
-func writeFollowsSeal(s *script, sameLease bool) {
-	s.loseCatchUps(0, s.end())
-	s.update(0, 100, 'x', change{kind: writeNew})
-	if sameLease {
-		s.try(200, 3000, 'x', change{kind: writeNone})
-		s.updateAgain(2800, 'x', change{kind: writeNew})
-	} else {
-		s.update(200, 300, 'x', change{kind: writeNone})
-		s.try(2800, 3000, 'x', change{kind: writeNew})
-	}
-	s.lose(2800, s.end(), s.sent(value.Seal, "", ""))
-	s.loseRequests(2800, 3100, "ab", value.Store)
-	s.readAndForget(6500)
-	s.readWithout("a")
 }
 
 // In storeReachesNewcomer, c is removed and added again. The mark of that version is chosen before

@@ -68,16 +68,8 @@ func registerScenarios() []Scenario {
 			mutant: "ExpiryNotWritten", length: 2, plays: expiredForOneHolder,
 		},
 		{
-			Name: "forgotten", Shows: "one member misses a deletion; the others remember it for as long as the deleted value would last",
-			mutant: "ForgottenAtExpiry", length: 2, plays: deletionIsMissed,
-		},
-		{
-			Name: "outlived", Shows: "a lasting write reaches one member; it does not return when its successor is forgotten",
-			mutant: "KeepNotExtended", length: 10, plays: func(s *script) { lastingWritesFail(s, 1) },
-		},
-		{
-			Name: "outlived-twice", Shows: "two lasting writes reach one member; neither returns when their successor is forgotten",
-			mutant: "UnfinishedKeepTrusted", length: 10, plays: func(s *script) { lastingWritesFail(s, 2) },
+			Name: "forgotten", Shows: "one member misses a deletion; the others remember it, because no purge succeeds",
+			mutant: "ForgottenAlone", length: 2, plays: deletionIsMissed,
 		},
 		{
 			Name: "behind", Shows: "a client reaches only two members, and one of their clocks is a day behind; it finds no expired value",
@@ -249,20 +241,6 @@ func deletionIsMissed(s *script) {
 	s.update(200, 300, 'x', change{kind: writeNone})
 	s.avoid(1000, 2000, "a")
 	s.update(1500, 1600, 'y', change{kind: writeBack})
-}
-
-// In lastingWritesFail, each write reads from c and reaches only c. A read at a and b then hides
-// the writes, and its record is forgotten.
-func lastingWritesFail(s *script, writes node.Duration) {
-	s.loseRequests(0, 400, "a", value.Read)
-	s.loseRequests(0, 400, "ab", value.Store)
-	for i := range writes {
-		s.try(200*i, 200*i+100, 'x', change{writeNew, day / (1 + i)})
-	}
-	s.avoid(400, 600, "c")
-	s.update(400, 500, 'y', change{kind: writeBack})
-	s.avoid(9000, 10_000, "a")
-	s.update(9500, 9600, 'y', change{kind: writeBack})
 }
 
 func clockIsBehind(s *script) {
