@@ -78,7 +78,8 @@ bench: ## costs of a lock: ns, allocations and messages
 # The inputs of package node are long. Without a limit, minimizing one of them takes the whole minute.
 fuzz: ## each fuzz target for about a minute, and 5000 seeds of the simulator
 	go test ./quorum -run '^$$' -fuzz . -fuzztime 60s
-	go test ./transport -run '^$$' -fuzz . -fuzztime 60s
+	go test ./transport -run '^$$' -fuzz FuzzDecode -fuzztime 60s
+	go test ./transport -run '^$$' -fuzz FuzzConnection -fuzztime 60s
 	go test ./transport/gossip -run '^$$' -fuzz . -fuzztime 60s
 	go test ./node -run '^$$' -fuzz . -fuzztime 60000x -fuzzminimizetime 10x
 	go test ./dmutex/internal/ident -run '^$$' -fuzz . -fuzztime 60s

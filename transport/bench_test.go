@@ -110,11 +110,11 @@ func BenchmarkDecode(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	var dec decoder
+	dec := decoderFor(m)
 	b.SetBytes(int64(len(p)))
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := dec.message(p); err != nil {
+		if _, _, err := dec.next(p); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -34,8 +34,13 @@
 //
 // A connection starts with a four-byte preamble, after which both ends send frames. A frame has a
 // length, a checksum and a payload of 1 to [MaxFrame] bytes (frame.go). The first frame in each
-// direction is a hello (handshake.go). Every later frame is one message (codec.go, fields.go and
-// membership.go).
+// direction is a hello (handshake.go). Every later frame is a message (codec.go, fields.go,
+// membership.go and value.go) or a common header (commonheader.go).
+//
+// A message does not repeat what is constant on its connection. Its sender and its receiver are the
+// names in the hellos. The incarnations, the fingerprint, the cluster ID, the directory ID, the
+// version and the lease TTL are in the common header, which is sent before the first message and
+// whenever one of them changes. Each direction of each connection has its own.
 //
 // # The path of a message
 //
@@ -57,8 +62,8 @@
 // opens a new connection before it closes the old one. No message is lost (certrecheck.go). With
 // the certificates of a program, it also does so when half of their remaining validity has passed.
 //
-// With or without TLS, a message whose sender differs from the hello is dropped and counted. So is
-// a reply on an inbound connection, and a message of a client that claims a directory ID. The
+// With or without TLS, every message has the name in the hello as its sender. A reply on an inbound
+// connection is dropped and counted. So is a message of a client that claims a directory ID. The
 // connection stays open, because the peer is known and would only dial again.
 //
 // # Goroutines

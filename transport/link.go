@@ -53,6 +53,7 @@ type link struct {
 
 	writing async.Mutex // held during a write
 	batch   []byte      // guarded by writing
+	header  sentHeader  // guarded by writing
 }
 
 func newLink(t *TCP, conn net.Conn, br *bufio.Reader, name string, inbound bool, q *queue) *link {
@@ -109,7 +110,7 @@ func (l *link) end() {
 // connection, because the next frame boundary can no longer be trusted. The peer then dials again.
 func (l *link) read() {
 	defer l.close()
-	var dec decoder
+	dec := decoder{from: l.peer, to: l.t.cfg.Name}
 	var buf []byte
 	count := &l.t.count
 	for {
@@ -131,12 +132,12 @@ func (l *link) read() {
 		if cap(buf) > maxIdleBuffer {
 			buf = nil // The payload stays valid for this iteration.
 		}
-		m, err := dec.message(payload)
-		if !count.received(payload, err) {
+		m, isMessage, err := dec.next(payload)
+		if !count.received(payload, isMessage, err) {
 			return
 		}
 		l.q.corked.Store(l.inbound)
-		if err == nil {
+		if isMessage {
 			l.deliver(m)
 		}
 		if l.inbound && !frameBuffered(l.br) && !l.flushReplies() {
@@ -154,18 +155,17 @@ func (l *link) flushReplies() bool {
 }
 
 // deliver passes a message to the handler if the connection may carry it. The dialing end sends
-// requests and the accepting end sends replies, each under the name in its hello. Without this
-// check one node could impersonate another.
+// requests and the accepting end sends replies. A message has no names on the wire, so no node can
+// send one under another name than that in its hello.
 //
 // A client may not claim a directory ID, because the core accepts configurations from any sender
 // that has one. A client cannot send replies, because it accepts no connections.
 func (l *link) deliver(m node.Message) {
 	gossip := m.Type == node.MsgGossip // Only members gossip, and gossip carries no incarnation.
 	membersOnly := gossip || m.Directory != 0
-	wrongName := m.From != l.peer || m.To != l.t.cfg.Name
 	wrongDirection := m.Type.FromMember() == l.inbound
 	wrongRole := membersOnly && l.client
-	if wrongName || wrongDirection || wrongRole {
+	if wrongDirection || wrongRole {
 		l.t.count.add(&l.t.count.Misaddressed, 1)
 		return
 	}
@@ -223,7 +223,7 @@ func (l *link) flush() bool {
 		}
 		var frames int
 		now := time.Now()
-		l.batch, frames = l.q.take(l.batch[:0], now)
+		l.batch, frames = l.q.take(l.batch[:0], &l.header, now)
 		if frames == 0 {
 			if cap(l.batch) > maxIdleBuffer {
 				l.batch = nil
@@ -237,6 +237,7 @@ func (l *link) flush() bool {
 			_, err = l.conn.Write(l.batch)
 		}
 		if err != nil {
+			l.header = nil // It may be lost, and another goroutine may write before the link closes.
 			count.add(&count.DroppedBroken, frames)
 			return false
 		}

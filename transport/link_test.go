@@ -2,10 +2,12 @@ package transport
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -33,6 +35,8 @@ func hostileFrames(t *testing.T) map[string]string {
 		"garbage frame":           good + string(frame([]byte("garbage"))),
 		"array of 2^32 items":     good + string(frame([]byte{0xdd, 0xff, 0xff, 0xff, 0xff})),
 		"deep nesting":            good + string(frame([]byte(strings.Repeat("\x91", 60_000)))),
+		"common header as hello":  preamble + string(frame([]byte(goldenCommonHeader))),
+		"text in a common header": good + string(frame([]byte("\x92"+commonKindBytes+"\xa1x"))),
 		"a second hello":          good + good[len(preamble):],
 	}
 }
@@ -90,25 +94,18 @@ func TestHostileConnectionsAreClosed(t *testing.T) {
 	}
 }
 
+// A peer cannot choose the names of a message, and cannot send it in the wrong direction.
 func TestMisaddressedMessagesAreDropped(t *testing.T) {
 	f := newFabric(t)
 	hb := newRecorder()
 	b := f.start(t, "b", false, hb)
-	out := opening(t, clientHello("x", "b"))
-	for _, m := range []node.Message{
-		request("y", "b", 1), // wrong sender
-		request("x", "c", 2), // wrong receiver
-		grant("x", "b", 3),   // wrong direction
-		request("x", "b", 4),
-	} {
-		out = append(out, frame(encode(t, m))...)
-	}
+	out := slices.Concat(opening(t, clientHello("x", "b")), framesOf(t, grant("x", "b", 1)), framesOf(t, request("y", "c", 2)))
 	dialPort(t, f.ports["b"], string(out))
-	if got := hb.waitCount(t, 1); len(got) != 1 || got[0].ID.Counter != 4 {
-		t.Errorf("b got %+v, want only the last message", got)
+	if got := hb.waitCount(t, 1); len(got) != 1 || got[0] != request("x", "b", 2) {
+		t.Errorf("b got %+v, want only the request, under the names of the hellos", got)
 	}
-	if s := b.Stats(); s.Inbound != 1 || s.Misaddressed != 3 || s.DecodeErrors != 0 {
-		t.Errorf("counted %+v, want 3 misaddressed messages and the connection still open", s)
+	if s := b.Stats(); s.Inbound != 1 || s.Misaddressed != 1 || s.DecodeErrors != 0 {
+		t.Errorf("counted %+v, want 1 misaddressed message and the connection still open", s)
 	}
 }
 
@@ -135,12 +132,10 @@ func TestConnectionsPerNameAreLimited(t *testing.T) {
 	if _, err := readHello(br); err != nil {
 		t.Fatal(err)
 	}
-	p, err := readPayload(br, nil, MaxFrame)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if m, err := new(decoder).message(p); err != nil || m != grant("b", "x", 1) {
-		t.Errorf("the newest connection got %+v, %v", m, err)
+	want := framesOf(t, grant("b", "x", 1))
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(br, got); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the newest connection got %x, %v, want %x", got, err, want)
 	}
 }
 

@@ -27,15 +27,14 @@ func sampleMembership() *membership.Message {
 }
 
 // goldenMembership begins the fields of a membership message, and encodes sampleMembership.
-const goldenMembership = "dc001304c3010203040593060708" + "94" + "95a161a3683a31c2c309" + "95a162a0c3c30a" + "95a163a0c3c200" + "95a164a3683a32c2c200"
+const goldenMembership = "9a04c3010203040593060708" + "94" + "95a161a3683a31c2c309" + "95a162a0c3c30a" + "95a163a0c3c200" + "95a164a3683a32c2c200"
 
 func TestGoldenTrailer(t *testing.T) {
 	m := sample(node.MsgKeepAliveAck)
 	at := len(encode(t, m)) - 1
 	m.Starting = true
-	m.TTL = 5
 	m.Renews = true
-	if got, want := encode(t, m)[at:], "\x93\xc3\x05\xc3"; string(got) != want {
+	if got, want := encode(t, m)[at:], "\x92\xc3\xc3"; string(got) != want {
 		t.Errorf("the trailer is %x, want %x", got, want)
 	}
 }
@@ -82,7 +81,7 @@ func largestHello(firstPeer, addrBytes int) node.Message {
 		hello.Configuration.Voters = append(hello.Configuration.Voters, membership.Voter{Name: name(i), Directory: most})
 	}
 	m := sample(node.MsgMembershipReply)
-	m.From, m.To, m.Membership = name(MaxMembers), name(0), hello
+	m.Membership = hello
 	return m
 }
 
@@ -91,7 +90,7 @@ func TestLargestClusterFitsAFrame(t *testing.T) {
 		"one member is replaced":       largestHello(1, MaxAddr),
 		"all are replaced at one time": largestHello(MaxMembers, 200),
 	} {
-		if back, err := new(decoder).message(encode(t, m)); err != nil || !same(back, m) {
+		if back, err := decodeSample(encode(t, m)); err != nil || !same(back, m) {
 			t.Errorf("%s: got %v, want the same message back", name, err)
 		}
 	}
@@ -99,7 +98,7 @@ func TestLargestClusterFitsAFrame(t *testing.T) {
 
 func TestOnlyAddressesAreOmittedFromAnOversizedHello(t *testing.T) {
 	m := largestHello(MaxMembers, MaxAddr)
-	back, err := new(decoder).message(encode(t, m))
+	back, err := decodeSample(encode(t, m))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +116,7 @@ func withTable(t testing.TB, table string) []byte {
 	m := sample(node.MsgMembership)
 	m.Membership = &membership.Message{Kind: membership.Hello}
 	m.Condition = node.Condition{}
-	const rest = "\xa0\xc2\xc2\xc2\xc2\xc2\xc2\xa0\xc2\x00\x90" // The condition and the trailer follow the table.
+	const rest = "\x90\x90" // The condition and the trailer follow the table.
 	p := encode(t, m)
 	return append(p[:len(p)-len(rest)-1], table+rest...)
 }
@@ -140,7 +139,7 @@ func hostileTables() map[string]string {
 
 func TestHostileTables(t *testing.T) {
 	for want, table := range hostileTables() {
-		if _, err := new(decoder).message(withTable(t, table)); !errors.Is(err, ErrInvalidFrame) || !strings.Contains(err.Error(), want) {
+		if _, err := decodeSample(withTable(t, table)); !errors.Is(err, ErrInvalidFrame) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want ErrInvalidFrame with %q", err, want)
 		}
 	}

@@ -17,7 +17,7 @@ const maxInFlight = 16 << 10
 
 // Network is an in-memory network for tests. It blocks only on channels and timers, so
 // testing/synctest can run it in virtual time. Messages are encoded and decoded as on a real
-// connection.
+// connection. Each has its own common header, because they can be lost or reordered.
 type Network struct {
 	schedule func(from, to string) []time.Time
 
@@ -82,10 +82,10 @@ type memoryNode struct {
 
 // envelope is a message in flight, or a notice that a connection was refused or closed.
 type envelope struct {
-	due   time.Time
-	from  string
-	frame []byte // the encoded message; nil for a notice about a connection
-	hint  hint
+	due    time.Time
+	from   string
+	frames []byte // the encoded message; nil for a notice about a connection
+	hint   hint
 }
 
 // hint is a connection event that real TCP would report, and that the in-memory network simulates.
@@ -129,7 +129,7 @@ func (m *memoryNode) Send(msg node.Message) {
 		m.count.add(&m.count.DroppedNoRoute, 1)
 		return
 	}
-	frame, err := m.enc.message(nil, &msg)
+	frames, err := m.enc.message(nil, &msg)
 	if !msg.Type.FromMember() && !slices.Contains(m.dialed, msg.To) {
 		m.dialed = append(m.dialed, msg.To)
 	}
@@ -149,11 +149,11 @@ func (m *memoryNode) Send(msg node.Message) {
 		return
 	}
 	for _, due := range arrivals {
-		if !receiver.put(envelope{due: due, from: m.name, frame: frame}) {
+		if !receiver.put(envelope{due: due, from: m.name, frames: frames}) {
 			m.count.add(&m.count.DroppedFull, 1)
 		}
 	}
-	m.count.sent(1, len(frame))
+	m.count.sent(1, len(frames))
 }
 
 // put adds an envelope. It returns false if it had to drop the earliest one to make room.
@@ -214,7 +214,7 @@ func (m *memoryNode) hangUp(peers []string) {
 
 // deliver passes each envelope to the handler at its arrival time.
 func (m *memoryNode) deliver() {
-	var dec decoder
+	dec := decoder{to: m.name}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for !async.IsClosed(m.done) {
@@ -262,11 +262,21 @@ func (m *memoryNode) open(p envelope, dec *decoder) {
 	case hintGone:
 		m.handler.PeerGone(p.from)
 	case hintNone:
-		payload := p.frame[frameHeader:]
-		msg, err := dec.message(payload)
-		m.count.received(payload, err)
-		if err == nil {
-			m.handler.Deliver(msg)
+		dec.from = p.from
+		common, message := splitMessage(p.frames)
+		if len(common) > 0 {
+			m.receive(common, dec)
 		}
+		m.receive(message, dec)
+	}
+}
+
+// receive decodes a frame, and calls the handler if the frame has a message.
+func (m *memoryNode) receive(frame []byte, dec *decoder) {
+	payload := frame[frameHeader:]
+	msg, isMessage, err := dec.next(payload)
+	m.count.received(payload, isMessage, err)
+	if isMessage {
+		m.handler.Deliver(msg)
 	}
 }

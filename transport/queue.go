@@ -11,7 +11,7 @@ import (
 
 // queue holds the encoded frames of one connection until its writer takes them. It limits their
 // number, size and age. It drops the oldest frame first, because a newer protocol message is worth
-// more than an older one.
+// more than an older one. A frame and the common header that precedes it count as one frame.
 type queue struct {
 	maxMessages int
 	maxBytes    int
@@ -70,8 +70,9 @@ func (q *queue) put(m *node.Message, now time.Time) {
 func (q *queue) wake() { async.Signal(q.ready) }
 
 // take moves frames from the queue to dst and returns their number. It stops at maxBatch bytes but
-// takes at least one frame. It drops frames that have waited too long.
-func (q *queue) take(dst []byte, now time.Time) (batch []byte, frames int) {
+// takes at least one frame. It drops frames that have waited too long. The caller must write the
+// batch to the connection to which sent belongs.
+func (q *queue) take(dst []byte, sent *sentHeader, now time.Time) (batch []byte, frames int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for q.first < len(q.frames) {
@@ -84,7 +85,7 @@ func (q *queue) take(dst []byte, now time.Time) (batch []byte, frames int) {
 		if frames > 0 && len(dst)+f.size > maxBatch {
 			break
 		}
-		dst = append(dst, q.buf[q.head:q.head+f.size]...)
+		dst = sent.appendMessage(dst, q.buf[q.head:q.head+f.size])
 		frames++
 		q.dropFirst()
 	}

@@ -11,7 +11,7 @@ import (
 // takeAll drains a queue and returns the numbers of its messages.
 func takeAll(t interface{ Fatalf(string, ...any) }, q *queue, now time.Time) (numbers []int, batches int) {
 	for {
-		batch, frames := q.take(nil, now)
+		batch, frames := q.take(nil, new(sentHeader), now)
 		if frames == 0 {
 			return numbers, batches
 		}
@@ -19,20 +19,12 @@ func takeAll(t interface{ Fatalf(string, ...any) }, q *queue, now time.Time) (nu
 		if len(batch) > maxBatch && frames > 1 {
 			t.Fatalf("a batch of %d bytes in %d frames, want at most %d bytes", len(batch), frames, maxBatch)
 		}
-		for ; frames > 0; frames-- {
-			n, err := frameLength(batch)
-			if err != nil {
-				t.Fatalf("%v", err)
-			}
-			m, err := new(decoder).message(batch[frameHeader : frameHeader+n])
-			if err != nil {
-				t.Fatalf("frame does not decode: %v", err)
-			}
-			numbers = append(numbers, int(m.ID.Counter))
-			batch = batch[frameHeader+n:]
+		messages, _, err := decodeFrames(new(decoder), batch)
+		if err != nil || len(messages) != frames {
+			t.Fatalf("a batch of %d frames has %d messages and the error %v", frames, len(messages), err)
 		}
-		if len(batch) != 0 {
-			t.Fatalf("%d bytes after the last frame", len(batch))
+		for _, m := range messages {
+			numbers = append(numbers, int(m.ID.Counter))
 		}
 	}
 }
@@ -131,11 +123,12 @@ func TestQueueDoesNotAllocate(t *testing.T) {
 	now := time.Now()
 	m := request("a", "b", 1)
 	var batch []byte
+	var sent sentHeader
 	if n := testing.AllocsPerRun(1000, func() {
 		for range 3 {
 			q.put(&m, now)
 		}
-		batch, _ = q.take(batch[:0], now)
+		batch, _ = q.take(batch[:0], &sent, now)
 	}); n != 0 {
 		t.Errorf("%v allocations for three messages, want 0", n)
 	}

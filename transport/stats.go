@@ -26,7 +26,7 @@ type Stats struct {
 	DecodeErrors     uint64 // malformed frames; each closes its connection
 	Unknown          uint64 // dropped messages whose type only a later version knows
 	Damaged          uint64 // frames with a wrong checksum; each closes its connection
-	Misaddressed     uint64 // dropped messages with the wrong sender, receiver or direction
+	Misaddressed     uint64 // dropped messages with the wrong direction, or that a client may not send
 	Replaced         uint64 // inbound connections closed because their peer had too many
 	Revoked          uint64 // connections closed because the peer was no longer authorized
 
@@ -57,13 +57,14 @@ func (c *counters) sent(frames, bytes int) {
 
 // received counts a payload and the result of decoding it. It returns false if the payload is
 // malformed. A message from a later version is not malformed.
-func (c *counters) received(payload []byte, err error) bool {
+func (c *counters) received(payload []byte, isMessage bool, err error) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.BytesIn += uint64(frameHeader + len(payload))
 	switch {
-	case err == nil:
+	case isMessage:
 		c.FramesIn++
+	case err == nil: // The payload is a common header.
 	case errors.Is(err, ErrUnknownType):
 		c.Unknown++
 	default:

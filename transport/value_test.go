@@ -58,10 +58,10 @@ func TestFullPageFitsAFrame(t *testing.T) {
 			Ballot: math.MaxUint64, Sequence: math.MaxUint64,
 		}
 		m := sample(node.MsgValueReply)
-		m.From, m.To, m.Value.Key.Lock = strings.Repeat("f", MaxNodeName), strings.Repeat("t", MaxNodeName), strings.Repeat("k", MaxLockName)
+		m.Value.Key.Lock = strings.Repeat("k", MaxLockName)
 		m.Value.Records = slices.Repeat([]*value.Record{r}, value.PageBytes/(64+size[0]+size[1])+1)
 		p := encode(t, m)
-		if back, err := new(decoder).message(p); err != nil || !same(back, m) || len(p) > MaxFrame-2<<10 {
+		if back, err := decodeSample(p); err != nil || !same(back, m) || len(p) > MaxFrame-2<<10 {
 			t.Errorf("names of %d bytes and data of %d: %d bytes and %v, want a frame with room for later fields", size[0], size[1], len(p), err)
 		}
 	}
@@ -71,7 +71,7 @@ func TestFullCatchUpFitsAFrame(t *testing.T) {
 	m := sample(node.MsgValue)
 	m.Value.Key.Lock, m.Value.Last.Lock = strings.Repeat("k", MaxLockName), strings.Repeat("l", MaxLockName)
 	m.Value.Known = slices.Repeat([]uint64{math.MaxUint64}, value.MaxKnown)
-	if back, err := new(decoder).message(encode(t, m)); err != nil || !same(back, m) {
+	if back, err := decodeSample(encode(t, m)); err != nil || !same(back, m) {
 		t.Errorf("got %v, want the same message", err)
 	}
 }
@@ -88,7 +88,7 @@ func TestRecordsAreValidated(t *testing.T) {
 		"lock is missing":        {record, "\x90"},
 		"records has 641 values": {"\x91" + record, "\xdc\x02\x81" + strings.Repeat(record, 641)},
 	} {
-		_, err := new(decoder).message([]byte(strings.Replace(valid, c[0], c[1], 1)))
+		_, err := decodeSample([]byte(strings.Replace(valid, c[0], c[1], 1)))
 		if !errors.Is(err, ErrInvalidFrame) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want ErrInvalidFrame with %q", err, want)
 		}
