@@ -124,3 +124,45 @@ func TestObserversLearnOfANewLeaderWithinTwoRoundTrips(t *testing.T) {
 		}
 	})
 }
+
+func TestUpdatesAndJobsTakeTwoRoundTrips(t *testing.T) {
+	withClients(t, 2, func(t *testing.T, _ *lab.Cluster, clients []*dmutex.Node) {
+		ctx := t.Context()
+		var done time.Time // When the update has ended, or when the job has begun.
+		update := func(m *dmutex.Mutex) error {
+			defer func() { done = time.Now() }()
+			return m.Update(ctx, func(old dmutex.Value) dmutex.Value {
+				return dmutex.Value{Data: append(old.Data, 'x'), Expires: time.Now().Add(time.Hour << len(old.Data))}
+			})
+		}
+		job := func(m *dmutex.Mutex) error {
+			ran, err := m.DoOnce(ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error {
+				done = time.Now()
+				return nil
+			})
+			if !ran {
+				done = time.Now()
+			}
+			return err
+		}
+		for _, idle := range []time.Duration{time.Second, 10 * time.Minute} { // Clients rest after 30 s.
+			for i, step := range []struct {
+				what       string
+				call       func(*dmutex.Mutex) error
+				roundTrips time.Duration
+			}{
+				{"a new value", update, 2},
+				{"an existing value", update, 2},
+				{"the start of a job", job, 2},
+				{"a skipped job", job, 1},
+			} {
+				time.Sleep(idle)
+				began := time.Now()
+				err := step.call(clients[i%2].Mutex(idle.String()))
+				if took := done.Sub(began); err != nil || took != step.roundTrips*roundTrip {
+					t.Errorf("%s after %v: got %v in %v, want %d round trips", step.what, idle, err, took, step.roundTrips)
+				}
+			}
+		}
+	})
+}

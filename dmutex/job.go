@@ -140,6 +140,7 @@ func (c *jobCall) attempt(ctx context.Context, f func(context.Context, *Lease) e
 func (c *jobCall) lock(ctx context.Context) (*Lease, error) {
 	m := *c.mutex
 	m.opts.maxWait = max(time.Until(c.deadline), time.Nanosecond)
+	m.opts.token = true // The record arrives with the token.
 	m.opts.agentWait = wire.JobAgentWait
 	if c.progress != nil {
 		m.opts.progress = c.progress.Notify

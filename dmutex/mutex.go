@@ -141,7 +141,9 @@ func (m *Mutex) write(ctx context.Context, space value.Space, f func(*Lease) err
 	if err := cmp.Or(m.err, m.opts.checkValue(m.name, space)); err != nil {
 		return err
 	}
-	lease, err := m.Lock(ctx)
+	writer := *m
+	writer.opts.token = true // The value arrives with the token.
+	lease, err := writer.Lock(ctx)
 	if err != nil {
 		return err
 	}

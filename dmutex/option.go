@@ -176,7 +176,8 @@ func WithLongHold() Option { return func(o *lockOptions) { o.longHold = true } }
 // token in its requests for the lock, and sends them to the nearest majority together with its tree
 // quorum. The token usually arrives with the grants, so that it takes no round trip of its own. If
 // the members cannot accept the proposal, Token takes one round trip, as it does without this
-// option. WithToken has no effect for a reader.
+// option. The lock's value arrives with the token, which also saves the first [Lease.Update] a
+// round trip. [Mutex.Update] and [Mutex.DoOnce] imply WithToken. It has no effect for a reader.
 func WithToken() Option { return func(o *lockOptions) { o.token = true } }
 
 // WithProgress calls f whenever the reason for waiting changes while a call waits for its lock.

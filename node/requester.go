@@ -91,8 +91,9 @@ type request struct {
 	handoffs      int          // How often the lock has changed local holders since contendedAt.
 	proposed      uint64       // The highest fencing token proposed under this ID.
 	early         uint64       // The early proposal (R66). It is zero once any token was delivered.
+	earlyBallot   uint64       // The early proposal, for as long as a writer can use it as its ballot.
 	unlocked      bool         // A lease under this ID has been unlocked (R35).
-	outbid        bool         // A member has refused a proposal or a ballot as too low.
+	refused       bool         // A member has refused a proposal or a ballot.
 	handoffStart  Instant      // When a member that had queued the request first granted it.
 	watched       bool         // A member has reported that some node watches the lock (R63).
 	announcement  Announcement // What the members should know about the request's long lease (R63).
@@ -121,13 +122,12 @@ type progress struct {
 	backOff     uint8       // How often the retry interval has doubled (R53).
 
 	// These fields describe the grant in hand.
-	number    uint64      // The grant number, or zero if there is no grant.
-	inc       Incarnation // The incarnation that gave the grant.
-	session   uint64      // The session in which the grant was given.
-	until     Instant     // When the grant expires by the request's own TTL (R72).
-	highWater uint64      // The lock's highest fencing token, as the Grant reported it.
-	// The version under which the member accepted the early proposal with this grant, or zero.
-	acceptedEarly uint64
+	number    uint64          // The grant number, or zero if there is no grant.
+	inc       Incarnation     // The incarnation that gave the grant.
+	session   uint64          // The session in which the grant was given.
+	until     Instant         // When the grant expires by the request's own TTL (R72).
+	highWater uint64          // The lock's highest fencing token, as the Grant reported it.
+	early     earlyAcceptance // The acceptance of the early proposal that came with the grant.
 
 	// These fields describe the announcement of a long lease (R63).
 	sentAnnouncement Announcement // The announcement in the latest Request.
@@ -216,6 +216,7 @@ func (rq *requester) newRequest(l *localLock) {
 	}
 	if len(l.queue) > 0 && l.queue[0].token && !l.queue[0].isTurn() {
 		r.early = rq.tokens.earlyProposal(r.time)
+		r.earlyBallot = r.early
 	}
 	if len(l.queue) > 0 && l.queue[0].continuesWait() { // R59
 		r.time = l.queue[0].semaphore.time

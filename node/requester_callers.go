@@ -24,7 +24,8 @@ type CallOptions struct {
 	// also the upper limit of its effect. A TTL implies LongHold.
 	TTL Duration
 	// Token announces a call of [Node.RequestToken]. The fencing token then usually arrives with
-	// the grants of a majority, without a round trip of its own (R66). It has no effect with Shared.
+	// the grants of a majority, without a round trip of its own (R66). So do the lock's values, so
+	// Token also suits a caller of [Values.Read]. It has no effect with Shared.
 	Token bool
 	// Watch emits [EventWaiting] whenever the call's [WaitInfo] changes.
 	Watch bool
@@ -337,7 +338,18 @@ func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	if c.longHold || ct.changing() {
 		margin = tm.majorityMargin
 	}
-	return until >= ct.now.Add(margin) || ct.now >= c.since.Add(tm.notifyBy)
+	ready := until >= ct.now.Add(margin) && !ct.awaitsAcceptances(r, up)
+	return ready || ct.now >= c.since.Add(tm.notifyBy)
+}
+
+// awaitsAcceptances reports whether the grants that would commit the early proposal are on their
+// way (R65). A Commit or a Read would take longer, and would raise the marks above that proposal.
+func (ct *callTable) awaitsAcceptances(r *request, up quorum.Set) bool {
+	if r.early == 0 || r.contended() {
+		return false
+	}
+	majority := ct.latest().majority()
+	return ct.validity.validGrants(r, ct.now).Len() < majority && r.targets.Intersect(up).Len() >= majority
 }
 
 // awaitRenewal makes the next KeepAliveAck wake the request of a caller that awaits its

@@ -106,6 +106,7 @@ func (tc *committer) workCommit(r *request) {
 	case tc.isCommitted(r):
 		tc.deliver(r, c.token)
 	default:
+		r.earlyBallot = 0 // The Commits raise the marks above that ballot.
 		tc.sendCommits(r)
 	}
 }
@@ -141,8 +142,8 @@ func (tc *committer) sendCommits(r *request) {
 // (R27). It should also do so after a refusal, because a member that grants other nodes keeps
 // accepting their early proposals.
 func (tc *committer) needsGrants(r *request) bool {
-	if r.outbid || !r.local.commit.active {
-		return r.outbid
+	if r.refused || !r.local.commit.active {
+		return r.refused
 	}
 	var able quorum.Set
 	for i := range r.progress {
@@ -241,7 +242,7 @@ func (tc *committer) handleCommitted(p *peer, m *Message) {
 		// has evicted the lock's mark since (R32). A new proposal could meet the same fate forever.
 		return
 	case m.HighWater >= m.Token:
-		r.outbid = true
+		r.refused = true
 		tc.propose(r, m.HighWater)
 	default:
 		// The member has yet to raise its ceiling (R41).

@@ -1,6 +1,9 @@
 package node
 
-import "github.com/treequorum/dmutex/quorum"
+import (
+	"github.com/treequorum/dmutex/node/value"
+	"github.com/treequorum/dmutex/quorum"
+)
 
 // This file lets a fencing token arrive with the grants, which saves the round trip of a Commit. A
 // request carries an early proposal, and each member accepts that proposal when it gives its grant.
@@ -10,6 +13,14 @@ import "github.com/treequorum/dmutex/quorum"
 // one member has granted the lock to both. That member accepted the earlier holder's token first
 // (R27), and gave the later grant only after the earlier one had ended. R67 ensures that there is
 // such a member.
+//
+// The proposal also serves as the first ballot of the lock's values (V7 of package value).
+
+// earlyAcceptance is a member's acceptance of an early proposal. The zero value stands for none.
+type earlyAcceptance struct {
+	version uint64         // The version that the member named.
+	promise *value.Message // The lock's records, or nil if the member has promised no ballot.
+}
 
 // earlyProposal chooses the number that a request with the given timestamp proposes (R66). It
 // returns zero for no proposal. Safety does not depend on the choice.
@@ -40,25 +51,48 @@ func (tc *committer) earlyProposal(t Timestamp) uint64 {
 	return highest + step
 }
 
-// isCommittedEarly reports whether the early proposal of a request is committed (R67). The granting
-// members of an earlier commit are a tree quorum or a majority, so the members that have accepted
-// the proposal must be both.
+// isCommittedEarly reports whether the early proposal of a request is committed (R67).
 func (tc *committer) isCommittedEarly(r *request) bool {
-	if r.early == 0 {
-		return false
-	}
+	return r.early != 0 && !tc.earlyQuorum(r, quorum.All(len(tc.peers))).Empty()
+}
+
+// earlyQuorum returns the members in s that have accepted the early proposal, or no members if
+// those do not commit it (R67). The granting members of an earlier commit are a tree quorum or a
+// majority, so the members that have accepted the proposal must be both.
+func (tc *committer) earlyQuorum(r *request, s quorum.Set) quorum.Set {
 	for k := range tc.layouts {
 		l := &tc.layouts[k]
 		var accepted quorum.Set
 		for _, i := range l.peers {
-			if r.progress[i].acceptedEarly == l.Version {
+			if s.Has(i) && r.progress[i].early.version == l.Version {
 				accepted = accepted.With(i)
 			}
 		}
 		accepted = tc.validity.grantersUnder(r, l, accepted)
 		if tc.treeOf(r, l).Contains(l.ranks(accepted)) && accepted.Len() >= l.majority() {
-			return true
+			return accepted
 		}
 	}
-	return false
+	return quorum.Set{}
+}
+
+// takePromises returns the early proposal as a ballot, and the promises that came with the grants.
+// It returns no promises if they do not commit the proposal. Only the first call for a request
+// returns any, because a ballot must have one writer (V7 of package value).
+func (tc *committer) takePromises(r *request) (ballot uint64, promises []value.Promise) {
+	ballot = r.earlyBallot
+	r.earlyBallot = 0
+	if ballot == 0 {
+		return 0, nil
+	}
+	var promisers quorum.Set
+	for i := range r.progress {
+		if r.progress[i].early.promise != nil {
+			promisers = promisers.With(i)
+		}
+	}
+	for i := range tc.earlyQuorum(r, promisers).All() {
+		promises = append(promises, value.Promise{From: tc.peers[i].name, Reply: r.progress[i].early.promise})
+	}
+	return ballot, promises
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"slices"
 	"testing"
 
 	"github.com/treequorum/dmutex/node/value"
@@ -145,6 +144,7 @@ func TestR67_EarlyCommitNeedsATreeQuorumAndAMajority(t *testing.T) {
 
 func TestR67_LastGrantCompletesTheEarlyCommit(t *testing.T) {
 	s, early := newEarlyClient(t, 5)
+	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y"})
 	s.grantEarly("de", early)
 	s.requestToken(1)
 	if s.grantEarly("a", early); s.token(1) != early {
@@ -188,19 +188,6 @@ func TestR67_NextLeaseDoesNotUseTheEarlyProposal(t *testing.T) {
 	s.take()
 	if m := s.one(s.requestToken(2), "a", MsgCommit); s.token(1) != early || s.token(2) != 0 || m.Token <= early {
 		t.Errorf("got the tokens %d and %d and %v, want %d and a higher Commit", s.token(1), s.token(2), &m, early)
-	}
-}
-
-func TestR67_BallotIsAboveTheEarlyToken(t *testing.T) {
-	c := valueCluster(t, 3)
-	c.run(oneT)
-	h := holder{c, "a", c.lockWith("a", "L", CallOptions{Token: true})}
-	c.run(2 * c.delay)
-	token := c.token("a", h.call, 0)
-	c.must(h.read())
-	read := c.sent[slices.IndexFunc(c.sent, func(m Message) bool { return m.Value != nil && m.Value.Kind == value.Read })]
-	if token == 0 || read.Value.Ballot <= token {
-		t.Errorf("got token %d and ballot %d, want an early token and a higher ballot", token, read.Value.Ballot)
 	}
 }
 

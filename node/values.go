@@ -28,10 +28,16 @@ func (v Values) Read(now Instant, call CallID, space value.Space) bool {
 	v.n.settle(now)
 	defer v.n.settle(now)
 	c := v.n.callers.exclusiveLease(call)
-	if c != nil {
-		v.n.valueMachine.Read(uint64(call), value.Key{Space: space, Lock: c.local.name})
+	if c == nil {
+		return false
 	}
-	return c != nil
+	key := value.Key{Space: space, Lock: c.local.name}
+	if ballot, promises := v.n.tokens.takePromises(c.local.req); promises != nil {
+		v.n.valueMachine.ReadEarly(uint64(call), key, ballot, promises)
+	} else {
+		v.n.valueMachine.Read(uint64(call), key)
+	}
+	return true
 }
 
 // Write starts to replace the value that the call's latest Read has returned. It returns false if
@@ -203,13 +209,21 @@ func (h valueHost) Promise(lock string, ballot uint64, from string, round uint64
 
 func (h valueHost) NextBallot(call, mark uint64) uint64 {
 	r := h.n.callers.byID[CallID(call)].local.req
-	if mark != 0 { // A member has refused the previous ballot (R27).
-		r.outbid = true
-		h.n.mark(r)
-	}
 	ballot := max(r.highestToken(), mark) + 1
 	r.proposed = min(ballot, MaxToken)
 	return ballot
+}
+
+func (h valueHost) IncludesGranters(call, version uint64, voters []string) bool {
+	r := h.n.callers.byID[CallID(call)].local.req
+	i := slices.IndexFunc(h.n.layouts, func(l layout) bool { return l.Version == version })
+	return h.n.tokens.includesGranters(r, &h.n.layouts[i], h.n.numbersOf(voters))
+}
+
+func (h valueHost) RequestAllGrants(call uint64) {
+	r := h.n.callers.byID[CallID(call)].local.req
+	r.refused = true
+	h.n.mark(r)
 }
 
 func (h valueHost) Report(call, round uint64, result *value.Result) {

@@ -44,7 +44,12 @@ type holder struct {
 // acquire waits until the named node holds a lock.
 func (c *cluster) acquire(name, lock string) holder {
 	c.tb.Helper()
-	call := c.lock(name, lock)
+	return c.awaitLease(name, c.lock(name, lock))
+}
+
+// awaitLease waits until a call holds its lock.
+func (c *cluster) awaitLease(name string, call CallID) holder {
+	c.tb.Helper()
 	c.await(name, 4*oneT, func(e *Event) bool { return e.Type == EventAcquired && e.Call == call })
 	c.mustAcquire(name, call)
 	return holder{c, name, call}

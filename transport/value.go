@@ -35,6 +35,15 @@ func (c *coder) valueMessage(message **value.Message) {
 	c.flag("repeated", &m.Repeated)
 }
 
+// promise visits the ReadReply that a Grant may carry. An empty array stands for none.
+func (c *coder) promise(message **value.Message) {
+	outer := c.begin("promise")
+	if *message != nil || c.array.values > 0 {
+		c.valueMessage(message)
+	}
+	c.end(outer)
+}
+
 func (c *coder) key(k *value.Key, minLen int) {
 	num(c, "space", &k.Space, 0, math.MaxUint8)
 	c.text("lock", &k.Lock, minLen, MaxLockName)

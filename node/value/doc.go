@@ -3,7 +3,7 @@
 // Each value is a register that is replicated by CASPaxos (Rystsov, "CASPaxos: Replicated State
 // Machines without logs", 2018). A ballot is a token from the same high-water marks as the lock's
 // fencing tokens. A member's promise is therefore durable without a write of its own (R41 of
-// package node). Acquiring a lock causes no message of this package.
+// package node). Acquiring a lock causes no round of this package.
 //
 // Like package node, this package is a deterministic state machine. Only package node runs it, and
 // its API may change in any release. A [Machine] learns about locks, tokens and clocks only through
@@ -45,6 +45,8 @@
 //	    - A writer begins with a Read under a new ballot.
 //	    - A member promises a ballot only if it would accept that number as a fencing token.
 //	    - The ballot must also be above that of the member's record.
+//	    - A Read is complete only if its promises include granting members, as R27 defines them.
+//	    - A holder requests grants from all members if a member refuses its ballot.
 //	V3  Reading
 //	    - The writer takes the newest record among the promises.
 //	    - The value counts as read only after the writer has finished a write.
@@ -57,6 +59,7 @@
 //	V5  New ballots
 //	    - A restart, an eviction or a new configuration can raise a mark above a writer's ballot.
 //	    - After such a refusal, the writer reads under a new ballot, and repeats its write.
+//	    - For P/8, it ignores such a refusal of a Store by a member that has not promised the ballot.
 //	    - If that Read finds a record above the writer's previous ballot, the lease is lost.
 //	    - A writer that replaces a live value by a live one needs a promise that has a record.
 //	    - Without such a promise, its write fails after P, but its lease continues.
@@ -70,6 +73,12 @@
 //	    - A write of a new expiry fails at once if the clocks are unknown or disagree, because its
 //	      caller had no reliable time to count from.
 //	    - A writer's first read therefore waits until the clocks of a majority are known.
+//	V7  Early reads
+//	    - A member that accepts an early proposal (R66) also promises that number as a ballot, unless
+//	      it would refuse a Read of one of the lock's values.
+//	    - Its Grant then carries the lock's records.
+//	    - A writer needs no Read if the members that have promised satisfy R67.
+//	    - Only the first writer of a request may take that ballot.
 //	V8  Scans
 //	    - A scan takes the newest record of each key among the replies.
 //	    - The result includes every write that was finished before the scan began.
@@ -116,8 +125,13 @@
 // of a majority, which intersects the majority that promises any later ballot. The common member
 // stored the record first, or it would have refused the record (V4). Each writer therefore starts
 // from the latest finished write or from a successor of it. None of this depends on mutual
-// exclusion. With two holders, an update can fail, but no finished write is lost. Only a repeated
-// read within one lease relies on the lease.
+// exclusion. With two holders, an update can fail, but no finished write is lost. Only a read that
+// sends no message, and is followed by no write, relies on the lease.
+//
+// An early promise may be older than the lease, so an earlier holder could have written in between.
+// Each ballot, however, is promised by granting members (V2), and those share a member with the
+// promisers of an early ballot (R67). That member has promised the earlier holder's ballot first.
+// Ballots therefore rise from lease to lease as tokens do, and an early read misses no finished write.
 //
 // The same argument holds for consecutive versions, whose majorities intersect. A write that is
 // finished under version v is in the logs of a majority of v+1 before v+2 is chosen (V9). A promise

@@ -15,7 +15,8 @@ type Host interface {
 	// reached, and the earliest time that those of a majority have not passed. It returns false if
 	// fewer than a majority have reported their clocks recently.
 	WallClocks() (reached, bound int64, ok bool)
-	// Configurations returns the configurations in use, the latest one first. There is at least one.
+	// Configurations returns the configurations in use in a new slice, the latest one first. There
+	// is at least one.
 	Configurations() []*membership.Configuration
 	// IsVoter reports whether the node has a state directory, and is a voter of the latest
 	// configuration.
@@ -46,6 +47,11 @@ type Host interface {
 
 	// NextBallot returns a token above mark that the lease of a call has not proposed before.
 	NextBallot(call, mark uint64) uint64
+	// IncludesGranters reports whether the named voters include a quorum that grants the lock of a
+	// call under the given version.
+	IncludesGranters(call, version uint64, voters []string) bool
+	// RequestAllGrants makes the lease of a call request grants from all members.
+	RequestAllGrants(call uint64)
 	// Report delivers the result of a call's Read or Write, or of the Scan with the given round. The
 	// other identifier is zero.
 	Report(call, round uint64, result *Result)

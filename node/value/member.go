@@ -13,13 +13,18 @@ func (m *Machine) handleRead(e envelope) {
 	if !m.admit(e, e.Key, e.Ballot) {
 		return
 	}
-	records := m.table.get(e.Key)
-	belowRecord := records != nil && e.Ballot <= records[0].Ballot
-	if belowRecord || !m.host.Promise(e.Key.Lock, e.Ballot, e.from.Name, e.Round) {
+	if m.hasRecordFrom(e.Key, e.Ballot) || !m.host.Promise(e.Key.Lock, e.Ballot, e.from.Name, e.Round) {
 		m.reply(e, Message{Refusal: Superseded, Ballot: m.mark(e.Key)})
 		return
 	}
-	m.reply(e, Message{Records: records})
+	m.reply(e, Message{Records: m.table.get(e.Key)})
+}
+
+// hasRecordFrom reports whether the record of a key has the given ballot or a higher one. The member
+// must not promise such a ballot (V2).
+func (m *Machine) hasRecordFrom(key Key, ballot uint64) bool {
+	i, found := m.table.find(key)
+	return found && m.table.entries[i].Ballot >= ballot
 }
 
 // handleStore stores a record, and replies once the record is in the log (V4).
@@ -79,17 +84,24 @@ func (m *Machine) admit(e envelope, key Key, ballot uint64) bool {
 	if e.Kind == Store || e.Repeated { // A writer whose Read was admitted should be able to finish.
 		limit += limit / 10
 	}
+	if refusal := m.obstacle(key, limit); refusal != 0 {
+		m.reply(e, Message{Refusal: refusal})
+		return false
+	}
+	return m.host.Covers(ballot)
+}
+
+// obstacle returns why the member cannot store a record for a key, or zero if it can (V10).
+func (m *Machine) obstacle(key Key, limit int) Failure {
 	switch _, known := m.table.find(key); {
 	case !m.cfg.Durable:
-		m.reply(e, Message{Refusal: NoDirectory})
+		return NoDirectory
 	case m.table.failing:
-		m.reply(e, Message{Refusal: DiskFailed})
+		return DiskFailed
 	case !known && !m.hasRoom(key.Space, limit):
-		m.reply(e, Message{Refusal: Full})
-	default:
-		return m.host.Covers(ballot)
+		return Full
 	}
-	return false
+	return 0
 }
 
 // Full reports whether the member refuses Reads of new keys in a space (V10).

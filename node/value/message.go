@@ -98,8 +98,8 @@ type Message struct {
 	// Ballot is the proposed ballot in a Read or a Seal. In a refusal with Superseded, it is the
 	// sender's mark. In a ScanReply with a page, it is the highest token that the sender knows.
 	Ballot uint64
-	// Records has one element in a Store, at most one in a ReadReply, and a page in the other kinds.
-	// The records are sorted by key.
+	// Records has one element in a Store, at most one for each space in a ReadReply, and a page in
+	// the other kinds. The records are sorted by key.
 	Records []*Record
 	// More reports that the sender of a ScanReply has further records after this page.
 	More bool

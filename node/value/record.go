@@ -26,6 +26,7 @@ type Space uint8
 const (
 	SpaceUser Space = iota // The value that a program reads and writes.
 	SpaceJob               // The latest runs of the job that runs under the lock.
+	spaces                 // The number of spaces that this version knows.
 )
 
 // Key identifies a value.

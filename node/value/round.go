@@ -58,10 +58,13 @@ func (m *Machine) broadcast(r *round) {
 // repeat broadcasts the request of a round again if the replies are overdue, or if the
 // configuration has changed. A new client starts its first rounds before it knows any voter.
 func (m *Machine) repeat(r *round) {
-	if m.elapsed(r.sent, m.cfg.Pace/8) || r.version != m.host.Configurations()[0].Version {
+	if m.isOverdue(r.sent) || r.version != m.host.Configurations()[0].Version {
 		m.broadcast(r)
 	}
 }
+
+// isOverdue reports whether the replies to a request that was sent at the given time are overdue.
+func (m *Machine) isOverdue(sent int64) bool { return m.elapsed(sent, m.cfg.Pace/8) }
 
 // countsUnder reports whether a reply is the consent of a voter of c, and names the version of c.
 func (e envelope) countsUnder(c *membership.Configuration) bool {
@@ -87,6 +90,14 @@ func (m *Machine) majority(r *round, configs []*membership.Configuration) []enve
 		}
 	}
 	return nil
+}
+
+// senders returns the names of the voters that have sent the replies.
+func senders(replies []envelope) (names []string) {
+	for _, e := range replies {
+		names = append(names, e.from.Name)
+	}
+	return names
 }
 
 // refusal returns the failure of an incomplete round, or nil if the round should continue. A round

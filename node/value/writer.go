@@ -12,10 +12,11 @@ type writer struct {
 	round // The Read or Store in progress, if any.
 	call  uint64
 
-	ballot   uint64 // The latest ballot that a majority has promised, or zero.
-	sequence uint64 // The sequence number of the latest Store.
-	current  Record // The record that was read, and later the latest finished write.
-	finished bool   // The record in current is a finished write of this writer (V3).
+	ballot    uint64   // The latest ballot that a majority has promised, or zero.
+	promisers []string // The voters that have promised the ballot.
+	sequence  uint64   // The sequence number of the latest Store.
+	current   Record   // The record that was read, and later the latest finished write.
+	finished  bool     // The record in current is a finished write of this writer (V3).
 
 	busy      bool   // The writer is among the machine's operations.
 	busySince int64  // When the operation or its latest round began.
@@ -68,6 +69,14 @@ func (m *Machine) End(call uint64) {
 	if i, found := m.findWriter(call); found {
 		m.removeOperation(m.writers[i])
 		m.writers = slices.Delete(m.writers, i, i+1)
+	}
+}
+
+// Granted reports that the lease of a call has a further grant, which may complete its Read (V2).
+func (m *Machine) Granted(call uint64) {
+	if i, found := m.findWriter(call); found && m.writers[i].request != nil {
+		m.checkRound(m.writers[i])
+		m.startOperations()
 	}
 }
 
@@ -140,6 +149,12 @@ func (m *Machine) proceed(w *writer) {
 
 // handleWriterReply counts a ReadReply or a StoreReply.
 func (m *Machine) handleWriterReply(w *writer, e envelope) {
+	if e.Refusal == Superseded && !m.needsConsent(w, e.from.Name) {
+		return
+	}
+	if e.Refusal != 0 { // V2: the writer may need promises from other granting members.
+		m.host.RequestAllGrants(w.call)
+	}
 	if e.Refusal == Superseded { // V5
 		m.prepare(w, e.Ballot)
 		return
@@ -148,9 +163,30 @@ func (m *Machine) handleWriterReply(w *writer, e envelope) {
 	m.checkRound(w)
 }
 
+// needsConsent reports whether a writer must take a new ballot if the named voter finds the present
+// one too low (V5). A member that grants the lock to a waiter has accepted the early proposal of
+// that waiter, so it refuses the holder's Stores. The promisers suffice unless one of them is down.
+func (m *Machine) needsConsent(w *writer, voter string) bool {
+	return w.request.Kind == Read || slices.Contains(w.promisers, voter) || m.isOverdue(w.began)
+}
+
+// completion returns the replies that complete the round of a writer, or nil (V1).
+//
+// The promises for a Read must include granting members (V2). Otherwise a waiter could keep the
+// promises that it got before this lease, complete them afterwards, and miss this lease's writes.
+func (m *Machine) completion(w *writer) []envelope {
+	configs := m.host.Configurations()
+	if w.request.Kind == Read {
+		configs = slices.DeleteFunc(configs, func(c *membership.Configuration) bool {
+			return !m.host.IncludesGranters(w.call, c.Version, senders(w.consents(c)))
+		})
+	}
+	return m.majority(&w.round, configs)
+}
+
 // checkRound ends the round of a writer if the round is complete, or if it has failed.
 func (m *Machine) checkRound(w *writer) {
-	replies := m.majority(&w.round, m.host.Configurations())
+	replies := m.completion(w)
 	if replies == nil {
 		if failure := m.refusal(&w.round); failure != nil {
 			m.fail(w, failure)
@@ -182,6 +218,7 @@ func (m *Machine) takeBallot(w *writer, ballot uint64, promises []envelope) bool
 	records, _ := merge(promises)
 	previous := w.ballot
 	w.ballot = ballot
+	w.promisers = senders(promises)
 	if previous != 0 {
 		// A refused Store may have reached some members, so only another write settles the value.
 		w.finished = false

@@ -93,7 +93,7 @@ func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.D
 // underLock acquires a lock, calls work, and releases the lock. The lease has a short TTL, unless a
 // link is too slow for that.
 func (c *Client) underLock(ctx context.Context, name string, wait time.Duration, work func(*Lease) error) error {
-	opts := Options{Label: "value", MaxWait: wait, Brief: true}
+	opts := Options{Label: "value", MaxWait: wait, Brief: true, PrefetchToken: true}
 	start := time.Now()
 	acquire := func(maxTTL time.Duration) (*Lease, error) {
 		return (&acquisition{client: c, name: name, opts: opts, hurried: true, maxTTL: maxTTL, start: start}).run(ctx)

@@ -234,28 +234,37 @@ func (rs *registers) checkPage(k *peek, page *value.Result) {
 			found = rest[0].Value
 			rest = rest[1:]
 		}
-		rs.checkPeeked(k, key, found)
+		rs.checkFound(k.who, k.who.cluster(), key, k.began, found)
 	}
 	if len(rest) > 0 {
 		rs.violate("%s finds %s in the page for %+v, which ends at %q", k.who.name, describeKey(rest[0].Key), k.query, page.Next)
 	}
 }
 
-func (rs *registers) checkPeeked(k *peek, key value.Key, found value.Value) {
-	r := rs.of(k.who.cluster(), key)
-	rs.checkNotExpired(key, found, k.began)
+// checkRead checks the tentative result of a lease's read, on which a skipped job relies. A read
+// that needs no messages depends on the lock (V3, V7).
+func (rs *registers) checkRead(c *call, u *update, found value.Value) {
+	if !rs.opt.Values.BrokenLock {
+		rs.checkFound(c.who, c.claim.cluster, u.key, u.began, found)
+	}
+}
+
+// checkFound checks that a read includes every write that was acknowledged before the read began.
+func (rs *registers) checkFound(who *process, cluster uint64, key value.Key, began moment, found value.Value) {
+	r := rs.of(cluster, key)
+	rs.checkNotExpired(key, found, began)
 	var latest *attempt
 	for _, p := range r.attempts {
-		if p.superseded >= k.began && rs.explains(p, found, rs.now) {
+		if p.superseded >= began && rs.explains(p, found, rs.now) {
 			return
 		}
-		if p.acknowledged && p.ended <= k.began {
+		if p.acknowledged && p.ended <= began {
 			latest = p
 		}
 	}
 	if !rs.excused(r, latest, []*attempt{{found: found}}) {
-		rs.violate("%s of %s: a peek that began at %s finds %s after %v",
-			describeKey(key), k.who.name, seconds(node.Duration(k.began)), describeValue(found), latest)
+		rs.violate("%s of %s: a read that began at %s finds %s after %v",
+			describeKey(key), who.name, seconds(node.Duration(began)), describeValue(found), latest)
 	}
 }
 

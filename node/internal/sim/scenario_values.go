@@ -11,7 +11,7 @@ import (
 // valueScenarios returns the scenarios that use values. They tolerate wall clocks that are wrong by
 // one second. The file scenario_hosts.go explains the letters that name the nodes.
 func valueScenarios() []Scenario {
-	all := slices.Concat(transferScenarios(), registerScenarios())
+	all := slices.Concat(transferScenarios(), registerScenarios(), earlyReadScenarios())
 	for i := range all { // Catch-ups and purges would repair what these scenarios leave behind.
 		plays := all[i].plays
 		all[i].plays = func(s *script) {
@@ -90,6 +90,11 @@ func (s *script) try(from, to node.Duration, letter rune, how change) {
 // tryLock is like try for any lock. It updates the value in each of the given spaces, and by
 // default in the space of users.
 func (s *script) tryLock(from, to node.Duration, letter rune, lock string, how change, spaces ...value.Space) {
+	s.tryWith(from, to, letter, lock, node.CallOptions{LongHold: true}, how, spaces...)
+}
+
+// tryWith is like tryLock with the given options.
+func (s *script) tryWith(from, to node.Duration, letter rune, lock string, opt node.CallOptions, how change, spaces ...value.Space) {
 	who := s.index(letter)
 	s.call(from, who, func() {
 		c := s.newCall(who, lock)
@@ -99,7 +104,7 @@ func (s *script) tryLock(from, to node.Duration, letter rune, lock string, how c
 		for _, space := range spaces {
 			c.updates = append(c.updates, s.values.newUpdate(c, space, how))
 		}
-		s.callers.ask(c, node.CallOptions{LongHold: true})
+		s.callers.ask(c, opt)
 	})
 	s.unlock(to, who)
 }

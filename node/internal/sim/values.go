@@ -180,6 +180,9 @@ func (s *values) handleEvent(p *process, e *node.Event) {
 	}
 	u := c.updates[0]
 	result := *e.Value
+	if result.Failure == 0 && u.attempt == nil {
+		s.registers.checkRead(c, u, result.Value)
+	}
 	switch {
 	case result.Failure != 0:
 		s.retry(c, u, result.Failure)
