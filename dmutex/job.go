@@ -88,6 +88,7 @@ type jobCall struct {
 	span     time.Duration // See period.Period.Span.
 	deadline time.Time     // when the wait ends (O8)
 	progress *async.Notifier[status.Waiting]
+	delay    status.Waiting // describes the latest deferral, if there was one
 }
 
 // newJobCall validates a call of DoOnce.
@@ -153,15 +154,21 @@ func (c *jobCall) lock(ctx context.Context) (*Lease, error) {
 				"check whether the holder hangs, and limit how long the job may hold the lock", c.span),
 		}, true
 	})()
-	return m.Lock(ctx)
+	lease, err := m.Lock(ctx)
+	late, ok := errors.AsType[*NoQuorumError](err)
+	if ok && len(late.Missing) == 0 && c.request.Deferral != "" && errors.Is(err, context.DeadlineExceeded) {
+		// The delay has left too little time for the members to answer.
+		return nil, &BusyError{Waiting: c.delay, deferred: true, cause: late.cause}
+	}
+	return lease, err
 }
 
 // awaitRetry waits for the delay of a deferred caller.
 func (c *jobCall) awaitRetry(ctx context.Context, response *wire.BeginResponse) error {
 	m := c.mutex
 	c.request.Deferral = response.Deferral
-	waiting := status.Waiting{Lock: m.name, Diagnosis: "the job was " + response.Reason()}
-	c.progress.Notify(waiting)
+	c.delay = status.Waiting{Lock: m.name, Diagnosis: "the job was " + response.Reason()}
+	c.progress.Notify(c.delay)
 	ctx, cancel := context.WithDeadline(ctx, c.deadline)
 	defer cancel()
 	ctx, stop := withEndOf(ctx, m.locker.closing)
@@ -172,7 +179,7 @@ func (c *jobCall) awaitRetry(ctx context.Context, response *wire.BeginResponse) 
 	case m.locker.isClosing():
 		return ErrClosed
 	}
-	return &BusyError{Waiting: waiting, deferred: true, cause: contextError(ctx)}
+	return &BusyError{Waiting: c.delay, deferred: true, cause: contextError(ctx)}
 }
 
 // runJob calls f with the context held. It records the result even if f panics or ctx has ended.

@@ -1,6 +1,8 @@
 package dmutex
 
 import (
+	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -29,16 +31,11 @@ func (d *jobDecision) deferral(record *jobRecord) (_ wire.BeginResponse, defers 
 	if len(runs) == 0 || d.request.RetryDelayMS == nil {
 		return wire.BeginResponse{}, false
 	}
-	// A deferral has the key of the latest run, and a mark for each time that the caller was deferred.
-	marks, repeated := strings.CutPrefix(d.request.Deferral, record.Lease+"+")
-	deferrals := 0
-	if repeated {
-		deferrals = 1 + min(len(marks), 1)
-	}
+	deferrals := d.deferralsAfter(record.Lease)
 	latest := &runs[0]
 	rank, highest := d.rankOfHost(runs)
 	remaining := time.Duration(0)
-	if !repeated && latest.Failed != 0 {
+	if deferrals == 0 && latest.Failed != 0 {
 		delay, headStart := d.retryDelay(record)
 		delay += headStart * time.Duration(rank) / time.Duration(highest)
 		elapsed := d.members.Sub(time.UnixMilli(latest.Failed)).Abs() // The clocks may have been set back.
@@ -46,9 +43,20 @@ func (d *jobDecision) deferral(record *jobRecord) (_ wire.BeginResponse, defers 
 	}
 	return wire.BeginResponse{
 		Last:     latest.status(),
-		Deferral: record.Lease + strings.Repeat("+", deferrals+1),
+		Deferral: fmt.Sprintf("%s/%d", record.Lease, deferrals+1),
 		Delay:    status.Duration(remaining),
 	}, remaining > 0 || deferrals < rank
+}
+
+// deferralsAfter returns how often the caller has been deferred because of the run with the given
+// key. A deferral has the form KEY/COUNT.
+func (d *jobDecision) deferralsAfter(run string) int {
+	count, found := strings.CutPrefix(d.request.Deferral, run+"/")
+	if !found {
+		return 0
+	}
+	deferrals, _ := strconv.ParseUint(count, 10, 8) // A malformed count is zero.
+	return int(deferrals)
 }
 
 // rankOfHost returns 0 if none of the runs was on the caller's host. The host of the latest run has

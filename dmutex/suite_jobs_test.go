@@ -233,3 +233,19 @@ func TestJobGivesUpFiveMinutesAfterItsAgentHasDied(t *testing.T) {
 		}
 	})
 }
+
+func TestWaitThatEndsJustAfterARetryDelayIsNoOutage(t *testing.T) {
+	withClients(t, 2, func(t *testing.T, _ *lab.Cluster, clients []*dmutex.Node) {
+		schedule := dmutex.Schedule{Period: "ever", RetryDelay: time.Second}
+		for wait := time.Second - 4*roundTrip; wait < time.Second+4*roundTrip; wait += roundTrip / 2 {
+			name := wait.String()
+			if err := second(clients[0].Mutex(name).DoOnce(t.Context(), schedule, fail)); !errors.Is(err, io.EOF) {
+				t.Fatal(err)
+			}
+			err := second(clients[1].Mutex(name, dmutex.WithMaxWait(wait)).DoOnce(t.Context(), schedule, fail))
+			if !errors.Is(err, io.EOF) && !errors.Is(err, dmutex.ErrBusy) {
+				t.Errorf("after %v: got %v, want an attempt or ErrBusy", wait, err)
+			}
+		}
+	})
+}
