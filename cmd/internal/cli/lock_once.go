@@ -99,8 +99,8 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 		return &deferredError{response}
 	}
 	if console.IsTerminal(r.files.err) { // Cron would mail this message. The agent logs it too.
-		r.printf(`skipped %[1]s, because an earlier run %[2]s; to run it again, use "dmutex jobs --forget %[1]s"`,
-			lease.Name(), console.Escape(response.Last.String()))
+		r.printf(`%[1]s was %[2]s; to run it again, use "dmutex jobs --forget %[1]s"`,
+			lease.Name(), console.Escape(response.Reason()))
 	}
 	return &exitError{status: exitOK}
 }

@@ -33,7 +33,7 @@ func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 	once("ran")
 	launch(t, api, "value", "a", "--set", "this is not the record").want(0)
 	once("")
-	if text := atTerminal(t, api, "lock", "a", "--once", "ever", "--", "echo", "ran"); !strings.HasPrefix(text, "dmutex: skipped a, because an earlier run began on ") {
+	if text := atTerminal(t, api, "lock", "a", "--once", "ever", "--", "echo", "ran"); !strings.HasPrefix(text, "dmutex: a was skipped, because an earlier run began on ") {
 		t.Errorf("at a terminal it wrote %q, want why nothing ran", text)
 	}
 	for command, want := range map[string]string{
