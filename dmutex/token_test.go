@@ -58,30 +58,19 @@ func TestTokenArrivesWithTheGrants(t *testing.T) {
 	}
 }
 
-// Members refuse a ballot that equals a token which they accepted with a grant. The update must
-// therefore propose a ballot of its own, which then lies between the tokens of two leases.
-func TestTokenOfTheGrantsIsNotTheBallotOfAValue(t *testing.T) {
+func TestTokenAndValueArriveWithTheGrants(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-		var token, ballot atomic.Uint64
-		s.tap.watch(func(m *node.Message) {
-			if m.Type != node.MsgValue || m.Value.Ballot == 0 {
-				return
-			}
-			if ballot.Store(m.Value.Ballot); m.Value.Ballot <= token.Load() {
-				t.Errorf("%s proposes the ballot %d, want more than its token %d", m.From, m.Value.Ballot, token.Load())
-			}
-		})
+		var last uint64
 		for _, name := range letters("abca") {
 			time.Sleep(s.ttl)
 			began := time.Now()
 			lease := mustLock(t, s.at(name).Mutex("l", WithToken()))
-			token.Store(mustToken(t, lease))
-			if took := time.Since(began); took != 2*oneWay || token.Load() <= ballot.Swap(0) {
-				t.Errorf("%s: token %d after %v, want more than the last ballot after one round trip", name, token.Load(), took)
+			token := mustToken(t, lease)
+			err := lease.Update(t.Context(), increment)
+			if took := time.Since(began); err != nil || took != 4*oneWay || token <= last {
+				t.Errorf("%s: got token %d and %v after %v, want more than %d after two round trips", name, token, err, took, last)
 			}
-			if err := lease.Update(t.Context(), increment); err != nil || ballot.Load() == 0 {
-				t.Errorf("%s: update: %v with the ballot %d, want nil and a ballot", name, err, ballot.Load())
-			}
+			last = token
 			mustUnlock(t, lease)
 		}
 		if value, err := s.at("b").Mutex("l").Peek(t.Context()); err != nil || string(value.Data) != "4" {

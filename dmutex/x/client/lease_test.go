@@ -265,13 +265,13 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 	at := func(second int) time.Time { return epoch.Add(time.Duration(second) * time.Second) }
 	play(t, []scenario{
 		{"Value acquires, reads and releases", one, value, `
-			0 A x/acquire {wait_ms:60000,ttl_ms:3000,label:value,secret:s1,poll_ms:2000,brief:true} -> lease
+			0 A x/acquire {wait_ms:60000,ttl_ms:3000,label:value,secret:s1,poll_ms:2000,token_wait_ms:250,brief:true} -> lease
 			0 A GET x/value Lease-Secret=L Lease-Sequence=1 -> ok data:"NDE="
 			0 = 41 <nil>` + released},
 		{"Value takes the members' TTL if the link is too slow for a short one", one, value, `
-			0-2400/1200 A x/acquire ...ttl_ms:3000,label:value,secret:s1,poll_ms:2000,brief:true} -> after 1200 lease valid_ms:2000,ttl_ms:3000
+			0-2400/1200 A x/acquire ...ttl_ms:3000,label:value,secret:s1,poll_ms:2000,token_wait_ms:250,brief:true} -> after 1200 lease valid_ms:2000,ttl_ms:3000
 			3600 A x/release {secret:s1} -> ok
-			3600 A x/acquire {wait_ms:56400,label:value,secret:s2,poll_ms:2000,brief:true} -> lease
+			3600 A x/acquire {wait_ms:56400,label:value,secret:s2,poll_ms:2000,token_wait_ms:250,brief:true} -> lease
 			3600 A GET x/value ... -> ok data:"NDE="
 			3600 A x/release {secret:L} -> ok
 			3600 = 41 <nil>`},
