@@ -44,11 +44,11 @@ func checkTallies(n *Node) error {
 	if n.pacer.pos != 0 || n.closed || n.stopped {
 		return nil
 	}
-	farBack := 0
+	standbys := 0
 	requests := make([]int, len(n.peers))
 	for _, r := range n.requests {
-		if r.state != requestHolding && !r.needsFreshVotes() {
-			farBack++
+		if r.rests() {
+			standbys++
 		}
 		for i := range n.peers {
 			if r.isAt(&n.peers[i]) {
@@ -61,8 +61,8 @@ func checkTallies(n *Node) error {
 			return fmt.Errorf("R8: %s should have %d requests, counted %d", p.name, requests[i], p.requests)
 		}
 	}
-	if farBack != n.farBack {
-		return fmt.Errorf("R53: %d requests are far back, counted %d", farBack, n.farBack)
+	if standbys != n.standbys {
+		return fmt.Errorf("R53: %d standbys rest, counted %d", standbys, n.standbys)
 	}
 	return nil
 }
@@ -177,7 +177,9 @@ func checkLock(n *Node, name string, l *lockState) error {
 	case slices.ContainsFunc(l.queue, (*queuedRequest).isGranted):
 		return errors.New("I4: a granted request is in the queue")
 	// The timer of a lock without a grant stops at the first poll that finds all waiters suspected.
-	case l.pos == 0 && n.isContended(l), l.pos > 0 && len(l.queue) == 0:
+	// Likewise, it stops at the first poll after a waiter has reported that it holds the lock.
+	case l.pos == 0 && n.needsPoll(l),
+		l.pos > 0 && len(l.queue) == 0 && !slices.ContainsFunc(l.grants, func(q *queuedRequest) bool { return q.waited }):
 		return fmt.Errorf("%d wait, timer set: %v", len(l.queue), l.pos > 0)
 	}
 	for i, q := range slices.Concat(l.grants, l.queue) {

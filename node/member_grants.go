@@ -117,6 +117,12 @@ func (mb *member) isContended(l *lockState) bool {
 	return len(l.queue) > 0
 }
 
+// needsPoll reports whether the owners of a lock's grants must be polled (R9). Apart from
+// contention, a Grant to a standby may have been lost, and a standby rarely repeats its Request.
+func (mb *member) needsPoll(l *lockState) bool {
+	return mb.isContended(l) || slices.ContainsFunc(l.grants, (*queuedRequest).mayMissGrant)
+}
+
 // admit queues a new request, and grants it if R1 allows that.
 func (mb *member) admit(l *lockState, s *session, m *Message) {
 	q := mb.freeRequests.get()
@@ -125,9 +131,8 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 		holding: m.Holding, early: m.Token, ttl: m.RequestTTL, info: m.callerInfo(), queuedAt: mb.now,
 	}
 	mb.addRequest(q)
+	first := !mb.isContended(l)
 	mb.insert(l, q) // R2
-	// The timer of the lock is set only while another request waits.
-	first := l.pos == 0
 	mb.grantNext(l)
 	if q.isGranted() {
 		if m.Holding {
@@ -204,7 +209,7 @@ func (mb *member) grantNext(l *lockState) {
 }
 
 // grantFromQueue grants requests from the head of one queue for as long as R1 and R58 allow it. It
-// polls the owners of the grants for as long as other requests have to wait (R9).
+// polls the owners of the grants for as long as that is needed (R9).
 func (mb *member) grantFromQueue(l *lockState) {
 	granted := false
 	for next := mb.nextGrant(l); next >= 0; next = mb.nextGrant(l) {
@@ -212,7 +217,7 @@ func (mb *member) grantFromQueue(l *lockState) {
 		granted = true
 	}
 	switch {
-	case !mb.isContended(l):
+	case !mb.needsPoll(l):
 		mb.timers.stop(l)
 	case granted, l.pos == 0:
 		mb.timers.set(l, mb.now.Add(mb.timing.retry))
@@ -310,25 +315,12 @@ func (mb *member) sendQueued(l *lockState, q *queuedRequest) {
 	if owner.isGranted() {
 		since = owner.since
 	}
-	q.ahead = slices.Index(l.queue, q) + 1
+	q.waited = true
 	mb.reply(q.session, owner.info.describe(&Message{
-		Type: MsgQueued, Lock: q.name, ID: q.requestID(), Ahead: uint32(q.ahead),
+		Type: MsgQueued, Lock: q.name, ID: q.requestID(), Ahead: uint32(slices.Index(l.queue, q) + 1),
 		Owner: owner.session.key.name, RequestTime: owner.time, OwnerHolds: owner.holds,
 		OwnerShares: owner.shared, OwnerDisconnected: owner.session.disconnected, Since: mb.now.Sub(since),
 	}))
-}
-
-// notifyFront notifies a waiter that has just moved up to the front of a long queue (R53). The
-// waiter then sends KeepAlives more often, because it will need recent replies from a majority of
-// members when its turn comes.
-func (mb *member) notifyFront(l *lockState) {
-	if len(l.queue) < frontOfQueue {
-		return
-	}
-	if q := l.queue[frontOfQueue-1]; q.ahead > frontOfQueue &&
-		mb.now > q.queuedAt.Add(mb.timing.retry) {
-		mb.sendQueued(l, q)
-	}
 }
 
 // inquire asks the owners to yield each grant over which q has priority (R6). Without this, two
@@ -369,8 +361,8 @@ func (mb *member) validateSoon(q *queuedRequest, first bool) {
 func (mb *member) validateEachOwner(l *lockState) {
 	notified := make(map[*session]bool)
 	for _, g := range l.grants {
-		// A request that has a position was sent Queued, so the request is already contended.
-		if g.validated == 0 && g.ahead == 0 && !notified[g.session] {
+		// A request that was sent Queued is already contended.
+		if g.validated == 0 && !g.waited && !g.hasLongLease() && !notified[g.session] {
 			notified[g.session] = true
 			mb.validate(g)
 		}
@@ -383,7 +375,11 @@ const maxValidates = 32
 
 // validateOldest validates at most the given number of grants, starting with the grant whose latest
 // Validate is the oldest. It skips the grants that were validated within the given time.
+//
+// It also skips long leases (R9). The member knows their holders, no local caller follows them
+// (R63), and a KeepAlive reveals a lost Release (R8).
 func (mb *member) validateOldest(grants []*queuedRequest, most int, within Duration) {
+	grants = slices.DeleteFunc(slices.Clone(grants), (*queuedRequest).hasLongLease)
 	for range min(most, len(grants)) {
 		g := slices.MinFunc(grants, func(a, b *queuedRequest) int { return cmp.Compare(a.validated, b.validated) })
 		if g.validated != 0 && mb.now < g.validated.Add(within) {
@@ -400,18 +396,23 @@ func (mb *member) validate(g *queuedRequest) {
 	mb.reply(g.session, &Message{Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: g.knowsWatch})
 }
 
-// pollOwners repeats Validate and Inquire while requests are waiting.
+// pollOwners repeats Validate and Inquire. It also reports a disconnected owner to the next waiter,
+// which may have been further back when the connection ended.
 func (mb *member) pollOwners(l *lockState) {
 	// Shares and slots may pass an exclusive request whose node has fallen silent (R2).
 	mb.grantNext(l)
-	if !mb.isContended(l) {
+	if !mb.needsPoll(l) {
 		return
 	}
 	mb.validateOldest(l.grants, maxValidates, 0)
 	if next := mb.nextLive(l); next >= 0 {
+		q := l.queue[next]
 		// The polls of all slots find the same exclusive grant, which needs only one Validate.
-		mb.validateOldest(mb.conflictingGrants(l.queue[next]), maxValidates, mb.timing.retry)
-		mb.inquire(l, l.queue[next])
+		mb.validateOldest(mb.conflictingGrants(q), maxValidates, mb.timing.retry)
+		mb.inquire(l, q)
+		if owner := mb.ownerFor(q); owner != nil && owner.session.disconnected { // R21
+			mb.sendQueued(l, q)
+		}
 	}
 	mb.timers.set(l, mb.now.Add(mb.timing.retry))
 }
@@ -479,7 +480,6 @@ func (mb *member) endQueued(q *queuedRequest, end EndReason) {
 	mb.observeEnd(q, end)
 	mb.remove(q)
 	mb.grantNext(l)
-	mb.notifyFront(l)
 }
 
 // observeEnd emits EventEnded for a request or a grant that is about to end. It reports a timeout

@@ -55,10 +55,10 @@ func TestR2_SilentWaitersArePassedOver(t *testing.T) {
 	s.request("x", 1, 1)
 	s.request("y", 1, 20)
 	s.request("z", 1, 30)
-	s.wait(s.n.timing.retry + s.n.timing.replyTimeout)
+	s.wait(s.n.timing.suspicion)
 	s.keepAlive("z")
 	s.one(s.release("x", 1), "z", MsgGrant)
-	s.wait(s.n.timing.retry + s.n.timing.replyTimeout)
+	s.wait(s.n.timing.suspicion)
 	if out := s.release("z", 1); len(out) > 0 {
 		t.Errorf("y is silent: want no grant, got %v", shows(out))
 	}

@@ -18,7 +18,7 @@ type queuedRequest struct {
 	ttl      Duration  // The request's own TTL, or zero (R72).
 	info     callerInfo
 	queuedAt Instant // When the request arrived.
-	ahead    int     // The position that the latest Queued reported.
+	waited   bool    // The request has been sent Queued.
 	grantState
 
 	// These fields describe the request's long lease (R63). They outlast a grant, because a delayed
@@ -31,6 +31,13 @@ type queuedRequest struct {
 func (q *queuedRequest) isGranted() bool { return q.number != 0 }
 
 func (q *queuedRequest) waits() bool { return !q.isGranted() }
+
+// hasLongLease reports whether the owner of a grant is known to have a long lease (R63).
+func (q *queuedRequest) hasLongLease() bool { return q.holds && q.announcement.Long }
+
+// mayMissGrant reports whether the owner of a grant has waited for it, and is not known to have
+// received it.
+func (q *queuedRequest) mayMissGrant() bool { return q.waited && !q.holds }
 
 func (q *queuedRequest) requestID() RequestID { return RequestID{q.session.key.inc, q.id} }
 
@@ -106,8 +113,8 @@ func (mb *member) reposition(q *queuedRequest, time Timestamp, holding bool) {
 func (mb *member) nextLive(l *lockState) int { return slices.IndexFunc(l.queue, mb.isLive) }
 
 // isLive reports whether the node of a waiter is connected and was heard recently (R2). A grant to
-// a dead node would block the lock until that node's session times out. Waiters near the front send
-// frequent KeepAlives, so a short silence is enough for suspicion.
+// a dead node would block the lock until that node's session times out. The limit is therefore only
+// a little longer than the time between the KeepAlives of a standby.
 func (mb *member) isLive(q *queuedRequest) bool {
 	return !q.session.disconnected && mb.now < q.session.lastHeard.Add(min(mb.timing.suspicion, mb.timeoutOf(q)))
 }

@@ -350,7 +350,6 @@ func (mb *member) endRequests(requests []*queuedRequest, end EndReason) {
 	for _, name := range locksOf(names) {
 		if l := mb.locks[name]; l != nil {
 			mb.grantNext(l)
-			mb.notifyFront(l)
 		}
 	}
 }
@@ -466,7 +465,8 @@ func (mb *member) mayBlockOthers(q *queuedRequest) bool {
 
 // handleDisconnect marks the sessions of a node whose connections have ended. Its grants stay,
 // because the node may still be running. The next waiter for each of its locks is notified at once,
-// so that the waiter can try other members (R21). The remaining waiters find out when they retry.
+// so that the waiter can try other members (R21). The remaining waiters find out when they retry,
+// or when they are next.
 func (mb *member) handleDisconnect(name string) {
 	for _, s := range mb.byName[name] {
 		s.disconnected = true

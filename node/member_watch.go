@@ -169,9 +169,11 @@ func (wt *watchTable) poll(w *watchedLock) {
 }
 
 // announceWatch validates the grants whose owners do not know yet that the lock is watched, so that
-// they make themselves known (R63).
+// they make themselves known (R63). The holder of a long lease has already done so.
 func (wt *watchTable) announceWatch(w *watchedLock) {
-	unaware := slices.DeleteFunc(wt.listed(w.lock), func(g *queuedRequest) bool { return g.knowsWatch })
+	unaware := slices.DeleteFunc(wt.listed(w.lock), func(g *queuedRequest) bool {
+		return g.knowsWatch || g.hasLongLease()
+	})
 	wt.member.validateOldest(unaware, maxValidates, 0)
 	if len(unaware) > maxValidates {
 		wt.timers.setEarlier(w, wt.now.Add(wt.timing.alignment))

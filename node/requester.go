@@ -88,6 +88,7 @@ type request struct {
 	heldSince     Instant      // When the request began to hold the lock.
 	promised      Instant      // The highest deadline computed while holding the lock (R54).
 	contendedAt   Instant      // When the request became contended, or zero (R25).
+	standby       bool         // The request has waited for long since contendedAt (R53).
 	handoffs      int          // How often the lock has changed local holders since contendedAt.
 	proposed      uint64       // The highest fencing token proposed under this ID.
 	early         uint64       // The early proposal (R66). It is zero once any token was delivered.

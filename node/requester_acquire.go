@@ -24,6 +24,7 @@ func (rq *requester) workWaiting(r *request) {
 		return
 	}
 	rq.followPromotion(r)
+	rq.noteStandby(r)
 	rq.heartbeat.updateVoteRequest(r, up)
 	if r.state == requestWaiting && rq.mayRequest() {
 		if free := up.Minus(ahead).Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21, R43
@@ -36,7 +37,11 @@ func (rq *requester) workWaiting(r *request) {
 			r.targets = r.targets.Union(up.Minus(ahead))
 		}
 		rq.sendRequests(r)
-		if d := rq.validity.deadlines(r); d.until > rq.now { // R19, R34
+		switch d := rq.validity.deadlines(r); {
+		case d.until <= rq.now: // R19, R34
+		case rq.awaitsMajority(r, d.until): // R53: new votes would do as well as the grants.
+			rq.callers.awaitRenewal(r.local.queue[0])
+		default:
 			rq.hold(r, d)
 			return
 		}
@@ -98,12 +103,7 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 // brings its member up for a moment, but the grants may never be valid at the same time.
 func (rq *requester) hasSteadyQuorum(r *request, up quorum.Set) bool {
 	tm := rq.timingOf(r)
-	for i := range up.All() {
-		if !rq.answeredWithin(&rq.peers[i], tm.grantValidity-tm.keepAliveWaiting) {
-			up = up.Without(i)
-		}
-	}
-	return rq.hasQuorum(up)
+	return rq.hasQuorum(rq.answeringWithin(up, tm.grantValidity-tm.keepAliveWaiting))
 }
 
 // withdrawalTime returns when a request that lacks a quorum is withdrawn (R23).
@@ -164,9 +164,10 @@ func (rq *requester) targetsSuffice(r *request, up quorum.Set) bool {
 }
 
 // lacksMajority reports whether the request needs the grants of a majority, and has fewer targets
-// than that (R65).
+// than that (R53, R65).
 func (rq *requester) lacksMajority(r *request) bool {
-	return r.local.wantsMajority() && r.targets.Len() < rq.latest().majority()
+	needsMajority := r.standby || r.local.wantsMajority()
+	return needsMajority && r.targets.Len() < rq.latest().majority()
 }
 
 // wantsMajority reports whether the next caller will need the grants of a majority: for a long
@@ -244,7 +245,7 @@ func (rq *requester) sendRequests(r *request) {
 		if r.state == requestHolding && !rq.enterWindow(r, p) {
 			continue
 		}
-		rq.backOff(pr)
+		rq.backOff(r, pr)
 		r.contacted = r.contacted.With(i)
 		r.announced = r.announced || r.state == requestHolding
 		pr.sent = rq.now

@@ -355,11 +355,12 @@ func queueUp(t *testing.T, members, waiters int) (c *cluster, holder CallID) {
 
 func TestR53_QueuedWaiterAsksLessOften(t *testing.T) {
 	c, _ := queueUp(t, 3, 1)
-	if got, want := c.askedAt("w0", 4*oneT), []Duration{2, 6, 14, 22, 30}; !slices.Equal(got, want) {
+	// From the third retry on, the phase is pseudorandom.
+	if got, want := c.askedAt("w0", 4*oneT), []Duration{2, 6, 11, 19, 27}; !slices.Equal(got, want) {
 		t.Errorf("asks again after %v eighths of T, want %v", got, want)
 	}
 	c.filter = losing(MsgQueued)
-	if got, want := c.askedAt("w0", oneT*11/8), []Duration{6, 8, 10}; !slices.Equal(got, want) {
+	if got, want := c.askedAt("w0", oneT), []Duration{3, 5, 7}; !slices.Equal(got, want) {
 		t.Errorf("without answers it asks after %v eighths of T, want %v", got, want)
 	}
 }
@@ -397,47 +398,6 @@ func TestR53_LostGrantComesAgain(t *testing.T) {
 	}
 }
 
-// The cost for a member is the number of times that it is woken up.
-func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
-	c, _ := queueUp(t, 3, frontOfQueue+1)
-	c.run(2 * oneT)
-	c.reset()
-	c.run(4 * oneT)
-	times := map[Instant]bool{}
-	near := 0
-	for _, m := range c.sent {
-		if m.From == fmt.Sprint("w", frontOfQueue) {
-			times[m.Sent] = true
-			if wall := c.when(m.From, m.Sent); Duration(wall)%(oneT/64) != 0 {
-				t.Fatalf("%s at %d on the wall clock, want a multiple of T/64", show(&m), wall)
-			}
-		} else if m.From == fmt.Sprint("w", frontOfQueue-1) && m.To == "b" && m.Type == MsgKeepAlive {
-			near++
-		}
-	}
-	if len(times) != 16 || near != 32 {
-		t.Errorf("in 4 T the ninth speaks %d times, and the eighth sends %d KeepAlives; want 16 and 32", len(times), near)
-	}
-}
-
-// A node that is far back in a queue keeps the idle interval when another of its requests ends.
-// Without this exception, a node that rejoins a long queue would double its KeepAlives for 2T after
-// each turn.
-func TestR53_AnEndedRequestDoesNotSpeedUpAWaiterFarBack(t *testing.T) {
-	c, _ := queueUp(t, 3, frontOfQueue+1)
-	c.run(2 * oneT)
-	waiter := fmt.Sprint("w", frontOfQueue)
-	call := c.lock(waiter, "other")
-	c.run(5 * Millisecond)
-	c.unlock(waiter, call)
-	c.run(oneT / 2)
-	before := c.nodes[waiter].Stats().Sent[MsgKeepAlive]
-	c.run(oneT)
-	if got := (c.nodes[waiter].Stats().Sent[MsgKeepAlive] - before) / 3; got != 4 {
-		t.Errorf("%d KeepAlives to each member in one lease TTL, want 4", got)
-	}
-}
-
 // A vote lasts for 300 ms from the time at which its KeepAlive was sent. If a round trip takes
 // 200 ms, a vote would expire between the replies to two KeepAlives that are 125 ms apart.
 func TestR53_WaiterRenewsVotesBeforeTheyExpire(t *testing.T) {
@@ -451,36 +411,6 @@ func TestR53_WaiterRenewsVotesBeforeTheyExpire(t *testing.T) {
 		s.none(s.all, "a", MsgKeepAlive)
 		s.wait(1)
 		s.one(s.all, "a", MsgKeepAlive)
-	}
-}
-
-// With stale votes, each new holder would contact all members (R24), and some would have to wait
-// for the replies.
-func TestR53_DistantWaiterHasFreshVotesByItsTurn(t *testing.T) {
-	const waiters = 2 * frontOfQueue
-	c, holder := queueUp(t, 7, waiters)
-	c.run(2*oneT + oneT/8)
-	c.reset()
-	c.unlock("a", holder)
-	for i := range waiters {
-		if c.run(2 * c.delay); !c.unlock(fmt.Sprint("w", i), holder+1+CallID(i)) {
-			t.Fatalf("waiter %d does not have the lock after two one-way delays", i)
-		}
-	}
-	if i := slices.IndexFunc(c.sent, func(m Message) bool { return m.Holding }); i >= 0 {
-		t.Errorf("a holder needed more grants: %s", show(&c.sent[i]))
-	}
-}
-
-// Otherwise the waiter would notice the end of a short partition too late, and would withdraw its
-// request (R23).
-func TestR53_PartitionedDistantWaiterKeepsRetrying(t *testing.T) {
-	c, _ := queueUp(t, 3, frontOfQueue+1)
-	c.run(2 * oneT)
-	c.filter = losing(MsgKeepAliveAck, MsgQueued)
-	c.run(oneT / 3)
-	if got := c.nodes[fmt.Sprint("w", frontOfQueue)].heartbeat.interval(); got != oneT/8 {
-		t.Errorf("KeepAlives each %d ns, want T/8", got)
 	}
 }
 

@@ -271,7 +271,7 @@ type callTable struct {
 	validity *validity
 
 	byID map[CallID]*caller
-	// The callers whose notification may be waiting for a renewal of their leases (R19).
+	// The callers whose notification may be waiting for a renewal of grants or votes (R19, R53).
 	unnotified []*caller
 }
 
@@ -362,12 +362,12 @@ func (ct *callTable) awaitRenewal(c *caller) {
 }
 
 // markUnnotified schedules the requests whose callers await their notification, because a renewal may
-// have made their leases stable (R19).
+// have made their leases stable (R19), or may let the lease of a standby begin (R53).
 func (ct *callTable) markUnnotified() {
 	for _, c := range ct.unnotified {
 		c.awaitsRenewal = false
-		if c.hasLease() && c.awaitsNotification() {
-			ct.table.markPaced(c.local.req)
+		if r := c.local.req; r != nil {
+			ct.table.markPaced(r)
 		}
 	}
 	ct.unnotified = nil

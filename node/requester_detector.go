@@ -20,6 +20,17 @@ func (sh *shared) answeredWithin(p *peer, d Duration) bool {
 	return p.id == sh.self || sh.now < p.lastEcho().Add(d)
 }
 
+// answeringWithin returns the members in s that have answered a message that was sent less than d
+// ago.
+func (sh *shared) answeringWithin(s quorum.Set, d Duration) quorum.Set {
+	for i := range s.All() {
+		if !sh.answeredWithin(&sh.peers[i], d) {
+			s = s.Without(i)
+		}
+	}
+	return s
+}
+
 // suspected reports whether the member has not replied for a whole lease TTL (R22). Such a member
 // may still receive this node's messages. If this node kept sending KeepAlives, the member would
 // keep grants that this node cannot use and that no other node can get.

@@ -93,8 +93,7 @@ func (hb *heartbeat) intervalFor(tm *timing) Duration {
 	switch {
 	case hb.table.holding > 0:
 		return tm.keepAliveHolding
-	case hb.table.farBack < len(hb.table.requests),
-		len(hb.table.requests) == 0 && hb.now < hb.activeUntil: // R53
+	case hb.table.standbys < len(hb.table.requests), hb.now < hb.activeUntil: // R53
 		return hb.waitingInterval(tm)
 	}
 	return tm.keepAliveIdle

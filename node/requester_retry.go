@@ -3,10 +3,7 @@ package node
 // A Request is repeated until it is granted (R16). Once the request is queued, a retry only
 // recovers a lost Grant and refreshes the queue position. Waiters therefore back off, so that a
 // long queue causes little traffic (R53).
-const (
-	maxBackOff   = 2 // The retry interval doubles at most this many times.
-	frontOfQueue = 8 // A request with at most this many others ahead may get the lock soon.
-)
+const maxBackOff = 2 // The retry interval doubles at most this many times.
 
 // nextRetry returns the earliest time at which a Request must be repeated, or next if that is
 // earlier.
@@ -40,14 +37,10 @@ func (rq *requester) retryAt(r *request, i int, try *caller) Instant {
 	// A Grant may have been lost while the member was down.
 	case !pr.queuedSinceSent(), pr.queuedAt < rq.peers[i].upChangedAt:
 		return pr.sent.Add(tm.retry)
+	case pr.backOff == maxBackOff && r.rests():
+		return rq.restingRetryAt(r, pr.sent)
 	}
-	at := pr.sent.Add(tm.retry << pr.backOff)
-	// Requests that are far back in a long queue retry at common multiples of the wall clock. The
-	// member then handles many retries in one wakeup, and a wakeup costs more than a message does.
-	if pr.farBack() {
-		at -= Instant(uint64(int64(at)+rq.wallOffset) % uint64(tm.alignment))
-	}
-	return at
+	return pr.sent.Add(tm.retry << pr.backOff)
 }
 
 // firstTry returns the first TryLock that waits for the request, or nil.
@@ -64,7 +57,7 @@ func (r *request) firstTry() *caller {
 
 // backOff doubles the retry interval if the member has queued the previous Request (R53). Otherwise
 // it resets the interval.
-func (rq *requester) backOff(pr *progress) {
+func (rq *requester) backOff(r *request, pr *progress) {
 	if !pr.queuedSinceSent() {
 		pr.backOff = 0
 		return
@@ -72,8 +65,9 @@ func (rq *requester) backOff(pr *progress) {
 	if pr.backOff < maxBackOff {
 		pr.backOff++
 	}
-	// Send the KeepAlives together with the retry, to save the members a wakeup.
-	if pr.farBack() && len(rq.requests) == 1 && rq.heartbeat.lastKeepAlive < rq.now {
+	// Send the KeepAlives together with the retry, to save each member a packet and a wakeup.
+	restsAlone := len(rq.requests) == 1 && r.rests() && r.firstTry() == nil
+	if restsAlone && rq.heartbeat.lastKeepAlive < rq.now {
 		rq.heartbeat.keepAliveSoon()
 	}
 }
@@ -81,20 +75,3 @@ func (rq *requester) backOff(pr *progress) {
 // queuedSinceSent reports whether the member has replied to the latest Request with a queue
 // position.
 func (pr *progress) queuedSinceSent() bool { return pr.queued && pr.queuedAt >= pr.sent }
-
-// farBack reports whether the request has waited for some time and still has many requests ahead.
-func (pr *progress) farBack() bool {
-	return pr.queued && pr.backOff == maxBackOff && pr.ahead > frontOfQueue
-}
-
-// needsFreshVotes reports whether a waiting request needs frequent KeepAlives, because holding a
-// lock takes recent replies from a majority of members. It needs them if it may get the lock soon,
-// or if too many members are down for a tree quorum.
-func (r *request) needsFreshVotes() bool {
-	for i := range r.targets.All() {
-		if r.progress[i].farBack() {
-			return r.wantsVotes || r.noQuorumSince != 0
-		}
-	}
-	return true
-}

@@ -89,12 +89,7 @@ func (sh *shared) upFor(r *request) quorum.Set {
 	if r.ttl == 0 || sh.now < r.ttlSince.Add(r.ownTiming.grantValidity) {
 		return up
 	}
-	for i := range up.All() {
-		if !sh.answeredWithin(&sh.peers[i], r.ownTiming.grantValidity) {
-			up = up.Without(i)
-		}
-	}
-	return up
+	return sh.answeringWithin(up, r.ownTiming.grantValidity)
 }
 
 // preferLongerTTL moves the first caller with a longer TTL to the head of the local queue, if the

@@ -149,21 +149,17 @@ func TestR15_GoodbyeGrantsNothingToItsSender(t *testing.T) {
 	s.none(s.ask("x", Message{Type: MsgGoodbye}), "x", MsgGrant)
 }
 
-// The share moves up to the front of the queue when the grant of its own session ends (R53).
+// The grant and the share of one session end together.
 func TestR10_NothingIsSentInASessionThatEnds(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 2, 10)
-	var waiters []string
-	for i := range frontOfQueue {
-		waiters = append(waiters, fmt.Sprint("y", i))
-		s.request(waiters[i], 1, Timestamp(11+i))
-	}
-	s.requestShare("x", 100)
+	s.requestShare("x", 20)
+	s.request("y", 1, 30)
 	s.wait(s.n.timing.sessionTimeout - 1)
-	s.keepAlive(waiters...)
+	s.keepAlive("y")
 	out := s.wait(1)
-	s.one(out, waiters[0], MsgGrant)
-	s.none(out, "x", MsgQueued)
+	s.one(out, "y", MsgGrant)
+	s.none(out, "x", MsgGrant)
 }
 
 // Readers that yield keep their requests, even if the queue then exceeds its limit. The member

@@ -23,10 +23,11 @@ type timing struct {
 
 	// The remaining durations affect only liveness and performance. The following ones scale with
 	// the TTL, because they depend on the durations above or on the rate of KeepAlives.
-	keepAliveIdle    Duration // The KeepAlive interval of an idle node.
+	keepAliveIdle    Duration // The KeepAlive interval of an idle node, or of a standby (R53).
 	keepAliveWaiting Duration // The usual KeepAlive interval while a request waits (R53).
 	keepAliveHolding Duration // The KeepAlive interval of a holder, or of a distant waiter.
 	activeLinger     Duration // How long KeepAlives stay frequent after the last request (R53).
+	restingRetry     Duration // The retry interval of a standby that rests (R53).
 	suspicion        Duration // After this silence, a member passes over a waiter (R2).
 	staleAfter       Duration // After this silence, a lower incarnation or session is accepted.
 	recheck          Duration // The longest time until a holder computes its deadline again (R56).
@@ -60,8 +61,8 @@ type timing struct {
 	tryGrace     Duration // How long a TryLock waits for a Release in flight (R26).
 	stallGrace   Duration // Extra time for a reply if this node was itself delayed.
 	pacing       Duration // The interval between two batches of work for requests (R56).
-	// Requests far back in a long queue retry at multiples of this (R53).
-	alignment Duration
+	standbyAfter Duration // A waiter that has been contended for this long is a standby (R53).
+	alignment    Duration // Standbys that rest retry at multiples of this (R53).
 	// How long a node may pass a lock among its own Lock calls while others wait (R25).
 	handoff       Duration
 	cache         Duration // How long unused grants are kept for the next Lock call (R51).
@@ -79,6 +80,10 @@ func newTiming(ttl Duration, drift int64) timing {
 	pace := min(ttl, MaxPace)
 	longer := withDrift(ttl, drift)
 	treeVoteGap := ceilDiv(t*(million+d), 3*million)
+	// The time between the KeepAlives of a standby with the slowest clock, on the fastest clock.
+	idleGap := Duration(ceilDiv(t/4*(million+d), million-d))
+	// From a TTL of 3 s on, this covers a retransmission of TCP at a round trip of 300 ms.
+	jitter := max(ttl/24, pace/6)
 	return timing{
 		ttl:              ttl,
 		pace:             pace,
@@ -92,7 +97,8 @@ func newTiming(ttl Duration, drift int64) timing {
 		keepAliveWaiting: ttl / 8,
 		keepAliveHolding: ttl / 16,
 		activeLinger:     2 * ttl,
-		suspicion:        ttl/4 + ttl/24,
+		restingRetry:     max(pace, ttl/2),
+		suspicion:        idleGap + jitter,
 		staleAfter:       ttl / 2,
 		recheck:          Duration(t*(million-d)/million) - ttl/4,
 		majorityLinger:   2 * ttl,
@@ -121,6 +127,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		tryGrace:      min(pace/96, 10*Millisecond),
 		stallGrace:    pace / 96,
 		pacing:        pace / 512,
+		standbyAfter:  pace / 4 * 3,
 		alignment:     pace / 64,
 		handoff:       pace / 4,
 		cache:         pace / 24,

@@ -31,8 +31,8 @@ func speedScenarios() []Scenario {
 			mutant: "NoGrace", kind: "driver", plays: triedBeforeRelease,
 		},
 		{
-			Name: "patient", Shows: "a client has waited a long time, and its Grants are lost; it gets the lock within one lease TTL", length: 6,
-			mutant: "EndlessBackOff", kind: "driver", plays: grantsLostLate,
+			Name: "patient", Shows: "a client has waited a long time, and its Grants are lost; it gets the lock after the next Validate", length: 6,
+			mutant: "LostGrantNotPolled", kind: "driver", plays: grantsLostLate,
 		},
 	}
 }
@@ -103,5 +103,5 @@ func grantsLostLate(s *script) {
 	for member := range firstClient {
 		s.partition(4030, 4033, member, secondClient, false)
 	}
-	s.holds(5030, secondClient)
+	s.holds(4290, secondClient)
 }

@@ -1,0 +1,58 @@
+package node
+
+// A standby is a request that has waited behind other requests for some time, such as that of a
+// candidate in a leader election. It may wait for days, so it rests: its node sends KeepAlives as
+// if it were idle (R53). The votes that those KeepAlives bring may be about to expire when the lock
+// becomes free. A standby therefore requests the grants of a majority, with which it needs no votes.
+//
+// Safety does not depend on any of this, because a rarer message is the same as a lost one.
+
+// noteStandby makes a waiting request a standby once it has been contended for long enough (R53).
+// The node then no longer expects another request soon.
+func (rq *requester) noteStandby(r *request) {
+	if r.standby || !r.contended() || rq.now < r.contendedAt.Add(rq.timingOf(r).standbyAfter) {
+		return
+	}
+	r.standby = true
+	rq.heartbeat.activeUntil = 0
+}
+
+// rests reports whether the request is a standby that only waits for other requests to end (R53).
+// It needs prompt replies again if a tree quorum is not up, or as soon as one member grants it.
+func (r *request) rests() bool {
+	if !r.standby || r.state != requestWaiting || r.wantsVotes || r.noQuorumSince != 0 {
+		return false
+	}
+	for i := range r.targets.All() {
+		if !r.progress[i].queued {
+			return false
+		}
+	}
+	return true
+}
+
+// restingRetryAt returns when a resting standby repeats a Request that it sent at the given time.
+//
+// The retries follow a cycle on the wall clock, so all members get theirs together with one round
+// of KeepAlives. Each request has its own phase, which is a multiple of timing.alignment. A member
+// thus handles many retries in one wakeup, and a wakeup costs more than a message does.
+func (rq *requester) restingRetryAt(r *request, sent Instant) Instant {
+	tm := rq.timingOf(r)
+	step := uint64(tm.alignment)
+	steps := uint64(tm.restingRetry) / step
+	cycle := steps * step
+	phase := mix(rq.cfg.seed(), r.id.Counter) % steps * step
+	// With the additional step, a small correction of the wall clock repeats no retry.
+	latest := sent.Add(Duration(cycle + step))
+	return latest - Instant((uint64(int64(latest)+rq.wallOffset)+phase)%cycle)
+}
+
+// awaitsMajority reports whether a standby postpones a lease with the given deadline, because the
+// lease rests on votes that might expire before the remaining grants arrive (R53). The standby would
+// lose its place in that case (R23).
+func (rq *requester) awaitsMajority(r *request, until Instant) bool {
+	if !r.standby || until >= rq.now.Add(rq.timingOf(r).voteMargin) {
+		return false
+	}
+	return rq.validity.validGrants(r, rq.now).Len() < rq.latest().majority()
+}

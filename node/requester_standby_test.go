@@ -1,0 +1,242 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+)
+
+// standbyCluster returns five members, and the call with which the client x holds the lock L. Each
+// of the given nodes is a standby, whose call has the next ID.
+func standbyCluster(t *testing.T, ttl Duration, opt CallOptions, standbys ...string) (c *cluster, holder CallID) {
+	t.Helper()
+	c = startedCluster(t, 5, ttl)
+	c.start("y")
+	c.start("z")
+	c.run(ttl * 3 / 2)
+	holder = c.holdWith("x", "L", CallOptions{LongHold: true})
+	for _, name := range standbys {
+		c.lockWith(name, "L", opt)
+		c.run(10 * c.delay)
+	}
+	c.run(max(ttl, 2*MaxPace))
+	c.reset()
+	return c, holder
+}
+
+// keepAlivesIn runs the cluster for d, and returns the number of a client's rounds of KeepAlives.
+func (c *cluster) keepAlivesIn(name string, d Duration) int {
+	before := c.nodes[name].Stats().Sent[MsgKeepAlive]
+	c.run(d)
+	return int(c.nodes[name].Stats().Sent[MsgKeepAlive]-before) / len(c.members)
+}
+
+// awaitLease runs the cluster until a call has its lease, for at most d.
+func (c *cluster) awaitLease(name string, call CallID, d Duration) {
+	c.tb.Helper()
+	for end := c.now.Add(d); c.now < end && c.event(name, EventAcquired, call) == nil; {
+		c.run(c.delay)
+	}
+	c.mustAcquire(name, call)
+}
+
+// The cost for a member is the number of times that it is woken up.
+func TestR53_StandbyCostsWhatAnIdleNodeDoes(t *testing.T) {
+	for _, ttl := range []Duration{oneT, longTTL} {
+		for _, opt := range []CallOptions{{}, {Token: true, LongHold: true}, {Shared: true}, {Limit: 1}} {
+			c, _ := standbyCluster(t, ttl, opt, "y")
+			c.run(4 * ttl)
+			tm := &c.nodes["y"].timing
+			times := map[Instant]bool{}
+			requests := 0
+			for _, m := range c.sent {
+				if m.From != "y" {
+					continue
+				}
+				times[m.Sent] = true
+				if m.Type == MsgRequest {
+					requests++
+				}
+				if wall := c.when(m.From, m.Sent); Duration(wall)%tm.alignment != 0 {
+					t.Fatalf("%s at %d on the wall clock, want a multiple of P/64", show(&m), wall)
+				}
+			}
+			want := 3 * int(4*ttl/max(tm.pace, ttl/2))
+			if len(times) != 16 || requests != want {
+				t.Errorf("TTL %d, %+v: in 4 T the standby sends at %d times, and %d Requests; want 16 and %d",
+					ttl, opt, len(times), requests, want)
+			}
+		}
+	}
+}
+
+func TestR53_StandbyWithAShortTTLKeepsItsOwnPace(t *testing.T) {
+	c, _ := standbyCluster(t, longTTL, CallOptions{TTL: oneT}, "y")
+	if got := c.keepAlivesIn("y", 4*oneT); got != 16 {
+		t.Errorf("%d rounds of KeepAlives in 4 of the request's TTLs, want 16", got)
+	}
+}
+
+// A leader that becomes a candidate again rests as soon as any other standby does. A standby that
+// uses other locks keeps its votes recent for them.
+func TestR53_StandbyExpectsARequestOnlyAfterALaterOne(t *testing.T) {
+	c, holder := standbyCluster(t, oneT, CallOptions{}, "y")
+	c.unlock("x", holder)
+	c.lock("x", "L")
+	c.run(oneT)
+	if got := c.keepAlivesIn("x", oneT); got > 5 { // The first aligned retry may add a round.
+		t.Errorf("the previous leader sends %d rounds of KeepAlives in one TTL, want 4 or 5", got)
+	}
+	c.unlock("x", c.holdWith("x", "other", CallOptions{}))
+	if got := c.keepAlivesIn("x", oneT); got < 8 {
+		t.Errorf("after another lock, the standby sends %d rounds of KeepAlives in one TTL, want 8", got)
+	}
+}
+
+// With stale votes and only a tree quorum, a standby would have to contact more members first.
+func TestR53_HandoffToAStandbyIsTwoOneWayDelays(t *testing.T) {
+	for phase := range Duration(8) {
+		c, holder := queueUp(t, 7, 3)
+		c.run(2*oneT + phase*oneT/32)
+		c.reset()
+		c.unlock("a", holder)
+		for i := range 3 {
+			if c.run(2 * c.delay); !c.unlock(fmt.Sprint("w", i), holder+1+CallID(i)) {
+				t.Fatalf("phase %d: waiter %d does not have the lock after two one-way delays", phase, i)
+			}
+		}
+		if i := slices.IndexFunc(c.sent, func(m Message) bool { return m.Holding }); i >= 0 {
+			t.Errorf("phase %d: a holder needed more grants: %s", phase, show(&c.sent[i]))
+		}
+	}
+}
+
+// One member of the standby's majority is silent. If the standby's votes are about to expire, it
+// neither begins its lease with them nor waits for that member.
+func TestR53_StandbyRenewsItsVotesIfAGrantIsMissing(t *testing.T) {
+	for phase := range Duration(8) {
+		c, holder := queueUp(t, 7, 1)
+		c.run(2*oneT + phase*oneT/32)
+		n := c.nodes["w0"]
+		r := n.locals["L"].req
+		majority := r.targets
+		c.crash(n.namesOf(majority.Minus(n.selectQuorum(r.tree, majority)))[0])
+		c.reset()
+		c.unlock("a", holder)
+		c.awaitLease("w0", holder+1, 4*c.delay)
+		if r.targets != majority {
+			t.Errorf("phase %d: the lease began with old votes, and needs the grants of %v", phase, n.namesOf(r.targets))
+		}
+	}
+}
+
+// The outage begins before the new holder's first KeepAlive is answered.
+func TestR53_NewLeaseOfAStandbySurvivesAnOutage(t *testing.T) {
+	for phase := range Duration(8) {
+		c, holder := standbyCluster(t, longTTL, CallOptions{LongHold: true}, "y")
+		c.delay = 50 * Millisecond
+		c.run(longTTL/4 + phase*longTTL/32 - Millisecond)
+		c.unlock("x", holder)
+		c.awaitLease("y", holder+1, 2*c.delay)
+		c.filter = func(m *Message) verdict { return when(m.From == "y" || m.To == "y", drop) }
+		c.flight = nil
+		c.run(9 * Second)
+		c.filter = nil
+		c.run(longTTL / 2)
+		if c.event("y", EventLost, holder+1) != nil {
+			t.Errorf("phase %d: the lease is lost", phase)
+		}
+	}
+}
+
+// Otherwise the standby would notice the end of a short partition too late, and would withdraw its
+// request (R23).
+func TestR53_PartitionedStandbyDoesNotRest(t *testing.T) {
+	c, _ := standbyCluster(t, oneT, CallOptions{}, "y")
+	c.filter = losing(MsgKeepAliveAck, MsgQueued)
+	c.run(oneT / 3)
+	if got := c.nodes["y"].heartbeat.interval(); got != oneT/8 {
+		t.Errorf("KeepAlives each %d ns, want T/8", got)
+	}
+}
+
+// A retransmission delays one KeepAlive by 500 ms, the standby has the slowest clock, and the member
+// has the fastest one.
+func TestR2_HealthyStandbyIsNotPassedOver(t *testing.T) {
+	for _, ttl := range []Duration{MaxPace, 10 * Second, longTTL} {
+		s := newMember(t, func(cfg *Config) { cfg.LeaseTTL = ttl })
+		s.request("x", 1, 10)
+		s.request("y", 1, 20)
+		s.wait(ttl/4*11/9 + 499*Millisecond)
+		s.request("z", 1, 30)
+		s.one(s.release("x", 1), "y", MsgGrant)
+	}
+}
+
+func TestR9_LostGrantOfTheOnlyStandbyComesAgain(t *testing.T) {
+	for phase := range Duration(4) {
+		c, holder := standbyCluster(t, longTTL, CallOptions{}, "y")
+		c.run(phase * longTTL / 8)
+		c.filter = losing(MsgGrant)
+		c.unlock("x", holder)
+		c.run(2 * c.delay)
+		c.filter = nil
+		c.awaitLease("y", holder+1, MaxPace/4+3*c.delay)
+	}
+}
+
+func TestR9_LongLeaseIsNotValidated(t *testing.T) {
+	c, _ := standbyCluster(t, oneT, CallOptions{}, "y")
+	c.watch("z", "L")
+	for _, opt := range []CallOptions{{}, {Shared: true}, {Limit: 2}} {
+		c.lockWith("z", "L", opt)
+	}
+	c.run(oneT)
+	if i := slices.IndexFunc(c.sent, func(m Message) bool { return m.Type == MsgValidate && m.To == "x" }); i >= 0 {
+		t.Errorf("want no Validate, got %s", show(&c.sent[i]))
+	}
+	c.mustShow("z", "")
+}
+
+// The Validate that ends the caching of a node's shares (R52) must not be spent on a long lease.
+func TestR9_LongLeasesDoNotHideOtherShares(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	for range 2 * maxValidates {
+		c.lockWith("a", "L", CallOptions{Shared: true})
+	}
+	c.run(LongLeaseAge + oneT)
+	c.holdWith("a", "L", CallOptions{Shared: true})
+	c.reset()
+	c.lock("c", "L")
+	c.run(2 * c.delay)
+	if len(to(c.sent, "a", MsgValidate)) == 0 {
+		t.Error("the new share is not validated")
+	}
+}
+
+func TestR8_LostReleaseOfALongLeaseIsFound(t *testing.T) {
+	c, holder := standbyCluster(t, longTTL, CallOptions{Label: "y"}, "y")
+	c.watch("z", "L")
+	c.run(Second)
+	c.filter = losing(MsgRelease)
+	c.unlock("x", holder)
+	c.filter = nil
+	c.awaitLease("y", holder+1, longTTL/8+4*c.delay)
+	c.run(4 * c.delay)
+	if shown := c.shown("z"); shown[len(shown)-1] != "y" {
+		t.Errorf("the observer has shown %q, want y last", shown)
+	}
+}
+
+// The member has notified only y of the disconnect, and the standby z rarely repeats its Request.
+func TestR21_NextWaiterLearnsOfADisconnectedOwner(t *testing.T) {
+	s := newMember(t, nil)
+	s.request("x", 1, 10)
+	s.request("y", 1, 20)
+	s.request("z", 1, 30)
+	s.n.Hint(s.now, Hint{HintDisconnected, "x"})
+	s.release("y", 1)
+	if m := s.one(s.wait(s.n.timing.retry), "z", MsgQueued); !m.OwnerDisconnected {
+		t.Errorf("%s does not report the disconnect", show(&m))
+	}
+}
