@@ -31,8 +31,8 @@ func (c *cluster) keepAlivesIn(name string, d Duration) int {
 	return int(c.nodes[name].Stats().Sent[MsgKeepAlive]-before) / len(c.members)
 }
 
-// awaitLease runs the cluster until a call has its lease, for at most d.
-func (c *cluster) awaitLease(name string, call CallID, d Duration) {
+// mustAcquireWithin runs the cluster until a call has its lease, for at most d.
+func (c *cluster) mustAcquireWithin(name string, call CallID, d Duration) {
 	c.tb.Helper()
 	for end := c.now.Add(d); c.now < end && c.event(name, EventAcquired, call) == nil; {
 		c.run(c.delay)
@@ -123,7 +123,7 @@ func TestR53_StandbyRenewsItsVotesIfAGrantIsMissing(t *testing.T) {
 		c.crash(n.namesOf(majority.Minus(n.selectQuorum(r.tree, majority)))[0])
 		c.reset()
 		c.unlock("a", holder)
-		c.awaitLease("w0", holder+1, 4*c.delay)
+		c.mustAcquireWithin("w0", holder+1, 4*c.delay)
 		if r.targets != majority {
 			t.Errorf("phase %d: the lease began with old votes, and needs the grants of %v", phase, n.namesOf(r.targets))
 		}
@@ -137,7 +137,7 @@ func TestR53_NewLeaseOfAStandbySurvivesAnOutage(t *testing.T) {
 		c.delay = 50 * Millisecond
 		c.run(longTTL/4 + phase*longTTL/32 - Millisecond)
 		c.unlock("x", holder)
-		c.awaitLease("y", holder+1, 2*c.delay)
+		c.mustAcquireWithin("y", holder+1, 2*c.delay)
 		c.filter = func(m *Message) verdict { return when(m.From == "y" || m.To == "y", drop) }
 		c.flight = nil
 		c.run(9 * Second)
@@ -181,7 +181,7 @@ func TestR9_LostGrantOfTheOnlyStandbyComesAgain(t *testing.T) {
 		c.unlock("x", holder)
 		c.run(2 * c.delay)
 		c.filter = nil
-		c.awaitLease("y", holder+1, MaxPace/4+3*c.delay)
+		c.mustAcquireWithin("y", holder+1, MaxPace/4+3*c.delay)
 	}
 }
 
@@ -221,7 +221,7 @@ func TestR8_LostReleaseOfALongLeaseIsFound(t *testing.T) {
 	c.filter = losing(MsgRelease)
 	c.unlock("x", holder)
 	c.filter = nil
-	c.awaitLease("y", holder+1, longTTL/8+4*c.delay)
+	c.mustAcquireWithin("y", holder+1, longTTL/8+4*c.delay)
 	c.run(4 * c.delay)
 	if shown := c.shown("z"); shown[len(shown)-1] != "y" {
 		t.Errorf("the observer has shown %q, want y last", shown)
