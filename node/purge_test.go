@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -302,7 +303,7 @@ func TestV13_MemberCatchesUpWithoutARestart(t *testing.T) {
 
 func TestV13_CatchUpCopiesOnlyTheMissedWrites(t *testing.T) {
 	const total = 3*value.MaxKnown + 1
-	for _, test := range []struct{ every, rounds int }{{total, 4}, {100, 4}, {1, 25}} {
+	for _, test := range []struct{ every, rounds int }{{total, 4}, {100, 5}, {1, 28}} {
 		c := valueCluster(t, 3)
 		c.crash("c")
 		missed := 0
@@ -334,6 +335,77 @@ func TestV13_CatchUpCopiesOnlyTheMissedWrites(t *testing.T) {
 		if stale || len(c.logs["c"]) != total || copied != missed || len(rounds) > test.rounds {
 			t.Errorf("%+v: copied %d records in %d rounds, want exactly the %d missed ones", test, copied, len(rounds), missed)
 		}
+	}
+}
+
+// Members d and e have missed a write. They agree with each other, and the others reply late.
+func TestV13_EqualMinorityDoesNotCompleteACatchUp(t *testing.T) {
+	wantStory(t, 5, "new", func(c *cluster) string {
+		c.set("a", "L", value.Value{Data: "old"})
+		c.only("abc")
+		c.set("a", "L", value.Value{Data: "new"})
+		c.filter = func(m *Message) verdict {
+			if m.Value != nil && (m.From == "d" && m.Type == MsgValue || m.From == "b" || m.From == "c") {
+				return drop
+			}
+			return pass
+		}
+		c.run(4 * oneT)
+		return c.logs["e"][0].Data
+	}, "EqualToMinority")
+}
+
+// Each member lacks some records, has older ones, or has the only copy of a later one. After one
+// catch-up, it has every record that a majority had.
+func TestV13_CatchUpFindsEveryFinishedWrite(t *testing.T) {
+	for seed := range uint64(12) {
+		random, c := rand.New(rand.NewPCG(seed, 0)), valueCluster(t, 3)
+		total, every := []int{60, 70, 1100, 3000}[seed%4], []int{1, 30, 700}[seed%3]
+		for i := range total {
+			old := lasting(value.Space(i%2), i, strings.Repeat("x", 1+random.IntN(300)))
+			old.Lock += strings.Repeat("n", random.IntN(200))
+			latest, unfinished := old, old
+			latest.Sequence, unfinished.Sequence = 1, 2
+			records := [][]*value.Record{{&latest}, {&latest}, {&latest}}
+			if i%every == 0 {
+				records[random.IntN(3)] = [][]*value.Record{nil, {&old}, {&unfinished}}[random.IntN(3)]
+			}
+			for j, name := range letters(3) {
+				c.logs[name] = append(c.logs[name], records[j]...)
+			}
+		}
+		for _, name := range letters(3) {
+			c.start(name)
+		}
+		for _, name := range letters(3) {
+			for end := c.now.Add(4 * oneT); c.nodes[name].Values().CaughtUp() == 0 && c.now < end; {
+				c.run(Millisecond)
+			}
+			stale := slices.ContainsFunc(c.logs[name], func(r *value.Record) bool { return r.Sequence == 0 })
+			if stale || len(c.logs[name]) != total {
+				t.Errorf("seed %d: %s has %d of %d records, and stale is %v", seed, name, len(c.logs[name]), total, stale)
+			}
+		}
+	}
+}
+
+// The members seal and forget at different times, and c syncs nothing in the end.
+func TestV13_EqualRecordsHaveEqualHashes(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.preload(200, func(i int) value.Record { return lasting(value.SpaceUser, i, "x") })
+	c.run(oneT / 3)
+	c.restart("b")
+	c.reset()
+	c.set("a", "order/000007", value.Value{})
+	c.set("a", "expires", c.expiring("x", oneT))
+	c.run(2 * purgeTime)
+	c.wantRecords("199/199 199/199 199/199", letters(3)...)
+	c.restart("b")
+	c.syncing["c"] = true
+	c.set("a", "L", value.Value{Data: "x"})
+	c.run(2 * oneT)
+	if i := slices.IndexFunc(c.sent, func(m Message) bool { return m.Value != nil && len(m.Value.Ranges) > 1 }); i >= 0 {
+		t.Errorf("%s has compared parts of its table, want only the whole table", c.sent[i].From)
 	}
 }
 

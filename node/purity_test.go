@@ -17,7 +17,8 @@ import (
 // randomness or I/O.
 func allowedImports() []string {
 	return []string{
-		"cmp", "container/heap", "errors", "fmt", "hash/fnv", "encoding/binary", "iter", "maps", "math", "math/bits", "slices", "strconv", "strings",
+		"cmp", "container/heap", "crypto/sha256", "errors", "fmt", "hash/fnv", "encoding/binary", "iter",
+		"maps", "math", "math/bits", "slices", "strconv", "strings",
 		"github.com/treequorum/dmutex/quorum",
 		"github.com/treequorum/dmutex/node/membership", "github.com/treequorum/dmutex/node/value",
 	}

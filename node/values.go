@@ -163,7 +163,7 @@ func (h valueHost) IsLearner() bool {
 	return h.n.latest().Committed() && h.n.disk.present && !h.n.isVoter && !h.IsVoter()
 }
 
-func (h valueHost) AllVotersUp() bool { return h.n.latest().members.Minus(h.n.upSet()).Empty() }
+func (h valueHost) VotersUp() int { return h.n.latest().members.Intersect(h.n.upSet()).Len() }
 
 func (h valueHost) QuorumUp() bool { return h.n.hasQuorum(h.n.upSet()) }
 

@@ -31,7 +31,8 @@ func (c *coder) valueMessage(message **value.Message) {
 	num(c, "refusal", &m.Refusal, 0, math.MaxUint8)
 	c.flag("catch-up", &m.CatchUp)
 	list(c, "known", &m.Known, value.MaxKnown, func(hash *uint64) { num(c, "hash", hash, 0, math.MaxUint64) })
-	c.key(&m.Last, 0)
+	list(c, "ranges", &m.Ranges, value.MaxRanges, c.keyRange)
+	list(c, "equal", &m.Equal, value.MaxRanges, func(equal *bool) { c.flag("equal", equal) })
 	c.flag("repeated", &m.Repeated)
 }
 
@@ -47,6 +48,13 @@ func (c *coder) promise(message **value.Message) {
 func (c *coder) key(k *value.Key, minLen int) {
 	num(c, "space", &k.Space, 0, math.MaxUint8)
 	c.text("lock", &k.Lock, minLen, MaxLockName)
+}
+
+func (c *coder) keyRange(r *value.Range) {
+	c.key(&r.After, 0)
+	c.key(&r.Last, 0)
+	c.flag("compare", &r.Compare)
+	num(c, "hash", &r.Hash, 0, math.MaxUint64)
 }
 
 func (c *coder) record(record **value.Record) {

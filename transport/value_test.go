@@ -17,7 +17,8 @@ import (
 func sampleValueMessage() *value.Message {
 	return &value.Message{
 		Kind: 2, Round: 60, Key: value.Key{Space: 1, Lock: "k"}, Ballot: 61, Single: true, More: true, Refusal: 3,
-		Repeated: true, CatchUp: true, Known: []uint64{67}, Last: value.Key{Space: 1, Lock: "z"},
+		Repeated: true, CatchUp: true, Known: []uint64{67}, Equal: []bool{true},
+		Ranges: []value.Range{{After: value.Key{Space: 1, Lock: "y"}, Last: value.Key{Space: 1, Lock: "z"}, Compare: true, Hash: 68}},
 		Records: []*value.Record{{
 			Key: value.Key{Space: 1, Lock: "r"}, Value: value.Value{Data: "\x00\xff", Expires: 62}, Ballot: 63, Sequence: 64,
 		}},
@@ -25,7 +26,7 @@ func sampleValueMessage() *value.Message {
 }
 
 // goldenValueMessage is the encoding of sampleValueMessage.
-const goldenValueMessage = "9e023c01a16b3dc391" + "9601a172a200ff3e3f40" + "c303" + "c391914301a17ac3"
+const goldenValueMessage = "9e023c01a16b3dc391" + "9601a172a200ff3e3f40" + "c303" + "c3919143" + "919601a17901a17ac344" + "9191c3" + "c3"
 
 func drawValueMessage(t *rapid.T) *value.Message {
 	key := func(minLen int) value.Key {
@@ -36,10 +37,14 @@ func drawValueMessage(t *rapid.T) *value.Message {
 		Kind: value.Kind(rapid.Uint8Min(1).Draw(t, "kind")), Round: rapid.Uint64().Draw(t, "round"), Key: key(0),
 		Ballot: rapid.Uint64().Draw(t, "ballot"), Single: rapid.Bool().Draw(t, "single"), More: rapid.Bool().Draw(t, "more"),
 		Refusal: value.Failure(rapid.Uint8().Draw(t, "refusal")),
-		CatchUp: rapid.Bool().Draw(t, "catch-up"), Last: key(0), Repeated: rapid.Bool().Draw(t, "repeated"),
+		CatchUp: rapid.Bool().Draw(t, "catch-up"), Repeated: rapid.Bool().Draw(t, "repeated"),
 	}
 	for range rapid.IntRange(0, 2).Draw(t, "hashes") {
 		m.Known = append(m.Known, rapid.Uint64().Draw(t, "hash"))
+	}
+	for range rapid.IntRange(0, 2).Draw(t, "ranges") {
+		m.Ranges = append(m.Ranges, value.Range{After: key(0), Last: key(0), Compare: rapid.Bool().Draw(t, "compare"), Hash: rapid.Uint64().Draw(t, "hash")})
+		m.Equal = append(m.Equal, rapid.Bool().Draw(t, "equal"))
 	}
 	for range rapid.IntRange(0, 2).Draw(t, "records") {
 		m.Records = append(m.Records, &value.Record{
@@ -60,6 +65,7 @@ func TestFullPageFitsAFrame(t *testing.T) {
 		m := sample(node.MsgValueReply)
 		m.Value.Key.Lock = strings.Repeat("k", MaxLockName)
 		m.Value.Records = slices.Repeat([]*value.Record{r}, value.PageBytes/(64+size[0]+size[1])+1)
+		m.Value.Equal = make([]bool, value.MaxRanges)
 		p := encode(t, m)
 		if back, err := decodeSample(p); err != nil || !same(back, m) || len(p) > MaxFrame-2<<10 {
 			t.Errorf("names of %d bytes and data of %d: %d bytes and %v, want a frame with room for later fields", size[0], size[1], len(p), err)
@@ -68,11 +74,21 @@ func TestFullPageFitsAFrame(t *testing.T) {
 }
 
 func TestFullCatchUpFitsAFrame(t *testing.T) {
-	m := sample(node.MsgValue)
-	m.Value.Key.Lock, m.Value.Last.Lock = strings.Repeat("k", MaxLockName), strings.Repeat("l", MaxLockName)
-	m.Value.Known = slices.Repeat([]uint64{math.MaxUint64}, value.MaxKnown)
-	if back, err := decodeSample(encode(t, m)); err != nil || !same(back, m) {
-		t.Errorf("got %v, want the same message", err)
+	ranges := func(size int) []value.Range {
+		key := value.Key{Space: math.MaxUint8, Lock: strings.Repeat("k", size)}
+		return slices.Repeat([]value.Range{{After: key, Last: key, Compare: true, Hash: math.MaxUint64}}, value.PageBytes/(32+2*size))
+	}
+	for name, fill := range map[string]func(*value.Message){
+		"hashes":      func(m *value.Message) { m.Known = slices.Repeat([]uint64{math.MaxUint64}, value.MaxKnown) },
+		"short names": func(m *value.Message) { m.Ranges = ranges(1) },
+		"long names":  func(m *value.Message) { m.Ranges = ranges(MaxLockName) },
+	} {
+		m := sample(node.MsgValue)
+		m.Value.Key.Lock = strings.Repeat("k", MaxLockName)
+		fill(m.Value)
+		if back, err := decodeSample(encode(t, m)); err != nil || !same(back, m) {
+			t.Errorf("%s: got %v, want the same message", name, err)
+		}
 	}
 }
 

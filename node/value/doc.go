@@ -30,8 +30,9 @@
 //	ReadReply   Gives the promise and the record, or refuses.
 //	Store       Asks a voter to store a record.
 //	StoreReply  Reports that the record is in the log, or refuses.
-//	Scan        Asks for one record or for a page of records, without a promise.
-//	ScanReply   Carries those records.
+//	Scan        Asks for one record or for a page of records, without a promise. It can also
+//	            ask whether ranges of keys have certain hashes.
+//	ScanReply   Carries those records, and the results of the comparisons.
 //	Seal        Asks a voter to promise a ballot for a page of dead records, and to store them.
 //	SealReply   Lists those that are promised and in the log.
 //	Forget      Reports that all voters have sealed some records.
@@ -113,10 +114,13 @@
 //	    - A new voter raises its marks to the highest token in the replies to its first Scan.
 //	    - It ignores Stores until then.
 //	V13 Catching up
-//	    - A voter scans all records when it starts, and again after a pause.
-//	    - The pause is one period for every 4,096 records, and at most 16 periods.
-//	    - These Scans list the records that the voter has, and the replies omit those.
-//	    - The replies also omit the records that are about to be forgotten.
+//	    - A voter catches up when it starts, and again one period after each catch-up.
+//	    - It first sends one hash of all its records, and the voters compare that with their own.
+//	    - A range of keys is complete if a majority reports the same hash for it.
+//	    - Before it gives up on that majority, the voter waits up to P for the voters that are up.
+//	    - It splits any other range into 16 parts, and compares those in the same way.
+//	    - For a range of at most 64 records, it lists their hashes instead, and gets the other records.
+//	    - The hashes of ranges and the replies omit the records that are about to be forgotten.
 //	    - The log records the members' time at which the latest complete catch-up or transfer began.
 //
 // # Why it is safe
@@ -149,6 +153,9 @@
 // A lease is lost only to a record above a ballot that a majority has promised to its writer (V5).
 // Only a later holder can have written that record. A purge can remove the record of such a holder,
 // but it removes all older ones too. A promise that has an older record thus rules out that purge.
+//
+// A voter that reports the same hash for a range has no record to add, so its reply counts like an
+// empty page. A complete catch-up has thus read a majority for every key (V13).
 //
 // The directory node/model contains Spin models of these rules.
 package value

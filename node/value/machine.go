@@ -24,8 +24,8 @@ type Host interface {
 	// IsLearner reports whether the node has a state directory, and is a voter neither of the latest
 	// configuration nor of the one that its replies name.
 	IsLearner() bool
-	// AllVotersUp reports whether every voter of the latest configuration answers in time.
-	AllVotersUp() bool
+	// VotersUp returns the number of voters of the latest configuration that answer in time.
+	VotersUp() int
 	// QuorumUp reports whether a majority of the voters answer in time.
 	QuorumUp() bool
 	// Send queues a message for the named node, which may be this node. Losing it is safe.
@@ -175,7 +175,7 @@ func (m *Machine) Advance() {
 	m.sweep()
 }
 
-// period returns the time between two sweeps, which is also the shortest between two catch-ups.
+// period returns the time between two sweeps, and between two catch-ups.
 func (m *Machine) period() int64 { return max(m.cfg.ClockError/16, m.cfg.TTL) }
 
 // elapsed reports whether at least d has passed since the given time.

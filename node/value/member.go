@@ -51,7 +51,7 @@ func (m *Machine) handleStore(e envelope) {
 	m.reply(e, Message{})
 }
 
-// handleScan reports one record or a page of records (V8).
+// handleScan reports one record or a page of records (V8), and compares ranges (V13).
 func (m *Machine) handleScan(e envelope) {
 	switch {
 	case !m.cfg.Durable: // V10
@@ -59,8 +59,12 @@ func (m *Machine) handleScan(e envelope) {
 	case e.Single:
 		m.reply(e, Message{Records: m.table.get(e.Key)})
 	default:
-		records, more := page(m.table.between(e.Key, e.Last), m.wantedBy(e.Message))
-		m.reply(e, Message{Records: records, More: more, Ballot: m.host.HighestToken()})
+		ranges := e.Ranges
+		if len(ranges) == 0 {
+			ranges = []Range{{After: e.Key}}
+		}
+		records, more := page(m.table.requested(ranges...), m.wantedBy(e.Message))
+		m.reply(e, Message{Records: records, More: more, Equal: m.table.compare(e.Ranges), Ballot: m.host.HighestToken()})
 	}
 }
 
@@ -72,7 +76,7 @@ func (m *Machine) wantedBy(scan *Message) func(*entry) bool {
 	}
 	known := slices.Sorted(slices.Values(scan.Known))
 	return func(e *entry) bool {
-		_, found := slices.BinarySearch(known, e.hash())
+		_, found := slices.BinarySearch(known, e.hash)
 		return !found && !e.sealed
 	}
 }

@@ -72,8 +72,18 @@ func (f Failure) String() string {
 // frame. Each record counts with its lock name, its data and 64 bytes for its other fields.
 const PageBytes = 40 << 10
 
-// MaxKnown bounds the hashes in a Scan, so that the message fits into a frame.
-const MaxKnown = 4096
+// A range in a Scan counts against PageBytes with its two lock names and rangeBytes. A hash in
+// Known counts with knownBytes.
+const (
+	rangeBytes = 32
+	knownBytes = 10
+)
+
+// MaxRanges and MaxKnown are the most ranges and known hashes that fit into one Scan.
+const (
+	MaxRanges = PageBytes / rangeBytes
+	MaxKnown  = PageBytes / knownBytes
+)
 
 // pageSize returns how many of the PageBytes a record uses.
 func (r *Record) pageSize() int { return len(r.Lock) + len(r.Data) + 64 }
@@ -91,10 +101,13 @@ type Message struct {
 	Repeated bool
 	// CatchUp is set in a Scan that asks only for the records that its sender may have missed (V13).
 	CatchUp bool
+	// Ranges are the ranges that a Scan covers, in the order of their keys. A Scan without ranges
+	// asks for all records after Key.
+	Ranges []Range
 	// Known holds the hashes of records that the sender of a catch-up Scan has.
 	Known []uint64
-	// Last is the last key that a catch-up Scan covers, or zero if it covers all keys after Key.
-	Last Key
+	// Equal reports for each range of a Scan whether the sender of the ScanReply has the same hash.
+	Equal []bool
 	// Ballot is the proposed ballot in a Read or a Seal. In a refusal with Superseded, it is the
 	// sender's mark. In a ScanReply with a page, it is the highest token that the sender knows.
 	Ballot uint64
@@ -120,7 +133,7 @@ func (m *Message) Valid() bool {
 	}
 	emptyPage := m.More && len(m.Records) == 0
 	malformedStore := m.Kind == Store && len(m.Records) != 1
-	return m.Ballot <= membership.MaxToken && !emptyPage && !malformedStore
+	return m.Ballot <= membership.MaxToken && !emptyPage && !malformedStore && areOrdered(m.Ranges)
 }
 
 // answers reports whether m is a possible reply to a request.

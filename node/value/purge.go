@@ -30,7 +30,8 @@ func (m *Machine) sweep() {
 		}
 	}
 	// A purge needs all voters. One that cannot succeed would only outbid the holders of its locks.
-	if m.purge.request == nil && m.host.AllVotersUp() {
+	allUp := m.host.VotersUp() == len(m.host.Configurations()[0].Voters)
+	if m.purge.request == nil && allUp {
 		m.sealPage(Key{})
 	}
 }
@@ -57,7 +58,7 @@ func (m *Machine) forget() {
 func (m *Machine) sealPage(after Key) {
 	m.purge = round{}
 	due := func(e *entry) bool { return e.sweeps == purgeAfter && !e.sealed }
-	records, _ := page(m.table.between(after, Key{}), due)
+	records, _ := page(m.table.requested(Range{After: after}), due)
 	if records == nil || !m.host.IsVoter() {
 		return
 	}
@@ -144,8 +145,10 @@ func (m *Machine) handleForget(e envelope) {
 	}
 	for _, r := range e.Records {
 		if own := m.table.entryOf(r); own != nil && !own.sealed {
-			own.sealed = true
-			own.sealedAt = m.host.Now()
+			sealed := *own
+			sealed.sealed = true
+			sealed.sealedAt = m.host.Now()
+			m.table.replace(own, sealed)
 		}
 	}
 }
@@ -165,6 +168,7 @@ func (m *Machine) setAside() {
 	m.unsynced = nil
 	m.transfer = transfer{}
 	t.entries = nil
+	t.hash = 0
 	t.pending = nil
 	t.caughtUp = 0
 	t.flush()

@@ -2,9 +2,9 @@ package value
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"hash/fnv"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/membership"
@@ -79,13 +79,13 @@ func (r *Record) compareAge(o *Record) int {
 	return cmp.Or(cmp.Compare(r.Ballot, o.Ballot), cmp.Compare(r.Sequence, o.Sequence))
 }
 
-// hash identifies a record by its key and its age. It is part of the wire format.
-func (r *Record) hash() uint64 {
+// digest identifies a record by its key and its age. It is part of the wire format. The hash of a
+// range is a sum of digests, in which the differences of a weak hash function could cancel out.
+func (r *Record) digest() uint64 {
 	text := binary.BigEndian.AppendUint64([]byte{byte(r.Space)}, r.Ballot)
 	text = binary.BigEndian.AppendUint64(text, r.Sequence)
-	h := fnv.New64a()
-	h.Write(append(text, r.Lock...))
-	return h.Sum64()
+	sum := sha256.Sum256(append(text, r.Lock...))
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 // String summarizes the record for traces.

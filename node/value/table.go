@@ -1,6 +1,9 @@
 package value
 
-import "slices"
+import (
+	"iter"
+	"slices"
+)
 
 // Batch is a set of records to append to the log. It is immutable. A batch may be empty, because
 // it also asks the driver to make the records durable that the machine was created with. A Batch
@@ -21,6 +24,7 @@ type Batch struct {
 type table struct {
 	entries []entry   // The entries are sorted by key.
 	pending []*Record // The records of the next batch.
+	hash    uint64    // The sum of the shares of all entries (V13).
 
 	caughtUp      int64  // The CaughtUp of the next batch.
 	setAsideUntil uint64 // Batches set the log aside until the batch with this number is synced.
@@ -36,6 +40,7 @@ type table struct {
 type entry struct {
 	*Record
 	batch uint64
+	hash  uint64 // The digest of the record.
 
 	sweeps   uint8 // The number of sweeps that have found the record dead, up to purgeAfter.
 	sealed   bool  // All voters have sealed the record (V11).
@@ -47,7 +52,8 @@ type entry struct {
 func newTable(log Batch) table {
 	t := table{caughtUp: log.CaughtUp}
 	for _, r := range newest(slices.Clone(log.Records)) {
-		t.entries = append(t.entries, entry{Record: r, batch: 1})
+		t.entries = append(t.entries, entry{})
+		t.replace(&t.entries[len(t.entries)-1], entry{Record: r, batch: 1, hash: r.digest()})
 	}
 	return t
 }
@@ -73,11 +79,17 @@ func (t *table) put(r *Record) uint64 {
 		t.entries = slices.Insert(t.entries, i, entry{})
 	}
 	if !found || r.compareAge(t.entries[i].Record) > 0 {
-		t.entries[i] = entry{Record: r, batch: t.issued + 1}
+		t.replace(&t.entries[i], entry{Record: r, batch: t.issued + 1, hash: r.digest()})
 		t.pending = append(t.pending, r)
 	}
 	t.needed = max(t.needed, t.entries[i].batch)
 	return t.entries[i].batch
+}
+
+// replace overwrites an entry of the table, and updates the hash of the table.
+func (t *table) replace(e *entry, next entry) {
+	t.hash += next.share() - e.share()
+	*e = next
 }
 
 // entryOf returns the entry that has the given record, or nil if it was replaced or forgotten.
@@ -95,9 +107,8 @@ func (t *table) count(space Space) int {
 	return end - first
 }
 
-// between returns the entries after one key, up to and including another. A zero last key stands
-// for the end of the table.
-func (t *table) between(after, last Key) []entry {
+// within returns the entries of a range.
+func (t *table) within(r Range) []entry {
 	next := func(key Key) int {
 		i, found := t.find(key)
 		if found {
@@ -105,19 +116,18 @@ func (t *table) between(after, last Key) []entry {
 		}
 		return i
 	}
-	first := next(after)
-	if last == (Key{}) {
+	first := next(r.After)
+	if r.Last == (Key{}) {
 		return t.entries[first:]
 	}
-	return t.entries[first:max(first, next(last))]
+	return t.entries[first:max(first, next(r.Last))]
 }
 
 // page returns the first records that are wanted and fit into one message. It also reports whether
 // further records are wanted.
-func page(entries []entry, wanted func(*entry) bool) (records []*Record, more bool) {
+func page(entries iter.Seq[*entry], wanted func(*entry) bool) (records []*Record, more bool) {
 	size := 0
-	for i := range entries {
-		e := &entries[i]
+	for e := range entries {
 		if !wanted(e) {
 			continue
 		}

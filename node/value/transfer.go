@@ -23,8 +23,7 @@ type pass struct {
 	version uint64 // The version under which replies count.
 	wall    int64  // The members' time when the pass began, or zero if it was not known.
 
-	after   Key      // The key after which the next page begins.
-	more    bool     // There is a next page.
+	open    []Range  // The ranges that remain to be compared or copied, in the order of their keys.
 	batch   uint64   // The batch of the log that makes the previous page durable.
 	sources []string // The voters whose replies completed the previous page.
 }
@@ -64,17 +63,19 @@ func (m *Machine) advanceTransfer() {
 		if !known && !m.Copying() { // A recovery compares the times of several members.
 			return
 		}
-		t.pass = pass{version: latest[0].Version, wall: wall, more: true, sources: latest[0].Names()}
+		all := Range{Compare: !m.Copying()}
+		t.pass = pass{version: latest[0].Version, wall: wall, open: []Range{all}, sources: latest[0].Names()}
 	}
 	if t.request != nil {
-		if replies := m.majority(&t.round, latest); replies == nil || !m.installPage(replies) {
+		replies := m.majority(&t.round, latest)
+		if replies == nil || m.awaitsAgreement(replies) || !m.installPage(replies) {
 			m.repeat(&t.round)
 			return
 		}
 	}
 	switch {
 	case t.batch > m.table.synced:
-	case t.more:
+	case len(t.open) > 0:
 		m.requestPage()
 	default:
 		m.finishPass()
@@ -85,17 +86,9 @@ func (m *Machine) advanceTransfer() {
 // backlog of pages on a slow link.
 func (m *Machine) requestPage() {
 	t := &m.transfer
-	scan := Message{Kind: Scan, Key: t.after}
+	scan := Message{Kind: Scan, Key: t.open[0].After, Ranges: slices.Clone(t.open[:1])}
 	if !m.Copying() { // V9 depends neither on hashes nor on records that are not in the log yet.
-		scan.CatchUp = true
-		own := m.table.between(t.after, Key{})
-		if len(own) > MaxKnown {
-			own = own[:MaxKnown]
-			scan.Last = own[MaxKnown-1].Key
-		}
-		for _, e := range own {
-			scan.Known = append(scan.Known, e.hash())
-		}
+		scan = m.table.catchUpScan(t.open)
 	}
 	t.round = m.newRound(scan)
 	for _, name := range t.sources {
@@ -121,14 +114,9 @@ func (m *Machine) installPage(replies []envelope) bool {
 		return false
 	}
 	for _, r := range records {
-		t.after = r.Key
 		t.batch = max(t.batch, m.table.put(r))
 	}
-	t.more = more
-	if last := t.request.Last; !more && last != (Key{}) {
-		t.after = last
-		t.more = true
-	}
+	t.open = slices.Replace(t.open, 0, len(t.request.Ranges), m.openRanges(replies, records, more)...)
 	t.round = round{}
 	t.sources = nil
 	for _, e := range replies {
@@ -154,8 +142,7 @@ func (m *Machine) adoptMarks(replies []envelope) bool {
 	return true
 }
 
-// finishPass records that a pass is complete, and schedules the next catch-up. The pause grows with
-// the table, so that a member sends about one page of hashes in each period.
+// finishPass records that a pass is complete, and schedules the next catch-up.
 func (m *Machine) finishPass() {
 	t := &m.transfer
 	t.copied = max(t.copied, t.version)
@@ -163,8 +150,7 @@ func (m *Machine) finishPass() {
 	if t.wall != 0 {
 		m.table.caughtUp = t.wall
 		m.table.flush()
-		pages := int64(1 + m.Len()/MaxKnown)
-		t.catchUpAt = m.host.Now() + min(pages, 16)*m.period()
+		t.catchUpAt = m.host.Now() + m.period()
 	}
 	t.pass = pass{}
 }

@@ -39,7 +39,7 @@ func purgeScenarios() []Scenario {
 		},
 		{
 			Name: "purge-page", Shows: "a page with a deleted value arrives after the purge; it is discarded",
-			mutant: "PageNotRestarted", length: 9, plays: pageArrivesAfterPurge,
+			mutant: "PageNotRestarted", length: 11, plays: pageArrivesAfterPurge,
 		},
 		{
 			Name: "purge-forget", Shows: "a Forget arrives again after a new write; the new value stays",
@@ -209,13 +209,18 @@ func emptyVoterCopiesValue(s *script) {
 	s.readWithout("a")
 }
 
+// In pageArrivesAfterPurge, a finds that its hash differs from that of c, and asks c for the page.
 func pageArrivesAfterPurge(s *script) {
 	s.missDeletion()
 	s.lose(200, s.end(), s.sent(value.Scan, "bc", ""))
-	s.lose(400, 2000, s.sent(value.Seal, "", ""))
-	s.lose(400, 7500, s.sent(value.ScanReply, "", "a"))
-	s.replay(400, 2000, 7500, s.sent(value.ScanReply, "c", "a"))
-	s.lose(7000, s.end(), s.sent(value.Scan, "a", ""))
+	s.lose(400, 3500, s.sent(value.Seal, "", ""))
+	s.lose(400, 9500, s.sent(value.ScanReply, "b", "a"))
+	replyOfC := s.sent(value.ScanReply, "c", "a")
+	page := func(m *node.Message) bool { return replyOfC(m) && len(m.Value.Records) > 0 }
+	s.lose(400, 3500, page)
+	s.lose(3500, 9500, replyOfC)
+	s.replay(400, 3500, 9500, page)
+	s.lose(9000, s.end(), s.sent(value.Scan, "a", ""))
 	s.readWithout("c")
 }
 

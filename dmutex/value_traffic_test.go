@@ -1,0 +1,116 @@
+package dmutex
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+)
+
+// trafficCase is a workload for five members, of which e may be faulty.
+type trafficCase struct {
+	name  string
+	fault func(*site)
+	every time.Duration        // the time between two calls of write
+	write func(s *site, i int) // nil if the cluster is idle
+}
+
+// bytesSent returns what the members have sent, with 100 bytes for the TLS, TCP and IP of each frame.
+func (s *site) bytesSent() (bytes uint64) {
+	for _, n := range s.hosts.Running() {
+		stats := n.net.transport.Stats()
+		bytes += stats.BytesOut + 100*stats.FramesOut
+	}
+	return bytes
+}
+
+// rate returns the bytes that a member sends and receives in a second, with that many stored values.
+func (c trafficCase) rate(t *testing.T, values int) (rate float64) {
+	const members, span = "abcde", 3 * time.Minute
+	atSiteWithTTL(t, 10*time.Second, "found abcde abcde, wait, stop abcde", func(t *testing.T, s *site) {
+		for _, name := range letters(members) {
+			preload(t, s.disk(name), name, values, "v")
+		}
+		s.do("run abcde abcde, wait")
+		if c.fault != nil {
+			c.fault(s)
+		}
+		before, began := s.bytesSent(), time.Now()
+		for i := 0; time.Since(began) < span; i++ {
+			next := time.After(c.every)
+			if c.write != nil {
+				c.write(s, i)
+			}
+			<-next
+		}
+		rate = 2 * float64(s.bytesSent()-before) / float64(len(members)) / time.Since(began).Seconds()
+		if age := time.Since(s.at("b").Status().CaughtUp); age > 30*time.Second {
+			t.Errorf("with %d values, the latest catch-up of b began %v ago, want one in each period", values, age)
+		}
+	})
+	return rate
+}
+
+// setDelayOfE gives all links of e a delay.
+func (s *site) setDelayOfE(delay time.Duration) {
+	for _, name := range letters("abcd") {
+		s.net.Set(name, "e", testbed.Link{Delay: delay})
+		s.net.Set("e", name, testbed.Link{Delay: delay})
+	}
+}
+
+func trafficCases() []trafficCase {
+	rewrite := func(s *site, i int) { s.set("a", "5000", fmt.Sprint(i)) }
+	expire := func(s *site, i int) {
+		expired := func(Value) Value { return Value{Data: []byte("v"), Expires: time.Now().Add(-19 * time.Minute)} }
+		if err := s.update("a", fmt.Sprint(137*i), expired); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	missFirst := func(s *site, i int) {
+		if i == 0 {
+			s.net.SetOffline("e", true)
+			rewrite(s, i)
+			s.net.SetOffline("e", false)
+		}
+	}
+	fillNearest := func(s *site) {
+		s.setDelayOfE(time.Millisecond)
+		s.do("fill e")
+		for i := range 20 {
+			s.set("a", fmt.Sprint(499*i), "missed")
+		}
+	}
+	return []trafficCase{
+		{name: "idle", every: time.Minute},
+		{name: "a write every 3 s", every: 3 * time.Second, write: rewrite},
+		{name: "a write every minute", every: time.Minute, write: rewrite},
+		{name: "values expire", every: 5 * time.Second, write: expire},
+		{name: "one missed write", every: time.Minute, write: missFirst},
+		{name: "a voter is down", every: 3 * time.Second, write: rewrite, fault: func(s *site) { s.do("kill e") }},
+		{name: "a voter is slow", every: 3 * time.Second, write: rewrite, fault: func(s *site) { s.setDelayOfE(400 * time.Millisecond) }},
+		{name: "the nearest voter has a full disk", every: 3 * time.Second, write: rewrite, fault: fillNearest},
+	}
+}
+
+// Stored values may add a tenth of the idle traffic to that of the same workload without them.
+func TestStoredValuesAddLittleTraffic(t *testing.T) {
+	sizes := []int{10_000}
+	if fullSize {
+		sizes = append(sizes, 99_000)
+	}
+	idle := trafficCases()[0].rate(t, 0)
+	for _, c := range trafficCases() {
+		t.Run(c.name, func(t *testing.T) {
+			without := c.rate(t, 0)
+			for _, values := range sizes {
+				added := c.rate(t, values) - without
+				t.Logf("%d values add %.0f B/s to %.0f B/s", values, added, without)
+				if added > idle/10 {
+					t.Errorf("%d values add %.0f B/s, want at most a tenth of %.0f B/s", values, added, idle)
+				}
+			}
+		})
+	}
+}
