@@ -359,7 +359,7 @@ func TestStatusNamesAFullStore(t *testing.T) {
 		preload(t, c.disk("a"), "a", node.DefaultLimits().Values, "v")
 		c.do("run a ab, wait")
 		for _, s := range c.examine() {
-			c.wantPhrases(&s, "warning|a has no room for further values|dmutex values|values under new names fail")
+			c.wantPhrases(&s, "warning|a has no room for further values|dmutex values|repair or remove any voter|values under new names fail")
 		}
 	})
 }

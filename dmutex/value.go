@@ -274,9 +274,7 @@ func (n *Node) valueError(lock string, r *value.Result) error {
 		return errorf(ErrNoStorage, "members cannot write to their state directories (%s): "+
 			"check the warnings in the status of these members", members)
 	case value.Full:
-		return fmt.Errorf("%w (%s), so there is no room for the new name %q: "+
-			`delete values or jobs that are no longer needed; "dmutex values" and "dmutex jobs" list them`,
-			ErrStoreFull, members, lock)
+		return fmt.Errorf("%w (%s), so there is no room for the new name %q: %s", ErrStoreFull, members, lock, n.roomAdvice())
 	case value.ClocksDisagree:
 		return fmt.Errorf("%w, so the expiry of a value cannot be determined: synchronize the clocks of the members",
 			ErrClocksDisagree)
@@ -290,4 +288,12 @@ func (n *Node) valueError(lock string, r *value.Result) error {
 	default:
 		return errors.New("dmutex: the members refused the value as invalid: run the same version on all nodes")
 	}
+}
+
+// roomAdvice says how to make room in a full store. Deleting does not help while a voter is down.
+func (n *Node) roomAdvice() string {
+	if missing := n.absentMembers().Missing; len(missing) > 0 {
+		return "deleted and expired names keep their places while a voter is down, so start or remove " + commas(missing)
+	}
+	return `delete values or jobs that are no longer needed; "dmutex values" and "dmutex jobs" list them`
 }

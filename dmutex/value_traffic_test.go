@@ -10,10 +10,11 @@ import (
 
 // trafficCase is a workload for five members, of which e may be faulty.
 type trafficCase struct {
-	name  string
-	fault func(*site)
-	every time.Duration        // the time between two calls of write
-	write func(s *site, i int) // nil if the cluster is idle
+	name    string
+	deleted bool // whether the stored records are deletions
+	fault   func(*site)
+	every   time.Duration        // the time between two calls of write
+	write   func(s *site, i int) // nil if the cluster is idle
 }
 
 // bytesSent returns what the members have sent, with 100 bytes for the TLS, TCP and IP of each frame.
@@ -29,13 +30,18 @@ func (s *site) bytesSent() (bytes uint64) {
 func (c trafficCase) rate(t *testing.T, values int) (rate float64) {
 	const members, span = "abcde", 3 * time.Minute
 	atSiteWithTTL(t, 10*time.Second, "found abcde abcde, wait, stop abcde", func(t *testing.T, s *site) {
-		for _, name := range letters(members) {
-			preload(t, s.disk(name), name, values, "v")
+		data := "v"
+		if c.deleted {
+			data = ""
 		}
-		s.do("run abcde abcde, wait")
+		for _, name := range letters(members) {
+			preload(t, s.disk(name), name, values, data)
+		}
+		s.do("run abcde abcde")
 		if c.fault != nil {
 			c.fault(s)
 		}
+		s.do("wait")
 		before, began := s.bytesSent(), time.Now()
 		for i := 0; time.Since(began) < span; i++ {
 			next := time.After(c.every)
@@ -91,6 +97,7 @@ func trafficCases() []trafficCase {
 		{name: "a voter is down", every: 3 * time.Second, write: rewrite, fault: func(s *site) { s.do("kill e") }},
 		{name: "a voter is slow", every: 3 * time.Second, write: rewrite, fault: func(s *site) { s.setDelayOfE(400 * time.Millisecond) }},
 		{name: "the nearest voter has a full disk", every: 3 * time.Second, write: rewrite, fault: fillNearest},
+		{name: "a full disk prevents purges", every: time.Minute, deleted: true, fault: func(s *site) { s.do("fill e") }},
 	}
 }
 

@@ -6,8 +6,8 @@ import "github.com/treequorum/dmutex/node/value"
 const MaxDiskError = 512
 
 // Condition describes the problems that only a member itself can see. The member reports them in
-// each KeepAliveAck, NotReady and membership message. They appear in [Status], and no rule depends
-// on them. The zero value means that the member has no problem.
+// each KeepAliveAck, NotReady and membership message. They appear in [Status], and safety does not
+// depend on them. The zero value means that the member has no problem.
 type Condition struct {
 	DiskError      string // Why the state directory cannot be written, or empty if it can.
 	DiskWarning    string // Why the next process may not find what is written, or empty.

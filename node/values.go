@@ -163,6 +163,13 @@ func (h valueHost) IsLearner() bool {
 	return h.n.latest().Committed() && h.n.disk.present && !h.n.isVoter && !h.IsVoter()
 }
 
+func (h valueHost) AllVotersWritable() bool {
+	return !slices.ContainsFunc(h.n.latest().peers, func(i int) bool {
+		p := h.n.peerStatus(&h.n.peers[i])
+		return !p.Up || p.Condition.DiskError != ""
+	})
+}
+
 func (h valueHost) VotersUp() int { return h.n.latest().members.Intersect(h.n.upSet()).Len() }
 
 func (h valueHost) QuorumUp() bool { return h.n.hasQuorum(h.n.upSet()) }

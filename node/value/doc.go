@@ -100,7 +100,7 @@
 //	V11 Purges
 //	    - A voter forgets a record only in a purge.
 //	    - A voter sends a Seal under a new ballot for the records that two sweeps have found dead.
-//	    - It does so only while all voters are up.
+//	    - It does so only while all voters are up, and none reports a failure of its disk.
 //	    - A voter promises that ballot as for a Read.
 //	    - It stores each record unless it has a newer one.
 //	    - It replies once those records are in its log.

@@ -24,6 +24,9 @@ type Host interface {
 	// IsLearner reports whether the node has a state directory, and is a voter neither of the latest
 	// configuration nor of the one that its replies name.
 	IsLearner() bool
+	// AllVotersWritable reports whether every voter of the latest configuration answers in time, and
+	// reports no failure of its disk.
+	AllVotersWritable() bool
 	// VotersUp returns the number of voters of the latest configuration that answer in time.
 	VotersUp() int
 	// QuorumUp reports whether a majority of the voters answer in time.

@@ -30,8 +30,7 @@ func (m *Machine) sweep() {
 		}
 	}
 	// A purge needs all voters. One that cannot succeed would only outbid the holders of its locks.
-	allUp := m.host.VotersUp() == len(m.host.Configurations()[0].Voters)
-	if m.purge.request == nil && allUp {
+	if m.purge.request == nil && m.host.AllVotersWritable() {
 		m.sealPage(Key{})
 	}
 }
