@@ -171,6 +171,28 @@ def test_nothing_that_hangs_delays_a_renewal(name, start_agent, monkeypatch):
         doomed.release()
 
 
+@pytest.mark.parametrize("call", [
+    lambda client: client.lock("a").acquire(timeout=0.5),
+    lambda client: client.lock("a").acquire(blocking=False),
+    lambda client: client.lock("a").locked(),
+], ids=["timeout", "non-blocking", "locked"])
+def test_a_hanging_name_server_does_not_outlast_the_timeout(call, monkeypatch):
+    resumed = threading.Event()
+
+    def look_up(host, port, *arguments):
+        if arguments[-1] != socket.AI_NUMERICHOST:
+            resumed.wait(10)
+        raise socket.gaierror()
+
+    monkeypatch.setattr(dmutex._agents._socket, "getaddrinfo", look_up)
+    began = time.monotonic()
+    with pytest.raises(dmutex.UnavailableError, match="slow.invalid") as raised:
+        call(dmutex.Client("slow.invalid:1"))
+    resumed.set()
+    assert time.monotonic() - began < 8
+    assert "name server" in str(raised.value)
+
+
 def test_all_waiters_leave_a_silent_agent(name, api, start_agent):
     """Only one waiter checks the agent, and another one takes over when that waiter gives up."""
     silent, frozen = start_agent()

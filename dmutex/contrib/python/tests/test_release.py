@@ -101,6 +101,23 @@ def test_an_exit_that_could_mean_several_leases_fails(name, threads):
     assert not is_held(lease)
 
 
+def test_released_leases_without_an_exit_do_not_pile_up(name, threads):
+    lock = dmutex.lock(name)
+    threads[0](lock.__enter__)
+    threads[0](lock.release)
+    for _ in range(100):
+        lock.__enter__()
+        lock.release()
+    assert len(lock._unpaired) < 100
+    for _ in lock._unpaired.copy():
+        Wrapper(lock).__exit__(None, None, None)
+    lease = threads[1](lock.__enter__)
+    with pytest.raises(dmutex.LockError, match="which lease"):
+        threads[0](Wrapper(lock).__exit__, None, None, None)
+    assert is_held(lease)
+    threads[1](lock.release)
+
+
 def test_generators_of_one_thread(name):
     lock = dmutex.lock(name, limit=3)
     first, leave_first = by_generator(lock)

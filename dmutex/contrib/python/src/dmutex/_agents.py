@@ -100,9 +100,15 @@ class Agents:
                 found.update(_resolve(host, port))
         return found
 
-    async def _ranked(self, task: Task) -> list[Agent]:
+    async def _ranked(self, task: Task, seconds: float) -> list[Agent]:
         """Look up the agents. Local ones come first, and those that have failed come last."""
-        found = self._fixed or await task.after(math.inf, task.is_ending).offload(self._look_up)
+        try:
+            found = self._fixed or await task.after(seconds, task.is_ending).offload(self._look_up)
+        except TimeoutError:
+            task.raise_if_canceled()
+            raise UnavailableError(f"the name server has not resolved {self._hosts[0][0]} in time: "
+                                   "check it, or set DMUTEX_API to an IP address",
+                                   "unreachable") from None
         failed = {a: t for a, t in self._failed_at.items() if now() - t < FAILURE_MEMORY}
         self._failed_at = failed
         order = sorted(found, key=lambda a: (a in failed, not a.is_local, os.urandom(4)))
@@ -110,20 +116,26 @@ class Agents:
 
     async def try_each(
         self, task: Task, use: Callable[[Agent, bool], Awaitable[T]], patience: float,
-        startup_patience: float, max_silence: float = math.inf,
+        max_silence: float | None = None,
     ) -> T:
         """Call use(agent, there_are_others) until an agent is available, and return the result.
 
         Each agent is tried at least once. Further rounds follow until the patience has passed, or
-        the startup patience if no agent has ever responded. They also end when no agent has
-        responded for max_silence.
+        until no agent has responded for max_silence. A call without either limit still fails if no
+        agent has ever responded, because the address may be wrong.
         """
         began = now()
+        endless = patience > MAX_WAIT and max_silence is None
+
+        def time_left() -> float:
+            silence_ends = max(began, self._responded_at) + (max_silence or math.inf)
+            return min(began + patience, silence_ends) - now()
+
         warned = False
         pause = 0.0
         while True:
             round_began = now()
-            agents = await self._ranked(task)
+            agents = await self._ranked(task, max(time_left(), POLL_SLACK))
             errors = []
             for agent in agents:
                 try:
@@ -135,8 +147,8 @@ class Agents:
             unresolved = UnavailableError(f"cannot resolve the agent's host {self._hosts[0][0]}: "
                                           "check the address in DMUTEX_API", "unreachable")
             best = min([*errors, unresolved], key=lambda error: error.code == "unreachable")
-            limit = patience if math.isfinite(self._responded_at) else startup_patience
-            left = min(began + limit, max(began, self._responded_at) + max_silence) - now()
+            may_be_wrong = endless and not math.isfinite(self._responded_at)
+            left = began + STARTUP_PATIENCE - now() if may_be_wrong else time_left()
             may_pause = left > 1.5 * TOO_SLOW_PAUSE
             if left <= 0 or (best.code == "too_slow" and not may_pause):
                 raise best
@@ -160,9 +172,7 @@ class Agents:
                 with contextlib.closing(Connection(task.loop, agent)) as connection:
                     return await self.call(connection, request, None, limit)
 
-            if waits:
-                return await self.try_each(task, use, math.inf, STARTUP_PATIENCE)
-            return await self.try_each(task, use, 1, 1)
+            return await self.try_each(task, use, math.inf if waits else 1)
 
         return run(main)
 

@@ -22,6 +22,8 @@ from ._waiting import current_caller
 
 F = TypeVar("F")
 
+MAX_RELEASED = 64  # How many released leases a lock remembers for an __exit__ that may never come.
+
 # The sessions that the current context has started.
 _started: contextvars.ContextVar[tuple[Session, ...]] = contextvars.ContextVar("dmutex", default=())
 # The latest lookup of __exit__ in the current context, until __enter__ takes it.
@@ -90,6 +92,7 @@ class Lock:
         self._held: dict[Session, Lease] = {}
         # The calls of __enter__ that no lookup of __exit__ has preceded, and no __exit__ has ended.
         self._unpaired: list[Session] = []
+        self._dropped_unpaired = False  # An __exit__ may belong to a call that is no longer listed.
 
     def __repr__(self) -> str:
         kind = f" limit={self._options['limit']}" if self._options["limit"] else ""
@@ -212,7 +215,15 @@ class Lock:
             block.session = session
         else:
             self._unpaired.append(session)
+            self._trim_unpaired()
         return lease
+
+    def _trim_unpaired(self) -> None:
+        released = [s for s in self._unpaired.copy() if s.is_ending()]
+        for session in released[:-MAX_RELEASED]:
+            self._dropped_unpaired = True
+            with contextlib.suppress(ValueError):  # Another thread may have removed it.
+                self._unpaired.remove(session)
 
     def _session_of(self, block: _Block) -> Session | None:
         """Return the session that a call of __exit__ ends, even if it was released early."""
@@ -222,11 +233,12 @@ class Lock:
         unpaired = self._unpaired.copy()
         own = [s for s in unpaired if s.caller == block.caller]
         own += [s for s in block.acquired if s.options is self._options]
-        if not own and len(unpaired) > 1:
+        if not own and len(unpaired) + self._dropped_unpaired > 1:
             raise self._ambiguity()
         session = max(own or unpaired, key=lambda s: s.began, default=None)
-        if session in unpaired:
-            self._unpaired.remove(session)
+        if session:
+            with contextlib.suppress(ValueError):  # It stems from acquire(), or was just trimmed.
+                self._unpaired.remove(session)
         return session
 
     def _ambiguity(self) -> LockError:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import atexit
 import contextlib
-import math
 import os
 import secrets
 import sys
@@ -17,8 +16,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ._agents import (
-    LONG_POLL, MAX_WAIT, POLL_SLACK, POLL_TIMEOUT, SHORT_POLL, STARTUP_PATIENCE, Agents, lock_path,
-    needs_watching,
+    LONG_POLL, MAX_WAIT, POLL_SLACK, POLL_TIMEOUT, SHORT_POLL, Agents, lock_path, needs_watching,
 )
 from ._connection import Agent, Connection
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
@@ -122,10 +120,7 @@ class Session(Task):
     async def main(self) -> None:
         try:
             patience = self._timeout or TRY_PATIENCE
-            reports_wrong_address = patience > MAX_WAIT and not self._agent_wait
-            startup_patience = STARTUP_PATIENCE if reports_wrong_address else patience
-            await self.agents.try_each(self, self._acquire_at, patience, startup_patience,
-                                       self._agent_wait or math.inf)
+            await self.agents.try_each(self, self._acquire_at, patience, self._agent_wait)
         except Exception as error:
             if not isinstance(error, LockTimeoutError):
                 await self._withdraw()
