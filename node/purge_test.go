@@ -137,6 +137,26 @@ func TestV8_LateRepliesDoNotCompleteAScan(t *testing.T) {
 	}, "LateScanCompletes")
 }
 
+// Distant members can take longer than the pace to report their clocks to a client that has rested.
+func TestV8_ScanWaitsForTheClocksOfAMajorityThatIsUp(t *testing.T) {
+	const ttl = 4 * MaxPace
+	c := emptyClusterWith(t, 3, func(cfg *Config) { cfg.LeaseTTL = ttl })
+	c.run(2 * ttl)
+	c.set("a", "L", c.expiring("x", 100*ttl))
+	c.nodes["a"].Values().Scan(c.clock("a"), value.Query{Lock: "L"})
+	c.events["a"] = nil
+	for end := c.now.Add(2 * MaxPace); c.now < end; c.run(Millisecond / 2) {
+		for i := range c.nodes["a"].peers {
+			c.nodes["a"].peers[i].wallAt = 0
+		}
+		c.collect("a")
+	}
+	e := c.await("a", ttl, func(e *Event) bool { return e.Type == EventValue })
+	if e.Value.Failure != 0 || len(e.Value.Records) != 1 {
+		t.Errorf("got %+v, want the value", e.Value)
+	}
+}
+
 func TestV10_ValuesCannotTakeTheRoomOfJobs(t *testing.T) {
 	c := valueCluster(t, 3)
 	c.preload(330, func(i int) value.Record { return lasting(value.SpaceUser, i, "x") })

@@ -55,7 +55,7 @@ func (m *Machine) advanceScan(s *scan) bool {
 }
 
 // scanOutcome returns the result of a scan, or nil if it has none yet. A scan waits longer than the
-// pace only for the replies of a majority that is up, which may be distant.
+// pace only for the replies and the clocks of a majority that is up, which may be distant.
 func (m *Machine) scanOutcome(s *scan) *Result {
 	late := m.elapsed(s.began, m.cfg.Pace)
 	overdue := m.elapsed(s.began, m.cfg.TTL)
@@ -69,8 +69,9 @@ func (m *Machine) scanOutcome(s *scan) *Result {
 		return &Result{Failure: NoQuorum}
 	}
 	result := m.scanResult(s.request.Key.Space, replies)
+	expectsClocks := m.clockFailure() == NoQuorum && m.host.QuorumUp()
 	switch {
-	case result == nil && late:
+	case result == nil && late && !expectsClocks:
 		return &Result{Failure: m.clockFailure()}
 	case overdue: // V8: older replies may be from before a purge.
 		return &Result{Failure: NoQuorum}
