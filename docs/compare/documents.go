@@ -12,6 +12,7 @@ import (
 const (
 	beginResults = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -update -->\n"
 	beginFaults  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -faults all -update -->\n"
+	beginTraffic = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -traffic -update -->\n"
 	endResults   = "<!-- End of the results. -->\n"
 )
 
@@ -21,6 +22,14 @@ func updateDocuments(t *table, full string) error {
 		replaceResults("README.md", beginResults, full),
 		replaceResults(filepath.Join(repository, "docs", "internals", "WHY-NOT-RAFT.md"), beginResults, againstRaft(t)),
 		os.WriteFile("chart.svg", []byte(chart(t)), 0o644),
+	)
+}
+
+// updateTrafficDocuments is updateDocuments for the table of traffic.
+func updateTrafficDocuments(t *table, full string) error {
+	return errors.Join(
+		replaceResults("README.md", beginTraffic, full),
+		replaceResults(filepath.Join(repository, "docs", "WAN.md"), beginTraffic, monthlyTraffic(t)),
 	)
 }
 

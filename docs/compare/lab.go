@@ -108,8 +108,7 @@ func (l *lab) startAll(ctx context.Context, systems []system, s setting) ([]*clu
 			}
 		}
 	}
-	// A new dmutex member grants no locks for 1.1 TTLs. The other servers start meanwhile.
-	if err := sleep(ctx, s.ttl*11/10+time.Second); err != nil {
+	if err := sleep(ctx, startupWait(s.ttl)); err != nil { // The other servers start meanwhile.
 		return nil, err
 	}
 	for _, c := range set {

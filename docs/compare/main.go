@@ -25,6 +25,7 @@ type options struct {
 	rounds        int
 	duration      time.Duration
 	sites, update bool
+	traffic       bool
 	faults        string
 }
 
@@ -33,6 +34,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 3, "how often to repeat the measurements on localhost; the table shows the medians")
 	flag.DurationVar(&o.duration, "duration", time.Second, "how long one measurement on localhost runs")
 	flag.BoolVar(&o.sites, "sites", true, "also measure between three and five sites")
+	flag.BoolVar(&o.traffic, "traffic", false, "measure only the traffic")
 	flag.BoolVar(&o.update, "update", false, "write the results into the documents and chart.svg")
 	flag.StringVar(&o.faults, "faults", "", "instead of the benchmark, run jobs under faults, as root; `SYSTEM` is dmutex, etcd, consul or all")
 	flag.Parse()
@@ -41,6 +43,8 @@ func main() {
 	switch args := flag.Args(); { // The program also runs itself as a member, clients and a job.
 	case len(args) > 3 && args[0] == "member":
 		err = runMember(ctx, args[1], args[2], args[3:])
+	case len(args) > 5 && args[0] == "embedded":
+		err = runEmbedded(ctx, args[1], args[2], args[3], activity(args[4]), args[5:])
 	case len(args) > 4 && args[0] == "clients":
 		err = runClients(ctx, args[1], args[2], args[3], args[4:])
 	case len(args) > 1 && args[0] == "job":
@@ -49,8 +53,12 @@ func main() {
 		err = errors.New("give -rounds and -duration above 0, and no arguments")
 	case o.faults != "":
 		err = compareFaults(ctx, o, os.Stdout, os.Stderr)
+	case o.traffic:
+		err = compareTraffic(ctx, o, os.Stdout, os.Stderr)
 	default:
-		err = compare(ctx, o, os.Stdout, os.Stderr)
+		if err = compare(ctx, o, os.Stdout, os.Stderr); err == nil {
+			err = compareTraffic(ctx, o, os.Stdout, os.Stderr)
+		}
 	}
 	if err != nil && ctx.Err() != nil {
 		err = errors.New("interrupted")

@@ -96,20 +96,15 @@ func prepareEtcd(ctx context.Context, l *lab, c *cluster) (servers [][]string, _
 	if c.hasSites() {
 		advertise = l.freeAddrs(len(listen))
 	}
-	var members, headers []string
-	for i, addr := range advertise {
-		members = append(members, fmt.Sprintf("%d=http://%s", i, addr))
-		headers = append(headers, "X-Peerurls: http://"+addr)
+	peers := urls("http", advertise)
+	var headers []string
+	for _, url := range peers {
+		headers = append(headers, "X-Peerurls: "+url)
 	}
 	for i, addr := range c.listen {
-		server := []string{
-			"etcd", "--name", strconv.Itoa(i), "--initial-cluster", strings.Join(members, ","), "--logger", "zap", "--log-level", "error",
-			"--listen-client-urls", "http://" + addr, "--advertise-client-urls", "http://" + addr,
-			"--listen-peer-urls", "http://" + listen[i], "--initial-advertise-peer-urls", "http://" + advertise[i],
-		}
+		server := etcdServer(i, addr, "http://"+listen[i], peers)
 		if c.hasSites() {
-			// These timeouts follow etcd.io/docs/v3.4/tuning: a round trip, and ten times as much.
-			server = append(server, "--heartbeat-interval", "250", "--election-timeout", "2500")
+			server = append(server, etcdSiteTimeouts()...)
 			if err := startProxy(ctx, advertise[i], listen[i], byFirstPacket(headers, c.roundTrips[i])); err != nil {
 				return nil, err
 			}
@@ -118,6 +113,33 @@ func prepareEtcd(ctx context.Context, l *lab, c *cluster) (servers [][]string, _
 		c.commands = append(c.commands, []string{"etcdctl", "--endpoints", addr, "lock", "--ttl", fmt.Sprint(c.ttl.Seconds())})
 	}
 	return servers, nil
+}
+
+// etcdServer returns the command line of member i, which serves clients at addr and peers at the
+// URL listen. The members reach each other at the URLs in peers.
+func etcdServer(i int, addr, listen string, peers []string) []string {
+	var members []string
+	for number, url := range peers {
+		members = append(members, fmt.Sprintf("%d=%s", number, url))
+	}
+	return []string{
+		"etcd", "--name", strconv.Itoa(i), "--initial-cluster", strings.Join(members, ","), "--logger", "zap", "--log-level", "error",
+		"--listen-client-urls", "http://" + addr, "--advertise-client-urls", "http://" + addr,
+		"--listen-peer-urls", listen, "--initial-advertise-peer-urls", peers[i],
+	}
+}
+
+// etcdSiteTimeouts returns the flags for a cluster between sites. They follow
+// etcd.io/docs/v3.4/tuning: a round trip, and ten times as much.
+func etcdSiteTimeouts() []string {
+	return []string{"--heartbeat-interval", "250", "--election-timeout", "2500"}
+}
+
+func urls(scheme string, addrs []string) (list []string) {
+	for _, addr := range addrs {
+		list = append(list, scheme+"://"+addr)
+	}
+	return list
 }
 
 // moveEtcdLeader makes the member at addrs[to] the leader, and waits until that member knows it.
@@ -167,19 +189,32 @@ func prepareMembers(_ context.Context, _ *lab, c *cluster) (servers [][]string, 
 }
 
 func runMember(ctx context.Context, name, ttl string, addrs []string) error {
-	leaseTTL, err := time.ParseDuration(ttl)
+	node, err := startMember(ctx, name, ttl, dmutex.Insecure(), addrs)
 	if err != nil {
 		return err
 	}
+	return awaitEnd(ctx, node)
+}
+
+func startMember(ctx context.Context, name, ttl string, credentials dmutex.Credentials, addrs []string) (*dmutex.Node, error) {
+	leaseTTL, err := time.ParseDuration(ttl)
+	if err != nil {
+		return nil, err
+	}
 	cfg := dmutexConfig(name, view{addrs: addrs, ttl: leaseTTL})
+	cfg.Credentials = credentials
 	cfg.StateDir = "state" // Each server runs in its own directory.
 	node, err := dmutex.Start(cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := node.Init(ctx); err != nil { // No server ever restarts.
-		return err
-	}
+	return node, node.Init(ctx) // No server ever restarts.
+}
+
+// startupWait returns the time after which a new dmutex member grants locks.
+func startupWait(ttl time.Duration) time.Duration { return ttl*11/10 + time.Second }
+
+func awaitEnd(ctx context.Context, node *dmutex.Node) error {
 	select {
 	case <-ctx.Done():
 	case <-node.Done():

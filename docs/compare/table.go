@@ -135,6 +135,14 @@ func showSeconds(seconds float64) string { return fmt.Sprintf("%.2f s", seconds)
 
 func showPercent(fraction float64) string { return twoDigits(fraction*100) + " %" }
 
+func showBytes(perSecond float64) string { return twoDigits(perSecond) + " B/s" }
+
+// showMonthly shows a rate in bytes per second as the gigabytes of 30 days.
+func showMonthly(perSecond float64) string {
+	const month = 30 * 24 * time.Hour
+	return twoDigits(perSecond*month.Seconds()/1e9) + " GB"
+}
+
 // footer describes the environment, so that the run can be repeated.
 func footer(o options) string {
 	modules := map[string]string{}
@@ -149,6 +157,11 @@ func footer(o options) string {
 		dmutexVersion(),
 		modules["github.com/go-redsync/redsync/v4"], modules["github.com/bsm/redislock"], modules["github.com/redis/go-redis/v9"],
 		programVersion("redis-server"), programVersion("etcd"), modules["go.etcd.io/etcd/client/v3"])
+}
+
+func trafficFooter() string {
+	return fmt.Sprintf("%s, %s/%s; dmutex %s, etcd %s.\n",
+		time.Now().Format(time.DateOnly), runtime.GOOS, runtime.GOARCH, dmutexVersion(), programVersion("etcd"))
 }
 
 func dmutexVersion() string {

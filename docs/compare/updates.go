@@ -35,13 +35,17 @@ func dialDmutexUpdater(v view) (updater, error) {
 	cfg := dmutexConfig(rand.Text(), v)
 	cfg.Role = dmutex.RoleClient
 	node, err := dmutex.Start(cfg)
+	return dmutexUpdater(node), err
+}
+
+func dmutexUpdater(node *dmutex.Node) updater {
 	return func(ctx context.Context, name string) (count uint64, err error) {
 		err = node.Mutex(name).Update(ctx, func(value dmutex.Value) dmutex.Value {
 			value.Data, count = incremented(value.Data)
 			return value
 		})
 		return count, err
-	}, err
+	}
 }
 
 func dialEtcdUpdater(v view) (updater, error) {
