@@ -20,19 +20,27 @@ type commonHeader struct {
 	directory   uint64
 	version     uint64
 	ttl         node.Duration
+	condition   node.Condition
 }
 
 // hasCommonHeader reports whether the common header applies to a type. Gossip does not come from
 // the core, so it has none of those fields.
 func hasCommonHeader(typ node.MessageType) bool { return typ != node.MsgGossip }
 
-// setFrom copies the fields of m. If m is for any incarnation of its receiver, the previous
-// incarnation stays, because such messages alternate with the others. The message itself says that
-// it is for any incarnation.
+// hasCondition reports whether messages of a type describe the problems of their sender.
+func hasCondition(typ node.MessageType) bool {
+	return typ == node.MsgKeepAliveAck || typ == node.MsgNotReady || typ == node.MsgMembership || typ == node.MsgMembershipReply
+}
+
+// setFrom copies the fields of m. If m has no condition, or is for any incarnation of its receiver,
+// that field keeps its value. Such messages alternate with the others, and do not use the field.
 func (h *commonHeader) setFrom(m *node.Message) {
 	h.from = m.FromIncarnation
 	if !m.ToIncarnation.IsZero() {
 		h.to = m.ToIncarnation
+	}
+	if hasCondition(m.Type) {
+		h.condition = m.Condition
 	}
 	h.fingerprint = m.Fingerprint
 	h.cluster = m.Cluster
@@ -53,6 +61,9 @@ func (h *commonHeader) applyTo(m *node.Message) {
 	m.Directory = h.directory
 	m.Version = h.version
 	m.TTL = h.ttl
+	if hasCondition(m.Type) {
+		m.Condition = h.condition
+	}
 }
 
 // commonHeader visits the fields of a common header.
@@ -67,6 +78,7 @@ func (c *coder) commonHeader(h *commonHeader) {
 	num(c, "directory ID", &h.directory, 0, math.MaxUint64)
 	num(c, "version", &h.version, 0, math.MaxUint64)
 	num(c, "lease TTL", &h.ttl, 0, math.MaxInt64)
+	c.condition(&h.condition)
 }
 
 // sentHeader is the frame of the latest common header that was written to a connection. It is empty

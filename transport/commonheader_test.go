@@ -19,23 +19,24 @@ import (
 const (
 	// commonKindBytes is the encoding of commonKind.
 	commonKindBytes = "\xcd\x01\x00"
-	// goldenCommonHeader is the common header of a sample with the directory ID 57 and the TTL 58.
-	goldenCommonHeader = "\x9a" + commonKindBytes + "\x01\x02\x03\x04\x05\x37\x39\x38\x3a"
+	// goldenCommonHeader is the common header of a KeepAliveAck with the directory ID 57 and TTL 58.
+	goldenCommonHeader = "\x9b" + commonKindBytes + "\x01\x02\x03\x04\x05\x37\x39\x38\x3a" + goldenCondition
+	goldenCondition    = "\x9a\xa1e\xc3\xc2\xc3\xc2\xc3\xc3\xa1w\xc3\x1c"
 )
 
 func TestCommonHeaderIsStable(t *testing.T) {
-	m := sample(node.MsgGoodbye)
+	m := sample(node.MsgKeepAliveAck)
 	m.Directory, m.TTL = 57, 58
 	common, message := splitMessage(framesOf(t, m))
 	if got := string(common[frameHeader:]); got != goldenCommonHeader {
 		t.Errorf("got %x, want %x", got, goldenCommonHeader)
 	}
 	later := frame(withLaterFields(t, []byte(goldenCommonHeader)))
-	earlier := frame([]byte("\x99" + goldenCommonHeader[1:len(goldenCommonHeader)-1]))
-	withoutTTL := m
-	withoutTTL.TTL = 0
+	earlier := frame([]byte("\x99" + goldenCommonHeader[1:len(goldenCommonHeader)-len(goldenCondition)-1]))
+	shorter := m
+	shorter.TTL, shorter.Condition = 0, node.Condition{}
 	got, _, err := decodeFrames(&decoder{from: "a", to: "b"}, slices.Concat(later, message, earlier, message))
-	if want := []node.Message{m, withoutTTL}; err != nil || !slices.Equal(got, want) {
+	if want := []node.Message{m, shorter}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("after the headers of a later and an earlier version: got %+v, %v, want %+v", got, err, want)
 	}
 }
@@ -45,8 +46,9 @@ func TestRepeatedMessagesAreSmall(t *testing.T) {
 	const hour = node.Instant(time.Hour)
 	full := request("a", "b", 1)
 	full.ID.Incarnation = full.FromIncarnation
+	full.Condition.DiskWarning = "a warning that lasts"
 	full.Sent, full.Echo, full.Session, full.Wall, full.HighWater = hour, hour, 3, full.Timestamp, 1<<60
-	for typ, want := range map[node.MessageType]int{node.MsgKeepAlive: 42, node.MsgKeepAliveAck: 65, node.MsgRelease: 51, node.MsgGossip: 19} {
+	for typ, want := range map[node.MessageType]int{node.MsgKeepAlive: 42, node.MsgKeepAliveAck: 64, node.MsgRelease: 51, node.MsgGossip: 19} {
 		full.Type = typ
 		frames := framesOf(t, onlyFieldsOf(full))
 		var sent sentHeader
@@ -57,7 +59,7 @@ func TestRepeatedMessagesAreSmall(t *testing.T) {
 	}
 }
 
-// Gossip, and messages for any incarnation, alternate with the messages of locks.
+// Gossip, messages for any incarnation, and messages without a condition alternate with the others.
 func TestConnectionCarriesItsCommonHeaderOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()
@@ -66,7 +68,7 @@ func TestConnectionCarriesItsCommonHeaderOnce(t *testing.T) {
 		a := f.start(t, "a", false, newRecorder())
 		toAny := sample(node.MsgValue)
 		toAny.ToIncarnation = node.Incarnation{}
-		messages := slices.Repeat([]node.Message{sample(node.MsgRequest), toAny, sample(node.MsgGossip)}, 3)
+		messages := slices.Repeat([]node.Message{sample(node.MsgMembership), sample(node.MsgRequest), toAny, sample(node.MsgGossip)}, 3)
 		common, _ := splitMessage(framesOf(t, messages[0]))
 		want := uint64(len(common))
 		for _, m := range messages {
@@ -183,13 +185,14 @@ func checkTransfer(t interface{ Fatalf(string, ...any) }, messages []node.Messag
 func TestDropsDoNotChangeLaterMessages(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var messages []node.Message
-		var numbers [10]uint64 // The last one belongs to no field.
+		var numbers [11]uint64 // The last one belongs to no field.
 		for range rapid.IntRange(1, 30).Draw(t, "messages") {
 			numbers[rapid.IntRange(0, len(numbers)-1).Draw(t, "field")] = rapid.Uint64Max(1).Draw(t, "value")
 			m := sample(rapid.SampledFrom(allTypes()).Draw(t, "type"))
 			m.FromIncarnation = node.Incarnation{Start: int64(numbers[0]), Random: numbers[1]}
 			m.ToIncarnation = node.Incarnation{Start: int64(numbers[2]), Random: numbers[3]}
 			m.Fingerprint, m.Cluster, m.Directory, m.Version, m.TTL = numbers[4], numbers[5], numbers[6], numbers[7], node.Duration(numbers[8])
+			m.Condition = node.Condition{StartupWait: node.Duration(numbers[9])}
 			m.ID.Incarnation = rapid.SampledFrom([]node.Incarnation{m.FromIncarnation, m.ToIncarnation, {}}).Draw(t, "id")
 			messages = append(messages, onlyFieldsOf(m))
 		}

@@ -39,8 +39,8 @@
 //
 // A message does not repeat what is constant on its connection. Its sender and its receiver are the
 // names in the hellos. The incarnations, the fingerprint, the cluster ID, the directory ID, the
-// version and the lease TTL are in the common header, which is sent before the first message and
-// whenever one of them changes. Each direction of each connection has its own.
+// version, the lease TTL and the member's condition are in the common header. It is sent before the
+// first message, and whenever one of them changes. Each direction of a connection has its own.
 //
 // # The path of a message
 //

@@ -37,6 +37,7 @@ func hostileFrames(t *testing.T) map[string]string {
 		"deep nesting":            good + string(frame([]byte(strings.Repeat("\x91", 60_000)))),
 		"common header as hello":  preamble + string(frame([]byte(goldenCommonHeader))),
 		"text in a common header": good + string(frame([]byte("\x92"+commonKindBytes+"\xa1x"))),
+		"control in a condition":  good + string(frame([]byte(strings.Replace(goldenCommonHeader, "w", "\n", 1)))),
 		"a second hello":          good + good[len(preamble):],
 	}
 }

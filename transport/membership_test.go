@@ -27,7 +27,7 @@ func sampleMembership() *membership.Message {
 }
 
 // goldenMembership begins the fields of a membership message, and encodes sampleMembership.
-const goldenMembership = "9a04c3010203040593060708" + "94" + "95a161a3683a31c2c309" + "95a162a0c3c30a" + "95a163a0c3c200" + "95a164a3683a32c2c200"
+const goldenMembership = "9904c3010203040593060708" + "94" + "95a161a3683a31c2c309" + "95a162a0c3c30a" + "95a163a0c3c200" + "95a164a3683a32c2c200"
 
 func TestGoldenTrailer(t *testing.T) {
 	m := sample(node.MsgKeepAliveAck)
@@ -115,8 +115,7 @@ func withTable(t testing.TB, table string) []byte {
 	t.Helper()
 	m := sample(node.MsgMembership)
 	m.Membership = &membership.Message{Kind: membership.Hello}
-	m.Condition = node.Condition{}
-	const rest = "\x90\x90" // The condition and the trailer follow the table.
+	const rest = "\x90" // The trailer follows the table.
 	p := encode(t, m)
 	return append(p[:len(p)-len(rest)-1], table+rest...)
 }
