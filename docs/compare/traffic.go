@@ -65,13 +65,13 @@ type trafficCase struct {
 
 // compareTraffic measures and prints the table of traffic. It fails if dmutex exceeds its limits.
 func compareTraffic(ctx context.Context, o options, out, progress io.Writer) error {
+	if o.update && missing("ss", "etcd") != "" {
+		return errors.New("-update needs all results: install ss and etcd")
+	}
 	if !isInstalled(progress, titleTraffic, []string{"ss"}) {
 		return nil
 	}
 	withEtcd := isInstalled(progress, titleEtcd, []string{"etcd"})
-	if o.update && !withEtcd {
-		return errors.New("-update needs all results: install etcd")
-	}
 	fmt.Fprintln(progress, "measuring:", titleTraffic)
 	cases, err := measureTraffic(ctx, withEtcd)
 	if err != nil {
