@@ -170,7 +170,7 @@ func (l *lab) campaignEtcd(ctx context.Context, addr string) error {
 		return errors.Join(err, conn.Close())
 	}
 	go func() {
-		defer conn.Close()
+		defer func() { _ = conn.Close() }() // The measurement has ended by then.
 		election := concurrency.NewElection(session, electionName)
 		election.Observe(ctx) // The leader never changes, so its first result can stay unread.
 		err := election.Campaign(ctx, addr)
