@@ -158,9 +158,9 @@ func TestLeaseIsFreshAfterALongWait(t *testing.T) {
 			}
 			left := g.lease.Remaining()
 			least = min(least, left)
-			// A lease lasts 90% of the TTL from the waiter's last keep-alive. A waiter sends one
-			// every eighth of the TTL, and the grant takes a round trip.
-			if limit := ttl*9/10 - ttl/8 - 2*oneWay; left < limit {
+			// A lease lasts 90% of the TTL from the waiter's last keep-alive. A standby sends one
+			// every quarter of the TTL, and the grant takes a round trip.
+			if limit := ttl*9/10 - ttl/4 - 2*oneWay; left < limit {
 				t.Errorf("remaining %v after a wait of %v, want at least %v", left, hold, limit)
 			}
 			time.Sleep(ttl/8 + 2*oneWay)

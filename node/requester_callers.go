@@ -315,7 +315,9 @@ func (ct *callTable) startLease(l *localLock) {
 // In two cases the caller waits for a more distant deadline, which only the grants of a majority can
 // give. A call with CallOptions.LongHold waits because one late KeepAlive would otherwise interrupt
 // its work. During a membership change, every call waits because the members do not renew their
-// votes. These margins never delay the notification by more than timing.notifyBy.
+// votes. The grants of a standby may rest on an old KeepAlive, so its long hold needs a deadline that
+// outlasts the usual outages. These margins never delay the notification by more than
+// timing.notifyBy.
 //
 // A contended request needs two round trips to replace a vote with a grant, because another waiter
 // must yield that grant first. Its caller therefore also waits while the lease is about to expire
@@ -335,7 +337,10 @@ func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 		return false
 	}
 	margin := max(replyTimeout, tm.minMargin)
-	if c.longHold || ct.changing() {
+	switch {
+	case c.longHold && r.standby: // R53
+		margin = tm.standbyMargin
+	case c.longHold, ct.changing():
 		margin = tm.majorityMargin
 	}
 	ready := until >= ct.now.Add(margin) && !ct.awaitsAcceptances(r, up)

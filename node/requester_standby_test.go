@@ -130,17 +130,21 @@ func TestR53_StandbyRenewsItsVotesIfAGrantIsMissing(t *testing.T) {
 	}
 }
 
-// The outage begins before the new holder's first KeepAlive is answered.
+// The outage begins at the moment at which the caller is notified.
 func TestR53_NewLeaseOfAStandbySurvivesAnOutage(t *testing.T) {
 	for phase := range Duration(8) {
 		c, holder := standbyCluster(t, longTTL, CallOptions{LongHold: true}, "y")
 		c.delay = 50 * Millisecond
 		c.run(longTTL/4 + phase*longTTL/32 - Millisecond)
 		c.unlock("x", holder)
-		c.mustAcquireWithin("y", holder+1, 2*c.delay)
+		c.mustAcquireWithin("y", holder+1, 4*c.delay)
+		const outage, grace = 9 * Second, longTTL / 12
+		if left := c.validityOf("y", holder+1); left < outage+grace {
+			t.Errorf("phase %d: the lease begins with %d ms, too little for a command", phase, left/Millisecond)
+		}
 		c.filter = func(m *Message) verdict { return when(m.From == "y" || m.To == "y", drop) }
 		c.flight = nil
-		c.run(9 * Second)
+		c.run(outage)
 		c.filter = nil
 		c.run(longTTL / 2)
 		if c.event("y", EventLost, holder+1) != nil {

@@ -99,9 +99,9 @@ func triedBeforeRelease(s *script) {
 func grantsLostLate(s *script) {
 	s.lock(100, firstClient)
 	s.lock(200, secondClient)
-	s.unlock(4030, firstClient)
+	s.unlock(4060, firstClient) // The waiter has just repeated its Request.
 	for member := range firstClient {
-		s.partition(4030, 4033, member, secondClient, false)
+		s.partition(4060, 4063, member, secondClient, false)
 	}
-	s.holds(4290, secondClient)
+	s.holds(4320, secondClient)
 }
