@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
@@ -156,11 +157,14 @@ func TestR53_NewLeaseOfAStandbySurvivesAnOutage(t *testing.T) {
 // Otherwise the standby would notice the end of a short partition too late, and would withdraw its
 // request (R23).
 func TestR53_PartitionedStandbyDoesNotRest(t *testing.T) {
-	c, _ := standbyCluster(t, oneT, CallOptions{}, "y")
-	c.filter = losing(MsgKeepAliveAck, MsgQueued)
-	c.run(oneT / 3)
-	if got := c.nodes["y"].heartbeat.interval(); got != oneT/8 {
-		t.Errorf("KeepAlives each %d ns, want T/8", got)
+	for _, members := range []int{1, 3} {
+		c, _ := queueUp(t, members, 1)
+		c.run(2 * oneT)
+		c.filter = losing(MsgKeepAliveAck, MsgQueued)
+		c.run(oneT / 3)
+		if got := c.nodes["w0"].heartbeat.interval(); got != oneT/8 {
+			t.Errorf("%d members: KeepAlives each %d ns, want T/8", members, got)
+		}
 	}
 }
 
@@ -242,5 +246,29 @@ func TestR21_NextWaiterLearnsOfADisconnectedOwner(t *testing.T) {
 	s.release("y", 1)
 	if m := s.one(s.wait(s.n.timing.retry), "z", MsgQueued); !m.OwnerDisconnected {
 		t.Errorf("%s does not report the disconnect", show(&m))
+	}
+}
+
+// The holder dies together with some members. With two of them down, some trees have no quorum.
+func TestR53_StandbyTakesOverFromADeadHolder(t *testing.T) {
+	for _, ttl := range []Duration{0, oneT / 2} {
+		for _, dead := range [][]string{{}, {"c"}, {"a", "b"}, {"b", "c"}, {"c", "d"}} {
+			c := startedCluster(t, 5, MaxPace)
+			c.start("y")
+			c.run(2 * MaxPace)
+			opt := CallOptions{LongHold: true, TTL: ttl}
+			c.holdWith("x", "L", opt)
+			next := c.lockWith("y", "L", opt)
+			c.run(MaxPace)
+			for _, name := range append(dead, "x") {
+				c.crash(name)
+			}
+			tm := &c.nodes["y"].timing
+			limit := withDrift(cmp.Or(ttl, tm.ttl), testDrift)
+			if len(dead) > 1 { // The members may have to change their votes first (R14).
+				limit = max(limit, tm.treeVoteGap+tm.keepAliveWaiting)
+			}
+			c.mustAcquireWithin("y", next, limit+6*c.delay)
+		}
 	}
 }
