@@ -173,9 +173,9 @@ func (m *Machine) Advance() {
 	m.startOperations()
 	m.scans = slices.DeleteFunc(m.scans, m.advanceScan)
 	m.setAside()
-	m.advanceTransfer()
 	m.advancePurge()
-	m.sweep()
+	m.sweep() // A sweep that forgets a record would restart a Scan that has just been sent.
+	m.advanceTransfer()
 }
 
 // period returns the time between two sweeps, and between two catch-ups.
