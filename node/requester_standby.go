@@ -48,8 +48,8 @@ func (rq *requester) restingRetryAt(r *request, sent Instant) Instant {
 }
 
 // awaitsMajority reports whether a standby postpones a lease with the given deadline, because the
-// lease rests on votes that might expire before the remaining grants arrive (R53). The standby would
-// lose its place in that case (R23).
+// lease rests on votes that might expire before the remaining grants arrive (R53). The standby
+// would lose its place in that case (R23).
 func (rq *requester) awaitsMajority(r *request, until Instant) bool {
 	if !r.standby || until >= rq.now.Add(rq.timingOf(r).voteMargin) {
 		return false
