@@ -409,6 +409,15 @@ func TestV13_CatchUpFindsEveryFinishedWrite(t *testing.T) {
 	}
 }
 
+// Otherwise c would search for the difference in each period, although a and b agree.
+func TestV13_UnfinishedWriteSpreadsFromAMinority(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.abandon("c", "abc", value.Value{Data: "unfinished"})
+	c.filter = nil
+	c.run(5 * oneT)
+	c.wantRecords("1/1 1/1 1/1", letters(3)...)
+}
+
 // The members seal and forget at different times, and c syncs nothing in the end.
 func TestV13_EqualRecordsHaveEqualHashes(t *testing.T) {
 	c := valueCluster(t, 3)

@@ -126,26 +126,43 @@ func (t *table) requested(ranges ...Range) iter.Seq[*entry] {
 	}
 }
 
-// differs reports whether a Scan has compared the range with the given index, and no majority of
-// the voters has reported the same hash.
+// noteLister remembers a voter whose catch-up has found a difference. It may have the only copy of
+// an unfinished write, and would search for that difference in each period until others copy it.
+func (m *Machine) noteLister(e envelope) {
+	lists := slices.ContainsFunc(e.Ranges, func(r Range) bool { return !r.Compare })
+	if e.CatchUp && lists && e.from.Name != m.cfg.Name && m.isFromVoter(e) {
+		m.transfer.lister = e.from.Name
+	}
+}
+
+// differs reports whether a Scan has compared the range with the given index, and the witness has
+// another hash, or no majority of the voters has reported the same one.
 func (m *Machine) differs(index int, replies []envelope) bool {
+	if !m.transfer.request.Ranges[index].Compare {
+		return false
+	}
 	equal := 0
 	for _, e := range replies {
 		if index < len(e.Equal) && e.Equal[index] {
 			equal++
+		} else if e.from.Name == m.transfer.witness {
+			return true
 		}
 	}
 	majority := quorum.Majority(len(m.host.Configurations()[0].Voters))
-	return m.transfer.request.Ranges[index].Compare && equal < majority
+	return equal < majority
 }
 
 // awaitsAgreement reports whether a range differs, and further replies may still change that. A
 // voter that is behind for a long time would otherwise make the others search for its gaps in each
-// period.
+// period. It also reports true while the reply of the witness is missing.
 func (m *Machine) awaitsAgreement(replies []envelope) bool {
 	t := &m.transfer
 	if len(replies) >= min(len(t.sources), m.host.VotersUp()) || m.elapsed(t.began, m.cfg.Pace) {
 		return false
+	}
+	if slices.Contains(t.sources, t.witness) && !slices.Contains(senders(replies), t.witness) {
+		return true
 	}
 	for i := range t.request.Ranges {
 		if m.differs(i, replies) {

@@ -120,6 +120,7 @@
 //	    - Before it gives up on that majority, the voter waits up to P for the voters that are up.
 //	    - It splits any other range into 16 parts, and compares those in the same way.
 //	    - For a range of at most 64 records, it lists their hashes instead, and gets the other records.
+//	    - If another voter has sent it such a list, its next catch-up also needs that voter's hash.
 //	    - The hashes of ranges and the replies omit the records that are about to be forgotten.
 //	    - The log records the members' time at which the latest complete catch-up or transfer began.
 //

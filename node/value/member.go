@@ -59,6 +59,7 @@ func (m *Machine) handleScan(e envelope) {
 	case e.Single:
 		m.reply(e, Message{Records: m.table.get(e.Key)})
 	default:
+		m.noteLister(e)
 		ranges := e.Ranges
 		if len(ranges) == 0 {
 			ranges = []Range{{After: e.Key}}

@@ -14,6 +14,7 @@ type transfer struct {
 
 	copied    uint64 // The latest version whose transfer is complete.
 	hasMarks  bool   // The voter's marks cover all purges from before it joined (V12).
+	lister    string // The latest voter that has listed records to this one since a pass began.
 	catchUpAt int64  // When the next catch-up is due.
 }
 
@@ -23,6 +24,7 @@ type pass struct {
 	version uint64 // The version under which replies count.
 	wall    int64  // The members' time when the pass began, or zero if it was not known.
 
+	witness string   // A voter whose records the pass compares even if a majority agrees without it.
 	open    []Range  // The ranges that remain to be compared or copied, in the order of their keys.
 	batch   uint64   // The batch of the log that makes the previous page durable.
 	sources []string // The voters whose replies completed the previous page.
@@ -64,7 +66,8 @@ func (m *Machine) advanceTransfer() {
 			return
 		}
 		all := Range{Compare: !m.Copying()}
-		t.pass = pass{version: latest[0].Version, wall: wall, open: []Range{all}, sources: latest[0].Names()}
+		t.pass = pass{version: latest[0].Version, wall: wall, witness: t.lister, open: []Range{all}, sources: latest[0].Names()}
+		t.lister = ""
 	}
 	if t.request != nil {
 		replies := m.majority(&t.round, latest)
