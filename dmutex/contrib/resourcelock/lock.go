@@ -33,8 +33,8 @@ type Config struct {
 	// Identity identifies the candidate, and must be unique among all candidates. The default is
 	// the host name with a random suffix.
 	Identity string
-	// Timeout limits each read and each write of the record. A write takes three round trips to a
-	// majority of the members and one sync to disk. Through an agent, it takes one more of each.
+	// Timeout limits each read and each write of the record. A write usually takes two round trips
+	// to a majority of the members and one sync to disk. Through an agent, it takes one more of each.
 	// Timeout must be less than the elector's LeaseDuration minus its RenewDeadline and its
 	// RetryPeriod. The default is DefaultTimeout.
 	Timeout time.Duration

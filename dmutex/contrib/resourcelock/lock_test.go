@@ -211,7 +211,7 @@ func startAgent(t *testing.T, tokens ...string) (*dmutex.Locker, string) {
 // timeout permits.
 func TestWriteWithAnyTTLOfTheMembers(t *testing.T) {
 	for ttl, roundTrip := range map[time.Duration]time.Duration{
-		nodeconfig.MinLeaseTTL: time.Millisecond, nodeconfig.DefaultLeaseTTL: DefaultTimeout / 5, time.Second: 50 * time.Millisecond,
+		nodeconfig.MinLeaseTTL: time.Millisecond, nodeconfig.DefaultLeaseTTL: DefaultTimeout * 9 / 20, time.Second: 50 * time.Millisecond,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := dmutextest.NewMemory(t, dmutextest.Options{Clients: 1, Config: func(string) dmutex.Config {

@@ -54,8 +54,8 @@ func (s lockerStore) swap(ctx context.Context, name string, old, data []byte) (b
 }
 
 // update uses a short TTL, because a candidate that dies in a write must not block the record until
-// the leader misses its RenewDeadline. A write takes at least three round trips, so three times its
-// timeout is a TTL that suffices on every link on which the write can succeed.
+// the leader misses its RenewDeadline. A write takes at least two round trips, so three times its
+// timeout is a TTL of at least six round trips on every link on which the write can succeed.
 func (s lockerStore) update(ctx context.Context, name string, f func(dmutex.Value) dmutex.Value) error {
 	err := s.locks.Mutex(name, dmutex.WithTTL(max(3*s.timeout, minWriteTTL))).Update(ctx, f)
 	if errors.Is(err, dmutex.ErrInvalid) { // The members' TTL is shorter.
