@@ -168,8 +168,8 @@ func TestR53_PartitionedStandbyDoesNotRest(t *testing.T) {
 	}
 }
 
-// A retransmission delays one KeepAlive by 500 ms, the standby has the slowest clock, and the member
-// has the fastest one.
+// A retransmission delays one KeepAlive by 500 ms, the standby has the slowest clock, and the
+// member has the fastest one.
 func TestR2_HealthyStandbyIsNotPassedOver(t *testing.T) {
 	for _, ttl := range []Duration{MaxPace, 10 * Second, longTTL} {
 		s := newMember(t, func(cfg *Config) { cfg.LeaseTTL = ttl })
@@ -214,11 +214,18 @@ func TestR9_LongLeasesDoNotHideOtherShares(t *testing.T) {
 	}
 	c.run(LongLeaseAge + oneT)
 	c.holdWith("a", "L", CallOptions{Shared: true})
+	newest := c.nodes["a"].counter
 	c.reset()
 	c.lock("c", "L")
 	c.run(2 * c.delay)
-	if len(to(c.sent, "a", MsgValidate)) == 0 {
+	validates := to(c.sent, "a", MsgValidate)
+	if len(validates) == 0 {
 		t.Error("the new share is not validated")
+	}
+	for _, m := range validates {
+		if m.ID.Counter != newest {
+			t.Errorf("got %s, want a Validate only for the new share", show(&m))
+		}
 	}
 }
 
