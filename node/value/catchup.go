@@ -42,9 +42,9 @@ func areOrdered(ranges []Range) bool {
 	return true
 }
 
-// share returns what an entry adds to the hash of a range. A sealed record adds nothing, because
+// summand returns what an entry adds to the hash of a range. A sealed record adds nothing, because
 // the voters forget it at different times.
-func (e *entry) share() uint64 {
+func (e *entry) summand() uint64 {
 	if e.sealed {
 		return 0
 	}
@@ -58,7 +58,7 @@ func (t *table) hashOf(r Range) (hash uint64) {
 		return t.hash
 	}
 	for i := range entries {
-		hash += entries[i].share()
+		hash += entries[i].summand()
 	}
 	return hash
 }
@@ -101,7 +101,7 @@ func (t *table) catchUpScan(ranges []Range) Message {
 	return scan
 }
 
-// compare returns the field Equal of the reply to a Scan.
+// compare reports for each range of a Scan whether the table has the same hash.
 func (t *table) compare(ranges []Range) (equal []bool) {
 	for _, r := range ranges {
 		equal = append(equal, r.Compare && r.Hash == t.hashOf(r))
@@ -126,17 +126,19 @@ func (t *table) requested(ranges ...Range) iter.Seq[*entry] {
 	}
 }
 
-// noteLister remembers a voter whose catch-up has found a difference. It may have the only copy of
-// an unfinished write, and would search for that difference in each period until others copy it.
-func (m *Machine) noteLister(e envelope) {
+// noteDissenter remembers a voter whose catch-up has found a difference. That voter may have the
+// only copy of an unfinished write. Unless the others copy the write, the voter searches for the
+// same difference in each period.
+func (m *Machine) noteDissenter(e envelope) {
 	lists := slices.ContainsFunc(e.Ranges, func(r Range) bool { return !r.Compare })
 	if e.CatchUp && lists && e.from.Name != m.cfg.Name && m.isFromVoter(e) {
-		m.transfer.lister = e.from.Name
+		m.transfer.nextDissenter = e.from.Name
 	}
 }
 
-// differs reports whether a Scan has compared the range with the given index, and the witness has
-// another hash, or no majority of the voters has reported the same one.
+// differs reports whether the range with the given index in the current Scan must be split. That is
+// so if no majority of the voters has reported the same hash, or if the dissenter has another one.
+// The result is false for a range that asks for records.
 func (m *Machine) differs(index int, replies []envelope) bool {
 	if !m.transfer.request.Ranges[index].Compare {
 		return false
@@ -145,7 +147,7 @@ func (m *Machine) differs(index int, replies []envelope) bool {
 	for _, e := range replies {
 		if index < len(e.Equal) && e.Equal[index] {
 			equal++
-		} else if e.from.Name == m.transfer.witness {
+		} else if e.from.Name == m.transfer.dissenter {
 			return true
 		}
 	}
@@ -153,15 +155,15 @@ func (m *Machine) differs(index int, replies []envelope) bool {
 	return equal < majority
 }
 
-// awaitsAgreement reports whether a range differs, and further replies may still change that. A
-// voter that is behind for a long time would otherwise make the others search for its gaps in each
-// period. It also reports true while the reply of the witness is missing.
+// awaitsAgreement reports whether a Scan should wait for more replies than those of a majority. It
+// waits for the dissenter, and for replies that may still show that a range is equal. A voter that
+// stays behind would otherwise make the others search for its gaps in each period.
 func (m *Machine) awaitsAgreement(replies []envelope) bool {
 	t := &m.transfer
 	if len(replies) >= min(len(t.sources), m.host.VotersUp()) || m.elapsed(t.began, m.cfg.Pace) {
 		return false
 	}
-	if slices.Contains(t.sources, t.witness) && !slices.Contains(senders(replies), t.witness) {
+	if slices.Contains(t.sources, t.dissenter) && !slices.Contains(senders(replies), t.dissenter) {
 		return true
 	}
 	for i := range t.request.Ranges {
@@ -172,8 +174,8 @@ func (m *Machine) awaitsAgreement(replies []envelope) bool {
 	return false
 }
 
-// openRanges returns what a complete round leaves open of the ranges in its Scan. The arguments
-// records and more are the results of merge.
+// openRanges returns the parts of a Scan's ranges that remain to be compared or copied after its
+// round is complete. The arguments records and more are the results of merge.
 func (m *Machine) openRanges(replies []envelope, records []*Record, more bool) (open []Range) {
 	for i, r := range m.transfer.request.Ranges {
 		if m.differs(i, replies) {

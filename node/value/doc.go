@@ -119,8 +119,10 @@
 //	    - A range of keys is complete if a majority reports the same hash for it.
 //	    - Before it gives up on that majority, the voter waits up to P for the voters that are up.
 //	    - It splits any other range into 16 parts, and compares those in the same way.
-//	    - For a range of at most 64 records, it lists their hashes instead, and gets the other records.
-//	    - If another voter has sent it such a list, its next catch-up also needs that voter's hash.
+//	    - For a range of at most 64 records, it lists their hashes instead.
+//	    - The replies then carry the records of that range that are not listed.
+//	    - A voter that has received such a list also treats a range as different in its next
+//	      catch-up if the sender of the latest list reports another hash.
 //	    - The hashes of ranges and the replies omit the records that are about to be forgotten.
 //	    - The log records the members' time at which the latest complete catch-up or transfer began.
 //
@@ -136,16 +138,17 @@
 // An early promise may be older than the lease, so an earlier holder could have written in between.
 // Each ballot, however, is promised by granting members (V2), and those share a member with the
 // promisers of an early ballot (R67). That member has promised the earlier holder's ballot first.
-// Ballots therefore rise from lease to lease as tokens do, and an early read misses no finished write.
+// Ballots therefore rise from lease to lease as tokens do, and an early read misses no finished
+// write.
 //
 // The same argument holds for consecutive versions, whose majorities intersect. A write that is
 // finished under version v is in the logs of a majority of v+1 before v+2 is chosen (V9). A promise
 // under version v is covered by the high-water mark of v+2 (R42).
 //
-// A voter may hold an older record that it never learns to be outdated, so no voter forgets a record
-// on its own (V11). A purge removes only a dead record, in which no reader finds a live value. A
-// value therefore never disappears early. A holder that finds a value expired writes that there is
-// none (V3), so the value does not return even if the clocks go back.
+// A voter may hold an older record that it never learns to be outdated, so no voter forgets a
+// record on its own (V11). A purge removes only a dead record, in which no reader finds a live
+// value. A value therefore never disappears early. A holder that finds a value expired writes that
+// there is none (V3), so the value does not return even if the clocks go back.
 //
 // After a purge, no voter has an older record of the key, and each voter's mark refuses the Store
 // of one. An older record can still be on its way in the reply to a Scan, which is discarded (V8,

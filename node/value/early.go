@@ -30,7 +30,7 @@ func (m *Machine) PromiseEarly(lock string, ballot uint64) *Message {
 }
 
 // ReadEarly is like [Machine.Read] for the first Read of a call, and needs no round. The promises
-// must come from a majority of one configuration, and no other writer may ever get their ballot.
+// must come from a majority of one configuration. The host must not use their ballot again.
 func (m *Machine) ReadEarly(call uint64, key Key, ballot uint64, promises []Promise) {
 	w := &writer{call: call, ballot: ballot, current: Record{Key: key}}
 	for _, p := range promises {

@@ -20,8 +20,8 @@ func (m *Machine) handleRead(e envelope) {
 	m.reply(e, Message{Records: m.table.get(e.Key)})
 }
 
-// hasRecordFrom reports whether the record of a key has the given ballot or a higher one. The member
-// must not promise such a ballot (V2).
+// hasRecordFrom reports whether the record of a key has the given ballot or a higher one. The
+// member must not promise such a ballot (V2).
 func (m *Machine) hasRecordFrom(key Key, ballot uint64) bool {
 	i, found := m.table.find(key)
 	return found && m.table.entries[i].Ballot >= ballot
@@ -59,7 +59,7 @@ func (m *Machine) handleScan(e envelope) {
 	case e.Single:
 		m.reply(e, Message{Records: m.table.get(e.Key)})
 	default:
-		m.noteLister(e)
+		m.noteDissenter(e)
 		ranges := e.Ranges
 		if len(ranges) == 0 {
 			ranges = []Range{{After: e.Key}}

@@ -40,8 +40,8 @@ func (m *Machine) forget() {
 	t := &m.table
 	before := m.Len()
 	t.entries = slices.DeleteFunc(t.entries, func(e entry) bool {
-		purged := e.sealed && m.elapsed(e.sealedAt, 2*m.cfg.TTL) // Scans that saw an older record are over.
-		if !purged {
+		// After 2T, the scans that saw an older record are over.
+		if !e.sealed || !m.elapsed(e.sealedAt, 2*m.cfg.TTL) {
 			return false
 		}
 		t.pending = append(t.pending, &Record{Key: e.Key}) // A restart must not reload the record.

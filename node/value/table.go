@@ -24,7 +24,7 @@ type Batch struct {
 type table struct {
 	entries []entry   // The entries are sorted by key.
 	pending []*Record // The records of the next batch.
-	hash    uint64    // The sum of the shares of all entries (V13).
+	hash    uint64    // The sum of the summands of all entries (V13).
 
 	caughtUp      int64  // The CaughtUp of the next batch.
 	setAsideUntil uint64 // Batches set the log aside until the batch with this number is synced.
@@ -88,7 +88,7 @@ func (t *table) put(r *Record) uint64 {
 
 // replace overwrites an entry of the table, and updates the hash of the table.
 func (t *table) replace(e *entry, next entry) {
-	t.hash += next.share() - e.share()
+	t.hash += next.summand() - e.summand()
 	*e = next
 }
 

@@ -12,10 +12,10 @@ import "slices"
 type transfer struct {
 	pass
 
-	copied    uint64 // The latest version whose transfer is complete.
-	hasMarks  bool   // The voter's marks cover all purges from before it joined (V12).
-	lister    string // The latest voter that has listed records to this one since a pass began.
-	catchUpAt int64  // When the next catch-up is due.
+	copied        uint64 // The latest version whose transfer is complete.
+	hasMarks      bool   // The voter's marks cover all purges from before it joined (V12).
+	nextDissenter string // The dissenter of the next pass, or empty.
+	catchUpAt     int64  // When the next catch-up is due.
 }
 
 // pass is one transfer or catch-up, from the first key to the last. The zero value is no pass.
@@ -24,10 +24,10 @@ type pass struct {
 	version uint64 // The version under which replies count.
 	wall    int64  // The members' time when the pass began, or zero if it was not known.
 
-	witness string   // A voter whose records the pass compares even if a majority agrees without it.
-	open    []Range  // The ranges that remain to be compared or copied, in the order of their keys.
-	batch   uint64   // The batch of the log that makes the previous page durable.
-	sources []string // The voters whose replies completed the previous page.
+	dissenter string   // A voter whose hashes count even if a majority agrees without it (V13).
+	open      []Range  // The ranges that remain to be compared or copied, in the order of their keys.
+	batch     uint64   // The batch of the log that makes the previous page durable.
+	sources   []string // The voters whose replies completed the previous page.
 }
 
 // Copied returns the latest version whose transfer this voter has completed. The driver stores it,
@@ -65,9 +65,11 @@ func (m *Machine) advanceTransfer() {
 		if !known && !m.Copying() { // A recovery compares the times of several members.
 			return
 		}
-		all := Range{Compare: !m.Copying()}
-		t.pass = pass{version: latest[0].Version, wall: wall, witness: t.lister, open: []Range{all}, sources: latest[0].Names()}
-		t.lister = ""
+		t.pass = pass{
+			version: latest[0].Version, wall: wall, dissenter: t.nextDissenter,
+			open: []Range{{Compare: !m.Copying()}}, sources: latest[0].Names(),
+		}
+		t.nextDissenter = ""
 	}
 	if t.request != nil {
 		replies := m.majority(&t.round, latest)
@@ -121,10 +123,7 @@ func (m *Machine) installPage(replies []envelope) bool {
 	}
 	t.open = slices.Replace(t.open, 0, len(t.request.Ranges), m.openRanges(replies, records, more)...)
 	t.round = round{}
-	t.sources = nil
-	for _, e := range replies {
-		t.sources = append(t.sources, e.from.Name)
-	}
+	t.sources = senders(replies)
 	return true
 }
 

@@ -149,7 +149,7 @@ func (m *Machine) proceed(w *writer) {
 
 // handleWriterReply counts a ReadReply or a StoreReply.
 func (m *Machine) handleWriterReply(w *writer, e envelope) {
-	if e.Refusal == Superseded && !m.needsConsent(w, e.from.Name) {
+	if e.Refusal == Superseded && !m.refusalCounts(w, e.from.Name) {
 		return
 	}
 	if e.Refusal != 0 { // V2: the writer may need promises from other granting members.
@@ -163,10 +163,11 @@ func (m *Machine) handleWriterReply(w *writer, e envelope) {
 	m.checkRound(w)
 }
 
-// needsConsent reports whether a writer must take a new ballot if the named voter finds the present
-// one too low (V5). A member that grants the lock to a waiter has accepted the early proposal of
-// that waiter, so it refuses the holder's Stores. The promisers suffice unless one of them is down.
-func (m *Machine) needsConsent(w *writer, voter string) bool {
+// refusalCounts reports whether a writer must take a new ballot if the named voter finds the
+// present one too low (V5). A member that grants the lock to a waiter has accepted the early
+// proposal of that waiter, so it refuses the holder's Stores. The writer does not need that member
+// unless the reply of a promiser is overdue.
+func (m *Machine) refusalCounts(w *writer, voter string) bool {
 	return w.request.Kind == Read || slices.Contains(w.promisers, voter) || m.isOverdue(w.began)
 }
 
@@ -230,8 +231,9 @@ func (m *Machine) takeBallot(w *writer, ballot uint64, promises []envelope) bool
 	return true
 }
 
-// hasVanished reports whether the promises for a new ballot contain no record, although a purge can
-// have removed neither the writer's value nor the one that it writes (V5).
+// hasVanished reports whether the promises for a writer's new ballot lack a record that should
+// exist (V5). A record should exist if both the value that the writer has read and the value that
+// it writes are live, because a purge removes only dead records.
 //
 // Another holder may have deleted the value, so the writer must not continue. The value may also
 // stem from an unfinished write that only the other voters have, so the lease is not lost.
