@@ -50,6 +50,9 @@ type Schedule struct {
 // The record survives any crash or reboot, and expires 7 days after the end of the following
 // period. A call with a shorter period never makes it expire sooner.
 //
+// With a free lock, DoOnce usually calls f after two round trips to the nearest majority, or skips
+// the job after one.
+//
 // After a recorded failure, the next caller waits for [Schedule].RetryDelay without holding the
 // lock. That time counts toward [WithMaxWait], and [WithProgress] reports it. If the wait ends
 // during the delay, the error is a [BusyError].
@@ -157,7 +160,7 @@ func (c *jobCall) lock(ctx context.Context) (*Lease, error) {
 	lease, err := m.Lock(ctx)
 	late, ok := errors.AsType[*NoQuorumError](err)
 	if ok && len(late.Missing) == 0 && c.request.Deferral != "" && errors.Is(err, context.DeadlineExceeded) {
-		// The delay has left too little time for the members to answer.
+		// The retry delay has left too little time for the members to answer, so it is the cause.
 		return nil, &BusyError{Waiting: c.delay, deferred: true, cause: late.cause}
 	}
 	return lease, err

@@ -129,7 +129,8 @@ func (m *Mutex) refuseLateLease(ctx context.Context) error {
 
 // Update acquires the lock, calls [Lease.Update], and releases the lock. To leave the value as it
 // is, f returns its argument. Returning the zero Value deletes the value. Update returns the errors
-// of [Mutex.Lock] and of Lease.Update.
+// of [Mutex.Lock] and of Lease.Update. With a free lock, it usually takes two round trips to the
+// nearest majority, and one sync to disk.
 //
 // Inside [Mutex.Do] of the same lock, Update fails with [ErrInvalid]. Call Lease.Update there.
 func (m *Mutex) Update(ctx context.Context, f func(old Value) Value) error {

@@ -177,11 +177,14 @@ func WithLongHold() Option { return func(o *lockOptions) { o.longHold = true } }
 // quorum. The token usually arrives with the grants, so that it takes no round trip of its own. If
 // the members cannot accept the proposal, Token takes one round trip, as it does without this
 // option. The lock's value arrives with the token, which also saves the first [Lease.Update] a
-// round trip. [Mutex.Update] and [Mutex.DoOnce] imply WithToken. It has no effect for a reader.
+// round trip. [Mutex.Update] and [Mutex.DoOnce] imply WithToken. The option has no effect for a
+// reader.
 func WithToken() Option { return func(o *lockOptions) { o.token = true } }
 
 // WithProgress calls f whenever the reason for waiting changes while a call waits for its lock.
-// With [Connect], it is called every two seconds instead, and whenever no agent answers.
+// With [Connect], it is called every two seconds instead, and whenever no agent answers. During a
+// long wait, the holder and the position that f receives can be 7.5 seconds old with the default
+// TTL.
 //
 // The function runs on its own goroutine, so a slow f delays nobody. Calls to f for one Lock never
 // overlap. If several changes happen during a call to f, only the latest is reported. The last call

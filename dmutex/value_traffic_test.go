@@ -17,7 +17,7 @@ type trafficCase struct {
 	write   func(s *site, i int) // nil if the cluster is idle
 }
 
-// bytesSent returns what the members have sent, with 100 bytes for the TLS, TCP and IP of each frame.
+// bytesSent returns what the members have sent. It adds 100 bytes per frame for TLS, TCP and IP.
 func (s *site) bytesSent() (bytes uint64) {
 	for _, n := range s.hosts.Running() {
 		stats := n.net.transport.Stats()
@@ -26,7 +26,8 @@ func (s *site) bytesSent() (bytes uint64) {
 	return bytes
 }
 
-// rate returns the bytes that a member sends and receives in a second, with that many stored values.
+// rate returns the bytes per second that a member sends and receives, with the given number of
+// stored values.
 func (c trafficCase) rate(t *testing.T, values int) (rate float64) {
 	const members, span = "abcde", 3 * time.Minute
 	atSiteWithTTL(t, 10*time.Second, "found abcde abcde, wait, stop abcde", func(t *testing.T, s *site) {

@@ -8,7 +8,7 @@ import (
 )
 
 // lockState is a member's state for one lock, or for one slot of a semaphore. Its timer repeats
-// Validate and Inquire while requests wait.
+// Validate and Inquire while requests wait, or while a Grant may have been lost.
 type lockState struct {
 	timer
 	name   string
@@ -117,8 +117,9 @@ func (mb *member) isContended(l *lockState) bool {
 	return len(l.queue) > 0
 }
 
-// needsPoll reports whether the owners of a lock's grants must be polled (R9). Apart from
-// contention, a Grant to a standby may have been lost, and a standby rarely repeats its Request.
+// needsPoll reports whether the owners of a lock's grants must be polled (R9). That is so
+// while the lock is contended. It is also so while a Grant to a waiter may have been lost, because
+// a standby rarely repeats its Request.
 func (mb *member) needsPoll(l *lockState) bool {
 	return mb.isContended(l) || slices.ContainsFunc(l.grants, (*queuedRequest).mayMissGrant)
 }
@@ -209,7 +210,7 @@ func (mb *member) grantNext(l *lockState) {
 }
 
 // grantFromQueue grants requests from the head of one queue for as long as R1 and R58 allow it. It
-// polls the owners of the grants for as long as that is needed (R9).
+// then starts or stops the timer that polls the owners of the grants (R9).
 func (mb *member) grantFromQueue(l *lockState) {
 	granted := false
 	for next := mb.nextGrant(l); next >= 0; next = mb.nextGrant(l) {
@@ -397,7 +398,7 @@ func (mb *member) validate(g *queuedRequest) {
 }
 
 // pollOwners repeats Validate and Inquire. It also reports a disconnected owner to the next waiter,
-// which may have been further back when the connection ended.
+// which may not have been next when the connection ended.
 func (mb *member) pollOwners(l *lockState) {
 	// Shares and slots may pass an exclusive request whose node has fallen silent (R2).
 	mb.grantNext(l)

@@ -88,11 +88,11 @@ type request struct {
 	heldSince     Instant      // When the request began to hold the lock.
 	promised      Instant      // The highest deadline computed while holding the lock (R54).
 	contendedAt   Instant      // When the request became contended, or zero (R25).
-	standby       bool         // The request has waited for long since contendedAt (R53).
+	standby       bool         // The request has been contended for timing.standbyAfter (R53).
 	handoffs      int          // How often the lock has changed local holders since contendedAt.
 	proposed      uint64       // The highest fencing token proposed under this ID.
 	early         uint64       // The early proposal (R66). It is zero once any token was delivered.
-	earlyBallot   uint64       // The early proposal, for as long as a writer can use it as its ballot.
+	earlyBallot   uint64       // The early proposal while a writer can use it as a ballot, or zero.
 	unlocked      bool         // A lease under this ID has been unlocked (R35).
 	refused       bool         // A member has refused a proposal or a ballot.
 	handoffStart  Instant      // When a member that had queued the request first granted it.

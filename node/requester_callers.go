@@ -315,9 +315,8 @@ func (ct *callTable) startLease(l *localLock) {
 // In two cases the caller waits for a more distant deadline, which only the grants of a majority can
 // give. A call with CallOptions.LongHold waits because one late KeepAlive would otherwise interrupt
 // its work. During a membership change, every call waits because the members do not renew their
-// votes. The grants of a standby may rest on an old KeepAlive, so its long hold waits for a
-// deadline that outlasts the usual outages. These margins never delay the notification by more than
-// timing.notifyBy.
+// votes. The grants of a standby may echo an old KeepAlive, so its call with LongHold waits for
+// timing.standbyMargin. These margins never delay the notification by more than timing.notifyBy.
 //
 // A contended request needs two round trips to replace a vote with a grant, because another waiter
 // must yield that grant first. Its caller therefore also waits while the lease is about to expire

@@ -2,7 +2,7 @@ package node
 
 // A Request is repeated until it is granted (R16). Once the request is queued, a retry only
 // recovers a lost Grant and refreshes the queue position. Waiters therefore back off, so that a
-// long queue causes little traffic (R53). requester_standby.go covers waiters that wait for long.
+// long queue causes little traffic (R53). Standbys retry even less often (requester_standby.go).
 const maxBackOff = 2 // The retry interval doubles at most this many times.
 
 // nextRetry returns the earliest time at which a Request must be repeated, or next if that is

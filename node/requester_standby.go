@@ -8,7 +8,7 @@ package node
 // Safety does not depend on any of this, because a rarer message is the same as a lost one.
 
 // noteStandby makes a waiting request a standby once it has been contended for long enough (R53).
-// The node then no longer expects another request soon.
+// The node then stops the frequent KeepAlives that follow the end of an earlier request.
 func (rq *requester) noteStandby(r *request) {
 	if r.standby || !r.contended() || rq.now < r.contendedAt.Add(rq.timingOf(r).standbyAfter) {
 		return
@@ -48,7 +48,7 @@ func (rq *requester) restingRetryAt(r *request, sent Instant) Instant {
 }
 
 // awaitsMajority reports whether a standby postpones a lease with the given deadline, because the
-// lease rests on votes that might expire before the remaining grants arrive (R53). The standby
+// lease relies on votes that might expire before the remaining grants arrive (R53). The standby
 // would lose its place in that case (R23).
 func (rq *requester) awaitsMajority(r *request, until Instant) bool {
 	if !r.standby || until >= rq.now.Add(rq.timingOf(r).voteMargin) {

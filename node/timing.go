@@ -40,7 +40,8 @@ type timing struct {
 	minMargin Duration
 	// A lease has this validity only if it rests on the grants of a majority (R19).
 	majorityMargin Duration
-	// With this validity, a command survives an outage of 0.6 TTLs before its grace period (R53).
+	// A standby's long hold begins with this validity, so that its command survives an outage of
+	// 0.6 TTLs before its grace period begins (R53).
 	standbyMargin Duration
 	// A holder requests grants from all members if the members' support for tree quorums expires
 	// within this time (R24).
@@ -84,7 +85,7 @@ func newTiming(ttl Duration, drift int64) timing {
 	treeVoteGap := ceilDiv(t*(million+d), 3*million)
 	// The time between the KeepAlives of a standby with the slowest clock, on the fastest clock.
 	idleGap := Duration(ceilDiv(t/4*(million+d), million-d))
-	// From a TTL of 3 s on, this covers a retransmission of TCP at a round trip of 300 ms.
+	// With a TTL of 3 s or more, this margin covers one TCP retransmission at a round trip of 300 ms.
 	jitter := max(ttl/24, pace/6)
 	return timing{
 		ttl:              ttl,

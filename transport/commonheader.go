@@ -10,9 +10,9 @@ import (
 // commonKind takes the place of the message type in a common header. It is above all types.
 const commonKind = math.MaxUint8 + 1
 
-// commonHeader has the fields of a message that rarely change on a connection. It travels in a frame
-// of its own, and applies to all later messages in that direction until another one replaces it. A
-// message that the receiver skips therefore has no effect on the messages that follow.
+// commonHeader has the fields of a message that rarely change on a connection. It travels in a
+// frame of its own, and applies to all later messages in that direction until another one replaces
+// it. A message that the receiver skips therefore has no effect on the messages that follow.
 type commonHeader struct {
 	from, to    node.Incarnation
 	fingerprint uint64
@@ -32,8 +32,9 @@ func hasCondition(typ node.MessageType) bool {
 	return typ == node.MsgKeepAliveAck || typ == node.MsgNotReady || typ == node.MsgMembership || typ == node.MsgMembershipReply
 }
 
-// setFrom copies the fields of m. If m has no condition, or is for any incarnation of its receiver,
-// that field keeps its value. Such messages alternate with the others, and do not use the field.
+// setFrom copies the fields of m. It keeps the previous condition if m's type has none, and the
+// previous incarnation of the receiver if m is for any incarnation. Such messages alternate with
+// the others, so the header would otherwise change all the time.
 func (h *commonHeader) setFrom(m *node.Message) {
 	h.from = m.FromIncarnation
 	if !m.ToIncarnation.IsZero() {
@@ -99,8 +100,8 @@ func (h *sentHeader) appendMessage(dst, frames []byte) []byte {
 	return append(dst, frames...)
 }
 
-// splitMessage returns the two frames that [encoder.message] has produced. The first is empty if the
-// message has no common header.
+// splitMessage returns the two frames that [encoder.message] has produced. The first is empty if
+// the message has no common header.
 func splitMessage(frames []byte) (common, message []byte) {
 	size, _ := frameLength(frames) // The receiver detects a length that was corrupted in memory.
 	end := frameHeader + size

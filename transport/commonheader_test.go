@@ -102,8 +102,8 @@ func TestNewConnectionStartsWithACommonHeader(t *testing.T) {
 	})
 }
 
-// The reader and the writer of an inbound connection both write. One of them can start a write after
-// that of the other has timed out, and before the connection is closed.
+// The reader and the writer of an inbound connection both write. One of them can start a write
+// after that of the other has timed out, and before the connection is closed.
 func TestFailedWriteLosesNoCommonHeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := NewTCP(TCPConfig{Name: "b"})

@@ -186,8 +186,8 @@ func sealIsNotSynced(s *script) {
 	s.readWithout("a")
 }
 
-// In emptyVoterCopiesValue, a and b have a value, and its deletion reaches a first. The Seal reaches
-// c before c catches up from b. The deletion and the Seal reach b afterward.
+// In emptyVoterCopiesValue, a and b have a value, and its deletion reaches a first. The Seal
+// reaches c before c catches up from b. The deletion and the Seal reach b afterward.
 func emptyVoterCopiesValue(s *script) {
 	s.loseRequests(0, 5000, "c", value.Store)
 	s.update(0, 100, 'x', change{kind: writeNew})

@@ -38,8 +38,8 @@ func earlyReadIsCached(s *script) {
 	}
 }
 
-// In promiserGrantsWaiter, x holds by a and b, and c grants y. Only a and c promise the ballot of x,
-// so b would still promise the early ballot of y.
+// In promiserGrantsWaiter, x holds by a and b, and c grants y. Only a and c promise the ballot of
+// x, so b would still promise the early ballot of y.
 func promiserGrantsWaiter(s *script) {
 	s.separate(-1000, 1000, "y", "a")
 	s.loseMessages(0, 1000, node.MsgRequest, "x", "c")
