@@ -358,14 +358,15 @@ func TestV13_CatchUpCopiesOnlyTheMissedWrites(t *testing.T) {
 	}
 }
 
-// Members d and e have missed a write. They agree with each other, and the others reply late.
+// Members d and e have missed a write. They agree with each other, and b and c do not reply. Only
+// e catches up, because a Scan of a would also reveal the difference to e.
 func TestV13_EqualMinorityDoesNotCompleteACatchUp(t *testing.T) {
 	wantStory(t, 5, "new", func(c *cluster) string {
 		c.set("a", "L", value.Value{Data: "old"})
 		c.only("abc")
 		c.set("a", "L", value.Value{Data: "new"})
 		c.filter = func(m *Message) verdict {
-			if m.Value != nil && (m.From == "d" && m.Type == MsgValue || m.From == "b" || m.From == "c") {
+			if m.Value != nil && (m.From != "e" && m.Type == MsgValue || m.From == "b" || m.From == "c") {
 				return drop
 			}
 			return pass
