@@ -191,6 +191,40 @@ func TestV2_HolderReplacesAGrantingMemberThatRefusesItsRead(t *testing.T) {
 	}
 }
 
+// The disk of b hangs, so its ceiling falls behind the tokens, and it reports no failure.
+func TestV2_HolderReplacesAGrantingMemberWhoseCeilingIsTooLow(t *testing.T) {
+	c := emptyClusterWith(t, 3, func(cfg *Config) { cfg.Limits.TokenReserve = 1000 })
+	c.start("x")
+	c.run(2 * oneT)
+	c.stuck["b"] = true
+	c.restart("a") // The tokens continue at the ceiling of a.
+	for range 3 {
+		h := c.acquireEarly("x")
+		began := c.now
+		c.must(h.read())
+		if got := c.roundTrips(began); got > 2 {
+			t.Errorf("the read takes %d round trips, want 2: the reply of b, and the grant of c", got)
+		}
+		c.unlock("x", h.call)
+		c.run(oneT / 2)
+	}
+}
+
+// Member b refuses the Read, and the grant of c takes longer than P.
+func TestV2_ReadThatAMajorityHasPromisedWaitsForGrants(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.start("x")
+	c.full["b"] = true
+	c.set("a", "other", value.Value{Data: "x"})
+	c.run(oneT / 2)
+	c.lose(MsgRequest, "x", "c")
+	h := c.acquire("x", "L")
+	if r := h.read(); r != nil {
+		t.Fatalf("got %q although a and c have promised, want no result yet", outcome(r))
+	}
+	c.must(c.result("x", oneT/4, func(Values, Instant) { c.filter = nil }))
+}
+
 // waiterHasGrantOfC lets x hold by a and b, while c has accepted the early proposal of y.
 func waiterHasGrantOfC(t *testing.T) holder {
 	t.Helper()

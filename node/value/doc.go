@@ -47,7 +47,8 @@
 //	    - A member promises a ballot only if it would accept that number as a fencing token.
 //	    - The ballot must also be above that of the member's record.
 //	    - A Read is complete only if its promises include granting members, as R27 defines them.
-//	    - A holder requests grants from all members if a member refuses its ballot.
+//	    - A holder requests grants from all members if a member refuses or postpones its ballot.
+//	    - A Read that a majority has promised waits for those grants, and does not fail.
 //	V3  Reading
 //	    - The writer takes the newest record among the promises.
 //	    - The value counts as read only after the writer has finished a write.

@@ -83,7 +83,8 @@ func (m *Machine) wantedBy(scan *Message) func(*entry) bool {
 }
 
 // admit reports whether the member can handle a Read or a Store (V10). If the obstacle is lasting,
-// admit sends a refusal. A ceiling that is too low is about to rise, so that case gets no reply.
+// admit sends a refusal. A ceiling that is too low is about to rise, so the writer has to repeat its
+// request. A Read still gets a reply then, because a disk may hang for long (V2).
 func (m *Machine) admit(e envelope, key Key, ballot uint64) bool {
 	limit := m.cfg.Limit
 	if e.Kind == Store || e.Repeated { // A writer whose Read was admitted should be able to finish.
@@ -93,7 +94,11 @@ func (m *Machine) admit(e envelope, key Key, ballot uint64) bool {
 		m.reply(e, Message{Refusal: refusal})
 		return false
 	}
-	return m.host.Covers(ballot)
+	covered := m.host.Covers(ballot)
+	if !covered && e.Kind == Read {
+		m.reply(e, Message{Refusal: Postponed})
+	}
+	return covered
 }
 
 // obstacle returns why the member cannot store a record for a key, or zero if it can (V10).

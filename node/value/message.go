@@ -54,15 +54,18 @@ const (
 	ClocksDisagree         // The wall clocks of the voters are too far apart to decide on an expiry.
 	Conflict               // Another holder has written the value, so the lease is lost.
 	Invalid                // The operation is invalid, or members refuse it for an unknown reason.
+	// Postponed means that a member cannot promise a ballot yet. The writer repeats its Read, so no
+	// operation ends with this failure.
+	Postponed
 )
 
 // String describes the failure.
 func (f Failure) String() string {
 	names := [...]string{
 		"none", "superseded", "no state directory", "disk failed", "full", "no quorum", "clocks disagree",
-		"conflict", "invalid",
+		"conflict", "invalid", "postponed",
 	}
-	if f > Invalid {
+	if f > Postponed {
 		return fmt.Sprintf("Failure(%d)", uint8(f))
 	}
 	return names[f]

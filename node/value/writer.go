@@ -155,6 +155,9 @@ func (m *Machine) handleWriterReply(w *writer, e envelope) {
 	if e.Refusal != 0 { // V2: the writer may need promises from other granting members.
 		m.host.RequestAllGrants(w.call)
 	}
+	if e.Refusal == Postponed {
+		return
+	}
 	if e.Refusal == Superseded { // V5
 		m.prepare(w, e.Ballot)
 		return
@@ -189,7 +192,8 @@ func (m *Machine) completion(w *writer) []envelope {
 func (m *Machine) checkRound(w *writer) {
 	replies := m.completion(w)
 	if replies == nil {
-		if failure := m.refusal(&w.round); failure != nil {
+		awaitsGrants := m.majority(&w.round, m.host.Configurations()) != nil // V2
+		if failure := m.refusal(&w.round); failure != nil && !awaitsGrants {
 			m.fail(w, failure)
 		}
 		return
