@@ -3,8 +3,6 @@ package node
 import (
 	"cmp"
 	"slices"
-
-	"github.com/treequorum/dmutex/node/value"
 )
 
 // lockState is a member's state for one lock, or for one slot of a semaphore. Its timer repeats
@@ -271,15 +269,11 @@ func (mb *member) revoke(q *queuedRequest) {
 }
 
 // sendGrant sends a grant to its owner, together with the early proposal that the member has just
-// accepted, or with zero. The lock's records accompany an accepted proposal.
+// accepted, or with zero.
 func (mb *member) sendGrant(q *queuedRequest, accepted uint64) {
 	q.knowsWatch = mb.watchTable.watchOf(q.lock) != nil
-	var promise *value.Message
-	if accepted != 0 && q.lock.parsed.Role == RoleLock {
-		promise = mb.valueMachine.PromiseEarly(q.name, accepted)
-	}
 	mb.reply(q.session, &Message{
-		Type: MsgGrant, Value: promise, Lock: q.name, ID: q.requestID(), Number: q.number,
+		Type: MsgGrant, Value: mb.promiseEarly(q, accepted), Lock: q.name, ID: q.requestID(), Number: q.number,
 		HighWater: mb.highWater.of(q.lock.name), Token: accepted, Watched: q.knowsWatch, Announcement: q.announcement,
 	})
 }

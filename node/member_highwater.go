@@ -1,5 +1,7 @@
 package node
 
+import "github.com/treequorum/dmutex/node/value"
+
 // highWater holds a member's token high-water marks: for each lock, the highest fencing token that
 // the member has accepted (R27).
 //
@@ -142,4 +144,15 @@ func (mb *member) acceptEarly(q *queuedRequest) uint64 {
 	}
 	mb.highWater.reserve(q.early)
 	return q.early
+}
+
+// promiseEarly returns the promise that accompanies an accepted proposal, or nil (V7 of package
+// value). A node with many requests gets none, because their records could delay the replies that
+// renew its leases.
+func (mb *member) promiseEarly(q *queuedRequest, accepted uint64) *value.Message {
+	hasValues := q.lock.parsed.Role == RoleLock
+	if accepted == 0 || !hasValues || len(q.session.requests) > value.MaxStarted {
+		return nil
+	}
+	return mb.valueMachine.PromiseEarly(q.name, accepted)
 }

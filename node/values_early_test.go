@@ -157,6 +157,23 @@ func TestV7_MemberThatWouldRefuseAReadPromisesNothing(t *testing.T) {
 	}, "PromisedWithoutRoom")
 }
 
+func TestV7_NodeWithManyRequestsGetsNoFurtherRecords(t *testing.T) {
+	c := valueCluster(t, 3)
+	for i := range value.MaxStarted + 10 {
+		c.lockWith("a", fmt.Sprint(i), CallOptions{Token: true})
+	}
+	c.run(2 * c.delay)
+	promises := 0
+	for _, m := range c.sent {
+		if m.Type == MsgGrant && m.Value != nil {
+			promises++
+		}
+	}
+	if promises != value.MaxStarted {
+		t.Errorf("b has sent %d promises, want %d", promises, value.MaxStarted)
+	}
+}
+
 // Member c grants y and promises its ballot, while x holds by a and b. If a and c were enough for
 // the Read of x, then b would later promise the ballot of y, and y would miss the write of x.
 func TestV2_PromisesIncludeGrantingMembers(t *testing.T) {
