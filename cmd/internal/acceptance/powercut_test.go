@@ -213,6 +213,7 @@ func cutRepeatedly(t *testing.T, fileSystem string, cuts int, edits ...edit) (*o
 	t.Logf("     replay: .ci/acceptance -run '^%s$' -seed %d", t.Name(), seed)
 	program := buildWith(t, append(edits, shortcuts()...)...)
 	o := &outages{volumes: newVolumes(t, seed, fileSystem, program), choice: rand.New(rand.NewPCG(seed, 0))}
+	o.Init(o.Nodes()[0])
 	for cut := range cuts {
 		if err := o.run(); err != nil {
 			return o, fmt.Errorf("after %d power cuts: %w", cut, err)
@@ -246,7 +247,7 @@ func TestPowerCutsExposeAMissingSync(t *testing.T) {
 	const file = "dmutex/internal/statedir/os.go"
 	for name, bug := range map[string]edit{
 		"file":      {file, "err = file.Sync()", "err = nil"},
-		"directory": {file, "return dir.file.Sync()", "return nil"},
+		"directory": {file, "return durable.SyncDir(dir.file)", "_ = durable.SyncDir; return nil"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := cutRepeatedly(t, "ext4", 100, bug)
