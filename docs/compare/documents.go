@@ -36,7 +36,7 @@ func updateTrafficDocuments(t *table, full string) error {
 // againstRaft returns the table of WHY-NOT-RAFT.md.
 func againstRaft(t *table) string {
 	var rows []row
-	for _, label := range []string{labelAcquire, labelHandoff, labelCommand} {
+	for _, label := range []string{labelAcquire, labelHandoff, labelUpdate, labelCommand} {
 		rows = append(rows, *t.find(fiveSites, label))
 	}
 	return markdownTable(fiveSites, rows, titleDmutex, titleEtcd, titleBestEtcd)
