@@ -79,7 +79,7 @@ func (o *op) fillStore() {
 		}()
 		return nil
 	})
-	time.Sleep(time.Second)
+	time.Sleep(smallStore * time.Second) // Members reserve one token at a time, so reads are repeated.
 }
 
 // fullRows returns the rows in which a limit has been reached.
