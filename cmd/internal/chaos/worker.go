@@ -34,8 +34,10 @@ type worker struct {
 // work acquires and releases locks until ctx is done.
 func (w *worker) work(ctx context.Context) {
 	ttl := w.run.TTL
-	// At a fixed pace, the workers line up in order during the first lease.
-	async.Sleep(ctx, w.run.pace*time.Duration(w.number)/time.Duration(len(w.run.workers)))
+	if w.run.pace > 0 { // The first workers line up in order during the first lease.
+		inOrder := w.run.pace * time.Duration(w.number) / time.Duration(len(w.run.workers))
+		async.Sleep(ctx, max(inOrder, w.untilTurn(w.number)))
+	}
 	for ctx.Err() == nil {
 		lock := w.nextLock()
 		called := w.run.target.Now()
@@ -175,12 +177,19 @@ func (w *worker) workTime() time.Duration {
 	}
 }
 
-// restTime chooses how long to pause between two leases. At a fixed pace, the pause lasts for the
-// leases of up to half of the other workers, so that some worker always waits.
+// untilTurn chooses when a worker at a fixed pace requests the lock, if the given number of leases
+// precede its turn. The worker waits for one or two of them. After a longer wait, its node would ask
+// a majority of the members instead of one path. The pause ends with the faults at the latest.
+func (w *worker) untilTurn(leases int) time.Duration {
+	r := w.run
+	pause := r.pace*time.Duration(leases) - w.between(r.pace, 2*r.pace)
+	return min(pause, r.For-r.elapsed())
+}
+
+// restTime chooses how long to pause between two leases.
 func (w *worker) restTime() time.Duration {
 	if w.run.pace > 0 && !w.run.healed() {
-		others := time.Duration(len(w.run.workers) - 1)
-		return w.between(w.run.pace/2, min(w.run.pace*others/2, 2*w.run.TTL))
+		return max(w.run.pace/2, w.untilTurn(len(w.run.workers)-1))
 	}
 	return w.between(0, w.run.TTL/32)
 }
