@@ -243,8 +243,9 @@ func TestWaitThatEndsJustAfterARetryDelayIsNoOutage(t *testing.T) {
 				t.Fatal(err)
 			}
 			err := second(clients[1].Mutex(name, dmutex.WithMaxWait(wait)).DoOnce(t.Context(), schedule, fail))
-			if !errors.Is(err, io.EOF) && !errors.Is(err, dmutex.ErrBusy) {
-				t.Errorf("after %v: got %v, want an attempt or ErrBusy", wait, err)
+			timedOut := errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, dmutex.ErrNoQuorum)
+			if !errors.Is(err, io.EOF) && !timedOut {
+				t.Errorf("after %v: got %v, want an attempt, or a timeout that blames no member", wait, err)
 			}
 		}
 	})
