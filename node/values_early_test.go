@@ -194,12 +194,20 @@ func TestV2_PromisesIncludeGrantingMembers(t *testing.T) {
 	}, "ReadWithoutGranters")
 }
 
-func TestV2_HolderReplacesAGrantingMemberThatRefusesItsRead(t *testing.T) {
+// clusterWithFullDisk returns three members and the client x. Member b refuses Reads, because a
+// write to its log has failed.
+func clusterWithFullDisk(t *testing.T) *cluster {
+	t.Helper()
 	c := valueCluster(t, 3)
 	c.start("x")
 	c.full["b"] = true
 	c.set("a", "other", value.Value{Data: "x"})
 	c.run(oneT / 2)
+	return c
+}
+
+func TestV2_HolderReplacesAGrantingMemberThatRefusesItsRead(t *testing.T) {
+	c := clusterWithFullDisk(t)
 	h := c.acquire("x", "L")
 	began := c.now
 	c.must(h.read())
@@ -229,11 +237,7 @@ func TestV2_HolderReplacesAGrantingMemberWhoseCeilingIsTooLow(t *testing.T) {
 
 // Member b refuses the Read, and the grant of c takes longer than P.
 func TestV2_ReadThatAMajorityHasPromisedWaitsForGrants(t *testing.T) {
-	c := valueCluster(t, 3)
-	c.start("x")
-	c.full["b"] = true
-	c.set("a", "other", value.Value{Data: "x"})
-	c.run(oneT / 2)
+	c := clusterWithFullDisk(t)
 	c.lose(MsgRequest, "x", "c")
 	h := c.acquire("x", "L")
 	if r := h.read(); r != nil {
