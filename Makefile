@@ -47,7 +47,7 @@ words: ## fails when a file uses a nonstandard word from the list in .golangci.y
 	git grep -Iinw $$(sed -n 's/^ *- {typo: \([a-z]*\),.*/-e \1/p' .golangci.yml) -- ':!*.go' ':!.golangci.yml'; test $$? = 1
 
 style: ## fails when a line of production code has more than one idea
-	go test ./cmd/internal/style
+	go test ./cmd/tests/style
 
 bin/actionlint: Makefile
 	GOBIN=$(CURDIR)/bin go install github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)

@@ -53,7 +53,7 @@ jobs:
       matrix:
         include:
           - os: macos-15
-            packages: ./cmd/internal/platform ./cmd/internal/runner ./dmutex/internal/statedir
+            packages: ./cmd/tests/platform ./cmd/internal/supervise/runner ./dmutex/internal/statedir
           - os: windows-2025
             packages: ./...
     steps:

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
 func TestMain(m *testing.M) {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/freeport"
+	"github.com/treequorum/dmutex/cmd/internal/lab/freeport"
 )
 
 func must(t *testing.T, err error) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/lab/chaos"
 )
 
 // planOf returns the plan that "dmutexlab chaos --plan" prints for the given flags.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/treequorum/dmutex/cmd/internal/chaos"
-	"github.com/treequorum/dmutex/cmd/internal/demo"
+	"github.com/treequorum/dmutex/cmd/internal/lab/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/lab/demo"
 )
 
 const demoHelp = `demo starts a cluster of agents on 127.0.0.1, which take turns holding one lock.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/treequorum/dmutex/cmd/internal/chaos"
-	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 )
 
 // runExperiment calls experiment with a context that SIGINT, SIGTERM and SIGHUP cancel. It prints

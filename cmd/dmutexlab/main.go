@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
-	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 )
 
 // Exit statuses.

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/cmd/internal/systemd"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
 )
 
 const (

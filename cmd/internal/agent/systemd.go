@@ -11,7 +11,7 @@ import (
 	"github.com/coreos/go-systemd/v22/journal"
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/cmd/internal/systemd"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
 )
 
 // statusInterval is the longest time between two checks of the node's readiness.

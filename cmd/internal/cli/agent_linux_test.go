@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 )
 
 // An agent that receives SIGHUP while it reads its settings survives, and reloads once it is up. The

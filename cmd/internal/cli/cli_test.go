@@ -251,7 +251,7 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 // status, and the commands.
 func documentedStatuses(t testing.TB) [][]string {
 	t.Helper()
-	text, err := os.ReadFile("../manual/text/exit-status.txt")
+	text, err := os.ReadFile("manual/text/exit-status.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
 // underLock runs a script under "dmutex lock" with the given arguments. In the script, $0 is the

@@ -73,7 +73,7 @@ func TestManualStatesTheLimits(t *testing.T) {
 		"status": fmt.Sprintf("the first %d locks", statusLocks),
 		"events": fmt.Sprintf("keeps %d,%03d lines", history.MaxEntries/1000, history.MaxEntries%1000),
 	} {
-		text, err := os.ReadFile("../manual/text/" + command + ".txt")
+		text, err := os.ReadFile("manual/text/" + command + ".txt")
 		if err != nil || !strings.Contains(strings.Join(strings.Fields(string(text)), " "), phrase) {
 			t.Errorf("the manual of %s does not say %q (%v)", command, phrase, err)
 		}

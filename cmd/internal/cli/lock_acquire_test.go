@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/cmd/internal/systemd"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/cmd/internal/health"
-	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/cmd/internal/systemd"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/health"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 

@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/poll"
-	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
 // pidsIn waits until a file lists at least n process IDs, and returns all of them.

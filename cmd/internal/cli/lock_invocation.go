@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/cmd/internal/systemd"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 )
 
 func TestOnceRunsUntilItHasSucceeded(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 )
 
 // asMain is the start of a script that runs the program as the main process of a service.

@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/cmd/internal/poll"
-	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
 func TestMembersShowsTheClusterWideView(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 )
 
 // A job can share its cgroup with any process that renews its lease. Package runner tests the

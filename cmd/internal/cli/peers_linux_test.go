@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/poll"
-	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
 func writePeers(t testing.TB, file, peers string, more ...string) {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/cmd/internal/poll"
-	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/transport/testca"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/poll"
-	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
 // launchUnread starts the program with a standard error whose reader has closed it.

@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/poll"
-	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/transport/testca"
 )
 

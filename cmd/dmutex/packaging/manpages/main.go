@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/treequorum/dmutex/cmd/internal/manual"
+	"github.com/treequorum/dmutex/cmd/internal/cli/manual"
 )
 
 func main() {

@@ -1,4 +1,4 @@
-"""Real agents for the tests. cmd/internal/conformance has the faults of agents and networks."""
+"""Real agents for the tests. cmd/tests/conformance has the faults of agents and networks."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""Increments the counter of TestPythonCounter in cmd/internal/acceptance, until it says to stop."""
+"""Increments the counter of TestPythonCounter in cmd/tests/acceptance, until it says to stop."""
 
 import sys
 import time

@@ -1,4 +1,4 @@
-"""Drives the client for the suite in cmd/internal/conformance, which describes the commands."""
+"""Drives the client for the suite in cmd/tests/conformance, which describes the commands."""
 
 import signal
 import sys

@@ -1,0 +1,319 @@
+//go:build unix
+
+package runner
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+)
+
+// guardFiles is the first argument of the guard process, the command's parent, encoded as JSON. The
+// command's path and argv follow it. The fields are descriptors that connect the guard with the
+// process that called Run.
+type guardFiles struct {
+	Terms   int // The guard reads its guardTerms from this pipe.
+	Control int // The guard receives orders on this socket.
+	Events  int // The guard sends reports to this pipe.
+}
+
+// guardTerms is what the guard learns only when the lock is held, encoded as JSON.
+type guardTerms struct {
+	machine.Terms
+
+	Tick time.Duration
+	// Env holds the command's variables, separated by zero bytes. JSON would alter a string that is
+	// not UTF-8.
+	Env []byte
+}
+
+// guard is the helper process that is the parent of the command. It carries out the actions of
+// [machine.Guard].
+type guard struct {
+	files    guardFiles
+	terms    guardTerms
+	machine  machine.Guard
+	observed []machine.Event // The guard's own observations for the next step.
+	reports  outbox
+	child    *child
+	deadman  *deadman
+	signals  chan os.Signal // The signals that the guard itself receives.
+	relay    relay
+	orphaned bool // The supervisor has exited, so there are no further orders.
+
+	connections []int // The connections to the agent, which are watched while the job is suspended.
+}
+
+// runGuard is the main function of the guard, the command's parent. It returns when all processes
+// of the command have exited, or when the supervisor has let them continue without the lock.
+func runGuard(args []string, stderr io.Writer) int {
+	g := &guard{relay: newRelay(), signals: make(chan os.Signal, 16)}
+	if len(args) < 3 || json.Unmarshal([]byte(args[0]), &g.files) != nil {
+		return refuseDirectCall(stderr)
+	}
+	g.reports.fd = g.files.Events
+	err := g.setUp()
+	if err == nil {
+		env := strings.FieldsFunc(string(g.terms.Env), func(r rune) bool { return r == 0 })
+		g.child, err = startChild(args[1], args[2:], env)
+	}
+	if err != nil {
+		failed := message{Kind: messageFailed}
+		failed.setError(err)
+		g.reports.send(&failed)
+		return statusCannotExecute
+	}
+	var switchAt time.Duration
+	g.machine, switchAt = machine.NewGuard(g.terms.Terms)
+	started := message{Kind: messageStarted, PID: int32(g.child.pid), Start: g.child.start}
+	if g.deadman, err = newDeadman(g.child.pid, switchAt); err != nil {
+		started.setError(err) // The guard and the supervisor still enforce the lease.
+	}
+	g.reports.send(&started)
+	g.catchSignals() // This takes a millisecond, during which the supervisor registers the command.
+	lockGuardMemory()
+	g.loop()
+	g.deadman.disarm()
+	return 0
+}
+
+// setUp makes this process a subreaper, starts its threads, and then waits for its terms. It fails
+// if the supervisor exits without sending them.
+func (g *guard) setUp() error {
+	unix.CloseOnExec(g.files.Control)
+	unix.CloseOnExec(g.files.Events)
+	if err := errors.Join(unix.SetNonblock(g.files.Control, true), unix.SetNonblock(g.files.Events, true), becomeSubreaper()); err != nil {
+		return err
+	}
+	limitProcessors()
+	// The supervisor has checked that it can open more files than the guard needs.
+	if err := Reserve(blockingCalls, 0); err != nil {
+		return err
+	}
+	// With a different name, the guard survives "killall dmutex" and can terminate the command.
+	setProcessName("dmutex-guard")
+	continueWhenOrphaned()
+	terms := os.NewFile(uintptr(g.files.Terms), "terms")
+	defer func() { _ = terms.Close() }()
+	return json.NewDecoder(terms).Decode(&g.terms)
+}
+
+// catchSignals ensures that only SIGKILL can terminate this process. It must return before the
+// command executes. Signals that are already ignored, as with nohup, stay ignored.
+func (g *guard) catchSignals() {
+	for _, sig := range []os.Signal{
+		unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM, unix.SIGPIPE,
+		unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU, unix.SIGVTALRM, unix.SIGIO, unix.SIGXCPU,
+		unix.SIGCONT, unix.SIGWINCH, unix.SIGABRT,
+	} {
+		if !signal.Ignored(sig) {
+			signal.Notify(g.signals, sig)
+		}
+	}
+}
+
+// loop makes a step after each order, signal and exit, until the state machine has finished.
+func (g *guard) loop() {
+	readable := newReadiness(g.files.Control)
+	defer readable.stop()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		orders := g.readOrders(readable)
+		actions, next := g.machine.Step(Now(), append(orders, g.observe()...)...)
+		for i := range actions {
+			if actions[i].Kind == machine.Finish {
+				return
+			}
+			g.carryOut(&actions[i])
+		}
+		g.reports.flush()
+		timer.Reset(g.forwardSignals(min(next-Now(), g.terms.Tick)))
+		select {
+		case <-timer.C:
+		case <-readable.ready:
+			readable.received()
+		case sig := <-g.signals:
+			g.onSignal(sig)
+		case m := <-g.child.events:
+			g.onChild(&m)
+		}
+	}
+}
+
+// readOrders returns all pending orders of the supervisor.
+func (g *guard) readOrders(readable *readiness) (orders []machine.Event) {
+	for !g.orphaned {
+		m, passed, err := receiveMessage(g.files.Control)
+		if errors.Is(err, unix.EAGAIN) {
+			readable.arm()
+			break
+		}
+		order := m.event()
+		if err != nil {
+			g.orphaned = true
+			order.Kind = machine.PeerExit
+		}
+		// An open copy of a connection would keep the agent from noticing the supervisor's death.
+		if order.Kind != machine.Renew {
+			closeAll(g.connections...)
+			g.connections = passed
+		}
+		orders = append(orders, order)
+	}
+	return orders
+}
+
+// observe returns what has happened to the processes since the previous step.
+func (g *guard) observe() []machine.Event {
+	for len(g.signals) > 0 {
+		g.onSignal(<-g.signals)
+	}
+	events := g.observed
+	g.observed = nil
+	if g.machine.State() != machine.Suspended {
+		return events
+	}
+	if g.stoppedWithClosedConnection(os.Getppid()) {
+		events = append(events, machine.Event{Kind: machine.AgentClosed})
+	}
+	processes, complete := descendants(g.child.pid, g.deadman.pid)
+	if !complete || slices.ContainsFunc(processes, func(s procStat) bool { return s.state != 'T' && s.state != 't' }) {
+		events = append(events, machine.Event{Kind: machine.Awake})
+	}
+	return events
+}
+
+func (g *guard) onSignal(received os.Signal) {
+	if sig, ok := received.(unix.Signal); ok {
+		g.relay.recordDelivery(sig, Now(), true)
+		g.observed = append(g.observed, machine.Event{Kind: machine.Broadcast, Signal: sig})
+	}
+}
+
+func (g *guard) onChild(m *message) {
+	switch {
+	case m.Event == machine.Exit:
+		for _, sig := range g.deadman.groupSignals() {
+			g.observed = append(g.observed, machine.Event{Kind: machine.Broadcast, Signal: sig})
+		}
+		g.observed = append(g.observed, m.event())
+	case m.Event == machine.Empty:
+		g.observed = append(g.observed, m.event())
+	// The command of a suspended job can run and stop again, as a nested "dmutex lock" does when
+	// its agent restarts. Such a stop is not reported, because the supervisor would read the report
+	// only after it had continued the command.
+	case g.machine.State() != machine.Suspended:
+		g.reports.send(m)
+	}
+}
+
+func (g *guard) carryOut(a *machine.Action) {
+	switch a.Kind {
+	case machine.Arm:
+		g.deadman.set(a.At)
+	case machine.Execute:
+		g.child.open()
+	case machine.Continue:
+		g.relay.recordDelivery(unix.SIGCONT, Now(), false) // The supervisor will forward its own SIGCONT.
+		g.child.signal(unix.SIGCONT)
+	case machine.Forward:
+		g.relay.forward(a.Event.Signal, Now())
+	case machine.TerminateGroup:
+		g.relay.terminate(Now())
+	case machine.TerminateRest:
+		g.terminateRest()
+	case machine.KillAll:
+		killAll(g.child.pid, 0)
+	case machine.Send:
+		report := eventMessage(a.Event)
+		g.reports.send(&report)
+	case machine.WakePeer:
+		if !g.orphaned {
+			wake(os.Getppid())
+		}
+	case machine.Finish:
+	}
+}
+
+// forwardSignals sends the relay's signals that are due, unless they would continue a suspended
+// command. It returns the time until the next one, or wait if that is shorter.
+func (g *guard) forwardSignals(wait time.Duration) time.Duration {
+	if g.machine.State() == machine.Suspended {
+		return wait
+	}
+	now := Now()
+	for sig := g.relay.next(now); sig != 0; sig = g.relay.next(now) {
+		g.child.signal(sig)
+	}
+	return g.relay.wait(now, wait)
+}
+
+// terminateRest sends SIGTERM to each process that has not just received it. SIGKILL follows for
+// any process that is missed.
+func (g *guard) terminateRest() {
+	g.forwardSignals(0)
+	processes, _ := descendants(g.child.pid, g.deadman.pid)
+	for _, s := range processes {
+		if !g.relay.recentlyTerminated(s.pgrp == g.child.pid, Now()) {
+			_ = unix.Kill(s.pid, unix.SIGTERM)
+			_ = unix.Kill(s.pid, unix.SIGCONT)
+		}
+	}
+}
+
+// stoppedWithClosedConnection reports whether the supervisor is stopped although the agent has
+// closed one of the supervisor's current connections.
+//
+// The order of the checks matters. The supervisor sends its connections before it stops. If no
+// message is pending after the stop, g.connections is therefore current. A wake-up for a replaced
+// connection would look like the user's request to continue the job.
+func (g *guard) stoppedWithClosedConnection(supervisor int) bool {
+	return isStopped(supervisor) && !hasEvent(g.files.Control, unix.POLLIN) && peerClosed(g.connections)
+}
+
+// readiness signals when a descriptor is readable, without reading from it.
+type readiness struct {
+	ready   chan struct{}
+	next    chan struct{}
+	waiting bool
+}
+
+func newReadiness(fd int) *readiness {
+	r := &readiness{ready: make(chan struct{}, 1), next: make(chan struct{}, 1)}
+	go func() {
+		for range r.next {
+			for {
+				_, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
+				if !errors.Is(err, unix.EINTR) {
+					break
+				}
+			}
+			r.ready <- struct{}{}
+		}
+	}()
+	return r
+}
+
+// arm requests one value on the channel ready when the descriptor is readable, unless a request is
+// already pending.
+func (r *readiness) arm() {
+	if !r.waiting {
+		r.waiting = true
+		r.next <- struct{}{}
+	}
+}
+
+// received must be called for each value that is received from ready.
+func (r *readiness) received() { r.waiting = false }
+
+func (r *readiness) stop() { close(r.next) }

@@ -1,0 +1,186 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"os"
+	"os/signal"
+	"runtime"
+	"syscall"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+)
+
+// ErrNotRegistered means that the command was not run because [Config.Register] failed. The error
+// of Register is wrapped with it.
+var ErrNotRegistered = errors.New("the command was not run, because it could not be registered with the agent")
+
+// ErrGuardGone means that the command was killed because its parent, the guard process, died.
+var ErrGuardGone = errors.New("the guard process of the command was killed, and so was the command")
+
+// MaxLocks is the number of locks under which one command can run.
+const MaxLocks = 64
+
+// These are the exit statuses that shells use.
+const (
+	statusCannotExecute = 126
+	statusNotFound      = 127
+	statusSignal        = 128 // The number of the fatal signal is added to it.
+)
+
+// Lease is the lease under which a command runs. Times are readings of [Now].
+type Lease interface {
+	// Deadline returns the time until which the lock is certainly held. It never moves backward.
+	Deadline() time.Duration
+	// Lost returns a channel that is closed when the lease is known to have ended.
+	Lost() <-chan struct{}
+	// Stopping returns a channel that is closed when the command should stop although the lease is
+	// still being renewed. A command that has not started by then does not start.
+	Stopping() <-chan struct{}
+	// Renewed returns a buffered channel that receives a value when the deadline may have moved.
+	Renewed() <-chan struct{}
+}
+
+// Group identifies the command's process group and the guard, the helper process that is the
+// command's parent. The start times, as from [Processes.StartTime], distinguish these processes
+// from later ones with the same IDs.
+type Group struct {
+	ID          int
+	LeaderStart uint64
+	Guard       int
+	GuardStart  uint64
+}
+
+// Config describes a command and its lease.
+type Config struct {
+	Path                  string   // The path of the command, as returned by Find.
+	Args                  []string // The command's name and its arguments.
+	Env                   []string
+	Stdin, Stdout, Stderr *os.File // The command inherits these files.
+	Lease                 Lease
+	// Monitor opens one connection for each lock, at most MaxLocks, which the agent closes when
+	// that lock is lost or the agent stops. A helper process watches the connections while this
+	// process is suspended together with the command. Monitor may be nil.
+	Monitor func() ([]net.Conn, error)
+	// Grace is the time between SIGTERM and SIGKILL if the lease is about to be lost. It is also the
+	// shortest time between SIGKILL and the deadline.
+	Grace time.Duration
+	// StopTimeout is the time between SIGTERM and SIGKILL while the lease is healthy.
+	StopTimeout time.Duration
+	// Limit is the time at which the command is terminated even if the lease is healthy. Zero means
+	// no limit.
+	Limit time.Duration
+	// Tick is the longest time between two readings of the clock. Timers stop while the machine
+	// sleeps, but the lease does not.
+	Tick time.Duration
+	// Register reports the command's process group to the agent. The command starts only after
+	// Register has returned nil. It is called on its own goroutine.
+	Register func(Group) error
+	// Warn reports a protection that the host does not provide. It is called on its own goroutine.
+	// If the protection is missing from the start, the command starts after Warn has returned.
+	Warn func(error)
+	// Watch is called on its own goroutine when the command starts. Its context ends when the command
+	// exits or its termination begins, and Run waits for Watch to return. The context also ends when
+	// SIGTERM, SIGINT or SIGQUIT is forwarded. If the command outlives that signal by StopTimeout,
+	// Watch is called again. Watch may be nil.
+	Watch func(context.Context)
+	// NeverSuspend keeps this process, and thus Watch, running while the command is suspended, as by
+	// Ctrl-Z. Warn reports such a suspension.
+	NeverSuspend bool
+	// Signals delivers the signals to forward to the command. The channel must come from [Signals].
+	Signals chan os.Signal
+
+	standby standby // The guard process that Prepare has started, if any.
+	nesting nesting
+}
+
+func (c *Config) terms() machine.Terms {
+	return machine.Terms{Grace: c.Grace, StopTimeout: c.StopTimeout, Limit: c.Limit, Deadline: c.Lease.Deadline()}
+}
+
+// Result describes how the command ended.
+type Result struct {
+	// Status is the exit status as a shell would report it. It is 128 plus the signal number if a
+	// signal killed the command, and 126 or 127 if the command could not be executed.
+	Status int
+	// Lost is true if the command was terminated because of its lease. None of its processes is
+	// still running.
+	Lost bool
+	// Stopped is true if the command was terminated because of Lease.Stopping or SIGABRT, and the
+	// lease has outlasted it. None of its processes is still running.
+	Stopped bool
+	// Aborted is true if this process has received SIGABRT, which systemd sends when the watchdog of
+	// a service expires. The command receives that signal in place of SIGTERM.
+	Aborted bool
+	// TerminatedAt is the time, on the clock of [Now], at which the termination of the command began.
+	// It is 0 if the command was not terminated.
+	TerminatedAt time.Duration
+	// NotStarted is true if the command certainly never began to execute.
+	NotStarted bool
+	// Overdue is true if the command was terminated because of Config.Limit. None of its processes
+	// is still running.
+	Overdue bool
+	// Interrupt is the first signal that asked this program to terminate while the command ran, or
+	// nil if there was none. The command may have stopped early even if Status is 0.
+	Interrupt os.Signal
+	// Death describes how the caller should exit after it has released the lock.
+	Death Death
+}
+
+// Death describes an exit by a signal. The difference from an exit status matters: a shell
+// continues its script after a command exits with 130, but aborts it after a command dies of
+// SIGINT. The zero value means a normal exit.
+type Death struct {
+	Signal syscall.Signal
+	// Job is true if the signal came from the keyboard while the command had the terminal. The
+	// other processes in the caller's group, such as a script's shell, have not received it yet.
+	Job bool
+}
+
+// blockingCalls is the number of goroutines of the supervisor, and also of the guard, that can be
+// in a system call at the same time: the loop, the wait for children, and one for input or output.
+const blockingCalls = 3
+
+// ReserveForLocks calls [Reserve] for a process that holds n locks, and may call [Run]. tasks is
+// the number of its other activities, such as a health check. ReserveForLocks also limits the
+// number of processors that the process uses.
+func ReserveForLocks(n, tasks int) error {
+	const (
+		ownFiles     = 10 // The channels to the guard, the terminal, and a scan of /proc.
+		filesPerLock = 4  // The connections for renewals, for other calls and for Monitor, and a copy of the last.
+		filesPerTask = 4  // Two sockets, and a pipe or a file.
+	)
+	limitProcessors()
+	return Reserve(blockingCalls+n+tasks, ownFiles+n*filesPerLock+tasks*filesPerTask)
+}
+
+// limitProcessors keeps a large machine from causing a large number of threads.
+func limitProcessors() { runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), 2)) }
+
+// SurviveBrokenPipes makes a write to a closed standard stream fail instead of killing this
+// process. It catches SIGPIPE rather than ignoring it, because child processes would inherit an
+// ignored signal.
+func SurviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
+
+// noteSignal records SIGABRT, and the first request to terminate.
+func (r *Result) noteSignal(sig os.Signal) {
+	switch number, _ := sig.(syscall.Signal); {
+	case number == syscall.SIGABRT:
+		r.Aborted = true
+	case machine.AsksToStop(number):
+		r.Interrupt = cmp.Or(r.Interrupt, sig)
+	}
+}
+
+// stopSignals stops the delivery of signals and records those that are still in the channel.
+// When a service manager signals all processes at once, the command can exit before this
+// program has read its own signal.
+func (r *Result) stopSignals(signals chan os.Signal) {
+	signal.Stop(signals)
+	for len(signals) > 0 {
+		r.noteSignal(<-signals)
+	}
+}

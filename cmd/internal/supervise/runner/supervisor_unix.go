@@ -1,0 +1,195 @@
+//go:build unix
+
+package runner
+
+import (
+	"errors"
+	"fmt"
+	"os/signal"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+)
+
+// supervisor is the state of one call of Run. It carries out the actions of [machine.Supervisor].
+type supervisor struct {
+	supervision
+	jobControl
+
+	guard        *guardHandle
+	registered   <-chan error
+	refusal      error // The error of Config.Register.
+	warnedOfScan bool  // Config.Warn has reported that /proc cannot be read.
+}
+
+// Run runs a command under a lease. It blocks until all of the command's processes have exited,
+// except for the daemons of a command that has exited by itself without any request to stop.
+//
+// Run changes the signal handling of this process, makes it a subreaper, and reaps all of its
+// children. The process must have no children except those of [Prepare] and [Check], and calls
+// must not overlap. Run stops the delivery of cfg.Signals. On Linux, it locks the code of this
+// process in memory.
+//
+// An error explains why the command was not run, or why it was killed although its lease was
+// healthy.
+func Run(cfg *Config) (Result, error) {
+	err := becomeSubreaper()
+	if err != nil {
+		err = fmt.Errorf("cannot become the subreaper of the command's descendants: %w", err)
+		return Result{Status: statusCannotExecute}, err
+	}
+	terms := cfg.terms()
+	s := &supervisor{supervision: newSupervision(cfg, terms)}
+	s.guard, err = startGuard(cfg, terms)
+	if err != nil {
+		return Result{Status: statusCannotExecute}, err
+	}
+	catchJobControl(cfg.Signals)
+	s.terminal = controllingTerminal(cfg.Stdin, cfg.Signals)
+	if s.terminal != nil && s.terminal.input && !sharesJob() {
+		s.terminal.lend(s.guard.group.ID)
+	}
+	defer signal.Stop(cfg.Signals) // On macOS, taking the terminal catches a signal again.
+	defer s.terminal.take(s.guard.group.ID)
+	defer s.guard.close()
+	s.register()
+	lockSupervisorMemory()
+	s.loop()
+	result := s.conclude()
+	switch status := s.machine.Status(); {
+	case status.Cause == machine.Refused:
+		return result, fmt.Errorf("%w: %w", ErrNotRegistered, s.refusal)
+	case status.Cause == machine.PeerDied:
+		return result, ErrGuardGone
+	case status.Cause == machine.Leftovers && status.Ending == machine.BySignal:
+		result.Death = s.deathBy(unix.Signal(result.Status - statusSignal))
+	}
+	return result, nil
+}
+
+// register reports the command's process group to the agent in the background. The command waits
+// for the answer, so it starts after the warnings.
+func (s *supervisor) register() {
+	answer := make(chan error, 1)
+	s.registered = answer
+	go func() {
+		s.warnOfMissingProtections()
+		answer <- s.cfg.Register(s.guard.group)
+	}()
+}
+
+func (s *supervisor) warnOfMissingProtections() {
+	if s.guard.noDeadman != "" {
+		s.cfg.Warn(fmt.Errorf("the command can outlive its lock "+
+			"if dmutex lock and its guard process are both stopped or killed: %s", s.guard.noDeadman))
+	}
+	if err := (Processes{}).Check(); err != nil {
+		s.cfg.Warn(fmt.Errorf("some processes of the command can outlive its lock, because %w", err))
+	}
+}
+
+// loop makes a step after each signal, change of the lease, and message from the guard.
+func (s *supervisor) loop() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for s.step(); !s.finished; s.step() {
+		timer.Reset(min(s.wait(), s.continueStragglers()))
+		select {
+		case <-timer.C:
+			if len(s.cfg.Signals) > 0 { // This process may have been paused.
+				s.onSignal(<-s.cfg.Signals)
+			}
+		case <-s.cfg.Lease.Renewed():
+		case <-s.lost:
+		case <-s.stopping:
+		case m, open := <-s.guard.reports:
+			s.onReport(m, open)
+		case s.refusal = <-s.registered:
+			s.onRegistered()
+		case sig := <-s.cfg.Signals:
+			s.onSignal(sig)
+		}
+	}
+}
+
+// step observes the processes, makes a step of the state machine, and carries out its actions.
+func (s *supervisor) step() {
+	if s.guard.isStopped() {
+		s.post(machine.Event{Kind: machine.PeerPause})
+	}
+	if s.guard.reports == nil && !hasOrphans(s.guard.group.ID, s.guard.group.LeaderStart) {
+		s.post(machine.Event{Kind: machine.Empty})
+	}
+	if s.state() == machine.Exited {
+		s.closeNesting()
+	}
+	for _, a := range s.decide() {
+		switch a.Kind {
+		case machine.Send:
+			s.guard.order(a.Event)
+		case machine.WakePeer:
+			_ = unix.Kill(s.guard.group.Guard, unix.SIGCONT)
+		case machine.KillAll:
+			s.killAll()
+		case machine.Finish:
+			s.finished = true
+		default:
+		}
+	}
+	s.guard.orders.flush()
+}
+
+// closeNesting admits no further nested commands, or else reports those that still run.
+func (s *supervisor) closeNesting() {
+	if closed := s.cfg.nesting.close(); !closed {
+		s.post(machine.Event{Kind: machine.Nested})
+	}
+}
+
+// killAll spares the guard, which must exit last because the agent keeps the lease while it runs.
+func (s *supervisor) killAll() {
+	if complete := killAll(s.guard.group.ID, s.guard.group.Guard); complete || s.warnedOfScan {
+		return
+	}
+	s.warnedOfScan = true
+	go s.cfg.Warn(errors.New("cannot read /proc, so processes that have left the command's group may outlive its lock: " +
+		"check that /proc is mounted, and the limits of open files and memory"))
+}
+
+// onReport handles a message from the guard. open is false if the guard has exited.
+func (s *supervisor) onReport(m message, open bool) {
+	switch {
+	case !open:
+		s.guard.reports = nil
+		s.post(machine.Event{Kind: machine.PeerExit})
+	case m.Kind == messageStopped:
+		s.onStopped(unix.Signal(m.Signal))
+	default:
+		s.onState(m.Status.State)
+		s.post(m.event())
+	}
+}
+
+// onState prepares for a state that the guard has reported. In Exited, the command's group has no
+// leader that could react to the keyboard, and a new nested command could outlive the lease.
+func (s *supervisor) onState(state machine.State) {
+	switch state {
+	case machine.Exited:
+		s.terminal.reclaim(s.guard.group.ID)
+		s.closeNesting()
+	case machine.Terminating:
+		s.cfg.nesting.release() // A nested command ends before the release too.
+	default:
+	}
+}
+
+func (s *supervisor) onRegistered() {
+	s.registered = nil
+	if s.refusal != nil {
+		s.post(killEvent(machine.Refused))
+		return
+	}
+	s.post(machine.Event{Kind: machine.Start})
+}

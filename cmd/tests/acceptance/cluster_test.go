@@ -1,0 +1,226 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+)
+
+// cluster is a fleet of agents and the programs that use them. All of them end with the test.
+type cluster struct {
+	*fleet.Fleet
+
+	t testing.TB
+}
+
+// start starts a cluster, and waits until all members can acquire locks.
+func start(t testing.TB, cfg fleet.Config) *cluster {
+	t.Helper()
+	c := newCluster(t, cfg)
+	c.startAll()
+	return c
+}
+
+// needsHosts skips the test if this machine cannot create network namespaces.
+func needsHosts(t *testing.T) {
+	t.Helper()
+	if err := fleet.HostsAvailable(); err != nil {
+		t.Skip(err)
+	}
+}
+
+// startHosts starts three members, each on a host of its own.
+func startHosts(t testing.TB) *cluster {
+	t.Helper()
+	return start(t, fleet.Config{
+		Members: fleet.Names(3), Network: fleet.Hosts, Flags: func(string) []string { return []string{"--insecure"} },
+	})
+}
+
+// startMembers starts a cluster of n members.
+func startMembers(t testing.TB, n int) *cluster {
+	t.Helper()
+	return start(t, fleet.Config{Members: fleet.Names(n)})
+}
+
+// newCluster returns a cluster without starting any agent.
+func newCluster(t testing.TB, cfg fleet.Config) *cluster {
+	t.Helper()
+	if *logs != "" { // Parallel tests use the same agent names.
+		cfg.Logs = filepath.Join(*logs, t.Name())
+		if err := os.MkdirAll(cfg.Logs, 0o750); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return &cluster{Fleet: fleet.NewForTest(t, cfg), t: t}
+}
+
+func (c *cluster) startAll() {
+	c.t.Helper()
+	if err := c.StartAll(c.t.Context()); err != nil {
+		c.t.Fatal(err)
+	}
+	c.awaitReady()
+}
+
+// awaitReady waits until the named agents can acquire locks. Without names, it waits for all
+// members.
+func (c *cluster) awaitReady(names ...string) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	defer cancel()
+	if err := c.AwaitReady(ctx, names...); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// launch starts one agent.
+func (c *cluster) launch(name string) {
+	c.t.Helper()
+	if err := c.Start(c.t.Context(), name); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// kill kills agents with SIGKILL.
+func (c *cluster) kill(names ...string) {
+	c.t.Helper()
+	for _, name := range names {
+		if err := c.Kill(name); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}
+
+func (c *cluster) must(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// daemon runs a program until the test ends, and logs its last output if the test fails.
+func (c *cluster) daemon(name string, cmd *exec.Cmd) *fleet.Process {
+	p, err := c.Run(cmd)
+	c.must(err)
+	c.t.Cleanup(func() {
+		if _ = p.Kill(); c.t.Failed() {
+			c.t.Logf("%s wrote: %s", name, p.Stderr())
+		}
+	})
+	return p
+}
+
+// address returns the listen address of a member.
+func (c *cluster) address(member string) string {
+	for _, p := range c.Peers(member) {
+		if p.Name == member {
+			return p.Addr
+		}
+	}
+	c.t.Fatalf("%s is no member", member)
+	return ""
+}
+
+// program is a running dmutex command.
+type program struct {
+	*fleet.Process
+
+	t     testing.TB
+	args  []string
+	out   bytes.Buffer // Valid after over is closed.
+	over  chan struct{}
+	ended time.Time // Valid after over is closed.
+}
+
+// String returns the command line, without the command that runs under the lock.
+func (p *program) String() string {
+	call, _, _ := strings.Cut(strings.Join(p.args, " "), " -- ")
+	return call
+}
+
+// dmutex starts a dmutex command that uses the named agent. The name may be empty.
+func (c *cluster) dmutex(agent string, args ...string) *program {
+	c.t.Helper()
+	if agent == "" {
+		return c.program(c.Command(args...), args)
+	}
+	return c.program(c.On(agent, args...), args)
+}
+
+// job is like dmutex, but starts the command in a process group of its own, as a shell does. Only
+// such a command can be suspended with SIGTSTP.
+func (c *cluster) job(agent string, args ...string) *program {
+	c.t.Helper()
+	cmd := c.On(agent, args...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	return c.program(cmd, args)
+}
+
+func (c *cluster) program(cmd *exec.Cmd, args []string) *program {
+	c.t.Helper()
+	p := &program{t: c.t, args: args, over: make(chan struct{})}
+	cmd.Stdout = &p.out
+	var err error
+	if p.Process, err = c.Run(cmd); err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(func() { _ = p.Kill() })
+	go func() {
+		<-p.Done()
+		p.ended = time.Now()
+		close(p.over)
+	}()
+	return p
+}
+
+// lock starts "dmutex lock" at an agent.
+func (c *cluster) lock(agent, name string, args ...string) *program {
+	c.t.Helper()
+	return c.dmutex(agent, append([]string{"lock", name}, args...)...)
+}
+
+// wait waits for the program to exit, and returns its exit status.
+func (p *program) wait() int {
+	p.t.Helper()
+	select {
+	case <-p.over:
+	case <-time.After(patience):
+		p.t.Fatalf("%v still runs after %v; it wrote: %s", p, patience, p.Stderr())
+	}
+	return p.Status()
+}
+
+// want waits for the program to exit, and checks its exit status.
+func (p *program) want(status int) {
+	p.t.Helper()
+	got := p.wait()
+	expect(p.reporter(), got == status, "%v: exit %d, want %d: %q", p, got, status, p.output())
+}
+
+// reporter returns the t for an unexpected exit status. The program must have exited.
+func (p *program) reporter() testing.TB { return fleet.Reporter(p.t, p.Status()) }
+
+// output returns everything that the program has written. The program must have exited.
+func (p *program) output() string { return strings.TrimSpace(p.out.String() + p.Stderr()) }
+
+// holds checks that the program is still running.
+func (p *program) holds(since time.Time) {
+	p.t.Helper()
+	select {
+	case <-p.over:
+		p.reporter().Errorf("FAIL the holder exited with %d: %s", p.Status(), p.Stderr())
+	default:
+		p.t.Logf("ok   the held lock is still held %.1f s after", time.Since(since).Seconds())
+	}
+}

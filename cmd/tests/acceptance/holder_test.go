@@ -1,0 +1,278 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+)
+
+// hold starts a command that holds a lock until it receives SIGTERM, and waits until it runs. The
+// wrapper, if there is one, is a program with its arguments that starts the command.
+func (c *cluster) hold(agent, name string, j journal, wrapper ...string) *program {
+	c.t.Helper()
+	holder := c.lock(agent, name, slices.Insert(j.worker("holder", 1_000_000), 1, wrapper...)...)
+	poll.Until(c.t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
+	return holder
+}
+
+// contest is a cluster of seven members. A command on the first agent holds the lock "job", and a
+// command on the last agent waits for it.
+type contest struct {
+	*cluster
+
+	journal        journal
+	holder, waiter *program
+}
+
+// startContest starts a contest in which the waiter's command runs for the given number of ticks.
+// The wrapper is that of the holder's command.
+func startContest(t testing.TB, ticks int, wrapper ...string) *contest {
+	t.Helper()
+	c := &contest{cluster: startMembers(t, 7), journal: newJournal(t)}
+	c.holder = c.hold("n1", "job", c.journal, wrapper...)
+	c.waiter = c.lock("n7", "job", c.journal.worker("waiter", ticks)...)
+	time.Sleep(2 * time.Second) // Let the lease reach its steady state.
+	if c.journal.has("waiter", 0) {
+		c.holder.wait()
+		count := overlaps(c.journal.entries(t))
+		expect(t, count == 0, "the waiter started before the fault, overlaps %d", count)
+		c.holder.reporter().Fatalf("FAIL the holder exited before the fault: %s", c.holder.output())
+	}
+	return c
+}
+
+// expectFailover checks that the holder exited with status 70 before the waiter's command started,
+// and reports the failover time.
+func (c *contest) expectFailover(since time.Time) {
+	c.t.Helper()
+	c.holder.want(70)
+	end, next := c.turns()
+	expect(c.t, overlaps(c.journal.entries(c.t)) == 0, "last line of the holder's command %.3f s before the waiter's first", next.at.Sub(end.at).Seconds())
+	expect(stall.Timing(c.t), c.holder.ended.Before(next.at), "the holder's lock ended %.3f s before the waiter had it", next.at.Sub(c.holder.ended).Seconds())
+	within(c.t, "next holder after the fault", next.at.Sub(since), bound)
+}
+
+// turns waits until both commands have exited, and checks that the token increased. It returns the
+// holder's last line and the waiter's first line.
+func (c *contest) turns() (end, next entry) {
+	c.t.Helper()
+	c.holder.wait()
+	c.waiter.want(0)
+	entries := c.journal.entries(c.t)
+	held, waited := by(entries, "holder"), by(entries, "waiter")
+	if len(waited) == 0 {
+		c.waiter.reporter().Fatal("the waiter never had the lock")
+	}
+	end, next = held[len(held)-1], waited[0]
+	expectHigherToken(c.t, end.token, next.token)
+	return end, next
+}
+
+// If the holder's agent is killed, the holder's command is stopped before the next command starts.
+func TestKillHolder(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := startContest(t, 20)
+		killed := time.Now()
+		c.kill("n1")
+		c.expectFailover(killed)
+	})
+}
+
+// If the agent is paused for two lease TTLs, "dmutex lock" stops its command by its own clock.
+func TestStopAgent(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := startContest(t, 20)
+		stopped := time.Now()
+		if err := c.Stop("n1"); err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(2*ttl, func() { _ = c.Continue("n1") })
+		c.expectFailover(stopped)
+	})
+}
+
+// When two other members are killed, held, awaited and new locks keep working.
+func TestKillTwo(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := startContest(t, 20)
+		killed := time.Now()
+		c.kill("n4", "n2") // Without rotation, n4 would be the root.
+		for i := range 5 {
+			begin := time.Now()
+			c.lock(c.Nodes()[2+i%2*2], fmt.Sprintf("new-%d", i), "--", "true").want(0)
+			within(t, "new lock", time.Since(begin), 2*time.Second)
+		}
+		time.Sleep(max(0, 2*ttl-time.Since(killed)))
+		c.holder.holds(killed)
+		released := time.Now()
+		if err := c.holder.Signal(syscall.SIGTERM); err != nil {
+			t.Fatal(err)
+		}
+		_, next := c.turns()
+		count := overlaps(c.journal.entries(t))
+		expect(t, count == 0, "the waiter had it after the holder, overlaps %d", count)
+		within(t, "waiter after the release", next.at.Sub(released), 2*time.Second)
+	})
+}
+
+// The agent, "dmutex lock" and its guard are all paused for two lease TTLs. The kernel then kills
+// the command's process group before the next command starts.
+func TestStopAll(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := startContest(t, 20)
+		supervisors := c.supervisors()
+		c.pause(supervisors...)
+		signal(t, syscall.SIGCONT, supervisors...)
+		c.holder.want(70)
+		c.turns()
+		count := overlaps(c.journal.entries(t))
+		expect(t, count == 0, "the waiter had it after the holder, overlaps %d", count)
+	})
+}
+
+// A process that has left the command's process group is paused together with its supervisors. Only
+// the fencing token can then reject its late writes.
+func TestStopAllWithAnotherProcessGroup(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := startContest(t, 400, "setsid", "--fork", "--wait")
+		supervisors := c.supervisors()
+		group := -childOf(t, childOf(t, supervisors[0])) // A negative PID addresses the process group.
+		c.pause(append(supervisors, group)...)
+		signal(t, syscall.SIGCONT, group) // Let the process write before its supervisors resume.
+		poll.Until(t, patience, "a late write", func() bool {
+			entries, _ := c.journal.read() // An error means that a line is incomplete.
+			refused, accepted := lateWrites(entries, "holder")
+			return refused+accepted > 0
+		})
+		signal(t, syscall.SIGCONT, supervisors...)
+		c.holder.want(70)
+		c.waiter.want(0)
+		refused, accepted := lateWrites(c.journal.entries(t), "holder")
+		expect(t, accepted == 0, "late writes: %d accepted", accepted)
+		expect(t, refused > 0, "late writes: %d refused by the token", refused)
+	})
+}
+
+// supervisors returns the PIDs of the holder's guard, of its "dmutex lock" and of its agent.
+func (c *contest) supervisors() []int {
+	c.t.Helper()
+	agent, err := c.Agent("n1")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return []int{childOf(c.t, c.holder.PID()), c.holder.PID(), agent.PID()}
+}
+
+// pause stops processes. It returns when the waiter's command has started and two lease TTLs have
+// passed.
+func (c *contest) pause(pids ...int) {
+	c.t.Helper()
+	c.t.Cleanup(func() { // Leave no paused process behind.
+		for _, pid := range pids {
+			_ = syscall.Kill(pid, syscall.SIGCONT)
+		}
+	})
+	stopped := time.Now()
+	signal(c.t, syscall.SIGSTOP, pids...)
+	poll.Until(c.t, patience, "the waiter's command", func() bool { return c.journal.has("waiter", 0) })
+	within(c.t, "next holder after the stop", by(c.journal.entries(c.t), "waiter")[0].at.Sub(stopped), bound)
+	time.Sleep(max(0, 2*ttl-time.Since(stopped)))
+}
+
+func signal(t testing.TB, s syscall.Signal, pids ...int) {
+	t.Helper()
+	for _, pid := range pids {
+		if err := syscall.Kill(pid, s); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// childOf returns the only child of a process. The child of "dmutex lock" is its guard, and the
+// guard's child is the command.
+func childOf(t testing.TB, pid int) int {
+	t.Helper()
+	lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // Any thread may be the parent.
+	if err != nil {
+		t.Fatal(err)
+	}
+	var children []string
+	for _, list := range lists {
+		text, err := os.ReadFile(list)
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			t.Fatal(err)
+		}
+		children = append(children, strings.Fields(string(text))...)
+	}
+	if len(children) != 1 {
+		t.Fatalf("process %d has the children %v, want one", pid, children)
+	}
+	child, err := strconv.Atoi(children[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	return child
+}
+
+// "dmutex lock" is killed, in half of the runs together with its agent. Its command must stop
+// before the next one starts, even though timeout(1) has moved it to another process group.
+func TestKillLock(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := startMembers(t, 3)
+		for i := range 6 {
+			name, j, agentToo := fmt.Sprintf("job-%d", i), newJournal(t), i%2 == 1
+			script := string(newJournal(t))
+			if err := os.WriteFile(script, []byte(j.script("holder", 1_000_000)), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			holder := c.lock("n1", name, "--", "sh", "-c", "timeout 60 sh "+script+"; true")
+			poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
+			killed := time.Now()
+			if err := holder.Signal(syscall.SIGKILL); err != nil {
+				t.Fatal(err)
+			}
+			if agentToo {
+				c.kill("n1")
+			}
+			next := c.lock("n2", name, j.worker("next", 30)...)
+			holder.wait()
+			next.want(0)
+			entries := j.entries(t)
+			expect(t, overlaps(entries) == 0, "%s, agent killed too %v: overlaps %d, next one after %.3f s",
+				name, agentToo, overlaps(entries), by(entries, "next")[0].at.Sub(killed).Seconds())
+			if agentToo {
+				c.launch("n1")
+				c.awaitReady("n1")
+			}
+		}
+	})
+}
+
+// A third node forces an unlock. The holder is notified, and the next holder has a higher token.
+func TestForce(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := startContest(t, 20)
+		unlock := []string{"unlock", "--force", "job", "--yes"}
+		c.dmutex("n4", append(unlock, "--lease", "1.2.3.4")...).want(1) // No lease has this ID.
+		forced := time.Now()
+		c.dmutex("n4", append(unlock, "--as", "ann")...).want(0)
+		c.holder.want(70)
+		expect(t, strings.Contains(c.holder.output(), "forced by ann"), "the holder learns who forced the unlock")
+		_, next := c.turns()
+		within(t, "next holder after the command", next.at.Sub(forced), 2*time.Second)
+		t.Logf("     the victim's lock ended %.3f s before the next one began; if this is negative, only fencing tokens protect the resource",
+			next.at.Sub(c.holder.ended).Seconds())
+	})
+}

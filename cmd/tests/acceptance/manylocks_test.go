@@ -1,0 +1,214 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+const (
+	// holderVariable makes the test binary run runHolder. Its value lists the peers.
+	holderVariable = "DMUTEX_TEST_HOLDER"
+	// maxLocks is the documented limit of locks that one node holds or waits for.
+	maxLocks = 10_000
+	// holderQuota is the percentage of a core on which a node must keep that many locks.
+	holderQuota = 7
+)
+
+// The tests in this file do not run in parallel with others, which would distort their results.
+
+func TestManyLocksCostLittleCPU(t *testing.T) {
+	stall.Try(t, func(t testing.TB) {
+		const period = 4 * ttl
+		_, h := startHolder(t, 3)
+		var base time.Duration
+		for _, locks := range []int{1, 1000, maxLocks} {
+			h.wantHeld(locks, locks)
+			time.Sleep(ttl) // The holder announces its leases after two seconds.
+			before := cpuTime(t, h.Process)
+			time.Sleep(period)
+			perSecond := (cpuTime(t, h.Process) - before) / (period / time.Second)
+			t.Logf("     %d held locks: %.2f %% of a core", locks, 100*perSecond.Seconds())
+			if locks == 1 {
+				base = perSecond
+				continue
+			}
+			what := fmt.Sprintf("CPU time per second for %d locks, beyond that for one", locks)
+			within(t, what, perSecond-base, time.Duration(locks)*5*time.Microsecond)
+		}
+		h.wantHeld(maxLocks+1, maxLocks)
+	})
+}
+
+func TestManyLocksSurviveOnASmallQuota(t *testing.T) {
+	stall.Try(t, func(t testing.TB) {
+		c, h := startHolder(t, 3)
+		h.wantHeld(maxLocks, maxLocks)
+		h.awaitGrants(c, "n1", "n2")
+		limitCPU(t, h.PID(), holderQuota)
+		time.Sleep(4 * ttl)
+		h.wantHeld(0, maxLocks)
+
+		t.Log("     n1 crashes and restarts")
+		c.kill("n1")
+		time.Sleep(ttl)
+		c.launch("n1")
+		c.awaitReady("n1")
+		h.awaitGrants(c, "n1")
+
+		t.Log("     n2 crashes, so every lock depends on a new grant from n1")
+		c.kill("n2")
+		time.Sleep(3 * ttl)
+		h.wantHeld(0, maxLocks)
+	})
+}
+
+// The remaining four members have no tree quorum for some locks, which then depend on the majority.
+func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
+	c, h := startHolder(t, 7)
+	h.wantHeld(maxLocks, maxLocks)
+	h.awaitGrants(c, "n1", "n2", "n3", "n4", "n5", "n6")
+	limitCPU(t, h.PID(), holderQuota)
+	for _, victims := range [][]string{{"n1", "n2", "n3"}, {"n4", "n5", "n6"}} {
+		t.Logf("     %v crash and restart", victims)
+		c.kill(victims...)
+		time.Sleep(2 * ttl) // The outage outlasts the grants of the victims.
+		h.wantHeld(0, maxLocks)
+		for _, name := range victims {
+			c.launch(name)
+		}
+		c.awaitReady(victims...)
+		h.awaitGrants(c, victims...)
+	}
+}
+
+// lockHolder is a process that embeds the last member and holds many locks.
+type lockHolder struct {
+	*fleet.Process
+
+	t   testing.TB
+	in  io.Writer
+	out *bufio.Reader
+}
+
+// startHolder starts a cluster of the given size. The last member is a lockHolder, and the other
+// members are agents.
+func startHolder(t testing.TB, members int) (*cluster, *lockHolder) {
+	t.Helper()
+	names := fleet.Names(members)
+	c, agents := newCluster(t, fleet.Config{Members: names}), names[:members-1]
+	for _, name := range agents {
+		c.launch(name)
+	}
+	var peers []string
+	for _, p := range c.Peers(names[members-1]) {
+		peers = append(peers, p.Name+"="+p.Addr)
+	}
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = append(os.Environ(), holderVariable+"="+strings.Join(peers, ","), "DMUTEX_STATE="+c.StateDir(names[members-1]), "GOMAXPROCS=1")
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	c.must(errors.Join(inErr, outErr))
+	h := &lockHolder{Process: c.daemon("the holder", cmd), t: t, in: in, out: bufio.NewReader(out)}
+	c.awaitReady(agents...)
+	return c, h
+}
+
+// wantHeld makes the holder request locks until it has requested total of them, and checks how many
+// it holds afterwards.
+func (h *lockHolder) wantHeld(total, want int) {
+	h.t.Helper()
+	var held int
+	fmt.Fprintln(h.in, total)
+	if _, err := fmt.Fscanln(h.out, &held); err != nil {
+		h.t.Fatalf("the holder does not answer: %v", err)
+	}
+	reporter := h.t
+	if held < want { // Leases were lost.
+		reporter = stall.Timing(h.t)
+	}
+	if held != want {
+		reporter.Fatalf("the holder has %d locks, want %d", held, want)
+	}
+}
+
+// awaitGrants waits until each of the given members has granted all locks. It checks meanwhile that
+// the holder loses none.
+func (h *lockHolder) awaitGrants(c *cluster, members ...string) {
+	h.t.Helper()
+	began := time.Now()
+	for _, name := range members {
+		poll.Until(h.t, 40*ttl, name+" has granted all locks", func() bool {
+			time.Sleep(ttl / 3) // Counting the locks costs the holder processor time.
+			h.wantHeld(0, maxLocks)
+			return c.grantsAll(name)
+		})
+	}
+	h.t.Logf("     %v have granted all locks after %v", members, time.Since(began).Round(time.Second))
+}
+
+// grantsAll reports whether the metrics of a member show a grant or a queue for all locks.
+func (c *cluster) grantsAll(member string) bool {
+	resp, err := c.HTTP(member).Get("http://" + c.API(member) + "/metrics")
+	c.must(err)
+	defer resp.Body.Close()
+	metrics, err := io.ReadAll(resp.Body)
+	c.must(err)
+	return regexp.MustCompile(fmt.Sprintf(`(?m)^dmutex_locks\b.* %d$`, maxLocks)).Match(metrics)
+}
+
+// runHolder is the main function of a lockHolder. For each number on standard input, it requests
+// locks up to that total and prints how many it holds.
+func runHolder(peers string) int {
+	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
+	cfg.LeaseTTL = 3 * time.Second
+	cfg.Peers, _ = dmutex.ParsePeers(strings.Split(peers, ",")) // Start rejects an empty list.
+	cfg.Name, cfg.Slog = fmt.Sprint("n", len(cfg.Peers)), slog.Default()
+	cfg.StateDir = os.Getenv("DMUTEX_STATE")
+	node, err := dmutex.Start(cfg)
+	if err == nil {
+		err = node.Init(context.Background())
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	var leases []*dmutex.Lease
+	for total := 0; ; {
+		if _, err := fmt.Scanln(&total); err != nil {
+			return 0
+		}
+		for len(leases) < total {
+			// Without a long hold, a lease survives only short stalls until it has all grants.
+			lease, err := node.Mutex(fmt.Sprint("lock-", len(leases)), dmutex.WithLongHold()).Lock(context.Background())
+			if err != nil {
+				fmt.Fprintln(os.Stderr, err)
+				break
+			}
+			leases = append(leases, lease)
+		}
+		held := 0
+		for _, lease := range leases {
+			if lease.Context().Err() == nil {
+				held++
+			}
+		}
+		fmt.Println(held)
+	}
+}

@@ -1,0 +1,298 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/transport/testca"
+)
+
+const (
+	// prometheusHost has no agent.
+	prometheusHost = "h8"
+	// alertMinute replaces each minute for which the condition of an alert must last.
+	alertMinute = 3 * time.Second
+	leaseLost   = "DmutexLeaseLost h1"
+)
+
+// monitored is a site whose agents have the monitoring port of docs/METRICS.md.
+type monitored struct {
+	*site
+
+	prometheus *fleet.Process
+	client     *fleet.Process // The agent on clientHost. Its API uses TLS.
+	ignored    string         // An alert that may fire at any time.
+}
+
+func startMonitored(t testing.TB) *monitored {
+	t.Helper()
+	m := &monitored{site: startSite(t, setup{ttl: ttl, ca: testca.New(t)}, hosts(3))}
+	for _, host := range hosts(3) {
+		m.configureMonitoring(host, hosts(3), "")
+		m.hangUp(host)
+	}
+	return m
+}
+
+func (m *monitored) write(name, text string) { m.must(os.WriteFile(m.path(name), []byte(text), 0o600)) }
+
+func (m *monitored) configureMonitoring(host string, peers []string, more string) {
+	m.write(host+".toml", fmt.Sprintf("peers = %q\n", strings.Join(peers, ","))+guideBlocks(m.t, "METRICS.md", "toml")+more)
+}
+
+func (m *monitored) agent(host string) *fleet.Process {
+	if host == clientHost {
+		return m.client
+	}
+	agent, err := m.Agent(host)
+	m.must(err)
+	return agent
+}
+
+func (m *monitored) hangUp(hosts ...string) {
+	for _, host := range hosts {
+		m.must(m.agent(host).Signal(syscall.SIGHUP))
+	}
+}
+
+func (m *monitored) lead(host string) *program {
+	return m.lock(host, "billing", "--", "sleep", "infinity")
+}
+
+// startPrometheus starts Prometheus with the shipped alerts and without targets.
+func (m *monitored) startPrometheus() {
+	rules, err := os.ReadFile("../../dmutex/packaging/chart/alerts.yml")
+	m.must(err)
+	m.write("alerts.yml", regexp.MustCompile(`for: \d+m`).ReplaceAllStringFunc(string(rules), func(wait string) string {
+		minutes, _ := strconv.Atoi(strings.Trim(wait, "for: m"))
+		return fmt.Sprintf("for: %.0fs", (time.Duration(minutes) * alertMinute).Seconds())
+	}))
+	m.write("locks.yml", guideBlocks(m.t, "METRICS.md", "yaml locks.yml"))
+	m.scrape()
+	m.programs = map[string][]string{prometheusHost: {"prometheus"}}
+	m.prometheus = m.daemon("Prometheus", m.On(prometheusHost, "--config.file", m.path("prometheus.yml"), "--storage.tsdb.path", m.path("data")))
+}
+
+// scrape gives Prometheus the configuration of the guide, with these targets.
+func (m *monitored) scrape(targets ...string) {
+	const listed = "h1.example.net:7990, h2.example.net:7990, h3.example.net:7990"
+	var addrs []string
+	for _, host := range targets {
+		addrs = append(addrs, host+":7990")
+	}
+	config := strings.NewReplacer(listed, strings.Join(addrs, ", "), "15s", "1s").Replace(guideBlocks(m.t, "METRICS.md", "yaml prometheus.yml"))
+	m.write("prometheus.yml", "global: {evaluation_interval: 1s}\n"+config)
+	if m.prometheus != nil {
+		m.must(m.prometheus.Signal(syscall.SIGHUP))
+	}
+}
+
+// alerts evaluates a query for alerts. It returns the name of each, and the member, lock or host.
+func (m *monitored) alerts(query string) ([]string, error) {
+	response, err := m.HTTP(prometheusHost).Get("http://127.0.0.1:9090/api/v1/query?query=" + url.QueryEscape(query))
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	var body struct {
+		Error string
+		Data  struct {
+			Result []struct{ Metric map[string]string }
+		}
+	}
+	if err := json.NewDecoder(response.Body).Decode(&body); err != nil || body.Error != "" {
+		return nil, fmt.Errorf("%s: %v %s", query, err, body.Error) //nolint:errorlint // The error may be nil.
+	}
+	var names []string
+	for _, result := range body.Data.Result {
+		l := result.Metric
+		names = append(names, strings.TrimSpace(l["alertname"]+" "+l["member"]+l["lock"]+strings.TrimSuffix(l["instance"], ":7990")))
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(names, func(name string) bool { return name == m.ignored }), nil
+}
+
+// awaitAlerts waits until exactly these alerts fire, and no other is pending.
+func (m *monitored) awaitAlerts(cause string, want ...string) {
+	m.t.Helper()
+	slices.Sort(want)
+	for began := time.Now(); ; time.Sleep(time.Second / 4) {
+		firing, _ := m.alerts(`ALERTS{alertstate="firing"}`)
+		active, err := m.alerts("ALERTS")
+		if err == nil && slices.Equal(firing, want) && slices.Equal(active, want) {
+			m.t.Logf("ok   %s: %q after %.0f s", cause, want, time.Since(began).Seconds())
+			return
+		}
+		if time.Since(began) > patience {
+			m.t.Fatalf("FAIL %s: %q fire and %q are active, want %q (error: %v)", cause, firing, active, want, err)
+		}
+	}
+}
+
+// TestAlerts causes the condition of each shipped alert, and removes it again.
+func TestAlerts(t *testing.T) {
+	needsHosts(t)
+	if _, err := exec.LookPath("prometheus"); err != nil {
+		t.Skip("the alerts are not tested: install the program prometheus")
+	}
+	check(t, func(t testing.TB) {
+		m := startMonitored(t)
+		m.startClient()
+		m.startPrometheus()
+		m.awaitAlerts("no targets", "DmutexNoTargets")
+		m.scrape("h1", "h2", "h3", clientHost)
+		m.awaitAlerts("no leader", "DmutexLockHasNoHolder billing")
+		lost := time.Now()
+		m.breakMembers()
+		m.restartAll()
+		m.breakStorage()
+		m.breakCertificates()
+		m.breakOtherNodes()
+		m.checkDashboard()
+		time.Sleep(time.Until(lost.Add(5 * time.Minute))) // This time is part of the expression.
+		m.ignored = ""
+		m.awaitAlerts("five minutes after the lost lease")
+		m.expectAllAlertsFired()
+	})
+}
+
+func (m *monitored) startClient() {
+	names, err := os.ReadFile(m.path("hosts"))
+	m.must(err)
+	m.write("hosts", fmt.Sprintln(string(names)+ipOf(m.address(clientHost)), clientHost))
+	m.ca.Write(m.path("api"), m.ca.Server("localhost"))
+	m.configureMonitoring(clientHost, hosts(3),
+		fmt.Sprintf("api-cert-file = %q\napi-key-file = %q\n", m.path("api/tls.crt"), m.path("api/tls.key")))
+	m.client = m.daemon("the client", m.AgentCommand(clientHost))
+}
+
+// breakMembers kills one member and then another. Afterward, a leader runs on h2.
+func (m *monitored) breakMembers() {
+	m.lead("h1")
+	m.awaitAlerts("a leader")
+	m.kill("h3")
+	m.awaitAlerts("one dead member", "DmutexMemberDown h3", "DmutexNoSpareMember")
+	m.kill("h2")
+	m.awaitAlerts("two dead members", "DmutexMemberDown h2", "DmutexMemberDown h3", "DmutexNoQuorum", "DmutexLockHasNoHolder billing", leaseLost)
+	m.ignored = leaseLost
+	m.launch("h2")
+	m.launch("h3")
+	m.lead("h2")
+	m.awaitAlerts("all members are back")
+}
+
+func (m *monitored) restartAll() {
+	began := time.Now()
+	for _, host := range hosts(3) {
+		m.dmutex(host, "members", "--ok-to-stop", "--wait", "1m").want(0)
+		m.stop(host)
+		time.Sleep(time.Second) // Prometheus sees the dead target.
+		m.launch(host)
+		m.awaitReadyz(host)
+	}
+	time.Sleep(3 * alertMinute)
+	fired, err := m.alerts(fmt.Sprintf(`max_over_time(ALERTS{alertstate="firing"}[%dms])`, time.Since(began).Milliseconds()))
+	expect(stall.Timing(m.t), err == nil && len(fired) == 0, "a rolling restart has raised %q (error: %v)", fired, err)
+}
+
+func (m *monitored) breakStorage() {
+	limitFiles := func(size uint64) {
+		for _, host := range []string{"h1", "h3"} {
+			m.must(unix.Prlimit(m.agent(host).PID(), unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: size, Max: unix.RLIM_INFINITY}, nil))
+		}
+	}
+	limitFiles(0)
+	m.awaitAlerts("two members cannot write", "DmutexValuesNotWritable", "DmutexStateDirectoryFailing h1", "DmutexStateDirectoryFailing h3")
+	limitFiles(unix.RLIM_INFINITY)
+	m.awaitAlerts("they can write again")
+
+	m.lock("h1", "failing", "--once", "ever", "--", "false").want(1)
+	m.lock("h1", "missing", "--once", "5s", "--", "true").want(0)
+	m.sh("mv h3 moved")
+	m.awaitAlerts("a failed job, a missing run and a moved directory", "DmutexJobFailed failing", "DmutexJobFailed missing", "DmutexStatusWarning")
+	m.lock("h3", "failing", "--once", "ever", "--", "true").want(0)
+	m.dmutex("h3", "jobs", "--forget", "missing").want(0)
+	m.sh("mv moved h3")
+	m.awaitAlerts("a success, a forgotten job and the directory in its place")
+}
+
+func (m *monitored) breakCertificates() {
+	m.renewCertificates(5*day, 20*day)
+	m.awaitAlerts("old certificates", "DmutexCertificateExpiresSoon h1", "DmutexCAExpiresSoon", "DmutexAPICertificateExpiresSoon "+clientHost)
+	m.renewCertificates(100*day, 1000*day)
+	m.awaitAlerts("new certificates")
+}
+
+// renewCertificates sets the lifetime of the certificates of h1 and of the API, and that of the CA.
+func (m *monitored) renewCertificates(life, caLife time.Duration) {
+	m.ca = m.ca.Reissue(testca.ValidFor(caLife))
+	m.ca.Write(m.path("keys", "h1"), m.ca.Member("dmutex", "h1", testca.ValidFor(life)))
+	m.ca.Write(m.path("api"), m.ca.Server("localhost", testca.ValidFor(life)))
+	for _, host := range append(hosts(3), clientHost) {
+		m.write("keys/"+host+"/ca.crt", string(m.ca.PEM))
+		m.hangUp(host)
+	}
+}
+
+func (m *monitored) breakOtherNodes() {
+	m.partition([]string{clientHost}, hosts(3))
+	m.reload(hosts(3), "h3") // This configuration has no monitoring port.
+	m.configureMonitoring("h4", hosts(4), "")
+	m.launch("h4")
+	m.scrape("h1", "h2", "h3", "h4", clientHost)
+	m.awaitAlerts("a partitioned client, a closed port and an unlisted member",
+		"DmutexNodeIsolated "+clientHost, "DmutexTargetDown h3", "DmutexMemberNotJoining h4")
+	m.partition(nil, nil)
+	m.configureMonitoring("h3", hosts(3), "")
+	m.hangUp("h3")
+	m.retire("h4")
+	m.scrape("h4")
+	m.awaitAlerts("the only target is switched off", "DmutexNoMemberScraped")
+	m.scrape(clientHost)
+	m.awaitAlerts("only a client is scraped", "DmutexLockHolderUnknown billing")
+	m.scrape("h1", "h2", "h3", clientHost)
+	m.awaitAlerts("all are scraped again")
+}
+
+// checkDashboard checks that each query of the dashboard has a result.
+func (m *monitored) checkDashboard() {
+	text, err := os.ReadFile("../../../docs/grafana-dashboard.json")
+	m.must(err)
+	var dashboard struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	m.must(json.Unmarshal(text, &dashboard))
+	variables := strings.NewReplacer("$job", "dmutex", "$namespace", ".*", "$cluster", ".*", "$__rate_interval", "1m")
+	for _, panel := range dashboard.Panels {
+		for _, target := range panel.Targets {
+			if found, err := m.alerts(variables.Replace(target.Expr)); len(found) == 0 {
+				m.t.Errorf("FAIL the dashboard's query %s has no result (error: %v)", target.Expr, err)
+			}
+		}
+	}
+}
+
+func (m *monitored) expectAllAlertsFired() {
+	fired, err := m.alerts(`count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))`)
+	m.must(err)
+	rules, err := os.ReadFile(m.path("alerts.yml"))
+	m.must(err)
+	all := strings.Count(string(rules), "- alert:")
+	expect(m.t, len(fired) == all, "%d of %d alerts have fired and ended", len(fired), all)
+}

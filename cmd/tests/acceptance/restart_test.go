@@ -1,0 +1,269 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+)
+
+// queue is a job under "dmutex lock" that runs until end is called, and the jobs that wait for its
+// lock.
+type queue struct {
+	lock     string
+	journal  journal
+	programs []*program // In the order of their requests.
+}
+
+// lineUp starts the job at the first agent, and a waiter at each of the others, in this order.
+func (c *cluster) lineUp(lock string, agents ...string) *queue {
+	c.t.Helper()
+	q := &queue{lock: lock, journal: newJournal(c.t)}
+	for i, agent := range agents {
+		// The script ignores SIGTERM, so that it keeps writing until it is killed.
+		script := fmt.Sprintf(`%s; trap '' TERM; say in; while sleep 0.1; [ ! -e %s.end ]; do say tick; done; say out`,
+			q.journal.writerFunc(fmt.Sprint(i)), q.journal)
+		q.programs = append(q.programs, c.lock(agent, lock, "--wait", "10m", "--", "sh", "-c", script))
+		poll.Until(c.t, patience, fmt.Sprint("place ", i, " in the queue of ", lock), func() bool {
+			answer, err := c.Client(agents[0]).InspectLock(c.t.Context(), lock)
+			return err == nil && answer.Waiting == i && q.journal.has("0", 0)
+		})
+	}
+	return q
+}
+
+// end lets the job end, and waits for all. It returns their exit statuses and what they wrote.
+func (q *queue) end(t testing.TB) (statuses []int, entries []entry) {
+	t.Helper()
+	if err := os.WriteFile(string(q.journal)+".end", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range q.programs {
+		statuses = append(statuses, p.wait())
+	}
+	return statuses, q.journal.entries(t)
+}
+
+// expectServed checks that the running jobs outlive their current deadlines, and that the waiters
+// are then served in order.
+func (s *site) expectServed(queues ...*queue) {
+	s.t.Helper()
+	time.Sleep(s.ttl)
+	for _, q := range queues {
+		statuses, entries := q.end(s.t)
+		var turns []string
+		for _, e := range entries {
+			if e.word == "out" {
+				turns = append(turns, e.who)
+			}
+		}
+		var output string
+		for _, p := range q.programs {
+			if p.Status() != 0 {
+				output += "\n" + p.output()
+			}
+		}
+		job := by(entries, "0")
+		expect(s.t, overlaps(entries) == 0, "%s: %d overlaps", q.lock, overlaps(entries))
+		expect(stall.Timing(s.t), output == "" && len(turns) == len(statuses) && slices.IsSorted(turns), "%s: the job ran for %.1f s; turns %v, exit statuses %v%s",
+			q.lock, job[len(job)-1].at.Sub(job[0].at).Seconds(), turns, statuses, output)
+	}
+}
+
+// self returns a member's status as reported by that member.
+func (s *site) self(host string) status.Member {
+	s.t.Helper()
+	answer, err := s.Client(host).Inspect(s.t.Context(), client.Query{})
+	s.must(err)
+	return answer.Members[slices.IndexFunc(answer.Members, func(m status.Member) bool { return m.Self })]
+}
+
+func (s *site) expectClean(names ...string) {
+	s.t.Helper()
+	for _, name := range names {
+		m := s.self(name)
+		expect(stall.Timing(s.t), m.Start == status.CleanStart && m.StartupWait == 0, "start of %s: %q, startup wait %v", name, m.Start, m.StartupWait)
+	}
+}
+
+// roll restarts agents with this build, each as soon as the one before is ready.
+func (s *site) roll(names ...string) {
+	s.t.Helper()
+	for _, name := range names {
+		asked := time.Now()
+		s.stop(name)
+		delete(s.programs, name)
+		began := time.Now()
+		s.launch(name)
+		s.jobs.running.Go(func() { // The next restart must not wait for this lock.
+			if lease, err := s.Acquire(s.jobs.over, name, "first of "+name); err != nil {
+				stall.Timing(s.t).Errorf("FAIL first lock of %s: %v", name, err)
+			} else {
+				what := fmt.Sprintf("%s stopped in %.3f s; first lock after its start", name, began.Sub(asked).Seconds())
+				within(s.t, what, time.Since(began), time.Second/2)
+				lease.Release()
+			}
+		})
+		s.serve(name)
+	}
+}
+
+// A clean restart interrupts no job and no waiter, and a finished --once job is not repeated.
+func TestRestart(t *testing.T) {
+	needsHosts(t)
+	check(t, func(t testing.TB) {
+		s, once := startSite(t, setup{ttl: ttl}, hosts(3)), newJournal(t)
+		runOnce := func(agent string) {
+			s.lock(agent, "nightly", append([]string{"--once", "ever"}, once.worker(agent, 0)...)...).want(0)
+		}
+		runOnce("h1")
+		if t.Failed() { // The job is not recorded, so it may run again.
+			return
+		}
+		here, there := s.lineUp("here", "h1", "h2"), s.lineUp("there", "h2", "h1", "h3")
+		s.restart(hosts(3), "h1")
+		s.expectClean("h1")
+		if !t.Failed() {
+			s.awaitMembers("h2", "h1: a clean restart")
+		}
+		s.expectServed(here, there)
+		runOnce("h2")
+		expect(t, !once.has("h2", 0), "the job with --once ran once")
+	})
+}
+
+// Jobs survive two consecutive restarts, and a restart that takes most of the lease TTL.
+func TestRestartSlowly(t *testing.T) {
+	alone(t, func(t testing.TB) {
+		s := startSite(t, setup{ttl: ttl}, hosts(3))
+		here, there := s.lineUp("here", "h1", "h2"), s.lineUp("there", "h2", "h1", "h3")
+		s.restart(hosts(3), "h1")
+		s.restart(hosts(3), "h1")
+		time.Sleep(ttl/3 + rand.N(ttl/4)) // The time since the last renewal matters too.
+		began := time.Now()
+		s.stop("h1")
+		expect(stall.Timing(t), time.Since(began) < ttl/16, "stopped in %.3f s", time.Since(began).Seconds())
+		time.Sleep(*awayFor - time.Since(began))
+		s.launch("h1")
+		s.expectClean("h1")
+		s.expectServed(here, there)
+	})
+}
+
+// A job with --once that runs during the restart is not run again by the host that waits for it.
+func TestRestartUnderOnce(t *testing.T) {
+	needsHosts(t)
+	check(t, func(t testing.TB) {
+		s, j := startSite(t, setup{ttl: ttl}, hosts(3)), newJournal(t)
+		var locks []*program
+		for _, agent := range hosts(3) {
+			locks = append(locks, s.lock(agent, "nightly", append([]string{"--once", "ever"}, j.worker(agent, 250)...)...))
+			poll.Until(t, patience, "the job", func() bool { return j.has("h1", 10) })
+		}
+		s.roll(hosts(3)...)
+		for _, lock := range locks {
+			lock.want(0)
+		}
+		if locks[0].Status() == 0 { // A job that has lost its lock may run again.
+			expect(t, !j.has("h2", 0) && !j.has("h3", 0), "the job ran once")
+		}
+	})
+}
+
+// lineUpFive gives each of five agents a job and three waiters. Those of h1 wait for its own job.
+func (s *site) lineUpFive() []*queue {
+	s.t.Helper()
+	queues, others := []*queue{s.lineUp("job of h1", "h1", "h1", "h1", "h1")}, hosts(5)[1:]
+	for i, name := range others {
+		queues = append(queues, s.lineUp("job of "+name, slices.Concat(others[i:], others[:i])...))
+	}
+	return queues
+}
+
+// Five busy agents are upgraded one after the other. Their jobs keep the older "dmutex lock".
+func TestUpgrade(t *testing.T) {
+	alone(t, func(t testing.TB) {
+		list, programs := hosts(5), make(map[string][]string)
+		for _, name := range list {
+			if *older != "" {
+				programs[name] = []string{*older}
+			}
+		}
+		s := startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: programs}, list).busy(list)
+		queues := s.lineUpFive()
+		began := time.Now()
+		s.roll(list...)
+		t.Logf("     all upgraded in %.1f s", time.Since(began).Seconds())
+		s.expectClean(list...)
+		time.Sleep(*jobFor - ttl - time.Since(began))
+		s.expectServed(queues...)
+		s.jobs.expectUndisturbed()
+	})
+}
+
+// All agents are restarted at one moment.
+func TestRestartAll(t *testing.T) {
+	alone(t, func(t testing.TB) {
+		list := hosts(5)
+		s := startSite(t, setup{ttl: ttl, roundTrip: *roundTrip}, list)
+		queues := s.lineUpFive()
+		began := time.Now()
+		errs := make([]error, len(list))
+		var all sync.WaitGroup
+		for i, name := range list {
+			all.Go(func() { errs[i] = errors.Join(s.Shutdown(t.Context(), name), s.Start(t.Context(), name)) })
+		}
+		all.Wait()
+		s.must(errors.Join(errs...))
+		s.awaitReadyz(list...)
+		t.Logf("     all ready %.3f s after SIGTERM", time.Since(began).Seconds())
+		s.expectClean(list...)
+		s.expectServed(queues...)
+	})
+}
+
+// Three members become five and three again by restarts, under jobs.
+func TestRestartWithNewPeers(t *testing.T) {
+	alone(t, func(t testing.TB) {
+		s := startBusy(t, hosts(3))
+		first, last := s.lineUp("first", "h1", "h2", "h3"), s.lineUp("last", "h3", "h2", "h1")
+		s.change(hosts(3), hosts(5), (*site).restart)
+		s.expectClean(hosts(3)...)
+		s.change(hosts(5), hosts(3), (*site).restart)
+		s.expectServed(first, last)
+		s.jobs.expectUndisturbed()
+	})
+}
+
+// An agent with --dev normally grants at once. After a crash it waits, because a job of its
+// previous process may still be running.
+func TestDevAfterCrash(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := newCluster(t, fleet.Config{Members: []string{"dev"}, Env: []string{"TMPDIR=" + t.TempDir()}})
+		agent := c.dmutex("dev", "agent", "--dev")
+		q := c.lineUp("job", "dev")
+		if err := agent.Kill(); err != nil {
+			t.Fatal(err)
+		}
+		killed := time.Now()
+		c.dmutex("dev", "agent", "--dev")
+		c.lock("dev", "job", q.journal.worker("next", 50)...).want(0)
+		q.programs[0].want(70)
+		entries := q.journal.entries(t)
+		waited := by(entries, "next")[0].at.Sub(killed)
+		expect(t, overlaps(entries) == 0 && waited >= ttl, "%d overlaps; the next job began %.1f s after the crash",
+			overlaps(entries), waited.Seconds())
+	})
+}

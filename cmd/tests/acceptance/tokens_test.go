@@ -1,0 +1,133 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+)
+
+const day = 24 * time.Hour
+
+// One of three members is dead, and a second one is stopped for too long for a clean restart. The
+// majority still issues fencing tokens.
+func TestMajorityIssuesTokens(t *testing.T) {
+	needsHosts(t)
+	check(t, func(t testing.TB) {
+		s := startSite(t, setup{ttl: ttl}, hosts(3))
+		s.kill("h3")
+		before := s.token("h1")
+		s.stop("h2")
+		time.Sleep(ttl)
+		s.launch("h2")
+		s.expectStartupWait("h2", "")
+		expectHigherToken(t, before, s.token("h1"))
+	})
+}
+
+// Fencing tokens rise whatever the wall clocks say.
+func TestWrongWallClocks(t *testing.T) {
+	needsHosts(t)
+	program := buildWithClockOffset(t)
+	start := func(t testing.TB) *site {
+		return startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: make(map[string][]string)}, hosts(3))
+	}
+	t.Run("ten years pass, and nothing expires", func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			s := start(t)
+			before := s.token("h1")
+			for _, name := range hosts(3) { // The members connect across the difference, too.
+				s.kill(name)
+				s.boot(program, 3653*day, name)
+				s.awaitReadyz(hosts(3)...)
+			}
+			expectHigherToken(t, before, s.token("h2"))
+			members := s.dmutex("h1", "members")
+			members.wait()
+			expect(t, !strings.Contains(strings.ToLower(members.output()), "expire"), "something expires: %s", members.output())
+		})
+	})
+	t.Run("one member boots a day ahead", func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			s := start(t)
+			s.kill("h1")
+			s.boot(program, day, "h1")
+			s.awaitReadyz("h1")
+			before := s.token("h1")
+			s.stop(hosts(3)...)
+			time.Sleep(ttl)
+			s.boot(program, 0, hosts(3)...)
+			expectHigherToken(t, before, s.token("h2"))
+		})
+	})
+	t.Run("all lose power, and two boot a day behind", func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			s := start(t)
+			before := s.token("h3")
+			s.kill(hosts(3)...)
+			began := time.Now()
+			s.boot(program, -day, "h1", "h2")
+			expectHigherToken(t, before, s.token("h1"))
+			took := time.Since(began)
+			expect(stall.Timing(t), took < 2*ttl, "the next token came %.2f s after the boot, bound %v", took.Seconds(), 2*ttl)
+		})
+	})
+}
+
+// buildWithClockOffset builds a dmutex whose wall clock is off by the seconds in the environment
+// variable CLOCK_OFFSET. Linux has no namespace for the wall clock, and Go programs bypass
+// libfaketime, so the build patches package time.
+func buildWithClockOffset(t *testing.T) string {
+	t.Helper()
+	const reading = "sec, nsec, mono := runtimeNow()\n"
+	const offset = `
+var clockOffset = func() int64 {
+	text, _ := syscall.Getenv("CLOCK_OFFSET")
+	seconds, _ := atoi(text)
+	return int64(seconds)
+}()
+`
+	must := func(output []byte, err error) []byte {
+		if err != nil {
+			t.Fatalf("%v: %s", err, output)
+		}
+		return output
+	}
+	root := strings.TrimSpace(string(must(exec.Command("go", "env", "GOROOT").Output())))
+	original, dir := filepath.Join(root, "src/time/time.go"), t.TempDir()
+	text := must(os.ReadFile(original))
+	text = bytes.ReplaceAll(text, []byte(reading), []byte(reading+"sec += clockOffset\n"))
+	text = bytes.Replace(text, []byte("import ("), []byte(`import ("syscall";`), 1)
+	patched, overlay, program := filepath.Join(dir, "time.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "dmutex")
+	must(nil, os.WriteFile(patched, append(text, offset...), 0o600))
+	must(nil, os.WriteFile(overlay, must(json.Marshal(map[string]any{"Replace": map[string]string{original: patched}})), 0o600))
+	must(exec.Command("go", "build", "-overlay", overlay, "-o", program, "github.com/treequorum/dmutex/cmd/dmutex").CombinedOutput())
+	return program
+}
+
+func withClockOffset(program string, offset time.Duration) []string {
+	return []string{"env", "CLOCK_OFFSET=" + strconv.Itoa(int(offset.Seconds())), program}
+}
+
+// boot starts agents whose wall clocks are off, and checks that their histories show the offset.
+func (s *site) boot(program string, offset time.Duration, names ...string) {
+	s.t.Helper()
+	for _, name := range names {
+		s.programs[name] = withClockOffset(program, offset)
+		s.launch(name)
+		history, err := s.Client(name).History(s.t.Context())
+		s.must(err)
+		if got := time.Until(history.Entries[0].Time); (got - offset).Abs() > time.Minute {
+			s.t.Fatalf("the clock of %s is off by %v, want %v", name, got, offset)
+		}
+	}
+}

@@ -1,0 +1,303 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
+)
+
+// edit replaces a text in a source file of the program.
+type edit struct{ file, old, new string }
+
+// buildWith builds the program with some edits, and returns its path.
+func buildWith(t testing.TB, edits ...edit) string {
+	t.Helper()
+	dir := t.TempDir()
+	replaced := make(map[string]string)
+	for i, e := range edits {
+		path, _ := filepath.Abs(filepath.Join("../../..", e.file))
+		text, err := os.ReadFile(cmp.Or(replaced[path], path))
+		if n := strings.Count(string(text), e.old); n != 1 {
+			t.Fatalf("%s contains %q %d times instead of once (%v): update the edit", e.file, e.old, n, err)
+		}
+		replaced[path] = filepath.Join(dir, fmt.Sprint(i, ".go"))
+		_ = os.WriteFile(replaced[path], []byte(strings.Replace(string(text), e.old, e.new, 1)), 0o600) // The build reports errors.
+	}
+	overlay, _ := json.Marshal(map[string]any{"Replace": replaced})
+	_ = os.WriteFile(filepath.Join(dir, "overlay.json"), overlay, 0o600)
+	build := exec.CommandContext(t.Context(), "go", "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", dir, "../../dmutex")
+	if output, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+	return filepath.Join(dir, "dmutex")
+}
+
+// volumes is a cluster of three members, each with a file system on a drive of its own.
+type volumes struct {
+	*cluster
+	*rack
+	ledger
+}
+
+// newVolumes formats and mounts the drives, but starts no agent.
+func newVolumes(t testing.TB, seed uint64, fileSystem, program string) *volumes {
+	t.Helper()
+	if _, err := exec.LookPath("mkfs." + fileSystem); err != nil {
+		t.Skip(err)
+	}
+	v := &volumes{rack: newRack(t, seed, fleet.Names(3)), ledger: ledger{possible: make(map[string][]string)}}
+	v.cluster = newCluster(t, fleet.Config{
+		Members:   fleet.Names(3),
+		ProgramOn: func(string) []string { return []string{program} },
+		Flags: func(name string) []string {
+			return []string{"--ttl", shortTTL.String(), "--state", filepath.Join(v.StateDir(name), "state")}
+		},
+	})
+	t.Cleanup(v.unmount)
+	options := map[string]string{"ext4": "-F -b 4096 -E nodiscard", "xfs": "-K", "btrfs": "-K"}[fileSystem]
+	v.sh(fmt.Sprintf("mkfs.%s -q %s $drive; mkdir $volume", fileSystem, options), v.Nodes()...)
+	v.sh(mountScript, v.Nodes()...)
+	return v
+}
+
+const mountScript = "mount -o loop $drive $volume"
+
+// sh runs a script for each of the named members, with the paths of its drive, volume and state
+// directory in variables.
+func (v *volumes) sh(script string, names ...string) {
+	v.t.Helper()
+	for _, name := range names {
+		cmd := exec.Command("sh", "-ec", script) //nolint:noctx // It also runs after the test has ended.
+		volume := v.StateDir(name)
+		cmd.Env = append(os.Environ(), "drive="+filepath.Join(v.dir, name), "volume="+volume, "state="+volume+"/state")
+		if output, err := cmd.CombinedOutput(); err != nil {
+			v.t.Fatalf("%s: %s: %v: %s", name, script, err, output)
+		}
+	}
+}
+
+// unmount kills all agents, and waits until the kernel no longer uses the drives.
+func (v *volumes) unmount() {
+	for _, name := range v.Nodes() {
+		if agent, err := v.Agent(name); err == nil {
+			_ = agent.Signal(os.Kill) // It cannot die while it waits for its drive.
+		}
+	}
+	v.block(false)
+	for _, name := range v.Nodes() {
+		_ = v.Kill(name) // The agent may be dead already.
+	}
+	v.sh(`for try in $(seq 1000); do
+		grep -qs "$drive" /sys/block/loop*/loop/backing_file || exit 0
+		umount -R $volume || true
+		sleep 0.01
+	done; false`, v.Nodes()...)
+}
+
+// ledger knows what each value may be. It is safe for concurrent use, but each name needs one
+// writer.
+type ledger struct {
+	mu           sync.Mutex
+	possible     map[string][]string // The last acknowledged data, and the data of later failed writes.
+	acknowledged int
+}
+
+// write writes a value, or deletes it if data is empty.
+func (l *ledger) write(ctx context.Context, agent *client.Client, name, data string) error {
+	_, err := agent.SetValue(ctx, name, client.Write{Data: []byte(data)}, 5*shortTTL)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case err == nil:
+		l.possible[name] = []string{data}
+		l.acknowledged++
+	case l.possible[name] == nil:
+		l.possible[name] = []string{"", data}
+	default:
+		l.possible[name] = append(l.possible[name], data)
+	}
+	return err
+}
+
+// errLostWrite marks a value that no write explains.
+var errLostWrite = errors.New("an acknowledged write is lost")
+
+// verify compares all values with the ledger. No write may be in progress.
+func (l *ledger) verify(ctx context.Context, agent *client.Client) error {
+	listed := make(map[string]bool)
+	for page := (wire.ValueList{}); ; {
+		var err error
+		if page, err = agent.ListValues(ctx, "", page.Next); err != nil {
+			return err
+		}
+		for _, v := range page.Values {
+			listed[v.Name] = true
+		}
+		if page.Next == "" {
+			break
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.possible)) {
+		possible := l.possible[name]
+		if !listed[name] && slices.Equal(possible, []string{""}) {
+			continue
+		}
+		got, err := agent.Value(ctx, name, 5*shortTTL)
+		if err != nil {
+			return err
+		}
+		if !slices.Contains(possible, string(got.Data)) {
+			return fmt.Errorf("%w: %s is %.20q, but must be one of %.20q", errLostWrite, name, got.Data, possible)
+		}
+		l.possible[name] = []string{string(got.Data)}
+	}
+	return nil
+}
+
+// volumeFault is something that happens to a volume while its agent runs.
+type volumeFault struct {
+	name, begin, end string // The scripts. The fault without scripts makes the drives hang.
+	status           string // What the status must say meanwhile.
+	// The member restarts during the fault, and joins as a new one. Only one member has this fault.
+	replaces bool
+}
+
+func volumeFaults() []volumeFault {
+	const displaced = "no longer at"
+	return []volumeFault{
+		{name: "unmounted", begin: "umount -l $volume", end: mountScript, status: displaced},
+		{name: "moved", begin: "mv $state $state.moved", end: "mv $state.moved $state", status: displaced},
+		{name: "copied", begin: "mv $state $state.old; cp -a $state.old $state", end: "true", status: displaced, replaces: true},
+		{
+			name: "layered", end: "umount -l $state", status: displaced, replaces: true,
+			begin: "cd $volume; mkdir upper work; mount -t overlay -o lowerdir=state,upperdir=upper,workdir=work overlay state",
+		},
+		{name: "read-only", begin: "until mount -o remount,ro $volume; do :; done", end: "mount -o remount,rw $volume", status: "read-only"},
+		{
+			name: "full", end: "rm $volume/ballast*", status: "no space",
+			begin: "! fallocate -l 1G $volume/ballast; i=0; while fallocate -l 4K $volume/ballast$i; do i=$((i + 1)); done",
+		},
+		{name: "hanging", status: "does not finish"},
+	}
+}
+
+// restartInTurn restarts each member, with and without a crash.
+func (v *volumes) restartInTurn() {
+	for i, name := range v.Nodes() {
+		v.awaitReady()
+		if i == 0 {
+			v.kill(name)
+		} else {
+			v.must(v.Shutdown(v.t.Context(), name))
+		}
+		v.launch(name)
+	}
+	v.awaitReady()
+}
+
+func (v *volumes) awaitSummary(name, text string) {
+	v.t.Helper()
+	poll.Until(v.t, patience, fmt.Sprintf("%q in the status of %s", text, name), func() bool {
+		cluster, _ := v.Client(name).Inspect(v.t.Context(), client.Query{})
+		return strings.Contains(cluster.Summary+strings.Join(cluster.Warnings, "")+string(cluster.Health), text)
+	})
+}
+
+// set writes a value through n2, and repeats the write while the members recover.
+func (v *volumes) set(name, data string) {
+	v.t.Helper()
+	poll.Until(v.t, patience, "a write", func() bool { return v.write(v.t.Context(), v.Client("n2"), name, data) == nil })
+}
+
+// A fault of the volumes shows in the status. A write may fail meanwhile, but none is lost.
+func TestVolumeFaults(t *testing.T) {
+	t.Parallel()
+	program := buildWith(t)
+	for _, fault := range volumeFaults() {
+		t.Run(fault.name, func(t *testing.T) {
+			v := newVolumes(t, 0, "ext4", program)
+			v.startAll()
+			v.set("before", "1")
+			victims := v.Nodes()
+			if fault.replaces {
+				victims = victims[:1]
+			}
+			v.sh(fault.begin, victims...)
+			v.block(fault.begin == "")
+			v.awaitSummary("n2", fault.status)
+			t.Logf("     a write during the fault: %v", v.write(t.Context(), v.Client("n2"), "during", "2"))
+			if fault.replaces {
+				v.restartInTurn()
+				v.set("replaced", "3")
+			}
+			v.sh(fault.end, victims...)
+			v.block(false)
+			v.set("after", "4")
+			v.restartInTurn()
+			v.awaitSummary("n2", string(status.HealthPassing))
+			v.kill("n3") // The values must now come from n1 or n2.
+			err := v.verify(t.Context(), v.Client("n1"))
+			expect(t, err == nil, "all %d acknowledged writes survive: %v", v.acknowledged, err)
+		})
+	}
+}
+
+// Only n1 and n2 have the last write. After a bit of n1 has flipped, n1 and n3 must not report the
+// older value.
+func TestFlippedBitInEachFile(t *testing.T) {
+	t.Parallel()
+	program := buildWith(t)
+	for file, refused := range map[string]bool{"values.log": true, "state.json": true, "checkpoint.json": false, "id": false} {
+		t.Run(file, func(t *testing.T) {
+			v := newVolumes(t, 0, "ext4", program)
+			v.startAll()
+			v.set("value", "old")
+			v.kill("n3")
+			v.set("value", "new")
+			v.must(v.Shutdown(t.Context(), "n1"))
+			v.kill("n2")
+			path := filepath.Join(v.StateDir("n1"), "state", file)
+			text, err := os.ReadFile(path)
+			v.must(err)
+			text[len(text)-6] ^= 1
+			v.must(os.WriteFile(path, text, 0o600))
+			v.launch("n3")
+			err = v.Start(t.Context(), "n1")
+			expect(t, refused == (err != nil && strings.Contains(err.Error(), "it is damaged")), "the start of n1: %v", err)
+			if refused { // Follow the advice.
+				v.sh("mv $state $state.damaged", "n1")
+				v.launch("n1")
+				v.launch("n2")
+			}
+			v.awaitReady("n1", "n3")
+			err = v.verify(t.Context(), v.Client("n3"))
+			expect(t, err == nil, "the last write survives: %v", err)
+		})
+	}
+}
+
+func TestVolumeWithoutBarriersCausesAWarning(t *testing.T) {
+	t.Parallel()
+	v := newVolumes(t, 0, "ext4", buildWith(t))
+	v.sh("mount -o remount,nobarrier $volume", "n1")
+	v.startAll()
+	v.awaitSummary("n2", "mounted with nobarrier")
+}

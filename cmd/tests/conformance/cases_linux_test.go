@@ -1,0 +1,340 @@
+//go:build slow
+
+package conformance
+
+import (
+	"bytes"
+	"context"
+	"net/http"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+)
+
+const (
+	closed   = `{"code":"closed","message":"the agent is stopping"}`
+	noQuorum = `{"code":"waiting","message":"the agent has no quorum","no_quorum":true}`
+	tooFew   = `{"code":"no_quorum","message":"too few members responded in time"}`
+)
+
+// faultCase checks one rule of docs/CLIENTS.md.
+type faultCase struct {
+	rule   int
+	name   string
+	agents int
+	run    func(*trial)
+}
+
+var cases = []faultCase{
+	{1, "a late response", 1, lateResponse},
+	{2, "a grant that arrives after its end", 1, staleGrant},
+	{2, "a slow link that can keep a lease", 1, func(r *trial) {
+		r.inject("", r.slowLink(400*time.Millisecond))
+		r.expect("lock 0", "ok")
+		r.expectHeldFor(3 * time.Second)
+	}},
+	{2, "a link that is too slow for a try", 1, func(r *trial) { tooSlow(r, "lock 0", 1300*time.Millisecond) }},
+	{2, "a link that is too slow for a short wait", 1, func(r *trial) { tooSlow(r, "lock 12", 1300*time.Millisecond) }},
+	{2, "a slow link that recovers during a long wait", 1, slowLinkRecovers},
+	{2, "a link that is slower than the validity", 1, func(r *trial) { tooSlow(r, "lock 0", 2600*time.Millisecond) }},
+	{3, "long work", 1, func(r *trial) {
+		r.expect("lock 0", "ok")
+		r.expectHeldFor(6 * time.Second)
+	}},
+	{3, "the members' TTL, and a shorter one", 1, ownTTL},
+	{4, "one renewal hangs under a long TTL", 1, hangUnderLongTTL},
+	{4, "failed renewals", 1, func(r *trial) {
+		r.expect("lock 0", "ok")
+		r.inject("renew", r.loseResponse, r.reply(503, closed), r.reply(502, "Bad Gateway"), r.reply(200, `{"valid_`), r.pass)
+		r.expectHeldFor(3 * time.Second)
+	}},
+	{4, "one renewal hangs", 1, func(r *trial) {
+		r.expect("lock 0", "ok")
+		r.inject("renew", r.pass, hang, r.pass)
+		r.expectHeldFor(3 * time.Second)
+	}},
+	{4, "a clean restart", 1, func(r *trial) {
+		r.expect("lock 0", "ok")
+		r.must(r.agents.Shutdown(r.t.Context(), "n1"))
+		r.must(r.agents.Start(r.t.Context(), "n1"))
+		r.expectHeldFor(3 * time.Second)
+	}},
+	{5, "a silent agent", 1, func(r *trial) { lossByDeadline(r, hang) }},
+	{5, "a dripping agent", 1, func(r *trial) { lossByDeadline(r, drip) }},
+	{5, "a dead agent", 1, func(r *trial) { lossByDeadline(r, disconnect) }},
+	{5, "a partitioned agent", 1, func(r *trial) { lossByDeadline(r, r.reply(200, `{"valid_ms":0}`)) }},
+	{5, "a forced unlock", 1, forcedUnlock},
+	{6, "a paused client", 1, pausedClient},
+	{7, "a lost grant", 2, func(r *trial) {
+		r.inject("acquire", r.loseResponse, r.pass)
+		r.expect("lock 0", "ok")
+		r.expectOneAgent("acquire")
+	}},
+	{7, "a wait that outlasts a poll", 1, func(r *trial) {
+		rival := r.takeOver()
+		r.expect("lock 0", "busy")
+		r.expect("lock 2.5", "busy")
+		r.must(rival.Unlock(r.t.Context()))
+		r.expect("lock 60", "ok")
+	}},
+	{8, "a canceled wait", 1, canceledWait},
+	{9, "a lost response to release", 1, func(r *trial) {
+		r.expect("lock 0", "ok")
+		r.inject("release", r.loseResponse, r.pass)
+		r.expect("release", "ok")
+		r.expectFree()
+	}},
+	{9, "a loss that only release reveals", 1, func(r *trial) {
+		r.expect("lock 0", "ok")
+		r.inject("renew", r.reply(200, `{"valid_ms":2000}`))
+		r.force()
+		r.expect("release", "lost")
+	}},
+	{10, "a delayed write", 1, delayedWrite},
+	{10, "members that cannot store a result yet", 1, func(r *trial) {
+		r.inject("finish", r.reply(503, tooFew), r.reply(503, tooFew), r.pass)
+		r.expect("job", "ok")
+	}},
+	{11, "a silent agent", 2, func(r *trial) { failover(r, hang) }},
+	{11, "a dead agent", 2, func(r *trial) { failover(r, disconnect) }},
+	{11, "a stopping agent", 2, func(r *trial) { failover(r, r.reply(503, closed)) }},
+	{11, "an agent without a quorum", 2, func(r *trial) { failover(r, r.reply(202, noQuorum)) }},
+	{12, "a proxy, an odd name and unknown fields", 1, func(r *trial) { // Every trial has all three.
+		r.expect("lock 0", "ok")
+		r.expectHeldFor(100 * time.Millisecond)
+	}},
+}
+
+func TestEachRuleHasACase(t *testing.T) {
+	page, err := os.ReadFile(root + "/docs/CLIENTS.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var listed, tested []string
+	for _, match := range regexp.MustCompile(`(?m)^(\d+)\. `).FindAllStringSubmatch(string(page), -1) {
+		listed = append(listed, match[1])
+	}
+	for _, c := range cases {
+		tested = append(tested, strconv.Itoa(c.rule))
+	}
+	if tested = slices.Compact(tested); !slices.Equal(listed, tested) {
+		t.Errorf("CLIENTS.md has the rules %v, but the cases cover %v", listed, tested)
+	}
+}
+
+func TestGo(t *testing.T) {
+	t.Parallel()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	runCases(t, self)
+}
+
+func TestPython(t *testing.T) {
+	t.Parallel()
+	if err := exec.Command("python3", "-c", "import sys; assert sys.version_info >= (3, 9)").Run(); err != nil {
+		t.Skipf("the Python package is not tested, because it needs python3 of version 3.9 or later: %v", err)
+	}
+	runCases(t, "python3", root+"/dmutex/contrib/python/tests/driver.py")
+}
+
+// runCases runs more cases at a time than t.Parallel would, because they mostly wait.
+func runCases(t *testing.T, driver ...string) {
+	t.Helper()
+	var all sync.WaitGroup
+	running := make(chan struct{}, 8)
+	for _, c := range cases {
+		running <- struct{}{}
+		all.Go(func() {
+			defer func() { <-running }()
+			t.Run(strconv.Itoa(c.rule)+" "+c.name, func(t *testing.T) {
+				stall.Try(t, func(t testing.TB) { c.run(newTrial(t, driver, c.agents)) })
+			})
+		})
+	}
+	all.Wait()
+}
+
+// lateResponse delays the last response, so a deadline that counts from its arrival is too late.
+func lateResponse(r *trial) {
+	r.expect("lock 0", "ok")
+	r.inject("renew", func(c *call) {
+		code, body := r.forward(c)
+		time.Sleep(600 * time.Millisecond)
+		r.respond(c, code, body)
+	}, hang)
+	r.awaitDeadline()
+	r.expect("check", "lost")
+}
+
+// staleGrant delays a grant until it is no longer valid, and lets a rival hold the lock by then.
+func staleGrant(r *trial) {
+	granted := make(chan struct{})
+	taken, markTaken := context.WithCancel(r.t.Context())
+	defer markTaken() // After a failure, the proxy cannot close until the call has ended.
+	r.inject("acquire", func(c *call) {
+		code, body := r.forward(c)
+		close(granted)
+		<-taken.Done()
+		time.Sleep(time.Until(c.arrived.Add(2400 * time.Millisecond)))
+		r.respond(c, code, body)
+	}, r.pass)
+	r.send("lock 3")
+	<-granted
+	r.force()
+	r.takeOver()
+	markTaken()
+	if r.answer() == "ok" {
+		r.t.Error("the client holds the lock together with its rival")
+	}
+}
+
+// tooSlow checks that a client releases a lock that it cannot keep, and names the reason.
+func tooSlow(r *trial, command string, roundTrip time.Duration) {
+	r.inject("", r.slowLink(roundTrip))
+	r.send(command)
+	if got := r.answer(); !strings.Contains(got, "responds too slowly") {
+		stall.Timing(r.t).Fatalf("%s: the client answers %q", command, got)
+	}
+	poll.Until(r.t, patience, "the client releases the lock", func() bool { return len(r.seen("release")) > 0 })
+	r.takeOver()
+}
+
+// slowLinkRecovers checks that a client that may wait releases a lock that it cannot keep, and
+// acquires it later.
+func slowLinkRecovers(r *trial) {
+	r.inject("", r.slowLink(1300*time.Millisecond))
+	r.send("lock 600")
+	poll.Until(r.t, patience, "the client releases the lock", func() bool { return len(r.seen("release")) > 0 })
+	r.inject("", r.pass)
+	if got := r.answer(); got != "ok" {
+		r.t.Fatalf("the client answers %q, want ok", got)
+	}
+}
+
+// ownTTL checks that a client names a TTL only if its caller does, and keeps such a lease.
+func ownTTL(r *trial) {
+	r.expect("lock 0", "ok")
+	r.expect("release", "ok")
+	r.expect("ttl 1", "ok")
+	r.expect("job", "ok")
+	r.expect("lock 0", "ok")
+	r.expectHeldFor(2 * time.Second)
+	for i, c := range r.seen("acquire") {
+		if i == 0 && bytes.Contains(c.body, []byte("ttl_ms")) || i > 0 && !regexp.MustCompile(`"ttl_ms": ?1000\b`).Match(c.body) {
+			r.t.Errorf("the acquire call %d is %s", i, c.body)
+		}
+	}
+}
+
+// hangUnderLongTTL checks that a long TTL slows down neither the renewals nor their retries.
+func hangUnderLongTTL(r *trial) {
+	long := r.reply(200, `{"secret":"s","id":"i","ttl_ms":60000,"valid_ms":44000}`)
+	r.inject("", long, long, long, long, hang, long)
+	r.expect("lock 0", "ok")
+	poll.Until(r.t, patience, "the client renews", func() bool { return len(r.seen("renew")) >= 5 })
+	if took := r.seen("renew")[4].arrived.Sub(r.seen("acquire")[0].arrived); took > 5*time.Second {
+		stall.Timing(r.t).Errorf("the client repeated its fourth renewal after %v", took)
+	}
+}
+
+func lossByDeadline(r *trial, f fault) {
+	r.expect("lock 0", "ok")
+	r.inject("", f)
+	r.expect("await", "lost")
+	if late := time.Since(r.deadline()); late > 100*time.Millisecond {
+		stall.Timing(r.t).Errorf("the client reported the loss %v after the deadline", late)
+	}
+	r.expect("check", "lost")
+	r.expect("release", "lost")
+}
+
+func forcedUnlock(r *trial) {
+	r.expect("lock 0", "ok")
+	r.force()
+	forced := time.Now()
+	r.expect("await", "lost")
+	if took := time.Since(forced); took > time.Second {
+		stall.Timing(r.t).Errorf("the client reported the loss after %v", took)
+	}
+	r.expect("release", "lost")
+}
+
+func pausedClient(r *trial) {
+	r.expect("lock 0", "ok")
+	r.must(r.driver.Signal(syscall.SIGSTOP))
+	r.takeOver()
+	r.inject("renew", hang) // Only the clock can reveal the loss.
+	r.send("check")
+	r.must(r.driver.Signal(syscall.SIGCONT))
+	if got := r.answer(); got != "lost" {
+		r.t.Errorf("after its pause, the client answers %q", got)
+	}
+}
+
+// canceledWait cancels a wait whose response, the grant, is still on its way.
+func canceledWait(r *trial) {
+	granted := make(chan struct{})
+	r.inject("acquire", func(c *call) {
+		r.forward(c)
+		close(granted)
+		hang(c)
+	}, hang)
+	r.send("lock 60")
+	<-granted
+	r.must(r.driver.Signal(os.Interrupt))
+	if got := r.answer(); got != "canceled" {
+		r.t.Fatalf("after SIGINT, the client answers %q", got)
+	}
+	r.expectFree()
+}
+
+func delayedWrite(r *trial) {
+	r.expect("lock 0", "ok")
+	r.inject("write", disconnect, r.pass)
+	r.send("set old")
+	r.answer() // The client may retry, or report the failure.
+	r.expect("set new", "ok")
+	if code, body := r.forward(r.seen("write")[0]); code != http.StatusConflict {
+		r.t.Errorf("the delayed write got status %d: %s", code, body)
+	}
+}
+
+// failover applies a fault to the agent that the client chooses first.
+func failover(r *trial, f fault) {
+	r.inject("", func(c *call) {
+		if acquires := r.seen("acquire"); len(acquires) > 0 && acquires[0].proxy == c.proxy {
+			f(c)
+			return
+		}
+		r.pass(c)
+	})
+	r.expect("lock 20", "ok")
+	if took := time.Since(r.seen("acquire")[0].arrived); took > 5*time.Second {
+		stall.Timing(r.t).Errorf("the client turned to the next agent after %v", took)
+	}
+	r.inject("", r.pass)
+	poll.Until(r.t, patience, "the client renews", func() bool { return len(r.seen("renew")) >= 3 })
+	r.expect("check", "ok")
+	r.expectOneAgent("renew")
+}
+
+// expectOneAgent checks that all calls of one kind went to the same agent.
+func (r *trial) expectOneAgent(kind string) {
+	r.t.Helper()
+	calls := r.seen(kind)
+	if slices.ContainsFunc(calls, func(c *call) bool { return c.proxy != calls[0].proxy }) {
+		stall.Timing(r.t).Errorf("the client sent %s to several agents", kind)
+	}
+}

@@ -1,0 +1,230 @@
+//go:build slow
+
+package docs
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+)
+
+// scriptTime limits the time for all commands of one document.
+const scriptTime = 4 * time.Minute
+
+// The subtests share one build of the programs, because building them is slow.
+func TestExamplesWork(t *testing.T) {
+	bin := t.TempDir()
+	if _, err := fleet.Build(t.Context(), bin); err != nil {
+		t.Fatal(err)
+	}
+	run(t, root, "go", "build", "-o", bin, "./cmd/dmutex-failover", "./cmd/examples/wanagent")
+	t.Run("shell commands", func(t *testing.T) { testCommands(t, bin) })
+	t.Run("HTTP clients", func(t *testing.T) { testClients(t, bin) })
+	t.Run("configuration errors", func(t *testing.T) { testConfigurationErrors(t, bin) })
+	t.Run("systemd unit", func(t *testing.T) { testUnit(t, bin) })
+}
+
+// run runs a command that must succeed, and returns its output.
+func run(t testing.TB, dir, name string, args ...string) string {
+	t.Helper()
+	cmd := exec.Command(name, args...)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s %q: %v\n%s", name, args, err, out)
+	}
+	return string(out)
+}
+
+// testCommands runs the blocks of each document in order, on a fresh set of machines. Most guides
+// assume the cluster of START.md, so its setup runs first.
+func testCommands(t *testing.T, bin string) {
+	t.Helper()
+	needMachines(t)
+	scripts, start := make(map[string]string), ""
+	for _, b := range blocks(t) {
+		if script := b.script(); script != "" {
+			scripts[b.file] += script
+			if b.file == "START.md" && b.info == "sh run" {
+				start += script
+			}
+		}
+	}
+	scripts["OPERATING.md"] = holdLock + scripts["OPERATING.md"] + releaseLock
+	scripts["MEMBERS.md"], scripts["MEMBERS.md with dead hosts"] = memberChanges(t)
+	scripts["KEYS.md"], scripts["KEYS.md with certificates"] = credentialChanges(t)
+	scripts["REBOOT.md"] += memberIsDown
+	scripts["REBOOT.md with expiring turns"] = expiringTurns(t)
+	for file, script := range scripts {
+		if !slices.Contains([]string{"README.md", "START.md", "FAILOVER.md", "EMBED.md"}, file) {
+			script = start + script
+		}
+		t.Run(file, func(t *testing.T) {
+			t.Parallel()
+			if _, err := exec.LookPath("jq"); err != nil && strings.Contains(script, "| jq ") {
+				t.Skipf("this guide is not run: %v", err)
+			}
+			stall.Try(t, func(t testing.TB) { checkScript(t, bin, script) })
+		})
+	}
+}
+
+// The commands between holdLock and releaseLock must not interrupt a job on h1.
+const (
+	holdLock = `ssh h1 "cd $PWD; dmutex lock long -- sh -c 'touch held; while [ -e held ]; do sleep 0.1; done'" & holder=$!
+until [ -e held ]; do sleep 0.1; done
+`
+	releaseLock = "until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done\nrm held\nwait $holder\n"
+)
+
+// stepsOf returns the scripts of a document's blocks.
+func stepsOf(t testing.TB, file string) (steps []string) {
+	t.Helper()
+	for _, b := range blocksOf("", read(t, file)) {
+		if b.script() != "" {
+			steps = append(steps, b.script())
+		}
+	}
+	return steps
+}
+
+// credentialChanges returns two scripts from the commands of KEYS.md, which hold a lock while the
+// credentials change. The second one also renews the certificates while the first host is dead.
+func credentialChanges(t testing.TB) (secret, certificates string) {
+	t.Helper()
+	steps := stepsOf(t, "docs/KEYS.md")
+	ownCA, renewal, nextCA := steps[2], steps[3], steps[4]
+	const dies = `ssh h1 systemctl kill -s KILL dmutex-agent
+rm "$MACHINES/h1.pid"
+cp next.crt ca.crt && cp next.key ca.key
+ssh h3 cat /etc/dmutex/tls.crt >before.crt
+`
+	const renewed = `# prints: h1.example.net was not updated
+ssh h3 cat /etc/dmutex/tls.crt | cmp -s - before.crt || echo "h3 is renewed"
+# prints: h3 is renewed
+ssh h3 dmutex lock x -- true
+`
+	const noNewline = "truncate --size -1 keys/member/secret\n" // Other tools often omit it.
+	const twoSecrets = "echo $(grep -c . keys/client/secret) secrets\n# prints: 2 secrets\n"
+	return holdLock + noNewline + steps[0] + twoSecrets + steps[1] + releaseLock,
+		ownCA + holdLock + renewal + nextCA + releaseLock + dies + renewal + renewed
+}
+
+// memberChanges returns two scripts from the commands of MEMBERS.md. Both hold a lock while the
+// members change. The second one also kills the hosts that the guide replaces.
+func memberChanges(t testing.TB) (alive, dead string) {
+	t.Helper()
+	steps := stepsOf(t, "docs/MEMBERS.md")
+	sameName, newName, last := steps[0], steps[1], len(steps)-1
+	dies := func(host string) string {
+		return "ssh " + host + " 'systemctl kill -s KILL dmutex-agent; rm -r /var/lib/dmutex /etc/dmutex/*'\n" +
+			"until ssh h1 dmutex members | grep '^" + host + ".* down'; do sleep 0.1; done\n"
+	}
+	const stopped = "until ssh h1 dmutex members | grep 'no lock can be acquired'; do sleep 0.1; done\n"
+	return holdLock + strings.Join(steps[:last], "") + releaseLock,
+		holdLock + dies("h3") + sameName + dies("h3") + newName + releaseLock + dies("h2") + dies("h4") + stopped + steps[last]
+}
+
+// memberIsDown continues REBOOT.md. No host reboots or keeps the turn while a member is down.
+const memberIsDown = `ssh root@h1.example.net dmutex members --wait-for h1.example.net,h2.example.net,h3.example.net
+ssh root@h3.example.net systemctl kill -s KILL dmutex-agent
+ssh root@h1.example.net '/etc/dmutex/take-turn || echo "h1 must wait"'
+# prints: h1.example.net must not stop: 1 of 3 voters would remain, and 2 are needed: h3.example.net does not answer
+# prints: h1 must wait
+
+ssh root@h3.example.net systemctl start dmutex-agent
+ssh root@h2.example.net dmutex members --ok-to-stop --wait 1m
+ssh root@h2.example.net '/etc/dmutex/take-turn && echo "h2 may reboot"; /etc/dmutex/end-turn'
+# prints: h2 may reboot
+`
+
+// expiringTurns returns a script that installs the scripts of REBOOT.md with the edit that makes a
+// turn expire. Hosts then ask again for their turns, as cron does after a refused reboot.
+func expiringTurns(t testing.TB) string {
+	t.Helper()
+	edit := regexp.MustCompile("With `(--for 2h)` after `(.*?)`").FindStringSubmatch(read(t, "docs/REBOOT.md"))
+	if edit == nil {
+		t.Fatal("REBOOT.md does not say how to let a turn expire")
+	}
+	install := strings.Replace(stepsOf(t, "docs/REBOOT.md")[0], edit[2], edit[2]+" "+edit[1], 1)
+	return install + `
+for host in h1 h2; do ssh $host dmutex members --ok-to-stop --wait 1m; done
+ssh h1 dmutex value reboot --set h1.example.net --for 2s # The turn is almost over.
+ssh h1 /etc/dmutex/take-turn
+sleep 3
+ssh h2 '/etc/dmutex/take-turn || echo "the turn was extended"'
+# prints: the turn was extended
+
+ssh h1 'sed s/2h/2s/ /etc/dmutex/take-turn | sh'
+sleep 3
+ssh h2 '/etc/dmutex/take-turn && echo "the extended turn has expired"'
+# prints: the extended turn has expired
+
+ssh h1 '/etc/dmutex/end-turn; /etc/dmutex/take-turn || echo "the expired turn stays lost"'
+# prints: not rebooting: it is the turn of h2.example.net
+# prints: the expired turn stays lost
+`
+}
+
+// needMachines skips the test if this system cannot create the simulated machines.
+func needMachines(t testing.TB) {
+	t.Helper()
+	if out, err := machines(t, "", "true").CombinedOutput(); err != nil {
+		t.Skipf("the simulated machines need root, ip and unshare: %v: %s", err, out)
+	}
+}
+
+// checkScript runs a script, and compares its output with the "# prints" comments in it.
+func checkScript(t testing.TB, bin, script string) {
+	t.Helper()
+	cmd := machines(t, bin, script)
+	out, err := cmd.CombinedOutput()
+	if err != nil { // The script ends with the status of the first command that fails.
+		fleet.Reporter(t, cmd.ProcessState.ExitCode()).Errorf("%v; output:\n%s", err, out)
+	}
+	for line := range strings.Lines(script) {
+		line = strings.TrimSpace(line)
+		want, once := strings.CutPrefix(line, "# prints once: ")
+		if once && strings.Count(string(out), want) > 1 {
+			t.Errorf("the output contains %q more than once:\n%s", want, out)
+		}
+		want, some := strings.CutPrefix(want, "# prints: ")
+		expected := once || some
+		if err == nil && expected && !strings.Contains(string(out), want) {
+			t.Errorf("the output does not contain %q:\n%s", want, out)
+		}
+	}
+}
+
+// machines returns a command that runs a script on a simulated workstation with six machines. The
+// machines are destroyed when the script ends.
+func machines(t testing.TB, bin, script string) *exec.Cmd {
+	t.Helper()
+	data, err := filepath.Abs("testdata")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The agents use a short lease TTL, so a script that waits for one TTL need not wait as long.
+	script = strings.ReplaceAll(script, "sleep 16 ", "sleep 4 ")
+	file := filepath.Join(t.TempDir(), "script")
+	if err := os.WriteFile(file, []byte(script), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), scriptTime)
+	t.Cleanup(cancel)
+	cmd := exec.CommandContext(ctx, "unshare", "--fork", "--pid", "--mount-proc", "--mount", "--net", "--kill-child",
+		"bash", filepath.Join(data, "machines.sh"), file)
+	cmd.Dir = t.TempDir()
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Join(data, "bin")+":"+bin+":"+os.Getenv("PATH"), "TMPDIR="+t.TempDir(), "DMUTEX_TTL=3s")
+	cmd.WaitDelay = 5 * time.Second
+	return cmd
+}

@@ -1,0 +1,26 @@
+package platform
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/freeport"
+)
+
+func TestSecondAgentCannotUseTheStateDirectory(t *testing.T) {
+	t.Parallel()
+	f := startCluster(t, 1)
+	addrs, err := freeport.Addrs(2)
+	must(t, err)
+	second := start(t, f, f.Command("agent", "--name", "n1", "--state", f.StateDir("n1"), "--peers", "n1="+addrs[0], "--api", addrs[1]))
+	const want = "another node is running with this directory"
+	if status := exitStatus(t, second); status == 0 || !strings.Contains(second.Stderr(), want) {
+		t.Errorf("the second agent exited with %d, want a failure with %q", status, want)
+	}
+	awaitReady(t, f)
+
+	// A crash must not leave the directory locked.
+	must(t, f.Kill("n1"))
+	must(t, f.Start(t.Context(), "n1"))
+	awaitReady(t, f)
+}

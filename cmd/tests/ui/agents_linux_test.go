@@ -1,0 +1,341 @@
+//go:build slow
+
+package ui_test
+
+import (
+	"bufio"
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/treequorum/dmutex/cmd/internal/cli"
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+)
+
+// promised is how long the page may take to show what has happened.
+const promised = 2 * time.Second
+
+var update = flag.Bool("update", false, "write the picture of the status page in docs")
+
+func TestMain(m *testing.M) {
+	if os.Getenv(fleet.ProgramVariable) != "" {
+		os.Exit(cli.Main())
+	}
+	os.Exit(m.Run())
+}
+
+// agents is a cluster of real agents with the default lease TTL.
+type agents struct {
+	*fleet.Fleet
+
+	t testing.TB
+}
+
+// startAgents starts a cluster, and waits until each agent is ready.
+func startAgents(t testing.TB, names ...string) *agents {
+	t.Helper()
+	return startFleet(t, fleet.NewForTest(t, fleet.Config{Members: names}))
+}
+
+func startFleet(t testing.TB, f *fleet.Fleet) *agents {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	err := f.StartAll(ctx)
+	if err == nil {
+		err = f.AwaitReady(ctx)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &agents{Fleet: f, t: t}
+}
+
+// must fails the test if err is not nil.
+func (a *agents) must(err error) {
+	a.t.Helper()
+	if err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+// holder is a command that holds a lock until its standard input ends.
+type holder struct {
+	*fleet.Process
+
+	t     testing.TB
+	stdin io.Closer
+	lines *bufio.Reader
+}
+
+// lock starts a command that acquires a lock.
+func (a *agents) lock(agent, name, label string) *holder {
+	a.t.Helper()
+	return a.run(agent, name, "--label", label, "--", "sh", "-c", "echo held; cat")
+}
+
+// job runs a script as a job, also just after a failure, and waits until it has ended.
+func (a *agents) job(agent, name, period, script string) {
+	a.t.Helper()
+	<-a.run(agent, name, "--once", period, "--retry-delay", "0", "--label", name+".sh", "--", "sh", "-c", script).Done()
+}
+
+// run starts "dmutex lock".
+func (a *agents) run(agent string, args ...string) *holder {
+	a.t.Helper()
+	cmd := a.Command(append([]string{"lock", "--api", a.API(agent)}, args...)...)
+	if *update { // The picture shows the agent's name as the caller's host. That needs root.
+		cmd.Args = append([]string{"sh", "-c", `exec unshare --uts sh -c 'hostname "$0"; exec "$@"' "$@"`, "sh", agent, cmd.Path}, cmd.Args[1:]...)
+		cmd.Path = "/bin/sh"
+	}
+	lines, stdout, err := os.Pipe() // Its buffer lets the command exit even if nobody reads.
+	a.must(err)
+	defer stdout.Close()
+	cmd.Stdout = stdout
+	stdin, err := cmd.StdinPipe()
+	a.must(err)
+	p, err := a.Run(cmd)
+	a.must(err)
+	a.t.Cleanup(func() { _, _ = p.Kill(), lines.Close() })
+	return &holder{Process: p, t: a.t, stdin: stdin, lines: bufio.NewReader(lines)}
+}
+
+// held waits until the command holds the lock.
+func (h *holder) held() {
+	h.t.Helper()
+	if _, err := h.lines.ReadString('\n'); err != nil {
+		h.t.Fatalf("dmutex lock ended: %v, %s", err, h.Stderr())
+	}
+}
+
+// within checks that the page shows a change in time. The change must have just been made.
+func within(t testing.TB, p *tab, what, expression string) {
+	t.Helper()
+	took := p.await(what, expression)
+	t.Logf("%s: shown after %v", what, took.Round(time.Millisecond))
+	if took > promised {
+		stall.Timing(t).Errorf("%s: shown after %v, want %v at most", what, took, promised)
+	}
+}
+
+// The page shows each event in a real cluster within 2 seconds: a handoff, the crash of one member
+// and of a majority, and a pause and the crash of the page's own agent.
+func TestPageOfAgents(t *testing.T) {
+	stall.Try(t, func(t testing.TB) {
+		browser := startBrowser(t)
+		f := startAgents(t, "a", "b", "c")
+		p := open(t, browser, "http://"+f.API("c")+"/ui#lock=nightly", wide, high)
+		p.await("it is live", isLive)
+		p.text(`location.hash = "#lock=a%07name"`)
+		p.shows("#lock-why", "has the control or invisible character U+0007: remove it")
+		p.text(`location.hash = "#lock=nightly"`)
+		p.shows("#holder", "nobody")
+		first := f.lock("a", "nightly", "the first")
+		first.held()
+		second := f.lock("b", "nightly", "the second")
+		p.shows("#holder", "the first")
+		p.shows("#waiters", "the second")
+		p.shows("#locks", "nightly")
+		_ = first.stdin.Close()
+		second.held()
+		f.lock("a", "nightly", "the first")
+		within(t, p, "the holder changes", `/the second[^]*Agent\s+b\s/.test(document.querySelector("#holder").innerText)`)
+		testFrozen(t, p, f)
+		testKilled(t, p, f)
+	})
+}
+
+func testFrozen(t testing.TB, p *tab, f *agents) {
+	t.Helper()
+	p.await("it is live", isLive)
+	f.must(f.Stop("c"))
+	within(t, p, "the page's agent is paused",
+		`document.body.dataset.feed === "stale" && /^This agent does not answer\s+This data is \d+s old/.test(document.querySelector("#health").innerText)`)
+	f.must(f.Continue("c"))
+	p.await("it is live again", isLive+` && document.querySelector("h1").innerText === "All 3 members are up; locks keep working even if one fails"`)
+	f.must(f.Stop("b"))
+	took := p.await("b is paused, and counts as down", `document.querySelector("g[data-member=b]").dataset.state === "down"`)
+	t.Logf("member b is paused: shown after %v", took.Round(time.Millisecond))
+	if !p.is(isLive) {
+		stall.Timing(t).Error("the page does not count as live while a member is paused")
+	}
+	f.must(f.Continue("b"))
+}
+
+func testKilled(t testing.TB, p *tab, f *agents) {
+	t.Helper()
+	p.await("all are up", `document.querySelectorAll("g[data-state=up]").length === 3`)
+	for _, name := range []string{"b", "a"} {
+		shows := func(state string) string {
+			return fmt.Sprintf(`document.querySelector("g[data-member=%s]")?.dataset.state === %q`, name, state)
+		}
+		p.await(name+" is up", shows("up"))
+		f.must(f.Kill(name))
+		within(t, p, name+" is killed", shows("down"))
+		p.shows("#events", name+" is down")
+	}
+	p.shows("#lock-why", "nightly cannot be acquired: a, b are missing; it is enough if ")
+	p.shows("h1", "This agent reaches no other member; no lock can be acquired here until a or b is up")
+	p.await("the list says so, too", `document.querySelector("#locks tbody")?.innerText.includes("cannot be acquired") || document.querySelector("#locks").hidden`)
+	began := time.Now()
+	f.must(f.Kill("c"))
+	p.await("the page notices that its agent has stopped", `document.body.dataset.feed === "disconnected" && document.querySelector("h1").innerText === "This agent has stopped, or cannot be reached"`)
+	if took := time.Since(began); took > promised {
+		stall.Timing(t).Errorf("the page noticed the crash of its agent after %v, want %v at most", took, promised)
+	}
+	p.await("it says for how long", `/This data is [1-9]\d*s old/.test(document.querySelector("#health-more").innerText)`)
+}
+
+// The timeline of a real agent shows a failover, an outage, the results of long and short jobs on
+// other hosts, readers and slots, and the loss of the quorum. The page is opened after the events.
+func TestTimelineOfAgents(t *testing.T) {
+	stall.Try(t, func(t testing.TB) {
+		browser := startBrowser(t)
+		f := startAgents(t, "a", "b", "c")
+		f.lock("a", "leader", "first").held()
+		for range 2 {
+			f.run("b", "table", "--shared", "--label", "reader", "--", "sh", "-c", "echo held; cat").held()
+			f.run("b", "pool", "--limit", "2", "--label", "worker", "--", "sh", "-c", "echo held; cat").held()
+		}
+		next := f.lock("b", "leader", "second")
+		f.job("b", "long", "ever", "sleep 3; exit 1")
+		f.job("b", "short", "ever", "exit 1")
+		f.job("a", "long", "ever", "sleep 3")
+		f.job("a", "short", "ever", "true")
+		f.must(f.Kill("a"))
+		next.held()
+		p := open(t, browser, "http://"+f.API("c")+"/ui", wide, high)
+		p.laneMatches("lock leader", `^held by .*\(first\).*; held by .*\(second\) for \w+, so far; failover from \S+ \(expired\) to [^;]*$`)
+		p.laneMatches("lock long", `^held by [^;]*; held by [^;]*; job failed on [^;]*; job succeeded on [^;]*$`)
+		// On a busy machine, a short job may last long enough to have a bar.
+		p.laneMatches("lock short", `^(held by [^;]*; )*job failed on [^;]*; job succeeded on [^;]*$`)
+		p.pinsAre("lock long", "failed succeeded")
+		p.pinsAre("lock short", "failed succeeded")
+		p.laneMatches("lock table", `^held by \S+ \(shared[^;]*so far; held by \S+ \(shared[^;]*so far$`)
+		p.laneMatches("lock pool", `^held by \S+ \(slot \d[^;]*so far; held by \S+ \(slot \d[^;]*so far$`)
+		p.laneMatches("member a", `^down for \w+, so far$`)
+		f.must(f.Start(t.Context(), "a"))
+		p.laneMatches("member a", `^down for [^;]*, until [^;]*$`)
+		f.must(f.Kill("a"))
+		f.must(f.Kill("b"))
+		p.laneMatches("lock leader", `\(second\) for [^;]*, last seen`)
+		p.await("the present is unknown", `[...document.querySelectorAll("#lanes .member .unknown")].some((e) => parseFloat(e.style.left) + parseFloat(e.style.width) > 99.9)`)
+		p.await("the title says why", `document.title === "✕ No quorum · c · dmutex"`)
+	})
+}
+
+// A paused agent claims nothing about its pause: neither that a lease lasted, nor that the other
+// members were down.
+func TestTimelineOfAPausedAgent(t *testing.T) {
+	stall.Try(t, func(t testing.TB) {
+		browser := startBrowser(t)
+		f := startAgents(t, "a", "b", "c")
+		p := open(t, browser, "http://"+f.API("c")+"/ui", wide, high)
+		p.await("the agent observes", `[...document.querySelectorAll("#lanes .unknown")].every((e, _, all) =>
+			parseFloat(e.style.left) + parseFloat(e.style.width) < 98) && document.querySelector("#lanes .unknown") !== null`)
+		first := f.lock("a", "x", "first")
+		p.shows("#events", "x held by")
+		f.must(f.Stop("c"))
+		_ = first.stdin.Close()
+		f.job("b", "meanwhile", "ever", "sleep 12")
+		f.must(f.Continue("c"))
+		p.await("the agent reports the end", `/x(: lost contact| released| is no longer)/.test(document.querySelector("#events").innerText)`)
+		p.laneMatches("lock x", `^held by \S+ \(first\) for \ds, last seen`)
+		if p.is(`document.querySelector("#lanes .member") !== null`) {
+			stall.Timing(t).Error("the timeline shows the outage of a member that was up")
+		}
+	})
+}
+
+// A client has no record of the holders, and an API token with a prefix may not read the record. The
+// page shows the current holders, and says why it shows no more.
+func TestTimelineWithoutARecord(t *testing.T) {
+	const admin, limited = "a-token-of-a-test-0123456789", "read:team/:another-token-of-a-test-0123456789"
+	tokens := filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(tokens, []byte(admin+"\n"+limited+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	stall.Try(t, func(t testing.TB) {
+		browser := startBrowser(t)
+		f := startFleet(t, fleet.NewForTest(t, fleet.Config{
+			Members: []string{"a"}, Others: []string{"k"}, APIToken: admin,
+			Flags: func(name string) []string {
+				return []string{"--api-token-file", tokens, fmt.Sprint("--client=", name == "k")}
+			},
+		}))
+		f.must(f.Start(t.Context(), "k"))
+		f.lock("a", "secret", "hidden").held()
+		f.lock("a", "team/<b>x", "<img src=x>").held()
+		for _, visit := range []struct{ agent, token, note string }{
+			{"k", admin, "a client keeps no record"},
+			{"a", limited, "the agent has not sent its events"},
+		} {
+			p := open(t, browser, "http://"+f.API(visit.agent)+"/ui", wide, high)
+			p.await("it wants the API token", `document.activeElement.id === "token"`)
+			p.do(chromedp.SendKeys("#token", visit.token+kb.Enter))
+			p.laneMatches("lock team/<b>x", `^held by \S+ \(<img src=x>\) for \w+, so far$`)
+			p.await("only the admin sees all locks", fmt.Sprintf(`document.body.innerHTML.includes("secret") === %v`, visit.token == admin))
+			p.shows("#timeline-note", visit.note)
+		}
+	})
+}
+
+// With -update, TestScreenshot writes the picture in docs. It shows five real agents that are
+// healthy again after one of them has crashed.
+func TestScreenshot(t *testing.T) {
+	if !*update {
+		t.Skip("go test -tags slow ./cmd/tests/ui -run TestScreenshot -update writes docs/ui.png")
+	}
+	browser := startBrowser(t)
+	f := playTwoMinutes(t)
+	p := open(t, browser, "http://"+f.API("paris")+"/ui", wide, high)
+	p.scheme("light")
+	p.await("all is well", `document.title.includes("Healthy") && document.querySelector("#notices").hidden`)
+	p.laneMatches("lock billing", "failover")
+	p.laneMatches("lock backup", "job failed.*job succeeded")
+	p.shows("#jobs", "report")
+	p.picture("../../../docs/ui.png", 200<<10)
+}
+
+// playTwoMinutes lets a cluster work for almost two minutes.
+func playTwoMinutes(t testing.TB) *agents {
+	t.Helper()
+	hosts := strings.Fields("berlin dublin madrid oslo paris")
+	f := startAgents(t, hosts...)
+	f.must(f.Shutdown(t.Context(), "paris"))
+	f.must(f.Start(t.Context(), "paris"))
+	began := time.Now()
+	at := func(second time.Duration) { time.Sleep(time.Until(began.Add(second * time.Second))) }
+	at(6)
+	f.lock("berlin", "billing", "billing-server").held()
+	f.lock("dublin", "billing", "billing-server")
+	dns := f.lock("oslo", "dns/example.com", "dmutex-failover")
+	at(12)
+	f.job("madrid", "backup", "daily", "sleep 14; exit 1")
+	at(30)
+	f.run("oslo", "backup", "--once", "daily", "--label", "backup.sh", "--", "sleep", "34")
+	at(44)
+	f.must(f.Kill("berlin"))
+	at(52)
+	f.job("paris", "report", "daily", "sleep 14")
+	f.must(f.Start(t.Context(), "berlin"))
+	at(72)
+	f.lock("berlin", "billing", "billing-server")
+	f.lock("madrid", "dns/example.com", "dmutex-failover")
+	at(76)
+	_ = dns.stdin.Close()
+	at(82)
+	f.lock("paris", "migrate", "migrate.sh").held()
+	at(104)
+	return f
+}
