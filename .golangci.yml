@@ -65,9 +65,9 @@ linters:
             - github.com/treequorum/dmutex/transport/access
             - github.com/treequorum/dmutex/transport/addrcache
             - github.com/treequorum/dmutex/transport/checksum
-            - github.com/treequorum/dmutex/node/geo
-            - github.com/treequorum/dmutex/node/simcmd
-            - github.com/treequorum/dmutex/node/testseed
+            - github.com/treequorum/dmutex/node/lab/geo
+            - github.com/treequorum/dmutex/node/lab/simcmd
+            - github.com/treequorum/dmutex/node/lab/testseed
             - github.com/treequorum/dmutex/transport/advice
             - github.com/treequorum/dmutex/transport/async
             - github.com/treequorum/dmutex/transport/durable
@@ -175,13 +175,13 @@ linters:
       - path: (cmd/.*|example|overlay)/main\.go
         linters: [forbidigo]
       # Only the solvers use the claims. The translator refuses any other function that is unused.
-      - path: node/spec/proof\.go
+      - path: node/lab/spec/proof\.go
         linters: [unused]
       # The linter does not see that hidden.Of reaches an embedded hidden.Field.
       - path: ^dmutex/
         text: (field|type) hidden[A-Z]
         linters: [unused]
-      - path: node/internal/sim/
+      - path: node/lab/internal/sim/
         linters: [forbidigo]
 formatters:
   enable: [gofumpt, gci]

@@ -86,7 +86,7 @@ fuzz: ## each fuzz target for about a minute, and 5000 seeds of the simulator
 	go test ./dmutex/internal/statedir -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex/x/period -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex/x/server -run '^$$' -fuzz . -fuzztime 60s
-	go test -tags slow ./node/internal/sim -timeout 30m -run TestFresh -fresh 5000
+	go test -tags slow ./node/lab/internal/sim -timeout 30m -run TestFresh -fresh 5000
 
 demo: ## seven agents share a lock while two of them are killed
 	go run ./cmd/dmutexlab demo

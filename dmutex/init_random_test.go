@@ -14,8 +14,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/node/lab/testseed"
 	"github.com/treequorum/dmutex/node/membership"
-	"github.com/treequorum/dmutex/node/testseed"
 )
 
 var initSeeds = flag.Int("init-seeds", 6, "the number of seeds of TestInitNeverFoundsTwoClusters")

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/lab/mutant"
 )
 
 // Each kind of action is tried on a member's request and on another client's.

@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/lab/mutant"
 )
 
 // newStartingVoter returns the voter b of the given configuration, just after a crash.

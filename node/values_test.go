@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
-	"github.com/treequorum/dmutex/node/internal/mutant/mutanttest"
+	"github.com/treequorum/dmutex/node/lab/mutant"
+	"github.com/treequorum/dmutex/node/lab/mutant/mutanttest"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
-	"github.com/treequorum/dmutex/node/geo"
+	"github.com/treequorum/dmutex/node/lab/geo"
 )
 
 // maxMatrixSize limits the size of the file of round trips, in bytes.
@@ -27,7 +27,7 @@ Name AWS regions, or write your own round trips in milliseconds into a file for 
   virginia 95   70   0
 
 To combine regions with other sites, write all of them into the file. The round trips between the regions
-are in node/geo/aws.txt. Without regions or a file, geo reports on six typical layouts.
+are in node/lab/geo/aws.txt. Without regions or a file, geo reports on six typical layouts.
 
 A row covers the callers at all sites, unless it names a site. "Lock" is the call of the Go library, and
 "with token" adds the option WithToken. The rows are:

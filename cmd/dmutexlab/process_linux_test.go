@@ -122,7 +122,7 @@ func TestChaosFindsNoViolation(t *testing.T) {
 func TestMutantAgentsFail(t *testing.T) {
 	t.Parallel()
 	program := filepath.Join(t.TempDir(), "dmutexlab")
-	overlay, err := exec.CommandContext(t.Context(), "go", "run", "../../node/internal/mutant/overlay", "ManyGrants", t.TempDir()).Output()
+	overlay, err := exec.CommandContext(t.Context(), "go", "run", "../../node/lab/mutant/overlay", "ManyGrants", t.TempDir()).Output()
 	if err != nil {
 		t.Fatalf("overlay: %v", err)
 	}

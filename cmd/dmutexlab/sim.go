@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/treequorum/dmutex/node/simcmd"
+	"github.com/treequorum/dmutex/node/lab/simcmd"
 )
 
 // newSimCommand returns the subcommand that runs the simulator and stores its exit status.

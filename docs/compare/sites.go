@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/node/geo"
+	"github.com/treequorum/dmutex/node/lab/geo"
 	"github.com/treequorum/dmutex/quorum"
 )
 

@@ -95,5 +95,5 @@
 // hosts return. Two clusters never share a voter, because a directory has written its cluster ID
 // before it becomes one. Nobody uses a configuration before it is committed.
 //
-// The directory node/model contains Spin models of these rules.
+// The directory node/lab/model contains Spin models of these rules.
 package membership

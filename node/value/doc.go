@@ -163,5 +163,5 @@
 // A voter that reports the same hash for a range has no record to add, so its reply counts like an
 // empty page. A complete catch-up has thus read a majority for every key (V13).
 //
-// The directory node/model contains Spin models of these rules.
+// The directory node/lab/model contains Spin models of these rules.
 package value

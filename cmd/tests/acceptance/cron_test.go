@@ -17,7 +17,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
-	"github.com/treequorum/dmutex/node/testseed"
+	"github.com/treequorum/dmutex/node/lab/testseed"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/node/testseed"
+	"github.com/treequorum/dmutex/node/lab/testseed"
 )
 
 // step is something that an operator or the network does.

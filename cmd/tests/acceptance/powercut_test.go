@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/node/testseed"
+	"github.com/treequorum/dmutex/node/lab/testseed"
 )
 
 // tokenReserve is the number of tokens that a member reserves with one write of its state file.

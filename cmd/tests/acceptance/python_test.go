@@ -19,7 +19,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/node/testseed"
+	"github.com/treequorum/dmutex/node/lab/testseed"
 )
 
 var countFor = flag.Duration("count-for", 30*time.Second, "how long the callers of TestPythonCounter run")

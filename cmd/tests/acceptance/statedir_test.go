@@ -22,7 +22,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/node/testseed"
+	"github.com/treequorum/dmutex/node/lab/testseed"
 	"github.com/treequorum/dmutex/transport/checksum"
 )
 

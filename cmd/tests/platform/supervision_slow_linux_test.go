@@ -16,7 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
-	"github.com/treequorum/dmutex/node/testseed"
+	"github.com/treequorum/dmutex/node/lab/testseed"
 )
 
 var (

@@ -16,7 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/node/testseed"
+	"github.com/treequorum/dmutex/node/lab/testseed"
 )
 
 var seedFlag = flag.Uint64("seed", 0, "the seed of the faults; 0 selects TEST_SEED, or the time")
