@@ -62,19 +62,19 @@ linters:
             - {pkg: github.com/treequorum/dmutex/transport, desc: use package dmutex}
             - {pkg: github.com/treequorum/dmutex/quorum, desc: use package dmutex}
           allow: # more precise than what is denied
-            - github.com/treequorum/dmutex/transport/access
-            - github.com/treequorum/dmutex/transport/addrcache
-            - github.com/treequorum/dmutex/transport/checksum
+            - github.com/treequorum/dmutex/dmutex/x/access
+            - github.com/treequorum/dmutex/transport/x/addrcache
+            - github.com/treequorum/dmutex/transport/x/checksum
             - github.com/treequorum/dmutex/node/lab/geo
             - github.com/treequorum/dmutex/node/lab/simcmd
             - github.com/treequorum/dmutex/node/lab/testseed
-            - github.com/treequorum/dmutex/transport/advice
-            - github.com/treequorum/dmutex/transport/async
-            - github.com/treequorum/dmutex/transport/durable
-            - github.com/treequorum/dmutex/transport/fdlimit
-            - github.com/treequorum/dmutex/transport/mss
+            - github.com/treequorum/dmutex/transport/x/advice
+            - github.com/treequorum/dmutex/transport/x/async
+            - github.com/treequorum/dmutex/dmutex/x/durable
+            - github.com/treequorum/dmutex/transport/x/fdlimit
+            - github.com/treequorum/dmutex/transport/x/mss
             - github.com/treequorum/dmutex/transport/mtls # its files
-            - github.com/treequorum/dmutex/transport/testca
+            - github.com/treequorum/dmutex/transport/lab/testca
         example: # people copy it
           files: ["**/cmd/dmutex-failover/*.go", "!$test"]
           deny:
@@ -96,12 +96,12 @@ linters:
           files: ["!**/internal/history/*.go", "!**/internal/chaos/linearizability.go", "!$test"]
           deny:
             - {pkg: github.com/anishathalye/porcupine, desc: only tests and dmutexlab check histories}
-            - {pkg: github.com/treequorum/dmutex/dmutex/internal/history, desc: only tests check histories}
+            - {pkg: github.com/treequorum/dmutex/dmutex/internal/lab/history, desc: only tests check histories}
         browser-only: # programs must not carry it
           files: ["!$test"]
           deny:
             - {pkg: github.com/chromedp, desc: only tests drive a browser}
-            - {pkg: github.com/treequorum/dmutex/transport/testca, desc: only tests have a CA}
+            - {pkg: github.com/treequorum/dmutex/transport/lab/testca, desc: only tests have a CA}
         codec-only:
           files: ["!**/transport/*.go", "!**/transport/gossip/*.go"]
           deny:

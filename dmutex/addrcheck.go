@@ -15,8 +15,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/addr"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/transport"
-	"github.com/treequorum/dmutex/transport/addrcache"
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/addrcache"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // lookupTimeout bounds the time that one check waits for name servers.

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/testutil"
-	"github.com/treequorum/dmutex/transport/testca"
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
 // lockMessages returns the number of messages that the nodes have sent, excluding keep-alives.

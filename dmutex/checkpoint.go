@@ -13,8 +13,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/transport/advice"
-	"github.com/treequorum/dmutex/transport/checksum"
+	"github.com/treequorum/dmutex/transport/x/advice"
+	"github.com/treequorum/dmutex/transport/x/checksum"
 )
 
 const (

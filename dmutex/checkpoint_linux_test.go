@@ -16,7 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
-	"github.com/treequorum/dmutex/transport/checksum"
+	"github.com/treequorum/dmutex/transport/x/checksum"
 )
 
 // run starts or restarts a member of the cluster a, b, c without advancing the time further.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // contextError returns the error of a context that has ended, joined with its cause if the cause

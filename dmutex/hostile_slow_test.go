@@ -7,9 +7,9 @@ import (
 	"net"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/internal/testutil"
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
-	"github.com/treequorum/dmutex/transport/testca"
 )
 
 func TestIncompleteHandshakesAreLimitedAndTimeOut(t *testing.T) {

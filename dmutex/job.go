@@ -13,8 +13,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/value"
-	"github.com/treequorum/dmutex/transport/advice"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/advice"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // Schedule says how often [Mutex.DoOnce] runs a job.

@@ -18,10 +18,10 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
-	"github.com/treequorum/dmutex/transport/addrcache"
-	"github.com/treequorum/dmutex/transport/advice"
 	"github.com/treequorum/dmutex/transport/gossip"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/x/addrcache"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // disconnectTimeout bounds how long a node takes to close its connections, whatever its peers do.

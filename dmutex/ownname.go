@@ -11,8 +11,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/addr"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
-	"github.com/treequorum/dmutex/transport/access"
-	"github.com/treequorum/dmutex/transport/addrcache"
+	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
 
 // ownName returns Name, or the default that the documentation of that field describes. The error is

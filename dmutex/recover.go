@@ -11,7 +11,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // Recover makes a stopped member the only voter of its cluster. Use it on one surviving member, and

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 )
 
 // warnings collects the EventLosing and EventRenewed events of n01.

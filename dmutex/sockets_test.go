@@ -23,10 +23,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/testutil"
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
 	"github.com/treequorum/dmutex/transport"
-	"github.com/treequorum/dmutex/transport/async"
-	"github.com/treequorum/dmutex/transport/testca"
+	"github.com/treequorum/dmutex/transport/lab/testca"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 func fleetSecret() Credentials { return Secret(strings.Repeat("s", 32)) }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 const handoffSite = "found abc abc, client x abc, client y abc, wait"

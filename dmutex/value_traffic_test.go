@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 )
 
 // trafficCase is a workload for five members, of which e may be faulty.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/fdlimit"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/x/fdlimit"
 )
 
 // stage describes what a Port knows about an inbound connection. Each stage has its own limit, so

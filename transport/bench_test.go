@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
-	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // echo replies to each request.

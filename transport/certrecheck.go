@@ -3,8 +3,8 @@ package transport
 import (
 	"time"
 
-	"github.com/treequorum/dmutex/transport/async"
 	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // recheckAll verifies the certificates of all connections whenever the credentials are replaced,

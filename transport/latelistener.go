@@ -7,9 +7,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/advice"
-	"github.com/treequorum/dmutex/transport/async"
-	"github.com/treequorum/dmutex/transport/mss"
+	"github.com/treequorum/dmutex/transport/x/advice"
+	"github.com/treequorum/dmutex/transport/x/async"
+	"github.com/treequorum/dmutex/transport/x/mss"
 )
 
 // addressPoll is how often a lateListener checks whether its address has appeared.

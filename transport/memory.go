@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // maxInFlight limits the messages that are in flight to one node.

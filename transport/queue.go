@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // queue holds the encoded frames of one connection until its writer takes them. It limits their

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/addrcache"
+	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
 
 const (

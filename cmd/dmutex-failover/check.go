@@ -16,7 +16,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // check returns nil if the server at addr is up, and otherwise the reason for the failure.

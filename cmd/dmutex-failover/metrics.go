@@ -9,7 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/metrics"
-	"github.com/treequorum/dmutex/transport/mss"
+	"github.com/treequorum/dmutex/transport/x/mss"
 )
 
 // recordDecision logs a decision and counts it in the metrics. The decisions that need the

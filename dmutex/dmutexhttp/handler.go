@@ -11,12 +11,12 @@ import (
 	"sync/atomic"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/access"
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 	"github.com/treequorum/dmutex/dmutex/x/history"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/server"
-	"github.com/treequorum/dmutex/transport/access"
-	"github.com/treequorum/dmutex/transport/fdlimit"
+	"github.com/treequorum/dmutex/transport/x/fdlimit"
 )
 
 // Options configure a [Handler]. The zero value permits only [Handler.Serve] on a loopback address.

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
-	"github.com/treequorum/dmutex/transport/testca"
 )
 
 func TestAnyNameSurvivesInACertificate(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/server"
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // agent is a running node with its HTTP API.

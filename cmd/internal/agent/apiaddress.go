@@ -12,7 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
-	"github.com/treequorum/dmutex/transport/addrcache"
+	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
 
 // savedAPI returns the IP address and port for --api, using the address that the previous agent

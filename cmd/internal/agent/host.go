@@ -12,10 +12,10 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/access"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
-	"github.com/treequorum/dmutex/transport/access"
-	"github.com/treequorum/dmutex/transport/fdlimit"
-	"github.com/treequorum/dmutex/transport/mss"
+	"github.com/treequorum/dmutex/transport/x/fdlimit"
+	"github.com/treequorum/dmutex/transport/x/mss"
 )
 
 // Host provides the network, the clock and the signals of the machine on which a command runs. The

@@ -11,7 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // logTimeFormat is RFC 3339 with milliseconds. The width is fixed so that log lines sort by time.

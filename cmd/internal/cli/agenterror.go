@@ -8,7 +8,7 @@ import (
 	"syscall"
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // agentError adds the exit status, and advice if there is any, to the error of a call to the agent.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // The program's own exit statuses follow sysexits.h and the conventions of shells. "dmutex lock"

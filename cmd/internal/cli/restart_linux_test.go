@@ -9,8 +9,8 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
-	"github.com/treequorum/dmutex/transport/addrcache"
-	"github.com/treequorum/dmutex/transport/checksum"
+	"github.com/treequorum/dmutex/transport/x/addrcache"
+	"github.com/treequorum/dmutex/transport/x/checksum"
 )
 
 // restartable starts an agent with a state directory, and a lease TTL that outlasts any restart.

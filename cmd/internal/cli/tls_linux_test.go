@@ -13,7 +13,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
-	"github.com/treequorum/dmutex/transport/testca"
+	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
 // tlsCluster is a cluster of three agents with TLS.

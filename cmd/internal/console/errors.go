@@ -4,7 +4,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // Messages returns the text of each error in err. A text has no prefix, and includes advice if

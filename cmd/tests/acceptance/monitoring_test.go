@@ -20,7 +20,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
-	"github.com/treequorum/dmutex/transport/testca"
+	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
-	"github.com/treequorum/dmutex/transport/testca"
+	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
 // secureAgent is an agent whose API uses TLS, and has a token for each role.

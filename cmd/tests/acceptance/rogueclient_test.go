@@ -18,8 +18,8 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/node"      //nolint:depguard // The test breaks the protocol.
 	"github.com/treequorum/dmutex/transport" //nolint:depguard // The test breaks the protocol.
+	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
-	"github.com/treequorum/dmutex/transport/testca"
 )
 
 // startWithClients starts three members and the client e. It returns the directory of the

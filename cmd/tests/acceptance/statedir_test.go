@@ -23,7 +23,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/lab/testseed"
-	"github.com/treequorum/dmutex/transport/checksum"
+	"github.com/treequorum/dmutex/transport/x/checksum"
 )
 
 // The states of the checkpoint file.

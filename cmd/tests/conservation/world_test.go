@@ -24,7 +24,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/metrics"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	"github.com/treequorum/dmutex/transport/testca"
+	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
 const (

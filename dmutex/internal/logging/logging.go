@@ -14,7 +14,7 @@ import (
 	bridge "github.com/sirupsen/logrus/hooks/slog"
 
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // queueSize is the number of lines that can wait for a slow destination. Further lines are dropped

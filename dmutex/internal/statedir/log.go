@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/treequorum/dmutex/node/value"
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 const (

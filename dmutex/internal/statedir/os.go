@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/treequorum/dmutex/transport/durable"
+	"github.com/treequorum/dmutex/dmutex/x/durable"
 )
 
 // OS is the [Disk] of a real directory.

@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
-	"github.com/treequorum/dmutex/transport/checksum"
+	"github.com/treequorum/dmutex/transport/x/checksum"
 )
 
 // sampleState returns a state in which every field is set. States with different n differ.

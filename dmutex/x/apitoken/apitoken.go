@@ -21,8 +21,8 @@ import (
 	"strings"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/access"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
-	"github.com/treequorum/dmutex/transport/access"
 )
 
 // MaxTokens is the number of tokens that an agent accepts at the same time.

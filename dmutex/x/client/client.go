@@ -20,8 +20,8 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/treequorum/dmutex/transport/access"
-	"github.com/treequorum/dmutex/transport/mss"
+	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/transport/x/mss"
 )
 
 // DefaultAddr is the address on which an agent listens by default.

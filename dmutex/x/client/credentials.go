@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/access"
+	"github.com/treequorum/dmutex/dmutex/x/access"
 )
 
 const (

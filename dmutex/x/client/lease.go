@@ -10,7 +10,7 @@ import (
 	"unicode"
 
 	"github.com/treequorum/dmutex/dmutex/x/wire"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // releaseTimeout is how long the client waits for the response to one release call.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/wire"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // This file serves a caller that has an agent on its own host, but had to turn to a remote agent.

@@ -12,7 +12,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/ordered"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 const (

@@ -13,9 +13,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/treequorum/dmutex/dmutex/internal/testbed"
-	"github.com/treequorum/dmutex/dmutex/internal/testutil"
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // echo is a fake member that returns all data. It counts the connections that have reached it.

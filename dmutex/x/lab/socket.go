@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/testbed"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // net/http cancels the context of a request when it reads the end of the caller's stream. But a

@@ -12,7 +12,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // This file implements the four calls for a lease, which docs/HTTP-REFERENCE.md describes.

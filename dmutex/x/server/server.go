@@ -18,7 +18,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/ui"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
-	"github.com/treequorum/dmutex/transport/fdlimit"
+	"github.com/treequorum/dmutex/transport/x/fdlimit"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // maxEnded is the number of ended leases for which the agent can still report the reason.

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // These constants determine the counters of Options.Values.

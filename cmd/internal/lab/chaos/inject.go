@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // injector applies the faults of a plan to the target. Each fault runs in its own goroutine.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // Leaks compares the resources of the longest-running node before and after a restart.

@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // cachedLock is the lock that Options.Cached adds.

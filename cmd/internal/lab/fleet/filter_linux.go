@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // resetTime is how long Break answers every segment between two nodes with a reset. This is long

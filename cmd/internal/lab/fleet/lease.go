@@ -12,7 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/chaos"
 	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // releaseTime is how long an agent may take to confirm a release.

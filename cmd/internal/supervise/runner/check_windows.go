@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 // Check runs a line with [Shell], and returns nil if the shell exits with 0. Otherwise the error

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // supervision is the part of Run that all platforms share. It passes the state of the lease to the

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // watcher calls Config.Watch while the command is expected to work.

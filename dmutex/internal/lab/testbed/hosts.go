@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
-	"github.com/treequorum/dmutex/transport/async"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // Uptime is the first reading of a simulated clock. The clock of a real host does not start at zero

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/treequorum/dmutex/transport/checksum"
+	"github.com/treequorum/dmutex/transport/x/checksum"
 )
 
 func TestOnlyAnUndamagedFileYieldsAddresses(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/checksum"
+	"github.com/treequorum/dmutex/transport/x/checksum"
 )
 
 // Cache maps "host:port" to the addresses that it last resolved to, the preferred one first. An
