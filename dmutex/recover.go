@@ -105,7 +105,7 @@ func (c *Config) checkSurvivor(found *status.Recovery, contact string) error {
 		advice += ", such as " + contact
 	}
 	if found.SetAside != nil {
-		advice += ", or restore " + strings.Join(found.SetAside, " or ") + " as docs/BACKUP.md describes"
+		advice += ", or restore " + strings.Join(found.SetAside, " or ") + " as docs/operating/BACKUP.md describes"
 	}
 	return fmt.Errorf("%s has not copied the cluster's values and jobs, so a recovery would lose them: %s; "+
 		"if no copy exists, list only %[1]s in the peers", c.Name, advice)

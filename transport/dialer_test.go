@@ -295,7 +295,7 @@ func relayAfter(dst, src net.Conn, delay time.Duration) {
 	}
 }
 
-// The time that docs/OPERATING.md allows for a restart depends on this number of round trips: one
+// The time that docs/operating/OPERATING.md allows for a restart depends on this number of round trips: one
 // each for TCP, TLS, the hello and the message itself.
 func TestFirstReplyTakesFourRoundTrips(t *testing.T) {
 	const roundTrip = 300 * time.Millisecond

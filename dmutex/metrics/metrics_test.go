@@ -267,7 +267,7 @@ func TestAlertsNameMetricsThatExist(t *testing.T) {
 
 // The dashboard is valid JSON, and queries only metrics that exist.
 func TestDashboardNamesMetricsThatExist(t *testing.T) {
-	text, err := os.ReadFile("../../docs/grafana-dashboard.json")
+	text, err := os.ReadFile("../../docs/operating/grafana-dashboard.json")
 	if err != nil {
 		t.Fatal(err)
 	}

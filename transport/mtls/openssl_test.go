@@ -12,7 +12,7 @@ import (
 
 // opensslScript creates a root CA, an intermediate CA, and a directory for each kind of key. As
 // with cert-manager, the subjects of the nodes are empty, tls.crt ends with the intermediate CA,
-// and ca.crt has only the root. The extensions are those that docs/KEYS.md lists.
+// and ca.crt has only the root. The extensions are those that docs/operating/KEYS.md lists.
 const opensslScript = `
 new="openssl req -x509 -config /dev/null -days 1"
 ca="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext basicConstraints=critical,CA:TRUE -addext keyUsage=keyCertSign"

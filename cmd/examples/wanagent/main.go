@@ -1,5 +1,5 @@
 // Command wanagent is an example to copy. It runs on every host of a fleet, elects a leader, writes
-// one report a day, and serves the status page. See docs/EMBED.md.
+// one report a day, and serves the status page. See docs/programs/EMBED.md.
 package main
 
 import (

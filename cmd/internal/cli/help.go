@@ -26,7 +26,7 @@ const (
 
 	// SourceURL turns the path of a guide into its address. No package installs the guides.
 	SourceURL    = "https://github.com/treequorum/dmutex/blob/main/"
-	referenceURL = SourceURL + "docs/REFERENCE.md"
+	referenceURL = SourceURL + "docs/reference/REFERENCE.md"
 )
 
 // helpGroup is a titled list of commands or flags. Each row has a name and a description.

@@ -17,7 +17,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
-// These tests take away what "dmutex lock" and the agent need from the kernel. docs/SUPERVISION.md
+// These tests take away what "dmutex lock" and the agent need from the kernel. docs/understanding/SUPERVISION.md
 // has the list. The race detector needs memory and /proc itself.
 
 // A restriction is a line of shell code that executes its arguments, "$@", on a restricted host.

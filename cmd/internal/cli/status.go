@@ -82,7 +82,7 @@ func actionsText(c *status.Cluster) string {
 	}
 	add(status.StateDown, "start the member or repair the network on %s")
 	if isDown {
-		b.WriteString("If a host is lost, see " + SourceURL + "docs/MEMBERS.md\n")
+		b.WriteString("If a host is lost, see " + SourceURL + "docs/operating/MEMBERS.md\n")
 	}
 	add(status.StateUnreachable, "repair the network between this agent and %s")
 	add(status.StateMismatch, "compare the cluster name, the lease TTL and the clock drift here and on %s")

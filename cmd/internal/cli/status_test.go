@@ -32,7 +32,7 @@ func clusterWith(prefix string, states ...status.MemberState) *status.Cluster {
 
 func TestStatusLeadsWithWhatToDo(t *testing.T) {
 	const up, down = status.StateUp, status.StateDown
-	const lostHost = "If a host is lost, see https://github.com/treequorum/dmutex/blob/main/docs/MEMBERS.md\n"
+	const lostHost = "If a host is lost, see https://github.com/treequorum/dmutex/blob/main/docs/operating/MEMBERS.md\n"
 	removed := clusterWith("", up, up, down)
 	removed.Membership.Voters = []string{"a", "b"}
 	refusing := clusterWith("", status.StateMismatch)

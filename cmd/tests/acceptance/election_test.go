@@ -33,7 +33,7 @@ const (
 	overhead = time.Second
 )
 
-// leaderUnit is the systemd unit of docs/LEADER.md.
+// leaderUnit is the systemd unit of docs/recipes/LEADER.md.
 type leaderUnit struct {
 	args []string // The arguments of dmutex, up to the command.
 
@@ -78,7 +78,7 @@ func (u leaderUnit) withoutChecks() leaderUnit {
 	return u
 }
 
-// election is the deployment of docs/LEADER.md: three hosts, each with an agent and a candidate.
+// election is the deployment of docs/recipes/LEADER.md: three hosts, each with an agent and a candidate.
 // The test fails if two of their services ever run at once.
 type election struct {
 	*cluster

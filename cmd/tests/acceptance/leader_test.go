@@ -32,7 +32,7 @@ func guideBlocks(t testing.TB, document, info string) string {
 	return blocks.String()
 }
 
-// TestLeaderGuide runs the commands and the configurations of docs/LEADER.md on the simulated
+// TestLeaderGuide runs the commands and the configurations of docs/recipes/LEADER.md on the simulated
 // machines of package docs. The script testdata/leader.sh injects the faults and checks the
 // results.
 func TestLeaderGuide(t *testing.T) { followLeaderGuide(t, "leader.sh") }
@@ -40,7 +40,7 @@ func TestLeaderGuide(t *testing.T) { followLeaderGuide(t, "leader.sh") }
 // The callers list all agents, and must still be found by HAProxy.
 func TestLeaderGuideWithSeveralAgents(t *testing.T) { followLeaderGuide(t, "severalagents.sh") }
 
-// The steps of docs/METRICS.md turn monitoring on while a leader runs.
+// The steps of docs/operating/METRICS.md turn monitoring on while a leader runs.
 func TestMonitoringGuide(t *testing.T) { followLeaderGuide(t, "monitoring.sh") }
 
 func followLeaderGuide(t *testing.T, script string) {

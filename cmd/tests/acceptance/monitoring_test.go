@@ -31,7 +31,7 @@ const (
 	leaseLost   = "DmutexLeaseLost h1"
 )
 
-// monitored is a site whose agents have the monitoring port of docs/METRICS.md.
+// monitored is a site whose agents have the monitoring port of docs/operating/METRICS.md.
 type monitored struct {
 	*site
 
@@ -272,7 +272,7 @@ func (m *monitored) breakOtherNodes() {
 
 // checkDashboard checks that each query of the dashboard has a result.
 func (m *monitored) checkDashboard() {
-	text, err := os.ReadFile("../../../docs/grafana-dashboard.json")
+	text, err := os.ReadFile("../../../docs/operating/grafana-dashboard.json")
 	m.must(err)
 	var dashboard struct {
 		Panels []struct{ Targets []struct{ Expr string } }

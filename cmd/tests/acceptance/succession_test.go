@@ -25,7 +25,7 @@ const (
 	survivedPause = 9 * time.Second
 )
 
-// succession is a row of the table "How long does a failover take?" in docs/LEADER.md.
+// succession is a row of the table "How long does a failover take?" in docs/recipes/LEADER.md.
 type succession struct {
 	text string // The first cell.
 	// The next leader starts between these times after the fault. The service's cleanup and the
@@ -241,10 +241,10 @@ func (e *election) powerOff(host string) {
 	e.candidates[host].stop(syscall.SIGKILL)
 }
 
-// TestSuccessionTable checks that the table in docs/LEADER.md has exactly the rows that
+// TestSuccessionTable checks that the table in docs/recipes/LEADER.md has exactly the rows that
 // TestSuccessionTimes plays, with the bounds that follow from the documented unit.
 func TestSuccessionTable(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/LEADER.md")
+	text, err := os.ReadFile("../../../docs/recipes/LEADER.md")
 	if err != nil {
 		t.Fatal(err)
 	}

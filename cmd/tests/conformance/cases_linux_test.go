@@ -27,7 +27,7 @@ const (
 	tooFew   = `{"code":"no_quorum","message":"too few members responded in time"}`
 )
 
-// faultCase checks one rule of docs/CLIENTS.md.
+// faultCase checks one rule of docs/programs/CLIENTS.md.
 type faultCase struct {
 	rule   int
 	name   string
@@ -116,7 +116,7 @@ var cases = []faultCase{
 }
 
 func TestEachRuleHasACase(t *testing.T) {
-	page, err := os.ReadFile(root + "/docs/CLIENTS.md")
+	page, err := os.ReadFile(root + "/docs/programs/CLIENTS.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,13 +31,13 @@ func guideBlock(t *testing.T, file, info string) string {
 
 func TestAlertsLinkToTheirSectionsAndHaveScenarios(t *testing.T) {
 	rules := strings.Split(read(t, alertsFile), "- alert: ")[1:]
-	if got := strings.Count(read(t, "docs/ALERTS.md"), "\n## "); got != len(rules) {
+	if got := strings.Count(read(t, "docs/operating/ALERTS.md"), "\n## "); got != len(rules) {
 		t.Errorf("ALERTS.md has %d sections for %d alerts", got, len(rules))
 	}
 	for _, rule := range rules {
 		name, _, _ := strings.Cut(rule, "\n")
-		link := "runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#" + anchor(name) + "\n"
-		if !strings.Contains(rule, link) || !resolves(root+"/docs/ALERTS.md", anchor(name)) {
+		link := "runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#" + anchor(name) + "\n"
+		if !strings.Contains(rule, link) || !resolves(root+"/docs/operating/ALERTS.md", anchor(name)) {
 			t.Errorf("%s does not link to its section in ALERTS.md", name)
 		}
 		raises := func(s alertScenario) bool { return strings.Contains(fmt.Sprint(s.want), name) }

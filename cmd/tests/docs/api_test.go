@@ -21,7 +21,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 )
 
-var update = flag.Bool("update", false, "rewrite docs/api.txt")
+var update = flag.Bool("update", false, "rewrite docs/reference/api.txt")
 
 const apiHeader = `# The exported symbols of the packages that the compatibility promise covers, and the commands and flags of dmutex.
 # Regenerate this file with: go test ./cmd/tests/docs -run TestAPIListing -update
@@ -38,12 +38,12 @@ func TestAPIListing(t *testing.T) {
 	slices.Sort(lines)
 	listing := apiHeader + strings.Join(lines, "\n") + "\n"
 	if *update {
-		if err := os.WriteFile(root+"/docs/api.txt", []byte(listing), 0o644); err != nil {
+		if err := os.WriteFile(root+"/docs/reference/api.txt", []byte(listing), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if committed := read(t, "docs/api.txt"); committed != listing {
-		t.Errorf("the API differs from docs/api.txt:\n%s%sIf the change is deliberate, run: go test ./cmd/tests/docs -run TestAPIListing -update",
+	if committed := read(t, "docs/reference/api.txt"); committed != listing {
+		t.Errorf("the API differs from docs/reference/api.txt:\n%s%sIf the change is deliberate, run: go test ./cmd/tests/docs -run TestAPIListing -update",
 			linesNotIn(listing, committed, "- "), linesNotIn(committed, listing, "+ "))
 	}
 }

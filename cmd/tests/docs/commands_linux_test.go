@@ -101,7 +101,7 @@ func stepsOf(t testing.TB, file string) (steps []string) {
 // credentials change. The second one also renews the certificates while the first host is dead.
 func credentialChanges(t testing.TB) (secret, certificates string) {
 	t.Helper()
-	steps := stepsOf(t, "docs/KEYS.md")
+	steps := stepsOf(t, "docs/operating/KEYS.md")
 	ownCA, renewal, nextCA := steps[2], steps[3], steps[4]
 	const dies = `ssh h1 systemctl kill -s KILL dmutex-agent
 rm "$MACHINES/h1.pid"
@@ -123,7 +123,7 @@ ssh h3 dmutex lock x -- true
 // members change. The second one also kills the hosts that the guide replaces.
 func memberChanges(t testing.TB) (alive, dead string) {
 	t.Helper()
-	steps := stepsOf(t, "docs/MEMBERS.md")
+	steps := stepsOf(t, "docs/operating/MEMBERS.md")
 	sameName, newName, last := steps[0], steps[1], len(steps)-1
 	dies := func(host string) string {
 		return "ssh " + host + " 'systemctl kill -s KILL dmutex-agent; rm -r /var/lib/dmutex /etc/dmutex/*'\n" +
@@ -151,11 +151,11 @@ ssh root@h2.example.net '/etc/dmutex/take-turn && echo "h2 may reboot"; /etc/dmu
 // turn expire. Hosts then ask again for their turns, as cron does after a refused reboot.
 func expiringTurns(t testing.TB) string {
 	t.Helper()
-	edit := regexp.MustCompile("With `(--for 2h)` after `(.*?)`").FindStringSubmatch(read(t, "docs/REBOOT.md"))
+	edit := regexp.MustCompile("With `(--for 2h)` after `(.*?)`").FindStringSubmatch(read(t, "docs/recipes/REBOOT.md"))
 	if edit == nil {
 		t.Fatal("REBOOT.md does not say how to let a turn expire")
 	}
-	install := strings.Replace(stepsOf(t, "docs/REBOOT.md")[0], edit[2], edit[2]+" "+edit[1], 1)
+	install := strings.Replace(stepsOf(t, "docs/recipes/REBOOT.md")[0], edit[2], edit[2]+" "+edit[1], 1)
 	return install + `
 for host in h1 h2; do ssh $host dmutex members --ok-to-stop --wait 1m; done
 ssh h1 dmutex value reboot --set h1.example.net --for 2s # The turn is almost over.

@@ -1,5 +1,5 @@
 // Package docs contains only tests. They check the links in the documentation, run its examples,
-// compare the API with docs/api.txt, and validate the files for systemd. The tests
+// compare the API with docs/reference/api.txt, and validate the files for systemd. The tests
 // that start processes need the build tag slow.
 //
 // The info string of a fenced block determines how the block is tested:

@@ -65,7 +65,7 @@ type example struct{ info, bin, api string }
 func (e example) command(t testing.TB, work string) *exec.Cmd {
 	t.Helper()
 	var program strings.Builder
-	for _, b := range blocksOf("", read(t, "docs/HTTP.md")) {
+	for _, b := range blocksOf("", read(t, "docs/programs/HTTP.md")) {
 		if b.info == e.info {
 			program.WriteString(strings.NewReplacer("127.0.0.1:7980", e.api, "  # your work", work).Replace(b.text))
 		}
@@ -89,7 +89,7 @@ func checkCalls(t testing.TB, e example) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	responses := json.NewDecoder(bytes.NewReader(out))
-	for _, b := range blocksOf("HTTP.md", read(t, "docs/HTTP.md")) {
+	for _, b := range blocksOf("HTTP.md", read(t, "docs/programs/HTTP.md")) {
 		if b.info != "text" {
 			continue
 		}

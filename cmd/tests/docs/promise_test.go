@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// maxPromisedNames limits the lines of docs/api.txt about packages. Each constant, variable,
+// maxPromisedNames limits the lines of docs/reference/api.txt about packages. Each constant, variable,
 // function, type, field and method has one line.
 const maxPromisedNames = 520
 

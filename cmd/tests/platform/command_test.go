@@ -60,7 +60,7 @@ func TestDescendantsEndBeforeTheNextHolderStarts(t *testing.T) {
 	for _, e := range endings {
 		t.Run(e.name, func(t *testing.T) {
 			if e.name == "pause-lock" && runtime.GOOS == "windows" {
-				t.Skip("Windows has no guard process; see docs/GUARANTEES.md")
+				t.Skip("Windows has no guard process; see docs/understanding/GUARANTEES.md")
 			}
 			t.Parallel()
 			stall.Try(t, e.test)

@@ -78,7 +78,7 @@ type exception struct {
 	applies func(*round, write) bool
 }
 
-// exceptions are those of "Platforms" and "Exceptions" in docs/GUARANTEES.md.
+// exceptions are those of "Platforms" and "Exceptions" in docs/understanding/GUARANTEES.md.
 var exceptions = []exception{
 	{"the command exited by itself", func(r *round, _ write) bool { return r.exitedByItself }},
 	{"a forced unlock does not wait", func(r *round, w write) bool { return r.forced && !w.forceDone }},

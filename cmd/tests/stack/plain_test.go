@@ -85,7 +85,7 @@ func (p plainClient) call(ctx context.Context, method, name, call string, header
 	return failure
 }
 
-// plainLease is a lease of a caller that follows docs/HTTP-REFERENCE.md.
+// plainLease is a lease of a caller that follows docs/reference/HTTP-REFERENCE.md.
 type plainLease struct {
 	plainClient
 

@@ -294,7 +294,7 @@ func TestTimelineWithoutARecord(t *testing.T) {
 // healthy again after one of them has crashed.
 func TestScreenshot(t *testing.T) {
 	if !*update {
-		t.Skip("go test -tags slow ./cmd/tests/ui -run TestScreenshot -update writes docs/ui.png")
+		t.Skip("go test -tags slow ./cmd/tests/ui -run TestScreenshot -update writes docs/operating/ui.png")
 	}
 	browser := startBrowser(t)
 	f := playTwoMinutes(t)
@@ -304,7 +304,7 @@ func TestScreenshot(t *testing.T) {
 	p.laneMatches("lock billing", "failover")
 	p.laneMatches("lock backup", "job failed.*job succeeded")
 	p.shows("#jobs", "report")
-	p.picture("../../../docs/ui.png", 200<<10)
+	p.picture("../../../docs/operating/ui.png", 200<<10)
 }
 
 // playTwoMinutes lets a cluster work for almost two minutes.

@@ -64,5 +64,5 @@
 // calls [Lease.Register]. If the agent can see these processes, it keeps the lease for as long as
 // the command runs, and releases it as soon as all of the processes have exited.
 //
-// The HTTP protocol is documented in docs/HTTP-REFERENCE.md in the repository.
+// The HTTP protocol is documented in docs/reference/HTTP-REFERENCE.md in the repository.
 package client

@@ -1,5 +1,5 @@
 // Package logfield names the fields of log lines. The library and the dmutex program use the same
-// names. The file docs/REFERENCE.md lists them.
+// names. The file docs/reference/REFERENCE.md lists them.
 //
 // This package is not covered by the compatibility promise of package dmutex.
 package logfield

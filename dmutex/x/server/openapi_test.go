@@ -19,7 +19,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
-// specPart is any object of docs/openapi.json.
+// specPart is any object of docs/reference/openapi.json.
 type specPart map[string]any
 
 func document(t *testing.T, name string) string {

@@ -1,4 +1,4 @@
-# Prometheus alerts for dmutex. docs/METRICS.md explains how to load them.
+# Prometheus alerts for dmutex. docs/operating/METRICS.md explains how to load them.
 #
 # The labels cluster, namespace and job together identify a cluster, and the first two may be absent.
 # The name of the scrape job must contain "dmutex".
@@ -48,7 +48,7 @@ groups:
         annotations:
           summary: >-
             The member {{ $labels.member }} is down, or cannot grant locks.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexmemberdown
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexmemberdown
 
       # Only members that have stayed down count, because a rolling restart always has one member down.
       - alert: DmutexNoSpareMember
@@ -60,7 +60,7 @@ groups:
         annotations:
           summary: >-
             If one more member fails, no lock can be acquired.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnosparemember
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexnosparemember
 
       - alert: DmutexNoQuorum
         expr: |
@@ -70,7 +70,7 @@ groups:
         annotations:
           summary: >-
             No lock can be acquired through any node that Prometheus can scrape.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnoquorum
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexnoquorum
 
       # A dead cluster and a firewall look the same, so this alert claims neither.
       - alert: DmutexNoMemberScraped
@@ -81,7 +81,7 @@ groups:
         annotations:
           summary: >-
             No member can be scraped, so it is unknown whether locks work.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnomemberscraped
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexnomemberscraped
 
       - alert: DmutexValuesNotWritable
         expr: |
@@ -92,7 +92,7 @@ groups:
         annotations:
           summary: >-
             Locks work, but writes of values and the start of jobs can fail.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexvaluesnotwritable
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexvaluesnotwritable
 
       # The second case keeps the alert active while the job runs again and has not succeeded yet.
       - alert: DmutexJobFailed
@@ -111,7 +111,7 @@ groups:
         annotations:
           summary: >-
             The job {{ $labels.lock }} has failed, or has not run for a whole period.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexjobfailed
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexjobfailed
 
       # The observers that name all holders. A client names none, and a member names at most 1,000.
       - record: dmutex:holder_observer
@@ -132,7 +132,7 @@ groups:
         annotations:
           summary: >-
             Nobody holds the lock {{ $labels.lock }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexlockhasnoholder
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexlockhasnoholder
 
       - alert: DmutexLockHolderUnknown
         expr: |
@@ -147,7 +147,7 @@ groups:
         annotations:
           summary: >-
             The metrics do not show whether anybody holds the lock {{ $labels.lock }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexlockholderunknown
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexlockholderunknown
 
       # An operator causes the reasons closed and forced.
       - alert: DmutexLeaseLost
@@ -159,7 +159,7 @@ groups:
         annotations:
           summary: >-
             A caller of {{ $labels.instance }} has lost its lock ({{ $labels.reason }}).
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexleaselost
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexleaselost
 
       # A certificate that expires together with its CA is left to the next alert.
       - alert: DmutexCertificateExpiresSoon
@@ -172,7 +172,7 @@ groups:
         annotations:
           summary: >-
             The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexcertificateexpiressoon
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexcertificateexpiressoon
 
       - alert: DmutexCAExpiresSoon
         expr: |
@@ -182,7 +182,7 @@ groups:
         annotations:
           summary: >-
             The CA of the cluster expires in {{ $value | humanizeDuration }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexcaexpiressoon
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexcaexpiressoon
 
       # An API that uses the node's certificate is left to the previous alerts.
       - alert: DmutexAPICertificateExpiresSoon
@@ -197,7 +197,7 @@ groups:
         annotations:
           summary: >-
             The certificate of the API of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexapicertificateexpiressoon
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexapicertificateexpiressoon
 
       - alert: DmutexStateDirectoryFailing
         expr: |
@@ -207,7 +207,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.instance }} cannot write to its state directory.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexstatedirectoryfailing
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexstatedirectoryfailing
 
       - alert: DmutexMemberNotJoining
         expr: |
@@ -217,7 +217,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.instance }} has not become a voter.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexmembernotjoining
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexmembernotjoining
 
       - alert: DmutexStatusWarning
         expr: |
@@ -228,7 +228,7 @@ groups:
         annotations:
           summary: >-
             The status of the cluster shows a warning.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexstatuswarning
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexstatuswarning
 
       # This alert and the next one leave out the members that DmutexMemberDown reports.
       - alert: DmutexNodeIsolated
@@ -244,7 +244,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.instance }} cannot acquire locks, although other nodes can.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnodeisolated
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexnodeisolated
 
       - alert: DmutexTargetDown
         expr: |
@@ -259,7 +259,7 @@ groups:
         annotations:
           summary: >-
             Prometheus cannot scrape {{ $labels.instance }}.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutextargetdown
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutextargetdown
 
       - alert: DmutexNoTargets
         expr: |
@@ -269,4 +269,4 @@ groups:
         annotations:
           summary: >-
             Prometheus has no dmutex target, so the other alerts cannot fire.
-          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/ALERTS.md#dmutexnotargets
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexnotargets

@@ -15,7 +15,7 @@ import (
 	"testing"
 )
 
-// openAPI has the parts of docs/openapi.json that the reference shows.
+// openAPI has the parts of docs/reference/openapi.json that the reference shows.
 type openAPI struct {
 	Info       struct{ Title, Description string }
 	Tags       []struct{ Name, Description string }
@@ -92,7 +92,7 @@ func (o *object[T]) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// httpReference generates docs/HTTP-REFERENCE.md.
+// httpReference generates docs/reference/HTTP-REFERENCE.md.
 func httpReference(t *testing.T) string {
 	t.Helper()
 	api := openAPI{inlined: make(map[string]bool)}

@@ -1,10 +1,10 @@
 // Package manual has the long descriptions of the commands of dmutex, which do not fit their help.
-// The manual pages and docs/REFERENCE.md are generated from it, and the program does not link it.
+// The manual pages and docs/reference/REFERENCE.md are generated from it, and the program does not link it.
 //
 // The directory text has a fragment of Markdown for each command and for each further section. A
-// text names a guide by its path, such as docs/CRON.md, which becomes a link in the reference.
+// text names a guide by its path, such as docs/recipes/CRON.md, which becomes a link in the reference.
 //
-// The tests generate docs/REFERENCE.md, and docs/HTTP-REFERENCE.md from docs/openapi.json:
+// The tests generate docs/reference/REFERENCE.md, and docs/reference/HTTP-REFERENCE.md from docs/reference/openapi.json:
 //
 //	go test ./cmd/internal/cli/manual -update
 package manual

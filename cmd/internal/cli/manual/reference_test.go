@@ -21,7 +21,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/metrics"
 )
 
-// reference generates docs/REFERENCE.md.
+// reference generates docs/reference/REFERENCE.md.
 func reference(t *testing.T) string {
 	t.Helper()
 	var p page

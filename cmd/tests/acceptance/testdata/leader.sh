@@ -1,4 +1,4 @@
-# Follows docs/LEADER.md on the machines of ../../docs/testdata/machines.sh. The directory $GUIDE has
+# Follows docs/recipes/LEADER.md on the machines of ../../docs/testdata/machines.sh. The directory $GUIDE has
 # the blocks of that guide, and the setup of docs/START.md.
 
 # await repeats a command until it succeeds, and prints how long that took.

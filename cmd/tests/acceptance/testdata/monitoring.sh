@@ -1,4 +1,4 @@
-# Follows docs/METRICS.md on the machines of ../../docs/testdata/machines.sh, while a leader runs on
+# Follows docs/operating/METRICS.md on the machines of ../../docs/testdata/machines.sh, while a leader runs on
 # h1 and standbys wait on h2 and h3. No caller has a token.
 
 await() { # WHAT COMMAND...

@@ -1,4 +1,4 @@
-# Follows the HAProxy section of docs/LEADER.md with callers that list all agents, on the machines of
+# Follows the HAProxy section of docs/recipes/LEADER.md with callers that list all agents, on the machines of
 # ../../docs/testdata/machines.sh. HAProxy checks with its default method, OPTIONS.
 
 await() { # WHAT COMMAND...

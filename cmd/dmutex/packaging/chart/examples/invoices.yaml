@@ -1,5 +1,5 @@
 # A Job without a sidecar. It calls the members with an API token that permits only the locks billing/*.
-# Apply it in the namespace "default", beside the release "dmutex". See docs/KUBERNETES.md.
+# Apply it in the namespace "default", beside the release "dmutex". See docs/recipes/KUBERNETES.md.
 apiVersion: batch/v1
 kind: Job
 metadata: {name: invoices}

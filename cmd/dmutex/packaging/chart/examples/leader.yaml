@@ -1,5 +1,5 @@
 # A Deployment in which one pod at a time runs the application. The other pods wait for their turn.
-# Apply it in the namespace of the release "dmutex". See docs/KUBERNETES.md.
+# Apply it in the namespace of the release "dmutex". See docs/recipes/KUBERNETES.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,5 +1,5 @@
 # A pod with a shell and the volume of dmutex-0, for a backup, a restore or a recovery. For another member,
-# replace each "dmutex-0". See docs/BACKUP.md and docs/KUBERNETES-OPERATING.md.
+# replace each "dmutex-0". See docs/operating/BACKUP.md and docs/operating/KUBERNETES-OPERATING.md.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -54,7 +54,7 @@ dmutex://{{ .Values.tls.cluster | default (printf "%s.%s" (include "dmutex.name"
 {{- $secret := index . 1 }}
 {{- range lookup "apps/v1" "StatefulSet" $.Release.Namespace (include "dmutex.name" $) | dig "spec" "template" "spec" "volumes" list }}
 {{- if eq $secret (dig "secret" "secretName" "" .) }}
-{{- fail (printf "the Secret %s is missing or empty, but the running pods rely on it: restore it, or start over as docs/KUBERNETES-OPERATING.md#credentials describes" $secret) }}
+{{- fail (printf "the Secret %s is missing or empty, but the running pods rely on it: restore it, or start over as docs/operating/KUBERNETES-OPERATING.md#credentials describes" $secret) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -17,7 +17,7 @@ const (
 	exitCode    = 7
 )
 
-// platform is a column of the table of platforms in docs/GUARANTEES.md.
+// platform is a column of the table of platforms in docs/understanding/GUARANTEES.md.
 type platform uint8
 
 const (

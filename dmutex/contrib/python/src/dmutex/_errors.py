@@ -4,7 +4,7 @@
 class LockError(RuntimeError):
     """The base class of all errors of a lock.
 
-    The attribute code is one of the codes in docs/HTTP-REFERENCE.md if an agent has reported it.
+    The attribute code is one of the codes in docs/reference/HTTP-REFERENCE.md if an agent has reported it.
     """
 
     def __init__(self, message: str, code: str = "") -> None:

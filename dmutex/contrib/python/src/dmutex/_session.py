@@ -1,4 +1,4 @@
-"""The protocol of one lease, as docs/CLIENTS.md describes it.
+"""The protocol of one lease, as docs/programs/CLIENTS.md describes it.
 
 A task in the background thread acquires, renews and releases the lease. The caller only sets flags
 and waits for events, so neither KeyboardInterrupt nor a cancellation can interrupt the protocol.
