@@ -38,7 +38,7 @@ linters:
         node:
           list-mode: strict
           files: ["**/node/*.go", "!$test"]
-          allow: [cmp, container/heap, errors, fmt, iter, maps, "math$", math/bits, slices, strconv, strings, github.com/treequorum/dmutex/quorum, github.com/treequorum/dmutex/node/internal, github.com/treequorum/dmutex/node/membership, github.com/treequorum/dmutex/node/value]
+          allow: [cmp, container/heap, errors, fmt, iter, maps, "math$", math/bits, slices, strconv, strings, github.com/treequorum/dmutex/quorum, github.com/treequorum/dmutex/node/membership, github.com/treequorum/dmutex/node/value]
         transport:
           files: ["**/transport/**/*.go"]
           deny:
@@ -93,7 +93,7 @@ linters:
           deny:
             - {pkg: github.com/hashicorp/memberlist, desc: only transport/gossip knows memberlist}
         checker-only: # of the programs, only dmutexlab may carry the checker
-          files: ["!**/internal/history/*.go", "!**/internal/chaos/linearizability.go", "!$test"]
+          files: ["!**/lab/history/*.go", "!**/lab/chaos/linearizability.go", "!$test"]
           deny:
             - {pkg: github.com/anishathalye/porcupine, desc: only tests and dmutexlab check histories}
             - {pkg: github.com/treequorum/dmutex/dmutex/internal/lab/history, desc: only tests check histories}

@@ -29,7 +29,7 @@ func updateDocuments(t *table, full string) error {
 func updateTrafficDocuments(t *table, full string) error {
 	return errors.Join(
 		replaceResults("README.md", beginTraffic, full),
-		replaceResults(filepath.Join(repository, "docs", "WAN.md"), beginTraffic, monthlyTraffic(t)),
+		replaceResults(filepath.Join(repository, "docs", "operating", "WAN.md"), beginTraffic, monthlyTraffic(t)),
 	)
 }
 

@@ -45,7 +45,7 @@ type leaderUnit struct {
 
 func readLeaderUnit(t testing.TB) leaderUnit {
 	t.Helper()
-	text := strings.ReplaceAll(guideBlocks(t, "LEADER.md", "text"), "\\\n", " ")
+	text := strings.ReplaceAll(guideBlocks(t, "recipes/LEADER.md", "text"), "\\\n", " ")
 	find := func(pattern string) string {
 		match := regexp.MustCompile(pattern).FindStringSubmatch(text)
 		if match == nil {
@@ -115,7 +115,7 @@ func startElection(t testing.TB, unit leaderUnit) *election {
 		names = fmt.Appendln(names, ipOf(e.address(host)), host)
 	}
 	e.must(os.WriteFile(e.path("hosts"), fmt.Appendln(names, "127.0.0.1 localhost"), 0o600))
-	e.must(os.WriteFile(e.path("agent.toml"), []byte(guideBlocks(t, "LEADER.md", "toml")), 0o600))
+	e.must(os.WriteFile(e.path("agent.toml"), []byte(guideBlocks(t, "recipes/LEADER.md", "toml")), 0o600))
 	e.discardNotifications()
 	for _, host := range e.hosts {
 		e.launch(host)

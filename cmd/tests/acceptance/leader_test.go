@@ -56,10 +56,10 @@ func followLeaderGuide(t *testing.T, script string) {
 			t.Fatal(err)
 		}
 		for file, text := range map[string]string{
-			"start.sh": guideBlocks(t, "START.md", "sh run"), "leader.sh": guideBlocks(t, "LEADER.md", "sh leader"),
-			"follower.sh": guideBlocks(t, "LEADER.md", "sh follower"), "monitoring.toml": guideBlocks(t, "LEADER.md", "toml"),
-			"haproxy.cfg": guideBlocks(t, "LEADER.md", "haproxy"), "monitoring.sh": guideBlocks(t, "METRICS.md", "sh monitoring"),
-			"metrics.toml": guideBlocks(t, "METRICS.md", "toml"),
+			"start.sh": guideBlocks(t, "START.md", "sh run"), "leader.sh": guideBlocks(t, "recipes/LEADER.md", "sh leader"),
+			"follower.sh": guideBlocks(t, "recipes/LEADER.md", "sh follower"), "monitoring.toml": guideBlocks(t, "recipes/LEADER.md", "toml"),
+			"haproxy.cfg": guideBlocks(t, "recipes/LEADER.md", "haproxy"), "monitoring.sh": guideBlocks(t, "operating/METRICS.md", "sh monitoring"),
+			"metrics.toml": guideBlocks(t, "operating/METRICS.md", "toml"),
 		} {
 			if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600); err != nil {
 				t.Fatal(err)

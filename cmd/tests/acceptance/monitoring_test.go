@@ -53,7 +53,7 @@ func startMonitored(t testing.TB) *monitored {
 func (m *monitored) write(name, text string) { m.must(os.WriteFile(m.path(name), []byte(text), 0o600)) }
 
 func (m *monitored) configureMonitoring(host string, peers []string, more string) {
-	m.write(host+".toml", fmt.Sprintf("peers = %q\n", strings.Join(peers, ","))+guideBlocks(m.t, "METRICS.md", "toml")+more)
+	m.write(host+".toml", fmt.Sprintf("peers = %q\n", strings.Join(peers, ","))+guideBlocks(m.t, "operating/METRICS.md", "toml")+more)
 }
 
 func (m *monitored) agent(host string) *fleet.Process {
@@ -83,7 +83,7 @@ func (m *monitored) startPrometheus() {
 		minutes, _ := strconv.Atoi(strings.Trim(wait, "for: m"))
 		return fmt.Sprintf("for: %.0fs", (time.Duration(minutes) * alertMinute).Seconds())
 	}))
-	m.write("locks.yml", guideBlocks(m.t, "METRICS.md", "yaml locks.yml"))
+	m.write("locks.yml", guideBlocks(m.t, "operating/METRICS.md", "yaml locks.yml"))
 	m.scrape()
 	m.programs = map[string][]string{prometheusHost: {"prometheus"}}
 	m.prometheus = m.daemon("Prometheus", m.On(prometheusHost, "--config.file", m.path("prometheus.yml"), "--storage.tsdb.path", m.path("data")))
@@ -96,7 +96,7 @@ func (m *monitored) scrape(targets ...string) {
 	for _, host := range targets {
 		addrs = append(addrs, host+":7990")
 	}
-	config := strings.NewReplacer(listed, strings.Join(addrs, ", "), "15s", "1s").Replace(guideBlocks(m.t, "METRICS.md", "yaml prometheus.yml"))
+	config := strings.NewReplacer(listed, strings.Join(addrs, ", "), "15s", "1s").Replace(guideBlocks(m.t, "operating/METRICS.md", "yaml prometheus.yml"))
 	m.write("prometheus.yml", "global: {evaluation_interval: 1s}\n"+config)
 	if m.prometheus != nil {
 		m.must(m.prometheus.Signal(syscall.SIGHUP))

@@ -50,7 +50,7 @@ type reply struct {
 func startProxied(t testing.TB) *proxied {
 	t.Helper()
 	p := &proxied{election: startElection(t, readLeaderUnit(t)), leader: h1, gaps: map[string][]time.Duration{}}
-	p.must(os.WriteFile(p.path("haproxy.cfg"), []byte(guideBlocks(t, "LEADER.md", "haproxy")), 0o600))
+	p.must(os.WriteFile(p.path("haproxy.cfg"), []byte(guideBlocks(t, "recipes/LEADER.md", "haproxy")), 0o600))
 	p.daemon("HAProxy", p.On(balancer, "-db", "-f", p.path("haproxy.cfg")))
 	// No request waits for an earlier one, so a request that hangs does not lengthen a gap.
 	var requests sync.WaitGroup

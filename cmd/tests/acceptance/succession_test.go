@@ -55,7 +55,7 @@ func (s *succession) cell() string {
 
 func successions(u leaderUnit) []succession {
 	return slices.Concat(promptSuccessions(), expiringSuccessions(), slowSuccessions(u), []succession{{
-		text:  "Its agent is [restarted or upgraded](OPERATING.md#restart), and is back within about 9 s (on Linux).",
+		text:  "Its agent is [restarted or upgraded](../operating/OPERATING.md#restart), and is back within about 9 s (on Linux).",
 		limit: never, faults: map[string]leaderFault{
 			"the agent restarts":        {do: func(e *election) { e.restartAgent(h1, 0) }},
 			"the agent restarts slowly": {do: func(e *election) { e.restartAgent(h1, survivedPause-overhead) }},

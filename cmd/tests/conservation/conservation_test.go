@@ -184,7 +184,7 @@ func publicCalls(t *testing.T) (all []string) {
 }
 
 func document(t *testing.T, name string) []byte {
-	text, err := os.ReadFile("../../../docs/" + name)
+	text, err := os.ReadFile("../../../docs/reference/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}

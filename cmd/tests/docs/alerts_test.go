@@ -387,13 +387,13 @@ func TestAlerts(t *testing.T) {
 			}
 		}
 		return append(all, series{"a up{}": "0"}.input(`job="node"`)...)
-	}, read(t, alertsFile), guideBlock(t, "METRICS.md", "yaml locks.yml"))
+	}, read(t, alertsFile), guideBlock(t, "operating/METRICS.md", "yaml locks.yml"))
 }
 
 // Another release has the same problems, and must be left to its own rules.
 func TestAlertsOfTheChart(t *testing.T) {
 	t.Parallel()
-	values := writeFile(t, t.TempDir(), "values.yaml", guideBlock(t, "KUBERNETES-OPERATING.md", "yaml values.yaml"))
+	values := writeFile(t, t.TempDir(), "values.yaml", guideBlock(t, "operating/KUBERNETES-OPERATING.md", "yaml values.yaml"))
 	manifest := output(t, "helm", "template", "dmutex", filepath.Join(root, chart), "--namespace", "default", "--values", values,
 		"--set", ownSecrets+",initBefore=2030-01-31", "--show-only", "templates/prometheusrule.yaml")
 	_, rules, _ := strings.Cut(manifest, "\nspec:\n")

@@ -55,20 +55,28 @@ type block struct {
 
 func (b block) String() string { return fmt.Sprintf("%s:%d", b.file, b.line) }
 
-// blocks returns the fenced blocks of the README and of the pages in docs.
-func blocks(t testing.TB) []block {
+// userPages returns the paths below root of all pages in docs that are meant for users.
+func userPages(t testing.TB) []string {
 	t.Helper()
-	files, err := filepath.Glob(root + "/docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var all []block
-	for _, file := range append(files, root+"/README.md") {
-		text, err := os.ReadFile(file)
+	var pages []string
+	for _, pattern := range []string{"docs/*.md", "docs/*/*.md"} {
+		matches, err := fs.Glob(os.DirFS(root), pattern)
 		if err != nil {
 			t.Fatal(err)
 		}
-		all = append(all, blocksOf(filepath.Base(file), string(text))...)
+		pages = append(pages, matches...)
+	}
+	return slices.DeleteFunc(pages, func(page string) bool {
+		return strings.HasPrefix(page, "docs/internals/") || strings.HasPrefix(page, "docs/compare/")
+	})
+}
+
+// blocks returns the fenced blocks of the README and of the pages for users.
+func blocks(t testing.TB) []block {
+	t.Helper()
+	var all []block
+	for _, page := range append(userPages(t), "README.md") {
+		all = append(all, blocksOf(filepath.Base(page), read(t, page))...)
 	}
 	return all
 }

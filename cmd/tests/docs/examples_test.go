@@ -66,7 +66,7 @@ func TestGoProgramsPassVet(t *testing.T) {
 }
 
 func TestLinkedExamplesExist(t *testing.T) {
-	links := regexp.MustCompile("\\[`(Example\\w*)`\\]\\(\\.\\./(.*?)\\)").FindAllStringSubmatch(read(t, "docs/programs/EMBED.md"), -1)
+	links := regexp.MustCompile("\\[`(Example\\w*)`\\]\\(\\.\\./\\.\\./(.*?)\\)").FindAllStringSubmatch(read(t, "docs/programs/EMBED.md"), -1)
 	if len(links) < 5 {
 		t.Errorf("EMBED.md links to only %d examples", len(links))
 	}

@@ -1,7 +1,6 @@
 package docs
 
 import (
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -14,8 +13,9 @@ func TestPagesAreShort(t *testing.T) {
 		t.Errorf("README.md has %d words, want at most %d", words, readmeWords)
 	}
 	total := 0
-	for path, text := range texts(t, ".md") {
-		if filepath.Dir(path) != filepath.Join(root, "docs") || strings.HasPrefix(text, "<!-- Code generated") {
+	for _, path := range userPages(t) {
+		text := read(t, path)
+		if strings.HasPrefix(text, "<!-- Code generated") {
 			continue
 		}
 		words := len(strings.Fields(text))
@@ -40,12 +40,8 @@ func TestScriptsDoNotWaitForProse(t *testing.T) {
 }
 
 func TestIndexListsEveryPage(t *testing.T) {
-	pages, err := filepath.Glob(root + "/docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, page := range pages {
-		name := filepath.Base(page)
+	for _, page := range userPages(t) {
+		name := strings.TrimPrefix(page, "docs/")
 		if name != "README.md" && !strings.Contains(read(t, "docs/README.md"), "("+name+")") {
 			t.Errorf("docs/README.md does not link to %s", name)
 		}

@@ -17,7 +17,7 @@ import (
 func (c *cluster) follow(info string) {
 	c.Helper()
 	var guide []byte
-	for _, page := range []string{"KUBERNETES.md", "KUBERNETES-OPERATING.md", "BACKUP.md"} {
+	for _, page := range []string{"recipes/KUBERNETES.md", "operating/KUBERNETES-OPERATING.md", "operating/BACKUP.md"} {
 		text, err := os.ReadFile(filepath.Join(root, "docs", page))
 		if err != nil {
 			c.Fatal(err)

@@ -24,7 +24,7 @@ type specPart map[string]any
 
 func document(t *testing.T, name string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../../docs/" + name)
+	text, err := os.ReadFile("../../../docs/reference/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +164,7 @@ func TestReferenceHasTheRealErrors(t *testing.T) {
 		listed = append(listed, row[2])
 	}
 	codes := []string{string(codeWaiting)}
-	for _, constant := range regexp.MustCompile(`\tCode\w+ +Code = "(\w+)"`).FindAllStringSubmatch(document(t, "../dmutex/x/client/errors.go"), -1) {
+	for _, constant := range regexp.MustCompile(`\tCode\w+ +Code = "(\w+)"`).FindAllStringSubmatch(document(t, "../../dmutex/x/client/errors.go"), -1) {
 		codes = append(codes, constant[1])
 	}
 	slices.Sort(listed)

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -32,8 +33,8 @@ func TestProgramsDoNotLinkMutants(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if strings.Contains(string(output), module+"/node/internal/") {
-		t.Errorf("a released program depends on the test code in node/internal:\n%s", output)
+	if regexp.MustCompile(`(?m)^` + module + `/(.*/)?(lab|tests)(/|$)`).Match(output) {
+		t.Errorf("a released program depends on a package in a directory named lab or tests:\n%s", output)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the references in docs")
 
 const (
-	docs          = "../../../../docs/"
+	docs          = "../../../../docs/reference/"
 	updateCommand = "go test ./cmd/internal/cli/manual -update"
 )
 
@@ -29,7 +29,7 @@ func TestReferencesAreCurrent(t *testing.T) {
 			}
 		}
 		if got, err := os.ReadFile(docs + name); err != nil || string(got) != want {
-			t.Errorf("docs/%s is out of date (%v); run: %s", name, err, updateCommand)
+			t.Errorf("docs/reference/%s is out of date (%v); run: %s", name, err, updateCommand)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func TestPagesHaveTheTextsAndAllFlags(t *testing.T) {
 
 // withLinks turns the paths of guides into links, and wraps the paragraphs and the items of lists.
 func withLinks(markdown string) string {
-	markdown = regexp.MustCompile(`\bdocs/([A-Z-]+\.md)(#[\w-]+)?`).ReplaceAllString(markdown, "[$1]($1$2)")
+	markdown = regexp.MustCompile(`\bdocs/((?:\w+/)?([A-Z-]+\.md))(#[\w-]+)?`).ReplaceAllString(markdown, "[$2](../$1$3)")
 	blocks := strings.Split(strings.TrimSpace(markdown), "\n\n")
 	for i, block := range blocks {
 		if strings.HasPrefix(block, "|") || strings.HasPrefix(block, "#") || strings.HasPrefix(block, "```") {
