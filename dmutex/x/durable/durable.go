@@ -1,4 +1,6 @@
 // Package durable makes changes of a directory survive a power failure.
+//
+// This package is not covered by the compatibility promise.
 package durable
 
 import (

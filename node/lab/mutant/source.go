@@ -36,7 +36,7 @@ type declaration struct {
 // load reads package node, which is in dir, and its subpackages that mutants may edit.
 func load(dir string) (*source, error) {
 	src := &source{declarations: make(map[string]*declaration)}
-	for _, pkg := range []string{".", "membership", "value", "internal/mutant"} {
+	for _, pkg := range []string{".", "membership", "value", "lab/mutant"} {
 		entries, err := os.ReadDir(filepath.Join(dir, pkg))
 		if err != nil {
 			return nil, err
