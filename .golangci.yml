@@ -18,6 +18,7 @@ linters:
     - gochecknoinits
     - govet
     - ineffassign
+    - lll
     - misspell
     - modernize
     - nolintlint
@@ -129,6 +130,9 @@ linters:
       statements: 50
     govet:
       enable: [nilness]
+    lll:
+      line-length: 120
+      tab-width: 4
     misspell:
       # Nonstandard words, and the terms to use instead. "make words" searches the other files for
       # them, and depends on the format of these lines.
@@ -171,7 +175,7 @@ linters:
   exclusions:
     rules:
       - path: _test\.go
-        linters: [funlen, gochecknoglobals, exhaustive, errcheck, unparam, containedctx, forbidigo]
+        linters: [funlen, gochecknoglobals, exhaustive, errcheck, unparam, containedctx, forbidigo, lll]
       - path: (cmd/.*|example|overlay)/main\.go
         linters: [forbidigo]
       # Only the solvers use the claims. The translator refuses any other function that is unused.

@@ -27,9 +27,15 @@ func (n *Node) forceUnlock(ctx context.Context, lock string, r UnlockRequest) (w
 	forced := wire.Forced{Lock: lock, Node: lease.Node, RequestID: lease.RequestID(), LeaseID: lease.String()}
 	forced.Host, err = n.actOnLease(ctx, lease, &node.Action{Kind: node.ActionForce, Lock: lock, Operator: r.By})
 	n.events.emit(Event{
-		Kind: EventForced, Message: "requested a forced unlock",
-		Lock: lock, RequestID: forced.RequestID, LeaseID: forced.LeaseID, Node: forced.Node, Host: forced.Host,
-		By: r.By, Err: err,
+		Kind:      EventForced,
+		Message:   "requested a forced unlock",
+		Lock:      lock,
+		RequestID: forced.RequestID,
+		LeaseID:   forced.LeaseID,
+		Node:      forced.Node,
+		Host:      forced.Host,
+		By:        r.By,
+		Err:       err,
 	})
 	if err != nil {
 		return wire.Forced{}, err
@@ -49,7 +55,12 @@ func (n *Node) requestStepDown(ctx context.Context, lock string, r UnlockRequest
 	if err != nil {
 		return err
 	}
-	_, err = n.actOnLease(ctx, lease, &node.Action{Kind: node.ActionStepDown, Lock: lock, Operator: r.By, Successor: r.Successor})
+	_, err = n.actOnLease(ctx, lease, &node.Action{
+		Kind:      node.ActionStepDown,
+		Lock:      lock,
+		Operator:  r.By,
+		Successor: r.Successor,
+	})
 	return err
 }
 
@@ -57,7 +68,8 @@ func (n *Node) requestStepDown(ctx context.Context, lock string, r UnlockRequest
 func (n *Node) selectLease(leaseID string) (ident.Lease, error) {
 	lease, ok := ident.ParseLease(leaseID)
 	if !ok {
-		return ident.Lease{}, errorf(ErrInvalid, "%q is not a lease ID: copy the ID from the list of the lock's holders", leaseID)
+		return ident.Lease{}, errorf(ErrInvalid,
+			"%q is not a lease ID: copy the ID from the list of the lock's holders", leaseID)
 	}
 	if n.cfg.isClient() && lease.Node != n.cfg.Name { // The members would drop the action.
 		return ident.Lease{}, n.notPermitted(fmt.Sprintf("end a lease of %q", lease.Node))
@@ -67,7 +79,8 @@ func (n *Node) selectLease(leaseID string) (ident.Lease, error) {
 
 // notPermitted returns the error for an action that this node may not perform as a client.
 func (n *Node) notPermitted(action string) error {
-	return fmt.Errorf(`%w: %q is a client, and only a member may %s: run "dmutex unlock" against the HTTP API of a member, `+
+	return fmt.Errorf(`%w: %q is a client, and only a member may %s: `+
+		`run "dmutex unlock" against the HTTP API of a member, `+
 		"which an embedded member serves with package dmutexhttp",
 		ErrNotPermitted, n.cfg.Name, action)
 }
@@ -103,12 +116,17 @@ func (n *Node) promote(ctx context.Context, name string, lease ident.Lease, host
 func (n *Node) promoteAt(ctx context.Context, lock string, w *status.Waiter, host string) error {
 	request, _ := ident.ParseLease(w.RequestID + ".0") // The inspection has formatted this ID.
 	reply, err := n.act(ctx, &node.Action{
-		Kind: node.ActionPromote, Lock: lock, Node: request.Node, ID: request.Request, Successor: host,
+		Kind:      node.ActionPromote,
+		Lock:      lock,
+		Node:      request.Node,
+		ID:        request.Request,
+		Successor: host,
 	})
 	switch {
 	case errors.Is(err, errUnanswered):
 		return fmt.Errorf("%w: the node %[4]s has not confirmed that %[2]s is next for %[3]q: "+
-			"check that this node runs and reaches the members: %[5]w", ErrNoSuccessor, host, lock, w.Node, contextError(ctx))
+			"check that this node runs and reaches the members: %[5]w", ErrNoSuccessor, host, lock, w.Node,
+			contextError(ctx))
 	case err == nil && !reply.Done:
 		return fmt.Errorf("%w: the candidate on %s has just stopped waiting for %q", ErrNoSuccessor, host, lock)
 	}
@@ -141,7 +159,8 @@ func checkExclusiveHolder(lock *status.Lock, lease ident.Lease) error {
 	case i < 0:
 		return leaseEnded(lock.Name, lease)
 	case !lock.Holders[i].Exclusive():
-		return errorf(ErrInvalid, "%q is held as a shared lock or a semaphore, which has no single successor: omit the successor", lock.Name)
+		return errorf(ErrInvalid,
+			"%q is held as a shared lock or a semaphore, which has no single successor: omit the successor", lock.Name)
 	}
 	return nil
 }

@@ -100,7 +100,9 @@ func (c *call) failure(r result, cause error) error {
 // noQuorum converts an event that reports a missing quorum. The cause may be nil.
 func (n *Node) noQuorum(e *node.Event, s *node.Status, cause error) *NoQuorumError {
 	answers := func(name string) bool {
-		return slices.ContainsFunc(s.Peers, func(p node.PeerStatus) bool { return p.Name == name && answersInVain(s, &p) })
+		return slices.ContainsFunc(s.Peers, func(p node.PeerStatus) bool {
+			return p.Name == name && answersInVain(s, &p)
+		})
 	}
 	err := n.absentMembersOf(s)
 	err.Lock = e.Lock

@@ -308,7 +308,8 @@ func (n *Node) writeDraft(saved *checkpoint) error {
 	saved.ClockID = statedir.ClockID()
 	saved.FileID = checkpointID(disk, draftFile)
 	if saved.FileID == "" {
-		return fmt.Errorf("%s does not belong to this user: use a file system that records owners", disk.Path(draftFile))
+		return fmt.Errorf("%s does not belong to this user: use a file system that records owners",
+			disk.Path(draftFile))
 	}
 	text, err := json.Marshal(saved)
 	if err != nil {

@@ -173,7 +173,8 @@ func (c Credentials) replace(current *mtls.Credentials) error {
 	case err != nil:
 		return err
 	case c.source.isInsecure() != (current == nil):
-		return errors.New("a running node cannot switch TLS on or off: stop all nodes, and start them with the new credentials")
+		return errors.New(
+			"a running node cannot switch TLS on or off: stop all nodes, and start them with the new credentials")
 	case current == nil:
 		return nil
 	}

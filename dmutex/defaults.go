@@ -39,7 +39,8 @@ func (c *Config) identify() (err error) {
 		c.nameStandalone()
 		return nil
 	default:
-		return inField("Role", fmt.Errorf("%q is not a role: choose %q, %q or %q", c.Role, RoleMember, RoleClient, RoleStandalone))
+		return inField("Role",
+			fmt.Errorf("%q is not a role: choose %q, %q or %q", c.Role, RoleMember, RoleClient, RoleStandalone))
 	}
 	if err := c.Credentials.check(); err != nil {
 		return inField("Credentials", err)
@@ -98,7 +99,8 @@ func (c *Config) useCertificate(s *source) error {
 	c.Cluster = cmp.Or(c.Cluster, certified.Cluster)
 	if !certified.Permits(c.identity()) {
 		return inField("Credentials", fmt.Errorf("the certificate is for %s, but this node is %s: "+
-			"install this node's own certificate, or use the name, cluster and role from the certificate", certified, c.identity()))
+			"install this node's own certificate, or use the name, cluster and role from the certificate", certified,
+			c.identity()))
 	}
 	c.Name, err = c.ownName()
 	c.creds = creds.For(c.identity())
@@ -120,7 +122,11 @@ type previewer struct{}
 func (previewer) Preview(cfg any) (nodeconfig.Preview, error) {
 	c, err := cfg.(*Config).complete()
 	p := nodeconfig.Preview{
-		Name: c.Name, Cluster: c.Cluster, Client: c.isClient(), Expires: c.certificateExpiry(), Check: c.checkEnvironment,
+		Name:    c.Name,
+		Cluster: c.Cluster,
+		Client:  c.isClient(),
+		Expires: c.certificateExpiry(),
+		Check:   c.checkEnvironment,
 		ListenAddr: func(ctx context.Context) string {
 			state, _ := c.peekState() // Validate and Start report the error.
 			listen, _ := c.listenAddr(ctx, c.ownAddr(state))

@@ -70,13 +70,16 @@ func describeRefusal(reason mtls.Reason, names []string) string {
 	case mtls.ReasonUnknownCA:
 		return certificate("is", "are") + " from a CA that this node does not trust: compare ca.crt on the hosts"
 	case mtls.ReasonOtherSecret:
-		return "the secret of this node differs from that of " + commas(names) + ": copy the cluster's current secret to all hosts"
+		return "the secret of this node differs from that of " + commas(names) +
+			": copy the cluster's current secret to all hosts"
 	case mtls.ReasonWrongName:
-		return "another node answers at the address of " + commas(names) + ": compare the names and addresses in peers with the hosts"
+		return "another node answers at the address of " + commas(names) +
+			": compare the names and addresses in peers with the hosts"
 	case mtls.ReasonWrongRole:
 		return certificate("is", "are") + " not for a member: give each member a member's certificate"
 	case mtls.ReasonRejected:
-		return "the certificate of this node is rejected by " + commas(names) + `: run "dmutex status" or read the log there for the reason`
+		return "the certificate of this node is rejected by " + commas(names) +
+			`: run "dmutex status" or read the log there for the reason`
 	case mtls.ReasonPlain:
 		return "TLS is configured on this node, but not on " + commas(names) + configureTLS
 	case mtls.ReasonTLS:

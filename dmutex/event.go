@@ -184,12 +184,22 @@ func (k EventKind) level() logrus.Level {
 // fields returns the fields of the event's log line.
 func (e *Event) fields() logrus.Fields {
 	fields := logrus.Fields{
-		logfield.Lock: e.Lock, logfield.RequestID: e.RequestID, logfield.LeaseID: e.LeaseID, logfield.Label: e.Label,
-		logfield.Host: e.Host, logfield.OtherHost: e.OtherHost,
-		logfield.Peer: e.Node, logfield.Addr: e.Addr, logfield.Reason: e.Reason, logfield.Who: e.By,
-		logfield.Detail: e.Detail, logfield.Diagnosis: e.Diagnosis,
-		logfield.Waited: durationText(e.Waited), logfield.Held: durationText(e.Held),
-		logfield.Unrenewed: durationText(e.Unrenewed), logfield.Remaining: durationText(e.Remaining),
+		logfield.Lock:      e.Lock,
+		logfield.RequestID: e.RequestID,
+		logfield.LeaseID:   e.LeaseID,
+		logfield.Label:     e.Label,
+		logfield.Host:      e.Host,
+		logfield.OtherHost: e.OtherHost,
+		logfield.Peer:      e.Node,
+		logfield.Addr:      e.Addr,
+		logfield.Reason:    e.Reason,
+		logfield.Who:       e.By,
+		logfield.Detail:    e.Detail,
+		logfield.Diagnosis: e.Diagnosis,
+		logfield.Waited:    durationText(e.Waited),
+		logfield.Held:      durationText(e.Held),
+		logfield.Unrenewed: durationText(e.Unrenewed),
+		logfield.Remaining: durationText(e.Remaining),
 	}
 	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == "" })
 	if e.Shared {
@@ -293,11 +303,14 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 	case node.EventLeaseEnded:
 		em.emitHolder(c, EventLeaseEnded, "the lease has ended")
 	case node.EventHolderUnreachable:
-		em.emitHolder(c, EventHolderUnreachable, "lost contact with the holder; the other members' logs show whether its lease has ended")
+		em.emitHolder(c, EventHolderUnreachable,
+			"lost contact with the holder; the other members' logs show whether its lease has ended")
 	case node.EventHoldersOmitted:
 		em.emit(Event{
-			Kind: EventWarning, Message: "the log of holders is incomplete, because too many leases began or ended",
-			Reason: proxy.ReasonHoldersOmitted, Err: fmt.Errorf("%d lines were omitted", c.Omitted),
+			Kind:    EventWarning,
+			Message: "the log of holders is incomplete, because too many leases began or ended",
+			Reason:  proxy.ReasonHoldersOmitted,
+			Err:     fmt.Errorf("%d lines were omitted", c.Omitted),
 		})
 	default:
 		em.traceCore(c, name)
@@ -308,10 +321,19 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 func (em *emitter) emitHolder(c *node.Event, kind EventKind, message string) {
 	holder := &c.Holders[0]
 	e := Event{
-		Kind: kind, Message: message, Lock: c.Lock, Shared: holder.Shared, Slot: holder.Slot, Token: c.Token,
-		Node: holder.Node, Host: cmp.Or(holder.Host, holder.Node), Label: holder.Label,
-		RequestID: ident.Request(holder.Node, holder.ID), Held: time.Duration(holder.Since).Round(time.Millisecond),
-		Reason: c.Outcome.Reason, Detail: c.Outcome.Detail,
+		Kind:      kind,
+		Message:   message,
+		Lock:      c.Lock,
+		Shared:    holder.Shared,
+		Slot:      holder.Slot,
+		Token:     c.Token,
+		Node:      holder.Node,
+		Host:      cmp.Or(holder.Host, holder.Node),
+		Label:     holder.Label,
+		RequestID: ident.Request(holder.Node, holder.ID),
+		Held:      time.Duration(holder.Since).Round(time.Millisecond),
+		Reason:    c.Outcome.Reason,
+		Detail:    c.Outcome.Detail,
 	}
 	if e.Reason == string(LossForced) {
 		e.By = e.Detail

@@ -35,7 +35,12 @@ func (n *Node) inspect(ctx context.Context, lock string) (status.Cluster, error)
 
 // repeatAfterJoining runs an inspection, and repeats it if it has found no quorum while this node
 // joined its cluster. Until then, the members could not answer, so they were not silent.
-func repeatAfterJoining[T any](ctx context.Context, n *Node, lock string, run func(context.Context, string) (T, error)) (T, error) {
+func repeatAfterJoining[T any](
+	ctx context.Context,
+	n *Node,
+	lock string,
+	run func(context.Context, string) (T, error),
+) (T, error) {
 	joined := func() (yes bool) {
 		n.step(func(l *loop) { yes = l.core.Configuration() != nil })
 		return yes
@@ -63,8 +68,11 @@ func (n *Node) inspectClusterOnce(ctx context.Context, lock string) (status.Clus
 	}
 	own, core := n.status()
 	c := status.Cluster{
-		Node: own, NoQuorum: !reports.HasQuorum(),
-		Locks: reports.Locks(), Truncated: reports.Truncated(), Tree: n.tree(lock),
+		Node:      own,
+		NoQuorum:  !reports.HasQuorum(),
+		Locks:     reports.Locks(),
+		Truncated: reports.Truncated(),
+		Tree:      n.tree(lock),
 	}
 	if lock != "" {
 		c.Lock = &named
@@ -201,13 +209,22 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 	if reports.HasQuorum() {
 		return nil
 	}
-	return &NoQuorumError{Lock: name, Missing: silent, Diagnosis: diagnosis, Joining: joining, Starting: starting, Members: len(reports.Members)}
+	return &NoQuorumError{
+		Lock:      name,
+		Missing:   silent,
+		Diagnosis: diagnosis,
+		Joining:   joining,
+		Starting:  starting,
+		Members:   len(reports.Members),
+	}
 }
 
 // awaitsFirstStart reports whether the named member runs, but has no cluster yet. Such a member
 // answers no inspection.
 func awaitsFirstStart(s *node.Status, name string) bool {
-	return s.Membership.Version == 0 && slices.ContainsFunc(s.Peers, func(p node.PeerStatus) bool { return p.Name == name && p.Starting })
+	return s.Membership.Version == 0 && slices.ContainsFunc(s.Peers, func(p node.PeerStatus) bool {
+		return p.Name == name && p.Starting
+	})
 }
 
 // isAcceptableReport reports whether r is a report that the peer may send. A member may relay the

@@ -121,7 +121,10 @@ func (m *Mutex) newJobCall(s Schedule) (*jobCall, error) {
 }
 
 // attempt acquires the lock, and calls f unless the response skips or defers the job.
-func (c *jobCall) attempt(ctx context.Context, f func(context.Context, *Lease) error) (response wire.BeginResponse, ran bool, _ error) {
+func (c *jobCall) attempt(
+	ctx context.Context,
+	f func(context.Context, *Lease) error,
+) (response wire.BeginResponse, ran bool, _ error) {
 	lease, err := c.lock(ctx)
 	if err != nil {
 		return response, false, err
@@ -269,7 +272,8 @@ func (l *localLease) finishJob(ctx context.Context, result wire.FinishRequest) e
 	return l.modify(ctx, value.SpaceJob, func(old Value) (*Value, error) {
 		record, _ := decodeJobRecord(old.Data)
 		if record.Lease != leaseKeyOf(l.id) {
-			return nil, errorf(ErrInvalid, "the record of job %q has no run under this lease: begin a run first", l.name)
+			return nil, errorf(ErrInvalid, "the record of job %q has no run under this lease: begin a run first",
+				l.name)
 		}
 		if run := &record.Runs[0]; run.State == "" { // A repeated call only confirms the first result.
 			l.storeResult(run, result)

@@ -79,7 +79,10 @@ func (d *jobDecision) decide(stored Value) (wire.BeginResponse, *Value, error) {
 	case err != nil:
 		return wire.BeginResponse{}, nil, err
 	case skips:
-		return wire.BeginResponse{Last: last.status(), Warning: cmp.Or(behind, warning)}, keepLife(stored, d.lengthen(&record)), nil
+		return wire.BeginResponse{
+			Last:    last.status(),
+			Warning: cmp.Or(behind, warning),
+		}, keepLife(stored, d.lengthen(&record)), nil
 	case d.attemptsMade(&record) >= d.attemptsAllowed(&record): // O4
 		latest := d.runsInPeriod(&record)[0]
 		return wire.BeginResponse{}, nil, fmt.Errorf("%w: for %q, attempt %d %v; "+
@@ -213,7 +216,8 @@ func (d *jobDecision) dropFutureRuns(record *jobRecord) (warning string) {
 	limit := max(d.clockLimit(), time.Duration(record.Span)*time.Second+jobClockSlack)
 	record.Runs = slices.DeleteFunc(record.Runs, func(run storedRun) bool {
 		if d.isInFuture(run, d.clockLimit()) {
-			warning = fmt.Sprintf("ignoring a run of the job, because its time %s lies in the future: check the clock of %s",
+			warning = fmt.Sprintf(
+				"ignoring a run of the job, because its time %s lies in the future: check the clock of %s",
 				run.began().UTC().Format(time.RFC3339), run.Host)
 		}
 		return d.isInFuture(run, limit)
@@ -246,7 +250,8 @@ func (d *jobDecision) checkClock(skips bool) (warning string, _ error) {
 	switch {
 	case now.Sub(d.request.Asked) > wire.MaxJobWait: // The wait is limited, so the clock has jumped.
 		return "", fmt.Errorf("%w: by the clock of this host, job %q was requested more than 7 days ago, "+
-			"so it is unknown whether it has run since: check the clock, and start the job again", ErrClocksDisagree, d.name)
+			"so it is unknown whether it has run since: check the clock, and start the job again", ErrClocksDisagree,
+			d.name)
 	case ahead > d.clockLimit():
 		return "", fmt.Errorf(refusal, ErrClocksDisagree, ahead.Round(time.Second), "ahead of", d.name)
 	case d.members.Sub(now) <= d.clockLimit():

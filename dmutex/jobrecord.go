@@ -54,8 +54,11 @@ type storedRun struct {
 func newStoredRun(host string, attempt int, asked, began time.Time) storedRun {
 	_, offset := asked.Zone()
 	return storedRun{
-		Host: printable(host, maxRunHostBytes), Attempt: attempt,
-		Asked: asked.UnixMilli(), Offset: offset, Waited: began.UnixMilli() - asked.UnixMilli(),
+		Host:    printable(host, maxRunHostBytes),
+		Attempt: attempt,
+		Asked:   asked.UnixMilli(),
+		Offset:  offset,
+		Waited:  began.UnixMilli() - asked.UnixMilli(),
 	}
 }
 
@@ -71,8 +74,12 @@ func (r *storedRun) began() time.Time {
 // whether its caller still holds the lock.
 func (r *storedRun) status() status.JobRun {
 	run := status.JobRun{
-		Host: r.Host, Attempt: r.Attempt, State: cmp.Or(r.State, status.JobUnknown), Detail: r.Detail,
-		Asked: r.asked(), Began: r.began(),
+		Host:    r.Host,
+		Attempt: r.Attempt,
+		State:   cmp.Or(r.State, status.JobUnknown),
+		Detail:  r.Detail,
+		Asked:   r.asked(),
+		Began:   r.began(),
 	}
 	if r.State != "" {
 		run.Ended = run.Began.Add(time.Duration(r.Took) * time.Millisecond)

@@ -59,7 +59,8 @@ func (ls Leases) Context() context.Context {
 	isForeign := func(l *Lease) bool { return l.state.group == nil || l.state.group != ls[0].state.group }
 	if len(ls) == 0 || slices.ContainsFunc(ls, isForeign) {
 		ctx, cancel := context.WithCancelCause(context.Background())
-		cancel(errorf(ErrInvalid, "these leases are not the result of one call of LockAll: use the context of each lease"))
+		cancel(errorf(ErrInvalid,
+			"these leases are not the result of one call of LockAll: use the context of each lease"))
 		return ctx
 	}
 	group := ls[0].state.group

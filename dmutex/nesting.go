@@ -37,8 +37,9 @@ func enclosingLeases(ctx context.Context) []*Lease {
 // lockNested is Lock for a caller that already holds the given leases.
 func (m *Mutex) lockNested(ctx context.Context, held []*Lease) (*Lease, error) {
 	if m.isBlockedBy(held) {
-		return nil, errorf(ErrInvalid, "deadlock: the context of this call belongs to a lease that already holds lock %q; "+
-			"locks are not reentrant, so continue without locking again", m.name)
+		return nil, errorf(ErrInvalid,
+			"deadlock: the context of this call belongs to a lease that already holds lock %q; "+
+				"locks are not reentrant, so continue without locking again", m.name)
 	}
 	threshold := nestedWaitTTLs * held[0].backend.ttl()
 	warning := func() (Event, bool) { return m.nestedWaitWarning(enclosingLeases(ctx), threshold) }
@@ -86,7 +87,10 @@ func (m *Mutex) nestedWaitWarning(held []*Lease, waited time.Duration) (Event, b
 			"do not acquire a lock again while holding it"
 	}
 	return Event{
-		Kind: EventWarning, Lock: m.name, Label: m.opts.label, Waited: waited,
+		Kind:   EventWarning,
+		Lock:   m.name,
+		Label:  m.opts.label,
+		Waited: waited,
 		Message: fmt.Sprintf("possible deadlock: a caller that holds lock %q has waited for lock %q for %v: %s",
 			held[0].Name(), m.name, waited, advice),
 	}, true

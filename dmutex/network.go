@@ -66,8 +66,16 @@ func (w *network) open() error {
 		return err
 	}
 	w.tcp = transport.NewTCP(transport.TCPConfig{
-		Name: cfg.Name, Cluster: cfg.Cluster, Peers: cfg.addresses(), Port: w.port, Dial: cfg.hooks().Dial, Seed: cfg.hooks().Seed,
-		Resolver: w.resolver, TLS: cfg.creds, Watch: w.refused, Limits: connectionLimits(w.node.ttl.get()),
+		Name:     cfg.Name,
+		Cluster:  cfg.Cluster,
+		Peers:    cfg.addresses(),
+		Port:     w.port,
+		Dial:     cfg.hooks().Dial,
+		Seed:     cfg.hooks().Seed,
+		Resolver: w.resolver,
+		TLS:      cfg.creds,
+		Watch:    w.refused,
+		Limits:   connectionLimits(w.node.ttl.get()),
 		DialPeer: w.programDialer(),
 	})
 	w.transport = w.tcp
@@ -139,7 +147,10 @@ func (w *network) resolveAndListen() error {
 		}
 	}
 	if w.port.AwaitsAddress() {
-		w.node.events.emit(Event{Kind: EventNotice, Message: "waiting for the address " + w.addr() + " to appear on this machine"})
+		w.node.events.emit(Event{
+			Kind:    EventNotice,
+			Message: "waiting for the address " + w.addr() + " to appear on this machine",
+		})
 	}
 	if saved != nil {
 		w.node.background.Go(func() { w.recheckHosts(cfg, listen) })
@@ -266,7 +277,9 @@ func (w *network) startGossip() (err error) {
 	version := Version()
 	addr := cmp.Or(addrs[cfg.Name], w.addr())
 	w.gossip, err = gossip.Start(gossip.Config{
-		Name: cfg.Name, Members: members, TTL: cfg.LeaseTTL,
+		Name:    cfg.Name,
+		Members: members,
+		TTL:     cfg.LeaseTTL,
 		Metadata: func() gossip.Metadata {
 			return gossip.Metadata{
 				Version:    version,

@@ -24,7 +24,8 @@ func (c *Config) ownName() (string, error) {
 		return c.Name, nil
 	case !c.isClient():
 	case hostname == "" || hostname == "localhost":
-		return "", inField("Name", errors.New("this machine has no unique host name: give the client a name that no other node has"))
+		return "", inField("Name",
+			errors.New("this machine has no unique host name: give the client a name that no other node has"))
 	default:
 		return hostname, nil
 	}
@@ -33,13 +34,16 @@ func (c *Config) ownName() (string, error) {
 		return own[0], nil
 	}
 	if len(own) > 1 {
-		return "", inField("Name", fmt.Errorf("several peers are on this machine (%s): set the name of this member", commas(own)))
+		return "", inField("Name",
+			fmt.Errorf("several peers are on this machine (%s): set the name of this member", commas(own)))
 	}
 	if name := c.savedName(); name != "" {
 		return name, nil
 	}
-	return "", inField("Name", fmt.Errorf("none of the peers (%s) has the host name %q or an IP address of this machine: "+
-		"set the name of this member, or make this node a client", commas(slices.Sorted(maps.Keys(c.addresses()))), hostname))
+	return "", inField("Name",
+		fmt.Errorf("none of the peers (%s) has the host name %q or an IP address of this machine: "+
+			"set the name of this member, or make this node a client", commas(slices.Sorted(maps.Keys(c.addresses()))),
+			hostname))
 }
 
 // ownPeers returns the names of the peers that this node may be.

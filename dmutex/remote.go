@@ -225,8 +225,12 @@ func (a *agents) inspect(ctx context.Context, lock string) (status.Cluster, erro
 
 // inspectLock implements backend.
 func (a *agents) inspectLock(ctx context.Context, name string) (status.Lock, error) {
-	lock, err := ask(ctx, a, name, func(ctx context.Context) (status.Lock, error) { return a.client.InspectLock(ctx, name) })
-	silent := slices.DeleteFunc(slices.Clone(lock.Missing), func(m string) bool { return slices.Contains(lock.Starting, m) })
+	lock, err := ask(ctx, a, name, func(ctx context.Context) (status.Lock, error) {
+		return a.client.InspectLock(ctx, name)
+	})
+	silent := slices.DeleteFunc(slices.Clone(lock.Missing), func(m string) bool {
+		return slices.Contains(lock.Starting, m)
+	})
 	if err == nil && !lock.Available && len(silent) > 0 {
 		text := fmt.Sprintf("no quorum for lock %q: %s", name, explain.WhyMissing(lock.Diagnosis, silent))
 		return lock, &NoQuorumError{Lock: name, Missing: silent, Starting: lock.Starting, text: text}
@@ -258,7 +262,9 @@ func (a *agents) peekValue(ctx context.Context, lock string) (Value, error) {
 
 // listValues implements backend.
 func (a *agents) listValues(ctx context.Context, prefix, after string) (wire.ValueList, error) {
-	return ask(ctx, a, "", func(ctx context.Context) (wire.ValueList, error) { return a.client.ListValues(ctx, prefix, after) })
+	return ask(ctx, a, "", func(ctx context.Context) (wire.ValueList, error) {
+		return a.client.ListValues(ctx, prefix, after)
+	})
 }
 
 // job implements backend.

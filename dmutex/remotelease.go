@@ -100,7 +100,8 @@ func (l *remoteLease) remaining() time.Duration {
 func (l *remoteLease) limitHold(d time.Duration) {
 	go func() {
 		// The holder gets one lease TTL to stop its work before the lock is released.
-		if held := l.held.Context(); async.Sleep(held, d) && l.end(l.loss(l.leaseID(), LossOverdue)) && async.Sleep(held, l.ttl()) {
+		if held := l.held.Context(); async.Sleep(held, d) && l.end(l.loss(l.leaseID(), LossOverdue)) &&
+			async.Sleep(held, l.ttl()) {
 			l.free(context.Background())
 		}
 	}()
@@ -201,7 +202,10 @@ func (l *remoteLease) updateValue(ctx context.Context, f func(Value) Value) erro
 	})
 }
 
-func (l *remoteLease) beginJob(ctx context.Context, request wire.BeginRequest) (response wire.BeginResponse, err error) {
+func (l *remoteLease) beginJob(
+	ctx context.Context,
+	request wire.BeginRequest,
+) (response wire.BeginResponse, err error) {
 	err = l.use(ctx, func(ctx context.Context) (err error) {
 		response, err = l.held.BeginJob(ctx, request)
 		return err

@@ -37,8 +37,12 @@ func (em *emitter) traceCore(c *node.Event, name node.LockName) {
 		return
 	}
 	request := Event{
-		Lock: c.Lock, Shared: name.Role == node.RoleShare, Slot: name.Slot(),
-		Node: c.Peer, RequestID: ident.Request(cmp.Or(c.Peer, em.self), c.ID), Reason: string(c.End),
+		Lock:      c.Lock,
+		Shared:    name.Role == node.RoleShare,
+		Slot:      name.Slot(),
+		Node:      c.Peer,
+		RequestID: ident.Request(cmp.Or(c.Peer, em.self), c.ID),
+		Reason:    string(c.End),
 	}
 	fields := request.fields()
 	switch c.Type {

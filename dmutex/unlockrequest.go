@@ -35,7 +35,8 @@ type UnlockRequest struct {
 // default. The other errors are [ErrInvalid], [ErrOverloaded] and [ErrClosed].
 func (m *Mutex) ForceUnlock(ctx context.Context, r UnlockRequest) error {
 	if r.Successor != "" {
-		return errorf(ErrInvalid, "a forced unlock cannot have a successor: request a step-down to %q first", r.Successor)
+		return errorf(ErrInvalid, "a forced unlock cannot have a successor: request a step-down to %q first",
+			r.Successor)
 	}
 	r, err := m.complete(ctx, r)
 	if err == nil {
@@ -91,7 +92,8 @@ func (m *Mutex) currentLease(ctx context.Context) (string, error) {
 		return "", err
 	case len(lock.Holders) > 1:
 		return "", errorf(ErrInvalid, "lock %q has %d holders: "+
-			"inspect the lock, and give the ID of the lease that you mean, such as %s", m.name, len(lock.Holders), lock.Holders[0].LeaseID)
+			"inspect the lock, and give the ID of the lease that you mean, such as %s", m.name, len(lock.Holders),
+			lock.Holders[0].LeaseID)
 	case len(lock.Holders) == 1:
 		return lock.Holders[0].LeaseID, nil
 	case !lock.Available:

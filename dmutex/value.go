@@ -137,7 +137,8 @@ func (k kind) checkValue(lock string, space value.Space) error {
 			"because other holders could run it at the same time: acquire the lock exclusively", holder, lock)
 	}
 	return errorf(ErrInvalid, "%s of lock %q cannot use its value, because only an exclusive lease has one: "+
-		`read the value without the lock (Mutex.Peek, or "dmutex value NAME"), or acquire the lock exclusively`, holder, lock)
+		`read the value without the lock (Mutex.Peek, or "dmutex value NAME"), or acquire the lock exclusively`, holder,
+		lock)
 }
 
 // valueQueue serializes the updates of one lease, because the core accepts one operation at a time.
@@ -274,7 +275,8 @@ func (n *Node) valueError(lock string, r *value.Result) error {
 		return errorf(ErrNoStorage, "members cannot write to their state directories (%s): "+
 			"check the warnings in the status of these members", members)
 	case value.Full:
-		return fmt.Errorf("%w (%s), so there is no room for the new name %q: %s", ErrStoreFull, members, lock, n.roomAdvice())
+		return fmt.Errorf("%w (%s), so there is no room for the new name %q: %s",
+			ErrStoreFull, members, lock, n.roomAdvice())
 	case value.ClocksDisagree:
 		return fmt.Errorf("%w, so the expiry of a value cannot be determined: synchronize the clocks of the members",
 			ErrClocksDisagree)
@@ -293,7 +295,8 @@ func (n *Node) valueError(lock string, r *value.Result) error {
 // roomAdvice says how to make room in a full store. Deleting does not help while a voter is down.
 func (n *Node) roomAdvice() string {
 	if missing := n.absentMembers().Missing; len(missing) > 0 {
-		return "deleted and expired names keep their places while a voter is down, so start or remove " + commas(missing)
+		return "deleted and expired names keep their places while a voter is down, so start or remove " +
+			commas(missing)
 	}
 	return `delete values or jobs that are no longer needed; "dmutex values" and "dmutex jobs" list them`
 }

@@ -39,7 +39,12 @@ func (n *Node) watch(ctx context.Context, name string) iter.Seq2[[]status.Holder
 }
 
 // awaitHolders implements [proxy.Node.AwaitHolders].
-func (n *Node) awaitHolders(ctx context.Context, name string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error) {
+func (n *Node) awaitHolders(
+	ctx context.Context,
+	name string,
+	wait time.Duration,
+	done func([]status.Holder) bool,
+) ([]status.Holder, error) {
 	changes, err := n.addWatcher(name)
 	if err != nil {
 		return nil, err

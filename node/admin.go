@@ -64,8 +64,12 @@ func (n *Node) Inspect(now Instant, member string, round uint64, lock, after str
 	n.heartbeat.followPace()
 	if p := n.peer(member); p != nil && !n.stopped {
 		n.send(&Message{
-			Type: MsgInspect, To: member, ToIncarnation: p.inc, Round: round, Lock: lock,
-			After: after,
+			Type:          MsgInspect,
+			To:            member,
+			ToIncarnation: p.inc,
+			Round:         round,
+			Lock:          lock,
+			After:         after,
 		})
 	}
 }
@@ -94,8 +98,11 @@ func (ad *admin) handle(m *Message) {
 			return
 		}
 		ad.send(&Message{
-			Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round,
-			Report: ad.node.report(m.Lock, m.After),
+			Type:          MsgInspection,
+			To:            m.From,
+			ToIncarnation: m.FromIncarnation,
+			Round:         m.Round,
+			Report:        ad.node.report(m.Lock, m.After),
 		})
 		if q := ad.grantedClient(m.Lock); q != nil {
 			ad.relay(m, q.session, &Action{Lock: m.Lock, ID: q.requestID()})
@@ -122,7 +129,12 @@ func (ad *admin) handle(m *Message) {
 		ad.handleRelay(m)
 	case MsgActionReply:
 		ad.emit(Event{
-			Type: EventActionReply, Peer: m.Responder, Lock: m.Lock, Round: m.Round, Done: m.Done, Host: m.Host,
+			Type:  EventActionReply,
+			Peer:  m.Responder,
+			Lock:  m.Lock,
+			Round: m.Round,
+			Done:  m.Done,
+			Host:  m.Host,
 		})
 	case MsgInspection:
 		if m.Round == 0 {
@@ -218,16 +230,26 @@ func (ad *admin) grantedClient(lock string) *queuedRequest {
 // forwarded message names the original sender, so this member keeps no state for it.
 func (ad *admin) relay(m *Message, s *session, a *Action) {
 	ad.send(a.describe(&Message{
-		Type: MsgRelay, To: s.key.name, ToIncarnation: s.key.inc, Round: m.Round,
-		Origin: m.From, OriginIncarnation: m.FromIncarnation,
+		Type:              MsgRelay,
+		To:                s.key.name,
+		ToIncarnation:     s.key.inc,
+		Round:             m.Round,
+		Origin:            m.From,
+		OriginIncarnation: m.FromIncarnation,
 	}))
 }
 
 // handleRelay replies to a relayed query, through the member that relayed it.
 func (ad *admin) handleRelay(m *Message) {
 	reply := Message{
-		Type: MsgRelayed, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round,
-		Lock: m.Lock, ID: m.ID, Origin: m.Origin, OriginIncarnation: m.OriginIncarnation,
+		Type:              MsgRelayed,
+		To:                m.From,
+		ToIncarnation:     m.FromIncarnation,
+		Round:             m.Round,
+		Lock:              m.Lock,
+		ID:                m.ID,
+		Origin:            m.Origin,
+		OriginIncarnation: m.OriginIncarnation,
 	}
 	if m.Action == 0 {
 		reply.Report = ad.node.report(m.Lock, "")
@@ -242,8 +264,15 @@ func (ad *admin) handleRelay(m *Message) {
 // handleRelayed forwards the reply to a relayed query to the node that sent the query.
 func (ad *admin) handleRelayed(m *Message) {
 	reply := Message{
-		Type: MsgActionReply, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round,
-		Lock: m.Lock, ID: m.ID, Done: m.Done, Host: m.Host, Responder: m.From,
+		Type:          MsgActionReply,
+		To:            m.Origin,
+		ToIncarnation: m.OriginIncarnation,
+		Round:         m.Round,
+		Lock:          m.Lock,
+		ID:            m.ID,
+		Done:          m.Done,
+		Host:          m.Host,
+		Responder:     m.From,
 	}
 	if m.Report != nil {
 		// A member forwards only a client's report about itself, so that a client cannot pose as
@@ -252,8 +281,11 @@ func (ad *admin) handleRelayed(m *Message) {
 			return
 		}
 		reply = Message{
-			Type: MsgInspection, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round,
-			Report: m.Report,
+			Type:          MsgInspection,
+			To:            m.Origin,
+			ToIncarnation: m.OriginIncarnation,
+			Round:         m.Round,
+			Report:        m.Report,
 		}
 	}
 	ad.send(&reply)

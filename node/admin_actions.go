@@ -51,8 +51,14 @@ func (a *Action) describe(m *Message) *Message {
 
 func (m *Message) action() *Action {
 	return &Action{
-		Kind: m.Action, Lock: m.Lock, Node: m.Holder, ID: m.ID, Lease: m.Lease, Operator: m.Operator,
-		Successor: m.Host, Time: m.RequestTime,
+		Kind:      m.Action,
+		Lock:      m.Lock,
+		Node:      m.Holder,
+		ID:        m.ID,
+		Lease:     m.Lease,
+		Operator:  m.Operator,
+		Successor: m.Host,
+		Time:      m.RequestTime,
 	}
 }
 
@@ -89,7 +95,14 @@ func (n *Node) Act(now Instant, round uint64, a *Action) {
 	defer n.settle(now)
 	if n.admin.isOwn(a) {
 		if o := n.admin.apply(a); !o.deferred {
-			n.emit(Event{Type: EventActionReply, Peer: n.cfg.Name, Lock: a.Lock, Round: round, Done: o.done, Host: o.host})
+			n.emit(Event{
+				Type:  EventActionReply,
+				Peer:  n.cfg.Name,
+				Lock:  a.Lock,
+				Round: round,
+				Done:  o.done,
+				Host:  o.host,
+			})
 		}
 		return
 	}
@@ -98,7 +111,11 @@ func (n *Node) Act(now Instant, round uint64, a *Action) {
 	}
 	for i := range n.peers {
 		n.send(a.describe(&Message{
-			Type: MsgAction, To: n.peers[i].name, ToIncarnation: n.peers[i].inc, Round: round, Holder: a.Node,
+			Type:          MsgAction,
+			To:            n.peers[i].name,
+			ToIncarnation: n.peers[i].inc,
+			Round:         round,
+			Holder:        a.Node,
 		}))
 	}
 }
@@ -118,8 +135,15 @@ func (ad *admin) handleAction(m *Message) {
 	}
 	if o := ad.apply(m.action()); !o.deferred {
 		ad.send(&Message{
-			Type: MsgActionReply, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round,
-			Lock: m.Lock, ID: m.ID, Done: o.done, Host: o.host, Responder: ad.cfg.Name,
+			Type:          MsgActionReply,
+			To:            m.From,
+			ToIncarnation: m.FromIncarnation,
+			Round:         m.Round,
+			Lock:          m.Lock,
+			ID:            m.ID,
+			Done:          o.done,
+			Host:          o.host,
+			Responder:     ad.cfg.Name,
 		})
 	}
 }

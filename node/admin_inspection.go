@@ -137,13 +137,24 @@ func (n *Node) Report(now Instant, lock, after string) *Report {
 
 func (n *Node) report(lock, after string) *Report {
 	r := &Report{
-		Node: n.cfg.Name, Incarnation: n.inc, Version: n.cfg.Version, Member: n.isVoter,
-		Changing: n.changing(), Starting: n.starting, AcceptsTokens: n.highWater.acceptsTokens(),
-		Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
-		Requests: uint32(len(n.requests)), StartMode: n.cfg.StartMode,
-		Configuration: n.latest().Version, WantsChange: n.membership.WantsChange(), Usable: bitsOf(n.usable()),
-		Stopping: n.closed || n.drainingSince != 0 || n.admin.stopping,
-		Clients:  n.connections.Clients, RefusedConnections: n.connections.Refused,
+		Node:               n.cfg.Name,
+		Incarnation:        n.inc,
+		Version:            n.cfg.Version,
+		Member:             n.isVoter,
+		Changing:           n.changing(),
+		Starting:           n.starting,
+		AcceptsTokens:      n.highWater.acceptsTokens(),
+		Vote:               n.voted,
+		Sessions:           uint32(len(n.sessions)),
+		Locks:              uint32(len(n.locks)),
+		Requests:           uint32(len(n.requests)),
+		StartMode:          n.cfg.StartMode,
+		Configuration:      n.latest().Version,
+		WantsChange:        n.membership.WantsChange(),
+		Usable:             bitsOf(n.usable()),
+		Stopping:           n.closed || n.drainingSince != 0 || n.admin.stopping,
+		Clients:            n.connections.Clients,
+		RefusedConnections: n.connections.Refused,
 	}
 	if n.starting {
 		r.Vote = VoteNone
@@ -236,9 +247,16 @@ func (mb *member) reportGrants(r *LockReport, l *lockState) {
 
 func (mb *member) waitReport(q *queuedRequest, since Instant) WaitReport {
 	return WaitReport{
-		Node: q.session.key.name, ID: q.requestID(), Label: q.info.label, Host: q.info.host, PID: q.info.pid,
-		Shared: q.shared, Limit: q.info.limit, Slot: q.lock.parsed.Slot(),
-		Time: q.time, Since: mb.now.Sub(since),
+		Node:   q.session.key.name,
+		ID:     q.requestID(),
+		Label:  q.info.label,
+		Host:   q.info.host,
+		PID:    q.info.pid,
+		Shared: q.shared,
+		Limit:  q.info.limit,
+		Slot:   q.lock.parsed.Slot(),
+		Time:   q.time,
+		Since:  mb.now.Sub(since),
 	}
 }
 
@@ -263,12 +281,20 @@ func (rq *requester) reportLocal(r *LockReport, l *localLock) {
 		}
 		r.CallerCount++
 		r.Callers = append(r.Callers, CallerReport{
-			Label: c.info.label, Host: c.info.host, PID: c.info.pid, Limit: c.info.limit, Since: rq.now.Sub(c.since),
+			Label: c.info.label,
+			Host:  c.info.host,
+			PID:   c.info.pid,
+			Limit: c.info.limit,
+			Since: rq.now.Sub(c.since),
 		})
 	}
 	for _, c := range l.queue[:min(len(l.queue), MaxReportCallers-len(r.Callers))] {
 		r.Callers = append(r.Callers, CallerReport{
-			Label: c.info.label, Host: c.info.host, PID: c.info.pid, Limit: c.info.limit, Since: rq.now.Sub(c.calledAt),
+			Label: c.info.label,
+			Host:  c.info.host,
+			PID:   c.info.pid,
+			Limit: c.info.limit,
+			Since: rq.now.Sub(c.calledAt),
 		})
 	}
 }

@@ -43,7 +43,9 @@ type reportedCondition struct {
 
 // noteCondition records the Condition in a message from a member.
 func (sh *shared) noteCondition(p *peer, m *Message) {
-	p.reported = reportedCondition{m.Condition, sh.now.Add(sh.timing.ttl), sh.now.Add(min(m.Condition.StartupWait, maxStartupWait)), m.Version}
+	p.reported = reportedCondition{
+		m.Condition, sh.now.Add(sh.timing.ttl), sh.now.Add(min(m.Condition.StartupWait, maxStartupWait)), m.Version,
+	}
 }
 
 // SetDiskError sets the DiskError of this node's [Condition]. The text must be printable, and must

@@ -148,7 +148,11 @@ func (mb *member) nextWrite() *PersistentState {
 		return nil
 	}
 	d.writing = &PersistentState{
-		Membership: *state, Ceiling: mb.highWater.ceiling, StartupWait: startupWait, Copied: copied, Contact: contact,
+		Membership:  *state,
+		Ceiling:     mb.highWater.ceiling,
+		StartupWait: startupWait,
+		Copied:      copied,
+		Contact:     contact,
 	}
 	d.writingMembership = state
 	if mb.cfg.Standalone { // Preserve what the directory knew of a cluster.

@@ -126,8 +126,17 @@ func (mb *member) needsPoll(l *lockState) bool {
 func (mb *member) admit(l *lockState, s *session, m *Message) {
 	q := mb.freeRequests.get()
 	*q = queuedRequest{
-		session: s, lock: l, name: m.Lock, shared: m.Lock != l.name, id: m.ID.Counter, time: m.RequestTime,
-		holding: m.Holding, early: m.Token, ttl: m.RequestTTL, info: m.callerInfo(), queuedAt: mb.now,
+		session:  s,
+		lock:     l,
+		name:     m.Lock,
+		shared:   m.Lock != l.name,
+		id:       m.ID.Counter,
+		time:     m.RequestTime,
+		holding:  m.Holding,
+		early:    m.Token,
+		ttl:      m.RequestTTL,
+		info:     m.callerInfo(),
+		queuedAt: mb.now,
 	}
 	mb.addRequest(q)
 	first := !mb.isContended(l)
@@ -137,7 +146,8 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 		if m.Holding {
 			mb.noteHolder(q, m)
 		}
-		if len(l.queue) > 0 || mb.hasConflictingWaiter(q) { // R9: the request has overtaken a waiter, and gets no Queued.
+		// R9: the request has overtaken a waiter, and gets no Queued.
+		if len(l.queue) > 0 || mb.hasConflictingWaiter(q) {
 			mb.validate(q)
 		}
 		return
@@ -146,8 +156,12 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 	if mb.observing {
 		owner := mb.ownerFor(q)
 		mb.emit(Event{
-			Type: EventQueued, Peer: s.key.name, Lock: q.name, ID: q.requestID(),
-			OwnerID: owner.requestID(), Owner: owner.session.key.name,
+			Type:    EventQueued,
+			Peer:    s.key.name,
+			Lock:    q.name,
+			ID:      q.requestID(),
+			OwnerID: owner.requestID(),
+			Owner:   owner.session.key.name,
 		})
 	}
 	mb.sendQueued(l, q)
@@ -273,8 +287,15 @@ func (mb *member) revoke(q *queuedRequest) {
 func (mb *member) sendGrant(q *queuedRequest, accepted uint64) {
 	q.knowsWatch = mb.watchTable.watchOf(q.lock) != nil
 	mb.reply(q.session, &Message{
-		Type: MsgGrant, Value: mb.promiseEarly(q, accepted), Lock: q.name, ID: q.requestID(), Number: q.number,
-		HighWater: mb.highWater.of(q.lock.name), Token: accepted, Watched: q.knowsWatch, Announcement: q.announcement,
+		Type:         MsgGrant,
+		Value:        mb.promiseEarly(q, accepted),
+		Lock:         q.name,
+		ID:           q.requestID(),
+		Number:       q.number,
+		HighWater:    mb.highWater.of(q.lock.name),
+		Token:        accepted,
+		Watched:      q.knowsWatch,
+		Announcement: q.announcement,
 	})
 }
 
@@ -312,9 +333,16 @@ func (mb *member) sendQueued(l *lockState, q *queuedRequest) {
 	}
 	q.waited = true
 	mb.reply(q.session, owner.info.describe(&Message{
-		Type: MsgQueued, Lock: q.name, ID: q.requestID(), Ahead: uint32(slices.Index(l.queue, q) + 1),
-		Owner: owner.session.key.name, RequestTime: owner.time, OwnerHolds: owner.holds,
-		OwnerShares: owner.shared, OwnerDisconnected: owner.session.disconnected, Since: mb.now.Sub(since),
+		Type:              MsgQueued,
+		Lock:              q.name,
+		ID:                q.requestID(),
+		Ahead:             uint32(slices.Index(l.queue, q) + 1),
+		Owner:             owner.session.key.name,
+		RequestTime:       owner.time,
+		OwnerHolds:        owner.holds,
+		OwnerShares:       owner.shared,
+		OwnerDisconnected: owner.session.disconnected,
+		Since:             mb.now.Sub(since),
 	}))
 }
 
@@ -331,8 +359,13 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 		}
 		g.inquired = mb.now
 		mb.reply(g.session, q.info.describe(&Message{
-			Type: MsgInquire, Lock: g.name, ID: g.requestID(), Number: g.number,
-			Contender: q.session.key.name, RequestTime: q.time, Since: mb.now.Sub(q.queuedAt),
+			Type:        MsgInquire,
+			Lock:        g.name,
+			ID:          g.requestID(),
+			Number:      g.number,
+			Contender:   q.session.key.name,
+			RequestTime: q.time,
+			Since:       mb.now.Sub(q.queuedAt),
 		}))
 	}
 }
@@ -388,7 +421,13 @@ func (mb *member) validateOldest(grants []*queuedRequest, most int, within Durat
 func (mb *member) validate(g *queuedRequest) {
 	g.validated = mb.now
 	g.knowsWatch = mb.watchTable.watchOf(g.lock) != nil
-	mb.reply(g.session, &Message{Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: g.knowsWatch})
+	mb.reply(g.session, &Message{
+		Type:    MsgValidate,
+		Lock:    g.name,
+		ID:      g.requestID(),
+		Number:  g.number,
+		Watched: g.knowsWatch,
+	})
 }
 
 // pollOwners repeats Validate and Inquire. It also reports a disconnected owner to the next waiter,
@@ -482,7 +521,11 @@ func (mb *member) endQueued(q *queuedRequest, end EndReason) {
 func (mb *member) observeEnd(q *queuedRequest, end EndReason) {
 	if mb.observing || end == EndTimedOut {
 		mb.emit(Event{
-			Type: EventEnded, Peer: q.session.key.name, Lock: q.name, ID: q.requestID(), End: end,
+			Type:       EventEnded,
+			Peer:       q.session.key.name,
+			Lock:       q.name,
+			ID:         q.requestID(),
+			End:        end,
 			WasGranted: q.isGranted(),
 		})
 	}

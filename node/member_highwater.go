@@ -91,7 +91,8 @@ func (mb *member) handleCommit(s *session, m *Message) {
 	reply := Message{Type: MsgCommitted, Lock: m.Lock, ID: m.ID, Token: m.Token}
 	mb.highWater.reserveProposed(m.Token)
 	if mb.highWater.mayAccept(m.Token) {
-		reply.Accepted = mb.highWater.accept(m.Lock, acceptedToken{token: m.Token, from: m.From, id: m.ID}, mb.cfg.Limits.HighWaterMarks)
+		reply.Accepted = mb.highWater.accept(m.Lock, acceptedToken{token: m.Token, from: m.From, id: m.ID},
+			mb.cfg.Limits.HighWaterMarks)
 		reply.HighWater = mb.highWater.of(m.Lock)
 	}
 	mb.reply(s, &reply)

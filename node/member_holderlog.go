@@ -206,8 +206,13 @@ func (hl *holderLog) remember(q *queuedRequest) {
 		hl.forget(hl.timedOut[0])
 	}
 	lease := &timedOutLease{
-		lock: q.name, holder: hl.member.waitReport(q, q.leaseBegan), token: q.announcement.Token, began: q.leaseBegan,
-		at: hl.now, askUntil: hl.now.Add(hl.timing.expiryInquiry), ownTTL: q.ttl != 0,
+		lock:     q.name,
+		holder:   hl.member.waitReport(q, q.leaseBegan),
+		token:    q.announcement.Token,
+		began:    q.leaseBegan,
+		at:       hl.now,
+		askUntil: hl.now.Add(hl.timing.expiryInquiry),
+		ownTTL:   q.ttl != 0,
 	}
 	hl.timedOut = append(hl.timedOut, lease)
 	hl.timers.set(lease, hl.now)
@@ -252,8 +257,13 @@ func (hl *holderLog) ask(lease *timedOutLease) {
 	for i := range hl.peers {
 		if p := &hl.peers[i]; !hl.suspected(p) { // R22
 			hl.send(&Message{
-				Type: MsgTimeout, To: p.name, ToIncarnation: p.inc, Lock: lease.lock, ID: lease.holder.ID,
-				Holder: lease.holder.Node, Round: uint64(hl.now),
+				Type:          MsgTimeout,
+				To:            p.name,
+				ToIncarnation: p.inc,
+				Lock:          lease.lock,
+				ID:            lease.holder.ID,
+				Holder:        lease.holder.Node,
+				Round:         uint64(hl.now),
 			})
 		}
 	}
@@ -271,8 +281,14 @@ func (hl *holderLog) handleTimeout(m *Message) {
 		return
 	}
 	hl.send(&Message{
-		Type: MsgTimeoutReply, To: m.From, ToIncarnation: m.FromIncarnation, Lock: m.Lock, ID: m.ID, Round: m.Round,
-		Holder: m.Holder, Since: hl.now.Sub(lease.at),
+		Type:          MsgTimeoutReply,
+		To:            m.From,
+		ToIncarnation: m.FromIncarnation,
+		Lock:          m.Lock,
+		ID:            m.ID,
+		Round:         m.Round,
+		Holder:        m.Holder,
+		Since:         hl.now.Sub(lease.at),
 	})
 }
 
@@ -293,7 +309,10 @@ func (hl *holderLog) handleTimeoutReply(m *Message) {
 	mayHoldByVotes := lease.ownTTL && !hl.tree(hl.latest(), lease.lock).Contains(lease.without)
 	if hl.hasQuorum(lease.without) && !mayHoldByVotes {
 		lease.expired = true
-		hl.conclude(lease, EventLeaseEnded, Outcome{Reason: string(LossExpired), Detail: lease.holder.Node + " stopped answering"})
+		hl.conclude(lease, EventLeaseEnded, Outcome{
+			Reason: string(LossExpired),
+			Detail: lease.holder.Node + " stopped answering",
+		})
 	}
 }
 
@@ -307,7 +326,12 @@ func (hl *holderLog) conclude(lease *timedOutLease, result EventType, outcome Ou
 }
 
 func (hl *holderLog) event(t EventType, q *queuedRequest) Event {
-	return Event{Type: t, Lock: q.name, Holders: []WaitReport{hl.member.waitReport(q, q.leaseBegan)}, Token: q.announcement.Token}
+	return Event{
+		Type:    t,
+		Lock:    q.name,
+		Holders: []WaitReport{hl.member.waitReport(q, q.leaseBegan)},
+		Token:   q.announcement.Token,
+	}
 }
 
 // admits reports whether there is room for one more event within a limit, and counts the event in

@@ -188,8 +188,13 @@ func (st *sessionTable) removeRequest(q *queuedRequest) {
 // openSession adds a session and starts its timeout.
 func (st *sessionTable) openSession(key sessionKey, number uint64, lastHeard Instant) *session {
 	s := &session{
-		key: key, number: number, timeout: st.timing.sessionTimeout, lastHeard: lastHeard, openedAt: lastHeard,
-		requests: make(map[string]*queuedRequest), client: st.peer(key.name) == nil,
+		key:       key,
+		number:    number,
+		timeout:   st.timing.sessionTimeout,
+		lastHeard: lastHeard,
+		openedAt:  lastHeard,
+		requests:  make(map[string]*queuedRequest),
+		client:    st.peer(key.name) == nil,
 	}
 	st.sessions[key] = s
 	st.byName[key.name] = append(st.byName[key.name], s)
@@ -390,9 +395,14 @@ func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
 		s.echoed = m.Echo
 	}
 	mb.reply(s, &Message{
-		Type: MsgKeepAliveAck, Rival: mb.rival(s), UnreachableAt: mb.unreachableAddr(p),
-		Sent: mb.now, Wall: mb.wallTime(mb.now), AcceptsTokens: mb.highWater.acceptsTokens(),
-		HighWater: mb.highWater.highest, Condition: mb.condition(),
+		Type:          MsgKeepAliveAck,
+		Rival:         mb.rival(s),
+		UnreachableAt: mb.unreachableAddr(p),
+		Sent:          mb.now,
+		Wall:          mb.wallTime(mb.now),
+		AcceptsTokens: mb.highWater.acceptsTokens(),
+		HighWater:     mb.highWater.highest,
+		Condition:     mb.condition(),
 	})
 	if latest && !mb.starting {
 		mb.findEnded(s, m.Requests)
@@ -415,7 +425,9 @@ func (mb *member) findEnded(s *session, expected uint32) {
 	}
 	if len(s.unchecked) == 0 {
 		s.unchecked = sortedKeys(s.requests)
-		slices.SortStableFunc(s.unchecked, func(a, b string) int { return cmp.Compare(s.requests[a].id, s.requests[b].id) })
+		slices.SortStableFunc(s.unchecked, func(a, b string) int {
+			return cmp.Compare(s.requests[a].id, s.requests[b].id)
+		})
 	}
 	rest := max(0, len(s.unchecked)-maxRepeated)
 	for _, name := range s.unchecked[rest:] {

@@ -86,7 +86,12 @@ func (wt *watchTable) endWatches(s *session) {
 func (wt *watchTable) reply(s *session, lock string, report *Report) {
 	wt.sequence = max(wt.sequence+1, uint64(wt.now))
 	wt.send(&Message{
-		Type: MsgWatchReply, To: s.key.name, ToIncarnation: s.key.inc, Round: wt.sequence, Lock: lock, Report: report,
+		Type:          MsgWatchReply,
+		To:            s.key.name,
+		ToIncarnation: s.key.inc,
+		Round:         wt.sequence,
+		Lock:          lock,
+		Report:        report,
 	})
 }
 

@@ -56,7 +56,9 @@ func (n *Node) initRoles() {
 	n.member = member{
 		shared: sh,
 		sessionTable: sessionTable{
-			shared: sh, sessions: make(map[sessionKey]*session), byName: make(map[string][]*session),
+			shared:   sh,
+			sessions: make(map[sessionKey]*session),
+			byName:   make(map[string][]*session),
 		},
 		locks:      make(map[string]*lockState),
 		lockNames:  make(nameIndex),

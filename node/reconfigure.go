@@ -63,8 +63,12 @@ func (n *Node) startMembership(cfg *Config, known membership.State) {
 		known = n.disk.written.Membership
 	}
 	n.membership = membership.New(membership.Config{
-		Desired: cfg.desired(), Name: cfg.Name, TTL: int64(n.timing.ttl), Seed: cfg.seed(),
-		Durable: durable, State: known,
+		Desired: cfg.desired(),
+		Name:    cfg.Name,
+		TTL:     int64(n.timing.ttl),
+		Seed:    cfg.seed(),
+		Durable: durable,
+		State:   known,
 	}, host{n})
 }
 

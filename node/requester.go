@@ -208,8 +208,13 @@ func (rq *requester) newRequest(l *localLock) {
 	clear(r.progress)
 	rq.counter++
 	*r = request{
-		progress: r.progress, deadline: deadlineTimer{request: r}, local: l, tree: rq.tree(rq.latest(), l.name),
-		time: rq.nextTimestamp(rq.now), id: RequestID{rq.inc, rq.counter}, index: len(rq.requests),
+		progress: r.progress,
+		deadline: deadlineTimer{request: r},
+		local:    l,
+		tree:     rq.tree(rq.latest(), l.name),
+		time:     rq.nextTimestamp(rq.now),
+		id:       RequestID{rq.inc, rq.counter},
+		index:    len(rq.requests),
 	}
 	l.req = r
 	if len(l.queue) > 0 {

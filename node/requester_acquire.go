@@ -258,10 +258,18 @@ func (rq *requester) sendRequests(r *request) {
 		pr.announced = r.state == requestHolding
 		reclaims := rq.reclaimedVersion(r, i)
 		rq.sendToMember(p, pr.sentInfo.describe(&Message{
-			Type: MsgRequest, Lock: r.local.name, ID: r.id, RequestTime: r.time,
-			Holding: r.state == requestHolding, Since: r.heldFor(rq.now), Token: r.early,
-			Announcement: pr.sentAnnouncement, Outcome: r.outcome,
-			RequestTTL: r.ttl, Reclaims: reclaims, ReclaimsVote: reclaims != 0 && p.majorityVote > rq.now,
+			Type:         MsgRequest,
+			Lock:         r.local.name,
+			ID:           r.id,
+			RequestTime:  r.time,
+			Holding:      r.state == requestHolding,
+			Since:        r.heldFor(rq.now),
+			Token:        r.early,
+			Announcement: pr.sentAnnouncement,
+			Outcome:      r.outcome,
+			RequestTTL:   r.ttl,
+			Reclaims:     reclaims,
+			ReclaimsVote: reclaims != 0 && p.majorityVote > rq.now,
 		}))
 	}
 }

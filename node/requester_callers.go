@@ -123,9 +123,15 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 		return
 	}
 	c := &caller{
-		id: call, info: callerInfo{opt.Label, opt.Host, max(0, opt.PID), opt.Limit}, try: opt.Try,
-		longHold: opt.LongHold || opt.TTL != 0, token: opt.Token && !opt.Shared, watch: opt.Watch, resumable: opt.Resumable,
-		calledAt: rq.now, ttl: opt.TTL,
+		id:        call,
+		info:      callerInfo{opt.Label, opt.Host, max(0, opt.PID), opt.Limit},
+		try:       opt.Try,
+		longHold:  opt.LongHold || opt.TTL != 0,
+		token:     opt.Token && !opt.Shared,
+		watch:     opt.Watch,
+		resumable: opt.Resumable,
+		calledAt:  rq.now,
+		ttl:       opt.TTL,
 	}
 	if opt.Limit > 1 {
 		rq.semaphores.start(lock, c)
@@ -197,8 +203,12 @@ func (rq *requester) notifyAcquired(r *request, until Instant) {
 	c.pending = false
 	rq.stats.Acquired++
 	e := Event{
-		Type: EventAcquired, Call: c.id, Lock: r.local.name, ID: r.id, Deadline: until,
-		Grants: rq.validity.validGrants(r, rq.now).Len(),
+		Type:     EventAcquired,
+		Call:     c.id,
+		Lock:     r.local.name,
+		ID:       r.id,
+		Deadline: until,
+		Grants:   rq.validity.validGrants(r, rq.now).Len(),
 	}
 	if r.handoffStart != 0 {
 		e.HandedOff = true
@@ -400,7 +410,12 @@ func (ct *callTable) endLease(l *localLock, loss LossReason, forcedBy string) {
 	ct.valueMachine.End(uint64(c.id))
 	ct.stats.Lost++
 	ct.emit(Event{
-		Type: EventLost, Call: c.id, Lock: l.name, ID: l.req.id, Loss: loss, Operator: forcedBy,
+		Type:     EventLost,
+		Call:     c.id,
+		Lock:     l.name,
+		ID:       l.req.id,
+		Loss:     loss,
+		Operator: forcedBy,
 	})
 	delete(ct.byID, c.id)
 }
@@ -409,8 +424,12 @@ func (ct *callTable) endLease(l *localLock, loss LossReason, forcedBy string) {
 func (ct *callTable) notifyStepDown(c *caller) {
 	if s := c.stepDown; s.asked {
 		ct.emit(Event{
-			Type: EventStepDown, Call: c.id, Lock: c.local.name, ID: c.local.req.id,
-			Operator: s.operator, Host: s.successor,
+			Type:     EventStepDown,
+			Call:     c.id,
+			Lock:     c.local.name,
+			ID:       c.local.req.id,
+			Operator: s.operator,
+			Host:     s.successor,
 		})
 	}
 }
@@ -428,8 +447,12 @@ func (ct *callTable) fail(l *localLock, why func(*caller) FailureReason) {
 			return true
 		}
 		ct.emit(Event{
-			Type: EventFailed, Call: c.id, Lock: l.name, ID: l.req.id, Failure: failure,
-			Wait: ct.waitInfo(l),
+			Type:    EventFailed,
+			Call:    c.id,
+			Lock:    l.name,
+			ID:      l.req.id,
+			Failure: failure,
+			Wait:    ct.waitInfo(l),
 		})
 		delete(ct.byID, c.id)
 		return true
@@ -619,7 +642,8 @@ func (ct *callTable) reportOtherLimit(c *caller, name string, id RequestID, info
 func sameWaitInfo(a, b *WaitInfo) bool {
 	return a.Queued == b.Queued && a.Owner == b.Owner && a.OwnerHolds == b.OwnerHolds &&
 		a.OwnerShares == b.OwnerShares && a.Label == b.Label && a.PID == b.PID && a.Limit == b.Limit &&
-		a.Host == b.Host && a.Ahead == b.Ahead && a.Promoted == b.Promoted && (a.StartupWait == 0) == (b.StartupWait == 0) &&
+		a.Host == b.Host && a.Ahead == b.Ahead && a.Promoted == b.Promoted &&
+		(a.StartupWait == 0) == (b.StartupWait == 0) &&
 		slices.Equal(a.Unreachable, b.Unreachable) && slices.Equal(a.Starting, b.Starting) &&
 		slices.Equal(a.Mismatched, b.Mismatched) && slices.Equal(a.Busy, b.Busy)
 }

@@ -130,7 +130,10 @@ func (hb *heartbeat) sendKeepAlive(p *peer) {
 		hb.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: hb.now})
 	}
 	hb.sendToMember(p, &Message{
-		Type: MsgKeepAlive, Echo: p.lastAckSent, NeedMajority: hb.askedMajority, Requests: uint32(p.requests),
+		Type:         MsgKeepAlive,
+		Echo:         p.lastAckSent,
+		NeedMajority: hb.askedMajority,
+		Requests:     uint32(p.requests),
 	})
 }
 

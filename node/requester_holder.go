@@ -134,8 +134,13 @@ func (rq *requester) announceHolder(r *request) {
 			pr.announced = true
 			r.announced = true
 			rq.sendToMember(&rq.peers[i], info.describe(&Message{
-				Type: MsgValidateReply, Lock: r.local.name, ID: r.id, RequestTime: r.time,
-				Number: pr.number, State: StateHolding, Since: r.heldFor(rq.now),
+				Type:        MsgValidateReply,
+				Lock:        r.local.name,
+				ID:          r.id,
+				RequestTime: r.time,
+				Number:      pr.number,
+				State:       StateHolding,
+				Since:       r.heldFor(rq.now),
 			}))
 		}
 	}

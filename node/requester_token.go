@@ -85,8 +85,12 @@ func (tc *committer) propose(r *request, mark uint64) {
 	mark = max(r.proposed, mark)
 	if mark >= MaxToken {
 		r.local.commit = tokenCommit{}
-		tc.emit(Event{Type: EventDropped, Peer: tc.cfg.Name, Text: "Commit for lock \"" + r.local.name +
-			"\": a member has accepted the highest possible fencing token"})
+		tc.emit(Event{
+			Type: EventDropped,
+			Peer: tc.cfg.Name,
+			Text: "Commit for lock \"" + r.local.name +
+				"\": a member has accepted the highest possible fencing token",
+		})
 		return
 	}
 	r.proposed = mark + 1

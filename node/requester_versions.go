@@ -180,7 +180,9 @@ func (rq *requester) retirePrevious() {
 // current one. With a single configuration, a peer's number is its rank in the trees.
 func (rq *requester) setLayouts(configs []*membership.Configuration) {
 	// Consecutive versions differ by one voter, so the larger one contains the other.
-	largest := slices.MaxFunc(configs, func(a, b *membership.Configuration) int { return len(a.Voters) - len(b.Voters) })
+	largest := slices.MaxFunc(configs, func(a, b *membership.Configuration) int {
+		return len(a.Voters) - len(b.Voters)
+	})
 	before := rq.peers
 	was := rq.replacePeers(largest)
 	rq.layouts = make([]layout, len(configs))
@@ -200,8 +202,10 @@ func (rq *requester) setLayouts(configs []*membership.Configuration) {
 // peer. A name that has another directory is a new peer, with no grants and no votes (R37).
 func (sh *shared) replacePeers(c *membership.Configuration) numbering {
 	table := peerTable{
-		index: make(map[string]int), self: -1,
-		nearest: make([]int, len(c.Voters)), values: make([]int64, len(c.Voters)),
+		index:   make(map[string]int),
+		self:    -1,
+		nearest: make([]int, len(c.Voters)),
+		values:  make([]int64, len(c.Voters)),
 	}
 	var was numbering
 	for i, v := range c.Voters {

@@ -86,10 +86,21 @@ func (n *Node) OwnLeases(lock string) map[RequestID]OwnLease {
 			continue
 		}
 		c := l.lease
-		leases[l.req.id] = OwnLease{Call: c.id, WaitReport: WaitReport{
-			Node: n.cfg.Name, ID: l.req.id, Label: c.info.label, Host: c.info.host, PID: c.info.pid,
-			Shared: l.isShare(), Limit: c.info.limit, Slot: l.parsed.Slot(), Time: l.req.time, Since: n.now.Sub(c.since),
-		}}
+		leases[l.req.id] = OwnLease{
+			Call: c.id,
+			WaitReport: WaitReport{
+				Node:   n.cfg.Name,
+				ID:     l.req.id,
+				Label:  c.info.label,
+				Host:   c.info.host,
+				PID:    c.info.pid,
+				Shared: l.isShare(),
+				Limit:  c.info.limit,
+				Slot:   l.parsed.Slot(),
+				Time:   l.req.time,
+				Since:  n.now.Sub(c.since),
+			},
+		}
 	}
 	return leases
 }

@@ -57,8 +57,10 @@ type shared struct {
 // init initializes everything but membership and values. It copies cfg.
 func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 	*sh = shared{
-		cfg: *cfg,
-		inc: cfg.Incarnation, now: now, outbox: outbox{tracer: cfg.Tracer},
+		cfg:         *cfg,
+		inc:         cfg.Incarnation,
+		now:         now,
+		outbox:      outbox{tracer: cfg.Tracer},
 		hybridClock: hybridClock{wallOffset: wall - int64(now)},
 	}
 	sh.anchor(sh.wallOffset)

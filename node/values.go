@@ -93,9 +93,14 @@ func (v Values) CaughtUp() int64 { return v.n.valueMachine.CaughtUp() }
 // startValues creates the value machine.
 func (n *Node) startValues(cfg *Config) {
 	n.valueMachine = value.New(value.Config{
-		Name: cfg.Name, TTL: int64(n.timing.ttl), Pace: int64(n.timing.pace),
-		ClockError: int64(cfg.clockError()), Limit: n.cfg.Limits.Values,
-		Seed: cfg.seed(), Durable: n.disk.present, Copied: n.disk.written.Copied,
+		Name:       cfg.Name,
+		TTL:        int64(n.timing.ttl),
+		Pace:       int64(n.timing.pace),
+		ClockError: int64(cfg.clockError()),
+		Limit:      n.cfg.Limits.Values,
+		Seed:       cfg.seed(),
+		Durable:    n.disk.present,
+		Copied:     n.disk.written.Copied,
 	}, cfg.Log, valueHost{host{n}})
 }
 

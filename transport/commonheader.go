@@ -29,7 +29,8 @@ func hasCommonHeader(typ node.MessageType) bool { return typ != node.MsgGossip }
 
 // hasCondition reports whether messages of a type describe the problems of their sender.
 func hasCondition(typ node.MessageType) bool {
-	return typ == node.MsgKeepAliveAck || typ == node.MsgNotReady || typ == node.MsgMembership || typ == node.MsgMembershipReply
+	return typ == node.MsgKeepAliveAck || typ == node.MsgNotReady || typ == node.MsgMembership ||
+		typ == node.MsgMembershipReply
 }
 
 // setFrom copies the fields of m. It keeps the previous condition if m's type has none, and the

@@ -59,9 +59,15 @@ func newDialer(t *TCP, name, addr string, q *queue) *dialer {
 	_, _ = h.Write([]byte(name)) // Writing to a hash never fails.
 	ctx, retire := context.WithCancel(t.ctx)
 	return &dialer{
-		t: t, name: name, addr: addr, q: q, ctx: ctx, retire: retire,
-		seen: make(chan struct{}, 1), woken: make(chan struct{}, 1),
-		rng: rand.New(rand.NewPCG(t.cfg.Seed, h.Sum64())), //nolint:gosec // Jitter is not a secret.
+		t:      t,
+		name:   name,
+		addr:   addr,
+		q:      q,
+		ctx:    ctx,
+		retire: retire,
+		seen:   make(chan struct{}, 1),
+		woken:  make(chan struct{}, 1),
+		rng:    rand.New(rand.NewPCG(t.cfg.Seed, h.Sum64())), //nolint:gosec // Jitter is not a secret.
 	}
 }
 

@@ -130,8 +130,9 @@ func (t *TCP) checkClaim(conn net.Conn, h *hello) error {
 	}
 	switch {
 	case !id.PermitsRole(claimed):
-		return mtls.Refusalf(mtls.ReasonWrongRole, "the peer claims a role that its certificate for %s does not allow: "+
-			"give that node the role in its certificate", id)
+		return mtls.Refusalf(mtls.ReasonWrongRole,
+			"the peer claims a role that its certificate for %s does not allow: "+
+				"give that node the role in its certificate", id)
 	case id.Name != "" && id.Name != h.name:
 		return mtls.Refusalf(mtls.ReasonWrongName, "the peer claims the name %.130q, but its certificate is for %s: "+
 			"give each node its own certificate", h.name, id)
@@ -148,7 +149,8 @@ func (t *TCP) checkName(name string, client bool) error {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if _, listed := t.addrs[name]; listed {
-		return mtls.Refusalf(mtls.ReasonWrongName, "a client uses the name of the member %.130q: rename the client", name)
+		return mtls.Refusalf(mtls.ReasonWrongName, "a client uses the name of the member %.130q: rename the client",
+			name)
 	}
 	return nil
 }
@@ -204,7 +206,8 @@ func readReply(br *bufio.Reader) (hello, error) {
 	case string(head) == mtls.Busy:
 		return hello{}, mtls.ErrBusy
 	case string(head) == mtls.Mismatch:
-		return hello{}, mtls.Refusalf(mtls.ReasonTLS, "the other end requires TLS: configure TLS on both nodes or on neither")
+		return hello{}, mtls.Refusalf(mtls.ReasonTLS,
+			"the other end requires TLS: configure TLS on both nodes or on neither")
 	}
 	return readHello(br)
 }
@@ -280,5 +283,6 @@ func (m MismatchError) Error() string {
 		direction = "was dialed by"
 	}
 	return fmt.Sprintf("%s differs: this node %s %q at %s and has %q, but the other end has %q: "+
-		"compare the two configurations, and check the address listed for that name", m.Kind, direction, m.Peer, m.Addr, m.Want, m.Got)
+		"compare the two configurations, and check the address listed for that name", m.Kind, direction, m.Peer, m.Addr,
+		m.Want, m.Got)
 }

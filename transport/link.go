@@ -58,9 +58,17 @@ type link struct {
 
 func newLink(t *TCP, conn net.Conn, br *bufio.Reader, name string, inbound bool, q *queue) *link {
 	return &link{
-		t: t, conn: conn, br: br, peer: name, inbound: inbound, q: q, began: time.Now(),
-		dead: make(chan struct{}), writing: async.NewMutex(),
-		outdated: make(chan struct{}, 1), superseded: make(chan struct{}),
+		t:          t,
+		conn:       conn,
+		br:         br,
+		peer:       name,
+		inbound:    inbound,
+		q:          q,
+		began:      time.Now(),
+		dead:       make(chan struct{}),
+		writing:    async.NewMutex(),
+		outdated:   make(chan struct{}, 1),
+		superseded: make(chan struct{}),
 	}
 }
 

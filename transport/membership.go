@@ -140,7 +140,8 @@ func addRows(m *membership.Message, rows []row) {
 			m.Peers = append(m.Peers, r.name)
 		}
 		if r.voter && m.Configuration != nil {
-			m.Configuration.Voters = append(m.Configuration.Voters, membership.Voter{Name: r.name, Directory: r.directory})
+			m.Configuration.Voters = append(m.Configuration.Voters,
+				membership.Voter{Name: r.name, Directory: r.directory})
 		}
 	}
 }

@@ -197,7 +197,8 @@ func (m *memoryNode) Close(ctx context.Context) error {
 	case <-ended:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("transport: close: Deliver of %q still blocks: it must return when its owner shuts down: %w", m.name, ctx.Err())
+		return fmt.Errorf("transport: close: Deliver of %q still blocks: it must return when its owner shuts down: %w",
+			m.name, ctx.Err())
 	}
 }
 

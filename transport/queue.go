@@ -38,8 +38,11 @@ type queuedFrame struct {
 
 func newQueue(l *Limits, count *counters) *queue {
 	return &queue{
-		maxMessages: l.QueueMessages, maxBytes: l.QueueBytes, maxAge: l.QueueAge,
-		count: count, ready: make(chan struct{}, 1),
+		maxMessages: l.QueueMessages,
+		maxBytes:    l.QueueBytes,
+		maxAge:      l.QueueAge,
+		count:       count,
+		ready:       make(chan struct{}, 1),
 	}
 }
 

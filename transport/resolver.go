@@ -160,7 +160,10 @@ func (r *Resolver) Dial(ctx context.Context, addr string, timeout time.Duration,
 
 // find returns the addresses for a dial. If they are restored addresses, find does not wait for
 // the lookup that is running, and returns a channel that is closed when that lookup ends.
-func (r *Resolver) find(ctx context.Context, addr string) (known []netip.AddrPort, answered <-chan struct{}, err error) {
+func (r *Resolver) find(
+	ctx context.Context,
+	addr string,
+) (known []netip.AddrPort, answered <-chan struct{}, err error) {
 	if to, err := netip.ParseAddrPort(addr); err == nil {
 		return []netip.AddrPort{to}, nil, nil
 	}

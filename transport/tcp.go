@@ -270,7 +270,8 @@ func (t *TCP) Close(ctx context.Context) error {
 	}
 	t.abort()
 	if !async.Wait(closeGrace, done) {
-		return errors.New("transport: close: a Handler call is still blocked: Deliver must return when its owner shuts down")
+		return errors.New(
+			"transport: close: a Handler call is still blocked: Deliver must return when its owner shuts down")
 	}
 	return nil
 }

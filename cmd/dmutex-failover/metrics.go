@@ -31,8 +31,14 @@ type exporter struct {
 
 func newExporter() exporter {
 	return exporter{
-		prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "dmutex_failover_votes", Help: "Number of sites that cast this vote for the address."}, []string{"service", "address", "vote"}),
-		prometheus.NewCounterVec(prometheus.CounterOpts{Name: "dmutex_failover_decisions_total", Help: "Decisions of this site, by kind."}, []string{"service", "decision"}),
+		prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "dmutex_failover_votes",
+			Help: "Number of sites that cast this vote for the address.",
+		}, []string{"service", "address", "vote"}),
+		prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "dmutex_failover_decisions_total",
+			Help: "Decisions of this site, by kind.",
+		}, []string{"service", "decision"}),
 	}
 }
 
@@ -60,7 +66,11 @@ func (m exporter) serve(addr string, node *dmutex.Node) error {
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(m.votes, m.decisions, metrics.NewCollector(node))
-	server := http.Server{Handler: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), ReadTimeout: opTimeout, WriteTimeout: opTimeout}
+	server := http.Server{
+		Handler:      promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
+		ReadTimeout:  opTimeout,
+		WriteTimeout: opTimeout,
+	}
 	go func() { _ = server.Serve(listener) }()
 	return nil
 }

@@ -101,7 +101,9 @@ func (st *site) reconcile(ctx context.Context, s *service, agreed verdicts) (boo
 		dmutex.WithLongHold(),
 		dmutex.WithToken(),
 	)
-	return false, m.Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error { return st.apply(ctx, lease, s, agreed, c) })
+	return false, m.Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
+		return st.apply(ctx, lease, s, agreed, c)
+	})
 }
 
 // apply makes a change, and must be called under the lock. The wait for the lock may have been

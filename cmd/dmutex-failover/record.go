@@ -35,7 +35,8 @@ func (s *service) read(ctx context.Context) (state, error) {
 	defer cancel()
 	current, err := s.record.read(ctx)
 	if err == nil && len(current.addrs) == 0 {
-		err = errors.New("the record does not exist: check its name, or create the record by hand, even if a wildcard covers the name")
+		err = errors.New("the record does not exist: " +
+			"check its name, or create the record by hand, even if a wildcard covers the name")
 	}
 	if err != nil {
 		return current, fmt.Errorf("read the %s record: %w", s.recordType(), err)

@@ -30,7 +30,8 @@ func newRFC2136Record(s *service, server, key string) (record, error) {
 	}
 	parts := strings.Split(strings.TrimSpace(key), ":")
 	_, err := base64.StdEncoding.DecodeString(parts[len(parts)-1])
-	if err != nil || len(parts) != 3 || !slices.Contains([]string{"hmac-sha256", "hmac-sha384", "hmac-sha512"}, parts[0]) {
+	if err != nil || len(parts) != 3 ||
+		!slices.Contains([]string{"hmac-sha256", "hmac-sha384", "hmac-sha512"}, parts[0]) {
 		return nil, errors.New("secret-file must contain one line such as hmac-sha256:KEYNAME:BASE64")
 	}
 	return &rfc2136Record{s, server, dns.Fqdn(parts[0]), dns.CanonicalName(parts[1]), parts[2]}, nil
@@ -72,7 +73,9 @@ func (r *rfc2136Record) readToken(ctx context.Context) (uint64, error) {
 // A wildcard that covers the name also covers all names below it. If the name exists, no wildcard
 // covers a name below its child "*" (RFC 4592, section 3.3.1).
 func (r *rfc2136Record) lookup(ctx context.Context, name string, recordType uint16) ([]dns.RR, error) {
-	probe := async(func() ([]dns.RR, error) { return r.exchange(ctx, new(dns.Msg).SetQuestion("_.*."+name, recordType)) })
+	probe := async(func() ([]dns.RR, error) {
+		return r.exchange(ctx, new(dns.Msg).SetQuestion("_.*."+name, recordType))
+	})
 	answer, err := r.exchange(ctx, new(dns.Msg).SetQuestion(name, recordType))
 	below, probeErr := probe()
 	if probeErr != nil || len(below) > 0 {
@@ -86,7 +89,8 @@ func (r *rfc2136Record) lookup(ctx context.Context, name string, recordType uint
 // been changed and then restored.
 func (r *rfc2136Record) write(ctx context.Context, previous state, c change, token uint64) error {
 	if previous.token >= token {
-		return fmt.Errorf("fencing token %d is too old: %s has %d; delete that record if another cluster wrote it", token, r.fence(0).Header().Name, previous.token)
+		return fmt.Errorf("fencing token %d is too old: %s has %d; delete that record if another cluster wrote it",
+			token, r.fence(0).Header().Name, previous.token)
 	}
 	update := new(dns.Msg).SetUpdate(dns.Fqdn(r.Zone))
 	for _, addr := range previous.addrs {
@@ -111,11 +115,18 @@ func (r *rfc2136Record) write(ctx context.Context, previous state, c change, tok
 // fence returns the TXT record that stores a fencing token.
 func (r *rfc2136Record) fence(token uint64) dns.RR {
 	name := dns.CanonicalName("_dmutex-" + r.recordType() + "." + r.Name)
-	return &dns.TXT{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeTXT, Class: dns.ClassINET}, Txt: []string{strconv.FormatUint(token, 10)}}
+	return &dns.TXT{
+		Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeTXT, Class: dns.ClassINET},
+		Txt: []string{strconv.FormatUint(token, 10)},
+	}
 }
 
 func (r *rfc2136Record) address(addr netip.Addr, ttl time.Duration) dns.RR {
-	header := dns.RR_Header{Name: dns.Fqdn(r.Name), Rrtype: dns.StringToType[r.recordType()], Ttl: uint32(ttl.Seconds())}
+	header := dns.RR_Header{
+		Name:   dns.Fqdn(r.Name),
+		Rrtype: dns.StringToType[r.recordType()],
+		Ttl:    uint32(ttl.Seconds()),
+	}
 	if addr.Is4() {
 		return &dns.A{Hdr: header, A: addr.AsSlice()}
 	}
@@ -140,7 +151,8 @@ func (r *rfc2136Record) exchange(ctx context.Context, m *dns.Msg) ([]dns.RR, err
 	answer, _, err := client.ExchangeWithConnContext(ctx, m.SetTsig(r.key, r.algorithm, 300, time.Now().Unix()), conn)
 	switch {
 	case answer != nil && isDenied(answer):
-		return nil, fmt.Errorf("%s answers %s: check the key, its permissions, the zone and the clocks", r.server, dns.RcodeToString[answer.Rcode])
+		return nil, fmt.Errorf("%s answers %s: check the key, its permissions, the zone and the clocks",
+			r.server, dns.RcodeToString[answer.Rcode])
 	case err != nil:
 		return nil, err
 	case answer.Rcode == dns.RcodeNXRrset, answer.Rcode == dns.RcodeYXRrset:
@@ -148,7 +160,8 @@ func (r *rfc2136Record) exchange(ctx context.Context, m *dns.Msg) ([]dns.RR, err
 	case answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError:
 		return nil, fmt.Errorf("%s answers %s", r.server, dns.RcodeToString[answer.Rcode])
 	case answer.IsTsig() == nil:
-		return nil, fmt.Errorf("%s did not sign its response: check that it is the primary server of the zone", r.server)
+		return nil, fmt.Errorf("%s did not sign its response: check that it is the primary server of the zone",
+			r.server)
 	}
 	return answer.Answer, nil
 }

@@ -21,7 +21,13 @@ type site struct {
 }
 
 func newSite(cfg *config, node *dmutex.Node, log *slog.Logger) *site {
-	return &site{config: cfg, node: node, log: log.With("node", node.Name()), metrics: newExporter(), recount: make(chan struct{}, 1)}
+	return &site{
+		config:  cfg,
+		node:    node,
+		log:     log.With("node", node.Name()),
+		metrics: newExporter(),
+		recount: make(chan struct{}, 1),
+	}
 }
 
 // run blocks until ctx ends. Each address and each service has its own goroutine, so that a slow

@@ -106,7 +106,8 @@ func (st *site) announce(ctx context.Context) {
 
 // watchLoop requests a count whenever the readers of votesLock change, until ctx ends.
 func (st *site) watchLoop(ctx context.Context) {
-	for range st.node.Mutex(votesLock).Watch(ctx) { //nolint:errcheck // countLoop still polls, and the node logs the missing members.
+	//nolint:errcheck // countLoop still polls, and the node logs the missing members.
+	for range st.node.Mutex(votesLock).Watch(ctx) {
 		st.requestCount()
 	}
 }

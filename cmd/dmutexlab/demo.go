@@ -52,7 +52,9 @@ func newDemoCommand(status *int) *cobra.Command {
 			if err := d.options.Validate(d.nodes); err != nil {
 				return err
 			}
-			*status = runExperiment(cmd, func(ctx context.Context) error { return d.run(ctx, cmd.InOrStdin(), cmd.OutOrStdout()) })
+			*status = runExperiment(cmd, func(ctx context.Context) error {
+				return d.run(ctx, cmd.InOrStdin(), cmd.OutOrStdout())
+			})
 			return nil
 		},
 	}

@@ -81,10 +81,19 @@ func NewHandler(node *dmutex.Node, opts Options) (*Handler, error) {
 	log.AddHook(&h.history)
 	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
 	h.server = server.New(server.Config{
-		Node: server.NodeOf(node), Locks: proxy.WithoutSuccessor(locks), Clock: locks.Clock, Drift: locks.MaxClockDrift(),
-		Log: log, History: h.history.LastHour, Metrics: opts.Metrics,
-		Tokens: opts.Tokens, Certificate: opts.GetCertificate, AnyHost: true,
-		Hostname: hostname, IsOwnIP: access.IsOwnIP, MaxConns: maxConns,
+		Node:        server.NodeOf(node),
+		Locks:       proxy.WithoutSuccessor(locks),
+		Clock:       locks.Clock,
+		Drift:       locks.MaxClockDrift(),
+		Log:         log,
+		History:     h.history.LastHour,
+		Metrics:     opts.Metrics,
+		Tokens:      opts.Tokens,
+		Certificate: opts.GetCertificate,
+		AnyHost:     true,
+		Hostname:    hostname,
+		IsOwnIP:     access.IsOwnIP,
+		MaxConns:    maxConns,
 	})
 	if err := locks.Go(h.server.FollowNode); err != nil {
 		return nil, err

@@ -105,7 +105,12 @@ func (c *Cluster) Isolate(names ...string) { c.lab.Links().Isolate(names...) }
 // panics if From and To name the same node or two clients, which have no link.
 func (c *Cluster) SetLink(l Link) {
 	c.lab.SetLinks(l.From, l.To, lab.Link{
-		Delay: l.Delay, Jitter: l.Jitter, Loss: l.Loss, Cut: l.Cut, BytesPerSecond: l.BytesPerSecond, Flip: l.Flip,
+		Delay:          l.Delay,
+		Jitter:         l.Jitter,
+		Loss:           l.Loss,
+		Cut:            l.Cut,
+		BytesPerSecond: l.BytesPerSecond,
+		Flip:           l.Flip,
 	})
 }
 

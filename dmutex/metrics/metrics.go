@@ -70,7 +70,8 @@ func newCollector(source meter.Source) *collector {
 	seconds := []float64{1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5, 30, 300, 3600}
 	c.outcomes = c.observedCounter("dmutex_acquisitions_total", "outcome",
 		"Completed calls of Lock and TryLock, by outcome. A call is canceled if its context ended first.",
-		acquired, string(node.FailBusy), string(node.FailNoQuorum), string(node.FailMismatch), string(node.FailOverloaded),
+		acquired, string(node.FailBusy), string(node.FailNoQuorum), string(node.FailMismatch),
+		string(node.FailOverloaded),
 		string(node.FailClosed), string(meter.Canceled))
 	c.acquisitions = c.outcomes.WithLabelValues(acquired)
 	kinds := c.observedCounter("dmutex_acquired_leases_total", "kind",
@@ -78,16 +79,21 @@ func newCollector(source meter.Source) *collector {
 	for kind, label := range [...]string{meter.Exclusive: "exclusive", meter.Shared: "shared", meter.Slot: "slot"} {
 		c.kinds[kind] = kinds.WithLabelValues(label)
 	}
-	c.wait = c.histogram("dmutex_acquire_seconds", "Time from a successful call of Lock or TryLock to its lease.", seconds)
+	c.wait = c.histogram("dmutex_acquire_seconds", "Time from a successful call of Lock or TryLock to its lease.",
+		seconds)
 	c.held = c.histogram("dmutex_lease_seconds", "Time from the start of a lease to its release or loss.", seconds)
 	c.handoff = c.histogram("dmutex_handoff_seconds",
-		"Time from the first grant of a queued request to its lease. Handoffs within one node are not counted.", seconds)
+		"Time from the first grant of a queued request to its lease. Handoffs within one node are not counted.",
+		seconds)
 	c.quorum = c.histogram("dmutex_quorum_members", "Number of members whose grants were valid when a lease began.",
 		[]float64{1, 2, 3, 4, 5, 6, 7, 8, 16, 32, 64, nodeconfig.MaxMembers})
-	c.losses = c.observedCounter("dmutex_losses_total", "reason", "Leases that ended before they were unlocked, by reason.",
-		string(dmutex.LossExpired), string(dmutex.LossPartitioned), string(dmutex.LossGivenUp), string(dmutex.LossClosed),
+	c.losses = c.observedCounter("dmutex_losses_total", "reason",
+		"Leases that ended before they were unlocked, by reason.",
+		string(dmutex.LossExpired), string(dmutex.LossPartitioned), string(dmutex.LossGivenUp),
+		string(dmutex.LossClosed),
 		string(dmutex.LossReplaced), string(dmutex.LossForced), string(dmutex.LossOverdue))
-	c.tokens = c.observedCounter("dmutex_tokens_total", "", "Fencing tokens that leases have received.").WithLabelValues()
+	c.tokens = c.observedCounter("dmutex_tokens_total", "", "Fencing tokens that leases have received.").
+		WithLabelValues()
 	c.addLockMetrics()
 	c.addValueMetrics()
 	c.addJobMetrics()

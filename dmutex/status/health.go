@@ -179,7 +179,9 @@ func (c *Cluster) voters() []Member {
 	if len(c.Membership.Voters) == 0 {
 		return c.Members
 	}
-	return slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool { return !slices.Contains(c.Membership.Voters, m.Name) })
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool {
+		return !slices.Contains(c.Membership.Voters, m.Name)
+	})
 }
 
 // tally groups members by their state.

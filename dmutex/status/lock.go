@@ -72,7 +72,8 @@ func (l *Lock) WhyUnavailable() string {
 	if l.AwaitsStartup() {
 		return "cannot be acquired yet: " + explain.Startup(l.Starting, time.Duration(l.StartupWait))
 	}
-	text := fmt.Sprintf("cannot be acquired: %s %s missing", strings.Join(l.Missing, ", "), plural(len(l.Missing), "is", "are"))
+	text := fmt.Sprintf("cannot be acquired: %s %s missing",
+		strings.Join(l.Missing, ", "), plural(len(l.Missing), "is", "are"))
 	if n := len(l.Needed); 0 < n && n < len(l.Missing) {
 		text += fmt.Sprintf("; it is enough if %s %s back", strings.Join(l.Needed, " and "), plural(n, "comes", "come"))
 	}
@@ -210,7 +211,8 @@ func (w Waiting) String() string {
 	case w.Holds && w.behindExclusive():
 		reasons = append(reasons, "held exclusively by "+w.Host+w.caller())
 	case w.Holds && w.Limit > 1 && w.Warning == "": // With another limit, some slots may be free.
-		reasons = append(reasons, fmt.Sprintf("none of %d slots is free, one is held by %s%s", w.Limit, w.Host, w.caller()))
+		reasons = append(reasons,
+			fmt.Sprintf("none of %d slots is free, one is held by %s%s", w.Limit, w.Host, w.caller()))
 	case w.Holds && w.Shared:
 		reasons = append(reasons, "held by a reader on "+w.Host+w.caller()+w.writer())
 	case w.Holds:

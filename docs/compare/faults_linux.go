@@ -60,21 +60,38 @@ func dmutexFaults() []fault {
 	return []fault{
 		{
 			label:   "two of five hosts die, and 30 s later the holder is partitioned for 5 s",
-			members: 5, steps: []step{cutPower(lastTwo), pause(30 * s), partition(holder, 5*s)},
+			members: 5,
+			steps:   []step{cutPower(lastTwo), pause(30 * s), partition(holder, 5*s)},
 		},
 		{
 			label:   "the job starts without two of five hosts, and is partitioned for 5 s",
-			members: 5, before: []step{cutPower(lastTwo)}, steps: []step{partition(holder, 5*s)},
+			members: 5,
+			before:  []step{cutPower(lastTwo)},
+			steps:   []step{partition(holder, 5*s)},
 		},
 		{
-			label:   "two of five hosts die, and the job has `--grace 500ms`",
-			members: 5, lockFlags: []string{"--grace", "500ms"}, steps: []step{cutPower(lastTwo), pause(30 * s)},
+			label:     "two of five hosts die, and the job has `--grace 500ms`",
+			members:   5,
+			lockFlags: []string{"--grace", "500ms"},
+			steps:     []step{cutPower(lastTwo), pause(30 * s)},
 		},
 		{label: "kill -9 of both other servers, which return after 5 s", steps: []step{crash(others, 5*s)}},
-		{label: "kill -9 of both other servers, and again after 1 s", steps: []step{crash(others, s), pause(s), crash(others, s)}},
-		{label: "kill -9 of both other servers, and again after 5 s", steps: []step{crash(others, s), pause(5 * s), crash(others, s)}},
-		{label: "kill -9 of one other server, and of the second after 1 s", steps: []step{crash(second, s), pause(s), crash(third, s)}},
-		{label: "kill -9 of one other server, and of the second after 5 s", steps: []step{crash(second, s), pause(5 * s), crash(third, s)}},
+		{
+			label: "kill -9 of both other servers, and again after 1 s",
+			steps: []step{crash(others, s), pause(s), crash(others, s)},
+		},
+		{
+			label: "kill -9 of both other servers, and again after 5 s",
+			steps: []step{crash(others, s), pause(5 * s), crash(others, s)},
+		},
+		{
+			label: "kill -9 of one other server, and of the second after 1 s",
+			steps: []step{crash(second, s), pause(s), crash(third, s)},
+		},
+		{
+			label: "kill -9 of one other server, and of the second after 5 s",
+			steps: []step{crash(second, s), pause(5 * s), crash(third, s)},
+		},
 	}
 }
 

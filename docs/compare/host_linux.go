@@ -77,8 +77,11 @@ func newHosts(ctx context.Context, n int, dir, logs string, undo *cleanup) ([]*h
 	for i := range hosts {
 		name := fmt.Sprint("host", i)
 		hosts[i] = &host{
-			name: name, addr: fmt.Sprint("192.0.2.", i+1), hub: hub,
-			dir: filepath.Join(dir, name), log: filepath.Join(logs, name+".log"),
+			name: name,
+			addr: fmt.Sprint("192.0.2.", i+1),
+			hub:  hub,
+			dir:  filepath.Join(dir, name),
+			log:  filepath.Join(logs, name+".log"),
 		}
 		if err := hosts[i].create(ctx, undo); err != nil {
 			return nil, err
@@ -96,7 +99,8 @@ func (h *host) create(ctx context.Context, undo *cleanup) (err error) {
 	}
 	return errors.Join(
 		os.Mkdir(h.dir, 0o700),
-		h.hub.ip(ctx, fmt.Sprintf("link add %s type veth peer name eth0 netns %s", h.name, h.net), "link set "+h.name+" up"),
+		h.hub.ip(ctx, fmt.Sprintf("link add %s type veth peer name eth0 netns %s", h.name, h.net),
+			"link set "+h.name+" up"),
 		h.net.ip(ctx, "link set lo up", "link set eth0 up"),
 		h.addAddress(ctx),
 		h.connect(ctx),

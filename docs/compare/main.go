@@ -31,12 +31,14 @@ type options struct {
 
 func main() {
 	var o options
-	flag.IntVar(&o.rounds, "rounds", 3, "how often to repeat the measurements on localhost; the table shows the medians")
+	flag.IntVar(&o.rounds, "rounds", 3,
+		"how often to repeat the measurements on localhost; the table shows the medians")
 	flag.DurationVar(&o.duration, "duration", time.Second, "how long one measurement on localhost runs")
 	flag.BoolVar(&o.sites, "sites", true, "also measure between three and five sites")
 	flag.BoolVar(&o.traffic, "traffic", false, "measure only the traffic")
 	flag.BoolVar(&o.update, "update", false, "write the results into the documents and chart.svg")
-	flag.StringVar(&o.faults, "faults", "", "instead of the benchmark, run jobs under faults, as root; `SYSTEM` is dmutex, etcd, consul or all")
+	flag.StringVar(&o.faults, "faults", "",
+		"instead of the benchmark, run jobs under faults, as root; `SYSTEM` is dmutex, etcd, consul or all")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	var err error

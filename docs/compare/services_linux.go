@@ -31,20 +31,35 @@ func allServices(program string) []service {
 	agents := dmutexAgents(program)
 	return []service{
 		{
-			title: titleDmutex, parallel: 26, renewal: time.Second, failover: 25 * time.Second,
-			prepare: agents.prepare, initLine: []string{program, "init"}, probe: agents.probe,
-			lock: func(name string) []string { return []string{program, "lock", name, "--"} },
+			title:    titleDmutex,
+			parallel: 26,
+			renewal:  time.Second,
+			failover: 25 * time.Second,
+			prepare:  agents.prepare,
+			initLine: []string{program, "init"},
+			probe:    agents.probe,
+			lock:     func(name string) []string { return []string{program, "lock", name, "--"} },
 		},
 		{
-			title: titleEtcd, needs: []string{"etcd", "etcdctl"}, parallel: 18, renewal: 10 * time.Second / 3, failover: 25 * time.Second,
-			prepare: prepareEtcdHosts, probe: probeEtcd,
-			lock: func(name string) []string { return []string{"etcdctl", "lock", name, "--"} },
+			title:    titleEtcd,
+			needs:    []string{"etcd", "etcdctl"},
+			parallel: 18,
+			renewal:  10 * time.Second / 3,
+			failover: 25 * time.Second,
+			prepare:  prepareEtcdHosts,
+			probe:    probeEtcd,
+			lock:     func(name string) []string { return []string{"etcdctl", "lock", name, "--"} },
 		},
 		{
 			// Consul ends a session after up to twice its TTL of 15 s, and then delays the lock for 15 s.
-			title: titleConsul, needs: []string{"consul"}, parallel: 18, renewal: 15 * time.Second / 2, failover: 55 * time.Second,
-			prepare: prepareConsul, probe: probeConsul,
-			lock: func(name string) []string { return []string{"consul", "lock", "-shell=false", name} },
+			title:    titleConsul,
+			needs:    []string{"consul"},
+			parallel: 18,
+			renewal:  15 * time.Second / 2,
+			failover: 55 * time.Second,
+			prepare:  prepareConsul,
+			probe:    probeConsul,
+			lock:     func(name string) []string { return []string{"consul", "lock", "-shell=false", name} },
 		},
 	}
 }
@@ -66,7 +81,8 @@ func (program dmutexAgents) prepare(ctx context.Context, hosts []*host) ([]strin
 	keys := filepath.Join(filepath.Dir(hosts[0].dir), "keys")
 	for _, h := range hosts {
 		h.restartLine = []string{
-			string(program), "agent", "--peers", list(hosts, "NAME=ADDR:7946"), "--keys", filepath.Join(keys, "member"), "--state", "state",
+			string(program), "agent", "--peers", list(hosts, "NAME=ADDR:7946"), "--keys", filepath.Join(keys, "member"),
+			"--state", "state",
 		}
 	}
 	_, err := hosts[0].query(ctx, string(program), "keygen", "--keys", keys)
@@ -82,7 +98,9 @@ func (program dmutexAgents) probe(ctx context.Context, h *host, hosts []*host) (
 func prepareEtcdHosts(_ context.Context, hosts []*host) ([]string, error) {
 	for _, h := range hosts {
 		url := "http://" + h.addr + ":2380"
-		h.restartLine = []string{"etcd", "--name", h.name, "--listen-peer-urls", url, "--initial-advertise-peer-urls", url}
+		h.restartLine = []string{
+			"etcd", "--name", h.name, "--listen-peer-urls", url, "--initial-advertise-peer-urls", url,
+		}
 	}
 	return []string{"--initial-cluster", list(hosts, "NAME=http://ADDR:2380")}, nil
 }
@@ -95,7 +113,8 @@ func probeEtcd(ctx context.Context, h *host, _ []*host) (bool, error) {
 func prepareConsul(_ context.Context, hosts []*host) ([]string, error) {
 	for _, h := range hosts {
 		h.restartLine = []string{
-			"consul", "agent", "-server", "-bootstrap-expect", fmt.Sprint(len(hosts)), "-node", h.name, "-bind", h.addr, "-data-dir", "state",
+			"consul", "agent", "-server", "-bootstrap-expect", fmt.Sprint(len(hosts)), "-node", h.name, "-bind", h.addr,
+			"-data-dir", "state",
 		}
 		for _, peer := range hosts {
 			h.restartLine = append(h.restartLine, "-retry-join", peer.addr)

@@ -146,7 +146,12 @@ func rotatedName(base string, rotation, n int) string {
 
 // meanOf measures n cases equally often, and returns the mean in seconds. The measurements mostly
 // wait, so they run concurrently. Measurement i starts after i times gap, and has case i modulo n.
-func meanOf(ctx context.Context, n int, gap time.Duration, measure func(context.Context, int) (time.Duration, error)) (float64, error) {
+func meanOf(
+	ctx context.Context,
+	n int,
+	gap time.Duration,
+	measure func(context.Context, int) (time.Duration, error),
+) (float64, error) {
 	seconds := make([]float64, (samples+n-1)/n*n)
 	err := together(ctx, len(seconds), func(ctx context.Context, i int) error {
 		time.Sleep(time.Duration(i) * gap)

@@ -65,7 +65,8 @@ func (m meter) rates(ctx context.Context, pids []int, d time.Duration) ([]float6
 // read returns the IP bytes that each socket of the processes has sent and received. The counters
 // include retransmissions, acknowledgments and the probes of TCP's keep-alive.
 func (m meter) read(ctx context.Context, pids []int) (map[socket]int, error) {
-	out, err := output(command(ctx, "ss", "--tcp", "--info", "--processes", "--numeric", "--no-header", "--oneline", "state", "established"))
+	out, err := output(command(ctx, "ss", "--tcp", "--info", "--processes", "--numeric", "--no-header", "--oneline",
+		"state", "established"))
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +81,8 @@ func (m meter) read(ctx context.Context, pids []int) (map[socket]int, error) {
 		for _, match := range counter.FindAllStringSubmatch(line, -1) {
 			n[match[1]], _ = strconv.Atoi(match[2]) // The pattern matches only digits.
 		}
-		if s := (socket{n["pid"], fields[2], fields[3]}); slices.Contains(pids, s.pid) && !slices.Contains(m.uncounted, s.local) {
+		if s := (socket{n["pid"], fields[2], fields[3]}); slices.Contains(pids, s.pid) &&
+			!slices.Contains(m.uncounted, s.local) {
 			sockets[s] = n["bytes_sent"] + n["bytes_received"] + segmentHeaders*(n["segs_out"]+n["segs_in"])
 		}
 	}

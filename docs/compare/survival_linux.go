@@ -176,7 +176,8 @@ func (t *trial) summary() string {
 		}
 		jobs = append(jobs, text)
 	}
-	return fmt.Sprintf("%s, trial %d: %s; the machine stalled for %v", t.label, t.number, strings.Join(jobs, ", "), t.stall.Round(time.Millisecond))
+	return fmt.Sprintf("%s, trial %d: %s; the machine stalled for %v",
+		t.label, t.number, strings.Join(jobs, ", "), t.stall.Round(time.Millisecond))
 }
 
 // A trialSet holds trials of one system.
@@ -200,7 +201,9 @@ func (set trialSet) survivals() int {
 
 func (set trialSet) addOutcomes(title, column string, faults []fault, t *table) {
 	for _, f := range faults {
-		t.add(title, column, figure{f.label, float64(set.outcome(f)), func(v float64) string { return outcome(v).String() }})
+		t.add(title, column, figure{
+			f.label, float64(set.outcome(f)), func(v float64) string { return outcome(v).String() },
+		})
 	}
 }
 
@@ -209,7 +212,9 @@ func (set trialSet) addOutcomes(title, column string, faults []fault, t *table) 
 func (set trialSet) tabulate(column string, t *table) error {
 	set.addOutcomes(commonTable, column, commonFaults(), t)
 	label := fmt.Sprintf("**faults survived, of %d**", len(commonFaults()))
-	t.add(commonTable, column, figure{label, float64(set.survivals()), func(v float64) string { return fmt.Sprintf("**%.0f**", v) }})
+	t.add(commonTable, column, figure{
+		label, float64(set.survivals()), func(v float64) string { return fmt.Sprintf("**%.0f**", v) },
+	})
 	for _, trial := range set {
 		if trial.label != deadHost().label {
 			continue

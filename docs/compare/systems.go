@@ -48,8 +48,12 @@ func allSystems() []system {
 		{title: titleDmutex, prepare: prepareAgents},
 		{title: titleRedsync, needs: redis, prepare: prepareRedis, dial: dialRedsync},
 		{
-			title: titleEtcd, needs: []string{"etcd", "etcdctl"}, prepare: prepareEtcd,
-			dial: dialEtcd, dialUpdater: dialEtcdUpdater, moveLeader: moveEtcdLeader,
+			title:       titleEtcd,
+			needs:       []string{"etcd", "etcdctl"},
+			prepare:     prepareEtcd,
+			dial:        dialEtcd,
+			dialUpdater: dialEtcdUpdater,
+			moveLeader:  moveEtcdLeader,
 		},
 		{title: titleRedsync1, needs: redis, single: true, prepare: prepareRedis, dial: dialRedsync},
 		{title: titleRedislock, needs: redis, single: true, prepare: prepareRedis, dial: dialRedislock},
@@ -83,7 +87,9 @@ func missing(programs ...string) string {
 func prepareRedis(_ context.Context, _ *lab, c *cluster) (servers [][]string, _ error) {
 	for _, addr := range c.listen {
 		host, port, _ := strings.Cut(addr, ":")
-		servers = append(servers, []string{"redis-server", "--bind", host, "--port", port, "--save", "", "--appendonly", "no"})
+		servers = append(servers, []string{
+			"redis-server", "--bind", host, "--port", port, "--save", "", "--appendonly", "no",
+		})
 	}
 	return servers, nil
 }
@@ -110,7 +116,9 @@ func prepareEtcd(ctx context.Context, l *lab, c *cluster) (servers [][]string, _
 			}
 		}
 		servers = append(servers, server)
-		c.commands = append(c.commands, []string{"etcdctl", "--endpoints", addr, "lock", "--ttl", fmt.Sprint(c.ttl.Seconds())})
+		c.commands = append(c.commands, []string{
+			"etcdctl", "--endpoints", addr, "lock", "--ttl", fmt.Sprint(c.ttl.Seconds()),
+		})
 	}
 	return servers, nil
 }
@@ -123,7 +131,8 @@ func etcdServer(i int, addr, listen string, peers []string) []string {
 		members = append(members, fmt.Sprintf("%d=%s", number, url))
 	}
 	return []string{
-		"etcd", "--name", strconv.Itoa(i), "--initial-cluster", strings.Join(members, ","), "--logger", "zap", "--log-level", "error",
+		"etcd", "--name", strconv.Itoa(i), "--initial-cluster", strings.Join(members, ","), "--logger", "zap",
+		"--log-level", "error",
 		"--listen-client-urls", "http://" + addr, "--advertise-client-urls", "http://" + addr,
 		"--listen-peer-urls", listen, "--initial-advertise-peer-urls", peers[i],
 	}
@@ -196,7 +205,12 @@ func runMember(ctx context.Context, name, ttl string, addrs []string) error {
 	return awaitEnd(ctx, node)
 }
 
-func startMember(ctx context.Context, name, ttl string, credentials dmutex.Credentials, addrs []string) (*dmutex.Node, error) {
+func startMember(
+	ctx context.Context,
+	name, ttl string,
+	credentials dmutex.Credentials,
+	addrs []string,
+) (*dmutex.Node, error) {
 	leaseTTL, err := time.ParseDuration(ttl)
 	if err != nil {
 		return nil, err

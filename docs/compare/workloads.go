@@ -53,14 +53,18 @@ func freeLock(ctx context.Context, clients []client, d time.Duration) ([]figure,
 
 func sameLock(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
 	name := newName()
-	pairs, seconds, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error { return pair(ctx, clients[0], name, nil) })
+	pairs, seconds, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error {
+		return pair(ctx, clients[0], name, nil)
+	})
 	return []figure{{"the same lock again and again", pairs / seconds, showRate}}, err
 }
 
 // manyLocks measures the throughput of uncontended locks. Each lock has a new name, because dmutex
 // would otherwise cache the locks and send nothing.
 func manyLocks(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
-	pairs, seconds, err := repeat(ctx, goroutines, d, func(ctx context.Context, _ int) error { return pair(ctx, clients[0], newName(), nil) })
+	pairs, seconds, err := repeat(ctx, goroutines, d, func(ctx context.Context, _ int) error {
+		return pair(ctx, clients[0], newName(), nil)
+	})
 	return []figure{{fmt.Sprintf("%d goroutines take free locks", goroutines), pairs / seconds, showRate}}, err
 }
 
@@ -142,7 +146,13 @@ func timeHandoff(ctx context.Context, holder, waiter client, name string, hold t
 
 // timeWaiter makes c wait for a held lock, and calls free after a delay. It returns how long c
 // waits from then on.
-func timeWaiter(ctx context.Context, c client, name string, after time.Duration, free func() error) (time.Duration, error) {
+func timeWaiter(
+	ctx context.Context,
+	c client,
+	name string,
+	after time.Duration,
+	free func() error,
+) (time.Duration, error) {
 	var got time.Time
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return pair(ctx, c, name, func() { got = time.Now() }) })
@@ -171,7 +181,12 @@ func pair(ctx context.Context, c client, name string, inside func()) error {
 
 // repeat calls f on n goroutines until d has passed. The last calls may finish, and their time is
 // counted.
-func repeat(ctx context.Context, n int, d time.Duration, f func(context.Context, int) error) (calls, seconds float64, err error) {
+func repeat(
+	ctx context.Context,
+	n int,
+	d time.Duration,
+	f func(context.Context, int) error,
+) (calls, seconds float64, err error) {
 	var count atomic.Int64
 	start := time.Now()
 	err = together(ctx, n, func(ctx context.Context, i int) error {

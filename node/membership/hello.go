@@ -14,7 +14,10 @@ func (m *Machine) hello(kind Kind) *Message {
 		return &Message{Kind: kind}
 	}
 	return &Message{
-		Kind: kind, Peers: m.cfg.Peers, Addrs: m.state.Addrs, Ready: m.host.Ready(),
+		Kind:          kind,
+		Peers:         m.cfg.Peers,
+		Addrs:         m.state.Addrs,
+		Ready:         m.host.Ready(),
 		Configuration: m.written.Configuration,
 	}
 }

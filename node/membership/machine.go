@@ -90,8 +90,13 @@ type Machine struct {
 // New returns a machine. Its state may need a write at once.
 func New(cfg Config, host Host) *Machine {
 	m := &Machine{
-		host: host, cfg: cfg, state: &cfg.State, written: &cfg.State,
-		placeholder: placeholder(cfg.Peers), greetedAt: host.Now(), random: cfg.Seed,
+		host:        host,
+		cfg:         cfg,
+		state:       &cfg.State,
+		written:     &cfg.State,
+		placeholder: placeholder(cfg.Peers),
+		greetedAt:   host.Now(),
+		random:      cfg.Seed,
 	}
 	m.proposer.id = m.draw()
 	switch {

@@ -128,8 +128,11 @@ func (m *Machine) reply(s *State) {
 		return
 	}
 	m.host.Send(r.from, &Message{
-		Kind: Promise, Ballot: r.Ballot, Accepted: s.Accepted, Configuration: s.Value,
-		HighWater: m.host.HighWater(),
+		Kind:          Promise,
+		Ballot:        r.Ballot,
+		Accepted:      s.Accepted,
+		Configuration: s.Value,
+		HighWater:     m.host.HighWater(),
 	})
 }
 
@@ -168,7 +171,12 @@ func (m *Machine) proposeValue() {
 		if step == nil {
 			return
 		}
-		p.value = &Configuration{Cluster: step.Cluster, Version: step.Version + 1, Voters: step.Voters, HighWater: p.highWater}
+		p.value = &Configuration{
+			Cluster:   step.Cluster,
+			Version:   step.Version + 1,
+			Voters:    step.Voters,
+			HighWater: p.highWater,
+		}
 	}
 	m.broadcast(&Message{Kind: Accept, Ballot: p.ballot, Configuration: p.value}, Accepted)
 }

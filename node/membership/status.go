@@ -131,7 +131,8 @@ func (m *Machine) conflict(msg *Message) string {
 		return "has no state directory, but this member has one: give one to every member or to none"
 	case !own.Committed() || !theirs.Committed() || own.Cluster == theirs.Cluster:
 	case !m.CanVote():
-		return "belongs to another cluster than the one that this client uses: check the peers of this client; it can change its cluster only while it holds no lock"
+		return "belongs to another cluster than the one that this client uses: check the peers of this client; " +
+			"it can change its cluster only while it holds no lock"
 	case m.fixed():
 		return "has other peers: members without state directories must all have the same peers"
 	default:
@@ -238,7 +239,8 @@ func (r reporter) pendingAddition(name string) string {
 	listed, _ := r.countListing(name)
 	switch {
 	case listed < c.majority():
-		return fmt.Sprintf("%s is listed by %d of %d voters, and joins when %d list it", name, listed, len(c.Voters), c.majority())
+		return fmt.Sprintf("%s is listed by %d of %d voters, and joins when %d list it",
+			name, listed, len(c.Voters), c.majority())
 	case r.readyLearner(name) != nil:
 		return name + " is about to be added"
 	case learner == nil && name != r.cfg.Name:
@@ -247,8 +249,10 @@ func (r reporter) pendingAddition(name string) string {
 		return name + " is to be added, but is not among its own peers"
 	case learner != nil && r.InConflict(learner.Message):
 		return name + " is to be added, but cannot join this cluster"
-	case learner != nil && name != r.cfg.Name && r.IsVoter() && slices.Contains(r.cfg.Peers, name) && !r.isDialable(learner):
-		return name + " is to be added, but this node cannot reach it: check its address, and that firewalls let TCP through"
+	case learner != nil && name != r.cfg.Name && r.IsVoter() && slices.Contains(r.cfg.Peers, name) &&
+		!r.isDialable(learner):
+		return name + " is to be added, but this node cannot reach it: " +
+			"check its address, and that firewalls let TCP through"
 	case name == r.cfg.Name && r.ready:
 		return name + " is to be added when the voters reach it: if that takes long, check its address in their peers"
 	}

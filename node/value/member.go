@@ -65,7 +65,12 @@ func (m *Machine) handleScan(e envelope) {
 			ranges = []Range{{After: e.Key}}
 		}
 		records, more := page(m.table.requested(ranges...), m.wantedBy(e.Message))
-		m.reply(e, Message{Records: records, More: more, Equal: m.table.compare(e.Ranges), Ballot: m.host.HighestToken()})
+		m.reply(e, Message{
+			Records: records,
+			More:    more,
+			Equal:   m.table.compare(e.Ranges),
+			Ballot:  m.host.HighestToken(),
+		})
 	}
 }
 

@@ -47,7 +47,9 @@ func (m *Machine) broadcast(r *round) {
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if !slices.ContainsFunc(r.replies, func(e envelope) bool { return e.from.Name == name && e.countsUnder(configs[0]) }) {
+		if !slices.ContainsFunc(r.replies, func(e envelope) bool {
+			return e.from.Name == name && e.countsUnder(configs[0])
+		}) {
 			m.host.Send(name, r.request)
 		}
 	}

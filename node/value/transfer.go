@@ -66,8 +66,11 @@ func (m *Machine) advanceTransfer() {
 			return
 		}
 		t.pass = pass{
-			version: latest[0].Version, wall: wall, dissenter: t.nextDissenter,
-			open: []Range{{Compare: !m.Copying()}}, sources: latest[0].Names(),
+			version:   latest[0].Version,
+			wall:      wall,
+			dissenter: t.nextDissenter,
+			open:      []Range{{Compare: !m.Copying()}},
+			sources:   latest[0].Names(),
 		}
 		t.nextDissenter = ""
 	}

@@ -29,7 +29,9 @@ const MaxStarted = 256
 
 // findWriter returns the index at which the writer of a call is, or at which it would be inserted.
 func (m *Machine) findWriter(call uint64) (int, bool) {
-	return slices.BinarySearchFunc(m.writers, call, func(w *writer, call uint64) int { return cmp.Compare(w.call, call) })
+	return slices.BinarySearchFunc(m.writers, call, func(w *writer, call uint64) int {
+		return cmp.Compare(w.call, call)
+	})
 }
 
 // Read starts to read the value of a key for a call that holds the key's lock. The result is

@@ -65,8 +65,11 @@ var _ memberlist.NodeAwareTransport = (*tunnel)(nil)
 
 func newTunnel(send func(to, payload string), onProbed func(string, bool)) *tunnel {
 	return &tunnel{
-		send: send, onProbed: onProbed, pings: make(map[uint32]ping),
-		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn),
+		send:     send,
+		onProbed: onProbed,
+		pings:    make(map[uint32]ping),
+		packets:  make(chan *memberlist.Packet),
+		streams:  make(chan net.Conn),
 	}
 }
 

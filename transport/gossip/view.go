@@ -41,8 +41,11 @@ type view struct {
 
 func newView(cfg *Config) *view {
 	v := &view{
-		self: cfg.Name, onDown: cfg.OnDown, metadata: cfg.Metadata().encode(),
-		members: make(map[string]*Member), former: make(map[string]*Member),
+		self:     cfg.Name,
+		onDown:   cfg.OnDown,
+		metadata: cfg.Metadata().encode(),
+		members:  make(map[string]*Member),
+		former:   make(map[string]*Member),
 	}
 	v.setMembers(cfg.Members)
 	return v

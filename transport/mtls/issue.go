@@ -91,7 +91,9 @@ func decodeCerts(text []byte) ([]*x509.Certificate, error) {
 	}
 	// pem.Decode silently skips blocks that it cannot parse.
 	if begun := bytes.Count(text, []byte("-----BEGIN ")); begun != len(certs) {
-		return nil, fmt.Errorf("%d certificates begin, but only %d can be read: the file is damaged or still being written", begun, len(certs))
+		return nil, fmt.Errorf(
+			"%d certificates begin, but only %d can be read: the file is damaged or still being written",
+			begun, len(certs))
 	}
 	return certs, nil
 }

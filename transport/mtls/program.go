@@ -52,9 +52,15 @@ func NewProgram(config *tls.Config, identify func(*x509.Certificate) (Identity, 
 	}
 	get := certificateSource(config)
 	if get == nil {
-		return nil, errors.New("the TLS configuration has no certificate: set Certificates, GetCertificate or GetClientCertificate")
+		return nil, errors.New(
+			"the TLS configuration has no certificate: set Certificates, GetCertificate or GetClientCertificate")
 	}
-	return &Program{roots: config.RootCAs.Clone(), curves: slices.Clone(config.CurvePreferences), get: get, identify: identify}, nil
+	return &Program{
+		roots:    config.RootCAs.Clone(),
+		curves:   slices.Clone(config.CurvePreferences),
+		get:      get,
+		identify: identify,
+	}, nil
 }
 
 // certificateSource returns the function that yields the node's certificate, or nil. A node has one
@@ -74,7 +80,9 @@ func certificateSource(config *tls.Config) func() (*tls.Certificate, error) {
 	case forServer != nil:
 		return func() (*tls.Certificate, error) {
 			return forServer(&tls.ClientHelloInfo{
-				SupportedVersions: []uint16{tls.VersionTLS13}, SignatureSchemes: schemes, SupportedProtos: []string{Protocol},
+				SupportedVersions: []uint16{tls.VersionTLS13},
+				SignatureSchemes:  schemes,
+				SupportedProtos:   []string{Protocol},
 			})
 		}
 	case len(config.Certificates) > 0:
@@ -109,8 +117,10 @@ func FromProgram(p *Program, cluster string) (*Credentials, error) {
 	s := &state{roots: p.roots, config: newConfig(), changed: make(chan struct{})}
 	s.config.CurvePreferences = p.curves
 	s.program = &program{
-		Program: p, cluster: cluster,
-		getting: make(chan struct{}, maxCalls), identifying: make(chan struct{}, maxCalls),
+		Program:     p,
+		cluster:     cluster,
+		getting:     make(chan struct{}, maxCalls),
+		identifying: make(chan struct{}, maxCalls),
 	}
 	own, err := s.fetch(firstCallTimeout)
 	if own == nil {

@@ -96,7 +96,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 	a.log.Logger.AddHook(&a.history)
 	c.node.Logger = history.NodeLogger(a.log.Logger)
 	for _, name := range unknownVariables(os.Environ()) {
-		a.log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + suggestVariable(name))
+		a.log.WithField(logfield.Variable, name).
+			Warn("this environment variable is not a setting, and is ignored" + suggestVariable(name))
 	}
 	if a.listener, err = c.listenAPI(ctx); err != nil {
 		return err
@@ -112,10 +113,22 @@ func (a *agent) start(ctx context.Context) (err error) {
 	_ = a.history.Follow(a.node) // If the node has stopped, serve reports why.
 	hostname, _ := os.Hostname() // After an error, the empty name matches no holder.
 	a.server = server.New(server.Config{
-		Node: server.NodeOf(a.node), Locks: locks, Drift: c.node.MaxClockDrift,
-		Clock: c.Host.Now, BootID: c.Host.BootID(), MaxConns: c.Host.MaxConns, IsOwnIP: c.Host.IsOwnIP, Hostname: hostname,
-		Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
-		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node, c.apiCert), History: a.history.LastHour,
+		Node:         server.NodeOf(a.node),
+		Locks:        locks,
+		Drift:        c.node.MaxClockDrift,
+		Clock:        c.Host.Now,
+		BootID:       c.Host.BootID(),
+		MaxConns:     c.Host.MaxConns,
+		IsOwnIP:      c.Host.IsOwnIP,
+		Hostname:     hostname,
+		Processes:    runner.Processes{},
+		PIDNamespace: runner.Processes{}.Namespace(),
+		Log:          a.log,
+		Tokens:       c.tokens,
+		Certificate:  c.apiCert.getter(),
+		AnyHost:      a.isExposed(),
+		Metrics:      metricsHandler(a.node, c.apiCert),
+		History:      a.history.LastHour,
 	})
 	a.logWarnings()
 	return nil
@@ -163,13 +176,15 @@ func (a *agent) logWarnings() {
 	}
 	if a.isExposed() && a.config.apiCert == nil {
 		a.log.WithField(logfield.API, a.listener.Addr().String()).
-			Warn("other machines can reach the API, and API tokens are not encrypted: set --api-cert-file and --api-key-file, or use a network that you trust")
+			Warn("other machines can reach the API, and API tokens are not encrypted: " +
+				"set --api-cert-file and --api-key-file, or use a network that you trust")
 	}
 	switch {
 	case a.config.Dev:
 		a.log.Warn("this agent runs alone (--dev): its locks only exclude callers of this agent")
 	case a.config.isLeaving():
-		a.log.Warn(`this agent is not one of its own peers: stop it once "dmutex members" no longer shows it as a voter`)
+		a.log.Warn(
+			`this agent is not one of its own peers: stop it once "dmutex members" no longer shows it as a voter`)
 	}
 }
 
@@ -180,9 +195,13 @@ func (a *agent) serve(ctx context.Context) error {
 	go func() { served <- a.server.Serve(a.listener) }()
 	cfg := &a.config.node
 	a.log.WithFields(logrus.Fields{
-		logfield.Members: len(cfg.Peers), logfield.Client: a.config.isClient(), logfield.TTL: describeTTL(cfg),
-		logfield.Addr: a.node.Status().Addr, logfield.API: a.listener.Addr().String(),
-		logfield.Page: a.pageURL(), logfield.PID: os.Getpid(),
+		logfield.Members: len(cfg.Peers),
+		logfield.Client:  a.config.isClient(),
+		logfield.TTL:     describeTTL(cfg),
+		logfield.Addr:    a.node.Status().Addr,
+		logfield.API:     a.listener.Addr().String(),
+		logfield.Page:    a.pageURL(),
+		logfield.PID:     os.Getpid(),
 	}).Info("agent started")
 	select {
 	case <-ctx.Done():
@@ -193,7 +212,8 @@ func (a *agent) serve(ctx context.Context) error {
 		if sig == os.Interrupt {
 			a.server.Drain()
 		} else if err := a.config.checkSuccessor(ctx); err != nil {
-			a.log.WithError(err).Warn("the next agent cannot resume the leases, so this agent waits for their holders to finish")
+			a.log.WithError(err).Warn(
+				"the next agent cannot resume the leases, so this agent waits for their holders to finish")
 			a.server.Drain()
 		}
 		return nil
@@ -240,7 +260,8 @@ func (a *agent) shutdown(ctx context.Context) error {
 			return err
 		case sig := <-a.stops:
 			if time.Since(start) >= debounce {
-				return fmt.Errorf("ended at once by a second signal (%v): its locks remain held until their leases expire", sig)
+				return fmt.Errorf(
+					"ended at once by a second signal (%v): its locks remain held until their leases expire", sig)
 			}
 		}
 	}

@@ -50,7 +50,8 @@ func LoadTokens(file string) ([]string, error) {
 func resolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil || strings.ContainsAny(addr, "/,") {
-		return nil, &ConfigError{fmt.Errorf("--api %q: an agent listens on one address: write it as host:port, without http:// or https://, like %s",
+		return nil, &ConfigError{fmt.Errorf(
+			"--api %q: an agent listens on one address: write it as host:port, without http:// or https://, like %s",
 			addr, client.DefaultAddr)}
 	}
 	resolved, err := net.ResolveTCPAddr("tcp", addr)
@@ -58,12 +59,19 @@ func resolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 	case advice.For(err) != "":
 		return nil, fmt.Errorf("--api %q: %w", addr, err)
 	case isLookup && lookup.Name == host:
-		return nil, &ConfigError{fmt.Errorf("--api %q: cannot resolve %s: %w; use an IP address, like %s", addr, host, err, client.DefaultAddr)}
+		return nil, &ConfigError{
+			fmt.Errorf("--api %q: cannot resolve %s: %w; use an IP address, like %s",
+				addr, host, err, client.DefaultAddr),
+		}
 	case err != nil:
-		return nil, &ConfigError{fmt.Errorf("--api %q: %w; write the address as host:port, like %s", addr, err, client.DefaultAddr)}
+		return nil, &ConfigError{
+			fmt.Errorf("--api %q: %w; write the address as host:port, like %s", addr, err, client.DefaultAddr),
+		}
 	case !resolved.IP.IsLoopback() && !hasToken:
-		return nil, &ConfigError{fmt.Errorf("--api %s is not a loopback address like %s, so the API needs an API token: "+
-			`create one with "dmutex keygen --out FILE" and pass it with --%s`, addr, client.DefaultAddr, TokenFileFlag)}
+		return nil, &ConfigError{fmt.Errorf("--api %s is not a loopback address like %s, "+
+			"so the API needs an API token: "+
+			`create one with "dmutex keygen --out FILE" and pass it with --%s`, addr, client.DefaultAddr,
+			TokenFileFlag)}
 	}
 	return resolved, nil
 }
@@ -72,7 +80,8 @@ func resolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 func (c *config) completeAPI(ctx context.Context) error {
 	var tokenErr error
 	c.tokens, tokenErr = LoadTokens(c.tokenFile)
-	_, addrErr := resolveAPI(c.savedAPI(ctx), c.tokens != nil || tokenErr != nil) // An invalid token is not also reported as missing.
+	// An invalid token is not also reported as missing.
+	_, addrErr := resolveAPI(c.savedAPI(ctx), c.tokens != nil || tokenErr != nil)
 	_, monitoringErr := c.monitoringAddr()
 	return errors.Join(c.withSources(tokenErr, TokenFileFlag), c.withSources(addrErr, "api"), monitoringErr,
 		c.withSources(c.loadAPICertificate(), certFileFlag, keyFileFlag))
@@ -97,7 +106,8 @@ func (c *config) listenAt(addr string) (net.Listener, error) {
 	listener, err := c.Host.Listen("tcp", resolved.String())
 	switch {
 	case advice.Is(err, syscall.EADDRINUSE):
-		return nil, fmt.Errorf("the API address %s is taken, perhaps by another agent: stop that process, or choose another address with --api", addr)
+		return nil, fmt.Errorf("the API address %s is taken, perhaps by another agent: "+
+			"stop that process, or choose another address with --api", addr)
 	case err != nil:
 		return nil, fmt.Errorf("cannot listen on the API address %s: %w", addr, err)
 	}

@@ -39,14 +39,20 @@ func (c *config) saveAPIAddress(ctx context.Context, node *dmutex.Node, bound ne
 	current := netip.MustParseAddrPort(cache.ListenAddr(ctx, c.api, addrcache.SystemLookup, time.Minute))
 	if current != saved {
 		proxy.Of(node).SaveAddress(c.api, current)
-		log.Warnf("the API listens on the saved address %s, but %s now resolves to %s: restart the agent to use the new address",
+		log.Warnf("the API listens on the saved address %s, but %s now resolves to %s: "+
+			"restart the agent to use the new address",
 			saved, c.api, current)
 	}
 }
 
 // keepAPIAddress runs saveAPIAddress in the background if --api has a host name and the node
 // can use its state directory. The returned function stops the work and waits for it.
-func (c *config) keepAPIAddress(ctx context.Context, node *dmutex.Node, listener net.Listener, log logrus.FieldLogger) (stop func()) {
+func (c *config) keepAPIAddress(
+	ctx context.Context,
+	node *dmutex.Node,
+	listener net.Listener,
+	log logrus.FieldLogger,
+) (stop func()) {
 	bound, ok := listener.Addr().(*net.TCPAddr)
 	if !ok || !proxy.Of(node).Suspends() || !addrcache.NeedsLookup(c.api) {
 		return func() {}

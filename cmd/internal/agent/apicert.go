@@ -22,8 +22,9 @@ const (
 )
 
 const (
-	apiRenewalAdvice  = "replace the files of --" + certFileFlag + " and --" + keyFileFlag
-	apiExpiryWarning  = "the certificate of the API expires soon, and callers will then reject this agent: " + apiRenewalAdvice
+	apiRenewalAdvice = "replace the files of --" + certFileFlag + " and --" + keyFileFlag
+	apiExpiryWarning = "the certificate of the API expires soon, and callers will then reject this agent: " +
+		apiRenewalAdvice
 	apiExpiredWarning = "the certificate of the API has expired, and callers reject this agent: " + apiRenewalAdvice
 )
 
@@ -69,7 +70,8 @@ func (c *apiCertificate) Reload() error {
 		return fmt.Errorf("%s lists no DNS name or IP address, so no caller could verify it: "+
 			"use a certificate that has the host of the API as a subject alternative name", c.certFile)
 	case c.current.Load() != nil && !isValidNow(pair.Leaf):
-		return fmt.Errorf("%s is valid only from %s to %s: install a current certificate, or correct the clock", c.certFile,
+		return fmt.Errorf("%s is valid only from %s to %s: install a current certificate, or correct the clock",
+			c.certFile,
 			pair.Leaf.NotBefore.Format(time.RFC3339), pair.Leaf.NotAfter.Format(time.RFC3339))
 	}
 	c.current.Store(&pair)
@@ -103,7 +105,8 @@ func (c *apiCertificate) selfTLS(loopback bool) *tls.Config {
 	return &tls.Config{
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection replaces the verification.
 		VerifyConnection: func(state tls.ConnectionState) error {
-			if loopback || bytes.Equal(state.PeerCertificates[0].RawSubjectPublicKeyInfo, c.current.Load().Leaf.RawSubjectPublicKeyInfo) {
+			if loopback || bytes.Equal(state.PeerCertificates[0].RawSubjectPublicKeyInfo,
+				c.current.Load().Leaf.RawSubjectPublicKeyInfo) {
 				return nil
 			}
 			return errors.New("the agent has another key")

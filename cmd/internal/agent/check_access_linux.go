@@ -46,7 +46,8 @@ func checkStateAccess(dir string) error {
 	case err == nil, errors.Is(err, fs.ErrNotExist):
 		return nil
 	case errors.Is(err, unix.EROFS):
-		return fmt.Errorf("%s is read-only for the service: use /var/lib/dmutex, or create the directory and add it to ReadWritePaths= in the unit", dir)
+		return fmt.Errorf("%s is read-only for the service: "+
+			"use /var/lib/dmutex, or create the directory and add it to ReadWritePaths= in the unit", dir)
 	}
 	return fmt.Errorf("cannot use the state directory: %w", advice.Add(err))
 }

@@ -38,6 +38,7 @@ func (c *config) timingWarnings(running *status.Node) []string {
 	if sameTTL && c.node.MaxClockDrift == running.MaxClockDrift {
 		return nil
 	}
-	return []string{fmt.Sprintf("the running agent has a lease TTL of %v and a clock drift of %v: to change them, restart all agents "+
+	return []string{fmt.Sprintf("the running agent has a lease TTL of %v and a clock drift of %v: "+
+		"to change them, restart all agents "+
 		"one after the other; locks may be lost until all have the same values", ttl, running.MaxClockDrift)}
 }

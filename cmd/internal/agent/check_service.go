@@ -67,8 +67,10 @@ func whyUncheckable(unit *systemd.Unit) error {
 		return errors.New("only root can check the service " + serviceName + `: run "sudo dmutex agent --check"`)
 	}
 	// Any other program might ignore --check, and start a second agent.
-	if words := strings.Fields(unit.Command); len(words) < 2 || filepath.Base(words[0]) != "dmutex" || words[1] != "agent" {
-		return errors.New("cannot check the service " + serviceName + `, because its ExecStart is not "dmutex agent": ` +
+	if words := strings.Fields(unit.Command); len(words) < 2 || filepath.Base(words[0]) != "dmutex" ||
+		words[1] != "agent" {
+		return errors.New("cannot check the service " + serviceName +
+			`, because its ExecStart is not "dmutex agent": ` +
 			"run --check with the user and the settings of that service")
 	}
 	return nil
@@ -92,7 +94,8 @@ func checkService(ctx context.Context, unit *systemd.Unit, file string) *Report 
 		return nil
 	}
 	if unit.Stale {
-		r.Warnings = append(r.Warnings, "the files of the unit "+serviceName+` have changed: run "systemctl daemon-reload", and check again`)
+		r.Warnings = append(r.Warnings,
+			"the files of the unit "+serviceName+` have changed: run "systemctl daemon-reload", and check again`)
 	}
 	if len(r.Errors) > 0 {
 		r.Hints = append(r.Hints, r.sandboxHints()...)
@@ -102,19 +105,32 @@ func checkService(ctx context.Context, unit *systemd.Unit, file string) *Report 
 
 // failedReport returns the report of a check that could not begin.
 func failedReport(err error) *Report {
-	return &Report{Version: reportVersion, Settings: []Setting{}, Warnings: []string{}, Hints: []string{}, Errors: console.Messages(err)}
+	return &Report{
+		Version:  reportVersion,
+		Settings: []Setting{},
+		Warnings: []string{},
+		Hints:    []string{},
+		Errors:   console.Messages(err),
+	}
 }
 
 // sandboxHints explains the errors about paths that root can see, but the packaged unit hides. The
 // service itself only learns that such a path is missing or forbidden.
 func (r *Report) sandboxHints() (hints []string) {
-	hiddenBy := map[string]string{"/home": "ProtectHome", "/root": "ProtectHome", "/run/user": "ProtectHome", "/tmp": "PrivateTmp", "/var/tmp": "PrivateTmp"}
+	hiddenBy := map[string]string{
+		"/home":     "ProtectHome",
+		"/root":     "ProtectHome",
+		"/run/user": "ProtectHome",
+		"/tmp":      "PrivateTmp",
+		"/var/tmp":  "PrivateTmp",
+	}
 	for word := range strings.FieldsSeq(strings.Join(r.Errors, " ")) {
 		path := strings.Trim(word, `:;,"`)
 		target, err := filepath.EvalSymlinks(path)
 		for dir, option := range hiddenBy {
 			if err == nil && strings.HasPrefix(target, dir+"/") {
-				hints = append(hints, fmt.Sprintf("%s= in the unit hides %s from the service: move it out of %s", option, target, dir))
+				hints = append(hints,
+					fmt.Sprintf("%s= in the unit hides %s from the service: move it out of %s", option, target, dir))
 			}
 		}
 	}

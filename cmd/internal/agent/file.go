@@ -29,7 +29,9 @@ func readFile(path string) (map[string]input, error) {
 	var values map[string]any
 	if err := toml.Unmarshal(text, &values); err != nil {
 		if parse, ok := errors.AsType[toml.ParseError](err); ok {
-			return nil, fmt.Errorf(`%s:%d: this is not valid TOML: %s; put strings in quotes, as in name = "a" or peers = ["h1", "h2"]`, path, parse.Position.Line, parse.Message)
+			return nil, fmt.Errorf(
+				`%s:%d: this is not valid TOML: %s; put strings in quotes, as in name = "a" or peers = ["h1", "h2"]`,
+				path, parse.Position.Line, parse.Message)
 		}
 		return nil, fmt.Errorf("configuration %s: %w", path, err)
 	}
@@ -40,7 +42,8 @@ func readFile(path string) (map[string]input, error) {
 		source := fmt.Sprintf("%s:%d: %s", path, lineOf(string(text), key), key)
 		setting := settings.Lookup(key)
 		if setting == nil {
-			errs = append(errs, fmt.Errorf(`%s: no such setting%s; the keys are the flags of "dmutex agent"`, source, didYouMean(nearestSetting(key))))
+			errs = append(errs, fmt.Errorf(`%s: no such setting%s; the keys are the flags of "dmutex agent"`,
+				source, didYouMean(nearestSetting(key))))
 			continue
 		}
 		value, err := flagText(values[key], setting.Value.Type())

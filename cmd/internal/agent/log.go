@@ -22,7 +22,9 @@ func newLogger(c *config, w io.Writer) *logrus.Logger {
 	var formatter logrus.Formatter = &logrus.JSONFormatter{TimestampFormat: time.RFC3339Nano}
 	if c.logFormat != "json" {
 		formatter = &logrus.TextFormatter{
-			FullTimestamp: true, TimestampFormat: logTimeFormat, ForceColors: console.IsTerminal(w) && runtime.GOOS != "windows",
+			FullTimestamp:    true,
+			TimestampFormat:  logTimeFormat,
+			ForceColors:      console.IsTerminal(w) && runtime.GOOS != "windows",
 			DisableTimestamp: isJournal(w), // The journal records the time itself.
 		}
 	}

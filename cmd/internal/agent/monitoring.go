@@ -35,9 +35,11 @@ func (c *config) monitoringAddr() (string, error) {
 	}
 	var err error
 	if _, invalid := netip.ParseAddrPort(addr); invalid != nil {
-		err = fmt.Errorf("--%s %q: write one IP address and a port, like %s", monitoringFlag, c.monitoring, monitoringExample)
+		err = fmt.Errorf("--%s %q: write one IP address and a port, like %s",
+			monitoringFlag, c.monitoring, monitoringExample)
 	} else if overlaps(addr, c.api) && !strings.HasSuffix(addr, ":0") {
-		err = fmt.Errorf("--%s %s has the port of the API: choose another port, as in %s", monitoringFlag, c.monitoring, monitoringExample)
+		err = fmt.Errorf("--%s %s has the port of the API: choose another port, as in %s",
+			monitoringFlag, c.monitoring, monitoringExample)
 	}
 	return addr, c.withSources(err, monitoringFlag)
 }
@@ -109,7 +111,8 @@ func (m *monitoringListener) moveTo(ctx context.Context, addr string) {
 func (m *monitoringListener) open(ctx context.Context, addr string) bool {
 	listener, err := listenMonitoring(m.host, addr)
 	if err != nil {
-		m.log.WithError(err).Error("cannot serve metrics and health checks, but locks are not affected: correct the cause, and reload")
+		m.log.WithError(err).Error(
+			"cannot serve metrics and health checks, but locks are not affected: correct the cause, and reload")
 		return false
 	}
 	stop := context.AfterFunc(ctx, func() { _ = listener.Close() })

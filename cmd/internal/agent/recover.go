@@ -35,7 +35,11 @@ func Recover(ctx context.Context, opts Options, confirm func(Recovery) bool) err
 		return &ConfigError{err}
 	}
 	return c.attribute(dmutex.Recover(c.node, func(found status.Recovery) bool {
-		return confirm(Recovery{Recovery: found, Member: c.node.Name, Reachable: c.reachable(ctx, found.Membership.Voters)})
+		return confirm(Recovery{
+			Recovery:  found,
+			Member:    c.node.Name,
+			Reachable: c.reachable(ctx, found.Membership.Voters),
+		})
 	}))
 }
 

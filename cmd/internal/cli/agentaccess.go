@@ -57,7 +57,8 @@ func (a *apiAccess) complete() error {
 	case err != nil:
 		return usageErrorf("--api: %w", err)
 	case a.token == "" && !slices.ContainsFunc(ips, netip.Addr.IsLoopback):
-		return usageErrorf("--api %s is not a loopback address like %s, so the API needs an API token: pass one with --%s",
+		return usageErrorf(
+			"--api %s is not a loopback address like %s, so the API needs an API token: pass one with --%s",
 			a.addr, client.DefaultAddr, agent.TokenFileFlag)
 	}
 	return nil
@@ -103,8 +104,15 @@ func (a *apiAccess) client() *client.Client {
 	if a.shared == nil {
 		host := agent.OrLocal(a.host)
 		a.shared = client.New(client.Config{
-			Addr: a.addr, TLS: a.tls, CAFile: a.caFile, Token: a.token, TokenFile: a.tokenFile,
-			Dial: host.Dial, IsOwnIP: host.IsOwnIP, Clock: host.Now, BootID: host.BootID(),
+			Addr:      a.addr,
+			TLS:       a.tls,
+			CAFile:    a.caFile,
+			Token:     a.token,
+			TokenFile: a.tokenFile,
+			Dial:      host.Dial,
+			IsOwnIP:   host.IsOwnIP,
+			Clock:     host.Now,
+			BootID:    host.BootID(),
 		})
 	}
 	return a.shared

@@ -14,7 +14,8 @@ import (
 // agentError adds the exit status, and advice if there is any, to the error of a call to the agent.
 func agentError(err error) error {
 	if advice.Is(err, syscall.ECONNREFUSED) {
-		err = fmt.Errorf("%w; %s, or give the address of an agent or an embedded node with --api or DMUTEX_API", err, howToStart(os.DirFS("/")))
+		err = fmt.Errorf("%w; %s, or give the address of an agent or an embedded node with --api or DMUTEX_API",
+			err, howToStart(os.DirFS("/")))
 	}
 	status := exitUnavailable
 	switch client.CodeOf(err) {

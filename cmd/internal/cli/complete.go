@@ -41,7 +41,8 @@ func completeChoices(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
 		if choices := agent.Choices(flag.Name); choices != nil {
 			// The registration fails only for an unknown flag or a duplicate.
-			_ = cmd.RegisterFlagCompletionFunc(flag.Name, cobra.FixedCompletions(choices, cobra.ShellCompDirectiveNoFileComp))
+			_ = cmd.RegisterFlagCompletionFunc(flag.Name,
+				cobra.FixedCompletions(choices, cobra.ShellCompDirectiveNoFileComp))
 		}
 	})
 }
@@ -49,13 +50,14 @@ func completeChoices(cmd *cobra.Command) {
 // completeLockNames makes the shell complete the first argument of each command with the names of
 // current locks. Later arguments keep the shell's default completion, because they form a command.
 func completeLockNames(cmds ...*cobra.Command) {
-	for _, cmd := range cmds {
-		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-			if len(args) > 0 {
-				return nil, cobra.ShellCompDirectiveDefault
-			}
-			return completeNames(cmd, prefix, lockNames)
+	complete := func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveDefault
 		}
+		return completeNames(cmd, prefix, lockNames)
+	}
+	for _, cmd := range cmds {
+		cmd.ValidArgsFunction = complete
 	}
 }
 
@@ -64,12 +66,17 @@ func completeJobNames(cmd *cobra.Command) {
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		return completeNames(cmd, prefix, jobNames)
 	}
-	_ = cmd.RegisterFlagCompletionFunc("forget", cmd.ValidArgsFunction) // It fails only for an unknown flag or a duplicate.
+	// It fails only for an unknown flag or a duplicate.
+	_ = cmd.RegisterFlagCompletionFunc("forget", cmd.ValidArgsFunction)
 }
 
 // completeNames offers the names that list returns for a prefix. It offers none if the agent does
 // not answer.
-func completeNames(cmd *cobra.Command, prefix string, list func(context.Context, *client.Client, string) []string) ([]string, cobra.ShellCompDirective) {
+func completeNames(
+	cmd *cobra.Command,
+	prefix string,
+	list func(context.Context, *client.Client, string) []string,
+) ([]string, cobra.ShellCompDirective) {
 	var access apiAccess
 	access.addr, _ = cmd.Flags().GetString("api")
 	access.tokenFile, _ = cmd.Flags().GetString(agent.TokenFileFlag)
@@ -79,7 +86,9 @@ func completeNames(cmd *cobra.Command, prefix string, list func(context.Context,
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
-	names := slices.DeleteFunc(list(ctx, access.client(), prefix), func(name string) bool { return console.Escape(name) != name })
+	names := slices.DeleteFunc(list(ctx, access.client(), prefix), func(name string) bool {
+		return console.Escape(name) != name
+	})
 	return names[:min(len(names), completionLimit)], cobra.ShellCompDirectiveNoFileComp
 }
 

@@ -59,7 +59,12 @@ func describeLeases(leases *leaseSet) string {
 	opts := leases.run.opts
 	all := make(map[string]enclosingLease)
 	maps.Copy(all, opts.enclosing)
-	described := enclosingLease{Exclusive: !opts.shared && opts.limit == 0, Shared: opts.shared, Caller: thisProcess(), API: opts.agent.addr}
+	described := enclosingLease{
+		Exclusive: !opts.shared && opts.limit == 0,
+		Shared:    opts.shared,
+		Caller:    thisProcess(),
+		API:       opts.agent.addr,
+	}
 	if opts.agent.caFile != "" {
 		described.CAFile, _ = filepath.Abs(opts.agent.caFile) // It fails only without a working directory.
 	}
@@ -94,7 +99,8 @@ func isEnclosing(ctx context.Context, agent *client.Client, name string) (bool, 
 }
 
 func nestingError(lock string) error {
-	return usageErrorf("this process runs under the lock %s already and could wait for itself; use another name, or do this outside the lock", lock)
+	return usageErrorf("this process runs under the lock %s already and could wait for itself; "+
+		"use another name, or do this outside the lock", lock)
 }
 
 // checkNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which could
@@ -120,13 +126,15 @@ func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 		// Join must precede isEnclosing, or the lease could be released between the two calls.
 		err := runner.Join(outer.Caller.PID, outer.Caller.Start)
 		held, unavailable := isEnclosing(ctx, r.opts.agent.client(), name)
-		if unavailable != nil && outer.Shared && r.opts.shared { // The enclosing command outlasts a restart of its agent.
+		// The enclosing command outlasts a restart of its agent.
+		if unavailable != nil && outer.Shared && r.opts.shared {
 			held = err == nil && outer.API == r.opts.agent.addr
 		}
 		switch {
 		case errors.Is(err, runner.ErrCommandExited), !held:
 		case outer.Shared && !r.opts.shared:
-			return false, usageErrorf("this process runs under the shared lock %s and would wait for itself; add --shared, or do this outside the lock", name)
+			return false, usageErrorf("this process runs under the shared lock %s and would wait for itself; "+
+				"add --shared, or do this outside the lock", name)
 		case err != nil, !outer.Shared, r.program == "":
 			return false, nestingError(name)
 		default:
@@ -134,7 +142,8 @@ func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 		}
 	}
 	if len(inherited) > 0 && len(inherited) < len(r.opts.names) {
-		return false, usageErrorf("this process runs under the lock %s already; name only the other locks", inherited[0])
+		return false, usageErrorf("this process runs under the lock %s already; name only the other locks",
+			inherited[0])
 	}
 	return len(inherited) > 0, nil
 }

@@ -81,7 +81,8 @@ func exitOf(err error) *exitError {
 	if exit, ok := errors.AsType[*exitError](err); ok {
 		return exit
 	}
-	if _, ok := errors.AsType[*agent.ConfigError](err); ok && !advice.IsTemporary(err) { // systemd gives up after exitUsage.
+	// systemd gives up after exitUsage.
+	if _, ok := errors.AsType[*agent.ConfigError](err); ok && !advice.IsTemporary(err) {
 		return &exitError{status: exitUsage, err: err}
 	}
 	if _, ok := errors.AsType[*net.DNSError](err); ok { // The name may resolve at the next attempt.

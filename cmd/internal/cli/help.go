@@ -62,7 +62,8 @@ func printHelp(cmd *cobra.Command, _ []string) {
 	if !cmd.HasParent() {
 		more = "all commands"
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "%s.\n\nUsage:\n  %s\n\nExamples:\n%s\n\n%sFor %s and the details, see \"man %s\" or\n%s\n",
+	fmt.Fprintf(cmd.OutOrStdout(),
+		"%s.\n\nUsage:\n  %s\n\nExamples:\n%s\n\n%sFor %s and the details, see \"man %s\" or\n%s\n",
 		cmd.Short, cmd.UseLine(), cmd.Example, groupsText(groups), more, page, referenceURL)
 }
 

@@ -20,7 +20,8 @@ func newInstallCommand() *cobra.Command {
 		Args:    usageArgs(cobra.ExactArgs(1)),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if err := install(args[0]); err != nil {
-				return fmt.Errorf("cannot copy the program into %s, which must be a writable directory: %w", args[0], err)
+				return fmt.Errorf("cannot copy the program into %s, which must be a writable directory: %w",
+					args[0], err)
 			}
 			return nil
 		},

@@ -65,7 +65,8 @@ func jobSummary(j *status.Job) string {
 	case len(j.Runs) == 0:
 		return j.Name + " has an unreadable record: run the same version on all nodes, or forget the job"
 	case j.State == status.JobOverdue:
-		return fmt.Sprintf("%s is overdue, because a whole period has passed without a new run; the latest one %v", j.Name, run)
+		return fmt.Sprintf("%s is overdue, because a whole period has passed without a new run; the latest one %v",
+			j.Name, run)
 	}
 	return fmt.Sprintf("%s: attempt %d of %d %v", j.Name, run.Attempt, j.Attempts, run)
 }
@@ -107,7 +108,8 @@ func midnightHint(j *status.Job) string {
 	if schedule != "daily" || !nearMidnight {
 		return ""
 	}
-	return line("hint: %s was requested at %02d:%02d, close to the change of periods; if its start can fall on either side "+
+	return line("hint: %s was requested at %02d:%02d, close to the change of periods; "+
+		"if its start can fall on either side "+
 		"of midnight, begin the period at its earliest start, as in --once '%s'",
 		j.Name, hour, minute, strings.TrimSpace("0 23 * * * "+zone))
 }

@@ -77,23 +77,34 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.DurationVar(&wait, "wait", 0, "give up after this `TIME`, such as 30s; "+
-		"the default is to wait forever, but only 2s for an agent that has never responded; a job waits 5m for its agent")
-	flags.BoolVar(&o.try, "try", false, "give up at once if the lock is held; give up after a second if no agent responds")
-	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit with `N` if another caller holds the lock; 0 also suppresses the message")
-	flags.IntVar(&o.limit, "limit", 0, fmt.Sprintf("let up to `N` commands hold the lock at a time; at most %d", dmutex.MaxSlots))
+		"the default is to wait forever, but only 2s for an agent that has never responded; "+
+		"a job waits 5m for its agent")
+	flags.BoolVar(&o.try, "try", false,
+		"give up at once if the lock is held; give up after a second if no agent responds")
+	flags.IntVar(&o.busyStatus, "busy-status", exitBusy,
+		"exit with `N` if another caller holds the lock; 0 also suppresses the message")
+	flags.IntVar(&o.limit, "limit", 0,
+		fmt.Sprintf("let up to `N` commands hold the lock at a time; at most %d", dmutex.MaxSlots))
 	flags.BoolVarP(&o.shared, "shared", "s", false, "hold the lock together with other readers")
-	flags.VarPF(negated{&o.shared}, "exclusive", "x", "exclude all other holders; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
-	flags.StringVar(&o.label, "label", "", "describe the holder to others with this `TEXT`; at most 128 bytes (default: the first three words of CMD)")
+	flags.VarPF(negated{&o.shared}, "exclusive", "x",
+		"exclude all other holders; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
+	flags.StringVar(&o.label, "label", "",
+		"describe the holder to others with this `TEXT`; at most 128 bytes (default: the first three words of CMD)")
 	flags.BoolVar(&o.requireToken, "require-token", false, "do not start CMD without a fencing token")
-	flags.DurationVar(&o.ttl, "ttl", 0, "shorten the lease TTL to `TIME`, for a faster failover; at least 200ms (default: the members' setting ttl)")
+	flags.DurationVar(&o.ttl, "ttl", 0,
+		"shorten the lease TTL to `TIME`, for a faster failover; at least 200ms (default: the members' setting ttl)")
 	addFlagGroup(flags, "Acquiring", "wait", "try", "limit", "shared", "label", "require-token", "ttl")
-	flags.StringVar(&o.once, "once", "", "skip CMD if it has succeeded on any machine in this `PERIOD`, such as daily, 15m or '0 3 * * 1-5'")
-	flags.IntVar(&o.attempts, "attempts", wire.DefaultAttempts, "start CMD at most `N` times a period; it needs --once, and 1 means at most once")
+	flags.StringVar(&o.once, "once", "",
+		"skip CMD if it has succeeded on any machine in this `PERIOD`, such as daily, 15m or '0 3 * * 1-5'")
+	flags.IntVar(&o.attempts, "attempts", wire.DefaultAttempts,
+		"start CMD at most `N` times a period; it needs --once, and 1 means at most once")
 	flags.DurationVar(&o.retryDelay, "retry-delay", wire.DefaultRetryDelay, "wait for `TIME` after a failed attempt, "+
 		"and twice as long after each further one; 0 retries at once")
 	addFlagGroup(flags, "Jobs that run once", "once", "attempts", "retry-delay")
-	flags.Var((*daysValue)(&o.maxHold), "max-hold", "stop CMD after this `TIME`, and exit with 124; at most 3650d, where a day is 24 hours")
-	flags.Var((*daysValue)(&o.stopTimeout), "stop-timeout", "`TIME` from SIGTERM to SIGKILL; it applies while the lock is still held, as at --max-hold")
+	flags.Var((*daysValue)(&o.maxHold), "max-hold",
+		"stop CMD after this `TIME`, and exit with 124; at most 3650d, where a day is 24 hours")
+	flags.Var((*daysValue)(&o.stopTimeout), "stop-timeout",
+		"`TIME` from SIGTERM to SIGKILL; it applies while the lock is still held, as at --max-hold")
 	flags.DurationVar(&o.grace, "grace", 0, "`TIME` from SIGTERM to SIGKILL if the lock is about to be lost; "+
 		"the default is 1/12 of the lease's TTL (1.25s), and the maximum is 1/8")
 	addFlagGroup(flags, "Stopping CMD", "max-hold", "stop-timeout")
@@ -126,7 +137,8 @@ func (o *lockOptions) arguments(args []string, dash int) error {
 	case len(before) == 0:
 		return usageErrorf("lock needs the NAME of a lock; see dmutex lock --help")
 	case len(before) > 1 && dash < 0:
-		return usageErrorf(`unexpected %q: %s, or "dmutex lock NAME -- sh -c 'LINE'" for a line of shell code`, before[1], dashAdvice)
+		return usageErrorf(`unexpected %q: %s, or "dmutex lock NAME -- sh -c 'LINE'" for a line of shell code`,
+			before[1], dashAdvice)
 	case dash >= 0 && len(o.command) == 0, dash >= 0 && o.command[0] == "":
 		return usageErrorf("there is no command after --")
 	}
@@ -169,7 +181,8 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	case flags.Changed("wait"):
 		o.wait = &wait
 	}
-	if err := cmp.Or(o.checkTimes(flags), o.checkJob(flags), o.checkKind(flags), o.health.check(flags, o.command)); err != nil {
+	if err := cmp.Or(o.checkTimes(flags), o.checkJob(flags), o.checkKind(flags),
+		o.health.check(flags, o.command)); err != nil {
 		return err
 	}
 	if !flags.Changed("label") {
@@ -205,7 +218,8 @@ func (o *lockOptions) checkTimes(flags *pflag.FlagSet) error {
 	case o.ttl < nodeconfig.MinLeaseTTL:
 		return usageErrorf("--ttl %v is too short: choose at least %v", o.ttl, nodeconfig.MinLeaseTTL)
 	case o.ttl > nodeconfig.MaxLeaseTTL:
-		return usageErrorf("--ttl %v is too long: choose at most the members' setting ttl, which is %v by default", o.ttl, nodeconfig.DefaultLeaseTTL)
+		return usageErrorf("--ttl %v is too long: choose at most the members' setting ttl, which is %v by default",
+			o.ttl, nodeconfig.DefaultLeaseTTL)
 	}
 	o.ttl = o.ttl.Truncate(time.Millisecond) // The API has no finer unit.
 	return o.checkGrace(o.ttl)
@@ -232,15 +246,18 @@ func (o *lockOptions) checkKind(flags *pflag.FlagSet) error {
 	case flags.Changed("limit") && !validLimit:
 		return usageErrorf("--limit %d: choose 1 to %d", o.limit, dmutex.MaxSlots)
 	case o.limit > 0 && o.shared:
-		return usageErrorf("--shared and --limit exclude each other: use --shared for any number of readers, or --limit for a semaphore")
+		return usageErrorf("--shared and --limit exclude each other: " +
+			"use --shared for any number of readers, or --limit for a semaphore")
 	case o.limit > 0 && several:
 		return usageErrorf("--limit applies to one lock: nest the commands in the order of their names, " +
 			`as in "dmutex lock a --limit 5 -- dmutex lock b -- CMD"`)
 	case o.isJob() && !oneMutex:
-		return usageErrorf("--once needs one exclusive lock, so it cannot be combined with --shared, --limit or several names: " +
+		return usageErrorf("--once needs one exclusive lock, so it cannot be combined with --shared, " +
+			"--limit or several names: " +
 			`give the job a lock of its own, as in "dmutex lock JOB --once daily -- dmutex lock ... -- CMD"`)
 	case o.shared && o.requireToken:
-		return usageErrorf("a shared lock has no fencing token, because readers would fence each other off: remove --require-token or --shared")
+		return usageErrorf("a shared lock has no fencing token, because readers would fence each other off: " +
+			"remove --require-token or --shared")
 	}
 	return nil
 }

@@ -30,7 +30,8 @@ const (
 	// tokenPatience is how long a command waits for a fencing token that it does not require.
 	tokenPatience = 750 * time.Millisecond
 	// tokenAdvice explains why there can be a lease without a fencing token.
-	tokenAdvice = `a majority of the members must record it, and "dmutex status" shows which are down or cannot write to their disks`
+	tokenAdvice = `a majority of the members must record it, ` +
+		`and "dmutex status" shows which are down or cannot write to their disks`
 )
 
 // acquireWhenDue is like acquire, but also waits for the delays of a deferred job. The caller must
@@ -94,8 +95,14 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 	}
 	agent := r.opts.agent.client()
 	opts := client.Options{
-		Label: r.opts.label, Shared: r.opts.shared, Limit: r.opts.limit, TTL: r.opts.ttl, PrefetchToken: true,
-		Process: thisProcess(), OnWaiting: onWaiting, OnRetry: r.onRetry,
+		Label:         r.opts.label,
+		Shared:        r.opts.shared,
+		Limit:         r.opts.limit,
+		TTL:           r.opts.ttl,
+		PrefetchToken: true,
+		Process:       thisProcess(),
+		OnWaiting:     onWaiting,
+		OnRetry:       r.onRetry,
 	}
 	switch {
 	case r.opts.wait != nil:
@@ -193,7 +200,8 @@ func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
 	}
 	if i := slices.IndexFunc(outer, isHeld); i >= 0 {
 		r.printf(`waiting for %[1]s under the lock %[2]s: %[3]s; if that caller waits for %[2]s, this is a deadlock. `+
-			`To prevent it, acquire both with "dmutex lock %[2]s %[1]s -- CMD"`, console.Escape(w.Lock), console.Escape(outer[i]), console.Escape(w.String()))
+			`To prevent it, acquire both with "dmutex lock %[2]s %[1]s -- CMD"`, console.Escape(w.Lock),
+			console.Escape(outer[i]), console.Escape(w.String()))
 	}
 }
 

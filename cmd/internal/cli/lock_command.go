@@ -67,7 +67,10 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 func (r *lockRun) exitOf(result runner.Result, err error) error {
 	switch {
 	case result.Overdue:
-		return &exitError{status: exitOverdue, err: fmt.Errorf("%s was terminated after %v (--max-hold)", r.opts.subject(), r.opts.maxHold)}
+		return &exitError{
+			status: exitOverdue,
+			err:    fmt.Errorf("%s was terminated after %v (--max-hold)", r.opts.subject(), r.opts.maxHold),
+		}
 	case errors.Is(err, runner.ErrNotRegistered):
 		return unavailablef("%w", err)
 	case result.Status != 0:
@@ -76,7 +79,8 @@ func (r *lockRun) exitOf(result runner.Result, err error) error {
 		return &exitError{status: exitFailure, err: err}
 	case result.Interrupt != nil && r.opts.isJob():
 		exit := endedBy(result.Interrupt)
-		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so the run counts as failed", r.opts.subject(), result.Interrupt)
+		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so the run counts as failed",
+			r.opts.subject(), result.Interrupt)
 		return exit
 	}
 	return nil
@@ -88,7 +92,8 @@ func environment(leases *leaseSet) []string {
 	const lock, slot, token = agent.EnvPrefix + "LOCK", agent.EnvPrefix + "SLOT", agent.EnvPrefix + "TOKEN"
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
-		return slices.Contains([]string{lock, outerLocks, slot, token, token + "_"}, strings.TrimRight(name, "0123456789"))
+		return slices.Contains([]string{lock, outerLocks, slot, token, token + "_"},
+			strings.TrimRight(name, "0123456789"))
 	})
 	first := leases.each[0]
 	for i, l := range leases.each {
@@ -99,7 +104,8 @@ func environment(leases *leaseSet) []string {
 	if leases.run.opts.limit > 0 && first.Slot() > 0 {
 		env = append(env, slot+"="+strconv.Itoa(first.Slot()))
 	}
-	return append(env, lock+"="+leases.run.opts.names[0], outerLocks+"="+describeLeases(leases), token+"="+tokenText(first.token))
+	return append(env, lock+"="+leases.run.opts.names[0], outerLocks+"="+describeLeases(leases),
+		token+"="+tokenText(first.token))
 }
 
 // tokenText formats a fencing token. It returns an empty string for zero.

@@ -28,13 +28,16 @@ type healthOptions struct {
 
 func (o *healthOptions) define(flags *pflag.FlagSet) {
 	flags.StringVar(&o.line, "health-cmd", "", "check CMD with this shell `LINE`; it must exit with 0")
-	flags.StringVar(&o.url, "health-url", "", "check CMD with a GET request for this `URL`; the status must be 200 to 399")
+	flags.StringVar(&o.url, "health-url", "",
+		"check CMD with a GET request for this `URL`; the status must be 200 to 399")
 	flags.DurationVar(&o.monitor.Interval, "health-interval", health.DefaultInterval,
 		"`TIME` between checks; it is also the time limit of each, and at least 100ms")
-	flags.IntVar(&o.monitor.Retries, "health-retries", health.DefaultRetries, "stop CMD after `N` failures in a row; lock then exits with 72")
+	flags.IntVar(&o.monitor.Retries, "health-retries", health.DefaultRetries,
+		"stop CMD after `N` failures in a row; lock then exits with 72")
 	flags.DurationVar(&o.monitor.StartPeriod, "health-start-period", 0,
 		"`TIME` for CMD to start; failed checks do not count in this time, until one has passed")
-	addFlagGroup(flags, "Health checks", "health-cmd", "health-url", "health-interval", "health-retries", "health-start-period")
+	addFlagGroup(flags, "Health checks", "health-cmd", "health-url", "health-interval", "health-retries",
+		"health-start-period")
 }
 
 // enabled reports whether there is a health check.
@@ -54,7 +57,8 @@ func (o *healthOptions) check(flags *pflag.FlagSet, command []string) error {
 	case flags.Changed("health-cmd") && flags.Changed("health-url"):
 		return usageErrorf("--health-cmd and --health-url exclude each other")
 	case strings.TrimSpace(o.line+o.url) == "":
-		return usageErrorf("there is no health check for --%s: pass a shell line to --health-cmd, or a URL to --health-url", given)
+		return usageErrorf(
+			"there is no health check for --%s: pass a shell line to --health-cmd, or a URL to --health-url", given)
 	case len(command) == 0:
 		return usageErrorf("a health check needs a command: write -- CMD after the flags")
 	case o.monitor.Interval < minHealthInterval:

@@ -106,7 +106,13 @@ func countTrue(conditions ...bool) (n int) {
 
 // acquireAndRun acquires each lock once, and works under the leases.
 func (r *lockRun) acquireAndRun(ctx context.Context) error {
-	command := &runner.Config{Path: r.program, Args: r.opts.command, Stdin: r.files.in, Stdout: r.files.out, Stderr: r.files.err}
+	command := &runner.Config{
+		Path:   r.program,
+		Args:   r.opts.command,
+		Stdin:  r.files.in,
+		Stdout: r.files.out,
+		Stderr: r.files.err,
+	}
 	if r.program != "" {
 		defer runner.Prepare(command)()
 	}

@@ -77,7 +77,8 @@ func (l *commandLease) notStarted() error {
 	if l.attempted {
 		return lostBeforeJob(lost)
 	}
-	if failure, ok := errors.AsType[*client.Error](context.Cause(l.Context())); ok && failure.Reason == client.ReasonForced {
+	if failure, ok := errors.AsType[*client.Error](context.Cause(l.Context())); ok &&
+		failure.Reason == client.ReasonForced {
 		return lost
 	}
 	return notStartedError{lost}
@@ -93,7 +94,10 @@ func (l *commandLease) stepDownError() error {
 	if reason.Successor != "" {
 		text += " in favor of " + console.Escape(reason.Successor)
 	}
-	return &exitError{status: exitSteppedDown, err: fmt.Errorf("%s, at the request of %s", text, console.Escape(reason.By))}
+	return &exitError{
+		status: exitSteppedDown,
+		err:    fmt.Errorf("%s, at the request of %s", text, console.Escape(reason.By)),
+	}
 }
 
 // lostError explains why the work had to stop at the given time. Call it before the lease is

@@ -38,7 +38,12 @@ type leaseSet struct {
 }
 
 func newLeaseSet(run *lockRun) *leaseSet {
-	s := &leaseSet{run: run, attached: make(chan struct{}), stopping: make(chan struct{}), renewed: make(chan struct{}, 1)}
+	s := &leaseSet{
+		run:      run,
+		attached: make(chan struct{}),
+		stopping: make(chan struct{}),
+		renewed:  make(chan struct{}, 1),
+	}
 	for range run.opts.names {
 		s.each = append(s.each, &commandLease{set: s})
 	}
@@ -157,7 +162,9 @@ func (s *leaseSet) awaitUsable(ctx context.Context) error {
 		case <-time.After(l.Remaining()):
 			return l.notStarted()
 		case <-timeout:
-			return notStartedError{fmt.Errorf("released %s, because its renewals arrive too late to run a command", l.Name())}
+			return notStartedError{
+				fmt.Errorf("released %s, because its renewals arrive too late to run a command", l.Name()),
+			}
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -167,7 +174,10 @@ func (s *leaseSet) awaitUsable(ctx context.Context) error {
 
 // register reports the command to the agent, once for each lease.
 func (s *leaseSet) register(ctx context.Context, g runner.Group) error {
-	command := wire.Command{Group: wire.Process{PID: g.ID, Start: g.LeaderStart}, Guard: wire.Process{PID: g.Guard, Start: g.GuardStart}}
+	command := wire.Command{
+		Group: wire.Process{PID: g.ID, Start: g.LeaderStart},
+		Guard: wire.Process{PID: g.Guard, Start: g.GuardStart},
+	}
 	for _, lease := range s.held {
 		if err := lease.Register(ctx, command); err != nil {
 			return err

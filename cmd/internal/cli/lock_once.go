@@ -27,7 +27,8 @@ func (o *lockOptions) isJob() bool { return o.once != "" }
 func (o *lockOptions) checkJob(flags *pflag.FlagSet) (err error) {
 	switch {
 	case o.attempts < 1:
-		return usageErrorf("--attempts %d: use 1 to run the job at most once in each period, or a higher number", o.attempts)
+		return usageErrorf("--attempts %d: use 1 to run the job at most once in each period, or a higher number",
+			o.attempts)
 	case !flags.Changed("once") && flags.Changed("attempts"):
 		return usageErrorf("--attempts needs a period: add --once, as in --once daily")
 	case o.retryDelay < 0:
@@ -50,7 +51,8 @@ func (o *lockOptions) checkJob(flags *pflag.FlagSet) (err error) {
 // of another machine's run may have expired.
 func (r *lockRun) limitJobWait(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadlineCause(ctx, r.asked.Add(wire.MaxJobWait),
-		fmt.Errorf(`%s was not run, because it has waited for its lock for 7 days: check "dmutex locks %[1]s"`, r.opts.subject()))
+		fmt.Errorf(`%s was not run, because it has waited for its lock for 7 days: check "dmutex locks %[1]s"`,
+			r.opts.subject()))
 }
 
 // warnOfLongWait warns once if a job has waited for its lock for a whole period, or for a day.
@@ -160,6 +162,7 @@ func (r *lockRun) finishJob(ctx context.Context, lease *commandLease, exit error
 		r.printf("%s has succeeded, but may run again, because its success may not have been recorded: %s",
 			lease.Name(), console.Escape(err.Error()))
 	default:
-		r.printf("%s has failed, and its result may not have been recorded: %s", lease.Name(), console.Escape(err.Error()))
+		r.printf("%s has failed, and its result may not have been recorded: %s",
+			lease.Name(), console.Escape(err.Error()))
 	}
 }

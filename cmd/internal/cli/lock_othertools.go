@@ -26,7 +26,8 @@ const dashAdvice = `write -- before the command, as in "dmutex lock NAME -- CMD"
 func otherFlagAdvice(flag string) string {
 	switch flag {
 	case "-n":
-		return "write --try to fail if the lock is held, as with flock -n, or --limit N to admit N holders, as with consul lock -n"
+		return "write --try to fail if the lock is held, as with flock -n, or --limit N to admit N holders, " +
+			"as with consul lock -n"
 	case "--nonblock", "--nonblocking", "--nb":
 		return "write --try, and add --busy-status 1 for the exit status of flock"
 	case "-w", "--timeout", "-timeout", "-try":
@@ -52,7 +53,8 @@ func otherFlagAdvice(flag string) string {
 	case "-name":
 		return "write --label TEXT"
 	case "-child-exit-code", "-pass-stdin", "-monitor-retry":
-		return "omit it, because lock always passes on standard input and the exit status, and retries until the lease ends"
+		return "omit it, because lock always passes on standard input and the exit status, " +
+			"and retries until the lease ends"
 	case "-http-addr":
 		return "write --api HOST:PORT"
 	case "-token", "-token-file":
@@ -160,7 +162,8 @@ func (o *lockOptions) checkOtherSyntax() error {
 			"and move the protected commands into CMD", names[0])
 	}
 	if isRelativePath(names[0]) {
-		return usageErrorf("%s is the name of a lock and not a file, so another path to the same file would be another lock: "+
+		return usageErrorf("%s is the name of a lock and not a file, "+
+			"so another path to the same file would be another lock: "+
 			"write a plain name, or the same absolute path everywhere", names[0])
 	}
 	if len(names) == 1 {
@@ -174,7 +177,8 @@ func (o *lockOptions) checkOtherSyntax() error {
 	}
 	// "dmutex lock deploy ssh host -- reboot" must not acquire three locks and reboot this machine.
 	if startsCommand(names[1]) {
-		return usageErrorf("%q looks like a command: write -- before it if it is one, or reorder the names so that it is not the second one", names[1])
+		return usageErrorf("%q looks like a command: "+
+			"write -- before it if it is one, or reorder the names so that it is not the second one", names[1])
 	}
 	return nil
 }

@@ -59,7 +59,8 @@ func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.BoolVar(&q.json, "json", false, "print the agent's response as one line of JSON")
-	flags.BoolVar(&q.watch, "watch", false, `keep the output up to date until interrupted; with --json, a failure is a line with "error"`)
+	flags.BoolVar(&q.watch, "watch", false,
+		`keep the output up to date until interrupted; with --json, a failure is a line with "error"`)
 	addFlagGroup(flags, "Output", "json", "watch")
 	q.agent.define(flags, streams.Host)
 	return cmd
@@ -163,7 +164,8 @@ func (q *query) followHolders(ctx context.Context, name string) error {
 	var err error
 	responded := false
 	for holders, watchErr := range q.agent.client().Watch(ctx, name) {
-		l := holdersLine{Name: name, Holders: append([]status.Holder{}, holders...)} // A nil slice would be encoded as null.
+		// A nil slice would be encoded as null.
+		l := holdersLine{Name: name, Holders: append([]status.Holder{}, holders...)}
 		if err = watchErr; err != nil {
 			if !responded && client.CodeOf(err) != client.CodeNoQuorum {
 				break
@@ -220,7 +222,10 @@ func newLocksCommand(streams Streams) *cobra.Command {
 func newMembersCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: func(ctx context.Context, agent *client.Client, _ string) (view, error) {
 		cluster, err := agent.Inspect(ctx, client.Query{})
-		return view{response: cluster, text: summaryText(&cluster) + membersText(cluster.Members) + startsText(cluster.Members)}, err
+		return view{
+			response: cluster,
+			text:     summaryText(&cluster) + membersText(cluster.Members) + startsText(cluster.Members),
+		}, err
 	}}
 	cmd := q.command(&cobra.Command{
 		Use:   "members",

@@ -55,8 +55,10 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 	var refusal error
 	err := agent.Recover(ctx, opts, func(r agent.Recovery) bool {
 		if len(r.Reachable) > len(r.Membership.Voters)/2 {
-			refusal = usageErrorf("a majority of the voters accept connections (%s), so the cluster may be healthy, and nothing was changed: "+
-				`run "dmutex members" on those hosts; if they have lost their state directories, stop their agents and run recover again`,
+			refusal = usageErrorf("a majority of the voters accept connections (%s), so the cluster may be healthy, "+
+				"and nothing was changed: "+
+				`run "dmutex members" on those hosts; `+
+				`if they have lost their state directories, stop their agents and run recover again`,
 				strings.Join(r.Reachable, ", "))
 			return false
 		}
@@ -65,7 +67,8 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 		switch {
 		case yes:
 		case !canConfirm(streams):
-			refusal = usageErrorf("there is no terminal for a confirmation, so nothing was changed: add --yes to proceed, on one member only")
+			refusal = usageErrorf("there is no terminal for a confirmation, so nothing was changed: " +
+				"add --yes to proceed, on one member only")
 		default:
 			refusal = confirm(streams, "Are the lost hosts gone for good?")
 		}
@@ -74,7 +77,8 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 	if err = cmp.Or(refusal, err); err != nil {
 		return err
 	}
-	_, err = io.WriteString(streams.Out, line("%s is now the only voter: start its agent, and the other members join it", member))
+	_, err = io.WriteString(streams.Out,
+		line("%s is now the only voter: start its agent, and the other members join it", member))
 	return err
 }
 
@@ -82,10 +86,12 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 func recoveryPlan(r *agent.Recovery) string {
 	removed := slices.DeleteFunc(slices.Clone(r.Membership.Voters), func(name string) bool { return name == r.Member })
 	plan := configurationText(&r.Membership) + knowledgeText(r) +
-		line("recover will make %s the only voter, and remove these voters: %s", r.Member, cmp.Or(strings.Join(removed, ", "), "none")) +
+		line("recover will make %s the only voter, and remove these voters: %s",
+			r.Member, cmp.Or(strings.Join(removed, ", "), "none")) +
 		"\n" + recoverRisks + "\n"
 	if len(r.Reachable) > 0 {
-		plan += line("WARNING: these voters accept connections, so they may be running: %s", strings.Join(r.Reachable, ", ")) +
+		plan += line("WARNING: these voters accept connections, so they may be running: %s",
+			strings.Join(r.Reachable, ", ")) +
 			"Run \"dmutex members\" on those hosts first. If it reports a quorum, do not recover.\n\n"
 	}
 	return plan

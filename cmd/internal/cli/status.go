@@ -89,7 +89,9 @@ func actionsText(c *status.Cluster) string {
 	pending := strings.Join(c.Membership.Pending, "; ")
 	isPending := pending != "" && strings.HasSuffix(c.Reason, pending) // The pending steps follow.
 	isDiagnosed := len(c.Diagnoses) > 0 && strings.Contains(c.Reason, c.Diagnoses[0])
-	isWarned := slices.ContainsFunc(c.Warnings, func(warning string) bool { return strings.HasSuffix(c.Reason, warning) })
+	isWarned := slices.ContainsFunc(c.Warnings, func(warning string) bool {
+		return strings.HasSuffix(c.Reason, warning)
+	})
 	if !c.Ready && !isPending && !isDiagnosed && !isWarned {
 		b.WriteString(line("Not ready: %s", c.Reason))
 	}

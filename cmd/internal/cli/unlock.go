@@ -63,8 +63,10 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&o.to, "to", "", "hand the lock to the caller that waits on `HOST`; dmutex locks NAME lists the waiters")
-	flags.DurationVar(&o.wait, "wait", defaultHandoffWait, "`TIME` to wait for the next holder; 0 only delivers the request")
+	flags.StringVar(&o.to, "to", "",
+		"hand the lock to the caller that waits on `HOST`; dmutex locks NAME lists the waiters")
+	flags.DurationVar(&o.wait, "wait", defaultHandoffWait,
+		"`TIME` to wait for the next holder; 0 only delivers the request")
 	addFlagGroup(flags, "Handoff", "to", "wait")
 	flags.BoolVar(&o.force, "force", false, "end the lease at once: its command gets SIGKILL, and cannot clean up")
 	flags.BoolVar(&o.yes, "yes", false, "do not ask for confirmation of --force")
@@ -72,7 +74,8 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 	flags.StringVar(&o.lease, "lease", "", "act only on the lease with this `ID`; dmutex locks NAME shows it")
 	flags.BoolVar(&o.all, "all", false, "act on all readers, or on all slots of a semaphore")
 	addFlagGroup(flags, "Choosing the holder", "lease", "all")
-	flags.StringVar(&o.who, "as", "", "log this `TEXT` as your name and your reason; at most 128 bytes (default: USER@HOST)")
+	flags.StringVar(&o.who, "as", "",
+		"log this `TEXT` as your name and your reason; at most 128 bytes (default: USER@HOST)")
 	addFlagGroup(flags, "Audit log", "as")
 	o.agent.define(flags, streams.Host)
 	return cmd
@@ -82,7 +85,8 @@ func (o *unlockOptions) check(flags *pflag.FlagSet, streams Streams) error {
 	handsOff := flags.Changed("to") || flags.Changed("wait")
 	switch {
 	case o.force && handsOff:
-		return usageErrorf("--to and --wait do not apply to --force: remove them, or remove --force for a planned handoff")
+		return usageErrorf(
+			"--to and --wait do not apply to --force: remove them, or remove --force for a planned handoff")
 	case o.wait < 0:
 		return usageErrorf("--wait %v: a time cannot be negative", o.wait)
 	case o.all && o.to != "":
@@ -90,7 +94,8 @@ func (o *unlockOptions) check(flags *pflag.FlagSet, streams Streams) error {
 	case o.all && o.lease != "":
 		return usageErrorf("--all and --lease exclude each other")
 	case o.force && !o.yes && !canConfirm(streams):
-		return usageErrorf("there is no terminal for a confirmation: check the holder with dmutex locks, then add --yes")
+		return usageErrorf(
+			"there is no terminal for a confirmation: check the holder with dmutex locks, then add --yes")
 	}
 	if err := checkName("--as", o.who, 0, dmutex.MaxLabelBytes); err != nil {
 		return err
@@ -129,7 +134,8 @@ func label(words []string) string {
 		}
 		return r
 	}, text)
-	return strings.ToValidUTF8(text[:min(len(text), dmutex.MaxLabelBytes)], "") // The limit may split the last character.
+	// The limit may split the last character.
+	return strings.ToValidUTF8(text[:min(len(text), dmutex.MaxLabelBytes)], "")
 }
 
 func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
@@ -154,7 +160,12 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 }
 
 // forceAll ends the leases of the chosen holders, after a confirmation.
-func (o *unlockOptions) forceAll(ctx context.Context, lock *status.Lock, holders []status.Holder, streams Streams) error {
+func (o *unlockOptions) forceAll(
+	ctx context.Context,
+	lock *status.Lock,
+	holders []status.Holder,
+	streams Streams,
+) error {
 	if len(lock.Holders) > 0 && !o.yes {
 		if err := o.confirm(holders, streams); err != nil {
 			return err
@@ -199,7 +210,10 @@ func (o *unlockOptions) checkNoneLeft(ctx context.Context, ended []status.Holder
 		h := &lock.Holders[i]
 		listed := slices.ContainsFunc(ended, func(e status.Holder) bool { return e.RequestID == h.RequestID })
 		if !listed && time.Duration(h.Since) > time.Since(began) {
-			return &exitError{status: exitFailure, err: fmt.Errorf("%s has more holders than one list can show: repeat this command", o.name)}
+			return &exitError{
+				status: exitFailure,
+				err:    fmt.Errorf("%s has more holders than one list can show: repeat this command", o.name),
+			}
 		}
 	}
 	return nil
@@ -223,8 +237,12 @@ func (o *unlockOptions) choose(lock *status.Lock) ([]status.Holder, error) {
 	case len(holders) == 0:
 		return nil, &exitError{status: exitFailure, err: fmt.Errorf("nobody holds %s", o.name)}
 	case len(holders) > 1 && !o.all:
-		return nil, &exitError{status: exitFailure, err: fmt.Errorf(
-			`%s has %d holders: add --all, or choose one with --lease ID from "dmutex locks %[1]s". Nothing was changed`, o.name, len(holders))}
+		return nil, &exitError{
+			status: exitFailure,
+			err: fmt.Errorf(
+				`%s has %d holders: add --all, or choose one with --lease ID from "dmutex locks %[1]s". `+
+					`Nothing was changed`, o.name, len(holders)),
+		}
 	default:
 		return holders, nil
 	}
@@ -240,7 +258,9 @@ func (o *unlockOptions) forceLease(ctx context.Context, lease string, out io.Wri
 	}
 	if client.CodeOf(err) == client.CodeNotHeld && o.lease != "" {
 		lock, _ := o.agent.client().InspectLock(ctx, o.name) // Without holders, the agent's error is enough.
-		if others := slices.DeleteFunc(lock.Holders, func(h status.Holder) bool { return !h.Holds || h.LeaseID == o.lease }); len(others) > 0 {
+		if others := slices.DeleteFunc(lock.Holders, func(h status.Holder) bool {
+			return !h.Holds || h.LeaseID == o.lease
+		}); len(others) > 0 {
 			return o.wrongLease(others)
 		}
 	}
@@ -255,11 +275,14 @@ func (o *unlockOptions) wrongLease(holders []status.Holder) error {
 	case len(holders) == 0:
 		err = fmt.Errorf("nobody holds %s; the lease %s has ended or is mistyped", o.name, o.lease)
 	case i >= 0:
-		err = fmt.Errorf("%s is a request ID; its lease of %s is %s. Nothing was changed", o.lease, o.name, holders[i].LeaseID)
+		err = fmt.Errorf("%s is a request ID; its lease of %s is %s. Nothing was changed",
+			o.lease, o.name, holders[i].LeaseID)
 	case len(holders) > 1:
-		err = fmt.Errorf(`"dmutex locks %s" lists %d other leases; %s has ended or is mistyped. Nothing was changed`, o.name, len(holders), o.lease)
+		err = fmt.Errorf(`"dmutex locks %s" lists %d other leases; %s has ended or is mistyped. Nothing was changed`,
+			o.name, len(holders), o.lease)
 	default:
-		err = fmt.Errorf("%s holds %s with the lease %s; %s has ended or is mistyped. Nothing was changed", holders[0].Host, o.name, holders[0].LeaseID, o.lease)
+		err = fmt.Errorf("%s holds %s with the lease %s; %s has ended or is mistyped. Nothing was changed",
+			holders[0].Host, o.name, holders[0].LeaseID, o.lease)
 	}
 	return &exitError{status: exitFailure, err: err}
 }
@@ -286,7 +309,8 @@ func (o *unlockOptions) confirm(holders []status.Holder, streams Streams) error 
 		fmt.Fprint(streams.Err, line("%s has held %s for %v", holderText(&h), o.name, h.Since))
 	}
 	if len(holders) > 1 {
-		return confirm(streams, "End all of these leases? Their holders cannot clean up: a command is killed at once with SIGKILL.")
+		return confirm(streams,
+			"End all of these leases? Their holders cannot clean up: a command is killed at once with SIGKILL.")
 	}
 	return confirm(streams, "End this lease? Its holder cannot clean up: a command is killed at once with SIGKILL.")
 }

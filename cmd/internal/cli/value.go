@@ -58,7 +58,8 @@ func newValueCommand(streams Streams) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&o.set, "set", "", "store this `TEXT`, or standard input if it is -")
-	flags.Var(&o.ttl, "for", "let the value expire after this `TIME`, such as 30d; at most 3650d, where a day is 24 hours (default: never)")
+	flags.Var(&o.ttl, "for",
+		"let the value expire after this `TIME`, such as 30d; at most 3650d, where a day is 24 hours (default: never)")
 	flags.BoolVar(&o.delete, "delete", false, "delete the value")
 	flags.StringVar(&o.expected, "if", "", "succeed only if the value is `TEXT` ('' for none)")
 	o.wait = defineLockWait(flags)
@@ -74,7 +75,8 @@ func checkValueArgs(_ *cobra.Command, args []string) error {
 	case len(args) == 0:
 		return errors.New("value needs the NAME of a lock")
 	case len(args) > 1:
-		return fmt.Errorf(`unexpected %q: write "dmutex value NAME" to read, or "dmutex value NAME --set TEXT" to write`, args[1])
+		return fmt.Errorf(
+			`unexpected %q: write "dmutex value NAME" to read, or "dmutex value NAME --set TEXT" to write`, args[1])
 	}
 	return nil
 }
@@ -114,7 +116,8 @@ func (o *valueOptions) check(flags *pflag.FlagSet) error {
 	case o.ttl != 0 && o.set == "":
 		return usageErrorf("--for needs --set")
 	case size > dmutex.MaxValueBytes:
-		return usageErrorf("the text has %d bytes, but a value has at most %d: store the data elsewhere, and a reference to it here",
+		return usageErrorf(
+			"the text has %d bytes, but a value has at most %d: store the data elsewhere, and a reference to it here",
 			size, dmutex.MaxValueBytes)
 	}
 	return checkName("lock name", o.name, 1, dmutex.MaxNameBytes)
@@ -177,7 +180,8 @@ func (o *valueOptions) call(ctx context.Context) (wire.Value, error) {
 // callUnder is like call, under the lease of an enclosing "dmutex lock".
 func (o *valueOptions) callUnder(ctx context.Context, lease *enclosingLease) (wire.Value, error) {
 	if !lease.Exclusive && !o.onlyPrints() {
-		return wire.Value{}, usageErrorf("--set, --delete and --if need an exclusive lock, but this process holds %s with --shared or --limit: "+
+		return wire.Value{}, usageErrorf("--set, --delete and --if need an exclusive lock, "+
+			"but this process holds %s with --shared or --limit: "+
 			"lock it without these flags, or use the value of another name", o.name)
 	}
 	value, err := lease.use(ctx, o.agent.host, o.write())

@@ -15,8 +15,11 @@ import (
 // newVersionCommand is an alias of --version, because many programs have such a command.
 func newVersionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Show the version of this program", Example: "  dmutex version", Args: usageArgs(cobra.NoArgs),
-		Run: func(cmd *cobra.Command, _ []string) { fmt.Fprintln(cmd.OutOrStdout(), "dmutex", cmd.Root().Version) },
+		Use:     "version",
+		Short:   "Show the version of this program",
+		Example: "  dmutex version",
+		Args:    usageArgs(cobra.NoArgs),
+		Run:     func(cmd *cobra.Command, _ []string) { fmt.Fprintln(cmd.OutOrStdout(), "dmutex", cmd.Root().Version) },
 	}
 }
 

@@ -27,7 +27,7 @@ const tokenReserve = 16
 // up and sweep once in each lease TTL.
 func shortcuts() []edit {
 	return []edit{
-		{"node/config.go", "TokenReserve: 1 << 20", fmt.Sprint("TokenReserve: ", tokenReserve)},
+		{"node/config.go", "TokenReserve:   1 << 20", fmt.Sprint("TokenReserve: ", tokenReserve)},
 		{"node/config.go", "300*Second", "16*Second"},
 	}
 }

@@ -20,6 +20,7 @@ const (
 	hiddenStatement = "the head of an if or a switch has a side effect: move the statement to its own line"
 	tupleAssignment = "several values are assigned at once: assign each on its own line"
 	mixedCondition  = "a condition mixes && and ||: give one part a name"
+	packedLiteral   = "a literal that spans rows has several fields on one row: give each field its own row"
 )
 
 func TestOneIdeaOnEachLine(t *testing.T) {
@@ -37,7 +38,7 @@ func TestOneIdeaOnEachLine(t *testing.T) {
 		if err != nil || ast.IsGenerated(file) {
 			return err
 		}
-		lint(file, func(n ast.Node, finding string) {
+		lint(fset, file, func(n ast.Node, finding string) {
 			t.Errorf("%s: %s", strings.TrimPrefix(fset.Position(n.Pos()).String(), root+"/"), finding)
 		})
 		return nil
@@ -72,13 +73,19 @@ func TestLint(t *testing.T) {
 		"_ = a && !(b || c)":                mixedCondition,
 		"_ = a && b && c":                   "",
 		"_ = a && f(func() { _ = b || c })": "",
+		"_ = T{a: 1, b: 2}":                 "",
+		"_ = T{\na: 1,\nb: 2,\n}":           "",
+		"_ = []int{\n1, 2,\n}":              "",
+		"_ = T{\na: 1, b: 2,\n}":            packedLiteral,
+		"_ = T{a: 1, b: func() {\n}}":       packedLiteral,
 	} {
-		file, err := parser.ParseFile(token.NewFileSet(), "", "package p; func _() {"+code+"}", 0)
+		fset := token.NewFileSet()
+		file, err := parser.ParseFile(fset, "", "package p; func _() {"+code+"}", 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		got := ""
-		lint(file, func(_ ast.Node, finding string) { got += finding })
+		lint(fset, file, func(_ ast.Node, finding string) { got += finding })
 		if got != want {
 			t.Errorf("%s: found %q, want %q", code, got, want)
 		}
@@ -86,7 +93,7 @@ func TestLint(t *testing.T) {
 }
 
 // lint reports each violation in a file.
-func lint(file *ast.File, report func(n ast.Node, finding string)) {
+func lint(fset *token.FileSet, file *ast.File, report func(n ast.Node, finding string)) {
 	ast.PreorderStack(file, nil, func(n ast.Node, stack []ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.IfStmt:
@@ -105,6 +112,10 @@ func lint(file *ast.File, report func(n ast.Node, finding string)) {
 		case *ast.BinaryExpr:
 			if isMixed(n.Op, n.X) || isMixed(n.Op, n.Y) {
 				report(n, mixedCondition)
+			}
+		case *ast.CompositeLit:
+			if isPacked(fset, n) {
+				report(n, packedLiteral)
 			}
 		}
 		return true
@@ -135,6 +146,19 @@ func isMixed(op token.Token, operand ast.Expr) bool {
 		return isMixed(op, e.X)
 	case *ast.BinaryExpr:
 		return op == token.LAND && e.Op == token.LOR || op == token.LOR && e.Op == token.LAND
+	}
+	return false
+}
+
+// isPacked reports whether a literal spans rows, and one of its keyed fields shares a row with the
+// previous field.
+func isPacked(fset *token.FileSet, literal *ast.CompositeLit) bool {
+	row := func(p token.Pos) int { return fset.Position(p).Line }
+	for i := 1; i < len(literal.Elts); i++ {
+		_, keyed := literal.Elts[i].(*ast.KeyValueExpr)
+		if keyed && row(literal.Elts[i].Pos()) == row(literal.Elts[i-1].End()) {
+			return row(literal.Lbrace) != row(literal.Rbrace)
+		}
 	}
 	return false
 }

@@ -70,13 +70,22 @@ type term struct {
 // another, add [dmutex.WithTTL] to the options.
 func NewElector(locks *dmutex.Locker, cfg Config, window time.Duration) (*Elector, error) {
 	if window <= 0 {
-		return nil, fmt.Errorf("gocronlock: the window is %v: set it to half the shortest time between two ticks", window)
+		return nil, fmt.Errorf("gocronlock: the window is %v: set it to half the shortest time between two ticks",
+			window)
 	}
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	e := &Elector{locks: locks, cfg: cfg, window: window, now: time.Now, stop: stop, done: make(chan struct{}), changed: make(chan struct{})}
+	e := &Elector{
+		locks:   locks,
+		cfg:     cfg,
+		window:  window,
+		now:     time.Now,
+		stop:    stop,
+		done:    make(chan struct{}),
+		changed: make(chan struct{}),
+	}
 	go e.campaign(ctx)
 	return e, nil
 }
@@ -170,7 +179,8 @@ func (e *Elector) lead(ctx context.Context, lease *dmutex.Lease) error {
 	}
 	var last time.Time
 	if len(v.Data) > 0 && last.UnmarshalText(v.Data) != nil {
-		return errors.New(`the value of the lock is not a time: choose another name, or delete the value with "dmutex value --delete"`)
+		return errors.New(`the value of the lock is not a time: ` +
+			`choose another name, or delete the value with "dmutex value --delete"`)
 	}
 	last, err = e.limitLead(ctx, last)
 	if err != nil {
@@ -196,7 +206,8 @@ func (e *Elector) limitLead(ctx context.Context, last time.Time) (time.Time, err
 	if err != nil || !last.After(horizon) {
 		return last, err
 	}
-	_ = e.cfg.report("ticks may be lost or repeated", e.cfg.Name, fmt.Errorf("%w: the previous leader ran a tick at %s: correct its clock",
-		dmutex.ErrClocksDisagree, last.Format(time.RFC3339)))
+	_ = e.cfg.report("ticks may be lost or repeated", e.cfg.Name,
+		fmt.Errorf("%w: the previous leader ran a tick at %s: correct its clock",
+			dmutex.ErrClocksDisagree, last.Format(time.RFC3339)))
 	return horizon, nil
 }

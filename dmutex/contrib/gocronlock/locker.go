@@ -56,7 +56,8 @@ func NewLocker(locks *dmutex.Locker, cfg Config, periods map[string]string) (*Lo
 // checkJob returns an error unless the Locker has a period for a job.
 func (l *Locker) checkJob(job string) error {
 	if l.periods[job] == "" {
-		return fmt.Errorf("gocronlock: job %q has no period: pass one to NewLocker, under the name of gocron.WithName", job)
+		return fmt.Errorf("gocronlock: job %q has no period: pass one to NewLocker, under the name of gocron.WithName",
+			job)
 	}
 	return nil
 }
@@ -175,7 +176,8 @@ func (j *guardedJob) task(ctx context.Context) error {
 	r := j.next.Swap(nil)
 	if r == nil {
 		return j.locker.cfg.report("the job did not start", j.locker.cfg.Name,
-			errors.New("gocron did not lock the job: remove the scheduler's elector, and do not disable the job's locker"))
+			errors.New(
+				"gocron did not lock the job: remove the scheduler's elector, and do not disable the job's locker"))
 	}
 	held, cancel := context.WithCancel(r.held)
 	defer cancel()

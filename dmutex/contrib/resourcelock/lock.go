@@ -88,9 +88,11 @@ func newLock(s store, cfg Config) (*Lock, error) {
 	case cfg.Name == "":
 		return nil, errors.New("resourcelock: Config.Name is empty: set it to the name of the election")
 	case len(identity) > MaxIdentityBytes:
-		return nil, fmt.Errorf("resourcelock: Config.Identity has %d bytes in JSON: use at most %d", len(identity), MaxIdentityBytes)
+		return nil, fmt.Errorf("resourcelock: Config.Identity has %d bytes in JSON: use at most %d",
+			len(identity), MaxIdentityBytes)
 	case cfg.Timeout < 0:
-		return nil, fmt.Errorf("resourcelock: Config.Timeout is %v: use a positive duration, or zero for the default", cfg.Timeout)
+		return nil, fmt.Errorf("resourcelock: Config.Timeout is %v: use a positive duration, or zero for the default",
+			cfg.Timeout)
 	}
 	return &Lock{cfg: cfg, store: s}, nil
 }
@@ -108,7 +110,8 @@ func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []b
 	deadline, _ := ctx.Deadline()
 	if !l.renewDeadline.IsZero() && !time.Now().Before(l.renewDeadline) && !deadline.Equal(l.renewDeadline) {
 		l.renewDeadline = time.Time{}
-		return nil, nil, fmt.Errorf("resourcelock: the renewal of %q has missed its deadline, so the record is left to expire", l.cfg.Name)
+		return nil, nil, fmt.Errorf(
+			"resourcelock: the renewal of %q has missed its deadline, so the record is left to expire", l.cfg.Name)
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.cfg.Timeout)
 	defer cancel()
@@ -119,7 +122,8 @@ func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []b
 	var r record
 	if len(data) > 0 {
 		if err := json.Unmarshal(data, &r); err != nil || r.Revision == 0 {
-			return nil, nil, fmt.Errorf(`resourcelock: the value of %q is not an election record: choose another name, `+
+			return nil, nil, fmt.Errorf(`resourcelock: the value of %q is not an election record: `+
+				`choose another name, `+
 				`or delete the value with "dmutex value --delete"`, l.cfg.Name)
 		}
 	}

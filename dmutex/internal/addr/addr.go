@@ -50,9 +50,11 @@ func CheckDial(addr string) error {
 		return fmt.Errorf("address %s stands for all addresses of a machine, so other nodes cannot dial it: "+
 			"write the address at which they reach the member, and use this one only to listen on", addr)
 	case notIP != nil && strings.Trim(host, hostChars) != "":
-		return fmt.Errorf("%q is not a host: write a name or an IP address, like h1.example.net, and list each peer separately", host)
+		return fmt.Errorf(
+			"%q is not a host: write a name or an IP address, like h1.example.net, and list each peer separately", host)
 	case !validPort(port, 1):
-		return fmt.Errorf("address %s: other nodes cannot dial port %q: write the port on which the member listens, 1 to %d",
+		return fmt.Errorf(
+			"address %s: other nodes cannot dial port %q: write the port on which the member listens, 1 to %d",
 			addr, port, math.MaxUint16)
 	}
 	return nil
@@ -65,7 +67,8 @@ func CheckListen(addr string) error {
 	case err != nil:
 		return fmt.Errorf("%w; write host:port", err)
 	case !validPort(port, 0):
-		return fmt.Errorf("address %s: %q is not a port: choose 1 to %d, or 0 for any free port", addr, port, math.MaxUint16)
+		return fmt.Errorf("address %s: %q is not a port: choose 1 to %d, or 0 for any free port",
+			addr, port, math.MaxUint16)
 	}
 	return nil
 }

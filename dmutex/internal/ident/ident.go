@@ -35,7 +35,8 @@ type Lease struct {
 
 // String formats the ID as the request's ID, a dot, and the number of the call.
 func (l Lease) String() string {
-	return format(l.Node, uint64(l.Request.Incarnation.Start), l.Request.Incarnation.Random, l.Request.Counter, uint64(l.Call))
+	return format(l.Node, uint64(l.Request.Incarnation.Start), l.Request.Incarnation.Random, l.Request.Counter,
+		uint64(l.Call))
 }
 
 // RequestID formats the ID of the lease's request.
@@ -66,6 +67,9 @@ func ParseLease(text string) (l Lease, ok bool) {
 		values[i] = v
 	}
 	l = Lease{Node: strings.Join(parts[:first], "."), Call: node.CallID(values[3])}
-	l.Request = node.RequestID{Incarnation: node.Incarnation{Start: int64(values[0]), Random: values[1]}, Counter: values[2]}
+	l.Request = node.RequestID{
+		Incarnation: node.Incarnation{Start: int64(values[0]), Random: values[1]},
+		Counter:     values[2],
+	}
 	return l, l.Node != "" && values[0] <= math.MaxInt64
 }

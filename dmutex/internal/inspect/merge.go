@@ -140,7 +140,9 @@ func (all *Reports) partsOf(lock string) []*part {
 func splitHolders(parts []*part) {
 	whole := parts[0]
 	if whole.best != nil && !whole.best.Shared {
-		slots := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return p.name.Slot() == 0 || p.best == nil })
+		slots := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool {
+			return p.name.Slot() == 0 || p.best == nil
+		})
 		losers := slots
 		if slices.ContainsFunc(slots, func(p *part) bool { return p.best.outranks(whole.best) }) {
 			losers = []*part{whole}
@@ -295,8 +297,14 @@ func (r *request) callers() []status.Caller {
 	var callers []status.Caller
 	for _, c := range reports {
 		callers = append(callers, status.Caller{
-			Host: cmp.Or(c.Host, r.Node), Node: r.Node, Label: c.Label, PID: c.PID, Since: status.Duration(c.Since),
-			RequestID: ident.Request(r.Node, r.ID), Shared: r.Shared, Limit: c.Limit,
+			Host:      cmp.Or(c.Host, r.Node),
+			Node:      r.Node,
+			Label:     c.Label,
+			PID:       c.PID,
+			Since:     status.Duration(c.Since),
+			RequestID: ident.Request(r.Node, r.ID),
+			Shared:    r.Shared,
+			Limit:     c.Limit,
 		})
 	}
 	return callers
@@ -329,7 +337,12 @@ func addWaiter(lock *status.Lock, c status.Caller, local bool) {
 
 // holder describes the request that holds the lock or is first in line.
 func (all *Reports) holder(r *request) status.Holder {
-	h := status.Holder{Caller: r.callers()[0], Holds: r.holds || len(r.grants) > len(all.Members)/2, Token: r.token, Granted: r.grants}
+	h := status.Holder{
+		Caller:  r.callers()[0],
+		Holds:   r.holds || len(r.grants) > len(all.Members)/2,
+		Token:   r.token,
+		Granted: r.grants,
+	}
 	h.Slot = r.part.Slot()
 	id := ident.Lease{Node: r.Node, Request: r.ID}
 	if own := r.own; own != nil {

@@ -182,7 +182,9 @@ func (all *Reports) lockReport(reporter, name string) node.LockReport {
 
 // from returns the part of the list that does not sort before name.
 func (r *Report) from(name string) []node.LockReport {
-	i, _ := slices.BinarySearchFunc(r.List, name, func(l node.LockReport, name string) int { return cmp.Compare(l.Name, name) })
+	i, _ := slices.BinarySearchFunc(r.List, name, func(l node.LockReport, name string) int {
+		return cmp.Compare(l.Name, name)
+	})
 	return r.List[i:]
 }
 

@@ -142,9 +142,12 @@ func (all *Reports) whyNeeds(p *node.PeerStatus, healthy []string) string {
 		return ""
 	}
 	usable := all.membersIn(all.Of(p.Name).Usable)
-	unusable := slices.DeleteFunc(slices.Clone(healthy), func(name string) bool { return slices.Contains(usable, name) })
+	unusable := slices.DeleteFunc(slices.Clone(healthy), func(name string) bool {
+		return slices.Contains(usable, name)
+	})
 	if len(healthy)-len(unusable) < all.Status.Majority {
-		return fmt.Sprintf("%s would have no quorum, because it does not reach %s", p.Name, strings.Join(unusable, ", "))
+		return fmt.Sprintf("%s would have no quorum, because it does not reach %s",
+			p.Name, strings.Join(unusable, ", "))
 	}
 	return ""
 }

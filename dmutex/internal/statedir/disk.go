@@ -57,7 +57,8 @@ type FileInfo struct {
 }
 
 // errLocked is the error of Disk.Lock if another node has locked the directory.
-var errLocked = errors.New("another node is running with this directory: stop that node, or give each node its own directory")
+var errLocked = errors.New(
+	"another node is running with this directory: stop that node, or give each node its own directory")
 
 // Read returns the content of a file.
 func Read(disk Disk, name string) ([]byte, error) {

@@ -120,9 +120,10 @@ func readRecord(in *bufio.Reader, salt uint32) (r *value.Record, size int, err e
 	}
 	number := func(i int) uint64 { return binary.BigEndian.Uint64(text[8*i:]) }
 	r = &value.Record{
-		Key:    value.Key{Space: value.Space(text[24]), Lock: string(text[recordPrefix:data])},
-		Value:  value.Value{Data: string(text[data:end]), Expires: int64(number(2))},
-		Ballot: number(0), Sequence: number(1),
+		Key:      value.Key{Space: value.Space(text[24]), Lock: string(text[recordPrefix:data])},
+		Value:    value.Value{Data: string(text[data:end]), Expires: int64(number(2))},
+		Ballot:   number(0),
+		Sequence: number(1),
 	}
 	if !r.Valid() && !r.IsRemoval() {
 		return nil, 0, nil

@@ -31,7 +31,8 @@ func (d *OS) CheckDurability() error {
 	for errors.Is(unix.Statfs(path, &stat), fs.ErrNotExist) && path != filepath.Dir(path) {
 		path = filepath.Dir(path)
 	}
-	const volume = "move it to a persistent volume, or fencing tokens can fall, values can be lost and jobs can run twice"
+	const volume = "move it to a persistent volume, or fencing tokens can fall, " +
+		"values can be lost and jobs can run twice"
 	switch kind := uint32(stat.Type); {
 	case kind == unix.TMPFS_MAGIC, kind == unix.RAMFS_MAGIC:
 		return fmt.Errorf("the state directory %s is in memory, and a reboot empties it: %s", d.path, volume)

@@ -14,7 +14,8 @@ import (
 )
 
 // idText is the content of the ID file. It is only for people.
-const idText = "dmutex uses the birth time of this file to recognize a copy of this directory. Do not remove or replace it.\n"
+const idText = "dmutex uses the birth time of this file to recognize a copy of this directory. " +
+	"Do not remove or replace it.\n"
 
 // publicPerm lets every user who may enter the directory read a file. A node can then use a state
 // file that root has written during a recovery.

@@ -74,7 +74,8 @@ func AllowsBrowserRequest(r *http.Request) bool {
 		sameOrigin := site == "same-origin" || site == ""
 		return len(origins) == 1 && own && sameOrigin
 	}
-	return r.URL.Path == Path && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document"
+	return r.URL.Path == Path && r.Header.Get("Sec-Fetch-Mode") == "navigate" &&
+		r.Header.Get("Sec-Fetch-Dest") == "document"
 }
 
 // contentType returns the media type of the file at a path, or "" if there is no such file.

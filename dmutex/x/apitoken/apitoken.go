@@ -69,7 +69,8 @@ func NewScope(role, prefix string) (Scope, error) {
 	case scope.Role == None:
 		return Scope{}, errors.New("the role must be read, lock or admin")
 	case proxy.CheckName("prefix", prefix, 0, dmutex.MaxNameBytes) != nil:
-		return Scope{}, fmt.Errorf("the prefix must be the beginning of a lock name: at most %d bytes of UTF-8 without control characters",
+		return Scope{}, fmt.Errorf(
+			"the prefix must be the beginning of a lock name: at most %d bytes of UTF-8 without control characters",
 			dmutex.MaxNameBytes)
 	}
 	return scope, nil
@@ -99,11 +100,13 @@ func Parse(token string) (scope Scope, secret string, err error) {
 	}
 	parts := strings.Split(token, ":")
 	if scope, err = parseScope(parts[:len(parts)-1]); err != nil {
-		return Scope{}, "", fmt.Errorf("the API token is not SECRET, ROLE:*:SECRET or ROLE:PREFIX:SECRET: %w; %s", err, remedy)
+		return Scope{}, "", fmt.Errorf("the API token is not SECRET, ROLE:*:SECRET or ROLE:PREFIX:SECRET: %w; %s",
+			err, remedy)
 	}
 	secret = parts[len(parts)-1]
 	if n := len(secret); n < minSecretBytes || n > maxSecretBytes {
-		return Scope{}, "", fmt.Errorf("the API token's secret has %d characters, but needs %d to %d: %s", n, minSecretBytes, maxSecretBytes, remedy)
+		return Scope{}, "", fmt.Errorf("the API token's secret has %d characters, but needs %d to %d: %s",
+			n, minSecretBytes, maxSecretBytes, remedy)
 	}
 	return scope, secret, nil
 }
@@ -156,14 +159,16 @@ func collect(unit string, numbered iter.Seq2[int, string]) ([]string, error) {
 			return nil, fmt.Errorf("%s %d: %w", unit, number, err)
 		}
 		if other, seen := scopes[secret]; seen && other != scope {
-			return nil, fmt.Errorf("%s %d: an earlier API token has the same secret, so the holder of one could derive the other: "+
+			return nil, fmt.Errorf("%s %d: an earlier API token has the same secret, "+
+				"so the holder of one could derive the other: "+
 				"create each API token with dmutex keygen", unit, number)
 		}
 		scopes[secret] = scope
 		tokens = append(tokens, token)
 	}
 	if len(tokens) == 0 || len(tokens) > MaxTokens {
-		return nil, fmt.Errorf("there are %d API tokens: list 1 to %d, as created by dmutex keygen", len(tokens), MaxTokens)
+		return nil, fmt.Errorf("there are %d API tokens: list 1 to %d, as created by dmutex keygen",
+			len(tokens), MaxTokens)
 	}
 	return tokens, nil
 }

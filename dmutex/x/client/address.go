@@ -70,7 +70,8 @@ func parseAddresses(cfg *Config, creds *credentials) ([]*address, error) {
 		case len(all) == maxAgents:
 			return nil, fmt.Errorf("there are too many addresses of agents: list at most %d", maxAgents)
 		case len(all) > 0 && a.scheme != all[0].scheme:
-			return nil, fmt.Errorf("only some of the addresses %q use TLS, so the API token would be sent unencrypted: "+
+			return nil, fmt.Errorf("only some of the addresses %q use TLS, "+
+				"so the API token would be sent unencrypted: "+
 				"write https:// before each one", cfg.Addr)
 		}
 		all = append(all, a)
@@ -91,13 +92,22 @@ func parseAddress(item string, cfg *Config, creds *credentials) (*address, error
 	_, portErr := strconv.ParseUint(port, 10, 16)
 	knownScheme := scheme == "http" || scheme == "https"
 	if portErr != nil || !knownScheme || strings.ContainsAny(host, "/?# ") {
-		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host:port, like %s", item, DefaultAddr)
+		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host:port, like %s",
+			item, DefaultAddr)
 	}
 	if host == "" {
 		host = "0.0.0.0"
 		hostPort = host + hostPort
 	}
-	a := &address{scheme: scheme, hostPort: hostPort, host: host, port: port, creds: creds, connect: cfg.Dial, isName: true}
+	a := &address{
+		scheme:   scheme,
+		hostPort: hostPort,
+		host:     host,
+		port:     port,
+		creds:    creds,
+		connect:  cfg.Dial,
+		isName:   true,
+	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		a.agents = []agent{a.agentAt(ip)}
 		a.isName = false
@@ -112,7 +122,11 @@ func parseAddress(item string, cfg *Config, creds *credentials) (*address, error
 	}
 	// The transport ignores the proxy settings of the environment, because a lease needs one agent.
 	a.transport = &http.Transport{
-		DialContext: a.dial, DialTLSContext: a.dial, DisableCompression: true, MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleConnTimeout,
+		DialContext:         a.dial,
+		DialTLSContext:      a.dial,
+		DisableCompression:  true,
+		MaxIdleConnsPerHost: maxIdleConns,
+		IdleConnTimeout:     idleConnTimeout,
 	}
 	return a, nil
 }

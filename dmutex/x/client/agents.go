@@ -157,7 +157,10 @@ func (l *agentList) awaitLookups(ctx context.Context, timeout time.Duration) err
 	}
 	first := l.addresses[0]
 	slow := &net.DNSError{Name: first.host, Err: "the name server does not answer", IsTimeout: true}
-	return cmp.Or[error](context.Cause(ctx), &UnreachableError{Addr: first.hostPort, Err: cmp.Or[error](first.lookupErr, slow)})
+	return cmp.Or[error](context.Cause(ctx), &UnreachableError{
+		Addr: first.hostPort,
+		Err:  cmp.Or[error](first.lookupErr, slow),
+	})
 }
 
 // refresh starts a lookup of each name whose answer has reached the given age. The caller must hold

@@ -28,7 +28,8 @@ type attempt struct {
 // responded reports whether the agent has responded in any way.
 func (a attempt) responded() bool {
 	unreachable, ok := errors.AsType[*UnreachableError](a.err)
-	return !ok || errors.Is(unreachable, errUnexpectedResponse) || errors.Is(unreachable, ErrRotating) || errors.Is(unreachable, ErrTooSlow)
+	return !ok || errors.Is(unreachable, errUnexpectedResponse) || errors.Is(unreachable, ErrRotating) ||
+		errors.Is(unreachable, ErrTooSlow)
 }
 
 func (a attempt) timedOut() bool {

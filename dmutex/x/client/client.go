@@ -110,9 +110,16 @@ func New(cfg Config) *Client {
 	}
 	// The time distinguishes the clients of one host, and is reproducible in a simulation.
 	seed := fmt.Sprint(cfg.Host, " ", time.Now().UnixNano())
-	c := &Client{cfg: cfg, creds: newCredentials(&cfg), agents: agentList{
-		seed: seed, lookup: cfg.Lookup, isOwnIP: cfg.IsOwnIP, silentAt: map[agent]time.Time{},
-	}}
+	c := &Client{
+		cfg:   cfg,
+		creds: newCredentials(&cfg),
+		agents: agentList{
+			seed:     seed,
+			lookup:   cfg.Lookup,
+			isOwnIP:  cfg.IsOwnIP,
+			silentAt: map[agent]time.Time{},
+		},
+	}
 	c.agents.addresses, c.agents.invalid = parseAddresses(&cfg, c.creds)
 	c.agents.collect()
 	return c
@@ -164,7 +171,13 @@ func lockPath(name string) string {
 }
 
 // callLease makes one call of the lease protocol.
-func (c *Client) callLease(ctx context.Context, to agent, name, call string, body, result any, timeout time.Duration) error {
+func (c *Client) callLease(
+	ctx context.Context,
+	to agent,
+	name, call string,
+	body, result any,
+	timeout time.Duration,
+) error {
 	return c.doAt(ctx, to, http.MethodPost, lockPath(name)+"/"+call, body, result, timeout)
 }
 
@@ -178,7 +191,13 @@ func (c *Client) do(ctx context.Context, method, target string, body, result any
 }
 
 // doAt sends one request to an agent and decodes the response.
-func (c *Client) doAt(ctx context.Context, to agent, method, target string, body, result any, timeout time.Duration) error {
+func (c *Client) doAt(
+	ctx context.Context,
+	to agent,
+	method, target string,
+	body, result any,
+	timeout time.Duration,
+) error {
 	request, err := newRequest(to, method, target, body)
 	if err != nil {
 		return err
@@ -250,7 +269,13 @@ func (c *Client) markRotation(to agent, err error) error {
 const suspensionSlack = 100 * time.Millisecond
 
 // exchange sends a request as it is, and decodes the response.
-func (c *Client) exchange(ctx context.Context, to agent, request *http.Request, result any, timeout time.Duration) error {
+func (c *Client) exchange(
+	ctx context.Context,
+	to agent,
+	request *http.Request,
+	result any,
+	timeout time.Duration,
+) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	began := c.cfg.Clock()

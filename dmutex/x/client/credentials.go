@@ -63,7 +63,12 @@ type knownToken struct {
 }
 
 func newCredentials(cfg *Config) *credentials {
-	c := &credentials{tokenFile: cfg.TokenFile, caFile: cfg.CAFile, latest: cfg.Token, verified: map[string]*x509.CertPool{}}
+	c := &credentials{
+		tokenFile: cfg.TokenFile,
+		caFile:    cfg.CAFile,
+		latest:    cfg.Token,
+		verified:  map[string]*x509.CertPool{},
+	}
 	if cfg.Token != "" || cfg.TokenFile == "" {
 		c.tokens = []knownToken{{text: cfg.Token}}
 	}
@@ -197,7 +202,8 @@ func firstToken(path string) (string, error) {
 	}
 	for _, token := range access.TokenLines(string(text)) {
 		if len(token) > maxTokenBytes || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-			return "", fmt.Errorf("the API token in %s is too long or is not printable ASCII: create one with dmutex keygen", path)
+			return "", fmt.Errorf(
+				"the API token in %s is too long or is not printable ASCII: create one with dmutex keygen", path)
 		}
 		return token, nil
 	}

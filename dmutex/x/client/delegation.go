@@ -46,7 +46,12 @@ type Delegation struct {
 // used, [Lease.Value] and [Lease.SetValue] fail with [CodeBadRequest], so the holder must use the
 // delegation too. The calls for a job are not affected.
 func (l *Lease) Delegate() Delegation {
-	d := Delegation{Lock: l.name, Agent: l.agent.scheme + "://" + l.agent.ipPort, Secret: l.valueSecret, TTLMS: l.ttl.Milliseconds()}
+	d := Delegation{
+		Lock:   l.name,
+		Agent:  l.agent.scheme + "://" + l.agent.ipPort,
+		Secret: l.valueSecret,
+		TTLMS:  l.ttl.Milliseconds(),
+	}
 	if l.agent.tls != nil {
 		d.ServerName = l.agent.tls.ServerName
 	}
@@ -83,7 +88,10 @@ func (d Delegation) SetValue(ctx context.Context, cfg Config, w Write) (v wire.V
 		}
 		sequence = failure.Sequence
 	}
-	return v, &Error{Code: CodeOverloaded, Message: "other calls under this lease keep overtaking this write: try again later"}
+	return v, &Error{
+		Code:    CodeOverloaded,
+		Message: "other calls under this lease keep overtaking this write: try again later",
+	}
 }
 
 // client returns a client of the lease's agent.
@@ -121,7 +129,13 @@ func (d Delegation) call(ctx context.Context, c *Client, method string, sequence
 	}
 }
 
-func (d Delegation) send(ctx context.Context, c *Client, method string, sequence uint64, body any) (v wire.Value, err error) {
+func (d Delegation) send(
+	ctx context.Context,
+	c *Client,
+	method string,
+	sequence uint64,
+	body any,
+) (v wire.Value, err error) {
 	to, err := c.choose(ctx, new(round), dialTimeout)
 	if err != nil {
 		return v, err

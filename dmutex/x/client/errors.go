@@ -51,26 +51,27 @@ type Code string
 
 // These are the codes that an agent returns.
 const (
-	CodeBusy             Code = "busy"              // Another caller holds the lock or is ahead in its queue.
-	CodeNotHeld          Code = "not_held"          // The lease has ended, or nobody holds the lock.
-	CodeMismatch         Code = "value_mismatch"    // A compare-and-swap found other data.
-	CodeOutOfOrder       Code = "out_of_order"      // A write arrived twice, or after a later call.
-	CodeSequenceNeeded   Code = "sequence_needed"   // A delegated write must be repeated with a new number.
-	CodeNoAttemptsLeft   Code = "no_attempts_left"  // The attempts of a job's period are used up.
-	CodeNoStorage        Code = "no_storage"        // Too few members have a working state directory.
-	CodeStoreFull        Code = "store_full"        // The members have no room for a further name.
-	CodeClockSkew        Code = "clock_skew"        // The wall clocks of the caller or the members disagree.
-	CodeNoQuorum         Code = "no_quorum"         // Too few members respond.
-	CodeConfigMismatch   Code = "config_mismatch"   // The members have incompatible settings.
-	CodeOverloaded       Code = "overloaded"        // The agent has reached a limit.
-	CodeClosed           Code = "closed"            // The agent is stopping or restarting.
-	CodeHolderSilent     Code = "holder_silent"     // The holder's node did not confirm an operator's request.
-	CodeNoSuccessor      Code = "no_successor"      // The chosen host has no waiter that can take the lock.
-	CodeBadRequest       Code = "bad_request"       // The request is malformed, or a name in it is invalid.
-	CodeUnauthorized     Code = "unauthorized"      // The API token is missing or wrong.
-	CodePermissionDenied Code = "permission_denied" // The API token lacks the role or the prefix, or the call needs a member.
-	CodeForbidden        Code = "forbidden"         // The request may have come from a web page.
-	CodeInternal         Code = "internal"          // The agent has a bug.
+	CodeBusy           Code = "busy"             // Another caller holds the lock or is ahead in its queue.
+	CodeNotHeld        Code = "not_held"         // The lease has ended, or nobody holds the lock.
+	CodeMismatch       Code = "value_mismatch"   // A compare-and-swap found other data.
+	CodeOutOfOrder     Code = "out_of_order"     // A write arrived twice, or after a later call.
+	CodeSequenceNeeded Code = "sequence_needed"  // A delegated write must be repeated with a new number.
+	CodeNoAttemptsLeft Code = "no_attempts_left" // The attempts of a job's period are used up.
+	CodeNoStorage      Code = "no_storage"       // Too few members have a working state directory.
+	CodeStoreFull      Code = "store_full"       // The members have no room for a further name.
+	CodeClockSkew      Code = "clock_skew"       // The wall clocks of the caller or the members disagree.
+	CodeNoQuorum       Code = "no_quorum"        // Too few members respond.
+	CodeConfigMismatch Code = "config_mismatch"  // The members have incompatible settings.
+	CodeOverloaded     Code = "overloaded"       // The agent has reached a limit.
+	CodeClosed         Code = "closed"           // The agent is stopping or restarting.
+	CodeHolderSilent   Code = "holder_silent"    // The holder's node did not confirm an operator's request.
+	CodeNoSuccessor    Code = "no_successor"     // The chosen host has no waiter that can take the lock.
+	CodeBadRequest     Code = "bad_request"      // The request is malformed, or a name in it is invalid.
+	CodeUnauthorized   Code = "unauthorized"     // The API token is missing or wrong.
+	// The API token lacks the role or the prefix, or the call needs a member.
+	CodePermissionDenied Code = "permission_denied"
+	CodeForbidden        Code = "forbidden" // The request may have come from a web page.
+	CodeInternal         Code = "internal"  // The agent has a bug.
 )
 
 // Reason explains why a lease has ended. An agent also passes on the loss reasons of package
@@ -183,7 +184,9 @@ func explainHandshake(err error) error {
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return &tlsError{err, "check the clock of this machine, and replace the agent's api-cert-file if it is invalid"}
 	case errors.As(err, new(tls.RecordHeaderError)):
-		return &tlsError{errors.New("the agent does not use TLS"), "write its address as http://host:port, or set its api-cert-file"}
+		return &tlsError{
+			errors.New("the agent does not use TLS"), "write its address as http://host:port, or set its api-cert-file",
+		}
 	}
 	return err
 }

@@ -35,7 +35,11 @@ func (l *Lease) BeginJob(ctx context.Context, request wire.BeginRequest) (respon
 // AwaitRetry blocks for the delay of a deferred caller, and reports whether ctx is still active. It
 // calls read every five seconds, and ends the delay early if the job has run again or has been
 // forgotten. It ignores the errors of read.
-func AwaitRetry(ctx context.Context, deferred *wire.BeginResponse, read func(context.Context) (status.Job, error)) bool {
+func AwaitRetry(
+	ctx context.Context,
+	deferred *wire.BeginResponse,
+	read func(context.Context) (status.Job, error),
+) bool {
 	delay, cancel := context.WithTimeout(ctx, time.Duration(deferred.Delay))
 	defer cancel()
 	for async.Sleep(delay, recordPollTime) {
@@ -58,7 +62,8 @@ func (l *Lease) FinishJob(ctx context.Context, failure error) error {
 	result := wire.ResultOf(failure, l.client.Wall())
 	for {
 		err := l.callJob(ctx, "finish", result, &struct{}{})
-		if CodeOf(err) != CodeNoQuorum || l.Remaining() == 0 || time.Since(ended) >= finishPatience || !async.Sleep(ctx, retryPause) {
+		if CodeOf(err) != CodeNoQuorum || l.Remaining() == 0 || time.Since(ended) >= finishPatience ||
+			!async.Sleep(ctx, retryPause) {
 			return err
 		}
 	}

@@ -52,10 +52,18 @@ type Lease struct {
 
 func newLease(a *acquisition, response *wire.LeaseResponse) *Lease {
 	l := &Lease{
-		client: a.client, agent: a.agent, name: a.name, id: response.ID, slot: response.Slot, secret: response.Secret,
-		ttl: time.Duration(response.TTLMS) * time.Millisecond, resumable: response.Resumable,
-		supervised: a.opts.Process != wire.Process{}, onRenewal: a.opts.OnRenewal,
-		storing: make(chan struct{}, 1), valueSecret: response.ValueSecret,
+		client:      a.client,
+		agent:       a.agent,
+		name:        a.name,
+		id:          response.ID,
+		slot:        response.Slot,
+		secret:      response.Secret,
+		ttl:         time.Duration(response.TTLMS) * time.Millisecond,
+		resumable:   response.Resumable,
+		supervised:  a.opts.Process != wire.Process{},
+		onRenewal:   a.opts.OnRenewal,
+		storing:     make(chan struct{}, 1),
+		valueSecret: response.ValueSecret,
 	}
 	l.stepDownCtx, l.signalStepDown = context.WithCancel(context.Background())
 	return l
@@ -149,7 +157,8 @@ func (l *Lease) expire() {
 func (l *Lease) checkDeadline() {
 	if !l.supervised && l.untilDeadline() <= 0 {
 		l.lose(&Error{
-			Code: CodeNotHeld, Reason: ReasonExpired,
+			Code:    CodeNotHeld,
+			Reason:  ReasonExpired,
 			Message: fmt.Sprintf("lock %q was lost: the lease was not renewed before its deadline", l.name),
 		})
 	}
@@ -241,7 +250,8 @@ func detailOf(result error) string {
 		}
 		return ' '
 	}, result.Error())
-	return strings.ToValidUTF8(text[:min(len(text), wire.MaxDetailBytes)], "") // The limit may split the last character.
+	// The limit may split the last character.
+	return strings.ToValidUTF8(text[:min(len(text), wire.MaxDetailBytes)], "")
 }
 
 func (l *Lease) release(ctx context.Context, request wire.ReleaseRequest) error {

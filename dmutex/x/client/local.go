@@ -37,7 +37,11 @@ func (a *acquisition) moveTo(to agent) {
 
 // sendOrMoveToLocal is like send. If the request waits at a remote agent and a local agent becomes
 // ready, sendOrMoveToLocal moves the request there, and returns errLocalIsReady.
-func (a *acquisition) sendOrMoveToLocal(ctx context.Context, request wire.AcquireRequest, response *wire.LeaseResponse) error {
+func (a *acquisition) sendOrMoveToLocal(
+	ctx context.Context,
+	request wire.AcquireRequest,
+	response *wire.LeaseResponse,
+) error {
 	if a.local || a.pinned || a.promoted || request.WaitMS == 0 || !a.client.agents.hasSeveral() {
 		return a.send(ctx, request, response)
 	}

@@ -244,13 +244,20 @@ func (a *acquisition) checkRepetition(ctx context.Context, ttl, took time.Durati
 	}
 	outcome := a.releaseUnusable(ctx)
 	if took < ttl/8 { // The link is fast enough, so the lease had almost no validity.
-		return &Error{Code: CodeNoQuorum, unextended: true, Message: fmt.Sprintf(
-			`the members do not extend the new lease, so %s; check "dmutex members"`, outcome)}
+		return &Error{
+			Code:       CodeNoQuorum,
+			unextended: true,
+			Message: fmt.Sprintf(
+				`the members do not extend the new lease, so %s; check "dmutex members"`, outcome),
+		}
 	}
 	a.client.agents.noteSilence(a.agent)
-	return &UnreachableError{Addr: a.agent.String(), Err: fmt.Errorf(
-		"%w: a response took %v, and the lease TTL is %v, so %s; use a nearer agent or a longer ttl",
-		ErrTooSlow, took.Round(time.Millisecond), ttl, outcome)}
+	return &UnreachableError{
+		Addr: a.agent.String(),
+		Err: fmt.Errorf(
+			"%w: a response took %v, and the lease TTL is %v, so %s; use a nearer agent or a longer ttl",
+			ErrTooSlow, took.Round(time.Millisecond), ttl, outcome),
+	}
 }
 
 // releaseUnusable releases a lease that the caller cannot keep, and describes the outcome. Unlike
@@ -307,7 +314,8 @@ func (a *acquisition) handleWaiting(request wire.AcquireRequest, response *Error
 // agent would then find the lock busy.
 func (a *acquisition) send(ctx context.Context, request wire.AcquireRequest, response *wire.LeaseResponse) error {
 	err := a.client.callLease(ctx, a.agent, a.name, "acquire", request, response, a.timeout())
-	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.Timeout == 0 && a.client.agents.hasSeveral() {
+	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.Timeout == 0 &&
+		a.client.agents.hasSeveral() {
 		return a.client.callLease(ctx, a.agent, a.name, "acquire", request, response, a.timeout())
 	}
 	return err
@@ -336,9 +344,18 @@ func (a *acquisition) timeout() time.Duration {
 // request returns the body of the next acquire call.
 func (a *acquisition) request() wire.AcquireRequest {
 	request := wire.AcquireRequest{
-		Secret: a.secret, WaitMS: ceilMS(a.remainingWait()), PollMS: pollTime.Milliseconds(), Label: a.opts.Label,
-		Shared: a.opts.Shared, Limit: a.opts.Limit, Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process,
-		Host: a.client.cfg.Host, TTLMS: cmp.Or(a.opts.TTL, a.maxTTL).Milliseconds(), StrictTTL: a.opts.TTL != 0,
+		Secret:    a.secret,
+		WaitMS:    ceilMS(a.remainingWait()),
+		PollMS:    pollTime.Milliseconds(),
+		Label:     a.opts.Label,
+		Shared:    a.opts.Shared,
+		Limit:     a.opts.Limit,
+		Brief:     a.opts.Brief,
+		BootID:    a.client.cfg.BootID,
+		Process:   a.opts.Process,
+		Host:      a.client.cfg.Host,
+		TTLMS:     cmp.Or(a.opts.TTL, a.maxTTL).Milliseconds(),
+		StrictTTL: a.opts.TTL != 0,
 	}
 	if a.opts.PrefetchToken && !a.opts.Shared {
 		request.TokenWaitMS = prefetchTime.Milliseconds()
@@ -452,7 +469,8 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 func (a *acquisition) withdraw(ctx context.Context, from agent, secret string) {
 	const timeout = 250 * time.Millisecond
 	if from != (agent{}) {
-		_ = a.client.callLease(context.WithoutCancel(ctx), from, a.name, "release", wire.ReleaseRequest{Secret: secret}, &struct{}{}, timeout)
+		_ = a.client.callLease(context.WithoutCancel(ctx), from, a.name, "release", wire.ReleaseRequest{Secret: secret},
+			&struct{}{}, timeout)
 	}
 }
 

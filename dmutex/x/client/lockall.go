@@ -49,7 +49,15 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 		Lock: func(ctx context.Context, held []*Lease) (*Lease, error) {
 			name := names[len(held)]
 			failed := latest.failed
-			latest = &acquisition{client: c, name: name, opts: locks[name], try: try, start: start, failed: failed, beganAgain: latest.beganAgain}
+			latest = &acquisition{
+				client:     c,
+				name:       name,
+				opts:       locks[name],
+				try:        try,
+				start:      start,
+				failed:     failed,
+				beganAgain: latest.beganAgain,
+			}
 			if len(held) > 0 {
 				latest.moveTo(held[0].agent)
 				latest.pinned = true
@@ -59,7 +67,8 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 			return lease, err
 		},
 		StepDown: func(l *Lease) context.Context { return l.stepDownCtx },
-		Unlock:   func(held []*Lease) { _ = Leases(held).Unlock(context.WithoutCancel(ctx)) }, // If this fails, the leases expire.
+		// If this fails, the leases expire.
+		Unlock: func(held []*Lease) { _ = Leases(held).Unlock(context.WithoutCancel(ctx)) },
 		Restart: func([]*Lease) error {
 			if failedOver { // Each agent is tried, even after MaxWait.
 				return nil
@@ -72,8 +81,13 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 // beginAgain records that LockAll begins again after a loss, or returns an error if it may not.
 func (a *acquisition) beginAgain() error {
 	if !a.mayBeginAgain() {
-		return &Error{Code: CodeNotHeld, Reason: ReasonExpired, Message: fmt.Sprintf(
-			"a lease ended while the lock %q was being acquired, and no time is left to begin again; repeat the call", a.name)}
+		return &Error{
+			Code:   CodeNotHeld,
+			Reason: ReasonExpired,
+			Message: fmt.Sprintf(
+				"a lease ended while the lock %q was being acquired, and no time is left to begin again; "+
+					"repeat the call", a.name),
+		}
 	}
 	a.beganAgain = true
 	return nil

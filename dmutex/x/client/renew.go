@@ -112,7 +112,10 @@ func (l *Lease) pace() time.Duration { return min(l.ttl, maxPace) }
 // renew makes a watch call, and waits for its response for half of the TTL, because the link may be
 // slow. The connection may also be stuck in the backoff of TCP after an outage. While the response
 // is overdue, renew therefore tries other connections, and fails as soon as one of them works.
-func (l *Lease) renew(ctx context.Context, request wire.WatchRequest) (response *wire.LeaseResponse, fresh bool, err error) {
+func (l *Lease) renew(
+	ctx context.Context,
+	request wire.WatchRequest,
+) (response *wire.LeaseResponse, fresh bool, err error) {
 	wait := time.Duration(request.WaitMS) * time.Millisecond
 	if l.ttl > maxPace {
 		var abandon context.CancelCauseFunc
@@ -138,7 +141,11 @@ func (l *Lease) renewUntilAnswered(ctx context.Context) {
 }
 
 // watch makes one watch call. It ends the lease if the agent reports that the lease has ended.
-func (l *Lease) watch(ctx context.Context, request wire.WatchRequest, timeout time.Duration) (response *wire.LeaseResponse, fresh bool, err error) {
+func (l *Lease) watch(
+	ctx context.Context,
+	request wire.WatchRequest,
+	timeout time.Duration,
+) (response *wire.LeaseResponse, fresh bool, err error) {
 	request.Secret = l.secret
 	response = &wire.LeaseResponse{}
 	sent := l.client.cfg.Clock()
@@ -184,7 +191,8 @@ func (l *Lease) apiToken(ctx context.Context) (token string) {
 	if len(known) == 1 || err != nil {
 		return known[0].text
 	}
-	_ = l.client.creds.authenticate(ctx, func(candidate string) error { // After an error, the last candidate is the best guess.
+	// After an error, the last candidate is the best guess.
+	_ = l.client.creds.authenticate(ctx, func(candidate string) error {
 		token = candidate
 		return l.client.exchange(ctx, l.agent, withToken(ctx, request, token), &struct{}{}, responseSlack)
 	})
@@ -215,7 +223,8 @@ func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
 	// restarted agent must renew the lease before then.
 	go func() {
 		var last wire.LeaseResponse
-		if response, err := http.ReadResponse(bufio.NewReader(conn), request); err == nil && decodeResponse(response, &last) == nil {
+		if response, err := http.ReadResponse(bufio.NewReader(conn), request); err == nil &&
+			decodeResponse(response, &last) == nil {
 			l.update(&last, sent)
 		}
 	}()

@@ -39,7 +39,8 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Hold
 		for {
 			var err error
 			var response wire.HoldersResponse
-			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d", lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
+			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d",
+				lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
 			at, err = c.tryEach(ctx, at, func(to agent) error {
 				return c.doAt(ctx, to, http.MethodGet, target, nil, &response, c.pollTimeout())
 			})

@@ -17,7 +17,10 @@ func flush(dir *os.File) error {
 	defer runtime.KeepAlive(dir)
 	const share = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE
 	const options = windows.FILE_DIRECTORY_FILE | windows.FILE_SYNCHRONOUS_IO_NONALERT
-	itself := windows.OBJECT_ATTRIBUTES{RootDirectory: windows.Handle(dir.Fd()), ObjectName: new(windows.NTUnicodeString)}
+	itself := windows.OBJECT_ATTRIBUTES{
+		RootDirectory: windows.Handle(dir.Fd()),
+		ObjectName:    new(windows.NTUnicodeString),
+	}
 	itself.Length = uint32(unsafe.Sizeof(itself))
 	var handle windows.Handle
 	err := windows.NtCreateFile(&handle, windows.FILE_WRITE_DATA|windows.SYNCHRONIZE, &itself,

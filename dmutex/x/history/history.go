@@ -171,7 +171,12 @@ func (h *History) entries() []wire.HistoryEntry {
 			text += fmt.Sprintf(", %d times in %v", e.count, status.Duration(e.last.Sub(e.first)))
 		}
 		entries = append(entries, wire.HistoryEntry{
-			Time: e.last, Age: status.Duration(age), Summary: cmp.Or(e.summary, e.text), Text: text, Count: e.count, Warning: e.warning,
+			Time:    e.last,
+			Age:     status.Duration(age),
+			Summary: cmp.Or(e.summary, e.text),
+			Text:    text,
+			Count:   e.count,
+			Warning: e.warning,
 		})
 	}
 	return entries
@@ -179,7 +184,11 @@ func (h *History) entries() []wire.HistoryEntry {
 
 // LastHour returns the entries and the spans of the last hour.
 func (h *History) LastHour() wire.History {
-	return wire.History{Entries: h.entries(), Uptime: status.Duration(time.Since(h.started)), Spans: h.timeline.lastHour(time.Now())}
+	return wire.History{
+		Entries: h.entries(),
+		Uptime:  status.Duration(time.Since(h.started)),
+		Spans:   h.timeline.lastHour(time.Now()),
+	}
 }
 
 // Follow makes the history record the events of a node, until the node stops. Call it once, right
@@ -220,8 +229,11 @@ func (h *History) Note(e *dmutex.Event) {
 		text = subject + ": " + text
 	}
 	h.add(entry{
-		last: time.Now(), summary: shorten(summaryOf(e.Message)), text: shorten(text),
-		detail: shorten(details(fieldsOf(e))), warning: e.Kind == dmutex.EventWarning,
+		last:    time.Now(),
+		summary: shorten(summaryOf(e.Message)),
+		text:    shorten(text),
+		detail:  shorten(details(fieldsOf(e))),
+		warning: e.Kind == dmutex.EventWarning,
 	})
 }
 
@@ -247,7 +259,13 @@ func (h *History) record(e dmutex.Event) {
 		h.timeline.lease(&e)
 		text := fmt.Sprintf("%s: lost contact with the holder %s", subjectOf(&e), holderOf(&e))
 		detail := after(e.Held) + tokenOf(&e) + "; the events of another member may show how its lease ended"
-		h.add(entry{last: e.Time, summary: subjectOf(&e) + ": lost contact with " + e.Host, text: text, detail: detail, warning: true})
+		h.add(entry{
+			last:    e.Time,
+			summary: subjectOf(&e) + ": lost contact with " + e.Host,
+			text:    text,
+			detail:  detail,
+			warning: true,
+		})
 	case dmutex.EventFailed:
 		h.failed(&e)
 	case dmutex.EventLost:
@@ -264,12 +282,25 @@ func (h *History) record(e dmutex.Event) {
 
 // lost records the loss of a lease of this node.
 func (h *History) lost(e *dmutex.Event) {
-	lost := dmutex.LostError{Lock: e.Lock, Reason: dmutex.LossReason(e.Reason), Missing: e.Missing, Diagnosis: e.Diagnosis, By: e.By}
+	lost := dmutex.LostError{
+		Lock:      e.Lock,
+		Reason:    dmutex.LossReason(e.Reason),
+		Missing:   e.Missing,
+		Diagnosis: e.Diagnosis,
+		By:        e.By,
+	}
 	reason := lost.Error() + withoutDurations(e.Detail) // Losses that differ only in their times are merged.
 	lost.Unrenewed = e.Unrenewed
 	text := fmt.Sprintf("lock %q was lost", e.Lock)
 	detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text) + explanation(e)
-	h.add(entry{last: e.Time, summary: summarize(e, "lost on"), text: text + " on " + e.Host, detail: detail, reason: reason, warning: true})
+	h.add(entry{
+		last:    e.Time,
+		summary: summarize(e, "lost on"),
+		text:    text + " on " + e.Host,
+		detail:  detail,
+		reason:  reason,
+		warning: true,
+	})
 }
 
 // notice records a notice or a warning of the node.
@@ -287,15 +318,23 @@ func (h *History) notice(e *dmutex.Event) {
 // fieldsOf returns the fields that explain a warning.
 func fieldsOf(e *dmutex.Event) logrus.Fields {
 	return logrus.Fields{
-		logfield.Error: e.Err, logfield.Diagnosis: e.Diagnosis, logfield.Missing: strings.Join(e.Missing, ", "),
-		logfield.Addr: e.Addr, logfield.Host: e.Host,
+		logfield.Error:     e.Err,
+		logfield.Diagnosis: e.Diagnosis,
+		logfield.Missing:   strings.Join(e.Missing, ", "),
+		logfield.Addr:      e.Addr,
+		logfield.Host:      e.Host,
 	}
 }
 
 // stillDown adds advice to the entry about a member that is down. It adds the entry if the member
 // has never been up.
 func (h *History) stillDown(e *dmutex.Event) {
-	down := entry{last: e.Time, text: e.Node + " is down", detail: ": check that it is running at " + e.Addr, warning: true}
+	down := entry{
+		last:    e.Time,
+		text:    e.Node + " is down",
+		detail:  ": check that it is running at " + e.Addr,
+		warning: true,
+	}
 	if !h.setDetail(down.key(), down.detail) {
 		h.add(down)
 	}
@@ -407,7 +446,14 @@ func (h *History) leaseEnded(e *dmutex.Event) {
 	text := fmt.Sprintf("%s: the lease of %s %s", subjectOf(e), holderOf(e), describeEnd(e))
 	lost := !released && e.Reason != "unknown"
 	failed := jobResult(e) == status.JobFailed
-	h.add(entry{last: e.Time, summary: summarizeEnd(e), text: text, detail: detail, reason: e.RequestID, warning: lost || failed})
+	h.add(entry{
+		last:    e.Time,
+		summary: summarizeEnd(e),
+		text:    text,
+		detail:  detail,
+		reason:  e.RequestID,
+		warning: lost || failed,
+	})
 }
 
 // summarize describes an event about a lease without its label.
@@ -463,7 +509,12 @@ func (h *History) acquired(e *dmutex.Event) {
 }
 
 func (h *History) released(e *dmutex.Event) {
-	released := entry{last: e.Time, summary: summarizeEnd(e), detail: after(e.Held) + explanation(e), reason: withoutDurations(e.Detail)}
+	released := entry{
+		last:    e.Time,
+		summary: summarizeEnd(e),
+		detail:  after(e.Held) + explanation(e),
+		reason:  withoutDurations(e.Detail),
+	}
 	released.warning = jobResult(e) == status.JobFailed
 	if acquired := h.takeUnfinished(e); acquired != nil {
 		released.text = acquired.text + " and " + cmp.Or(e.Reason, "released")
@@ -515,7 +566,13 @@ func (h *History) message(at time.Time, subject, text string, warning bool, fiel
 	case warning && subject == "":
 		h.add(entry{last: at, summary: summary, text: text, detail: details(fields), warning: true})
 	case warning:
-		h.add(entry{last: at, summary: subject + ": " + summary, text: subject + ": " + text, detail: details(fields), warning: true})
+		h.add(entry{
+			last:    at,
+			summary: subject + ": " + summary,
+			text:    subject + ": " + text,
+			detail:  details(fields),
+			warning: true,
+		})
 	}
 }
 

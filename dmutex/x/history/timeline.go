@@ -78,10 +78,20 @@ func (t *timeline) lease(e *dmutex.Event) {
 		mayContinue := s.Ongoing || s.Reason == wire.SpanUnobserved
 		return mayContinue && s.RequestID == e.RequestID && s.Name == e.Lock
 	})
-	s := &span{began: e.Time.Add(-e.Held), Span: wire.Span{
-		Kind: wire.SpanLease, Name: e.Lock, Ongoing: true, Host: e.Host, Label: e.Label,
-		RequestID: e.RequestID, Shared: e.Shared, Slot: e.Slot, Job: jobResult(e),
-	}}
+	s := &span{
+		began: e.Time.Add(-e.Held),
+		Span: wire.Span{
+			Kind:      wire.SpanLease,
+			Name:      e.Lock,
+			Ongoing:   true,
+			Host:      e.Host,
+			Label:     e.Label,
+			RequestID: e.RequestID,
+			Shared:    e.Shared,
+			Slot:      e.Slot,
+			Job:       jobResult(e),
+		},
+	}
 	switch e.Kind {
 	case dmutex.EventLeaseEnded:
 		s.end(e.Time, e.Reason)
@@ -194,7 +204,8 @@ func (t *timeline) lastHour(now time.Time) []wire.Span {
 	defer t.mu.Unlock()
 	before := &span{
 		Span:  wire.Span{Kind: wire.SpanUnknown, Ongoing: t.sampled.IsZero()},
-		began: now.Add(-historySpan), ended: t.complete,
+		began: now.Add(-historySpan),
+		ended: t.complete,
 	}
 	spans := []wire.Span{}
 	for _, s := range append([]*span{before}, t.spans...) {

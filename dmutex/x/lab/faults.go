@@ -90,7 +90,9 @@ func newMatrix(cfg LinksConfig) *matrix {
 // check panics if there is no such direction.
 func (m *matrix) check(from, to string) {
 	if !slices.Contains(m.pairs, pair{from, to}) {
-		panic(fmt.Sprintf("dmutextest: no link from %q to %q: the nodes are %q, and clients are not linked to each other", from, to, m.names))
+		panic(fmt.Sprintf(
+			"dmutextest: no link from %q to %q: the nodes are %q, and clients are not linked to each other",
+			from, to, m.names))
 	}
 }
 

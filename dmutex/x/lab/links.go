@@ -69,12 +69,14 @@ var _ Faults = (*Links)(nil)
 // Links. NewLinks fails inside a [testing/synctest] bubble.
 func NewLinks(cfg LinksConfig) (*Links, error) {
 	if inBubble() {
-		return nil, errors.New("dmutextest: real sockets do not work inside a testing/synctest bubble, because waiting for " +
+		return nil, errors.New("dmutextest: " +
+			"real sockets do not work inside a testing/synctest bubble, because waiting for " +
 			"a socket stops the bubble's clock: use NewMemory or StartMemory")
 	}
 	all := cfg.names()
 	if len(slices.Compact(slices.Clone(all))) != len(all) || slices.Contains(all, "") || len(cfg.Members) == 0 {
-		return nil, fmt.Errorf("dmutextest: nodes %q: there must be at least one member, and all names must be unique and not empty", all)
+		return nil, fmt.Errorf(
+			"dmutextest: nodes %q: there must be at least one member, and all names must be unique and not empty", all)
 	}
 	l := &Links{
 		members: slices.Sorted(slices.Values(cfg.Members)),

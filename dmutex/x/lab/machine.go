@@ -69,9 +69,14 @@ type Limits struct {
 
 func newMachine(n *TCPNetwork, name string, ip netip.Addr) *Machine {
 	return &Machine{
-		ClockRate: 1, net: n, name: name, ip: ip, epoch: time.Now(),
-		rng:   rand.New(rand.NewPCG(n.seed, uint64(len(n.machines)))), // The faults must be repeatable.
-		files: new(statedir.Memory), repaired: make(chan struct{}),
+		ClockRate: 1,
+		net:       n,
+		name:      name,
+		ip:        ip,
+		epoch:     time.Now(),
+		rng:       rand.New(rand.NewPCG(n.seed, uint64(len(n.machines)))), // The faults must be repeatable.
+		files:     new(statedir.Memory),
+		repaired:  make(chan struct{}),
 	}
 }
 
@@ -168,8 +173,15 @@ type Process struct {
 // state directory on the machine's disk if cfg.StateDir is not empty. A process runs one node.
 func (p *Process) Configure(cfg *dmutex.Config) {
 	hooks := testhook.Hooks{
-		Now: p.Now, Wall: p.wall, Seed: p.seed, Crash: p.killed, NewMutex: p.machine.newMutex, Listen: p.Listen,
-		Dial: func(ctx context.Context, to netip.AddrPort) (net.Conn, error) { return p.Dial(ctx, "tcp", to.String()) },
+		Now:      p.Now,
+		Wall:     p.wall,
+		Seed:     p.seed,
+		Crash:    p.killed,
+		NewMutex: p.machine.newMutex,
+		Listen:   p.Listen,
+		Dial: func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+			return p.Dial(ctx, "tcp", to.String())
+		},
 	}
 	limits := p.machine.Limits
 	hooks.ClockError = limits.ClockError

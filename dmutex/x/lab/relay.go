@@ -33,8 +33,12 @@ func newRelay(l *Links, from, to string) (*relay, error) {
 		return nil, fmt.Errorf("dmutextest: relay from %q to %q: %w", from, to, err)
 	}
 	return &relay{
-		links: l, from: from, to: to, tcp: tcp,
-		forward: l.net.Direction(from, to), back: l.net.Direction(to, from),
+		links:   l,
+		from:    from,
+		to:      to,
+		tcp:     tcp,
+		forward: l.net.Direction(from, to),
+		back:    l.net.Direction(to, from),
 	}, nil
 }
 
@@ -244,8 +248,11 @@ type pipe struct {
 
 func newPipe(c *conn, d *testbed.Direction) *pipe {
 	return &pipe{
-		conn: c, dir: d,
-		ended: make(chan struct{}), ready: make(chan struct{}, 1), room: make(chan struct{}, 1),
+		conn:  c,
+		dir:   d,
+		ended: make(chan struct{}),
+		ready: make(chan struct{}, 1),
+		room:  make(chan struct{}, 1),
 	}
 }
 
@@ -366,7 +373,8 @@ func (p *pipe) hold(c chunk) bool {
 	for {
 		link, changed := p.dir.Watch()
 		now := time.Now()
-		if latest := now.Add(link.Delay + link.Jitter); changed != c.linkChanged && link.Loss == 0 && link.BytesPerSecond == 0 && due.After(latest) {
+		if latest := now.Add(link.Delay + link.Jitter); changed != c.linkChanged && link.Loss == 0 &&
+			link.BytesPerSecond == 0 && due.After(latest) {
 			due = latest
 		}
 		wait := due.Sub(now)

@@ -78,7 +78,12 @@ type Node interface {
 	// The errors are those of dmutex.Mutex.Watch, and the cause of ctx if ctx ends while the call
 	// blocks. The call shares the watch of the lock with all other callers. That watch counts
 	// toward the node's limit until [WatchLinger] after the last call.
-	AwaitHolders(ctx context.Context, lock string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error)
+	AwaitHolders(
+		ctx context.Context,
+		lock string,
+		wait time.Duration,
+		done func([]status.Holder) bool,
+	) ([]status.Holder, error)
 
 	// Inspect is dmutex.Locker.Inspect. If lock is not empty, the result also describes that lock and
 	// its quorum tree.

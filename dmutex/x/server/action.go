@@ -30,7 +30,10 @@ func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
 		defer cancel()
 		forced, err := s.cfg.Node.ForceUnlock(ctx, name, request.LeaseID, request.Who)
 		s.audit(r, name, "ended", err, logrus.Fields{
-			logfield.LeaseID: request.LeaseID, logfield.Who: request.Who, logfield.Holder: forced.Node, logfield.Host: forced.Host,
+			logfield.LeaseID: request.LeaseID,
+			logfield.Who:     request.Who,
+			logfield.Holder:  forced.Node,
+			logfield.Host:    forced.Host,
 		}).Warn("an operator requested a forced unlock")
 		return forced, err
 	})(w, r, name)
@@ -44,7 +47,9 @@ func (s *Server) stepDown(w http.ResponseWriter, r *http.Request, name string) {
 		defer cancel()
 		err := s.cfg.Node.RequestStepDown(ctx, name, request.LeaseID, request.Who, request.Successor)
 		s.audit(r, name, "delivered", err, logrus.Fields{
-			logfield.LeaseID: request.LeaseID, logfield.Who: request.Who, logfield.OtherHost: request.Successor,
+			logfield.LeaseID:   request.LeaseID,
+			logfield.Who:       request.Who,
+			logfield.OtherHost: request.Successor,
 		}).Info("an operator requested a step-down")
 		return wire.StepDown{By: request.Who, Successor: request.Successor}, err
 	})(w, r, name)
@@ -59,6 +64,9 @@ func (s *Server) audit(r *http.Request, lock, success string, err error, fields 
 	}
 	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == "" })
 	return s.cfg.Log.WithFields(fields).WithFields(logrus.Fields{
-		logfield.Audit: true, logfield.Lock: lock, logfield.From: r.RemoteAddr, logfield.Outcome: outcome,
+		logfield.Audit:   true,
+		logfield.Lock:    lock,
+		logfield.From:    r.RemoteAddr,
+		logfield.Outcome: outcome,
 	})
 }

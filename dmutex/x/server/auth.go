@@ -84,9 +84,13 @@ func (c caller) denied(role apitoken.Role, where string) error {
 	if c.Prefix != "" {
 		has += fmt.Sprintf(" for names that begin with %q", c.Prefix)
 	}
-	return &client.Error{Code: client.CodePermissionDenied, Message: fmt.Sprintf(
-		`this call needs the role %[1]v %[2]s, but the API token has %[3]s: use another token, as created by "dmutex keygen --role %[1]v"`,
-		role, where, has)}
+	return &client.Error{
+		Code: client.CodePermissionDenied,
+		Message: fmt.Sprintf(
+			`this call needs the role %[1]v %[2]s, but the API token has %[3]s: `+
+				`use another token, as created by "dmutex keygen --role %[1]v"`,
+			role, where, has),
+	}
 }
 
 // attach stores c in the context of the request, where callerOf finds it.
@@ -188,7 +192,8 @@ func (a *authenticator) restore(token usedToken, lock string) caller {
 // empty token. Comparing hashes keeps the timing independent of the correct token.
 func hashOf(r *http.Request) tokenHash {
 	values := r.Header.Values("Authorization")
-	if len(values) != 1 || len(values[0]) < len(bearerPrefix) || !strings.EqualFold(values[0][:len(bearerPrefix)], bearerPrefix) {
+	if len(values) != 1 || len(values[0]) < len(bearerPrefix) ||
+		!strings.EqualFold(values[0][:len(bearerPrefix)], bearerPrefix) {
 		return sha256.Sum256(nil)
 	}
 	return sha256.Sum256([]byte(strings.TrimSpace(values[0][len(bearerPrefix):])))
@@ -265,6 +270,7 @@ func (a *authenticator) logRefusal(remote string) {
 	}
 	a.mu.Unlock()
 	if due {
-		a.log.WithFields(logrus.Fields{logfield.From: remote, logfield.Requests: count}).Warn("the API refused requests without a valid API token")
+		a.log.WithFields(logrus.Fields{logfield.From: remote, logfield.Requests: count}).Warn(
+			"the API refused requests without a valid API token")
 	}
 }

@@ -44,17 +44,20 @@ func validateAcquire(r *wire.AcquireRequest) error {
 	case r.Secret != "" && len(r.Secret) < minSecretBytes:
 		return badRequest("the secret is too short: use at least %d random characters, or omit it", minSecretBytes)
 	case namesLease(r.Secret):
-		return badRequest("the secret contains %q, like that of a lease: choose a new secret without that character", secretSeparator)
+		return badRequest("the secret contains %q, like that of a lease: choose a new secret without that character",
+			secretSeparator)
 	case r.PollMS != 0 && r.Secret == "":
 		return badRequest("poll_ms requires a secret, by which the agent recognizes the repeated call")
 	case r.Limit < 0 || r.Limit > dmutex.MaxSlots:
 		return badRequest("limit is %d: use 1 to %d slots, or omit it for a mutex", r.Limit, dmutex.MaxSlots)
 	case r.Shared && r.Limit != 0:
-		return badRequest("shared and limit exclude each other: use shared for any number of readers, or limit for a semaphore")
+		return badRequest(
+			"shared and limit exclude each other: use shared for any number of readers, or limit for a semaphore")
 	case r.Shared && wantsToken:
 		return errSharedToken()
 	}
-	return errors.Join(validateWait("wait_ms", r.WaitMS), validateWait("poll_ms", r.PollMS), validateWait("token_wait_ms", r.TokenWaitMS))
+	return errors.Join(validateWait("wait_ms", r.WaitMS), validateWait("poll_ms", r.PollMS),
+		validateWait("token_wait_ms", r.TokenWaitMS))
 }
 
 func validateRenew(r *wire.RenewRequest) error { return validateSecret(r.Secret) }
@@ -90,9 +93,11 @@ func readBody[B any](w http.ResponseWriter, r *http.Request, body *B, validate f
 	text, err := io.ReadAll(io.LimitReader(r.Body, maxBodyBytes+1))
 	switch {
 	case err != nil:
-		return withStatus(http.StatusRequestTimeout, badRequest("the body did not arrive within %v: %v", bodyTimeout, err))
+		return withStatus(http.StatusRequestTimeout,
+			badRequest("the body did not arrive within %v: %v", bodyTimeout, err))
 	case len(text) > maxBodyBytes:
-		return withStatus(http.StatusRequestEntityTooLarge, badRequest("the body is too long: the limit is %d bytes", maxBodyBytes))
+		return withStatus(http.StatusRequestEntityTooLarge,
+			badRequest("the body is too long: the limit is %d bytes", maxBodyBytes))
 	case r.URL.RawQuery != "":
 		return badRequest("this call takes no query: send a JSON object as the body (fields: %s)", fieldsOf(body))
 	}

@@ -90,7 +90,8 @@ func closeWrite(c net.Conn) error {
 
 // refuseInPlainText responds to a request that net/http will not see.
 func refuseInPlainText(to net.Conn, code int, text string) {
-	accepts(to, fmt.Appendf(nil, "HTTP/1.0 %d %s\r\nContent-Length: %d\r\n\r\n%s\n", code, http.StatusText(code), len(text)+1, text))
+	accepts(to, fmt.Appendf(nil, "HTTP/1.0 %d %s\r\nContent-Length: %d\r\n\r\n%s\n",
+		code, http.StatusText(code), len(text)+1, text))
 }
 
 // lineCounter counts the lines since the last empty line. It does not know where a request begins,

@@ -42,16 +42,20 @@ func (i *issuer) admit(sequence uint64, mode access) error {
 	i.Unused = slices.DeleteFunc(i.Unused, func(n uint64) bool { return n == sequence })
 	switch {
 	case sequence != 0 && !unused:
-		return &client.Error{Code: client.CodeOutOfOrder, Message: "this write was ignored, because its number is used up or unknown: " +
-			"read the value to see whether a copy of the write took effect"}
+		return &client.Error{
+			Code: client.CodeOutOfOrder,
+			Message: "this write was ignored, because its number is used up or unknown: " +
+				"read the value to see whether a copy of the write took effect",
+		}
 	case unused && sequence == i.Latest:
 		return nil
 	}
 	i.Latest++
 	i.Unused = append(i.Unused[max(0, len(i.Unused)+1-maxUnused):], i.Latest)
 	return &client.Error{
-		Code: client.CodeSequenceNeeded, Sequence: i.Latest,
-		Message: "this write has not taken effect: repeat it with the field sequence in the header " + sequenceHeader,
+		Code:     client.CodeSequenceNeeded,
+		Sequence: i.Latest,
+		Message:  "this write has not taken effect: repeat it with the field sequence in the header " + sequenceHeader,
 	}
 }
 
@@ -80,7 +84,8 @@ func withValueSecret[B any](s *Server, mode access, validate func(*B) error, cal
 func (l *lease) serveDelegated(ctx context.Context, header http.Header, mode access, work storageWork) (any, error) {
 	sequence, err := strconv.ParseUint(header.Get(sequenceHeader), 10, 64)
 	if err != nil && header.Get(sequenceHeader) != "" {
-		return nil, badRequest("the header %s is not a number: omit it, or send the number that the agent has issued", sequenceHeader)
+		return nil, badRequest("the header %s is not a number: omit it, or send the number that the agent has issued",
+			sequenceHeader)
 	}
 	ctx, cancel := withStorageTimeout(ctx, l.server.storageTimeout())
 	defer cancel()
@@ -127,7 +132,10 @@ func (l *lease) acquireGate(ctx context.Context, sequence uint64) error {
 	case l.gate <- struct{}{}:
 		return nil
 	case <-time.After(l.server.storageTimeout() - l.server.pace()):
-		return &client.Error{Code: client.CodeOverloaded, Message: "too many calls under this lease are waiting for its value: try again later"}
+		return &client.Error{
+			Code:    client.CodeOverloaded,
+			Message: "too many calls under this lease are waiting for its value: try again later",
+		}
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

@@ -26,13 +26,19 @@ func ErrorOf(err error) *client.Error {
 		causes := e.Unwrap()
 		message := strings.TrimSuffix(e.Error(), ": "+causes[len(causes)-1].Error())
 		waiting := status.Waiting{
-			Missing: e.Missing, Diagnosis: e.Diagnosis, Joining: e.Joining,
-			Starting: e.Starting, StartupWait: status.Duration(e.StartupWait),
+			Missing:     e.Missing,
+			Diagnosis:   e.Diagnosis,
+			Joining:     e.Joining,
+			Starting:    e.Starting,
+			StartupWait: status.Duration(e.StartupWait),
 		}
 		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: waiting}
 	}
 	if errors.Is(err, dmutex.ErrOverloaded) || errors.Is(err, dmutex.ErrConfigMismatch) {
-		return &client.Error{Code: codeOf(err), Message: strings.TrimSuffix(err.Error(), ": "+context.DeadlineExceeded.Error())}
+		return &client.Error{
+			Code:    codeOf(err),
+			Message: strings.TrimSuffix(err.Error(), ": "+context.DeadlineExceeded.Error()),
+		}
 	}
 	return &client.Error{Code: codeOf(err), Message: err.Error()}
 }
@@ -89,7 +95,10 @@ func badRequest(format string, args ...any) *client.Error {
 }
 
 func errMembersTooSlow() error {
-	return &client.Error{Code: client.CodeNoQuorum, Message: `too few members responded in time: try again, and check "dmutex members"`}
+	return &client.Error{
+		Code:    client.CodeNoQuorum,
+		Message: `too few members responded in time: try again, and check "dmutex members"`,
+	}
 }
 
 // blameDisks replaces a failure with CodeNoQuorum by an error that names the members whose disks
@@ -108,12 +117,17 @@ func (s *Server) blameDisks(failure *client.Error) *client.Error {
 	if node.Outage == "" || broken == nil {
 		return failure
 	}
-	return &client.Error{Code: client.CodeNoStorage, Message: fmt.Sprintf(
-		`members cannot write to their state directories (%s): see "dmutex status" for the cause`, strings.Join(broken, ", "))}
+	return &client.Error{
+		Code: client.CodeNoStorage,
+		Message: fmt.Sprintf(
+			`members cannot write to their state directories (%s): see "dmutex status" for the cause`,
+			strings.Join(broken, ", ")),
+	}
 }
 
 func errSharedToken() error {
-	return badRequest("a shared lease has no fencing token, because readers would fence each other off: ask for a token only with an exclusive lease")
+	return badRequest("a shared lease has no fencing token, because readers would fence each other off: " +
+		"ask for a token only with an exclusive lease")
 }
 
 func errClosing() *client.Error {
@@ -121,12 +135,15 @@ func errClosing() *client.Error {
 }
 
 func errNoSuchPath() error {
-	return withStatus(http.StatusNotFound, badRequest("this agent has no such path: the calls of the API begin with /v1/, as in GET /v1/status"))
+	return withStatus(http.StatusNotFound,
+		badRequest("this agent has no such path: the calls of the API begin with /v1/, as in GET /v1/status"))
 }
 
 func errBadPath() error {
-	return withStatus(http.StatusNotFound, badRequest("the path must be %s and the name of a lock as one escaped segment "+
-		"(write / as %%2F); in a POST, a call such as /acquire must follow, and in a PUT, /value; to list all locks, use GET /v1/cluster", locksPath))
+	return withStatus(http.StatusNotFound,
+		badRequest("the path must be %s and the name of a lock as one escaped segment "+
+			"(write / as %%2F); in a POST, a call such as /acquire must follow, and in a PUT, /value; "+
+			"to list all locks, use GET /v1/cluster", locksPath))
 }
 
 // statusError is an error whose HTTP status does not follow from its code.

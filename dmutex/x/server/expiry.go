@@ -231,8 +231,11 @@ func (l *lease) check(exited int) {
 	l.mu.Unlock()
 	if reason != "" && held != nil { // The lock is released first, because the log may be slow.
 		l.server.cfg.Log.WithFields(logrus.Fields{
-			logfield.Lock: l.name, logfield.Host: held.Host(), logfield.Reason: reason,
-			logfield.RequestID: held.RequestID(), logfield.LeaseID: held.ID(),
+			logfield.Lock:      l.name,
+			logfield.Host:      held.Host(),
+			logfield.Reason:    reason,
+			logfield.RequestID: held.RequestID(),
+			logfield.LeaseID:   held.ID(),
 		}).Info("lease ended without a release")
 	}
 }

@@ -49,8 +49,11 @@ func allowHalfClose(next http.Handler) http.Handler {
 		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer cancel()
 		p := &probingWriter{
-			ResponseWriter: w, conn: conn, isHead: r.Method == http.MethodHead,
-			responding: make(chan struct{}), probed: make(chan struct{}),
+			ResponseWriter: w,
+			conn:           conn,
+			isHead:         r.Method == http.MethodHead,
+			responding:     make(chan struct{}),
+			probed:         make(chan struct{}),
 		}
 		p.stop = context.AfterFunc(r.Context(), func() {
 			if !p.probe() {

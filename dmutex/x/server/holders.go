@@ -40,7 +40,8 @@ func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, name string)
 		return
 	}
 	defer s.leases.freeSpareConn(prefix)
-	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // The call may block for longer than limitBody allows.
+	// The call may block for longer than limitBody allows.
+	_ = http.NewResponseController(w).SetReadDeadline(time.Time{})
 	response, err := s.awaitHolders(r.Context(), name, index, pollTime(r.Context(), waitMS))
 	if err != nil {
 		writeError(w, err)
@@ -51,7 +52,11 @@ func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, name string)
 
 // awaitHolders returns the holders of a lock as soon as their index differs from the given one, or
 // when wait has passed. It fails if the holders are still unknown after inspectTimeout.
-func (s *Server) awaitHolders(ctx context.Context, name, index string, wait time.Duration) (*wire.HoldersResponse, error) {
+func (s *Server) awaitHolders(
+	ctx context.Context,
+	name, index string,
+	wait time.Duration,
+) (*wire.HoldersResponse, error) {
 	from := callerOf(ctx)
 	free, err := s.pools.watches.take(claim{from.Prefix, name, 1})
 	if err != nil {
@@ -95,7 +100,8 @@ func parseHoldersQuery(r *http.Request) (index string, waitMS int64, err error) 
 			err = strconv.ErrSyntax
 		}
 		if err != nil {
-			return "", 0, badRequest("the parameter %.20q is invalid: use index=INDEX from the previous response, and optionally wait_ms=MILLISECONDS",
+			return "", 0, badRequest("the parameter %.20q is invalid: "+
+				"use index=INDEX from the previous response, and optionally wait_ms=MILLISECONDS",
 				key+"="+values[0])
 		}
 	}

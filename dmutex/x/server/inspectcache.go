@@ -65,14 +65,18 @@ func (c *inspectionCache) inspect(ctx context.Context, lock string) (status.Clus
 func (c *inspectionCache) find(lock string) (in *inspection, isNew bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.byLock, func(_ string, in *inspection) bool { return !in.expires.IsZero() && !time.Now().Before(in.expires) })
+	maps.DeleteFunc(c.byLock, func(_ string, in *inspection) bool {
+		return !in.expires.IsZero() && !time.Now().Before(in.expires)
+	})
 	if in := c.byLock[lock]; in != nil {
 		return in, false, nil
 	}
 	if lock != "" && len(c.byLock) >= maxCached {
 		return nil, false, &client.Error{
-			Code:    client.CodeOverloaded,
-			Message: fmt.Sprintf("status pages already show %d different locks of this agent: choose one of those locks, or none", maxCached),
+			Code: client.CodeOverloaded,
+			Message: fmt.Sprintf(
+				"status pages already show %d different locks of this agent: choose one of those locks, or none",
+				maxCached),
 		}
 	}
 	c.byLock[lock] = &inspection{done: make(chan struct{})}

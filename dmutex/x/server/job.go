@@ -63,7 +63,11 @@ func (s *Server) finish(ctx context.Context, name string, held proxy.Lease, requ
 }
 
 func (s *Server) logJob(name string, held proxy.Lease) *logrus.Entry {
-	return s.cfg.Log.WithFields(logrus.Fields{logfield.Lock: name, logfield.Host: held.Host(), logfield.LeaseID: held.ID()})
+	return s.cfg.Log.WithFields(logrus.Fields{
+		logfield.Lock:    name,
+		logfield.Host:    held.Host(),
+		logfield.LeaseID: held.ID(),
+	})
 }
 
 // forget serves POST /v1/locks/{name}/forget.

@@ -128,7 +128,10 @@ func (cs *confirmers) answer(name string, check time.Duration, limit int) (<-cha
 	case c != nil && c.expiry.Stop():
 		c.expiry.Reset(lifetime)
 	case len(cs.locks) >= limit:
-		return nil, &client.Error{Code: client.CodeOverloaded, Message: "the agent has reached its limit of confirmed locks; try again later"}
+		return nil, &client.Error{
+			Code:    client.CodeOverloaded,
+			Message: "the agent has reached its limit of confirmed locks; try again later",
+		}
 	default:
 		c = &confirmer{asked: make(chan struct{}), answered: make(chan struct{})}
 		c.expiry = time.AfterFunc(lifetime, func() { cs.remove(name, c) })

@@ -102,9 +102,18 @@ func (l *lease) startWaiting(request *wire.AcquireRequest) {
 	// from more members than a quorum needs, which costs messages but lets the lease survive a
 	// member's failure.
 	opts := proxy.Request{
-		Lock: l.name, Try: request.WaitMS == 0, Label: request.Label, Ticket: l.ticket, LongHold: !request.Brief, OnWaiting: l.onWaiting,
-		Shared: request.Shared, Limit: request.Limit, Token: request.Token || request.TokenWaitMS > 0, Host: request.Host,
-		TTL: l.terms.TTL, StrictTTL: request.StrictTTL,
+		Lock:      l.name,
+		Try:       request.WaitMS == 0,
+		Label:     request.Label,
+		Ticket:    l.ticket,
+		LongHold:  !request.Brief,
+		OnWaiting: l.onWaiting,
+		Shared:    request.Shared,
+		Limit:     request.Limit,
+		Token:     request.Token || request.TokenWaitMS > 0,
+		Host:      request.Host,
+		TTL:       l.terms.TTL,
+		StrictTTL: request.StrictTTL,
 	}
 	if request.Process.PID > 1 {
 		opts.PID = request.Process.PID
@@ -400,10 +409,15 @@ func (l *lease) report() *wire.LeaseResponse {
 	deadline = min(deadline, l.terms.Expires)
 	now := cfg.Clock()
 	response := &wire.LeaseResponse{
-		ID: l.held.ID(), Slot: l.held.Slot(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.terms.Token,
+		ID:    l.held.ID(),
+		Slot:  l.held.Slot(),
+		TTLMS: l.terms.TTL.Milliseconds(),
+		Token: l.terms.Token,
 		// The agent's clock may run fast while the caller's clock runs slow.
-		ValidMS:   int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),
-		Resumable: cfg.Locks.Suspends(), StepDown: l.reportedStepDown, Restarting: l.suspended,
+		ValidMS:    int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),
+		Resumable:  cfg.Locks.Suspends(),
+		StepDown:   l.reportedStepDown,
+		Restarting: l.suspended,
 	}
 	if l.terms.SharedClock {
 		response.NowNS = int64(now)

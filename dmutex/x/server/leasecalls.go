@@ -124,7 +124,9 @@ func (s *Server) acquire(ctx context.Context, name string, request *wire.Acquire
 // unless the call repeats an earlier one.
 func (s *Server) openAndLockLease(from caller, name, secret string, request *wire.AcquireRequest) (*lease, error) {
 	created := s.newLease(name, ticketOf(name, secret), terms{
-		TTL: milliseconds(max(0, request.TTLMS)), Shared: request.Shared, Polls: request.PollMS > 0,
+		TTL:         milliseconds(max(0, request.TTLMS)),
+		Shared:      request.Shared,
+		Polls:       request.PollMS > 0,
 		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
 	})
 	created.prefix = from.Prefix
@@ -152,8 +154,14 @@ func (s *Server) openAndLockLease(from caller, name, secret string, request *wir
 
 func (s *Server) newLease(name, ticket string, t terms) *lease {
 	return &lease{
-		server: s, name: name, ticket: ticket, terms: t,
-		mu: async.NewMutex(), storing: make(chan struct{}, 1), gate: make(chan struct{}, 1), changed: make(chan struct{}),
+		server:  s,
+		name:    name,
+		ticket:  ticket,
+		terms:   t,
+		mu:      async.NewMutex(),
+		storing: make(chan struct{}, 1),
+		gate:    make(chan struct{}, 1),
+		changed: make(chan struct{}),
 	}
 }
 

@@ -46,23 +46,30 @@ func newLimitedServer(handler http.Handler, maxConns func() int,
 	certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error), logger logrus.FieldLogger,
 ) limitedServer {
 	limiter := &connLimiter{
-		limit: maxConns, log: logger, sources: make(map[string]int), idle: make(map[*conn]time.Time),
-		turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), freed: make(chan struct{}, 1),
+		limit:   maxConns,
+		log:     logger,
+		sources: make(map[string]int),
+		idle:    make(map[*conn]time.Time),
+		turns:   make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		freed:   make(chan struct{}, 1),
 	}
 	if certificate != nil {
 		// HTTP/2 is not offered, because the limits count one connection for each blocking call.
 		limiter.tls = &tls.Config{GetCertificate: certificate, MinVersion: tls.VersionTLS12}
 	}
-	return limitedServer{limiter: limiter, Server: &http.Server{
-		Handler:                      limitBody(limitAnonymousRequests(handler)),
-		DisableGeneralOptionsHandler: true, // That handler would bypass the limits.
-		ConnContext:                  withConn,
-		ConnState:                    limiter.track,
-		ReadHeaderTimeout:            headerTimeout,
-		IdleTimeout:                  idleTimeout,
-		MaxHeaderBytes:               maxHeaderBytes,
-		ErrorLog:                     log.New(logWriter{logger}, "", 0),
-	}}
+	return limitedServer{
+		limiter: limiter,
+		Server: &http.Server{
+			Handler:                      limitBody(limitAnonymousRequests(handler)),
+			DisableGeneralOptionsHandler: true, // That handler would bypass the limits.
+			ConnContext:                  withConn,
+			ConnState:                    limiter.track,
+			ReadHeaderTimeout:            headerTimeout,
+			IdleTimeout:                  idleTimeout,
+			MaxHeaderBytes:               maxHeaderBytes,
+			ErrorLog:                     log.New(logWriter{logger}, "", 0),
+		},
+	}
 }
 
 // Serve accepts requests until the server is shut down, and then returns nil. Several listeners

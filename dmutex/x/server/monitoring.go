@@ -30,7 +30,8 @@ func (s *Server) monitoringConns() int { return max(2, min(maxMonitoringConns, s
 // It returns nil when the caller closes the listener. Shutdown does not affect it.
 func (s *Server) ServeMonitoring(listener net.Listener) error {
 	m := &monitoring{server: s, scrapes: make(chan struct{}, s.monitoringConns()/2)}
-	server := newLimitedServer(allowHalfClose(checkOrigin(m, func() bool { return true })), s.monitoringConns, nil, s.cfg.Log)
+	server := newLimitedServer(allowHalfClose(checkOrigin(m, func() bool { return true })), s.monitoringConns, nil,
+		s.cfg.Log)
 	// Otherwise a client could occupy its connection with requests whose responses it never reads.
 	server.SetKeepAlivesEnabled(false)
 	defer func() { _ = server.Close() }()
@@ -79,7 +80,10 @@ func (m *monitoring) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	case m.scrapes <- struct{}{}:
 		defer func() { <-m.scrapes }()
 	default:
-		writeError(w, &client.Error{Code: client.CodeOverloaded, Message: "too many callers are reading the metrics; try again later"})
+		writeError(w, &client.Error{
+			Code:    client.CodeOverloaded,
+			Message: "too many callers are reading the metrics; try again later",
+		})
 		return
 	}
 	p := m.currentPage(r)

@@ -82,7 +82,8 @@ func isMountedPageFile(r *http.Request) bool {
 
 func errNoTokens() error {
 	return &client.Error{
-		Code:    client.CodeUnauthorized,
-		Message: "this address requires an API token, but the program has set none: it must set dmutexhttp.Options.Tokens",
+		Code: client.CodeUnauthorized,
+		Message: "this address requires an API token, but the program has set none: " +
+			"it must set dmutexhttp.Options.Tokens",
 	}
 }

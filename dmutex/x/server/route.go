@@ -115,12 +115,15 @@ func (s *Server) findRoute(r *http.Request) (*route, string, error) {
 	if method == http.MethodHead || probesWithOptions {
 		method = http.MethodGet
 	}
-	if i := slices.IndexFunc(s.routes, func(to route) bool { return to.path == pattern && to.method == method }); i >= 0 {
+	if i := slices.IndexFunc(s.routes, func(to route) bool {
+		return to.path == pattern && to.method == method
+	}); i >= 0 {
 		return &s.routes[i], name, nil
 	}
 	other := slices.IndexFunc(s.routes, func(to route) bool { return to.path == pattern })
 	switch ofLock := strings.HasPrefix(r.URL.Path+"/", locksPath); {
-	case pattern == lockPattern && slices.Contains([]string{http.MethodPost, http.MethodPut}, method): // The call is missing.
+	// The call is missing.
+	case pattern == lockPattern && slices.Contains([]string{http.MethodPost, http.MethodPut}, method):
 		return nil, "", errBadPath()
 	case other >= 0:
 		return nil, "", withStatus(http.StatusMethodNotAllowed,
@@ -168,7 +171,14 @@ func withBody[B any](validate func(*B) error, call callFunc[B]) handler {
 
 // serveCall decodes the request into body, which holds the defaults, and responds with the result
 // of call.
-func serveCall[B any](w http.ResponseWriter, r *http.Request, name string, body *B, validate func(*B) error, call callFunc[B]) {
+func serveCall[B any](
+	w http.ResponseWriter,
+	r *http.Request,
+	name string,
+	body *B,
+	validate func(*B) error,
+	call callFunc[B],
+) {
 	if err := readBody(w, r, body, validate); err != nil {
 		writeError(w, err)
 		return

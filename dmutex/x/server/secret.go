@@ -66,7 +66,8 @@ func (l *lease) hasSuffix(secret string) bool {
 
 func errUnknownLease() *client.Error {
 	return &client.Error{
-		Code: client.CodeNotHeld, Reason: client.ReasonUnknown,
+		Code:    client.CodeNotHeld,
+		Reason:  client.ReasonUnknown,
 		Message: "this agent has no such lease: it has ended, or the secret belongs to another lock or another agent",
 	}
 }

@@ -56,9 +56,13 @@ func (u *usage) add(prefix string, n int) {
 }
 
 func errShareUsedUp(prefix, resource string) *client.Error {
-	return &client.Error{Code: client.CodeOverloaded, Message: fmt.Sprintf(
-		"the API tokens with the prefix %q have used up their share of the agent's %s: use fewer at a time, or try again later",
-		prefix, resource)}
+	return &client.Error{
+		Code: client.CodeOverloaded,
+		Message: fmt.Sprintf(
+			"the API tokens with the prefix %q have used up their share of the agent's %s: "+
+				"use fewer at a time, or try again later",
+			prefix, resource),
+	}
 }
 
 // pools are the shares of the resources whose limits are enforced elsewhere, mostly by the node.
@@ -80,7 +84,11 @@ func newPools(maxLeases int) *pools {
 		updates:       pool{resource: "updates of values and jobs", limit: proxy.MaxUpdates},
 		scans:         pool{resource: "reads of values", limit: proxy.MaxScans},
 		inspections:   pool{resource: "inspections", limit: proxy.MaxInspections, linger: time.Second},
-		actions:       pool{resource: "forced unlocks and step-downs", limit: proxy.MaxActions, linger: time.Second / 4},
+		actions: pool{
+			resource: "forced unlocks and step-downs",
+			limit:    proxy.MaxActions,
+			linger:   time.Second / 4,
+		},
 	}
 }
 

@@ -88,7 +88,8 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	if s.isRestarting() {
 		s.awaitStorageCalls()
 		if err := s.cfg.Locks.Suspend(); err != nil {
-			s.cfg.Log.WithError(err).Warn("cannot save the leases for the next agent, so this agent waits for their holders to finish")
+			s.cfg.Log.WithError(err).Warn(
+				"cannot save the leases for the next agent, so this agent waits for their holders to finish")
 			s.Drain()
 		}
 	}
@@ -99,7 +100,8 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 		select {
 		case <-s.leases.empty:
 		case <-ctx.Done():
-			err = fmt.Errorf("the agent stopped while commands were still running (%w); their locks remain held until the leases expire", ctx.Err())
+			err = fmt.Errorf("the agent stopped while commands were still running (%w); "+
+				"their locks remain held until the leases expire", ctx.Err())
 		}
 	}
 	if err == nil {

@@ -110,7 +110,9 @@ func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (st
 		cluster.Assess()
 	}
 	// Copy the locks, because the cache shares them with other requests.
-	cluster.Locks = slices.DeleteFunc(append([]status.Lock{}, cluster.Locks...), func(l status.Lock) bool { return !selects(ctx, query, l.Name) })
+	cluster.Locks = slices.DeleteFunc(append([]status.Lock{}, cluster.Locks...), func(l status.Lock) bool {
+		return !selects(ctx, query, l.Name)
+	})
 	cluster.Locks, cluster.Omitted = truncate(cluster.Locks, limit)
 	return cluster, err
 }
@@ -141,7 +143,8 @@ func (s *Server) getHistory(_ context.Context, query url.Values, _ string) (wire
 // selects reports whether a name satisfies the parameters prefix and match, and is within the
 // prefix of the caller's token.
 func selects(ctx context.Context, query url.Values, name string) bool {
-	return callerOf(ctx).Covers(name) && strings.HasPrefix(name, query.Get("prefix")) && strings.Contains(name, query.Get("match"))
+	return callerOf(ctx).Covers(name) && strings.HasPrefix(name, query.Get("prefix")) &&
+		strings.Contains(name, query.Get("match"))
 }
 
 func parseLimit(query url.Values) (int, error) {

@@ -67,7 +67,13 @@ func parseStorageHeader(header http.Header) (secret string, sequence uint64, err
 
 // inOrder calls work with the lease that the header names, unless the call is a write that another
 // call has overtaken. The calls of one lease run one at a time. inOrder does not renew the lease.
-func (s *Server) inOrder(ctx context.Context, name string, header http.Header, mode access, work storageWork) (any, error) {
+func (s *Server) inOrder(
+	ctx context.Context,
+	name string,
+	header http.Header,
+	mode access,
+	work storageWork,
+) (any, error) {
 	secret, sequence, err := parseStorageHeader(header)
 	if err != nil {
 		return nil, err
@@ -121,10 +127,13 @@ func (l *lease) advance(secret string, sequence uint64, mode access) error {
 			"send it in the header %s", valueSecretHeader)
 	}
 	if mode&writes != 0 && sequence <= l.terms.Sequence {
-		return &client.Error{Code: client.CodeOutOfOrder, Message: fmt.Sprintf(
-			"this write was ignored, because its %s %d is not above the %d of an earlier request: "+
-				"read to see whether a copy of it took effect",
-			sequenceHeader, sequence, l.terms.Sequence)}
+		return &client.Error{
+			Code: client.CodeOutOfOrder,
+			Message: fmt.Sprintf(
+				"this write was ignored, because its %s %d is not above the %d of an earlier request: "+
+					"read to see whether a copy of it took effect",
+				sequenceHeader, sequence, l.terms.Sequence),
+		}
 	}
 	l.terms.Sequence = max(l.terms.Sequence, sequence)
 	l.saveIfStopping()

@@ -30,7 +30,8 @@ func validateWrite(r *wire.WriteRequest) error {
 	case size > dmutex.MaxValueBytes:
 		return badRequest("the data has %d bytes, but a value has at most %d", size, dmutex.MaxValueBytes)
 	case r.TTLMS < 0 || r.TTLMS > maxRetentionMS:
-		return badRequest("ttl_ms is %d: use 1 to %d milliseconds, or omit it for a value that never expires", r.TTLMS, maxRetentionMS)
+		return badRequest("ttl_ms is %d: use 1 to %d milliseconds, or omit it for a value that never expires",
+			r.TTLMS, maxRetentionMS)
 	case r.TTLMS != 0 && !r.Expires.IsZero():
 		return badRequest("both ttl_ms and expires are set: send only one of them")
 	}
@@ -153,7 +154,11 @@ func (s *Server) write(ctx context.Context, name string, held proxy.Lease, reque
 		return data, expires
 	})
 	if err == nil && mismatch {
-		err = &client.Error{Code: client.CodeMismatch, Message: fmt.Sprintf("the value of %q is not the expected one", name), Value: value}
+		err = &client.Error{
+			Code:    client.CodeMismatch,
+			Message: fmt.Sprintf("the value of %q is not the expected one", name),
+			Value:   value,
+		}
 	}
 	return value, err
 }

@@ -52,15 +52,23 @@ type member struct {
 // down, the other members have noticed that.
 func newCluster(l Layout, o Options, out outage) (*cluster, error) {
 	c := &cluster{
-		Options: o, outage: out, layout: l,
-		rand: rand.New(rand.NewPCG(o.Seed, 1)), network: rand.New(rand.NewPCG(o.Seed, 2)),
-		locks: newLocks(len(l.Sites)), calls: make(map[node.CallID]*call),
+		Options: o,
+		outage:  out,
+		layout:  l,
+		rand:    rand.New(rand.NewPCG(o.Seed, 1)),
+		network: rand.New(rand.NewPCG(o.Seed, 2)),
+		locks:   newLocks(len(l.Sites)),
+		calls:   make(map[node.CallID]*call),
 	}
 	for site, name := range l.Sites {
 		core, err := node.New(node.Config{
-			Name: name, Members: l.Sites, PersistentState: new(node.PersistentState),
-			LeaseTTL: node.Duration(o.TTL), Drift: drift, Tracer: o.tracer,
-			Incarnation: node.Incarnation{Start: wallClock, Random: c.rand.Uint64()},
+			Name:            name,
+			Members:         l.Sites,
+			PersistentState: new(node.PersistentState),
+			LeaseTTL:        node.Duration(o.TTL),
+			Drift:           drift,
+			Tracer:          o.tracer,
+			Incarnation:     node.Incarnation{Start: wallClock, Random: c.rand.Uint64()},
 		}, c.instant(), wallClock+int64(c.now))
 		if err != nil {
 			return nil, err

@@ -130,7 +130,8 @@ func parseRoundTrips(fields []string) ([]time.Duration, error) {
 		ms, err := strconv.ParseFloat(field, 64)
 		inRange := ms >= 0 && ms <= float64(maxRoundTrip.Milliseconds()) // NaN is not in range.
 		if err != nil || !inRange {
-			return nil, fmt.Errorf("%q is not a round trip: write milliseconds from 0 to %d", field, maxRoundTrip.Milliseconds())
+			return nil, fmt.Errorf("%q is not a round trip: write milliseconds from 0 to %d",
+				field, maxRoundTrip.Milliseconds())
 		}
 		row[i] = time.Duration(ms * float64(time.Millisecond))
 	}

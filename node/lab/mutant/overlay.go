@@ -20,7 +20,8 @@ const module = "github.com/treequorum/dmutex"
 func WriteOverlay(dir, always string) (string, error) {
 	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	if err != nil {
-		return "", fmt.Errorf("mutants are compiled from source, so run this in a clone of the repository: go list: %w", err)
+		return "", fmt.Errorf("mutants are compiled from source, so run this in a clone of the repository: go list: %w",
+			err)
 	}
 	src, err := load(filepath.Join(strings.TrimSpace(string(root)), "node"))
 	if err != nil {

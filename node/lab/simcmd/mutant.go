@@ -58,7 +58,8 @@ func buildInstrumented(ctx context.Context, dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	build := exec.CommandContext(ctx, "go", "build", "-overlay", overlay, "-o", dir, "github.com/treequorum/dmutex/cmd/dmutexlab")
+	build := exec.CommandContext(ctx, "go", "build", "-overlay", overlay, "-o", dir,
+		"github.com/treequorum/dmutex/cmd/dmutexlab")
 	if output, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("cannot build the mutants: %w\n%s", err, output)
 	}

@@ -60,10 +60,12 @@ beginning of a seed that passes. Times count from the start of the run.`,
 	flags.DurationVar(&r.end, "to", 0, "draw up to this time (default: the end)")
 	flags.StringVar(&r.lock, "lock", "", "draw only the events of this lock")
 	flags.BoolVar(&r.minor, "all", false, allUsage)
-	flags.IntVar(&r.rows, "rows", 0, fmt.Sprintf("maximum number of rows (default: %d for a time range or a violation, otherwise %d)", windowRows, firstRows))
+	flags.IntVar(&r.rows, "rows", 0, fmt.Sprintf(
+		"maximum number of rows (default: %d for a time range or a violation, otherwise %d)", windowRows, firstRows))
 	flags.IntVar(&r.width, "width", 160, "columns of the diagram")
 	flags.BoolVar(&r.ascii, "ascii", false, "draw with ASCII only")
-	flags.IntVar(&r.lines, "lines", 0, "with --trace, print this many of the last events in detail instead of a diagram")
+	flags.IntVar(&r.lines, "lines", 0,
+		"with --trace, print this many of the last events in detail instead of a diagram")
 	flags.BoolVar(&r.asDrawn, "as-drawn", false, "with --trace, do not minimize a failing seed")
 	if err := cmd.MarkFlagRequired("seed"); err != nil {
 		panic(err) // The flag is defined above.
@@ -99,7 +101,8 @@ func (r *replay) check(o sim.Options) error {
 	reversed := r.end != 0 && r.end < r.begin
 	switch least := leastWidth(o.Members + o.Clients); {
 	case r.width < least:
-		return fmt.Errorf("--width %d is too narrow for the %d nodes of this seed: give at least %d", r.width, o.Members+o.Clients, least)
+		return fmt.Errorf("--width %d is too narrow for the %d nodes of this seed: give at least %d",
+			r.width, o.Members+o.Clients, least)
 	case r.begin < 0 || r.end < 0 || reversed:
 		return fmt.Errorf("--from %v --to %v: give times of the run, --to after --from", r.begin, r.end)
 	case r.rows < 0 || r.rows > mostRows || r.lines < 0 || r.lines > mostRows:
@@ -110,7 +113,8 @@ func (r *replay) check(o sim.Options) error {
 
 // showFailure prints a failing seed. It minimizes the seed first, unless --as-drawn is set.
 func (r *replay) showFailure(out io.Writer, full *sim.Result) error {
-	fmt.Fprintf(out, "FAIL: seed %d violated a guarantee: %v\nas drawn: %v\n", full.Options.Seed, full.Violation, full.Options)
+	fmt.Fprintf(out, "FAIL: seed %d violated a guarantee: %v\nas drawn: %v\n",
+		full.Options.Seed, full.Violation, full.Options)
 	shown := full
 	if !r.asDrawn {
 		small, tries := shrinkFailure(full)
@@ -178,8 +182,10 @@ func (r *replay) windowOf(run *sim.Result) window {
 
 func (r *replay) legend(ttl node.Duration) string {
 	g := r.glyphs()
-	return fmt.Sprintf("T is %v. Lanes: %c runs, %c holds a lock, %c paused, %c paused and holds until its deadline, empty: down.\n"+
-		"Arrows: > < delivered, x lost; #: the requester's id, n: grant number. Signs: A acquired, T token, L lost, F failed, * other.",
+	return fmt.Sprintf("T is %v. Lanes: "+
+		"%c runs, %c holds a lock, %c paused, %c paused and holds until its deadline, empty: down.\n"+
+		"Arrows: > < delivered, x lost; #: the requester's id, n: grant number. Signs: "+
+		"A acquired, T token, L lost, F failed, * other.",
 		time.Duration(ttl), g.lanes[laneUp], g.lanes[laneHolds], g.lanes[lanePaused], g.lanes[lanePausedHolds])
 }
 

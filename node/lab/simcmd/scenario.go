@@ -50,10 +50,13 @@ func newScenarioCommand() *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.mutant, "mutant", "", "enable the deliberate bug that the scenario exposes, or another one with --mutant=`NAME`")
+	flags.StringVar(&f.mutant, "mutant", "",
+		"enable the deliberate bug that the scenario exposes, or another one with --mutant=`NAME`")
 	flags.Lookup("mutant").NoOptDefVal = ownMutant
-	flags.StringVar(&f.restart, "restart", "", "restart a node cleanly after a step of the simulator, given as `NODE@STEP`")
-	flags.StringVar(&f.crash, "crash", "", "kill and restart a node after a step of the simulator, given as `NODE@STEP`")
+	flags.StringVar(&f.restart, "restart", "",
+		"restart a node cleanly after a step of the simulator, given as `NODE@STEP`")
+	flags.StringVar(&f.crash, "crash", "",
+		"kill and restart a node after a step of the simulator, given as `NODE@STEP`")
 	flags.DurationVar(&f.downtime, "downtime", 0, "how long the node of --restart or --crash stays down")
 	flags.BoolVar(&f.noSpec, "no-spec", false, noSpecUsage)
 	flags.BoolVar(&f.minor, "all", false, allUsage)
@@ -124,7 +127,8 @@ func (f *scenarioFlags) insertion(sc *sim.Scenario) (sim.Insertion, error) {
 	point := cmp.Or(f.restart, f.crash)
 	name, number, _ := strings.Cut(point, "@")
 	step, err := strconv.ParseUint(number, 10, 64)
-	if steps := sim.Run(o, 0).Stats.Events; err != nil || step == 0 || step > steps || !slices.Contains(o.Names(), name) {
+	if steps := sim.Run(o, 0).Stats.Events; err != nil || step == 0 || step > steps ||
+		!slices.Contains(o.Names(), name) {
 		return sim.Insertion{}, fmt.Errorf("%q is not NODE@STEP; give one of the nodes %s, and a step from 1 to %d",
 			point, strings.Join(o.Names(), ", "), steps)
 	}

@@ -62,7 +62,8 @@ func newRoot() *cobra.Command {
 		Long: "A seed determines a whole cluster: its size, clocks, network, workload and faults.\n" +
 			"The simulator runs the real protocol core, first with faults and then without,\n" +
 			"and checks every guarantee. The same seed always gives the same run.",
-		SilenceUsage: true, SilenceErrors: true,
+		SilenceUsage:  true,
+		SilenceErrors: true,
 	}
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.AddCommand(newRunCommand(), newReplayCommand(), newScenarioCommand())
@@ -114,8 +115,10 @@ type variant struct {
 
 func (v *variant) addFlags(cmd *cobra.Command) {
 	cmd.Flags().Var(&v.profile, "profile", profileUsage())
-	cmd.Flags().Var(&v.without, "without", "fail in a situation that the checkers normally excuse, such as duplicate-holders")
-	cmd.Flags().StringVar(&v.mutant, "mutant", "", "enable the deliberate bug with this `name`; node/lab/mutant/mutants.txt lists them")
+	cmd.Flags().Var(&v.without, "without",
+		"fail in a situation that the checkers normally excuse, such as duplicate-holders")
+	cmd.Flags().StringVar(&v.mutant, "mutant", "",
+		"enable the deliberate bug with this `name`; node/lab/mutant/mutants.txt lists them")
 	cmd.PreRunE = func(*cobra.Command, []string) error { return checkMutant(v.mutant) }
 	cmd.Flags().BoolVar(&v.noSpec, "no-spec", false, noSpecUsage)
 }
@@ -142,11 +145,12 @@ type settings struct {
 func newRunCommand() *cobra.Command {
 	var s settings
 	cmd := &cobra.Command{
-		Use:     "run",
-		Short:   "Run many seeds",
-		Example: "  dmutexlab sim run --seeds 20000\n  dmutexlab sim run --seeds 1000 --first 1\n  dmutexlab sim run --profile membership",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return runSeeds(cmd.Context(), cmd.OutOrStdout(), s) },
+		Use:   "run",
+		Short: "Run many seeds",
+		Example: "  dmutexlab sim run --seeds 20000\n  dmutexlab sim run --seeds 1000 --first 1\n  dmutexlab sim run " +
+			"--profile membership",
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return runSeeds(cmd.Context(), cmd.OutOrStdout(), s) },
 	}
 	cmd.Flags().Uint64Var(&s.seeds, "seeds", 1000, "how many seeds to run")
 	cmd.Flags().Uint64Var(&s.first, "first", 0, "the first seed (default: derived from the current time)")
@@ -212,7 +216,8 @@ func runSeeds(ctx context.Context, out io.Writer, s settings) error {
 			return summary(ctx, out, t, time.Since(begin))
 		case <-ticker.C:
 			done, stats, _ := t.snapshot()
-			fmt.Fprintf(out, "%8.0fs  %d of %d seeds, %s\n", time.Since(begin).Seconds(), done, s.seeds, rate(done, stats, time.Since(begin)))
+			fmt.Fprintf(out, "%8.0fs  %d of %d seeds, %s\n",
+				time.Since(begin).Seconds(), done, s.seeds, rate(done, stats, time.Since(begin)))
 		}
 	}
 }
@@ -236,7 +241,8 @@ func rate(done uint64, stats sim.Stats, took time.Duration) string {
 
 func summary(ctx context.Context, out io.Writer, t *tally, took time.Duration) error {
 	done, stats, failed := t.snapshot()
-	fmt.Fprintf(out, "%d seeds in %.1f s: %s\n%v\n%s", done, took.Seconds(), rate(done, stats, took), stats, stats.EndingCounts())
+	fmt.Fprintf(out, "%d seeds in %.1f s: %s\n%v\n%s",
+		done, took.Seconds(), rate(done, stats, took), stats, stats.EndingCounts())
 	if failed != nil {
 		return new(replay).showFailure(out, failed)
 	}

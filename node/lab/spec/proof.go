@@ -108,7 +108,8 @@ func (s *Lock) invariantRivals(g, h Grant) bool {
 // invariantReclaims states that a reclaimed grant conflicts with no grant of an earlier process
 // that may count, however late the member receives the request.
 func (s *Lock) invariantReclaims(q request, g Grant) bool {
-	return implies(s.reclaims[q] && s.isRunning(q.From) && s.mayCount(g) && g.From != q.From, !competes(q, requestOf(g)))
+	return implies(s.reclaims[q] && s.isRunning(q.From) && s.mayCount(g) && g.From != q.From,
+		!competes(q, requestOf(g)))
 }
 
 // mayCount reports whether a grant is valid, or can become valid through a later reply.
@@ -242,8 +243,10 @@ func (s *Lock) invariantEarlyAcceptances(e earlyAcceptance, v Version) bool {
 func (s *Lock) invariantLatestEarlyIsUnique(m Member, other Proposal, e earlyAcceptance) bool {
 	p := s.latestEarly[m]
 	g := e.grant
-	return p.Token <= s.mark[m] && p.Token <= s.ceiling[m] && implies(s.HasAccepted(m, other), other.Token != p.Token) &&
-		implies(s.early[e] && g.From.Member == m && e.token == p.Token, p == Proposal{Owner{g.To, g.Share}, g.Request, e.token})
+	return p.Token <= s.mark[m] && p.Token <= s.ceiling[m] &&
+		implies(s.HasAccepted(m, other), other.Token != p.Token) &&
+		implies(s.early[e] && g.From.Member == m && e.token == p.Token,
+			p == Proposal{Owner{g.To, g.Share}, g.Request, e.token})
 }
 
 // invariantLatestEarlyIsUnused states that only its own request can have committed the token of a

@@ -25,11 +25,13 @@ func equivalents(errno syscall.Errno) []syscall.Errno {
 		syscall.EMFILE:        {windows.WSAEMFILE, windows.ERROR_TOO_MANY_OPEN_FILES},
 		syscall.ENETUNREACH:   {windows.WSAENETUNREACH, windows.ERROR_NETWORK_UNREACHABLE},
 		syscall.ENOBUFS:       {windows.WSAENOBUFS, windows.ERROR_NO_SYSTEM_RESOURCES},
-		syscall.ENOMEM:        {windows.ERROR_NOT_ENOUGH_MEMORY, windows.ERROR_OUTOFMEMORY, windows.ERROR_COMMITMENT_LIMIT},
-		syscall.ENOSPC:        {windows.ERROR_DISK_FULL, windows.ERROR_HANDLE_DISK_FULL},
-		syscall.EPERM:         {windows.WSAEACCES}, // A firewall has refused to connect.
-		syscall.EPIPE:         {windows.WSAECONNABORTED, windows.WSAESHUTDOWN, windows.ERROR_BROKEN_PIPE},
-		syscall.EROFS:         {windows.ERROR_WRITE_PROTECT},
+		syscall.ENOMEM: {
+			windows.ERROR_NOT_ENOUGH_MEMORY, windows.ERROR_OUTOFMEMORY, windows.ERROR_COMMITMENT_LIMIT,
+		},
+		syscall.ENOSPC: {windows.ERROR_DISK_FULL, windows.ERROR_HANDLE_DISK_FULL},
+		syscall.EPERM:  {windows.WSAEACCES}, // A firewall has refused to connect.
+		syscall.EPIPE:  {windows.WSAECONNABORTED, windows.WSAESHUTDOWN, windows.ERROR_BROKEN_PIPE},
+		syscall.EROFS:  {windows.ERROR_WRITE_PROTECT},
 	}[errno]
 }
 
@@ -40,7 +42,8 @@ func forSystem(err error) string {
 	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
 	case windows.WSAEACCES:
 		if listens {
-			return `choose a port that is not in use or reserved (see "netsh interface ipv4 show excludedportrange tcp")`
+			return `choose a port that is not in use or reserved (see "netsh interface ipv4 show ` +
+				`excludedportrange tcp")`
 		}
 		return "allow this program in the firewall"
 	case windows.WSAENOBUFS, windows.WSAEMFILE:

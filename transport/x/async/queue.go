@@ -19,7 +19,12 @@ type Queue struct {
 // NewQueue starts a queue with room for size functions. The caller must call Close, which blocks
 // for closeTimeout at most.
 func NewQueue(size int, closeTimeout time.Duration) *Queue {
-	q := &Queue{calls: make(chan func(), size), closing: make(chan struct{}), done: make(chan struct{}), timeout: closeTimeout}
+	q := &Queue{
+		calls:   make(chan func(), size),
+		closing: make(chan struct{}),
+		done:    make(chan struct{}),
+		timeout: closeTimeout,
+	}
 	go q.run()
 	return q
 }

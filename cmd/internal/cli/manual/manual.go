@@ -1,10 +1,11 @@
 // Package manual has the long descriptions of the commands of dmutex, which do not fit their help.
-// The manual pages and docs/reference/REFERENCE.md are generated from it, and the program does not link it.
+// The manual pages and the reference are generated from it, and the program does not link it.
 //
 // The directory text has a fragment of Markdown for each command and for each further section. A
-// text names a guide by its path, such as docs/recipes/CRON.md, which becomes a link in the reference.
+// text names a guide by its path, such as docs/recipes/CRON.md, which becomes a link in the
+// reference.
 //
-// The tests generate docs/reference/REFERENCE.md, and docs/reference/HTTP-REFERENCE.md from docs/reference/openapi.json:
+// The tests generate REFERENCE.md in docs/reference, and HTTP-REFERENCE.md from openapi.json:
 //
 //	go test ./cmd/internal/cli/manual -update
 package manual
@@ -69,7 +70,8 @@ func description(cmd *cobra.Command) string {
 	}
 	page += "\n## EXIT STATUS\n\n" + tablesAsLists(exitStatuses(cmd))
 	if strings.Contains(page, "docs/") {
-		page += "\n## GUIDES\n\nThe paths that begin with docs/ are relative to this address:\n\n`" + cli.SourceURL + "`\n"
+		page += "\n## GUIDES\n\nThe paths that begin with docs/ are relative to this address:\n\n`" + cli.SourceURL +
+			"`\n"
 	}
 	return page
 }
@@ -113,7 +115,8 @@ func sentence(usage string) string {
 
 // withCode marks the flags, variables and addresses in a text as code.
 func withCode(text string) string {
-	return regexp.MustCompile(`--[a-z-]+|DMUTEX_\w+|\$\w+|https://[A-Z:]*|\[NAME=\S*\],\.{3}`).ReplaceAllString(text, "`$0`")
+	return regexp.MustCompile(`--[a-z-]+|DMUTEX_\w+|\$\w+|https://[A-Z:]*|\[NAME=\S*\],\.{3}`).ReplaceAllString(text,
+		"`$0`")
 }
 
 // exitStatuses returns the rows of the table of exit statuses that apply to a command, without the
@@ -149,7 +152,9 @@ func settings() []setting {
 	agent.DefineFlags(flags)
 	var all []setting
 	flags.VisitAll(func(flag *pflag.Flag) {
-		all = append(all, setting{cli.DescribeFlag(flag), flag.Name, agent.Variable(flag.Name), agent.Reloadable(flag.Name)})
+		all = append(all, setting{
+			cli.DescribeFlag(flag), flag.Name, agent.Variable(flag.Name), agent.Reloadable(flag.Name),
+		})
 	})
 	return all
 }

@@ -48,7 +48,10 @@ func newHealth(n int, since time.Duration) health {
 // newConnectivity starts tracking at now, with all nodes healthy.
 func newConnectivity(nodes []string, ttl, settle, now time.Duration) *connectivity {
 	c := &connectivity{
-		nodes: nodes, settle: settle, start: now, slow: ttl / 20,
+		nodes:       nodes,
+		settle:      settle,
+		start:       now,
+		slow:        ttl / 20,
 		startupWait: ttl + ttl/10,
 		now:         newHealth(len(nodes), now-settle),
 	}
@@ -207,7 +210,8 @@ func (r *run) checkAvailability(report *Report) {
 	a := r.service.availability(c.quorate, int(r.For/time.Second))
 	report.Availability = a
 	if a.Ratio < MinRatio {
-		report.fail("a lock was held in only %d of the %d seconds with a connected majority, want %.0f %%", a.Served, a.Quorate, 100*MinRatio)
+		report.fail("a lock was held in only %d of the %d seconds with a connected majority, want %.0f %%",
+			a.Served, a.Quorate, 100*MinRatio)
 	}
 }
 

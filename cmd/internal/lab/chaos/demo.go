@@ -70,10 +70,15 @@ func Demo(ctx context.Context, target Target, o DemoOptions, observe func(Event)
 	if err := o.Validate(len(nodes)); err != nil {
 		return nil, err
 	}
-	plan := &Plan{TTL: o.TTL, For: o.For, Nodes: nodes, Faults: []Fault{
-		{Kind: Kill, At: o.For / 5, For: o.For / 6, Nodes: nodes[0:1], Prefer: preferHolder},
-		{Kind: Kill, At: o.For * 2 / 3, For: o.For / 6, Nodes: nodes[1:2], Prefer: preferRoot},
-	}}
+	plan := &Plan{
+		TTL:   o.TTL,
+		For:   o.For,
+		Nodes: nodes,
+		Faults: []Fault{
+			{Kind: Kill, At: o.For / 5, For: o.For / 6, Nodes: nodes[0:1], Prefer: preferHolder},
+			{Kind: Kill, At: o.For * 2 / 3, For: o.For / 6, Nodes: nodes[1:2], Prefer: preferRoot},
+		},
+	}
 	r := newRun(target, Options{For: o.For, TTL: o.TTL, Workers: 1, Locks: 1}, plan, []string{DemoLock})
 	// The leases stay below a third of the lease TTL, after which a holder would collect the grants
 	// of all members instead of one path.

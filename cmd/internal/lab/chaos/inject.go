@@ -38,8 +38,12 @@ type injection struct {
 
 func newInjector(r *run, base lab.Link) *injector {
 	i := &injector{
-		run: r, base: base, alias: make(map[string]string), active: make(map[string]int),
-		down: make(map[string]bool), links: make(map[route]map[*injection]bool),
+		run:          r,
+		base:         base,
+		alias:        make(map[string]string),
+		active:       make(map[string]int),
+		down:         make(map[string]bool),
+		links:        make(map[route]map[*injection]bool),
 		connectivity: newConnectivity(r.plan.Nodes, r.TTL, r.TTL/2, r.start),
 	}
 	for _, n := range r.plan.Nodes {

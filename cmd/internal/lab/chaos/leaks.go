@@ -61,9 +61,11 @@ func (r *Report) compareUsage() {
 		r.fail("%s had %d goroutines, but only %d after a restart", r.Leaks.Node, old.Goroutines, fresh.Goroutines)
 	}
 	if old.Descriptors > fresh.Descriptors*3/2+descriptors {
-		r.fail("%s had %d open descriptors, but only %d after a restart", r.Leaks.Node, old.Descriptors, fresh.Descriptors)
+		r.fail("%s had %d open descriptors, but only %d after a restart",
+			r.Leaks.Node, old.Descriptors, fresh.Descriptors)
 	}
 	if old.Bytes > 2*fresh.Bytes+memory {
-		r.fail("%s used %d MiB of memory, but only %d MiB after a restart", r.Leaks.Node, old.Bytes>>20, fresh.Bytes>>20)
+		r.fail("%s used %d MiB of memory, but only %d MiB after a restart",
+			r.Leaks.Node, old.Bytes>>20, fresh.Bytes>>20)
 	}
 }

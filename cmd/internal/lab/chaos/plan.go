@@ -51,8 +51,10 @@ func NewPlan(nodes []string, o Options) (*Plan, error) {
 		return nil, errors.New("there are no kinds of faults to inject: select at least one")
 	}
 	p := &planner{
-		Plan:  Plan{Seed: o.Seed, TTL: o.TTL, For: o.For, Nodes: slices.Sorted(slices.Values(nodes))},
-		kinds: kinds, rand: rand.New(rand.NewPCG(o.Seed, uint64(len(nodes)))), healthyAt: make(map[string]time.Duration),
+		Plan:      Plan{Seed: o.Seed, TTL: o.TTL, For: o.For, Nodes: slices.Sorted(slices.Values(nodes))},
+		kinds:     kinds,
+		rand:      rand.New(rand.NewPCG(o.Seed, uint64(len(nodes)))),
+		healthyAt: make(map[string]time.Duration),
 	}
 	p.Veteran = p.Nodes[p.rand.IntN(len(p.Nodes))]
 	p.fill()
@@ -61,7 +63,8 @@ func NewPlan(nodes []string, o Options) (*Plan, error) {
 
 func validateSize(nodes int) error {
 	if nodes < MinNodes || nodes > MaxNodes {
-		return fmt.Errorf("%d nodes are not supported: choose %d to %d (3, 7 and 15 form complete trees)", nodes, MinNodes, MaxNodes)
+		return fmt.Errorf("%d nodes are not supported: choose %d to %d (3, 7 and 15 form complete trees)",
+			nodes, MinNodes, MaxNodes)
 	}
 	return nil
 }

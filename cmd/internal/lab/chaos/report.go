@@ -69,10 +69,24 @@ func (r *Report) fail(format string, args ...any) {
 // report evaluates the safety and recovery checks. The workers and the faults must have stopped.
 func (r *run) report(h Healing) *Report {
 	rep := &Report{
-		Version: 1, OK: true, Failures: []string{}, Seed: r.Seed, Nodes: len(r.plan.Nodes), TTL: r.TTL, RTT: r.RTT, For: r.For,
-		Workers: len(r.workers), Locks: len(r.locks), Reused: r.reused.Load(),
-		Faults: make(map[Kind]int), Total: len(r.injector.injected), Skipped: r.injector.skipped,
-		Healing: h, Errors: r.errors, timeline: r.timeline, injected: r.injector.injected,
+		Version:  1,
+		OK:       true,
+		Failures: []string{},
+		Seed:     r.Seed,
+		Nodes:    len(r.plan.Nodes),
+		TTL:      r.TTL,
+		RTT:      r.RTT,
+		For:      r.For,
+		Workers:  len(r.workers),
+		Locks:    len(r.locks),
+		Reused:   r.reused.Load(),
+		Faults:   make(map[Kind]int),
+		Total:    len(r.injector.injected),
+		Skipped:  r.injector.skipped,
+		Healing:  h,
+		Errors:   r.errors,
+		timeline: r.timeline,
+		injected: r.injector.injected,
 	}
 	for _, f := range rep.injected {
 		rep.Faults[f.Kind]++
@@ -93,7 +107,8 @@ func (r *run) report(h Healing) *Report {
 		rep.fail("no node cached a lock: run for longer")
 	}
 	if len(h.Stuck) > 0 {
-		rep.fail("%d workers acquired no lock within %.1f s after the faults: %s", len(h.Stuck), h.BoundMS/1000, strings.Join(h.Stuck, ", "))
+		rep.fail("%d workers acquired no lock within %.1f s after the faults: %s",
+			len(h.Stuck), h.BoundMS/1000, strings.Join(h.Stuck, ", "))
 	}
 	for _, node := range r.plan.Nodes {
 		if err := r.target.Check(node); err != nil {
@@ -121,9 +136,11 @@ func (r *Report) Text() string {
 	if r.Skipped == 0 {
 		row("faults", "%d (%s)", r.Total, strings.Join(kinds, ", "))
 	} else {
-		row("faults", "%d of %d (%s); %d skipped: %s", r.Total, r.Total+r.Skipped, strings.Join(kinds, ", "), r.Skipped, skipReason)
+		row("faults", "%d of %d (%s); %d skipped: %s",
+			r.Total, r.Total+r.Skipped, strings.Join(kinds, ", "), r.Skipped, skipReason)
 	}
-	row("leases", "%d acquired, %d handoffs, %d expired before their worker finished", r.Acquisitions, r.Handoffs, r.Expired)
+	row("leases", "%d acquired, %d handoffs, %d expired before their worker finished",
+		r.Acquisitions, r.Handoffs, r.Expired)
 	if r.Reused > 0 {
 		row("cached", "%d leases needed no new request", r.Reused)
 	}
@@ -134,16 +151,20 @@ func (r *Report) Text() string {
 			v.Swaps, v.Unknown, v.Reads, v.Counters, v.Sum)
 	}
 	if x := r.Mixed; x.Changes > 0 {
-		row("other kinds", "%d readers, up to %d at once; %d writers; %d slots, up to %d at once; %d pairs of locks; %d results of watches",
+		row("other kinds", "%d readers, up to %d at once; %d writers; %d slots, up to %d at once; %d pairs of locks; "+
+			"%d results of watches",
 			x.Readers, x.MostReaders, x.Writers, x.Slots, x.MostSlots, x.Sets, x.Changes)
 	}
 	a := r.Availability
-	row("availability", "%.1f %%: a connected majority existed in %d of %d seconds; a lock was held in %d of them, and acquired in %d",
+	row("availability",
+		"%.1f %%: a connected majority existed in %d of %d seconds; a lock was held in %d of them, and acquired in %d",
 		100*a.Ratio, a.Quorate, a.Seconds, a.Served, a.Acquired)
-	row("recovery", "the longest wait was %.2f s, and the limit is %.1f s", r.Healing.LongestMS/1000, r.Healing.BoundMS/1000)
+	row("recovery", "the longest wait was %.2f s, and the limit is %.1f s",
+		r.Healing.LongestMS/1000, r.Healing.BoundMS/1000)
 	l := r.Leaks
 	row("leaks", "%s after %.0f s: %d MiB, %d goroutines, %d descriptors; after a restart: %d MiB, %d, %d",
-		l.Node, l.Seconds, l.Old.Bytes>>20, l.Old.Goroutines, l.Old.Descriptors, l.Fresh.Bytes>>20, l.Fresh.Goroutines, l.Fresh.Descriptors)
+		l.Node, l.Seconds, l.Old.Bytes>>20, l.Old.Goroutines, l.Old.Descriptors, l.Fresh.Bytes>>20, l.Fresh.Goroutines,
+		l.Fresh.Descriptors)
 	if r.OK {
 		b.WriteString("\nPASS\n")
 	} else {

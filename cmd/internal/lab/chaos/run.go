@@ -66,7 +66,8 @@ func (o *Options) Validate() error {
 		errs = append(errs, fmt.Errorf("%d locks are not supported: choose 1 to %d", o.Locks, MaxLocks))
 	}
 	if o.RTT < 0 || o.RTT > o.TTL/20 {
-		errs = append(errs, fmt.Errorf("a round trip of %v does not suit a lease TTL of %v: choose 0 to %v", o.RTT, o.TTL, o.TTL/20))
+		errs = append(errs,
+			fmt.Errorf("a round trip of %v does not suit a lease TTL of %v: choose 0 to %v", o.RTT, o.TTL, o.TTL/20))
 	}
 	return errors.Join(errs...)
 }
@@ -151,8 +152,12 @@ func newRun(target Target, o Options, plan *Plan, locks []string) *run {
 		o.Log = func(time.Duration, string) {}
 	}
 	r := &run{
-		Options: o, target: target, plan: plan, locks: locks,
-		checkers: make(map[string]*checker), errors: make(map[string]int),
+		Options:  o,
+		target:   target,
+		plan:     plan,
+		locks:    locks,
+		checkers: make(map[string]*checker),
+		errors:   make(map[string]int),
 	}
 	r.counters = counters{run: r, history: make(map[string][]operation)}
 	r.mixed = mixed{run: r, leases: make(map[string][]mixedLease), shown: make(map[string]string)}
@@ -165,7 +170,12 @@ func newRun(target Target, o Options, plan *Plan, locks []string) *run {
 	for range o.Workers {
 		for _, node := range plan.Nodes {
 			n := len(r.workers)
-			r.workers = append(r.workers, &worker{run: r, number: n, node: node, rand: rand.New(rand.NewPCG(o.Seed, uint64(n)+1))})
+			r.workers = append(r.workers, &worker{
+				run:    r,
+				number: n,
+				node:   node,
+				rand:   rand.New(rand.NewPCG(o.Seed, uint64(n)+1)),
+			})
 		}
 	}
 	return r
@@ -253,7 +263,8 @@ func (r *run) awaitRecovery(ctx context.Context) Healing {
 	r.healedAt.Store(int64(healedAt))
 	perLock := time.Duration(len(r.workers)/r.Locks + 1)
 	bound := 9*r.TTL + perLock*(r.TTL/50+4*r.RTT)
-	r.logf("The faults are over. Each of the %d workers must acquire a lock within %.1f s.", len(r.workers), bound.Seconds())
+	r.logf("The faults are over. Each of the %d workers must acquire a lock within %.1f s.",
+		len(r.workers), bound.Seconds())
 	for {
 		longest, stuck := r.recoveryProgress()
 		if len(stuck) == 0 || r.target.Now() > healedAt+bound || !async.Sleep(ctx, r.TTL/32) {
@@ -334,7 +345,8 @@ func (r *run) check(w *worker, lock string, update func(*checker) error) bool {
 	}
 	if c.counts.Overlaps > before && before < maxLogged {
 		at := r.elapsed()
-		text := fmt.Sprintf("at %.3f s, worker %d on %s held %s while another worker held it", at.Seconds(), w.number, w.node, lock)
+		text := fmt.Sprintf("at %.3f s, worker %d on %s held %s while another worker held it",
+			at.Seconds(), w.number, w.node, lock)
 		r.firstOverlap = cmp.Or(r.firstOverlap, text)
 		r.Log(at, "OVERLAP: "+text)
 	}

@@ -79,7 +79,8 @@ func (s *story) add(e chaos.Event) {
 	case chaos.Acquired:
 		s.work(e, holds)
 		if s.victim != "" {
-			s.describe(e, "%s acquired the lock %.1f s after %s was killed.", e.Node, (e.At - s.killedAt).Seconds(), s.victim)
+			s.describe(e, "%s acquired the lock %.1f s after %s was killed.",
+				e.Node, (e.At - s.killedAt).Seconds(), s.victim)
 			s.victim = ""
 			s.failedOver = true
 		}

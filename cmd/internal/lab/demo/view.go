@@ -45,8 +45,15 @@ func newView(s *story, now time.Duration, size tea.WindowSizeMsg) *view {
 		bad = bad.Foreground(lipgloss.Red)
 	}
 	return &view{
-		story: s, now: now, width: max(1, size.Width-2), height: size.Height,
-		plain: plain, bold: plain.Bold(true), faint: plain.Faint(true), good: good, bad: bad,
+		story:  s,
+		now:    now,
+		width:  max(1, size.Width-2),
+		height: size.Height,
+		plain:  plain,
+		bold:   plain.Bold(true),
+		faint:  plain.Faint(true),
+		good:   good,
+		bad:    bad,
 	}
 }
 
@@ -70,7 +77,8 @@ func (v *view) live() string {
 	if column > 0 {
 		body = lipgloss.JoinHorizontal(lipgloss.Top, body, strings.Repeat(" ", gutter), v.treePanel(column))
 	}
-	return v.crop(append([]string{v.header(v.progress()), "", body, ""}, v.recent(min(free, recentRows), column == 0)...))
+	return v.crop(append([]string{v.header(v.progress()), "", body, ""},
+		v.recent(min(free, recentRows), column == 0)...))
 }
 
 // summary returns the lanes of the whole run, the comparison of messages, and the verdict.

@@ -209,14 +209,23 @@ func (f *Fleet) Peers(name string) []dmutex.Peer { return f.net.peers(name) }
 
 // Client returns the client of an agent's API. All callers share that client and its connections.
 func (f *Fleet) Client(name string) *client.Client {
-	cfg := client.Config{Addr: f.net.api(name), Token: f.cfg.APIToken, Dial: f.net.dial(name), Clock: proxy.Now, BootID: runner.BootID()}
+	cfg := client.Config{
+		Addr:   f.net.api(name),
+		Token:  f.cfg.APIToken,
+		Dial:   f.net.dial(name),
+		Clock:  proxy.Now,
+		BootID: runner.BootID(),
+	}
 	shared, _ := f.clients.LoadOrStore(name+" "+cfg.Addr, client.New(cfg))
 	return shared.(*client.Client)
 }
 
 // HTTP returns an HTTP client that connects from an agent's host.
 func (f *Fleet) HTTP(name string) *http.Client {
-	return &http.Client{Timeout: answerTime, Transport: &http.Transport{DialContext: f.net.dial(name), DisableKeepAlives: true}}
+	return &http.Client{
+		Timeout:   answerTime,
+		Transport: &http.Transport{DialContext: f.net.dial(name), DisableKeepAlives: true},
+	}
 }
 
 // Faults returns the network between the members, or nil if the network is [Direct].
@@ -298,7 +307,8 @@ func (f *Fleet) start(ctx context.Context, name string) error {
 		return err
 	}
 	cmd := f.AgentCommand(name)
-	if _, err := cmd.StdinPipe(); err != nil { // The pipe closes when this process exits, which dmutexlab's agents detect.
+	// The pipe closes when this process exits, which dmutexlab's agents detect.
+	if _, err := cmd.StdinPipe(); err != nil {
 		return err
 	}
 	a, err := f.launcher.start(cmd, log)
@@ -388,7 +398,8 @@ func (f *Fleet) await(ctx context.Context, name string, a *Process, wanted func(
 	if errors.Is(context.Cause(ctx), os.ErrProcessDone) {
 		return fmt.Errorf("the agent of %s exited during its start: %w", name, a.failure())
 	}
-	return fmt.Errorf("the agent of %s, at %s, did not become ready: %w: %s", name, f.net.api(name), ctx.Err(), a.Stderr())
+	return fmt.Errorf("the agent of %s, at %s, did not become ready: %w: %s",
+		name, f.net.api(name), ctx.Err(), a.Stderr())
 }
 
 // log opens an agent's log file. It returns nil if Config.Logs is not set.

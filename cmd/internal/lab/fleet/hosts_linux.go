@@ -69,7 +69,8 @@ func HostsAvailable() error {
 	if os.Geteuid() != 0 {
 		errs = append(errs, errors.New("network namespaces need root"))
 	} else if !hasCapability(unix.CAP_SYS_ADMIN) || !hasCapability(unix.CAP_NET_ADMIN) {
-		errs = append(errs, errors.New("network namespaces need the capabilities SYS_ADMIN and NET_ADMIN, which root lacks in this container"))
+		errs = append(errs, errors.New(
+			"network namespaces need the capabilities SYS_ADMIN and NET_ADMIN, which root lacks in this container"))
 	}
 	for program, pkg := range map[string]string{"ip": "iproute2", "nft": "nftables"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -117,9 +118,13 @@ func makeHosts(ctx context.Context, names []string, delay time.Duration) (*hosts
 		return nil, err
 	}
 	h := &hosts{
-		id: fmt.Sprintf("%s%d-%d-", prefix, os.Getpid(), rand.Uint32()), names: names, installed: make(map[string][]string),
-		links: make(map[[2]string]lab.Link), resets: make(map[[2]string]int),
-		wake: make(chan struct{}, 1), done: make(chan struct{}),
+		id:        fmt.Sprintf("%s%d-%d-", prefix, os.Getpid(), rand.Uint32()),
+		names:     names,
+		installed: make(map[string][]string),
+		links:     make(map[[2]string]lab.Link),
+		resets:    make(map[[2]string]int),
+		wake:      make(chan struct{}, 1),
+		done:      make(chan struct{}),
 	}
 	for _, from := range names {
 		for _, to := range names {

@@ -27,7 +27,8 @@ func NewForTest(t testing.TB, cfg Config) *Fleet {
 	}
 	cfg.Program = []string{self}
 	cfg.Env = append([]string{"DMUTEX_TTL=" + TestTTL.String()}, cfg.Env...)
-	cfg.Env = append(cfg.Env, ProgramVariable+"=1", "GORACE=atexit_sleep_ms=0") // The race detector would delay every exit.
+	// The race detector would delay every exit.
+	cfg.Env = append(cfg.Env, ProgramVariable+"=1", "GORACE=atexit_sleep_ms=0")
 	f, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -23,7 +23,8 @@ func Addrs(n int) ([]string, error) {
 	var lastErr error
 	for try := 0; len(addrs) < n; try++ {
 		if try == maxTries {
-			return nil, fmt.Errorf("found only %d of %d free ports between %d and %d: %w", len(addrs), n, lowest, highest, lastErr)
+			return nil, fmt.Errorf("found only %d of %d free ports between %d and %d: %w",
+				len(addrs), n, lowest, highest, lastErr)
 		}
 		addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(lowest+rand.IntN(highest-lowest)))
 		l, err := net.Listen("tcp", addr)

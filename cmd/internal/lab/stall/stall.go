@@ -42,7 +42,8 @@ type lateness struct {
 }
 
 func (l lateness) String() string {
-	return fmt.Sprintf("the machine stalled for up to %v within one second, and its longest pause was %v", l.second, l.pause)
+	return fmt.Sprintf("the machine stalled for up to %v within one second, and its longest pause was %v",
+		l.second, l.pause)
 }
 
 // startMonitor starts a monitor. The caller must call end.

@@ -91,7 +91,8 @@ func runGuard(args []string, stderr io.Writer) int {
 func (g *guard) setUp() error {
 	unix.CloseOnExec(g.files.Control)
 	unix.CloseOnExec(g.files.Events)
-	if err := errors.Join(unix.SetNonblock(g.files.Control, true), unix.SetNonblock(g.files.Events, true), becomeSubreaper()); err != nil {
+	if err := errors.Join(unix.SetNonblock(g.files.Control, true), unix.SetNonblock(g.files.Events, true),
+		becomeSubreaper()); err != nil {
 		return err
 	}
 	limitProcessors()

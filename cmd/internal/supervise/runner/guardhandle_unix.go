@@ -69,8 +69,11 @@ func spawnGuard(cfg *Config) (*guardHandle, error) {
 		return nil, fmt.Errorf("cannot start this program again to run the command: %w", err)
 	}
 	return &guardHandle{
-		group: Group{Guard: pid, GuardStart: Processes{}.StartTime(pid)},
-		files: ours, orders: outbox{fd: ours.Control}, reports: make(chan message, 8), gone: make(chan struct{}),
+		group:   Group{Guard: pid, GuardStart: Processes{}.StartTime(pid)},
+		files:   ours,
+		orders:  outbox{fd: ours.Control},
+		reports: make(chan message, 8),
+		gone:    make(chan struct{}),
 	}, nil
 }
 

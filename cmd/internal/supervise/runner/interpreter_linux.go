@@ -50,7 +50,8 @@ func interpreters(path string) []string {
 	switch {
 	case !isScript || len(words) == 0:
 		return nil
-	case len(words) == 2 && filepath.Base(words[0]) == "env" && !strings.HasPrefix(words[1], "-") && !strings.Contains(words[1], "="):
+	case len(words) == 2 && filepath.Base(words[0]) == "env" && !strings.HasPrefix(words[1], "-") &&
+		!strings.Contains(words[1], "="):
 		return words
 	}
 	return words[:1]

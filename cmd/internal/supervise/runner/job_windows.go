@@ -81,14 +81,21 @@ func (j *job) createProcess(path, commandLine string, env []string, streams [3]*
 		}
 	}
 	if len(inherited) > 0 {
-		err = attributes.Update(windows.PROC_THREAD_ATTRIBUTE_HANDLE_LIST, unsafe.Pointer(&inherited[0]), uintptr(len(inherited))*size)
+		err = attributes.Update(windows.PROC_THREAD_ATTRIBUTE_HANDLE_LIST, unsafe.Pointer(&inherited[0]),
+			uintptr(len(inherited))*size)
 		if err != nil {
 			return err
 		}
 	}
-	startup := windows.StartupInfoEx{ProcThreadAttributeList: attributes.List(), StartupInfo: windows.StartupInfo{
-		Flags: windows.STARTF_USESTDHANDLES, StdInput: standard[0], StdOutput: standard[1], StdErr: standard[2],
-	}}
+	startup := windows.StartupInfoEx{
+		ProcThreadAttributeList: attributes.List(),
+		StartupInfo: windows.StartupInfo{
+			Flags:     windows.STARTF_USESTDHANDLES,
+			StdInput:  standard[0],
+			StdOutput: standard[1],
+			StdErr:    standard[2],
+		},
+	}
 	startup.Cb = uint32(unsafe.Sizeof(startup))
 	return windows.CreateProcess(wide(path), wide(commandLine), nil, nil, len(inherited) > 0, flags,
 		environmentBlock(env), nil, &startup.StartupInfo, &j.first)

@@ -25,8 +25,11 @@ func scanProcesses(f func(procStat)) (complete bool) {
 func statOf(info *unix.KinfoProc) procStat {
 	const stopped, zombie = 4, 5 // These are SSTOP and SZOMB in sys/proc.h.
 	s := procStat{
-		pid: int(info.Proc.P_pid), ppid: int(info.Eproc.Ppid), pgrp: int(info.Eproc.Pgid),
-		state: 'R', start: uint64(info.Proc.P_starttime.Nano() / 1000),
+		pid:   int(info.Proc.P_pid),
+		ppid:  int(info.Eproc.Ppid),
+		pgrp:  int(info.Eproc.Pgid),
+		state: 'R',
+		start: uint64(info.Proc.P_starttime.Nano() / 1000),
 	}
 	s.session, _ = unix.Getsid(s.pid) // It fails only for a process that has exited.
 	switch info.Proc.P_stat {

@@ -24,7 +24,9 @@ func spawn(args, env []string, streams [3]uintptr, fds []int) (int, error) {
 		defer unix.CloseOnExec(fd)
 	}
 	return syscall.ForkExec(path, append([]string{name}, args...), &syscall.ProcAttr{
-		Env: env, Files: streams[:], Sys: &syscall.SysProcAttr{Setpgid: true},
+		Env:   env,
+		Files: streams[:],
+		Sys:   &syscall.SysProcAttr{Setpgid: true},
 	})
 }
 

@@ -25,8 +25,11 @@ type supervision struct {
 
 func newSupervision(cfg *Config, terms machine.Terms) supervision {
 	return supervision{
-		cfg: cfg, machine: machine.NewSupervisor(terms), watcher: watcher{cfg: cfg},
-		lost: cfg.Lease.Lost(), stopping: cfg.Lease.Stopping(),
+		cfg:      cfg,
+		machine:  machine.NewSupervisor(terms),
+		watcher:  watcher{cfg: cfg},
+		lost:     cfg.Lease.Lost(),
+		stopping: cfg.Lease.Stopping(),
 	}
 }
 

@@ -154,7 +154,8 @@ func (s *supervisor) killAll() {
 		return
 	}
 	s.warnedOfScan = true
-	go s.cfg.Warn(errors.New("cannot read /proc, so processes that have left the command's group may outlive its lock: " +
+	go s.cfg.Warn(errors.New("cannot read /proc, " +
+		"so processes that have left the command's group may outlive its lock: " +
 		"check that /proc is mounted, and the limits of open files and memory"))
 }
 

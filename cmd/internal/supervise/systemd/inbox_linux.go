@@ -45,7 +45,9 @@ func listen() (*inbox, error) {
 // bind creates the socket.
 func (in *inbox) bind(address string) error {
 	config := net.ListenConfig{Control: func(_, _ string, socket syscall.RawConn) (err error) {
-		controlErr := socket.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PASSCRED, 1) })
+		controlErr := socket.Control(func(fd uintptr) {
+			err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PASSCRED, 1)
+		})
 		return errors.Join(controlErr, err)
 	}}
 	socket, err := config.ListenPacket(context.Background(), "unixgram", address)

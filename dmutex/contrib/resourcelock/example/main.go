@@ -27,7 +27,8 @@ import (
 func main() {
 	var election resourcelock.Config
 	flag.StringVar(&election.Name, "lock", "operator", "the name of the election")
-	flag.StringVar(&election.Identity, "identity", "", "the unique name of this replica (default: the host name with a random suffix)")
+	flag.StringVar(&election.Identity, "identity", "",
+		"the unique name of this replica (default: the host name with a random suffix)")
 	flag.Parse()
 	ctrl.SetLogger(klog.Background())
 	if err := run(ctrl.SetupSignalHandler(), election); err != nil {
@@ -38,7 +39,9 @@ func main() {
 
 func run(ctx context.Context, election resourcelock.Config) error {
 	locks, err := dmutex.Connect(dmutex.Remote{
-		Addr: os.Getenv("DMUTEX_API"), TokenFile: os.Getenv("DMUTEX_API_TOKEN_FILE"), CAFile: os.Getenv("DMUTEX_API_CA_FILE"),
+		Addr:      os.Getenv("DMUTEX_API"),
+		TokenFile: os.Getenv("DMUTEX_API_TOKEN_FILE"),
+		CAFile:    os.Getenv("DMUTEX_API_CA_FILE"),
 	})
 	if err != nil {
 		return err
@@ -62,7 +65,9 @@ func run(ctx context.Context, election resourcelock.Config) error {
 		return err
 	}
 	// Like a controller, a Runnable runs only on the leader.
-	if err := mgr.Add(manager.RunnableFunc(func(ctx context.Context) error { return lead(ctx, lock.Identity()) })); err != nil {
+	if err := mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
+		return lead(ctx, lock.Identity())
+	})); err != nil {
 		return err
 	}
 	return mgr.Start(ctx)

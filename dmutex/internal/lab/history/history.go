@@ -68,7 +68,12 @@ func Check(ops []Op, limit time.Duration) error {
 		if returned == 0 {
 			returned = math.MaxInt64
 		}
-		byLock[op.Lock] = append(byLock[op.Lock], porcupine.Operation{ClientId: op.Client, Input: op, Call: op.Call, Return: returned})
+		byLock[op.Lock] = append(byLock[op.Lock], porcupine.Operation{
+			ClientId: op.Client,
+			Input:    op,
+			Call:     op.Call,
+			Return:   returned,
+		})
 	}
 	for _, name := range slices.Sorted(maps.Keys(byLock)) {
 		left := time.Until(end)
@@ -106,7 +111,12 @@ func model() porcupine.Model {
 				return s.held && s.client == op.Client && s.hold == op.Hold, state{token: s.token}
 			}
 			increased := op.Token == 0 || op.Token > s.token
-			return !s.held && increased, state{held: true, client: op.Client, hold: op.Hold, token: max(s.token, op.Token)}
+			return !s.held && increased, state{
+				held:   true,
+				client: op.Client,
+				hold:   op.Hold,
+				token:  max(s.token, op.Token),
+			}
 		},
 	}
 }

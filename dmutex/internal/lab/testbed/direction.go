@@ -78,8 +78,11 @@ func (d *Direction) Watch() (Link, <-chan struct{}) {
 // Counters returns the traffic so far.
 func (d *Direction) Counters() Counters {
 	return Counters{
-		Bytes: d.bytes.Load(), Packets: d.packets.Load(), Dropped: d.dropped.Load(),
-		Delayed: d.delayed.Load(), Flipped: d.flipped.Load(),
+		Bytes:   d.bytes.Load(),
+		Packets: d.packets.Load(),
+		Dropped: d.dropped.Load(),
+		Delayed: d.delayed.Load(),
+		Flipped: d.flipped.Load(),
 	}
 }
 

@@ -142,8 +142,15 @@ func (s *callers) begin(c *call) {
 	}
 	c.resumable = s.opt.Restart.Resumable > 0 && chance(s.rand, s.opt.Restart.Resumable)
 	s.ask(c, node.CallOptions{
-		Try: chance(s.rand, opt.Try), LongHold: chance(s.rand, opt.Spread), Watch: chance(s.rand, 0.1), Label: "x",
-		Shared: c.shared, Limit: c.limit, Token: c.announced, Host: c.host(), TTL: s.opt.drawCallTTL(s.rand),
+		Try:      chance(s.rand, opt.Try),
+		LongHold: chance(s.rand, opt.Spread),
+		Watch:    chance(s.rand, 0.1),
+		Label:    "x",
+		Shared:   c.shared,
+		Limit:    c.limit,
+		Token:    c.announced,
+		Host:     c.host(),
+		TTL:      s.opt.drawCallTTL(s.rand),
 	})
 	if chance(s.rand, opt.Patience) && !s.healed {
 		s.after(upTo(s.rand, 4*s.opt.TTL), func() { p.awake(c.life, func() { s.cancel(c) }) })
@@ -364,7 +371,8 @@ func (s *callers) handleEvent(p *process, e *node.Event) {
 		s.checkReplaced(p)
 	case node.EventDropped:
 		s.dropped(p, e)
-	case node.EventBusy, node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerMismatch, node.EventPeers,
+	case node.EventBusy, node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting,
+		node.EventPeerMismatch, node.EventPeers,
 		node.EventInspection, node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued,
 		node.EventEnded, node.EventStartupWaitOver, node.EventHoldersOmitted:
 	}
@@ -405,10 +413,14 @@ func (s *callers) callEvent(p *process, c *call, e *node.Event) {
 		s.stats.Tokens++
 		c.token = e.Token
 		if c.shared {
-			s.report(&Violation{Kind: "tokens", Text: fmt.Sprintf("%s call %d is a reader, and has a token", p.name, c.id)})
+			s.report(&Violation{
+				Kind: "tokens",
+				Text: fmt.Sprintf("%s call %d is a reader, and has a token", p.name, c.id),
+			})
 		}
 		if c.asked != 0 && s.healed {
-			s.stats.LongestToken = max(s.stats.LongestToken, float64(s.now.sub(max(c.asked, s.healedAt)))/float64(s.opt.TTL))
+			s.stats.LongestToken = max(s.stats.LongestToken,
+				float64(s.now.sub(max(c.asked, s.healedAt)))/float64(s.opt.TTL))
 		}
 		s.report(s.tokens.committed(c.held, leasedToken{c.lease, c.token, p.name, c.claim.cluster}))
 	default:

@@ -26,8 +26,10 @@ type version struct{ cluster, number uint64 }
 
 func newHistory(s *sim) history {
 	return history{
-		sim: s, versions: make(map[version]*membership.Configuration),
-		clusterOf: make(map[uint64]uint64), proposed: make(map[uint64]bool),
+		sim:       s,
+		versions:  make(map[version]*membership.Configuration),
+		clusterOf: make(map[uint64]uint64),
+		proposed:  make(map[uint64]bool),
 	}
 }
 
@@ -76,7 +78,8 @@ func (h *history) observe(p *process, c *membership.Configuration) {
 	}
 	if known := h.versions[version{c.Cluster, c.Version}]; known != nil {
 		if !slices.Equal(known.Voters, c.Voters) || known.HighWater != c.HighWater {
-			h.violate("%s has %s, and another node had %s", p.name, describeConfiguration(c), describeConfiguration(known))
+			h.violate("%s has %s, and another node had %s",
+				p.name, describeConfiguration(c), describeConfiguration(known))
 		}
 		return
 	}
@@ -102,7 +105,8 @@ func (h *history) observe(p *process, c *membership.Configuration) {
 func (h *history) checkNew(c *membership.Configuration) {
 	if before := h.versions[version{c.Cluster, c.Version - 1}]; before != nil {
 		if len(without(before.Voters, c.Voters))+len(without(c.Voters, before.Voters)) != 1 {
-			h.violate("%s follows %s, so the step is not one voter", describeConfiguration(c), describeConfiguration(before))
+			h.violate("%s follows %s, so the step is not one voter",
+				describeConfiguration(c), describeConfiguration(before))
 		}
 	}
 	if c.Version == 1 && !h.proposed[c.Cluster] {
@@ -110,7 +114,8 @@ func (h *history) checkNew(c *membership.Configuration) {
 	}
 	for _, v := range c.Voters {
 		if other, voted := h.clusterOf[v.Directory]; voted && other != c.Cluster {
-			h.violate("%s has the directory of %s, which was a voter in cluster %x", describeConfiguration(c), v.Name, other)
+			h.violate("%s has the directory of %s, which was a voter in cluster %x",
+				describeConfiguration(c), v.Name, other)
 		}
 		h.clusterOf[v.Directory] = c.Cluster
 	}

@@ -98,6 +98,9 @@ func (p *process) endPromise(call node.CallID) {
 }
 
 func (p *process) brokePromise(x promise, how string) {
-	p.sim.report(&Violation{Kind: "deadline", Text: fmt.Sprintf(
-		"%s %s at %d, but it promised call %d the deadline %d", p.name, how, p.now(), x.call, x.deadline)})
+	p.sim.report(&Violation{
+		Kind: "deadline",
+		Text: fmt.Sprintf(
+			"%s %s at %d, but it promised call %d the deadline %d", p.name, how, p.now(), x.call, x.deadline),
+	})
 }

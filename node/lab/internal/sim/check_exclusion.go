@@ -63,17 +63,26 @@ func (x *exclusion) renewed(t moment, c *claim, deadline node.Instant) *Violatio
 	if v := x.check(t, c); v != nil {
 		return v
 	}
-	return &Violation{Kind: "revived", At: node.Duration(t), Text: fmt.Sprintf(
-		"%s call %d holds %s until %d, though its clock shows %d and its deadline %d had passed",
-		c.who, c.call, c.lock, deadline, c.clock.read(t), was)}
+	return &Violation{
+		Kind: "revived",
+		At:   node.Duration(t),
+		Text: fmt.Sprintf(
+			"%s call %d holds %s until %d, though its clock shows %d and its deadline %d had passed",
+			c.who, c.call, c.lock, deadline, c.clock.read(t), was),
+	}
 }
 
 // check reports a violation if another holder still believes that it has the lock of c, or if that
 // holder's deadline has passed and it was not notified.
 func (x *exclusion) check(t moment, c *claim) *Violation {
 	if !c.live(t) {
-		return &Violation{Kind: "exclusion", At: node.Duration(t), Text: fmt.Sprintf(
-			"%s call %d acquired %s until %d, but its clock already shows %d", c.who, c.call, c.lock, c.deadline, c.clock.read(t))}
+		return &Violation{
+			Kind: "exclusion",
+			At:   node.Duration(t),
+			Text: fmt.Sprintf(
+				"%s call %d acquired %s until %d, but its clock already shows %d",
+				c.who, c.call, c.lock, c.deadline, c.clock.read(t)),
+		}
 	}
 	for _, o := range x.claims[c.lock] {
 		switch {
@@ -81,14 +90,22 @@ func (x *exclusion) check(t moment, c *claim) *Violation {
 		case o.cluster != c.cluster && x.excuse(excuseSecondCluster):
 		case o.live(t) && x.doubt != nil && x.doubt(c, o) && x.excuse(excuseDuplicateHolders):
 		case o.live(t):
-			return &Violation{Kind: "exclusion", At: node.Duration(t), Text: fmt.Sprintf(
-				"%s call %d holds %s, and so does %s call %d, whose clock shows %d and deadline %d",
-				c.who, c.call, c.lock, o.who, o.call, o.clock.read(t), o.deadline)}
+			return &Violation{
+				Kind: "exclusion",
+				At:   node.Duration(t),
+				Text: fmt.Sprintf(
+					"%s call %d holds %s, and so does %s call %d, whose clock shows %d and deadline %d",
+					c.who, c.call, c.lock, o.who, o.call, o.clock.read(t), o.deadline),
+			}
 		case x.noticeMayBePending(t, o) && x.excuse(excuseLateNotice):
 		default:
-			return &Violation{Kind: "notified", At: node.Duration(t), Text: fmt.Sprintf(
-				"%s call %d holds %s, and %s call %d, whose deadline %d has passed at %d, was not notified",
-				c.who, c.call, c.lock, o.who, o.call, o.deadline, o.clock.read(t))}
+			return &Violation{
+				Kind: "notified",
+				At:   node.Duration(t),
+				Text: fmt.Sprintf(
+					"%s call %d holds %s, and %s call %d, whose deadline %d has passed at %d, was not notified",
+					c.who, c.call, c.lock, o.who, o.call, o.deadline, o.clock.read(t)),
+			}
 		}
 	}
 	return nil
@@ -110,8 +127,11 @@ func (s *callers) checkKind(c *call) {
 		want.slot = min(max(1, held.slot), c.limit)
 	}
 	if held != want {
-		s.report(&Violation{Kind: "exclusion", Text: fmt.Sprintf("%s call %d for %s (shared %v, limit %d) has acquired %q",
-			c.who.name, c.id, c.lock, c.shared, c.limit, c.held)})
+		s.report(&Violation{
+			Kind: "exclusion",
+			Text: fmt.Sprintf("%s call %d for %s (shared %v, limit %d) has acquired %q",
+				c.who.name, c.id, c.lock, c.shared, c.limit, c.held),
+		})
 	}
 	if c.shared {
 		s.stats.Shares++
@@ -124,8 +144,15 @@ func (s *callers) checkKind(c *call) {
 func (s *sim) beginClaim(c *call, deadline node.Instant) {
 	p := c.who
 	c.claim = &claim{
-		target: targetOf(c.held), name: c.held, who: p.name, call: c.id, cluster: p.cluster(), clock: &p.clock, deadline: deadline,
-		late: func() bool { return p.paused }, counts: func() quorum.Set { return p.counts(c.held) },
+		target:   targetOf(c.held),
+		name:     c.held,
+		who:      p.name,
+		call:     c.id,
+		cluster:  p.cluster(),
+		clock:    &p.clock,
+		deadline: deadline,
+		late:     func() bool { return p.paused },
+		counts:   func() quorum.Set { return p.counts(c.held) },
 	}
 	p.claims = append(p.claims, c.claim)
 	p.acquired = true

@@ -28,7 +28,10 @@ func (f *flood) count(now moment, o *Options) *Violation {
 	if f.messages <= floodLimit*n*n+messagesPerStart*(n-1)*f.starts {
 		return nil
 	}
-	return &Violation{Kind: "flood", Text: fmt.Sprintf("%d membership messages were sent within one lease TTL", f.messages)}
+	return &Violation{
+		Kind: "flood",
+		Text: fmt.Sprintf("%d membership messages were sent within one lease TTL", f.messages),
+	}
 }
 
 // allowStart raises the limit of the current lease TTL for a process that has just started.

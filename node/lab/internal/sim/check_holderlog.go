@@ -33,8 +33,11 @@ func (s *holderLog) check(p *process, e *node.Event) {
 	default:
 		return
 	}
-	s.report(&Violation{Kind: "holder log", Text: fmt.Sprintf(
-		"%s logs %s#%d as a holder of %s, %s", p.name, holder.Node, holder.ID.Counter, e.Lock, problem)})
+	s.report(&Violation{
+		Kind: "holder log",
+		Text: fmt.Sprintf(
+			"%s logs %s#%d as a holder of %s, %s", p.name, holder.Node, holder.ID.Counter, e.Lock, problem),
+	})
 }
 
 func (s *holderLog) reliesOnLease(c *call) bool {

@@ -12,8 +12,11 @@ func leftover(name string, s node.Status) *Violation {
 	if s.Locks == 0 && s.Requests == 0 {
 		return nil
 	}
-	return &Violation{Kind: "leftover", Text: fmt.Sprintf("%s keeps %d locks and %d requests though all calls are over",
-		name, s.Locks, s.Requests)}
+	return &Violation{
+		Kind: "leftover",
+		Text: fmt.Sprintf("%s keeps %d locks and %d requests though all calls are over",
+			name, s.Locks, s.Requests),
+	}
 }
 
 // checkLeftover checks all running nodes.

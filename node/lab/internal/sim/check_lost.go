@@ -23,8 +23,11 @@ func (s *callers) checkLost(c *call, e *node.Event) {
 	case orderly && nearDeath && s.excuse(excuseDeadWaiter):
 	case orderly && c.ttl != 0 && outlastsShortTTL && s.excuse(excuseShortLease):
 	default:
-		s.report(&Violation{Kind: "lost", Text: fmt.Sprintf(
-			"%s call %d has lost %s although no fault explains that: %v", c.who.name, c.id, c.lock, e.Loss)})
+		s.report(&Violation{
+			Kind: "lost",
+			Text: fmt.Sprintf(
+				"%s call %d has lost %s although no fault explains that: %v", c.who.name, c.id, c.lock, e.Loss),
+		})
 	}
 }
 

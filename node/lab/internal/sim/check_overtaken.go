@@ -66,7 +66,9 @@ type waiter struct {
 
 func newOvertaking(o Options) overtaking {
 	return overtaking{
-		since: never, waiting: make(map[atLock]*waiter), turns: make(map[atLock]turn),
+		since:   never,
+		waiting: make(map[atLock]*waiter),
+		turns:   make(map[atLock]turn),
 		// Overtaking is tolerated for this long. It covers the time until the first Validate, the
 		// delayed notification of a call with LongHold, a clock that is 20 % slow, and a few
 		// message delays.
@@ -149,8 +151,11 @@ func (s *callers) watchOvertaking(c *call, name string) {
 				continue
 			}
 			if text := w.passed(s.now, t, o.slack); text != "" {
-				s.report(&Violation{Kind: "overtaken", Text: fmt.Sprintf("%s waits for %s since %s, when its request became known, and %s: call %d of %s",
-					p.name, rival, seconds(node.Duration(w.known)), text, c.id, c.who.name)})
+				s.report(&Violation{
+					Kind: "overtaken",
+					Text: fmt.Sprintf("%s waits for %s since %s, when its request became known, and %s: call %d of %s",
+						p.name, rival, seconds(node.Duration(w.known)), text, c.id, c.who.name),
+				})
 			}
 		}
 	}
@@ -160,7 +165,8 @@ func (s *callers) watchOvertaking(c *call, name string) {
 func (s *callers) watchTurns(p *process) {
 	for i := range p.slots {
 		c := p.slots[i].call
-		if c != nil && c.limit > 1 && !c.holds && !c.hadTurn && s.quiet && p.core.Request(p.now(), queueName(c.lock)).Holder == c.id {
+		if c != nil && c.limit > 1 && !c.holds && !c.hadTurn && s.quiet &&
+			p.core.Request(p.now(), queueName(c.lock)).Holder == c.id {
 			c.hadTurn = true
 			s.watchOvertaking(c, queueName(c.lock))
 		}
@@ -178,8 +184,11 @@ func (s *callers) checkStarvation(p *process) {
 	bound := s.overtaking.slack + node.Duration(earlierRequests*o.nodes()*o.Calls.Slots)*lease
 	for i := range p.slots {
 		if c := p.slots[i].call; c != nil && !c.holds && s.now.sub(max(c.started, s.overtaking.since)) > bound {
-			s.report(&Violation{Kind: "starved", Text: fmt.Sprintf("%s call %d has waited for %s since %s",
-				p.name, c.id, c.lock, seconds(node.Duration(c.started)))})
+			s.report(&Violation{
+				Kind: "starved",
+				Text: fmt.Sprintf("%s call %d has waited for %s since %s",
+					p.name, c.id, c.lock, seconds(node.Duration(c.started))),
+			})
 		}
 	}
 }

@@ -70,8 +70,12 @@ func (s *served) check(now moment) *Violation {
 		state = fmt.Sprintf("holds since %s and wants a token (%v, has %d) and %d updates of values",
 			seconds(node.Duration(worst.acquired)), worst.wantsToken, worst.token, len(worst.updates))
 	}
-	return &Violation{Kind: "served", At: node.Duration(now), Text: fmt.Sprintf("%s call %d for %s, of %s, still %s",
-		worst.who.name, worst.id, worst.lock, seconds(node.Duration(worst.started)), state)}
+	return &Violation{
+		Kind: "served",
+		At:   node.Duration(now),
+		Text: fmt.Sprintf("%s call %d for %s, of %s, still %s",
+			worst.who.name, worst.id, worst.lock, seconds(node.Duration(worst.started)), state),
+	}
 }
 
 // checkMismatch checks that only a waiting call is warned of another limit, that it is warned only
@@ -94,8 +98,11 @@ func (s *callers) checkFailure(c *call, e *node.Event) {
 	case e.Failure == node.FailMismatch && s.mismatched && s.now < s.healthySince() && s.excuse(excuseMismatch):
 	case e.Failure == node.FailOverloaded && s.callsMayFillALimit(c) && s.excuse(excuseOverloaded):
 	default:
-		s.report(&Violation{Kind: "served", Text: fmt.Sprintf(
-			"%s call %d for %s fails instead of waiting: %v", c.who.name, c.id, c.lock, e.Failure)})
+		s.report(&Violation{
+			Kind: "served",
+			Text: fmt.Sprintf(
+				"%s call %d for %s fails instead of waiting: %v", c.who.name, c.id, c.lock, e.Failure),
+		})
 	}
 }
 

@@ -49,7 +49,8 @@ func (c *conformance) rounding() spec.Time {
 
 func newConformance(s *sim) *conformance {
 	c := &conformance{
-		sim: s, stopped: s.opt.NoSpec,
+		sim:          s,
+		stopped:      s.opt.NoSpec,
 		participants: make(map[node.Incarnation]*participant),
 	}
 	c.reset()
@@ -66,7 +67,8 @@ func (c *conformance) reset() {
 	for _, name := range names {
 		l := &specLock{name: name, trees: make(map[int]*quorum.Tree)}
 		l.Lock = spec.New(spec.Settings{
-			TTL: spec.Time(c.opt.TTL) - c.rounding(), VoteTTL: spec.Time(c.opt.TTL)/3 - c.rounding(),
+			TTL:     spec.Time(c.opt.TTL) - c.rounding(),
+			VoteTTL: spec.Time(c.opt.TTL)/3 - c.rounding(),
 			IsTreeQuorum: func(v spec.Version, q spec.Quorum) bool {
 				n := c.size(v)
 				if l.trees[n] == nil {
@@ -74,7 +76,9 @@ func (c *conformance) reset() {
 				}
 				return l.trees[n].Contains(c.ranks(v, q))
 			},
-			IsMajority: func(v spec.Version, q spec.Quorum) bool { return c.ranks(v, q).Len() >= quorum.Majority(c.size(v)) },
+			IsMajority: func(v spec.Version, q spec.Quorum) bool {
+				return c.ranks(v, q).Len() >= quorum.Majority(c.size(v))
+			},
 		})
 		c.locks = append(c.locks, l)
 	}
@@ -148,7 +152,10 @@ type participant struct {
 func (c *conformance) newParticipant(p *process) *participant {
 	number := len(c.participants) + 1
 	pt := &participant{
-		conformance: c, machine: p, requester: spec.Requester(number), born: spec.Time(c.now),
+		conformance:  c,
+		machine:      p,
+		requester:    spec.Requester(number),
+		born:         spec.Time(c.now),
 		process:      spec.Process{Member: spec.Member(p.index), Incarnation: spec.Incarnation(number)},
 		sentAt:       make(map[node.Instant]spec.Time),
 		ownTTLs:      make(map[int]node.Duration),
@@ -205,8 +212,11 @@ func (pt *participant) advance() bool {
 // violate reports the condition that a step of a lock has violated. The remaining arguments
 // describe what the core has done.
 func (pt *participant) violate(l *specLock, format string, args ...any) {
-	pt.report(&Violation{Kind: "spec", Text: fmt.Sprintf("%s: %v; in step %d, %s %s",
-		l.name, l.Err(), pt.stats.Events, pt.machine.name, fmt.Sprintf(format, args...))})
+	pt.report(&Violation{
+		Kind: "spec",
+		Text: fmt.Sprintf("%s: %v; in step %d, %s %s",
+			l.name, l.Err(), pt.stats.Events, pt.machine.name, fmt.Sprintf(format, args...)),
+	})
 }
 
 // send takes the steps that a message stands for.
@@ -269,7 +279,9 @@ func (pt *participant) reclaim(m *node.Message) {
 		return
 	}
 	lease := spec.Lease{
-		Request: int(m.ID.Counter), Deadline: spec.Time(pt.now) + 1, Version: specVersion(m.Reclaims),
+		Request:  int(m.ID.Counter),
+		Deadline: spec.Time(pt.now) + 1,
+		Version:  specVersion(m.Reclaims),
 		Evidence: make(map[spec.Member]spec.Support),
 	}
 	for _, o := range pt.ownersOf(m.Lock) {
@@ -370,8 +382,11 @@ func (c *conformance) reply(m *node.Message) spec.Reply {
 	to := c.participants[m.ToIncarnation]
 	votes := [...]spec.Vote{node.VoteTree: spec.VoteTree, node.VoteMajority: spec.VoteMajority}
 	return spec.Reply{
-		Link: spec.Link{From: from.process, To: to.requester}, Session: int(m.Session),
-		Echo: to.sentAt[m.Echo], Vote: votes[m.Vote], Version: specVersion(m.Version),
+		Link:    spec.Link{From: from.process, To: to.requester},
+		Session: int(m.Session),
+		Echo:    to.sentAt[m.Echo],
+		Vote:    votes[m.Vote],
+		Version: specVersion(m.Version),
 	}
 }
 
@@ -379,11 +394,19 @@ func (c *conformance) grantOf(m *node.Message, r spec.Reply, share spec.Share) s
 	id := int(m.ID.Counter)
 	ttl := spec.Time(c.participants[m.ToIncarnation].ownTTLs[id])
 	return spec.Grant{
-		Link: r.Link, Share: share, Session: r.Session, Request: id, Number: int(m.Number),
-		OwnTTL: max(0, ttl-c.rounding()),
+		Link:    r.Link,
+		Share:   share,
+		Session: r.Session,
+		Request: id,
+		Number:  int(m.Number),
+		OwnTTL:  max(0, ttl-c.rounding()),
 	}
 }
 
 func proposalOf(m *node.Message, r spec.Reply, share spec.Share) spec.Proposal {
-	return spec.Proposal{By: spec.Owner{Requester: r.To, Share: share}, Request: int(m.ID.Counter), Token: spec.Token(m.Token)}
+	return spec.Proposal{
+		By:      spec.Owner{Requester: r.To, Share: share},
+		Request: int(m.ID.Counter),
+		Token:   spec.Token(m.Token),
+	}
 }

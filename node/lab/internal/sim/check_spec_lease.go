@@ -75,7 +75,8 @@ func (pt *participant) receive(m *node.Message) {
 	from := &pt.received[member]
 	from.name = m.From
 	from.replies = append(slices.DeleteFunc(from.replies, func(old spec.Reply) bool {
-		outdated := old.Link == r.Link && old.Session == r.Session && old.Vote == r.Vote && old.Version == r.Version && old.Echo <= r.Echo
+		outdated := old.Link == r.Link && old.Session == r.Session && old.Vote == r.Vote && old.Version == r.Version &&
+			old.Echo <= r.Echo
 		return outdated || old.Echo+spec.Time(pt.opt.TTL) <= spec.Time(pt.now)
 	}), r)
 	for _, g := range from.grants {
@@ -124,8 +125,11 @@ func (pt *participant) emit(e *node.Event) {
 func (pt *participant) checkTTL(e *node.Event) {
 	c := pt.callers.calls[e.Call]
 	if got := pt.ownTTLs[int(e.ID.Counter)]; c != nil && got != c.ttl {
-		pt.report(&Violation{Kind: "spec", Text: fmt.Sprintf("R72: %s call %d wants the TTL %s, but its request has %s",
-			pt.machine.name, c.id, seconds(c.ttl), seconds(got))})
+		pt.report(&Violation{
+			Kind: "spec",
+			Text: fmt.Sprintf("R72: %s call %d wants the TTL %s, but its request has %s",
+				pt.machine.name, c.id, seconds(c.ttl), seconds(got)),
+		})
 	}
 }
 
@@ -184,7 +188,9 @@ func (pt *participant) extend(o *specOwner, deadline node.Instant, step func(spe
 func (pt *participant) justify(o *specOwner, v spec.Version, deadline spec.Time) (spec.Lease, bool) {
 	l := o.lock
 	lease := spec.Lease{
-		Request: o.lease.request, Deadline: deadline, Version: v,
+		Request:  o.lease.request,
+		Deadline: deadline,
+		Version:  v,
 		Evidence: make(map[spec.Member]spec.Support, len(pt.received)),
 	}
 	lease.Tree = pt.membersWhere(func(m spec.Member) bool { return pt.findGrant(o, m, lease) })

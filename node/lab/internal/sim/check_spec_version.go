@@ -36,7 +36,8 @@ func (c *conformance) useConfiguration(next *membership.Configuration) {
 	if v.cluster == 0 {
 		v.cluster = next.Cluster
 	}
-	c.stopIf(next.Cluster != v.cluster || int(specVersion(next.Version)) != len(v.voters) || len(v.directories) == maxSpecMembers)
+	c.stopIf(next.Cluster != v.cluster || int(specVersion(next.Version)) != len(v.voters) ||
+		len(v.directories) == maxSpecMembers)
 	if c.stopped {
 		return
 	}
@@ -65,8 +66,11 @@ func (c *conformance) choose(next *membership.Configuration) {
 	for _, l := range c.locks {
 		l.Choose(choice)
 		if l.Err() != nil {
-			c.report(&Violation{Kind: "spec", Text: fmt.Sprintf("%s: %v; in step %d, %s is committed",
-				l.name, l.Err(), c.stats.Events, describeConfiguration(next))})
+			c.report(&Violation{
+				Kind: "spec",
+				Text: fmt.Sprintf("%s: %v; in step %d, %s is committed",
+					l.name, l.Err(), c.stats.Events, describeConfiguration(next)),
+			})
 		}
 	}
 }
@@ -104,8 +108,11 @@ func (c *conformance) ranks(v spec.Version, q spec.Quorum) quorum.Set {
 // returns false after a violation.
 func (pt *participant) actAsMember(m *node.Message) bool {
 	if !pt.start(m.Directory) {
-		pt.report(&Violation{Kind: "spec", Text: fmt.Sprintf(
-			"R37: %s sends %v to %s, but its directory has never been a voter", m.From, m.String(), m.To)})
+		pt.report(&Violation{
+			Kind: "spec",
+			Text: fmt.Sprintf(
+				"R37: %s sends %v to %s, but its directory has never been a voter", m.From, m.String(), m.To),
+		})
 		return false
 	}
 	for _, l := range pt.locks {

@@ -54,8 +54,11 @@ func (t *tokens) committed(lock string, c leasedToken) *Violation {
 			continue
 		}
 		if o.cluster == c.cluster || !t.excuse(excuseSecondCluster) {
-			return &Violation{Kind: "tokens", Text: fmt.Sprintf("lease %d of %s, of %s, has token %d, lease %d, of %s, has %d",
-				c.lease, lock, c.who, c.token, o.lease, o.who, o.token)}
+			return &Violation{
+				Kind: "tokens",
+				Text: fmt.Sprintf("lease %d of %s, of %s, has token %d, lease %d, of %s, has %d",
+					c.lease, lock, c.who, c.token, o.lease, o.who, o.token),
+			}
 		}
 	}
 	// The oldest token of a cluster can be dropped. A token that falls below it also falls below

@@ -86,8 +86,15 @@ func (rs *registers) of(cluster uint64, key value.Key) *register {
 func (rs *registers) begin(c *call, u *update, found, wrote value.Value) *attempt {
 	r := rs.of(c.claim.cluster, u.key)
 	a := &attempt{
-		register: r, key: u.key, who: fmt.Sprintf("%s call %d", c.who.name, c.id), found: found, wrote: wrote,
-		began: u.began, sent: rs.now, ended: never, superseded: never,
+		register:   r,
+		key:        u.key,
+		who:        fmt.Sprintf("%s call %d", c.who.name, c.id),
+		found:      found,
+		wrote:      wrote,
+		began:      u.began,
+		sent:       rs.now,
+		ended:      never,
+		superseded: never,
 	}
 	r.attempts = append(r.attempts, a)
 	r.expiring = r.expiring || wrote.Expires != 0
@@ -162,7 +169,8 @@ func (rs *registers) explains(p *attempt, v value.Value, ended moment) bool {
 func (rs *registers) checkNotExpired(key value.Key, found value.Value, began moment) {
 	late := found.Expires != 0 && found.Expires+3*int64(rs.opt.Values.ClockError) < trueWall(began)
 	if late && !rs.excusedByWallClocks() {
-		rs.violate("%s is %s for a read that began at %s", describeKey(key), describeValue(found), seconds(node.Duration(began)))
+		rs.violate("%s is %s for a read that began at %s",
+			describeKey(key), describeValue(found), seconds(node.Duration(began)))
 	}
 }
 
@@ -237,7 +245,8 @@ func (rs *registers) checkPage(k *peek, page *value.Result) {
 		rs.checkFound(k.who, k.who.cluster(), key, k.began, found)
 	}
 	if len(rest) > 0 {
-		rs.violate("%s finds %s in the page for %+v, which ends at %q", k.who.name, describeKey(rest[0].Key), k.query, page.Next)
+		rs.violate("%s finds %s in the page for %+v, which ends at %q",
+			k.who.name, describeKey(rest[0].Key), k.query, page.Next)
 	}
 }
 
@@ -296,8 +305,12 @@ func (s *values) checkValueFailure(p *process, began moment, failure value.Failu
 	case slices.Contains([]value.Failure{value.DiskFailed, value.NoQuorum, value.ClocksDisagree}, failure) &&
 		faulty && s.excuse(excuseValueInFaults):
 	default:
-		s.report(&Violation{Kind: "served", Text: fmt.Sprintf(
-			"the operation on a value that %s began at %s fails: %v", p.name, seconds(node.Duration(began)), failure)})
+		s.report(&Violation{
+			Kind: "served",
+			Text: fmt.Sprintf(
+				"the operation on a value that %s began at %s fails: %v",
+				p.name, seconds(node.Duration(began)), failure),
+		})
 	}
 }
 
@@ -310,8 +323,11 @@ func (s *values) checkPeekEnded(id peekID) {
 	k.who.awake(k.life, func() {
 		k.who.tick()
 		if s.peeks[id] != nil && k.who.life == k.life && !k.who.stopping {
-			s.report(&Violation{Kind: "served", Text: fmt.Sprintf(
-				"the peek that %s began at %s has not ended", k.who.name, seconds(node.Duration(k.began)))})
+			s.report(&Violation{
+				Kind: "served",
+				Text: fmt.Sprintf(
+					"the peek that %s began at %s has not ended", k.who.name, seconds(node.Duration(k.began))),
+			})
 		}
 	})
 }

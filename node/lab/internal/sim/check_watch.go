@@ -45,8 +45,12 @@ func (s *watchers) sent(p *process, m *node.Message) {
 	name := m.Lock
 	s.tenures[m.ID] = &tenure{node: p.name, name: name, last: s.now}
 	s.announced = append(s.announced, &claim{
-		target: targetOf(name), who: p.name, clock: &p.clock, deadline: math.MaxInt64, announced: true,
-		counts: func() quorum.Set { return p.counts(name) },
+		target:    targetOf(name),
+		who:       p.name,
+		clock:     &p.clock,
+		deadline:  math.MaxInt64,
+		announced: true,
+		counts:    func() quorum.Set { return p.counts(name) },
 	})
 }
 
@@ -116,7 +120,8 @@ func (s *watchers) checkHolders(p *process, e *node.Event) {
 		claimed := target{e.Lock, h.Shared, h.Slot}
 		switch {
 		case t == nil || t.node != h.Node || targetOf(t.name) != claimed:
-			s.violate(p, "shows %s#%d as a holder of %q, which that request has never held", h.Node, h.ID.Counter, claimed.lock)
+			s.violate(p, "shows %s#%d as a holder of %q, which that request has never held",
+				h.Node, h.ID.Counter, claimed.lock)
 		case slices.ContainsFunc(shown, claimed.conflicts):
 			s.violate(p, "shows the conflicting holders %s", describeHolders(e.Holders))
 		}
@@ -153,8 +158,10 @@ func (s *watchers) checkView(p *process, v *view) {
 			}
 			s.noteHeld(c)
 			name, _ := node.ParseLockName(c.held)
-			if name.Lock == v.lock && name.Role != node.RoleQueue && s.now.sub(c.acquired) > s.bound() && !v.shows(c.request) {
-				s.violate(p, "shows %v, but call %d of %s has held it since %s", v, c.id, holder.name, seconds(node.Duration(c.acquired)))
+			if name.Lock == v.lock && name.Role != node.RoleQueue && s.now.sub(c.acquired) > s.bound() &&
+				!v.shows(c.request) {
+				s.violate(p, "shows %v, but call %d of %s has held it since %s",
+					v, c.id, holder.name, seconds(node.Duration(c.acquired)))
 			}
 		}
 	}

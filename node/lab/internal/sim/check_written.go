@@ -15,8 +15,11 @@ func (p *process) checkWritten(m *node.Message) {
 		return
 	}
 	if what := unwritten(m, &p.written, p.runs.ttl); what != "" {
-		p.sim.report(&Violation{Kind: "written", Text: fmt.Sprintf("%s sends %v to %s before %s is written; it has written %s",
-			p.name, m, m.To, what, describeState(&p.written))})
+		p.sim.report(&Violation{
+			Kind: "written",
+			Text: fmt.Sprintf("%s sends %v to %s before %s is written; it has written %s",
+				p.name, m, m.To, what, describeState(&p.written)),
+		})
 	}
 }
 

@@ -164,7 +164,9 @@ func (s *sim) wakePairs() {
 	for _, r := range s.pairs {
 		for _, p := range r.machines {
 			if r.both != never && p.runsClient() {
-				p.hint(p.life, func(now node.Instant) { _ = p.core.SetPeers(now, p.runs.peers, addresses(p.runs.peers)) })
+				p.hint(p.life, func(now node.Instant) {
+					_ = p.core.SetPeers(now, p.runs.peers, addresses(p.runs.peers))
+				})
 			}
 		}
 	}
@@ -190,8 +192,11 @@ func (s *sim) checkPairs() {
 	}
 	for _, r := range s.pairs {
 		if r.both != never && s.now.sub(s.pairSince(r)) > replacedWithin*s.opt.TTL*max(1, twice) {
-			s.report(&Violation{Kind: "replaced", Text: fmt.Sprintf("two processes run under the name %s since %s, and neither has stopped",
-				r.machines[0].name, seconds(node.Duration(r.both)))})
+			s.report(&Violation{
+				Kind: "replaced",
+				Text: fmt.Sprintf("two processes run under the name %s since %s, and neither has stopped",
+					r.machines[0].name, seconds(node.Duration(r.both))),
+			})
 		}
 	}
 }
@@ -206,8 +211,11 @@ func (s *sim) checkReplaced(p *process) {
 	if p.superseded && s.excuse(excuseRollback) {
 		return
 	}
-	s.report(&Violation{Kind: "replaced", Text: fmt.Sprintf("%s reports a duplicate, but none has run since it started at %s",
-		p.name, seconds(node.Duration(p.born)))})
+	s.report(&Violation{
+		Kind: "replaced",
+		Text: fmt.Sprintf("%s reports a duplicate, but none has run since it started at %s",
+			p.name, seconds(node.Duration(p.born))),
+	})
 }
 
 // hasRunSince reports whether a process has run on this machine at time t or later.

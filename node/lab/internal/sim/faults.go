@@ -43,13 +43,31 @@ const (
 // String returns the name of the kind.
 func (k FaultKind) String() string {
 	return [endOfFaultKinds]string{
-		FaultCrash: "crash", FaultCrashMany: "crash-many", FaultReboot: "reboot",
-		FaultShutdown: "shutdown", FaultPause: "pause", FaultPauseMany: "pause-many",
-		FaultCutOneWay: "cut-one-way", FaultCutTwoWay: "cut-two-way", FaultIsolate: "isolate",
-		FaultDeaf: "deaf", FaultMute: "mute", FaultSplit: "split", FaultBridge: "bridge",
-		FaultPath: "path", FaultSlow: "slow", FaultStorm: "storm", FaultRate: "rate",
-		FaultWall: "wall", FaultHint: "hint", FaultSwizzle: "swizzle", FaultDuplicate: "duplicate",
-		FaultStall: "stall", FaultForget: "forget", FaultLoop: "loop", FaultFullDisk: "full-disk",
+		FaultCrash:     "crash",
+		FaultCrashMany: "crash-many",
+		FaultReboot:    "reboot",
+		FaultShutdown:  "shutdown",
+		FaultPause:     "pause",
+		FaultPauseMany: "pause-many",
+		FaultCutOneWay: "cut-one-way",
+		FaultCutTwoWay: "cut-two-way",
+		FaultIsolate:   "isolate",
+		FaultDeaf:      "deaf",
+		FaultMute:      "mute",
+		FaultSplit:     "split",
+		FaultBridge:    "bridge",
+		FaultPath:      "path",
+		FaultSlow:      "slow",
+		FaultStorm:     "storm",
+		FaultRate:      "rate",
+		FaultWall:      "wall",
+		FaultHint:      "hint",
+		FaultSwizzle:   "swizzle",
+		FaultDuplicate: "duplicate",
+		FaultStall:     "stall",
+		FaultForget:    "forget",
+		FaultLoop:      "loop",
+		FaultFullDisk:  "full-disk",
 	}[k]
 }
 
@@ -128,7 +146,8 @@ func (s *injector) inject(kind FaultKind) {
 		s.fillDisk(s.aMember(), 4*s.lasts())
 	case FaultStall:
 		s.stall(s.target())
-	case FaultCutOneWay, FaultCutTwoWay, FaultIsolate, FaultForget, FaultDeaf, FaultMute, FaultSplit, FaultBridge, FaultPath:
+	case FaultCutOneWay, FaultCutTwoWay, FaultIsolate, FaultForget, FaultDeaf, FaultMute, FaultSplit, FaultBridge,
+		FaultPath:
 		s.injectPartition(kind)
 	case endOfFaultKinds:
 	}
@@ -389,7 +408,11 @@ func (s *injector) mislead(p *process) {
 			// Somebody started a process under that name with other settings.
 			s.mismatched = true
 			p.core.Step(now, node.Message{
-				Type: node.MsgKeepAlive, From: about.name, To: p.name, FromIncarnation: node.Incarnation{Start: 1}, Sent: 1,
+				Type:            node.MsgKeepAlive,
+				From:            about.name,
+				To:              p.name,
+				FromIncarnation: node.Incarnation{Start: 1},
+				Sent:            1,
 			})
 		}
 	})

@@ -76,7 +76,14 @@ func (s *callers) forceLater(lock, holder string, id node.RequestID, lease node.
 			if p.mayActOn(holder) {
 				s.forced[forcedLease{id, lease}] = true
 			}
-			s.act(p, now, 1, &node.Action{Kind: node.ActionForce, Lock: lock, Node: holder, ID: id, Lease: lease, Operator: "operator"})
+			s.act(p, now, 1, &node.Action{
+				Kind:     node.ActionForce,
+				Lock:     lock,
+				Node:     holder,
+				ID:       id,
+				Lease:    lease,
+				Operator: "operator",
+			})
 		})
 	})
 }

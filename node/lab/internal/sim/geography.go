@@ -19,8 +19,10 @@ type GeographyOptions struct {
 
 func drawGeography(r *rand.Rand, ttl node.Duration) GeographyOptions {
 	return GeographyOptions{
-		Sites: pick(r, 2, 3, 5, 9), Distance: ttl / pick[node.Duration](r, 100, 40, 20),
-		Irregular: chance(r, 0.5), MoveEvery: ttl * pick[node.Duration](r, 0, 0, 1, 4),
+		Sites:     pick(r, 2, 3, 5, 9),
+		Distance:  ttl / pick[node.Duration](r, 100, 40, 20),
+		Irregular: chance(r, 0.5),
+		MoveEvery: ttl * pick[node.Duration](r, 0, 0, 1, 4),
 	}
 }
 

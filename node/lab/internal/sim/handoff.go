@@ -40,10 +40,15 @@ func (s *callers) planHandoff(holder *call, d node.Duration) {
 		}
 		h := &handoff{operator: p, life: p.life, holder: holder, began: s.now}
 		s.handoff = h
-		if waiters := s.exclusiveWaiters(holder.lock); len(waiters) > 0 && holder.held == holder.lock && chance(s.rand, 0.8) {
+		if waiters := s.exclusiveWaiters(holder.lock); len(waiters) > 0 && holder.held == holder.lock &&
+			chance(s.rand, 0.8) {
 			h.successor = waiters[s.rand.IntN(len(waiters))]
 			w := h.successor.who
-			s.setAction(h, node.Action{Kind: node.ActionPromote, Node: w.name, ID: w.core.Request(w.now(), holder.lock).ID})
+			s.setAction(h, node.Action{
+				Kind: node.ActionPromote,
+				Node: w.name,
+				ID:   w.core.Request(w.now(), holder.lock).ID,
+			})
 			return
 		}
 		s.askToStepDown(h)
@@ -69,7 +74,13 @@ func (s *callers) exclusiveWaiters(lock string) (waiters []*call) {
 func (s *callers) askToStepDown(h *handoff) {
 	c := h.holder
 	c.named = c.named || h.operator.mayActOn(c.who.name)
-	s.setAction(h, node.Action{Kind: node.ActionStepDown, Node: c.who.name, ID: c.request, Lease: c.id, Operator: "operator"})
+	s.setAction(h, node.Action{
+		Kind:     node.ActionStepDown,
+		Node:     c.who.name,
+		ID:       c.request,
+		Lease:    c.id,
+		Operator: "operator",
+	})
 }
 
 // setAction starts the next step of a handoff.
@@ -123,7 +134,10 @@ func (s *callers) actionReplied(p *process, e *node.Event) {
 func (s *callers) steppingDown(p *process, e *node.Event) {
 	c := s.calls[e.Call]
 	if c == nil || c.who != p || !c.holds || !c.named {
-		s.report(&Violation{Kind: "handoff", Text: fmt.Sprintf("%s call %d is asked to step down, but no operator has named it", p.name, e.Call)})
+		s.report(&Violation{
+			Kind: "handoff",
+			Text: fmt.Sprintf("%s call %d is asked to step down, but no operator has named it", p.name, e.Call),
+		})
 		return
 	}
 	if h := s.handoff; h != nil && h.holder == c && h.action.Kind == node.ActionStepDown {
@@ -144,7 +158,10 @@ func (s *callers) checkSuccessor(c *call) {
 	stillWaits := h.successor != nil && s.calls[h.successor.id] == h.successor
 	faultless := h.began >= s.overtaking.since && !s.half // The final phase may begin with a partition.
 	if stillWaits && h.successor != c && faultless {
-		s.report(&Violation{Kind: "handoff", Text: fmt.Sprintf("%s call %d acquires %s, which was handed to call %d of %s",
-			c.who.name, c.id, c.lock, h.successor.id, h.successor.who.name)})
+		s.report(&Violation{
+			Kind: "handoff",
+			Text: fmt.Sprintf("%s call %d acquires %s, which was handed to call %d of %s",
+				c.who.name, c.id, c.lock, h.successor.id, h.successor.who.name),
+		})
 	}
 }

@@ -163,7 +163,9 @@ func (s *sim) disconnect(p *process) {
 		}
 		life := other.life
 		s.after(s.delay(p, other), func() {
-			other.hint(life, func(now node.Instant) { other.core.Hint(now, node.Hint{Kind: node.HintDisconnected, Peer: p.name}) })
+			other.hint(life, func(now node.Instant) {
+				other.core.Hint(now, node.Hint{Kind: node.HintDisconnected, Peer: p.name})
+			})
 		})
 	}
 }
@@ -175,6 +177,8 @@ func (s *sim) refuse(from, to *process) {
 	}
 	life := from.life
 	s.after(s.delay(to, from), func() {
-		from.hint(life, func(now node.Instant) { from.core.Hint(now, node.Hint{Kind: node.HintRefused, Peer: to.name}) })
+		from.hint(life, func(now node.Instant) {
+			from.core.Hint(now, node.Hint{Kind: node.HintRefused, Peer: to.name})
+		})
 	})
 }

@@ -77,8 +77,11 @@ func (s *operators) awaitChange(list []string, deadline moment) {
 		}
 		s.next()
 	case s.now > deadline:
-		s.report(&Violation{Kind: "converged", Text: fmt.Sprintf(
-			"an orderly change to %v has stalled at %s", list, describeConfiguration(s.history.latest))})
+		s.report(&Violation{
+			Kind: "converged",
+			Text: fmt.Sprintf(
+				"an orderly change to %v has stalled at %s", list, describeConfiguration(s.history.latest)),
+		})
 	default:
 		s.after(s.opt.TTL/8, func() { s.awaitChange(list, deadline) })
 	}

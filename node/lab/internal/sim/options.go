@@ -271,12 +271,15 @@ func (o Options) String() string {
 	if o.Busy > 0 {
 		fmt.Fprintf(&b, ", %.0fT busy", float64(o.Busy)/t)
 	}
-	fmt.Fprintf(&b, "; %.0fT faulty, a fault each %.2fT for %.2fT of %v", float64(o.Faulty)/t, float64(o.Faults.Every)/t,
+	fmt.Fprintf(&b, "; %.0fT faulty, a fault each %.2fT for %.2fT of %v",
+		float64(o.Faulty)/t, float64(o.Faults.Every)/t,
 		float64(o.Faults.Lasts)/t, o.Faults.Kinds)
-	fmt.Fprintf(&b, "; delay %.4fT+%.4fT loss %g dup %g late %g by %.2fT", float64(o.Net.Delay)/t, float64(o.Net.Jitter)/t,
+	fmt.Fprintf(&b, "; delay %.4fT+%.4fT loss %g dup %g late %g by %.2fT",
+		float64(o.Net.Delay)/t, float64(o.Net.Jitter)/t,
 		o.Net.Loss, o.Net.Duplicate, o.Net.Late, float64(o.Net.MostLate)/t)
 	fmt.Fprintf(&b, "; %d callers think %.2fT hold %.2fT long %g try %g give up %g token %g announce %g spread %g",
-		o.Calls.Slots, float64(o.Calls.Think)/t, float64(o.Calls.Hold)/t, o.Calls.LongHold, o.Calls.Try, o.Calls.Patience,
+		o.Calls.Slots, float64(o.Calls.Think)/t, float64(o.Calls.Hold)/t, o.Calls.LongHold, o.Calls.Try,
+		o.Calls.Patience,
 		o.Calls.Token, o.Announce, o.Calls.Spread)
 	if o.Calls.Force > 0 {
 		fmt.Fprintf(&b, " force %g", o.Calls.Force)
@@ -326,5 +329,6 @@ func (o *Options) hasMembership() bool { return o.Directories && !o.standalone()
 func (o *Options) hasFaults() bool {
 	random := o.Faults.Every > 0 && len(o.Faults.Kinds) > 0
 	injected := random || o.Half != HealAll || o.scenario != nil
-	return injected || o.Net.Loss > 0 || o.Net.Late > 0 || o.Change.Every > 0 || o.Restart.Every > 0 || o.Values.Blackout > 0
+	return injected || o.Net.Loss > 0 || o.Net.Late > 0 || o.Change.Every > 0 || o.Restart.Every > 0 ||
+		o.Values.Blackout > 0
 }

@@ -89,11 +89,18 @@ func (s *sim) start(p *process) {
 func (p *process) coreConfig() node.Config {
 	s := p.sim
 	cfg := node.Config{
-		Name: p.name, Members: p.config.peers, Addrs: addresses(p.config.peers), Cluster: "sim",
-		LeaseTTL: p.configuredTTL(), Drift: s.opt.Drift, NoRotation: s.opt.NoRotation,
+		Name:        p.name,
+		Members:     p.config.peers,
+		Addrs:       addresses(p.config.peers),
+		Cluster:     "sim",
+		LeaseTTL:    p.configuredTTL(),
+		Drift:       s.opt.Drift,
+		NoRotation:  s.opt.NoRotation,
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
-		Standalone:  s.opt.standalone(), Limits: s.opt.Limits,
-		ClockError: s.opt.Values.ClockError, Tracer: tracer{p},
+		Standalone:  s.opt.standalone(),
+		Limits:      s.opt.Limits,
+		ClockError:  s.opt.Values.ClockError,
+		Tracer:      tracer{p},
 	}
 	mutant.Enable(&cfg, s.opt.Mutant)
 	used := p.disk.directory() != 0 || p.configuration() != nil
@@ -360,7 +367,8 @@ func (p *process) collect(now node.Instant) {
 func (p *process) takeOutput() {
 	s := p.sim
 	out := p.core.TakeOutput()
-	p.closing = p.closing || slices.ContainsFunc(out.Events, func(e node.Event) bool { return e.Type == node.EventReplaced })
+	p.closing = p.closing ||
+		slices.ContainsFunc(out.Events, func(e node.Event) bool { return e.Type == node.EventReplaced })
 	p.checkPromises(&out)
 	p.noteFounding()
 	if out.Write != nil {

@@ -12,15 +12,37 @@ import (
 // Profiles returns all profiles by name. The profile with the empty name changes nothing.
 func Profiles() map[string]func(*Options) {
 	return map[string]func(*Options){
-		"": func(*Options) {}, "tokens": TokensProfile, "restarts": RestartsProfile, "votes": VotesProfile,
-		"pauses": PausesProfile, "delays": DelaysProfile, "tries": TriesProfile, "crowds": CrowdsProfile,
-		"duplicates": DuplicatesProfile, "reboots": RebootsProfile, "force": ForceProfile,
-		"membership": MembershipProfile, "orderly": OrderlyProfile, "fixed": FixedListProfile,
-		"clean": CleanRestartsProfile, "clean-votes": SavedVotesProfile, "cached": CachedProfile, "late": LateMessagesProfile,
-		"drift": DriftProfile, "limits": LimitsProfile, "values": ValuesProfile,
-		"kinds": KindsProfile, "steady": SteadyProfile, "geography": GeographyProfile, "distant": DistantProfile,
-		"handoffs": HandoffsProfile, "resting": RestingProfile, "ttls": TTLsProfile,
-		"slow": SlowLinksProfile, "mixed": MixedProfile, "founding": FoundingProfile,
+		"":            func(*Options) {},
+		"tokens":      TokensProfile,
+		"restarts":    RestartsProfile,
+		"votes":       VotesProfile,
+		"pauses":      PausesProfile,
+		"delays":      DelaysProfile,
+		"tries":       TriesProfile,
+		"crowds":      CrowdsProfile,
+		"duplicates":  DuplicatesProfile,
+		"reboots":     RebootsProfile,
+		"force":       ForceProfile,
+		"membership":  MembershipProfile,
+		"orderly":     OrderlyProfile,
+		"fixed":       FixedListProfile,
+		"clean":       CleanRestartsProfile,
+		"clean-votes": SavedVotesProfile,
+		"cached":      CachedProfile,
+		"late":        LateMessagesProfile,
+		"drift":       DriftProfile,
+		"limits":      LimitsProfile,
+		"values":      ValuesProfile,
+		"kinds":       KindsProfile,
+		"steady":      SteadyProfile,
+		"geography":   GeographyProfile,
+		"distant":     DistantProfile,
+		"handoffs":    HandoffsProfile,
+		"resting":     RestingProfile,
+		"ttls":        TTLsProfile,
+		"slow":        SlowLinksProfile,
+		"mixed":       MixedProfile,
+		"founding":    FoundingProfile,
 	}
 }
 
@@ -38,7 +60,8 @@ func RestingProfile(o *Options) {
 func TTLsProfile(o *Options) {
 	r := rand.New(rand.NewPCG(o.Seed, 72))
 	o.Members = min(o.Members, 7)
-	base := pick(r, "", "", "membership", "orderly", "clean", "values", "kinds", "votes", "tokens", "restarts", "pauses", "late", "handoffs")
+	base := pick(r, "", "", "membership", "orderly", "clean", "values", "kinds", "votes", "tokens", "restarts",
+		"pauses", "late", "handoffs")
 	if chance(r, 0.15) {
 		base = "resting"
 	}
@@ -60,7 +83,9 @@ func TokensProfile(o *Options) {
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 50, Late: 0.1, MostLate: ttl / 2}
 	o.Calls = CallOptions{Slots: 1, Think: ttl / 8, Hold: ttl / 4, Token: 1}
 	o.Faults = FaultOptions{
-		Every: ttl, Lasts: ttl, Walls: true,
+		Every: ttl,
+		Lasts: ttl,
+		Walls: true,
 		Kinds: []FaultKind{FaultCrash, FaultReboot, FaultWall, FaultCutTwoWay, FaultIsolate, FaultPause},
 	}
 }
@@ -87,8 +112,12 @@ func RestartsProfile(o *Options) {
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 1000}
 	o.Calls = CallOptions{Slots: 1, Think: ttl / 16, Hold: ttl, LongHold: 0.3}
 	o.Faults = FaultOptions{
-		Every: ttl / 2, Lasts: ttl / 2, Extreme: true,
-		Kinds: []FaultKind{FaultCrash, FaultCrashMany, FaultIsolate, FaultDeaf, FaultSplit, FaultCutTwoWay, FaultRate},
+		Every:   ttl / 2,
+		Lasts:   ttl / 2,
+		Extreme: true,
+		Kinds: []FaultKind{
+			FaultCrash, FaultCrashMany, FaultIsolate, FaultDeaf, FaultSplit, FaultCutTwoWay, FaultRate,
+		},
 	}
 }
 
@@ -105,8 +134,13 @@ func RebootsProfile(o *Options) {
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 50, Duplicate: 0.3, Late: 0.2, MostLate: 4 * ttl}
 	o.Calls = CallOptions{Slots: 1, Think: ttl / 64, Hold: ttl / 4, LongHold: 0.1, Token: 0.3}
 	o.Faults = FaultOptions{
-		Every: ttl, Lasts: ttl / 4, Walls: true, Extreme: true,
-		Kinds: []FaultKind{FaultReboot, FaultReboot, FaultReboot, FaultShutdown, FaultPause, FaultCutOneWay, FaultIsolate},
+		Every:   ttl,
+		Lasts:   ttl / 4,
+		Walls:   true,
+		Extreme: true,
+		Kinds: []FaultKind{
+			FaultReboot, FaultReboot, FaultReboot, FaultShutdown, FaultPause, FaultCutOneWay, FaultIsolate,
+		},
 	}
 }
 
@@ -124,7 +158,8 @@ func VotesProfile(o *Options) {
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}
 	o.Calls = CallOptions{Slots: 1, Think: ttl / 64, Hold: ttl / 8}
 	o.Faults = FaultOptions{
-		Every: ttl, Lasts: ttl / 2,
+		Every: ttl,
+		Lasts: ttl / 2,
 		Kinds: []FaultKind{FaultPath, FaultPath, FaultCrash},
 	}
 }
@@ -204,8 +239,10 @@ func LateMessagesProfile(o *Options) {
 		o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 100, Duplicate: 0.2}
 		o.Calls = CallOptions{Slots: 1, Think: ttl / 16, Hold: 2 * ttl, LongHold: 0.3, Token: 0.3}
 		o.Faults = FaultOptions{
-			Every: ttl, Lasts: ttl, Extreme: true,
-			Kinds: []FaultKind{FaultIsolate, FaultCutTwoWay, FaultDeaf, FaultPause, FaultCrash},
+			Every:   ttl,
+			Lasts:   ttl,
+			Extreme: true,
+			Kinds:   []FaultKind{FaultIsolate, FaultCutTwoWay, FaultDeaf, FaultPause, FaultCrash},
 		}
 	}
 	o.Profile = "late"
@@ -240,7 +277,9 @@ func DuplicatesProfile(o *Options) {
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 100}
 	o.Calls = CallOptions{Slots: 1, Think: ttl / 16, Hold: ttl / 4, Token: 0.3}
 	o.Faults = FaultOptions{
-		Every: ttl, Lasts: 2 * ttl, Walls: o.Faults.Walls,
+		Every: ttl,
+		Lasts: 2 * ttl,
+		Walls: o.Faults.Walls,
 		Kinds: []FaultKind{FaultDuplicate, FaultDuplicate, FaultCutOneWay, FaultSplit, FaultCrash},
 	}
 }
@@ -274,8 +313,10 @@ func LimitsProfile(o *Options) {
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}
 	o.Calls = CallOptions{Slots: 2, Think: ttl / 8, Hold: ttl / 2, LongHold: 0.1, Token: 0.3}
 	o.Faults = FaultOptions{
-		Every: ttl, Lasts: ttl / 2, FastLoops: true,
-		Kinds: []FaultKind{FaultLoop, FaultLoop, FaultHint, FaultCutTwoWay, FaultShutdown},
+		Every:     ttl,
+		Lasts:     ttl / 2,
+		FastLoops: true,
+		Kinds:     []FaultKind{FaultLoop, FaultLoop, FaultHint, FaultCutTwoWay, FaultShutdown},
 	}
 }
 
@@ -321,9 +362,15 @@ func addOperators(o *Options) {
 	o.Faulty = 30 * ttl
 	o.Busy = 0
 	o.Change = ChangeOptions{
-		Spares: max(pick(r, 4, 5, 5, 6, 7)-o.Members, 1), Every: ttl * pick[node.Duration](r, 1, 2, 4, 8) / 2,
-		Restart: pick(r, 0, 0, 0.3, 1), TTL: pick(r, 0, 0, 0, 0.3), Init: pick(r, 0, 0.1, 0.3),
-		Retire: pick(r, 0, 0.1, 0.3), Wipe: pick(r, 0, 0.1, 0.4), Reckless: chance(r, 0.3), Ambush: pick(r, 0, 0.3, 0.8),
+		Spares:   max(pick(r, 4, 5, 5, 6, 7)-o.Members, 1),
+		Every:    ttl * pick[node.Duration](r, 1, 2, 4, 8) / 2,
+		Restart:  pick(r, 0, 0, 0.3, 1),
+		TTL:      pick(r, 0, 0, 0, 0.3),
+		Init:     pick(r, 0, 0.1, 0.3),
+		Retire:   pick(r, 0, 0.1, 0.3),
+		Wipe:     pick(r, 0, 0.1, 0.4),
+		Reckless: chance(r, 0.3),
+		Ambush:   pick(r, 0, 0.3, 0.8),
 	}
 	if o.Faults.Early { // Few edits meet a founding in progress, unless they are frequent.
 		o.Faulty = 12 * ttl
@@ -339,14 +386,25 @@ func addOperators(o *Options) {
 	o.Locks = 1
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / pick[node.Duration](r, 1000, 200, 20)}
 	o.Calls = CallOptions{
-		Slots: 1, Think: ttl * pick[node.Duration](r, 1, 4, 16) / 4, Hold: ttl / pick[node.Duration](r, 2, 8),
-		LongHold: pick(r, 0, 0.1), Spread: pick(r, 0, 0.2), Token: pick(r, 0.05, 0.5, 0.5),
+		Slots:    1,
+		Think:    ttl * pick[node.Duration](r, 1, 4, 16) / 4,
+		Hold:     ttl / pick[node.Duration](r, 2, 8),
+		LongHold: pick(r, 0, 0.1),
+		Spread:   pick(r, 0, 0.2),
+		Token:    pick(r, 0.05, 0.5, 0.5),
 	}
-	o.Faults = FaultOptions{Every: ttl * pick[node.Duration](r, 1, 2, 4), Lasts: ttl, Extreme: true, Walls: true, Early: o.Faults.Early}
+	o.Faults = FaultOptions{
+		Every:   ttl * pick[node.Duration](r, 1, 2, 4),
+		Lasts:   ttl,
+		Extreme: true,
+		Walls:   true,
+		Early:   o.Faults.Early,
+	}
 	switch kind {
 	case 1:
 		o.Faults.Kinds = []FaultKind{
-			FaultSplit, FaultSplit, FaultPath, FaultIsolate, FaultCutTwoWay, FaultCutOneWay, FaultCrash, FaultPause, FaultDuplicate,
+			FaultSplit, FaultSplit, FaultPath, FaultIsolate, FaultCutTwoWay, FaultCutOneWay, FaultCrash, FaultPause,
+			FaultDuplicate,
 		}
 	case 2:
 		o.Calls.Token = 1
@@ -364,8 +422,12 @@ func FoundingProfile(o *Options) {
 	o.Faults.Early = true
 	o.Disk.Write = o.TTL / pick[node.Duration](r, 100, 10, 4) // Slow disks prolong a founding.
 	o.Change = ChangeOptions{
-		Every: o.TTL / 2, KeepList: true, Restart: pick(r, 0, 0, 0.1), Init: pick(r, 0, 0.1, 0.5),
-		Wipe: pick(r, 0.1, 0.3, 0.6), Reckless: true,
+		Every:    o.TTL / 2,
+		KeepList: true,
+		Restart:  pick(r, 0, 0, 0.1),
+		Init:     pick(r, 0, 0.1, 0.5),
+		Wipe:     pick(r, 0.1, 0.3, 0.6),
+		Reckless: true,
 	}
 }
 
@@ -381,7 +443,14 @@ func OrderlyProfile(o *Options) {
 	o.Faults = FaultOptions{Extreme: o.Faults.Extreme, Walls: o.Faults.Walls}
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}
 	o.Disk = DiskOptions{Write: ttl / 100}
-	o.Calls = CallOptions{Slots: 1, Think: ttl * pick[node.Duration](r, 1, 16, 64) / 16, Hold: ttl / 2, LongHold: 0.1, Spread: 0.2, Token: 0.3}
+	o.Calls = CallOptions{
+		Slots:    1,
+		Think:    ttl * pick[node.Duration](r, 1, 16, 64) / 16,
+		Hold:     ttl / 2,
+		LongHold: 0.1,
+		Spread:   0.2,
+		Token:    0.3,
+	}
 	o.Change = ChangeOptions{Spares: o.Change.Spares, Every: ttl / 2, Orderly: true}
 	switch {
 	case o.Members < 3 || chance(r, 0.5):
@@ -396,8 +465,11 @@ func OrderlyProfile(o *Options) {
 
 func drawRestarts(r *rand.Rand, ttl node.Duration) RestartOptions {
 	return RestartOptions{
-		Every: ttl / 4 * pick[node.Duration](r, 1, 2, 8), Away: ttl / 64 * pick[node.Duration](r, 1, 8, 32, 96),
-		Resumable: pick(r, 0.3, 1), Many: pick(r, 0, 0.3), Mishap: pick(r, 0, 0.02, 0.1),
+		Every:     ttl / 4 * pick[node.Duration](r, 1, 2, 8),
+		Away:      ttl / 64 * pick[node.Duration](r, 1, 8, 32, 96),
+		Resumable: pick(r, 0.3, 1),
+		Many:      pick(r, 0, 0.3),
+		Mishap:    pick(r, 0, 0.02, 0.1),
 	}
 }
 
@@ -447,7 +519,8 @@ func CachedProfile(o *Options) {
 	r := rand.New(rand.NewPCG(o.Seed, 5))
 	ttl := o.TTL
 	o.Members = min(o.Members, 7)
-	Profiles()[pick(r, "", "", "", "membership", "orderly", "clean", "clean", "tokens", "restarts", "restarts", "votes", "pauses", "force", "reboots", "duplicates")](o)
+	Profiles()[pick(r, "", "", "", "membership", "orderly", "clean", "clean", "tokens", "restarts", "restarts", "votes",
+		"pauses", "force", "reboots", "duplicates")](o)
 	// With one or two members, a holder has no other members to ask for grants, so it keeps caching
 	// the lock during a partition.
 	if o.Profile == "restarts" {
@@ -499,8 +572,12 @@ func ValuesProfile(o *Options) {
 	o.Calls.LongHold /= 4
 	o.Limits.Values = pick(r, 0, 0, 0, 0, 0, 1, 2)
 	o.Values = ValueOptions{
-		Use: pick(r, 0.3, 1, 1), Impatient: pick(r, 0, 0.3, 1), Job: pick(r, 0, 0.3), Expiring: pick(r, 0, 0.5, 1, 1),
-		PeekEvery: ttl / pick[node.Duration](r, 1, 4), ClockError: ttl * pick[node.Duration](r, 2, 2, 4, 100),
+		Use:        pick(r, 0.3, 1, 1),
+		Impatient:  pick(r, 0, 0.3, 1),
+		Job:        pick(r, 0, 0.3),
+		Expiring:   pick(r, 0, 0.5, 1, 1),
+		PeekEvery:  ttl / pick[node.Duration](r, 1, 4),
+		ClockError: ttl * pick[node.Duration](r, 2, 2, 4, 100),
 		WrongWalls: pick(r, 0, 1, 1, 2),
 	}
 	if o.Values.ClockError < 10*ttl { // Drift during a long pause must not exceed the error.
@@ -552,7 +629,11 @@ func KindsProfile(o *Options) {
 	o.Profile = "kinds"
 	o.Locks = pick(r, 1, 1, 2)
 	o.Faulty = min(o.Faulty, 12*ttl)
-	o.Kinds = KindOptions{Shared: pick(r, 0, 0.3, 0.6, 0.9), Semaphore: pick(r, 0, 0.5, 1), Watchers: pick(r, 0, 0.2, 0.6)}
+	o.Kinds = KindOptions{
+		Shared:    pick(r, 0, 0.3, 0.6, 0.9),
+		Semaphore: pick(r, 0, 0.5, 1),
+		Watchers:  pick(r, 0, 0.2, 0.6),
+	}
 	if o.Kinds.Semaphore > 0 || o.Kinds.Shared == 0 {
 		o.Kinds.Semaphore = max(o.Kinds.Semaphore, 0.5)
 		o.Kinds.Limit = pick(r, 2, 2, 3, 4)
@@ -592,7 +673,8 @@ func HandoffsProfile(o *Options) {
 	r := rand.New(rand.NewPCG(o.Seed, 16))
 	ttl := o.TTL
 	o.Members = min(o.Members, 7)
-	Profiles()[pick(r, "", "", "crowds", "crowds", "membership", "clean", "cached", "kinds", "force", "delays", "geography")](o)
+	Profiles()[pick(r, "", "", "crowds", "crowds", "membership", "clean", "cached", "kinds", "force", "delays",
+		"geography")](o)
 	o.Profile = "handoffs"
 	o.Faulty = min(o.Faulty, 10*ttl)
 	o.Busy = 15 * ttl

@@ -46,8 +46,11 @@ func mixCalls(r *rand.Rand, o *Options) {
 	ttl := o.TTL
 	if o.Kinds == (KindOptions{}) && chance(r, 0.7) {
 		o.Kinds = KindOptions{
-			Shared: pick(r, 0, 0.3), Semaphore: pick(r, 0.3, 0.6), Limit: pick(r, 2, 3), Disagree: pick(r, 0, 0.5),
-			Watchers: pick(r, 0, 0.3),
+			Shared:    pick(r, 0, 0.3),
+			Semaphore: pick(r, 0.3, 0.6),
+			Limit:     pick(r, 2, 3),
+			Disagree:  pick(r, 0, 0.5),
+			Watchers:  pick(r, 0, 0.3),
 		}
 		o.Calls.Think = max(o.Calls.Think, ttl/4)
 		if o.Limits.Calls > 0 { // As with the real limits, one call of a semaphore fits by itself.

@@ -63,9 +63,10 @@ func (r *repair) needed() bool {
 	if !r.opt.hasMembership() {
 		return false
 	}
-	return r.opt.Change.Spares > 0 || r.mayHaveLostDirectory() || slices.ContainsFunc(r.operators.hosts(), func(p *process) bool {
-		return p.configuration() == nil
-	})
+	return r.opt.Change.Spares > 0 || r.mayHaveLostDirectory() ||
+		slices.ContainsFunc(r.operators.hosts(), func(p *process) bool {
+			return p.configuration() == nil
+		})
 }
 
 // mayHaveLostDirectory reports whether a host was wiped or had a twin.
@@ -96,7 +97,9 @@ func (r *repair) begin(finished func()) {
 func (r *repair) found(ending Ending) {
 	r.ending = ending
 	r.founding = true
-	listed := slices.DeleteFunc(r.operators.hosts(), func(p *process) bool { return !slices.Contains(r.final.peers, p.name) })
+	listed := slices.DeleteFunc(r.operators.hosts(), func(p *process) bool {
+		return !slices.Contains(r.final.peers, p.name)
+	})
 	r.founders.repeat(pick(r.rand, listed...), func() bool { return r.seen != nil })
 }
 
@@ -284,6 +287,9 @@ func (s *operators) recover(p *process) {
 }
 
 func (r *repair) violate(what string) {
-	r.report(&Violation{Kind: "converged", Text: fmt.Sprintf("every node has had the list %v since %s, but %s; the latest is %s",
-		r.final.peers, seconds(node.Duration(r.began)), what, describeConfiguration(r.seen))})
+	r.report(&Violation{
+		Kind: "converged",
+		Text: fmt.Sprintf("every node has had the list %v since %s, but %s; the latest is %s",
+			r.final.peers, seconds(node.Duration(r.began)), what, describeConfiguration(r.seen)),
+	})
 }

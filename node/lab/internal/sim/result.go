@@ -155,9 +155,11 @@ func (s Stats) String() string {
 		s.EarlyTokens, s.Replaced, s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
 	fmt.Fprintf(&b, "membership: %d edits of the list, %d committed steps, %d wipes, %d writes (%d torn)\n",
 		s.Edits, s.Steps, s.Wipes, s.Writes, s.TornWrites)
-	fmt.Fprintf(&b, "values: %d updates (%d more failed), %d peeks (%d full pages), %d writes to logs (%d torn), %d blackouts\n",
+	fmt.Fprintf(&b, "values: %d updates (%d more failed), %d peeks (%d full pages), %d writes to logs (%d torn), "+
+		"%d blackouts\n",
 		s.Updates, s.FailedUpdates, s.Peeks, s.FurtherPages, s.Appends, s.TornAppends, s.Blackouts)
-	fmt.Fprintf(&b, "kinds: %d leases of readers, %d of slots, %d calls for a further lock, %d views of watchers (%d comparisons)\n",
+	fmt.Fprintf(&b, "kinds: %d leases of readers, %d of slots, %d calls for a further lock, "+
+		"%d views of watchers (%d comparisons)\n",
 		s.Shares, s.Slots, s.Nested, s.Views, s.SettledViews)
 	fmt.Fprintf(&b, "log of holders: %d lines\n", s.HolderLines)
 	fmt.Fprintf(&b, "specification: %d deadlines and %d tokens checked; the check ended early in %d runs "+

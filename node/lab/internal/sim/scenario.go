@@ -31,48 +31,109 @@ type Scenario struct {
 
 // Scenarios returns all scenarios. The first ones demonstrate normal operation.
 func Scenarios() []Scenario {
-	return slices.Concat([]Scenario{
-		{Name: "handoff", Shows: "two clients want the lock; the second one gets it when the first unlocks", length: 1, plays: handoffToWaiter},
-		{Name: "deadline", Shows: "a partitioned holder loses the lock at its deadline, before another node acquires it", length: 3, plays: holderIsPartitioned},
+	return slices.Concat(safetyScenarios(), livenessScenarios(), membershipScenarios(), restartScenarios(),
+		speedScenarios(), valueScenarios(), kindScenarios(), earlyTokenScenarios())
+}
+
+// safetyScenarios returns the basic scenarios in which only one node may hold the lock.
+func safetyScenarios() []Scenario {
+	return []Scenario{
 		{
-			Name: "majority", Shows: "no tree quorum of five members is connected; a majority grants the lock until the partition ends",
-			length: 3, five: true, plays: majorityTakesOver,
-		},
-		{Name: "token", Shows: "a token commit counts the reply of a member that has restarted since", length: 6, plays: tokenCommittedByPredecessor},
-		{
-			Name: "restarted", Shows: "a holder loses the root, and switches to a leaf that has just restarted", length: 6,
-			mutant: "StartingGrantsHolder", kind: "exclusion", plays: holderMovesToRestarted,
-		},
-		{
-			Name: "substitute", Shows: "a substituted member also gets a Release", length: 1,
-			mutant: "NoReleaseOfReplaced", kind: "leftover", plays: substitutedKeepsGrant,
+			Name:   "handoff",
+			Shows:  "two clients want the lock; the second one gets it when the first unlocks",
+			length: 1,
+			plays:  handoffToWaiter,
 		},
 		{
-			Name: "lostgrant", Shows: "a waiter whose Grants are lost repeats its Request", length: 2,
-			mutant: "QueuedIsFinal", kind: "driver", plays: waiterMissesGrants,
+			Name:   "deadline",
+			Shows:  "a partitioned holder loses the lock at its deadline, before another node acquires it",
+			length: 3,
+			plays:  holderIsPartitioned,
 		},
 		{
-			Name: "deaf", Shows: "a client that receives nothing stops renewing its grants", length: 5,
-			mutant: "NoSilence", kind: "leftover", plays: deafClientKeepsGrant,
+			Name:   "majority",
+			Shows:  "no tree quorum of five members is connected; a majority grants the lock until the partition ends",
+			length: 3,
+			five:   true,
+			plays:  majorityTakesOver,
 		},
 		{
-			Name: "flap", Shows: "each member in turn is partitioned for longer than the lease TTL; the holder keeps the lock", length: 6,
-			mutant: "NoProbes", kind: "driver", plays: membersPartitionedInTurn,
+			Name:   "token",
+			Shows:  "a token commit counts the reply of a member that has restarted since",
+			length: 6,
+			plays:  tokenCommittedByPredecessor,
 		},
 		{
-			Name: "crashloop", Shows: "a client that crashes each time it waits is skipped", length: 1,
-			mutant: "DeadServed", kind: "driver", plays: waiterCrashes,
+			Name:   "restarted",
+			Shows:  "a holder loses the root, and switches to a leaf that has just restarted",
+			length: 6,
+			mutant: "StartingGrantsHolder",
+			kind:   "exclusion",
+			plays:  holderMovesToRestarted,
+		},
+	}
+}
+
+// livenessScenarios returns the basic scenarios in which a fault must not block the lock.
+func livenessScenarios() []Scenario {
+	return []Scenario{
+		{
+			Name:   "substitute",
+			Shows:  "a substituted member also gets a Release",
+			length: 1,
+			mutant: "NoReleaseOfReplaced",
+			kind:   "leftover",
+			plays:  substitutedKeepsGrant,
 		},
 		{
-			Name: "deadwaiter", Shows: "the only waiter dies; a client that asks after the holder has unlocked waits for one round trip", length: 1,
-			mutant: "SuspectGranted", kind: "driver", plays: onlyWaiterDies,
+			Name:   "lostgrant",
+			Shows:  "a waiter whose Grants are lost repeats its Request",
+			length: 2,
+			mutant: "QueuedIsFinal",
+			kind:   "driver",
+			plays:  waiterMissesGrants,
 		},
 		{
-			Name: "detour", Shows: "a leaf has granted the lock to a client that crashed; the next waiter uses the other leaf", length: 1,
-			mutant: "NoDetour", kind: "driver", plays: grantedCrashes,
+			Name:   "deaf",
+			Shows:  "a client that receives nothing stops renewing its grants",
+			length: 5,
+			mutant: "NoSilence",
+			kind:   "leftover",
+			plays:  deafClientKeepsGrant,
 		},
-	}, membershipScenarios(), restartScenarios(), speedScenarios(), valueScenarios(), kindScenarios(),
-		earlyTokenScenarios())
+		{
+			Name:   "flap",
+			Shows:  "each member in turn is partitioned for longer than the lease TTL; the holder keeps the lock",
+			length: 6,
+			mutant: "NoProbes",
+			kind:   "driver",
+			plays:  membersPartitionedInTurn,
+		},
+		{
+			Name:   "crashloop",
+			Shows:  "a client that crashes each time it waits is skipped",
+			length: 1,
+			mutant: "DeadServed",
+			kind:   "driver",
+			plays:  waiterCrashes,
+		},
+		{
+			Name:   "deadwaiter",
+			Shows:  "the only waiter dies; a client that asks after the holder has unlocked waits for one round trip",
+			length: 1,
+			mutant: "SuspectGranted",
+			kind:   "driver",
+			plays:  onlyWaiterDies,
+		},
+		{
+			Name:   "detour",
+			Shows:  "a leaf has granted the lock to a client that crashed; the next waiter uses the other leaf",
+			length: 1,
+			mutant: "NoDetour",
+			kind:   "driver",
+			plays:  grantedCrashes,
+		},
+	}
 }
 
 // Mutant returns the name of the mutant that the scenario exposes, or the empty string.
@@ -81,8 +142,18 @@ func (sc *Scenario) Mutant() string { return sc.mutant }
 // Options returns the options that run the scenario, with or without its mutant.
 func (sc *Scenario) Options(mutated bool) Options {
 	o := Options{
-		Seed: 1, Members: 3, Clients: 2, Directories: !sc.fixed, Locks: max(1, sc.locks), TTL: node.Second, NoRotation: true, Net: NetOptions{Delay: node.Millisecond},
-		Disk: DiskOptions{Write: node.Millisecond}, Faulty: sc.length * node.Second, Change: ChangeOptions{Spares: sc.spares}, scenario: sc,
+		Seed:        1,
+		Members:     3,
+		Clients:     2,
+		Directories: !sc.fixed,
+		Locks:       max(1, sc.locks),
+		TTL:         node.Second,
+		NoRotation:  true,
+		Net:         NetOptions{Delay: node.Millisecond},
+		Disk:        DiskOptions{Write: node.Millisecond},
+		Faulty:      sc.length * node.Second,
+		Change:      ChangeOptions{Spares: sc.spares},
+		scenario:    sc,
 	}
 	o.Kinds.Limit = sc.limit
 	if sc.watched {

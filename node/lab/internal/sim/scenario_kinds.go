@@ -6,31 +6,69 @@ import "github.com/treequorum/dmutex/node"
 func kindScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "readers", Shows: "two readers hold the lock together; a writer waits for both, and a later reader waits for the writer",
-			mutant: "SharesPassQueue", kind: "driver", length: 1, plays: writerBetweenReaders,
+			Name: "readers",
+			Shows: "two readers hold the lock together; " +
+				"a writer waits for both, and a later reader waits for the writer",
+			mutant: "SharesPassQueue",
+			kind:   "driver",
+			length: 1,
+			plays:  writerBetweenReaders,
 		},
 		{
-			Name: "writer", Shows: "a writer holds the lock while a waiting reader's node and the root restart; the reader is served next",
-			mutant: "ShareBesideLock", kind: "exclusion", length: 1, plays: readerWaitsAcrossRestarts,
+			Name: "writer",
+			Shows: "a writer holds the lock while a waiting reader's node and the root restart; " +
+				"the reader is served next",
+			mutant: "ShareBesideLock",
+			kind:   "exclusion",
+			length: 1,
+			plays:  readerWaitsAcrossRestarts,
 		},
 		{
-			Name: "slots", Shows: "four callers want two slots while a holder's node and the waiters' nodes restart; the order is kept",
-			mutant: "OneSlotOnly", kind: "driver", length: 2, limit: 2, plays: semaphoreAcrossRestarts,
+			Name: "slots",
+			Shows: "four callers want two slots while a holder's node and the waiters' nodes restart; " +
+				"the order is kept",
+			mutant: "OneSlotOnly",
+			kind:   "driver",
+			length: 2,
+			limit:  2,
+			plays:  semaphoreAcrossRestarts,
 		},
 		{
-			Name: "pool", Shows: "a writer waits for a slot's holder across a restart of the root, and a later caller waits although a slot is free",
-			mutant: "SlotsPassQueue", kind: "driver", length: 2, limit: 4, plays: writerBetweenSlots,
+			Name: "pool",
+			Shows: "a writer waits for a slot's holder across a restart of the root, " +
+				"and a later caller waits although a slot is free",
+			mutant: "SlotsPassQueue",
+			kind:   "driver",
+			length: 2,
+			limit:  4,
+			plays:  writerBetweenSlots,
 		},
 		{
-			Name: "leader", Shows: "a watcher sees a handoff, and then the end of a partitioned leader", length: 3, watched: true, plays: leaderIsWatched,
+			Name:    "leader",
+			Shows:   "a watcher sees a handoff, and then the end of a partitioned leader",
+			length:  3,
+			watched: true,
+			plays:   leaderIsWatched,
 		},
 		{
-			Name: "resigned", Shows: "all Releases of a leader are lost, and nobody waits; a watcher still sees that the lock is free",
-			mutant: "WatchedNotValidated", kind: "driver", length: 1, watched: true, plays: leaderResignsUnheard,
+			Name:    "resigned",
+			Shows:   "all Releases of a leader are lost, and nobody waits; a watcher still sees that the lock is free",
+			mutant:  "WatchedNotValidated",
+			kind:    "driver",
+			length:  1,
+			watched: true,
+			plays:   leaderResignsUnheard,
 		},
 		{
-			Name: "crowdmove", Shows: "all three hosts are replaced; a reader and a slot keep their leases, and a watcher still sees the reader",
-			length: 14, spares: 3, limit: 2, watched: true, membership: true, plays: kindsAcrossChange,
+			Name: "crowdmove",
+			Shows: "all three hosts are replaced; " +
+				"a reader and a slot keep their leases, and a watcher still sees the reader",
+			length:     14,
+			spares:     3,
+			limit:      2,
+			watched:    true,
+			membership: true,
+			plays:      kindsAcrossChange,
 		},
 	}
 }

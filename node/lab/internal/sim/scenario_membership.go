@@ -9,7 +9,8 @@ import (
 // membershipScenarios returns the scenarios in which operators change the members, or in which the
 // state directories matter. The file scenario_hosts.go explains the letters that name the nodes.
 func membershipScenarios() []Scenario {
-	all := slices.Concat(changeScenarios(), carelessScenarios(), directoryScenarios(), versionScenarios())
+	all := slices.Concat(changeScenarios(), carelessScenarios(), foundingScenarios(),
+		directoryScenarios(), versionScenarios())
 	for i := range all {
 		all[i].membership = true
 	}
@@ -20,24 +21,38 @@ func membershipScenarios() []Scenario {
 func changeScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "replace", Shows: "a dead member is replaced, and then another one dies; the holder keeps the lock",
-			length: 9, spares: 1, plays: deadIsReplaced,
+			Name:   "replace",
+			Shows:  "a dead member is replaced, and then another one dies; the holder keeps the lock",
+			length: 9,
+			spares: 1,
+			plays:  deadIsReplaced,
 		},
 		{
-			Name: "move", Shows: "all three hosts are replaced; a client with the old list keeps the lock",
-			length: 14, spares: 3, plays: allReplaced,
+			Name:   "move",
+			Shows:  "all three hosts are replaced; a client with the old list keeps the lock",
+			length: 14,
+			spares: 3,
+			plays:  allReplaced,
 		},
 		{
-			Name: "wiped", Shows: "a member returns with an empty disk under its old name; the holder keeps the lock",
-			length: 7, plays: wipedReturns,
+			Name:   "wiped",
+			Shows:  "a member returns with an empty disk under its old name; the holder keeps the lock",
+			length: 7,
+			plays:  wipedReturns,
 		},
 		{
-			Name: "rollout", Shows: "three members become five by clean restarts, which also interrupt each step; the holder keeps the lock",
-			length: 8, spares: 2, plays: changeAcrossRestarts,
+			Name: "rollout",
+			Shows: "three members become five by clean restarts, which also interrupt each step; " +
+				"the holder keeps the lock",
+			length: 8,
+			spares: 2,
+			plays:  changeAcrossRestarts,
 		},
 		{
-			Name: "recover", Shows: "two of three directories are lost; recover restores the cluster, and tokens keep rising",
-			length: 12, plays: majorityIsLost,
+			Name:   "recover",
+			Shows:  "two of three directories are lost; recover restores the cluster, and tokens keep rising",
+			length: 12,
+			plays:  majorityIsLost,
 		},
 	}
 }
@@ -47,40 +62,81 @@ func changeScenarios() []Scenario {
 func carelessScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "sleeper", Shows: "a member is down during one change, and starts in a partition during the next; one side holds",
-			length: 16, spares: 4, plays: sleepsThroughChange,
+			Name:   "sleeper",
+			Shows:  "a member is down during one change, and starts in a partition during the next; one side holds",
+			length: 16,
+			spares: 4,
+			plays:  sleepsThroughChange,
 		},
 		{
-			Name: "usurpers", Shows: "two new hosts list only each other and a member that is down; they wait",
-			length: 6, spares: 2, plays: newHostsListDeadMember,
+			Name:   "usurpers",
+			Shows:  "two new hosts list only each other and a member that is down; they wait",
+			length: 6,
+			spares: 2,
+			plays:  newHostsListDeadMember,
 		},
 		{
-			Name: "defector", Shows: "a member restarts in a partition with two new hosts as its peers; the change stalls",
-			length: 9, spares: 2, plays: memberDefects,
+			Name:   "defector",
+			Shows:  "a member restarts in a partition with two new hosts as its peers; the change stalls",
+			length: 9,
+			spares: 2,
+			plays:  memberDefects,
 		},
 		{
-			Name: "swap", Shows: "one member is replaced on one side of a partition while the others restart; the change stalls",
-			length: 8, spares: 1, plays: swapInPartition,
+			Name:   "swap",
+			Shows:  "one member is replaced on one side of a partition while the others restart; the change stalls",
+			length: 8,
+			spares: 1,
+			plays:  swapInPartition,
 		},
 		{
-			Name: "veterans", Shows: "two removed hosts return and join one member in a partition; they wait",
-			length: 16, spares: 2, plays: removedHostsReturn,
+			Name:   "veterans",
+			Shows:  "two removed hosts return and join one member in a partition; they wait",
+			length: 16,
+			spares: 2,
+			plays:  removedHostsReturn,
+		},
+	}
+}
+
+// foundingScenarios returns the scenarios in which hosts could found or join a second cluster.
+func foundingScenarios() []Scenario {
+	return []Scenario{
+		{
+			Name:   "grow",
+			Shows:  "one member grows to three, but the new hosts cannot reach it; they wait",
+			mutant: "FoundedByMajority",
+			kind:   "configurations",
+			length: 9,
+			alone:  true,
+			spares: 2,
+			plays:  growsWhileUnreachable,
 		},
 		{
-			Name: "grow", Shows: "one member grows to three, but the new hosts cannot reach it; they wait",
-			mutant: "FoundedByMajority", kind: "configurations", length: 9, alone: true, spares: 2, plays: growsWhileUnreachable,
+			Name:   "unaware",
+			Shows:  "a learner that has written nothing is not added, so it may found a cluster of its own",
+			mutant: "EmptyLearnerAdded",
+			kind:   "configurations",
+			length: 4,
+			spares: 1,
+			plays:  emptyLearnerFounds,
 		},
 		{
-			Name: "unaware", Shows: "a learner that has written nothing is not added, so it may found a cluster of its own",
-			mutant: "EmptyLearnerAdded", kind: "configurations", length: 4, spares: 1, plays: emptyLearnerFounds,
+			Name:   "latecomer",
+			Shows:  "init gives up on a missing host; when that host starts, no cluster is founded",
+			mutant: "FoundingStaysOn",
+			kind:   "configurations",
+			length: 4,
+			plays:  hostStartsAfterInit,
 		},
 		{
-			Name: "latecomer", Shows: "init gives up on a missing host; when that host starts, no cluster is founded",
-			mutant: "FoundingStaysOn", kind: "configurations", length: 4, plays: hostStartsAfterInit,
-		},
-		{
-			Name: "emigrant", Shows: "a holder is given the peers of another cluster, and stays until it has released its lock",
-			mutant: "LeaseChangesCluster", kind: "exclusion", length: 5, spares: 1, plays: holderGetsOtherPeers,
+			Name:   "emigrant",
+			Shows:  "a holder is given the peers of another cluster, and stays until it has released its lock",
+			mutant: "LeaseChangesCluster",
+			kind:   "exclusion",
+			length: 5,
+			spares: 1,
+			plays:  holderGetsOtherPeers,
 		},
 	}
 }
@@ -89,36 +145,63 @@ func carelessScenarios() []Scenario {
 func directoryScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "quorum", Shows: "one member is dead and another one crashes; the remaining majority commits a token",
-			length: 5, plays: tokenFromMajority,
+			Name:   "quorum",
+			Shows:  "one member is dead and another one crashes; the remaining majority commits a token",
+			length: 5,
+			plays:  tokenFromMajority,
 		},
 		{
-			Name: "blackout", Shows: "all members lose power and boot a day behind, and one stays down; the next token is higher",
-			mutant: "CeilingForgotten", kind: "tokens", length: 7, plays: allBootBehind,
+			Name:   "blackout",
+			Shows:  "all members lose power and boot a day behind, and one stays down; the next token is higher",
+			mutant: "CeilingForgotten",
+			kind:   "tokens",
+			length: 7,
+			plays:  allBootBehind,
 		},
 		{
-			Name: "copy", Shows: "a copy of a member runs beside the original, which a client cannot reach; the client waits",
-			length: 4, plays: func(s *script) { copyRunsBeside(s, (*disk).copy) },
+			Name:   "copy",
+			Shows:  "a copy of a member runs beside the original, which a client cannot reach; the client waits",
+			length: 4,
+			plays:  func(s *script) { copyRunsBeside(s, (*disk).copy) },
 		},
 		{
-			Name: "impatient", Shows: "a client with a much longer lease TTL contacts members that have just started; it uses theirs",
-			length: 3, plays: clientWithLongTTL,
+			Name:   "impatient",
+			Shows:  "a client with a much longer lease TTL contacts members that have just started; it uses theirs",
+			length: 3,
+			plays:  clientWithLongTTL,
 		},
 		{
-			Name: "ttl", Shows: "two members restart with a shorter lease TTL; their startup wait follows the longer one",
-			mutant: "OwnTTLOnly", kind: "exclusion", length: 4, plays: shorterTTL,
+			Name:   "ttl",
+			Shows:  "two members restart with a shorter lease TTL; their startup wait follows the longer one",
+			mutant: "OwnTTLOnly",
+			kind:   "exclusion",
+			length: 4,
+			plays:  shorterTTL,
 		},
 		{
-			Name: "unwritten", Shows: "two members with full disks restart with a longer lease TTL; they grant nothing until it is written",
-			mutant: "StartupWaitNotWritten", kind: "exclusion", length: 5, plays: longerTTLOnFullDisk,
+			Name: "unwritten",
+			Shows: "two members with full disks restart with a longer lease TTL; " +
+				"they grant nothing until it is written",
+			mutant: "StartupWaitNotWritten",
+			kind:   "exclusion",
+			length: 5,
+			plays:  longerTTLOnFullDisk,
 		},
 		{
-			Name: "ceiling", Shows: "all members crash twice while their disks are full; tokens wait for a higher ceiling",
-			mutant: "CeilingExceeded", kind: "tokens", length: 6, plays: crashesOnFullDisks,
+			Name:   "ceiling",
+			Shows:  "all members crash twice while their disks are full; tokens wait for a higher ceiling",
+			mutant: "CeilingExceeded",
+			kind:   "tokens",
+			length: 6,
+			plays:  crashesOnFullDisks,
 		},
 		{
-			Name: "amnesia", Shows: "one of the two members that know a token is wiped; it no longer counts toward a majority",
-			mutant: "DirectoryIDReused", kind: "tokens", length: 8, plays: witnessIsWiped,
+			Name:   "amnesia",
+			Shows:  "one of the two members that know a token is wiped; it no longer counts toward a majority",
+			mutant: "DirectoryIDReused",
+			kind:   "tokens",
+			length: 8,
+			plays:  witnessIsWiped,
 		},
 	}
 }

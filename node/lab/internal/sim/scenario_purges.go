@@ -14,36 +14,60 @@ import (
 func purgeScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "purge-absent", Shows: "one voter misses a deletion and every Seal; the others do not forget the deletion",
-			mutant: "SealedByMajority", length: 8, plays: voterMissesSeals,
+			Name:   "purge-absent",
+			Shows:  "one voter misses a deletion and every Seal; the others do not forget the deletion",
+			mutant: "SealedByMajority",
+			length: 8,
+			plays:  voterMissesSeals,
 		},
 		{
-			Name: "purge-store", Shows: "the Store of a value arrives again after its deletion was purged; it is refused",
-			mutant: "SealPromisesNothing", length: 8, plays: storeArrivesAfterPurge,
+			Name:   "purge-store",
+			Shows:  "the Store of a value arrives again after its deletion was purged; it is refused",
+			mutant: "SealPromisesNothing",
+			length: 8,
+			plays:  storeArrivesAfterPurge,
 		},
 		{
-			Name: "purge-reader", Shows: "a holder reads a stale voter before a Seal, and another voter much later; it starts again",
-			mutant: "StaleSealAccepted", length: 9, plays: readStraddlesPurge,
+			Name:   "purge-reader",
+			Shows:  "a holder reads a stale voter before a Seal, and another voter much later; it starts again",
+			mutant: "StaleSealAccepted",
+			length: 9,
+			plays:  readStraddlesPurge,
 		},
 		{
-			Name: "purge-peek", Shows: "a peek reads a stale voter before a Seal, and another one after it; the deletion is still there",
-			mutant: "ForgottenAtOnce", length: 5, plays: peekStraddlesPurge,
+			Name:   "purge-peek",
+			Shows:  "a peek reads a stale voter before a Seal, and another one after it; the deletion is still there",
+			mutant: "ForgottenAtOnce",
+			length: 5,
+			plays:  peekStraddlesPurge,
 		},
 		{
-			Name: "purge-unsynced", Shows: "a stale voter cannot sync the deletion in a Seal, and loses power; the others still have it",
-			mutant: "SealedBeforeSynced", length: 10, plays: sealIsNotSynced,
+			Name:   "purge-unsynced",
+			Shows:  "a stale voter cannot sync the deletion in a Seal, and loses power; the others still have it",
+			mutant: "SealedBeforeSynced",
+			length: 10,
+			plays:  sealIsNotSynced,
 		},
 		{
-			Name: "purge-empty", Shows: "a voter without a record seals a deletion, and then catches up from a voter that has the value",
-			mutant: "SealNotStored", length: 9, plays: emptyVoterCopiesValue,
+			Name:   "purge-empty",
+			Shows:  "a voter without a record seals a deletion, and then catches up from a voter that has the value",
+			mutant: "SealNotStored",
+			length: 9,
+			plays:  emptyVoterCopiesValue,
 		},
 		{
-			Name: "purge-page", Shows: "a page with a deleted value arrives after the purge; it is discarded",
-			mutant: "PageNotRestarted", length: 11, plays: pageArrivesAfterPurge,
+			Name:   "purge-page",
+			Shows:  "a page with a deleted value arrives after the purge; it is discarded",
+			mutant: "PageNotRestarted",
+			length: 11,
+			plays:  pageArrivesAfterPurge,
 		},
 		{
-			Name: "purge-forget", Shows: "a Forget arrives again after a new write; the new value stays",
-			mutant: "AnyRecordForgotten", length: 9, plays: forgetArrivesAfterWrite,
+			Name:   "purge-forget",
+			Shows:  "a Forget arrives again after a new write; the new value stays",
+			mutant: "AnyRecordForgotten",
+			length: 9,
+			plays:  forgetArrivesAfterWrite,
 		},
 	}
 }
@@ -53,24 +77,39 @@ func purgeScenarios() []Scenario {
 func joiningScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "newcomer-early", Shows: "the Store of a purged value reaches a new voter before its first page; it is ignored",
-			mutant: "NewcomerStores", length: 14, plays: func(s *script) { storeReachesNewcomer(s, 11_500) },
+			Name:   "newcomer-early",
+			Shows:  "the Store of a purged value reaches a new voter before its first page; it is ignored",
+			mutant: "NewcomerStores",
+			length: 14,
+			plays:  func(s *script) { storeReachesNewcomer(s, 11_500) },
 		},
 		{
-			Name: "newcomer-late", Shows: "the Store of a purged value reaches a new voter after its first page; it is refused",
-			mutant: "NewcomerKeepsMarks", length: 14, plays: func(s *script) { storeReachesNewcomer(s, 12_500) },
+			Name:   "newcomer-late",
+			Shows:  "the Store of a purged value reaches a new voter after its first page; it is refused",
+			mutant: "NewcomerKeepsMarks",
+			length: 14,
+			plays:  func(s *script) { storeReachesNewcomer(s, 12_500) },
 		},
 		{
-			Name: "returning", Shows: "a voter misses a deletion, is removed, and returns after the purge; it sets its log aside",
-			mutant: "LearnerKeepsRecords", length: 14, plays: func(s *script) { formerVoterReturns(s, false) },
+			Name:   "returning",
+			Shows:  "a voter misses a deletion, is removed, and returns after the purge; it sets its log aside",
+			mutant: "LearnerKeepsRecords",
+			length: 14,
+			plays:  func(s *script) { formerVoterReturns(s, false) },
 		},
 		{
-			Name: "returning-unsynced", Shows: "a former voter cannot empty its log, and loses power; it has not become a voter",
-			mutant: "ReadyBeforeEmptied", length: 14, plays: func(s *script) { formerVoterReturns(s, true) },
+			Name:   "returning-unsynced",
+			Shows:  "a former voter cannot empty its log, and loses power; it has not become a voter",
+			mutant: "ReadyBeforeEmptied",
+			length: 14,
+			plays:  func(s *script) { formerVoterReturns(s, true) },
 		},
 		{
-			Name: "catch-up", Shows: "a member misses a write and catches up; a recovery on that member keeps the write",
-			mutant: "CatchUpCopiesNothing", length: 8, plays: recoveryAfterCatchUp,
+			Name:   "catch-up",
+			Shows:  "a member misses a write and catches up; a recovery on that member keeps the write",
+			mutant: "CatchUpCopiesNothing",
+			length: 8,
+			plays:  recoveryAfterCatchUp,
 		},
 	}
 }
@@ -242,7 +281,9 @@ func storeReachesNewcomer(s *script, when node.Duration) {
 	s.give(100, "ab", "ab", byReload)
 	s.hasVoters(2900, "ab")
 	s.give(3000, "ab", "abc", byReload)
-	s.lose(3000, 6000, func(m *node.Message) bool { return m.Membership != nil && m.Membership.Kind == membership.Accept })
+	s.lose(3000, 6000, func(m *node.Message) bool {
+		return m.Membership != nil && m.Membership.Kind == membership.Accept
+	})
 	s.update(3200, 3400, 'x', change{kind: writeNone})
 	s.lose(3000, 12_000, s.sent(value.Scan, "c", ""))
 	s.hasVoters(11_400, "abc")

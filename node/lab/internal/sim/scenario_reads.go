@@ -10,16 +10,27 @@ import (
 func earlyReadScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "early-read", Shows: "values arrive with the grants; the next lease of a cached lock reads under its own ballot",
-			mutant: "EarlyBallotReused", length: 1, plays: earlyReadIsCached,
+			Name:   "early-read",
+			Shows:  "values arrive with the grants; the next lease of a cached lock reads under its own ballot",
+			mutant: "EarlyBallotReused",
+			length: 1,
+			plays:  earlyReadIsCached,
 		},
 		{
-			Name: "bystander-read", Shows: "a member that grants a waiter promises the holder's ballot; the holder waits for a granting member",
-			mutant: "ReadWithoutGranters", length: 1, plays: promiserGrantsWaiter,
+			Name: "bystander-read",
+			Shows: "a member that grants a waiter promises the holder's ballot; " +
+				"the holder waits for a granting member",
+			mutant: "ReadWithoutGranters",
+			length: 1,
+			plays:  promiserGrantsWaiter,
 		},
 		{
-			Name: "treeless-read", Shows: "a majority promises an early ballot while a tree quorum's holder writes; the waiter reads again",
-			mutant: "AnyPromisesSuffice", length: 1, five: true, plays: majorityPromisesEarly,
+			Name:   "treeless-read",
+			Shows:  "a majority promises an early ballot while a tree quorum's holder writes; the waiter reads again",
+			mutant: "AnyPromisesSuffice",
+			length: 1,
+			five:   true,
+			plays:  majorityPromisesEarly,
 		},
 	}
 }

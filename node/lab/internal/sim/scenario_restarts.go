@@ -1,59 +1,122 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/treequorum/dmutex/node"
 )
 
 // restartScenarios returns the scenarios with clean restarts.
 func restartScenarios() []Scenario {
+	return slices.Concat(resumeScenarios(), checkpointScenarios())
+}
+
+// resumeScenarios returns the scenarios in which callers keep their leases and places.
+func resumeScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "upgrade", Shows: "a holder's node restarts just after it got the lock, then all members do; it keeps the lock", length: 3,
-			mutant: "NotDrained", kind: "driver", five: true, plays: allUpgraded,
+			Name:   "upgrade",
+			Shows:  "a holder's node restarts just after it got the lock, then all members do; it keeps the lock",
+			length: 3,
+			mutant: "NotDrained",
+			kind:   "driver",
+			five:   true,
+			plays:  allUpgraded,
 		},
 		{
-			Name: "place", Shows: "a waiter's node restarts; the waiter is still served first", length: 1,
-			mutant: "PlaceNotSaved", kind: "driver", plays: waiterRestarts,
+			Name:   "place",
+			Shows:  "a waiter's node restarts; the waiter is still served first",
+			length: 1,
+			mutant: "PlaceNotSaved",
+			kind:   "driver",
+			plays:  waiterRestarts,
 		},
 		{
-			Name: "rollback", Shows: "an older version runs between a clean stop and the next start; the checkpoint is too old by then", length: 3,
-			mutant: "OldCheckpoint", kind: "exclusion", plays: rolledBack,
+			Name:   "unclaimed",
+			Shows:  "a node shuts down before the holder is back from its restart; the lock stays held",
+			length: 2,
+			mutant: "UnclaimedReleased",
+			kind:   "exclusion",
+			plays:  stoppedAgain,
 		},
 		{
-			Name: "standalone", Shows: "a standalone node stops before it has written its startup wait; it saves no checkpoint", length: 3,
-			mutant: "CheckpointWithoutWait", kind: "exclusion", standalone: true, plays: standaloneRolledBack,
+			Name:   "forced",
+			Shows:  "an operator forces a lease whose holder is not back from a restart; the lock stays held",
+			length: 2,
+			mutant: "UnclaimedForced",
+			kind:   "exclusion",
+			plays:  forcedWhileUnclaimed,
 		},
 		{
-			Name: "unclaimed", Shows: "a node shuts down before the holder is back from its restart; the lock stays held", length: 2,
-			mutant: "UnclaimedReleased", kind: "exclusion", plays: stoppedAgain,
+			Name:   "abandoned",
+			Shows:  "a holder does not come back after a restart; its lease ends at its deadline",
+			length: 2,
+			mutant: "UnclaimedRenewed",
+			kind:   "driver",
+			plays:  holderNeverReconnects,
 		},
 		{
-			Name: "forced", Shows: "an operator forces a lease whose holder is not back from a restart; the lock stays held", length: 2,
-			mutant: "UnclaimedForced", kind: "exclusion", plays: forcedWhileUnclaimed,
+			Name:   "away",
+			Shows:  "a holder's node resumes into a partition; its downtime counts against the lease",
+			length: 2,
+			mutant: "EchoesFresh",
+			kind:   "exclusion",
+			plays:  resumedIntoPartition,
 		},
 		{
-			Name: "abandoned", Shows: "a holder does not come back after a restart; its lease ends at its deadline", length: 2,
-			mutant: "UnclaimedRenewed", kind: "driver", plays: holderNeverReconnects,
+			Name:   "heir",
+			Shows:  "the lock passes to the next caller of a node that has restarted; its token is higher",
+			length: 1,
+			mutant: "ProposalNotSaved",
+			kind:   "tokens",
+			plays:  tokenAfterRestart,
+		},
+	}
+}
+
+// checkpointScenarios returns the scenarios in which a member must not skip its startup wait.
+func checkpointScenarios() []Scenario {
+	return []Scenario{
+		{
+			Name:   "rollback",
+			Shows:  "an older version runs between a clean stop and the next start; the checkpoint is too old by then",
+			length: 3,
+			mutant: "OldCheckpoint",
+			kind:   "exclusion",
+			plays:  rolledBack,
 		},
 		{
-			Name: "twice", Shows: "a member crashes soon after a clean restart; it finds no checkpoint and begins a startup wait", length: 3,
-			mutant: "CheckpointUsedTwice", kind: "exclusion", plays: crashAfterRestart,
+			Name:       "standalone",
+			Shows:      "a standalone node stops before it has written its startup wait; it saves no checkpoint",
+			length:     3,
+			mutant:     "CheckpointWithoutWait",
+			kind:       "exclusion",
+			standalone: true,
+			plays:      standaloneRolledBack,
 		},
 		{
-			Name: "starting", Shows: "a member restarts cleanly during its startup wait, which continues", length: 3,
-			mutant: "StartupWaitNotSaved", kind: "exclusion", plays: restartInStartupWait,
+			Name:   "twice",
+			Shows:  "a member crashes soon after a clean restart; it finds no checkpoint and begins a startup wait",
+			length: 3,
+			mutant: "CheckpointUsedTwice",
+			kind:   "exclusion",
+			plays:  crashAfterRestart,
 		},
 		{
-			Name: "reboot", Shows: "a machine reboots after a clean stop; its checkpoint belongs to another clock", length: 3,
-			mutant: "OtherClock", kind: "exclusion", plays: rebootAfterStop,
+			Name:   "starting",
+			Shows:  "a member restarts cleanly during its startup wait, which continues",
+			length: 3,
+			mutant: "StartupWaitNotSaved",
+			kind:   "exclusion",
+			plays:  restartInStartupWait,
 		},
 		{
-			Name: "away", Shows: "a holder's node resumes into a partition; its downtime counts against the lease", length: 2,
-			mutant: "EchoesFresh", kind: "exclusion", plays: resumedIntoPartition,
-		},
-		{
-			Name: "heir", Shows: "the lock passes to the next caller of a node that has restarted; its token is higher", length: 1,
-			mutant: "ProposalNotSaved", kind: "tokens", plays: tokenAfterRestart,
+			Name:   "reboot",
+			Shows:  "a machine reboots after a clean stop; its checkpoint belongs to another clock",
+			length: 3,
+			mutant: "OtherClock",
+			kind:   "exclusion",
+			plays:  rebootAfterStop,
 		},
 	}
 }

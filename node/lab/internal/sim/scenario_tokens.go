@@ -8,28 +8,62 @@ import "github.com/treequorum/dmutex/node"
 func earlyTokenScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "early", Shows: "tokens arrive with the grants; the next lease of a cached lock commits its own", length: 1,
-			mutant: "EarlyReused", kind: "tokens", plays: earlyTokenIsCached,
+			Name:   "early",
+			Shows:  "tokens arrive with the grants; the next lease of a cached lock commits its own",
+			length: 1,
+			mutant: "EarlyReused",
+			kind:   "tokens",
+			plays:  earlyTokenIsCached,
 		},
 		{
-			Name: "bystander", Shows: "a member that grants a waiter accepts the holder's token; the holder waits for a granting member", length: 1,
-			mutant: "CommitWithoutGrants", kind: "tokens", plays: acceptorGrantsWaiter,
+			Name:   "bystander",
+			Shows:  "a member that grants a waiter accepts the holder's token; the holder waits for a granting member",
+			length: 1,
+			mutant: "CommitWithoutGrants",
+			kind:   "tokens",
+			plays:  acceptorGrantsWaiter,
 		},
 		{
-			Name: "treeless", Shows: "a majority accepts an early proposal while a tree quorum commits a token; the proposal is not used", length: 1,
-			mutant: "EarlyWithoutTree", kind: "tokens", five: true, plays: majorityAcceptsEarly,
+			Name: "treeless",
+			Shows: "a majority accepts an early proposal while a tree quorum commits a token; " +
+				"the proposal is not used",
+			length: 1,
+			mutant: "EarlyWithoutTree",
+			kind:   "tokens",
+			five:   true,
+			plays:  majorityAcceptsEarly,
 		},
 		{
-			Name: "minority", Shows: "a tree quorum accepts an early proposal while a majority commits a token; the proposal is not used", length: 2,
-			mutant: "EarlyWithoutMajority", kind: "tokens", five: true, plays: treeAcceptsEarly,
+			Name: "minority",
+			Shows: "a tree quorum accepts an early proposal while a majority commits a token; " +
+				"the proposal is not used",
+			length: 2,
+			mutant: "EarlyWithoutMajority",
+			kind:   "tokens",
+			five:   true,
+			plays:  treeAcceptsEarly,
 		},
 		{
-			Name: "premature", Shows: "a holder commits a token under the previous version; unsettled voters refuse an early proposal", length: 2,
-			mutant: "EarlyUnsettled", kind: "tokens", five: true, membership: true, plays: earlyUnderNextVersion,
+			Name: "premature",
+			Shows: "a holder commits a token under the previous version; " +
+				"unsettled voters refuse an early proposal",
+			length:     2,
+			mutant:     "EarlyUnsettled",
+			kind:       "tokens",
+			five:       true,
+			membership: true,
+			plays:      earlyUnderNextVersion,
 		},
 		{
-			Name: "unbacked", Shows: "a tree quorum of the next version accepts a token, but has no votes yet; the token is not committed", length: 2,
-			mutant: "CommitWithoutVotes", kind: "tokens", five: true, membership: true, plays: earlyUnderPreviousVersion,
+			Name: "unbacked",
+			Shows: "a tree quorum of the next version accepts a token, but has no votes yet; " +
+				"the token is not committed",
+			length:     2,
+			mutant:     "CommitWithoutVotes",
+			kind:       "tokens",
+			five:       true,
+			membership: true,
+			plays:      earlyUnderPreviousVersion,
 		},
 	}
 }

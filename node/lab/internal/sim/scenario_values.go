@@ -33,24 +33,48 @@ func valueScenarios() []Scenario {
 func transferScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "migrate", Shows: "all members are replaced one by one while a value is written; two pages of other values survive",
-			mutant: "NoTransfer", length: 15, spares: 3, locks: migratedLocks, plays: valuesMigrate,
+			Name:   "migrate",
+			Shows:  "all members are replaced one by one while a value is written; two pages of other values survive",
+			mutant: "NoTransfer",
+			length: 15,
+			spares: 3,
+			locks:  migratedLocks,
+			plays:  valuesMigrate,
 		},
 		{
-			Name: "laggards", Shows: "two voters finish a write under the old version; the others copy only once those two name the new one",
-			mutant: "TransferFromAnyVersion", length: 8, spares: 1, plays: writeAtLaggards,
+			Name: "laggards",
+			Shows: "two voters finish a write under the old version; " +
+				"the others copy only once those two name the new one",
+			mutant: "TransferFromAnyVersion",
+			length: 8,
+			spares: 1,
+			plays:  writeAtLaggards,
 		},
 		{
-			Name: "straddle", Shows: "a write reaches one voter before a change and another one after the transfer; it is not finished",
-			mutant: "StoredUnderAnyVersion", length: 7, spares: 1, plays: writeStraddlesChange,
+			Name:   "straddle",
+			Shows:  "a write reaches one voter before a change and another one after the transfer; it is not finished",
+			mutant: "StoredUnderAnyVersion",
+			length: 7,
+			spares: 1,
+			plays:  writeStraddlesChange,
 		},
 		{
-			Name: "unsynced", Shows: "a new member cannot sync the values that it has copied; the old member stays a voter",
-			mutant: "TransferNotSynced", length: 10, alone: true, spares: 1, plays: func(s *script) { successorLosesPower(s, false) },
+			Name:   "unsynced",
+			Shows:  "a new member cannot sync the values that it has copied; the old member stays a voter",
+			mutant: "TransferNotSynced",
+			length: 10,
+			alone:  true,
+			spares: 1,
+			plays:  func(s *script) { successorLosesPower(s, false) },
 		},
 		{
-			Name: "pagecache", Shows: "a new member crashes before it has synced the values; it syncs them after its restart",
-			mutant: "LogNeverRewritten", length: 10, alone: true, spares: 1, plays: func(s *script) { successorLosesPower(s, true) },
+			Name:   "pagecache",
+			Shows:  "a new member crashes before it has synced the values; it syncs them after its restart",
+			mutant: "LogNeverRewritten",
+			length: 10,
+			alone:  true,
+			spares: 1,
+			plays:  func(s *script) { successorLosesPower(s, true) },
 		},
 	}
 }
@@ -60,24 +84,41 @@ func transferScenarios() []Scenario {
 func registerScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "unfinished", Shows: "a write reaches one member; after a read has missed it, no later read finds it",
-			mutant: "WriteBackIfDifferent", length: 1, plays: unfinishedWrite,
+			Name:   "unfinished",
+			Shows:  "a write reaches one member; after a read has missed it, no later read finds it",
+			mutant: "WriteBackIfDifferent",
+			length: 1,
+			plays:  unfinishedWrite,
 		},
 		{
-			Name: "expired", Shows: "one holder finds a value expired; the next one, whose time is behind, does too",
-			mutant: "ExpiryNotWritten", length: 2, plays: expiredForOneHolder,
+			Name:   "expired",
+			Shows:  "one holder finds a value expired; the next one, whose time is behind, does too",
+			mutant: "ExpiryNotWritten",
+			length: 2,
+			plays:  expiredForOneHolder,
 		},
 		{
-			Name: "forgotten", Shows: "one member misses a deletion; the others remember it, because no purge succeeds",
-			mutant: "ForgottenAlone", length: 2, plays: deletionIsMissed,
+			Name:   "forgotten",
+			Shows:  "one member misses a deletion; the others remember it, because no purge succeeds",
+			mutant: "ForgottenAlone",
+			length: 2,
+			plays:  deletionIsMissed,
 		},
 		{
-			Name: "behind", Shows: "a client reaches only two members, and one of their clocks is a day behind; it finds no expired value",
-			mutant: "LateClockTrusted", length: 7, plays: clockIsBehind,
+			Name: "behind",
+			Shows: "a client reaches only two members, and one of their clocks is a day behind; " +
+				"it finds no expired value",
+			mutant: "LateClockTrusted",
+			length: 7,
+			plays:  clockIsBehind,
 		},
 		{
-			Name: "backup", Shows: "one of the two members that have a value reboots; the value survives unless a backup replaces the log",
-			mutant: "DirectoryRestored", length: 3, plays: logIsRestored,
+			Name: "backup",
+			Shows: "one of the two members that have a value reboots; " +
+				"the value survives unless a backup replaces the log",
+			mutant: "DirectoryRestored",
+			length: 3,
+			plays:  logIsRestored,
 		},
 	}
 }
@@ -94,7 +135,14 @@ func (s *script) tryLock(from, to node.Duration, letter rune, lock string, how c
 }
 
 // tryWith is like tryLock with the given options.
-func (s *script) tryWith(from, to node.Duration, letter rune, lock string, opt node.CallOptions, how change, spaces ...value.Space) {
+func (s *script) tryWith(
+	from, to node.Duration,
+	letter rune,
+	lock string,
+	opt node.CallOptions,
+	how change,
+	spaces ...value.Space,
+) {
 	who := s.index(letter)
 	s.call(from, who, func() {
 		c := s.newCall(who, lock)

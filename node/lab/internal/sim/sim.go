@@ -32,11 +32,12 @@ type sim struct {
 	repair    repair
 	restarter restarter
 
-	quiet       bool // No more faults are injected.
-	quietAt     moment
-	pairs       []*pair // The node names that have a second machine.
-	pairEnded   moment  // When a duplicate member last stopped.
-	mismatched  bool    // Some process has run with other settings or in a second cluster, or an impostor has claimed to.
+	quiet     bool // No more faults are injected.
+	quietAt   moment
+	pairs     []*pair // The node names that have a second machine.
+	pairEnded moment  // When a duplicate member last stopped.
+	// Some process has run with other settings or in a second cluster, or an impostor has claimed to.
+	mismatched  bool
 	healed      bool
 	half        bool // Some nodes are still partitioned or down.
 	finished    bool
@@ -102,17 +103,28 @@ func servedBound(o Options) node.Duration {
 
 func newSim(o Options, lines int) *sim {
 	s := &sim{
-		opt: o, rand: rand.New(rand.NewPCG(o.Seed, 2)), net: newNetwork(o), geography: newGeography(o),
+		opt:        o,
+		rand:       rand.New(rand.NewPCG(o.Seed, 2)),
+		net:        newNetwork(o),
+		geography:  newGeography(o),
 		byName:     make(map[string]*process),
 		served:     served{waiting: make(map[node.CallID]*call), bound: servedBound(o), ttl: o.TTL, since: never},
-		overtaking: newOvertaking(o), insertedAt: never,
-		tracing: lines > 0, keepLines: lines, hash: 14695981039346656037,
+		overtaking: newOvertaking(o),
+		insertedAt: never,
+		tracing:    lines > 0,
+		keepLines:  lines,
+		hash:       14695981039346656037,
 	}
 	s.exclusion = exclusion{claims: make(map[string][]*claim), grace: o.Faults.Lazy, excuse: s.excuse}
 	s.tokens = newTokens(s.excuse)
 	s.served.excuse = s.excuse
 	s.served.isExempt = s.lacksMajority
-	s.callers = callers{sim: s, calls: make(map[node.CallID]*call), forced: make(map[forcedLease]bool), actingClients: make(map[string]bool)}
+	s.callers = callers{
+		sim:           s,
+		calls:         make(map[node.CallID]*call),
+		forced:        make(map[forcedLease]bool),
+		actingClients: make(map[string]bool),
+	}
 	s.values = values{sim: s, rand: rand.New(rand.NewPCG(o.Seed, 11)), peeks: make(map[peekID]*peek)}
 	s.watchers = watchers{sim: s, tenures: make(map[node.RequestID]*tenure)}
 	s.holderLog = holderLog{sim: s, latest: make(map[node.RequestID]*call)}

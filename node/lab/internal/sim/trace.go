@@ -43,7 +43,11 @@ func (s *sim) traceEvent(p *process, e *node.Event) {
 	text := describeEvent(e, p.now())
 	s.keepLine(p.name + " " + text)
 	s.mark(Mark{
-		Kind: MarkEvent, Who: p.place, Event: e.Type, Lock: e.Lock, Text: text,
+		Kind:  MarkEvent,
+		Who:   p.place,
+		Event: e.Type,
+		Lock:  e.Lock,
+		Text:  text,
 		Minor: minor(e.Type),
 	})
 }
@@ -51,7 +55,8 @@ func (s *sim) traceEvent(p *process, e *node.Event) {
 // minor reports whether events of this type are frequent and rarely interesting.
 func minor(t node.EventType) bool {
 	switch t {
-	case node.EventWaiting, node.EventNewHolder, node.EventLeaseEnded, node.EventHolderUnreachable, node.EventHoldersOmitted,
+	case node.EventWaiting, node.EventNewHolder, node.EventLeaseEnded, node.EventHolderUnreachable,
+		node.EventHoldersOmitted,
 		node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeers:
 		return true
 	default:
@@ -85,8 +90,13 @@ func (s *sim) traceTaken(p *process, m *node.Message, sent moment) {
 		s.keepLine(fmt.Sprintf("    %s <- %s %v", p.name, m.From, m.Type))
 	}
 	s.mark(Mark{
-		Kind: MarkTaken, Who: p.place, From: s.byName[m.From].index, Message: m, Lock: m.Lock,
-		Age: s.now.sub(sent), Minor: routine(m),
+		Kind:    MarkTaken,
+		Who:     p.place,
+		From:    s.byName[m.From].index,
+		Message: m,
+		Lock:    m.Lock,
+		Age:     s.now.sub(sent),
+		Minor:   routine(m),
 	})
 }
 
@@ -94,7 +104,13 @@ func (s *sim) traceTaken(p *process, m *node.Message, sent moment) {
 func (s *sim) traceLost(from, to *process, m *node.Message, where string) {
 	if s.tracing {
 		s.mark(Mark{
-			Kind: MarkLost, Who: to.place, From: from.place, Message: m, Lock: m.Lock, Text: where, Minor: routine(m),
+			Kind:    MarkLost,
+			Who:     to.place,
+			From:    from.place,
+			Message: m,
+			Lock:    m.Lock,
+			Text:    where,
+			Minor:   routine(m),
 		})
 	}
 }
@@ -104,7 +120,8 @@ func (s *sim) keepLine(text string) {
 	if s.keepLines == 0 {
 		return
 	}
-	line := fmt.Sprintf("%12s %8.3fT  %s", seconds(node.Duration(s.now)), float64(s.now)/float64(s.opt.TTL), printable(text))
+	line := fmt.Sprintf("%12s %8.3fT  %s",
+		seconds(node.Duration(s.now)), float64(s.now)/float64(s.opt.TTL), printable(text))
 	if len(s.lines) >= 2*s.keepLines {
 		s.lines = append(s.lines[:0], s.lines[len(s.lines)-s.keepLines:]...)
 	}
@@ -143,7 +160,8 @@ func describeConfiguration(c *membership.Configuration) string {
 // describeState formats the content of a state directory.
 func describeState(s *node.PersistentState) string {
 	m := &s.Membership
-	text := fmt.Sprintf("directory %04x, %s, ceiling %d", uint16(m.Directory), describeConfiguration(m.Configuration), s.Ceiling)
+	text := fmt.Sprintf("directory %04x, %s, ceiling %d",
+		uint16(m.Directory), describeConfiguration(m.Configuration), s.Ceiling)
 	if m.Promised.Round > 0 {
 		text += fmt.Sprintf(", promised round %d", m.Promised.Round)
 	}
@@ -202,7 +220,8 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return fmt.Sprintf("action for %s: %v, says %s", e.Lock, e.Done, e.Peer)
 	case node.EventStepDown:
 		return fmt.Sprintf("call %d is asked to step down for %q", e.Call, e.Host)
-	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventStartupWaitOver:
+	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded,
+		node.EventStartupWaitOver:
 	} // The simulator does not enable Observe, because the trace shows the messages.
 	return "unknown event"
 }

@@ -98,7 +98,9 @@ func (s *values) newUpdate(c *call, space value.Space, how change) *update {
 }
 
 func (s *values) drawChange() change {
-	how := change{kind: pick(s.rand, writeBack, writeBack, writeBack, writeNew, writeNew, writeNew, writeNew, writeNone, giveUp)}
+	how := change{
+		kind: pick(s.rand, writeBack, writeBack, writeBack, writeNew, writeNew, writeNew, writeNew, writeNone, giveUp),
+	}
 	if g := s.opt.Values.ClockError; chance(s.rand, s.opt.Values.Expiring) {
 		how.lifetime = 1 + upTo(s.rand, pick(s.rand, g/8, g, 3*g, 12*g, 1000*g))
 	}

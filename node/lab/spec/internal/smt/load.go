@@ -192,7 +192,9 @@ func (s *Spec) addFunction(decl *ast.FuncDecl) {
 	}
 	s.funcs = append(s.funcs, fn)
 	claims := map[string]*[]*function{
-		"assume": &s.assumptions, "invariant": &s.invariants, "theorem": &s.theorems,
+		"assume":    &s.assumptions,
+		"invariant": &s.invariants,
+		"theorem":   &s.theorems,
 	}
 	for prefix, list := range claims {
 		if rest, found := strings.CutPrefix(fn.Name(), prefix); found {
