@@ -17,7 +17,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -72,7 +72,7 @@ func (r *Remote) client() *client.Client {
 		Host:      r.Host,
 		Dial:      r.Dial,
 		DialNames: r.Dial != nil,
-		Clock:     proxy.Now,
+		Clock:     leaseclock.Now,
 	})
 }
 

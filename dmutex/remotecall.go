@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -90,17 +91,17 @@ func (c *remoteCall) options(ctx context.Context) client.Options {
 }
 
 func (c *remoteCall) noteWaiting(w status.Waiting) {
-	c.obstacle = &client.Error{Code: client.CodeBusy, Waiting: w}
+	c.obstacle = &wire.Error{Code: wire.CodeBusy, Waiting: w}
 	if w.Holder == "" {
 		message := fmt.Sprintf("no quorum for lock %q: %v", c.mutex.name, w)
-		c.obstacle = &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: w}
+		c.obstacle = &wire.Error{Code: wire.CodeNoQuorum, Message: message, Waiting: w}
 	}
 	w.Missing = slices.Clone(w.Missing) // The caller owns its copy.
 	c.progress.Notify(w)
 }
 
 func (c *remoteCall) noteRetry(err error) {
-	if !errors.Is(err, client.ErrLost) {
+	if !errors.Is(err, wire.ErrLost) {
 		c.obstacle = err
 		c.progress.Notify(status.Waiting{Lock: c.mutex.name, Diagnosis: err.Error()})
 	}

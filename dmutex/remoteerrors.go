@@ -7,12 +7,13 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // fromAgent converts an error of package client about the named lock to the error that a node
 // returns in the same situation. The cause is the error of a context that has ended a wait, or nil.
 func fromAgent(err error, lock string, cause error) error {
-	e, answered := errors.AsType[*client.Error](err)
+	e, answered := errors.AsType[*wire.Error](err)
 	switch {
 	case errors.Is(err, client.ErrNoToken):
 		return errorf(ErrNotPermitted, "%w", err)
@@ -22,15 +23,15 @@ func fromAgent(err error, lock string, cause error) error {
 		return errorf(ErrNoAgent, "%w", wrapCause(err, cause))
 	case !answered:
 		return err
-	case e.Code == client.CodeUnauthorized:
+	case e.Code == wire.CodeUnauthorized:
 		return errorf(ErrNotPermitted, "%w; in Go, the token is Remote.TokenFile or Remote.Token", err)
 	case e.Reason != "":
 		return lossFromAgent(e, lock)
-	case e.Code == client.CodeBusy:
+	case e.Code == wire.CodeBusy:
 		busy := &BusyError{Waiting: e.Waiting, cause: cause}
 		busy.Lock = lock
 		return busy
-	case e.Code == client.CodeNoQuorum:
+	case e.Code == wire.CodeNoQuorum:
 		tooFew := noQuorumOf(&e.Waiting, lock, cause)
 		tooFew.text = e.Error()
 		return tooFew
@@ -42,21 +43,21 @@ func fromAgent(err error, lock string, cause error) error {
 }
 
 // classOf returns the error that a code of the HTTP API stands for, or nil if there is none.
-func classOf(code client.Code) error {
-	return map[client.Code]error{
-		client.CodeBadRequest:       ErrInvalid,
-		client.CodeClockSkew:        ErrClocksDisagree,
-		client.CodeClosed:           ErrNoAgent,
-		client.CodeConfigMismatch:   ErrConfigMismatch,
-		client.CodeForbidden:        ErrNotPermitted,
-		client.CodeHolderSilent:     ErrHolderSilent,
-		client.CodeNoAttemptsLeft:   ErrNoAttemptsLeft,
-		client.CodeNoStorage:        ErrNoStorage,
-		client.CodeNoSuccessor:      ErrNoSuccessor,
-		client.CodeNotHeld:          ErrNotHeld,
-		client.CodeOverloaded:       ErrOverloaded,
-		client.CodePermissionDenied: ErrNotPermitted,
-		client.CodeStoreFull:        ErrStoreFull,
+func classOf(code wire.Code) error {
+	return map[wire.Code]error{
+		wire.CodeBadRequest:       ErrInvalid,
+		wire.CodeClockSkew:        ErrClocksDisagree,
+		wire.CodeClosed:           ErrNoAgent,
+		wire.CodeConfigMismatch:   ErrConfigMismatch,
+		wire.CodeForbidden:        ErrNotPermitted,
+		wire.CodeHolderSilent:     ErrHolderSilent,
+		wire.CodeNoAttemptsLeft:   ErrNoAttemptsLeft,
+		wire.CodeNoStorage:        ErrNoStorage,
+		wire.CodeNoSuccessor:      ErrNoSuccessor,
+		wire.CodeNotHeld:          ErrNotHeld,
+		wire.CodeOverloaded:       ErrOverloaded,
+		wire.CodePermissionDenied: ErrNotPermitted,
+		wire.CodeStoreFull:        ErrStoreFull,
 	}[code]
 }
 
@@ -73,7 +74,7 @@ func noQuorumOf(w *status.Waiting, lock string, cause error) *NoQuorumError {
 }
 
 // lossFromAgent converts the report that a lease has ended.
-func lossFromAgent(e *client.Error, lock string) *LostError {
+func lossFromAgent(e *wire.Error, lock string) *LostError {
 	lost := &LostError{
 		Lock:      lock,
 		Reason:    LossReason(e.Reason),
@@ -83,7 +84,7 @@ func lossFromAgent(e *client.Error, lock string) *LostError {
 		By:        e.By,
 	}
 	switch e.Reason {
-	case client.ReasonTTL, client.ReasonExited, client.ReasonUnknown, client.ReasonReleased:
+	case wire.ReasonTTL, wire.ReasonExited, wire.ReasonUnknown, wire.ReasonReleased:
 		lost.Reason = LossExpired // Only the HTTP API distinguishes why an agent has dropped a lease.
 	default:
 	}

@@ -27,8 +27,8 @@ type remoteLease struct {
 
 	agents  *agents
 	held    *client.Lease
-	turn    limiter                      // holds an element while an update runs
-	renewal atomic.Pointer[client.Error] // why the members are not renewing the lease, or nil
+	turn    limiter                    // holds an element while an update runs
+	renewal atomic.Pointer[wire.Error] // why the members are not renewing the lease, or nil
 
 	freeing  sync.Once // frees the lock
 	agentErr error     // the result of freeing the lock
@@ -59,7 +59,7 @@ func (l *remoteLease) forget() { l.agents.change(func() { delete(l.agents.leases
 
 // noteRenewal receives the result of each renewal.
 func (l *remoteLease) noteRenewal(err error) {
-	if e, _ := errors.AsType[*client.Error](err); err == nil || client.CodeOf(err) == client.CodeNoQuorum {
+	if e, _ := errors.AsType[*wire.Error](err); err == nil || wire.CodeOf(err) == wire.CodeNoQuorum {
 		l.renewal.Store(e)
 	}
 }
@@ -69,16 +69,16 @@ func (l *remoteLease) leaseID() string { return l.held.ID() }
 func (l *remoteLease) ttl() time.Duration { return l.held.TTL() }
 
 func (l *remoteLease) isHeld() bool {
-	if cause := context.Cause(l.held.Context()); errors.Is(cause, client.ErrLost) {
+	if cause := context.Cause(l.held.Context()); errors.Is(cause, wire.ErrLost) {
 		l.end(l.lossOf(cause))
 		l.forget()
 	}
 	return !l.hasCause()
 }
 
-// lossOf converts an error that matches client.ErrLost.
+// lossOf converts an error that matches wire.ErrLost.
 func (l *remoteLease) lossOf(err error) *LostError {
-	e, _ := errors.AsType[*client.Error](err)
+	e, _ := errors.AsType[*wire.Error](err)
 	lost := lossFromAgent(e, l.name)
 	// The deadline passes here before the agent can report why the lease has expired.
 	if last := l.renewal.Load(); last != nil && len(last.Missing) > 0 && lost.Reason == LossExpired {
@@ -110,7 +110,7 @@ func (l *remoteLease) limitHold(d time.Duration) {
 func (l *remoteLease) release(ctx context.Context) bool {
 	held := l.isHeld() && l.end(ErrNotHeld)
 	l.free(ctx)
-	if held && errors.Is(l.agentErr, client.ErrLost) { // The loss had not arrived yet.
+	if held && errors.Is(l.agentErr, wire.ErrLost) { // The loss had not arrived yet.
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.cause = l.lossOf(l.agentErr)
@@ -163,7 +163,7 @@ func (l *remoteLease) use(ctx context.Context, call func(context.Context) error)
 	case ctx.Err() != nil:
 		return fmt.Errorf("dmutex: lock %q is held, but the context ended before the agent had answered: %w",
 			l.name, contextError(ctx))
-	case errors.Is(err, client.ErrLost):
+	case errors.Is(err, wire.ErrLost):
 		l.end(l.lossOf(err))
 		return l.endError()
 	}

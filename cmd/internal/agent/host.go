@@ -13,7 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/access"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/transport/x/fdlimit"
 	"github.com/treequorum/dmutex/transport/x/mss"
 )
@@ -65,7 +65,7 @@ func (localHost) IsOwnIP(ip netip.Addr) bool { return access.IsOwnIP(ip) }
 
 func (localHost) MaxConns() int { return fdlimit.API() }
 
-func (localHost) Now() time.Duration { return proxy.Now() }
+func (localHost) Now() time.Duration { return leaseclock.Now() }
 
 func (localHost) BootID() string { return runner.BootID() }
 

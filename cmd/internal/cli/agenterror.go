@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
@@ -18,20 +19,20 @@ func agentError(err error) error {
 			err, howToStart(os.DirFS("/")))
 	}
 	status := exitUnavailable
-	switch client.CodeOf(err) {
-	case client.CodeBusy, client.CodeOverloaded:
+	switch wire.CodeOf(err) {
+	case wire.CodeBusy, wire.CodeOverloaded:
 		status = exitBusy
-	case client.CodeBadRequest, client.CodeUnauthorized:
+	case wire.CodeBadRequest, wire.CodeUnauthorized:
 		status = exitUsage
-	case client.CodeStoreFull:
+	case wire.CodeStoreFull:
 		status = exitStoreFull
-	case client.CodeNoAttemptsLeft:
+	case wire.CodeNoAttemptsLeft:
 		status = exitNoAttempts
-	case client.CodePermissionDenied:
+	case wire.CodePermissionDenied:
 		status = exitDenied
-	case client.CodeNotHeld:
+	case wire.CodeNotHeld:
 		status = exitFailure
-		if errors.Is(err, client.ErrLost) {
+		if errors.Is(err, wire.ErrLost) {
 			status = exitLost
 		}
 	default:

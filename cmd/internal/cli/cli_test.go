@@ -18,6 +18,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/server"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // The advice names the systemd service if that is installed. It never recommends --dev.
@@ -219,17 +220,17 @@ func TestTakenPortsSayWhatToDo(t *testing.T) {
 func TestFailuresHaveTheirStatus(t *testing.T) {
 	tests := []struct {
 		err    error
-		code   client.Code
+		code   wire.Code
 		status int
 	}{
-		{&dmutex.BusyError{Waiting: status.Waiting{Lock: "a", Holder: "b"}}, client.CodeBusy, 75},
-		{fmt.Errorf("too late: %w", context.DeadlineExceeded), client.CodeBusy, 75},
-		{dmutex.ErrOverloaded, client.CodeOverloaded, 75},
-		{&dmutex.NoQuorumError{Lock: "a", Missing: []string{"b"}}, client.CodeNoQuorum, 69},
-		{dmutex.ErrConfigMismatch, client.CodeConfigMismatch, 69},
-		{dmutex.ErrClosed, client.CodeClosed, 69},
-		{dmutex.ErrInvalid, client.CodeBadRequest, 64},
-		{errors.New("odd"), client.CodeInternal, 69},
+		{&dmutex.BusyError{Waiting: status.Waiting{Lock: "a", Holder: "b"}}, wire.CodeBusy, 75},
+		{fmt.Errorf("too late: %w", context.DeadlineExceeded), wire.CodeBusy, 75},
+		{dmutex.ErrOverloaded, wire.CodeOverloaded, 75},
+		{&dmutex.NoQuorumError{Lock: "a", Missing: []string{"b"}}, wire.CodeNoQuorum, 69},
+		{dmutex.ErrConfigMismatch, wire.CodeConfigMismatch, 69},
+		{dmutex.ErrClosed, wire.CodeClosed, 69},
+		{dmutex.ErrInvalid, wire.CodeBadRequest, 64},
+		{errors.New("odd"), wire.CodeInternal, 69},
 	}
 	for _, test := range tests {
 		failure := server.ErrorOf(test.err)

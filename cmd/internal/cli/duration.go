@@ -6,13 +6,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
 	day = 24 * time.Hour
 	// maxDays limits a duration to what an agent accepts.
-	maxDays = client.MaxRetention / day
+	maxDays = wire.MaxRetention / day
 )
 
 // daysValue is a duration flag that also accepts a leading number of days, as in 30d or 1d12h.

@@ -16,9 +16,9 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/names"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/period"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -281,9 +281,9 @@ func (negated) Type() string { return "bool" }
 // applyBusyStatus gives the error of a busy lock the status of --busy-status. It returns any other
 // error unchanged.
 func (o *lockOptions) applyBusyStatus(err error) error {
-	failure, ok := errors.AsType[*client.Error](err)
+	failure, ok := errors.AsType[*wire.Error](err)
 	switch {
-	case !ok || failure.Code != client.CodeBusy:
+	case !ok || failure.Code != wire.CodeBusy:
 		return err
 	case o.busyStatus == exitOK:
 		return &exitError{status: exitOK}
@@ -294,7 +294,7 @@ func (o *lockOptions) applyBusyStatus(err error) error {
 // checkName validates a name as the agent would, so that a mistake is reported even if no agent is
 // running.
 func checkName(what, text string, least, most int) error {
-	if err := proxy.CheckName(what, text, least, most); err != nil {
+	if err := names.Check(what, text, least, most); err != nil {
 		return usageErrorf("%w", err)
 	}
 	return nil

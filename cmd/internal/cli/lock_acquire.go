@@ -134,12 +134,12 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 
 // explainFailure returns how "dmutex lock" exits if it has not acquired the locks.
 func (r *lockRun) explainFailure(err error) error {
-	failure, ok := errors.AsType[*client.Error](err)
+	failure, ok := errors.AsType[*wire.Error](err)
 	if !ok {
 		return agentError(err)
 	}
 	r.warnOfLimit(&failure.Waiting)
-	if errors.Is(err, client.ErrLost) && failure.Reason != client.ReasonForced {
+	if errors.Is(err, wire.ErrLost) && failure.Reason != wire.ReasonForced {
 		return gaveUpBeforeStart(err)
 	}
 	return agentError(err)
@@ -231,7 +231,7 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case client.CodeOf(err) == client.CodeNoStorage: // The members have no state directories.
+		case wire.CodeOf(err) == wire.CodeNoStorage: // The members have no state directories.
 			if r.opts.requireToken {
 				return agentError(err)
 			}
@@ -289,11 +289,11 @@ func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 }
 
 func (r *lockRun) onRetry(err error) {
-	if errors.Is(err, client.ErrLost) {
+	if errors.Is(err, wire.ErrLost) {
 		r.reportRetry(err)
 		return
 	}
-	if client.CodeOf(err) == client.CodeClosed && r.lastContact.IsZero() {
+	if wire.CodeOf(err) == wire.CodeClosed && r.lastContact.IsZero() {
 		r.lastContact = time.Now() // The agent has responded, and is probably restarting.
 	}
 	r.retries++
@@ -313,7 +313,7 @@ func (r *lockRun) isStranded() bool { return r.service != nil && r.retries > 1 }
 
 // problemOf summarizes for "systemctl status" why a request must be repeated.
 func problemOf(err error) string {
-	if failure, responded := errors.AsType[*client.Error](err); responded && failure.Code != client.CodeClosed {
+	if failure, responded := errors.AsType[*wire.Error](err); responded && failure.Code != wire.CodeClosed {
 		return "request refused"
 	}
 	return "agent unreachable"

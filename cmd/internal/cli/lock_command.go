@@ -17,7 +17,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // runCommand completes the command's configuration with the leases, runs the command, and then
@@ -41,7 +41,7 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	if result.Aborted {
 		leases.stop(unhealthyError("SIGABRT, which systemd sends when the watchdog expires"))
 	}
-	lost := result.Lost || errors.Is(err, client.ErrLost)
+	lost := result.Lost || errors.Is(err, wire.ErrLost)
 	if result.Stopped && result.NotStarted {
 		lost = leases.stopCountsAsLoss()
 	}

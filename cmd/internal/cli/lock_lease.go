@@ -12,6 +12,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -39,19 +40,19 @@ func (l *commandLease) onRenewal(err error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	failure, _ := errors.AsType[*client.Error](err)
-	switch code := client.CodeOf(err); {
+	failure, _ := errors.AsType[*wire.Error](err)
+	switch code := wire.CodeOf(err); {
 	case err == nil:
 		l.agentStopped = false
-	case code == client.CodeNoQuorum:
+	case code == wire.CodeNoQuorum:
 		l.agentStopped = false
 		l.warnedDeadline = l.Deadline()
-		if client.CodeOf(l.lastErr) != client.CodeNoQuorum {
+		if wire.CodeOf(l.lastErr) != wire.CodeNoQuorum {
 			l.set.run.printf("%s has not been renewed%s; unless that changes, it is lost in %v",
 				l.Name(), describeStall(failure), l.Remaining().Round(time.Millisecond))
 		}
 	default:
-		if code == client.CodeClosed {
+		if code == wire.CodeClosed {
 			l.agentStopped = true
 		}
 		l.agentAwayAt = time.Now()
@@ -77,8 +78,8 @@ func (l *commandLease) notStarted() error {
 	if l.attempted {
 		return lostBeforeJob(lost)
 	}
-	if failure, ok := errors.AsType[*client.Error](context.Cause(l.Context())); ok &&
-		failure.Reason == client.ReasonForced {
+	if failure, ok := errors.AsType[*wire.Error](context.Cause(l.Context())); ok &&
+		failure.Reason == wire.ReasonForced {
 		return lost
 	}
 	return notStartedError{lost}
@@ -107,7 +108,7 @@ func (l *commandLease) lostError(at time.Duration) error {
 }
 
 func (l *commandLease) lossReason(at time.Duration) string {
-	if lost, ok := errors.AsType[*client.Error](context.Cause(l.Context())); ok {
+	if lost, ok := errors.AsType[*wire.Error](context.Cause(l.Context())); ok {
 		return describeLoss(lost)
 	}
 	l.mu.Lock()
@@ -118,12 +119,12 @@ func (l *commandLease) lossReason(at time.Duration) string {
 		return "the agent is shutting down"
 	case l.agentStopped:
 		return "the agent was stopped, and no agent took the lock over in time; if one runs, its log says why"
-	case client.CodeOf(l.lastErr) == client.CodeNoQuorum:
-		failure, _ := errors.AsType[*client.Error](l.lastErr)
+	case wire.CodeOf(l.lastErr) == wire.CodeNoQuorum:
+		failure, _ := errors.AsType[*wire.Error](l.lastErr)
 		return "not renewed: " + cmp.Or(console.Escape(failure.Diagnosis), "too few members answered")
 	case errors.Is(l.lastErr, client.ErrRotating):
 		return "not renewed: " + console.Escape(l.lastErr.Error())
-	case client.CodeOf(l.lastErr) == client.CodeNotHeld, unreachable != nil && unreachable.Timeout == 0:
+	case wire.CodeOf(l.lastErr) == wire.CodeNotHeld, unreachable != nil && unreachable.Timeout == 0:
 		return "the agent is gone"
 	case l.lastErr != nil && unreachable == nil:
 		return "not renewed: " + console.Escape(l.lastErr.Error())
@@ -134,8 +135,8 @@ func (l *commandLease) lossReason(at time.Duration) string {
 }
 
 // describeLoss describes a loss that the agent has reported.
-func describeLoss(lost *client.Error) string {
-	if lost.Reason == client.ReasonTTL {
+func describeLoss(lost *wire.Error) string {
+	if lost.Reason == wire.ReasonTTL {
 		return "not renewed in time, perhaps because this process was stopped"
 	}
 	text := string(lost.Reason)
@@ -149,7 +150,7 @@ func describeLoss(lost *client.Error) string {
 }
 
 // describeStall describes how long a lease has not been extended, and which members are missing.
-func describeStall(e *client.Error) string {
+func describeStall(e *wire.Error) string {
 	text := ""
 	if e.Since > 0 {
 		text += fmt.Sprintf(" for %v", time.Duration(e.Since).Round(time.Millisecond))

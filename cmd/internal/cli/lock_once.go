@@ -81,9 +81,9 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 		Asked:        r.asked,
 		Now:          time.Now(),
 	})
-	lost := func() bool { return errors.Is(err, client.ErrLost) || lease.mustStop() }
+	lost := func() bool { return errors.Is(err, wire.ErrLost) || lease.mustStop() }
 	switch {
-	case errors.Is(err, client.ErrNoAttemptsLeft):
+	case errors.Is(err, wire.ErrNoAttemptsLeft):
 		return agentError(fmt.Errorf(`%w (see "dmutex jobs %s")`, err, lease.Name()))
 	case err != nil && ctx.Err() == nil && lost():
 		return lostBeforeJob(lease.lostError(runner.Now())) // The attempt may have been recorded.
@@ -116,7 +116,7 @@ func (e *deferredError) Error() string { return console.Escape(e.response.Reason
 // wait sooner, it fails as for a held lock.
 func (r *lockRun) awaitRetry(ctx context.Context, deferred *deferredError) error {
 	name := r.opts.subject()
-	busy := agentError(&client.Error{Code: client.CodeBusy, Message: fmt.Sprintf("%s was %v", name, deferred)})
+	busy := agentError(&wire.Error{Code: wire.CodeBusy, Message: fmt.Sprintf("%s was %v", name, deferred)})
 	switch {
 	case deferred.response.Delay == 0:
 		return nil

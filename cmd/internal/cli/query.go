@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/server"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // watchInterval is the time between two queries with --watch.
@@ -167,7 +168,7 @@ func (q *query) followHolders(ctx context.Context, name string) error {
 		// A nil slice would be encoded as null.
 		l := holdersLine{Name: name, Holders: append([]status.Holder{}, holders...)}
 		if err = watchErr; err != nil {
-			if !responded && client.CodeOf(err) != client.CodeNoQuorum {
+			if !responded && wire.CodeOf(err) != wire.CodeNoQuorum {
 				break
 			}
 			l.Error = err.Error()

@@ -18,7 +18,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // unlockOptions are the arguments of "dmutex unlock".
@@ -176,7 +176,7 @@ func (o *unlockOptions) forceAll(
 	}
 	var errs []error
 	for _, h := range holders { // End the leases that the operator has seen, and never later ones.
-		if err := o.forceLease(ctx, h.LeaseID, streams.Out); !o.all || client.CodeOf(err) != client.CodeNotHeld {
+		if err := o.forceLease(ctx, h.LeaseID, streams.Out); !o.all || wire.CodeOf(err) != wire.CodeNotHeld {
 			errs = append(errs, err)
 		}
 	}
@@ -256,7 +256,7 @@ func (o *unlockOptions) forceLease(ctx context.Context, lease string, out io.Wri
 		_, err = io.WriteString(out, line("%s no longer holds %s (lease %s)", forced.Host, forced.Lock, forced.LeaseID))
 		return err
 	}
-	if client.CodeOf(err) == client.CodeNotHeld && o.lease != "" {
+	if wire.CodeOf(err) == wire.CodeNotHeld && o.lease != "" {
 		lock, _ := o.agent.client().InspectLock(ctx, o.name) // Without holders, the agent's error is enough.
 		if others := slices.DeleteFunc(lock.Holders, func(h status.Holder) bool {
 			return !h.Holds || h.LeaseID == o.lease

@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -105,12 +106,12 @@ func matchHost(callers []status.Caller, name string) string {
 // step down before its confirmation arrives.
 func (h *handoff) ask(ctx context.Context, holder *status.Holder) error {
 	err := h.client.RequestStepDown(ctx, h.name, holder.LeaseID, h.who, h.to)
-	switch code := client.CodeOf(err); {
+	switch code := wire.CodeOf(err); {
 	case err == nil:
 		return h.printf("asked %s to step down", holder.Host)
-	case code == client.CodeNoSuccessor:
+	case code == wire.CodeNoSuccessor:
 		return &exitError{status: exitFailure, err: fmt.Errorf("%w. %s still holds the lock", err, holder.Host)}
-	case code != client.CodeNotHeld:
+	case code != wire.CodeNotHeld:
 		return agentError(err)
 	case holder.Confirmed:
 		return nil

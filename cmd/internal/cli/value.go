@@ -127,11 +127,11 @@ func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
 	value, err := o.call(ctx)
 	onlyCompares := o.compares && o.write() == nil
 	if err == nil && onlyCompares && string(value.Data) != o.expected {
-		err = client.ErrMismatch
+		err = wire.ErrMismatch
 	}
 	_, hasStatus := errors.AsType[*exitError](err)
 	switch {
-	case errors.Is(err, client.ErrMismatch):
+	case errors.Is(err, wire.ErrMismatch):
 		return &exitError{status: exitFailure, err: printValue(out, value)}
 	case hasStatus:
 		return err
@@ -187,10 +187,10 @@ func (o *valueOptions) callUnder(ctx context.Context, lease *enclosingLease) (wi
 	value, err := lease.use(ctx, o.agent.host, o.write())
 	_, unreachable := errors.AsType[*client.UnreachableError](err)
 	switch {
-	case errors.Is(err, client.ErrLost):
+	case errors.Is(err, wire.ErrLost):
 		err = fmt.Errorf(`the enclosing "dmutex lock" no longer holds %s (%w)`, o.name, err)
 	case errors.Is(err, client.ErrTLS):
-	case unreachable, client.CodeOf(err) == client.CodeOverloaded: // An earlier attempt may have written.
+	case unreachable, wire.CodeOf(err) == wire.CodeOverloaded: // An earlier attempt may have written.
 		err = unavailablef("cannot use the lease on %s: %w", o.name, err)
 	}
 	return value, err

@@ -19,6 +19,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // storeLimit is the number of names that a member stores.
@@ -40,7 +41,7 @@ type churn struct {
 // write reports false if the store is full. Any other error fails the test.
 func (c *churn) write(name, data string) bool {
 	_, err := c.Client("n1").SetValue(c.t.Context(), name, client.Write{Data: []byte(data)}, patience)
-	if client.CodeOf(err) == client.CodeStoreFull && data != "" {
+	if wire.CodeOf(err) == wire.CodeStoreFull && data != "" {
 		c.refused.Add(1)
 		return false
 	}

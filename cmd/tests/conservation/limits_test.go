@@ -31,8 +31,8 @@ func statelessRows() []row {
 		{"POST acquire, client.Lease.Token, client.Client.SetValue", "no state directory", func(o *op) {
 			o.poll(503, "POST acquire", wire.AcquireRequest{Token: true})
 			lease := o.clientLock(client.Options{})
-			o.hasCode(client.CodeNoStorage, errOf(lease.Token(o.ctx)))
-			o.hasCode(client.CodeNoStorage, errOf(lease.SetValue(o.ctx, client.Write{})))
+			o.hasCode(wire.CodeNoStorage, errOf(lease.Token(o.ctx)))
+			o.hasCode(wire.CodeNoStorage, errOf(lease.SetValue(o.ctx, client.Write{})))
 			o.ok(lease.Unlock(o.ctx))
 		}},
 		{"GET /v1/events, client.Client.History", "success", func(o *op) { o.ok(errOf(o.client.History(o.ctx))) }},
@@ -88,7 +88,7 @@ func fullRows() []row {
 		{"Mutex.Update, client.Client.SetValue", "the store is full", func(o *op) {
 			o.fillStore()
 			o.is(dmutex.ErrStoreFull, o.node.Mutex(o.name).Update(o.ctx, set(o.name)))
-			o.hasCode(client.CodeStoreFull, errOf(o.client.SetValue(o.ctx, o.name, client.Write{Data: []byte(o.name)}, 0)))
+			o.hasCode(wire.CodeStoreFull, errOf(o.client.SetValue(o.ctx, o.name, client.Write{Data: []byte(o.name)}, 0)))
 		}},
 		{"Mutex.Update, POST acquire", "the disks are full", func(o *op) {
 			o.fillDisks()

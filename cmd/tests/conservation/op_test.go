@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -105,9 +105,9 @@ func (o *op) ok(err error) {
 }
 
 // hasCode requires an error of the agent.
-func (o *op) hasCode(code client.Code, err error) {
+func (o *op) hasCode(code wire.Code, err error) {
 	o.t.Helper()
-	o.require(client.CodeOf(err) == code && err.Error() != "", err)
+	o.require(wire.CodeOf(err) == code && err.Error() != "", err)
 }
 
 // errOf returns the error of a call with two results.

@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -169,9 +170,9 @@ func (c *caller) callWithin(what string, timeout time.Duration, f func(context.C
 	if took > timeout+grace {
 		c.foundf("calls: a call outlasts its context", "%s %s: %v instead of %v", c.name, what, took, timeout)
 	}
-	code := client.CodeOf(err)
-	wronglyRefused := code == client.CodeUnauthorized && !c.nemesis.wasUnauthorized(strings.Split(c.name, ".")[0])
-	if code == client.CodeInternal || code == client.CodeBadRequest || wronglyRefused {
+	code := wire.CodeOf(err)
+	wronglyRefused := code == wire.CodeUnauthorized && !c.nemesis.wasUnauthorized(strings.Split(c.name, ".")[0])
+	if code == wire.CodeInternal || code == wire.CodeBadRequest || wronglyRefused {
 		c.foundf("calls: a valid call gets "+string(code), "%s %s: %v", c.name, what, err)
 	}
 	return err
@@ -181,7 +182,7 @@ func outcomeOf(err error) string {
 	if err == nil {
 		return "ok"
 	}
-	if e, ok := errors.AsType[*client.Error](err); ok {
+	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return cmp.Or(string(e.Reason), string(e.Code))
 	}
 	return err.Error()
@@ -218,7 +219,7 @@ func (c *caller) lock(name string, opts client.Options) (h *holding, lease *clie
 		lease, err = lock(ctx, name, opts)
 		return err
 	})
-	if busy, ok := errors.AsType[*client.Error](err); ok && busy.Holder != "" {
+	if busy, ok := errors.AsType[*wire.Error](err); ok && busy.Holder != "" {
 		c.checkHost(busy.Host, busy.Label)
 	}
 	if err != nil {
@@ -240,7 +241,7 @@ func (c *caller) adopt(lease *client.Lease, opts client.Options) *holding {
 	}
 	process := c.process
 	context.AfterFunc(lease.Context(), func() {
-		if cause := context.Cause(lease.Context()); errors.Is(cause, client.ErrLost) && !async.IsClosed(process.Killed()) {
+		if cause := context.Cause(lease.Context()); errors.Is(cause, wire.ErrLost) && !async.IsClosed(process.Killed()) {
 			c.leases.checkLoss(h, cause)
 		}
 	})

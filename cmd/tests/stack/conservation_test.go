@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -150,7 +149,7 @@ func (a *agent) checkCapacity() {
 	}
 	refused := 0
 	for range pollingCallers + 1 {
-		if client.CodeOf(<-results) == client.CodeOverloaded {
+		if wire.CodeOf(<-results) == wire.CodeOverloaded {
 			refused++
 		}
 	}

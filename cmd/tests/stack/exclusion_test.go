@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // holding is a caller's belief that it holds a lock.
@@ -176,7 +176,7 @@ func (a *agent) checkRole(e dmutex.Event) {
 // checkPermitted checks that only a client refuses the call of an operator.
 func (c *caller) checkPermitted(err error) {
 	usesClient := slices.ContainsFunc(c.addrs, func(addr string) bool { return c.agentAt[addr].name == clientNode })
-	if client.CodeOf(err) == client.CodePermissionDenied && !usesClient {
+	if wire.CodeOf(err) == wire.CodePermissionDenied && !usesClient {
 		c.foundf("calls: a member refuses an operator", "%s: %v", c.name, err)
 	}
 }
@@ -219,8 +219,8 @@ func (k *leaseChecker) checkToken(h *holding, token uint64, err error) {
 // operator.
 func (k *leaseChecker) checkLoss(h *holding, cause error) {
 	k.notef("%s has lost %s: %v", h.caller.name, h.name, cause)
-	e, _ := errors.AsType[*client.Error](cause)
-	forced := e.Reason == client.ReasonForced || h.forced.Load()
+	e, _ := errors.AsType[*wire.Error](cause)
+	forced := e.Reason == wire.ReasonForced || h.forced.Load()
 	survives := 1
 	if h.brief { // A new lease without WithLongHold may not survive any outage.
 		survives = 0
@@ -235,11 +235,11 @@ func (k *leaseChecker) checkUnlock(h *holding, err error) {
 	time.Sleep(time.Microsecond) // The node's event arrives.
 	defer k.lock()()
 	e, ended := k.ended[h.id]
-	failure, _ := errors.AsType[*client.Error](err)
+	failure, _ := errors.AsType[*wire.Error](err)
 	switch {
 	case err == nil && ended && e.Kind != dmutex.EventReleased:
 		k.foundf("calls: Unlock hides a loss", "%s was %s %s", h.id, e.Kind, e.Reason)
-	case failure != nil && failure.Reason == client.ReasonReleased:
+	case failure != nil && failure.Reason == wire.ReasonReleased:
 		k.foundf("calls: Unlock reports its own release as a loss", "%s: %v", h.id, err)
 	}
 }

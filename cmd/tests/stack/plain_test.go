@@ -78,7 +78,7 @@ func (p plainClient) call(ctx context.Context, method, name, call string, header
 	if code == http.StatusOK {
 		return json.Unmarshal(text, result)
 	}
-	failure := new(client.Error)
+	failure := new(wire.Error)
 	if err := json.Unmarshal(text, failure); err != nil {
 		return fmt.Errorf("status %d: %q", code, text)
 	}
@@ -118,7 +118,7 @@ func (l *plainLease) value(ctx context.Context, method string, body any) (v wire
 	l.sequence++
 	header := http.Header{"Lease-Secret": {l.secret}, "Lease-Sequence": {strconv.Itoa(l.sequence)}}
 	err = l.call(ctx, method, l.name, "value", header, body, &v)
-	if e, ok := errors.AsType[*client.Error](err); ok && e.Value != nil {
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Value != nil {
 		v = *e.Value
 	}
 	return v, err
@@ -156,7 +156,7 @@ func holdOverPlainHTTP(c *caller) {
 		time.Sleep(c.between(time.Millisecond, 300*time.Millisecond))
 		if c.oneIn(2) {
 			c.useValue(l.name, l.read, l.write)
-		} else if _, err := l.extend("renew", secret); errors.Is(err, client.ErrLost) {
+		} else if _, err := l.extend("renew", secret); errors.Is(err, wire.ErrLost) {
 			break
 		}
 	}

@@ -82,7 +82,7 @@ func (a *agent) checkReport(r *report) {
 	case !claimsLocks && locks:
 		found("critical, but a lock works")
 	}
-	if e, ok := errors.AsType[*client.Error](err); ok && strings.Contains(e.Message, " in time") && len(a.nemesis.brokenDisks()) > 0 && locks {
+	if e, ok := errors.AsType[*wire.Error](err); ok && strings.Contains(e.Message, " in time") && len(a.nemesis.brokenDisks()) > 0 && locks {
 		found("an error blames slowness for broken disks")
 	}
 	if r.ready && !locks {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // stopAllThatMay crashes one agent after the other if "dmutex members --ok-to-stop" permits that.
@@ -59,7 +59,7 @@ func (w *world) probeWithout(stopped *agent, cluster *status.Cluster) {
 		switch failed, err := other.probe(); {
 		case err == nil:
 			passed.Store(true)
-		case client.CodeOf(err) == client.CodeStoreFull:
+		case wire.CodeOf(err) == wire.CodeStoreFull:
 			full.Store(other, err)
 		default:
 			found(other, failed, err)

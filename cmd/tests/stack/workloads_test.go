@@ -264,7 +264,7 @@ func watch(c *caller) {
 	_ = c.call("watches "+name, func(ctx context.Context) error {
 		var previous string
 		for holders, err := range c.client.Watch(ctx, name) {
-			isFinal := client.CodeOf(err) == client.CodeUnauthorized // It may follow a temporary error.
+			isFinal := wire.CodeOf(err) == wire.CodeUnauthorized // It may follow a temporary error.
 			current := fmt.Sprint(err != nil, isFinal)
 			for _, h := range holders {
 				current += fmt.Sprint(h.Host, h.Node, h.RequestID, h.Label, h.Shared)

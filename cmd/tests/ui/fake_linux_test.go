@@ -21,6 +21,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/names"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/server"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -49,7 +50,7 @@ func (n *fakeNode) change(change func(s *status.Cluster)) {
 }
 
 func (n *fakeNode) Inspect(ctx context.Context, name string) (status.Cluster, error) {
-	if err := proxy.CheckName("lock name", name, 0, dmutex.MaxNameBytes); err != nil {
+	if err := names.Check("lock name", name, 0, dmutex.MaxNameBytes); err != nil {
 		return status.Cluster{}, fmt.Errorf("%w: %w", dmutex.ErrInvalid, err)
 	}
 	lock, _ := n.InspectLock(ctx, name)

@@ -19,8 +19,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 func must[T any](v T, err error) T {
@@ -158,7 +158,7 @@ func TestWithAgentFollowsItsTokenFile(t *testing.T) {
 		}
 	}
 	write(reader)
-	if err := l.Create(t.Context(), heldBy("a")); client.CodeOf(err) != client.CodePermissionDenied {
+	if err := l.Create(t.Context(), heldBy("a")); wire.CodeOf(err) != wire.CodePermissionDenied {
 		t.Fatalf("with the token of a reader: got %v, want permission_denied", err)
 	}
 	write(adminToken)

@@ -224,7 +224,7 @@ func TestZeroConfigUsesTheNetwork(t *testing.T) {
 
 func TestErrorsNameTheirCause(t *testing.T) {
 	for want, err := range map[string]error{
-		"lock is busy":                       &Error{Message: "dmutex: lock is busy"},
+		"lock is busy":                       &wire.Error{Message: "dmutex: lock is busy"},
 		"no agent answers at a within 1s: ":  &UnreachableError{Addr: "a", Timeout: time.Second},
 		"no agent answers at a: reset":       &UnreachableError{Addr: "a", Err: errors.New("reset")},
 		"cannot connect to the agent at a: ": &UnreachableError{Addr: "a", Err: ErrTLS},

@@ -43,7 +43,7 @@ type Delegation struct {
 }
 
 // Delegate returns the delegation of the lease. It does not block. Once the delegation has been
-// used, [Lease.Value] and [Lease.SetValue] fail with [CodeBadRequest], so the holder must use the
+// used, [Lease.Value] and [Lease.SetValue] fail with [wire.CodeBadRequest], so the holder must use the
 // delegation too. The calls for a job are not affected.
 func (l *Lease) Delegate() Delegation {
 	d := Delegation{
@@ -63,7 +63,7 @@ func (l *Lease) Delegate() Delegation {
 //
 // Value retries for up to a minute while the agent is restarting or overloaded, but gives up on an
 // agent that is unreachable for the TTL of the lease. Each attempt blocks for 15 seconds at most.
-// The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrLost] if
+// The error is an [*wire.Error], an [*UnreachableError], or the cause of ctx. It matches [wire.ErrLost] if
 // the lease has ended.
 func (d Delegation) Value(ctx context.Context, cfg Config) (wire.Value, error) {
 	c := d.client(cfg)
@@ -72,24 +72,24 @@ func (d Delegation) Value(ctx context.Context, cfg Config) (wire.Value, error) {
 }
 
 // SetValue is like [Client.SetValue], but uses the delegated lease. It blocks and fails like
-// [Delegation.Value]. Under a shared lease or a slot, the error has [CodeBadRequest].
+// [Delegation.Value]. Under a shared lease or a slot, the error has [wire.CodeBadRequest].
 func (d Delegation) SetValue(ctx context.Context, cfg Config, w Write) (v wire.Value, err error) {
 	c := d.client(cfg)
 	defer c.Close()
 	var sequence uint64
 	for range maxSequences {
 		v, err = d.call(ctx, c, http.MethodPut, sequence, w.request())
-		failure, ok := errors.AsType[*Error](err)
+		failure, ok := errors.AsType[*wire.Error](err)
 		switch {
 		case ok && failure.Value != nil:
 			return *failure.Value, err
-		case !ok || failure.Code != CodeSequenceNeeded:
+		case !ok || failure.Code != wire.CodeSequenceNeeded:
 			return v, err
 		}
 		sequence = failure.Sequence
 	}
-	return v, &Error{
-		Code:    CodeOverloaded,
+	return v, &wire.Error{
+		Code:    wire.CodeOverloaded,
 		Message: "other calls under this lease keep overtaking this write: try again later",
 	}
 }
@@ -120,7 +120,7 @@ func (d Delegation) call(ctx context.Context, c *Client, method string, sequence
 			return v, err
 		}
 		pause := retryPause
-		if CodeOf(err) == CodeOverloaded {
+		if wire.CodeOf(err) == wire.CodeOverloaded {
 			pause = overloadedPause
 		}
 		if !async.Sleep(ctx, pause) {
@@ -144,11 +144,11 @@ func (d Delegation) send(
 	if err != nil {
 		return v, err
 	}
-	request.Header.Set("Value-Secret", d.Secret)
+	request.Header.Set(wire.ValueSecretHeader, d.Secret)
 	if sequence != 0 {
-		request.Header.Set("Lease-Sequence", strconv.FormatUint(sequence, 10))
+		request.Header.Set(wire.SequenceHeader, strconv.FormatUint(sequence, 10))
 	}
-	err = c.send(ctx, to, request, &v, StorageTimeout+responseSlack)
+	err = c.send(ctx, to, request, &v, wire.StorageTimeout+responseSlack)
 	return v, err
 }
 

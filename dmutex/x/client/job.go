@@ -23,8 +23,8 @@ const recordPollTime = 5 * time.Second
 // not run the job, but the attempt may count. See [AwaitRetry] for a deferred caller.
 //
 // BeginJob blocks for 15 seconds at most, and starts over if the agent restarts. Its error is
-// an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the
-// lease has ended, and [ErrNoAttemptsLeft] if the attempts of the period are used up.
+// an [*wire.Error], an [*UnreachableError], or the cause of ctx. The error matches [wire.ErrLost] if the
+// lease has ended, and [wire.ErrNoAttemptsLeft] if the attempts of the period are used up.
 func (l *Lease) BeginJob(ctx context.Context, request wire.BeginRequest) (response wire.BeginResponse, err error) {
 	if err := l.callJob(ctx, "begin", request, &response); err != nil {
 		return wire.BeginResponse{}, err
@@ -62,7 +62,7 @@ func (l *Lease) FinishJob(ctx context.Context, failure error) error {
 	result := wire.ResultOf(failure, l.client.Wall())
 	for {
 		err := l.callJob(ctx, "finish", result, &struct{}{})
-		if CodeOf(err) != CodeNoQuorum || l.Remaining() == 0 || time.Since(ended) >= finishPatience ||
+		if wire.CodeOf(err) != wire.CodeNoQuorum || l.Remaining() == 0 || time.Since(ended) >= finishPatience ||
 			!async.Sleep(ctx, retryPause) {
 			return err
 		}
@@ -73,7 +73,7 @@ func (l *Lease) FinishJob(ctx context.Context, failure error) error {
 func (l *Lease) callJob(ctx context.Context, call string, body, result any) error {
 	send := func() error { return l.callStorage(ctx, http.MethodPost, call, body, result) }
 	return l.acrossRestarts(ctx, func() error {
-		if err := send(); CodeOf(err) != CodeOutOfOrder {
+		if err := send(); wire.CodeOf(err) != wire.CodeOutOfOrder {
 			return err
 		}
 		return send() // The request has arrived twice, and the response to the first copy is lost.

@@ -42,7 +42,7 @@ const (
 )
 
 // codeWaiting is the code of the 202 response to an acquire call that is still queued.
-const codeWaiting Code = "waiting"
+const codeWaiting wire.Code = "waiting"
 
 // Options modify a call that acquires a lock. The zero value is ready to use.
 type Options struct {
@@ -57,7 +57,7 @@ type Options struct {
 	// TTL gives the lease a shorter TTL than the members have, like dmutex.WithTTL. The lock is then
 	// free sooner if this program or its agent dies, but the lease survives only outages of about half
 	// of the TTL. Zero means the members' TTL. If TTL is shorter than 200 ms or longer than the
-	// members', the call fails with [CodeBadRequest] without waiting for the lock.
+	// members', the call fails with [wire.CodeBadRequest] without waiting for the lock.
 	TTL time.Duration
 	// Shared makes the caller a reader, which holds the lock together with other readers. A caller
 	// without Shared and Limit is a writer. A reader has no fencing token, and cannot use the
@@ -101,7 +101,7 @@ type Options struct {
 // tries each of them before it gives up. If a new lease cannot be kept, Lock releases it. It asks
 // again after ten seconds, unless less than 15 seconds of MaxWait remain.
 //
-// The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrBusy] if
+// The error is an [*wire.Error], an [*UnreachableError], or the cause of ctx. It matches [wire.ErrBusy] if
 // MaxWait passed while another caller held the lock, and [ErrTooSlow] if the agent's responses
 // arrive too late to keep a lease. A lock that is granted at the end of MaxWait can prolong the
 // call by the round trips that confirm it.
@@ -203,7 +203,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	if errors.Is(err, errLocalIsReady) {
 		return nil, nil
 	}
-	if failure, ok := errors.AsType[*Error](err); ok && failure.Code == codeWaiting {
+	if failure, ok := errors.AsType[*wire.Error](err); ok && failure.Code == codeWaiting {
 		return nil, a.handleWaiting(request, failure)
 	}
 	if err != nil {
@@ -230,7 +230,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 // returns the reason. One slow call may be an accident, so it counts only as a third of the TTL
 // while the caller may still wait.
 func (a *acquisition) checkRepetition(ctx context.Context, ttl, took time.Duration, err error) error {
-	lost := errors.Is(err, ErrLost) && reasonOf(err) != ReasonForced
+	lost := errors.Is(err, wire.ErrLost) && reasonOf(err) != wire.ReasonForced
 	if a.stale == nil && !lost && !(attempt{a.agent, err}).timedOut() {
 		return err
 	}
@@ -244,12 +244,8 @@ func (a *acquisition) checkRepetition(ctx context.Context, ttl, took time.Durati
 	}
 	outcome := a.releaseUnusable(ctx)
 	if took < ttl/8 { // The link is fast enough, so the lease had almost no validity.
-		return &Error{
-			Code:       CodeNoQuorum,
-			unextended: true,
-			Message: fmt.Sprintf(
-				`the members do not extend the new lease, so %s; check "dmutex members"`, outcome),
-		}
+		message := "the members do not extend the new lease, so " + outcome + `; check "dmutex members"`
+		return unextendedError{&wire.Error{Code: wire.CodeNoQuorum, Message: message}}
 	}
 	a.client.agents.noteSilence(a.agent)
 	return &UnreachableError{
@@ -270,7 +266,7 @@ func (a *acquisition) releaseUnusable(ctx context.Context) (outcome string) {
 	}
 	a.stale = nil
 	a.wasted = 0
-	if err != nil && !errors.Is(err, ErrLost) {
+	if err != nil && !errors.Is(err, wire.ErrLost) {
 		return "the lease was left to expire"
 	}
 	return "the lock was released"
@@ -278,10 +274,8 @@ func (a *acquisition) releaseUnusable(ctx context.Context) (outcome string) {
 
 // isUnusable reports whether err means that checkRepetition has given up a lease.
 func isUnusable(err error) bool {
-	if e, ok := errors.AsType[*Error](err); ok {
-		return e.unextended
-	}
-	return errors.Is(err, ErrTooSlow)
+	_, unextended := errors.AsType[unextendedError](err)
+	return unextended || errors.Is(err, ErrTooSlow)
 }
 
 // mayPause reports whether there is time for unusablePause and another acquire call.
@@ -291,7 +285,7 @@ func (a *acquisition) mayPause() bool {
 
 // handleWaiting handles the response that the request is still queued. It returns that response as
 // an error if the acquisition should turn to another agent.
-func (a *acquisition) handleWaiting(request wire.AcquireRequest, response *Error) error {
+func (a *acquisition) handleWaiting(request wire.AcquireRequest, response *wire.Error) error {
 	a.promoted = response.Promoted
 	if a.opts.OnWaiting != nil {
 		a.opts.OnWaiting(response.Waiting)
@@ -409,7 +403,7 @@ func (a *acquisition) canFailOver(ctx context.Context, err error) bool {
 // no withdrawal. The secret then remains, so that the request keeps its place if the agent is the
 // next one to respond.
 func (a *acquisition) leave(ctx context.Context, err error) {
-	if (attempt{a.agent, err}).timedOut() || CodeOf(err) == codeWaiting {
+	if (attempt{a.agent, err}).timedOut() || wire.CodeOf(err) == codeWaiting {
 		go a.withdraw(ctx, a.agent, a.secret)
 		a.secret = rand.Text()
 	}
@@ -420,16 +414,16 @@ func (a *acquisition) leave(ctx context.Context, err error) {
 func (a *acquisition) mayRetry(err error) bool {
 	elapsed := time.Since(a.start)
 	switch {
-	case errors.Is(err, ErrLost): // A forced unlock is an operator's decision, so it is final.
-		return reasonOf(err) != ReasonForced && a.mayBeginAgain()
-	case CodeOf(err) == codeWaiting:
+	case errors.Is(err, wire.ErrLost): // A forced unlock is an operator's decision, so it is final.
+		return reasonOf(err) != wire.ReasonForced && a.mayBeginAgain()
+	case wire.CodeOf(err) == codeWaiting:
 		return true
 	case isUnusable(err):
 		return a.mayPause()
 	case !isTemporary(err):
 		return false
 	case a.try || a.hurried:
-		return elapsed < tryPatience && CodeOf(err) != CodeOverloaded
+		return elapsed < tryPatience && wire.CodeOf(err) != wire.CodeOverloaded
 	case a.opts.MaxWait > 0:
 		return elapsed < a.opts.MaxWait
 	}
@@ -453,12 +447,12 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 	pause := retryPause
 	unusable := isUnusable(err) || slices.ContainsFunc(a.failed, func(f attempt) bool { return isUnusable(f.err) })
 	switch {
-	case errors.Is(err, ErrLost):
+	case errors.Is(err, wire.ErrLost):
 		a.secret = rand.Text() // A secret is valid for only one lease.
 		a.beganAgain = true
 	case unusable && a.mayPause():
 		pause = unusablePause
-	case CodeOf(err) == CodeOverloaded, errors.Is(err, ErrRotating):
+	case wire.CodeOf(err) == wire.CodeOverloaded, errors.Is(err, ErrRotating):
 		pause = overloadedPause
 	}
 	async.Sleep(ctx, pause)

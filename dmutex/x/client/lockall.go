@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ordered"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // Leases are the leases of [Client.LockAll], sorted by the names of their locks.
@@ -23,7 +24,7 @@ type Leases []*Lease
 // locks and begins again. All leases come from one agent, so LockAll also begins again if it has to
 // turn to another agent. Each MaxWait counts from the call of LockAll. If it has passed, and
 // LockAll has already begun again, a further loss ends the call with an error that matches
-// [ErrLost].
+// [wire.ErrLost].
 //
 // LockAll blocks and fails like [Client.Lock]. After an error, no lock is held. Otherwise the
 // caller must call [Leases.Unlock].
@@ -38,7 +39,7 @@ func (c *Client) TryLockAll(ctx context.Context, locks map[string]Options) (Leas
 
 func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool) (Leases, error) {
 	if len(locks) == 0 {
-		return nil, &Error{Code: CodeBadRequest, Message: "LockAll needs at least one lock"}
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Message: "LockAll needs at least one lock"}
 	}
 	names := slices.Sorted(maps.Keys(locks))
 	start := time.Now()
@@ -81,9 +82,9 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 // beginAgain records that LockAll begins again after a loss, or returns an error if it may not.
 func (a *acquisition) beginAgain() error {
 	if !a.mayBeginAgain() {
-		return &Error{
-			Code:   CodeNotHeld,
-			Reason: ReasonExpired,
+		return &wire.Error{
+			Code:   wire.CodeNotHeld,
+			Reason: wire.ReasonExpired,
 			Message: fmt.Sprintf(
 				"a lease ended while the lock %q was being acquired, and no time is left to begin again; "+
 					"repeat the call", a.name),

@@ -29,10 +29,10 @@ const (
 func warningOf(r *wire.LeaseResponse) error {
 	switch {
 	case r.Restarting:
-		return &Error{Code: CodeClosed, Message: "the agent is restarting"}
+		return &wire.Error{Code: wire.CodeClosed, Message: "the agent is restarting"}
 	case r.Losing != nil:
 		message := cmp.Or(r.Losing.Diagnosis, "too few members respond to extend the lease")
-		return &Error{Code: CodeNoQuorum, Message: message, Waiting: *r.Losing}
+		return &wire.Error{Code: wire.CodeNoQuorum, Message: message, Waiting: *r.Losing}
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func (l *Lease) keepRenewing(ctx context.Context) {
 		if l.onRenewal != nil {
 			l.onRenewal(errors.Join(err, warningOf(response)))
 		}
-		if reasonOf(err) == ReasonUnknown {
+		if reasonOf(err) == wire.ReasonUnknown {
 			// The agent has crashed and forgotten the lease. The members honor the deadline anyway.
 			return
 		}
@@ -154,7 +154,7 @@ func (l *Lease) watch(
 	if err == nil {
 		return response, l.update(response, sent), nil
 	}
-	if errors.Is(err, ErrLost) && reasonOf(err) != ReasonUnknown {
+	if errors.Is(err, wire.ErrLost) && reasonOf(err) != wire.ReasonUnknown {
 		l.lose(err)
 	}
 	return &wire.LeaseResponse{}, false, err

@@ -23,6 +23,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // A scenario runs a call against fake agents in virtual time. Its script lists all that must
@@ -210,13 +212,13 @@ func describe(err error) string {
 	text := err.Error()
 	if e, ok := errors.AsType[*UnreachableError](err); ok {
 		text = fmt.Sprintf("unreachable(%s, %v)", e.Addr, cmp.Or[any](e.Err, e.Timeout))
-	} else if e, ok := errors.AsType[*Error](err); ok {
-		text = strings.TrimSpace(fmt.Sprint(CodeOf(err), " ", e.Reason, " ", strings.Join(e.Missing, ",")))
+	} else if e, ok := errors.AsType[*wire.Error](err); ok {
+		text = strings.TrimSpace(fmt.Sprint(wire.CodeOf(err), " ", e.Reason, " ", strings.Join(e.Missing, ",")))
 		if e.Message == "" {
 			text += " without a message"
 		}
 	}
-	for name, target := range map[string]error{"ErrBusy": ErrBusy, "ErrLost": ErrLost, "ErrMismatch": ErrMismatch, "ErrTLS": ErrTLS, "ErrTooSlow": ErrTooSlow} {
+	for name, target := range map[string]error{"ErrBusy": wire.ErrBusy, "ErrLost": wire.ErrLost, "ErrMismatch": wire.ErrMismatch, "ErrTLS": ErrTLS, "ErrTooSlow": ErrTooSlow} {
 		if errors.Is(err, target) {
 			text += " " + name
 		}

@@ -12,19 +12,12 @@ import (
 )
 
 // These limits are part of the agent's API.
-const (
-	// StorageTimeout is the time within which an agent answers a call that reads or writes a value,
-	// once it holds the lock.
-	StorageTimeout = 15 * time.Second
-	// MaxRetention is the longest TTL of a value: ten years.
-	MaxRetention = 3650 * 24 * time.Hour
-)
 
 // Write describes a change of a lock's value. The zero Write deletes the value.
 type Write struct {
 	// Data is the new data, at most 1,024 bytes. Empty data deletes the value.
 	Data []byte
-	// TTL is the time after which the value expires, at most [MaxRetention]. Zero means never.
+	// TTL is the time after which the value expires, at most [wire.MaxRetention]. Zero means never.
 	TTL time.Duration
 	// Expires is the alternative to TTL. It is a time by the clocks of the members.
 	Expires time.Time
@@ -65,8 +58,8 @@ func (c *Client) ListValues(ctx context.Context, prefix, after string) (wire.Val
 // wait. If wait is zero, it waits until ctx is done. The lease has a TTL of 3 seconds, so that a
 // caller that dies does not block the lock for long.
 //
-// If the agent is unavailable, Value retries for one second. Its error is an [*Error], an
-// [*UnreachableError], or the cause of ctx. The error matches [ErrBusy] if another caller held the
+// If the agent is unavailable, Value retries for one second. Its error is an [*wire.Error], an
+// [*UnreachableError], or the cause of ctx. The error matches [wire.ErrBusy] if another caller held the
 // lock for the whole wait.
 func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v wire.Value, err error) {
 	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
@@ -79,8 +72,8 @@ func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v 
 // SetValue acquires a lock, changes its value, and releases the lock. It returns the new value once
 // a majority of the members have stored it on disk. It waits and fails like [Client.Value].
 //
-// If a compare-and-swap finds other data, the error matches [ErrMismatch], and SetValue returns the
-// present value. After ErrMismatch or [ErrBusy], nothing has changed. After any other error the
+// If a compare-and-swap finds other data, the error matches [wire.ErrMismatch], and SetValue returns the
+// present value. After ErrMismatch or [wire.ErrBusy], nothing has changed. After any other error the
 // write may have happened, and a call of Value shows whether it did. That outcome is final.
 func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.Duration) (v wire.Value, err error) {
 	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
@@ -110,8 +103,8 @@ func (c *Client) underLock(ctx context.Context, name string, wait time.Duration,
 }
 
 // Value returns the value of the lock. It blocks for 15 seconds at most and does not retry.
-// Its error is an [*Error], an [*UnreachableError], or the cause of ctx. The error matches
-// [ErrLost] if the lease has ended. For a shared lease or a slot it has [CodeBadRequest]; use
+// Its error is an [*wire.Error], an [*UnreachableError], or the cause of ctx. The error matches
+// [wire.ErrLost] if the lease has ended. For a shared lease or a slot it has [wire.CodeBadRequest]; use
 // [Client.PeekValue] instead. The calls of one lease that use its value or its job run one at a
 // time.
 func (l *Lease) Value(ctx context.Context) (v wire.Value, err error) {
@@ -123,7 +116,7 @@ func (l *Lease) Value(ctx context.Context) (v wire.Value, err error) {
 // fails like [Lease.Value].
 func (l *Lease) SetValue(ctx context.Context, w Write) (v wire.Value, err error) {
 	err = l.callStorage(ctx, http.MethodPut, "value", w.request(), &v)
-	if e, ok := errors.AsType[*Error](err); ok && e.Value != nil {
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Value != nil {
 		v = *e.Value
 	}
 	return v, err
@@ -143,7 +136,7 @@ func (l *Lease) callStorage(ctx context.Context, method, call string, body, resu
 		return context.Cause(ctx)
 	}
 	l.sequence++
-	request.Header.Set("Lease-Secret", l.secret)
-	request.Header.Set("Lease-Sequence", strconv.FormatUint(l.sequence, 10))
-	return l.client.send(ctx, l.agent, request, result, StorageTimeout+responseSlack)
+	request.Header.Set(wire.SecretHeader, l.secret)
+	request.Header.Set(wire.SequenceHeader, strconv.FormatUint(l.sequence, 10))
+	return l.client.send(ctx, l.agent, request, result, wire.StorageTimeout+responseSlack)
 }

@@ -10,7 +10,6 @@ package proxy
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
 	"time"
 
@@ -21,7 +20,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/value"
-	"github.com/treequorum/dmutex/transport"
 )
 
 // MaxNoteBytes is the maximum size of a note. See [Lease.SetNote].
@@ -128,7 +126,7 @@ type Node interface {
 	// returns dmutex.ErrClosed and does not call f.
 	Go(f func(closing, stopped <-chan struct{})) error
 
-	// Clock reads the node's clock for leases. Outside of tests, that is [Now].
+	// Clock reads the node's clock for leases. Outside of tests, that is leaseclock.Now.
 	Clock() time.Duration
 
 	// MaxClockDrift returns the node's bound on the rate error of clocks.
@@ -273,14 +271,4 @@ type Unclaimed struct {
 	Ticket string
 	// Note is the last value that was passed to [Lease.SetNote].
 	Note []byte
-}
-
-// CheckName applies the rules for names and labels to a text that has not reached a node yet. The
-// text must have between least and most bytes. It must be valid UTF-8 without control characters
-// or invisible characters. The error begins with what, and explains how to correct the text.
-func CheckName(what, text string, least, most int) error {
-	if problem := transport.CheckText(text, least, most); problem != "" {
-		return fmt.Errorf("%s %s", what, problem)
-	}
-	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // These are the addresses of the agents on n01 and n02. The node n03 has no agent.
@@ -267,10 +268,10 @@ func TestLimitedWaitEndsIfNoAgentHasAQuorum(t *testing.T) {
 		sleep(ttl)
 		ctx, cancel := context.WithTimeout(t.Context(), ttl)
 		defer cancel()
-		if _, err := p.client.TryLock(ctx, "x", client.Options{}); client.CodeOf(err) != client.CodeNoQuorum {
+		if _, err := p.client.TryLock(ctx, "x", client.Options{}); wire.CodeOf(err) != wire.CodeNoQuorum {
 			t.Errorf("TryLock: got %v, want no_quorum", err)
 		}
-		if _, err := p.client.Lock(ctx, "x", client.Options{MaxWait: time.Second}); client.CodeOf(err) != client.CodeNoQuorum {
+		if _, err := p.client.Lock(ctx, "x", client.Options{MaxWait: time.Second}); wire.CodeOf(err) != wire.CodeNoQuorum {
 			t.Errorf("Lock: got %v, want no_quorum", err)
 		}
 	})
@@ -330,7 +331,7 @@ func TestLeaseOfADeadAgentEndsAtItsDeadline(t *testing.T) {
 			t.Errorf("the lease has ended before its deadline, which was %v away", left)
 		}
 		time.AfterFunc(time.Millisecond, func() {
-			if !errors.Is(context.Cause(lease.Context()), client.ErrLost) {
+			if !errors.Is(context.Cause(lease.Context()), wire.ErrLost) {
 				t.Error("the lease has outlived its deadline")
 			}
 		})
@@ -378,7 +379,7 @@ func TestWithdrawnSecretIsNotUsedAgain(t *testing.T) {
 		sleep(testTTL)
 		began := time.Now()
 		_, err := p.client.Lock(t.Context(), "x", client.Options{MaxWait: 7 * time.Second})
-		if client.CodeOf(err) != client.CodeNoQuorum || time.Since(began) > 8*time.Second {
+		if wire.CodeOf(err) != wire.CodeNoQuorum || time.Since(began) > 8*time.Second {
 			t.Errorf("got %v after %v, want no_quorum after 7s", err, time.Since(began))
 		}
 		p.set(func() {

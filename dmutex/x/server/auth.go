@@ -14,8 +14,8 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // bearerPrefix precedes the token in the Authorization header.
@@ -84,8 +84,8 @@ func (c caller) denied(role apitoken.Role, where string) error {
 	if c.Prefix != "" {
 		has += fmt.Sprintf(" for names that begin with %q", c.Prefix)
 	}
-	return &client.Error{
-		Code: client.CodePermissionDenied,
+	return &wire.Error{
+		Code: wire.CodePermissionDenied,
 		Message: fmt.Sprintf(
 			`this call needs the role %[1]v %[2]s, but the API token has %[3]s: `+
 				`use another token, as created by "dmutex keygen --role %[1]v"`,
@@ -221,15 +221,15 @@ func (a *authenticator) requiresToken() bool {
 
 // refuse responds to a request that reaches no handler.
 func (a *authenticator) refuse(w http.ResponseWriter, r *http.Request, err error) {
-	code := client.CodeOf(err)
-	if code == client.CodeUnauthorized {
+	code := wire.CodeOf(err)
+	if code == wire.CodeUnauthorized {
 		w.Header().Set("WWW-Authenticate", strings.TrimSpace(bearerPrefix))
 	}
-	denied := code == client.CodeUnauthorized || code == client.CodePermissionDenied
+	denied := code == wire.CodeUnauthorized || code == wire.CodePermissionDenied
 	if denied && !a.isRoutineRead(r) {
 		a.logRefusal(r.RemoteAddr)
 	}
-	if code == client.CodeUnauthorized && !a.requiresToken() {
+	if code == wire.CodeUnauthorized && !a.requiresToken() {
 		err = errNoTokens()
 	}
 	writeError(w, err)
@@ -245,8 +245,8 @@ func (a *authenticator) isRoutineRead(r *http.Request) bool {
 }
 
 func errUnauthorized() error {
-	return &client.Error{
-		Code: client.CodeUnauthorized,
+	return &wire.Error{
+		Code: wire.CodeUnauthorized,
 		Message: "this agent requires its API token: pass --api-token-file or set DMUTEX_API_TOKEN_FILE, " +
 			`or send the header "Authorization: Bearer TOKEN"`,
 	}

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/names"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -63,7 +63,7 @@ func validateAcquire(r *wire.AcquireRequest) error {
 func validateRenew(r *wire.RenewRequest) error { return validateSecret(r.Secret) }
 
 func validateRelease(r *wire.ReleaseRequest) error {
-	if err := proxy.CheckName("detail", r.Detail, 0, wire.MaxDetailBytes); err != nil {
+	if err := names.Check("detail", r.Detail, 0, wire.MaxDetailBytes); err != nil {
 		return badRequest("%v", err)
 	}
 	return validateSecret(r.Secret)

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file serves the delegated calls, which read or write a value with the value secret of a
@@ -16,9 +16,6 @@ import (
 // numbers. A write without a number receives one, and takes effect only if no other delegated call
 // has run since then. The holder's own numbers are separate, so no delegated call can overtake its
 // calls for a job.
-
-// valueSecretHeader replaces both secretHeader and the API token in a delegated call.
-const valueSecretHeader = "Value-Secret"
 
 // maxUnused limits issuer.Unused.
 const maxUnused = 64
@@ -42,8 +39,8 @@ func (i *issuer) admit(sequence uint64, mode access) error {
 	i.Unused = slices.DeleteFunc(i.Unused, func(n uint64) bool { return n == sequence })
 	switch {
 	case sequence != 0 && !unused:
-		return &client.Error{
-			Code: client.CodeOutOfOrder,
+		return &wire.Error{
+			Code: wire.CodeOutOfOrder,
 			Message: "this write was ignored, because its number is used up or unknown: " +
 				"read the value to see whether a copy of the write took effect",
 		}
@@ -52,20 +49,21 @@ func (i *issuer) admit(sequence uint64, mode access) error {
 	}
 	i.Latest++
 	i.Unused = append(i.Unused[max(0, len(i.Unused)+1-maxUnused):], i.Latest)
-	return &client.Error{
-		Code:     client.CodeSequenceNeeded,
+	return &wire.Error{
+		Code:     wire.CodeSequenceNeeded,
 		Sequence: i.Latest,
-		Message:  "this write has not taken effect: repeat it with the field sequence in the header " + sequenceHeader,
+		Message: "this write has not taken effect: repeat it with the field sequence in the header " +
+			wire.SequenceHeader,
 	}
 }
 
-func isDelegated(r *http.Request) bool { return r.Header[valueSecretHeader] != nil }
+func isDelegated(r *http.Request) bool { return r.Header[wire.ValueSecretHeader] != nil }
 
 // withValueSecret returns the handler of a delegated call. The handler finds the lease before it
 // reads the body, because the request has not been authenticated.
 func withValueSecret[B any](s *Server, mode access, validate func(*B) error, call storageFunc[B]) handler {
 	return func(w http.ResponseWriter, r *http.Request, name string) {
-		l, err := s.leases.find(ticketOfValueSecret(name, r.Header.Get(valueSecretHeader)))
+		l, err := s.leases.find(ticketOfValueSecret(name, r.Header.Get(wire.ValueSecretHeader)))
 		if err != nil {
 			writeError(w, err)
 			return
@@ -82,19 +80,19 @@ func withValueSecret[B any](s *Server, mode access, validate func(*B) error, cal
 // serveDelegated is [Server.inOrder] for a delegated call. These calls first wait for each other,
 // so a call of the holder waits behind one of them at most.
 func (l *lease) serveDelegated(ctx context.Context, header http.Header, mode access, work storageWork) (any, error) {
-	sequence, err := strconv.ParseUint(header.Get(sequenceHeader), 10, 64)
-	if err != nil && header.Get(sequenceHeader) != "" {
+	sequence, err := strconv.ParseUint(header.Get(wire.SequenceHeader), 10, 64)
+	if err != nil && header.Get(wire.SequenceHeader) != "" {
 		return nil, badRequest("the header %s is not a number: omit it, or send the number that the agent has issued",
-			sequenceHeader)
+			wire.SequenceHeader)
 	}
 	ctx, cancel := withStorageTimeout(ctx, l.server.storageTimeout())
 	defer cancel()
 	if err := l.acquireGate(ctx, sequence); err != nil {
 		return nil, err
 	}
-	admit := func() error { return l.admitDelegated(header.Get(valueSecretHeader), sequence, mode) }
+	admit := func() error { return l.admitDelegated(header.Get(wire.ValueSecretHeader), sequence, mode) }
 	result, err := l.store(ctx, admit, work)
-	l.releaseGate(client.CodeOf(err) == client.CodeSequenceNeeded)
+	l.releaseGate(wire.CodeOf(err) == wire.CodeSequenceNeeded)
 	return result, err
 }
 
@@ -132,8 +130,8 @@ func (l *lease) acquireGate(ctx context.Context, sequence uint64) error {
 	case l.gate <- struct{}{}:
 		return nil
 	case <-time.After(l.server.storageTimeout() - l.server.pace()):
-		return &client.Error{
-			Code:    client.CodeOverloaded,
+		return &wire.Error{
+			Code:    wire.CodeOverloaded,
 			Message: "too many calls under this lease are waiting for its value: try again later",
 		}
 	case <-ctx.Done():

@@ -52,11 +52,11 @@ func (d delegate) set(data string) (wire.Value, error) {
 }
 
 // put sends one write of the value "a", and returns the sequence number in the response.
-func (d delegate) put(want client.Code, sequence uint64) uint64 {
+func (d delegate) put(want wire.Code, sequence uint64) uint64 {
 	d.t.Helper()
 	_, text := d.send("", "PUT "+locksPath+"x/value", `{"data":"YQ=="}`,
-		valueSecretHeader, d.lease.ValueSecret, sequenceHeader, strconv.FormatUint(sequence, 10))
-	var got client.Error
+		wire.ValueSecretHeader, d.lease.ValueSecret, wire.SequenceHeader, strconv.FormatUint(sequence, 10))
+	var got wire.Error
 	if err := json.Unmarshal([]byte(text), &got); err != nil || got.Code != want {
 		d.t.Errorf("a write with the number %d: got %s, want the code %q", sequence, text, want)
 	}
@@ -83,13 +83,13 @@ func TestAbandonedWriteNeverFollowsACallOfAnotherProcess(t *testing.T) {
 					}
 				}
 				s.wantValue("b", nil)(d.set("b"))
-				abandoned := d.put(client.CodeSequenceNeeded, 0)
+				abandoned := d.put(wire.CodeSequenceNeeded, 0)
 				maybeRestart(1)
 				s.wantValue("b", nil)(later())
 				maybeRestart(2)
-				d.put(client.CodeSequenceNeeded, abandoned)
+				d.put(wire.CodeSequenceNeeded, abandoned)
 				maybeRestart(3)
-				d.put(client.CodeOutOfOrder, abandoned)
+				d.put(wire.CodeOutOfOrder, abandoned)
 				s.wantValue("b", nil)(d.read())
 			}
 		}
@@ -102,12 +102,12 @@ func TestDelegatedWriteTakesEffectOnce(t *testing.T) {
 		defer d.release()
 		for _, between := range []func(){func() {}, func() { sleep(testTTL) }, d.restartAgent} {
 			s.wantValue("b", nil)(d.set("b"))
-			sequence := d.put(client.CodeSequenceNeeded, 0)
+			sequence := d.put(wire.CodeSequenceNeeded, 0)
 			between()
 			d.put("", sequence)
 			between()
 			for _, refused := range []uint64{sequence, sequence + 1, math.MaxUint64} {
-				d.put(client.CodeOutOfOrder, refused)
+				d.put(wire.CodeOutOfOrder, refused)
 			}
 			s.wantValue("a", nil)(d.read())
 		}
@@ -121,7 +121,7 @@ func TestRestartingAgentIssuesNoNumber(t *testing.T) {
 		defer d.release()
 		s.delays.Store("Suspend", time.Second/10)
 		restarted := inBackground(func() bool { d.restartAgent(); return true })
-		d.put(client.CodeClosed, 0)
+		d.put(wire.CodeClosed, 0)
 		s.wantValue("b", nil)(d.set("b"))
 		<-restarted
 	})
@@ -147,7 +147,7 @@ func TestHolderCannotUseTheValueBesideADelegate(t *testing.T) {
 		s.wantValue("b", nil)(d.set("b"))
 		d.restartAgent()
 		for i, call := range storageCalls() {
-			s.wantStorage(map[bool]string{true: valueSecretHeader, false: "200 "}[call.name == "value"], call, d.lease.Secret, 2+i)
+			s.wantStorage(map[bool]string{true: wire.ValueSecretHeader, false: "200 "}[call.name == "value"], call, d.lease.Secret, 2+i)
 		}
 		s.wantValue("b", nil)(d.read())
 	})
@@ -191,7 +191,7 @@ func TestValueSecretPermitsOnlyTheValueOfItsLease(t *testing.T) {
 		d := s.delegate("")
 		other := s.want("200", "y/acquire", "{}")
 		secret := d.lease.ValueSecret
-		header := []string{valueSecretHeader, secret, secretHeader, secret, sequenceHeader, "1"}
+		header := []string{wire.ValueSecretHeader, secret, wire.SecretHeader, secret, wire.SequenceHeader, "1"}
 		s.server.SetTokens(testToken)
 		for request, access := range permissions() {
 			if !strings.HasSuffix(access, "Y") && !strings.HasSuffix(request, "/value") {
@@ -211,7 +211,7 @@ func TestValueSecretPermitsOnlyTheValueOfItsLease(t *testing.T) {
 			{"x", d.lease.Secret},
 			{"x", ticketOf("x", d.lease.Secret) + secretSeparator + suffix},
 		} {
-			if code, text := s.send("", "GET "+locksPath+wrong[0]+"/value", "", valueSecretHeader, wrong[1]); code != http.StatusConflict {
+			if code, text := s.send("", "GET "+locksPath+wrong[0]+"/value", "", wire.ValueSecretHeader, wrong[1]); code != http.StatusConflict {
 				t.Errorf("%q: got %d %s, want 409", wrong, code, text)
 			}
 		}
@@ -245,12 +245,12 @@ func TestValueSecretEndsWithItsLease(t *testing.T) {
 				s.wantValue("b", nil)(s.client.SetValue(t.Context(), "x", client.Write{Data: []byte("b")}, 0))
 				d := s.delegate("," + ownSecret + kind)
 				s.wantValue("b", nil)(d.read())
-				if _, err := d.set("b"); (kind != "") != (client.CodeOf(err) == client.CodeBadRequest) {
+				if _, err := d.set("b"); (kind != "") != (wire.CodeOf(err) == wire.CodeBadRequest) {
 					t.Errorf("a write under %q: %v", kind, err)
 				}
 				end(d)
 				_, readErr := d.read()
-				if _, err := d.set("c"); !errors.Is(err, client.ErrLost) || !errors.Is(readErr, client.ErrLost) {
+				if _, err := d.set("c"); !errors.Is(err, wire.ErrLost) || !errors.Is(readErr, wire.ErrLost) {
 					t.Errorf("%s%s: got %v and %v, want a loss", name, kind, readErr, err)
 				}
 			})
@@ -262,7 +262,7 @@ func TestValueSecretIsNeitherSavedNorLogged(t *testing.T) {
 	atSite(t, 3, true, func(t *testing.T, s *site) {
 		d := s.delegate("")
 		for range 2 * maxUnused {
-			d.put(client.CodeSequenceNeeded, 0)
+			d.put(wire.CodeSequenceNeeded, 0)
 		}
 		s.stop()
 		var written strings.Builder

@@ -9,18 +9,18 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // ErrorOf converts an error to the body of an error response.
-func ErrorOf(err error) *client.Error {
-	if failure, ok := errors.AsType[*client.Error](err); ok {
+func ErrorOf(err error) *wire.Error {
+	if failure, ok := errors.AsType[*wire.Error](err); ok {
 		return failure
 	}
 	// The messages are rebuilt without the context's error, which means nothing to the caller.
 	if e, ok := errors.AsType[*dmutex.BusyError](err); ok {
 		message := (&dmutex.BusyError{Waiting: e.Waiting}).Error()
-		return &client.Error{Code: client.CodeBusy, Message: message, Waiting: e.Waiting}
+		return &wire.Error{Code: wire.CodeBusy, Message: message, Waiting: e.Waiting}
 	}
 	if e, ok := errors.AsType[*dmutex.NoQuorumError](err); ok {
 		causes := e.Unwrap()
@@ -32,56 +32,56 @@ func ErrorOf(err error) *client.Error {
 			Starting:    e.Starting,
 			StartupWait: status.Duration(e.StartupWait),
 		}
-		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: waiting}
+		return &wire.Error{Code: wire.CodeNoQuorum, Message: message, Waiting: waiting}
 	}
 	if errors.Is(err, dmutex.ErrOverloaded) || errors.Is(err, dmutex.ErrConfigMismatch) {
-		return &client.Error{
+		return &wire.Error{
 			Code:    codeOf(err),
 			Message: strings.TrimSuffix(err.Error(), ": "+context.DeadlineExceeded.Error()),
 		}
 	}
-	return &client.Error{Code: codeOf(err), Message: err.Error()}
+	return &wire.Error{Code: codeOf(err), Message: err.Error()}
 }
 
-func codeOf(err error) client.Code {
+func codeOf(err error) wire.Code {
 	switch {
 	case errors.Is(err, dmutex.ErrHolderSilent):
-		return client.CodeHolderSilent
+		return wire.CodeHolderSilent
 	case errors.Is(err, dmutex.ErrNoSuccessor):
-		return client.CodeNoSuccessor
+		return wire.CodeNoSuccessor
 	case errors.Is(err, dmutex.ErrNotPermitted):
-		return client.CodePermissionDenied
+		return wire.CodePermissionDenied
 	case errors.Is(err, dmutex.ErrNotHeld):
-		return client.CodeNotHeld
+		return wire.CodeNotHeld
 	case errors.Is(err, dmutex.ErrConfigMismatch):
-		return client.CodeConfigMismatch
+		return wire.CodeConfigMismatch
 	case errors.Is(err, dmutex.ErrNoStorage):
-		return client.CodeNoStorage
+		return wire.CodeNoStorage
 	case errors.Is(err, dmutex.ErrStoreFull):
-		return client.CodeStoreFull
+		return wire.CodeStoreFull
 	case errors.Is(err, dmutex.ErrNoAttemptsLeft):
-		return client.CodeNoAttemptsLeft
+		return wire.CodeNoAttemptsLeft
 	case errors.Is(err, dmutex.ErrClocksDisagree):
-		return client.CodeClockSkew
+		return wire.CodeClockSkew
 	case errors.Is(err, dmutex.ErrNoQuorum):
-		return client.CodeNoQuorum
+		return wire.CodeNoQuorum
 	case errors.Is(err, dmutex.ErrOverloaded):
-		return client.CodeOverloaded
+		return wire.CodeOverloaded
 	case errors.Is(err, dmutex.ErrInvalid):
-		return client.CodeBadRequest
+		return wire.CodeBadRequest
 	case errors.Is(err, dmutex.ErrClosed):
-		return client.CodeClosed
+		return wire.CodeClosed
 	case errors.Is(err, context.DeadlineExceeded): // The lock was granted just as the wait ended.
-		return client.CodeBusy
+		return wire.CodeBusy
 	}
-	return client.CodeInternal
+	return wire.CodeInternal
 }
 
 // lossOf converts the cause of a lost lease to the body of an error response.
-func lossOf(cause error) *client.Error {
-	failure := &client.Error{Code: client.CodeNotHeld, Reason: client.ReasonReleased, Message: cause.Error()}
+func lossOf(cause error) *wire.Error {
+	failure := &wire.Error{Code: wire.CodeNotHeld, Reason: wire.ReasonReleased, Message: cause.Error()}
 	if lost, ok := errors.AsType[*dmutex.LostError](cause); ok {
-		failure.Reason = client.Reason(lost.Reason)
+		failure.Reason = wire.Reason(lost.Reason)
 		failure.By = lost.By
 		failure.Since = status.Duration(lost.Unrenewed)
 		failure.Missing = lost.Missing
@@ -90,21 +90,21 @@ func lossOf(cause error) *client.Error {
 	return failure
 }
 
-func badRequest(format string, args ...any) *client.Error {
-	return &client.Error{Code: client.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
+func badRequest(format string, args ...any) *wire.Error {
+	return &wire.Error{Code: wire.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
 }
 
 func errMembersTooSlow() error {
-	return &client.Error{
-		Code:    client.CodeNoQuorum,
+	return &wire.Error{
+		Code:    wire.CodeNoQuorum,
 		Message: `too few members responded in time: try again, and check "dmutex members"`,
 	}
 }
 
 // blameDisks replaces a failure with CodeNoQuorum by an error that names the members whose disks
 // have stopped all writes. If enough disks work, it returns the failure unchanged.
-func (s *Server) blameDisks(failure *client.Error) *client.Error {
-	if failure.Code != client.CodeNoQuorum {
+func (s *Server) blameDisks(failure *wire.Error) *wire.Error {
+	if failure.Code != wire.CodeNoQuorum {
 		return failure
 	}
 	node := s.cfg.Node.Status()
@@ -117,8 +117,8 @@ func (s *Server) blameDisks(failure *client.Error) *client.Error {
 	if node.Outage == "" || broken == nil {
 		return failure
 	}
-	return &client.Error{
-		Code: client.CodeNoStorage,
+	return &wire.Error{
+		Code: wire.CodeNoStorage,
 		Message: fmt.Sprintf(
 			`members cannot write to their state directories (%s): see "dmutex status" for the cause`,
 			strings.Join(broken, ", ")),
@@ -130,8 +130,8 @@ func errSharedToken() error {
 		"ask for a token only with an exclusive lease")
 }
 
-func errClosing() *client.Error {
-	return &client.Error{Code: client.CodeClosed, Message: "the agent is shutting down"}
+func errClosing() *wire.Error {
+	return &wire.Error{Code: wire.CodeClosed, Message: "the agent is shutting down"}
 }
 
 func errNoSuchPath() error {
@@ -164,20 +164,20 @@ func statusOf(err error) int {
 	switch ErrorOf(err).Code {
 	case codeWaiting:
 		return http.StatusAccepted
-	case client.CodeBadRequest:
+	case wire.CodeBadRequest:
 		return http.StatusBadRequest
-	case client.CodeUnauthorized:
+	case wire.CodeUnauthorized:
 		return http.StatusUnauthorized
-	case client.CodeForbidden, client.CodePermissionDenied:
+	case wire.CodeForbidden, wire.CodePermissionDenied:
 		return http.StatusForbidden
-	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch, client.CodeOutOfOrder, client.CodeSequenceNeeded,
-		client.CodeNoAttemptsLeft, client.CodeNoSuccessor:
+	case wire.CodeBusy, wire.CodeNotHeld, wire.CodeMismatch, wire.CodeOutOfOrder, wire.CodeSequenceNeeded,
+		wire.CodeNoAttemptsLeft, wire.CodeNoSuccessor:
 		return http.StatusConflict
-	case client.CodeInternal:
+	case wire.CodeInternal:
 		return http.StatusInternalServerError
-	case client.CodeStoreFull:
+	case wire.CodeStoreFull:
 		return http.StatusInsufficientStorage
-	case client.CodeHolderSilent:
+	case wire.CodeHolderSilent:
 		return http.StatusGatewayTimeout
 	default:
 		return http.StatusServiceUnavailable

@@ -7,7 +7,6 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -244,7 +243,7 @@ func (l *lease) check(exited int) {
 // in time. It returns the reason, or "" if it did not end the lease. In that case keeper is a
 // process whose exit may end the lease, [wire.UnknownPID] if that process is unknown, or zero if
 // there is none.
-func (l *lease) expire() (reason client.Reason, keeper int) {
+func (l *lease) expire() (reason wire.Reason, keeper int) {
 	if l.ended != nil || l.isAcquiring() {
 		return "", 0
 	}
@@ -255,9 +254,9 @@ func (l *lease) expire() (reason client.Reason, keeper int) {
 	}
 	switch {
 	case l.seesCaller() && !l.callerAlive():
-		reason = client.ReasonExited
+		reason = wire.ReasonExited
 	case now >= l.terms.Expires:
-		reason = client.ReasonTTL
+		reason = wire.ReasonTTL
 	case l.calls > 0: // The caller's exit would end its call.
 		return "", 0
 	default:
@@ -275,9 +274,9 @@ func (l *lease) expire() (reason client.Reason, keeper int) {
 
 // endingAtExpiry describes the end of a lease whose caller is gone. The work counts as aborted
 // unless the caller may have finished it. The caller must hold l.mu.
-func (l *lease) endingAtExpiry(reason client.Reason) proxy.Ending {
+func (l *lease) endingAtExpiry(reason wire.Reason) proxy.Ending {
 	ending := proxy.Ending{Detail: "the caller exited without a release", Expired: true}
-	if reason == client.ReasonTTL {
+	if reason == wire.ReasonTTL {
 		ending.Detail = "the caller stopped renewing the lease"
 		ending.GaveUp = l.supervisesCommand() // The guard process has killed the command.
 	}

@@ -6,7 +6,6 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -28,7 +27,7 @@ func FuzzRequestBody(f *testing.F) {
 func checkBody[B any](t *testing.T, text []byte, body *B, validate func(*B) error) {
 	t.Helper()
 	err := readBody(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)), body, validate)
-	if err == nil && len(text) > maxBodyBytes || err != nil && client.CodeOf(err) != client.CodeBadRequest {
+	if err == nil && len(text) > maxBodyBytes || err != nil && wire.CodeOf(err) != wire.CodeBadRequest {
 		t.Errorf("%T of %d bytes: got %v", body, len(text), err)
 	}
 }

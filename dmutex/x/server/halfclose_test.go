@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // sendAndShut sends a request and shuts down the sending side of the connection.
@@ -41,7 +42,7 @@ func TestCallerThatHalfClosesGetsItsResponse(t *testing.T) {
 	atSite(t, 3, true, func(t *testing.T, s *site) {
 		s.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: 20 * time.Millisecond} })
 		lease := s.want("200", "x/acquire", `{"ttl_ms":20000}`)
-		header := []string{secretHeader + ": " + lease.Secret, sequenceHeader + ": 1"}
+		header := []string{wire.SecretHeader + ": " + lease.Secret, wire.SequenceHeader + ": 1"}
 		for _, test := range [][2]string{
 			{post("x/watch", lease.with(`"wait_ms":500,"token":true`)), `"token"`},
 			{post("x/begin", beginBody, header...), `"run":true`},

@@ -72,7 +72,7 @@ type fakeNode struct {
 
 func (n *fakeNode) Lock(_ context.Context, r proxy.Request) (proxy.Lease, error) {
 	n.locked.Store(&r.Lock)
-	return nil, &client.Error{Code: client.CodeBusy}
+	return nil, &wire.Error{Code: wire.CodeBusy}
 }
 
 func (n *fakeNode) Claim(context.Context, string, string) (proxy.Lease, error) {
@@ -110,7 +110,7 @@ func (n *fakeNode) Init(context.Context) error { return errors.ErrUnsupported }
 
 func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, error) {
 	if name == "bad" {
-		return status.Lock{}, &client.Error{Code: client.CodeBadRequest, Message: "a bad name"}
+		return status.Lock{}, &wire.Error{Code: wire.CodeBadRequest, Message: "a bad name"}
 	}
 	return status.Lock{Name: name, Quorum: []string{"a", "b"}, Missing: []string{"c"}, Available: true}, nil
 }

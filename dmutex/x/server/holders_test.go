@@ -13,7 +13,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/metrics"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -135,7 +134,7 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		result := inBackground(func() (seen []string) {
 			for holders, err := range s.client.Watch(ctx, "x") {
-				seen = append(seen, fmt.Sprint(len(holders), client.CodeOf(err)))
+				seen = append(seen, fmt.Sprint(len(holders), wire.CodeOf(err)))
 			}
 			return seen
 		})
@@ -156,7 +155,7 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		for _, err := range s.client.Watch(t.Context(), "x\n") {
-			if client.CodeOf(err) != client.CodeBadRequest {
+			if wire.CodeOf(err) != wire.CodeBadRequest {
 				t.Fatalf("got %v, want an invalid name", err)
 			}
 		}

@@ -529,7 +529,7 @@ func TestRevokedTokenEndsAWaitAfterFiveMinutes(t *testing.T) {
 		_ = os.WriteFile(file, []byte(testToken), 0o600)
 		holder := h.lock(c, "x")
 		h.rotate("restart", file, "the-next-token-of-a-test-0123456789")
-		if _, err := h.caller("web", client.Config{TokenFile: file}).Lock(t.Context(), "y", client.Options{}); client.CodeOf(err) != client.CodeUnauthorized {
+		if _, err := h.caller("web", client.Config{TokenFile: file}).Lock(t.Context(), "y", client.Options{}); wire.CodeOf(err) != wire.CodeUnauthorized {
 			t.Errorf("a token that has never worked: got %v, want unauthorized", err)
 		}
 		if _, err := c.TryLock(t.Context(), "y", client.Options{}); !errors.Is(err, client.ErrRotating) || !strings.Contains(err.Error(), file) {
@@ -539,7 +539,7 @@ func TestRevokedTokenEndsAWaitAfterFiveMinutes(t *testing.T) {
 			t.Errorf("the existing lease: %v", err)
 		}
 		began := time.Now()
-		if _, err := c.Lock(t.Context(), "y", client.Options{}); client.CodeOf(err) != client.CodeUnauthorized || time.Since(began).Round(time.Minute) != 5*time.Minute {
+		if _, err := c.Lock(t.Context(), "y", client.Options{}); wire.CodeOf(err) != wire.CodeUnauthorized || time.Since(began).Round(time.Minute) != 5*time.Minute {
 			t.Errorf("got %v after %v, want unauthorized after 5m", err, time.Since(began))
 		}
 	})

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -72,8 +72,8 @@ func (c *inspectionCache) find(lock string) (in *inspection, isNew bool, err err
 		return in, false, nil
 	}
 	if lock != "" && len(c.byLock) >= maxCached {
-		return nil, false, &client.Error{
-			Code: client.CodeOverloaded,
+		return nil, false, &wire.Error{
+			Code: wire.CodeOverloaded,
 			Message: fmt.Sprintf(
 				"status pages already show %d different locks of this agent: choose one of those locks, or none",
 				maxCached),

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -128,8 +127,8 @@ func (cs *confirmers) answer(name string, check time.Duration, limit int) (<-cha
 	case c != nil && c.expiry.Stop():
 		c.expiry.Reset(lifetime)
 	case len(cs.locks) >= limit:
-		return nil, &client.Error{
-			Code:    client.CodeOverloaded,
+		return nil, &wire.Error{
+			Code:    wire.CodeOverloaded,
 			Message: "the agent has reached its limit of confirmed locks; try again later",
 		}
 	default:

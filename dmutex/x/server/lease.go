@@ -10,7 +10,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -31,7 +30,7 @@ type lease struct {
 	terms     terms
 	changed   chan struct{} // Closed and replaced to wake the calls that wait for a change.
 	calls     int           // The number of calls that are waiting for a change.
-	ended     *client.Error // The response to all further calls, or nil.
+	ended     *wire.Error   // The response to all further calls, or nil.
 	suspended bool          // The lease has ended here, and has been saved for the next agent.
 
 	token          caller      // The API token that has acquired or renewed the lease last.
@@ -52,7 +51,7 @@ type lease struct {
 	reported         bool          // A response has told the caller that it holds the lock.
 	reportedStepDown wire.StepDown // The request to step down in the latest response.
 	fetchingToken    bool
-	tokenRefusal     *client.Error // The reason why the members issue no fencing token, or nil.
+	tokenRefusal     *wire.Error // The reason why the members issue no fencing token, or nil.
 
 	reservation *time.Timer // It ends the reservation of the gate. It is nil before the first one.
 
@@ -179,7 +178,7 @@ func (l *lease) stillWaiting() error {
 	if w.Holder != "" {
 		w.Since += age
 	}
-	response := &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: w}
+	response := &wire.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: w}
 	if len(w.Missing)+len(w.Starting) > 0 && errors.Is(l.server.cfg.Node.Ready(), dmutex.ErrNoQuorum) {
 		response.NoQuorum = true
 		response.Message = "the agent has no quorum; repeat the call, or ask another agent"
@@ -266,7 +265,7 @@ func (l *lease) sync() {
 
 // unlock releases the lock or leaves its queue. It reports false if the lease had already ended.
 // The caller must hold l.mu.
-func (l *lease) unlock(reason client.Reason, ending proxy.Ending) bool {
+func (l *lease) unlock(reason wire.Reason, ending proxy.Ending) bool {
 	l.sync()
 	if l.ended != nil {
 		return false
@@ -282,15 +281,15 @@ func (l *lease) unlock(reason client.Reason, ending proxy.Ending) bool {
 			return false
 		}
 	}
-	l.end(&client.Error{Code: client.CodeNotHeld, Reason: reason, Message: l.describeEnd(reason)})
+	l.end(&wire.Error{Code: wire.CodeNotHeld, Reason: reason, Message: l.describeEnd(reason)})
 	return true
 }
 
-func (l *lease) describeEnd(reason client.Reason) string {
+func (l *lease) describeEnd(reason wire.Reason) string {
 	switch reason {
-	case client.ReasonTTL:
+	case wire.ReasonTTL:
 		return fmt.Sprintf("the lease on %q has ended: it was not renewed in time", l.name)
-	case client.ReasonExited:
+	case wire.ReasonExited:
 		return fmt.Sprintf("the lease on %q has ended: its processes have exited", l.name)
 	default:
 		return fmt.Sprintf("the lease on %q has ended: it was released", l.name)
@@ -298,7 +297,7 @@ func (l *lease) describeEnd(reason client.Reason) string {
 }
 
 // end marks the lease as ended, unless it has already ended. The caller must hold l.mu.
-func (l *lease) end(response *client.Error) {
+func (l *lease) end(response *wire.Error) {
 	if l.ended != nil {
 		return
 	}
@@ -311,13 +310,13 @@ func (l *lease) end(response *client.Error) {
 	// A released request is remembered, so that a delayed duplicate does not acquire the lock
 	// again. A wait that fails between two polls is remembered for the next poll.
 	betweenPolls := l.terms.Polls && l.calls == 0 && isWaitFailure(response)
-	l.server.leases.retire(l, l.reported || response.Reason == client.ReasonReleased || betweenPolls)
+	l.server.leases.retire(l, l.reported || response.Reason == wire.ReasonReleased || betweenPolls)
 	l.notify()
 }
 
 // isWaitFailure reports whether the response ends a wait for the lock, rather than a lease.
-func isWaitFailure(response *client.Error) bool {
-	return response.Code != client.CodeNotHeld && response.Code != client.CodeClosed
+func isWaitFailure(response *wire.Error) bool {
+	return response.Code != wire.CodeNotHeld && response.Code != wire.CodeClosed
 }
 
 func (l *lease) notify() {

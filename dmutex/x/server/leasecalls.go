@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -28,7 +27,7 @@ const (
 
 // codeWaiting is the code of the 202 response, which an acquire call receives if its poll_ms passes
 // while the request is still queued.
-const codeWaiting client.Code = "waiting"
+const codeWaiting wire.Code = "waiting"
 
 // serveAcquire serves POST /v1/locks/{name}/acquire. It ignores the boot ID and the process of a
 // caller on another machine. It also ignores a process in another PID namespace. Otherwise the exit
@@ -182,8 +181,8 @@ func (l *lease) awaitToken(ctx context.Context, request *wire.AcquireRequest) er
 	if err := callerOf(ctx).validity.check(); err != nil {
 		return err
 	}
-	failure := cmp.Or(l.tokenRefusal, l.server.blameDisks(&client.Error{
-		Code:    client.CodeNoQuorum,
+	failure := cmp.Or(l.tokenRefusal, l.server.blameDisks(&wire.Error{
+		Code:    wire.CodeNoQuorum,
 		Message: `too few members responded to issue a fencing token; try again, and check "dmutex members"`,
 	}))
 	if l.reported { // The caller may already be working under the lease.
@@ -195,7 +194,7 @@ func (l *lease) awaitToken(ctx context.Context, request *wire.AcquireRequest) er
 
 // refuse ends a request whose caller has not yet been told that it holds the lock, and releases the
 // lock if it was acquired. The caller must hold l.mu.
-func (l *lease) refuse(response *client.Error) {
+func (l *lease) refuse(response *wire.Error) {
 	if l.ended == nil && l.held != nil {
 		_ = l.held.Unlock() // Nobody works under the lease, so it does not matter if it was lost.
 	}
@@ -210,7 +209,7 @@ func (l *lease) abandon() {
 	case l.retriable:
 		l.terms.Expires = l.server.cfg.Clock() + min(l.server.pace()/4, l.ttl())
 	default:
-		l.unlock(client.ReasonReleased, proxy.Ending{})
+		l.unlock(wire.ReasonReleased, proxy.Ending{})
 	}
 }
 
@@ -298,7 +297,7 @@ func (s *Server) release(_ context.Context, name string, request *wire.ReleaseRe
 	if err := l.checkSecret(request.Secret); err != nil && namesLease(request.Secret) {
 		return nil, err
 	}
-	if !l.unlock(client.ReasonReleased, proxy.Ending{Detail: request.Detail, GaveUp: request.GaveUp}) {
+	if !l.unlock(wire.ReasonReleased, proxy.Ending{Detail: request.Detail, GaveUp: request.GaveUp}) {
 		return nil, cmp.Or(l.ended, errClosing())
 	}
 	return &wire.ReleaseResponse{Released: true}, nil

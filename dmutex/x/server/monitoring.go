@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // The monitoring listener serves four routes of the API to anyone who can reach it. It has its own
@@ -80,8 +80,8 @@ func (m *monitoring) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	case m.scrapes <- struct{}{}:
 		defer func() { <-m.scrapes }()
 	default:
-		writeError(w, &client.Error{
-			Code:    client.CodeOverloaded,
+		writeError(w, &wire.Error{
+			Code:    wire.CodeOverloaded,
 			Message: "too many callers are reading the metrics; try again later",
 		})
 		return

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // anonymousHeaders are attempts to pass for a trusted caller without a token.
@@ -20,7 +22,7 @@ var anonymousHeaders = []http.Header{
 	{"X-Forwarded-For": {"127.0.0.1"}, "X-Real-Ip": {"127.0.0.1"}, "Forwarded": {"for=127.0.0.1"}},
 	{"X-Http-Method-Override": {"GET"}, "X-Original-Url": {"/healthz"}},
 	{"Sec-Fetch-Site": {"same-origin"}, "Sec-Fetch-Mode": {"navigate"}, "Sec-Fetch-Dest": {"document"}},
-	{valueSecretHeader: {"0123456789abcdef0123~0123"}},
+	{wire.ValueSecretHeader: {"0123456789abcdef0123~0123"}},
 }
 
 // spellings returns paths that a router might take for the given one.
@@ -51,7 +53,7 @@ func TestMountedServerAlwaysNeedsAToken(t *testing.T) {
 					for _, method := range methods {
 						for _, header := range anonymousHeaders {
 							code, path := try(method, target, header)
-							badSecret := to.reach == oneValue && header[valueSecretHeader] != nil && code >= 400
+							badSecret := to.reach == oneValue && header[wire.ValueSecretHeader] != nil && code >= 400
 							if code != http.StatusUnauthorized && !badSecret && !slices.Contains(public, path) {
 								t.Fatalf("%d tokens: %s %s with %v: status %d, want 401", len(tokens), method, target, header, code)
 							}

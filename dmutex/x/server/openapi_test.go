@@ -15,7 +15,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -56,7 +55,7 @@ func (s specPart) call(suffix string, keys ...string) specPart {
 }
 
 // lists reports whether the specification allows this error for the call in target.
-func (s specPart) lists(target string, status int, code client.Code) bool {
+func (s specPart) lists(target string, status int, code wire.Code) bool {
 	said := s.call("/"+path.Base(target), "responses", strconv.Itoa(status))["description"]
 	return strings.Contains(fmt.Sprint(said), "- `"+string(code)+"`: ")
 }
@@ -115,7 +114,7 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		for status := range spec.call(suffix, "responses") {
 			body := bodies[1]
 			if status != "200" {
-				body = &client.Error{}
+				body = &wire.Error{}
 			}
 			checkSchema(t, spec.call(suffix, "responses", status, "content", "application/json", "schema"), body)
 		}
@@ -156,15 +155,15 @@ func TestOpenAPIHasOnlyRealFieldsOfTheStatus(t *testing.T) {
 func TestReferenceHasTheRealErrors(t *testing.T) {
 	var listed []string
 	for _, row := range regexp.MustCompile("(?m)^\\| (\\d+) \\| `(\\w+)`").FindAllStringSubmatch(document(t, "HTTP-REFERENCE.md"), -1) {
-		code := client.Code(row[2])
-		ownStatus := code == client.CodeBadRequest
-		if got := statusOf(&client.Error{Code: code}); !ownStatus && strconv.Itoa(got) != row[1] {
+		code := wire.Code(row[2])
+		ownStatus := code == wire.CodeBadRequest
+		if got := statusOf(&wire.Error{Code: code}); !ownStatus && strconv.Itoa(got) != row[1] {
 			t.Errorf("the reference has the status %s for %s, but the agent has %d", row[1], code, got)
 		}
 		listed = append(listed, row[2])
 	}
 	codes := []string{string(codeWaiting)}
-	for _, constant := range regexp.MustCompile(`\tCode\w+ +Code = "(\w+)"`).FindAllStringSubmatch(document(t, "../../dmutex/x/client/errors.go"), -1) {
+	for _, constant := range regexp.MustCompile(`\tCode\w+ +Code = "(\w+)"`).FindAllStringSubmatch(document(t, "../../dmutex/x/wire/errors.go"), -1) {
 		codes = append(codes, constant[1])
 	}
 	slices.Sort(listed)

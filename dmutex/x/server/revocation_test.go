@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // callWith makes a call for the lock x with an API token, and returns the status and the response.
@@ -71,7 +72,7 @@ func TestLeaseOfARemovedTokenEnds(t *testing.T) {
 					}
 					sleep(testTTL/2 + time.Millisecond)
 					s.wantHeld(false, "one lease TTL after the revocation")
-					if code, _ := s.send("", "GET /v1/locks/x/value", "", valueSecretHeader, lease.ValueSecret); code != 409 {
+					if code, _ := s.send("", "GET /v1/locks/x/value", "", wire.ValueSecretHeader, lease.ValueSecret); code != 409 {
 						t.Errorf("the value secret: got status %d", code)
 					}
 				})

@@ -95,12 +95,12 @@ func (s *site) access(request, name string, tokens ...string) (got string) {
 	for _, token := range tokens {
 		acquired := s.cluster.Node("n01").Status().Counters.Acquired
 		code, text := s.send(token, strings.ReplaceAll(request, "{name}", url.QueryEscape(name)), body)
-		var failure client.Error
+		var failure wire.Error
 		_ = json.Unmarshal([]byte(text), &failure) // Not every response is an error.
 		switch {
-		case code == 401 && failure.Code == client.CodeUnauthorized:
+		case code == 401 && failure.Code == wire.CodeUnauthorized:
 			got += "."
-		case code == 403 && failure.Code == client.CodePermissionDenied && strings.Contains(failure.Message, "needs the role "):
+		case code == 403 && failure.Code == wire.CodePermissionDenied && strings.Contains(failure.Message, "needs the role "):
 			got += "-"
 		case code == 401, code == 403, code == 404, code == 405:
 			got += fmt.Sprintf("(%d %s)", code, text)
@@ -169,7 +169,7 @@ func TestStolenSecretDoesNotExtendAToken(t *testing.T) {
 		reader, limited := tokensOf("", "1")[0], tokensOf("billing/", "2")[2]
 		s.server.SetTokens(reader, limited)
 		for _, token := range []string{reader, limited} {
-			code, _ := s.send(token, "GET /v1/locks/other/value", "", secretHeader, lease.Secret)
+			code, _ := s.send(token, "GET /v1/locks/other/value", "", wire.SecretHeader, lease.Secret)
 			if released, _ := s.send(token, "POST /v1/locks/other/release", lease.body()); code != 403 || released != 403 {
 				t.Errorf("%s: got the statuses %d and %d, want 403", token, code, released)
 			}
@@ -237,7 +237,7 @@ func TestLockAllAcrossThePrefixHoldsNothing(t *testing.T) {
 		token := tokensOf("x", "")[1]
 		s.server.SetTokens(token)
 		limited := client.New(client.Config{Dial: s.dial, Token: token})
-		if _, err := limited.LockAll(t.Context(), map[string]client.Options{"x": {}, "y": {}}); client.CodeOf(err) != client.CodePermissionDenied {
+		if _, err := limited.LockAll(t.Context(), map[string]client.Options{"x": {}, "y": {}}); wire.CodeOf(err) != wire.CodePermissionDenied {
 			t.Errorf("got %v, want permission_denied", err)
 		}
 		s.wantHeld(false, "after the refusal")

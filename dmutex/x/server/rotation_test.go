@@ -133,7 +133,7 @@ func TestCallThatNoTokenPermitsIsDenied(t *testing.T) {
 		}
 		writeFile(t, file, readToken)
 		for range 2 {
-			if _, err := c.TryLock(t.Context(), "x", client.Options{}); client.CodeOf(err) != client.CodePermissionDenied {
+			if _, err := c.TryLock(t.Context(), "x", client.Options{}); wire.CodeOf(err) != wire.CodePermissionDenied {
 				t.Errorf("got %v, want permission_denied", err)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // script plays one story of testdata/scripts.txt, which describes the format.
@@ -110,7 +111,7 @@ func (s *script) request(step, secret, want string) string {
 	if call, sequence, leased := strings.Cut(call, " #"); strings.Contains(call, " ") {
 		var header []string
 		if leased {
-			header = []string{secretHeader, secret, sequenceHeader, sequence}
+			header = []string{wire.SecretHeader, secret, wire.SequenceHeader, sequence}
 		}
 		code, text := s.send("", strings.Replace(call, " x", " "+locksPath+"x", 1), body, header...)
 		got.outcome, got.text = strconv.Itoa(code), text

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // The secret of a lease is the secret of its request, followed by a suffix that is derived from the
@@ -64,10 +64,10 @@ func (l *lease) hasSuffix(secret string) bool {
 	return l.reported && strings.HasSuffix(secret, l.secretSuffix())
 }
 
-func errUnknownLease() *client.Error {
-	return &client.Error{
-		Code:    client.CodeNotHeld,
-		Reason:  client.ReasonUnknown,
+func errUnknownLease() *wire.Error {
+	return &wire.Error{
+		Code:    wire.CodeNotHeld,
+		Reason:  wire.ReasonUnknown,
 		Message: "this agent has no such lease: it has ended, or the secret belongs to another lock or another agent",
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 func TestForeignRequestsAreRefused(t *testing.T) {
@@ -105,7 +106,7 @@ func TestNamesSurviveTheURL(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		for _, name := range names {
 			_, err := w.client.TryLock(t.Context(), name, client.Options{})
-			if !errors.Is(err, client.ErrBusy) || *w.node.locked.Load() != name {
+			if !errors.Is(err, wire.ErrBusy) || *w.node.locked.Load() != name {
 				t.Errorf("%q: got %v, and the node saw %q", name, err, *w.node.locked.Load())
 			}
 		}

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // One rule divides every resource of an agent: the API tokens with one prefix may together hold no
@@ -55,9 +55,9 @@ func (u *usage) add(prefix string, n int) {
 	}
 }
 
-func errShareUsedUp(prefix, resource string) *client.Error {
-	return &client.Error{
-		Code: client.CodeOverloaded,
+func errShareUsedUp(prefix, resource string) *wire.Error {
+	return &wire.Error{
+		Code: wire.CodeOverloaded,
 		Message: fmt.Sprintf(
 			"the API tokens with the prefix %q have used up their share of the agent's %s: "+
 				"use fewer at a time, or try again later",

@@ -125,7 +125,7 @@ func (s *site) restart() {
 // reply is the response to any call.
 type reply struct {
 	wire.LeaseResponse
-	client.Error
+	wire.Error
 
 	text     string    // The body.
 	outcome  string    // The status, the code and the reason.

@@ -7,20 +7,14 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file orders the storage calls, which read or write the value or the job record of a lock
 // under a lease. A request can arrive long after its caller has abandoned it, and a proxy can
 // repeat it. The lease prevents such a write from taking effect after a call of the next holder. A
 // sequence number prevents it from taking effect after a later call under the same lease.
-
-// These headers are part of every storage call. A GET has no body, and a URL may end up in a log.
-const (
-	secretHeader   = "Lease-Secret"
-	sequenceHeader = "Lease-Sequence"
-)
 
 // access is a set of flags that describe a storage call.
 type access uint8
@@ -52,15 +46,15 @@ func withStorage[B any](s *Server, mode access, validate func(*B) error, call st
 func validateNothing(*struct{}) error { return nil }
 
 func parseStorageHeader(header http.Header) (secret string, sequence uint64, err error) {
-	secret = header.Get(secretHeader)
+	secret = header.Get(wire.SecretHeader)
 	if secret == "" {
 		return "", 0, badRequest("this call needs a lease: "+
-			"acquire the lock, and send the secret of the response in the header %s", secretHeader)
+			"acquire the lock, and send the secret of the response in the header %s", wire.SecretHeader)
 	}
-	sequence, err = strconv.ParseUint(header.Get(sequenceHeader), 10, 64)
+	sequence, err = strconv.ParseUint(header.Get(wire.SequenceHeader), 10, 64)
 	if err != nil || sequence == 0 {
 		return "", 0, badRequest("this call needs the header %s: "+
-			"send 1 in the first call under a lease, and a higher number in each further one", sequenceHeader)
+			"send 1 in the first call under a lease, and a higher number in each further one", wire.SequenceHeader)
 	}
 	return secret, sequence, nil
 }
@@ -124,15 +118,15 @@ func (l *lease) advance(secret string, sequence uint64, mode access) error {
 	}
 	if mode&ofValue != 0 && l.terms.Delegated.Latest > 0 {
 		return badRequest("the value secret of this lease has been used, so every call for the value must use it: "+
-			"send it in the header %s", valueSecretHeader)
+			"send it in the header %s", wire.ValueSecretHeader)
 	}
 	if mode&writes != 0 && sequence <= l.terms.Sequence {
-		return &client.Error{
-			Code: client.CodeOutOfOrder,
+		return &wire.Error{
+			Code: wire.CodeOutOfOrder,
 			Message: fmt.Sprintf(
 				"this write was ignored, because its %s %d is not above the %d of an earlier request: "+
 					"read to see whether a copy of it took effect",
-				sequenceHeader, sequence, l.terms.Sequence),
+				wire.SequenceHeader, sequence, l.terms.Sequence),
 		}
 	}
 	l.terms.Sequence = max(l.terms.Sequence, sequence)
@@ -152,7 +146,7 @@ func (l *lease) explain(err error) error {
 }
 
 // storageTimeout returns the time limit of a storage call, which is at most
-// [client.StorageTimeout]. The TTL of the lease is irrelevant, because it makes no disk faster.
+// [wire.StorageTimeout]. The TTL of the lease is irrelevant, because it makes no disk faster.
 func (s *Server) storageTimeout() time.Duration { return 5 * s.pace() }
 
 // withStorageTimeout limits a read or a write. A plain timeout would be reported as "busy", which

@@ -32,7 +32,7 @@ func storageCalls() []storageCall {
 // wantStorage makes a storage call, and checks that its status and its body contain want.
 func (s *site) wantStorage(want string, call storageCall, secret string, sequence int) {
 	s.t.Helper()
-	code, text := s.send("", call.method+" "+locksPath+"x/"+call.name, call.body, secretHeader, secret, sequenceHeader, strconv.Itoa(sequence))
+	code, text := s.send("", call.method+" "+locksPath+"x/"+call.name, call.body, wire.SecretHeader, secret, wire.SequenceHeader, strconv.Itoa(sequence))
 	if got := fmt.Sprint(code, " ", text); !strings.Contains(got, want) {
 		s.t.Errorf("%v with the number %d: got %s, want %s", call, sequence, got, want)
 	}

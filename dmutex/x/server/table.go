@@ -8,7 +8,7 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
@@ -24,7 +24,7 @@ type leaseTable struct {
 	mu         sync.Mutex
 	active     map[string]*lease // The leases that wait for a lock or hold one, by the key from ticketOf.
 	exclusive  map[string]*lease // The active leases that hold a lock exclusively, by the lock's name.
-	ended      map[string]*client.Error
+	ended      map[string]*wire.Error
 	endedOrder []string      // The keys of ended, oldest first.
 	leases     usage         // The active leases.
 	conns      usage         // The connections that are reserved for blocking calls.
@@ -40,7 +40,7 @@ func newLeaseTable(limits func() limits, log logrus.FieldLogger) *leaseTable {
 		log:       log,
 		active:    map[string]*lease{},
 		exclusive: map[string]*lease{},
-		ended:     map[string]*client.Error{},
+		ended:     map[string]*wire.Error{},
 		empty:     make(chan struct{}),
 	}
 }
@@ -163,7 +163,7 @@ func (t *leaseTable) retire(l *lease, remember bool) {
 }
 
 // remember stores the response to all further calls with a ticket. The caller must hold t.mu.
-func (t *leaseTable) remember(ticket string, response *client.Error) {
+func (t *leaseTable) remember(ticket string, response *wire.Error) {
 	t.ended[ticket] = response
 	t.endedOrder = append(t.endedOrder, ticket)
 	if len(t.endedOrder) > maxEnded {
@@ -230,7 +230,7 @@ func (t *leaseTable) checkConn(conns *usage, prefix string, limit int) error {
 
 func (t *leaseTable) refuse(message string) error {
 	t.overloaded.warn(t.log, "callers are refused: "+message)
-	return &client.Error{Code: client.CodeOverloaded, Message: message}
+	return &wire.Error{Code: wire.CodeOverloaded, Message: message}
 }
 
 // close stops admitting leases and returns the active ones.

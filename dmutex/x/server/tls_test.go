@@ -14,6 +14,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
@@ -82,10 +83,10 @@ func TestTLSVerifiesTheNameAndExplainsMistakes(t *testing.T) {
 			})
 			defer c.Close()
 			_, err := c.Value(t.Context(), "", time.Second) // The empty name is refused without the node.
-			if client.CodeOf(err) == client.CodeBadRequest {
+			if wire.CodeOf(err) == wire.CodeBadRequest {
 				_, err = c.TryLock(t.Context(), "x", client.Options{})
 			}
-			if got := string(client.CodeOf(err)) + err.Error(); !strings.Contains(got, test.want) {
+			if got := string(wire.CodeOf(err)) + err.Error(); !strings.Contains(got, test.want) {
 				t.Errorf("got %q, want %q", got, test.want)
 			}
 		})

@@ -13,7 +13,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
@@ -21,7 +20,7 @@ import (
 // This file implements the calls that read and write the value of a lock.
 
 // maxRetentionMS limits the TTL of a value.
-const maxRetentionMS = int64(client.MaxRetention / time.Millisecond)
+const maxRetentionMS = int64(wire.MaxRetention / time.Millisecond)
 
 func validateWrite(r *wire.WriteRequest) error {
 	switch size := max(len(r.Data), len(r.IfData)); {
@@ -41,12 +40,12 @@ func validateWrite(r *wire.WriteRequest) error {
 // getValue serves GET /v1/locks/{name}/value. Without the headers of a storage call, it only peeks.
 func (s *Server) getValue(w http.ResponseWriter, r *http.Request, name string) {
 	from := callerOf(r.Context())
-	peeks := r.Header[secretHeader] == nil && r.Header[sequenceHeader] == nil
+	peeks := r.Header[wire.SecretHeader] == nil && r.Header[wire.SequenceHeader] == nil
 	denied := from.require(apitoken.Lock, name)
 	switch {
 	case r.URL.RawQuery != "":
 		writeError(w, badRequest("this call takes no query: "+
-			"to read under the lock, send the headers %s and %s", secretHeader, sequenceHeader))
+			"to read under the lock, send the headers %s and %s", wire.SecretHeader, wire.SequenceHeader))
 	case isDelegated(r):
 		withValueSecret(s, reads, validateNothing, s.readOrPeek)(w, r, name)
 	case peeks && from.retired:
@@ -154,8 +153,8 @@ func (s *Server) write(ctx context.Context, name string, held proxy.Lease, reque
 		return data, expires
 	})
 	if err == nil && mismatch {
-		err = &client.Error{
-			Code:    client.CodeMismatch,
+		err = &wire.Error{
+			Code:    wire.CodeMismatch,
 			Message: fmt.Sprintf("the value of %q is not the expected one", name),
 			Value:   value,
 		}

@@ -41,9 +41,9 @@ func TestValueIsWrittenComparedAndDeleted(t *testing.T) {
 		ctx, c := t.Context(), s.client
 		binary := strings.Repeat("\x00\xff\n\"", dmutex.MaxValueBytes/4)
 		s.wantValue("", nil)(c.PeekValue(ctx, "a/value"))
-		s.wantValue("", client.ErrMismatch)(c.SetValue(ctx, "a/value", swap("old", "new"), 0))
+		s.wantValue("", wire.ErrMismatch)(c.SetValue(ctx, "a/value", swap("old", "new"), 0))
 		s.wantValue(binary, nil)(c.SetValue(ctx, "a/value", swap("", binary), 0))
-		s.wantValue(binary, client.ErrMismatch)(c.SetValue(ctx, "a/value", swap("", "new"), 0))
+		s.wantValue(binary, wire.ErrMismatch)(c.SetValue(ctx, "a/value", swap("", "new"), 0))
 		s.wantValue(binary, nil)(c.PeekValue(ctx, "a/value"))
 		s.wantValue("", nil)(c.PeekValue(ctx, "a"))
 		s.wantValue("new", nil)(c.SetValue(ctx, "a/value", swap(binary, "new"), 0))
@@ -118,8 +118,8 @@ func TestConcurrentSwapsLoseNoIncrement(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 8 {
 			wg.Go(func() {
-				seen, err := wire.Value{}, client.ErrMismatch
-				for errors.Is(err, client.ErrMismatch) {
+				seen, err := wire.Value{}, wire.ErrMismatch
+				for errors.Is(err, wire.ErrMismatch) {
 					count, _ := strconv.Atoi(string(seen.Data))
 					seen, err = s.client.SetValue(t.Context(), "x", swap(string(seen.Data), strconv.Itoa(count+1)), 0)
 				}
@@ -134,22 +134,22 @@ func TestOnlyTheHolderWritesAValue(t *testing.T) {
 	atSite(t, 3, true, func(t *testing.T, s *site) {
 		ctx, lease := t.Context(), s.lock(client.Options{})
 		s.wantValue("a", nil)(lease.SetValue(ctx, swap("", "a")))
-		s.wantValue("a", client.ErrMismatch)(lease.SetValue(ctx, swap("", "b")))
-		s.wantValue("", client.ErrBusy)(s.client.SetValue(ctx, "x", swap("a", "b"), 2*bodyTimeout))
-		s.wantValue("", client.ErrBusy)(s.client.Value(ctx, "x", 2*bodyTimeout))
+		s.wantValue("a", wire.ErrMismatch)(lease.SetValue(ctx, swap("", "b")))
+		s.wantValue("", wire.ErrBusy)(s.client.SetValue(ctx, "x", swap("a", "b"), 2*bodyTimeout))
+		s.wantValue("", wire.ErrBusy)(s.client.Value(ctx, "x", 2*bodyTimeout))
 		s.wantValue("a", nil)(s.client.PeekValue(ctx, "x"))
 		s.restart()
 		s.wantValue("a", nil)(lease.Value(ctx))
 		s.unlock(lease)
-		s.wantValue("", client.ErrLost)(lease.SetValue(ctx, swap("a", "b")))
+		s.wantValue("", wire.ErrLost)(lease.SetValue(ctx, swap("a", "b")))
 		s.wantValue("a", nil)(s.client.Value(ctx, "x", 0))
 	})
 }
 
 func TestValuesNeedStateDirectories(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
-		if _, err := s.client.SetValue(t.Context(), "x", swap("", "a"), 0); client.CodeOf(err) != client.CodeNoStorage {
-			t.Errorf("got %v, want the code %s", err, client.CodeNoStorage)
+		if _, err := s.client.SetValue(t.Context(), "x", swap("", "a"), 0); wire.CodeOf(err) != wire.CodeNoStorage {
+			t.Errorf("got %v, want the code %s", err, wire.CodeNoStorage)
 		}
 	})
 }
@@ -162,8 +162,8 @@ func TestValuesNeedAQuorum(t *testing.T) {
 		_, writeErr := s.client.SetValue(t.Context(), "x", swap("", "a"), time.Second)
 		_, jobsErr := s.client.Jobs(t.Context(), "")
 		for i, err := range []error{peekErr, writeErr, jobsErr} {
-			if client.CodeOf(err) != client.CodeNoQuorum {
-				t.Errorf("call %d: got %v, want the code %s", i, err, client.CodeNoQuorum)
+			if wire.CodeOf(err) != wire.CodeNoQuorum {
+				t.Errorf("call %d: got %v, want the code %s", i, err, wire.CodeNoQuorum)
 			}
 		}
 	})
@@ -173,8 +173,8 @@ func TestValuesNeedAQuorum(t *testing.T) {
 func TestUnconfirmedWriteIsNotReportedAsBusy(t *testing.T) {
 	timedOut, cancel := withStorageTimeout(t.Context(), 0)
 	defer cancel()
-	if code := ErrorOf(errors.Join(timedOut.Err(), context.Cause(timedOut))).Code; code != client.CodeNoQuorum {
-		t.Errorf("got the code %s, want %s", code, client.CodeNoQuorum)
+	if code := ErrorOf(errors.Join(timedOut.Err(), context.Cause(timedOut))).Code; code != wire.CodeNoQuorum {
+		t.Errorf("got the code %s, want %s", code, wire.CodeNoQuorum)
 	}
 }
 
@@ -213,8 +213,8 @@ func TestTokensNeedStateDirectories(t *testing.T) {
 		began := time.Now()
 		wantRefusal := func(call string, err error) {
 			t.Helper()
-			if client.CodeOf(err) != client.CodeNoStorage || !strings.Contains(err.Error(), "set Config.StateDir") {
-				t.Errorf("%s: got %v, want the code %s and what to set", call, err, client.CodeNoStorage)
+			if wire.CodeOf(err) != wire.CodeNoStorage || !strings.Contains(err.Error(), "set Config.StateDir") {
+				t.Errorf("%s: got %v, want the code %s and what to set", call, err, wire.CodeNoStorage)
 			}
 		}
 		_, err := s.server.acquire(t.Context(), "x", &wire.AcquireRequest{Token: true, WaitMS: 1000}, false)

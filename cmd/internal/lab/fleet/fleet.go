@@ -22,7 +22,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 const (
@@ -213,7 +213,7 @@ func (f *Fleet) Client(name string) *client.Client {
 		Addr:   f.net.api(name),
 		Token:  f.cfg.APIToken,
 		Dial:   f.net.dial(name),
-		Clock:  proxy.Now,
+		Clock:  leaseclock.Now,
 		BootID: runner.BootID(),
 	}
 	shared, _ := f.clients.LoadOrStore(name+" "+cfg.Addr, client.New(cfg))
@@ -235,7 +235,7 @@ func (f *Fleet) Faults() chaos.Network { return f.net.faults() }
 func (f *Fleet) Nodes() []string { return f.cfg.Members }
 
 // Now reads the clock on which the agents report deadlines.
-func (f *Fleet) Now() time.Duration { return proxy.Now() }
+func (f *Fleet) Now() time.Duration { return leaseclock.Now() }
 
 // errPortTaken means that another process took a port after the fleet had chosen it.
 var errPortTaken = errors.New("another process took the port")

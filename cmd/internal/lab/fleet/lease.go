@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/chaos"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
@@ -71,8 +72,8 @@ func (f *Fleet) Grants(ctx context.Context, node, lock string) ([]string, error)
 func summarize(err error) error {
 	unreachable, ok := errors.AsType[*client.UnreachableError](err)
 	switch {
-	case client.CodeOf(err) != "":
-		return errors.New("failed " + string(client.CodeOf(err)))
+	case wire.CodeOf(err) != "":
+		return errors.New("failed " + string(wire.CodeOf(err)))
 	case !ok:
 		return err
 	case unreachable.Timeout > 0:
@@ -87,7 +88,7 @@ func (l *lease) awaitLoss() {
 	select {
 	case <-l.StepDownRequested():
 	case <-l.Context().Done():
-		if !errors.Is(context.Cause(l.Context()), client.ErrLost) {
+		if !errors.Is(context.Cause(l.Context()), wire.ErrLost) {
 			return
 		}
 	}

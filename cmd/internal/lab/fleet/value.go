@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // ReadValue reads the value of a lock under that lock. It waits at an agent until ctx is done.
@@ -21,7 +22,7 @@ func (f *Fleet) CompareAndSwap(ctx context.Context, node, lock, expected, next s
 		Compare: true,
 		If:      []byte(expected),
 	}, 0)
-	if errors.Is(err, client.ErrMismatch) {
+	if errors.Is(err, wire.ErrMismatch) {
 		return string(v.Data), nil
 	}
 	return expected, err

@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
-// Now reads the clock on which lease deadlines are measured. See [proxy.Now].
-func Now() time.Duration { return proxy.Now() }
+// Now reads the clock on which lease deadlines are measured. See [leaseclock.Now].
+func Now() time.Duration { return leaseclock.Now() }
 
 // BootID identifies the clock of [Now]. It is the same for all processes since the last boot. It is
 // empty on systems other than Linux.

@@ -1,11 +1,11 @@
-package proxy
+package names
 
 import (
 	"strings"
 	"testing"
 )
 
-func TestCheckName(t *testing.T) {
+func TestCheck(t *testing.T) {
 	for _, c := range []struct {
 		text  string
 		least int
@@ -26,7 +26,7 @@ func TestCheckName(t *testing.T) {
 		{"\u202eb", 1, "U+202E"},
 		{"a\u200bb", 1, "U+200B"},
 	} {
-		err := CheckName("a name", c.text, c.least, 255)
+		err := Check("a name", c.text, c.least, 255)
 		switch {
 		case err == nil && c.says != "":
 			t.Errorf("%q is allowed, want %q", c.text, c.says)

@@ -1,6 +1,6 @@
 //go:build unix && !linux && !darwin
 
-package proxy
+package leaseclock
 
 import (
 	"time"

@@ -1,0 +1,22 @@
+package wire
+
+import "time"
+
+// These headers accompany the calls that read or write a value or a job. They are headers because a
+// GET has no body, and a URL may end up in a log.
+const (
+	// SecretHeader has the secret of the lease.
+	SecretHeader = "Lease-Secret"
+	// ValueSecretHeader has [LeaseResponse.ValueSecret], and replaces SecretHeader.
+	ValueSecretHeader = "Value-Secret"
+	// SequenceHeader has the number that orders the calls under one lease.
+	SequenceHeader = "Lease-Sequence"
+)
+
+const (
+	// StorageTimeout is the time within which an agent answers a call that reads or writes a value,
+	// once it holds the lock.
+	StorageTimeout = 15 * time.Second
+	// MaxRetention is the longest TTL of a value: ten years.
+	MaxRetention = 3650 * 24 * time.Hour
+)
