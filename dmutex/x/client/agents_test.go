@@ -70,7 +70,7 @@ func TestNamesStandForAllTheirAgents(t *testing.T) {
 			500 lookup n -> after 1 B
 			550 A x/acquire ... -> closed
 			550 B x/acquire ... -> busy
-			550 = busy wire.ErrBusy`},
+			550 = busy ErrBusy`},
 		{"a rotated answer keeps its order, without duplicates", named, resolveAt(30000), `
 			0 lookup n -> A B A
 			30000 lookup n -> B A
@@ -90,7 +90,7 @@ func TestNamesStandForAllTheirAgents(t *testing.T) {
 		{"or by half of a short wait", Config{Addr: "slow:1," + addrA}, lock(Options{MaxWait: 500 * time.Millisecond}), `
 			0 lookup slow -> silent
 			500 A x/acquire {secret:s1,poll_ms:2000} -> busy
-			500 = busy wire.ErrBusy`},
+			500 = busy ErrBusy`},
 		{"Resolve waits for 30 s", named, func(w *world) { _, err := w.Resolve(w.ctx); w.returns(os.IsTimeout(errors.Unwrap(err))) }, `
 			0 lookup n -> after 31000 unknown
 			30000 = true`},
@@ -157,7 +157,7 @@ func TestTLSFailuresAreFinalAndNameTheirRemedy(t *testing.T) {
 			0 B dial -> tls
 			0 B dial -> tls
 			0 B x/acquire Host=agent:7980 ... -> busy
-			0 = busy wire.ErrBusy`},
+			0 = busy ErrBusy`},
 		{"another agent may recover", secure(two.Addr), func(w *world) { _, err := w.Status(w.ctx); w.returns(err, err.Error()) }, `
 			0 B dial -> refused
 			0 = unreachable(B, connection refused) no agent answers at B: connection refused; cannot connect to the agent at A: ...`},

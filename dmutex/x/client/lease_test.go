@@ -109,38 +109,38 @@ func TestLeaseEnds(t *testing.T) {
 	play(t, []scenario{
 		{"at once if the agent reports a loss", one, idle(Options{}, 1000), acquired + ` valid_ms:32025
 			25 A x/watch {secret:L,wait_ms:188} -> after 75 not_held reason:"forced"
-			100 ended: not_held forced wire.ErrLost
+			100 ended: not_held forced ErrLost
 			1000 = 32.025s 0s`},
 		{"without leaving a renewal behind", one, idle(Options{}, 1000), acquired + ` valid_ms:100
 			25 A dial -> keepalive
 			25 A x/watch ... -> silent
 			100 A closed
-			100 ended: not_held expired wire.ErrLost
+			100 ended: not_held expired ErrLost
 			1000 = 100ms 0s`},
 		{"at the latest deadline if the agent hangs", one, idle(Options{}, 9000), acquired + ` valid_ms:1000
 			25 A x/watch ... -> after 100 lease valid_ms:2000
 			125 OnRenewal <nil>
 			125 A x/watch ... -> silent
 			1672 A x/watch ... -> silent
-			2025 ended: not_held expired wire.ErrLost
+			2025 ended: not_held expired ErrLost
 			9000 = 2.025s 0s`},
 		{"at the deadline on Config.Clock if the agent has forgotten it", slow, hold(Options{}, func(w *world, _ *Lease) { w.sleepUntil(9000) }), acquired + ` valid_ms:2000
 			25 A x/watch ... -> not_held reason:"unknown"
-			4000 ended: not_held expired wire.ErrLost`},
+			4000 ended: not_held expired ErrLost`},
 		{"not at the deadline if it is supervised", one, idle(Options{Process: process}, 9000), acquired + ` valid_ms:2000
 			25 A x/watch ... -> not_held reason:"unknown"
-			25 OnRenewal not_held unknown wire.ErrLost
+			25 OnRenewal not_held unknown ErrLost
 			9000 = 2s 0s`},
 		{"when Remaining is called after a pause", paused, idle(Options{}, 21), acquired + `
-			21 ended: not_held expired wire.ErrLost
+			21 ended: not_held expired ErrLost
 			21 = 1m0s 0s`},
 		{"when Unlock is called after a pause", paused, hold(Options{}, func(w *world, l *Lease) { w.sleepUntil(21); unlock(w, l) }), acquired + `
-			21 ended: not_held expired wire.ErrLost
+			21 ended: not_held expired ErrLost
 			21 A x/release {secret:L} -> ok
-			21 = not_held expired wire.ErrLost`},
+			21 = not_held expired ErrLost`},
 		{"when a renewal returns after a pause", paused, idle(Options{}, 100), acquired + `
 			25 A x/watch ... -> lease
-			25 ended: not_held expired wire.ErrLost
+			25 ended: not_held expired ErrLost
 			100 = ... 0s`},
 	})
 }
@@ -179,7 +179,7 @@ func TestUnlockReportsWhetherTheLockWasHeld(t *testing.T) {
 			100 = <nil>`},
 		{"it reports a loss that only the agent knows", one, hold(Options{}, unlock), resumable + unlocked + `
 			0 A x/release {secret:L} -> not_held reason:"unknown"
-			0 = not_held unknown wire.ErrLost`},
+			0 = not_held unknown ErrLost`},
 		{"it waits one second for a silent agent", one, hold(Options{}, unlock), resumable + unlocked + watching + `
 			0 A x/release {secret:L} -> silent
 			1000 = unreachable(A, 1s)`},
@@ -215,8 +215,8 @@ func TestTokenAndRegisterWaitForTheAgent(t *testing.T) {
 			0 = 0 no_storage`},
 		{"Token ends with the lease", one, token, acquired + ` valid_ms:10
 			0 A x/watch ... -> closed
-			10 ended: not_held expired wire.ErrLost
-			10 = 0 not_held expired wire.ErrLost`},
+			10 ended: not_held expired ErrLost
+			10 = 0 not_held expired ErrLost`},
 		{"Register retries until the context is done", one, hold(Options{}, func(w *world, l *Lease) {
 			w.returns(l.Register(w.ctx, wire.Command{Group: process}))
 		}), acquired + watching + `
@@ -285,7 +285,7 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			10 =  stop`},
 		{"a compare-and-swap without If expects no value", one, setValue(Write{Data: []byte("42"), Compare: true}), acquired + released + `
 			0 A PUT x/value ... {data:NDI=,if_data:""} -> value_mismatch value:{data:"NDE="}
-			0 = 41 value_mismatch wire.ErrMismatch`},
+			0 = 41 value_mismatch ErrMismatch`},
 		{"a write returns the new value", one, setValue(Write{Data: []byte("42"), TTL: 1, Compare: true, If: []byte("41")}), acquired + released + `
 			0 A PUT x/value ... {data:NDI=,ttl_ms:1,if_data:NDE=} -> ok data:"NDI="
 			0 = 42 <nil>`},
@@ -334,7 +334,7 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 		}), acquired + ` valid_ms:40000
 			25 A x/watch ... -> not_held reason:"unknown"
 			0-30100/15050 A x/finish ... {state:succeeded,now:2000-01-01T00:00:00Z} -> after 15000 no_quorum
-			40000 ended: not_held expired wire.ErrLost
+			40000 ended: not_held expired ErrLost
 			45100 = no_quorum`},
 		{"ForgetJob acquires, deletes and releases", one, func(w *world) { w.returns(w.ForgetJob(w.ctx, "x", time.Second)) }, released + `
 			0 A x/acquire {wait_ms:1000,... -> lease

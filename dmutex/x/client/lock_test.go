@@ -49,13 +49,13 @@ func TestLockWaitsInTheQueue(t *testing.T) {
 			2000 A x/acquire {wait_ms:1000,... -> after 1100 waiting
 			2000-3100/1100 OnWaiting
 			3100 A x/acquire {secret:s1,poll_ms:2000} -> after 499 busy
-			3599 = busy wire.ErrBusy`},
+			3599 = busy ErrBusy`},
 		{"each TryLock has its own secret and does not wait", one, func(w *world) { tryLock(w); tryLock(w) }, `
 			0 A x/acquire {secret:s1,poll_ms:2000,brief:true} -> after 2000 waiting
 			2000 A x/acquire {secret:s1,... -> busy
 			2000 A x/acquire {secret:s2,... -> busy
-			2000 = busy wire.ErrBusy
-			2000 = busy wire.ErrBusy`},
+			2000 = busy ErrBusy
+			2000 = busy ErrBusy`},
 		{"a canceled request is withdrawn, for 250 ms at most", two, lock(Options{}), `
 			0 A x/acquire ... -> silent
 			100 cancel
@@ -63,9 +63,9 @@ func TestLockWaitsInTheQueue(t *testing.T) {
 			350 = stop`},
 		{"a lease that was lost is requested again with a new secret, unless it was forced", one, lock(Options{}), `
 			0 A x/acquire ...s1,poll_ms:2000} -> not_held reason:"ttl"
-			0 OnRetry not_held ttl wire.ErrLost
+			0 OnRetry not_held ttl ErrLost
 			50 A x/acquire ...s2,poll_ms:2000} -> not_held reason:"forced"
-			50 = not_held forced wire.ErrLost`},
+			50 = not_held forced ErrLost`},
 	})
 }
 
@@ -153,7 +153,7 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 			3600 A b/release {secret:s2} -> ok
 			3600 A a/release {secret:L} -> ok
 			13600 A a/acquire ... -> busy
-			13600 = 0 busy wire.ErrBusy <nil>`},
+			13600 = 0 busy ErrBusy <nil>`},
 		{"not after one", one, lock(Options{}), `
 			0-2900/2900 A x/acquire ...s1,poll_ms:2000} -> after 2900 ` + late + `
 			5800 A x/acquire ...s1,poll_ms:2000} -> ` + late + `
@@ -170,7 +170,7 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 		{"also if each lease ends before its repetition arrives", one, lock(Options{MaxWait: 20 * time.Second}), `
 			0 A x/acquire ...s1,poll_ms:2000} -> after 4000 ` + late + `
 			4000 A x/acquire ...s1,poll_ms:2000} -> after 4000 not_held reason:"ttl"
-			8000 OnRetry not_held ttl wire.ErrLost
+			8000 OnRetry not_held ttl ErrLost
 			8050 A x/acquire ...s2,poll_ms:2000} -> after 4000 ` + late + `
 			12050 A x/acquire ...s2,poll_ms:2000} -> after 4000 not_held reason:"ttl"
 			16050 A x/release {secret:s2} -> ok
@@ -187,13 +187,13 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 			1600 = no_quorum`},
 		{"TryLock makes no third request", one, tryLock, `
 			0-50/50 A x/acquire ... -> not_held reason:"expired"
-			50 = not_held expired wire.ErrLost`},
+			50 = not_held expired ErrLost`},
 		{"TryLockAll makes no third attempt", one, func(w *world) { w.returns(w.TryLockAll(w.ctx, map[string]Options{"a": {}, "b": {}})) }, `
 			0-10/10 A a/acquire ... -> lease valid_ms:10
 			0-10/10 A b/acquire ... -> silent
 			10-20/10 A b/release ... -> ok
 			10-20/10 A a/release {secret:L} -> ok
-			20 = [] not_held expired wire.ErrLost`},
+			20 = [] not_held expired ErrLost`},
 		{"LockAll keeps no lock while the calls for the next one time out", one, lockAll(Options{}), `
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> silent
@@ -202,7 +202,7 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 			5000 A b/release {secret:s2} -> ok
 			5000 A a/release {secret:L} -> ok
 			5050 A a/acquire ... -> busy
-			5050 = 0 busy wire.ErrBusy <nil>`},
+			5050 = 0 busy ErrBusy <nil>`},
 	})
 }
 
@@ -223,7 +223,7 @@ func TestLockTurnsToTheNextAgent(t *testing.T) {
 			5000 B x/release {secret:s2} -> silent
 			5000 OnRetry waiting
 			5050 B x/acquire ...s3,poll_ms:2000} -> busy
-			5050 = busy wire.ErrBusy`},
+			5050 = busy ErrBusy`},
 		{"it keeps waiting if no agent has a quorum", two, lock(Options{}), `
 			0 A x/acquire ... -> no_quorum
 			0 B x/acquire ... -> waiting no_quorum:true
@@ -231,11 +231,11 @@ func TestLockTurnsToTheNextAgent(t *testing.T) {
 			0 B x/release {secret:s1} -> ok
 			0 OnRetry no_quorum
 			50 A x/acquire ... -> busy
-			50 = busy wire.ErrBusy`},
+			50 = busy ErrBusy`},
 		{"not while the agent is about to decide", two, tryLock, `
 			0 A x/acquire ... -> after 2000 waiting no_quorum:true
 			2000 A x/acquire ... -> busy
-			2000 = busy wire.ErrBusy`},
+			2000 = busy ErrBusy`},
 		{"it asks each agent, and reports the first one that has responded", three, tryLock, `
 			0 A x/acquire ... -> silent
 			3000 A x/release {secret:s1} -> ok
@@ -251,7 +251,7 @@ func TestLockTurnsToTheNextAgent(t *testing.T) {
 		{"concurrent calls skip no agent", three, func(w *world) { go tryLock(w); w.sleepUntil(1); tryLock(w) }, `
 			0-1/1 A x/acquire ... -> after 5 closed
 			5-6/1 B x/acquire ... -> busy
-			5-6/1 = busy wire.ErrBusy`},
+			5-6/1 = busy ErrBusy`},
 		{"an agent that works ends the round", two, lock(Options{}), `
 			0 A x/acquire ... -> config_mismatch
 			0 B x/acquire ... -> after 2000 waiting
@@ -275,7 +275,7 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			27 A b/release {secret:s2} -> ok
 			27 A a/release {secret:L} -> ok
 			27 A a/acquire ...s3,poll_ms:2000} -> busy
-			27 = 0 busy wire.ErrBusy <nil>`
+			27 = 0 busy ErrBusy <nil>`
 	const waitsForB = `
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> silent`
@@ -285,12 +285,12 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			5 A b/acquire {wait_ms:995,... -> after 5 lease
 			10 A b/release {secret:L} -> after 5 not_held reason:"ttl"
 			15 A a/release {secret:L} -> ok
-			15 = 2 <nil> not_held ttl wire.ErrLost`},
+			15 = 2 <nil> not_held ttl ErrLost`},
 		{"TryLockAll releases after an error", one, func(w *world) { w.returns(w.TryLockAll(w.ctx, map[string]Options{"a": {}, "b": {}})) }, `
 			0 A a/acquire {secret:s1,poll_ms:2000} -> lease
 			0 A b/acquire {secret:s2,poll_ms:2000} -> busy
 			0 A a/release {secret:L} -> ok
-			0 = [] busy wire.ErrBusy`},
+			0 = [] busy ErrBusy`},
 		{"it releases after a cancellation", one, lockAll(Options{}), waitsForB + `
 			10 cancel
 			10 A b/release {secret:s2} -> ok
@@ -306,7 +306,7 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			10 A b/release {secret:L} -> ok
 			10 A a/release {secret:L} -> ok
 			10 A a/acquire ... -> busy
-			10 = [] busy wire.ErrBusy`},
+			10 = [] busy ErrBusy`},
 		{"it begins again if the agent drains", one, lockAll(Options{}), waitsForB + `
 			25 A a/watch ... -> after 2 lease step_down:{"draining":true}` + restart},
 		{"it begins again if a supervised lease has passed its deadline", one, lockAll(Options{Process: process}), `
@@ -315,7 +315,7 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			10 A b/release {secret:L} -> ok
 			10 A a/release {secret:L} -> ok
 			10 A a/acquire ... -> busy
-			10 = 0 busy wire.ErrBusy <nil>`},
+			10 = 0 busy ErrBusy <nil>`},
 		{"it begins again at the next agent, and asks each agent once", two, lockAll(Options{}), `
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> config_mismatch
@@ -326,12 +326,12 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			0 A a/acquire ... -> after 5 lease
 			1 A x/acquire ... -> no_quorum
 			1 B x/acquire ... -> busy
-			1 = busy wire.ErrBusy
+			1 = busy ErrBusy
 			5 A b/acquire ... -> not_held reason:"ttl"
 			30 A a/watch ... -> silent
 			55 A b/acquire ... -> busy
 			55 A a/release {secret:L} -> ok
-			55 = 0 busy wire.ErrBusy <nil>`},
+			55 = 0 busy ErrBusy <nil>`},
 		{"it needs a lock", one, func(w *world) { ls, err := w.LockAll(w.ctx, nil); w.returns(err, ls.Context().Err()) }, `
 			0 = bad_request context canceled`},
 		{"the context ends with the first lease", one, func(w *world) {
@@ -342,6 +342,6 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> lease valid_ms:10
 			10 A a/release {secret:L} -> ok
-			10 = not_held expired wire.ErrLost inherited <nil>`},
+			10 = not_held expired ErrLost inherited <nil>`},
 	})
 }
