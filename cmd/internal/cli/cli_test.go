@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -10,30 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
-	"testing/fstest"
-
-	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/dmutex/x/server"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
-
-// The advice names the systemd service if that is installed. It never recommends --dev.
-func TestNoAgentSaysHowToStartOne(t *testing.T) {
-	for unit, want := range map[string]string{
-		"usr/lib/systemd/system/dmutex-agent.service": "systemctl start dmutex-agent",
-		"etc/systemd/system/dmutex-agent.service":     "systemctl start dmutex-agent",
-		"etc/systemd/system/other.service":            "dmutex agent --help",
-	} {
-		got := howToStart(fstest.MapFS{unit: {}})
-		if !strings.Contains(got, want) || strings.Contains(got, "--dev") {
-			t.Errorf("with %s it says %q, want %q", unit, got, want)
-		}
-	}
-}
 
 // run runs the program in this process, with files as its streams, and returns
 // its status and what it wrote.
@@ -168,34 +144,10 @@ func TestGoodNamesAreNoUsageError(t *testing.T) {
 	}
 }
 
-// A lock may have a name that looks like a flag.
-func TestLockNamesThatBeginWithADash(t *testing.T) {
-	for _, test := range []struct {
-		args    []string // the arguments after the first --
-		command []string
-	}{
-		{[]string{"-x"}, nil},
-		{[]string{"-x", "--", "true"}, []string{"true"}},
-		{[]string{"-x", "--", "sh", "-c", "--", "x"}, []string{"sh", "-c", "--", "x"}},
-	} {
-		var o lockOptions
-		if err := o.arguments(test.args, 0); err != nil || o.subject() != "-x" || !slices.Equal(o.command, test.command) {
-			t.Errorf("lock -- %q: name %q, command %q, %v; want -x and %q", test.args, o.names, o.command, err, test.command)
-		}
-	}
-}
-
 func TestAPIFlagWinsOverEnvironment(t *testing.T) {
 	t.Setenv("DMUTEX_API", "127.0.0.1:1")
 	if _, _, stderr := run(t, "lock", "a", "--try", "--api", "127.0.0.1:2"); !strings.Contains(stderr, "127.0.0.1:2") {
 		t.Errorf("asked at %q, want the address of the flag", stderr)
-	}
-}
-
-func TestAdviceFollowsAMessageOfWindows(t *testing.T) {
-	refused := fmt.Errorf("%w.", syscall.ECONNREFUSED) //nolint:revive // Windows ends its messages with a period.
-	if got := agentError(&client.UnreachableError{Addr: "a:1", Err: refused}).Error(); !strings.Contains(got, "refused; start") {
-		t.Errorf("the message is %q", got)
 	}
 }
 
@@ -214,37 +166,6 @@ func TestTakenPortsSayWhatToDo(t *testing.T) {
 		if status != exitFailure || !strings.Contains(stderr, addr) || !strings.Contains(stderr, "choose another") {
 			t.Errorf("dmutex %q: status %d, %q; want status %d, the address and what to do", args, status, stderr, exitFailure)
 		}
-	}
-}
-
-func TestFailuresHaveTheirStatus(t *testing.T) {
-	tests := []struct {
-		err    error
-		code   wire.Code
-		status int
-	}{
-		{&dmutex.BusyError{Waiting: status.Waiting{Lock: "a", Holder: "b"}}, wire.CodeBusy, 75},
-		{fmt.Errorf("too late: %w", context.DeadlineExceeded), wire.CodeBusy, 75},
-		{dmutex.ErrOverloaded, wire.CodeOverloaded, 75},
-		{&dmutex.NoQuorumError{Lock: "a", Missing: []string{"b"}}, wire.CodeNoQuorum, 69},
-		{dmutex.ErrConfigMismatch, wire.CodeConfigMismatch, 69},
-		{dmutex.ErrClosed, wire.CodeClosed, 69},
-		{dmutex.ErrInvalid, wire.CodeBadRequest, 64},
-		{errors.New("odd"), wire.CodeInternal, 69},
-	}
-	for _, test := range tests {
-		failure := server.ErrorOf(test.err)
-		if failure.Code != test.code {
-			t.Errorf("%v: code %q, want %q", test.err, failure.Code, test.code)
-		}
-		var exit *exitError
-		if !errors.As(agentError(failure), &exit) || exit.status != test.status {
-			t.Errorf("%v: %v, want status %d", test.err, agentError(failure), test.status)
-		}
-	}
-	busy := server.ErrorOf(&dmutex.BusyError{Waiting: status.Waiting{Lock: "a", Holder: "b", Ahead: 2, Since: 1500000000}})
-	if busy.Holder != "b" || busy.Ahead != 2 || busy.Since != 1500*ms {
-		t.Errorf("the facts of a busy lock became %+v", busy)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 )
@@ -32,7 +34,7 @@ func addCompletionCommand(root *cobra.Command) {
   dmutex completion powershell | Out-String | Invoke-Expression`
 	cmd.Args = cobra.ArbitraryArgs
 	cmd.RunE = func(*cobra.Command, []string) error { // Cobra would print the help, which a shell would run.
-		return usageErrorf("completion needs the name of a shell: bash, zsh, fish or powershell")
+		return exit.Usagef("completion needs the name of a shell: bash, zsh, fish or powershell")
 	}
 }
 
@@ -77,16 +79,16 @@ func completeNames(
 	prefix string,
 	list func(context.Context, *client.Client, string) []string,
 ) ([]string, cobra.ShellCompDirective) {
-	var access apiAccess
-	access.addr, _ = cmd.Flags().GetString("api")
-	access.tokenFile, _ = cmd.Flags().GetString(agent.TokenFileFlag)
-	access.caFile, _ = cmd.Flags().GetString(agent.CAFileFlag)
-	if access.complete() != nil {
+	var access option.Agent
+	access.Addr, _ = cmd.Flags().GetString("api")
+	access.TokenFile, _ = cmd.Flags().GetString(agent.TokenFileFlag)
+	access.CAFile, _ = cmd.Flags().GetString(agent.CAFileFlag)
+	if access.Complete() != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
-	names := slices.DeleteFunc(list(ctx, access.client(), prefix), func(name string) bool {
+	names := slices.DeleteFunc(list(ctx, access.Client(), prefix), func(name string) bool {
 		return console.Escape(name) != name
 	})
 	return names[:min(len(names), completionLimit)], cobra.ShellCompDirectiveNoFileComp

@@ -71,7 +71,7 @@ func TestValueFailsAfterTheEnclosingLeaseHasEnded(t *testing.T) {
 	for _, command := range []string{"value a --set stale", "lock a -- true"} {
 		p := underLock(t, api, "b", `DMUTEX_LOCKS=hidden$DMUTEX_LOCKS "$0" `+command)
 		p.want(exitUsage)
-		if text := p.stderr.String(); !strings.Contains(text, outerLocks) || strings.Contains(text, "hidden") {
+		if text := p.stderr.String(); !strings.Contains(text, "DMUTEX_LOCKS") || strings.Contains(text, "hidden") {
 			t.Errorf("%s wrote %q, want only the name of the malformed variable", command, text)
 		}
 	}

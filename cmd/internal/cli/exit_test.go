@@ -1,21 +1,20 @@
 package cli
 
-import (
-	"io/fs"
-	"syscall"
-	"testing"
-
-	"github.com/treequorum/dmutex/cmd/internal/agent"
+// The exit statuses that the manual promises. The tests repeat the numbers, so that they fail if the
+// program changes one.
+const (
+	exitOK          = 0
+	exitFailure     = 1
+	exitUsage       = 64
+	exitUnavailable = 69
+	exitLost        = 70
+	exitSteppedDown = 71
+	exitUnhealthy   = 72
+	exitStoreFull   = 73
+	exitBusy        = 75
+	exitNoAttempts  = 76
+	exitDenied      = 77
+	exitOverdue     = 124
+	exitCannotRun   = 126
+	exitSignal      = 128
 )
-
-// systemd does not restart an agent that has exited with exitUsage.
-func TestFailingMachineIsNotAUsageError(t *testing.T) {
-	for errno, want := range map[syscall.Errno]int{
-		syscall.EIO: exitFailure, syscall.ENOSPC: exitFailure, syscall.EROFS: exitFailure, syscall.EMFILE: exitFailure,
-		syscall.EACCES: exitUsage, syscall.ENOTDIR: exitUsage,
-	} {
-		if got := exitOf(&agent.ConfigError{Err: &fs.PathError{Op: "write", Path: "state", Err: errno}}).status; got != want {
-			t.Errorf("%v: got the status %d, want %d", errno, got, want)
-		}
-	}
-}

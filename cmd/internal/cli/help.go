@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 )
 
@@ -19,10 +19,6 @@ import (
 const (
 	// helpWidth is the number of columns of the help.
 	helpWidth = 80
-	// groupAnnotation is the annotation of a flag that has the title of its group.
-	groupAnnotation = "group"
-	// agentGroup is the group of the flags with which a command reaches its agent. It comes last.
-	agentGroup = "Agent"
 
 	// SourceURL turns the path of a guide into its address. No package installs the guides.
 	SourceURL    = "https://github.com/treequorum/dmutex/blob/main/"
@@ -42,13 +38,6 @@ func addCommandGroup(root *cobra.Command, title string, cmds ...*cobra.Command) 
 		cmd.GroupID = title
 	}
 	root.AddCommand(cmds...)
-}
-
-// addFlagGroup lists the named flags, which must exist, in the help under a title.
-func addFlagGroup(flags *pflag.FlagSet, title string, names ...string) {
-	for _, name := range names {
-		flags.Lookup(name).Annotations = map[string][]string{groupAnnotation: {title}}
-	}
 }
 
 // printHelp is the help function of all commands.
@@ -85,7 +74,7 @@ func commandGroups(cmd *cobra.Command) []helpGroup {
 func flagGroups(flags *pflag.FlagSet) []helpGroup {
 	var groups []helpGroup
 	flags.VisitAll(func(flag *pflag.Flag) {
-		title := cmp.Or(flag.Annotations[groupAnnotation]...)
+		title := option.GroupOf(flag)
 		if title == "" {
 			return
 		}
@@ -101,7 +90,7 @@ func flagGroups(flags *pflag.FlagSet) []helpGroup {
 		}
 		groups[i].rows = append(groups[i].rows, [2]string{f.Syntax, summary})
 	})
-	if i := slices.IndexFunc(groups, func(g helpGroup) bool { return g.title == agentGroup }); i >= 0 {
+	if i := slices.IndexFunc(groups, func(g helpGroup) bool { return g.title == option.AgentGroup }); i >= 0 {
 		groups = slices.Concat(groups[:i], groups[i+1:], groups[i:i+1])
 	}
 	return groups

@@ -8,6 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
+	"github.com/treequorum/dmutex/cmd/internal/cli/lock"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
@@ -28,21 +31,21 @@ func newJobsCommand(streams Streams) *cobra.Command {
 	list := cmd.RunE
 	name := flags.String("forget", "", "delete the record of job `NAME`, so that it runs again")
 	wait := defineLockWait(flags)
-	addFlagGroup(flags, "Running a job again", "forget", "wait")
+	option.Group(flags, "Running a job again", "forget", "wait")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case !flags.Changed("forget"):
 			return list(cmd, args)
 		case len(args) > 0 || q.json || q.watch:
-			return usageErrorf("--forget takes one NAME, and excludes --json and --watch")
+			return exit.Usagef("--forget takes one NAME, and excludes --json and --watch")
 		}
-		if err := checkName("job name", *name, 1, dmutex.MaxNameBytes); err != nil {
+		if err := option.CheckName("job name", *name, 1, dmutex.MaxNameBytes); err != nil {
 			return err
 		}
-		if err := q.agent.complete(); err != nil {
+		if err := q.agent.Complete(); err != nil {
 			return err
 		}
-		return forgetJob(cmd.Context(), q.agent.client(), *name, time.Duration(*wait), streams.Out)
+		return forgetJob(cmd.Context(), q.agent.Client(), *name, time.Duration(*wait), streams.Out)
 	}
 	return cmd
 }
@@ -66,15 +69,15 @@ func fetchJobs(ctx context.Context, agent *client.Client, name string) (view, er
 func forgetJob(ctx context.Context, agent *client.Client, name string, wait time.Duration, out io.Writer) error {
 	switch job, err := agent.Job(ctx, name); {
 	case err != nil:
-		return agentError(err)
+		return exit.FromAgent(err)
 	case job.Name == "":
 		return fmt.Errorf(`%s has no recorded run, so it is due already; "dmutex jobs" lists the names`, name)
 	}
-	if err := checkNotNested(ctx, agent, name); err != nil {
+	if err := lock.CheckNotNested(ctx, agent, name); err != nil {
 		return err
 	}
 	if err := agent.ForgetJob(ctx, name, wait); err != nil {
-		return agentError(err)
+		return exit.FromAgent(err)
 	}
 	_, err := io.WriteString(out, line("%s is due again", name))
 	return err

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
@@ -87,7 +88,7 @@ func TestPeerConnectionsCannotUseUpTheFileDescriptors(t *testing.T) {
 		defer func() { _ = last.Close() }()
 		_ = last.SetReadDeadline(time.Now().Add(2 * time.Second))
 		_, _ = io.Copy(io.Discard, last)
-		if _, err := (&apiAccess{addr: address}).client().Status(t.Context()); err != nil {
+		if _, err := (&option.Agent{Addr: address}).Client().Status(t.Context()); err != nil {
 			t.Errorf("got %v, want the agent's status", err)
 		}
 		if text := agent.stderr.String(); strings.Contains(text, syscall.EMFILE.Error()) {

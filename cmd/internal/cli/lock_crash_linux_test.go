@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
@@ -190,7 +191,7 @@ func TestKilledLockIsReleasedOnlyAfterAllProcessesAreDead(t *testing.T) {
 // acquired the lock.
 func (h holder) killAndSucceed(api string) {
 	_ = h.cmd.Process.Kill()
-	lease, err := (&apiAccess{addr: api}).client().Lock(h.t.Context(), h.lock, client.Options{MaxWait: patience})
+	lease, err := (&option.Agent{Addr: api}).Client().Lock(h.t.Context(), h.lock, client.Options{MaxWait: patience})
 	if err != nil {
 		h.t.Errorf("the next caller of %s: %v", h.lock, err)
 		return

@@ -19,8 +19,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/freeport"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
-	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 const loop = `echo $$; while :; do sleep 0.02; done` // It prints its process ID and keeps running.
@@ -71,7 +69,7 @@ func TestBusyLockFailsOrWaitsAsRequested(t *testing.T) {
 		other.want(0)
 		interrupted := launch(t, api, "lock", "a", "--", "echo", "ran")
 		awaitWaiters(t, api, 2)
-		time.Sleep(silentWait + 100*time.Millisecond)
+		time.Sleep(2*time.Second + 100*time.Millisecond)     // The command reports a wait after two seconds.
 		if text := interrupted.stderr.String(); text != "" { // Without a terminal, a normal wait is silent.
 			t.Errorf("it wrote %q while it waited", text)
 		}
@@ -416,22 +414,4 @@ func freeAddresses(t testing.TB, n int) []string {
 		t.Fatal(err)
 	}
 	return addrs
-}
-
-// A late renewal explains a loss only if the work had to stop before the deadline that it
-// threatened. It does not matter how long the command then took to exit.
-func TestLateRenewalIsForgotten(t *testing.T) {
-	t.Parallel()
-	_, address := startAgent(t, "--dev", "--ttl", "1m")
-	lease, err := (&apiAccess{addr: address}).client().Lock(t.Context(), "a", client.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = lease.Unlock(t.Context()) }()
-	warned := &commandLease{Lease: lease, warnedDeadline: runner.Now()}
-	for offset, want := range map[time.Duration]string{time.Second: "the members answered too late", 0: "the agent did not answer"} {
-		if got := warned.lossReason(warned.warnedDeadline - offset); !strings.Contains(got, want) {
-			t.Errorf("%v before the deadline: got %q, want %q", offset, got, want)
-		}
-	}
 }

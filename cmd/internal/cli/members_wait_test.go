@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -39,7 +41,7 @@ func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
 			})
 		}))
 		ctx, cancel := context.WithCancel(t.Context())
-		err := awaitConditions(ctx, &conditions{voters: []string{"a", "b"}, wait: time.Hour}, &apiAccess{addr: server.Listener.Addr().String()}, cancelOnWrite(cancel))
+		err := awaitConditions(ctx, &conditions{voters: []string{"a", "b"}, wait: time.Hour}, &option.Agent{Addr: server.Listener.Addr().String()}, cancelOnWrite(cancel))
 		if (err == nil) != (c.waits == "") || err != nil && (ctx.Err() == nil || !strings.Contains(err.Error(), c.waits)) {
 			t.Errorf("%+v: got %v", c, err)
 		}
@@ -65,8 +67,8 @@ func TestWaitForVotersGivesUpOnlyIfTLSFailsWithEveryAgent(t *testing.T) {
 		down + "," + plain[0]:     exitUnavailable,
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
-		err := awaitConditions(ctx, &conditions{voters: []string{"a"}, wait: time.Hour}, &apiAccess{addr: addr}, cancelOnWrite(cancel))
-		got, waited := exitOf(err).status, ctx.Err() != nil
+		err := awaitConditions(ctx, &conditions{voters: []string{"a"}, wait: time.Hour}, &option.Agent{Addr: addr}, cancelOnWrite(cancel))
+		got, waited := exit.Of(err).Status, ctx.Err() != nil
 		if got != want || waited != (want == exitUnavailable) || !strings.Contains(err.Error(), "does not use TLS") {
 			t.Errorf("%s: got the status %d and %q (waited: %v), want the status %d and the TLS error", addr, got, err, waited, want)
 		}
@@ -149,13 +151,13 @@ func TestOKToStopRefusesANameOfSeveralAgents(t *testing.T) {
 			}
 			return found, nil
 		}
-		access := apiAccess{addr: "agents:1", shared: client.New(client.Config{Addr: "agents:1", Lookup: lookup})}
-		if err := requireOneAgent(t.Context(), &access); (err == nil) != ok {
+		agents := client.New(client.Config{Addr: "agents:1", Lookup: lookup})
+		if err := requireOneAgent(t.Context(), agents, "agents:1"); (err == nil) != ok {
 			t.Errorf("%s: got %v", ips, err)
 		}
 	}
 }
 
-func awaitConditions(ctx context.Context, c *conditions, access *apiAccess, log io.Writer) error {
+func awaitConditions(ctx context.Context, c *conditions, access *option.Agent, log io.Writer) error {
 	return await(ctx, c.wait, log, func(ctx context.Context) error { return c.check(ctx, access) })
 }

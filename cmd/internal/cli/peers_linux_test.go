@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
@@ -35,7 +36,7 @@ func TestSIGHUPAppliesThePeers(t *testing.T) {
 		writePeers(t, file, step.peers)
 		p.signal(syscall.SIGHUP)
 		poll.Until(t, patience, step.says, func() bool { return strings.Contains(p.stderr.String()[seen:], step.says) })
-		status, err := (&apiAccess{addr: address}).client().Status(t.Context())
+		status, err := (&option.Agent{Addr: address}).Client().Status(t.Context())
 		if err != nil || status.Peers["b"] != step.bAt || strings.Contains(p.stderr.String(), "needs a restart") {
 			t.Errorf("%s: %+v, %v; want b at %s, without a restart", step.peers, status.Peers, err, step.bAt)
 		}

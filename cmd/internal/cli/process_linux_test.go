@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
@@ -256,7 +257,7 @@ func (p *process) signal(sig syscall.Signal) {
 // awaitWaiters waits until n callers are waiting for the lock a.
 func awaitWaiters(t testing.TB, address string, n int) {
 	t.Helper()
-	client := (&apiAccess{addr: address}).client()
+	client := (&option.Agent{Addr: address}).Client()
 	poll.Until(t, patience, fmt.Sprintf("%d wait for a", n), func() bool {
 		answer, err := client.InspectLock(context.Background(), "a")
 		return err == nil && answer.Waiting == n

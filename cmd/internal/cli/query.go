@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -23,7 +25,7 @@ const watchInterval = time.Second
 
 // query is a command that prints the response of an agent, once or repeatedly.
 type query struct {
-	agent apiAccess
+	agent option.Agent
 	json  bool
 	watch bool
 	out   io.Writer
@@ -39,7 +41,7 @@ type query struct {
 type view struct {
 	response any    // the output with --json
 	text     string // the output without --json
-	noQuorum bool   // whether the agent has no quorum, so that the command exits with exitUnavailable
+	noQuorum bool   // whether the agent has no quorum, so that the command exits with exit.Unavailable
 }
 
 // command adds the query's flags and behavior to cmd, which accepts up to maxArgs lock names.
@@ -49,10 +51,10 @@ func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra
 		if err := usageArgs(cobra.MaximumNArgs(maxArgs))(cmd, args); err != nil || len(args) == 0 {
 			return err
 		}
-		return checkName("lock name", args[0], 1, dmutex.MaxNameBytes)
+		return option.CheckName("lock name", args[0], 1, dmutex.MaxNameBytes)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := q.agent.complete(); err != nil {
+		if err := q.agent.Complete(); err != nil {
 			return err
 		}
 		return q.run(cmd.Context(), strings.Join(args, ""))
@@ -62,8 +64,8 @@ func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra
 	flags.BoolVar(&q.json, "json", false, "print the agent's response as one line of JSON")
 	flags.BoolVar(&q.watch, "watch", false,
 		`keep the output up to date until interrupted; with --json, a failure is a line with "error"`)
-	addFlagGroup(flags, "Output", "json", "watch")
-	q.agent.define(flags, streams.Host)
+	option.Group(flags, "Output", "json", "watch")
+	q.agent.Define(flags, streams.Host)
 	return cmd
 }
 
@@ -75,7 +77,7 @@ func (q *query) run(ctx context.Context, name string) error {
 	}
 	v, err := q.once(ctx, name)
 	if err != nil {
-		return agentError(err)
+		return exit.FromAgent(err)
 	}
 	if q.watch {
 		return q.repeat(ctx, name, v.text)
@@ -83,7 +85,7 @@ func (q *query) run(ctx context.Context, name string) error {
 	if _, err := io.WriteString(q.out, v.text); err != nil || !v.noQuorum {
 		return err
 	}
-	return &exitError{status: exitUnavailable}
+	return &exit.Error{Status: exit.Unavailable}
 }
 
 // repeat prints text, and then the result of a new query every second until ctx ends. It
@@ -110,7 +112,7 @@ func (q *query) repeat(ctx context.Context, name, text string) error {
 		case ctx.Err() != nil:
 			return nil
 		case isRefusal(err):
-			return agentError(err)
+			return exit.FromAgent(err)
 		case q.json:
 			encoded, _ := json.Marshal(map[string]string{"error": err.Error()}) // Strings cannot fail to encode.
 			text = string(encoded) + "\n"
@@ -122,13 +124,13 @@ func (q *query) repeat(ctx context.Context, name, text string) error {
 
 // isRefusal reports whether the user must change the command or its credentials after err.
 func isRefusal(err error) bool {
-	status := exitOf(agentError(err)).status
-	return status == exitUsage || status == exitDenied
+	status := exit.Of(exit.FromAgent(err)).Status
+	return status == exit.Usage || status == exit.Denied
 }
 
 // once queries the agent. With --json, it replaces the text of the view by the encoded response.
 func (q *query) once(ctx context.Context, name string) (view, error) {
-	v, err := q.fetch(ctx, q.agent.client(), name)
+	v, err := q.fetch(ctx, q.agent.Client(), name)
 	if err != nil || !q.json {
 		return v, err
 	}
@@ -164,7 +166,7 @@ func (l *holdersLine) text() string {
 func (q *query) followHolders(ctx context.Context, name string) error {
 	var err error
 	responded := false
-	for holders, watchErr := range q.agent.client().Watch(ctx, name) {
+	for holders, watchErr := range q.agent.Client().Watch(ctx, name) {
 		// A nil slice would be encoded as null.
 		l := holdersLine{Name: name, Holders: append([]status.Holder{}, holders...)}
 		if err = watchErr; err != nil {
@@ -186,7 +188,7 @@ func (q *query) followHolders(ctx context.Context, name string) error {
 	if ctx.Err() != nil {
 		return nil
 	}
-	return agentError(err)
+	return exit.FromAgent(err)
 }
 
 func newLocksCommand(streams Streams) *cobra.Command {
@@ -238,7 +240,7 @@ func newMembersCommand(streams Streams) *cobra.Command {
 	}, 0, streams)
 	cmd.Args = func(_ *cobra.Command, args []string) error {
 		if len(args) > 0 {
-			return usageErrorf("unexpected %q: members asks the agent on this machine, or the one in --api", args[0])
+			return exit.Usagef("unexpected %q: members asks the agent on this machine, or the one in --api", args[0])
 		}
 		return nil
 	}

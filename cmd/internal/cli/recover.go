@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 )
 
 const recoverRisks = `If the removed voters are only partitioned, or ever start again with their state directories,
@@ -41,10 +43,10 @@ func newRecoverCommand(streams Streams) *cobra.Command {
 	opts.Flags = flags
 	flags.StringVar(&opts.File, "config", "", "TOML `FILE` with the agent's settings; also "+agent.ConfigVariable)
 	flags.BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	addFlagGroup(flags, "Recovery", "config", "yes")
+	option.Group(flags, "Recovery", "config", "yes")
 	agent.DefineFlags(flags)
-	addFlagGroup(flags, "Settings of the agent, without a file", "name", "peers", "keys", "state")
-	flags.VisitAll(func(flag *pflag.Flag) { flag.Hidden = flag.Annotations[groupAnnotation] == nil })
+	option.Group(flags, "Settings of the agent, without a file", "name", "peers", "keys", "state")
+	flags.VisitAll(func(flag *pflag.Flag) { flag.Hidden = option.GroupOf(flag) == "" })
 	return cmd
 }
 
@@ -55,7 +57,7 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 	var refusal error
 	err := agent.Recover(ctx, opts, func(r agent.Recovery) bool {
 		if len(r.Reachable) > len(r.Membership.Voters)/2 {
-			refusal = usageErrorf("a majority of the voters accept connections (%s), so the cluster may be healthy, "+
+			refusal = exit.Usagef("a majority of the voters accept connections (%s), so the cluster may be healthy, "+
 				"and nothing was changed: "+
 				`run "dmutex members" on those hosts; `+
 				`if they have lost their state directories, stop their agents and run recover again`,
@@ -67,7 +69,7 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 		switch {
 		case yes:
 		case !canConfirm(streams):
-			refusal = usageErrorf("there is no terminal for a confirmation, so nothing was changed: " +
+			refusal = exit.Usagef("there is no terminal for a confirmation, so nothing was changed: " +
 				"add --yes to proceed, on one member only")
 		default:
 			refusal = confirm(streams, "Are the lost hosts gone for good?")

@@ -135,21 +135,6 @@ func TestTreeTextEnds(t *testing.T) {
 	}
 }
 
-func TestLabels(t *testing.T) {
-	for want, words := range map[string][]string{
-		"":                        nil,
-		"./backup.sh":             {"./backup.sh"},
-		"sh -c a":                 {"sh", "-c", "a\n", "secret"},
-		strings.Repeat("ü", 64):   {strings.Repeat("ü", 100)},
-		"xy":                      {"x\xff\u202ey"},
-		"ann@[2Jhost of somebody": {"ann@\x1b[2Jhost", "of", "somebody"},
-	} {
-		if got := label(words); got != want {
-			t.Errorf("label(%q) = %q, want %q", words, got, want)
-		}
-	}
-}
-
 const ms = status.Duration(time.Millisecond)
 
 // Only the agent knows the cause of a failure, so the command adds no advice of its own.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
@@ -34,7 +35,7 @@ func newStatusCommand(streams Streams) *cobra.Command {
   dmutex status --json | jq -r .health`,
 	}, 0, streams)
 	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "also show versions, certificates and protocol details")
-	addFlagGroup(cmd.Flags(), "Output", "verbose")
+	option.Group(cmd.Flags(), "Output", "verbose")
 	return cmd
 }
 

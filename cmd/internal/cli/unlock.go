@@ -11,11 +11,12 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -31,7 +32,7 @@ type unlockOptions struct {
 	all   bool
 	lease string
 	who   string
-	agent apiAccess
+	agent option.Agent
 }
 
 const unlockExamples = `  dmutex unlock billing            # ask the holder to step down
@@ -46,13 +47,13 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 		Example: unlockExamples,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 {
-				return usageErrorf("unlock takes one NAME: to choose the next holder, write --to HOST")
+				return exit.Usagef("unlock takes one NAME: to choose the next holder, write --to HOST")
 			}
 			if err := usageArgs(cobra.ExactArgs(1))(cmd, args); err != nil {
 				return err
 			}
 			o.name = args[0]
-			return checkName("lock name", o.name, 1, dmutex.MaxNameBytes)
+			return option.CheckName("lock name", o.name, 1, dmutex.MaxNameBytes)
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := o.check(cmd.Flags(), streams); err != nil {
@@ -67,17 +68,17 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 		"hand the lock to the caller that waits on `HOST`; dmutex locks NAME lists the waiters")
 	flags.DurationVar(&o.wait, "wait", defaultHandoffWait,
 		"`TIME` to wait for the next holder; 0 only delivers the request")
-	addFlagGroup(flags, "Handoff", "to", "wait")
+	option.Group(flags, "Handoff", "to", "wait")
 	flags.BoolVar(&o.force, "force", false, "end the lease at once: its command gets SIGKILL, and cannot clean up")
 	flags.BoolVar(&o.yes, "yes", false, "do not ask for confirmation of --force")
-	addFlagGroup(flags, "Forced unlock", "force", "yes")
+	option.Group(flags, "Forced unlock", "force", "yes")
 	flags.StringVar(&o.lease, "lease", "", "act only on the lease with this `ID`; dmutex locks NAME shows it")
 	flags.BoolVar(&o.all, "all", false, "act on all readers, or on all slots of a semaphore")
-	addFlagGroup(flags, "Choosing the holder", "lease", "all")
+	option.Group(flags, "Choosing the holder", "lease", "all")
 	flags.StringVar(&o.who, "as", "",
 		"log this `TEXT` as your name and your reason; at most 128 bytes (default: USER@HOST)")
-	addFlagGroup(flags, "Audit log", "as")
-	o.agent.define(flags, streams.Host)
+	option.Group(flags, "Audit log", "as")
+	o.agent.Define(flags, streams.Host)
 	return cmd
 }
 
@@ -85,30 +86,30 @@ func (o *unlockOptions) check(flags *pflag.FlagSet, streams Streams) error {
 	handsOff := flags.Changed("to") || flags.Changed("wait")
 	switch {
 	case o.force && handsOff:
-		return usageErrorf(
+		return exit.Usagef(
 			"--to and --wait do not apply to --force: remove them, or remove --force for a planned handoff")
 	case o.wait < 0:
-		return usageErrorf("--wait %v: a time cannot be negative", o.wait)
+		return exit.Usagef("--wait %v: a time cannot be negative", o.wait)
 	case o.all && o.to != "":
-		return usageErrorf("--all and --to exclude each other, because only an exclusive lock has one successor")
+		return exit.Usagef("--all and --to exclude each other, because only an exclusive lock has one successor")
 	case o.all && o.lease != "":
-		return usageErrorf("--all and --lease exclude each other")
+		return exit.Usagef("--all and --lease exclude each other")
 	case o.force && !o.yes && !canConfirm(streams):
-		return usageErrorf(
+		return exit.Usagef(
 			"there is no terminal for a confirmation: check the holder with dmutex locks, then add --yes")
 	}
-	if err := checkName("--as", o.who, 0, dmutex.MaxLabelBytes); err != nil {
+	if err := option.CheckName("--as", o.who, 0, dmutex.MaxLabelBytes); err != nil {
 		return err
 	}
 	if flags.Changed("to") {
-		if err := checkName("--to", o.to, 1, dmutex.MaxLabelBytes); err != nil {
+		if err := option.CheckName("--to", o.to, 1, dmutex.MaxLabelBytes); err != nil {
 			return err
 		}
 	}
 	if o.who == "" {
 		o.who = operator()
 	}
-	return o.agent.complete()
+	return o.agent.Complete()
 }
 
 // operator identifies the current user as USER@HOST.
@@ -118,31 +119,14 @@ func operator() string {
 		name = cmp.Or(u.Username, name)
 	}
 	host, _ := os.Hostname()
-	return label([]string{cmp.Or(name, "unknown") + "@" + cmp.Or(host, "unknown")})
-}
-
-// labelWords is the number of words of a command line that other nodes see. Later arguments may be
-// secret.
-const labelWords = 3
-
-// label turns the first words of a command line into a valid label.
-func label(words []string) string {
-	text := strings.ToValidUTF8(strings.Join(words[:min(len(words), labelWords)], " "), "")
-	text = strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return -1
-		}
-		return r
-	}, text)
-	// The limit may split the last character.
-	return strings.ToValidUTF8(text[:min(len(text), dmutex.MaxLabelBytes)], "")
+	return option.Label([]string{cmp.Or(name, "unknown") + "@" + cmp.Or(host, "unknown")})
 }
 
 func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 	began := time.Now()
-	lock, err := o.agent.client().InspectLock(ctx, o.name)
+	lock, err := o.agent.Client().InspectLock(ctx, o.name)
 	if err != nil {
-		return agentError(err)
+		return exit.FromAgent(err)
 	}
 	holders, err := o.choose(&lock)
 	if err != nil {
@@ -192,7 +176,7 @@ func (o *unlockOptions) handOff(ctx context.Context, lock *status.Lock, holders 
 		}
 		holders[0].LeaseID = o.lease
 	}
-	h := &handoff{unlockOptions: o, client: o.agent.client(), holders: holders, waiters: lock.Waiters, out: out}
+	h := &handoff{unlockOptions: o, client: o.agent.Client(), holders: holders, waiters: lock.Waiters, out: out}
 	return h.run(ctx)
 }
 
@@ -205,14 +189,14 @@ func hasOtherLease(h *status.Holder, leaseID string) bool {
 // checkNoneLeft returns an error if the lock has holders that were missing from the list of --all,
 // because an inspection lists only so many readers. It ignores the holders that came later.
 func (o *unlockOptions) checkNoneLeft(ctx context.Context, ended []status.Holder, began time.Time) error {
-	lock, _ := o.agent.client().InspectLock(ctx, o.name) // The leases have ended even if this fails.
+	lock, _ := o.agent.Client().InspectLock(ctx, o.name) // The leases have ended even if this fails.
 	for i := range lock.Holders {
 		h := &lock.Holders[i]
 		listed := slices.ContainsFunc(ended, func(e status.Holder) bool { return e.RequestID == h.RequestID })
 		if !listed && time.Duration(h.Since) > time.Since(began) {
-			return &exitError{
-				status: exitFailure,
-				err:    fmt.Errorf("%s has more holders than one list can show: repeat this command", o.name),
+			return &exit.Error{
+				Status: exit.Failure,
+				Err:    fmt.Errorf("%s has more holders than one list can show: repeat this command", o.name),
 			}
 		}
 	}
@@ -233,13 +217,13 @@ func (o *unlockOptions) choose(lock *status.Lock) ([]status.Holder, error) {
 		}
 		return nil, nil
 	case len(holders) == 0 && !lock.Available:
-		return nil, unavailablef("the holder of %s is unknown, and the lock %s", o.name, lock.WhyUnavailable())
+		return nil, exit.Unavailablef("the holder of %s is unknown, and the lock %s", o.name, lock.WhyUnavailable())
 	case len(holders) == 0:
-		return nil, &exitError{status: exitFailure, err: fmt.Errorf("nobody holds %s", o.name)}
+		return nil, &exit.Error{Status: exit.Failure, Err: fmt.Errorf("nobody holds %s", o.name)}
 	case len(holders) > 1 && !o.all:
-		return nil, &exitError{
-			status: exitFailure,
-			err: fmt.Errorf(
+		return nil, &exit.Error{
+			Status: exit.Failure,
+			Err: fmt.Errorf(
 				`%s has %d holders: add --all, or choose one with --lease ID from "dmutex locks %[1]s". `+
 					`Nothing was changed`, o.name, len(holders)),
 		}
@@ -251,20 +235,20 @@ func (o *unlockOptions) choose(lock *status.Lock) ([]status.Holder, error) {
 // forceLease ends one lease. If that lease has already ended, forceLease looks up the lock's
 // current holders, because the agent's error does not name them.
 func (o *unlockOptions) forceLease(ctx context.Context, lease string, out io.Writer) error {
-	forced, err := o.agent.client().ForceUnlock(ctx, o.name, lease, o.who)
+	forced, err := o.agent.Client().ForceUnlock(ctx, o.name, lease, o.who)
 	if err == nil {
 		_, err = io.WriteString(out, line("%s no longer holds %s (lease %s)", forced.Host, forced.Lock, forced.LeaseID))
 		return err
 	}
 	if wire.CodeOf(err) == wire.CodeNotHeld && o.lease != "" {
-		lock, _ := o.agent.client().InspectLock(ctx, o.name) // Without holders, the agent's error is enough.
+		lock, _ := o.agent.Client().InspectLock(ctx, o.name) // Without holders, the agent's error is enough.
 		if others := slices.DeleteFunc(lock.Holders, func(h status.Holder) bool {
 			return !h.Holds || h.LeaseID == o.lease
 		}); len(others) > 0 {
 			return o.wrongLease(others)
 		}
 	}
-	return agentError(err)
+	return exit.FromAgent(err)
 }
 
 // wrongLease returns the error for a --lease that is not a current lease. The operator may have
@@ -284,7 +268,7 @@ func (o *unlockOptions) wrongLease(holders []status.Holder) error {
 		err = fmt.Errorf("%s holds %s with the lease %s; %s has ended or is mistyped. Nothing was changed",
 			holders[0].Host, o.name, holders[0].LeaseID, o.lease)
 	}
-	return &exitError{status: exitFailure, err: err}
+	return &exit.Error{Status: exit.Failure, Err: err}
 }
 
 // listsAllLeases reports whether the lock certainly has no lease other than the listed ones.

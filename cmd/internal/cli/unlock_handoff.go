@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -41,9 +42,9 @@ func (h *handoff) run(ctx context.Context) error {
 	switch first := &h.holders[0]; {
 	case first.Host != h.to || len(h.holders) > 1:
 	case first.SteppingDown:
-		return &exitError{
-			status: exitBusy,
-			err: fmt.Errorf(
+		return &exit.Error{
+			Status: exit.Busy,
+			Err: fmt.Errorf(
 				"%s holds %s, but is stepping down: repeat this command when its candidate waits again", h.to, h.name),
 		}
 	default:
@@ -110,9 +111,9 @@ func (h *handoff) ask(ctx context.Context, holder *status.Holder) error {
 	case err == nil:
 		return h.printf("asked %s to step down", holder.Host)
 	case code == wire.CodeNoSuccessor:
-		return &exitError{status: exitFailure, err: fmt.Errorf("%w. %s still holds the lock", err, holder.Host)}
+		return &exit.Error{Status: exit.Failure, Err: fmt.Errorf("%w. %s still holds the lock", err, holder.Host)}
 	case code != wire.CodeNotHeld:
-		return agentError(err)
+		return exit.FromAgent(err)
 	case holder.Confirmed:
 		return nil
 	}
@@ -123,7 +124,7 @@ func (h *handoff) ask(ctx context.Context, holder *status.Holder) error {
 	case i < 0:
 		return nil
 	case !lock.Holders[i].Confirmed || h.lease != "":
-		return agentError(fmt.Errorf(`%s was not asked to step down, because its lease of %s is unknown: `+
+		return exit.FromAgent(fmt.Errorf(`%s was not asked to step down, because its lease of %s is unknown: `+
 			`check "dmutex locks %[2]s", and try again`,
 			holder.Host, h.name))
 	}
@@ -151,7 +152,7 @@ func (h *handoff) await(ctx context.Context, deadline time.Time) error {
 		if err == nil {
 			err = h.checkComplete(&lock)
 		} else {
-			err = agentError(err)
+			err = exit.FromAgent(err)
 		}
 		if err == nil {
 			return h.report(&lock)
@@ -165,9 +166,9 @@ func (h *handoff) await(ctx context.Context, deadline time.Time) error {
 // checkComplete returns the error for a handoff that is still in progress when --wait ends.
 func (h *handoff) checkComplete(lock *status.Lock) error {
 	if i := slices.IndexFunc(lock.Holders, h.wasAsked); i >= 0 {
-		return &exitError{
-			status: exitBusy,
-			err: fmt.Errorf("%s still holds %s after %v. The request stays in effect: "+
+		return &exit.Error{
+			Status: exit.Busy,
+			Err: fmt.Errorf("%s still holds %s after %v. The request stays in effect: "+
 				`wait longer, or end the lease with "dmutex unlock --force"`, lock.Holders[i].Host, h.name, h.wait),
 		}
 	}
@@ -177,11 +178,11 @@ func (h *handoff) checkComplete(lock *status.Lock) error {
 	case hasNewHolder:
 		return nil
 	case !lock.Available:
-		return unavailablef("%s %s", h.name, lock.WhyUnavailable())
+		return exit.Unavailablef("%s %s", h.name, lock.WhyUnavailable())
 	case hasCallers:
-		return &exitError{
-			status: exitBusy,
-			err: fmt.Errorf(
+		return &exit.Error{
+			Status: exit.Busy,
+			Err: fmt.Errorf(
 				`%s was released, but no waiter has acquired it within %v: check "dmutex locks %[1]s"`, h.name, h.wait),
 		}
 	}
@@ -214,9 +215,9 @@ func (h *handoff) report(lock *status.Lock) error {
 	}
 	isSuccessor := func(holder status.Holder) bool { return holder.Host == h.to }
 	if h.to != "" && !slices.ContainsFunc(holders, isSuccessor) {
-		return &exitError{
-			status: exitFailure,
-			err:    fmt.Errorf("%s did not take over; %s. Check the log of its candidate", h.to, result),
+		return &exit.Error{
+			Status: exit.Failure,
+			Err:    fmt.Errorf("%s did not take over; %s. Check the log of its candidate", h.to, result),
 		}
 	}
 	return h.printf("%s", result)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
@@ -102,7 +103,7 @@ func TestUnlockAllReportsHoldersThatTheListOmitted(t *testing.T) {
 				t.Error(err)
 			}
 		}))
-		o := unlockOptions{name: "a", agent: apiAccess{addr: agent.Listener.Addr().String()}}
+		o := unlockOptions{name: "a", agent: option.Agent{Addr: agent.Listener.Addr().String()}}
 		if err := o.checkNoneLeft(t.Context(), []status.Holder{ended}, time.Now()); (err != nil) != (name == "omitted") {
 			t.Errorf("with the holder %q: got the error %v", name, err)
 		}

@@ -10,6 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
+	"github.com/treequorum/dmutex/cmd/internal/cli/lock"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
@@ -26,9 +29,9 @@ type valueOptions struct {
 	delete   bool
 	expected string
 	compares bool // --if was given.
-	ttl      daysValue
-	wait     *daysValue
-	agent    apiAccess
+	ttl      option.Days
+	wait     *option.Days
+	agent    option.Agent
 }
 
 func newValueCommand(streams Streams) *cobra.Command {
@@ -63,8 +66,8 @@ func newValueCommand(streams Streams) *cobra.Command {
 	flags.BoolVar(&o.delete, "delete", false, "delete the value")
 	flags.StringVar(&o.expected, "if", "", "succeed only if the value is `TEXT` ('' for none)")
 	o.wait = defineLockWait(flags)
-	addFlagGroup(flags, "Changing the value", "set", "for", "delete", "if", "wait")
-	o.agent.define(flags, streams.Host)
+	option.Group(flags, "Changing the value", "set", "for", "delete", "if", "wait")
+	o.agent.Define(flags, streams.Host)
 	return cmd
 }
 
@@ -82,8 +85,8 @@ func checkValueArgs(_ *cobra.Command, args []string) error {
 }
 
 // defineLockWait adds the flag --wait to a command that needs a lock only for a moment.
-func defineLockWait(flags *pflag.FlagSet) *daysValue {
-	wait := daysValue(defaultLockWait)
+func defineLockWait(flags *pflag.FlagSet) *option.Days {
+	wait := option.Days(defaultLockWait)
 	flags.Var(&wait, "wait", "`TIME` to wait for the lock; at most a day")
 	return &wait
 }
@@ -98,9 +101,9 @@ func (o *valueOptions) readInput(in io.Reader) error {
 	case err != nil:
 		return fmt.Errorf("cannot read standard input: %w", err)
 	case len(data) == 0:
-		return usageErrorf("standard input is empty: use --delete to delete the value")
+		return exit.Usagef("standard input is empty: use --delete to delete the value")
 	case len(data) > dmutex.MaxValueBytes:
-		return usageErrorf("standard input has more than the %d bytes that a value can have: "+
+		return exit.Usagef("standard input has more than the %d bytes that a value can have: "+
 			"store the data elsewhere, and a reference to it here", dmutex.MaxValueBytes)
 	}
 	o.set = string(data)
@@ -110,17 +113,17 @@ func (o *valueOptions) readInput(in io.Reader) error {
 func (o *valueOptions) check(flags *pflag.FlagSet) error {
 	switch size := max(len(o.set), len(o.expected)); {
 	case flags.Changed("set") && o.delete:
-		return usageErrorf("--set and --delete exclude each other")
+		return exit.Usagef("--set and --delete exclude each other")
 	case flags.Changed("set") && o.set == "": // An unset shell variable must not delete the value.
-		return usageErrorf("the text of --set is empty: use --delete to delete the value")
+		return exit.Usagef("the text of --set is empty: use --delete to delete the value")
 	case o.ttl != 0 && o.set == "":
-		return usageErrorf("--for needs --set")
+		return exit.Usagef("--for needs --set")
 	case size > dmutex.MaxValueBytes:
-		return usageErrorf(
+		return exit.Usagef(
 			"the text has %d bytes, but a value has at most %d: store the data elsewhere, and a reference to it here",
 			size, dmutex.MaxValueBytes)
 	}
-	return checkName("lock name", o.name, 1, dmutex.MaxNameBytes)
+	return option.CheckName("lock name", o.name, 1, dmutex.MaxNameBytes)
 }
 
 func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
@@ -129,14 +132,14 @@ func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
 	if err == nil && onlyCompares && string(value.Data) != o.expected {
 		err = wire.ErrMismatch
 	}
-	_, hasStatus := errors.AsType[*exitError](err)
+	_, hasStatus := errors.AsType[*exit.Error](err)
 	switch {
 	case errors.Is(err, wire.ErrMismatch):
-		return &exitError{status: exitFailure, err: printValue(out, value)}
+		return &exit.Error{Status: exit.Failure, Err: printValue(out, value)}
 	case hasStatus:
 		return err
 	case err != nil:
-		return agentError(err)
+		return exit.FromAgent(err)
 	case o.onlyPrints():
 		return printValue(out, value)
 	}
@@ -157,17 +160,17 @@ func (o *valueOptions) onlyPrints() bool { return o.write() == nil && !o.compare
 // lock, because a process that has outlived its lease would then overwrite the work of later
 // holders.
 func (o *valueOptions) call(ctx context.Context) (wire.Value, error) {
-	leases, err := enclosingLeases()
+	leases, err := lock.EnclosingLeases()
 	if err != nil {
 		return wire.Value{}, err
 	}
 	if lease, ok := leases[o.name]; ok {
 		return o.callUnder(ctx, &lease)
 	}
-	if err := o.agent.complete(); err != nil {
+	if err := o.agent.Complete(); err != nil {
 		return wire.Value{}, err
 	}
-	switch agent := o.agent.client(); {
+	switch agent := o.agent.Client(); {
 	case o.onlyPrints():
 		return agent.PeekValue(ctx, o.name)
 	case o.write() == nil:
@@ -178,20 +181,20 @@ func (o *valueOptions) call(ctx context.Context) (wire.Value, error) {
 }
 
 // callUnder is like call, under the lease of an enclosing "dmutex lock".
-func (o *valueOptions) callUnder(ctx context.Context, lease *enclosingLease) (wire.Value, error) {
+func (o *valueOptions) callUnder(ctx context.Context, lease *lock.EnclosingLease) (wire.Value, error) {
 	if !lease.Exclusive && !o.onlyPrints() {
-		return wire.Value{}, usageErrorf("--set, --delete and --if need an exclusive lock, "+
+		return wire.Value{}, exit.Usagef("--set, --delete and --if need an exclusive lock, "+
 			"but this process holds %s with --shared or --limit: "+
 			"lock it without these flags, or use the value of another name", o.name)
 	}
-	value, err := lease.use(ctx, o.agent.host, o.write())
+	value, err := lease.Use(ctx, o.agent.Host, o.write())
 	_, unreachable := errors.AsType[*client.UnreachableError](err)
 	switch {
 	case errors.Is(err, wire.ErrLost):
 		err = fmt.Errorf(`the enclosing "dmutex lock" no longer holds %s (%w)`, o.name, err)
 	case errors.Is(err, client.ErrTLS):
 	case unreachable, wire.CodeOf(err) == wire.CodeOverloaded: // An earlier attempt may have written.
-		err = unavailablef("cannot use the lease on %s: %w", o.name, err)
+		err = exit.Unavailablef("cannot use the lease on %s: %w", o.name, err)
 	}
 	return value, err
 }

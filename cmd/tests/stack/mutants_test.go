@@ -61,7 +61,7 @@ func mutants() []mutant {
 		{"a scrape wakes a client", "dmutex/proxynode.go", "if !n.cfg.isClient() { // A scrape", "if true { //"},
 		{"a client rests for good", "node/requester_rest.go", "hb.idleRounds++", "hb.idleRounds = mix(hb.cfg.seed(), 0) + 1"},
 		{"the agent drops the TTL of a lease", api + "lease.go", "TTL:       l.terms.TTL,\n\t\tStrictTTL: request.StrictTTL,", ""},
-		{"a command drops its TTL", "cmd/internal/cli/lock_acquire.go", " r.opts.ttl,", " 0,"},
+		{"a command drops its TTL", "cmd/internal/cli/lock/acquire.go", " r.opts.ttl,", " 0,"},
 		{"a holder reclaims no grant", "node/member_reclaim.go", "return m.ToIncarnation == mb.inc &&", "return false &&"},
 		{"Close releases the locks that it abandons", "dmutex/loop_close.go", "l.abandoned = true", "l.core.Shutdown(l.now)\n\tl.flush()\n\tl.abandoned = true"},
 		{"Close does not wait for the holders", "dmutex/loop_close.go", "if !l.survives(lease) {\n\t\t\treturn false", "if l.survives(lease) && false {\n\t\t\treturn false"},

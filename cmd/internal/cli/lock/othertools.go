@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 )
@@ -71,10 +72,10 @@ func otherFlagAdvice(flag string) string {
 	return ""
 }
 
-// explainLockFlag adds advice to the error of parsing the flags in args.
-func explainLockFlag(err error, args []string) error {
+// ExplainFlag adds advice to the error of parsing the flags in args.
+func ExplainFlag(err error, args []string) error {
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-		return explainLockValue(invalid)
+		return explainValue(invalid)
 	}
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
 	if !ok {
@@ -111,8 +112,8 @@ func otherFlagOf(arg string, unknown *pflag.NotExistError) string {
 	return "-" + letters[:min(1, len(letters))]
 }
 
-// explainLockValue adds advice to the error about the value of a flag.
-func explainLockValue(invalid *pflag.InvalidValueError) error {
+// explainValue adds advice to the error about the value of a flag.
+func explainValue(invalid *pflag.InvalidValueError) error {
 	flag := invalid.GetFlag().Name
 	value := invalid.GetValue()
 	_, notNumber := strconv.ParseFloat(value, 64)
@@ -136,17 +137,17 @@ func errTryWithTime(duration string) error {
 	return fmt.Errorf("--try takes no time: write --wait %s instead", duration)
 }
 
-// lockHelpFlag is the flag --help of the lock command. In "dmutex lock NAME df -h", the flag is
+// helpFlag is the flag --help of the lock command. In "dmutex lock NAME df -h", the flag is
 // meant for the command. Printing the help would then report success although the command has not
 // run.
-type lockHelpFlag struct {
+type helpFlag struct {
 	pflag.Value
 
 	flags *pflag.FlagSet
 }
 
 // Set implements pflag.Value.
-func (h lockHelpFlag) Set(text string) error {
+func (h helpFlag) Set(text string) error {
 	if h.flags.NArg() > 1 {
 		return fmt.Errorf("unexpected %q: %s", h.flags.Arg(1), dashAdvice)
 	}
@@ -155,14 +156,14 @@ func (h lockHelpFlag) Set(text string) error {
 
 // checkOtherSyntax refuses arguments that are valid here, but mean something else to those
 // programs.
-func (o *lockOptions) checkOtherSyntax() error {
+func (o *options) checkOtherSyntax() error {
 	names := o.names
 	if _, err := strconv.ParseUint(names[0], 10, 8); err == nil && len(o.command) == 0 {
-		return usageErrorf(`lock cannot hold a lock through the file descriptor %s: write "dmutex lock NAME -- CMD", `+
+		return exit.Usagef(`lock cannot hold a lock through the file descriptor %s: write "dmutex lock NAME -- CMD", `+
 			"and move the protected commands into CMD", names[0])
 	}
 	if isRelativePath(names[0]) {
-		return usageErrorf("%s is the name of a lock and not a file, "+
+		return exit.Usagef("%s is the name of a lock and not a file, "+
 			"so another path to the same file would be another lock: "+
 			"write a plain name, or the same absolute path everywhere", names[0])
 	}
@@ -170,14 +171,14 @@ func (o *lockOptions) checkOtherSyntax() error {
 		return nil
 	}
 	if i := slices.IndexFunc(names, isDuration); i >= 0 && o.try {
-		return usageErrorf("%w", errTryWithTime(names[i]))
+		return exit.Usagef("%w", errTryWithTime(names[i]))
 	}
 	if zoned := o.once + " " + names[len(names)-1]; isPeriod(zoned) {
-		return usageErrorf("the time zone is part of the period: write --once '%s'", zoned)
+		return exit.Usagef("the time zone is part of the period: write --once '%s'", zoned)
 	}
 	// "dmutex lock deploy ssh host -- reboot" must not acquire three locks and reboot this machine.
 	if startsCommand(names[1]) {
-		return usageErrorf("%q looks like a command: "+
+		return exit.Usagef("%q looks like a command: "+
 			"write -- before it if it is one, or reorder the names so that it is not the second one", names[1])
 	}
 	return nil

@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"context"
@@ -11,6 +11,8 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
@@ -18,16 +20,16 @@ import (
 )
 
 // outerLocks is the environment variable that describes the leases under which a command runs. It
-// is a JSON object with one enclosingLease for each lock name.
+// is a JSON object with one EnclosingLease for each lock name.
 const outerLocks = agent.EnvPrefix + "LOCKS"
 
 // maxCABytes limits the copies of the CA that one "dmutex lock" adds to the variable, because Linux
 // limits a variable to 128 KiB.
 const maxCABytes = 32 << 10
 
-// enclosingLease is a lease of an enclosing "dmutex lock". It may have ended, because background
+// EnclosingLease is a lease of an enclosing "dmutex lock". It may have ended, because background
 // processes keep the variable.
-type enclosingLease struct {
+type EnclosingLease struct {
 	client.Delegation
 
 	ID        string `json:"id"`
@@ -44,11 +46,11 @@ type enclosingLease struct {
 	CA string `json:"ca,omitempty"`
 }
 
-// enclosingLeases returns the leases of the enclosing "dmutex lock" commands, by the names of their
+// EnclosingLeases returns the leases of the enclosing "dmutex lock" commands, by the names of their
 // locks. The error does not quote the variable, which contains secrets.
-func enclosingLeases() (leases map[string]enclosingLease, _ error) {
+func EnclosingLeases() (leases map[string]EnclosingLease, _ error) {
 	if text := os.Getenv(outerLocks); text != "" && json.Unmarshal([]byte(text), &leases) != nil {
-		return nil, usageErrorf(`%s is not what "dmutex lock" has set: pass it on unchanged, or unset it`, outerLocks)
+		return nil, exit.Usagef(`%s is not what "dmutex lock" has set: pass it on unchanged, or unset it`, outerLocks)
 	}
 	return leases, nil
 }
@@ -57,18 +59,18 @@ func enclosingLeases() (leases map[string]enclosingLease, _ error) {
 // replaces an enclosing lease of the same name.
 func describeLeases(leases *leaseSet) string {
 	opts := leases.run.opts
-	all := make(map[string]enclosingLease)
+	all := make(map[string]EnclosingLease)
 	maps.Copy(all, opts.enclosing)
-	described := enclosingLease{
+	described := EnclosingLease{
 		Exclusive: !opts.shared && opts.limit == 0,
 		Shared:    opts.shared,
 		Caller:    thisProcess(),
-		API:       opts.agent.addr,
+		API:       opts.agent.Addr,
 	}
-	if opts.agent.caFile != "" {
-		described.CAFile, _ = filepath.Abs(opts.agent.caFile) // It fails only without a working directory.
+	if opts.agent.CAFile != "" {
+		described.CAFile, _ = filepath.Abs(opts.agent.CAFile) // It fails only without a working directory.
 	}
-	if ca := certificatesIn(opts.agent.ca); len(ca)*len(leases.each) <= maxCABytes {
+	if ca := certificatesIn(opts.agent.CA); len(ca)*len(leases.each) <= maxCABytes {
 		described.CA = ca
 	}
 	for _, l := range leases.held {
@@ -89,7 +91,7 @@ func thisProcess() wire.Process {
 // inherit DMUTEX_LOCKS and outlive the lease, or use another cluster, so the agent must confirm the
 // lease. After an error, the result is false.
 func isEnclosing(ctx context.Context, agent *client.Client, name string) (bool, error) {
-	leases, _ := enclosingLeases() // A malformed variable names no lease.
+	leases, _ := EnclosingLeases() // A malformed variable names no lease.
 	lease, named := leases[name]
 	if !named {
 		return false, nil
@@ -99,13 +101,13 @@ func isEnclosing(ctx context.Context, agent *client.Client, name string) (bool, 
 }
 
 func nestingError(lock string) error {
-	return usageErrorf("this process runs under the lock %s already and could wait for itself; "+
+	return exit.Usagef("this process runs under the lock %s already and could wait for itself; "+
 		"use another name, or do this outside the lock", lock)
 }
 
-// checkNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which could
+// CheckNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which could
 // deadlock.
-func checkNotNested(ctx context.Context, agent *client.Client, lock string) error {
+func CheckNotNested(ctx context.Context, agent *client.Client, lock string) error {
 	if held, _ := isEnclosing(ctx, agent, lock); held { // If the agent is unavailable, the next call reports that.
 		return nestingError(lock)
 	}
@@ -116,7 +118,7 @@ func checkNotNested(ctx context.Context, agent *client.Client, lock string) erro
 // is the case for a reader whose locks are all held by enclosing readers. A request of its own
 // could queue behind a writer that waits for the enclosing readers, which would deadlock. Any other
 // use of an enclosing lock is an error.
-func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
+func (r *invocation) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 	var inherited []string
 	for _, name := range r.opts.names {
 		outer, named := r.opts.enclosing[name]
@@ -125,15 +127,15 @@ func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 		}
 		// Join must precede isEnclosing, or the lease could be released between the two calls.
 		err := runner.Join(outer.Caller.PID, outer.Caller.Start)
-		held, unavailable := isEnclosing(ctx, r.opts.agent.client(), name)
+		held, unavailable := isEnclosing(ctx, r.opts.agent.Client(), name)
 		// The enclosing command outlasts a restart of its agent.
 		if unavailable != nil && outer.Shared && r.opts.shared {
-			held = err == nil && outer.API == r.opts.agent.addr
+			held = err == nil && outer.API == r.opts.agent.Addr
 		}
 		switch {
 		case errors.Is(err, runner.ErrCommandExited), !held:
 		case outer.Shared && !r.opts.shared:
-			return false, usageErrorf("this process runs under the shared lock %s and would wait for itself; "+
+			return false, exit.Usagef("this process runs under the shared lock %s and would wait for itself; "+
 				"add --shared, or do this outside the lock", name)
 		case err != nil, !outer.Shared, r.program == "":
 			return false, nestingError(name)
@@ -142,7 +144,7 @@ func (r *lockRun) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 		}
 	}
 	if len(inherited) > 0 && len(inherited) < len(r.opts.names) {
-		return false, usageErrorf("this process runs under the lock %s already; name only the other locks",
+		return false, exit.Usagef("this process runs under the lock %s already; name only the other locks",
 			inherited[0])
 	}
 	return len(inherited) > 0, nil
@@ -159,13 +161,13 @@ func certificatesIn(text []byte) string {
 	return string(certificates)
 }
 
-// use reads the value under the lease, or changes it if write is not nil.
-func (l *enclosingLease) use(ctx context.Context, host agent.Host, write *client.Write) (wire.Value, error) {
-	access := apiAccess{caFile: l.CAFile, ca: []byte(l.CA)}
-	if err := access.loadCA(); err != nil {
-		return wire.Value{}, usageErrorf("%w", err)
+// Use reads the value under the lease, or changes it if write is not nil.
+func (l *EnclosingLease) Use(ctx context.Context, host agent.Host, write *client.Write) (wire.Value, error) {
+	access := option.Agent{CAFile: l.CAFile, CA: []byte(l.CA)}
+	if err := access.LoadCA(); err != nil {
+		return wire.Value{}, exit.Usagef("%w", err)
 	}
-	cfg := client.Config{TLS: access.tls, CAFile: l.CAFile, Dial: agent.OrLocal(host).Dial}
+	cfg := client.Config{TLS: access.TLS, CAFile: l.CAFile, Dial: agent.OrLocal(host).Dial}
 	if write == nil {
 		return l.Value(ctx, cfg)
 	}

@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
@@ -17,10 +18,10 @@ import (
 // locks.
 const cleanupTime = 1250 * time.Millisecond
 
-// lockRun is one invocation of "dmutex lock".
-type lockRun struct {
-	opts     *lockOptions
-	files    lockFiles
+// invocation is one invocation of "dmutex lock".
+type invocation struct {
+	opts     *options
+	files    stdio
 	program  string               // The path of the command, or empty if there is no command.
 	messages *console.AsyncWriter // Writes to standard error without blocking.
 	service  *systemd.Relay       // It is nil unless this process reports to systemd.
@@ -42,21 +43,21 @@ type lockRun struct {
 // acquire the lock again.
 type notStartedError struct{ error }
 
-// runLock acquires the lock, runs the command, and releases the lock.
-func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
+// run acquires the lock, runs the command, and releases the lock.
+func run(ctx context.Context, opts *options, files stdio) error {
 	notifies := systemd.Expected() && systemd.IsMainProcess()
 	err := runner.ReserveForLocks(len(opts.names), countTrue(notifies, opts.health.enabled()))
 	if err != nil {
-		return &exitError{status: exitCannotRun, err: err}
+		return &exit.Error{Status: exit.CannotRun, Err: err}
 	}
-	r := &lockRun{opts: opts, files: files, asked: time.Now()}
+	r := &invocation{opts: opts, files: files, asked: time.Now()}
 	if opts.isJob() { // After a reboot, the agent may listen a few seconds later than the job starts.
 		r.lastContact = r.asked
 	}
 	if len(opts.command) > 0 {
 		path, status, err := runner.Find(opts.command[0])
 		if err != nil {
-			return &exitError{status: status, err: err}
+			return &exit.Error{Status: status, Err: err}
 		}
 		r.program = path
 	}
@@ -74,7 +75,7 @@ func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
 
 // runUntilStarted acquires the locks until work has begun under them. After the end of --wait, or
 // with --try, it makes a second attempt, but no third.
-func (r *lockRun) runUntilStarted(ctx context.Context) error {
+func (r *invocation) runUntilStarted(ctx context.Context) error {
 	for first := true; ; first = false {
 		err := r.acquireAndRun(ctx)
 		if _, again := errors.AsType[notStartedError](err); !again {
@@ -91,7 +92,7 @@ func (r *lockRun) runUntilStarted(ctx context.Context) error {
 // gaveUpBeforeStart returns the error for a lease that has ended unused, if the lock may not be
 // requested again.
 func gaveUpBeforeStart(loss error) error {
-	return unavailablef("%s; nothing has started under the lock", console.Escape(loss.Error()))
+	return exit.Unavailablef("%s; nothing has started under the lock", console.Escape(loss.Error()))
 }
 
 // countTrue returns the number of conditions that are true.
@@ -105,7 +106,7 @@ func countTrue(conditions ...bool) (n int) {
 }
 
 // acquireAndRun acquires each lock once, and works under the leases.
-func (r *lockRun) acquireAndRun(ctx context.Context) error {
+func (r *invocation) acquireAndRun(ctx context.Context) error {
 	command := &runner.Config{
 		Path:   r.program,
 		Args:   r.opts.command,
@@ -122,7 +123,7 @@ func (r *lockRun) acquireAndRun(ctx context.Context) error {
 	leases, err := r.acquireWhenDue(waiting)
 	if sig := stopWaiting(); sig != nil {
 		r.interrupted = true
-		err = endedBy(sig)
+		err = exit.BySignal(sig)
 	}
 	switch {
 	case err != nil:
@@ -138,7 +139,7 @@ func (r *lockRun) acquireAndRun(ctx context.Context) error {
 
 // cleanupContext returns the context for a call that follows the work. Such a call waits for a
 // restarting agent for as long as the lease lasts, unless this process has been asked to exit.
-func (r *lockRun) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+func (r *invocation) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !r.interrupted {
 		return context.WithCancel(ctx)
 	}
@@ -167,6 +168,6 @@ func cancelOnSignal(ctx context.Context, signals <-chan os.Signal) (_ context.Co
 
 // printf prints a message to standard error. It never blocks, so a slow reader cannot delay the
 // handling of signals or of a lost lease.
-func (r *lockRun) printf(format string, args ...any) {
+func (r *invocation) printf(format string, args ...any) {
 	_, _ = fmt.Fprintf(r.messages, advice.Prefix+format+"\n", args...)
 }

@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"errors"
@@ -27,8 +27,8 @@ func TestOnlyLastingOutagesAreReportedWithoutATerminal(t *testing.T) {
 		"too few start":     {[]status.Waiting{tooFew, tooFew}, "dmutex: waiting for a: " + tooFew.String() + "\n"},
 	} {
 		var mail strings.Builder
-		r := &lockRun{
-			opts: &lockOptions{}, messages: console.NewAsyncWriter(&mail), asked: time.Now().Add(-silentWait), checkedNesting: true,
+		r := &invocation{
+			opts: &options{}, messages: console.NewAsyncWriter(&mail), asked: time.Now().Add(-silentWait), checkedNesting: true,
 		}
 		for i := range test.polls {
 			r.onWaiting(t.Context(), &test.polls[i])
@@ -45,8 +45,8 @@ func TestStandbyLogsEachOutageOnce(t *testing.T) {
 	// A script has one letter for each call: the request is queued, or it is retried.
 	for script, want := range map[string]string{"qrqrqr": "", "qrrrr": outage, "qrrqqrr": outage + recovery + outage} {
 		var journal strings.Builder
-		r := &lockRun{
-			opts: &lockOptions{names: []string{"a"}}, messages: console.NewAsyncWriter(&journal), service: new(systemd.Relay),
+		r := &invocation{
+			opts: &options{names: []string{"a"}}, messages: console.NewAsyncWriter(&journal), service: new(systemd.Relay),
 			asked: time.Now().Add(-silentWait),
 		}
 		for _, step := range script {

@@ -1,4 +1,4 @@
-package cli
+package option
 
 import (
 	"errors"
@@ -15,11 +15,11 @@ const (
 	maxDays = wire.MaxRetention / day
 )
 
-// daysValue is a duration flag that also accepts a leading number of days, as in 30d or 1d12h.
-type daysValue time.Duration
+// Days is a duration flag that also accepts a leading number of days, as in 30d or 1d12h.
+type Days time.Duration
 
 // Set implements pflag.Value.
-func (v *daysValue) Set(text string) error {
+func (v *Days) Set(text string) error {
 	days, rest, hasDays := strings.Cut(text, "d")
 	if !hasDays {
 		days = "0"
@@ -34,12 +34,12 @@ func (v *daysValue) Set(text string) error {
 	if daysErr != nil || err != nil || d < 0 || isZero || tooLong {
 		return errors.New("use a time such as 90s, 12h or 30d, which must be more than 0 and at most 3650d")
 	}
-	*v = daysValue(time.Duration(count)*day + d)
+	*v = Days(time.Duration(count)*day + d)
 	return nil
 }
 
 // String implements pflag.Value.
-func (v *daysValue) String() string {
+func (v *Days) String() string {
 	if *v == 0 {
 		return "" // The help then shows no default.
 	}
@@ -47,4 +47,4 @@ func (v *daysValue) String() string {
 }
 
 // Type implements pflag.Value.
-func (*daysValue) Type() string { return "duration" }
+func (*Days) Type() string { return "duration" }

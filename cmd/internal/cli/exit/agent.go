@@ -1,4 +1,4 @@
-package cli
+package exit
 
 import (
 	"errors"
@@ -12,35 +12,35 @@ import (
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
-// agentError adds the exit status, and advice if there is any, to the error of a call to the agent.
-func agentError(err error) error {
+// FromAgent adds the exit status, and advice if there is any, to the error of a call to the agent.
+func FromAgent(err error) error {
 	if advice.Is(err, syscall.ECONNREFUSED) {
 		err = fmt.Errorf("%w; %s, or give the address of an agent or an embedded node with --api or DMUTEX_API",
 			err, howToStart(os.DirFS("/")))
 	}
-	status := exitUnavailable
+	status := Unavailable
 	switch wire.CodeOf(err) {
 	case wire.CodeBusy, wire.CodeOverloaded:
-		status = exitBusy
+		status = Busy
 	case wire.CodeBadRequest, wire.CodeUnauthorized:
-		status = exitUsage
+		status = Usage
 	case wire.CodeStoreFull:
-		status = exitStoreFull
+		status = StoreFull
 	case wire.CodeNoAttemptsLeft:
-		status = exitNoAttempts
+		status = NoAttempts
 	case wire.CodePermissionDenied:
-		status = exitDenied
+		status = Denied
 	case wire.CodeNotHeld:
-		status = exitFailure
+		status = Failure
 		if errors.Is(err, wire.ErrLost) {
-			status = exitLost
+			status = Lost
 		}
 	default:
 		if errors.Is(err, client.ErrTLS) {
-			status = exitUsage
+			status = Usage
 		}
 	}
-	return &exitError{status: status, err: err}
+	return &Error{Status: status, Err: err}
 }
 
 // howToStart returns advice on how to start an agent, based on what is installed in the file system

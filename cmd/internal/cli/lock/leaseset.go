@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
@@ -22,7 +23,7 @@ const giveUpTime = 100 * time.Millisecond
 // leaseSet adapts the leases of all locks of a command to [runner.Lease]. The set ends with the
 // first of its leases.
 type leaseSet struct {
-	run      *lockRun
+	run      *invocation
 	each     []*commandLease // One for each lock, in the order of the command line.
 	renewed  chan struct{}
 	attached chan struct{} // Closed when all locks are acquired, and the fields below are set.
@@ -37,7 +38,7 @@ type leaseSet struct {
 	grace time.Duration
 }
 
-func newLeaseSet(run *lockRun) *leaseSet {
+func newLeaseSet(run *invocation) *leaseSet {
 	s := &leaseSet{
 		run:      run,
 		attached: make(chan struct{}),
@@ -72,8 +73,8 @@ func (s *leaseSet) attachEnclosing() {
 }
 
 // stop ends the work under the leases, or prevents its start. "dmutex lock" then releases the
-// leases and exits with cause, which is an *exitError. The first cause wins. Any goroutine may call
-// stop.
+// leases and exits with cause, which is an *exit.Error. The first cause wins. Any goroutine may
+// call stop.
 func (s *leaseSet) stop(cause error) {
 	s.stopOnce.Do(func() {
 		s.cause = cause
@@ -92,14 +93,14 @@ func (s *leaseSet) stopOnStepDown(lease *commandLease) {
 
 // stopCountsAsLoss reports whether the leases themselves are about to end, as when the agent shuts
 // down. Call it only after Stopping is closed.
-func (s *leaseSet) stopCountsAsLoss() bool { return exitOf(s.cause).status == exitLost }
+func (s *leaseSet) stopCountsAsLoss() bool { return exit.Of(s.cause).Status == exit.Lost }
 
 // releaseAfterStop releases the leases after stop has ended the work, and returns the cause.
 func (s *leaseSet) releaseAfterStop(ctx context.Context) error {
-	switch exitOf(s.cause).status {
-	case exitLost:
+	switch exit.Of(s.cause).Status {
+	case exit.Lost:
 		return s.giveUp(ctx, s.cause)
-	case exitUnhealthy:
+	case exit.Unhealthy:
 		for _, lease := range slices.Backward(s.held) {
 			_ = lease.GiveUp(ctx, s.cause)
 		}
@@ -204,11 +205,11 @@ func (s *leaseSet) monitor(ctx context.Context) (conns []net.Conn, _ error) {
 }
 
 // giveUp releases the leases after their work was aborted, so that waiters need not wait for them
-// to expire. Only the weakest lease counts as lost. giveUp returns its argument exit unchanged.
-func (s *leaseSet) giveUp(ctx context.Context, exit error) error {
+// to expire. Only the weakest lease counts as lost. giveUp returns its argument outcome unchanged.
+func (s *leaseSet) giveUp(ctx context.Context, outcome error) error {
 	ctx, cancel := context.WithTimeout(ctx, giveUpTime)
 	defer cancel()
-	_ = s.weakest().GiveUp(ctx, exit)
-	s.release(ctx, exit)
-	return exit
+	_ = s.weakest().GiveUp(ctx, outcome)
+	s.release(ctx, outcome)
+	return outcome
 }

@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/health"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
@@ -36,7 +38,7 @@ func (o *healthOptions) define(flags *pflag.FlagSet) {
 		"stop CMD after `N` failures in a row; lock then exits with 72")
 	flags.DurationVar(&o.monitor.StartPeriod, "health-start-period", 0,
 		"`TIME` for CMD to start; failed checks do not count in this time, until one has passed")
-	addFlagGroup(flags, "Health checks", "health-cmd", "health-url", "health-interval", "health-retries",
+	option.Group(flags, "Health checks", "health-cmd", "health-url", "health-interval", "health-retries",
 		"health-start-period")
 }
 
@@ -55,33 +57,33 @@ func (o *healthOptions) check(flags *pflag.FlagSet, command []string) error {
 	case given == "":
 		return nil
 	case flags.Changed("health-cmd") && flags.Changed("health-url"):
-		return usageErrorf("--health-cmd and --health-url exclude each other")
+		return exit.Usagef("--health-cmd and --health-url exclude each other")
 	case strings.TrimSpace(o.line+o.url) == "":
-		return usageErrorf(
+		return exit.Usagef(
 			"there is no health check for --%s: pass a shell line to --health-cmd, or a URL to --health-url", given)
 	case len(command) == 0:
-		return usageErrorf("a health check needs a command: write -- CMD after the flags")
+		return exit.Usagef("a health check needs a command: write -- CMD after the flags")
 	case o.monitor.Interval < minHealthInterval:
-		return usageErrorf("--health-interval %v: choose at least %v", o.monitor.Interval, minHealthInterval)
+		return exit.Usagef("--health-interval %v: choose at least %v", o.monitor.Interval, minHealthInterval)
 	case o.monitor.Retries < 1:
-		return usageErrorf("--health-retries %d: choose at least 1", o.monitor.Retries)
+		return exit.Usagef("--health-retries %d: choose at least 1", o.monitor.Retries)
 	case o.monitor.StartPeriod < 0:
-		return usageErrorf("--health-start-period %v: a time cannot be negative", o.monitor.StartPeriod)
+		return exit.Usagef("--health-start-period %v: a time cannot be negative", o.monitor.StartPeriod)
 	case o.url != "":
 		if err := o.monitor.SetURL(o.url); err != nil {
-			return usageErrorf("--health-url: %w", err)
+			return exit.Usagef("--health-url: %w", err)
 		}
 		return nil
 	}
 	if _, err := exec.LookPath(runner.Shell); err != nil {
-		return usageErrorf("--health-cmd needs %s, which this machine lacks: use --health-url", runner.Shell)
+		return exit.Usagef("--health-cmd needs %s, which this machine lacks: use --health-url", runner.Shell)
 	}
 	return nil
 }
 
 // watch implements [runner.Config.Watch]. It reports the role to systemd, and stops a command that
 // is unhealthy. env is the environment of the command.
-func (r *lockRun) watch(ctx context.Context, leases *leaseSet, env []string) {
+func (r *invocation) watch(ctx context.Context, leases *leaseSet, env []string) {
 	r.service.SetRole(systemd.Leader)
 	defer r.service.SetRole(systemd.Stopping)
 	if opts := &r.opts.health; opts.enabled() {
@@ -99,7 +101,7 @@ func (r *lockRun) watch(ctx context.Context, leases *leaseSet, env []string) {
 }
 
 // reportCheck implements [health.Monitor.Report].
-func (r *lockRun) reportCheck(failures int, err error) {
+func (r *invocation) reportCheck(failures int, err error) {
 	if err == nil {
 		r.service.SetProblem("")
 		r.printf("%s: the health check passes again", r.opts.subject())
@@ -120,5 +122,5 @@ func unhealthyError(reason string) error {
 	if len(reason) > room {
 		reason = strings.ToValidUTF8(reason[:room-len("...")], "") + "..."
 	}
-	return &exitError{status: exitUnhealthy, err: fmt.Errorf(format, reason)}
+	return &exit.Error{Status: exit.Unhealthy, Err: fmt.Errorf(format, reason)}
 }

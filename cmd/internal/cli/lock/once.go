@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -21,27 +22,27 @@ import (
 // the readings of this machine's wall clock.
 
 // isJob reports whether the command runs once in each period.
-func (o *lockOptions) isJob() bool { return o.once != "" }
+func (o *options) isJob() bool { return o.once != "" }
 
 // checkJob validates the flags of a job, and adds the local time zone to its period.
-func (o *lockOptions) checkJob(flags *pflag.FlagSet) (err error) {
+func (o *options) checkJob(flags *pflag.FlagSet) (err error) {
 	switch {
 	case o.attempts < 1:
-		return usageErrorf("--attempts %d: use 1 to run the job at most once in each period, or a higher number",
+		return exit.Usagef("--attempts %d: use 1 to run the job at most once in each period, or a higher number",
 			o.attempts)
 	case !flags.Changed("once") && flags.Changed("attempts"):
-		return usageErrorf("--attempts needs a period: add --once, as in --once daily")
+		return exit.Usagef("--attempts needs a period: add --once, as in --once daily")
 	case o.retryDelay < 0:
-		return usageErrorf("--retry-delay %v: use 0 to retry at once, or a time such as 30s or 5m", o.retryDelay)
+		return exit.Usagef("--retry-delay %v: use 0 to retry at once, or a time such as 30s or 5m", o.retryDelay)
 	case !flags.Changed("once") && flags.Changed("retry-delay"):
-		return usageErrorf("--retry-delay needs a period: add --once, as in --once daily")
+		return exit.Usagef("--retry-delay needs a period: add --once, as in --once daily")
 	case !flags.Changed("once"):
 		return nil
 	case !flags.Changed("attempts"):
 		o.attempts = 0 // An earlier caller may have allowed fewer than the default.
 	}
 	if o.once, err = period.Qualify(o.once); err != nil {
-		return usageErrorf("--once: %w", err)
+		return exit.Usagef("--once: %w", err)
 	}
 	o.period, err = period.Parse(o.once)
 	return err
@@ -49,7 +50,7 @@ func (o *lockOptions) checkJob(flags *pflag.FlagSet) (err error) {
 
 // limitJobWait returns a context that ends the wait for the lock after 7 days. By then, the record
 // of another machine's run may have expired.
-func (r *lockRun) limitJobWait(ctx context.Context) (context.Context, context.CancelFunc) {
+func (r *invocation) limitJobWait(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadlineCause(ctx, r.asked.Add(wire.MaxJobWait),
 		fmt.Errorf(`%s was not run, because it has waited for its lock for 7 days: check "dmutex locks %[1]s"`,
 			r.opts.subject()))
@@ -57,7 +58,7 @@ func (r *lockRun) limitJobWait(ctx context.Context) (context.Context, context.Ca
 
 // warnOfLongWait warns once if a job has waited for its lock for a whole period, or for a day.
 // Behind a hung job, each scheduled run would otherwise join the queue silently.
-func (r *lockRun) warnOfLongWait(w *status.Waiting) {
+func (r *invocation) warnOfLongWait(w *status.Waiting) {
 	span := r.opts.period.Span()
 	if !r.opts.isJob() || r.warned || time.Since(r.asked) <= span {
 		return
@@ -71,8 +72,8 @@ func (r *lockRun) warnOfLongWait(w *status.Waiting) {
 }
 
 // beginJob returns nil if the job must run, and its attempt is recorded. If the job is skipped, the
-// error has the status exitOK. If it is deferred, the error is a *deferredError.
-func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
+// error has the status exit.OK. If it is deferred, the error is a *deferredError.
+func (r *invocation) beginJob(ctx context.Context, lease *commandLease) error {
 	response, err := lease.BeginJob(ctx, wire.BeginRequest{
 		Period:       r.opts.once,
 		Attempts:     r.opts.attempts,
@@ -84,11 +85,11 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 	lost := func() bool { return errors.Is(err, wire.ErrLost) || lease.mustStop() }
 	switch {
 	case errors.Is(err, wire.ErrNoAttemptsLeft):
-		return agentError(fmt.Errorf(`%w (see "dmutex jobs %s")`, err, lease.Name()))
+		return exit.FromAgent(fmt.Errorf(`%w (see "dmutex jobs %s")`, err, lease.Name()))
 	case err != nil && ctx.Err() == nil && lost():
 		return lostBeforeJob(lease.lostError(runner.Now())) // The attempt may have been recorded.
 	case err != nil:
-		return agentError(fmt.Errorf("%s was not run: %w", lease.Name(), err))
+		return exit.FromAgent(fmt.Errorf("%s was not run: %w", lease.Name(), err))
 	case response.Warning != "":
 		r.printf("%s: %s", lease.Name(), console.Escape(response.Warning))
 	}
@@ -104,7 +105,7 @@ func (r *lockRun) beginJob(ctx context.Context, lease *commandLease) error {
 		r.printf(`%[1]s was %[2]s; to run it again, use "dmutex jobs --forget %[1]s"`,
 			lease.Name(), console.Escape(response.Reason()))
 	}
-	return &exitError{status: exitOK}
+	return &exit.Error{Status: exit.OK}
 }
 
 // deferredError means that a job must release its lock, and ask again later.
@@ -114,9 +115,9 @@ func (e *deferredError) Error() string { return console.Escape(e.response.Reason
 
 // awaitRetry blocks until the next attempt of a deferred job is due. If --wait or --try ends the
 // wait sooner, it fails as for a held lock.
-func (r *lockRun) awaitRetry(ctx context.Context, deferred *deferredError) error {
+func (r *invocation) awaitRetry(ctx context.Context, deferred *deferredError) error {
 	name := r.opts.subject()
-	busy := agentError(&wire.Error{Code: wire.CodeBusy, Message: fmt.Sprintf("%s was %v", name, deferred)})
+	busy := exit.FromAgent(&wire.Error{Code: wire.CodeBusy, Message: fmt.Sprintf("%s was %v", name, deferred)})
 	switch {
 	case deferred.response.Delay == 0:
 		return nil
@@ -130,7 +131,7 @@ func (r *lockRun) awaitRetry(ctx context.Context, deferred *deferredError) error
 		ctx, cancel = context.WithTimeoutCause(ctx, r.waitLeft(), busy)
 		defer cancel()
 	}
-	read := func(ctx context.Context) (status.Job, error) { return r.opts.agent.client().Job(ctx, name) }
+	read := func(ctx context.Context) (status.Job, error) { return r.opts.agent.Client().Job(ctx, name) }
 	if !client.AwaitRetry(ctx, &deferred.response, read) {
 		return context.Cause(ctx)
 	}
@@ -141,24 +142,27 @@ func (r *lockRun) awaitRetry(ctx context.Context, deferred *deferredError) error
 // lostBeforeJob returns the error of a caller that has lost its lock between its attempt and the
 // start of its command.
 func lostBeforeJob(lost error) error {
-	return &exitError{status: exitLost, err: fmt.Errorf("%w before the job had started, so it did not run here", lost)}
+	return &exit.Error{
+		Status: exit.Lost,
+		Err:    fmt.Errorf("%w before the job had started, so it did not run here", lost),
+	}
 }
 
 // finishJob records how the attempt under a lease has ended, if there is one. An error does not
 // change the exit status, because a caller that retried would run the job again.
-func (r *lockRun) finishJob(ctx context.Context, lease *commandLease, exit error) {
+func (r *invocation) finishJob(ctx context.Context, lease *commandLease, outcome error) {
 	if !lease.attempted {
 		return
 	}
-	failure := exit
-	if exit != nil { // The record is short, and already has the name.
-		failure = errors.New(strings.TrimPrefix(exit.Error(), lease.Name()+" was "))
+	failure := outcome
+	if outcome != nil { // The record is short, and already has the name.
+		failure = errors.New(strings.TrimPrefix(outcome.Error(), lease.Name()+" was "))
 	}
 	ctx, cancel := r.cleanupContext(ctx)
 	defer cancel()
 	switch err := lease.FinishJob(ctx, failure); {
 	case err == nil:
-	case exit == nil:
+	case outcome == nil:
 		r.printf("%s has succeeded, but may run again, because its success may not have been recorded: %s",
 			lease.Name(), console.Escape(err.Error()))
 	default:

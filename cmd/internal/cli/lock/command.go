@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"cmp"
@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
@@ -22,7 +23,7 @@ import (
 
 // runCommand completes the command's configuration with the leases, runs the command, and then
 // releases the leases.
-func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *runner.Config) error {
+func (r *invocation) runCommand(ctx context.Context, leases *leaseSet, command *runner.Config) error {
 	if r.opts.maxHold > 0 {
 		command.Limit = runner.Now() + r.opts.maxHold
 	}
@@ -48,7 +49,7 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	switch {
 	case result.NotStarted && lost:
 		if result.Interrupt != nil {
-			return leases.giveUp(ctx, endedBy(result.Interrupt))
+			return leases.giveUp(ctx, exit.BySignal(result.Interrupt))
 		}
 		return leases.giveUp(ctx, leases.weakest().notStarted())
 	case result.Lost:
@@ -57,31 +58,31 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 		r.finishJob(ctx, leases.each[0], leases.cause)
 		return leases.releaseAfterStop(ctx)
 	}
-	exit := r.exitOf(result, err)
-	r.finishJob(ctx, leases.each[0], exit)
-	leases.release(ctx, exit)
-	return exit
+	outcome := r.outcomeOf(result, err)
+	r.finishJob(ctx, leases.each[0], outcome)
+	leases.release(ctx, outcome)
+	return outcome
 }
 
-// exitOf returns how "dmutex lock" exits after a command that did not lose its lease.
-func (r *lockRun) exitOf(result runner.Result, err error) error {
+// outcomeOf returns how "dmutex lock" exits after a command that did not lose its lease.
+func (r *invocation) outcomeOf(result runner.Result, err error) error {
 	switch {
 	case result.Overdue:
-		return &exitError{
-			status: exitOverdue,
-			err:    fmt.Errorf("%s was terminated after %v (--max-hold)", r.opts.subject(), r.opts.maxHold),
+		return &exit.Error{
+			Status: exit.Overdue,
+			Err:    fmt.Errorf("%s was terminated after %v (--max-hold)", r.opts.subject(), r.opts.maxHold),
 		}
 	case errors.Is(err, runner.ErrNotRegistered):
-		return unavailablef("%w", err)
+		return exit.Unavailablef("%w", err)
 	case result.Status != 0:
-		return &exitError{status: result.Status, err: err, death: result.Death}
+		return &exit.Error{Status: result.Status, Err: err, Death: result.Death}
 	case err != nil:
-		return &exitError{status: exitFailure, err: err}
+		return &exit.Error{Status: exit.Failure, Err: err}
 	case result.Interrupt != nil && r.opts.isJob():
-		exit := endedBy(result.Interrupt)
-		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so the run counts as failed",
+		outcome := exit.BySignal(result.Interrupt)
+		outcome.Err = fmt.Errorf("%s was interrupted by a signal (%v), so the run counts as failed",
 			r.opts.subject(), result.Interrupt)
-		return exit
+		return outcome
 	}
 	return nil
 }
@@ -118,7 +119,7 @@ func tokenText(token uint64) string {
 
 // holdUntilEOF holds one lock without a command, until standard input is closed or a signal
 // arrives.
-func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-chan os.Signal) error {
+func (r *invocation) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-chan os.Signal) error {
 	lease := leases.each[0]
 	details := ""
 	if lease.Slot() > 0 {
@@ -132,7 +133,7 @@ func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-
 	}
 	r.printf("holding %s%s until standard input is closed or a signal arrives", lease.Name(), details)
 	r.service.SetRole(systemd.Leader)
-	agent.OrLocal(r.opts.agent.host).LockMemory()
+	agent.OrLocal(r.opts.agent.Host).LockMemory()
 	eof := notifyEOF(r.files.in)
 	ticker := time.NewTicker(leases.tick())
 	defer ticker.Stop()

@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"cmp"
@@ -13,10 +13,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
+	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/dmutex/x/names"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -25,8 +27,8 @@ import (
 // defaultStopTimeout is the default of --stop-timeout. Docker has the same default.
 const defaultStopTimeout = 10 * time.Second
 
-// lockOptions are the arguments and flags of "dmutex lock".
-type lockOptions struct {
+// options are the arguments and flags of "dmutex lock".
+type options struct {
 	names        []string // The locks, in the order of the command line.
 	shared       bool
 	limit        int      // The number of slots of a semaphore. Zero means a mutex.
@@ -45,33 +47,35 @@ type lockOptions struct {
 	busyStatus   int
 	maxHold      time.Duration // Zero means no limit.
 	health       healthOptions
-	agent        apiAccess
-	enclosing    map[string]enclosingLease
+	agent        option.Agent
+	enclosing    map[string]EnclosingLease
 }
 
-const lockExamples = `  dmutex lock nightly -- ./backup.sh
+const examples = `  dmutex lock nightly -- ./backup.sh
   dmutex lock nightly --once daily --max-hold 2h -- ./backup.sh   # in a crontab
   dmutex lock deploy --try -- ./deploy.sh || echo "exit status $?"
   dmutex lock db --limit 5 -- sh -c 'echo "slot $DMUTEX_SLOT"'
   dmutex lock billing --health-url http://localhost:8080/healthz -- ./billing`
 
-func newLockCommand(streams Streams) *cobra.Command {
-	o := lockOptions{stopTimeout: defaultStopTimeout}
+// NewCommand returns the command "lock". If host is nil, it runs on the local machine. The standard
+// streams of the command must be files, because CMD inherits them.
+func NewCommand(host agent.Host) *cobra.Command {
+	o := options{stopTimeout: defaultStopTimeout}
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:     "lock NAME... [flags] [-- CMD ARGS...]",
 		Short:   "Run a command while holding a lock",
-		Example: lockExamples,
+		Example: examples,
 		Args:    func(cmd *cobra.Command, args []string) error { return o.arguments(args, cmd.ArgsLenAtDash()) },
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := o.check(cmd.Flags(), wait); err != nil {
 				return err
 			}
-			files, err := filesOf(streams)
+			files, err := filesOf(cmd)
 			if err != nil {
 				return err
 			}
-			return runLock(cmd.Context(), &o, files)
+			return run(cmd.Context(), &o, files)
 		},
 	}
 	flags := cmd.Flags()
@@ -81,7 +85,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 		"a job waits 5m for its agent")
 	flags.BoolVar(&o.try, "try", false,
 		"give up at once if the lock is held; give up after a second if no agent responds")
-	flags.IntVar(&o.busyStatus, "busy-status", exitBusy,
+	flags.IntVar(&o.busyStatus, "busy-status", exit.Busy,
 		"exit with `N` if another caller holds the lock; 0 also suppresses the message")
 	flags.IntVar(&o.limit, "limit", 0,
 		fmt.Sprintf("let up to `N` commands hold the lock at a time; at most %d", dmutex.MaxSlots))
@@ -93,32 +97,32 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.BoolVar(&o.requireToken, "require-token", false, "do not start CMD without a fencing token")
 	flags.DurationVar(&o.ttl, "ttl", 0,
 		"shorten the lease TTL to `TIME`, for a faster failover; at least 200ms (default: the members' setting ttl)")
-	addFlagGroup(flags, "Acquiring", "wait", "try", "limit", "shared", "label", "require-token", "ttl")
+	option.Group(flags, "Acquiring", "wait", "try", "limit", "shared", "label", "require-token", "ttl")
 	flags.StringVar(&o.once, "once", "",
 		"skip CMD if it has succeeded on any machine in this `PERIOD`, such as daily, 15m or '0 3 * * 1-5'")
 	flags.IntVar(&o.attempts, "attempts", wire.DefaultAttempts,
 		"start CMD at most `N` times a period; it needs --once, and 1 means at most once")
 	flags.DurationVar(&o.retryDelay, "retry-delay", wire.DefaultRetryDelay, "wait for `TIME` after a failed attempt, "+
 		"and twice as long after each further one; 0 retries at once")
-	addFlagGroup(flags, "Jobs that run once", "once", "attempts", "retry-delay")
-	flags.Var((*daysValue)(&o.maxHold), "max-hold",
+	option.Group(flags, "Jobs that run once", "once", "attempts", "retry-delay")
+	flags.Var((*option.Days)(&o.maxHold), "max-hold",
 		"stop CMD after this `TIME`, and exit with 124; at most 3650d, where a day is 24 hours")
-	flags.Var((*daysValue)(&o.stopTimeout), "stop-timeout",
+	flags.Var((*option.Days)(&o.stopTimeout), "stop-timeout",
 		"`TIME` from SIGTERM to SIGKILL; it applies while the lock is still held, as at --max-hold")
 	flags.DurationVar(&o.grace, "grace", 0, "`TIME` from SIGTERM to SIGKILL if the lock is about to be lost; "+
 		"the default is 1/12 of the lease's TTL (1.25s), and the maximum is 1/8")
-	addFlagGroup(flags, "Stopping CMD", "max-hold", "stop-timeout")
+	option.Group(flags, "Stopping CMD", "max-hold", "stop-timeout")
 	o.health.define(flags)
-	o.agent.define(flags, streams.Host)
+	o.agent.Define(flags, host)
 	cmd.InitDefaultHelpFlag()
 	help := flags.Lookup("help")
-	help.Value = lockHelpFlag{help.Value, flags}
+	help.Value = helpFlag{help.Value, flags}
 	return cmd
 }
 
 // arguments separates the names from CMD. dash is the number of arguments before "--", or -1 if
 // there is no "--".
-func (o *lockOptions) arguments(args []string, dash int) error {
+func (o *options) arguments(args []string, dash int) error {
 	if dash == 0 && len(args) > 0 && strings.HasPrefix(args[0], "-") && args[0] != "--" {
 		// NAME begins with a dash, so it follows the first "--". CMD follows a second one.
 		dash = slices.Index(args, "--")
@@ -133,49 +137,49 @@ func (o *lockOptions) arguments(args []string, dash int) error {
 	}
 	switch {
 	case o.once == "--":
-		return usageErrorf("--once needs a period, as in --once daily")
+		return exit.Usagef("--once needs a period, as in --once daily")
 	case len(before) == 0:
-		return usageErrorf("lock needs the NAME of a lock; see dmutex lock --help")
+		return exit.Usagef("lock needs the NAME of a lock; see dmutex lock --help")
 	case len(before) > 1 && dash < 0:
-		return usageErrorf(`unexpected %q: %s, or "dmutex lock NAME -- sh -c 'LINE'" for a line of shell code`,
+		return exit.Usagef(`unexpected %q: %s, or "dmutex lock NAME -- sh -c 'LINE'" for a line of shell code`,
 			before[1], dashAdvice)
 	case dash >= 0 && len(o.command) == 0, dash >= 0 && o.command[0] == "":
-		return usageErrorf("there is no command after --")
+		return exit.Usagef("there is no command after --")
 	}
 	o.names = before
 	return cmp.Or(o.checkNames(), o.checkOtherSyntax())
 }
 
-func (o *lockOptions) checkNames() error {
+func (o *options) checkNames() error {
 	if len(o.names) > runner.MaxLocks {
-		return usageErrorf("there are %d names: a command can hold at most %d locks", len(o.names), runner.MaxLocks)
+		return exit.Usagef("there are %d names: a command can hold at most %d locks", len(o.names), runner.MaxLocks)
 	}
 	for i, name := range o.names {
-		if err := checkName("lock name", name, 1, dmutex.MaxNameBytes); err != nil {
+		if err := option.CheckName("lock name", name, 1, dmutex.MaxNameBytes); err != nil {
 			return err
 		}
 		if slices.Contains(o.names[:i], name) {
-			return usageErrorf("%s is named twice: name each lock once", name)
+			return exit.Usagef("%s is named twice: name each lock once", name)
 		}
 	}
 	return nil
 }
 
 // subject names the locks in a message.
-func (o *lockOptions) subject() string { return strings.Join(o.names, ", ") }
+func (o *options) subject() string { return strings.Join(o.names, ", ") }
 
 // check validates the options and fills in the defaults.
-func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
+func (o *options) check(flags *pflag.FlagSet, wait time.Duration) error {
 	needsCommand := o.isJob() || o.maxHold > 0
 	switch {
 	case flags.Changed("wait") && o.try:
-		return usageErrorf("--try and --wait exclude each other")
+		return exit.Usagef("--try and --wait exclude each other")
 	case wait < 0:
-		return usageErrorf("--wait %v: a time cannot be negative", wait)
+		return exit.Usagef("--wait %v: a time cannot be negative", wait)
 	case needsCommand && len(o.command) == 0:
-		return usageErrorf("a job with --once or --max-hold needs a command: write -- CMD after the flags")
+		return exit.Usagef("a job with --once or --max-hold needs a command: write -- CMD after the flags")
 	case o.busyStatus < 0 || o.busyStatus > 255:
-		return usageErrorf("--busy-status %d: a status is 0 to 255", o.busyStatus)
+		return exit.Usagef("--busy-status %d: a status is 0 to 255", o.busyStatus)
 	case flags.Changed("wait") && wait == 0:
 		o.try = true // A wait of zero could never succeed.
 	case flags.Changed("wait"):
@@ -186,16 +190,16 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 		return err
 	}
 	if !flags.Changed("label") {
-		o.label = label(o.command)
+		o.label = option.Label(o.command)
 	}
-	if err := checkName("label", o.label, 0, dmutex.MaxLabelBytes); err != nil {
+	if err := option.CheckName("label", o.label, 0, dmutex.MaxLabelBytes); err != nil {
 		return err
 	}
 	var err error
-	if o.enclosing, err = enclosingLeases(); err != nil {
+	if o.enclosing, err = EnclosingLeases(); err != nil {
 		return err
 	}
-	err = o.agent.complete() // This comes last, because it may wait for a name server.
+	err = o.agent.Complete() // This comes last, because it may wait for a name server.
 	if _, unresolved := errors.AsType[*client.UnreachableError](err); unresolved && o.awaitsAgent() {
 		return nil
 	}
@@ -203,22 +207,22 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 }
 
 // awaitsAgent reports whether the command waits for an agent that has never responded.
-func (o *lockOptions) awaitsAgent() bool {
+func (o *options) awaitsAgent() bool {
 	waitingJob := o.isJob() && !o.try
 	return waitingJob || o.wait != nil
 }
 
 // checkTimes validates --ttl and --grace as far as that is possible without an agent.
-func (o *lockOptions) checkTimes(flags *pflag.FlagSet) error {
+func (o *options) checkTimes(flags *pflag.FlagSet) error {
 	switch {
 	case flags.Changed("grace") && o.grace <= 0:
-		return usageErrorf("--grace %v: it must be more than 0", o.grace)
+		return exit.Usagef("--grace %v: it must be more than 0", o.grace)
 	case !flags.Changed("ttl"):
 		return nil
 	case o.ttl < nodeconfig.MinLeaseTTL:
-		return usageErrorf("--ttl %v is too short: choose at least %v", o.ttl, nodeconfig.MinLeaseTTL)
+		return exit.Usagef("--ttl %v is too short: choose at least %v", o.ttl, nodeconfig.MinLeaseTTL)
 	case o.ttl > nodeconfig.MaxLeaseTTL:
-		return usageErrorf("--ttl %v is too long: choose at most the members' setting ttl, which is %v by default",
+		return exit.Usagef("--ttl %v is too long: choose at most the members' setting ttl, which is %v by default",
 			o.ttl, nodeconfig.DefaultLeaseTTL)
 	}
 	o.ttl = o.ttl.Truncate(time.Millisecond) // The API has no finer unit.
@@ -229,34 +233,34 @@ func (o *lockOptions) checkTimes(flags *pflag.FlagSet) error {
 // the deadline, so the deadline of a lease that is being renewed must stay further away than that.
 // For a remote caller with round trips of an eighth of the TTL, the deadline can be as close as a
 // third of the TTL.
-func (o *lockOptions) checkGrace(ttl time.Duration) error {
+func (o *options) checkGrace(ttl time.Duration) error {
 	if limit := ttl / 8; o.grace > limit {
-		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", o.grace, ttl, limit)
+		return exit.Usagef("--grace %v is too long for a lease TTL of %v: choose at most %v", o.grace, ttl, limit)
 	}
 	return nil
 }
 
 // checkKind refuses the combinations that a shared lock, a semaphore or several locks do not
 // support.
-func (o *lockOptions) checkKind(flags *pflag.FlagSet) error {
+func (o *options) checkKind(flags *pflag.FlagSet) error {
 	several := len(o.names) > 1
 	validLimit := 1 <= o.limit && o.limit <= dmutex.MaxSlots
 	oneMutex := !o.shared && o.limit <= 0 && !several
 	switch {
 	case flags.Changed("limit") && !validLimit:
-		return usageErrorf("--limit %d: choose 1 to %d", o.limit, dmutex.MaxSlots)
+		return exit.Usagef("--limit %d: choose 1 to %d", o.limit, dmutex.MaxSlots)
 	case o.limit > 0 && o.shared:
-		return usageErrorf("--shared and --limit exclude each other: " +
+		return exit.Usagef("--shared and --limit exclude each other: " +
 			"use --shared for any number of readers, or --limit for a semaphore")
 	case o.limit > 0 && several:
-		return usageErrorf("--limit applies to one lock: nest the commands in the order of their names, " +
+		return exit.Usagef("--limit applies to one lock: nest the commands in the order of their names, " +
 			`as in "dmutex lock a --limit 5 -- dmutex lock b -- CMD"`)
 	case o.isJob() && !oneMutex:
-		return usageErrorf("--once needs one exclusive lock, so it cannot be combined with --shared, " +
+		return exit.Usagef("--once needs one exclusive lock, so it cannot be combined with --shared, " +
 			"--limit or several names: " +
 			`give the job a lock of its own, as in "dmutex lock JOB --once daily -- dmutex lock ... -- CMD"`)
 	case o.shared && o.requireToken:
-		return usageErrorf("a shared lock has no fencing token, because readers would fence each other off: " +
+		return exit.Usagef("a shared lock has no fencing token, because readers would fence each other off: " +
 			"remove --require-token or --shared")
 	}
 	return nil
@@ -280,34 +284,26 @@ func (negated) Type() string { return "bool" }
 
 // applyBusyStatus gives the error of a busy lock the status of --busy-status. It returns any other
 // error unchanged.
-func (o *lockOptions) applyBusyStatus(err error) error {
+func (o *options) applyBusyStatus(err error) error {
 	failure, ok := errors.AsType[*wire.Error](err)
 	switch {
 	case !ok || failure.Code != wire.CodeBusy:
 		return err
-	case o.busyStatus == exitOK:
-		return &exitError{status: exitOK}
+	case o.busyStatus == exit.OK:
+		return &exit.Error{Status: exit.OK}
 	}
-	return &exitError{status: o.busyStatus, err: failure}
+	return &exit.Error{Status: o.busyStatus, Err: failure}
 }
 
-// checkName validates a name as the agent would, so that a mistake is reported even if no agent is
-// running.
-func checkName(what, text string, least, most int) error {
-	if err := names.Check(what, text, least, most); err != nil {
-		return usageErrorf("%w", err)
-	}
-	return nil
-}
+// stdio are the streams that the command inherits.
+type stdio struct{ in, out, err *os.File }
 
-// lockFiles are the streams that the command inherits.
-type lockFiles struct{ in, out, err *os.File }
-
-func filesOf(streams Streams) (lockFiles, error) {
-	out, okOut := streams.Out.(*os.File)
-	errFile, okErr := streams.Err.(*os.File)
-	if streams.In == nil || !okOut || !okErr {
-		return lockFiles{}, errors.New("lock needs files as standard streams, for the command to inherit")
+func filesOf(cmd *cobra.Command) (stdio, error) {
+	in, _ := cmd.InOrStdin().(*os.File)
+	out, okOut := cmd.OutOrStdout().(*os.File)
+	errFile, okErr := cmd.ErrOrStderr().(*os.File)
+	if in == nil || !okOut || !okErr {
+		return stdio{}, errors.New("lock needs files as standard streams, for the command to inherit")
 	}
-	return lockFiles{streams.In, out, errFile}, nil
+	return stdio{in, out, errFile}, nil
 }

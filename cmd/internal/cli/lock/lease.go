@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/x/client"
@@ -95,16 +96,16 @@ func (l *commandLease) stepDownError() error {
 	if reason.Successor != "" {
 		text += " in favor of " + console.Escape(reason.Successor)
 	}
-	return &exitError{
-		status: exitSteppedDown,
-		err:    fmt.Errorf("%s, at the request of %s", text, console.Escape(reason.By)),
+	return &exit.Error{
+		Status: exit.SteppedDown,
+		Err:    fmt.Errorf("%s, at the request of %s", text, console.Escape(reason.By)),
 	}
 }
 
 // lostError explains why the work had to stop at the given time. Call it before the lease is
 // released.
 func (l *commandLease) lostError(at time.Duration) error {
-	return &exitError{status: exitLost, err: fmt.Errorf("lost %s (%s)", l.Name(), l.lossReason(at))}
+	return &exit.Error{Status: exit.Lost, Err: fmt.Errorf("lost %s (%s)", l.Name(), l.lossReason(at))}
 }
 
 func (l *commandLease) lossReason(at time.Duration) string {

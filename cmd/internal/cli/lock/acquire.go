@@ -1,4 +1,4 @@
-package cli
+package lock
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
@@ -36,7 +37,7 @@ const (
 
 // acquireWhenDue is like acquire, but also waits for the delays of a deferred job. The caller must
 // release the leases, even after an error.
-func (r *lockRun) acquireWhenDue(ctx context.Context) (*leaseSet, error) {
+func (r *invocation) acquireWhenDue(ctx context.Context) (*leaseSet, error) {
 	leases := newLeaseSet(r)
 	for {
 		err := r.acquire(ctx, leases)
@@ -53,7 +54,7 @@ func (r *lockRun) acquireWhenDue(ctx context.Context) (*leaseSet, error) {
 }
 
 // acquire blocks until all locks are held and work can begin under their leases.
-func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
+func (r *invocation) acquire(ctx context.Context, leases *leaseSet) error {
 	if joined, err := r.consultAgent(ctx); err != nil {
 		return err
 	} else if joined {
@@ -83,7 +84,7 @@ func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
 }
 
 // lockAll acquires the locks, and attaches their leases to the set.
-func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
+func (r *invocation) lockAll(ctx context.Context, leases *leaseSet) error {
 	ctx, refuse := context.WithCancelCause(ctx)
 	defer refuse(nil)
 	onWaiting := func(w status.Waiting) {
@@ -93,7 +94,7 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 		}
 		r.onWaiting(ctx, &w)
 	}
-	agent := r.opts.agent.client()
+	agent := r.opts.agent.Client()
 	opts := client.Options{
 		Label:         r.opts.label,
 		Shared:        r.opts.shared,
@@ -122,7 +123,7 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 		locks[name] = opts
 	}
 	held, err := lock(ctx, locks)
-	if refusal, ok := errors.AsType[*exitError](err); ok {
+	if refusal, ok := errors.AsType[*exit.Error](err); ok {
 		return refusal
 	}
 	if err != nil {
@@ -133,30 +134,30 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 }
 
 // explainFailure returns how "dmutex lock" exits if it has not acquired the locks.
-func (r *lockRun) explainFailure(err error) error {
+func (r *invocation) explainFailure(err error) error {
 	failure, ok := errors.AsType[*wire.Error](err)
 	if !ok {
-		return agentError(err)
+		return exit.FromAgent(err)
 	}
 	r.warnOfLimit(&failure.Waiting)
 	if errors.Is(err, wire.ErrLost) && failure.Reason != wire.ReasonForced {
 		return gaveUpBeforeStart(err)
 	}
-	return agentError(err)
+	return exit.FromAgent(err)
 }
 
 // waitIsOver reports whether --try or --wait forbids any further wait.
-func (r *lockRun) waitIsOver() bool {
+func (r *invocation) waitIsOver() bool {
 	expired := r.opts.wait != nil && r.waitLeft() == 0
 	return r.opts.try || expired
 }
 
 // waitLeft returns the remaining time of --wait.
-func (r *lockRun) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.asked)) }
+func (r *invocation) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.asked)) }
 
 // consultAgent finds the usage errors that only an agent can reveal, before any lock is requested.
 // It takes at most half of the remaining --wait. It also returns the result of joinEnclosing.
-func (r *lockRun) consultAgent(ctx context.Context) (joined bool, _ error) {
+func (r *invocation) consultAgent(ctx context.Context) (joined bool, _ error) {
 	if r.opts.wait != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, r.waitLeft()/2)
@@ -170,13 +171,13 @@ func (r *lockRun) consultAgent(ctx context.Context) (joined bool, _ error) {
 
 // checkGraceAtAgent validates --grace for a lease with the members' TTL. It returns nil if no agent
 // knows that TTL, and the next call then asks again.
-func (r *lockRun) checkGraceAtAgent(ctx context.Context) error {
+func (r *invocation) checkGraceAtAgent(ctx context.Context) error {
 	if r.opts.grace == 0 || r.opts.ttl != 0 || r.checkedGrace {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, queryTime)
 	defer cancel()
-	node, _ := r.opts.agent.client().Status(ctx) // If the agent is unavailable, the next call reports that.
+	node, _ := r.opts.agent.Client().Status(ctx) // If the agent is unavailable, the next call reports that.
 	r.checkedGrace = node.LeaseTTL > 0
 	if !r.checkedGrace {
 		return nil
@@ -186,7 +187,7 @@ func (r *lockRun) checkGraceAtAgent(ctx context.Context) error {
 
 // warnOfNesting warns once of a long wait under an enclosing "dmutex lock", because that wait may
 // be a deadlock.
-func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
+func (r *invocation) warnOfNesting(ctx context.Context, w *status.Waiting) {
 	if r.checkedNesting || !w.Holds || time.Since(r.asked) < longNestedWait {
 		return
 	}
@@ -195,7 +196,7 @@ func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
 	defer cancel()
 	outer := slices.Sorted(maps.Keys(r.opts.enclosing))
 	isHeld := func(name string) bool {
-		held, _ := isEnclosing(ctx, r.opts.agent.client(), name) // Without an answer, there is no warning.
+		held, _ := isEnclosing(ctx, r.opts.agent.Client(), name) // Without an answer, there is no warning.
 		return held
 	}
 	if i := slices.IndexFunc(outer, isHeld); i >= 0 {
@@ -206,7 +207,7 @@ func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
 }
 
 // warnOfLimit warns once if the callers of the lock disagree on its limit.
-func (r *lockRun) warnOfLimit(w *status.Waiting) {
+func (r *invocation) warnOfLimit(w *status.Waiting) {
 	if w.Warning != "" && !r.warnedOfLimit {
 		r.warnedOfLimit = true
 		r.printf("warning: %s", console.Escape(w.Warning))
@@ -215,7 +216,7 @@ func (r *lockRun) warnOfLimit(w *status.Waiting) {
 
 // awaitToken waits briefly for the fencing token. With --require-token it waits for as long as it
 // would wait for the lock.
-func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
+func (r *invocation) awaitToken(ctx context.Context, lease *commandLease) error {
 	if r.opts.shared {
 		return nil
 	}
@@ -233,7 +234,7 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			return ctx.Err()
 		case wire.CodeOf(err) == wire.CodeNoStorage: // The members have no state directories.
 			if r.opts.requireToken {
-				return agentError(err)
+				return exit.FromAgent(err)
 			}
 			r.warnOfEmptyToken(lease, err.Error())
 			return nil
@@ -246,7 +247,7 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			r.warnOfEmptyToken(lease, tokenAdvice+" (--require-token waits for one)")
 			return nil
 		case r.waitIsOver():
-			return unavailablef("no fencing token for %s yet: %s", lease.Name(), tokenAdvice)
+			return exit.Unavailablef("no fencing token for %s yet: %s", lease.Name(), tokenAdvice)
 		case !reported && time.Since(acquired) >= silentWait:
 			reported = true
 			r.printf("holding %s, waiting for its fencing token: %s", lease.Name(), tokenAdvice)
@@ -256,7 +257,7 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 
 // warnOfEmptyToken explains on a terminal why the command starts without a fencing token. Cron
 // would mail this warning, and most commands need no token.
-func (r *lockRun) warnOfEmptyToken(lease *commandLease, reason string) {
+func (r *invocation) warnOfEmptyToken(lease *commandLease, reason string) {
 	if console.IsTerminal(r.files.err) {
 		r.printf("no fencing token for %s, so DMUTEX_TOKEN is empty: %s", lease.Name(), console.Escape(reason))
 	}
@@ -266,7 +267,7 @@ func (r *lockRun) warnOfEmptyToken(lease *commandLease, reason string) {
 // members, a missing cluster and a long startup wait, because waiting for another holder is normal.
 // Members must be missing in two consecutive polls, because they also appear to be missing for a
 // moment while they learn of a new configuration.
-func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
+func (r *invocation) onWaiting(ctx context.Context, w *status.Waiting) {
 	r.lastContact = time.Now()
 	r.reportRecovery()
 	r.warnOfLimit(w)
@@ -288,7 +289,7 @@ func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 	}
 }
 
-func (r *lockRun) onRetry(err error) {
+func (r *invocation) onRetry(err error) {
 	if errors.Is(err, wire.ErrLost) {
 		r.reportRetry(err)
 		return
@@ -302,14 +303,14 @@ func (r *lockRun) onRetry(err error) {
 	}
 	noteworthy := r.isStranded() || errors.Is(err, client.ErrTooSlow) || time.Since(r.lastContact) >= silentOutage
 	if console.IsTerminal(r.files.err) || noteworthy {
-		reason := agentError(err).Error()
+		reason := exit.FromAgent(err).Error()
 		r.reportWaiting(r.opts.subject(), reason, reason)
 	}
 }
 
 // isStranded reports whether this process is a standby whose request no agent has queued. One retry
 // does not show that, because it also ends each round through several agents that lack a quorum.
-func (r *lockRun) isStranded() bool { return r.service != nil && r.retries > 1 }
+func (r *invocation) isStranded() bool { return r.service != nil && r.retries > 1 }
 
 // problemOf summarizes for "systemctl status" why a request must be repeated.
 func problemOf(err error) string {
@@ -321,7 +322,7 @@ func problemOf(err error) string {
 
 // reportRecovery ends an outage of the agent in the log of a service, so that the next outage is
 // reported too.
-func (r *lockRun) reportRecovery() {
+func (r *invocation) reportRecovery() {
 	if r.isStranded() && r.lastReport != "" {
 		r.printf("waiting for %s: the agent has queued the request", r.opts.subject())
 		r.lastReport = ""
@@ -329,12 +330,12 @@ func (r *lockRun) reportRecovery() {
 	r.retries = 0
 }
 
-func (r *lockRun) reportRetry(err error) {
+func (r *invocation) reportRetry(err error) {
 	r.printf("%s; nothing had started under the lock, so asking again", console.Escape(err.Error()))
 }
 
 // reportWaiting prints a text that explains a long wait, unless the reason has not changed.
-func (r *lockRun) reportWaiting(lock, reason, text string) {
+func (r *invocation) reportWaiting(lock, reason, text string) {
 	if reason != r.lastReport && time.Since(r.asked) >= silentWait {
 		r.printf("waiting for %s: %s", lock, text)
 		r.lastReport = reason
