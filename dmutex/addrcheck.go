@@ -49,13 +49,13 @@ func (c *Config) portWarnings(ctx context.Context, listen string) []string {
 	if listen == "" || c.Listener != nil {
 		return nil
 	}
-	hooks := c.hooks().WithDefaults()
+	in := c.inputs().WithDefaults()
 	lookup := func(_ context.Context, addr string) ([]netip.AddrPort, error) {
 		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 		defer cancel()
-		return hooks.Lookup(ctx, addr)
+		return in.Lookup(ctx, addr)
 	}
-	port, err := transport.Listen(listen, transport.PortConfig{Lookup: lookup, Listen: hooks.Listen})
+	port, err := transport.Listen(listen, transport.PortConfig{Lookup: lookup, Listen: in.Listen})
 	switch {
 	case advice.Is(err, syscall.EADDRNOTAVAIL):
 		return []string{missingAddress(listen)}
@@ -147,7 +147,7 @@ func (c *Config) resolvesToLoopback(ctx context.Context, saved addrcache.Cache, 
 	}
 	found, ok := saved[address]
 	if !ok {
-		found, _ = c.hooks().WithDefaults().Lookup(ctx, address)
+		found, _ = c.inputs().WithDefaults().Lookup(ctx, address)
 	}
 	return len(found) > 0 && found[0].Addr().IsLoopback()
 }
@@ -169,7 +169,7 @@ func (c *Config) checkHosts(ctx context.Context) (hosts unresolvedHosts, err err
 	errs := make([]error, len(c.Peers))
 	var wg sync.WaitGroup
 	for i, p := range c.Peers {
-		wg.Go(func() { found[i], errs[i] = c.hooks().WithDefaults().Lookup(ctx, p.Addr) })
+		wg.Go(func() { found[i], errs[i] = c.inputs().WithDefaults().Lookup(ctx, p.Addr) })
 	}
 	wg.Wait()
 	var unanswered []string

@@ -29,7 +29,7 @@ func TestPeersReconnectByHostNameWithoutANameServer(t *testing.T) {
 				c.Listen = p.Addr
 			}
 		}
-		c.Peers, c.hooks().Lookup = named, func(ctx context.Context, addr string) ([]netip.AddrPort, error) {
+		c.Peers, c.inputs().Lookup = named, func(ctx context.Context, addr string) ([]netip.AddrPort, error) {
 			if away.Load() {
 				<-ctx.Done()
 				return nil, ctx.Err()

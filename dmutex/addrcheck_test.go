@@ -59,7 +59,7 @@ func TestListenAddr(t *testing.T) {
 	} {
 		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
-		cfg.Name, cfg.Listen, cfg.hooks().Lookup = "a", c.listen, hosts
+		cfg.Name, cfg.Listen, cfg.inputs().Lookup = "a", c.listen, hosts
 		cfg.Role = RoleMember
 		cfg.Peers = []Peer{{"b", c.other}, {"a", c.own}}
 		got, warning := cfg.listenAddr(t.Context(), cfg.ownAddr(nil))
@@ -88,7 +88,7 @@ func TestListenAddrWithTLS(t *testing.T) {
 		cfg.Name, cfg.Listen, cfg.creds = "a", c.listen, new(mtls.Credentials)
 		cfg.Role = RoleMember
 		cfg.Peers = []Peer{{"a", c.own}, {"b", "localhost:2"}}
-		cfg.hooks().Lookup = func(_ context.Context, addr string) ([]netip.AddrPort, error) {
+		cfg.inputs().Lookup = func(_ context.Context, addr string) ([]netip.AddrPort, error) {
 			if addr == "h1.example.net:7946" {
 				t.Errorf("%+v: unexpected lookup of %s", c, addr)
 			}
@@ -108,7 +108,7 @@ func TestStartListensOnAllInterfacesIfItsNameIsLoopback(t *testing.T) {
 	log, lines := test.NewNullLogger()
 	cfg := insecureConfig()
 	cfg.LeaseTTL = time.Second
-	cfg.Name, cfg.Logger, cfg.hooks().Lookup = "a", log, hostsFile(map[string]string{"hunt1": "127.0.1.1"})
+	cfg.Name, cfg.Logger, cfg.inputs().Lookup = "a", log, hostsFile(map[string]string{"hunt1": "127.0.1.1"})
 	cfg.Peers = []Peer{{"a", "hunt1:" + port}, {"b", "hunt2:7946"}}
 	n, err := Start(cfg)
 	if err != nil {
@@ -229,7 +229,7 @@ func TestCredentialsOfAnotherMembersHostAreRefused(t *testing.T) {
 	} {
 		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
-		cfg.Name, cfg.hooks().Lookup = c.name, hostsFile(hosts)
+		cfg.Name, cfg.inputs().Lookup = c.name, hostsFile(hosts)
 		if cfg.Peers, err = ParsePeers(strings.Fields(c.peers)); err != nil {
 			t.Fatal(err)
 		}
@@ -268,7 +268,7 @@ func TestUnresolvedPeersAreNamedInAWarning(t *testing.T) {
 			{away, "h1.example, h2.example, h33.example cannot be resolved: check the spelling and the name server (lookup : i/o timeout)", 2 * time.Second},
 		} {
 			began := time.Now()
-			cfg.hooks().Lookup = c.lookup
+			cfg.inputs().Lookup = c.lookup
 			warnings, err := cfg.Check(t.Context())
 			if len(warnings) != 1 || warnings[0] != c.want || err != nil {
 				t.Errorf("got %q, %v; want %q", warnings, err, c.want)

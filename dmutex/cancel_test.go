@@ -42,7 +42,7 @@ func TestTimedOutLockNamesTheHolderAndLeavesNoState(t *testing.T) {
 func TestTimedOutLockDoesNotAcquireLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const patience = 100 * time.Millisecond
-		w := newWorld(t, 3).startWithSameTree() // n02 is the root.
+		w := newWorld(t, 3).startAll() // n02 is the root.
 		defer w.close()
 		a, b := w.client("a"), w.client("b")
 		w.net.Set("a", "n02", testbed.Link{Delay: 3 * patience})
@@ -55,10 +55,10 @@ func TestTimedOutLockDoesNotAcquireLater(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
 		begin := time.Now()
-		if _, err := a.Mutex("x").Lock(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(begin) != patience {
+		if _, err := a.Mutex(unrotated("x")).Lock(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(begin) != patience {
 			t.Fatalf("lock: %v after %v, want an error after %v", err, time.Since(begin), patience)
 		}
-		lease := mustLock(t, b.Mutex("x"))
+		lease := mustLock(t, b.Mutex(unrotated("x")))
 		if took := time.Since(begin); took > patience+2*oneWay {
 			t.Errorf("b acquired the lock %v after a's call, want the timeout of %v and a round trip", took, patience)
 		}
@@ -74,7 +74,7 @@ func TestTimedOutLockDoesNotAcquireLater(t *testing.T) {
 		time.Sleep(time.Second)
 		w.expectNoState()
 		begin = time.Now() // With a longer timeout, the other two members form the quorum.
-		mustUnlock(t, mustLock(t, a.Mutex("x")))
+		mustUnlock(t, mustLock(t, a.Mutex(unrotated("x"))))
 		t.Logf("with the root's inbound late by %v, a lock took %v", 3*patience, time.Since(begin))
 	})
 }

@@ -74,8 +74,8 @@ func (f *fleet) run(cfg Config) *Node {
 			f.warnings = append(f.warnings, fmt.Sprintln(e.Kind, e.Message, e.Err))
 		}
 	}
-	cfg.hooks().Now = func() time.Duration { return time.Hour + time.Since(f.began) }
-	cfg.hooks().NewMutex = testbed.NewMutex
+	cfg.inputs().Now = func() time.Duration { return time.Hour + time.Since(f.began) }
+	cfg.inputs().NewMutex = testbed.NewMutex
 	n, err := Start(cfg)
 	if err != nil {
 		f.t.Fatal(err)
@@ -269,8 +269,8 @@ func (f *fleet) runImpostor(forged *tls.Certificate) {
 		}
 		return abruptConn{tls.Client(conn, hostile), conn}, nil
 	}
-	cfg.hooks().Now = func() time.Duration { return time.Hour + time.Since(f.began) }
-	cfg.hooks().NewMutex = testbed.NewMutex
+	cfg.inputs().Now = func() time.Duration { return time.Hour + time.Since(f.began) }
+	cfg.inputs().NewMutex = testbed.NewMutex
 	n, err := Start(cfg)
 	if err != nil {
 		f.t.Fatal(err)

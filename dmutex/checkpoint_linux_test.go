@@ -184,7 +184,7 @@ func (s *site) runStandalone(disk statedir.Disk) *Node {
 	s.stop("a")
 	return s.start("a", func(c *Config) {
 		s.settings("run", "a", "a")(c)
-		c.Role, c.hooks().Disk = RoleStandalone, disk
+		c.Role, c.inputs().Disk = RoleStandalone, disk
 	})
 }
 
@@ -294,7 +294,7 @@ func TestMemberRenewsNoLeaseWhileACheckpointRemains(t *testing.T) {
 		if err := w.node(1).Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		w.start("n01", func(c *Config) { c.hooks().Disk = withFault(c.hooks().Disk, keepsCheckpoint) })
+		w.start("n01", func(c *Config) { c.inputs().Disk = withFault(c.inputs().Disk, keepsCheckpoint) })
 		time.Sleep(testTTL * 2 / 3)
 		w.net.SetOffline("edge", true)
 		resumed := w.restart("n01")
@@ -328,7 +328,7 @@ func TestMemberSavesNoCheckpointBeforeItsLeaseTTLIsWritten(t *testing.T) {
 		s.ttl = 3 * testTTL
 		s.start("a", func(c *Config) {
 			s.settings("run", "a", "a")(c)
-			c.hooks().Disk = withFault(s.disk("a"), func(op, name string) error {
+			c.inputs().Disk = withFault(s.disk("a"), func(op, name string) error {
 				if op == "write" && name != draftFile {
 					return syscall.EIO
 				}

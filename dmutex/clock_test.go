@@ -16,7 +16,7 @@ func TestLeasesIgnoreWallClocks(t *testing.T) {
 		var jump [3]atomic.Int64
 		for i, off := range []time.Duration{300 * time.Second, 0, -300 * time.Second} {
 			w.start(w.peers[i].Name, func(c *Config) {
-				c.hooks().Wall = func() time.Time { return time.Now().Add(off + time.Duration(jump[i].Load())) }
+				c.inputs().Wall = func() time.Time { return time.Now().Add(off + time.Duration(jump[i].Load())) }
 			})
 		}
 		time.Sleep(4 * time.Second)
@@ -60,7 +60,7 @@ func TestMemberRejoinsAfterItsWallClockWasSetBack(t *testing.T) {
 		w.start("n01", nil)
 		w.start("n03", nil)
 		w.start("n02", func(c *Config) {
-			c.hooks().Wall = func() time.Time { return time.Now().Add(time.Hour) }
+			c.inputs().Wall = func() time.Time { return time.Now().Add(time.Hour) }
 		})
 		time.Sleep(2 * testTTL)
 		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))

@@ -17,7 +17,7 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 	for name, cut := range map[string]bool{"holder is connected": false, "holder is partitioned": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 7).withoutStateDirs().startWithSameTree()
+				w := newWorld(t, 7).withoutStateDirs().startAll()
 				defer w.close()
 				b := w.client("b")
 				held := w.holdByOnePath()
@@ -31,7 +31,7 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 					}
 				})
 				w.net.SetOffline("a", cut)
-				next := lockLater(t.Context(), b.Mutex("x"))
+				next := lockLater(t.Context(), b.Mutex(unrotated("x")))
 				var free time.Time
 				if cut {
 					free = lostAt(t, held, LossPartitioned)
@@ -51,7 +51,7 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 				}
 				mustUnlock(t, g.lease)
 				time.Sleep(2 * testTTL)
-				mustUnlock(t, mustLock(t, b.Mutex("x", WithLongHold())))
+				mustUnlock(t, mustLock(t, b.Mutex(unrotated("x"), WithLongHold())))
 				w.tap.watch(nil)
 				if abstained := granted.Sub(wiped); granted.IsZero() || abstained < testTTL*11/10 {
 					t.Errorf("n04 granted %v after its restart, want at least %v", abstained, testTTL*11/10)
@@ -65,7 +65,7 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 // are a majority, but must not grant the held lock. The README of minio/dsync describes this case.
 func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).withoutStateDirs().startWithSameTree()
+		w := newWorld(t, 7).withoutStateDirs().startAll()
 		defer w.close()
 		b := w.client("b")
 		for _, name := range []string{"n06", "n07"} {
@@ -73,17 +73,17 @@ func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
 		}
 		time.Sleep(testTTL)
 		held := w.holdByOnePath()
-		forgot := w.tap.granters("a", "x")[1:] // These are n04 and one of its descendants.
+		forgot := w.tap.granters("a", unrotated("x"))[1:] // These are n04 and one of its descendants.
 		if !slices.Contains(forgot, "n04") {
 			t.Fatalf("restarting %v, want the root among them", forgot)
 		}
 		for _, name := range forgot {
 			w.restart(name)
 		}
-		w.start("n06", sameTree)
-		w.start("n07", sameTree)
+		w.start("n06", nil)
+		w.start("n07", nil)
 		began := time.Now()
-		next := lockLater(t.Context(), b.Mutex("x"))
+		next := lockLater(t.Context(), b.Mutex(unrotated("x")))
 		// The three members that kept their state are no majority, so the lease ends. The restarted
 		// members do answer, so the reason is not a partition.
 		free := lostAt(t, held, LossExpired)
@@ -104,14 +104,14 @@ func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
 // The holder must eventually receive that grant, so that it survives the loss of another member.
 func TestHolderRegainsAGrantFromADeadWaiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startWithSameTree()
+		w := newWorld(t, 3).startAll()
 		defer w.close()
 		ttl := w.node(1).cfg.LeaseTTL
-		held := mustLock(t, w.client("holder").Mutex("x", WithLongHold()))
+		held := mustLock(t, w.client("holder").Mutex(unrotated("x"), WithLongHold()))
 		waiter := w.client("waiter")
 		w.crash("n02")
 		w.link("holder", "n02", false) // This lets the waiter's request arrive first.
-		w.start("n02", sameTree)
+		w.start("n02", nil)
 		time.Sleep(ttl * 3 / 2)
 		granted := make(chan string, 1)
 		w.tap.watch(func(m *node.Message) {
@@ -119,7 +119,7 @@ func TestHolderRegainsAGrantFromADeadWaiter(t *testing.T) {
 				granted <- m.To
 			}
 		})
-		go func() { _, _ = waiter.Mutex("x").Lock(t.Context()) }()
+		go func() { _, _ = waiter.Mutex(unrotated("x")).Lock(t.Context()) }()
 		if first := receive(t, granted); first != "waiter" {
 			t.Fatalf("the first grant went to %s", first)
 		}

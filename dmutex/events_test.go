@@ -85,7 +85,8 @@ func (l *eventLog) Fire(e *logrus.Entry) error {
 }
 
 // listening starts members whose events and log lines are recorded. Lines and events arrive on
-// different goroutines, so their order among each other is arbitrary.
+// different goroutines, so their order among each other is arbitrary. The root of the lock "port"
+// is n02.
 func listening(t *testing.T, members int) (*world, *eventLog) {
 	t.Helper()
 	l := &eventLog{}
@@ -93,7 +94,7 @@ func listening(t *testing.T, members int) (*world, *eventLog) {
 	log.SetOutput(io.Discard)
 	log.SetLevel(logrus.DebugLevel)
 	log.AddHook(l)
-	return newWorld(t, members).startEach(func(c *Config) { c.OnEvent, c.Logger = l.listener(c.Name), log; c.hooks().NoRotation = true }), l
+	return newWorld(t, members).startEach(func(c *Config) { c.OnEvent, c.Logger = l.listener(c.Name), log }), l
 }
 
 // containsInOrder reports whether want is a subsequence of got.
@@ -111,10 +112,10 @@ func TestEventsOfAHandoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, l := listening(t, 3)
 		defer w.close()
-		first := mustLock(t, w.node(1).Mutex("x", WithLabel("one")))
-		second := lockLater(t.Context(), w.node(3).Mutex("x"))
+		first := mustLock(t, w.node(1).Mutex("port", WithLabel("one")))
+		second := lockLater(t.Context(), w.node(3).Mutex("port"))
 		time.Sleep(time.Second)
-		if _, err := w.node(3).Mutex("x").TryLock(t.Context()); err == nil {
+		if _, err := w.node(3).Mutex("port").TryLock(t.Context()); err == nil {
 			t.Fatal("the lock has two holders")
 		}
 		mustUnlock(t, first)
@@ -128,13 +129,13 @@ func TestEventsOfAHandoff(t *testing.T) {
 			node, id string
 			want     []string
 		}{
-			{"n01", "", []string{"n01 started", "n01 requested x"}},
-			{"n01", requestID(first), []string{"n01 requested x"}},
-			{"n01", requestID(first), []string{"n01 acquired x \"one\" after 20ms", "n01 released x after 1.01s"}},
-			{"n03", requestID(next), []string{"n03 requested x"}},
-			{"n03", requestID(next), []string{"n03 failed x busy \"n01\"", "n03 released x after 0s"}},
-			{"n02", requestID(first), []string{"n02 granted x to n01", "n02 ended x of n01 released true"}},
-			{"n02", requestID(next), []string{"n02 queued x of n03 behind n01", "n02 granted x to n03", "n02 ended x of n03 released true"}},
+			{"n01", "", []string{"n01 started", "n01 requested port"}},
+			{"n01", requestID(first), []string{"n01 requested port"}},
+			{"n01", requestID(first), []string{"n01 acquired port \"one\" after 20ms", "n01 released port after 1.01s"}},
+			{"n03", requestID(next), []string{"n03 requested port"}},
+			{"n03", requestID(next), []string{"n03 failed port busy \"n01\"", "n03 released port after 0s"}},
+			{"n02", requestID(first), []string{"n02 granted port to n01", "n02 ended port of n01 released true"}},
+			{"n02", requestID(next), []string{"n02 queued port of n03 behind n01", "n02 granted port to n03", "n02 ended port of n03 released true"}},
 		} {
 			if got := l.of(c.node, c.id); !containsInOrder(got, c.want) {
 				t.Errorf("%s of %s: want %q in order, got %q", c.node, c.id, c.want, got)
@@ -148,12 +149,12 @@ func TestEventsOfLosses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, l := listening(t, 3)
 		defer w.close()
-		forced := mustLock(t, w.node(1).Mutex("x"))
+		forced := mustLock(t, w.node(1).Mutex("port"))
 		time.Sleep(time.Second)
-		if err := w.node(2).Mutex("x").ForceUnlock(t.Context(), UnlockRequest{LeaseID: forced.ID(), By: "ann"}); err != nil {
+		if err := w.node(2).Mutex("port").ForceUnlock(t.Context(), UnlockRequest{LeaseID: forced.ID(), By: "ann"}); err != nil {
 			t.Fatal(err)
 		}
-		cut := mustLock(t, w.node(1).Mutex("x", WithLongHold()))
+		cut := mustLock(t, w.node(1).Mutex("port", WithLongHold()))
 		time.Sleep(time.Second)
 		w.net.SetOffline("n01", true)
 		<-cut.Context().Done()
@@ -164,11 +165,11 @@ func TestEventsOfLosses(t *testing.T) {
 			node, id string
 			want     []string
 		}{
-			{"n01", requestID(forced), []string{`n01 lost x forced "ann"`}},
-			{"n02", requestID(forced), []string{"n02 ended x of n01 released true"}},
-			{"n02", requestID(forced), []string{`n02 forced x at n01 by "ann": <nil>`}},
-			{"n01", requestID(cut), []string{"n01 losing x [n02 n03]", `n01 lost x partitioned ""`}},
-			{"n02", requestID(cut), []string{"n02 granted x to n01", "n02 ended x of n01 session_expired true"}},
+			{"n01", requestID(forced), []string{`n01 lost port forced "ann"`}},
+			{"n02", requestID(forced), []string{"n02 ended port of n01 released true"}},
+			{"n02", requestID(forced), []string{`n02 forced port at n01 by "ann": <nil>`}},
+			{"n01", requestID(cut), []string{"n01 losing port [n02 n03]", `n01 lost port partitioned ""`}},
+			{"n02", requestID(cut), []string{"n02 granted port to n01", "n02 ended port of n01 session_expired true"}},
 			{"n02", "", []string{"n02 member_down n01", "n02 member_up n01"}},
 		} {
 			if got := l.of(c.node, c.id); !containsInOrder(got, c.want) {

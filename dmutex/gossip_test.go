@@ -10,7 +10,7 @@ import (
 
 func TestMembersDistinguishDownFromUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startEach(func(c *Config) { c.hooks().Gossip = true })
+		w := newWorld(t, 3).startEach(func(c *Config) { c.inputs().Gossip = true })
 		defer w.close()
 		setLink := func(up bool) {
 			w.link("n01", "n03", up)

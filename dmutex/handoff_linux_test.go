@@ -32,7 +32,7 @@ func (s *site) runOnBreakableDisk() (*breakableDisk, *Lease) {
 	s.stop("a")
 	a := s.start("a", func(c *Config) {
 		s.settings("run", "a", "abc")(c)
-		c.hooks().Disk = disk
+		c.inputs().Disk = disk
 	})
 	return disk, mustLock(s.t, a.Mutex("l", withTicket("t")))
 }
@@ -126,7 +126,7 @@ func TestHangingDiskDoesNotPauseTheNode(t *testing.T) {
 			s.stop("a")
 			a := s.start("a", func(c *Config) {
 				s.settings("run", "a", "abcde")(c)
-				c.hooks().Disk = disk
+				c.inputs().Disk = disk
 			})
 			s.do("kill de, wait")
 			var leases []*Lease

@@ -32,14 +32,14 @@ type moving struct {
 func (m *moving) start(name string, peers []Peer) *Node {
 	m.t.Helper()
 	cfg := insecureConfig()
-	cfg.Name, cfg.Peers, cfg.hooks().NoRotation = name, peers, true
+	cfg.Name, cfg.Peers = name, peers
 	cfg.LeaseTTL = 3 * time.Second // This is longer than any stall of a busy machine.
 	// The port is not ephemeral, so no other socket takes it after the member has moved.
 	cfg.Listen = freePeers(m.t, 1)[0].Addr
-	cfg.hooks().Lookup = m.lookup
+	cfg.inputs().Lookup = m.lookup
 	withStateDir(&cfg)
-	cfg.hooks().Disk = cmp.Or(m.disks[name], cfg.hooks().Disk)
-	m.disks[name] = cfg.hooks().Disk
+	cfg.inputs().Disk = cmp.Or(m.disks[name], cfg.inputs().Disk)
+	m.disks[name] = cfg.inputs().Disk
 	m.mu.Lock()
 	m.addrs[name] = cfg.Listen
 	m.mu.Unlock()
@@ -83,27 +83,27 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 		nodes[root] = m.start("n04", peers)
 		return old
 	}
-	mustUnlock(t, mustLock(t, nodes[0].Mutex("warm-up")))
+	mustUnlock(t, mustLock(t, nodes[0].Mutex(unrotated("warm-up"))))
 
 	// The member moves while it waits. Its old request must not block the new one.
-	held := mustLock(t, nodes[0].Mutex("x"))
+	held := mustLock(t, nodes[0].Mutex(unrotated("x")))
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	notified := make(chan status.Waiting, 16)
-	waiting := lockLater(ctx, nodes[root].Mutex("x", WithProgress(func(f status.Waiting) { notified <- f })))
+	waiting := lockLater(ctx, nodes[root].Mutex(unrotated("x"), WithProgress(func(f status.Waiting) { notified <- f })))
 	// The first notification may only name the members that have not answered yet.
 	for receive(t, notified).Holder != "n01" {
 	}
 	// After a third of the lease TTL, the waiter has yielded its grants to the holder.
 	testutil.Eventually(t, "the holder to have the grants of all members", func() bool {
-		l, err := nodes[0].Mutex("x").Inspect(ctx)
+		l, err := nodes[0].Mutex(unrotated("x")).Inspect(ctx)
 		return err == nil && len(l.Holders) == 1 && len(l.Holders[0].Granted) == len(peers)
 	})
 	old := move()
 	if g := receive(t, waiting); !errors.Is(g.err, ErrClosed) {
 		t.Errorf("the call of the node that moved: %v, want ErrClosed", g.err)
 	}
-	waiting = lockLater(ctx, nodes[root].Mutex("x"))
+	waiting = lockLater(ctx, nodes[root].Mutex(unrotated("x")))
 	if conn, err := net.Dial("tcp", old); err == nil {
 		conn.Close()
 		t.Errorf("the old address %s still accepts connections", old)
@@ -123,7 +123,7 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	moved = time.Now()
-	next := lockLater(ctx, nodes[1].Mutex("x"))
+	next := lockLater(ctx, nodes[1].Mutex(unrotated("x")))
 	move()
 	if err := context.Cause(g.lease.Context()); !errors.Is(err, ErrLost) {
 		t.Errorf("the lease of the previous process: %v, want it lost", err)
@@ -143,7 +143,7 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 	}
 	mustUnlock(t, second.lease)
 	testutil.Eventually(t, "all members to see n04 again", func() bool { return allSee(nodes, nodes[root]) })
-	mustUnlock(t, mustLock(t, nodes[root].Mutex("x")))
+	mustUnlock(t, mustLock(t, nodes[root].Mutex(unrotated("x"))))
 }
 
 // allSee reports whether the startup wait of the moved node is over, and all other nodes know its

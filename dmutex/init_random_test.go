@@ -196,7 +196,7 @@ func (f *foundings) launch(name string) {
 	disk := f.disk(name)
 	f.start(name, func(c *Config) {
 		f.settings("run", name, f.names)(c)
-		c.hooks().Disk = withFault(disk, func(string, string) error {
+		c.inputs().Disk = withFault(disk, func(string, string) error {
 			if state, _ := statedir.Peek(disk, name); state != nil {
 				f.noteFounders(state.Membership.Configuration)
 			}

@@ -264,10 +264,10 @@ func TestInspectionShowsTheNearestQuorum(t *testing.T) {
 		w := newWorld(t, 3)
 		defer w.close()
 		w.setDelays("n01", 9*oneWay, "n02") // n02 is the root.
-		w.startWithSameTree()
+		w.startAll()
 		want := func(from int, quorum, bypassed string, roundTrip time.Duration) {
 			t.Helper()
-			l := inspectLock(t, w.node(from), "x")
+			l := inspectLock(t, w.node(from), unrotated("x"))
 			if fmt.Sprint(l.Quorum) != quorum || fmt.Sprint(l.Bypassed) != bypassed || l.RoundTrip != status.Duration(roundTrip) {
 				t.Errorf("from node %d: got %v without %v in %v, want %s without %s in %v",
 					from, l.Quorum, l.Bypassed, time.Duration(l.RoundTrip), quorum, bypassed, roundTrip)

@@ -176,7 +176,7 @@ func TestLongHoldReturnsOnceAMajorityHasGranted(t *testing.T) {
 		defer w.close()
 		// Only the path n04, n02, n01 is near, which is a tree quorum but not a majority.
 		w.setDelays("n01", 3*oneWay, "n03", "n05", "n06", "n07")
-		m := w.startWithSameTree().node(1).Mutex("x", WithLongHold())
+		m := w.startAll().node(1).Mutex(unrotated("x"), WithLongHold())
 		ctx, cancel := context.WithTimeout(t.Context(), 3*oneWay)
 		defer cancel()
 		if _, err := m.Lock(ctx); !errors.Is(err, context.DeadlineExceeded) {

@@ -18,8 +18,8 @@ func TestCachedLockReadsTheClockThreeTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reads atomic.Int64
 		w := newWorld(t, 3).startEach(func(c *Config) {
-			now := c.hooks().Now
-			c.hooks().Now = func() time.Duration { reads.Add(1); return now() }
+			now := c.inputs().Now
+			c.inputs().Now = func() time.Duration { reads.Add(1); return now() }
 		})
 		defer w.close()
 		m := w.node(1).Mutex("L")

@@ -233,13 +233,13 @@ func TestWaiterWhoseSessionEndedDoesNotAcquire(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL, c.hooks().NoRotation = ttl, true })
+				w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL = ttl })
 				defer w.close()
 				a, b := w.client("a"), w.client("b")
-				held := mustLock(t, a.Mutex("x"))
+				held := mustLock(t, a.Mutex(unrotated("x")))
 				ctx, cancel := context.WithTimeout(t.Context(), 5*ttl)
 				defer cancel()
-				next := lockLater(ctx, b.Mutex("x"))
+				next := lockLater(ctx, b.Mutex(unrotated("x")))
 				time.Sleep(ttl)
 				expectWaiting(t, next, "a holds")
 				// From now on, b receives everything but its own messages are dropped.
@@ -269,7 +269,7 @@ func TestWaiterWhoseSessionEndedDoesNotAcquire(t *testing.T) {
 				t.Logf("grants sent to b: %d, its messages lost: %d", granted, w.tap.countLost())
 				w.tap.set(nil, nil)
 				time.Sleep(ttl)
-				mustUnlock(t, mustLock(t, b.Mutex("x")))
+				mustUnlock(t, mustLock(t, b.Mutex(unrotated("x"))))
 			})
 		})
 	}
@@ -282,7 +282,7 @@ func TestLossIsReportedBeforeTheReleaseIsSent(t *testing.T) {
 		var lease *Lease
 		released := 0
 		w.startEach(func(c *Config) {
-			c.hooks().Transport = sendSpy{c.hooks().Transport, func(m node.Message) {
+			c.inputs().Transport = sendSpy{c.inputs().Transport, func(m node.Message) {
 				if m.Type == node.MsgRelease && lease != nil {
 					released++
 					if lease.Context().Err() == nil {

@@ -15,14 +15,14 @@ import (
 // a lock needs only a tree quorum again.
 func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startWithSameTree()
+		w := newWorld(t, 7).startAll()
 		defer w.close()
-		held := mustLock(t, w.node(3).Mutex("held"))
+		held := mustLock(t, w.node(3).Mutex(unrotated("held")))
 		before, err := held.Token(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		free := mustLock(t, w.node(5).Mutex("free"))
+		free := mustLock(t, w.node(5).Mutex(unrotated("free")))
 		last, err := free.Token(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -33,7 +33,7 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 			w.crash(name)
 		}
 		begin := time.Now()
-		lease := mustLock(t, w.node(6).Mutex("free"))
+		lease := mustLock(t, w.node(6).Mutex(unrotated("free")))
 		if took := time.Since(begin); took > 3*time.Second {
 			t.Errorf("a free lock took %v with 4, 2 and 1 killed, want at most one lease TTL", took)
 		}
@@ -46,19 +46,19 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 			t.Errorf("the lease from a tree quorum ended with %v, want it to continue by majority", err)
 		}
 		mustUnlock(t, held)
-		again := mustLock(t, w.node(7).Mutex("held"))
+		again := mustLock(t, w.node(7).Mutex(unrotated("held")))
 		if token, err := again.Token(t.Context()); err != nil || token <= before {
 			t.Errorf("token %d, %v; want one above %d", token, err, before)
 		}
 		mustUnlock(t, again)
 
 		for _, name := range []string{"n04", "n02", "n01"} {
-			w.start(name, sameTree)
+			w.start(name, nil)
 		}
 		// Wait until the startup wait is over and all votes are for the tree again.
 		time.Sleep(12 * time.Second)
 		sent := lockMessages(slices.Collect(maps.Values(w.hosts.Running())))
-		mustUnlock(t, mustLock(t, w.node(7).Mutex("free")))
+		mustUnlock(t, mustLock(t, w.node(7).Mutex(unrotated("free"))))
 		time.Sleep(time.Second)
 		if got := lockMessages(slices.Collect(maps.Values(w.hosts.Running()))) - sent; got != 6 {
 			t.Errorf("a lock costs %d messages after the three returned, want 6", got)
@@ -71,9 +71,9 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 // majority acquires the lock.
 func TestDisjointPathAndMajorityNeverBothHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startWithSameTree()
+		w := newWorld(t, 7).startAll()
 		defer w.close()
-		small := mustLock(t, w.node(1).Mutex("x")) // The quorum is the path {4, 2, 1}.
+		small := mustLock(t, w.node(1).Mutex(unrotated("x"))) // The quorum is the path {4, 2, 1}.
 		split := func(up bool) {
 			for _, a := range []string{"n01", "n02", "n04"} {
 				for _, b := range []string{"n03", "n05", "n06", "n07"} {
@@ -84,7 +84,7 @@ func TestDisjointPathAndMajorityNeverBothHold(t *testing.T) {
 		split(false)
 		acquired := make(chan time.Time, 1)
 		go func() {
-			lease := mustLock(t, w.node(7).Mutex("x"))
+			lease := mustLock(t, w.node(7).Mutex(unrotated("x")))
 			acquired <- time.Now()
 			time.Sleep(20 * time.Second)
 			mustUnlock(t, lease)
@@ -96,10 +96,10 @@ func TestDisjointPathAndMajorityNeverBothHold(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if _, err := w.node(2).Mutex("x").Lock(ctx); !errors.Is(err, ErrNoQuorum) {
+		if _, err := w.node(2).Mutex(unrotated("x")).Lock(ctx); !errors.Is(err, ErrNoQuorum) {
 			t.Errorf("lock on the side without a majority: %v, want ErrNoQuorum", err)
 		}
 		split(true)
-		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
+		mustUnlock(t, mustLock(t, w.node(2).Mutex(unrotated("x"))))
 	})
 }

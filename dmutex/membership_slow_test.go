@@ -90,10 +90,10 @@ func TestStatusWarnsOfAMemberThatRunsTwice(t *testing.T) {
 	t.Parallel()
 	start, peers, disk := tcpStarter(t), freePeers(t, 3), new(statedir.Memory)
 	a := start("n01", peers[:2], nil)
-	b := start("n02", peers[:2], func(c *Config) { c.hooks().Disk = disk })
+	b := start("n02", peers[:2], func(c *Config) { c.inputs().Disk = disk })
 	mustInit(t, a)
 	lease := mustLock(t, b.Mutex("l"))
-	twin := start("n02", peers[:2], func(c *Config) { c.Listen, c.hooks().Disk = peers[2].Addr, disk.Copy() })
+	twin := start("n02", peers[:2], func(c *Config) { c.Listen, c.inputs().Disk = peers[2].Addr, disk.Copy() })
 	testutil.Eventually(t, "the warning", func() bool { return strings.Contains(strings.Join(a.Status().Warnings, ""), "n02 runs twice") })
 	if role := twin.Status().Membership.Role; role != status.RoleLearner {
 		t.Errorf("the copy is a %s, want a learner", role)

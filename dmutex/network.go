@@ -53,9 +53,9 @@ func newNetwork(n *Node, ownAddr string) *network {
 func (w *network) open() error {
 	cfg := &w.node.cfg
 	switch {
-	case cfg.hooks().Transport != nil:
-		w.transport = cfg.hooks().Transport
-		if err := w.transport.Start(w); err != nil || !cfg.hooks().Gossip {
+	case cfg.inputs().Transport != nil:
+		w.transport = cfg.inputs().Transport
+		if err := w.transport.Start(w); err != nil || !cfg.inputs().Gossip {
 			return err
 		}
 		return w.startGossip()
@@ -70,8 +70,8 @@ func (w *network) open() error {
 		Cluster:  cfg.Cluster,
 		Peers:    cfg.addresses(),
 		Port:     w.port,
-		Dial:     cfg.hooks().Dial,
-		Seed:     cfg.hooks().Seed,
+		Dial:     cfg.inputs().Dial,
+		Seed:     cfg.inputs().Seed,
 		Resolver: w.resolver,
 		TLS:      cfg.creds,
 		Watch:    w.refused,
@@ -128,7 +128,7 @@ func (w *network) resolveAndListen() error {
 	cfg := &w.node.cfg
 	saved := cfg.savedAddresses()
 	if cfg.Dial == nil {
-		w.resolver = transport.NewResolver(cfg.hooks().Lookup)
+		w.resolver = transport.NewResolver(cfg.inputs().Lookup)
 		w.resolver.Restore(saved)
 		w.refreshAddresses()
 	}
@@ -175,14 +175,14 @@ func (w *network) listen(addr string, saved addrcache.Cache) (err error) {
 		TLS:    cfg.creds,
 		Watch:  w.refused,
 		Failed: w.node.monitor.acceptFailed,
-		Lookup: cfg.hooks().Lookup,
-		Listen: cfg.hooks().Listen,
+		Lookup: cfg.inputs().Lookup,
+		Listen: cfg.inputs().Listen,
 	}
 	if cfg.Listener != nil {
 		w.port = transport.Serve(cfg.Listener, portConfig)
 		return nil
 	}
-	known := saved.ListenAddr(context.Background(), addr, cfg.hooks().Lookup, cfg.LeaseTTL/32)
+	known := saved.ListenAddr(context.Background(), addr, cfg.inputs().Lookup, cfg.LeaseTTL/32)
 	if known != addr {
 		if w.port, err = transport.Listen(known, portConfig); err == nil {
 			return nil
@@ -219,7 +219,7 @@ func (w *network) recheckHosts(cfg *Config, listen string) {
 	if !addrcache.NeedsLookup(listen) {
 		return
 	}
-	found, _ := cfg.hooks().Lookup(ctx, listen) // Without an answer there is nothing to compare.
+	found, _ := cfg.inputs().Lookup(ctx, listen) // Without an answer there is nothing to compare.
 	bound, _ := netip.ParseAddrPort(w.addr())
 	if len(found) > 0 && !slices.ContainsFunc(found, func(a netip.AddrPort) bool { return a.Addr() == bound.Addr() }) {
 		w.node.events.warn(fmt.Sprintf("this member listens on the saved address %s, but %s now resolves to %s: "+

@@ -100,6 +100,6 @@ func (n *Node) crowdedOut(cause error) error {
 // jittered returns a random time from d up to twice d, so that nodes that were refused together do
 // not return together.
 func (n *Node) jittered(d time.Duration) time.Duration {
-	random := rand.New(rand.NewPCG(n.cfg.hooks().Seed, uint64(n.now()))) //nolint:gosec // Jitter is not a secret.
+	random := rand.New(rand.NewPCG(n.cfg.inputs().Seed, uint64(n.now()))) //nolint:gosec // Jitter is not a secret.
 	return d + time.Duration(random.Int64N(int64(d)))
 }

@@ -31,7 +31,7 @@ func TestQuorumsCountUnreachableMembers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 7).startWithSameTree()
+				w := newWorld(t, 7).startAll()
 				defer w.close()
 				a := w.client("a")
 				for _, m := range cut {
@@ -43,17 +43,17 @@ func TestQuorumsCountUnreachableMembers(t *testing.T) {
 				go func() {
 					defer close(done)
 					for range visits {
-						if err := visit(context.Background(), r, a.Mutex("x"), time.Millisecond); err != nil {
+						if err := visit(context.Background(), r, a.Mutex(unrotated("x")), time.Millisecond); err != nil {
 							t.Errorf("a: %v", err)
 						}
 					}
 				}()
 				byMajority := 0
 				for range visits {
-					lease := mustLock(t, b.Mutex("x"))
+					lease := mustLock(t, b.Mutex(unrotated("x")))
 					leave := r.Enter("b")
 					var by quorum.Set
-					for _, m := range w.tap.granters("b", "x") {
+					for _, m := range w.tap.granters("b", unrotated("x")) {
 						if slices.Contains(cut, m) {
 							t.Fatalf("b holds by %s, which it does not reach", m)
 						}
@@ -100,7 +100,7 @@ func TestLocksWorkDuringPartialPartitions(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, c.members).startWithSameTree()
+				w := newWorld(t, c.members).startAll()
 				defer w.close()
 				set := func(see func(a, b, n int) bool) {
 					for a := range c.members {
@@ -114,7 +114,7 @@ func TestLocksWorkDuringPartialPartitions(t *testing.T) {
 					nodes = append(nodes, w.node(i+1))
 				}
 				r := testutil.NewResource(t)
-				stop := visitors(t, r, "x", 300*time.Millisecond, 10*time.Second, nodes...)
+				stop := visitors(t, r, unrotated("x"), 300*time.Millisecond, 10*time.Second, nodes...)
 				time.Sleep(5 * time.Second)
 				var broken, whole time.Duration
 				inBroken := 0
@@ -219,13 +219,13 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 // In minio/minio#5092, one machine that was powered off stalled all others for minutes.
 func TestSilentMemberCostsOneTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startWithSameTree()
+		w := newWorld(t, 7).startAll()
 		defer w.close()
 		n := w.node(3) // This leaf requests grants from n02 and from the root n04.
 		locks := func(count int) (took []time.Duration) {
 			for i := range count {
 				begin := time.Now()
-				mustUnlock(t, mustLock(t, n.Mutex(fmt.Sprint(i))))
+				mustUnlock(t, mustLock(t, n.Mutex(unrotated(fmt.Sprint(i)))))
 				took = append(took, time.Since(begin))
 				time.Sleep(oneWay)
 			}
@@ -236,7 +236,7 @@ func TestSilentMemberCostsOneTimeout(t *testing.T) {
 		for _, gone := range []string{"n04", "n02"} {
 			w.net.SetOffline(gone, true)
 			begin := time.Now()
-			mustUnlock(t, mustLock(t, n.Mutex("first")))
+			mustUnlock(t, mustLock(t, n.Mutex(unrotated("first"))))
 			first := time.Since(begin)
 			time.Sleep(max(0, 2*time.Second-time.Since(begin)))
 			after := locks(1000)
@@ -290,8 +290,8 @@ func TestWaitingWithoutAQuorumIsIdle(t *testing.T) {
 		var reads atomic.Int64 // Each step of the loop reads the clock once.
 		for _, p := range w.peers {
 			w.start(p.Name, func(c *Config) {
-				if now := c.hooks().Now; p.Name == "n01" {
-					c.hooks().Now = func() time.Duration { reads.Add(1); return now() }
+				if now := c.inputs().Now; p.Name == "n01" {
+					c.inputs().Now = func() time.Duration { reads.Add(1); return now() }
 				}
 			})
 		}

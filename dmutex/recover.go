@@ -40,7 +40,7 @@ func Recover(cfg Config, confirm func(status.Recovery) bool) error {
 		return inField("StateDir", errors.New("only a member with a state directory can recover a cluster: "+
 			"use the settings of such a member"))
 	}
-	*cfg.hooks() = cfg.hooks().WithDefaults()
+	*cfg.inputs() = cfg.inputs().WithDefaults()
 	disk := cfg.disk()
 	errEmpty := fmt.Errorf("%s holds no configuration of a cluster: "+
 		"recover on a member that has kept its state directory, or copy a backup into this one", disk.Path(""))
@@ -75,7 +75,7 @@ func (c *Config) describeRecovery(store *statedir.Store) status.Recovery {
 		CaughtUp:   wallTime(store.Values.CaughtUp),
 		SetAside:   statedir.SetAsideLogs(store.Disk),
 	}
-	now := c.hooks().Wall().UnixNano()
+	now := c.inputs().Wall().UnixNano()
 	for _, record := range store.Values.Records {
 		expired := record.Expires != 0 && record.Expires <= now
 		switch {
@@ -114,11 +114,11 @@ func (c *Config) checkSurvivor(found *status.Recovery, contact string) error {
 // writeRecovery makes the member the only voter.
 func (c *Config) writeRecovery(store *statedir.Store) error {
 	state := store.State
-	random := c.hooks().Seed
+	random := c.inputs().Seed
 	if store.Origin == statedir.Copied { // A copy is a new member, but it knows the cluster and its tokens.
 		state.Membership.Directory = random
 	}
-	recovered, err := state.Recover(c.Name, c.hooks().Wall().UnixNano(), random)
+	recovered, err := state.Recover(c.Name, c.inputs().Wall().UnixNano(), random)
 	if err != nil {
 		return err
 	}

@@ -177,10 +177,10 @@ func TestLeaseIsFreshAfterALongWait(t *testing.T) {
 // In redisson/redisson#775, one failed renewal ended all further renewals.
 func TestRenewalsContinueAfterFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startWithSameTree()
+		w := newWorld(t, 7).startAll()
 		defer w.close()
 		held := w.holdByOnePath()
-		quorum := w.tap.granters("a", "x")
+		quorum := w.tap.granters("a", unrotated("x"))
 		cut := func(round int, lost bool) {
 			if round%2 == 1 { // Partition the holder from all members, now that it has spare grants.
 				w.net.SetOffline("a", lost)
@@ -215,12 +215,12 @@ func TestRenewalsContinueAfterFailures(t *testing.T) {
 // Remaining must not lag behind the core.
 func TestDeadlineThatDependsOnVotesIsCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startWithSameTree()
+		w := newWorld(t, 7).startAll()
 		defer w.close()
 		for _, name := range []string{"n04", "n02", "n01"} {
 			w.crash(name)
 		}
-		lease := mustLock(t, w.node(6).Mutex("x"))
+		lease := mustLock(t, w.node(6).Mutex(unrotated("x")))
 		time.Sleep(10 * oneWay) // Until now, the votes were only renewed at the slower rate of a waiter.
 		least := time.Hour
 		for range 4000 {

@@ -96,7 +96,7 @@ func TestNodesConnectThroughAProxy(t *testing.T) {
 	peers, _ := ParsePeers([]string{"n01=n01.invalid", "n02=n02.invalid", "n03=n03.invalid"})
 	behindProxy := func(c *Config) {
 		c.Credentials, c.Dial = fleetSecret(), p.dial
-		c.hooks().Lookup = func(_ context.Context, addr string) ([]netip.AddrPort, error) {
+		c.inputs().Lookup = func(_ context.Context, addr string) ([]netip.AddrPort, error) {
 			t.Errorf("%s has looked up %s", c.Name, addr)
 			return nil, errors.ErrUnsupported
 		}
@@ -281,7 +281,7 @@ func TestPortThatTheProgramHasTakenIsExplained(t *testing.T) {
 // withLateAddress returns the configuration of n0 on a machine that has its address once up is set.
 func (f *fleet) withLateAddress(up *atomic.Bool) Config {
 	cfg := Config{Name: "n0", Credentials: fleetSecret()}
-	cfg.hooks().Listen = func(network, addr string) (net.Listener, error) {
+	cfg.inputs().Listen = func(network, addr string) (net.Listener, error) {
 		if !up.Load() {
 			return nil, &net.OpError{Op: "listen", Net: network, Err: syscall.EADDRNOTAVAIL}
 		}

@@ -94,8 +94,8 @@ func TestFailedStartReturnsWhileMessagesArrive(t *testing.T) {
 		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
 		cfg.Name, cfg.Peers = "a", []Peer{{"a", "a:1"}}
-		cfg.hooks().Transport = &flooded{delivered: make(chan struct{})}
-		cfg.hooks().NewMutex = testbed.NewMutex
+		cfg.inputs().Transport = &flooded{delivered: make(chan struct{})}
+		cfg.inputs().NewMutex = testbed.NewMutex
 		if _, err := Start(cfg); !errors.Is(err, errNoStart) {
 			t.Errorf("Start: %v, want %v", err, errNoStart)
 		}

@@ -118,7 +118,7 @@ func (n *Node) membersTime() (now time.Time, failure value.Failure) {
 	var nanoseconds int64
 	n.step(func(l *loop) { nanoseconds, failure = l.core.Values().Time(l.now) })
 	if failure != 0 {
-		return n.cfg.hooks().Wall(), failure
+		return n.cfg.inputs().Wall(), failure
 	}
 	return time.Unix(0, nanoseconds), 0
 }

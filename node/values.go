@@ -96,7 +96,7 @@ func (n *Node) startValues(cfg *Config) {
 		Name:       cfg.Name,
 		TTL:        int64(n.timing.ttl),
 		Pace:       int64(n.timing.pace),
-		ClockError: int64(cfg.clockError()),
+		ClockError: int64(n.cfg.Limits.ClockError),
 		Limit:      n.cfg.Limits.Values,
 		Seed:       cfg.seed(),
 		Durable:    n.disk.present,

@@ -26,7 +26,7 @@ func valueCluster(tb testing.TB, n int) *cluster {
 func mutatedValueCluster(tb testing.TB, n int, bug string) *cluster {
 	tb.Helper()
 	c := emptyClusterWith(tb, n, func(cfg *Config) {
-		cfg.ClockError, cfg.Limits.Values = clockError, 300
+		cfg.Limits.ClockError, cfg.Limits.Values = clockError, 300
 		mutant.Enable(cfg, bug)
 	})
 	c.run(2 * oneT)

@@ -11,9 +11,9 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/internal/hidden"
+	"github.com/treequorum/dmutex/dmutex/internal/inputs"
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
-	"github.com/treequorum/dmutex/dmutex/internal/testhook"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
@@ -239,8 +239,8 @@ func (c *Cluster) disk(name string) *statedir.Memory {
 
 // start starts a node and points the relays to its address.
 func (c *Cluster) start(name string) (*dmutex.Node, error) {
-	n, err := c.hosts.Start(name, func(hooks testhook.Hooks) (*dmutex.Node, error) {
-		return dmutex.Start(c.config(name, hooks))
+	n, err := c.hosts.Start(name, func(in inputs.Node) (*dmutex.Node, error) {
+		return dmutex.Start(c.config(name, in))
 	})
 	if err != nil {
 		return nil, fmt.Errorf("dmutextest: start %s: %w", name, err)
@@ -251,7 +251,7 @@ func (c *Cluster) start(name string) (*dmutex.Node, error) {
 	return n, nil
 }
 
-func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
+func (c *Cluster) config(name string, in inputs.Node) dmutex.Config {
 	cfg := dmutex.Config{LeaseTTL: time.Second}
 	if c.opts.Config != nil {
 		cfg = c.opts.Config(name)
@@ -282,12 +282,12 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 			c.disks[name] = new(statedir.Memory)
 		}
 		cfg.StateDir = statedir.MemoryPath
-		hooks.Disk = c.disks[name]
+		in.Disk = c.disks[name]
 	}
 	if offset := c.opts.ClockOffsets[name]; offset != 0 {
-		hooks.Wall = func() time.Time { return time.Now().Add(offset) }
+		in.Wall = func() time.Time { return time.Now().Add(offset) }
 	}
-	*hidden.Of(&cfg) = hooks
+	*hidden.Of(&cfg) = in
 	return cfg
 }
 

@@ -15,9 +15,10 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/internal/hidden"
+	"github.com/treequorum/dmutex/dmutex/internal/inputs"
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
-	"github.com/treequorum/dmutex/dmutex/internal/testhook"
+	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -172,7 +173,7 @@ type Process struct {
 // Configure makes a node use the network, the clocks and the disk of this process. It keeps the
 // state directory on the machine's disk if cfg.StateDir is not empty. A process runs one node.
 func (p *Process) Configure(cfg *dmutex.Config) {
-	hooks := testhook.Hooks{
+	in := inputs.Node{
 		Now:      p.Now,
 		Wall:     p.wall,
 		Seed:     p.seed,
@@ -184,17 +185,17 @@ func (p *Process) Configure(cfg *dmutex.Config) {
 		},
 	}
 	limits := p.machine.Limits
-	hooks.ClockError = limits.ClockError
-	hooks.Limits.Calls = limits.Calls
-	hooks.Limits.Queue = limits.Queue
-	hooks.Limits.Values = limits.Values
-	hooks.Limits.SavedGrants = limits.Grants
-	hooks.Limits.TokenReserve = limits.Tokens
-	hooks.Limits.HighWaterMarks = limits.Marks
+	in.Limits.ClockError = node.Duration(limits.ClockError)
+	in.Limits.Calls = limits.Calls
+	in.Limits.Queue = limits.Queue
+	in.Limits.Values = limits.Values
+	in.Limits.SavedGrants = limits.Grants
+	in.Limits.TokenReserve = limits.Tokens
+	in.Limits.HighWaterMarks = limits.Marks
 	if cfg.StateDir != "" {
-		hooks.Disk = p.openDisk()
+		in.Disk = p.openDisk()
 	}
-	*hidden.Of(cfg) = hooks
+	*hidden.Of(cfg) = in
 }
 
 // Now is like [Machine.Now], but the clock does not advance while the process is paused.

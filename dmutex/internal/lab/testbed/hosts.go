@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/testhook"
+	"github.com/treequorum/dmutex/dmutex/internal/inputs"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -51,21 +51,21 @@ func NewHosts[N Node](net *Network, seed uint64) *Hosts[N] {
 	return h
 }
 
-// Start calls start, which must start the named node with the given hooks. The previous node of
+// Start calls start, which must start the named node with the given inputs. The previous node of
 // that name must have stopped.
-func (h *Hosts[N]) Start(name string, start func(testhook.Hooks) (N, error)) (N, error) {
-	hooks := testhook.Hooks{Seed: h.seed.Add(1), Crash: make(chan struct{})}
+func (h *Hosts[N]) Start(name string, start func(inputs.Node) (N, error)) (N, error) {
+	in := inputs.Node{Seed: h.seed.Add(1), Crash: make(chan struct{})}
 	if h.net != nil {
-		hooks.Transport = h.net.Join(name)
-		hooks.Now = h.now
+		in.Transport = h.net.Join(name)
+		in.Now = h.now
 	}
-	n, err := start(hooks)
+	n, err := start(in)
 	if err != nil {
 		return n, err
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.processes[name] = process[N]{node: n, crash: hooks.Crash}
+	h.processes[name] = process[N]{node: n, crash: in.Crash}
 	return n, nil
 }
 

@@ -99,9 +99,9 @@ func (p *process) coreConfig() node.Config {
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
 		Standalone:  s.opt.standalone(),
 		Limits:      s.opt.Limits,
-		ClockError:  s.opt.Values.ClockError,
 		Tracer:      tracer{p},
 	}
+	cfg.Limits.ClockError = s.opt.Values.ClockError
 	mutant.Enable(&cfg, s.opt.Mutant)
 	used := p.disk.directory() != 0 || p.configuration() != nil
 	needsDirectory := used || slices.Contains(p.config.peers, p.name)

@@ -1,6 +1,7 @@
-// Package testhook lets tests replace the clock, the network and other inputs of a node. It is
-// internal so that no program can crash its node or replace its clock by accident.
-package testhook
+// Package inputs lists what a node takes from its machine: the clocks, the network, the disk and
+// randomness. A simulated machine supplies its own. The package is internal so that no program can
+// crash its node or replace its clock by accident.
+package inputs
 
 import (
 	"context"
@@ -17,9 +18,9 @@ import (
 	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
 
-// Hooks replace the inputs of a node. A zero field selects the production behavior. The hooks
-// are the hidden field of a dmutex.Config.
-type Hooks struct {
+// Node holds the inputs of a node. A zero field selects the input of the real machine. It is the
+// hidden field of a dmutex.Config.
+type Node struct {
 	// Now reads the clock on which leases expire.
 	Now func() time.Duration
 	// Wall reads the wall clock.
@@ -46,31 +47,27 @@ type Hooks struct {
 
 	// Limits replaces the default limits of the core.
 	Limits node.Limits
-	// ClockError replaces the error of wall clocks that the core tolerates.
-	ClockError time.Duration
-	// NoRotation gives all locks the same tree.
-	NoRotation bool
 }
 
-// WithDefaults returns a copy of h in which the zero fields have their production values.
-func (h Hooks) WithDefaults() Hooks {
-	if h.Now == nil {
-		h.Now = leaseclock.Now
+// WithDefaults returns a copy of in whose zero fields are filled from the real machine.
+func (in Node) WithDefaults() Node {
+	if in.Now == nil {
+		in.Now = leaseclock.Now
 	}
-	if h.Wall == nil {
-		h.Wall = time.Now
+	if in.Wall == nil {
+		in.Wall = time.Now
 	}
-	if h.Lookup == nil {
-		h.Lookup = addrcache.SystemLookup
+	if in.Lookup == nil {
+		in.Lookup = addrcache.SystemLookup
 	}
-	if h.NewMutex == nil {
-		h.NewMutex = func() sync.Locker { return new(sync.Mutex) }
+	if in.NewMutex == nil {
+		in.NewMutex = func() sync.Locker { return new(sync.Mutex) }
 	}
-	if h.Seed == 0 {
-		h.Seed = rand.Uint64()
+	if in.Seed == 0 {
+		in.Seed = rand.Uint64()
 	}
-	if h.Crash == nil {
-		h.Crash = make(chan struct{})
+	if in.Crash == nil {
+		in.Crash = make(chan struct{})
 	}
-	return h
+	return in
 }
