@@ -69,6 +69,7 @@ linters:
             - github.com/treequorum/dmutex/node/lab/geo
             - github.com/treequorum/dmutex/node/lab/simcmd
             - github.com/treequorum/dmutex/node/lab/testseed
+            - github.com/treequorum/dmutex/node/lab/testsize
             - github.com/treequorum/dmutex/transport/x/advice
             - github.com/treequorum/dmutex/transport/x/async
             - github.com/treequorum/dmutex/dmutex/x/durable

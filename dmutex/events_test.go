@@ -16,6 +16,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // eventLog collects events as lines of the form "NODE KIND DETAILS".
@@ -260,7 +261,7 @@ func TestCloseDeliversQueuedEvents(t *testing.T) {
 
 // Without a logger and without OnEvent, a node does not build events.
 func TestEventsAreNotBuiltWithoutAListener(t *testing.T) {
-	if underRace {
+	if testsize.Race {
 		t.Skip("the race detector allocates")
 	}
 	const want = 12 // for Lock and Unlock on a standalone node

@@ -17,6 +17,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport"
 )
 
@@ -325,6 +326,7 @@ func (c *clinic) wantPassing() {
 
 // In the middle of a change, the disks leave some members at the previous configuration.
 func TestStatusIsTrueIfDisksFailDuringAChange(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for _, peers := range []string{"abcd", "ab"} {
 		for delay := 4 * oneWay; delay <= 8*oneWay; delay += oneWay {
 			atClinic(t, func(c *clinic) {
@@ -354,6 +356,7 @@ func TestNoLockIsAvailableWhileAMajorityStarts(t *testing.T) {
 }
 
 func TestStatusNamesAFullStore(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	atClinic(t, func(c *clinic) {
 		c.do("found ab ab, client x ab, wait, stop a")
 		preload(t, c.disk("a"), "a", node.DefaultLimits().Values, "v")
@@ -413,7 +416,7 @@ func TestEveryDiskErrorFitsIntoAMessage(t *testing.T) {
 
 // The status is true under any combination of faults, and passing after their repair.
 func TestStatusIsTrueUnderRandomFaults(t *testing.T) {
-	for seed := range uint64(12) {
+	for seed := range testsize.Of[uint64](2, 12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			atClinic(t, func(c *clinic) { c.suffer(rand.New(rand.NewPCG(seed, 0))) })
 		})

@@ -15,9 +15,14 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 var volume = flag.Int("volume", 1, "multiplies the number of rounds of the long tests")
+
+// fullSize reports whether long tests run all their rounds. They never do so under the race
+// detector, which needs few rounds to find a race.
+const fullSize = testsize.Full && !testsize.Race
 
 // scaled returns the number of rounds for a long test that has n rounds at full size.
 func scaled(n int) int {
@@ -27,7 +32,10 @@ func scaled(n int) int {
 	return n * *volume
 }
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testsize.CollectRarely()
+	goleak.VerifyTestMain(m)
+}
 
 // lockResult is the result of a Lock call, and the time at which the call returned.
 type lockResult struct {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // survivedOutage is the outage that a lease survives with the default configuration.
@@ -70,7 +71,7 @@ func hiccups(w *world, holder *Node, others []string) map[string]func() {
 
 // Enough locks are held that some have no tree quorum while members are down.
 func TestLeasesSurviveHiccupsWhileAMajorityIsUp(t *testing.T) {
-	for _, size := range []struct{ members, down int }{{3, 0}, {3, 1}, {5, 2}} {
+	for _, size := range testsize.First(1, []struct{ members, down int }{{3, 1}, {3, 0}, {5, 2}}) {
 		for _, holder := range []string{"n01", "edge"} {
 			for fault := range hiccups(nil, nil, nil) {
 				t.Run(fmt.Sprintf("%d of %d down, %s holds, %s", size.down, size.members, holder, fault), func(t *testing.T) {
@@ -183,6 +184,7 @@ func slowestCalls(t *testing.T, ttl time.Duration, caller string, dies bool) map
 }
 
 func TestDefaultTTLSlowsDownNoCall(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for _, caller := range []string{"n01", "edge"} {
 		for _, dies := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, a member dies: %v", caller, dies), func(t *testing.T) {

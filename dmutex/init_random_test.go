@@ -15,10 +15,11 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/node/lab/testseed"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/node/membership"
 )
 
-var initSeeds = flag.Int("init-seeds", 6, "the number of seeds of TestInitNeverFoundsTwoClusters")
+var initSeeds = flag.Int("init-seeds", testsize.Of(2, 6), "the number of seeds of TestInitNeverFoundsTwoClusters")
 
 // Calls of Init on any members race with wipes, crashes, partitions and full disks. The checker
 // reads the state directories before each step, so it sees every cluster that has ever existed:

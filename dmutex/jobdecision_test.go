@@ -12,6 +12,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // march returns a time such as "4 03:00" in March 2027, in UTC unless an offset follows.
@@ -214,6 +215,7 @@ func cronYear(zone *time.Location, fires func(reading time.Time) bool) (ticks []
 // Three hosts call at each tick, and a late one calls just before the next tick. The job must run
 // once for each tick. It must be overdue only if a tick and the whole period after it have no run.
 func TestYearOfCronTicks(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	at := func(r time.Time, hour, minute int) bool { return r.Hour() == hour && r.Minute() == minute }
 	for expression, fires := range map[string]func(time.Time) bool{
 		"0 3 * * 1-5":   func(r time.Time) bool { return at(r, 3, 0) && r.Weekday()%6 != 0 },

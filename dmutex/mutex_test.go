@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestLockPassesBetweenNodesInTwoOneWayDelays(t *testing.T) {
@@ -42,6 +43,7 @@ func TestLockPassesBetweenNodesInTwoOneWayDelays(t *testing.T) {
 
 // In knative/pkg#1835, a failover took more than 20 seconds after a clean release.
 func TestHandoffTimeDoesNotDependOnTheLeaseTTL(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for _, rtt := range []time.Duration{0, 50 * time.Millisecond, 150 * time.Millisecond} {
 		t.Run(rtt.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func fail(context.Context, *dmutex.Lease) error { return io.EOF }
@@ -166,7 +167,7 @@ func TestDelayEndsWhenItsFailureIsNoLongerTheLatestRun(t *testing.T) {
 // The job always fails on n01, whose four callers arrive first (dkron-io/dkron#1585). It may have
 // failed once on the healthy host before.
 func TestHostThatHasFailedLetsAnotherGoFirst(t *testing.T) {
-	for _, delay := range []time.Duration{0, -1, 5 * time.Second, 1 << 62} {
+	for _, delay := range testsize.First(1, []time.Duration{0, -1, 5 * time.Second, 1 << 62}) {
 		for i, link := range []time.Duration{time.Millisecond, 150 * time.Millisecond, 20 * time.Millisecond, 100 * time.Millisecond} {
 			failedBefore := i / 2
 			t.Run(fmt.Sprint(delay, " ", link), func(t *testing.T) {

@@ -4,6 +4,7 @@ package dmutex
 
 import (
 	"flag"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +22,7 @@ func TestFullStoreStartsAndTransfers(t *testing.T) {
 	if !*fullStore {
 		t.Skip("this test needs -full-store")
 	}
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // TestMain assumes a small heap.
 	start, peers, count := tcpStarter(t), freePeers(t, 4), node.DefaultLimits().Values
 	members := make([]*Node, 3)
 	for i := range members {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // trafficCase is a workload for five members, of which e may be faulty.
@@ -104,6 +105,7 @@ func trafficCases() []trafficCase {
 
 // Stored values may add a tenth of the idle traffic to that of the same workload without them.
 func TestStoredValuesAddLittleTraffic(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	sizes := []int{10_000}
 	if fullSize {
 		sizes = append(sizes, 99_000)

@@ -1,6 +1,10 @@
 package node
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
+)
 
 // A timestamp is never behind one that the node has seen. It stays close to the wall time while the
 // clocks agree.
@@ -104,6 +108,7 @@ func TestR31_OneMessageStopsNoClock(t *testing.T) {
 // Clients and a minority of members take their turns normally even if their wall clocks are wrong
 // by decades.
 func TestR31_ClocksDecadesOff(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	const decades = 40 * int64(year)
 	for what, off := range map[string]map[string]int64{
 		"a and x boot in 1970":   {"a": -decades, "x": -decades},

@@ -1,10 +1,10 @@
 package node
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"strings"
 	"testing"
 
@@ -218,8 +218,9 @@ func (c *cluster) post(m Message) {
 }
 
 func (c *cluster) fly(m Message) {
-	c.flight = append(c.flight, flying{c.now.Add(c.delay), m})
-	slices.SortStableFunc(c.flight, func(a, b flying) int { return cmp.Compare(a.at, b.at) })
+	at := c.now.Add(c.delay)
+	later := sort.Search(len(c.flight), func(i int) bool { return c.flight[i].at > at })
+	c.flight = slices.Insert(c.flight, later, flying{at, m})
 }
 
 // free delivers the selected held-back messages in reverse order.

@@ -3,6 +3,8 @@ package node
 import (
 	"fmt"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // loseReleases loses all Releases that f causes within a few round trips.
@@ -156,6 +158,7 @@ func TestR8_WaiterElsewhereHidesNoLostRelease(t *testing.T) {
 
 // The search among many held locks is paced, and it stops when the lost Release has been found.
 func TestR8_CostOfALostRelease(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	const locks = maxRepeated + 50
 	c := readyCluster(t, 3, nil)
 	c.lying = true // Checking all holders after each step would take many seconds.

@@ -3,6 +3,8 @@ package node
 import (
 	"fmt"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // longTTL is a TTL above MaxPace.
@@ -32,7 +34,7 @@ func (c *cluster) timeToAcquire(name string, opt CallOptions) Duration {
 }
 
 func TestLongTTLDelaysNoCallAfterTheDeathOfAMember(t *testing.T) {
-	for _, members := range []int{3, 5} {
+	for _, members := range testsize.First(1, []int{3, 5}) {
 		for _, victim := range letters(members) {
 			for _, opt := range []CallOptions{{}, {LongHold: true}, {Token: true}, {Try: true, Limit: 2}} {
 				t.Run(fmt.Sprintf("%d %s %+v", members, victim, opt), func(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/node/value"
 )
 
@@ -87,7 +88,7 @@ func TestR71_ClientWithoutQuorumDoesNotRest(t *testing.T) {
 
 func TestR71_FirstLockTakesOneRoundTrip(t *testing.T) {
 	const roundTrip = 20 * Millisecond
-	for _, n := range []int{1, 3, 5, 7} {
+	for _, n := range testsize.First(2, []int{1, 3, 5, 7}) {
 		for _, opt := range []CallOptions{
 			{}, {Try: true}, {Token: true}, {LongHold: true}, {LongHold: true, Token: true}, {Shared: true}, {Limit: 3},
 		} {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 const shortTTL = oneT / 10
@@ -78,7 +80,7 @@ func TestR72_OtherLeasesOfTheNodeKeepTheirTTLs(t *testing.T) {
 }
 
 func TestR72_ShortLeaseSurvivesTheCrashOfAnyMember(t *testing.T) {
-	for members := 3; members <= 9; members++ {
+	for members := 3; members <= testsize.Of(4, 9); members++ {
 		for _, victim := range letters(members) {
 			t.Run(fmt.Sprint(members, victim), func(t *testing.T) {
 				c := clusterWithClient(t, members)

@@ -3,6 +3,8 @@ package node
 import (
 	"maps"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // messagesPerTTL runs the cluster, and returns how many messages of each type each member has sent
@@ -38,7 +40,7 @@ func checkTraffic(t *testing.T, role string, counts map[MessageType]float64, lim
 // Five members elect a leader, and each of them watches the lock. The numbers of messages per lease
 // TTL must not grow with the TTL, so that a longer TTL saves traffic in proportion.
 func TestCost_TrafficOfAnElection(t *testing.T) {
-	for _, ttl := range []Duration{10 * Second, longTTL, 60 * Second} {
+	for _, ttl := range testsize.First(1, []Duration{longTTL, 10 * Second, 60 * Second}) {
 		c := emptyClusterWith(t, 5, func(cfg *Config) { cfg.LeaseTTL = ttl })
 		c.run(4 * ttl)
 		checkTraffic(t, "an idle member", c.messagesPerTTL(ttl)["a"], 64)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/node/lab/mutant"
 	"github.com/treequorum/dmutex/node/lab/mutant/mutanttest"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
 )
@@ -185,6 +186,7 @@ func wantStory(t *testing.T, members int, want string, story func(*cluster) stri
 }
 
 func TestStoriesCatchMutants(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	mutanttest.Run(t, `^TestV\d+_|^TestR32_ClientThatClaims|^TestR\d+_Story`)
 }
 
@@ -608,6 +610,7 @@ func TestV10_StoreWithAHugeBallotDoesNotBlockTheValue(t *testing.T) {
 // A burst of value messages would push the KeepAlives out of the queue of a connection, and the node
 // would lose all its leases.
 func TestV10_OperationsBeyondTheLimitWait(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	const leases, limit = 300, 256
 	c := valueCluster(t, 3)
 	var calls []CallID

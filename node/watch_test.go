@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func (c *cluster) watch(name, lock string) {
@@ -208,6 +210,7 @@ func TestR61_WatchFindsAHolderThatWasJustValidated(t *testing.T) {
 }
 
 func TestR61_ManyReadersAreFoundWithoutAFlood(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	c := readyCluster(t, 3, nil)
 	for range 2 * MaxReportHolders {
 		c.lockWith("a", "L", CallOptions{Shared: true, Label: "r"})

@@ -10,10 +10,12 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestMain(m *testing.M) {
 	stall.FindUtilities()
+	testsize.CollectRarely()
 	os.Exit(m.Run())
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestEachChangeIsWrittenOnce(t *testing.T) {
@@ -81,6 +82,7 @@ func TestARemovalPrecedesAnAddition(t *testing.T) {
 }
 
 func TestAnotherSiteCompletesAnInterruptedChange(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	const expiry = nodeconfig.DefaultLeaseTTL * 11 / 10
 	for name, tt := range map[string]struct {
 		fault func(h *harness, writer string)
@@ -102,6 +104,7 @@ func TestAnotherSiteCompletesAnInterruptedChange(t *testing.T) {
 
 // Each event happens while the sites wait for the lock.
 func TestAChangeIsRevalidatedUnderTheLock(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for name, event := range map[string]func(h *harness){
 		"the address has become the last one": func(h *harness) {
 			h.fail(2, 5)

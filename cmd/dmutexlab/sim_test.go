@@ -10,7 +10,7 @@ func TestSimReceivesItsFlagsAndSetsTheExitStatus(t *testing.T) {
 		args, want string
 		status     int
 	}{
-		{"sim run --seeds 1 --first 1", "PASS", 0},
+		{"sim run --seeds 1 --first 3", "PASS", 0},
 		{"sim --help", "dmutexlab sim [command]", 0},
 		{"sim run --seeds 0", "--seeds", exitUsage},
 	} {

@@ -17,6 +17,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 const embeddedToken = "a-token-of-a-test-0123456789"
@@ -166,6 +167,7 @@ func TestCommandsWorkAgainstAnEmbeddedNode(t *testing.T) {
 
 // The command takes longer than the lease TTL to clean up, and then saves its progress.
 func TestCommandCleansUpWhileAnEmbeddedNodeCloses(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	t.Parallel()
 	const script = `trap 'sleep 3; "$0" value a --set saved; exit' TERM; echo held; while :; do sleep 0.05; done`
 	for _, node := range []string{"n01", "n02"} {

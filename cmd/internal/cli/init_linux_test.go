@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // wantInit runs "dmutex init", and checks that it succeeds and prints a line with the text.
@@ -24,6 +25,7 @@ func wantInit(t testing.TB, api, text string, flags ...string) {
 
 // The agents restart with the same settings, as they would under a configuration management tool.
 func TestWipedClusterDoesNotRepeatAJob(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		f := fleet.NewForTest(t, fleet.Config{Members: fleet.Names(3), Flags: func(string) []string { return []string{"--ttl", testTTL.String()} }})

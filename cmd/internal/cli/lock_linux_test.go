@@ -165,7 +165,7 @@ func TestLocksNeverOverlap(t *testing.T) {
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	inside := filepath.Join(t.TempDir(), "inside")
 	var all []*process
-	for range stall.Runs + 1 {
+	for range stall.Runs() + 1 {
 		p := launch(t, api, "lock", "nightly", "--wait", "25s", "--", "sh", "-c",
 			`mkdir "$0" || exit 9; sleep 0.02; rmdir "$0"`, inside)
 		all = append(all, p)

@@ -58,7 +58,7 @@ func TestSuspendedJobOutlivesARestart(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		address, restart := restartable(t)
-		holders := startHolders(t, address, stall.Runs, sleeper)
+		holders := startHolders(t, address, stall.Runs(), sleeper)
 		for _, h := range holders {
 			h.suspend()
 		}

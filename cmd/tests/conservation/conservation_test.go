@@ -8,11 +8,12 @@ import (
 	"os"
 	"regexp"
 	"runtime"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 var (
@@ -59,11 +60,12 @@ func tables() []table {
 func TestMain(m *testing.M) {
 	runtime.MemProfileRate = profileRate
 	runtime.GOMAXPROCS(1) // Each processor has caches that count as heap.
-	debug.SetGCPercent(400)
+	testsize.CollectRarely()
 	m.Run()
 }
 
 func TestConservation(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	selected := regexp.MustCompile(*only)
 	for _, table := range tables() {
 		rows := slices.DeleteFunc(table.rows, func(r row) bool { return !selected.MatchString(r.String()) })
@@ -102,7 +104,7 @@ func (w *world) checkRows(rows []row, count int) {
 		w.checkRows(rows, 2*count)
 	default:
 		w.t.Fatalf("%d repetitions of %q, and %d of %q, have left %s\n"+
-			"write heap profiles with: go test ./cmd/tests/conservation -run %s -rows '%s' -profiles DIR",
+			"write heap profiles with: go test -tags slow ./cmd/tests/conservation -run %s -rows '%s' -profiles DIR",
 			count, rows[0], fillers, filler(), strings.Join(leaks, ", "), w.t.Name(), regexp.QuoteMeta(rows[0].String()))
 	}
 }

@@ -13,6 +13,7 @@
 //
 // To find out what a leaking row keeps, compare the heap profiles of two measurements:
 //
-//	go test ./cmd/tests/conservation -run Conservation/healthy -rows 'Connect, Mutex.Do:' -profiles /tmp
+//	go test -tags slow ./cmd/tests/conservation -run Conservation/healthy \
+//		-rows 'Connect, Mutex.Do:' -profiles /tmp
 //	go tool pprof -top -base /tmp/before.pprof /tmp/after.pprof
 package conservation

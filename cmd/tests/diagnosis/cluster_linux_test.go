@@ -24,6 +24,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -48,6 +49,7 @@ func members() []string { return []string{"h1", "h2", "h3"} }
 func TestMain(m *testing.M) {
 	// "dmutex lock" handles signals. The goroutines for that must start outside of a bubble.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGWINCH)
+	testsize.CollectRarely()
 	m.Run()
 }
 

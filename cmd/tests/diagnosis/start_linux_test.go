@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // watchStart reads the outputs of all agents until they are ready. All members run and reach each
@@ -56,6 +57,7 @@ func (c *cluster) watchStart() {
 }
 
 func TestStartClaimsNoSilence(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	all := append(members(), edge)
 	restart := func(sig os.Signal, names ...string) func(*cluster) {
 		return func(c *cluster) {

@@ -16,6 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	dmutexproxy "github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 const (
@@ -102,6 +103,7 @@ func runWithRestingClient(t *testing.T, roundTrip time.Duration, story func(edge
 }
 
 func TestIdleClientAgentRests(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	runWithRestingClient(t, time.Millisecond, func(edge *agent) {
 		_, before := edge.command("events")
 		for range 3 {
@@ -118,6 +120,7 @@ func TestIdleClientAgentRests(t *testing.T) {
 }
 
 func TestStatusOfARestingClientIsCurrent(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	runWithRestingClient(t, 40*time.Millisecond, func(edge *agent) {
 		edge.cutFrom("n1")
 		time.Sleep(restTime + settleTime)
@@ -136,6 +139,7 @@ func TestStatusOfARestingClientIsCurrent(t *testing.T) {
 }
 
 func TestRestingClientTriesAfterARollingRestart(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for _, sig := range []os.Signal{syscall.SIGTERM, os.Kill} {
 		for _, pause := range []time.Duration{0, 2 * ttl, restTime} {
 			runWithRestingClient(t, 80*time.Millisecond, func(edge *agent) {

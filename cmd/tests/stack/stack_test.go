@@ -12,10 +12,11 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node/lab/testseed"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 var (
-	seeds     = flag.Uint64("seeds", 4, "the number of consecutive seeds to run")
+	seeds     = flag.Uint64("seeds", testsize.Of[uint64](2, 4), "the number of consecutive seeds to run")
 	omit      = flag.String("omit", "", "the faults, workloads and variants to omit, separated by commas")
 	showTrace = flag.Bool("show-trace", false, "print the trace even if a run finds nothing")
 )

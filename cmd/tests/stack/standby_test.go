@@ -11,6 +11,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // standby waits without a limit, and calls lead while it holds slowLock.
@@ -34,6 +35,7 @@ func standbyOfTwoLocks(c *caller, lead func(context.Context) error) error {
 // A standby on a slow link does not block the lock, even if an operator has made it the successor.
 // It keeps waiting, and leads when the link has recovered.
 func TestSlowStandbyLeadsLater(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	standbys := map[string]standby{
 		"mutex": standbyWith(client.Options{}), "reader": standbyWith(client.Options{Shared: true}),
 		"slot": standbyWith(client.Options{Limit: 2}), "two locks": standbyOfTwoLocks,

@@ -18,6 +18,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // This file has the stories that depend on the lease TTL of the members.
@@ -103,6 +104,7 @@ func (w *world) isolateMachine(name string) (heal func()) {
 // guides allow. Under a lease with the members' TTL, two of five members also fail. Some of the
 // names then have no tree quorum.
 func TestLongestGraceStopsNoCommand(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for _, test := range []struct{ members, own, roundTrip time.Duration }{
 		{ttl, 0, time.Millisecond},
 		{nodeconfig.DefaultLeaseTTL, 0, time.Millisecond},
@@ -164,6 +166,7 @@ func (w *world) runCommands(own, lasts time.Duration) int32 {
 
 // At the default, a command survives each of these outages, whenever it begins.
 func TestCallerIsAsPatientAsItsLease(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for name, test := range map[string]struct {
 		lasts  time.Duration
 		remote bool
@@ -282,6 +285,7 @@ func timedCalls() map[string]timedCall {
 
 // No call is slower at the default than with a lease TTL of 3 s.
 func TestLongTTLSlowsNoCall(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for name, prepare := range timedCalls() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

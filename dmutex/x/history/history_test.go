@@ -16,6 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // seen returns the text of each entry on its own line, most recent first.
@@ -172,7 +173,7 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 // lengths of the runs nor the callers that skip the job or wait for their attempt change that.
 func TestHistoryShowsEachRunOfAJob(t *testing.T) {
 	const callers, failures = 6, 3
-	for long := range 1 << (failures + 1) { // Each bit makes one run long enough to be announced.
+	for long := range testsize.Of(3, 1<<(failures+1)) { // Each bit makes one run long enough to be announced.
 		synctest.Test(t, func(t *testing.T) {
 			c, h := watchedCluster(t)
 			var runs atomic.Int32

@@ -10,9 +10,11 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestErrorOfALockBlamesNoMemberThatAnswers(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for name, test := range map[string]struct {
 		nodes       int
 		full, wiped []string

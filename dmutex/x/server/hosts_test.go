@@ -24,6 +24,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // hosts are three machines with an agent each, and the machine "web" without one, in virtual time.
@@ -214,6 +215,7 @@ func everyCall() map[string]func(context.Context, *client.Client) error {
 }
 
 func TestNoCallWaitsBehindASilentAgent(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for what, silence := range map[string]func(*hosts) (undo func()){
 		"paused": func(h *hosts) func() { return h.agents["n01"].process.Pause() },
 		"unreachable": func(h *hosts) func() {
@@ -419,6 +421,7 @@ func TestOnlyALocalCallerCanConfirmALease(t *testing.T) {
 
 // A rotation is a sequence of steps. Callers must keep working after each one.
 func TestCallersFollowARotatedToken(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	const next = "the-next-token-of-a-test-0123456789"
 	for _, steps := range []string{
 		"write reload restart", "reload write restart", "write restart", "restart write", "reload restart write", "reload-one write restart",
@@ -520,6 +523,7 @@ func wantMonitor(t *testing.T, lease *client.Lease) {
 }
 
 func TestRevokedTokenEndsAWaitAfterFiveMinutes(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	onHosts(t, func(t *testing.T, h *hosts) {
 		file := filepath.Join(t.TempDir(), "token")
 		c := h.caller("web", client.Config{TokenFile: file})

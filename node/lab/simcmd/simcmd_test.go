@@ -12,8 +12,8 @@ import (
 
 func TestRunPassesAndSumsUp(t *testing.T) {
 	var out, errOut bytes.Buffer
-	status := Main([]string{"run", "--seeds", "5", "--first", "1"}, &out, &errOut)
-	for _, want := range []string{"seeds 1 to 5", "5 seeds in", "seeds an hour", "faults:", "PASS"} {
+	status := Main([]string{"run", "--seeds", "2", "--first", "3"}, &out, &errOut)
+	for _, want := range []string{"seeds 3 to 4", "2 seeds in", "seeds an hour", "faults:", "PASS"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("output lacks %q", want)
 		}

@@ -79,19 +79,20 @@ func TestSleepUntilReturnsWhenItsConditionHolds(t *testing.T) {
 
 func TestRepeatOverlapsItsRuns(t *testing.T) {
 	var started atomic.Int32
+	overlapping := int32(min(lanes, Runs()))
 	all := make(chan struct{})
 	Repeat(t, func(t *testing.T) {
-		if started.Add(1) == lanes {
+		if started.Add(1) == overlapping {
 			close(all)
 		}
 		select {
 		case <-all:
 		case <-time.After(time.Minute):
-			t.Errorf("%d runs have started, want %d", started.Load(), lanes)
+			t.Errorf("%d runs have started, want %d", started.Load(), overlapping)
 		}
 	})
-	if started.Load() != Runs {
-		t.Errorf("%d runs, want %d", started.Load(), Runs)
+	if int(started.Load()) != Runs() {
+		t.Errorf("%d runs, want %d", started.Load(), Runs())
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/node/lab/mutant/mutanttest"
 	"github.com/treequorum/dmutex/node/lab/testseed"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 var allRestartsFlag = flag.String("all-restarts", "",
@@ -20,7 +21,7 @@ var allRestartsFlag = flag.String("all-restarts", "",
 func TestRestartsAtEveryStep(t *testing.T) {
 	if *allRestartsFlag == "" {
 		n, seed := 80, testseed.New(t)
-		if underRace {
+		if testsize.Race {
 			n = 5
 		}
 		t.Logf("replay: TEST_SEED=%d go test -tags slow ./node/lab/internal/sim -run TestRestartsAtEveryStep", seed)

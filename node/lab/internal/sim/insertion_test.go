@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // sample returns up to n of a scenario's insertions, in an order that the seed determines.
@@ -58,7 +59,7 @@ func sweep(t *testing.T, choose func(*Scenario) []Insertion) {
 
 // A restart violates no guarantee, wherever it interrupts a scenario. This test runs a small, fixed
 // sample, and TestRestartsAtEveryStep runs more.
-func TestRestartsAtSomeSteps(t *testing.T) { sweep(t, sampleOf(3, 1)) }
+func TestRestartsAtSomeSteps(t *testing.T) { sweep(t, sampleOf(testsize.Of(1, 3), 1)) }
 
 func scenarioNamed(name string) *Scenario {
 	all := Scenarios()

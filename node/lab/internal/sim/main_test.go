@@ -1,13 +1,12 @@
 package sim
 
 import (
-	"runtime/debug"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
-// The simulator has a small heap and allocates quickly, so fewer garbage collections save about a
-// quarter of its time.
 func TestMain(m *testing.M) {
-	debug.SetGCPercent(1000)
+	testsize.CollectRarely()
 	m.Run()
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/lab/mutant/mutanttest"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // play runs a script with the correct core and a fixed list, for the given number of lease TTLs.
@@ -22,6 +23,7 @@ func TestScenarios(t *testing.T) {
 }
 
 func TestScenariosCatchMutants(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	if mutanttest.Rerun(t) {
 		return
 	}

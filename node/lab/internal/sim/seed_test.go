@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // reportLines is the number of trace lines in the report of a failed run.
@@ -21,6 +23,7 @@ func run(t *testing.T, o Options) *Result {
 
 // TestRegressions runs the seeds that once found bugs, and two seeds of each profile.
 func TestRegressions(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for _, seed := range []uint64{
 		13, 19, 146, 1796112813812784, 1796113023482783, 1796114506325395, 1796114596892689, 1796115797983686,
 	} {
@@ -45,6 +48,7 @@ func TestRegressions(t *testing.T) {
 
 // TestRegressionsOfProfiles runs the seeds of profiles that once failed.
 func TestRegressionsOfProfiles(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for seed, profile := range map[uint64]string{
 		11028236: "membership", // A waiter never asked a blocked member again (R21).
 		13006131: "kinds",      // An orderly restart began before the founding had ended.
@@ -83,7 +87,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 // A seed determines the whole run, with or without tracing.
 func TestRunsRepeat(t *testing.T) {
 	digests := make(map[uint64]bool)
-	for i, profile := range []string{"fixed", "membership", "membership"} {
+	for i, profile := range testsize.First(2, []string{"fixed", "membership", "membership"}) {
 		o := FromSeed(uint64(i) + 1)
 		Profiles()[profile](&o)
 		a, b := Run(o, 0), Run(o, 10)

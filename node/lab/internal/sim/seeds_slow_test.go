@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node/lab/testseed"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 var (
@@ -25,7 +26,7 @@ func TestFresh(t *testing.T) {
 	if first == 0 {
 		first = testseed.New(t)
 	}
-	if underRace {
+	if testsize.Race {
 		count = min(count, 20)
 	}
 	t.Logf("replay: go test -tags slow ./node/lab/internal/sim -run 'TestFresh$' -first %d -fresh %d -profile=%s", first, count, *profileFlag)
@@ -57,7 +58,7 @@ func TestFresh(t *testing.T) {
 
 // TestFirstSeeds runs a fixed set of seeds, so that its result does not depend on the time.
 func TestFirstSeeds(t *testing.T) {
-	for seed := uint64(1); seed <= 30 && !underRace; seed++ {
+	for seed := uint64(1); seed <= 30 && !testsize.Race; seed++ {
 		run(t, FromSeed(seed))
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 var (
@@ -30,7 +32,7 @@ func TestSearch(t *testing.T) {
 			depth = *depthFlag
 		}
 		limit := *limitFlag
-		if underRace {
+		if testsize.Race {
 			limit = min(limit, 300)
 		}
 		start := time.Now()
@@ -43,7 +45,7 @@ func TestSearch(t *testing.T) {
 		if r.States < 100 {
 			t.Errorf("%s: %d states are not a search", sc.Name, r.States)
 		}
-		if strings.HasPrefix(sc.Name, "order") && !r.Closed && *depthFlag == 0 && !underRace {
+		if strings.HasPrefix(sc.Name, "order") && !r.Closed && *depthFlag == 0 && !testsize.Race {
 			t.Errorf("%s was not searched to its end", sc.Name)
 		}
 	}

@@ -1,0 +1,14 @@
+//go:build linux
+
+package stack
+
+import (
+	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
+)
+
+func TestMain(m *testing.M) {
+	testsize.CollectRarely()
+	m.Run()
+}

@@ -1,5 +1,0 @@
-//go:build !race
-
-package dmutex
-
-const underRace = false

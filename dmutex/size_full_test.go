@@ -1,5 +1,0 @@
-//go:build slow && !race
-
-package dmutex
-
-const fullSize = true

@@ -1,0 +1,6 @@
+//go:build !slow && !full
+
+package testsize
+
+// Full reports whether the tests run at their full size.
+const Full = false
