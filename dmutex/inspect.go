@@ -401,3 +401,26 @@ func (in *inspection) sendQueries() (expected bool) {
 	in.settled = cmp.Or(in.settled, in.ticks+1)
 	return in.ticks < in.settled+retryTicks && in.AwaitsClient(in.lock)
 }
+
+// describeQuorum records how this node would acquire a lock if only the given members were up.
+func (l *loop) describeQuorum(lock *status.Lock, up []string) {
+	a := l.core.Availability(lock.Name, up)
+	lock.Available = a.Available
+	lock.Needed = a.Needed
+	lock.Quorum = a.Quorum
+	if slices.ContainsFunc(a.Quorum, func(member string) bool { return !slices.Contains(up, member) }) {
+		return
+	}
+	lock.RoundTrip = status.Duration(a.RoundTrip)
+	tree, members := l.core.Tree(lock.Name)
+	// A quorum leaves out a member above its own members only if that member is down or far.
+	for _, selected := range a.Quorum {
+		for i := slices.Index(members, selected); i >= 0; i = tree.Parent(i) {
+			if slices.Contains(up, members[i]) && !slices.Contains(a.Quorum, members[i]) {
+				lock.Bypassed = append(lock.Bypassed, members[i])
+			}
+		}
+	}
+	slices.Sort(lock.Bypassed)
+	lock.Bypassed = slices.Compact(lock.Bypassed)
+}

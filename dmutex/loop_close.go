@@ -51,7 +51,7 @@ func (l *loop) abandonLeases() []string {
 	for _, lease := range l.leases {
 		l.lose(lease, LossClosed, "")
 	}
-	l.abandoned = true
+	l.haltFor(haltAbandoned)
 	return names
 }
 

@@ -1,164 +1,146 @@
 package dmutex
 
 import (
-	"container/heap"
-	"fmt"
-	"slices"
+	"cmp"
+	"math"
+	"sync/atomic"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node"
 )
 
-const (
-	// leaseBatch is the number of leases that one step checks at most.
-	leaseBatch = 256
-	// maxLeasePause bounds the pause between two batches, which also delays the time limits of
-	// leases.
-	maxLeasePause = 10 * time.Millisecond
-)
+// This file follows each lease from its acquisition to its end.
 
-// checkLeases checks the leases that are due. It pauses after a full batch, so that a node that is
-// short of processor time still renews its leases. Renewal does not depend on these checks.
-func (l *loop) checkLeases() {
-	for range leaseBatch {
-		if at := l.nextLeaseCheck(); at == 0 || l.now < at {
-			return
-		}
-		lease := l.schedule[0]
-		l.checkLease(lease)
-		l.scheduleCheck(lease)
+func (l *loop) newLease(c *call, request node.RequestID, deadline node.Instant) *localLease {
+	o := &c.mutex.opts
+	lease := &localLease{
+		node:    l.node,
+		id:      ident.Lease{Node: l.node.cfg.Name, Request: request, Call: c.id},
+		label:   o.label,
+		host:    c.host(),
+		ticket:  o.ticket,
+		proxied: o.proxied,
+		ownTTL:  o.ttl,
+		since:   l.now,
+		dropped: new(atomic.Bool),
 	}
-	l.schedulePause = l.after(min(l.node.ttl.pace()/256, maxLeasePause))
-}
-
-// nextLeaseCheck returns when checkLeases has work, or zero if there is no lease.
-func (l *loop) nextLeaseCheck() node.Instant {
-	if len(l.schedule) == 0 {
-		return 0
-	}
-	return max(l.schedule[0].checkAt, l.schedulePause)
-}
-
-// scheduleCheck sets the time of a lease's next check, unless the core no longer holds the lease.
-//
-// Leases are checked together with the members, which saves wakeups. Checking a lease costs far
-// more than holding it, so a node with many leases skips up to three of those checks.
-func (l *loop) scheduleCheck(lease *localLease) {
-	if l.leases[lease.id.Call] != lease {
-		return
-	}
-	skipped := min(len(l.leases)/leaseBatch, 3)
-	next := l.alarms.check.Add(node.Duration(l.node.ttl.checkInterval()) * node.Duration(skipped))
-	if warnAt := lease.renewal.warnAt(lease.ttl()); warnAt > l.now {
-		next = min(next, warnAt)
-	}
-	if lease.due != 0 {
-		next = min(next, lease.due)
-	}
-	l.schedule.set(lease, max(next, l.now+1))
-}
-
-// checkLease warns about a lease that is not renewed, has no token, or was dropped without Unlock.
-// It also ends a lease that has reached its time limit.
-func (l *loop) checkLease(lease *localLease) {
-	if lease.dropped.CompareAndSwap(true, false) {
-		l.node.events.emit(lease.event(EventWarning, fmt.Sprintf("the lease from %s was dropped without Unlock: "+
-			"the lock stays held until this node stops or an operator forces an unlock", lease.lockSite())))
-	}
-	if lease.tokenRequested != 0 {
-		l.node.monitor.checkToken(l.since(lease.tokenRequested))
-	}
-	l.checkRenewal(lease)
-	switch {
-	case lease.due == 0, l.now < lease.due:
-	case lease.hasEnded():
-		l.unlock(lease)
-	default:
-		// The holder gets one lease TTL to stop its work before the lock is released.
-		l.lose(lease, LossOverdue, "")
-		l.endAfter(lease, lease.ttl())
-	}
-}
-
-// readDeadline copies the current deadline of a lease from the core. It reports false if the core
-// no longer holds the lease.
-func (l *loop) readDeadline(lease *localLease) (node.Instant, bool) {
-	deadline, ok := l.core.Deadline(l.now, lease.id.Call)
-	if ok {
-		lease.deadline.Store(int64(deadline))
-	}
-	return deadline, ok
-}
-
-// checkRenewal reports when the renewals of a lease stop, and when they resume. It ignores a lease
-// that has ended, whose lock is only held to let its holder stop.
-func (l *loop) checkRenewal(lease *localLease) {
-	deadline, ok := l.readDeadline(lease)
-	if !ok || lease.hasEnded() {
-		return
-	}
-	r := &lease.renewal
-	if r.observe(deadline, l.now) && r.losing {
-		r.losing = false
-		r.missing = nil
-		event := lease.event(EventRenewed, "the lease was renewed")
-		event.Remaining = -l.since(deadline)
-		l.node.events.emit(event)
-	}
-	if !r.losing && l.now < r.warnAt(lease.ttl()) {
-		return
-	}
-	event := lease.event(EventLosing, "the lease is about to be lost")
-	event.Unrenewed = l.since(r.at)
-	event.Remaining = -l.since(deadline)
-	event.Missing = l.node.monitor.silent
-	event.Diagnosis = l.diagnosis
-	if !r.losing {
-		r.losing = true
-		r.warned = true
-		r.missing = slices.Clone(event.Missing)
-		l.node.events.emit(event)
-	}
-	l.node.monitor.leaseNotRenewed(event)
-}
-
-// leaseSchedule is a heap of leases, ordered by the time of their next check.
-type leaseSchedule []*localLease
-
-// set adds a lease, or changes the time of its check.
-func (s *leaseSchedule) set(lease *localLease, at node.Instant) {
-	scheduled := lease.checkAt != 0
-	lease.checkAt = at
-	if scheduled {
-		heap.Fix(s, lease.index)
-	} else {
-		heap.Push(s, lease)
-	}
-}
-
-func (s *leaseSchedule) remove(lease *localLease) { heap.Remove(s, lease.index) }
-
-func (s *leaseSchedule) Len() int { return len(*s) }
-
-func (s *leaseSchedule) Less(i, j int) bool { return (*s)[i].checkAt < (*s)[j].checkAt }
-
-func (s *leaseSchedule) Swap(i, j int) {
-	leases := *s
-	leases[i], leases[j] = leases[j], leases[i]
-	leases[i].index = i
-	leases[j].index = j
-}
-
-// Push is called by container/heap only.
-func (s *leaseSchedule) Push(lease any) {
-	*s = append(*s, lease.(*localLease))
-	(*s)[len(*s)-1].index = len(*s) - 1
-}
-
-// Pop is called by container/heap only.
-func (s *leaseSchedule) Pop() any {
-	last := len(*s) - 1
-	lease := (*s)[last]
-	*s = slices.Delete(*s, last, last+1)
+	lease.init(c.values, c.mutex)
+	lease.deadline.Store(int64(deadline))
+	lease.renewal.observe(deadline, l.now)
+	l.leases[c.id] = lease
+	l.reviseWatch(lease.name)
+	l.scheduleCheck(lease)
 	return lease
+}
+
+// forget removes a lease that the core no longer holds.
+func (l *loop) forget(lease *localLease) {
+	delete(l.leases, lease.id.Call)
+	l.schedule.remove(lease)
+}
+
+// requestToken starts to obtain the fencing token of a lease.
+func (l *loop) requestToken(lease *localLease) error {
+	if l.core.RequestToken(l.now, lease.id.Call) != nil {
+		return errorf(ErrNoStorage, "members have no state directory: fencing tokens need one, "+
+			"so set Config.StateDir on every member, and call Node.Init for their first start")
+	}
+	lease.tokenRequested = cmp.Or(lease.tokenRequested, l.now)
+	return nil
+}
+
+func (l *loop) tokenIssued(e *node.Event) {
+	lease := l.leases[e.Call]
+	if lease == nil {
+		return
+	}
+	lease.tokenRequested = 0
+	lease.setToken(e.Token)
+	for _, o := range l.observers {
+		o.TokenIssued()
+	}
+	l.node.events.traceToken(lease, e.Token)
+}
+
+// stepDownRequested passes an operator's request to the holder of a lease.
+func (l *loop) stepDownRequested(e *node.Event) {
+	lease := l.leases[e.Call]
+	if lease == nil {
+		return
+	}
+	event := lease.event(EventStepDown, "an operator asked the holder to step down")
+	event.By = e.Operator
+	event.OtherHost = e.Host
+	l.node.events.emit(event)
+	lease.requestStepDown(wire.StepDown{By: e.Operator, Successor: e.Host})
+}
+
+// unlock releases a lease, and reports whether it was valid until now.
+func (l *loop) unlock(lease *localLease) bool {
+	outcome := lease.outcome()
+	l.core.Explain(lease.id.Call, outcome)
+	if !l.core.Unlock(l.now, lease.id.Call) {
+		return false // The core has lost the lease, and flush will report that.
+	}
+	l.forget(lease)
+	if !lease.end(ErrNotHeld) {
+		// The lease had ended earlier. The lock was kept only to give its holder time to stop.
+		return false
+	}
+	l.ended(lease, "")
+	if l.node.events.wants(EventReleased) {
+		event := lease.event(EventReleased, "released the lock")
+		event.Held = l.since(lease.since)
+		event.Reason = outcome.Reason
+		event.Detail = outcome.Detail
+		l.node.events.emit(event)
+	}
+	return true
+}
+
+// lose ends a lease as lost. It does not release the lock in the core. A lease that is overdue
+// can be lost again before its holder unlocks it, and only the first loss is reported.
+func (l *loop) lose(lease *localLease, reason LossReason, by string) {
+	lost := lease.loss(lease.leaseID(), reason)
+	lost.By = by
+	r := &lease.renewal
+	gaveUpUnrenewed := reason == LossGivenUp && r.losing
+	if reason == LossExpired || reason == LossPartitioned || gaveUpUnrenewed {
+		lost.Unrenewed = l.since(r.at)
+		lost.Missing = r.missing
+		lost.Diagnosis = l.node.diagnosis(r.missing)
+	}
+	if !lease.end(lost) {
+		return
+	}
+	l.lost++
+	l.ended(lease, reason)
+	event := lease.event(EventLost, "lock was lost")
+	event.Held = l.since(lease.since)
+	event.Reason = string(reason)
+	event.By = by
+	event.Detail = lease.outcome().Detail
+	event.Unrenewed = lost.Unrenewed
+	event.Missing = lost.Missing
+	event.Diagnosis = lost.Diagnosis
+	l.node.events.emit(event)
+}
+
+// ended does the bookkeeping for a lease that has ended. The reason is empty if it was unlocked.
+func (l *loop) ended(lease *localLease, reason LossReason) {
+	l.reviseWatch(lease.name)
+	for _, o := range l.observers {
+		o.Ended(node.LossReason(reason), l.since(lease.since))
+	}
+	if r := &lease.renewal; r.warned {
+		l.node.monitor.leaseEnded(lease.id.String(), !r.losing)
+	}
+}
+
+// endAfter makes a lease end by itself after d.
+func (l *loop) endAfter(lease *localLease, d time.Duration) {
+	lease.due = l.after(min(max(d, 0), math.MaxInt64/2))
+	l.scheduleCheck(lease)
 }

@@ -63,7 +63,7 @@ func mutants() []mutant {
 		{"the agent drops the TTL of a lease", api + "lease.go", "TTL:       l.terms.TTL,\n\t\tStrictTTL: request.StrictTTL,", ""},
 		{"a command drops its TTL", "cmd/internal/cli/lock/acquire.go", " r.opts.ttl,", " 0,"},
 		{"a holder reclaims no grant", "node/member_reclaim.go", "return m.ToIncarnation == mb.inc &&", "return false &&"},
-		{"Close releases the locks that it abandons", "dmutex/loop_close.go", "l.abandoned = true", "l.core.Shutdown(l.now)\n\tl.flush()\n\tl.abandoned = true"},
+		{"Close releases the locks that it abandons", "dmutex/loop_close.go", "l.haltFor(haltAbandoned)", "l.core.Shutdown(l.now)\n\tl.flush()\n\tl.haltFor(haltAbandoned)"},
 		{"Close does not wait for the holders", "dmutex/loop_close.go", "if !l.survives(lease) {\n\t\t\treturn false", "if l.survives(lease) && false {\n\t\t\treturn false"},
 		{"Close releases the locks at an agent", "dmutex/remotelease.go", "l.held.Abandon()", "go l.held.Unlock(context.Background())"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},

@@ -1,0 +1,156 @@
+package dmutex
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/node"
+)
+
+// This file passes calls to the core, and completes them.
+
+// lock starts a call.
+func (l *loop) lock(c *call, try bool) {
+	o := &c.mutex.opts
+	c.began = l.now
+	if o.ticket != "" && l.claim(c, try) {
+		return
+	}
+	if l.refuseLongTTL(c) {
+		return
+	}
+	l.lastCall++
+	c.id = l.lastCall
+	l.calls[l.lastCall] = c
+	if l.closing {
+		l.failed(&node.Event{Call: c.id, Lock: c.mutex.name})
+		return
+	}
+	l.core.Lock(l.now, c.id, c.mutex.name, node.CallOptions{
+		Label:     o.label,
+		PID:       o.pid,
+		Try:       try,
+		Watch:     c.waiting != nil,
+		Resumable: o.ticket != "",
+		Shared:    o.shared,
+		Limit:     o.limit,
+		Token:     o.token,
+		Host:      o.host,
+		TTL:       l.coreTTL(o),
+		LongHold:  o.longHold,
+	})
+}
+
+// cancel ends a call whose caller no longer waits. It has no effect if the call has a result.
+func (l *loop) cancel(c *call) {
+	c.canceled = true
+	l.core.Cancel(l.now, c.id)
+}
+
+// acquired completes a call with a new lease of the given part of a lock.
+func (l *loop) acquired(e *node.Event, name node.LockName) {
+	c := l.calls[e.Call]
+	if c == nil {
+		return
+	}
+	delete(l.calls, e.Call)
+	lease := l.newLease(c, e.ID, e.Deadline)
+	lease.slot = name.Slot()
+	if c.mutex.opts.maxHold > 0 {
+		l.endAfter(lease, c.mutex.opts.maxHold)
+	}
+	for _, o := range l.observers {
+		o.Acquired(e, lease.metered(), l.since(c.began))
+	}
+	if l.node.events.wants(EventAcquired) {
+		event := lease.event(EventAcquired, "acquired the lock")
+		event.Label = lease.label
+		event.Waited = l.since(c.began)
+		l.node.events.emit(event)
+	}
+	c.result <- result{lease: lease}
+}
+
+// failed completes a call without a lease.
+func (l *loop) failed(e *node.Event) {
+	c := l.calls[e.Call]
+	if c == nil {
+		return
+	}
+	delete(l.calls, e.Call)
+	failed := *e // Copy the event, because the core reuses its memory.
+	if l.closing {
+		failed.Failure = node.FailClosed
+	}
+	reason := failed.Failure
+	if c.canceled {
+		reason = meter.Canceled
+	}
+	for _, o := range l.observers {
+		o.Failed(reason)
+	}
+	if l.node.events.wants(EventFailed) {
+		l.node.events.emit(Event{
+			Kind:      EventFailed,
+			Message:   "did not acquire the lock",
+			Lock:      e.Lock,
+			RequestID: ident.Request(l.node.cfg.Name, e.ID),
+			Reason:    string(reason),
+			Waited:    l.since(c.began),
+			Host:      c.host(),
+			Node:      e.Wait.Owner,
+			OtherHost: cmp.Or(e.Wait.Host, e.Wait.Owner),
+			Label:     e.Wait.Label,
+			Missing:   e.Wait.Unreachable,
+			Diagnosis: l.node.diagnosis(e.Wait.Unreachable),
+			Shared:    c.mutex.opts.shared,
+		})
+	}
+	r := result{failed: &failed}
+	if failed.Failure == node.FailNoQuorum || failed.Failure == node.FailMismatch || len(failed.Wait.Busy) > 0 {
+		r.status = l.status()
+	}
+	c.result <- r
+}
+
+// status returns the core's status. All calls that fail in one flush share the result, because
+// thousands of calls can fail together.
+func (l *loop) status() *node.Status {
+	if l.cachedStatus == nil {
+		l.cachedStatus = new(l.diagnosedStatus())
+	}
+	return l.cachedStatus
+}
+
+// limitsDiffer warns that a call waits behind a caller with another limit. Each call gets its own
+// warning, and the monitor limits those in the log.
+func (l *loop) limitsDiffer(c *call, e *node.Event) {
+	own := c.mutex.opts.limit
+	other := e.Wait.Limit
+	otherHost := cmp.Or(e.Wait.Host, e.Wait.Owner)
+	c.warning = fmt.Sprintf("callers disagree on the limit of %q: this caller uses %d, and a caller on %s uses %d, "+
+		"so up to %d can hold it at a time: use the same limit everywhere",
+		c.mutex.name, own, otherHost, other, max(own, other))
+	l.node.monitor.limitsDiffer(Event{
+		Message:   c.warning,
+		Lock:      c.mutex.name,
+		Host:      c.host(),
+		Node:      e.Wait.Owner,
+		OtherHost: otherHost,
+		Label:     e.Wait.Label,
+	})
+	c.report(c.waitingFor(e))
+}
+
+// valueResult passes the result of a read, a write or a scan to its caller.
+func (l *loop) valueResult(e *node.Event) {
+	if lease := l.leases[e.Call]; lease != nil {
+		lease.valueQueue().results <- *e.Value
+	} else if results := l.scans[e.Round]; results != nil {
+		delete(l.scans, e.Round)
+		l.node.scans.release()
+		results <- *e.Value
+	}
+}
