@@ -40,7 +40,7 @@ type result struct {
 
 // acquire implements backend. It makes one call to the loop, and waits for its result.
 func (n *Node) acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error) {
-	waiting := async.NewNotifier(m.opts.progress, &n.background)
+	waiting := async.NewNotifier(m.opts.OnWaiting, &n.background)
 	defer waiting.Stop()
 	c := &call{node: n, mutex: m, values: ctx, result: make(chan result, 1), waiting: waiting}
 	if !n.step(func(l *loop) { l.lock(c, try) }) {
@@ -70,7 +70,7 @@ func (n *Node) acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error) 
 }
 
 // host returns the host of the caller. It is never empty.
-func (c *call) host() string { return cmp.Or(c.mutex.opts.host, c.node.cfg.Name) }
+func (c *call) host() string { return cmp.Or(c.mutex.opts.Host, c.node.cfg.Name) }
 
 // failure converts the core's report of a failed call to an error. The cause is the context's
 // error, or nil if the call failed for another reason.
@@ -140,9 +140,9 @@ func (c *call) waitingFor(e *node.Event) status.Waiting {
 		Since:       status.Duration(w.Since),
 		Shared:      w.OwnerShares,
 		Limit:       w.Limit,
-		OwnLimit:    c.mutex.opts.limit,
+		OwnLimit:    c.mutex.opts.Limit,
 		Warning:     c.warning,
-		WriterWaits: w.OwnerShares && c.mutex.opts.shared,
+		WriterWaits: w.OwnerShares && c.mutex.opts.Shared,
 		Missing:     w.Unreachable,
 		Starting:    w.Starting,
 		StartupWait: status.Duration(w.StartupWait),

@@ -408,7 +408,7 @@ func TestWaitingReadersAndWorkersKeepTheirPlaces(t *testing.T) {
 			again := queue(t, handle(s.run("a"), withTicket("t")))
 			s.do("wait")
 			mustUnlock(t, held[0])
-			if l := acquiredLater(t, again); l.state.kind != handle(s.at("a")).opts.kind || l.Slot() != min(1, l.state.limit) {
+			if l := acquiredLater(t, again); l.state.kind != handle(s.at("a")).opts.kind() || l.Slot() != min(1, l.state.limit) {
 				t.Errorf("%s has the lease %+v", name, l.state)
 			}
 			expectWaiting(t, later, name+" came first")

@@ -104,7 +104,7 @@ func (m *Mutex) newJobCall(s Schedule) (*jobCall, error) {
 	request := wire.BeginRequest{Period: text, Attempts: s.Attempts, RetryDelayMS: new(delay.Milliseconds())}
 	request.Asked = m.locker.backend.wall() // O1
 	job, err := newJobDecision(m.name, request)
-	if err := cmp.Or(m.err, err, m.opts.checkValue(m.name, value.SpaceJob)); err != nil {
+	if err := cmp.Or(m.err, err, m.opts.kind().checkValue(m.name, value.SpaceJob)); err != nil {
 		return nil, err
 	}
 	wait := wire.MaxJobWait
@@ -116,7 +116,7 @@ func (m *Mutex) newJobCall(s Schedule) (*jobCall, error) {
 		request:  request,
 		span:     job.period.Span(),
 		deadline: time.Now().Add(wait),
-		progress: async.NewNotifier(m.opts.progress, new(sync.WaitGroup)), // The callback may block.
+		progress: async.NewNotifier(m.opts.OnWaiting, new(sync.WaitGroup)), // The callback may block.
 	}, nil
 }
 
@@ -147,10 +147,10 @@ func (c *jobCall) attempt(
 func (c *jobCall) lock(ctx context.Context) (*Lease, error) {
 	m := *c.mutex
 	m.opts.maxWait = max(time.Until(c.deadline), time.Nanosecond)
-	m.opts.token = true // The record arrives with the token.
+	m.opts.Token = true // The record arrives with the token.
 	m.opts.agentWait = wire.JobAgentWait
 	if c.progress != nil {
-		m.opts.progress = c.progress.Notify
+		m.opts.OnWaiting = c.progress.Notify
 	}
 	defer m.locker.warnAfter(c.span, func() (Event, bool) {
 		return Event{

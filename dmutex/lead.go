@@ -29,8 +29,8 @@ var errStepDown = errors.New("dmutex: the leader was asked to step down")
 // Lead implies [WithLongHold] and [WithToken].
 func (m *Mutex) Lead(ctx context.Context, f func(context.Context, *Lease) error) error {
 	candidate := *m
-	candidate.opts.longHold = true
-	candidate.opts.token = true
+	candidate.opts.LongHold = true
+	candidate.opts.Token = true
 	for {
 		lease, err := candidate.Lock(ctx)
 		if err != nil && m.endsCampaign(ctx, err) {

@@ -15,7 +15,7 @@ import (
 func (l *loop) lock(c *call, try bool) {
 	o := &c.mutex.opts
 	c.began = l.now
-	if o.ticket != "" && l.claim(c, try) {
+	if o.Ticket != "" && l.claim(c, try) {
 		return
 	}
 	if l.refuseLongTTL(c) {
@@ -29,17 +29,17 @@ func (l *loop) lock(c *call, try bool) {
 		return
 	}
 	l.core.Lock(l.now, c.id, c.mutex.name, node.CallOptions{
-		Label:     o.label,
-		PID:       o.pid,
+		Label:     o.Label,
+		PID:       o.PID,
 		Try:       try,
 		Watch:     c.waiting != nil,
-		Resumable: o.ticket != "",
-		Shared:    o.shared,
-		Limit:     o.limit,
-		Token:     o.token,
-		Host:      o.host,
+		Resumable: o.Ticket != "",
+		Shared:    o.Shared,
+		Limit:     o.Limit,
+		Token:     o.Token,
+		Host:      o.Host,
 		TTL:       l.coreTTL(o),
-		LongHold:  o.longHold,
+		LongHold:  o.LongHold,
 	})
 }
 
@@ -105,7 +105,7 @@ func (l *loop) failed(e *node.Event) {
 			Label:     e.Wait.Label,
 			Missing:   e.Wait.Unreachable,
 			Diagnosis: l.node.diagnosis(e.Wait.Unreachable),
-			Shared:    c.mutex.opts.shared,
+			Shared:    c.mutex.opts.Shared,
 		})
 	}
 	r := result{failed: &failed}
@@ -127,7 +127,7 @@ func (l *loop) status() *node.Status {
 // limitsDiffer warns that a call waits behind a caller with another limit. Each call gets its own
 // warning, and the monitor limits those in the log.
 func (l *loop) limitsDiffer(c *call, e *node.Event) {
-	own := c.mutex.opts.limit
+	own := c.mutex.opts.Limit
 	other := e.Wait.Limit
 	otherHost := cmp.Or(e.Wait.Host, e.Wait.Owner)
 	c.warning = fmt.Sprintf("callers disagree on the limit of %q: this caller uses %d, and a caller on %s uses %d, "+

@@ -12,7 +12,7 @@ func (l *loop) survives(lease *localLease) bool {
 func (l *loop) beginClose() {
 	l.closing = true
 	for id, c := range l.calls {
-		if !l.node.state.checkpoints || c.mutex.opts.ticket == "" {
+		if !l.node.state.checkpoints || c.mutex.opts.Ticket == "" {
 			l.core.Cancel(l.now, id)
 		}
 	}

@@ -18,11 +18,11 @@ func (l *loop) newLease(c *call, request node.RequestID, deadline node.Instant) 
 	lease := &localLease{
 		node:    l.node,
 		id:      ident.Lease{Node: l.node.cfg.Name, Request: request, Call: c.id},
-		label:   o.label,
+		label:   o.Label,
 		host:    c.host(),
-		ticket:  o.ticket,
+		ticket:  o.Ticket,
 		proxied: o.proxied,
-		ownTTL:  o.ttl,
+		ownTTL:  o.TTL,
 		since:   l.now,
 		dropped: new(atomic.Bool),
 	}

@@ -71,11 +71,11 @@ func (l *loop) newCheckpoint() *checkpoint {
 		saved.Calls = append(saved.Calls, savedCall{
 			ID:     id,
 			Lock:   c.mutex.name,
-			Ticket: o.ticket,
-			Shared: o.shared,
-			Limit:  o.limit,
-			Host:   o.host,
-			TTL:    o.ttl,
+			Ticket: o.Ticket,
+			Shared: o.Shared,
+			Limit:  o.Limit,
+			Host:   o.Host,
+			TTL:    o.TTL,
 		})
 	}
 	for id := range saved.Core.Deadlines() {
@@ -113,9 +113,10 @@ func (l *loop) resume(saved *checkpoint) {
 			l.unclaimed[ticket{s.Lock, s.Ticket}] = s.ID
 		}
 		m := l.node.Mutex(s.Lock, withTicket(s.Ticket), WithLabel(s.Label))
-		m.opts.kind = kind{s.Shared, s.Limit}
-		m.opts.host = s.Host
-		m.opts.ttl = s.TTL
+		m.opts.Shared = s.Shared
+		m.opts.Limit = s.Limit
+		m.opts.Host = s.Host
+		m.opts.TTL = s.TTL
 		c := &call{node: l.node, id: s.ID, mutex: m, result: make(chan result, 1), began: l.now}
 		if deadlines[s.ID] == 0 {
 			l.calls[s.ID] = c
@@ -136,18 +137,18 @@ func (l *loop) resume(saved *checkpoint) {
 // call keeps its TTL.
 func (l *loop) claim(c *call, try bool) bool {
 	id := l.unclaimed[c.ticket()]
-	if lease := l.leases[id]; lease != nil && lease.kind != c.mutex.opts.kind {
+	if lease := l.leases[id]; lease != nil && lease.kind != c.mutex.opts.kind() {
 		return false
 	}
 	if lease := l.claimLease(c); lease != nil {
 		c.result <- result{lease: lease}
 		return true
 	}
-	if try || l.calls[id] == nil || l.calls[id].mutex.opts.kind != c.mutex.opts.kind || !l.core.Claim(l.now, id) {
+	if try || l.calls[id] == nil || l.calls[id].mutex.opts.kind() != c.mutex.opts.kind() || !l.core.Claim(l.now, id) {
 		return false
 	}
 	delete(l.unclaimed, c.ticket())
-	c.mutex.opts.ttl = l.calls[id].mutex.opts.ttl
+	c.mutex.opts.TTL = l.calls[id].mutex.opts.TTL
 	c.id = id
 	l.calls[id] = c
 	return true

@@ -139,11 +139,11 @@ func (m *Mutex) Update(ctx context.Context, f func(old Value) Value) error {
 
 // write acquires the lock, calls a function that writes to the given space, and releases the lock.
 func (m *Mutex) write(ctx context.Context, space value.Space, f func(*Lease) error) error {
-	if err := cmp.Or(m.err, m.opts.checkValue(m.name, space)); err != nil {
+	if err := cmp.Or(m.err, m.opts.kind().checkValue(m.name, space)); err != nil {
 		return err
 	}
 	writer := *m
-	writer.opts.token = true // The value arrives with the token.
+	writer.opts.Token = true // The value arrives with the token.
 	lease, err := writer.Lock(ctx)
 	if err != nil {
 		return err

@@ -54,8 +54,8 @@ func (m *Mutex) isBlockedBy(held []*Lease) bool {
 			return l.state.locker == m.locker && wanted.Conflicts(l.state.part(l.Name(), l.Slot()))
 		})
 	}
-	for slot := 1; slot <= max(1, m.opts.limit); slot++ {
-		if !isBlocked(m.opts.part(m.name, slot)) {
+	for slot := 1; slot <= max(1, m.opts.Limit); slot++ {
+		if !isBlocked(m.opts.kind().part(m.name, slot)) {
 			return false
 		}
 	}
@@ -89,7 +89,7 @@ func (m *Mutex) nestedWaitWarning(held []*Lease, waited time.Duration) (Event, b
 	return Event{
 		Kind:   EventWarning,
 		Lock:   m.name,
-		Label:  m.opts.label,
+		Label:  m.opts.Label,
 		Waited: waited,
 		Message: fmt.Sprintf("possible deadlock: a caller that holds lock %q has waited for lock %q for %v: %s",
 			held[0].Name(), m.name, waited, advice),

@@ -6,6 +6,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // Limits on names, labels, values and semaphores.
@@ -36,42 +37,34 @@ func (k kind) metered() meter.Kind {
 	return meter.Exclusive
 }
 
+// lockOptions are the options of a [Mutex].
 type lockOptions struct {
-	kind
+	proxy.Request // the options that a proxy can set too; its fields Lock and Try are unused
 
+	proxied   bool // whether the lock is acquired for another process
 	semaphore bool // whether WithSlots was given, possibly with an invalid limit
-	label     string
-	longHold  bool
-	token     bool
-	ttl       time.Duration
-	strictTTL bool // whether a ttl above the members' is refused instead of lowered
 	maxWait   time.Duration
 	agentWait time.Duration // see client.Options
 	maxHold   time.Duration
-	progress  func(status.Waiting)
-
-	// Only a proxy sets these fields. See proxy.Request.
-	host    string
-	pid     int
-	ticket  string
-	proxied bool
 }
+
+func (o *lockOptions) kind() kind { return kind{shared: o.Shared, limit: o.Limit} }
 
 // check returns an error if an option of the named lock is invalid.
 func (o *lockOptions) check(lock string) error {
-	validLimit := 1 <= o.limit && o.limit <= MaxSlots
+	validLimit := 1 <= o.Limit && o.Limit <= MaxSlots
 	switch {
 	case o.semaphore && !validLimit:
-		return errorf(ErrInvalid, "the limit of semaphore %q is %d: use 1 to %d", lock, o.limit, MaxSlots)
-	case o.semaphore && o.shared:
+		return errorf(ErrInvalid, "the limit of semaphore %q is %d: use 1 to %d", lock, o.Limit, MaxSlots)
+	case o.semaphore && o.Shared:
 		return errorf(ErrInvalid, "lock %q cannot be both shared and a semaphore: use a limit to admit some holders, "+
 			"or a shared lock to admit all readers", lock)
 	}
 	return cmp.Or(
-		checkOptional("label", o.label, MaxLabelBytes),
-		checkOptional("host", o.host, MaxLabelBytes),
-		checkOptional("ticket", o.ticket, MaxLabelBytes),
-		checkOwnTTL(o.ttl),
+		checkOptional("label", o.Label, MaxLabelBytes),
+		checkOptional("host", o.Host, MaxLabelBytes),
+		checkOptional("ticket", o.Ticket, MaxLabelBytes),
+		checkOwnTTL(o.TTL),
 	)
 }
 
@@ -100,7 +93,7 @@ func checkOptional(what, text string, limit int) error {
 // A reader has no fencing token and no [Value], and cannot run a job of [Mutex.DoOnce]. Such calls
 // return [ErrInvalid]. Use [Mutex.Peek] to read the value. At most 1,024 readers on one node can
 // hold or wait for the same lock.
-func WithShared() Option { return func(o *lockOptions) { o.shared = true } }
+func WithShared() Option { return func(o *lockOptions) { o.Shared = true } }
 
 // WithSlots makes the lock a semaphore with n slots, of which each call acquires one; see
 // [Lease.Slot]. The number is from 1 to [MaxSlots]. The option cannot be combined with
@@ -121,13 +114,13 @@ func WithShared() Option { return func(o *lockOptions) { o.shared = true } }
 func WithSlots(n int) Option {
 	return func(o *lockOptions) {
 		o.semaphore = true
-		o.limit = n
+		o.Limit = n
 	}
 }
 
 // WithLabel attaches a description of the caller, which waiters and operators see on all nodes. The
 // label has at most 128 bytes.
-func WithLabel(label string) Option { return func(o *lockOptions) { o.label = label } }
+func WithLabel(label string) Option { return func(o *lockOptions) { o.Label = label } }
 
 // WithMaxWait limits the wait for the lock to d. The error then matches [context.DeadlineExceeded],
 // and is usually a [BusyError] or a [NoQuorumError]. Unlike a deadline on the context, the limit
@@ -156,9 +149,9 @@ func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHo
 // 200 ms or longer than the members' TTL, the call fails with [ErrInvalid].
 func WithTTL(ttl time.Duration) Option {
 	return func(o *lockOptions) {
-		o.ttl = ttl
-		o.strictTTL = true
-		o.longHold = o.longHold || ttl != 0
+		o.TTL = ttl
+		o.StrictTTL = true
+		o.LongHold = o.LongHold || ttl != 0
 	}
 }
 
@@ -170,7 +163,7 @@ func WithTTL(ttl time.Duration) Option {
 // A long hold takes more messages, but its lease survives member failures from the start. A free
 // lock still takes one round trip, to the farthest member of the quorum and the majority. The node
 // never caches such a lock; see [Mutex.Lock].
-func WithLongHold() Option { return func(o *lockOptions) { o.longHold = true } }
+func WithLongHold() Option { return func(o *lockOptions) { o.LongHold = true } }
 
 // WithToken announces that the caller will call [Lease.Token]. The node then proposes the fencing
 // token in its requests for the lock, and sends them to the nearest majority together with its tree
@@ -179,7 +172,7 @@ func WithLongHold() Option { return func(o *lockOptions) { o.longHold = true } }
 // option. The lock's value arrives with the token, which also saves the first [Lease.Update] a
 // round trip. [Mutex.Update] and [Mutex.DoOnce] imply WithToken. The option has no effect for a
 // reader.
-func WithToken() Option { return func(o *lockOptions) { o.token = true } }
+func WithToken() Option { return func(o *lockOptions) { o.Token = true } }
 
 // WithProgress calls f whenever the reason for waiting changes while a call waits for its lock.
 // With [Connect], it is called every two seconds instead, and whenever no agent answers. During a
@@ -189,4 +182,4 @@ func WithToken() Option { return func(o *lockOptions) { o.token = true } }
 // The function runs on its own goroutine, so a slow f delays nobody. Calls to f for one Lock never
 // overlap. If several changes happen during a call to f, only the latest is reported. The last call
 // may still be running when Lock returns.
-func WithProgress(f func(status.Waiting)) Option { return func(o *lockOptions) { o.progress = f } }
+func WithProgress(f func(status.Waiting)) Option { return func(o *lockOptions) { o.OnWaiting = f } }

@@ -35,7 +35,7 @@ func (a *agents) acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error
 	if a.locker.isClosing() {
 		return nil, ErrClosed
 	}
-	c := &remoteCall{mutex: m, progress: async.NewNotifier(m.opts.progress, &a.notifiers)}
+	c := &remoteCall{mutex: m, progress: async.NewNotifier(m.opts.OnWaiting, &a.notifiers)}
 	defer c.progress.Stop()
 	lease := newRemoteLease(ctx, a, m)
 	opts := c.options(ctx)
@@ -75,12 +75,12 @@ func withVerdictTime(ctx context.Context) (_ context.Context, stop func()) {
 func (c *remoteCall) options(ctx context.Context) client.Options {
 	o := &c.mutex.opts
 	opts := client.Options{
-		Label:         o.label,
+		Label:         o.Label,
 		AgentWait:     o.agentWait,
-		TTL:           o.ttl,
-		Shared:        o.shared,
-		Limit:         o.limit,
-		PrefetchToken: o.token,
+		TTL:           o.TTL,
+		Shared:        o.Shared,
+		Limit:         o.Limit,
+		PrefetchToken: o.Token,
 		OnWaiting:     c.noteWaiting,
 		OnRetry:       c.noteRetry,
 	}

@@ -54,21 +54,21 @@ func checkOwnTTL(ttl time.Duration) error {
 // coreTTL returns the TTL that is passed to the core for a call. A call whose TTL is not shorter
 // than the members' shares its request with the calls that have none.
 func (l *loop) coreTTL(o *lockOptions) node.Duration {
-	if members := l.core.LeaseTTL(); members != 0 && node.Duration(o.ttl) >= members {
+	if members := l.core.LeaseTTL(); members != 0 && node.Duration(o.TTL) >= members {
 		return 0
 	}
-	return node.Duration(min(o.ttl, nodeconfig.MaxLeaseTTL))
+	return node.Duration(min(o.TTL, nodeconfig.MaxLeaseTTL))
 }
 
 // refuseLongTTL fails a call whose TTL is longer than the members', and reports whether it did.
 func (l *loop) refuseLongTTL(c *call) bool {
 	o := &c.mutex.opts
 	members := time.Duration(l.core.LeaseTTL())
-	if members == 0 || o.ttl <= members || !o.strictTTL {
+	if members == 0 || o.TTL <= members || !o.StrictTTL {
 		return false
 	}
 	c.result <- result{refusal: errorf(ErrInvalid, "a lease TTL of %v is longer than the members' %v: "+
-		"choose at most that, or raise the setting ttl (in Go, Config.LeaseTTL) on all members", o.ttl, members)}
+		"choose at most that, or raise the setting ttl (in Go, Config.LeaseTTL) on all members", o.TTL, members)}
 	return true
 }
 

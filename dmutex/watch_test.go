@@ -224,7 +224,7 @@ func TestNodeNeverShowsItsOwnEndedLease(t *testing.T) {
 			_ = errors.Join(s.step("kill", name, ""), s.step(verb, name, "abc"))
 		},
 	}
-	kinds := map[string]Option{"exclusive": WithLabel(""), "reader": WithShared(), "slot": func(o *lockOptions) { o.limit = 2 }}
+	kinds := map[string]Option{"exclusive": WithLabel(""), "reader": WithShared(), "slot": func(o *lockOptions) { o.Limit = 2 }}
 	for ending, end := range endings {
 		for kind, option := range kinds {
 			for _, name := range letters("ax") {
