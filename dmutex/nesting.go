@@ -51,27 +51,15 @@ func (m *Mutex) lockNested(ctx context.Context, held []*Lease) (*Lease, error) {
 func (m *Mutex) isBlockedBy(held []*Lease) bool {
 	isBlocked := func(wanted node.LockName) bool {
 		return slices.ContainsFunc(held, func(l *Lease) bool {
-			return l.state.locker == m.locker && wanted.Conflicts(l.state.part(l.Name(), l.Slot()))
+			return l.state.locker == m.locker && wanted.Conflicts(node.PartOf(l.Name(), l.state.shared, l.Slot()))
 		})
 	}
-	for slot := 1; slot <= max(1, m.opts.Limit); slot++ {
-		if !isBlocked(m.opts.kind().part(m.name, slot)) {
+	for slot := min(1, m.opts.Limit); slot <= m.opts.Limit; slot++ {
+		if !isBlocked(node.PartOf(m.name, m.opts.Shared, slot)) {
 			return false
 		}
 	}
 	return true
-}
-
-// part returns the part of a lock that a caller of this kind holds. The argument slot matters only
-// for a semaphore.
-func (k kind) part(lock string, slot int) node.LockName {
-	switch {
-	case k.shared:
-		return node.LockName{Lock: lock, Role: node.RoleShare}
-	case k.limit > 0:
-		return node.LockName{Lock: lock, Role: node.RoleSlot, Number: slot}
-	}
-	return node.LockName{Lock: lock}
 }
 
 // nestedWaitWarning describes a possible deadlock. It reports false if the caller no longer holds

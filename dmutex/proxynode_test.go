@@ -32,7 +32,7 @@ func TestProxyRequestHasTheEffectOfTheOptions(t *testing.T) {
 				t.Errorf("%+v: the lease has the ticket %q and the deadline %v", r, l.ticket, lease.Deadline())
 			}
 			time.Sleep(quiet)
-			if got := s.tap.granters("x", l.part(r.Lock, l.slot).Encode()); r.LongHold && len(got) != 3 {
+			if got := s.tap.granters("x", node.PartOf(r.Lock, l.shared, l.slot).Encode()); r.LongHold && len(got) != 3 {
 				t.Errorf("a long hold has the grants of %v, want all", got)
 			}
 			waits := make(chan status.Waiting, 16)

@@ -99,17 +99,8 @@ func (w *WaitReport) SameCaller(other *WaitReport) bool {
 }
 
 // Conflicts reports whether two requests for the same lock exclude each other (R1).
-func (w *WaitReport) Conflicts(other *WaitReport) bool { return w.part().Conflicts(other.part()) }
-
-// part returns the role and the slot of the request's name.
-func (w *WaitReport) part() LockName {
-	switch {
-	case w.Shared:
-		return LockName{Role: RoleShare}
-	case w.Slot > 0:
-		return LockName{Role: RoleSlot, Number: w.Slot}
-	}
-	return LockName{}
+func (w *WaitReport) Conflicts(other *WaitReport) bool {
+	return PartOf("", w.Shared, w.Slot).Conflicts(PartOf("", other.Shared, other.Slot))
 }
 
 // GrantReport describes a granted request at a member.

@@ -74,6 +74,18 @@ func (n LockName) Conflicts(other LockName) bool {
 	return n.Role == RoleSlot && n == other
 }
 
+// PartOf returns the part of a lock that a caller holds: a share if it is a reader, the given slot
+// if that is not zero, and otherwise the whole lock. The share has no number.
+func PartOf(lock string, shared bool, slot int) LockName {
+	switch {
+	case shared:
+		return LockName{Lock: lock, Role: RoleShare}
+	case slot > 0:
+		return LockName{Lock: lock, Role: RoleSlot, Number: slot}
+	}
+	return LockName{Lock: lock}
+}
+
 // ParseLockName is the inverse of [LockName.Encode]. It does not check the user's part of the name.
 // If the suffix is malformed, it returns false and treats the whole name as that of a plain lock.
 func ParseLockName(name string) (LockName, bool) {
