@@ -151,9 +151,7 @@ func noCandidate(lock, host string, waiters []status.Waiter) error {
 // inspection shows.
 func checkExclusiveHolder(lock *status.Lock, lease ident.Lease) error {
 	i := slices.IndexFunc(lock.Holders, func(h status.Holder) bool {
-		numbered := h.Confirmed && lease.Call != 0
-		sameNumber := !numbered || h.LeaseID == lease.String()
-		return h.RequestID == lease.RequestID() && sameNumber
+		return wire.MayHaveLease(&h, lease.String())
 	})
 	switch {
 	case i < 0:

@@ -171,19 +171,13 @@ func (o *unlockOptions) forceAll(
 // show, because it could not see the end of that lease either.
 func (o *unlockOptions) handOff(ctx context.Context, lock *status.Lock, holders []status.Holder, out io.Writer) error {
 	if o.lease != "" {
-		if len(holders) == 0 || hasOtherLease(&holders[0], o.lease) {
+		if len(holders) == 0 || !wire.MayHaveLease(&holders[0], o.lease) {
 			return o.wrongLease(lock.Holders)
 		}
 		holders[0].LeaseID = o.lease
 	}
 	h := &handoff{unlockOptions: o, client: o.agent.Client(), holders: holders, waiters: lock.Waiters, out: out}
 	return h.run(ctx)
-}
-
-// hasOtherLease reports whether the holder's lease is certainly not the one that leaseID names. An
-// ID that ends in ".0" names only the request, which the caller has already compared.
-func hasOtherLease(h *status.Holder, leaseID string) bool {
-	return h.Confirmed && h.LeaseID != leaseID && leaseID != h.RequestID+".0"
 }
 
 // checkNoneLeft returns an error if the lock has holders that were missing from the list of --all,
