@@ -50,10 +50,10 @@ type jobDecision struct {
 
 // newJobDecision validates a request.
 func newJobDecision(name string, request wire.BeginRequest) (*jobDecision, error) {
-	if err := request.Validate(); err != nil {
+	p, err := request.Parse()
+	if err != nil {
 		return nil, errorf(ErrInvalid, "job %q: %w", name, err)
 	}
-	p, _ := period.Parse(request.Period)
 	request.Asked = p.In(request.Asked.Round(0))
 	request.Now = request.Now.Round(0).In(request.Asked.Location())
 	d := &jobDecision{name: name, request: request, period: p}

@@ -22,7 +22,7 @@ import (
 // with its lease.
 
 func validateBegin(r *wire.BeginRequest) error {
-	if err := r.Validate(); err != nil {
+	if _, err := r.Parse(); err != nil {
 		return badRequest("%v", err)
 	}
 	return errors.Join(validateTime("asked", r.Asked), validateTime("now", r.Now))

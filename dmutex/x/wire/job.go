@@ -46,19 +46,19 @@ type BeginRequest struct {
 	Now time.Time `json:"now"`
 }
 
-// Validate returns an error if a field is invalid.
-func (r *BeginRequest) Validate() error {
+// Parse validates the request, and returns its period.
+func (r *BeginRequest) Parse() (period.Period, error) {
 	if r.Attempts < 0 {
-		return fmt.Errorf("a job cannot have %d attempts: allow 1 or more", r.Attempts)
+		return period.Period{}, fmt.Errorf("a job cannot have %d attempts: allow 1 or more", r.Attempts)
 	}
 	if r.RetryDelayMS != nil && *r.RetryDelayMS < 0 {
-		return errors.New("the retry delay is negative: use 0 to retry at once, or a longer time")
+		return period.Period{}, errors.New("the retry delay is negative: use 0 to retry at once, or a longer time")
 	}
 	if _, err := json.Marshal(r); err != nil { // Go parses some times that it refuses to encode.
-		return errors.New("a time is out of range: send a reading of a wall clock, with its real UTC offset")
+		return period.Period{}, errors.New(
+			"a time is out of range: send a reading of a wall clock, with its real UTC offset")
 	}
-	_, err := period.Parse(r.Period)
-	return err
+	return period.Parse(r.Period)
 }
 
 // BeginResponse is the decision whether a caller runs a job.
