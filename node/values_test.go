@@ -669,7 +669,10 @@ func TestWrongValueMessagesCrashNobodyAndEndNoLease(t *testing.T) {
 			}
 			wrong := value.Message{
 				Kind: m.Value.Kind, Round: m.Value.Round, Key: m.Value.Key, Ballot: number(), More: random.IntN(4) == 0,
-				Single: random.IntN(2) == 0, Refusal: value.Failure(i % 10),
+				Refusal: value.Failure(i % 10),
+			}
+			if random.IntN(2) == 0 {
+				wrong.Ranges = []value.Range{{After: m.Value.Key}}
 			}
 			if random.IntN(2) == 0 {
 				wrong.Records = []*value.Record{{Key: value.Key{Space: value.Space(random.IntN(3)), Lock: "M"}, Ballot: number()}}

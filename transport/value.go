@@ -25,7 +25,6 @@ func (c *coder) valueMessage(message **value.Message) {
 	num(c, "round", &m.Round, 0, math.MaxUint64)
 	c.key(&m.Key, 0) // A scan of all locks names none.
 	num(c, "ballot", &m.Ballot, 0, math.MaxUint64)
-	c.flag("single", &m.Single)
 	list(c, "records", &m.Records, maxRecords, c.record)
 	c.flag("more", &m.More)
 	num(c, "refusal", &m.Refusal, 0, math.MaxUint8)

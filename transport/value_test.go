@@ -16,7 +16,7 @@ import (
 // sampleValueMessage returns a message with small, distinct values.
 func sampleValueMessage() *value.Message {
 	return &value.Message{
-		Kind: 2, Round: 60, Key: value.Key{Space: 1, Lock: "k"}, Ballot: 61, Single: true, More: true, Refusal: 3,
+		Kind: 2, Round: 60, Key: value.Key{Space: 1, Lock: "k"}, Ballot: 61, More: true, Refusal: 3,
 		Repeated: true, CatchUp: true, Known: []uint64{67}, Equal: []bool{true},
 		Ranges: []value.Range{{After: value.Key{Space: 1, Lock: "y"}, Last: value.Key{Space: 1, Lock: "z"}, Compare: true, Hash: 68}},
 		Records: []*value.Record{{
@@ -26,7 +26,7 @@ func sampleValueMessage() *value.Message {
 }
 
 // goldenValueMessage is the encoding of sampleValueMessage.
-const goldenValueMessage = "9e023c01a16b3dc391" + "9601a172a200ff3e3f40" + "c303" + "c3919143" + "919601a17901a17ac344" + "9191c3" + "c3"
+const goldenValueMessage = "9d023c01a16b3d91" + "9601a172a200ff3e3f40" + "c303" + "c3919143" + "919601a17901a17ac344" + "9191c3" + "c3"
 
 func drawValueMessage(t *rapid.T) *value.Message {
 	key := func(minLen int) value.Key {
@@ -35,7 +35,7 @@ func drawValueMessage(t *rapid.T) *value.Message {
 	instant := rapid.Int64Range(0, value.Never)
 	m := &value.Message{
 		Kind: value.Kind(rapid.Uint8Min(1).Draw(t, "kind")), Round: rapid.Uint64().Draw(t, "round"), Key: key(0),
-		Ballot: rapid.Uint64().Draw(t, "ballot"), Single: rapid.Bool().Draw(t, "single"), More: rapid.Bool().Draw(t, "more"),
+		Ballot: rapid.Uint64().Draw(t, "ballot"), More: rapid.Bool().Draw(t, "more"),
 		Refusal: value.Failure(rapid.Uint8().Draw(t, "refusal")),
 		CatchUp: rapid.Bool().Draw(t, "catch-up"), Repeated: rapid.Bool().Draw(t, "repeated"),
 	}

@@ -79,7 +79,7 @@ func (t *table) split(r Range) []Range {
 
 // catchUpScan returns a Scan for as many of the ranges as fit into one message.
 func (t *table) catchUpScan(ranges []Range) Message {
-	scan := Message{Kind: Scan, Key: ranges[0].After, CatchUp: true}
+	scan := Message{Kind: Scan, CatchUp: true}
 	size := 0
 	for _, r := range ranges {
 		var listed []entry

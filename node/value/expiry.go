@@ -8,6 +8,9 @@ package value
 //
 // Each decision uses the time that errs on the safe side.
 
+// clockSpread returns by how much two correct wall clocks can differ, which is 2G.
+func (m *Machine) clockSpread() int64 { return 2 * m.cfg.ClockError }
+
 // Time returns the time from which to count the lifetime of a value (V6). The failure is NoQuorum
 // if too few wall clocks are known, and ClocksDisagree if no majority of them can be correct. In
 // that case, the time that a majority has reached may be that of a single wrong clock.
@@ -15,7 +18,7 @@ func (m *Machine) Time() (int64, Failure) {
 	switch reached, bound, ok := m.host.WallClocks(); {
 	case !ok:
 		return 0, NoQuorum
-	case bound-reached > 2*m.cfg.ClockError:
+	case bound-reached > m.clockSpread():
 		return 0, ClocksDisagree
 	default:
 		return reached, 0
@@ -40,7 +43,7 @@ func (m *Machine) liveValue(v Value) (Value, bool) {
 	if ok && v.Expires <= reached {
 		return Value{}, true
 	}
-	return v, ok && v.Expires > bound-2*m.cfg.ClockError
+	return v, ok && v.Expires > bound-m.clockSpread()
 }
 
 // isLive reports whether the wall clocks show that v is a value that has not expired (V6).

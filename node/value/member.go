@@ -56,15 +56,11 @@ func (m *Machine) handleScan(e envelope) {
 	switch {
 	case !m.cfg.Durable: // V10
 		m.reply(e, Message{Refusal: NoDirectory})
-	case e.Single:
+	case len(e.Ranges) == 0:
 		m.reply(e, Message{Records: m.table.get(e.Key)})
 	default:
 		m.noteDissenter(e)
-		ranges := e.Ranges
-		if len(ranges) == 0 {
-			ranges = []Range{{After: e.Key}}
-		}
-		records, more := page(m.table.requested(ranges...), m.wantedBy(e.Message))
+		records, more := page(m.table.requested(e.Ranges...), m.wantedBy(e.Message))
 		m.reply(e, Message{
 			Records: records,
 			More:    more,

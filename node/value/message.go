@@ -96,16 +96,13 @@ type Message struct {
 	Kind Kind
 	// Round matches a reply to its request. No two requests have the same Round.
 	Round uint64
-	// Key is the key to read in a Read. In a Scan, it is the key after which the page begins.
+	// Key is the key to read in a Read, and in a Scan without ranges.
 	Key Key
-	// Single makes a Scan ask for the record of Key instead of a page.
-	Single bool
 	// Repeated is set in a Read whose writer has already read the key under an earlier ballot (V5).
 	Repeated bool
 	// CatchUp is set in a Scan that asks only for the records that its sender may have missed (V13).
 	CatchUp bool
-	// Ranges are the ranges that a Scan covers, in the order of their keys. A Scan without ranges
-	// asks for all records after Key.
+	// Ranges are the ranges of which a Scan asks for a page, in the order of their keys.
 	Ranges []Range
 	// Known holds the hashes of records that the sender of a catch-up Scan has.
 	Known []uint64
@@ -146,11 +143,11 @@ func (m *Message) answers(request *Message) bool {
 		return false
 	case len(m.Records) == 0, m.Kind == SealReply:
 		return true
-	case request.Kind == Scan && !request.Single:
-		return m.Records[0].Compare(request.Key) > 0
+	case len(request.Ranges) > 0:
+		return m.Records[0].Compare(request.Ranges[0].After) > 0
 	}
 	r := m.Records[0]
-	ballotFits := request.Single || r.Ballot < request.Ballot
+	ballotFits := request.Kind == Scan || r.Ballot < request.Ballot
 	return len(m.Records) == 1 && !m.More && r.Key == request.Key && ballotFits
 }
 

@@ -12,18 +12,22 @@ type Query struct {
 }
 
 // scan is a read of records without their locks (V8).
-type scan struct{ round }
+type scan struct {
+	round
+	space Space
+}
 
 // Scan starts to read records without their locks, and returns the round that identifies the
 // result. The result arrives within about T. It must not be the reason for an action that needs the
 // latest value, because it can show a write that is never finished.
 func (m *Machine) Scan(q Query) uint64 {
-	request := Message{Kind: Scan, Key: Key{q.Space, q.After}}
+	request := Message{Kind: Scan}
 	if q.Lock != "" {
-		request.Key.Lock = q.Lock
-		request.Single = true
+		request.Key = Key{q.Space, q.Lock}
+	} else {
+		request.Ranges = []Range{{After: Key{q.Space, q.After}}}
 	}
-	s := &scan{m.newRound(request)}
+	s := &scan{m.newRound(request), q.Space}
 	m.scans = append(m.scans, s)
 	m.broadcast(&s.round)
 	return s.request.Round
@@ -68,7 +72,7 @@ func (m *Machine) scanOutcome(s *scan) *Result {
 		}
 		return &Result{Failure: NoQuorum}
 	}
-	result := m.scanResult(s.request.Key.Space, replies)
+	result := m.scanResult(s.space, replies)
 	expectsClocks := m.clockFailure() == NoQuorum && m.host.QuorumUp()
 	switch {
 	case result == nil && late && !expectsClocks:

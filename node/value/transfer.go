@@ -94,7 +94,7 @@ func (m *Machine) advanceTransfer() {
 // backlog of pages on a slow link.
 func (m *Machine) requestPage() {
 	t := &m.transfer
-	scan := Message{Kind: Scan, Key: t.open[0].After, Ranges: slices.Clone(t.open[:1])}
+	scan := Message{Kind: Scan, Ranges: slices.Clone(t.open[:1])}
 	if !m.Copying() { // V9 depends neither on hashes nor on records that are not in the log yet.
 		scan = m.table.catchUpScan(t.open)
 	}
