@@ -47,7 +47,7 @@ func checkTallies(n *Node) error {
 	standbys := 0
 	requests := make([]int, len(n.peers))
 	for _, r := range n.requests {
-		if r.rests() {
+		if r.isQuiet() {
 			standbys++
 		}
 		for i := range n.peers {
@@ -62,7 +62,7 @@ func checkTallies(n *Node) error {
 		}
 	}
 	if standbys != n.standbys {
-		return fmt.Errorf("R53: %d standbys rest, counted %d", standbys, n.standbys)
+		return fmt.Errorf("R53: %d standbys are quiet, counted %d", standbys, n.standbys)
 	}
 	return nil
 }

@@ -37,8 +37,8 @@ func (rq *requester) retryAt(r *request, i int, try *caller) Instant {
 	// A Grant may have been lost while the member was down.
 	case !pr.queuedSinceSent(), pr.queuedAt < rq.peers[i].upChangedAt:
 		return pr.sent.Add(tm.retry)
-	case pr.backOff == maxBackOff && r.rests():
-		return rq.restingRetryAt(r, pr.sent)
+	case pr.backOff == maxBackOff && r.isQuiet():
+		return rq.quietRetryAt(r, pr.sent)
 	}
 	return pr.sent.Add(tm.retry << pr.backOff)
 }
@@ -66,8 +66,8 @@ func (rq *requester) backOff(r *request, pr *progress) {
 		pr.backOff++
 	}
 	// Send the KeepAlives together with the retry, to save each member a packet and a wakeup.
-	restsAlone := len(rq.requests) == 1 && r.rests() && r.firstTry() == nil
-	if restsAlone && rq.heartbeat.lastKeepAlive < rq.now {
+	quietAlone := len(rq.requests) == 1 && r.isQuiet() && r.firstTry() == nil
+	if quietAlone && rq.heartbeat.lastKeepAlive < rq.now {
 		rq.heartbeat.keepAliveSoon()
 	}
 }

@@ -1,7 +1,7 @@
 package node
 
 // A standby is a request that has waited behind other requests for some time, such as that of a
-// candidate in a leader election. It may wait for days, so it rests: its node sends KeepAlives as
+// candidate in a leader election. It may wait for days, so it is quiet: its node sends KeepAlives as
 // if it were idle (R53). The votes that those KeepAlives bring may be about to expire when the lock
 // becomes free. A standby therefore requests the grants of a majority, which need no votes.
 //
@@ -17,9 +17,9 @@ func (rq *requester) noteStandby(r *request) {
 	rq.heartbeat.activeUntil = 0
 }
 
-// rests reports whether the request is a standby that only waits for other requests to end (R53).
+// isQuiet reports whether the request is a standby that only waits for other requests to end (R53).
 // It needs prompt replies again if a tree quorum is not up, or as soon as one member grants it.
-func (r *request) rests() bool {
+func (r *request) isQuiet() bool {
 	if !r.standby || r.state != requestWaiting || r.wantsVotes || r.noQuorumSince != 0 {
 		return false
 	}
@@ -31,15 +31,15 @@ func (r *request) rests() bool {
 	return true
 }
 
-// restingRetryAt returns when a resting standby repeats a Request that it sent at the given time.
+// quietRetryAt returns when a quiet standby repeats a Request that it sent at the given time.
 //
 // The retries follow a cycle on the wall clock, so all members get theirs together with one round
 // of KeepAlives. Each request has its own phase, which is a multiple of timing.alignment. A member
 // thus handles many retries in one wakeup, and a wakeup costs more than a message does.
-func (rq *requester) restingRetryAt(r *request, sent Instant) Instant {
+func (rq *requester) quietRetryAt(r *request, sent Instant) Instant {
 	tm := rq.timingOf(r)
 	step := uint64(tm.alignment)
-	steps := uint64(tm.restingRetry) / step
+	steps := uint64(tm.quietRetry) / step
 	cycle := steps * step
 	phase := mix(rq.cfg.seed(), r.id.Counter) % steps * step
 	// With the additional step, a small correction of the wall clock repeats no retry.

@@ -78,7 +78,7 @@ func TestR53_StandbyWithAShortTTLKeepsItsOwnPace(t *testing.T) {
 	}
 }
 
-// A leader that becomes a candidate again rests as soon as any other standby does. A standby that
+// A leader that becomes a candidate again is quiet as soon as any other standby is. A standby that
 // uses other locks keeps its votes recent for them.
 func TestR53_StandbyExpectsARequestOnlyAfterALaterOne(t *testing.T) {
 	c, holder := standbyCluster(t, oneT, CallOptions{}, "y")
@@ -156,7 +156,7 @@ func TestR53_NewLeaseOfAStandbySurvivesAnOutage(t *testing.T) {
 
 // Otherwise the standby would notice the end of a short partition too late, and would withdraw its
 // request (R23).
-func TestR53_PartitionedStandbyDoesNotRest(t *testing.T) {
+func TestR53_PartitionedStandbyIsNotQuiet(t *testing.T) {
 	for _, members := range []int{1, 3} {
 		c, _ := queueUp(t, members, 1)
 		c.run(2 * oneT)

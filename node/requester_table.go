@@ -15,7 +15,7 @@ type requestTable struct {
 	counter    uint64                // The counter of the latest request ID.
 	holding    int                   // The number of requests that hold their lock.
 	cached     int                   // The number of cached requests (R51).
-	standbys   int                   // The number of standbys that rest (R53).
+	standbys   int                   // The number of quiet standbys (R53).
 	pacer      pacer                 // Postpones work when there are many requests (R56).
 
 	// deadlines orders the holding requests by a lower bound on their deadlines (R20). The bound
@@ -73,13 +73,13 @@ func (rt *requestTable) current(m *Message) *request {
 // counts, the cost of a KeepAlive does not depend on the number of requests.
 type tally struct {
 	members quorum.Set // The members that should have the request (R8).
-	rests   bool       // The request is a standby that rests (R53).
+	quiet   bool       // The request is a quiet standby (R53).
 }
 
 // recount updates the counts after a request may have changed.
 func (rt *requestTable) recount(r *request) {
-	now := tally{rests: r.rests()}
-	if r.tally.rests && !now.rests { // The KeepAlives may have to become faster.
+	now := tally{quiet: r.isQuiet()}
+	if r.tally.quiet && !now.quiet { // The KeepAlives may have to become faster.
 		rt.timers.setEarlier(&rt.peerTimer, rt.now)
 	}
 	for i := range r.contacted.All() {
@@ -99,7 +99,7 @@ func (rt *requestTable) setTally(r *request, t tally) {
 		for i := range r.tally.members.All() {
 			rt.peers[i].requests += by
 		}
-		if r.tally.rests {
+		if r.tally.quiet {
 			rt.standbys += by
 		}
 	}

@@ -27,7 +27,7 @@ type timing struct {
 	keepAliveWaiting Duration // The usual KeepAlive interval while a request waits (R53).
 	keepAliveHolding Duration // The KeepAlive interval of a holder, or of a distant waiter.
 	activeLinger     Duration // How long KeepAlives stay frequent after the last request (R53).
-	restingRetry     Duration // The retry interval of a standby that rests (R53).
+	quietRetry       Duration // The retry interval of a quiet standby (R53).
 	suspicion        Duration // After this silence, a member passes over a waiter (R2).
 	staleAfter       Duration // After this silence, a lower incarnation or session is accepted.
 	recheck          Duration // The longest time until a holder computes its deadline again (R56).
@@ -65,7 +65,7 @@ type timing struct {
 	stallGrace   Duration // Extra time for a reply if this node was itself delayed.
 	pacing       Duration // The interval between two batches of work for requests (R56).
 	standbyAfter Duration // A waiter that has been contended for this long is a standby (R53).
-	alignment    Duration // Standbys that rest retry at multiples of this (R53).
+	alignment    Duration // Quiet standbys retry at multiples of this (R53).
 	// How long a node may pass a lock among its own Lock calls while others wait (R25).
 	handoff       Duration
 	cache         Duration // How long unused grants are kept for the next Lock call (R51).
@@ -100,7 +100,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		keepAliveWaiting: ttl / 8,
 		keepAliveHolding: ttl / 16,
 		activeLinger:     2 * ttl,
-		restingRetry:     max(pace, ttl/2),
+		quietRetry:       max(pace, ttl/2),
 		suspicion:        idleGap + jitter,
 		staleAfter:       ttl / 2,
 		recheck:          Duration(t*(million-d)/million) - ttl/4,
