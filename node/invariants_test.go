@@ -41,7 +41,7 @@ func checkLayouts(n *Node) error {
 
 // checkTallies checks the counts that KeepAlives use. They may lag only while the pacer has work.
 func checkTallies(n *Node) error {
-	if n.pacer.pos != 0 || n.closed || n.stopped {
+	if n.pacer.pos != 0 || !n.isRunning() {
 		return nil
 	}
 	standbys := 0

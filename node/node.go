@@ -191,7 +191,7 @@ func (n *Node) Leaseholder(lock string) (CallID, bool) {
 // this node out.
 func (n *Node) Shutdown(now Instant) {
 	n.settle(now)
-	if !n.closed && !n.stopped {
+	if n.isRunning() {
 		n.shutdown()
 	}
 	n.closed = true

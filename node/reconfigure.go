@@ -86,7 +86,7 @@ func (n *Node) followMembership() {
 // advanceMembership runs the periodic work of the membership machine.
 func (n *Node) advanceMembership() {
 	n.informed.expire(n.now)
-	if !n.closed && !n.stopped {
+	if n.isRunning() {
 		n.nameLatestVersion()
 		n.retirePrevious()
 		n.membership.Advance()
@@ -236,7 +236,7 @@ func (h host) Send(to string, m *membership.Message) {
 	if m.Kind.IsReply() {
 		t = MsgMembershipReply
 	}
-	if !h.n.closed && !h.n.stopped && !h.n.cfg.Standalone {
+	if h.n.isRunning() && !h.n.cfg.Standalone {
 		h.n.send(&Message{Type: t, To: to, Membership: m, Condition: h.n.condition()})
 	}
 }

@@ -141,8 +141,7 @@ type progress struct {
 
 	// These fields describe the request's place in the member's queue.
 	queued      bool       // The member's latest reply was Queued or Inquire.
-	full        bool       // The member's queue is full.
-	refused     bool       // The member has no room for the request until it finds ended ones (R8).
+	room        room       // Whether the member has refused the request since then.
 	owner       string     // The node that the member serves first.
 	ownerTime   Timestamp  // The timestamp of the owner's request.
 	ownerInfo   callerInfo // The description of the owner's Lock call.
@@ -154,6 +153,15 @@ type progress struct {
 
 	commit commitProgress
 }
+
+// room is whether a member has room for a request, according to its latest reply.
+type room uint8
+
+const (
+	roomAvailable room = iota
+	roomPending        // The member has room once it has found the requests that have ended (R8).
+	roomExhausted      // The member's queue is full.
+)
 
 // queued reports whether any member has queued the request behind another one.
 func (r *request) queued() bool {

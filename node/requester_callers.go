@@ -115,7 +115,7 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 		name = slotName(lock, 1)
 	}
 	switch {
-	case rq.closed || rq.stopped:
+	case !rq.isRunning():
 		rq.emit(Event{Type: EventFailed, Call: call, Lock: lock, Failure: FailClosed})
 		return
 	case !hasRoom || rq.overloaded(): // R32
@@ -474,7 +474,7 @@ func (ct *callTable) failExpiredCalls(r *request) {
 	var full, held bool
 	for i := range r.targets.All() {
 		pr := &r.progress[i]
-		full = full || pr.full
+		full = full || pr.room == roomExhausted
 		if pr.queued && pr.ownerHolds && ct.validity.grantExpiry(r, i) <= ct.now {
 			held = true
 		}

@@ -114,7 +114,7 @@ func (hb *heartbeat) waitingInterval(tm *timing) Duration {
 func (hb *heartbeat) sendKeepAlives() {
 	hb.lastKeepAlive = hb.now
 	hb.endRest()
-	if hb.closed || hb.stopped { // A KeepAlive after Goodbye would register this node again (R15).
+	if !hb.isRunning() { // A KeepAlive after Goodbye would register this node again (R15).
 		return
 	}
 	hb.askedMajority = hb.needsMajority()
@@ -147,7 +147,7 @@ func (hb *heartbeat) keepAliveSoon() {
 // handleProbeReply resumes KeepAlives to a member that had been silent for a lease TTL and has now
 // answered a probe. The reply proves that the link works in both directions again (R22).
 func (hb *heartbeat) handleProbeReply(p *peer) {
-	if hb.suspected(p) && !hb.closed && !hb.stopped {
+	if hb.suspected(p) && hb.isRunning() {
 		p.lastReply = hb.now
 		p.awaitingSince = 0
 		p.failed = false

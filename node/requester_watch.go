@@ -142,7 +142,7 @@ func (o *observer) handleBusy(m *Message) {
 
 // update asks the members that are due, expires old answers, and reports any change.
 func (o *observer) update(w *watch) {
-	if o.closed || o.stopped {
+	if !o.isRunning() {
 		return
 	}
 	o.stayAwake() // R71: a member ends a watch together with its session.

@@ -76,6 +76,9 @@ func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 	sh.deriveTiming()
 }
 
+// isRunning reports whether the node is neither closed nor stopped.
+func (sh *shared) isRunning() bool { return !sh.closed && !sh.stopped }
+
 // send fills in the header of a message and queues the message. A message to this node itself is
 // handled in the same step, and never appears in the output.
 func (sh *shared) send(m *Message) {

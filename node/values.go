@@ -184,7 +184,7 @@ func (h valueHost) Send(to string, m *value.Message) {
 	if m.Kind.IsReply() {
 		t = MsgValueReply
 	}
-	if !h.n.closed && !h.n.stopped {
+	if h.n.isRunning() {
 		h.n.send(&Message{Type: t, To: to, Value: m})
 	}
 }
