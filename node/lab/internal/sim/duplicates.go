@@ -158,9 +158,11 @@ func (s *sim) pairsRun() bool {
 	return false
 }
 
-// wakePairs keeps the clients that run twice from resting, because duplicates are detected only
-// while both are awake (R71). Reloading the same settings wakes a client and changes nothing else.
-func (s *sim) wakePairs() {
+// keepPairsAwake keeps the clients that run twice from resting until the run ends, because
+// duplicates are detected only while both are awake (R71). Reloading the same settings wakes a
+// client and changes nothing else.
+func (s *sim) keepPairsAwake() {
+	s.after(s.opt.TTL/4, s.keepPairsAwake)
 	for _, r := range s.pairs {
 		for _, p := range r.machines {
 			if r.both != never && p.runsClient() {
@@ -169,15 +171,6 @@ func (s *sim) wakePairs() {
 				})
 			}
 		}
-	}
-}
-
-// keepPairsAwake calls wakePairs during the quiet period, in which the limit of checkPairs already
-// runs. In the liveness phase, checkProgress takes over.
-func (s *sim) keepPairsAwake() {
-	if !s.healed {
-		s.wakePairs()
-		s.after(s.opt.TTL/4, s.keepPairsAwake)
 	}
 }
 

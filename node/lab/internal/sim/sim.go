@@ -268,6 +268,7 @@ func (s *sim) heal() {
 	if !s.quiet {
 		s.quiet = true
 		s.quietAt = s.now
+		s.keepPairsAwake()
 	}
 	s.healed = true
 	s.healedAt = s.now
@@ -296,7 +297,6 @@ func (s *sim) heal() {
 // sessions of dead nodes to expire and then acquires every lock one last time.
 func (s *sim) checkProgress() {
 	s.report(s.served.check(s.now))
-	s.wakePairs()
 	s.checkPairs()
 	switch {
 	case s.now.sub(max(s.served.since, s.lastCallsAt)) <= 2*s.opt.TTL || !s.served.over() || s.pairsRun():
