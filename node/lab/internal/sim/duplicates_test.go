@@ -19,7 +19,7 @@ func TestOtherNodesAreServedBesideADuplicate(t *testing.T) {
 				s.at(100, func() {
 					s.startDuplicate(p)
 					p.pair.routing = way
-					s.wakePairs()
+					s.keepPairsAwake()
 				})
 				// Half of the messages to that member are lost, so a lock may take longer.
 				if way == byChance && who != firstClient {
