@@ -42,7 +42,7 @@ func mutants() []mutant {
 		{"a run without a result is not counted", "dmutex/jobdecision.go", "if len(runs) == 0 {", `if len(runs) == 0 || runs[0].State == "" {`},
 		{"a job runs after its success", "dmutex/jobdecision.go", "if later || succeeded {", "if later || succeeded && run.Attempt == 1 {"},
 		{"a short period shortens the life of a record", "dmutex/jobdecision.go", "next.Expires = stored.Expires", ""},
-		{"a job ignores its time zone", "dmutex/jobdecision.go", "period.Parse(request.Period)", `period.Parse(func(text, _ string) string { return text }(period.Split(request.Period)))`},
+		{"a job ignores its time zone", "dmutex/x/wire/job.go", "period.Parse(r.Period)", `period.Parse(func(text, _ string) string { return text }(period.Split(r.Period)))`},
 		{"a host that has failed is deferred forever", "dmutex/jobdelay.go", "deferrals < rank", "rank > 0"},
 		{"a deferred caller skips the job", "dmutex/job.go", `if response.Deferral == "" {`, "if true {"},
 		{"a slow node keeps its grants", "node/requester_detector.go", "sh.answeredWithin(p, sh.timing.grantValidity)", "!sh.suspected(p)"},
