@@ -196,7 +196,7 @@ func TestDependencies(t *testing.T) {
 	if err != nil {
 		t.Skipf("cannot run go list: %v", err)
 	}
-	for _, unwanted := range []string{"dmutex/cmd/", "prometheus", "spf13", "testing\n"} {
+	for _, unwanted := range []string{"treequorum/dmutex/cmd/", "prometheus", "spf13", "testing\n"} {
 		if strings.Contains(string(list), unwanted) {
 			t.Errorf("a program that imports this package links %q", unwanted)
 		}

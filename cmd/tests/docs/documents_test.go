@@ -29,7 +29,8 @@ func texts(t *testing.T, extensions ...string) map[string]string {
 	t.Helper()
 	found := make(map[string]string)
 	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() && (entry.Name() == "node_modules" || entry.Name() == ".git") {
+		generated := []string{".git", ".mypy_cache", "bin", "build", "dist", "node_modules"}
+		if err != nil || entry.IsDir() && slices.Contains(generated, entry.Name()) {
 			return filepath.SkipDir
 		}
 		if entry.IsDir() || !slices.Contains(extensions, filepath.Ext(path)) {

@@ -4,8 +4,10 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"unicode"
 )
 
 func TestRelativeLinksResolve(t *testing.T) {
@@ -27,6 +29,53 @@ func TestRelativeLinksResolve(t *testing.T) {
 	if links < 50 {
 		t.Errorf("only %d links were found", links)
 	}
+}
+
+// Messages, alerts, comments and scripts name files and packages by their path from the root, or by
+// a URL that ends with that path.
+func TestPathsIntoTheRepositoryResolve(t *testing.T) {
+	// These names only look like paths: annotations of the chart, a protocol of TLS, and a tag.
+	lookalikes := []string{"dmutex/revision", "dmutex/init-before", "dmutex/1", "dmutex/contrib/gocronlock/v1.2.3"}
+	separates := func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune("\"'`()[]<>=,;\\|", r) }
+	mentions := 0
+	for path, text := range texts(t, "", ".go", ".html", ".js", ".json", ".md", ".pml", ".py", ".service", ".sh",
+		".toml", ".tpl", ".txt", ".yaml", ".yml") {
+		text = strings.ReplaceAll(text, `\.`, ".") // A regular expression escapes the dots of a path.
+		for word := range strings.FieldsFuncSeq(text, separates) {
+			target, heading, ok := pathIn(word)
+			if !ok || slices.Contains(lookalikes, target) {
+				continue
+			}
+			mentions++
+			if !resolves(filepath.Join(root, target), heading) && !isSymbol(target) {
+				t.Errorf("%s names %s, which does not exist", path, word)
+			}
+		}
+	}
+	if mentions < 500 {
+		t.Errorf("only %d paths were found", mentions)
+	}
+}
+
+// pathIn returns the path from the root that a word names, and the heading that follows it. It
+// ignores patterns and templates.
+func pathIn(word string) (path, heading string, ok bool) {
+	if !strings.Contains(word, "/") || strings.ContainsAny(word, "*${%@") {
+		return "", "", false
+	}
+	word = strings.TrimRight(word, ".:")
+	word, isURL := strings.CutPrefix(word, "https://"+self+"/blob/main/")
+	word = strings.TrimPrefix(strings.TrimPrefix(word, "./"), self+"/")
+	first, _, nested := strings.Cut(word, "/")
+	isTopLevel := slices.Contains([]string{".ci", "cmd", "dmutex", "docs", "node", "quorum", "transport"}, first)
+	path, heading, _ = strings.Cut(word, "#")
+	return path, heading, isURL || nested && isTopLevel
+}
+
+// isSymbol reports whether a path is that of a package, followed by an exported name.
+func isSymbol(path string) bool {
+	dir, name, _ := strings.Cut(path, ".")
+	return name != "" && unicode.IsUpper(rune(name[0])) && resolves(filepath.Join(root, dir), "")
 }
 
 // resolves reports whether the file exists and, unless heading is empty, has a heading with that

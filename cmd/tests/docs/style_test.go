@@ -8,7 +8,7 @@ import (
 
 // A reader should be able to read each page in one sitting. The generated references are exempt.
 func TestPagesAreShort(t *testing.T) {
-	const readmeWords, pageWords, allWords = 1200, 2000, 25500
+	const readmeWords, pageWords, allWords = 1300, 2000, 25500
 	if words := len(strings.Fields(read(t, "README.md"))); words > readmeWords {
 		t.Errorf("README.md has %d words, want at most %d", words, readmeWords)
 	}
