@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -80,6 +81,25 @@ func ExampleConnect() {
 		return backUp(ctx) // ctx ends if the lock is lost.
 	})
 	fmt.Println(err)
+}
+
+// Each host of a fleet runs this program. The hosts need nothing but each other.
+func ExampleStart() {
+	ctx := context.Background()
+	peers, err := dmutex.ParsePeers([]string{"h1.example.net", "h2.example.net", "h3.example.net"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	secret, dir := os.Getenv("SECRET"), os.Getenv("STATE_DIRECTORY")
+
+	node, err := dmutex.Start(dmutex.Config{Peers: peers, Credentials: dmutex.Secret(secret), StateDir: dir})
+	if err != nil {
+		log.Fatal(err)
+	}
+	err = node.Mutex("nightly").Do(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
+		return backUp(ctx) // ctx ends if the lock is lost.
+	})
+	fmt.Println(errors.Join(err, node.Close(ctx))) // Do waits until some host has called Node.Init.
 }
 
 func backUp(context.Context) error { return nil }
