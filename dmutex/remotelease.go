@@ -100,8 +100,9 @@ func (l *remoteLease) remaining() time.Duration {
 func (l *remoteLease) limitHold(d time.Duration) {
 	go func() {
 		// The holder gets one lease TTL to stop its work before the lock is released.
-		if held := l.held.Context(); async.Sleep(held, d) && l.end(l.loss(l.leaseID(), LossOverdue)) &&
-			async.Sleep(held, l.ttl()) {
+		held := l.held.Context()
+		overdue := async.Sleep(held, d) && l.end(l.loss(l.leaseID(), LossOverdue))
+		if overdue && async.Sleep(held, l.ttl()) {
 			l.free(context.Background())
 		}
 	}()

@@ -74,10 +74,7 @@ func checkPacket(b []byte) (header, error) {
 			return header{}, err
 		}
 		if i == 0 {
-			first = header{
-				kind:  m[0],
-				seqNo: uint32(numbers["SeqNo"]),
-			} //nolint:gosec // memberlist rejects a larger number.
+			first = header{kind: m[0], seqNo: uint32(numbers["SeqNo"])} // memberlist rejects a larger number.
 		}
 	}
 	return first, nil

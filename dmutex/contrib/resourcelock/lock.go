@@ -123,8 +123,7 @@ func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []b
 	if len(data) > 0 {
 		if err := json.Unmarshal(data, &r); err != nil || r.Revision == 0 {
 			return nil, nil, fmt.Errorf(`resourcelock: the value of %q is not an election record: `+
-				`choose another name, `+
-				`or delete the value with "dmutex value --delete"`, l.cfg.Name)
+				`choose another name, or delete the value with "dmutex value --delete"`, l.cfg.Name)
 		}
 	}
 	// A write that has reached only a minority appears in some reads and not in others. The elector

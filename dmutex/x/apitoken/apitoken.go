@@ -160,8 +160,7 @@ func collect(unit string, numbered iter.Seq2[int, string]) ([]string, error) {
 		}
 		if other, seen := scopes[secret]; seen && other != scope {
 			return nil, fmt.Errorf("%s %d: an earlier API token has the same secret, "+
-				"so the holder of one could derive the other: "+
-				"create each API token with dmutex keygen", unit, number)
+				"so the holder of one could derive the other: create each API token with dmutex keygen", unit, number)
 		}
 		scopes[secret] = scope
 		tokens = append(tokens, token)

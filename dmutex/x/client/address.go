@@ -71,8 +71,7 @@ func parseAddresses(cfg *Config, creds *credentials) ([]*address, error) {
 			return nil, fmt.Errorf("there are too many addresses of agents: list at most %d", maxAgents)
 		case len(all) > 0 && a.scheme != all[0].scheme:
 			return nil, fmt.Errorf("only some of the addresses %q use TLS, "+
-				"so the API token would be sent unencrypted: "+
-				"write https:// before each one", cfg.Addr)
+				"so the API token would be sent unencrypted: write https:// before each one", cfg.Addr)
 		}
 		all = append(all, a)
 	}

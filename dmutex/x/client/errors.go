@@ -122,6 +122,6 @@ func isTemporary(err error) bool {
 func isAgentFault(err error) bool {
 	code := wire.CodeOf(err)
 	_, unreachable := errors.AsType[*UnreachableError](err)
-	return unreachable || isTemporary(err) || code == wire.CodeNoQuorum || code == wire.CodeConfigMismatch ||
-		code == codeWaiting
+	lacksMembers := code == wire.CodeNoQuorum || code == wire.CodeConfigMismatch || code == codeWaiting
+	return unreachable || isTemporary(err) || lacksMembers
 }

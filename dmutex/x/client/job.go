@@ -62,8 +62,8 @@ func (l *Lease) FinishJob(ctx context.Context, failure error) error {
 	result := wire.ResultOf(failure, l.client.Wall())
 	for {
 		err := l.callJob(ctx, "finish", result, &struct{}{})
-		if wire.CodeOf(err) != wire.CodeNoQuorum || l.Remaining() == 0 || time.Since(ended) >= finishPatience ||
-			!async.Sleep(ctx, retryPause) {
+		mayRetry := wire.CodeOf(err) == wire.CodeNoQuorum && l.Remaining() != 0 && time.Since(ended) < finishPatience
+		if !mayRetry || !async.Sleep(ctx, retryPause) {
 			return err
 		}
 	}

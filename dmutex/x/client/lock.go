@@ -308,8 +308,8 @@ func (a *acquisition) handleWaiting(request wire.AcquireRequest, response *wire.
 // agent would then find the lock busy.
 func (a *acquisition) send(ctx context.Context, request wire.AcquireRequest, response *wire.LeaseResponse) error {
 	err := a.client.callLease(ctx, a.agent, a.name, "acquire", request, response, a.timeout())
-	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.Timeout == 0 &&
-		a.client.agents.hasSeveral() {
+	unreachable, ok := errors.AsType[*UnreachableError](err)
+	if ok && unreachable.Timeout == 0 && a.client.agents.hasSeveral() {
 		return a.client.callLease(ctx, a.agent, a.name, "acquire", request, response, a.timeout())
 	}
 	return err

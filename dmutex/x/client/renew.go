@@ -223,8 +223,8 @@ func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
 	// restarted agent must renew the lease before then.
 	go func() {
 		var last wire.LeaseResponse
-		if response, err := http.ReadResponse(bufio.NewReader(conn), request); err == nil &&
-			decodeResponse(response, &last) == nil {
+		response, err := http.ReadResponse(bufio.NewReader(conn), request)
+		if err == nil && decodeResponse(response, &last) == nil {
 			l.update(&last, sent)
 		}
 	}()

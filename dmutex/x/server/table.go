@@ -92,9 +92,8 @@ func (t *leaseTable) admit(l *lease, from caller) (*lease, error) {
 	case t.closed:
 		return nil, errClosing()
 	case len(t.active) >= limits.leases:
-		return nil, t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers that hold a lock or wait "+
-			"for one; "+
-			"try again later", limits.leases))
+		return nil, t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers that hold a lock "+
+			"or wait for one; try again later", limits.leases))
 	case !t.leases.allows(l.prefix, 1, limits.leases):
 		return nil, t.refuse(errShareUsedUp(l.prefix, "leases and waiters").Message)
 	}

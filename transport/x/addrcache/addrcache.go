@@ -79,8 +79,8 @@ func (c Cache) ListenAddr(ctx context.Context, addr string, lookup Lookup, timeo
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	found, _ := lookup(ctx, addr) // Without an answer the saved address is the best choice.
-	if len(found) == 0 ||
-		slices.ContainsFunc(found, func(a netip.AddrPort) bool { return a.Addr() == saved[0].Addr() }) {
+	isSaved := func(a netip.AddrPort) bool { return a.Addr() == saved[0].Addr() }
+	if len(found) == 0 || slices.ContainsFunc(found, isSaved) {
 		return saved[0].String()
 	}
 	return found[0].String()

@@ -42,8 +42,8 @@ func forSystem(err error) string {
 	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
 	case windows.WSAEACCES:
 		if listens {
-			return `choose a port that is not in use or reserved (see "netsh interface ipv4 show ` +
-				`excludedportrange tcp")`
+			return `choose a port that is not in use or reserved ` +
+				`(see "netsh interface ipv4 show excludedportrange tcp")`
 		}
 		return "allow this program in the firewall"
 	case windows.WSAENOBUFS, windows.WSAEMFILE:
