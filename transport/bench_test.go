@@ -89,16 +89,16 @@ func BenchmarkThroughput(b *testing.B) {
 }
 
 func BenchmarkEncode(b *testing.B) {
-	var enc encoder
+	var enc Encoder
 	m := request("node-1", "node-2", 12345)
-	buf, err := enc.message(nil, &m)
+	buf, err := enc.Message(nil, &m)
 	if err != nil {
 		b.Fatal(err)
 	}
 	b.SetBytes(int64(len(buf)))
 	b.ReportAllocs()
 	for b.Loop() {
-		if buf, err = enc.message(buf[:0], &m); err != nil {
+		if buf, err = enc.Message(buf[:0], &m); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -114,7 +114,7 @@ func BenchmarkDecode(b *testing.B) {
 	b.SetBytes(int64(len(p)))
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, _, err := dec.next(p); err != nil {
+		if _, _, err := dec.Next(p); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -101,7 +101,7 @@ func (h *sentHeader) appendMessage(dst, frames []byte) []byte {
 	return append(dst, frames...)
 }
 
-// splitMessage returns the two frames that [encoder.message] has produced. The first is empty if
+// splitMessage returns the two frames that [Encoder.Message] has produced. The first is empty if
 // the message has no common header.
 func splitMessage(frames []byte) (common, message []byte) {
 	size, _ := frameLength(frames) // The receiver detects a length that was corrupted in memory.

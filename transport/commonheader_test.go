@@ -35,7 +35,7 @@ func TestCommonHeaderIsStable(t *testing.T) {
 	earlier := frame([]byte("\x99" + goldenCommonHeader[1:len(goldenCommonHeader)-len(goldenCondition)-1]))
 	shorter := m
 	shorter.TTL, shorter.Condition = 0, node.Condition{}
-	got, _, err := decodeFrames(&decoder{from: "a", to: "b"}, slices.Concat(later, message, earlier, message))
+	got, _, err := decodeFrames(&Decoder{From: "a", To: "b"}, slices.Concat(later, message, earlier, message))
 	if want := []node.Message{m, shorter}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("after the headers of a later and an earlier version: got %+v, %v, want %+v", got, err, want)
 	}
@@ -120,7 +120,7 @@ func TestFailedWriteLosesNoCommonHeader(t *testing.T) {
 			l.close()
 		}()
 		stream, _ := io.ReadAll(far)
-		if got, _, err := decodeFrames(&decoder{from: "b", to: "a"}, stream); err != nil || !slices.Equal(got, []node.Message{m}) {
+		if got, _, err := decodeFrames(&Decoder{From: "b", To: "a"}, stream); err != nil || !slices.Equal(got, []node.Message{m}) {
 			t.Errorf("got %+v, %v, want %+v", got, err, m)
 		}
 	})
@@ -144,7 +144,7 @@ func checkTransfer(t interface{ Fatalf(string, ...any) }, messages []node.Messag
 	limits := Limits{QueueMessages: 3, QueueBytes: 1 << 30}.withDefaults()
 	q := newQueue(&limits, new(counters))
 	var sent sentHeader
-	dec := &decoder{from: "a", to: "b"}
+	dec := &Decoder{From: "a", To: "b"}
 	var now time.Time
 	var queued []node.Message
 	write := func() {
@@ -172,7 +172,7 @@ func checkTransfer(t interface{ Fatalf(string, ...any) }, messages []node.Messag
 			q = q.moveTo(newQueue(&limits, new(counters)))
 			fallthrough
 		case fateReconnect:
-			sent, dec = nil, &decoder{from: "a", to: "b"}
+			sent, dec = nil, &Decoder{From: "a", To: "b"}
 		case fateInvalid:
 			q.put(&node.Message{Type: node.MsgGoodbye, ToIncarnation: node.Incarnation{Start: -1}}, now)
 		case fateWait, fates:
@@ -227,7 +227,7 @@ func FuzzConnection(f *testing.F) {
 			stream = append(stream, frame(rest[2:2+n])...)
 			rest = rest[2+n:]
 		}
-		dec := &decoder{from: "a", to: "b"}
+		dec := &Decoder{From: "a", To: "b"}
 		var messages []node.Message
 		var err error
 		grown := heapGrowth(func() { messages, _, err = decodeFrames(dec, stream) })

@@ -15,13 +15,19 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestContract runs the same tests against every implementation of Transport.
 func TestContract(t *testing.T) {
-	fabrics := map[string]func() fabric{
-		"tcp":    func() fabric { return newTCPFabric() },
-		"tls":    func() fabric { return newTLSFabric() },
-		"memory": func() fabric { return newMemoryFabric() },
-	}
+	runContract(t, "tcp", func() fabric { return newTCPFabric() })
+	runContract(t, "tls", func() fabric { return newTLSFabric() })
+}
+
+// RunContractInMemory is exported for the test of package memnet, which imports this package. The
+// function newNetwork returns the method Join of an empty network.
+func RunContractInMemory(t *testing.T, newNetwork func() func(name string) Transport) {
+	runContract(t, "memory", func() fabric { return &memoryFabric{join: newNetwork(), live: map[string]Transport{}} })
+}
+
+// runContract runs the tests that every implementation of Transport must pass.
+func runContract(t *testing.T, kind string, makeFabric func() fabric) {
 	tests := map[string]func(*testing.T, fabric){
 		"Delivery":        testDelivery,
 		"Order":           testOrder,
@@ -34,14 +40,12 @@ func TestContract(t *testing.T) {
 		"StartAndClose":   testStartAndClose,
 		"ConcurrentSends": testConcurrentSends,
 	}
-	for kind, makeFabric := range fabrics {
-		for name, test := range tests {
-			t.Run(kind+"/"+name, func(t *testing.T) {
-				// Cleanups run in reverse order, so this check runs after everything is closed.
-				t.Cleanup(func() { goleak.VerifyNone(t) })
-				test(t, makeFabric())
-			})
-		}
+	for name, test := range tests {
+		t.Run(kind+"/"+name, func(t *testing.T) {
+			// Cleanups run in reverse order, so this check runs after everything is closed.
+			t.Cleanup(func() { goleak.VerifyNone(t) })
+			test(t, makeFabric())
+		})
 	}
 }
 

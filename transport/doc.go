@@ -72,5 +72,5 @@
 // that replaces the connection if it falls silent or is outdated. For each inbound connection it
 // runs a reader and a writer. With TLS, one more goroutine verifies certificates periodically.
 // [Port] runs one goroutine that accepts connections, and a short-lived one for each new
-// connection. [Network] runs one goroutine for each node. Close stops all of them.
+// connection. Close stops all of them.
 package transport

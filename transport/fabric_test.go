@@ -230,15 +230,15 @@ func newTLSFabric() *tcpFabric {
 	return f
 }
 
-// memoryFabric creates in-memory transports with a short delay.
+// memoryFabric creates the transports of a network that needs no addresses.
 type memoryFabric struct {
-	net  *Network
+	join func(name string) Transport
 	live map[string]Transport
 }
 
 func (f *memoryFabric) start(t *testing.T, name string, _ bool, h Handler) Transport {
 	t.Helper()
-	tr := f.net.Join(name)
+	tr := f.join(name)
 	if err := tr.Start(h); err != nil {
 		t.Fatal(err)
 	}
@@ -253,10 +253,6 @@ func (f *memoryFabric) stop(t *testing.T, name string) {
 		delete(f.live, name)
 		closeNow(t, tr)
 	}
-}
-
-func newMemoryFabric() *memoryFabric {
-	return &memoryFabric{net: NewNetwork(after(time.Millisecond)), live: map[string]Transport{}}
 }
 
 // newFabric returns a TCP fabric and checks at the end of the test that no goroutine is left.

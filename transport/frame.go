@@ -73,13 +73,13 @@ func readFrame(conn net.Conn, br *bufio.Reader, buf []byte, timeout time.Duratio
 		if err := conn.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 			return nil, err
 		}
-		payload, err := readPayload(br, buf, MaxFrame)
+		payload, err := ReadPayload(br, buf, MaxFrame)
 		if err != nil {
 			return nil, err
 		}
 		return payload, conn.SetReadDeadline(time.Time{})
 	}
-	return readPayload(br, buf, MaxFrame)
+	return ReadPayload(br, buf, MaxFrame)
 }
 
 // frameBuffered reports whether the next frame can be read without blocking.
@@ -95,9 +95,9 @@ func frameBuffered(br *bufio.Reader) bool {
 	return err != nil || br.Buffered()-frameHeader >= n
 }
 
-// readPayload reads one frame of at most limit bytes into buf. The buffer grows with the bytes that
+// ReadPayload reads one frame of at most limit bytes into buf. The buffer grows with the bytes that
 // have arrived, not with the length that the header claims.
-func readPayload(br *bufio.Reader, buf []byte, limit int) ([]byte, error) {
+func ReadPayload(br *bufio.Reader, buf []byte, limit int) ([]byte, error) {
 	head, err := br.Peek(frameHeader)
 	if err != nil {
 		return nil, err

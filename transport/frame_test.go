@@ -28,7 +28,7 @@ func TestEveryFlippedBitIsDetected(t *testing.T) {
 		sent := bytes.Clone(good)
 		sent[bit/8] ^= 1 << (bit % 8)
 		br := bufio.NewReader(bytes.NewReader(sent))
-		if got, err := readPayload(br, nil, MaxFrame); !errors.Is(err, errDamaged) {
+		if got, err := ReadPayload(br, nil, MaxFrame); !errors.Is(err, errDamaged) {
 			t.Fatalf("bit %d of %d: got % x, %v, want errDamaged", bit, 8*len(good), got, err)
 		}
 	}

@@ -214,7 +214,7 @@ func readReply(br *bufio.Reader) (hello, error) {
 
 // readHello reads the other end's hello.
 func readHello(br *bufio.Reader) (hello, error) {
-	payload, err := readPayload(br, nil, maxHello)
+	payload, err := ReadPayload(br, nil, maxHello)
 	if err != nil {
 		return hello{}, fmt.Errorf("%w: no hello: %w", ErrHandshake, err)
 	}
@@ -228,14 +228,14 @@ func readHello(br *bufio.Reader) (hello, error) {
 // decodeHello decodes the payload of a hello.
 func decodeHello(payload []byte) (hello, error) {
 	var h hello
-	var d decoder
+	var d Decoder
 	err := d.payload(payload, h.fields)
 	return h, err
 }
 
 // appendFrame appends the hello as a frame.
 func (h *hello) appendFrame(buf []byte) ([]byte, error) {
-	var e encoder
+	var e Encoder
 	return e.frame(buf, h.fields)
 }
 

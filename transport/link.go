@@ -118,7 +118,7 @@ func (l *link) end() {
 // connection, because the next frame boundary can no longer be trusted. The peer then dials again.
 func (l *link) read() {
 	defer l.close()
-	dec := decoder{from: l.peer, to: l.t.cfg.Name}
+	dec := Decoder{From: l.peer, To: l.t.cfg.Name}
 	var buf []byte
 	count := &l.t.count
 	for {
@@ -140,7 +140,7 @@ func (l *link) read() {
 		if cap(buf) > maxIdleBuffer {
 			buf = nil // The payload stays valid for this iteration.
 		}
-		m, isMessage, err := dec.next(payload)
+		m, isMessage, err := dec.Next(payload)
 		if !count.received(payload, isMessage, err) {
 			return
 		}

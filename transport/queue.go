@@ -22,7 +22,7 @@ type queue struct {
 	corked atomic.Bool
 
 	mu      sync.Mutex
-	enc     encoder
+	enc     Encoder
 	buf     []byte        // concatenated frames; the queued ones start at head
 	head    int           // index of the first queued byte in buf
 	frames  []queuedFrame // one entry per frame in buf; the queued ones start at first
@@ -51,7 +51,7 @@ func (q *queue) put(m *node.Message, now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	start := len(q.buf)
-	buf, err := q.enc.message(q.buf, m)
+	buf, err := q.enc.Message(q.buf, m)
 	if err != nil {
 		q.count.add(&q.count.EncodeErrors, 1)
 		return

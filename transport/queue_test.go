@@ -19,7 +19,7 @@ func takeAll(t interface{ Fatalf(string, ...any) }, q *queue, now time.Time) (nu
 		if len(batch) > maxBatch && frames > 1 {
 			t.Fatalf("a batch of %d bytes in %d frames, want at most %d bytes", len(batch), frames, maxBatch)
 		}
-		messages, _, err := decodeFrames(new(decoder), batch)
+		messages, _, err := decodeFrames(new(Decoder), batch)
 		if err != nil || len(messages) != frames {
 			t.Fatalf("a batch of %d frames has %d messages and the error %v", frames, len(messages), err)
 		}
@@ -51,7 +51,7 @@ func TestQueueMatchesModel(t *testing.T) {
 			if rapid.IntRange(0, 9).Draw(t, "what") > 0 {
 				m := request("a", "b", number)
 				m.Label = strings.Repeat("x", rapid.IntRange(0, MaxLabel).Draw(t, "label"))
-				frame, err := new(encoder).message(nil, &m)
+				frame, err := new(Encoder).Message(nil, &m)
 				if err != nil {
 					t.Fatalf("%v", err)
 				}

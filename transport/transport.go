@@ -15,8 +15,6 @@ var (
 	ErrStarted = errors.New("transport: already started")
 	// ErrPortTaken is returned by Listen when the address is in use.
 	ErrPortTaken = errors.New("transport: address in use")
-	// ErrNameTaken is returned when a node with the same name is already on a [Network].
-	ErrNameTaken = errors.New("transport: name in use")
 	// ErrInvalidFrame marks a received frame that does not contain a valid message.
 	ErrInvalidFrame = errors.New("transport: invalid frame")
 	// ErrUnknownType marks a well-formed message whose type only a later version knows.

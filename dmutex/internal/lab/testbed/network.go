@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/lab/memnet"
 )
 
 // Network holds the faults of all directions between nodes. It applies them to the messages of the
@@ -12,7 +13,7 @@ import (
 // The methods of a Network are safe for concurrent use.
 type Network struct {
 	seed   uint64
-	memory *transport.Network
+	memory *memnet.Network
 
 	mu         sync.Mutex
 	directions map[pair]*Direction
@@ -34,7 +35,7 @@ type Disorder struct {
 // NewNetwork returns a network without faults. The seed drives its random choices.
 func NewNetwork(seed uint64) *Network {
 	n := &Network{seed: seed, directions: make(map[pair]*Direction), offline: make(map[string]bool)}
-	n.memory = transport.NewNetwork(n.schedule)
+	n.memory = memnet.New(n.schedule)
 	return n
 }
 

@@ -1,6 +1,7 @@
-package transport
+package memnet
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport"
 )
 
 // timed is a Handler that records the virtual time of each call.
@@ -29,10 +31,10 @@ func (h *timed) PeerRefused(name string) {
 	h.refused = append(h.refused, fmt.Sprintf("%s@%v", name, time.Since(h.start)))
 }
 
-func (h *timed) PeerMismatch(MismatchError) {}
+func (h *timed) PeerMismatch(transport.MismatchError) {}
 
 // join starts a node that is closed at the end of the test.
-func join(t *testing.T, n *Network, name string) (Transport, *timed) {
+func join(t *testing.T, n *Network, name string) (transport.Transport, *timed) {
 	t.Helper()
 	h := &timed{start: time.Now()}
 	tr := n.Join(name)
@@ -52,7 +54,7 @@ func after(delay time.Duration) func(from, to string) []time.Time {
 func TestNetworkFollowsSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var delays []time.Duration
-		n := NewNetwork(func(from, to string) (arrivals []time.Time) {
+		n := New(func(from, to string) (arrivals []time.Time) {
 			if from != "a" || to != "b" {
 				t.Errorf("asked about %s and %s, want a and b", from, to)
 			}
@@ -82,7 +84,7 @@ func TestNetworkFollowsSchedule(t *testing.T) {
 func TestNetworkReportsMissingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cut := ""
-		n := NewNetwork(func(from, _ string) []time.Time {
+		n := New(func(from, _ string) []time.Time {
 			if from == cut {
 				return nil
 			}
@@ -105,7 +107,7 @@ func TestNetworkReportsMissingNode(t *testing.T) {
 // A name can be on the network only once. A node that rejoins receives only new messages.
 func TestNetworkNamesAreExclusive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := NewNetwork(after(time.Second))
+		n := New(after(time.Second))
 		a, _ := join(t, n, "a")
 		b, hb := join(t, n, "b")
 		refused := n.Join("b")
@@ -129,4 +131,26 @@ func TestNetworkNamesAreExclusive(t *testing.T) {
 			t.Errorf("a got %d messages, want the one that b sent before it closed", s.FramesIn)
 		}
 	})
+}
+
+func closeNow(t *testing.T, tr transport.Transport) {
+	t.Helper()
+	if err := tr.Close(context.Background()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// request returns a Request that carries the number n.
+func request(from, to string, n int) node.Message {
+	process := node.Incarnation{Start: 1, Random: 1}
+	return node.Message{
+		Type: node.MsgRequest, From: from, To: to, FromIncarnation: process, ToIncarnation: process,
+		Lock: "x", ID: node.RequestID{Incarnation: process, Counter: uint64(n)},
+	}
+}
+
+func grant(from, to string, n int) node.Message {
+	m := request(from, to, n)
+	m.Type = node.MsgGrant
+	return m
 }

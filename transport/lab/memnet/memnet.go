@@ -1,7 +1,11 @@
-package transport
+// Package memnet implements [transport.Transport] in memory, for tests in virtual time.
+package memnet
 
 import (
+	"bufio"
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -9,38 +13,42 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // maxInFlight limits the messages that are in flight to one node.
 const maxInFlight = 16 << 10
 
-// Network is an in-memory network for tests. It blocks only on channels and timers, so
+// ErrNameTaken is returned by Start if a node with the same name is already on the network.
+var ErrNameTaken = errors.New("memnet: name in use")
+
+// Network is a network in memory. It blocks only on channels and timers, so
 // testing/synctest can run it in virtual time. Messages are encoded and decoded as on a real
 // connection. Each has its own common header, because they can be lost or reordered.
 type Network struct {
 	schedule func(from, to string) []time.Time
 
 	mu    sync.Mutex
-	nodes map[string]*memoryNode // started nodes by name
+	nodes map[string]*endpoint // started nodes by name
 }
 
-// NewNetwork returns an empty network. For each message it calls schedule, which returns the
+// New returns an empty network. For each message it calls schedule, which returns the
 // arrival times: none to lose the message, and several to duplicate it. schedule is called
 // concurrently. Messages with the same arrival time are delivered in the order in which they were
 // sent.
-func NewNetwork(schedule func(from, to string) []time.Time) *Network {
-	return &Network{schedule: schedule, nodes: make(map[string]*memoryNode)}
+func New(schedule func(from, to string) []time.Time) *Network {
+	return &Network{schedule: schedule, nodes: make(map[string]*endpoint)}
 }
 
 // Join returns a transport for the named node. The node is on the network from Start until Close,
 // and the name may then join again. Start returns an error that wraps [ErrNameTaken] while the name
 // is in use.
-func (n *Network) Join(name string) Transport {
-	return &memoryNode{net: n, name: name, ready: make(chan struct{}, 1), done: make(chan struct{})}
+func (n *Network) Join(name string) transport.Transport {
+	return &endpoint{net: n, name: name, ready: make(chan struct{}, 1), done: make(chan struct{})}
 }
 
-func (n *Network) join(node *memoryNode) error {
+func (n *Network) join(node *endpoint) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.nodes[node.name] != nil {
@@ -50,7 +58,7 @@ func (n *Network) join(node *memoryNode) error {
 	return nil
 }
 
-func (n *Network) leave(node *memoryNode) {
+func (n *Network) leave(node *endpoint) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.nodes[node.name] == node {
@@ -58,24 +66,24 @@ func (n *Network) leave(node *memoryNode) {
 	}
 }
 
-func (n *Network) node(name string) *memoryNode {
+func (n *Network) node(name string) *endpoint {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.nodes[name]
 }
 
-// memoryNode is one node's transport on a Network.
-type memoryNode struct {
+// endpoint is one node's transport on a Network.
+type endpoint struct {
 	net   *Network
 	name  string
-	count counters
 	ready chan struct{} // signaled when the earliest envelope may have changed
 	done  chan struct{} // closed when Close starts
 	wg    sync.WaitGroup
 
 	mu       sync.Mutex
-	handler  Handler // nil before Start
-	enc      encoder
+	handler  transport.Handler // nil before Start
+	stats    transport.Stats
+	enc      transport.Encoder
 	inFlight []envelope // in flight to this node, ordered by arrival time
 	dialed   []string   // peers to which this node would have opened a TCP connection
 }
@@ -97,17 +105,17 @@ const (
 	hintGone         // The sender closed the connection that it had dialed.
 )
 
-var _ Transport = (*memoryNode)(nil)
+var _ transport.Transport = (*endpoint)(nil)
 
-// Start implements [Transport].
-func (m *memoryNode) Start(h Handler) error {
+// Start implements [transport.Transport].
+func (m *endpoint) Start(h transport.Handler) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
 	case async.IsClosed(m.done):
-		return fmt.Errorf("%w: join the network again", ErrClosed)
+		return fmt.Errorf("%w: join the network again", transport.ErrClosed)
 	case m.handler != nil:
-		return ErrStarted
+		return transport.ErrStarted
 	}
 	if err := m.net.join(m); err != nil {
 		return err
@@ -117,32 +125,32 @@ func (m *memoryNode) Start(h Handler) error {
 	return nil
 }
 
-// SetPeers implements [Transport]. It does nothing, because a Network needs no addresses.
-func (m *memoryNode) SetPeers(map[string]string) {}
+// SetPeers implements [transport.Transport]. It does nothing, because a Network needs no addresses.
+func (m *endpoint) SetPeers(map[string]string) {}
 
-// Send implements [Transport].
-func (m *memoryNode) Send(msg node.Message) {
+// Send implements [transport.Transport].
+func (m *endpoint) Send(msg node.Message) {
 	m.mu.Lock()
 	open := m.handler != nil && !async.IsClosed(m.done)
 	if !open || msg.From != m.name || msg.To == m.name {
 		m.mu.Unlock()
-		m.count.add(&m.count.DroppedNoRoute, 1)
+		m.add(&m.stats.DroppedNoRoute, 1)
 		return
 	}
-	frames, err := m.enc.message(nil, &msg)
+	frames, err := m.enc.Message(nil, &msg)
 	if !msg.Type.FromMember() && !slices.Contains(m.dialed, msg.To) {
 		m.dialed = append(m.dialed, msg.To)
 	}
 	m.mu.Unlock()
 	if err != nil {
-		m.count.add(&m.count.EncodeErrors, 1)
+		m.add(&m.stats.EncodeErrors, 1)
 		return
 	}
 	now := time.Now()
 	arrivals := m.net.schedule(m.name, msg.To)
 	receiver := m.net.node(msg.To)
 	if receiver == nil && len(arrivals) > 0 {
-		m.count.add(&m.count.DroppedNoRoute, 1)
+		m.add(&m.stats.DroppedNoRoute, 1)
 		if back := m.net.schedule(msg.To, m.name); len(back) > 0 && !msg.Type.FromMember() {
 			m.put(envelope{due: back[0].Add(arrivals[0].Sub(now)), from: msg.To, hint: hintRefused})
 		}
@@ -150,14 +158,16 @@ func (m *memoryNode) Send(msg node.Message) {
 	}
 	for _, due := range arrivals {
 		if !receiver.put(envelope{due: due, from: m.name, frames: frames}) {
-			m.count.add(&m.count.DroppedFull, 1)
+			m.add(&m.stats.DroppedFull, 1)
 		}
 	}
-	m.count.sent(1, len(frames))
+	m.add(&m.stats.Writes, 1)
+	m.add(&m.stats.FramesOut, 1)
+	m.add(&m.stats.BytesOut, len(frames))
 }
 
 // put adds an envelope. It returns false if it had to drop the earliest one to make room.
-func (m *memoryNode) put(p envelope) bool {
+func (m *endpoint) put(p envelope) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	i := len(m.inFlight)
@@ -173,12 +183,23 @@ func (m *memoryNode) put(p envelope) bool {
 	return false
 }
 
-// Stats implements [Transport].
-func (m *memoryNode) Stats() Stats { return m.count.stats() }
+// Stats implements [transport.Transport].
+func (m *endpoint) Stats() transport.Stats {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.stats
+}
 
-// Close implements [Transport]. There is nothing to flush, because sent messages are already in
+// add increases one of the fields of m.stats by n.
+func (m *endpoint) add(which *uint64, n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	*which += uint64(n)
+}
+
+// Close implements [transport.Transport]. There is nothing to flush, because sent messages are already in
 // flight.
-func (m *memoryNode) Close(ctx context.Context) error {
+func (m *endpoint) Close(ctx context.Context) error {
 	m.mu.Lock()
 	if !async.IsClosed(m.done) {
 		m.net.leave(m)
@@ -197,14 +218,14 @@ func (m *memoryNode) Close(ctx context.Context) error {
 	case <-ended:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("transport: close: Deliver of %q still blocks: it must return when its owner shuts down: %w",
+		return fmt.Errorf("memnet: close: Deliver of %q still blocks: it must return when its owner shuts down: %w",
 			m.name, ctx.Err())
 	}
 }
 
 // hangUp lets peers know that this node's connections have closed. The notice travels like a
 // message, so a partition hides it.
-func (m *memoryNode) hangUp(peers []string) {
+func (m *endpoint) hangUp(peers []string) {
 	for _, name := range peers {
 		peer := m.net.node(name)
 		if arrivals := m.net.schedule(m.name, name); peer != nil && len(arrivals) > 0 {
@@ -214,14 +235,14 @@ func (m *memoryNode) hangUp(peers []string) {
 }
 
 // deliver passes each envelope to the handler at its arrival time.
-func (m *memoryNode) deliver() {
-	dec := decoder{to: m.name}
+func (m *endpoint) deliver() {
+	r := newReader(m.name)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for !async.IsClosed(m.done) {
 		p, wait := m.next()
 		if wait <= 0 {
-			m.open(p, &dec)
+			m.open(p, r)
 			continue
 		}
 		// Do not set a timer while nothing is in flight, or virtual time would jump to its maximum.
@@ -240,7 +261,7 @@ func (m *memoryNode) deliver() {
 
 // next removes and returns the earliest envelope if it is due. Otherwise it returns the time until
 // then.
-func (m *memoryNode) next() (envelope, time.Duration) {
+func (m *endpoint) next() (envelope, time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.inFlight) == 0 {
@@ -255,29 +276,49 @@ func (m *memoryNode) next() (envelope, time.Duration) {
 }
 
 // open decodes an envelope and calls the handler.
-func (m *memoryNode) open(p envelope, dec *decoder) {
+func (m *endpoint) open(p envelope, r *reader) {
 	switch p.hint {
 	case hintRefused:
-		m.count.add(&m.count.DialsRefused, 1)
+		m.add(&m.stats.DialsRefused, 1)
 		m.handler.PeerRefused(p.from)
 	case hintGone:
 		m.handler.PeerGone(p.from)
 	case hintNone:
-		dec.from = p.from
-		common, message := splitMessage(p.frames)
-		if len(common) > 0 {
-			m.receive(common, dec)
+		m.add(&m.stats.BytesIn, len(p.frames))
+		msg, err := r.decode(p)
+		if err != nil {
+			m.add(&m.stats.DecodeErrors, 1)
+			return
 		}
-		m.receive(message, dec)
+		m.add(&m.stats.FramesIn, 1)
+		m.handler.Deliver(msg)
 	}
 }
 
-// receive decodes a frame, and calls the handler if the frame has a message.
-func (m *memoryNode) receive(frame []byte, dec *decoder) {
-	payload := frame[frameHeader:]
-	msg, isMessage, err := dec.next(payload)
-	m.count.received(payload, isMessage, err)
-	if isMessage {
-		m.handler.Deliver(msg)
+// reader decodes the envelopes of one node.
+type reader struct {
+	decoder transport.Decoder
+	frames  bytes.Reader
+	stream  *bufio.Reader
+	payload []byte
+}
+
+func newReader(name string) *reader {
+	return &reader{decoder: transport.Decoder{To: name}, stream: bufio.NewReader(nil)}
+}
+
+// decode returns the message of an envelope.
+func (r *reader) decode(p envelope) (node.Message, error) {
+	r.decoder.From = p.from
+	r.frames.Reset(p.frames)
+	r.stream.Reset(&r.frames)
+	for {
+		var err error
+		if r.payload, err = transport.ReadPayload(r.stream, r.payload, transport.MaxFrame); err != nil {
+			return node.Message{}, err
+		}
+		if msg, isMessage, err := r.decoder.Next(r.payload); isMessage || err != nil {
+			return msg, err
+		}
 	}
 }
