@@ -17,7 +17,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/lab/testca"
@@ -27,7 +26,7 @@ import (
 // fleet is a set of programs in virtual time that bring their own sockets and certificates. Its
 // members are n0, n1 and n2.
 type fleet struct {
-	*pipes
+	*tcpWorld
 
 	ca    *testca.CA
 	dials atomic.Int64
@@ -42,27 +41,14 @@ const fleetStart = 20 * time.Second
 func inFleet(t *testing.T, name string, test func(t *testing.T, f *fleet)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			f := &fleet{pipes: &pipes{t: t, began: time.Now()}, ca: testca.New(t)}
-			t.Cleanup(func() { time.Sleep(time.Minute) }) // The relays end.
-			for i := range 3 {
-				f.peers = append(f.peers, Peer{Name: fmt.Sprint("n", i), Addr: fmt.Sprint("192.0.2.", i+1, ":1")})
-			}
-			test(t, f)
+			test(t, &fleet{tcpWorld: newTCPWorld(t), ca: testca.New(t)})
 		})
 	})
-}
-
-// listen opens the port of a member.
-func (f *fleet) listen(addr string) net.Listener {
-	l := &pipeListener{netip.MustParseAddrPort(addr), make(chan net.Conn), make(chan struct{})}
-	f.listeners.Store(l.addr, l)
-	return l
 }
 
 // run starts a node with the peers, the network and the clock of the fleet.
 func (f *fleet) run(cfg Config) *Node {
 	f.t.Helper()
-	cfg.Peers = f.peers
 	cfg.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
 		f.dials.Add(1)
 		return f.dial(ctx, netip.MustParseAddrPort(addr))
@@ -74,14 +60,7 @@ func (f *fleet) run(cfg Config) *Node {
 			f.warnings = append(f.warnings, fmt.Sprintln(e.Kind, e.Message, e.Err))
 		}
 	}
-	cfg.inputs().Now = func() time.Duration { return time.Hour + time.Since(f.began) }
-	cfg.inputs().NewMutex = testbed.NewMutex
-	n, err := Start(cfg)
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	f.t.Cleanup(func() { closeWithin(n, 0) })
-	return n
+	return f.launch(cfg)
 }
 
 // runMembers starts the members, which find their own names, and waits until they grant locks.
@@ -261,7 +240,7 @@ func TestNobodyPosesAsAMember(t *testing.T) {
 func (f *fleet) runImpostor(forged *tls.Certificate) {
 	hostile := testca.InsecureConfig(f.t, testca.Pair{}, ALPN)
 	hostile.Certificates = []tls.Certificate{*forged}
-	cfg := Config{Peers: f.peers, Name: "n2", Credentials: Insecure(), Listener: tls.NewListener(f.listen(f.peers[2].Addr), hostile)}
+	cfg := Config{Name: "n2", Credentials: Insecure(), Listener: tls.NewListener(f.listen(f.peers[2].Addr), hostile)}
 	cfg.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
 		conn, err := f.dial(ctx, netip.MustParseAddrPort(addr))
 		if err != nil {
@@ -269,13 +248,7 @@ func (f *fleet) runImpostor(forged *tls.Certificate) {
 		}
 		return abruptConn{tls.Client(conn, hostile), conn}, nil
 	}
-	cfg.inputs().Now = func() time.Duration { return time.Hour + time.Since(f.began) }
-	cfg.inputs().NewMutex = testbed.NewMutex
-	n, err := Start(cfg)
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	f.t.Cleanup(func() { closeWithin(n, 0) })
+	f.launch(cfg)
 }
 
 // abruptConn closes a TLS connection without an alert.
@@ -339,7 +312,7 @@ func TestFailingFunctionsOfTheProgramStallNothing(t *testing.T) {
 				broken.Store(function)
 				client := f.run(Config{Credentials: Certificates(f.static("app.clients.test"), byDNSName)})
 				for i := range 20 {
-					mustUnlock(t, mustLockWithin(t, f.members[1].Mutex(fmt.Sprint(i)), 3*pipeRoundTrip))
+					mustUnlock(t, mustLockWithin(t, f.members[1].Mutex(fmt.Sprint(i)), 3*tcpRoundTrip))
 					time.Sleep(time.Second)
 				}
 				if usesPrevious := function == "GetCertificate"; (client.Ready() == nil) != usesPrevious {

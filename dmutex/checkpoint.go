@@ -289,7 +289,7 @@ func (n *Node) saveCheckpoint(saved *checkpoint) error {
 // checkpoint. It does not sync the file, because a checkpoint is useless after a reboot.
 func (n *Node) writeDraft(saved *checkpoint) error {
 	disk := n.state.store.Disk
-	if err := checkPath(disk); err != nil {
+	if err := disk.CheckPath(); err != nil {
 		return err
 	}
 	n.net.saveAddresses()

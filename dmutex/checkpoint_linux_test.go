@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
@@ -238,13 +239,13 @@ func keepsCheckpoint(op, name string) error {
 }
 
 func TestStandaloneNodeWaitsIfItsDirectoryMayBeStale(t *testing.T) {
-	for name, stale := range map[string]func(*statedir.Memory) statedir.Disk{
-		"a copy": func(m *statedir.Memory) statedir.Disk { return m.Copy() },
-		"a checkpoint that remains": func(m *statedir.Memory) statedir.Disk {
+	for name, stale := range map[string]func(*testbed.MemoryDisk) statedir.Disk{
+		"a copy": func(m *testbed.MemoryDisk) statedir.Disk { return m.Copy() },
+		"a checkpoint that remains": func(m *testbed.MemoryDisk) statedir.Disk {
 			_ = m.Create(checkpointFile, 0o600) // An idle standalone node has left no checkpoint.
 			return withFault(m, keepsCheckpoint)
 		},
-		"a state file that was removed": func(m *statedir.Memory) statedir.Disk {
+		"a state file that was removed": func(m *testbed.MemoryDisk) statedir.Disk {
 			_ = m.Remove(statedir.StateFile)
 			return m
 		},

@@ -5,11 +5,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 )
 
 // diskFault returns the error of an operation on a file, or nil to let the operation proceed. A
-// write of records to the end of the log is the operation "append".
+// write of records to the end of the log is the operation "append". If "own" fails, the file has
+// another owner.
 type diskFault func(op, name string) error
 
 // breakableDisk is a disk that works until it is given a fault.
@@ -18,51 +20,36 @@ type breakableDisk struct {
 	fault atomic.Pointer[diskFault]
 }
 
+func breakable(disk statedir.Disk) *breakableDisk {
+	d := new(breakableDisk)
+	d.Disk = testbed.WithFault(disk, d.apply)
+	return d
+}
+
 func withFault(disk statedir.Disk, fault diskFault) *breakableDisk {
-	d := &breakableDisk{Disk: disk}
+	d := breakable(disk)
 	d.fault.Store(&fault)
 	return d
 }
 
-func (d *breakableDisk) do(op, name string, f func() error) error {
-	if fault := d.fault.Load(); fault != nil {
-		if err := (*fault)(op, name); err != nil {
-			return err
+func (d *breakableDisk) apply(op testbed.Op) error {
+	fault, kind := d.fault.Load(), string(op.Kind)
+	switch {
+	case fault == nil, op.Kind == testbed.OpOpen:
+		return op.Do()
+	case op.Kind == testbed.OpStat:
+		err := op.Do()
+		if (*fault)("own", op.File) != nil {
+			op.Info.Private = false
 		}
+		return err
+	case op.File == statedir.LogFile && op.Offset > 0:
+		kind = "append"
 	}
-	return f()
-}
-
-func (d *breakableDisk) Check() error { return d.do("check", "", d.Disk.Check) }
-
-func (d *breakableDisk) Sync() error { return d.do("sync", "", d.Disk.Sync) }
-
-func (d *breakableDisk) Create(name string, perm fs.FileMode) error {
-	return d.do("create", name, func() error { return d.Disk.Create(name, perm) })
-}
-
-func (d *breakableDisk) Write(name string, offset int64, text []byte, sync bool) error {
-	op := "write"
-	if name == statedir.LogFile && offset > 0 {
-		op = "append"
+	if err := (*fault)(kind, op.File); err != nil {
+		return err
 	}
-	return d.do(op, name, func() error { return d.Disk.Write(name, offset, text, sync) })
-}
-
-func (d *breakableDisk) Rename(from, to string) error {
-	return d.do("rename", from, func() error { return d.Disk.Rename(from, to) })
-}
-
-func (d *breakableDisk) Remove(name string) error {
-	return d.do("remove", name, func() error { return d.Disk.Remove(name) })
-}
-
-func (d *breakableDisk) Stat(name string) (statedir.FileInfo, error) {
-	info, err := d.Disk.Stat(name)
-	if d.do("own", name, func() error { return nil }) != nil {
-		info.Private = false
-	}
-	return info, err
+	return op.Do()
 }
 
 // fails makes an operation fail on every file.

@@ -28,7 +28,7 @@ func atCheckpoint(fault diskFault) diskFault {
 
 // runOnBreakableDisk restarts the member a, and acquires a lease with a ticket there.
 func (s *site) runOnBreakableDisk() (*breakableDisk, *Lease) {
-	disk := &breakableDisk{Disk: s.disk("a")}
+	disk := breakable(s.disk("a"))
 	s.stop("a")
 	a := s.start("a", func(c *Config) {
 		s.settings("run", "a", "abc")(c)
@@ -122,7 +122,7 @@ func TestNodeWithASlowDiskKeepsItsLeases(t *testing.T) {
 func TestHangingDiskDoesNotPauseTheNode(t *testing.T) {
 	for _, op := range []string{"check", "create", "write", "remove"} {
 		atSite(t, "found abcde abcde, wait", func(t *testing.T, s *site) {
-			disk := &breakableDisk{Disk: s.disk("a")}
+			disk := breakable(s.disk("a"))
 			s.stop("a")
 			a := s.start("a", func(c *Config) {
 				s.settings("run", "a", "abcde")(c)

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
-	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/lab/testsize"
@@ -59,7 +58,7 @@ func atClinic(t *testing.T, test func(*clinic)) {
 
 func (c *clinic) replaceDisk(name string) {
 	c.quiet[name] = new(quietFault)
-	c.disks[name] = withFault(new(statedir.Memory), c.quiet[name].apply)
+	c.disks[name] = withFault(new(testbed.MemoryDisk), c.quiet[name].apply)
 }
 
 // do extends site.do by steps for disks, clocks, settings and links. It lets time pass after each

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
-	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
@@ -88,7 +88,7 @@ func TestMembersChangeOverTCP(t *testing.T) {
 // A second process runs with a copy of a member's directory.
 func TestStatusWarnsOfAMemberThatRunsTwice(t *testing.T) {
 	t.Parallel()
-	start, peers, disk := tcpStarter(t), freePeers(t, 3), new(statedir.Memory)
+	start, peers, disk := tcpStarter(t), freePeers(t, 3), new(testbed.MemoryDisk)
 	a := start("n01", peers[:2], nil)
 	b := start("n02", peers[:2], func(c *Config) { c.inputs().Disk = disk })
 	mustInit(t, a)

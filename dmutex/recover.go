@@ -52,9 +52,7 @@ func Recover(cfg Config, confirm func(status.Recovery) bool) error {
 		return inField("StateDir", err)
 	}
 	defer store.Close()
-	if dir, ok := disk.(*statedir.OS); ok {
-		defer func() { _ = dir.RestoreOwner() }() // A node that cannot read its files says so.
-	}
+	defer func() { _ = disk.RestoreOwner() }() // A node that cannot read its files says so.
 	if !store.State.Membership.Configuration.Committed() {
 		return inField("StateDir", errEmpty)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -183,7 +184,7 @@ func TestVersionsAndTokensRiseWithEachRestore(t *testing.T) {
 		s.set("a", "l", "v")
 		backup, token := s.memory("a").Copy(), uint64(0)
 		for round := range 9 {
-			from := []*statedir.Memory{backup, s.memory("a"), s.memory("a")}[round%3].Copy()
+			from := []*testbed.MemoryDisk{backup, s.memory("a"), s.memory("a")}[round%3].Copy()
 			s.do("wipe abc")
 			s.disks["a"] = from
 			s.mustRecover("a")

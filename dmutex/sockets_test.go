@@ -151,12 +151,32 @@ type replayingConn struct {
 
 func (c replayingConn) Read(b []byte) (int, error) { return c.from.Read(b) }
 
+// queueListener accepts the connections that a program passes to it.
+type queueListener struct {
+	addr   netip.AddrPort
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (l *queueListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
+
+func (l *queueListener) Close() error { close(l.closed); return nil }
+
+func (l *queueListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
 // splitByALPN passes the connections that offer ALPN to the first result, and all others to the
 // second.
 func splitByALPN(port net.Listener) (nodes, others net.Listener) {
 	addr := netip.MustParseAddrPort(port.Addr().String())
-	forNodes := &pipeListener{addr, make(chan net.Conn), make(chan struct{})}
-	forOthers := &pipeListener{addr, make(chan net.Conn), make(chan struct{})}
+	forNodes := &queueListener{addr, make(chan net.Conn), make(chan struct{})}
+	forOthers := &queueListener{addr, make(chan net.Conn), make(chan struct{})}
 	route := func(conn net.Conn) {
 		to, seen := forOthers, new(bytes.Buffer)
 		_ = tls.Server(recordingConn{conn, seen}, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -198,7 +218,7 @@ func TestProgramSharesOnePortWithItsNode(t *testing.T) {
 	})
 	mustUnlock(t, mustLock(t, nodes[0].Mutex("x")))
 	closeAll(t, nodes)
-	if !async.IsClosed(nodes[0].cfg.Listener.(*pipeListener).closed) {
+	if !async.IsClosed(nodes[0].cfg.Listener.(*queueListener).closed) {
 		t.Error("the node has not closed its listener")
 	}
 	browser := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool()}, DisableKeepAlives: true}}
@@ -221,7 +241,7 @@ func TestListenerIsAlwaysClosed(t *testing.T) {
 		"client":       {Peers: peers, Credentials: Insecure(), Name: "x", Role: RoleClient},
 		"standalone":   {Role: RoleStandalone},
 	} {
-		listener := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+		listener := &queueListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 		cfg.Listener = listener
 		if n, err := Start(cfg); err == nil {
 			closeAll(t, []*Node{n})
@@ -291,7 +311,7 @@ func (f *fleet) withLateAddress(up *atomic.Bool) Config {
 }
 
 func TestMemberWaitsForItsAddress(t *testing.T) {
-	const missing = "waits for its address 192.0.2.1:1, which this machine does not have"
+	const missing = "waits for its address 10.0.0.1:1, which this machine does not have"
 	for _, delay := range []time.Duration{8 * time.Second, 2 * time.Minute} {
 		inFleet(t, delay.String(), func(t *testing.T, f *fleet) {
 			f.peers = f.peers[:2]

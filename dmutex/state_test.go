@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -34,7 +35,7 @@ func TestUnusableStateDirIsAnError(t *testing.T) {
 		"free some space":         func(s *site) { s.do("wipe a, fill a") },
 		"no space left":           func(s *site) { s.disks["a"] = s.memory("a").Copy(); s.do("fill a") },
 		"the first write": func(s *site) {
-			s.disks["a"] = withFault(new(statedir.Memory), fails("write", errors.New("the first write")))
+			s.disks["a"] = withFault(new(testbed.MemoryDisk), fails("write", errors.New("the first write")))
 		},
 		"give this user access": func(s *site) { s.disks["a"] = withFault(s.disk("a"), fails("write", fs.ErrPermission)) },
 	} {

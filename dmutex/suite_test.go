@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -34,7 +33,7 @@ type suite struct {
 	ctx   context.Context // It ends a test that hangs.
 	own   *dmutex.Locker  // the Locker under test, which uses the member n01
 	other *dmutex.Locker  // the member n02
-	agent *pipeListener   // nil if own is the node itself
+	agent *suiteAgent     // nil if own is the node itself
 }
 
 func withNodeAndAgent(t *testing.T, test func(*testing.T, *suite)) {
@@ -65,9 +64,12 @@ func newSuite(t *testing.T, remote bool) *suite {
 func (s *suite) serveAgent() {
 	handler, err := dmutexhttp.NewHandler(s.Node("n01"), dmutexhttp.Options{Tokens: []string{suiteToken}})
 	s.want(err)
-	s.agent = &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	machine := lab.NewTCPNetwork(1, "n01").Machine("n01")
+	s.agent = &suiteAgent{addr: machine.Addr(7980), caller: machine.Start()}
+	listener, err := machine.Start().Listen("tcp", s.agent.addr)
+	s.want(err)
 	s.agent.server = &http.Server{Handler: handler, ConnState: s.agent.count}
-	go func() { _ = s.agent.server.Serve(s.agent) }()
+	go func() { _ = s.agent.server.Serve(listener) }()
 	s.t.Cleanup(s.agent.stop)
 }
 
@@ -149,44 +151,22 @@ func everyKind() map[string]dmutex.Option {
 	}
 }
 
-// pipeListener connects the callers to an HTTP server in memory.
-type pipeListener struct {
+// suiteAgent is an HTTP server on a simulated machine.
+type suiteAgent struct {
 	server *http.Server
-	conns  chan net.Conn
-	closed chan struct{}
-	once   sync.Once
+	addr   string
+	caller *lab.Process
 	open   atomic.Int64 // the number of connections that the server has
 }
 
-func (l *pipeListener) count(_ net.Conn, state http.ConnState) {
-	l.open.Add(map[http.ConnState]int64{http.StateNew: 1, http.StateClosed: -1}[state])
+func (a *suiteAgent) count(_ net.Conn, state http.ConnState) {
+	a.open.Add(map[http.ConnState]int64{http.StateNew: 1, http.StateClosed: -1}[state])
 }
 
-func (l *pipeListener) dial(context.Context, string, string) (net.Conn, error) {
-	near, far := net.Pipe()
-	select {
-	case l.conns <- far:
-		return near, nil
-	case <-l.closed:
-		return nil, errors.New("connection refused")
-	}
+// dial connects to the server, whatever the address is.
+func (a *suiteAgent) dial(ctx context.Context, network, _ string) (net.Conn, error) {
+	return a.caller.Dial(ctx, network, a.addr)
 }
-
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case conn := <-l.conns:
-		return conn, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipeListener) Close() error {
-	l.once.Do(func() { close(l.closed) })
-	return nil
-}
-
-func (*pipeListener) Addr() net.Addr { return new(net.TCPAddr) }
 
 // stop closes the listener and all connections.
-func (l *pipeListener) stop() { _ = l.server.Close() }
+func (a *suiteAgent) stop() { _ = a.server.Close() }

@@ -157,7 +157,7 @@ func TestMismatchNamesBothTTLs(t *testing.T) {
 func TestClientUsesTheConnectionLimitsOfALearnedTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = 30 * time.Second
-		p := pipesWithTTLs(t, ttl, 0)
+		p := startTCPWorldWithTTLs(t, ttl, 0)
 		var stalled atomic.Bool
 		n := p.start("c", func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 			conn, err := p.dial(ctx, to)

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/sirupsen/logrus"
 
@@ -55,7 +57,7 @@ type world struct {
 	dir     string
 	net     *lab.TCPNetwork
 	members []string
-	hosts   map[string]*host
+	hosts   map[string]*simhost.Process
 	used    usage        // The latest measurement.
 	names   atomic.Int64 // The number of names that have been used.
 
@@ -72,7 +74,7 @@ type world struct {
 }
 
 func newWorld(t *testing.T, k kind) *world {
-	w := &world{kind: k, t: t, dir: t.TempDir(), members: []string{"agent", "member", "rival"}, hosts: make(map[string]*host)}
+	w := &world{kind: k, t: t, dir: t.TempDir(), members: []string{"agent", "member", "rival"}, hosts: make(map[string]*simhost.Process)}
 	names := []string{"agent", "member", "rival", "spare", "app", "caller", "guest"}
 	w.net = lab.NewTCPNetwork(1, names...)
 	for _, name := range names {
@@ -83,7 +85,8 @@ func newWorld(t *testing.T, k kind) *world {
 			machine.Limits.Values = smallStore
 			machine.Limits.Tokens = 1
 		}
-		w.hosts[name] = &host{Process: machine.Start(), memoryDisk: k.small}
+		machine.RealDisk = !k.small // A disk in memory would count as heap, but only that one can fail.
+		w.hosts[name] = simhost.New(machine, 4*fillers)
 	}
 	if k.tls {
 		ca := testca.New(w.t)
@@ -199,7 +202,7 @@ func (w *world) startAgent() {
 	var running sync.WaitGroup
 	running.Go(func() {
 		var log lastLine
-		if status := cli.Run(w.t.Context(), args, cli.Streams{Out: &log, Err: &log, Host: w.hosts["agent"]}); status != 0 {
+		if status := w.hosts["agent"].Run(w.t.Context(), cli.Streams{Out: &log, Err: &log}, args...); status != 0 {
 			w.t.Errorf("the agent has exited with %d: %s", status, log.text[:log.length])
 		}
 	})
@@ -244,27 +247,3 @@ func (l *lastLine) Write(line []byte) (int, error) {
 	l.length = copy(l.text[:], line)
 	return len(line), nil
 }
-
-// host is a process on a simulated machine. It implements agent.Host.
-type host struct {
-	*lab.Process
-
-	memoryDisk bool
-}
-
-// Configure keeps the state directory on the real disk, unless the disk must be able to fail. A
-// disk in memory would count as heap.
-func (h *host) Configure(cfg *dmutex.Config) {
-	dir := cfg.StateDir
-	if !h.memoryDisk {
-		cfg.StateDir = ""
-	}
-	h.Process.Configure(cfg)
-	cfg.StateDir = dir
-}
-
-func (*host) LockMemory()                                   {}
-func (*host) Reserve() error                                { return nil }
-func (*host) IsOwnIP(netip.Addr) bool                       { return false }
-func (*host) MaxConns() int                                 { return 4 * fillers }
-func (*host) Start(cfg dmutex.Config) (*dmutex.Node, error) { return dmutex.Start(cfg) }

@@ -97,12 +97,11 @@ func causes() []cause {
 func (c *cluster) impersonate(validIn time.Duration, names map[string]string) {
 	for member, name := range names {
 		pair := *c.ca.KeyPair(c.ca.Member("dmutex", name, func(cert *x509.Certificate) { cert.NotBefore = time.Now().Add(validIn) }))
-		p := &process{Process: c.net.Machine(member).Start(), exited: make(chan struct{})}
+		p := c.newProcess(member)
 		c.agents[member] = p
 		listener, err := p.Listen("tcp", c.net.Machine(member).Addr(peerPort))
 		c.must(err)
 		go func() {
-			defer close(p.exited)
 			for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
 				_ = tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pair}, NextProtos: []string{mtls.Protocol}}).Handshake()
 				_ = conn.Close()

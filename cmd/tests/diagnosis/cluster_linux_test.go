@@ -6,18 +6,18 @@ package diagnosis
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"os"
 	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
@@ -146,16 +146,12 @@ func (c *cluster) launch(names ...string) {
 		} else {
 			args = append(args, "--insecure")
 		}
-		p := &process{Process: c.net.Machine(name).Start(), started: make(chan struct{}), exited: make(chan struct{})}
+		p := c.newProcess(name)
 		c.agents[name] = p
-		go func() {
-			defer close(p.exited)
-			defer p.Kill()
-			cli.Run(context.Background(), append([]string{"agent"}, args...), cli.Streams{Out: p, Err: p, Host: p})
-		}()
+		go p.Run(context.Background(), cli.Streams{Out: p, Err: p}, append([]string{"agent"}, args...)...)
 		select {
-		case <-p.started:
-		case <-p.exited:
+		case <-p.Started():
+		case <-p.Exited():
 			c.t.Fatalf("%s does not start: %s", name, p.log())
 		}
 	}
@@ -165,10 +161,12 @@ func (c *cluster) stop(name string, sig os.Signal) {
 	p := c.agents[name]
 	delete(c.agents, name)
 	p.Signal(sig)
-	<-p.exited
+	if p.Node() != nil { // An impostor runs no command.
+		<-p.Exited()
+	}
 }
 
-func (c *cluster) node(name string) *dmutex.Node { return c.agents[name].node.Load() }
+func (c *cluster) node(name string) *dmutex.Node { return c.agents[name].Node() }
 
 func (c *cluster) apiFlags(name string) []string {
 	return []string{"--api", c.net.Machine(name).Addr(apiPort), "--api-token-file", c.path("token")}
@@ -182,7 +180,7 @@ func (c *cluster) command(name, line string) string {
 
 // run is like command, and also returns the exit status.
 func (c *cluster) run(name, line string) (status int, output string) {
-	return c.runIn(&process{Process: c.net.Machine(name).Start()}, name, line)
+	return c.runIn(c.newProcess(name), name, line)
 }
 
 // runIn is like run, in a process that the caller may kill.
@@ -193,36 +191,22 @@ func (c *cluster) runIn(p *process, name, line string) (status int, output strin
 	out, err := os.CreateTemp(c.dir, "output")
 	c.must(err)
 	defer out.Close()
-	defer p.Kill()
-	status = cli.Run(c.t.Context(), append(strings.Fields(line), c.apiFlags(name)...), cli.Streams{In: in, Out: out, Err: out, Host: p})
+	status = p.Run(c.t.Context(), cli.Streams{In: in, Out: out, Err: out}, append(strings.Fields(line), c.apiFlags(name)...)...)
 	text, err := os.ReadFile(out.Name())
 	c.must(err)
 	return status, strings.Join(strings.Fields(string(text)), " ")
 }
 
-// process is one run of dmutex. It implements agent.Host, and records its log.
+// process is one run of dmutex. It records its log.
 type process struct {
-	*lab.Process
-
-	node            atomic.Pointer[dmutex.Node]
-	started, exited chan struct{}
+	*simhost.Process
 
 	mu    sync.Mutex
 	lines []string
 }
 
-func (*process) LockMemory()             {}
-func (*process) Reserve() error          { return nil }
-func (*process) IsOwnIP(netip.Addr) bool { return false }
-func (*process) MaxConns() int           { return 100 }
-
-func (p *process) Start(cfg dmutex.Config) (*dmutex.Node, error) {
-	n, err := dmutex.Start(cfg)
-	if err == nil {
-		p.node.Store(n)
-		close(p.started)
-	}
-	return n, err
+func (c *cluster) newProcess(machine string) *process {
+	return &process{Process: simhost.New(c.net.Machine(machine), 100)}
 }
 
 func (p *process) Write(line []byte) (int, error) {

@@ -228,7 +228,7 @@ func TestInitLeavesNoPermissionBehind(t *testing.T) {
 		"it is killed within a call": func(c *cluster) {
 			c.launch("h3")
 			time.Sleep(startupWait - time.Second)
-			p := &process{Process: c.net.Machine("h1").Start()}
+			p := c.newProcess("h1")
 			time.AfterFunc(time.Second/2, p.Kill)
 			c.runIn(p, "h1", "init --wait 0")
 		},

@@ -5,7 +5,6 @@ package stack
 import (
 	"fmt"
 	"io"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +12,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/dmutex"
@@ -50,17 +51,14 @@ type agent struct {
 	peers []string // They are guarded by the mutex of the settings.
 }
 
-// process is one run of the dmutex command. It implements agent.Host.
+// process is one run of the dmutex command.
 type process struct {
-	*lab.Process
+	*simhost.Process
 
 	agent    *agent
 	started  time.Time
 	ttl      time.Duration // The members' TTL in the files when the process started.
-	node     atomic.Pointer[dmutex.Node]
-	stopping atomic.Bool // The simulation has told the process to end.
-	exited   chan struct{}
-	status   int // The exit status, once exited is closed.
+	stopping atomic.Bool   // The simulation has told the process to end.
 }
 
 func newAgent(w *world, name string) *agent {
@@ -139,8 +137,8 @@ func (a *agent) supervise() {
 		go p.run(logWriter{p}, "agent", "--config", a.path(a.name+".toml"))
 		time.Sleep(time.Microsecond) // The process installs its signal handlers.
 		<-a.control
-		<-p.exited
-		a.notef("%s has exited with %d", a.name, p.status)
+		<-p.Exited()
+		a.notef("%s has exited with %d", a.name, p.Status())
 		if !p.stopping.Load() {
 			a.checkFailedStart(p)
 			time.Sleep(restartDelay)
@@ -150,14 +148,14 @@ func (a *agent) supervise() {
 
 // checkFailedStart checks that an agent exits by itself only if it cannot start on a broken disk.
 func (a *agent) checkFailedStart(p *process) {
-	if p.status != 1 || p.node.Load() != nil || !a.nemesis.hasBrokenDisk(a) {
-		a.foundf("agent: it exits by itself", "%s, with the status %d", a.name, p.status)
+	if p.Status() != 1 || p.Node() != nil || !a.nemesis.hasBrokenDisk(a) {
+		a.foundf("agent: it exits by itself", "%s, with the status %d", a.name, p.Status())
 	}
 }
 
 func (a *agent) isStarting() bool {
 	p := a.current.Load()
-	return p == nil || p.node.Load() == nil || p.node.Load().Ready() != nil
+	return p == nil || p.Node() == nil || p.Node().Ready() != nil
 }
 
 // signal sends a signal that ends the current process, and waits until the process has exited. The
@@ -167,13 +165,13 @@ func (a *agent) signal(sig os.Signal) *process {
 	p.stopping.Store(true)
 	p.Signal(sig)
 	select {
-	case <-p.exited:
+	case <-p.Exited():
 	case <-time.After(stopTimeout):
-		if p.node.Load() != nil { // An agent that waits for its disk at the start holds nothing.
+		if p.Node() != nil { // An agent that waits for its disk at the start holds nothing.
 			a.foundf("agent: it does not stop", "%s, %v after %v", a.name, stopTimeout, sig)
 		}
 		p.Kill()
-		<-p.exited
+		<-p.Exited()
 	}
 	return p
 }
@@ -186,20 +184,20 @@ func (a *agent) retire() {
 	a.control <- struct{}{}
 	close(a.retired)
 	began := time.Now()
-	if p := a.signal(os.Interrupt); p.status != 0 || time.Since(began) > ttl {
-		a.foundf("conservation: an idle agent does not stop cleanly", "%s: the status is %d after %v", a.name, p.status, time.Since(began))
+	if p := a.signal(os.Interrupt); p.Status() != 0 || time.Since(began) > ttl {
+		a.foundf("conservation: an idle agent does not stop cleanly", "%s: the status is %d after %v", a.name, p.Status(), time.Since(began))
 	}
 }
 
 func (a *agent) newProcess() *process {
-	return &process{Process: a.machine.Start(), agent: a, started: time.Now(), ttl: a.membersTTL(), exited: make(chan struct{})}
+	p := &process{Process: simhost.New(a.machine, maxConns), agent: a, started: time.Now(), ttl: a.membersTTL()}
+	p.OnEvent = p.observe
+	return p
 }
 
 // run runs the dmutex command in the process. The output goes to out.
 func (p *process) run(out io.Writer, args ...string) {
-	p.status = cli.Run(p.agent.ctx, args, cli.Streams{Out: out, Err: out, Host: p})
-	p.Kill()
-	close(p.exited)
+	p.Run(p.agent.ctx, cli.Streams{Out: out, Err: out}, args...)
 }
 
 // command runs the dmutex command on the agent's machine, and returns its status and its output.
@@ -207,36 +205,19 @@ func (a *agent) command(args ...string) (status int, output string) {
 	var out strings.Builder
 	p := a.newProcess()
 	p.run(&out, append(args, "--api", a.addr(), "--api-token-file", a.path("token"))...)
-	return p.status, out.String()
+	return p.Status(), out.String()
 }
 
-// Reserve implements agent.Host.
-func (*process) Reserve() error { return nil }
-
-// LockMemory implements agent.Host.
-func (*process) LockMemory() {}
-
-// IsOwnIP implements agent.Host. A machine has only the address that its callers dial.
-func (*process) IsOwnIP(netip.Addr) bool { return false }
-
-// MaxConns implements agent.Host.
-func (p *process) MaxConns() int { return maxConns }
-
-// Start implements agent.Host.
-func (p *process) Start(cfg dmutex.Config) (*dmutex.Node, error) {
-	cfg.OnEvent = func(e dmutex.Event) {
-		if !p.isDead() {
-			p.agent.leases.observe(e)
-			p.agent.handoffs.observe(e)
-			p.agent.checkRole(e)
-		}
-		if strings.HasSuffix(e.Message, "this node is a voter") {
-			p.agent.nemesis.noteVoter(p.agent)
-		}
+// observe passes an event of the node to the checkers.
+func (p *process) observe(e dmutex.Event) {
+	if !p.isDead() {
+		p.agent.leases.observe(e)
+		p.agent.handoffs.observe(e)
+		p.agent.checkRole(e)
 	}
-	n, err := dmutex.Start(cfg)
-	p.node.Store(n)
-	return n, err
+	if strings.HasSuffix(e.Message, "this node is a voter") {
+		p.agent.nemesis.noteVoter(p.agent)
+	}
 }
 
 func (p *process) isDead() bool { return async.IsClosed(p.Killed()) }

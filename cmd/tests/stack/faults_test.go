@@ -250,8 +250,8 @@ func (w *world) crashMajorityWithoutFaults() {
 func stopWith(sig os.Signal) func(*incident) func() {
 	return func(in *incident) func() {
 		return in.stopAgent(func() {
-			if p := in.agent.signal(sig); p.status != 0 && in.nemesis.danger(in.agent.name) < 2 {
-				in.foundf("agent: a clean stop fails", "%s exits with %d", in.agent.name, p.status)
+			if p := in.agent.signal(sig); p.Status() != 0 && in.nemesis.danger(in.agent.name) < 2 {
+				in.foundf("agent: a clean stop fails", "%s exits with %d", in.agent.name, p.Status())
 			}
 		})
 	}

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
+
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
@@ -99,7 +101,7 @@ func holdWithHTTP(ctx context.Context, c *caller, a *agent, name string, opts cl
 // holdInLibrary uses the node of an agent as a program uses an embedded node.
 func holdInLibrary(ctx context.Context, c *caller, a *agent, name string, opts client.Options) {
 	process := a.current.Load()
-	node := process.node.Load()
+	node := process.Node()
 	if node == nil {
 		return
 	}
@@ -170,10 +172,8 @@ func (w *world) runLock(ctx context.Context, machine string, args ...string) (ex
 	defer out.Close()
 	in, _ := os.OpenFile(os.DevNull, os.O_WRONLY, 0) // The command reports a missing file.
 	defer in.Close()
-	p := &process{Process: w.net.Machine(machine).Start()}
-	defer p.Kill()
 	time.AfterFunc(time.Microsecond, runtime.SetDefaultGOMAXPROCS) // The command limits its processors.
-	exit = cli.Run(ctx, args, cli.Streams{In: in, Out: out, Err: out, Host: p})
+	exit = simhost.New(w.net.Machine(machine), maxConns).Run(ctx, cli.Streams{In: in, Out: out, Err: out}, args...)
 	text, _ := os.ReadFile(out.Name())
 	return exit, string(text)
 }

@@ -8,7 +8,7 @@
 // The file [LogFile] holds the records of the member's values; see [Log]. It is created before the
 // first state file, which records its ID. A node therefore notices if its values are missing.
 //
-// All access goes through a [Disk], which is either a real directory ([OS]) or a [Memory].
+// All access goes through a [Disk], which is a real directory ([OS]) or a simulated one.
 package statedir
 
 import (
@@ -44,6 +44,17 @@ type Disk interface {
 	Remove(name string) error
 	// Sync makes the names in the directory durable.
 	Sync() error
+
+	// CheckLocking returns an error if Lock cannot exclude other nodes on this file system.
+	CheckLocking() error
+	// LacksBirthTimes reports whether Stat should return birth times here, but does not.
+	LacksBirthTimes() bool
+	// CheckDurability returns an error if the file system is known to lose synced files.
+	CheckDurability() error
+	// CheckPath returns an error if the path no longer leads to the locked directory.
+	CheckPath() error
+	// RestoreOwner gives the files of a [Store] to the owner of the directory, if this process may.
+	RestoreOwner() error
 }
 
 // FileInfo distinguishes a file from its copies. A field is zero if the system does not report it.
@@ -56,8 +67,8 @@ type FileInfo struct {
 	Private bool
 }
 
-// errLocked is the error of Disk.Lock if another node has locked the directory.
-var errLocked = errors.New(
+// ErrLocked is the error of Disk.Lock if another node has locked the directory.
+var ErrLocked = errors.New(
 	"another node is running with this directory: stop that node, or give each node its own directory")
 
 // Read returns the content of a file.

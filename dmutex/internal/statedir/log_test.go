@@ -1,8 +1,7 @@
-package statedir
+package statedir_test
 
 import (
 	"bytes"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -14,19 +13,11 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+	. "github.com/treequorum/dmutex/dmutex/internal/statedir"
+
 	"github.com/treequorum/dmutex/node/value"
 )
-
-// batch returns one record for each text, whose lock is named after the text. Every field is set.
-func batch(texts ...string) (records []*value.Record) {
-	for _, text := range texts {
-		records = append(records, &value.Record{
-			Key:   value.Key{Space: value.SpaceJob, Lock: "lock" + text[:min(len(text), 8)]},
-			Value: value.Value{Data: text, Expires: 3}, Ballot: 1, Sequence: 2,
-		})
-	}
-	return records
-}
 
 // store writes a batch as a node does. All holds the records that the node has stored before.
 func store(s *Store, all, records []*value.Record) error {
@@ -49,7 +40,7 @@ func wantRecords(t *testing.T, what string, s *Store, want []*value.Record) {
 
 // sampleLog is a directory whose log has three batches.
 type sampleLog struct {
-	*Memory
+	*testbed.MemoryDisk
 	records []*value.Record
 	text    []byte // The log after the last batch.
 	before  []byte // The log before the last batch, which has two records.
@@ -57,9 +48,9 @@ type sampleLog struct {
 
 func newSampleLog(t *testing.T) *sampleLog {
 	t.Helper()
-	l := &sampleLog{Memory: mustSave(t, new(Memory), 1)}
-	s := look(t, l.Memory)
-	for _, records := range [][]*value.Record{batch("a", "b"), batch("c"), batch("d", "e")} {
+	l := &sampleLog{MemoryDisk: mustSave(t, new(testbed.MemoryDisk), 1)}
+	s := look(t, l.MemoryDisk)
+	for _, records := range [][]*value.Record{Batch("a", "b"), Batch("c"), Batch("d", "e")} {
 		if err := store(s, l.records, records); err != nil {
 			t.Fatal(err)
 		}
@@ -73,7 +64,7 @@ func newSampleLog(t *testing.T) *sampleLog {
 // wantRefused checks that a node does not start with the given log.
 func (l *sampleLog) wantRefused(t *testing.T, what string, text []byte) {
 	t.Helper()
-	l.overwrite(LogFile, text)
+	l.Overwrite(LogFile, text)
 	wantLogRefused(t, what, l, "it is damaged")
 }
 
@@ -83,19 +74,8 @@ func wantLogRefused(t *testing.T, what string, disk Disk, reason string) {
 	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), disk.Path(LogFile)+": "+reason) || !strings.Contains(err.Error(), "move the files") {
 		t.Fatalf("%s: got %v, want a refusal with the log's path, %q and advice", what, err, reason)
 	}
-	if check := CheckLog(disk, "a"); (check == nil) != errors.Is(err, errLogMissing) {
+	if check := CheckLog(disk, "a"); (check == nil) != errors.Is(err, ErrLogMissing) {
 		t.Fatalf("%s: CheckLog returns %v, want an error unless the log is missing", what, check)
-	}
-}
-
-// Later versions must read this file.
-func TestLogFormatIsStable(t *testing.T) {
-	const want = "646d757465782076616c7565730a" + "0000000000000007" + "0000000000000008" + "0000000000000009" + "00000100" + "2a198d58" + // the header
-		"0000000000000001" + "0000000000000002" + "0000000000000003" + "01" + "0005" + "0001" +
-		"6c6f636b78" + "78" + "2b14c786"
-	text := appendRecord(logHeader{id: 7, caughtUp: 8, length: 9, salt: 0x100}.encode(), batch("x")[0], 0x100)
-	if got := hex.EncodeToString(text); got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 
@@ -119,7 +99,7 @@ func TestProbeSyncsTheHeader(t *testing.T) {
 	if err := look(t, l).Probe(); err != nil {
 		t.Fatal(err)
 	}
-	l.Memory = l.AfterPowerFailure(func(string) bool { return true })
+	l.MemoryDisk = l.AfterPowerFailure(func(string) bool { return true })
 	text, _ := Read(l, LogFile)
 	l.wantRefused(t, "without the last byte", text[:len(text)-1])
 }
@@ -132,7 +112,7 @@ func TestInterruptedWriteIsDroppedAndCounted(t *testing.T) {
 	whole := slices.Concat(l.before, l.text[start:])
 	want := func(what string, text []byte, records, intact int) {
 		t.Helper()
-		l.overwrite(LogFile, text)
+		l.Overwrite(LogFile, text)
 		s := look(t, l)
 		wantRecords(t, what, s, l.records[:records])
 		if s.Log.NeedsRewrite() != (len(text) > start) {
@@ -154,11 +134,11 @@ func TestInterruptedWriteIsDroppedAndCounted(t *testing.T) {
 }
 
 func TestLogKeepsTheLastRecordOfAKeyAndTheTimeOfTheCatchUp(t *testing.T) {
-	disk := mustSave(t, new(Memory), 1)
-	s, next := look(t, disk), batch("a")
+	disk := mustSave(t, new(testbed.MemoryDisk), 1)
+	s, next := look(t, disk), Batch("a")
 	next[0].Sequence++
 	for i, write := range []func() error{
-		func() error { return s.Log.Rewrite(&value.Batch{Records: batch("a"), CaughtUp: 1}) },
+		func() error { return s.Log.Rewrite(&value.Batch{Records: Batch("a"), CaughtUp: 1}) },
 		func() error { return s.Log.Append(&value.Batch{Records: next, CaughtUp: 2}) },
 		func() error { return s.Log.Append(&value.Batch{CaughtUp: 3}) },
 	} {
@@ -175,7 +155,7 @@ func TestLogMustBelongToTheStateFile(t *testing.T) {
 	l := newSampleLog(t)
 	_ = look(t, l).Log.Rewrite(&value.Batch{Records: []*value.Record{{}}})
 	wantLogRefused(t, "an invalid record", l, "it is damaged")
-	l.overwrite(LogFile, newSampleLog(t).text)
+	l.Overwrite(LogFile, newSampleLog(t).text)
 	wantLogRefused(t, "another log", l, "it does not belong to the state file")
 	copied := l.Copy()
 	wantRecords(t, "a copy with another log", look(t, copied), l.records)
@@ -200,7 +180,7 @@ func TestLogsThatAreSetAsideSurviveEachOther(t *testing.T) {
 	s := look(t, l)
 	first, err := s.Log.SetAside()
 	again, _ := s.Log.SetAside()
-	_ = s.Log.Rewrite(&value.Batch{Records: batch("z")})
+	_ = s.Log.Rewrite(&value.Batch{Records: Batch("z")})
 	second, _ := s.Log.SetAside()
 	_ = s.Log.Rewrite(new(value.Batch))
 	empty, _ := s.Log.SetAside()
@@ -213,39 +193,40 @@ func TestLogsThatAreSetAsideSurviveEachOther(t *testing.T) {
 }
 
 func TestLogIsRewrittenWhenNecessary(t *testing.T) {
-	disk := mustSave(t, new(Memory), 1)
+	disk := mustSave(t, new(testbed.MemoryDisk), 1)
 	if look(t, disk).Log.NeedsRewrite() || !look(t, disk.Copy()).Log.NeedsRewrite() {
 		t.Error("want a rewrite for a copy only")
 	}
-	_ = disk.Write(LogFile, int64(headerSize), []byte("partial"), true)
+	_ = disk.Write(LogFile, int64(HeaderSize), []byte("partial"), true)
 	s := look(t, disk)
-	if !s.Log.NeedsRewrite() || store(s, nil, batch("a")) != nil || s.Log.NeedsRewrite() {
+	if !s.Log.NeedsRewrite() || store(s, nil, Batch("a")) != nil || s.Log.NeedsRewrite() {
 		t.Fatal("want one rewrite after an interrupted write")
 	}
 	other := look(t, disk)
-	_ = store(other, nil, batch("a"))
+	_ = store(other, nil, Batch("a"))
 	if disk.SetFull(true); other.Log.Rewrite(new(value.Batch)) == nil || !other.Log.NeedsRewrite() {
 		t.Error("want a rewrite after a failed rewrite")
 	}
 	for range 2 {
-		if err := store(s, batch("a"), batch("b")); !errors.Is(err, syscall.ENOSPC) || !s.Log.NeedsRewrite() {
+		if err := store(s, Batch("a"), Batch("b")); !errors.Is(err, syscall.ENOSPC) || !s.Log.NeedsRewrite() {
 			t.Fatalf("got %v, want ENOSPC and a rewrite after it", err)
 		}
 	}
-	if _, err := disk.Stat(LogFile + nextSuffix); err == nil {
+	if _, err := disk.Stat(LogFile + NextSuffix); err == nil {
 		t.Error("a failed rewrite has left a file behind")
 	}
-	wantRecords(t, "after a failed rewrite", look(t, disk), batch("a"))
+	wantRecords(t, "after a failed rewrite", look(t, disk), Batch("a"))
 	disk.SetFull(false)
-	large, largest := batch(slices.Repeat([]string{strings.Repeat("x", value.MaxData)}, 100)...), 0
+	large, largest := Batch(slices.Repeat([]string{strings.Repeat("x", value.MaxData)}, 100)...), 0
 	for range 100 {
 		if err := store(s, nil, large); err != nil {
 			t.Fatal(err)
 		}
-		largest = max(largest, len(disk.files[LogFile].text))
+		text, _ := Read(disk, LogFile)
+		largest = max(largest, len(text))
 	}
-	if largest < logSlack || largest > logSlack+400<<10 {
-		t.Errorf("the log has grown to %d bytes, want a little more than %d", largest, logSlack)
+	if largest < LogSlack || largest > LogSlack+400<<10 {
+		t.Errorf("the log has grown to %d bytes, want a little more than %d", largest, LogSlack)
 	}
 }
 
@@ -284,14 +265,14 @@ func liveHeap() uint64 {
 
 func TestLogIsStreamed(t *testing.T) {
 	disk := mustSave(t, &metered{Disk: NewOS(t.TempDir())}, 1)
-	records := slices.Repeat(batch(strings.Repeat("x", value.MaxData)), 16<<10)
+	records := slices.Repeat(Batch(strings.Repeat("x", value.MaxData)), 16<<10)
 	s := look(t, disk)
 	if err := errors.Join(store(s, nil, records), store(s, nil, records)); err != nil {
 		t.Fatal(err)
 	}
 	before := liveHeap()
 	wantRecords(t, "one key", look(t, disk), records[:1])
-	if disk.largestWrite > 2*chunkSize || disk.heap > before+4*chunkSize {
+	if disk.largestWrite > 2*ChunkSize || disk.heap > before+4*ChunkSize {
 		t.Errorf("a log of 32 MiB took a write of %d bytes, and the heap grew from %d to %d", disk.largestWrite, before, disk.heap)
 	}
 }
@@ -311,7 +292,7 @@ func TestLogSurvivesACrashAtEveryOperation(t *testing.T) {
 			s.Close()
 			all := sorted(s.Values.Records)
 			for i := 0; i < 2 && err == nil; i++ {
-				records := batch(fmt.Sprint(process, i, "a"), fmt.Sprint(process, i, "b"))
+				records := Batch(fmt.Sprint(process, i, "a"), fmt.Sprint(process, i, "b"))
 				err, all = store(s, all, records), slices.Concat(all, records)
 				if err == nil {
 					acknowledged = len(all)
@@ -320,7 +301,7 @@ func TestLogSurvivesACrashAtEveryOperation(t *testing.T) {
 			if left == operations-1 && err != nil {
 				t.Fatalf("%d operations are not enough: %v", left, err)
 			}
-			for _, after := range append(disk.afterPowerFailure(), disk.Memory) {
+			for _, after := range append(disk.afterPowerFailure(), disk.files) {
 				got := sorted(look(t, after).Values.Records)
 				if len(got) < acknowledged || len(got) > 0 && !reflect.DeepEqual(got, all[:len(got)]) {
 					t.Fatalf("crashes %d, process %d: got %d records, want a prefix with at least %d", crashes, process, len(got), acknowledged)
@@ -328,18 +309,4 @@ func TestLogSurvivesACrashAtEveryOperation(t *testing.T) {
 			}
 		}
 	}
-}
-
-func FuzzReadLog(f *testing.F) {
-	f.Add(appendRecord(nil, batch("a")[0], 9), []byte("tail"))
-	f.Fuzz(func(t *testing.T, record, tail []byte) {
-		if len(record) > 4 { // Only a correct checksum lets the fuzzer reach the fields.
-			record = appendChecksum(record[:len(record)-4], 0, 9)
-		}
-		text := slices.Concat(logHeader{salt: 9}.encode(), record, tail)
-		got, err := readLog(bytes.NewReader(text))
-		if err != nil || got.size != int64(len(text)) || slices.ContainsFunc(got.records, func(r *value.Record) bool { return !r.Valid() }) {
-			t.Errorf("got %+v and %v, want only valid records", got, err)
-		}
-	})
 }

@@ -83,7 +83,7 @@ func (d *OS) Lock() (unlock func(), err error) {
 	}
 	if !dir.lock() {
 		dir.close()
-		return nil, &fs.PathError{Op: "lock", Path: d.path, Err: errLocked}
+		return nil, &fs.PathError{Op: "lock", Path: d.path, Err: ErrLocked}
 	}
 	// An overlay file system copies a file of a lower layer when it is opened for writing. A
 	// directory with a layer on top thus counts as a copy, so that removing the layer is safe.

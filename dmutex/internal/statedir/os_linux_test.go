@@ -1,4 +1,4 @@
-package statedir
+package statedir_test
 
 import (
 	"errors"
@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	. "github.com/treequorum/dmutex/dmutex/internal/statedir"
+
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/node/value"
@@ -22,8 +24,8 @@ func TestRealDirectoryIsLocked(t *testing.T) {
 	if err != nil || s.Origin != Empty || s.Check() != nil {
 		t.Fatalf("got %+v, %v, want an empty directory that is writable", s, err)
 	}
-	if _, err := Open(disk, "a"); !errors.Is(err, errLocked) {
-		t.Errorf("a second node: got %v, want %v", err, errLocked)
+	if _, err := Open(disk, "a"); !errors.Is(err, ErrLocked) {
+		t.Errorf("a second node: got %v, want %v", err, ErrLocked)
 	}
 	s.Close()
 	wantOriginal(t, mustSave(t, disk, 1), 1)
@@ -43,7 +45,7 @@ func TestRealDirectoryIsToldFromItsCopy(t *testing.T) {
 	_ = os.Chown(disk.Path(IDFile), 12345, 12345) // Only root can do that.
 	if err := errors.Join(
 		os.Link(disk.Path(IDFile), filepath.Join(root, "link")), os.Chtimes(disk.Path(IDFile), time.Unix(1, 0), time.Unix(1, 0)),
-		os.Rename(disk.path, moved.path),
+		os.Rename(disk.Path(""), moved.Path("")),
 	); err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +53,7 @@ func TestRealDirectoryIsToldFromItsCopy(t *testing.T) {
 
 	// The kernel's clock for files advances only every few milliseconds.
 	for copied := info; copied.Birth == info.Birth; copied, _ = disk.Stat(IDFile) {
-		if err := errors.Join(os.RemoveAll(disk.path), os.CopyFS(disk.path, os.DirFS(moved.path))); err != nil {
+		if err := errors.Join(os.RemoveAll(disk.Path("")), os.CopyFS(disk.Path(""), os.DirFS(moved.Path("")))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -67,7 +69,7 @@ func TestModesAndOwnersOfRealFiles(t *testing.T) {
 	if err := errors.Join(look(t, disk).Log.Rewrite(new(value.Batch)), os.Link(disk.Path(IDFile), disk.Path("link"))); err != nil {
 		t.Fatal(err)
 	}
-	root := os.Chown(disk.path, 12345, 12345) == nil
+	root := os.Chown(disk.Path(""), 12345, 12345) == nil
 	for name, mode := range map[string]os.FileMode{IDFile: 0o644, StateFile: 0o644, LogFile: 0o600} {
 		info, _ := disk.Stat(name)
 		if file, err := os.Stat(disk.Path(name)); err != nil || file.Mode() != mode || info.Private != (name != IDFile) {
@@ -79,17 +81,6 @@ func TestModesAndOwnersOfRealFiles(t *testing.T) {
 	for _, name := range []string{IDFile, StateFile, LogFile} {
 		if info, _ := disk.Stat(name); info.Private == root {
 			t.Errorf("%s: private is %v, want that only root has given the file away", name, info.Private)
-		}
-	}
-}
-
-func TestOnlyAnUnsupportedStatxMeansNoBirthTime(t *testing.T) {
-	for errno, want := range map[syscall.Errno]bool{
-		syscall.ENOSYS: true, syscall.EOPNOTSUPP: true, syscall.EPERM: true, syscall.EACCES: true, syscall.EINVAL: true,
-		syscall.EIO: false, syscall.ENOMEM: false, syscall.ESTALE: false, syscall.EINTR: false,
-	} {
-		if got := lacksStatx(errno); got != want {
-			t.Errorf("%v: got %v, want %v", errno, got, want)
 		}
 	}
 }
@@ -158,17 +149,17 @@ func TestWritesReachTheDirectoryThatWasOpened(t *testing.T) {
 				t.Fatal(err, disk.CheckPath())
 			}
 			undo := fault(t, path)
-			err = errors.Join(s.Log.Rewrite(&value.Batch{Records: batch("a")}), s.Write(sampleState(2)), s.Probe(), s.Check())
+			err = errors.Join(s.Log.Rewrite(&value.Batch{Records: Batch("a")}), s.Write(SampleState(2)), s.Probe(), s.Check())
 			if err != nil || disk.CheckPath() == nil {
 				t.Errorf("got %v and %v, want only an error about the path", err, disk.CheckPath())
 			}
 			undo()
-			if err := errors.Join(disk.CheckPath(), s.Log.Append(&value.Batch{Records: batch("a", "b")})); err != nil {
+			if err := errors.Join(disk.CheckPath(), s.Log.Append(&value.Batch{Records: Batch("a", "b")})); err != nil {
 				t.Error(err)
 			}
 			s.Close()
 			wantOriginal(t, NewOS(path), 2)
-			wantRecords(t, name, look(t, NewOS(path)), batch("a", "b"))
+			wantRecords(t, name, look(t, NewOS(path)), Batch("a", "b"))
 		})
 	}
 }
@@ -180,7 +171,7 @@ func TestLayeredDirectoryIsACopy(t *testing.T) {
 		t.Skip("the file system of the temporary directory has no birth times")
 	}
 	time.Sleep(20 * time.Millisecond) // The kernel's clock for files advances only every few milliseconds.
-	layer(t, disk.path)
+	layer(t, disk.Path(""))
 	if s := look(t, disk); s.Origin != Copied {
 		t.Errorf("got origin %d, want a copy", s.Origin)
 	}
@@ -197,7 +188,18 @@ func TestVolatileFileSystemsAreReported(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	if got := mountOptions(mount(t, t.TempDir(), "tmpfs", "size=256k")); got != nil && !slices.Contains(got, "size=256k") {
+	if got := MountOptions(mount(t, t.TempDir(), "tmpfs", "size=256k")); got != nil && !slices.Contains(got, "size=256k") {
 		t.Errorf("got the options %v, want the size", got)
+	}
+}
+
+func TestOnlyAnUnsupportedStatxMeansNoBirthTime(t *testing.T) {
+	for errno, want := range map[syscall.Errno]bool{
+		syscall.ENOSYS: true, syscall.EOPNOTSUPP: true, syscall.EPERM: true, syscall.EACCES: true, syscall.EINVAL: true,
+		syscall.EIO: false, syscall.ENOMEM: false, syscall.ESTALE: false, syscall.EINTR: false,
+	} {
+		if got := LacksStatx(errno); got != want {
+			t.Errorf("%v: got %v, want %v", errno, got, want)
+		}
 	}
 }

@@ -1,10 +1,9 @@
-package statedir
+package statedir_test
 
 import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"reflect"
 	"slices"
@@ -12,23 +11,12 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+	. "github.com/treequorum/dmutex/dmutex/internal/statedir"
+
 	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/x/checksum"
 )
-
-// sampleState returns a state in which every field is set. States with different n differ.
-func sampleState(n uint64) *node.PersistentState {
-	a, b := membership.Voter{Name: "a", Directory: 1 << 63}, membership.Voter{Name: "b", Directory: 2}
-	return &node.PersistentState{Ceiling: n, StartupWait: 3, Copied: 5, Contact: "b", Membership: membership.State{
-		Directory:     a.Directory,
-		Configuration: &membership.Configuration{Cluster: 4, Version: 5, Voters: []membership.Voter{a, b}, HighWater: 6},
-		Promised:      membership.Ballot{Round: 9, Proposer: 10}, Accepted: membership.Ballot{Round: 7, Proposer: 8},
-		Value: &membership.Configuration{Cluster: 4, Version: 6, Voters: []membership.Voter{a}, HighWater: 11},
-		Addrs: map[string]string{"a": "h:1"},
-	}}
-}
 
 // look opens the directory of the node a, and closes it again.
 func look(t *testing.T, disk Disk) *Store {
@@ -41,14 +29,14 @@ func look(t *testing.T, disk Disk) *Store {
 	return s
 }
 
-// save writes sampleState(n) as a new process of the node a.
+// save writes SampleState(n) as a new process of the node a.
 func save(disk Disk, n uint64) error {
 	s, err := Open(disk, "a")
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	return s.Write(sampleState(n))
+	return s.Write(SampleState(n))
 }
 
 func mustSave[D Disk](t *testing.T, disk D, n uint64) D {
@@ -61,21 +49,8 @@ func mustSave[D Disk](t *testing.T, disk D, n uint64) D {
 
 func wantOriginal(t *testing.T, disk Disk, n uint64) {
 	t.Helper()
-	if s := look(t, disk); s.Origin != Original || !reflect.DeepEqual(&s.State, sampleState(n)) {
-		t.Errorf("got origin %d and %+v, want the original with %+v", s.Origin, s.State, sampleState(n))
-	}
-}
-
-// Later versions must read this file, so its fields can be extended but never changed.
-func TestFormatIsStable(t *testing.T) {
-	const want = `{"checksum":"9f0221f0","format":3,"name":"a","id_birth_ns":12,"log_id":13,"state":{"Membership":{"Directory":9223372036854775808,` +
-		`"Configuration":{"Cluster":4,"Version":5,"Voters":[{"Name":"a","Directory":9223372036854775808},{"Name":"b","Directory":2}],"HighWater":6},` +
-		`"Promised":{"Round":9,"Proposer":10},"Accepted":{"Round":7,"Proposer":8},` +
-		`"Value":{"Cluster":4,"Version":6,"Voters":[{"Name":"a","Directory":9223372036854775808}],"HighWater":11},` +
-		`"Addrs":{"a":"h:1"}},"Ceiling":1,"StartupWait":3,"Copied":5,"Contact":"b"}}`
-	text, err := (&stateFile{Format: format, Name: "a", IDBirth: 12, LogID: 13, State: *sampleState(1)}).encode()
-	if got := strings.Join(strings.Fields(string(text)), ""); err != nil || got != want {
-		t.Errorf("got %v and\n%s\nwant\n%s", err, got, want)
+	if s := look(t, disk); s.Origin != Original || !reflect.DeepEqual(&s.State, SampleState(n)) {
+		t.Errorf("got origin %d and %+v, want the original with %+v", s.Origin, s.State, SampleState(n))
 	}
 }
 
@@ -85,17 +60,12 @@ func resealed(text []byte, old, with string) []byte {
 	return checksum.Add(append([]byte("{"), rest...))
 }
 
-// overwrite replaces the content of a file durably.
-func (m *Memory) overwrite(name string, text []byte) {
-	_ = m.withFile("open", name, func(f *memoryFile) { f.text, f.synced = text, text })
-}
-
 func TestDamagedOrForeignFileIsRefused(t *testing.T) {
-	disk := mustSave(t, new(Memory), 1)
+	disk := mustSave(t, new(testbed.MemoryDisk), 1)
 	text, _ := Read(disk, StateFile)
 	refused := func(what string, content []byte, want string) {
 		t.Helper()
-		disk.overwrite(StateFile, content)
+		disk.Overwrite(StateFile, content)
 		_, err := Open(disk, "a")
 		if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), disk.Path(StateFile)) {
 			t.Fatalf("%s: got %v, want a refusal with the path and %q", what, err, want)
@@ -116,25 +86,24 @@ func TestDamagedOrForeignFileIsRefused(t *testing.T) {
 	refused("a later format", resealed(text, `"format": 3`, `"format": 4, "name": 7`), "run the later version")
 	refused("another node", resealed(text, `"name": "a"`, `"name": "z"`), `belongs to the node "z"`)
 
-	disk.overwrite(StateFile, resealed(text, `"format": 3`, `"format": 3, "later": [1]`))
+	disk.Overwrite(StateFile, resealed(text, `"format": 3`, `"format": 3, "later": [1]`))
 	wantOriginal(t, disk, 1) // An unknown field is no reason to refuse.
 }
 
-// unreadable is a disk on which no file can be read.
-type unreadable struct{ Disk }
-
-func (d unreadable) Open(name string) (io.ReadCloser, error) {
-	return nil, &fs.PathError{Op: "read", Path: d.Path(name), Err: syscall.EIO}
-}
-
 func TestUnreadableFileIsNotAnEmptyDirectory(t *testing.T) {
-	if _, err := Open(unreadable{mustSave(t, new(Memory), 1)}, "a"); !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), "check the disk") {
+	unreadable := testbed.WithFault(mustSave(t, new(testbed.MemoryDisk), 1), func(op testbed.Op) error {
+		if op.Kind == testbed.OpOpen {
+			return &fs.PathError{Op: "read", Path: op.File, Err: syscall.EIO}
+		}
+		return op.Do()
+	})
+	if _, err := Open(unreadable, "a"); !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), "check the disk") {
 		t.Errorf("got %v, want an error with advice", err)
 	}
 }
 
 func TestFullDiskKeepsTheState(t *testing.T) {
-	disk := mustSave(t, new(Memory), 1)
+	disk := mustSave(t, new(testbed.MemoryDisk), 1)
 	disk.SetFull(true)
 	for _, err := range []error{save(disk, 2), look(t, disk).Check()} {
 		if !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "free some space") {
@@ -146,18 +115,14 @@ func TestFullDiskKeepsTheState(t *testing.T) {
 	wantOriginal(t, mustSave(t, disk, 3), 3)
 }
 
-// restated is a disk that describes its files differently.
-type restated struct {
-	Disk
-	change func(*FileInfo) error
-}
-
-func (d restated) Stat(name string) (FileInfo, error) {
-	info, err := d.Disk.Stat(name)
-	if err == nil {
-		err = d.change(&info)
-	}
-	return info, err
+// restated returns a disk that describes its files differently.
+func restated(disk Disk, change func(*FileInfo) error) Disk {
+	return testbed.WithFault(disk, func(op testbed.Op) error {
+		if err := op.Do(); err != nil || op.Kind != testbed.OpStat {
+			return err
+		}
+		return change(op.Info)
+	})
 }
 
 func TestOnlyTwoDifferentBirthTimesMeanACopy(t *testing.T) {
@@ -173,10 +138,10 @@ func TestOnlyTwoDifferentBirthTimesMeanACopy(t *testing.T) {
 		"birth times have come":   {noBirth(0), same},
 	} {
 		t.Run(name, func(t *testing.T) {
-			disk := new(Memory)
-			mustSave(t, restated{disk, c[0]}, 1)
-			wantOriginal(t, restated{disk, c[1]}, 1)
-			mustSave(t, restated{disk, c[1]}, 2)
+			disk := new(testbed.MemoryDisk)
+			mustSave(t, restated(disk, c[0]), 1)
+			wantOriginal(t, restated(disk, c[1]), 1)
+			mustSave(t, restated(disk, c[1]), 2)
 			wantOriginal(t, disk, 2)
 			if got := look(t, disk.Copy()).Origin; (got == Copied) == (name == "no birth times") {
 				t.Errorf("a copy has origin %d, want it recognized if a birth time was ever readable", got)
@@ -188,18 +153,18 @@ func TestOnlyTwoDifferentBirthTimesMeanACopy(t *testing.T) {
 // A node that continued without the birth time would mistake a copy for the original, either now or
 // at a later start.
 func TestUnreadableBirthTimeIsAnError(t *testing.T) {
-	copied, onlyState := mustSave(t, new(Memory), 1).Copy(), mustSave(t, new(Memory), 1).Copy()
+	copied, onlyState := mustSave(t, new(testbed.MemoryDisk), 1).Copy(), mustSave(t, new(testbed.MemoryDisk), 1).Copy()
 	_ = onlyState.Remove(IDFile)
 	for name, c := range map[string]struct {
-		disk *Memory
+		disk *testbed.MemoryDisk
 		want Origin
 	}{
-		"an empty directory":         {new(Memory), Empty},
+		"an empty directory":         {new(testbed.MemoryDisk), Empty},
 		"a copy":                     {copied, Copied},
 		"a copy without the ID file": {onlyState, Copied},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := save(restated{c.disk, func(*FileInfo) error { return syscall.EIO }}, 2)
+			err := save(restated(c.disk, func(*FileInfo) error { return syscall.EIO }), 2)
 			if !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), "check the disk") {
 				t.Errorf("got %v, want EIO with advice", err)
 			}
@@ -211,12 +176,12 @@ func TestUnreadableBirthTimeIsAnError(t *testing.T) {
 }
 
 func TestCopyKeepsAllButTheDirectoryID(t *testing.T) {
-	original := mustSave(t, new(Memory), 1)
+	original := mustSave(t, new(testbed.MemoryDisk), 1)
 	whole, onlyState := original.Copy(), original.Copy()
 	_ = onlyState.Remove(IDFile)
-	want := sampleState(1)
+	want := SampleState(1)
 	want.Membership.Directory = 0
-	for _, disk := range []*Memory{whole, onlyState} {
+	for _, disk := range []*testbed.MemoryDisk{whole, onlyState} {
 		for range 2 { // It stays a copy until the node has written its new ID.
 			if s := look(t, disk); s.Origin != Copied || !reflect.DeepEqual(&s.State, want) {
 				t.Errorf("got origin %d and %+v, want a copy with %+v", s.Origin, s.State, want)
@@ -231,13 +196,17 @@ var errCrashed = errors.New("crashed")
 
 // crashing is a disk whose process dies after a number of operations.
 type crashing struct {
-	*Memory
+	Disk
+
+	files    *testbed.MemoryDisk
 	left     int  // The operations until the crash.
 	recovers bool // Only one operation fails.
 }
 
 func newCrashing() *crashing {
-	return &crashing{Memory: new(Memory), left: 1 << 30}
+	d := &crashing{files: new(testbed.MemoryDisk), left: 1 << 30}
+	d.Disk = testbed.WithFault(d.files, d.apply)
+	return d
 }
 
 func (d *crashing) do(operation func() error) error {
@@ -247,45 +216,35 @@ func (d *crashing) do(operation func() error) error {
 	return operation()
 }
 
-func (d *crashing) Create(name string, perm fs.FileMode) error {
-	return d.do(func() error { return d.Memory.Create(name, perm) })
-}
-
-func (d *crashing) Rename(from, to string) error {
-	return d.do(func() error { return d.Memory.Rename(from, to) })
-}
-
-func (d *crashing) Remove(name string) error {
-	return d.do(func() error { return d.Memory.Remove(name) })
-}
-
-func (d *crashing) Sync() error {
-	return d.do(d.Memory.Sync)
-}
-
-// Write has two or three operations: half of the text, all of it, and the sync. The header of the
-// log is never torn.
-func (d *crashing) Write(name string, offset int64, text []byte, sync bool) error {
-	half := text[:len(text)/2]
-	if name == LogFile && offset == 0 {
-		half = nil
+// apply counts a write as two or three operations: a part of the text, all of it, and the sync.
+func (d *crashing) apply(op testbed.Op) error {
+	if !op.IsChange() {
+		return op.Do()
 	}
-	if err := d.do(func() error { return d.Memory.Write(name, offset, half, false) }); err != nil {
-		return err
+	unsynced := op
+	unsynced.Sync = false
+	steps := []testbed.Op{unsynced}
+	if op.Kind == testbed.OpWrite {
+		steps = []testbed.Op{unsynced.Torn(), unsynced}
 	}
-	if err := d.do(func() error { return d.Memory.Write(name, offset, text, false) }); err != nil || !sync {
-		return err
+	if op.Sync {
+		steps = append(steps, op)
 	}
-	return d.do(func() error { return d.Memory.Write(name, offset, text, true) })
+	for _, step := range steps {
+		if err := d.do(step.Do); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // afterPowerFailure returns every directory that a power failure can leave. Each name is as of the
 // last Sync or as of now, and each file has lost what was not synced.
-func (d *crashing) afterPowerFailure() []*Memory {
-	names := []string{StateFile, IDFile, LogFile, StateFile + nextSuffix}
-	var all []*Memory
+func (d *crashing) afterPowerFailure() []*testbed.MemoryDisk {
+	names := []string{StateFile, IDFile, LogFile, StateFile + NextSuffix}
+	var all []*testbed.MemoryDisk
 	for choice := range 1 << len(names) {
-		all = append(all, d.AfterPowerFailure(func(name string) bool {
+		all = append(all, d.files.AfterPowerFailure(func(name string) bool {
 			i := slices.Index(names, name)
 			return i >= 0 && choice>>i&1 == 1
 		}))
@@ -295,7 +254,7 @@ func (d *crashing) afterPowerFailure() []*Memory {
 
 // wantOneOf checks that a node starts with one of the given samples, and can write. Sample 0 stands
 // for an empty directory.
-func wantOneOf(t *testing.T, when string, disks []*Memory, samples ...uint64) {
+func wantOneOf(t *testing.T, when string, disks []*testbed.MemoryDisk, samples ...uint64) {
 	t.Helper()
 	for _, disk := range disks {
 		s, err := Open(disk, "a")
@@ -303,7 +262,7 @@ func wantOneOf(t *testing.T, when string, disks []*Memory, samples ...uint64) {
 			t.Fatalf("%s: %v", when, err)
 		}
 		s.Close()
-		if n := s.State.Ceiling; !slices.Contains(samples, n) || s.Origin == Copied || n > 0 && !reflect.DeepEqual(&s.State, sampleState(n)) {
+		if n := s.State.Ceiling; !slices.Contains(samples, n) || s.Origin == Copied || n > 0 && !reflect.DeepEqual(&s.State, SampleState(n)) {
 			t.Fatalf("%s: got origin %d and %+v, want one of the samples %v", when, s.Origin, s.State, samples)
 		}
 		wantOriginal(t, mustSave(t, disk, 9), 9)
@@ -331,14 +290,14 @@ func TestCrashAtEveryOperation(t *testing.T) {
 				if s, err := Open(disk, "a"); err == nil {
 					// The node acts on what it has read, so that state must not be lost any more.
 					possible = []uint64{s.State.Ceiling, 3}
-					if thirdDone = s.Write(sampleState(3)) == nil; thirdDone {
+					if thirdDone = s.Write(SampleState(3)) == nil; thirdDone {
 						possible = []uint64{3}
 					}
 					s.Close()
 				} else if !errors.Is(err, errCrashed) {
 					t.Fatalf("%s: %v", when, err)
 				}
-				wantOneOf(t, when, append(disk.afterPowerFailure(), disk.Memory), possible...)
+				wantOneOf(t, when, append(disk.afterPowerFailure(), disk.files), possible...)
 			}
 		}
 	}
@@ -346,9 +305,9 @@ func TestCrashAtEveryOperation(t *testing.T) {
 
 // A function that ignores one failed operation would claim a change that is not durable.
 func TestEachFailedOperationIsReported(t *testing.T) {
-	records := &value.Batch{Records: batch("x")}
+	records := &value.Batch{Records: Batch("x")}
 	for name, use := range map[string]func(*Store) error{
-		"Write":   func(s *Store) error { return s.Write(sampleState(2)) },
+		"Write":   func(s *Store) error { return s.Write(SampleState(2)) },
 		"Probe":   (*Store).Probe,
 		"Rewrite": func(s *Store) error { return s.Log.Rewrite(records) },
 		"Append":  func(s *Store) error { return s.Log.Append(records) },

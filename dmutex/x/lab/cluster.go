@@ -13,7 +13,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/dmutex/internal/inputs"
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
-	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
@@ -55,7 +54,7 @@ type Cluster struct {
 	links   *Links  // Nil if the network is in memory.
 	memory  *memory // Nil if the network uses real sockets.
 	hosts   *testbed.Hosts[*dmutex.Node]
-	disks   map[string]*statedir.Memory // The state directories in memory, by node name.
+	disks   map[string]*testbed.MemoryDisk // The state directories in memory, by node name.
 }
 
 // New starts a cluster on loopback sockets that are connected through [Links]. It blocks until all
@@ -109,7 +108,7 @@ func start(ctx context.Context, opts Options, inMemory bool) (*Cluster, error) {
 		opts.Nodes = 3
 	}
 	c := &Cluster{opts: opts, members: numbered("n", opts.Nodes), clients: numbered("c", opts.Clients)}
-	c.disks = make(map[string]*statedir.Memory)
+	c.disks = make(map[string]*testbed.MemoryDisk)
 	cfg := LinksConfig{Members: c.members, Clients: c.clients, Seed: opts.Seed}
 	if inMemory {
 		c.memory = newMemory(cfg)
@@ -229,7 +228,7 @@ func (c *Cluster) Wipe(name string) {
 // It panics if the node has no state directory in memory.
 func (c *Cluster) SetDiskFull(name string, full bool) { c.disk(name).SetFull(full) }
 
-func (c *Cluster) disk(name string) *statedir.Memory {
+func (c *Cluster) disk(name string) *testbed.MemoryDisk {
 	c.Node(name) // This panics if the name is unknown.
 	if c.disks[name] == nil {
 		panic(fmt.Sprintf("dmutextest: node %q has no state directory in memory", name))
@@ -279,9 +278,9 @@ func (c *Cluster) config(name string, in inputs.Node) dmutex.Config {
 		cfg.StateDir = ""
 	case !isClient && cfg.StateDir == "":
 		if c.disks[name] == nil {
-			c.disks[name] = new(statedir.Memory)
+			c.disks[name] = new(testbed.MemoryDisk)
 		}
-		cfg.StateDir = statedir.MemoryPath
+		cfg.StateDir = testbed.MemoryPath
 		in.Disk = c.disks[name]
 	}
 	if offset := c.opts.ClockOffsets[name]; offset != 0 {

@@ -1,5 +1,11 @@
-// Package testbed runs nodes inside a test: it starts and kills them, and injects faults into the
-// traffic between them.
+// Package testbed is the harness of all tests that run the library or whole programs in virtual
+// time. It has one of each part:
+//
+//   - A [Network] holds the faults of the links. It applies them to messages in memory, to the
+//     bytes of a [TCPNetwork], or to those of a relay between real sockets.
+//   - A [MemoryDisk] is a state directory, and [WithFault] makes any disk fail.
+//   - [Hosts] starts and kills nodes that exchange messages in memory. A [Machine] has sockets, and
+//     runs whole programs.
 //
 // Package lab is its front end. The tests inside package dmutex use testbed directly, because they
 // cannot import lab, which imports dmutex. For the same reason, testbed knows a node only through

@@ -1,4 +1,4 @@
-package lab
+package testbed
 
 import (
 	"bytes"
@@ -10,14 +10,13 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 const (
 	// lastRetransmission is the longest retransmission timeout. When it has passed, the sender
 	// gives up, and the data is lost.
-	lastRetransmission = 64 * testbed.FirstRetransmission
+	lastRetransmission = 64 * FirstRetransmission
 	// keepAliveTime is how long a socket takes to notice that its peer has vanished.
 	keepAliveTime = 16 * time.Second
 )
@@ -201,7 +200,7 @@ func (c *socket) transmit() {
 		c.unsent = nil
 	case c.timeout > 0 || c.process.isPaused():
 	case len(c.unsent) > 0 && !c.route.isOpen():
-		c.retransmitAfter(testbed.FirstRetransmission)
+		c.retransmitAfter(FirstRetransmission)
 	default:
 		for _, data := range c.unsent {
 			c.route.Delivered(len(data))

@@ -1,4 +1,4 @@
-package lab
+package testbed
 
 import (
 	"cmp"
@@ -13,17 +13,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/dmutex/internal/inputs"
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
-	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // errKilled is the error of all I/O that the goroutines of a killed process still attempt.
-var errKilled = errors.New("dmutextest: the process was killed")
+var errKilled = errors.New("testbed: the process was killed")
 
 // Machine is a host on a [TCPNetwork]. It has an IP address, a clock, a disk and processes. Set
 // its fields before the first process starts.
@@ -36,6 +33,9 @@ type Machine struct {
 	Busy time.Duration
 	// Limits lowers the limits of the machine's nodes.
 	Limits Limits
+	// RealDisk leaves the state directories on the real disk, where they take no memory. The faults
+	// of the machine's disk then have no effect.
+	RealDisk bool
 
 	net   *TCPNetwork
 	name  string
@@ -48,7 +48,7 @@ type Machine struct {
 	off       bool
 	processes []*Process // The processes that have not been killed.
 	rng       *rand.Rand
-	files     *statedir.Memory
+	files     *MemoryDisk
 	disk      Disk
 	repaired  chan struct{} // Closed and replaced when disk changes.
 }
@@ -76,7 +76,7 @@ func newMachine(n *TCPNetwork, name string, ip netip.Addr) *Machine {
 		ip:        ip,
 		epoch:     time.Now(),
 		rng:       rand.New(rand.NewPCG(n.seed, uint64(len(n.machines)))), // The faults must be repeatable.
-		files:     new(statedir.Memory),
+		files:     new(MemoryDisk),
 		repaired:  make(chan struct{}),
 	}
 }
@@ -88,7 +88,7 @@ func (m *Machine) Addr(port uint16) string { return netip.AddrPortFrom(m.ip, por
 func (m *Machine) Now() time.Duration { return m.clockAt(time.Now()) }
 
 func (m *Machine) clockAt(t time.Time) time.Duration {
-	return testbed.Uptime + time.Duration(float64(t.Sub(m.epoch))*m.ClockRate)
+	return Uptime + time.Duration(float64(t.Sub(m.epoch))*m.ClockRate)
 }
 
 // Wall reads the wall clock of this machine, which is right at first.
@@ -170,9 +170,9 @@ type Process struct {
 	handlers map[os.Signal]chan<- os.Signal
 }
 
-// Configure makes a node use the network, the clocks and the disk of this process. It keeps the
-// state directory on the machine's disk if cfg.StateDir is not empty. A process runs one node.
-func (p *Process) Configure(cfg *dmutex.Config) {
+// Configure makes cfg, which is a *dmutex.Config, use the network, the clocks and the disk of this
+// process. A process runs one node.
+func (p *Process) Configure(cfg hidden.Owner[inputs.Node]) {
 	in := inputs.Node{
 		Now:      p.Now,
 		Wall:     p.wall,
@@ -192,7 +192,7 @@ func (p *Process) Configure(cfg *dmutex.Config) {
 	in.Limits.SavedGrants = limits.Grants
 	in.Limits.TokenReserve = limits.Tokens
 	in.Limits.HighWaterMarks = limits.Marks
-	if cfg.StateDir != "" {
+	if !p.machine.RealDisk {
 		in.Disk = p.openDisk()
 	}
 	*hidden.Of(cfg) = in

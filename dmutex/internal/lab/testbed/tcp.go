@@ -1,4 +1,4 @@
-package lab
+package testbed
 
 import (
 	"context"
@@ -9,8 +9,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 )
 
 const (
@@ -29,9 +27,9 @@ const (
 //
 // All methods of a TCPNetwork, its machines and their processes are safe for concurrent use.
 type TCPNetwork struct {
-	*matrix
+	*Network // It holds the faults of the links.
 
-	seed     uint64
+	names    []string
 	machines []*Machine // The slice never changes.
 
 	mu        sync.Mutex // It also guards the machines, the processes and the sockets.
@@ -40,14 +38,12 @@ type TCPNetwork struct {
 	started   uint64               // The number of processes so far.
 }
 
-var _ Faults = (*TCPNetwork)(nil)
-
-// NewTCPNetwork returns a network with one machine for each name. The seed drives its random
-// choices.
-func NewTCPNetwork(seed uint64, names ...string) *TCPNetwork {
+// NewTCPNetwork returns a network with one machine for each name, whose links are those of links.
+// The machines have the addresses 10.0.0.1, 10.0.0.2 and so on.
+func NewTCPNetwork(links *Network, names ...string) *TCPNetwork {
 	n := &TCPNetwork{
-		matrix:    newMatrix(LinksConfig{Members: names, Seed: seed}),
-		seed:      seed,
+		Network:   links,
+		names:     names,
 		listeners: make(map[netip.AddrPort]*listener),
 		sockets:   make(map[*socket]struct{}),
 	}
@@ -61,16 +57,15 @@ func NewTCPNetwork(seed uint64, names ...string) *TCPNetwork {
 
 // Machine returns the named machine. It panics if there is none.
 func (n *TCPNetwork) Machine(name string) *Machine {
-	i := slices.IndexFunc(n.machines, func(m *Machine) bool { return m.name == name })
+	i := slices.Index(n.names, name)
 	if i < 0 {
-		panic(fmt.Sprintf("dmutextest: no machine %q: the machines are %q", name, n.names))
+		panic(fmt.Sprintf("testbed: no machine %q: the machines are %q", name, n.names))
 	}
 	return n.machines[i]
 }
 
-// Break implements [Faults]. Data that has not arrived yet is lost.
+// Break resets the connections between two machines. Data that has not arrived yet is lost.
 func (n *TCPNetwork) Break(a, b string) {
-	n.check(a, b)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for c := range n.sockets {
@@ -83,13 +78,13 @@ func (n *TCPNetwork) Break(a, b string) {
 
 // route is the direction from one machine to another, or to itself.
 type route struct {
-	*testbed.Direction
+	*Direction
 
 	from, to *Machine
 }
 
 func (n *TCPNetwork) route(from, to *Machine) route {
-	return route{Direction: n.net.Direction(from.name, to.name), from: from, to: to}
+	return route{Direction: n.Direction(from.name, to.name), from: from, to: to}
 }
 
 // isOpen reports whether a packet that is sent now arrives. The caller must hold the network's

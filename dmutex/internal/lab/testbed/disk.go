@@ -1,4 +1,4 @@
-package statedir
+package testbed
 
 import (
 	"bytes"
@@ -10,14 +10,16 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 )
 
-// MemoryPath is the path that a [Memory] shows in messages.
+// MemoryPath is the path that a [MemoryDisk] shows in messages.
 const MemoryPath = "(memory)"
 
-// Memory is a [Disk] in memory, for tests. Its methods never block. The zero value is an empty
+// MemoryDisk is a [statedir.Disk] in memory. Its methods never block. The zero value is an empty
 // directory.
-type Memory struct {
+type MemoryDisk struct {
 	mu      sync.Mutex
 	files   map[string]*memoryFile
 	durable map[string]*memoryFile // The names as of the last Sync.
@@ -32,14 +34,14 @@ type memoryFile struct {
 }
 
 // SetFull fills the disk, or frees it. On a full disk, Write and Check fail.
-func (m *Memory) SetFull(full bool) {
+func (m *MemoryDisk) SetFull(full bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.full = full
 }
 
 // Wipe removes all files.
-func (m *Memory) Wipe() {
+func (m *MemoryDisk) Wipe() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	clear(m.files)
@@ -49,10 +51,10 @@ func (m *Memory) Wipe() {
 // AfterPowerFailure returns the directory that a power failure would leave now. Each file has lost
 // the content that was not synced. A name is as of now if persisted returns true for it, and as of
 // the last Sync otherwise.
-func (m *Memory) AfterPowerFailure(persisted func(name string) bool) *Memory {
+func (m *MemoryDisk) AfterPowerFailure(persisted func(name string) bool) *MemoryDisk {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	after := &Memory{files: make(map[string]*memoryFile), full: m.full}
+	after := &MemoryDisk{files: make(map[string]*memoryFile), full: m.full}
 	for _, version := range []map[string]*memoryFile{m.files, m.durable} {
 		for name := range version {
 			f := m.durable[name]
@@ -69,10 +71,10 @@ func (m *Memory) AfterPowerFailure(persisted func(name string) bool) *Memory {
 }
 
 // Copy returns another directory with copies of all files.
-func (m *Memory) Copy() *Memory {
+func (m *MemoryDisk) Copy() *MemoryDisk {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	other := new(Memory)
+	other := new(MemoryDisk)
 	for name, f := range m.files {
 		other.put(name, f.text)
 	}
@@ -80,20 +82,28 @@ func (m *Memory) Copy() *Memory {
 	return other
 }
 
+// Overwrite replaces the content of an existing file durably.
+func (m *MemoryDisk) Overwrite(name string, text []byte) {
+	_ = m.withFile("open", name, func(f *memoryFile) { // A missing file stays missing.
+		f.text = text
+		f.synced = text
+	})
+}
+
 // put creates a file. Its birth time is random, because virtual time would repeat it.
-func (m *Memory) put(name string, text []byte) {
+func (m *MemoryDisk) put(name string, text []byte) {
 	if m.files == nil {
 		m.files = make(map[string]*memoryFile)
 	}
 	m.files[name] = &memoryFile{text: slices.Clone(text), synced: text, birth: rand.Int64() | 1}
 }
 
-func (m *Memory) fail(op, name string, err error) error {
+func (m *MemoryDisk) fail(op, name string, err error) error {
 	return &fs.PathError{Op: op, Path: m.Path(name), Err: err}
 }
 
 // withFile calls use with the mutex held, or returns an error if the file does not exist.
-func (m *Memory) withFile(op, name string, use func(*memoryFile)) error {
+func (m *MemoryDisk) withFile(op, name string, use func(*memoryFile)) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f, ok := m.files[name]
@@ -104,15 +114,15 @@ func (m *Memory) withFile(op, name string, use func(*memoryFile)) error {
 	return nil
 }
 
-// Path implements [Disk].
-func (m *Memory) Path(name string) string { return path.Join(MemoryPath, name) }
+// Path implements [statedir.Disk].
+func (m *MemoryDisk) Path(name string) string { return path.Join(MemoryPath, name) }
 
-// Lock implements [Disk].
-func (m *Memory) Lock() (unlock func(), err error) {
+// Lock implements [statedir.Disk].
+func (m *MemoryDisk) Lock() (unlock func(), err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.locked {
-		return nil, m.fail("lock", "", errLocked)
+		return nil, m.fail("lock", "", statedir.ErrLocked)
 	}
 	m.locked = true
 	return func() {
@@ -122,8 +132,8 @@ func (m *Memory) Lock() (unlock func(), err error) {
 	}, nil
 }
 
-// Check implements [Disk].
-func (m *Memory) Check() error {
+// Check implements [statedir.Disk].
+func (m *MemoryDisk) Check() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.full {
@@ -132,27 +142,27 @@ func (m *Memory) Check() error {
 	return nil
 }
 
-// Stat implements [Disk].
-func (m *Memory) Stat(name string) (info FileInfo, err error) {
-	err = m.withFile("stat", name, func(f *memoryFile) { info = FileInfo{Birth: f.birth, Private: true} })
+// Stat implements [statedir.Disk].
+func (m *MemoryDisk) Stat(name string) (info statedir.FileInfo, err error) {
+	err = m.withFile("stat", name, func(f *memoryFile) { info = statedir.FileInfo{Birth: f.birth, Private: true} })
 	return info, err
 }
 
-// List implements [Disk].
-func (m *Memory) List() ([]string, error) {
+// List implements [statedir.Disk].
+func (m *MemoryDisk) List() ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Sorted(maps.Keys(m.files)), nil
 }
 
-// Open implements [Disk].
-func (m *Memory) Open(name string) (file io.ReadCloser, err error) {
+// Open implements [statedir.Disk].
+func (m *MemoryDisk) Open(name string) (file io.ReadCloser, err error) {
 	err = m.withFile("open", name, func(f *memoryFile) { file = io.NopCloser(bytes.NewReader(f.text)) })
 	return file, err
 }
 
-// Create implements [Disk].
-func (m *Memory) Create(name string, _ fs.FileMode) error {
+// Create implements [statedir.Disk].
+func (m *MemoryDisk) Create(name string, _ fs.FileMode) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, exists := m.files[name]; exists {
@@ -162,8 +172,8 @@ func (m *Memory) Create(name string, _ fs.FileMode) error {
 	return nil
 }
 
-// Write implements [Disk].
-func (m *Memory) Write(name string, offset int64, text []byte, sync bool) error {
+// Write implements [statedir.Disk].
+func (m *MemoryDisk) Write(name string, offset int64, text []byte, sync bool) error {
 	if err := m.Check(); err != nil {
 		return err
 	}
@@ -178,23 +188,38 @@ func (m *Memory) Write(name string, offset int64, text []byte, sync bool) error 
 	})
 }
 
-// Rename implements [Disk].
-func (m *Memory) Rename(from, to string) error {
+// Rename implements [statedir.Disk].
+func (m *MemoryDisk) Rename(from, to string) error {
 	return m.withFile("rename", from, func(f *memoryFile) {
 		delete(m.files, from)
 		m.files[to] = f
 	})
 }
 
-// Remove implements [Disk].
-func (m *Memory) Remove(name string) error {
+// Remove implements [statedir.Disk].
+func (m *MemoryDisk) Remove(name string) error {
 	return m.withFile("remove", name, func(*memoryFile) { delete(m.files, name) })
 }
 
-// Sync implements [Disk].
-func (m *Memory) Sync() error {
+// Sync implements [statedir.Disk].
+func (m *MemoryDisk) Sync() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.durable = maps.Clone(m.files)
 	return nil
 }
+
+// CheckLocking implements [statedir.Disk].
+func (*MemoryDisk) CheckLocking() error { return nil }
+
+// LacksBirthTimes implements [statedir.Disk].
+func (*MemoryDisk) LacksBirthTimes() bool { return false }
+
+// CheckDurability implements [statedir.Disk].
+func (*MemoryDisk) CheckDurability() error { return nil }
+
+// CheckPath implements [statedir.Disk].
+func (*MemoryDisk) CheckPath() error { return nil }
+
+// RestoreOwner implements [statedir.Disk].
+func (*MemoryDisk) RestoreOwner() error { return nil }

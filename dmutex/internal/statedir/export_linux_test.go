@@ -1,0 +1,6 @@
+package statedir
+
+var (
+	LacksStatx   = lacksStatx
+	MountOptions = mountOptions
+)
