@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +18,7 @@ import (
 
 var (
 	seeds     = flag.Uint64("seeds", testsize.Of[uint64](2, 4), "the number of consecutive seeds to run")
+	runFor    = flag.Duration("for", 0, "start no further seed after this time (default: no limit)")
 	omit      = flag.String("omit", "", "the faults, workloads and variants to omit, separated by commas")
 	showTrace = flag.Bool("show-trace", false, "print the trace even if a run finds nothing")
 )
@@ -26,9 +28,16 @@ const realTimeLimit = time.Minute
 
 func TestWholeStack(t *testing.T) {
 	first := testseed.New(t)
+	began := time.Now()
+	var started atomic.Int64
+	t.Cleanup(func() { fmt.Printf("%d seeds in %.1f s\n", started.Load(), time.Since(began).Seconds()) })
 	for seed := first; seed < first+*seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
+			if *runFor > 0 && time.Since(began) >= *runFor {
+				t.Skip("the time is up")
+			}
+			started.Add(1)
 			runTrace(t, &trace{seed: seed}, (*world).run)
 		})
 	}

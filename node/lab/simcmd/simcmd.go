@@ -138,6 +138,7 @@ type settings struct {
 	variant
 	seeds   uint64
 	first   uint64
+	limit   time.Duration // No seed starts after this time. Zero means that there is no limit.
 	workers int
 	every   time.Duration
 }
@@ -154,6 +155,7 @@ func newRunCommand() *cobra.Command {
 	}
 	cmd.Flags().Uint64Var(&s.seeds, "seeds", 1000, "how many seeds to run")
 	cmd.Flags().Uint64Var(&s.first, "first", 0, "the first seed (default: derived from the current time)")
+	cmd.Flags().DurationVar(&s.limit, "for", 0, "start no further seed after this time (default: no limit)")
 	s.addFlags(cmd)
 	cmd.Flags().IntVar(&s.workers, "workers", runtime.GOMAXPROCS(0), "how many seeds to run in parallel")
 	cmd.Flags().DurationVar(&s.every, "progress", 10*time.Second, "how often to report progress")
@@ -193,6 +195,9 @@ func runSeeds(ctx context.Context, out io.Writer, s settings) error {
 	if s.workers < 1 || s.seeds < 1 || s.every <= 0 {
 		return errors.New("--seeds, --workers and --progress must be above zero")
 	}
+	if s.limit < 0 {
+		return errors.New("--for must not be negative")
+	}
 	if s.first == 0 {
 		s.first = uint64(time.Now().UnixMicro())
 	}
@@ -204,7 +209,7 @@ func runSeeds(ctx context.Context, out io.Writer, s settings) error {
 		defer close(finished)
 		var wg sync.WaitGroup
 		for range s.workers {
-			wg.Go(func() { work(ctx, t, s) })
+			wg.Go(func() { work(ctx, t, s, begin) })
 		}
 		wg.Wait()
 	}()
@@ -222,14 +227,17 @@ func runSeeds(ctx context.Context, out io.Writer, s settings) error {
 	}
 }
 
-// work runs seeds until none is left or one has failed.
-func work(ctx context.Context, t *tally, s settings) {
+// work runs seeds until none is left, one has failed, or the time is up.
+func work(ctx context.Context, t *tally, s settings, begin time.Time) {
 	for ctx.Err() == nil {
 		i := t.next.Add(1) - 1
 		if _, _, failed := t.snapshot(); i >= s.seeds || failed != nil {
 			return
 		}
 		t.add(sim.Run(s.draw(s.first+i), 0))
+		if s.limit > 0 && time.Since(begin) >= s.limit {
+			return
+		}
 	}
 }
 

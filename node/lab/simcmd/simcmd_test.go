@@ -23,6 +23,14 @@ func TestRunPassesAndSumsUp(t *testing.T) {
 	}
 }
 
+func TestRunEndsWhenItsTimeIsUp(t *testing.T) {
+	var out bytes.Buffer
+	status := Main(strings.Fields("run --seeds 2 --first 3 --workers 1 --for 1ns"), &out, &out)
+	if status != 0 || !strings.Contains(out.String(), "\n1 seeds in") {
+		t.Errorf("status %d, want 0 after one seed:\n%s", status, &out)
+	}
+}
+
 func TestRunCountsTheEndings(t *testing.T) {
 	var out strings.Builder
 	status := Main([]string{"run", "--profile", "membership", "--seeds", "3", "--first", "1"}, &out, &out)
