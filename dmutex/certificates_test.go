@@ -19,6 +19,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -149,6 +150,7 @@ func TestProgramUsesItsOwnCertificates(t *testing.T) {
 }
 
 func TestProgramRenewsShortLivedCertificates(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	const life = 2 * time.Minute
 	for name, renewAfter := range map[string]time.Duration{"at half time": life / 2, "late": life - 5*time.Second, "at each call": 0} {
 		inFleet(t, name, func(t *testing.T, f *fleet) {

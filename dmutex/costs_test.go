@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // The tests in this file measure semaphores, shared locks and watches in virtual time, where the
@@ -126,6 +127,7 @@ func TestObserversLearnOfANewLeaderWithinTwoRoundTrips(t *testing.T) {
 }
 
 func TestUpdatesAndJobsTakeTwoRoundTrips(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	withClients(t, 2, func(t *testing.T, _ *lab.Cluster, clients []*dmutex.Node) {
 		ctx := t.Context()
 		var done time.Time // When the update has ended, or when the job has begun.

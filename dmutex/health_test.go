@@ -176,6 +176,7 @@ func phrasesOfCauses() []string {
 }
 
 func TestStatusNamesTheCause(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	const three, five = "found abc abc, client x abc, wait, ", "found abcde abcde, client x abc, wait, "
 	const noValues = "writes of values, jobs and fencing tokens can fail"
 	type wants = map[string]string // the phrases, separated by "|", that each group of nodes shows
@@ -367,6 +368,7 @@ func TestStatusNamesAFullStore(t *testing.T) {
 }
 
 func TestNodeThatRefusesCallsIsCritical(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for want, refuse := range map[string]func(*Node){
 		"limit of calls": func(n *Node) {
 			for i := 1; i < node.DefaultLimits().Calls; i++ {

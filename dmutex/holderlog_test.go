@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // Each member's log says who has held a lock, with which token, and how the lease has ended.
 func TestMembersLogHowALongLeaseEnds(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	endWith := func(ending proxy.Ending) func(*site, *Lease) {
 		return func(_ *site, l *Lease) { _ = newProxyLease(l).End(ending) }
 	}

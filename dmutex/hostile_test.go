@@ -19,6 +19,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
@@ -240,6 +241,7 @@ func imposter(t *testing.T, p testca.Pair, heard chan<- []byte) (addr string) {
 }
 
 func TestConnectionFloodLeavesNothingOpen(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	g := newBusyCluster(t)
 	config := testca.InsecureConfig(t, testca.Pair{}, mtls.Protocol)
 	for i := range 2000 {

@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -84,6 +85,7 @@ func TestQuorumsCountUnreachableMembers(t *testing.T) {
 // In Cloudflare's outage of 2 November 2020, a faulty switch let each member reach a different
 // subset of the others, and leader elections continued for hours.
 func TestLocksWorkDuringPartialPartitions(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	ring := func(a, b, n int) bool { return (a-b+n)%n == 1 || (b-a+n)%n == 1 }
 	bridge := func(a, b, n int) bool { return a == n/2 || b == n/2 || (a < n/2) == (b < n/2) }
 	leaf := func(a, b, n int) bool { return a == 0 || b == 0 || (a <= n/2) == (b <= n/2) }
@@ -148,6 +150,7 @@ func TestLocksWorkDuringPartialPartitions(t *testing.T) {
 // In hazelcast/hazelcast#8647, lock requests blocked forever after members had been paused for
 // minutes.
 func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7).startAll()
 		defer w.close()
@@ -452,7 +455,7 @@ func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 func TestHandoffsSurviveReorderedAndDuplicatedMessages(t *testing.T) {
 	const most = time.Second // the longest one-way delay
 	handoffs := scaled(1000)
-	for _, members := range []int{3, 7} {
+	for _, members := range testsize.First(1, []int{3, 7}) {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, members)

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -89,6 +90,7 @@ func (p *connectProxy) dial(ctx context.Context, network, addr string) (net.Conn
 }
 
 func TestNodesConnectThroughAProxy(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	p := new(connectProxy)
 	server := httptest.NewServer(p)
 	defer server.Close()

@@ -58,6 +58,7 @@ func TestJobOutlastsAnOutageOfItsDatabase(t *testing.T) {
 
 // From the third attempt on, the job has failed on the same host, which then waits a little longer.
 func TestRetryDelayDoublesUpToItsLimit(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	const second = time.Second
 	for _, c := range []struct {
 		period string
@@ -202,6 +203,7 @@ func TestHostThatHasFailedLetsAnotherGoFirst(t *testing.T) {
 
 // After a power cut, a scheduler may start before the agent listens (dkron-io/dkron#256).
 func TestJobWaitsForItsAgent(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for _, late := range []time.Duration{4 * time.Second, 299 * time.Second, 301 * time.Second} {
 		withAgent(t, func(t *testing.T, s *suite) {
 			began := time.Now()

@@ -95,6 +95,7 @@ func (c *cluster) mustTakeTurns(what string) {
 // A request with the highest possible timestamp advances the other clocks by at most a year, and
 // the nodes keep taking turns.
 func TestR31_OneMessageStopsNoClock(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	c := readyCluster(t, 7, nil)
 	c.forge(Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Timestamp: MaxTimestamp, RequestTime: MaxTimestamp})
 	c.mustTakeTurns("after a request at 2^62")

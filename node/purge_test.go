@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/node/value"
 )
 
@@ -188,6 +189,7 @@ func TestV10_PurgeDoesNotTakeTheRoomOfAWriter(t *testing.T) {
 
 // The store has room for 300 names, which are used three times over.
 func TestV11_DeletionsMakeRoom(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for _, members := range []int{1, 3} {
 		c := valueCluster(t, members)
 		for round := range 3 {

@@ -3,6 +3,8 @@ package node
 import (
 	"fmt"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // holdAtAll returns a client that holds the given number of locks with grants from all members.
@@ -48,6 +50,7 @@ func TestR56_RenewalWakesUnnotifiedCallersInBatches(t *testing.T) {
 }
 
 func TestR56_PostponedLocksAreLostExactlyAtTheirDeadline(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	const locks = 4 * batchSize
 	s := holdAtAll(t, locks)
 	deadline, _ := s.n.Deadline(s.now, locks)

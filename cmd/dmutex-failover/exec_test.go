@@ -45,6 +45,7 @@ func TestExecReportsInvalidOutputAndFailures(t *testing.T) {
 }
 
 func TestExecMayLeaveAChildBehind(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	must(t, script(t, "sleep 3 2>&- &").write(t.Context(), state{}, change{action: remove, addr: server(1)}, 1))
 }
 

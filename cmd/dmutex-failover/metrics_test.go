@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestDecisionsAndVotesAreLoggedAndExported(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	cluster := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1})
 	var output strings.Builder
 	st := newSite(nil, cluster.Node(cluster.Names()[0]), slog.New(slog.NewTextHandler(&output, nil)))

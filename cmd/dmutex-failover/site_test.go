@@ -10,6 +10,7 @@ import (
 )
 
 func TestEachChangeIsWrittenOnce(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	withTwoServers(t, testConfig(), func(h *harness) {
 		h.fail(1, 5)
 		h.expectWrites(3*time.Second, "")
@@ -37,6 +38,7 @@ func TestEnoughSitesMustAgree(t *testing.T) {
 }
 
 func TestUpWinsWhenBothVerdictsHaveEnoughVotes(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	cfg := testConfig()
 	cfg.Agree = 2
 	withTwoServers(t, cfg, func(h *harness) {

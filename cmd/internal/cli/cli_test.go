@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // run runs the program in this process, with files as its streams, and returns
@@ -127,6 +129,7 @@ func TestUsageErrors(t *testing.T) {
 }
 
 func TestGoodNamesAreNoUsageError(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	t.Setenv("DMUTEX_API", "127.0.0.1:1")
 	program := os.Args[0] // It exists on every system.
 	for _, args := range [][]string{

@@ -105,6 +105,7 @@ func (e *embedded) campaign(node string, leaders chan<- string, hangs bool) {
 }
 
 func TestUnlockMovesTheLeaderOfEmbeddedMembers(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	t.Parallel()
 	const hangs = true
 	stall.Try(t, func(t testing.TB) {

@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // limitOpenFiles changes the soft limit of a running process.
@@ -98,6 +99,7 @@ func TestPeerConnectionsCannotUseUpTheFileDescriptors(t *testing.T) {
 }
 
 func TestAdviceFollowsFromTheError(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		agent, address := startFounder(t, "a="+freeAddresses(t, 1)[0], "--name", "a")

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
@@ -58,6 +59,7 @@ func TestOmittedAttemptsDoNotRepeatAJobThatRunsAtMostOnce(t *testing.T) {
 }
 
 func TestCallersDuringARetryDelay(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	job := func(flags ...string) []string {

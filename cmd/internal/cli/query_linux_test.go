@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // startThree starts agents a, b and c, which log to the directory logs, and waits until each of them
@@ -128,6 +129,7 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 // The tree shows a killed member as down. After a second one is killed, the output names the members
 // that a quorum needs.
 func TestQueriesShowFailedMembers(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		f, apis := startThree(t, "")
@@ -168,6 +170,7 @@ func TestQueriesShowFailedMembers(t *testing.T) {
 }
 
 func TestLocksWithAPrefix(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		_, apis := startThree(t, t.TempDir())

@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestStatusShowsTheFatalSignal(t *testing.T) {
@@ -39,6 +40,7 @@ func TestDescendantsEndWithTheGuard(t *testing.T) {
 }
 
 func TestChildEndsWithItsCheck(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	t.Parallel()
 	f := startCluster(t, 1)
 	file := filepath.Join(t.TempDir(), "pid")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // callWith makes a call for the lock x with an API token, and returns the status and the response.
@@ -20,6 +21,7 @@ func (s *site) callWith(token, call, body string) (int, *reply) {
 
 // Each holder has the lock x, which it would keep for an hour or more.
 func TestLeaseOfARemovedTokenEnds(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	old, next := tokensOf("x", "1")[1], tokensOf("x", "2")[1]
 	holders := map[string]func(s *site, lease *reply){
 		"a long TTL": func(*site, *reply) {},

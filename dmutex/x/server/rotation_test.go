@@ -18,6 +18,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
@@ -43,6 +44,7 @@ func (h *hosts) setTokens(tokens ...string) {
 
 // The previous token still works. The holder shares its client with a watcher.
 func TestChangedTokenFileCostsNoLeaseAndNoPlace(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	for what, contents := range map[string][]string{
 		"a weaker role":      {readToken + "\n" + testToken},
 		"another prefix":     {otherToken + "\n" + testToken},

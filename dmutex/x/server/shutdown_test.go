@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestLeaseAndItsTTLSurviveRestarts(t *testing.T) {
@@ -148,6 +149,7 @@ func TestNoOtherMemberMayStopDuringADrain(t *testing.T) {
 
 // A caller that hears "unknown" assumes a crash, and stops renewing its lease.
 func TestRestartingAgentDefersCallsForMoreLeasesThanItRemembers(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	atSite(t, 3, true, func(t *testing.T, s *site) {
 		leases := make([]*reply, maxEnded+10)
 		var wg sync.WaitGroup

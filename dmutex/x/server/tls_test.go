@@ -15,6 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
@@ -48,6 +49,7 @@ func serveOnLoopback(t *testing.T, cert *tls.Certificate) string {
 
 // Each name has two addresses, of which the first refuses connections.
 func TestTLSVerifiesTheNameAndExplainsMistakes(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	cert, trust := certify(t, "agents.example")
 	_, otherCA := certify(t, "agents.example")
 	secure, plain := serveOnLoopback(t, cert), serveOnLoopback(t, nil)

@@ -11,6 +11,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestMain(m *testing.M) {
@@ -21,6 +22,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestKilledMemberRestartsAtItsAddress(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	t.Setenv("DMUTEX_CONFIG", "/there/is/no/such/file") // The agents must not inherit this setting.
 	stall.Try(t, func(t testing.TB) {
 		f := fleet.NewForTest(t, fleet.Config{

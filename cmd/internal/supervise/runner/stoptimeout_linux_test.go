@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // lingering is a command whose child prints its own ID, and then TERM for each SIGTERM. The child
@@ -91,7 +92,7 @@ func hangUpOnce(t testing.TB, agent net.Listener) {
 
 func TestCommandHasTheStopTimeoutUnderAHealthyLease(t *testing.T) {
 	t.Parallel()
-	for _, h := range healthyStops() {
+	for _, h := range testsize.First(2, healthyStops()) {
 		t.Run(h.name, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
@@ -110,7 +111,7 @@ func TestCommandHasTheStopTimeoutUnderAHealthyLease(t *testing.T) {
 // one does.
 func TestDeadlineShortensTheStopTimeout(t *testing.T) {
 	t.Parallel()
-	for _, h := range healthyStops() {
+	for _, h := range testsize.First(2, healthyStops()) {
 		t.Run(h.name, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
