@@ -1,4 +1,4 @@
-# Targets for contributors. CI runs .ci/run, which performs the same checks.
+# Targets for contributors. The scripts .ci/run and .ci/long use some of them.
 
 GOLANGCI_VERSION := v2.15.0
 GOLANGCI := bin/golangci-lint
@@ -10,14 +10,14 @@ CRANE_VERSION := v0.22.1
 CRANE := bin/crane
 IMAGE := dmutex:dev
 
-.PHONY: all build test race lint words style workflows vuln modules vet tidy bench fuzz demo release deb image push clean
+.PHONY: all build test race lint golangci words style workflows vuln modules vet tidy bench fuzz demo release deb image push clean
 
 all: vet test build
 
 build: ## the programs, in bin/, statically linked like the release
 	CGO_ENABLED=0 go build -o bin/ ./cmd/dmutex ./cmd/dmutex-failover
 
-test: ## the fast tests; .ci/run adds those with the build tag slow
+test: ## the fast tests; .ci/long adds those with the build tag slow
 	go test ./...
 
 race: ## the fast tests with the race detector
@@ -37,7 +37,9 @@ vet: ## go vet for each system, and for each set of build tags that .ci/long use
 $(GOLANGCI): Makefile
 	GOBIN=$(CURDIR)/bin go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 
-lint: words style $(GOLANGCI) ## golangci-lint, built from source the first time (minutes)
+lint: words style golangci ## all linters
+
+golangci: $(GOLANGCI) ## golangci-lint, which includes go vet; it is built from source the first time (minutes)
 	$(GOLANGCI) run --allow-parallel-runners ./...
 	$(GOLANGCI) fmt --diff ./...
 

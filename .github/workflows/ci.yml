@@ -23,12 +23,13 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          # .ci/run builds golangci-lint itself. It skips actionlint if that is not built, and without
-          # root it skips the tests that need root.
+          # .ci/run builds golangci-lint itself. Without root, it skips the tests that need root.
           - name: tests
-            command: |
-              make bin/actionlint
-              sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
+            command: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
+          - name: slow tests
+            command: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_SEED=$(.ci/seed)" .ci/long slow
+          - name: vet and workflows
+            command: .ci/long vet
           - name: nested modules
             command: TEST_SEED=$(.ci/seed) make modules
           - name: vulnerabilities
@@ -64,4 +65,4 @@ jobs:
         with:
           go-version: 1.26.x
           check-latest: true
-      - run: go test -p 1 -timeout 30m ${{ matrix.packages }}
+      - run: go test -tags full -p 1 -timeout 30m ${{ matrix.packages }}
