@@ -37,6 +37,7 @@ func Repeat(t *testing.T, f func(t *testing.T)) {
 // RaiseParallel raises the default of the flag -parallel, for a package whose tests mostly wait.
 // Call it from TestMain.
 func RaiseParallel() {
-	least := testsize.Of(8, 4)                                                     // A short test overlaps fewer runs of its own.
+	// A short test overlaps fewer runs of its own, so more tests can overlap.
+	least := testsize.Of(8, 4)
 	_ = flag.Set("test.parallel", strconv.Itoa(max(least, runtime.GOMAXPROCS(0)))) // The value is valid.
 }
