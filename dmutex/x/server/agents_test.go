@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"net/netip"
 	"strings"
@@ -12,12 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sirupsen/logrus"
-
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -26,11 +21,10 @@ const firstAgent, secondAgent = "10.0.0.1:7980", "10.0.0.2:7980"
 
 // pair is a cluster with two agents, a name server, and a caller of both, in virtual time.
 type pair struct {
-	t         *testing.T
-	cluster   *lab.Cluster
-	servers   map[string]*Server
-	listeners map[string]*testListener
-	client    *client.Client
+	*rig
+
+	agents map[string]*testAgent // by address
+	client *client.Client
 
 	mu      sync.Mutex
 	answer  []string          // The agents that the name stands for.
@@ -47,22 +41,14 @@ func withPair(t *testing.T, f func(t *testing.T, p *pair)) {
 
 func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pair)) {
 	t.Helper()
-	inVirtualTime(t, func(t *testing.T) {
-		p := &pair{t: t, servers: map[string]*Server{}, listeners: map[string]*testListener{}, answer: []string{firstAgent, secondAgent}}
-		began, log := time.Now(), logrus.New()
-		log.SetOutput(io.Discard)
-		p.cluster = lab.NewMemory(t, lab.Options{Nodes: 3, Config: func(string) dmutex.Config {
-			return dmutex.Config{LeaseTTL: ttl}
-		}})
-		for addr, name := range map[string]string{firstAgent: "n01", secondAgent: "n02"} {
-			node, listener := p.cluster.Node(name), newTestListener()
-			server := New(Config{
-				Node: NodeOf(node), Locks: proxy.Of(node), Drift: 0.1, Log: log, Tokens: []string{testToken}, AnyHost: true,
-				Clock: func() time.Duration { return time.Hour + time.Since(began) },
-			})
-			p.servers[addr], p.listeners[addr] = server, listener
-			go func() { _ = server.Serve(listener) }()
-			defer func() { _ = server.http.Close() }()
+	inRig(t, func(t *testing.T, r *rig) {
+		p := &pair{rig: r, agents: map[string]*testAgent{}, answer: []string{firstAgent, secondAgent}}
+		r.startNodes(lab.Options{Nodes: 3}, ttl, nil)
+		for addr, host := range map[string]string{firstAgent: "n01", secondAgent: "n02"} {
+			cfg := r.configOf(host)
+			cfg.Tokens, cfg.AnyHost = []string{testToken}, true
+			p.agents[addr] = r.startAgent(host, cfg)
+			defer func() { _ = p.agents[addr].http.Close() }()
 		}
 		for prefersFirst := false; !prefersFirst; sleep(time.Nanosecond) { // The order depends on the time.
 			p.client = client.New(client.Config{
@@ -93,7 +79,7 @@ func (p *pair) lookup(context.Context, string, string) (ips []netip.Addr, _ erro
 }
 
 func (p *pair) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	conn, err := p.listeners[addr].dial(ctx, network, addr)
+	conn, err := p.agents[addr].listener.dial(ctx, network, addr)
 	if err != nil {
 		return nil, syscall.ECONNREFUSED
 	}
@@ -134,7 +120,7 @@ func (c lossyConn) Read(text []byte) (n int, err error) {
 
 // kill makes the first agent refuse connections, and closes the open ones.
 func (p *pair) kill() {
-	_ = p.listeners[firstAgent].Close()
+	_ = p.agents[firstAgent].listener.Close()
 	p.set(func() {
 		for _, conn := range p.conns {
 			_ = conn.Close()
@@ -151,7 +137,7 @@ type fault struct {
 func faults() map[string]fault {
 	return map[string]fault{
 		"killed":      {(*pair).kill, 0},
-		"draining":    {func(p *pair) { p.servers[firstAgent].Drain() }, 0},
+		"draining":    {func(p *pair) { p.agents[firstAgent].Drain() }, 0},
 		"silent":      {func(p *pair) { p.set(func() { p.silent = true }) }, 5 * time.Second},
 		"partitioned": {func(p *pair) { p.cluster.Links().Isolate("n01") }, testTTL + 2*time.Second},
 	}
@@ -349,7 +335,7 @@ func TestWriteWithAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 		p.onWrite = func(text string) {
 			if strings.HasPrefix(text, "PUT") {
 				p.set(func() { p.resets = 1 })
-				_ = p.listeners[firstAgent].Close()
+				_ = p.agents[firstAgent].listener.Close()
 			}
 		}
 		_, err := p.client.SetValue(t.Context(), "x", client.Write{Data: []byte("a")}, 0)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"net/netip"
 	"strconv"
@@ -16,12 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/sirupsen/logrus"
-
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
@@ -30,25 +26,6 @@ const (
 	testTTL  = 3 * time.Second
 	testBoot = "boot-1"
 )
-
-// testListener is a listener on a machine of its own, in virtual time.
-type testListener struct {
-	net.Listener
-
-	process *lab.Process
-}
-
-func newTestListener() *testListener {
-	machine := lab.NewTCPNetwork(1, "agent").Machine("agent")
-	process := machine.Start()
-	listener, _ := process.Listen("tcp", machine.Addr(7980)) // The port is free.
-	return &testListener{listener, process}
-}
-
-// dial connects to the listener from the same machine, whatever the address is.
-func (l *testListener) dial(ctx context.Context, network, _ string) (net.Conn, error) {
-	return l.process.Dial(ctx, network, l.Addr().String())
-}
 
 // locksNode has the methods of proxy.Node at a lower depth than those of Node.
 type locksNode struct{ proxy.Node }
@@ -138,8 +115,8 @@ func (n *fakeNode) Status() status.Node { return status.Node{Name: "a"} }
 
 // world is a server with a fake node, and a client, in virtual time.
 type world struct {
-	t        testing.TB
-	began    time.Time
+	*rig
+
 	node     *fakeNode
 	server   *Server
 	listener *testListener
@@ -149,18 +126,15 @@ type world struct {
 // inWorld runs f in virtual time, and checks that the server then stops.
 func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 	t.Helper()
-	inVirtualTime(t, func(t *testing.T) {
-		log := logrus.New()
-		log.SetOutput(io.Discard)
-		w := &world{t: t, began: time.Now(), node: &fakeNode{}, listener: newTestListener()}
-		w.server = New(Config{
-			Node: w.node, Locks: w.node, Clock: w.clock, MaxLeases: maxLeases, Log: log,
+	inRig(t, func(t *testing.T, r *rig) {
+		w := &world{rig: r, node: &fakeNode{}}
+		a := r.startAgent("n01", Config{
+			Node: w.node, Locks: w.node, MaxLeases: maxLeases,
 			History: func() wire.History {
 				return wire.History{Entries: []wire.HistoryEntry{{Text: "b is up"}, {Text: "b is down"}}}
 			},
 		})
-		served := make(chan error, 1)
-		go func() { served <- w.server.Serve(w.listener) }()
+		w.server, w.listener = a.Server, a.listener
 		w.client = client.New(client.Config{Dial: w.listener.dial})
 		f(t, w)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -168,15 +142,12 @@ func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 		if err := w.server.Shutdown(ctx, keepNode); err != nil {
 			t.Errorf("Shutdown: %v", err)
 		}
-		if err := <-served; err != nil {
+		if err := <-a.served; err != nil {
 			t.Errorf("Serve: %v", err)
 		}
 		wantNothingLeft(t, w.server)
 	})
 }
-
-// clock starts at one hour, so that no reading is near zero.
-func (w *world) clock() time.Duration { return time.Hour + time.Since(w.began) }
 
 func (w *world) sleep(d time.Duration) { sleep(d) }
 

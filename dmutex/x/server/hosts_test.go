@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -17,55 +16,36 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sirupsen/logrus"
-
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // hosts are three machines with an agent each, and the machine "web" without one, in virtual time.
 type hosts struct {
-	t       *testing.T
-	began   time.Time
-	cluster *lab.Cluster
-	net     *lab.TCPNetwork
-	tokens  []string // The API tokens of the next agent that starts.
-	agents  map[string]*hostAgent
+	*rig
+
+	tokens []string // The API tokens of the next agent that starts.
+	agents map[string]*testAgent
 }
-
-type hostAgent struct {
-	*Server
-
-	process *lab.Process
-}
-
-func agentHosts() []string { return []string{"n01", "n02", "n03"} }
 
 func onHosts(t *testing.T, f func(t *testing.T, h *hosts)) {
 	t.Helper()
 	if runtime.GOOS != "linux" {
 		t.Skip("clean restarts need Linux")
 	}
-	inVirtualTime(t, func(t *testing.T) {
-		h := &hosts{t: t, began: time.Now(), tokens: []string{testToken}, agents: map[string]*hostAgent{}}
-		h.net = lab.NewTCPNetwork(1, append(agentHosts(), "web")...)
-		dir := t.TempDir()
-		h.cluster = lab.NewMemory(t, lab.Options{Nodes: 3, Config: func(name string) dmutex.Config {
-			cfg := dmutex.Config{Credentials: dmutex.Insecure()}
-			cfg.LeaseTTL, cfg.StateDir = testTTL, filepath.Join(dir, name)
-			return cfg
-		}})
+	inRig(t, func(t *testing.T, r *rig) {
+		h := &hosts{rig: r, tokens: []string{testToken}, agents: map[string]*testAgent{}}
+		r.startNodes(lab.Options{Nodes: 3}, testTTL, map[string]string{"n01": t.TempDir(), "n02": t.TempDir(), "n03": t.TempDir()})
 		for _, name := range agentHosts() {
 			h.serve(name)
 		}
 		defer func() {
 			for _, a := range h.agents {
 				_ = a.http.Close()
-				a.process.Kill()
+				a.listener.process.Kill()
 			}
 			sleep(time.Minute)
 		}()
@@ -73,21 +53,12 @@ func onHosts(t *testing.T, f func(t *testing.T, h *hosts)) {
 	})
 }
 
-func (h *hosts) addr(host string) string { return h.net.Machine(host).Addr(7980) }
+func (h *hosts) addr(host string) string { return h.net.Machine(host).Addr(apiPort) }
 
 func (h *hosts) serve(host string) {
-	log, node, process := logrus.New(), h.cluster.Node(host), h.net.Machine(host).Start()
-	log.SetOutput(io.Discard)
-	listener, err := process.Listen("tcp", h.addr(host))
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	server := New(Config{
-		Node: NodeOf(node), Locks: proxy.Of(node), Drift: 0.1, Log: log, Tokens: h.tokens, AnyHost: true, Hostname: host,
-		Clock: func() time.Duration { return time.Hour + time.Since(h.began) },
-	})
-	h.agents[host] = &hostAgent{server, process}
-	go func() { _ = server.Serve(listener) }()
+	cfg := h.configOf(host)
+	cfg.Tokens, cfg.AnyHost, cfg.Hostname = h.tokens, true, host
+	h.agents[host] = h.startAgent(host, cfg)
 }
 
 // stop stops an agent cleanly, and returns the function that starts its successor.
@@ -217,7 +188,7 @@ func everyCall() map[string]func(context.Context, *client.Client) error {
 func TestNoCallWaitsBehindASilentAgent(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	for what, silence := range map[string]func(*hosts) (undo func()){
-		"paused": func(h *hosts) func() { return h.agents["n01"].process.Pause() },
+		"paused": func(h *hosts) func() { return h.agents["n01"].listener.process.Pause() },
 		"unreachable": func(h *hosts) func() {
 			h.net.Isolate("n01")
 			return h.net.Heal

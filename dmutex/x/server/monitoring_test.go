@@ -51,7 +51,7 @@ func withMonitoring(t *testing.T, f func(t *testing.T, s *site, m *monitored)) {
 	atSite(t, 1, false, func(t *testing.T, s *site) {
 		synctest.Wait()
 		m := &monitored{}
-		m.t, m.listener = t, newTestListener()
+		m.rig, m.listener = s.rig, s.listen("n01", apiPort+10)
 		s.server.cfg.MaxConns = func() int { return 64 }
 		s.server.cfg.Metrics = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			m.collected.Add(1)

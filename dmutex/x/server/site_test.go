@@ -15,23 +15,20 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/sirupsen/logrus"
 	logtest "github.com/sirupsen/logrus/hooks/test"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // site is an agent on n01 of a real cluster, in virtual time. Most tests use the lock x.
 type site struct {
-	t         *testing.T
+	*rig
+
 	ttl       time.Duration // The members' lease TTL.
-	began     time.Time
-	stalled   atomic.Int64 // Nanoseconds that are added to the server's clock.
-	cluster   *lab.Cluster
+	stalled   atomic.Int64  // Nanoseconds that are added to the server's clock.
 	stateDir  string
 	tokens    []string // The API tokens of the next server.
 	spec      specPart
@@ -54,23 +51,15 @@ func atSiteWithTTL(t *testing.T, ttl time.Duration, members int, withState bool,
 	if withState && runtime.GOOS != "linux" {
 		t.Skip("clean restarts need Linux")
 	}
-	inVirtualTime(t, func(t *testing.T) {
+	inRig(t, func(t *testing.T, r *rig) {
 		defer time.AfterFunc(10*time.Minute, func() { panic(t.Name() + " waits forever") }).Stop()
-		s := &site{t: t, ttl: ttl, began: time.Now(), spec: readSpec(t), processes: newFakeProcesses()}
+		s := &site{rig: r, ttl: ttl, spec: readSpec(t), processes: newFakeProcesses()}
+		stateDirs := map[string]string{}
 		if withState {
 			s.stateDir = t.TempDir()
+			stateDirs["n01"] = s.stateDir
 		}
-		s.cluster = lab.NewMemory(t, lab.Options{Nodes: members, NoStateDirs: !withState, Config: func(name string) dmutex.Config {
-			cfg := dmutex.Config{Credentials: dmutex.Insecure()}
-			cfg.LeaseTTL = ttl
-			if members == 1 {
-				cfg.Role = dmutex.RoleStandalone
-			}
-			if name == "n01" {
-				cfg.StateDir = s.stateDir
-			}
-			return cfg
-		}})
+		r.startNodes(lab.Options{Nodes: members, NoStateDirs: !withState}, ttl, stateDirs)
 		s.client = client.New(client.Config{Dial: s.dial, Clock: s.clock, BootID: testBoot})
 		s.serve()
 		defer s.stop()
@@ -78,24 +67,18 @@ func atSiteWithTTL(t *testing.T, ttl time.Duration, members int, withState bool,
 	})
 }
 
-// clock is the clock of the nodes of a cluster in memory.
-func (s *site) clock() time.Duration { return time.Hour + time.Since(s.began) }
-
 func (s *site) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	return s.listener.Load().dial(ctx, network, addr)
 }
 
 func (s *site) serve() {
-	log, node := logrus.New(), s.cluster.Node("n01")
-	log.SetOutput(io.Discard)
+	log, cfg := quietLog(), s.configOf("n01")
 	s.log = logtest.NewLocal(log)
-	server, listener := New(Config{
-		Node: NodeOf(node), Locks: checkedLocks{proxy.Of(node), s}, Drift: 0.1, Log: log, Tokens: s.tokens,
-		Clock: func() time.Duration { return s.clock() + time.Duration(s.stalled.Load()) }, BootID: testBoot, Processes: s.processes,
-	}), newTestListener()
-	s.server = server
-	s.listener.Store(listener)
-	go func() { _ = server.Serve(listener) }()
+	cfg.Locks, cfg.Log, cfg.Tokens, cfg.BootID, cfg.Processes = checkedLocks{cfg.Locks, s}, log, s.tokens, testBoot, s.processes
+	cfg.Clock = func() time.Duration { return s.clock() + time.Duration(s.stalled.Load()) }
+	a := s.startAgent("n01", cfg)
+	s.server = a.Server
+	s.listener.Store(a.listener)
 }
 
 func (s *site) closeNode() error { return s.cluster.Node("n01").Close(s.t.Context()) }

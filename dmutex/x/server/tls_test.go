@@ -3,15 +3,12 @@ package server
 import (
 	"context"
 	"crypto/tls"
-	"io"
 	"net"
 	"net/netip"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -29,10 +26,9 @@ func certify(t *testing.T, host string) (*tls.Certificate, *tls.Config) {
 // serveOnLoopback starts a server whose locks are all busy, and returns its port.
 func serveOnLoopback(t *testing.T, cert *tls.Certificate) string {
 	t.Helper()
-	log, node := logrus.New(), &fakeNode{}
-	log.SetOutput(io.Discard)
+	node := &fakeNode{}
 	cfg := Config{
-		Node: node, Locks: node, Clock: func() time.Duration { return time.Hour }, Log: log, Tokens: []string{testToken}, AnyHost: true,
+		Node: node, Locks: node, Clock: func() time.Duration { return time.Hour }, Log: quietLog(), Tokens: []string{testToken}, AnyHost: true,
 	}
 	if cert != nil {
 		cfg.Certificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return cert, nil }
