@@ -4,7 +4,6 @@ package acceptance
 
 import (
 	"bytes"
-	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/node/lab/srcedit"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 )
@@ -77,11 +78,7 @@ func (c *cluster) startAll() {
 // members.
 func (c *cluster) awaitReady(names ...string) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
-	defer cancel()
-	if err := c.AwaitReady(ctx, names...); err != nil {
-		c.t.Fatal(err)
-	}
+	c.MustBeReady(c.t, names...)
 }
 
 // launch starts one agent.
@@ -223,4 +220,19 @@ func (p *program) holds(since time.Time) {
 	default:
 		p.t.Logf("ok   the held lock is still held %.1f s after", time.Since(since).Seconds())
 	}
+}
+
+// buildWith builds the program with some edits, and returns its path.
+func buildWith(t testing.TB, edits ...srcedit.Edit) string {
+	t.Helper()
+	return buildOverlay(t, srcedit.Overlay(t, edits...))
+}
+
+func buildOverlay(t testing.TB, overlay string) string {
+	t.Helper()
+	program, err := fleet.Build(t.Context(), t.TempDir(), "-overlay", overlay)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return program
 }

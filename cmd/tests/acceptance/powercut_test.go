@@ -16,21 +16,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/node/lab/srcedit"
+
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/node/lab/testseed"
 )
-
-// tokenReserve is the number of tokens that a member reserves with one write of its state file.
-const tokenReserve = 16
-
-// shortcuts make the rare writes frequent. Members write their state files all the time, and catch
-// up and sweep once in each lease TTL.
-func shortcuts() []edit {
-	return []edit{
-		{"node/config.go", "TokenReserve:   1 << 20", fmt.Sprint("TokenReserve: ", tokenReserve)},
-		{"node/config.go", "300*Second", "16*Second"},
-	}
-}
 
 // outages cuts the power of a whole cluster again and again.
 type outages struct {
@@ -208,7 +198,7 @@ func (o *outages) cutPower(requests int) error {
 }
 
 // cutRepeatedly returns the first broken promise within a number of power cuts.
-func cutRepeatedly(t *testing.T, fileSystem string, cuts int, edits ...edit) (*outages, error) {
+func cutRepeatedly(t *testing.T, fileSystem string, cuts int, edits ...srcedit.Edit) (*outages, error) {
 	seed := cmp.Or(*firstSeed, testseed.New(t))
 	t.Logf("     replay: .ci/acceptance -run '^%s$' -seed %d", t.Name(), seed)
 	program := buildWith(t, append(edits, shortcuts()...)...)
@@ -244,11 +234,7 @@ func TestPowerCuts(t *testing.T) {
 // The power cuts must expose a program that lacks a sync, or they would prove nothing.
 func TestPowerCutsExposeAMissingSync(t *testing.T) {
 	t.Parallel()
-	const file = "dmutex/internal/statedir/os.go"
-	for name, bug := range map[string]edit{
-		"file":      {file, "err = file.Sync()", "err = nil"},
-		"directory": {file, "return durable.SyncDir(dir.file)", "_ = durable.SyncDir; return nil"},
-	} {
+	for name, bug := range missingSyncs() {
 		t.Run(name, func(t *testing.T) {
 			_, err := cutRepeatedly(t, "ext4", 100, bug)
 			exposed := errors.Is(err, errLostWrite) || strings.Contains(fmt.Sprint(err), "it is damaged")

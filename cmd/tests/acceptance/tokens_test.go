@@ -4,7 +4,6 @@ package acceptance
 
 import (
 	"bytes"
-	"encoding/json"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/node/lab/srcedit"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
@@ -103,15 +104,13 @@ var clockOffset = func() int64 {
 		return output
 	}
 	root := strings.TrimSpace(string(must(exec.Command("go", "env", "GOROOT").Output())))
-	original, dir := filepath.Join(root, "src/time/time.go"), t.TempDir()
+	original := filepath.Join(root, "src/time/time.go")
 	text := must(os.ReadFile(original))
 	text = bytes.ReplaceAll(text, []byte(reading), []byte(reading+"sec += clockOffset\n"))
 	text = bytes.Replace(text, []byte("import ("), []byte(`import ("syscall";`), 1)
-	patched, overlay, program := filepath.Join(dir, "time.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "dmutex")
-	must(nil, os.WriteFile(patched, append(text, offset...), 0o600))
-	must(nil, os.WriteFile(overlay, must(json.Marshal(map[string]any{"Replace": map[string]string{original: patched}})), 0o600))
-	must(exec.Command("go", "build", "-overlay", overlay, "-o", program, "github.com/treequorum/dmutex/cmd/dmutex").CombinedOutput())
-	return program
+	overlay, err := srcedit.WriteOverlay(t.TempDir(), map[string]string{original: string(text) + offset})
+	must(nil, err)
+	return buildOverlay(t, overlay)
 }
 
 func withClockOffset(program string, offset time.Duration) []string {

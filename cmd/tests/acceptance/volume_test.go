@@ -3,9 +3,7 @@
 package acceptance
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -23,32 +21,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
-
-// edit replaces a text in a source file of the program.
-type edit struct{ file, old, new string }
-
-// buildWith builds the program with some edits, and returns its path.
-func buildWith(t testing.TB, edits ...edit) string {
-	t.Helper()
-	dir := t.TempDir()
-	replaced := make(map[string]string)
-	for i, e := range edits {
-		path, _ := filepath.Abs(filepath.Join("../../..", e.file))
-		text, err := os.ReadFile(cmp.Or(replaced[path], path))
-		if n := strings.Count(string(text), e.old); n != 1 {
-			t.Fatalf("%s contains %q %d times instead of once (%v): update the edit", e.file, e.old, n, err)
-		}
-		replaced[path] = filepath.Join(dir, fmt.Sprint(i, ".go"))
-		_ = os.WriteFile(replaced[path], []byte(strings.Replace(string(text), e.old, e.new, 1)), 0o600) // The build reports errors.
-	}
-	overlay, _ := json.Marshal(map[string]any{"Replace": replaced})
-	_ = os.WriteFile(filepath.Join(dir, "overlay.json"), overlay, 0o600)
-	build := exec.CommandContext(t.Context(), "go", "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", dir, "../../dmutex")
-	if output, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, output)
-	}
-	return filepath.Join(dir, "dmutex")
-}
 
 // volumes is a cluster of three members, each with a file system on a drive of its own.
 type volumes struct {

@@ -3,14 +3,12 @@
 package stack
 
 import (
-	"encoding/json"
 	"flag"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
 
 var mutantSeeds = flag.String("mutant-seeds", "", "the number of seeds within which the simulation must catch each mutant")
@@ -75,7 +73,7 @@ func mutants() []mutant {
 func TestMutants(t *testing.T) {
 	for _, m := range mutants() {
 		t.Run(m.name, func(t *testing.T) {
-			overlay := m.writeOverlay(t)
+			overlay := srcedit.Overlay(t, srcedit.Edit{File: m.file, Old: m.right, New: m.wrong})
 			if *mutantSeeds == "" {
 				return
 			}
@@ -89,22 +87,4 @@ func TestMutants(t *testing.T) {
 			t.Logf("%d of %s seeds fail, and the first has %s", len(failed), *mutantSeeds, finding)
 		})
 	}
-}
-
-// writeOverlay returns the file for the flag -overlay of a build with the mutant.
-func (m mutant) writeOverlay(t *testing.T) string {
-	t.Helper()
-	path, _ := filepath.Abs(filepath.Join("../../..", m.file))
-	text, err := os.ReadFile(path)
-	if n := strings.Count(string(text), m.right); n != 1 {
-		t.Fatalf("%s contains %q %d times instead of once (%v): update the mutant", m.file, m.right, n, err)
-	}
-	dir := t.TempDir()
-	overlay, _ := json.Marshal(map[string]map[string]string{"Replace": {path: filepath.Join(dir, "mutant.go")}})
-	for name, content := range map[string]string{"mutant.go": strings.Replace(string(text), m.right, m.wrong, 1), "overlay.json": string(overlay)} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return filepath.Join(dir, "overlay.json")
 }

@@ -23,6 +23,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
 
 //go:embed mutants.txt
@@ -121,10 +123,10 @@ func (t target) apply(body string) (string, error) {
 			body = "\n" + e.new + "\n" + body
 			continue
 		}
-		if n := strings.Count(body, e.old); n != 1 {
-			return "", fmt.Errorf("%s contains %q %d times instead of once", t.name, e.old, n)
+		var err error
+		if body, err = srcedit.Replace(t.name, body, e.old, e.new); err != nil {
+			return "", err
 		}
-		body = strings.Replace(body, e.old, e.new, 1)
 	}
 	return body, nil
 }

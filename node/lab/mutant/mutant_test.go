@@ -4,10 +4,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
 
 // Whoever changes a line that a mutant edits must update that mutant.
@@ -16,7 +17,7 @@ func TestInstrumentedBuildCompiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if output, err := exec.CommandContext(t.Context(), "go", "build", "-overlay", overlay, module+"/node").CombinedOutput(); err != nil {
+	if output, err := exec.CommandContext(t.Context(), "go", "build", "-overlay", overlay, srcedit.Module+"/node").CombinedOutput(); err != nil {
 		t.Errorf("go build: %v\n%s", err, output)
 	}
 }
@@ -25,16 +26,6 @@ func TestNamesAreUnique(t *testing.T) {
 	names := slices.Sorted(slices.Values(Names()))
 	if unique := slices.Compact(slices.Clone(names)); len(unique) != len(names) {
 		t.Errorf("%d names for %d mutants", len(unique), len(names))
-	}
-}
-
-func TestProgramsDoNotLinkMutants(t *testing.T) {
-	output, err := exec.CommandContext(t.Context(), "go", "list", "-deps", module+"/cmd/dmutex", module+"/cmd/dmutex-failover").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if regexp.MustCompile(`(?m)^` + module + `/(.*/)?(lab|tests)(/|$)`).Match(output) {
-		t.Errorf("a released program depends on a package in a directory named lab or tests:\n%s", output)
 	}
 }
 

@@ -1,48 +1,29 @@
 package mutant
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
-	"strconv"
-	"strings"
-)
 
-// module is the path of the module whose source is edited.
-const module = "github.com/treequorum/dmutex"
+	"github.com/treequorum/dmutex/node/lab/srcedit"
+)
 
 // WriteOverlay writes the source of the instrumented build into dir, and returns the argument for
 // the flag -overlay of the go command. If always is the name of a mutant, that mutant is enabled in
 // every node, which suits real agents. The working directory must be inside the repository.
 func WriteOverlay(dir, always string) (string, error) {
-	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
+	root, err := srcedit.Root()
 	if err != nil {
-		return "", fmt.Errorf("mutants are compiled from source, so run this in a clone of the repository: go list: %w",
-			err)
+		return "", err
 	}
-	src, err := load(filepath.Join(strings.TrimSpace(string(root)), "node"))
+	src, err := load(filepath.Join(root, "node"))
 	if err != nil {
 		return "", err
 	}
 	if err := instrument(src, catalog, always); err != nil {
 		return "", fmt.Errorf("update node/lab/mutant/mutants.txt to match the code: %w", err)
 	}
-	replace := make(map[string]string)
-	for path, text := range src.editedFiles() {
-		replace[path] = filepath.Join(dir, strconv.Itoa(len(replace))+"_"+filepath.Base(path))
-		if err := os.WriteFile(replace[path], []byte(text), 0o600); err != nil {
-			return "", err
-		}
-	}
-	overlay, err := json.Marshal(struct{ Replace map[string]string }{replace})
-	if err != nil {
-		return "", err
-	}
-	path := filepath.Join(dir, "overlay.json")
-	return path, os.WriteFile(path, overlay, 0o600)
+	return srcedit.WriteOverlay(dir, src.editedFiles())
 }
 
 // instrument applies a catalog to the source. It reports all edits that do not apply.

@@ -97,13 +97,13 @@ func Names(n int) []string {
 	return names
 }
 
-// Build compiles the dmutex program into dir and returns its path.
-func Build(ctx context.Context, dir string) (string, error) {
+// Build compiles the dmutex program into dir and returns its path. The flags are for "go build".
+func Build(ctx context.Context, dir string, flags ...string) (string, error) {
 	path := filepath.Join(dir, "dmutex")
 	if runtime.GOOS == "windows" {
 		path += ".exe"
 	}
-	args := []string{"build", "-o", path, "github.com/treequorum/dmutex/cmd/dmutex"}
+	args := slices.Concat([]string{"build", "-o", path}, flags, []string{"github.com/treequorum/dmutex/cmd/dmutex"})
 	if text, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the program: %w\n%s", err, text)
 	}
@@ -237,7 +237,7 @@ func (f *Fleet) Nodes() []string { return f.cfg.Members }
 // Now reads the clock on which the agents report deadlines.
 func (f *Fleet) Now() time.Duration { return leaseclock.Now() }
 
-// errPortTaken means that another process took a port after the fleet had chosen it.
+// errPortTaken means that a program that does not know package freeport has taken a reserved port.
 var errPortTaken = errors.New("another process took the port")
 
 // StartAll starts all members and returns when each responds. The members then found their cluster

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"context"
 	"os"
 	"testing"
 	"time"
@@ -16,16 +17,18 @@ const ProgramVariable = "TEST_PROGRAM"
 // tests wait in real time for the startup of members and for the expiry of leases.
 const TestTTL = 3 * time.Second
 
-// NewForTest is like [New], but it closes the fleet when the test ends. The agents are processes of
-// the test binary; see [ProgramVariable]. If the test fails, the agents' output is logged.
-// The agents use [TestTTL], unless cfg.Flags or cfg.Env sets another.
+// NewForTest is like [New], but it closes the fleet when the test ends. Unless cfg.Program is set,
+// the agents are processes of the test binary; see [ProgramVariable]. If the test fails, the agents'
+// output is logged. The agents use [TestTTL], unless cfg.Flags or cfg.Env sets another.
 func NewForTest(t testing.TB, cfg Config) *Fleet {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.Program = []string{self}
+	if cfg.Program == nil {
+		cfg.Program = []string{self}
+	}
 	cfg.Env = append([]string{"DMUTEX_TTL=" + TestTTL.String()}, cfg.Env...)
 	// The race detector would delay every exit.
 	cfg.Env = append(cfg.Env, ProgramVariable+"=1", "GORACE=atexit_sleep_ms=0")
@@ -46,6 +49,28 @@ func NewForTest(t testing.TB, cfg Config) *Fleet {
 		}
 	})
 	return f
+}
+
+// StartForTest is like [NewForTest]. It also starts the members, and waits until they are ready.
+func StartForTest(t testing.TB, cfg Config) *Fleet {
+	t.Helper()
+	f := NewForTest(t, cfg)
+	if err := f.StartAll(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	f.MustBeReady(t)
+	return f
+}
+
+// MustBeReady is like [Fleet.AwaitReady], but it fails the test unless the agents are ready within
+// two minutes.
+func (f *Fleet) MustBeReady(t testing.TB, names ...string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	if err := f.AwaitReady(ctx, names...); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // Reporter returns the t through which a test reports an unexpected exit status of dmutex. A stall

@@ -1,14 +1,9 @@
-//go:build slow
-
 package machine
 
 import (
-	"encoding/json"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
 
 // mutant is a bug in one line, and the violation that the exploration must report for it.
@@ -36,34 +31,15 @@ func mutants() []mutant {
 	}
 }
 
-func TestExplorationCatchesMutants(t *testing.T) {
+// Only the tag slow runs the mutants, so this test notices one that no longer matches the source.
+func TestMutantsApply(t *testing.T) {
 	for _, m := range mutants() {
-		t.Run(m.name, func(t *testing.T) {
-			run := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", m.overlay(t), "-run", "AllOrders/Linux", ".")
-			output, _ := run.CombinedOutput()
-			if !strings.Contains(string(output), "replay:") || !strings.Contains(string(output), m.want) {
-				t.Errorf("the exploration has not found the mutant:\n%s", output)
-			}
-		})
+		t.Run(m.name, func(t *testing.T) { m.overlay(t) })
 	}
 }
 
 // overlay returns a file that makes the go command compile the mutant.
 func (m *mutant) overlay(t *testing.T) string {
 	t.Helper()
-	path, _ := filepath.Abs(m.file)
-	source, err := os.ReadFile(path)
-	if err != nil || strings.Count(string(source), m.old) != 1 {
-		t.Fatalf("%s must contain %q exactly once (%v)", m.file, m.old, err)
-	}
-	write := func(name string, text []byte) string {
-		path := filepath.Join(t.TempDir(), name)
-		if err := os.WriteFile(path, text, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-	edited := write(m.file, []byte(strings.Replace(string(source), m.old, m.new, 1)))
-	overlay, _ := json.Marshal(map[string]any{"Replace": map[string]string{path: edited}})
-	return write("overlay.json", overlay)
+	return srcedit.Overlay(t, srcedit.Edit{File: "cmd/internal/supervise/runner/machine/" + m.file, Old: m.old, New: m.new})
 }
