@@ -68,6 +68,7 @@ linters:
             - github.com/treequorum/dmutex/transport/x/checksum
             - github.com/treequorum/dmutex/node/lab/geo
             - github.com/treequorum/dmutex/node/lab/simcmd
+            - github.com/treequorum/dmutex/node/lab/srcedit
             - github.com/treequorum/dmutex/node/lab/testseed
             - github.com/treequorum/dmutex/node/lab/testsize
             - github.com/treequorum/dmutex/transport/x/advice
@@ -77,6 +78,7 @@ linters:
             - github.com/treequorum/dmutex/transport/x/mss
             - github.com/treequorum/dmutex/transport/mtls # its files
             - github.com/treequorum/dmutex/transport/lab/testca
+            - github.com/treequorum/dmutex/transport/lab/freeport
         example: # people copy it
           files: ["**/cmd/dmutex-failover/*.go", "!$test"]
           deny:

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/treequorum/dmutex/cmd/internal/lab/freeport"
 )
 
 func must(t *testing.T, err error) {
@@ -33,12 +31,6 @@ func writeFiles(t *testing.T, dir string, files map[string]string) {
 	for name, text := range files {
 		must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-}
-
-func freeAddr(t *testing.T) string {
-	addrs, err := freeport.Addrs(1)
-	must(t, err)
-	return addrs[0]
 }
 
 // testService returns a service with two consecutive addresses.

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
@@ -16,7 +18,7 @@ func TestDecisionsAndVotesAreLoggedAndExported(t *testing.T) {
 	cluster := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1})
 	var output strings.Builder
 	st := newSite(nil, cluster.Node(cluster.Names()[0]), slog.New(slog.NewTextHandler(&output, nil)))
-	s, at := testService("www", server(1)), freeAddr(t)
+	s, at := testService("www", server(1)), freeport.Addrs(t, 1)[0]
 	must(t, st.metrics.serve(at, st.node))
 	wantError(t, st.metrics.serve(at, st.node), "metrics: listen")
 	st.metrics.setVotes([]*service{s}, votes{ballot(up, s, server(1)): {"a"}})

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/miekg/dns"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
@@ -75,7 +77,7 @@ func startKnot(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "knot") //nolint:usetesting // the path of its socket must be short
 	must(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	at, records := freeAddr(t), []byte(zone)
+	at, records := freeport.Addrs(t, 1)[0], []byte(zone)
 	for _, s := range fourServices() {
 		for _, addr := range s.Addresses {
 			records = fmt.Appendln(records, s.Name+".", s.recordType(), addr)

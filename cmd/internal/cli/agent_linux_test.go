@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
@@ -25,7 +27,7 @@ func TestSIGHUPDuringTheStartIsNotLost(t *testing.T) {
 	if err := syscall.Mkfifo(file, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	addrs := freeAddresses(t, 1)
+	addrs := freeport.Addrs(t, 1)
 	p := launch(t, "", "agent", "--config", file, "--api", "127.0.0.1:0", "--state", t.TempDir())
 	var (
 		pipe *os.File

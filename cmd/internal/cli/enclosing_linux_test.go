@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
@@ -114,7 +116,7 @@ func TestValueNeedsNoCredentialsUnderAnEnclosingLease(t *testing.T) {
 func TestConcurrentValueCommandsSurviveARestartOfTheAgent(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		flags := []string{"--dev", "--ttl", "20s", "--api", freeAddresses(t, 1)[0]}
+		flags := []string{"--dev", "--ttl", "20s", "--api", freeport.Addrs(t, 1)[0]}
 		agent, api := startAgent(t, flags...)
 		p := underLock(t, api, "a --once ever", `"$0" value a --set 0
 			seq 24 | xargs -P 6 -n 1 sh -c '

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
@@ -258,7 +260,7 @@ func TestCommandEndsInTimeWhenNoThreadCanStart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			stall.Try(t, func(t testing.TB) {
 				dir := newCgroup(t, "pids")
-				address := freeAddresses(t, 1)[0]
+				address := freeport.Addrs(t, 1)[0]
 				agent := inCgroup(dir).launch(t, "", "agent", "--dev", "--api", address, "--ttl", testTTL.String())
 				agent.startsAsAgent()
 				holders := startRestrictedHolders(t, inCgroup(dir), address, stall.Runs(), stubborn)

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
@@ -47,7 +49,7 @@ func openConns(t testing.TB, address string, n int, text string) {
 func TestCallersCannotUseUpTheFileDescriptors(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		address := freeAddresses(t, 1)[0]
+		address := freeport.Addrs(t, 1)[0]
 		agent, _ := startAgent(t, "--dev", "--api", address, "--ttl", "1m")
 		limitOpenFiles(t, agent, 100)
 		job := launch(t, address, "lock", "a", "--", "sh", "-c", "echo in; cat")
@@ -77,7 +79,7 @@ func TestCallersCannotUseUpTheFileDescriptors(t *testing.T) {
 func TestPeerConnectionsCannotUseUpTheFileDescriptors(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		port := freeAddresses(t, 1)[0]
+		port := freeport.Addrs(t, 1)[0]
 		agent, address := startFounder(t, "a="+port, "--name", "a", "--ttl", "200ms")
 		limitOpenFiles(t, agent, 100)
 		openConns(t, port, 150, "")
@@ -102,7 +104,7 @@ func TestAdviceFollowsFromTheError(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		agent, address := startFounder(t, "a="+freeAddresses(t, 1)[0], "--name", "a")
+		agent, address := startFounder(t, "a="+freeport.Addrs(t, 1)[0], "--name", "a")
 		limitOpenFiles(t, agent, 3)
 		openConns(t, address, 1, "")
 		poll.Until(t, patience, "the agent logs the failures", func() bool {

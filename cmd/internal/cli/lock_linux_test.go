@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/lab/freeport"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
 const loop = `echo $$; while :; do sleep 0.02; done` // It prints its process ID and keeps running.
@@ -117,7 +117,7 @@ func TestExitStatusesOfLock(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		agent, api := startAgent(t, "--dev")
-		free := freeAddresses(t, 2)
+		free := freeport.Addrs(t, 2)
 		nobody := free[0]
 		reader := secretFile(t, "token", "read:*:a-secret-of-a-test")
 		_, guarded := startAgent(t, "--dev", "--api", free[1], "--api-token-file", reader)
@@ -195,7 +195,7 @@ func TestLockWithoutACommand(t *testing.T) {
 func TestLockWithoutAQuorumNamesTheMissingMembers(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		peers := freeAddresses(t, 3)
+		peers := freeport.Addrs(t, 3)
 		_, api := startFounder(t, strings.Join(peers, ","), "--listen", peers[0])
 		for _, args := range [][]string{{"--try"}, {"--wait", "300ms"}} {
 			p := launch(t, api, append(append([]string{"lock", "a"}, args...), "--", "true")...)
@@ -404,14 +404,4 @@ func TestBackgroundProcessMayLockAfterTheLeaseHasEnded(t *testing.T) {
 	_ = p.stdin.Close()
 	p.wantLine("again")
 	p.want(0)
-}
-
-// freeAddresses returns n addresses on which nothing listens.
-func freeAddresses(t testing.TB, n int) []string {
-	t.Helper()
-	addrs, err := freeport.Addrs(n)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return addrs
 }

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
@@ -28,7 +30,7 @@ func TestLockIsAcquiredAgainIfItWasLostBeforeTheCommandStarted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
-				agent, address := startAgent(t, "--dev", "--api", freeAddresses(t, 1)[0])
+				agent, address := startAgent(t, "--dev", "--api", freeport.Addrs(t, 1)[0])
 				forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
 				forward.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
 				fail := sync.OnceFunc(func() {
@@ -64,7 +66,7 @@ func TestLockIsAcquiredAgainIfItWasLostBeforeTheCommandStarted(t *testing.T) {
 func TestDrainingAgentLetsACommandFinishStopping(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		agent, address := startAgent(t, "--dev", "--api", freeAddresses(t, 1)[0])
+		agent, address := startAgent(t, "--dev", "--api", freeport.Addrs(t, 1)[0])
 		p := launch(t, address, "lock", "a", "--", "sh", "-c", `trap 'sleep 3; echo clean; exit' TERM; echo in; read x`)
 		p.wantLine("in")
 		agent.signal(syscall.SIGINT)

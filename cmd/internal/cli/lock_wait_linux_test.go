@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
@@ -188,7 +190,7 @@ func TestWaitForARequiredTokenIsLimited(t *testing.T) {
 func TestLockWaitsForTheAgentToListen(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		address := freeAddresses(t, 1)[0]
+		address := freeport.Addrs(t, 1)[0]
 		began := time.Now()
 		p := launch(t, address, "lock", "a", "--try", "--", "true")
 		p.want(exitUnavailable)

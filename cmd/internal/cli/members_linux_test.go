@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
@@ -18,7 +20,7 @@ import (
 func TestMembersShowsTheClusterWideView(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		addrs := freeAddresses(t, 4)
+		addrs := freeport.Addrs(t, 4)
 		keys := testSecrets(t)
 		start := func(name, addrOfC string) (*process, string) {
 			peers := fmt.Sprintf("a=%s,b=%s,c=%s", addrs[0], addrs[1], addrOfC)

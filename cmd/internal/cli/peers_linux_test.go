@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
@@ -57,7 +59,7 @@ func TestLeavingMemberStarts(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		state := t.TempDir()
-		p, address := startFounder(t, "a="+freeAddresses(t, 1)[0], "--name", "a", "--state", state, "--ttl", "500ms")
+		p, address := startFounder(t, "a="+freeport.Addrs(t, 1)[0], "--name", "a", "--state", state, "--ttl", "500ms")
 		awaitOutput(t, address, "status", ", ready\n", true)
 		leaving := []string{"--name", "a", "--peers", "b=127.0.0.1:1"}
 		// --check learns the state directory from the running agent.
@@ -74,7 +76,7 @@ func TestLeavingMemberStarts(t *testing.T) {
 // A leaving member listens on the address in its state directory, and needs certificates there.
 func TestLeavingMemberIsNotExposed(t *testing.T) {
 	state := t.TempDir()
-	p, address := startFounder(t, "a=192.0.2.1:1", "--name", "a", "--listen", freeAddresses(t, 1)[0], "--state", state, "--ttl", "500ms")
+	p, address := startFounder(t, "a=192.0.2.1:1", "--name", "a", "--listen", freeport.Addrs(t, 1)[0], "--state", state, "--ttl", "500ms")
 	awaitOutput(t, address, "status", ", ready\n", true)
 	p.signal(syscall.SIGTERM)
 	p.want(exitOK)

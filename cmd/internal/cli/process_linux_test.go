@@ -318,9 +318,6 @@ func startAgent(t testing.TB, args ...string) (*process, string) {
 	poll.Until(t, patience, "the agent has started", func() bool {
 		select {
 		case status := <-p.exit:
-			if text := p.stderr.String(); strings.Contains(text, "another process listens there") || strings.Contains(text, " is taken") {
-				stall.Excuse(t, "a port that was free is taken: %s", text)
-			}
 			t.Fatalf("the agent ended with status %d: %s", status, p.stderr.String())
 		default:
 		}

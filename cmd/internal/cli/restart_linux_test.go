@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/transport/x/addrcache"
@@ -16,7 +18,7 @@ import (
 // restartable starts an agent with a state directory, and a lease TTL that outlasts any restart.
 func restartable(t testing.TB) (address string, restart func(meanwhile func())) {
 	t.Helper()
-	address = freeAddresses(t, 1)[0]
+	address = freeport.Addrs(t, 1)[0]
 	args := []string{"--dev", "--api", address, "--ttl", longTTL}
 	agent, _ := startAgent(t, args...)
 	return address, func(meanwhile func()) {
@@ -78,7 +80,7 @@ func TestSuspendedJobOutlivesARestart(t *testing.T) {
 func TestJobCleansUpBeforeACrashedDevAgentGrantsAgain(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		agent, address := startAgent(t, "--dev", "--api", freeAddresses(t, 1)[0])
+		agent, address := startAgent(t, "--dev", "--api", freeport.Addrs(t, 1)[0])
 		mark := filepath.Join(t.TempDir(), "clean")
 		p := launch(t, address, "lock", "a", "--grace", "250ms", "--", "sh", "-c", `trap ': > "$0"; exit' TERM; echo $$; read x`, mark)
 		pid := p.number()
@@ -109,7 +111,7 @@ func TestAgentUsesTheSavedAPIAddressOnlyWithoutAnAnswer(t *testing.T) {
 			if err := os.WriteFile(filepath.Join(dir, addrcache.File), checksum.Add([]byte(saved)), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			_, address := startAgent(t, "--name", "a", "--peers", "a="+freeAddresses(t, 1)[0], "--state", dir, "--api", host+":0")
+			_, address := startAgent(t, "--name", "a", "--peers", "a="+freeport.Addrs(t, 1)[0], "--state", dir, "--api", host+":0")
 			if !strings.HasPrefix(address, want) {
 				t.Errorf("the API for %s is at %s, want %s", host, address, want)
 			}

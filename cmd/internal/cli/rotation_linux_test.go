@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
@@ -78,7 +80,7 @@ func TestEveryCommandFollowsRotatedCredentials(t *testing.T) {
 		t.Run(order, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
-				addrs := freeAddresses(t, 2)
+				addrs := freeport.Addrs(t, 2)
 				r := &rotation{t: t, dir: t.TempDir(), address: addrs[0], peer: addrs[1]}
 				ofAgent, ofCallers := r.issue()
 				r.write(ofAgent)
@@ -125,7 +127,7 @@ func TestEveryCommandFollowsRotatedCredentials(t *testing.T) {
 func TestEveryWatcherOutlastsARestartOfItsAgent(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		addrs := freeAddresses(t, 2)
+		addrs := freeport.Addrs(t, 2)
 		r := &rotation{t: t, dir: t.TempDir(), address: addrs[0], peer: addrs[1]}
 		ofAgent, ofCallers := r.issue()
 		r.write(ofAgent)

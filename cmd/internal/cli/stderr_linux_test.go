@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
@@ -117,7 +119,7 @@ func TestLockSurvivesABrokenStandardError(t *testing.T) {
 func TestAgentSurvivesABrokenStandardError(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		address := freeAddresses(t, 1)[0]
+		address := freeport.Addrs(t, 1)[0]
 		cmd, _ := launchUnread(t, "", "agent", "--dev", "--api", address, "--log-level", "debug")
 		for range 2 {
 			// The first call waits for the agent to start.
@@ -136,7 +138,7 @@ func TestAgentSurvivesABrokenStandardError(t *testing.T) {
 func TestAgentDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		address := freeAddresses(t, 1)[0]
+		address := freeport.Addrs(t, 1)[0]
 		agent, _ := launchBlocked(t, "", "agent", "--dev", "--api", address, "--log-level", "debug", "--ttl", testTTL.String())
 		poll.Until(t, patience, "the agent listens", func() bool {
 			conn, err := net.Dial("tcp", address)
@@ -159,7 +161,7 @@ func TestAgentDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
 func TestLockDoesNotWaitForTheReaderOfItsMessages(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		address := freeAddresses(t, 1)[0] // Without an agent, a waiter prints a message.
+		address := freeport.Addrs(t, 1)[0] // Without an agent, a waiter prints a message.
 		waiter, out := launchBlocked(t, address, "lock", "a", "--wait", "1h", "--", "echo", "ran")
 		other, _ := launchBlocked(t, address, "lock", "a", "--wait", "1h", "--", "echo", "ran")
 		talks := launch(t, address, "lock", "a", "--wait", "1h", "--", "true")

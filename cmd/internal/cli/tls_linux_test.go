@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/transport/lab/freeport"
+
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/transport/lab/testca"
@@ -28,7 +30,7 @@ type tlsCluster struct {
 // startTLSCluster starts the members a, b and c, after install has written their credentials.
 func startTLSCluster(t testing.TB, install func(c *tlsCluster)) *tlsCluster {
 	t.Helper()
-	addrs := freeAddresses(t, 3)
+	addrs := freeport.Addrs(t, 3)
 	c := &tlsCluster{t: t, peers: fmt.Sprintf("a=%s,b=%s,c=%s", addrs[0], addrs[1], addrs[2])}
 	c.dirs = map[string]string{"a": t.TempDir(), "b": t.TempDir(), "c": t.TempDir()}
 	install(c)

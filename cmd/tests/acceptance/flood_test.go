@@ -19,11 +19,11 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
-	"github.com/treequorum/dmutex/cmd/internal/lab/freeport"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -120,10 +120,7 @@ func newFlooded(t testing.TB, useTLS bool) *flooded {
 		tokens = append(tokens, tokenOf("read", prefix), tokenOf("lock", prefix), tokenOf("admin", prefix))
 	}
 	file := filepath.Join(t.TempDir(), "tokens")
-	addrs, err := freeport.Addrs(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	addrs := freeport.Addrs(t, 1)
 	flags := func(name string) []string {
 		if name == floodedAgent {
 			return []string{"--api-token-file", file, "--monitoring", addrs[0]}

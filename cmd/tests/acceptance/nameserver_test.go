@@ -15,8 +15,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/treequorum/dmutex/cmd/internal/lab/freeport"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
 const (
@@ -73,9 +73,7 @@ type update struct {
 // startNameserver starts a name server on the given host. Its record for www.example.com initially
 // contains addrs.
 func (c *cluster) startNameserver(host string, addrs []string) *nameserver {
-	free, err := freeport.Addrs(1)
-	c.must(err)
-	n := &nameserver{knotAddr: free[0], interceptNext: make(chan struct{}, 1), intercepted: make(chan *message, 1)}
+	n := &nameserver{knotAddr: freeport.Addrs(c.t, 1)[0], interceptNext: make(chan struct{}, 1), intercepted: make(chan *message, 1)}
 	// The path of t.TempDir would be too long for knotd's Unix socket.
 	dir, err := os.MkdirTemp("", "knot")
 	c.must(err)

@@ -66,9 +66,7 @@ type trial struct {
 // newTrial starts an agent, its proxies, and a driver that takes each proxy for an agent.
 func newTrial(t testing.TB, driver []string, proxies int) *trial {
 	t.Helper()
-	r := &trial{t: t, agents: fleet.NewForTest(t, fleet.Config{Members: fleet.Names(1)}), answers: make(chan string, 1)}
-	r.must(r.agents.StartAll(t.Context()))
-	r.must(r.agents.AwaitReady(t.Context()))
+	r := &trial{t: t, agents: fleet.StartForTest(t, fleet.Config{Members: fleet.Names(1)}), answers: make(chan string, 1)}
 	r.fault = r.pass
 	var addresses []string
 	for range proxies {

@@ -31,7 +31,8 @@ func testClients(t *testing.T, bin string) {
 					t.Skipf("this example is not run: %v", err)
 				}
 			}
-			example := example{info: info, bin: bin, api: startAgent(t, bin)}
+			agents := fleet.StartForTest(t, fleet.Config{Members: fleet.Names(1), Program: []string{filepath.Join(bin, "dmutex")}})
+			example := example{info: info, bin: bin, api: agents.API("n1")}
 			if info == "sh calls" {
 				checkCalls(t, example)
 				return
@@ -39,23 +40,6 @@ func testClients(t *testing.T, bin string) {
 			stall.Try(t, func(t testing.TB) { checkLongWork(t, example) })
 		})
 	}
-}
-
-// startAgent starts a cluster of one member, and returns the address of its API.
-func startAgent(t *testing.T, bin string) string {
-	t.Helper()
-	agents, err := fleet.New(fleet.Config{Members: fleet.Names(1), Program: []string{filepath.Join(bin, "dmutex")}, Env: []string{"DMUTEX_TTL=3s"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = agents.Close() })
-	if err := agents.StartAll(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if err := agents.AwaitReady(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	return agents.API("n1")
 }
 
 // example is the program that consists of the blocks with one info string.

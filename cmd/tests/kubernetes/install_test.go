@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/lab/freeport"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
 func TestInstallOnThreeNodes(t *testing.T) {
@@ -178,11 +178,7 @@ func TestRenderedValues(t *testing.T) {
 func TestPush(t *testing.T) {
 	c := &cluster{T: t}
 	c.sh("make bin/crane")
-	addresses, err := freeport.Addrs(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	address := addresses[0]
+	address := freeport.Addrs(t, 1)[0]
 	registry := exec.CommandContext(t.Context(), root+"/bin/crane", "registry", "serve", "--address", address)
 	if err := registry.Start(); err != nil {
 		t.Fatal(err)

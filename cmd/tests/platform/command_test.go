@@ -70,7 +70,7 @@ func TestDescendantsEndBeforeTheNextHolderStarts(t *testing.T) {
 }
 
 func (e ending) test(t testing.TB) {
-	f := startCluster(t, 3)
+	f := fleet.StartForTest(t, fleet.Config{Members: fleet.Names(3)})
 	j := newJob(t)
 	command := []string{j.script}
 	if e.polite && scriptsLeaveTheGroup() {

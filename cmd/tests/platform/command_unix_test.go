@@ -20,7 +20,7 @@ import (
 func TestStatusShowsTheFatalSignal(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		f := startCluster(t, 1)
+		f := fleet.StartForTest(t, fleet.Config{Members: fleet.Names(1)})
 		holder := start(t, f, f.On("n1", "lock", "job", "--", "sh", "-c", "kill -USR1 $$"))
 		if status, want := exitStatus(t, holder), 128+int(syscall.SIGUSR1); status != want {
 			fleet.Reporter(t, status).Errorf("got the status %d, want %d", status, want)
@@ -42,7 +42,7 @@ func TestDescendantsEndWithTheGuard(t *testing.T) {
 func TestChildEndsWithItsCheck(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	t.Parallel()
-	f := startCluster(t, 1)
+	f := fleet.StartForTest(t, fleet.Config{Members: fleet.Names(1)})
 	file := filepath.Join(t.TempDir(), "pid")
 	check := "test -e '" + file + "' || { sleep 1000 & echo $! >'" + file + "'; }"
 	start(t, f, f.On("n1", "lock", "job", "--health-cmd", check, "--health-interval", "5s", "--", "sleep", "1000"))

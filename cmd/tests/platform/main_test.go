@@ -1,7 +1,6 @@
 package platform
 
 import (
-	"context"
 	"os"
 	"os/exec"
 	"testing"
@@ -37,22 +36,6 @@ func must(t testing.TB, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-// startCluster starts n members, and waits until they are ready.
-func startCluster(t testing.TB, n int) *fleet.Fleet {
-	t.Helper()
-	f := fleet.NewForTest(t, fleet.Config{Members: fleet.Names(n)})
-	must(t, f.StartAll(t.Context()))
-	awaitReady(t, f)
-	return f
-}
-
-func awaitReady(t testing.TB, f *fleet.Fleet) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	must(t, f.AwaitReady(ctx))
 }
 
 // start starts a process, and kills it at the end of the test.

@@ -131,15 +131,13 @@ func (r *round) startAgents() {
 		programs["c1"] = append(inPIDNamespace(r.t), r.self)
 	}
 	flags := map[string][]string{"c1": {"--client", "--state", ""}}
-	r.fleet = fleet.NewForTest(r.t, fleet.Config{
+	r.fleet = fleet.StartForTest(r.t, fleet.Config{
 		Members: []string{"n1"}, Others: []string{"c1"}, Env: []string{"DMUTEX_TTL=" + memberTTL.String()},
 		ProgramOn: func(name string) []string { return programs[name] },
 		Flags:     func(name string) []string { return flags[name] },
 	})
 	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
 	defer cancel()
-	must(r.t, r.fleet.StartAll(ctx))
-	must(r.t, r.fleet.AwaitReady(ctx))
 	if err := r.fleet.Start(ctx, "c1"); err != nil {
 		stall.Timing(r.t).Fatal(err)
 	}

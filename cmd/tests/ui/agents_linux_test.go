@@ -4,7 +4,6 @@ package ui_test
 
 import (
 	"bufio"
-	"context"
 	"flag"
 	"fmt"
 	"io"
@@ -39,26 +38,6 @@ type agents struct {
 	*fleet.Fleet
 
 	t testing.TB
-}
-
-// startAgents starts a cluster, and waits until each agent is ready.
-func startAgents(t testing.TB, names ...string) *agents {
-	t.Helper()
-	return startFleet(t, fleet.NewForTest(t, fleet.Config{Members: names}))
-}
-
-func startFleet(t testing.TB, f *fleet.Fleet) *agents {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	err := f.StartAll(ctx)
-	if err == nil {
-		err = f.AwaitReady(ctx)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &agents{Fleet: f, t: t}
 }
 
 // must fails the test if err is not nil.
@@ -133,7 +112,7 @@ func within(t testing.TB, p *tab, what, expression string) {
 func TestPageOfAgents(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := startAgents(t, "a", "b", "c")
+		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}}), t}
 		p := open(t, browser, "http://"+f.API("c")+"/ui#lock=nightly", wide, high)
 		p.await("it is live", isLive)
 		p.text(`location.hash = "#lock=a%07name"`)
@@ -201,7 +180,7 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 func TestTimelineOfAgents(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := startAgents(t, "a", "b", "c")
+		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}}), t}
 		f.lock("a", "leader", "first").held()
 		for range 2 {
 			f.run("b", "table", "--shared", "--label", "reader", "--", "sh", "-c", "echo held; cat").held()
@@ -239,7 +218,7 @@ func TestTimelineOfAgents(t *testing.T) {
 func TestTimelineOfAPausedAgent(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := startAgents(t, "a", "b", "c")
+		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}}), t}
 		p := open(t, browser, "http://"+f.API("c")+"/ui", wide, high)
 		p.await("the agent observes", `[...document.querySelectorAll("#lanes .unknown")].every((e, _, all) =>
 			parseFloat(e.style.left) + parseFloat(e.style.width) < 98) && document.querySelector("#lanes .unknown") !== null`)
@@ -267,12 +246,12 @@ func TestTimelineWithoutARecord(t *testing.T) {
 	}
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := startFleet(t, fleet.NewForTest(t, fleet.Config{
+		f := &agents{fleet.StartForTest(t, fleet.Config{
 			Members: []string{"a"}, Others: []string{"k"}, APIToken: admin,
 			Flags: func(name string) []string {
 				return []string{"--api-token-file", tokens, fmt.Sprint("--client=", name == "k")}
 			},
-		}))
+		}), t}
 		f.must(f.Start(t.Context(), "k"))
 		f.lock("a", "secret", "hidden").held()
 		f.lock("a", "team/<b>x", "<img src=x>").held()
@@ -311,7 +290,7 @@ func TestScreenshot(t *testing.T) {
 func playTwoMinutes(t testing.TB) *agents {
 	t.Helper()
 	hosts := strings.Fields("berlin dublin madrid oslo paris")
-	f := startAgents(t, hosts...)
+	f := &agents{fleet.StartForTest(t, fleet.Config{Members: hosts}), t}
 	f.must(f.Shutdown(t.Context(), "paris"))
 	f.must(f.Start(t.Context(), "paris"))
 	began := time.Now()

@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 
 	"github.com/treequorum/dmutex/dmutex"
 )
@@ -36,7 +37,7 @@ func TestProcesses(t *testing.T) {
 	case *ticks < 12:
 		t.Skip("this test takes real time: run it with -ticks 60")
 	}
-	dir, peers := t.TempDir(), freePeers()
+	dir, peers := t.TempDir(), freePeers(t)
 	processes := map[string]*exec.Cmd{}
 	start := func(name string) {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestProcesses$", "-test.v", "-host="+name+","+dir+","+peers)
@@ -77,12 +78,10 @@ func TestProcesses(t *testing.T) {
 	}
 }
 
-func freePeers() string {
+func freePeers(t *testing.T) string {
 	var peers []string
-	for _, name := range processNames {
-		listener := must(net.Listen("tcp", "127.0.0.1:0"))
-		defer listener.Close()
-		peers = append(peers, name+"="+listener.Addr().String())
+	for i, addr := range freeport.Addrs(t, len(processNames)) {
+		peers = append(peers, processNames[i]+"="+addr)
 	}
 	return strings.Join(peers, ",")
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"math"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -185,9 +186,7 @@ func startAgent(t *testing.T, tokens ...string) (*dmutex.Locker, string) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("this test needs a clone of the repository: %v\n%s", err, out)
 	}
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
-	addr := listener.Addr().String()
-	listener.Close()
+	addr := freeport.Addrs(t, 1)[0]
 	agent := exec.CommandContext(t.Context(), program, "agent", "--dev", "--api", addr)
 	agent.Env = append(agent.Environ(), "TMPDIR="+t.TempDir()) // The state directory is created there.
 	agent.Env = append(agent.Env, "DMUTEX_API_TOKEN="+strings.Join(append(tokens, adminToken), "\n"))

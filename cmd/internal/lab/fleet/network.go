@@ -8,9 +8,9 @@ import (
 	"sync"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/chaos"
-	"github.com/treequorum/dmutex/cmd/internal/lab/freeport"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
 // Network selects how the members of a fleet are connected.
@@ -63,18 +63,19 @@ type loopback struct {
 	links *lab.Links // The relays between the members, or nil for Direct.
 
 	mu      sync.Mutex
+	ports   freeport.Reservation
 	apis    map[string]string
 	members map[string]string // The listen address of each member.
 }
 
 func (l *loopback) choose() error {
 	all := slices.Concat(l.cfg.Members, l.cfg.Others)
-	addrs, err := freeport.Addrs(len(all) + len(l.cfg.Members))
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	addrs, err := l.ports.Addrs(len(all) + len(l.cfg.Members))
 	if err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	l.apis = make(map[string]string)
 	l.members = make(map[string]string)
 	for i, name := range all {
@@ -101,12 +102,12 @@ func (l *loopback) listen(member, addr string) error {
 }
 
 func (l *loopback) move(member string) error {
-	addrs, err := freeport.Addrs(1)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	addrs, err := l.ports.Addrs(1)
 	if err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	return l.listen(member, addrs[0])
 }
 
@@ -143,6 +144,9 @@ func (l *loopback) faults() chaos.Network {
 }
 
 func (l *loopback) close() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.ports.Release()
 	if l.links == nil {
 		return nil
 	}

@@ -23,32 +23,15 @@ func Timing(t testing.TB) testing.TB {
 	return &attempt{TB: a.TB, record: a.record, marked: true}
 }
 
-// Excuse ends an attempt of [Try] that failed because of its environment, for example because
-// another process took a port. Try then makes another attempt, unless another failure forbids that.
-func Excuse(t testing.TB, format string, args ...any) {
-	t.Helper()
-	a, ok := t.(*attempt)
-	if !ok {
-		t.Fatalf(format, args...)
-		return
-	}
-	a.logFailure(fmt.Sprintf(format, args...))
-	a.mu.Lock()
-	a.excused = true
-	a.mu.Unlock()
-	runtime.Goexit()
-}
-
 // outcome describes how an attempt has ended.
 type outcome struct {
 	final    bool // An unmarked assertion has failed.
 	timing   bool // An assertion that is marked with Timing has failed.
-	excused  bool
 	skipped  bool
 	messages []string // The messages of the failures.
 }
 
-func (o outcome) failed() bool { return o.final || o.timing || o.excused }
+func (o outcome) failed() bool { return o.final || o.timing }
 
 // describe returns the beginning of each message, on one line.
 func (o outcome) describe() string { return fmt.Sprintf("%.300q", o.messages) }

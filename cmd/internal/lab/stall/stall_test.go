@@ -169,7 +169,6 @@ func TestOnlyMarkedFailuresAreRetried(t *testing.T) {
 	paused := lateness{second: time.Hour, pause: longPause}
 	unmarked := func(t testing.TB) { t.Error("two holders") }
 	marked := func(t testing.TB) { Timing(t).Error("too late") }
-	excuse := func(t testing.TB) { Excuse(t, "a port is taken") }
 	skip := func(t testing.TB) { t.Skip("a program is missing") }
 	inCleanup := func(t testing.TB) { t.Cleanup(func() { unmarked(t) }) }
 	type steps = []func(t testing.TB)
@@ -181,22 +180,17 @@ func TestOnlyMarkedFailuresAreRetried(t *testing.T) {
 		attempts int
 		lines    int
 	}{
-		"no failure":                {paused, nil, 0, passed, 1, 0},
-		"skipped":                   {paused, steps{skip}, 1, skipped, 1, 0},
-		"unmarked":                  {paused, steps{unmarked}, 1, failed, 1, 0},
-		"unmarked, then marked":     {paused, steps{unmarked, marked}, 1, failed, 1, 0},
-		"marked, then unmarked":     {paused, steps{marked, unmarked}, 1, failed, 1, 0},
-		"marked, and in a cleanup":  {paused, steps{inCleanup, marked}, 1, failed, 1, 0},
-		"unmarked, then excused":    {paused, steps{unmarked, excuse}, 1, failed, 1, 0},
-		"excused, and in a cleanup": {paused, steps{inCleanup, excuse}, 1, failed, 1, 0},
-		"unmarked, then skipped":    {paused, steps{unmarked, skip}, 1, failed, 1, 0},
-		"marked without a stall":    {quiet, steps{marked}, 1, failed, 1, 0},
-		"marked, then excused":      {quiet, steps{marked, excuse}, 1, failed, 1, 0},
-		"marked during a stall":     {busy, steps{marked}, 2, passed, 3, 2},
-		"marked in every attempt":   {busy, steps{marked}, maxAttempts, failed, maxAttempts, maxAttempts - 1},
-		"paused in every attempt":   {paused, steps{marked}, maxAttempts, skipped, maxAttempts, maxAttempts},
-		"excused without a stall":   {quiet, steps{excuse}, 1, passed, 2, 1},
-		"excused in every attempt":  {quiet, steps{excuse}, maxAttempts, failed, maxAttempts, maxAttempts - 1},
+		"no failure":               {paused, nil, 0, passed, 1, 0},
+		"skipped":                  {paused, steps{skip}, 1, skipped, 1, 0},
+		"unmarked":                 {paused, steps{unmarked}, 1, failed, 1, 0},
+		"unmarked, then marked":    {paused, steps{unmarked, marked}, 1, failed, 1, 0},
+		"marked, then unmarked":    {paused, steps{marked, unmarked}, 1, failed, 1, 0},
+		"marked, and in a cleanup": {paused, steps{inCleanup, marked}, 1, failed, 1, 0},
+		"unmarked, then skipped":   {paused, steps{unmarked, skip}, 1, failed, 1, 0},
+		"marked without a stall":   {quiet, steps{marked}, 1, failed, 1, 0},
+		"marked during a stall":    {busy, steps{marked}, 2, passed, 3, 2},
+		"marked in every attempt":  {busy, steps{marked}, maxAttempts, failed, maxAttempts, maxAttempts - 1},
+		"paused in every attempt":  {paused, steps{marked}, maxAttempts, skipped, maxAttempts, maxAttempts},
 	} {
 		result, attempts, lines := tryStalled(t, test.late, func(t testing.TB, number int) {
 			if number > test.failing {

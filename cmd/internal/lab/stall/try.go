@@ -21,9 +21,9 @@ const (
 	logVariable = "TEST_RETRY_LOG"
 )
 
-// Try runs f. Every failure of f is final, with two exceptions. Try runs f again if f has failed
-// through [Timing] while the machine was stalling, or if f has called [Excuse]. It never does so if
-// the attempt or its cleanups have also failed in another way.
+// Try runs f. Every failure of f is final, with one exception: Try runs f again if f has failed
+// through [Timing] while the machine was stalling. It never does so if the attempt or its cleanups
+// have also failed in another way.
 //
 // The test fails if the last attempt fails. However, it is skipped without a verdict if no failure
 // was final and every attempt suffered a pause of most of a second.
@@ -106,7 +106,7 @@ func decide(o outcome, late, shortestPause time.Duration, number int) verdict {
 		return passed
 	case o.final:
 		return failed
-	case o.timing && late < stallThreshold:
+	case late < stallThreshold:
 		return failed
 	case number < maxAttempts:
 		return retry
