@@ -42,9 +42,9 @@ func addCompletionCommand(root *cobra.Command) {
 func completeChoices(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
 		if choices := agent.Choices(flag.Name); choices != nil {
+			complete := cobra.FixedCompletions(choices, cobra.ShellCompDirectiveNoFileComp)
 			// The registration fails only for an unknown flag or a duplicate.
-			_ = cmd.RegisterFlagCompletionFunc(flag.Name,
-				cobra.FixedCompletions(choices, cobra.ShellCompDirectiveNoFileComp))
+			_ = cmd.RegisterFlagCompletionFunc(flag.Name, complete)
 		}
 	})
 }

@@ -19,9 +19,9 @@ func newInstallCommand() *cobra.Command {
 		Example: "  dmutex install /opt/dmutex",
 		Args:    usageArgs(cobra.ExactArgs(1)),
 		RunE: func(_ *cobra.Command, args []string) error {
-			if err := install(args[0]); err != nil {
-				return fmt.Errorf("cannot copy the program into %s, which must be a writable directory: %w",
-					args[0], err)
+			dir := args[0]
+			if err := install(dir); err != nil {
+				return fmt.Errorf("cannot copy the program into %s, which must be a writable directory: %w", dir, err)
 			}
 			return nil
 		},

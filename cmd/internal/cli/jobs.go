@@ -26,7 +26,8 @@ func newJobsCommand(streams Streams) *cobra.Command {
   dmutex jobs nightly
   dmutex jobs --json | jq -r '.jobs[] | .name + " " + .state'
   dmutex jobs --forget nightly`,
-	}, 1, streams)
+		Args: lockNameArgs(1),
+	}, streams)
 	flags := cmd.Flags()
 	list := cmd.RunE
 	name := flags.String("forget", "", "delete the record of job `NAME`, so that it runs again")

@@ -109,8 +109,8 @@ func midnightHint(j *status.Job) string {
 		return ""
 	}
 	return line("hint: %s was requested at %02d:%02d, close to the change of periods; "+
-		"if its start can fall on either side "+
-		"of midnight, begin the period at its earliest start, as in --once '%s'",
+		"if its start can fall on either side of midnight, "+
+		"begin the period at its earliest start, as in --once '%s'",
 		j.Name, hour, minute, strings.TrimSpace("0 23 * * * "+zone))
 }
 

@@ -44,15 +44,19 @@ type view struct {
 	noQuorum bool   // whether the agent has no quorum, so that the command exits with exit.Unavailable
 }
 
-// command adds the query's flags and behavior to cmd, which accepts up to maxArgs lock names.
-func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra.Command {
-	q.out = streams.Out
-	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if err := usageArgs(cobra.MaximumNArgs(maxArgs))(cmd, args); err != nil || len(args) == 0 {
+// lockNameArgs returns the check for a command that accepts up to n lock names, where n is 0 or 1.
+func lockNameArgs(n int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if err := usageArgs(cobra.MaximumNArgs(n))(cmd, args); err != nil || len(args) == 0 {
 			return err
 		}
 		return option.CheckName("lock name", args[0], 1, dmutex.MaxNameBytes)
 	}
+}
+
+// command adds the query's flags and behavior to cmd.
+func (q *query) command(cmd *cobra.Command, streams Streams) *cobra.Command {
+	q.out = streams.Out
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := q.agent.Complete(); err != nil {
 			return err
@@ -219,7 +223,8 @@ func newLocksCommand(streams Streams) *cobra.Command {
   dmutex locks nightly --watch
   dmutex locks down/
   dmutex locks --json | jq -r '.locks[] | .name + " " + .holders[].host'`,
-	}, 1, streams)
+		Args: lockNameArgs(1),
+	}, streams)
 }
 
 func newMembersCommand(streams Streams) *cobra.Command {
@@ -237,14 +242,17 @@ func newMembersCommand(streams Streams) *cobra.Command {
   dmutex members --api 127.0.0.1:7981 --watch
   dmutex members --wait-for h1,h2,h3 && echo "h4 may be switched off"
   dmutex members --ok-to-stop --wait 5m && systemctl restart dmutex-agent`,
-	}, 0, streams)
-	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if len(args) > 0 {
-			return exit.Usagef("unexpected %q: members asks the agent on this machine, or the one in --api", args[0])
-		}
-		return nil
-	}
+		Args: checkMembersArgs,
+	}, streams)
 	return addConditions(cmd, q, streams.Err)
+}
+
+// checkMembersArgs rejects all arguments. The usual one is the name of another member.
+func checkMembersArgs(_ *cobra.Command, args []string) error {
+	if len(args) > 0 {
+		return exit.Usagef("unexpected %q: members asks the agent on this machine, or the one in --api", args[0])
+	}
+	return nil
 }
 
 func newTreeCommand(streams Streams) *cobra.Command {
@@ -257,7 +265,8 @@ func newTreeCommand(streams Streams) *cobra.Command {
 		Short: "Draw the quorum tree of a lock",
 		Example: `  dmutex tree
   dmutex tree nightly --watch`,
-	}, 1, streams)
+		Args: lockNameArgs(1),
+	}, streams)
 }
 
 func newEventsCommand(streams Streams) *cobra.Command {
@@ -270,5 +279,6 @@ func newEventsCommand(streams Streams) *cobra.Command {
 		Short: "Show what happened at an agent in the last hour",
 		Example: `  dmutex events
   dmutex events --watch`,
-	}, 0, streams)
+		Args: lockNameArgs(0),
+	}, streams)
 }

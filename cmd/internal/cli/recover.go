@@ -57,8 +57,8 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 	var refusal error
 	err := agent.Recover(ctx, opts, func(r agent.Recovery) bool {
 		if len(r.Reachable) > len(r.Membership.Voters)/2 {
-			refusal = exit.Usagef("a majority of the voters accept connections (%s), so the cluster may be healthy, "+
-				"and nothing was changed: "+
+			refusal = exit.Usagef("a majority of the voters accept connections (%s), "+
+				"so the cluster may be healthy, and nothing was changed: "+
 				`run "dmutex members" on those hosts; `+
 				`if they have lost their state directories, stop their agents and run recover again`,
 				strings.Join(r.Reachable, ", "))
@@ -92,8 +92,8 @@ func recoveryPlan(r *agent.Recovery) string {
 			r.Member, cmp.Or(strings.Join(removed, ", "), "none")) +
 		"\n" + recoverRisks + "\n"
 	if len(r.Reachable) > 0 {
-		plan += line("WARNING: these voters accept connections, so they may be running: %s",
-			strings.Join(r.Reachable, ", ")) +
+		reachable := strings.Join(r.Reachable, ", ")
+		plan += line("WARNING: these voters accept connections, so they may be running: %s", reachable) +
 			"Run \"dmutex members\" on those hosts first. If it reports a quorum, do not recover.\n\n"
 	}
 	return plan

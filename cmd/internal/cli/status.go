@@ -33,7 +33,8 @@ func newStatusCommand(streams Streams) *cobra.Command {
 		Example: `  dmutex status
   dmutex status --watch
   dmutex status --json | jq -r .health`,
-	}, 0, streams)
+		Args: lockNameArgs(0),
+	}, streams)
 	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "also show versions, certificates and protocol details")
 	option.Group(cmd.Flags(), "Output", "verbose")
 	return cmd

@@ -86,8 +86,8 @@ func (o *unlockOptions) check(flags *pflag.FlagSet, streams Streams) error {
 	handsOff := flags.Changed("to") || flags.Changed("wait")
 	switch {
 	case o.force && handsOff:
-		return exit.Usagef(
-			"--to and --wait do not apply to --force: remove them, or remove --force for a planned handoff")
+		return exit.Usagef("--to and --wait do not apply to --force: " +
+			"remove them, or remove --force for a planned handoff")
 	case o.wait < 0:
 		return exit.Usagef("--wait %v: a time cannot be negative", o.wait)
 	case o.all && o.to != "":
@@ -95,8 +95,8 @@ func (o *unlockOptions) check(flags *pflag.FlagSet, streams Streams) error {
 	case o.all && o.lease != "":
 		return exit.Usagef("--all and --lease exclude each other")
 	case o.force && !o.yes && !canConfirm(streams):
-		return exit.Usagef(
-			"there is no terminal for a confirmation: check the holder with dmutex locks, then add --yes")
+		return exit.Usagef("there is no terminal for a confirmation: " +
+			"check the holder with dmutex locks, then add --yes")
 	}
 	if err := option.CheckName("--as", o.who, 0, dmutex.MaxLabelBytes); err != nil {
 		return err
@@ -188,10 +188,7 @@ func (o *unlockOptions) checkNoneLeft(ctx context.Context, ended []status.Holder
 		h := &lock.Holders[i]
 		listed := slices.ContainsFunc(ended, func(e status.Holder) bool { return e.RequestID == h.RequestID })
 		if !listed && time.Duration(h.Since) > time.Since(began) {
-			return &exit.Error{
-				Status: exit.Failure,
-				Err:    fmt.Errorf("%s has more holders than one list can show: repeat this command", o.name),
-			}
+			return fmt.Errorf("%s has more holders than one list can show: repeat this command", o.name)
 		}
 	}
 	return nil
@@ -213,14 +210,11 @@ func (o *unlockOptions) choose(lock *status.Lock) ([]status.Holder, error) {
 	case len(holders) == 0 && !lock.Available:
 		return nil, exit.Unavailablef("the holder of %s is unknown, and the lock %s", o.name, lock.WhyUnavailable())
 	case len(holders) == 0:
-		return nil, &exit.Error{Status: exit.Failure, Err: fmt.Errorf("nobody holds %s", o.name)}
+		return nil, fmt.Errorf("nobody holds %s", o.name)
 	case len(holders) > 1 && !o.all:
-		return nil, &exit.Error{
-			Status: exit.Failure,
-			Err: fmt.Errorf(
-				`%s has %d holders: add --all, or choose one with --lease ID from "dmutex locks %[1]s". `+
-					`Nothing was changed`, o.name, len(holders)),
-		}
+		return nil, fmt.Errorf(`%s has %d holders: `+
+			`add --all, or choose one with --lease ID from "dmutex locks %[1]s". Nothing was changed`,
+			o.name, len(holders))
 	default:
 		return holders, nil
 	}
@@ -236,9 +230,10 @@ func (o *unlockOptions) forceLease(ctx context.Context, lease string, out io.Wri
 	}
 	if wire.CodeOf(err) == wire.CodeNotHeld && o.lease != "" {
 		lock, _ := o.agent.Client().InspectLock(ctx, o.name) // Without holders, the agent's error is enough.
-		if others := slices.DeleteFunc(lock.Holders, func(h status.Holder) bool {
+		others := slices.DeleteFunc(lock.Holders, func(h status.Holder) bool {
 			return !h.Holds || h.LeaseID == o.lease
-		}); len(others) > 0 {
+		})
+		if len(others) > 0 {
 			return o.wrongLease(others)
 		}
 	}

@@ -42,11 +42,8 @@ func (h *handoff) run(ctx context.Context) error {
 	switch first := &h.holders[0]; {
 	case first.Host != h.to || len(h.holders) > 1:
 	case first.SteppingDown:
-		return &exit.Error{
-			Status: exit.Busy,
-			Err: fmt.Errorf(
-				"%s holds %s, but is stepping down: repeat this command when its candidate waits again", h.to, h.name),
-		}
+		return exit.Busyf("%s holds %s, but is stepping down: "+
+			"repeat this command when its candidate waits again", h.to, h.name)
 	default:
 		return h.printf("%s already holds %s", h.to, h.name)
 	}
@@ -125,8 +122,7 @@ func (h *handoff) ask(ctx context.Context, holder *status.Holder) error {
 		return nil
 	case !lock.Holders[i].Confirmed || h.lease != "":
 		return exit.FromAgent(fmt.Errorf(`%s was not asked to step down, because its lease of %s is unknown: `+
-			`check "dmutex locks %[2]s", and try again`,
-			holder.Host, h.name))
+			`check "dmutex locks %[2]s", and try again`, holder.Host, h.name))
 	}
 	*holder = lock.Holders[i]
 	return h.ask(ctx, holder)
@@ -166,11 +162,8 @@ func (h *handoff) await(ctx context.Context, deadline time.Time) error {
 // checkComplete returns the error for a handoff that is still in progress when --wait ends.
 func (h *handoff) checkComplete(lock *status.Lock) error {
 	if i := slices.IndexFunc(lock.Holders, h.wasAsked); i >= 0 {
-		return &exit.Error{
-			Status: exit.Busy,
-			Err: fmt.Errorf("%s still holds %s after %v. The request stays in effect: "+
-				`wait longer, or end the lease with "dmutex unlock --force"`, lock.Holders[i].Host, h.name, h.wait),
-		}
+		return exit.Busyf("%s still holds %s after %v. The request stays in effect: "+
+			`wait longer, or end the lease with "dmutex unlock --force"`, lock.Holders[i].Host, h.name, h.wait)
 	}
 	hasNewHolder := slices.ContainsFunc(lock.Holders, func(holder status.Holder) bool { return holder.Holds })
 	hasCallers := len(lock.Holders) > 0 || lock.Waiting > 0
@@ -180,11 +173,8 @@ func (h *handoff) checkComplete(lock *status.Lock) error {
 	case !lock.Available:
 		return exit.Unavailablef("%s %s", h.name, lock.WhyUnavailable())
 	case hasCallers:
-		return &exit.Error{
-			Status: exit.Busy,
-			Err: fmt.Errorf(
-				`%s was released, but no waiter has acquired it within %v: check "dmutex locks %[1]s"`, h.name, h.wait),
-		}
+		return exit.Busyf("%s was released, but no waiter has acquired it within %v: "+
+			`check "dmutex locks %[1]s"`, h.name, h.wait)
 	}
 	return nil
 }
@@ -215,10 +205,7 @@ func (h *handoff) report(lock *status.Lock) error {
 	}
 	isSuccessor := func(holder status.Holder) bool { return holder.Host == h.to }
 	if h.to != "" && !slices.ContainsFunc(holders, isSuccessor) {
-		return &exit.Error{
-			Status: exit.Failure,
-			Err:    fmt.Errorf("%s did not take over; %s. Check the log of its candidate", h.to, result),
-		}
+		return fmt.Errorf("%s did not take over; %s. Check the log of its candidate", h.to, result)
 	}
 	return h.printf("%s", result)
 }

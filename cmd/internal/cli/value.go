@@ -78,8 +78,8 @@ func checkValueArgs(_ *cobra.Command, args []string) error {
 	case len(args) == 0:
 		return errors.New("value needs the NAME of a lock")
 	case len(args) > 1:
-		return fmt.Errorf(
-			`unexpected %q: write "dmutex value NAME" to read, or "dmutex value NAME --set TEXT" to write`, args[1])
+		return fmt.Errorf("unexpected %q: "+
+			`write "dmutex value NAME" to read, or "dmutex value NAME --set TEXT" to write`, args[1])
 	}
 	return nil
 }
@@ -119,9 +119,8 @@ func (o *valueOptions) check(flags *pflag.FlagSet) error {
 	case o.ttl != 0 && o.set == "":
 		return exit.Usagef("--for needs --set")
 	case size > dmutex.MaxValueBytes:
-		return exit.Usagef(
-			"the text has %d bytes, but a value has at most %d: store the data elsewhere, and a reference to it here",
-			size, dmutex.MaxValueBytes)
+		return exit.Usagef("the text has %d bytes, but a value has at most %d: "+
+			"store the data elsewhere, and a reference to it here", size, dmutex.MaxValueBytes)
 	}
 	return option.CheckName("lock name", o.name, 1, dmutex.MaxNameBytes)
 }
@@ -182,7 +181,7 @@ func (o *valueOptions) call(ctx context.Context) (wire.Value, error) {
 
 // callUnder is like call, under the lease of an enclosing "dmutex lock".
 func (o *valueOptions) callUnder(ctx context.Context, lease *lock.EnclosingLease) (wire.Value, error) {
-	if !lease.Exclusive && !o.onlyPrints() {
+	if lease.Kind != lock.Exclusive && !o.onlyPrints() {
 		return wire.Value{}, exit.Usagef("--set, --delete and --if need an exclusive lock, "+
 			"but this process holds %s with --shared or --limit: "+
 			"lock it without these flags, or use the value of another name", o.name)

@@ -23,7 +23,8 @@ func newValuesCommand(streams Streams) *cobra.Command {
 		Short: "List the durable values, with their size and expiry",
 		Example: `  dmutex values
   dmutex values orders/ --json | jq -r '.values[].name'`,
-	}, 1, streams)
+		Args: lockNameArgs(1),
+	}, streams)
 }
 
 // listValues reads all pages of the values whose names begin with prefix.

@@ -65,6 +65,11 @@ func Unavailablef(format string, args ...any) error {
 	return &Error{Status: Unavailable, Err: fmt.Errorf(format, args...)}
 }
 
+// Busyf reports a failure that may end once another caller has released a lock.
+func Busyf(format string, args ...any) error {
+	return &Error{Status: Busy, Err: fmt.Errorf(format, args...)}
+}
+
 // Of determines how the program ends after a command has failed.
 func Of(err error) *Error {
 	if known, ok := errors.AsType[*Error](err); ok {

@@ -28,7 +28,7 @@ func TestOnlyLastingOutagesAreReportedWithoutATerminal(t *testing.T) {
 	} {
 		var mail strings.Builder
 		r := &invocation{
-			opts: &options{}, messages: console.NewAsyncWriter(&mail), asked: time.Now().Add(-silentWait), checkedNesting: true,
+			opts: &options{}, messages: console.NewAsyncWriter(&mail), asked: time.Now().Add(-silentWait),
 		}
 		for i := range test.polls {
 			r.onWaiting(t.Context(), &test.polls[i])

@@ -17,6 +17,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
@@ -42,19 +43,18 @@ func (r *invocation) runCommand(ctx context.Context, leases *leaseSet, command *
 	if result.Aborted {
 		leases.stop(unhealthyError("SIGABRT, which systemd sends when the watchdog expires"))
 	}
-	lost := result.Lost || errors.Is(err, wire.ErrLost)
-	if result.Stopped && result.NotStarted {
-		lost = leases.stopCountsAsLoss()
-	}
+	stopped := result.Cause == machine.Requested
+	agentIsLeaving := stopped && leases.cause.Status == exit.Lost
+	lost := result.Cause == machine.LeaseEnded || errors.Is(err, wire.ErrLost) || agentIsLeaving
 	switch {
 	case result.NotStarted && lost:
 		if result.Interrupt != nil {
 			return leases.giveUp(ctx, exit.BySignal(result.Interrupt))
 		}
 		return leases.giveUp(ctx, leases.weakest().notStarted())
-	case result.Lost:
+	case result.Cause == machine.LeaseEnded:
 		return leases.giveUp(ctx, leases.weakest().lostError(cmp.Or(result.TerminatedAt, runner.Now())))
-	case result.Stopped, result.Aborted:
+	case stopped, result.Aborted:
 		r.finishJob(ctx, leases.each[0], leases.cause)
 		return leases.releaseAfterStop(ctx)
 	}
@@ -67,11 +67,9 @@ func (r *invocation) runCommand(ctx context.Context, leases *leaseSet, command *
 // outcomeOf returns how "dmutex lock" exits after a command that did not lose its lease.
 func (r *invocation) outcomeOf(result runner.Result, err error) error {
 	switch {
-	case result.Overdue:
-		return &exit.Error{
-			Status: exit.Overdue,
-			Err:    fmt.Errorf("%s was terminated after %v (--max-hold)", r.opts.subject(), r.opts.maxHold),
-		}
+	case result.Cause == machine.Overdue:
+		how := fmt.Sprintf("terminated after %v (--max-hold)", r.opts.maxHold)
+		return &exit.Error{Status: exit.Overdue, Err: &cutShortError{r.opts.subject(), how}}
 	case errors.Is(err, runner.ErrNotRegistered):
 		return exit.Unavailablef("%w", err)
 	case result.Status != 0:
@@ -80,12 +78,20 @@ func (r *invocation) outcomeOf(result runner.Result, err error) error {
 		return &exit.Error{Status: exit.Failure, Err: err}
 	case result.Interrupt != nil && r.opts.isJob():
 		outcome := exit.BySignal(result.Interrupt)
-		outcome.Err = fmt.Errorf("%s was interrupted by a signal (%v), so the run counts as failed",
-			r.opts.subject(), result.Interrupt)
+		how := fmt.Sprintf("interrupted by a signal (%v), so the run counts as failed", result.Interrupt)
+		outcome.Err = &cutShortError{r.opts.subject(), how}
 		return outcome
 	}
 	return nil
 }
+
+// cutShortError means that a command could not finish its work, although it kept its locks.
+type cutShortError struct {
+	locks string
+	how   string // What happened to the command, such as "terminated after 2h".
+}
+
+func (e *cutShortError) Error() string { return e.locks + " was " + e.how }
 
 // environment returns the environment of this process with the variables that describe the leases.
 // It removes those of an enclosing "dmutex lock", except that it extends DMUTEX_LOCKS.
@@ -93,8 +99,8 @@ func environment(leases *leaseSet) []string {
 	const lock, slot, token = agent.EnvPrefix + "LOCK", agent.EnvPrefix + "SLOT", agent.EnvPrefix + "TOKEN"
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
-		return slices.Contains([]string{lock, outerLocks, slot, token, token + "_"},
-			strings.TrimRight(name, "0123456789"))
+		unnumbered := strings.TrimRight(name, "0123456789")
+		return slices.Contains([]string{lock, outerLocks, slot, token, token + "_"}, unnumbered)
 	})
 	first := leases.each[0]
 	for i, l := range leases.each {
@@ -105,8 +111,11 @@ func environment(leases *leaseSet) []string {
 	if leases.run.opts.limit > 0 && first.Slot() > 0 {
 		env = append(env, slot+"="+strconv.Itoa(first.Slot()))
 	}
-	return append(env, lock+"="+leases.run.opts.names[0], outerLocks+"="+describeLeases(leases),
-		token+"="+tokenText(first.token))
+	return append(env,
+		lock+"="+leases.run.opts.names[0],
+		outerLocks+"="+describeLeases(leases),
+		token+"="+tokenText(first.token),
+	)
 }
 
 // tokenText formats a fencing token. It returns an empty string for zero.

@@ -27,14 +27,23 @@ const outerLocks = agent.EnvPrefix + "LOCKS"
 // limits a variable to 128 KiB.
 const maxCABytes = 32 << 10
 
+// Kind is the way in which a lock is held.
+type Kind string
+
+// These are the kinds.
+const (
+	Exclusive Kind = "exclusive"
+	Shared    Kind = "shared" // The holder is one of any number of readers.
+	Slot      Kind = "slot"   // The holder has one slot of a semaphore.
+)
+
 // EnclosingLease is a lease of an enclosing "dmutex lock". It may have ended, because background
 // processes keep the variable.
 type EnclosingLease struct {
 	client.Delegation
 
-	ID        string `json:"id"`
-	Exclusive bool   `json:"exclusive"`
-	Shared    bool   `json:"shared,omitempty"`
+	ID   string `json:"id"`
+	Kind Kind   `json:"kind"`
 	// Caller is the "dmutex lock" that holds the lease.
 	Caller wire.Process `json:"caller"`
 	// API is the --api of that caller.
@@ -62,10 +71,9 @@ func describeLeases(leases *leaseSet) string {
 	all := make(map[string]EnclosingLease)
 	maps.Copy(all, opts.enclosing)
 	described := EnclosingLease{
-		Exclusive: !opts.shared && opts.limit == 0,
-		Shared:    opts.shared,
-		Caller:    thisProcess(),
-		API:       opts.agent.Addr,
+		Kind:   opts.kind(),
+		Caller: thisProcess(),
+		API:    opts.agent.Addr,
 	}
 	if opts.agent.CAFile != "" {
 		described.CAFile, _ = filepath.Abs(opts.agent.CAFile) // It fails only without a working directory.
@@ -129,23 +137,23 @@ func (r *invocation) joinEnclosing(ctx context.Context) (joined bool, _ error) {
 		err := runner.Join(outer.Caller.PID, outer.Caller.Start)
 		held, unavailable := isEnclosing(ctx, r.opts.agent.Client(), name)
 		// The enclosing command outlasts a restart of its agent.
-		if unavailable != nil && outer.Shared && r.opts.shared {
+		if unavailable != nil && outer.Kind == Shared && r.opts.shared {
 			held = err == nil && outer.API == r.opts.agent.Addr
 		}
 		switch {
 		case errors.Is(err, runner.ErrCommandExited), !held:
-		case outer.Shared && !r.opts.shared:
+		case outer.Kind == Shared && !r.opts.shared:
 			return false, exit.Usagef("this process runs under the shared lock %s and would wait for itself; "+
 				"add --shared, or do this outside the lock", name)
-		case err != nil, !outer.Shared, r.program == "":
+		case err != nil, outer.Kind != Shared, r.program == "":
 			return false, nestingError(name)
 		default:
 			inherited = append(inherited, name)
 		}
 	}
 	if len(inherited) > 0 && len(inherited) < len(r.opts.names) {
-		return false, exit.Usagef("this process runs under the lock %s already; name only the other locks",
-			inherited[0])
+		return false, exit.Usagef("this process runs under the lock %s already; "+
+			"name only the other locks", inherited[0])
 	}
 	return len(inherited) > 0, nil
 }

@@ -59,8 +59,8 @@ func (o *healthOptions) check(flags *pflag.FlagSet, command []string) error {
 	case flags.Changed("health-cmd") && flags.Changed("health-url"):
 		return exit.Usagef("--health-cmd and --health-url exclude each other")
 	case strings.TrimSpace(o.line+o.url) == "":
-		return exit.Usagef(
-			"there is no health check for --%s: pass a shell line to --health-cmd, or a URL to --health-url", given)
+		return exit.Usagef("there is no health check for --%s: "+
+			"pass a shell line to --health-cmd, or a URL to --health-url", given)
 	case len(command) == 0:
 		return exit.Usagef("a health check needs a command: write -- CMD after the flags")
 	case o.monitor.Interval < minHealthInterval:
@@ -114,7 +114,7 @@ func (r *invocation) reportCheck(failures int, err error) {
 
 // unhealthyError returns the cause for stopping a command that does not work. It shortens the
 // reason to what the agent accepts.
-func unhealthyError(reason string) error {
+func unhealthyError(reason string) *exit.Error {
 	const (
 		format = "the command was stopped because it is unhealthy (%s)"
 		room   = wire.MaxDetailBytes - len(format) + len("%s")

@@ -20,6 +20,8 @@ const cleanupTime = 1250 * time.Millisecond
 
 // invocation is one invocation of "dmutex lock".
 type invocation struct {
+	waitReport
+
 	opts     *options
 	files    stdio
 	program  string               // The path of the command, or empty if there is no command.
@@ -28,15 +30,8 @@ type invocation struct {
 	asked    time.Time            // When the lock was first requested.
 	deferral string               // The latest deferral of a job, or empty. See wire.BeginResponse.
 
-	lastReport     string    // The reason for waiting that was reported last.
-	lastContact    time.Time // When the agent last confirmed that the request is queued.
-	retries        int       // The number of retries since an agent last confirmed the request.
-	wereMissing    bool      // The last poll found that the request waits for missing members.
-	warned         bool      // The warning about a long wait of a job has been printed.
-	warnedOfLimit  bool      // The warning about callers with another limit has been printed.
-	checkedNesting bool      // The wait has been long enough to check for an enclosing lock.
-	checkedGrace   bool      // An agent has reported its lease TTL for the check of --grace.
-	interrupted    bool      // A signal has asked this process to exit.
+	ttl         time.Duration // The TTL that the leases have or will have. It is zero while it is unknown.
+	interrupted bool          // A signal has asked this process to exit.
 }
 
 // notStartedError means that a lease ended before any work began under it. It is therefore safe to
@@ -50,7 +45,7 @@ func run(ctx context.Context, opts *options, files stdio) error {
 	if err != nil {
 		return &exit.Error{Status: exit.CannotRun, Err: err}
 	}
-	r := &invocation{opts: opts, files: files, asked: time.Now()}
+	r := &invocation{opts: opts, files: files, asked: time.Now(), ttl: opts.ttl}
 	if opts.isJob() { // After a reboot, the agent may listen a few seconds later than the job starts.
 		r.lastContact = r.asked
 	}

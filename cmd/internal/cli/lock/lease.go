@@ -79,15 +79,15 @@ func (l *commandLease) notStarted() error {
 	if l.attempted {
 		return lostBeforeJob(lost)
 	}
-	if failure, ok := errors.AsType[*wire.Error](context.Cause(l.Context())); ok &&
-		failure.Reason == wire.ReasonForced {
+	failure, ok := errors.AsType[*wire.Error](context.Cause(l.Context()))
+	if ok && failure.Reason == wire.ReasonForced {
 		return lost
 	}
 	return notStartedError{lost}
 }
 
 // stepDownError explains why the work stops after the lease was asked to step down.
-func (l *commandLease) stepDownError() error {
+func (l *commandLease) stepDownError() *exit.Error {
 	reason := l.StepDownReason()
 	if reason.By == "" {
 		return l.lostError(runner.Now())
@@ -104,7 +104,7 @@ func (l *commandLease) stepDownError() error {
 
 // lostError explains why the work had to stop at the given time. Call it before the lease is
 // released.
-func (l *commandLease) lostError(at time.Duration) error {
+func (l *commandLease) lostError(at time.Duration) *exit.Error {
 	return &exit.Error{Status: exit.Lost, Err: fmt.Errorf("lost %s (%s)", l.Name(), l.lossReason(at))}
 }
 

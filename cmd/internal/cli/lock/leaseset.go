@@ -30,7 +30,7 @@ type leaseSet struct {
 
 	stopOnce sync.Once
 	stopping chan struct{} // Closed when cause is set.
-	cause    error         // Why the work must stop although the leases are healthy.
+	cause    *exit.Error   // Why the work must stop although the leases are healthy.
 
 	held  client.Leases // It is empty if the command runs under the leases of enclosing commands.
 	ttl   time.Duration
@@ -73,9 +73,8 @@ func (s *leaseSet) attachEnclosing() {
 }
 
 // stop ends the work under the leases, or prevents its start. "dmutex lock" then releases the
-// leases and exits with cause, which is an *exit.Error. The first cause wins. Any goroutine may
-// call stop.
-func (s *leaseSet) stop(cause error) {
+// leases and exits with cause. The first cause wins. Any goroutine may call stop.
+func (s *leaseSet) stop(cause *exit.Error) {
 	s.stopOnce.Do(func() {
 		s.cause = cause
 		close(s.stopping)
@@ -91,13 +90,9 @@ func (s *leaseSet) stopOnStepDown(lease *commandLease) {
 	}
 }
 
-// stopCountsAsLoss reports whether the leases themselves are about to end, as when the agent shuts
-// down. Call it only after Stopping is closed.
-func (s *leaseSet) stopCountsAsLoss() bool { return exit.Of(s.cause).Status == exit.Lost }
-
 // releaseAfterStop releases the leases after stop has ended the work, and returns the cause.
 func (s *leaseSet) releaseAfterStop(ctx context.Context) error {
-	switch exit.Of(s.cause).Status {
+	switch s.cause.Status {
 	case exit.Lost:
 		return s.giveUp(ctx, s.cause)
 	case exit.Unhealthy:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -28,8 +27,8 @@ func (o *options) isJob() bool { return o.once != "" }
 func (o *options) checkJob(flags *pflag.FlagSet) (err error) {
 	switch {
 	case o.attempts < 1:
-		return exit.Usagef("--attempts %d: use 1 to run the job at most once in each period, or a higher number",
-			o.attempts)
+		return exit.Usagef("--attempts %d: use 1 to run the job at most once in each period, "+
+			"or a higher number", o.attempts)
 	case !flags.Changed("once") && flags.Changed("attempts"):
 		return exit.Usagef("--attempts needs a period: add --once, as in --once daily")
 	case o.retryDelay < 0:
@@ -60,15 +59,16 @@ func (r *invocation) limitJobWait(ctx context.Context) (context.Context, context
 // Behind a hung job, each scheduled run would otherwise join the queue silently.
 func (r *invocation) warnOfLongWait(w *status.Waiting) {
 	span := r.opts.period.Span()
-	if !r.opts.isJob() || r.warned || time.Since(r.asked) <= span {
+	if !r.opts.isJob() || time.Since(r.asked) <= span {
 		return
 	}
-	r.warned = true
-	advice := ""
+	remedy := ""
 	if w.Holds {
-		advice = "; if that run hangs, end it, and limit the job with --max-hold"
+		remedy = "; if that run hangs, end it, and limit the job with --max-hold"
 	}
-	r.printf("%s has waited for longer than %v: %s%s", r.opts.subject(), span, console.Escape(w.String()), advice)
+	r.longWaitWarning.Do(func() {
+		r.printf("%s has waited for longer than %v: %s%s", r.opts.subject(), span, console.Escape(w.String()), remedy)
+	})
 }
 
 // beginJob returns nil if the job must run, and its attempt is recorded. If the job is skipped, the
@@ -155,8 +155,8 @@ func (r *invocation) finishJob(ctx context.Context, lease *commandLease, outcome
 		return
 	}
 	failure := outcome
-	if outcome != nil { // The record is short, and already has the name.
-		failure = errors.New(strings.TrimPrefix(outcome.Error(), lease.Name()+" was "))
+	if cutShort, ok := errors.AsType[*cutShortError](outcome); ok {
+		failure = errors.New(cutShort.how) // The record is short, and already has the name.
 	}
 	ctx, cancel := r.cleanupContext(ctx)
 	defer cancel()

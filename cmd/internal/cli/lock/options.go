@@ -185,8 +185,8 @@ func (o *options) check(flags *pflag.FlagSet, wait time.Duration) error {
 	case flags.Changed("wait"):
 		o.wait = &wait
 	}
-	if err := cmp.Or(o.checkTimes(flags), o.checkJob(flags), o.checkKind(flags),
-		o.health.check(flags, o.command)); err != nil {
+	err := cmp.Or(o.checkTimes(flags), o.checkJob(flags), o.checkKind(flags), o.health.check(flags, o.command))
+	if err != nil {
 		return err
 	}
 	if !flags.Changed("label") {
@@ -195,7 +195,6 @@ func (o *options) check(flags *pflag.FlagSet, wait time.Duration) error {
 	if err := option.CheckName("label", o.label, 0, dmutex.MaxLabelBytes); err != nil {
 		return err
 	}
-	var err error
 	if o.enclosing, err = EnclosingLeases(); err != nil {
 		return err
 	}
@@ -212,7 +211,7 @@ func (o *options) awaitsAgent() bool {
 	return waitingJob || o.wait != nil
 }
 
-// checkTimes validates --ttl and --grace as far as that is possible without an agent.
+// checkTimes validates --ttl, and the sign of --grace. See also invocation.checkGrace.
 func (o *options) checkTimes(flags *pflag.FlagSet) error {
 	switch {
 	case flags.Changed("grace") && o.grace <= 0:
@@ -226,18 +225,18 @@ func (o *options) checkTimes(flags *pflag.FlagSet) error {
 			o.ttl, nodeconfig.DefaultLeaseTTL)
 	}
 	o.ttl = o.ttl.Truncate(time.Millisecond) // The API has no finer unit.
-	return o.checkGrace(o.ttl)
+	return nil
 }
 
-// checkGrace validates --grace for the TTL of the lease. SIGTERM is due two grace periods before
-// the deadline, so the deadline of a lease that is being renewed must stay further away than that.
-// For a remote caller with round trips of an eighth of the TTL, the deadline can be as close as a
-// third of the TTL.
-func (o *options) checkGrace(ttl time.Duration) error {
-	if limit := ttl / 8; o.grace > limit {
-		return exit.Usagef("--grace %v is too long for a lease TTL of %v: choose at most %v", o.grace, ttl, limit)
+// kind returns the way in which the locks are held.
+func (o *options) kind() Kind {
+	switch {
+	case o.shared:
+		return Shared
+	case o.limit > 0:
+		return Slot
 	}
-	return nil
+	return Exclusive
 }
 
 // checkKind refuses the combinations that a shared lock, a semaphore or several locks do not
@@ -245,7 +244,7 @@ func (o *options) checkGrace(ttl time.Duration) error {
 func (o *options) checkKind(flags *pflag.FlagSet) error {
 	several := len(o.names) > 1
 	validLimit := 1 <= o.limit && o.limit <= dmutex.MaxSlots
-	oneMutex := !o.shared && o.limit <= 0 && !several
+	oneMutex := o.kind() == Exclusive && !several
 	switch {
 	case flags.Changed("limit") && !validLimit:
 		return exit.Usagef("--limit %d: choose 1 to %d", o.limit, dmutex.MaxSlots)
@@ -256,8 +255,8 @@ func (o *options) checkKind(flags *pflag.FlagSet) error {
 		return exit.Usagef("--limit applies to one lock: nest the commands in the order of their names, " +
 			`as in "dmutex lock a --limit 5 -- dmutex lock b -- CMD"`)
 	case o.isJob() && !oneMutex:
-		return exit.Usagef("--once needs one exclusive lock, so it cannot be combined with --shared, " +
-			"--limit or several names: " +
+		return exit.Usagef("--once needs one exclusive lock, " +
+			"so it cannot be combined with --shared, --limit or several names: " +
 			`give the job a lock of its own, as in "dmutex lock JOB --once daily -- dmutex lock ... -- CMD"`)
 	case o.shared && o.requireToken:
 		return exit.Usagef("a shared lock has no fencing token, because readers would fence each other off: " +

@@ -27,8 +27,8 @@ const dashAdvice = `write -- before the command, as in "dmutex lock NAME -- CMD"
 func otherFlagAdvice(flag string) string {
 	switch flag {
 	case "-n":
-		return "write --try to fail if the lock is held, as with flock -n, or --limit N to admit N holders, " +
-			"as with consul lock -n"
+		return "write --try to fail if the lock is held, as with flock -n, " +
+			"or --limit N to admit N holders, as with consul lock -n"
 	case "--nonblock", "--nonblocking", "--nb":
 		return "write --try, and add --busy-status 1 for the exit status of flock"
 	case "-w", "--timeout", "-timeout", "-try":

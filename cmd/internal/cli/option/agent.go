@@ -58,9 +58,8 @@ func (a *Agent) Complete() error {
 	case err != nil:
 		return exit.Usagef("--api: %w", err)
 	case a.token == "" && !slices.ContainsFunc(ips, netip.Addr.IsLoopback):
-		return exit.Usagef(
-			"--api %s is not a loopback address like %s, so the API needs an API token: pass one with --%s",
-			a.Addr, client.DefaultAddr, agent.TokenFileFlag)
+		return exit.Usagef("--api %s is not a loopback address like %s, "+
+			"so the API needs an API token: pass one with --%s", a.Addr, client.DefaultAddr, agent.TokenFileFlag)
 	}
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
 )
 
 // A supervisor receives signals and reaps all of its children, so it cannot run inside the test
@@ -165,7 +166,7 @@ func programRun() int {
 	}
 	result, err := Run(cfg)
 	foreground := controllingTerminal(os.Stdin, nil) != nil && controllingTerminal(os.Stdin, nil).isOurs()
-	_, _ = fmt.Fprintf(events, "result %d %v %d %v %v %v\n", result.Status, result.Lost, Now(), foreground, result.Stopped, err)
+	_, _ = fmt.Fprintf(events, "result %d %v %d %v %v %v\n", result.Status, result.Cause == machine.LeaseEnded, Now(), foreground, result.Cause == machine.Requested, err)
 	Die(result.Death)
 	return result.Status
 }

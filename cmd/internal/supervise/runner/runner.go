@@ -106,12 +106,10 @@ type Result struct {
 	// Status is the exit status as a shell would report it. It is 128 plus the signal number if a
 	// signal killed the command, and 126 or 127 if the command could not be executed.
 	Status int
-	// Lost is true if the command was terminated because of its lease. None of its processes is
-	// still running.
-	Lost bool
-	// Stopped is true if the command was terminated because of Lease.Stopping or SIGABRT, and the
-	// lease has outlasted it. None of its processes is still running.
-	Stopped bool
+	// Cause is why the command was terminated. Unless it is machine.NoCause or machine.Leftovers,
+	// none of the command's processes is still running. It is machine.Requested after Lease.Stopping
+	// or SIGABRT, provided that the lease has outlasted the command.
+	Cause machine.Cause
 	// Aborted is true if this process has received SIGABRT, which systemd sends when the watchdog of
 	// a service expires. The command receives that signal in place of SIGTERM.
 	Aborted bool
@@ -120,9 +118,6 @@ type Result struct {
 	TerminatedAt time.Duration
 	// NotStarted is true if the command certainly never began to execute.
 	NotStarted bool
-	// Overdue is true if the command was terminated because of Config.Limit. None of its processes
-	// is still running.
-	Overdue bool
 	// Interrupt is the first signal that asked this program to terminate while the command ran, or
 	// nil if there was none. The command may have stopped early even if Status is 0.
 	Interrupt os.Signal

@@ -16,7 +16,6 @@ type supervision struct {
 	machine  machine.Supervisor
 	pending  []machine.Event // The events for the next step.
 	next     time.Duration   // When the next step is due.
-	finished bool
 	lost     <-chan struct{} // It is Lease.Lost until a step has seen the loss, and then nil.
 	stopping <-chan struct{} // It is Lease.Stopping until a step has seen it closed, and then nil.
 	watcher  watcher
@@ -34,6 +33,9 @@ func newSupervision(cfg *Config, terms machine.Terms) supervision {
 }
 
 func (s *supervision) state() machine.State { return s.machine.Status().State }
+
+// finished reports whether the lock may be released.
+func (s *supervision) finished() bool { return s.state() >= machine.Detached }
 
 // post adds an event to the next step.
 func (s *supervision) post(e machine.Event) { s.pending = append(s.pending, e) }
@@ -69,7 +71,7 @@ func (s *supervision) decide() []machine.Action {
 // wait returns the time until the next step.
 func (s *supervision) wait() time.Duration { return min(s.next-Now(), s.cfg.Tick) }
 
-// conclude returns the result after the action Finish.
+// conclude returns the result of a supervision that has finished.
 func (s *supervision) conclude() Result {
 	s.watcher.close()
 	s.result.stopSignals(s.cfg.Signals)
@@ -79,9 +81,7 @@ func (s *supervision) conclude() Result {
 		s.result.Status = statusSignal + int(syscall.SIGKILL)
 	}
 	s.result.NotStarted = !status.Started
-	s.result.Lost = status.Cause == machine.LeaseEnded
-	s.result.Stopped = status.Cause == machine.Requested
-	s.result.Overdue = status.Cause == machine.Overdue
+	s.result.Cause = status.Cause
 	return s.result
 }
 

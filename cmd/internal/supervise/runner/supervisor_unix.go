@@ -58,12 +58,12 @@ func Run(cfg *Config) (Result, error) {
 	lockSupervisorMemory()
 	s.loop()
 	result := s.conclude()
-	switch status := s.machine.Status(); {
-	case status.Cause == machine.Refused:
+	switch {
+	case result.Cause == machine.Refused:
 		return result, fmt.Errorf("%w: %w", ErrNotRegistered, s.refusal)
-	case status.Cause == machine.PeerDied:
+	case result.Cause == machine.PeerDied:
 		return result, ErrGuardGone
-	case status.Cause == machine.Leftovers && status.Ending == machine.BySignal:
+	case result.Cause == machine.Leftovers && s.machine.Status().Ending == machine.BySignal:
 		result.Death = s.deathBy(unix.Signal(result.Status - statusSignal))
 	}
 	return result, nil
@@ -94,7 +94,7 @@ func (s *supervisor) warnOfMissingProtections() {
 func (s *supervisor) loop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for s.step(); !s.finished; s.step() {
+	for s.step(); !s.finished(); s.step() {
 		timer.Reset(min(s.wait(), s.continueStragglers()))
 		select {
 		case <-timer.C:
@@ -133,8 +133,6 @@ func (s *supervisor) step() {
 			_ = unix.Kill(s.guard.group.Guard, unix.SIGCONT)
 		case machine.KillAll:
 			s.killAll()
-		case machine.Finish:
-			s.finished = true
 		default:
 		}
 	}

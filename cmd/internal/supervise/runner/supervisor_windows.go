@@ -52,7 +52,7 @@ func Run(cfg *Config) (Result, error) {
 func (s *supervisor) loop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for s.step(); !s.finished; s.step() {
+	for s.step(); !s.finished(); s.step() {
 		wait := min(s.wait(), s.guardNext-Now())
 		if s.job.exited == nil {
 			wait = min(wait, jobPollInterval)
@@ -83,7 +83,6 @@ func (s *supervisor) step() {
 			case machine.Send:
 				orders = append(orders, a.Event)
 			case machine.Finish:
-				s.finished = true
 				return
 			default: // The guard kills in the same step.
 			}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/windows"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
 )
 
 // These variables make the test binary a command, and name the directory for its files.
@@ -189,9 +190,9 @@ func TestRunReturnsAfterTheLastDescendant(t *testing.T) {
 		end func(*command)
 		ok  func(Result) bool
 	}{
-		"exit": {(*command).exit, func(r Result) bool { return r.Status == 3 && !r.Lost && !r.Stopped }},
-		"loss": {func(c *command) { close(c.lease.lost) }, func(r Result) bool { return r.Lost }},
-		"stop": {func(c *command) { close(c.lease.stopping) }, func(r Result) bool { return r.Stopped }},
+		"exit": {(*command).exit, func(r Result) bool { return r.Status == 3 && r.Cause <= machine.Leftovers }},
+		"loss": {func(c *command) { close(c.lease.lost) }, func(r Result) bool { return r.Cause == machine.LeaseEnded }},
+		"stop": {func(c *command) { close(c.lease.stopping) }, func(r Result) bool { return r.Cause == machine.Requested }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCommand(t, "parent")
@@ -214,7 +215,11 @@ func TestCommandDoesNotStartAfterItsLease(t *testing.T) {
 		c := newCommand(t, "echo")
 		end(&c.lease)
 		result, err := Run(&c.Config)
-		if err != nil || !result.NotStarted || result.Stopped != (name == "stop") || result.Lost == result.Stopped || c.read("output") != "" {
+		want := machine.LeaseEnded
+		if name == "stop" {
+			want = machine.Requested
+		}
+		if err != nil || !result.NotStarted || result.Cause != want || c.read("output") != "" {
 			t.Errorf("%s: got %+v, %v, and the output %q", name, result, err, c.read("output"))
 		}
 	}
