@@ -3,7 +3,6 @@
 package main
 
 import (
-	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -12,33 +11,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-)
 
-// openTerminal returns both ends of a pseudo-terminal of 80 by 24 cells.
-func openTerminal(t *testing.T) (person, program *os.File) {
-	t.Helper()
-	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
-	if err != nil {
-		t.Skipf("this machine has no pseudo-terminals: %v", err)
-	}
-	person = os.NewFile(uintptr(fd), "/dev/ptmx")
-	t.Cleanup(func() { person.Close() })
-	n, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
-	if err == nil {
-		err = unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0)
-	}
-	if err == nil {
-		err = unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Col: 80, Row: 24})
-	}
-	if err == nil {
-		program, err = os.OpenFile(fmt.Sprint("/dev/pts/", n), os.O_RDWR|syscall.O_NOCTTY, 0)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { program.Close() })
-	return person, program
-}
+	"github.com/treequorum/dmutex/cmd/internal/lab/pty"
+)
 
 // readUntil reads from a terminal until text has appeared, and returns what it has read.
 func readUntil(t *testing.T, person *os.File, text string) string {
@@ -63,7 +38,7 @@ func TestDemoAtATerminal(t *testing.T) {
 	for noColor, wantColor := range map[string]bool{"": true, "yes": false} {
 		t.Run("NO_COLOR="+noColor, func(t *testing.T) {
 			t.Parallel()
-			person, program := openTerminal(t)
+			person, program := pty.Open(t)
 			modes := func() unix.Termios {
 				modes, err := unix.IoctlGetTermios(int(program.Fd()), unix.TCGETS)
 				if err != nil {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/pty"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
 )
@@ -21,7 +22,7 @@ import (
 // startBehindAPipe starts the supervisor on a new terminal that is not its standard input.
 func startBehindAPipe(t testing.TB, args ...string) (*subject, *os.File) {
 	t.Helper()
-	person, program := openTerminal(t)
+	person, program := pty.OpenWithoutEcho(t)
 	const extra = 5 // The first extra descriptor of the supervisor.
 	return start(t, subjectOptions{
 		extra: []*os.File{program}, attr: &syscall.SysProcAttr{Setsid: true, Setctty: true, Ctty: extra},

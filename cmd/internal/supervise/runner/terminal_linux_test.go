@@ -2,7 +2,6 @@ package runner
 
 import (
 	"bufio"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -11,46 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/treequorum/dmutex/cmd/internal/lab/pty"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
-
-// openTerminal returns both ends of a new terminal without echo.
-func openTerminal(t testing.TB) (person, program *os.File) {
-	t.Helper()
-	person, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
-	if err != nil {
-		t.Skipf("no terminals here: %v", err)
-	}
-	fd := int(person.Fd())
-	n, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
-	if err == nil {
-		err = unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0)
-	}
-	if err != nil {
-		t.Skipf("no terminals here: %v", err)
-	}
-	program, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", n), os.O_RDWR|syscall.O_NOCTTY, 0)
-	if err != nil {
-		t.Skipf("no terminals here: %v", err)
-	}
-	attr, err := unix.IoctlGetTermios(int(program.Fd()), unix.TCGETS)
-	if err != nil {
-		t.Fatal(err)
-	}
-	attr.Lflag &^= unix.ECHO
-	if err := unix.IoctlSetTermios(int(program.Fd()), unix.TCSETS, attr); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _, _ = person.Close(), program.Close() })
-	return person, program
-}
 
 // startAtTerminal starts the supervisor as the leader of a session on a new terminal.
 func startAtTerminal(t testing.TB, o subjectOptions, args ...string) (*subject, *os.File) {
 	t.Helper()
-	person, program := openTerminal(t)
+	person, program := pty.OpenWithoutEcho(t)
 	o.stdin = program
 	o.attr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	s := start(t, o, args...)
