@@ -12,7 +12,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
 )
 
-// child represents the user's command within the guard, the helper process that is its parent.
+// child represents the user's command within the guard.
 type child struct {
 	pid   int
 	start uint64 // The start time of the process, which distinguishes it from a later one with the same ID.

@@ -84,8 +84,11 @@ func newDeadman(group int, at time.Duration) (*deadman, error) {
 		closeAll(ends[0])
 		return d, err
 	}
-	return d, cmp.Or(d.awaitTimer(), os.NewSyscallError("setpgid", unix.Setpgid(d.pid, group)),
-		unix.SetNonblock(d.socket, true))
+	return d, cmp.Or(
+		d.awaitTimer(),
+		os.NewSyscallError("setpgid", unix.Setpgid(d.pid, group)),
+		unix.SetNonblock(d.socket, true),
+	)
 }
 
 func timerAt(at time.Duration) unix.ItimerSpec {
@@ -217,8 +220,8 @@ func (p *deadmanProcess) arm() bool {
 		uintptr(unsafe.Pointer(&p.event)), uintptr(unsafe.Pointer(&p.timer)), 0, 0, 0)
 	_, _, p.errors.set = syscall.RawSyscall6(unix.SYS_TIMER_SETTIME, uintptr(p.timer), unix.TIMER_ABSTIME,
 		uintptr(unsafe.Pointer(&p.when)), 0, 0, 0)
-	_, _, _ = syscall.RawSyscall6(unix.SYS_WRITE, p.socket, uintptr(unsafe.Pointer(&p.errors)), unsafe.Sizeof(p.errors),
-		0, 0, 0)
+	_, _, _ = syscall.RawSyscall6(unix.SYS_WRITE, p.socket,
+		uintptr(unsafe.Pointer(&p.errors)), unsafe.Sizeof(p.errors), 0, 0, 0)
 	parent, _, _ := syscall.RawSyscall6(unix.SYS_GETPPID, 0, 0, 0, 0, 0, 0)
 	return parent == p.parent
 }
@@ -230,8 +233,8 @@ func (p *deadmanProcess) arm() bool {
 //go:norace
 func (p *deadmanProcess) followTimes() bool {
 	for {
-		n, _, _ := syscall.RawSyscall6(unix.SYS_READ, p.socket, uintptr(unsafe.Pointer(&p.when)), unsafe.Sizeof(p.when),
-			0, 0, 0)
+		n, _, _ := syscall.RawSyscall6(unix.SYS_READ, p.socket,
+			uintptr(unsafe.Pointer(&p.when)), unsafe.Sizeof(p.when), 0, 0, 0)
 		if n != unsafe.Sizeof(p.when) {
 			return false
 		}

@@ -3,10 +3,11 @@
 //
 // # The processes
 //
-// On Unix three processes are involved. The supervisor is the process that calls [Run]. It starts
-// the guard, which is the same program again (see [Helper]). The guard starts the command as the
-// leader of a new process group. The guard also has its own process group, so neither the terminal
-// nor a signal to the job reaches it. Linux has a fourth process, the dead man's switch.
+// On Unix three processes are involved: the supervisor (see [machine.Supervisor]), the guard (see
+// [machine.Guard]) and the command. The process that calls [Run] becomes the supervisor. It starts
+// this program again as the guard (see [Helper]), which starts the command as the leader of a new
+// process group. The guard also has its own process group, so neither the terminal nor a signal to
+// the job reaches it. Linux has a fourth process, the dead man's switch.
 //
 // The guard is a large program, so [Prepare] starts it while the supervisor still waits for the
 // lock.

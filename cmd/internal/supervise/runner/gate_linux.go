@@ -102,12 +102,12 @@ func (g *gate) clone() (pid uintptr, errno syscall.Errno) {
 	isChild := pid == 0 && errno == 0
 	for i := uintptr(0); isChild && i < 8*signalSetSize; i++ {
 		if g.ignored&(1<<i) == 0 {
-			_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGACTION, i+1, uintptr(unsafe.Pointer(&g.standard)), 0,
-				signalSetSize, 0, 0)
+			_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGACTION, i+1,
+				uintptr(unsafe.Pointer(&g.standard)), 0, signalSetSize, 0, 0)
 		}
 	}
-	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&g.mask)), 0,
-		signalSetSize, 0, 0)
+	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK,
+		uintptr(unsafe.Pointer(&g.mask)), 0, signalSetSize, 0, 0)
 	return pid, errno
 }
 

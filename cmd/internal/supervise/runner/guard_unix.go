@@ -17,9 +17,8 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
 )
 
-// guardFiles is the first argument of the guard process, the command's parent, encoded as JSON. The
-// command's path and argv follow it. The fields are descriptors that connect the guard with the
-// process that called Run.
+// guardFiles is the first argument of the guard, encoded as JSON. The command's path and argv
+// follow it. The fields are descriptors that connect the guard with the supervisor.
 type guardFiles struct {
 	Terms   int // The guard reads its guardTerms from this pipe.
 	Control int // The guard receives orders on this socket.
@@ -36,8 +35,7 @@ type guardTerms struct {
 	Env []byte
 }
 
-// guard is the helper process that is the parent of the command. It carries out the actions of
-// [machine.Guard].
+// guard carries out the actions of [machine.Guard].
 type guard struct {
 	files    guardFiles
 	terms    guardTerms
@@ -53,8 +51,8 @@ type guard struct {
 	connections []int // The connections to the agent, which are watched while the job is suspended.
 }
 
-// runGuard is the main function of the guard, the command's parent. It returns when all processes
-// of the command have exited, or when the supervisor has let them continue without the lock.
+// runGuard is the main function of the guard. It returns when all processes of the command have
+// exited, or when the supervisor has let them continue without the lock.
 func runGuard(args []string, stderr io.Writer) int {
 	g := &guard{relay: newRelay(), signals: make(chan os.Signal, 16)}
 	if len(args) < 3 || json.Unmarshal([]byte(args[0]), &g.files) != nil {
@@ -91,8 +89,12 @@ func runGuard(args []string, stderr io.Writer) int {
 func (g *guard) setUp() error {
 	unix.CloseOnExec(g.files.Control)
 	unix.CloseOnExec(g.files.Events)
-	if err := errors.Join(unix.SetNonblock(g.files.Control, true), unix.SetNonblock(g.files.Events, true),
-		becomeSubreaper()); err != nil {
+	err := errors.Join(
+		unix.SetNonblock(g.files.Control, true),
+		unix.SetNonblock(g.files.Events, true),
+		becomeSubreaper(),
+	)
+	if err != nil {
 		return err
 	}
 	limitProcessors()

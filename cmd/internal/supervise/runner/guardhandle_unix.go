@@ -20,8 +20,7 @@ import (
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
-// guardHandle lets the process that called Run control the guard, the helper process that is the
-// command's parent.
+// guardHandle lets the supervisor control the guard.
 type guardHandle struct {
 	group   Group
 	files   guardFiles
@@ -47,8 +46,8 @@ func startGuard(cfg *Config, terms machine.Terms) (*guardHandle, error) {
 	return g, g.start(cfg, terms)
 }
 
-// spawnGuard starts the guard, the helper process that becomes the command's parent. The guard does
-// nothing until start is called. The caller must call either start or discard.
+// spawnGuard starts the guard, which does nothing until start is called. The caller must call
+// either start or discard.
 func spawnGuard(cfg *Config) (*guardHandle, error) {
 	if err := checkSandbox(); err != nil {
 		return nil, fmt.Errorf("cannot supervise the command: %w", err)

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// As its first argument, one of these makes this program act as a helper process: the guard, which
-// is the command's parent, the process that becomes the command, or the parent of a check.
+// As its first argument, one of these makes this program act as a helper process: the guard, the
+// process that becomes the command, or the parent of a check.
 const (
 	guardArgument = "__guard"
 	execArgument  = "__exec"

@@ -50,9 +50,13 @@ func interpreters(path string) []string {
 	switch {
 	case !isScript || len(words) == 0:
 		return nil
-	case len(words) == 2 && filepath.Base(words[0]) == "env" && !strings.HasPrefix(words[1], "-") &&
-		!strings.Contains(words[1], "="):
+	case len(words) == 2 && filepath.Base(words[0]) == "env" && isProgramOfEnv(words[1]):
 		return words
 	}
 	return words[:1]
+}
+
+// isProgramOfEnv reports whether env takes an argument as a program rather than a flag or variable.
+func isProgramOfEnv(arg string) bool {
+	return !strings.HasPrefix(arg, "-") && !strings.Contains(arg, "=")
 }

@@ -81,8 +81,8 @@ func (j *job) createProcess(path, commandLine string, env []string, streams [3]*
 		}
 	}
 	if len(inherited) > 0 {
-		err = attributes.Update(windows.PROC_THREAD_ATTRIBUTE_HANDLE_LIST, unsafe.Pointer(&inherited[0]),
-			uintptr(len(inherited))*size)
+		err = attributes.Update(windows.PROC_THREAD_ATTRIBUTE_HANDLE_LIST,
+			unsafe.Pointer(&inherited[0]), uintptr(len(inherited))*size)
 		if err != nil {
 			return err
 		}

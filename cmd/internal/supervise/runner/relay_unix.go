@@ -13,8 +13,7 @@ import (
 // repeatWindow is how long after a SIGTERM no second SIGTERM is sent to the command.
 const repeatWindow = 5 * time.Second
 
-// relay decides which signals the guard, the command's parent process, forwards to the command. It
-// has no clock of its own.
+// relay decides which signals the guard forwards to the command. It has no clock of its own.
 //
 // systemd stops a service by signaling each of its processes, and so do a shutdown and pkill. The
 // command then already has the signal, and many programs treat a second one as a request to exit
@@ -42,8 +41,8 @@ func (r *relay) recordDelivery(sig unix.Signal, now time.Duration, all bool) {
 	delete(r.due, sig)
 }
 
-// forward schedules the delivery to the command of a signal that the process that called Run has
-// received. As in the kernel, a signal that arrives again while it is pending is delivered once.
+// forward schedules the delivery to the command of a signal that the supervisor has received. As in
+// the kernel, a signal that arrives again while it is pending is delivered once.
 func (r *relay) forward(sig unix.Signal, now time.Duration) {
 	r.enqueue(sig, now, machine.Spread, machine.Spread)
 }

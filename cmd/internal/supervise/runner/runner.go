@@ -18,7 +18,7 @@ import (
 // of Register is wrapped with it.
 var ErrNotRegistered = errors.New("the command was not run, because it could not be registered with the agent")
 
-// ErrGuardGone means that the command was killed because its parent, the guard process, died.
+// ErrGuardGone means that the command was killed because the guard died.
 var ErrGuardGone = errors.New("the guard process of the command was killed, and so was the command")
 
 // MaxLocks is the number of locks under which one command can run.
@@ -44,9 +44,8 @@ type Lease interface {
 	Renewed() <-chan struct{}
 }
 
-// Group identifies the command's process group and the guard, the helper process that is the
-// command's parent. The start times, as from [Processes.StartTime], distinguish these processes
-// from later ones with the same IDs.
+// Group identifies the command's process group and the guard. The start times, as from
+// [Processes.StartTime], distinguish these processes from later ones with the same IDs.
 type Group struct {
 	ID          int
 	LeaderStart uint64
@@ -62,8 +61,8 @@ type Config struct {
 	Stdin, Stdout, Stderr *os.File // The command inherits these files.
 	Lease                 Lease
 	// Monitor opens one connection for each lock, at most MaxLocks, which the agent closes when
-	// that lock is lost or the agent stops. A helper process watches the connections while this
-	// process is suspended together with the command. Monitor may be nil.
+	// that lock is lost or the agent stops. The guard watches the connections while the supervisor
+	// is suspended together with the command. Monitor may be nil.
 	Monitor func() ([]net.Conn, error)
 	// Grace is the time between SIGTERM and SIGKILL if the lease is about to be lost. It is also the
 	// shortest time between SIGKILL and the deadline.

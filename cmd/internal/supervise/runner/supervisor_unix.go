@@ -13,7 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
 )
 
-// supervisor is the state of one call of Run. It carries out the actions of [machine.Supervisor].
+// supervisor carries out the actions of [machine.Supervisor] during one call of Run.
 type supervisor struct {
 	supervision
 	jobControl

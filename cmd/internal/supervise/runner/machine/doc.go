@@ -1,9 +1,8 @@
 // Package machine decides when the processes of a command are started, terminated and killed, and
 // when its lock is released. It performs no I/O and has no clock. All platforms share it.
 //
-// The [Guard] is the command's parent, and sends the signals. The [Supervisor] holds the lease. It
-// passes orders to the guard, and kills the processes itself if the guard fails. Each receives
-// [Event] values, and returns [Action] values that package runner carries out in order.
+// There are two state machines, [Guard] and [Supervisor]. Each receives [Event] values, and returns
+// [Action] values that package runner carries out in order.
 //
 // The table shows the transitions of the guard. The termination time is two grace periods before
 // the deadline of the lease, and the kill time is one grace period before it. [AsksToStop] lists

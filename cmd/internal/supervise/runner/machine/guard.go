@@ -13,8 +13,9 @@ const (
 	suspendedSwitch = 2 * time.Second
 )
 
-// Guard is the state machine of the command's parent. It enforces the latest deadline that it
-// knows, so it does not depend on the supervisor. A renewal never cancels a termination.
+// Guard is the state machine of the guard: the helper process that is the command's parent, and
+// sends it signals. The guard enforces the latest deadline that it knows, so it does not depend on
+// the supervisor. A renewal never cancels a termination.
 type Guard struct {
 	terms       Terms
 	status      Status

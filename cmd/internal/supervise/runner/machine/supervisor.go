@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// Supervisor is the state machine of the process that holds the lease. It has no state Suspended,
-// because its process is stopped then.
+// Supervisor is the state machine of the supervisor: the process that holds the lease. The
+// supervisor passes orders to the guard, and kills the command's processes itself if the guard
+// fails. It has no state Suspended, because its process is stopped then.
 type Supervisor struct {
 	terms    Terms
 	status   Status
