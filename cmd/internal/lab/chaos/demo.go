@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // DemoLock is the name of the lock for which the workers of [Demo] compete.
@@ -82,7 +83,65 @@ func Demo(ctx context.Context, target Target, o DemoOptions, observe func(Event)
 	r := newRun(target, Options{For: o.For, TTL: o.TTL, Workers: 1, Locks: 1}, plan, []string{DemoLock})
 	// The leases stay below a third of the lease TTL, after which a holder would collect the grants
 	// of all members instead of one path.
-	r.pace = o.TTL * 3 / 10
-	r.observe = observe
+	r.faultPhase = turns{run: r, length: o.TTL * 3 / 10, observe: observe}
 	return r.execute(ctx)
+}
+
+// turns is the pacing of [Demo]: the workers hold the lock one after the other, for equal times.
+type turns struct {
+	run     *run
+	length  time.Duration // How long each worker holds the lock.
+	observe func(Event)   // It may be nil.
+}
+
+// startTime waits for the members, because a request that meets a member in its startup wait
+// spreads beyond one path of the tree.
+func (t turns) startTime(ctx context.Context) (time.Duration, error) {
+	err := t.run.target.AwaitMembers(ctx, DemoLock)
+	return t.run.target.Now(), err
+}
+
+// awaitFirstTurn makes the first workers line up in order during the first lease.
+func (t turns) awaitFirstTurn(ctx context.Context, w *worker) {
+	inOrder := t.length * time.Duration(w.number) / time.Duration(len(t.run.workers))
+	async.Sleep(ctx, max(inOrder, t.untilTurn(w, w.number)))
+}
+
+func (turns) cancels(*worker) bool { return false }
+
+func (t turns) workTime(*worker) time.Duration { return t.length }
+
+func (t turns) restTime(w *worker) time.Duration {
+	return max(t.length/2, t.untilTurn(w, len(t.run.workers)-1))
+}
+
+// untilTurn chooses when a worker requests the lock, if the given number of leases precede its
+// turn. The worker waits for one or two of them. After a longer wait, its node would ask a majority
+// of the members instead of one path. The pause ends with the faults at the latest.
+func (t turns) untilTurn(w *worker, leases int) time.Duration {
+	pause := t.length*time.Duration(leases) - w.between(t.length, 2*t.length)
+	return min(pause, t.run.For-t.run.elapsed())
+}
+
+func (t turns) notify(e Event) {
+	if t.observe == nil {
+		return
+	}
+	t.run.locked(func() {
+		e.At = t.run.elapsed()
+		t.observe(e)
+	})
+}
+
+// notifyOfGrants asks the node which members have granted its lease. If the node does not answer,
+// for example because it was killed, there is no event.
+func (t turns) notifyOfGrants(ctx context.Context, node, lock string) {
+	if t.observe == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, t.length)
+	defer cancel()
+	if members, err := t.run.target.Grants(ctx, node, lock); err == nil {
+		t.run.notify(Event{Kind: Granted, Node: node, Members: members})
+	}
 }

@@ -143,8 +143,8 @@ func (m *mixed) observe(ctx context.Context, node string) {
 func (m *mixed) checkRecovery(ctx context.Context, report *Report) {
 	const label = "the last holder"
 	for _, node := range m.run.plan.Nodes {
-		for _, call := range append(mixedCalls(),
-			map[string]client.Options{sharedLock: {Label: label + " on " + node}}) {
+		observed := map[string]client.Options{sharedLock: {Label: label + " on " + node}}
+		for _, call := range append(mixedCalls(), observed) {
 			ctx, cancel := context.WithTimeout(ctx, finalTimeout*m.run.TTL)
 			leases, err := m.run.Agent(node).LockAll(ctx, call)
 			if err != nil {

@@ -151,20 +151,20 @@ func (r *Report) Text() string {
 			v.Swaps, v.Unknown, v.Reads, v.Counters, v.Sum)
 	}
 	if x := r.Mixed; x.Changes > 0 {
-		row("other kinds", "%d readers, up to %d at once; %d writers; %d slots, up to %d at once; %d pairs of locks; "+
-			"%d results of watches",
+		row("other kinds", "%d readers, up to %d at once; %d writers; "+
+			"%d slots, up to %d at once; %d pairs of locks; %d results of watches",
 			x.Readers, x.MostReaders, x.Writers, x.Slots, x.MostSlots, x.Sets, x.Changes)
 	}
 	a := r.Availability
-	row("availability",
-		"%.1f %%: a connected majority existed in %d of %d seconds; a lock was held in %d of them, and acquired in %d",
+	row("availability", "%.1f %%: a connected majority existed in %d of %d seconds; "+
+		"a lock was held in %d of them, and acquired in %d",
 		100*a.Ratio, a.Quorate, a.Seconds, a.Served, a.Acquired)
 	row("recovery", "the longest wait was %.2f s, and the limit is %.1f s",
 		r.Healing.LongestMS/1000, r.Healing.BoundMS/1000)
 	l := r.Leaks
 	row("leaks", "%s after %.0f s: %d MiB, %d goroutines, %d descriptors; after a restart: %d MiB, %d, %d",
-		l.Node, l.Seconds, l.Old.Bytes>>20, l.Old.Goroutines, l.Old.Descriptors, l.Fresh.Bytes>>20, l.Fresh.Goroutines,
-		l.Fresh.Descriptors)
+		l.Node, l.Seconds, l.Old.Bytes>>20, l.Old.Goroutines, l.Old.Descriptors,
+		l.Fresh.Bytes>>20, l.Fresh.Goroutines, l.Fresh.Descriptors)
 	if r.OK {
 		b.WriteString("\nPASS\n")
 	} else {

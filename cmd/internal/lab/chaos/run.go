@@ -66,8 +66,8 @@ func (o *Options) Validate() error {
 		errs = append(errs, fmt.Errorf("%d locks are not supported: choose 1 to %d", o.Locks, MaxLocks))
 	}
 	if o.RTT < 0 || o.RTT > o.TTL/20 {
-		errs = append(errs,
-			fmt.Errorf("a round trip of %v does not suit a lease TTL of %v: choose 0 to %v", o.RTT, o.TTL, o.TTL/20))
+		err := fmt.Errorf("a round trip of %v does not suit a lease TTL of %v: choose 0 to %v", o.RTT, o.TTL, o.TTL/20)
+		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }
@@ -119,18 +119,14 @@ func Run(ctx context.Context, target Target, o Options) (*Report, error) {
 type run struct {
 	Options
 
-	target   Target
-	plan     *Plan
-	locks    []string
-	workers  []*worker
-	counters counters
-	mixed    mixed
-	injector *injector
-	// pace is how long workers hold each lock while faults are injected. If it is zero, the lengths
-	// are random and workers sometimes cancel their calls.
-	pace time.Duration
-	// observe receives the events of [Demo]. It is nil in other runs.
-	observe func(Event)
+	target     Target
+	plan       *Plan
+	locks      []string
+	workers    []*worker
+	counters   counters
+	mixed      mixed
+	injector   *injector
+	faultPhase pacing // The pacing until the faults end.
 
 	root     string        // The root of the first lock's quorum tree.
 	start    time.Duration // When the fault phase starts.
@@ -159,6 +155,7 @@ func newRun(target Target, o Options, plan *Plan, locks []string) *run {
 		checkers: make(map[string]*checker),
 		errors:   make(map[string]int),
 	}
+	r.faultPhase = stress{r}
 	r.counters = counters{run: r, history: make(map[string][]operation)}
 	r.mixed = mixed{run: r, leases: make(map[string][]mixedLease), shown: make(map[string]string)}
 	for _, lock := range locks {
@@ -210,13 +207,9 @@ func (r *run) startCluster(ctx context.Context) error {
 	if err := r.target.StartAll(ctx); err != nil {
 		return fmt.Errorf("start the cluster: %w", err)
 	}
-	r.start = r.target.Now() + r.TTL*6/5
-	if r.pace > 0 {
-		// A request that meets a member in its startup wait spreads beyond one path of the tree.
-		if err := r.target.AwaitMembers(ctx, r.locks[0]); err != nil {
-			return fmt.Errorf("start the cluster: %w", err)
-		}
-		r.start = r.target.Now()
+	var err error
+	if r.start, err = r.pacing().startTime(ctx); err != nil {
+		return fmt.Errorf("start the cluster: %w", err)
 	}
 	tree, err := r.target.Tree(ctx, r.locks[0])
 	if err != nil {
@@ -290,6 +283,14 @@ func (r *run) recoveryProgress() (longest time.Duration, stuck []string) {
 
 // healed reports whether the fault phase has ended.
 func (r *run) healed() bool { return r.healedAt.Load() != 0 }
+
+// pacing returns the pacing of the current phase.
+func (r *run) pacing() pacing {
+	if r.healed() {
+		return stress{r}
+	}
+	return r.faultPhase
+}
 
 // elapsed returns the time since the start of the fault phase. It is negative before that.
 func (r *run) elapsed() time.Duration { return r.target.Now() - r.start }
@@ -389,14 +390,5 @@ func (r *run) logf(format string, args ...any) {
 	r.locked(func() { r.Log(r.elapsed(), fmt.Sprintf(format, args...)) })
 }
 
-// notify reports an event of the fault phase to the observer of [Demo], if there is one. The caller
-// must not hold r.mu.
-func (r *run) notify(e Event) {
-	if r.observe == nil || r.healed() {
-		return
-	}
-	r.locked(func() {
-		e.At = r.elapsed()
-		r.observe(e)
-	})
-}
+// notify reports an event to the pacing of the current phase. The caller must not hold r.mu.
+func (r *run) notify(e Event) { r.pacing().notify(e) }

@@ -58,17 +58,16 @@ func (r *Report) SVG() string {
 	t := r.timeline
 	var b strings.Builder
 	height := svgTop + svgLane*len(t.nodes) + svgFoot
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" `+
-		`font-size="11">`+"\n",
-		svgLeft+svgWidth+10, height)
+	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" `+
+		`font-family="sans-serif" font-size="11">`+"\n", svgLeft+svgWidth+10, height)
 	verdict := "PASS"
 	if !r.OK {
 		verdict = "FAIL"
 	}
-	fmt.Fprintf(&b, `<rect width="100%%" height="100%%" fill="white"/><text x="%d" y="18">%s</text>`+"\n", svgLeft,
-		html.EscapeString(fmt.Sprintf(
-			"%s: %d nodes, seed %d, %v, %d faults, %d leases, %d overlaps",
-			verdict, r.Nodes, r.Seed, r.For, r.Total, r.Acquisitions, r.Overlaps)))
+	title := fmt.Sprintf("%s: %d nodes, seed %d, %v, %d faults, %d leases, %d overlaps",
+		verdict, r.Nodes, r.Seed, r.For, r.Total, r.Acquisitions, r.Overlaps)
+	fmt.Fprintf(&b, `<rect width="100%%" height="100%%" fill="white"/><text x="%d" y="18">%s</text>`+"\n",
+		svgLeft, html.EscapeString(title))
 	for i, node := range t.nodes {
 		y := svgTop + i*svgLane
 		fmt.Fprintf(&b, `<text x="4" y="%d">%s</text><line x1="%d" y1="%d" x2="%d" y2="%d" stroke="#ddd"/>`+"\n",
@@ -92,8 +91,8 @@ func (t *timeline) shade(b *strings.Builder, f *injection) {
 	from := t.x(f.begin)
 	to := max(t.x(f.end), from+2)
 	for _, node := range f.Nodes {
-		fmt.Fprintf(b, `<rect x="%d" y="%d" width="%d" height="%d" fill="%s" `+
-			`fill-opacity="0.35"><title>%s</title></rect>`+"\n",
+		fmt.Fprintf(b, `<rect x="%d" y="%d" width="%d" height="%d" fill="%s" fill-opacity="0.35">`+
+			`<title>%s</title></rect>`+"\n",
 			svgLeft+from, svgTop+slices.Index(t.nodes, node)*svgLane+1, to-from, svgLane-2, shadeOf(f.Kind),
 			html.EscapeString(fmt.Sprintf("%s, at %.2f s", f, f.begin.Seconds())))
 	}
@@ -109,8 +108,8 @@ func (t *timeline) bars(b *strings.Builder, columns []bool, y int, color string)
 		for x < len(columns) && columns[x] {
 			x++
 		}
-		fmt.Fprintf(b, `<rect x="%d" y="%d" width="%d" height="%d" fill="%s"/>`+"\n", svgLeft+begin, y, x-begin,
-			svgPerLock-1, color)
+		fmt.Fprintf(b, `<rect x="%d" y="%d" width="%d" height="%d" fill="%s"/>`+"\n",
+			svgLeft+begin, y, x-begin, svgPerLock-1, color)
 	}
 }
 
@@ -118,8 +117,8 @@ func (t *timeline) bars(b *strings.Builder, columns []bool, y int, color string)
 func (t *timeline) axis(b *strings.Builder, y int) {
 	for i := range 11 {
 		at := t.span * time.Duration(i) / 10
-		fmt.Fprintf(b, `<text x="%d" y="%d" text-anchor="middle">%.0f s</text>`+"\n", svgLeft+t.x(at), y+14,
-			at.Seconds())
+		fmt.Fprintf(b, `<text x="%d" y="%d" text-anchor="middle">%.0f s</text>`+"\n",
+			svgLeft+t.x(at), y+14, at.Seconds())
 	}
 	x := svgLeft
 	for _, k := range []Kind{Kill, Stop, Isolate, Slow, Break} {
@@ -130,8 +129,8 @@ func (t *timeline) axis(b *strings.Builder, y int) {
 			Slow:    "slow, lossy or corrupting",
 			Break:   "resets, small delays",
 		}[k]
-		fmt.Fprintf(b, `<rect x="%d" y="%d" width="12" height="12" fill="%s" fill-opacity="0.35"/><text x="%d" `+
-			`y="%d">%s</text>`+"\n",
+		fmt.Fprintf(b, `<rect x="%d" y="%d" width="12" height="12" fill="%s" fill-opacity="0.35"/>`+
+			`<text x="%d" y="%d">%s</text>`+"\n",
 			x, y+24, shadeOf(k), x+16, y+34, what)
 		x += 180
 	}

@@ -34,10 +34,7 @@ type worker struct {
 // work acquires and releases locks until ctx is done.
 func (w *worker) work(ctx context.Context) {
 	ttl := w.run.TTL
-	if w.run.pace > 0 { // The first workers line up in order during the first lease.
-		inOrder := w.run.pace * time.Duration(w.number) / time.Duration(len(w.run.workers))
-		async.Sleep(ctx, max(inOrder, w.untilTurn(w.number)))
-	}
+	w.run.pacing().awaitFirstTurn(ctx, w)
 	for ctx.Err() == nil {
 		lock := w.nextLock()
 		called := w.run.target.Now()
@@ -47,7 +44,7 @@ func (w *worker) work(ctx context.Context) {
 		case err == nil:
 			w.countReuse(lock, lease)
 			w.hold(ctx, lock, called, lease)
-			async.Sleep(ctx, w.restTime())
+			async.Sleep(ctx, w.run.pacing().restTime(w))
 		case ctx.Err() == nil:
 			w.run.countError(err)
 			async.Sleep(ctx, w.between(ttl/64, ttl/8))
@@ -87,10 +84,10 @@ func (w *worker) countReuse(lock string, lease Lease) {
 	w.lastRequest = lease.Request()
 }
 
-// acquire waits for the lock. It cancels one call in ten early, to check that an abandoned request
-// does not block the lock.
+// acquire waits for the lock. It cancels some calls early, to check that an abandoned request does
+// not block the lock.
 func (w *worker) acquire(ctx context.Context, lock string) (Lease, error) {
-	if w.run.healed() || w.run.pace > 0 || w.rand.IntN(10) > 0 {
+	if !w.run.pacing().cancels(w) {
 		return w.run.target.Acquire(ctx, w.node, lock)
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, w.between(w.run.TTL/50, w.run.TTL), errCanceled)
@@ -115,13 +112,13 @@ func (w *worker) hold(ctx context.Context, lock string, called time.Duration, le
 	defer w.run.leave(w, lock, lease)
 	w.run.notify(Event{Kind: Acquired, Node: w.node})
 	defer w.run.notify(Event{Kind: Released, Node: w.node})
-	workEnds := in.acquired + w.workTime()
+	workEnds := in.acquired + w.run.pacing().workTime(w)
 	tokenWaitEnds := workEnds + w.run.TTL/8
 	var reported uint64
 	for {
 		if token := lease.Token(); token != reported {
 			w.run.token(w, lock, token)
-			w.reportGrants(ctx, lock)
+			w.run.pacing().notifyOfGrants(ctx, w.node, lock)
 			reported = token
 		}
 		at := now()
@@ -144,55 +141,9 @@ func (w *worker) hold(ctx context.Context, lock string, called time.Duration, le
 	}
 }
 
-// reportGrants asks the worker's node which members have granted its lease, and notifies the
-// observer of [Demo]. If the node does not answer, for example because it was killed, there is no
-// event.
-func (w *worker) reportGrants(ctx context.Context, lock string) {
-	if w.run.observe == nil || w.run.healed() {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, w.run.pace)
-	defer cancel()
-	if members, err := w.run.target.Grants(ctx, w.node, lock); err == nil {
-		w.run.notify(Event{Kind: Granted, Node: w.node, Members: members})
-	}
-}
-
 // stopAt returns when the worker must stop working. Like "dmutex lock", it leaves a margin before
 // the deadline.
 func (w *worker) stopAt(lease Lease) time.Duration { return lease.Deadline() - w.run.TTL/12 }
-
-// workTime chooses how long to hold a lease. Most leases are short, but some exceed the lease TTL.
-func (w *worker) workTime() time.Duration {
-	ttl := w.run.TTL
-	switch n := w.rand.IntN(60); {
-	case w.run.pace > 0 && !w.run.healed():
-		return w.run.pace
-	case w.run.healed() || n > 8:
-		return w.between(ttl/1000, ttl/50)
-	case n > 0:
-		return w.between(ttl/20, ttl/2)
-	default:
-		return w.between(ttl/2, 2*ttl)
-	}
-}
-
-// untilTurn chooses when a worker at a fixed pace requests the lock, if the given number of leases
-// precede its turn. The worker waits for one or two of them. After a longer wait, its node would ask
-// a majority of the members instead of one path. The pause ends with the faults at the latest.
-func (w *worker) untilTurn(leases int) time.Duration {
-	r := w.run
-	pause := r.pace*time.Duration(leases) - w.between(r.pace, 2*r.pace)
-	return min(pause, r.For-r.elapsed())
-}
-
-// restTime chooses how long to pause between two leases.
-func (w *worker) restTime() time.Duration {
-	if w.run.pace > 0 && !w.run.healed() {
-		return max(w.run.pace/2, w.untilTurn(len(w.run.workers)-1))
-	}
-	return w.between(0, w.run.TTL/32)
-}
 
 // between returns a random duration from low to high, inclusive.
 func (w *worker) between(low, high time.Duration) time.Duration {

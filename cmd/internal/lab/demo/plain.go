@@ -60,6 +60,6 @@ func (r *Result) verdict() (word, reason string) {
 	if !r.OK {
 		return "FAIL", "The checker found a violation."
 	}
-	return "PASS", fmt.Sprintf("%d kills survived, never two holders, and fencing tokens only rose.",
-		r.Faults[chaos.Kill])
+	kills := r.Faults[chaos.Kill]
+	return "PASS", fmt.Sprintf("%d kills survived, never two holders, and fencing tokens only rose.", kills)
 }

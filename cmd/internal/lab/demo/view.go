@@ -77,8 +77,8 @@ func (v *view) live() string {
 	if column > 0 {
 		body = lipgloss.JoinHorizontal(lipgloss.Top, body, strings.Repeat(" ", gutter), v.treePanel(column))
 	}
-	return v.crop(append([]string{v.header(v.progress()), "", body, ""},
-		v.recent(min(free, recentRows), column == 0)...))
+	top := []string{v.header(v.progress()), "", body, ""}
+	return v.crop(append(top, v.recent(min(free, recentRows), column == 0)...))
 }
 
 // summary returns the lanes of the whole run, the comparison of messages, and the verdict.

@@ -55,8 +55,8 @@ func script(rules []string) string {
 	if len(rules) == 0 {
 		return flush
 	}
-	return flush + "table ip dmutex {\nchain in {\ntype filter hook input priority 0;\n" + strings.Join(rules, "\n") +
-		"\n}\n}\n"
+	return flush + "table ip dmutex {\nchain in {\ntype filter hook input priority 0;\n" +
+		strings.Join(rules, "\n") + "\n}\n}\n"
 }
 
 // rules returns the nft rules for the incoming packets of a host.

@@ -69,8 +69,8 @@ func HostsAvailable() error {
 	if os.Geteuid() != 0 {
 		errs = append(errs, errors.New("network namespaces need root"))
 	} else if !hasCapability(unix.CAP_SYS_ADMIN) || !hasCapability(unix.CAP_NET_ADMIN) {
-		errs = append(errs, errors.New(
-			"network namespaces need the capabilities SYS_ADMIN and NET_ADMIN, which root lacks in this container"))
+		errs = append(errs, errors.New("network namespaces need the capabilities SYS_ADMIN and NET_ADMIN, "+
+			"which root lacks in this container"))
 	}
 	for program, pkg := range map[string]string{"ip": "iproute2", "nft": "nftables"} {
 		if _, err := exec.LookPath(program); err != nil {

@@ -109,8 +109,8 @@ func (p *Process) Kill() error {
 
 // wait waits for Done, for at most endTime.
 func (p *Process) wait(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, endTime,
-		fmt.Errorf("process %d did not exit within %v", p.PID(), endTime))
+	tooSlow := fmt.Errorf("process %d did not exit within %v", p.PID(), endTime)
+	ctx, cancel := context.WithTimeoutCause(ctx, endTime, tooSlow)
 	defer cancel()
 	select {
 	case <-p.done:

@@ -16,8 +16,8 @@ func allowSignals(cmd *exec.Cmd) {
 // sendSignal sends Ctrl-Break in place of SIGINT and SIGTERM. A Go program receives it as SIGINT.
 func sendSignal(p *os.Process, s os.Signal) error {
 	if s == syscall.SIGINT || s == syscall.SIGTERM {
-		return os.NewSyscallError("GenerateConsoleCtrlEvent",
-			windows.GenerateConsoleCtrlEvent(windows.CTRL_BREAK_EVENT, uint32(p.Pid)))
+		err := windows.GenerateConsoleCtrlEvent(windows.CTRL_BREAK_EVENT, uint32(p.Pid))
+		return os.NewSyscallError("GenerateConsoleCtrlEvent", err)
 	}
 	return p.Signal(s)
 }

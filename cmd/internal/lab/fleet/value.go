@@ -17,11 +17,8 @@ func (f *Fleet) ReadValue(ctx context.Context, node, lock string) (string, error
 // CompareAndSwap writes next if the value of a lock equals expected, and returns the value that it
 // found. It waits at an agent until ctx is done. After an error, the write may have happened.
 func (f *Fleet) CompareAndSwap(ctx context.Context, node, lock, expected, next string) (string, error) {
-	v, err := f.Client(node).SetValue(ctx, lock, client.Write{
-		Data:    []byte(next),
-		Compare: true,
-		If:      []byte(expected),
-	}, 0)
+	write := client.Write{Data: []byte(next), Compare: true, If: []byte(expected)}
+	v, err := f.Client(node).SetValue(ctx, lock, write, 0)
 	if errors.Is(err, wire.ErrMismatch) {
 		return string(v.Data), nil
 	}

@@ -23,15 +23,23 @@ func Timing(t testing.TB) testing.TB {
 	return &attempt{TB: a.TB, record: a.record, marked: true}
 }
 
+// severity orders the failures of an attempt by how much they restrict a retry.
+type severity int
+
+const (
+	noFailure     severity = iota
+	timingFailure          // An assertion that is marked with Timing has failed.
+	finalFailure           // An unmarked assertion has failed.
+)
+
 // outcome describes how an attempt has ended.
 type outcome struct {
-	final    bool // An unmarked assertion has failed.
-	timing   bool // An assertion that is marked with Timing has failed.
+	worst    severity // The most severe failure.
 	skipped  bool
 	messages []string // The messages of the failures.
 }
 
-func (o outcome) failed() bool { return o.final || o.timing }
+func (o outcome) failed() bool { return o.worst != noFailure }
 
 // describe returns the beginning of each message, on one line.
 func (o outcome) describe() string { return fmt.Sprintf("%.300q", o.messages) }
@@ -106,11 +114,11 @@ func (a *attempt) Fail() {
 	defer a.mu.Unlock()
 	switch {
 	case a.marked:
-		a.timing = true
+		a.worst = max(a.worst, timingFailure)
 	case a.ended: // A goroutine has outlived its attempt, and Try no longer reads the outcome.
 		a.TB.Fail()
 	default:
-		a.final = true
+		a.worst = finalFailure
 	}
 }
 

@@ -120,11 +120,11 @@ func TestAttemptDistinguishesMarkedFailures(t *testing.T) {
 		"Fatalf":  func(t testing.TB) { t.Fatalf("logged %d", 1); panic("unreachable") },
 	} {
 		unmarked := run(t, fail)
-		if !unmarked.final || unmarked.timing {
+		if unmarked.worst != finalFailure {
 			t.Errorf("%s: %+v, want only a final failure", name, unmarked)
 		}
 		marked := run(t, func(t testing.TB) { fail(Timing(t)) })
-		if marked.final || !marked.timing {
+		if marked.worst != timingFailure {
 			t.Errorf("%s through Timing: %+v, want only a timing failure", name, marked)
 		}
 	}
@@ -139,7 +139,7 @@ func TestFailuresOutsideOfAnAttemptAreFinal(t *testing.T) {
 		run(t, func(t testing.TB) { ended = t })
 		ended.Error("logged")
 	})
-	if !result.final {
+	if result.worst != finalFailure {
 		t.Errorf("a failure after the end of its attempt: %+v, want a final failure", result)
 	}
 }
@@ -215,7 +215,7 @@ func TestUnmarkedFailureInTheLastAttemptIsAVerdict(t *testing.T) {
 			t.Error("two holders")
 		}
 	})
-	if !result.final || result.skipped {
+	if result.worst != finalFailure || result.skipped {
 		t.Errorf("%+v, want a final failure", result)
 	}
 }

@@ -104,7 +104,7 @@ func decide(o outcome, late, shortestPause time.Duration, number int) verdict {
 		return skipped
 	case !o.failed():
 		return passed
-	case o.final:
+	case o.worst == finalFailure:
 		return failed
 	case late < stallThreshold:
 		return failed
