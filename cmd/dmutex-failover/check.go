@@ -77,8 +77,8 @@ func newCheck(s *service) (check, error) {
 	port, err := strconv.ParseUint(cmp.Or(u.Port(), defaultPort), 10, 16)
 	switch { // The errors do not quote the URL, because it may contain a password.
 	case !known || err != nil || port == 0:
-		return nil, errors.New(
-			"check is invalid: use tcp://:PORT, tls://:PORT, http://:PORT/PATH or https://:PORT/PATH")
+		return nil, errors.New("check is invalid: " +
+			"use tcp://:PORT, tls://:PORT, http://:PORT/PATH or https://:PORT/PATH")
 	case u.User != nil && !strings.HasPrefix(u.Scheme, "http"):
 		return nil, fmt.Errorf("a %s check cannot send a user or a password: remove them, or use https", u.Scheme)
 	}

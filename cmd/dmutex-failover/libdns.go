@@ -43,8 +43,9 @@ func (r *providerRecord) read(ctx context.Context) (current state, err error) {
 	all, err := r.provider.GetRecords(ctx, r.Zone+".")
 	for _, rr := range all {
 		parsed, _ := rr.RR().Parse() // A record that cannot be parsed is not an address.
-		if a, ok := parsed.(libdns.Address); ok && a.RR().Type == r.recordType() &&
-			strings.EqualFold(libdns.AbsoluteName(a.Name, r.Zone), r.Name) {
+		a, isAddress := parsed.(libdns.Address)
+		hasName := isAddress && strings.EqualFold(libdns.AbsoluteName(a.Name, r.Zone), r.Name)
+		if hasName && a.RR().Type == r.recordType() {
 			current.addrs = append(current.addrs, a.IP)
 			current.ttl = a.TTL
 		}

@@ -30,8 +30,8 @@ func newRFC2136Record(s *service, server, key string) (record, error) {
 	}
 	parts := strings.Split(strings.TrimSpace(key), ":")
 	_, err := base64.StdEncoding.DecodeString(parts[len(parts)-1])
-	if err != nil || len(parts) != 3 ||
-		!slices.Contains([]string{"hmac-sha256", "hmac-sha384", "hmac-sha512"}, parts[0]) {
+	knownAlgorithm := slices.Contains([]string{"hmac-sha256", "hmac-sha384", "hmac-sha512"}, parts[0])
+	if err != nil || len(parts) != 3 || !knownAlgorithm {
 		return nil, errors.New("secret-file must contain one line such as hmac-sha256:KEYNAME:BASE64")
 	}
 	return &rfc2136Record{s, server, dns.Fqdn(parts[0]), dns.CanonicalName(parts[1]), parts[2]}, nil
@@ -160,8 +160,8 @@ func (r *rfc2136Record) exchange(ctx context.Context, m *dns.Msg) ([]dns.RR, err
 	case answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError:
 		return nil, fmt.Errorf("%s answers %s", r.server, dns.RcodeToString[answer.Rcode])
 	case answer.IsTsig() == nil:
-		return nil, fmt.Errorf("%s did not sign its response: check that it is the primary server of the zone",
-			r.server)
+		return nil, fmt.Errorf("%s did not sign its response: "+
+			"check that it is the primary server of the zone", r.server)
 	}
 	return answer.Answer, nil
 }

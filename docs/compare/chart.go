@@ -53,10 +53,9 @@ func chart(t *table) string {
 			}
 		}
 	}
-	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" viewBox="0 0 `+
-		`%[1]d %[2]d" `+
-		`font-family="sans-serif" font-size="14" fill="%s">`+"\n<title>Mean times between sites. "+
-		"Shorter is better.</title>\n%s</svg>\n",
+	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" `+
+		`viewBox="0 0 %[1]d %[2]d" font-family="sans-serif" font-size="14" fill="%s">`+"\n"+
+		"<title>Mean times between sites. Shorter is better.</title>\n%s</svg>\n",
 		len(settings)*panelWidth, y+groupMargin, textColor, body.String())
 }
 
@@ -68,8 +67,8 @@ func bar(x, y int, name string, length float64, value string) string {
 		text = dmutexColor
 		fill = dmutexColor
 	}
-	return fmt.Sprintf(`<g fill="%s"><text x="%d" y="%d">%s</text><rect x="%d" y="%d" width="%.1f" height="%d" `+
-		`fill="%s"/>`+
+	return fmt.Sprintf(`<g fill="%s"><text x="%d" y="%d">%s</text>`+
+		`<rect x="%d" y="%d" width="%.1f" height="%d" fill="%s"/>`+
 		`<text x="%.0f" y="%d">%s</text></g>`+"\n",
 		text, x, y, name, x+nameWidth, y-barHeight+2, length, barHeight, fill, float64(x+nameWidth+6)+length, y, value)
 }

@@ -22,8 +22,8 @@ func newDisk(ctx context.Context, dir string, undo *cleanup) (disk, error) {
 		return "", err
 	}
 	// An interrupted mount could succeed unnoticed.
-	if _, err := output(command(context.WithoutCancel(ctx), "mount", "-o", "loop,noinit_itable", image,
-		dir)); err != nil {
+	mount := command(context.WithoutCancel(ctx), "mount", "-o", "loop,noinit_itable", image, dir)
+	if _, err := output(mount); err != nil {
 		return "", err
 	}
 	undo.add(func() error {

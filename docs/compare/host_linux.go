@@ -99,8 +99,10 @@ func (h *host) create(ctx context.Context, undo *cleanup) (err error) {
 	}
 	return errors.Join(
 		os.Mkdir(h.dir, 0o700),
-		h.hub.ip(ctx, fmt.Sprintf("link add %s type veth peer name eth0 netns %s", h.name, h.net),
-			"link set "+h.name+" up"),
+		h.hub.ip(ctx,
+			fmt.Sprintf("link add %s type veth peer name eth0 netns %s", h.name, h.net),
+			"link set "+h.name+" up",
+		),
 		h.net.ip(ctx, "link set lo up", "link set eth0 up"),
 		h.addAddress(ctx),
 		h.connect(ctx),

@@ -81,8 +81,8 @@ func (program dmutexAgents) prepare(ctx context.Context, hosts []*host) ([]strin
 	keys := filepath.Join(filepath.Dir(hosts[0].dir), "keys")
 	for _, h := range hosts {
 		h.restartLine = []string{
-			string(program), "agent", "--peers", list(hosts, "NAME=ADDR:7946"), "--keys", filepath.Join(keys, "member"),
-			"--state", "state",
+			string(program), "agent", "--peers", list(hosts, "NAME=ADDR:7946"),
+			"--keys", filepath.Join(keys, "member"), "--state", "state",
 		}
 	}
 	_, err := hosts[0].query(ctx, string(program), "keygen", "--keys", keys)
@@ -113,8 +113,8 @@ func probeEtcd(ctx context.Context, h *host, _ []*host) (bool, error) {
 func prepareConsul(_ context.Context, hosts []*host) ([]string, error) {
 	for _, h := range hosts {
 		h.restartLine = []string{
-			"consul", "agent", "-server", "-bootstrap-expect", fmt.Sprint(len(hosts)), "-node", h.name, "-bind", h.addr,
-			"-data-dir", "state",
+			"consul", "agent", "-server", "-bootstrap-expect", fmt.Sprint(len(hosts)),
+			"-node", h.name, "-bind", h.addr, "-data-dir", "state",
 		}
 		for _, peer := range hosts {
 			h.restartLine = append(h.restartLine, "-retry-join", peer.addr)

@@ -65,8 +65,9 @@ func (m meter) rates(ctx context.Context, pids []int, d time.Duration) ([]float6
 // read returns the IP bytes that each socket of the processes has sent and received. The counters
 // include retransmissions, acknowledgments and the probes of TCP's keep-alive.
 func (m meter) read(ctx context.Context, pids []int) (map[socket]int, error) {
-	out, err := output(command(ctx, "ss", "--tcp", "--info", "--processes", "--numeric", "--no-header", "--oneline",
-		"state", "established"))
+	ss := command(ctx, "ss", "--tcp", "--info", "--processes", "--numeric", "--no-header", "--oneline",
+		"state", "established")
+	out, err := output(ss)
 	if err != nil {
 		return nil, err
 	}
@@ -81,8 +82,8 @@ func (m meter) read(ctx context.Context, pids []int) (map[socket]int, error) {
 		for _, match := range counter.FindAllStringSubmatch(line, -1) {
 			n[match[1]], _ = strconv.Atoi(match[2]) // The pattern matches only digits.
 		}
-		if s := (socket{n["pid"], fields[2], fields[3]}); slices.Contains(pids, s.pid) &&
-			!slices.Contains(m.uncounted, s.local) {
+		s := socket{n["pid"], fields[2], fields[3]}
+		if slices.Contains(pids, s.pid) && !slices.Contains(m.uncounted, s.local) {
 			sockets[s] = n["bytes_sent"] + n["bytes_received"] + segmentHeaders*(n["segs_out"]+n["segs_in"])
 		}
 	}

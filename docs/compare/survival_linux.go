@@ -200,10 +200,9 @@ func (set trialSet) survivals() int {
 }
 
 func (set trialSet) addOutcomes(title, column string, faults []fault, t *table) {
+	show := func(v float64) string { return outcome(v).String() }
 	for _, f := range faults {
-		t.add(title, column, figure{
-			f.label, float64(set.outcome(f)), func(v float64) string { return outcome(v).String() },
-		})
+		t.add(title, column, figure{f.label, float64(set.outcome(f)), show})
 	}
 }
 
@@ -212,9 +211,8 @@ func (set trialSet) addOutcomes(title, column string, faults []fault, t *table) 
 func (set trialSet) tabulate(column string, t *table) error {
 	set.addOutcomes(commonTable, column, commonFaults(), t)
 	label := fmt.Sprintf("**faults survived, of %d**", len(commonFaults()))
-	t.add(commonTable, column, figure{
-		label, float64(set.survivals()), func(v float64) string { return fmt.Sprintf("**%.0f**", v) },
-	})
+	showBold := func(v float64) string { return fmt.Sprintf("**%.0f**", v) }
+	t.add(commonTable, column, figure{label, float64(set.survivals()), showBold})
 	for _, trial := range set {
 		if trial.label != deadHost().label {
 			continue

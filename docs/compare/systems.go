@@ -131,8 +131,8 @@ func etcdServer(i int, addr, listen string, peers []string) []string {
 		members = append(members, fmt.Sprintf("%d=%s", number, url))
 	}
 	return []string{
-		"etcd", "--name", strconv.Itoa(i), "--initial-cluster", strings.Join(members, ","), "--logger", "zap",
-		"--log-level", "error",
+		"etcd", "--name", strconv.Itoa(i), "--initial-cluster", strings.Join(members, ","),
+		"--logger", "zap", "--log-level", "error",
 		"--listen-client-urls", "http://" + addr, "--advertise-client-urls", "http://" + addr,
 		"--listen-peer-urls", listen, "--initial-advertise-peer-urls", peers[i],
 	}

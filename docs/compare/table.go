@@ -153,12 +153,11 @@ func footer(o options) string {
 	}
 	return fmt.Sprintf("%s, %s/%s with %d cores; rounds: %d of %v; %s, dmutex %s,\n"+
 		"redsync %s, redislock %s, go-redis %s, Redis %s, etcd %s with client %s.\n",
-		time.Now().Format(time.DateOnly), runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), o.rounds, o.duration,
-		runtime.Version(),
-		dmutexVersion(),
+		time.Now().Format(time.DateOnly), runtime.GOOS, runtime.GOARCH, runtime.NumCPU(),
+		o.rounds, o.duration, runtime.Version(), dmutexVersion(),
 		modules["github.com/go-redsync/redsync/v4"], modules["github.com/bsm/redislock"],
-		modules["github.com/redis/go-redis/v9"],
-		programVersion("redis-server"), programVersion("etcd"), modules["go.etcd.io/etcd/client/v3"])
+		modules["github.com/redis/go-redis/v9"], programVersion("redis-server"),
+		programVersion("etcd"), modules["go.etcd.io/etcd/client/v3"])
 }
 
 func trafficFooter() string {

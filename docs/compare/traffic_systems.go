@@ -26,8 +26,8 @@ func (l *lab) dmutexCase(column string, ttl time.Duration, a activity) *trafficC
 	secret := rand.Text() + rand.Text()
 	c := &trafficCase{column: column, ttl: ttl, activity: a}
 	for i := range addrs {
-		c.servers = append(c.servers,
-			append([]string{"", "embedded", strconv.Itoa(i), ttl.String(), secret, string(a)}, addrs...))
+		server := []string{"", "embedded", strconv.Itoa(i), ttl.String(), secret, string(a)}
+		c.servers = append(c.servers, append(server, addrs...))
 	}
 	c.begin = func(ctx context.Context) error {
 		cfg := dmutexConfig(rand.Text(), view{addrs: addrs, ttl: ttl})
@@ -166,8 +166,8 @@ func (l *lab) campaignEtcd(ctx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
-	session, err := concurrency.NewSession(conn, concurrency.WithContext(ctx),
-		concurrency.WithTTL(int(sitesTTL.Seconds())))
+	ttl := concurrency.WithTTL(int(sitesTTL.Seconds()))
+	session, err := concurrency.NewSession(conn, concurrency.WithContext(ctx), ttl)
 	if err != nil {
 		return errors.Join(err, conn.Close())
 	}

@@ -73,8 +73,8 @@ func (t *trial) run(ctx context.Context, parent string) (err error) {
 	if err := errors.Join(os.MkdirAll(t.logs, 0o700), t.createJobs(dir)); err != nil {
 		return err
 	}
-	return t.perform(ctx,
-		slices.Concat([]step{startCluster}, t.before, []step{startJobs, startStandbys, injectFault, observe})...)
+	steps := slices.Concat([]step{startCluster}, t.before, []step{startJobs, startStandbys, injectFault, observe})
+	return t.perform(ctx, steps...)
 }
 
 func (t *trial) perform(ctx context.Context, steps ...step) error {

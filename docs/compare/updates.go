@@ -62,8 +62,8 @@ func dialEtcdUpdater(v view) (updater, error) {
 			revision = got.Kvs[0].ModRevision
 		}
 		next, count := incremented(old)
-		swap, err := conn.Txn(ctx).If(etcd.Compare(etcd.ModRevision(name), "=", revision)).Then(etcd.OpPut(name,
-			string(next))).Commit()
+		unchanged := etcd.Compare(etcd.ModRevision(name), "=", revision)
+		swap, err := conn.Txn(ctx).If(unchanged).Then(etcd.OpPut(name, string(next))).Commit()
 		if err == nil && !swap.Succeeded {
 			err = errors.New("an uncontended compare-and-swap has failed")
 		}

@@ -183,8 +183,8 @@ func (a *agent) logWarnings() {
 	case a.config.Dev:
 		a.log.Warn("this agent runs alone (--dev): its locks only exclude callers of this agent")
 	case a.config.isLeaving():
-		a.log.Warn(
-			`this agent is not one of its own peers: stop it once "dmutex members" no longer shows it as a voter`)
+		a.log.Warn("this agent is not one of its own peers: " +
+			`stop it once "dmutex members" no longer shows it as a voter`)
 	}
 }
 
@@ -212,8 +212,8 @@ func (a *agent) serve(ctx context.Context) error {
 		if sig == os.Interrupt {
 			a.server.Drain()
 		} else if err := a.config.checkSuccessor(ctx); err != nil {
-			a.log.WithError(err).Warn(
-				"the next agent cannot resume the leases, so this agent waits for their holders to finish")
+			a.log.WithError(err).Warn("the next agent cannot resume the leases, " +
+				"so this agent waits for their holders to finish")
 			a.server.Drain()
 		}
 		return nil
@@ -260,8 +260,8 @@ func (a *agent) shutdown(ctx context.Context) error {
 			return err
 		case sig := <-a.stops:
 			if time.Since(start) >= debounce {
-				return fmt.Errorf(
-					"ended at once by a second signal (%v): its locks remain held until their leases expire", sig)
+				return fmt.Errorf("ended at once by a second signal (%v): "+
+					"its locks remain held until their leases expire", sig)
 			}
 		}
 	}

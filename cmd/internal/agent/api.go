@@ -50,28 +50,21 @@ func LoadTokens(file string) ([]string, error) {
 func resolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil || strings.ContainsAny(addr, "/,") {
-		return nil, &ConfigError{fmt.Errorf(
-			"--api %q: an agent listens on one address: write it as host:port, without http:// or https://, like %s",
-			addr, client.DefaultAddr)}
+		return nil, configErrorf("--api %q: an agent listens on one address: "+
+			"write it as host:port, without http:// or https://, like %s", addr, client.DefaultAddr)
 	}
 	resolved, err := net.ResolveTCPAddr("tcp", addr)
 	switch lookup, isLookup := errors.AsType[*net.DNSError](err); {
 	case advice.For(err) != "":
 		return nil, fmt.Errorf("--api %q: %w", addr, err)
 	case isLookup && lookup.Name == host:
-		return nil, &ConfigError{
-			fmt.Errorf("--api %q: cannot resolve %s: %w; use an IP address, like %s",
-				addr, host, err, client.DefaultAddr),
-		}
+		return nil, configErrorf("--api %q: cannot resolve %s: %w; use an IP address, like %s",
+			addr, host, err, client.DefaultAddr)
 	case err != nil:
-		return nil, &ConfigError{
-			fmt.Errorf("--api %q: %w; write the address as host:port, like %s", addr, err, client.DefaultAddr),
-		}
+		return nil, configErrorf("--api %q: %w; write the address as host:port, like %s", addr, err, client.DefaultAddr)
 	case !resolved.IP.IsLoopback() && !hasToken:
-		return nil, &ConfigError{fmt.Errorf("--api %s is not a loopback address like %s, "+
-			"so the API needs an API token: "+
-			`create one with "dmutex keygen --out FILE" and pass it with --%s`, addr, client.DefaultAddr,
-			TokenFileFlag)}
+		return nil, configErrorf("--api %s is not a loopback address like %s, so the API needs an API token: "+
+			`create one with "dmutex keygen --out FILE" and pass it with --%s`, addr, client.DefaultAddr, TokenFileFlag)
 	}
 	return resolved, nil
 }

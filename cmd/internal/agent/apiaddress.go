@@ -40,8 +40,7 @@ func (c *config) saveAPIAddress(ctx context.Context, node *dmutex.Node, bound ne
 	if current != saved {
 		proxy.Of(node).SaveAddress(c.api, current)
 		log.Warnf("the API listens on the saved address %s, but %s now resolves to %s: "+
-			"restart the agent to use the new address",
-			saved, c.api, current)
+			"restart the agent to use the new address", saved, c.api, current)
 	}
 }
 

@@ -71,8 +71,7 @@ func (c *apiCertificate) Reload() error {
 			"use a certificate that has the host of the API as a subject alternative name", c.certFile)
 	case c.current.Load() != nil && !isValidNow(pair.Leaf):
 		return fmt.Errorf("%s is valid only from %s to %s: install a current certificate, or correct the clock",
-			c.certFile,
-			pair.Leaf.NotBefore.Format(time.RFC3339), pair.Leaf.NotAfter.Format(time.RFC3339))
+			c.certFile, pair.Leaf.NotBefore.Format(time.RFC3339), pair.Leaf.NotAfter.Format(time.RFC3339))
 	}
 	c.current.Store(&pair)
 	return nil
@@ -105,11 +104,15 @@ func (c *apiCertificate) selfTLS(loopback bool) *tls.Config {
 	return &tls.Config{
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection replaces the verification.
 		VerifyConnection: func(state tls.ConnectionState) error {
-			if loopback || bytes.Equal(state.PeerCertificates[0].RawSubjectPublicKeyInfo,
-				c.current.Load().Leaf.RawSubjectPublicKeyInfo) {
+			if loopback || c.hasKeyOf(state.PeerCertificates[0]) {
 				return nil
 			}
 			return errors.New("the agent has another key")
 		},
 	}
+}
+
+// hasKeyOf reports whether the current certificate has the same public key as another one.
+func (c *apiCertificate) hasKeyOf(other *x509.Certificate) bool {
+	return bytes.Equal(c.current.Load().Leaf.RawSubjectPublicKeyInfo, other.RawSubjectPublicKeyInfo)
 }

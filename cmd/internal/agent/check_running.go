@@ -39,6 +39,6 @@ func (c *config) timingWarnings(running *status.Node) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("the running agent has a lease TTL of %v and a clock drift of %v: "+
-		"to change them, restart all agents "+
-		"one after the other; locks may be lost until all have the same values", ttl, running.MaxClockDrift)}
+		"to change them, restart all agents one after the other; "+
+		"locks may be lost until all have the same values", ttl, running.MaxClockDrift)}
 }

@@ -67,10 +67,10 @@ func whyUncheckable(unit *systemd.Unit) error {
 		return errors.New("only root can check the service " + serviceName + `: run "sudo dmutex agent --check"`)
 	}
 	// Any other program might ignore --check, and start a second agent.
-	if words := strings.Fields(unit.Command); len(words) < 2 || filepath.Base(words[0]) != "dmutex" ||
-		words[1] != "agent" {
-		return errors.New("cannot check the service " + serviceName +
-			`, because its ExecStart is not "dmutex agent": ` +
+	words := strings.Fields(unit.Command)
+	runsAgent := len(words) >= 2 && filepath.Base(words[0]) == "dmutex" && words[1] == "agent"
+	if !runsAgent {
+		return errors.New("cannot check the service " + serviceName + `, because its ExecStart is not "dmutex agent": ` +
 			"run --check with the user and the settings of that service")
 	}
 	return nil
@@ -129,8 +129,8 @@ func (r *Report) sandboxHints() (hints []string) {
 		target, err := filepath.EvalSymlinks(path)
 		for dir, option := range hiddenBy {
 			if err == nil && strings.HasPrefix(target, dir+"/") {
-				hints = append(hints,
-					fmt.Sprintf("%s= in the unit hides %s from the service: move it out of %s", option, target, dir))
+				hint := fmt.Sprintf("%s= in the unit hides %s from the service: move it out of %s", option, target, dir)
+				hints = append(hints, hint)
 			}
 		}
 	}

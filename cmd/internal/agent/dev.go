@@ -23,8 +23,8 @@ func devStateDir(address string) (dir string, temporary bool, err error) {
 		dir, err = os.MkdirTemp("", "dmutex-dev-") // An invalid address is reported when the agent listens on it.
 		return dir, true, err
 	}
-	dir = filepath.Join(os.TempDir(),
-		fmt.Sprintf("dmutex-dev-%d-%s", os.Geteuid(), strings.ReplaceAll(addr.String(), ":", "-")))
+	name := fmt.Sprintf("dmutex-dev-%d-%s", os.Geteuid(), strings.ReplaceAll(addr.String(), ":", "-"))
+	dir = filepath.Join(os.TempDir(), name)
 	if errors.Is(os.Mkdir(dir, 0o700), fs.ErrExist) && !isOwnDir(dir) { // The node reports other errors.
 		return "", false, fmt.Errorf("%s is not a directory of this user: remove it, or set TMPDIR", dir)
 	}

@@ -29,8 +29,8 @@ func readFile(path string) (map[string]input, error) {
 	var values map[string]any
 	if err := toml.Unmarshal(text, &values); err != nil {
 		if parse, ok := errors.AsType[toml.ParseError](err); ok {
-			return nil, fmt.Errorf(
-				`%s:%d: this is not valid TOML: %s; put strings in quotes, as in name = "a" or peers = ["h1", "h2"]`,
+			return nil, fmt.Errorf("%s:%d: this is not valid TOML: %s; "+
+				`put strings in quotes, as in name = "a" or peers = ["h1", "h2"]`,
 				path, parse.Position.Line, parse.Message)
 		}
 		return nil, fmt.Errorf("configuration %s: %w", path, err)

@@ -92,10 +92,8 @@ func (localHost) Reserve() error {
 // hostWarnings describes the protections that an agent cannot provide on this machine.
 func hostWarnings() []string {
 	if err := (runner.Processes{}).Check(); err != nil {
-		return []string{
-			"this agent may release a lock while the command of a stopped or killed caller still runs, because " +
-				err.Error(),
-		}
+		const risk = "this agent may release a lock while the command of a stopped or killed caller still runs"
+		return []string{risk + ", because " + err.Error()}
 	}
 	return nil
 }

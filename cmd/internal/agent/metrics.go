@@ -18,8 +18,11 @@ const maxScrapes = 4
 // that of the API, or nil.
 func metricsHandler(node *dmutex.Node, cert *apiCertificate) http.Handler {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(metrics.NewCollector(node), collectors.NewGoCollector(),
-		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(
+		metrics.NewCollector(node),
+		collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
+	)
 	if cert != nil {
 		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "dmutex_api_certificate_expiration_timestamp_seconds",

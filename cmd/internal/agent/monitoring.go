@@ -111,8 +111,8 @@ func (m *monitoringListener) moveTo(ctx context.Context, addr string) {
 func (m *monitoringListener) open(ctx context.Context, addr string) bool {
 	listener, err := listenMonitoring(m.host, addr)
 	if err != nil {
-		m.log.WithError(err).Error(
-			"cannot serve metrics and health checks, but locks are not affected: correct the cause, and reload")
+		m.log.WithError(err).Error("cannot serve metrics and health checks, but locks are not affected: " +
+			"correct the cause, and reload")
 		return false
 	}
 	stop := context.AfterFunc(ctx, func() { _ = listener.Close() })

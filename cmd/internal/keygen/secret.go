@@ -58,9 +58,8 @@ func MakeSecrets(dir string) (*Secrets, error) {
 // createMemberSecret refuses to orphan a clients' secret, which may belong to a running cluster.
 func createMemberSecret(made *Secrets) error {
 	if _, err := os.Lstat(made.ClientFile); err == nil {
-		return fmt.Errorf(
-			"%s exists, but %s is missing: copy it from a member, or use another directory for a new secret",
-			made.ClientFile, made.MemberFile)
+		return fmt.Errorf("%s exists, but %s is missing: "+
+			"copy it from a member, or use another directory for a new secret", made.ClientFile, made.MemberFile)
 	}
 	made.Created = true
 	return writeNew(made.MemberFile, []byte(NewSecret()+"\n"), modeSecret)
