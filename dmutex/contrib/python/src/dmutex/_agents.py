@@ -75,7 +75,7 @@ class Agents:
         self._fixed: set[Agent] = set()  # The agents, if no name server is needed to find them.
         with contextlib.suppress(OSError):
             self._fixed = {a for h in self._hosts for a in _resolve(*h, socket.AI_NUMERICHOST)}
-        self._responded_at = -math.inf
+        self.responded_at = -math.inf  # When any agent last responded.
         self._failed_at: dict[Agent, float] = {}
 
     def _load_credentials(self) -> None:
@@ -115,27 +115,21 @@ class Agents:
         return order[:MAX_AGENTS]
 
     async def try_each(
-        self, task: Task, use: Callable[[Agent, bool], Awaitable[T]], patience: float,
-        max_silence: float | None = None,
+        self, task: Task, use: Callable[[Agent, bool], Awaitable[T]],
+        deadline: Callable[[], float],
     ) -> T:
         """Call use(agent, there_are_others) until an agent is available, and return the result.
 
-        Each agent is tried at least once. Further rounds follow until the patience has passed, or
-        until no agent has responded for max_silence. A call without either limit still fails if no
-        agent has ever responded, because the address may be wrong.
+        Each agent is tried at least once. Further rounds follow until deadline(), which is a
+        reading of now(), and may move. With an infinite deadline, the call still fails if no agent
+        has ever responded, because the address may be wrong.
         """
         began = now()
-        endless = patience > MAX_WAIT and max_silence is None
-
-        def time_left() -> float:
-            silence_ends = max(began, self._responded_at) + (max_silence or math.inf)
-            return min(began + patience, silence_ends) - now()
-
         warned = False
         pause = 0.0
         while True:
             round_began = now()
-            agents = await self._ranked(task, max(time_left(), POLL_SLACK))
+            agents = await self._ranked(task, max(deadline() - now(), POLL_SLACK))
             errors = []
             for agent in agents:
                 try:
@@ -147,8 +141,8 @@ class Agents:
             unresolved = UnavailableError(f"cannot resolve the agent's host {self._hosts[0][0]}: "
                                           "check the address in DMUTEX_API", "unreachable")
             best = min([*errors, unresolved], key=lambda error: error.code == "unreachable")
-            may_be_wrong = endless and not math.isfinite(self._responded_at)
-            left = began + STARTUP_PATIENCE - now() if may_be_wrong else time_left()
+            may_be_wrong = math.isinf(deadline()) and math.isinf(self.responded_at)
+            left = (began + STARTUP_PATIENCE if may_be_wrong else deadline()) - now()
             may_pause = left > 1.5 * TOO_SLOW_PAUSE
             if left <= 0 or (best.code == "too_slow" and not may_pause):
                 raise best
@@ -172,7 +166,8 @@ class Agents:
                 with contextlib.closing(Connection(task.loop, agent)) as connection:
                     return await self.call(connection, request, None, limit)
 
-            return await self.try_each(task, use, math.inf if waits else 1)
+            deadline = math.inf if waits else now() + 1
+            return await self.try_each(task, use, lambda: deadline)
 
         return run(main)
 
@@ -206,7 +201,7 @@ class Agents:
         try:
             raw = await connection.exchange(self._tls, text.encode(), limit)
             status, response = _parse(agent, raw)
-            self._responded_at = now()
+            self.responded_at = now()
             if status not in (200, 202):
                 raise _error_of(response)
             return response

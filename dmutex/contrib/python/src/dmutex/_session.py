@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import math
 import os
 import secrets
 import sys
@@ -119,8 +120,7 @@ class Session(Task):
 
     async def main(self) -> None:
         try:
-            patience = self._timeout or TRY_PATIENCE
-            await self.agents.try_each(self, self._acquire_at, patience, self._agent_wait)
+            await self.agents.try_each(self, self._acquire_at, self._retry_deadline)
         except Exception as error:
             if not isinstance(error, LockTimeoutError):
                 await self._withdraw()
@@ -194,6 +194,15 @@ class Session(Task):
         raise self._too_slow or UnavailableError(
             f'the agent at {agent} has granted no valid lease in time: check "dmutex status"',
             "timeout")
+
+    def _retry_deadline(self) -> float:
+        """Return until when unavailable agents are tried again."""
+        deadline = self.began + (self._timeout or TRY_PATIENCE)
+        responded_at = self.agents.responded_at
+        if self._agent_wait is not None:
+            return min(deadline, max(self.began, responded_at) + self._agent_wait)
+        # A very long timeout must not hide a wrong address, so it counts as none at first.
+        return math.inf if self._timeout > MAX_WAIT and math.isinf(responded_at) else deadline
 
     def _wait_left(self) -> float:
         return max(0, self.began + self._timeout - now())
