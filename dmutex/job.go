@@ -96,7 +96,7 @@ type jobCall struct {
 
 // newJobCall validates a call of DoOnce.
 func (m *Mutex) newJobCall(s Schedule) (*jobCall, error) {
-	text, err := period.Qualify(s.Period)
+	_, text, err := period.Qualify(s.Period)
 	if err != nil {
 		return nil, errorf(ErrInvalid, "job %q: %w", m.name, err)
 	}

@@ -46,7 +46,7 @@ func NewLocker(locks *dmutex.Locker, cfg Config, periods map[string]string) (*Lo
 		return nil, err
 	}
 	for job, text := range periods {
-		if _, err := period.Qualify(text); err != nil {
+		if _, _, err := period.Qualify(text); err != nil {
 			return nil, fmt.Errorf("gocronlock: job %q: %w", job, err)
 		}
 	}

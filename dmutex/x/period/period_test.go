@@ -190,12 +190,15 @@ func TestQualify(t *testing.T) {
 	} {
 		time.Local = time.FixedZone(c.local, 0)
 		t.Setenv("TZ", c.tz)
-		got, err := Qualify(c.text)
+		p, got, err := Qualify(c.text)
 		if err != nil {
 			got = err.Error()[:len("cannot load")]
 		}
 		if got != c.want {
 			t.Errorf("%+v: got %q and %v", c, got, err)
+		}
+		if parsed, _ := Parse(got); err == nil && (parsed.zone == nil) != (p.zone == nil) {
+			t.Errorf("%+v: the period has the zone %v, but its text is %q", c, p.zone, got)
 		}
 	}
 }

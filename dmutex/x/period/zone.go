@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// Qualify validates a period, and appends the name of the local time zone unless the period names
-// one. The result means the same on any machine. If the local time zone has no known name, Qualify
-// returns text unchanged.
+// Qualify is like [Parse], but adds the local time zone unless the period names one. It also
+// returns the text of the result, which means the same on any machine. If the local time zone has
+// no known name, that text is unchanged.
 //
 // Qualify fails if the period needs the local time zone and the variable TZ names one that cannot
 // be loaded. Package time silently uses UTC in that case.
-func Qualify(text string) (string, error) {
+func Qualify(text string) (Period, string, error) {
 	p, err := Parse(text)
 	if err != nil || p.zone != nil || p.ticks == nil {
-		return text, err
+		return p, text, err
 	}
 	name := time.Local.String()
 	if tz := strings.TrimPrefix(os.Getenv("TZ"), ":"); name == "UTC" && tz != "" && loadZone(tz) == nil {
-		return text, fmt.Errorf("cannot load the time zone TZ=%.80q: use a name such as UTC or Europe/Berlin", tz)
+		return p, text, fmt.Errorf("cannot load the time zone TZ=%.80q: use a name such as UTC or Europe/Berlin", tz)
 	}
 	if name == "Local" {
 		name, _ = os.Readlink("/etc/localtime") // After an error, the name is empty.
@@ -30,13 +30,15 @@ func Qualify(text string) (string, error) {
 	}
 	// A container that mounts its host's /etc/localtime replaces the content of the zone Etc/UTC.
 	if abbreviation, _ := time.Now().Zone(); strings.HasSuffix(name, "UTC") && abbreviation != "UTC" {
-		return text, nil
+		return p, text, nil
 	}
 	qualified := text + " " + name
-	if _, err := Parse(qualified); err != nil {
-		return text, nil
+	zone := loadZone(name)
+	if zone == nil || len(qualified) > MaxBytes {
+		return p, text, nil
 	}
-	return qualified, nil
+	p.zone = zone
+	return p, qualified, nil
 }
 
 // loadZone returns the time zone with an IANA name, or nil.

@@ -40,11 +40,10 @@ func (o *options) checkJob(flags *pflag.FlagSet) (err error) {
 	case !flags.Changed("attempts"):
 		o.attempts = 0 // An earlier caller may have allowed fewer than the default.
 	}
-	if o.once, err = period.Qualify(o.once); err != nil {
+	if o.period, o.once, err = period.Qualify(o.once); err != nil {
 		return exit.Usagef("--once: %w", err)
 	}
-	o.period, err = period.Parse(o.once)
-	return err
+	return nil
 }
 
 // limitJobWait returns a context that ends the wait for the lock after 7 days. By then, the record
