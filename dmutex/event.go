@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/internal/logging"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node"
@@ -34,8 +35,8 @@ const (
 	// and Reason, which is "busy", "no_quorum", "config_mismatch", "overloaded", "closed" or
 	// "canceled". Node, OtherHost and Label describe the caller that was first in line, if known.
 	EventFailed EventKind = "failed"
-	// EventReleased reports that a lease was unlocked. It sets RequestID, LeaseID, Held and Detail.
-	// Reason is "released", or "expired" if an agent has unlocked it for a caller that is gone.
+	// EventReleased reports that a lease was unlocked. It sets RequestID, LeaseID, Held, Detail and
+	// Job. Reason is "released", or "expired" if an agent has unlocked it for a caller that is gone.
 	EventReleased EventKind = "released"
 	// EventLosing warns that a lease has not been renewed for 3.75 seconds with the default TTL, or is
 	// otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and Missing. A
@@ -69,7 +70,8 @@ const (
 	// EventHolderUnreachable.
 	EventNewHolder EventKind = "new_holder"
 	// EventLeaseEnded reports the end of a lease. Reason is "released", a [LossReason], or "unknown"
-	// if this voter has missed the holder's last message. It sets Detail, or By after [LossForced].
+	// if this voter has missed the holder's last message. It sets Detail and Job, or By after
+	// [LossForced].
 	EventLeaseEnded EventKind = "lease_ended"
 	// EventHolderUnreachable reports that this voter has lost contact with a holder, and does not
 	// know whether the lease has ended. Other voters may still renew it.
@@ -152,6 +154,9 @@ type Event struct {
 	Reason string
 	// Detail explains the end of a lease to a person, for example with the result of its job.
 	Detail string
+	// Job is [status.JobSucceeded] or [status.JobFailed] if a job has run under a released lease and
+	// has reported its result. Otherwise it is empty.
+	Job status.JobState
 	// By identifies the operator who forced an unlock or requested a step-down, in the operator's own
 	// words.
 	By string
@@ -334,6 +339,7 @@ func (em *emitter) emitHolder(c *node.Event, kind EventKind, message string) {
 		Held:      time.Duration(holder.Since).Round(time.Millisecond),
 		Reason:    c.Outcome.Reason,
 		Detail:    c.Outcome.Detail,
+		Job:       status.JobState(c.Outcome.Job),
 	}
 	if e.Reason == string(LossForced) {
 		e.By = e.Detail

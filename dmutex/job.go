@@ -245,12 +245,12 @@ func (l *localLease) beginJob(ctx context.Context, request wire.BeginRequest) (w
 		return next, err
 	})
 	if err != nil {
-		l.setJobResult("the job was not run: " + advice.TrimPrefixes(err.Error()))
+		l.setJobResult("", "the job was not run: "+advice.TrimPrefixes(err.Error()))
 		return wire.BeginResponse{}, err
 	}
-	l.setJobResult("the job began, and reported no result")
+	l.setJobResult("", "the job began, and reported no result")
 	if !response.Run {
-		l.setJobResult("the job was " + response.Reason())
+		l.setJobResult("", "the job was "+response.Reason())
 	}
 	if response.Deferral != "" { // This host's next caller must not pass those of other hosts.
 		l.node.step(func(loop *loop) { loop.core.PreventHandoff(l.id.Call) })
@@ -268,7 +268,7 @@ func (l *localLease) recordResult(ctx context.Context, failure error) error {
 
 // finishJob implements proxy.Lease.FinishJob.
 func (l *localLease) finishJob(ctx context.Context, result wire.FinishRequest) error {
-	l.setJobResult(result.String())
+	l.setJobResult(result.State, result.String())
 	return l.modify(ctx, value.SpaceJob, func(old Value) (*Value, error) {
 		record, _ := decodeJobRecord(old.Data)
 		if record.Lease != leaseKeyOf(l.id) {

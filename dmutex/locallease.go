@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -47,8 +48,9 @@ type localLease struct {
 
 	// The mutex of leaseState guards these fields.
 	note      []byte
-	jobResult string       // how the job under the lease has ended, or empty
-	ending    proxy.Ending // the holder's description of the lease's end, or zero
+	jobState  status.JobState // the result of the run under the lease, or empty
+	jobResult string          // how the job under the lease has ended, or empty
+	ending    proxy.Ending    // the holder's description of the lease's end, or zero
 	token     uint64
 	issued    chan struct{} // closed when token is set; created on first use
 	updates   *valueQueue
@@ -163,10 +165,12 @@ func (l *localLease) release(context.Context) (held bool) {
 	return held
 }
 
-// setJobResult records the result of the job under the lease, for events and logs.
-func (l *localLease) setJobResult(text string) {
+// setJobResult records the result of the job under the lease, for events and logs. The state
+// is empty unless a run has succeeded or failed.
+func (l *localLease) setJobResult(state status.JobState, text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.jobState = state
 	l.jobResult = text
 }
 
@@ -187,7 +191,11 @@ func (l *localLease) outcome() node.Outcome {
 	case l.stepDown.By != "" && detail == "":
 		detail = "stepped down at the request of " + l.stepDown.By
 	}
-	return node.Outcome{Reason: reason, Detail: printable(detail, node.MaxOutcomeDetail)}
+	outcome := node.Outcome{Reason: reason, Detail: printable(detail, node.MaxOutcomeDetail)}
+	if reason == node.OutcomeReleased {
+		outcome.Job = string(l.jobState)
+	}
+	return outcome
 }
 
 // tokenIssued returns a channel that is closed when the lease has its token.

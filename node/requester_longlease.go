@@ -11,6 +11,7 @@ const LongLeaseAge = 2 * Second
 const (
 	MaxOutcomeReason = 32
 	MaxOutcomeDetail = 256
+	MaxOutcomeJob    = 16
 )
 
 // The reasons of an [Outcome] that are not a [LossReason].
@@ -25,6 +26,8 @@ type Outcome struct {
 	Reason string
 	// Detail is a text for operators. After [LossForced], it identifies the operator.
 	Detail string
+	// Job is the result of the job that ran under the lease, as one word of the driver, or empty.
+	Job string
 }
 
 // Announcement is what a member knows about a long lease, apart from its caller. The zero value

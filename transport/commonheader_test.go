@@ -48,7 +48,7 @@ func TestRepeatedMessagesAreSmall(t *testing.T) {
 	full.ID.Incarnation = full.FromIncarnation
 	full.Condition.DiskWarning = "a warning that lasts"
 	full.Sent, full.Echo, full.Session, full.Wall, full.HighWater = hour, hour, 3, full.Timestamp, 1<<60
-	for typ, want := range map[node.MessageType]int{node.MsgKeepAlive: 42, node.MsgKeepAliveAck: 64, node.MsgRelease: 51, node.MsgGossip: 19} {
+	for typ, want := range map[node.MessageType]int{node.MsgKeepAlive: 42, node.MsgKeepAliveAck: 64, node.MsgRelease: 52, node.MsgGossip: 19} {
 		full.Type = typ
 		frames := framesOf(t, onlyFieldsOf(full))
 		var sent sentHeader

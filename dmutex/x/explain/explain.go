@@ -35,6 +35,22 @@ func WhyMissing(diagnosis string, missing []string) string {
 	return cmp.Or(diagnosis, Diagnosis(nil, missing))
 }
 
+// Loss describes why a lease was lost. The arguments are the fields of a dmutex.LostError, and all
+// but the reason may be zero.
+func Loss(reason, by string, unrenewed time.Duration, diagnosis string, missing []string) string {
+	text := strings.ReplaceAll(reason, "_", " ")
+	if by != "" {
+		text += fmt.Sprintf(" by %q", by)
+	}
+	if unrenewed > 0 {
+		text += fmt.Sprintf(", not renewed for %v", unrenewed.Round(time.Millisecond))
+	}
+	if len(missing) > 0 {
+		text += ", " + WhyMissing(diagnosis, missing)
+	}
+	return text
+}
+
 // Startup describes a wait for members that are in their startup wait. The remaining time is
 // omitted if it is zero.
 func Startup(members []string, left time.Duration) string {

@@ -40,6 +40,12 @@ const (
 	lateAnnouncement = 5 * time.Second
 )
 
+// These values of Event.Reason end a lease that is not known to be lost.
+const (
+	reasonReleased = "released"
+	reasonUnknown  = "unknown"
+)
+
 // History keeps a readable list of what happened at a node during the last hour. It receives the
 // events of the node, and the lines of a log as its hook. The zero value is ready to use. The
 // methods are safe for concurrent use.
@@ -280,25 +286,17 @@ func (h *History) record(e dmutex.Event) {
 	}
 }
 
-// lost records the loss of a lease of this node.
+// lost records the loss of a lease of this node. Losses that differ only in Unrenewed are merged.
 func (h *History) lost(e *dmutex.Event) {
-	lost := dmutex.LostError{
-		Lock:      e.Lock,
-		Reason:    dmutex.LossReason(e.Reason),
-		Missing:   e.Missing,
-		Diagnosis: e.Diagnosis,
-		By:        e.By,
+	describe := func(unrenewed time.Duration) string {
+		return ": " + explain.Loss(e.Reason, e.By, unrenewed, e.Diagnosis, e.Missing) + explanation(e)
 	}
-	reason := lost.Error() + withoutDurations(e.Detail) // Losses that differ only in their times are merged.
-	lost.Unrenewed = e.Unrenewed
-	text := fmt.Sprintf("lock %q was lost", e.Lock)
-	detail := strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text) + explanation(e)
 	h.add(entry{
 		last:    e.Time,
 		summary: summarize(e, "lost on"),
-		text:    text + " on " + e.Host,
-		detail:  detail,
-		reason:  reason,
+		text:    fmt.Sprintf("lock %q was lost on %s", e.Lock, e.Host),
+		detail:  describe(e.Unrenewed),
+		reason:  describe(0),
 		warning: true,
 	})
 }
@@ -438,14 +436,14 @@ func (h *History) newHolder(e *dmutex.Event) {
 // leaseEnded records the end of a long lease of any node. For a caller of this agent, the entry
 // replaces the one about the release, and a loss already has its entry.
 func (h *History) leaseEnded(e *dmutex.Event) {
-	released := e.Reason == "released"
+	released := e.Reason == reasonReleased
 	if h.takeUnfinished(e) == nil && e.Node == h.self && !released {
 		return
 	}
 	detail := after(e.Held) + tokenOf(e) + explanation(e)
 	text := fmt.Sprintf("%s: the lease of %s %s", subjectOf(e), holderOf(e), describeEnd(e))
-	lost := !released && e.Reason != "unknown"
-	failed := jobResult(e) == status.JobFailed
+	lost := !released && e.Reason != reasonUnknown
+	failed := e.Job == status.JobFailed
 	h.add(entry{
 		last:    e.Time,
 		summary: summarizeEnd(e),
@@ -461,12 +459,12 @@ func summarize(e *dmutex.Event, verb string) string { return subjectOf(e) + " " 
 
 // summarizeEnd describes the end of a lease by the result of its job, or else by its reason.
 func summarizeEnd(e *dmutex.Event) string {
-	switch result := jobResult(e); {
-	case result != "":
-		return summarize(e, string(result)+" on")
-	case e.Reason == "released":
+	switch {
+	case e.Job != "":
+		return summarize(e, string(e.Job)+" on")
+	case e.Reason == reasonReleased:
 		return summarize(e, "released by")
-	case e.Reason == "unknown":
+	case e.Reason == reasonUnknown:
 		return summarize(e, "is no longer held by")
 	default:
 		return summarize(e, "lost on")
@@ -476,7 +474,7 @@ func summarizeEnd(e *dmutex.Event) string {
 // describeEnd returns the predicate of a sentence about a lease that has ended.
 func describeEnd(e *dmutex.Event) string {
 	switch dmutex.LossReason(e.Reason) {
-	case "released":
+	case reasonReleased:
 		return "was released"
 	case dmutex.LossExpired:
 		return "expired"
@@ -513,11 +511,11 @@ func (h *History) released(e *dmutex.Event) {
 		last:    e.Time,
 		summary: summarizeEnd(e),
 		detail:  after(e.Held) + explanation(e),
-		reason:  withoutDurations(e.Detail),
+		reason:  e.Detail,
+		warning: e.Job == status.JobFailed,
 	}
-	released.warning = jobResult(e) == status.JobFailed
 	if acquired := h.takeUnfinished(e); acquired != nil {
-		released.text = acquired.text + " and " + cmp.Or(e.Reason, "released")
+		released.text = acquired.text + " and " + cmp.Or(e.Reason, reasonReleased)
 	} else {
 		released.text = subjectOf(e) + " released by " + e.Host
 		released.request = e.RequestID
@@ -535,16 +533,6 @@ func (h *History) failed(e *dmutex.Event) {
 		failure.detail += "; " + explain.WhyMissing(e.Diagnosis, e.Missing)
 	}
 	h.add(failure)
-}
-
-// withoutDurations returns the words of a text that are not durations. It works on text because
-// callers describe the end of their work as text.
-func withoutDurations(text string) string {
-	words := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" ,;:()", r) })
-	return strings.Join(slices.DeleteFunc(words, func(word string) bool {
-		d, _ := time.ParseDuration(word)
-		return d > 0
-	}), " ")
 }
 
 // after describes a duration, unless it is too short to matter.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -153,7 +154,7 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 		"a hang and an error":   {givenUp("no result within 2s"), givenUp("HTTP status 404"), 2},
 		"two statuses":          {givenUp("exit status 1"), givenUp("exit status 2"), 2},
 		"one status":            {givenUp("exit status 1"), givenUp("exit status 1"), 1},
-		"durations of a caller": {givenUp("lost a (not renewed for 900ms)"), givenUp("lost a (not renewed for 1m2.5s)"), 1},
+		"two time limits":       {givenUp("no result within 2s"), givenUp("no result within 5s"), 2},
 		"durations of the node": {lost("partitioned", time.Second), lost("partitioned", 950*time.Millisecond), 1},
 		"two reasons":           {lost("partitioned", time.Second), lost("expired", time.Second), 2},
 		"two long leases":       {ended("1"), ended("2"), 2},
@@ -264,7 +265,7 @@ func TestHistoryListsEachHolderOnceAndKeepsReadersApart(t *testing.T) {
 		{Kind: dmutex.EventLeaseEnded, Lock: "w", RequestID: "b1", Node: "b", Reason: "forced", By: "ann"},
 		{Kind: dmutex.EventHolderUnreachable, Lock: "v", RequestID: "b2", Node: "b", Host: "web", Held: time.Minute},
 		{Kind: dmutex.EventAcquired, Lock: "job", RequestID: "a3"},
-		{Kind: dmutex.EventReleased, Lock: "job", RequestID: "a3", Detail: "the job failed: exit status 1"},
+		{Kind: dmutex.EventReleased, Lock: "job", RequestID: "a3", Detail: "the job failed: exit status 1", Job: "failed"},
 		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, RequestID: "1", Label: "first"},
 		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, RequestID: "2", Label: "second"},
 		{Kind: dmutex.EventReleased, Lock: "y", Shared: true, RequestID: "1"},
@@ -303,5 +304,20 @@ x is held by c (c:80), fencing token 7, acquired 1h0m0s earlier`
 	}
 	if !slices.Equal(summaries, wantSummaries) {
 		t.Errorf("got the summaries %q, want %q", summaries, wantSummaries)
+	}
+}
+
+// A caller describes the end of its work in its own words, which must not pass for a job's result.
+func TestHistoryTakesNoResultFromADetail(t *testing.T) {
+	for _, detail := range []string{"the job failed: exit status 1", "the job succeeded"} {
+		for _, kind := range []dmutex.EventKind{dmutex.EventReleased, dmutex.EventLeaseEnded} {
+			h := &History{self: "a"}
+			h.record(dmutex.Event{Time: time.Now(), Kind: kind, Lock: "x", Node: "b", Host: "b", RequestID: "1", Reason: "released", Detail: detail})
+			got := h.LastHour()
+			hasJob := slices.ContainsFunc(got.Spans, func(s wire.Span) bool { return s.Job != "" })
+			if e := got.Entries[0]; e.Summary != "x released by b" || e.Warning || hasJob {
+				t.Errorf("%s with the detail %q: got %+v", kind, detail, got)
+			}
+		}
 	}
 }

@@ -2,7 +2,6 @@ package history
 
 import (
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -89,7 +88,7 @@ func (t *timeline) lease(e *dmutex.Event) {
 			RequestID: e.RequestID,
 			Shared:    e.Shared,
 			Slot:      e.Slot,
-			Job:       jobResult(e),
+			Job:       e.Job,
 		},
 	}
 	switch e.Kind {
@@ -100,16 +99,6 @@ func (t *timeline) lease(e *dmutex.Event) {
 	default:
 	}
 	t.add(s, e.Time)
-}
-
-// jobResult returns the result of the job that ran under an event's lease, if there is one.
-func jobResult(e *dmutex.Event) status.JobState {
-	for _, state := range []status.JobState{status.JobSucceeded, status.JobFailed} {
-		if strings.HasPrefix(e.Detail, wire.FinishRequest{State: state}.String()) {
-			return state
-		}
-	}
-	return ""
 }
 
 // omitted records that the node has omitted events about holders. Any lease may have ended unseen.

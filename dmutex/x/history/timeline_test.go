@@ -2,7 +2,6 @@ package history
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -119,7 +118,7 @@ func TestTimelineAdmitsWhatItHasMissed(t *testing.T) {
 		tl.sample(n, time.Now())
 		tl.lease(&dmutex.Event{
 			Kind: dmutex.EventLeaseEnded, Time: time.Now(), Lock: "job", Host: "b", RequestID: "2", Held: 5 * time.Minute,
-			Reason: "released", Detail: wire.ResultOf(io.EOF, time.Now()).String(),
+			Reason: "released", Job: status.JobFailed,
 		})
 		wantSpans(t, tl, "unknown 60-10", "unknown 10-now", "lease x a 190-now", "lease job b 5-0 released failed")
 		n.Membership.Role = status.RoleClient
