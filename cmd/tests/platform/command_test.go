@@ -58,6 +58,7 @@ var endings = []ending{
 }
 
 func TestDescendantsEndBeforeTheNextHolderStarts(t *testing.T) {
+	t.Parallel()
 	for _, e := range testsize.First(4, endings) {
 		t.Run(e.name, func(t *testing.T) {
 			if e.name == "pause-lock" && runtime.GOOS == "windows" {
