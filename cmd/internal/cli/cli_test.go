@@ -185,6 +185,7 @@ func documentedStatuses(t testing.TB) [][]string {
 
 // The manual lists all exit statuses, and names only existing commands.
 func TestExitStatusesAreDocumented(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	var statuses []string
 	var all strings.Builder
 	for _, row := range documentedStatuses(t) {

@@ -18,6 +18,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
@@ -84,6 +85,7 @@ func (cancel cancelOnWrite) Write(b []byte) (int, error) {
 }
 
 func TestOKToStopSucceedsOnlyAfterAnExplicitYes(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	const (
 		yes = `{"node":"a","ok_to_stop":true}`
 		no  = `{"node":"a","why_not_stop":"b is down","peers":{"a":"127.0.0.1:1","b":"127.0.0.1:2","c":"127.0.0.1:3"}}`

@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // codeStaleID makes a scripted agent refuse only the lease IDs that stand for a first lease.
@@ -45,6 +46,7 @@ func scriptedAgent(t *testing.T, refusal wire.Code, states ...status.Lock) strin
 }
 
 func TestUnlockReportsTheResultOfAHandoff(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	heldBy := func(host, request, lease string) status.Lock {
 		caller := status.Caller{Host: host, RequestID: "n.1.2." + request}
 		holder := status.Holder{Caller: caller, LeaseID: caller.RequestID + "." + lease, Holds: true, Confirmed: lease != "0"}
