@@ -13,7 +13,7 @@ func (c *cluster) contenders(nodes ...string) (all []contender) {
 	c.tb.Helper()
 	for i, name := range nodes {
 		host := string(rune('0' + i))
-		all = append(all, contender{name, host, c.lockWith(name, "L", CallOptions{Host: host, Resumable: true})})
+		all = append(all, contender{name, host, c.lockWith(name, lockL, CallOptions{Host: host, Resumable: true})})
 		c.run(10 * Millisecond)
 	}
 	c.mustAcquire(all[0].node, all[0].call)
@@ -23,7 +23,7 @@ func (c *cluster) contenders(nodes ...string) (all []contender) {
 // act repeats an action on the node a until it gets a reply, and reports whether it is done.
 func (c *cluster) act(a Action) bool {
 	c.tb.Helper()
-	a.Lock = "L"
+	a.Lock = lockL
 	if a.Time == 0 {
 		a.Time = c.nodes["a"].Timestamp(c.clock("a"))
 	}
@@ -158,7 +158,7 @@ func TestR69_LaterPromotionWins(t *testing.T) {
 		earlier.Time = c.nodes["a"].Timestamp(c.clock("a"))
 		c.mustAct(earlier)
 		c.mustAct(c.promotion(all[2]))
-		earlier.Lock = "L"
+		earlier.Lock = lockL
 		c.nodes["a"].Act(c.clock("a"), 1, &earlier) // A late duplicate.
 		c.collect("a")
 		c.run(10 * Millisecond)
@@ -185,7 +185,7 @@ func TestR69_ConfirmationNeedsTheMembers(t *testing.T) {
 	all := c.contenders("a", "b", "x")
 	c.filter = func(m *Message) verdict { return when(m.Type == MsgRequest && m.To == "c", hold) }
 	a := c.promotion(all[2])
-	a.Lock = "L"
+	a.Lock = lockL
 	a.Time = c.nodes["a"].Timestamp(c.clock("a"))
 	for range 4 {
 		c.nodes["a"].Act(c.clock("a"), 1, &a)

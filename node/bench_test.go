@@ -57,7 +57,7 @@ func BenchmarkLockUnlock(b *testing.B) {
 			for b.Loop() {
 				call++
 				clear(n.cache.streaks) // Prevent the lock from being cached.
-				n.Lock(l.now, call, "L", CallOptions{})
+				n.Lock(l.now, call, lockL, CallOptions{})
 				l.settle(n)
 				if !n.Unlock(l.now, call) {
 					b.Fatal("the lock was not held")

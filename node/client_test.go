@@ -15,7 +15,7 @@ func TestR35_ClientCannotActOnOtherNodes(t *testing.T) {
 		force := c.stepDown(all[0], "")
 		force.Kind = ActionForce
 		for _, a := range []Action{force, c.stepDown(all[0], ""), c.promotion(all[2])} {
-			a.Lock, a.Time = "L", c.nodes["y"].Timestamp(c.clock("y"))
+			a.Lock, a.Time = lockL, c.nodes["y"].Timestamp(c.clock("y"))
 			c.nodes["y"].Act(c.clock("y"), 1, &a)
 			c.collect("y")
 			c.run(oneT / 2)
@@ -45,7 +45,7 @@ func TestR35_OnlyTheRoleDecidesWhoMayAct(t *testing.T) {
 				c.PersistentState = voterState("b", configuration(1, "abc"))
 			}
 		})
-		force := Message{Type: MsgAction, Action: ActionForce, Lock: "L", Holder: "b", ID: RequestID{s.n.inc, 9}, Directory: test.directory}
+		force := Message{Type: MsgAction, Action: ActionForce, Lock: lockL, Holder: "b", ID: RequestID{s.n.inc, 9}, Directory: test.directory}
 		if got := len(to(s.ask(test.name, force), test.name, MsgActionReply)); got != test.wantReplies {
 			t.Errorf("%s: got %d replies, want %d", test.role, got, test.wantReplies)
 		}
@@ -68,8 +68,8 @@ func TestR35_ActionNeedsTheNameOfItsNode(t *testing.T) {
 func TestR36_ClientsCannotUseUpTheLimitsOfMembers(t *testing.T) {
 	s := newMember(t, nil)
 	inspect := Message{Type: MsgInspect, Round: 1}
-	force := Message{Type: MsgAction, Action: ActionForce, Lock: "L", Holder: "b", ID: RequestID{s.n.inc, 9}}
-	relayed := Message{Type: MsgRelayed, Lock: "L", Origin: "y"}
+	force := Message{Type: MsgAction, Action: ActionForce, Lock: lockL, Holder: "b", ID: RequestID{s.n.inc, 9}}
+	relayed := Message{Type: MsgRelayed, Lock: lockL, Origin: "y"}
 	for i := range 2 * totalRateFactor {
 		s.incs["x"] = Incarnation{Start: int64(10 + i), Random: 1}
 		if i > 0 { // The first incarnation has no session.
@@ -97,7 +97,7 @@ func floods() []flood {
 	plain := func(i int) string { return fmt.Sprint(i) }
 	return []flood{
 		{"locks", 1, 1, plain, 2},
-		{"shares", 1, 1, func(i int) string { return LockName{"S", RoleShare, 1 + i}.Encode() }, 2},
+		{"shares", 1, 1, func(i int) string { return LockName{lockS, RoleShare, 1 + i}.Encode() }, 2},
 		{"slots", 1, 1, func(i int) string { return slotName(fmt.Sprint(i/MaxSlots), 1+i%MaxSlots) }, 2},
 		{"turns", 1, 1, func(i int) string { return LockName{fmt.Sprint(i), RoleQueue, 0}.Encode() }, 2},
 		{"incarnations", 1, 20, plain, 2 * callsPerClient},
@@ -129,7 +129,7 @@ func TestR32_ClientThatClaimsToHoldIsBounded(t *testing.T) {
 		}
 		s.one(s.request("a", 1, 1), "a", MsgGrant)
 		if f.names == 1 {
-			s.one(s.ask("y", Message{Type: MsgRequest, Lock: "M", ID: RequestID{Counter: 1}}), "y", MsgGrant)
+			s.one(s.ask("y", Message{Type: MsgRequest, Lock: lockM, ID: RequestID{Counter: 1}}), "y", MsgGrant)
 		}
 		s.wait(s.n.timing.sessionTimeout)
 		s.one(s.request("x0", 999, 1), "x0", MsgGrant) // The room returns when the sessions end.
@@ -183,19 +183,19 @@ func TestR32_WatchesOfAllClientsHaveALimit(t *testing.T) {
 		t.Errorf("%d locks are watched, want %d", got, maxWatchers)
 	}
 	s.keepAlive("a")
-	s.one(s.ask("a", Message{Type: MsgWatch, Lock: "L"}), "a", MsgWatchReply)
+	s.one(s.ask("a", Message{Type: MsgWatch, Lock: lockL}), "a", MsgWatchReply)
 }
 
 func TestR32_SharesOfOneLockHaveALimitForClients(t *testing.T) {
 	s := newMember(t, nil)
 	share := func(i int) Message {
-		return Message{Type: MsgRequest, Lock: LockName{"L", RoleShare, 1 + i%MaxShares}.Encode(), ID: RequestID{s.inc("x"), 1}, Holding: true}
+		return Message{Type: MsgRequest, Lock: LockName{lockL, RoleShare, 1 + i%MaxShares}.Encode(), ID: RequestID{s.inc("x"), 1}, Holding: true}
 	}
 	for i := range 3 * maxRequestsPerLock {
 		s.n.Step(s.now, s.fill(fmt.Sprint("x", i/MaxShares), share(i)))
 		s.n.TakeOutput()
 	}
-	if got := s.n.requestsFor("L"); got != 2*maxRequestsPerLock {
+	if got := s.n.requestsFor(lockL); got != 2*maxRequestsPerLock {
 		t.Errorf("the lock has %d requests, want %d", got, 2*maxRequestsPerLock)
 	}
 }

@@ -47,7 +47,7 @@ func TestR31_TimestampsHaveARange(t *testing.T) {
 		s := newMember(t, nil)
 		clock := s.n.clock
 		s.events = nil
-		m.Type, m.Lock, m.ID.Counter = MsgRequest, "L", 1
+		m.Type, m.Lock, m.ID.Counter = MsgRequest, lockL, 1
 		if out := s.ask("x", m); len(out) > 0 || s.n.clock != clock {
 			t.Errorf("%+v: want it dropped, got %v", m, shows(out))
 		}
@@ -73,7 +73,7 @@ func (c *cluster) turns(d Duration) map[string]int {
 				delete(calls, name)
 			}
 			if _, waits := calls[name]; !waits {
-				calls[name] = c.lock(name, "L")
+				calls[name] = c.lock(name, lockL)
 			}
 		}
 	}
@@ -97,7 +97,7 @@ func (c *cluster) mustTakeTurns(what string) {
 func TestR31_OneMessageStopsNoClock(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	c := readyCluster(t, 7, nil)
-	c.forge(Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Timestamp: MaxTimestamp, RequestTime: MaxTimestamp})
+	c.forge(Message{Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: 1}, Timestamp: MaxTimestamp, RequestTime: MaxTimestamp})
 	c.mustTakeTurns("after a request at 2^62")
 	for name, n := range c.nodes {
 		if ahead := Duration(int64(n.clock) - int64(c.now)); ahead > year+oneT {
@@ -140,12 +140,12 @@ func TestR31_NewClientsWaitTheirTurn(t *testing.T) {
 		c.now, c.walls = Instant(50*year), map[string]int64{"x": -int64(behind), "y": -int64(behind)}
 		c.run(3 * oneT)
 		c.start("x")
-		held := c.lock("x", "L")
+		held := c.lock("x", lockL)
 		c.run(oneT / 10)
-		waits, others := c.lock("a", "L"), 0
+		waits, others := c.lock("a", lockL), 0
 		for name, next := "x", "y"; c.event("a", EventAcquired, waits) == nil && others < 20; name, next = next, name {
 			c.start(next)
-			call := c.lock(next, "L")
+			call := c.lock(next, lockL)
 			c.run(oneT / 20)
 			c.unlock(name, held)
 			c.run(oneT / 20)

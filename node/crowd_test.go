@@ -39,7 +39,6 @@ func newCrowd(tb testing.TB, locks int) *crowd {
 
 func (c *crowd) config(name string) Config {
 	cfg := testConfig(name, letters(7))
-	cfg.NoRotation = false
 	cfg.Incarnation.Start = int64(c.now)
 	return cfg
 }

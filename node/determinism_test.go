@@ -13,7 +13,7 @@ func trace(t *testing.T, seed uint64) (sum uint64, messages, events int) {
 	t.Helper()
 	h := fnv.New64a()
 	rng := rand.New(rand.NewPCG(seed, 2))
-	c := newCluster(t, 5, func(cfg *Config) { cfg.NoRotation = false })
+	c := newCluster(t, 5, nil)
 	c.filter = func(m *Message) verdict {
 		messages++
 		fmt.Fprintf(h, "%+v\n", *m)

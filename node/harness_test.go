@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/treequorum/dmutex/quorum"
+
 	"github.com/treequorum/dmutex/node/value"
 )
 
@@ -101,10 +103,22 @@ func readyCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	return c
 }
 
-// testConfig returns a configuration in which every lock has the same root.
+// These are the locks L, M and S of the tests, for clusters of up to ten members.
+var lockL, lockM, lockS = unrotated("L", 2520), unrotated("M", 2520), unrotated("S", 2520)
+
+// unrotated returns a lock name that starts with prefix, and whose quorum tree is not rotated if the
+// number of members divides period. The root is then the member in the middle, by their names.
+func unrotated(prefix any, period int) string {
+	for i := 0; ; i++ {
+		if name := fmt.Sprint(prefix, "-", i); quorum.Rotation(name, period) == 0 {
+			return name
+		}
+	}
+}
+
 func testConfig(name string, members []string) Config {
 	return Config{
-		Name: name, Members: members, Cluster: "test", LeaseTTL: testTTL, Drift: testDrift, NoRotation: true,
+		Name: name, Members: members, Cluster: "test", LeaseTTL: testTTL, Drift: testDrift,
 		Incarnation: Incarnation{Start: 1, Random: 7},
 	}
 }

@@ -348,17 +348,17 @@ func checkRequest(n *Node, r *request) error {
 func TestInvariantsAreChecked(t *testing.T) {
 	breaks := map[string]func(n *Node){
 		"timer":    func(n *Node) { n.timers.heap[0].pos = 9 },
-		"grant":    func(n *Node) { l := n.locks["L"]; l.queue = append(l.queue, l.grants[0]) },
-		"order":    func(n *Node) { l := n.locks["L"]; slices.Reverse(l.queue) },
-		"session":  func(n *Node) { delete(n.sessions, n.locks["L"].grants[0].session.key) },
-		"entries":  func(n *Node) { delete(n.locks["L"].grants[0].session.requests, "L") },
+		"grant":    func(n *Node) { l := n.locks[lockL]; l.queue = append(l.queue, l.grants[0]) },
+		"order":    func(n *Node) { l := n.locks[lockL]; slices.Reverse(l.queue) },
+		"session":  func(n *Node) { delete(n.sessions, n.locks[lockL].grants[0].session.key) },
+		"entries":  func(n *Node) { delete(n.locks[lockL].grants[0].session.requests, lockL) },
 		"wishes":   func(n *Node) { n.majorityRequests++ },
 		"marks":    func(n *Node) { n.highWater.base = n.highWater.highest + 1 },
 		"position": func(n *Node) { n.requests[0].index = 3 },
 		"lease":    func(n *Node) { n.requests[0].state = requestHolding },
 		"calls":    func(n *Node) { n.callers.byID[99] = &caller{} },
 		"peers":    func(n *Node) { n.peers[0].id = 7 },
-		"names":    func(n *Node) { n.localNames.add(LockName{"L", RoleSlot, 2}) },
+		"names":    func(n *Node) { n.localNames.add(LockName{lockL, RoleSlot, 2}) },
 		"slots":    func(n *Node) { n.semaphores.waiting[99] = new(semaphoreCall) },
 		"inbox":    func(n *Node) { n.inbox = append(n.inbox, Message{}) },
 	}

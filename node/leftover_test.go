@@ -88,12 +88,12 @@ func TestR8_LostReleasesAreFound(t *testing.T) {
 					c := readyCluster(t, 3, nil)
 					c.start("client")
 					for range tt.rivals {
-						c.lockWith("c", "L", tt.opt)
+						c.lockWith("c", lockL, tt.opt)
 					}
 					c.run(oneT)
 					opt := tt.opt
 					opt.Resumable = true
-					call := c.lockWith(name, "L", opt)
+					call := c.lockWith(name, lockL, opt)
 					c.run(oneT)
 					c.loseReleases(func() { end(c, name, call) })
 					c.run(oneT / 2)
@@ -129,22 +129,22 @@ func TestR8_WaiterElsewhereHidesNoLostRelease(t *testing.T) {
 				}
 				return pass
 			}
-			c.lock("client", "L")
+			c.lock("client", lockL)
 			c.run(oneT / 4)
 			c.filter = nil
 		},
 		"the member restarts": func(c *cluster) {
-			c.lock("client", "L")
+			c.lock("client", lockL)
 			c.run(oneT)
 			c.crash("a")
 			c.run(oneT)
 			c.start("a")
 		},
-		"the member is not asked": func(c *cluster) { c.lock("client", "L") },
+		"the member is not asked": func(c *cluster) { c.lock("client", lockL) },
 	} {
 		c := readyCluster(t, 3, nil)
 		c.start("client")
-		c.lock("b", "L")
+		c.lock("b", lockL)
 		c.run(oneT)
 		forget(c)
 		c.run(4 * oneT)
@@ -181,7 +181,7 @@ func TestR32_LostReleasesFailNoCall(t *testing.T) {
 		c.end("b", calls[0])
 		c.end("b", calls[1])
 	})
-	call := c.lock("b", "L")
+	call := c.lock("b", lockL)
 	c.run(oneT / 2)
 	c.mustAcquire("b", call)
 }
@@ -197,8 +197,8 @@ func TestR8_RefusedRequestsHideNoLostRelease(t *testing.T) {
 			c.end(name, calls[0])
 			c.end(name, calls[1])
 		})
-		first := c.lockWith(name, "L", CallOptions{LongHold: true})
-		second := c.lockWith(name, "M", CallOptions{LongHold: true})
+		first := c.lockWith(name, lockL, CallOptions{LongHold: true})
+		second := c.lockWith(name, lockM, CallOptions{LongHold: true})
 		c.run(10 * oneT)
 		c.mustAcquire(name, first)
 		c.mustAcquire(name, second)
@@ -209,10 +209,10 @@ func TestR8_RefusedRequestsHideNoLostRelease(t *testing.T) {
 func TestR32_TooManyRequestsFailACall(t *testing.T) {
 	c := readyCluster(t, 3, func(c *Config) { c.Limits.Calls = 2 })
 	for _, name := range []string{"a", "a", "c"} {
-		c.lockWith(name, "L", CallOptions{Limit: 3})
+		c.lockWith(name, lockL, CallOptions{Limit: 3})
 		c.run(oneT)
 	}
-	call := c.lockWith("b", "L", CallOptions{Limit: 3})
+	call := c.lockWith("b", lockL, CallOptions{Limit: 3})
 	c.run(oneT)
 	if e := c.event("b", EventFailed, call); e == nil || e.Failure != FailOverloaded {
 		t.Errorf("got %+v, want FailOverloaded", e)

@@ -31,7 +31,7 @@ func TestR2_QueueIsOrderedByHoldingTimestampName(t *testing.T) {
 	s.request("w", 1, 20)
 	s.request("y", 1, 20)
 	s.request("z", 1, 10)
-	s.ask("v", Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, RequestTime: 40, Holding: true})
+	s.ask("v", Message{Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: 1}, RequestTime: 40, Holding: true})
 	var got []string
 	for holder := "x"; holder != ""; {
 		s.release(holder, 1)
@@ -74,7 +74,7 @@ func TestR2_NewRequestIsGrantedAtOnceWhenAllWaitersAreSuspected(t *testing.T) {
 	if got := s.n.Status(s.now).Queued; got != 1 {
 		t.Errorf("%d requests are queued, want that of y", got)
 	}
-	if list := s.n.Report(s.now, "L", "").List; len(list) != 1 || list[0].Granted != 0 || list[0].Queued != 1 {
+	if list := s.n.Report(s.now, lockL, "").List; len(list) != 1 || list[0].Granted != 0 || list[0].Queued != 1 {
 		t.Errorf("the report has %+v, want one lock without a grant and with one waiter", list)
 	}
 	s.one(s.request("z", 1, 30), "z", MsgGrant)
@@ -102,7 +102,7 @@ func TestR2_QueuedRequestIsPromotedWhenItHolds(t *testing.T) {
 	s.request("x", 1, 1)
 	s.request("y", 1, 20)
 	s.request("z", 1, 30)
-	s.ask("z", Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, RequestTime: 30, Holding: true})
+	s.ask("z", Message{Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: 1}, RequestTime: 30, Holding: true})
 	s.one(s.release("x", 1), "z", MsgGrant)
 }
 
@@ -122,7 +122,7 @@ func TestR3_EndedAndLowerIDsAreIgnored(t *testing.T) {
 	}
 	// An ID must carry the incarnation of its sender.
 	other := RequestID{Incarnation: Incarnation{Start: 77}, Counter: 1}
-	if out := s.ask("y", Message{Type: MsgRequest, Lock: "L", ID: other, RequestTime: 1}); len(out) > 0 {
+	if out := s.ask("y", Message{Type: MsgRequest, Lock: lockL, ID: other, RequestTime: 1}); len(out) > 0 {
 		t.Errorf("an id of another incarnation: want silence, got %v", shows(out))
 	}
 }
@@ -177,7 +177,7 @@ func TestR4_RepeatedRequestGetsTheSameAnswer(t *testing.T) {
 	if again := s.one(s.request("x", 1, 10), "x", MsgGrant); again.Number != first.Number {
 		t.Errorf("want grant number %d again, got %d", first.Number, again.Number)
 	}
-	holding := Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, RequestTime: 30, Holding: true}
+	holding := Message{Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: 1}, RequestTime: 30, Holding: true}
 	s.request("y", 1, 20)
 	s.ask("z", holding)
 	// A late duplicate of a Request from before z held the lock must not cost z its place.
@@ -201,7 +201,7 @@ func TestR5_LaterIDEndsTheEarlierOne(t *testing.T) {
 	s.one(out, "x", MsgGrant)
 	s.request("y", 3, 25) // A queued request is superseded too.
 	s.one(s.release("x", 2), "y", MsgGrant)
-	if q := len(s.n.locks["L"].queue); q != 0 {
+	if q := len(s.n.locks[lockL].queue); q != 0 {
 		t.Errorf("want nobody left in the queue, got %d", q)
 	}
 }
@@ -235,7 +235,7 @@ func TestR6_InquireWhileALowerTimestampWaits(t *testing.T) {
 func TestR7_YieldCountsOnlyWithTheCurrentNumber(t *testing.T) {
 	s := newMember(t, nil)
 	yield := func(number uint64) []Message {
-		return s.ask("x", Message{Type: MsgYield, Lock: "L", ID: RequestID{Counter: 1}, Number: number})
+		return s.ask("x", Message{Type: MsgYield, Lock: lockL, ID: RequestID{Counter: 1}, Number: number})
 	}
 	first := s.one(s.request("x", 1, 20), "x", MsgGrant)
 	s.request("y", 1, 10)
@@ -262,11 +262,11 @@ func TestR8_ReleaseEndsItsIDAndNoOther(t *testing.T) {
 		t.Errorf("Release of an earlier id: want silence, got %v", shows(out))
 	}
 	s.release("y", 1) // y is queued.
-	out := s.ask("x", Message{Type: MsgRelease, Lock: "L", ID: RequestID{Counter: 2}, Number: 77})
+	out := s.ask("x", Message{Type: MsgRelease, Lock: lockL, ID: RequestID{Counter: 2}, Number: 77})
 	s.one(out, "z", MsgGrant)
 	s.none(out, "y", MsgGrant)
 	foreign := RequestID{Incarnation: Incarnation{Start: 1, Random: 1}, Counter: 1}
-	if out := s.ask("z", Message{Type: MsgRelease, Lock: "L", ID: foreign}); len(out) > 0 || s.n.locks["L"] == nil {
+	if out := s.ask("z", Message{Type: MsgRelease, Lock: lockL, ID: foreign}); len(out) > 0 || s.n.locks[lockL] == nil {
 		t.Errorf("Release of an id of another incarnation: want no effect, got %v", shows(out))
 	}
 }
@@ -307,7 +307,7 @@ func TestR9_OnlyTheReplyEndedFreesTheGrant(t *testing.T) {
 		s.none(s.wait(s.n.timing.retry), "y", MsgGrant)
 		s.keepAlive("x", "y")
 	}
-	reply := Message{Type: MsgValidateReply, Lock: "L", ID: RequestID{Counter: 1}, RequestTime: 10, Number: granted.Number, State: StateWaiting}
+	reply := Message{Type: MsgValidateReply, Lock: lockL, ID: RequestID{Counter: 1}, RequestTime: 10, Number: granted.Number, State: StateWaiting}
 	s.none(s.ask("x", reply), "y", MsgGrant)
 	if m := s.one(s.request("y", 1, 20), "y", MsgQueued); m.OwnerHolds {
 		t.Error("want Queued that does not say that the owner holds")
@@ -333,7 +333,7 @@ func TestR7_YieldIsAnsweredWithTheNewOwner(t *testing.T) {
 	granted := s.one(s.request("x", 1, 30), "x", MsgGrant)
 	s.one(s.request("y", 1, 20), "x", MsgInquire)
 	s.request("z", 1, 10)
-	out := s.ask("x", Message{Type: MsgYield, Lock: "L", ID: granted.ID, Number: granted.Number})
+	out := s.ask("x", Message{Type: MsgYield, Lock: lockL, ID: granted.ID, Number: granted.Number})
 	if m := s.one(out, "x", MsgQueued); m.Owner != "z" || m.Ahead != 2 {
 		t.Errorf("x hears of %q and %d before it, want z and 2", m.Owner, m.Ahead)
 	}

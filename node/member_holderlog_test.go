@@ -52,7 +52,7 @@ func longLeaseCluster(t *testing.T, members int, opt CallOptions) (*cluster, Cal
 	c.start("x")
 	c.run(oneT / 10)
 	opt.Label = "job"
-	call := c.lockWith("x", "L", opt)
+	call := c.lockWith("x", lockL, opt)
 	c.run(LongLeaseAge + oneT/10)
 	c.mustLog("+job", letters(members)...)
 	return c, call
@@ -82,9 +82,9 @@ func TestR63_EveryMemberLogsALongLeaseOfAnyKind(t *testing.T) {
 
 func TestR63_ShortLeasesAreNotLogged(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	call := c.lock("a", "L")
+	call := c.lock("a", lockL)
 	for range 5 { // One request serves all of these callers.
-		next := c.lock("a", "L")
+		next := c.lock("a", lockL)
 		c.run(LongLeaseAge * 9 / 10)
 		c.unlock("a", call)
 		call = next
@@ -94,7 +94,7 @@ func TestR63_ShortLeasesAreNotLogged(t *testing.T) {
 
 func TestR63_LocalSuccessorOfALongLeaseIsLogged(t *testing.T) {
 	c, first := longLeaseCluster(t, 3, CallOptions{})
-	c.lockWith("x", "L", CallOptions{Label: "next"})
+	c.lockWith("x", lockL, CallOptions{Label: "next"})
 	c.unlock("x", first)
 	c.run(LongLeaseAge + oneT/10)
 	c.mustLog("+job released +next", letters(3)...)
@@ -102,7 +102,7 @@ func TestR63_LocalSuccessorOfALongLeaseIsLogged(t *testing.T) {
 
 func TestR63_AnnouncementIsRepeatedUntilItIsConfirmed(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	c.lockWith("a", "L", CallOptions{Label: "job"})
+	c.lockWith("a", lockL, CallOptions{Label: "job"})
 	c.filter = func(m *Message) verdict { return when(m.Announcement.Long, drop) }
 	c.run(LongLeaseAge + oneT)
 	c.mustLog("", "b", "c")
@@ -201,7 +201,7 @@ func TestR70_LostReleaseHasAnUnknownOutcome(t *testing.T) {
 
 func TestR70_ReleaseCarriesTheLoss(t *testing.T) {
 	c, call := longLeaseCluster(t, 3, CallOptions{})
-	c.mustAct(Action{Kind: ActionForce, Lock: "L", Node: "x", ID: c.event("x", EventAcquired, call).ID, Operator: "ann"})
+	c.mustAct(Action{Kind: ActionForce, Lock: lockL, Node: "x", ID: c.event("x", EventAcquired, call).ID, Operator: "ann"})
 	if got := c.lastLogged("b", EventLeaseEnded).Outcome; got != (Outcome{Reason: "forced", Detail: "ann"}) {
 		t.Errorf("got %+v", got)
 	}
@@ -214,9 +214,9 @@ func TestR70_ReleaseCarriesTheLoss(t *testing.T) {
 
 func TestR70_PromotedSuccessorCarriesTheOutcome(t *testing.T) {
 	c, call := longLeaseCluster(t, 3, CallOptions{})
-	c.lockWith("x", "L", CallOptions{Host: "web", Label: "next"})
+	c.lockWith("x", lockL, CallOptions{Host: "web", Label: "next"})
 	id := c.event("x", EventAcquired, call).ID
-	c.mustAct(Action{Kind: ActionPromote, Lock: "L", Node: "x", ID: id, Successor: "web", Time: c.nodes["a"].Timestamp(c.clock("a"))})
+	c.mustAct(Action{Kind: ActionPromote, Lock: lockL, Node: "x", ID: id, Successor: "web", Time: c.nodes["a"].Timestamp(c.clock("a"))})
 	c.unlock("x", call)
 	c.run(LongLeaseAge + oneT/10)
 	c.mustLog("+job released +next", letters(3)...)
@@ -229,7 +229,7 @@ func TestR70_CleanRestartOfAMemberRepeatsNoLine(t *testing.T) {
 	c.unlock("x", call)
 	c.run(oneT / 10)
 	c.mustLog("+job released", letters(3)...)
-	if len(leases) != 1 || leases[0].Lock != "L" || leases[0].Host != "x" || leases[0].Age < LongLeaseAge {
+	if len(leases) != 1 || leases[0].Lock != lockL || leases[0].Host != "x" || leases[0].Age < LongLeaseAge {
 		t.Errorf("the member lists %+v", leases)
 	}
 }
@@ -255,9 +255,9 @@ func TestR70_RoutineLeasesAreLimitedAndHideNoExpiry(t *testing.T) {
 // announcement.
 func TestR70_DelayedYieldDoesNotEndALease(t *testing.T) {
 	c, call := longLeaseCluster(t, 3, CallOptions{})
-	q := c.nodes["c"].locks["L"].grants[0]
+	q := c.nodes["c"].locks[lockL].grants[0]
 	x := c.nodes["x"]
-	x.sendToMember(x.peer("c"), &Message{Type: MsgYield, Lock: "L", ID: q.requestID(), Number: q.number})
+	x.sendToMember(x.peer("c"), &Message{Type: MsgYield, Lock: lockL, ID: q.requestID(), Number: q.number})
 	c.collect("x")
 	c.run(oneT)
 	c.unlock("x", call)
@@ -286,8 +286,8 @@ func TestR70_ListOfLongLeasesIsLimited(t *testing.T) {
 // A client chooses its incarnation, so its requests can have the IDs of another node's requests.
 func TestR70_AnotherNodeCannotReportOnALease(t *testing.T) {
 	for _, forged := range []Message{
-		{Type: MsgRelease, Lock: "L", Outcome: Outcome{Reason: "forged"}},
-		{Type: MsgRequest, Lock: "M", Holding: true, Announcement: Announcement{Long: true}},
+		{Type: MsgRelease, Lock: lockL, Outcome: Outcome{Reason: "forged"}},
+		{Type: MsgRequest, Lock: lockM, Holding: true, Announcement: Announcement{Long: true}},
 	} {
 		c, _ := longLeaseCluster(t, 3, CallOptions{})
 		c.lying = true

@@ -26,7 +26,7 @@ func newMutatedStartingVoter(t *testing.T, version uint64, bug string) *solo {
 func (s *solo) reclaim(version uint64, to Incarnation) bool {
 	s.tb.Helper()
 	out := s.ask("x", Message{
-		Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Holding: true, Reclaims: version, ToIncarnation: to,
+		Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: 1}, Holding: true, Reclaims: version, ToIncarnation: to,
 	})
 	return receivers(out, MsgGrant) == "x"
 }
@@ -34,7 +34,7 @@ func (s *solo) reclaim(version uint64, to Incarnation) bool {
 // reclaimWithVote reclaims a grant under the first version, together with a vote for the majority.
 func (s *solo) reclaimWithVote() {
 	s.tb.Helper()
-	s.ask("x", Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Holding: true, Reclaims: 1, ReclaimsVote: true})
+	s.ask("x", Message{Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: 1}, Holding: true, Reclaims: 1, ReclaimsVote: true})
 }
 
 func TestR13_LeasesSurviveTheCrashesOfAMajority(t *testing.T) {
@@ -45,7 +45,7 @@ func TestR13_LeasesSurviveTheCrashesOfAMajority(t *testing.T) {
 				c := durableCluster(t, 3)
 				c.start("x")
 				c.run(oneT)
-				call := c.holdWith(holder, "L", opt)
+				call := c.holdWith(holder, lockL, opt)
 				c.run(oneT)
 				for range 3 { // Each restart falls into the startup wait of the previous one.
 					c.crash("b")
@@ -53,7 +53,7 @@ func TestR13_LeasesSurviveTheCrashesOfAMajority(t *testing.T) {
 					c.run(oneT / 2)
 					c.start("b")
 					c.start("c")
-					c.lock("b", "L")
+					c.lock("b", lockL)
 					c.run(oneT / 2)
 				}
 				c.run(3 * oneT)

@@ -16,8 +16,8 @@ func TestR10_SessionEndsAfterSilence(t *testing.T) {
 	out := s.wait(1)
 	s.one(out, "y", MsgGrant)
 	// The member's own session and y's remain.
-	if len(s.n.locks["L"].queue) != 0 || len(s.n.sessions) != 2 {
-		t.Errorf("want x and w forgotten, got %d in the queue, %d sessions", len(s.n.locks["L"].queue), len(s.n.sessions))
+	if len(s.n.locks[lockL].queue) != 0 || len(s.n.sessions) != 2 {
+		t.Errorf("want x and w forgotten, got %d in the queue, %d sessions", len(s.n.locks[lockL].queue), len(s.n.sessions))
 	}
 	after := s.one(s.request("x", 1, 10), "x", MsgQueued)
 	if after.Session <= before.Session {
@@ -29,11 +29,11 @@ func TestR10_SessionEndsAfterSilence(t *testing.T) {
 func TestR10_EveryMessageToAMemberRenewsTheSession(t *testing.T) {
 	for _, m := range []Message{
 		{Type: MsgKeepAlive},
-		{Type: MsgRequest, Lock: "M", ID: RequestID{Counter: 2}, RequestTime: 3},
-		{Type: MsgYield, Lock: "M", ID: RequestID{Counter: 2}},
-		{Type: MsgRelease, Lock: "M", ID: RequestID{Counter: 2}},
-		{Type: MsgValidateReply, Lock: "M", ID: RequestID{Counter: 2}, State: StateWaiting},
-		{Type: MsgCommit, Lock: "M", ID: RequestID{Counter: 2}, Token: 1},
+		{Type: MsgRequest, Lock: lockM, ID: RequestID{Counter: 2}, RequestTime: 3},
+		{Type: MsgYield, Lock: lockM, ID: RequestID{Counter: 2}},
+		{Type: MsgRelease, Lock: lockM, ID: RequestID{Counter: 2}},
+		{Type: MsgValidateReply, Lock: lockM, ID: RequestID{Counter: 2}, State: StateWaiting},
+		{Type: MsgCommit, Lock: lockM, ID: RequestID{Counter: 2}, Token: 1},
 	} {
 		s := newMember(t, nil)
 		s.request("x", 1, 10)
@@ -41,7 +41,7 @@ func TestR10_EveryMessageToAMemberRenewsTheSession(t *testing.T) {
 		s.ask("x", m)
 		s.wait(s.n.timing.sessionTimeout - 1)
 		s.ask("x", Message{Type: MsgKeepAlive, Sent: 5}) // This message was sent long ago.
-		if s.n.locks["L"] == nil {
+		if s.n.locks[lockL] == nil {
 			t.Errorf("%v has not renewed the session", m.Type)
 		}
 	}
@@ -71,7 +71,7 @@ func TestR11_MemberDropsMessagesForAStaleIncarnation(t *testing.T) {
 	former := Incarnation{Start: 0, Random: 1}
 	s := newMember(t, nil)
 	granted := s.one(s.ask("x", Message{
-		Type: MsgRequest, ToIncarnation: former, Lock: "L", ID: RequestID{Counter: 1}, RequestTime: 10,
+		Type: MsgRequest, ToIncarnation: former, Lock: lockL, ID: RequestID{Counter: 1}, RequestTime: 10,
 	}), "x", MsgGrant)
 	s.request("y", 1, 5)
 	for _, m := range []Message{
@@ -81,8 +81,8 @@ func TestR11_MemberDropsMessagesForAStaleIncarnation(t *testing.T) {
 		{Type: MsgCommit, Token: 5000},
 		{Type: MsgGoodbye},
 	} {
-		m.Lock, m.ID.Counter, m.ToIncarnation = "L", 1, former
-		if out := s.ask("x", m); len(out) > 0 || s.n.locks["L"].grants[0].session.key.name != "x" {
+		m.Lock, m.ID.Counter, m.ToIncarnation = lockL, 1, former
+		if out := s.ask("x", m); len(out) > 0 || s.n.locks[lockL].grants[0].session.key.name != "x" {
 			t.Errorf("%v to a former incarnation: want no effect, got %v", m.Type, shows(out))
 		}
 	}
@@ -96,7 +96,7 @@ func TestR11_ReleaseToAnUnknownIncarnationCounts(t *testing.T) {
 	s := newMember(t, nil)
 	send := func(m Message) []Message {
 		m = s.fill("x", m)
-		m.ToIncarnation, m.Sent, m.Lock, m.ID = Incarnation{}, s.now, "L", RequestID{s.inc("x"), 1}
+		m.ToIncarnation, m.Sent, m.Lock, m.ID = Incarnation{}, s.now, lockL, RequestID{s.inc("x"), 1}
 		s.n.Step(s.now, m)
 		return s.take()
 	}
@@ -121,15 +121,15 @@ func TestR11_RequesterDropsStaleReplies(t *testing.T) {
 		return s
 	}
 	s := newIn()
-	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Session: 4})
+	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Session: 4})
 	if s.acquired(1) {
 		t.Error("a Grant of a former session counts")
 	}
-	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, FromIncarnation: Incarnation{Start: 1}})
+	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, FromIncarnation: Incarnation{Start: 1}})
 	if s.acquired(1) {
 		t.Error("a Grant of a former incarnation counts")
 	}
-	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, ToIncarnation: Incarnation{Start: 1}})
+	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, ToIncarnation: Incarnation{Start: 1}})
 	if s.acquired(1) {
 		t.Error("a Grant to another incarnation counts")
 	}
@@ -151,7 +151,7 @@ func TestR11_LateAnswersDoNotRenewOrAskBack(t *testing.T) {
 		s.lock(1, CallOptions{})
 		s.grant("a", 3)
 		inquire := header
-		inquire.Type, inquire.Lock, inquire.ID, inquire.Number = MsgInquire, "L", s.id(), 3
+		inquire.Type, inquire.Lock, inquire.ID, inquire.Number = MsgInquire, lockL, s.id(), 3
 		if out := s.answer("a", inquire); len(out) > 0 {
 			t.Errorf("Inquire of a former %s: want silence, got %v", name, shows(out))
 		}
@@ -230,7 +230,7 @@ func TestR12_LowerIncarnationIsAnotherRequester(t *testing.T) {
 	s.none(s.request("x", 1, 20), "x", MsgQueued)        // This could be a late message.
 	s.ask("x", Message{Type: MsgKeepAlive, Echo: s.now}) // Echo the member's first reply.
 	s.one(s.request("x", 1, 20), "x", MsgQueued)
-	s.one(s.ask("x", Message{Type: MsgRelease, FromIncarnation: former, Lock: "L", ID: RequestID{former, 7}}), "x", MsgGrant)
+	s.one(s.ask("x", Message{Type: MsgRelease, FromIncarnation: former, Lock: lockL, ID: RequestID{former, 7}}), "x", MsgGrant)
 	if s.keepAlive("x"); len(s.n.sessions) != 3 || len(to(s.all, "x", MsgKeepAliveAck)) != 1 {
 		t.Errorf("want two sessions of x beside the own one, got %d in all, and %v", len(s.n.sessions), shows(s.all))
 	}
@@ -250,7 +250,7 @@ func TestR12_NewIncarnationDoesNotVoidTheOlderOnesGrants(t *testing.T) {
 		s.keepAlive("x")
 	}
 	s.wait(9)
-	if g := s.n.locks["L"].grants[0]; g.session.key.inc != s.inc("x") {
+	if g := s.n.locks[lockL].grants[0]; g.session.key.inc != s.inc("x") {
 		t.Errorf("want the grant with the new incarnation after T(1+d), got %v", g.session.key)
 	}
 }
@@ -262,12 +262,12 @@ func TestR13_StartupWaitAfterTheStart(t *testing.T) {
 	check := func() {
 		t.Helper()
 		for _, holding := range []bool{false, true} {
-			m := s.one(s.ask("x", Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Holding: holding}), "x", MsgNotReady)
+			m := s.one(s.ask("x", Message{Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: 1}, Holding: holding}), "x", MsgNotReady)
 			if m.Reason != ReasonStarting || m.Vote != VoteNone {
 				t.Errorf("want NotReady, starting, without a vote, got %v, vote %v", m.Reason, m.Vote)
 			}
 		}
-		m := s.one(s.ask("x", Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Token: 1 << 40}), "x", MsgNotReady)
+		m := s.one(s.ask("x", Message{Type: MsgCommit, Lock: lockL, ID: RequestID{Counter: 1}, Token: 1 << 40}), "x", MsgNotReady)
 		if m.Reason != ReasonStarting {
 			t.Errorf("want Commit refused as starting, got %v", m.Reason)
 		}
@@ -400,10 +400,10 @@ func TestR15_GoodbyeEndsTheSession(t *testing.T) {
 // Shutdown releases all locks, and the node then sends nothing more.
 func TestR15_ShutdownSaysGoodbye(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	held := c.lock("a", "L")
+	held := c.lock("a", lockL)
 	c.run(5 * Millisecond)
 	c.mustAcquire("a", held)
-	waiting := c.lock("c", "L")
+	waiting := c.lock("c", lockL)
 	c.run(5 * Millisecond)
 	c.reset()
 	c.nodes["a"].Shutdown(c.clock("a"))
@@ -417,7 +417,7 @@ func TestR15_ShutdownSaysGoodbye(t *testing.T) {
 	c.run(5 * Millisecond)
 	c.mustAcquire("c", waiting)
 	c.reset()
-	late := c.lock("a", "L")
+	late := c.lock("a", lockL)
 	if e := c.event("a", EventFailed, late); e == nil || e.Failure != FailClosed {
 		t.Errorf("want a call after the shutdown to fail as closed, got %+v", e)
 	}
@@ -437,7 +437,7 @@ func TestR15_CleanStartsHaveNoLimit(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	for run := 1; run <= 10; run++ {
 		x := c.start("x")
-		call := c.lock("x", "L")
+		call := c.lock("x", lockL)
 		if took := until(c, "x", EventAcquired, call); took > oneT/8 {
 			t.Errorf("run %d: a free lock took %d ms (T = 1000 ms)", run, took/Millisecond)
 		}

@@ -12,12 +12,12 @@ func (s *solo) requestPart(name string, part LockName, time Timestamp) []Message
 	return s.ask(name, Message{Type: MsgRequest, Lock: part.Encode(), ID: RequestID{Counter: 1}, RequestTime: time})
 }
 
-func slotOfL(number int) LockName { return LockName{"L", RoleSlot, number} }
+func slotOfL(number int) LockName { return LockName{lockL, RoleSlot, number} }
 
 // forEachPair calls f with each pair of the names of a lock, and with whether they conflict.
 func forEachPair(t *testing.T, f func(t *testing.T, first, second LockName, conflicting bool)) {
 	t.Helper()
-	parts := []LockName{{Lock: "L"}, {"L", RoleShare, 1}, slotOfL(1), slotOfL(MaxSlots), {"L", RoleQueue, 0}}
+	parts := []LockName{{Lock: lockL}, {lockL, RoleShare, 1}, slotOfL(1), slotOfL(MaxSlots), {lockL, RoleQueue, 0}}
 	for _, first := range parts {
 		for _, second := range parts {
 			t.Run(fmt.Sprint(first, second), func(t *testing.T) { f(t, first, second, conflict(first.Encode(), second.Encode())) })
@@ -27,7 +27,7 @@ func forEachPair(t *testing.T, f func(t *testing.T, first, second LockName, conf
 
 func TestR1_OnlyConflictingRequestsWaitInquireAndValidate(t *testing.T) {
 	forEachPair(t, func(t *testing.T, first, second LockName, conflicting bool) {
-		if first.Conflicts(second) != conflicting || first.Conflicts(LockName{"M", second.Role, second.Number}) {
+		if first.Conflicts(second) != conflicting || first.Conflicts(LockName{lockM, second.Role, second.Number}) {
 			t.Errorf("Conflicts is wrong, want %v and false for another lock", conflicting)
 		}
 		s := newMember(t, nil)
@@ -148,7 +148,7 @@ func TestR9_ExclusiveGrantIsValidatedOnceForAllSlots(t *testing.T) {
 }
 
 func TestR59_SlotHasTheTreeOfItsLock(t *testing.T) {
-	n := readyCluster(t, 7, func(cfg *Config) { cfg.NoRotation = false }).nodes["a"]
+	n := readyCluster(t, 7, nil).nodes["a"]
 	for i := range 10 {
 		lock := fmt.Sprint("L", i)
 		want, _ := n.Tree(lock)

@@ -44,10 +44,10 @@ func (c *cluster) observe() *cluster {
 // All nodes report a request under the same ID, from its first Request to its Release.
 func TestObserveFollowsARequestByItsID(t *testing.T) {
 	c := readyCluster(t, 3, nil).observe()
-	first := c.lock("a", "L")
+	first := c.lock("a", lockL)
 	c.run(10 * Millisecond)
 	firstID := c.hold("a")
-	second := c.lock("b", "L")
+	second := c.lock("b", lockL)
 	c.run(10 * Millisecond)
 	secondID := c.hold("b")
 	c.unlock("a", first)
@@ -69,9 +69,9 @@ func TestObserveFollowsARequestByItsID(t *testing.T) {
 // lock is not a handoff.
 func TestAcquiredReportsTheHandoff(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	first := c.lock("a", "L")
+	first := c.lock("a", lockL)
 	c.run(10 * Millisecond)
-	second := c.lock("b", "L")
+	second := c.lock("b", lockL)
 	c.run(10 * Millisecond)
 	if e := c.event("a", EventAcquired, first); e == nil || e.HandedOff || e.Grants < 2 {
 		t.Errorf("a free lock: %+v", e)
@@ -86,7 +86,7 @@ func TestAcquiredReportsTheHandoff(t *testing.T) {
 
 func TestObserveIsOffByDefault(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	call := c.lock("a", "L")
+	call := c.lock("a", lockL)
 	c.run(10 * Millisecond)
 	c.unlock("a", call)
 	c.run(10 * Millisecond)
@@ -106,13 +106,13 @@ func TestObserveEndsOfRequests(t *testing.T) {
 	c.start("y")
 	c.observe()
 	c.run(oneT)
-	vanishes := c.lock("x", "L")
+	vanishes := c.lock("x", lockL)
 	c.run(10 * Millisecond)
 	c.mustAcquire("x", vanishes)
 	vanished := c.hold("x")
 	c.crash("x")
 	c.run(2 * oneT)
-	leaves := c.lock("y", "L")
+	leaves := c.lock("y", lockL)
 	c.run(10 * Millisecond)
 	c.mustAcquire("y", leaves)
 	left := c.hold("y")
@@ -136,7 +136,7 @@ func TestObserveLinksAReissuedRequestToItsPredecessor(t *testing.T) {
 	c := readyCluster(t, 3, nil).observe()
 	c.filter = func(*Message) verdict { return drop }
 	c.run(2 * oneT) // All nodes are partitioned from each other.
-	c.lock("a", "L")
+	c.lock("a", lockL)
 	first := c.hold("a")
 	c.run(oneT)
 	c.filter = nil

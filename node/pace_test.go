@@ -22,7 +22,7 @@ func startedCluster(t *testing.T, members int, ttl Duration) *cluster {
 func (c *cluster) timeToAcquire(name string, opt CallOptions) Duration {
 	c.tb.Helper()
 	began := c.now
-	call := c.lockWith(name, "L", opt)
+	call := c.lockWith(name, lockL, opt)
 	for c.event(name, EventAcquired, call) == nil && c.now < began.Add(2*longTTL) {
 		c.run(c.delay)
 	}
@@ -76,7 +76,7 @@ func TestWaiterLearnsTheRestOfTheStartupWait(t *testing.T) {
 		c.start(name)
 		c.run(Second)
 	}
-	call := c.lock("x", "L")
+	call := c.lock("x", lockL)
 	c.run(Second)
 	c.nodes["x"].Cancel(c.clock("x"), call)
 	c.collect("x")
@@ -92,8 +92,8 @@ func TestLongTTLDelaysNoHandoffAfterTheDeathOfAMember(t *testing.T) {
 		for phase := range Duration(4) {
 			c := startedCluster(t, 3, longTTL)
 			c.run(2 * longTTL)
-			held := c.holdWith("x", "L", CallOptions{LongHold: true})
-			next := c.lock("a", "L")
+			held := c.holdWith("x", lockL, CallOptions{LongHold: true})
+			next := c.lock("a", lockL)
 			c.run(longTTL + phase*longTTL/32)
 			c.crash(victim)
 			c.unlock("x", held)

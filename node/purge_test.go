@@ -52,7 +52,7 @@ func TestV5_HolderWhoseValueWasPurgedCannotWrite(t *testing.T) {
 	wantStory(t, 3, "no quorum, no quorum", func(c *cluster) string {
 		var got []string
 		for _, first := range []value.Value{{Data: "lasting"}, c.expiring("expiring", 100*oneT)} {
-			h := c.acquire("a", "L")
+			h := c.acquire("a", lockL)
 			c.must(h.read())
 			c.must(h.write(first, oneT))
 			c.rivalWrite("")
@@ -69,7 +69,7 @@ func TestV5_UnfinishedValueDoesNotEndALease(t *testing.T) {
 	for reached, want := range map[string]string{"abc": "ok next", "ab": "no quorum"} {
 		c := valueCluster(t, 3)
 		c.abandon("c", "abc", value.Value{Data: "unfinished"})
-		h := c.acquire("a", "L")
+		h := c.acquire("a", lockL)
 		c.only("ac")
 		if found := c.must(h.read()); found.Data != "unfinished" {
 			t.Fatalf("read %q, want the unfinished value", found.Data)
@@ -88,8 +88,8 @@ func TestV5_UnfinishedValueDoesNotEndALease(t *testing.T) {
 // The holder gets no reply until its own value has expired and has been purged.
 func TestV5_PurgeOfAnExpiredWriteDoesNotEndALease(t *testing.T) {
 	c := valueCluster(t, 3)
-	c.set("a", "L", value.Value{Data: "forever"})
-	h := c.acquire("a", "L")
+	c.set("a", lockL, value.Value{Data: "forever"})
+	h := c.acquire("a", lockL)
 	c.must(h.read())
 	c.filter = func(m *Message) verdict {
 		if m.Value != nil && (m.Value.Kind == value.StoreReply || m.Value.Kind == value.Read) {
@@ -106,13 +106,13 @@ func TestV5_PurgeOfAnExpiredWriteDoesNotEndALease(t *testing.T) {
 func TestV11_OlderValueDoesNotOutliveItsSuccessor(t *testing.T) {
 	replaceAndRead := func(c *cluster) string {
 		c.only("ab")
-		c.set("a", "L", c.expiring("short", oneT))
+		c.set("a", lockL, c.expiring("short", oneT))
 		c.run(10 * oneT)
 		c.only("bc")
 		return c.get("b")
 	}
 	wantStory(t, 3, "", func(c *cluster) string {
-		c.set("a", "L", c.expiring("finished", 100*oneT))
+		c.set("a", lockL, c.expiring("finished", 100*oneT))
 		return replaceAndRead(c)
 	}, "ForgottenAlone")
 	wantStory(t, 3, "", func(c *cluster) string {
@@ -124,7 +124,7 @@ func TestV11_OlderValueDoesNotOutliveItsSuccessor(t *testing.T) {
 // The node handles the last reply before its periodic work has noticed the timeout.
 func TestV8_LateRepliesDoNotCompleteAScan(t *testing.T) {
 	wantStory(t, 3, "no quorum", func(c *cluster) string {
-		c.set("a", "L", value.Value{Data: "x"})
+		c.set("a", lockL, value.Value{Data: "x"})
 		c.run(oneT / 100)
 		c.filter = func(m *Message) verdict {
 			if m.Type == MsgValueReply && m.To == "a" {
@@ -132,7 +132,7 @@ func TestV8_LateRepliesDoNotCompleteAScan(t *testing.T) {
 			}
 			return pass
 		}
-		c.result("a", oneT, func(v Values, now Instant) { v.Scan(now, value.Query{Lock: "L"}) })
+		c.result("a", oneT, func(v Values, now Instant) { v.Scan(now, value.Query{Lock: lockL}) })
 		c.free(func(*Message) bool { return true })
 		return outcome(c.await("a", oneT, func(e *Event) bool { return e.Type == EventValue }).Value)
 	}, "LateScanCompletes")
@@ -143,8 +143,8 @@ func TestV8_ScanWaitsForTheClocksOfAMajorityThatIsUp(t *testing.T) {
 	const ttl = 4 * MaxPace
 	c := emptyClusterWith(t, 3, func(cfg *Config) { cfg.LeaseTTL = ttl })
 	c.run(2 * ttl)
-	c.set("a", "L", c.expiring("x", 100*ttl))
-	c.nodes["a"].Values().Scan(c.clock("a"), value.Query{Lock: "L"})
+	c.set("a", lockL, c.expiring("x", 100*ttl))
+	c.nodes["a"].Values().Scan(c.clock("a"), value.Query{Lock: lockL})
 	c.events["a"] = nil
 	for end := c.now.Add(2 * MaxPace); c.now < end; c.run(Millisecond / 2) {
 		for i := range c.nodes["a"].peers {
@@ -180,10 +180,10 @@ func TestV10_ValuesCannotTakeTheRoomOfJobs(t *testing.T) {
 func TestV10_PurgeDoesNotTakeTheRoomOfAWriter(t *testing.T) {
 	c := valueCluster(t, 3)
 	c.preload(299, func(i int) value.Record { return lasting(value.SpaceUser, i, "x") })
-	h := c.acquire("a", "L")
+	h := c.acquire("a", lockL)
 	c.must(h.write(c.must(h.read()), oneT))
 	c.run(purgeTime)
-	c.set("b", "M", value.Value{Data: "x"})
+	c.set("b", lockM, value.Value{Data: "x"})
 	c.must(h.write(value.Value{Data: "x"}, oneT))
 }
 
@@ -214,8 +214,8 @@ func TestV11_PurgeTakesManyPagesAndSparesLiveValues(t *testing.T) {
 
 func TestV11_ExpiredValueIsPurged4GAfterItsExpiry(t *testing.T) {
 	c := valueCluster(t, 3)
-	c.set("a", "L", value.Value{Data: "forever"})
-	c.set("a", "L", c.expiring("x", oneT))
+	c.set("a", lockL, value.Value{Data: "forever"})
+	c.set("a", lockL, c.expiring("x", oneT))
 	c.run(oneT + 4*clockError)
 	if _, byType := c.count(); c.records("a") != "1/1" || byType[MsgValue] > 10 {
 		t.Errorf("got %s records and %d requests, want no purge yet", c.records("a"), byType[MsgValue])
@@ -226,9 +226,9 @@ func TestV11_ExpiredValueIsPurged4GAfterItsExpiry(t *testing.T) {
 
 func TestV11_DeletionWaitsForAllVoters(t *testing.T) {
 	c := valueCluster(t, 3)
-	c.set("a", "L", value.Value{Data: "old"})
+	c.set("a", lockL, value.Value{Data: "old"})
 	c.crash("c")
-	c.set("a", "L", value.Value{})
+	c.set("a", lockL, value.Value{})
 	c.run(4 * purgeTime)
 	c.wantRecords("1/1 1/1", "a", "b")
 	c.restart("c")
@@ -257,7 +257,7 @@ func TestV11_ForgottenRecordsStayForgotten(t *testing.T) {
 
 func TestV11_HolderKeepsItsLeaseThroughAPurge(t *testing.T) {
 	c := valueCluster(t, 3)
-	h := c.acquire("a", "L")
+	h := c.acquire("a", lockL)
 	c.must(h.read())
 	c.must(h.write(value.Value{Data: "old"}, oneT))
 	c.must(h.write(value.Value{}, oneT))
@@ -272,7 +272,7 @@ func TestV11_HolderKeepsItsLeaseThroughAPurge(t *testing.T) {
 
 func TestV11_ClientCannotPurge(t *testing.T) {
 	c := valueCluster(t, 3)
-	c.set("a", "L", value.Value{Data: "x"})
+	c.set("a", lockL, value.Value{Data: "x"})
 	live := c.logs["a"][0]
 	deletion := value.Record{Key: live.Key, Ballot: live.Ballot + 1}
 	for _, name := range letters(3) {
@@ -288,7 +288,7 @@ func TestV11_ClientCannotPurge(t *testing.T) {
 // A removed voter may have the best copy, as long as it cannot tell that the cluster has survived.
 func TestV12_LearnerKeepsItsRecordsUntilItHearsAMajority(t *testing.T) {
 	c := valueCluster(t, 3)
-	c.set("a", "L", value.Value{Data: "x"})
+	c.set("a", lockL, value.Value{Data: "x"})
 	copied := *c.disks["c"]
 	copied.Membership.Directory = 0
 	c.disks["c"] = &copied
@@ -310,7 +310,7 @@ func TestV12_LearnerKeepsItsRecordsUntilItHearsAMajority(t *testing.T) {
 func TestV13_MemberCatchesUpWithoutARestart(t *testing.T) {
 	c := valueCluster(t, 3)
 	c.only("ab")
-	c.set("a", "L", value.Value{Data: "x"})
+	c.set("a", lockL, value.Value{Data: "x"})
 	written := int64(c.now)
 	c.run(2 * oneT)
 	if at := c.nodes["c"].Values().CaughtUp(); c.records("c") != "0/0" || at == 0 || at >= written {
@@ -364,9 +364,9 @@ func TestV13_CatchUpCopiesOnlyTheMissedWrites(t *testing.T) {
 // e catches up, because a Scan of a would also reveal the difference to e.
 func TestV13_EqualMinorityDoesNotCompleteACatchUp(t *testing.T) {
 	wantStory(t, 5, "new", func(c *cluster) string {
-		c.set("a", "L", value.Value{Data: "old"})
+		c.set("a", lockL, value.Value{Data: "old"})
 		c.only("abc")
-		c.set("a", "L", value.Value{Data: "new"})
+		c.set("a", lockL, value.Value{Data: "new"})
 		c.filter = func(m *Message) verdict {
 			if m.Value != nil && (m.From != "e" && m.Type == MsgValue || m.From == "b" || m.From == "c") {
 				return drop
@@ -434,7 +434,7 @@ func TestV13_EqualRecordsHaveEqualHashes(t *testing.T) {
 	c.wantRecords("199/199 199/199 199/199", letters(3)...)
 	c.restart("b")
 	c.syncing["c"] = true
-	c.set("a", "L", value.Value{Data: "x"})
+	c.set("a", lockL, value.Value{Data: "x"})
 	c.run(2 * oneT)
 	if i := slices.IndexFunc(c.sent, func(m Message) bool { return m.Value != nil && len(m.Value.Ranges) > 1 }); i >= 0 {
 		t.Errorf("%s has compared parts of its table, want only the whole table", c.sent[i].From)

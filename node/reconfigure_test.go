@@ -91,7 +91,7 @@ func (c *cluster) wantPending(name, want string) {
 
 func TestM1_WipedMemberReturnsAsANewVoter(t *testing.T) {
 	c := durableCluster(t, 3)
-	held, old := c.lock("a", "L"), c.disks["c"].Membership.Directory
+	held, old := c.lock("a", lockL), c.disks["c"].Membership.Directory
 	c.run(oneT)
 	c.join("c", letters(3))
 	c.run(oneT / 4)
@@ -149,9 +149,9 @@ func TestR40_PartitionedNodeWithdrawsDespiteThePreviousVersion(t *testing.T) {
 		return pass
 	}
 	c.run(2 * oneT)
-	c.lock("c", "L")
+	c.lock("c", lockL)
 	c.run(oneT)
-	call := c.lock("a", "L")
+	call := c.lock("a", lockL)
 	c.run(2 * oneT)
 	c.mustAcquire("a", call)
 }
@@ -347,7 +347,7 @@ func TestM2_NoFoundingBesideAClusterWithOtherSettings(t *testing.T) {
 func TestM3_ClientFollowsFromItsOldPeers(t *testing.T) {
 	c := durableCluster(t, 3)
 	c.start("x")
-	held := c.lock("x", "L")
+	held := c.lock("x", lockL)
 	c.run(3 * Millisecond)
 	c.mustAcquire("x", held) // Learning the first configuration costs no round trip.
 	first := c.token("x", held, oneT/8)
@@ -363,7 +363,7 @@ func TestM3_ClientFollowsFromItsOldPeers(t *testing.T) {
 	for _, name := range letters(3) {
 		c.crash(name)
 	}
-	call := c.lock("x", "L")
+	call := c.lock("x", lockL)
 	c.run(oneT / 8)
 	if token := c.token("x", call, oneT/8); first == 0 || token <= first || c.event("x", EventLost, held) != nil {
 		t.Errorf("got token %d after %d, want a higher one and no lost lease", token, first)
@@ -378,7 +378,7 @@ func TestM3_ClientMovesToANewCluster(t *testing.T) {
 		c.join(name, letters(3))
 	}
 	c.setFounding(true, "a")
-	call := c.lock("x", "L")
+	call := c.lock("x", lockL)
 	c.run(3 * oneT)
 	c.mustAcquire("x", call)
 }
@@ -397,7 +397,7 @@ func TestM3_ClientFollowsCorrectedPeersToAnotherCluster(t *testing.T) {
 	c := durableCluster(t, 3)
 	c.foundOther("d", "e", "f")
 	c.start("x")
-	held := c.lock("x", "L")
+	held := c.lock("x", lockL)
 	c.run(oneT)
 	c.setPeers(letters(3), "x")
 	c.run(2 * oneT)
@@ -507,7 +507,7 @@ func TestM5_NoStepReliesOnAFullDisk(t *testing.T) {
 
 func TestM6_SurvivorRecovers(t *testing.T) {
 	c := durableCluster(t, 3)
-	call := c.lock("b", "L")
+	call := c.lock("b", lockL)
 	c.run(oneT / 8)
 	first := c.token("b", call, oneT/8)
 	recovered, err := c.disks["a"].Recover("a", 0, 5)
@@ -520,7 +520,7 @@ func TestM6_SurvivorRecovers(t *testing.T) {
 	c.start("a")
 	c.run(5 * oneT)
 	c.wantVoters("abc", "a", "b", "c")
-	call = c.lock("c", "L")
+	call = c.lock("c", lockL)
 	c.run(oneT / 8)
 	if token := c.token("c", call, oneT/8); token <= first+recoveryGap/2 {
 		t.Errorf("got token %d after %d, want a jump of about 2^32", token, first)
@@ -542,7 +542,7 @@ func TestM6_TokensRiseAfterRecoveryFromAnOldDirectory(t *testing.T) {
 		}
 		c.setWall("b", elapsed)
 		c.setWall("c", elapsed)
-		call := c.lockWith("b", "L", CallOptions{Token: true})
+		call := c.lockWith("b", lockL, CallOptions{Token: true})
 		c.run(oneT / 4)
 		last = c.token("b", call, oneT/8)
 		c.unlock("b", call)
@@ -557,7 +557,7 @@ func TestM6_TokensRiseAfterRecoveryFromAnOldDirectory(t *testing.T) {
 	c.disks["a"] = &recovered
 	c.start("a")
 	c.run(5 * oneT)
-	call := c.lock("a", "L")
+	call := c.lock("a", lockL)
 	c.run(oneT / 8)
 	if token := c.token("a", call, oneT/8); token <= last {
 		t.Errorf("got token %d after %d", token, last)
@@ -569,10 +569,10 @@ func TestR43_MemberWithAFullDiskIsSubstituted(t *testing.T) {
 	c.join("d", letters(4))
 	c.run(2 * oneT)
 	c.full["c"] = true // It is the root of the tree of four.
-	held := c.lock("a", "L")
+	held := c.lock("a", lockL)
 	c.setPeers(letters(4), "a", "b", "c")
 	c.run(4 * oneT)
-	call := c.lock("b", "M")
+	call := c.lock("b", lockM)
 	c.run(oneT)
 	c.mustAcquire("b", call)
 	if s := c.nodes["a"].Status(c.clock("a")); !s.Peers[2].Behind || c.event("a", EventLost, held) != nil {
@@ -589,9 +589,9 @@ func TestR43_WaiterWithAFullDiskBlocksNobody(t *testing.T) {
 	c.setPeers(letters(4), letters(5)...)
 	c.run(4 * oneT)
 	c.wantVoters("abcd", "a", "b", "c")
-	stale := c.lock("d", "L")
+	stale := c.lock("d", lockL)
 	c.run(10 * Millisecond)
-	healthy := c.lock("b", "L")
+	healthy := c.lock("b", lockL)
 	c.run(10 * Millisecond)
 	c.mustAcquire("b", healthy)
 	c.unlock("b", healthy)
@@ -613,7 +613,7 @@ func TestR43_WaiterBypassesAMemberThatIsAhead(t *testing.T) {
 	c.full["b"] = true
 	c.run(4 * oneT)
 	c.wantVoters("abc", "b", "c")
-	call := c.lock("b", "L")
+	call := c.lock("b", lockL)
 	c.run(oneT)
 	c.mustAcquire("b", call)
 }
@@ -625,7 +625,7 @@ func TestR43_MemberThatIsBehindGetsOneHelloInEachTTL(t *testing.T) {
 	c.full["d"] = true
 	c.setPeers(letters(4), letters(5)...)
 	c.run(4 * oneT)
-	c.lock("a", "L")
+	c.lock("a", lockL)
 	c.sent = nil
 	c.run(4 * oneT)
 	hellos := 0
@@ -704,7 +704,7 @@ func TestR44_FixedListRefusesOthers(t *testing.T) {
 		c.change = change
 		c.start("c")
 		c.run(oneT / 2)
-		call := c.lock("c", "L")
+		call := c.lock("c", lockL)
 		c.run(oneT / 2)
 		if e := c.event("c", EventFailed, call); e == nil || e.Failure != FailMismatch {
 			t.Errorf("%s: the call ends with %+v, want %v", want, e, FailMismatch)
@@ -780,9 +780,9 @@ func TestR43_WaiterWithAFullDiskIgnoresARemovedMember(t *testing.T) {
 	c.crash("a")
 	c.start("c")
 	c.run(4 * oneT)
-	c.lock("c", "L")
+	c.lock("c", lockL)
 	c.run(10 * Millisecond)
-	healthy := c.lock("b", "L")
+	healthy := c.lock("b", lockL)
 	c.run(10 * Millisecond)
 	c.mustAcquire("b", healthy)
 	if got := c.nodes["c"].stats.Withdrawals; got != 1 {

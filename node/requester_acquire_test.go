@@ -14,11 +14,11 @@ func TestR16_RequestIsRepeatedUntilGranted(t *testing.T) {
 	s.one(out, "b", MsgRequest)
 	s.none(out, "c", MsgRequest)
 	s.waitWith(10*Millisecond, "a", "b", "c")
-	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y"})
+	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y"})
 	s.grant("b", 1)
 	// A reply just before the retry is due must not postpone the retry.
 	s.none(s.waitWith(s.n.timing.retry-10*Millisecond-1, "a", "b", "c"), "a", MsgRequest)
-	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y"})
+	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y"})
 	out = s.waitWith(1, "a", "b", "c")
 	again := s.one(out, "a", MsgRequest)
 	s.none(out, "b", MsgRequest)
@@ -49,7 +49,7 @@ func TestR16_RequestIsRepeatedAtOnceToANewSessionOrIncarnation(t *testing.T) {
 func TestR16_RequestIsRepeatedAtOnceAfterAStartupWait(t *testing.T) {
 	s := newClient(t, 1, nil)
 	s.lock(1, CallOptions{})
-	s.answer("a", Message{Type: MsgNotReady, Lock: "L", ID: s.id(), Reason: ReasonStarting})
+	s.answer("a", Message{Type: MsgNotReady, Lock: lockL, ID: s.id(), Reason: ReasonStarting})
 	s.none(s.out, "a", MsgRequest)
 	s.answer("a", Message{Type: MsgKeepAliveAck, Vote: VoteTree})
 	s.one(s.out, "a", MsgRequest)
@@ -94,7 +94,7 @@ func TestR17_GrantCountsFromTheEcho(t *testing.T) {
 	s.lock(1, CallOptions{})
 	asked := s.now
 	s.waitWith(20 * Millisecond)
-	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Echo: asked})
+	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Echo: asked})
 	const fresh = 900_000_000
 	if e := findEvent(s.events, EventAcquired, 1); e == nil || e.Deadline != asked.Add(fresh) {
 		t.Fatalf("want the lock until %d, got %+v", asked.Add(fresh), e)
@@ -153,7 +153,7 @@ func TestR17_NewIncarnationCountsFromItsOwnEcho(t *testing.T) {
 	s.waitWith(50 * Millisecond)
 	s.ack("a")
 	s.incs["a"] = Incarnation{Start: 9}
-	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Echo: asked})
+	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Echo: asked})
 	if until, ok := s.n.Deadline(s.now, 1); !ok || until != asked.Add(s.n.timing.grantValidity) {
 		t.Errorf("want the deadline at %d, got %d, %v", asked.Add(s.n.timing.grantValidity), until, ok)
 	}
@@ -165,7 +165,7 @@ func TestR18_RequesterYields(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
 	inquire := func(name string, number uint64) []Message {
-		return s.answer(name, Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: number})
+		return s.answer(name, Message{Type: MsgInquire, Lock: lockL, ID: s.id(), Number: number})
 	}
 	s.grant("a", 5)
 	if m := s.one(inquire("a", 5), "a", MsgYield); m.Number != 5 || m.ID != s.id() || m.ToIncarnation != s.inc("a") {
@@ -179,7 +179,7 @@ func TestR18_RequesterYields(t *testing.T) {
 	if m := s.one(s.grant("a", 4), "a", MsgYield); m.Number != 5 {
 		t.Errorf("want the Yield of 5 again, got %d", m.Number)
 	}
-	out := s.answer("a", Message{Type: MsgValidate, Lock: "L", ID: s.id(), Number: 5})
+	out := s.answer("a", Message{Type: MsgValidate, Lock: lockL, ID: s.id(), Number: 5})
 	s.one(out, "a", MsgYield)
 	s.none(out, "a", MsgValidateReply)
 	s.one(inquire("a", 8), "a", MsgYield) // This Inquire overtakes its Grant.
@@ -201,7 +201,7 @@ func TestR18_LowerGrantIsIgnored(t *testing.T) {
 	if out := s.grant("a", 8); len(out) > 0 {
 		t.Errorf("want silence, got %v", shows(out))
 	}
-	s.answer("a", Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: 8})
+	s.answer("a", Message{Type: MsgInquire, Lock: lockL, ID: s.id(), Number: 8})
 	s.grant("b", 1)
 	if !s.acquired(1) {
 		t.Error("want grant 9 to stay when 8 was yielded")
@@ -211,11 +211,11 @@ func TestR18_LowerGrantIsIgnored(t *testing.T) {
 // A holder does not yield. An Inquire about an ended request gets a Release.
 func TestR18_HolderDoesNotYield(t *testing.T) {
 	s := newHolder(t)
-	out := s.answer("a", Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: 11})
+	out := s.answer("a", Message{Type: MsgInquire, Lock: lockL, ID: s.id(), Number: 11})
 	if len(out) > 0 {
 		t.Errorf("want silence, got %v", shows(out))
 	}
-	m := s.one(s.answer("a", Message{Type: MsgValidate, Lock: "L", ID: s.id(), Number: 11}), "a", MsgValidateReply)
+	m := s.one(s.answer("a", Message{Type: MsgValidate, Lock: lockL, ID: s.id(), Number: 11}), "a", MsgValidateReply)
 	if m.State != StateHolding || m.Number != 11 {
 		t.Errorf("want holding by grant 11, got %v by %d", m.State, m.Number)
 	}
@@ -225,12 +225,12 @@ func TestR18_HolderDoesNotYield(t *testing.T) {
 	s.one(out, "a", MsgRelease)
 	s.one(out, "b", MsgRelease)
 	for _, which := range []MessageType{MsgInquire, MsgGrant, MsgQueued} {
-		m := s.one(s.answer("b", Message{Type: which, Lock: "L", ID: old, Number: 12}), "b", MsgRelease)
+		m := s.one(s.answer("b", Message{Type: which, Lock: lockL, ID: old, Number: 12}), "b", MsgRelease)
 		if m.ID != old {
 			t.Errorf("%v of what is over: want Release of %v, got %v", which, old, m.ID)
 		}
 	}
-	m = s.one(s.answer("b", Message{Type: MsgValidate, Lock: "L", ID: old, Number: 12}), "b", MsgValidateReply)
+	m = s.one(s.answer("b", Message{Type: MsgValidate, Lock: lockL, ID: old, Number: 12}), "b", MsgValidateReply)
 	if m.State != StateEnded {
 		t.Errorf("Validate of what is over: want over, got %v", m.State)
 	}
@@ -239,7 +239,7 @@ func TestR18_HolderDoesNotYield(t *testing.T) {
 func TestR18_WaitingRequestSaysSo(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
-	m := s.one(s.answer("a", Message{Type: MsgValidate, Lock: "L", ID: s.id(), Number: 3}), "a", MsgValidateReply)
+	m := s.one(s.answer("a", Message{Type: MsgValidate, Lock: lockL, ID: s.id(), Number: 3}), "a", MsgValidateReply)
 	if m.State != StateWaiting || m.Number != 3 {
 		t.Errorf("want waiting, number 3, got %v, %d", m.State, m.Number)
 	}
@@ -311,13 +311,13 @@ func TestR18_YieldsToEachIncarnationAreKept(t *testing.T) {
 		s.lock(1, CallOptions{})
 		id := s.id()
 		s.grant("b", 5)
-		s.one(s.answer("b", Message{Type: MsgInquire, Lock: "L", ID: id, Number: 5}), "b", MsgYield)
+		s.one(s.answer("b", Message{Type: MsgInquire, Lock: lockL, ID: id, Number: 5}), "b", MsgYield)
 		s.waitWith(s.n.timing.staleAfter, "a", "c")
-		s.answer("b", Message{Type: MsgInquire, FromIncarnation: late, Lock: "L", ID: id, Number: 1})
+		s.answer("b", Message{Type: MsgInquire, FromIncarnation: late, Lock: lockL, ID: id, Number: 1})
 		s.waitWith(s.n.timing.staleAfter, "a", "c")
 		s.ack("b")
 		// This is a late duplicate of the first Grant.
-		s.answer("b", Message{Type: MsgGrant, Lock: "L", ID: id, Number: 5})
+		s.answer("b", Message{Type: MsgGrant, Lock: lockL, ID: id, Number: 5})
 		s.grant("a", 1)
 		if s.acquired(1) {
 			t.Errorf("%s: holds by a grant that it yielded", name)
@@ -344,11 +344,11 @@ func (c *cluster) askedAt(name string, d Duration) []Duration {
 func queueUp(t *testing.T, members, waiters int) (c *cluster, holder CallID) {
 	t.Helper()
 	c = readyCluster(t, members, nil)
-	holder = c.lock("a", "L")
+	holder = c.lock("a", lockL)
 	for i := range waiters {
 		c.start(fmt.Sprint("w", i))
 		c.run(oneT / 100)
-		c.lock(fmt.Sprint("w", i), "L")
+		c.lock(fmt.Sprint("w", i), lockL)
 	}
 	return c, holder
 }
@@ -421,9 +421,9 @@ func TestR21_NeededMemberIsNotSubstituted(t *testing.T) {
 	s.votes["a"], s.votes["b"] = VoteMajority, VoteMajority
 	s.ack("a", "b")
 	s.lock(1, CallOptions{})
-	root, members := s.n.Tree("L")
+	root, members := s.n.Tree(lockL)
 	blocked, other := members[root.Root()], members[1-root.Root()]
 	s.grant(other, 1)
-	s.answer(blocked, Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerDisconnected: true})
+	s.answer(blocked, Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", OwnerDisconnected: true})
 	s.one(s.waitWith(oneT/4, "a", "b"), blocked, MsgRequest)
 }

@@ -28,7 +28,7 @@ func (c *cluster) take(name, lock string, times int, opt CallOptions) int {
 func cachingCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := durableCluster(t, 3)
-	if got := c.take("a", "L", 8, CallOptions{}); got != 8*3-1 {
+	if got := c.take("a", lockL, 8, CallOptions{}); got != 8*3-1 {
 		t.Fatalf("8 locks took %d messages, want 3 each but for the last Release", got)
 	}
 	return c
@@ -38,18 +38,18 @@ func TestR51_CachedLockNeedsNoMessage(t *testing.T) {
 	c := cachingCluster(t)
 	for i := range 100 {
 		c.run(oneT/24 - 1)
-		if got := c.take("a", "L", 1, CallOptions{Try: i%2 == 0}); got != 0 {
+		if got := c.take("a", lockL, 1, CallOptions{Try: i%2 == 0}); got != 0 {
 			t.Fatalf("lock %d took %d messages, want none", i, got)
 		}
 	}
-	if list := c.nodes["a"].Report(c.clock("a"), "L", "").List; list[0].State != 0 {
+	if list := c.nodes["a"].Report(c.clock("a"), lockL, "").List; list[0].State != 0 {
 		t.Errorf("its node reports a request: %+v", list[0])
 	}
 	c.run(oneT / 24)
 	if total, by := c.count(); total != 1 || by[MsgRelease] != 1 {
 		t.Errorf("after T/24: %v, want a Release", by)
 	}
-	if got := c.take("a", "L", 5, CallOptions{}); got != 2 {
+	if got := c.take("a", lockL, 5, CallOptions{}); got != 2 {
 		t.Errorf("the next burst took %d messages, want Request and Grant", got)
 	}
 }
@@ -58,7 +58,7 @@ func TestR51_EachCallerGetsAHigherToken(t *testing.T) {
 	c := cachingCluster(t)
 	var last uint64
 	for range 3 {
-		call := c.lock("a", "L")
+		call := c.lock("a", lockL)
 		token := c.token("a", call, 2*c.delay)
 		if c.unlock("a", call); token <= last || c.nodes["a"].cached != 1 {
 			t.Fatalf("token %d after %d, %d kept", token, last, c.nodes["a"].cached)
@@ -69,7 +69,7 @@ func TestR51_EachCallerGetsAHigherToken(t *testing.T) {
 
 func TestR51_GrantsMustStillCount(t *testing.T) {
 	s := newHolder(t)
-	s.n.cache.streaks[streakKey("L")] = DefaultLimits().CacheAfter
+	s.n.cache.streaks[streakKey(lockL)] = DefaultLimits().CacheAfter
 	s.n.Unlock(s.now, 1)
 	s.none(s.take(), "b", MsgRelease)
 	s.sessions["b"] = 2
@@ -82,8 +82,8 @@ func TestR51_GrantsMustStillCount(t *testing.T) {
 
 func TestR51_LongHoldsAlwaysAsk(t *testing.T) {
 	c := readyCluster(t, 2, nil) // With two members, a holder has already contacted all of them.
-	c.take("a", "L", 8, CallOptions{})
-	if got := c.take("a", "L", 20, CallOptions{LongHold: true}); got != 1+20*3 {
+	c.take("a", lockL, 8, CallOptions{})
+	if got := c.take("a", lockL, 20, CallOptions{LongHold: true}); got != 1+20*3 {
 		t.Errorf("%d messages, want a Release and 3 a lock", got)
 	}
 }
@@ -125,7 +125,7 @@ func TestR51_NodesThatLockOncePayNothing(t *testing.T) {
 		if c.nodes[name].isVoter {
 			want = 6
 		}
-		if got := c.take(name, "L", 1, CallOptions{}); got != want {
+		if got := c.take(name, lockL, 1, CallOptions{}); got != want {
 			t.Errorf("%s: %d messages, want %d", name, got, want)
 		}
 		c.run(c.delay)
@@ -143,7 +143,7 @@ func TestR52_CachedLockIsReleasedToAContender(t *testing.T) {
 		for _, try := range []bool{false, true} {
 			c := cachingCluster(t)
 			c.filter = losing(tc.lost...)
-			call := c.lockWith("c", "L", CallOptions{Try: try})
+			call := c.lockWith("c", lockL, CallOptions{Try: try})
 			c.run(tc.after - 1)
 			early := c.event("c", EventAcquired, call)
 			if c.run(1); early != nil || c.event("c", EventAcquired, call) == nil {
@@ -156,10 +156,10 @@ func TestR52_CachedLockIsReleasedToAContender(t *testing.T) {
 func TestR52_AnySignOfContentionEndsCaching(t *testing.T) {
 	for _, word := range []MessageType{MsgQueued, MsgInquire, MsgValidate} {
 		s := newHolder(t)
-		s.n.cache.streaks[streakKey("L")] = DefaultLimits().CacheAfter
+		s.n.cache.streaks[streakKey(lockL)] = DefaultLimits().CacheAfter
 		s.n.Unlock(s.now, 1)
 		s.take()
-		out := s.answer("a", Message{Type: word, Lock: "L", ID: s.id(), Number: 11})
+		out := s.answer("a", Message{Type: word, Lock: lockL, ID: s.id(), Number: 11})
 		if len(out) != 2 || s.one(out, "a", MsgRelease).ID != s.one(out, "b", MsgRelease).ID {
 			t.Errorf("%v is answered by %v, want only Releases", word, shows(out))
 		}
@@ -169,12 +169,12 @@ func TestR52_AnySignOfContentionEndsCaching(t *testing.T) {
 func TestR52_StreakRestarts(t *testing.T) {
 	for name, end := range map[string]func(*cluster){
 		"kept in vain": func(*cluster) {},
-		"asked back":   func(c *cluster) { c.take("c", "L", 1, CallOptions{}) },
+		"asked back":   func(c *cluster) { c.take("c", lockL, 1, CallOptions{}) },
 	} {
 		c := cachingCluster(t)
 		end(c)
 		c.run(oneT)
-		if got := c.take("a", "L", 20, CallOptions{}); got != 8*3-1 {
+		if got := c.take("a", lockL, 20, CallOptions{}); got != 8*3-1 {
 			t.Errorf("%s: %d messages, want those of 8 locks but for the last Release", name, got)
 		}
 	}
@@ -184,7 +184,7 @@ func TestR52_StreakRestarts(t *testing.T) {
 // to lose, so it stays.
 func TestR51_CachedLockSurvivesAWallClockJump(t *testing.T) {
 	s := newHolder(t)
-	s.n.cache.streaks[streakKey("L")] = DefaultLimits().CacheAfter
+	s.n.cache.streaks[streakKey(lockL)] = DefaultLimits().CacheAfter
 	s.n.Unlock(s.now, 1)
 	for _, name := range letters(3) {
 		s.answer(name, Message{Type: MsgKeepAliveAck, Wall: Timestamp(100 * oneT)})

@@ -23,13 +23,13 @@ func TestR25_AtMostEightHandoffsOnceOthersWait(t *testing.T) {
 				t.Fatalf("want a local handoff to call %d, got %v", call+1, shows(out))
 			}
 		}
-		s.answer("a", Message{Type: which, Lock: "L", ID: s.id(), Number: 11})
+		s.answer("a", Message{Type: which, Lock: lockL, ID: s.id(), Number: 11})
 		for call := CallID(21); call <= 28; call++ {
 			if out := unlock(call); len(out) > 0 || !s.acquired(call+1) {
 				t.Fatalf("%v: want handoff %d to call %d, got %v", which, call-20, call+1, shows(out))
 			}
 		}
-		first, time := s.id(), s.n.locals["L"].req.time
+		first, time := s.id(), s.n.locals[lockL].req.time
 		out := unlock(29)
 		if m := s.one(out, "a", MsgRelease); m.ID != first || s.acquired(30) {
 			t.Errorf("%v: want Release after 8 handoffs, got %v", which, shows(out))
@@ -51,7 +51,7 @@ func TestR25_RequestThatWaitedIsLimitedFromTheStart(t *testing.T) {
 		for call := CallID(1); call <= 20; call++ {
 			s.lock(call, CallOptions{LongHold: true})
 		}
-		s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 1})
+		s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 1})
 		s.waitWith(oneT/2, "a", "b", "c") // The wait does not count toward the limit.
 		for _, name := range letters(3) {
 			s.grant(name, 1)
@@ -74,16 +74,16 @@ func TestR25_RestoredLeaseIsLimited(t *testing.T) {
 	c.start("x")
 	c.start("y")
 	c.run(oneT)
-	holder := c.lockWith("x", "L", CallOptions{Resumable: true})
+	holder := c.lockWith("x", lockL, CallOptions{Resumable: true})
 	c.run(10 * Millisecond)
-	waiter := c.lock("y", "L")
+	waiter := c.lock("y", lockL)
 	c.run(10 * Millisecond)
 	c.resume("x")
 	c.nodes["x"].Claim(c.clock("x"), holder)
 	c.collect("x")
 	leases := 0
 	for ; c.event("y", EventAcquired, waiter) == nil && leases < 100; leases++ {
-		next := c.lock("x", "L")
+		next := c.lock("x", lockL)
 		c.unlock("x", holder)
 		c.run(5 * Millisecond)
 		holder = next
@@ -100,7 +100,7 @@ func TestR25_HandoffsEndAfterAQuarterOfTheTTL(t *testing.T) {
 	}{{oneT/4 - 1, true}, {oneT / 4, false}} {
 		s := newHolder(t)
 		s.lock(2, CallOptions{})
-		s.answer("a", Message{Type: MsgValidate, Lock: "L", ID: s.id(), Number: 11})
+		s.answer("a", Message{Type: MsgValidate, Lock: lockL, ID: s.id(), Number: 11})
 		s.waitWith(test.wait, "a", "b", "c")
 		s.n.Unlock(s.now, 1)
 		s.take()
@@ -138,7 +138,7 @@ func TestR26_TryLockTakesTwoRoundTripsAtMost(t *testing.T) {
 // request is still queued when the time is up.
 func TestR26_TryLockIsBusy(t *testing.T) {
 	queued := func(s *solo, holds bool) {
-		s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerHolds: holds, Since: 5, Ahead: 1})
+		s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", OwnerHolds: holds, Since: 5, Ahead: 1})
 	}
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{Try: true})
@@ -178,7 +178,7 @@ func TestR26_TryLockGoesOnAfterARelease(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.ack("a", "b", "c")
 	s.lock(1, CallOptions{Try: true})
-	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 1})
+	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 1})
 	s.grant("a", 1)
 	s.wait(20 * Millisecond)
 	if failure, failed := s.failed(1); failed {
@@ -241,12 +241,12 @@ func TestLocalCallerInheritsTheRequest(t *testing.T) {
 func TestCanceledCallReportsWhyItWaited(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{Watch: true})
-	s.answer("b", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 2})
+	s.answer("b", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 2})
 	if e := findEvent(s.events, EventWaiting, 1); e == nil || e.Wait.Owner != "y" || e.Wait.Ahead != 2 {
 		t.Errorf("want to be told of y, got %+v", e)
 	}
 	before := len(s.events)
-	s.answer("b", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 2, Since: 9})
+	s.answer("b", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 2, Since: 9})
 	if len(s.events) != before {
 		t.Error("told again though nothing changed but the time")
 	}
@@ -279,7 +279,7 @@ func TestQueuedNamesTheCallerThatHolds(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	busy := func(label string, atLeast, atMost Duration) {
 		t.Helper()
-		try := c.lockWith("b", "L", CallOptions{Label: "curious", Try: true})
+		try := c.lockWith("b", lockL, CallOptions{Label: "curious", Try: true})
 		c.run(oneT / 8)
 		e := c.event("b", EventFailed, try)
 		if e == nil || e.Failure != FailBusy {
@@ -289,10 +289,10 @@ func TestQueuedNamesTheCallerThatHolds(t *testing.T) {
 			t.Errorf("want %q of a for %d to %d, got %q of %s for %d", label, atLeast, atMost, info.Label, info.Owner, info.Since)
 		}
 	}
-	first := c.lockWith("a", "L", CallOptions{Label: "first"})
+	first := c.lockWith("a", lockL, CallOptions{Label: "first"})
 	c.run(oneT / 8)
 	c.mustAcquire("a", first)
-	second := c.lockWith("a", "L", CallOptions{Label: "second"})
+	second := c.lockWith("a", lockL, CallOptions{Label: "second"})
 	c.run(oneT)
 	busy("first", oneT, oneT+oneT/4)
 	c.unlock("a", first)
@@ -314,7 +314,7 @@ func TestR26_TryLockRetriesWithBackoff(t *testing.T) {
 	s.lock(1, CallOptions{Try: true})
 	s.grant("b", 1)
 	for _, ms := range []Duration{10, 20, 40} {
-		s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", RequestTime: 5, Ahead: 1})
+		s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", RequestTime: 5, Ahead: 1})
 		if early := s.wait(ms*Millisecond - 1); len(early) > 0 {
 			t.Fatalf("want a pause of %d ms, got %v", ms, shows(early))
 		}
@@ -327,12 +327,12 @@ func TestR26_TryLockRetriesToLearnTheHolder(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.ack("a", "b", "c")
 	first := s.one(s.lock(1, CallOptions{Try: true}), "a", MsgRequest)
-	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", RequestTime: 5, Ahead: 1})
+	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", RequestTime: 5, Ahead: 1})
 	again := s.one(s.waitWith(10*Millisecond, "a", "b", "c"), "a", MsgRequest)
 	if again.ID != first.ID {
 		t.Errorf("want the same request again, got %+v", again)
 	}
-	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "z", RequestTime: 4, OwnerHolds: true, Ahead: 1})
+	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "z", RequestTime: 4, OwnerHolds: true, Ahead: 1})
 	s.waitWith(10*Millisecond, "a", "b", "c")
 	if e := findEvent(s.events, EventFailed, 1); e == nil || e.Failure != FailBusy || e.Wait.Owner != "z" || !e.Wait.OwnerHolds {
 		t.Errorf("want busy by z, which holds, got %+v", e)
@@ -346,8 +346,8 @@ func TestR26_TryLockThatYieldedIsBusy(t *testing.T) {
 	s.ack("a", "b", "c")
 	s.lock(1, CallOptions{Try: true})
 	s.grant("a", 1)
-	s.answer("a", Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: 1, Contender: "y", RequestTime: 5})
-	s.answer("b", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "z", RequestTime: 6, Ahead: 1})
+	s.answer("a", Message{Type: MsgInquire, Lock: lockL, ID: s.id(), Number: 1, Contender: "y", RequestTime: 5})
+	s.answer("b", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "z", RequestTime: 6, Ahead: 1})
 	s.waitWith(oneT/24, "a", "b", "c")
 	if e := findEvent(s.events, EventFailed, 1); e == nil || e.Failure != FailBusy || e.Wait.Owner != "y" || e.Wait.OwnerHolds {
 		t.Errorf("want busy, with y first in line, got %+v", e)

@@ -52,7 +52,7 @@ func TestR64_RequesterBypassesFarMembers(t *testing.T) {
 		if got := receivers(s.lock(1, CallOptions{}), MsgRequest); got != test.want {
 			t.Errorf("%s: the Requests go to %q, want %q", test.what, got, test.want)
 		}
-		if got := s.n.Availability("L", letters(len(test.trips))).RoundTrip; got != test.cost*Millisecond {
+		if got := s.n.Availability(lockL, letters(len(test.trips))).RoundTrip; got != test.cost*Millisecond {
 			t.Errorf("%s: the quorum costs %d ns, want %d ms", test.what, got, test.cost)
 		}
 	}
@@ -125,7 +125,7 @@ func TestR65_LongHoldsAndTokensRequestTheNearestMajority(t *testing.T) {
 func TestR65_ContendedRequestIsRepeatedAsAHolder(t *testing.T) {
 	s := newDistantClient(t, 90, 80, 70, 10, 20)
 	s.lock(1, CallOptions{LongHold: true})
-	s.answer("c", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", Ahead: 1})
+	s.answer("c", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", Ahead: 1})
 	s.grant("d", 1)
 	if m := s.one(s.grant("e", 1), "c", MsgRequest); !m.Holding {
 		t.Errorf("got %v, want the Request of a holder", &m)

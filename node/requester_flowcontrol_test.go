@@ -1,7 +1,6 @@
 package node
 
 import (
-	"fmt"
 	"testing"
 )
 
@@ -19,7 +18,7 @@ func holdMany(t *testing.T, locks int, change func(*Config)) (s *solo, toC []Mes
 
 // holdOneMore acquires a new lock from a and b, and returns the Requests that were sent to c.
 func holdOneMore(s *solo, call CallID) (toC []Message) {
-	lock := fmt.Sprint(call)
+	lock := unrotated(call, 3)
 	s.n.Lock(s.now, call, lock, CallOptions{LongHold: true})
 	toC = to(s.take(), "c", MsgRequest)
 	for _, name := range []string{"a", "b"} {

@@ -53,7 +53,7 @@ func TestR20_EveryCallChecksTheTimeFirst(t *testing.T) {
 		},
 		"Deadline":  func(s *solo) { s.n.Deadline(s.now, 1) },
 		"WantToken": func(s *solo) { s.n.RequestToken(s.now, 1) },
-		"Lock":      func(s *solo) { s.n.Lock(s.now, 2, "M", CallOptions{}) },
+		"Lock":      func(s *solo) { s.n.Lock(s.now, 2, lockM, CallOptions{}) },
 		"Tick":      func(s *solo) { s.n.Tick(s.now) },
 	}
 	for name, call := range late {
@@ -169,15 +169,15 @@ func TestR19_ReportedLeaseLastsForARoundTrip(t *testing.T) {
 		s.n.peers[i].roundTrip = oneT / 10
 	}
 	s.lock(1, CallOptions{})
-	near := s.n.locals["L"].req.contacted
+	near := s.n.locals[lockL].req.contacted
 	for i := range near.All() {
 		s.grant(s.n.peers[i].name, uint64(i+1))
 	}
-	if until := s.n.validity.deadlines(s.n.locals["L"].req).until; s.acquired(1) || until > s.now.Add(oneT/10) {
+	if until := s.n.validity.deadlines(s.n.locals[lockL].req).until; s.acquired(1) || until > s.now.Add(oneT/10) {
 		t.Fatalf("told %v with %v ns left; want it not told, and votes that are over within a round trip", s.acquired(1), until.Sub(s.now))
 	}
 	s.wait(oneT / 25)
-	for i := range s.n.locals["L"].req.contacted.Minus(near).All() {
+	for i := range s.n.locals[lockL].req.contacted.Minus(near).All() {
 		s.grant(s.n.peers[i].name, 1)
 		break
 	}
@@ -191,12 +191,12 @@ func TestR19_ContendedLeaseIsNotReportedOnALastVote(t *testing.T) {
 	s := newClient(t, 7, nil)
 	s.waitWith(oneT, s.n.cfg.Members...)
 	s.lock(1, CallOptions{})
-	r := s.n.locals["L"].req
+	r := s.n.locals[lockL].req
 	path := r.contacted
 	for _, name := range letters(7) {
 		s.answer(name, Message{Type: MsgKeepAliveAck, Echo: s.now, Vote: VoteTree})
 	}
-	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", Ahead: 1})
+	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", Ahead: 1})
 	for _, name := range letters(7) {
 		s.votes[name] = VoteNone
 	}
@@ -241,7 +241,7 @@ func holdUntilLateAnswer(t *testing.T) (*solo, Instant) {
 	s := newClient(t, 1, nil)
 	s.answer("a", Message{Type: MsgKeepAliveAck, Session: 2})
 	s.lock(1, CallOptions{})
-	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Session: 2})
+	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Session: 2})
 	deadline, held := s.n.Deadline(s.now, 1)
 	if !held {
 		t.Fatal("the client did not acquire the lock")
@@ -295,7 +295,7 @@ func TestR24_HolderReplacesTheGrantOfARestartedMember(t *testing.T) {
 		}
 		return pass
 	}
-	call := c.lock("x", "L")
+	call := c.lock("x", lockL)
 	c.run(10 * Millisecond)
 	c.start("a")
 	c.run(oneT * 2 / 3)

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"fmt"
 	"testing"
 
 	"github.com/treequorum/dmutex/node/lab/testsize"
@@ -13,7 +12,7 @@ func holdAtAll(t *testing.T, locks int) *solo {
 	s, _ := holdMany(t, 0, nil)
 	for call := CallID(1); call <= CallID(locks); call++ {
 		holdOneMore(s, call)
-		lock := fmt.Sprint(call)
+		lock := unrotated(call, 3)
 		s.answer("c", Message{Type: MsgGrant, Lock: lock, ID: s.n.locals[lock].req.id, Number: uint64(call)})
 	}
 	return s
@@ -37,7 +36,7 @@ func TestR56_RenewalWakesUnnotifiedCallersInBatches(t *testing.T) {
 	old := s.now
 	s.now = s.now.Add(oneT * 6 / 10)
 	for call := CallID(1); call <= batchSize+10; call++ {
-		lock := fmt.Sprint(call)
+		lock := unrotated(call, 3)
 		s.n.Lock(s.now, call, lock, CallOptions{LongHold: true})
 		for _, name := range letters(3) {
 			s.answer(name, Message{Type: MsgGrant, Lock: lock, ID: s.n.locals[lock].req.id, Number: uint64(call), Echo: old})

@@ -94,13 +94,13 @@ func TestR71_FirstLockTakesOneRoundTrip(t *testing.T) {
 		} {
 			c := restingCluster(t, n, roundTrip)
 			// The client has not heard of this token.
-			other := c.lockWith("a", "L", CallOptions{Token: true})
+			other := c.lockWith("a", lockL, CallOptions{Token: true})
 			c.run(oneT / 4)
 			previous := c.token("a", other, oneT/4)
 			c.unlock("a", other)
 			c.run(oneT / 4)
 
-			call := c.lockWith("x", "L", opt)
+			call := c.lockWith("x", lockL, opt)
 			c.run(roundTrip * 11 / 10)
 			c.mustAcquire("x", call)
 			if opt.Token && c.token("x", call, 0) <= previous {
@@ -115,8 +115,8 @@ func TestR71_FirstLockTakesOneRoundTrip(t *testing.T) {
 
 func TestR71_WorkWakesAClient(t *testing.T) {
 	for name, work := range map[string]func(*Node, Instant){
-		"Lock":     func(n *Node, now Instant) { n.Lock(now, 1, "L", CallOptions{}) },
-		"Watch":    func(n *Node, now Instant) { n.Watch(now, "L") },
+		"Lock":     func(n *Node, now Instant) { n.Lock(now, 1, lockL, CallOptions{}) },
+		"Watch":    func(n *Node, now Instant) { n.Watch(now, lockL) },
 		"Inspect":  func(n *Node, now Instant) { n.Inspect(now, "a", 1, "", "") },
 		"Scan":     func(n *Node, now Instant) { n.Values().Scan(now, value.Query{Space: value.SpaceUser}) },
 		"SetPeers": func(n *Node, now Instant) { _ = n.SetPeers(now, letters(4), nil) },
@@ -144,9 +144,9 @@ func TestR71_StoryOfClientsWithWork(t *testing.T) {
 			c.start(name)
 		}
 		c.run(4 * oneT)
-		h := c.acquire("x", "L")
-		c.lock("y", "L")
-		c.watch("z", "L")
+		h := c.acquire("x", lockL)
+		c.lock("y", lockL)
+		c.watch("z", lockL)
 		for range 8 * 8 {
 			if c.run(oneT / 8); c.status("x").Outdated || c.status("y").Outdated || c.status("z").Outdated {
 				return "a client rests"
@@ -163,7 +163,7 @@ func TestR71_StoryOfClientsWithWork(t *testing.T) {
 func TestR71_StoryOfAScanThatTakesOneRoundTrip(t *testing.T) {
 	wantStory(t, 3, "ok ", func(c *cluster) string {
 		c.start("x")
-		c.set("a", "L", c.expiring("data", 100*oneT))
+		c.set("a", lockL, c.expiring("data", 100*oneT))
 		c.run(4 * oneT)
 		return outcome(c.result("x", 2*c.delay, func(v Values, now Instant) {
 			v.Scan(now, value.Query{Space: value.SpaceUser})
@@ -173,7 +173,7 @@ func TestR71_StoryOfAScanThatTakesOneRoundTrip(t *testing.T) {
 
 func TestR71_ExpiryUsesNoClockFromBeforeTheRest(t *testing.T) {
 	c := restingCluster(t, 3, 2*Millisecond)
-	c.set("a", "L", c.expiring("data", 10*oneT))
+	c.set("a", lockL, c.expiring("data", 10*oneT))
 	for _, name := range letters(3) {
 		c.setWall(name, 20*oneT)
 	}
@@ -188,7 +188,7 @@ func TestR71_TryLockSurvivesAMemberThatDiedDuringTheRest(t *testing.T) {
 		c := restingCluster(t, 3, 20*Millisecond)
 		c.crash(dead)
 		c.run(2 * oneT)
-		call := c.lockWith("x", "L", CallOptions{Try: true, LongHold: true})
+		call := c.lockWith("x", lockL, CallOptions{Try: true, LongHold: true})
 		c.run(oneT / 4)
 		c.mustAcquire("x", call)
 	}
@@ -204,7 +204,7 @@ func TestR71_ClientHasTimeToConnectAfterARest(t *testing.T) {
 		c.filter = func(m *Message) verdict { return when(m.From == "x", hold) }
 		var call CallID
 		if try {
-			call = c.lockWith("x", "L", CallOptions{Try: true, LongHold: true})
+			call = c.lockWith("x", lockL, CallOptions{Try: true, LongHold: true})
 		}
 		for len(c.held) == 0 {
 			c.run(Millisecond)
@@ -258,7 +258,7 @@ func TestR71_ClientFollowsAReplacementOfAllMembers(t *testing.T) {
 		c := restingCluster(t, 3, 2*Millisecond)
 		c.replaceMembers("a", "b")
 		c.run(2 * oneT)
-		call := c.lockWith("x", "L", CallOptions{Try: true, LongHold: true})
+		call := c.lockWith("x", lockL, CallOptions{Try: true, LongHold: true})
 		c.run(oneT / 4)
 		c.mustAcquire("x", call)
 	})
@@ -269,6 +269,6 @@ func TestR71_ClientFollowsAReplacementOfAllMembers(t *testing.T) {
 			t.Error("the client claims a quorum of members that have stopped")
 		}
 		c.setPeers([]string{"d", "e", "f"}, "x")
-		c.acquire("x", "L")
+		c.acquire("x", lockL)
 	})
 }

@@ -15,7 +15,7 @@ type slotCall struct {
 // askSlot starts a call of the semaphore S, and waits until the call has a slot or a place in line.
 func (c *cluster) askSlot(name string, limit int) slotCall {
 	c.tb.Helper()
-	call := c.lockWith(name, "S", CallOptions{Limit: limit, Resumable: true, Watch: true})
+	call := c.lockWith(name, lockS, CallOptions{Limit: limit, Resumable: true, Watch: true})
 	c.run(oneT / 50)
 	return slotCall{name, call}
 }
@@ -76,7 +76,7 @@ func TestR59_FreeSlotCostsAsMuchAsAMutex(t *testing.T) {
 	var messages [2]int
 	for i, limit := range []int{0, MaxSlots} {
 		c.reset()
-		call := c.lockWith("a", "S", CallOptions{Limit: limit})
+		call := c.lockWith("a", lockS, CallOptions{Limit: limit})
 		took[i] = until(c, "a", EventAcquired, call)
 		c.unlock("a", call)
 		c.run(oneT / 50)
@@ -91,12 +91,12 @@ func TestR59_FreeSlotTakesOneRoundTrip(t *testing.T) {
 	for _, limit := range []int{1, MaxSlots} {
 		c := readyCluster(t, 3, nil)
 		c.start("x")
-		c.share("b", "S")
+		c.share("b", lockS)
 		if limit > 1 {
 			c.askSlot("c", limit)
 		}
 		c.run(oneT)
-		if took := until(c, "x", EventAcquired, c.lockWith("x", "S", CallOptions{Limit: limit})); took != 2*c.delay {
+		if took := until(c, "x", EventAcquired, c.lockWith("x", lockS, CallOptions{Limit: limit})); took != 2*c.delay {
 			t.Errorf("limit %d: a free slot beside other holders took %d ns, want %d", limit, took, 2*c.delay)
 		}
 	}
@@ -105,7 +105,7 @@ func TestR59_FreeSlotTakesOneRoundTrip(t *testing.T) {
 func TestR59_CallThatLosesTheTurnStillGetsASlot(t *testing.T) {
 	c, calls := fullSemaphore(t, "c")
 	turn := c.nodes["c"].semaphores.waiting[calls[3].id].turn.local.req.id
-	c.nodes["c"].Act(c.clock("c"), 1, &Action{Kind: ActionForce, Lock: "S", Node: "c", ID: turn, Lease: 0, Operator: "operator"})
+	c.nodes["c"].Act(c.clock("c"), 1, &Action{Kind: ActionForce, Lock: lockS, Node: "c", ID: turn, Lease: 0, Operator: "operator"})
 	c.collect("c")
 	c.unlock("b", calls[2].id)
 	c.run(oneT / 50)
@@ -124,7 +124,7 @@ func TestR59_CallEndsWithOneEvent(t *testing.T) {
 		c.events["c"] = nil
 		end(c.nodes["c"], c.clock("c"), calls[3].id)
 		c.collect("c")
-		if got := c.events["c"]; len(got) != 1 || got[0].Failure != want || got[0].Lock != "S" || len(c.nodes["c"].locals) > 0 {
+		if got := c.events["c"]; len(got) != 1 || got[0].Failure != want || got[0].Lock != lockS || len(c.nodes["c"].locals) > 0 {
 			t.Errorf("got the events %+v, want one failure of S with the reason %q, and no request", got, want)
 		}
 	}
@@ -154,7 +154,7 @@ func TestR59_OtherLimitIsReportedForAnySlot(t *testing.T) {
 		c.run(oneT / 10)
 	}
 	for i := range 10 { // The calls begin at different slots.
-		id := c.lockWith("b", "S", CallOptions{Limit: 3, Try: true})
+		id := c.lockWith("b", lockS, CallOptions{Limit: 3, Try: true})
 		c.run(oneT / 4)
 		if !slices.ContainsFunc(c.events["b"], func(e Event) bool { return e.Type == EventLimitMismatch && e.Call == id }) {
 			t.Errorf("call %d was not warned of the call that holds slot 1 with another limit", i)
@@ -188,7 +188,7 @@ func TestR60_ConcurrentTriesFillAllSlots(t *testing.T) {
 		var calls []slotCall
 		for i := range 24 {
 			name := c.names[i%3]
-			calls = append(calls, slotCall{name, c.lockWith(name, "S", CallOptions{Limit: limit, Try: true})})
+			calls = append(calls, slotCall{name, c.lockWith(name, lockS, CallOptions{Limit: limit, Try: true})})
 		}
 		c.run(oneT / 4)
 		acquired := 0
@@ -222,7 +222,7 @@ func TestR60_TryDoublesTheSlotsInEachRoundTrip(t *testing.T) {
 		c.askSlot("a", 10)
 	}
 	c.reset()
-	c.lockWith("c", "S", CallOptions{Limit: 10, Try: true})
+	c.lockWith("c", lockS, CallOptions{Limit: 10, Try: true})
 	for _, want := range []int{1, 3, 7, 10} {
 		if got := c.requested(func(m *Message) bool { return m.From == "c" }); got != want {
 			t.Errorf("%d slots were requested, want %d", got, want)
@@ -235,7 +235,7 @@ func TestR60_TryDoublesTheSlotsInEachRoundTrip(t *testing.T) {
 func TestR59_CallHoldsOnlyOneSlot(t *testing.T) {
 	c := readyCluster(t, 7, nil)
 	holders := []slotCall{c.askSlot("a", 2), c.askSlot("a", 2)}
-	call := c.lockWith("c", "S", CallOptions{Limit: 2, LongHold: true})
+	call := c.lockWith("c", lockS, CallOptions{Limit: 2, LongHold: true})
 	c.run(oneT / 50)
 	c.reset()
 	for _, h := range holders {
@@ -257,10 +257,10 @@ func TestR60_BurstOfTriesIsLimited(t *testing.T) {
 	const limit, tries = 101, 120
 	c := readyCluster(t, 1, nil)
 	for range limit {
-		c.lockWith("a", "S", CallOptions{Limit: limit})
+		c.lockWith("a", lockS, CallOptions{Limit: limit})
 	}
 	for range tries {
-		c.lockWith("a", "S", CallOptions{Limit: limit, Try: true})
+		c.lockWith("a", lockS, CallOptions{Limit: limit, Try: true})
 	}
 	if got, want := overloadedCalls(c.events["a"]), tries-maxTriedSlots/(limit-1); got != want {
 		t.Errorf("%d calls failed as overloaded, want %d", got, want)

@@ -15,9 +15,9 @@ func standbyCluster(t *testing.T, ttl Duration, opt CallOptions, standbys ...str
 	c.start("y")
 	c.start("z")
 	c.run(ttl * 3 / 2)
-	holder = c.holdWith("x", "L", CallOptions{LongHold: true})
+	holder = c.holdWith("x", lockL, CallOptions{LongHold: true})
 	for _, name := range standbys {
-		c.lockWith(name, "L", opt)
+		c.lockWith(name, lockL, opt)
 		c.run(10 * c.delay)
 	}
 	c.run(max(ttl, 2*MaxPace))
@@ -83,7 +83,7 @@ func TestR53_StandbyWithAShortTTLKeepsItsOwnPace(t *testing.T) {
 func TestR53_StandbyExpectsARequestOnlyAfterALaterOne(t *testing.T) {
 	c, holder := standbyCluster(t, oneT, CallOptions{}, "y")
 	c.unlock("x", holder)
-	c.lock("x", "L")
+	c.lock("x", lockL)
 	c.run(oneT)
 	if got := c.keepAlivesIn("x", oneT); got > 5 { // The first aligned retry may add a round.
 		t.Errorf("the previous leader sends %d rounds of KeepAlives in one TTL, want 4 or 5", got)
@@ -119,7 +119,7 @@ func TestR53_StandbyRenewsItsVotesIfAGrantIsMissing(t *testing.T) {
 		c, holder := queueUp(t, 7, 1)
 		c.run(2*oneT + phase*oneT/32)
 		n := c.nodes["w0"]
-		r := n.locals["L"].req
+		r := n.locals[lockL].req
 		majority := r.targets
 		c.crash(n.namesOf(majority.Minus(n.selectQuorum(r.tree, majority)))[0])
 		c.reset()
@@ -195,9 +195,9 @@ func TestR9_LostGrantOfTheOnlyStandbyComesAgain(t *testing.T) {
 
 func TestR9_LongLeaseIsNotValidated(t *testing.T) {
 	c, _ := standbyCluster(t, oneT, CallOptions{}, "y")
-	c.watch("z", "L")
+	c.watch("z", lockL)
 	for _, opt := range []CallOptions{{}, {Shared: true}, {Limit: 2}} {
-		c.lockWith("z", "L", opt)
+		c.lockWith("z", lockL, opt)
 	}
 	c.run(oneT)
 	if i := slices.IndexFunc(c.sent, func(m Message) bool { return m.Type == MsgValidate && m.To == "x" }); i >= 0 {
@@ -210,13 +210,13 @@ func TestR9_LongLeaseIsNotValidated(t *testing.T) {
 func TestR9_LongLeasesDoNotHideOtherShares(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	for range 2 * maxValidates {
-		c.lockWith("a", "L", CallOptions{Shared: true})
+		c.lockWith("a", lockL, CallOptions{Shared: true})
 	}
 	c.run(LongLeaseAge + oneT)
-	c.holdWith("a", "L", CallOptions{Shared: true})
+	c.holdWith("a", lockL, CallOptions{Shared: true})
 	newest := c.nodes["a"].counter
 	c.reset()
-	c.lock("c", "L")
+	c.lock("c", lockL)
 	c.run(2 * c.delay)
 	validates := to(c.sent, "a", MsgValidate)
 	if len(validates) == 0 {
@@ -231,7 +231,7 @@ func TestR9_LongLeasesDoNotHideOtherShares(t *testing.T) {
 
 func TestR8_LostReleaseOfALongLeaseIsFound(t *testing.T) {
 	c, holder := standbyCluster(t, longTTL, CallOptions{Label: "y"}, "y")
-	c.watch("z", "L")
+	c.watch("z", lockL)
 	c.run(Second)
 	c.filter = losing(MsgRelease)
 	c.unlock("x", holder)
@@ -264,8 +264,8 @@ func TestR53_StandbyTakesOverFromADeadHolder(t *testing.T) {
 			c.start("y")
 			c.run(2 * MaxPace)
 			opt := CallOptions{LongHold: true, TTL: ttl}
-			c.holdWith("x", "L", opt)
-			next := c.lockWith("y", "L", opt)
+			c.holdWith("x", lockL, opt)
+			next := c.lockWith("y", lockL, opt)
 			c.run(MaxPace)
 			for _, name := range append(dead, "x") {
 				c.crash(name)

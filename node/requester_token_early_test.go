@@ -9,14 +9,14 @@ import (
 // proposeEarly sends the member a Request with an early proposal.
 func (s *solo) proposeEarly(name string, id, token uint64) []Message {
 	s.tb.Helper()
-	return s.ask(name, Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: id}, RequestTime: 1, Token: token})
+	return s.ask(name, Message{Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: id}, RequestTime: 1, Token: token})
 }
 
-// grantEarly grants "L" on behalf of each letter of names, and accepts the given early proposal.
+// grantEarly grants lockL on behalf of each letter of names, and accepts the given early proposal.
 func (s *solo) grantEarly(names string, token uint64) {
 	s.tb.Helper()
 	for _, letter := range names {
-		s.answer(string(letter), Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Token: token, HighWater: token})
+		s.answer(string(letter), Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Token: token, HighWater: token})
 	}
 }
 
@@ -27,7 +27,7 @@ func (s *solo) requestToken(call CallID) []Message {
 	return s.take()
 }
 
-// newEarlyClient returns a client of n members that requests "L", and its early proposal.
+// newEarlyClient returns a client of n members that requests lockL, and its early proposal.
 func newEarlyClient(tb testing.TB, n int) (*solo, uint64) {
 	tb.Helper()
 	s := newClient(tb, n, nil)
@@ -74,7 +74,7 @@ func TestR66_MemberAcceptsOnlyWithANewGrant(t *testing.T) {
 		t.Error("a Commit passes for a repetition of the early proposal")
 	}
 	s.proposeEarly("z", 1, 104)
-	if got := s.n.highWater.of("L"); got != 102 {
+	if got := s.n.highWater.of(lockL); got != 102 {
 		t.Errorf("the mark is %d while the request of z waits, want 102", got)
 	}
 	if m := s.one(s.release("y", 1), "z", MsgGrant); m.Token != 104 {
@@ -85,10 +85,10 @@ func TestR66_MemberAcceptsOnlyWithANewGrant(t *testing.T) {
 func TestR66_MemberAcceptsAgainUnlessAnotherTokenCameBetween(t *testing.T) {
 	for between, want := range map[uint64]uint64{0: 104, 102: 104, 104: 104, 106: 0} {
 		s := newVoter(t)
-		request := Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, RequestTime: 2, Token: 104}
+		request := Message{Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: 1}, RequestTime: 2, Token: 104}
 		first := s.one(s.ask("z", request), "z", MsgGrant)
 		s.proposeEarly("y", 1, between)
-		out := s.ask("z", Message{Type: MsgYield, Lock: "L", ID: request.ID, Number: first.Number})
+		out := s.ask("z", Message{Type: MsgYield, Lock: lockL, ID: request.ID, Number: first.Number})
 		if m := s.one(out, "y", MsgGrant); (m.Token != 0) != (between > 104) {
 			t.Errorf("y proposes %d after z has proposed 104: got %v", between, &m)
 		}
@@ -144,7 +144,7 @@ func TestR67_EarlyCommitNeedsATreeQuorumAndAMajority(t *testing.T) {
 
 func TestR67_LastGrantCompletesTheEarlyCommit(t *testing.T) {
 	s, early := newEarlyClient(t, 5)
-	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y"})
+	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y"})
 	s.grantEarly("de", early)
 	s.requestToken(1)
 	if s.grantEarly("a", early); s.token(1) != early {
@@ -156,8 +156,8 @@ func TestR67_LastGrantCompletesTheEarlyCommit(t *testing.T) {
 func TestR67_AcceptanceEndsWithItsGrant(t *testing.T) {
 	s, early := newEarlyClient(t, 3)
 	s.grantEarly("a", early)
-	s.answer("a", Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: 1, Contender: "y"})
-	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 3, HighWater: early + 7})
+	s.answer("a", Message{Type: MsgInquire, Lock: lockL, ID: s.id(), Number: 1, Contender: "y"})
+	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 3, HighWater: early + 7})
 	s.grantEarly("b", early)
 	if m := s.one(s.requestToken(1), "a", MsgCommit); s.token(1) != 0 || m.Token != early+8 {
 		t.Errorf("got token %d and %v, want only a Commit of %d", s.token(1), &m, early+8)
@@ -169,8 +169,8 @@ func TestR67_AcceptanceCountsOnlyUnderItsVersion(t *testing.T) {
 	s.n.Cancel(s.now, 1)
 	s.take()
 	s.lock(2, CallOptions{Token: true})
-	early := s.n.locals["L"].req.early
-	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Token: early, Version: 1})
+	early := s.n.locals[lockL].req.early
+	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Token: early, Version: 1})
 	s.answer("a", Message{Type: MsgKeepAliveAck, Version: 2})
 	s.grantEarly("bd", early)
 	s.grantEarly("c", 0)
@@ -214,7 +214,7 @@ func TestR27_RefusalMakesAHolderRequestAllGrants(t *testing.T) {
 	s.one(s.committed("a", 1, 5, false), "c", MsgRequest)
 
 	c := valueCluster(t, 3)
-	h := c.acquire("a", "L")
+	h := c.acquire("a", lockL)
 	c.nodes["c"].highWater.raise(c.nodes["c"].highWater.highest + 1000)
 	c.filter = func(m *Message) verdict { return when(m.From == "b" && m.Type == MsgValueReply, hold) }
 	c.nodes["a"].Values().Read(c.clock("a"), h.call, value.SpaceUser)

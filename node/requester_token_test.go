@@ -8,7 +8,7 @@ import (
 // committed replies to the node's Commit.
 func (s *solo) committed(name string, token, mark uint64, ok bool) []Message {
 	s.tb.Helper()
-	return s.answer(name, Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: token, HighWater: mark, Accepted: ok})
+	return s.answer(name, Message{Type: MsgCommitted, Lock: lockL, ID: s.id(), Token: token, HighWater: mark, Accepted: ok})
 }
 
 func (s *solo) token(call CallID) uint64 {
@@ -36,8 +36,8 @@ func TestR27_RefusedRepetitionDoesNotUndoAnAcceptance(t *testing.T) {
 func TestR27_TokenIsCommittedByAMajority(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
-	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, HighWater: 10})
-	s.answer("b", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, HighWater: 20})
+	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, HighWater: 10})
+	s.answer("b", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, HighWater: 20})
 	s.n.RequestToken(s.now, 1)
 	out := s.take()
 	for _, name := range []string{"a", "b"} {
@@ -160,14 +160,14 @@ func TestR27_MemberTakesRisingTokens(t *testing.T) {
 		ok         bool
 		mark       uint64
 	}{
-		{"x", "L", 1, base, false, base},
-		{"x", "L", 1, base + 5, true, base + 5},
-		{"x", "L", 1, base + 5, true, base + 5}, // The first reply was lost.
-		{"x", "L", 2, base + 5, false, base + 5},
-		{"y", "L", 1, base + 5, false, base + 5},
-		{"x", "L", 1, base + 4, false, base + 5},
-		{"y", "M", 1, base + 1, true, base + 1}, // Each lock has its own mark.
-		{"y", "L", 1, base + 6, true, base + 6},
+		{"x", lockL, 1, base, false, base},
+		{"x", lockL, 1, base + 5, true, base + 5},
+		{"x", lockL, 1, base + 5, true, base + 5}, // The first reply was lost.
+		{"x", lockL, 2, base + 5, false, base + 5},
+		{"y", lockL, 1, base + 5, false, base + 5},
+		{"x", lockL, 1, base + 4, false, base + 5},
+		{"y", lockM, 1, base + 1, true, base + 1}, // Each lock has its own mark.
+		{"y", lockL, 1, base + 6, true, base + 6},
 	} {
 		m := commit(test.name, test.lock, test.id, test.token)
 		if m.Accepted != test.ok || m.HighWater != test.mark || m.Token != test.token {
@@ -187,7 +187,7 @@ func TestR27_TokensAndMarksHaveARange(t *testing.T) {
 		t.Errorf("a mark out of range: want it dropped, got %v", shows(out))
 	}
 	s = newMember(t, nil)
-	if out := s.ask("x", Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Token: MaxToken + 1}); len(out) > 0 {
+	if out := s.ask("x", Message{Type: MsgCommit, Lock: lockL, ID: RequestID{Counter: 1}, Token: MaxToken + 1}); len(out) > 0 {
 		t.Errorf("a token out of range: want it dropped, got %v", shows(out))
 	}
 }
@@ -196,14 +196,14 @@ func TestR27_CommitIsRepeatedOnceTheMemberHasRecovered(t *testing.T) {
 	s := newHolder(t)
 	s.n.RequestToken(s.now, 1)
 	token := s.one(s.take(), "a", MsgCommit).Token
-	s.answer("a", Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: token})
+	s.answer("a", Message{Type: MsgCommitted, Lock: lockL, ID: s.id(), Token: token})
 	s.none(s.answer("a", Message{Type: MsgKeepAliveAck}), "a", MsgCommit)
 	s.one(s.answer("a", Message{Type: MsgKeepAliveAck, AcceptsTokens: true}), "a", MsgCommit)
 }
 
 func TestR28_MemberWithoutADirectoryAcceptsNoToken(t *testing.T) {
 	s := newMember(t, nil)
-	commit := Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Token: 1 << 40}
+	commit := Message{Type: MsgCommit, Lock: lockL, ID: RequestID{Counter: 1}, Token: 1 << 40}
 	if m := s.one(s.ask("x", commit), "x", MsgCommitted); m.Accepted {
 		t.Errorf("want the Commit refused, got %+v", m)
 	}

@@ -46,8 +46,8 @@ func TestR72_LockOfADeadNodeExpiresAfterItsOwnTTL(t *testing.T) {
 			t.Run(kind+" on "+holder, func(t *testing.T) {
 				c := clusterWithClient(t, 3)
 				opt.TTL = shortTTL
-				c.holdWith(holder, "L", opt)
-				waiter := c.lock("b", "L")
+				c.holdWith(holder, lockL, opt)
+				waiter := c.lock("b", lockL)
 				c.run(3 * oneT)
 				c.crash(holder)
 				c.resume("a") // A checkpoint keeps the TTL of each grant.
@@ -84,9 +84,9 @@ func TestR72_ShortLeaseSurvivesTheCrashOfAnyMember(t *testing.T) {
 		for _, victim := range letters(members) {
 			t.Run(fmt.Sprint(members, victim), func(t *testing.T) {
 				c := clusterWithClient(t, members)
-				call := c.holdWith("x", "L", CallOptions{TTL: shortTTL})
+				call := c.holdWith("x", lockL, CallOptions{TTL: shortTTL})
 				for _, name := range c.members {
-					c.lock(name, "L")
+					c.lock(name, lockL)
 				}
 				c.run(shortTTL / 4)
 				c.crash(victim)
@@ -108,7 +108,7 @@ func TestR72_GrantThatExpiredInTransitDoesNotCount(t *testing.T) {
 	asked := s.now
 	s.waitWith(shortTTL, "a", "b", "c")
 	for _, name := range []string{"a", "b"} {
-		s.answer(name, Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Echo: asked})
+		s.answer(name, Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Echo: asked})
 	}
 	if s.waitWith(shortTTL/4, "a", "b", "c"); s.n.holding != 0 {
 		t.Fatal("the request holds the lock by grants that had expired when they arrived")
@@ -121,7 +121,7 @@ func TestR72_GrantThatExpiredInTransitDoesNotCount(t *testing.T) {
 
 func TestR72_HolderReplacesAGrantThatHasTimedOut(t *testing.T) {
 	c := clusterWithClient(t, 3)
-	call := c.holdWith("x", "L", CallOptions{TTL: shortTTL})
+	call := c.holdWith("x", lockL, CallOptions{TTL: shortTTL})
 	for _, name := range c.members {
 		c.isolate(name, 2*shortTTL)
 		c.run(shortTTL / 4)
@@ -133,14 +133,14 @@ func TestR72_HolderReplacesAGrantThatHasTimedOut(t *testing.T) {
 
 func TestR72_EachLocalCallerGetsItsOwnTTL(t *testing.T) {
 	c := clusterWithClient(t, 3)
-	first := c.holdWith("a", "L", CallOptions{})
+	first := c.holdWith("a", lockL, CallOptions{})
 	ttls := []Duration{oneT / 2, shortTTL, 0, shortTTL, shortTTL, 0}
 	var calls []CallID
 	for _, ttl := range ttls {
-		calls = append(calls, c.lockWith("x", "L", CallOptions{TTL: ttl, LongHold: true}))
+		calls = append(calls, c.lockWith("x", lockL, CallOptions{TTL: ttl, LongHold: true}))
 	}
 	c.run(shortTTL)
-	later := c.lock("b", "L")
+	later := c.lock("b", lockL)
 	c.nodes["x"].Cancel(c.clock("x"), calls[0]) // The next caller inherits the place, but not the TTL.
 	c.collect("x")
 	c.run(shortTTL)
@@ -182,9 +182,9 @@ func TestR72_TTLThatIsTooShortForTheLinksBlocksNobody(t *testing.T) {
 		c := clusterWithClient(t, 3)
 		c.delay = delay
 		c.run(oneT)
-		c.lockWith("x", "L", CallOptions{TTL: shortTTL})
+		c.lockWith("x", lockL, CallOptions{TTL: shortTTL})
 		c.run(shortTTL)
-		calls := map[string]CallID{"x": c.lock("x", "L"), "a": c.lock("a", "L")}
+		calls := map[string]CallID{"x": c.lock("x", lockL), "a": c.lock("a", lockL)}
 		for end := c.now.Add(3 * oneT); c.now < end; c.run(shortTTL) {
 			for name, call := range calls {
 				c.unlock(name, call)
@@ -201,7 +201,7 @@ func TestR72_TTLThatIsTooShortForTheLinksBlocksNobody(t *testing.T) {
 
 func TestR72_MembersLogTheExpiryOfAShortLease(t *testing.T) {
 	c := clusterWithClient(t, 3)
-	c.holdWith("x", "L", CallOptions{TTL: shortTTL})
+	c.holdWith("x", lockL, CallOptions{TTL: shortTTL})
 	c.run(LongLeaseAge + shortTTL)
 	c.crash("x")
 	c.run(2 * shortTTL)

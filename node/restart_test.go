@@ -65,7 +65,7 @@ func TestR46_OnlyResumableLeasesSurvive(t *testing.T) {
 func TestR46_WhatWasYieldedNeverCountsAgain(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{Resumable: true})
-	s.answer("a", Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: 5})
+	s.answer("a", Message{Type: MsgInquire, Lock: lockL, ID: s.id(), Number: 5})
 	s.n.Hint(s.now, Hint{Kind: HintRefused, Peer: "a"})
 	s.grant("b", 1)
 	s.grant("c", 1)
@@ -208,8 +208,8 @@ func TestR49_UnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 		s.restart(oneT / 8)
 		s.waitWith(oneT/8, "a", "b", "c")
 	}
-	s.n.Act(s.now, 1, &Action{Kind: ActionForce, Lock: "L", Node: "x", ID: s.id(), Lease: 1, Operator: "operator"})
-	s.none(s.answer("a", Message{Type: MsgRelay, Lock: "L", ID: s.id(), Action: ActionForce}), "a", MsgRelayed)
+	s.n.Act(s.now, 1, &Action{Kind: ActionForce, Lock: lockL, Node: "x", ID: s.id(), Lease: 1, Operator: "operator"})
+	s.none(s.answer("a", Message{Type: MsgRelay, Lock: lockL, ID: s.id(), Action: ActionForce}), "a", MsgRelayed)
 	if s.waitWith(until.Sub(s.now)-1, "a", "b", "c"); s.lost(1) {
 		t.Fatal("lost before its deadline")
 	}
@@ -277,7 +277,7 @@ func TestDamagedCheckpointCausesNoPanic(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, at := range regexp.MustCompile(`"\w*"|\d+`).FindAllIndex(text, -1) {
-		for _, wrong := range []string{`0`, `2`, `-1`, `4611686018427387904`, `"a"`, `"L"`, `""`} {
+		for _, wrong := range []string{`0`, `2`, `-1`, `4611686018427387904`, `"a"`, `lockL`, `""`} {
 			if n, err := resumeFile(slices.Concat(text[:at[0]], []byte(wrong), text[at[1]:])); err == nil {
 				n.Claim(n.now, 1)
 				n.Report(n.now.Add(oneT/4), "", "")
@@ -289,7 +289,7 @@ func TestDamagedCheckpointCausesNoPanic(t *testing.T) {
 
 func TestR46_OmittedGrantsCostAStartupWait(t *testing.T) {
 	c := readyCluster(t, 3, func(c *Config) { c.Limits.SavedGrants = 1 })
-	own := c.lockWith("a", "L", CallOptions{Resumable: true})
+	own := c.lockWith("a", lockL, CallOptions{Resumable: true})
 	c.holdMany("b", 2)
 	for range 2 { // The second checkpoint must remember that grants were omitted.
 		a := c.resume("a")
@@ -309,7 +309,7 @@ func TestR46_NodeKeepsRunningAfterADiscardedCheckpoint(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	var calls []CallID
 	for range 3 {
-		calls = append(calls, c.lockWith("a", "L", CallOptions{Resumable: true, Limit: 2}))
+		calls = append(calls, c.lockWith("a", lockL, CallOptions{Resumable: true, Limit: 2}))
 		c.run(oneT)
 	}
 	c.nodes["a"].Checkpoint(c.clock("a"))

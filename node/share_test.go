@@ -41,15 +41,15 @@ func (c *cluster) resume(name string) *Node {
 func TestR57_ReadersHoldTogether(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	for _, name := range []string{"a", "a", "b", "c"} {
-		c.mustAcquire(name, c.share(name, "L"))
+		c.mustAcquire(name, c.share(name, lockL))
 	}
-	writer := c.lock("a", "L")
+	writer := c.lock("a", lockL)
 	c.run(2 * oneT)
 	c.mustWait("a", writer)
 }
 
 func TestR57_ShareHasTheTreeOfItsLock(t *testing.T) {
-	c := readyCluster(t, 7, func(cfg *Config) { cfg.NoRotation = false })
+	c := readyCluster(t, 7, nil)
 	for i := range 10 {
 		lock := fmt.Sprint("L", i)
 		c.lockWith("a", lock, CallOptions{Shared: true})
@@ -62,7 +62,7 @@ func TestR57_ShareHasTheTreeOfItsLock(t *testing.T) {
 
 func TestR57_OnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	reader, slot := c.share("a", "L"), c.lockWith("a", "S", CallOptions{Limit: 1})
+	reader, slot := c.share("a", lockL), c.lockWith("a", lockS, CallOptions{Limit: 1})
 	if got := c.token("a", reader, oneT/4); got != 0 {
 		t.Errorf("a reader got the token %d", got)
 	}
@@ -77,10 +77,10 @@ func TestR57_OnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 
 func TestR58_ReadersAndWritersAreServedInOrder(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	first := c.share("a", "L")
-	writer := c.lock("b", "L")
+	first := c.share("a", lockL)
+	writer := c.lock("b", lockL)
 	c.run(oneT / 100)
-	second, third := c.share("a", "L"), c.share("c", "L")
+	second, third := c.share("a", lockL), c.share("c", lockL)
 	c.mustWait("a", second)
 	c.unlock("a", first)
 	c.run(oneT / 100)
@@ -102,10 +102,10 @@ func TestR58_ReadersPassAWriterThatIsGone(t *testing.T) {
 	} {
 		c := readyCluster(t, 3, nil)
 		c.start("x")
-		c.share("a", "L")
-		writer := c.lock("x", "L")
+		c.share("a", lockL)
+		writer := c.lock("x", lockL)
 		c.run(oneT / 100)
-		reader := c.share("b", "L")
+		reader := c.share("b", lockL)
 		c.mustWait("b", reader)
 		writerThat.leave(c, writer)
 		if took := until(c, "b", EventAcquired, reader); took > writerThat.limit {
@@ -116,7 +116,7 @@ func TestR58_ReadersPassAWriterThatIsGone(t *testing.T) {
 
 // requestShare sends the member a Request for the first share of lock L.
 func (s *solo) requestShare(name string, time Timestamp) []Message {
-	share := LockName{"L", RoleShare, 1}.Encode()
+	share := LockName{lockL, RoleShare, 1}.Encode()
 	return s.ask(name, Message{Type: MsgRequest, Lock: share, ID: RequestID{s.inc(name), 1}, RequestTime: time})
 }
 
@@ -136,7 +136,7 @@ func TestR6_ShareDoesNotInquireOfAnotherShare(t *testing.T) {
 	s.requestShare("x", 30)
 	s.request("w", 1, 10)
 	s.waitWith(oneT/4-Millisecond, "x", "w")
-	s.n.locks["L"].grants[0].inquired = 0
+	s.n.locks[lockL].grants[0].inquired = 0
 	out := s.requestShare("y", 20)
 	s.one(out, "y", MsgQueued)
 	s.none(out, "x", MsgInquire)
@@ -175,7 +175,7 @@ func TestR32_SharesThatYieldReturnToAFullQueue(t *testing.T) {
 	for i, g := range grants {
 		s.one(s.ask(readers[i], Message{Type: MsgYield, Lock: g.Lock, ID: g.ID, Number: g.Number}), readers[i], MsgQueued)
 	}
-	if got := len(s.n.locks["L"].queue); got != 2 {
+	if got := len(s.n.locks[lockL].queue); got != 2 {
 		t.Errorf("%d requests wait, want both readers", got)
 	}
 	s.one(s.request("w", 1, 60), "w", MsgNotReady)
@@ -188,7 +188,7 @@ func TestR32_SharesThatYieldReturnToAFullQueue(t *testing.T) {
 func TestR32_SharesOfOneNodeAreLimited(t *testing.T) {
 	n := newClient(t, 3, nil).n
 	for call := range CallID(MaxShares + 1) {
-		n.Lock(n.now, call+1, "L", CallOptions{Shared: true})
+		n.Lock(n.now, call+1, lockL, CallOptions{Shared: true})
 	}
 	events := n.TakeOutput().Events
 	if len(events) != 1 || events[0].Call != MaxShares+1 || events[0].Failure != FailOverloaded {
@@ -198,8 +198,8 @@ func TestR32_SharesOfOneNodeAreLimited(t *testing.T) {
 
 func TestR47_SharesSurviveARestart(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	readers := []CallID{c.share("b", "L"), c.share("b", "L")}
-	c.share("a", "L")
+	readers := []CallID{c.share("b", lockL), c.share("b", lockL)}
+	c.share("a", lockL)
 	n := c.resume("b")
 	for _, call := range readers {
 		if !n.Claim(c.clock("b"), call) {
@@ -207,18 +207,18 @@ func TestR47_SharesSurviveARestart(t *testing.T) {
 		}
 		c.collect("b")
 	}
-	writer := c.lock("c", "L")
+	writer := c.lock("c", lockL)
 	c.run(3 * oneT)
 	c.mustWait("c", writer)
-	if got := n.Report(c.clock("b"), "L", "").List; len(got) != 3 || got[0].Granted != 3 || got[2].State != StateHolding {
+	if got := n.Report(c.clock("b"), lockL, "").List; len(got) != 3 || got[0].Granted != 3 || got[2].State != StateHolding {
 		t.Errorf("got the report %+v, want three grants and two shares that hold", got)
 	}
 }
 
 func TestR35_ForceEndsOneReader(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	readers := []CallID{c.share("a", "L"), c.share("a", "L")}
-	c.nodes["c"].Act(c.clock("c"), 1, &Action{Kind: ActionForce, Lock: "L", Node: "a", ID: c.event("a", EventAcquired, readers[1]).ID, Lease: 0, Operator: "operator"})
+	readers := []CallID{c.share("a", lockL), c.share("a", lockL)}
+	c.nodes["c"].Act(c.clock("c"), 1, &Action{Kind: ActionForce, Lock: lockL, Node: "a", ID: c.event("a", EventAcquired, readers[1]).ID, Lease: 0, Operator: "operator"})
 	c.collect("c")
 	c.run(oneT / 100)
 	lost := slices.DeleteFunc(slices.Clone(readers), func(call CallID) bool { return c.event("a", EventLost, call) == nil })
@@ -236,14 +236,14 @@ func TestR9_ShareThatPassesAWriterIsValidated(t *testing.T) {
 	}
 	c.run(oneT)
 	for range DefaultLimits().CacheAfter - 1 {
-		c.unlock("x", c.share("x", "L"))
+		c.unlock("x", c.share("x", lockL))
 	}
-	first := c.share("z", "L")
+	first := c.share("z", lockL)
 	c.delay = 3 * Millisecond // The share has the earlier timestamp, but arrives after the writer.
-	second := c.lockWith("x", "L", CallOptions{Shared: true})
+	second := c.lockWith("x", lockL, CallOptions{Shared: true})
 	c.delay = Millisecond
 	c.run(Millisecond)
-	writer := c.lock("y", "L")
+	writer := c.lock("y", lockL)
 	c.run(10 * Millisecond)
 	c.mustAcquire("x", second)
 	c.unlock("z", first)
@@ -258,11 +258,11 @@ func TestR9_ManySharesAreValidatedInTurn(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	var calls []CallID
 	for range readers {
-		calls = append(calls, c.lockWith("a", "L", CallOptions{Shared: true}))
+		calls = append(calls, c.lockWith("a", lockL, CallOptions{Shared: true}))
 	}
 	c.run(oneT / 2)
 	c.reset()
-	writer := c.lock("c", "L")
+	writer := c.lock("c", lockL)
 	wantValidates := func(when string, within Duration, each int) {
 		t.Helper()
 		c.run(within)

@@ -36,7 +36,7 @@ func TestR26_TryLockAfterAMemberStalled(t *testing.T) {
 	stall(c, "b", 10*oneT)
 	c.run(oneT / 2)
 	c.filter = func(*Message) verdict { return drop } // a is partitioned.
-	call := c.lockWith("a", "L", CallOptions{Try: true})
+	call := c.lockWith("a", lockL, CallOptions{Try: true})
 	if took := until(c, "a", EventFailed, call); took > oneT/4 {
 		t.Errorf("TryLock took %d ms; the round trip is 2 ms, T/24 is 42 ms", took/Millisecond)
 	}
@@ -46,10 +46,10 @@ func TestR26_TryLockAfterAMemberStalled(t *testing.T) {
 // would request majority votes, which makes every lock more expensive.
 func TestR33_ShortStallOfAClientTakesNoVotes(t *testing.T) {
 	c := readyCluster(t, 7, nil)
-	c.lock("a", "L")
+	c.lock("a", lockL)
 	x := c.start("x")
 	c.run(100 * Millisecond)
-	c.lock("x", "L") // This call waits.
+	c.lock("x", lockL) // This call waits.
 	c.run(oneT / 2)
 	// Wait until x has KeepAlives in flight.
 	for kept := x.heartbeat.lastKeepAlive; x.heartbeat.lastKeepAlive == kept; {
@@ -74,7 +74,7 @@ func TestR22_LockAfterALongStall(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	c.run(oneT / 10) // Let all messages arrive.
 	stall(c, "a", 60*oneT+oneT/2)
-	if took := until(c, "a", EventAcquired, c.lock("a", "L")); took > oneT/8 {
+	if took := until(c, "a", EventAcquired, c.lock("a", lockL)); took > oneT/8 {
 		t.Errorf("a free lock took %d ms, all members being up (T = 1000 ms)", took/Millisecond)
 	}
 }

@@ -45,8 +45,8 @@ func TestCost_TrafficOfAnElection(t *testing.T) {
 		c.run(4 * ttl)
 		checkTraffic(t, "an idle member", c.messagesPerTTL(ttl)["a"], 64)
 		for _, name := range c.members {
-			c.watch(name, "L")
-			c.lockWith(name, "L", CallOptions{Token: true, LongHold: true})
+			c.watch(name, lockL)
+			c.lockWith(name, lockL, CallOptions{Token: true, LongHold: true})
 			c.run(ttl / 7)
 		}
 		c.run(2 * ttl)

@@ -34,7 +34,7 @@ func TestR29_ClientUsesTheTTLOfTheMembers(t *testing.T) {
 		c := readyCluster(t, 3, withTTLs(map[string]Duration{"x": configured}))
 		c.start("x")
 		c.wantTTL("x", 0)
-		call := c.lock("x", "L")
+		call := c.lock("x", lockL)
 		c.run(4 * c.delay)
 		c.mustAcquire("x", call)
 		c.wantTTL("x", oneT)
@@ -61,7 +61,7 @@ func TestR29_ClientIgnoresOneMemberWithAnotherTTL(t *testing.T) {
 		for _, ttl := range []Duration{oneT / 10, 2 * oneT} {
 			c := readyCluster(t, 3, withTTLs(map[string]Duration{"x": 0, odd: ttl}))
 			c.start("x")
-			c.acquire("x", "L")
+			c.acquire("x", lockL)
 			c.wantTTL("x", oneT)
 		}
 	}
@@ -78,7 +78,7 @@ func TestR29_ClientFollowsAChangeOfTheMembersTTL(t *testing.T) {
 			c.restart(name)
 		}
 		c.run(3 * oneT)
-		h := c.acquire("x", "L")
+		h := c.acquire("x", lockL)
 		c.run(4 * oneT)
 		if !c.unlock("x", h.call) {
 			t.Errorf("with the TTL %d, the lease was lost", next)

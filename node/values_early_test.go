@@ -11,7 +11,7 @@ import (
 // acquireEarly waits until the named node holds lock L, which it requests with an early proposal.
 func (c *cluster) acquireEarly(name string) holder {
 	c.tb.Helper()
-	return c.awaitLease(name, c.lockWith(name, "L", CallOptions{Token: true}))
+	return c.awaitLease(name, c.lockWith(name, lockL, CallOptions{Token: true}))
 }
 
 // appendData adds a suffix to the value, and returns the outcome.
@@ -80,9 +80,9 @@ func TestR65_CallerWaitsForTheSlowestPromise(t *testing.T) {
 		}
 		return pass
 	}
-	call := c.lockWith("x", "L", CallOptions{Token: true})
+	call := c.lockWith("x", lockL, CallOptions{Token: true})
 	c.run(10 * Millisecond)
-	if !holds(c.nodes["x"], "L", c.clock("x")) || c.event("x", EventAcquired, call) != nil {
+	if !holds(c.nodes["x"], lockL, c.clock("x")) || c.event("x", EventAcquired, call) != nil {
 		t.Fatal("want a lease whose caller has not been notified")
 	}
 	c.free(func(*Message) bool { return true })
@@ -115,7 +115,7 @@ func TestV7_OneProposalServesAsTokenAndAsBallotOfEitherSpace(t *testing.T) {
 func TestV7_WriterTakesTheNewestPromisedRecord(t *testing.T) {
 	wantStory(t, 3, "ok 12", func(c *cluster) string {
 		c.only("bc")
-		c.set("b", "L", value.Value{Data: "1"})
+		c.set("b", lockL, value.Value{Data: "1"})
 		c.run(oneT / 2)
 		c.only("abc")
 		return c.acquireEarly("a").appendData("2")
@@ -125,7 +125,7 @@ func TestV7_WriterTakesTheNewestPromisedRecord(t *testing.T) {
 func TestV7_NextLeaseOfARequestTakesItsOwnBallot(t *testing.T) {
 	wantStory(t, 3, "ok 1, ok 12", func(c *cluster) string {
 		first := c.acquireEarly("a")
-		second := c.lockWith("a", "L", CallOptions{Token: true})
+		second := c.lockWith("a", lockL, CallOptions{Token: true})
 		result := first.appendData("1")
 		c.unlock("a", first.call)
 		return result + ", " + c.awaitLease("a", second).appendData("2")
@@ -135,11 +135,11 @@ func TestV7_NextLeaseOfARequestTakesItsOwnBallot(t *testing.T) {
 func TestV7_MemberPromisesNoBallotBelowItsRecord(t *testing.T) {
 	wantStory(t, 3, "ok rival2", func(c *cluster) string {
 		c.start("x")
-		c.set("a", "L", value.Value{Data: "1"})
+		c.set("a", lockL, value.Value{Data: "1"})
 		c.run(oneT / 2)
 		r := *c.logs["a"][0]
 		r.Ballot, r.Data = r.Ballot+400_000, "rival"
-		call := c.lockWith("x", "L", CallOptions{Token: true})
+		call := c.lockWith("x", lockL, CallOptions{Token: true})
 		for _, name := range letters(3) { // A Store raises no high-water mark of a lock.
 			c.requestAsClient(name, &value.Message{Kind: value.Store, Records: []*value.Record{&r}})
 		}
@@ -160,7 +160,7 @@ func TestV7_MemberThatWouldRefuseAReadPromisesNothing(t *testing.T) {
 func TestV7_NodeWithManyRequestsGetsNoFurtherRecords(t *testing.T) {
 	c := valueCluster(t, 3)
 	for i := range value.MaxStarted + 10 {
-		c.lockWith("a", fmt.Sprint(i), CallOptions{Token: true})
+		c.lockWith("a", unrotated(i, 3), CallOptions{Token: true})
 	}
 	c.run(2 * c.delay)
 	promises := 0
@@ -185,8 +185,8 @@ func TestV2_PromisesIncludeGrantingMembers(t *testing.T) {
 		c.lose(MsgRequest, "x", "c")
 		c.lose(0, "y", "a")
 		c.run(oneT)
-		x := c.acquire("x", "L")
-		y := c.lockWith("y", "L", CallOptions{Token: true})
+		x := c.acquire("x", lockL)
+		y := c.lockWith("y", lockL, CallOptions{Token: true})
 		c.run(oneT / 2)
 		first := x.appendData("x")
 		c.unlock("x", x.call)
@@ -208,7 +208,7 @@ func clusterWithFullDisk(t *testing.T) *cluster {
 
 func TestV2_HolderReplacesAGrantingMemberThatRefusesItsRead(t *testing.T) {
 	c := clusterWithFullDisk(t)
-	h := c.acquire("x", "L")
+	h := c.acquire("x", lockL)
 	began := c.now
 	c.must(h.read())
 	if got := c.roundTrips(began); got != 2 {
@@ -239,7 +239,7 @@ func TestV2_HolderReplacesAGrantingMemberWhoseCeilingIsTooLow(t *testing.T) {
 func TestV2_ReadThatAMajorityHasPromisedWaitsForGrants(t *testing.T) {
 	c := clusterWithFullDisk(t)
 	c.lose(MsgRequest, "x", "c")
-	h := c.acquire("x", "L")
+	h := c.acquire("x", lockL)
 	if r := h.read(); r != nil {
 		t.Fatalf("got %q although a and c have promised, want no result yet", outcome(r))
 	}
@@ -258,9 +258,9 @@ func waiterHasGrantOfC(t *testing.T) holder {
 	h := c.acquireEarly("x")
 	c.must(h.read())
 	c.run(oneT / 16)
-	c.lockWith("y", "L", CallOptions{Token: true})
+	c.lockWith("y", lockL, CallOptions{Token: true})
 	c.run(oneT / 16)
-	if c.nodes["c"].highWater.of("L") <= c.nodes["a"].highWater.of("L") {
+	if c.nodes["c"].highWater.of(lockL) <= c.nodes["a"].highWater.of(lockL) {
 		t.Fatal("c has not accepted the proposal of y")
 	}
 	c.reset()

@@ -114,7 +114,7 @@ func (c *cluster) set(name, lock string, v value.Value) {
 // get reads the data of lock L under a lease of its own, and writes the value back.
 func (c *cluster) get(name string) string {
 	c.tb.Helper()
-	h := c.acquire(name, "L")
+	h := c.acquire(name, lockL)
 	defer c.unlock(name, h.call)
 	return c.must(h.write(c.must(h.read()), 2*oneT)).Data
 }
@@ -122,7 +122,7 @@ func (c *cluster) get(name string) string {
 // abandon reads lock L at the given members, and then stores a value only at the node itself.
 func (c *cluster) abandon(name, readAt string, v value.Value) {
 	c.tb.Helper()
-	h := c.acquire(name, "L")
+	h := c.acquire(name, lockL)
 	c.only(readAt)
 	c.must(h.read())
 	c.only(name)
@@ -205,7 +205,7 @@ func outcome(r *value.Result) string {
 // names version 2, because other voters may have copied the records of b before the write arrived.
 func TestV1_RepliesOfDifferentVersionsDoNotAddUp(t *testing.T) {
 	wantStory(t, 3, "no result", func(c *cluster) string {
-		h := c.acquire("a", "L")
+		h := c.acquire("a", lockL)
 		c.must(h.read())
 		c.must(h.write(c.expiring("old", oneT), oneT))
 		var late []Message
@@ -228,9 +228,9 @@ func TestV1_RepliesOfDifferentVersionsDoNotAddUp(t *testing.T) {
 
 func TestV2_BallotsAndFencingTokensShareOneSequence(t *testing.T) {
 	c := valueCluster(t, 3)
-	c.set("a", "L", value.Value{Data: "x"})
+	c.set("a", lockL, value.Value{Data: "x"})
 	ballot := c.logs["a"][0].Ballot
-	h := c.acquire("b", "L")
+	h := c.acquire("b", lockL)
 	token := c.token("b", h.call, oneT/8)
 	c.must(h.write(c.must(h.read()), oneT))
 	if next := c.logs["b"][0].Ballot; token <= ballot || next <= token {
@@ -250,7 +250,7 @@ func TestV3_ReadHidesAnUnfinishedWrite(t *testing.T) {
 
 func TestV3_ExpiredValueDoesNotReturnWhenTheClocksGoBack(t *testing.T) {
 	wantStory(t, 3, `"" ""`, func(c *cluster) string {
-		c.set("a", "L", c.expiring("x", oneT))
+		c.set("a", lockL, c.expiring("x", oneT))
 		c.run(oneT)
 		first := c.get("a")
 		for _, name := range letters(3) {
@@ -274,19 +274,19 @@ func TestV3_RoundsOfEachOperation(t *testing.T) {
 		}
 	}
 	var h holder
-	wantRounds("a lock with a token", 0, func() { h = c.acquire("a", "L"); c.token("a", h.call, oneT) })
+	wantRounds("a lock with a token", 0, func() { h = c.acquire("a", lockL); c.token("a", h.call, oneT) })
 	wantRounds("a first read", 2, func() { c.must(h.write(c.must(h.read()), oneT)) })
 	wantRounds("a second read", 0, func() { c.must(h.write(c.must(h.read()), oneT)) })
 	wantRounds("a further write", 1, func() { c.must(h.write(c.expiring("x", oneT), oneT)) })
 	wantRounds("a write with a later expiry", 1, func() { c.must(h.write(c.expiring("y", 100*oneT), oneT)) })
 	c.unlock("a", h.call)
-	wantRounds("an update", 2, func() { c.set("a", "L", c.expiring("z", 100*oneT)) })
-	wantRounds("a new value", 2, func() { c.set("a", "M", value.Value{Data: "forever"}) })
+	wantRounds("an update", 2, func() { c.set("a", lockL, c.expiring("z", 100*oneT)) })
+	wantRounds("a new value", 2, func() { c.set("a", lockM, value.Value{Data: "forever"}) })
 }
 
 func TestV4_FinishedWriteSurvivesAPowerFailure(t *testing.T) {
 	wantStory(t, 3, "durable", func(c *cluster) string {
-		h := c.acquire("a", "L")
+		h := c.acquire("a", lockL)
 		c.must(h.read())
 		c.must(h.write(value.Value{Data: "old"}, oneT))
 		for _, name := range letters(3) {
@@ -322,7 +322,7 @@ func (c *cluster) requestAsClient(to string, request *value.Message) {
 
 func TestV5_HolderThatFindsALaterWriteLosesItsLease(t *testing.T) {
 	wantStory(t, 3, "conflict, lost true, rival", func(c *cluster) string {
-		h := c.acquire("a", "L")
+		h := c.acquire("a", lockL)
 		c.must(h.read())
 		c.must(h.write(value.Value{Data: "first"}, oneT))
 		c.rivalWrite("rival")
@@ -335,7 +335,7 @@ func TestV5_HolderThatFindsALaterWriteLosesItsLease(t *testing.T) {
 
 func TestV5_HolderKeepsWritingAfterMembersRestart(t *testing.T) {
 	wantStory(t, 3, "ok second", func(c *cluster) string {
-		h := c.acquire("a", "L")
+		h := c.acquire("a", lockL)
 		c.must(h.read())
 		c.must(h.write(value.Value{Data: "first"}, oneT))
 		c.run(oneT)
@@ -347,7 +347,7 @@ func TestV5_HolderKeepsWritingAfterMembersRestart(t *testing.T) {
 
 func TestV6_OneWrongClockDoesNotEndAValue(t *testing.T) {
 	wantStory(t, 3, "x", func(c *cluster) string {
-		c.set("a", "L", c.expiring("x", 100*oneT))
+		c.set("a", lockL, c.expiring("x", 100*oneT))
 		c.setWall("b", 1000*oneT)
 		c.run(oneT)
 		return c.get("b")
@@ -358,12 +358,12 @@ func TestV6_OneWrongClockDoesNotEndAValue(t *testing.T) {
 func TestV6_ReadFailsIfTheClocksLeaveTheExpiryOpen(t *testing.T) {
 	wantStory(t, 3, "clocks disagree, clocks disagree, ok forever", func(c *cluster) string {
 		c.run(10 * oneT)
-		c.set("a", "L", c.expiring("x", oneT))
-		c.set("a", "M", value.Value{Data: "forever"})
+		c.set("a", lockL, c.expiring("x", oneT))
+		c.set("a", lockM, value.Value{Data: "forever"})
 		c.crash("c")
 		c.setWall("b", -10*oneT)
 		c.run(4 * oneT)
-		return fmt.Sprintf("%s, %s, %s", outcome(c.acquire("a", "L").read()), outcome(c.scan("a", value.Query{Lock: "L"})), outcome(c.acquire("a", "M").read()))
+		return fmt.Sprintf("%s, %s, %s", outcome(c.acquire("a", lockL).read()), outcome(c.scan("a", value.Query{Lock: lockL})), outcome(c.acquire("a", lockM).read()))
 	}, "LateClockTrusted")
 }
 
@@ -372,12 +372,12 @@ func TestV6_ReadFailsIfTheClocksLeaveTheExpiryOpen(t *testing.T) {
 func TestV6_NoExpiryIsSetWhileTheClocksDisagree(t *testing.T) {
 	wantStory(t, 3, "clocks disagree, clocks disagree, ok old", func(c *cluster) string {
 		c.run(10 * oneT)
-		c.set("a", "L", c.expiring("old", 100*oneT))
+		c.set("a", lockL, c.expiring("old", 100*oneT))
 		c.crash("c")
 		c.setWall("b", -10*oneT)
 		c.run(2 * oneT)
 		_, failure := c.nodes["a"].Values().Time(c.clock("a"))
-		h := c.acquire("a", "L")
+		h := c.acquire("a", lockL)
 		c.must(h.read())
 		refused := h.write(c.expiring("new", -5*oneT), 2*oneT)
 		return fmt.Sprintf("%v, %s, %s", failure, outcome(refused), outcome(h.write(c.must(h.read()), oneT)))
@@ -387,7 +387,7 @@ func TestV6_NoExpiryIsSetWhileTheClocksDisagree(t *testing.T) {
 // The caller of a Read counts the lifetime of its next value from the members' time.
 func TestV6_ReadWaitsForTheWallClocks(t *testing.T) {
 	c := valueCluster(t, 3)
-	h := c.acquire("a", "L")
+	h := c.acquire("a", lockL)
 	c.filter = func(m *Message) verdict {
 		if m.Type == MsgKeepAliveAck {
 			return drop
@@ -521,7 +521,7 @@ func TestV9_TransferWaitsForSourcesThatNameTheVersion(t *testing.T) {
 // need as many attempts to copy that record.
 func TestV9_HighBallotDoesNotDelayTheTransfer(t *testing.T) {
 	c := valueCluster(t, 3)
-	c.set("a", "L", value.Value{Data: "x"})
+	c.set("a", lockL, value.Value{Data: "x"})
 	high := *c.logs["a"][0]
 	high.Ballot += 100 * maxCeilingJump
 	c.logs["a"][0] = &high
@@ -540,8 +540,8 @@ func TestV9_HighBallotDoesNotDelayTheTransfer(t *testing.T) {
 
 func TestV10_MembersWithoutDirectoriesRefuseAtOnce(t *testing.T) {
 	c := readyCluster(t, 3, nil)
-	h, began := c.acquire("a", "L"), c.now
-	got := outcome(h.read()) + ", " + outcome(c.scan("a", value.Query{Lock: "L"}))
+	h, began := c.acquire("a", lockL), c.now
+	got := outcome(h.read()) + ", " + outcome(c.scan("a", value.Query{Lock: lockL}))
 	if want := "no state directory ab, no state directory ab"; got != want || c.now > began.Add(10*Millisecond) {
 		t.Errorf("got %q after %d ns, want %q at once", got, c.now.Sub(began), want)
 	}
@@ -549,7 +549,7 @@ func TestV10_MembersWithoutDirectoriesRefuseAtOnce(t *testing.T) {
 
 func TestV10_FailedDisksStopValuesButNotLocks(t *testing.T) {
 	c := valueCluster(t, 3)
-	h := c.acquire("a", "L")
+	h := c.acquire("a", lockL)
 	c.must(h.read())
 	c.full["b"] = true
 	c.must(h.write(value.Value{Data: "first"}, oneT))
@@ -573,7 +573,7 @@ func TestV10_FullTableRefusesOnlyNewKeys(t *testing.T) {
 		c.logs["a"], c.logs["b"] = append(c.logs["a"], r), append(c.logs["b"], r)
 	}
 	c.restart("a", "b")
-	if got := outcome(c.acquire("a", "L").read()); got != "full ab" {
+	if got := outcome(c.acquire("a", lockL).read()); got != "full ab" {
 		t.Errorf("a new key gives %q, want full at a and b", got)
 	}
 	c.set("b", "7", value.Value{Data: "y"})
@@ -588,7 +588,7 @@ func TestV10_TableThatFillsUpAfterTheReadAcceptsTheWrite(t *testing.T) {
 		c.logs["a"], c.logs["b"] = append(c.logs["a"], r), append(c.logs["b"], r)
 	}
 	c.restart("a", "b")
-	h := c.acquire("a", "L")
+	h := c.acquire("a", lockL)
 	c.must(h.read())
 	c.set("b", "last", value.Value{Data: "y"})
 	c.must(h.write(c.expiring("x", oneT), oneT))
@@ -596,7 +596,7 @@ func TestV10_TableThatFillsUpAfterTheReadAcceptsTheWrite(t *testing.T) {
 
 func TestV10_StoreWithAHugeBallotDoesNotBlockTheValue(t *testing.T) {
 	c := valueCluster(t, 3)
-	c.set("a", "L", value.Value{Data: "x"})
+	c.set("a", lockL, value.Value{Data: "x"})
 	huge := *c.logs["a"][0]
 	huge.Ballot = MaxToken - 10
 	c.logs["a"][0] = &huge
@@ -615,7 +615,7 @@ func TestV10_OperationsBeyondTheLimitWait(t *testing.T) {
 	c := valueCluster(t, 3)
 	var calls []CallID
 	for i := range leases {
-		calls = append(calls, c.lock("a", fmt.Sprint(i)))
+		calls = append(calls, c.lock("a", unrotated(i, 3)))
 	}
 	c.run(oneT / 4)
 	rounds := map[uint64]bool{}
@@ -645,7 +645,7 @@ func TestV10_OperationsBeyondTheLimitWait(t *testing.T) {
 
 func TestValueOperationsInTheWrongOrderFail(t *testing.T) {
 	c := valueCluster(t, 3)
-	h := c.acquire("a", "L")
+	h := c.acquire("a", lockL)
 	before := outcome(h.write(value.Value{Data: "x"}, 0))
 	c.must(h.read())
 	large := outcome(h.write(value.Value{Data: strings.Repeat("x", value.MaxData+1)}, 0))
@@ -660,7 +660,7 @@ func TestValueOperationsInTheWrongOrderFail(t *testing.T) {
 func TestWrongValueMessagesCrashNobodyAndEndNoLease(t *testing.T) {
 	const seed = 1
 	random, c := rand.New(rand.NewPCG(seed, 0)), valueCluster(t, 3)
-	h := c.acquire("a", "L")
+	h := c.acquire("a", lockL)
 	number := func() uint64 { return []uint64{0, 1, c.nodes["b"].highWater.highest, MaxToken}[random.IntN(4)] }
 	for i := range 20 {
 		c.filter = func(m *Message) verdict {
@@ -675,7 +675,7 @@ func TestWrongValueMessagesCrashNobodyAndEndNoLease(t *testing.T) {
 				wrong.Ranges = []value.Range{{After: m.Value.Key}}
 			}
 			if random.IntN(2) == 0 {
-				wrong.Records = []*value.Record{{Key: value.Key{Space: value.Space(random.IntN(3)), Lock: "M"}, Ballot: number()}}
+				wrong.Records = []*value.Record{{Key: value.Key{Space: value.Space(random.IntN(3)), Lock: lockM}, Ballot: number()}}
 			}
 			if m.From == "b" {
 				m.Value = &wrong
@@ -693,6 +693,6 @@ func TestWrongValueMessagesCrashNobodyAndEndNoLease(t *testing.T) {
 			t.Fatalf("seed %d, round %d: the lease is lost", seed, i)
 		}
 		c.unlock("a", h.call)
-		h = c.acquire("a", "L")
+		h = c.acquire("a", lockL)
 	}
 }

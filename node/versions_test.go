@@ -48,7 +48,7 @@ func newVoter(tb testing.TB) *solo {
 }
 
 // newVersionedClient returns a client that has learned the given configurations in order, and that
-// requests "L".
+// requests lockL.
 func newVersionedClient(tb testing.TB, configs ...*membership.Configuration) *solo {
 	tb.Helper()
 	s := &solo{tb: tb, now: 1_000_000}
@@ -63,11 +63,11 @@ func newVersionedClient(tb testing.TB, configs ...*membership.Configuration) *so
 	return s
 }
 
-// grantUnder grants "L" on behalf of each letter of names, in replies that name a version.
+// grantUnder grants lockL on behalf of each letter of names, in replies that name a version.
 func (s *solo) grantUnder(version uint64, names string) {
 	s.tb.Helper()
 	for _, letter := range names {
-		s.answer(string(letter), Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Version: version})
+		s.answer(string(letter), Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Version: version})
 	}
 }
 
@@ -81,13 +81,13 @@ func (s *solo) renewal() Message {
 // commit proposes a token to the member, and returns the reply.
 func (s *solo) commit(token uint64) Message {
 	s.tb.Helper()
-	return s.one(s.ask("y", Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Token: token}), "y", MsgCommitted)
+	return s.one(s.ask("y", Message{Type: MsgCommit, Lock: lockL, ID: RequestID{Counter: 1}, Token: token}), "y", MsgCommitted)
 }
 
 func TestR37_OtherClustersAndDirectoriesAreIgnored(t *testing.T) {
 	for what, m := range map[string]Message{"another cluster": {Cluster: 2}, "another directory": {Directory: 7}} {
 		member := newVoter(t)
-		m.Type, m.Lock, m.ID.Counter = MsgRequest, "L", 1
+		m.Type, m.Lock, m.ID.Counter = MsgRequest, lockL, 1
 		if out := member.ask("a", m); len(out) > 0 {
 			t.Errorf("%s: the member sends %v, want nothing", what, shows(out))
 		}
@@ -202,7 +202,7 @@ func TestR40_OnlyThePreviousVersionStillCounts(t *testing.T) {
 func TestR19_CallerWaitsForAMajorityOfGrantsDuringAChange(t *testing.T) {
 	s := newVersionedClient(t, configuration(1, "abcdefg"), configuration(2, "abcdefgh"))
 	s.answer("e", Message{Type: MsgKeepAliveAck, Version: 1, Vote: VoteTree})
-	if s.grantUnder(1, "dba"); s.n.locals["L"].lease == nil || s.acquired(1) {
+	if s.grantUnder(1, "dba"); s.n.locals[lockL].lease == nil || s.acquired(1) {
 		t.Fatal("want that the request holds the lock, and that its caller still waits")
 	}
 	if s.grantUnder(1, "e"); !s.acquired(1) {
@@ -211,7 +211,7 @@ func TestR19_CallerWaitsForAMajorityOfGrantsDuringAChange(t *testing.T) {
 }
 
 // newSplitClient returns a client with the largest drift bound that has just learned version 2 and
-// requests "L". Its last replies under version 1 are T/4 old.
+// requests lockL. Its last replies under version 1 are T/4 old.
 func newSplitClient(tb testing.TB) *solo {
 	tb.Helper()
 	s := newVersionedClient(tb, configuration(1, "abcde"))
@@ -230,7 +230,7 @@ func TestR19_CallerWaitsWhileMembersNameDifferentVersions(t *testing.T) {
 	s := newSplitClient(t)
 	s.grantUnder(2, "be")
 	s.grantUnder(1, "ad")
-	if s.n.locals["L"].lease == nil {
+	if s.n.locals[lockL].lease == nil {
 		t.Fatal("the request does not hold the lock under version 1")
 	}
 	s.now = s.now.Add(oneT / 4)
@@ -248,9 +248,9 @@ func TestR19_RenewalEndsTheWaitOfACaller(t *testing.T) {
 	s := newSplitClient(t)
 	s.now = s.now.Add(oneT / 4)
 	for _, name := range letters(5) {
-		s.answer(name, Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Version: 1, Echo: s.now.Add(-oneT / 2)})
+		s.answer(name, Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Version: 1, Echo: s.now.Add(-oneT / 2)})
 	}
-	if s.n.locals["L"].lease == nil || s.acquired(1) {
+	if s.n.locals[lockL].lease == nil || s.acquired(1) {
 		t.Fatal("want that the request holds the lock, and that its caller still waits")
 	}
 	for _, name := range letters(5) {
@@ -266,7 +266,7 @@ func TestR19_RenewalEndsTheWaitOfACaller(t *testing.T) {
 func TestR19_LeaseUnderTheNewVersionNeedNotOutlastTheSwitch(t *testing.T) {
 	s := newSplitClient(t)
 	for _, name := range []string{"a", "b", "d", "e"} {
-		s.answer(name, Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Version: 2, Echo: s.now.Add(-oneT / 8)})
+		s.answer(name, Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Version: 2, Echo: s.now.Add(-oneT / 8)})
 	}
 	if !s.acquired(1) {
 		t.Error("the caller waits although all members grant the lock under version 2")
@@ -284,7 +284,7 @@ func TestR19_MajorityVotesUnderTheNewVersionDoNotEndTheWait(t *testing.T) {
 	s.now = s.now.Add(oneT / 4)
 	s.teach("a", configuration(2, "abcdefg"))
 	s.grantUnder(2, "cefg")
-	if s.grantUnder(1, "abdh"); s.n.locals["L"].lease == nil || s.acquired(1) {
+	if s.grantUnder(1, "abdh"); s.n.locals[lockL].lease == nil || s.acquired(1) {
 		t.Error("want that the request holds the lock, and that its caller still waits")
 	}
 }
@@ -299,7 +299,7 @@ func TestR19_CallerWaitsForADeadlineThatOutlastsTheLongestRoundTrip(t *testing.T
 	for _, name := range []string{"a", "b", "d"} {
 		s.grant(name, 1)
 	}
-	if s.n.locals["L"].lease == nil || s.acquired(1) {
+	if s.n.locals[lockL].lease == nil || s.acquired(1) {
 		t.Fatal("want that the request holds the lock, and that its caller still waits")
 	}
 	if s.answer("e", Message{Type: MsgKeepAliveAck, Vote: VoteTree}); !s.acquired(1) {
@@ -314,7 +314,7 @@ func TestR19_MarginDelaysACallerByAtMostAnEighthOfTheTTL(t *testing.T) {
 	sent := s.now
 	s.now = s.now.Add(oneT * 6 / 10)
 	for _, name := range letters(3) {
-		s.answer(name, Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Echo: sent})
+		s.answer(name, Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Echo: sent})
 	}
 	if s.wait(oneT/8 - 1); s.acquired(1) {
 		t.Fatal("the caller did not wait for a deadline that is T/2 away")
@@ -417,7 +417,7 @@ func TestR42_AcceptanceDoesNotCountUnderALaterVersion(t *testing.T) {
 	for _, version := range []uint64{1, 2} {
 		for _, name := range []string{"a", "b"} {
 			s.answer(name, Message{Type: MsgKeepAliveAck, Version: 2})
-			s.answer(name, Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: 1, Accepted: true, Version: version})
+			s.answer(name, Message{Type: MsgCommitted, Lock: lockL, ID: s.id(), Token: 1, Accepted: true, Version: version})
 		}
 		if committed := findEvent(s.events, EventToken, 1) != nil; committed != (version == 2) {
 			t.Fatalf("a and b have accepted under version %d: got committed %v", version, committed)

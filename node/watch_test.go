@@ -47,9 +47,9 @@ func watchedCluster(t *testing.T, members int) (*cluster, CallID) {
 		c.start(name)
 	}
 	c.run(oneT / 10)
-	c.watch("w", "L")
+	c.watch("w", lockL)
 	c.run(oneT / 10)
-	call := c.lockWith("x", "L", CallOptions{Label: "x"})
+	call := c.lockWith("x", lockL, CallOptions{Label: "x"})
 	c.run(oneT / 10)
 	c.mustShow("w", "", "x")
 	return c, call
@@ -58,7 +58,7 @@ func watchedCluster(t *testing.T, members int) (*cluster, CallID) {
 func TestR63_ObserverLearnsOfAHandoffInTwoRoundTrips(t *testing.T) {
 	for _, members := range []int{3, 7, 15} {
 		c, first := watchedCluster(t, members)
-		c.lockWith("y", "L", CallOptions{Label: "y"})
+		c.lockWith("y", lockL, CallOptions{Label: "y"})
 		c.run(oneT / 10)
 		c.unlock("x", first)
 		c.run(4 * c.delay)
@@ -73,7 +73,7 @@ func TestR63_WatchedLockIsNotCached(t *testing.T) {
 		if c.nodes["x"].cached > 0 {
 			t.Fatal("the lock is cached")
 		}
-		call = c.lock("x", "L")
+		call = c.lock("x", lockL)
 		c.run(oneT / 100)
 	}
 }
@@ -81,9 +81,9 @@ func TestR63_WatchedLockIsNotCached(t *testing.T) {
 func TestR61_WatchFindsAnEarlierHolder(t *testing.T) {
 	for _, members := range []int{3, 7} {
 		c := readyCluster(t, members, nil)
-		c.lockWith("a", "L", CallOptions{Label: "a"})
+		c.lockWith("a", lockL, CallOptions{Label: "a"})
 		c.run(oneT / 10)
-		c.watch("c", "L")
+		c.watch("c", lockL)
 		c.run(4 * c.delay)
 		c.mustShow("c", "a") // The first report must not say that the lock is free.
 	}
@@ -102,7 +102,7 @@ func TestR61_ReportsAreRateLimited(t *testing.T) {
 	c.reset()
 	for i := range 200 {
 		c.unlock("x", call)
-		call = c.lockWith("x", "L", CallOptions{Label: fmt.Sprint(i)})
+		call = c.lockWith("x", lockL, CallOptions{Label: fmt.Sprint(i)})
 		c.run(10 * Millisecond)
 	}
 	// Each member may send a burst of one second, two seconds' worth of reports, and four replies.
@@ -117,7 +117,7 @@ func TestR61_ReportsAreRateLimited(t *testing.T) {
 
 func TestR61_MembersForgetAWatch(t *testing.T) {
 	c, _ := watchedCluster(t, 3)
-	c.nodes["w"].Unwatch(c.clock("w"), "L")
+	c.nodes["w"].Unwatch(c.clock("w"), lockL)
 	c.run(oneT + oneT/4)
 	if n := c.nodes["a"]; len(n.watchTable.watched) > 0 || len(n.byName["w"][0].watches) > 0 {
 		t.Errorf("member a still serves the watches %q", sortedKeys(n.watchTable.watched))
@@ -127,10 +127,10 @@ func TestR61_MembersForgetAWatch(t *testing.T) {
 func TestR62_ObserverShowsReadersAndSlots(t *testing.T) {
 	for _, opt := range []CallOptions{{Shared: true}, {Limit: 2}} {
 		c := readyCluster(t, 3, nil)
-		c.watch("c", "L")
+		c.watch("c", lockL)
 		for _, name := range c.names {
 			opt.Label = "job"
-			c.lockWith(name, "L", opt)
+			c.lockWith(name, lockL, opt)
 			c.run(oneT / 10)
 		}
 		want := map[bool]string{true: "job+job+job", false: "job+job"}[opt.Shared]
@@ -200,11 +200,11 @@ func TestR32_WatchesAreLimited(t *testing.T) {
 
 func TestR61_WatchFindsAHolderThatWasJustValidated(t *testing.T) {
 	c := readyCluster(t, 7, nil)
-	c.lockWith("a", "L", CallOptions{Label: "a"})
+	c.lockWith("a", lockL, CallOptions{Label: "a"})
 	c.run(4 * c.delay)
-	c.lock("b", "L")
+	c.lock("b", lockL)
 	c.run(4 * c.delay)
-	c.watch("c", "L")
+	c.watch("c", lockL)
 	c.run(6 * c.delay)
 	c.mustShow("c", "a")
 }
@@ -213,10 +213,10 @@ func TestR61_ManyReadersAreFoundWithoutAFlood(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	c := readyCluster(t, 3, nil)
 	for range 2 * MaxReportHolders {
-		c.lockWith("a", "L", CallOptions{Shared: true, Label: "r"})
+		c.lockWith("a", lockL, CallOptions{Shared: true, Label: "r"})
 	}
 	c.run(oneT / 100)
-	c.watch("c", "L")
+	c.watch("c", lockL)
 	c.run(oneT / 2)
 	if got := c.shown("c"); strings.Count(got[0], "r") != MaxReportHolders {
 		t.Errorf("the first report lists %d readers, want %d", strings.Count(got[0], "r"), MaxReportHolders)

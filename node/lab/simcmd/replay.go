@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -152,7 +153,8 @@ func (r *replay) show(out io.Writer, run *sim.Result) {
 		fmt.Fprintf(out, "%d rows after these are left out: --rows shows more, --from and --to another part\n", c.left)
 	}
 	if !c.locking {
-		fmt.Fprintf(out, "nobody wanted a lock %q: their names are lock0 to lock%d\n", w.lock, run.Options.Locks-1)
+		fmt.Fprintf(out, "nobody wanted a lock %q: their names are %s\n", w.lock,
+			strings.Join(run.Options.LockNames(), ", "))
 	}
 	fmt.Fprintln(out)
 }

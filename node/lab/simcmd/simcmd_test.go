@@ -143,7 +143,7 @@ func TestScenarioIsDrawn(t *testing.T) {
 		status int
 	}{
 		{[]string{"scenario"}, "deadline ", 0},
-		{[]string{"scenario", "deadline"}, "LOST call 1 lock0: partitioned", 0},
+		{[]string{"scenario", "deadline"}, "LOST call 1 lock240: partitioned", 0},
 		{[]string{"scenario", "handoff", "--mutant"}, "leave out --mutant", 64},
 		{[]string{"scenario", "handoff", "--mutant=Nothing"}, "unknown mutant", 64},
 		{[]string{"scenario", "handoff", "--mutant", "ManyGrants"}, "write --mutant=NAME", 64},

@@ -76,12 +76,12 @@ func TestWatchSeesAWrongView(t *testing.T) {
 		},
 		"no answer of the last": func(s *script, holder node.WaitReport) node.Event {
 			s.injector.split(2*node.Second, s.procs[secondClient:])
-			s.procs[secondClient].core.Unwatch(s.procs[secondClient].now(), lockName(0))
+			s.procs[secondClient].core.Unwatch(s.procs[secondClient].now(), s.lockNames[0])
 			return node.Event{Holders: []node.WaitReport{holder}}
 		},
 		"has held it since": func(*script, node.WaitReport) node.Event { return node.Event{} },
 		"has not held it since": func(s *script, holder node.WaitReport) node.Event {
-			s.procs[secondClient].core.Unwatch(s.procs[secondClient].now(), lockName(0))
+			s.procs[secondClient].core.Unwatch(s.procs[secondClient].now(), s.lockNames[0])
 			s.procs[secondClient].closing, s.healed = true, true // This hides the age of the answers.
 			s.callers.unlock(s.made[firstClient])
 			return node.Event{Holders: []node.WaitReport{holder}}
@@ -94,7 +94,7 @@ func TestWatchSeesAWrongView(t *testing.T) {
 			s.at(2000, func() {
 				p := s.procs[secondClient]
 				e := forge(s, p.views[0].holders[0])
-				e.Type, e.Lock = node.EventHolders, lockName(0)
+				e.Type, e.Lock = node.EventHolders, s.lockNames[0]
 				s.watchers.handleEvent(p, &e)
 			})
 		})
@@ -108,7 +108,7 @@ func TestWatchSeesAFalseAnnouncement(t *testing.T) {
 	v := playKinds(KindOptions{Watchers: 1}, "", func(s *script) {
 		s.lock(100, firstClient)
 		s.at(200, func() {
-			s.watchers.sent(s.procs[secondClient], &node.Message{Type: node.MsgRequest, Lock: lockName(0), Holding: true})
+			s.watchers.sent(s.procs[secondClient], &node.Message{Type: node.MsgRequest, Lock: s.lockNames[0], Holding: true})
 		})
 	})
 	wantViolation(t, v, "exclusion", "client1")

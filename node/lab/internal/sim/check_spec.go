@@ -61,7 +61,7 @@ func newConformance(s *sim) *conformance {
 func (c *conformance) reset() {
 	c.locks = nil
 	var names []string
-	for _, lock := range c.opt.lockNames() {
+	for _, lock := range c.lockNames {
 		names = append(names, c.opt.lockAndSlots(lock)...)
 	}
 	for _, name := range names {

@@ -229,7 +229,7 @@ func (rs *registers) noteRecovery(p *process) {
 func (rs *registers) checkPage(k *peek, page *value.Result) {
 	rs.stats.Peeks++
 	rest := page.Records
-	for _, name := range slices.Sorted(slices.Values(rs.opt.lockNames())) {
+	for _, name := range slices.Sorted(slices.Values(rs.lockNames)) {
 		beforePage := name <= k.query.After
 		afterPage := page.Next != "" && name > page.Next
 		otherLock := k.query.Lock != "" && name != k.query.Lock

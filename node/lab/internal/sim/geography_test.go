@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -36,8 +37,8 @@ func countDetours(s *sim) int {
 	detours := 0
 	for _, p := range s.procs {
 		for i := range 20 { // So many names have every rotation.
-			tree, names := p.core.Tree(lockName(i))
-			if !slices.Contains(p.core.Availability(lockName(i), names).Quorum, names[tree.Root()]) {
+			tree, names := p.core.Tree(fmt.Sprint("lock", i))
+			if !slices.Contains(p.core.Availability(fmt.Sprint("lock", i), names).Quorum, names[tree.Root()]) {
 				detours++
 			}
 		}

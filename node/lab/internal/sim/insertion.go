@@ -66,7 +66,7 @@ func (s *script) finishScenario() {
 
 func (s *script) makeLastCall() {
 	s.served.since = s.now
-	s.callers.takeOnce(s.byName[s.opt.insertion.Node].running(), lockName(0))
+	s.callers.takeOnce(s.byName[s.opt.insertion.Node].running(), s.lockNames[0])
 	s.awaitLastCalls()
 }
 

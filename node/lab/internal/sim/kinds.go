@@ -2,6 +2,9 @@ package sim
 
 import (
 	"slices"
+	"strconv"
+
+	"github.com/treequorum/dmutex/quorum"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -38,7 +41,7 @@ func (s *callers) acquireNext(outer *call) {
 	if s.opt.Kinds.Several == 0 || outer.probe {
 		return
 	}
-	names := s.opt.lockNames()
+	names := s.lockNames
 	later := names[1+slices.Index(names, outer.lock):]
 	if len(later) == 0 || !chance(s.rand, s.opt.Kinds.Several) {
 		return
@@ -68,11 +71,20 @@ func (p *process) spareSlot() int {
 	return len(p.slots) - 1
 }
 
-// lockNames returns the names that callers use, in the order in which they acquire several locks.
-func (o *Options) lockNames() []string {
-	names := make([]string, o.Locks)
-	for i := range names {
-		names[i] = lockName(i)
+// LockNames returns the names that callers use, in the order in which they acquire several locks.
+// They are lock0, lock1 and so on. With Unrotated, the sequence skips the names whose quorum trees
+// are rotated among the initial members, or among up to seven.
+func (o *Options) LockNames() []string {
+	const upToSeven = 420 // The least common multiple of 1 to 7.
+	period := upToSeven
+	for period%max(1, o.Members) != 0 {
+		period += upToSeven
+	}
+	names := make([]string, 0, o.Locks)
+	for i := 0; len(names) < o.Locks; i++ {
+		if name := "lock" + strconv.Itoa(i); !o.Unrotated || quorum.Rotation(name, period) == 0 {
+			names = append(names, name)
+		}
 	}
 	return names
 }

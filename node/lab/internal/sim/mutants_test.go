@@ -356,7 +356,7 @@ func TestOvertakenInTheQueueOfASemaphore(t *testing.T) {
 	o := FromSeed(1)
 	SteadyProfile(&o)
 	o.Kinds, o.Mutant = KindOptions{Semaphore: 1, Limit: 2}, "LatestFirst"
-	wantViolation(t, Run(o, 0).Violation, "overtaken", "lock0/queue")
+	wantViolation(t, Run(o, 0).Violation, "overtaken", o.LockNames()[0]+"/queue")
 }
 
 // The last mark of a failing run is the violation.

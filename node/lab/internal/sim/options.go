@@ -19,7 +19,7 @@ type Options struct {
 	Locks        int
 	TTL          node.Duration // The lease TTL.
 	Drift        int64         // The drift bound in parts per million.
-	NoRotation   bool
+	Unrotated    bool          // The locks have names whose quorum trees are not rotated.
 	EagerCaching bool          // Nodes cache locks sooner and for longer (R51).
 	Announce     float64       // The share of calls that announce their token request (R66).
 	Limits       node.Limits   // Zero fields take their defaults.
@@ -124,13 +124,13 @@ type FaultOptions struct {
 func FromSeed(seed uint64) Options {
 	r := rand.New(rand.NewPCG(seed, 1))
 	o := Options{
-		Seed:       seed,
-		Members:    pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7, 7, 7, 7, 8, 9, 10, 11, 12, 13, 14, 15),
-		Clients:    r.IntN(4),
-		Locks:      pick(r, 1, 1, 1, 2, 3),
-		TTL:        pick[node.Duration](r, 200, 1000, 3000, 10_000, 30_000) * node.Millisecond,
-		Drift:      pick(r, int64(0), 10_000, 50_000, 100_000, 100_000, 200_000),
-		NoRotation: chance(r, 0.3),
+		Seed:      seed,
+		Members:   pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7, 7, 7, 7, 8, 9, 10, 11, 12, 13, 14, 15),
+		Clients:   r.IntN(4),
+		Locks:     pick(r, 1, 1, 1, 2, 3),
+		TTL:       pick[node.Duration](r, 200, 1000, 3000, 10_000, 30_000) * node.Millisecond,
+		Drift:     pick(r, int64(0), 10_000, 50_000, 100_000, 100_000, 200_000),
+		Unrotated: chance(r, 0.3),
 	}
 	r.Uint64() // No option uses this number. Drawing it keeps the recorded seeds valid.
 	o.Limits.HighWaterMarks = pick(r, 0, 0, 0, 1, 2)
@@ -255,7 +255,7 @@ func (o Options) String() string {
 		{"fixed list", !o.Directories},
 		{fmt.Sprintf("own TTLs %+v", o.Short), o.Short.Share != 0},
 		{"early faults", o.Faults.Early},
-		{"no rotation", o.NoRotation},
+		{"no rotation", o.Unrotated},
 		{"eager", o.EagerCaching},
 		{"walls off", o.Faults.Walls},
 		{"extreme clocks", o.Faults.Extreme},

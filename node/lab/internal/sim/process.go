@@ -95,7 +95,6 @@ func (p *process) coreConfig() node.Config {
 		Cluster:     "sim",
 		LeaseTTL:    p.configuredTTL(),
 		Drift:       s.opt.Drift,
-		NoRotation:  s.opt.NoRotation,
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
 		Standalone:  s.opt.standalone(),
 		Limits:      s.opt.Limits,

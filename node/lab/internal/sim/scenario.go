@@ -148,7 +148,7 @@ func (sc *Scenario) Options(mutated bool) Options {
 		Directories: !sc.fixed,
 		Locks:       max(1, sc.locks),
 		TTL:         node.Second,
-		NoRotation:  true,
+		Unrotated:   true,
 		Net:         NetOptions{Delay: node.Millisecond},
 		Disk:        DiskOptions{Write: node.Millisecond},
 		Faulty:      sc.length * node.Second,
@@ -270,7 +270,7 @@ func (s *script) makeCalls(who int) {
 func (s *script) lock(when node.Duration, who int) { s.lockWith(when, who, node.CallOptions{}) }
 
 func (s *script) lockWith(when node.Duration, who int, opt node.CallOptions) {
-	s.call(when, who, func() { s.callers.ask(s.newCall(who, lockName(0)), opt) })
+	s.call(when, who, func() { s.callers.ask(s.newCall(who, s.lockNames[0]), opt) })
 }
 
 // newCall returns a call of a node whose end the script decides.

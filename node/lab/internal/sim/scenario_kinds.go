@@ -85,13 +85,13 @@ func (s *script) takeSlot(when node.Duration, who int) {
 
 // watch makes a node watch the lock.
 func (s *script) watch(when node.Duration, who int) {
-	s.call(when, who, func() { s.watchers.watch(s.procs[who], lockName(0)) })
+	s.call(when, who, func() { s.watchers.watch(s.procs[who], s.lockNames[0]) })
 }
 
 // shows asserts that a watcher shows exactly the latest calls of the given nodes.
 func (s *script) shows(when node.Duration, watcher int, holders ...int) {
 	s.expect(when, func() {
-		v := s.procs[watcher].view(lockName(0))
+		v := s.procs[watcher].view(s.lockNames[0])
 		same := v.known && len(v.holders) == len(holders)
 		for _, who := range holders {
 			same = same && v.shows(s.made[who].request)

@@ -210,7 +210,7 @@ func peekStraddlesPurge(s *script) {
 	s.lose(0, s.end(), func(m *node.Message) bool { return late && s.sent(value.Seal, "", "c")(m) })
 	s.atFirstSeal("b", func(now node.Duration) {
 		s.loseRequests(now, now+1200, "ab", value.Scan)
-		s.each(now+500, "y", func(p *process) { s.values.beginPeek(p, value.Query{Lock: lockName(0)}) })
+		s.each(now+500, "y", func(p *process) { s.values.beginPeek(p, value.Query{Lock: s.lockNames[0]}) })
 		s.at(now+600, func() { late = false })
 	})
 }

@@ -38,7 +38,7 @@ func earlyReadScenarios() []Scenario {
 // updateEarly is like update, for a call with an early proposal.
 func (s *script) updateEarly(from, to node.Duration, letter rune) {
 	s.hasUpdated(to, letter)
-	s.tryWith(from, to, letter, lockName(0), node.CallOptions{Token: true}, change{kind: writeNew})
+	s.tryWith(from, to, letter, s.lockNames[0], node.CallOptions{Token: true}, change{kind: writeNew})
 }
 
 // In earlyReadIsCached, the eighth Unlock caches the lock. Until then, no update needs a Read.
@@ -67,6 +67,6 @@ func majorityPromisesEarly(s *script) {
 	s.separate(0, 1000, "y", "de")
 	s.loseRequests(0, 150, "abc", value.Read)
 	s.hasUpdated(330, 'x')
-	s.tryWith(100, 330, 'x', lockName(0), node.CallOptions{}, change{kind: writeNew})
+	s.tryWith(100, 330, 'x', s.lockNames[0], node.CallOptions{}, change{kind: writeNew})
 	s.updateEarly(110, 990, 'y')
 }

@@ -125,7 +125,7 @@ func registerScenarios() []Scenario {
 
 // try makes a node acquire the first lock and begin an update, and unlock at the given time.
 func (s *script) try(from, to node.Duration, letter rune, how change) {
-	s.tryLock(from, to, letter, lockName(0), how)
+	s.tryLock(from, to, letter, s.lockNames[0], how)
 }
 
 // tryLock is like try for any lock. It updates the value in each of the given spaces, and by
@@ -193,7 +193,7 @@ func valuesMigrate(s *script) {
 	updateAll := func(start node.Duration, letter rune, how change) {
 		for i := range node.Duration(migratedLocks) {
 			s.hasUpdated(start+30*i+29, letter)
-			s.tryLock(start+30*i, start+30*i+29, letter, lockName(int(i)), how, value.SpaceUser, value.SpaceJob)
+			s.tryLock(start+30*i, start+30*i+29, letter, s.lockNames[i], how, value.SpaceUser, value.SpaceJob)
 		}
 	}
 	s.give(0, "def", "abcdef", byReload)

@@ -62,6 +62,8 @@ type sim struct {
 	lines     []string
 	see       func(Mark, []Lane) // The function passed to Watch, or nil.
 	lanes     []Lane
+
+	lockNames []string // The result of Options.LockNames.
 }
 
 // These constants bound the liveness phase, in lease TTLs.
@@ -104,6 +106,7 @@ func servedBound(o Options) node.Duration {
 func newSim(o Options, lines int) *sim {
 	s := &sim{
 		opt:        o,
+		lockNames:  o.LockNames(),
 		rand:       rand.New(rand.NewPCG(o.Seed, 2)),
 		net:        newNetwork(o),
 		geography:  newGeography(o),
@@ -323,7 +326,7 @@ func (s *sim) checkProgress() {
 // consists. No grant may remain before the probe or after it.
 func (s *sim) probe() {
 	s.checkLeftover()
-	for _, lock := range s.opt.lockNames() {
+	for _, lock := range s.lockNames {
 		names := s.opt.lockAndSlots(lock)
 		if s.opt.Kinds.Limit > 0 {
 			names = append(names, queueName(lock))
@@ -365,21 +368,15 @@ func (s *sim) report(v *Violation) {
 	s.violation = v
 }
 
-func (s *sim) someLock() string { return lockName(s.rand.IntN(s.opt.Locks)) }
-
-func lockName(i int) string { return fmt.Sprintf("lock%d", i) }
+func (s *sim) someLock() string { return s.lockNames[s.rand.IntN(s.opt.Locks)] }
 
 // tree returns the quorum tree of a lock, as the current members compute it.
 func (s *sim) tree(lock string) *quorum.Tree { return s.treeOf(lock, len(s.voters)) }
 
 // treeOf returns the quorum tree of a lock for the given number of members.
 func (s *sim) treeOf(lock string, members int) *quorum.Tree {
-	rotation := 0
-	if !s.opt.NoRotation {
-		parsed, _ := node.ParseLockName(lock)
-		rotation = quorum.Rotation(parsed.Lock, members)
-	}
-	t, err := quorum.New(members, rotation)
+	parsed, _ := node.ParseLockName(lock)
+	t, err := quorum.New(members, quorum.Rotation(parsed.Lock, members))
 	if err != nil {
 		s.fail("no tree: %v", err)
 	}

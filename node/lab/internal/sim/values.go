@@ -291,7 +291,7 @@ func (s *values) nextPeek() {
 	s.after(around(s.rand, s.opt.Values.PeekEvery), func() {
 		query := value.Query{Space: pick(s.rand, value.SpaceUser, value.SpaceUser, value.SpaceJob)}
 		if chance(s.rand, 0.6) {
-			query.Lock = lockName(s.rand.IntN(s.opt.Locks))
+			query.Lock = s.someLock()
 		}
 		s.beginPeek(pick(s.rand, s.procs...), query)
 		s.nextPeek()

@@ -66,7 +66,7 @@ func (s *watchers) start(p *process) {
 	if s.opt.Kinds.Watchers == 0 || s.opt.scenario != nil {
 		return
 	}
-	for _, lock := range s.opt.lockNames() {
+	for _, lock := range s.lockNames {
 		s.decide(p, lock)
 	}
 }

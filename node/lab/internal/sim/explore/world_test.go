@@ -15,7 +15,7 @@ import (
 
 const (
 	maxNodes = 4
-	lockName = "L"
+	lockName = "L696" // Its quorum tree is not rotated.
 
 	// ttl is chosen so that all fractions that the core uses are whole numbers.
 	ttl   = 2400 * node.Millisecond
@@ -150,7 +150,7 @@ func (w *world) start(i int) {
 	cfg := node.Config{
 		Name: w.names[i], Members: members, PersistentState: p.state,
 		Cluster: "explore", LeaseTTL: ttl, Drift: drift,
-		NoRotation: true, Incarnation: node.Incarnation{Start: start, Random: uint64(i + 1)},
+		Incarnation: node.Incarnation{Start: start, Random: uint64(i + 1)},
 	}
 	if w.sc.Eager {
 		cfg.Limits = node.Limits{CacheAfter: 1, CacheTime: cmp.Or(w.sc.CacheTime, ttl/4)}
