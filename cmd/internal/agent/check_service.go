@@ -70,8 +70,8 @@ func whyUncheckable(unit *systemd.Unit) error {
 	words := strings.Fields(unit.Command)
 	runsAgent := len(words) >= 2 && filepath.Base(words[0]) == "dmutex" && words[1] == "agent"
 	if !runsAgent {
-		return errors.New("cannot check the service " + serviceName + `, because its ExecStart is not "dmutex agent": ` +
-			"run --check with the user and the settings of that service")
+		return errors.New("cannot check the service " + serviceName + ", " +
+			`because its ExecStart is not "dmutex agent": run --check with the user and the settings of that service`)
 	}
 	return nil
 }

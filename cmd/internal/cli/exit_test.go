@@ -1,7 +1,7 @@
 package cli
 
-// The exit statuses that the manual promises. The tests repeat the numbers, so that they fail if the
-// program changes one.
+// The exit statuses that the manual promises. The tests repeat the numbers, so that they fail if
+// the program changes one.
 const (
 	exitOK          = 0
 	exitFailure     = 1

@@ -164,8 +164,8 @@ func (r *invocation) consultAgent(ctx context.Context) (joined bool, _ error) {
 // For a remote caller with round trips of an eighth of the TTL, the deadline can be as close as a
 // third of the TTL.
 //
-// Without --ttl, only an agent knows the TTL. checkGrace returns nil while no agent has reported it,
-// so it is called again during the wait and after the acquisition.
+// Without --ttl, only an agent knows the TTL. checkGrace returns nil while no agent has reported
+// it, so it is called again during the wait and after the acquisition.
 func (r *invocation) checkGrace(ctx context.Context) error {
 	if r.opts.grace != 0 && r.ttl == 0 {
 		ctx, cancel := context.WithTimeout(ctx, queryTime)

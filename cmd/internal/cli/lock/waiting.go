@@ -20,8 +20,8 @@ const (
 	// silentWait is how long "dmutex lock" waits for a lock before it prints why it is waiting.
 	silentWait = 2 * time.Second
 	// silentOutage is the shortest outage of the agent, and the shortest startup wait, that is
-	// reported if standard error is not a terminal. Cron mails all output, and a restart is not worth
-	// a mail.
+	// reported if standard error is not a terminal. Cron mails all output, and a restart is not
+	// worth a mail.
 	silentOutage = 10 * time.Second
 	// longNestedWait is how long a nested "dmutex lock" waits before it warns of a deadlock.
 	longNestedWait = 10 * time.Second

@@ -54,4 +54,3 @@ func openPeer(fd int) (*os.File, error) {
 	}
 	return os.OpenFile(fmt.Sprint("/dev/pts/", n), os.O_RDWR|unix.O_NOCTTY, 0)
 }
-
