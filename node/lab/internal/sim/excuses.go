@@ -67,9 +67,10 @@ func safetyExcuses() []Exception {
 		"Two clusters do not exclude each other, and their fencing tokens and values are unrelated.",
 	}, {
 		guarantees, "early-end",
-		"A lease ends before its reported deadline because it was forced, or because its node was closed.",
-		"No other node acquires the lock before a reported deadline, unless the holder unlocks it or closes " +
-			"its node, or an operator forces the unlock.",
+		"A lease ends before its reported deadline because it was forced, or because its core was shut down. " +
+			"The shutdown stands for an unlock, because the library first waits for all holders.",
+		"No other node acquires the lock before a reported deadline, unless the holder unlocks it or an " +
+			"operator forces the unlock.",
 	}, {
 		guarantees, "late-notice",
 		"A holder whose deadline has passed is not notified before the next lease begins, because its " +
