@@ -145,7 +145,7 @@ func (r *invocation) waitIsOver() bool {
 // waitLeft returns the remaining time of --wait.
 func (r *invocation) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.asked)) }
 
-// consultAgent finds the usage errors that can depend on an agent, before any lock is requested.
+// consultAgent finds the usage errors that only an agent can reveal, before any lock is requested.
 // It takes at most half of the remaining --wait. It also returns the result of joinEnclosing.
 func (r *invocation) consultAgent(ctx context.Context) (joined bool, _ error) {
 	if r.opts.wait != nil {
@@ -159,13 +159,8 @@ func (r *invocation) consultAgent(ctx context.Context) (joined bool, _ error) {
 	return r.joinEnclosing(ctx)
 }
 
-// checkGrace validates --grace for the TTL of the leases. SIGTERM is due two grace periods before
-// the deadline, so the deadline of a lease that is being renewed must stay further away than that.
-// For a remote caller with round trips of an eighth of the TTL, the deadline can be as close as a
-// third of the TTL.
-//
-// Without --ttl, only an agent knows the TTL. checkGrace returns nil while no agent has reported
-// it, so it is called again during the wait and after the acquisition.
+// checkGrace validates --grace for the TTL of the leases. Without --ttl, only an agent knows that
+// TTL. checkGrace returns nil while no agent has reported it, and the next call then asks again.
 func (r *invocation) checkGrace(ctx context.Context) error {
 	if r.opts.grace != 0 && r.ttl == 0 {
 		ctx, cancel := context.WithTimeout(ctx, queryTime)
@@ -173,11 +168,7 @@ func (r *invocation) checkGrace(ctx context.Context) error {
 		node, _ := r.opts.agent.Client().Status(ctx) // If the agent is unavailable, the next call reports that.
 		r.ttl = time.Duration(node.LeaseTTL)
 	}
-	if limit := r.ttl / 8; r.ttl > 0 && r.opts.grace > limit {
-		return exit.Usagef("--grace %v is too long for a lease TTL of %v: choose at most %v",
-			r.opts.grace, r.ttl, limit)
-	}
-	return nil
+	return validateGrace(r.opts.grace, r.ttl)
 }
 
 // awaitToken waits briefly for the fencing token. With --require-token it waits for as long as it

@@ -211,7 +211,7 @@ func (o *options) awaitsAgent() bool {
 	return waitingJob || o.wait != nil
 }
 
-// checkTimes validates --ttl, and the sign of --grace. See also invocation.checkGrace.
+// checkTimes validates --ttl and --grace as far as that is possible without an agent.
 func (o *options) checkTimes(flags *pflag.FlagSet) error {
 	switch {
 	case flags.Changed("grace") && o.grace <= 0:
@@ -225,6 +225,17 @@ func (o *options) checkTimes(flags *pflag.FlagSet) error {
 			o.ttl, nodeconfig.DefaultLeaseTTL)
 	}
 	o.ttl = o.ttl.Truncate(time.Millisecond) // The API has no finer unit.
+	return validateGrace(o.grace, o.ttl)
+}
+
+// validateGrace validates --grace for the TTL of a lease, unless that TTL is zero because it is
+// unknown. SIGTERM is due two grace periods before the deadline, so the deadline of a lease that is
+// being renewed must stay further away than that. For a remote caller with round trips of an eighth
+// of the TTL, the deadline can be as close as a third of the TTL.
+func validateGrace(grace, ttl time.Duration) error {
+	if limit := ttl / 8; ttl > 0 && grace > limit {
+		return exit.Usagef("--grace %v is too long for a lease TTL of %v: choose at most %v", grace, ttl, limit)
+	}
 	return nil
 }
 
