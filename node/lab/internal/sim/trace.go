@@ -66,7 +66,7 @@ func minor(t node.EventType) bool {
 
 // routine reports whether a message is a heartbeat, a Hello or a HelloReply.
 func routine(m *node.Message) bool {
-	if m.Type.IsHeartbeat() {
+	if IsHeartbeat(m.Type) {
 		return true
 	}
 	body := m.Membership
@@ -77,7 +77,7 @@ func routine(m *node.Message) bool {
 }
 
 func (s *sim) traceSent(from *process, m *node.Message) {
-	if s.tracing && !m.Type.IsHeartbeat() {
+	if s.tracing && !IsHeartbeat(m.Type) {
 		s.keepLine(fmt.Sprintf("%s -> %s %s", from.name, m.To, describe(m)))
 	}
 }
@@ -86,7 +86,7 @@ func (s *sim) traceTaken(p *process, m *node.Message, sent moment) {
 	if !s.tracing {
 		return
 	}
-	if !m.Type.IsHeartbeat() {
+	if !IsHeartbeat(m.Type) {
 		s.keepLine(fmt.Sprintf("    %s <- %s %v", p.name, m.From, m.Type))
 	}
 	s.mark(Mark{
@@ -252,4 +252,10 @@ func describeResult(e *node.Event) string {
 	default:
 		return fmt.Sprintf("call %d has the RESULT %s", e.Call, describeValue(r.Value))
 	}
+}
+
+// IsHeartbeat reports whether messages of a type are sent periodically, to keep grants alive or to
+// test whether a member is reachable. They make up most of the traffic, so traces usually omit them.
+func IsHeartbeat(t node.MessageType) bool {
+	return t == node.MsgKeepAlive || t == node.MsgKeepAliveAck || t == node.MsgInspect || t == node.MsgInspection
 }

@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/treequorum/dmutex/node/lab/internal/sim"
+
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/lab/deepcopy"
 	"github.com/treequorum/dmutex/node/lab/mutant"
@@ -274,7 +276,7 @@ func (w *world) handleEvent(p *place, name string, e *node.Event) bool {
 // post puts a message in flight, or schedules it for immediate delivery.
 func (w *world) post(m *node.Message) {
 	// The transfer of values copies nothing here, so the order of its messages is of no interest.
-	keeps := m.Type.IsHeartbeat() || m.Value != nil || m.Membership != nil && m.Membership.Kind <= membership.HelloReply
+	keeps := sim.IsHeartbeat(m.Type) || m.Value != nil || m.Membership != nil && m.Membership.Kind <= membership.HelloReply
 	from, to := w.index(m.From), w.index(m.To)
 	if w.cut >= 0 && (w.cut == to || w.cut == from) || keeps && to == w.asleep ||
 		!w.over && slices.Contains(w.sc.Always, m.Type) {
@@ -320,7 +322,7 @@ func (w *world) tell(format string, args ...any) {
 
 // traceMessage traces a message, unless it is a heartbeat that arrives at once.
 func (w *world) traceMessage(what string, m *node.Message) {
-	if w.log != nil && (w.sc.KeepAlives || !m.Type.IsHeartbeat()) {
+	if w.log != nil && (w.sc.KeepAlives || !sim.IsHeartbeat(m.Type)) {
 		w.log("%s%s", what, describe(m))
 	}
 }
