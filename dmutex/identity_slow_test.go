@@ -31,22 +31,17 @@ type moving struct {
 // start starts a member at a new address.
 func (m *moving) start(name string, peers []Peer) *Node {
 	m.t.Helper()
-	cfg := insecureConfig()
-	cfg.Name, cfg.Peers = name, peers
-	cfg.LeaseTTL = 3 * time.Second // This is longer than any stall of a busy machine.
-	// The port is not ephemeral, so no other socket takes it after the member has moved.
-	cfg.Listen = freePeers(m.t, 1)[0].Addr
-	cfg.inputs().Lookup = m.lookup
-	withStateDir(&cfg)
-	cfg.inputs().Disk = cmp.Or(m.disks[name], cfg.inputs().Disk)
-	m.disks[name] = cfg.inputs().Disk
+	addr := freePeers(m.t, 1)[0].Addr
 	m.mu.Lock()
-	m.addrs[name] = cfg.Listen
+	m.addrs[name] = addr
 	m.mu.Unlock()
-	n, err := Start(cfg)
-	if err != nil {
-		m.t.Fatal(err)
-	}
+	n := startOnSockets(m.t, name, peers, func(c *Config) {
+		c.LeaseTTL = 3 * time.Second // This is longer than any stall of a busy machine.
+		c.Listen, c.inputs().Lookup = addr, m.lookup
+		withStateDir(c)
+		c.inputs().Disk = cmp.Or(m.disks[name], c.inputs().Disk)
+		m.disks[name] = c.inputs().Disk
+	})
 	initInBackground(m.t, n)
 	return n
 }

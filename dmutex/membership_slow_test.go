@@ -20,18 +20,13 @@ func tcpStarter(t *testing.T) func(name string, peers []Peer, change func(*Confi
 	ca := testca.New(t)
 	return func(name string, peers []Peer, change func(*Config)) *Node {
 		t.Helper()
-		cfg := insecureConfig()
-		cfg.Name, cfg.Peers, cfg.LeaseTTL, cfg.StateDir = name, peers, 2*time.Second, t.TempDir()
-		if change != nil {
-			change(&cfg)
-		}
-		secure(t, ca, &cfg)
-		n, err := Start(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { closeAll(t, []*Node{n}) })
-		return n
+		return startOnSockets(t, name, peers, func(c *Config) {
+			c.LeaseTTL, c.StateDir = 2*time.Second, t.TempDir()
+			if change != nil {
+				change(c)
+			}
+			secure(t, ca, c)
+		})
 	}
 }
 

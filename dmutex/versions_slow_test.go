@@ -108,20 +108,17 @@ func (v *versions) frames(dst io.Writer, src *bufio.Reader, who string) {
 
 // start starts a member or a client, and closes it when the test ends.
 func (v *versions) start(name string) *Node {
-	cfg := insecureConfig()
-	cfg.Name, cfg.LeaseTTL, cfg.Role = name, 3*time.Second, RoleClient
-	for _, p := range v.peers {
-		if p.Name == name {
-			cfg.Role = RoleMember
-		} else {
-			p = v.relay(name, p)
+	n := startOnSockets(v.t, name, nil, func(c *Config) {
+		c.LeaseTTL, c.Role = 3*time.Second, RoleClient
+		for _, p := range v.peers {
+			if p.Name == name {
+				c.Role = RoleMember
+			} else {
+				p = v.relay(name, p)
+			}
+			c.Peers = append(c.Peers, p)
 		}
-		cfg.Peers = append(cfg.Peers, p)
-	}
-	n, err := Start(cfg)
-	if err != nil {
-		v.t.Fatal(err)
-	}
+	})
 	v.t.Cleanup(func() {
 		v.set(v.down, name, true)
 		_ = n.Close(context.Background())
