@@ -8,9 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/treequorum/dmutex/quorum"
-
 	"github.com/treequorum/dmutex/node/value"
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // Most tests use a lease TTL of 1 s and a drift bound of 10 %.

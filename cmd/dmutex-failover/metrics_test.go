@@ -7,10 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/treequorum/dmutex/transport/lab/freeport"
-
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/node/lab/testsize"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
 func TestDecisionsAndVotesAreLoggedAndExported(t *testing.T) {

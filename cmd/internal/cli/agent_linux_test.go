@@ -13,11 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/lab/freeport"
-
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
 // An agent that receives SIGHUP while it reads its settings survives, and reloads once it is up. The

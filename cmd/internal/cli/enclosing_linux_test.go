@@ -13,10 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/lab/freeport"
-
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
 // underLock runs a script under "dmutex lock" with the given arguments. In the script, $0 is the

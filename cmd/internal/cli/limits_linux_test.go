@@ -10,14 +10,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/lab/freeport"
-
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/node/lab/testsize"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
 // limitOpenFiles changes the soft limit of a running process.

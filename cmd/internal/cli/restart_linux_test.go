@@ -7,10 +7,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/transport/lab/freeport"
-
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 	"github.com/treequorum/dmutex/transport/x/addrcache"
 	"github.com/treequorum/dmutex/transport/x/checksum"
 )

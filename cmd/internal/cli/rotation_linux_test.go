@@ -12,11 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/lab/freeport"
-
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 

@@ -12,10 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/lab/freeport"
-
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
 // launchUnread starts the program with a standard error whose reader has closed it.

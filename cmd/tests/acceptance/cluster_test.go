@@ -12,9 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/node/lab/srcedit"
-
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
 
 // cluster is a fleet of agents and the programs that use them. All of them end with the test.

@@ -16,9 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/node/lab/srcedit"
-
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/node/lab/srcedit"
 	"github.com/treequorum/dmutex/node/lab/testseed"
 )
 

@@ -12,9 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/node/lab/srcedit"
-
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
 
 const day = 24 * time.Hour

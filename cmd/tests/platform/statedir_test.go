@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
-
 	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 

@@ -13,9 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
-
 	"github.com/treequorum/dmutex/cmd/internal/cli"
+	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/x/async"

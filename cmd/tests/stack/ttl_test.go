@@ -16,9 +16,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
-
 	"github.com/treequorum/dmutex/cmd/internal/cli"
+	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"

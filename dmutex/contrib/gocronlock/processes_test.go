@@ -13,9 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/lab/freeport"
-
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
 var (

@@ -15,7 +15,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	. "github.com/treequorum/dmutex/dmutex/internal/statedir"
-
 	"github.com/treequorum/dmutex/node/value"
 )
 

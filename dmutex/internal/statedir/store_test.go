@@ -13,7 +13,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	. "github.com/treequorum/dmutex/dmutex/internal/statedir"
-
 	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/x/checksum"
 )

@@ -4,9 +4,8 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/treequorum/dmutex/quorum"
-
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // KindOptions describe the callers that want something other than one exclusive lock. A run without

@@ -6,10 +6,9 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/lab/internal/sim"
-
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/lab/deepcopy"
+	"github.com/treequorum/dmutex/node/lab/internal/sim"
 	"github.com/treequorum/dmutex/node/lab/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/quorum"
