@@ -2,8 +2,7 @@
 // members may grant a lock, and which of those sets is the best one to contact.
 //
 // The package performs no I/O and never blocks. All values are immutable and safe for concurrent
-// use. Of the lower-level packages of dmutex (quorum, node and transport), only this one has a
-// stable API.
+// use. This package is not covered by the compatibility promise of package dmutex.
 //
 // # The tree
 //
