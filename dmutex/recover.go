@@ -98,15 +98,15 @@ func (c *Config) checkSurvivor(found *status.Recovery, contact string) error {
 	if !found.CaughtUp.IsZero() || founder || len(others) == 0 {
 		return nil
 	}
-	advice := "recover on a member that has them"
+	remedy := "recover on a member that has them"
 	if slices.Contains(others, contact) {
-		advice += ", such as " + contact
+		remedy += ", such as " + contact
 	}
 	if found.SetAside != nil {
-		advice += ", or restore " + strings.Join(found.SetAside, " or ") + " as docs/operating/BACKUP.md describes"
+		remedy += ", or restore " + strings.Join(found.SetAside, " or ") + " as docs/operating/BACKUP.md describes"
 	}
 	return fmt.Errorf("%s has not copied the cluster's values and jobs, so a recovery would lose them: %s; "+
-		"if no copy exists, list only %[1]s in the peers", c.Name, advice)
+		"if no copy exists, list only %[1]s in the peers", c.Name, remedy)
 }
 
 // writeRecovery makes the member the only voter.
