@@ -286,17 +286,19 @@ func (h *History) record(e dmutex.Event) {
 	}
 }
 
-// lost records the loss of a lease of this node. Losses that differ only in Unrenewed are merged.
+// lost records the loss of a lease of this node. Losses for lack of renewals are merged whatever
+// their durations are, which the holder's own description may repeat.
 func (h *History) lost(e *dmutex.Event) {
-	describe := func(unrenewed time.Duration) string {
-		return ": " + explain.Loss(e.Reason, e.By, unrenewed, e.Diagnosis, e.Missing) + explanation(e)
+	reason := explain.Loss(e.Reason, e.By, 0, e.Diagnosis, e.Missing)
+	if e.Unrenewed == 0 {
+		reason += explanation(e)
 	}
 	h.add(entry{
 		last:    e.Time,
 		summary: summarize(e, "lost on"),
 		text:    fmt.Sprintf("lock %q was lost on %s", e.Lock, e.Host),
-		detail:  describe(e.Unrenewed),
-		reason:  describe(0),
+		detail:  ": " + explain.Loss(e.Reason, e.By, e.Unrenewed, e.Diagnosis, e.Missing) + explanation(e),
+		reason:  reason,
 		warning: true,
 	})
 }

@@ -144,6 +144,9 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 	lost := func(reason string, unrenewed time.Duration) dmutex.Event {
 		return dmutex.Event{Kind: dmutex.EventLost, Reason: reason, Unrenewed: unrenewed}
 	}
+	unrenewed := func(d time.Duration) dmutex.Event {
+		return dmutex.Event{Kind: dmutex.EventLost, Reason: "given_up", Unrenewed: d, Detail: "not renewed for " + d.String()}
+	}
 	ended := func(detail string) dmutex.Event {
 		return dmutex.Event{Kind: dmutex.EventLeaseEnded, Node: "b", Reason: "released", RequestID: detail}
 	}
@@ -156,6 +159,7 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 		"one status":            {givenUp("exit status 1"), givenUp("exit status 1"), 1},
 		"two time limits":       {givenUp("no result within 2s"), givenUp("no result within 5s"), 2},
 		"durations of the node": {lost("partitioned", time.Second), lost("partitioned", 950*time.Millisecond), 1},
+		"durations of a caller": {unrenewed(900 * time.Millisecond), unrenewed(time.Minute), 1},
 		"two reasons":           {lost("partitioned", time.Second), lost("expired", time.Second), 2},
 		"two long leases":       {ended("1"), ended("2"), 2},
 	} {
