@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"log/slog"
 	"os"
 	"time"
 
@@ -83,7 +84,8 @@ func ExampleConnect() {
 	fmt.Println(err)
 }
 
-// Each host of a fleet runs this program. The hosts need nothing but each other.
+// Each host of a fleet runs this program, and one of them leads. No host leads before some host has
+// called Node.Init, once in the life of the cluster.
 func ExampleStart() {
 	ctx := context.Background()
 	peers, err := dmutex.ParsePeers([]string{"h1.example.net", "h2.example.net", "h3.example.net"})
@@ -92,14 +94,21 @@ func ExampleStart() {
 	}
 	secret, dir := os.Getenv("SECRET"), os.Getenv("STATE_DIRECTORY")
 
-	node, err := dmutex.Start(dmutex.Config{Peers: peers, Credentials: dmutex.Secret(secret), StateDir: dir})
+	node, err := dmutex.Start(dmutex.Config{
+		Peers: peers, Credentials: dmutex.Secret(secret), StateDir: dir, Slog: slog.Default(),
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	err = node.Mutex("nightly").Do(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
-		return backUp(ctx) // ctx ends if the lock is lost.
+	err = node.Mutex("leader").Lead(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
+		return coordinate(ctx) // ctx ends if the lock is lost.
 	})
-	fmt.Println(errors.Join(err, node.Close(ctx))) // Do waits until some host has called Node.Init.
+	fmt.Println(errors.Join(err, node.Close(ctx)))
+}
+
+func coordinate(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
 }
 
 func backUp(context.Context) error { return nil }
