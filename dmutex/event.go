@@ -322,6 +322,16 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 	}
 }
 
+// jobResultOf returns the value of [Event.Job] for an outcome. Another node may have sent any word.
+func jobResultOf(outcome node.Outcome) status.JobState {
+	result := status.JobState(outcome.Job)
+	known := result == status.JobSucceeded || result == status.JobFailed
+	if !known || outcome.Reason != node.OutcomeReleased {
+		return ""
+	}
+	return result
+}
+
 // emitHolder emits an event of the log of holders.
 func (em *emitter) emitHolder(c *node.Event, kind EventKind, message string) {
 	holder := &c.Holders[0]
@@ -339,7 +349,7 @@ func (em *emitter) emitHolder(c *node.Event, kind EventKind, message string) {
 		Held:      time.Duration(holder.Since).Round(time.Millisecond),
 		Reason:    c.Outcome.Reason,
 		Detail:    c.Outcome.Detail,
-		Job:       status.JobState(c.Outcome.Job),
+		Job:       jobResultOf(c.Outcome),
 	}
 	if e.Reason == string(LossForced) {
 		e.By = e.Detail

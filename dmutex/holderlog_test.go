@@ -8,7 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -73,6 +75,42 @@ func TestMembersLogTheResultOfALongJob(t *testing.T) {
 		s.do("wait")
 		s.wantLine("b", "the lease has ended", `detail="the job failed: the disk is full"`)
 	})
+}
+
+// The holder's node and the voters report the result of a job, but only a known result of a lease
+// that was released.
+func TestEventsReportTheResultOfAJob(t *testing.T) {
+	for name, test := range map[string]struct {
+		sent, want status.JobState
+		ending     proxy.Ending
+	}{
+		"a success":        {sent: status.JobSucceeded, want: status.JobSucceeded},
+		"a failure":        {sent: status.JobFailed, want: status.JobFailed},
+		"an unknown word":  {sent: "<b>"},
+		"a caller is gone": {sent: status.JobSucceeded, ending: proxy.Ending{Expired: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+				ends := make(chan Event, 8)
+				for member, kind := range map[string]EventKind{"a": EventReleased, "b": EventLeaseEnded} {
+					proxy.Of(s.at(member)).(proxy.EventSource[Event]).Subscribe(func(e Event) {
+						if e.Kind == kind {
+							ends <- e
+						}
+					})
+				}
+				lease := newProxyLease(mustLock(t, s.at("a").Mutex("nightly")))
+				time.Sleep(time.Minute)
+				_ = lease.FinishJob(t.Context(), wire.FinishRequest{State: test.sent}) // No record is needed.
+				_ = lease.End(test.ending)
+				for range 2 {
+					if e := <-ends; e.Job != test.want {
+						t.Errorf("the event %s has the result %q, want %q", e.Kind, e.Job, test.want)
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestPartitionedMemberLogsALossOfContact(t *testing.T) {

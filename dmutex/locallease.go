@@ -191,11 +191,7 @@ func (l *localLease) outcome() node.Outcome {
 	case l.stepDown.By != "" && detail == "":
 		detail = "stepped down at the request of " + l.stepDown.By
 	}
-	outcome := node.Outcome{Reason: reason, Detail: printable(detail, node.MaxOutcomeDetail)}
-	if reason == node.OutcomeReleased {
-		outcome.Job = string(l.jobState)
-	}
-	return outcome
+	return node.Outcome{Reason: reason, Detail: printable(detail, node.MaxOutcomeDetail), Job: string(l.jobState)}
 }
 
 // tokenIssued returns a channel that is closed when the lease has its token.

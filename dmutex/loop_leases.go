@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
-	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node"
 )
@@ -96,7 +95,7 @@ func (l *loop) unlock(lease *localLease) bool {
 		event.Held = l.since(lease.since)
 		event.Reason = outcome.Reason
 		event.Detail = outcome.Detail
-		event.Job = status.JobState(outcome.Job)
+		event.Job = jobResultOf(outcome)
 		l.node.events.emit(event)
 	}
 	return true
