@@ -141,7 +141,7 @@ type progress struct {
 
 	// These fields describe the request's place in the member's queue.
 	queued      bool       // The member's latest reply was Queued or Inquire.
-	room        room       // Whether the member has refused the request since then.
+	room        room       // Whether the member has room for the request.
 	owner       string     // The node that the member serves first.
 	ownerTime   Timestamp  // The timestamp of the owner's request.
 	ownerInfo   callerInfo // The description of the owner's Lock call.
@@ -154,7 +154,7 @@ type progress struct {
 	commit commitProgress
 }
 
-// room is whether a member has room for a request, according to its latest reply.
+// room describes whether a member has room for a request, according to its latest reply.
 type room uint8
 
 const (

@@ -79,6 +79,7 @@ func TestR72_OtherLeasesOfTheNodeKeepTheirTTLs(t *testing.T) {
 	}
 }
 
+// The holder must replace the grant of the crashed member before its short lease ends (R24).
 func TestR72_ShortLeaseSurvivesTheCrashOfAnyMember(t *testing.T) {
 	for members := 3; members <= testsize.Of(4, 9); members++ {
 		for _, victim := range letters(members) {

@@ -49,7 +49,7 @@ type Node struct {
 	Limits node.Limits
 }
 
-// WithDefaults returns a copy of in whose zero fields are filled from the real machine.
+// WithDefaults returns a copy in which each zero field has the input of the real machine.
 func (in Node) WithDefaults() Node {
 	if in.Now == nil {
 		in.Now = leaseclock.Now

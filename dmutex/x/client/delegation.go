@@ -63,7 +63,7 @@ func (l *Lease) Delegate() Delegation {
 //
 // Value retries for up to a minute while the agent is restarting or overloaded, but gives up on an
 // agent that is unreachable for the TTL of the lease. Each attempt blocks for 15 seconds at most.
-// The error is an [*wire.Error], an [*UnreachableError], or the cause of ctx. It matches [wire.ErrLost] if
+// The error is a [*wire.Error], an [*UnreachableError], or the cause of ctx. It matches [wire.ErrLost] if
 // the lease has ended.
 func (d Delegation) Value(ctx context.Context, cfg Config) (wire.Value, error) {
 	c := d.client(cfg)

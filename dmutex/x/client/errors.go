@@ -33,7 +33,7 @@ var (
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")
 )
 
-// errUnexpectedResponse means that a response is neither a result nor an [wire.Error].
+// errUnexpectedResponse means that a response is neither a result nor a [wire.Error].
 var errUnexpectedResponse = errors.New("the server is not an agent of this version")
 
 // UnreachableError means that no agent responded.

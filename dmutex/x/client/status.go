@@ -29,7 +29,7 @@ type Query struct {
 // Status, Inspect, InspectLock, History, ForceUnlock and RequestStepDown wait for a response for 8
 // seconds at most, and do not retry. Before that, they may wait 5 seconds for the first lookup of a
 // host name. If there are several agents, each silent one adds 200 ms, and a second is added if
-// none is ready. The error is an [*wire.Error], an [*UnreachableError], or the cause of ctx.
+// none is ready. The error is a [*wire.Error], an [*UnreachableError], or the cause of ctx.
 func (c *Client) Status(ctx context.Context) (status.Node, error) {
 	return call[status.Node](ctx, c, "/v1/status", nil)
 }

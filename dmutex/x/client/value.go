@@ -11,8 +11,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
-// These limits are part of the agent's API.
-
 // Write describes a change of a lock's value. The zero Write deletes the value.
 type Write struct {
 	// Data is the new data, at most 1,024 bytes. Empty data deletes the value.
@@ -58,7 +56,7 @@ func (c *Client) ListValues(ctx context.Context, prefix, after string) (wire.Val
 // wait. If wait is zero, it waits until ctx is done. The lease has a TTL of 3 seconds, so that a
 // caller that dies does not block the lock for long.
 //
-// If the agent is unavailable, Value retries for one second. Its error is an [*wire.Error], an
+// If the agent is unavailable, Value retries for one second. Its error is a [*wire.Error], an
 // [*UnreachableError], or the cause of ctx. The error matches [wire.ErrBusy] if another caller held the
 // lock for the whole wait.
 func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v wire.Value, err error) {
@@ -103,7 +101,7 @@ func (c *Client) underLock(ctx context.Context, name string, wait time.Duration,
 }
 
 // Value returns the value of the lock. It blocks for 15 seconds at most and does not retry.
-// Its error is an [*wire.Error], an [*UnreachableError], or the cause of ctx. The error matches
+// Its error is a [*wire.Error], an [*UnreachableError], or the cause of ctx. The error matches
 // [wire.ErrLost] if the lease has ended. For a shared lease or a slot it has [wire.CodeBadRequest]; use
 // [Client.PeekValue] instead. The calls of one lease that use its value or its job run one at a
 // time.

@@ -7,8 +7,8 @@ import (
 )
 
 // MayHaveLease reports whether an inspected holder may have the lease with the given ID. The ID of
-// its request must match. The number of the lease must match too, unless the holder's node has not
-// confirmed it, or the ID ends in ".0" and so names only the request.
+// its request must match. The number of the lease must match too, if the holder's node has
+// confirmed that number. An ID that ends in ".0" names only the request, and matches any number.
 func MayHaveLease(h *status.Holder, leaseID string) bool {
 	number, sameRequest := strings.CutPrefix(leaseID, h.RequestID+".")
 	numbered := h.Confirmed && number != "0"

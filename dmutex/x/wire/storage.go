@@ -5,11 +5,11 @@ import "time"
 // These headers accompany the calls that read or write a value or a job. They are headers because a
 // GET has no body, and a URL may end up in a log.
 const (
-	// SecretHeader has the secret of the lease.
+	// SecretHeader carries the secret of the lease.
 	SecretHeader = "Lease-Secret"
-	// ValueSecretHeader has [LeaseResponse.ValueSecret], and replaces SecretHeader.
+	// ValueSecretHeader carries [LeaseResponse.ValueSecret], and replaces SecretHeader.
 	ValueSecretHeader = "Value-Secret"
-	// SequenceHeader has the number that orders the calls under one lease.
+	// SequenceHeader carries the number that orders the calls under one lease.
 	SequenceHeader = "Lease-Sequence"
 )
 

@@ -30,7 +30,7 @@ const maxCABytes = 32 << 10
 // Kind is the way in which a lock is held.
 type Kind string
 
-// These are the kinds.
+// These are the ways to hold a lock.
 const (
 	Exclusive Kind = "exclusive"
 	Shared    Kind = "shared" // The holder is one of any number of readers.

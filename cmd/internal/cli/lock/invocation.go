@@ -18,7 +18,7 @@ import (
 // locks.
 const cleanupTime = 1250 * time.Millisecond
 
-// invocation is one invocation of "dmutex lock".
+// invocation holds the state of one run of "dmutex lock".
 type invocation struct {
 	waitReport
 

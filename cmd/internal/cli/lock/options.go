@@ -305,7 +305,7 @@ func (o *options) applyBusyStatus(err error) error {
 	return &exit.Error{Status: o.busyStatus, Err: failure}
 }
 
-// stdio are the streams that the command inherits.
+// stdio holds the standard streams that the command inherits.
 type stdio struct{ in, out, err *os.File }
 
 func filesOf(cmd *cobra.Command) (stdio, error) {
