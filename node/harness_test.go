@@ -105,8 +105,8 @@ func readyCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 // These are the locks L, M and S of the tests, for clusters of up to ten members.
 var lockL, lockM, lockS = unrotated("L", 2520), unrotated("M", 2520), unrotated("S", 2520)
 
-// unrotated returns a lock name that starts with prefix, and whose quorum tree is not rotated if the
-// number of members divides period. The root is then the member in the middle, by their names.
+// unrotated returns a lock name that starts with prefix, and whose quorum tree is not rotated if
+// the number of members divides period. The root is then the member in the middle, by their names.
 func unrotated(prefix any, period int) string {
 	for i := 0; ; i++ {
 		if name := fmt.Sprint(prefix, "-", i); quorum.Rotation(name, period) == 0 {

@@ -319,22 +319,23 @@ func (ct *callTable) startLease(l *localLock) {
 // stable enough to be useful (R19).
 //
 // Normally the deadline must be far enough away for all members to reply before it. Otherwise a
-// lease that rests on replies that are about to expire might be lost immediately. A route can become
-// slower at any time, so the margin is at least timing.minMargin.
+// lease that rests on replies that are about to expire might be lost immediately. A route can
+// become slower at any time, so the margin is at least timing.minMargin.
 //
-// In two cases the caller waits for a more distant deadline, which only the grants of a majority can
-// give. A call with CallOptions.LongHold waits because one late KeepAlive would otherwise interrupt
-// its work. During a membership change, every call waits because the members do not renew their
-// votes. The grants of a standby may echo an old KeepAlive, so its call with LongHold waits for
-// timing.standbyMargin. These margins never delay the notification by more than timing.notifyBy.
+// In two cases the caller waits for a more distant deadline, which only the grants of a majority
+// can give. A call with CallOptions.LongHold waits because one late KeepAlive would otherwise
+// interrupt its work. During a membership change, every call waits because the members do not renew
+// their votes. The grants of a standby may echo an old KeepAlive, so its call with LongHold waits
+// for timing.standbyMargin. These margins never delay the notification by more than
+// timing.notifyBy.
 //
 // A contended request needs two round trips to replace a vote with a grant, because another waiter
 // must yield that grant first. Its caller therefore also waits while the lease is about to expire
 // with a vote that is no longer renewed. That wait ends within timing.voteMargin.
 //
-// Unless a tree quorum of the current configuration sustains it, a lease may expire before the members
-// agree on a version. Its caller waits until the members have renewed the lease for long enough, or
-// until the lease expires.
+// Unless a tree quorum of the current configuration sustains it, a lease may expire before the
+// members agree on a version. Its caller waits until the members have renewed the lease for long
+// enough, or until the lease expires.
 func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	c := r.local.lease
 	tm := ct.timingOf(r)
@@ -375,8 +376,8 @@ func (ct *callTable) awaitRenewal(c *caller) {
 	}
 }
 
-// markUnnotified schedules the requests whose callers await their notification, because a renewal may
-// have made their leases stable (R19), or may let the lease of a standby begin (R53).
+// markUnnotified schedules the requests whose callers await their notification, because a renewal
+// may have made their leases stable (R19), or may let the lease of a standby begin (R53).
 func (ct *callTable) markUnnotified() {
 	for _, c := range ct.unnotified {
 		c.awaitsRenewal = false

@@ -163,8 +163,8 @@ func (hb *heartbeat) handleProbeReply(p *peer) {
 // keeps asking for the fallback until its lease is safe without it. A waiter keeps asking for a
 // fixed time, so that the members do not switch back and forth.
 //
-// A holder also asks if its lease depends on the fallback although a tree quorum is up. Another node
-// has requested those votes, and that node may stop requesting them at any time.
+// A holder also asks if its lease depends on the fallback although a tree quorum is up. Another
+// node has requested those votes, and that node may stop requesting them at any time.
 func (hb *heartbeat) updateVoteRequest(r *request, up quorum.Set) {
 	if r.ttl != 0 && !hb.hasQuorum(up) { // No vote can help a TTL that is too short for the links.
 		up = hb.upSet()

@@ -236,8 +236,9 @@ func (sh *shared) belongsToOtherCluster(c *membership.Configuration) bool {
 	return sh.latest().Committed() && sh.latest().Cluster != c.Cluster
 }
 
-// withDirectory returns p if that peer has the given directory ID, and nil otherwise (R37). While no
-// configuration is known, any ID matches, because no reply counts yet. The argument p may be nil.
+// withDirectory returns p if that peer has the given directory ID, and nil otherwise (R37). While
+// no configuration is known, any ID matches, because no reply counts yet. The argument p may be
+// nil.
 func (sh *shared) withDirectory(p *peer, directory uint64) *peer {
 	if p != nil && p.directory != directory && sh.latest().Committed() {
 		return nil

@@ -55,8 +55,8 @@ func (v Values) Write(now Instant, call CallID, space value.Space, next value.Va
 }
 
 // Scan starts to read one value or one page of values without their locks. The result is
-// [EventValue] with the returned round. It arrives within a lease TTL and a quarter. The driver must
-// limit the number of scans in progress.
+// [EventValue] with the returned round. It arrives within a lease TTL and a quarter. The driver
+// must limit the number of scans in progress.
 func (v Values) Scan(now Instant, q value.Query) (round uint64) {
 	v.n.settle(now)
 	defer v.n.settle(now)

@@ -517,8 +517,8 @@ func TestV9_TransferWaitsForSourcesThatNameTheVersion(t *testing.T) {
 	}, "TransferFromAnyVersion")
 }
 
-// Each wrong Store raises the ceilings by one step, until they cover its ballot. A new voter must not
-// need as many attempts to copy that record.
+// Each wrong Store raises the ceilings by one step, until they cover its ballot. A new voter must
+// not need as many attempts to copy that record.
 func TestV9_HighBallotDoesNotDelayTheTransfer(t *testing.T) {
 	c := valueCluster(t, 3)
 	c.set("a", lockL, value.Value{Data: "x"})
@@ -607,8 +607,8 @@ func TestV10_StoreWithAHugeBallotDoesNotBlockTheValue(t *testing.T) {
 	}
 }
 
-// A burst of value messages would push the KeepAlives out of the queue of a connection, and the node
-// would lose all its leases.
+// A burst of value messages would push the KeepAlives out of the queue of a connection, and the
+// node would lose all its leases.
 func TestV10_OperationsBeyondTheLimitWait(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	const leases, limit = 300, 256

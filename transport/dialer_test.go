@@ -295,8 +295,8 @@ func relayAfter(dst, src net.Conn, delay time.Duration) {
 	}
 }
 
-// The time that docs/operating/OPERATING.md allows for a restart depends on this number of round trips: one
-// each for TCP, TLS, the hello and the message itself.
+// The time that docs/operating/OPERATING.md allows for a restart depends on this number of round
+// trips: one each for TCP, TLS, the hello and the message itself.
 func TestFirstReplyTakesFourRoundTrips(t *testing.T) {
 	const roundTrip = 300 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {

@@ -1,4 +1,5 @@
-// Command dmutex runs a member of a lock cluster, and runs commands under a lock. See dmutex --help.
+// Command dmutex runs a member of a lock cluster, and runs commands under a lock. See dmutex
+// --help.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Package metrics exports a dmutex node to Prometheus. The file docs/reference/REFERENCE.md lists the
-// metrics, and docs/operating/ALERTS.md the alerts.
+// Package metrics exports a dmutex node to Prometheus. The file docs/reference/REFERENCE.md lists
+// the metrics, and docs/operating/ALERTS.md the alerts.
 //
 //	prometheus.MustRegister(metrics.NewCollector(node))
 //

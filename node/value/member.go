@@ -84,8 +84,8 @@ func (m *Machine) wantedBy(scan *Message) func(*entry) bool {
 }
 
 // admit reports whether the member can handle a Read or a Store (V10). If the obstacle is lasting,
-// admit sends a refusal. A ceiling that is too low is about to rise, so the writer has to repeat its
-// request. A Read still gets a reply then, because a disk may hang for long (V2).
+// admit sends a refusal. A ceiling that is too low is about to rise, so the writer has to repeat
+// its request. A Read still gets a reply then, because a disk may hang for long (V2).
 func (m *Machine) admit(e envelope, key Key, ballot uint64) bool {
 	limit := m.cfg.Limit
 	if e.Kind == Store || e.Repeated { // A writer whose Read was admitted should be able to finish.

@@ -16,8 +16,8 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// installCertificate replaces the certificate and the key in dir by those for a host, or for no host
-// if that is empty. The certificate is valid for one day after the time of issue.
+// installCertificate replaces the certificate and the key in dir by those for a host, or for no
+// host if that is empty. The certificate is valid for one day after the time of issue.
 func installCertificate(t *testing.T, dir, host string, issued time.Time) {
 	t.Helper()
 	ca := testca.New(t)

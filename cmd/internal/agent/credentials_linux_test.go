@@ -45,8 +45,8 @@ func usedStateDir(t testing.TB, name string) string {
 	return cfg.StateDir
 }
 
-// changed returns a copy of a node's directory. Each file in instead is replaced by the file that it
-// maps to, or is omitted if it maps to "".
+// changed returns a copy of a node's directory. Each file in instead is replaced by the file that
+// it maps to, or is omitted if it maps to "".
 func changed(t testing.TB, dir string, instead map[string]string) string {
 	t.Helper()
 	copied := t.TempDir()

@@ -16,8 +16,8 @@ import (
 )
 
 // readFile reads the settings in a TOML file. An unknown key is an error, because a misspelled
-// setting would otherwise go unnoticed. readFile returns the valid settings together with the errors
-// of the others. The map is nil if the file cannot be read or parsed.
+// setting would otherwise go unnoticed. readFile returns the valid settings together with the
+// errors of the others. The map is nil if the file cannot be read or parsed.
 func readFile(path string) (map[string]input, error) {
 	if path == "" {
 		return map[string]input{}, nil
@@ -55,8 +55,8 @@ func readFile(path string) (map[string]input, error) {
 	return inputs, errors.Join(errs...)
 }
 
-// lineOf returns the line number of a top-level key, which the decoder does not report. It returns 1
-// if it cannot find the key, for example because the key contains escape sequences.
+// lineOf returns the line number of a top-level key, which the decoder does not report. It returns
+// 1 if it cannot find the key, for example because the key contains escape sequences.
 func lineOf(text, key string) int {
 	const before, after = `^\s*\[{0,2}\s*["']?`, `["']?\s*[=.\]]`
 	pattern := regexp.MustCompile(before + regexp.QuoteMeta(key) + after)

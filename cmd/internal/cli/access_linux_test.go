@@ -60,7 +60,8 @@ func TestInvalidTokensAreExplained(t *testing.T) {
 	}
 }
 
-// An agent with a token can listen on all addresses, and serves only the callers that have the token.
+// An agent with a token can listen on all addresses, and serves only the callers that have the
+// token.
 func TestTokenOpensTheAPI(t *testing.T) {
 	token := keygen.NewSecret()
 	file, other := secretFile(t, "token", token+"\n"), secretFile(t, "other", keygen.NewSecret())

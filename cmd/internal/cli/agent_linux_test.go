@@ -19,8 +19,8 @@ import (
 	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
-// An agent that receives SIGHUP while it reads its settings survives, and reloads once it is up. The
-// settings come through a pipe, so that the test controls when the read ends.
+// An agent that receives SIGHUP while it reads its settings survives, and reloads once it is up.
+// The settings come through a pipe, so that the test controls when the read ends.
 func TestSIGHUPDuringTheStartIsNotLost(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "a.toml")
 	if err := syscall.Mkfifo(file, 0o600); err != nil {

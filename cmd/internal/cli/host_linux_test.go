@@ -18,8 +18,8 @@ import (
 	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
-// These tests take away what "dmutex lock" and the agent need from the kernel. docs/understanding/SUPERVISION.md
-// has the list. The race detector needs memory and /proc itself.
+// These tests take away what "dmutex lock" and the agent need from the kernel.
+// docs/understanding/SUPERVISION.md has the list. The race detector needs memory and /proc itself.
 
 // A restriction is a line of shell code that executes its arguments, "$@", on a restricted host.
 type restriction string

@@ -47,9 +47,9 @@ func startHolders(t testing.TB, api string, n int, script string) []holder {
 	return holders
 }
 
-// startHoldersOfThree starts stall.Runs() commands, each under three locks. The holder's own lock is
-// neither the first nor the last of them. The grace period is so long that a kill after it cannot
-// pass as immediate, so the agent must have longTTL.
+// startHoldersOfThree starts stall.Runs() commands, each under three locks. The holder's own lock
+// is neither the first nor the last of them. The grace period is so long that a kill after it
+// cannot pass as immediate, so the agent must have longTTL.
 func startHoldersOfThree(t testing.TB, api, script string) []holder {
 	t.Helper()
 	var holders []holder

@@ -17,8 +17,8 @@ import (
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
-// startThree starts agents a, b and c, which log to the directory logs, and waits until each of them
-// sees all members as up. A ready agent may still consider one member to be starting.
+// startThree starts agents a, b and c, which log to the directory logs, and waits until each of
+// them sees all members as up. A ready agent may still consider one member to be starting.
 func startThree(t testing.TB, logs string) (f *fleet.Fleet, apis []string) {
 	t.Helper()
 	f = startMembers(t, fleet.Config{Members: []string{"a", "b", "c"}, Logs: logs})
@@ -44,8 +44,8 @@ func shown(t testing.TB, addr string, args ...string) string {
 	return out
 }
 
-// Every node shows the holder and the waiter. A forced unlock ends the lease, and the waiter acquires
-// the lock.
+// Every node shows the holder and the waiter. A forced unlock ends the lease, and the waiter
+// acquires the lock.
 func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
@@ -126,8 +126,8 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 	})
 }
 
-// The tree shows a killed member as down. After a second one is killed, the output names the members
-// that a quorum needs.
+// The tree shows a killed member as down. After a second one is killed, the output names the
+// members that a quorum needs.
 func TestQueriesShowFailedMembers(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	t.Parallel()

@@ -23,8 +23,8 @@ type outcome struct {
 	prints string
 }
 
-// badNight is a row of the table in docs/recipes/CRON.md. The job starts on h1 first, and then on h2 and
-// h3.
+// badNight is a row of the table in docs/recipes/CRON.md. The job starts on h1 first, and then on
+// h2 and h3.
 type badNight struct {
 	first, others string // The shell commands of the job on h1, and on the other hosts.
 	flags         []string

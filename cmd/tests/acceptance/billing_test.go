@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// billingVariable makes the test binary run as the service of docs/recipes/LEADER.md. Its value is the
-	// directory of the election.
+	// billingVariable makes the test binary run as the service of docs/recipes/LEADER.md. Its value is
+	// the directory of the election.
 	billingVariable = "TEST_BILLING"
 	// cleanupTime is how long the service keeps working after SIGTERM.
 	cleanupTime = 200 * time.Millisecond

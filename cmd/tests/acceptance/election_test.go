@@ -78,8 +78,8 @@ func (u leaderUnit) withoutChecks() leaderUnit {
 	return u
 }
 
-// election is the deployment of docs/recipes/LEADER.md: three hosts, each with an agent and a candidate.
-// The test fails if two of their services ever run at once.
+// election is the deployment of docs/recipes/LEADER.md: three hosts, each with an agent and a
+// candidate. The test fails if two of their services ever run at once.
 type election struct {
 	*cluster
 

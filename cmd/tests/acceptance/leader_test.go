@@ -32,9 +32,9 @@ func guideBlocks(t testing.TB, document, info string) string {
 	return blocks.String()
 }
 
-// TestLeaderGuide runs the commands and the configurations of docs/recipes/LEADER.md on the simulated
-// machines of package docs. The script testdata/leader.sh injects the faults and checks the
-// results.
+// TestLeaderGuide runs the commands and the configurations of docs/recipes/LEADER.md on the
+// simulated machines of package docs. The script testdata/leader.sh injects the faults and checks
+// the results.
 func TestLeaderGuide(t *testing.T) { followLeaderGuide(t, "leader.sh") }
 
 // The callers list all agents, and must still be found by HAProxy.

@@ -14,8 +14,8 @@ import (
 // applyFunc gives new peers to a running agent.
 type applyFunc func(s *site, list []string, name string)
 
-// alone is like check, but does not run in parallel. A busy site would otherwise measure how long it
-// waits for a processor.
+// alone is like check, but does not run in parallel. A busy site would otherwise measure how long
+// it waits for a processor.
 func alone(t *testing.T, f func(t testing.TB)) {
 	t.Helper()
 	needsHosts(t)

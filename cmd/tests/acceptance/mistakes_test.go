@@ -79,8 +79,8 @@ func TestCopiedMember(t *testing.T) {
 	})
 }
 
-// A block-level clone cannot be told from the original, so it is outside the guarantees. But a member
-// that sees both processes must warn. Hard links imitate the clone.
+// A block-level clone cannot be told from the original, so it is outside the guarantees. But a
+// member that sees both processes must warn. Hard links imitate the clone.
 func TestClonedMemberIsReported(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
@@ -91,8 +91,8 @@ func TestClonedMemberIsReported(t *testing.T) {
 	})
 }
 
-// startTwin starts a second h3 on the spare host. It cannot reach h1, and only its own peers have its
-// address.
+// startTwin starts a second h3 on the spare host. It cannot reach h1, and only its own peers have
+// its address.
 func (s *site) startTwin() {
 	s.partition([]string{"h1"}, []string{spare})
 	s.awaitPartition(spare, "h1")

@@ -57,8 +57,8 @@ func (s *site) play(r *rand.Rand, steps []step, agents ...string) {
 	}
 }
 
-// Three members are to become five, and the operator stops halfway. h1 and h2 are a majority of their
-// own peers, and so are h3, h4 and h5.
+// Three members are to become five, and the operator stops halfway. h1 and h2 are a majority of
+// their own peers, and so are h3, h4 and h5.
 func TestHalfway(t *testing.T) {
 	inOrders(t, func(t testing.TB, r *rand.Rand) {
 		s, list := startSite(t, setup{ttl: shortTTL}, hosts(3)), hosts(5)

@@ -22,7 +22,8 @@ import (
 
 const (
 	requestEvery = 20 * time.Millisecond
-	// proxyInterval is the time between two checks of HAProxy, as docs/recipes/LEADER.md configures it.
+	// proxyInterval is the time between two checks of HAProxy, as docs/recipes/LEADER.md configures
+	// it.
 	proxyInterval = 500 * time.Millisecond
 )
 
@@ -249,8 +250,8 @@ func (p *proxied) printGaps() {
 	}
 }
 
-// TestLeaderBehindProxy moves the leader of docs/recipes/LEADER.md by hangs and by planned handoffs, while
-// a client uses the service through HAProxy.
+// TestLeaderBehindProxy moves the leader of docs/recipes/LEADER.md by hangs and by planned
+// handoffs, while a client uses the service through HAProxy.
 func TestLeaderBehindProxy(t *testing.T) {
 	needsElection(t, "haproxy")
 	seed := cmp.Or(*firstSeed, testseed.New(t))

@@ -14,8 +14,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 )
 
-// The secret is replaced ten times, as docs/operating/KEYS.md says. A leader keeps its lock, and no agent
-// logs a warning.
+// The secret is replaced ten times, as docs/operating/KEYS.md says. A leader keeps its lock, and no
+// agent logs a warning.
 func TestSecretIsReplacedUnderALeader(t *testing.T) {
 	needsHosts(t)
 	for name, with := range map[string]setup{

@@ -238,8 +238,8 @@ func stateFaults() []stateFault {
 	}
 }
 
-// newSiteWithSmallDisk creates a site in which h3 has a disk of 128 KiB, and respects permissions even
-// if the test runs as root.
+// newSiteWithSmallDisk creates a site in which h3 has a disk of 128 KiB, and respects permissions
+// even if the test runs as root.
 func newSiteWithSmallDisk(t testing.TB, ttl time.Duration) *site {
 	t.Helper()
 	s := newSite(t, setup{ttl: ttl})
@@ -273,7 +273,8 @@ func TestBadStateDirectory(t *testing.T) {
 	}
 }
 
-// expectRefusal checks that the agent of h3 does not start, and that its message contains the advice.
+// expectRefusal checks that the agent of h3 does not start, and that its message contains the
+// advice.
 func (s *site) expectRefusal(advice string) {
 	s.t.Helper()
 	p := s.dmutex("h3", append([]string{"agent"}, s.flags("h3")...)...)

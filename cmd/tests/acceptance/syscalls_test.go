@@ -26,10 +26,10 @@ import (
 // tells strace that some architectures lack the call.
 const writeCalls = "mkdirat,openat,fchmod,fchown,write,pwrite64,fsync,close,?renameat,renameat2,unlinkat"
 
-// TestCrashAtEachSystemCall kills h3 after the first system call on its state directory, then in a new
-// cluster after the second one, and so on. The run covers every kind of write: the founding, a token
-// ceiling, the steps of Paxos, a new configuration, a checkpoint, and the creation of values.log
-// and an append to it. h3 must then start as the same voter. A majority that needs h3
+// TestCrashAtEachSystemCall kills h3 after the first system call on its state directory, then in a
+// new cluster after the second one, and so on. The run covers every kind of write: the founding, a
+// token ceiling, the steps of Paxos, a new configuration, a checkpoint, and the creation of
+// values.log and an append to it. h3 must then start as the same voter. A majority that needs h3
 // must issue a higher token, and find the last acknowledged value or a later one.
 func TestCrashAtEachSystemCall(t *testing.T) {
 	needsHosts(t)
@@ -80,8 +80,8 @@ func killAfterCall(t testing.TB, call int) bool {
 	return true
 }
 
-// victim is the agent of h3 under strace. strace stops the agent after each system call on the state
-// directory, and the victim then either continues it or kills it.
+// victim is the agent of h3 under strace. strace stops the agent after each system call on the
+// state directory, and the victim then either continues it or kills it.
 type victim struct {
 	*site
 

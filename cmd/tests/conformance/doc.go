@@ -1,5 +1,6 @@
 // Package conformance contains only tests. They run the same fault cases against each client of the
-// HTTP API, at least one for each rule of docs/programs/CLIENTS.md. They need Linux and the build tag slow.
+// HTTP API, at least one for each rule of docs/programs/CLIENTS.md. They need Linux and the build
+// tag slow.
 //
 // A client takes part through a driver: a program that receives the name of a lock as its argument,
 // and the agents in DMUTEX_API. It reads one command from each line:

@@ -6,8 +6,9 @@
 // in a cluster that runs in virtual time, with a real agent. It measures while the nodes, the
 // clients, their connections and some leases are still in use, so it also finds what those keep.
 //
-// Every route in docs/reference/openapi.json, and every function and method that docs/reference/api.txt lists for the
-// packages dmutex and client, needs a row. Also add a row for each new outcome.
+// Every route in docs/reference/openapi.json, and every function and method that
+// docs/reference/api.txt lists for the packages dmutex and client, needs a row. Also add a row for
+// each new outcome.
 //
 // The tests run on Linux, and not with the race detector, which would make them take minutes.
 //

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// maxPromisedNames limits the lines of docs/reference/api.txt about packages. Each constant, variable,
-// function, type, field and method has one line.
+// maxPromisedNames limits the lines of docs/reference/api.txt about packages. Each constant,
+// variable, function, type, field and method has one line.
 const maxPromisedNames = 520
 
 // isPromised reports whether the compatibility promise covers the package in a directory.

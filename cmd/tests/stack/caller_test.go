@@ -248,8 +248,8 @@ func (c *caller) adopt(lease *client.Lease, opts client.Options) *holding {
 	return h
 }
 
-// mustFinish reports whether the agent has been draining for so long that the caller must release its
-// leases. The agent renews them for 25 s, and one more step can take half of that time.
+// mustFinish reports whether the agent has been draining for so long that the caller must release
+// its leases. The agent renews them for 25 s, and one more step can take half of that time.
 func (c *caller) mustFinish(lease *client.Lease) bool {
 	if !lease.StepDownReason().Draining {
 		c.drainSeen = time.Time{}

@@ -73,7 +73,8 @@ func (p *closingProgram) startNode() *dmutex.Node {
 	return node
 }
 
-// newHolder returns a function that holds a random lock in a random way, until some time after Close.
+// newHolder returns a function that holds a random lock in a random way, until some time after
+// Close.
 func (p *closingProgram) newHolder() func() {
 	opts := p.anyKind()
 	opts.Label = "closing" // A node shows its own name as the host.

@@ -158,7 +158,8 @@ func (k *leaseChecker) checkLoggedEnd(e dmutex.Event) {
 	}
 }
 
-// checkForced checks that a forced unlock ends only the lease that it names, however late it arrives.
+// checkForced checks that a forced unlock ends only the lease that it names, however late it
+// arrives.
 func (k *leaseChecker) checkForced(e dmutex.Event) {
 	byRequest := k.named[e.RequestID+".0"] && cmp.Or(k.first[e.RequestID], e.LeaseID) == e.LeaseID
 	if e.Reason == string(dmutex.LossForced) && !k.named[e.LeaseID] && !byRequest {

@@ -28,7 +28,8 @@ var shipped = []string{
 	"./dmutex/status",
 }
 
-// packages runs "go list" for a system, and returns the packages of this module by their directories.
+// packages runs "go list" for a system, and returns the packages of this module by their
+// directories.
 func packages(t *testing.T, system string, args ...string) (dirs []string) {
 	t.Helper()
 	list := exec.CommandContext(t.Context(), "go", append([]string{"list"}, args...)...)

@@ -236,8 +236,8 @@ func TestTimelineOfAPausedAgent(t *testing.T) {
 	})
 }
 
-// A client has no record of the holders, and an API token with a prefix may not read the record. The
-// page shows the current holders, and says why it shows no more.
+// A client has no record of the holders, and an API token with a prefix may not read the record.
+// The page shows the current holders, and says why it shows no more.
 func TestTimelineWithoutARecord(t *testing.T) {
 	const admin, limited = "a-token-of-a-test-0123456789", "read:team/:another-token-of-a-test-0123456789"
 	tokens := filepath.Join(t.TempDir(), "tokens")

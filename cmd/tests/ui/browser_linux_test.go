@@ -167,7 +167,8 @@ func (p *tab) do(actions ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// evaluate runs an expression in the page. The content security policy does not restrict the debugger.
+// evaluate runs an expression in the page. The content security policy does not restrict the
+// debugger.
 func evaluate[T any](p *tab, expression string) (T, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, patience)
 	defer cancel()

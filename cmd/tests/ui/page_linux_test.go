@@ -97,9 +97,9 @@ func testWords(t testing.TB, browser chromium) {
 	p.shows("#tree", "bypassed")
 }
 
-// The headline summarizes the health of the cluster. The holders and waiters follow, and are visible
-// on a phone without scrolling. The members come before the history, and the protocol details are
-// folded away.
+// The headline summarizes the health of the cluster. The holders and waiters follow, and are
+// visible on a phone without scrolling. The members come before the history, and the protocol
+// details are folded away.
 func testHeadline(t testing.TB, browser chromium) {
 	node := cluster(3)
 	p := open(t, browser, serve(t, node, ""), wide, high)
@@ -279,8 +279,8 @@ func testNoQuorum(t testing.TB, browser chromium) {
 	}
 }
 
-// The history is refreshed as soon as the page shows a change. Screen readers announce the holder of
-// the selected lock.
+// The history is refreshed as soon as the page shows a change. Screen readers announce the holder
+// of the selected lock.
 func testEvents(t testing.TB, browser chromium) {
 	node := cluster(3)
 	p := open(t, browser, serve(t, node, "")+"#lock=nightly", wide, high)

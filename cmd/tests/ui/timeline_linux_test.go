@@ -194,8 +194,9 @@ func (p *tab) pinsAre(key, want string) {
 	}).join(" ") === %s`, key, quote(want)))
 }
 
-// Results that follow each other within seconds are all visible, and the latest one comes last. That
-// holds at both ends of a lane, on a phone, and whether a result is in a lease or in a job's record.
+// Results that follow each other within seconds are all visible, and the latest one comes last.
+// That holds at both ends of a lane, on a phone, and whether a result is in a lease or in a job's
+// record.
 func testCloseMarks(t testing.TB, browser chromium) {
 	const failed, succeeded = status.JobFailed, status.JobSucceeded
 	node := withTimeline()

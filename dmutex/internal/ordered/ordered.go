@@ -56,7 +56,8 @@ func (l Locks[L]) Acquire(ctx context.Context) ([]L, error) {
 	}
 }
 
-// attempt acquires the locks in turn. It returns the leases that it has acquired, even with an error.
+// attempt acquires the locks in turn. It returns the leases that it has acquired, even with an
+// error.
 func (l Locks[L]) attempt(ctx context.Context) (held []L, interrupted bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -43,8 +43,8 @@ type Delegation struct {
 }
 
 // Delegate returns the delegation of the lease. It does not block. Once the delegation has been
-// used, [Lease.Value] and [Lease.SetValue] fail with [wire.CodeBadRequest], so the holder must use the
-// delegation too. The calls for a job are not affected.
+// used, [Lease.Value] and [Lease.SetValue] fail with [wire.CodeBadRequest], so the holder must use
+// the delegation too. The calls for a job are not affected.
 func (l *Lease) Delegate() Delegation {
 	d := Delegation{
 		Lock:   l.name,
@@ -63,8 +63,8 @@ func (l *Lease) Delegate() Delegation {
 //
 // Value retries for up to a minute while the agent is restarting or overloaded, but gives up on an
 // agent that is unreachable for the TTL of the lease. Each attempt blocks for 15 seconds at most.
-// The error is a [*wire.Error], an [*UnreachableError], or the cause of ctx. It matches [wire.ErrLost] if
-// the lease has ended.
+// The error is a [*wire.Error], an [*UnreachableError], or the cause of ctx. It matches
+// [wire.ErrLost] if the lease has ended.
 func (d Delegation) Value(ctx context.Context, cfg Config) (wire.Value, error) {
 	c := d.client(cfg)
 	defer c.Close()

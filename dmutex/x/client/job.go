@@ -23,8 +23,8 @@ const recordPollTime = 5 * time.Second
 // not run the job, but the attempt may count. See [AwaitRetry] for a deferred caller.
 //
 // BeginJob blocks for 15 seconds at most, and starts over if the agent restarts. Its error is
-// a [*wire.Error], an [*UnreachableError], or the cause of ctx. The error matches [wire.ErrLost] if the
-// lease has ended, and [wire.ErrNoAttemptsLeft] if the attempts of the period are used up.
+// a [*wire.Error], an [*UnreachableError], or the cause of ctx. The error matches [wire.ErrLost] if
+// the lease has ended, and [wire.ErrNoAttemptsLeft] if the attempts of the period are used up.
 func (l *Lease) BeginJob(ctx context.Context, request wire.BeginRequest) (response wire.BeginResponse, err error) {
 	if err := l.callJob(ctx, "begin", request, &response); err != nil {
 		return wire.BeginResponse{}, err

@@ -100,7 +100,8 @@ func (l *Lease) Agent() string { return l.agent.ipPort }
 func (l *Lease) TTL() time.Duration { return l.ttl }
 
 // Context returns a context that is canceled when the lease ends. Its cause is [ErrUnlocked], or an
-// [*wire.Error] that matches [wire.ErrLost]. It has the values of the context that was passed to Lock.
+// [*wire.Error] that matches [wire.ErrLost]. It has the values of the context that was passed to
+// Lock.
 func (l *Lease) Context() context.Context {
 	l.checkDeadline()
 	return l.ctx

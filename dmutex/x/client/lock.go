@@ -101,10 +101,10 @@ type Options struct {
 // tries each of them before it gives up. If a new lease cannot be kept, Lock releases it. It asks
 // again after ten seconds, unless less than 15 seconds of MaxWait remain.
 //
-// The error is a [*wire.Error], an [*UnreachableError], or the cause of ctx. It matches [wire.ErrBusy] if
-// MaxWait passed while another caller held the lock, and [ErrTooSlow] if the agent's responses
-// arrive too late to keep a lease. A lock that is granted at the end of MaxWait can prolong the
-// call by the round trips that confirm it.
+// The error is a [*wire.Error], an [*UnreachableError], or the cause of ctx. It matches
+// [wire.ErrBusy] if MaxWait passed while another caller held the lock, and [ErrTooSlow] if the
+// agent's responses arrive too late to keep a lease. A lock that is granted at the end of MaxWait
+// can prolong the call by the round trips that confirm it.
 func (c *Client) Lock(ctx context.Context, name string, opts Options) (*Lease, error) {
 	return (&acquisition{client: c, name: name, opts: opts, start: time.Now()}).run(ctx)
 }

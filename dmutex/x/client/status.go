@@ -36,8 +36,8 @@ func (c *Client) Status(ctx context.Context) (status.Node, error) {
 
 // Init lets the agent found a cluster, as dmutex.Node.Init does, for 2 seconds at most. Unless
 // before is zero, the agent begins no founding from that time on. If the agent knows a cluster, new
-// or not, Init returns its status. Otherwise the error has [wire.CodeNoQuorum] and says what is missing,
-// and the caller may repeat the call. The other errors and the timeout are those of
+// or not, Init returns its status. Otherwise the error has [wire.CodeNoQuorum] and says what is
+// missing, and the caller may repeat the call. The other errors and the timeout are those of
 // [Client.Status].
 func (c *Client) Init(ctx context.Context, before time.Time) (status.Node, error) {
 	return call[status.Node](ctx, c, "/v1/init", wire.InitRequest{Before: before})
@@ -65,16 +65,16 @@ func (c *Client) History(ctx context.Context) (wire.History, error) {
 
 // ForceUnlock ends a lease on any node of the cluster. Take leaseID from [Client.InspectLock]. The
 // who argument identifies the operator and the motive in 1 to 128 bytes. The error has
-// [wire.CodeNotHeld] if there is no such lease, and [wire.CodeHolderSilent] if the holder's node does not
-// answer.
+// [wire.CodeNotHeld] if there is no such lease, and [wire.CodeHolderSilent] if the holder's node
+// does not answer.
 func (c *Client) ForceUnlock(ctx context.Context, name, leaseID, who string) (wire.Forced, error) {
 	return call[wire.Forced](ctx, c, lockPath(name)+"/force", wire.ForceRequest{Who: who, LeaseID: leaseID})
 }
 
 // RequestStepDown asks the holder of a lease to finish its work and unlock, and returns when the
 // holder's node has confirmed the request. If successor is not empty, the waiter on that host
-// acquires the lock next. The error has [wire.CodeNoSuccessor] if there is no such waiter. The other
-// arguments and errors are those of [Client.ForceUnlock].
+// acquires the lock next. The error has [wire.CodeNoSuccessor] if there is no such waiter. The
+// other arguments and errors are those of [Client.ForceUnlock].
 func (c *Client) RequestStepDown(ctx context.Context, name, leaseID, who, successor string) error {
 	request := wire.StepDownRequest{Who: who, LeaseID: leaseID, Successor: successor}
 	_, err := call[wire.StepDown](ctx, c, lockPath(name)+"/step-down", request)

@@ -57,8 +57,8 @@ func (c *Client) ListValues(ctx context.Context, prefix, after string) (wire.Val
 // caller that dies does not block the lock for long.
 //
 // If the agent is unavailable, Value retries for one second. Its error is a [*wire.Error], an
-// [*UnreachableError], or the cause of ctx. The error matches [wire.ErrBusy] if another caller held the
-// lock for the whole wait.
+// [*UnreachableError], or the cause of ctx. The error matches [wire.ErrBusy] if another caller held
+// the lock for the whole wait.
 func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v wire.Value, err error) {
 	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
 		v, err = l.Value(ctx)
@@ -70,9 +70,10 @@ func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v 
 // SetValue acquires a lock, changes its value, and releases the lock. It returns the new value once
 // a majority of the members have stored it on disk. It waits and fails like [Client.Value].
 //
-// If a compare-and-swap finds other data, the error matches [wire.ErrMismatch], and SetValue returns the
-// present value. After ErrMismatch or [wire.ErrBusy], nothing has changed. After any other error the
-// write may have happened, and a call of Value shows whether it did. That outcome is final.
+// If a compare-and-swap finds other data, the error matches [wire.ErrMismatch], and SetValue
+// returns the present value. After ErrMismatch or [wire.ErrBusy], nothing has changed. After any
+// other error the write may have happened, and a call of Value shows whether it did. That outcome
+// is final.
 func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.Duration) (v wire.Value, err error) {
 	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
 		v, err = l.SetValue(ctx, w)
@@ -102,8 +103,8 @@ func (c *Client) underLock(ctx context.Context, name string, wait time.Duration,
 
 // Value returns the value of the lock. It blocks for 15 seconds at most and does not retry.
 // Its error is a [*wire.Error], an [*UnreachableError], or the cause of ctx. The error matches
-// [wire.ErrLost] if the lease has ended. For a shared lease or a slot it has [wire.CodeBadRequest]; use
-// [Client.PeekValue] instead. The calls of one lease that use its value or its job run one at a
+// [wire.ErrLost] if the lease has ended. For a shared lease or a slot it has [wire.CodeBadRequest];
+// use [Client.PeekValue] instead. The calls of one lease that use its value or its job run one at a
 // time.
 func (l *Lease) Value(ctx context.Context) (v wire.Value, err error) {
 	err = l.callStorage(ctx, http.MethodGet, "value", nil, &v)

@@ -29,8 +29,8 @@ const watchPause = 200 * time.Millisecond
 //
 // If all agents are unavailable or have no quorum, Watch yields one error, keeps trying, and yields
 // the holders when they are known again. Any other error, such as an invalid name, ends the
-// sequence. Each error is a [*wire.Error] or an [*UnreachableError]. The sequence ends without an error
-// when ctx is done.
+// sequence. Each error is a [*wire.Error] or an [*UnreachableError]. The sequence ends without an
+// error when ctx is done.
 func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
 	return func(yield func([]status.Holder, error) bool) {
 		var index string // The index that the previous poll has returned.

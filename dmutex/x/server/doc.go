@@ -1,5 +1,6 @@
 // Package server is the HTTP server of an agent, and of a program that uses package dmutexhttp.
-// Package dmutex/x/client is its client library, and docs/reference/HTTP-REFERENCE.md describes the protocol.
+// Package dmutex/x/client is its client library, and docs/reference/HTTP-REFERENCE.md describes the
+// protocol.
 //
 // This package is not covered by the compatibility promise of package dmutex.
 //

@@ -14,7 +14,8 @@ import (
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
-// This file implements the four calls for a lease, which docs/reference/HTTP-REFERENCE.md describes.
+// This file implements the four calls for a lease, which docs/reference/HTTP-REFERENCE.md
+// describes.
 
 const (
 	// requiredTokenTime is how long acquire holds a lock while it waits for a required fencing

@@ -16,8 +16,9 @@ import (
 
 const apiPort = 7980
 
-// rig runs the servers of all tests in virtual time, on the simulated machines n01, n02 and n03. The
-// machine "web" has only callers. The types world, site, hosts and pair add their callers to it.
+// rig runs the servers of all tests in virtual time, on the simulated machines n01, n02 and n03.
+// The machine "web" has only callers. The types world, site, hosts and pair add their callers to
+// it.
 type rig struct {
 	t       *testing.T
 	began   time.Time

@@ -30,7 +30,8 @@
 // # What is not proved
 //
 // The specification says nothing about liveness, or about the values of locks. The Spin models in
-// node/lab/model check the rules of values within bounds. The specification makes these assumptions:
+// node/lab/model check the rules of values within bounds. The specification makes these
+// assumptions:
 //
 //   - All nodes agree on the voters of each version, and consecutive versions differ by one voter.
 //     The Spin models in node/lab/model check that within bounds.

@@ -197,8 +197,8 @@ func (m *endpoint) add(which *uint64, n int) {
 	*which += uint64(n)
 }
 
-// Close implements [transport.Transport]. There is nothing to flush, because sent messages are already in
-// flight.
+// Close implements [transport.Transport]. There is nothing to flush, because sent messages are
+// already in flight.
 func (m *endpoint) Close(ctx context.Context) error {
 	m.mu.Lock()
 	if !async.IsClosed(m.done) {

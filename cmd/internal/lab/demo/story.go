@@ -97,8 +97,8 @@ func (s *story) add(e chaos.Event) {
 }
 
 // grant records the members that have granted a lease. A waiting node substitutes the members whose
-// grants belong to a dead holder (R21 in package node), and asks a majority after a long wait (R53).
-// It may therefore have more grants than it needs.
+// grants belong to a dead holder (R21 in package node), and asks a majority after a long wait
+// (R53). It may therefore have more grants than it needs.
 func (s *story) grant(e chaos.Event) {
 	if s.stateAt(e.Node, e.At) == dead {
 		return

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// liveCellTime is the time that one cell of a lane covers during the run. A lease fills three cells.
+// liveCellTime is the time that one cell of a lane covers during the run. A lease fills three
+// cells.
 const liveCellTime = 200 * time.Millisecond
 
 // window is the part of the run that the lanes show.

@@ -18,8 +18,8 @@ const ProgramVariable = "TEST_PROGRAM"
 const TestTTL = 3 * time.Second
 
 // NewForTest is like [New], but it closes the fleet when the test ends. Unless cfg.Program is set,
-// the agents are processes of the test binary; see [ProgramVariable]. If the test fails, the agents'
-// output is logged. The agents use [TestTTL], unless cfg.Flags or cfg.Env sets another.
+// the agents are processes of the test binary; see [ProgramVariable]. If the test fails, the
+// agents' output is logged. The agents use [TestTTL], unless cfg.Flags or cfg.Env sets another.
 func NewForTest(t testing.TB, cfg Config) *Fleet {
 	t.Helper()
 	self, err := os.Executable()

@@ -34,9 +34,9 @@ type specLock struct {
 	trees map[int]*quorum.Tree // The quorum trees, by their number of voters.
 }
 
-// rounding returns a margin for the simulated clocks, which are rounded to whole nanoseconds at each
-// reading and at each change of their rate. The check ends each lease slightly early because of
-// this margin. With drift, it can therefore wrongly reject a renewal in a lease's last 100 ns.
+// rounding returns a margin for the simulated clocks, which are rounded to whole nanoseconds at
+// each reading and at each change of their rate. The check ends each lease slightly early because
+// of this margin. With drift, it can therefore wrongly reject a renewal in a lease's last 100 ns.
 //
 // Without drift, the clocks are exact and need no margin. That matters because a KeepAlive is then
 // regularly due a few nanoseconds before a deadline.
@@ -269,7 +269,8 @@ func (pt *participant) sendAsRequester(m *node.Message) {
 }
 
 // reclaim takes the steps Reclaim and ReclaimVote if a Request reclaims a grant from a process that
-// may serve it. It starts that process in the specification, because the requester has heard from it.
+// may serve it. It starts that process in the specification, because the requester has heard from
+// it.
 func (pt *participant) reclaim(m *node.Message) {
 	target := pt.participants[m.ToIncarnation]
 	if m.Reclaims == 0 || target.machine.reclaimTarget() != target {
@@ -296,8 +297,8 @@ func (pt *participant) reclaim(m *node.Message) {
 	}
 }
 
-// reclaimTarget returns the only incarnation on a machine that may serve reclaims. That is the one whose
-// checkpoint remains, even while another process runs, and otherwise the latest one.
+// reclaimTarget returns the only incarnation on a machine that may serve reclaims. That is the one
+// whose checkpoint remains, even while another process runs, and otherwise the latest one.
 func (p *process) reclaimTarget() *participant {
 	if p.saved != nil {
 		return p.saved.participant

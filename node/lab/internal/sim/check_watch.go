@@ -95,8 +95,9 @@ func (s *watchers) checkStep(p *process, now node.Instant) {
 
 // checkAnswerAges checks that a recent answer has named each holder that a process shows.
 //
-// The simulator drops inputs that have become obsolete, for example during a pause. The core has not
-// learned the time in that case, so its timers are still due. The check runs after they have fired.
+// The simulator drops inputs that have become obsolete, for example during a pause. The core has
+// not learned the time in that case, so its timers are still due. The check runs after they have
+// fired.
 func (s *watchers) checkAnswerAges(p *process, now node.Instant) {
 	if p.closing || p.core.NextTick() <= now {
 		return

@@ -255,7 +255,8 @@ func describeResult(e *node.Event) string {
 }
 
 // IsHeartbeat reports whether messages of a type are sent periodically, to keep grants alive or to
-// test whether a member is reachable. They make up most of the traffic, so traces usually omit them.
+// test whether a member is reachable. They make up most of the traffic, so traces usually omit
+// them.
 func IsHeartbeat(t node.MessageType) bool {
 	return t == node.MsgKeepAlive || t == node.MsgKeepAliveAck || t == node.MsgInspect || t == node.MsgInspection
 }
