@@ -63,8 +63,8 @@ type Limits struct {
 	Tokens int // The fencing tokens that a member reserves with one write.
 	Marks  int // The locks whose latest fencing token a member remembers.
 
-	// ClockError is the error of wall clocks that a member tolerates. The times after which a member
-	// catches up and frees the places of deleted names follow from it.
+	// ClockError is the error of wall clocks that a member tolerates. The times after which a
+	// member catches up and frees the places of deleted names follow from it.
 	ClockError time.Duration
 }
 
