@@ -79,7 +79,7 @@ func eachFile(t *testing.T, f func(path, text string)) {
 	}
 }
 
-func TestProgramsDoNotLinkMutants(t *testing.T) {
+func TestShippedCodeLinksNoTestEquipment(t *testing.T) {
 	for _, dir := range linked(t) {
 		if equipment.MatchString(dir) {
 			t.Errorf("shipped code links %s, which is for tests and for the lab", dir)
