@@ -40,7 +40,7 @@ func packages(t *testing.T, system string, args ...string) (dirs []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range strings.Fields(string(output)) {
+	for path := range strings.FieldsSeq(string(output)) {
 		if dir, ours := strings.CutPrefix(path, srcedit.Module+"/"); ours {
 			dirs = append(dirs, dir)
 		}

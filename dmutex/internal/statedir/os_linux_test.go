@@ -11,10 +11,9 @@ import (
 	"testing"
 	"time"
 
-	. "github.com/treequorum/dmutex/dmutex/internal/statedir"
-
 	"golang.org/x/sys/unix"
 
+	. "github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/node/value"
 )
 
