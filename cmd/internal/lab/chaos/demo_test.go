@@ -68,7 +68,11 @@ func TestDemoReportsEachStepOfALease(t *testing.T) {
 
 func TestDemoFailsOnAnOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		report, _ := runDemo(t, newFakeCluster(3, "a kill frees the lock"), 6*time.Second)
+		// The first kill comes after a fifth of the run, which must be in the middle of a lease. A kill
+		// at the instant of a handoff may hit a holder that has finished, and cause no overlap.
+		f := newFakeCluster(3, "a kill frees the lock")
+		lease := f.ttl * 3 / 10
+		report, _ := runDemo(t, f, 5*(4*lease+lease/2))
 		if !errors.Is(report.Err(), ErrVerdict) || report.Overlaps == 0 {
 			t.Errorf("the verdict is %v, want an overlap", report.Err())
 		}
