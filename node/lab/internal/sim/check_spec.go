@@ -273,7 +273,7 @@ func (pt *participant) sendAsRequester(m *node.Message) {
 // it.
 func (pt *participant) reclaim(m *node.Message) {
 	target := pt.participants[m.ToIncarnation]
-	if m.Reclaims == 0 || target.machine.reclaimTarget() != target {
+	if m.Reclaims == 0 || target.reclaimTarget() != target {
 		return
 	}
 	if !target.start(target.machine.written.Membership.Directory) {
@@ -297,10 +297,12 @@ func (pt *participant) reclaim(m *node.Message) {
 	}
 }
 
-// reclaimTarget returns the only incarnation on a machine that may serve reclaims. That is the one
-// whose checkpoint remains, even while another process runs, and otherwise the latest one.
-func (p *process) reclaimTarget() *participant {
-	if p.saved != nil {
+// reclaimTarget returns the only incarnation on the machine that may serve reclaims. That is the one
+// whose checkpoint can still be resumed (R47), even while another process runs, and otherwise the
+// latest one.
+func (pt *participant) reclaimTarget() *participant {
+	p := pt.machine
+	if p.saved != nil && pt.now.sub(p.saved.stoppedAt) < pt.opt.TTL {
 		return p.saved.participant
 	}
 	return p.participant

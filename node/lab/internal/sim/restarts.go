@@ -25,6 +25,7 @@ type saved struct {
 	checkpoint  []byte
 	calls       []*call
 	participant *participant // The incarnation that has stopped.
+	stoppedAt   moment       // When that incarnation has stopped.
 	skipped     bool         // A process has run since without using the checkpoint.
 }
 
@@ -121,7 +122,7 @@ func (s *restarter) suspend(p *process) {
 	if err != nil {
 		s.fail("%s cannot write its checkpoint: %v", p.name, err)
 	}
-	left := &saved{participant: p.participant, checkpoint: text}
+	left := &saved{participant: p.participant, checkpoint: text, stoppedAt: s.now}
 	deadlines := checkpoint.Deadlines()
 	for i := range p.slots {
 		if c := p.slots[i].call; c != nil {

@@ -75,7 +75,8 @@ func TestRegressionsOfProfiles(t *testing.T) {
 
 		245805070130994: "cached", // The checker ignored that a voter was removed during the last partition.
 
-		1798759459423923: "slow", // A waiter whose TTL had changed set its timer to a time in the past (R23).
+		1798759459423923: "slow",  // A waiter whose TTL had changed set its timer to a time in the past (R23).
+		1798784403828919: "mixed", // The checker expected a process to resume from an expired checkpoint.
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
