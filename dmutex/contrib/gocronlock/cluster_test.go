@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -99,7 +100,8 @@ func (h *hosts) powerOff(name string) {
 	h.stops[name]()
 }
 
-// wantNodes checks the nodes on which the first tick has run, and that the next five ran once.
+// wantNodes checks that the first tick has run on nodes that match the given patterns, and that the
+// next five ran once.
 func (h *hosts) wantNodes(first int64, want ...string) {
 	h.t.Helper()
 	sleepUntil(first+7, 0)
@@ -110,7 +112,7 @@ func (h *hosts) wantNodes(first int64, want ...string) {
 			nodes = append(nodes, e.node)
 		}
 	}
-	if !slices.Equal(nodes, want) {
+	if !slices.EqualFunc(want, nodes, func(pattern, name string) bool { return must(path.Match(pattern, name)) }) {
 		h.t.Errorf("the first tick ran on %v, want %v", nodes, want)
 	}
 	if err := checkOncePerTick(h.t, executions, first+1, 5); err != nil {
@@ -189,8 +191,9 @@ func TestLostLeaseCancelsJob(t *testing.T) {
 	})
 }
 
+// The retry delay ends at the same time on both other hosts, so either may retry.
 func TestFailedJob(t *testing.T) {
-	for way, want := range map[string][]string{"Locker": {"n01"}, "NewJob": {"n01", "n02"}} {
+	for way, want := range map[string][]string{"Locker": {"n01"}, "NewJob": {"n01", "n0[23]"}} {
 		t.Run(way, func(t *testing.T) {
 			fail := func(context.Context) error { return errors.New("no space left") }
 			simulate(t, way, 200*time.Millisecond, firstRun(fail), func(h *hosts) { h.wantNodes(tickAt(time.Now())+1, want...) })
