@@ -46,7 +46,7 @@ func run(ctx context.Context, election resourcelock.Config) error {
 	if err != nil {
 		return err
 	}
-	defer locks.Close(context.Background())
+	defer locks.Close(context.Background()) //nolint:errcheck // A lease that Close cannot release expires.
 	lock, err := resourcelock.New(locks, election)
 	if err != nil {
 		return err
