@@ -18,7 +18,7 @@ func (rq *requester) workWaiting(r *request) {
 		rq.endRequest(r)
 		return
 	}
-	if !r.servesNextCaller() { // R72: the request keeps its place, but needs a new ID.
+	if !r.servesNextCaller() { // R72: the request keeps its timestamp, but needs a new ID.
 		rq.withdraw(r)
 		rq.setTTL(r, r.local.queue[0].ttl)
 		return

@@ -31,6 +31,7 @@ type overtaking struct {
 	slack   node.Duration
 	waiting map[atLock]*waiter
 	turns   map[atLock]turn
+	ttls    map[atLock]node.Duration // The own TTL in the latest Request.
 }
 
 const (
@@ -69,11 +70,22 @@ func newOvertaking(o Options) overtaking {
 		since:   never,
 		waiting: make(map[atLock]*waiter),
 		turns:   make(map[atLock]turn),
+		ttls:    make(map[atLock]node.Duration),
 		// Overtaking is tolerated for this long. It covers the time until the first Validate, the
 		// delayed notification of a call with LongHold, a clock that is 20 % slow, and a few
 		// message delays.
 		slack: o.TTL/2 + 4*o.longestDelay(),
 	}
+}
+
+// requests records a Request. If it has another TTL than the previous one, a caller has inherited
+// the timestamp of one that gave up. The members have yet to hear from that caller (R72).
+func (o *overtaking) requests(who int, m *node.Message) {
+	at := atLock{who, m.Lock}
+	if w := o.waiting[at]; w != nil && o.ttls[at] != m.RequestTTL {
+		w.known = never
+	}
+	o.ttls[at] = m.RequestTTL
 }
 
 // takes records that a node has acquired the lock with the request of the given timestamp.

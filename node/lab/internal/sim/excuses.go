@@ -170,7 +170,7 @@ func livenessExcuses() []Exception {
 		limits, "overtaken",
 		"A waiter is overtaken during the faults, while a node runs twice, or less than five lease TTLs after " +
 			"either. Order is not checked for the last call of each caller, or during the first half of a " +
-			"lease TTL in which the members know a request.",
+			"lease TTL in which the members know a request. A request that changes its TTL must become known again.",
 		"A waiter can be overtaken until the members have heard from it, and during or just after a fault " +
 			"such as a partition.",
 	}, {

@@ -141,6 +141,9 @@ type tracer struct{ p *process }
 func (t tracer) Sent(m node.Message) {
 	t.p.participant.send(&m)
 	t.p.sim.watchers.sent(t.p, &m)
+	if m.Type == node.MsgRequest {
+		t.p.sim.callers.overtaking.requests(t.p.index, &m)
+	}
 }
 
 // Received is called for each message that the core handles.

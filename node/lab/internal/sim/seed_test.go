@@ -75,8 +75,10 @@ func TestRegressionsOfProfiles(t *testing.T) {
 
 		245805070130994: "cached", // The checker ignored that a voter was removed during the last partition.
 
-		1798759459423923: "slow",  // A waiter whose TTL had changed set its timer to a time in the past (R23).
-		1798784403828919: "mixed", // The checker expected a process to resume from an expired checkpoint.
+		1798759459423923: "slow",     // A waiter whose TTL had changed set its timer to a time in the past (R23).
+		1798784403828919: "mixed",    // The checker expected a process to resume from an expired checkpoint.
+		1798785628659584: "handoffs", // The checker took the request of a caller with another TTL for known (R72).
+		1798786371546660: "ttls",     // The same, while the previous request had some of its grants.
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
