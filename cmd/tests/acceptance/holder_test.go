@@ -201,7 +201,7 @@ func signal(t testing.TB, s syscall.Signal, pids ...int) {
 }
 
 // childOf returns the only child of a process. The child of "dmutex lock" is its guard, and the
-// guard's child is the command.
+// guard's child is the command, apart from the dead man's switch.
 func childOf(t testing.TB, pid int) int {
 	t.Helper()
 	lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // Any thread may be the parent.
@@ -216,6 +216,10 @@ func childOf(t testing.TB, pid int) int {
 		}
 		children = append(children, strings.Fields(string(text))...)
 	}
+	children = slices.DeleteFunc(children, func(child string) bool {
+		name, _ := os.ReadFile("/proc/" + child + "/comm") // A child that has exited still counts.
+		return string(name) == "dmutex-deadman\n"
+	})
 	if len(children) != 1 {
 		t.Fatalf("process %d has the children %v, want one", pid, children)
 	}
