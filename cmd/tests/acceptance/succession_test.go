@@ -94,14 +94,19 @@ func promptSuccessions() []succession {
 				<-e.candidates[h3].done
 				e.repair(h1, lingering)
 			}},
-			"the holder dies in a handoff":  {before: beginHandoff, do: func(e *election) { e.killCandidate(h1) }, next: h3},
-			"dmutex lock dies in a handoff": {before: beginHandoff, do: func(e *election) { e.candidates[h1].signal(syscall.SIGKILL) }, next: h3},
+			"the holder dies in a handoff": {before: beginHandoff, do: func(e *election) { e.killCandidate(h1) }, next: h3},
 			"the agents restart in a handoff": {before: func(e *election) {
 				beginHandoff(e)
 				for _, host := range e.hosts {
 					e.restartAgent(host, 0)
 				}
 			}, do: func(e *election) { e.repair(h1, lingering) }, next: h3},
+		},
+	}, {
+		text:  "`dmutex lock` is killed, and the service does not exit on SIGTERM.",
+		limit: nodeconfig.DefaultLeaseTTL / 12, // The default of --grace.
+		faults: map[string]leaderFault{
+			"dmutex lock dies in a handoff": {before: beginHandoff, do: func(e *election) { e.candidates[h1].signal(syscall.SIGKILL) }, next: h3},
 		},
 	}}
 }
