@@ -62,6 +62,22 @@ func TestR31_TimestampsHaveARange(t *testing.T) {
 	}
 }
 
+// A timestamp beyond the limit counts only as far as the limit at its arrival. Otherwise, a node that
+// sends nothing for a while, such as a resting client, would then get ahead of all others.
+func TestR31_TheLimitAppliesOnArrival(t *testing.T) {
+	for _, m := range []Message{
+		{Type: MsgKeepAliveAck, Timestamp: MaxTimestamp},
+		{Type: MsgKeepAliveAck, RequestTime: MaxTimestamp},
+	} {
+		s := newClient(t, 3, nil)
+		s.answer("a", m)
+		want := s.n.maxTimestamp(s.now) + 1
+		if got := s.n.Timestamp(s.now.Add(16 * oneT)); got != want {
+			t.Errorf("after %d and %d: the next timestamp is %d, want %d", m.Timestamp, m.RequestTime, got, want)
+		}
+	}
+}
+
 // turns makes all nodes compete for one lock for d, and counts how often each acquires it.
 func (c *cluster) turns(d Duration) map[string]int {
 	c.tb.Helper()

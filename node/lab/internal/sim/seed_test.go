@@ -79,6 +79,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		1798784403828919: "mixed",    // The checker expected a process to resume from an expired checkpoint.
 		1798785628659584: "handoffs", // The checker took the request of a caller with another TTL for known (R72).
 		1798786371546660: "ttls",     // The same, while the previous request had some of its grants.
+		1798787840293382: "handoffs", // A resting client kept a timestamp beyond a limit that had fallen (R31).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
