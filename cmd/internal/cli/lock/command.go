@@ -19,6 +19,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -26,7 +27,7 @@ import (
 // releases the leases.
 func (r *invocation) runCommand(ctx context.Context, leases *leaseSet, command *runner.Config) error {
 	if r.opts.maxHold > 0 {
-		command.Limit = runner.Now() + r.opts.maxHold
+		command.Limit = leaseclock.Now() + r.opts.maxHold
 	}
 	command.Env = r.service.CommandEnv(environment(leases))
 	command.Lease = leases
@@ -53,7 +54,7 @@ func (r *invocation) runCommand(ctx context.Context, leases *leaseSet, command *
 		}
 		return leases.giveUp(ctx, leases.weakest().notStarted())
 	case result.Cause == machine.LeaseEnded:
-		return leases.giveUp(ctx, leases.weakest().lostError(cmp.Or(result.TerminatedAt, runner.Now())))
+		return leases.giveUp(ctx, leases.weakest().lostError(cmp.Or(result.TerminatedAt, leaseclock.Now())))
 	case stopped, result.Aborted:
 		r.finishJob(ctx, leases.each[0], leases.cause)
 		return leases.releaseAfterStop(ctx)
@@ -163,7 +164,7 @@ func (r *invocation) holdUntilEOF(ctx context.Context, leases *leaseSet, signals
 		leases.release(context.WithoutCancel(ctx), nil)
 		return nil
 	}
-	return leases.giveUp(ctx, lease.lostError(runner.Now()))
+	return leases.giveUp(ctx, lease.lostError(leaseclock.Now()))
 }
 
 // notifyEOF returns a channel that is closed at the end of the input. A read error does not count,

@@ -10,9 +10,9 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
@@ -75,7 +75,7 @@ func (l *commandLease) mustStop() bool { return l.Remaining() <= l.set.grace }
 // operator's decision, so the lock is not acquired again after one. Neither is it after the attempt
 // of a job, because a caller makes one attempt at most.
 func (l *commandLease) notStarted() error {
-	lost := l.lostError(runner.Now())
+	lost := l.lostError(leaseclock.Now())
 	if l.attempted {
 		return lostBeforeJob(lost)
 	}
@@ -90,7 +90,7 @@ func (l *commandLease) notStarted() error {
 func (l *commandLease) stepDownError() *exit.Error {
 	reason := l.StepDownReason()
 	if reason.By == "" {
-		return l.lostError(runner.Now())
+		return l.lostError(leaseclock.Now())
 	}
 	text := "stepped down from " + l.Name()
 	if reason.Successor != "" {

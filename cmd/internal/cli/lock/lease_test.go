@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 // A late renewal explains a loss only if the work had to stop before the deadline that it
@@ -33,7 +33,7 @@ func TestLateRenewalIsForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = lease.Unlock(t.Context()) }()
-	warned := &commandLease{Lease: lease, warnedDeadline: runner.Now()}
+	warned := &commandLease{Lease: lease, warnedDeadline: leaseclock.Now()}
 	for offset, want := range map[time.Duration]string{time.Second: "the members answered too late", 0: "the agent did not answer"} {
 		if got := warned.lossReason(warned.warnedDeadline - offset); !strings.Contains(got, want) {
 			t.Errorf("%v before the deadline: got %q, want %q", offset, got, want)

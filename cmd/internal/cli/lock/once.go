@@ -10,9 +10,9 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
@@ -86,7 +86,7 @@ func (r *invocation) beginJob(ctx context.Context, lease *commandLease) error {
 	case errors.Is(err, wire.ErrNoAttemptsLeft):
 		return exit.FromAgent(fmt.Errorf(`%w (see "dmutex jobs %s")`, err, lease.Name()))
 	case err != nil && ctx.Err() == nil && lost():
-		return lostBeforeJob(lease.lostError(runner.Now())) // The attempt may have been recorded.
+		return lostBeforeJob(lease.lostError(leaseclock.Now())) // The attempt may have been recorded.
 	case err != nil:
 		return exit.FromAgent(fmt.Errorf("%s was not run: %w", lease.Name(), err))
 	case response.Warning != "":

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
@@ -27,7 +28,7 @@ const checkPassed = "ok"
 // when this process dies. Check returns when they are dead, or a second after the end of ctx.
 func Check(ctx context.Context, line string, env []string) error {
 	deadline, _ := ctx.Deadline()
-	helper, err := startCheck(line, env, Now()+time.Until(deadline))
+	helper, err := startCheck(line, env, leaseclock.Now()+time.Until(deadline))
 	if err != nil {
 		return fmt.Errorf("cannot start the check: %w", advice.Add(err))
 	}
@@ -83,7 +84,7 @@ func runCheck(args []string, stderr io.Writer) int {
 	_, stop := Signals()
 	defer stop()
 	// The timeout is needed only if the process that called Check is stopped.
-	ctx, cancel := context.WithTimeout(context.Background(), deadline+checkCleanUpTime-Now())
+	ctx, cancel := context.WithTimeout(context.Background(), deadline+checkCleanUpTime-leaseclock.Now())
 	defer cancel()
 	go func() {
 		_, _ = os.Stdin.Read(make([]byte, 1))

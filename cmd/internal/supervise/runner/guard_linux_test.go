@@ -15,6 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 // The guard exits after the command, so that the agent sees that nothing is left. The continued
@@ -23,7 +24,7 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 	t.Parallel()
 	stall.Repeat(t, func(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
-			limit := Now() + 2*time.Second
+			limit := leaseclock.Now() + 2*time.Second
 			deadline := limit + longGrace
 			s := start(t, subjectOptions{grace: longGrace, limit: limit}, "sh", "-c", `trap '' TERM; echo $$; exec sleep 1000`)
 			s.expiring = true // The limit is as close as the deadline.
@@ -32,9 +33,9 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 			s.expireAt(deadline, pid)
 			s.stopBefore(deadline)
 			poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
-			s.wantNotBefore(Now(), deadline-2*s.grace)
+			s.wantNotBefore(leaseclock.Now(), deadline-2*s.grace)
 			poll.Until(t, patience, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
-			time.Sleep(deadline - Now())
+			time.Sleep(deadline - leaseclock.Now())
 			s.signal(syscall.SIGCONT)
 			s.want(0, true)
 		})
@@ -46,11 +47,11 @@ func TestGuardKillsAllProcessesOfAStoppedSupervisor(t *testing.T) {
 	t.Parallel()
 	stall.Repeat(t, func(t *testing.T) {
 		s, pids := startStubborn(t, subjectOptions{grace: hugeGrace})
-		killAt := Now() + 700*time.Millisecond
+		killAt := leaseclock.Now() + 700*time.Millisecond
 		s.setDeadline(killAt + s.grace)
 		stall.Sleep(300 * time.Millisecond) // The supervisor passes the deadline to the guard.
 		s.signal(syscall.SIGSTOP)
-		time.Sleep(killAt - Now())
+		time.Sleep(killAt - leaseclock.Now())
 		s.wantKilled("SIGKILL was due", pids...)
 	})
 }
@@ -67,14 +68,14 @@ func TestKernelKillsTheGroupIfSupervisorAndGuardAreStopped(t *testing.T) {
 			g := s.group()
 			child := s.number()
 			command := s.number()
-			deadline := Now() + 1700*time.Millisecond
+			deadline := leaseclock.Now() + 1700*time.Millisecond
 			s.expireAt(deadline, child, command)
 			s.stopBefore(deadline)
 			if err := unix.Kill(g.Guard, unix.SIGSTOP); err != nil {
 				t.Fatal(err)
 			}
 			poll.Until(t, patience, "the group is dead", func() bool { return !runs(child) && !runs(command) })
-			s.wantNotBefore(Now(), deadline-s.grace)
+			s.wantNotBefore(leaseclock.Now(), deadline-s.grace)
 			s.signal(syscall.SIGCONT)
 			s.want(0, true)
 		})
@@ -88,11 +89,11 @@ func TestGuardSurvivesTheDeadMansSwitch(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		s, pids := startStubborn(t, subjectOptions{grace: longGrace})
 		g := s.group()
-		deadline := Now() + 1700*time.Millisecond
+		deadline := leaseclock.Now() + 1700*time.Millisecond
 		s.expireAt(deadline, g.ID)
 		s.stopBefore(deadline)
 		_ = unix.Kill(g.Guard, unix.SIGSTOP)
-		time.Sleep(deadline - Now())
+		time.Sleep(deadline - leaseclock.Now())
 		_ = unix.Kill(g.Guard, unix.SIGCONT)
 		s.wantKilled("the guard's return", pids...)
 	})
@@ -107,8 +108,8 @@ func TestStoppedGroupOutlastsItsFirstDeadline(t *testing.T) {
 		s.wantLine("up")
 		_ = unix.Kill(-g.ID, unix.SIGSTOP)
 		first := s.deadline
-		s.setDeadline(Now() + time.Hour)
-		time.Sleep(first - Now())
+		s.setDeadline(leaseclock.Now() + time.Hour)
+		time.Sleep(first - leaseclock.Now())
 		_ = unix.Kill(-g.ID, unix.SIGCONT)
 		_ = s.stdin.Close()
 		s.want(4, false)
@@ -190,19 +191,19 @@ while :; do sleep 1000 & wait $!; done`
 			if p := (Processes{}); !p.Alive(g.Guard, g.GuardStart) {
 				t.Fatalf("the guard, process %d, does not run", g.Guard)
 			}
-			began := Now()
+			began := leaseclock.Now()
 			s.signal(syscall.SIGKILL)
 			if line := s.line(); line != "TERM" {
 				stall.Timing(t).Errorf("the command printed %q within its grace period, want TERM", line)
 			}
 			for _, pid := range pids {
-				if !runs(pid) && Now()-began < grace {
+				if !runs(pid) && leaseclock.Now()-began < grace {
 					t.Fatalf("process %d of %v was not given its grace", pid, pids)
 				}
 			}
 			poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 			s.wantDead("the guard", pids...)
-			if took := Now() - began; took < grace {
+			if took := leaseclock.Now() - began; took < grace {
 				t.Errorf("all was over within %v, want the grace of %v", took, grace)
 			}
 		})
@@ -255,10 +256,10 @@ func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 		if err := syscall.Kill(guard, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		deadline := Now() + time.Second
+		deadline := leaseclock.Now() + time.Second
 		s.expireAt(deadline, pid)
 		poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
-		s.wantNotBefore(Now(), deadline-2*s.grace)
+		s.wantNotBefore(leaseclock.Now(), deadline-2*s.grace)
 		s.want(0, true) // The supervisor has continued the guard.
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 // guardFiles is the first argument of the guard, encoded as JSON. The command's path and argv
@@ -132,7 +133,7 @@ func (g *guard) loop() {
 	defer timer.Stop()
 	for {
 		orders := g.readOrders(readable)
-		actions, next := g.machine.Step(Now(), append(orders, g.observe()...)...)
+		actions, next := g.machine.Step(leaseclock.Now(), append(orders, g.observe()...)...)
 		for i := range actions {
 			if actions[i].Kind == machine.Finish {
 				return
@@ -140,7 +141,7 @@ func (g *guard) loop() {
 			g.carryOut(&actions[i])
 		}
 		g.reports.flush()
-		timer.Reset(g.forwardSignals(min(next-Now(), g.terms.Tick)))
+		timer.Reset(g.forwardSignals(min(next-leaseclock.Now(), g.terms.Tick)))
 		select {
 		case <-timer.C:
 		case <-readable.ready:
@@ -198,7 +199,7 @@ func (g *guard) observe() []machine.Event {
 
 func (g *guard) onSignal(received os.Signal) {
 	if sig, ok := received.(unix.Signal); ok {
-		g.relay.recordDelivery(sig, Now(), true)
+		g.relay.recordDelivery(sig, leaseclock.Now(), true)
 		g.observed = append(g.observed, machine.Event{Kind: machine.Broadcast, Signal: sig})
 	}
 }
@@ -227,12 +228,12 @@ func (g *guard) carryOut(a *machine.Action) {
 	case machine.Execute:
 		g.child.open()
 	case machine.Continue:
-		g.relay.recordDelivery(unix.SIGCONT, Now(), false) // The supervisor will forward its own SIGCONT.
+		g.relay.recordDelivery(unix.SIGCONT, leaseclock.Now(), false) // The supervisor will forward its own SIGCONT.
 		g.child.signal(unix.SIGCONT)
 	case machine.Forward:
-		g.relay.forward(a.Event.Signal, Now())
+		g.relay.forward(a.Event.Signal, leaseclock.Now())
 	case machine.TerminateGroup:
-		g.relay.terminate(Now())
+		g.relay.terminate(leaseclock.Now())
 	case machine.TerminateRest:
 		g.terminateRest()
 	case machine.KillAll:
@@ -254,7 +255,7 @@ func (g *guard) forwardSignals(wait time.Duration) time.Duration {
 	if g.machine.State() == machine.Suspended {
 		return wait
 	}
-	now := Now()
+	now := leaseclock.Now()
 	for sig := g.relay.next(now); sig != 0; sig = g.relay.next(now) {
 		g.child.signal(sig)
 	}
@@ -267,7 +268,7 @@ func (g *guard) terminateRest() {
 	g.forwardSignals(0)
 	processes, _ := descendants(g.child.pid, g.deadman.pid)
 	for _, s := range processes {
-		if !g.relay.recentlyTerminated(s.pgrp == g.child.pid, Now()) {
+		if !g.relay.recentlyTerminated(s.pgrp == g.child.pid, leaseclock.Now()) {
 			_ = unix.Kill(s.pid, unix.SIGTERM)
 			_ = unix.Kill(s.pid, unix.SIGCONT)
 		}

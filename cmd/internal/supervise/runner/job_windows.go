@@ -12,6 +12,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/windows"
+
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 // jobPollInterval is the time between two checks whether a job is empty. Windows does not guarantee
@@ -171,7 +173,7 @@ func (j *job) isEmpty() bool {
 
 // awaitEmpty blocks until all processes have exited, but no longer than limit.
 func (j *job) awaitEmpty(limit time.Duration) {
-	for end := Now() + limit; !j.isEmpty() && Now() < end; {
+	for end := leaseclock.Now() + limit; !j.isEmpty() && leaseclock.Now() < end; {
 		time.Sleep(jobPollInterval)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/pty"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 // startBehindAPipe starts the supervisor on a new terminal that is not its standard input.
@@ -227,7 +228,7 @@ func TestContinuedCommandOfASuspendedJobIsKilled(t *testing.T) {
 			s.expireAt(s.deadline, g.ID)
 		},
 		"after the deadline": func(s *subject, g Group) {
-			time.Sleep(s.deadline + testGrace/2 - Now())
+			time.Sleep(s.deadline + testGrace/2 - leaseclock.Now())
 			_ = unix.Kill(g.ID, unix.SIGCONT)
 			s.wantKilled("the deadline", g.ID)
 		},
@@ -258,7 +259,7 @@ func suspendUnderShortLease(t testing.TB) (*subject, Group) {
 	g := s.group()
 	s.signal(unix.SIGTSTP)
 	poll.Until(t, patience, "the job is suspended or over", func() bool { return isStopped(s.cmd.Process.Pid) || !runs(g.ID) })
-	if Now() >= s.deadline-2*s.grace {
+	if leaseclock.Now() >= s.deadline-2*s.grace {
 		stall.Timing(t).Fatal("the termination began before the test had suspended the job")
 	}
 	return s, g
@@ -293,7 +294,7 @@ type suspendedJob struct {
 // brings the job to the foreground, and prints the status of the job.
 func suspendJob(t testing.TB, pipeline string) *suspendedJob {
 	t.Helper()
-	socket := fmt.Sprintf("@runner-test-%d-%d", os.Getpid(), Now())
+	socket := fmt.Sprintf("@runner-test-%d-%d", os.Getpid(), leaseclock.Now())
 	listener, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)

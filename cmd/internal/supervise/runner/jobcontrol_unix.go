@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -87,7 +88,7 @@ func (s *supervisor) onStopped(sig unix.Signal) {
 	switch {
 	case wanted && s.terminal.lend(s.guard.group.ID):
 		const settle = time.Second
-		s.lentUntil = Now() + settle
+		s.lentUntil = leaseclock.Now() + settle
 		s.guard.signal(unix.SIGCONT)
 	case wanted && s.terminal != nil && !hasJobControl():
 		s.hangUp()
@@ -114,7 +115,7 @@ func (s *supervisor) onStopped(sig unix.Signal) {
 // the time until it must be called again, because nothing announces such a stop.
 func (s *supervisor) continueStragglers() time.Duration {
 	const interval = 50 * time.Millisecond
-	if Now() >= s.lentUntil || !s.terminal.isWith(s.guard.group.ID) {
+	if leaseclock.Now() >= s.lentUntil || !s.terminal.isWith(s.guard.group.ID) {
 		return machine.Never
 	}
 	// The command's state is read last, because Ctrl-Z can stop the whole group during the scan.
@@ -232,7 +233,7 @@ func (s *supervisor) mustEnd() bool {
 
 func (s *supervisor) nearsDeadline() bool {
 	terms := s.cfg.terms()
-	return Now() >= terms.TerminationTime()
+	return leaseclock.Now() >= terms.TerminationTime()
 }
 
 // awaitRenewal gives the agent's client in this process time to learn what happened to the lease

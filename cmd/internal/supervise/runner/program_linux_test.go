@@ -20,6 +20,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 // A supervisor receives signals and reaps all of its children, so it cannot run inside the test
@@ -143,7 +144,7 @@ func programRun() int {
 	}
 	path, status, err := Find(os.Args[1])
 	if err != nil {
-		_, _ = fmt.Fprintf(events, "result %d false %d false false %v\n", status, Now(), err)
+		_, _ = fmt.Fprintf(events, "result %d false %d false false %v\n", status, leaseclock.Now(), err)
 		return status
 	}
 	cfg := &Config{
@@ -166,7 +167,7 @@ func programRun() int {
 	}
 	result, err := Run(cfg)
 	foreground := controllingTerminal(os.Stdin, nil) != nil && controllingTerminal(os.Stdin, nil).isOurs()
-	_, _ = fmt.Fprintf(events, "result %d %v %d %v %v %v\n", result.Status, result.Cause == machine.LeaseEnded, Now(), foreground, result.Cause == machine.Requested, err)
+	_, _ = fmt.Fprintf(events, "result %d %v %d %v %v %v\n", result.Status, result.Cause == machine.LeaseEnded, leaseclock.Now(), foreground, result.Cause == machine.Requested, err)
 	Die(result.Death)
 	return result.Status
 }

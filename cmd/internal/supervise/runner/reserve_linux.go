@@ -19,7 +19,7 @@ const runtimeThreads = 6
 
 // Reserve must be called before this process does any work. The Go runtime crashes if the kernel
 // refuses it a thread or memory. Reserve returns an error instead. It also fails if the process
-// lacks descriptors, cannot read the clock of [Now], or cannot send signals.
+// lacks descriptors, cannot read the clock of leaseclock.Now, or cannot send signals.
 //
 // blocking is the number of goroutines that can be in a system call at the same time. Their threads
 // start now, because a command may later use up a limit that it shares with this process. files is

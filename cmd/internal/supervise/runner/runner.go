@@ -31,7 +31,7 @@ const (
 	statusSignal        = 128 // The number of the fatal signal is added to it.
 )
 
-// Lease is the lease under which a command runs. Times are readings of [Now].
+// Lease is the lease under which a command runs. Times are readings of leaseclock.Now.
 type Lease interface {
 	// Deadline returns the time until which the lock is certainly held. It never moves backward.
 	Deadline() time.Duration
@@ -112,7 +112,7 @@ type Result struct {
 	// Aborted is true if this process has received SIGABRT, which systemd sends when the watchdog of
 	// a service expires. The command receives that signal in place of SIGTERM.
 	Aborted bool
-	// TerminatedAt is the time, on the clock of [Now], at which the termination of the command began.
+	// TerminatedAt is the time, on the clock of leaseclock.Now, at which the termination of the command began.
 	// It is 0 if the command was not terminated.
 	TerminatedAt time.Duration
 	// NotStarted is true if the command certainly never began to execute.

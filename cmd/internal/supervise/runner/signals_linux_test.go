@@ -9,6 +9,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 func TestSignalsReachTheCommand(t *testing.T) {
@@ -47,8 +48,8 @@ func TestSignalToAllArrivesOnce(t *testing.T) {
 					}
 				}
 				s.wantLine("TERM")
-				sent := Now()
-				poll.Until(t, patience, "the grace is over", func() bool { return Now() > sent+2*machine.Spread+testGrace })
+				sent := leaseclock.Now()
+				poll.Until(t, patience, "the grace is over", func() bool { return leaseclock.Now() > sent+2*machine.Spread+testGrace })
 				s.signal(syscall.SIGWINCH)
 				s.wantLineAfterSignal("TERM", "WINCH")
 				if o := s.result(); o.lost || o.status != 4 && o.status != statusSignal+int(syscall.SIGTERM) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -45,7 +46,7 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 	if strings.HasPrefix(h.script, "setsid") {
 		skipOnMacOS(t, "subreapers")
 	}
-	socket := fmt.Sprintf("@runner-test-%d-%d", os.Getpid(), Now())
+	socket := fmt.Sprintf("@runner-test-%d-%d", os.Getpid(), leaseclock.Now())
 	agent, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +55,7 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 	o.env = []string{agentVariable + "=" + socket}
 	o.attr = &syscall.SysProcAttr{Setpgid: true}
 	if h.limit {
-		o.limit = Now() + 1500*time.Millisecond
+		o.limit = leaseclock.Now() + 1500*time.Millisecond
 	}
 	s = start(t, o, "sh", "-c", h.script)
 	s.expiring = h.limit // A stall can delay the command's start beyond the limit.
@@ -64,7 +65,7 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 		s.signal(syscall.SIGTSTP)
 		poll.Until(t, patience, "the job is suspended or over", func() bool { return isStopped(s.cmd.Process.Pid) || !runs(g.ID) })
 	}
-	began = max(Now(), o.limit)
+	began = max(leaseclock.Now(), o.limit)
 	switch {
 	case h.limit && began > o.limit:
 		stall.Timing(t).Fatal("the limit has passed before the test was ready")
@@ -98,8 +99,8 @@ func TestCommandHasTheStopTimeoutUnderAHealthyLease(t *testing.T) {
 			stall.Try(t, func(t testing.TB) {
 				const timeout = 2 * time.Second
 				s, child, began := h.begin(t, subjectOptions{stop: timeout})
-				terminated := Now()
-				time.Sleep(terminated + timeout - Now())
+				terminated := leaseclock.Now()
+				time.Sleep(terminated + timeout - leaseclock.Now())
 				s.wantKilled("the stop timeout", child)
 				s.wantNotBefore(s.result().at, began+timeout)
 			})
@@ -116,7 +117,7 @@ func TestDeadlineShortensTheStopTimeout(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
 				s, child, _ := h.begin(t, subjectOptions{grace: longGrace, lease: 4 * time.Second})
-				if Now() >= s.deadline-3*s.grace {
+				if leaseclock.Now() >= s.deadline-3*s.grace {
 					stall.Timing(t).Fatal("the first deadline is too close for a renewal")
 				}
 				deadline := s.deadline + time.Second

@@ -21,6 +21,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 // subject is a running supervisor.
@@ -100,7 +101,7 @@ func start(t testing.TB, o subjectOptions, args ...string) *subject {
 	}
 	s.stdout = bufio.NewReader(out)
 	s.cmd.Stderr = &s.stderr
-	s.setDeadline(Now() + o.lease)
+	s.setDeadline(leaseclock.Now() + o.lease)
 	if !o.manual {
 		s.send("go")
 	}
@@ -158,7 +159,7 @@ func (s *subject) send(line string) { _, _ = fmt.Fprintln(s.control, line) }
 
 func (s *subject) setDeadline(d time.Duration) {
 	s.deadline = d
-	s.expiring = s.expiring || d < Now()+patience
+	s.expiring = s.expiring || d < leaseclock.Now()+patience
 	s.send(fmt.Sprintf("deadline %d", d))
 }
 
@@ -168,7 +169,7 @@ func (s *subject) expireAt(deadline time.Duration, pids ...int) {
 	s.setDeadline(deadline)
 	var check sync.WaitGroup
 	check.Go(func() {
-		time.Sleep(deadline - s.grace - Now())
+		time.Sleep(deadline - s.grace - leaseclock.Now())
 		stall.Sleep(s.grace) // SIGKILL is due now, and has one grace period to take effect.
 		s.wantDead("the deadline", pids...)
 	})
@@ -207,7 +208,7 @@ func (s *subject) stopBefore(deadline time.Duration) {
 	s.t.Helper()
 	stall.Sleep(300 * time.Millisecond)
 	s.signal(syscall.SIGSTOP)
-	if Now() >= deadline-2*s.grace {
+	if leaseclock.Now() >= deadline-2*s.grace {
 		stall.Timing(s.t).Fatal("the termination began before the test had stopped the supervisor")
 	}
 	poll.Until(s.t, patience, "the supervisor has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -58,18 +59,18 @@ func (s *supervision) decide() []machine.Action {
 		s.pending = slices.Insert(s.pending, 0, killEvent(machine.LeaseEnded))
 	}
 	var actions []machine.Action
-	actions, s.next = s.machine.Step(Now(), s.cfg.Lease.Deadline(), s.pending...)
+	actions, s.next = s.machine.Step(leaseclock.Now(), s.cfg.Lease.Deadline(), s.pending...)
 	s.pending = nil
 	status := s.machine.Status()
 	s.watcher.update(status.State == machine.Running)
 	if status.Cause > machine.Leftovers && s.result.TerminatedAt == 0 {
-		s.result.TerminatedAt = Now()
+		s.result.TerminatedAt = leaseclock.Now()
 	}
 	return actions
 }
 
 // wait returns the time until the next step.
-func (s *supervision) wait() time.Duration { return min(s.next-Now(), s.cfg.Tick) }
+func (s *supervision) wait() time.Duration { return min(s.next-leaseclock.Now(), s.cfg.Tick) }
 
 // conclude returns the result of a supervision that has finished.
 func (s *supervision) conclude() Result {

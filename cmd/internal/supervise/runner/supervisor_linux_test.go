@@ -17,6 +17,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 func TestStatusIsThatOfTheCommand(t *testing.T) {
@@ -79,7 +80,7 @@ func TestCommandGetsTermInTime(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{grace: 500 * time.Millisecond}, "TERM:0")
-		deadline := Now() + 1500*time.Millisecond
+		deadline := leaseclock.Now() + 1500*time.Millisecond
 		s.expireAt(deadline, s.group().ID)
 		s.wantLine("TERM")
 		o := s.want(0, true)
@@ -112,7 +113,7 @@ while :; do sleep 1000; done`
 				t.Fatalf("process %d of %v does not run", pid, pids)
 			}
 		}
-		deadline := Now() + 2*grace + 100*time.Millisecond
+		deadline := leaseclock.Now() + 2*grace + 100*time.Millisecond
 		s.expireAt(deadline, pids...)
 		s.wantNotBefore(s.want(0, true).at, deadline-grace)
 		s.wantDead("the result", pids...)
@@ -129,7 +130,7 @@ func TestGrandchildIsWaitedForWhenTheLockIsLost(t *testing.T) {
 		s := start(t, subjectOptions{grace: 400 * time.Millisecond}, "sh", "-c", stubbornChild)
 		child := s.number()
 		g := s.group()
-		deadline := Now() + time.Second
+		deadline := leaseclock.Now() + time.Second
 		s.expireAt(deadline, g.ID, child)
 		s.wantNotBefore(s.want(0, true).at, deadline-s.grace)
 		s.wantDead("the result", g.ID, child)
@@ -148,7 +149,7 @@ func TestGrandchildIsWaitedForUnderAHealthyLease(t *testing.T) {
 			s.send("closing")
 			poll.Until(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
 			stall.Sleep(100 * time.Millisecond) // A supervisor that does not wait has returned by now.
-			lost := Now()
+			lost := leaseclock.Now()
 			s.send("lost")
 			s.wantKilled("the loss", child)
 			s.wantNotBefore(s.want(0, true).at, lost)
@@ -158,11 +159,11 @@ func TestGrandchildIsWaitedForUnderAHealthyLease(t *testing.T) {
 		t.Parallel()
 		stall.Repeat(t, func(t *testing.T) {
 			stall.Try(t, func(t testing.TB) {
-				limit := Now() + 600*time.Millisecond
+				limit := leaseclock.Now() + 600*time.Millisecond
 				s := start(t, subjectOptions{limit: limit, stop: testGrace}, "sh", "-c", stubbornChild)
 				s.expiring = true // A stall can delay the command's start beyond the limit.
 				child := s.number()
-				time.Sleep(limit + testGrace - Now())
+				time.Sleep(limit + testGrace - leaseclock.Now())
 				s.wantKilled("the limit and the stop timeout", child)
 				s.wantNotBefore(s.result().at, limit+testGrace)
 			})
@@ -196,7 +197,7 @@ while :; do sleep 1000; done`)
 			pids := []int{s.number(), s.number()}
 			s.signal(syscall.SIGTERM)
 			// The deadline shortens the wait for the process that ignores SIGTERM.
-			s.expireAt(Now()+1500*time.Millisecond, pids...)
+			s.expireAt(leaseclock.Now()+1500*time.Millisecond, pids...)
 			s.want(143, false)
 			s.wantDead("the result", pids...)
 		})
@@ -208,12 +209,12 @@ func TestRenewalsKeepTheCommandRunning(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		const lease = 1500 * time.Millisecond
 		s := start(t, subjectOptions{lease: lease, grace: 100 * time.Millisecond}, "sh", "-c", `read x; exit 4`)
-		began := Now()
+		began := leaseclock.Now()
 		renew := time.NewTicker(100 * time.Millisecond)
 		defer renew.Stop()
-		for Now() < began+2*lease {
+		for leaseclock.Now() < began+2*lease {
 			<-renew.C
-			s.setDeadline(Now() + lease)
+			s.setDeadline(leaseclock.Now() + lease)
 		}
 		_ = s.stdin.Close()
 		s.want(4, false)
@@ -227,7 +228,7 @@ func TestRenewalAfterTermComesTooLate(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
 			const grace = 500 * time.Millisecond
 			s := startCatcher(t, subjectOptions{grace: grace}, "TERM")
-			deadline := Now() + 2*grace + 100*time.Millisecond
+			deadline := leaseclock.Now() + 2*grace + 100*time.Millisecond
 			s.expireAt(deadline, s.group().ID)
 			s.wantLine("TERM")
 			s.setDeadline(deadline + time.Hour)
@@ -268,7 +269,7 @@ func TestDrainKillsByTheDeadline(t *testing.T) {
 	stall.Repeat(t, func(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
 			s := startCatcher(t, subjectOptions{grace: longGrace}, "TERM")
-			deadline := Now() + 1200*time.Millisecond
+			deadline := leaseclock.Now() + 1200*time.Millisecond
 			s.expireAt(deadline, s.group().ID)
 			s.send("closing")
 			s.wantLine("TERM")
@@ -283,7 +284,7 @@ func TestStoppedCommandIsKilled(t *testing.T) {
 		s := start(t, subjectOptions{}, "sh", "-c", `echo $$; kill -STOP $$; exit 1`)
 		pid := s.number()
 		poll.Until(t, patience, "the command has stopped itself", func() bool { return stateOf(pid) == 'T' })
-		deadline := Now() + 600*time.Millisecond
+		deadline := leaseclock.Now() + 600*time.Millisecond
 		s.expireAt(deadline, pid)
 		s.wantNotBefore(s.want(0, true).at, deadline-2*s.grace)
 	})
@@ -356,7 +357,7 @@ func TestLossBeforeTheRegistrationRunsNothing(t *testing.T) {
 	stall.Repeat(t, func(t *testing.T) {
 		s := start(t, subjectOptions{manual: true}, "echo", "ran")
 		s.group()
-		s.setDeadline(Now() + 3*testGrace)
+		s.setDeadline(leaseclock.Now() + 3*testGrace)
 		s.want(0, true)
 		if text, _ := io.ReadAll(s.stdout); len(text) != 0 {
 			t.Errorf("the command ran and printed %q", text)

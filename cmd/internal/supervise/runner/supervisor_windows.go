@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
@@ -53,7 +54,7 @@ func (s *supervisor) loop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for s.step(); !s.finished(); s.step() {
-		wait := min(s.wait(), s.guardNext-Now())
+		wait := min(s.wait(), s.guardNext-leaseclock.Now())
 		if s.job.exited == nil {
 			wait = min(wait, jobPollInterval)
 		}
@@ -98,7 +99,7 @@ func (s *supervisor) stepGuard(events []machine.Event) {
 		events = append(events, machine.Event{Kind: machine.Empty})
 	}
 	var actions []machine.Action
-	actions, s.guardNext = s.guard.Step(Now(), events...)
+	actions, s.guardNext = s.guard.Step(leaseclock.Now(), events...)
 	for _, a := range actions {
 		switch a.Kind {
 		case machine.Execute:

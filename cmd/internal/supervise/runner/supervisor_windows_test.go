@@ -17,6 +17,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 // These variables make the test binary a command, and name the directory for its files.
@@ -92,7 +93,7 @@ type command struct {
 func newCommand(t *testing.T, role string) *command {
 	self, err := os.Executable()
 	must(t, err)
-	c := &command{dir: t.TempDir(), lease: fixedLease{Now() + time.Hour, make(chan struct{}), make(chan struct{})}}
+	c := &command{dir: t.TempDir(), lease: fixedLease{leaseclock.Now() + time.Hour, make(chan struct{}), make(chan struct{})}}
 	output, err := os.Create(filepath.Join(c.dir, "output"))
 	must(t, err)
 	t.Cleanup(func() { output.Close() })
@@ -210,7 +211,7 @@ func TestCommandDoesNotStartAfterItsLease(t *testing.T) {
 	for name, end := range map[string]func(*fixedLease){
 		"loss":     func(l *fixedLease) { close(l.lost) },
 		"stop":     func(l *fixedLease) { close(l.stopping) },
-		"deadline": func(l *fixedLease) { l.deadline = Now() },
+		"deadline": func(l *fixedLease) { l.deadline = leaseclock.Now() },
 	} {
 		c := newCommand(t, "echo")
 		end(&c.lease)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/pty"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
 // startAtTerminal starts the supervisor as the leader of a session on a new terminal.
@@ -101,7 +102,7 @@ func stopAndForeground(t testing.TB, renewed bool) {
 	_ = shellWrite.Close()
 	shell := bufio.NewReader(shellRead)
 	s.wantLine("up")
-	s.setDeadline(Now() + 800*time.Millisecond)
+	s.setDeadline(leaseclock.Now() + 800*time.Millisecond)
 	g := s.group()
 	write(t, person, "\x1a")
 	if line, err := shell.ReadString('\n'); err != nil || line != "shell 147\n" {
@@ -113,7 +114,7 @@ func stopAndForeground(t testing.TB, renewed bool) {
 	timer := time.NewTimer(time.Second) // This is beyond the deadline.
 	<-timer.C
 	if renewed {
-		s.setDeadline(Now() + time.Hour)
+		s.setDeadline(leaseclock.Now() + time.Hour)
 	}
 	write(t, person, "on\n") // The shell's read consumes this line.
 	status := "shell 3\n"

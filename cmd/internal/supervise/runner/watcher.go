@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -20,7 +21,7 @@ type watcher struct {
 // update starts or cancels the call. running is true from the start of the command until it exits
 // or its termination begins. update does not block.
 func (w *watcher) update(running bool) {
-	wanted := running && w.cfg.Watch != nil && Now() >= w.pausedUntil
+	wanted := running && w.cfg.Watch != nil && leaseclock.Now() >= w.pausedUntil
 	active := w.cancel != nil && !async.IsClosed(w.done)
 	switch {
 	case active && !wanted:
@@ -43,7 +44,7 @@ func (w *watcher) update(running bool) {
 func (w *watcher) noteSignal(sig os.Signal) {
 	switch sig {
 	case syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT:
-		w.pausedUntil = Now() + w.cfg.StopTimeout
+		w.pausedUntil = leaseclock.Now() + w.cfg.StopTimeout
 	}
 }
 
