@@ -2,11 +2,8 @@ package style
 
 import (
 	"go/build"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -24,27 +21,18 @@ var unportable = []struct {
 func TestCodeForWindowsIsPortable(t *testing.T) {
 	windows := build.Default
 	windows.GOOS = "windows"
-	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case entry.IsDir() && slices.Contains([]string{".git", "bin", "node_modules", "testdata"}, entry.Name()):
-			return filepath.SkipDir
-		case !strings.HasSuffix(path, ".go"), strings.HasSuffix(path, "_test.go"):
-			return nil
+	eachFile(t, func(path, text string) {
+		built, err := windows.MatchFile(filepath.Split(filepath.Join(root, path)))
+		if err != nil {
+			t.Fatal(err)
 		}
-		if built, err := windows.MatchFile(filepath.Split(path)); !built {
-			return err
+		if !built || strings.HasSuffix(path, "_test.go") {
+			return
 		}
-		text, err := os.ReadFile(path)
 		for _, u := range unportable {
-			if found := u.code.Find(text); found != nil && filepath.Base(filepath.Dir(path)) != u.owner {
+			if found := u.code.FindString(text); found != "" && filepath.Base(filepath.Dir(path)) != u.owner {
 				t.Errorf("%s: %s: %s", path, found, u.remedy)
 			}
 		}
-		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 }

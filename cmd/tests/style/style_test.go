@@ -5,9 +5,6 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
-	"io/fs"
-	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -25,27 +22,18 @@ const (
 
 func TestOneIdeaOnEachLine(t *testing.T) {
 	fset := token.NewFileSet()
-	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case entry.IsDir() && slices.Contains([]string{".git", "node_modules", "testdata"}, entry.Name()):
-			return filepath.SkipDir
-		case !strings.HasSuffix(path, ".go"), strings.HasSuffix(path, "_test.go"):
-			return nil
+	eachFile(t, func(path, text string) {
+		if strings.HasSuffix(path, "_test.go") {
+			return
 		}
-		file, err := parser.ParseFile(fset, path, nil, parser.ParseComments|parser.SkipObjectResolution)
-		if err != nil || ast.IsGenerated(file) {
-			return err
+		file, err := parser.ParseFile(fset, path, text, parser.ParseComments|parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
 		}
-		lint(fset, file, func(n ast.Node, finding string) {
-			t.Errorf("%s: %s", strings.TrimPrefix(fset.Position(n.Pos()).String(), root+"/"), finding)
-		})
-		return nil
+		if !ast.IsGenerated(file) {
+			lint(fset, file, func(n ast.Node, finding string) { t.Errorf("%s: %s", fset.Position(n.Pos()), finding) })
+		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	if fset.Base() == 1 {
 		t.Fatalf("no Go file is below %s", root)
 	}
