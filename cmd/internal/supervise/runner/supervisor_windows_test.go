@@ -148,7 +148,8 @@ func TestCommandReceivesArgumentsVariablesAndStreams(t *testing.T) {
 	c.Stdin = input
 	result, err := Run(&c.Config)
 	must(t, err)
-	if got, want := c.read("output"), fmt.Sprintf("%q input né w", args); got != want || result != (Result{Status: 3}) {
+	exited := result == Result{Status: 3, Cause: machine.Leftovers} // On Windows, every exit ends the descendants.
+	if got, want := c.read("output"), fmt.Sprintf("%q input né w", args); got != want || !exited {
 		t.Errorf("got %q and %+v, want %q and the status 3", got, result, want)
 	}
 }
