@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// BootID identifies the clock of leaseclock.Now. It is the same for all processes since the last boot. It is
-// empty on systems other than Linux.
+// BootID identifies the clock of leaseclock.Now. It is the same for all processes since the last boot.
+// It is empty on systems other than Linux.
 func BootID() string {
 	if runtime.GOOS != "linux" {
 		return ""

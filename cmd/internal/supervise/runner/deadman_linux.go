@@ -56,8 +56,9 @@ type sigevent struct {
 	_      [64 - 4 - unsafe.Sizeof(uintptr(0))]byte // Zero selects SIGEV_SIGNAL.
 }
 
-// newDeadman returns a switch for a process group, which fires at the given reading of leaseclock.Now. After
-// an error, the switch does as much as the kernel permits. The caller must disarm it.
+// newDeadman returns a switch for a process group, which fires at the given reading of
+// leaseclock.Now. After an error, the switch does as much as the kernel permits. The caller must
+// disarm it.
 //
 // The switch also fires if the calling thread exits. The Go runtime ends a thread only if a
 // goroutine exits while it is locked to that thread.
@@ -111,8 +112,8 @@ func (d *deadman) awaitTimer() error {
 	}
 }
 
-// set makes the switch fire at the given reading of leaseclock.Now. It does not block. If the process has
-// died or does not read, the switch has fired or keeps its earlier time.
+// set makes the switch fire at the given reading of leaseclock.Now. It does not block. If the
+// process has died or does not read, the switch has fired or keeps its earlier time.
 func (d *deadman) set(at time.Duration) {
 	if d.pid == 0 {
 		return

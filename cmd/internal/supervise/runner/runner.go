@@ -112,8 +112,8 @@ type Result struct {
 	// Aborted is true if this process has received SIGABRT, which systemd sends when the watchdog of
 	// a service expires. The command receives that signal in place of SIGTERM.
 	Aborted bool
-	// TerminatedAt is the time, on the clock of leaseclock.Now, at which the termination of the command began.
-	// It is 0 if the command was not terminated.
+	// TerminatedAt is the time, on the clock of leaseclock.Now, at which the termination of the
+	// command began. It is 0 if the command was not terminated.
 	TerminatedAt time.Duration
 	// NotStarted is true if the command certainly never began to execute.
 	NotStarted bool
