@@ -250,13 +250,16 @@ func TestContinuedCommandOfASuspendedJobIsKilled(t *testing.T) {
 	}
 }
 
-// suspendUnderShortLease starts a job whose lease is never renewed, and suspends the job.
+// suspendUnderShortLease starts a job, and suspends it shortly before its deadline. The deadline is
+// set after the start, which is slow on a busy machine.
 func suspendUnderShortLease(t testing.TB) (*subject, Group) {
 	t.Helper()
-	o := subjectOptions{grace: longGrace, lease: 1400 * time.Millisecond, attr: &syscall.SysProcAttr{Setpgid: true}}
+	o := subjectOptions{grace: longGrace, attr: &syscall.SysProcAttr{Setpgid: true}}
 	s := start(t, o, "sh", "-c", `echo up; exec sleep 1000`)
 	s.wantLine("up")
 	g := s.group()
+	s.setDeadline(leaseclock.Now() + 2500*time.Millisecond)
+	stall.Sleep(300 * time.Millisecond) // The supervisor passes the deadline to the guard.
 	s.signal(unix.SIGTSTP)
 	poll.Until(t, patience, "the job is suspended or over", func() bool { return isStopped(s.cmd.Process.Pid) || !runs(g.ID) })
 	if leaseclock.Now() >= s.deadline-2*s.grace {
