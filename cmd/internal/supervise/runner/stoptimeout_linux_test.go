@@ -60,7 +60,11 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 	s = start(t, o, "sh", "-c", h.script)
 	s.expiring = h.limit // A stall can delay the command's start beyond the limit.
 	g, child := s.group(), s.number()
-	t.Cleanup(func() { s.wantDead("the test", child) })
+	t.Cleanup(func() {
+		if runs(child) { // The test has ended early, and the child may be outside the command's group.
+			_ = syscall.Kill(child, syscall.SIGKILL)
+		}
+	})
 	if h.suspended {
 		s.signal(syscall.SIGTSTP)
 		poll.Until(t, patience, "the job is suspended or over", func() bool { return isStopped(s.cmd.Process.Pid) || !runs(g.ID) })
