@@ -19,7 +19,7 @@ func TestEveryExcuseIsNeeded(t *testing.T) {
 	profiles := map[Excuse]string{
 		excuseDuplicateHolders: "duplicates", excuseDuplicateLoss: "duplicates", excuseMixedDuplicates: "duplicates",
 		excuseSecondCluster: "membership", excuseEarlyEnd: "force", excuseLateNotice: "pauses", excuseLossInFaults: "pauses",
-		excuseDeadWaiter: "orderly", excuseMismatch: "membership",
+		excuseDeadWaiter: "orderly", excuseShortLease: "clean", excuseMismatch: "membership",
 		excuseNewSettings: "membership", excuseRollback: "clean", excuseOverloaded: "limits",
 		excuseRecoveredValues: "values", excuseWrongExpiry: "values", excuseValueInFaults: "values", excuseFullStore: "values",
 	}
