@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -51,6 +52,8 @@ func (w *world) checkConservation() {
 	}
 	w.checkNames()
 	if !w.enables("small limits") {
+		w.agents[0].checkAbandonment()
+		w.agents[0].checkSilentHolder()
 		w.agents[0].checkShare()
 		w.agents[0].checkCapacity()
 	}
@@ -101,6 +104,50 @@ func (a *agent) get(path string) (int, string) {
 	defer p.Kill()
 	code, text, _ := plainClient{process: p, addr: addr}.do(ctx, http.MethodGet, path, nil, nil)
 	return code, string(text)
+}
+
+// checkAbandonment checks that a waiter leaves the queue soon after it has disconnected, even if its
+// secret would let it repeat the call.
+func (a *agent) checkAbandonment() {
+	const name, keepsPlace = "abandoned", 750 * time.Millisecond // See HTTP-REFERENCE.md.
+	c := a.newLocalCaller("blocker")
+	defer c.client.Close()
+	opts := client.Options{MaxWait: ttl}
+	lease, err := c.client.Lock(c.ctx, name, opts)
+	if err != nil {
+		a.foundf("liveness: a lock fails", "%s: %v", name, err)
+		return
+	}
+	defer c.unlock(c.adopt(lease, opts), lease)
+	ctx, disconnect := context.WithTimeout(a.ctx, ttl/3)
+	defer disconnect()
+	request := wire.AcquireRequest{Secret: apiToken, WaitMS: time.Minute.Milliseconds()}
+	err = plainClient{process: c.process, addr: a.addr()}.call(ctx, http.MethodPost, name, "acquire", nil, request, &struct{}{})
+	if ctx.Err() == nil {
+		a.foundf("calls: an acquire call does not wait", "%s: %v", a.name, err)
+	}
+	time.Sleep(keepsPlace*10/9 + a.roundTrip) // The agent's clock may be slow.
+	if left := a.scrape()["dmutex_waiting_callers"]; left != 0 {
+		a.foundf("conservation: a waiter that has disconnected keeps its place", "%s has %v", a.name, left)
+	}
+}
+
+// checkSilentHolder checks that the agent frees the lease of a local caller that stops renewing it,
+// but not before the deadline in its last response. The node has renewed its own lease meanwhile.
+func (a *agent) checkSilentHolder() {
+	c := a.newLocalCaller("silent")
+	defer c.client.Close()
+	l := &plainLease{plainClient: plainClient{process: c.process, addr: a.addr()}, caller: c, name: "silent"}
+	c.patience = 10 * ttl // No call times out.
+	acquired, err := l.extend("acquire", wire.AcquireRequest{WaitMS: ttl.Milliseconds(), TTLMS: ttl.Milliseconds(), BootID: c.process.BootID()})
+	if err == nil {
+		c.leases.begin(&holding{caller: c, agent: a, name: l.name, id: acquired.ID, remaining: l.remaining})
+		_, err = l.extend("watch", wire.WatchRequest{Secret: acquired.Secret, WaitMS: (ttl / 2).Milliseconds()})
+	}
+	time.Sleep(ttl)
+	if left := a.scrape()["dmutex_leases"]; err != nil || left != 0 {
+		a.foundf("conservation: a lease does not last for its TTL", "%s has %v leases: %v", a.name, left, err)
+	}
 }
 
 // checkShare checks that a greedy token with a prefix gets half of the capacity, and loses it when

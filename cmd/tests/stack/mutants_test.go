@@ -3,9 +3,14 @@
 package stack
 
 import (
+	"bufio"
+	"cmp"
 	"flag"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/treequorum/dmutex/node/lab/srcedit"
@@ -77,14 +82,47 @@ func TestMutants(t *testing.T) {
 			if *mutantSeeds == "" {
 				return
 			}
-			run := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlay, "-vet=off", "-v", "-run", "WholeStack", ".", "-seeds", *mutantSeeds)
-			output, _ := run.CombinedOutput()
-			failed := regexp.MustCompile(`--- FAIL: TestWholeStack/`).FindAll(output, -1)
-			finding := regexp.MustCompile(`found \[.*?\]`).Find(output)
-			if finding == nil {
-				t.Errorf("no seed has caught the mutant:\n%s", output[max(0, len(output)-2000):])
+			started, finding := firstFinding(t, build(t, overlay))
+			if finding == "" {
+				t.Fatalf("none of %d seeds has caught the mutant", started)
 			}
-			t.Logf("%d of %s seeds fail, and the first has %s", len(failed), *mutantSeeds, finding)
+			t.Logf("within %d seeds: %s", started, finding)
 		})
 	}
+}
+
+// build compiles the tests of this package with an overlay, and returns the path of the binary.
+func build(t *testing.T, overlay string) string {
+	t.Helper()
+	binary := filepath.Join(t.TempDir(), "stack.test")
+	compile := exec.CommandContext(t.Context(), "go", "test", "-c", "-overlay", overlay, "-vet=off", "-o", binary)
+	if output, err := compile.CombinedOutput(); err != nil {
+		t.Fatalf("the mutant does not compile: %v\n%s", err, output)
+	}
+	return binary
+}
+
+// firstFinding runs seeds until one of them has a finding, and returns that finding and the number
+// of seeds that have started. The finding is empty if all seeds pass.
+func firstFinding(t *testing.T, binary string) (started int, finding string) {
+	t.Helper()
+	run := exec.CommandContext(t.Context(), binary, "-test.v", "-test.run", "WholeStack", "-seeds", *mutantSeeds)
+	run.Env = append(os.Environ(), "TMPDIR="+t.TempDir()) // A process that is killed leaves its files behind.
+	output, err := run.StdoutPipe()
+	run.Stderr = run.Stdout
+	if err = cmp.Or(err, run.Start()); err != nil {
+		t.Fatal(err)
+	}
+	found := regexp.MustCompile(`^\s*(seed \d+ found \[.*?\])`)
+	for lines := bufio.NewScanner(output); finding == "" && lines.Scan(); {
+		if strings.HasPrefix(lines.Text(), "=== CONT ") {
+			started++
+		}
+		if match := found.FindStringSubmatch(lines.Text()); match != nil {
+			finding = match[1]
+		}
+	}
+	_ = run.Process.Kill() // It may have ended.
+	_ = run.Wait()         // The finding is the result.
+	return started, finding
 }

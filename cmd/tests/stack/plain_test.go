@@ -100,17 +100,30 @@ func (l *plainLease) remaining() time.Duration {
 	return max(0, time.Duration(l.deadline.Load())-l.caller.machine.Now())
 }
 
-// extend makes an acquire or a renew call, and computes the deadline by the documented rule.
+// extend makes an acquire, a renew or a watch call, and computes the deadline by the documented
+// rules.
 func (l *plainLease) extend(call string, body any) (response wire.LeaseResponse, err error) {
 	err = l.caller.call(fmt.Sprintf("posts %s of %s (half-close %v)", call, l.name, l.halfClose), func(ctx context.Context) error {
 		sent := l.caller.machine.Now()
 		err := l.call(ctx, http.MethodPost, l.name, call, nil, body, &response)
 		if err == nil {
-			l.deadline.Store(max(l.deadline.Load(), int64(sent+time.Duration(response.ValidMS)*time.Millisecond)))
+			deadline := int64(sent + time.Duration(response.ValidMS)*time.Millisecond)
+			l.deadline.Store(max(l.deadline.Load(), deadline, response.DeadlineNS))
 		}
 		return err
 	})
 	return response, err
+}
+
+// renew renews the lease. It often uses a watch, whose response comes long after the renewal.
+func (l *plainLease) renew() (err error) {
+	c := l.caller
+	if c.oneIn(2) {
+		_, err = l.extend("renew", wire.RenewRequest{Secret: l.secret})
+	} else {
+		_, err = l.extend("watch", wire.WatchRequest{Secret: l.secret, WaitMS: c.between(ttl/10, ttl/2).Milliseconds()})
+	}
+	return err
 }
 
 // value reads the value, or writes it if body is not nil.
@@ -142,12 +155,12 @@ func holdOverPlainHTTP(c *caller) {
 	l := &plainLease{plainClient: plainClient{c.process, pick(c.random, c.addrs...), c.oneIn(3)}, caller: c, name: c.hotName()}
 	acquired, err := l.extend("acquire", map[string]any{
 		"wait_ms": pick(c.random, 0, 2000), "ttl_ms": c.between(nodeconfig.MinLeaseTTL, 2*ttl).Milliseconds(), "token": c.oneIn(2),
+		"boot_id": c.process.BootID(),
 	})
 	if err != nil {
 		return
 	}
 	l.secret = acquired.Secret
-	secret := map[string]string{"secret": l.secret}
 	h := c.leases.begin(&holding{caller: c, agent: c.agentAt[l.addr], name: l.name, id: acquired.ID, remaining: l.remaining})
 	if acquired.Token != 0 {
 		c.leases.checkToken(h, acquired.Token, nil)
@@ -156,14 +169,14 @@ func holdOverPlainHTTP(c *caller) {
 		time.Sleep(c.between(time.Millisecond, 300*time.Millisecond))
 		if c.oneIn(2) {
 			c.useValue(l.name, l.read, l.write)
-		} else if _, err := l.extend("renew", secret); errors.Is(err, wire.ErrLost) {
+		} else if errors.Is(l.renew(), wire.ErrLost) {
 			break
 		}
 	}
 	if !c.oneIn(4) {
 		h.releasing.Store(true)
 		_ = c.call("posts release of "+l.name, func(ctx context.Context) error {
-			return l.call(ctx, http.MethodPost, l.name, "release", nil, secret, &struct{}{})
+			return l.call(ctx, http.MethodPost, l.name, "release", nil, wire.ReleaseRequest{Secret: l.secret}, &struct{}{})
 		})
 	}
 }
