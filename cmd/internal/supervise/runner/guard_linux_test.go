@@ -31,7 +31,7 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 			g := s.group()
 			pid := s.number()
 			s.expireAt(deadline, pid)
-			s.stopBefore(deadline)
+			s.stopWith(syscall.SIGSTOP)
 			poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
 			s.wantNotBefore(leaseclock.Now(), deadline-2*s.grace)
 			poll.Until(t, patience, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
@@ -70,7 +70,7 @@ func TestKernelKillsTheGroupIfSupervisorAndGuardAreStopped(t *testing.T) {
 			command := s.number()
 			deadline := leaseclock.Now() + 1700*time.Millisecond
 			s.expireAt(deadline, child, command)
-			s.stopBefore(deadline)
+			s.stopWith(syscall.SIGSTOP)
 			if err := unix.Kill(g.Guard, unix.SIGSTOP); err != nil {
 				t.Fatal(err)
 			}
@@ -91,7 +91,7 @@ func TestGuardSurvivesTheDeadMansSwitch(t *testing.T) {
 		g := s.group()
 		deadline := leaseclock.Now() + 1700*time.Millisecond
 		s.expireAt(deadline, g.ID)
-		s.stopBefore(deadline)
+		s.stopWith(syscall.SIGSTOP)
 		_ = unix.Kill(g.Guard, unix.SIGSTOP)
 		time.Sleep(deadline - leaseclock.Now())
 		_ = unix.Kill(g.Guard, unix.SIGCONT)

@@ -259,12 +259,7 @@ func suspendUnderShortLease(t testing.TB) (*subject, Group) {
 	s.wantLine("up")
 	g := s.group()
 	s.setDeadline(leaseclock.Now() + 2500*time.Millisecond)
-	stall.Sleep(300 * time.Millisecond) // The supervisor passes the deadline to the guard.
-	s.signal(unix.SIGTSTP)
-	poll.Until(t, patience, "the job is suspended or over", func() bool { return isStopped(s.cmd.Process.Pid) || !runs(g.ID) })
-	if leaseclock.Now() >= s.deadline-2*s.grace {
-		stall.Timing(t).Fatal("the termination began before the test had suspended the job")
-	}
+	s.stopWith(syscall.SIGTSTP)
 	return s, g
 }
 

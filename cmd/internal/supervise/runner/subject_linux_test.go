@@ -203,15 +203,17 @@ func (s *subject) wantNotBefore(ended, earliest time.Duration) {
 	}
 }
 
-// stopBefore stops the supervisor, after it has had time to pass the deadline to the guard.
-func (s *subject) stopBefore(deadline time.Duration) {
+// stopWith stops the supervisor with a signal, after it has had time to pass the deadline to the
+// guard, and before it begins the termination.
+func (s *subject) stopWith(sig syscall.Signal) {
 	s.t.Helper()
 	stall.Sleep(300 * time.Millisecond)
-	s.signal(syscall.SIGSTOP)
-	if leaseclock.Now() >= deadline-2*s.grace {
+	s.signal(sig)
+	tooLate := func() bool { return leaseclock.Now() >= s.deadline-2*s.grace }
+	poll.Until(s.t, patience, "the supervisor has stopped", func() bool { return isStopped(s.cmd.Process.Pid) || tooLate() })
+	if tooLate() {
 		stall.Timing(s.t).Fatal("the termination began before the test had stopped the supervisor")
 	}
-	poll.Until(s.t, patience, "the supervisor has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
 }
 
 // reporter returns the t for a failure. The failure is one of timing if the command has ended
