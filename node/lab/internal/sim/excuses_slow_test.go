@@ -10,24 +10,62 @@ import (
 
 var excuseSeeds = flag.Uint64("excuse-seeds", 0, "how many seeds TestEveryExcuseIsNeeded tries for each excuse")
 
+// witness says where to look for a run that needs an excuse.
+type witness struct {
+	profile func(*Options)
+	first   uint64 // The first seed to try. It needed the excuse when it was chosen.
+}
+
+func witnesses() map[Excuse]witness {
+	profile := Profiles()
+	return map[Excuse]witness{
+		excuseSecondCluster:     {profile["membership"], 380},
+		excuseEarlyEnd:          {profile["force"], 1},
+		excuseLateNotice:        {profile["pauses"], 1},
+		excuseRecoveredValues:   {profile["values"], 55},
+		excuseWrongExpiry:       {profile["values"], 103},
+		excuseDuplicateHolders:  {profile["duplicates"], 4},
+		excuseDuplicateLoss:     {profile["duplicates"], 2},
+		excuseMixedDuplicates:   {profile["duplicates"], 2633},
+		excuseStandalone:        {profile[""], 39},
+		excuseRollback:          {profile["clean"], 183},
+		excuseLossInFaults:      {profile["pauses"], 1},
+		excuseDeadWaiter:        {dyingWaiters, 2043},
+		excuseShortLease:        {profile["clean"], 47},
+		excuseNewSettings:       {profile["membership"], 3},
+		excusePartitionedWaiter: {profile[""], 9},
+		excuseFailedTry:         {profile[""], 2},
+		excuseMismatch:          {profile["membership"], 6},
+		excuseOverloaded:        {profile["limits"], 1},
+		excuseOvertaken:         {profile[""], 4},
+		excuseValueInFaults:     {profile["values"], 1},
+		excuseFullStore:         {profile["values"], 11},
+	}
+}
+
+// dyingWaiters makes three members compete for long leases, while each member that is removed dies
+// first. In the profile "orderly", a waiter hardly ever dies just after such a lease has begun.
+func dyingWaiters(o *Options) {
+	OrderlyProfile(o)
+	o.Members = 3
+	o.Faulty = 6 * o.TTL
+	o.Change = ChangeOptions{Spares: 1, Every: o.TTL / 2, Orderly: true, Dead: 1}
+	o.Calls = CallOptions{Slots: 1, Think: o.TTL / 16, Hold: 2 * o.TTL}
+}
+
 // An excuse that no run needs would only hide future bugs. For each excuse, some seed must fail
 // without it.
 func TestEveryExcuseIsNeeded(t *testing.T) {
 	if *excuseSeeds == 0 {
 		t.Skip("no -excuse-seeds")
 	}
-	profiles := map[Excuse]string{
-		excuseDuplicateHolders: "duplicates", excuseDuplicateLoss: "duplicates", excuseMixedDuplicates: "duplicates",
-		excuseSecondCluster: "membership", excuseEarlyEnd: "force", excuseLateNotice: "pauses", excuseLossInFaults: "pauses",
-		excuseDeadWaiter: "orderly", excuseShortLease: "clean", excuseMismatch: "membership",
-		excuseNewSettings: "membership", excuseRollback: "clean", excuseOverloaded: "limits",
-		excuseRecoveredValues: "values", excuseWrongExpiry: "values", excuseValueInFaults: "values", excuseFullStore: "values",
-	}
 	for e := Excuse(1); e < endOfExcuses; e++ {
 		t.Run(e.String(), func(t *testing.T) {
-			for seed := uint64(1); seed <= *excuseSeeds; seed++ {
+			t.Parallel()
+			w := witnesses()[e]
+			for seed := w.first; seed < w.first+*excuseSeeds; seed++ {
 				o := FromSeed(seed)
-				Profiles()[profiles[e]](&o)
+				w.profile(&o)
 				o.Without = e
 				if slices.Contains(fixedListExcuses(), Excuses()[e-1]) {
 					o.Directories = false
@@ -40,7 +78,7 @@ func TestEveryExcuseIsNeeded(t *testing.T) {
 					return
 				}
 			}
-			t.Errorf("%d seeds of profile %q pass without the excuse", *excuseSeeds, profiles[e])
+			t.Errorf("%d seeds from %d on pass without the excuse", *excuseSeeds, w.first)
 		})
 	}
 }
