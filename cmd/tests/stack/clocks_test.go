@@ -6,6 +6,8 @@ import (
 	"context"
 	"time"
 	_ "time/tzdata" // The machine may have no time zones.
+
+	"github.com/treequorum/dmutex/dmutex"
 )
 
 const (
@@ -79,10 +81,7 @@ func (w *world) expirySlack() (early, late time.Duration) {
 // A job with a long period must still remember its runs, and values with a TTL must be gone.
 func (w *world) letDaysPass() {
 	w.notef("PHASE nine days pass")
-	for _, name := range append(w.nodesBesides(nil), remoteMachines()...) {
-		w.net.Machine(name).StepWall(9 * day)
-	}
-	time.Sleep(ttl)
+	w.advanceWalls(9 * day)
 	c := w.callers[1]
 	c.patience = 20 * ttl
 	c.start()
@@ -98,4 +97,37 @@ func (w *world) letDaysPass() {
 		}
 		return err
 	})
+}
+
+// letMidnightPass checks that a daily job is due again after midnight in its time zone, although the
+// day has not ended in UTC.
+func (w *world) letMidnightPass() {
+	const name, midnight = "daily job", 18*time.Hour + 15*time.Minute // That of Kathmandu, in UTC.
+	if w.isStoreNearlyFull() {
+		return
+	}
+	w.notef("PHASE a day ends in Kathmandu")
+	c := w.agents[0].newLocalCaller("nightly")
+	defer c.client.Close()
+	schedule := dmutex.Schedule{Period: "daily Asia/Kathmandu"}
+	tomorrow := c.machine.Wall().Truncate(day).Add(day)
+	for _, at := range []time.Duration{midnight - time.Hour, midnight + time.Hour} {
+		w.advanceWalls(tomorrow.Add(at).Sub(c.machine.Wall()))
+		ran := false
+		err := c.callWithin("runs "+name, 2*ttl, func(ctx context.Context) (err error) {
+			ran, err = c.locks.Mutex(name).DoOnce(ctx, schedule, func(context.Context, *dmutex.Lease) error { return nil })
+			return err
+		})
+		if !ran {
+			w.foundf("jobs: a daily job does not run on a new day", "at %v: %v", c.machine.Wall(), err)
+		}
+	}
+}
+
+// advanceWalls sets the wall clocks of all machines ahead, and lets the nodes notice that.
+func (w *world) advanceWalls(step time.Duration) {
+	for _, name := range append(w.nodesBesides(nil), remoteMachines()...) {
+		w.net.Machine(name).StepWall(step)
+	}
+	time.Sleep(ttl)
 }

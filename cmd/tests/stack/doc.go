@@ -4,9 +4,9 @@
 //
 // In a run, callers first work while faults come and go. The remaining faults are then frozen, and
 // every agent that "dmutex members --ok-to-stop" permits to stop is crashed. Finally all faults are
-// healed, a failing job is retried, operators move a leader, callers compete over slow links, a
+// healed, failing jobs are retried, operators move a leader, callers compete over slow links, a
 // majority crashes, a host with leases of several TTLs loses power, and the wall clocks advance by
-// nine days. Each seed enables a random half of the faults and of the workloads, because a fault
+// several days. Each seed enables a random half of the faults and of the workloads, because a fault
 // that is always present hides others.
 //
 // To test a new feature, add an entry to one of these tables:

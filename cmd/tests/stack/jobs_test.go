@@ -126,6 +126,33 @@ func (w *world) retryWithoutFaults() {
 	callers.Wait()
 }
 
+// succeedWithoutFaults checks that a job which succeeds in its second attempt gets no third one.
+func (w *world) succeedWithoutFaults() {
+	const name = "recovering job"
+	if w.isStoreNearlyFull() {
+		return
+	}
+	w.notef("PHASE a job succeeds after a failure")
+	c := w.agents[0].newLocalCaller("recovering")
+	defer c.client.Close()
+	schedule := dmutex.Schedule{Period: "ever", Attempts: 3, RetryDelay: -1}
+	attempts := 0
+	for range schedule.Attempts {
+		_ = c.callWithin("runs "+name, 2*ttl, func(ctx context.Context) error {
+			_, err := c.locks.Mutex(name).DoOnce(ctx, schedule, func(context.Context, *dmutex.Lease) error {
+				if attempts++; attempts == 1 {
+					return errors.New("the job has failed")
+				}
+				return nil
+			})
+			return err
+		})
+	}
+	if attempts != 2 {
+		w.foundf("jobs: the attempts do not end with the first success", "%s has had %d", name, attempts)
+	}
+}
+
 // checkAttempt compares a run that has just begun with the earlier runs in its period, whatever
 // their own periods were. The record must last for 7 days after the period of each run.
 func (c *caller) checkAttempt(name string, request wire.BeginRequest, run *jobRun) {

@@ -56,7 +56,7 @@ func mutants() []mutant {
 		{"a member trusts its own view before it stops", stop, "len(healthy)-len(unusable) <", "len(healthy) <"},
 		{"an exclusive lock ignores the slots", "node/member_grants.go", "if mb.conflictAhead(l.queue[next]) != nil {", "if false {"},
 		{"a step-down reaches any lease", "node/admin_actions.go", "if _, ok := a.namedLease(l); !ok {", "if l == nil || l.lease == nil {"},
-		{"a successor is not promoted", "node/admin_actions.go", "l.req.state == requestHolding || ad.node.confirmFirst(l.req)", "true"},
+		{"a successor is not promoted", "node/admin_actions.go", "return ad.promote(a, l)", "return actionResult{done: true, host: a.Successor}"},
 		{"the client ignores a step-down", client + "renew.go", "if r.StepDown != (wire.StepDown{}) {", "if r.StepDown.Draining {"},
 		{"a client does not refuse an operator", "dmutex/action.go", "n.cfg.isClient() && lease.Node != n.cfg.Name", "false"},
 		{"a remote holder passes /leaderz", api + "leader.go", "return !remote && l.isValid()", "return remote || l.isValid()"},

@@ -93,6 +93,7 @@ func (w *world) run() {
 	w.checkAllMayStop()
 	w.checkValues()
 	w.retryWithoutFaults()
+	w.succeedWithoutFaults()
 	w.handOffWithoutFaults()
 	w.revokeWithoutFaults()
 	w.competeOverSlowLinks()
@@ -104,6 +105,7 @@ func (w *world) run() {
 		w.clientAgent().checkPartitionDuringRest()
 	}
 	w.letDaysPass()
+	w.letMidnightPass()
 }
 
 func newWorld(t *testing.T, tr *trace, dir string) *world {
