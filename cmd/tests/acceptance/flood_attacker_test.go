@@ -85,23 +85,28 @@ func floods() map[string]flood {
 			anonymous(1000, clientHello(), "\x16\x03\x01\x40\x00\x01\x00\xff\xff"+strings.Repeat("a", 8000))(a)
 		}},
 		"Connections to the API after authentication": {run: greedy("read", 3200, (*intruder).stayIdle)},
-		"Leases and waiters":                          {overloads: true, run: greedy("lock", 8, (*intruder).hoard)},
-		"New requests for locks":                      {run: greedy("lock", 500, (*intruder).hoard)},
-		"Connections for blocking calls":              {overloads: true, run: greedy("lock", 3000, (*intruder).wait)},
-		"Long polls":                                  {overloads: true, run: greedy("read", 1500, (*intruder).pollOneLock)},
-		"Watched locks":                               {overloads: true, run: greedy("read", 8, get("/v1/locks/NAME/holders"))},
-		"Confirmations for `/leaderz`":                {overloads: true, run: greedy("lock", 1500, (*intruder).confirm)},
-		"Requests for the slots of semaphores":        {overloads: true, run: greedy("lock", 500, (*intruder).waitForSlots)},
-		"Inspections and lists of jobs":               {overloads: true, run: greedy("read", 200, get("/v1/cluster?lock=NAME", "/v1/jobs", "/v1/locks/NAME"))},
-		"Cached inspections":                          {overloads: true, run: greedy("read", 20, get("/v1/cluster?cached&lock=NAME"))},
-		"Peeks and lists of values":                   {run: greedy("read", 200, get("/v1/values?limit=10000", "/v1/locks/NAME/value"))},
-		"Updates of values and jobs, and the disks":   {run: greedy("lock", 200, (*intruder).write)},
-		"Forced unlocks, step-downs and `init`":       {overloads: true, run: greedy("admin", 50, (*intruder).force)},
-		"Waits for the exit of a process":             {run: greedy("lock", 8, (*intruder).hoardWithProcess)},
-		"The checkpoint":                              {overloads: true, restarts: true, run: greedy("lock", 8, (*intruder).hoard)},
-		"Fencing tokens":                              {run: greedy("lock", 50, (*intruder).churn)},
-		"The log and the events":                      {run: greedy("lock", 50, (*intruder).giveUp)},
-		"Scrapes":                                     {run: func(a *attack) { a.intrude("read", "*", 200, get("/metrics", "/v1/events")) }},
+		"Processor time for calls": {run: func(a *attack) {
+			a.intrude("read", "a", 1500, get("/v1/status"))
+			a.intrude("read", "b", 1500, get("/v1/locks/b/holders"))
+			a.intrude("lock", "c", 1500, (*intruder).renewWithoutPause)
+		}},
+		"Leases and waiters":                        {overloads: true, run: greedy("lock", 8, (*intruder).hoard)},
+		"New requests for locks":                    {run: greedy("lock", 500, (*intruder).hoard)},
+		"Connections for blocking calls":            {overloads: true, run: greedy("lock", 3000, (*intruder).wait)},
+		"Long polls":                                {overloads: true, run: greedy("read", 1500, (*intruder).pollOneLock)},
+		"Watched locks":                             {overloads: true, run: greedy("read", 8, get("/v1/locks/NAME/holders"))},
+		"Confirmations for `/leaderz`":              {overloads: true, run: greedy("lock", 1500, (*intruder).confirm)},
+		"Requests for the slots of semaphores":      {overloads: true, run: greedy("lock", 500, (*intruder).waitForSlots)},
+		"Inspections and lists of jobs":             {overloads: true, run: greedy("read", 200, get("/v1/cluster?lock=NAME", "/v1/jobs", "/v1/locks/NAME"))},
+		"Cached inspections":                        {overloads: true, run: greedy("read", 20, get("/v1/cluster?cached&lock=NAME"))},
+		"Peeks and lists of values":                 {run: greedy("read", 200, get("/v1/values?limit=10000", "/v1/locks/NAME/value"))},
+		"Updates of values and jobs, and the disks": {run: greedy("lock", 200, (*intruder).write)},
+		"Forced unlocks, step-downs and `init`":     {overloads: true, run: greedy("admin", 50, (*intruder).force)},
+		"Waits for the exit of a process":           {run: greedy("lock", 8, (*intruder).hoardWithProcess)},
+		"The checkpoint":                            {overloads: true, restarts: true, run: greedy("lock", 8, (*intruder).hoard)},
+		"Fencing tokens":                            {run: greedy("lock", 50, (*intruder).churn)},
+		"The log and the events":                    {run: greedy("lock", 50, (*intruder).giveUp)},
+		"Scrapes":                                   {run: func(a *attack) { a.intrude("read", "*", 200, get("/metrics", "/v1/events")) }},
 	}
 }
 
@@ -281,6 +286,13 @@ func (in *intruder) keep(name, fields string) (secret string) {
 }
 
 func (in *intruder) hoard() { in.keep(in.newName(), "") }
+
+func (in *intruder) renewWithoutPause() {
+	name := in.newName()
+	for secret := in.keep(name, ""); secret != "" && in.ctx.Err() == nil; {
+		in.post(name, "renew", `{"secret":"`+secret+`"}`)
+	}
+}
 
 func (in *intruder) hoardWithProcess() {
 	var processes runner.Processes

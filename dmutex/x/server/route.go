@@ -96,6 +96,10 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 	if to.role != apitoken.None && from.Role != apitoken.None {
 		authenticateConn(w, r, from.Prefix)
 	}
+	if err := s.pools.awaitTurn(r.Context(), from.Prefix); err != nil {
+		writeError(w, err)
+		return
+	}
 	to.serve(w, from.attach(r), name)
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"runtime"
 	"sync"
 	"time"
 
@@ -29,6 +30,8 @@ const (
 	maxStarts = 64
 	// maxStartTime is how long a request counts as new.
 	maxStartTime = 100 * time.Millisecond
+	// maxTurns limits the calls with a prefix that wait for a processor.
+	maxTurns = 32
 )
 
 // usage counts the units of a resource that are in use. The zero value is ready to use. It is not
@@ -67,13 +70,14 @@ func errShareUsedUp(prefix, resource string) *wire.Error {
 
 // pools are the shares of the resources whose limits are enforced elsewhere, mostly by the node.
 type pools struct {
-	watches, confirmations, cached, pages, starts, slots, exits, updates, scans, inspections, actions pool
+	turns, watches, confirmations, cached, pages, starts, slots, exits, updates, scans, inspections, actions pool
 }
 
 // newPools returns the pools of a server. A unit that lingers after its call limits a rate, or
 // accounts for a resource that outlasts the call.
 func newPools(maxLeases int) *pools {
 	return &pools{
+		turns:         pool{resource: "processor time", limit: maxTurns},
 		watches:       pool{resource: "watched locks", limit: proxy.MaxWatches, linger: proxy.WatchLinger},
 		confirmations: pool{resource: "confirmed locks", limit: maxLeases, linger: confirmPollTime + confirmTimeout},
 		cached:        pool{resource: "cached inspections", limit: maxCached, linger: cacheTime},
@@ -90,6 +94,22 @@ func newPools(maxLeases int) *pools {
 			linger:   time.Second / 4,
 		},
 	}
+}
+
+// awaitTurn blocks until a call may begin. A turn lasts until the scheduler has run the goroutines
+// that were ready before. The calls of a flood therefore wait here, and not in the scheduler's queue
+// or for the node, where each step of another caller would wait behind them.
+func (p *pools) awaitTurn(ctx context.Context, prefix string) error {
+	if prefix == "" {
+		return nil
+	}
+	free, err := p.turns.await(ctx, prefix)
+	if err != nil {
+		return err
+	}
+	defer free()
+	runtime.Gosched()
+	return nil
 }
 
 // pool divides a resource among the prefixes. It does not count the calls of tokens without a
