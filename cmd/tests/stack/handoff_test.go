@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
@@ -50,6 +51,7 @@ func (w *world) handOffWithoutFaults() {
 		return
 	}
 	w.notef("PHASE handoffs without faults")
+	w.agents[0].askEarlierLease()
 	end := time.Now().Add(2 * ttl)
 	var callers sync.WaitGroup
 	for _, c := range w.callers {
@@ -63,6 +65,37 @@ func (w *world) handOffWithoutFaults() {
 		})
 	}
 	callers.Wait()
+}
+
+// askEarlierLease lets a lock pass between two calls at one agent, whose leases then belong to one
+// request. It asks the first lease to step down after it has ended.
+func (a *agent) askEarlierLease() {
+	const name = "passed on"
+	c := a.newLocalCaller("regular")
+	defer c.client.Close()
+	opts := client.Options{MaxWait: ttl}
+	first, err := c.client.Lock(c.ctx, name, opts)
+	if err != nil {
+		c.foundf("liveness: a lock fails", "%s: %v", name, err)
+		return
+	}
+	h := c.adopt(first, opts)
+	var holder sync.WaitGroup
+	holder.Go(func() {
+		time.Sleep(ttl / 10) // The second call joins the queue.
+		c.unlock(h, first)
+	})
+	second, err := c.client.Lock(c.ctx, name, opts)
+	holder.Wait()
+	if err != nil {
+		c.foundf("liveness: a lock fails", "%s: %v", name, err)
+		return
+	}
+	defer c.unlock(c.adopt(second, opts), second)
+	c.leases.noteStepDown(first.ID())
+	if c.client.RequestStepDown(c.ctx, name, first.ID(), c.name, "") == nil {
+		c.foundf("handoff: a lease that has ended is asked to step down", "%s", first.ID())
+	}
 }
 
 // handOff asks the holder of a lock to step down, often in favor of a waiter. It sometimes names an
