@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -27,8 +28,12 @@ const (
 	holderVariable = "DMUTEX_TEST_HOLDER"
 	// maxLocks is the documented limit of locks that one node holds or waits for.
 	maxLocks = 10_000
-	// holderQuota is the percentage of a core on which a node must keep that many locks.
-	holderQuota = 7
+	// smallQuota is the percentage of a core on which one of three members keeps that many locks.
+	smallQuota = 7
+	// safeQuota suffices with seven members, and for a garbage collection at the worst time.
+	safeQuota = 15
+	// collectGarbage is the input that makes the holder start a garbage collection.
+	collectGarbage = -1
 )
 
 // The tests in this file do not run in parallel with others, which would distort their results.
@@ -61,7 +66,7 @@ func TestManyLocksSurviveOnASmallQuota(t *testing.T) {
 		c, h := startHolder(t, 3)
 		h.wantHeld(maxLocks, maxLocks)
 		h.awaitGrants(c, "n1", "n2")
-		limitCPU(t, h.PID(), holderQuota)
+		limitCPU(t, h.PID(), smallQuota)
 		time.Sleep(4 * ttl)
 		h.wantHeld(0, maxLocks)
 
@@ -84,7 +89,7 @@ func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
 	c, h := startHolder(t, 7)
 	h.wantHeld(maxLocks, maxLocks)
 	h.awaitGrants(c, "n1", "n2", "n3", "n4", "n5", "n6")
-	limitCPU(t, h.PID(), holderQuota)
+	limitCPU(t, h.PID(), safeQuota)
 	for _, victims := range [][]string{{"n1", "n2", "n3"}, {"n4", "n5", "n6"}} {
 		t.Logf("     %v crash and restart", victims)
 		c.kill(victims...)
@@ -94,6 +99,7 @@ func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
 			c.launch(name)
 		}
 		c.awaitReady(victims...)
+		h.wantHeld(collectGarbage, maxLocks) // The runtime starts one at least every two minutes.
 		h.awaitGrants(c, victims...)
 	}
 }
@@ -194,6 +200,9 @@ func runHolder(peers string) int {
 	for total := 0; ; {
 		if _, err := fmt.Scanln(&total); err != nil {
 			return 0
+		}
+		if total == collectGarbage {
+			go runtime.GC()
 		}
 		for len(leases) < total {
 			// Without a long hold, a lease survives only short stalls until it has all grants.
