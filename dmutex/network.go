@@ -82,9 +82,6 @@ func (w *network) open() error {
 	if err := w.transport.Start(w); err != nil {
 		return fmt.Errorf("dmutex: %w", err)
 	}
-	for _, p := range cfg.Peers {
-		w.hint(node.HintDialing, p.Name) // The first reply has to wait for a connection.
-	}
 	return w.startGossip()
 }
 

@@ -48,7 +48,7 @@ func (n *Node) applyHint(p *peer, kind HintKind) {
 		p.busyUntil = forever // The next dial may be far off, and its result ends this state.
 		n.endDialing(p)
 	case HintDialing:
-		p.dialingUntil = n.now.Add(n.timing.retry + dialRoundTrips*p.roundTrip)
+		p.dialingUntil = n.now.Add(n.timing.retry + dialRoundTrips*p.distance.trip)
 		n.reexamine = true
 		if !n.closed {
 			n.heartbeat.sendKeepAlive(p)

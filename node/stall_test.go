@@ -78,3 +78,25 @@ func TestR22_LockAfterALongStall(t *testing.T) {
 		t.Errorf("a free lock took %d ms, all members being up (T = 1000 ms)", took/Millisecond)
 	}
 }
+
+// A TryLock waits for the members that are being dialed. A stall says nothing about the time that a
+// dial takes, so it must not prolong that wait.
+func TestR26_TryLockAwaitsDialsAfterAStall(t *testing.T) {
+	const roundTrip = 2 * Millisecond
+	const stall = oneT / 4
+	s := newDistantClient(t, 2, 2, 2)
+	s.wait(stall)
+	for _, name := range letters(3) {
+		s.answer(name, Message{Type: MsgKeepAliveAck, Echo: s.now.Add(-stall)})
+		s.n.Hint(s.now, Hint{HintDialing, name})
+	}
+	dial := s.n.timing.retry + dialRoundTrips*roundTrip
+	s.wait(dial - 1)
+	if !s.n.awaitsDials() {
+		t.Error("the members had too little time to connect")
+	}
+	s.wait(1)
+	if s.n.awaitsDials() {
+		t.Errorf("a TryLock still waits for the dials after %v", dial)
+	}
+}
