@@ -43,7 +43,7 @@ func (n *Node) acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error) 
 	waiting := async.NewNotifier(m.opts.OnWaiting, &n.background)
 	defer waiting.Stop()
 	c := &call{node: n, mutex: m, values: ctx, result: make(chan result, 1), waiting: waiting}
-	if !n.step(func(l *loop) { l.lock(c, try) }) {
+	if !n.stepForCaller(func(l *loop) { l.lock(c, try) }) {
 		return nil, n.closedError()
 	}
 	var r result
@@ -54,7 +54,7 @@ func (n *Node) acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error) 
 		return nil, n.closedError()
 	case <-ctx.Done():
 		// After this step the result has been sent. The call may have succeeded in the meantime.
-		if !n.step(func(l *loop) { l.cancel(c) }) {
+		if !n.stepForCaller(func(l *loop) { l.cancel(c) }) {
 			return nil, n.closedError()
 		}
 		r = <-c.result

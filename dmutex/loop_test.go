@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"context"
 	"os"
 	"os/exec"
 	"runtime"
@@ -95,4 +96,40 @@ func TestPanicInAStepEndsTheProgram(t *testing.T) {
 	if out, err := cmd.CombinedOutput(); !strings.Contains(string(out), "panic: in a step") {
 		t.Errorf("want a crash though the caller recovers; got %v: %s", err, out)
 	}
+}
+
+// Thousands of calls may begin or end at once. Any other input waits for at most one of them.
+func TestInputsDoNotWaitForACrowdOfCallers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const crowd = 50
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		n := w.node(1)
+		lease, err := n.Mutex("x").Lock(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = lease.Unlock() }()
+		// callsSeen returns the number of calls that an input finds if it arrives after the crowd.
+		callsSeen := func(moveCrowd func()) int {
+			seen := make(chan int, 1)
+			n.step(func(*loop) {
+				moveCrowd()
+				synctest.Wait()
+				go n.step(func(l *loop) { seen <- len(l.calls) })
+				synctest.Wait()
+			})
+			synctest.Wait()
+			return <-seen
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		begun := callsSeen(func() {
+			for range crowd {
+				go func() { _, _ = n.Mutex("x").Lock(ctx) }()
+			}
+		})
+		if ended := crowd - callsSeen(cancel); begun > 1 || ended > 1 {
+			t.Errorf("an input has waited for the start of %d calls, and another one for the end of %d", begun, ended)
+		}
+	})
 }

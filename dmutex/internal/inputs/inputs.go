@@ -36,7 +36,7 @@ type Node struct {
 	Disk statedir.Disk
 	// Lookup resolves host names.
 	Lookup addrcache.Lookup
-	// NewMutex creates the mutex that guards the core. Tests that pause a node need a channel-based
+	// NewMutex creates a mutex that guards the core. Tests that pause a node need a channel-based
 	// mutex, because a goroutine that waits for a sync.Mutex stops virtual time.
 	NewMutex func() sync.Locker
 	// Seed distinguishes this process from others under the same name.
