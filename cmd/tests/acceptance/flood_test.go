@@ -34,6 +34,8 @@ const (
 	// roundBound limits the time in which the other caller uses a lock, a value, a job, a watch and
 	// an inspection during a flood.
 	roundBound = 5 * time.Second
+	// restartTTL is the shortest TTL with which SECURITY.md promises a clean restart after a flood.
+	restartTTL = 6 * time.Second
 	// floodedAgent is the member that the floods and the other caller use.
 	floodedAgent = "n1"
 )
@@ -88,7 +90,7 @@ func TestFloods(t *testing.T) {
 	limit, all := chartMemoryLimit(t), floods()
 	for _, resource := range slices.Sorted(maps.Keys(all)) {
 		t.Run(resource, func(t *testing.T) {
-			a := newFlooded(t, all[resource].tls)
+			a := newFlooded(t, all[resource])
 			a.play(resource)
 			peak := a.peakMemory()
 			expect(t, peak < limit, "peak memory %d MiB, limit %d MiB", peak, limit)
@@ -113,7 +115,7 @@ func tokenOf(role, prefix string) string {
 	return fmt.Sprintf("%s:%s:a-secret-of-a-test-%[1]s-%[2]x", role, prefix)
 }
 
-func newFlooded(t testing.TB, useTLS bool) *flooded {
+func newFlooded(t testing.TB, f flood) *flooded {
 	t.Helper()
 	tokens := []string{tokenOf("admin", "*"), tokenOf("read", "*"), tokenOf("lock", "other")}
 	for _, prefix := range greedyPrefixes() {
@@ -127,12 +129,14 @@ func newFlooded(t testing.TB, useTLS bool) *flooded {
 		}
 		return []string{"--api-token-file", file}
 	}
-	a := &flooded{monitoring: addrs[0], cluster: newCluster(t, fleet.Config{
-		Members: fleet.Names(3), APIToken: tokens[0], Flags: flags,
-	})}
+	cfg := fleet.Config{Members: fleet.Names(3), APIToken: tokens[0], Flags: flags}
+	if f.restarts {
+		cfg.Env = []string{"DMUTEX_TTL=" + restartTTL.String()}
+	}
+	a := &flooded{monitoring: addrs[0], cluster: newCluster(t, cfg)}
 	a.must(os.WriteFile(file, []byte(strings.Join(tokens, "\n")), 0o600))
 	a.startAll()
-	if useTLS {
+	if f.tls {
 		a.restartWithTLS()
 	}
 	return a
@@ -180,9 +184,11 @@ func (a *flooded) play(resource string) {
 	}
 	if floods()[resource].restarts {
 		a.peakMemory()
+		began := time.Now()
 		a.must(a.Shutdown(a.t.Context(), floodedAgent))
 		a.launch(floodedAgent)
-		time.Sleep(ttl)
+		a.t.Logf("the restart took %.1f s", time.Since(began).Seconds())
+		time.Sleep(restartTTL)
 	}
 	err = held.Unlock(a.t.Context())
 	expect(a.t, err == nil, "the other caller has kept its lease (error: %v); %d rounds, the slowest in %.2f s", err, rounds, slowest.Seconds())
