@@ -229,6 +229,17 @@ func (c *caller) lock(name string, opts client.Options) (h *holding, lease *clie
 	return c.adopt(lease, opts), lease
 }
 
+// mustLock acquires a lock that has to be available. If that fails, it reports a finding and returns
+// nil.
+func (c *caller) mustLock(name string, opts client.Options) *client.Lease {
+	lease, err := c.client.Lock(c.ctx, name, opts)
+	if err != nil {
+		c.foundf("liveness: a lock fails", "%s: %v", name, err)
+		return nil
+	}
+	return lease
+}
+
 // adopt shows a new lease to the checkers.
 func (c *caller) adopt(lease *client.Lease, opts client.Options) *holding {
 	h := c.leases.begin(&holding{

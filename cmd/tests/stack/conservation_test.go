@@ -113,16 +113,15 @@ func (a *agent) checkAbandonment() {
 	c := a.newLocalCaller("blocker")
 	defer c.client.Close()
 	opts := client.Options{MaxWait: ttl}
-	lease, err := c.client.Lock(c.ctx, name, opts)
-	if err != nil {
-		a.foundf("liveness: a lock fails", "%s: %v", name, err)
+	lease := c.mustLock(name, opts)
+	if lease == nil {
 		return
 	}
 	defer c.unlock(c.adopt(lease, opts), lease)
 	ctx, disconnect := context.WithTimeout(a.ctx, ttl/3)
 	defer disconnect()
 	request := wire.AcquireRequest{Secret: apiToken, WaitMS: time.Minute.Milliseconds()}
-	err = plainClient{process: c.process, addr: a.addr()}.call(ctx, http.MethodPost, name, "acquire", nil, request, &struct{}{})
+	err := plainClient{process: c.process, addr: a.addr()}.call(ctx, http.MethodPost, name, "acquire", nil, request, &struct{}{})
 	if ctx.Err() == nil {
 		a.foundf("calls: an acquire call does not wait", "%s: %v", a.name, err)
 	}

@@ -74,9 +74,8 @@ func (a *agent) askEarlierLease() {
 	c := a.newLocalCaller("regular")
 	defer c.client.Close()
 	opts := client.Options{MaxWait: ttl}
-	first, err := c.client.Lock(c.ctx, name, opts)
-	if err != nil {
-		c.foundf("liveness: a lock fails", "%s: %v", name, err)
+	first := c.mustLock(name, opts)
+	if first == nil {
 		return
 	}
 	h := c.adopt(first, opts)
@@ -85,10 +84,9 @@ func (a *agent) askEarlierLease() {
 		time.Sleep(ttl / 10) // The second call joins the queue.
 		c.unlock(h, first)
 	})
-	second, err := c.client.Lock(c.ctx, name, opts)
+	second := c.mustLock(name, opts)
 	holder.Wait()
-	if err != nil {
-		c.foundf("liveness: a lock fails", "%s: %v", name, err)
+	if second == nil {
 		return
 	}
 	defer c.unlock(c.adopt(second, opts), second)

@@ -55,9 +55,8 @@ func (a *agent) newRemoteCaller() *caller {
 // runCommand holds a lock during work, and checks that "dmutex lock" would not stop its command.
 func (c *caller) runCommand(name string, opts client.Options, graceShare float64, work func()) {
 	defer c.client.Close()
-	lease, err := c.client.Lock(c.ctx, name, opts)
-	if err != nil {
-		c.foundf("liveness: a lock fails", "%s: %v", name, err)
+	lease := c.mustLock(name, opts)
+	if lease == nil {
 		return
 	}
 	h := c.leases.begin(&holding{caller: c, name: name, id: lease.ID(), remaining: lease.Remaining})
