@@ -103,6 +103,13 @@ func TestM1_WipedMemberReturnsAsANewVoter(t *testing.T) {
 	}
 }
 
+func TestM5_StatusNamesTheAdditionThatARemovalWaitsFor(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.setPeers([]string{"a", "b", "d"}, letters(3)...)
+	c.run(oneT)
+	c.wantPending("a", "c is to be removed after the addition of d")
+}
+
 // A voter responds to the KeepAlive of an unknown directory with a HelloReply. If that reply caused
 // another KeepAlive, the two nodes would exchange messages as fast as the network allows.
 func TestM1_WipedMemberDoesNotFloodTheVoters(t *testing.T) {

@@ -213,8 +213,9 @@ func (r reporter) pendingSteps() []string {
 	for _, name := range candidates {
 		pending = append(pending, r.pendingAddition(name))
 	}
+	missing := r.missingNames()
 	for _, v := range c.Voters {
-		if text := r.pendingRemoval(v); text != "" {
+		if text := r.pendingRemoval(v, missing); text != "" {
 			pending = append(pending, text)
 		}
 	}
@@ -259,11 +260,10 @@ func (r reporter) pendingAddition(name string) string {
 	return name + " is to be added after its startup wait, if it can write to its state directory"
 }
 
-// pendingRemoval describes what the removal of a voter waits for. It returns an empty string if
-// nothing suggests a removal.
-func (r reporter) pendingRemoval(v Voter) string {
+// pendingRemoval describes what the removal of a voter waits for, given the result of missingNames.
+// It returns an empty string if nothing suggests a removal.
+func (r reporter) pendingRemoval(v Voter, missing []string) string {
 	c := r.Configuration()
-	missing := r.missingNames()
 	_, unlisted := r.countListing(v.Name)
 	switch {
 	case r.hasNewDirectory(v):
