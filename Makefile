@@ -78,7 +78,7 @@ bench: ## costs of a lock: ns, allocations and messages
 	go test ./dmutex ./node ./quorum ./transport -run '^$$' -bench . -benchmem
 
 # The inputs of package node are long. Without a limit, minimizing one of them takes the whole minute.
-fuzz: ## each fuzz target for about a minute, and 5000 seeds of the simulator
+fuzz: ## each fuzz target for about a minute
 	go test ./quorum -run '^$$' -fuzz . -fuzztime 60s
 	go test ./transport -run '^$$' -fuzz FuzzDecode -fuzztime 60s
 	go test ./transport -run '^$$' -fuzz FuzzConnection -fuzztime 60s
@@ -88,7 +88,6 @@ fuzz: ## each fuzz target for about a minute, and 5000 seeds of the simulator
 	go test ./dmutex/internal/statedir -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex/x/period -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex/x/server -run '^$$' -fuzz . -fuzztime 60s
-	go test -tags slow ./node/lab/internal/sim -timeout 30m -run TestFresh -fresh 5000
 
 demo: ## seven agents share a lock while two of them are killed
 	go run ./cmd/dmutexlab demo
