@@ -57,8 +57,8 @@ type sigevent struct {
 }
 
 // newDeadman returns a switch for a process group, which fires at the given reading of
-// leaseclock.Now. After an error, the switch does as much as the kernel permits. The caller must
-// disarm it.
+// leaseclock.Now. If that is zero, the timer waits for startTimer. After an error, the switch does
+// as much as the kernel permits. The caller must disarm it.
 //
 // The switch also fires if the calling thread exits. The Go runtime ends a thread only if a
 // goroutine exits while it is locked to that thread.
@@ -109,6 +109,15 @@ func (d *deadman) awaitTimer() error {
 		case !errors.Is(err, unix.EINTR):
 			return os.NewSyscallError("read", err)
 		}
+	}
+}
+
+// startTimer is like set, but blocks until the timer runs or the process has died. It must precede
+// all calls of set.
+func (d *deadman) startTimer(at time.Duration) {
+	d.set(at)
+	if d.pid != 0 {
+		awaitReadable(d.socket)
 	}
 }
 
@@ -227,13 +236,14 @@ func (p *deadmanProcess) arm() bool {
 	return parent == p.parent
 }
 
-// followTimes sets the timer to each time that the parent sends. It returns true at a zero time,
-// and false after an error. No signal interrupts the read, because all are blocked.
+// followTimes sets the timer to each time that the parent sends, and confirms the first one. It
+// returns true at a zero time, and false after an error. No signal interrupts the read, because all
+// are blocked.
 //
 //go:nosplit
 //go:norace
 func (p *deadmanProcess) followTimes() bool {
-	for {
+	for first := true; ; first = false {
 		n, _, _ := syscall.RawSyscall6(unix.SYS_READ, p.socket,
 			uintptr(unsafe.Pointer(&p.when)), unsafe.Sizeof(p.when), 0, 0, 0)
 		if n != unsafe.Sizeof(p.when) {
@@ -244,5 +254,8 @@ func (p *deadmanProcess) followTimes() bool {
 		}
 		_, _, _ = syscall.RawSyscall6(unix.SYS_TIMER_SETTIME, uintptr(p.timer), unix.TIMER_ABSTIME,
 			uintptr(unsafe.Pointer(&p.when)), 0, 0, 0)
+		if first {
+			_, _, _ = syscall.RawSyscall6(unix.SYS_WRITE, p.socket, uintptr(unsafe.Pointer(&p.when)), 1, 0, 0, 0)
+		}
 	}
 }

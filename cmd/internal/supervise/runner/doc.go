@@ -10,7 +10,8 @@
 // the job reaches it. Linux has a fourth process, the dead man's switch.
 //
 // The guard is a large program, so [Prepare] starts it while the supervisor still waits for the
-// lock.
+// lock. The guard enforces no deadline until it and the supervisor are ready, so a slow start does
+// not end a lease that is being renewed. The command cannot execute before then.
 //
 // # Terminating the command
 //

@@ -82,6 +82,23 @@ func TestKernelKillsTheGroupIfSupervisorAndGuardAreStopped(t *testing.T) {
 	})
 }
 
+// The first deadline reaches the dead man's switch in another way than the renewals do.
+func TestKernelEnforcesTheFirstDeadline(t *testing.T) {
+	skipOnMacOS(t, "the dead man's switch")
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		s := start(t, subjectOptions{grace: longGrace, env: []string{slowGuardVariable + "=1"}}, "sh", "-c", stubbornGroup)
+		guard := s.number()
+		s.setDeadline(leaseclock.Now() + 4*time.Second)
+		stall.Sleep(100 * time.Millisecond) // The supervisor reads the deadline.
+		_ = s.stdin.Close()
+		child, command := s.number(), s.number()
+		s.expireAt(s.deadline, child, command)
+		s.stopWith(syscall.SIGSTOP)
+		_ = unix.Kill(guard, unix.SIGSTOP)
+	})
+}
+
 // A guard that is late is still the only process that can reach the descendants outside the group.
 func TestGuardSurvivesTheDeadMansSwitch(t *testing.T) {
 	skipOnMacOS(t, "the dead man's switch")

@@ -71,14 +71,13 @@ func runGuard(args []string, stderr io.Writer) int {
 		g.reports.send(&failed)
 		return statusCannotExecute
 	}
-	var switchAt time.Duration
-	g.machine, switchAt = machine.NewGuard(g.terms.Terms)
 	started := message{Kind: messageStarted, PID: int32(g.child.pid), Start: g.child.start}
-	if g.deadman, err = newDeadman(g.child.pid, switchAt); err != nil {
+	if g.deadman, err = newDeadman(g.child.pid, 0); err != nil {
 		started.setError(err) // The guard and the supervisor still enforce the lease.
 	}
 	g.reports.send(&started)
-	g.catchSignals() // This takes a millisecond, during which the supervisor registers the command.
+	g.catchSignals()
+	g.arm()
 	lockGuardMemory()
 	g.loop()
 	g.deadman.disarm()
@@ -125,6 +124,23 @@ func (g *guard) catchSignals() {
 	}
 }
 
+// arm waits for the first renewal, and begins to enforce the latest deadline. On a busy host, the
+// deadline in the terms can pass before both processes are ready.
+func (g *guard) arm() {
+	awaitReadable(g.files.Control)
+	for {
+		renewal, _, err := receiveMessage(g.files.Control)
+		if err != nil { // If the supervisor has exited, readOrders reports that.
+			break
+		}
+		g.terms.Deadline = renewal.Deadline
+	}
+	var switchAt time.Duration
+	g.machine, switchAt = machine.NewGuard(g.terms.Terms)
+	g.deadman.startTimer(switchAt)
+	g.reports.send(&message{Kind: messageArmed})
+}
+
 // loop makes a step after each order, signal and exit, until the state machine has finished.
 func (g *guard) loop() {
 	readable := newReadiness(g.files.Control)
@@ -159,7 +175,7 @@ func (g *guard) readOrders(readable *readiness) (orders []machine.Event) {
 	for !g.orphaned {
 		m, passed, err := receiveMessage(g.files.Control)
 		if errors.Is(err, unix.EAGAIN) {
-			readable.arm()
+			readable.request()
 			break
 		}
 		order := m.event()
@@ -285,6 +301,16 @@ func (g *guard) stoppedWithClosedConnection(supervisor int) bool {
 	return isStopped(supervisor) && !hasEvent(g.files.Control, unix.POLLIN) && peerClosed(g.connections)
 }
 
+// awaitReadable blocks until a descriptor has input, or its other end is closed.
+func awaitReadable(fd int) {
+	for {
+		_, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
+		if !errors.Is(err, unix.EINTR) {
+			return
+		}
+	}
+}
+
 // readiness signals when a descriptor is readable, without reading from it.
 type readiness struct {
 	ready   chan struct{}
@@ -296,21 +322,16 @@ func newReadiness(fd int) *readiness {
 	r := &readiness{ready: make(chan struct{}, 1), next: make(chan struct{}, 1)}
 	go func() {
 		for range r.next {
-			for {
-				_, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
-				if !errors.Is(err, unix.EINTR) {
-					break
-				}
-			}
+			awaitReadable(fd)
 			r.ready <- struct{}{}
 		}
 	}()
 	return r
 }
 
-// arm requests one value on the channel ready when the descriptor is readable, unless a request is
-// already pending.
-func (r *readiness) arm() {
+// request asks for one value on the channel ready when the descriptor is readable, unless a request
+// is already pending.
+func (r *readiness) request() {
 	if !r.waiting {
 		r.waiting = true
 		r.next <- struct{}{}

@@ -90,13 +90,16 @@ func (g *guardHandle) start(cfg *Config, terms machine.Terms) error {
 	all := guardTerms{Terms: terms, Tick: cfg.Tick, Env: []byte(strings.Join(cfg.Env, "\x00"))}
 	go func() { // A large environment does not fit into the pipe.
 		pipe := os.NewFile(uintptr(g.files.Terms), "terms")
-		_ = json.NewEncoder(pipe).Encode(all) // If the guard has died, awaitStart reports that.
+		_ = json.NewEncoder(pipe).Encode(all) // If the guard has died, await reports that.
 		_ = pipe.Close()
 	}()
-	wake(g.group.Guard)
 	go readReports(os.NewFile(uintptr(g.files.Events), "guard"), g.reports)
 	go g.wait()
-	return g.awaitStart()
+	started, err := g.await(messageStarted, cfg.Tick, func() {})
+	g.group.ID = int(started.PID)
+	g.group.LeaderStart = started.Start
+	g.noDeadman = started.text()
+	return err
 }
 
 // peerClosed reports whether the agent has closed any of the connections.
@@ -132,28 +135,43 @@ func duplicate(conn net.Conn) (fds []int) {
 	return fds
 }
 
-// awaitStart waits until the command's process exists and is waiting for permission to execute.
-func (g *guardHandle) awaitStart() error {
+// arm sends the guard the latest deadline until the guard has begun to enforce it. Send no other
+// order before arm returns, because the guard would treat it as a renewal.
+func (g *guardHandle) arm(cfg *Config) error {
+	renew := func() { g.order(machine.Event{Kind: machine.Renew, Deadline: cfg.Lease.Deadline()}) }
+	_, err := g.await(messageArmed, cfg.Tick, renew)
+	return err
+}
+
+// await waits for the next report of a guard that is starting. At once and after each tick, it
+// calls onTick, and continues a stopped guard. After an error, the handle is closed.
+func (g *guardHandle) await(kind messageKind, tick time.Duration, onTick func()) (message, error) {
 	const patience = 10 * time.Second
-	var err error
-	select {
-	case m := <-g.reports:
-		switch m.Kind {
-		case messageStarted:
-			g.group.ID = int(m.PID)
-			g.group.LeaderStart = m.Start
-			g.noDeadman = m.text()
-			return nil
-		case messageFailed:
-			err = errors.New(m.text())
-		default:
-			err = ErrGuardGone
+	timeout := time.After(patience)
+	for {
+		onTick()
+		wake(g.group.Guard)
+		select {
+		case <-time.After(tick):
+		case <-timeout:
+			return message{}, g.abortStart(fmt.Errorf("its guard process was not ready within %v", patience))
+		case m := <-g.reports:
+			switch m.Kind {
+			case kind:
+				return m, nil
+			case messageFailed:
+				return message{}, g.abortStart(errors.New(m.text()))
+			default:
+				return message{}, g.abortStart(ErrGuardGone)
+			}
 		}
-	case <-time.After(patience):
-		err = fmt.Errorf("it did not begin within %v", patience)
 	}
+}
+
+// abortStart closes the handle, and returns the error for the user.
+func (g *guardHandle) abortStart(cause error) error {
 	g.close()
-	return fmt.Errorf("cannot start the command: %w", err)
+	return fmt.Errorf("cannot start the command: %w", cause)
 }
 
 func readReports(events *os.File, reports chan<- message) {

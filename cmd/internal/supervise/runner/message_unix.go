@@ -24,6 +24,7 @@ const (
 	// The command's process exists and is waiting, with the ID in PID and the start time in Start.
 	// If the kernel does not provide the dead man's switch, Text says why.
 	messageStarted
+	messageArmed   // The guard and the dead man's switch enforce the deadline.
 	messageFailed  // The command could not be started. Text says why.
 	messageStopped // Signal has stopped the command.
 )

@@ -38,7 +38,14 @@ const quietVariable = "RUNNER_TEST_QUIET"
 // agentVariable can name a Unix socket. A suspended supervisor watches a connection to that socket.
 const agentVariable = "RUNNER_TEST_AGENT"
 
+// If slowGuardVariable is set, the guard prints its process ID, and waits until its input is closed.
+const slowGuardVariable = "RUNNER_TEST_SLOW_GUARD"
+
 func TestMain(m *testing.M) {
+	if os.Getenv(slowGuardVariable) != "" && os.Args[1] == guardArgument {
+		fmt.Println(os.Getpid())
+		_, _ = io.Copy(io.Discard, os.Stdin)
+	}
 	if len(os.Args) > 1 && os.Args[1] == execArgument {
 		// The helper runs on a secondary thread, which does not inherit the parent-death signal.
 		runtime.LockOSThread()

@@ -315,6 +315,32 @@ func TestStopBeforeTheRegistrationPreventsTheStart(t *testing.T) {
 	})
 }
 
+// On a busy host, the start of the guard can take longer than a short TTL.
+func TestSlowGuardUsesTheLatestDeadline(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		signal    unix.Signal
+		extension time.Duration
+		output    string
+		lost      bool
+	}{
+		"renewed":     {extension: time.Hour, output: "ran"},
+		"stopped":     {signal: unix.SIGSTOP, extension: time.Hour, output: "ran"},
+		"not renewed": {lost: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := start(t, subjectOptions{lease: 3 * testGrace, env: []string{slowGuardVariable + "=1"}}, "echo", "ran")
+			_ = unix.Kill(s.number(), test.signal)
+			s.setDeadline(s.deadline + test.extension)
+			stall.Sleep(3 * testGrace)
+			_ = s.stdin.Close()
+			s.want(0, test.lost)
+			s.wantLine(test.output)
+		})
+	}
+}
+
 func TestCommandWaitsForItsRegistration(t *testing.T) {
 	t.Parallel()
 	stall.Repeat(t, func(t *testing.T) {

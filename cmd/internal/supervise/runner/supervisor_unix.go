@@ -47,6 +47,9 @@ func Run(cfg *Config) (Result, error) {
 		return Result{Status: statusCannotExecute}, err
 	}
 	catchJobControl(cfg.Signals)
+	if err := s.guard.arm(cfg); err != nil {
+		return Result{Status: statusCannotExecute}, err
+	}
 	s.terminal = controllingTerminal(cfg.Stdin, cfg.Signals)
 	if s.terminal != nil && s.terminal.input && !sharesJob() {
 		s.terminal.lend(s.guard.group.ID)

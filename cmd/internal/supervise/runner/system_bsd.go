@@ -96,6 +96,8 @@ type deadman struct{ pid int }
 
 func newDeadman(int, time.Duration) (*deadman, error) { return &deadman{}, nil }
 
+func (*deadman) startTimer(time.Duration) {}
+
 func (*deadman) set(time.Duration) {}
 
 func (*deadman) disarm() {}
