@@ -3,13 +3,16 @@
 package cli
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
@@ -29,6 +32,7 @@ func TestRecover(t *testing.T) {
 				t.Fatalf("status %d, changed: %t, output:\n%s%s\nwant status %d and %q", status, changed, stderr, out, want, text)
 			}
 		}
+		pause(t, f, "a") // A running member writes its state file too.
 		recover(exitUsage, "another node is running", "--yes")
 		kill(t, f, "a")
 		recover(exitUsage, "a majority of the voters accept connections (b, c)", "--yes")
@@ -49,4 +53,19 @@ func TestRecover(t *testing.T) {
 		}
 		launch(t, f.API("a"), "lock", "x", "--require-token", "--wait", "20s", "--", "true").want(exitOK)
 	})
+}
+
+// pause stops an agent, and waits until each of its threads has left its system call.
+func pause(t testing.TB, f *fleet.Fleet, name string) {
+	t.Helper()
+	agent, err := f.Agent(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = agent.Signal(syscall.SIGSTOP)
+	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", agent.PID()))
+	for _, thread := range threads {
+		id, _ := strconv.Atoi(thread.Name())
+		poll.Until(t, patience, "the agent has stopped", func() bool { return stopped(t, id) })
+	}
 }
