@@ -48,6 +48,7 @@ func (m *Machine) forget() {
 		return true
 	})
 	if m.Len() < before {
+		t.shrink()
 		t.flush()
 		m.restartPage() // A page in flight may contain an older record of a forgotten key.
 	}

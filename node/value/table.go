@@ -92,6 +92,13 @@ func (t *table) replace(e *entry, next entry) {
 	*e = next
 }
 
+// shrink frees the unused capacity of a table that is less than a quarter full.
+func (t *table) shrink() {
+	if 4*len(t.entries) < cap(t.entries) {
+		t.entries = slices.Clone(t.entries)
+	}
+}
+
 // entryOf returns the entry that has the given record, or nil if it was replaced or forgotten.
 func (t *table) entryOf(r *Record) *entry {
 	if i, found := t.find(r.Key); found && t.entries[i].compareAge(r) == 0 {
