@@ -62,7 +62,9 @@ func pause(t testing.TB, f *fleet.Fleet, name string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = agent.Signal(syscall.SIGSTOP)
+	if err := f.Stop(name); err != nil {
+		t.Fatal(err)
+	}
 	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", agent.PID()))
 	for _, thread := range threads {
 		id, _ := strconv.Atoi(thread.Name())

@@ -96,7 +96,7 @@ func timerAt(at time.Duration) unix.ItimerSpec {
 	return unix.ItimerSpec{Value: unix.NsecToTimespec(int64(at))}
 }
 
-// awaitTimer blocks until the process has armed the switch.
+// awaitTimer blocks until the process has created its timer.
 func (d *deadman) awaitTimer() error {
 	var answer timerErrors
 	for {
