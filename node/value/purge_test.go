@@ -5,15 +5,15 @@ import (
 	"testing"
 )
 
-// stoppedHost is a host whose clock stands still. Its other methods must not be called.
-type stoppedHost struct{ Host }
+// frozenClockHost is a host whose clock stands still. Its other methods must not be called.
+type frozenClockHost struct{ Host }
 
-func (stoppedHost) Now() int64 { return 0 }
+func (frozenClockHost) Now() int64 { return 0 }
 
 func TestForgettingFreesMemory(t *testing.T) {
 	const burst = 1000
 	for _, perSweep := range []int{1, 100, burst} {
-		m := &Machine{host: stoppedHost{}}
+		m := &Machine{host: frozenClockHost{}}
 		for i := range burst {
 			m.table.put(&Record{Key: Key{Lock: fmt.Sprint(i)}})
 		}

@@ -46,7 +46,7 @@ type deadmanProcess struct {
 	errors         timerErrors
 }
 
-// timerErrors is the answer of the forked process after it has started its timer.
+// timerErrors is the answer of the forked process after it has created its timer.
 type timerErrors struct{ create, set syscall.Errno }
 
 // sigevent is the kernel's struct of that name, which has 64 bytes on every architecture.
@@ -98,17 +98,29 @@ func timerAt(at time.Duration) unix.ItimerSpec {
 
 // awaitTimer blocks until the process has created its timer.
 func (d *deadman) awaitTimer() error {
+	d.awaitAnswer()
 	var answer timerErrors
+	n, err := unix.Read(d.socket, unsafe.Slice((*byte)(unsafe.Pointer(&answer)), unsafe.Sizeof(answer)))
+	switch {
+	case n == 0:
+		return errors.New("the process " + deadmanName + " was killed while it was starting")
+	case answer.create != 0:
+		return os.NewSyscallError("timer_create", answer.create)
+	case answer.set != 0:
+		return os.NewSyscallError("timer_settime", answer.set)
+	}
+	return os.NewSyscallError("read", err)
+}
+
+// awaitAnswer blocks until the process has answered or died. It continues a stopped process.
+func (d *deadman) awaitAnswer() {
+	const intervalMillis = 10
 	for {
-		_, err := unix.Read(d.socket, unsafe.Slice((*byte)(unsafe.Pointer(&answer)), unsafe.Sizeof(answer)))
-		switch {
-		case answer.create != 0:
-			return os.NewSyscallError("timer_create", answer.create)
-		case answer.set != 0:
-			return os.NewSyscallError("timer_settime", answer.set)
-		case !errors.Is(err, unix.EINTR):
-			return os.NewSyscallError("read", err)
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(d.socket), Events: unix.POLLIN}}, intervalMillis)
+		if n != 0 && !errors.Is(err, unix.EINTR) {
+			return
 		}
+		_ = unix.Kill(d.pid, unix.SIGCONT)
 	}
 }
 
@@ -117,7 +129,7 @@ func (d *deadman) awaitTimer() error {
 func (d *deadman) startTimer(at time.Duration) {
 	d.set(at)
 	if d.pid != 0 {
-		awaitReadable(d.socket)
+		d.awaitAnswer()
 	}
 }
 
@@ -218,7 +230,7 @@ func (p *deadmanProcess) setAsync(flags uintptr) {
 	_, _, _ = syscall.RawSyscall6(unix.SYS_FCNTL, uintptr(p.pipe[1]), unix.F_SETFL, flags, 0, 0, 0)
 }
 
-// arm ties the process to its parent, starts the timer, and reports the result to the parent. It
+// arm ties the process to its parent, creates the timer, and reports the result to the parent. It
 // returns false if the parent has died.
 //
 //go:nosplit

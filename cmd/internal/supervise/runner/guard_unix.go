@@ -124,8 +124,8 @@ func (g *guard) catchSignals() {
 	}
 }
 
-// arm waits for the first renewal, and begins to enforce the latest deadline. On a busy host, the
-// deadline in the terms can pass before both processes are ready.
+// arm waits for the supervisor's first order, and begins to enforce the latest deadline. On a busy
+// host, the deadline in the terms can pass before both processes are ready.
 func (g *guard) arm() {
 	awaitReadable(g.files.Control)
 	for {

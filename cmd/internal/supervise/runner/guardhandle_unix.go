@@ -147,14 +147,12 @@ func (g *guardHandle) arm(cfg *Config) error {
 // calls onTick, and continues a stopped guard. After an error, the handle is closed.
 func (g *guardHandle) await(kind messageKind, tick time.Duration, onTick func()) (message, error) {
 	const patience = 10 * time.Second
-	timeout := time.After(patience)
-	for {
+	tick = min(tick, time.Second)
+	for range patience / tick { // A pause of this process counts as one tick.
 		onTick()
 		wake(g.group.Guard)
 		select {
 		case <-time.After(tick):
-		case <-timeout:
-			return message{}, g.abortStart(fmt.Errorf("its guard process was not ready within %v", patience))
 		case m := <-g.reports:
 			switch m.Kind {
 			case kind:
@@ -166,6 +164,7 @@ func (g *guardHandle) await(kind messageKind, tick time.Duration, onTick func())
 			}
 		}
 	}
+	return message{}, g.abortStart(fmt.Errorf("its guard process was not ready within %v", patience))
 }
 
 // abortStart closes the handle, and returns the error for the user.

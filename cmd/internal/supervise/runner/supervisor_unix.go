@@ -35,6 +35,7 @@ type supervisor struct {
 // An error explains why the command was not run, or why it was killed although its lease was
 // healthy.
 func Run(cfg *Config) (Result, error) {
+	defer signal.Stop(cfg.Signals) // On macOS, taking the terminal catches a signal again.
 	err := becomeSubreaper()
 	if err != nil {
 		err = fmt.Errorf("cannot become the subreaper of the command's descendants: %w", err)
@@ -54,7 +55,6 @@ func Run(cfg *Config) (Result, error) {
 	if s.terminal != nil && s.terminal.input && !sharesJob() {
 		s.terminal.lend(s.guard.group.ID)
 	}
-	defer signal.Stop(cfg.Signals) // On macOS, taking the terminal catches a signal again.
 	defer s.terminal.take(s.guard.group.ID)
 	defer s.guard.close()
 	s.register()

@@ -1,0 +1,47 @@
+package runner
+
+import (
+	"os/exec"
+	"testing"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
+)
+
+// The error causes a warning, because the command then runs without the kernel's timer.
+func TestSwitchThatDiesAtItsStartIsAnError(t *testing.T) {
+	ends, err := newSocketPair(unix.SOCK_SEQPACKET)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeAll(ends[0])
+	closeAll(ends[1])
+	d := &deadman{pid: unix.Getpid(), socket: ends[0]}
+	if d.awaitTimer() == nil {
+		t.Error("a closed socket counts as an answer")
+	}
+}
+
+func TestStoppedSwitchIsContinuedUntilItAnswers(t *testing.T) {
+	group := exec.CommandContext(t.Context(), "sleep", "600")
+	group.SysProcAttr = &unix.SysProcAttr{Setpgid: true}
+	if err := group.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = group.Wait() })
+	d, err := newDeadman(group.Process.Pid, leaseclock.Now()+20*time.Second) // The timer ends a hang.
+	defer d.disarm()
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = unix.Kill(d.pid, unix.SIGSTOP)
+	when := timerAt(leaseclock.Now() + time.Hour)
+	_, _ = unix.Write(d.socket, unsafe.Slice((*byte)(unsafe.Pointer(&when)), unsafe.Sizeof(when)))
+	d.awaitAnswer()
+	if n, err := unix.Read(d.socket, make([]byte, 1)); n != 1 {
+		t.Errorf("the switch has not confirmed its time: %v", err)
+	}
+}
