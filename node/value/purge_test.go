@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// frozenClockHost is a host whose clock stands still. Its other methods must not be called.
+// frozenClockHost is a host whose clock does not advance. Its other methods must not be called.
 type frozenClockHost struct{ Host }
 
 func (frozenClockHost) Now() int64 { return 0 }

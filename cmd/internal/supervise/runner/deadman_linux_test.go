@@ -11,7 +11,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
-// The error causes a warning, because the command then runs without the kernel's timer.
+// These tests must not run in parallel, because a switch inherits all descriptors of the process.
+
+// The error causes a warning, because the command may then run without the kernel's timer.
 func TestSwitchThatDiesAtItsStartIsAnError(t *testing.T) {
 	ends, err := newSocketPair(unix.SOCK_SEQPACKET)
 	if err != nil {
@@ -32,7 +34,8 @@ func TestStoppedSwitchIsContinuedUntilItAnswers(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = group.Wait() })
-	d, err := newDeadman(group.Process.Pid, leaseclock.Now()+20*time.Second) // The timer ends a hang.
+	// If awaitAnswer hangs, the timer kills the switch.
+	d, err := newDeadman(group.Process.Pid, leaseclock.Now()+20*time.Second)
 	defer d.disarm()
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestOnlyTheGuardsOwnDelayEndsItsStart(t *testing.T) {
+func TestStartTimeoutExcludesSupervisorPauses(t *testing.T) {
 	for _, test := range []struct {
 		tick, pause, delay time.Duration // The supervisor's pause precedes the guard's delay.
 		ready              bool

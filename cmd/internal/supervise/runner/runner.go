@@ -73,7 +73,7 @@ type Config struct {
 	// no limit.
 	Limit time.Duration
 	// Tick is the longest time between two readings of the clock. Timers stop while the machine
-	// sleeps, but the lease does not.
+	// sleeps, but the lease does not. It must be positive.
 	Tick time.Duration
 	// Register reports the command's process group to the agent. The command starts only after
 	// Register has returned nil. It is called on its own goroutine.
