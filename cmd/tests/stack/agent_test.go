@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
+	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
@@ -34,6 +36,8 @@ const (
 	// restartDelay is how long the service manager waits before it restarts an agent that has
 	// failed.
 	restartDelay = time.Second
+	// handlerDelay is how long a new process needs to install its signal handlers.
+	handlerDelay = time.Microsecond
 )
 
 // agent is a machine that runs "dmutex agent" as a service.
@@ -134,7 +138,7 @@ func (a *agent) supervise() {
 		a.current.Store(p)
 		a.notef("%s starts", a.name)
 		go p.run(logWriter{p}, "agent", "--config", a.path(a.name+".toml"))
-		time.Sleep(time.Microsecond) // The process installs its signal handlers.
+		time.Sleep(handlerDelay)
 		<-a.control
 		<-p.Exited()
 		a.notef("%s has exited with %d", a.name, p.Status())
@@ -197,6 +201,29 @@ func (a *agent) newProcess() *process {
 // run runs the dmutex command in the process. The output goes to out.
 func (p *process) run(out io.Writer, args ...string) {
 	p.Run(p.agent.ctx, cli.Streams{Out: out, Err: out}, args...)
+}
+
+// Signal sends a signal once the process has installed its handlers. Likewise, systemd delays a
+// reload until the service has started.
+func (p *process) Signal(sig os.Signal) {
+	time.Sleep(time.Until(p.started.Add(handlerDelay)))
+	p.Process.Signal(sig)
+}
+
+func TestSignalWaitsForTheHandlersOfANewProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		machine := lab.NewTCPNetwork(1, "n1").Machine("n1")
+		for _, sig := range []os.Signal{syscall.SIGHUP, syscall.SIGTERM, os.Interrupt} {
+			p := &process{Process: simhost.New(machine, maxConns), started: time.Now()}
+			caught := make(chan os.Signal, 1)
+			time.AfterFunc(time.Nanosecond, func() { p.Notify(caught, sig) })
+			p.Signal(sig)
+			if p.isDead() || len(caught) == 0 {
+				t.Errorf("%v: the process has not caught the signal", sig)
+			}
+			p.Kill()
+		}
+	})
 }
 
 // command runs the dmutex command on the agent's machine, and returns its status and its output.
