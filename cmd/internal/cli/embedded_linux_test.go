@@ -32,12 +32,12 @@ type embedded struct {
 	tokenFile string
 }
 
-func startEmbedded(t testing.TB) *embedded {
+func startEmbedded(t testing.TB, ttl time.Duration) *embedded {
 	t.Helper()
 	e := &embedded{t: t, api: map[string]string{}, tokenFile: filepath.Join(t.TempDir(), "token")}
 	e.must(os.WriteFile(e.tokenFile, []byte(embeddedToken), 0o600))
 	e.Cluster = dmutextest.New(t, dmutextest.Options{Clients: 1, Config: func(string) dmutex.Config {
-		return dmutex.Config{LeaseTTL: testTTL}
+		return dmutex.Config{LeaseTTL: ttl}
 	}})
 	for _, name := range []string{"n01", "n03", "c01"} {
 		handler, err := dmutexhttp.NewHandler(e.Node(name), dmutexhttp.Options{})
@@ -109,7 +109,7 @@ func TestUnlockMovesTheLeaderOfEmbeddedMembers(t *testing.T) {
 	t.Parallel()
 	const hangs = true
 	stall.Try(t, func(t testing.TB) {
-		e, leaders := startEmbedded(t), make(chan string, 4)
+		e, leaders := startEmbedded(t, testTTL), make(chan string, 4)
 		wantLeader := func(want string) {
 			t.Helper()
 			poll.Until(t, patience, want+" leads", func() bool { return len(leaders) > 0 })
@@ -147,7 +147,7 @@ func TestUnlockMovesTheLeaderOfEmbeddedMembers(t *testing.T) {
 func TestCommandsWorkAgainstAnEmbeddedNode(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		e := startEmbedded(t)
+		e := startEmbedded(t, testTTL)
 		for _, node := range []string{"n01", "n02"} {
 			e.want(node, 0, "", "init")
 			e.want(node, 0, "node "+node, "status")
@@ -170,12 +170,12 @@ func TestCommandsWorkAgainstAnEmbeddedNode(t *testing.T) {
 func TestCommandCleansUpWhileAnEmbeddedNodeCloses(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	t.Parallel()
-	const script = `trap 'sleep 3; "$0" value a --set saved; exit' TERM; echo held; while :; do sleep 0.05; done`
+	const script = `trap 'sleep 7; "$0" value a --set saved; exit' TERM; echo held; while :; do sleep 0.05; done`
 	for _, node := range []string{"n01", "n02"} {
 		t.Run(node, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
-				e := startEmbedded(t)
+				e := startEmbedded(t, 6*time.Second)
 				holder := e.launch(node, "lock", "a", "--", "sh", "-c", script, os.Args[0])
 				holder.wantLine("held")
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
