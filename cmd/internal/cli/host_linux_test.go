@@ -31,8 +31,11 @@ func limitedMemory(resource string, mebibytes int) restriction {
 	return "export MALLOC_ARENA_MAX=1; ulimit -s 8192; " + limited(fmt.Sprint(resource, "=", mebibytes<<20))
 }
 
-func denying(call string) restriction {
-	return restriction(fmt.Sprintf(`exec strace -Df -o /dev/null -e trace=%[1]s -e inject=%[1]s:error=EPERM "$@"`, call))
+func denying(call string) restriction { return injecting(call, "error=EPERM") }
+
+// injecting applies a fault, in the syntax of strace, to a system call.
+func injecting(call, fault string) restriction {
+	return restriction(fmt.Sprintf(`exec strace -Df -o /dev/null -e trace=%[1]s -e inject=%[1]s:%s "$@"`, call, fault))
 }
 
 // afterMount runs the mount command in a new mount namespace, and then applies r.
@@ -144,6 +147,9 @@ func TestRestrictedHostCausesAWarningOrAnError(t *testing.T) {
 		{limited("sigpending=0"), warns, works, "ulimit -i"},
 		{denying("timer_create"), warns, works, "timer_create: operation not permitted: allow"},
 		{denying("timer_settime"), warns, works, "timer_settime"},
+		{injecting("timer_create", "signal=KILL"), fails, works, "dmutex-deadman was killed"},
+		{injecting("timer_settime", "signal=KILL:when=1"), fails, works, "dmutex-deadman was killed"},
+		{injecting("timer_settime", "signal=KILL:when=2"), fails, works, "dmutex-deadman was killed"},
 		{denying("clock_gettime"), fails, fails, "clock_gettime"},
 		{afterMount("--make-private /", "prlimit --nproc=11 --pid $$; "+asOtherUser), fails, fails, "ulimit -u"},
 		{limited("nofile=12"), fails, fails, "ulimit -n"},
@@ -198,6 +204,16 @@ func TestRestrictedHostCausesAWarningOrAnError(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSwitchThatFiresAtItsStartIsALoss(t *testing.T) {
+	needsHost(t)
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", "2s")
+	p := injecting("timer_settime", "delay_exit=3s:when=2").launch(t, api, "lock", "job", "--", "true")
+	poll.Until(t, patience, "the lock is requested again", func() bool {
+		return strings.Contains(p.stderr.String(), "so asking again")
+	})
 }
 
 // Each value of a limit either suffices or causes an error, from the lowest value at which the Go

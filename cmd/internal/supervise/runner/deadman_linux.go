@@ -98,39 +98,43 @@ func timerAt(at time.Duration) unix.ItimerSpec {
 
 // awaitTimer blocks until the process has created its timer.
 func (d *deadman) awaitTimer() error {
-	d.awaitAnswer()
 	var answer timerErrors
-	n, err := unix.Read(d.socket, unsafe.Slice((*byte)(unsafe.Pointer(&answer)), unsafe.Sizeof(answer)))
+	err := d.readAnswer(unsafe.Slice((*byte)(unsafe.Pointer(&answer)), unsafe.Sizeof(answer)))
 	switch {
-	case n == 0:
-		return errors.New("the process " + deadmanName + " was killed while it was starting")
 	case answer.create != 0:
 		return os.NewSyscallError("timer_create", answer.create)
 	case answer.set != 0:
 		return os.NewSyscallError("timer_settime", answer.set)
 	}
-	return os.NewSyscallError("read", err)
+	return err
 }
 
-// awaitAnswer blocks until the process has answered or died. It continues a stopped process.
-func (d *deadman) awaitAnswer() {
+// readAnswer blocks until the process has answered, and fails if it has died. It continues a
+// stopped process.
+func (d *deadman) readAnswer(answer []byte) error {
 	const intervalMillis = 10
 	for {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(d.socket), Events: unix.POLLIN}}, intervalMillis)
 		if n != 0 && !errors.Is(err, unix.EINTR) {
-			return
+			break
 		}
 		_ = unix.Kill(d.pid, unix.SIGCONT)
 	}
+	n, err := unix.Read(d.socket, answer)
+	if n == 0 || errors.Is(err, unix.ECONNRESET) {
+		return errors.New("the helper process " + deadmanName + " was killed")
+	}
+	return os.NewSyscallError("read", err)
 }
 
-// startTimer is like set, but blocks until the timer runs or the process has died. It must precede
-// all calls of set.
-func (d *deadman) startTimer(at time.Duration) {
-	d.set(at)
-	if d.pid != 0 {
-		d.awaitAnswer()
+// startTimer is like set, but blocks until the timer runs, and fails if the process has died. It
+// must precede all calls of set.
+func (d *deadman) startTimer(at time.Duration) error {
+	if d.pid == 0 {
+		return nil
 	}
+	d.set(at)
+	return d.readAnswer(make([]byte, 1))
 }
 
 // set makes the switch fire at the given reading of leaseclock.Now. It does not block. If the

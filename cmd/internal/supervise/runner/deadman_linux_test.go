@@ -13,20 +13,6 @@ import (
 
 // These tests must not run in parallel, because a switch inherits all descriptors of the process.
 
-// The error causes a warning, because the command may then run without the kernel's timer.
-func TestSwitchThatDiesAtItsStartIsAnError(t *testing.T) {
-	ends, err := newSocketPair(unix.SOCK_SEQPACKET)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer closeAll(ends[0])
-	closeAll(ends[1])
-	d := &deadman{pid: unix.Getpid(), socket: ends[0]}
-	if d.awaitTimer() == nil {
-		t.Error("a closed socket counts as an answer")
-	}
-}
-
 func TestStoppedSwitchIsContinuedUntilItAnswers(t *testing.T) {
 	group := exec.CommandContext(t.Context(), "sleep", "600")
 	group.SysProcAttr = &unix.SysProcAttr{Setpgid: true}
@@ -43,8 +29,7 @@ func TestStoppedSwitchIsContinuedUntilItAnswers(t *testing.T) {
 	_ = unix.Kill(d.pid, unix.SIGSTOP)
 	when := timerAt(leaseclock.Now() + time.Hour)
 	_, _ = unix.Write(d.socket, unsafe.Slice((*byte)(unsafe.Pointer(&when)), unsafe.Sizeof(when)))
-	d.awaitAnswer()
-	if n, err := unix.Read(d.socket, make([]byte, 1)); n != 1 {
+	if err := d.readAnswer(make([]byte, 1)); err != nil {
 		t.Errorf("the switch has not confirmed its time: %v", err)
 	}
 }

@@ -66,10 +66,7 @@ func runGuard(args []string, stderr io.Writer) int {
 		g.child, err = startChild(args[1], args[2:], env)
 	}
 	if err != nil {
-		failed := message{Kind: messageFailed}
-		failed.setError(err)
-		g.reports.send(&failed)
-		return statusCannotExecute
+		return g.fail(err)
 	}
 	started := message{Kind: messageStarted, PID: int32(g.child.pid), Start: g.child.start}
 	if g.deadman, err = newDeadman(g.child.pid, 0); err != nil {
@@ -77,11 +74,22 @@ func runGuard(args []string, stderr io.Writer) int {
 	}
 	g.reports.send(&started)
 	g.catchSignals()
-	g.arm()
+	if err := g.arm(); err != nil {
+		g.deadman.disarm()
+		return g.fail(err)
+	}
 	lockGuardMemory()
 	g.loop()
 	g.deadman.disarm()
 	return 0
+}
+
+// fail reports to the supervisor why the command cannot start, and returns the exit status.
+func (g *guard) fail(cause error) int {
+	failed := message{Kind: messageFailed}
+	failed.setError(cause)
+	g.reports.send(&failed)
+	return statusCannotExecute
 }
 
 // setUp makes this process a subreaper, starts its threads, and then waits for its terms. It fails
@@ -125,8 +133,9 @@ func (g *guard) catchSignals() {
 }
 
 // arm waits for the supervisor's first order, and begins to enforce the latest deadline. On a busy
-// host, the deadline in the terms can pass before both processes are ready.
-func (g *guard) arm() {
+// host, the deadline in the terms can pass before both processes are ready. It fails if the dead
+// man's switch was killed.
+func (g *guard) arm() error {
 	awaitReadable(g.files.Control)
 	for {
 		renewal, _, err := receiveMessage(g.files.Control)
@@ -137,8 +146,12 @@ func (g *guard) arm() {
 	}
 	var switchAt time.Duration
 	g.machine, switchAt = machine.NewGuard(g.terms.Terms)
-	g.deadman.startTimer(switchAt)
+	// After switchAt, the timer itself may have killed the switch. The first step then reports a loss.
+	if err := g.deadman.startTimer(switchAt); err != nil && leaseclock.Now() < switchAt {
+		return err
+	}
 	g.reports.send(&message{Kind: messageArmed})
+	return nil
 }
 
 // loop makes a step after each order, signal and exit, until the state machine has finished.

@@ -96,7 +96,7 @@ type deadman struct{ pid int }
 
 func newDeadman(int, time.Duration) (*deadman, error) { return &deadman{}, nil }
 
-func (*deadman) startTimer(time.Duration) {}
+func (*deadman) startTimer(time.Duration) error { return nil }
 
 func (*deadman) set(time.Duration) {}
 
