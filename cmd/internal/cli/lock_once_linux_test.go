@@ -188,3 +188,22 @@ func TestJobFollowsTheTimeZoneOfItsCaller(t *testing.T) {
 		t.Errorf("dmutex jobs prints %q, want the time zone of the latest caller", text)
 	}
 }
+
+// Arguments often contain passwords, and every member logs what an agent knows about a holder.
+func TestArgumentsOfACommandDoNotReachTheAgent(t *testing.T) {
+	t.Parallel()
+	const password = "correct-horse"
+	agent, api := startAgent(t, "--dev", "--ttl", longTTL, "--log-level", "debug")
+	for _, kind := range []string{"a", "b --once ever", "c --shared", "d --limit 2", "e f"} {
+		command := []string{"--", "env", "PASSWORD=" + password, "sh", "-c", "echo ran; exec sleep 600", password}
+		p := launch(t, api, slices.Concat([]string{"lock"}, strings.Fields(kind), command)...)
+		p.wantLine("ran")
+		text := shown(t, api, "locks", "--json")
+		p.signal(syscall.SIGTERM)
+		p.status()
+		text += shown(t, api, "events", "--json") + shown(t, api, "jobs", "--json") + agent.stderr.String()
+		if strings.Contains(text, password) || !strings.Contains(text, `"env"`) {
+			t.Fatalf("lock %s: want the program without its arguments, got:\n%s", kind, text)
+		}
+	}
+}

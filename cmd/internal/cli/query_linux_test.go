@@ -61,7 +61,7 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 				err := json.Unmarshal([]byte(shown(t, addr, "locks", "nightly", "--json")), &answer)
 				h, w := answer.Holders, answer.Waiters
 				return err == nil && len(h) == 1 && h[0].Host == host && h[0].Node == "a" && h[0].Holds && h[0].PID == victim.cmd.Process.Pid && h[0].Label == "the victim" &&
-					len(w) == 1 && w[0].Host == host && w[0].Node == "b" && w[0].PID == next.cmd.Process.Pid && w[0].Label == "sh -c echo $DMUTEX_TOKEN; cat"
+					len(w) == 1 && w[0].Host == host && w[0].Node == "b" && w[0].PID == next.cmd.Process.Pid && w[0].Label == "sh"
 			})
 		}
 		text := shown(t, apis[2], "status")

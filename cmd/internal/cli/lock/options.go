@@ -93,7 +93,7 @@ func NewCommand(host agent.Host) *cobra.Command {
 	flags.VarPF(negated{&o.shared}, "exclusive", "x",
 		"exclude all other holders; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
 	flags.StringVar(&o.label, "label", "",
-		"describe the holder to others with this `TEXT`; at most 128 bytes (default: the first three words of CMD)")
+		"describe the holder to others with this `TEXT`; at most 128 bytes (default: CMD without its arguments)")
 	flags.BoolVar(&o.requireToken, "require-token", false, "do not start CMD without a fencing token")
 	flags.DurationVar(&o.ttl, "ttl", 0,
 		"shorten the lease TTL to `TIME`, for a faster failover; at least 200ms (default: the members' setting ttl)")
@@ -189,8 +189,8 @@ func (o *options) check(flags *pflag.FlagSet, wait time.Duration) error {
 	if err != nil {
 		return err
 	}
-	if !flags.Changed("label") {
-		o.label = option.Label(o.command)
+	if !flags.Changed("label") && len(o.command) > 0 {
+		o.label = option.Label(o.command[0]) // Labels are public, and any argument may be a secret.
 	}
 	if err := option.CheckName("label", o.label, 0, dmutex.MaxLabelBytes); err != nil {
 		return err

@@ -18,13 +18,9 @@ func CheckName(what, text string, least, most int) error {
 	return nil
 }
 
-// labelWords is the number of words of a command line that other nodes see. Later arguments may be
-// secret.
-const labelWords = 3
-
-// Label turns the first words of a command line into a valid label.
-func Label(words []string) string {
-	text := strings.ToValidUTF8(strings.Join(words[:min(len(words), labelWords)], " "), "")
+// Label turns a text into a valid label.
+func Label(text string) string {
+	text = strings.ToValidUTF8(text, "")
 	text = strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
 			return -1

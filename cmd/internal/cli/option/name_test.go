@@ -6,16 +6,16 @@ import (
 )
 
 func TestLabels(t *testing.T) {
-	for want, words := range map[string][]string{
-		"":                        nil,
-		"./backup.sh":             {"./backup.sh"},
-		"sh -c a":                 {"sh", "-c", "a\n", "secret"},
-		strings.Repeat("ü", 64):   {strings.Repeat("ü", 100)},
-		"xy":                      {"x\xff\u202ey"},
-		"ann@[2Jhost of somebody": {"ann@\x1b[2Jhost", "of", "somebody"},
+	for text, want := range map[string]string{
+		"":                       "",
+		"./backup.sh":            "./backup.sh",
+		"my backup\n":            "my backup",
+		strings.Repeat("ü", 100): strings.Repeat("ü", 64),
+		"x\xff\u202ey":           "xy",
+		"ann@\x1b[2Jhost":        "ann@[2Jhost",
 	} {
-		if got := Label(words); got != want {
-			t.Errorf("Label(%q) = %q, want %q", words, got, want)
+		if got := Label(text); got != want {
+			t.Errorf("Label(%q) = %q, want %q", text, got, want)
 		}
 	}
 }
