@@ -212,7 +212,7 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 			size += waitBytes + len(q.session.key.name) + len(q.info.label) + len(q.info.host)
 		}
 		r.Queued = uint32(len(l.queue))
-		if f, ok := n.highWater.byLock[name]; ok {
+		if f := l.accepted; f.from != "" {
 			r.HighWater = f.token
 			r.HighWaterFromGrant = len(l.grants) > 0 && f.id == l.grants[0].requestID()
 		}

@@ -258,12 +258,17 @@ func checkSessions(n *Node) error {
 
 func checkFloors(n *Node) error {
 	f := &n.highWater
-	if len(f.byLock) > n.cfg.Limits.HighWaterMarks || len(f.order) != len(f.byLock) {
-		return fmt.Errorf("%d marks of %d, %d in order", len(f.byLock), n.cfg.Limits.HighWaterMarks, len(f.order))
+	if 2*len(f.recent) >= n.cfg.Limits.HighWaterMarks {
+		return fmt.Errorf("%d recent marks in a table of %d", len(f.recent), n.cfg.Limits.HighWaterMarks)
 	}
-	for _, lock := range f.order {
-		if mark, ok := f.byLock[lock]; !ok || mark.token > f.highest {
-			return fmt.Errorf("mark %d of %q, listed %v, highest %d", mark.token, lock, ok, f.highest)
+	for lock, mark := range f.recent {
+		if mark.token > f.highest || mark != n.latestToken(lock) {
+			return fmt.Errorf("recent mark %v of %q, latest %v, highest %d", mark, lock, n.latestToken(lock), f.highest)
+		}
+	}
+	for lock, mark := range f.older {
+		if mark.token > min(f.olderMark, n.markOf(lock)) {
+			return fmt.Errorf("older mark %d of %q is above %d or %d", mark.token, lock, f.olderMark, n.markOf(lock))
 		}
 	}
 	if f.base > f.highest {

@@ -15,6 +15,8 @@ type lockState struct {
 	grants []*queuedRequest
 	queue  []*queuedRequest  // The waiting requests, in the order of R2.
 	inline [2]*queuedRequest // The initial storage of grants and queue, which saves two allocations.
+
+	accepted acceptedToken // The latest fencing token, even if the table of marks has evicted it.
 }
 
 // grantState is the state that belongs to a grant. It is zero while a request waits.
@@ -36,7 +38,7 @@ func (mb *member) lockState(name string) *lockState {
 	l := mb.locks[name]
 	if l == nil {
 		l = mb.freeLocks.get()
-		*l = lockState{name: name, parsed: parseName(name)}
+		*l = lockState{name: name, parsed: parseName(name), accepted: mb.highWater.lookup(name)}
 		l.grants = l.inline[0:0:1]
 		l.queue = l.inline[1:1:2]
 		mb.locks[name] = l
@@ -292,7 +294,7 @@ func (mb *member) sendGrant(q *queuedRequest, accepted uint64) {
 		Lock:         q.name,
 		ID:           q.requestID(),
 		Number:       q.number,
-		HighWater:    mb.highWater.of(q.lock.name),
+		HighWater:    mb.markInGrant(q.lock.name),
 		Token:        accepted,
 		Watched:      q.knowsWatch,
 		Announcement: q.announcement,

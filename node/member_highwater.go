@@ -1,23 +1,31 @@
 package node
 
-import "github.com/treequorum/dmutex/node/value"
+import (
+	"cmp"
+
+	"github.com/treequorum/dmutex/node/value"
+)
 
 // highWater holds a member's token high-water marks: for each lock, the highest fencing token that
 // the member has accepted (R27).
 //
-// The table is bounded. When a lock is evicted, its mark is folded into a base mark that applies to
-// all locks outside the table. A mark that is too high only makes tokens jump, which is harmless.
+// The table is bounded (R32). The locks outside it share one mark, which covers all evicted tokens.
+// A mark that is too high is safe, but each rise can refuse a proposal that is on its way. The
+// table therefore evicts rarely, and a lock that is in use has its own copy of its mark.
 //
 // A member that crashes loses its marks, and continues from a ceiling that it has written ahead of
 // all its tokens (R41). Without a state directory the ceiling stays zero, so the member accepts no
 // token (R28).
 type highWater struct {
 	*shared
-	base    uint64                   // No token up to this value is accepted for any lock.
-	highest uint64                   // The highest token accepted or learned, over all locks.
-	byLock  map[string]acceptedToken // The latest token accepted for each lock.
-	order   []string                 // The keys of byLock, oldest first.
-	ceiling uint64                   // The ceiling that is written, or that is about to be written.
+	base    uint64 // No token up to this value is accepted for any lock.
+	highest uint64 // The highest token accepted or learned, over all locks.
+	ceiling uint64 // The ceiling that is written, or that is about to be written.
+
+	recent    map[string]acceptedToken // The latest token of each lock since the last eviction.
+	older     map[string]acceptedToken // The previous generation of recent, which is evicted next.
+	olderMark uint64                   // No token in older is above this value.
+	evicted   uint64                   // No evicted token is above this value.
 }
 
 // acceptedToken is a token together with the request that proposed it, which identifies a retry.
@@ -28,8 +36,46 @@ type acceptedToken struct {
 	early bool // The token is an early proposal (R66), so a Commit is no retry of it.
 }
 
-// of returns the high-water mark of a lock: a new fencing token must be above this value.
-func (hw *highWater) of(lock string) uint64 { return max(hw.base, hw.byLock[lock].token) }
+// lookup returns the latest token of a lock. For a lock outside the table, it returns a token that
+// is at least as high and has no proposer.
+func (hw *highWater) lookup(lock string) acceptedToken {
+	return cmp.Or(hw.recent[lock], hw.older[lock], acceptedToken{token: hw.evicted})
+}
+
+// evict drops the older half of a full table (R32). It runs between steps, so that the promises for
+// a page of a purge do not evict each other.
+func (hw *highWater) evict() {
+	if 2*len(hw.recent) < hw.cfg.Limits.HighWaterMarks {
+		return
+	}
+	hw.evicted = hw.olderMark
+	hw.olderMark = hw.highest
+	hw.older = hw.recent
+	hw.recent = make(map[string]acceptedToken)
+}
+
+// latestToken is like lookup, but no eviction changes its result while the lock has a request (R32).
+func (mb *member) latestToken(lock string) acceptedToken {
+	if l := mb.locks[lock]; l != nil {
+		return l.accepted
+	}
+	return mb.highWater.lookup(lock)
+}
+
+// markOf returns the high-water mark of a lock: a new fencing token must be above this value.
+func (mb *member) markOf(lock string) uint64 {
+	return max(mb.highWater.base, mb.latestToken(lock).token)
+}
+
+// markInGrant returns the mark above which the holder of a lock should propose. If the lock's mark
+// is as old as the evicted ones, other members may have replaced it by a higher one (R32).
+func (mb *member) markInGrant(lock string) uint64 {
+	hw := &mb.highWater
+	if mark := mb.markOf(lock); hw.evicted == 0 || mark > hw.evicted {
+		return mark
+	}
+	return hw.highest
+}
 
 // raise makes the member refuse new fencing tokens up to mark, for every lock.
 func (hw *highWater) raise(mark uint64) {
@@ -91,9 +137,8 @@ func (mb *member) handleCommit(s *session, m *Message) {
 	reply := Message{Type: MsgCommitted, Lock: m.Lock, ID: m.ID, Token: m.Token}
 	mb.highWater.reserveProposed(m.Token)
 	if mb.highWater.mayAccept(m.Token) {
-		reply.Accepted = mb.highWater.accept(m.Lock, acceptedToken{token: m.Token, from: m.From, id: m.ID},
-			mb.cfg.Limits.HighWaterMarks)
-		reply.HighWater = mb.highWater.of(m.Lock)
+		reply.Accepted = mb.accept(m.Lock, acceptedToken{token: m.Token, from: m.From, id: m.ID})
+		reply.HighWater = mb.markOf(m.Lock)
 	}
 	mb.reply(s, &reply)
 }
@@ -102,28 +147,17 @@ func (mb *member) handleCommit(s *session, m *Message) {
 // token is accepted if it is above all earlier tokens of the lock, or if the same request repeats
 // its proposal. A repetition is refused if the base mark has reached the token in the meantime,
 // because the mark of a new configuration may cover a higher token (R42).
-func (hw *highWater) accept(lock string, want acceptedToken, limit int) bool {
-	if want.token <= hw.of(lock) {
-		return hw.byLock[lock] == want && want.token > hw.base
+func (mb *member) accept(lock string, want acceptedToken) bool {
+	hw := &mb.highWater
+	if want.token <= mb.markOf(lock) {
+		return mb.latestToken(lock) == want && want.token > hw.base
 	}
-	if _, listed := hw.byLock[lock]; !listed {
-		if len(hw.byLock) >= limit { // R32
-			hw.dropOldest()
-		}
-		hw.order = append(hw.order, lock)
+	if l := mb.locks[lock]; l != nil {
+		l.accepted = want
 	}
-	hw.byLock[lock] = want
+	hw.recent[lock] = want
 	hw.highest = max(hw.highest, want.token)
 	return true
-}
-
-// dropOldest evicts the lock that entered the token table first. It raises the lower bound for all
-// locks to that lock's token, so that the token cannot be accepted again.
-func (hw *highWater) dropOldest() {
-	lock := hw.order[0]
-	hw.order = hw.order[1:]
-	hw.base = max(hw.base, hw.byLock[lock].token)
-	delete(hw.byLock, lock)
 }
 
 // acceptEarly accepts the early proposal of a request that is being granted (R66). It returns the
@@ -140,7 +174,7 @@ func (mb *member) acceptEarly(q *queuedRequest) uint64 {
 		return 0
 	}
 	proposal := acceptedToken{token: q.early, from: q.session.key.name, id: q.requestID(), early: true}
-	if !mb.highWater.accept(q.lock.name, proposal, mb.cfg.Limits.HighWaterMarks) {
+	if !mb.accept(q.lock.name, proposal) {
 		return 0
 	}
 	mb.highWater.reserve(q.early)

@@ -62,7 +62,7 @@ func (n *Node) initRoles() {
 		},
 		locks:      make(map[string]*lockState),
 		lockNames:  make(nameIndex),
-		highWater:  highWater{shared: sh, byLock: make(map[string]acceptedToken), ceiling: n.disk.written.Ceiling},
+		highWater:  highWater{shared: sh, recent: make(map[string]acceptedToken), ceiling: n.disk.written.Ceiling},
 		watchTable: watchTable{shared: sh, member: &n.member, watched: make(map[string]*watchedLock)},
 		holderLog:  holderLog{shared: sh, member: &n.member},
 	}

@@ -74,7 +74,7 @@ func TestR66_MemberAcceptsOnlyWithANewGrant(t *testing.T) {
 		t.Error("a Commit passes for a repetition of the early proposal")
 	}
 	s.proposeEarly("z", 1, 104)
-	if got := s.n.highWater.of(lockL); got != 102 {
+	if got := s.n.markOf(lockL); got != 102 {
 		t.Errorf("the mark is %d while the request of z waits, want 102", got)
 	}
 	if m := s.one(s.release("y", 1), "z", MsgGrant); m.Token != 104 {

@@ -189,7 +189,7 @@ func (h valueHost) Send(to string, m *value.Message) {
 	}
 }
 
-func (h valueHost) HighWater(lock string) uint64 { return h.n.highWater.of(lock) }
+func (h valueHost) HighWater(lock string) uint64 { return h.n.markOf(lock) }
 
 func (h valueHost) HighestToken() uint64 {
 	highest := h.n.highWater.highest
@@ -216,7 +216,7 @@ func (h valueHost) Covers(ballot uint64) bool {
 func (h valueHost) Promise(lock string, ballot uint64, from string, round uint64) bool {
 	// No request has an ID without an incarnation, so a ballot never passes for a repeated Commit.
 	proposal := acceptedToken{token: ballot, from: from, id: RequestID{Counter: round}}
-	return h.n.highWater.accept(lock, proposal, h.n.cfg.Limits.HighWaterMarks)
+	return h.n.accept(lock, proposal)
 }
 
 func (h valueHost) NextBallot(call, mark uint64) uint64 {

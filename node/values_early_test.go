@@ -260,7 +260,7 @@ func waiterHasGrantOfC(t *testing.T) holder {
 	c.run(oneT / 16)
 	c.lockWith("y", lockL, CallOptions{Token: true})
 	c.run(oneT / 16)
-	if c.nodes["c"].highWater.of(lockL) <= c.nodes["a"].highWater.of(lockL) {
+	if c.nodes["c"].markOf(lockL) <= c.nodes["a"].markOf(lockL) {
 		t.Fatal("c has not accepted the proposal of y")
 	}
 	c.reset()

@@ -106,6 +106,8 @@ func findings() []finding {
 		{"VoteGapIgnoresDrift", "drift", 5},
 		{"GrantIgnoresDrift", "restarts", 5},
 		{"GrantsEvicted", "limits", 10},
+		{"EvictedMarkForgotten", "turnover", 10},
+		{"RequestResetsMark", "turnover", 10},
 		{"WallClock", "tokens", 20},
 		{"NoWriteBack", "values", 500},
 		{"StoredBelowMark", "values", 100},

@@ -43,6 +43,7 @@ func Profiles() map[string]func(*Options) {
 		"slow":        SlowLinksProfile,
 		"mixed":       MixedProfile,
 		"founding":    FoundingProfile,
+		"turnover":    TurnoverProfile,
 	}
 }
 
@@ -583,9 +584,6 @@ func ValuesProfile(o *Options) {
 	if o.Values.ClockError < 10*ttl { // Drift during a long pause must not exceed the error.
 		o.Drift = min(o.Drift, 10_000)
 	}
-	if o.Locks > o.Limits.HighWaterMarks+1 { // More writers would evict each other's ballots forever.
-		o.Limits.HighWaterMarks = 0
-	}
 	if o.Change.Orderly || o.Restart.Orderly {
 		return
 	}
@@ -600,8 +598,7 @@ func ValuesProfile(o *Options) {
 	case 2: // The check against the specification would be slow with so many locks.
 		o.Locks = 70
 		o.NoSpec = true
-		o.Limits.Values = 0
-		o.Limits.HighWaterMarks = 0
+		o.Limits.Values *= 50 // A full store still has several pages.
 		o.Values.Large = true
 		o.Values.Use = 1
 		o.Values.Job = 0

@@ -19,6 +19,20 @@ func SlowLinksProfile(o *Options) {
 	o.Half = KeepSlow
 }
 
+// TurnoverProfile uses tokens and values under more names than the members' tables have room for,
+// so that the members keep evicting high-water marks (R32).
+func TurnoverProfile(o *Options) {
+	r := rand.New(rand.NewPCG(o.Seed, 32))
+	ValuesProfile(o)
+	o.Profile = "turnover"
+	o.Faulty = min(o.Faulty, 12*o.TTL)
+	o.Locks = max(o.Locks, pick(r, 4, 8))
+	o.Limits.HighWaterMarks = pick(r, 1, 1, 3)
+	o.Calls.Slots = max(o.Calls.Slots, 2)
+	o.Calls.Think = min(o.Calls.Think, o.TTL/4)
+	o.Calls.Token = max(o.Calls.Token, 0.5)
+}
+
 // MixedProfile combines the features that each have a profile of their own. It adds some of these
 // to another profile: readers and semaphores, handoffs, clean restarts, cached locks, resting
 // clients, very late messages, slow links, and calls with their own TTLs.

@@ -40,7 +40,7 @@ func TestFresh(t *testing.T) {
 				o := FromSeed(first + i)
 				Profiles()[*profileFlag](&o)
 				if *profileFlag == "" {
-					Profiles()[[...]string{"", "", "membership", "clean", "cached", "limits", "values", "kinds", "slow", "mixed"}[o.Seed%10]](&o)
+					Profiles()[[...]string{"", "", "membership", "clean", "cached", "limits", "values", "kinds", "slow", "mixed", "turnover"}[o.Seed%11]](&o)
 				}
 				results[i] = run(t, o)
 			}
