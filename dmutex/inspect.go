@@ -90,7 +90,8 @@ func (n *Node) inspectClusterOnce(ctx context.Context, lock string) (status.Clus
 	}
 	unconfirmed := core.Outdated && c.NoQuorum // The inspection ended before the members were overdue.
 	c.Available = core.HasQuorum && !unconfirmed && c.Refusal == "" && n.suffice(c.Members)
-	c.WhyNotStop = reports.WhyNotStop(n.clocks())
+	clocks, _ := n.clocks() // The verdict checks the clocks that would remain.
+	c.WhyNotStop = reports.WhyNotStop(clocks)
 	c.OKToStop = c.WhyNotStop == ""
 	c.Assess()
 	return c, n.addAvailability(reports, "", c.Locks)
@@ -140,13 +141,6 @@ func (n *Node) suffice(members []status.Member) (enough bool) {
 	}
 	n.step(func(l *loop) { enough = l.core.Availability("", up).Available })
 	return enough
-}
-
-// clocks returns the range in which the wall clock of a healthy member lies.
-func (n *Node) clocks() inspect.Clocks {
-	clocks := inspect.Clocks{Slack: jobClockSlack}
-	n.step(func(l *loop) { clocks.Members, _ = l.core.Values().Time(l.now) }) // The time is zero after a failure.
-	return clocks
 }
 
 // tree returns the quorum tree of a lock in preorder.

@@ -63,8 +63,9 @@ type Schedule struct {
 //
 // If ran is false, the other errors are those of [Mutex.Lock] and [Lease.Update]. In particular,
 // the error is [ErrNoStorage] unless the members have a [Config].StateDir. It is
-// [ErrClocksDisagree] if this machine's clock is wrong by more than a period or a day, and
-// [ErrInvalid] for an invalid schedule, a reader or a semaphore. If ran is true, the error is that
+// [ErrClocksDisagree] if this machine's clock is wrong by more than 10 minutes plus one period (at
+// most a day), and [ErrInvalid] for an invalid schedule, a reader or a semaphore. If ran is true,
+// the error is that
 // of Do, or [ErrNotRecorded] if f returned nil but its success was not recorded. A run whose
 // context has ended counts as failed, because f may have stopped early.
 func (m *Mutex) DoOnce(ctx context.Context, s Schedule, f func(context.Context, *Lease) error) (ran bool, err error) {
@@ -237,7 +238,7 @@ func (l *localLease) beginJob(ctx context.Context, request wire.BeginRequest) (w
 	// harmless.
 	err = l.modify(ctx, value.SpaceJob, func(old Value) (next *Value, err error) {
 		var failure value.Failure
-		job.members, failure = l.node.membersTime()
+		job.members, failure = l.node.clocks()
 		if failure != 0 { // O8
 			return nil, l.node.valueError(l.name, &value.Result{Failure: failure})
 		}
@@ -290,8 +291,8 @@ func (l *localLease) storeResult(run *storedRun, result wire.FinishRequest) {
 		return
 	}
 	run.Detail = printable(result.Detail, maxDetailBytes)
-	if now, failure := l.node.membersTime(); failure == 0 {
-		run.Failed = now.UnixMilli()
+	if clocks, failure := l.node.clocks(); failure == 0 {
+		run.Failed = clocks.Earliest.UnixMilli()
 	}
 }
 

@@ -8,13 +8,14 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/period"
+	"github.com/treequorum/dmutex/dmutex/x/wallclock"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // These rules decide whether a caller runs a job. The times are readings of each caller's own wall
 // clock. A scheduler fires by that clock, so all hosts ask at the same reading, however much their
-// clocks differ. A clock is wrong if it differs from the members' time by more than a minute and
-// the span of the period.
+// clocks differ. A clock is wrong if it differs from the members' clocks by more than the span of
+// the period plus the tolerance of package wallclock.
 //
 //   - O1. A run belongs to the period in which it was requested, before it waited for the lock.
 //     Each caller applies its own period and time zone to all runs.
@@ -24,15 +25,13 @@ import (
 //     limit keeps a lower one of its period, so that an omitted flag cannot repeat a job.
 //     If an attempt is left, it follows a failure only after a delay; see jobdelay.go.
 //   - O5. An attempt is recorded before the job starts, and its result before the lock is released.
-//   - O6. Runs that only a wrong clock can have recorded are ignored, unless the period is "ever".
-//     They are deleted if that clock is wrong for all periods with which the job has run.
+//   - O6. A run is ignored if O7 can have admitted it only while a majority of the clocks was wrong,
+//     unless the period is "ever". It is deleted if that holds for all periods of the job. A caller
+//     warns if it skips the job because of any other run in its future.
 //   - O7. A caller whose clock is wrong never runs the job. If its clock is behind and the job is
 //     not due, it only warns.
 //   - O8. A caller fails if it cannot read the record, or if the members' clocks disagree. It also
 //     fails if it has waited for so long that a record may have expired in the meantime.
-
-// jobClockSlack is how much more than the span of a job's period a wall clock may differ (O6, O7).
-const jobClockSlack = time.Minute
 
 // jobDecision has the inputs of the decision whether one caller runs a job.
 type jobDecision struct {
@@ -45,7 +44,7 @@ type jobDecision struct {
 	// These fields are set once the caller holds the lock.
 	lease   string
 	host    string
-	members time.Time
+	members wallclock.Members
 }
 
 // newJobDecision validates a request.
@@ -81,7 +80,7 @@ func (d *jobDecision) decide(stored Value) (wire.BeginResponse, *Value, error) {
 	case skips:
 		return wire.BeginResponse{
 			Last:    last.status(),
-			Warning: cmp.Or(behind, warning),
+			Warning: cmp.Or(behind, warning, d.checkFuture(last)),
 		}, keepLife(stored, d.lengthen(&record)), nil
 	case d.attemptsMade(&record) >= d.attemptsAllowed(&record): // O4
 		latest := d.runsInPeriod(&record)[0]
@@ -113,7 +112,7 @@ func (d *jobDecision) reasonToSkip(record *jobRecord) (storedRun, bool) {
 		later := !d.end.IsZero() && !run.asked().Before(d.end)
 		covers := !run.asked().Before(d.start) || run.began().After(d.request.Asked)
 		succeeded := covers && run.State == status.JobSucceeded
-		if d.isInFuture(run, d.clockLimit()) { // O6
+		if d.isInFuture(run, d.period.Span()) { // O6
 			continue
 		}
 		if later || succeeded { // O2, O3
@@ -127,7 +126,7 @@ func (d *jobDecision) reasonToSkip(record *jobRecord) (storedRun, bool) {
 // earlier periods can lie between them, because the callers' clocks and periods may differ.
 func (d *jobDecision) runsInPeriod(record *jobRecord) []storedRun {
 	return slices.DeleteFunc(slices.Clone(record.Runs), func(run storedRun) bool {
-		return run.asked().Before(d.start) || d.isInFuture(run, d.clockLimit())
+		return run.asked().Before(d.start) || d.isInFuture(run, d.period.Span())
 	})
 }
 
@@ -189,7 +188,7 @@ func (d *jobDecision) inOwnPeriod(record *jobRecord) *Value {
 	record.Next = d.end.UnixMilli()
 	record.Overdue = overdue.UnixMilli()
 	// The caller's clock may be behind, so the record also outlasts the next period of the members.
-	expires := slices.MaxFunc([]time.Time{overdue, d.endOfNextPeriod(d.members)}, time.Time.Compare)
+	expires := slices.MaxFunc([]time.Time{overdue, d.endOfNextPeriod(d.members.Latest)}, time.Time.Compare)
 	return &Value{Data: record.encode(), Expires: expires.Add(wire.MaxJobWait)}
 }
 
@@ -200,12 +199,9 @@ func (d *jobDecision) endOfNextPeriod(t time.Time) time.Time {
 	return end
 }
 
-// clockLimit returns how much a wall clock may differ from the members' time.
-func (d *jobDecision) clockLimit() time.Duration { return d.period.Span() + jobClockSlack }
-
-// isInFuture reports whether a run is further ahead of the members' time than limit (O6).
-func (d *jobDecision) isInFuture(run storedRun, limit time.Duration) bool {
-	horizon := d.members.Add(limit)
+// isInFuture reports whether a run is too far ahead for a period with the given span (O6).
+func (d *jobDecision) isInFuture(run storedRun, span time.Duration) bool {
+	horizon := d.members.Horizon().Add(span)
 	future := run.asked().After(horizon) || run.began().After(horizon)
 	return future && !d.end.IsZero()
 }
@@ -213,16 +209,26 @@ func (d *jobDecision) isInFuture(run storedRun, limit time.Duration) bool {
 // dropFutureRuns removes the runs of wrong clocks from the record, except those that callers with a
 // longer period accept. It returns a warning if this caller ignores any run (O6).
 func (d *jobDecision) dropFutureRuns(record *jobRecord) (warning string) {
-	limit := max(d.clockLimit(), time.Duration(record.Span)*time.Second+jobClockSlack)
+	longest := max(d.period.Span(), time.Duration(record.Span)*time.Second)
 	record.Runs = slices.DeleteFunc(record.Runs, func(run storedRun) bool {
-		if d.isInFuture(run, d.clockLimit()) {
+		if d.isInFuture(run, d.period.Span()) {
 			warning = fmt.Sprintf(
 				"ignoring a run of the job, because its time %s lies in the future: check the clock of %s",
 				run.began().UTC().Format(time.RFC3339), run.Host)
 		}
-		return d.isInFuture(run, limit)
+		return d.isInFuture(run, longest)
 	})
 	return warning
+}
+
+// checkFuture returns a warning if a run has begun well after the caller's present time (O6).
+func (d *jobDecision) checkFuture(run storedRun) (warning string) {
+	ahead := max(run.asked().Sub(d.request.Now), run.began().Sub(d.request.Now))
+	if ahead <= d.members.Warning() || d.end.IsZero() {
+		return ""
+	}
+	return fmt.Sprintf("skipping the job, because its run on %s lies %v in the future: "+
+		"synchronize the clocks of all hosts", run.Host, ahead.Round(time.Second))
 }
 
 // checkZone returns a warning if the caller of the latest run had other periods than this caller,
@@ -246,19 +252,21 @@ func (d *jobDecision) checkZone(record *jobRecord) (warning string) {
 func (d *jobDecision) checkClock(skips bool) (warning string, _ error) {
 	const refusal = "%w: the clock of this host is %v %s the members, so job %q does not run here: correct the clock"
 	now := d.request.Now
-	ahead := max(now.Sub(d.members), d.request.Asked.Sub(d.members)) // The clock may have been set back since.
+	limit := d.period.Span() + d.members.Tolerance()
+	ahead := max(d.members.Offset(now), d.members.Offset(d.request.Asked)) // The clock may have been set back since.
+	behind := d.members.Earliest.Sub(now)
 	switch {
 	case now.Sub(d.request.Asked) > wire.MaxJobWait: // The wait is limited, so the clock has jumped.
 		return "", fmt.Errorf("%w: by the clock of this host, job %q was requested more than 7 days ago, "+
 			"so it is unknown whether it has run since: check the clock, and start the job again", ErrClocksDisagree,
 			d.name)
-	case ahead > d.clockLimit():
+	case ahead > limit:
 		return "", fmt.Errorf(refusal, ErrClocksDisagree, ahead.Round(time.Second), "ahead of", d.name)
-	case d.members.Sub(now) <= d.clockLimit():
+	case behind <= limit:
 		return "", nil
 	case !skips:
-		return "", fmt.Errorf(refusal, ErrClocksDisagree, d.members.Sub(now).Round(time.Second), "behind", d.name)
+		return "", fmt.Errorf(refusal, ErrClocksDisagree, behind.Round(time.Second), "behind", d.name)
 	}
 	return fmt.Sprintf("skipping the job, but the clock of this host is %v behind the members, "+
-		"so the job may be due: correct the clock", d.members.Sub(now).Round(time.Second)), nil
+		"so the job may be due: correct the clock", behind.Round(time.Second)), nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/period"
+	"github.com/treequorum/dmutex/dmutex/x/wallclock"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
@@ -98,27 +99,37 @@ func TestJobRules(t *testing.T) {
 			{period: "0 3 * * 1-5", asked: "8 02:59:50", want: succeeded},
 		},
 		"the limit for a clock follows the shortest gap": {
-			{period: "0 10,14,18 * * *", asked: "4 22:01:01", members: "4 18:00", want: "ahead of"},
-			{period: "0 10,14,18 * * *", asked: "4 22:01", members: "4 18:00", want: succeeded},
+			{period: "0 10,14,18 * * *", asked: "4 22:10:01", members: "4 18:00", want: "ahead of"},
+			{period: "0 10,14,18 * * *", asked: "4 22:10", members: "4 18:00", want: succeeded},
 		},
-		"a clock may be ahead by a day and a minute": {
-			{asked: "5 03:01:01", members: "4 03:00", want: "ahead of"},
-			{asked: "5 03:01:01", now: "4 03:00", want: "ahead of"},
-			{period: "monthly", asked: "5 03:01:01", members: "4 03:00", want: "ahead of"},
-			{period: "hourly", asked: "4 04:01:01", members: "4 03:00", want: "ahead of"},
-			{asked: "5 03:01", members: "4 03:00", want: succeeded},
+		"a clock may be ahead by a day and 10 minutes": {
+			{asked: "5 03:10:01", members: "4 03:00", want: "ahead of"},
+			{asked: "5 03:10:01", now: "4 03:00", want: "ahead of"},
+			{period: "monthly", asked: "5 03:10:01", members: "4 03:00", want: "ahead of"},
+			{period: "hourly", asked: "4 04:10:01", members: "4 03:00", want: "ahead of"},
+			{asked: "5 03:10", members: "4 03:00", want: succeeded},
 		},
-		"a clock may be behind by a day and a minute": {
-			{asked: "4 03:00", members: "5 03:01:01", want: "behind"},
-			{asked: "4 03:00", members: "5 03:01", want: succeeded},
-			{asked: "4 03:00", members: "5 03:01:01", want: skips, warning: "may be due"},
+		"a clock may be behind by a day and 10 minutes": {
+			{asked: "4 03:00", members: "5 03:10:01", want: "behind"},
+			{asked: "4 03:00", members: "5 03:10", want: succeeded},
+			{asked: "4 03:00", members: "5 03:10:01", want: skips, warning: "may be due"},
 		},
 		"a run in the future is ignored": {
 			{asked: "20 03:00", want: succeeded},
-			{asked: "19 02:59", want: skips},
+			{asked: "19 02:30", want: skips, warning: "24h30m0s in the future"},
 			{period: "ever", asked: "4 03:00", want: skips},
-			{asked: "19 02:58", want: succeeded, warning: "check the clock of h"},
-			{asked: "19 02:58", want: skips},
+			{asked: "19 02:29", want: succeeded, warning: "check the clock of h"},
+			{asked: "19 02:29", want: skips},
+		},
+		"a skip warns of a run that is over a minute ahead": {
+			{period: "10s", asked: "4 03:05", members: "4 03:00", want: succeeded},
+			{period: "10s", asked: "4 03:03:59", want: skips, warning: "its run on h lies 1m1s in the future"},
+			{period: "10s", asked: "4 03:04", want: skips},
+		},
+		"a run that was admitted counts after the members' time has fallen": {
+			{period: "10s", asked: "4 03:25", members: "4 03:15", want: succeeded},
+			{period: "10s", asked: "4 02:55", want: skips, warning: "30m0s in the future"},
+			{period: "10s", asked: "4 03:25", want: skips},
 		},
 		"a wait has a limit": {{asked: "4 03:00", now: "11 03:00:01", want: "7 days"}, {asked: "4 03:00", now: "11 03:00", want: succeeded}},
 	} {
@@ -127,7 +138,7 @@ func TestJobRules(t *testing.T) {
 			for i, c := range calls {
 				now := cmp.Or(c.now, c.asked)
 				d, _ := newJobDecision("job", wire.BeginRequest{Period: cmp.Or(c.period, "daily"), Asked: march(t, c.asked), Now: march(t, now)})
-				d.lease, d.host, d.members = fmt.Sprint(i), "h", march(t, cmp.Or(c.members, now))
+				d.lease, d.host, d.members = fmt.Sprint(i), "h", wallclock.At(march(t, cmp.Or(c.members, now)))
 				response, next, err := d.decide(stored)
 				runs := c.want == succeeded || c.want == failed || c.want == dies
 				fails := !runs && c.want != skips
@@ -152,7 +163,7 @@ func TestShorterPeriodDoesNotShortenTheLifeOfARecord(t *testing.T) {
 		for i, text := range []string{long, "hourly", "1m", "daily"} {
 			now := march(t, "4 03:00").Add(time.Duration(i) * 24 * time.Hour)
 			d, _ := newJobDecision("job", wire.BeginRequest{Period: text, Attempts: 9, Asked: now, Now: now})
-			d.lease, d.members = text, now
+			d.lease, d.members = text, wallclock.At(now)
 			_, next, err := d.decide(stored)
 			if err != nil {
 				t.Fatal(err)
@@ -186,7 +197,7 @@ func TestRetryDelayHasALimit(t *testing.T) {
 			run := newStoredRun("h", attempt, now, now)
 			run.State, run.Failed = status.JobFailed, now.UnixMilli()
 			d, _ := newJobDecision("job", wire.BeginRequest{Period: text, Attempts: math.MaxInt, RetryDelayMS: &first, Asked: now, Now: now})
-			d.lease, d.host, d.members = "second", "h", now
+			d.lease, d.host, d.members = "second", "h", wallclock.At(now)
 			response, next, err := d.decide(Value{Data: (&jobRecord{Lease: "first", Runs: []storedRun{run}}).encode()})
 			if response.Run || time.Duration(response.Delay) != limit || next != nil || err != nil {
 				t.Errorf("%s with %d ms after attempt %d: got %+v and %v, want the delay %v", text, first, attempt, response, err, limit)
@@ -248,7 +259,7 @@ func followTicks(t *testing.T, text string, ticks []time.Time) {
 				t.Fatalf("%s: at %v, the job is overdue or its record has expired", text, now)
 			}
 			d, _ := newJobDecision("job", wire.BeginRequest{Period: text, Asked: now.UTC(), Now: now.UTC()})
-			d.lease, d.members = fmt.Sprint(i, caller), now
+			d.lease, d.members = fmt.Sprint(i, caller), wallclock.At(now)
 			response, next, err := d.decide(stored)
 			if response.Run != (caller == 0) || response.Warning != "" || err != nil {
 				t.Fatalf("%s: caller %d of the tick %v got %+v and %v", text, caller, tick, response, err)

@@ -38,7 +38,7 @@ func (d *jobDecision) deferral(record *jobRecord) (_ wire.BeginResponse, defers 
 	if deferrals == 0 && latest.Failed != 0 {
 		delay, headStart := d.retryDelay(record)
 		delay += headStart * time.Duration(rank) / time.Duration(highest)
-		elapsed := d.members.Sub(time.UnixMilli(latest.Failed)).Abs() // The clocks may have been set back.
+		elapsed := d.members.Earliest.Sub(time.UnixMilli(latest.Failed)).Abs() // The clocks may have been set back.
 		remaining = max(0, delay-elapsed).Round(time.Millisecond)
 	}
 	return wire.BeginResponse{

@@ -105,7 +105,9 @@ func TestOKToStopChecksTheClocksThatRemain(t *testing.T) {
 	}{
 		{map[string]time.Duration{"a": 24 * time.Hour}, ""},
 		{map[string]time.Duration{"c": 24 * time.Hour}, "c has a wrong clock"},
-		{map[string]time.Duration{"c": -2 * jobClockSlack}, "c has a wrong clock"},
+		{map[string]time.Duration{"c": -11 * time.Minute}, "c has a wrong clock"},
+		{map[string]time.Duration{"b": -290 * time.Second, "c": 290 * time.Second}, ""},
+		{map[string]time.Duration{"b": -4 * time.Minute, "c": 7 * time.Minute}, "the clocks of the members disagree"},
 		{map[string]time.Duration{"b": -24 * time.Hour, "c": 24 * time.Hour}, "b has a wrong clock; c has a wrong clock"},
 	} {
 		atSite(t, "wait", func(_ *testing.T, s *site) {

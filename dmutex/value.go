@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/wallclock"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/value"
 )
@@ -109,18 +110,27 @@ func wallTime(nanoseconds int64) time.Time {
 // pass to Update. A resting client continues from the clocks that the members last reported; see
 // [Node.Status].
 func (n *Node) Now() time.Time {
-	now, _ := n.membersTime()
-	return now
+	clocks, failure := n.clocks()
+	if failure != 0 {
+		return n.cfg.inputs().Wall()
+	}
+	return clocks.Earliest
 }
 
-// membersTime implements [Node.Now], and also reports why the members' time is unknown, if it is.
-func (n *Node) membersTime() (now time.Time, failure value.Failure) {
-	var nanoseconds int64
-	n.step(func(l *loop) { nanoseconds, failure = l.core.Values().Time(l.now) })
-	if failure != 0 {
-		return n.cfg.inputs().Wall(), failure
-	}
-	return time.Unix(0, nanoseconds), 0
+// clocks returns the wall clocks of the members, and the reason if jobs cannot rely on them.
+func (n *Node) clocks() (clocks wallclock.Members, failure value.Failure) {
+	failure = value.NoQuorum // The node may have stopped.
+	n.step(func(l *loop) { clocks, failure = l.clocks() })
+	return clocks, failure
+}
+
+func (l *loop) clocks() (wallclock.Members, value.Failure) {
+	c, failure := l.core.Values().Time(l.now)
+	return wallclock.Members{
+		Earliest: time.Unix(0, c.Reached),
+		Latest:   time.Unix(0, c.Bound),
+		MaxError: time.Duration(c.MaxError),
+	}, failure
 }
 
 // checkValue returns an error unless a lease of this kind may use the lock's value in the space.

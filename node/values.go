@@ -64,11 +64,11 @@ func (v Values) Scan(now Instant, q value.Query) (round uint64) {
 	return v.n.valueMachine.Scan(q)
 }
 
-// Time returns the time by which values expire, in nanoseconds since the Unix epoch. It is the time
-// that the wall clocks of a majority of the voters have reached. The failure is NoQuorum if fewer
+// Time returns the wall clocks of the voters, in nanoseconds since the Unix epoch. Values expire by
+// the time that a majority of those clocks has reached. The failure is NoQuorum if fewer
 // than a majority have reported their clocks within a lease TTL. It is ClocksDisagree if those
 // clocks are too far apart. A resting client uses the clocks that it knew before its rest (R71).
-func (v Values) Time(now Instant) (int64, value.Failure) {
+func (v Values) Time(now Instant) (value.Clocks, value.Failure) {
 	v.n.settle(now)
 	return v.n.valueMachine.Time()
 }
@@ -133,7 +133,7 @@ func (sh *shared) wallClocks() (reached, bound int64, ok bool) {
 	}
 	majority := sh.latest().majority()
 	if len(clocks) < majority {
-		return 0, 0, false
+		return 0, value.Never, false // Any time is possible.
 	}
 	slices.Sort(clocks)
 	return clocks[len(clocks)-majority], clocks[majority-1], true

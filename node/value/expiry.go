@@ -11,18 +11,21 @@ package value
 // clockSpread returns by how much two correct wall clocks can differ, which is 2G.
 func (m *Machine) clockSpread() int64 { return 2 * m.cfg.ClockError }
 
-// Time returns the time from which to count the lifetime of a value (V6). The failure is NoQuorum
-// if too few wall clocks are known, and ClocksDisagree if no majority of them can be correct. In
-// that case, the time that a majority has reached may be that of a single wrong clock.
-func (m *Machine) Time() (int64, Failure) {
-	switch reached, bound, ok := m.host.WallClocks(); {
+// Clocks holds the results of Host.WallClocks and the bound G, in nanoseconds.
+type Clocks struct{ Reached, Bound, MaxError int64 }
+
+// Time returns the wall clocks. The lifetime of a value counts from Reached (V6). The failure is
+// NoQuorum if too few clocks are known, and ClocksDisagree if no majority of them can be correct.
+// In that case, Reached may be the time of a single wrong clock.
+func (m *Machine) Time() (_ Clocks, failure Failure) {
+	reached, bound, ok := m.host.WallClocks()
+	switch {
 	case !ok:
-		return 0, NoQuorum
+		failure = NoQuorum
 	case bound-reached > m.clockSpread():
-		return 0, ClocksDisagree
-	default:
-		return reached, 0
+		failure = ClocksDisagree
 	}
+	return Clocks{reached, bound, m.cfg.ClockError}, failure
 }
 
 // clockFailure returns why the wall clocks have not decided an operation in time (V6).

@@ -13,7 +13,7 @@ type Host interface {
 	Now() int64
 	// WallClocks returns the latest time that the wall clocks of a majority of the voters have
 	// reached, and the earliest time that those of a majority have not passed. It returns false if
-	// fewer than a majority have reported their clocks recently.
+	// fewer than a majority have reported their clocks recently. The times are then zero and Never.
 	WallClocks() (reached, bound int64, ok bool)
 	// Configurations returns the configurations in use in a new slice, the latest one first. There
 	// is at least one.

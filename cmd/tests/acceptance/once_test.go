@@ -135,9 +135,9 @@ func TestOnceEveryMinute(t *testing.T) {
 		"a job of 40 s":       {ttl: ttl, work: minute * 2 / 3},
 		"a lease TTL of 40 s": {ttl: minute * 2 / 3, work: minute / 60},
 		"a clock 30 s ahead":  {ttl: ttl, offset: minute / 2, shift: -minute / 2},
-		// This error is not scaled, because the minute that dmutex tolerates is not scaled either.
-		"a clock 90 s behind":  {ttl: ttl, offset: -90*time.Second - minute/2, shift: minute / 2},
-		"a clock a year ahead": {ttl: ttl, offset: 365 * day, status: 69},
+		// This error is not scaled, because the 10 minutes that dmutex tolerates are not scaled either.
+		"a clock 11 min behind": {ttl: ttl, offset: -11*time.Minute - minute/2, shift: minute / 2},
+		"a clock a year ahead":  {ttl: ttl, offset: 365 * day, status: 69},
 	} {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {

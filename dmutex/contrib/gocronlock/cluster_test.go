@@ -237,6 +237,25 @@ func TestRunLongerThanPeriod(t *testing.T) {
 	})
 }
 
+// A leader whose clock is fast within the bound has run ticks that its successor has yet to reach.
+func TestSuccessorOfAFastLeaderRepeatsNoTick(t *testing.T) {
+	const skew = 290 * time.Second
+	simulate(t, "Elector", skew, shortJob, func(h *hosts) {
+		time.Sleep(3 * interval)
+		h.powerOff("n01")
+		time.Sleep(2*skew + 10*interval)
+		executions, _ := h.history()
+		for i := 1; i < len(executions); i++ {
+			if executions[i].tick <= executions[i-1].tick {
+				h.t.Fatalf("the run %v follows %v", executions[i], executions[i-1])
+			}
+		}
+		if h.last().node == "n01" {
+			h.t.Error("the successor has run no tick")
+		}
+	})
+}
+
 // A clock that is a year ahead must not stop the job for a year.
 func TestLeaderFromTheFuture(t *testing.T) {
 	const year = 365 * 24 * time.Hour
@@ -249,7 +268,7 @@ func TestLeaderFromTheFuture(t *testing.T) {
 		time.Sleep(2 * interval)
 		h.start("n02")
 		h.powerOff("n01")
-		time.Sleep(maxClockLead + 3*interval)
+		time.Sleep(time.Minute + 3*interval)
 		if last := h.last(); last.node != "n02" {
 			h.t.Errorf("the last run is %v", last)
 		}

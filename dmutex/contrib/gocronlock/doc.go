@@ -33,8 +33,8 @@
 //
 // For an Elector, all schedulers must fire at the same readings of their own clocks. A
 // gocron.CronJob does that if the schedulers use the same time zone. A gocron.DurationJob does that
-// only with a common start time, which gocron.WithStartAt sets. The clocks may differ from the
-// members' time by up to a minute. If they differ by more than a job's period, no tick runs twice,
+// only with a common start time, which gocron.WithStartAt sets. The clocks must be right within
+// 5 minutes, like those of members. If they differ by more than a job's period, no tick runs twice,
 // but a scheduler that starts with the fastest clock skips the ticks between the other clocks and
 // its own.
 //

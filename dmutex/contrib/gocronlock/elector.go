@@ -11,12 +11,10 @@ import (
 	"github.com/go-co-op/gocron/v2"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/wallclock"
 )
 
 const (
-	// maxClockLead is how far the clock of a leader may be ahead of the members' time. A leader
-	// whose clock is further ahead must not stop its successors for that long.
-	maxClockLead = time.Minute
 	// campaignPause is the time between a failure and the next candidacy.
 	campaignPause = time.Second
 	// minTTL is the shortest TTL that an Elector chooses. It suffices between continents.
@@ -195,19 +193,18 @@ func (e *Elector) lead(ctx context.Context, lease *dmutex.Lease) error {
 	return nil
 }
 
-// limitLead returns the last tick of the previous leader, or an earlier time if that leader's clock
-// was too far ahead of the members' time.
+// limitLead returns the last tick of the previous leader, and warns if it lies in the future. If no
+// tolerated clock can have reached that tick, it must not stop the jobs, and the result is earlier.
 func (e *Elector) limitLead(ctx context.Context, last time.Time) (time.Time, error) {
-	if !last.After(e.now().Add(maxClockLead)) {
+	if own := wallclock.At(e.now()); own.Offset(last) <= own.Warning() {
 		return last, nil
 	}
-	cluster, err := e.locks.Inspect(ctx)
-	horizon := cluster.Time.Add(maxClockLead)
-	if err != nil || !last.After(horizon) {
-		return last, err
-	}
 	_ = e.cfg.report("ticks may be lost or repeated", e.cfg.Name,
-		fmt.Errorf("%w: the previous leader ran a tick at %s: correct its clock",
-			dmutex.ErrClocksDisagree, last.Format(time.RFC3339)))
-	return horizon, nil
+		fmt.Errorf("%w: the previous leader ran a tick at %s, which lies in the future: "+
+			"synchronize the clocks of all hosts", dmutex.ErrClocksDisagree, last.Format(time.RFC3339)))
+	cluster, err := e.locks.Inspect(ctx)
+	if members := wallclock.At(cluster.Time); last.After(members.Horizon()) {
+		last = members.Latest.Add(members.Warning())
+	}
+	return last, err
 }

@@ -6,16 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/wallclock"
 	"github.com/treequorum/dmutex/node"
 )
-
-// Clocks says which wall clocks are good enough for values and jobs.
-type Clocks struct {
-	// Members is the members' time in Unix nanoseconds, or zero if their clocks do not agree on one.
-	Members int64
-	// Slack is how far the clock of a member may be from that time.
-	Slack time.Duration
-}
 
 // WhyNotStop explains why locks and values might not stay available if the inspecting node stops.
 // It returns an empty string if they stay available at every other voter that is in contact, and if
@@ -23,7 +16,7 @@ type Clocks struct {
 //
 // The inspecting node's own view is not enough, because it may be the only link between the others.
 // Each of the other voters must therefore report that it can use a majority of healthy voters.
-func (all *Reports) WhyNotStop(clocks Clocks) string {
+func (all *Reports) WhyNotStop(clocks wallclock.Members) string {
 	s := &all.Status
 	switch {
 	case s.Membership.Version == 0:
@@ -41,7 +34,7 @@ func (all *Reports) WhyNotStop(clocks Clocks) string {
 	case len(healthy) < s.Majority:
 		return fmt.Sprintf("%d of %d voters would remain, and %d are needed: %s",
 			len(healthy), len(all.Members), s.Majority, summarize(problems))
-	case clocks.Members == 0:
+	case all.clockSpread(healthy) > clocks.Tolerance():
 		return "the clocks of the members disagree"
 	}
 	for i := range s.Peers {
@@ -50,6 +43,17 @@ func (all *Reports) WhyNotStop(clocks Clocks) string {
 		}
 	}
 	return all.whyClientNeeds(healthy)
+}
+
+// clockSpread returns the largest difference between the wall clocks of one or more voters.
+func (all *Reports) clockSpread(voters []string) time.Duration {
+	var walls []int64
+	for i := range all.Status.Peers {
+		if p := &all.Status.Peers[i]; slices.Contains(voters, p.Name) {
+			walls = append(walls, p.Wall)
+		}
+	}
+	return time.Duration(slices.Max(walls) - slices.Min(walls))
 }
 
 // summarize joins the first problems of the other voters. Without a problem, the cluster is too
@@ -88,7 +92,7 @@ func (all *Reports) change() string {
 
 // healthyOthers returns the other voters that can serve locks and values, and one phrase for each
 // of the rest.
-func (all *Reports) healthyOthers(clocks Clocks) (healthy, problems []string) {
+func (all *Reports) healthyOthers(clocks wallclock.Members) (healthy, problems []string) {
 	for i := range all.Status.Peers {
 		p := &all.Status.Peers[i]
 		switch problem := all.problemOf(p, clocks); {
@@ -103,7 +107,7 @@ func (all *Reports) healthyOthers(clocks Clocks) (healthy, problems []string) {
 }
 
 // problemOf returns why a voter might not serve locks or values, or an empty string.
-func (all *Reports) problemOf(p *node.PeerStatus, clocks Clocks) string {
+func (all *Reports) problemOf(p *node.PeerStatus, clocks wallclock.Members) string {
 	r := all.Of(p.Name)
 	switch {
 	case p.Mismatch:
@@ -124,7 +128,7 @@ func (all *Reports) problemOf(p *node.PeerStatus, clocks Clocks) string {
 		return "has not caught up yet"
 	case p.Wall == 0:
 		return "has not reported its clock"
-	case clocks.Members != 0 && time.Duration(p.Wall-clocks.Members).Abs() > clocks.Slack:
+	case clocks.Offset(time.Unix(0, p.Wall)).Abs() > clocks.Tolerance():
 		return "has a wrong clock"
 	}
 	return ""

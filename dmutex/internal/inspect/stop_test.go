@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/wallclock"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/membership"
 )
@@ -29,7 +30,7 @@ func TestWhyNotStop(t *testing.T) {
 			all.Add(&node.Report{Node: name, Configuration: 1, Usable: [2]uint64{0b111}})
 		}
 		change(&all.Status, &all.Of("c").Report)
-		if got := all.WhyNotStop(Clocks{Members: 1, Slack: time.Minute}); !strings.HasSuffix(got, want) || want == "" && got != "" {
+		if got := all.WhyNotStop(wallclock.At(time.Unix(0, 1))); !strings.HasSuffix(got, want) || want == "" && got != "" {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -158,7 +158,8 @@ func (s *values) newValue(p *process, lifetime node.Duration, now node.Instant) 
 		v.Data += strings.Repeat(" ", value.MaxData-len(v.Data))
 	}
 	if lifetime > 0 {
-		from, failure := p.core.Values().Time(now)
+		clocks, failure := p.core.Values().Time(now)
+		from := clocks.Reached
 		if failure == 0 {
 			s.registers.checkTime(p, from)
 		} else {

@@ -1,0 +1,89 @@
+package dmutex
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
+)
+
+// The clocks of a majority are always right within 5 minutes. When the member c dies and returns,
+// the members' time jumps. The hosts a and b ask for a job in each period of their own clocks.
+func TestNoPeriodRunsTwiceWhileTheClocksAreWithinTheBound(t *testing.T) {
+	const wrong = 290 * time.Second
+	all := []map[string]time.Duration{
+		{"b": -wrong},
+		{"b": wrong},
+		{"a": wrong, "b": -wrong, "c": wrong},
+		{"a": -wrong, "b": -3 * wrong, "c": wrong},
+		{"a": wrong, "b": 3 * wrong, "c": wrong},
+	}
+	for _, walls := range all[:testsize.Of(2, len(all))] {
+		t.Run(fmt.Sprint(walls), func(t *testing.T) {
+			atSiteWithTTL(t, 15*time.Second, "", func(_ *testing.T, s *site) {
+				s.walls = walls
+				ran := make(map[time.Time]string)
+				for _, steps := range []string{"found abc abc, wait", "kill c", "run c abc"} {
+					s.do(steps)
+					for range 40 {
+						time.Sleep(time.Until(time.Now().Add(10 * time.Second).Truncate(10 * time.Second)))
+						s.askOnce("a", ran)
+						s.askOnce("b", ran)
+					}
+				}
+				if len(ran) < 120 {
+					t.Errorf("only %d of 120 periods have a run", len(ran))
+				}
+				if log := s.log.String(); !strings.Contains(log, "in the future") || strings.Contains(log, "ignoring a run") {
+					t.Error("want a warning about a run in the future, and no run ignored")
+				}
+			})
+		})
+	}
+}
+
+// askOnce asks for a job with a period of 10 seconds, and records the host that runs each period.
+func (s *site) askOnce(host string, ran map[time.Time]string) {
+	period := time.Now().Add(s.walls[host]).Truncate(10 * time.Second)
+	_, err := s.at(host).Mutex("job").DoOnce(s.t.Context(), Schedule{Period: "10s UTC", Attempts: 1}, func(context.Context, *Lease) error {
+		if ran[period] != "" {
+			s.t.Errorf("the period %v runs on %s and on %s", period, ran[period], host)
+		}
+		ran[period] = host
+		return nil
+	})
+	if err != nil {
+		s.t.Errorf("%s: %v", host, err)
+	}
+}
+
+func TestStatusBlamesAClockOnlyIfAMajorityContradictsIt(t *testing.T) {
+	for wrong, blame := range map[time.Duration]string{
+		-290 * time.Second: "the clock of b is 4m50s behind",
+		61 * time.Second:   "the clock of b is 1m1s ahead",
+		time.Hour:          "the clock of b is 1h0m0s ahead",
+		-59 * time.Second:  "",
+	} {
+		atSite(t, "", func(t *testing.T, s *site) {
+			want := func(text string) {
+				t.Helper()
+				for _, name := range letters("abx") {
+					s.wake(name)
+					s.do("wait")
+					got := s.at(name).Status().Warnings
+					if len(got) != min(1, len(blame)) || blame != "" && !strings.Contains(got[0], text) {
+						t.Errorf("with an error of %v, %s warns %q, want %q", wrong, name, got, text)
+					}
+				}
+			}
+			s.walls["b"] = wrong
+			s.do("found abc abc, client x abc, wait")
+			want(blame)
+			s.do("kill c, wait")
+			want(fmt.Sprintf("the clocks of the members disagree by %v", wrong.Abs()))
+		})
+	}
+}
