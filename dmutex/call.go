@@ -89,7 +89,7 @@ func (c *call) failure(r result, cause error) error {
 		}
 		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock "+
 			"or of %d readers of one lock, it requests too many slots of semaphores, "+
-			"or too many nodes wait for this lock; try again later",
+			"or the members have no room for the request; try again later",
 			ErrOverloaded, c.mutex.name, node.DefaultLimits().Calls, node.MaxShares)
 	case node.FailClosed:
 		return c.node.closedError()

@@ -84,6 +84,9 @@ func (l *loop) failed(e *node.Event) {
 	if l.closing {
 		failed.Failure = node.FailClosed
 	}
+	if failed.Failure == node.FailOverloaded {
+		l.noteOverload()
+	}
 	reason := failed.Failure
 	if c.canceled {
 		reason = meter.Canceled

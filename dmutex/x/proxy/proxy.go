@@ -102,6 +102,10 @@ type Node interface {
 	// not count on it when they decide whether they may stop too. The node keeps working.
 	AnnounceStop()
 
+	// NoteOverload reports that the program has had no room for a caller. The node then warns for a
+	// minute, as it does after one of its own calls has failed as overloaded.
+	NoteOverload()
+
 	// CheckStartupWait returns dmutex.ErrInvalid if the next process would not wait for the leases of
 	// this one to expire. That is true of a standalone node without a state directory.
 	CheckStartupWait() error

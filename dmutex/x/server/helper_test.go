@@ -73,6 +73,8 @@ func (n *fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]s
 
 func (n *fakeNode) AnnounceStop() {}
 
+func (n *fakeNode) NoteOverload() {}
+
 func (n *fakeNode) Leads(string) bool { return false }
 
 func (n *fakeNode) LeaseTTL() time.Duration { return testTTL }

@@ -142,6 +142,9 @@ func (s *Server) openAndLockLease(from caller, name, secret string, request *wir
 		return l, nil
 	}
 	created.mu.Unlock()
+	if wire.CodeOf(err) == wire.CodeOverloaded {
+		s.cfg.Locks.NoteOverload()
+	}
 	if err != nil {
 		return nil, err
 	}
