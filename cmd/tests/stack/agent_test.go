@@ -68,11 +68,6 @@ func newAgent(w *world, name string) *agent {
 	a := &agent{world: w, name: name, machine: w.net.Machine(name), control: make(chan struct{}, 1), retired: make(chan struct{})}
 	a.peers = w.members
 	a.machine.ClockRate = w.clockRate(name)
-	if w.enables("small limits") {
-		a.machine.Limits = lab.Limits{Calls: 8, Queue: 2, Grants: 2, Tokens: 4}
-	}
-	a.machine.Limits.Values = maxValues
-	a.machine.Limits.ClockError = clockError
 	if w.enables("busy machines") {
 		a.machine.Busy = busyTime
 	}

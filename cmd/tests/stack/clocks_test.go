@@ -4,6 +4,9 @@ package stack
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 	_ "time/tzdata" // The machine may have no time zones.
 
@@ -17,6 +20,9 @@ const (
 	wrongClock = "wrong clock"
 	// timeZones is the variant in which callers have different time zones, and work at midnight.
 	timeZones = "time zones"
+
+	// readingError bounds the delay and the drift in a node's estimate of a clock, without faults.
+	readingError = ttl / 8
 
 	day = 24 * time.Hour
 )
@@ -52,6 +58,31 @@ func (w *world) skewClocks(machines []string) {
 		}
 		w.notef("the wall clock of %s is ahead by %v", name, skew)
 		w.net.Machine(name).StepWall(skew)
+	}
+}
+
+// hasRightClock reports whether the caller's wall clock stays within the bound.
+func (c *caller) hasRightClock() bool {
+	if c.home != nil {
+		return !c.enables(wrongClock)
+	}
+	return c.name != "c1" || !c.enables(skewedClocks)
+}
+
+// checkClockWarnings checks that an agent of the healed cluster names exactly the clocks that differ
+// from the median by more than a fifth of the bound. That is the minute of the documentation.
+func (a *agent) checkClockWarnings(warnings []string) {
+	var walls []time.Time
+	for _, name := range a.members {
+		walls = append(walls, a.net.Machine(name).Wall())
+	}
+	slices.SortFunc(walls, time.Time.Compare)
+	for _, name := range append([]string{a.name}, a.members...) {
+		excess := a.net.Machine(name).Wall().Sub(walls[len(walls)/2]).Abs() - clockError/5
+		named := strings.Contains(fmt.Sprint(warnings), "the clock of "+name)
+		if named != (excess > 0) && excess.Abs() > readingError {
+			a.foundf("status: it is wrong about a clock", "%s about %s, which exceeds the limit by %v: %q", a.name, name, excess, warnings)
+		}
 	}
 }
 
@@ -103,9 +134,6 @@ func (w *world) letDaysPass() {
 // day has not ended in UTC.
 func (w *world) letMidnightPass() {
 	const name, midnight = "daily job", 18*time.Hour + 15*time.Minute // That of Kathmandu, in UTC.
-	if w.isStoreNearlyFull() {
-		return
-	}
 	w.notef("PHASE a day ends in Kathmandu")
 	c := w.agents[0].newLocalCaller("nightly")
 	defer c.client.Close()

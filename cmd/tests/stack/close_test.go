@@ -48,21 +48,24 @@ func closeWhileHolding(c *caller) {
 	p.close()
 }
 
+// clientConfig returns the configuration of a client node that a process embeds.
+func (w *world) clientConfig(name string, p *lab.Process) dmutex.Config {
+	cfg := dmutex.Config{Name: name, Role: dmutex.RoleClient, Credentials: dmutex.Insecure(), OnEvent: w.leases.observe}
+	for _, name := range w.members {
+		cfg.Peers = append(cfg.Peers, dmutex.Peer{Name: name, Addr: w.net.Machine(name).Addr(peerPort)})
+	}
+	p.Configure(&cfg)
+	if w.enables("tls") {
+		cfg.Credentials = dmutex.KeyDir(w.path("keys/client"))
+	}
+	return cfg
+}
+
 // startNode makes the program embed a node. It returns nil after a failure.
 func (p *closingProgram) startNode() *dmutex.Node {
 	p.clock = p.net.Machine(p.name)
 	p.running = p.clock.Start()
-	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
-	cfg.Name = p.name + "-node-" + p.unique()
-	cfg.Role = dmutex.RoleClient
-	for _, name := range p.members {
-		cfg.Peers = append(cfg.Peers, dmutex.Peer{Name: name, Addr: p.net.Machine(name).Addr(peerPort)})
-	}
-	cfg.OnEvent = p.leases.observe
-	p.running.Configure(&cfg)
-	if p.enables("tls") {
-		cfg.Credentials = dmutex.KeyDir(p.path("keys/client"))
-	}
+	cfg := p.clientConfig(p.name+"-node-"+p.unique(), p.running)
 	node, err := dmutex.Start(cfg)
 	if err != nil {
 		p.foundf("calls: an embedded node does not start", "%s: %v", p.name, err)

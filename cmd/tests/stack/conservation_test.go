@@ -51,9 +51,9 @@ func (w *world) checkConservation() {
 		a.command("status")
 	}
 	w.checkNames()
-	if !w.enables("small limits") {
-		w.agents[0].checkAbandonment()
-		w.agents[0].checkSilentHolder()
+	w.agents[0].checkAbandonment()
+	w.agents[0].checkSilentHolder()
+	if !w.enables("small limits") { // The node would refuse calls before the API has reached its limits.
 		w.agents[0].checkShare()
 		w.agents[0].checkCapacity()
 	}

@@ -15,6 +15,7 @@
 //   - faults in faults_test.go: what happens to them meanwhile
 //   - probes in status_test.go: what must work whenever the status is "passing"
 //   - gauges in conservation_test.go: what must return to zero
+//   - boundedTables in tables_test.go: what must stop no other work while it is full
 //
 // stories_test.go has fixed stories in the same world, most of them at the default lease TTL.
 //

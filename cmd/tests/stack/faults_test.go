@@ -40,7 +40,7 @@ func faults() []fault {
 		{name: "power failure", inject: powerOff, longest: outage},
 		{name: "wipe", inject: wipe, longest: outage},
 		{name: "remove a member", inject: removeMember, longest: 2 * outage},
-		{name: wrongClock, inject: stepClock, longest: 2 * outage, flaky: true, single: true},
+		{name: wrongClock, inject: stepClock, longest: 2 * outage, single: true},
 		{name: "change the ttl", inject: changeTTL, longest: 2 * outage, flaky: true, single: true},
 		{name: "replace the secret", inject: replaceSecret, longest: outage, flaky: true, single: true},
 		{name: "withdraw a token", inject: withdrawToken, longest: 4 * outage, flaky: true, single: true},
@@ -228,7 +228,7 @@ func crashMajority(in *incident) func() {
 // crashMajorityWithoutFaults crashes a majority of the healed cluster while each agent holds a
 // lock. No other hazard then excuses a loss.
 func (w *world) crashMajorityWithoutFaults() {
-	if !w.enables("crash a majority") || w.enables("small limits") {
+	if !w.enables("crash a majority") {
 		return
 	}
 	w.notef("PHASE a majority crashes without other faults")

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -72,6 +73,9 @@ func (c *caller) askForJob(name, length string, attempts int) {
 		m := c.locks.Mutex(name, dmutex.WithLabel(c.unique()), dmutex.WithTTL(c.anyTTL()))
 		ran, err := m.DoOnce(ctx, schedule, work)
 		run.succeeded.Store(ran && err == nil)
+		if c.hasRightClock() && strings.Contains(fmt.Sprint(err), "the clock of this host") {
+			c.foundf("jobs: a clock within the bound is blamed", "%s: %v", c.name, err)
+		}
 		return err
 	})
 }
@@ -129,9 +133,6 @@ func (w *world) retryWithoutFaults() {
 // succeedWithoutFaults checks that a job which succeeds in its second attempt gets no third one.
 func (w *world) succeedWithoutFaults() {
 	const name = "recovering job"
-	if w.isStoreNearlyFull() {
-		return
-	}
 	w.notef("PHASE a job succeeds after a failure")
 	c := w.agents[0].newLocalCaller("recovering")
 	defer c.client.Close()

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
@@ -48,7 +49,17 @@ type report struct {
 func (w *world) checkStatus(healed bool) {
 	var reports sync.Map
 	want := map[bool]status.Health{false: status.HealthPassing, true: status.HealthWarning}[w.isStoreNearlyFull()]
-	w.eachAgent(func(a *agent) { reports.Store(a, a.report()) })
+	w.eachAgent(func(a *agent) {
+		r := a.report()
+		if healed {
+			a.checkClockWarnings(r.Warnings)
+		}
+		if w.enables(skewedClocks) {
+			r.disregard("synchronize the clocks")
+		}
+		r.disregard("failed as overloaded in the last minute")
+		reports.Store(a, r)
+	})
 	w.eachAgent(func(a *agent) {
 		r, _ := reports.Load(a)
 		a.checkReport(r.(*report))
@@ -68,6 +79,16 @@ func (a *agent) report() *report {
 	code, _ := a.get("/readyz")
 	r.ready = code == http.StatusOK
 	return r
+}
+
+// disregard rates the health without the warnings that contain a text. All probes must work in spite
+// of those warnings.
+func (r *report) disregard(text string) {
+	matches := func(warning string) bool { return strings.Contains(warning, text) }
+	if slices.ContainsFunc(r.Warnings, matches) {
+		r.Warnings = slices.DeleteFunc(r.Warnings, matches)
+		r.Assess()
+	}
 }
 
 func (a *agent) checkReport(r *report) {
@@ -155,7 +176,11 @@ func probeValue(ctx context.Context, _ *agent, c *client.Client, lease *client.L
 }
 
 func probeJob(ctx context.Context, a *agent, _ *client.Client, lease *client.Lease) error {
-	request := wire.BeginRequest{Period: "1s", Asked: a.machine.Wall(), Now: a.machine.Wall()}
+	now := a.machine.Wall()
+	if time.Since(now).Abs() > clockError { // The agent must still serve a caller whose clock is right.
+		now = time.Now()
+	}
+	request := wire.BeginRequest{Period: "1s", Asked: now, Now: now}
 	if response, err := lease.BeginJob(ctx, request); !response.Run {
 		return cmp.Or(err, errors.New("the job is not due"))
 	}

@@ -29,12 +29,19 @@ const defaultGraceShare = 1.0 / 12
 // runWithTTL runs a story in a healthy cluster with the given number of members and a client node.
 func runWithTTL(t *testing.T, members int, leaseTTL, roundTrip time.Duration, story func(*world)) {
 	t.Helper()
+	runWithLimits(t, members, leaseTTL, roundTrip, lab.Limits{}, story)
+}
+
+// runWithLimits is like runWithTTL, and gives all nodes the same limits.
+func runWithLimits(t *testing.T, members int, leaseTTL, roundTrip time.Duration, limits lab.Limits, story func(*world)) {
+	t.Helper()
 	tr := &trace{features: []string{"client node"}}
 	for pick(tr.random("world"), 3, 3, 5) != members {
 		tr.seed++
 	}
 	runTrace(t, tr, func(w *world) {
 		w.settings.ttl = leaseTTL
+		w.setLimits(limits)
 		w.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 		defer w.stop()
 		if w.boot() {

@@ -226,7 +226,7 @@ func (c *caller) supervise(h *holding, lease *client.Lease, share float64, mustS
 // expireWithoutFaults cuts the power of an agent's machine in the healed cluster. Each lock that
 // the agent holds must be free by the TTL of its own lease.
 func (w *world) expireWithoutFaults() {
-	if !w.enables(ownTTLs) || w.enables("small limits") {
+	if !w.enables(ownTTLs) {
 		return
 	}
 	w.notef("PHASE leases expire by their own TTLs")

@@ -135,12 +135,33 @@ func newWorld(t *testing.T, tr *trace, dir string) *world {
 	for _, name := range nodes {
 		w.agents = append(w.agents, newAgent(w, name))
 	}
+	w.setLimits(w.drawLimits())
 	w.proxy = newProxy(w)
 	for _, name := range callers {
 		w.callers = append(w.callers, newCaller(w, name))
 	}
 	w.notef("nodes %v, delay %v", nodes, delay)
 	return w
+}
+
+// drawLimits returns limits that the callers can reach in one run.
+func (w *world) drawLimits() (limits lab.Limits) {
+	if w.enables("small limits") {
+		limits = lab.Limits{Calls: 8, Queue: 2, Grants: 2, Tokens: 4}
+	}
+	if w.enables("few marks") {
+		limits.Marks = pick(w.random("marks"), 1, 4, 16)
+	}
+	limits.Values = maxValues
+	limits.ClockError = clockError
+	return limits
+}
+
+// setLimits sets the limits of the agents, and of the nodes that callers embed.
+func (w *world) setLimits(limits lab.Limits) {
+	for _, name := range append(w.nodesBesides(nil), remoteMachines()...) {
+		w.net.Machine(name).Limits = limits
+	}
 }
 
 func numbered(prefix string, n int) (names []string) {

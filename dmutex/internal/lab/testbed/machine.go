@@ -56,15 +56,17 @@ type Machine struct {
 // Limits lowers those limits of a node that a short test could not reach otherwise. A zero field
 // selects the limit of a real node.
 type Limits struct {
-	Calls  int // The calls that wait for a lock or hold one.
-	Queue  int // The waiting requests for one lock at a member.
-	Values int // The values that a member stores.
-	Grants int // The grants of other nodes that a checkpoint holds.
-	Tokens int // The fencing tokens that a member reserves with one write.
-	Marks  int // The locks whose latest fencing token a member remembers.
+	Calls   int // The calls that wait for a lock or hold one.
+	Queue   int // The waiting requests for one lock at a member.
+	Locks   int // The locks that have a grant or a queue at a member.
+	Clients int // The sessions of clients at a member.
+	Values  int // The values that a member stores.
+	Grants  int // The grants of other nodes that a checkpoint holds.
+	Tokens  int // The fencing tokens that a member reserves with one write.
+	Marks   int // The locks whose latest fencing token a member remembers.
 
-	// ClockError is the error of wall clocks that a member tolerates. The times after which a
-	// member catches up and frees the places of deleted names follow from it.
+	// ClockError is the error of wall clocks that a node tolerates. The limits of jobs, the warnings
+	// and the times after which a member catches up and frees deleted names follow from it.
 	ClockError time.Duration
 }
 
@@ -188,6 +190,8 @@ func (p *Process) Configure(cfg hidden.Owner[inputs.Node]) {
 	in.Limits.ClockError = node.Duration(limits.ClockError)
 	in.Limits.Calls = limits.Calls
 	in.Limits.Queue = limits.Queue
+	in.Limits.Locks = limits.Locks
+	in.Limits.Clients = limits.Clients
 	in.Limits.Values = limits.Values
 	in.Limits.SavedGrants = limits.Grants
 	in.Limits.TokenReserve = limits.Tokens

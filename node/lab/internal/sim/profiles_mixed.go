@@ -31,6 +31,11 @@ func TurnoverProfile(o *Options) {
 	o.Calls.Slots = max(o.Calls.Slots, 2)
 	o.Calls.Think = min(o.Calls.Think, o.TTL/4)
 	o.Calls.Token = max(o.Calls.Token, 0.5)
+	if chance(r, 0.25) {
+		o.Limits.Queue = r.IntN(3)
+		o.Limits.Locks = r.IntN(4)
+		o.Limits.Calls = r.IntN(3)
+	}
 }
 
 // MixedProfile combines the features that each have a profile of their own. It adds some of these
