@@ -48,6 +48,8 @@ func mutants() []mutant {
 		{"a job ignores its time zone", "dmutex/x/wire/job.go", "period.Parse(r.Period)", `period.Parse(func(text, _ string) string { return text }(period.Split(r.Period)))`},
 		{"a host that has failed is deferred forever", "dmutex/jobdelay.go", "deferrals < rank", "rank > 0"},
 		{"a deferred caller skips the job", "dmutex/job.go", `if response.Deferral == "" {`, "if true {"},
+		{"the status ignores the bound for clocks", "dmutex/x/wallclock/wallclock.go", "m.MaxError / 5", "time.Minute"},
+		{"a job tolerates less than the bound", "dmutex/jobdecision.go", "d.members.Tolerance()", "d.members.Warning()"},
 		{"a slow node keeps its grants", "node/requester_detector.go", "sh.answeredWithin(p, sh.timing.grantValidity)", "!sh.suspected(p)"},
 		{"retries outlast MaxWait", client + "lock.go", "return elapsed < a.opts.MaxWait", "return true"},
 		{"a removed token is only retired", api + "auth.go", "for _, c := range added {", `for _, c := range []caller{{Scope: apitoken.Scope{Role: apitoken.Admin}}} {`},
