@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -30,8 +31,10 @@ type load struct {
 	looping sync.Mutex // It is held while a process of crashUnderOneName runs.
 }
 
-// errEvicted means that the agent has closed a connection before its timeout.
-var errEvicted = errors.New("the connection was evicted")
+// errEvicted means that the agent has dropped a message or a connection to make room.
+var errEvicted = errors.New("evicted")
+
+func loadName(i int) string { return fmt.Sprint("order-", i) }
 
 func fetchToken(ctx context.Context, lease *dmutex.Lease) error {
 	_, err := lease.Token(ctx)
@@ -91,6 +94,21 @@ func (l *load) writeAndDelete(ctx context.Context, name string) error {
 	return l.node.Mutex(name, dmutex.WithToken()).Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
 		return cmp.Or(lease.Update(ctx, setTo(name)), lease.Update(ctx, setTo("")))
 	})
+}
+
+// writeToHangingDisk writes a value while the disk of the third member hangs.
+func (l *load) writeToHangingDisk(ctx context.Context, name string) error {
+	l.agents[2].setDisk(lab.Disk{Hangs: true})
+	return l.writeAndDelete(ctx, name)
+}
+
+// overflowQueues makes more requests at once than a send queue holds. All of them must succeed.
+func (l *load) overflowQueues(ctx context.Context, name string) error {
+	err := inBursts(2000, holdFor(0))(l, ctx, name)
+	if err == nil && name == loadName(0) && l.scrape()["dmutex_transport_dropped_total"] > 0 {
+		return errEvicted
+	}
+	return err
 }
 
 func (l *load) runAndForget(ctx context.Context, name string) error {
@@ -197,7 +215,7 @@ func (l *load) acquire(ctx context.Context, name string) error {
 func (l *load) crashWithLongLeases(ctx context.Context, name string) error {
 	return l.withClient(name, func(client *load) error {
 		defer time.Sleep(3 * time.Second)
-		return inBursts(40, (*load).acquire)(client, ctx, name)
+		return inBursts(8, (*load).acquire)(client, ctx, name)
 	})
 }
 

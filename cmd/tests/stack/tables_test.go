@@ -73,12 +73,13 @@ func memberTables() []boundedTable {
 	return []boundedTable{
 		{name: "values", extraTrips: 1, bounds: "Values", limits: store, rate: 30, turnsAfter: 90 * time.Second, operation: (*load).writeAndDelete, full: dmutex.ErrStoreFull, shared: true},
 		{name: "jobs", extraTrips: 1, limits: store, rate: 30, turnsAfter: 90 * time.Second, operation: (*load).runAndForget, full: dmutex.ErrStoreFull, shared: true},
+		{name: "unsynced values", bounds: "value.maxUnsynced", rate: 400, turnsAfter: 10 * time.Second, operation: (*load).writeToHangingDisk},
 		{name: "locks", bounds: "Locks", limits: lab.Limits{Locks: 30}, rate: 50, operation: holdFor(time.Second), full: busy, shared: true},
 		{name: "queue", bounds: "Queue", limits: lab.Limits{Queue: 8}, rate: 50, operation: (*load).readOrWrite, full: busy},
 		{name: "ended requests", bounds: "node.maxEnded node.maxStreaks", rate: 400, operation: holdFor(0)},
 		{name: "clients", bounds: "Clients", limits: lab.Limits{Clients: 8}, rate: 5, operation: asClient(1), full: busy},
 		{name: "requests of clients", limits: lab.Limits{Calls: 12}, rate: 8, operation: asClient(12), full: busy, shared: true},
-		{name: "crashed holders", bounds: "node.maxTimedOut", rate: 5, turnsAfter: 20 * time.Second, operation: (*load).crashWithLongLeases},
+		{name: "crashed holders", bounds: "node.maxTimedOut history.maxSpans", rate: 1, turnsAfter: 200 * time.Second, operation: (*load).crashWithLongLeases},
 		{name: "incarnations", bounds: "node.maxIncarnations", rate: 20, turnsAfter: 20 * time.Second, operation: (*load).crashUnderOneName, full: busy},
 	}
 }
@@ -98,11 +99,11 @@ func nodeTables() []boundedTable {
 func connectionTables() []boundedTable {
 	busy := dmutex.ErrOverloaded
 	return []boundedTable{
-		{name: "send queues", extraTrips: 1, bounds: "node.maxFree", rate: 1, operation: inBursts(1500, holdFor(0))},
+		{name: "send queues", extraTrips: 1, bounds: "node.maxFree", limits: lab.Limits{SendRate: 2 << 20}, rate: 1, operation: (*load).overflowQueues, full: errEvicted},
 		{name: "handshakes", rate: 200, operation: staySilent(peerPort), full: errEvicted},
 		{name: "connections of the API", inServer: true, rate: 50, operation: staySilent(apiPort), full: errEvicted},
 		{name: "callers of the API", inServer: true, rate: 50, operation: holdRemotely(time.Second), full: busy, shared: true},
-		{name: "ended leases", inServer: true, bounds: "server.maxEnded history.MaxEntries history.maxSpans", rate: 120, operation: holdRemotely(0)},
+		{name: "ended leases", inServer: true, bounds: "server.maxEnded history.MaxEntries", rate: 120, operation: holdRemotely(0)},
 		{name: "status pages", inServer: true, bounds: "server.maxCached", rate: 30, operation: (*load).showPage, full: busy},
 	}
 }
@@ -117,8 +118,7 @@ func unreachedBounds() map[string]string {
 		"Only settings and restarts of members add entries.": `quorum.MaxMembers nodeconfig.MaxMembers
 			membership.maxContacts node.maxPrevious transport.maxHosts mtls.maxRoots mtls.maxSecrets apitoken.MaxTokens
 			client.maxAgents client.maxTokens client.maxVerified`,
-		"It holds only messages for the log.":          "dmutex.maxFirstEvents dmutex.maxNotices",
-		"It fills only while the member's disk hangs.": "value.maxUnsynced",
+		"It holds only messages for the log.": "dmutex.maxFirstEvents dmutex.maxNotices",
 	}
 }
 

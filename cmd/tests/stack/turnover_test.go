@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
@@ -63,6 +63,7 @@ func (table boundedTable) check(w *world) {
 	stop()
 
 	w.notef("PHASE the room comes back")
+	w.eachAgent(func(a *agent) { a.setDisk(lab.Disk{}) })
 	time.Sleep(2 * time.Minute)
 	each((*bystander).measure)
 	each((*bystander).checkPassing)
@@ -91,7 +92,7 @@ func (table boundedTable) startLoad(a *agent) (stop func()) {
 	calls.Go(func() {
 		d := a.random("load")
 		for i := 0; !stopped.Load(); i++ {
-			calls.Go(func() { run(fmt.Sprint("order-", i)) })
+			calls.Go(func() { run(loadName(i)) })
 			time.Sleep(time.Duration((0.5+d.Float64())*float64(time.Second)) / time.Duration(table.rate))
 		}
 	})
@@ -142,7 +143,7 @@ type task struct {
 func (b *bystander) tasks() []task {
 	write := func(ctx context.Context, lease *dmutex.Lease) error { return lease.Update(ctx, setTo(b.unique())) }
 	fresh := func(f func(context.Context, *dmutex.Lease) error, opts ...dmutex.Option) func(context.Context) error {
-		return func(ctx context.Context) error { return try(ctx, b.locks.Mutex(b.unique(), opts...), f) }
+		return func(ctx context.Context) error { return b.do(ctx, b.locks.Mutex(b.unique(), opts...), f) }
 	}
 	return []task{
 		{"a leader's write", func(ctx context.Context) error { return write(ctx, b.leader) }},
@@ -151,12 +152,20 @@ func (b *bystander) tasks() []task {
 		{"a late token", fresh(fetchToken)},
 		{"the token of a slot", fresh(fetchToken, dmutex.WithSlots(2))},
 		{"a new value", fresh(write)},
-		{"an old value", func(ctx context.Context) error { return try(ctx, b.locks.Mutex(b.name, dmutex.WithToken()), write) }},
+		{"an old value", func(ctx context.Context) error { return b.do(ctx, b.locks.Mutex(b.name, dmutex.WithToken()), write) }},
 		{"a job", b.runJob},
 	}
 }
 
-// runJob runs a new job. A caller of the API would wait for room, so it tries, as with --try.
+// do calls f under a lock. A caller of the API would wait for room, so it only tries.
+func (b *bystander) do(ctx context.Context, m *dmutex.Mutex, f func(context.Context, *dmutex.Lease) error) error {
+	if b.table.inServer {
+		return try(ctx, m, f)
+	}
+	return m.Do(ctx, f)
+}
+
+// runJob runs a new job. Like do, it does not wait for room.
 func (b *bystander) runJob(ctx context.Context) error {
 	const period, work = "daily UTC", time.Second / 2
 	if !b.table.inServer {

@@ -65,6 +65,9 @@ type Limits struct {
 	Tokens  int // The fencing tokens that a member reserves with one write.
 	Marks   int // The locks whose latest fencing token a member remembers.
 
+	// SendRate is the number of bytes per second that a node can write to each connection that it has
+	// dialed. A write blocks meanwhile, as with a full socket buffer, so the send queues can fill.
+	SendRate int
 	// ClockError is the error of wall clocks that a node tolerates. The limits of jobs, the warnings
 	// and the times after which a member catches up and frees deleted names follow from it.
 	ClockError time.Duration
@@ -182,9 +185,7 @@ func (p *Process) Configure(cfg hidden.Owner[inputs.Node]) {
 		Crash:    p.killed,
 		NewMutex: p.machine.newMutex,
 		Listen:   p.Listen,
-		Dial: func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
-			return p.Dial(ctx, "tcp", to.String())
-		},
+		Dial:     p.dialPeer,
 	}
 	limits := p.machine.Limits
 	in.Limits.ClockError = node.Duration(limits.ClockError)
@@ -200,6 +201,26 @@ func (p *Process) Configure(cfg hidden.Owner[inputs.Node]) {
 		in.Disk = p.openDisk()
 	}
 	*hidden.Of(cfg) = in
+}
+
+func (p *Process) dialPeer(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+	conn, err := p.Dial(ctx, "tcp", to.String())
+	if rate := p.machine.Limits.SendRate; err == nil && rate > 0 {
+		conn = throttledConn{conn, time.Second / time.Duration(rate)}
+	}
+	return conn, err
+}
+
+// throttledConn is a connection whose writes take time.
+type throttledConn struct {
+	net.Conn
+
+	perByte time.Duration
+}
+
+func (c throttledConn) Write(data []byte) (int, error) {
+	time.Sleep(time.Duration(len(data)) * c.perByte)
+	return c.Conn.Write(data)
 }
 
 // Now is like [Machine.Now], but the clock does not advance while the process is paused.
