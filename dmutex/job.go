@@ -50,6 +50,9 @@ type Schedule struct {
 // The record survives any crash or reboot, and expires 7 days after the end of the following
 // period. A call with a shorter period never makes it expire sooner.
 //
+// If the result cannot be recorded, DoOnce retries while the lease lasts, for 10 minutes at most.
+// Once ctx has ended, it gives up after 1.25 seconds.
+//
 // With a free lock, DoOnce usually calls f after two round trips to the nearest majority, or skips
 // the job after one.
 //
@@ -264,7 +267,11 @@ func (l *localLease) beginJob(ctx context.Context, request wire.BeginRequest) (w
 
 // recordResult implements leaseBackend.
 func (l *localLease) recordResult(ctx context.Context, failure error) error {
-	return l.finishJob(context.WithoutCancel(ctx), wire.ResultOf(failure, l.node.wall()))
+	result := wire.ResultOf(failure, l.node.wall())
+	return client.RecordResult(ctx, l.context(), func(ctx context.Context) (bool, error) {
+		err := l.finishJob(ctx, result)
+		return errors.Is(err, ErrInvalid), err
+	})
 }
 
 // finishJob implements proxy.Lease.FinishJob.

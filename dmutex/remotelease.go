@@ -13,14 +13,6 @@ import (
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
-// cleanupTime limits the time for recording the result of a job, and that for releasing a lock,
-// once the caller's context has ended.
-const cleanupTime = 1250 * time.Millisecond
-
-func withCleanupTime(ctx context.Context) (_ context.Context, stop func()) {
-	return outlasting(ctx, func() time.Duration { return cleanupTime })
-}
-
 // remoteLease is a lease that an agent holds for this process.
 type remoteLease struct {
 	leaseState
@@ -125,7 +117,7 @@ func (l *remoteLease) release(ctx context.Context) bool {
 func (l *remoteLease) free(ctx context.Context) {
 	l.freeing.Do(func() {
 		defer l.forget()
-		ctx, stop := withCleanupTime(ctx)
+		ctx, stop := outlasting(ctx, func() time.Duration { return client.CleanupTime })
 		defer stop()
 		ctx, cancel := context.WithTimeout(ctx, l.ttl()/2)
 		defer cancel()
@@ -215,8 +207,6 @@ func (l *remoteLease) beginJob(
 }
 
 func (l *remoteLease) recordResult(ctx context.Context, failure error) error {
-	ctx, stop := withCleanupTime(ctx)
-	defer stop()
 	return l.use(ctx, func(ctx context.Context) error { return l.held.FinishJob(ctx, failure) })
 }
 

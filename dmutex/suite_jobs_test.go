@@ -253,3 +253,63 @@ func TestWaitThatEndsJustAfterARetryDelayIsNoOutage(t *testing.T) {
 		}
 	})
 }
+
+func (s *suite) setDisksFull(full bool) {
+	for _, name := range s.Names() {
+		s.SetDiskFull(name, full)
+	}
+}
+
+// endWithFullDisks runs a job that fills all disks and returns result. It calls then a minute after
+// the end of the job, and returns for how long DoOnce has continued after that end.
+func (s *suite) endWithFullDisks(ctx context.Context, result error, then func()) (time.Duration, error) {
+	var ended time.Time
+	_, err := s.own.Mutex("job").DoOnce(ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error {
+		s.setDisksFull(true)
+		ended = time.Now()
+		time.AfterFunc(time.Minute, then)
+		return result
+	})
+	return time.Since(ended), err
+}
+
+func TestResultIsRecordedWhenTheDisksRecover(t *testing.T) {
+	for want, result := range map[status.JobState]error{status.JobSucceeded: nil, status.JobFailed: io.EOF} {
+		withNodeAndAgent(t, func(t *testing.T, s *suite) {
+			took, err := s.endWithFullDisks(s.ctx, result, func() { s.setDisksFull(false) })
+			s.want(err, result)
+			if took < time.Minute || took > time.Minute+suiteTTL {
+				t.Errorf("DoOnce returned %v after the job, but the disks recovered after a minute", took)
+			}
+			if job, err := s.other.Mutex("job").Job(s.ctx); job.Latest().State != want {
+				t.Errorf("got %+v and %v, want the state %s", job, err, want)
+			}
+		})
+	}
+}
+
+func TestRetriesOfAResultEnd(t *testing.T) {
+	for name, c := range map[string]struct {
+		event func(s *suite, cancel func())
+		after time.Duration
+		cause error
+	}{
+		"at the time limit": {func(*suite, func()) {}, 10 * time.Minute, dmutex.ErrNoStorage},
+		"after the context": {func(_ *suite, cancel func()) { cancel() }, 61250 * time.Millisecond, dmutex.ErrNotRecorded},
+		"when Close gives up": {
+			func(s *suite, _ func()) { _ = s.own.Close(s.within(5 * time.Second)) }, 65 * time.Second, dmutex.ErrLost,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withNodeAndAgent(t, func(t *testing.T, s *suite) {
+				ctx, cancel := context.WithCancel(s.ctx)
+				defer cancel()
+				took, err := s.endWithFullDisks(ctx, nil, func() { c.event(s, cancel) })
+				s.want(err, dmutex.ErrNotRecorded, c.cause)
+				if took < c.after || took > c.after+time.Second/2 {
+					t.Errorf("DoOnce returned %v after the job, want %v", took, c.after)
+				}
+			})
+		})
+	}
+}

@@ -2,11 +2,17 @@ package cli
 
 import (
 	"fmt"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -187,6 +193,50 @@ func TestJobFollowsTheTimeZoneOfItsCaller(t *testing.T) {
 	if text := shown(t, api, "jobs", "a"); !strings.Contains(text, "period: daily Asia/Tokyo") {
 		t.Errorf("dmutex jobs prints %q, want the time zone of the latest caller", text)
 	}
+}
+
+func TestJobThatStepsDownHasFailed(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	const job = "trap 'exit 0' TERM; echo started; while :; do sleep 0.05; done"
+	p := launch(t, api, "lock", "a", "--once", "ever", "--attempts", "1", "--", "sh", "-c", job)
+	p.wantLine("started")
+	launch(t, api, "unlock", "a").want(0)
+	p.want(exitSteppedDown)
+	p = launch(t, api, "lock", "a", "--once", "ever", "--", "true")
+	p.want(exitNoAttempts)
+	p.wantMessage("stepped down")
+}
+
+// refuseResults starts a proxy that refuses the first results of jobs.
+func refuseResults(t *testing.T, api string, refusals int64) (address string) {
+	var results atomic.Int64
+	agent := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
+	agent.ErrorHandler = func(http.ResponseWriter, *http.Request, error) {} // A release cancels a renewal.
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/finish") && results.Add(1) <= refusals {
+			http.Error(w, `{"code":"overloaded","message":"too many calls"}`, http.StatusServiceUnavailable)
+			return
+		}
+		agent.ServeHTTP(w, r)
+	}))
+	t.Cleanup(proxy.Close)
+	return proxy.Listener.Addr().String()
+}
+
+func TestResultIsRetriedButOnlyBrieflyAfterASignal(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	flaky := refuseResults(t, api, 3)
+	launch(t, flaky, "lock", "a", "--once", "ever", "--", "true").want(0)
+	launch(t, api, "lock", "a", "--once", "ever", "--", "false").want(0) // The job is skipped.
+
+	broken := refuseResults(t, api, math.MaxInt64)
+	p := launch(t, broken, "lock", "b", "--once", "ever", "--", "sh", "-c", "echo started; exec sleep 600")
+	p.wantLine("started")
+	p.signal(syscall.SIGTERM)
+	p.want(-int(syscall.SIGTERM))
+	p.wantMessage("may not have been recorded")
 }
 
 // Arguments often contain passwords, and every member logs what an agent knows about a holder.

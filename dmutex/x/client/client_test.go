@@ -197,12 +197,11 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 		script string
 		call   func(context.Context, *Lease) error
 	}{
-		"Token":     {holds, func(ctx context.Context, l *Lease) error { return second(l.Token(ctx)) }},
-		"BeginJob":  {holds, func(ctx context.Context, l *Lease) error { return second(l.BeginJob(ctx, wire.BeginRequest{})) }},
-		"FinishJob": {holds, func(ctx context.Context, l *Lease) error { return l.FinishJob(ctx, nil) }},
-		"Monitor":   {acquired + dials, func(ctx context.Context, l *Lease) error { return second(l.Monitor(ctx)) }},
-		"GiveUp":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx, nil) }},
-		"Unlock":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return Leases{l}.Unlock(ctx) }},
+		"Token":    {holds, func(ctx context.Context, l *Lease) error { return second(l.Token(ctx)) }},
+		"BeginJob": {holds, func(ctx context.Context, l *Lease) error { return second(l.BeginJob(ctx, wire.BeginRequest{})) }},
+		"Monitor":  {acquired + dials, func(ctx context.Context, l *Lease) error { return second(l.Monitor(ctx)) }},
+		"GiveUp":   {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx, nil) }},
+		"Unlock":   {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return Leases{l}.Unlock(ctx) }},
 	} {
 		scenarios = append(scenarios, scenario{name, one, hold(Options{}, func(w *world, l *Lease) { w.returns(test.call(w.ctx, l)) }), test.script})
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -11,9 +12,13 @@ import (
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
-// finishPatience limits the time for which FinishJob is repeated. It exceeds the longest startup
-// wait of a member.
-const finishPatience = 10 * time.Minute
+// ResultPatience limits the time for recording the result of a job. It exceeds the longest startup
+// wait of a member, during which the member renews leases but stores nothing.
+const ResultPatience = 10 * time.Minute
+
+// CleanupTime limits each call that follows the work once the caller has been interrupted:
+// recording the result of a job, and releasing the lock.
+const CleanupTime = 1250 * time.Millisecond
 
 // recordPollTime is the time between two reads of a job's record during a delay.
 const recordPollTime = 5 * time.Second
@@ -52,24 +57,46 @@ func AwaitRetry(
 
 // FinishJob records the result of the attempt that [Lease.BeginJob] has begun. A nil failure means
 // that the job has succeeded. Call FinishJob before [Lease.Unlock]. After an error, another caller
-// may run the job again. FinishJob blocks and fails like BeginJob.
-//
-// Members that have crashed renew leases during their startup wait, but cannot store a result. If
-// too few members store the result, FinishJob therefore retries while the lease lasts, for 10
-// minutes at most.
+// may run the job again. FinishJob blocks like [RecordResult], and has the errors of BeginJob.
 func (l *Lease) FinishJob(ctx context.Context, failure error) error {
-	ended := time.Now()
 	result := wire.ResultOf(failure, l.client.Wall())
-	for {
-		err := l.callJob(ctx, "finish", result, &struct{}{})
-		mayRetry := wire.CodeOf(err) == wire.CodeNoQuorum && l.Remaining() != 0 && time.Since(ended) < finishPatience
-		if !mayRetry || !async.Sleep(ctx, retryPause) {
+	return RecordResult(ctx, l.ctx, func(ctx context.Context) (bool, error) {
+		err := l.callStorage(ctx, http.MethodPost, "finish", result, &struct{}{})
+		code := wire.CodeOf(err)
+		return code == wire.CodeBadRequest || code == wire.CodeNotHeld || l.Remaining() == 0, err
+	})
+}
+
+// RecordResult is the policy by which nodes, remote callers and the command record the result of a
+// job. A job without a result may run again, so RecordResult repeats record after every error that
+// is not final. An error is final only if the lease has ended or the call is invalid.
+//
+// RecordResult gives up when the lease's context ends, after [ResultPatience], or [CleanupTime]
+// after ctx has ended. It then returns the latest error that its own time limit has not caused, if
+// there is one.
+func RecordResult(ctx, lease context.Context, record func(context.Context) (final bool, err error)) error {
+	limited, cancel := context.WithTimeout(lease, ResultPatience)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() {
+		async.Sleep(limited, CleanupTime)
+		cancel()
+	})()
+	var previous error
+	for pause := retryPause; ; pause = min(2*pause, time.Second) {
+		final, err := record(limited)
+		if err == nil || final {
 			return err
+		}
+		if limited.Err() == nil {
+			previous = err
+		}
+		if !async.Sleep(limited, pause) {
+			return cmp.Or(context.Cause(lease), previous, err)
 		}
 	}
 }
 
-// callJob makes a storage call for a job, and repeats the call if necessary.
+// callJob begins or forgets a job, and repeats the call if necessary.
 func (l *Lease) callJob(ctx context.Context, call string, body, result any) error {
 	send := func() error { return l.callStorage(ctx, http.MethodPost, call, body, result) }
 	return l.acrossRestarts(ctx, func() error {

@@ -322,20 +322,13 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			10 cancel
 			10 = closed`},
 		{"a call of a job repeats a duplicate only once, and sends no invalid time", one, hold(Options{}, func(w *world, l *Lease) {
-			w.returns(l.FinishJob(w.ctx, errors.New("broken")))
+			w.returns(l.ForgetJob(w.ctx))
 			_, err := l.BeginJob(w.ctx, wire.BeginRequest{Asked: epoch.AddDate(9000, 0, 0)})
 			w.returns(err)
 		}), resumable + `
-			0-1/1 A x/finish ... {state:failed,detail:broken,now:2000-01-01T00:00:00Z} -> after 1 out_of_order
+			0-1/1 A x/forget ... -> after 1 out_of_order
 			2 = out_of_order
 			2 = json: ...`},
-		{"FinishJob waits for members that store nothing, while the lease lasts", one, hold(Options{}, func(w *world, l *Lease) {
-			w.returns(l.FinishJob(w.ctx, nil))
-		}), acquired + ` valid_ms:40000
-			25 A x/watch ... -> not_held reason:"unknown"
-			0-30100/15050 A x/finish ... {state:succeeded,now:2000-01-01T00:00:00Z} -> after 15000 no_quorum
-			40000 ended: not_held expired ErrLost
-			45100 = no_quorum`},
 		{"ForgetJob acquires, deletes and releases", one, func(w *world) { w.returns(w.ForgetJob(w.ctx, "x", time.Second)) }, released + `
 			0 A x/acquire {wait_ms:1000,... -> lease
 			0 A x/forget Lease-Secret=L Lease-Sequence=1 {} -> no_storage

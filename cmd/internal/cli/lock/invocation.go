@@ -14,10 +14,6 @@ import (
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
-// cleanupTime limits each call after an interrupt: recording a job's result, and releasing the
-// locks.
-const cleanupTime = 1250 * time.Millisecond
-
 // invocation holds the state of one run of "dmutex lock".
 type invocation struct {
 	waitReport
@@ -130,15 +126,6 @@ func (r *invocation) acquireAndRun(ctx context.Context) error {
 	}
 	command.Signals = signals
 	return r.runCommand(ctx, leases, command)
-}
-
-// cleanupContext returns the context for a call that follows the work. Such a call waits for a
-// restarting agent for as long as the lease lasts, unless this process has been asked to exit.
-func (r *invocation) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	if !r.interrupted {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeoutCause(ctx, cleanupTime, fmt.Errorf("no confirmation within %v", cleanupTime))
 }
 
 // cancelOnSignal returns a context that is canceled when a signal arrives. The function stop ends

@@ -108,8 +108,11 @@ func (s *leaseSet) releaseAfterStop(ctx context.Context) error {
 // release releases the leases with the result of their work. If a release fails, the agent sees
 // this process exit, or the lease expires.
 func (s *leaseSet) release(ctx context.Context, result error) {
-	ctx, cancel := s.run.cleanupContext(ctx)
-	defer cancel()
+	if s.run.interrupted { // Otherwise, a release waits for a restarting agent while the lease lasts.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, client.CleanupTime)
+		defer cancel()
+	}
 	for _, lease := range slices.Backward(s.held) {
 		_ = lease.UnlockAfter(ctx, result)
 	}

@@ -157,9 +157,16 @@ func (r *invocation) finishJob(ctx context.Context, lease *commandLease, outcome
 	if cutShort, ok := errors.AsType[*cutShortError](outcome); ok {
 		failure = errors.New(cutShort.how) // The record is short, and already has the name.
 	}
-	ctx, cancel := r.cleanupContext(ctx)
-	defer cancel()
-	switch err := lease.FinishJob(ctx, failure); {
+	ctx, hurry := context.WithCancel(ctx)
+	defer hurry()
+	if r.interrupted {
+		hurry() // FinishJob continues for client.CleanupTime.
+	}
+	err := lease.FinishJob(ctx, failure)
+	if errors.Is(err, context.Canceled) {
+		err = fmt.Errorf("no confirmation within %v", client.CleanupTime)
+	}
+	switch {
 	case err == nil:
 	case outcome == nil:
 		r.printf("%s has succeeded, but may run again, because its success may not have been recorded: %s",

@@ -20,14 +20,13 @@ from ._errors import LockError, LockNotOwnedError, LockTimeoutError
 from ._lease import Lease
 from ._lock import Lock, is_interrupt, seconds
 from ._loop import STEP, log
-from ._session import CLEANUP_TIME
+from ._session import CLEANUP_TIME, RESULT_PATIENCE
 from ._waiting import now, sleep
 
 MAX_JOB_WAIT = 7 * 86400.0  # The record of a job may expire in a longer wait.
 AGENT_WAIT = 300.0  # How long a job without a timeout waits for an agent, which may be booting.
 MAX_RETRY_DELAY = 3600.0  # An agent delays no attempt for longer.
 RECORD_POLL = 5.0  # The time between two reads of a job's record during a delay.
-FINISH_PATIENCE = 600.0  # Longer than the longest startup wait of a member.
 
 # Clients with the same settings share what they have learned about their agents.
 _agents_for = functools.lru_cache(maxsize=64)(Agents)
@@ -207,25 +206,32 @@ def _run_job(lease: Lease, job: Callable[[Lease], object]) -> None:
     except BaseException as error:
         failure = {"state": "failed", "detail": repr(error)[:80], "now": _wall_clock()}
         with contextlib.suppress(LockError):  # The attempt counts as failed in any case.
-            if is_interrupt(error):
-                lease._store("POST", "finish", failure, CLEANUP_TIME)
-            else:
-                _finish_job(lease, failure)
+            _record_result(lease, failure, CLEANUP_TIME if is_interrupt(error) else RESULT_PATIENCE)
         raise
-    _finish_job(lease, {"state": "succeeded", "now": _wall_clock()})
+    success = {"state": "succeeded", "now": _wall_clock()}
+    try:
+        _record_result(lease, success, RESULT_PATIENCE)
+    except BaseException as error:
+        if is_interrupt(error):  # Without its result, the finished job would run again.
+            with contextlib.suppress(LockError):
+                _record_result(lease, success, CLEANUP_TIME)
+        raise
 
 
-def _finish_job(lease: Lease, result: dict[str, str]) -> None:
-    """Retry while the lease lasts. Members in their startup wait renew it, but store nothing."""
-    give_up_at = now() + FINISH_PATIENCE
+def _record_result(lease: Lease, result: dict[str, str], patience: float) -> None:
+    """Retry after every error, unless the lease has ended or the call is invalid."""
+    give_up_at = now() + patience
+    pause = STEP
     while True:
         try:
-            lease._store("POST", "finish", result)
+            lease._store("POST", "finish", result, give_up_at - now())
             return
         except LockError as error:
-            if error.code != "no_quorum" or now() >= give_up_at:
+            final = isinstance(error, LockNotOwnedError) or error.code == "bad_request"
+            if final or now() + pause >= give_up_at:
                 raise
-        sleep(STEP)
+        sleep(pause)
+        pause = min(2 * pause, 1.0)
 
 
 def _wall_clock() -> str:

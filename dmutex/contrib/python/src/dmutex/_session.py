@@ -29,7 +29,8 @@ from ._waiting import (
 CALL_TIMEOUT = 1.0  # The time limit of a release, and the lowest time limit of a renewal.
 TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailable agent.
 RENEW_INTERVAL = 0.25  # However long the TTL is, a holder learns of a loss within this time.
-CLEANUP_TIME = 1.0  # How long a call waits for an unavailable agent after an interrupt.
+RESULT_PATIENCE = 600  # How long the result of a job is retried, as in the Go client.
+CLEANUP_TIME = 1.25  # How long a call waits for an unavailable agent after an interrupt.
 EXIT_TIME = 3.0  # How long the exit of the interpreter waits for releases.
 
 
