@@ -72,8 +72,9 @@ def test_a_cancellation_at_any_time_leaks_no_lease(name):
 def test_a_pause_beyond_the_deadline_keeps_the_lock(python):
     paused = python("""
         import ctypes
-        with dmutex.lock(name) as lease:
-            ctypes.PyDLL(None).sleep(4)  # This call holds the GIL.
+        with dmutex.lock(name, ttl=60) as lease:
+            ctypes.PyDLL(None).sleep(13)  # This call holds the GIL.
+            assert not lease.step_down.is_set()
             lease.check()
     """)
     stuttering = python("""
@@ -83,6 +84,38 @@ def test_a_pause_beyond_the_deadline_keeps_the_lock(python):
                 ctypes.PyDLL(None).usleep(300_000)
     """)
     assert paused.wait() == stuttering.wait() == 0
+
+
+def test_the_deadline_counts_from_the_request(name, monkeypatch):
+    """A response takes 5 s by the clock, and promises 10 s. The agent then fails."""
+    skipped = [0]
+    failed = []
+
+    async def call(session, kind, body, limit, real=_session.Session._call):
+        if kind != "renew":
+            return await real(session, kind, body, limit)
+        if skipped[0]:
+            failed.append(True)
+            raise dmutex.UnavailableError("the agent has died")
+        skipped[0] = 5
+        return {"valid_ms": 10_000}
+
+    monkeypatch.setattr(_session, "now", lambda real=_session.now: real() + skipped[0])
+    monkeypatch.setattr(_session.Session, "_call", call)
+    with pytest.raises(dmutex.LockNotOwnedError), dmutex.lock(name) as lease:
+        until(lambda: failed)
+        skipped[0] = 10
+        lease.check()
+
+
+@pytest.mark.parametrize("event", ["lost", "step_down"])
+def test_a_waiter_learns_of_the_loss_without_the_background_thread(python, event):
+    assert python(f"""
+        with dmutex.lock(name, ttl=1) as lease:
+            dmutex._loop.Loop.current().post(lambda: time.sleep(60))
+            lease.{event}.wait()
+            os._exit(0)
+    """).wait(20) == 0
 
 
 def test_a_pause_while_connecting_is_no_failure_of_the_agent(python):

@@ -28,7 +28,8 @@ class Lease:
     lease first if its deadline has passed. A release does not set the event.
 
     step_down is set when the holder should finish its work and release the lock: an operator has
-    asked for it, the agent is shutting down, the interpreter is exiting, or the lease is lost.
+    asked for it, the agent is shutting down, the interpreter is exiting, or the lease is lost. It
+    confirms the lease in the same way.
     """
 
     def __init__(self, session: Session) -> None:
@@ -65,7 +66,7 @@ class Lease:
         """Raise LockNotOwnedError unless the lock is held now.
 
         It blocks only if the deadline has passed in a pause of the interpreter. The lease is then
-        renewed first, which takes about 2 seconds at most.
+        renewed first, which takes 1 second at most.
         """
         if error := self._session.confirm():
             raise error

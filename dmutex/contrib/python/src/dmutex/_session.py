@@ -31,7 +31,32 @@ TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailabl
 RENEW_INTERVAL = 0.25  # However long the TTL is, a holder learns of a loss within this time.
 RESULT_PATIENCE = 600  # How long the result of a job is retried, as in the Go client.
 CLEANUP_TIME = 1.25  # How long a call waits for an unavailable agent after an interrupt.
+ANSWER_TIME = 0.75  # How long after one renewal a healthy agent has answered the next one.
 EXIT_TIME = 3.0  # How long the exit of the interpreter waits for releases.
+
+
+class _Validity:
+    """The result of one renewal. Any thread may ask whether it is over.
+
+    The lease ends at the deadline, by the real clock. The only exception is a pause of the
+    interpreter that has kept the agent from answering. The agent holds the lease for its ttl, so a
+    renewal may still confirm it. The holder's checks wait meanwhile.
+    """
+
+    def __init__(self, sent: float = 0.0, seconds: float = 0.0, answer_by: float = 0.0) -> None:
+        self.seconds = seconds
+        self.deadline = sent + seconds  # A reading of now().
+        self.answer_by = answer_by  # From this reading of the task's clock, the agent is at fault.
+        self._confirm_by: float | None = None  # A reading of now(), set after such a pause.
+
+    def is_over(self, reading: float, task_clock: float, held_until: float) -> bool:
+        if self._confirm_by is None:
+            if task_clock >= self.answer_by:
+                return reading + STEP >= self.deadline  # The next check would be too late.
+            if reading < self.deadline:
+                return False
+            self._confirm_by = min(reading + min(CALL_TIMEOUT, self.seconds / 3), held_until)
+        return reading >= self._confirm_by
 
 
 class Session(Task):
@@ -56,8 +81,9 @@ class Session(Task):
         self.grant: dict[str, Any] = {}  # The response to acquire.
         self.loss: LockNotOwnedError | None = None
         self.interrupted = False  # The caller must not wait long for the release.
-        self.lost = _Lost(self)
-        self.step_down = Event()
+        self.lost = _LossEvent(self)
+        self.step_down = _LossEvent(self)
+        self.validity = _Validity()
         self.finished = Event()  # The request or the lease has been released.
 
         self._timeout = timeout
@@ -65,8 +91,8 @@ class Session(Task):
         self._request = ""  # The secret of the request, while an agent may have it.
         self._waits_at: Agent | None = None
         self._trusts_agent = False  # If this is false, the next poll checks the agent's health.
-        self._deadline = 0.0  # The lease is valid until this reading of now().
-        self._patience = 0.0  # The same deadline, as a reading of the task's clock.
+        self._held_until = 0.0  # Without another renewal, the agent drops the lease at this time.
+        self._failure: object = "the agent could not extend it, or the interpreter was paused"
         self._renew_at = 0.0
         self._renew_limit = CALL_TIMEOUT
         self._too_slow: UnavailableError | None = None  # Set after a late renewal of a new lease.
@@ -88,7 +114,7 @@ class Session(Task):
             return "lost"
         if self.is_ending():
             return "released"
-        return "held" if now() < self._deadline else "unconfirmed"
+        return "held" if now() < self.validity.deadline else "unconfirmed"
 
     def confirm(self) -> LockNotOwnedError | None:
         """Return why the lease is not valid. Past the deadline, wait for a renewal or the loss."""
@@ -100,8 +126,11 @@ class Session(Task):
             if self.is_ending() or sys.is_finalizing():
                 return LockNotOwnedError(f"the lock {self.lock_name!r} was released",
                                          reason="released")
-            if now() < self._deadline:
+            if now() < self.validity.deadline:
                 return None
+            if self._has_expired():  # A busy interpreter can starve the background thread.
+                self._expire(self._failure)
+                continue
             if not self.loop.can_wait():
                 return LockNotOwnedError(f"a finalizer cannot confirm the lease of "
                                          f"{self.lock_name!r}: check it earlier", reason="expired")
@@ -255,7 +284,7 @@ class Session(Task):
         """Renew a new lease, because only that starts its TTL. Report whether it is usable."""
         self.grant = grant
         self.urgent = True
-        self._deadline = self._patience = 0.0
+        self.validity = _Validity()
         began = self.clock
         try:
             await self._renew(POLL_TIMEOUT, self.is_ending)
@@ -264,8 +293,8 @@ class Session(Task):
                 self._note_late_renewal(took)
             raise
         took = self.clock - began
-        if began + 2 * took + 2 * STEP < self._patience:  # The next response is in time too.
-            return now() < self._deadline
+        if 2 * took + 2 * STEP < self.validity.seconds:  # The next response is in time too.
+            return now() < self.validity.deadline
         self._note_late_renewal(took)
         return False
 
@@ -291,27 +320,30 @@ class Session(Task):
     async def _renew(self, seconds: float, cancel: Callable[[], bool]) -> None:
         sent = now()
         started = self.clock
+        self._held_until = sent + self.grant.get("ttl_ms", 0) / 1000
         limit = self.after(seconds, cancel, STEP)
         response = await self._call("renew", {"secret": self.grant["secret"]}, limit)
         valid = response.get("valid_ms", 0) / 1000
-        self._deadline = max(self._deadline, sent + valid)
-        self._patience = max(self._patience, started + valid)
+        if sent + valid > self.validity.deadline:
+            answer_by = min(self.clock + ANSWER_TIME, started + valid - STEP)
+            self.validity = _Validity(sent, valid, answer_by)
         self._renew_at = sent + min(valid / 8, RENEW_INTERVAL)
         self._renew_limit = max(CALL_TIMEOUT, min(valid / 2, POLL_TIMEOUT))
         if "step_down" in response:
             self.step_down.set()
 
+    def _has_expired(self) -> bool:
+        reading = now()  # In the other order, a pause could make the validity obsolete.
+        return self.validity.is_over(reading, self.clock, self._held_until)
+
     def _must_stop(self) -> bool:
-        """Report whether the caller is done, or the deadline would pass within the next step."""
-        return self.is_ending() or self.clock + STEP >= self._patience
+        return self.is_ending() or self.loss is not None or self._has_expired()
 
     async def _keep_renewing(self) -> None:
-        cause: object = "the agent could not extend it"
         pause = STEP / 2
         while True:
-            pause = min(max(pause, self._renew_at - now()), self._patience - self.clock - STEP)
-            await self.after(pause, self._must_stop).sleep()
-            if self.loss or self._must_stop():
+            await self.after(max(pause, self._renew_at - now()), self._must_stop).sleep()
+            if self._must_stop():
                 break
             try:
                 await self._renew(self._renew_limit, self._must_stop)
@@ -319,10 +351,11 @@ class Session(Task):
             except LockNotOwnedError as error:
                 self.lose(error)
             except Exception as error:  # The deadline stands, whatever has failed.
-                cause = error
+                self._failure = str(error)
+                self.validity.answer_by = self.clock
                 pause = STEP
         if not self.is_ending():
-            self._expire(cause)
+            self._expire(self._failure)
             self.connection.close()
         # The work may still be running, so the lock must not be released yet.
         await self.after(self.grant.get("ttl_ms", 0) / 1000, self.is_ending, RENEW_INTERVAL).sleep()
@@ -333,7 +366,7 @@ class Session(Task):
 
     async def _release(self) -> None:
         """Release the lock, and set loss unless it is certain that the lock was held until now."""
-        in_time = now() < self._deadline
+        in_time = now() < self.validity.deadline
         body = {"secret": self.grant["secret"], "gave_up": self.loss is not None}
         overdue = self.after(CLEANUP_TIME)
         while True:
@@ -347,26 +380,34 @@ class Session(Task):
                 return
             except Exception as error:
                 hurried = self.interrupted and overdue.is_over()
-                if self.loss or hurried or self.clock >= self._patience:
+                if self.loss or hurried or self._has_expired():
                     if not in_time:
                         self._expire(error)
                     return
             await self.after(STEP).sleep()
 
 
-class _Lost(Event):
-    """An event that is right even if the background thread has not yet run after a pause."""
+class _LossEvent(Event):
+    """An event that a loss sets. It reads the clock, because the background thread may be late."""
 
     def __init__(self, session: Session) -> None:
         super().__init__()
         self._session = session
 
     def is_set(self) -> bool:
+        if super().is_set():
+            return True
         error = self._session.confirm()
         return error is not None and error.reason != "released"
 
     def wait(self, timeout: float | None = None) -> bool:
-        return self.is_set() or super().wait(timeout) or self.is_set()
+        end = math.inf if timeout is None else now() + timeout
+        while not self.is_set():
+            if now() >= end:
+                return False
+            deadline = math.inf if self._session.is_ending() else self._session.validity.deadline
+            super().wait(min(end, deadline) - now())
+        return True
 
 
 @atexit.register
