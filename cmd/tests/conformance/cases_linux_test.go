@@ -13,18 +13,22 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const (
 	closed   = `{"code":"closed","message":"the agent is stopping"}`
 	noQuorum = `{"code":"waiting","message":"the agent has no quorum","no_quorum":true}`
 	tooFew   = `{"code":"no_quorum","message":"too few members responded in time"}`
+	diskFull = `{"code":"no_storage","message":"members cannot write to their state directories"}`
+	overload = `{"code":"overloaded","message":"the agent has reached a limit"}`
 )
 
 // faultCase checks one rule of docs/programs/CLIENTS.md.
@@ -73,8 +77,17 @@ var cases = []faultCase{
 	{5, "a dripping agent", 1, func(r *trial) { lossByDeadline(r, drip) }},
 	{5, "a dead agent", 1, func(r *trial) { lossByDeadline(r, disconnect) }},
 	{5, "a partitioned agent", 1, func(r *trial) { lossByDeadline(r, r.reply(200, `{"valid_ms":0}`)) }},
+	{5, "a dead agent and a pause before the deadline", 1, func(r *trial) { notifiedOfLoss(r, disconnect, pauseBriefly) }},
+	{5, "a silent agent and a pause before the deadline", 1, func(r *trial) { notifiedOfLoss(r, hang, pauseBriefly) }},
+	{5, "a dead agent and a pause beyond the deadline", 1, func(r *trial) { notifiedOfLoss(r, disconnect, pauseBeyondDeadline) }},
+	{5, "a silent agent and a pause beyond the deadline", 1, func(r *trial) { notifiedOfLoss(r, hang, pauseBeyondDeadline) }},
+	{5, "a dead agent and a busy caller", 1, func(r *trial) { notifiedOfLoss(r, disconnect, keepBusy) }},
+	{5, "a silent agent and a busy caller", 1, func(r *trial) { notifiedOfLoss(r, hang, keepBusy) }},
 	{5, "a forced unlock", 1, forcedUnlock},
-	{6, "a paused client", 1, pausedClient},
+	{5, "a request to step down and a paused caller", 1, func(r *trial) { notifiedOfStepDown(r, pauseBriefly) }},
+	{5, "a request to step down and a busy caller", 1, func(r *trial) { notifiedOfStepDown(r, keepBusy) }},
+	{6, "a paused client", 1, func(r *trial) { pausedClient(r, "check") }},
+	{6, "a paused leader", 1, func(r *trial) { pausedClient(r, "leading") }},
 	{7, "a lost grant", 2, func(r *trial) {
 		r.inject("acquire", r.loseResponse, r.pass)
 		r.expect("lock 0", "ok")
@@ -101,9 +114,15 @@ var cases = []faultCase{
 		r.expect("release", "lost")
 	}},
 	{10, "a delayed write", 1, delayedWrite},
-	{10, "members that cannot store a result yet", 1, func(r *trial) {
-		r.inject("finish", r.reply(503, tooFew), r.reply(503, tooFew), r.pass)
-		r.expect("job", "ok")
+	{10, "a result that gets no response", 1, func(r *trial) { recordsResult(r, status.JobSucceeded, hang) }},
+	{10, "a success that is refused", 1, func(r *trial) { recordsResult(r, status.JobSucceeded, r.passingFaults()...) }},
+	{10, "a failure that is refused", 1, func(r *trial) { recordsResult(r, status.JobFailed, r.passingFaults()...) }},
+	{10, "a result that outlasts its lease", 1, func(r *trial) {
+		r.inject("finish", func(c *call) {
+			r.inject("", disconnect)
+			disconnect(c)
+		})
+		r.expect("job", "lost")
 	}},
 	{11, "a silent agent", 2, func(r *trial) { failover(r, hang) }},
 	{11, "a dead agent", 2, func(r *trial) { failover(r, disconnect) }},
@@ -260,6 +279,95 @@ func lossByDeadline(r *trial, f fault) {
 	r.expect("release", "lost")
 }
 
+// longValidity is a response to a renewal. Its validity is so long that a client whose clock omits
+// pauses is late by much more than a loaded machine explains.
+const longValidity = `{"valid_ms":6000}`
+
+// hindrance sends a command that waits, and keeps the client from running normally. It returns by
+// how much a notification may be late.
+type hindrance func(r *trial, command string) time.Duration
+
+func pauseBriefly(r *trial, command string) time.Duration {
+	r.send(command)
+	r.pauseUntil(r.deadline().Add(-3 * time.Second))
+	return time.Second
+}
+
+func pauseBeyondDeadline(r *trial, command string) time.Duration {
+	r.send(command)
+	r.pauseUntil(r.deadline().Add(100 * time.Millisecond))
+	return time.Since(r.deadline()) + time.Second
+}
+
+func keepBusy(r *trial, command string) time.Duration {
+	r.send("busy " + command)
+	return 2500 * time.Millisecond // Each switch between two threads takes 0.4 s.
+}
+
+// pauseUntil gives the driver a moment to read its command, and then suspends it.
+func (r *trial) pauseUntil(end time.Time) {
+	stall.Sleep(100 * time.Millisecond)
+	r.must(r.driver.Signal(syscall.SIGSTOP))
+	time.Sleep(time.Until(end))
+	r.must(r.driver.Signal(syscall.SIGCONT))
+}
+
+// holdLong acquires the lock, extends it by longValidity, and applies f to all further renewals.
+func (r *trial) holdLong(f fault) {
+	r.expect("lock 0", "ok")
+	var extended atomic.Bool
+	r.inject("renew", r.reply(200, longValidity), func(c *call) {
+		extended.Store(true)
+		f(c)
+	})
+	poll.Until(r.t, patience, "the client renews twice", extended.Load)
+}
+
+// notifiedOfLoss checks when a holder that only waits for notifications learns of its loss.
+func notifiedOfLoss(r *trial, f fault, hinder hindrance) {
+	r.holdLong(f)
+	allowed := hinder(r, "await")
+	if got := r.answer(); got != "lost" {
+		r.t.Fatalf("the client answers %q, want lost", got)
+	}
+	if late := time.Since(r.deadline()); late > allowed {
+		stall.Timing(r.t).Errorf("the client reported the loss %v after the deadline", late)
+	}
+	r.expect("check", "lost")
+}
+
+// notifiedOfStepDown checks that a request to step down reaches a holder, which keeps its lease.
+func notifiedOfStepDown(r *trial, hinder hindrance) {
+	r.holdLong(r.reply(200, longValidity))
+	allowed := hinder(r, "step-down")
+	r.inject("renew", r.reply(200, `{"valid_ms":6000,"step_down":{"by":"an operator"}}`))
+	asked := time.Now()
+	got := r.answer()
+	if took := time.Since(asked); got != "ok" || took > 2*allowed { // The request needs a renewal first.
+		stall.Timing(r.t).Errorf("the client answers %q after %v", got, took)
+	}
+}
+
+// recordsResult checks that the results of a job outlast the faults. The agent does not report its
+// leases as resumable, like one without a state directory.
+func recordsResult(r *trial, want status.JobState, faults ...fault) {
+	r.hideResumable.Store(true)
+	r.inject("finish", append(faults, r.pass)...)
+	r.expect("job "+string(want), "ok")
+	job, err := r.agents.Client("n1").Job(r.t.Context(), name)
+	if got := job.Latest().State; got != want {
+		stall.Timing(r.t).Errorf("the state of the run is %q, want %q: %v", got, want, err)
+	}
+}
+
+// passingFaults returns each way in which a call can fail at once while its lease stays valid.
+func (r *trial) passingFaults() []fault {
+	return []fault{
+		disconnect, disconnect, disconnect, r.reply(503, tooFew), r.reply(503, diskFull), r.reply(503, overload),
+		r.reply(503, closed), r.reply(502, "Bad Gateway"), r.loseResponse,
+	}
+}
+
 func forcedUnlock(r *trial) {
 	r.expect("lock 0", "ok")
 	r.force()
@@ -271,12 +379,12 @@ func forcedUnlock(r *trial) {
 	r.expect("release", "lost")
 }
 
-func pausedClient(r *trial) {
+func pausedClient(r *trial, command string) {
 	r.expect("lock 0", "ok")
 	r.must(r.driver.Signal(syscall.SIGSTOP))
 	r.takeOver()
 	r.inject("renew", hang) // Only the clock can reveal the loss.
-	r.send("check")
+	r.send(command)
 	r.must(r.driver.Signal(syscall.SIGCONT))
 	if got := r.answer(); got != "lost" {
 		r.t.Errorf("after its pause, the client answers %q", got)

@@ -8,10 +8,13 @@
 //	ttl SECONDS    sets the TTL of later leases; without it, the driver names no TTL
 //	lock SECONDS   acquires the lock with this timeout; 0 does not wait, and SIGINT cancels the wait
 //	check          checks the lease
-//	await          waits until the client reports the loss of the lease
+//	leading        checks, as a leader's loop does, whether the holder may continue; lost if not
+//	await          waits for each notification by which the client reports the loss of the lease
+//	step-down      waits until the holder is asked to step down, and then checks the lease
 //	set TEXT       writes the value of the lock
 //	release        releases the lock
-//	job            runs a job that succeeds, once ever, without holding the lock before
+//	job [failed]   runs a job once ever, without holding the lock before; its own failure is ok
+//	busy COMMAND   performs the command while a thread blocks all others, for 0.4 s at a time
 //
 // It answers each command with one line: ok, busy, canceled, lost, or "error: MESSAGE".
 package conformance

@@ -9,9 +9,12 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
+	"unsafe"
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
@@ -41,12 +44,16 @@ func drive(name string) {
 	var ttl time.Duration
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		var err error
-		switch command, argument, _ := strings.Cut(lines.Text(), " "); command {
+		working, stopWorking := context.WithCancel(ctx)
+		line, busy := strings.CutPrefix(lines.Text(), "busy ")
+		if busy {
+			go occupyProcessor(working)
+		}
+		switch command, argument, _ := strings.Cut(line, " "); command {
 		case "ttl":
 			ttl, err = time.ParseDuration(argument + "s")
 		case "job":
-			nothing := func(context.Context, *dmutex.Lease) error { return nil }
-			_, err = locks.Mutex(name, dmutex.WithTTL(ttl)).DoOnce(ctx, dmutex.Schedule{Period: "ever"}, nothing)
+			err = runJob(ctx, locks.Mutex(name, dmutex.WithTTL(ttl)), argument == "failed")
 		case "lock":
 			wait, _ := time.ParseDuration(argument + "s")
 			lock := (*dmutex.Mutex).Lock
@@ -54,7 +61,10 @@ func drive(name string) {
 				lock = (*dmutex.Mutex).TryLock
 			}
 			lease, err = lock(locks.Mutex(name, dmutex.WithMaxWait(wait), dmutex.WithTTL(ttl)), ctx)
-		case "check":
+		case "step-down":
+			<-lease.StepDownRequested()
+			err = context.Cause(lease.Context())
+		case "check", "leading":
 			err = context.Cause(lease.Context())
 		case "await":
 			<-lease.Context().Done()
@@ -64,7 +74,30 @@ func drive(name string) {
 		case "release":
 			err = lease.Unlock()
 		}
+		stopWorking()
 		fmt.Println(answerOf(ctx, err))
+	}
+}
+
+// runJob runs a job, and returns any error other than the job's own failure.
+func runJob(ctx context.Context, m *dmutex.Mutex, fails bool) error {
+	var failure error
+	if fails {
+		failure = errors.New("broken")
+	}
+	_, err := m.DoOnce(ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error { return failure })
+	if errors.Is(err, failure) {
+		return nil
+	}
+	return err
+}
+
+// occupyProcessor keeps the scheduler's only processor in raw system calls, which use no CPU.
+func occupyProcessor(ctx context.Context) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	for ctx.Err() == nil {
+		pause := syscall.NsecToTimespec(int64(400 * time.Millisecond))
+		_, _, _ = syscall.RawSyscall(syscall.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&pause)), 0, 0)
 	}
 }
 

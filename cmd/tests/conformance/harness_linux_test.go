@@ -14,9 +14,11 @@ import (
 	"os"
 	"os/exec"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -56,6 +58,8 @@ type trial struct {
 	driver  *fleet.Process
 	input   io.Writer
 	answers chan string
+
+	hideResumable atomic.Bool // The proxies report every lease as not resumable.
 
 	mu       sync.Mutex
 	fault    fault
@@ -144,6 +148,9 @@ func (r *trial) respond(c *call, code int, body []byte) {
 		r.promised = deadline
 	}
 	r.mu.Unlock()
+	if r.hideResumable.Load() {
+		body = regexp.MustCompile(`"resumable": ?true`).ReplaceAll(body, []byte(`"resumable":false`))
+	}
 	c.WriteHeader(code)
 	c.Write(bytes.Replace(body, []byte(`{"`), []byte(`{"future":[1],"`), 1))
 }
