@@ -1,7 +1,7 @@
 package node
 
-// MaxPace is the longest TTL that sets the pace of retries and timeouts. A longer TTL only lets
-// leases survive longer outages, and makes KeepAlives rarer. It does not slow down calls.
+// MaxPace is the longest TTL that sets the pace of most retries and timeouts. A longer TTL lets
+// leases survive longer outages. It also makes KeepAlives rarer, so silence is detected later.
 const MaxPace = 3 * Second
 
 // timing holds every duration that the rules use. All are derived from a lease TTL and the drift

@@ -208,6 +208,23 @@ func TestCallerIsAsPatientAsItsLease(t *testing.T) {
 	}
 }
 
+// TIMES.md names the longest round trip at which a remote command survives an outage of 6 s.
+func TestDistantCallerSurvivesAPartition(t *testing.T) {
+	testsize.SkipUnlessFull(t)
+	runWithTTL(t, 3, nodeconfig.DefaultLeaseTTL, 200*time.Millisecond, func(w *world) {
+		const phases = 12
+		for phase := range time.Duration(phases) {
+			w.agents[0].newRemoteCaller().runCommand("job", client.Options{}, defaultGraceShare, func() {
+				time.Sleep(5*time.Second + phase*time.Second/phases)
+				heal := w.isolateMachine("c1")
+				time.Sleep(6 * time.Second)
+				heal()
+				time.Sleep(8 * time.Second)
+			})
+		}
+	})
+}
+
 // The result of a job is recorded although a majority is in its startup wait when the job ends.
 func TestJobOutlastsTheStartupWait(t *testing.T) {
 	runWithTTL(t, 3, nodeconfig.DefaultLeaseTTL, time.Millisecond, func(w *world) {

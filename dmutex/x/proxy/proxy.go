@@ -40,8 +40,8 @@ const (
 // returned, so that the next call finds the holders without asking the members again.
 const WatchLinger = 5 * time.Second
 
-// Pace returns the time from which retries and timeouts are derived under a lease TTL. It is the
-// TTL, or 3 seconds if that is shorter, so that a long TTL does not slow down calls.
+// Pace returns the time from which most retries and timeouts are derived under a lease TTL. It is
+// the TTL, or 3 seconds if that is shorter, so that a long TTL does not slow down calls.
 func Pace(ttl time.Duration) time.Duration { return min(ttl, time.Duration(node.MaxPace)) }
 
 // ErrSuspended is part of the cause of a lease's context when the node was closed and has saved the
