@@ -30,12 +30,13 @@ type badNight struct {
 	flags         []string
 	before        func(*site)           // It runs before the job starts.
 	during        func(*site, *program) // It runs while the job on h1 waits, before the command first.
+	after         func(*site)           // It runs once the job on h1 may end.
 	late          bool                  // The others start after h1 has exited.
 
 	runs   int
 	h1     outcome
 	rest   [2]outcome // The outcomes of h2 and h3, in the order of their statuses.
-	states string     // The runs in "dmutex jobs NAME", oldest first. A "|" separates alternatives.
+	states string     // The runs in "dmutex jobs NAME", oldest first.
 }
 
 func badNights() map[string]badNight {
@@ -68,9 +69,11 @@ func badNights() map[string]badNight {
 		"most disks are full": {before: (*site).fillDisks, h1: full, rest: [2]outcome{full, full}},
 		"the disks fill up during the job": {
 			during: func(s *site, _ *program) { s.fillDisks() },
-			runs:   1, h1: outcome{0, "may run again"}, rest: [2]outcome{full, full},
-			// Only h1 has stored the success. A list shows it if h1 is in the majority that answers.
-			states: "unknown|succeeded",
+			after: func(s *site) {
+				time.Sleep(2 * ttl)
+				s.sh("rm h2/ballast h3/ballast")
+			},
+			runs: 1, states: "succeeded",
 		},
 		"a caller is late": {late: true, runs: 1, states: "succeeded"},
 	}
@@ -133,6 +136,9 @@ func (n *badNight) run(s *site) {
 		n.during(s, first)
 	}
 	proceed()
+	if n.after != nil {
+		n.after(s)
+	}
 	slices.SortFunc(others, func(a, b *program) int { return a.wait() - b.wait() })
 	for i, want := range []outcome{n.h1, n.rest[0], n.rest[1]} {
 		p := append([]*program{first}, others...)[i]
@@ -141,8 +147,7 @@ func (n *badNight) run(s *site) {
 		expect(s.t, right, "the caller exits with %d, and prints %q", p.Status(), p.output())
 	}
 	runs, states := len(journal.entries(s.t)), s.jobStates("h2")
-	possible := slices.Contains(strings.Split(n.states, "|"), states)
-	expect(s.t, runs == n.runs && possible, "the job has run %d times, and dmutex jobs shows %q", runs, states)
+	expect(s.t, runs == n.runs && states == n.states, "the job has run %d times, and dmutex jobs shows %q", runs, states)
 }
 
 // jobStates returns the states of the runs that "dmutex jobs nightly" shows, oldest first.
