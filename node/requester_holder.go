@@ -97,7 +97,9 @@ func (rq *requester) reliesOnPredecessor(r *request) bool {
 // If the caller has not been notified yet, the next KeepAliveAck wakes the request too.
 func (rq *requester) scheduleHolder(r *request, until, votes Instant) {
 	tm := rq.timingOf(r)
-	next := rq.nextRetry(r, min(until, rq.now.Add(tm.recheck)))
+	recheckAt := rq.now.Add(tm.recheck)
+	recheckAt -= recheckAt % Instant(tm.alignment) // Leases share wakeups, which cost more than rechecks.
+	next := rq.nextRetry(r, min(until, recheckAt))
 	if c := r.local.lease; c.awaitsNotification() { // R19
 		rq.callers.awaitRenewal(c)
 		if by := c.since.Add(tm.notifyBy); by > rq.now {

@@ -65,7 +65,7 @@ type timing struct {
 	stallGrace   Duration // Extra time for a reply if this node was itself delayed.
 	pacing       Duration // The interval between two batches of work for requests (R56).
 	standbyAfter Duration // A waiter that has been contended for this long is a standby (R53).
-	alignment    Duration // Quiet standbys retry at multiples of this (R53).
+	alignment    Duration // Quiet standbys retry (R53), and holders recheck, at multiples of this.
 	// How long a node may pass a lock among its own Lock calls while others wait (R25).
 	handoff       Duration
 	cache         Duration // How long unused grants are kept for the next Lock call (R51).
