@@ -230,8 +230,9 @@ func (l *localLease) tokenError(ctx context.Context) error {
 // renewal tracks the progress of a lease's deadline, in order to warn before the lease is lost.
 type renewal struct {
 	deadline node.Instant  // the latest deadline that was observed
-	at       node.Instant  // when the deadline was last observed to advance
+	at       node.Instant  // about when the deadline last advanced
 	span     node.Duration // the lease's remaining time when the deadline last advanced
+	steady   bool          // whether the lease is one of many, and its renewals are on schedule
 
 	warned  bool     // whether EventLosing has ever been emitted
 	losing  bool     // whether EventLosing has been emitted since the deadline last advanced
@@ -239,12 +240,17 @@ type renewal struct {
 }
 
 // observe records a deadline, and reports whether it has advanced.
+//
+// A steady lease may have been renewed long before it is observed. Each renewal leaves about the
+// same remaining time, so the time of the renewal follows from the deadline.
 func (r *renewal) observe(deadline, now node.Instant) bool {
 	advanced := deadline > r.deadline
 	r.deadline = deadline
 	if advanced {
-		r.at = now
-		r.span = deadline.Sub(now)
+		if remaining := deadline.Sub(now); !r.steady || remaining > r.span {
+			r.span = remaining
+		}
+		r.at = deadline.Add(-r.span)
 	}
 	return advanced
 }

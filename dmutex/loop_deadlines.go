@@ -42,14 +42,20 @@ func (l *loop) nextLeaseCheck() node.Instant {
 // scheduleCheck sets the time of a lease's next check, unless the core no longer holds the lease.
 //
 // Leases are checked together with the members, which saves wakeups. Checking a lease costs far
-// more than holding it, so a node with many leases skips up to three of those checks.
+// more than holding it, so a node with many leases skips up to three of those checks. For a
+// steady lease, it skips all checks except the last one before a warning could be due.
 func (l *loop) scheduleCheck(lease *localLease) {
 	if l.leases[lease.id.Call] != lease {
 		return
 	}
-	skipped := min(len(l.leases)/leaseBatch, 3)
-	next := l.alarms.check.Add(node.Duration(l.node.ttl.checkInterval()) * node.Duration(skipped))
-	if warnAt := lease.renewal.warnAt(lease.ttl()); warnAt > l.now {
+	interval := node.Duration(l.node.ttl.checkInterval())
+	warnAt := lease.renewal.warnAt(lease.ttl())
+	skipped := node.Duration(min(len(l.leases)/leaseBatch, 3))
+	if lease.renewal.steady && lease.tokenRequested == 0 {
+		skipped = warnAt.Sub(l.alarms.check) / interval
+	}
+	next := l.alarms.check.Add(interval * skipped)
+	if warnAt > l.now {
 		next = min(next, warnAt)
 	}
 	if lease.due != 0 {
@@ -94,11 +100,16 @@ func (l *loop) readDeadline(lease *localLease) (node.Instant, bool) {
 // that has ended, whose lock is only held to let its holder stop.
 func (l *loop) checkRenewal(lease *localLease) {
 	deadline, ok := l.readDeadline(lease)
+	r := &lease.renewal
 	if !ok || lease.hasEnded() {
+		r.steady = false
 		return
 	}
-	r := &lease.renewal
-	if r.observe(deadline, l.now) && r.losing {
+	renewed := r.observe(deadline, l.now)
+	// Only a lease with the grants of a majority is renewed for more than half of its TTL.
+	onSchedule := renewed && -l.since(deadline) > lease.ttl()/2 && l.since(r.at) < lease.ttl()/8
+	r.steady = onSchedule && len(l.leases) > leaseBatch
+	if renewed && r.losing {
 		r.losing = false
 		r.missing = nil
 		event := lease.event(EventRenewed, "the lease was renewed")

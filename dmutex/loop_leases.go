@@ -48,6 +48,7 @@ func (l *loop) requestToken(lease *localLease) error {
 			"so set Config.StateDir on every member, and call Node.Init for their first start")
 	}
 	lease.tokenRequested = cmp.Or(lease.tokenRequested, l.now)
+	l.scheduleCheck(lease)
 	return nil
 }
 
