@@ -114,6 +114,22 @@ func TestR13_OnlyTheNodeThatHasReclaimedAVoteGetsIt(t *testing.T) {
 	}
 }
 
+// The vote that a late Request names may have been replaced by an incarnation in between.
+func TestR13_VoteIsReclaimedOnlyFromTheIncarnationThatWasAsked(t *testing.T) {
+	s := newStartingVoter(t, 1)
+	if !s.reclaim(1, Incarnation{}) {
+		t.Fatal("the member refuses the reclaim of the grant")
+	}
+	s.ask("x", Message{
+		Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: 1}, Holding: true, Reclaims: 1, ReclaimsVote: true,
+		ToIncarnation: Incarnation{Start: 1, Random: 1},
+	})
+	s.ask("x", Message{Type: MsgKeepAlive, NeedMajority: true})
+	if got := s.one(s.all, "x", MsgKeepAliveAck).Vote; got != VoteNone {
+		t.Errorf("got the vote %v, want none", got)
+	}
+}
+
 // A member that has omitted grants cannot know whether a reclaim conflicts with one of them.
 func TestR13_StoryOfAReclaimBesideOmittedGrants(t *testing.T) {
 	grants := func(bug string) bool {

@@ -10,6 +10,21 @@ type frozenClockHost struct{ Host }
 
 func (frozenClockHost) Now() int64 { return 0 }
 
+// A scan that has seen an older record of the key may be running for two lease TTLs.
+func TestV11_SealedRecordIsKeptForTwoTTLs(t *testing.T) {
+	const ttl = 1000
+	for age, want := range map[int64]int{0: 1, 2*ttl - 1: 1, 2 * ttl: 0} {
+		m := &Machine{host: frozenClockHost{}, cfg: Config{TTL: ttl}}
+		m.table.put(&Record{Key: Key{Lock: "x"}})
+		m.table.entries[0].sealed = true
+		m.table.entries[0].sealedAt = -age
+		m.forget()
+		if m.Len() != want {
+			t.Errorf("%d records remain %d ns after the seal at a TTL of %d ns, want %d", m.Len(), age, ttl, want)
+		}
+	}
+}
+
 func TestForgettingFreesMemory(t *testing.T) {
 	const burst = 1000
 	for _, perSweep := range []int{1, 100, burst} {
