@@ -22,8 +22,6 @@ const (
 	counterLifetime = 60
 	// operationTimeout is the number of lease TTLs after which a worker gives up an operation.
 	operationTimeout = 3
-	// finalReadAttempts is how often the final read of a counter is tried.
-	finalReadAttempts = 3
 )
 
 // counters increments the values of some locks by compare-and-swap, and records the history. A
@@ -102,25 +100,43 @@ type Values struct {
 	Sum int `json:"sum"`
 }
 
-// check reads each counter a last time, and checks that its history is linearizable. The workers
+// checkRecovery checks that a counter can be read, and that each node increments it at the first
+// attempt. It returns the value before those increments.
+func (c *counters) checkRecovery(ctx context.Context, lock string, report *Report) string {
+	nodes := c.run.plan.Nodes
+	read := c.perform(ctx, nodes[0], lock, operation{})
+	if read.failed {
+		report.fail("%s could not be read after the faults", lock)
+		return ""
+	}
+	value := read.found
+	for _, node := range nodes {
+		next := fmt.Sprintf("%d %s/last", countOf(value)+1, node)
+		switch op := c.perform(ctx, node, lock, operation{expected: value, next: next}); {
+		case op.failed:
+			report.fail("%s could not increment %s after the faults", node, lock)
+		case op.swapped():
+			value = next
+		default: // A swap that a worker has abandoned may have happened since the read.
+			value = op.found
+		}
+	}
+	return read.found
+}
+
+// check uses each counter a last time, and checks that its history is linearizable. The workers
 // and the faults must have stopped.
 func (c *counters) check(ctx context.Context, report *Report) {
 	v := &report.Values
-	nodes := c.run.plan.Nodes
 	for _, lock := range slices.Sorted(maps.Keys(c.history)) {
-		last := operation{failed: true}
-		for i := 0; i < finalReadAttempts && last.failed; i++ {
-			last = c.perform(ctx, nodes[i], lock, operation{})
-		}
-		if last.failed {
-			report.fail("%s could not be read after the faults", lock)
-		}
+		during := len(c.history[lock])
+		last := c.checkRecovery(ctx, lock, report)
 		if err := checkLinearizable(c.history[lock]); err != nil {
 			report.fail("%s: %v", lock, err)
 		}
 		v.Counters++
-		v.Sum += countOf(last.found)
-		for _, op := range c.history[lock] {
+		v.Sum += countOf(last)
+		for _, op := range c.history[lock][:during] {
 			switch {
 			case op.swapped():
 				v.Swaps++

@@ -163,6 +163,9 @@ func (f *fakeCluster) CompareAndSwap(_ context.Context, node, lock, expected, ne
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n, found := f.nodes[node], f.values[lock]
+	if f.defect == "values stall" && node == f.names[0] && next != "" {
+		return "", errors.New("no reply")
+	}
 	if n.up && found == expected {
 		f.values[lock] = next
 	}
@@ -195,7 +198,13 @@ func (l *fakeLease) Deadline() time.Duration {
 
 func (l *fakeLease) Lost() <-chan struct{} { return l.lost }
 func (l *fakeLease) Request() string       { return fmt.Sprint(l.token) }
-func (l *fakeLease) Token() uint64         { return l.token }
+
+func (l *fakeLease) Token() uint64 {
+	if l.cluster.defect == "tokens stall" && l.token > 100 {
+		return 0
+	}
+	return l.token
+}
 
 func (l *fakeLease) Release() {
 	l.cluster.mu.Lock()

@@ -49,7 +49,7 @@ type Healing struct {
 	// The longest wait for a lock, not counting any time before the faults ended.
 	LongestMS float64  `json:"longest_ms"`
 	BoundMS   float64  `json:"bound_ms"` // The longest wait that is allowed.
-	Stuck     []string `json:"stuck"`    // The workers that acquired no lock within the bound.
+	Stuck     []string `json:"stuck"`    // The workers that acquired no lock with a token within the bound.
 }
 
 // Err returns nil if all checks passed. Otherwise it returns an error that matches [ErrVerdict] and
@@ -107,7 +107,7 @@ func (r *run) report(h Healing) *Report {
 		rep.fail("no node cached a lock: run for longer")
 	}
 	if len(h.Stuck) > 0 {
-		rep.fail("%d workers acquired no lock within %.1f s after the faults: %s",
+		rep.fail("%d workers acquired no lock with a token within %.1f s after the faults: %s",
 			len(h.Stuck), h.BoundMS/1000, strings.Join(h.Stuck, ", "))
 	}
 	for _, node := range r.plan.Nodes {

@@ -249,8 +249,8 @@ func (r *run) runWorkload(ctx context.Context) Healing {
 	return r.awaitRecovery(ctx)
 }
 
-// awaitRecovery waits until every worker has acquired a lock since the end of the faults, or until
-// the time allowed for that has passed.
+// awaitRecovery waits until every worker has received a fencing token since the end of the faults,
+// or until the time allowed for that has passed.
 func (r *run) awaitRecovery(ctx context.Context) Healing {
 	healedAt := r.target.Now()
 	r.healedAt.Store(int64(healedAt))
@@ -295,14 +295,11 @@ func (r *run) pacing() pacing {
 // elapsed returns the time since the start of the fault phase. It is negative before that.
 func (r *run) elapsed() time.Duration { return r.target.Now() - r.start }
 
-// enter reports a new lease to the checker. The argument called is the time at which the worker
-// called Acquire. If the checker rejects the report, enter aborts the run and returns false.
-func (r *run) enter(w *worker, lock string, called time.Duration, in interval) bool {
+// enter reports a new lease to the checker. If the checker rejects the report, enter aborts the run
+// and returns false.
+func (r *run) enter(w *worker, lock string, in interval) bool {
 	return r.check(w, lock, func(c *checker) error {
 		in.entered = r.target.Now()
-		if r.healed() && w.recovery == 0 {
-			w.recovery = max(1, in.acquired-max(called, time.Duration(r.healedAt.Load())))
-		}
 		return c.enter(in)
 	})
 }
@@ -315,9 +312,13 @@ func (r *run) renew(w *worker, lock string, deadline time.Duration) {
 	})
 }
 
-// token reports the fencing token of the worker's lease to the checker.
-func (r *run) token(w *worker, lock string, token uint64) {
+// token reports the fencing token of the worker's lease to the checker. The argument called is the
+// time at which the worker called Acquire.
+func (r *run) token(w *worker, lock string, called time.Duration, token uint64) {
 	r.check(w, lock, func(c *checker) error {
+		if r.healed() && w.recovery == 0 {
+			w.recovery = max(1, r.target.Now()-max(called, time.Duration(r.healedAt.Load())))
+		}
 		c.token(w.number, w.seq, token)
 		return nil
 	})

@@ -89,7 +89,9 @@ func TestRunDetectsEachDefect(t *testing.T) {
 	for defect, want := range map[string]string{
 		"a kill frees the lock": "overlaps",
 		"tokens":                "fencing tokens",
-		"stuck":                 "acquired no lock within",
+		"stuck":                 "no lock with a token within",
+		"tokens stall":          "no lock with a token within",
+		"values stall":          "could not increment",
 		"rare":                  "a lock was held in",
 		"never caches":          "no node cached",
 		"values in memory":      "not linearizable",
@@ -99,7 +101,7 @@ func TestRunDetectsEachDefect(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFakeCluster(5, defect)
 				r := runFake(t, f, Options{
-					For: time.Minute, TTL: f.ttl, Seed: 3, Cached: defect == "never caches", Values: defect == "values in memory",
+					For: time.Minute, TTL: f.ttl, Seed: 3, Cached: defect == "never caches", Values: strings.HasPrefix(defect, "values"),
 				})
 				err, other := r.Err(), func(failure string) bool { return !strings.Contains(failure, want) }
 				if !errors.Is(err, ErrVerdict) || slices.ContainsFunc(r.Failures, other) {

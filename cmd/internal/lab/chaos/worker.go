@@ -26,7 +26,7 @@ type worker struct {
 	nextVisit   time.Duration // When the worker next requests cachedLock while another node is its main user.
 	lastRequest string        // The request ID of the worker's latest lease of cachedLock.
 
-	// recovery is how long the worker waited for its first lease after the faults. It is zero until
+	// recovery is how long the worker waited for its first token after the faults. It is zero until
 	// then, and guarded by run.mu.
 	recovery time.Duration
 }
@@ -106,7 +106,7 @@ func (w *worker) hold(ctx context.Context, lock string, called time.Duration, le
 	now := w.run.target.Now
 	w.seq++
 	in := interval{worker: w.number, seq: w.seq, acquired: now(), deadline: lease.Deadline()}
-	if in.acquired >= w.stopAt(lease) || !w.run.enter(w, lock, called, in) {
+	if in.acquired >= w.stopAt(lease) || !w.run.enter(w, lock, in) {
 		return
 	}
 	defer w.run.leave(w, lock, lease)
@@ -117,7 +117,7 @@ func (w *worker) hold(ctx context.Context, lock string, called time.Duration, le
 	var reported uint64
 	for {
 		if token := lease.Token(); token != reported {
-			w.run.token(w, lock, token)
+			w.run.token(w, lock, called, token)
 			w.run.pacing().notifyOfGrants(ctx, w.node, lock)
 			reported = token
 		}
