@@ -30,9 +30,13 @@ import (
 
 const (
 	soakTTL = 15 * time.Second
-	// soakNames is the number of names that have fencing tokens, values or jobs. Members remember
-	// up to 100,000 of those by design, so fresh names would raise their memory for most of a run.
+	// soakNames is the number of names whose values last or expire, and bounds the number of jobs.
+	// Their records outlast most of a run, so fresh names would fill the store, as LIMITS.md says.
 	soakNames = 500
+	// soakMarks is the size of a member's table of token high-water marks.
+	soakMarks = 100_000
+	// soakTokens is the number of fresh names that fill that table, and then replace it twice.
+	soakTokens = 3 * soakMarks
 	// soakTolerance is how much the memory of the last third may differ from that of the second.
 	soakTolerance = 0.1
 	// samplesPerLine is the number of samples, one in each second, that a line of output sums up.
@@ -44,14 +48,15 @@ type soak struct {
 	*cluster
 
 	leases, names atomic.Int64
-	late          atomic.Int64 // The calls that an agent has not answered in time.
+	tokens        atomic.Int64 // The fresh names that have received a fencing token.
+	late          atomic.Int64 // The releases that an agent has not answered in time.
 
 	mu        sync.Mutex
 	latencies []time.Duration // The times to acquire a free lock since the last line of output.
 }
 
-// TestSoak checks that the memory of agents does not grow with the number of leases, and that a
-// leader keeps its lock meanwhile.
+// TestSoak checks that the memory of agents does not grow with the number of leases and names, and
+// that leaders keep their locks, write values and receive fencing tokens meanwhile.
 func TestSoak(t *testing.T) {
 	if *soakFor == 0 {
 		t.Skip(`this test needs -soak-for; ".ci/long soak" runs it at full length`)
@@ -78,6 +83,7 @@ func TestSoak(t *testing.T) {
 	expect(t, s.awaitLease("leader") == leaseID, "the leader still has its first lease")
 	s.must(leader.Kill())
 	standby.want(0)
+	expect(t, s.tokens.Load() >= soakTokens, "%d fresh names have received a token, of %d that are needed", s.tokens.Load(), soakTokens)
 	for _, name := range s.Nodes() {
 		third := len(memory[name]) / 3
 		second, last := mean(memory[name][third:2*third]), mean(memory[name][2*third:])
@@ -109,17 +115,20 @@ func (s *soak) leaseOf(ctx context.Context, lock string) string {
 	return ""
 }
 
-// sample returns the resident MiB of each agent in each second, until the soak is over.
+// sample returns the resident MiB of each agent in each second, from when the table of token
+// high-water marks is full until the soak is over.
 func (s *soak) sample() map[string][]float64 {
 	memory := make(map[string][]float64)
 	began := time.Now()
-	s.t.Log("      time   leases | for each agent: MiB of memory, descriptors, MiB on disk | latency: median, 99 %")
-	for i := 1; time.Since(began) < *soakFor && s.leases.Load() < *soakLeases; i++ {
+	s.t.Log("      time   leases   tokens | for each agent: MiB of memory, descriptors, MiB on disk | latency: median, 99 %")
+	for i := 1; time.Since(began) < *soakFor && (s.leases.Load() < *soakLeases || s.tokens.Load() < soakTokens); i++ {
 		time.Sleep(time.Second)
-		line := fmt.Sprintf("%8.0f s %8d", time.Since(began).Seconds(), s.leases.Load())
+		line := fmt.Sprintf("%8.0f s %8d %8d", time.Since(began).Seconds(), s.leases.Load(), s.tokens.Load())
 		for _, name := range s.Nodes() {
 			resident, descriptors, disk := s.usage(name)
-			memory[name] = append(memory[name], resident)
+			if s.tokens.Load() >= soakMarks {
+				memory[name] = append(memory[name], resident)
+			}
 			line += fmt.Sprintf(" | %6.1f %4d %5.1f", resident, descriptors, disk)
 		}
 		if i%samplesPerLine == 0 {
@@ -176,7 +185,10 @@ func (s *soak) startWork() (stop func()) {
 		"a free lock": {0, s.lockFree}, "contended locks": {0, s.contend}, "several locks": {10 * time.Millisecond, s.lockSeveral},
 		"a value": {20 * time.Millisecond, s.writeValue}, "a job": {50 * time.Millisecond, s.runJob}, "a watch": {time.Second / 4, s.watch},
 		"a handoff": {time.Second, s.handOff}, "a silent caller": {time.Second / 10, s.abandon}, "a killed command": {time.Second, s.killCommand},
-		"a scrape": {5 * time.Second, s.scrape},
+		"a scrape": {5 * time.Second, s.scrape}, "a leader": {0, s.lead}, "a deleted value": {time.Second / 10, s.deleteValue},
+	}
+	for i := range 4 { // Most of the load goes into filling the table of token high-water marks.
+		kinds[fmt.Sprint("free lock ", i+2)] = kinds["a free lock"]
 	}
 	var stopped atomic.Bool
 	var workers sync.WaitGroup
@@ -197,11 +209,11 @@ func (s *soak) startWork() (stop func()) {
 	}
 }
 
-// check fails the test for an error of some work. It only counts a late answer, because a release
+// check fails the test for an error of some work. It only counts a late answer to a release, which
 // waits for just one second, which a busy machine can exceed.
 func (s *soak) check(what string, err error) {
-	switch _, isLate := errors.AsType[*client.UnreachableError](err); {
-	case isLate:
+	switch unreachable, ok := errors.AsType[*client.UnreachableError](err); {
+	case ok && unreachable.Timeout == time.Second:
 		s.late.Add(1)
 	case err != nil:
 		s.t.Errorf("FAIL %s: %v", what, err)
@@ -220,11 +232,42 @@ func (s *soak) count(context.Context) error {
 
 func (s *soak) lockFree(ctx context.Context, agent string) error {
 	began := time.Now()
-	return lab.Connect(s.Client(agent)).Mutex(s.freshName()).Do(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
+	m := lab.Connect(s.Client(agent)).Mutex(s.freshName(), dmutex.WithToken())
+	return m.Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
+		if _, err := lease.Token(ctx); err != nil {
+			return err
+		}
+		s.tokens.Add(1)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.latencies = append(s.latencies, time.Since(began))
 		return s.count(ctx)
+	})
+}
+
+// lead serves one term of a leader whose lock no other work uses. It requests its token only after
+// the lock, and then writes the token several times. All of that must work within a lease TTL.
+func (s *soak) lead(ctx context.Context, agent string) error {
+	ctx, cancel := context.WithTimeout(ctx, soakTTL)
+	defer cancel()
+	return lab.Connect(s.Client(agent)).Mutex("leader/"+agent).Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
+		token, err := lease.Token(ctx)
+		for i := 0; i < 3 && err == nil; i++ {
+			time.Sleep(time.Second)
+			err = s.writeToken(ctx, lease, token)
+		}
+		return errors.Join(err, s.count(ctx))
+	})
+}
+
+// writeToken stores a token in the value of a lock, which must not contain a higher one.
+func (s *soak) writeToken(ctx context.Context, lease *dmutex.Lease, token uint64) error {
+	return lease.Update(ctx, func(old dmutex.Value) dmutex.Value {
+		var previous uint64
+		if _, _ = fmt.Sscan(string(old.Data), &previous); previous > token {
+			s.t.Errorf("FAIL the token of %s has fallen from %d to %d", lease.Name(), previous, token)
+		}
+		return dmutex.Value{Data: fmt.Appendln(nil, token, time.Now())}
 	})
 }
 
@@ -247,7 +290,7 @@ func (s *soak) contend(ctx context.Context, agent string) error {
 }
 
 func (s *soak) lockSeveral(ctx context.Context, agent string) error {
-	leases, err := s.Client(agent).LockAll(ctx, map[string]client.Options{oneOf("from/", soakNames): {PrefetchToken: true}, s.freshName(): {}})
+	leases, err := s.Client(agent).LockAll(ctx, map[string]client.Options{oneOf("from/", soakNames): {}, s.freshName(): {PrefetchToken: true}})
 	s.leases.Add(int64(len(leases)))
 	return errors.Join(err, leases.Unlock(ctx))
 }
@@ -260,6 +303,14 @@ func (s *soak) writeValue(ctx context.Context, agent string) error {
 	_, err := s.Client(agent).SetValue(ctx, name, writes[rand.IntN(len(writes))], 0)
 	_, peekErr := s.Client(agent).PeekValue(ctx, name)
 	return errors.Join(err, peekErr, s.count(ctx))
+}
+
+// deleteValue writes a value under a fresh name and deletes it, so that the store turns over.
+func (s *soak) deleteValue(ctx context.Context, agent string) error {
+	name := s.freshName()
+	_, err := s.Client(agent).SetValue(ctx, name, client.Write{Data: []byte(name)}, 0)
+	_, deleteErr := s.Client(agent).SetValue(ctx, name, client.Write{}, 0)
+	return errors.Join(err, deleteErr, s.count(ctx))
 }
 
 func (s *soak) runJob(ctx context.Context, agent string) error {
@@ -346,7 +397,7 @@ func (s *soak) request(ctx context.Context, agent, method, path, body string) er
 
 // killCommand kills a "dmutex lock" whose command is running, and waits until its lock is free.
 func (s *soak) killCommand(ctx context.Context, agent string) error {
-	name := oneOf("command/"+agent+"/", soakNames)
+	name := s.freshName()
 	p, err := s.Run(s.On(agent, "lock", name, "--", "sleep", "infinity"))
 	if err != nil {
 		return err
