@@ -143,7 +143,8 @@ func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHo
 //
 // Choose at least eight times the round trip to a majority of the members. The node sends 16
 // keep-alives to each member per ttl while it holds the lock, and half as many while it waits. A
-// change of the members or a switch to majority quorums can end the lease.
+// change of the members or a switch to majority quorums can end the lease. If two or more members
+// are down, that switch can also delay the next holder, by up to 6 seconds by default.
 //
 // WithTTL implies [WithLongHold]. If ttl is zero, the option has no effect. If ttl is shorter than
 // 200 ms or longer than the members' TTL, the call fails with [ErrInvalid].
