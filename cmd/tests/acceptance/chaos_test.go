@@ -36,11 +36,10 @@ func runChaos(t testing.TB, more ...string) {
 	expect(t, got.Tokens > 0, "%d tokens", got.Tokens)
 	excused := min(1, len(got.Healing.Stuck)) // The number of failed checks that are about timing.
 	expect(stall.Timing(t), len(got.Healing.Stuck) == 0, "%d workers without a lock after the faults", len(got.Healing.Stuck))
-	a, word := got.Availability, "ok  "
+	a := got.Availability
 	if a.Ratio < chaos.MinRatio {
 		excused++
-		word = "LATE"
 	}
-	t.Logf("%s a lock was held in %d of the %d seconds with a connected majority", word, a.Served, a.Quorate)
+	expect(stall.Timing(t), a.Ratio >= chaos.MinRatio, "a lock was held in %d of the %d seconds with a connected majority", a.Served, a.Quorate)
 	expect(t, len(got.Failures) <= excused, "failed checks, of which a busy machine excuses only availability and recovery: %v", got.Failures)
 }
