@@ -68,9 +68,8 @@ type Schedule struct {
 // the error is [ErrNoStorage] unless the members have a [Config].StateDir. It is
 // [ErrClocksDisagree] if this machine's clock is wrong by more than 10 minutes plus one period (at
 // most a day), and [ErrInvalid] for an invalid schedule, a reader or a semaphore. If ran is true,
-// the error is that
-// of Do, or [ErrNotRecorded] if f returned nil but its success was not recorded. A run whose
-// context has ended counts as failed, because f may have stopped early.
+// the error is that of Do, or [ErrNotRecorded] if f returned nil but its success was not recorded.
+// A run whose context has ended counts as failed, because f may have stopped early.
 func (m *Mutex) DoOnce(ctx context.Context, s Schedule, f func(context.Context, *Lease) error) (ran bool, err error) {
 	call, err := m.newJobCall(s)
 	if err != nil {

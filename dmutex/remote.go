@@ -86,6 +86,7 @@ func (r *Remote) client() *client.Client {
 //     no agent has ever answered, and the context has no deadline within a day, Lock gives up
 //     after 2 seconds. Without such a deadline, [Mutex.DoOnce] gives up once no agent has
 //     answered for 5 minutes.
+//   - If an agent is overloaded, a call that may wait for the lock waits for room too.
 //   - If a context ends before the agent has answered, the error may match only the context's
 //     error, where a node would also say what the call was waiting for.
 //   - Lock can return up to 350 ms after its context has ended, because it withdraws its request.

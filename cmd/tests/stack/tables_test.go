@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,7 +16,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	"github.com/treequorum/dmutex/node"
 )
 
 // boundedTable is a table of the product, with a load that fills it and keeps replacing its entries.
@@ -118,12 +116,12 @@ func unreachedBounds() map[string]string {
 		"Only settings and restarts of members add entries.": `quorum.MaxMembers nodeconfig.MaxMembers
 			membership.maxContacts node.maxPrevious transport.maxHosts mtls.maxRoots mtls.maxSecrets apitoken.MaxTokens
 			client.maxAgents client.maxTokens client.maxVerified`,
-		"It holds only messages for the log.": "dmutex.maxFirstEvents dmutex.maxNotices",
+		"It takes many busy clients, so tests in package node fill it.": "node.maxWatchers node.maxRequestsPerLock",
+		"It holds only messages for the log.":                           "dmutex.maxFirstEvents dmutex.maxNotices",
 	}
 }
 
-// A new limit needs a row or a reason. The test finds the constants with which the product compares
-// a length, unless they count bytes.
+// A new limit needs a row or a reason. A limit that counts bytes does not bound a table.
 func TestEveryBoundedTableIsListed(t *testing.T) {
 	var listed []string
 	for _, table := range boundedTables() {
@@ -132,20 +130,18 @@ func TestEveryBoundedTableIsListed(t *testing.T) {
 	for _, bounds := range unreachedBounds() {
 		listed = append(listed, strings.Fields(bounds)...)
 	}
-	bounds := lengthLimits(t)
-	for field := range reflect.TypeFor[node.Limits]().Fields() {
-		bounds = append(bounds, field.Name)
-	}
-	for _, bound := range bounds {
+	for _, bound := range limitsInSource(t) {
 		if !slices.Contains(listed, bound) && !strings.HasSuffix(bound, "Bytes") {
 			t.Errorf("no load reaches the limit %s: add a row to boundedTables", bound)
 		}
 	}
 }
 
-// lengthLimits returns the constants named max... with which the libraries compare a length.
-func lengthLimits(t *testing.T) (bounds []string) {
+// limitsInSource returns the fields of node.Limits that the core uses, and the constants named max...
+// with which the libraries compare a length.
+func limitsInSource(t *testing.T) (bounds []string) {
 	comparison := regexp.MustCompile(`len\([^()]+\) (?:[<>]=?|==) (?:\d\*)?(\w+\.)?([mM]ax[A-Z]\w*)`)
+	field := regexp.MustCompile(`cfg\.Limits\.([A-Z]\w*)`)
 	excluded := regexp.MustCompile(`^(cmd|docs)/|/(lab|contrib)/|_test\.go$`)
 	root := os.DirFS("../../..")
 	err := fs.WalkDir(root, ".", func(file string, _ fs.DirEntry, err error) error {
@@ -155,6 +151,11 @@ func lengthLimits(t *testing.T) (bounds []string) {
 		text, err := fs.ReadFile(root, file)
 		for _, match := range comparison.FindAllStringSubmatch(string(text), -1) {
 			bounds = append(bounds, cmp.Or(match[1], path.Base(path.Dir(file))+".")+match[2])
+		}
+		for _, match := range field.FindAllStringSubmatch(string(text), -1) {
+			if path.Dir(file) == "node" {
+				bounds = append(bounds, match[1])
+			}
 		}
 		return err
 	})

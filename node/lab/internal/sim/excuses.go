@@ -186,8 +186,11 @@ func livenessExcuses() []Exception {
 	}}
 }
 
-// Restraints returns the faults that the generator avoids.
-func Restraints() []Exception { return slices.Concat(safetyRestraints(), limitRestraints()) }
+// Restraints returns the faults that the generator avoids, and then those that the simulation of the
+// whole stack, the chaos runs and the soak avoid.
+func Restraints() []Exception {
+	return slices.Concat(safetyRestraints(), limitRestraints(), otherRestraints())
+}
 
 func safetyRestraints() []Exception {
 	return []Exception{{
@@ -239,7 +242,8 @@ func limitRestraints() []Exception {
 		"Starting from scratch terminates the agent's jobs, but does not cause two holders.",
 	}, {
 		limits, "sizes",
-		"A cluster has at most 15 members, or 7 if its members change. The limit of clients is never reached.",
+		"A cluster has at most 15 members, or 7 if its members change. Only the tests of the whole stack " +
+			"reach the limit of clients.",
 		"Simulated clusters have up to 15 members and a few clients.",
 	}, {
 		limits, "endless faults",
@@ -252,6 +256,47 @@ func limitRestraints() []Exception {
 		limits, "drift changes",
 		"The drift bound never changes.",
 		"The simulator tests changes of `ttl`, but not of `max-clock-drift`.",
+	}, {
+		limits, "clock readings",
+		"A correct wall clock stays 1.5 lease TTLs within the bound. If a run shrinks that bound below ten " +
+			"lease TTLs, its clocks drift by 1 % at most.",
+		"The delay and the drift of a clock's reading add to its error.",
+	}, {
+		limits, "short TTLs",
+		"The own TTL of a lease is at least eight round trips of a healthy link, or ten in the whole stack.",
+		"A lease may have a shorter TTL, of at least eight round trips.",
+	}, {
+		limits, "many locks",
+		"Runs with 70 locks are not checked against the specification, because that takes too long.",
+		"Nor does it cover runs with dozens of locks.",
+	}}
+}
+
+func otherRestraints() []Exception {
+	return []Exception{{
+		limits, "whole stack: distant callers",
+		"A caller behind a proxy with round trips of over 100 ms must survive an outage of only a sixth of the TTL.",
+		"A caller that is far from its agent survives only shorter outages.",
+	}, {
+		limits, "whole stack: unsteady faults",
+		"Slow or lossy links, slow or erratic disks and a change of `ttl` end before the status is checked.",
+		"The simulation checks the status only while no fault comes and goes.",
+	}, {
+		limits, "whole stack: small limits",
+		"A run in which nodes have room for eight calls does not fill the API, which has room for more.",
+		"Further calls fail with `ErrOverloaded`.",
+	}, {
+		limits, "chaos: availability",
+		"A lock must be held in only 90 % of the seconds in which a majority is connected.",
+		"Others then wait as for a dead holder.",
+	}, {
+		limits, "soak: stored names",
+		"Jobs and the values that are not deleted reuse their names.",
+		"The store has room for 100,000 names, and `dmutex status` warns at 75,000.",
+	}, {
+		limits, "soak: late releases",
+		"One release in a hundred may take more than a second, because the load uses all processors.",
+		"A member that is too short of CPU time to answer looks like one that is down.",
 	}}
 }
 
