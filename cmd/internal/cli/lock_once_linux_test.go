@@ -208,9 +208,9 @@ func TestJobThatStepsDownHasFailed(t *testing.T) {
 	p.wantMessage("stepped down")
 }
 
-// refuseResults starts a proxy that refuses the first results of jobs.
-func refuseResults(t *testing.T, api string, refusals int64) (address string) {
-	var results atomic.Int64
+// refuseResults starts a proxy that refuses the first results of jobs, and counts all results.
+func refuseResults(t *testing.T, api string, refusals int64) (address string, results *atomic.Int64) {
+	results = new(atomic.Int64)
 	agent := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
 	agent.ErrorHandler = func(http.ResponseWriter, *http.Request, error) {} // A release cancels a renewal.
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -221,22 +221,29 @@ func refuseResults(t *testing.T, api string, refusals int64) (address string) {
 		agent.ServeHTTP(w, r)
 	}))
 	t.Cleanup(proxy.Close)
-	return proxy.Listener.Addr().String()
+	return proxy.Listener.Addr().String(), results
 }
 
 func TestResultIsRetriedButOnlyBrieflyAfterASignal(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
-	flaky := refuseResults(t, api, 3)
+	flaky, _ := refuseResults(t, api, 3)
 	launch(t, flaky, "lock", "a", "--once", "ever", "--", "true").want(0)
 	launch(t, api, "lock", "a", "--once", "ever", "--", "false").want(0) // The job is skipped.
 
-	broken := refuseResults(t, api, math.MaxInt64)
+	broken, _ := refuseResults(t, api, math.MaxInt64)
 	p := launch(t, broken, "lock", "b", "--once", "ever", "--", "sh", "-c", "echo started; exec sleep 600")
 	p.wantLine("started")
 	p.signal(syscall.SIGTERM)
 	p.want(-int(syscall.SIGTERM))
 	p.wantMessage("may not have been recorded")
+
+	broken, results := refuseResults(t, api, math.MaxInt64)
+	p = launch(t, broken, "lock", "c", "--once", "ever", "--", "true")
+	poll.Until(t, patience, "the result is retried", func() bool { return results.Load() > 1 })
+	p.signal(syscall.SIGTERM)
+	p.want(0)
+	p.wantMessage("has succeeded, but may run again")
 }
 
 // Arguments often contain passwords, and every member logs what an agent knows about a holder.

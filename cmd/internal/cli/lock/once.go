@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
@@ -157,12 +158,14 @@ func (r *invocation) finishJob(ctx context.Context, lease *commandLease, outcome
 	if cutShort, ok := errors.AsType[*cutShortError](outcome); ok {
 		failure = errors.New(cutShort.how) // The record is short, and already has the name.
 	}
-	ctx, hurry := context.WithCancel(ctx)
-	defer hurry()
+	signals, stop := runner.Signals()
+	defer stop()
+	ctx, hurry := cancelOnSignal(ctx, signals)
 	if r.interrupted {
 		hurry() // FinishJob continues for client.CleanupTime.
 	}
 	err := lease.FinishJob(ctx, failure)
+	r.interrupted = hurry() != nil || r.interrupted
 	if errors.Is(err, context.Canceled) {
 		err = fmt.Errorf("no confirmation within %v", client.CleanupTime)
 	}
