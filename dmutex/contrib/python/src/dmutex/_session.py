@@ -31,7 +31,7 @@ TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailabl
 RENEW_INTERVAL = 0.25  # However long the TTL is, a holder learns of a loss within this time.
 RESULT_PATIENCE = 600  # How long the result of a job is retried, as in the Go client.
 CLEANUP_TIME = 1.25  # How long a call waits for an unavailable agent after an interrupt.
-ANSWER_TIME = 0.75  # How long after one renewal a healthy agent has answered the next one.
+ANSWER_TIME = 0.75  # The longest time between two responses of a healthy agent.
 EXIT_TIME = 3.0  # How long the exit of the interpreter waits for releases.
 
 
@@ -91,7 +91,7 @@ class Session(Task):
         self._request = ""  # The secret of the request, while an agent may have it.
         self._waits_at: Agent | None = None
         self._trusts_agent = False  # If this is false, the next poll checks the agent's health.
-        self._held_until = 0.0  # Without another renewal, the agent drops the lease at this time.
+        self._held_until = 0.0  # The time of the latest attempt to renew, plus the TTL.
         self._failure: object = "the agent could not extend it, or the interpreter was paused"
         self._renew_at = 0.0
         self._renew_limit = CALL_TIMEOUT
@@ -324,16 +324,18 @@ class Session(Task):
         limit = self.after(seconds, cancel, STEP)
         response = await self._call("renew", {"secret": self.grant["secret"]}, limit)
         valid = response.get("valid_ms", 0) / 1000
+        answer_by = min(self.clock + ANSWER_TIME, started + valid - STEP)
         if sent + valid > self.validity.deadline:
-            answer_by = min(self.clock + ANSWER_TIME, started + valid - STEP)
             self.validity = _Validity(sent, valid, answer_by)
+        else:
+            self.validity.answer_by = answer_by
         self._renew_at = sent + min(valid / 8, RENEW_INTERVAL)
         self._renew_limit = max(CALL_TIMEOUT, min(valid / 2, POLL_TIMEOUT))
         if "step_down" in response:
             self.step_down.set()
 
     def _has_expired(self) -> bool:
-        reading = now()  # In the other order, a pause could make the validity obsolete.
+        reading = now()  # Read the clock first, because a renewal may replace self.validity.
         return self.validity.is_over(reading, self.clock, self._held_until)
 
     def _must_stop(self) -> bool:
