@@ -3,9 +3,6 @@ package dmutex
 import (
 	"context"
 	"errors"
-	"time"
-
-	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // contextError returns the error of a context that has ended, joined with its cause if the cause
@@ -31,19 +28,5 @@ func withEndOf(ctx, other context.Context) (_ context.Context, stop func()) {
 	return ctx, func() {
 		detach()
 		cancel(nil)
-	}
-}
-
-// outlasting returns a context that has the values of ctx, and ends some time after ctx. That time
-// is the result of delay. The caller must call stop.
-func outlasting(ctx context.Context, delay func() time.Duration) (_ context.Context, stop func()) {
-	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	detach := context.AfterFunc(ctx, func() {
-		async.Sleep(longer, delay())
-		cancel()
-	})
-	return longer, func() {
-		detach()
-		cancel()
 	}
 }

@@ -62,7 +62,7 @@ func (a *agents) acquire(ctx context.Context, m *Mutex, try bool) (*Lease, error
 // withVerdictTime returns a context that ends when ctx is canceled, or verdictTime after its
 // deadline. The caller must call stop.
 func withVerdictTime(ctx context.Context) (_ context.Context, stop func()) {
-	return outlasting(ctx, func() time.Duration {
+	return async.Outlasting(ctx, func() time.Duration {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return verdictTime
 		}

@@ -117,7 +117,7 @@ func (l *remoteLease) release(ctx context.Context) bool {
 func (l *remoteLease) free(ctx context.Context) {
 	l.freeing.Do(func() {
 		defer l.forget()
-		ctx, stop := outlasting(ctx, func() time.Duration { return client.CleanupTime })
+		ctx, stop := async.Outlasting(ctx, func() time.Duration { return client.CleanupTime })
 		defer stop()
 		ctx, cancel := context.WithTimeout(ctx, l.ttl()/2)
 		defer cancel()

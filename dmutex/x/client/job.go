@@ -72,15 +72,14 @@ func (l *Lease) FinishJob(ctx context.Context, failure error) error {
 // is not final. An error is final only if the lease has ended or the call is invalid.
 //
 // RecordResult gives up when the lease's context ends, after [ResultPatience], or [CleanupTime]
-// after ctx has ended. It then returns the latest error that its own time limit has not caused, if
-// there is one.
+// after ctx has ended. If the lease has ended, it returns the cause. Otherwise it prefers the
+// latest error that its own time limit has not caused.
 func RecordResult(ctx, lease context.Context, record func(context.Context) (final bool, err error)) error {
+	ctx, stop := async.Outlasting(ctx, func() time.Duration { return CleanupTime })
+	defer stop()
 	limited, cancel := context.WithTimeout(lease, ResultPatience)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() {
-		async.Sleep(limited, CleanupTime)
-		cancel()
-	})()
+	defer context.AfterFunc(ctx, cancel)()
 	var previous error
 	for pause := retryPause; ; pause = min(2*pause, time.Second) {
 		final, err := record(limited)
