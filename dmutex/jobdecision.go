@@ -25,9 +25,10 @@ import (
 //     limit keeps a lower one of its period, so that an omitted flag cannot repeat a job.
 //     If an attempt is left, it follows a failure only after a delay; see jobdelay.go.
 //   - O5. An attempt is recorded before the job starts, and its result before the lock is released.
-//   - O6. A run is ignored if O7 can have admitted it only while a majority of the clocks was wrong,
-//     unless the period is "ever". It is deleted if that holds for all periods of the job. A caller
-//     warns if it skips the job because of any other run in its future.
+//   - O6. A run is ignored if it lies more than the span of the period beyond the members' horizon,
+//     unless the period is "ever". O7 admits such a run only while a majority of the clocks is
+//     wrong. The run is deleted if it is that far ahead for all periods with which the job has run.
+//     A caller warns if it skips the job because of any other run in its future.
 //   - O7. A caller whose clock is wrong never runs the job. If its clock is behind and the job is
 //     not due, it only warns.
 //   - O8. A caller fails if it cannot read the record, or if the members' clocks disagree. It also

@@ -13,7 +13,7 @@ const (
 	// an idle client dial at once, so this time also limits the rate of such dials. Being idle only
 	// slows the dials of the transport. The core decides separately when the client rests (R71).
 	idleAfter = time.Second
-	// refusalMemory is how long a node warns after it has had no room for a connection or a call.
+	// refusalMemory is how long a node warns after it has had no room for a connection or a lock call.
 	refusalMemory = time.Minute
 )
 
@@ -68,11 +68,11 @@ func (l *loop) reportConnections() {
 	})
 }
 
-// noteOverload records that a call has failed for lack of room.
+// noteOverload records that a lock call has failed for lack of room.
 func (l *loop) noteOverload() { l.overloadedUntil = l.now.Add(node.Duration(refusalMemory)) }
 
-// overloadProblems returns a problem if a call has recently failed for lack of room. A table that
-// turns over is full only at some instants, so its present size does not show that.
+// overloadProblems returns a problem if a lock call has recently failed for lack of room. A table
+// that turns over is full only at some instants, so its present size does not show that.
 func (l *loop) overloadProblems() []problem {
 	if l.now >= l.overloadedUntil {
 		return nil

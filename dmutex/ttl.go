@@ -30,7 +30,7 @@ func (t *membersTTL) get() time.Duration {
 	return cmp.Or(time.Duration(t.learned.Load()), t.provisional)
 }
 
-// pace returns the time from which retries and timeouts are derived.
+// pace returns the time from which most retries and timeouts are derived.
 func (t *membersTTL) pace() time.Duration { return proxy.Pace(t.get()) }
 
 // checkInterval returns the time between the loop's periodic checks. No call waits for a check, so

@@ -54,7 +54,8 @@ func (hw *highWater) evict() {
 	hw.recent = make(map[string]acceptedToken)
 }
 
-// latestToken is like lookup, but no eviction changes its result while the lock has a request (R32).
+// latestToken is like lookup, but no eviction changes its result while the lock has a request
+// (R32).
 func (mb *member) latestToken(lock string) acceptedToken {
 	if l := mb.locks[lock]; l != nil {
 		return l.accepted

@@ -69,8 +69,9 @@ func (c *caller) hasRightClock() bool {
 	return c.name != "c1" || !c.enables(skewedClocks)
 }
 
-// checkClockWarnings checks that an agent of the healed cluster names exactly the clocks that differ
-// from the median by more than a fifth of the bound. That is the minute of the documentation.
+// checkClockWarnings checks that an agent of the healed cluster names exactly the clocks that
+// differ from the median by more than a fifth of the bound. That is the minute of the
+// documentation.
 func (a *agent) checkClockWarnings(warnings []string) {
 	var walls []time.Time
 	for _, name := range a.members {

@@ -81,8 +81,8 @@ func (a *agent) report() *report {
 	return r
 }
 
-// disregard rates the health without the warnings that contain a text. All probes must work in spite
-// of those warnings.
+// disregard rates the health without the warnings that contain a text. All probes must work in
+// spite of those warnings.
 func (r *report) disregard(text string) {
 	matches := func(warning string) bool { return strings.Contains(warning, text) }
 	if slices.ContainsFunc(r.Warnings, matches) {

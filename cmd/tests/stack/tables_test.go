@@ -18,8 +18,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
-// boundedTable is a table of the product, with a load that fills it and keeps replacing its entries.
-// turnover_test.go checks that unrelated work continues meanwhile.
+// boundedTable is a table of the product, with a load that fills it and keeps replacing its
+// entries. turnover_test.go checks that unrelated work continues meanwhile.
 type boundedTable struct {
 	name string
 	// bounds lists the limits that the load reaches: fields of node.Limits, and constants with the
@@ -37,8 +37,8 @@ type boundedTable struct {
 	full error
 	// shared is true if unrelated work needs room in the table too, and may fail with that error.
 	shared bool
-	// extraTrips is the number of round trips that unrelated work may lose. One is lost if a value does
-	// not arrive with the grants, because the store is full or the node has over 256 requests.
+	// extraTrips is the number of round trips that unrelated work may lose. One is lost if a value
+	// does not arrive with the grants, because the store is full or the node has over 256 requests.
 	extraTrips time.Duration
 	// inServer is true if only the callers of the API use the table.
 	inServer bool
@@ -137,8 +137,8 @@ func TestEveryBoundedTableIsListed(t *testing.T) {
 	}
 }
 
-// limitsInSource returns the fields of node.Limits that the core uses, and the constants named max...
-// with which the libraries compare a length.
+// limitsInSource returns the fields of node.Limits that the core uses, and the constants named
+// max... with which the libraries compare a length.
 func limitsInSource(t *testing.T) (bounds []string) {
 	comparison := regexp.MustCompile(`len\([^()]+\) (?:[<>]=?|==) (?:\d\*)?(\w+\.)?([mM]ax[A-Z]\w*)`)
 	field := regexp.MustCompile(`cfg\.Limits\.([A-Z]\w*)`)

@@ -36,7 +36,8 @@
 // only with a common start time, which gocron.WithStartAt sets. The clocks must be right within
 // 5 minutes, like those of members. If they differ by more than a job's period, no tick runs twice,
 // but a scheduler that starts with the fastest clock skips the ticks between the other clocks and
-// its own.
+// its own. After a leader whose clock was ahead, the next leader skips all ticks until it reaches
+// that time, for about 30 minutes at most.
 //
 // Do not let gocron queue runs with LimitModeWait. A run that was queued until the next period or
 // tick is taken for that one.

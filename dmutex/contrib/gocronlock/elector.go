@@ -193,8 +193,9 @@ func (e *Elector) lead(ctx context.Context, lease *dmutex.Lease) error {
 	return nil
 }
 
-// limitLead returns the last tick of the previous leader, and warns if it lies in the future. If no
-// tolerated clock can have reached that tick, it must not stop the jobs, and the result is earlier.
+// limitLead returns the last tick of the previous leader, and warns if it lies in the future. A
+// tick beyond the members' horizon must not stop the jobs, so limitLead replaces it by the members'
+// time plus one minute.
 func (e *Elector) limitLead(ctx context.Context, last time.Time) (time.Time, error) {
 	if own := wallclock.At(e.now()); own.Offset(last) <= own.Warning() {
 		return last, nil

@@ -103,7 +103,7 @@ type Node interface {
 	AnnounceStop()
 
 	// NoteOverload reports that the program has had no room for a caller. The node then warns for a
-	// minute, as it does after one of its own calls has failed as overloaded.
+	// minute, as it does after one of its own lock calls has failed as overloaded.
 	NoteOverload()
 
 	// CheckStartupWait returns dmutex.ErrInvalid if the next process would not wait for the leases of

@@ -1,6 +1,8 @@
 // Package wallclock derives all tolerances for wrong wall clocks from one bound: the clocks of a
 // majority of the members are right within 5 minutes. The expiry of values follows from the same
-// bound in package node/value. The API of this package may change in any release.
+// bound in package node/value.
+//
+// This package is not covered by the compatibility promise.
 package wallclock
 
 import (
@@ -10,14 +12,14 @@ import (
 )
 
 // Members is what a node knows about the wall clocks of the members. The true time is at most
-// MaxError before Earliest, and at most MaxError after Latest. Those two times differ if members are
-// down or their number is even, and the node then cannot know which one is right.
+// MaxError before Earliest, and at most MaxError after Latest. Those two times differ if members
+// are down or their number is even, and the node then cannot know which one is right.
 type Members struct {
 	// Earliest is the time that a majority has reached.
 	Earliest time.Time
 	// Latest is the time that a majority has not passed.
 	Latest time.Time
-	// MaxError is the bound. Only simulations change it.
+	// MaxError is the largest error of a correct clock. Only simulations change it.
 	MaxError time.Duration
 }
 

@@ -186,8 +186,8 @@ func livenessExcuses() []Exception {
 	}}
 }
 
-// Restraints returns the faults that the generator avoids, and then those that the simulation of the
-// whole stack, the chaos runs and the soak avoid.
+// Restraints returns the faults that the generator avoids, and then those that the simulation of
+// the whole stack, the chaos runs and the soak avoid.
 func Restraints() []Exception {
 	return slices.Concat(safetyRestraints(), limitRestraints(), otherRestraints())
 }
@@ -263,12 +263,12 @@ func limitRestraints() []Exception {
 		"The delay and the drift of a clock's reading add to its error.",
 	}, {
 		limits, "short TTLs",
-		"The own TTL of a lease is at least eight round trips of a healthy link, or ten in the whole stack.",
+		"A lease's own TTL is at least eight round trips of a healthy link, or ten in the whole stack.",
 		"A lease may have a shorter TTL, of at least eight round trips.",
 	}, {
 		limits, "many locks",
 		"Runs with 70 locks are not checked against the specification, because that takes too long.",
-		"Nor does it cover runs with dozens of locks.",
+		"The check against the proved rules also omits runs with dozens of locks.",
 	}}
 }
 
