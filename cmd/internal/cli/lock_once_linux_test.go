@@ -264,3 +264,19 @@ func TestArgumentsOfACommandDoNotReachTheAgent(t *testing.T) {
 		}
 	}
 }
+
+func TestRetriesOfAResultEndOneTTLAfterTheJobMustStop(t *testing.T) {
+	testsize.SkipUnlessFull(t)
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", "5s")
+	broken, _ := refuseResults(t, api, math.MaxInt64)
+	overdue := launch(t, broken, "lock", "a", "--once", "ever", "--max-hold", "1s", "--", "sleep", "600")
+	finished := launch(t, broken, "lock", "b", "--once", "ever", "--max-hold", "2s", "--", "true")
+	unlocked := launch(t, broken, "lock", "c", "--once", "ever", "--", "sh", "-c", "echo started; exec sleep 600")
+	unlocked.wantLine("started")
+	launch(t, api, "unlock", "c").want(0)
+	for _, p := range []*process{overdue, finished, unlocked} {
+		p.status()
+		p.wantMessage("may not have been recorded")
+	}
+}

@@ -28,6 +28,7 @@ import (
 func (r *invocation) runCommand(ctx context.Context, leases *leaseSet, command *runner.Config) error {
 	if r.opts.maxHold > 0 {
 		command.Limit = leaseclock.Now() + r.opts.maxHold
+		leases.overdue = time.After(r.opts.maxHold)
 	}
 	command.Env = r.service.CommandEnv(environment(leases))
 	command.Lease = leases

@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // giveUpTime limits the release calls after a lease was lost. It is short because the agent is
@@ -29,8 +30,9 @@ type leaseSet struct {
 	attached chan struct{} // Closed when all locks are acquired, and the fields below are set.
 
 	stopOnce sync.Once
-	stopping chan struct{} // Closed when cause is set.
-	cause    *exit.Error   // Why the work must stop although the leases are healthy.
+	stopping chan struct{}    // Closed when cause is set.
+	cause    *exit.Error      // Why the work must stop although the leases are healthy.
+	overdue  <-chan time.Time // It receives when --max-hold has passed. It may be nil.
 
 	held  client.Leases // It is empty if the command runs under the leases of enclosing commands.
 	ttl   time.Duration
@@ -88,6 +90,22 @@ func (s *leaseSet) stopOnStepDown(lease *commandLease) {
 		s.stop(lease.stepDownError())
 	case <-s.lost:
 	}
+}
+
+// limitHold returns a context that ends one lease TTL after the work has had to stop, or after
+// --max-hold. A node gives an overdue holder the same time.
+func (s *leaseSet) limitHold(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		select {
+		case <-s.stopping:
+		case <-s.overdue:
+		case <-ctx.Done():
+		}
+		async.Sleep(ctx, s.ttl)
+	}()
+	return ctx, cancel
 }
 
 // releaseAfterStop releases the leases after stop has ended the work, and returns the cause.

@@ -158,6 +158,8 @@ func (r *invocation) finishJob(ctx context.Context, lease *commandLease, outcome
 	if cutShort, ok := errors.AsType[*cutShortError](outcome); ok {
 		failure = errors.New(cutShort.how) // The record is short, and already has the name.
 	}
+	ctx, cancel := lease.set.limitHold(ctx)
+	defer cancel()
 	signals, stop := runner.Signals()
 	defer stop()
 	ctx, hurry := cancelOnSignal(ctx, signals)
@@ -167,7 +169,7 @@ func (r *invocation) finishJob(ctx context.Context, lease *commandLease, outcome
 	err := lease.FinishJob(ctx, failure)
 	r.interrupted = hurry() != nil || r.interrupted
 	if errors.Is(err, context.Canceled) {
-		err = fmt.Errorf("no confirmation within %v", client.CleanupTime)
+		err = errors.New("no confirmation has arrived in time")
 	}
 	switch {
 	case err == nil:
