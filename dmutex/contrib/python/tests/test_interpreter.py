@@ -83,7 +83,14 @@ def test_a_pause_beyond_the_deadline_keeps_the_lock(python):
             for _ in range(14):
                 ctypes.PyDLL(None).usleep(300_000)
     """)
-    assert paused.wait() == stuttering.wait() == 0
+    repeated = python("""
+        import ctypes
+        with dmutex.lock(name + "3", ttl=60) as lease:
+            for seconds in (13, 2, 2):  # The gaps are too short for a renewal.
+                ctypes.PyDLL(None).sleep(seconds)
+            lease.check()
+    """)
+    assert paused.wait() == stuttering.wait() == repeated.wait() == 0
 
 
 def test_the_deadline_counts_from_the_request(name, monkeypatch):

@@ -154,3 +154,11 @@ def test_the_delay_counts_toward_the_timeout_and_leaves_the_lock_free(name):
 def test_an_invalid_retry_delay(name, delay):
     with pytest.raises(ValueError, match="retry_delay"):
         dmutex.once(name, "ever", pytest.fail, retry_delay=delay)
+
+
+def test_the_record_has_no_argument_of_a_failed_command(name):
+    with pytest.raises(subprocess.CalledProcessError):
+        dmutex.once(name, "ever", lambda _: subprocess.run(["false", "secret"], check=True))
+    with pytest.raises(dmutex.LockError, match="CalledProcessError") as raised:
+        dmutex.once(name, "ever", pytest.fail, attempts=1)
+    assert "secret" not in str(raised.value)

@@ -9,6 +9,7 @@ import inspect
 import math
 import os
 import socket
+import subprocess
 import zoneinfo
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
@@ -204,7 +205,7 @@ def _run_job(lease: Lease, job: Callable[[Lease], object]) -> None:
             raise TypeError("the job has returned an awaitable or a generator, so its work has not "
                             "run: pass a plain function")
     except BaseException as error:
-        failure = {"state": "failed", "detail": repr(error)[:80], "now": _wall_clock()}
+        failure = {"state": "failed", "detail": _describe(error), "now": _wall_clock()}
         with contextlib.suppress(LockError):  # The attempt counts as failed in any case.
             _record_result(lease, failure, CLEANUP_TIME if is_interrupt(error) else RESULT_PATIENCE)
         raise
@@ -216,6 +217,13 @@ def _run_job(lease: Lease, job: Callable[[Lease], object]) -> None:
             with contextlib.suppress(LockError):
                 _record_result(lease, success, CLEANUP_TIME)
         raise
+
+
+def _describe(error: BaseException) -> str:
+    """Describe a failure to all members, without the arguments of a command."""
+    if isinstance(error, subprocess.CalledProcessError):
+        return f"CalledProcessError({error.returncode})"
+    return "TimeoutExpired" if isinstance(error, subprocess.TimeoutExpired) else repr(error)[:80]
 
 
 def _record_result(lease: Lease, result: dict[str, str], patience: float) -> None:

@@ -40,14 +40,15 @@ class _Validity:
 
     The lease ends at the deadline, by the real clock. The only exception is a pause of the
     interpreter that has kept the agent from answering. The agent holds the lease for its ttl, so a
-    renewal may still confirm it. The holder's checks wait meanwhile.
+    renewal may still confirm it. The holder's checks wait for it briefly, by the real clock.
     """
 
     def __init__(self, sent: float = 0.0, seconds: float = 0.0, answer_by: float = 0.0) -> None:
         self.seconds = seconds
         self.deadline = sent + seconds  # A reading of now().
         self.answer_by = answer_by  # From this reading of the task's clock, the agent is at fault.
-        self._confirm_by: float | None = None  # A reading of now(), set after such a pause.
+        self.confirm_time = min(CALL_TIMEOUT, seconds / 3)  # The time for that renewal.
+        self._confirm_by: float | None = None  # When it ends on the task's clock, after a pause.
 
     def is_over(self, reading: float, task_clock: float, held_until: float) -> bool:
         if self._confirm_by is None:
@@ -55,8 +56,8 @@ class _Validity:
                 return reading + STEP >= self.deadline  # The next check would be too late.
             if reading < self.deadline:
                 return False
-            self._confirm_by = min(reading + min(CALL_TIMEOUT, self.seconds / 3), held_until)
-        return reading >= self._confirm_by
+            self._confirm_by = task_clock + self.confirm_time
+        return task_clock >= self._confirm_by or reading >= held_until
 
 
 class Session(Task):
@@ -122,13 +123,16 @@ class Session(Task):
             return LockNotOwnedError(f"the lease of {self.lock_name!r} belongs to the parent "
                                      "process: check it there, and pass its fencing token to "
                                      "the child")
+        give_up_at = math.inf
         while not self.loss:
             if self.is_ending() or sys.is_finalizing():
                 return LockNotOwnedError(f"the lock {self.lock_name!r} was released",
                                          reason="released")
             if now() < self.validity.deadline:
                 return None
-            if self._has_expired():  # A busy interpreter can starve the background thread.
+            # A busy interpreter can starve the background thread, so the caller ends the lease.
+            give_up_at = min(give_up_at, now() + self.validity.confirm_time)
+            if now() >= give_up_at or self._has_expired():
                 self._expire(self._failure)
                 continue
             if not self.loop.can_wait():
