@@ -87,3 +87,32 @@ func TestStatusBlamesAClockOnlyIfAMajorityContradictsIt(t *testing.T) {
 		})
 	}
 }
+
+func TestStatusWarnsOfAnyTwoMembersThatAreAMinuteApart(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		s.walls = map[string]time.Duration{"a": -55 * time.Second, "b": 55 * time.Second, "x": time.Hour}
+		for _, steps := range []string{"found abc abc, client x abc, wait", "kill c, wait"} {
+			s.do(steps)
+			s.wake("x")
+			s.do("wait")
+			got := fmt.Sprint(s.at("x").Status().Warnings)
+			if !strings.Contains(got, "disagree by 1m50s") || !strings.Contains(got, "the clock of x") {
+				t.Errorf("after %q, the warnings are %s", steps, got)
+			}
+		}
+	})
+}
+
+func TestJobOfASlowClockIsNotOverdue(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		s.walls["a"] = -290 * time.Second
+		s.do("found abc abc, wait")
+		s.askOnce("a", make(map[time.Time]string))
+		for _, wantOK := range []bool{true, false} {
+			if job, err := s.at("b").Mutex("job").Job(t.Context()); err != nil || job.OK() != wantOK {
+				t.Errorf("the state is %s and the error is %v, want OK to be %t", job.State, err, wantOK)
+			}
+			time.Sleep(21 * time.Second)
+		}
+	})
+}

@@ -187,7 +187,8 @@ func (d *jobDecision) inOwnPeriod(record *jobRecord) *Value {
 	}
 	overdue := d.endOfNextPeriod(d.request.Now)
 	record.Next = d.end.UnixMilli()
-	record.Overdue = overdue.UnixMilli()
+	behind := max(0, d.members.Latest.Sub(d.request.Now)).Truncate(time.Second)
+	record.Overdue = overdue.Add(behind).UnixMilli() // Readers compare it with the members' time.
 	// The caller's clock may be behind, so the record also outlasts the next period of the members.
 	expires := slices.MaxFunc([]time.Time{overdue, d.endOfNextPeriod(d.members.Latest)}, time.Time.Compare)
 	return &Value{Data: record.encode(), Expires: expires.Add(wire.MaxJobWait)}
@@ -229,7 +230,7 @@ func (d *jobDecision) checkFuture(run storedRun) (warning string) {
 		return ""
 	}
 	return fmt.Sprintf("skipping the job, because its run on %s lies %v in the future: "+
-		"synchronize the clocks of all hosts", run.Host, ahead.Round(time.Second))
+		"synchronize the clocks of all hosts, and then wait or forget the job", run.Host, ahead.Round(time.Second))
 }
 
 // checkZone returns a warning if the caller of the latest run had other periods than this caller,

@@ -79,8 +79,9 @@ func (l *loop) overloadProblems() []problem {
 	}
 	name := l.node.cfg.Name
 	return []problem{{
-		key:      "overload",
-		text:     "on " + name + ", calls have failed as overloaded in the last minute: request fewer locks at a time",
+		key: "overload",
+		text: "on " + name + ", calls have failed as overloaded in the last minute: " +
+			"run fewer callers at a time, or follow the advice in their errors",
 		resolved: "on " + name + ", calls no longer fail as overloaded",
 	}}
 }
