@@ -354,7 +354,7 @@ func TestJobThatEndsDuringAQueryIsNotUnknown(t *testing.T) {
 }
 
 func TestRecordFollowsALongerPeriod(t *testing.T) {
-	for _, period := range []string{"monthly", "ever"} {
+	for _, period := range []string{"monthly UTC", "ever"} { // West of UTC, virtual time begins at the end of a month.
 		atSite(t, "found a a, wait", func(t *testing.T, s *site) {
 			s.wantRun("a", true)
 			for range 2 {
