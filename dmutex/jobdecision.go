@@ -252,7 +252,7 @@ func (d *jobDecision) checkZone(record *jobRecord) (warning string) {
 // checkClock returns an error if the caller's clock is wrong (O7, O8). If the caller skips the job
 // and its clock is behind, the result is only a warning.
 func (d *jobDecision) checkClock(skips bool) (warning string, _ error) {
-	const refusal = "%w: the clock of this host is %v %s the members, so job %q does not run here: correct the clock"
+	const refusal = "%w: the clock of this host is %s the members, so job %q does not run here: correct the clock"
 	now := d.request.Now
 	limit := d.period.Span() + d.members.Tolerance()
 	ahead := max(d.members.Offset(now), d.members.Offset(d.request.Asked)) // The clock may have been set back since.
@@ -263,11 +263,11 @@ func (d *jobDecision) checkClock(skips bool) (warning string, _ error) {
 			"so it is unknown whether it has run since: check the clock, and start the job again", ErrClocksDisagree,
 			d.name)
 	case ahead > limit:
-		return "", fmt.Errorf(refusal, ErrClocksDisagree, ahead.Round(time.Second), "ahead of", d.name)
+		return "", fmt.Errorf(refusal, ErrClocksDisagree, describeOffset(ahead), d.name)
 	case behind <= limit:
 		return "", nil
 	case !skips:
-		return "", fmt.Errorf(refusal, ErrClocksDisagree, behind.Round(time.Second), "behind", d.name)
+		return "", fmt.Errorf(refusal, ErrClocksDisagree, describeOffset(-behind), d.name)
 	}
 	return fmt.Sprintf("skipping the job, but the clock of this host is %v behind the members, "+
 		"so the job may be due: correct the clock", behind.Round(time.Second)), nil

@@ -36,7 +36,8 @@ func (m Members) Offset(t time.Time) time.Duration {
 func (m Members) Warning() time.Duration { return m.MaxError / 5 }
 
 // Tolerance returns the largest Offset that a clock within the bound can have: 10 minutes. Jobs
-// also fail while Earliest and Latest differ by more.
+// also fail while Earliest and Latest differ by more. Package node/value derives the same
+// figure in clockSpread.
 func (m Members) Tolerance() time.Duration { return 2 * m.MaxError }
 
 // Horizon returns the latest time that any node can have tolerated so far: 30 minutes after Latest.
