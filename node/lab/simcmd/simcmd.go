@@ -108,6 +108,7 @@ const noSpecUsage = "do not check the steps against the specification"
 // variant holds the flags that modify the run of a seed.
 type variant struct {
 	profile profile
+	small   bool
 	without excuse
 	mutant  string
 	noSpec  bool
@@ -115,6 +116,7 @@ type variant struct {
 
 func (v *variant) addFlags(cmd *cobra.Command) {
 	cmd.Flags().Var(&v.profile, "profile", profileUsage())
+	cmd.Flags().BoolVar(&v.small, "small", false, "limit the cluster to five members before the profile applies")
 	cmd.Flags().Var(&v.without, "without",
 		"fail in a situation that the checkers normally excuse, such as duplicate-holders")
 	cmd.Flags().StringVar(&v.mutant, "mutant", "",
@@ -126,6 +128,9 @@ func (v *variant) addFlags(cmd *cobra.Command) {
 // draw returns the options of a seed.
 func (v *variant) draw(seed uint64) sim.Options {
 	o := sim.FromSeed(seed)
+	if v.small {
+		o.Shrink()
+	}
 	sim.Profiles()[string(v.profile)](&o)
 	o.Without = v.without.Excuse
 	o.Mutant = v.mutant
@@ -144,10 +149,12 @@ type settings struct {
 }
 
 func newRunCommand() *cobra.Command {
-	var s settings
+	s := settings{variant: variant{profile: sim.AllProfiles}}
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "Run many seeds",
+		Long: "run runs consecutive seeds until one fails. By default, each seed draws one of the profiles,\n" +
+			"and three seeds of four imply --small. With --profile '', no profile applies.",
 		Example: "  dmutexlab sim run --seeds 20000\n  dmutexlab sim run --seeds 1000 --first 1\n  dmutexlab sim run " +
 			"--profile membership",
 		Args: cobra.NoArgs,

@@ -2,9 +2,13 @@ package simcmd
 
 import (
 	"bytes"
+	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/spf13/cobra"
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/lab/internal/sim"
@@ -157,5 +161,39 @@ func TestScenarioIsDrawn(t *testing.T) {
 		if status := Main(c.args, &out, &out); status != c.status || !strings.Contains(out.String(), c.want) {
 			t.Errorf("%v: status %d, want %d and %q in:\n%s", c.args, status, c.status, c.want, out.String())
 		}
+	}
+}
+
+// The default sweep reaches every profile and the deepest tree, and prints commands that replay it.
+func TestSweepDrawsAllProfiles(t *testing.T) {
+	const seeds = 2000
+	sweep := variant{profile: profile(newRunCommand().Flag("profile").DefValue)}
+	missing := sim.Profiles()
+	delete(missing, sim.AllProfiles)
+	var small, deep int
+	for seed := range uint64(seeds) {
+		o := sweep.draw(seed)
+		delete(missing, o.Profile)
+		switch {
+		case o.Members <= 5:
+			small++
+		case o.Members > 7:
+			deep++
+		}
+		var replayed variant
+		cmd := &cobra.Command{FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true}}
+		replayed.addFlags(cmd)
+		if err := cmd.ParseFlags(strings.Fields(o.ReplayCommand())); err != nil {
+			t.Fatal(err)
+		}
+		if got := replayed.draw(seed); !reflect.DeepEqual(got, o) {
+			t.Fatalf("%s runs\n%v\ninstead of\n%v", o.ReplayCommand(), got, o)
+		}
+	}
+	if len(missing) > 0 {
+		t.Errorf("no seed draws the profiles %q", slices.Sorted(maps.Keys(missing)))
+	}
+	if small < seeds*3/4 || deep < seeds/100 {
+		t.Errorf("%d of %d clusters are small and %d have four levels, want at least 75 %% and 1 %%", small, seeds, deep)
 	}
 }

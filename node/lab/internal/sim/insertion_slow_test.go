@@ -10,7 +10,6 @@ import (
 
 	"github.com/treequorum/dmutex/node/lab/mutant/mutanttest"
 	"github.com/treequorum/dmutex/node/lab/testseed"
-	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 var allRestartsFlag = flag.String("all-restarts", "",
@@ -20,12 +19,9 @@ var allRestartsFlag = flag.String("all-restarts", "",
 // insertions with -all-restarts.
 func TestRestartsAtEveryStep(t *testing.T) {
 	if *allRestartsFlag == "" {
-		n, seed := 80, testseed.New(t)
-		if testsize.Race {
-			n = 5
-		}
+		seed := testseed.New(t)
 		t.Logf("replay: TEST_SEED=%d go test -tags slow ./node/lab/internal/sim -run TestRestartsAtEveryStep", seed)
-		sweep(t, sampleOf(n, seed))
+		sweep(t, sampleOf(80, seed))
 		return
 	}
 	var part, parts int

@@ -3,21 +3,12 @@
 package sim
 
 import (
-	"cmp"
-	"flag"
-	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/node/lab/mutant"
 	"github.com/treequorum/dmutex/node/lab/mutant/mutanttest"
-)
-
-var (
-	survey     = flag.Uint64("survey", 0, "how many seeds TestSurvey runs with each mutant")
-	mutantFlag = flag.String("mutant", "", "the only mutant that TestSurvey runs")
 )
 
 // finding states with which profile and within how many seeds a mutant is caught. The bound is
@@ -223,63 +214,6 @@ func TestEveryMutantIsListed(t *testing.T) {
 			t.Errorf("%v: want it in findings or in scenarios", f)
 		}
 	}
-}
-
-// TestSurvey prints a Markdown table of how many seeds expose each mutant, without and with the
-// check against the specification. Each mutant runs with the profile of its finding, unless
-// -profile is set. A mutant that only a scenario covers runs with a profile that resembles the
-// scenario.
-func TestSurvey(t *testing.T) {
-	if *survey == 0 {
-		t.Skip("no -survey")
-	}
-	if mutanttest.Rerun(t) {
-		return
-	}
-	table := "| mutant | profile | without | with |\n|---|---|--:|--:|\n"
-	var totalWithout, totalWith int
-	for _, m := range mutant.Names() {
-		if *mutantFlag != "" && *mutantFlag != m {
-			continue
-		}
-		profile := cmp.Or(*profileFlag, profileOf(m))
-		without, with := countFailures(m, profile, true), countFailures(m, profile, false)
-		totalWithout, totalWith = totalWithout+without, totalWith+with
-		table += fmt.Sprintf("| %v | %s | %d | %d |\n", m, profile, without, with)
-	}
-	t.Logf("seeds of %d that fail:\n%s| all | | %d | %d |", *survey, table, totalWithout, totalWith)
-}
-
-// profileOf returns the profile that is most likely to expose a mutant.
-func profileOf(m string) string {
-	for _, f := range findings() {
-		if f.fault == m {
-			return f.profile
-		}
-	}
-	for profile, scenarios := range map[string][]Scenario{
-		"membership": membershipScenarios(), "clean": restartScenarios(), "cached": speedScenarios(), "values": valueScenarios(),
-		"kinds": kindScenarios(), "geography": earlyTokenScenarios(),
-	} {
-		if slices.ContainsFunc(scenarios, func(sc Scenario) bool { return sc.mutant == m }) {
-			return profile
-		}
-	}
-	return "restarts"
-}
-
-// countFailures returns how many of the surveyed seeds fail with a mutant.
-func countFailures(m string, profile string, noSpec bool) int {
-	failures := 0
-	for seed := *firstFlag + 1; seed <= *firstFlag+*survey; seed++ {
-		o := FromSeed(seed)
-		Profiles()[profile](&o)
-		o.Mutant, o.NoSpec = m, noSpec
-		if Run(o, 0).Violation != nil {
-			failures++
-		}
-	}
-	return failures
 }
 
 // A violation of the specification must name the rule that the mutant breaks, the step and the

@@ -13,6 +13,7 @@ import (
 type Options struct {
 	Seed         uint64
 	Profile      string // The profile that was applied, for the replay command.
+	Small        bool   // Shrink has removed members, for the replay command.
 	Members      int    // The number of members, from 1 to 15.
 	Clients      int    // The number of clients, from 0 to 3.
 	Directories  bool   // The members have state directories instead of a fixed list.
@@ -169,6 +170,15 @@ func FromSeed(seed uint64) Options {
 		o.Short = drawShort(r)
 	}
 	return o
+}
+
+// Shrink limits the cluster to five members, because a small cluster exposes most bugs in less
+// time. Call it before a profile, which may choose its own number of members.
+func (o *Options) Shrink() {
+	if o.Members > 5 {
+		o.Members = 3 + o.Members%3
+		o.Small = true
+	}
 }
 
 func drawDisk(r *rand.Rand, ttl node.Duration) DiskOptions {

@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"maps"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -9,10 +11,14 @@ import (
 // A profile adjusts the options of a seed so that one kind of situation becomes frequent. Profiles
 // expose bugs that random options would hit only once in thousands of seeds.
 
+// AllProfiles is the name of the profile of sweeps, in which each seed draws one of the others.
+const AllProfiles = "all"
+
 // Profiles returns all profiles by name. The profile with the empty name changes nothing.
 func Profiles() map[string]func(*Options) {
 	return map[string]func(*Options){
 		"":            func(*Options) {},
+		AllProfiles:   drawProfile,
 		"tokens":      TokensProfile,
 		"restarts":    RestartsProfile,
 		"votes":       VotesProfile,
@@ -45,6 +51,20 @@ func Profiles() map[string]func(*Options) {
 		"founding":    FoundingProfile,
 		"turnover":    TurnoverProfile,
 	}
+}
+
+// drawProfile applies a random profile, and first shrinks the cluster in three seeds of four. The
+// replay command names both choices, so it stays valid when profiles are added.
+func drawProfile(o *Options) {
+	r := rand.New(rand.NewPCG(o.Seed, 100))
+	if chance(r, 0.75) {
+		o.Shrink()
+	} else if chance(r, 0.25) { // Most profiles limit the members, so deep trees need seeds without one.
+		return
+	}
+	others := Profiles()
+	delete(others, AllProfiles)
+	others[pick(r, slices.Sorted(maps.Keys(others))...)](o)
 }
 
 // RestingProfile gives the callers of another profile long pauses. Clients then rest (R71) while

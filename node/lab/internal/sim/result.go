@@ -205,6 +205,9 @@ func (o Options) ReplayCommand() string {
 	if o.Profile != "" {
 		command += " --profile " + o.Profile
 	}
+	if o.Small {
+		command += " --small"
+	}
 	if o.Mutant != "" {
 		command += " --mutant=" + o.Mutant
 	}

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/treequorum/dmutex/node/lab/testsize"
@@ -46,7 +47,8 @@ func TestRegressions(t *testing.T) {
 	}
 }
 
-// TestRegressionsOfProfiles runs the seeds of profiles that once failed.
+// TestRegressionsOfProfiles runs the seeds of profiles that once failed. As in the replay command,
+// " --small" may follow the name of a profile.
 func TestRegressionsOfProfiles(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	for seed, profile := range map[uint64]string{
@@ -82,7 +84,11 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		1798787840293382: "handoffs", // A resting client kept a timestamp beyond a limit that had fallen (R31).
 	} {
 		o := FromSeed(seed)
-		Profiles()[profile](&o)
+		name, small := strings.CutSuffix(profile, " --small")
+		if small {
+			o.Shrink()
+		}
+		Profiles()[name](&o)
 		run(t, o)
 	}
 	run(t, FromSeed(1798757408413831)) // Each late reply gave a slow client its majority for a moment (R23).

@@ -11,12 +11,11 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node/lab/testseed"
-	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 var (
 	freshFlag   = flag.Uint64("fresh", 300, "how many seeds TestFresh runs")
-	profileFlag = flag.String("profile", "", "the profile of TestFresh and TestSurvey")
+	profileFlag = flag.String("profile", AllProfiles, "the profile of TestFresh")
 	firstFlag   = flag.Uint64("first", 0, "the first seed of TestFresh (default: TEST_SEED, or the time)")
 )
 
@@ -25,9 +24,6 @@ func TestFresh(t *testing.T) {
 	first, count := *firstFlag, *freshFlag
 	if first == 0 {
 		first = testseed.New(t)
-	}
-	if testsize.Race {
-		count = min(count, 20)
 	}
 	t.Logf("replay: go test -tags slow ./node/lab/internal/sim -run 'TestFresh$' -first %d -fresh %d -profile=%s", first, count, *profileFlag)
 	start := time.Now()
@@ -39,9 +35,6 @@ func TestFresh(t *testing.T) {
 			for i := next.Add(1) - 1; i < count; i = next.Add(1) - 1 {
 				o := FromSeed(first + i)
 				Profiles()[*profileFlag](&o)
-				if *profileFlag == "" {
-					Profiles()[[...]string{"", "", "membership", "clean", "cached", "limits", "values", "kinds", "slow", "mixed", "turnover"}[o.Seed%11]](&o)
-				}
 				results[i] = run(t, o)
 			}
 		})
@@ -58,7 +51,7 @@ func TestFresh(t *testing.T) {
 
 // TestFirstSeeds runs a fixed set of seeds, so that its result does not depend on the time.
 func TestFirstSeeds(t *testing.T) {
-	for seed := uint64(1); seed <= 30 && !testsize.Race; seed++ {
+	for seed := uint64(1); seed <= 30; seed++ {
 		run(t, FromSeed(seed))
 	}
 }

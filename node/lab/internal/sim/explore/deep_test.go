@@ -7,8 +7,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 var (
@@ -31,12 +29,8 @@ func TestSearch(t *testing.T) {
 		if *depthFlag > 0 {
 			depth = *depthFlag
 		}
-		limit := *limitFlag
-		if testsize.Race {
-			limit = min(limit, 300)
-		}
 		start := time.Now()
-		r := Search(sc, depth, limit)
+		r := Search(sc, depth, *limitFlag)
 		t.Logf("%-11s %v, %v", sc.Name, r, time.Since(start).Round(time.Millisecond))
 		states, transitions = states+r.States, transitions+r.Transitions
 		if r.Violation != nil {
@@ -45,7 +39,7 @@ func TestSearch(t *testing.T) {
 		if r.States < 100 {
 			t.Errorf("%s: %d states are not a search", sc.Name, r.States)
 		}
-		if strings.HasPrefix(sc.Name, "order") && !r.Closed && *depthFlag == 0 && !testsize.Race {
+		if strings.HasPrefix(sc.Name, "order") && !r.Closed && *depthFlag == 0 {
 			t.Errorf("%s was not searched to its end", sc.Name)
 		}
 	}
