@@ -4,8 +4,6 @@ on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: "17 5 * * 1" # Vulnerabilities are also published while nothing is committed.
 
 permissions:
   contents: read

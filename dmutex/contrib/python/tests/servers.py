@@ -1,4 +1,4 @@
-"""The statements of README.md about real servers. ".ci/long python-servers" runs this file."""
+"""The statements of README.md about real servers. ".ci/long python" runs this file."""
 
 import contextlib
 import os
