@@ -39,6 +39,8 @@ func TestTimedOutLockNamesTheHolderAndLeavesNoState(t *testing.T) {
 }
 
 // In hazelcast/hazelcast#5261, a call acquired the lock after it had reported a timeout.
+// https://github.com/hazelcast/hazelcast/issues/5261
+// https://github.com/hazelcast/hazelcast/issues/7343
 func TestTimedOutLockDoesNotAcquireLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const patience = 100 * time.Millisecond
@@ -81,6 +83,9 @@ func TestTimedOutLockDoesNotAcquireLater(t *testing.T) {
 
 // In etcd-io/etcd#10111 and #18082, canceled calls returned late or without an error, and their
 // requests stayed in the queue.
+// https://github.com/etcd-io/etcd/issues/10111
+// https://github.com/etcd-io/etcd/issues/18082
+// https://github.com/blnkfinance/blnk/issues/354
 func TestCanceledLockReturnsAtOnceAndLeavesNoState(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(17, 0))
 	worst, count := time.Duration(0), 0

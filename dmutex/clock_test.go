@@ -9,6 +9,7 @@ import (
 
 // In kubernetes/client-go#448, leases expired early or late because expiry was computed from the
 // timestamps of peers. Here the wall clocks are minutes apart, and jump.
+// https://github.com/kubernetes/client-go/issues/448
 func TestLeasesIgnoreWallClocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)

@@ -76,7 +76,8 @@ func TestStartRejectsALeaseTTLOutOfRange(t *testing.T) {
 	}
 }
 
-// A process that is listed twice would count twice in a quorum.
+// A process that is listed twice would count twice in a quorum. Validation cannot recognize one
+// machine under two addresses, which is detected only when a node dials it.
 func TestValidateRejectsDuplicatePeers(t *testing.T) {
 	for what, c := range map[string]struct {
 		peers []Peer

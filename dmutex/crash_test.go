@@ -13,6 +13,7 @@ import (
 )
 
 // In go-redsync/redsync#186, a server that restarted without its state granted a held lock again.
+// https://github.com/go-redsync/redsync/issues/186
 func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 	for name, cut := range map[string]bool{"holder is connected": false, "holder is partitioned": true} {
 		t.Run(name, func(t *testing.T) {
@@ -63,6 +64,7 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 
 // Two members lose their grants, and restart together with two members that were down. These four
 // are a majority, but must not grant the held lock. The README of minio/dsync describes this case.
+// https://github.com/minio/dsync
 func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7).withoutStateDirs().startAll()

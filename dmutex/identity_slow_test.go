@@ -57,6 +57,8 @@ func (m *moving) lookup(_ context.Context, addr string) ([]netip.AddrPort, error
 
 // In hashicorp/memberlist#157 and hashicorp/consul#6897, a node that restarted at another address
 // was mistaken for a second node with the same name, and was rejected.
+// https://github.com/hashicorp/memberlist/issues/157
+// https://github.com/hashicorp/consul/issues/6897
 func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 	t.Parallel()
 	m := &moving{t: t, disks: make(map[string]statedir.Disk), addrs: make(map[string]string)}

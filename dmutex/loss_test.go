@@ -20,6 +20,8 @@ import (
 // A partitioned holder is notified exactly at its deadline, whichever direction is blocked, and the
 // next holder gets a higher fencing token. In hashicorp/consul#1843 and etcd-io/etcd#10811, a job
 // kept running for minutes on a partitioned node while other nodes held its lock.
+// https://github.com/hashicorp/consul/issues/1843
+// https://github.com/etcd-io/etcd/issues/10811
 func TestPartitionedHolderIsNotifiedBeforeTheNextHolderAcquires(t *testing.T) {
 	for _, way := range []struct {
 		name              string
@@ -93,6 +95,7 @@ func partitionHolder(t *testing.T, seed uint64, inbound, outbound bool) (notifie
 
 // In kubernetes/kubernetes#23731, all renewals failed immediately with an error. Another process
 // became the leader, and the previous leader was never notified.
+// https://github.com/kubernetes/kubernetes/issues/23731
 func TestHolderWhoseRenewalsAreRefusedIsNotifiedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
@@ -183,6 +186,8 @@ func TestLossIsVisibleImmediatelyAfterAPause(t *testing.T) {
 }
 
 // In leandromoreira/redlock-rb#36, renewing an expired lease silently acquired the lock again.
+// https://github.com/leandromoreira/redlock-rb/issues/36
+// https://github.com/bsm/redislock/pull/88
 func TestLostLeaseIsNeverRevived(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
@@ -219,6 +224,8 @@ func TestLostLeaseIsNeverRevived(t *testing.T) {
 }
 
 // In etcd-io/etcd#11456, a waiter acquired the lock although its session had ended while it waited.
+// https://github.com/etcd-io/etcd/issues/11456
+// https://github.com/etcd-io/etcd/issues/9921
 func TestWaiterWhoseSessionEndedDoesNotAcquire(t *testing.T) {
 	const ttl = 5 * time.Second
 	for _, c := range []struct {

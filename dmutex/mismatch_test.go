@@ -60,6 +60,7 @@ func TestAnotherNodeAtAPeersAddressIsNotAMismatch(t *testing.T) {
 
 // In kubernetes/kubernetes#47671, a node with a short lease duration took the lock of a node with a
 // long one. In dmutex, nodes with different settings refuse each other.
+// https://github.com/kubernetes/kubernetes/issues/47671
 func TestNodeWithAShorterTTLCannotTakeALock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).withoutStateDirs()

@@ -42,6 +42,7 @@ func TestLockPassesBetweenNodesInTwoOneWayDelays(t *testing.T) {
 }
 
 // In knative/pkg#1835, a failover took more than 20 seconds after a clean release.
+// https://github.com/knative/pkg/issues/1835
 func TestHandoffTimeDoesNotDependOnTheLeaseTTL(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	for _, rtt := range []time.Duration{0, 50 * time.Millisecond, 150 * time.Millisecond} {
@@ -198,6 +199,7 @@ func TestOnWaitingNamesAHolderOnTheSameNode(t *testing.T) {
 }
 
 // In docker/libkv#186, one of the ways in which a lock could end did not wake the waiters.
+// https://github.com/docker/libkv/issues/186
 func TestWaiterWakesHoweverALeaseEnds(t *testing.T) {
 	session := testTTL*11/10 + 2*time.Second
 	for _, c := range []struct {
@@ -247,6 +249,8 @@ func TestWaiterWakesHoweverALeaseEnds(t *testing.T) {
 }
 
 // In redisson/redisson#5761, each dead waiter in the queue delayed the next waiter by one timeout.
+// https://github.com/redisson/redisson/issues/5761
+// https://github.com/redisson/redisson/pull/3178
 func TestDeadWaitersCostOneTimeoutInTotal(t *testing.T) {
 	waiters, dead := 200, 150
 	if !fullSize {
@@ -302,6 +306,7 @@ func TestDeadWaitersCostOneTimeoutInTotal(t *testing.T) {
 }
 
 // In redisson/redisson#7272, a renewal overtook an unlock and then renewed the lock forever.
+// https://github.com/redisson/redisson/issues/7272
 func TestNothingIsRenewedAfterUnlock(t *testing.T) {
 	cycles := scaled(5000)
 	synctest.Test(t, func(t *testing.T) {
@@ -347,6 +352,8 @@ func TestNothingIsRenewedAfterUnlock(t *testing.T) {
 }
 
 // In redis/redis-py#416, a previous holder released the next holder's lock through a shared handle.
+// https://github.com/redis/redis-py/issues/416
+// https://github.com/redis/redis-py/issues/415
 func TestLateUnlockDoesNotAffectTheNextHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()

@@ -21,6 +21,7 @@ import (
 
 // In SPSCommerce/redlock-py#6, a client computed its quorum from the servers that it could reach.
 // It then shared the lock with a client that reached other servers.
+// https://github.com/SPSCommerce/redlock-py/issues/6
 func TestQuorumsCountUnreachableMembers(t *testing.T) {
 	tree, err := quorum.New(7, 0)
 	if err != nil {
@@ -84,6 +85,7 @@ func TestQuorumsCountUnreachableMembers(t *testing.T) {
 
 // In Cloudflare's outage of 2 November 2020, a faulty switch let each member reach a different
 // subset of the others, and leader elections continued for hours.
+// https://blog.cloudflare.com/a-byzantine-failure-in-the-real-world/
 func TestLocksWorkDuringPartialPartitions(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	ring := func(a, b, n int) bool { return (a-b+n)%n == 1 || (b-a+n)%n == 1 }
@@ -149,6 +151,7 @@ func TestLocksWorkDuringPartialPartitions(t *testing.T) {
 
 // In hazelcast/hazelcast#8647, lock requests blocked forever after members had been paused for
 // minutes.
+// https://github.com/hazelcast/hazelcast/issues/8647
 func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -220,6 +223,7 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 }
 
 // In minio/minio#5092, one machine that was powered off stalled all others for minutes.
+// https://github.com/minio/minio/issues/5092
 func TestSilentMemberCostsOneTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7).startAll()
@@ -286,6 +290,7 @@ func TestAnySilentMemberAtMostDoublesTheLockTime(t *testing.T) {
 }
 
 // In minio/minio#3404, callers that waited without a quorum kept the CPU busy.
+// https://github.com/minio/minio/issues/3404
 func TestWaitingWithoutAQuorumIsIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7)
@@ -405,6 +410,7 @@ func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 
 // In docker/libkv#186, a client repeated a request whose response was lost, and two clients then
 // held the lock.
+// https://github.com/docker/libkv/issues/186
 func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
@@ -452,6 +458,7 @@ func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 
 // In bparli/dmutex#7, a release that overtook its own request corrupted the queue, and a release
 // did not wake the next waiter.
+// https://github.com/bparli/dmutex/issues/7
 func TestHandoffsSurviveReorderedAndDuplicatedMessages(t *testing.T) {
 	const most = time.Second // the longest one-way delay
 	handoffs := scaled(1000)

@@ -139,6 +139,8 @@ func TestNoLosingEventOnASlowButSteadyNetwork(t *testing.T) {
 
 // In mike-marcacci/node-redlock#296, validity was counted from the first attempt, so a lease could
 // have expired by the time it was granted.
+// https://github.com/mike-marcacci/node-redlock/issues/296
+// https://github.com/mike-marcacci/node-redlock/issues/299
 func TestLeaseIsFreshAfterALongWait(t *testing.T) {
 	const ttl = time.Second
 	least := ttl
@@ -175,6 +177,7 @@ func TestLeaseIsFreshAfterALongWait(t *testing.T) {
 }
 
 // In redisson/redisson#775, one failed renewal ended all further renewals.
+// https://github.com/redisson/redisson/issues/775
 func TestRenewalsContinueAfterFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7).startAll()

@@ -29,9 +29,9 @@ func hostileFrames(t *testing.T) map[string]string {
 		"garbage for a hello":     preamble + string(frame([]byte("garbage"))),
 		"short hello":             preamble + string(frame([]byte{0x92, 0, node.ProtocolVersion})),
 		"this node's own name":    string(opening(t, clientHello("b", "b"))),
-		"S03 length of 100 MB":    good + "\x06\x40\x00\x00\x00\x00\x00\x00",
-		"S03 length of 4 GiB":     good + "\xff\xff\xff\xff\x00\x00\x00\x00",
-		"S03 length of 0":         good + header(0),
+		"length of 100 MB":        good + "\x06\x40\x00\x00\x00\x00\x00\x00",
+		"length of 4 GiB":         good + "\xff\xff\xff\xff\x00\x00\x00\x00",
+		"length of 0":             good + header(0),
 		"garbage frame":           good + string(frame([]byte("garbage"))),
 		"array of 2^32 items":     good + string(frame([]byte{0xdd, 0xff, 0xff, 0xff, 0xff})),
 		"deep nesting":            good + string(frame([]byte(strings.Repeat("\x91", 60_000)))),
@@ -140,7 +140,7 @@ func TestConnectionsPerNameAreLimited(t *testing.T) {
 	}
 }
 
-// This is attack S21 in docs/internals/TESTING.md.
+// A peer that never reads is disconnected after the write timeout, and its queue is dropped.
 func TestPeerThatNeverReadsIsDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()

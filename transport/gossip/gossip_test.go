@@ -172,7 +172,8 @@ func TestMemberBehindBrokenLinkIsRelayed(t *testing.T) {
 	})
 }
 
-// memberlist forgets dead members and never contacts them again. See hashicorp/serf#605.
+// memberlist forgets dead members and never contacts them again.
+// https://github.com/hashicorp/serf/issues/605
 func TestViewsMergeAfterLongPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, "a", "b", "c", "x", "y")
@@ -187,7 +188,8 @@ func TestViewsMergeAfterLongPartition(t *testing.T) {
 	})
 }
 
-// A restarted member begins again with incarnation 1. See hashicorp/memberlist#311.
+// A restarted member begins again with incarnation 1.
+// https://github.com/hashicorp/memberlist/issues/311
 func TestViewRecoversFromMassRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, numbered(15, "n")...)
