@@ -10,6 +10,9 @@
 // docs/reference/api.txt lists for the packages dmutex and client, needs a row. Also add a row for
 // each new outcome.
 //
+// The tests cannot detect a map that grows by less than 1 MiB if its entries point to nothing. They
+// also do not reach the code with which the agent watches real processes.
+//
 // The tests run on Linux, and not with the race detector, which would make them take minutes.
 //
 // To find out what a leaking row keeps, compare the heap profiles of two measurements:

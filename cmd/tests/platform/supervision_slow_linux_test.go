@@ -44,6 +44,15 @@ func fixed(script string, steps ...step) scenario {
 	return scenario{script: script, ttl: memberTTL, stopTimeout: 2 * time.Second, remote: true, steps: steps, exact: true}
 }
 
+// TestRandomScripts runs random shell scripts under "dmutex lock", while the supervising processes
+// are killed, paused and continued. The script's workers and the next holder append to one file. A
+// round fails if the next holder never starts, or if a worker writes after that start. The test
+// allows three exceptions, which docs/understanding/GUARANTEES.md admits:
+//
+//   - The command has exited by itself.
+//   - A forced unlock is less than 3 s old.
+//   - The worker has left the process group, and "dmutex lock" and its guard are both killed or
+//     paused. This exception lasts until 250 ms after the pause.
 func TestRandomScripts(t *testing.T) {
 	const lanes = 8
 	needUtilities(t)
