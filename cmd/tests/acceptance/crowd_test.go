@@ -20,6 +20,8 @@ import (
 // A thousand nodes that wait for one lock cost each member at most a tenth of a core, and all of
 // them acquire the lock. The test does not run in parallel, because other tests would distort its
 // results.
+//
+// The cost depends on the machine. On two shared cores, we have measured 6 to 12 % of a core.
 func TestCrowd(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		const waiters = 1000
