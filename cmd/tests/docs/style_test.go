@@ -8,9 +8,11 @@ import (
 
 // A reader should be able to read each page in one sitting. The generated references are exempt.
 func TestPagesAreShort(t *testing.T) {
-	const readmeWords, pageWords, allWords = 1300, 2000, 25500
-	if words := len(strings.Fields(read(t, "README.md"))); words > readmeWords {
-		t.Errorf("README.md has %d words, want at most %d", words, readmeWords)
+	const pageWords, allWords = 2000, 25500
+	for path, limit := range map[string]int{"README.md": 1300, "docs/internals/TESTING.md": 5000} {
+		if words := len(strings.Fields(read(t, path))); words > limit {
+			t.Errorf("%s has %d words, want at most %d", path, words, limit)
+		}
 	}
 	total := 0
 	for _, path := range userPages(t) {

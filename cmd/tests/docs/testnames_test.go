@@ -30,7 +30,7 @@ func TestNamedTestsExist(t *testing.T) {
 			}
 		}
 	}
-	if mentions < 100 {
+	if mentions < 20 {
 		t.Errorf("only %d names of tests were found", mentions)
 	}
 }

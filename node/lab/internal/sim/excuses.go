@@ -5,7 +5,7 @@ import "slices"
 // This file lists everything that the simulator does not demand of the protocol: the situations
 // that a checker tolerates, and the faults that the generator avoids. Each entry quotes the
 // sentence of the documentation that admits it. A test verifies the quotations, and generates the
-// table in docs/internals/TESTING.md from these lists.
+// tables in docs/internals/TESTING.md from these lists.
 
 // Exception is one situation in which the simulator does not demand a guarantee.
 type Exception struct {
