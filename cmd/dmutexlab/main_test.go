@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
 // labVariable makes the test binary run main instead of the tests. The agents inherit it.
@@ -15,6 +17,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(labVariable) != "" {
 		main()
 	}
+	stall.CatchIgnored()
 	os.Exit(m.Run())
 }
 

@@ -72,6 +72,7 @@ func TestMain(m *testing.M) {
 	if peers := os.Getenv(holderVariable); peers != "" {
 		os.Exit(runHolder(peers))
 	}
+	stall.CatchIgnored()
 	os.Exit(m.Run())
 }
 
