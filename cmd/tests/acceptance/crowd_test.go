@@ -17,7 +17,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// A thousand nodes that wait for one lock cost each member at most a tenth of a core, and all of
+// A thousand nodes that wait for one lock cost each member about a tenth of a core, and all of
 // them acquire the lock. The test does not run in parallel, because other tests would distort its
 // results.
 //
