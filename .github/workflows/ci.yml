@@ -26,6 +26,8 @@ jobs:
             command: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
           - name: slow tests
             command: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_SEED=$(.ci/seed)" .ci/long slow
+          - name: slow tests of the core
+            command: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_SEED=$(.ci/seed)" .ci/long slow-core
           - name: vet and workflows
             command: .ci/long vet
           - name: nested modules
