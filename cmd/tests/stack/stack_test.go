@@ -29,15 +29,15 @@ const realTimeLimit = time.Minute
 func TestWholeStack(t *testing.T) {
 	first := testseed.New(t)
 	began := time.Now()
-	var started atomic.Int64
+	var started atomic.Uint64
 	t.Cleanup(func() { fmt.Printf("%d seeds in %.1f s\n", started.Load(), time.Since(began).Seconds()) })
-	for seed := first; seed < first+*seeds; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+	for i := range *seeds {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
 			if *runFor > 0 && time.Since(began) >= *runFor {
 				t.Skip("the time is up")
 			}
-			started.Add(1)
+			seed := first + started.Add(1) - 1 // Subtests start in any order, but a replay needs the same seeds.
 			runTrace(t, &trace{seed: seed}, (*world).run)
 		})
 	}
