@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
 // fakeSteps replace the steps of .ci/long.
@@ -15,6 +17,7 @@ const fakeSteps = `steps() {
 	step gate skips '' echo '    --- SKIP: TestA/b (0.00s)'
 	step gate stalls '' sh -c 'echo no verdict: TestB >>"$TEST_RETRY_LOG"'
 	step gate retries '' sh -c 'echo retry: TestC >>"$TEST_RETRY_LOG"'
+	step manual interrupts '' bash -c 'trap "" INT; kill -INT $0; exit 1' $$
 	step nightly seed '' printenv TEST_SEED
 }
 fails() { echo '--- FAIL: TestD'; false; true; }
@@ -43,6 +46,7 @@ func runLong(t *testing.T, args ...string) (output string, status int) {
 }
 
 func TestLongReportsEachStep(t *testing.T) {
+	stall.CatchIgnored()
 	for _, tt := range []struct {
 		args   string
 		want   string
@@ -54,6 +58,7 @@ func TestLongReportsEachStep(t *testing.T) {
 		{"stalls", `no verdict: TestB`, 1},
 		{"re* nightly", `PASS retries \d+ s retry: TestC PASS seed \d+ s 2 of 2`, 0},
 		{"seed", ` 42 PASS seed`, 0},
+		{"interrupts seed", `logs in \S+$`, 130},
 		{"--list nightly", `^seed nightly$`, 0},
 		{"gate gone", `no step or tier is named gone`, 64},
 		{"", `name a tier or a step`, 64},

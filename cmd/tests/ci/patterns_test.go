@@ -1,6 +1,7 @@
 package ci
 
 import (
+	"maps"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -76,6 +77,33 @@ func TestUnmatchedPatternsAreFound(t *testing.T) {
 		if strings.Join(got, " ") != want {
 			t.Errorf("%s: the unmatched patterns are %q, want %q", script, got, want)
 		}
+	}
+}
+
+// A step with a wrong tier, or a function without a step, would never run.
+func TestStepsAreReachable(t *testing.T) {
+	script := read(t, root+"/.ci/long")
+	unused := make(map[string]bool)
+	for _, match := range regexp.MustCompile(`(?m)^(\w+)\(\)`).FindAllStringSubmatch(script, -1) {
+		unused[match[1]] = true
+	}
+	names := make(map[string]bool)
+	for _, c := range commands(script) {
+		c.directories(t) // This fails if a package is missing.
+		if len(c) > 0 && c[0] == "step" {
+			tier, name := c[1], c[2]
+			if !slices.Contains([]string{"gate", "nightly", "manual"}, tier) || names[name] {
+				t.Errorf("the step %s needs a unique name, and the tier gate, nightly or manual", name)
+			}
+			names[name] = true
+			c = c[3:]
+		}
+		for _, word := range c {
+			delete(unused, word)
+		}
+	}
+	if len(unused) > 0 {
+		t.Errorf("no step of .ci/long calls %v", slices.Sorted(maps.Keys(unused)))
 	}
 }
 
