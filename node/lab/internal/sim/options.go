@@ -13,7 +13,7 @@ import (
 type Options struct {
 	Seed         uint64
 	Profile      string // The profile that was applied, for the replay command.
-	Small        bool   // Shrink has removed members, for the replay command.
+	Small        bool   // Shrink has removed members, so the replay command needs --small.
 	Members      int    // The number of members, from 1 to 15.
 	Clients      int    // The number of clients, from 0 to 3.
 	Directories  bool   // The members have state directories instead of a fixed list.

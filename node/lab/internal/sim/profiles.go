@@ -11,7 +11,7 @@ import (
 // A profile adjusts the options of a seed so that one kind of situation becomes frequent. Profiles
 // expose bugs that random options would hit only once in thousands of seeds.
 
-// AllProfiles is the name of the profile of sweeps, in which each seed draws one of the others.
+// AllProfiles names the default profile of sweeps, which draws another profile for each seed.
 const AllProfiles = "all"
 
 // Profiles returns all profiles by name. The profile with the empty name changes nothing.
@@ -53,8 +53,8 @@ func Profiles() map[string]func(*Options) {
 	}
 }
 
-// drawProfile applies a random profile, and first shrinks the cluster in three seeds of four. The
-// replay command names both choices, so it stays valid when profiles are added.
+// drawProfile applies a random profile or none, and first shrinks the cluster in three out of four
+// seeds. The replay command names both choices, so it stays valid when profiles are added.
 func drawProfile(o *Options) {
 	r := rand.New(rand.NewPCG(o.Seed, 100))
 	if chance(r, 0.75) {
