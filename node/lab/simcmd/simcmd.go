@@ -154,7 +154,7 @@ func newRunCommand() *cobra.Command {
 		Use:   "run",
 		Short: "Run many seeds",
 		Long: "run runs consecutive seeds until one fails. By default, each seed draws one of the profiles,\n" +
-			"and three out of four seeds imply --small. With --profile '', no profile applies.",
+			"and most seeds imply --small. With --profile '', no profile applies.",
 		Example: "  dmutexlab sim run --seeds 20000\n  dmutexlab sim run --seeds 1000 --first 1\n  dmutexlab sim run " +
 			"--profile membership",
 		Args: cobra.NoArgs,

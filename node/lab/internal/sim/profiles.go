@@ -53,18 +53,35 @@ func Profiles() map[string]func(*Options) {
 	}
 }
 
-// drawProfile applies a random profile or none, and first shrinks the cluster in three out of four
-// seeds. The replay command names both choices, so it stays valid when profiles are added.
+// drawProfile applies a random profile or none, and first shrinks the cluster in most seeds. The
+// replay command names both choices, so it stays valid when profiles are added.
 func drawProfile(o *Options) {
 	r := rand.New(rand.NewPCG(o.Seed, 100))
-	if chance(r, 0.75) {
+	if chance(r, 0.85) {
 		o.Shrink()
-	} else if chance(r, 0.25) { // Most profiles limit the members, so deep trees need seeds without one.
+	} else if chance(r, 0.2) { // Most profiles limit the members, so deep trees need seeds without one.
 		return
 	}
-	others := Profiles()
-	delete(others, AllProfiles)
-	others[pick(r, slices.Sorted(maps.Keys(others))...)](o)
+	var weighted []string
+	for _, name := range slices.Sorted(maps.Keys(Profiles())) {
+		weighted = append(weighted, slices.Repeat([]string{name}, weight(name))...)
+	}
+	Profiles()[pick(r, weighted...)](o)
+}
+
+// weight returns how often drawProfile chooses a profile, relative to the others.
+func weight(profile string) int {
+	switch profile {
+	case AllProfiles:
+		return 0
+	case "clean-votes", "crowds", "delays", "drift", "duplicates", "fixed", "late", "reboots", "steady", "tokens",
+		"votes":
+		return 1 // A seed takes about seven times as long as that of another profile.
+	case "cached", "clean", "geography", "handoffs", "kinds", "membership", "values":
+		return 24 // These profiles combine the most features.
+	default:
+		return 8
+	}
 }
 
 // RestingProfile gives the callers of another profile long pauses. Clients then rest (R71) while
