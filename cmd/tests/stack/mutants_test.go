@@ -117,7 +117,7 @@ func firstFinding(t *testing.T, binary string) (started int, finding string) {
 	}
 	found := regexp.MustCompile(`^\s*(seed \d+ found \[.*?\])`)
 	for lines := bufio.NewScanner(output); finding == "" && lines.Scan(); {
-		if strings.HasPrefix(lines.Text(), "=== CONT ") {
+		if strings.HasPrefix(lines.Text(), "=== RUN   TestWholeStack/") {
 			started++
 		}
 		if match := found.FindStringSubmatch(lines.Text()); match != nil {

@@ -6,7 +6,9 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime"
 	"runtime/debug"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -30,17 +32,20 @@ func TestWholeStack(t *testing.T) {
 	first := testseed.New(t)
 	began := time.Now()
 	var started atomic.Uint64
-	t.Cleanup(func() { fmt.Printf("%d seeds in %.1f s\n", started.Load(), time.Since(began).Seconds()) })
-	for i := range *seeds {
-		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			t.Parallel()
-			if *runFor > 0 && time.Since(began) >= *runFor {
-				t.Skip("the time is up")
+	var workers sync.WaitGroup
+	for range runtime.GOMAXPROCS(0) {
+		workers.Go(func() {
+			for *runFor == 0 || time.Since(began) < *runFor {
+				i := started.Add(1) - 1
+				if i >= *seeds {
+					return
+				}
+				t.Run(fmt.Sprint(i), func(t *testing.T) { runTrace(t, &trace{seed: first + i}, (*world).run) })
 			}
-			seed := first + started.Add(1) - 1 // Subtests start in any order, but a replay needs the same seeds.
-			runTrace(t, &trace{seed: seed}, (*world).run)
 		})
 	}
+	workers.Wait()
+	t.Logf("%d seeds in %.1f s", min(started.Load(), *seeds), time.Since(began).Seconds())
 }
 
 // runTrace runs one simulation, and reports its findings. It also reports a run that never ends.
