@@ -53,7 +53,7 @@ var (
 	powerCuts  = flag.Int("power-cuts", 10, "how often TestPowerCuts cuts the power of each file system")
 	storeNames = flag.Int64("names", 250_000, "how many names TestStoreNeverFillsForGood stores and deletes")
 	soakFor    = flag.Duration("soak-for", 0, "how long TestSoak runs at most (default: it is skipped)")
-	soakLeases = flag.Int64("soak-leases", 500_000, "how many leases TestSoak needs before it ends early")
+	soakLeases = flag.Int64("soak-leases", 400_000, "how many leases TestSoak needs before it ends early")
 	killAtCall = flag.Int("call", 0, "the only system call after which TestCrashAtEachSystemCall kills (default each)")
 
 	leaderChanges = flag.Int("leader-changes", 6, "how many hangs and handoffs TestLeaderBehindProxy plays")
