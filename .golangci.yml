@@ -186,8 +186,11 @@ linters:
         linters: [unused]
       # The linter does not see that hidden.Of reaches an embedded hidden.Field.
       - path: ^dmutex/
-        text: (field|type) hidden[A-Z]
+        text: (field|type) hidden[A-Z]|previewer
         linters: [unused]
+      # A code is an error only so that errors.Is accepts it.
+      - text: name `[Cc]ode
+        linters: [errname]
       - path: node/lab/internal/sim/
         linters: [forbidigo]
 formatters:

@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 // The lock of a dropped lease stays held, because work may still be running under it. A lease that
@@ -44,7 +45,7 @@ func TestDroppedLeaseIsLoggedWithItsCallSite(t *testing.T) {
 	lock("dropped")
 	testutil.Eventually(t, "a warning about the dropped lease", func() bool {
 		runtime.GC()
-		return strings.Contains(out.String(), "lock=dropped")
+		return strings.Contains(out.String(), "lock=dropped") && strings.Contains(out.String(), problem.LeaseDropped)
 	})
 	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "abandoned_test.go:") || !strings.Contains(got, "lease_id=a.") {
 		t.Errorf("the log says %q, want one line about the dropped lease and where it was taken", got)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
@@ -16,7 +17,7 @@ import (
 func lockMessages(nodes []*Node) uint64 {
 	var sum uint64
 	for _, n := range nodes {
-		sum += n.Status().Counters.LockMessages
+		sum += traffic(n).LockMessages
 	}
 	return sum
 }
@@ -34,8 +35,8 @@ func startSteadyWith(b *testing.B, members int, change func(*Config)) []*Node {
 	nodes := startTCPWith(b, members, change)
 	steady := func() bool {
 		for _, n := range nodes {
-			for _, m := range n.Status().Members {
-				if m.Vote != "tree" {
+			for _, m := range n.view().Peers {
+				if m.Vote != node.VoteTree {
 					return false
 				}
 			}

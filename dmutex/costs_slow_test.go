@@ -14,7 +14,7 @@ func TestWaitersForSlotsSendFewMessages(t *testing.T) {
 	const slots, waiters, seconds = 50, 200, 6
 	withClients(t, slots+waiters, func(t *testing.T, c *lab.Cluster, clients []*dmutex.Node) {
 		for _, n := range clients {
-			go func() { _, _ = n.Mutex("db", dmutex.WithSlots(slots)).Lock(t.Context()) }()
+			go func() { _, _ = n.Mutex("db", dmutex.WithLimit(slots)).Lock(t.Context()) }()
 		}
 		time.Sleep(3 * time.Second)
 		rate := messagesDuring(c, func() { time.Sleep(seconds * time.Second) }) / seconds

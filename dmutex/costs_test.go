@@ -43,7 +43,7 @@ func withClients(t *testing.T, count int, test func(t *testing.T, c *lab.Cluster
 func messagesDuring(c *lab.Cluster, f func()) uint64 {
 	sent := func() (sum uint64) {
 		for _, name := range c.Names() {
-			sum += c.Node(name).Status().Counters.LockMessages
+			sum += lab.Traffic(c.Node(name)).LockMessages
 		}
 		return sum
 	}
@@ -59,8 +59,8 @@ func TestFreeSlotAndFreeShareTakeOneRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		for name, lock := range map[string]func(context.Context) (*dmutex.Lease, error){
-			"one of 3 slots":        n.Mutex("small", dmutex.WithSlots(3)).Lock,
-			"one of 50 slots":       n.Mutex("large", dmutex.WithSlots(50)).Lock,
+			"one of 3 slots":        n.Mutex("small", dmutex.WithLimit(3)).Lock,
+			"one of 50 slots":       n.Mutex("large", dmutex.WithLimit(50)).Lock,
 			"a free shared lock":    n.Mutex("free", dmutex.WithShared()).Lock,
 			"beside another reader": n.Mutex("read", dmutex.WithShared()).Lock,
 		} {

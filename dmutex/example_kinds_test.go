@@ -28,14 +28,14 @@ func ExampleMutex_Watch() {
 }
 
 // At most 3 of 10 workers run at a time, on whichever nodes they are.
-func ExampleWithSlots() {
+func ExampleWithLimit() {
 	ctx := context.Background()
 	n, stop := startStandalone()
 	defer stop()
 	var workers sync.WaitGroup
 	for range 10 {
 		workers.Go(func() {
-			if lease, err := n.Mutex("db", dmutex.WithSlots(3)).Lock(ctx); err == nil {
+			if lease, err := n.Mutex("db", dmutex.WithLimit(3)).Lock(ctx); err == nil {
 				defer lease.Unlock()
 				fmt.Print(lease.Slot() <= 3, " ") // Work until lease.Context() ends.
 			}

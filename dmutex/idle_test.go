@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -26,7 +26,7 @@ func holdIdle(t *testing.T, n *Node, count int, opt Option) (leases []*Lease) {
 		}
 		leases = append(leases, r.lease)
 	}
-	time.Sleep(nodeconfig.DefaultLeaseTTL)
+	time.Sleep(proxy.DefaultLeaseTTL)
 	return leases
 }
 
@@ -51,7 +51,7 @@ func TestIdleLeasesCauseFewWakeupsAndChecks(t *testing.T) {
 		{"mutex", "n01", WithLabel("idle")},
 		{"own TTL", "n01", WithTTL(10 * time.Second)},
 		{"reader", "n01", WithShared()},
-		{"slot", "n01", WithSlots(3)},
+		{"slot", "n01", WithLimit(3)},
 		{"token", "n01", WithToken()},
 		{"client", "edge", WithLongHold()},
 	}) {
@@ -59,7 +59,7 @@ func TestIdleLeasesCauseFewWakeupsAndChecks(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var readings atomic.Int64
 				configure := func(c *Config) {
-					c.LeaseTTL = nodeconfig.DefaultLeaseTTL
+					c.LeaseTTL = proxy.DefaultLeaseTTL
 					c.Role = clientIf(c.Name == "edge")
 					if now := c.inputs().Now; c.Name == tt.holder {
 						c.inputs().Now = func() time.Duration { readings.Add(1); return now() }
@@ -85,7 +85,7 @@ func TestIdleLeasesCauseFewWakeupsAndChecks(t *testing.T) {
 
 // The partitions begin at different times between two checks of a lease.
 func TestIdleLeasesAreWarnedInTime(t *testing.T) {
-	const count, ttl, tolerance = 800, nodeconfig.DefaultLeaseTTL, 750 * time.Millisecond
+	const count, ttl, tolerance = 800, proxy.DefaultLeaseTTL, 750 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		var seen warnings
 		w := newWorld(t, 3).startEach(func(c *Config) {
@@ -118,7 +118,7 @@ func TestIdleLeasesAreNotWarnedWhileLinksSlowDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seen warnings
 		w := newWorld(t, 3).startEach(func(c *Config) {
-			c.LeaseTTL = nodeconfig.DefaultLeaseTTL
+			c.LeaseTTL = proxy.DefaultLeaseTTL
 			seen.listen(c)
 		})
 		defer w.close()

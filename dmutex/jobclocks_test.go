@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -73,8 +74,8 @@ func TestStatusBlamesAClockOnlyIfAMajorityContradictsIt(t *testing.T) {
 				for _, name := range letters("abx") {
 					s.wake(name)
 					s.do("wait")
-					got := s.at(name).Status().Warnings
-					if len(got) != min(1, len(blame)) || blame != "" && !strings.Contains(got[0], text) {
+					got := problem.Select(s.at(name).Status().Warnings, problem.Warning)
+					if len(got) != min(1, len(blame)) || blame != "" && !strings.Contains(got[0].String(), text) {
 						t.Errorf("with an error of %v, %s warns %q, want %q", wrong, name, got, text)
 					}
 				}

@@ -323,9 +323,9 @@ func TestWaitingWithoutAQuorumIsIdle(t *testing.T) {
 			})
 		}
 		time.Sleep(10 * time.Second)
-		sent, read := n.Status().Counters, reads.Load()
+		sent, read := traffic(n), reads.Load()
 		time.Sleep(40 * time.Second)
-		now := n.Status().Counters
+		now := traffic(n)
 		perSecond := float64(now.LockMessages+now.KeepAlives-sent.LockMessages-sent.KeepAlives) / 40
 		turns := float64(reads.Load()-read) / 40
 		t.Logf("%d callers wait: %.1f messages a second sent by their node, %.1f readings of its clock", callers, perSecond, turns)

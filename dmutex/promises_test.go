@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
-	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // The tests in this file check figures in the section "Availability" of LIMITS.md.
@@ -19,7 +19,7 @@ func TestThousandDistantLeasesSurviveTheCrashOfAMajority(t *testing.T) {
 		w.net.SetAll(testbed.Link{Delay: 40 * time.Millisecond})
 		leases := holdIdle(t, w.node(1), 1000, WithLongHold())
 		hiccups(w, w.node(1), []string{"n02", "n03"})["the others reboot"]()
-		time.Sleep(2 * nodeconfig.DefaultLeaseTTL)
+		time.Sleep(2 * proxy.DefaultLeaseTTL)
 		for _, lease := range leases {
 			mustUnlock(t, lease)
 		}

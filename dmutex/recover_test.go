@@ -64,7 +64,7 @@ func TestRecoverFromALostMajority(t *testing.T) {
 				s.disks["a"] = s.memory("a").Copy()
 			}
 			asked := s.mustRecover("a").Membership
-			if asked.Version != 1 || strings.Join(asked.Voters, "") != "abc" || asked.Cluster != s.at("b").Status().Membership.Cluster {
+			if asked.Configuration != 1 || strings.Join(asked.Voters, "") != "abc" || asked.Cluster != s.at("b").Status().Membership.Cluster {
 				t.Fatalf("the question was about %+v, want version 1 of the cluster", asked)
 			}
 			if _, err := s.disk("a").Stat(checkpointFile); err == nil {

@@ -86,7 +86,7 @@ func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 		ctx, a := t.Context(), s.at("a")
 		keep := func(old Value) Value { t.Error("the update ran"); return old }
 		reader := mustLock(t, a.Mutex("r", WithShared()))
-		for _, l := range []*Lease{reader, mustLock(t, a.Mutex("one", WithSlots(1))), mustLock(t, a.Mutex("many", WithSlots(MaxSlots)))} {
+		for _, l := range []*Lease{reader, mustLock(t, a.Mutex("one", WithLimit(1))), mustLock(t, a.Mutex("many", WithLimit(MaxLimit)))} {
 			wantError(t, errorOf(l.Value(ctx)), ErrInvalid, "Mutex.Peek", l.Name())
 			wantError(t, l.Update(ctx, keep), ErrInvalid, "Mutex.Peek")
 			wantError(t, errorOf(newProxyLease(l).BeginJob(ctx, beginNow("hourly"))), ErrInvalid, "job")
@@ -106,11 +106,11 @@ func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 func TestInvalidKindsAreRefused(t *testing.T) {
 	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
 		ctx, a := t.Context(), s.at("a")
-		for _, limit := range []int{-1, 0, MaxSlots + 1} {
-			wantError(t, errorOf(a.Mutex("l", WithSlots(limit)).Lock(ctx)), ErrInvalid, "use 1 to 256")
+		for _, limit := range []int{-1, 0, MaxLimit + 1} {
+			wantError(t, errorOf(a.Mutex("l", WithLimit(limit)).Lock(ctx)), ErrInvalid, "use 1 to 256")
 		}
-		wantError(t, errorOf(a.Mutex("l", WithSlots(2), WithShared()).TryLock(ctx)), ErrInvalid, "both shared and a semaphore")
-		wantError(t, errorOf(a.Mutex("", WithSlots(2)).Lock(ctx)), ErrInvalid)
+		wantError(t, errorOf(a.Mutex("l", WithLimit(2), WithShared()).TryLock(ctx)), ErrInvalid, "both shared and a semaphore")
+		wantError(t, errorOf(a.Mutex("", WithLimit(2)).Lock(ctx)), ErrInvalid)
 		wantError(t, errorOf(a.Mutex("l\x1fs1").Lock(ctx)), ErrInvalid)
 		wantError(t, errorOf(proxy.Of(a).Lock(ctx, proxy.Request{Lock: "l", Limit: -1})), ErrInvalid)
 		wantError(t, errorOf(proxy.Of(a).Lock(ctx, proxy.Request{Lock: "l", Limit: 2, Shared: true})), ErrInvalid)
@@ -121,7 +121,7 @@ func TestDeadlockIsReportedOnlyIfItIsCertain(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		a := s.at("a")
 		mutex, reader := a.Mutex("l"), a.Mutex("l", WithShared())
-		one, two := a.Mutex("l", WithSlots(1)), a.Mutex("l", WithSlots(2))
+		one, two := a.Mutex("l", WithLimit(1)), a.Mutex("l", WithLimit(2))
 		for name, c := range map[string]struct {
 			outer   []*Mutex
 			inner   *Mutex

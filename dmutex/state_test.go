@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 func wantStateDirError(t *testing.T, err error, want string) {
@@ -74,7 +75,7 @@ func TestMemberOnAFullDiskGrantsAndWarns(t *testing.T) {
 		s.wantWarning("a", "free some space")
 		s.wantLogged("a", 2, "warning", "the state directory is not writable") // Each process warns once.
 		mustUnlock(t, mustLock(t, s.at("b").Mutex("l")))                       // The lock needs the grant of a.
-		if info, _ := s.at("a").Inspect(t.Context()); info.Health != status.HealthWarning || !snapshot(s.at("a")).DiskFailing {
+		if info, _ := s.at("a").Inspect(t.Context()); info.Health != status.HealthWarning || len(withCode(snapshot(s.at("a")).Warnings, problem.DiskFailing)) != 1 {
 			t.Errorf("got %s: %s, want a warning, also in the metrics", info.Health, info.Summary)
 		}
 		s.do("free a")
@@ -126,7 +127,7 @@ func TestCopiedDirectoryJoinsAsANewMember(t *testing.T) {
 		s.disks["b"] = s.memory("b").Copy()
 		s.do("run b abc")
 		s.wantLogged("b", 1, "warning", "the state directory is a copy")
-		if got := s.at("b").Status(); got.Membership.Role != status.RoleLearner || got.Membership.Version == 0 || got.Start == status.CleanStart {
+		if got := s.at("b").Status(); got.Membership.Role != status.RoleLearner || got.Membership.Configuration == 0 || got.Start == status.CleanStart {
 			t.Errorf("got %+v, want a learner that knows the cluster and has not resumed", got)
 		}
 		s.do("wait, wait, run b abc, kill c")

@@ -96,8 +96,8 @@ func TestTokenNeedsStateDirs(t *testing.T) {
 			n := s.at(name)
 			wantNoToken(t, role+", mutex", n.Mutex("l").Lock)
 			wantNoToken(t, role+", mutex WithToken", n.Mutex("l", WithToken()).Lock)
-			wantNoToken(t, role+", slot", n.Mutex("slots", WithSlots(2)).Lock)
-			wantNoToken(t, role+", slot WithToken", n.Mutex("slots", WithSlots(2), WithToken()).Lock)
+			wantNoToken(t, role+", slot", n.Mutex("slots", WithLimit(2)).Lock)
+			wantNoToken(t, role+", slot WithToken", n.Mutex("slots", WithLimit(2), WithToken()).Lock)
 			s.wantLogged(name, 0, "warning", "no fencing tokens")
 		}
 		if got := commits.Load(); got != 0 {

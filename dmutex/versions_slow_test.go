@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
-	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
 )
 
 func (v *versions) set(states map[string]bool, name string, state bool) {
@@ -139,8 +139,8 @@ func TestVersionsMix(t *testing.T) {
 	ready := func() {
 		for name, n := range nodes {
 			testutil.Eventually(t, name+" to be ready", func() bool {
-				for _, m := range n.Status().Members {
-					if m.State != status.StateUp || m.Vote != "tree" {
+				for _, m := range n.view().Peers {
+					if !m.Up || m.Vote != node.VoteTree {
 						return false
 					}
 				}

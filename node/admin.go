@@ -33,6 +33,7 @@ type admin struct {
 	forced     [maxForced]forcedLease // A ring buffer of the leases most recently ended by force.
 	forcedNext int                    // The number of leases ever written to the ring buffer.
 	stopping   bool                   // See Node.AnnounceStop.
+	problems   []Problem              // See Node.SetProblems.
 }
 
 // adminLimits holds the rate limits for admin messages. Actions have a separate limit, so that a

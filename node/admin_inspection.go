@@ -9,11 +9,13 @@ import (
 // These limits ensure that a [Report] fits into one frame, even if all names and labels have their
 // maximum length.
 const (
-	MaxReportLocks   = 256 // The number of locks in one report.
-	MaxReportQueue   = 16  // The number of waiting requests listed for one lock.
-	MaxReportHolders = 128 // The number of grants listed for one lock.
-	MaxReportCallers = 8   // The number of local callers listed for one lock.
-	maxReportBytes   = 48 << 10
+	MaxReportLocks    = 256 // The number of locks in one report.
+	MaxReportQueue    = 16  // The number of waiting requests listed for one lock.
+	MaxReportHolders  = 128 // The number of grants listed for one lock.
+	MaxReportCallers  = 8   // The number of local callers listed for one lock.
+	MaxReportProblems = 8   // The number of problems in one report.
+	MaxProblemMembers = 4   // The number of nodes that one problem names.
+	maxReportBytes    = 48 << 10
 )
 
 // Report is one node's view of itself and of some locks, both as a member and as a requester. A
@@ -47,7 +49,20 @@ type Report struct {
 
 	List []LockReport // At most MaxReportLocks locks, sorted by name.
 	More bool         // There are more locks after the last one in List.
+
+	Problems []Problem // The argument of Node.SetProblems, in a page about all locks that has room.
 }
+
+// Problem is something that the driver of a node has found wrong. The core only passes it on.
+type Problem struct {
+	Code    string   // 1 to 128 bytes.
+	Fact    string   // Printable text of at most MaxDiskError bytes.
+	Members []string // At most MaxProblemMembers names.
+}
+
+// SetProblems sets the problems in the node's reports, at most [MaxReportProblems]. The caller must
+// not modify them afterward.
+func (n *Node) SetProblems(problems []Problem) { n.admin.problems = problems }
 
 // LockReport is one node's view of one lock.
 type LockReport struct {
@@ -151,6 +166,9 @@ func (n *Node) report(lock, after string) *Report {
 		r.Vote = VoteNone
 		r.StartupWaitLeft = n.startupWaitLeft()
 	}
+	if lock == "" {
+		r.Problems = n.admin.problems
+	}
 	size := 0
 	for _, name := range n.namesToReport(lock, after) {
 		l, used := n.lockReport(name)
@@ -159,6 +177,9 @@ func (n *Node) report(lock, after string) *Report {
 		if len(r.List) == MaxReportLocks || tooLarge {
 			r.More = true
 			break
+		}
+		if size > maxReportBytes { // This lock alone may fill the frame.
+			r.Problems = nil
 		}
 		if l.Granted > 0 || l.Queued > 0 || l.State != 0 {
 			r.List = append(r.List, l)

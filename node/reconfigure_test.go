@@ -199,7 +199,9 @@ func TestM2_FoundingWaitsForEveryFounder(t *testing.T) {
 	c.crash("c")
 	c.run(5 * oneT)
 	c.wantVoters("", "a", "b")
-	c.wantPending("a", "the first start waits for c, which does not answer")
+	if got := c.membership("a").Unanswered; !slices.Equal(got, []string{"c"}) {
+		t.Errorf("a waits for an answer of %q, want c", got)
+	}
 	c.start("c")
 	c.run(c.nodes["c"].timing.startupWait + 10*Millisecond)
 	c.wantVoters("abc", "a", "b", "c")
@@ -716,8 +718,9 @@ func TestR44_FixedListRefusesOthers(t *testing.T) {
 		if e := c.event("c", EventFailed, call); e == nil || e.Failure != FailMismatch {
 			t.Errorf("%s: the call ends with %+v, want %v", want, e, FailMismatch)
 		}
-		if got := c.membership("a").Conflicts; len(got) != 1 || !strings.HasPrefix(got[0].Reason, want) {
-			t.Errorf("a reports %q, want that c %s", got, want)
+		kinds := map[string]membership.ConflictKind{"has other peers": membership.OtherPeers, "has a state directory": membership.HasDirectory}
+		if got := c.membership("a").Conflicts; len(got) != 1 || got[0].Kind != kinds[want] {
+			t.Errorf("a reports %v, want that c %s", got, want)
 		}
 		if err := c.nodes["a"].SetPeers(c.clock("a"), letters(4), nil); !errors.Is(err, ErrFixedList) {
 			t.Errorf("SetPeers returns %v, want %v", err, ErrFixedList)

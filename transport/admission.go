@@ -122,7 +122,7 @@ func (p *Port) makeRoom(c *portConn, to stage) *portConn {
 		return nil
 	}
 	p.stats.TooManyPending++
-	p.stats.LastOverload = time.Now()
+	p.stats.LastFlood = time.Now()
 	return p.pending[to].surplus(c)
 }
 

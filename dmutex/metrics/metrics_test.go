@@ -62,7 +62,7 @@ func TestEachKindIsCounted(t *testing.T) {
 			_, _ = n.Mutex("config", dmutex.WithShared()).Lock(t.Context())
 		}
 		for range 4 {
-			_, _ = n.Mutex("db", dmutex.WithSlots(3), dmutex.WithMaxWait(time.Second)).Lock(t.Context())
+			_, _ = n.Mutex("db", dmutex.WithLimit(3), dmutex.WithMaxWait(time.Second)).Lock(t.Context())
 		}
 		for range n.Mutex("x").Watch(t.Context()) {
 			read(t, collectors[0]).want(t, map[string]float64{
@@ -125,7 +125,7 @@ func TestCallsAndLeasesAreCounted(t *testing.T) {
 			"dmutex_role{voter}":                    1,
 			"dmutex_role{learner}":                  0,
 			"dmutex_state_dir_failing":              0,
-			"dmutex_warnings":                       0,
+			"dmutex_warnings{disk_failing}":         0,
 			"dmutex_quorum_up":                      0,
 			"dmutex_member_round_trip_seconds{n02}": 0.02,
 		})
@@ -362,7 +362,7 @@ func TestMetricsOfALearnerAndOfAFullDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second / 3)
-		read(t, NewCollector(c.Node("n01"))).want(t, map[string]float64{"dmutex_state_dir_failing": 1, "dmutex_warnings": 1})
+		read(t, NewCollector(c.Node("n01"))).want(t, map[string]float64{"dmutex_state_dir_failing": 1, "dmutex_warnings{disk_failing}": 1})
 		read(t, NewCollector(learner)).want(t, map[string]float64{"dmutex_role{voter}": 0, "dmutex_role{learner}": 1})
 	})
 }

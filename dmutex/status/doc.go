@@ -1,8 +1,9 @@
-// Package status describes the state of a dmutex cluster: its members, its locks and their holders.
+// Package status is the vocabulary of dmutex: its errors, problems, events and values, and the
+// state of a cluster with its members, locks and holders.
 //
 // Package dmutex returns these types, and the HTTP API serves them as JSON. They are plain data,
-// and the caller owns every value that it receives.
+// and the caller owns every value that it receives, except for an [Error].
 //
-// Later versions may add fields. A field is only removed or redefined when the Version of [Node]
-// changes.
+// Programs should compare codes, because the wording of any text may change. Later versions may add
+// fields and codes.
 package status

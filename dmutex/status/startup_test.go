@@ -7,6 +7,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
@@ -28,7 +29,7 @@ func TestInspectionShowsTheRestOfTheStartupWait(t *testing.T) {
 			if want := "All 3 members have just started; locks can be acquired in 13s"; s.Summary != want {
 				t.Errorf("%s: got %q, want %q", name, s.Summary, want)
 			}
-			if got, want := s.Lock.WhyUnavailable(), "cannot be acquired yet: waiting for the startup of n01, n02, n03 (13s left)"; got != want {
+			if got, want := problem.WhyUnavailable(s.Lock), "cannot be acquired yet: waiting for the startup of n01, n02, n03 (13s left)"; got != want {
 				t.Errorf("%s: got %q, want %q", name, got, want)
 			}
 		}

@@ -29,6 +29,9 @@ type Status struct {
 	// Pending describes to an operator what the founding or the next step waits for, and which
 	// nodes were removed recently. Each element is one clause without final punctuation.
 	Pending []string
+	// Unanswered lists the nodes for which the founding or an addition waits, and which this node has
+	// not heard. Pending omits them, because only the driver knows why they are silent.
+	Unanswered []string
 	// Conflicts lists the nodes that answer but cannot be in one cluster with this node.
 	Conflicts []Conflict
 	// Duplicates lists the voters that answer while another directory answers under their name.
@@ -42,9 +45,19 @@ type Status struct {
 // Conflict describes a node that cannot be in one cluster with this node.
 type Conflict struct {
 	Name string
-	// Reason continues a sentence that begins with the name, and says what to do.
-	Reason string
+	Kind ConflictKind
 }
+
+// ConflictKind says why a node cannot be in one cluster with this node.
+type ConflictKind uint8
+
+// The kinds of conflicts.
+const (
+	HasDirectory   ConflictKind = iota + 1 // The node has a state directory, and this member has none.
+	LacksDirectory                         // The node has no state directory, and this member has one.
+	OtherPeers                             // Neither has a state directory, and their peers differ.
+	OtherCluster                           // The node belongs to another cluster.
+)
 
 // removal is a voter that was removed recently.
 type removal struct {
@@ -75,8 +88,8 @@ func (m *Machine) Status() Status {
 	c := m.Configuration()
 	s := Status{Cluster: c.Cluster, Version: c.Version, Fixed: c.Fixed(), Role: m.role()}
 	for _, contact := range m.contacts {
-		if reason := m.conflict(contact.Message); reason != "" {
-			s.Conflicts = append(s.Conflicts, Conflict{contact.Name, reason})
+		if kind := m.conflict(contact.Message); kind != 0 {
+			s.Conflicts = append(s.Conflicts, Conflict{contact.Name, kind})
 		} else if m.cfg.Durable && !c.Has(contact.Voter) && slices.Contains(contact.Peers, contact.Name) {
 			s.Learners = append(s.Learners, contact.Name)
 		}
@@ -86,7 +99,7 @@ func (m *Machine) Status() Status {
 		s.Learners = append(s.Learners, m.cfg.Name)
 	}
 	s.Learners = union(s.Learners)
-	switch r := (reporter{planner{m}}); {
+	switch r := (reporter{planner{m}, &s.Unanswered}); {
 	case c.Committed():
 		s.Voters = c.Names()
 		s.Duplicates = r.duplicates()
@@ -116,34 +129,34 @@ func (m *Machine) role() Role {
 
 // InConflict reports whether the sender of a message can never be in one cluster with this node.
 // That is not true for a client, which may move to another cluster (M3).
-func (m *Machine) InConflict(msg *Message) bool { return m.CanVote() && m.conflict(msg) != "" }
+func (m *Machine) InConflict(msg *Message) bool { return m.CanVote() && m.conflict(msg) != 0 }
 
-// conflict returns why the sender of a Hello cannot be in one cluster with this node. It returns an
-// empty string if the sender can.
-func (m *Machine) conflict(msg *Message) string {
+// conflict returns why the sender of a Hello cannot be in one cluster with this node. It returns
+// zero if the sender can.
+func (m *Machine) conflict(msg *Message) ConflictKind {
 	own := m.state.Configuration
 	theirs := msg.Configuration
 	switch {
 	case msg.Peers == nil:
 	case m.fixed() && !theirs.Fixed():
-		return "has a state directory, but this member has none: give one to every member or to none"
+		return HasDirectory
 	case m.cfg.Durable && theirs.Fixed():
-		return "has no state directory, but this member has one: give one to every member or to none"
+		return LacksDirectory
 	case !own.Committed() || !theirs.Committed() || own.Cluster == theirs.Cluster:
-	case !m.CanVote():
-		return "belongs to another cluster than the one that this client uses: check the peers of this client; " +
-			"it can change its cluster only while it holds no lock"
-	case m.fixed():
-		return "has other peers: members without state directories must all have the same peers"
+	case m.CanVote() && m.fixed():
+		return OtherPeers
 	default:
-		return "belongs to another cluster: check the peers of both nodes, " +
-			"or empty the state directory of the node that is to join the other"
+		return OtherCluster
 	}
-	return ""
+	return 0
 }
 
 // reporter explains the planner's view to an operator.
-type reporter struct{ planner }
+type reporter struct {
+	planner
+
+	unanswered *[]string // It collects Status.Unanswered.
+}
 
 // duplicates returns the voters that have replied well after another directory began to use their
 // name.
@@ -192,8 +205,12 @@ func (r reporter) pendingFounding() []string {
 	}
 	var pending []string
 	for _, name := range r.cfg.Peers {
-		if obstacle := r.obstacle(r.contacts.named(name)); obstacle != "" && name != r.cfg.Name {
-			pending = append(pending, fmt.Sprintf("the first start waits for %s, which %s", name, obstacle))
+		switch c := r.contacts.named(name); {
+		case name == r.cfg.Name:
+		case c == nil:
+			*r.unanswered = append(*r.unanswered, name)
+		case r.obstacle(c) != "":
+			pending = append(pending, fmt.Sprintf("the first start waits for %s, which %s", name, r.obstacle(c)))
 		}
 	}
 	return pending
@@ -211,7 +228,11 @@ func (r reporter) pendingSteps() []string {
 	}
 	var pending []string
 	for _, name := range candidates {
-		pending = append(pending, r.pendingAddition(name))
+		if text := r.pendingAddition(name); text != "" {
+			pending = append(pending, text)
+		} else {
+			*r.unanswered = append(*r.unanswered, name)
+		}
 	}
 	missing := r.missingNames()
 	for _, v := range c.Voters {
@@ -233,7 +254,8 @@ func (r reporter) pendingSteps() []string {
 	return pending
 }
 
-// pendingAddition describes what the addition of a name waits for.
+// pendingAddition describes what the addition of a name waits for. It returns an empty string if
+// that is an answer of the node.
 func (r reporter) pendingAddition(name string) string {
 	c := r.Configuration()
 	learner := r.contacts.named(name)
@@ -245,7 +267,7 @@ func (r reporter) pendingAddition(name string) string {
 	case r.readyLearner(name) != nil:
 		return name + " is about to be added"
 	case learner == nil && name != r.cfg.Name:
-		return name + " is to be added, but does not answer"
+		return ""
 	case learner != nil && !slices.Contains(learner.Peers, name):
 		return name + " is to be added, but is not among its own peers"
 	case learner != nil && r.InConflict(learner.Message):

@@ -2,15 +2,15 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"time"
 
-	"github.com/sirupsen/logrus"
-
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
@@ -32,15 +32,15 @@ func (c *config) savedAPI(ctx context.Context) string {
 
 // saveAPIAddress saves the address on which the API listens. It then resolves --api. If the host
 // name now resolves to another address, it saves the new address for the next start instead.
-func (c *config) saveAPIAddress(ctx context.Context, node *dmutex.Node, bound netip.AddrPort, log logrus.FieldLogger) {
+func (c *config) saveAPIAddress(ctx context.Context, node *dmutex.Node, bound netip.AddrPort) {
 	saved := netip.AddrPortFrom(bound.Addr().Unmap(), bound.Port())
 	proxy.Of(node).SaveAddress(c.api, saved)
 	cache := addrcache.Cache{c.api: {saved}}
 	current := netip.MustParseAddrPort(cache.ListenAddr(ctx, c.api, addrcache.SystemLookup, time.Minute))
 	if current != saved {
 		proxy.Of(node).SaveAddress(c.api, current)
-		log.Warnf("the API listens on the saved address %s, but %s now resolves to %s: "+
-			"restart the agent to use the new address", saved, c.api, current)
+		fact := fmt.Sprintf("%s now resolves to %s instead of %s", c.api, current, saved)
+		proxy.Of(node).Report(problem.AddressMoved, fact)
 	}
 }
 
@@ -50,7 +50,6 @@ func (c *config) keepAPIAddress(
 	ctx context.Context,
 	node *dmutex.Node,
 	listener net.Listener,
-	log logrus.FieldLogger,
 ) (stop func()) {
 	bound, ok := listener.Addr().(*net.TCPAddr)
 	if !ok || !proxy.Of(node).Suspends() || !addrcache.NeedsLookup(c.api) {
@@ -60,7 +59,7 @@ func (c *config) keepAPIAddress(
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		c.saveAPIAddress(ctx, node, bound.AddrPort(), log)
+		c.saveAPIAddress(ctx, node, bound.AddrPort())
 	}()
 	return func() {
 		cancel()

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/explain"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -19,13 +20,6 @@ const (
 
 	certFileFlag = "api-cert-file"
 	keyFileFlag  = "api-key-file"
-)
-
-const (
-	apiRenewalAdvice = "replace the files of --" + certFileFlag + " and --" + keyFileFlag
-	apiExpiryWarning = "the certificate of the API expires soon, and callers will then reject this agent: " +
-		apiRenewalAdvice
-	apiExpiredWarning = "the certificate of the API has expired, and callers reject this agent: " + apiRenewalAdvice
 )
 
 // apiCertificate is the certificate with which the API serves TLS. It can be replaced while
@@ -115,4 +109,16 @@ func (c *apiCertificate) selfTLS(loopback bool) *tls.Config {
 // hasKeyOf reports whether the current certificate has the same public key as another one.
 func (c *apiCertificate) hasKeyOf(other *x509.Certificate) bool {
 	return bytes.Equal(c.current.Load().Leaf.RawSubjectPublicKeyInfo, other.RawSubjectPublicKeyInfo)
+}
+
+// expiry describes a certificate that expires soon or has expired. It returns an empty string for
+// any other certificate, and for nil.
+func (c *apiCertificate) expiry() string {
+	switch {
+	case c == nil || time.Until(c.Expires()) > explain.ExpiryWarning:
+		return ""
+	case time.Now().After(c.Expires()):
+		return "has expired"
+	}
+	return "expires on " + c.Expires().UTC().Format(time.DateOnly)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/sirupsen/logrus"
 	"github.com/sirupsen/logrus/hooks/test"
 
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -41,7 +42,9 @@ func TestAPICertificateIsReloadedUnlessItIsUseless(t *testing.T) {
 			t.Fatal(err)
 		}
 		log, lines := test.NewNullLogger()
-		go newReloader(t.Context(), &agent{config: c, log: logrus.NewEntry(log)}).run(t.Context(), nil)
+		problems := &reporter{log: log}
+		defer problems.want(t, problem.APICertificateExpires, true)
+		go newReloader(t.Context(), &agent{config: c, log: logrus.NewEntry(log)}, problems).run(t.Context(), nil)
 		for _, step := range []struct {
 			host string
 			age  time.Duration
@@ -63,7 +66,7 @@ func TestAPICertificateIsReloadedUnlessItIsUseless(t *testing.T) {
 			line, _ := entry.String()
 			all.WriteString(line)
 		}
-		if text := all.String(); !strings.Contains(text, "lists no DNS name") || !strings.Contains(text, apiExpiryWarning) {
+		if text := all.String(); !strings.Contains(text, "lists no DNS name") || !strings.Contains(text, "the API certificate of this node expires on") {
 			t.Errorf("the log lacks the error or the expiry warning:\n%s", text)
 		}
 	})

@@ -106,7 +106,6 @@ func checkService(ctx context.Context, unit *systemd.Unit, file string) *Report 
 // failedReport returns the report of a check that could not begin.
 func failedReport(err error) *Report {
 	return &Report{
-		Version:  reportVersion,
 		Settings: []Setting{},
 		Warnings: []string{},
 		Hints:    []string{},

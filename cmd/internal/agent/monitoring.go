@@ -11,6 +11,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
@@ -80,11 +81,12 @@ func listenMonitoring(host Host, addr string) (net.Listener, error) {
 }
 
 // monitoringListener keeps the listener for monitoring on the configured address. Locks do not
-// depend on that listener, so its failures are only logged. It is not safe for concurrent use.
+// depend on that listener, so its failures are only warnings. It is not safe for concurrent use.
 type monitoringListener struct {
-	host  Host
-	serve func(net.Listener) error
-	log   logrus.FieldLogger
+	host     Host
+	serve    func(net.Listener) error
+	log      logrus.FieldLogger
+	problems problem.Reporter
 
 	addr  string // the address of the open listener, or empty
 	close func() // closes the open listener, or is nil
@@ -94,15 +96,14 @@ type monitoringListener struct {
 // used, the listener returns to its previous address.
 func (m *monitoringListener) moveTo(ctx context.Context, addr string) {
 	previous := m.addr
-	if addr == previous {
-		return
-	}
-	if previous != "" {
+	if previous != "" && previous != addr {
 		m.close() // The new address may have the same port.
 		m.addr = ""
 		m.log.WithField(logfield.Addr, previous).Info("stopped serving metrics and health checks")
 	}
-	if addr != "" && !m.open(ctx, addr) && previous != "" {
+	if addr == m.addr || m.open(ctx, addr) {
+		m.problems.Resolve(problem.MonitoringFailed)
+	} else if previous != "" {
 		m.open(ctx, previous)
 	}
 }
@@ -111,8 +112,7 @@ func (m *monitoringListener) moveTo(ctx context.Context, addr string) {
 func (m *monitoringListener) open(ctx context.Context, addr string) bool {
 	listener, err := listenMonitoring(m.host, addr)
 	if err != nil {
-		m.log.WithError(err).Error("cannot serve metrics and health checks, but locks are not affected: " +
-			"correct the cause, and reload")
+		m.problems.Report(problem.MonitoringFailed, err.Error()+"; then reload")
 		return false
 	}
 	stop := context.AfterFunc(ctx, func() { _ = listener.Close() })
@@ -125,7 +125,7 @@ func (m *monitoringListener) open(ctx context.Context, addr string) bool {
 	log.Info("serving metrics and health checks without an API token")
 	go func() {
 		if err := m.serve(listener); err != nil {
-			log.WithError(err).Error("the monitoring listener has failed: restart the agent")
+			m.problems.Report(problem.MonitoringFailed, err.Error()+": restart the agent")
 		}
 	}()
 	return true

@@ -4,11 +4,14 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 
+	"github.com/sirupsen/logrus"
 	logtest "github.com/sirupsen/logrus/hooks/test"
 
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 func TestMonitoringAddress(t *testing.T) {
@@ -58,11 +61,12 @@ func TestMonitoringFollowsItsSetting(t *testing.T) {
 		t.Fatal(err)
 	}
 	log, _ := logtest.NewNullLogger()
-	m := &monitoringListener{host: host, serve: func(net.Listener) error { return nil }, log: log}
+	m := &monitoringListener{host: host, serve: func(net.Listener) error { return nil }, log: log, problems: &reporter{log: log}}
 	c := defaultConfig()
 	c.Host = host
 	for _, step := range [][2]string{{taken, ""}, {first, first}, {first, first}, {second, second}, {taken, second}, {"", ""}} {
 		m.moveTo(t.Context(), step[0])
+		m.problems.(*reporter).want(t, problem.MonitoringFailed, step[0] == taken)
 		for _, c.monitoring = range []string{first, second} {
 			warnings := c.monitoringWarnings(false)
 			if inUse := strings.Contains(fmt.Sprint(warnings), "stop the process"); inUse != (c.monitoring == step[1]) {
@@ -72,5 +76,25 @@ func TestMonitoringFollowsItsSetting(t *testing.T) {
 				t.Errorf("--check warns of the address of the running agent: %q", warnings)
 			}
 		}
+	}
+}
+
+// reporter stands in for the monitor of a node.
+type reporter struct {
+	log     logrus.FieldLogger
+	present sync.Map
+}
+
+func (r *reporter) Report(code, fact string) {
+	r.present.Store(code, fact)
+	problem.Log(r.log, code, problem.New(code, fact).String())
+}
+
+func (r *reporter) Resolve(code string) { r.present.Delete(code) }
+
+func (r *reporter) want(t *testing.T, code string, want bool) {
+	t.Helper()
+	if _, present := r.present.Load(code); present != want {
+		t.Errorf("the problem %s is present: %v, want %v", code, present, want)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -27,11 +28,12 @@ const (
 
 // reloadTest runs a reloader in virtual time, on real files. It also acts as the certificates.
 type reloadTest struct {
-	t       *testing.T
-	dir     string
-	hangups chan os.Signal
-	log     *logrus.Logger
-	lines   *test.Hook
+	problems *reporter
+	t        *testing.T
+	dir      string
+	hangups  chan os.Signal
+	log      *logrus.Logger
+	lines    *test.Hook
 
 	mu        sync.Mutex // The race detector does not know that a timer orders accesses.
 	reloads   int
@@ -62,6 +64,7 @@ func runReloadTest(t *testing.T, f func(r *reloadTest), flags ...string) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &reloadTest{t: t, dir: dir, hangups: make(chan os.Signal), expires: time.Now().Add(365 * day)}
 		r.log, r.lines = test.NewNullLogger()
+		r.problems = &reporter{log: r.log}
 		r.write("token", keygen.NewSecret())
 		r.write("agent.toml", `ttl = "2s"`+somePeers)
 		flags = append(flags, "--keys", dir, "--api-token-file", r.path("token"))
@@ -72,8 +75,8 @@ func runReloadTest(t *testing.T, f func(r *reloadTest), flags ...string) {
 		c.keysStamp = fingerprint(mtls.Files(dir))
 		go (&reloader{
 			config: c, log: logrus.NewEntry(r.log), certs: []*watchedCertificates{c.watchCredentials(r)},
-			setPeers: func([]dmutex.Peer) {}, setTokens: func(tokens ...string) { r.token = tokens[0] },
-			setMonitoring: func(string) {},
+			setPeers: func([]dmutex.Peer) error { return nil }, setTokens: func(tokens ...string) { r.token = tokens[0] },
+			setMonitoring: func(string) {}, problems: r.problems, failures: make(map[string]string),
 		}).run(t.Context(), r.hangups)
 		synctest.Wait()
 		f(r)
@@ -136,7 +139,7 @@ func TestSIGHUPReloadsEachFileIndependently(t *testing.T) {
 		r.write("agent.toml", "not TOML")
 		r.reloadErr = errors.New("unknown CA")
 		r.hangUp()
-		r.wantLines("nothing has changed", 2)
+		r.wantLines("cannot reload the", 2)
 		if r.token != token {
 			t.Error("errors in other files kept the new token from being used")
 		}
@@ -244,7 +247,7 @@ func TestCertificateThatChangesDuringTheStartIsReloaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &reloadTest{t: t}
 		log, _ := test.NewNullLogger()
-		reloader := newReloader(t.Context(), &agent{config: c, log: logrus.NewEntry(log)})
+		reloader := newReloader(t.Context(), &agent{config: c, log: logrus.NewEntry(log)}, &reporter{log: log})
 		reloader.certs[0].certificates = r
 		go reloader.run(t.Context(), nil)
 		r.wantReloads(3*certPollInterval, 1, "after the start")
@@ -262,22 +265,29 @@ func TestSIGHUPDoesNotOpenPipes(t *testing.T) {
 	})
 }
 
-func TestExpiryWarningRepeatsDaily(t *testing.T) {
+func TestProblemsOfAReloadLastUntilTheirCauseIsGone(t *testing.T) {
 	runReloadTest(t, func(r *reloadTest) {
-		r.locked(func() { r.expires = time.Now().Add(15 * day) })
-		time.Sleep(day - time.Hour)
-		r.wantLines("expires soon", 0)
-		time.Sleep(3 * day)
-		r.wantLines("expires soon", 3)
-		r.locked(func() { r.expires = time.Now().Add(365 * day) })
-		time.Sleep(2 * day)
-		r.wantLines("expires soon", 0)
+		for _, step := range []struct {
+			file, text           string
+			failed, needsRestart bool
+		}{
+			{"token", "short", true, false},
+			{"agent.toml", "ttl = 4", true, false},
+			{"agent.toml", `ttl = "4s"` + somePeers, true, true},
+			{"token", keygen.NewSecret(), false, true},
+			{"agent.toml", `ttl = "2s"` + somePeers, false, false},
+		} {
+			r.write(step.file, step.text)
+			r.hangUp()
+			r.problems.want(t, problem.ReloadFailed, step.failed)
+			r.problems.want(t, problem.RestartNeeded, step.needsRestart)
+		}
 	})
 }
 
 func TestSIGHUPWithoutFilesIsLogged(t *testing.T) {
 	log, lines := test.NewNullLogger()
-	(&reloader{config: defaultConfig(), log: logrus.NewEntry(log), setMonitoring: func(string) {}}).reloadAll()
+	(&reloader{config: defaultConfig(), log: logrus.NewEntry(log), setMonitoring: func(string) {}, problems: new(reporter)}).reloadAll()
 	if entry := lines.LastEntry(); entry == nil || !strings.Contains(entry.Message, "has no effect") {
 		t.Errorf("logged %v, want a line that SIGHUP has no effect", entry)
 	}

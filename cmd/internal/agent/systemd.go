@@ -4,14 +4,15 @@ import (
 	"context"
 	"io"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/coreos/go-systemd/v22/journal"
 	"github.com/sirupsen/logrus"
 
+	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 // statusInterval is the longest time between two checks of the node's readiness.
@@ -24,7 +25,7 @@ const notifyTimeout = 50 * time.Millisecond
 func dialSystemd(log logrus.FieldLogger) systemd.Notifier {
 	n, err := systemd.Dial(notifyTimeout)
 	if err != nil {
-		log.WithError(err).Warn("cannot notify systemd that the agent has started")
+		problem.Log(log.WithError(err), problem.Setup, "cannot notify systemd that the agent has started")
 	}
 	return n
 }
@@ -49,7 +50,7 @@ func reportTo(ctx context.Context, n systemd.Notifier, ready func() error) {
 		started = started || n.Notify(daemon.SdNotifyReady)
 		status := "STATUS=ready to grant and acquire locks"
 		if err := ready(); err != nil {
-			status = "STATUS=not ready: " + strings.ReplaceAll(err.Error(), "\n", "; ")
+			status = "STATUS=not ready: " + console.Escape(err.Error())
 		}
 		if status != reported && n.Notify(status) {
 			reported = status

@@ -58,7 +58,7 @@ func TestSystemdFollowsTheNode(t *testing.T) {
 	}
 	expect("READY=1")
 	readiness <- errors.New("no quorum\nat all")
-	expect("STATUS=not ready: no quorum; at all", "WATCHDOG=1")
+	expect(`STATUS=not ready: no quorum\nat all`, "WATCHDOG=1")
 	readiness <- nil
 	expect("STATUS=ready to grant and acquire locks", "WATCHDOG=1")
 	readiness <- nil

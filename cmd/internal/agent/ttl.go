@@ -9,6 +9,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 const ignoredTTLAdvice = `a client ignores the setting "ttl" and uses the members' lease TTL: ` +
@@ -33,7 +34,7 @@ func warnOfIgnoredTTL(ctx context.Context, log logrus.FieldLogger, configured st
 		}
 	}
 	if members.String() != configured {
-		log.WithField(logfield.TTL, members.String()).Warn(ignoredTTLAdvice)
+		problem.Log(log.WithField(logfield.TTL, members.String()), problem.Setup, ignoredTTLAdvice)
 	}
 }
 

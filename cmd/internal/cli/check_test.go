@@ -171,8 +171,8 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 			t.Errorf("%s is %q, want %q", name, got[name], want)
 		}
 	}
-	if len(report.Settings) != 19 || report.Version != 1 || len(report.Errors) != 0 {
-		t.Errorf("%d settings, version %d, errors %q", len(report.Settings), report.Version, report.Errors)
+	if len(report.Settings) != 19 || len(report.Errors) != 0 {
+		t.Errorf("%d settings, errors %q", len(report.Settings), report.Errors)
 	}
 	if strings.Contains(out, "ssss") {
 		t.Error("the token is shown")

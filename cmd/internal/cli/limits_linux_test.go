@@ -108,7 +108,7 @@ func TestAdviceFollowsFromTheError(t *testing.T) {
 		openConns(t, address, 1, "")
 		poll.Until(t, patience, "the agent logs the failures", func() bool {
 			text := agent.stderr.String()
-			return strings.Contains(text, "the state directory is not writable") && strings.Contains(text, "the API cannot accept")
+			return strings.Contains(text, "the state directory is not writable") && strings.Contains(text, "cannot accept connections")
 		})
 		for line := range strings.Lines(agent.stderr.String()) {
 			if strings.Contains(line, syscall.EMFILE.Error()) && strings.Count(line, "raise the limit of open files") != 1 {

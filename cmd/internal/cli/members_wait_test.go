@@ -17,7 +17,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -38,7 +37,7 @@ func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
 			_ = json.NewEncoder(w).Encode(status.Node{
-				Version: wire.Version, Name: c.name, Members: make([]status.Member, c.members), Membership: status.Membership{Version: c.version, Voters: c.voters},
+				Name: c.name, Reason: &status.Error{Message: "starting"}, Members: make([]status.Member, c.members), Membership: status.Membership{Configuration: c.version, Voters: c.voters},
 			})
 		}))
 		ctx, cancel := context.WithCancel(t.Context())

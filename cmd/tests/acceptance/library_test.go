@@ -206,9 +206,9 @@ func flat(t testing.TB, n *dmutex.Node) {
 	const parts = 6
 	var heaps, goroutines, messages []int // Messages are counted per second.
 	for range parts {
-		before, begin := n.Status().Counters, time.Now()
+		before, begin := lab.Traffic(n), time.Now()
 		time.Sleep(*blockedFor / parts)
-		after, took := n.Status().Counters, time.Since(begin)
+		after, took := lab.Traffic(n), time.Since(begin)
 		runtime.GC()
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)

@@ -229,7 +229,7 @@ func TestUnlistedLearner(t *testing.T) {
 		s.awaitMembers("h4", "h4 is listed by 0 of 3 voters")
 		time.Sleep(2 * ttl)
 		reason, ready := s.readyz("h4")
-		expect(t, !ready && s.membership("h1").Version == 1, "h4 is not ready, and the voters are unchanged: %s", reason)
+		expect(t, !ready && s.membership("h1").Configuration == 1, "h4 is not ready, and the voters are unchanged: %s", reason)
 		s.jobs.expectUndisturbed()
 	})
 }

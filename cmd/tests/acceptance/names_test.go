@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // A service locks a new name for each order, so the members' tables of high-water marks turn over.
@@ -23,7 +23,7 @@ func TestManyNamesDelayNoOtherLock(t *testing.T) {
 	const names, perSecond, roundTrip = 150_000, 200, 80 * time.Millisecond
 	c := start(t, fleet.Config{
 		Members: fleet.Names(3), Network: fleet.Relays,
-		Flags: func(string) []string { return []string{"--ttl", nodeconfig.DefaultLeaseTTL.String()} },
+		Flags: func(string) []string { return []string{"--ttl", proxy.DefaultLeaseTTL.String()} },
 	})
 	leader, err := c.Client("n2").Lock(t.Context(), "leader", client.Options{PrefetchToken: true})
 	c.must(err)

@@ -163,10 +163,10 @@ func (o *outages) work(ctx context.Context, agent *client.Client, counter, prefi
 // watchPurges waits for d, and notes whether a member forgets names meanwhile.
 func (o *outages) watchPurges(d time.Duration) {
 	most, purged := 0, false
-	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if s, err := o.Status(o.t.Context(), o.running[0]); err == nil {
-			purged = purged || s.StoredNames < most
-			most = max(most, s.StoredNames)
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+		if stored, err := o.Metric(o.t.Context(), o.running[0], isStoredNames); err == nil {
+			purged = purged || stored < most
+			most = max(most, stored)
 		}
 	}
 	if purged {

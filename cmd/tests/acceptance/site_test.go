@@ -224,9 +224,9 @@ func (s *site) awaitVoters(voters []string, names ...string) {
 			var m status.Membership
 			s.await(fmt.Sprint("the voters ", voters, " at ", name), func() (string, bool) {
 				m = s.membership(name)
-				return fmt.Sprintf("%+v", m), m.Version > version
+				return fmt.Sprintf("%+v", m), m.Configuration > version
 			})
-			if version = m.Version; slices.Equal(m.Voters, voters) {
+			if version = m.Configuration; slices.Equal(m.Voters, voters) {
 				break
 			}
 		}

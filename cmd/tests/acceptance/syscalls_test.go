@@ -66,7 +66,7 @@ func killAfterCall(t testing.TB, call int) bool {
 	s.launch("h3")
 	s.awaitVoters(victim.peers, victim.peers...)
 	s.awaitReadyz(victim.peers...)
-	version, want := s.membership("h3").Version, uint64(len(victim.peers)-2)
+	version, want := s.membership("h3").Configuration, uint64(len(victim.peers)-2)
 	expect(t, version == want, "h3 is a voter of version %d, want %d", version, want)
 	before := s.token("h1")
 	s.kill("h1")
@@ -195,7 +195,7 @@ func (v *victim) run() { v.process = v.daemon("h3", v.AgentCommand("h3")) }
 
 func (v *victim) isReady(version uint64) bool {
 	node, err := v.Status(v.t.Context(), "h3")
-	return err == nil && node.Ready && node.Membership.Version == version
+	return err == nil && node.Ready && node.Membership.Configuration == version
 }
 
 // killedBefore waits until h3 is killed or done returns true, and reports whether h3 was killed.

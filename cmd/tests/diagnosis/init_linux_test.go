@@ -42,7 +42,7 @@ func (c *cluster) expectNoCluster() {
 	c.t.Helper()
 	time.Sleep(2 * startupWait)
 	for _, name := range members() {
-		if m := c.node(name).Status().Membership; m.Version > 0 {
+		if m := c.node(name).Status().Membership; m.Configuration > 0 {
 			c.t.Errorf("%s knows the cluster %+v", name, m)
 		}
 	}

@@ -7,9 +7,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 const (
@@ -59,7 +62,7 @@ func healthyCluster() series {
 			"up{}": "1", "dmutex_quorum_up{}": "1", "dmutex_majority_members{}": "2", "dmutex_values_writable{}": "1",
 			`dmutex_member_up{member="a"}`: "1", `dmutex_member_up{member="b"}`: "1", `dmutex_member_up{member="c"}`: "1",
 			`dmutex_job_ok{lock="nightly"}`: "1", `dmutex_job_last_success_timestamp_seconds{lock="nightly"}`: "-3600",
-			"dmutex_state_dir_failing{}": "0", "dmutex_warnings{}": "0", `dmutex_role{role="learner"}`: "0",
+			"dmutex_state_dir_failing{}": "0", `dmutex_warnings{code="no_directories"}`: "1", `dmutex_role{role="learner"}`: "0",
 			nodeExpiry: "9000000", caExpiry: "90000000", "dmutex_long_leases{}": "1",
 		} {
 			s[node+" "+metric] = value
@@ -283,9 +286,9 @@ func hostScenarios() []alertScenario {
 		}, finally(`DmutexAPICertificateExpiresSoon instance="a"`)},
 		{"full disk", func(s series) {
 			s.set("a", "dmutex_state_dir_failing{}", "1")
-			s.set("abcd", "dmutex_warnings{}", "1")
+			s.set("abcd", `dmutex_warnings{code="disk_failing"}`, "1")
 		}, finally(`DmutexStateDirectoryFailing instance="a"`)},
-		{"wrong clock", func(s series) { s.set("abcd", "dmutex_warnings{}", "1") }, finally("DmutexStatusWarning")},
+		{"wrong clock", func(s series) { s.set("abcd", `dmutex_warnings{code="clock_wrong"}`, "1") }, finally("DmutexStatusWarning")},
 	}
 }
 
@@ -400,4 +403,18 @@ func TestAlertsOfTheChart(t *testing.T) {
 	playScenarios(t, func(changed series) []map[string]string {
 		return slices.Concat(changed.input(`job="dmutex",namespace="other"`), healthyCluster().input(`job="dmutex-2",namespace="default"`))
 	}, rules)
+}
+
+func TestRulesNameRealProblems(t *testing.T) {
+	lists := regexp.MustCompile(`code[!=]~"(.*?)"`).FindAllStringSubmatch(read(t, "cmd/dmutex/packaging/chart/alerts.yml"), -1)
+	if len(lists) == 0 {
+		t.Error("the rules name no code")
+	}
+	for _, list := range lists {
+		for code := range strings.SplitSeq(list[1], "|") {
+			if problem.KindOf(code).Code == "" {
+				t.Errorf("the catalog has no problem %s", code)
+			}
+		}
+	}
 }

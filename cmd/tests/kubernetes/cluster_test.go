@@ -174,7 +174,7 @@ func (c *cluster) expectNoCluster() {
 		return c.outputs("dmutex-init-*", "init"), c.grep("dmutex-init-*", "init", "the members have no cluster") != nil
 	})
 	for _, pod := range []string{"dmutex-0", "dmutex-1", "dmutex-2"} {
-		if s := c.status(pod); s.Name == "" || s.Membership.Version != 0 {
+		if s := c.status(pod); s.Name == "" || s.Membership.Configuration != 0 {
 			c.Fatalf("want %s to run without a cluster, got %+v", pod, s.Node)
 		}
 	}

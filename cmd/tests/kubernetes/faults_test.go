@@ -158,7 +158,7 @@ func TestLostVolume(t *testing.T) {
 		c.awaitVoters(3)
 	}
 	// Each replacement removes a voter and adds one.
-	if after := c.status("dmutex-0").Membership; after.Cluster != before.Cluster || after.Version != before.Version+6 {
+	if after := c.status("dmutex-0").Membership; after.Cluster != before.Cluster || after.Configuration != before.Configuration+6 {
 		t.Errorf("the membership went from %+v to %+v, want the same cluster and six changes", before, after)
 	}
 	c.sh("kubectl exec dmutex-0 -- dmutex value kept | grep precious")

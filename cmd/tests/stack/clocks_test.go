@@ -4,13 +4,13 @@ package stack
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 	_ "time/tzdata" // The machine may have no time zones.
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 const (
@@ -72,7 +72,7 @@ func (c *caller) hasRightClock() bool {
 // checkClockWarnings checks that an agent of the healed cluster names exactly the clocks that
 // differ from the median by more than a fifth of the bound. That is the minute of the
 // documentation.
-func (a *agent) checkClockWarnings(warnings []string) {
+func (a *agent) checkClockWarnings(warnings []status.Problem) {
 	var walls []time.Time
 	for _, name := range a.members {
 		walls = append(walls, a.net.Machine(name).Wall())
@@ -80,7 +80,9 @@ func (a *agent) checkClockWarnings(warnings []string) {
 	slices.SortFunc(walls, time.Time.Compare)
 	for _, name := range append([]string{a.name}, a.members...) {
 		excess := a.net.Machine(name).Wall().Sub(walls[len(walls)/2]).Abs() - clockError/5
-		named := strings.Contains(fmt.Sprint(warnings), "the clock of "+name)
+		named := slices.ContainsFunc(warnings, func(p status.Problem) bool {
+			return p.Code == problem.ClockWrong && p.Members[0] == name
+		})
 		if named != (excess > 0) && excess.Abs() > readingError {
 			a.foundf("status: it is wrong about a clock", "%s about %s, which exceeds the limit by %v: %q", a.name, name, excess, warnings)
 		}

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file has the operations that fill the tables of tables_test.go.
@@ -159,7 +159,7 @@ func (l *load) showPage(ctx context.Context, name string) error {
 	p := plainClient{process: l.machine.Start(), addr: l.addr()}
 	defer p.process.Kill()
 	_, text, err := p.do(ctx, http.MethodGet, "/v1/cluster?cached&lock="+name, nil, nil)
-	if strings.Contains(string(text), string(wire.CodeOverloaded)) {
+	if strings.Contains(string(text), string(status.CodeOverloaded)) {
 		return dmutex.ErrOverloaded
 	}
 	return err

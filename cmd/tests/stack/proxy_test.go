@@ -18,9 +18,9 @@ const (
 	proxyTimeout   = 3 * ttl
 )
 
-// proxy is an HTTP proxy with one port for each agent. It finishes a request even if the caller has
-// left, and it sends some requests twice.
-type proxy struct {
+// httpProxy is an HTTP proxy with one port for each agent. It finishes a request even if the caller
+// has left, and it sends some requests twice.
+type httpProxy struct {
 	*world
 
 	process *lab.Process
@@ -29,8 +29,8 @@ type proxy struct {
 	random random
 }
 
-func newProxy(w *world) *proxy {
-	p := &proxy{world: w, process: w.net.Machine("proxy").Start(), random: w.random("proxy")}
+func newProxy(w *world) *httpProxy {
+	p := &httpProxy{world: w, process: w.net.Machine("proxy").Start(), random: w.random("proxy")}
 	for i, a := range w.agents {
 		listener, err := p.process.Listen("tcp", p.addr(i))
 		if err != nil {
@@ -42,11 +42,11 @@ func newProxy(w *world) *proxy {
 	return p
 }
 
-func (p *proxy) addr(agent int) string {
+func (p *httpProxy) addr(agent int) string {
 	return p.net.Machine("proxy").Addr(uint16(firstProxyPort + agent))
 }
 
-func (p *proxy) serve(w http.ResponseWriter, r *http.Request, to *agent) {
+func (p *httpProxy) serve(w http.ResponseWriter, r *http.Request, to *agent) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return
@@ -75,7 +75,7 @@ func (p *proxy) serve(w http.ResponseWriter, r *http.Request, to *agent) {
 	_, _ = w.Write(text)
 }
 
-func (p *proxy) forward(r *http.Request, body []byte, to *agent) (int, []byte, error) {
+func (p *httpProxy) forward(r *http.Request, body []byte, to *agent) (int, []byte, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, proxyTimeout)
 	defer cancel()
 	conn, err := p.process.Dial(ctx, "tcp", to.addr())

@@ -57,7 +57,7 @@ func tokenTables() []boundedTable {
 		{name: "marks", bounds: "HighWaterMarks transport.maxInterned", limits: marks, rate: 50, operation: fence(dmutex.WithToken())},
 		{name: "marks at five members", limits: marks, members: 5, rate: 50, operation: fence(dmutex.WithToken())},
 		{name: "marks of late tokens", limits: marks, rate: 50, operation: fence()},
-		{name: "marks of slots", limits: marks, rate: 50, operation: fence(dmutex.WithSlots(3), dmutex.WithToken())},
+		{name: "marks of slots", limits: marks, rate: 50, operation: fence(dmutex.WithLimit(3), dmutex.WithToken())},
 		{name: "marks of ballots", limits: marks, rate: 50, operation: (*load).writeAndDelete},
 		// This table turns over within a round trip, so each member refuses a holder until it grants.
 		{name: "one mark", extraTrips: 6, limits: lab.Limits{Marks: 1}, rate: 50, operation: fence(dmutex.WithToken())},
@@ -111,13 +111,13 @@ func unreachedBounds() map[string]string {
 	return map[string]string{
 		"It limits a size or a time, or the work of one step.": `CacheAfter CacheTime ClockError SavedGrants
 			node.MaxDiskError node.MaxListedLeases node.MaxReportLocks node.maxValidates value.MaxData value.maxListed
-			status.maxNames mtls.maxChain mtls.maxCluster mtls.maxCommonName mtls.maxFile mtls.maxText
+			node.MaxReportProblems problem.maxNames mtls.maxChain mtls.maxCluster mtls.maxCommonName mtls.maxFile mtls.maxText
 			transport.MaxFrame transport.maxIdleBuffer transport.maxLen`,
-		"Only settings and restarts of members add entries.": `quorum.MaxMembers nodeconfig.MaxMembers
+		"Only settings and restarts of members add entries.": `quorum.MaxMembers proxy.MaxMembers
 			membership.maxContacts node.maxPrevious transport.maxHosts mtls.maxRoots mtls.maxSecrets apitoken.MaxTokens
 			client.maxAgents client.maxTokens client.maxVerified`,
 		"It takes many busy clients, so tests in package node fill it.": "node.maxWatchers node.maxRequestsPerLock",
-		"It holds only messages for the log.":                           "dmutex.maxFirstEvents dmutex.maxNotices",
+		"It holds only messages for the log.":                           "dmutex.maxFirstEvents diagnose.maxNotices",
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	"github.com/treequorum/dmutex/dmutex/x/nodeconfig"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
@@ -34,7 +34,7 @@ func TestFullTablesStopNoOtherWork(t *testing.T) {
 	for _, table := range tables[:testsize.Of(1, len(tables))] {
 		t.Run(table.name, func(t *testing.T) {
 			t.Parallel()
-			runWithLimits(t, cmp.Or(table.members, 3), nodeconfig.DefaultLeaseTTL, wanRoundTrip, table.limits, table.check)
+			runWithLimits(t, cmp.Or(table.members, 3), proxy.DefaultLeaseTTL, wanRoundTrip, table.limits, table.check)
 		})
 	}
 }
@@ -150,7 +150,7 @@ func (b *bystander) tasks() []task {
 		{"a shared lock", fresh(sleepFor(0), dmutex.WithShared())},
 		{"an early token", fresh(fetchToken, dmutex.WithToken())},
 		{"a late token", fresh(fetchToken)},
-		{"the token of a slot", fresh(fetchToken, dmutex.WithSlots(2))},
+		{"the token of a slot", fresh(fetchToken, dmutex.WithLimit(2))},
 		{"a new value", fresh(write)},
 		{"an old value", func(ctx context.Context) error { return b.do(ctx, b.locks.Mutex(b.name, dmutex.WithToken()), write) }},
 		{"a job", b.runJob},
@@ -173,7 +173,7 @@ func (b *bystander) runJob(ctx context.Context) error {
 		return err
 	}
 	lease, err := b.client.TryLock(ctx, b.unique(), client.Options{PrefetchToken: true})
-	if wire.CodeOf(err) == wire.CodeOverloaded {
+	if status.CodeOf(err) == status.CodeOverloaded {
 		return dmutex.ErrOverloaded
 	} else if err != nil {
 		return err

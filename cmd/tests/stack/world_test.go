@@ -50,7 +50,7 @@ type world struct {
 	graceShare float64
 	agents     []*agent // The members, and sometimes a client node.
 	callers    []*caller
-	proxy      *proxy
+	proxy      *httpProxy
 
 	settings settings
 	nemesis  nemesis

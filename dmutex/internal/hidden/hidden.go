@@ -12,3 +12,11 @@ type Owner[T any] interface{ field() *T }
 
 // Of returns a pointer to the value in the Field of owner.
 func Of[T any](owner Owner[T]) *T { return owner.field() }
+
+// Methods is embedded like a [Field], but only provides the methods of T's zero value.
+type Methods[T any] struct{}
+
+func (Methods[T]) methods(T) {}
+
+// Provider is a struct that embeds Methods. A generic function can infer T from it.
+type Provider[T any] interface{ methods(T) }

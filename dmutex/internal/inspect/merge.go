@@ -65,7 +65,7 @@ func (all *Reports) Lock(name string) status.Lock {
 	// A caller joins the queue only after it has found a slot taken, which needs a member's answer.
 	for _, c := range attempts {
 		if !slices.ContainsFunc(lock.Waiters, func(w status.Waiter) bool { return w.Node == c.Node && w.Limit > 1 }) {
-			addWaiter(&lock, c, false)
+			addWaiter(&lock, c)
 		}
 	}
 	lock.Waiters = mergeWaiters(lock.Waiters[:ofLock], lock.Waiters[ofLock:])
@@ -324,14 +324,14 @@ func (r *request) addWaiters(lock *status.Lock, leased bool) (attempts []status.
 		case c.Limit > 1 && r.part.Role != node.RoleQueue:
 			attempts = append(attempts, c)
 		default:
-			addWaiter(lock, c, i > 0)
+			addWaiter(lock, c)
 		}
 	}
 	return attempts
 }
 
-func addWaiter(lock *status.Lock, c status.Caller, local bool) {
-	lock.Waiters = append(lock.Waiters, status.Waiter{Caller: c, Local: local})
+func addWaiter(lock *status.Lock, c status.Caller) {
+	lock.Waiters = append(lock.Waiters, status.Waiter{Caller: c})
 	lock.Waiting++
 }
 

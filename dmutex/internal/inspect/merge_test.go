@@ -89,9 +89,6 @@ func formatLock(l status.Lock) string {
 	b.WriteString(cmp.Or(strings.Join(holders, " and "), "nobody"))
 	for _, w := range l.Waiters {
 		fmt.Fprintf(&b, ", %d %s", w.Position, w.Node)
-		if w.Local {
-			b.WriteString(" local")
-		}
 	}
 	fmt.Fprintf(&b, "; %d wait", l.Waiting)
 	return b.String()
@@ -133,7 +130,7 @@ func TestMergeOfReports(t *testing.T) {
 		{"two say that they hold: the lock passed on between their answers", []says{{who: "a", l: holds(none, 1, time.Second, 1)}, {who: "b", l: holds(grants(b2), 2, time.Second, 6)}, {who: "c", l: grants(b2)}}, "b by holder of bc; 0 wait"},
 		{"queues of several members, in the order of timestamps", []says{{who: "a", l: grants(x1, z3)}, {who: "b", l: grants(x1, y2, z3)}}, "x by members of ab, 1 y, 2 z; 2 wait"},
 		{"a queue that was not listed to its end", []says{{who: "a", l: long}}, "(x) by members of a, 1 y; 40 wait"},
-		{"callers of one node, more than it lists", []says{{who: "b", l: waitsHere(grants(x1), 2, 5)}, {who: "a", l: grants(x1, b2)}}, "x by members of ab, 1 b, 2 b local; 5 wait"},
+		{"callers of one node, more than it lists", []says{{who: "b", l: waitsHere(grants(x1), 2, 5)}, {who: "a", l: grants(x1, b2)}}, "x by members of ab, 1 b, 2 b; 5 wait"},
 		{"a request that no member has reported yet stands last", []says{{who: "b", l: waitsHere(none, 2, 1)}, {who: "a", l: grants(x1, z3)}, {who: "c", l: grants(x1)}}, "x by members of ac, 1 z, 2 b; 2 wait"},
 	} {
 		if got := formatLock(answersOf(c.said...).Lock("L")); got != c.want {

@@ -7,6 +7,8 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -203,4 +205,19 @@ func (r *Report) about(lock string) iter.Seq2[node.LockName, *node.LockReport] {
 func userName(name string) string {
 	parsed, _ := node.ParseLockName(name)
 	return parsed.Lock
+}
+
+// AddProblems appends the problems that another member has reported. It omits those that known
+// already has about the same node, so that a problem that several members find appears once.
+func (all *Reports) AddProblems(known []status.Problem, member string) []status.Problem {
+	for _, reported := range all.Of(member).Problems {
+		isKnown := slices.ContainsFunc(known, func(p status.Problem) bool {
+			isOther := func(name string) bool { return !slices.Contains(p.Members, name) }
+			return p.Code == reported.Code && !slices.ContainsFunc(reported.Members, isOther)
+		})
+		if !isKnown && member != all.Self {
+			known = append(known, problem.Finding(reported).Describe(member))
+		}
+	}
+	return known
 }

@@ -221,8 +221,23 @@ func (s *Store) Probe() error {
 	return nil
 }
 
-func writeError(err error) error {
-	return fmt.Errorf("the state directory is not writable: %w", advice.Add(err))
+// unwritableError is the failure of a write.
+type unwritableError struct{ error }
+
+func (e unwritableError) Error() string {
+	return "the state directory is not writable: " + e.error.Error()
+}
+
+func (e unwritableError) Unwrap() error { return e.error }
+
+func writeError(err error) error { return unwritableError{advice.Add(err)} }
+
+// Cause returns why the state directory is not writable. It returns any other error unchanged.
+func Cause(err error) error {
+	if e, ok := errors.AsType[unwritableError](err); ok {
+		return e.error
+	}
+	return err
 }
 
 // Close unlocks the directory.

@@ -49,7 +49,7 @@ func TestLateForcedUnlockNeverEndsTheNextLease(t *testing.T) {
 	for name, lock := range map[string]func(*dmutex.Node, context.Context) (*dmutex.Lease, error){
 		"mutex": func(n *dmutex.Node, ctx context.Context) (*dmutex.Lease, error) { return n.Mutex("x").Lock(ctx) },
 		"slot": func(n *dmutex.Node, ctx context.Context) (*dmutex.Lease, error) {
-			return n.Mutex("x", dmutex.WithSlots(1)).Lock(ctx)
+			return n.Mutex("x", dmutex.WithLimit(1)).Lock(ctx)
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {

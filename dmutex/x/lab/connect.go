@@ -3,7 +3,10 @@ package lab
 import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/internal/hidden"
+	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // Connect is like [dmutex.Connect], but makes its calls through c. The Locker then has the clocks,
@@ -16,4 +19,10 @@ func Connect(c *client.Client) *dmutex.Locker {
 		panic(err)
 	}
 	return locks
+}
+
+// Traffic counts the messages that a node has sent.
+func Traffic(n *dmutex.Node) testbed.Traffic {
+	s, _ := proxy.Of(n).(meter.Source).Snapshot()
+	return testbed.TrafficOf(s.Core)
 }

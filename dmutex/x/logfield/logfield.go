@@ -30,7 +30,7 @@ const (
 	Token     = "token"     // The fencing token of the lease.
 	Unrenewed = "unrenewed" // The time since the lease was last renewed.
 	Remaining = "remaining" // The time until the lease expires.
-	Reason    = "reason"    // Why a call failed, or why a lease or a request ended.
+	Reason    = "reason"    // The code of a warning, or why a call failed or a lease or a request ended.
 	Detail    = "detail"    // How the work under a lease ended, such as the result of a job.
 
 	Audit   = "audit"   // True if an operator has requested a forced unlock or a step-down.
@@ -42,17 +42,15 @@ const (
 	LinesLost = "lines_lost" // The number of earlier lines that were dropped because the log was slow.
 	Error     = "error"      // The error that caused the line.
 
-	PID       = "pid"        // The process of the caller, or of the agent when it starts.
-	Requests  = "requests"   // The number of requests that were refused since the last such line.
-	API       = "api"        // The host:port of the HTTP API.
-	Page      = "page"       // The URL of the status page.
-	Client    = "client"     // True if the node is a client.
-	TTL       = "ttl"        // The lease TTL, or "auto" for a client that uses the members' TTL.
-	Signal    = "signal"     // The signal that the agent received.
-	Variable  = "variable"   // The name of an environment variable.
-	Settings  = "settings"   // The names of settings.
-	Level     = "log_level"  // The new log level.
-	File      = "file"       // The file that was read.
-	Expires   = "expires"    // When the certificate expires, in RFC 3339 format.
-	HoursLeft = "hours_left" // The number of hours until the certificate expires.
+	PID      = "pid"       // The process of the caller, or of the agent when it starts.
+	Requests = "requests"  // The number of requests that were refused since the last such line.
+	API      = "api"       // The host:port of the HTTP API.
+	Page     = "page"      // The URL of the status page.
+	Client   = "client"    // True if the node is a client.
+	TTL      = "ttl"       // The lease TTL, or "auto" for a client that uses the members' TTL.
+	Signal   = "signal"    // The signal that the agent received.
+	Variable = "variable"  // The name of an environment variable.
+	Level    = "log_level" // The new log level.
+	File     = "file"      // The file that was read.
+	Expires  = "expires"   // When the certificate expires, in RFC 3339 format.
 )

@@ -120,7 +120,7 @@ func TestLeaseCountsAsLostIfItsCommandWasAborted(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
 		wantLost := func(want uint64, when string) {
 			t.Helper()
-			if got := s.cluster.Node("n01").Status().Counters.Lost; got != want {
+			if got := s.cluster.Node("n01").Status().Lost; got != want {
 				t.Errorf("%s: the node counts %d losses, want %d", when, got, want)
 			}
 		}

@@ -2,8 +2,6 @@ package server
 
 import (
 	"time"
-
-	"github.com/sirupsen/logrus"
 )
 
 const (
@@ -36,13 +34,3 @@ func (s *Server) limits() limits {
 
 // extraConns returns how many of all connections are reserved for short requests.
 func extraConns(conns int) int { return min(maxExtraConns, conns/3) }
-
-// rareWarning logs a warning at most once in warnEvery. It is not safe for concurrent use.
-type rareWarning struct{ last time.Time }
-
-func (w *rareWarning) warn(log logrus.FieldLogger, text string) {
-	if time.Since(w.last) >= warnEvery {
-		w.last = time.Now()
-		log.Warn(text)
-	}
-}

@@ -11,7 +11,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	logtest "github.com/sirupsen/logrus/hooks/test"
+
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
+	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // withConns runs f with a server that allows 12 connections, 8 of them for blocking calls.
@@ -128,4 +135,24 @@ func TestDocumentStatesTheLimits(t *testing.T) {
 			t.Errorf("HTTP-REFERENCE.md does not say %q", phrase)
 		}
 	}
+}
+
+// The message of a refusal may name the prefix of another caller, so only the log has it.
+func TestRefusalWarnsInTheLogAndInTheStatus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1}).Node("n01")
+		log, lines := logtest.NewNullLogger()
+		table := newLeaseTable(func() limits { return limits{} }, log, proxy.Of(node))
+		for range 2 {
+			if err := table.takeConn("hidden/"); status.CodeOf(err) != status.CodeOverloaded {
+				t.Fatalf("got %v, want a refusal", err)
+			}
+		}
+		if all := lines.AllEntries(); len(all) != 1 || all[0].Data[logfield.Reason] != problem.CallerRefused {
+			t.Errorf("got the lines %v, want one about the refusal", all)
+		}
+		if got := node.Status().Warnings; len(got) != 1 || got[0].Code != problem.Overloaded || strings.Contains(got[0].String(), "hidden") {
+			t.Errorf("got the warnings %q, want one about the overload", got)
+		}
+	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/sirupsen/logrus"
 
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/x/advice"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
@@ -43,15 +44,16 @@ type limitedServer struct {
 // newLimitedServer returns a server for at most maxConns connections. It uses TLS unless
 // certificate is nil.
 func newLimitedServer(handler http.Handler, maxConns func() int,
-	certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error), logger logrus.FieldLogger,
+	certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error), cfg *Config,
 ) limitedServer {
 	limiter := &connLimiter{
-		limit:   maxConns,
-		log:     logger,
-		sources: make(map[string]int),
-		idle:    make(map[*conn]time.Time),
-		turns:   make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
-		freed:   make(chan struct{}, 1),
+		limit:    maxConns,
+		log:      cfg.Log,
+		problems: cfg.Node,
+		sources:  make(map[string]int),
+		idle:     make(map[*conn]time.Time),
+		turns:    make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		freed:    make(chan struct{}, 1),
 	}
 	if certificate != nil {
 		// HTTP/2 is not offered, because the limits count one connection for each blocking call.
@@ -67,7 +69,7 @@ func newLimitedServer(handler http.Handler, maxConns func() int,
 			ReadHeaderTimeout:            headerTimeout,
 			IdleTimeout:                  idleTimeout,
 			MaxHeaderBytes:               maxHeaderBytes,
-			ErrorLog:                     log.New(logWriter{logger}, "", 0),
+			ErrorLog:                     log.New(logWriter{cfg.Log}, "", 0),
 		},
 	}
 }
@@ -115,11 +117,12 @@ func authenticateConn(w http.ResponseWriter, r *http.Request, prefix string) {
 // connections, and new connections wait in the backlog of the socket. The wait is short, because
 // [limits] leaves some connections to requests that have a timeout.
 type connLimiter struct {
-	limit func() int
-	tls   *tls.Config // It is nil without TLS.
-	log   logrus.FieldLogger
-	turns chan struct{} // It has an element for each new connection that is using the CPU.
-	freed chan struct{} // Signaled when a connection ends or is authenticated.
+	limit    func() int
+	tls      *tls.Config // It is nil without TLS.
+	log      logrus.FieldLogger
+	problems problem.Reporter
+	turns    chan struct{} // It has an element for each new connection that is using the CPU.
+	freed    chan struct{} // Signaled when a connection ends or is authenticated.
 
 	mu            sync.Mutex
 	anonymous     list.List      // The connections that are not authenticated, oldest first.
@@ -135,7 +138,6 @@ type limitedListener struct {
 	net.Listener
 
 	limiter *connLimiter
-	failed  rareWarning // Used only by Accept.
 	closed  chan struct{}
 	once    sync.Once
 }
@@ -146,7 +148,7 @@ func (ll *limitedListener) Accept() (net.Conn, error) {
 	socket, err := ll.Listener.Accept()
 	if err != nil {
 		if advice.For(err) != "" {
-			ll.failed.warn(l.log, "the API cannot accept connections: "+advice.Add(err).Error())
+			l.problems.Report(problem.AcceptFailed, advice.Add(err).Error())
 		}
 		return nil, err
 	}

@@ -33,7 +33,7 @@ func serveLimited(t *testing.T, handler http.Handler, secure bool) (dial func() 
 		certificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return cert, nil }
 		dial = func() (net.Conn, error) { return tls.Dial("tcp", listener.Addr().String(), trust) }
 	}
-	server := newLimitedServer(handler, func() int { return 100 }, certificate, logrus.New())
+	server := newLimitedServer(handler, func() int { return 100 }, certificate, &Config{Log: logrus.New()})
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
 	return dial
@@ -174,7 +174,7 @@ func TestAnonymousPeersEvictNoCaller(t *testing.T) {
 		addr := network.Machine("agent").Addr(7980)
 		listener, _ := network.Machine("agent").Start().Listen("tcp", addr)
 		handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { authenticateConn(w, r, "") })
-		server := newLimitedServer(handler, func() int { return 12 }, nil, logrus.New())
+		server := newLimitedServer(handler, func() int { return 12 }, nil, &Config{Log: logrus.New()})
 		go func() { _ = server.Serve(listener) }()
 		defer server.Close()
 		from := func(host string) func() (net.Conn, error) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/value"
 )
 
 // Members is what a node knows about the wall clocks of the members. The true time is at most
@@ -44,3 +45,13 @@ func (m Members) Tolerance() time.Duration { return 2 * m.MaxError }
 // At another node, Earliest can have been one Tolerance after this Latest. That node's Latest and
 // the clock of its caller can each have added another one.
 func (m Members) Horizon() time.Time { return m.Latest.Add(3 * m.Tolerance()) }
+
+// Read returns what a core knows about the clocks, and the reason if jobs cannot rely on them.
+func Read(core *node.Node, now node.Instant) (Members, value.Failure) {
+	c, failure := core.Values().Time(now)
+	return Members{
+		Earliest: time.Unix(0, c.Reached),
+		Latest:   time.Unix(0, c.Bound),
+		MaxError: time.Duration(c.MaxError),
+	}, failure
+}

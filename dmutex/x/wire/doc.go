@@ -4,6 +4,3 @@
 //
 // This package is not covered by the compatibility promise of package dmutex.
 package wire
-
-// Version is the version of the JSON representation, including that of package status.
-const Version = 1

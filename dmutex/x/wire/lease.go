@@ -15,3 +15,9 @@ func MayHaveLease(h *status.Holder, leaseID string) bool {
 	sameNumber := !numbered || h.LeaseID == leaseID
 	return sameRequest && sameNumber
 }
+
+// Only the HTTP API has these reasons for the end of a lease.
+const (
+	ReasonTTL    status.Reason = "ttl"    // The caller did not renew the lease in time.
+	ReasonExited status.Reason = "exited" // The caller and its command have exited.
+)

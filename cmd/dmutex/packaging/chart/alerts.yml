@@ -219,15 +219,24 @@ groups:
             {{ $labels.instance }} has not become a voter.
           runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexmembernotjoining
 
+      # The codes that this alert leaves out have their own alerts, or describe a chosen setup.
       - alert: DmutexStatusWarning
         expr: |
-          max by (cluster, namespace, job) (dmutex_warnings) > 0
-          unless on (cluster, namespace, job) dmutex_state_dir_failing == 1
+          max by (cluster, namespace, job, code) (
+            dmutex_warnings{
+              code!~"member_down|no_quorum|no_cluster|unreachable|config_mismatch|writes_fail",
+              code!~"certificate_expires|api_certificate_expires|no_directories"
+            }
+            unless (
+              dmutex_warnings{code=~"disk_failing|behind|stuck|startup_overdue|addresses_unsaved"}
+              and on (cluster, namespace, job) dmutex_state_dir_failing == 1
+            )
+          ) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: >-
-            The status of the cluster shows a warning.
+            The status of the cluster shows the problem {{ $labels.code }}.
           runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexstatuswarning
 
       # This alert and the next one leave out the members that DmutexMemberDown reports.

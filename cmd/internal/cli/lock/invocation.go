@@ -151,5 +151,5 @@ func cancelOnSignal(ctx context.Context, signals <-chan os.Signal) (_ context.Co
 // printf prints a message to standard error. It never blocks, so a slow reader cannot delay the
 // handling of signals or of a lost lease.
 func (r *invocation) printf(format string, args ...any) {
-	_, _ = fmt.Fprintf(r.messages, advice.Prefix+format+"\n", args...)
+	_, _ = fmt.Fprintln(r.messages, advice.Prefix+advice.TrimPrefixes(fmt.Sprintf(format, args...)))
 }

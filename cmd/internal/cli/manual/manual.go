@@ -5,7 +5,8 @@
 // text names a guide by its path, such as docs/recipes/CRON.md, which becomes a link in the
 // reference.
 //
-// The tests generate REFERENCE.md in docs/reference, and HTTP-REFERENCE.md from openapi.json:
+// The tests generate REFERENCE.md and CODES.md in docs/reference, the errors in openapi.json, and
+// HTTP-REFERENCE.md from that file:
 //
 //	go test ./cmd/internal/cli/manual -update
 package manual

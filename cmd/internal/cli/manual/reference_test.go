@@ -27,7 +27,8 @@ func reference(t *testing.T) string {
 	var p page
 	p.add("# Reference")
 	p.add("[Commands](#commands) · [Settings](#settings) · [Exit status](#exit-status) · " +
-		"[Environment](#environment-of-a-command) · [Metrics](#metrics) · [Logs](#fields-of-log-lines)")
+		"[Environment](#environment-of-a-command) · [Metrics](#metrics) · [Logs](#fields-of-log-lines) · " +
+		"[Codes](CODES.md)")
 	p.add("## Commands")
 	addCommands(&p)
 	p.add("## Settings")

@@ -3,7 +3,9 @@ package demo
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/chaos"
@@ -96,13 +98,17 @@ func countMessages(ctx context.Context, f *fleet.Fleet) (Messages, error) {
 
 // messagesSent returns the number of lock messages that the agents have sent since their start.
 func messagesSent(ctx context.Context, f *fleet.Fleet) (int, error) {
+	routine := regexp.MustCompile(`(?i)keep.?alive|value`) // Idle members send these too.
+	isLockMessage := func(series string) bool {
+		return strings.HasPrefix(series, `dmutex_messages_total{direction="sent"`) && !routine.MatchString(series)
+	}
 	var sum int
 	for _, node := range f.Nodes() {
-		s, err := f.Status(ctx, node)
+		sent, err := f.Metric(ctx, node, isLockMessage)
 		if err != nil {
 			return 0, err
 		}
-		sum += int(s.Counters.LockMessages)
+		sum += sent
 	}
 	return sum, nil
 }

@@ -33,11 +33,10 @@ func (f *Fleet) Usage(ctx context.Context, name string) (chaos.Usage, error) {
 	if err != nil {
 		return u, err
 	}
-	s, err := f.Status(ctx, name)
+	u.Goroutines, err = f.Metric(ctx, name, func(series string) bool { return series == "go_goroutines" })
 	if err != nil {
 		return u, err
 	}
-	u.Goroutines = s.Goroutines
 	proc := filepath.Join("/proc", strconv.Itoa(a.PID()))
 	open, err := os.ReadDir(filepath.Join(proc, "fd"))
 	if err != nil {

@@ -254,7 +254,7 @@ def _parse(agent: Agent, raw: bytes) -> tuple[int, dict[str, Any]]:
 
 def _error_of(response: dict[str, Any]) -> LockError:
     code = response["code"]
-    message = response.get("message", code).removeprefix("dmutex: ")
+    message = response.get("message", code)
     if code == "not_held":
         return LockNotOwnedError(message, code, response.get("reason", ""))
     if code == "busy":

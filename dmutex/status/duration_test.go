@@ -6,22 +6,6 @@ import (
 	"time"
 )
 
-func TestWhyUnavailable(t *testing.T) {
-	for want, l := range map[string]Lock{
-		"": {Available: true, Missing: []string{"c"}},
-		"cannot be acquired: b, c are missing; it is enough if b comes back":         {Missing: []string{"b", "c"}, Needed: []string{"b"}},
-		"cannot be acquired: b, c, d are missing; it is enough if b and c come back": {Missing: []string{"b", "c", "d"}, Needed: []string{"b", "c"}},
-		"cannot be acquired: b, c are missing":                                       {Missing: []string{"b", "c"}, Needed: []string{"b", "c"}},
-		"cannot be acquired yet: waiting for the startup of a, b":                    {Missing: []string{"a", "b"}, Starting: []string{"a", "b"}},
-		"cannot be acquired: a, b are missing":                                       {Missing: []string{"a", "b"}, Starting: []string{"a"}},
-		"cannot be acquired: b is missing":                                           {Missing: []string{"b"}},
-	} {
-		if got := l.WhyUnavailable(); got != want {
-			t.Errorf("%q, want %q", got, want)
-		}
-	}
-}
-
 func TestDurationIsMillisecondsInJSON(t *testing.T) {
 	for d, want := range map[time.Duration]string{0: "0", 250 * time.Microsecond: "0.25", 1001 * time.Microsecond: "1.001", 1000 * time.Hour: "3600000000"} {
 		text, err := json.Marshal(Duration(d))

@@ -1,4 +1,4 @@
-package status
+package problem
 
 import (
 	"fmt"
@@ -7,22 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
-)
-
-// Health rates a cluster in one word. The values are those that Consul's health checks use.
-type Health string
-
-// The ratings of a cluster.
-const (
-	// HealthPassing means that all members are up, and that locks, fencing tokens, values and jobs
-	// work through the inspecting node.
-	HealthPassing Health = "passing"
-	// HealthWarning means that something is wrong, but locks can be acquired now or after a
-	// startup wait.
-	HealthWarning Health = "warning"
-	// HealthCritical means that locks cannot be acquired through the inspecting node.
-	HealthCritical Health = "critical"
 )
 
 // maxNames is the number of members that a summary names in one phrase. It counts larger groups.
@@ -31,48 +17,44 @@ const maxNames = 4
 // noLockUntil is a phrase that several summaries share.
 const noLockUntil = "no lock can be acquired here until "
 
-// Assess computes Health and Summary from the other fields. The summary first names the problems in
-// Diagnoses and those of the inspecting node, then the members that are missing, then the
-// consequences, and finally the problems in Warnings.
-func (c *Cluster) Assess() {
-	var parts []string
-	for _, diagnosis := range c.Diagnoses {
-		problem, _, _ := strings.Cut(diagnosis, ": ")
-		parts = append(parts, problem)
+// cluster adds the steps of Assess to the result of an inspection.
+type cluster struct{ *status.Cluster }
+
+// Assess computes the health and the summary of c from its other fields. The summary first names
+// the causes of missing members, then those members, then the consequences, and finally the other
+// problems.
+func Assess(c *status.Cluster) {
+	health, locks := cluster{c}.assessLocks()
+	warnings := texts(c, Warning)
+	if more := len(warnings) - maxNames; more > 0 {
+		noun := explain.Plural(more, "warning", "warnings")
+		warnings = append(warnings[:maxNames], fmt.Sprintf("%d more %s", more, noun))
 	}
-	expiry := c.expiry()
-	if expiry != "" && len(parts) == 0 {
-		parts = append(parts, expiry)
-	}
-	health, locks := c.assessLocks()
-	parts = append(parts, locks...)
-	if c.Outage != "" {
-		parts = append(parts, c.Outage)
-	}
-	for _, warning := range c.Warnings[:min(len(c.Warnings), maxNames)] {
-		problem, _, _ := strings.Cut(warning, ": ")
-		parts = append(parts, problem)
-	}
-	if more := len(c.Warnings) - maxNames; more > 0 {
-		parts = append(parts, fmt.Sprintf("%d more %s", more, plural(more, "warning", "warnings")))
-	}
-	troubled := expiry != "" || c.Outage != "" || len(c.Warnings) > 0
-	if troubled && health == HealthPassing {
-		health = HealthWarning
+	parts := slices.Concat(texts(c, Cause), locks, texts(c, Outage), warnings)
+	if len(parts) > len(locks) && health == status.HealthPassing {
+		health = status.HealthWarning
 	}
 	c.Health = health
 	c.Summary = sentence(parts)
 }
 
+// texts returns the texts of the problems of one class.
+func texts(c *status.Cluster, class Class) (texts []string) {
+	for _, p := range Select(c.Warnings, class) {
+		texts = append(texts, p.Text)
+	}
+	return texts
+}
+
 // assessLocks rates whether the inspecting node can acquire locks, and returns the reasons.
-func (c *Cluster) assessLocks() (Health, []string) {
+func (c cluster) assessLocks() (status.Health, []string) {
 	switch m := &c.Membership; {
-	case c.Refusal != "":
-		return HealthCritical, []string{"this agent acquires no lock, because " + c.Refusal}
+	case texts(c.Cluster, Refusal) != nil:
+		return status.HealthCritical, texts(c.Cluster, Refusal)[:1]
 	case c.Standalone && c.Available:
-		return HealthPassing, []string{"this agent runs alone (--dev): its locks are valid on this machine only"}
-	case m.Role == RoleLearner && m.Version == 0:
-		return HealthCritical, c.joining()
+		return status.HealthPassing, []string{"this agent runs alone (--dev): its locks are valid on this machine only"}
+	case m.Role == status.RoleLearner && m.Configuration == 0:
+		return status.HealthCritical, c.joining()
 	}
 	var parts []string
 	t := tallyOf(c.voters())
@@ -84,8 +66,8 @@ func (c *Cluster) assessLocks() (Health, []string) {
 	}
 	overview, complete := t.overview()
 	health, outlook := c.outlook(&t)
-	if len(parts) > 0 && health == HealthPassing {
-		health = HealthWarning
+	if len(parts) > 0 && health == status.HealthPassing {
+		health = status.HealthWarning
 	}
 	if complete {
 		t.down = nil
@@ -100,9 +82,9 @@ func (c *Cluster) assessLocks() (Health, []string) {
 
 // joining describes an agent that knows no cluster. A new cluster forms only after the startup wait
 // of its last member.
-func (c *Cluster) joining() []string {
+func (c cluster) joining() []string {
 	parts := []string{"this agent has not joined a cluster yet"}
-	var left Duration
+	var left status.Duration
 	for i := range c.Members {
 		left = max(left, c.Members[i].StartupWait)
 	}
@@ -121,11 +103,11 @@ func sentence(parts []string) string {
 
 // change returns a phrase if the members are not yet those that the operator wants. The peers of a
 // client may be out of date without harm.
-func (c *Cluster) change() string {
+func (c cluster) change() string {
 	switch m := &c.Membership; {
-	case m.Role == RoleLearner:
+	case m.Role == status.RoleLearner:
 		return "this agent is not a voter yet"
-	case m.Role != RoleVoter:
+	case m.Role != status.RoleVoter:
 		return ""
 	case len(m.Learners) > 0 || !slices.Equal(m.Voters, slices.Sorted(maps.Keys(c.Peers))):
 		return "a change of the members is in progress"
@@ -133,28 +115,13 @@ func (c *Cluster) change() string {
 	return ""
 }
 
-// expiry returns a warning if the certificate of the inspecting node expires soon.
-func (c *Cluster) expiry() string {
-	const subject, day = "the certificate of this agent ", 24 * time.Hour
-	left := time.Until(c.CertificateExpiry)
-	switch {
-	case c.CertificateExpiry.IsZero(), left > explain.ExpiryWarning:
-		return ""
-	case left <= 0:
-		return subject + "has expired"
-	case left < 2*day:
-		return subject + fmt.Sprintf("expires in %d hours", left/time.Hour)
-	}
-	return subject + fmt.Sprintf("expires in %d days", left/day)
-}
-
 // outlook describes the consequence for locks. If its text names the members that are down, it
 // removes them from the tally, so that the summary names them once.
-func (c *Cluster) outlook(t *tally) (Health, string) {
-	health := HealthWarning
+func (c cluster) outlook(t *tally) (status.Health, string) {
+	health := status.HealthWarning
 	more := " more"
 	if t.up == t.all && len(t.unreaching) == 0 {
-		health = HealthPassing
+		health = status.HealthPassing
 		more = ""
 	}
 	spare := t.spare()
@@ -175,11 +142,11 @@ func (c *Cluster) outlook(t *tally) (Health, string) {
 }
 
 // voters returns the members without those that only the previous configuration has.
-func (c *Cluster) voters() []Member {
+func (c cluster) voters() []status.Member {
 	if len(c.Membership.Voters) == 0 {
 		return c.Members
 	}
-	return slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool {
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m status.Member) bool {
 		return !slices.Contains(c.Membership.Voters, m.Name)
 	})
 }
@@ -196,12 +163,12 @@ type tally struct {
 	mismatch []string
 	left     []string
 
-	waits []Duration // the remaining startup wait of each member in starting
+	waits []status.Duration // the remaining startup wait of each member in starting
 
 	unreaching []string // members that cannot reach the inspecting node, whatever their state
 }
 
-func tallyOf(members []Member) tally {
+func tallyOf(members []status.Member) tally {
 	t := tally{all: len(members), others: len(members)}
 	for i := range members {
 		m := &members[i]
@@ -212,21 +179,21 @@ func tallyOf(members []Member) tally {
 			t.unreaching = append(t.unreaching, m.Name)
 		}
 		switch m.State {
-		case StateUp:
+		case status.StateUp:
 			t.up++
-		case StateStarting:
+		case status.StateStarting:
 			t.starting = append(t.starting, m.Name)
 			t.waits = append(t.waits, m.StartupWait)
-		case StateJoining:
+		case status.StateJoining:
 			t.joining = append(t.joining, m.Name)
-		case StateFailing:
+		case status.StateFailing:
 			t.failing = append(t.failing, m.Name)
-		case StateMismatch:
+		case status.StateMismatch:
 			t.mismatch = append(t.mismatch, m.Name)
-		case StateLeft:
+		case status.StateLeft:
 			t.left = append(t.left, m.Name)
-		case StateRefused: // A diagnosis names the member.
-		case StateDown, StateUnreachable:
+		case status.StateRefused: // A problem names the member.
+		case status.StateDown, status.StateUnreachable:
 			t.down = append(t.down, m.Name)
 		}
 	}
@@ -259,7 +226,7 @@ func (t *tally) absences() []string {
 	var phrases []string
 	add := func(names []string, one, many string) {
 		if len(names) > 0 {
-			phrases = append(phrases, enumerate(names, "and")+" "+plural(len(names), one, many))
+			phrases = append(phrases, enumerate(names, "and")+" "+explain.Plural(len(names), one, many))
 		}
 	}
 	add(t.down, "is down", "are down")
@@ -272,27 +239,28 @@ func (t *tally) absences() []string {
 }
 
 // recovery describes what has to happen before locks can be acquired again.
-func (t *tally) recovery() (Health, string) {
+func (t *tally) recovery() (status.Health, string) {
 	down := t.down
 	needed := -t.spare() - len(t.starting)
 	switch {
 	case needed <= 0 && len(t.starting) > 0:
-		return HealthWarning, t.afterStartup()
+		return status.HealthWarning, t.afterStartup()
 	case needed > len(down) && len(t.mismatch) > 0:
-		return HealthCritical, noLockUntil + "the settings are compatible"
+		return status.HealthCritical, noLockUntil + "the settings are compatible"
 	case needed <= 0 || needed > len(down):
-		return HealthCritical, "no lock can be acquired here"
+		return status.HealthCritical, "no lock can be acquired here"
 	case len(down) > maxNames:
-		return HealthCritical, noLockUntil + fmt.Sprintf("%d of them %s up", needed, plural(needed, "is", "are"))
+		verb := explain.Plural(needed, "is", "are")
+		return status.HealthCritical, noLockUntil + fmt.Sprintf("%d of them %s up", needed, verb)
 	}
 	t.down = nil
 	switch needed {
 	case len(down):
-		return HealthCritical, noLockUntil + enumerate(down, "and") + plural(needed, " is up", " are up")
+		return status.HealthCritical, noLockUntil + enumerate(down, "and") + explain.Plural(needed, " is up", " are up")
 	case 1:
-		return HealthCritical, noLockUntil + enumerate(down, "or") + " is up"
+		return status.HealthCritical, noLockUntil + enumerate(down, "or") + " is up"
 	}
-	return HealthCritical, noLockUntil + fmt.Sprintf("%d of %s are up", needed, enumerate(down, "and"))
+	return status.HealthCritical, noLockUntil + fmt.Sprintf("%d of %s are up", needed, enumerate(down, "and"))
 }
 
 // afterStartup describes when a majority of the members will have ended their startup wait.

@@ -1,38 +1,40 @@
-package status
+package problem
 
 import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // clusterOf parses a list of members such as "a+ b- c~". The suffixes mean up (+), down (-),
 // starting (~), misconfigured (s), joining (j), failing (f), removed (l), and unable to reach the
 // inspecting node (!). The first member is the inspecting node, unless the list has the prefix
 // "client:".
-func clusterOf(text string) *Cluster {
+func clusterOf(text string) *status.Cluster {
 	text, client := strings.CutPrefix(text, "client: ")
-	s := &Cluster{}
+	s := &status.Cluster{}
 	up := 0
 	for i, field := range strings.Fields(text) {
-		m := Member{Name: field[:len(field)-1], Self: i == 0 && !client, State: StateDown}
+		m := status.Member{Name: field[:len(field)-1], Self: i == 0 && !client, State: status.StateDown}
 		switch field[len(field)-1] {
 		case '+':
-			m.State = StateUp
+			m.State = status.StateUp
 		case '~':
-			m.State, m.StartupWait = StateStarting, Duration(time.Duration(9-i)*time.Second-time.Millisecond)
+			m.State, m.StartupWait = status.StateStarting, status.Duration(time.Duration(9-i)*time.Second-time.Millisecond)
 		case 's':
-			m.State = StateMismatch
+			m.State = status.StateMismatch
 		case 'j':
-			m.State = StateJoining
+			m.State = status.StateJoining
 		case 'f':
-			m.State = StateFailing
+			m.State = status.StateFailing
 		case 'l':
-			m.State = StateLeft
+			m.State = status.StateLeft
 		case '!':
-			m.State, m.NoAnswerAt = StateUp, "10.0.0.1:7946"
+			m.State, m.NoAnswerAt = status.StateUp, "10.0.0.1:7946"
 		}
-		if m.State == StateUp {
+		if m.State == status.StateUp {
 			up++
 		}
 		s.Members = append(s.Members, m)
@@ -42,15 +44,15 @@ func clusterOf(text string) *Cluster {
 }
 
 func TestSummary(t *testing.T) {
-	for health, sentences := range map[Health]map[string]string{
-		HealthPassing: {
+	for health, sentences := range map[status.Health]map[string]string{
+		status.HealthPassing: {
 			"a+":                   "The only member is up",
 			"a+ b+":                "Both members are up; if one fails, no lock can be acquired",
 			"a+ b+ c+":             "All 3 members are up; locks keep working even if one fails",
 			"a+ b+ c+ d+":          "All 4 members are up; locks keep working even if one fails",
 			"a+ b+ c+ d+ e+ f+ g+": "All 7 members are up; locks keep working even if 3 fail",
 		},
-		HealthWarning: {
+		status.HealthWarning: {
 			"a+ b+ c+ d+ e+ f+ h1-":            "7 members, 6 up; h1 is down; locks keep working even if 2 more fail",
 			"a+ b- c- d+ e+ f+ g+":             "7 members, 5 up; b and c are down; locks keep working even if one more fails",
 			"a+ b- c+":                         "3 members, 2 up; b is down; if one more fails, no lock can be acquired",
@@ -65,7 +67,7 @@ func TestSummary(t *testing.T) {
 			"a+ b! c!":             "This agent cannot be reached by b and c; all 3 members are up; if one more fails, no lock can be acquired",
 			"a+ b! c! d! e+ f- g+": "This agent cannot be reached by b, c and d; 7 members, 6 up; f is down; locks keep working even if one more fails",
 		},
-		HealthCritical: {
+		status.HealthCritical: {
 			"client: a+ b- c-":     "3 members, 1 up; no lock can be acquired here until b or c is up",
 			"a+ b+ c- d- e-":       "5 members, 2 up; no lock can be acquired here until c, d or e is up",
 			"a+ b~ c- d- e-":       "5 members, 1 up; b has just started; no lock can be acquired here until c, d or e is up",
@@ -89,36 +91,26 @@ func TestSummary(t *testing.T) {
 	} {
 		for members, want := range sentences {
 			s := clusterOf(members)
-			if s.Assess(); s.Summary != want || s.Health != health {
+			if Assess(s); s.Summary != want || s.Health != health {
 				t.Errorf("%s:\n got %s: %s\nwant %s: %s", members, s.Health, s.Summary, health, want)
 			}
 		}
 	}
 }
 
-// The inspecting agent's own problems take precedence.
-func TestSummaryOfTheAgentItself(t *testing.T) {
-	const day = 24 * time.Hour
-	for _, c := range []struct {
-		alone  bool
-		left   time.Duration // the remaining validity of the certificate, or zero without one
-		health Health
-		want   string
-	}{
-		{true, 0, HealthPassing, "This agent runs alone (--dev): its locks are valid on this machine only"},
-		{false, 15 * day, HealthPassing, "All 3 members are up; locks keep working even if one fails"},
-		{false, 14*day - time.Hour, HealthWarning, "The certificate of this agent expires in 13 days; all 3 members are up; locks keep working even if one fails"},
-		{false, 5*time.Hour + time.Minute, HealthWarning, "The certificate of this agent expires in 5 hours; all 3 members are up; locks keep working even if one fails"},
-		{false, -time.Hour, HealthWarning, "The certificate of this agent has expired; all 3 members are up; locks keep working even if one fails"},
-	} {
-		s := clusterOf("a+ b+ c+")
-		s.Standalone = c.alone
-		if c.left != 0 {
-			s.CertificateExpiry = time.Now().Add(c.left)
-		}
-		if s.Assess(); s.Summary != c.want || s.Health != c.health {
-			t.Errorf("%v left:\n got %s: %s\nwant %s: %s", c.left, s.Health, s.Summary, c.health, c.want)
-		}
+func TestSummaryOrdersTheProblems(t *testing.T) {
+	c := clusterOf("a+ b+ c+")
+	c.Warnings = []status.Problem{
+		New(Stopping, "", "b").Describe("b"),
+		New(Duplicate, "", "c").Describe("b"),
+		New("later", "", "c").Describe("c"),
+		New(WritesFail, "jobs fail").Describe(""),
+		New(CertificateExpires, "5 hours").Describe(""),
+	}
+	const want = "The certificate of this node expires in 5 hours; all 3 members are up; locks keep working even if one fails; " +
+		"jobs fail; b acquires no lock, because it is shutting down; b reports that c runs twice; c has the problem later"
+	if Assess(c); c.Summary != want || c.Health != status.HealthWarning {
+		t.Errorf("got %s: %s\nwant a warning: %s", c.Health, c.Summary, want)
 	}
 }
 
@@ -126,37 +118,55 @@ func TestSummaryOfTheMembership(t *testing.T) {
 	const allUp, changing = "ll 3 members are up; locks keep working even if one fails", "warning: A change of the members is in progress; a"
 	for _, test := range []struct {
 		want   string
-		change func(*Cluster)
+		change func(*status.Cluster)
 	}{
-		{"passing: A" + allUp, func(c *Cluster) { // The member d belongs only to the previous configuration.
-			c.Members = append(c.Members, Member{Name: "d", State: StateDown})
+		{"passing: A" + allUp, func(c *status.Cluster) { // The member d belongs only to the previous configuration.
+			c.Members = append(c.Members, status.Member{Name: "d", State: status.StateDown})
 			c.Membership.Pending = []string{"d is removed and may be switched off"}
 		}},
-		{"passing: A" + allUp, func(c *Cluster) { c.Membership.Role, c.Peers = RoleClient, nil }},
-		{"warning: A" + allUp + "; the disk is full", func(c *Cluster) { c.Warnings = []string{"the disk is full: free it"} }},
-		{"warning: A" + allUp + "; a; b; c; d; 2 more warnings", func(c *Cluster) { c.Warnings = strings.Fields("a b c d e f") }},
-		{"warning: A" + allUp + "; jobs fail", func(c *Cluster) { c.Outage = "jobs fail" }},
-		{"warning: This agent runs alone (--dev): its locks are valid on this machine only; the disk is full", func(c *Cluster) {
-			c.Standalone, c.Warnings = true, []string{"the disk is full: free it"}
+		{"passing: A" + allUp, func(c *status.Cluster) { c.Membership.Role, c.Peers = status.RoleClient, nil }},
+		{"warning: A" + allUp + "; the disk is full", func(c *status.Cluster) { c.Warnings = []status.Problem{{Text: "the disk is full", Advice: "free it"}} }},
+		{"warning: A" + allUp + "; a; b; c; d; 2 more warnings", func(c *status.Cluster) {
+			c.Warnings = []status.Problem{{Text: "a"}, {Text: "b"}, {Text: "c"}, {Text: "d"}, {}, {}}
 		}},
-		{"critical: All 3 members are up; no lock can be acquired here", func(c *Cluster) { c.Available = false }},
-		{changing + allUp, func(c *Cluster) { delete(c.Peers, "c") }},
-		{changing + allUp, func(c *Cluster) { c.Membership.Learners = []string{"d"} }},
-		{"warning: This agent is not a voter yet; a" + allUp, func(c *Cluster) { c.Membership.Role = RoleLearner }},
-		{"critical: This agent has not joined a cluster yet; the startup wait ends in 9s", func(c *Cluster) {
-			c.Membership = Membership{Role: RoleLearner}
-			c.Members[0].StartupWait, c.Members[1].StartupWait = Duration(time.Second), Duration(8500*time.Millisecond)
+		{"warning: A" + allUp + "; jobs fail", func(c *status.Cluster) { c.Warnings = []status.Problem{New(WritesFail, "jobs fail").Describe("")} }},
+		{"warning: This agent runs alone (--dev): its locks are valid on this machine only; the disk is full", func(c *status.Cluster) {
+			c.Standalone, c.Warnings = true, []status.Problem{{Text: "the disk is full", Advice: "free it"}}
 		}},
-		{"critical: This agent has not joined a cluster yet", func(c *Cluster) { // Pending is shown separately.
-			c.Membership = Membership{Role: RoleLearner, Pending: []string{"it waits for b"}}
+		{"critical: All 3 members are up; no lock can be acquired here", func(c *status.Cluster) { c.Available = false }},
+		{changing + allUp, func(c *status.Cluster) { delete(c.Peers, "c") }},
+		{changing + allUp, func(c *status.Cluster) { c.Membership.Learners = []string{"d"} }},
+		{"warning: This agent is not a voter yet; a" + allUp, func(c *status.Cluster) { c.Membership.Role = status.RoleLearner }},
+		{"critical: This agent has not joined a cluster yet; the startup wait ends in 9s", func(c *status.Cluster) {
+			c.Membership = status.Membership{Role: status.RoleLearner}
+			c.Members[0].StartupWait, c.Members[1].StartupWait = status.Duration(time.Second), status.Duration(8500*time.Millisecond)
+		}},
+		{"critical: This agent has not joined a cluster yet", func(c *status.Cluster) { // Pending is shown separately.
+			c.Membership = status.Membership{Role: status.RoleLearner, Pending: []string{"it waits for b"}}
 		}},
 	} {
 		c := clusterOf("a+ b+ c+")
 		c.Peers = map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}
-		c.Membership = Membership{Version: 2, Role: RoleVoter, Voters: []string{"a", "b", "c"}}
+		c.Membership = status.Membership{Configuration: 2, Role: status.RoleVoter, Voters: []string{"a", "b", "c"}}
 		test.change(c)
-		if c.Assess(); string(c.Health)+": "+c.Summary != test.want {
+		if Assess(c); string(c.Health)+": "+c.Summary != test.want {
 			t.Errorf("got %s: %s\nwant %s", c.Health, c.Summary, test.want)
+		}
+	}
+}
+
+func TestWhyUnavailable(t *testing.T) {
+	for want, l := range map[string]status.Lock{
+		"": {Available: true, Missing: []string{"c"}},
+		"cannot be acquired: b, c are missing; it is enough if b comes back":         {Missing: []string{"b", "c"}, Needed: []string{"b"}},
+		"cannot be acquired: b, c, d are missing; it is enough if b and c come back": {Missing: []string{"b", "c", "d"}, Needed: []string{"b", "c"}},
+		"cannot be acquired: b, c are missing":                                       {Missing: []string{"b", "c"}, Needed: []string{"b", "c"}},
+		"cannot be acquired yet: waiting for the startup of a, b":                    {Missing: []string{"a", "b"}, Starting: []string{"a", "b"}},
+		"cannot be acquired: a, b are missing":                                       {Missing: []string{"a", "b"}, Starting: []string{"a"}},
+		"cannot be acquired: b is missing":                                           {Missing: []string{"b"}},
+	} {
+		if got := WhyUnavailable(&l); got != want {
+			t.Errorf("%q, want %q", got, want)
 		}
 	}
 }
