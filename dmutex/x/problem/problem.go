@@ -41,7 +41,7 @@ const (
 	LogOnly
 )
 
-// Never is the delay of a problem that the log does not report.
+// Never is a delay or a lifetime that does not end.
 const Never = time.Duration(math.MaxInt64)
 
 // Kind is the entry of the catalog for one code.
