@@ -30,6 +30,11 @@ func failures() map[string]failure {
 	calls := map[string]func(s *suite, m *dmutex.Mutex) error{
 		"TryLock": func(s *suite, m *dmutex.Mutex) error { return second(m.TryLock(s.ctx)) },
 		"Lock":    func(s *suite, m *dmutex.Mutex) error { return second(m.Lock(s.within(5 * time.Second))) },
+		"canceled Lock": func(s *suite, m *dmutex.Mutex) error {
+			ctx, cancel := context.WithCancel(s.ctx)
+			time.AfterFunc(5*time.Second, cancel)
+			return second(m.Lock(ctx))
+		},
 		"reader": func(s *suite, _ *dmutex.Mutex) error {
 			return s.own.Mutex("x", dmutex.WithShared()).TryDo(s.ctx, nothing)
 		},
@@ -145,7 +150,7 @@ func (s *suite) wipeAll() {
 }
 
 // Connect promises the errors of a node. The only intended differences are the values of IDs and
-// times, and the errors about the agent itself, which a node does not have.
+// times, the wording and the request ID after a cancellation, and the errors about the agent itself.
 func TestErrorsAreTheSameThroughAnAgent(t *testing.T) {
 	variable := regexp.MustCompile(`(_id":)"[^"]+"|(_ms":)[\d.]+|[\d.]+m?s\b|T[\d:]+Z`)
 	for name, f := range failures() {
@@ -157,6 +162,9 @@ func TestErrorsAreTheSameThroughAnAgent(t *testing.T) {
 				details, ok := errors.AsType[*dmutex.Error](err)
 				if !ok || errors.Is(err, dmutex.ErrNoQuorum) && details.Members != 3 {
 					t.Errorf("got %#v, want an Error with all its details", err)
+				}
+				if errors.Is(err, context.Canceled) {
+					details.Message, details.RequestID = "", ""
 				}
 				body, _ := json.Marshal(details)
 				bodies = append(bodies, variable.ReplaceAllString(string(body), "$1$2*"))

@@ -76,7 +76,7 @@ func runReloadTest(t *testing.T, f func(r *reloadTest), flags ...string) {
 		go (&reloader{
 			config: c, log: logrus.NewEntry(r.log), certs: []*watchedCertificates{c.watchCredentials(r)},
 			setPeers: func([]dmutex.Peer) error { return nil }, setTokens: func(tokens ...string) { r.token = tokens[0] },
-			setMonitoring: func(string) {}, problems: r.problems, failures: make(map[string]string),
+			setMonitoring: func(string) {}, problems: r.problems, failures: make(map[string]bool),
 		}).run(t.Context(), r.hangups)
 		synctest.Wait()
 		f(r)

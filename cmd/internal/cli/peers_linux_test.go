@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
@@ -40,6 +41,30 @@ func TestSIGHUPAppliesThePeers(t *testing.T) {
 		status, err := (&option.Agent{Addr: address}).Client().Status(t.Context())
 		if err != nil || status.Peers["b"] != step.bAt || strings.Contains(p.stderr.String(), "needs a restart") {
 			t.Errorf("%s: %+v, %v; want b at %s, without a restart", step.peers, status.Peers, err, step.bAt)
+		}
+	}
+}
+
+// The status reaches every reader in the cluster, so it must not quote the file.
+func TestStatusFollowsEachReload(t *testing.T) {
+	addrs := freeport.Addrs(t, 2)
+	file := filepath.Join(t.TempDir(), "a.toml")
+	writePeers(t, file, "a="+addrs[0])
+	p, address := startAgent(t, "--config", file, "--state", t.TempDir())
+	for code, edit := range map[string][]string{
+		problem.AddressEdited: {"a=" + addrs[1]},
+		problem.ReloadFailed:  {"a=" + addrs[0], "cluster = confidential"},
+	} {
+		for i, lines := range [][]string{edit, {"a=" + addrs[0]}} {
+			writePeers(t, file, lines[0], lines[1:]...)
+			p.signal(syscall.SIGHUP)
+			poll.Until(t, patience, fmt.Sprint(code, " follows ", lines), func() bool {
+				_, out, _ := run(t, "status", "--json", "--api", address)
+				if strings.Contains(out, "confidential") {
+					t.Fatalf("the status quotes the file: %s", out)
+				}
+				return strings.Contains(out, code) == (i == 0)
+			})
 		}
 	}
 }

@@ -59,6 +59,7 @@ func TestWarningsComeFromTheCatalog(t *testing.T) {
 	hasLog := regexp.MustCompile(`^(dmutex/(x/|internal/|dmutexhttp/|\w+\.go)|cmd/internal/agent/)`)
 	direct := regexp.MustCompile(`\bWarnf?\(|(\b[lL]og|With\w+\(.*\))\.\s*Errorf?\("|(Kind:|Kind =|event\() *status\.EventWarning`)
 	sources := map[string]int{"dmutex/event.go": 1, "dmutex/internal/diagnose/tracker.go": 1, "dmutex/x/problem/problem.go": 1}
+	sources["cmd/internal/agent/reload.go"] = 1 // It logs the details of a problem that it also reports.
 	incident := regexp.MustCompile(`(?:problem\.Log\(.*,\s+|\.warn\(|Reason: +)problem\.(\w+)`)
 	reported := regexp.MustCompile(`(?:Report\(|ReportLock\(|problem\.New\(|all\.add\([^,]*, )problem\.(\w+)`)
 	eachShippedFile(t, func(file, text string) {

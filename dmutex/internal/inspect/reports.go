@@ -215,7 +215,8 @@ func (all *Reports) AddProblems(known []status.Problem, member string) []status.
 			isOther := func(name string) bool { return !slices.Contains(p.Members, name) }
 			return p.Code == reported.Code && !slices.ContainsFunc(reported.Members, isOther)
 		})
-		if !isKnown && member != all.Self {
+		isNew := !isKnown || reported.Code == problem.Unreachable // That problem concerns its reporter.
+		if isNew && member != all.Self {
 			known = append(known, problem.Finding(reported).Describe(member))
 		}
 	}

@@ -16,7 +16,7 @@ func lock(opts Options) func(*world) {
 func tryLock(w *world) { w.finish(w.TryLock(w.ctx, "x", Options{MaxWait: time.Hour, Brief: true})) }
 
 func (w *world) observe(opts Options) Options {
-	opts.OnWaiting = func(info status.Waiting) { w.report("OnWaiting", info.Holder) }
+	opts.OnWaiting = func(info *status.Error) { w.report("OnWaiting", info.Holder) }
 	opts.OnRetry = func(err error) { w.report("OnRetry", err) }
 	return opts
 }

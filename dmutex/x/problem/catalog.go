@@ -107,9 +107,10 @@ const (
 	// The member's listen address does not exist on its machine. Bring up that interface, or
 	// correct `peers` or `listen`.
 	AddressMissing = "address_missing"
-	// The host name or the peer on which the node or its API listens now stands for
-	// another address. Restart the node.
+	// The host name on which the node or its API listens now has another address. Restart the node.
 	AddressMoved = "address_moved"
+	// The agent's own address has changed in `peers`. Restart the agent, or undo the change.
+	AddressEdited = "address_edited"
 	// The file with the last known addresses cannot be written. Repair the state directory.
 	AddressesUnsaved = "addresses_unsaved"
 	// Lookups have failed for 20 seconds, or the name server has denied a name for 90 seconds.
@@ -127,13 +128,18 @@ func addresses() []Kind {
 	return []Kind{{
 		Code:     AddressMissing,
 		Class:    Cause,
-		Text:     "$self waits for its address $fact, which this machine does not have",
-		Advice:   "bring up that interface, or listen on an address of this machine",
+		Text:     "$self waits for its address $fact, which its machine does not have",
+		Advice:   "bring up that interface, or listen on another address",
 		Resolved: "the address of this member has appeared",
 	}, {
 		Code:   AddressMoved,
 		Text:   "$self listens on an outdated address",
 		Advice: "$fact, so restart it",
+	}, {
+		Code:     AddressEdited,
+		Text:     "$self listens on an outdated address",
+		Advice:   "the new peers ask for $fact, so restart it",
+		Resolved: "the peers have the address of this node again",
 	}, {
 		Code: AddressesUnsaved,
 		Text: "$self cannot save the addresses of host names, so its next start may have to wait for a name" +
@@ -229,9 +235,9 @@ func settings() []Kind {
 		Resolved: "enough voters have their state directories again",
 	}, {
 		Code:     ReloadFailed,
-		Text:     "$self still uses the previous contents of a file",
-		Advice:   "$fact",
-		Resolved: "all files can be reloaded again",
+		Text:     "$self could not reload its $fact",
+		Advice:   "correct what its log names, and reload",
+		Resolved: "the files have been reloaded",
 	}, {
 		Code:     RestartNeeded,
 		Text:     "$self needs a restart",
@@ -273,7 +279,6 @@ const (
 func certificates() []Kind {
 	return []Kind{{
 		Code:     CertificateExpires,
-		Class:    Cause,
 		Text:     "the certificate of $self expires in $fact",
 		Advice:   "install a new certificate from your CA, or other nodes will reject $self",
 		Resolved: "the certificate of this node no longer expires soon",
@@ -281,7 +286,7 @@ func certificates() []Kind {
 		Code:     CertificateExpired,
 		Class:    Cause,
 		Text:     "the certificate of $self has expired",
-		Advice:   "renew it",
+		Advice:   "renew that certificate",
 		Resolved: "the certificate of this node is valid again",
 	}, {
 		Code:     CAExpired,
@@ -293,7 +298,7 @@ func certificates() []Kind {
 		Code:     CertificateEarly,
 		Class:    Cause,
 		Text:     "the certificate of $self is not valid yet",
-		Advice:   "correct the clock of this host",
+		Advice:   "correct the clock of $self",
 		Resolved: "the certificate of this node is valid again",
 	}, {
 		Code:     RenewalFailed,
@@ -347,7 +352,7 @@ func handshakes() []Kind {
 		Code:     PeerExpired,
 		Class:    Cause,
 		Text:     "the ${certificate|certificates} of $members ${has|have} expired",
-		Advice:   "renew the certificates, or correct the clock of this host",
+		Advice:   "renew the certificates, or correct the clock of $self",
 		Resolved: accepted,
 	}, {
 		Code:     PeerEarly,

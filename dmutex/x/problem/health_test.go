@@ -105,9 +105,9 @@ func TestSummaryOrdersTheProblems(t *testing.T) {
 		New(Duplicate, "", "c").Describe("b"),
 		New("later", "", "c").Describe("c"),
 		New(WritesFail, "jobs fail").Describe(""),
-		New(CertificateExpires, "5 hours").Describe(""),
+		New(CertificateExpired, "").Describe(""),
 	}
-	const want = "The certificate of this node expires in 5 hours; all 3 members are up; locks keep working even if one fails; " +
+	const want = "The certificate of this node has expired; all 3 members are up; locks keep working even if one fails; " +
 		"jobs fail; b acquires no lock, because it is shutting down; b reports that c runs twice; c has the problem later"
 	if Assess(c); c.Summary != want || c.Health != status.HealthWarning {
 		t.Errorf("got %s: %s\nwant a warning: %s", c.Health, c.Summary, want)

@@ -116,7 +116,7 @@ func (f Finding) String() string { return f.Describe("").String() }
 // Resolved returns the log line for the end of the problem.
 func (f Finding) Resolved() string {
 	k := KindOf(f.Code)
-	return f.fill(cmp.Or(k.Resolved, "this problem is over: "+k.Text), "")
+	return f.fill(cmp.Or(k.Resolved, "it is no longer true that "+k.Text), "")
 }
 
 // Err returns the error of a call that fails because of the problem.
