@@ -150,7 +150,8 @@ func (s *suite) wipeAll() {
 }
 
 // Connect promises the errors of a node. The only intended differences are the values of IDs and
-// times, the wording and the request ID after a cancellation, and the errors about the agent itself.
+// times, the wording and the request ID after a cancellation, and the errors about the agent
+// itself.
 func TestErrorsAreTheSameThroughAnAgent(t *testing.T) {
 	variable := regexp.MustCompile(`(_id":)"[^"]+"|(_ms":)[\d.]+|[\d.]+m?s\b|T[\d:]+Z`)
 	for name, f := range failures() {

@@ -39,10 +39,6 @@ type Report struct {
 	Starting        bool
 	StartupWaitLeft Duration
 	AcceptsTokens   bool
-	Vote            Vote   // The kind of quorum that the member last supported.
-	Sessions        uint32 // The number of requester processes that the member serves.
-	Locks           uint32 // The number of locks with state at the member.
-	Requests        uint32 // The number of requests that the node has made.
 
 	Clients            uint32 // The number of clients that are connected to the member.
 	RefusedConnections uint64 // The number of connections for which the member has had no room.
@@ -150,10 +146,6 @@ func (n *Node) report(lock, after string) *Report {
 		Changing:           n.changing(),
 		Starting:           n.starting,
 		AcceptsTokens:      n.highWater.acceptsTokens(),
-		Vote:               n.voted,
-		Sessions:           uint32(len(n.sessions)),
-		Locks:              uint32(len(n.locks)),
-		Requests:           uint32(len(n.requests)),
 		StartMode:          n.cfg.StartMode,
 		Configuration:      n.latest().Version,
 		WantsChange:        n.membership.WantsChange(),
@@ -163,7 +155,6 @@ func (n *Node) report(lock, after string) *Report {
 		RefusedConnections: n.connections.Refused,
 	}
 	if n.starting {
-		r.Vote = VoteNone
 		r.StartupWaitLeft = n.startupWaitLeft()
 	}
 	if lock == "" {

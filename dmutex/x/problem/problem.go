@@ -68,19 +68,15 @@ func KindOf(code string) Kind {
 	return Kind{Text: "$self has the problem " + code, Advice: `run "dmutex status" there`}
 }
 
-// ClassOf returns the class of a problem in a status. The problem of another node is a Warning,
+// Select returns the problems of the given classes. The problem of another node is a Warning,
 // because it says nothing about the locks of the inspecting node.
-func ClassOf(p *status.Problem) Class {
-	if p.Node != "" {
-		return Warning
-	}
-	return KindOf(p.Code).Class
-}
-
-// Select returns the problems of the given classes.
 func Select(all []status.Problem, classes ...Class) []status.Problem {
 	return slices.DeleteFunc(slices.Clone(all), func(p status.Problem) bool {
-		return !slices.Contains(classes, ClassOf(&p))
+		class := Warning
+		if p.Node == "" {
+			class = KindOf(p.Code).Class
+		}
+		return !slices.Contains(classes, class)
 	})
 }
 

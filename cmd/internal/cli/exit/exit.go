@@ -14,7 +14,7 @@ import (
 )
 
 // The program's own exit statuses follow sysexits.h and the conventions of shells. "dmutex lock"
-// also passes on the status of its command.
+// also passes on the status of its command, and status.Code has those of failed calls.
 const (
 	OK          = 0
 	Failure     = 1
@@ -23,9 +23,7 @@ const (
 	Lost        = 70  // The lock was lost while the command ran.
 	SteppedDown = 71  // An operator asked the holder to step down, and the command was stopped.
 	Unhealthy   = 72  // The command failed its health checks, and was stopped.
-	StoreFull   = 73  // The members have no room for a value or a job under a new name.
 	Busy        = 75  // Another caller holds the lock.
-	NoAttempts  = 76  // The attempts of a job are used up in this period.
 	Denied      = 77  // The role or the prefix of the API token does not permit the call.
 	Overdue     = 124 // The command exceeded --max-hold. timeout(1) uses the same status.
 	CannotRun   = 126 // The host lacks something that running the command needs. Shells use the same status.
