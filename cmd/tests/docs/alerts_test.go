@@ -288,7 +288,7 @@ func hostScenarios() []alertScenario {
 			s.set("a", "dmutex_state_dir_failing{}", "1")
 			s.set("abcd", `dmutex_warnings{code="disk_failing"}`, "1")
 		}, finally(`DmutexStateDirectoryFailing instance="a"`)},
-		{"wrong clock", func(s series) { s.set("abcd", `dmutex_warnings{code="clock_wrong"}`, "1") }, finally("DmutexStatusWarning")},
+		{"wrong clock", func(s series) { s.set("abcd", `dmutex_warnings{code="clock_wrong"}`, "1") }, finally(`DmutexStatusWarning code="clock_wrong"`)},
 	}
 }
 
