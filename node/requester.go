@@ -85,6 +85,7 @@ type request struct {
 	noQuorumSince Instant      // When the usable members stopped forming a quorum, or zero (R23).
 	unsteadySince Instant      // Like noQuorumSince, but only a steady quorum resets it (R23).
 	lackedQuorum  bool         // The request has been withdrawn for lack of a quorum (R23).
+	lackedRoom    bool         // Busy members have caused its latest lack of a quorum (R36).
 	heldSince     Instant      // When the request began to hold the lock.
 	promised      Instant      // The highest deadline computed while holding the lock (R54).
 	contendedAt   Instant      // When the request became contended, or zero (R25).

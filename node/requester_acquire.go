@@ -77,6 +77,7 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 			r.unsteadySince = 0
 		}
 	default:
+		r.lackedRoom = rq.crowdedOut()
 		r.noQuorumSince = cmp.Or(r.noQuorumSince, rq.now)
 		r.unsteadySince = cmp.Or(r.unsteadySince, rq.now)
 		due := rq.now >= rq.withdrawalTime(r) || !ahead.Empty() || rq.anyStuck()

@@ -523,7 +523,7 @@ func (ct *callTable) failureReason(r *request) FailureReason {
 	if r.state == requestWaiting && r.noQuorumSince == 0 && r.queued() {
 		return FailBusy
 	}
-	if ct.crowdedOut() {
+	if r.lackedRoom || ct.crowdedOut() {
 		return FailOverloaded
 	}
 	return FailNoQuorum
