@@ -50,6 +50,7 @@ func TestWholeStack(t *testing.T) {
 
 // runTrace runs one simulation, and reports its findings. It also reports a run that never ends.
 func runTrace(t *testing.T, tr *trace, run func(*world)) {
+	tr.test = t.Name()
 	startSignalHandling()
 	done := make(chan struct{})
 	defer close(done)
@@ -59,7 +60,7 @@ func runTrace(t *testing.T, tr *trace, run func(*world)) {
 			tr.abort(p)
 		}
 		if findings := tr.summary(); findings != "" {
-			t.Errorf("%s\n%s", tr, findings)
+			t.Errorf("%[1]s\n%[2]s\n%[1]s", findings, tr) // A log may lose either end.
 		} else if *showTrace {
 			t.Log(tr)
 		}

@@ -21,6 +21,7 @@ const maxTraceLines = 20_000
 
 // trace records what happens in one run, and what the checkers find.
 type trace struct {
+	test     string // The name of the test.
 	seed     uint64
 	features []string // The enabled features, or nil if the seed chooses them.
 
@@ -76,6 +77,9 @@ func (tr *trace) summary() string {
 }
 
 func (tr *trace) replay() string {
+	if tr.features != nil {
+		return fmt.Sprintf("repeat it with: go test -tags slow ./cmd/tests/stack -run %q -count 20 -cpu 2,8", tr.test)
+	}
 	return fmt.Sprintf("repeat it with: TEST_SEED=%d go test ./cmd/tests/stack -run WholeStack -seeds 1 -count 20", tr.seed)
 }
 
