@@ -147,7 +147,7 @@ func TestArticleSubstitution(t *testing.T) {
 func TestArticleMajorityMayMissAPath(t *testing.T) {
 	tree := mustNew(t, 7, 0)
 	path, majority := article(4, 2, 1), article(3, 5, 6, 7)
-	if path.Intersects(majority) || majority.Len() != Majority(7) {
+	if path.intersects(majority) || majority.Len() != Majority(7) {
 		t.Fatalf("%v and %v are no example", spoken(path), spoken(majority))
 	}
 	if !tree.Contains(path) || tree.Contains(majority) {

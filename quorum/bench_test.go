@@ -16,7 +16,7 @@ func hard(tb testing.TB, n int) (tree *Tree, up Set, cost []int64) {
 	cost = make([]int64, n)
 	for i := range cost {
 		cost[i] = int64(1 + i*7919%101)
-		if d := tree.Depth(i); d == 1 && n > 3 || d == 3 && i%3 == 0 {
+		if d := tree.depth(i); d == 1 && n > 3 || d == 3 && i%3 == 0 {
 			up = up.Without(i)
 		}
 	}
@@ -41,7 +41,7 @@ func TestNoAllocations(t *testing.T) {
 				for i := range s.All() {
 					sum += i
 				}
-				if s.Has(1) || s.Empty() || s.Intersects(up) {
+				if s.Has(1) || s.Empty() || s.intersects(up) {
 					sum += s.Len()
 				}
 			},

@@ -54,7 +54,7 @@ func TestExhaustiveQuorumsMeet(t *testing.T) {
 		list := minimal(table)
 		for i, a := range list {
 			for _, b := range list[:i] {
-				if !a.Intersects(b) {
+				if !a.intersects(b) {
 					t.Fatalf("n=%d: the quorums %v and %v do not meet", n, a, b)
 				}
 			}
@@ -110,7 +110,7 @@ func TestExhaustiveMissing(t *testing.T) {
 				fewest = min(fewest, q.Minus(there).Len())
 			}
 			got := tree.Missing(there)
-			if got.Len() != fewest || got.Intersects(there) || !tree.Contains(there.Union(got)) {
+			if got.Len() != fewest || got.intersects(there) || !tree.Contains(there.Union(got)) {
 				t.Fatalf("n=%d: %v lacks %v; want %d members that complete a quorum", n, there, got, fewest)
 			}
 		}

@@ -77,9 +77,6 @@ func (s Set) Intersect(o Set) Set { return Set{lo: s.lo & o.lo, hi: s.hi & o.hi}
 // Minus returns the members that are in s and not in o.
 func (s Set) Minus(o Set) Set { return Set{lo: s.lo &^ o.lo, hi: s.hi &^ o.hi} }
 
-// Intersects reports whether s and o share a member.
-func (s Set) Intersects(o Set) bool { return s.lo&o.lo|s.hi&o.hi != 0 }
-
 // All returns the members of s in ascending order.
 func (s Set) All() iter.Seq[int] {
 	return func(yield func(int) bool) {

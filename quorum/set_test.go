@@ -32,8 +32,8 @@ func TestSetAgainstMap(t *testing.T) {
 		} {
 			checkMembers(t, c.name, c.got, c.want)
 		}
-		if got, want := sa.Intersects(sb), slices.ContainsFunc(a, inB); got != want {
-			t.Fatalf("%v.Intersects(%v) = %v; want %v", sa, sb, got, want)
+		if got, want := sa.intersects(sb), slices.ContainsFunc(a, inB); got != want {
+			t.Fatalf("%v.intersects(%v) = %v; want %v", sa, sb, got, want)
 		}
 	})
 }
@@ -110,3 +110,5 @@ func mustPanic(t *testing.T, what string, i int, call func()) {
 	}()
 	call()
 }
+
+func (s Set) intersects(o Set) bool { return s.Minus(o) != s }

@@ -87,15 +87,6 @@ func (t *Tree) Parent(i int) int {
 	return t.nodes[i].parent
 }
 
-// Depth returns the number of ancestors of member i. It returns -1 if i is not a member.
-func (t *Tree) Depth(i int) int {
-	depth := none
-	for ; t.has(i); i = t.nodes[i].parent {
-		depth++
-	}
-	return depth
-}
-
 func (t *Tree) has(i int) bool { return i >= 0 && i < len(t.nodes) }
 
 // Majority returns the smallest number that is more than half of n.

@@ -62,9 +62,9 @@ func checkSubtree(t *testing.T, tree *Tree, v, parent, lo, hi, depth int, lone *
 	if size%2 == 1 && left%2 == 0 && size > 1 {
 		left++
 	}
-	if v != lo+left || tree.Parent(v) != parent || tree.Depth(v) != depth {
+	if v != lo+left || tree.Parent(v) != parent || tree.depth(v) != depth {
 		t.Fatalf("n=%d, members %d to %d: root %d, parent %d, depth %d; want %d, %d, %d",
-			tree.Size(), lo, hi-1, v, tree.Parent(v), tree.Depth(v), lo+left, parent, depth)
+			tree.Size(), lo, hi-1, v, tree.Parent(v), tree.depth(v), lo+left, parent, depth)
 	}
 	if size == 2 {
 		*lone++
@@ -91,9 +91,9 @@ func TestNoSuchMember(t *testing.T) {
 	tree := mustNew(t, 7, 0)
 	for _, i := range []int{-1, 7, 127, -1 << 63} {
 		l, r := tree.Children(i)
-		if l != -1 || r != -1 || tree.Parent(i) != -1 || tree.Depth(i) != -1 {
+		if l != -1 || r != -1 || tree.Parent(i) != -1 || tree.depth(i) != -1 {
 			t.Errorf("member %d of 7: children %d %d, parent %d, depth %d; want -1 for all",
-				i, l, r, tree.Parent(i), tree.Depth(i))
+				i, l, r, tree.Parent(i), tree.depth(i))
 		}
 	}
 }
@@ -173,4 +173,13 @@ func TestMajority(t *testing.T) {
 			t.Errorf("Majority(%d) = %d; want the least number above %d/2", n, m, n)
 		}
 	}
+}
+
+// depth returns the number of ancestors of member i. It returns -1 if i is not a member.
+func (t *Tree) depth(i int) int {
+	depth := none
+	for ; t.has(i); i = t.nodes[i].parent {
+		depth++
+	}
+	return depth
 }
