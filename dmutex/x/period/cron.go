@@ -17,6 +17,9 @@ const cronFields = 5
 // the same day of the week again.
 const searchYears = 50
 
+// starBit marks the fields of a cron.SpecSchedule that contain "*" without a step.
+const starBit = 1 << 63
+
 // cronTicks are the ticks of a cron expression.
 type cronTicks struct{ spec *cron.SpecSchedule }
 
@@ -29,12 +32,10 @@ type cronField struct {
 
 // parseCron parses the five fields of a cron expression.
 func parseCron(expression string) (Period, error) {
-	texts := strings.Fields(expression)
+	texts := strings.Fields(strings.ReplaceAll(expression, "?", "*"))
+	followsClock := texts[0][0] == '*' || texts[1][0] == '*'
+	debianOr := texts[2][0] != '*' && texts[4][0] != '*'
 	var options cron.ParseOption
-	// As in crontab(5), a day needs to match only one of its two fields if both are restricted.
-	if !strings.HasPrefix(texts[2], "*") && !strings.HasPrefix(texts[4], "*") {
-		options = cron.DowOrDom
-	}
 	for i, field := range [cronFields]cronField{
 		{cron.Minute, "0", "a minute (0-59)"},
 		{cron.Hour, "0", "an hour (0-23)"},
@@ -55,13 +56,31 @@ func parseCron(expression string) (Period, error) {
 	}
 	spec, _ := schedule.(*cron.SpecSchedule) // Only descriptors have other types.
 	spec.Location = time.UTC
-	c := cronTicks{spec}
-	first := c.next(time.Date(1999, 12, 31, 23, 59, 0, 0, time.UTC))
-	if first.IsZero() {
+	// A day needs to match only one of its two fields if both are restricted. Debian's cron and
+	// Kubernetes disagree on whether */2 is a restriction.
+	kubernetesOr := (spec.Dom|spec.Dow)&starBit == 0
+	either := newCronTicks(*spec, debianOr || kubernetesOr)
+	both := newCronTicks(*spec, debianOr && kubernetesOr)
+	if either.first().IsZero() {
 		return Period{}, errors.New("it never fires")
 	}
-	return Period{ticks: c, span: c.shortestGap(first)}, nil
+	p := Period{ticks: either, span: either.shortestGap(), followsClock: followsClock}
+	if !both.first().IsZero() {
+		p.certain = both
+	}
+	return p, nil
 }
+
+// newCronTicks returns the ticks on the days that match either of their fields, or else both.
+func newCronTicks(spec cron.SpecSchedule, either bool) cronTicks {
+	spec.Dom &^= starBit
+	spec.Dow &^= starBit
+	spec.DowOrDom = either
+	return cronTicks{&spec}
+}
+
+// first returns the first tick of this century, or zero if there is none.
+func (c cronTicks) first() time.Time { return c.next(time.Date(1999, 12, 31, 23, 59, 0, 0, time.UTC)) }
 
 func (f cronField) accepts(text string) bool {
 	_, err := cron.MustNewParser(f.option).Parse(text)
@@ -88,9 +107,9 @@ func (c cronTicks) latest(reading time.Time) time.Time {
 
 func (c cronTicks) next(reading time.Time) time.Time { return c.spec.Next(reading) }
 
-// shortestGap returns the shortest time between two ticks, but a day at most. The argument is the
-// first tick of any day.
-func (c cronTicks) shortestGap(first time.Time) time.Duration {
+// shortestGap returns the shortest time between two ticks, but a day at most.
+func (c cronTicks) shortestGap() time.Duration {
+	first := c.first()
 	gap := day
 	last := first
 	midnight := first.Truncate(day).Add(day)

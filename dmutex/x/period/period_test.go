@@ -20,9 +20,9 @@ func mustParse(t *testing.T, text string) Period {
 
 func TestParseRefusesWithTheAcceptedForms(t *testing.T) {
 	for _, text := range []string{
-		"", "nightly", "Daily", "7h", "48h", "168h", "744h", "2d", "0", "0s", "-1h", "500ms", "1.5s", "daily@23:30", "@daily",
+		"", "nightly", "Daily", "7h", "48h", "168h", "744h", "2d", "0", "0s", "-1h", "500ms", "1.5s", "daily@23:30", "@reboot", "@every 1h", "CRON_TZ= daily", "CRON_TZ=UTC daily UTC",
 		"0 3 * *", "0 0 3 * * *", "60 3 * * *", "0 3 * * 8", "*/0 * * * *", "0-60/70 * * * *", "*/70/2 * * * *", "0 3 L * *", "H 3 * * *", ", 3 * * *", "TZ=UTC 0 3 * *",
-		"0 3 30 2 *", "0 3 31 4,6 *", "0 3 31 2 */2", "0 3 * * * Mars/Olympus", "0 3 * * * UTC UTC",
+		"0 3 30 2 *", "0 3 31 4,6 *", "0 3 * * * Mars/Olympus", "0 3 * * * UTC UTC",
 		"daily Local", "daily Mars/Olympus", "daily ../../etc/passwd", "daily UTC UTC", strings.Repeat("0", MaxBytes) + "1h",
 	} {
 		if _, err := Parse(text); err == nil || !strings.Contains(err.Error(), "hourly, daily, weekly, monthly, ever") {
@@ -48,11 +48,12 @@ func TestBounds(t *testing.T) {
 		{"0 3 * * mon-fri UTC", "2027-01-03T12:00:00Z", "2027-01-01T02:59:50Z", "2027-01-04T02:59:50Z"},
 		{"0  3\t* * 7 UTC", "2027-01-03T12:00:00Z", "2027-01-03T02:59:50Z", "2027-01-10T02:59:50Z"},
 		{"0 3 13 * 5 UTC", "2027-01-09T12:00:00Z", "2027-01-08T02:59:50Z", "2027-01-13T02:59:50Z"},  // Either field suffices.
-		{"0 3 */2 * 5 UTC", "2027-01-09T12:00:00Z", "2027-01-01T02:59:50Z", "2027-01-15T02:59:50Z"}, // Both must match.
+		{"0 3 */2 * 5 UTC", "2027-01-09T12:00:00Z", "2027-01-09T02:59:50Z", "2027-01-11T02:59:50Z"}, // For Kubernetes, it does here too.
+		{"CRON_TZ=UTC @weekly", "2027-01-03T12:00:00Z", "2027-01-02T23:59:50Z", "2027-01-09T23:59:50Z"},
 		{"*/60 */24 1 */12 * UTC", "2027-03-04T03:00:00Z", "2026-12-31T23:59:50Z", "2027-12-31T23:59:50Z"},
 		{"5-9/10,30 * * * * UTC", "2027-03-04T03:10:00Z", "2027-03-04T03:04:50Z", "2027-03-04T03:29:50Z"},
 		{"0 3 29 2 * UTC", "2100-01-01T00:00:00Z", "2096-02-29T02:59:50Z", "2104-02-29T02:59:50Z"},
-		{"*/15 * * * * Europe/Berlin", "2027-10-31T02:10:00+01:00", "2027-10-31T02:44:50+02:00", "2027-10-31T02:59:50+01:00"},
+		{"*/15 * * * * Europe/Berlin", "2027-10-31T02:10:00+01:00", "2027-10-31T02:59:50+02:00", "2027-10-31T02:14:50+01:00"},
 		{"ever", "2027-03-04T03:00:00Z", "0001-01-01T00:00:00Z", "0001-01-01T00:00:00Z"},
 	} {
 		at, _ := time.Parse(time.RFC3339, c.at)
