@@ -634,8 +634,8 @@ const (
 	// A start or a reload has found something unusual in the settings, the host names, the host or
 	// its file system. Follow the message, unless you have chosen that setup.
 	Setup = "setup"
-	// The node has found a copied state directory, an incomplete write, or values that are not its
-	// cluster's, and has dealt with it. Follow the message.
+	// The node has dropped an incomplete write, set the values of another cluster aside, or joined as
+	// a new member because its state directory is a copy. Follow the message.
 	StateRepaired = "state_repaired"
 	// Leases could not be passed to the next process. Correct the cause before the next restart;
 	// see docs/operating/OPERATING.md#restart.
@@ -649,8 +649,8 @@ const (
 	// A Go program has dropped a lease without Unlock. Fix the call that the message names, and
 	// force an unlock.
 	LeaseDropped = "lease_dropped"
-	// The callers of a job disagree on the time or the time zone. Synchronize their clocks, and
-	// name one zone in the period.
+	// The callers of a job disagree on the time, the time zone or the period. Synchronize their
+	// clocks, and give them one period with a zone.
 	JobTime = "job_time"
 	// Too many leases began or ended for the log of holders, which is therefore incomplete. Locks
 	// are not affected.

@@ -73,8 +73,8 @@ type BeginResponse struct {
 	Deferral string `json:"deferral,omitempty"`
 	// Delay is how long a deferred caller waits. It may be zero.
 	Delay status.Duration `json:"delay_ms,omitempty"`
-	// Warning describes a wrong clock or time zone that may have affected the decision. It is
-	// usually empty.
+	// Warning describes a clock, a time zone or another period that may have affected the decision. It
+	// is usually empty.
 	Warning string `json:"warning,omitempty"`
 }
 
@@ -96,6 +96,8 @@ type FinishRequest struct {
 	State status.JobState `json:"state"`
 	// Detail says why the run has failed. The record keeps its first 80 bytes.
 	Detail string `json:"detail,omitempty"`
+	// Final makes a failed run the last one of its period, unless a caller sets Attempts.
+	Final bool `json:"final,omitempty"`
 	// Now is when the run ended, by the caller's wall clock.
 	Now time.Time `json:"now"`
 }
@@ -108,10 +110,16 @@ func (r FinishRequest) String() string {
 	return fmt.Sprintf("the job %s: %.80s", r.State, r.Detail)
 }
 
+// FinalError is a failure for which [ResultOf] sets Final.
+type FinalError string
+
+func (e FinalError) Error() string { return string(e) }
+
 // ResultOf returns the result of a run that has ended with an error, or with nil.
 func ResultOf(failure error, now time.Time) FinishRequest {
 	if failure == nil {
 		return FinishRequest{State: status.JobSucceeded, Now: now}
 	}
-	return FinishRequest{State: status.JobFailed, Detail: fmt.Sprintf("%.80s", failure.Error()), Now: now}
+	_, final := errors.AsType[FinalError](failure)
+	return FinishRequest{State: status.JobFailed, Detail: fmt.Sprintf("%.80s", failure.Error()), Final: final, Now: now}
 }
