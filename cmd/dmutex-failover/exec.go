@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 )
@@ -41,7 +42,8 @@ func (r *execRecord) write(ctx context.Context, _ state, c change, token uint64)
 // run runs the command with the given arguments, and returns its standard output.
 func (r *execRecord) run(ctx context.Context, token uint64, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", r.command + ` "$@"`, "sh"}, args...)...)
-	cmd.Env = append(os.Environ(), fmt.Sprint("DMUTEX_TOKEN=", token))
+	isSecret := func(variable string) bool { return strings.HasPrefix(variable, secretVariable+"=") }
+	cmd.Env = append(slices.DeleteFunc(os.Environ(), isSecret), fmt.Sprint("DMUTEX_TOKEN=", token))
 	cmd.Stderr = os.Stderr
 	cmd.WaitDelay = time.Second
 	killWithChildren(cmd)

@@ -26,7 +26,8 @@ func script(t *testing.T, text string) record {
 }
 
 func TestExecPassesArgumentsAndToken(t *testing.T) {
-	r := script(t, `echo "$* $DMUTEX_TOKEN" >>calls; echo 192.0.2.1; echo 192.0.2.2`)
+	t.Setenv(secretVariable, "the command must not see this")
+	r := script(t, `echo "$* $DMUTEX_TOKEN$DMUTEX_SECRET" >>calls; echo 192.0.2.1; echo 192.0.2.2`)
 	previous := wantState(t, r, 0, 0, server(1), server(2))
 	must(t, r.write(t.Context(), previous, change{action: remove, addr: server(1)}, 7))
 	must(t, r.write(t.Context(), previous, change{action: add, addr: server(3)}, 8))

@@ -34,10 +34,11 @@ func LoadTokens(file string) ([]string, error) {
 		}
 		return tokens, err
 	}
-	if os.Getenv(TokenVariable) == "" {
+	text, isSet := os.LookupEnv(TokenVariable)
+	if !isSet {
 		return nil, nil
 	}
-	tokens, err := apitoken.ParseList(os.Getenv(TokenVariable))
+	tokens, err := apitoken.ParseList(text)
 	if err != nil {
 		err = fmt.Errorf("%s: %w", TokenVariable, err)
 	}

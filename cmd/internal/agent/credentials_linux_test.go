@@ -110,7 +110,7 @@ func TestInvalidCredentialsAreExplained(t *testing.T) {
 		{"all as it is", file("a"), []string{"--name=a", "--cluster=dmutex", "--client=false"}, "a", nil},
 		{"no directory", file("none"), nil, "", []string{file("none") + ` has no file "secret"`, "dmutex keygen --keys"}},
 		{"no key", with(map[string]string{"tls.key": ""}), nil, "", []string{"has no tls.key"}},
-		{"keys and insecure", file("a"), []string{"--insecure"}, "", []string{"--insecure is for agents without credentials"}},
+		{"keys and insecure", file("a"), []string{"--insecure"}, "", []string{"--insecure exclude each other"}},
 		{"another node's", file("b"), []string{"--name=a"}, "", []string{
 			"is for dmutex://dmutex/member/b, but this node is dmutex://dmutex/member/a", "use the name, cluster and role from the certificate",
 		}},

@@ -49,7 +49,6 @@ const (
 	Client   = "client"    // True if the node is a client.
 	TTL      = "ttl"       // The lease TTL, or "auto" for a client that uses the members' TTL.
 	Signal   = "signal"    // The signal that the agent received.
-	Variable = "variable"  // The name of an environment variable.
 	Level    = "log_level" // The new log level.
 	File     = "file"      // The file that was read.
 	Expires  = "expires"   // When the certificate expires, in RFC 3339 format.

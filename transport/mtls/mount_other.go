@@ -1,0 +1,5 @@
+//go:build !linux
+
+package mtls
+
+func isOnReadOnlyMount(string) bool { return false }
