@@ -52,7 +52,9 @@ func TestInvalidTokensAreExplained(t *testing.T) {
 		{[]string{"lock", "a", "--api", "192.0.2.1:1"}, "", "--api-token-file"},
 	}
 	for _, test := range tests {
-		t.Setenv(agent.TokenVariable, test.env)
+		if t.Setenv(agent.TokenVariable, test.env); test.env == "" {
+			_ = os.Unsetenv(agent.TokenVariable)
+		}
 		status, _, stderr := run(t, test.args...)
 		if status != exitUsage || !strings.Contains(stderr, test.want) || strings.Contains(stderr, token) {
 			t.Errorf("dmutex %q: status %d, %q; want status %d, a message about %q, and no token", test.args, status, stderr, exitUsage, test.want)

@@ -24,13 +24,13 @@ func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	for _, status := range []int{exitBusy, 3} {
-		p := launch(t, api, "lock", "a", "--once", "ever", "--retry-delay", "0", "--", "sh", "-c", fmt.Sprintf("echo ran; exit %d", status))
+		p := launch(t, api, "lock", "a", "--once", "@yearly", "--retry-delay", "0", "--", "sh", "-c", fmt.Sprintf("echo ran; exit %d", status))
 		p.wantLine("ran")
 		p.want(status)
 	}
 	once := func(want string) {
 		t.Helper()
-		p := launch(t, api, "lock", "a", "--once", "ever", "--retry-delay", "0", "--", "echo", "ran")
+		p := launch(t, api, "lock", "a", "--once", "@yearly", "--retry-delay", "0", "--", "echo", "ran")
 		p.wantLine(want)
 		p.want(0)
 		if text := p.stderr.String(); text != "" {
@@ -40,7 +40,7 @@ func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 	once("ran")
 	launch(t, api, "value", "a", "--set", "this is not the record").want(0)
 	once("")
-	if text := atTerminal(t, api, "lock", "a", "--once", "ever", "--", "echo", "ran"); !strings.HasPrefix(text, "dmutex: a was skipped, because an earlier run began on ") {
+	if text := atTerminal(t, api, "lock", "a", "--once", "@yearly", "--", "echo", "ran"); !strings.HasPrefix(text, "dmutex: a was skipped, because an earlier run began on ") {
 		t.Errorf("at a terminal it wrote %q, want why nothing ran", text)
 	}
 	for command, want := range map[string]string{

@@ -160,7 +160,7 @@ func TestMaxHoldEndsTheJob(t *testing.T) {
 		_, api := startAgent(t, "--dev", "--ttl", "10s")
 		for _, stop := range []syscall.Signal{0, syscall.SIGSTOP, syscall.SIGTSTP} {
 			began := time.Now()
-			p := launchJob(t, api, "lock", "a", "--once", "ever", "--retry-delay", "0", "--max-hold", "3s", "--stop-timeout", "300ms", "--", "sh", "-c", "trap 'echo told' TERM; setsid sleep 60 & echo $!; while :; do sleep 0.1; done")
+			p := launchJob(t, api, "lock", "a", "--once", "ever", "--attempts", "3", "--retry-delay", "0", "--max-hold", "3s", "--stop-timeout", "300ms", "--", "sh", "-c", "trap 'echo told' TERM; setsid sleep 60 & echo $!; while :; do sleep 0.1; done")
 			pid := p.number()
 			p.signal(stop)
 			p.wantLine("told")

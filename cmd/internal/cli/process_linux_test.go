@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 		os.Exit(status)
 	}
 	for _, entry := range os.Environ() { // These variables would configure agents and commands.
-		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, agent.EnvPrefix) {
+		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, agent.EnvPrefix) || name == "CI" {
 			_ = os.Unsetenv(name)
 		}
 	}

@@ -80,7 +80,7 @@ type exception struct {
 
 // exceptions are those of "Platforms" and "Exceptions" in docs/understanding/GUARANTEES.md.
 var exceptions = []exception{
-	{"the command exited by itself", func(r *round, _ write) bool { return r.exitedByItself }},
+	{"the command succeeded by itself", func(r *round, _ write) bool { return r.exitedByItself }},
 	{"a forced unlock does not wait", func(r *round, w write) bool { return r.forced && !w.forceDone }},
 	{"outside the group, with dmutex lock and its guard both killed or paused", func(r *round, w write) bool {
 		return !w.inGroup && r.nextHolderAt.Sub(r.unsupervisedAt) < reactionTime

@@ -18,6 +18,8 @@ import (
 type scenario struct {
 	script                    string // The functions for scriptFrame.
 	ttl, stopTimeout, maxHold time.Duration
+	stopSignal                string
+	fails                     bool   // The script never exits with 0.
 	remote                    bool   // The agent cannot see the command.
 	steps                     []step // They are sorted by time, and end when the next holder starts.
 	exact                     bool   // Each step must find a process of the script alive.
@@ -32,6 +34,9 @@ type step struct {
 
 func (s scenario) flags() []string {
 	flags := []string{"--ttl", s.ttl.String(), "--stop-timeout", s.stopTimeout.String()}
+	if s.stopSignal != "" {
+		flags = append(flags, "--stop-signal", s.stopSignal)
+	}
 	if s.maxHold > 0 {
 		flags = append(flags, "--max-hold", s.maxHold.String())
 	}
@@ -66,7 +71,7 @@ var (
 		return []int{-r.command}
 	}}
 	theDeadman = target{"the dead man's switch", func(r *round) []int {
-		return r.matching(func(p process) bool { return p.name == "(dmutex-deadman)" && p.group == r.command })
+		return r.matching(func(p process) bool { return p.name == "(lock-deadman)" && p.group == r.command })
 	}}
 	// systemd stops a service by signaling each of its processes.
 	everyProcess = target{"the holder and all its descendants", func(r *round) []int {
@@ -120,7 +125,7 @@ func forceUnlock(at time.Duration) step {
 
 func exitByItself(at time.Duration) step {
 	return step{at, "the script exits by itself", func(r *round) {
-		r.exitedByItself = len(r.living(r.command)) > 0
+		r.exitedByItself = !r.fails && len(r.living(r.command)) > 0
 		r.input.Close()
 	}}
 }
@@ -144,6 +149,11 @@ func drawScenario(seed uint64) scenario {
 		ttl:         pick(rng, memberTTL/2, time.Second, memberTTL),
 		stopTimeout: pick(rng, 200*ms, 600*ms, 2*time.Second),
 		remote:      pick(rng, true, false),
+		stopSignal:  pick(rng, "", "", "", "TERM", "INT", "WINCH"),
+		fails:       pick(rng, true, false),
+	}
+	if s.fails {
+		s.script += "\n[ $# = 1 ] || trap 'exit 1' EXIT"
 	}
 	endAt := pick(rng, upTo(rng, 30*ms), 200*ms+upTo(rng, 200*ms), 400*ms+upTo(rng, 200*ms))
 	bySignal := s.drawEnding(rng, endAt)

@@ -49,7 +49,7 @@ func fixed(script string, steps ...step) scenario {
 // round fails if the next holder never starts, or if a worker writes after that start. The test
 // allows three exceptions, which docs/understanding/GUARANTEES.md admits:
 //
-//   - The command has exited by itself.
+//   - The command has succeeded without a request to stop.
 //   - A forced unlock is less than 3 s old.
 //   - The worker has left the process group, and "dmutex lock" and its guard are both killed or
 //     paused. This exception lasts until 250 ms after the pause.

@@ -154,6 +154,31 @@ func (w *world) succeedWithoutFaults() {
 	}
 }
 
+// endAttemptsWithoutFaults checks that only a caller with its own limit follows a final failure,
+// which "dmutex lock" records at --max-hold.
+func (w *world) endAttemptsWithoutFaults() {
+	const name = "overdue job"
+	w.notef("PHASE a failure is final")
+	for i, step := range []struct {
+		attempts int
+		runs     bool
+	}{{0, true}, {0, false}, {2, true}} {
+		c := w.agents[i].newLocalCaller(fmt.Sprint("overdue", i))
+		ran := false
+		err := c.callWithin("runs "+name, 2*ttl, func(ctx context.Context) (err error) {
+			schedule := dmutex.Schedule{Period: "ever", Attempts: step.attempts, RetryDelay: -1}
+			ran, err = c.locks.Mutex(name).DoOnce(ctx, schedule, func(context.Context, *dmutex.Lease) error {
+				return wire.FinalError("overdue")
+			})
+			return err
+		})
+		if ran != step.runs || errors.Is(err, dmutex.ErrNoAttemptsLeft) == ran {
+			w.foundf("jobs: a final failure has the wrong effect", "%+v: %v", step, err)
+		}
+		c.client.Close()
+	}
+}
+
 // checkAttempt compares a run that has just begun with the earlier runs in its period, whatever
 // their own periods were. The record must last for 7 days after the period of each run.
 func (c *caller) checkAttempt(name string, request wire.BeginRequest, run *jobRun) {

@@ -43,6 +43,7 @@ func mutants() []mutant {
 		{"a member does not catch up", "node/value/member.go", "return !found &&", "return false && !found &&"},
 		{"a job has a further attempt", "dmutex/internal/job/decision.go", ">= d.attemptsAllowed(", "> d.attemptsAllowed("},
 		{"a run without a result is not counted", "dmutex/internal/job/decision.go", "if len(runs) == 0 {", `if len(runs) == 0 || runs[0].State == "" {`},
+		{"a final failure is retried", "dmutex/internal/job/record.go", "record.Attempts = run.Attempt", ""},
 		{"a job runs after its success", "dmutex/internal/job/decision.go", "if later || succeeded {", "if later || succeeded && run.Attempt == 1 {"},
 		{"a short period shortens the life of a record", "dmutex/internal/job/decision.go", "next.Expires = stored.Expires", ""},
 		{"a job ignores its time zone", "dmutex/x/wire/job.go", "period.Parse(r.Period)", `period.Parse(func(text, _ string) string { return text }(period.Split(r.Period)))`},

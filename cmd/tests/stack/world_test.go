@@ -94,6 +94,7 @@ func (w *world) run() {
 	w.checkValues()
 	w.retryWithoutFaults()
 	w.succeedWithoutFaults()
+	w.endAttemptsWithoutFaults()
 	w.handOffWithoutFaults()
 	w.revokeWithoutFaults()
 	w.competeOverSlowLinks()

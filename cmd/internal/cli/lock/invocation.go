@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
@@ -36,6 +37,7 @@ type notStartedError struct{ error }
 
 // run acquires the lock, runs the command, and releases the lock.
 func run(ctx context.Context, opts *options, files stdio) error {
+	_ = os.Unsetenv(agent.SecretVariable) // No child may inherit it. Only an invalid name would fail.
 	notifies := systemd.Expected() && systemd.IsMainProcess()
 	err := runner.ReserveForLocks(len(opts.names), countTrue(notifies, opts.health.enabled()))
 	if err != nil {
@@ -49,6 +51,9 @@ func run(ctx context.Context, opts *options, files stdio) error {
 		path, status, err := runner.Find(opts.command[0])
 		if err != nil {
 			return &exit.Error{Status: status, Err: err}
+		}
+		if err := runner.CheckSandbox(); err != nil {
+			return &exit.Error{Status: exit.CannotRun, Err: fmt.Errorf("cannot supervise the command: %w", err)}
 		}
 		r.program = path
 	}

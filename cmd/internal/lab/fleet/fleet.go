@@ -166,6 +166,9 @@ func (f *Fleet) On(name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
+// Exec returns a command that runs any program on a member's host.
+func (f *Fleet) Exec(name string, line ...string) *exec.Cmd { return f.command(f.net.on(name, line)) }
+
 // AgentCommand returns the command that [Fleet.Start] runs. If the caller runs the command itself,
 // the fleet does not track that agent.
 func (f *Fleet) AgentCommand(name string) *exec.Cmd {
@@ -188,6 +191,7 @@ func (f *Fleet) command(line []string) *exec.Cmd {
 	// Drop the inherited DMUTEX_ variables, which may describe a real agent on this machine.
 	settings := func(variable string) bool { return strings.HasPrefix(variable, "DMUTEX_") }
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), settings), f.cfg.Env...)
+	cmd.Env = append(cmd.Env, "CI=") // It makes commands print more.
 	if f.cfg.APIToken != "" {
 		cmd.Env = append(cmd.Env, "DMUTEX_API_TOKEN="+f.cfg.APIToken)
 	}

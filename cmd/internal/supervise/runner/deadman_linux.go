@@ -2,12 +2,11 @@ package runner
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
-	"fmt"
 	"os"
 	"os/signal"
 	"runtime"
-	"strings"
 	"syscall"
 	"time"
 	"unsafe"
@@ -15,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// deadmanName is the name of the process of a dead man's switch. The kernel keeps 15 bytes.
-const deadmanName = "dmutex-deadman"
+// deadmanName is the name of the process of a dead man's switch. "pkill dmutex" must not match it.
+const deadmanName = "lock-deadman"
 
 // deadman is a dead man's switch: it makes the kernel kill the command's process group if the guard
 // dies or stops moving the switch's time. It works even if all of our processes are stopped.
@@ -40,6 +39,9 @@ type deadmanProcess struct {
 	socket, parent uintptr
 	pipe           [2]int
 	name           [16]byte
+	program        []byte // The first argument of this process, which the switch hides.
+	noWait         unix.Timespec
+	hasTimer       bool
 	event          sigevent
 	timer          int32
 	when           unix.ItimerSpec // A zero time disarms the switch.
@@ -66,6 +68,9 @@ func newDeadman(group int, at time.Duration) (*deadman, error) {
 	d := &deadman{}
 	p := &deadmanProcess{parent: uintptr(os.Getpid()), event: sigevent{signal: int32(unix.SIGKILL)}, when: timerAt(at)}
 	copy(p.name[:], deadmanName)
+	p.program = bytesOf(os.Args[0])
+	noTimer := checkFilter(call{"timer_create", unix.SYS_TIMER_CREATE}, call{"timer_settime", unix.SYS_TIMER_SETTIME})
+	p.hasTimer = noTimer == nil
 	if err := openPipe(&p.pipe); err != nil {
 		return d, err
 	}
@@ -79,7 +84,7 @@ func newDeadman(group int, at time.Duration) (*deadman, error) {
 	}
 	p.socket = uintptr(ends[1])
 	d.socket = ends[0]
-	d.pid, err = p.start()
+	d.pid, err = forkBlocked(p.fork)
 	closeAll(ends[1])
 	if err != nil {
 		closeAll(ends[0])
@@ -87,6 +92,7 @@ func newDeadman(group int, at time.Duration) (*deadman, error) {
 	}
 	return d, cmp.Or(
 		d.awaitTimer(),
+		noTimer,
 		os.NewSyscallError("setpgid", unix.Setpgid(d.pid, group)),
 		unix.SetNonblock(d.socket, true),
 	)
@@ -140,11 +146,18 @@ func (d *deadman) startTimer(at time.Duration) error {
 // set makes the switch fire at the given reading of leaseclock.Now. It does not block. If the
 // process has died or does not read, the switch has fired or keeps its earlier time.
 func (d *deadman) set(at time.Duration) {
+	when := timerAt(at)
+	d.send(unsafe.Slice((*byte)(unsafe.Pointer(&when)), unsafe.Sizeof(when)))
+}
+
+// forget makes the process discard a pending signal. It does not block.
+func (d *deadman) forget(sig unix.Signal) { d.send(binary.NativeEndian.AppendUint64(nil, 1<<(sig-1))) }
+
+func (d *deadman) send(message []byte) {
 	if d.pid == 0 {
 		return
 	}
-	when := timerAt(at)
-	_, _ = unix.Write(d.socket, unsafe.Slice((*byte)(unsafe.Pointer(&when)), unsafe.Sizeof(when)))
+	_, _ = unix.Write(d.socket, message)
 	_ = unix.Kill(d.pid, unix.SIGCONT) // SIGSTOP may have reached it together with the group.
 }
 
@@ -159,27 +172,21 @@ func (d *deadman) disarm() {
 	}
 }
 
-// groupSignals returns the signals that the command's group has received. It omits the signals that
-// were already ignored when this program started, as under nohup.
-func (d *deadman) groupSignals() (signals []unix.Signal) {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", d.pid))
-	_, rest, _ := strings.Cut(string(text), "\nShdPnd:")
-	var pending uint64
-	_, _ = fmt.Sscanf(rest, "%x", &pending) // Without a process, no signal is known.
-	for sig := unix.SIGHUP; pending != 0; sig++ {
-		if pending&1 != 0 && !signal.Ignored(sig) {
+// takeSignals returns the signals up to SIGTERM that the process has received since the previous
+// call. It omits those that were already ignored when this program started, as under nohup.
+func (d *deadman) takeSignals() (signals []unix.Signal) {
+	pending := statusField(d.pid, "ShdPnd")
+	for sig := unix.SIGHUP; sig <= unix.SIGTERM; sig++ {
+		if pending&(1<<(sig-1)) != 0 && !signal.Ignored(sig) {
 			signals = append(signals, sig)
+			d.forget(sig)
 		}
-		pending >>= 1
 	}
 	return signals
 }
 
 // isDeadman reports whether a process is the dead man's switch of any command.
-func isDeadman(pid int) bool {
-	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
-	return string(name) == deadmanName+"\n"
-}
+func isDeadman(pid int) bool { return readProc(pid, "comm") == deadmanName+"\n" }
 
 // control calls fcntl for both ends of the pipe.
 func (p *deadmanProcess) control(command, argument int) error {
@@ -188,8 +195,8 @@ func (p *deadmanProcess) control(command, argument int) error {
 	return os.NewSyscallError("fcntl", cmp.Or(errRead, errWrite))
 }
 
-// start creates the process with all signals blocked.
-func (p *deadmanProcess) start() (pid int, err error) {
+// forkBlocked calls fork with all signals blocked.
+func forkBlocked(fork func() (uintptr, syscall.Errno)) (pid int, err error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var all, old unix.Sigset_t
@@ -200,7 +207,7 @@ func (p *deadmanProcess) start() (pid int, err error) {
 		return 0, os.NewSyscallError("rt_sigprocmask", err)
 	}
 	defer func() { _ = unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil) }()
-	child, errno := p.fork()
+	child, errno := fork()
 	if errno != 0 {
 		return 0, os.NewSyscallError("clone", errno)
 	}
@@ -218,6 +225,7 @@ func (p *deadmanProcess) fork() (pid uintptr, errno syscall.Errno) {
 		return pid, errno
 	}
 	p.setAsync(unix.O_ASYNC)
+	clear(p.program)
 	if p.arm() && p.followTimes() {
 		p.setAsync(0)
 	}
@@ -242,10 +250,12 @@ func (p *deadmanProcess) setAsync(flags uintptr) {
 func (p *deadmanProcess) arm() bool {
 	_, _, _ = syscall.RawSyscall6(unix.SYS_PRCTL, unix.PR_SET_NAME, uintptr(unsafe.Pointer(&p.name)), 0, 0, 0, 0)
 	_, _, _ = syscall.RawSyscall6(unix.SYS_PRCTL, unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0, 0)
-	_, _, p.errors.create = syscall.RawSyscall6(unix.SYS_TIMER_CREATE, unix.CLOCK_BOOTTIME,
-		uintptr(unsafe.Pointer(&p.event)), uintptr(unsafe.Pointer(&p.timer)), 0, 0, 0)
-	_, _, p.errors.set = syscall.RawSyscall6(unix.SYS_TIMER_SETTIME, uintptr(p.timer), unix.TIMER_ABSTIME,
-		uintptr(unsafe.Pointer(&p.when)), 0, 0, 0)
+	if p.hasTimer {
+		_, _, p.errors.create = syscall.RawSyscall6(unix.SYS_TIMER_CREATE, unix.CLOCK_BOOTTIME,
+			uintptr(unsafe.Pointer(&p.event)), uintptr(unsafe.Pointer(&p.timer)), 0, 0, 0)
+		_, _, p.errors.set = syscall.RawSyscall6(unix.SYS_TIMER_SETTIME, uintptr(p.timer), unix.TIMER_ABSTIME,
+			uintptr(unsafe.Pointer(&p.when)), 0, 0, 0)
+	}
 	_, _, _ = syscall.RawSyscall6(unix.SYS_WRITE, p.socket,
 		uintptr(unsafe.Pointer(&p.errors)), unsafe.Sizeof(p.errors), 0, 0, 0)
 	parent, _, _ := syscall.RawSyscall6(unix.SYS_GETPPID, 0, 0, 0, 0, 0, 0)
@@ -262,14 +272,21 @@ func (p *deadmanProcess) followTimes() bool {
 	for first := true; ; first = false {
 		n, _, _ := syscall.RawSyscall6(unix.SYS_READ, p.socket,
 			uintptr(unsafe.Pointer(&p.when)), unsafe.Sizeof(p.when), 0, 0, 0)
+		if n == signalSetSize { // See forget.
+			_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGTIMEDWAIT,
+				uintptr(unsafe.Pointer(&p.when)), 0, uintptr(unsafe.Pointer(&p.noWait)), n, 0, 0)
+			continue
+		}
 		if n != unsafe.Sizeof(p.when) {
 			return false
 		}
 		if p.when.Value.Sec == 0 && p.when.Value.Nsec == 0 {
 			return true
 		}
-		_, _, _ = syscall.RawSyscall6(unix.SYS_TIMER_SETTIME, uintptr(p.timer), unix.TIMER_ABSTIME,
-			uintptr(unsafe.Pointer(&p.when)), 0, 0, 0)
+		if p.hasTimer {
+			_, _, _ = syscall.RawSyscall6(unix.SYS_TIMER_SETTIME, uintptr(p.timer), unix.TIMER_ABSTIME,
+				uintptr(unsafe.Pointer(&p.when)), 0, 0, 0)
+		}
 		if first {
 			_, _, _ = syscall.RawSyscall6(unix.SYS_WRITE, p.socket, uintptr(unsafe.Pointer(&p.when)), 1, 0, 0, 0)
 		}

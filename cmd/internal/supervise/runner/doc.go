@@ -37,8 +37,8 @@
 //
 // # Nested commands
 //
-// A descendant of the command can use the command's lease (see [Join]). If the command exits by
-// itself, the supervisor waits for such descendants. All others continue without the lock.
+// A descendant of the command can use the command's lease (see [Join]). If the command exits with
+// 0, the supervisor waits for such descendants. All others continue without the lock.
 //
 // # macOS
 //
@@ -81,6 +81,7 @@
 //
 // The guard forwards the supervisor's signals to the command after a delay of 0.2 s. By then it
 // knows whether the signal was sent to all processes, in which case the command already has it.
+// relay_unix.go explains how.
 //
 // # The terminal
 //

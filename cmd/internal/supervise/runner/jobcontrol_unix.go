@@ -47,10 +47,14 @@ func (s *supervisor) onSignal(received os.Signal) {
 		s.stopCommand()
 	case unix.SIGCONT:
 		s.terminal.give(s.guard.group.ID)
-		s.postSignal(sig)
+		s.postSignal(machine.Signal, sig)
 	default:
 		s.forwarded |= 1 << sig
-		s.postSignal(sig)
+		kind := machine.Signal
+		if sig == unix.SIGHUP && s.terminal != nil && !isControllingTerminal(s.terminal.fd) {
+			kind = machine.Hangup
+		}
+		s.postSignal(kind, sig)
 	}
 }
 
@@ -60,6 +64,8 @@ func (s *supervisor) onSignal(received os.Signal) {
 func (s *supervisor) deathBy(sig unix.Signal) Death {
 	keyboardSignal := sig == unix.SIGINT || sig == unix.SIGQUIT
 	switch {
+	case sig == s.cfg.StopSignal && s.forwarded&(1<<unix.SIGTERM) != 0:
+		return Death{Signal: unix.SIGTERM}
 	case s.forwarded&(1<<sig) != 0, s.result.Interrupt == sig:
 		return Death{Signal: sig}
 	case keyboardSignal && s.terminal.isWith(s.guard.group.ID):
@@ -139,7 +145,7 @@ func (s *supervisor) hangUp() {
 		return
 	}
 	s.hungUp = true
-	s.post(machine.Event{Kind: machine.Signal, Signal: unix.SIGHUP})
+	s.post(machine.Event{Kind: machine.Hangup, Signal: unix.SIGHUP})
 }
 
 // suspend stops target, so that the shell sees a stopped job. The target is the ID of this process,

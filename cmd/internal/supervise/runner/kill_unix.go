@@ -3,10 +3,48 @@
 package runner
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
 	"os"
+	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
+
+// killer carries out the action KillAll.
+type killer struct {
+	began    time.Time
+	reported bool
+}
+
+// kill calls killAll. Once at most, it returns an error about a process that may survive.
+func (k *killer) kill(group, spared int) error {
+	const patience, maxSurvivors = time.Second, 5
+	k.began = cmp.Or(k.began, time.Now())
+	complete := killAll(group, spared)
+	if k.reported || time.Since(k.began) < patience {
+		return nil
+	}
+	k.reported = true
+	if !complete {
+		return errors.New("cannot read /proc, " +
+			"so processes that have left the command's group may outlive its lock: " +
+			"check that /proc is mounted, and the limits of open files and memory")
+	}
+	var errs []error
+	survivors, _ := descendants(group, spared)
+	for _, s := range survivors[:min(len(survivors), maxSurvivors)] {
+		remedy := "check whether it hangs on a disk"
+		if errors.Is(unix.Kill(s.pid, 0), unix.EPERM) {
+			remedy = `end it as root, and next time use "sudo dmutex lock" or grant CAP_KILL`
+		}
+		errs = append(errs, fmt.Errorf("cannot kill process %d (%q), so it can run beside the next holder: %s",
+			s.pid, strings.TrimSpace(readProc(s.pid, "comm")), remedy))
+	}
+	return errors.Join(errs...)
+}
 
 // killAll sends SIGKILL to the group and to every descendant of this process except spared. It
 // reports false if the processes could not be listed.

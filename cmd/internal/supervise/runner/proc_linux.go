@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -103,4 +104,11 @@ func scanProcesses(f func(procStat)) (complete bool) {
 // Such an error says nothing about the process that was read.
 func outOfResources(err error) bool {
 	return errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE) || errors.Is(err, unix.ENOMEM)
+}
+
+// statusField returns a hexadecimal field of the status of a process, or 0 after an error.
+func statusField(pid int, name string) (value uint64) {
+	_, rest, _ := strings.Cut(readProc(pid, "status"), "\n"+name+":")
+	_, _ = fmt.Sscanf(rest, "%x", &value)
+	return value
 }

@@ -4,6 +4,8 @@ package runner
 
 import (
 	"errors"
+	"fmt"
+	"os"
 
 	"golang.org/x/sys/unix"
 
@@ -94,4 +96,10 @@ func findRunning(matches func(procStat) bool) (pid int, found bool) {
 		pid = wire.UnknownPID
 	}
 	return pid, pid != 0
+}
+
+// readProc returns a file about a process in /proc, or an empty string after an error.
+func readProc(pid int, name string) string {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, name))
+	return string(text)
 }

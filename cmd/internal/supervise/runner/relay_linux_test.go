@@ -22,6 +22,7 @@ func TestRelayDeliversEachTerminationOnce(t *testing.T) {
 		"to all, the guard last":      {{0, "caller", 0}, {machine.Spread - 1, "guard", 0}, {repeatWindow, "", 0}},
 		"to all, the guard first":     {{0, "guard", 0}, {machine.Spread - 1, "caller", 0}, {repeatWindow, "", 0}},
 		"to all, then to the caller":  {{0, "guard", 0}, {machine.Spread, "caller", 0}, {2 * machine.Spread, "", 1}},
+		"to the caller and the guard": {{0, "guard alone", 0}, {0, "caller", 0}, {machine.Spread, "", 1}},
 		"twice at once":               {{0, "caller", 0}, {1, "caller", 0}, {machine.Spread, "", 1}, {repeatWindow, "", 1}},
 		"twice":                       {{0, "caller", 0}, {machine.Spread, "", 1}, {2 * machine.Spread, "caller", 1}, {3 * machine.Spread, "", 2}},
 		"the agent closes, too":       {{0, "guard", 0}, {repeatWindow - 1, "closes", 0}, {repeatWindow + machine.Spread, "", 0}},
@@ -31,16 +32,19 @@ func TestRelayDeliversEachTerminationOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r, passed := newRelay(), 0
 			for _, s := range steps {
-				for r.next(s.at) != 0 {
+				for sig, _ := r.next(s.at); sig != 0; sig, _ = r.next(s.at) {
 					passed++
 				}
 				switch s.who {
 				case "guard":
-					r.recordDelivery(unix.SIGTERM, s.at, true)
+					r.witness(unix.SIGTERM, s.at, true)
+					r.witness(unix.SIGTERM, s.at, false)
+				case "guard alone":
+					r.witness(unix.SIGTERM, s.at, true)
 				case "caller":
-					r.forward(unix.SIGTERM, s.at)
+					r.schedule(&machine.Action{Kind: machine.Forward, Event: machine.Event{Signal: unix.SIGTERM}}, s.at)
 				case "closes", "clock":
-					r.terminate(s.at)
+					r.schedule(&machine.Action{Kind: machine.Terminate, Event: machine.Event{Signal: unix.SIGTERM}}, s.at)
 				}
 				if passed != s.want {
 					t.Errorf("%v after the first signal %d were passed on, want %d", s.at, passed, s.want)

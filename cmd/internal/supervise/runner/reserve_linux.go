@@ -25,7 +25,16 @@ const runtimeThreads = 6
 // start now, because a command may later use up a limit that it shares with this process. files is
 // the number of descriptors that the process must be able to open.
 func Reserve(blocking, files int) error {
-	err := cmp.Or(
+	err := checkFilter(
+		call{"prctl", unix.SYS_PRCTL}, // Each probe needs it.
+		call{"kill", unix.SYS_KILL},
+		call{"flock", unix.SYS_FLOCK},
+		call{"statx", unix.SYS_STATX},
+	)
+	if err != nil {
+		return err
+	}
+	err = cmp.Or(
 		os.NewSyscallError("clock_gettime", unix.ClockGettime(unix.CLOCK_BOOTTIME, new(unix.Timespec))),
 		os.NewSyscallError("kill", unix.Kill(os.Getpid(), 0)),
 		checkFiles(files),

@@ -69,6 +69,8 @@ type Config struct {
 	Grace time.Duration
 	// StopTimeout is the time between SIGTERM and SIGKILL while the lease is healthy.
 	StopTimeout time.Duration
+	// StopSignal is [machine.Terms].StopSignal. It is zero, or one of [StopSignals].
+	StopSignal syscall.Signal
 	// Limit is the time at which the command is terminated even if the lease is healthy. Zero means
 	// no limit.
 	Limit time.Duration
@@ -78,8 +80,9 @@ type Config struct {
 	// Register reports the command's process group to the agent. The command starts only after
 	// Register has returned nil. It is called on its own goroutine.
 	Register func(Group) error
-	// Warn reports a protection that the host does not provide. It is called on its own goroutine.
-	// If the protection is missing from the start, the command starts after Warn has returned.
+	// Warn reports a missing protection, or a process that SIGKILL does not end. It is called on its
+	// own goroutine. If a protection is missing from the start, the command starts after Warn has
+	// returned.
 	Warn func(error)
 	// Watch is called on its own goroutine when the command starts. Its context ends when the command
 	// exits or its termination begins, and Run waits for Watch to return. The context also ends when
@@ -97,7 +100,13 @@ type Config struct {
 }
 
 func (c *Config) terms() machine.Terms {
-	return machine.Terms{Grace: c.Grace, StopTimeout: c.StopTimeout, Limit: c.Limit, Deadline: c.Lease.Deadline()}
+	return machine.Terms{
+		Grace:       c.Grace,
+		StopTimeout: c.StopTimeout,
+		StopSignal:  c.StopSignal,
+		Limit:       c.Limit,
+		Deadline:    c.Lease.Deadline(),
+	}
 }
 
 // Result describes how the command ended.

@@ -1,36 +1,89 @@
 package runner
 
 import (
-	"cmp"
 	"errors"
 	"io/fs"
 	"os"
 	"strconv"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// checkCalls returns an error if a sandbox denies a system call that supervises a command, and
-// whose failure could not be handled once the command runs. The arguments make the calls harmless.
-func checkCalls() error {
-	const invalid = -1
-	_, _, _, _, recvErr := unix.Recvmsg(invalid, nil, nil, 0)
-	return cmp.Or(
-		denied("ppoll", errorOf(unix.Poll(nil, 0))),
-		denied("prctl", unix.Prctl(unix.PR_SET_PDEATHSIG, ^uintptr(0), 0, 0, 0)),
-		denied("recvmsg", recvErr),
-		denied("sendmsg", unix.Sendmsg(invalid, nil, nil, nil, 0)),
-		denied("setpgid", unix.Setpgid(0, invalid)),
-		denied("wait4", errorOf(unix.Wait4(os.Getpid(), nil, unix.WNOHANG, nil))),
-	)
+// invalid is an argument that makes each of the probed system calls fail without any effect.
+const invalid = ^uintptr(0)
+
+// call is a system call.
+type call struct {
+	name   string
+	number uintptr
 }
 
-// denied returns the error of a system call, unless the arguments have caused it.
-func denied(call string, err error) error {
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EBADF) || errors.Is(err, unix.ECHILD) {
+// checkCalls returns an error if a sandbox denies a system call that supervises a command.
+func checkCalls() error {
+	calls := []call{
+		{"prctl", unix.SYS_PRCTL},
+		{"pipe2", unix.SYS_PIPE2},
+		{"ppoll", unix.SYS_PPOLL},
+		{"recvmsg", unix.SYS_RECVMSG},
+		{"sendmsg", unix.SYS_SENDMSG},
+		{"setpgid", unix.SYS_SETPGID},
+		{"socketpair", unix.SYS_SOCKETPAIR},
+		{"rt_sigtimedwait", unix.SYS_RT_SIGTIMEDWAIT},
+		{"wait4", unix.SYS_WAIT4},
+	}
+	if err := checkFilter(calls...); err != nil {
+		return err
+	}
+	for _, c := range calls {
+		if errno := c.try(); errno != unix.EINVAL && errno != unix.EBADF && errno != unix.EFAULT {
+			return os.NewSyscallError(c.name, errno)
+		}
+	}
+	return nil
+}
+
+// checkFilter returns an error if a seccomp filter would kill this process for one of the calls, as
+// SystemCallFilter= of systemd does. A process cannot read its filter, so a child tries each call.
+func checkFilter(calls ...call) error {
+	if statusField(os.Getpid(), "Seccomp") == 0 {
 		return nil
 	}
-	return os.NewSyscallError(call, err)
+	for _, c := range calls {
+		var status unix.WaitStatus
+		pid, err := forkBlocked(c.fork)
+		if err == nil {
+			_, err = unix.Wait4(pid, &status, unix.WALL, nil)
+		}
+		if status.Signal() == unix.SIGSYS {
+			err = os.NewSyscallError(c.name, unix.EPERM)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+//go:nosplit
+//go:norace
+func (c call) try() syscall.Errno {
+	_, _, errno := syscall.RawSyscall6(c.number, invalid, invalid, invalid, invalid, invalid, invalid)
+	return errno
+}
+
+// fork makes the call in a child process, which only a wait with WALL reaps.
+//
+//go:nosplit
+//go:norace
+func (c call) fork() (pid uintptr, errno syscall.Errno) {
+	pid, _, errno = syscall.RawSyscall6(unix.SYS_CLONE, 0, 0, 0, 0, 0, 0)
+	if pid == 0 {
+		_, _, _ = syscall.RawSyscall6(unix.SYS_PRCTL, unix.PR_SET_DUMPABLE, 0, 0, 0, 0, 0) // A core dump has secrets.
+		_ = c.try()
+		_ = call{number: unix.SYS_EXIT_GROUP}.try()
+	}
+	return pid, errno
 }
 
 func errorOf[T any](_ T, err error) error { return err }

@@ -5,6 +5,7 @@ package runner
 import (
 	"os"
 	"os/signal"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -35,3 +36,12 @@ func catchJobControl(signals chan os.Signal) {
 // IgnoreTerminalInput makes a read from the terminal fail in the background, instead of stopping
 // this process.
 func IgnoreTerminalInput() { signal.Ignore(unix.SIGTTIN) }
+
+// StopSignals returns the values of [Config].StopSignal by their names.
+func StopSignals() map[string]unix.Signal {
+	all := make(map[string]unix.Signal)
+	for name := range strings.FieldsSeq("HUP INT QUIT TERM USR1 USR2 WINCH") {
+		all[name] = unix.SignalNum("SIG" + name)
+	}
+	return all
+}

@@ -19,3 +19,7 @@ func Die(Death) {}
 
 // IgnoreTerminalInput does nothing on this system.
 func IgnoreTerminalInput() {}
+
+// StopSignals returns the values of [Config].StopSignal by their names. Ctrl-Break takes the place
+// of SIGTERM, and cannot reach the command alone.
+func StopSignals() map[string]syscall.Signal { return map[string]syscall.Signal{"TERM": 0} }

@@ -42,10 +42,10 @@ func (s *supervision) finished() bool { return s.state() >= machine.Detached }
 func (s *supervision) post(e machine.Event) { s.pending = append(s.pending, e) }
 
 // postSignal makes the next step forward a signal that this process has received.
-func (s *supervision) postSignal(sig syscall.Signal) {
+func (s *supervision) postSignal(kind machine.EventKind, sig syscall.Signal) {
 	s.result.noteSignal(sig)
 	s.watcher.noteSignal(sig)
-	s.post(machine.Event{Kind: machine.Signal, Signal: sig})
+	s.post(machine.Event{Kind: kind, Signal: sig})
 }
 
 // decide makes one step of the state machine, and returns its actions.

@@ -173,9 +173,9 @@ func TestGrandchildIsWaitedForUnderAHealthyLease(t *testing.T) {
 
 func TestBackgroundProcessesOutliveANormalExit(t *testing.T) {
 	t.Parallel()
-	s := start(t, subjectOptions{}, "sh", "-c", `sleep 100 >/dev/null 2>&1 & echo $!; exit 6`)
+	s := start(t, subjectOptions{}, "sh", "-c", `sleep 100 >/dev/null 2>&1 & echo $!; exit 0`)
 	pid := s.number()
-	s.want(6, false)
+	s.want(0, false)
 	if !runs(pid) {
 		t.Error("the background process was ended")
 	}

@@ -14,6 +14,9 @@ import (
 // Helper returns false, because Run starts no helper processes on this system.
 func Helper([]string, io.Writer) (status int, is bool) { return 0, false }
 
+// CheckSandbox returns nil on this system.
+func CheckSandbox() error { return nil }
+
 // Reserve does nothing on this system.
 func Reserve(_, _ int) error { return nil }
 
@@ -70,7 +73,7 @@ func (s *supervisor) loop() {
 			s.observed = append(s.observed, exitEvent(machine.BySignal, status))
 		case sig := <-s.cfg.Signals:
 			number, _ := sig.(syscall.Signal)
-			s.postSignal(number)
+			s.postSignal(machine.Signal, number)
 		}
 	}
 }
@@ -106,7 +109,7 @@ func (s *supervisor) stepGuard(events []machine.Event) {
 			s.job.resume()
 		case machine.Forward:
 			s.job.interrupt()
-		case machine.TerminateGroup, machine.TerminateRest:
+		case machine.Terminate, machine.TerminateRest:
 			if !s.terminated { // Ctrl-Break reaches the same processes each time.
 				s.terminated = true
 				s.job.interrupt()

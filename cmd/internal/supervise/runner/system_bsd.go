@@ -30,6 +30,8 @@ func helperProgram() (path, name string, err error) {
 // setProcessName does nothing, because helperProgram has named the process.
 func setProcessName(string) {}
 
+func hideArguments(...string) {}
+
 // continueWhenOrphaned does nothing, because the kernel continues an orphaned group by itself.
 func continueWhenOrphaned() {}
 
@@ -41,7 +43,8 @@ func lockSupervisorMemory() {}
 
 func lockGuardMemory() {}
 
-func checkSandbox() error { return nil }
+// CheckSandbox returns nil on this system.
+func CheckSandbox() error { return nil }
 
 func checkRoomForHelper() error { return nil }
 
@@ -102,7 +105,9 @@ func (*deadman) set(time.Duration) {}
 
 func (*deadman) disarm() {}
 
-func (*deadman) groupSignals() []unix.Signal { return nil }
+func (*deadman) takeSignals() []unix.Signal { return nil }
+
+func (*deadman) forget(unix.Signal) {}
 
 func isDeadman(int) bool { return false }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -23,12 +24,23 @@ func helperProgram() (path, name string, err error) { return selfPath, os.Args[0
 // setProcessName sets the name by which killall finds this process.
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
 
+// hideArguments erases elements of os.Args, so that "pkill -f" does not match them.
+func hideArguments(args ...string) {
+	for _, arg := range args {
+		clear(bytesOf(arg))
+	}
+}
+
+// bytesOf returns the memory of an element of os.Args, which is also what /proc shows.
+func bytesOf(arg string) []byte { return unsafe.Slice(unsafe.StringData(arg), len(arg)) }
+
 // continueWhenOrphaned makes the kernel continue this process when its parent dies, in case it is
-// stopped then. checkSandbox has checked that the call is permitted.
+// stopped then. CheckSandbox has checked that the call is permitted.
 func continueWhenOrphaned() { _ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGCONT), 0, 0, 0) }
 
-// checkSandbox returns an error if this process lacks the means to supervise a command.
-func checkSandbox() error { return cmp.Or(checkCalls(), checkProc()) }
+// CheckSandbox returns an error if this process lacks the means to supervise a command. Call it
+// before [Prepare].
+func CheckSandbox() error { return cmp.Or(checkCalls(), checkProc()) }
 
 // checkRoomForHelper returns an error unless a helper process can start the threads that it needs
 // before it calls [Reserve].
@@ -86,6 +98,9 @@ func (Processes) IsDescendant(pid int) bool { return hasAncestor(pid, os.Getpid(
 // has exited. It uses one file descriptor. It fails at once before Linux 5.3, and in a sandbox that
 // forbids pidfd_open.
 func (Processes) AwaitExit(ctx context.Context, pid int) error {
+	if err := checkFilter(call{"pidfd_open", unix.SYS_PIDFD_OPEN}); err != nil {
+		return err
+	}
 	fd, err := unix.PidfdOpen(pid, 0)
 	if errors.Is(err, unix.ESRCH) {
 		return nil

@@ -73,6 +73,15 @@ func TestInterruptKeyReachesTheCommandOnce(t *testing.T) {
 	s.want(7, false)
 }
 
+// The script outlasts SIGHUP, so only a signal to its group reaches its child.
+func TestHangupOfTheTerminalReachesTheGroup(t *testing.T) {
+	t.Parallel()
+	s, person := startAtTerminal(t, subjectOptions{}, "sh", "-c", `trap : HUP; sh -c 'echo up; exec sleep 99'; echo $?`)
+	s.wantLine("up")
+	_ = person.Close()
+	s.wantLine("129")
+}
+
 // Ctrl-Z returns the terminal to the shell. fg continues the command if the lease was renewed, and
 // kills it otherwise.
 func TestStopKeyAndForeground(t *testing.T) {

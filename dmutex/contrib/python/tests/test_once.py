@@ -32,9 +32,17 @@ def test_once_counts_failures(name):
     assert raised.value.code == "no_attempts_left"
 
 
+def test_once_does_not_retry_an_overdue_command(name, program):
+    assert subprocess.call([program, "lock", name, "--once", "ever", "--max-hold", "2s", "--", "sleep", "60"]) == 124
+    with pytest.raises(dmutex.LockError, match="--max-hold"):
+        dmutex.once(name, "ever", pytest.fail, retry_delay=0)
+    assert dmutex.once(name, "ever", id, attempts=2, retry_delay=0)
+
+
 @pytest.mark.parametrize("period, stored", [
     ("daily", "daily Europe/Berlin"), ("0 3 * * 1-5", "0 3 * * 1-5 Europe/Berlin"), ("0 3 * * * UTC", "0 3 * * * UTC"),
-], ids=["daily", "cron", "zone"])
+    ("@daily", "@daily Europe/Berlin"), ("CRON_TZ=UTC 0 3 * * *", "CRON_TZ=UTC 0 3 * * *"),
+], ids=["daily", "cron", "zone", "macro", "prefix"])
 def test_once_names_the_time_zone(name, python, program, monkeypatch, period, stored):
     monkeypatch.setenv("TZ", "Europe/Berlin")
     assert python(f"dmutex.once(name, {period!r}, id)").wait() == 0

@@ -13,8 +13,8 @@
 //	Waiting                     any event that would terminate a running command   Killing
 //	Running                     the job is suspended                               Suspended
 //	Suspended                   the job is resumed                                 Running
-//	Running, Suspended          the command exits by itself                        Exited
-//	Running, Suspended          it exits by a signal, or after a stop request      Terminating
+//	Running, Suspended          the command exits with 0                           Exited
+//	Running, Suspended          it fails, or exits after a stop request            Terminating
 //	Running, Exited             the termination time, or Terms.Limit               Terminating
 //	Running, Suspended, Exited  Stop, SIGABRT to the supervisor, or its death      Terminating
 //	Exited                      a stop request                                     Terminating

@@ -14,6 +14,7 @@ type EventKind uint8
 const (
 	Start   EventKind = iota + 1 // The agent has registered the command.
 	Signal                       // The supervisor's process has received Event.Signal.
+	Hangup                       // It has received SIGHUP, because its terminal is gone.
 	Stop                         // The command should stop, although the lease is healthy.
 	Kill                         // All processes must end now, because of Event.Status.Cause.
 	Suspend                      // The command has stopped, and the supervisor stops too.
@@ -52,15 +53,15 @@ type ActionKind uint8
 
 // These are the actions. The supervisor uses only the last four.
 const (
-	Arm            ActionKind = iota + 1 // Set the dead man's switch to Action.At.
-	Execute                              // Let the waiting process execute the command.
-	Continue                             // Send SIGCONT to the command's group.
-	Forward                              // Send Action.Event.Signal to the command's group.
-	TerminateGroup                       // Send SIGTERM to the command's group.
-	TerminateRest                        // Send SIGTERM to each process that has had none recently.
-	KillAll                              // Send SIGKILL to all processes of the command.
-	Send                                 // Pass Action.Event to the other state machine.
-	WakePeer                             // Continue the peer's process if it is stopped.
+	Arm           ActionKind = iota + 1 // Set the dead man's switch to Action.At.
+	Execute                             // Let the waiting process execute the command.
+	Continue                            // Send SIGCONT to the command's group.
+	Forward                             // Send Action.Event.Signal to the command or its group.
+	Terminate                           // Like Forward, but at once, and not if the signal has arrived recently.
+	TerminateRest                       // Send SIGTERM to each other process that has had none recently.
+	KillAll                             // Send SIGKILL to all processes of the command.
+	Send                                // Pass Action.Event to the other state machine.
+	WakePeer                            // Continue the peer's process if it is stopped.
 	// Finish is the last action. The guard disarms the dead man's switch and exits. The supervisor
 	// releases the lock.
 	Finish
@@ -71,6 +72,7 @@ type Action struct {
 	Kind  ActionKind
 	Event Event
 	At    time.Duration
+	Alone bool // The signal goes to the command, and not to its group.
 }
 
 // AsksToStop reports whether a signal is a request to stop the command.

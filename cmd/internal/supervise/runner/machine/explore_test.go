@@ -17,6 +17,8 @@ var depth = flag.Int("depth", 2, "the number of disturbances in each order of ev
 type explorer struct {
 	catalog
 
+	stopSignal syscall.Signal
+
 	ordinary, disturbances []move
 
 	seed    maphash.Seed
@@ -92,6 +94,7 @@ func (w *world) normalize() {
 	if w.spec.delayed {
 		w.spec.terminateAt = Never
 		w.spec.killAt = Never
+		w.spec.spared = false
 	}
 	if w.holder.life == absent {
 		w.holder = host{}
@@ -108,24 +111,28 @@ func TestAllOrdersOfEvents(t *testing.T) {
 	for p, name := range []string{linux: "Linux", macOS: "macOS", windows: "Windows"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			explore(t, platform(p), syscall.SIGTERM, *depth)
+			explore(t, platform(p), syscall.SIGTERM, 0, *depth)
+			if platform(p) != windows {
+				explore(t, platform(p), syscall.SIGTERM, syscall.SIGINT, *depth)
+			}
 			for _, request := range []syscall.Signal{syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT} {
-				explore(t, platform(p), request, 1)
+				explore(t, platform(p), request, 0, 1)
 			}
 		})
 	}
 }
 
-func explore(t *testing.T, p platform, request syscall.Signal, depth int) {
+func explore(t *testing.T, p platform, request, stopSignal syscall.Signal, depth int) {
 	x := newExplorer(request)
+	x.stopSignal = stopSignal
 	for budget := range depth + 1 { // This finds a short trace first.
 		for _, limit := range []time.Duration{0, limit} {
-			worlds := []world{newWorld(p, true, limit, budget), newWorld(p, false, limit, max(0, budget-1))}
+			worlds := []world{x.newWorld(p, true, limit, budget), x.newWorld(p, false, limit, max(0, budget-1))}
 			for i := range worlds {
 				if x.visit(&worlds[i]); x.failure != "" {
-					t.Fatalf("with the signal %d, a limit of %v, and descendants %v: %s\n"+
+					t.Fatalf("with the signal %d, the stop signal %d, a limit of %v, and descendants %v: %s\n"+
 						"replay: go test ./cmd/internal/supervise/runner/machine -run %s -depth %d",
-						request, limit, worlds[i].forks, x.failure, t.Name(), budget)
+						request, stopSignal, limit, worlds[i].forks, x.failure, t.Name(), budget)
 				}
 			}
 		}

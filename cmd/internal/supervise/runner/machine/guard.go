@@ -20,6 +20,7 @@ type Guard struct {
 	terms       Terms
 	status      Status
 	interrupted bool          // A signal has asked the command to stop.
+	spared      bool          // Only the command itself has been terminated so far.
 	terminateAt time.Duration // When the next SIGTERM is due.
 	killAt      time.Duration // When the timeout of the termination ends.
 	switchAt    time.Duration // When the dead man's switch fires.
@@ -76,7 +77,7 @@ func (g *Guard) handle(now time.Duration, e Event) {
 		g.status.move(Suspended, Running)
 	case Detach:
 		g.status.move(Exited, Detached)
-	case Signal, Broadcast:
+	case Signal, Hangup, Broadcast:
 		g.onSignal(now, e)
 	case Stop:
 		// At a shutdown, the command is about to receive SIGTERM together with the agent.
@@ -114,15 +115,15 @@ func (g *Guard) onSignal(now time.Duration, e Event) {
 	}
 }
 
-// onExit handles the exit of the command itself. Only a command that nothing has asked to stop can
-// have meant its descendants to continue.
+// onExit handles the exit of the command itself. Only a command that succeeds without a request to
+// stop can have meant its descendants to continue.
 func (g *Guard) onExit(now time.Duration, exit Status) {
 	g.status.Ending = exit.Ending
 	g.status.Code = exit.Code
 	g.status.State = max(g.status.State, Exited)
 	if g.status.State == Terminating {
 		g.terminateAt = min(g.terminateAt, now+Spread)
-	} else if g.interrupted || exit.Ending == BySignal {
+	} else if g.interrupted || exit.Ending == BySignal || exit.Code != 0 {
 		g.terminate(Leftovers, now+Spread, g.terms.StopTimeout)
 	}
 }
@@ -150,7 +151,7 @@ func (g *Guard) expire(now time.Duration) {
 	default:
 		g.terminate(LeaseEnded, now, g.terms.Grace)
 	}
-	if g.status.State == Terminating && now >= min(g.killAt, g.terms.killTime()) {
+	if g.status.State == Terminating && now >= g.killTime() {
 		g.status.State = Killing
 	}
 }
@@ -158,6 +159,17 @@ func (g *Guard) expire(now time.Duration) {
 // terminationTime returns when the limit or the deadline terminates a running command.
 func (g *Guard) terminationTime() time.Duration {
 	return min(g.terms.Limit, g.terms.TerminationTime())
+}
+
+// killTime returns when a termination ends with SIGKILL.
+func (g *Guard) killTime() time.Duration { return min(g.killAt, g.terms.killTime()) }
+
+// restTime returns the latest time for SIGTERM to the processes that Terms.StopSignal has spared.
+func (g *Guard) restTime() time.Duration {
+	if !g.spared {
+		return Never
+	}
+	return g.killTime() - g.terms.Grace
 }
 
 // arm moves the dead man's switch to the time at which the guard itself would kill.
@@ -193,18 +205,33 @@ func (g *Guard) signal(now time.Duration, events []Event) (actions []Action) {
 		actions = append(actions, Action{Kind: Continue})
 	}
 	for _, e := range events {
-		if e.Kind == Signal {
-			actions = append(actions, Action{Kind: Forward, Event: e})
+		if e.Kind == Signal || e.Kind == Hangup {
+			actions = append(actions, g.address(Forward, e))
 		}
 	}
-	if now < g.terminateAt {
-		return actions
+	if now >= g.terminateAt && g.status.Ending == NotEnded {
+		g.terminateAt = Never
+		g.spared = g.terms.StopSignal != 0
+		actions = append(actions, g.address(Terminate, Event{Signal: syscall.SIGTERM}))
 	}
-	g.terminateAt = Never
-	if g.status.Ending == NotEnded {
-		return append(actions, Action{Kind: TerminateGroup})
+	if now >= min(g.terminateAt, g.restTime()) {
+		g.terminateAt = Never
+		g.spared = false
+		actions = append(actions, Action{Kind: TerminateRest})
 	}
-	return append(actions, Action{Kind: TerminateRest})
+	return actions
+}
+
+// address decides who receives a signal. A server must be able to reload and to stop its workers in
+// its own way. By default, SIGTERM still goes to the group, because a shell defers its traps until
+// its child has exited.
+func (g *Guard) address(kind ActionKind, e Event) Action {
+	alone := e.Kind == Signal && isForCommand(e.Signal)
+	if e.Signal == syscall.SIGTERM && g.terms.StopSignal != 0 && g.status.Ending == NotEnded {
+		e.Signal = g.terms.StopSignal
+		alone = true
+	}
+	return Action{Kind: kind, Event: e, Alone: alone}
 }
 
 // next returns the time at which Step must be called again.
@@ -213,7 +240,7 @@ func (g *Guard) next(now time.Duration) time.Duration {
 	case Suspended:
 		return now + suspendedInterval
 	case Terminating:
-		return min(g.terminateAt, g.killAt, g.terms.killTime())
+		return min(g.terminateAt, g.restTime(), g.killTime())
 	case Killing:
 		return now + killInterval
 	default:

@@ -16,6 +16,7 @@ type spec struct {
 	mustEnd     bool  // No process may remain at the release.
 	hit         bool  // The guard or the kernel has terminated or killed the command itself.
 	terminating bool
+	spared      bool // The stop signal has reached only the command, and the others have had no SIGTERM.
 	// A process was paused, or events have raced with each other, so the next two times are unknown.
 	delayed     bool
 	terminateAt time.Duration // When SIGTERM is due.
@@ -92,10 +93,18 @@ func (s *spec) onExit(w *world, ending Ending) {
 	switch {
 	case s.terminating:
 		s.terminateAt = min(s.terminateAt, w.now+Spread)
-	case s.interrupted || ending == BySignal:
+	case s.interrupted || ending == BySignal || w.code != 0:
 		s.expect(Leftovers, w.now+Spread, w.now+Spread+stopTimeout)
 	}
 	s.exitedAt = w.now
+}
+
+// restAt returns the latest time for SIGTERM to the processes that the stop signal has spared.
+func (s *spec) restAt(w *world) time.Duration {
+	if !s.spared {
+		return Never
+	}
+	return min(s.killAt, w.deadline-grace) - grace
 }
 
 // checkKill checks that SIGKILL does not come early.
@@ -115,15 +124,21 @@ func (x *explorer) checkGuardAction(w *world, a Action) {
 		x.require(w.now < min(w.deadline-2*grace, s.limit), "the command starts too late")
 	case Continue:
 		x.require(w.now < w.deadline-grace, "the command is continued after its lease")
-	case TerminateGroup, TerminateRest:
+	case Terminate:
 		x.require(s.delayed || w.now >= s.terminateAt, "SIGTERM comes early, or twice")
-		x.require(a.Kind == TerminateGroup || w.processes[leader] == absent, "SIGTERM misses the group")
-		x.require(a.Kind == TerminateRest || w.processes[leader] != absent || w.observed != "", "SIGTERM misses the outsiders")
+		x.require(w.processes[leader] != absent || w.observed != "", "SIGTERM misses the outsiders")
+		x.require(a.Alone == (x.stopSignal != 0) && a.Event.Signal == cmp.Or(x.stopSignal, syscall.SIGTERM), "the stop signal is wrong")
 		s.hit = s.hit || w.processes[leader] != absent
+		s.spared = a.Alone
 		s.terminateAt = Never
-		if a.Kind == TerminateGroup && w.processes[leader] == absent {
+		if w.processes[leader] == absent {
 			s.terminateAt = w.now + Spread
 		}
+	case TerminateRest:
+		x.require(s.delayed || w.now >= min(s.terminateAt, s.restAt(w)), "SIGTERM to the workers comes early, or twice")
+		x.require(x.stopSignal != 0 || w.processes[leader] == absent, "SIGTERM misses the group")
+		s.spared = false
+		s.terminateAt = Never
 	case Send:
 		x.require(a.Event.Status != s.reported && a.Event.Status.State >= Exited, "the guard sends a needless report")
 		s.reported = a.Event.Status
@@ -145,17 +160,20 @@ func (x *explorer) checkGuardStep(w *world, before State, events []Event, action
 	x.require(takes(WakePeer) == (before == Suspended && hasWork), "the supervisor of a suspended job is woken at the wrong time")
 	x.require(!takes(Continue) || contains(events, Resume), "the command is continued without an order")
 	x.require(!contains(events, Awake) || w.now < w.guard.terms.killTime() || state != Suspended, "a suspended command runs too long")
-	var want, got []syscall.Signal
+	var want []Action
 	for _, e := range events {
-		if e.Kind == Signal && state < Killing {
-			want = append(want, e.Signal)
+		hasCommand := w.guard.status.Ending == NotEnded
+		switch {
+		case state >= Killing:
+		case e.Kind == Signal && e.Signal == syscall.SIGTERM && x.stopSignal != 0 && hasCommand:
+			want = append(want, Action{Kind: Forward, Event: Event{Kind: Signal, Signal: x.stopSignal}, Alone: true})
+		case e.Kind == Signal:
+			want = append(want, Action{Kind: Forward, Event: e, Alone: e.Signal == syscall.SIGHUP})
+		case e.Kind == Hangup:
+			want = append(want, Action{Kind: Forward, Event: e})
 		}
 	}
-	for _, a := range actions {
-		if a.Kind == Forward {
-			got = append(got, a.Event.Signal)
-		}
-	}
+	got := slices.DeleteFunc(slices.Clone(actions), func(a Action) bool { return a.Kind != Forward })
 	x.require(slices.Equal(got, want), "the wrong signals are forwarded")
 }
 
@@ -186,7 +204,7 @@ func (x *explorer) checkRelease(w *world) {
 	x.require(w.processes[leader] == absent && !w.nested, "the lock is released beside a command")
 	x.require(own || s.causes&(1<<result.Cause) != 0, "the result names a cause that has not occurred")
 	x.require(!own || !s.hit, "a terminated command counts as having ended by itself")
-	x.require(!own || result.Code == exitCode, "the exit status is lost")
+	x.require(!own || result.Code == w.code, "the exit status is lost")
 	x.require(result.Cause != Requested || !w.lost, "a stop hides the loss of the lease")
 	x.require(result.Started || !w.executed, "a command that has run counts as not started")
 	knows := s.causes&(1<<PeerDied) == 0
@@ -220,7 +238,7 @@ func (x *explorer) checkAtRest(w *world) {
 	bothDead := w.holder.life == absent && w.parent.life == absent
 	killAt := min(s.killAt, w.deadline-grace)
 	x.require(bothDead || w.now < killAt, "SIGKILL is late")
-	x.require(bothDead || w.now < s.terminateAt || w.now >= killAt, "SIGTERM is late")
+	x.require(bothDead || w.now < min(s.terminateAt, s.restAt(w)) || w.now >= killAt, "SIGTERM is late")
 	x.require(bothDead || w.executed || !w.registered && !s.terminating, "the command neither starts nor ends")
 	x.require(s.terminating || s.reaches(w) || w.nested, "the daemons of a command delay the release")
 }

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"math"
+	"syscall"
 	"time"
 )
 
@@ -16,13 +17,16 @@ const (
 	killInterval = 10 * time.Millisecond
 )
 
-// Terms are the times that apply to one command. Points in time are readings of the lease's clock.
+// Terms say how one command is supervised. Points in time are readings of the lease's clock.
 type Terms struct {
 	// Grace is the time between SIGTERM and SIGKILL if the lease is about to be lost. It is also
 	// the shortest time between SIGKILL and the deadline.
 	Grace time.Duration
 	// StopTimeout is the time between SIGTERM and SIGKILL while the lease is healthy.
 	StopTimeout time.Duration
+	// StopSignal takes the place of SIGTERM, and goes to the command alone. Its other processes
+	// receive SIGTERM when it exits, or one grace period before SIGKILL. Zero means no such signal.
+	StopSignal syscall.Signal
 	// Limit is when the command is terminated even if the lease is healthy. Zero means no limit.
 	Limit time.Duration
 	// Deadline is the time until which the lock is certainly held.
@@ -44,7 +48,7 @@ const (
 	Waiting     State = iota // The command's process exists, but has not executed the command.
 	Running                  // The command runs.
 	Suspended                // The command and the supervisor are stopped, as by Ctrl-Z.
-	Exited                   // The command has exited by itself. Its descendants may remain.
+	Exited                   // The command has succeeded. Its descendants may remain.
 	Terminating              // The processes receive SIGTERM, and have a limited time to exit.
 	Killing                  // The processes receive SIGKILL until none is left.
 	Detached                 // The descendants of an exited command continue without the lock.

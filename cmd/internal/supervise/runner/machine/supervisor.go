@@ -11,7 +11,7 @@ import (
 type Supervisor struct {
 	terms    Terms
 	status   Status
-	detachAt time.Duration // When Detach is due, after the command has exited by itself.
+	detachAt time.Duration // When Detach is due, after the command has succeeded.
 }
 
 // NewSupervisor returns the supervisor of a command whose guard has received the same terms.
@@ -64,7 +64,7 @@ func (s *Supervisor) Step(now, deadline time.Duration, events ...Event) (actions
 // handle changes the state, and reports whether the event must be passed to the guard.
 func (s *Supervisor) handle(now time.Duration, e Event) (isOrder bool) {
 	switch e.Kind {
-	case Signal, Suspend, Resume:
+	case Signal, Hangup, Suspend, Resume:
 		return true
 	case Start:
 		s.status.move(Waiting, Running)

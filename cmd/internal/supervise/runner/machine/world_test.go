@@ -102,12 +102,13 @@ type world struct {
 	guardGone  bool // The supervisor has been told that the guard has exited.
 	released   bool
 
-	budget int // The number of disturbances that may still happen.
+	code   uint32 // The status with which the command exits.
+	budget int    // The number of disturbances that may still happen.
 	spec   spec
 }
 
-func newWorld(p platform, forks bool, limit time.Duration, budget int) world {
-	terms := Terms{Grace: grace, StopTimeout: stopTimeout, Limit: limit, Deadline: leaseTime}
+func (x *explorer) newWorld(p platform, forks bool, limit time.Duration, budget int) world {
+	terms := Terms{Grace: grace, StopTimeout: stopTimeout, StopSignal: x.stopSignal, Limit: limit, Deadline: leaseTime}
 	w := world{
 		platform: p, deadline: leaseTime, supervisor: NewSupervisor(terms), forks: forks, budget: budget,
 		holder: host{life: alive}, parent: host{life: alive}, processes: [3]life{leader: alive},
@@ -201,7 +202,7 @@ func (x *explorer) carryOut(w *world, a Action) {
 		w.switchAt = a.At
 	case Execute:
 		w.execute()
-	case Continue, TerminateGroup, TerminateRest:
+	case Continue, Terminate, TerminateRest:
 		w.setLife(stopped, alive)
 	case KillAll:
 		x.killAll(w)
@@ -258,7 +259,7 @@ func (x *explorer) end(w *world, ending Ending, processes ...int) {
 	}
 	for _, p := range processes {
 		if p == leader && w.processes[p] != absent {
-			x.push(&w.observed, Event{Kind: Exit, Status: Status{Ending: ending, Code: exitCode}})
+			x.push(&w.observed, Event{Kind: Exit, Status: Status{Ending: ending, Code: w.code}})
 			w.spec.onExit(w, ending)
 		}
 		w.processes[p] = absent
@@ -298,7 +299,7 @@ func (x *explorer) fireSwitch(w *world) {
 func (x *explorer) passTime(w *world) {
 	x.checkAtRest(w)
 	next := w.deadline + suspendedSwitch + 2*tick
-	times := []time.Duration{w.switchAt, w.deadline - 2*grace, w.deadline - grace, w.deadline, w.spec.terminateAt, w.spec.killAt}
+	times := []time.Duration{w.switchAt, w.deadline - 2*grace, w.deadline - grace, w.deadline, w.spec.terminateAt, w.spec.restAt(w), w.spec.killAt}
 	for _, h := range []host{w.holder, w.parent} {
 		if h.life == alive {
 			times = append(times, h.timer)
@@ -423,6 +424,14 @@ func (x *explorer) commandMoves(request syscall.Signal) []move {
 			"a signal kills the command", func(w *world) bool { return w.processes[leader] != absent },
 			func(w *world) { x.end(w, BySignal, leader) },
 		},
+		{"the command fails", func(w *world) bool { return w.runs(leader) }, func(w *world) {
+			w.code = exitCode
+			x.end(w, ByItself, leader)
+		}},
+		{"the terminal hangs up", func(w *world) bool { return w.holder.life != absent && request == syscall.SIGHUP }, func(w *world) {
+			x.push(&w.holder.inbox, Event{Kind: Hangup, Signal: request})
+			w.spec.onSignal(w, request)
+		}},
 		{"the descendants exit", forked, func(w *world) { x.end(w, ByItself, worker, outsider) }},
 		{"the outsider forks", func(w *world) bool { return w.runs(outsider) }, func(w *world) { w.evades = true }},
 		{"a nested command starts", func(w *world) bool { return forked(w) && w.runs(leader) }, func(w *world) { w.nested = true }},

@@ -1,0 +1,144 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+)
+
+// reporters is a server with one worker. Both print their signals. The server exits when its input
+// is closed, and the worker at SIGTERM.
+const reporters = `
+	report() { for s in HUP INT TERM USR1 USR2; do trap "echo $1 $s; [ $1$s = workerTERM ] && exit" $s; done; }
+	report server
+	(report worker; echo $PPID; while :; do sleep 0.05; done) 2>/dev/null &
+	(trap '' HUP INT TERM USR1 USR2; cat) <&0 &
+	until wait $!; do :; done
+	echo server exits; exit 1`
+
+// rest closes the input of a process, and returns the rest of its output.
+func (p *process) rest() []string {
+	_ = p.stdin.Close()
+	p.status()
+	text, _ := io.ReadAll(p.stdout)
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
+}
+
+func TestWhoReceivesASignal(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	for i, test := range []struct {
+		flags  string
+		signal syscall.Signal
+		want   string
+	}{
+		{"", syscall.SIGHUP, "HUP"},
+		{"--shared", syscall.SIGUSR1, "USR1"},
+		{"--limit 2", syscall.SIGUSR2, "USR2"},
+		{"--stop-signal TERM", syscall.SIGTERM, "TERM"},
+		{"--stop-signal sigint", syscall.SIGTERM, "INT"},
+		{"--stop-signal USR1 --max-hold 3s", 0, "USR1"},
+		{"-- " + os.Args[0] + " lock inner --stop-signal INT", syscall.SIGTERM, "INT"},
+	} {
+		t.Run(fmt.Sprint(i, test.want), func(t *testing.T) {
+			t.Parallel()
+			p := launch(t, api, append(strings.Fields(fmt.Sprint("lock a", i, " ", test.flags)), "--", "bash", "-c", reporters)...)
+			p.number()
+			p.signal(test.signal)
+			p.wantLine("server " + test.want)
+			stall.Sleep(500 * time.Millisecond)
+			if got := p.rest(); !slices.Equal(got, []string{"server exits", "worker TERM"}) {
+				t.Errorf("got %q, want only SIGTERM for the worker, after the server's exit", got)
+			}
+		})
+	}
+}
+
+func TestUnknownStopSignal(t *testing.T) {
+	for _, name := range []string{"", "STOP", "TREM", "15"} {
+		if status, _, text := run(t, "lock", "a", "--stop-signal", name, "--", "true"); status != exitUsage || !strings.Contains(text, "INT, QUIT, TERM") {
+			t.Errorf("%q: got status %d and %q, want the accepted names", name, status, text)
+		}
+	}
+}
+
+func TestEachWayToSignalReachesTheCommandOnce(t *testing.T) {
+	if _, err := exec.LookPath("pkill"); err != nil || os.Getenv("USES_MACOS_FILES") != "" {
+		t.Skip("this test needs pkill, and the dead man's switch of Linux")
+	}
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	for way, line := range map[string]string{
+		"lock and guard": "kill $0 $1",
+		"all":            "pkill -s $0",
+		"by name":        "pkill -s $0 'dmutex|cli.test'",
+		"by program":     "pkill -s $0 -f cli.test",
+		"by argument":    "pkill -s $0 -f backup",
+	} {
+		for form, script := range map[string]string{"script": `eval "$1"`, "exec": `exec bash -c "$1"`} {
+			t.Run(way+" "+form, func(t *testing.T) {
+				t.Parallel()
+				stall.Try(t, func(t testing.TB) {
+					p := launchAs(t, &syscall.SysProcAttr{Setsid: true}, api, "lock", way+form, "--", "bash", "-c", script, "backup", reporters)
+					guard := p.line()
+					for range 2 {
+						if err := exec.Command("sh", "-c", line, strconv.Itoa(p.cmd.Process.Pid), guard).Run(); err != nil {
+							t.Fatal(err)
+						}
+						stall.Sleep(700 * time.Millisecond)
+					}
+					if got := fmt.Sprint(p.rest()); strings.Count(got, "server TERM") != 2 {
+						stall.Timing(t).Errorf("got %s, want each of the two signals once", got)
+					}
+				})
+			})
+		}
+	}
+}
+
+// A shell defers its traps until its child has exited, so the child needs the signal too.
+func TestScriptsCleanUpAtOnce(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	for i, trap := range []string{"", `trap "echo cleaned" EXIT;`, `trap "echo cleaned; exit" TERM;`} {
+		for _, way := range []string{"handoff", "signal", "nested"} {
+			name := fmt.Sprint(way, i)
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				args := []string{"lock", name, "--stop-timeout", "1h", "--"}
+				if way == "nested" {
+					args = append(args, os.Args[0], "lock", name+"inner", "--stop-timeout", "1h", "--")
+				}
+				p := launch(t, api, append(args, "bash", "-c", trap+`sh -c 'echo $$; exec sleep 99'; true`)...)
+				child := p.number()
+				if way == "signal" {
+					p.signal(syscall.SIGTERM)
+				} else {
+					launch(t, api, "unlock", name)
+				}
+				if got := p.rest(); runs(child) || (got[0] == "cleaned") != (trap != "") {
+					t.Errorf("got %q, and the child runs: %t", got, runs(child))
+				}
+			})
+		}
+	}
+}
+
+func TestFailedCommandLeavesNoWorker(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	p := launch(t, api, "lock", "a", "--", "sh", "-c", `sh -c 'sleep 99 & echo $!; kill -9 $$'; exit $?`)
+	worker := p.number()
+	if p.want(137); runs(worker) {
+		t.Error("the worker outlives the lock")
+	}
+}
