@@ -223,7 +223,7 @@ func staleGrant(r *trial) {
 func tooSlow(r *trial, command string, roundTrip time.Duration) {
 	r.inject("", r.slowLink(roundTrip))
 	r.send(command)
-	if got := r.answer(); !strings.Contains(got, "responds too slowly") {
+	if got := r.answer(); !strings.HasPrefix(got, "error:") || !strings.Contains(got, "slow") {
 		stall.Timing(r.t).Fatalf("%s: the client answers %q", command, got)
 	}
 	poll.Until(r.t, patience, "the client releases the lock", func() bool { return len(r.seen("release")) > 0 })

@@ -16,5 +16,6 @@
 //	job [failed]   runs a job once ever, without holding the lock before; its own failure is ok
 //	busy COMMAND   performs the command while a thread blocks all others, for 0.4 s at a time
 //
-// It answers each command with one line: ok, busy, canceled, lost, or "error: MESSAGE".
+// It answers each command with one line: ok, busy, canceled, lost, or "error: MESSAGE". The message
+// about a slow link contains "slow".
 package conformance
