@@ -218,7 +218,7 @@ func childOf(t testing.TB, pid int) int {
 	}
 	children = slices.DeleteFunc(children, func(child string) bool {
 		name, _ := os.ReadFile("/proc/" + child + "/comm") // A child that has exited still counts.
-		return string(name) == "dmutex-deadman\n"
+		return string(name) == "lock-deadman\n"
 	})
 	if len(children) != 1 {
 		t.Fatalf("process %d has the children %v, want one", pid, children)
