@@ -29,7 +29,8 @@ func cronLine(t testing.TB, dmutex, backup string) string {
 	if !strings.Contains(line, "/usr/local/bin/backup") {
 		t.Fatalf("the README shows no line for cron: %q (error: %v)", line, err)
 	}
-	line = strings.Replace(line, "--once daily", "--once ever", 1) // The test may run at midnight.
+	daily := fmt.Sprintf("'0 %d * * *'", (time.Now().Hour()+12)%24) // The test may run at midnight.
+	line = strings.Replace(line, "daily", daily, 1)
 	return dmutex + " " + strings.ReplaceAll(line, "/usr/local/bin/backup", backup)
 }
 

@@ -64,13 +64,15 @@ func TestNoForbiddenCallKills(t *testing.T) {
 			}
 		},
 		"agent": func(t *testing.T, r restriction, call string) {
-			own := freeport.Addrs(t, 1)[0]
-			p := r.launch(t, "", "agent", "--dev", "--api", own)
+			addrs := freeport.Addrs(t, 2)
+			own := addrs[0]
+			p := r.launch(t, "", "agent", "--api", own, "--name", "a", "--peers", "a="+addrs[1], "--state", t.TempDir(), "--ttl", "3s")
 			if !p.startsAsAgent() {
 				p.want(exitFailure)
 				p.wantOneLine(call, "")
 				return
 			}
+			launch(t, own, "init").want(0)
 			launch(t, own, "lock", call, "--", "sh", "-c", "kill -9 $(cut -d' ' -f4 /proc/$PPID/stat); sleep 1").status()
 			launch(t, own, job(call)...).want(0)
 			p.signal(syscall.SIGTERM)

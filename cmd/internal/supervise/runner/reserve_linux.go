@@ -29,7 +29,8 @@ func Reserve(blocking, files int) error {
 		call{"prctl", unix.SYS_PRCTL}, // Each probe needs it.
 		call{"kill", unix.SYS_KILL},
 		call{"flock", unix.SYS_FLOCK},
-		call{"statx", unix.SYS_STATX},
+		call{"ppoll", unix.SYS_PPOLL},
+		call{"statfs", unix.SYS_STATFS},
 	)
 	if err != nil {
 		return err

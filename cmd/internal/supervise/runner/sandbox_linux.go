@@ -43,6 +43,16 @@ func checkCalls() error {
 	return nil
 }
 
+// CheckStateCalls returns an error if a sandbox would kill this process for inspecting a state
+// directory.
+func CheckStateCalls() error {
+	return checkFilter(
+		call{"faccessat", unix.SYS_FACCESSAT},
+		call{"fstatfs", unix.SYS_FSTATFS},
+		call{"statx", unix.SYS_STATX},
+	)
+}
+
 // checkFilter returns an error if a seccomp filter would kill this process for one of the calls, as
 // SystemCallFilter= of systemd does. A process cannot read its filter, so a child tries each call.
 func checkFilter(calls ...call) error {

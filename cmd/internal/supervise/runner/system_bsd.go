@@ -43,6 +43,9 @@ func lockSupervisorMemory() {}
 
 func lockGuardMemory() {}
 
+// CheckStateCalls returns nil on this system.
+func CheckStateCalls() error { return nil }
+
 // CheckSandbox returns nil on this system.
 func CheckSandbox() error { return nil }
 
