@@ -20,7 +20,7 @@ func TestSurprisingSkipsAreExplained(t *testing.T) {
 		{"index --once monthly -- true", 0, ""},
 		{"index --once @monthly -- true", 0, ""},
 		{"index --once @yearly -- false", 0, "-- dmutex lock index -- CMD"},
-		{"index --once @yearly -- false", 0, "different periods"},
+		{"index --once @yearly -- false", 0, "another period"},
 		{"migrate --once ever -- true", 0, ""},
 		{"migrate --once ever -- false", 0, "dmutex jobs --forget migrate"},
 		{"hung --once ever --max-hold 1s -- sleep 99", 124, "--max-hold"},

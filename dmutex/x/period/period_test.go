@@ -203,3 +203,14 @@ func TestQualify(t *testing.T) {
 		}
 	}
 }
+
+func TestSameSchedule(t *testing.T) {
+	groups := [][]string{{"daily", "0 0 * * * UTC", "CRON_TZ=UTC @daily"}, {"hourly", "60m", "0 * * * *"}, {"0 0 * * 1-5"}, {"ever"}}
+	for _, group := range groups {
+		for _, other := range slices.Concat(groups...) {
+			if got := SameSchedule(group[0], other); got != slices.Contains(group, other) {
+				t.Errorf("SameSchedule(%q, %q) = %t", group[0], other, got)
+			}
+		}
+	}
+}
