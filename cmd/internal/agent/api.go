@@ -34,8 +34,8 @@ func LoadTokens(file string) ([]string, error) {
 		}
 		return tokens, err
 	}
-	text, isSet := os.LookupEnv(TokenVariable)
-	if !isSet {
+	text := os.Getenv(TokenVariable)
+	if text == "" {
 		return nil, nil
 	}
 	tokens, err := apitoken.ParseList(text)
@@ -74,6 +74,9 @@ func resolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 func (c *config) completeAPI(ctx context.Context) error {
 	var tokenErr error
 	c.tokens, tokenErr = LoadTokens(c.tokenFile)
+	if text, isSet := os.LookupEnv(TokenVariable); isSet && text+c.tokenFile == "" {
+		tokenErr = errors.New(TokenVariable + " is empty: set it to an API token, or unset it")
+	}
 	// An invalid token is not also reported as missing.
 	_, addrErr := resolveAPI(c.savedAPI(ctx), c.tokens != nil || tokenErr != nil)
 	_, monitoringErr := c.monitoringAddr()

@@ -39,7 +39,7 @@ func systemCalls(t *testing.T, run func(restriction)) []string {
 
 // Without these calls, no program could read and write files, serve connections or run a child.
 // The Go runtime makes the last ones only now and then.
-const basicCalls = `accept4 bind listen shutdown clone wait4 getppid getpgid ioctl dup3 fchmod fsync fdatasync ftruncate
+const basicCalls = `accept4 bind listen shutdown clone wait4 getppid fchmod fsync fdatasync ftruncate
 	getdents64 lseek mkdirat pread64 pwrite64 readlinkat renameat unlinkat uname faccessat2 getuid geteuid getgid getegid
 	clock_gettime clock_nanosleep exit getpid madvise restart_syscall rt_sigreturn sched_yield tgkill`
 
@@ -53,7 +53,10 @@ func TestNoForbiddenCallKills(t *testing.T) {
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	basic := append(systemCalls(t, func(r restriction) { r.launch(t, api, "locks").want(0) }), strings.Fields(basicCalls)...)
 	job := func(name string) []string {
-		return []string{"lock", name, "--once", "ever", "--attempts", "1", "--", "sleep", "0.5"}
+		return []string{
+			"lock", name, "--once", "ever", "--attempts", "1",
+			"--health-cmd", "true", "--health-interval", "1s", "--health-retries", "1", "--", "sleep", "1.5",
+		}
 	}
 	for program, run := range map[string]func(*testing.T, restriction, string){
 		"lock": func(t *testing.T, r restriction, call string) {
@@ -118,10 +121,13 @@ func TestSecretsAsPlatformsDeliverThem(t *testing.T) {
 	for _, variable := range []string{"DMUTEX_SECRET", "DMUTEX_API_TOKEN"} {
 		with := func(text string) restriction { return restriction("export "+variable+"='"+text+"'; ") + unrestricted }
 		try(with(secret), "", true, "agent started")
-		for _, form := range []string{"%.0s", "${%s}", "$(%s)", "$%s", "{{.%s}}", "<%s>", `"%s"`, "op://vault/%s", "arn:aws:ssm:%s"} {
-			try(with(fmt.Sprintf(form, "THE_SECRET_OF_THE_CLUSTER_IN_THE_VAULT")), "", false, variable)
+		for _, form := range []string{
+			"%.0s", "${%s}", "$(%s)", "$%s", "{{.%s}}", "<%s>", `"%s"`, "op://vault/%s", "arn:aws:ssm:%s",
+			"prod-${%s}", "%%{%s}", "__%s__", "@%s@", "ENC[%s]", "/run/secrets/%s", "projects/1/secrets/%s",
+		} {
+			try(with(fmt.Sprintf(form, "the_secret_of_the_cluster_in_the_vault")), "", false, variable)
 		}
 	}
 	_, api := startAgent(t, "--dev")
-	restriction("export DMUTEX_SECRET=x; "+unrestricted).launch(t, api, "lock", "a", "--", "printenv", "DMUTEX_SECRET").want(1)
+	("export DMUTEX_SECRET=x DMUTEX_API_TOKEN=; " + unrestricted).launch(t, api, "lock", "a", "--", "printenv", "DMUTEX_SECRET").want(1)
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
@@ -48,6 +49,7 @@ func TestWhoReceivesASignal(t *testing.T) {
 		{"--stop-signal sigint", syscall.SIGTERM, "INT"},
 		{"--stop-signal USR1 --max-hold 3s", 0, "USR1"},
 		{"-- " + os.Args[0] + " lock inner --stop-signal INT", syscall.SIGTERM, "INT"},
+		{`-- sh -c "$@";: sh ` + os.Args[0] + " lock scripted --stop-signal INT", syscall.SIGTERM, "INT"},
 	} {
 		t.Run(fmt.Sprint(i, test.want), func(t *testing.T) {
 			t.Parallel()
@@ -71,10 +73,35 @@ func TestUnknownStopSignal(t *testing.T) {
 	}
 }
 
-func TestEachWayToSignalReachesTheCommandOnce(t *testing.T) {
+func needsPkill(t *testing.T) {
+	t.Helper()
 	if _, err := exec.LookPath("pkill"); err != nil || os.Getenv("USES_MACOS_FILES") != "" {
 		t.Skip("this test needs pkill, and the dead man's switch of Linux")
 	}
+}
+
+func TestPkillStopsAScriptButNotItsCleanup(t *testing.T) {
+	needsPkill(t)
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	for _, work := range []string{"sleep 99; true", "sleep 99 & wait"} {
+		stall.Try(t, func(t testing.TB) {
+			p := launchAs(t, &syscall.SysProcAttr{Setsid: true}, api, "lock", "a", "--", "bash", "-c",
+				`trap "sleep 0.5 && echo cleaned; exit" TERM; echo $$; `+work, "backup")
+			p.number()
+			stall.Sleep(300 * time.Millisecond)
+			if err := exec.Command("pkill", "-s", strconv.Itoa(p.cmd.Process.Pid), "-f", "backup").Run(); err != nil {
+				t.Fatal(err)
+			}
+			if got := p.rest(); got[0] != "cleaned" {
+				stall.Timing(t).Errorf("%s: got %q, want a complete cleanup", work, got)
+			}
+		})
+	}
+}
+
+func TestEachWayToSignalReachesTheCommandOnce(t *testing.T) {
+	needsPkill(t)
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	for way, line := range map[string]string{
@@ -84,11 +111,15 @@ func TestEachWayToSignalReachesTheCommandOnce(t *testing.T) {
 		"by program":     "pkill -s $0 -f cli.test",
 		"by argument":    "pkill -s $0 -f backup",
 	} {
-		for form, script := range map[string]string{"script": `eval "$1"`, "exec": `exec bash -c "$1"`} {
+		for form, command := range map[string][]string{
+			"script":  {"bash", "-c", reporters, "backup"},
+			"exec":    {"bash", "-c", `exec bash -c "$1"`, "backup", reporters, "/etc/cli.test"},
+			"wrapper": {"nice", "-n", "1", "env", "A=b", "bash", "-c", reporters, "backup"},
+		} {
 			t.Run(way+" "+form, func(t *testing.T) {
 				t.Parallel()
 				stall.Try(t, func(t testing.TB) {
-					p := launchAs(t, &syscall.SysProcAttr{Setsid: true}, api, "lock", way+form, "--", "bash", "-c", script, "backup", reporters)
+					p := launchAs(t, &syscall.SysProcAttr{Setsid: true}, api, append([]string{"lock", way + form, "--"}, command...)...)
 					guard := p.line()
 					for range 2 {
 						if err := exec.Command("sh", "-c", line, strconv.Itoa(p.cmd.Process.Pid), guard).Run(); err != nil {
@@ -140,5 +171,26 @@ func TestFailedCommandLeavesNoWorker(t *testing.T) {
 	worker := p.number()
 	if p.want(137); runs(worker) {
 		t.Error("the worker outlives the lock")
+	}
+}
+
+func TestMistakesWithAServerAreNamed(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	for script, want := range map[string]string{"sleep 3 &": "foreground", "sleep 99; true": "raise --stop-timeout"} {
+		p := launch(t, api, append(strings.Fields("lock a --stop-signal WINCH --max-hold 2s --stop-timeout 1s --grace 0.2s -- sh -c"), script)...)
+		if p.status(); !strings.Contains(p.stderr.String(), want) {
+			t.Errorf("%s: got %q, want a warning with %q", script, &p.stderr, want)
+		}
+	}
+}
+
+func TestKillSparesTheLoggerOfAWrapper(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	wrapper := exec.Command("bash", "-c", `exec "$0" lock a --max-hold 1s --stop-timeout 0.2s -- sh -c 'trap "" TERM; sleep 99' 2> >(cat)`, os.Args[0])
+	wrapper.Env = append(os.Environ(), fleet.ProgramVariable+"=1", "DMUTEX_API="+api)
+	if log, _ := wrapper.Output(); !strings.Contains(string(log), "--max-hold") {
+		t.Errorf("the logger wrote %q, want the reason of the stop", log)
 	}
 }

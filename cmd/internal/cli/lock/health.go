@@ -124,3 +124,11 @@ func unhealthyError(reason string) *exit.Error {
 	}
 	return &exit.Error{Status: exit.Unhealthy, Err: fmt.Errorf(format, reason)}
 }
+
+// checkSandbox returns an error if a sandbox would kill each check, which uses package os/exec.
+func (o *healthOptions) checkSandbox() error {
+	if o.line == "" {
+		return nil
+	}
+	return runner.CheckFilter("dup3 pidfd_open pidfd_send_signal waitid")
+}

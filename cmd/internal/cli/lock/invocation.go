@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,7 +53,7 @@ func run(ctx context.Context, opts *options, files stdio) error {
 		if err != nil {
 			return &exit.Error{Status: status, Err: err}
 		}
-		if err := runner.CheckSandbox(); err != nil {
+		if err := cmp.Or(runner.CheckSandbox(), opts.health.checkSandbox()); err != nil {
 			return &exit.Error{Status: exit.CannotRun, Err: fmt.Errorf("cannot supervise the command: %w", err)}
 		}
 		r.program = path

@@ -121,7 +121,7 @@ func superviseCheck(ctx context.Context, line string, deadline time.Duration) er
 	defer deadman.disarm()
 	err = cmd.Wait()
 	for hasOrphans(cmd.Process.Pid, 0) { // The shell is reaped, so a process with its ID is a later one.
-		killAll(cmd.Process.Pid, 0)
+		killAll(cmd.Process.Pid, os.Getpid())
 		time.Sleep(5 * time.Millisecond) // Nothing announces a process that was forked meanwhile.
 	}
 	return explain(err)

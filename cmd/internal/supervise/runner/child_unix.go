@@ -4,9 +4,9 @@ package runner
 
 import (
 	"errors"
+	"os"
 	"runtime"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -15,10 +15,9 @@ import (
 
 // child represents the user's command within the guard.
 type child struct {
-	pid       int
-	start     uint64 // The start time of the process, which distinguishes it from a later one with the same ID.
-	gate      int
-	arguments string // The command's argv, with a zero byte after each argument.
+	pid   int
+	start uint64 // The start time of the process, which distinguishes it from a later one with the same ID.
+	gate  int
 	// events delivers messageStopped, and the events Exit and Empty.
 	events chan message
 }
@@ -31,7 +30,7 @@ func startChild(path string, argv, env []string) (*child, error) {
 	if err := openPipe(&pipe); err != nil {
 		return nil, err
 	}
-	c := &child{gate: pipe[1], arguments: strings.Join(argv, "\x00") + "\x00", events: make(chan message, 2)}
+	c := &child{gate: pipe[1], events: make(chan message, 2)}
 	started := make(chan error)
 	go c.run(pipe[0], path, argv, env, started)
 	err := <-started
@@ -90,13 +89,11 @@ func (c *child) open() {
 	closeAll(c.gate)
 }
 
-// isUnchanged reports whether the command's process still has the command's arguments.
-func (c *child) isUnchanged() bool { return strings.Contains(readProc(c.pid, "cmdline"), c.arguments) }
-
 // wake continues the stopped processes of the command's group, so that they can handle a signal.
 func (c *child) wake() {
 	isStoppedMember := func(s procStat) bool { return s.pgrp == c.pid && s.state == 'T' }
-	if processes, complete := descendants(c.pid, 0); !complete || slices.ContainsFunc(processes, isStoppedMember) {
+	processes, complete := descendants(c.pid, os.Getpid())
+	if !complete || slices.ContainsFunc(processes, isStoppedMember) {
 		_ = unix.Kill(-c.pid, unix.SIGCONT)
 	}
 }

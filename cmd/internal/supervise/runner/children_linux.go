@@ -7,19 +7,18 @@ import (
 	"strings"
 )
 
-// visitDescendants calls visit for each descendant of this process, including zombies, before it
+// visitDescendants calls visit for each descendant of root, including zombies, before it
 // lists the children of that descendant. Its time does not depend on the machine's other processes.
 // It returns false if it may have missed a process for lack of resources, or because /proc is gone.
 //
-// This process must be a subreaper, so that the members of the group are among its descendants.
-func visitDescendants(group int, visit func(pid int)) (complete bool) {
-	self := os.Getpid()
-	if _, err := os.Stat(fmt.Sprintf("/proc/%d/task/%[1]d/children", self)); err != nil {
-		return scanDescendants(group, visit) // The kernel was built without CONFIG_PROC_CHILDREN.
+// The root must be a subreaper, so that the members of the group are among its descendants.
+func visitDescendants(group, root int, visit func(pid int)) (complete bool) {
+	if _, err := os.Stat(fmt.Sprintf("/proc/%d/task/%[1]d/children", os.Getpid())); err != nil {
+		return scanDescendants(group, root, visit) // The kernel was built without CONFIG_PROC_CHILDREN.
 	}
 	complete = true
 	seen := make(map[int]bool)
-	for queue := []int{self}; len(queue) > 0; queue = queue[1:] {
+	for queue := []int{root}; len(queue) > 0; queue = queue[1:] {
 		pids, ok := children(queue[0])
 		complete = complete && ok
 		for _, pid := range pids {

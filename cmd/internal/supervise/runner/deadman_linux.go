@@ -39,7 +39,6 @@ type deadmanProcess struct {
 	socket, parent uintptr
 	pipe           [2]int
 	name           [16]byte
-	program        []byte // The first argument of this process, which the switch hides.
 	noWait         unix.Timespec
 	hasTimer       bool
 	event          sigevent
@@ -68,8 +67,7 @@ func newDeadman(group int, at time.Duration) (*deadman, error) {
 	d := &deadman{}
 	p := &deadmanProcess{parent: uintptr(os.Getpid()), event: sigevent{signal: int32(unix.SIGKILL)}, when: timerAt(at)}
 	copy(p.name[:], deadmanName)
-	p.program = bytesOf(os.Args[0])
-	noTimer := checkFilter(call{"timer_create", unix.SYS_TIMER_CREATE}, call{"timer_settime", unix.SYS_TIMER_SETTIME})
+	noTimer := CheckFilter("timer_create timer_settime")
 	p.hasTimer = noTimer == nil
 	if err := openPipe(&p.pipe); err != nil {
 		return d, err
@@ -225,7 +223,6 @@ func (p *deadmanProcess) fork() (pid uintptr, errno syscall.Errno) {
 		return pid, errno
 	}
 	p.setAsync(unix.O_ASYNC)
-	clear(p.program)
 	if p.arm() && p.followTimes() {
 		p.setAsync(0)
 	}

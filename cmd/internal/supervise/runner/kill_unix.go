@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
@@ -20,10 +19,10 @@ type killer struct {
 }
 
 // kill calls killAll. Once at most, it returns an error about a process that may survive.
-func (k *killer) kill(group, spared int) error {
+func (k *killer) kill(group, root int) error {
 	const patience, maxSurvivors = time.Second, 5
 	k.began = cmp.Or(k.began, time.Now())
-	complete := killAll(group, spared)
+	complete := killAll(group, root)
 	if k.reported || time.Since(k.began) < patience {
 		return nil
 	}
@@ -34,7 +33,7 @@ func (k *killer) kill(group, spared int) error {
 			"check that /proc is mounted, and the limits of open files and memory")
 	}
 	var errs []error
-	survivors, _ := descendants(group, spared)
+	survivors, _ := descendants(group, root)
 	for _, s := range survivors[:min(len(survivors), maxSurvivors)] {
 		remedy := "check whether it hangs on a disk"
 		if errors.Is(unix.Kill(s.pid, 0), unix.EPERM) {
@@ -46,18 +45,18 @@ func (k *killer) kill(group, spared int) error {
 	return errors.Join(errs...)
 }
 
-// killAll sends SIGKILL to the group and to every descendant of this process except spared. It
-// reports false if the processes could not be listed.
+// killAll sends SIGKILL to the group and to every descendant of root. It reports false if the
+// processes could not be listed.
 //
 // The children of a killed process move to a subreaper, where the current pass may have looked
 // already. So killAll repeats the search for as long as it finds new processes.
-func killAll(group, spared int) (complete bool) {
+func killAll(group, root int) (complete bool) {
 	const maxPasses = 100 // The caller must handle its other events too.
 	_ = unix.Kill(-group, unix.SIGKILL)
-	known := map[int]bool{spared: true}
+	known := make(map[int]bool)
 	for range maxPasses {
 		before := len(known)
-		complete = visitDescendants(group, func(pid int) {
+		complete = visitDescendants(group, root, func(pid int) {
 			if !known[pid] {
 				known[pid] = true
 				_ = unix.Kill(pid, unix.SIGKILL)
@@ -70,11 +69,11 @@ func killAll(group, spared int) (complete bool) {
 	return complete
 }
 
-// descendants returns the running members of the group and the running descendants of this process,
-// except spared. If complete is false, further processes may be running.
-func descendants(group, spared int) (living []procStat, complete bool) {
-	complete = visitDescendants(group, func(pid int) {
-		if s, err := readStat(pid); err == nil && pid != spared && s.running() {
+// descendants returns the running members of the group and the running descendants of root,
+// except for each dead man's switch. If complete is false, further processes may be running.
+func descendants(group, root int) (living []procStat, complete bool) {
+	complete = visitDescendants(group, root, func(pid int) {
+		if s, err := readStat(pid); err == nil && s.running() && !isDeadman(pid) {
 			living = append(living, s)
 		}
 	})
@@ -83,16 +82,15 @@ func descendants(group, spared int) (living []procStat, complete bool) {
 
 // scanDescendants is visitDescendants for a kernel that cannot list the children of a process. It
 // reads the status of every process on the machine.
-func scanDescendants(group int, visit func(pid int)) (complete bool) {
+func scanDescendants(group, root int, visit func(pid int)) (complete bool) {
 	parents := make(map[int]int)
 	groups := make(map[int]int)
 	complete = scanProcesses(func(s procStat) {
 		parents[s.pid] = s.ppid
 		groups[s.pid] = s.pgrp
 	})
-	self := os.Getpid()
 	for pid, pgrp := range groups {
-		if pgrp == group || isDescendant(pid, self, parents) {
+		if pgrp == group || isDescendant(pid, root, parents) {
 			visit(pid)
 		}
 	}

@@ -76,8 +76,7 @@ func shrinkHeap() {
 // lockProgramOr locks the whole program and its data, or else calls lockPart.
 func lockProgramOr(lockPart func(program []region)) {
 	time.AfterFunc(memlockDelay, func() {
-		calls := []call{{"mlock", unix.SYS_MLOCK}, {"mlock2", unix.SYS_MLOCK2}, {"munlockall", unix.SYS_MUNLOCKALL}}
-		if checkFilter(calls...) != nil {
+		if CheckFilter("mlock mlock2 munlockall") != nil {
 			return
 		}
 		program, _ := readMappings()

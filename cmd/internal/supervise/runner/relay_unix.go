@@ -13,7 +13,7 @@ import (
 const (
 	// repeatWindow is how long after a signal a termination does not repeat it.
 	repeatWindow = 5 * time.Second
-	// witnessWindow is how far apart the guard can learn that it and the switch have one signal.
+	// witnessWindow is the longest interval between two observations of one signal.
 	witnessWindow = time.Second
 )
 
@@ -30,46 +30,53 @@ const (
 //
 // systemd stops a service by signaling each of its processes, and so does a shutdown. The command
 // then already has the signal, and many programs treat a second one as a request to exit without
-// cleaning up. The guard and the dead man's switch are the witnesses of such a signal. They share
-// no process group, name or argument, so a signal that both receive was sent to all processes.
+// cleaning up. The guard and the dead man's switch are the witnesses of such a signal. Only the
+// guard has dmutex's name, and only the switch has the command's group and arguments. A signal that
+// both receive was therefore sent to all processes.
 type relay struct {
-	delivered map[unix.Signal]delivery    // The latest delivery of each signal.
-	due       map[unix.Signal]delivery    // The pending signals.
-	witnessed map[testimony]time.Duration // When only one of the witnesses has received a signal.
+	delivered map[unix.Signal]delivery  // The latest delivery of each signal.
+	due       map[unix.Signal]delivery  // The pending signals.
+	witnessed map[receipt]time.Duration // When only one of the witnesses has received a signal.
 }
 
 type delivery struct {
-	at    time.Duration
-	reach reach
+	at        time.Duration
+	reach     reach
+	isPartial bool // The command itself already has the pending signal.
 }
 
-// testimony is a signal that the guard has received, or else the switch.
-type testimony struct {
+// receipt identifies a signal and the witness that has received it.
+type receipt struct {
 	signal  unix.Signal
 	byGuard bool
 }
 
 func newRelay() relay {
-	return relay{make(map[unix.Signal]delivery), make(map[unix.Signal]delivery), make(map[testimony]time.Duration)}
+	return relay{make(map[unix.Signal]delivery), make(map[unix.Signal]delivery), make(map[receipt]time.Duration)}
 }
 
 // witness notes that one of the witnesses has received sig.
 func (r *relay) witness(sig unix.Signal, now time.Duration, byGuard bool) {
-	other := testimony{sig, !byGuard}
+	other := receipt{sig, !byGuard}
 	if at, ok := r.witnessed[other]; ok && now < at+witnessWindow {
 		delete(r.witnessed, other)
 		r.recordDelivery(sig, now, toAll)
 	} else {
-		r.witnessed[testimony{sig, byGuard}] = now
+		r.witnessed[receipt{sig, byGuard}] = now
 	}
 }
 
-// recordDelivery notes that processes have received sig, and cancels a pending forward of it.
+// recordDelivery notes that processes have received sig, so that it is not forwarded to them.
 func (r *relay) recordDelivery(sig unix.Signal, now time.Duration, to reach) {
 	if !r.has(sig, to, now-machine.Spread) {
-		r.delivered[sig] = delivery{now, to}
+		r.delivered[sig] = delivery{at: now, reach: to}
 	}
-	delete(r.due, sig)
+	if due := r.due[sig]; due.reach > to {
+		due.isPartial = true
+		r.due[sig] = due
+	} else {
+		delete(r.due, sig)
+	}
 }
 
 // has reports whether processes have received sig after a time.
@@ -81,35 +88,35 @@ func (r *relay) has(sig unix.Signal, to reach, since time.Duration) bool {
 // while it is pending is delivered once.
 func (r *relay) schedule(a *machine.Action, now time.Duration) {
 	sig := a.Event.Signal
-	next := delivery{now, toGroup}
+	next := delivery{at: now, reach: toGroup}
 	if a.Alone {
 		next.reach = toCommand
 	}
-	repeated := r.has(sig, next.reach, now-repeatWindow) // A shutdown signals the agent and the command.
+	since := now - repeatWindow // A shutdown signals the agent and the command.
 	if a.Kind == machine.Forward {
-		repeated = r.has(sig, toCommand, now-machine.Spread)
+		since = now - machine.Spread
 		next.at += machine.Spread
 	}
 	if due, ok := r.due[sig]; ok {
 		next.at = min(next.at, due.at)
 	}
-	if !repeated {
+	if !r.has(sig, next.reach, since) {
+		next.isPartial = r.has(sig, toCommand, since)
 		r.due[sig] = next
 	}
 }
 
 // next returns the earliest signal that is due, or 0 if there is none.
-func (r *relay) next(now time.Duration) (first unix.Signal, to reach) {
-	at := now + 1
+func (r *relay) next(now time.Duration) (first unix.Signal, d delivery) {
+	d.at = now + 1
 	for sig, due := range r.due {
-		if due.at < at {
+		if due.at < d.at {
 			first = sig
-			at = due.at
-			to = due.reach
+			d = due
 		}
 	}
-	r.recordDelivery(first, now, to)
-	return first, to
+	r.recordDelivery(first, now, d.reach)
+	return first, d
 }
 
 // wait returns the time until next must be called again, which is at most tick.

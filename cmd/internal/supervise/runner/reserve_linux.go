@@ -25,13 +25,7 @@ const runtimeThreads = 6
 // start now, because a command may later use up a limit that it shares with this process. files is
 // the number of descriptors that the process must be able to open.
 func Reserve(blocking, files int) error {
-	err := checkFilter(
-		call{"prctl", unix.SYS_PRCTL}, // Each probe needs it.
-		call{"kill", unix.SYS_KILL},
-		call{"flock", unix.SYS_FLOCK},
-		call{"ppoll", unix.SYS_PPOLL},
-		call{"statfs", unix.SYS_STATFS},
-	)
+	err := CheckFilter("prctl kill flock ppoll statfs") // Each probe needs prctl, so it is the first.
 	if err != nil {
 		return err
 	}

@@ -126,6 +126,8 @@ type Result struct {
 	TerminatedAt time.Duration
 	// NotStarted is true if the command certainly never began to execute.
 	NotStarted bool
+	// Detached is true if the command has left processes that continue without the lock.
+	Detached bool
 	// Interrupt is the first signal that asked this program to terminate while the command ran, or
 	// nil if there was none. The command may have stopped early even if Status is 0.
 	Interrupt os.Signal

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -13,60 +14,69 @@ import (
 // invalid is an argument that makes each of the probed system calls fail without any effect.
 const invalid = ^uintptr(0)
 
-// call is a system call.
-type call struct {
-	name   string
-	number uintptr
+// call is the number of a system call.
+type call uintptr
+
+func callNamed(name string) call {
+	return map[string]call{
+		"dup3":              unix.SYS_DUP3,
+		"faccessat":         unix.SYS_FACCESSAT,
+		"flock":             unix.SYS_FLOCK,
+		"fstatfs":           unix.SYS_FSTATFS,
+		"getpgid":           unix.SYS_GETPGID,
+		"ioctl":             unix.SYS_IOCTL,
+		"kill":              unix.SYS_KILL,
+		"mlock":             unix.SYS_MLOCK,
+		"mlock2":            unix.SYS_MLOCK2,
+		"munlockall":        unix.SYS_MUNLOCKALL,
+		"pidfd_open":        unix.SYS_PIDFD_OPEN,
+		"pidfd_send_signal": unix.SYS_PIDFD_SEND_SIGNAL,
+		"pipe2":             unix.SYS_PIPE2,
+		"ppoll":             unix.SYS_PPOLL,
+		"prctl":             unix.SYS_PRCTL,
+		"recvmsg":           unix.SYS_RECVMSG,
+		"rt_sigtimedwait":   unix.SYS_RT_SIGTIMEDWAIT,
+		"sendmsg":           unix.SYS_SENDMSG,
+		"setpgid":           unix.SYS_SETPGID,
+		"socketpair":        unix.SYS_SOCKETPAIR,
+		"statfs":            unix.SYS_STATFS,
+		"statx":             unix.SYS_STATX,
+		"timer_create":      unix.SYS_TIMER_CREATE,
+		"timer_settime":     unix.SYS_TIMER_SETTIME,
+		"wait4":             unix.SYS_WAIT4,
+		"waitid":            unix.SYS_WAITID,
+	}[name]
 }
 
 // checkCalls returns an error if a sandbox denies a system call that supervises a command.
 func checkCalls() error {
-	calls := []call{
-		{"prctl", unix.SYS_PRCTL},
-		{"pipe2", unix.SYS_PIPE2},
-		{"ppoll", unix.SYS_PPOLL},
-		{"recvmsg", unix.SYS_RECVMSG},
-		{"sendmsg", unix.SYS_SENDMSG},
-		{"setpgid", unix.SYS_SETPGID},
-		{"socketpair", unix.SYS_SOCKETPAIR},
-		{"rt_sigtimedwait", unix.SYS_RT_SIGTIMEDWAIT},
-		{"wait4", unix.SYS_WAIT4},
-	}
-	if err := checkFilter(calls...); err != nil {
+	const names = "prctl pipe2 ppoll recvmsg sendmsg setpgid socketpair rt_sigtimedwait wait4"
+	if err := CheckFilter(names + " getpgid ioctl"); err != nil {
 		return err
 	}
-	for _, c := range calls {
-		if errno := c.try(); errno != unix.EINVAL && errno != unix.EBADF && errno != unix.EFAULT {
-			return os.NewSyscallError(c.name, errno)
+	for name := range strings.FieldsSeq(names) {
+		if errno := callNamed(name).try(); errno != unix.EINVAL && errno != unix.EBADF && errno != unix.EFAULT {
+			return os.NewSyscallError(name, errno)
 		}
 	}
 	return nil
 }
 
-// CheckStateCalls returns an error if a sandbox would kill this process for inspecting a state
-// directory.
-func CheckStateCalls() error {
-	return checkFilter(
-		call{"faccessat", unix.SYS_FACCESSAT},
-		call{"fstatfs", unix.SYS_FSTATFS},
-		call{"statx", unix.SYS_STATX},
-	)
-}
-
-// checkFilter returns an error if a seccomp filter would kill this process for one of the calls, as
-// SystemCallFilter= of systemd does. A process cannot read its filter, so a child tries each call.
-func checkFilter(calls ...call) error {
+// CheckFilter returns an error if a seccomp filter would kill this process for a system call, as
+// SystemCallFilter= of systemd does. The names are separated by spaces, and callNamed must know
+// them. A process cannot read its filter, so a child tries each call.
+func CheckFilter(names string) error {
 	if statusField(os.Getpid(), "Seccomp") == 0 {
 		return nil
 	}
-	for _, c := range calls {
+	for name := range strings.FieldsSeq(names) {
 		var status unix.WaitStatus
-		pid, err := forkBlocked(c.fork)
+		pid, err := forkBlocked(callNamed(name).fork)
 		if err == nil {
 			_, err = unix.Wait4(pid, &status, unix.WALL, nil)
 		}
 		if status.Signal() == unix.SIGSYS {
-			err = os.NewSyscallError(c.name, unix.EPERM)
+			err = os.NewSyscallError(name, unix.EPERM)
 		}
 		if err != nil {
 			return err
@@ -78,7 +88,7 @@ func checkFilter(calls ...call) error {
 //go:nosplit
 //go:norace
 func (c call) try() syscall.Errno {
-	_, _, errno := syscall.RawSyscall6(c.number, invalid, invalid, invalid, invalid, invalid, invalid)
+	_, _, errno := syscall.RawSyscall6(uintptr(c), invalid, invalid, invalid, invalid, invalid, invalid)
 	return errno
 }
 
@@ -91,7 +101,7 @@ func (c call) fork() (pid uintptr, errno syscall.Errno) {
 	if pid == 0 {
 		_, _, _ = syscall.RawSyscall6(unix.SYS_PRCTL, unix.PR_SET_DUMPABLE, 0, 0, 0, 0, 0) // A core dump has secrets.
 		_ = c.try()
-		_ = call{number: unix.SYS_EXIT_GROUP}.try()
+		_ = call(unix.SYS_EXIT_GROUP).try()
 	}
 	return pid, errno
 }

@@ -82,6 +82,7 @@ func (s *supervision) conclude() Result {
 		s.result.Status = statusSignal + int(syscall.SIGKILL)
 	}
 	s.result.NotStarted = !status.Started
+	s.result.Detached = status.State == machine.Detached
 	s.result.Cause = status.Cause
 	return s.result
 }

@@ -14,8 +14,8 @@ import (
 // Helper returns false, because Run starts no helper processes on this system.
 func Helper([]string, io.Writer) (status int, is bool) { return 0, false }
 
-// CheckStateCalls returns nil on this system.
-func CheckStateCalls() error { return nil }
+// CheckFilter returns nil on this system.
+func CheckFilter(string) error { return nil }
 
 // CheckSandbox returns nil on this system.
 func CheckSandbox() error { return nil }

@@ -30,7 +30,7 @@ func helperProgram() (path, name string, err error) {
 // setProcessName does nothing, because helperProgram has named the process.
 func setProcessName(string) {}
 
-func hideArguments(...string) {}
+func hideArguments([]string) {}
 
 // continueWhenOrphaned does nothing, because the kernel continues an orphaned group by itself.
 func continueWhenOrphaned() {}
@@ -43,8 +43,8 @@ func lockSupervisorMemory() {}
 
 func lockGuardMemory() {}
 
-// CheckStateCalls returns nil on this system.
-func CheckStateCalls() error { return nil }
+// CheckFilter returns nil on this system.
+func CheckFilter(string) error { return nil }
 
 // CheckSandbox returns nil on this system.
 func CheckSandbox() error { return nil }
@@ -79,9 +79,9 @@ func newSocketPair(kind int) ([2]int, error) {
 // becomeSubreaper does nothing. Orphans pass to process 1, so only their group identifies them.
 func becomeSubreaper() error { return nil }
 
-// visitDescendants calls visit for each member of the group and each descendant of this process.
-func visitDescendants(group int, visit func(pid int)) (complete bool) {
-	return scanDescendants(group, visit)
+// visitDescendants calls visit for each member of the group and each descendant of root.
+func visitDescendants(group, root int, visit func(pid int)) (complete bool) {
+	return scanDescendants(group, root, visit)
 }
 
 // hasOrphans reports whether any process of a group remains.

@@ -25,14 +25,11 @@ func helperProgram() (path, name string, err error) { return selfPath, os.Args[0
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
 
 // hideArguments erases elements of os.Args, so that "pkill -f" does not match them.
-func hideArguments(args ...string) {
+func hideArguments(args []string) {
 	for _, arg := range args {
-		clear(bytesOf(arg))
+		clear(unsafe.Slice(unsafe.StringData(arg), len(arg))) // /proc shows this memory.
 	}
 }
-
-// bytesOf returns the memory of an element of os.Args, which is also what /proc shows.
-func bytesOf(arg string) []byte { return unsafe.Slice(unsafe.StringData(arg), len(arg)) }
 
 // continueWhenOrphaned makes the kernel continue this process when its parent dies, in case it is
 // stopped then. CheckSandbox has checked that the call is permitted.
@@ -96,11 +93,8 @@ func (Processes) IsDescendant(pid int) bool { return hasAncestor(pid, os.Getpid(
 
 // AwaitExit blocks until a process has exited or ctx is done. It returns nil only if the process
 // has exited. It uses one file descriptor. It fails at once before Linux 5.3, and in a sandbox that
-// forbids pidfd_open.
+// forbids pidfd_open; see also [CheckFilter].
 func (Processes) AwaitExit(ctx context.Context, pid int) error {
-	if err := checkFilter(call{"pidfd_open", unix.SYS_PIDFD_OPEN}); err != nil {
-		return err
-	}
 	fd, err := unix.PidfdOpen(pid, 0)
 	if errors.Is(err, unix.ESRCH) {
 		return nil

@@ -14,7 +14,7 @@ type EventKind uint8
 const (
 	Start   EventKind = iota + 1 // The agent has registered the command.
 	Signal                       // The supervisor's process has received Event.Signal.
-	Hangup                       // It has received SIGHUP, because its terminal is gone.
+	Hangup                       // The supervisor has received SIGHUP because its terminal has closed.
 	Stop                         // The command should stop, although the lease is healthy.
 	Kill                         // All processes must end now, because of Event.Status.Cause.
 	Suspend                      // The command has stopped, and the supervisor stops too.
