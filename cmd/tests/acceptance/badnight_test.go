@@ -49,7 +49,12 @@ func badNights() map[string]badNight {
 			runs: 2, h1: outcome{status: 3}, rest: [2]outcome{{status: 3}, {76, "(exit status 3)"}}, states: "failed failed",
 		},
 		"the job hangs": {
-			first: forever, flags: []string{"--max-hold", "5s"}, runs: 2, h1: outcome{124, "--max-hold"}, states: "failed succeeded",
+			first: forever, flags: []string{"--max-hold", "5s"},
+			runs: 1, h1: outcome{124, "not retried"}, rest: [2]outcome{{76, "--max-hold"}, {76, "--max-hold"}}, states: "failed",
+		},
+		"the job hangs, with attempts": {
+			first: forever, flags: []string{"--max-hold", "5s", "--attempts", "3"},
+			runs: 2, h1: outcome{124, "--max-hold"}, states: "failed succeeded",
 		},
 		"its machine dies": {first: forever, during: cutPower, runs: 2, h1: outcome{status: -1}, states: "unknown succeeded"},
 		"its machine dies, at most once": {
@@ -115,9 +120,10 @@ func TestBadNights(t *testing.T) {
 func (n *badNight) run(s *site) {
 	journal := newJournal(s.t)
 	wait, proceed := newGate(s.t)
+	daily := fmt.Sprintf("0 %d * * *", (time.Now().Hour()+12)%24) // The test may run at midnight.
 	ask := func(host, work string) *program {
 		command := []string{"--", "sh", "-c", journal.writerFunc(host) + "; say in; " + work}
-		return s.lock(host, "nightly", slices.Concat([]string{"--once", "ever", "--retry-delay", "2s"}, n.flags, command)...)
+		return s.lock(host, "nightly", slices.Concat([]string{"--once", daily, "--retry-delay", "2s"}, n.flags, command)...)
 	}
 	if n.before != nil {
 		n.before(s)

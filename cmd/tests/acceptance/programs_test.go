@@ -255,17 +255,28 @@ func TestProgramsThatCannotBeKilledAreNamed(t *testing.T) {
 
 // restic trusts the lock of another host for 30 minutes.
 func TestProgramsWithTheirOwnLock(t *testing.T) {
-	d := deploy(t, realProgram{name: "restic", needs: "restic"}).fresh(t)
-	d.shell("n1", "sh -c 'restic init && truncate -s 1T data && touch ../n2/data'").want(0)
-	holder := d.shell("n1", `unshare --uts sh -c 'hostname other; exec "$@"' sh `+d.recipe)
-	poll.Until(t, patience, "restic locks its repository", func() bool {
-		locks, _ := filepath.Glob(filepath.Join(d.dir, "repository", "locks", strings.Repeat("?", 64)))
-		return locks != nil
-	})
-	d.dmutex("n3", "unlock", "--force", "--yes", "restic").want(0) // Newer versions clean up after SIGTERM, if they can.
-	holder.want(70)
-	control := d.shell("n2", strings.Replace(d.recipe, " --remove-all", "", 1))
-	expect(t, control.wait() != 0 && strings.Contains(control.output(), "already locked"), "a plain retry fails")
-	d.shell("n2", d.recipe).want(0)
-	d.shell("n2", "restic check").want(0)
+	all := deploy(t, realProgram{name: "restic", needs: "restic"})
+	force := func(d *deployment, _ int) { d.dmutex("n3", "unlock", "--force", "--yes", d.name).want(0) }
+	for _, e := range append(programEvents(), programEvent{name: "force", status: 70, apply: force}) {
+		t.Run(e.name, func(t *testing.T) {
+			d := all.fresh(t)
+			d.shell("n1", "sh -c 'restic init && truncate -s 1T data && touch ../n2/data'").want(0)
+			holder := d.shell("n1", `unshare --uts sh -c 'hostname other; exec "$@"' sh `+strings.Replace(d.recipe, " -- ", e.flags+" -- ", 1))
+			poll.Until(t, patience, "restic locks its repository", func() bool {
+				locks, _ := filepath.Glob(filepath.Join(d.dir, "repository", "locks", strings.Repeat("?", 64)))
+				return locks != nil
+			})
+			backup := childOf(t, childOf(t, childOf(t, holder.PID())))
+			e.apply(d, holder.PID())
+			if e.name == "force" { // After SIGTERM, newer versions remove their lock.
+				control := d.shell("n2", strings.Replace(d.recipe, " --remove-all", "", 1))
+				expect(t, control.wait() != 0 && strings.Contains(control.output(), "already locked"), "a plain retry fails")
+			}
+			d.shell("n2", strings.Replace(d.recipe, "'", fmt.Sprintf("'! test -e /proc/%d/exe && ", backup), 1)).want(0)
+			d.shell("n2", "restic check").want(0)
+			if e.status != 0 {
+				holder.want(e.status)
+			}
+		})
+	}
 }

@@ -112,7 +112,11 @@ sudo)
 	prepare() { shell_job; }
 	;;
 address)
-	prepare() { ip address flush to 192.0.2.9/32; } # The previous test has used the same hosts.
+	prepare() {
+		ip address flush to 192.0.2.9/32 # The previous test has used the same hosts.
+		printf '#!/bin/sh\nexec sleep 999\n' >service
+		chmod +x service
+	}
 	serve() { while sleep 0.05; do ip address | grep -q 192.0.2.9 && date +%s.%N >>writes; done; }
 	;;
 esac
