@@ -326,7 +326,8 @@ const (
 	// No CA in this node's `ca.crt` has signed a member's certificate. Compare that file on both
 	// hosts.
 	UnknownCA = "unknown_ca"
-	// The certificate at a member's address names another node or cluster. Correct `peers`, or give
+	// The certificate at a member's address names another node or cluster. One DNS name for all
+	// members does not work, and an IP address needs the form NAME=ADDRESS. Correct `peers`, or give
 	// that host its own certificate.
 	WrongName = "wrong_name"
 	// A member has a client's certificate, or lacks an extended key usage. Issue a member's
@@ -370,7 +371,7 @@ func handshakes() []Kind {
 		Code:     WrongName,
 		Class:    Cause,
 		Text:     "another node answers at the address of $members",
-		Advice:   "compare the names and addresses in peers with the hosts",
+		Advice:   "list each member in peers by its own name, as the members do",
 		Resolved: accepted,
 	}, {
 		Code:     WrongRole,
@@ -555,8 +556,8 @@ const (
 	Connecting = "connecting"
 	// The member waits to be added. If that lasts, follow the "Pending" lines of `dmutex members`.
 	Learner = "learner"
-	// The voters have just changed, and locks keep working. Wait before you stop a member.
-	Unsettled = "unsettled"
+	// The member has just joined, and already grants locks. Wait before you replace the next one.
+	Copying = "copying"
 )
 
 func phases() []Kind {
@@ -575,10 +576,9 @@ func phases() []Kind {
 		Text:   "this member is not a voter yet",
 		Advice: "$fact",
 	}, {
-		Code:   Unsettled,
-		Class:  Phase,
-		Text:   "this member is not a settled voter yet",
-		Advice: "configuration $fact is new, and leases under the previous one may still be valid",
+		Code:  Copying,
+		Class: Phase,
+		Text:  "this member is still copying the values",
 	}}
 }
 
