@@ -223,3 +223,11 @@ func TestExitStatusesAreDocumented(t *testing.T) {
 		}
 	}
 }
+
+func TestGuessedCommandsLeadToPeers(t *testing.T) {
+	for _, line := range []string{"join h1", "leave", "help join", "members add h4", "member remove h3", "members --api h1 remove h3 --force"} {
+		if status, _, text := run(t, strings.Fields(line)...); status != exitUsage || !strings.Contains(text, "edit peers") {
+			t.Errorf("%s: got status %d and %q", line, status, text)
+		}
+	}
+}
