@@ -1,9 +1,18 @@
 package dmutex
 
 import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
 	"os"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/x/explain"
+	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
 
 func TestOwnName(t *testing.T) {
@@ -25,20 +34,19 @@ func TestOwnName(t *testing.T) {
 		want, fails string
 	}{
 		"set":                   {Config{Name: "x"}, "a=" + hostname, "x", ""},
-		"client":                {Config{Role: RoleClient}, "a=192.0.2.1", hostname, ""},
 		"host":                  {Config{}, "a=192.0.2.1 b=" + strings.ToUpper(short), "b", ""},
 		"name behind NAT":       {Config{}, "a=192.0.2.1 " + short + "=192.0.2.2", short, ""},
 		"listen address":        {Config{Listen: "127.0.0.1:2"}, "a=127.0.0.1:1 b=127.0.0.1:2", "b", ""},
 		"alone on loopback":     {Config{}, "a=127.0.0.1", "a", ""},
-		"tunnel to another":     {Config{}, "a=127.0.0.1 b=192.0.2.1", "", "none of the peers (a, b)"},
-		"longer host name":      {Config{}, "a=" + short + "0.example.net", "", "none of the peers"},
+		"tunnel to another":     {Config{}, "a=127.0.0.1 b=192.0.2.1", "", "replace a member"},
+		"longer host name":      {Config{}, "a=" + short + "0.example.net", "", "by its own name"},
 		"two on this machine":   {Config{}, "a=" + short + ":1 b=" + short + ":2", "", "several peers"},
 		"former member":         {Config{StateDir: used.StateDir}, "a=192.0.2.1", "old", ""},
 		"address to come":       {Config{StateDir: used.StateDir}, "old=192.0.2.1 b=192.0.2.9", "old", ""},
-		"clone of the only one": {Config{StateDir: used.StateDir}, "old=192.0.2.1", "", "none of the peers"},
-		"clone on any address":  {Config{StateDir: used.StateDir, Listen: ":1"}, "old=192.0.2.1 b=192.0.2.9", "", "none of the peers"},
-		"clone of a named host": {Config{StateDir: used.StateDir}, "old=old.example.net b=192.0.2.9", "", "none of the peers"},
-		"clone with a tunnel":   {Config{StateDir: used.StateDir}, "old=127.0.0.1 b=192.0.2.1", "", "none of the peers"},
+		"clone of the only one": {Config{StateDir: used.StateDir}, "old=192.0.2.1", "", `set name to "old"`},
+		"clone on any address":  {Config{StateDir: used.StateDir, Listen: ":1"}, "old=192.0.2.1 b=192.0.2.9", "", `set name to "old"`},
+		"clone of a named host": {Config{StateDir: used.StateDir}, "old=old.example.net b=192.0.2.9", "", `set name to "old"`},
+		"clone with a tunnel":   {Config{StateDir: used.StateDir}, "old=127.0.0.1 b=192.0.2.1", "", `set name to "old"`},
 		"directory of a former": {Config{StateDir: used.StateDir}, "a=" + short, "a", ""},
 	} {
 		if c.cfg.Peers, err = ParsePeers(strings.Fields(c.peers)); err != nil {
@@ -48,5 +56,64 @@ func TestOwnName(t *testing.T) {
 		if got != c.want || (err == nil) != (c.fails == "") || err != nil && !strings.Contains(err.Error(), c.fails) {
 			t.Errorf("%s: got %q and %v, want %q and %q", name, got, err, c.want, c.fails)
 		}
+	}
+}
+
+func TestClientKeepsItsSuffixOnlyInItsOwnDirectory(t *testing.T) {
+	name := func(dir string) string {
+		n, err := Start(Config{Role: RoleClient, Credentials: Insecure(), Peers: []Peer{{"a", "127.0.0.1:1"}}, StateDir: dir})
+		if err != nil {
+			t.Fatal(err)
+		}
+		closeAll(t, []*Node{n})
+		return n.Name()
+	}
+	hostname, _ := os.Hostname()
+	if first := name(""); first == name("") || explain.Host(first) != hostname {
+		t.Errorf("without a directory: got %q, want the host name with a new suffix", first)
+	}
+	original, clone := t.TempDir(), t.TempDir()
+	first := name(original)
+	if err := os.CopyFS(clone, os.DirFS(original)); err != nil {
+		t.Fatal(err)
+	}
+	if again := name(original); again != first {
+		t.Errorf("after a restart: got %q, want %q", again, first)
+	}
+	if copied := name(clone); copied == first && statedir.ClockID() != "" || copied != name(clone) {
+		t.Errorf("the copy has the name %q, want a lasting one other than %q", copied, first)
+	}
+}
+
+func TestInitRefusesASharedName(t *testing.T) {
+	for ips, want := range map[string]error{
+		"127.0.0.1 192.0.2.1":               ErrInvalid,
+		"192.0.2.1 2001:db8::1 2001:db8::2": ErrInvalid,
+		"192.0.2.1 2001:db8::1":             nil,
+		"":                                  ErrNoQuorum, // The name server is silent.
+	} {
+		cfg := Config{
+			Name: "a", Peers: []Peer{{"a", "locks.example.net:1"}}, Listen: "127.0.0.1:0",
+			Credentials: Insecure(), StateDir: t.TempDir(), LeaseTTL: 200 * time.Millisecond,
+		}
+		cfg.inputs().Lookup = func(ctx context.Context, addr string) (found []netip.AddrPort, _ error) {
+			if addr == cfg.Listen {
+				return addrcache.SystemLookup(ctx, addr)
+			} else if ips == "" {
+				return nil, &net.DNSError{IsTimeout: true}
+			}
+			for ip := range strings.FieldsSeq(ips) {
+				found = append(found, netip.AddrPortFrom(netip.MustParseAddr(ip), 1))
+			}
+			return found, nil
+		}
+		n, err := Start(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := n.Init(t.Context()); !errors.Is(err, want) {
+			t.Errorf("%q: got %v, want %v", ips, err, want)
+		}
+		closeAll(t, []*Node{n})
 	}
 }

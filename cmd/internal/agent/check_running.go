@@ -8,6 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/explain"
 )
 
 // runningTimeout is how long --check waits for the running agent.
@@ -24,7 +25,7 @@ func (c *config) runningAgent(ctx context.Context) *status.Node {
 	defer cancel()
 	verify := c.apiCert.selfTLS(addr.IP == nil || addr.IP.IsLoopback() || addr.IP.IsUnspecified())
 	running, err := client.New(client.Config{Addr: dialAddr(addr), TLS: verify, Token: cmp.Or(c.tokens...)}).Status(ctx)
-	if err != nil || running.Name != c.node.Name {
+	if err != nil || explain.Host(running.Name) != explain.Host(c.node.Name) {
 		return nil
 	}
 	return &running

@@ -3,7 +3,7 @@
 import { make, setText, sync } from "./dom.js";
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, attemptText, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, kindText, noticesText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
+import { ago, attemptText, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, isOnAgent, kindText, noticesText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
 import { arrange } from "./lanes.js";
 import { Timeline } from "./timeline.js";
 
@@ -229,7 +229,7 @@ function showHolders(lock) {
     ["For", h.since_ms, true],
     ["Label", h.label ? printable(h.label) : "-"],
     ["Pid", h.pid ? String(h.pid) : "-"],
-    ...(h.node === h.host ? [] : [["Agent", printable(h.node)]]),
+    ...(isOnAgent(h) ? [] : [["Agent", printable(h.node)]]),
     ...(h.token ? [["Fencing token", String(h.token)]] : []),
   ]);
 }
