@@ -25,7 +25,7 @@ func main() {
 		log.Fatal(err)
 	}
 	node, err := dmutex.Start(dmutex.Config{
-		Name:        os.Getenv("NAME"), // The default suits one process on each host.
+		Name:        os.Getenv("NAME"), // A client needs no name.
 		Peers:       peers,
 		Credentials: dmutex.Secret(os.Getenv("SECRET")), // The clients' secret makes a client.
 		StateDir:    os.Getenv("STATE_DIRECTORY"),
