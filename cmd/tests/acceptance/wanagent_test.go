@@ -40,8 +40,8 @@ type term struct {
 	end   string // The line that ends the term. It is empty while the term lasts.
 }
 
-// The example runs with its default settings on three members and two clients.
-func TestWANAgent(t *testing.T) {
+func buildWANAgent(t *testing.T) string {
+	t.Helper()
 	needsHosts(t)
 	if _, err := os.Stat(fleet.TapDevice); err != nil {
 		t.Skipf("links cannot have a delay: %v", err)
@@ -50,9 +50,15 @@ func TestWANAgent(t *testing.T) {
 	if out, err := exec.Command("go", "build", "-o", program, "../../examples/wanagent").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+	return program
+}
+
+// The example runs with its default settings on three members and two clients.
+func TestWANAgent(t *testing.T) {
+	program := buildWANAgent(t)
 	check(t, func(t testing.TB) {
 		began := time.Now()
-		w := newWANAgents(t, program)
+		w := newWANAgents(t, program, 5)
 		for _, host := range w.Nodes() {
 			w.start(host)
 		}
@@ -83,10 +89,10 @@ func TestWANAgent(t *testing.T) {
 	})
 }
 
-func newWANAgents(t testing.TB, program string) *wanAgents {
+func newWANAgents(t testing.TB, program string, hosts int) *wanAgents {
 	w := &wanAgents{
 		cluster: newCluster(t, fleet.Config{
-			Members: fleet.Names(5), Network: fleet.Hosts, Delay: 40 * time.Millisecond,
+			Members: fleet.Names(hosts), Network: fleet.Hosts, Delay: 40 * time.Millisecond,
 			Env: []string{"WANAGENT=" + program},
 		}),
 		keys: t.TempDir(), members: fleet.Names(3), processes: make(map[string]*fleet.Process),
@@ -192,7 +198,7 @@ func (w *wanAgents) awaitLeader() (all []term) {
 // terms parses the output. It ends the test if two terms overlap, or if a token does not rise.
 func (w *wanAgents) terms() (all []term) {
 	w.t.Helper()
-	events := regexp.MustCompile(`(?m)^(n\d) (?:.* INFO leading token=(\d+)|.* INFO no longer leading.*|was killed)\n`)
+	events := regexp.MustCompile(`(?m)^(\S+) (?:.* INFO leading token=(\d+)|.* INFO no longer leading.*|was killed)\n`)
 	last := &term{end: "the start"}
 	for _, event := range events.FindAllStringSubmatch(w.text(), -1) {
 		host := event[1]

@@ -3,6 +3,7 @@
 package stack
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -29,6 +30,12 @@ var (
 const realTimeLimit = time.Minute
 
 func TestWholeStack(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) { runTrace(t, &trace{seed: seed}, (*world).run) })
+}
+
+// eachSeed runs the seeds that the flags ask for.
+func eachSeed(t *testing.T, run func(*testing.T, uint64)) {
+	t.Helper()
 	first := testseed.New(t)
 	began := time.Now()
 	var started atomic.Uint64
@@ -40,7 +47,7 @@ func TestWholeStack(t *testing.T) {
 				if i >= *seeds {
 					return
 				}
-				t.Run(fmt.Sprint(i), func(t *testing.T) { runTrace(t, &trace{seed: first + i}, (*world).run) })
+				t.Run(fmt.Sprint(i), func(t *testing.T) { run(t, first+i) })
 			}
 		})
 	}
@@ -68,7 +75,7 @@ func runTrace(t *testing.T, tr *trace, run func(*world)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(tr.startTime()))
-		defer time.AfterFunc(virtualTimeLimit, func() { tr.abort("the run does not end") }).Stop()
+		defer time.AfterFunc(cmp.Or(tr.limit, virtualTimeLimit), func() { tr.abort("the run does not end") }).Stop()
 		run(newWorld(t, tr, dir))
 	})
 }

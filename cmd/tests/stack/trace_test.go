@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -24,6 +25,8 @@ type trace struct {
 	test     string // The name of the test.
 	seed     uint64
 	features []string // The enabled features, or nil if the seed chooses them.
+
+	limit time.Duration // It replaces virtualTimeLimit, unless it is zero.
 
 	latest atomic.Int64 // The virtual time of the latest note.
 
@@ -80,7 +83,7 @@ func (tr *trace) replay() string {
 	if tr.features != nil {
 		return fmt.Sprintf("repeat it with: go test -tags slow ./cmd/tests/stack -run %q -count 20 -cpu 2,8", tr.test)
 	}
-	return fmt.Sprintf("repeat it with: TEST_SEED=%d go test ./cmd/tests/stack -run WholeStack -seeds 1 -count 20", tr.seed)
+	return fmt.Sprintf("repeat it with: TEST_SEED=%d go test ./cmd/tests/stack -run '%s$' -seeds 1 -count 20", tr.seed, path.Dir(tr.test))
 }
 
 // random is the random source of one actor, whose choices thus do not depend on other goroutines.

@@ -16,6 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/dmutex/internal/inputs"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/x/addrcache"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -36,6 +37,8 @@ type Machine struct {
 	// RealDisk leaves the state directories on the real disk, where they take no memory. The faults
 	// of the machine's disk then have no effect.
 	RealDisk bool
+	// Lookup resolves host names for the machine's nodes.
+	Lookup addrcache.Lookup
 
 	net   *TCPNetwork
 	name  string
@@ -135,6 +138,13 @@ func (m *Machine) PowerOff() {
 	m.files = m.files.AfterPowerFailure(func(string) bool { return persisted })
 }
 
+// AttachDisk gives the machine the disk of another one, which must stay off.
+func (m *Machine) AttachDisk(from *Machine) {
+	m.net.mu.Lock()
+	defer m.net.mu.Unlock()
+	m.files = from.files
+}
+
 // busyMutex is the mutex of a node on a busy machine.
 type busyMutex struct {
 	async.Mutex
@@ -185,6 +195,7 @@ func (p *Process) Configure(cfg hidden.Owner[inputs.Node]) {
 		Crash:    p.killed,
 		NewMutex: p.machine.newMutex,
 		Listen:   p.Listen,
+		Lookup:   p.machine.Lookup,
 		Dial:     p.dialPeer,
 	}
 	limits := p.machine.Limits

@@ -1,0 +1,232 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+)
+
+// autoscaler follows docs/operating/FLEET.md with the example agent. All hosts have the host name
+// "web", and use one caching name server.
+type autoscaler struct {
+	*wanAgents
+
+	spare   []string          // The hosts that have never run.
+	records map[string]string // The DNS name of each host.
+	zone    *fleet.Process
+}
+
+// instance is a running host.
+type instance struct {
+	host, member, node string
+	stopWatching       func()
+}
+
+func newAutoscaler(t *testing.T, members, hosts int) *autoscaler {
+	t.Helper()
+	if _, err := exec.LookPath("dnsmasq"); err != nil {
+		t.Skip(err)
+	}
+	s := &autoscaler{wanAgents: newWANAgents(t, buildWANAgent(t), hosts+1), records: make(map[string]string)}
+	server := s.Nodes()[0]
+	s.spare = s.Nodes()[1:]
+	s.members = nil
+	for i := range members {
+		s.members = append(s.members, fmt.Sprintf("m%d.example.net", i+1))
+	}
+	s.write("resolv.conf", "nameserver "+ipOf(s.address(server)))
+	s.write("zone", "")
+	serve := func(flags string) *fleet.Process {
+		return s.daemon("dnsmasq", s.Exec(server, strings.Fields("dnsmasq -dhR -C /dev/null "+flags)...))
+	}
+	s.zone = serve("--port 5353 --local /#/ --local-ttl 10 --addn-hosts " + filepath.Join(s.keys, "zone"))
+	serve("--server 127.0.0.1#5353 --neg-ttl 10")
+	poll.Until(t, patience, "the name server starts", func() bool { return strings.Contains(s.zone.Stderr(), "read ") })
+	return s
+}
+
+func (s *autoscaler) write(name, text string) {
+	s.must(os.WriteFile(filepath.Join(s.keys, name), []byte(text), 0o600))
+}
+
+// create returns a new host, and adds its address to a DNS name unless that is empty.
+func (s *autoscaler) create(name string) (host string) {
+	host, s.spare = s.spare[0], s.spare[1:]
+	if name != "" {
+		s.records[host] = name
+	}
+	var zone strings.Builder
+	for host, name := range s.records {
+		fmt.Fprintln(&zone, ipOf(s.address(host)), name)
+	}
+	s.write("zone", zone.String())
+	s.must(s.zone.Signal(syscall.SIGHUP))
+	return host
+}
+
+// shell returns a command that executes a line on a host, in the directory with the secrets.
+func (s *autoscaler) shell(host, line string) *exec.Cmd {
+	cmd := s.Exec(host, "unshare", "--uts", "sh", "-c", "hostname web && mount --bind resolv.conf /etc/resolv.conf && "+line)
+	cmd.Dir = s.keys
+	self, _ := os.Executable()
+	cmd.Env = append(cmd.Env, "no_proxy=*", "DMUTEX="+self, "PEERS="+strings.Join(s.members, " "))
+	return cmd
+}
+
+// boot starts a member on a new host, or a client if the name is empty.
+func (s *autoscaler) boot(member string) *instance {
+	in := &instance{host: s.create(member), member: member}
+	settings := "SECRET=$(cat client/secret)"
+	if member != "" {
+		settings = fmt.Sprintf("SECRET=$(cat member/secret) NAME=%s STATE_DIRECTORY=%s", member, s.StateDir(in.host))
+	}
+	cmd := s.shell(in.host, settings+` exec "$WANAGENT" 2>&1`)
+	cmd.Stdout = s.output
+	process := s.daemon(in.host, cmd)
+	poll.Until(s.t, patience, "the API of "+in.host, func() bool {
+		node, err := s.Client(in.host).Status(s.t.Context())
+		in.node = node.Name
+		return err == nil
+	})
+	s.processes[in.node] = process
+	return in
+}
+
+// admit runs the probe of the guide. From then on, a member must stay ready.
+func (s *autoscaler) admit(in *instance) {
+	if probe := s.program(s.shell(in.host, guideBlocks(s.t, "operating/FLEET.md", "sh probe")), []string{in.node}); probe.wait() != 0 {
+		s.t.Fatal(probe.output())
+	}
+	in.stopWatching = s.repeat(func(ctx context.Context) {
+		if node, err := s.Client(in.host).Status(ctx); !node.Ready && in.member != "" && ctx.Err() == nil {
+			s.t.Errorf("FAIL the healthy voter %s is not ready: %v (%v)", in.node, node.Reason, err)
+		}
+	})
+}
+
+// repeat calls f four times a second, until the returned function is called.
+func (s *autoscaler) repeat(f func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var loop sync.WaitGroup
+	loop.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(time.Second / 4) {
+			f(ctx)
+		}
+	})
+	s.t.Cleanup(loop.Wait)
+	return func() {
+		cancel()
+		loop.Wait()
+	}
+}
+
+// found starts the first hosts, and waits for their leader.
+func (s *autoscaler) found(clients int) (all []*instance) {
+	for _, member := range slices.Concat(s.members, make([]string, clients)) {
+		all = append(all, s.boot(member))
+	}
+	s.dmutex(all[0].host, "init").want(0)
+	for _, in := range all {
+		s.admit(in)
+	}
+	s.awaitTerm(1)
+	return all
+}
+
+// destroy cuts the power of a host.
+func (s *autoscaler) destroy(in *instance) {
+	in.stopWatching()
+	s.must(s.Exec(in.host, "ip", "address", "flush", "dev", "eth0").Run())
+	s.kill(in.node)
+	delete(s.records, in.host)
+}
+
+func TestAutoscalerReplacesEachHostTwice(t *testing.T) {
+	t.Parallel()
+	s := newAutoscaler(t, 5, 45)
+	all := s.found(10)
+	var count int
+	var times []time.Duration
+	for step := range 2 * len(all) {
+		i := step * 7 % len(all) // Members and clients alternate.
+		writer := all[(i+1)%len(all)].host
+		stopCounting := s.repeat(func(context.Context) {
+			want := strings.TrimPrefix(strconv.Itoa(count), "0")
+			count++
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			if got, err := s.CompareAndSwap(ctx, writer, "counter", want, strconv.Itoa(count)); got != want || err != nil {
+				t.Errorf("FAIL the counter is %q, want %q: %v", got, want, err)
+			}
+		})
+		began := time.Now()
+		s.destroy(all[i])
+		all[i] = s.boot(all[i].member)
+		s.admit(all[i])
+		if all[i].member != "" {
+			times = append(times, time.Since(began).Round(time.Second))
+		}
+		if stopCounting(); t.Failed() {
+			return
+		}
+	}
+	terms := s.awaitLeader()
+	for _, term := range terms[:len(terms)-1] {
+		expect(t, strings.HasSuffix(term.end, "was killed"), "a term ends with its host: %s", term.end)
+	}
+	t.Logf("the counter has all %d writes; the replacements of members took %v", count, times)
+}
+
+func TestAutoscalerMistakes(t *testing.T) {
+	t.Parallel()
+	s := newAutoscaler(t, 3, 12)
+	all := s.found(1)
+	run := func(host, line string) *program { return s.program(s.shell(host, line), []string{line}) }
+	fails := func(p *program, status int, advice string) {
+		p.want(status)
+		expect(t, strings.Contains(p.output(), advice), "the error says %q", advice)
+	}
+	member := `exec "$DMUTEX" agent --keys member --peers ` + strings.Join(s.members, ",") + " --state "
+
+	fails(run(s.create(""), member+"new"), 64, "replace a member, set name to that member's name")
+	fails(run(s.create(""), member+"new --name m4.example.net"), 64, "replace a member, set name to that member's name")
+	fails(run(all[0].host, member+s.StateDir(all[0].host)), 64, `set name to "m1.example.net"`)
+
+	s.records[all[0].host] += " locks.example.net"
+	for _, peer := range []string{"locks.example.net", s.address(all[0].host)} {
+		host := s.create("")
+		run(host, `exec "$DMUTEX" agent --keys client --peers `+peer)
+		fails(s.lock(host, "a", "--wait", "8s", "--", "true"), 69, "list each member in peers by its own name")
+	}
+
+	replicas := []string{s.create("web.example.net"), s.create("web.example.net"), s.create("web.example.net")}
+	for i, peer := range []string{"web.example.net", "web=web.example.net", "x=web.example.net --name x"} {
+		run(replicas[i], fmt.Sprintf(`exec "$DMUTEX" agent --keys member --state %d --peers %s`, i, peer))
+		fails(s.dmutex(replicas[i], "init"), 64, "also resolves to other machines")
+	}
+
+	s.dmutex(all[0].host, "unlock", "leader", "--to", "web").want(0)
+	before := len(s.awaitLeader())
+	second := run(all[3].host, `SECRET=$(cat client/secret) DMUTEX_API=127.0.0.1:7981 exec "$WANAGENT"`)
+	s.lock(all[3].host, "a", "--api", "127.0.0.1:7981", "--", "sleep", "20").want(0)
+	table := s.dmutex(all[0].host, "locks")
+	table.want(0)
+	terms := s.terms()
+	expect(t, len(terms) == before && terms[before-1].host == all[3].node && terms[before-1].end == "",
+		"a second process on the leader's host ends no term: %v %s", terms, second.Stderr())
+	expect(t, strings.Contains(table.output(), " web ") && !strings.Contains(table.output(), "~"), "the table shows only the host")
+}
