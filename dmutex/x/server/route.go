@@ -158,7 +158,7 @@ func patternOf(u *url.URL) (pattern, name string) {
 
 func unnamed(h http.Handler) handler {
 	return func(w http.ResponseWriter, r *http.Request, _ string) {
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(headerTimeout))
+		limitWriteTime(w)
 		h.ServeHTTP(w, r)
 	}
 }
