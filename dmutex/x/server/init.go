@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/wire"
@@ -11,11 +10,6 @@ import (
 // initTimeout bounds POST /v1/init. A caller that vanishes without closing its connection
 // therefore cannot leave founding turned on.
 const initTimeout = 2 * time.Second
-
-// serveInit serves POST /v1/init.
-func (s *Server) serveInit(w http.ResponseWriter, r *http.Request, name string) {
-	serveCall(w, r, name, new(wire.InitRequest), func(*wire.InitRequest) error { return nil }, s.found)
-}
 
 // found lets the node found a cluster, and returns its status if it then knows one.
 func (s *Server) found(ctx context.Context, _ string, request *wire.InitRequest) (any, error) {
