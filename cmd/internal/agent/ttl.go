@@ -10,6 +10,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 const ignoredTTLAdvice = `a client ignores the setting "ttl" and uses the members' lease TTL: ` +
@@ -22,16 +23,12 @@ func (c *config) ignoresTTL() bool { return c.isClient() && c.sources["ttl"] != 
 // warnOfIgnoredTTL waits until a client has learned the members' TTL, or until ctx ends. It logs a
 // warning if that TTL is not the configured one.
 func warnOfIgnoredTTL(ctx context.Context, log logrus.FieldLogger, configured string, current func() status.Node) {
-	ticker := time.NewTicker(statusInterval)
-	defer ticker.Stop()
 	var members time.Duration
 	for members == 0 {
-		select {
-		case <-ticker.C:
-			members = time.Duration(current().LeaseTTL)
-		case <-ctx.Done():
+		if !async.Sleep(ctx, statusInterval) {
 			return
 		}
+		members = time.Duration(current().LeaseTTL)
 	}
 	if members.String() != configured {
 		problem.Log(log.WithField(logfield.TTL, members.String()), problem.Setup, ignoredTTLAdvice)
