@@ -111,10 +111,7 @@ func (l *Log) Append(batch *value.Batch) error {
 // Rewrite replaces the log by a batch durably and atomically. After an error or a crash, the next
 // Open finds either the new records or the previous ones.
 func (l *Log) Rewrite(batch *value.Batch) error {
-	if err := l.rewrite(l.header.id, batch); err != nil {
-		return writeError(err)
-	}
-	return nil
+	return writeError(l.rewrite(l.header.id, batch))
 }
 
 func (l *Log) rewrite(id uint64, batch *value.Batch) error {

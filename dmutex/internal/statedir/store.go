@@ -175,10 +175,7 @@ func replace(disk Disk, name string, perm fs.FileMode, fill func(draft string) e
 // either the new state or the previous one. In an empty directory, the first Write replaces any log
 // that a previous member has left; see [Log.SetAside].
 func (s *Store) Write(state *node.PersistentState) error {
-	if err := s.write(state); err != nil {
-		return writeError(err)
-	}
-	return nil
+	return writeError(s.write(state))
 }
 
 func (s *Store) write(state *node.PersistentState) (err error) {
@@ -203,10 +200,7 @@ func (s *Store) write(state *node.PersistentState) (err error) {
 
 // Check returns an error if a write is likely to fail. It writes nothing.
 func (s *Store) Check() error {
-	if err := s.Disk.Check(); err != nil {
-		return writeError(err)
-	}
-	return nil
+	return writeError(s.Disk.Check())
 }
 
 // Probe writes, syncs and removes a small file. Unlike Check, it notices a disk that hangs or
@@ -215,10 +209,7 @@ func (s *Store) Check() error {
 func (s *Store) Probe() error {
 	const name = StateFile + nextSuffix
 	err := create(s.Disk, name, publicPerm, filledWith(s.Disk, []byte("\n")))
-	if err = cmp.Or(err, s.Disk.Remove(name), s.Disk.Write(LogFile, 0, nil, true)); err != nil {
-		return writeError(err)
-	}
-	return nil
+	return writeError(cmp.Or(err, s.Disk.Remove(name), s.Disk.Write(LogFile, 0, nil, true)))
 }
 
 // unwritableError is the failure of a write.
@@ -230,7 +221,13 @@ func (e unwritableError) Error() string {
 
 func (e unwritableError) Unwrap() error { return e.error }
 
-func writeError(err error) error { return unwritableError{advice.Add(err)} }
+// writeError describes a failed write. It returns nil if err is nil.
+func writeError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return unwritableError{advice.Add(err)}
+}
 
 // Cause returns why the state directory is not writable. It returns any other error unchanged.
 func Cause(err error) error {
