@@ -15,17 +15,14 @@ import (
 // Escape replaces unprintable characters and invalid UTF-8 by Go escape sequences. Names and labels
 // come from other machines, and must not be able to control a terminal or forge a log line.
 func Escape(text string) string {
-	printable := func(r rune) bool { return unicode.IsPrint(r) && r != unicode.ReplacementChar }
-	if strings.IndexFunc(text, func(r rune) bool { return !printable(r) }) < 0 {
-		return text
-	}
 	var b strings.Builder
+	b.Grow(len(text))
 	for i, r := range text {
 		switch {
-		case printable(r):
-			b.WriteRune(r)
 		case r == unicode.ReplacementChar:
 			fmt.Fprintf(&b, `\x%02x`, text[i])
+		case unicode.IsPrint(r):
+			b.WriteRune(r)
 		default:
 			b.WriteString(strings.Trim(fmt.Sprintf("%+q", r), "'"))
 		}
