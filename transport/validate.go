@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"encoding/binary"
 	"fmt"
 	"unicode"
 	"unicode/utf8"
@@ -112,13 +111,8 @@ func lengthAt(p []byte, class byte) (head, n int, err error) {
 		return 0, 0, fmt.Errorf("%w: truncated", ErrInvalidFrame)
 	}
 	var v uint64
-	switch class {
-	case 0:
-		v = uint64(p[1])
-	case 1:
-		v = uint64(binary.BigEndian.Uint16(p[1:]))
-	default:
-		v = uint64(binary.BigEndian.Uint32(p[1:]))
+	for _, b := range p[1:head] { // The length is big-endian.
+		v = v<<8 | uint64(b)
 	}
 	if v > MaxFrame { // This also prevents an overflow where int has 32 bits.
 		return 0, 0, fmt.Errorf("%w: claims %d items", ErrInvalidFrame, v)
