@@ -75,10 +75,10 @@ func (c *coder) commonHeader(h *commonHeader) {
 	}
 	c.incarnation("sender's incarnation", &h.from)
 	c.incarnation("receiver's incarnation", &h.to)
-	num(c, "fingerprint", &h.fingerprint, 0, math.MaxUint64)
-	num(c, "cluster ID", &h.cluster, 0, math.MaxUint64)
-	num(c, "directory ID", &h.directory, 0, math.MaxUint64)
-	num(c, "version", &h.version, 0, math.MaxUint64)
+	unsigned(c, "fingerprint", &h.fingerprint)
+	unsigned(c, "cluster ID", &h.cluster)
+	unsigned(c, "directory ID", &h.directory)
+	unsigned(c, "version", &h.version)
 	num(c, "lease TTL", &h.ttl, 0, math.MaxInt64)
 	c.condition(&h.condition)
 }

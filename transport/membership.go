@@ -46,7 +46,7 @@ func (c *coder) membership(message **membership.Message) {
 	c.flag("ready", &m.Ready)
 	c.ballot("ballot", &m.Ballot)
 	c.ballot("accepted ballot", &m.Accepted)
-	num(c, "high-water mark", &m.HighWater, 0, math.MaxUint64)
+	unsigned(c, "high-water mark", &m.HighWater)
 	c.configuration(&m.Configuration)
 	c.table(&rows)
 	if c.enc == nil {
@@ -55,8 +55,8 @@ func (c *coder) membership(message **membership.Message) {
 }
 
 func (c *coder) ballot(field string, b *membership.Ballot) {
-	num(c, field, &b.Round, 0, math.MaxUint64)
-	num(c, field, &b.Proposer, 0, math.MaxUint64)
+	unsigned(c, field, &b.Round)
+	unsigned(c, field, &b.Proposer)
 }
 
 // configuration visits an optional configuration without its voters. An empty array stands for
@@ -67,9 +67,9 @@ func (c *coder) configuration(config **membership.Configuration) {
 		*config = new(membership.Configuration)
 	}
 	if v := *config; v != nil {
-		num(c, "configuration's cluster", &v.Cluster, 0, math.MaxUint64)
-		num(c, "configuration's version", &v.Version, 0, math.MaxUint64)
-		num(c, "configuration's high-water mark", &v.HighWater, 0, math.MaxUint64)
+		unsigned(c, "configuration's cluster", &v.Cluster)
+		unsigned(c, "configuration's version", &v.Version)
+		unsigned(c, "configuration's high-water mark", &v.HighWater)
 	}
 	c.end(outer)
 }
@@ -86,7 +86,7 @@ func (c *coder) table(rows *[]row) {
 		c.text("node's address", &r.addr, 0, MaxAddr)
 		c.flag("peer", &r.peer)
 		c.flag("voter", &r.voter)
-		num(c, "voter's directory", &r.directory, 0, math.MaxUint64)
+		unsigned(c, "voter's directory", &r.directory)
 	})
 }
 
