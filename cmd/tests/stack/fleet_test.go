@@ -134,6 +134,10 @@ func (s *autoscaler) replace(old *fleetHost) (next *fleetHost) {
 	}
 	s.admit(next)
 	s.notef("%s is ready after %v", next.id, time.Since(began))
+	// The guide always pauses here. A new voter has already waited for longer than most caches last.
+	if old.member != "" && (way == "kept disk" || s.cacheTime > 30*time.Second) {
+		time.Sleep(max(s.cacheTime, 10*time.Second))
+	}
 	return next
 }
 

@@ -173,7 +173,7 @@ func provocations() map[string]func(*rig) {
 		problem.Starting:           func(r *rig) { r.Starting = true },
 		problem.Connecting:         func(r *rig) { r.AwaitingContact = []string{"b", "c"} },
 		problem.Learner:            func(r *rig) { r.Membership.Role = membership.RoleLearner },
-		problem.Copying:            func(r *rig) { r.LacksValues = true },
+		problem.Unsettled:          func(r *rig) { r.joining = true },
 		problem.InboundRefused: func(r *rig) {
 			r.monitor.TLSRefused(mtls.Error{Reason: mtls.ReasonExpired}, rand.Text(), new(net.TCPAddr), true)
 		},

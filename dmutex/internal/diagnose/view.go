@@ -20,6 +20,10 @@ type View struct {
 	// InitAdvice is set if the node finds no cluster and is not founding one.
 	InitAdvice string
 
+	// joining is true until a new voter has the values and has settled. Other nodes may need all
+	// voters of the previous configuration until then, so the next one must not be replaced.
+	joining bool
+
 	monitor         *Monitor
 	closing         bool
 	wall            time.Time
@@ -34,6 +38,8 @@ func (m *Monitor) View(core *node.Node, now node.Instant, closing, founding bool
 	v := &View{Status: core.Status(now), monitor: m, closing: closing, wall: m.node.Wall()}
 	v.clocks, v.clockFailure = wallclock.Read(core, now)
 	v.unreachableFrom, v.unreachableAt = core.UnreachableFrom(now)
+	m.joining = !v.Voter || v.LacksValues || m.joining && !v.Settled
+	v.joining = v.Voter && m.joining
 	ms := &v.Membership
 	for _, name := range ms.Unanswered {
 		ms.Pending = append(ms.Pending, v.unansweredStep(name))

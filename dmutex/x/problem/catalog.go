@@ -557,7 +557,7 @@ const (
 	// The member waits to be added. If that lasts, follow the "Pending" lines of `dmutex members`.
 	Learner = "learner"
 	// The member has just joined, and already grants locks. Wait before you replace the next one.
-	Copying = "copying"
+	Unsettled = "unsettled"
 )
 
 func phases() []Kind {
@@ -576,9 +576,9 @@ func phases() []Kind {
 		Text:   "this member is not a voter yet",
 		Advice: "$fact",
 	}, {
-		Code:  Copying,
+		Code:  Unsettled,
 		Class: Phase,
-		Text:  "this member is still copying the values",
+		Text:  "this new voter has yet to copy the values and to settle",
 	}}
 }
 
