@@ -94,18 +94,6 @@ func IsLocal(addrs []netip.AddrPort) bool {
 	})
 }
 
-// IsShared reports whether the addresses of a host name belong to several machines. One IPv4 and one
-// IPv6 address count as one machine, which may be behind NAT.
-func IsShared(addrs []netip.AddrPort) bool {
-	for _, a := range addrs {
-		isRival := func(b netip.AddrPort) bool { return a != b && a.Addr().Is4() == b.Addr().Is4() }
-		if slices.ContainsFunc(addrs, isRival) && !IsLocal([]netip.AddrPort{a}) {
-			return true
-		}
-	}
-	return false
-}
-
 // IsHostname reports whether host is this machine's host name. One of the two may lack the domain.
 func IsHostname(host string) bool {
 	own, err := os.Hostname()

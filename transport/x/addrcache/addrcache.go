@@ -5,6 +5,7 @@ package addrcache
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -23,6 +24,12 @@ func NeedsLookup(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	_, err := netip.ParseAddr(host)
 	return host != "" && err != nil
+}
+
+// IsUnknown reports whether the error of a lookup means that the name does not exist.
+func IsUnknown(err error) bool {
+	failure, ok := errors.AsType[*net.DNSError](err)
+	return ok && failure.IsNotFound
 }
 
 // IsLoopback reports whether "host:port" is a loopback address as it is written. The only host name
