@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -74,7 +75,7 @@ func TestClientKeepsItsSuffixOnlyInItsOwnDirectory(t *testing.T) {
 	}
 	original, clone := t.TempDir(), t.TempDir()
 	first := name(original)
-	if err := os.CopyFS(clone, os.DirFS(original)); err != nil {
+	if err := os.Link(filepath.Join(original, "suffix"), filepath.Join(clone, "suffix")); err != nil {
 		t.Fatal(err)
 	}
 	if again := name(original); again != first {
@@ -90,7 +91,7 @@ func TestInitRefusesASharedName(t *testing.T) {
 		"127.0.0.1 192.0.2.1":               ErrInvalid,
 		"192.0.2.1 2001:db8::1 2001:db8::2": ErrInvalid,
 		"192.0.2.1 2001:db8::1":             nil,
-		"":                                  ErrNoQuorum, // The name server is silent.
+		"":                                  ErrNoQuorum, // The name server fails.
 	} {
 		cfg := Config{
 			Name: "a", Peers: []Peer{{"a", "locks.example.net:1"}}, Listen: "127.0.0.1:0",
@@ -100,7 +101,7 @@ func TestInitRefusesASharedName(t *testing.T) {
 			if addr == cfg.Listen {
 				return addrcache.SystemLookup(ctx, addr)
 			} else if ips == "" {
-				return nil, &net.DNSError{IsTimeout: true}
+				return nil, &net.DNSError{IsTemporary: true}
 			}
 			for ip := range strings.FieldsSeq(ips) {
 				found = append(found, netip.AddrPortFrom(netip.MustParseAddr(ip), 1))
@@ -111,9 +112,14 @@ func TestInitRefusesASharedName(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := n.Init(t.Context()); !errors.Is(err, want) {
+		ctx, cancel := context.WithCancel(t.Context())
+		if ips == "" {
+			time.AfterFunc(time.Second, cancel)
+		}
+		if err := n.Init(ctx); !errors.Is(err, want) {
 			t.Errorf("%q: got %v, want %v", ips, err, want)
 		}
+		cancel()
 		closeAll(t, []*Node{n})
 	}
 }

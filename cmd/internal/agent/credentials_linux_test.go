@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/explain"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
@@ -132,7 +133,7 @@ func TestInvalidCredentialsAreExplained(t *testing.T) {
 		{"clients' secret", clients, nil, host, nil},
 		{"clients' secret beside a member", clients, []string{"--client", "--peers=c=" + host}, host, nil},
 		{"secret and an address to come", members, []string{"--state", used}, "a", nil},
-		{"secret on an unknown host", members, []string{"--state", t.TempDir()}, "", []string{"none of the peers (a, b) has the host name"}},
+		{"secret on an unknown host", members, []string{"--state", t.TempDir()}, "", []string{"none of the peers (a, b) is written as"}},
 		{"secret and invalid peers", members, []string{"--peers=c=0.0.0.0"}, "", []string{"--peers"}},
 		{"secret and an unlisted name", members, []string{"--name=x", "--state", t.TempDir()}, "", []string{`"x" is not one of the peers`}},
 		{"secret and an invalid cluster", members, []string{"--name=a", "--cluster=a b"}, "", []string{"--cluster: "}},
@@ -157,7 +158,7 @@ func TestInvalidCredentialsAreExplained(t *testing.T) {
 			flags := append([]string{peers, "--keys", test.keys, "--state", state}, test.flags...)
 			c, err := load(t.Context(), Options{Flags: parsedFlags(t, flags...)})
 			if len(test.want) == 0 {
-				if err != nil || c.node.Name != test.as || c.sources["client"] == "" {
+				if err != nil || explain.Host(c.node.Name) != test.as || c.sources["client"] == "" {
 					t.Errorf("name %q, %v; want %q", c.node.Name, err, test.as)
 				}
 				return

@@ -64,7 +64,7 @@ func (c *config) settingAgainstRestart(next *config) string {
 	switch n := &next.node; {
 	case knowsRole && next.isClient() != c.isClient():
 		return "client"
-	case n.Name != "" && n.Name != c.node.Name && n.StateDir != "": // Otherwise a client's suffix always changes.
+	case n.Name != "" && n.Name != c.node.Name && n.StateDir != "": // Only a directory keeps a client's suffix.
 		return "name"
 	case n.StateDir != "" && filepath.Clean(n.StateDir) != filepath.Clean(c.node.StateDir):
 		return "state"

@@ -98,7 +98,7 @@ func TestUsageErrors(t *testing.T) {
 		{[]string{"lock", "a", "--api", "192.0.2.1:7980"}, "loopback"},
 		{[]string{"agent", "--peers", "a=h:1", "b=h:2", "c=h:3"}, "in one argument, with commas"},
 		{[]string{"agent", "--peers", "h1,", "h2,", "h3"}, `unexpected "h2,": write the peers in one argument, with commas`},
-		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c"}, "run this node as a client"},
+		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c"}, "make any other host a client"},
 		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "a", "--client"}, "run it as a member"},
 		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c", "--client", "--listen", ":1"}, "remove either --listen or --client"},
 		{[]string{"agent", "--peers", "a=h:1,b=h:2,c=h:3"}, "--name: none of the peers (a, b, c)"},

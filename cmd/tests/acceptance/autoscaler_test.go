@@ -18,6 +18,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
 // autoscaler follows docs/operating/FLEET.md with the example agent. All hosts have the host name
@@ -36,12 +37,12 @@ type instance struct {
 	stopWatching       func()
 }
 
-func newAutoscaler(t *testing.T, members, hosts int) *autoscaler {
+func newAutoscaler(t testing.TB, program string, members, hosts int) *autoscaler {
 	t.Helper()
 	if _, err := exec.LookPath("dnsmasq"); err != nil {
 		t.Skip(err)
 	}
-	s := &autoscaler{wanAgents: newWANAgents(t, buildWANAgent(t), hosts+1), records: make(map[string]string)}
+	s := &autoscaler{wanAgents: newWANAgents(t, program, hosts+1), records: make(map[string]string)}
 	server := s.Nodes()[0]
 	s.spare = s.Nodes()[1:]
 	s.members = nil
@@ -106,14 +107,15 @@ func (s *autoscaler) boot(member string) *instance {
 	return in
 }
 
-// admit runs the probe of the guide. From then on, a member must stay ready.
+// admit runs the probe of the guide, without its pause. From then on, a member must stay ready.
 func (s *autoscaler) admit(in *instance) {
-	if probe := s.program(s.shell(in.host, guideBlocks(s.t, "operating/FLEET.md", "sh probe")), []string{in.node}); probe.wait() != 0 {
+	line, _, _ := strings.Cut(guideBlocks(s.t, "operating/FLEET.md", "sh probe"), "\n")
+	if probe := s.program(s.shell(in.host, line), []string{in.node}); probe.wait() != 0 {
 		s.t.Fatal(probe.output())
 	}
 	in.stopWatching = s.repeat(func(ctx context.Context) {
 		if node, err := s.Client(in.host).Status(ctx); !node.Ready && in.member != "" && ctx.Err() == nil {
-			s.t.Errorf("FAIL the healthy voter %s is not ready: %v (%v)", in.node, node.Reason, err)
+			stall.Timing(s.t).Errorf("FAIL the healthy voter %s is not ready: %v (%v)", in.node, node.Reason, err)
 		}
 	})
 }
@@ -156,8 +158,12 @@ func (s *autoscaler) destroy(in *instance) {
 }
 
 func TestAutoscalerReplacesEachHostTwice(t *testing.T) {
-	t.Parallel()
-	s := newAutoscaler(t, 5, 45)
+	program := buildWANAgent(t)
+	check(t, func(t testing.TB) { newAutoscaler(t, program, 5, 45).replaceAll() })
+}
+
+func (s *autoscaler) replaceAll() {
+	t := s.t
 	all := s.found(10)
 	var count int
 	var times []time.Duration
@@ -193,7 +199,7 @@ func TestAutoscalerReplacesEachHostTwice(t *testing.T) {
 
 func TestAutoscalerMistakes(t *testing.T) {
 	t.Parallel()
-	s := newAutoscaler(t, 3, 12)
+	s := newAutoscaler(t, buildWANAgent(t), 3, 12)
 	all := s.found(1)
 	run := func(host, line string) *program { return s.program(s.shell(host, line), []string{line}) }
 	fails := func(p *program, status int, advice string) {
@@ -214,11 +220,16 @@ func TestAutoscalerMistakes(t *testing.T) {
 	}
 
 	replicas := []string{s.create("web.example.net"), s.create("web.example.net"), s.create("web.example.net")}
+	s.write("hosts", ipOf(s.address(replicas[1]))+" web.example.net\n")
+	setups := []string{"true", "mount --bind hosts /etc/hosts", "sysctl net.ipv4.ip_nonlocal_bind=1"}
 	for i, peer := range []string{"web.example.net", "web=web.example.net", "x=web.example.net --name x"} {
-		run(replicas[i], fmt.Sprintf(`exec "$DMUTEX" agent --keys member --state %d --peers %s`, i, peer))
+		run(replicas[i], fmt.Sprintf(`%s && exec "$DMUTEX" agent --keys member --state %d --peers %s`, setups[i], i, peer))
 		fails(s.dmutex(replicas[i], "init"), 64, "also resolves to other machines")
 	}
 
+	s.destroy(all[3]) // Its request stays in the queue.
+	all[3] = s.boot("")
+	s.admit(all[3])
 	s.dmutex(all[0].host, "unlock", "leader", "--to", "web").want(0)
 	before := len(s.awaitLeader())
 	second := run(all[3].host, `SECRET=$(cat client/secret) DMUTEX_API=127.0.0.1:7981 exec "$WANAGENT"`)

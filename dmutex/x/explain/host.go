@@ -15,7 +15,8 @@ func Suffix(random uint64) string {
 
 // Host returns the name of a node without its [Suffix].
 func Host(node string) string {
-	if host, digits, _ := strings.Cut(node, "~"); host != "" && len(digits) == suffixDigits {
+	host, digits, _ := strings.Cut(node, "~")
+	if host != "" && len(digits) == suffixDigits && strings.Trim(digits, "0123456789abcdef") == "" {
 		return host
 	}
 	return node
