@@ -55,7 +55,7 @@ func TestNameThatMatchesOnlyAnAddressGetsAdvice(t *testing.T) {
 	for _, test := range []struct{ name, peers, want string }{
 		{"h1", "h1:1 h1:2 h2", `write its entry as NAME=ADDRESS, like "h1=h1:1"`},
 		{"h1:1", "h1:1 h2", `write its entry as NAME=ADDRESS, like "h1:1=h1:1"`},
-		{"h3", "h1:1 h2", "(h1, h2): add it"},
+		{"h3", "h1:1 h2", "(h1, h2): to run or replace"},
 	} {
 		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second

@@ -38,7 +38,8 @@ func (m *Monitor) View(core *node.Node, now node.Instant, closing, founding bool
 	v := &View{Status: core.Status(now), monitor: m, closing: closing, wall: m.node.Wall()}
 	v.clocks, v.clockFailure = wallclock.Read(core, now)
 	v.unreachableFrom, v.unreachableAt = core.UnreachableFrom(now)
-	m.joining = !v.Voter || v.LacksValues || m.joining && !v.Settled
+	settles := m.joining && !v.Settled
+	m.joining = !v.Voter || v.LacksValues || settles
 	v.joining = v.Voter && m.joining
 	ms := &v.Membership
 	for _, name := range ms.Unanswered {
