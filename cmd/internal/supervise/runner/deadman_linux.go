@@ -32,6 +32,7 @@ const deadmanName = "lock-deadman"
 type deadman struct {
 	pid    int // It is zero if there is no process.
 	socket int // It carries new times to the process.
+	status statusFile
 }
 
 // deadmanProcess holds the arguments of the forked process, which has no Go runtime. See [gate].
@@ -88,6 +89,7 @@ func newDeadman(group int, at time.Duration) (*deadman, error) {
 		closeAll(ends[0])
 		return d, err
 	}
+	d.status.open(d.pid)
 	return d, cmp.Or(
 		d.awaitTimer(),
 		noTimer,
@@ -165,6 +167,7 @@ func (d *deadman) disarm() {
 	for d.pid != 0 {
 		if _, err := unix.Wait4(d.pid, nil, unix.WALL, nil); !errors.Is(err, unix.EINTR) {
 			closeAll(d.socket)
+			_ = d.status.file.Close()
 			d.pid = 0
 		}
 	}
@@ -173,7 +176,7 @@ func (d *deadman) disarm() {
 // takeSignals returns the signals up to SIGTERM that the process has received since the previous
 // call. It omits those that were already ignored when this program started, as under nohup.
 func (d *deadman) takeSignals() (signals []unix.Signal) {
-	pending := statusField(d.pid, "ShdPnd")
+	pending := d.status.field("\nShdPnd:\t")
 	for sig := unix.SIGHUP; sig <= unix.SIGTERM; sig++ {
 		if pending&(1<<(sig-1)) != 0 && !signal.Ignored(sig) {
 			signals = append(signals, sig)

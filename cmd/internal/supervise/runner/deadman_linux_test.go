@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"os"
 	"os/exec"
 	"testing"
 	"time"
@@ -31,5 +32,14 @@ func TestStoppedSwitchIsContinuedUntilItAnswers(t *testing.T) {
 	_, _ = unix.Write(d.socket, unsafe.Slice((*byte)(unsafe.Pointer(&when)), unsafe.Sizeof(when)))
 	if err := d.readAnswer(make([]byte, 1)); err != nil {
 		t.Errorf("the switch has not confirmed its time: %v", err)
+	}
+}
+
+func TestAskingTheSwitchLeavesNoGarbage(t *testing.T) {
+	d := new(deadman)
+	d.status.open(os.Getpid())
+	defer d.status.file.Close()
+	if n := testing.AllocsPerRun(100, func() { d.takeSignals() }); n > 0 {
+		t.Errorf("got %v allocations, want none", n)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -106,9 +105,20 @@ func outOfResources(err error) bool {
 	return errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE) || errors.Is(err, unix.ENOMEM)
 }
 
-// statusField returns a hexadecimal field of the status of a process, or 0 after an error.
-func statusField(pid int, name string) (value uint64) {
-	_, rest, _ := strings.Cut(readProc(pid, "status"), "\n"+name+":")
-	_, _ = fmt.Sscanf(rest, "%x", &value)
+// statusFile reads the status of a process without allocating. The guard does that in each step,
+// and its garbage would take locked memory from the command.
+type statusFile struct {
+	file   *os.File
+	buffer [16 << 10]byte // The list of groups can be long.
+}
+
+func (s *statusFile) open(pid int) { s.file, _ = os.Open(fmt.Sprintf("/proc/%d/status", pid)) }
+
+// field returns the hexadecimal number that follows a label, or 0 after an error.
+func (s *statusFile) field(label string) uint64 {
+	n, _ := s.file.ReadAt(s.buffer[:], 0)
+	_, rest, _ := bytes.Cut(s.buffer[:n], []byte(label))
+	digits, _, _ := bytes.Cut(rest, []byte("\n"))
+	value, _ := strconv.ParseUint(string(digits), 16, 64)
 	return value
 }

@@ -66,7 +66,7 @@ func checkCalls() error {
 // SystemCallFilter= of systemd does. The names are separated by spaces, and callNamed must know
 // them. A process cannot read its filter, so a child tries each call.
 func CheckFilter(names string) error {
-	if statusField(os.Getpid(), "Seccomp") == 0 {
+	if !strings.Contains(readProc(os.Getpid(), "status"), "\nSeccomp:\t2") {
 		return nil
 	}
 	for name := range strings.FieldsSeq(names) {
