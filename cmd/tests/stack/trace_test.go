@@ -15,6 +15,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // maxTraceLines limits the memory of a run in which something loops.
@@ -83,7 +85,8 @@ func (tr *trace) replay() string {
 	if tr.features != nil {
 		return fmt.Sprintf("repeat it with: go test -tags slow ./cmd/tests/stack -run %q -count 20 -cpu 2,8", tr.test)
 	}
-	return fmt.Sprintf("repeat it with: TEST_SEED=%d go test ./cmd/tests/stack -run '%s$' -seeds 1 -count 20", tr.seed, path.Dir(tr.test))
+	return fmt.Sprintf("repeat it with: TEST_SEED=%d go test %s./cmd/tests/stack -run '%s$' -seeds 1 -count 20",
+		tr.seed, testsize.Of("", "-tags slow "), path.Dir(tr.test))
 }
 
 // random is the random source of one actor, whose choices thus do not depend on other goroutines.
