@@ -129,11 +129,12 @@ func (s *autoscaler) repeat(f func(context.Context)) (stop func()) {
 			f(ctx)
 		}
 	})
-	s.t.Cleanup(loop.Wait)
-	return func() {
+	stop = func() {
 		cancel()
 		loop.Wait()
 	}
+	s.t.Cleanup(stop)
+	return stop
 }
 
 // found starts the first hosts, and waits for their leader.
@@ -159,7 +160,7 @@ func (s *autoscaler) destroy(in *instance) {
 
 func TestAutoscalerReplacesEachHostTwice(t *testing.T) {
 	program := buildWANAgent(t)
-	check(t, func(t testing.TB) { newAutoscaler(t, program, 5, 45).replaceAll() })
+	alone(t, func(t testing.TB) { newAutoscaler(t, program, 5, 45).replaceAll() })
 }
 
 func (s *autoscaler) replaceAll() {
@@ -189,6 +190,9 @@ func (s *autoscaler) replaceAll() {
 		if stopCounting(); t.Failed() {
 			return
 		}
+	}
+	for _, in := range all {
+		in.stopWatching()
 	}
 	terms := s.awaitLeader()
 	for _, term := range terms[:len(terms)-1] {
