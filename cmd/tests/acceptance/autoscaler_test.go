@@ -237,7 +237,7 @@ func TestAutoscalerMistakes(t *testing.T) {
 	s.dmutex(all[0].host, "unlock", "leader", "--to", "web").want(0)
 	before := len(s.awaitLeader())
 	second := run(all[3].host, `SECRET=$(cat client/secret) DMUTEX_API=127.0.0.1:7981 exec "$WANAGENT"`)
-	s.lock(all[3].host, "a", "--api", "127.0.0.1:7981", "--", "sleep", "20").want(0)
+	run(all[3].host, `exec "$DMUTEX" lock a --api 127.0.0.1:7981 -- sleep 20`).want(0)
 	table := s.dmutex(all[0].host, "locks")
 	table.want(0)
 	terms := s.terms()
