@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/treequorum/dmutex/dmutex/x/access"
 )
 
 // IsShared reports whether the addresses of a host name belong to several machines. One IPv4 and one
 // IPv6 address count as one machine, which may be behind NAT.
 func IsShared(addrs []netip.AddrPort) bool {
-	bindsAll := IsLocal([]netip.AddrPort{netip.MustParseAddrPort("203.0.113.254:0")}) // As with ip_nonlocal_bind.
 	for _, a := range addrs {
 		isRival := func(b netip.AddrPort) bool { return a != b && a.Addr().Is4() == b.Addr().Is4() }
-		mayBeForeign := bindsAll || !IsLocal([]netip.AddrPort{a})
-		if mayBeForeign && slices.ContainsFunc(addrs, isRival) {
+		if slices.ContainsFunc(addrs, isRival) && !access.IsOwnIP(a.Addr()) {
 			return true
 		}
 	}
