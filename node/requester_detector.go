@@ -108,6 +108,7 @@ func (sh *shared) checkReplyTimeout(p *peer) Instant {
 		return p.graceUntil
 	}
 	p.failed = true
+	p.lateUntil = sh.now.Add(sh.timing.retransmission)
 	sh.stats.Substitutions++
 	return forever
 }

@@ -160,7 +160,7 @@ func (s *autoscaler) destroy(in *instance) {
 
 func TestAutoscalerReplacesEachHostTwice(t *testing.T) {
 	program := buildWANAgent(t)
-	alone(t, func(t testing.TB) { newAutoscaler(t, program, 5, 45).replaceAll() })
+	check(t, func(t testing.TB) { newAutoscaler(t, program, 5, 45).replaceAll() })
 }
 
 func (s *autoscaler) replaceAll() {

@@ -73,7 +73,8 @@ func newAutoscaler(w *world) *autoscaler {
 	s.cacheTime = s.draw.between(time.Second, time.Minute)
 	w.proxy.process.Kill()
 	w.net = lab.NewTCPNetwork(w.seed, s.spare...)
-	w.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: wanRoundTrip / 2, Jitter: wanRoundTrip / 20} })
+	link := lab.Link{Delay: wanRoundTrip / 2, Jitter: wanRoundTrip / 20, Loss: 0.01}
+	w.net.SetAll(func(string, string) lab.Link { return link })
 	w.makeSecrets()
 	w.writeFile("token", apiToken)
 	return s
