@@ -33,11 +33,13 @@ func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
 		{2, []string{"a", "b"}, 3, "x", "leases may still rely"},
 		{2, []string{"a", "b"}, 2, "a", "a is not ready"},
 		{2, []string{"a", "b"}, 2, "x", ""},
+		{3, []string{"a", "b"}, 2, "x", "configuration 3 has not settled"},
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
 			_ = json.NewEncoder(w).Encode(status.Node{
-				Name: c.name, Reason: &status.Error{Message: "starting"}, Members: make([]status.Member, c.members), Membership: status.Membership{Configuration: c.version, Voters: c.voters},
+				Name: c.name, Reason: &status.Error{Message: "starting"}, Members: make([]status.Member, c.members),
+				Membership: status.Membership{Configuration: c.version, Voters: c.voters, Role: status.RoleVoter, Settled: c.version < 3},
 			})
 		}))
 		ctx, cancel := context.WithCancel(t.Context())
