@@ -63,7 +63,8 @@ func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 		outbox:      outbox{tracer: cfg.Tracer},
 		hybridClock: hybridClock{wallOffset: wall - int64(now)},
 	}
-	sh.anchor(sh.wallOffset)
+	sh.agreedOffset = sh.wallOffset
+	sh.horizonOffset = sh.wallOffset
 	sh.cfg.Limits = cfg.Limits.orDefault()
 	sh.cfg.Log.Records = nil
 	if cfg.PersistentState != nil {
