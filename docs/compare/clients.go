@@ -24,10 +24,12 @@ import (
 
 // A view is what a caller knows about a cluster.
 type view struct {
-	addrs   []string      // The addresses of all servers.
-	local   string        // The server nearest to the caller, or empty if it has none.
-	ttl     time.Duration // The lease TTL.
-	callers int           // The number of goroutines that may use the client at once.
+	addrs    []string      // The addresses of all servers.
+	local    string        // The server nearest to the caller, or empty if it has none.
+	ttl      time.Duration // The lease TTL.
+	callers  int           // The number of goroutines that may use the client at once.
+	slots    int           // The limit of each semaphore, or zero for mutexes.
+	longHold bool          // dmutex uses the options of "dmutex lock", and waits for the fencing token.
 }
 
 // A client acquires a lock. It has its own connections, which stay open until the program exits.
@@ -66,13 +68,27 @@ func dialDmutex(_ context.Context, v view) (client, error) {
 	if v.ttl == shortTTL { // Every other TTL is that of the members.
 		opts = append(opts, dmutex.WithTTL(v.ttl))
 	}
+	if v.slots > 0 {
+		opts = append(opts, dmutex.WithLimit(v.slots))
+	}
+	if v.longHold {
+		opts = append(opts, dmutex.WithLongHold(), dmutex.WithToken())
+	}
 	return func(ctx context.Context, name string) (held, error) {
 		lease, err := node.Mutex(name, opts...).Lock(ctx)
 		if err != nil {
 			return held{}, err
 		}
-		return held{unlock: lease.Unlock}, nil
+		if v.longHold {
+			_, err = lease.Token(ctx)
+		}
+		return held{unlock: lease.Unlock}, err
 	}, err
+}
+
+func dialLongHolds(ctx context.Context, v view) (client, error) {
+	v.longHold = true
+	return dialDmutex(ctx, v)
 }
 
 // fastRetry replaces the libraries' long pauses between attempts, which would dominate the results.

@@ -13,6 +13,7 @@ const (
 	beginResults = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -update -->\n"
 	beginFaults  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -faults all -update -->\n"
 	beginTraffic = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -traffic -update -->\n"
+	beginStress  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -stress -update -->\n"
 	endResults   = "<!-- End of the results. -->\n"
 )
 

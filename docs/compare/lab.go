@@ -137,7 +137,7 @@ func (l *lab) newCluster(ctx context.Context, system system, s setting) (*cluste
 				continue
 			}
 			reach[to] = l.freeAddr()
-			if err := startProxy(ctx, reach[to], c.listen[to], constant(s.roundTrips[from][to])); err != nil {
+			if err := startProxy(ctx, reach[to], c.listen[to], constant(s.roundTrips[from][to]), s.lossy); err != nil {
 				return nil, err
 			}
 		}

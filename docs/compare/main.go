@@ -22,11 +22,11 @@ import (
 const patience = time.Minute
 
 type options struct {
-	rounds        int
-	duration      time.Duration
-	sites, update bool
-	traffic       bool
-	faults        string
+	rounds          int
+	duration        time.Duration
+	sites, update   bool
+	traffic, stress bool
+	faults          string
 }
 
 func main() {
@@ -36,6 +36,7 @@ func main() {
 	flag.DurationVar(&o.duration, "duration", time.Second, "how long one measurement on localhost runs")
 	flag.BoolVar(&o.sites, "sites", true, "also measure between three and five sites")
 	flag.BoolVar(&o.traffic, "traffic", false, "measure only the traffic")
+	flag.BoolVar(&o.stress, "stress", false, "measure only lost packets, frozen servers and contention between sites")
 	flag.BoolVar(&o.update, "update", false, "write the results into the documents and chart.svg")
 	flag.StringVar(&o.faults, "faults", "",
 		"instead of the benchmark, run jobs under faults, as root; `SYSTEM` is dmutex, etcd, consul or all")
@@ -57,10 +58,10 @@ func main() {
 		err = compareFaults(ctx, o, os.Stdout, os.Stderr)
 	case o.traffic:
 		err = compareTraffic(ctx, o, os.Stdout, os.Stderr)
+	case o.stress:
+		err = compareStress(ctx, o, os.Stdout, os.Stderr)
 	default:
-		if err = compare(ctx, o, os.Stdout, os.Stderr); err == nil {
-			err = compareTraffic(ctx, o, os.Stdout, os.Stderr)
-		}
+		err = compareAll(ctx, o, os.Stdout, os.Stderr)
 	}
 	if err != nil && ctx.Err() != nil {
 		err = errors.New("interrupted")
@@ -70,6 +71,17 @@ func main() {
 		fmt.Fprintln(os.Stderr, "compare:", err)
 		os.Exit(1) //nolint:forbidigo // this is main
 	}
+}
+
+func compareAll(ctx context.Context, o options, out, progress io.Writer) error {
+	err := compare(ctx, o, out, progress)
+	if err == nil && o.sites {
+		err = compareStress(ctx, o, out, progress)
+	}
+	if err != nil {
+		return err
+	}
+	return compareTraffic(ctx, o, out, progress)
 }
 
 func compare(ctx context.Context, o options, out, progress io.Writer) error {

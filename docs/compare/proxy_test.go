@@ -24,7 +24,7 @@ func TestProxyDelaysBothWays(t *testing.T) {
 		}
 	}()
 	addr := (&lab{port: 20000}).freeAddr()
-	if err := startProxy(t.Context(), addr, echo.Addr().String(), constant(roundTrip)); err != nil {
+	if err := startProxy(t.Context(), addr, echo.Addr().String(), constant(roundTrip), nil); err != nil {
 		t.Fatal(err)
 	}
 	conn, err := net.Dial("tcp", addr)

@@ -41,6 +41,7 @@ type setting struct {
 	name       string
 	ttl        time.Duration
 	roundTrips [][]time.Duration // The round trips between the sites, or nil on localhost.
+	lossy      *lossyNetwork     // The network between the sites, or nil for proxies that only delay.
 	measure    func(context.Context, []*cluster, options, *table) error
 }
 
@@ -51,8 +52,8 @@ func siteSettings() ([]setting, error) {
 	three, err3 := geo.Regions("eu-west-1", "us-east-1", "us-west-2")
 	five, err5 := geo.Regions("ap-southeast-1", "eu-central-1", "eu-west-1", "us-east-1", "us-west-2")
 	return []setting{
-		{threeSites, sitesTTL, three.RoundTrips, measureSites},
-		{fiveSites, sitesTTL, five.RoundTrips, measureSites},
+		{name: threeSites, ttl: sitesTTL, roundTrips: three.RoundTrips, measure: measureSites},
+		{name: fiveSites, ttl: sitesTTL, roundTrips: five.RoundTrips, measure: measureSites},
 	}, errors.Join(err3, err5)
 }
 

@@ -17,6 +17,7 @@ import (
 // The titles of the columns.
 const (
 	titleDmutex    = "dmutex"
+	titleLongHold  = "dmutex, long hold"
 	titleRedsync   = "redsync"
 	titleEtcd      = "etcd"
 	titleBestEtcd  = "etcd, best leader"
@@ -31,6 +32,7 @@ type system struct {
 	needs  []string // The programs that must be installed.
 	single bool     // The system has only one server, and is measured only on localhost.
 	rests  bool     // A client without a lock becomes almost silent.
+	slots  bool     // The system has semaphores.
 	// prepare returns the command lines of the servers. It sets cluster.commands if the system has
 	// a program that runs a command under a lock.
 	prepare     func(context.Context, *lab, *cluster) ([][]string, error)
@@ -44,7 +46,14 @@ type system struct {
 func allSystems() []system {
 	redis := []string{"redis-server"}
 	return []system{
-		{title: titleDmutex, rests: true, prepare: prepareMembers, dial: dialDmutex, dialUpdater: dialDmutexUpdater},
+		{
+			title:       titleDmutex,
+			rests:       true,
+			slots:       true,
+			prepare:     prepareMembers,
+			dial:        dialDmutex,
+			dialUpdater: dialDmutexUpdater,
+		},
 		{title: titleDmutex, prepare: prepareAgents},
 		{title: titleRedsync, needs: redis, prepare: prepareRedis, dial: dialRedsync},
 		{
@@ -111,7 +120,8 @@ func prepareEtcd(ctx context.Context, l *lab, c *cluster) (servers [][]string, _
 		server := etcdServer(i, addr, "http://"+listen[i], peers)
 		if c.hasSites() {
 			server = append(server, etcdSiteTimeouts()...)
-			if err := startProxy(ctx, advertise[i], listen[i], byFirstPacket(headers, c.roundTrips[i])); err != nil {
+			roundTrip := byFirstPacket(headers, c.roundTrips[i])
+			if err := startProxy(ctx, advertise[i], listen[i], roundTrip, c.lossy); err != nil {
 				return nil, err
 			}
 		}

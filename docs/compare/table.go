@@ -66,7 +66,8 @@ func (t *table) markdown() string {
 			n = len(rest)
 		}
 		b.WriteString(markdownTable(rest[0].setting, rest[:n],
-			titleDmutex, titleRedsync, titleEtcd, titleBestEtcd, titleConsul, titleRedsync1, titleRedislock) + "\n")
+			titleDmutex, titleLongHold, titleRedsync, titleEtcd, titleBestEtcd, titleConsul,
+			titleRedsync1, titleRedislock) + "\n")
 		rest = rest[n:]
 	}
 	return b.String()
@@ -160,7 +161,7 @@ func footer(o options) string {
 		programVersion("etcd"), modules["go.etcd.io/etcd/client/v3"])
 }
 
-func trafficFooter() string {
+func shortFooter() string {
 	return fmt.Sprintf("%s, %s/%s; dmutex %s, etcd %s.\n",
 		time.Now().Format(time.DateOnly), runtime.GOOS, runtime.GOARCH, dmutexVersion(), programVersion("etcd"))
 }

@@ -82,7 +82,7 @@ func compareTraffic(ctx context.Context, o options, out, progress io.Writer) err
 		fmt.Fprintf(progress, "%s, %s: the servers move %.0f B/s\n", c.column, c.activity, c.rates)
 		t.add(titleTraffic, c.column, c.figures()...)
 	}
-	full := markdownTable(titleTraffic, t.rows, titleDmutex, titleEtcd, titleDefaultTTL) + "\n" + trafficFooter()
+	full := markdownTable(titleTraffic, t.rows, titleDmutex, titleEtcd, titleDefaultTTL) + "\n" + shortFooter()
 	if _, err := io.WriteString(out, full); err != nil {
 		return err
 	}
