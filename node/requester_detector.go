@@ -49,6 +49,17 @@ func (sh *shared) upSet() quorum.Set {
 	return up
 }
 
+// lateSet returns the members that have just missed a reply deadline. One lost packet is enough for
+// that, so they are probably still running.
+func (sh *shared) lateSet() (late quorum.Set) {
+	for i := range sh.peers {
+		if p := &sh.peers[i]; sh.now < p.lateUntil && !p.notReady {
+			late = late.With(i)
+		}
+	}
+	return late
+}
+
 // updateUp checks whether the member has gone up or down. A change makes all requests reconsider
 // which members they contact.
 func (sh *shared) updateUp(p *peer) {

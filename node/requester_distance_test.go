@@ -103,7 +103,7 @@ func TestR64_DistanceFollowsALastingChange(t *testing.T) {
 	}
 }
 
-func TestR65_LongHoldsAndTokensRequestTheNearestMajority(t *testing.T) {
+func TestR65_TokensRequestAMajorityAndLongHoldsAllMembers(t *testing.T) {
 	for _, test := range []struct {
 		opt  CallOptions
 		want string
@@ -111,8 +111,10 @@ func TestR65_LongHoldsAndTokensRequestTheNearestMajority(t *testing.T) {
 		{CallOptions{}, "de"},
 		{CallOptions{Token: true, Shared: true}, "de"},
 		{CallOptions{Token: true}, "cde"},
-		{CallOptions{LongHold: true}, "cde"},
-		{CallOptions{LongHold: true, Try: true}, "cde"},
+		{CallOptions{LongHold: true}, "abcde"},
+		{CallOptions{LongHold: true, Try: true}, "abcde"},
+		{CallOptions{LongHold: true, Shared: true}, "abcde"},
+		{CallOptions{LongHold: true, Limit: 4}, "abcde"},
 	} {
 		s := newDistantClient(t, 90, 80, 70, 10, 20)
 		if got := receivers(s.lock(1, test.opt), MsgRequest); got != test.want {

@@ -93,3 +93,14 @@ func TestR55_WindowGrowsWithTheShortestRoundTrip(t *testing.T) {
 		}
 	}
 }
+
+func TestR55_BurstOfWaitersFillsOnlyTheWindowOfASpareMember(t *testing.T) {
+	s, _ := holdMany(t, 0, nil)
+	for call := range CallID(3 * minWindow) {
+		s.n.Lock(s.now, call+1, unrotated(call, 3), CallOptions{LongHold: true, Try: call%2 == 0})
+	}
+	out := s.take()
+	if needed, spare := len(to(out, "a", MsgRequest)), len(to(out, "c", MsgRequest)); needed != 3*minWindow || spare != minWindow {
+		t.Errorf("%d Requests went to the quorum and %d to the spare member, want all and %d", needed, spare, minWindow)
+	}
+}

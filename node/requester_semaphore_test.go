@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
@@ -52,6 +53,7 @@ func fullSemaphore(t *testing.T, waiters ...string) (*cluster, []slotCall) {
 // The order is that of the calls, even if a node has several of them.
 func TestR59_WaitersGetWhicheverSlotIsReleasedInOrder(t *testing.T) {
 	c, calls := fullSemaphore(t, "c", "a", "x", "b", "b", "y", "b", "y")
+	c.run(oneT) // The calls leave the queues of their first slots.
 	for i := range len(calls) - 3 {
 		c.unlock(calls[i].node, calls[i].id)
 		c.run(oneT / 50)
@@ -169,6 +171,7 @@ func TestR59_OtherLimitIsReportedForAnySlot(t *testing.T) {
 
 func TestR50_WaiterOfASemaphoreKeepsItsPlace(t *testing.T) {
 	c, calls := fullSemaphore(t, "a", "c", "b")
+	c.run(oneT)
 	if !c.resume("c").Claim(c.clock("c"), calls[4].id) {
 		t.Fatal("the waiting call has not survived")
 	}
@@ -273,7 +276,8 @@ func TestR32_RequestsForSlotsAreLimited(t *testing.T) {
 		s.n.Lock(s.now, call+1, fmt.Sprint(call), CallOptions{Limit: 5})
 		// The first slot is taken, and the turn is free.
 		for _, reply := range []MessageType{MsgQueued, MsgGrant} {
-			r := s.n.semaphores.waiting[call+1].current().local.req
+			waiting := s.n.semaphores.waiting[call+1]
+			r := cmp.Or(waiting.turn, waiting.current()).local.req
 			name, id := r.local.name, r.id
 			for _, member := range []string{"a", "b"} {
 				s.answer(member, Message{Type: reply, Lock: name, ID: id, Number: 1})
@@ -283,4 +287,29 @@ func TestR32_RequestsForSlotsAreLimited(t *testing.T) {
 	if got := overloadedCalls(s.events); got != 1 {
 		t.Errorf("%d calls failed as overloaded, want only the third, which finds 12 requests", got)
 	}
+}
+
+// The call has a request for its first slot and one for the turn, of which only the latter is saved.
+func TestR50_NewWaiterOfASemaphoreSurvivesARestart(t *testing.T) {
+	c, calls := fullSemaphore(t, "a", "c")
+	if !c.resume("c").Claim(c.clock("c"), calls[4].id) {
+		t.Fatal("the waiting call has not survived")
+	}
+	c.collect("c")
+	for _, call := range calls[:2] {
+		c.unlock(call.node, call.id)
+	}
+	c.mustAcquireWithin("c", calls[4].id, oneT/8)
+}
+
+// No request of the node's next caller will supersede the turn.
+func TestR59_StoppingNodeReleasesTheTurn(t *testing.T) {
+	c, calls := fullSemaphore(t, "x", "x", "y")
+	c.run(oneT)
+	c.nodes["x"].Checkpoint(c.clock("x"))
+	c.nodes["x"].Suspend()
+	c.collect("x")
+	c.crash("x")
+	c.unlock(calls[0].node, calls[0].id)
+	c.mustAcquireWithin("y", calls[5].id, oneT/50)
 }

@@ -62,7 +62,7 @@ func TestR53_StandbyCostsWhatAnIdleNodeDoes(t *testing.T) {
 					t.Fatalf("%s at %d on the wall clock, want a multiple of P/64", show(&m), wall)
 				}
 			}
-			want := 3 * int(4*ttl/max(tm.pace, ttl/2))
+			want := len(c.members) * int(4*ttl/max(tm.pace, ttl/2))
 			if len(times) != 16 || requests != want {
 				t.Errorf("TTL %d, %+v: in 4 T the standby sends at %d times, and %d Requests; want 16 and %d",
 					ttl, opt, len(times), requests, want)
@@ -106,42 +106,49 @@ func TestR53_HandoffToAStandbyIsTwoOneWayDelays(t *testing.T) {
 				t.Fatalf("phase %d: waiter %d does not have the lock after two one-way delays", phase, i)
 			}
 		}
-		if i := slices.IndexFunc(c.sent, func(m Message) bool { return m.Holding }); i >= 0 {
-			t.Errorf("phase %d: a holder needed more grants: %s", phase, show(&c.sent[i]))
+		for i := range 3 {
+			if c.nodes[fmt.Sprint("w", i)].Stats().Repairs > 0 {
+				t.Errorf("phase %d: holder %d needed the grants of further members", phase, i)
+			}
 		}
 	}
 }
 
-// One member of the standby's majority is silent. If the standby's votes are about to expire, it
-// neither begins its lease with them nor waits for that member.
-func TestR53_StandbyRenewsItsVotesIfAGrantIsMissing(t *testing.T) {
+// Only a tree quorum grants the standby. If its votes are about to expire, it neither begins its
+// lease with them nor waits for the other grants.
+func TestR53_StandbyRenewsItsVotesIfGrantsAreMissing(t *testing.T) {
 	for phase := range Duration(8) {
 		c, holder := queueUp(t, 7, 1)
 		c.run(2*oneT + phase*oneT/32)
 		n := c.nodes["w0"]
 		r := n.locals[lockL].req
-		majority := r.targets
-		c.crash(n.namesOf(majority.Minus(n.selectQuorum(r.tree, majority)))[0])
+		path := n.namesOf(n.selectQuorum(r.tree, r.targets))
+		c.filter = func(m *Message) verdict { return when(m.Type == MsgGrant && !slices.Contains(path, m.From), drop) }
 		c.reset()
 		c.unlock("a", holder)
-		c.mustAcquireWithin("w0", holder+1, 4*c.delay)
-		if r.targets != majority {
-			t.Errorf("phase %d: the lease began with old votes, and needs the grants of %v", phase, n.namesOf(r.targets))
+		c.run(2 * c.delay)
+		if r.state == requestHolding && n.validity.deadlines(r).until < r.heldSince.Add(n.timing.voteMargin) {
+			t.Errorf("phase %d: the lease began with old votes", phase)
 		}
+		c.mustAcquireWithin("w0", holder+1, 2*c.delay)
 	}
 }
 
-// The outage begins at the moment at which the caller is notified.
+// The grants may echo an old KeepAlive, so the lease has its usual validity only after a round trip.
 func TestR53_NewLeaseOfAStandbySurvivesAnOutage(t *testing.T) {
 	for phase := range Duration(8) {
 		c, holder := standbyCluster(t, longTTL, CallOptions{LongHold: true}, "y")
 		c.delay = 50 * Millisecond
 		c.run(longTTL/4 + phase*longTTL/32 - Millisecond)
 		c.unlock("x", holder)
-		c.mustAcquireWithin("y", holder+1, 4*c.delay)
+		c.mustAcquireWithin("y", holder+1, 2*c.delay)
 		const outage, grace = 9 * Second, longTTL / 12
-		if left := c.validityOf("y", holder+1); left < outage+grace {
+		if left := c.validityOf("y", holder+1); left < outage-Second+grace {
 			t.Errorf("phase %d: the lease begins with %d ms, too little for a command", phase, left/Millisecond)
+		}
+		c.run(2 * c.delay)
+		if left := c.validityOf("y", holder+1); left < outage+grace {
+			t.Errorf("phase %d: after a round trip, the lease has only %d ms", phase, left/Millisecond)
 		}
 		c.filter = func(m *Message) verdict { return when(m.From == "y" || m.To == "y", drop) }
 		c.flight = nil

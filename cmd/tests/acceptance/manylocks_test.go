@@ -21,6 +21,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const (
@@ -102,6 +103,26 @@ func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
 		h.wantHeld(collectGarbage, maxLocks) // The runtime starts one at least every two minutes.
 		h.awaitGrants(c, victims...)
 	}
+}
+
+func TestManyLocksWithASlowMember(t *testing.T) {
+	c, h := startHolder(t, 3)
+	c.Faults().SetAll(func(from, to string) lab.Link {
+		if from == "n1" || to == "n1" {
+			return lab.Link{Delay: time.Second / 2}
+		}
+		return lab.Link{}
+	})
+	began := time.Now()
+	h.wantHeld(maxLocks, maxLocks)
+	within(t, "the mean time of a call", time.Since(began)/maxLocks, 10*time.Millisecond)
+	time.Sleep(4 * ttl)
+	h.wantHeld(0, maxLocks)
+	if c.grantsAll("n1") {
+		t.Error("the slow member has received more Requests than flow control allows")
+	}
+	c.Faults().SetAll(func(string, string) lab.Link { return lab.Link{} })
+	h.awaitGrants(c, "n1")
 }
 
 // lockHolder is a process that embeds the last member and holds many locks.

@@ -9,8 +9,17 @@ import (
 // lock is what the checks know about one lock.
 type lock struct {
 	name   string
-	holder *call  // The call that holds the lock, or nil.
-	token  uint64 // The latest fencing token.
+	holder *call            // The call that holds the lock, or nil.
+	token  uint64           // The latest fencing token.
+	slots  map[string]*lock // The slots of a semaphore by their internal names, or nil for a mutex.
+}
+
+// slot returns a slot of a semaphore, which is checked like a mutex.
+func (l *lock) slot(name string) *lock {
+	if l.slots[name] == nil {
+		l.slots[name] = &lock{name: name}
+	}
+	return l.slots[name]
 }
 
 // call is one attempt to acquire a lock.
@@ -56,6 +65,9 @@ func (c *cluster) observe(e *node.Event) {
 	k := c.calls[e.Call]
 	if k == nil {
 		return
+	}
+	if k.lock.slots != nil && e.Type == node.EventAcquired {
+		k.lock = k.lock.slot(e.Lock)
 	}
 	switch l := k.lock; e.Type {
 	case node.EventAcquired:

@@ -670,7 +670,7 @@ func KindsProfile(o *Options) {
 	}
 	if o.Kinds.Semaphore > 0 || o.Kinds.Shared == 0 {
 		o.Kinds.Semaphore = max(o.Kinds.Semaphore, 0.5)
-		o.Kinds.Limit = pick(r, 2, 2, 3, 4)
+		o.Kinds.Limit = pick(r, 2, 2, 3, 4, 8, 16)
 		o.Kinds.Disagree = pick(r, 0, 0.5)
 	}
 	o.Kinds.Several = pick(r, 0.2, 0.7)
@@ -697,7 +697,8 @@ func SteadyProfile(o *Options) {
 	o.Kinds = pick(r,
 		KindOptions{Shared: 0.95}, KindOptions{Shared: 0.1},
 		KindOptions{Semaphore: 1, Limit: 3}, KindOptions{Shared: 0.3, Semaphore: 0.9, Limit: 3, Disagree: 0.3},
-		KindOptions{Semaphore: 0.9, Limit: 4}, KindOptions{Semaphore: 0.2, Limit: 2})
+		KindOptions{Semaphore: 0.9, Limit: 4}, KindOptions{Semaphore: 0.2, Limit: 2},
+		KindOptions{Semaphore: 1, Limit: 8}, KindOptions{Semaphore: 0.95, Limit: 16})
 	o.Kinds.Steady = true
 	o.Kinds.Watchers = pick(r, 0, 0.2)
 }
