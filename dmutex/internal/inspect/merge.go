@@ -41,8 +41,7 @@ func (all *Reports) Lock(name string) status.Lock {
 	splitHolders(parts)
 	ofLock := 0 // The number of waiters that are readers or exclusive callers.
 	for _, p := range parts {
-		// Only the callers with a limit of 1 wait at a slot instead of the queue.
-		if p.name.Slot() <= 1 {
+		if p.name.Slot() == 0 || slices.ContainsFunc(p.requests, (*request).isOnlyPlace) {
 			lock.Waiting += all.unlisted(p.name, p.requests)
 		}
 		for _, r := range p.holders {
@@ -310,12 +309,16 @@ func (r *request) callers() []status.Caller {
 	return callers
 }
 
+// isOnlyPlace reports whether the request's callers wait nowhere else. Those of a slot also wait at
+// the queue, unless their limit is 1.
+func (r *request) isOnlyPlace() bool { return r.part.Slot() == 0 || r.callers()[0].Limit == 1 }
+
 // addWaiters appends the request's callers to the lock's waiters. If leased is set, it skips the
 // first caller, which has the lease. It returns the attempts to acquire a slot instead of adding
 // them.
 func (r *request) addWaiters(lock *status.Lock, leased bool) (attempts []status.Caller) {
 	callers := r.callers()
-	if r.own != nil && r.part.Slot() <= 1 {
+	if r.own != nil && r.isOnlyPlace() {
 		lock.Waiting += max(0, int(r.own.CallerCount)-len(callers))
 	}
 	for i, c := range callers {
