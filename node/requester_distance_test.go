@@ -142,3 +142,13 @@ func TestR26_TryLockAllowsForTheFarthestMember(t *testing.T) {
 		t.Errorf("the TryLock may take %d ns, want %d", got, want)
 	}
 }
+
+func TestR26_SpareMemberThatHasMissedAReleaseFailsNoTry(t *testing.T) {
+	s := newDistantClient(t, 90, 80, 70, 10, 20)
+	s.lock(1, CallOptions{LongHold: true, Try: true})
+	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", OwnerHolds: true})
+	s.wait(50 * Millisecond)
+	if failure, failed := s.failed(1); failed {
+		t.Errorf("the call has failed as %s", failure)
+	}
+}

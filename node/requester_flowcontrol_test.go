@@ -104,3 +104,17 @@ func TestR55_BurstOfWaitersFillsOnlyTheWindowOfASpareMember(t *testing.T) {
 		t.Errorf("%d Requests went to the quorum and %d to the spare member, want all and %d", needed, spare, minWindow)
 	}
 }
+
+func TestR55_RetriesToASpareMemberFillOnlyItsWindow(t *testing.T) {
+	s, _ := holdMany(t, 0, nil)
+	for call := range CallID(2 * minWindow) {
+		s.n.Lock(s.now, call+1, unrotated(call, 3), CallOptions{LongHold: true})
+		for _, m := range s.take() {
+			s.answer(m.To, Message{Type: MsgQueued, Lock: m.Lock, ID: m.ID, Owner: "y"})
+		}
+	}
+	s.waitWith(oneT/4-1, "a", "b", "c")
+	if got := len(to(s.wait(1), "c", MsgRequest)); got != minWindow {
+		t.Errorf("%d Requests were repeated to the spare member, want %d", got, minWindow)
+	}
+}

@@ -313,3 +313,69 @@ func TestR59_StoppingNodeReleasesTheTurn(t *testing.T) {
 	c.unlock(calls[0].node, calls[0].id)
 	c.mustAcquireWithin("y", calls[5].id, oneT/50)
 }
+
+// askFirst is like askSlot, for a call that requests the given slot first.
+func (c *cluster) askFirst(name string, slot, limit int) CallID {
+	if c.nodes[name] == nil {
+		c.start(name)
+	}
+	for int(mix(c.nodes[name].inc.Random, uint64(c.calls+1))%uint64(limit))+1 != slot {
+		c.calls++
+	}
+	return c.askSlot(name, limit).id
+}
+
+// The first call of x acquires its first slot, and leaves its request for the turn to the second.
+func TestR59_CallInheritsNoEarlierPlace(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	holders := []CallID{c.askFirst("a", 1, 3), c.askFirst("a", 2, 3), c.askFirst("z", 3, 3)}
+	c.askFirst("z", 1, 3)
+	first, other, second := c.askFirst("x", 3, 3), c.askFirst("y", 1, 3), c.askFirst("x", 1, 3)
+	c.unlock("z", holders[2])
+	c.mustAcquireWithin("x", first, oneT/50)
+	for _, holder := range holders[:2] {
+		c.run(oneT)
+		c.unlock("a", holder)
+	}
+	c.mustAcquireWithin("y", other, oneT/50)
+	c.mustWait("x", second)
+}
+
+// The first call of x gets the turn, and joins the request of the second call for slot 2.
+func TestR59_CallInheritsNoLaterPlace(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	holders := []CallID{c.askFirst("a", 1, 2), c.askFirst("a", 2, 2)}
+	c.askFirst("z", 1, 2)
+	first := c.askFirst("x", 1, 2)
+	c.lock("b", lockS)
+	c.run(2 * oneT)
+	c.askFirst("x", 2, 2)
+	for _, holder := range holders {
+		c.unlock("a", holder)
+		c.run(2 * oneT)
+	}
+	c.mustAcquire("x", first)
+}
+
+func TestR59_NewWaiterReportsItsPlaceAmongAllWaiters(t *testing.T) {
+	c, _ := fullSemaphore(t, "a", "c", "x", "y")
+	c.run(2 * oneT)
+	if got := c.event("b", EventWaiting, c.askSlot("b", 3).id).Wait.Ahead; got != 4 {
+		t.Errorf("%d are ahead, want 4", got)
+	}
+}
+
+func TestR32_FirstSlotsLeaveRoomForOtherCalls(t *testing.T) {
+	c := readyCluster(t, 3, func(cfg *Config) { cfg.Limits.Calls = 20 })
+	for _, name := range []string{"w0", "w1", "w2", "x"} {
+		c.start(name)
+	}
+	for i := range 14 {
+		c.holdWith(c.members[i%3], fmt.Sprint(i), CallOptions{})
+		for _, name := range []string{fmt.Sprint("w", i%3), "x"} {
+			c.lockWith(name, fmt.Sprint(i), CallOptions{Limit: 2})
+			c.run(oneT / 100)
+		}
+	}
+	c.holdWith("x", "free", CallOptions{})
+}

@@ -24,7 +24,7 @@ func (r *request) isQuiet() bool {
 		return false
 	}
 	for i := range r.targets.All() {
-		if !r.progress[i].queued {
+		if pr := &r.progress[i]; !pr.queued && pr.room != roomExhausted {
 			return false
 		}
 	}

@@ -285,5 +285,6 @@ func (r *request) renumber(was numbering, before, peers []peer) {
 	r.contacted = was.of(r.contacted)
 	r.tally.members = was.of(r.tally.members)
 	r.targets = was.of(r.targets)
+	r.spare = was.of(r.spare)
 	r.blocked = was.of(r.blocked)
 }
