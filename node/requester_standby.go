@@ -3,7 +3,8 @@ package node
 // A standby is a request that has waited behind other requests for some time, such as that of a
 // candidate in a leader election. It may wait for days, so it is quiet: its node sends KeepAlives
 // as if it were idle (R53). The votes that those KeepAlives bring may be about to expire when the
-// lock becomes free. A standby therefore requests the grants of a majority, which need no votes.
+// lock becomes free. A standby therefore requests grants from all members (R65), because the grants
+// of a majority need no votes.
 //
 // Safety does not depend on any of this, because a rarer message is the same as a lost one.
 
