@@ -80,6 +80,5 @@ func forgetJob(ctx context.Context, agent *client.Client, name string, wait time
 	if err := agent.ForgetJob(ctx, name, wait); err != nil {
 		return exit.FromAgent(err)
 	}
-	_, err := io.WriteString(out, line("%s is due again", name))
-	return err
+	return printLine(out, "%s is due again", name)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -79,9 +78,7 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 	if err = cmp.Or(refusal, err); err != nil {
 		return err
 	}
-	_, err = io.WriteString(streams.Out,
-		line("%s is now the only voter: start its agent, and the other members join it", member))
-	return err
+	return printLine(streams.Out, "%s is now the only voter: start its agent, and the other members join it", member)
 }
 
 // recoveryPlan describes what recover does to the member, and what that risks.
