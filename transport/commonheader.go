@@ -79,7 +79,7 @@ func (c *coder) commonHeader(h *commonHeader) {
 	unsigned(c, "cluster ID", &h.cluster)
 	unsigned(c, "directory ID", &h.directory)
 	unsigned(c, "version", &h.version)
-	num(c, "lease TTL", &h.ttl, 0, math.MaxInt64)
+	nonNegative(c, "lease TTL", &h.ttl)
 	c.condition(&h.condition)
 }
 

@@ -31,17 +31,14 @@ type row struct {
 
 // membership visits the fields of a MsgMembership or a MsgMembershipReply.
 func (c *coder) membership(message **membership.Message) {
-	var rows []row
-	switch {
-	case c.enc == nil:
-		*message = new(membership.Message)
-	case *message == nil:
-		c.fail("membership message", "is missing")
+	m := required(c, "membership message", message)
+	if m == nil {
 		return
-	default:
-		rows = rowsOf(*message)
 	}
-	m := *message
+	var rows []row
+	if c.enc != nil {
+		rows = rowsOf(m)
+	}
 	num(c, "kind", &m.Kind, 1, math.MaxUint8) // A later version may add kinds.
 	c.flag("ready", &m.Ready)
 	c.ballot("ballot", &m.Ballot)
