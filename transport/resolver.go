@@ -275,9 +275,7 @@ func (r *Resolver) resolve(addr string, h *host) {
 	}
 	fresh := slices.Clone(found[:min(len(found), maxAddresses)])
 	if len(h.known) > 0 { // The address in use stays first.
-		if i := slices.Index(fresh, h.known[0]); i > 0 {
-			fresh[0], fresh[i] = fresh[i], fresh[0]
-		}
+		swapToFront(fresh, h.known[0])
 	}
 	h.known = fresh
 }
@@ -294,7 +292,12 @@ func (r *Resolver) prefer(addr string, to netip.AddrPort) {
 	if h == nil { // addr is an IP address, or its entry was evicted.
 		return
 	}
-	if i := slices.Index(h.known, to); i > 0 {
-		h.known[0], h.known[i] = h.known[i], h.known[0]
+	swapToFront(h.known, to)
+}
+
+// swapToFront exchanges an address with the first one, if it is in the list.
+func swapToFront(addrs []netip.AddrPort, addr netip.AddrPort) {
+	if i := slices.Index(addrs, addr); i > 0 {
+		addrs[0], addrs[i] = addrs[i], addrs[0]
 	}
 }

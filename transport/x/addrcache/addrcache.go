@@ -36,10 +36,7 @@ func IsUnknown(err error) bool {
 // that counts is localhost, because any other name can resolve differently later.
 func IsLoopback(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
-	if ip := net.ParseIP(host); ip != nil {
-		return ip.IsLoopback()
-	}
-	return strings.EqualFold(host, "localhost")
+	return net.ParseIP(host).IsLoopback() || strings.EqualFold(host, "localhost")
 }
 
 // File is the name of the file in a state directory that holds the cache.
