@@ -77,24 +77,13 @@ func (sh *shared) endDialing(p *peer) {
 // awaitsDials reports whether this node needs a member that it is still dialing. It does not know
 // yet whether it has a quorum.
 func (sh *shared) awaitsDials() bool {
-	var dialing quorum.Set
-	for i := range sh.peers {
-		if sh.now < sh.peers[i].dialingUntil {
-			dialing = dialing.With(i)
-		}
-	}
+	dialing := sh.peersWhere(func(p *peer) bool { return sh.now < p.dialingUntil })
 	return !dialing.Empty() && !sh.hasQuorum(sh.upSet().Minus(dialing))
 }
 
 // busySet returns the members that have no room for a connection or a session of this node (R32).
 func (sh *shared) busySet() quorum.Set {
-	var busy quorum.Set
-	for i := range sh.peers {
-		if sh.now < sh.peers[i].busyUntil {
-			busy = busy.With(i)
-		}
-	}
-	return busy
+	return sh.peersWhere(func(p *peer) bool { return sh.now < p.busyUntil })
 }
 
 // crowdedOut reports whether this node lacks a quorum only because members are busy (R36).

@@ -23,12 +23,7 @@ func (sh *shared) answeredWithin(p *peer, d Duration) bool {
 // answeringWithin returns the members in s that have answered a message that was sent less than d
 // ago.
 func (sh *shared) answeringWithin(s quorum.Set, d Duration) quorum.Set {
-	for i := range s.All() {
-		if !sh.answeredWithin(&sh.peers[i], d) {
-			s = s.Without(i)
-		}
-	}
-	return s
+	return s.Filter(func(i int) bool { return sh.answeredWithin(&sh.peers[i], d) })
 }
 
 // suspected reports whether the member has not replied for a whole lease TTL (R22). Such a member
@@ -39,25 +34,12 @@ func (sh *shared) suspected(p *peer) bool {
 }
 
 // upSet returns the members that are up.
-func (sh *shared) upSet() quorum.Set {
-	var up quorum.Set
-	for i := range sh.peers {
-		if sh.isUp(&sh.peers[i]) {
-			up = up.With(i)
-		}
-	}
-	return up
-}
+func (sh *shared) upSet() quorum.Set { return sh.peersWhere(sh.isUp) }
 
 // lateSet returns the members that have just missed a reply deadline. One lost packet is enough for
 // that, so they are probably still running.
-func (sh *shared) lateSet() (late quorum.Set) {
-	for i := range sh.peers {
-		if p := &sh.peers[i]; sh.now < p.lateUntil && !p.notReady {
-			late = late.With(i)
-		}
-	}
-	return late
+func (sh *shared) lateSet() quorum.Set {
+	return sh.peersWhere(func(p *peer) bool { return sh.now < p.lateUntil && !p.notReady })
 }
 
 // updateUp checks whether the member has gone up or down. A change makes all requests reconsider

@@ -29,7 +29,7 @@ func (d *distance) observe(sample Duration) {
 	case sample <= d.trip+d.trip/4:
 		*d = distance{trip: d.trip}
 	default:
-		d.longer = d.longer + 1
+		d.longer++
 		d.shortest = min(sample, cmp.Or(d.shortest, sample))
 		if d.longer == samplesToRise {
 			*d = distance{trip: d.shortest}
@@ -55,12 +55,7 @@ func (sh *shared) withoutFar(tree *quorum.Tree, up quorum.Set) quorum.Set {
 		}
 	}
 	nearest := Duration(-tree.Bottleneck(sh.values))
-	for i := range up.All() {
-		if sh.peers[i].distance.trip > nearest+max(nearest/16, minSaving) {
-			up = up.Without(i)
-		}
-	}
-	return up
+	return up.Filter(func(i int) bool { return sh.peers[i].distance.trip <= nearest+max(nearest/16, minSaving) })
 }
 
 // nearestFirst returns the numbers of all members, ordered by distance. The result is valid until

@@ -119,14 +119,8 @@ func (sh *shared) outlastsVersionSwitch(until Instant, replyTimeout Duration) bo
 // membersAhead returns the members whose grants no longer count at this node, because they name a
 // version that this node has not written. The usual cause is a full disk at this node (R43).
 func (sh *shared) membersAhead() quorum.Set {
-	var ahead quorum.Set
 	version := sh.latest().Version
-	for i := range sh.peers {
-		if p := &sh.peers[i]; p.named > version && p.grants.under(version) <= sh.now {
-			ahead = ahead.With(i)
-		}
-	}
-	return ahead
+	return sh.peersWhere(func(p *peer) bool { return p.named > version && p.grants.under(version) <= sh.now })
 }
 
 // useConfiguration makes the requester use a new configuration. The requester keeps the previous

@@ -77,6 +77,16 @@ func (s Set) Intersect(o Set) Set { return Set{lo: s.lo & o.lo, hi: s.hi & o.hi}
 // Minus returns the members that are in s and not in o.
 func (s Set) Minus(o Set) Set { return Set{lo: s.lo &^ o.lo, hi: s.hi &^ o.hi} }
 
+// Filter returns the members of s for which keep reports true.
+func (s Set) Filter(keep func(member int) bool) Set {
+	for i := range s.All() {
+		if !keep(i) {
+			s = s.Without(i)
+		}
+	}
+	return s
+}
+
 // All returns the members of s in ascending order.
 func (s Set) All() iter.Seq[int] {
 	return func(yield func(int) bool) {
