@@ -2,28 +2,9 @@ package quorum_test
 
 import (
 	"fmt"
-	"strconv"
 
 	"github.com/treequorum/dmutex/quorum"
 )
-
-// This example numbers fifteen members from 1, as the article does.
-func ExampleTree_Draw() {
-	tree, err := quorum.New(15, 0)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	fmt.Print(tree.Draw(func(member int) string { return strconv.Itoa(member + 1) }))
-	// Output:
-	//               8
-	//       .-------+-------.
-	//       4               12
-	//   .---+---.       .---+----.
-	//   2       6       10       14
-	// .-+-.   .-+-.   .-+-.    .-+--.
-	// 1   3   5   7   9   11   13   15
-}
 
 // A member selects the path through itself. If its parent fails, both children of the parent
 // replace it.

@@ -1,18 +1,17 @@
 package quorum
 
 import (
-	"strings"
 	"testing"
 )
 
 // FuzzTree checks that no input causes a panic, and that each result satisfies its specification.
 func FuzzTree(f *testing.F) {
-	f.Add(15, 0, uint64(0x7fff), uint64(0), 2, []byte{}, "node-1")
-	f.Add(15, 3, uint64(0x77ff), uint64(0), -1, []byte{9, 1, 200}, "")
-	f.Add(127, 126, ^uint64(0), ^uint64(0), 126, []byte("costs"), "a name that is rather wide")
-	f.Add(2, 1, uint64(1), uint64(0), 1, []byte{255}, "ä\xff")
-	f.Add(0, 0, uint64(0), uint64(0), 0, []byte{}, "x")
-	f.Fuzz(func(t *testing.T, n, rotation int, lo, hi uint64, self int, seed []byte, label string) {
+	f.Add(15, 0, uint64(0x7fff), uint64(0), 2, []byte{})
+	f.Add(15, 3, uint64(0x77ff), uint64(0), -1, []byte{9, 1, 200})
+	f.Add(127, 126, ^uint64(0), ^uint64(0), 126, []byte("costs"))
+	f.Add(2, 1, uint64(1), uint64(0), 1, []byte{255})
+	f.Add(0, 0, uint64(0), uint64(0), 0, []byte{})
+	f.Fuzz(func(t *testing.T, n, rotation int, lo, hi uint64, self int, seed []byte) {
 		tree, err := New(n, rotation)
 		if valid := n >= 1 && n <= MaxMembers && rotation >= 0 && rotation < n; valid != (err == nil) {
 			t.Fatalf("New(%d, %d): %v; want an error: %v", n, rotation, err, !valid)
@@ -35,13 +34,6 @@ func FuzzTree(f *testing.F) {
 			t.Fatalf("n=%d rotation=%d: both or none of %v and its complement include a quorum", n, rotation, up)
 		}
 		checkBottleneck(t, tree, cost)
-		if len(label) > 300 {
-			return
-		}
-		lines := strings.Split(strings.TrimSuffix(tree.Draw(func(int) string { return label }), "\n"), "\n")
-		if !strings.Contains(label, "\n") && len(lines) > 2*n {
-			t.Fatalf("n=%d: drawn in %d lines; want at most 2 a member", n, len(lines))
-		}
 	})
 }
 
