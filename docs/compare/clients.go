@@ -80,9 +80,11 @@ func dialDmutex(_ context.Context, v view) (client, error) {
 			return held{}, err
 		}
 		if v.longHold {
-			_, err = lease.Token(ctx)
+			if _, err := lease.Token(ctx); err != nil {
+				return held{}, errors.Join(err, lease.Unlock())
+			}
 		}
-		return held{unlock: lease.Unlock}, err
+		return held{unlock: lease.Unlock}, nil
 	}, err
 }
 

@@ -140,7 +140,10 @@ func freezeServers(ctx context.Context, c *cluster) ([]figure, error) {
 	var slowest float64
 	for site, pid := range c.pids {
 		signal := func(name string) error { return command(ctx, "sh", "-c", "kill -"+name+" "+strconv.Itoa(pid)).Run() }
-		if err := cmp.Or(c.settle(ctx, site), signal("STOP")); err != nil {
+		if err := c.settle(ctx, site); err != nil {
+			return nil, err
+		}
+		if err := signal("STOP"); err != nil {
 			return nil, err
 		}
 		seconds, err := timeCalls(ctx, slices.Delete(slices.Clone(c.clients), site, site+1), 60)
