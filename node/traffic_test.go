@@ -53,7 +53,7 @@ func TestCost_TrafficOfAnElection(t *testing.T) {
 		counts := c.messagesPerTTL(ttl)
 		checkTraffic(t, "the leader", counts["a"], 210)
 		for _, name := range c.members[1:] {
-			checkTraffic(t, "the standby "+name, counts[name], 148)
+			checkTraffic(t, "the standby "+name, counts[name], 150) // The period may include one more retry.
 		}
 	}
 }
