@@ -172,7 +172,10 @@ func moveEtcdLeader(ctx context.Context, addrs []string, to int) error {
 			status, err := conn.Status(ctx, addrs[to])
 			done := err == nil && status.Leader == status.Header.MemberId
 			if err == nil && !done {
-				_, _ = conn.MoveLeader(ctx, status.Header.MemberId) // Only the leader accepts this call.
+				// Only the leader accepts this call. It never answers if it has just been replaced.
+				attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+				_, _ = conn.MoveLeader(attempt, status.Header.MemberId)
+				cancel()
 			}
 			if err := errors.Join(err, conn.Close()); err != nil || done {
 				return err
