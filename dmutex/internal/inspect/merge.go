@@ -67,7 +67,10 @@ func (all *Reports) Lock(name string) status.Lock {
 			addWaiter(&lock, c)
 		}
 	}
-	lock.Waiters = mergeWaiters(lock.Waiters[:ofLock], lock.Waiters[ofLock:])
+	ofSemaphore := lock.Waiters[ofLock:]
+	// The calls of one node share a request for the turn, but each has its own place.
+	slices.SortStableFunc(ofSemaphore, func(a, b status.Waiter) int { return cmp.Compare(b.Since, a.Since) })
+	lock.Waiters = mergeWaiters(lock.Waiters[:ofLock], ofSemaphore)
 	return lock
 }
 
