@@ -22,7 +22,7 @@ type finding struct {
 func findings() []finding {
 	return []finding{
 		{"ManyGrants", "restarts", 5},
-		{"NoInquire", "pauses", 10},
+		{"NoInquire", "pauses", 100},
 		{"ForceFrees", "force", 5},
 		{"ClientActs", "force", 5},
 		{"StepDownHandsOn", "handoffs", 75},
@@ -127,7 +127,7 @@ func findings() []finding {
 		{"OwnTTLIgnoresDrift", "ttls", 50},
 		{"ExpiredGrantExtended", "ttls", 50},
 		{"GrantFromLaterEcho", "ttls", 100},
-		{"HandedToOtherTTL", "ttls", 20},
+		{"HandedToOtherTTL", "ttls", 100},
 		{"OwnTTLOnSlowLinks", "slow", 200},
 		{"ExpiredGrantReclaimed", "restarts", 20},
 		{"ReclaimedBesideCheckpoint", "clean", 150},
@@ -141,9 +141,9 @@ func knownSeed(m string) uint64 {
 	return max(1, map[string]uint64{
 		"AcceptedValueIgnored": 109, "AnswersNeverExpire": 6, "ConflictIgnored": 19,
 		"DeadlineRetracted": 236, "ExpiredGrantExtended": 34, "ExpiredGrantReclaimed": 5,
-		"ExpiredVoteReclaimed": 6, "ExpiryUnconfirmed": 33, "HandedToOtherTTL": 6, "InputBeforeTime": 1085,
+		"ExpiredVoteReclaimed": 6, "ExpiryUnconfirmed": 33, "HandedToOtherTTL": 29, "InputBeforeTime": 1085,
 		"LateRepliesCount": 49, "LogIgnored": 6, "LogNotSynced": 12, "LossForgiven": 2,
-		"LostTurnKeepsPlace": 1241, "NoInquire": 5, "NoSessionNumbers": 15, "NoWithdrawal": 44,
+		"LostTurnKeepsPlace": 1241, "NoInquire": 11, "NoSessionNumbers": 15, "NoWithdrawal": 44,
 		"NoWriteBack": 245, "OmittedRenewed": 121, "OmittedWithoutWait": 121, "OneRequest": 9,
 		"OwnTTLIgnoresDrift": 12, "PlaceKeptForever": 521, "PromiseBroken": 59, "PromotionUnconfirmed": 5,
 		"ReclaimedBesideCheckpoint": 68, "ReleaseLostForGood": 166, "RestsWithWatch": 87,

@@ -29,7 +29,7 @@ func findings() []finds {
 	return []finds{
 		{mutant: "ManyGrants", scenario: "order3", kind: TwoHolders, skip: TwoGrants},
 		{mutant: "ManyGrants", scenario: "order2", kind: TwoGrants, skip: TwoHolders},
-		{mutant: "NoInquire", scenario: "cut3", kind: Stuck},
+		{mutant: "NoInquire", scenario: "split3", kind: Stuck},
 		{mutant: "NoYieldNumbers", scenario: "third1", kind: TwoHolders, skip: TwoGrants},
 		{mutant: "ReleaseEndsAny", scenario: "again3", kind: TwoHolders},
 		{mutant: "SilenceFrees", scenario: "sleep2", kind: TwoGrants},
@@ -46,7 +46,7 @@ func findings() []finds {
 		{mutant: "PreviousRenewed", scenario: "previous1", kind: TwoHolders},
 		{mutant: "YieldForgotten", scenario: "faults3", kind: TwoHolders},
 		{mutant: "YieldOnlyNamed", scenario: "faults3", kind: TwoHolders},
-		{mutant: "YieldNotRepeated", scenario: "faults3", kind: Stuck},
+		{mutant: "YieldNotRepeated", scenario: "faults1", kind: Stuck},
 		{mutant: "InputBeforeTime", scenario: "late2", kind: Revived},
 		{mutant: "LossForgiven", scenario: "late1", kind: Revived},
 		{mutant: "TokenWithoutCommit", scenario: "tokens3", kind: Tokens},

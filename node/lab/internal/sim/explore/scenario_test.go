@@ -151,12 +151,15 @@ func Scenarios() []Scenario {
 		{Name: "order2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Depth: 30},
 		{Name: "order3", Members: 3, Requesters: members, Locks: 1, Depth: 30},
 		// These scenarios lose and duplicate messages, cancel calls, and repeat calls.
+		{Name: "faults1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 1, Lost: 1, Cancels: 1, Depth: 7},
 		{Name: "faults2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Lost: 1, Doubled: 1, Cancels: 1, Depth: 6},
 		{Name: "faults3", Members: 3, Requesters: members, Locks: 1, Lost: 1, Doubled: 1, Cancels: 1, Depth: 7},
 		{Name: "again2", Members: 2, Requesters: []int{0, 1}, Locks: 2, Depth: 8},
 		{Name: "again3", Members: 3, Requesters: members, Locks: 2, Depth: 11},
 		{Name: "clients2", Members: 2, Clients: 2, Requesters: clients, Locks: 1, Lost: 1, Doubled: 1, Depth: 6},
 		{Name: "third1", Members: 1, Clients: 3, Requesters: []int{1, 2, 3}, Locks: 1, Doubled: 1, Always: talk, Depth: 9},
+		// Each member may grant itself, so that not even a standby finds a quorum without a Yield.
+		{Name: "split3", Members: 3, Requesters: []int{0, 1, 2}, Locks: 1, Always: talk, Depth: 5},
 		// These scenarios add timers, pauses, restarts and partitions.
 		{Name: "wakes2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Wakes: 3, Lost: 1, Depth: 6},
 		{Name: "wakes3", Members: 3, Requesters: members, Locks: 1, Wakes: 3, Lost: 1, Depth: 6},
