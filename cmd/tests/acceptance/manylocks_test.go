@@ -42,7 +42,7 @@ const (
 func TestManyLocksCostLittleCPU(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		const period = 4 * ttl
-		_, h := startHolder(t, 3)
+		_, h := startHolder(t, 3, fleet.Direct)
 		var base time.Duration
 		for _, locks := range []int{1, 1000, maxLocks} {
 			h.wantHeld(locks, locks)
@@ -64,7 +64,7 @@ func TestManyLocksCostLittleCPU(t *testing.T) {
 
 func TestManyLocksSurviveOnASmallQuota(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
-		c, h := startHolder(t, 3)
+		c, h := startHolder(t, 3, fleet.Direct)
 		h.wantHeld(maxLocks, maxLocks)
 		h.awaitGrants(c, "n1", "n2")
 		limitCPU(t, h.PID(), smallQuota)
@@ -87,7 +87,7 @@ func TestManyLocksSurviveOnASmallQuota(t *testing.T) {
 
 // The remaining four members have no tree quorum for some locks, which then depend on the majority.
 func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
-	c, h := startHolder(t, 7)
+	c, h := startHolder(t, 7, fleet.Direct)
 	h.wantHeld(maxLocks, maxLocks)
 	h.awaitGrants(c, "n1", "n2", "n3", "n4", "n5", "n6")
 	limitCPU(t, h.PID(), safeQuota)
@@ -106,7 +106,7 @@ func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
 }
 
 func TestManyLocksWithASlowMember(t *testing.T) {
-	c, h := startHolder(t, 3)
+	c, h := startHolder(t, 3, fleet.Relays)
 	c.Faults().SetAll(func(from, to string) lab.Link {
 		if from == "n1" || to == "n1" {
 			return lab.Link{Delay: time.Second / 2}
@@ -136,10 +136,10 @@ type lockHolder struct {
 
 // startHolder starts a cluster of the given size. The last member is a lockHolder, and the other
 // members are agents.
-func startHolder(t testing.TB, members int) (*cluster, *lockHolder) {
+func startHolder(t testing.TB, members int, network fleet.Network) (*cluster, *lockHolder) {
 	t.Helper()
 	names := fleet.Names(members)
-	c, agents := newCluster(t, fleet.Config{Members: names}), names[:members-1]
+	c, agents := newCluster(t, fleet.Config{Members: names, Network: network}), names[:members-1]
 	for _, name := range agents {
 		c.launch(name)
 	}
