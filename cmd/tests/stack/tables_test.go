@@ -40,6 +40,9 @@ type boundedTable struct {
 	// extraTrips is the number of round trips that unrelated work may lose. One is lost if a value
 	// does not arrive with the grants, because the store is full or the node has over 256 requests.
 	extraTrips time.Duration
+	// substitutes is true if a full member refuses Requests. A short call then needs one more round
+	// trip to contact the members outside its path, but a long hold does not.
+	substitutes bool
 	// inServer is true if only the callers of the API use the table.
 	inServer bool
 }
@@ -72,11 +75,11 @@ func memberTables() []boundedTable {
 		{name: "values", extraTrips: 1, bounds: "Values", limits: store, rate: 30, turnsAfter: 90 * time.Second, operation: (*load).writeAndDelete, full: dmutex.ErrStoreFull, shared: true},
 		{name: "jobs", extraTrips: 1, limits: store, rate: 30, turnsAfter: 90 * time.Second, operation: (*load).runAndForget, full: dmutex.ErrStoreFull, shared: true},
 		{name: "unsynced values", bounds: "value.maxUnsynced", rate: 400, turnsAfter: 10 * time.Second, operation: (*load).writeToHangingDisk},
-		{name: "locks", bounds: "Locks", limits: lab.Limits{Locks: 30}, rate: 50, operation: holdFor(time.Second), full: busy, shared: true},
+		{name: "locks", substitutes: true, bounds: "Locks", limits: lab.Limits{Locks: 30}, rate: 50, operation: holdFor(time.Second), full: busy, shared: true},
 		{name: "queue", bounds: "Queue", limits: lab.Limits{Queue: 8}, rate: 50, operation: (*load).readOrWrite, full: busy},
 		{name: "ended requests", bounds: "node.maxEnded node.maxStreaks", rate: 400, operation: holdFor(0)},
 		{name: "clients", bounds: "Clients", limits: lab.Limits{Clients: 8}, rate: 5, operation: asClient(1), full: busy},
-		{name: "requests of clients", limits: lab.Limits{Calls: 12}, rate: 8, operation: asClient(12), full: busy, shared: true},
+		{name: "requests of clients", substitutes: true, limits: lab.Limits{Calls: 12}, rate: 8, operation: asClient(12), full: busy, shared: true},
 		{name: "crashed holders", bounds: "node.maxTimedOut history.maxSpans", rate: 1, turnsAfter: 200 * time.Second, operation: (*load).crashWithLongLeases},
 		{name: "incarnations", bounds: "node.maxIncarnations", rate: 20, turnsAfter: 20 * time.Second, operation: (*load).crashUnderOneName, full: busy},
 	}

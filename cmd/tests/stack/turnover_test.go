@@ -25,6 +25,8 @@ const (
 	wanRoundTrip = 80 * time.Millisecond
 	// taskTimeout ends a task or an operation of a load that makes no progress.
 	taskTimeout = 10 * time.Second
+	// longHoldTask is the name of the task that contacts all members at once.
+	longHoldTask = "a long hold"
 )
 
 // While a table is full and turns over, unrelated work is as fast as it was before. If that work
@@ -154,6 +156,7 @@ func (b *bystander) tasks() []task {
 		{"a new value", fresh(write)},
 		{"an old value", func(ctx context.Context) error { return b.do(ctx, b.locks.Mutex(b.name, dmutex.WithToken()), write) }},
 		{"a job", b.runJob},
+		{longHoldTask, fresh(sleepFor(0), dmutex.WithLongHold())},
 	}
 }
 
@@ -216,8 +219,11 @@ func (b *bystander) measure() {
 
 // compare checks the tasks under the load.
 func (b *bystander) compare() {
-	margin := b.table.extraTrips*wanRoundTrip + wanRoundTrip/2
 	for task, took := range b.repeat(b.checkRefusal) {
+		margin := b.table.extraTrips*wanRoundTrip + wanRoundTrip/2
+		if b.table.substitutes && task != longHoldTask {
+			margin += wanRoundTrip
+		}
 		if took > b.usual[task]+margin {
 			b.foundf("tables: unrelated work is slower", "%s: %s takes %v instead of %v", b.name, task, took, b.usual[task])
 		}
