@@ -64,7 +64,7 @@ func (c *config) settingAgainstRestart(next *config) string {
 	switch n := &next.node; {
 	case knowsRole && next.isClient() != c.isClient():
 		return "client"
-	case n.Name != "" && n.Name != c.node.Name && n.StateDir != "": // Only a directory keeps a client's suffix.
+	case n.Name != "" && n.Name != c.node.Name && c.node.StateDir != "": // Only a directory keeps a suffix.
 		return "name"
 	case n.StateDir != "" && filepath.Clean(n.StateDir) != filepath.Clean(c.node.StateDir):
 		return "state"
