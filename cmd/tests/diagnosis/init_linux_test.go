@@ -19,7 +19,7 @@ const (
 	// awaitsInit matches the advice for members that all lack a cluster.
 	awaitsInit = `the cluster waits for \\?"dmutex init\\?".* existed before, restore a backup or use \\?"dmutex recover`
 	// alarming matches what a new user must not see during a normal first start.
-	alarming = silence + `|level=(warning|error)|no quorum|not ready|cannot|fail|recover`
+	alarming = silence + `|level=(warning|error)|no quorum|not ready|still joining|cannot|fail|recover`
 
 	founded       = `founded the cluster [0-9a-f]{16}; its voters are h1, h2, h3$`
 	exists        = `the cluster [0-9a-f]{16} already exists; its voters are h1, h2, h3$`
@@ -184,7 +184,7 @@ func TestInitIsSafeToRepeat(t *testing.T) {
 		repeat("h1", edge)
 		for _, flags := range []string{"", "--before 1999-12-31"} {
 			c.wipe("h2")
-			c.expectInit("h2", flags, 0, exists, "founded|recover|dmutex init")
+			c.expectInit("h2", flags, 0, exists, "founded|recover|dmutex init|still joining")
 			c.expect("h2", map[string]string{"log": c.agents["h2"].log()}, "", "dmutex init")
 		}
 		c.stop("h3", os.Kill)

@@ -578,7 +578,7 @@ func phases() []Kind {
 	}, {
 		Code:  Unsettled,
 		Class: Phase,
-		Text:  "this new voter has yet to copy the values and to settle",
+		Text:  "this new voter is still joining",
 	}}
 }
 

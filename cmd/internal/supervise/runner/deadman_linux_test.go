@@ -35,7 +35,7 @@ func TestStoppedSwitchIsContinuedUntilItAnswers(t *testing.T) {
 	}
 }
 
-func TestAskingTheSwitchLeavesNoGarbage(t *testing.T) {
+func TestPollingTheSwitchLeavesNoGarbage(t *testing.T) {
 	d := new(deadman)
 	d.status.open(os.Getpid())
 	defer d.status.file.Close()

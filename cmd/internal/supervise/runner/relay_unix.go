@@ -17,7 +17,7 @@ const (
 	witnessWindow = time.Second
 )
 
-// reach says which processes of the command a signal reaches. Each includes the previous one.
+// reach specifies which processes of the command a signal reaches. Each includes the previous one.
 type reach uint8
 
 const (

@@ -57,7 +57,7 @@ const (
 	Execute                             // Let the waiting process execute the command.
 	Continue                            // Send SIGCONT to the command's group.
 	Forward                             // Send Action.Event.Signal to the command or its group.
-	Terminate                           // Like Forward, but at once, and not if the signal has arrived recently.
+	Terminate                           // Send the stop signal at once, unless it was delivered recently.
 	TerminateRest                       // Send SIGTERM to each other process that has had none recently.
 	KillAll                             // Send SIGKILL to all processes of the command.
 	Send                                // Pass Action.Event to the other state machine.
