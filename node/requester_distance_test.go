@@ -152,3 +152,13 @@ func TestR26_SpareMemberThatHasMissedAReleaseFailsNoTry(t *testing.T) {
 		t.Errorf("the call has failed as %s", failure)
 	}
 }
+
+// Only the reply to a repeated Request shows whether the granted node holds the lock.
+func TestR26_SlowSpareMemberDelaysNoRetryOfATry(t *testing.T) {
+	s := newDistantClient(t, 10, 10, 10, 10, 200)
+	s.lock(1, CallOptions{LongHold: true, Try: true})
+	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y"})
+	if len(to(s.wait(40*Millisecond), "a", MsgRequest)) == 0 {
+		t.Error("the Request was not repeated")
+	}
+}

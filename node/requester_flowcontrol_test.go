@@ -106,15 +106,21 @@ func TestR55_BurstOfWaitersFillsOnlyTheWindowOfASpareMember(t *testing.T) {
 }
 
 func TestR55_RetriesToASpareMemberFillOnlyItsWindow(t *testing.T) {
-	s, _ := holdMany(t, 0, nil)
-	for call := range CallID(2 * minWindow) {
-		s.n.Lock(s.now, call+1, unrotated(call, 3), CallOptions{LongHold: true})
-		for _, m := range s.take() {
-			s.answer(m.To, Message{Type: MsgQueued, Lock: m.Lock, ID: m.ID, Owner: "y"})
+	for _, isFull := range []bool{false, true} {
+		s, _ := holdMany(t, 0, nil)
+		for call := range CallID(2 * minWindow) {
+			s.n.Lock(s.now, call+1, unrotated(call, 3), CallOptions{LongHold: true})
+			for _, m := range s.take() {
+				reply := Message{Type: MsgQueued, Lock: m.Lock, ID: m.ID, Owner: "y"}
+				if isFull && m.To == "c" {
+					reply = Message{Type: MsgNotReady, Lock: m.Lock, ID: m.ID, Reason: ReasonQueueFull}
+				}
+				s.answer(m.To, reply)
+			}
 		}
-	}
-	s.waitWith(oneT/4-1, "a", "b", "c")
-	if got := len(to(s.wait(1), "c", MsgRequest)); got != minWindow {
-		t.Errorf("%d Requests were repeated to the spare member, want %d", got, minWindow)
+		s.waitWith(oneT/4-1, "a", "b", "c")
+		if got := len(to(s.wait(1), "c", MsgRequest)); got != minWindow {
+			t.Errorf("full %t: %d Requests were repeated to the spare member, want %d", isFull, got, minWindow)
+		}
 	}
 }

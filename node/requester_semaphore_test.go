@@ -379,3 +379,35 @@ func TestR32_FirstSlotsLeaveRoomForOtherCalls(t *testing.T) {
 	}
 	c.holdWith("x", "free", CallOptions{})
 }
+
+func TestR50_WaitersOfASemaphoreKeepTheirOrderInARestart(t *testing.T) {
+	c, calls := fullSemaphore(t, "x", "c", "y", "c", "c")
+	c.run(2 * oneT)
+	resumed := c.resume("c")
+	for _, call := range calls {
+		if call.node == "c" && !resumed.Claim(c.clock("c"), call.id) {
+			t.Fatal("a waiting call has not survived")
+		}
+	}
+	c.collect("c")
+	c.run(2 * oneT)
+	for i, next := range calls[3:] {
+		c.unlock(calls[i].node, calls[i].id)
+		c.mustAcquireWithin(next.node, next.id, oneT/2)
+	}
+}
+
+// The request of the node's next caller does not go to a member that is down.
+func TestR59_TurnIsReleasedAtAMemberThatSeemsToBeDown(t *testing.T) {
+	for _, member := range letters(3) {
+		c, calls := fullSemaphore(t, "x", "y", "x")
+		c.run(oneT / 4)
+		c.nodes["x"].Hint(c.clock("x"), Hint{HintRefused, member})
+		c.collect("x")
+		c.end("x", calls[3].id)
+		c.run(oneT / 50)
+		if c.nodes["y"].locals[LockName{Lock: lockS, Role: RoleQueue}.Encode()].lease == nil {
+			t.Errorf("while %s seems to be down, the next node does not get the turn", member)
+		}
+	}
+}
