@@ -51,7 +51,7 @@ func findings() []finding {
 		{"YieldNotRepeated", "tries", 100},
 		{"MajorityOfGrants", "tokens", 30},
 		{"InputBeforeTime", "pauses", 2500},
-		{"LossForgiven", "delays", 50},
+		{"LossForgiven", "pauses", 10},
 		{"NoWithdrawal", "", 100},
 		{"LateRepliesCount", "slow", 100},
 		{"PlaceKeptForever", "slow", 1000},
