@@ -184,7 +184,7 @@ func TestInitIsSafeToRepeat(t *testing.T) {
 		repeat("h1", edge)
 		for _, flags := range []string{"", "--before 1999-12-31"} {
 			c.wipe("h2")
-			c.expectInit("h2", flags, 0, exists, "founded|recover|dmutex init|still joining")
+			c.expectInit("h2", flags, 0, exists, "founded|recover|dmutex init")
 			c.expect("h2", map[string]string{"log": c.agents["h2"].log()}, "", "dmutex init")
 		}
 		c.stop("h3", os.Kill)
