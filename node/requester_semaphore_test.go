@@ -383,7 +383,13 @@ func TestR32_FirstSlotsLeaveRoomForOtherCalls(t *testing.T) {
 func TestR50_WaitersOfASemaphoreKeepTheirOrderInARestart(t *testing.T) {
 	c, calls := fullSemaphore(t, "x", "c", "y", "c", "c")
 	c.run(2 * oneT)
+	last := calls[len(calls)-1].id
+	c.nodes["c"].semaphores.waiting[last].time++ // Messages advance the logical clock between calls.
+	began := c.nodes["c"].semaphores.waiting[last].time
 	resumed := c.resume("c")
+	if got := resumed.semaphores.waiting[last].time; got != began {
+		t.Errorf("the last call has the timestamp %d, want %d", got, began)
+	}
 	for _, call := range calls {
 		if call.node == "c" && !resumed.Claim(c.clock("c"), call.id) {
 			t.Fatal("a waiting call has not survived")
