@@ -20,7 +20,7 @@ func TestPeersReconnectByHostNameWithoutANameServer(t *testing.T) {
 	nodes := startTCPWith(t, 3, func(c *Config) {
 		named := slices.Clone(c.Peers)
 		for i, p := range c.Peers {
-			named[i].Addr = p.Name + ".example:7946"
+			named[i].Addr = p.Name + ".example:7970"
 			// Only the first call writes, because running nodes read the map.
 			if len(hosts) < len(c.Peers) {
 				hosts[named[i].Addr] = netip.MustParseAddrPort(p.Addr)

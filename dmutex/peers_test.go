@@ -9,21 +9,21 @@ import (
 // A peer without a name is named after its host, however its address is written.
 func TestParsePeers(t *testing.T) {
 	for text, want := range map[string]Peer{
-		"h1.example.net":         {"h1.example.net", "h1.example.net:7946"},
-		"h1.example.net:7946":    {"h1.example.net", "h1.example.net:7946"},
+		"h1.example.net":         {"h1.example.net", "h1.example.net:7970"},
+		"h1.example.net:7970":    {"h1.example.net", "h1.example.net:7970"},
 		"h1.example.net:7947":    {"h1.example.net", "h1.example.net:7947"},
-		" h1 ":                   {"h1", "h1:7946"},
-		"10.0.0.1":               {"10.0.0.1", "10.0.0.1:7946"},
+		" h1 ":                   {"h1", "h1:7970"},
+		"10.0.0.1":               {"10.0.0.1", "10.0.0.1:7970"},
 		"127.0.0.1:7947":         {"127.0.0.1", "127.0.0.1:7947"},
-		"2001:db8::1":            {"2001:db8::1", "[2001:db8::1]:7946"},
-		"[2001:db8::1]":          {"2001:db8::1", "[2001:db8::1]:7946"},
-		"[2001:db8::1]:7946":     {"2001:db8::1", "[2001:db8::1]:7946"},
+		"2001:db8::1":            {"2001:db8::1", "[2001:db8::1]:7970"},
+		"[2001:db8::1]":          {"2001:db8::1", "[2001:db8::1]:7970"},
+		"[2001:db8::1]:7970":     {"2001:db8::1", "[2001:db8::1]:7970"},
 		"[2001:db8::1]:7947":     {"2001:db8::1", "[2001:db8::1]:7947"},
-		"fe80::1%eth0":           {"fe80::1%eth0", "[fe80::1%eth0]:7946"},
-		"a=h1.example.net":       {"a", "h1.example.net:7946"},
+		"fe80::1%eth0":           {"fe80::1%eth0", "[fe80::1%eth0]:7970"},
+		"a=h1.example.net":       {"a", "h1.example.net:7970"},
 		"a = h1.example.net:1":   {"a", "h1.example.net:1"},
-		"a=2001:db8::1":          {"a", "[2001:db8::1]:7946"},
-		"dmutex-0=dmutex-0.name": {"dmutex-0", "dmutex-0.name:7946"},
+		"a=2001:db8::1":          {"a", "[2001:db8::1]:7970"},
+		"dmutex-0=dmutex-0.name": {"dmutex-0", "dmutex-0.name:7970"},
 	} {
 		if peers, err := ParsePeers([]string{text}); err != nil || len(peers) != 1 || peers[0] != want {
 			t.Errorf("%q: %q, %v; want %q", text, peers, err, want)
@@ -36,7 +36,7 @@ func TestPeersThatShareAHostAreNamedByTheirAddresses(t *testing.T) {
 		"h1:1 h2:1":                "h1 h2",
 		"127.0.0.1:1 127.0.0.1:2":  "127.0.0.1:1 127.0.0.1:2",
 		"[::1]:1 [::1]:2 h2:1":     "[::1]:1 [::1]:2 h2",
-		"h1 h1:2":                  "h1:7946 h1:2",
+		"h1 h1:2":                  "h1:7970 h1:2",
 		"h1:1 second=h1:2":         "h1 second",
 		"h1:1=h1:1 h2:1 h2=h3:123": "h1:1 h2 h2",
 	} {
@@ -76,8 +76,8 @@ func TestParsePeersErrorsExplainTheSyntax(t *testing.T) {
 		"h1 h2":                "each peer separately",
 		"http://h1":            `cannot dial port "//h1"`,
 		"h1/":                  `"h1/" is not a host`,
-		"h1:":                  "omit the colon to use port 7946",
-		"h1:7946:7946":         "write host or host:port",
+		"h1:":                  "omit the colon to use port 7970",
+		"h1:7970:7970":         "write host or host:port",
 		"a=b=h1":               `"b=h1" is not a host`,
 		"0.0.0.0":              "stands for all addresses",
 		"a=0.0.0.0:1":          "stands for all addresses",

@@ -84,7 +84,7 @@ func TestReconnectNeedsNoNameServer(t *testing.T) {
 		defer f.hosts.Close()
 		hb := newRecorder()
 		f.start(t, "b", false, hb)
-		f.addrs["b"] = "b.example:7946"
+		f.addrs["b"] = "b.example:7970"
 		client := f.start(t, "c", true, newRecorder()).(*TCP)
 		client.Send(request("c", "b", 1))
 		hb.waitCount(t, 1)

@@ -36,7 +36,7 @@ func TestPortOpensWhenItsAddressAppears(t *testing.T) {
 	}
 	ip("link", "set", "lo", "up")
 	for _, host := range []string{"192.0.2.1", "2001:db8::1"} {
-		addr := net.JoinHostPort(host, "7946")
+		addr := net.JoinHostPort(host, "7970")
 		p, err := Listen(addr, PortConfig{AwaitAddress: true})
 		if err != nil || !p.AwaitsAddress() {
 			t.Fatalf("%s: got %v, want a Port that waits", addr, err)

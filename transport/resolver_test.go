@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-const namedPeer = "h2.example:7946"
+const namedPeer = "h2.example:7970"
 
 var errServerDown = errors.New("the name server is down")
 
@@ -59,7 +59,7 @@ func (s *server) dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) 
 }
 
 func at(last byte) netip.AddrPort {
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, last}), 7946)
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, last}), 7970)
 }
 
 // withResolver runs a test in virtual time.

@@ -81,7 +81,7 @@ func (program dmutexAgents) prepare(ctx context.Context, hosts []*host) ([]strin
 	keys := filepath.Join(filepath.Dir(hosts[0].dir), "keys")
 	for _, h := range hosts {
 		h.restartLine = []string{
-			string(program), "agent", "--peers", list(hosts, "NAME=ADDR:7946"),
+			string(program), "agent", "--peers", list(hosts, "NAME=ADDR:7970"),
 			"--keys", filepath.Join(keys, "member"), "--state", "state",
 		}
 	}

@@ -63,7 +63,7 @@ func (c *cluster) start(name string) *Gossip {
 	g, err := Start(Config{
 		Name: name, Members: c.names, TTL: testTTL,
 		Metadata: func() (m Metadata) {
-			c.locked(func() { m = Metadata{Version: c.version, Addr: name + ":7946", CertExpiry: time.Unix(2e9, 0).UTC()} })
+			c.locked(func() { m = Metadata{Version: c.version, Addr: name + ":7970", CertExpiry: time.Unix(2e9, 0).UTC()} })
 			return m
 		},
 		Send:   func(to, payload string) { c.send(name, to, payload) },
@@ -121,7 +121,7 @@ func TestMetadataReachesAllMembers(t *testing.T) {
 			c.locked(func() { c.version = version })
 			time.Sleep(settleTime)
 			for _, name := range c.names {
-				want := Metadata{Version: version, Addr: name + ":7946", CertExpiry: time.Unix(2e9, 0).UTC()}
+				want := Metadata{Version: version, Addr: name + ":7970", CertExpiry: time.Unix(2e9, 0).UTC()}
 				if got := c.members["site/a"].Member(name); got != (Member{Metadata: want, Alive: true}) {
 					t.Errorf("Member(%q) = %+v, want it alive with %+v", name, got, want)
 				}
@@ -140,7 +140,7 @@ func TestStoppedMemberIsReportedDown(t *testing.T) {
 		if delay := m.DownSince.Sub(stopped); m.Alive || m.Relayed || delay <= 0 || delay > 4*testTTL {
 			t.Errorf("a sees c as %+v, want it down within %v of %v", m, 4*testTTL, stopped)
 		}
-		if m.Addr != "c:7946" {
+		if m.Addr != "c:7970" {
 			t.Errorf("Addr = %q, want the metadata to be retained", m.Addr)
 		}
 		if n := c.count(c.reported, "c"); n != 2 {

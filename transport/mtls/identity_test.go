@@ -11,7 +11,7 @@ import (
 func TestAnyNameSurvivesInACertificate(t *testing.T) {
 	ca := testca.New(t)
 	for _, name := range []string{
-		"a", "db-1.example.com:7946", "a/b", "a b", "ä🚀", "..", "%2F", "a?b#c", `"'<>\`, "member", strings.Repeat("x", 128), "\u202e",
+		"a", "db-1.example.com:7970", "a/b", "a b", "ä🚀", "..", "%2F", "a?b#c", `"'<>\`, "member", strings.Repeat("x", 128), "\u202e",
 	} {
 		for _, role := range []mtls.Role{mtls.RoleMember, mtls.RoleClient} {
 			want := mtls.Identity{Cluster: "prod_1.example-x", Role: role, Name: name}

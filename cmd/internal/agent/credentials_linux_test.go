@@ -105,7 +105,7 @@ func TestInvalidCredentialsAreExplained(t *testing.T) {
 	}{
 		{"a member", file("a"), nil, "a", nil},
 		{"a client", file("ops"), nil, "ops", nil},
-		{"a client whose file is that of members", file("ops"), []string{"--listen=:7946"}, "ops", nil},
+		{"a client whose file is that of members", file("ops"), []string{"--listen=:7970"}, "ops", nil},
 		{"a client of any name", file("client"), nil, host, nil},
 		{"a client with a name", file("client"), []string{"--name=x"}, "x", nil},
 		{"all as it is", file("a"), []string{"--name=a", "--cluster=dmutex", "--client=false"}, "a", nil},

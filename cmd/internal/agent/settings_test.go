@@ -223,7 +223,7 @@ func TestNameFollowsFromTheAddress(t *testing.T) {
 	}{
 		{[]string{peers, "--listen", "h:2"}, "b", ""},
 		{[]string{peers, "--listen", "h:3"}, "h", ""},
-		{[]string{peers, "--listen", ":7946", "--name", "a"}, "a", ""},
+		{[]string{peers, "--listen", ":7970", "--name", "a"}, "a", ""},
 		{[]string{peers, "--name", "a"}, "a", ""},
 		{[]string{peers, "--client", "--name", "c"}, "c", ""},
 		{[]string{peers, "--listen", ":2"}, "", "--name"},

@@ -53,7 +53,7 @@ func TestCheckExplainsErrors(t *testing.T) {
 		{"out of range", "", map[string]string{"DMUTEX_TTL": "1ms"}, nil, []string{"DMUTEX_TTL: ", "choose 200ms to 5m0s"}},
 		{"drift", "", nil, []string{"--max-clock-drift", "0.5"}, []string{"--max-clock-drift: ", "above 0 and at most 0.2"}},
 		{"twice", "", nil, []string{"--peers", "a=h:1,a=h:2"}, []string{"--peers: ", "listed twice"}},
-		{"address of a peer", "", nil, []string{"--peers", "a=h:"}, []string{"--peers: ", "omit the colon to use port 7946"}},
+		{"address of a peer", "", nil, []string{"--peers", "a=h:"}, []string{"--peers: ", "omit the colon to use port 7970"}},
 		{"a comma for a dot", "peers = [\"h1,example.net\"]", nil, nil, []string{"a.toml:1: peers", `"h1,example.net" has a comma`}},
 		{"all interfaces", "peers = [\"a=0.0.0.0:1\", \"b=[::]:2\"]", nil, nil, []string{"a.toml:1: peers", "0.0.0.0:1 stands for all", "[::]:2 stands"}},
 		{"port 0", "", map[string]string{"DMUTEX_PEERS": "a=h:1,b=h:0"}, nil, []string{"DMUTEX_PEERS: ", "other nodes cannot dial port"}},

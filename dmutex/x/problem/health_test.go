@@ -32,7 +32,7 @@ func clusterOf(text string) *status.Cluster {
 		case 'l':
 			m.State = status.StateLeft
 		case '!':
-			m.State, m.NoAnswerAt = status.StateUp, "10.0.0.1:7946"
+			m.State, m.NoAnswerAt = status.StateUp, "10.0.0.1:7970"
 		}
 		if m.State == status.StateUp {
 			up++

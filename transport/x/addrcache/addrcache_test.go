@@ -31,10 +31,10 @@ func TestOnlyAnUndamagedFileYieldsAddresses(t *testing.T) {
 }
 
 func TestSystemLookupPrefersIPv4(t *testing.T) {
-	wants := map[string]string{"127.0.0.1:7946": "127.0.0.1:7946", "[::1]:1": "[::1]:1"}
+	wants := map[string]string{"127.0.0.1:7970": "127.0.0.1:7970", "[::1]:1": "[::1]:1"}
 	local := netip.MustParseAddr("127.0.0.1")
 	if addrs, err := net.DefaultResolver.LookupNetIP(t.Context(), "ip4", "localhost"); err == nil && slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.Unmap() == local }) {
-		wants["localhost:7946"] = "127.0.0.1:7946" // A minimal container may not resolve localhost.
+		wants["localhost:7970"] = "127.0.0.1:7970" // A minimal container may not resolve localhost.
 	}
 	for addr, want := range wants {
 		got, err := SystemLookup(t.Context(), addr)

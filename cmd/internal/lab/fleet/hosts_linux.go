@@ -28,7 +28,7 @@ const (
 	prefix   = "dmutex-" // Namespaces are named dmutex-PID-SERIAL-NUMBER.
 	hub      = "hub"     // The suffix of the namespace that holds the bridge, in place of a host's number.
 	hostLink = "eth0"
-	hostPort = "7946"
+	hostPort = "7970"
 	// All agents can use this address, because each host has its own loopback interface.
 	hostAPI = "127.0.0.1:7980"
 	// commandTimeout limits one call of ip or nft, which normally takes milliseconds.

@@ -9,6 +9,6 @@ spec:
   publishNotReadyAddresses: true # Members must reach each other before they are ready.
   selector: {{- include "dmutex.selector" . | nindent 4 }}
   ports:
-    - {name: member, port: 7946, appProtocol: tcp}
+    - {name: member, port: 7970, appProtocol: tcp}
     - {name: api, port: 7980}
     - {name: monitoring, port: 7990}
