@@ -353,3 +353,21 @@ func TestR26_TryLockThatYieldedIsBusy(t *testing.T) {
 		t.Errorf("want busy, with y first in line, got %+v", e)
 	}
 }
+
+// A call can run out of time just after its node has replaced the request that was queued.
+func TestR26_CallBehindAHolderFailsAsBusyUnderANewID(t *testing.T) {
+	for _, holder := range []string{"x", "a"} {
+		c := clusterWithClient(t, 3)
+		first := c.holdWith(holder, lockL, CallOptions{LongHold: true})
+		if holder != "x" {
+			first = c.lock("x", lockL)
+		}
+		second := c.lockWith("x", lockL, CallOptions{TTL: oneT / 2})
+		c.run(2 * oneT)
+		c.end("x", first)
+		c.end("x", second)
+		if e := c.event("x", EventFailed, second); e == nil || e.Failure != FailBusy {
+			t.Errorf("held by %s: got %+v, want that the lock was busy", holder, e)
+		}
+	}
+}
