@@ -64,3 +64,20 @@ func TestFirstAPITokenRulesOutACleanRestart(t *testing.T) {
 		t.Errorf("got %q, want %q", got, TokenFileFlag)
 	}
 }
+
+// A client without a state directory gets a new suffix at each start, whatever its name is.
+func TestOnlyAnotherSavedNameRulesOutACleanRestart(t *testing.T) {
+	for _, tt := range []struct{ stateDir, next, want string }{
+		{"state", "app-1234", ""},
+		{"state", "", ""},
+		{"state", "web-1234", "name"},
+		{"", "app-5678", ""},
+	} {
+		before, next := defaultConfig(), defaultConfig()
+		before.node.Name, before.node.StateDir = "app-1234", tt.stateDir
+		next.node.Name, next.node.StateDir = tt.next, tt.stateDir
+		if got := before.settingAgainstRestart(next); got != tt.want {
+			t.Errorf("%+v: got %q", tt, got)
+		}
+	}
+}
