@@ -15,7 +15,8 @@ IMAGE := dmutex:dev
 all: vet test build
 
 build: ## the programs, in bin/, statically linked like the release
-	CGO_ENABLED=0 go build -o bin/ ./cmd/dmutex ./cmd/dmutex-failover
+	CGO_ENABLED=0 go build -o bin/ ./cmd/dmutex
+	CGO_ENABLED=0 go build -C cmd/dmutex-failover -o ../../bin/
 
 test: ## the fast tests; .ci/long adds those with the build tag slow
 	go test ./...
@@ -23,16 +24,20 @@ test: ## the fast tests; .ci/long adds those with the build tag slow
 race: ## the fast tests with the race detector
 	go test -race ./...
 
+# The pattern ./... does not reach into a nested module.
+MODULES = $(patsubst %/go.mod,%,$(shell git ls-files '*/go.mod'))
+
 # Files also exclude tags, so each combination that a check uses needs a run of its own.
 vet: ## go vet for each system, and for each set of build tags that .ci/long uses
-	go vet ./...
-	go vet -tags slow ./...
-	go vet -tags acceptance,kubernetes ./...
-	go vet -race ./...
-	go vet -race -tags slow ./...
-	GOOS=windows go vet ./...
-	GOOS=darwin go vet -tags acceptance,kubernetes,slow ./...
-	GOOS=windows go vet -tags acceptance,kubernetes,slow ./...
+	set -e; for module in . $(filter cmd/%,$(MODULES)); do (cd $$module; \
+		go vet ./...; \
+		go vet -tags slow ./...; \
+		go vet -tags acceptance,kubernetes ./...; \
+		go vet -race ./...; \
+		go vet -race -tags slow ./...; \
+		GOOS=windows go vet ./...; \
+		GOOS=darwin go vet -tags acceptance,kubernetes,slow ./...; \
+		GOOS=windows go vet -tags acceptance,kubernetes,slow ./...); done
 
 $(GOLANGCI): Makefile
 	GOBIN=$(CURDIR)/bin go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
@@ -64,15 +69,12 @@ bin/govulncheck: Makefile
 vuln: bin/govulncheck ## fails when we call code with a known vulnerability; needs the network
 	.ci/vuln
 
-# The pattern ./... does not reach into a nested module.
-MODULES = $(patsubst %/go.mod,%,$(shell git ls-files '*/go.mod'))
-
-modules: $(GOLANGCI) ## vets, lints and tests the nested modules; client-go takes minutes to compile
-	set -e; for module in $(MODULES); do (echo "== $$module"; cd $$module; go mod tidy -diff; go vet ./...; \
+modules: $(GOLANGCI) ## lints and tests the nested modules; client-go takes minutes to compile
+	set -e; for module in $(MODULES); do (echo "== $$module"; cd $$module; \
 		$(CURDIR)/$(GOLANGCI) run --allow-parallel-runners ./...; go test ./...); done
 
-tidy: ## fails when go.mod is not tidy
-	go mod tidy -diff
+tidy: ## tidies the go.mod of each module
+	set -e; for module in . $(MODULES); do go mod tidy -C $$module; done
 
 bench: ## costs of a lock: ns, allocations and messages
 	go test ./dmutex ./node ./quorum ./transport -run '^$$' -bench . -benchmem

@@ -23,7 +23,7 @@ func TestNetns(t *testing.T) {
 
 func runChaos(t testing.TB, more ...string) {
 	t.Helper()
-	args := []string{"run", "../../dmutexlab", "chaos", "--json", "--nodes", "5", "--for", "20s", "--seed", "1"}
+	args := []string{"run", "-C", "../../dmutexlab", ".", "chaos", "--json", "--nodes", "5", "--for", "20s", "--seed", "1"}
 	cmd := exec.CommandContext(t.Context(), "go", append(args, more...)...)
 	cmd.Stderr = t.Output()
 	out, runErr := cmd.Output() // A failed verdict is an error too, but it is evaluated below.

@@ -22,7 +22,7 @@ func TestCommandSpeed(t *testing.T) {
 	const rounds = 100
 	// The test binary is larger than the real program, so it takes longer to start.
 	programs := []string{filepath.Join(t.TempDir(), "dmutex")}
-	if text, err := exec.CommandContext(t.Context(), "go", "build", "-o", programs[0], "../../dmutex").CombinedOutput(); err != nil {
+	if text, err := exec.CommandContext(t.Context(), "go", "build", "-C", "../../dmutex", "-o", programs[0]).CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v: %s", err, text)
 	}
 	if *older != "" {

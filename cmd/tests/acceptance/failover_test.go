@@ -204,7 +204,7 @@ func withFailover(t *testing.T, test func(t testing.TB, f *failover)) {
 		t.Skip("the program knotd is missing: install knot")
 	}
 	path := filepath.Join(t.TempDir(), "dmutex-failover")
-	if output, err := exec.Command("go", "build", "-o", path, "../../dmutex-failover").CombinedOutput(); err != nil {
+	if output, err := exec.Command("go", "build", "-C", "../../dmutex-failover", "-o", path).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, output)
 	}
 	alone(t, func(t testing.TB) { test(t, startFailover(t, path)) })

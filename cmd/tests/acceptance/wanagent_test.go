@@ -47,7 +47,7 @@ func buildWANAgent(t *testing.T) string {
 		t.Skipf("links cannot have a delay: %v", err)
 	}
 	program := filepath.Join(t.TempDir(), "wanagent")
-	if out, err := exec.Command("go", "build", "-o", program, "../../examples/wanagent").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-C", "../../examples/wanagent", "-o", program).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	return program

@@ -16,7 +16,7 @@ const root = "../../.."
 // wrappers returns the scripts and shell functions that run "go test", and the arguments with which
 // they select packages and files.
 func wrappers() map[string]string {
-	const acceptance = "-tags acceptance ./cmd/tests/acceptance"
+	const acceptance = "-C cmd/tests/acceptance -tags acceptance"
 	return map[string]string{
 		"gotest":         "-tags slow",
 		"acceptance":     acceptance,

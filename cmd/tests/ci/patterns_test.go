@@ -64,7 +64,7 @@ func TestUnmatchedPatternsAreFound(t *testing.T) {
 		"acceptance \\\n -skip '^Test(Soak|Gone)$|Cron'":    "^TestGone$",
 		"tests='Soak|Gone'\n.ci/acceptance -run \"$tests\"": "Gone",
 		"acceptance -run 'Soak|Cron' -skip Soak":            "Soak",
-		"go test ./cmd/tests/acceptance -run Soak":          "Soak", // The build tag is missing.
+		"go test -C cmd/tests/acceptance -run Soak":         "Soak", // The build tag is missing.
 		"go test ./cmd/tests -run WholeStack":               "WholeStack",
 		"go test -C cmd ./tests/... -run WholeStack":        "",
 		"go test ./cmd/tests/stack -run '^$$' -fuzz .":      ".",

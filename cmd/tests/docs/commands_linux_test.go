@@ -26,7 +26,8 @@ func TestExamplesWork(t *testing.T) {
 	if _, err := fleet.Build(t.Context(), bin); err != nil {
 		t.Fatal(err)
 	}
-	run(t, root, "go", "build", "-o", bin, "./cmd/dmutex-failover", "./cmd/examples/wanagent")
+	run(t, root+"/cmd/dmutex-failover", "go", "build", "-o", bin)
+	run(t, root+"/cmd/examples/wanagent", "go", "build", "-o", bin)
 	t.Run("shell commands", func(t *testing.T) { testCommands(t, bin) })
 	t.Run("HTTP clients", func(t *testing.T) { testClients(t, bin) })
 	t.Run("configuration errors", func(t *testing.T) { testConfigurationErrors(t, bin) })

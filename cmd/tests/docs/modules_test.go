@@ -2,6 +2,7 @@ package docs
 
 import (
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -26,11 +27,30 @@ func TestTheLibraryNeedsNoNewModule(t *testing.T) {
 	}
 }
 
+// A program that imports the library gets at least the versions in its go.mod, even of the modules
+// that only tests and commands use. A module that breaks its API between minor versions would break
+// that program.
+func TestGoModNamesNoNewModule(t *testing.T) {
+	allowed := strings.Fields(`
+		charm.land/bubbletea/v2 charm.land/lipgloss/v2 github.com/BurntSushi/toml github.com/anishathalye/porcupine
+		github.com/armon/go-metrics github.com/clipperhouse/displaywidth github.com/coreos/go-systemd/v22
+		github.com/hashicorp/memberlist github.com/miekg/dns github.com/netresearch/go-cron
+		github.com/prometheus/client_golang github.com/robfig/cron/v3 github.com/sirupsen/logrus
+		github.com/spf13/cobra github.com/spf13/pflag github.com/vmihailenco/msgpack/v5 go.uber.org/goleak
+		golang.org/x/sys pgregory.net/rapid`)
+	direct := regexp.MustCompile(`(?m)^(?:\t|require )(\S+) v\S+\r?$`)
+	for _, match := range direct.FindAllStringSubmatch(read(t, "go.mod"), -1) {
+		if !slices.Contains(allowed, match[1]) {
+			t.Errorf("go.mod requires %s: use it only in a nested module, or list it here if its API is stable", match[1])
+		}
+	}
+}
+
 func TestOnlyTheLabLinksTheTerminalLibrary(t *testing.T) {
 	drawsOnTerminals := func(module string) bool {
 		return strings.HasPrefix(module, "charm.land/") || strings.HasPrefix(module, "github.com/charmbracelet/")
 	}
-	for pkg, want := range map[string]bool{"cmd/dmutex": false, "cmd/dmutex-failover": false, "cmd/dmutexlab": true} {
+	for pkg, want := range map[string]bool{"cmd/dmutex": false, "cmd/dmutexlab": true} {
 		if got := slices.ContainsFunc(linkedModules(t, self+"/"+pkg), drawsOnTerminals); got != want {
 			t.Errorf("%s links the terminal library: %v, want %v", pkg, got, want)
 		}

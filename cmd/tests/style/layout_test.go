@@ -20,7 +20,6 @@ var equipment = regexp.MustCompile(`(^|/)(lab|tests|dmutextest|dmutexlab)(/|$)`)
 // shipped lists what users get, and the tools that build a release. The nested modules are apart.
 var shipped = []string{
 	"./cmd/dmutex/...", // This includes the tools in packaging.
-	"./cmd/dmutex-failover",
 	"./cmd/examples/...",
 	"./dmutex",
 	"./dmutex/dmutexhttp",
@@ -92,8 +91,8 @@ func TestOtherPackagesAreShipped(t *testing.T) {
 	known := linked(t)
 	eachFile(t, func(file, _ string) {
 		dir := path.Dir(file)
-		nested := strings.HasPrefix(dir, "dmutex/contrib/") || strings.HasPrefix(dir, "docs/compare")
-		if !nested && !equipment.MatchString(dir) && !slices.Contains(known, dir) {
+		_, err := os.Stat(filepath.Join(root, dir, "go.mod"))
+		if nested := err == nil; !nested && !equipment.MatchString(dir) && !slices.Contains(known, dir) {
 			t.Errorf("no shipped code links %s: move it below a directory named lab or tests", dir)
 			known = append(known, dir)
 		}

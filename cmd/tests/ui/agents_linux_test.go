@@ -273,7 +273,7 @@ func TestTimelineWithoutARecord(t *testing.T) {
 // healthy again after one of them has crashed.
 func TestScreenshot(t *testing.T) {
 	if !*update {
-		t.Skip("go test -tags slow ./cmd/tests/ui -run TestScreenshot -update writes docs/operating/ui.png")
+		t.Skip("go test -C cmd/tests/ui -tags slow -run TestScreenshot -update writes docs/operating/ui.png")
 	}
 	browser := startBrowser(t)
 	f := playTwoMinutes(t)

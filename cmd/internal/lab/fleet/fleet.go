@@ -23,6 +23,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
+	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
 
 const (
@@ -103,7 +104,11 @@ func Build(ctx context.Context, dir string, flags ...string) (string, error) {
 	if runtime.GOOS == "windows" {
 		path += ".exe"
 	}
-	args := slices.Concat([]string{"build", "-o", path}, flags, []string{"github.com/treequorum/dmutex/cmd/dmutex"})
+	root, err := srcedit.Root() // A nested module may select other versions of the dependencies.
+	if err != nil {
+		return "", err
+	}
+	args := slices.Concat([]string{"build", "-C", root, "-o", path}, flags, []string{"./cmd/dmutex"})
 	if text, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the program: %w\n%s", err, text)
 	}
