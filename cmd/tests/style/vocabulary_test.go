@@ -140,6 +140,7 @@ func TestNoCodeParsesOurSentences(t *testing.T) {
 		`strings.Cut(f.Meaning, "; ")`:                                              "The usage of a flag is one string, in which this is markup.",
 		`strings.Cut(usage, " (default: ")`:                                         "The usage of a flag is one string, in which this is markup.",
 		`strings.SplitSeq(message, "\n")`:                                           "The text is in the protocol of systemd.",
+		`strings.CutPrefix(err.Error(), "json: unknown field ")`:                    "The text is from encoding/json.",
 		`bytes.Contains(text, []byte("HTTPS server"))`:                              "The text is from net/http.",
 		`strings.TrimSuffix(e.error.Error(), ".")`:                                  "The text is from Windows.",
 		`strings.HasSuffix(lookup.Err, errno.Error())`:                              "The text is from package net.",
