@@ -67,6 +67,7 @@ linters:
             - github.com/treequorum/dmutex/transport/x/addrcache
             - github.com/treequorum/dmutex/transport/x/checksum
             - github.com/treequorum/dmutex/node/lab/geo
+            - github.com/treequorum/dmutex/node/lab/pins
             - github.com/treequorum/dmutex/node/lab/simcmd
             - github.com/treequorum/dmutex/node/lab/srcedit
             - github.com/treequorum/dmutex/node/lab/testseed

@@ -1,0 +1,11 @@
+package checksum
+
+import (
+	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/pins"
+)
+
+func TestFormatsArePinned(t *testing.T) {
+	pins.Check(t, pins.Set{"file": string(Add([]byte(`{"a": 1}`)))})
+}
