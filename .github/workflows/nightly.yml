@@ -36,6 +36,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
+          fetch-depth: 0 # TestUpgrade builds the previous release.
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:

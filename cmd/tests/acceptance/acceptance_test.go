@@ -3,7 +3,7 @@
 // Package acceptance subjects clusters of real agents to the failures that operators fear, and
 // prints what it measures. The tests take minutes, so they run only with a build tag:
 //
-//	go test -tags acceptance -v ./cmd/tests/acceptance -run Force
+//	go test -C cmd/tests/acceptance -tags acceptance -v -run Force
 //
 // The script .ci/acceptance abbreviates this command and accepts the same flags.
 //
@@ -44,11 +44,10 @@ var (
 	orders     = flag.Uint64("orders", 30, "in how many random orders the steps of a change are done")
 	firstSeed  = flag.Uint64("seed", 0, "seed for the first order, the moments of kills, and flapping (default: TEST_SEED, or the time)")
 	kills      = flag.Int("kills", 30, "how many restarts are interrupted by kill -9")
-	jobFor     = flag.Duration("job-for", time.Minute, "how long the jobs of TestUpgrade run")
 	awayFor    = flag.Duration("away-for", ttl*6/10, "how long the agent of TestRestartSlowly is stopped")
 	deaths     = flag.Int("deaths", 1, "how often the web server of TestFailoverRemoves fails")
 	flapFor    = flag.Duration("flap-for", time.Minute, "how long the servers of TestFailoverFlaps come and go")
-	older      = flag.String("older", "", "the program that TestUpgrade begins with, and that TestHTTPRate and TestCommandSpeed compare with (default this build)")
+	older      = flag.String("older", "", "the program that TestHTTPRate and TestCommandSpeed compare with, and that TestUpgrade uses instead of the previous release")
 	ticks      = flag.Int("ticks", 2, "for how many minutes TestCron runs")
 	powerCuts  = flag.Int("power-cuts", 10, "how often TestPowerCuts cuts the power of each file system")
 	storeNames = flag.Int64("names", 250_000, "how many names TestStoreNeverFillsForGood stores and deletes")

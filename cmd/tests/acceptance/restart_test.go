@@ -98,13 +98,12 @@ func (s *site) expectClean(names ...string) {
 	}
 }
 
-// roll restarts agents with this build, each as soon as the one before is ready.
+// roll restarts agents, each as soon as the one before is ready.
 func (s *site) roll(names ...string) {
 	s.t.Helper()
 	for _, name := range names {
 		asked := time.Now()
 		s.stop(name)
-		delete(s.programs, name)
 		began := time.Now()
 		s.launch(name)
 		s.jobs.running.Go(func() { // The next restart must not wait for this lock.
@@ -190,27 +189,6 @@ func (s *site) lineUpFive() []*queue {
 		queues = append(queues, s.lineUp("job of "+name, slices.Concat(others[i:], others[:i])...))
 	}
 	return queues
-}
-
-// Five busy agents are upgraded one after the other. Their jobs keep the older "dmutex lock".
-func TestUpgrade(t *testing.T) {
-	alone(t, func(t testing.TB) {
-		list, programs := hosts(5), make(map[string][]string)
-		for _, name := range list {
-			if *older != "" {
-				programs[name] = []string{*older}
-			}
-		}
-		s := startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: programs}, list).busy(list)
-		queues := s.lineUpFive()
-		began := time.Now()
-		s.roll(list...)
-		t.Logf("     all upgraded in %.1f s", time.Since(began).Seconds())
-		s.expectClean(list...)
-		time.Sleep(*jobFor - ttl - time.Since(began))
-		s.expectServed(queues...)
-		s.jobs.expectUndisturbed()
-	})
 }
 
 // All agents are restarted at one moment.
