@@ -4,6 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call: # A release waits for these jobs.
 
 permissions:
   contents: read
@@ -30,8 +31,6 @@ jobs:
             command: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_SEED=$(.ci/seed)" .ci/long slow-core
           - name: vet and workflows
             command: .ci/long vet
-          - name: nested modules
-            command: TEST_SEED=$(.ci/seed) make modules
           - name: vulnerabilities
             command: REQUIRE_VULNDB=1 make vuln
     steps:
@@ -66,3 +65,4 @@ jobs:
           go-version: 1.26.x
           check-latest: true
       - run: go test -tags full -p 1 -timeout 30m ${{ matrix.packages }}
+      - run: go test -C cmd/dmutex-failover -tags full

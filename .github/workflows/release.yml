@@ -7,6 +7,11 @@ on:
 permissions: {}
 
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yml
+    permissions:
+      contents: read
+
   # This job runs the code of the repository and of its dependencies, so it cannot write.
   build:
     runs-on: ubuntu-24.04
@@ -23,6 +28,7 @@ jobs:
           go-version: 1.26.x
           check-latest: true
           cache: false # A release uses nothing that another run has built.
+      - run: sudo apt-get update && sudo apt-get install -y python3-build python3-setuptools python3-wheel
       - run: REQUIRE_VULNDB=1 make vuln
       - run: .ci/release "$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v7
@@ -31,8 +37,35 @@ jobs:
           path: dist
           if-no-files-found: error
 
+  # The image is pushed before the release exists, so no published chart names a missing image.
+  image:
+    needs: [tests, build]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # Go takes the version from the tag.
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+          check-latest: true
+          cache: false
+      - uses: actions/download-artifact@v8
+        with:
+          name: dist
+          path: dist
+      - uses: docker/login-action@v3
+        with:
+          username: ${{ secrets.REGISTRY_USER }}
+          password: ${{ secrets.REGISTRY_TOKEN }}
+      - run: make push IMAGE="$(cat dist/image.txt)"
+
   publish:
-    needs: build
+    needs: image
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
