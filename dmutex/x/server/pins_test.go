@@ -39,7 +39,7 @@ func TestFormatsArePinned(t *testing.T) {
 func TestUnknownFieldIsRefusedWithTheVersion(t *testing.T) {
 	request := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"zone": "eu"}`))
 	err := readBody(httptest.NewRecorder(), request, new(wire.AcquireRequest), nil)
-	if want := "dmutex " + proxy.Version() + `, which has no field "zone"`; !strings.Contains(fmt.Sprint(err), want) {
+	if want := `"zone" is unknown to this agent, which runs dmutex ` + proxy.Version(); !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }
