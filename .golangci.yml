@@ -84,6 +84,11 @@ linters:
           files: ["**/cmd/dmutex-failover/*.go", "!$test"]
           deny:
             - {pkg: github.com/treequorum/dmutex/cmd, desc: it uses only what other programs can}
+            - {pkg: github.com/treequorum/dmutex/dmutex/dmutextest, desc: only tests use it}
+            - {pkg: github.com/treequorum/dmutex/dmutex/x/lab, desc: only tests use it}
+            - {pkg: github.com/treequorum/dmutex/node/lab, desc: only tests use it}
+            - {pkg: github.com/treequorum/dmutex/transport/lab, desc: only tests use it}
+            - {pkg: charm.land, desc: only dmutexlab draws on terminals}
         examples: # people copy them, so they use only what the compatibility promise covers
           list-mode: strict
           files: ["**/cmd/examples/**/*.go", "!$test"]

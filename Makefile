@@ -10,7 +10,8 @@ CRANE_VERSION := v0.22.1
 CRANE := bin/crane
 IMAGE := dmutex:dev
 
-.PHONY: all build test race lint golangci words style workflows vuln modules vet tidy bench fuzz demo release deb image push clean
+.PHONY: modules lint-modules test-modules
+.PHONY: all build test race lint golangci words style workflows vuln vet tidy bench fuzz demo release deb image push clean
 
 all: vet test build
 
@@ -20,9 +21,11 @@ build: ## the programs, in bin/, statically linked like the release
 
 test: ## the fast tests; .ci/long adds those with the build tag slow
 	go test ./...
+	go test -C cmd/dmutex-failover
 
 race: ## the fast tests with the race detector
 	go test -race ./...
+	go test -C cmd/dmutex-failover -race
 
 # The pattern ./... does not reach into a nested module.
 MODULES = $(patsubst %/go.mod,%,$(shell git ls-files '*/go.mod'))
@@ -66,12 +69,16 @@ workflows: ## checks .github/workflows with actionlint, which also uses shellche
 bin/govulncheck: Makefile
 	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
 
-vuln: bin/govulncheck ## fails when we call code with a known vulnerability; needs the network
+vuln: bin/govulncheck ## fails when we call or link code with a known vulnerability; needs the network
 	.ci/vuln
 
-modules: $(GOLANGCI) ## lints and tests the nested modules; client-go takes minutes to compile
-	set -e; for module in $(MODULES); do (echo "== $$module"; cd $$module; \
-		$(CURDIR)/$(GOLANGCI) run --allow-parallel-runners ./...; go test ./...); done
+modules: lint-modules test-modules ## the nested modules; client-go takes minutes to compile
+
+lint-modules: $(GOLANGCI)
+	set -e; for module in $(MODULES); do (cd $$module; $(CURDIR)/$(GOLANGCI) run --allow-parallel-runners ./...); done
+
+test-modules:
+	set -e; for module in $(MODULES); do go test -C $$module ./...; done
 
 tidy: ## tidies the go.mod of each module
 	set -e; for module in . $(MODULES); do go mod tidy -C $$module; done

@@ -15,12 +15,14 @@ import (
 )
 
 // previousRelease is a script that builds the previous release as $1/previous, and prints its
-// revision. Before the first release, it builds the commit that has introduced the pins.
+// revision. A release candidate counts only until there is a final release. Without any tag, the
+// script builds the commit that has introduced the pins.
 const previousRelease = `set -euo pipefail
 cd ../../..
 current=
 if git diff --quiet HEAD; then current=$(git tag --points-at HEAD --list 'v[0-9]*' | sed 's/^/--exclude=/'); fi
-revision=$(git describe --tags --abbrev=0 --match 'v[0-9]*' $current 2>/dev/null) ||
+latest() { git describe --tags --abbrev=0 --match 'v[0-9]*' $current "$@" 2>/dev/null; }
+revision=$(latest --exclude '*-*' || latest) ||
 	revision=$(git log --diff-filter=A --format=%h -- cmd/tests/formats/testdata/pins.txt | tail -1)
 git archive "$revision" | tar -xC "$1"
 go build -C "$1/cmd/dmutex" -o "$1/previous"
@@ -69,7 +71,7 @@ func install(t testing.TB, program, path string) {
 	}
 }
 
-// replace gives a host the program in a file and restarts its agent, while each host increments a counter.
+// replace installs a program on a host and restarts its agent, while each host increments a counter.
 // The host then finishes a new job, and is asked to run all finished jobs again.
 func (u *upgrade) replace(host, file string) {
 	u.t.Helper()

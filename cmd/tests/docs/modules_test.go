@@ -38,6 +38,9 @@ func TestGoModNamesNoNewModule(t *testing.T) {
 		github.com/prometheus/client_golang github.com/robfig/cron/v3 github.com/sirupsen/logrus
 		github.com/spf13/cobra github.com/spf13/pflag github.com/vmihailenco/msgpack/v5 go.uber.org/goleak
 		golang.org/x/sys pgregory.net/rapid`)
+	if name := regexp.MustCompile(`chromedp|libdns|go-fuse`).FindString(read(t, "go.mod")); name != "" {
+		t.Errorf("go.mod names %s, if only indirectly: use it only in a nested module", name)
+	}
 	direct := regexp.MustCompile(`(?m)^(?:\t|require )(\S+) v\S+\r?$`)
 	for _, match := range direct.FindAllStringSubmatch(read(t, "go.mod"), -1) {
 		if !slices.Contains(allowed, match[1]) {
