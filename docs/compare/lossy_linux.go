@@ -45,7 +45,7 @@ func restoringNamespace(f func() error) error {
 	if err != nil {
 		return err
 	}
-	defer original.Close()
+	defer func() { _ = original.Close() }() // Nothing was written.
 	return cmp.Or(f(), unix.Setns(int(original.Fd()), unix.CLONE_NEWNET))
 }
 

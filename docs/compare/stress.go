@@ -114,7 +114,8 @@ func timeCalls(ctx context.Context, clients []client, n int) ([]float64, error) 
 		_ = sleep(ctx, time.Duration(i)*callGap) // The loop ends on the same error.
 		for start := time.Now(); ; {
 			attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
-			err := pair(attempt, clients[i%len(clients)], newName(), func() { seconds[i] = time.Since(start).Seconds() })
+			acquired := func() { seconds[i] = time.Since(start).Seconds() }
+			err := pair(attempt, clients[i%len(clients)], newName(), acquired)
 			cancel()
 			if seconds[i] > 0 {
 				return nil
