@@ -1,7 +1,9 @@
 package node
 
 import (
+	"crypto/sha256"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/treequorum/dmutex/node/lab/pins"
@@ -25,5 +27,24 @@ func TestFormatsArePinned(t *testing.T) {
 	for _, name := range []LockName{{"x", RoleLock, 0}, {"x", RoleShare, 12}, {"x", RoleSlot, 12}, {"x", RoleQueue, 0}} {
 		current.Add(fmt.Sprint("name of a ", name.Role), name.Encode())
 	}
+	for _, members := range []int{2, 3, 5, 7, 12} {
+		current[fmt.Sprint("trees of ", members)] = treesOf(t, members)
+	}
 	pins.Check(t, current)
+}
+
+// treesOf returns a digest of the quorum trees of many locks, with the parent of each member by
+// name. The quorums of two different trees need not intersect.
+func treesOf(t *testing.T, members int) string {
+	n, digest := newSolo(t, "a", members, nil).n, sha256.New()
+	names := n.latest().Names()
+	for length := range 50 {
+		lock := strings.Repeat("Aé/ ", length) + "z."
+		for _, name := range []LockName{{lock, RoleLock, 0}, {lock, RoleShare, 2}, {lock, RoleSlot, 3}, {lock, RoleQueue, 0}} {
+			for i, member := range names {
+				fmt.Fprintln(digest, member, n.tree(n.latest(), name.Encode()).Parent(i))
+			}
+		}
+	}
+	return fmt.Sprintf("%.8x", digest.Sum(nil))
 }

@@ -89,17 +89,20 @@ func describeField(field *types.Var, tag string) string {
 }
 
 // findConstants lists the members of encoded enumerations, the words that name something, the
-// versions of formats, the exported limits, and each number that an encoder or a hash uses.
+// versions of formats, the exported limits, and each number that an encoder or a hash uses. It also
+// lists the plain numbers and times in the packages whose decisions must agree between nodes.
 func (s *survey) findConstants() {
 	word := regexp.MustCompile(`^\S+\s?$`)
 	unpromised := []string{"cmd/internal/cli", "cmd/internal/cli/option", "dmutex/x/logfield"} // Text for people.
 	versionOrLimit := regexp.MustCompile(`^Max|([fF]ormat|Version)$`)
+	agreeing := regexp.MustCompile(`^(node/|quorum|dmutex/internal/job|dmutex/x/(period|wallclock))`)
 	for _, object := range s.info.Defs {
 		c, ok := object.(*types.Const)
 		switch {
 		case !ok || c.Parent() != c.Pkg().Scope() || slices.Contains(unpromised, dirOf(c)):
 		case s.encoded[c.Type()] && isEnumerated(c),
 			c.Val().Kind() == constant.String && word.MatchString(constant.StringVal(c.Val())),
+			agreeing.MatchString(dirOf(c)) && isQuantity(c),
 			versionOrLimit.MatchString(c.Name()):
 			s.addConstant(c)
 		}
@@ -123,6 +126,11 @@ func (s *survey) findConstants() {
 func isEnumerated(c *types.Const) bool {
 	isTime := c.Type().Underlying() == types.Typ[types.Int64]
 	return !isTime && !strings.HasPrefix(c.Name(), "max") && c.Name() != "spaces"
+}
+
+// isQuantity reports whether a constant is an untyped number or a time.
+func isQuantity(c *types.Const) bool {
+	return c.Type() == types.Typ[types.UntypedInt] || c.Type().Underlying() == types.Typ[types.Int64]
 }
 
 func isCoder(o types.Object) bool { return dirOf(o) == "transport" && o.Name() == "coder" }

@@ -41,12 +41,14 @@ func TestFormatsArePinned(t *testing.T) {
 	lease := ident.Lease{Node: "n", Call: 13}
 	lease.Request = node.RequestID{Incarnation: node.Incarnation{Start: 10, Random: 11}, Counter: 12}
 	current["lease ID"] = lease
-	add("written", failedRun(t, lease))
+	written := failedRun(t, lease)
+	add("written", written.Data)
+	current["expiry of a record"] = written.Expires.UnixMilli()
 	pins.Check(t, current)
 }
 
 // failedRun returns the record of a job whose first run has failed.
-func failedRun(t *testing.T, lease ident.Lease) []byte {
+func failedRun(t *testing.T, lease ident.Lease) *status.Value {
 	asked := time.Date(2027, 1, 2, 3, 4, 5, 0, time.FixedZone("", 3600))
 	began, ended := asked.Add(6*time.Second), asked.Add(13*time.Second)
 	d, err := NewDecision("job", wire.BeginRequest{Period: "daily", Attempts: 3, RetryDelayMS: new(int64(5000)), Asked: asked, Now: began})
@@ -61,5 +63,5 @@ func failedRun(t *testing.T, lease ident.Lease) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return value.Data
+	return value
 }
