@@ -198,3 +198,20 @@ func TestR69_ConfirmationNeedsTheMembers(t *testing.T) {
 	c.filter = nil
 	c.mustAct(a)
 }
+
+// The successor's TTL makes a KeepAlive due at the handoff. That KeepAlive must not make the holder's
+// own member ask for a Release, which would let the other waiter pass.
+func TestR69_SuccessorWithAShortTTLIsNextOnTheHoldersNode(t *testing.T) {
+	for _, holder := range []string{"a", "b", "c", "x"} {
+		for _, other := range []string{"a", "b", "c"} {
+			c := clusterWithClients(t)
+			first := contender{node: holder, call: c.holdWith(holder, lockL, CallOptions{})}
+			c.lockWith(other, lockL, CallOptions{LongHold: true})
+			successor := contender{node: holder, host: "successor"}
+			successor.call = c.lockWith(holder, lockL, CallOptions{Host: successor.host, TTL: shortTTL})
+			c.run(oneT / 32)
+			c.mustAct(c.promotion(successor))
+			c.mustSucceed(first, successor)
+		}
+	}
+}
