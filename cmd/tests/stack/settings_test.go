@@ -71,6 +71,8 @@ func (in *incident) restartMembers() {
 			if p := a.current.Load(); p.ttl != in.membersTTL() {
 				in.endanger(hazard{}, func() { a.signal(sig) })()
 				time.Sleep(ttl / 60) // Unlike a kernel, the simulation frees the state directory late.
+			} else { // The agent may have reloaded the other TTL, and warns until it reads the file again.
+				p.Signal(syscall.SIGHUP)
 			}
 		})
 		time.Sleep(in.between(ttl/30, ttl/2))
