@@ -2,6 +2,7 @@ package dmutex
 
 import (
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
@@ -16,8 +17,19 @@ func (oneFile) Stat(string) (statedir.FileInfo, error) {
 }
 
 func TestFormatsArePinned(t *testing.T) {
+	n, err := Start(Config{
+		Role: RoleStandalone, Cluster: "Cluster-1", LeaseTTL: 1234567 * time.Microsecond, MaxClockDrift: 0.0157,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	cfg := n.coreConfig()
 	pins.Check(t, pins.Set{
-		"ID of a checkpoint":        checkpointID(oneFile{}, checkpointFile),
-		"suffix of a client's name": explain.Suffix(0xfedc0a9876543210),
+		"settings that must be equal": []any{cfg.Cluster, int64(cfg.LeaseTTL), cfg.Drift},
+		"ID of a checkpoint":          checkpointID(oneFile{}, checkpointFile),
+		"suffix of a client's name":   explain.Suffix(0xfedc0a9876543210),
 	})
 }

@@ -29,7 +29,7 @@ func TestFormatsArePinned(t *testing.T) {
 	pins.Check(t, pins.Set{
 		"ticket":             ticketOf("lock", "secret~suffix"),
 		"value secret":       derive("lock", "secret"),
-		"suffix of a secret": (&lease{held: namedLease{}}).secretSuffix(),
+		"suffix of a secret": (&lease{name: "lock", ticket: "ticket", held: namedLease{}}).secretSuffix(),
 		"index of holders":   indexOf([]status.Holder{{Caller: caller}}),
 		"saved API token":    fmt.Sprintf("%x", auth.save(auth.callers[hash]).Hash),
 	})
