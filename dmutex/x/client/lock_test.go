@@ -38,6 +38,15 @@ func TestLockWaitsInTheQueue(t *testing.T) {
 			5050 A x/acquire ...s1,poll_ms:2000} -> after 999 lease valid_ms:2000
 			6049 A x/release {secret:L} -> ok
 			6049 = <nil>`},
+		{"a wait does not shorten the outage that a new lease survives", one, lock(Options{}), `
+			0 A x/acquire ...s1,poll_ms:2000} -> after 376 lease valid_ms:10500,ttl_ms:15000
+			376 A x/acquire ...s1,poll_ms:2000} -> after 376 lease valid_ms:10500,ttl_ms:15000
+			752 A x/release {secret:L} -> ok
+			752 = <nil>`},
+		{"a prompt grant needs one call", one, lock(Options{}), `
+			0 A x/acquire ... -> after 375 lease valid_ms:10500,ttl_ms:15000
+			375 A x/release {secret:L} -> ok
+			375 = <nil>`},
 		{"it sends the options", Config{Token: "t", BootID: "b", Host: "other host"}, lock(Options{Label: "l", Limit: 3, Brief: true, PrefetchToken: true, Process: process}), `
 			0 A x/acquire Authorization=Bearer t {wait_ms:86400000,label:l,host:other host,limit:3,secret:s1,poll_ms:2000,token_wait_ms:250,brief:true,boot_id:b,process:{pid:7,start:8}} -> forbidden
 			0 = forbidden`},
