@@ -57,6 +57,7 @@ type upgrade struct {
 	finished   []string // The jobs that have succeeded.
 	runs       journal  // The runs of those jobs.
 	increments int
+	timedOut   bool // A command has lost its lock, so it may have written, and its job may run again.
 }
 
 // install replaces the program of a host, as a package manager does. Running processes keep the
@@ -84,15 +85,21 @@ func (u *upgrade) replace(host, file string) {
 	u.roll(host)
 	u.expectClean(host)
 	for _, writer := range writers {
-		writer.want(0)
-		if writer.Status() == 0 {
+		if u.succeeds(writer) {
 			u.increments++
 		}
 	}
 	u.finished = append(u.finished, fmt.Sprint("job", len(u.finished)))
 	for _, job := range u.finished {
-		u.lock(host, job, append([]string{"--once", "ever"}, u.runs.worker(job, 0)...)...).want(0)
+		u.succeeds(u.lock(host, job, append([]string{"--once", "ever"}, u.runs.worker(job, 0)...)...))
 	}
+}
+
+func (u *upgrade) succeeds(command *program) bool {
+	u.t.Helper()
+	command.want(0)
+	u.timedOut = u.timedOut || fleet.TimedOut(command.Status())
+	return command.Status() == 0
 }
 
 // Five busy agents are upgraded from the previous release one after the other, and then rolled back.
@@ -128,7 +135,7 @@ func TestUpgrade(t *testing.T) {
 func (u *upgrade) expectNothingRepeatedOrLost() {
 	u.t.Helper()
 	reporter := u.t
-	if u.t.Failed() { // A command that has lost its lock may have written, and its job may run again.
+	if u.timedOut {
 		reporter = stall.Timing(u.t)
 	}
 	runs := 0
