@@ -31,7 +31,17 @@ type overtaking struct {
 	slack   node.Duration
 	waiting map[atLock]*waiter
 	turns   map[atLock]turn
-	ttls    map[atLock]node.Duration // The own TTL in the latest Request.
+	latest  map[atLock]requestKey // What the latest Request was for.
+}
+
+// requestKey distinguishes the requests that a node makes under one name with the same timestamp.
+// The members have yet to hear of each new one.
+type requestKey struct {
+	// The own TTL changes if a caller inherits the timestamp of one that gave up (R72).
+	ttl node.Duration
+	// The request for a slot changes if a call has left that slot's queue, and returns with the
+	// turn (R59).
+	slot node.RequestID
 }
 
 const (
@@ -70,7 +80,7 @@ func newOvertaking(o Options) overtaking {
 		since:   never,
 		waiting: make(map[atLock]*waiter),
 		turns:   make(map[atLock]turn),
-		ttls:    make(map[atLock]node.Duration),
+		latest:  make(map[atLock]requestKey),
 		// Overtaking is tolerated for this long. It covers the time until the first Validate, the
 		// delayed notification of a call with LongHold, a clock that is 20 % slow, and a few
 		// message delays.
@@ -78,14 +88,17 @@ func newOvertaking(o Options) overtaking {
 	}
 }
 
-// requests records a Request. If it has another TTL than the previous one, a caller has inherited
-// the timestamp of one that gave up. The members have yet to hear from that caller (R72).
+// requests records a Request.
 func (o *overtaking) requests(who int, m *node.Message) {
 	at := atLock{who, m.Lock}
-	if w := o.waiting[at]; w != nil && o.ttls[at] != m.RequestTTL {
+	current := requestKey{ttl: m.RequestTTL}
+	if parsed, _ := node.ParseLockName(m.Lock); parsed.Role == node.RoleSlot {
+		current.slot = m.ID
+	}
+	if w := o.waiting[at]; w != nil && o.latest[at] != current {
 		w.known = never
 	}
-	o.ttls[at] = m.RequestTTL
+	o.latest[at] = current
 }
 
 // takes records that a node has acquired the lock with the request of the given timestamp.

@@ -82,6 +82,8 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		1798785628659584: "handoffs", // The checker took the request of a caller with another TTL for known (R72).
 		1798786371546660: "ttls",     // The same, while the previous request had some of its grants.
 		1798787840293382: "handoffs", // A resting client kept a timestamp beyond a limit that had fallen (R31).
+
+		16363753313444: "handoffs --small", // The checker took a call that returned to its first slot for known (R59).
 	} {
 		o := FromSeed(seed)
 		name, small := strings.CutSuffix(profile, " --small")
