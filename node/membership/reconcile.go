@@ -67,11 +67,13 @@ func (p planner) candidates() []string {
 	config := p.Configuration()
 	var names []string
 	for _, c := range p.contacts {
-		if config.Has(c.Voter) {
-			names = append(names, c.Peers...)
+		for _, name := range c.Peers {
+			if !config.HasName(name) && config.Has(c.Voter) {
+				names = append(names, name)
+			}
 		}
 	}
-	return slices.DeleteFunc(union(names), config.HasName)
+	return union(names)
 }
 
 // missingNames returns the names that a majority of the voters list, but that no voter has.

@@ -64,6 +64,9 @@ func (m *Monitor) isRefused(name string) bool {
 
 // codeOfRefusal returns the problem behind a failed handshake, or "" if the reason identifies none.
 func codeOfRefusal(reason mtls.Reason) string {
+	if reason == "" { // A status asks this for each silent member, so it must not allocate.
+		return ""
+	}
 	return map[mtls.Reason]string{
 		mtls.ReasonExpired:     problem.PeerExpired,
 		mtls.ReasonNotYetValid: problem.PeerEarly,

@@ -1,9 +1,6 @@
 package problem
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // Each problem has a constant and an entry below it. The comment of the constant gives the cause
 // and the remedy, and is the source of docs/reference/CODES.md.
@@ -18,8 +15,18 @@ const (
 
 // Catalog returns the entries of all problems. The caller owns the result.
 func Catalog() []Kind {
-	return slices.Concat(members(), addresses(), settings(), certificates(), handshakes(), disks(),
-		limits(), consequences(), phases(), unlisted())
+	var all []Kind
+	for _, group := range groups() {
+		all = append(all, group()...)
+	}
+	return all
+}
+
+// groups returns the parts of the catalog. [KindOf] builds only as many as it has to.
+func groups() []func() []Kind {
+	return []func() []Kind{
+		members, addresses, settings, certificates, handshakes, disks, limits, consequences, phases, unlisted,
+	}
 }
 
 // These problems concern the contact with the members.

@@ -60,9 +60,11 @@ type Kind struct {
 
 // KindOf returns the entry for a code. A code of a later version gets a general entry.
 func KindOf(code string) Kind {
-	for _, k := range Catalog() {
-		if k.Code == code {
-			return k
+	for _, group := range groups() {
+		for _, k := range group() {
+			if k.Code == code {
+				return k
+			}
 		}
 	}
 	return Kind{Text: "$self has the problem " + code, Advice: `run "dmutex status" there`}
