@@ -180,9 +180,13 @@ func TestUnlockReportsWhetherTheLockWasHeld(t *testing.T) {
 		{"it reports a loss that only the agent knows", one, hold(Options{}, unlock), resumable + unlocked + `
 			0 A x/release {secret:L} -> not_held reason:"unknown"
 			0 = not_held unknown ErrLost`},
-		{"it waits one second for a silent agent", one, hold(Options{}, unlock), resumable + unlocked + watching + `
+		{"it allows for a slow handshake", one, hold(Options{}, unlock), resumable + unlocked + watching + `
+			0 A x/release {secret:L} -> after 1500 ok
+			1500 = <nil>`},
+		{"it waits five seconds for a silent agent", one, hold(Options{}, unlock), resumable + unlocked + watching + `
 			0 A x/release {secret:L} -> silent
-			1000 = unreachable(A, 1s)`},
+			1713-4813/1550 A x/watch ... -> silent
+			5000 = unreachable(A, 5s)`},
 		{"it does not retry if the lease cannot survive a restart", two, hold(Options{}, unlock), acquired + unlocked + `
 			0 A dial -> refused
 			0 = unreachable(A, connection refused)`},
