@@ -21,6 +21,10 @@ const (
 	// redialWindow is how long after the last Send a closed connection is dialed again without
 	// waiting for another Send. The peer needs the connection to deliver its replies.
 	redialWindow = 10 * time.Second
+	// lateSilence is the least silence after which a connection is replaced, for lateWindow after a
+	// second connection has proved needless. Handshakes would otherwise prolong an overload.
+	lateSilence = time.Second
+	lateWindow  = 10 * time.Second
 	// backoffMin is the upper bound of the first delay before a peer is dialed again.
 	backoffMin = 20 * time.Millisecond
 	// maxBackoffFailures is a failure count high enough that the backoff is at its maximum,
@@ -145,7 +149,7 @@ func (d *dialer) replacement(l *link) *link {
 			l.close()
 			return nil
 		}
-		if idle || !l.silent() {
+		if idle || !l.silent() || l.mayBeLate() {
 			continue
 		}
 		next, err := d.dial()
@@ -155,6 +159,7 @@ func (d *dialer) replacement(l *link) *link {
 		case err != nil: // The member is unreachable, so keep l.
 		case !l.silent(), d.stopped():
 			next.close()
+			d.t.lateAt.Store(new(time.Now()))
 		default:
 			l.close()
 			return next

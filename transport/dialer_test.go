@@ -68,6 +68,41 @@ func TestSilentConnectionIsReplaced(t *testing.T) {
 	})
 }
 
+// Each handshake adds to the load that makes a member late.
+func TestLateRepliesCauseFewDials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		f.lim.Silence = lateSilence / 4
+		pipes := f.dial
+		f.dial = func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+			time.Sleep(lateSilence / 2)
+			return pipes(ctx, to)
+		}
+		hb := newRecorder()
+		b, c := f.start(t, "b", false, hb), f.start(t, "c", true, newRecorder())
+		for i, step := range []struct {
+			name         string
+			pause, delay time.Duration
+			dials        uint64
+		}{
+			{"the first late reply", 0, lateSilence / 2, 2},
+			{"another one", time.Second, lateSilence / 2, 2},
+			{"a longer silence", time.Second, lateSilence * 5 / 4, 3},
+			{"a late reply after the overload", lateWindow, lateSilence / 2, 4},
+		} {
+			time.Sleep(step.pause)
+			c.Send(request("c", "b", 1))
+			hb.waitCount(t, i+1)
+			time.Sleep(step.delay)
+			b.Send(grant("b", "c", 1))
+			time.Sleep(lateSilence)
+			if dials := c.Stats().Dials; dials != step.dials {
+				t.Errorf("after %s: dialed %d times, want %d", step.name, dials, step.dials)
+			}
+		}
+	})
+}
+
 func TestReconnectNeedsNoNameServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()

@@ -83,6 +83,12 @@ func (l *link) unanswered() time.Duration {
 // silent reports whether the peer has left a write unanswered for too long.
 func (l *link) silent() bool { return l.unanswered() >= l.t.limits.Load().Silence }
 
+// mayBeLate reports whether a recent overload can explain the peer's silence.
+func (l *link) mayBeLate() bool {
+	at := l.t.lateAt.Load()
+	return at != nil && time.Since(*at) < lateWindow && l.unanswered() < lateSilence
+}
+
 // abandoned reports whether the peer has ignored so many writes for so long that even an idle node
 // gives up the connection. One write is no evidence, because some messages get no reply.
 func (l *link) abandoned() bool {

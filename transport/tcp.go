@@ -32,7 +32,8 @@ type TCP struct {
 	own    hello
 	count  counters
 	wg     sync.WaitGroup
-	idle   atomic.Bool // see SetIdle
+	idle   atomic.Bool               // see SetIdle
+	lateAt atomic.Pointer[time.Time] // when a second connection last proved needless, or nil
 
 	closing chan struct{}   // closed when Close starts; queues are then flushed
 	ctx     context.Context //nolint:containedctx // It lasts as long as the transport.
