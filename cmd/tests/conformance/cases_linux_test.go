@@ -107,6 +107,18 @@ var cases = []faultCase{
 		r.expect("release", "ok")
 		r.expectFree()
 	}},
+	{9, "a slow release", 1, func(r *trial) {
+		r.expect("lock 0", "ok")
+		r.inject("release", func(c *call) {
+			time.Sleep(1200 * time.Millisecond) // A new connection can take this long.
+			r.pass(c)
+		})
+		r.expect("release", "ok")
+		r.expectFree()
+		if calls := len(r.seen("release")); calls != 1 {
+			r.t.Errorf("the client made %d release calls, want it to wait for the first", calls)
+		}
+	}},
 	{9, "a loss that only release reveals", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
 		r.inject("renew", r.reply(200, `{"valid_ms":2000}`))

@@ -26,7 +26,7 @@ from ._waiting import (
     Event, cooperative_gate, current_caller, current_thread, native_gate, now, sleep,
 )
 
-CALL_TIMEOUT = 1.0  # The time limit of a release, and the lowest time limit of a renewal.
+CALL_TIMEOUT = 1.0  # The lowest time limit of a renewal.
 TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailable agent.
 RENEW_INTERVAL = 0.25  # However long the TTL is, a holder learns of a loss within this time.
 RESULT_PATIENCE = 600  # How long the result of a job is retried, as in the Go client.
@@ -375,9 +375,13 @@ class Session(Task):
         in_time = now() < self.validity.deadline
         body = {"secret": self.grant["secret"], "gave_up": self.loss is not None}
         overdue = self.after(CLEANUP_TIME)
+
+        def is_hurried() -> bool:
+            return (self.interrupted or self.loss is not None) and overdue.is_over()
+
         while True:
             try:
-                await self._call("release", body, self.after(CALL_TIMEOUT))
+                await self._call("release", body, self.after(POLL_TIMEOUT, is_hurried, STEP))
                 return
             except LockNotOwnedError as error:
                 harmless = error.reason == "released" or (error.reason == "unknown" and in_time)
@@ -385,8 +389,7 @@ class Session(Task):
                     self.lose(error)
                 return
             except Exception as error:
-                hurried = self.interrupted and overdue.is_over()
-                if self.loss or hurried or self._has_expired():
+                if self.loss or is_hurried() or self._has_expired():
                     if not in_time:
                         self._expire(error)
                     return
