@@ -272,6 +272,13 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			0 A x/acquire {wait_ms:60000,ttl_ms:3000,label:value,secret:s1,poll_ms:2000,token_wait_ms:250,brief:true} -> lease
 			0 A GET x/value Lease-Secret=L Lease-Sequence=1 -> ok data:"NDE="
 			0 = 41 <nil>` + released},
+		{"a silent agent does not delay a canceled Value for long", one, value, `
+			0 A x/acquire ... -> lease
+			0 A GET x/value ... -> silent
+			10 cancel
+			10 A x/release {secret:L} -> silent
+			25 A x/watch ... -> silent
+			1260 =  stop`},
 		{"Value takes the members' TTL if the link is too slow for a short one", one, value, `
 			0-2400/1200 A x/acquire ...ttl_ms:3000,label:value,secret:s1,poll_ms:2000,token_wait_ms:250,brief:true} -> after 1200 lease valid_ms:2000,ttl_ms:3000
 			3600 A x/release {secret:s1} -> ok

@@ -305,6 +305,19 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			10 A b/release {secret:s2} -> ok
 			10 A a/release {secret:L} -> ok
 			10 = 0 stop <nil>`},
+		{"a silent agent does not delay a cancellation for long", one, lockAll(Options{}), waitsForB + `
+			10 cancel
+			10 A b/release {secret:s2} -> ok
+			10 A a/release {secret:L} -> silent
+			25 A a/watch ... -> silent
+			1260 = 0 stop <nil>`},
+		{"a silent agent does not delay the next one for long", two, lockAll(Options{}), `
+			0 A a/acquire ... -> lease
+			0 A b/acquire ... -> config_mismatch
+			0 A a/release {secret:L} -> silent
+			25 A a/watch ... -> silent
+			1250 B a/acquire ... -> busy
+			1250 = 0 busy ErrBusy <nil>`},
 		{"it begins again if an earlier lock is lost", one, lockAll(Options{}), waitsForB + `
 			25 A a/watch ... -> after 2 not_held reason:"forced"` + restart},
 		{"it begins again if a lock other than the first is lost", one, func(w *world) { w.returns(w.LockAll(w.ctx, map[string]Options{"a": {}, "b": {}, "c": {}})) }, `
