@@ -57,7 +57,7 @@ type upgrade struct {
 	finished   []string // The jobs that have succeeded.
 	runs       journal  // The runs of those jobs.
 	increments int
-	timedOut   bool // A command has lost its lock, so it may have written, and its job may run again.
+	timedOut   bool // A command has lost its lock or agent, so it may have written, and its job may run again.
 }
 
 // install replaces the program of a host, as a package manager does. Running processes keep the

@@ -92,7 +92,7 @@ func nodeTables() []boundedTable {
 		{name: "readers", extraTrips: 1, bounds: "node.MaxShares", rate: 300, operation: (*load).read, full: busy},
 		{name: "cached locks", bounds: "node.maxCached", rate: 1, operation: inBursts(100, (*load).lockRepeatedly)},
 		{name: "watches", bounds: "node.MaxWatches", rate: 100, operation: (*load).watch, full: busy},
-		// A burst costs a second round trip, in which a write waits for its turn behind the burst's writes.
+		// A write may wait one more round trip behind the writes of a burst.
 		{name: "updates", extraTrips: 2, bounds: "value.MaxStarted", rate: 1, operation: inBursts(300, (*load).writeAndDelete)},
 		{name: "inspections and scans", bounds: "proxy.MaxInspections proxy.MaxScans", rate: 1, operation: inBursts(25, (*load).inspect)},
 	}

@@ -64,20 +64,28 @@ func (m *Monitor) isRefused(name string) bool {
 
 // codeOfRefusal returns the problem behind a failed handshake, or "" if the reason identifies none.
 func codeOfRefusal(reason mtls.Reason) string {
-	if reason == "" { // A status asks this for each silent member, so it must not allocate.
+	switch reason {
+	case mtls.ReasonExpired:
+		return problem.PeerExpired
+	case mtls.ReasonNotYetValid:
+		return problem.PeerEarly
+	case mtls.ReasonUnknownCA:
+		return problem.UnknownCA
+	case mtls.ReasonOtherSecret:
+		return problem.SecretMismatch
+	case mtls.ReasonWrongName:
+		return problem.WrongName
+	case mtls.ReasonWrongRole:
+		return problem.WrongRole
+	case mtls.ReasonRejected:
+		return problem.Rejected
+	case mtls.ReasonPlain:
+		return problem.PeerPlaintext
+	case mtls.ReasonTLS:
+		return problem.PeerTLS
+	default:
 		return ""
 	}
-	return map[mtls.Reason]string{
-		mtls.ReasonExpired:     problem.PeerExpired,
-		mtls.ReasonNotYetValid: problem.PeerEarly,
-		mtls.ReasonUnknownCA:   problem.UnknownCA,
-		mtls.ReasonOtherSecret: problem.SecretMismatch,
-		mtls.ReasonWrongName:   problem.WrongName,
-		mtls.ReasonWrongRole:   problem.WrongRole,
-		mtls.ReasonRejected:    problem.Rejected,
-		mtls.ReasonPlain:       problem.PeerPlaintext,
-		mtls.ReasonTLS:         problem.PeerTLS,
-	}[reason]
 }
 
 // CheckCertificate returns the code of the problem if the certificate in creds is not valid now.

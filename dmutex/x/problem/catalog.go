@@ -22,7 +22,7 @@ func Catalog() []Kind {
 	return all
 }
 
-// groups returns the parts of the catalog. [KindOf] builds only as many as it has to.
+// groups returns the functions that build the catalog, so that [KindOf] can stop at a match.
 func groups() []func() []Kind {
 	return []func() []Kind{
 		members, addresses, settings, certificates, handshakes, disks, limits, consequences, phases, unlisted,

@@ -31,11 +31,11 @@ type overtaking struct {
 	slack   node.Duration
 	waiting map[atLock]*waiter
 	turns   map[atLock]turn
-	latest  map[atLock]requestKey // What the latest Request was for.
+	latest  map[atLock]requestKey // The key of the latest Request.
 }
 
 // requestKey distinguishes the requests that a node makes under one name with the same timestamp.
-// The members have yet to hear of each new one.
+// A request with a new key is not yet known to the members.
 type requestKey struct {
 	// The own TTL changes if a caller inherits the timestamp of one that gave up (R72).
 	ttl node.Duration

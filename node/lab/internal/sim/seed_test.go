@@ -83,7 +83,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		1798786371546660: "ttls",     // The same, while the previous request had some of its grants.
 		1798787840293382: "handoffs", // A resting client kept a timestamp beyond a limit that had fallen (R31).
 
-		16363753313444: "handoffs --small", // The checker took a call that returned to its first slot for known (R59).
+		16363753313444: "handoffs --small", // The checker missed that a call had returned to its first slot (R59).
 	} {
 		o := FromSeed(seed)
 		name, small := strings.CutSuffix(profile, " --small")
