@@ -311,6 +311,17 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			10 A a/release {secret:L} -> silent
 			25 A a/watch ... -> silent
 			1260 = 0 stop <nil>`},
+		{"each release has its own limit", one, func(w *world) { w.returns(w.LockAll(w.ctx, map[string]Options{"a": {}, "b": {}, "c": {}})) }, `
+			0 A a/acquire ... -> lease
+			0 A b/acquire ... -> lease
+			0 A c/acquire ... -> silent
+			10 cancel
+			10 A c/release {secret:s3} -> ok
+			10 A b/release {secret:L} -> after 1000 ok
+			25 A a/watch ... -> silent
+			25 A b/watch ... -> silent
+			1010 A a/release {secret:L} -> after 500 ok
+			1510 = [] stop`},
 		{"a silent agent does not delay the next one for long", two, lockAll(Options{}), `
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> config_mismatch
