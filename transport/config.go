@@ -68,7 +68,8 @@ type Limits struct {
 	Read, Write time.Duration
 	// Silence is how long a peer may leave messages unanswered before a second connection is dialed
 	// (default 5 s). The connection that responds first is kept. After a partition TCP may not
-	// retransmit for a long time, and a firewall may have dropped the old connection.
+	// retransmit for a long time, and a firewall may have dropped the old connection. After a
+	// needless second connection, the limit is at least 1 s for the next 10 s.
 	Silence time.Duration
 	// BackoffMax caps the delay before a peer is dialed again (default 1 s). The delay is random.
 	// Its upper bound starts at 20 ms and doubles with each failure. A connection that stays open

@@ -21,8 +21,8 @@ const (
 	// redialWindow is how long after the last Send a closed connection is dialed again without
 	// waiting for another Send. The peer needs the connection to deliver its replies.
 	redialWindow = 10 * time.Second
-	// lateSilence is the least silence after which a connection is replaced, for lateWindow after a
-	// second connection has proved needless. Handshakes would otherwise prolong an overload.
+	// After a second connection has proved needless, a replacement requires a silence of at least
+	// lateSilence. This lasts for lateWindow, because handshakes would prolong an overload.
 	lateSilence = time.Second
 	lateWindow  = 10 * time.Second
 	// backoffMin is the upper bound of the first delay before a peer is dialed again.
