@@ -168,6 +168,7 @@ func unlock(w *world, l *Lease) { w.returns(l.Unlock(w.ctx)) }
 
 func TestUnlockReportsWhetherTheLockWasHeld(t *testing.T) {
 	const unlocked = "\n0 ended: dmutex: lock was unlocked"
+	const sameHost = acquired + " deadline_ns:1,now_ns:-1"
 	play(t, []scenario{
 		{"it releases once", one, hold(Options{}, func(w *world, l *Lease) { w.returns(l.GiveUp(w.ctx, errors.New("hung")), l.Unlock(w.ctx)) }), acquired + unlocked + `
 			0 A x/release {secret:L,detail:hung,gave_up:true} -> ok
@@ -187,6 +188,15 @@ func TestUnlockReportsWhetherTheLockWasHeld(t *testing.T) {
 			0 A x/release {secret:L} -> silent
 			1713-4813/1550 A x/watch ... -> silent
 			5000 = unreachable(A, 5s)`},
+		{"a supervised lease waits one second for an agent on its host", one, hold(Options{Process: process}, unlock), sameHost + unlocked + watching + `
+			0 A x/release {secret:L} -> silent
+			1000 = unreachable(A, 1s)`},
+		{"a supervised lease waits longer for a remote agent", one, hold(Options{Process: process}, unlock), acquired + unlocked + watching + `
+			0 A x/release {secret:L} -> after 1500 ok
+			1500 = <nil>`},
+		{"another lease waits longer for an agent on its host", one, hold(Options{}, unlock), sameHost + unlocked + watching + `
+			0 A x/release {secret:L} -> after 1500 ok
+			1500 = <nil>`},
 		{"it does not retry if the lease cannot survive a restart", two, hold(Options{}, unlock), acquired + unlocked + `
 			0 A dial -> refused
 			0 = unreachable(A, connection refused)`},
