@@ -55,7 +55,7 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 	o.env = []string{agentVariable + "=" + socket}
 	o.attr = &syscall.SysProcAttr{Setpgid: true}
 	if h.limit {
-		o.limit = leaseclock.Now() + 1500*time.Millisecond
+		o.limit = leaseclock.Now() + startTime
 	}
 	s = start(t, o, "sh", "-c", h.script)
 	s.expiring = h.limit // A stall can delay the command's start beyond the limit.

@@ -61,6 +61,8 @@ const (
 	patience  = 20 * time.Second       // It limits waits for certain events, and measures nothing.
 	// atOnce is how long a busy machine may take for a kill that is due immediately.
 	atOnce = 1500 * time.Millisecond
+	// startTime is how long a busy machine may take to start the supervisor, the guard and the command.
+	startTime = 1500 * time.Millisecond
 	// hugeGrace is so long that a kill which is one grace period late cannot pass as immediate.
 	hugeGrace = time.Minute
 )

@@ -159,7 +159,7 @@ func TestGrandchildIsWaitedForUnderAHealthyLease(t *testing.T) {
 		t.Parallel()
 		stall.Repeat(t, func(t *testing.T) {
 			stall.Try(t, func(t testing.TB) {
-				limit := leaseclock.Now() + 600*time.Millisecond
+				limit := leaseclock.Now() + startTime
 				s := start(t, subjectOptions{limit: limit, stop: testGrace}, "sh", "-c", stubbornChild)
 				s.expiring = true // A stall can delay the command's start beyond the limit.
 				child := s.number()
