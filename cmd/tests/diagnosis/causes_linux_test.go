@@ -121,39 +121,44 @@ func (c *cluster) statusOutputs(name string) map[string]string {
 	}
 }
 
-// failures returns the outputs of all kinds of calls that need a quorum, by their source.
-func (c *cluster) failures(name string) map[string]string {
-	n := c.node(name)
-	outputs := map[string]string{"Ready": fmt.Sprint(n.Ready())}
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	add := func(source string, read func() string) {
-		calls.Go(func() {
-			text := read()
-			mu.Lock()
-			defer mu.Unlock()
-			outputs[source] = text
-		})
+// call is a command or a call of the library that needs a quorum.
+type call struct {
+	source string
+	output func() string
+}
+
+// calls returns all kinds of calls on a node. The queries come first, so that they see no trace of
+// a waiter.
+func (c *cluster) calls(name string) []call {
+	command := func(line string) call { return call{line, func() string { return c.command(name, line) }} }
+	library := func(source string, f func(ctx context.Context, n *dmutex.Node) error) call {
+		return call{source, func() string {
+			return c.limited(func(ctx context.Context) error { return f(ctx, c.node(name)) })
+		}}
 	}
-	for _, line := range []string{
-		"lock a --try", "lock b --wait 6s", "lock c --shared --wait 6s", "lock d --limit 2 --wait 6s",
-		"locks", "tree x", "value x", "values", "jobs",
-	} {
-		add(line, func() string { return c.command(name, line) })
-	}
-	for source, call := range map[string]func(ctx context.Context) error{
-		"Lock":    func(ctx context.Context) error { _, err := n.Mutex("g").Lock(ctx); return err },
-		"Inspect": func(ctx context.Context) error { _, err := n.Inspect(ctx); return err },
-		"Watch": func(ctx context.Context) error {
+	return []call{
+		command("locks"), command("locks x/"), command("tree x"), command("values"), command("jobs"), command("value x"),
+		library("Ready", func(_ context.Context, n *dmutex.Node) error { return n.Ready() }),
+		library("Inspect", func(ctx context.Context, n *dmutex.Node) error { _, err := n.Inspect(ctx); return err }),
+		library("Watch", func(ctx context.Context, n *dmutex.Node) error {
 			for _, err := range n.Mutex("h").Watch(ctx) {
 				return err
 			}
 			return nil
-		},
-	} {
-		add(source, func() string { return c.limited(call) })
+		}),
+		library("Lock", func(ctx context.Context, n *dmutex.Node) error { _, err := n.Mutex("g").Lock(ctx); return err }),
+		command("lock a --try"), command("lock b --wait 6s"),
+		command("lock c --shared --wait 6s"), command("lock d --limit 2 --wait 6s"),
 	}
-	calls.Wait()
+}
+
+// failures returns the outputs of all calls, by their source. Each call runs alone, because the
+// output of a query can repeat the diagnosis of a concurrent waiter.
+func (c *cluster) failures(name string) map[string]string {
+	outputs := make(map[string]string)
+	for _, call := range c.calls(name) {
+		outputs[call.source] = call.output()
+	}
 	return outputs
 }
 

@@ -66,8 +66,8 @@ func (c *cluster) wipe(names ...string) {
 
 // allOutputs returns the outputs of all commands and calls on a node, its probe and its log.
 func (c *cluster) allOutputs(name string) map[string]string {
-	outputs := c.failures(name)
-	maps.Copy(outputs, c.statusOutputs(name))
+	outputs := c.statusOutputs(name)
+	maps.Copy(outputs, c.failures(name))
 	outputs["/readyz"] = c.get(name, "/readyz")
 	outputs["log"] = c.agents[name].log()
 	return outputs
@@ -101,11 +101,10 @@ func TestEveryOutputSaysThatTheClusterWaitsForInit(t *testing.T) {
 			t.Parallel()
 			simulate(t, func(c *cluster) {
 				prepare(c)
-				for range 2 { // The first round is within the startup wait.
+				for range 2 { // The first round begins within the startup wait.
 					time.Sleep(time.Second)
 					for _, node := range []string{"h1", edge} {
 						outputs := c.allOutputs(node)
-						delete(outputs, "tree x") // It shows only the states of the members.
 						c.expect(node, outputs, awaitsInit, silence+"|level=warning")
 						c.expect(node, map[string]string{"the wait": outputs["lock b --wait 6s"]}, "^dmutex: waiting for b: "+awaitsInit, silence)
 					}
@@ -120,6 +119,21 @@ func TestEveryOutputSaysThatTheClusterWaitsForInit(t *testing.T) {
 			})
 		})
 	}
+}
+
+// No earlier call has prepared the node, and the startup wait has only begun.
+func TestFirstCallSaysThatTheClusterWaitsForInit(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		all := append(members(), edge)
+		c.launch(all...)
+		for _, node := range []string{"h1", edge} {
+			for _, call := range c.calls(node) {
+				c.wipe(all...)
+				time.Sleep(time.Second)
+				c.expect(node, map[string]string{call.source: call.output()}, awaitsInit, silence)
+			}
+		}
+	})
 }
 
 func TestFirstStartAlarmsNobody(t *testing.T) {
@@ -209,6 +223,9 @@ func TestMembersWithoutTheirMajorityAreNotToldToRunInit(t *testing.T) {
 			outputs := c.allOutputs(name)
 			delete(outputs, "log") // It has the lines from before the return of h3.
 			c.expect(name, outputs, "", "dmutex init")
+			if name != "h3" { // The calls on the surviving member refer to its status instead.
+				c.expect(name, outputs, "dmutex recover", "comes? back")
+			}
 		}
 	})
 }
