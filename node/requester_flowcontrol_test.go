@@ -105,6 +105,18 @@ func TestR55_BurstOfWaitersFillsOnlyTheWindowOfASpareMember(t *testing.T) {
 	}
 }
 
+func TestR55_RoomInTheWindowGoesToHeldLocksBeforeWaiters(t *testing.T) {
+	const locks = minWindow + 10
+	s, sent := holdMany(t, locks, nil)
+	// A new waiter arrives in the same step as the answer that makes room for one Request.
+	s.n.Step(s.now, s.fill("c", Message{Type: MsgGrant, Lock: sent[0].Lock, ID: sent[0].ID, Number: 1, Echo: s.now, Session: 1}))
+	waiter := unrotated(locks+1, 3)
+	s.n.Lock(s.now, locks+1, waiter, CallOptions{LongHold: true})
+	if got := s.one(s.take(), "c", MsgRequest); got.Lock == waiter {
+		t.Error("the Request of a waiter has passed those of the held locks")
+	}
+}
+
 func TestR55_RetriesToASpareMemberFillOnlyItsWindow(t *testing.T) {
 	for _, isFull := range []bool{false, true} {
 		s, _ := holdMany(t, 0, nil)
