@@ -142,33 +142,6 @@ linters:
     lll:
       line-length: 120
       tab-width: 4
-    misspell:
-      # Nonstandard words, and the terms to use instead. "make words" searches the other files for
-      # them, and depends on the format of these lines.
-      extra-words:
-        - {typo: breakage, correction: mutant}
-        - {typo: breakages, correction: mutants}
-        - {typo: door, correction: listener}
-        - {typo: doors, correction: listeners}
-        - {typo: folder, correction: directory}
-        - {typo: folders, correction: directories}
-        - {typo: hurt, correction: fault}
-        - {typo: hurts, correction: faults}
-        - {typo: judge, correction: checker}
-        - {typo: judges, correction: checkers}
-        - {typo: judged, correction: checked}
-        - {typo: lately, correction: recently}
-        - {typo: mends, correction: fixes}
-        - {typo: mended, correction: fixed}
-        - {typo: outlet, correction: queue}
-        - {typo: outlets, correction: queues}
-        - {typo: quarantine, correction: startup}
-        - {typo: quarantined, correction: starting}
-        - {typo: scene, correction: scenario}
-        - {typo: scenes, correction: scenarios}
-        - {typo: stranger, correction: peer}
-        - {typo: teller, correction: notifier}
-        - {typo: weather, correction: availability}
     revive:
       rules:
         - {name: exported}

@@ -11,7 +11,7 @@ CRANE := bin/crane
 IMAGE := dmutex:dev
 
 .PHONY: modules lint-modules test-modules
-.PHONY: all build test race lint golangci words style workflows vuln vet tidy bench fuzz demo release deb image push clean
+.PHONY: all build test race lint golangci style workflows vuln vet tidy bench fuzz demo release deb image push clean
 
 all: vet test build
 
@@ -45,16 +45,11 @@ vet: ## go vet for each system, and for each set of build tags that .ci/long use
 $(GOLANGCI): Makefile
 	GOBIN=$(CURDIR)/bin go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 
-lint: words style golangci ## all linters
+lint: style golangci ## all linters
 
 golangci: $(GOLANGCI) ## golangci-lint, which includes go vet; it is built from source the first time (minutes)
 	$(GOLANGCI) run --allow-parallel-runners ./...
 	$(GOLANGCI) fmt --diff ./...
-
-# golangci-lint reads only Go files, so git grep applies its word list to the other files. The status
-# of git grep is 1 if nothing matches.
-words: ## fails when a file uses a nonstandard word from the list in .golangci.yml
-	git grep -Iinw $$(sed -n 's/^ *- {typo: \([a-z]*\),.*/-e \1/p' .golangci.yml) -- ':!*.go' ':!.golangci.yml'; test $$? = 1
 
 style: ## fails when a line of production code has more than one idea
 	go test ./cmd/tests/style

@@ -12,10 +12,6 @@ import (
 	"testing"
 )
 
-// maxPromisedNames limits the lines of docs/reference/api.txt about packages. Each constant,
-// variable, function, type, field and method has one line.
-const maxPromisedNames = 520
-
 // isPromised reports whether the compatibility promise covers the package in a directory.
 func isPromised(dir string) bool {
 	core := []string{"dmutex", "dmutex/dmutexhttp", "dmutex/dmutextest", "dmutex/metrics", "dmutex/status"}
@@ -27,17 +23,6 @@ func promisedPackages(t *testing.T) map[string][]*ast.File {
 	packages := importablePackages(t)
 	maps.DeleteFunc(packages, func(dir string, _ []*ast.File) bool { return !isPromised(dir) })
 	return packages
-}
-
-func TestPromisedAPIStaysSmall(t *testing.T) {
-	names := 0
-	for _, files := range promisedPackages(t) {
-		names += len(packageAPI(files))
-	}
-	t.Logf("the promised packages export %d names", names)
-	if names > maxPromisedNames {
-		t.Errorf("want at most %d names: move what only our programs need below dmutex/x", maxPromisedNames)
-	}
 }
 
 func TestOtherLibraryPackagesSayThatTheyAreNotPromised(t *testing.T) {

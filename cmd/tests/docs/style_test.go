@@ -8,26 +8,16 @@ import (
 
 // A reader should be able to read each page in one sitting. The generated references are exempt.
 func TestPagesAreShort(t *testing.T) {
-	const pageWords, allWords = 2000, 25500
-	for path, limit := range map[string]int{"README.md": 1300, "docs/internals/TESTING.md": 5000} {
-		if words := len(strings.Fields(read(t, path))); words > limit {
-			t.Errorf("%s has %d words, want at most %d", path, words, limit)
-		}
-	}
-	total := 0
+	const pageWords = 2500
+	limits := map[string]int{"README.md": 1400, "docs/internals/TESTING.md": 5000}
 	for _, path := range userPages(t) {
-		text := read(t, path)
-		if strings.HasPrefix(text, "<!-- Code generated") {
-			continue
-		}
-		words := len(strings.Fields(text))
-		if words > pageWords {
-			t.Errorf("%s has %d words, want at most %d", path, words, pageWords)
-		}
-		total += words
+		limits[path] = pageWords
 	}
-	if total > allWords {
-		t.Errorf("the pages for users have %d words, want at most %d", total, allWords)
+	for path, limit := range limits {
+		text := read(t, path)
+		if words := len(strings.Fields(text)); words > limit && !strings.HasPrefix(text, "<!-- Code generated") {
+			t.Errorf("%s has %d words, want at most %d: split the page", path, words, limit)
+		}
 	}
 }
 

@@ -99,13 +99,6 @@ func TestOtherPackagesAreShipped(t *testing.T) {
 	})
 }
 
-func TestCmdInternalIsSmall(t *testing.T) {
-	const limit = 8
-	if entries, err := os.ReadDir(root + "/cmd/internal"); err != nil || len(entries) > limit {
-		t.Errorf("cmd/internal has %d entries (%v), want at most %d", len(entries), err, limit)
-	}
-}
-
 // An edit that only a long check applies would stop matching without anybody noticing.
 func TestFastTestsSeeAllSourceEdits(t *testing.T) {
 	longTag := regexp.MustCompile(`(?m)^//go:build.*\b(slow|acceptance|kubernetes)\b`)

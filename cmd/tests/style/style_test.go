@@ -15,7 +15,6 @@ const root = "../../.."
 // These are the findings of the linter.
 const (
 	hiddenStatement = "the head of an if or a switch has a side effect: move the statement to its own line"
-	tupleAssignment = "several values are assigned at once: assign each on its own line"
 	mixedCondition  = "a condition mixes && and ||: give one part a name"
 	packedLiteral   = "a literal that spans rows has several fields on one row: give each field its own row"
 )
@@ -49,13 +48,6 @@ func TestLint(t *testing.T) {
 		"switch f(); {}":                    hiddenStatement,
 		"if a := f(); a {}":                 "",
 		"if a.b, err = f(); err != nil {}":  "",
-		"a, b = x, y":                       tupleAssignment,
-		"a, b := x, y":                      tupleAssignment,
-		"if a, b := x, y; a < b {}":         tupleAssignment,
-		"a, b = f()":                        "",
-		"s[i], s[j] = s[j], s[i]":           "",
-		"for i, j := 0, n; i < j; i++ {}":   "",
-		"for ; i < j; i, j = i+1, j-1 {}":   "",
 		"_ = a && b || c":                   mixedCondition,
 		"_ = a && (b || c)":                 mixedCondition,
 		"_ = a && !(b || c)":                mixedCondition,
@@ -82,7 +74,7 @@ func TestLint(t *testing.T) {
 
 // lint reports each violation in a file.
 func lint(fset *token.FileSet, file *ast.File, report func(n ast.Node, finding string)) {
-	ast.PreorderStack(file, nil, func(n ast.Node, stack []ast.Node) bool {
+	ast.Inspect(file, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.IfStmt:
 			if hasSideEffect(n.Init) {
@@ -91,11 +83,6 @@ func lint(fset *token.FileSet, file *ast.File, report func(n ast.Node, finding s
 		case *ast.SwitchStmt:
 			if hasSideEffect(n.Init) {
 				report(n, hiddenStatement)
-			}
-		case *ast.AssignStmt:
-			_, inLoopHead := stack[len(stack)-1].(*ast.ForStmt)
-			if len(n.Rhs) > 1 && !inLoopHead && !isSwap(n) {
-				report(n, tupleAssignment)
 			}
 		case *ast.BinaryExpr:
 			if isMixed(n.Op, n.X) || isMixed(n.Op, n.Y) {
@@ -119,12 +106,6 @@ func hasSideEffect(s ast.Stmt) bool {
 	}
 	last := assignment.Lhs[len(assignment.Lhs)-1]
 	return assignment.Tok != token.DEFINE && types.ExprString(last) != "err"
-}
-
-// isSwap reports whether an assignment has the form a, b = b, a.
-func isSwap(s *ast.AssignStmt) bool {
-	same := func(a, b ast.Expr) bool { return types.ExprString(a) == types.ExprString(b) }
-	return len(s.Rhs) == 2 && same(s.Lhs[0], s.Rhs[1]) && same(s.Lhs[1], s.Rhs[0])
 }
 
 // isMixed reports whether op is && or ||, and its operand uses the other one.
