@@ -278,7 +278,7 @@ func TestCommandEndsInTimeWhenNoThreadCanStart(t *testing.T) {
 				address := freeport.Addrs(t, 1)[0]
 				agent := inCgroup(dir).launch(t, "", "agent", "--dev", "--api", address, "--ttl", testTTL.String())
 				agent.startsAsAgent()
-				holders := startRestrictedHolders(t, inCgroup(dir), address, stall.Runs(), stubborn)
+				holders := startRestrictedHolders(t, inCgroup(dir), address, stall.Runs, stubborn)
 				setLimit(t, dir, 1, "pids.max")
 				for _, h := range holders {
 					h.signal(syscall.SIGWINCH)

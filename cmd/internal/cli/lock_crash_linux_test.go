@@ -47,13 +47,13 @@ func startHolders(t testing.TB, api string, n int, script string) []holder {
 	return holders
 }
 
-// startHoldersOfThree starts stall.Runs() commands, each under three locks. The holder's own lock
+// startHoldersOfThree starts stall.Runs commands, each under three locks. The holder's own lock
 // is neither the first nor the last of them. The grace period is so long that a kill after it
 // cannot pass as immediate, so the agent must have longTTL.
 func startHoldersOfThree(t testing.TB, api, script string) []holder {
 	t.Helper()
 	var holders []holder
-	for i := range stall.Runs() {
+	for i := range stall.Runs {
 		n := strconv.Itoa(i)
 		h := holder{lock: "b" + n, launched: time.Now()}
 		h.process = launchJob(t, api, "lock", "a"+n, h.lock, "c"+n, "--grace", "7s", "--", "sh", "-c", script)
@@ -84,7 +84,7 @@ func (h holder) wantLost() {
 func (h holder) suspend() {
 	h.t.Helper()
 	h.signal(syscall.SIGTSTP)
-	poll.Until(h.t, patience, "the job is suspended", h.suspended)
+	poll.UntilSafe(h.t, patience, "the job is suspended", h.suspended)
 }
 
 func (h holder) suspended() bool { return stopped(h.t, h.cmd.Process.Pid) && stopped(h.t, h.pid) }
@@ -131,7 +131,7 @@ func TestCommandEndsWithoutItsAgent(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
 				agent, api := startAgent(t, "--dev")
-				holders := startHolders(t, api, stall.Runs(), stubborn)
+				holders := startHolders(t, api, stall.Runs, stubborn)
 				agent.signal(sig)
 				failed := time.Now()
 				last := holders[len(holders)-1]
@@ -162,7 +162,7 @@ func TestKilledLockIsReleasedOnlyAfterAllProcessesAreDead(t *testing.T) {
 		"stubborn": {stubborn, 1},
 		"child":    {child + " & wait", 1},
 		// This process outlives SIGTERM, its parent and its group, so it is the hardest case.
-		"another group": {"timeout 600 " + child + "; true", stall.Runs()},
+		"another group": {"timeout 600 " + child + "; true", stall.Runs},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -208,7 +208,7 @@ func TestStoppedLockKillsItsCommand(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		agent, api := startAgent(t, "--dev")
-		holders := startHolders(t, api, stall.Runs(), stubborn)
+		holders := startHolders(t, api, stall.Runs, stubborn)
 		for _, h := range holders {
 			_ = h.cmd.Process.Signal(syscall.SIGSTOP) // After a stall, it may have lost its lock and exited.
 		}
@@ -250,7 +250,7 @@ func TestStoppedNestedReaderEndsWithTheEnclosingLease(t *testing.T) {
 	for _, pid := range guards {
 		_ = syscall.Kill(pid, syscall.SIGSTOP)
 	}
-	poll.Until(t, patience, "the nested command is dead", func() bool { return !runs(worker) })
+	poll.UntilSafe(t, patience, "the nested command is dead", func() bool { return !runs(worker) })
 }
 
 // The loss of any one lock kills the command, without a grace period.
@@ -284,7 +284,7 @@ func TestAgentWithoutStateTerminatesItsCommands(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		agent, api := startAgent(t, "--dev", "--ttl", longTTL)
-		holders := startHolders(t, api, stall.Runs(), sleeper)
+		holders := startHolders(t, api, stall.Runs, sleeper)
 		waiter := launch(t, api, "lock", "a", "--", "echo", "ran")
 		awaitWaiters(t, api, 1)
 		agent.signal(syscall.SIGTERM)

@@ -165,7 +165,7 @@ func TestLocksNeverOverlap(t *testing.T) {
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	inside := filepath.Join(t.TempDir(), "inside")
 	var all []*process
-	for range stall.Runs() + 1 {
+	for range stall.Runs + 1 {
 		p := launch(t, api, "lock", "nightly", "--wait", "25s", "--", "sh", "-c",
 			`mkdir "$0" || exit 9; sleep 0.02; rmdir "$0"`, inside)
 		all = append(all, p)
@@ -280,7 +280,9 @@ func TestJobCleansUpUnderItsLockAtMaxHold(t *testing.T) {
 			stall.Timing(t).Error("the next caller has acquired the lock before the job had cleaned up")
 		}
 		p = launch(t, api, "lock", "a", "--max-hold", "1s", "--stop-timeout", "1h", "--", "sh", "-c", `trap 'echo stopping' TERM; while :; do sleep 600 & wait; done`)
-		p.wantLine("stopping")
+		if p.line() != "stopping" {
+			stall.Timing(t).Fatal("the limit has passed before the job was ready")
+		}
 		launch(t, api, "unlock", "--force", "--yes", "a").want(0)
 		p.want(exitOverdue)
 	})

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -24,6 +25,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestMain(m *testing.M) {
@@ -76,11 +78,15 @@ type process struct {
 	stdout *bufio.Reader
 	stderr buffer
 	exit   chan int
+	// printed is set once the test has read a line of output, which may come from a running command.
+	printed atomic.Bool
 }
 
 // programEnvironment makes the test binary act as dmutex. It also disables the race detector's
-// delay of one second at exit.
+// delay of one second at exit. A plain "go test" skips the test here, before any process starts.
 func programEnvironment(t testing.TB, api string) []string {
+	t.Helper()
+	testsize.LeaveToCI(t)
 	own := filepath.Dir(t.TempDir()) // All processes of a test share it, because --dev keeps its state there.
 	return append(os.Environ(), fleet.ProgramVariable+"=1", "DMUTEX_API="+api, "GORACE=atexit_sleep_ms=0", "TMPDIR="+own)
 }
@@ -170,7 +176,8 @@ func statusOf(state *os.ProcessState) int {
 	return state.ExitCode()
 }
 
-// status waits for the process to exit.
+// status waits for the process to exit. A timeout is final if a command may be running, because
+// that command may have outlived its lock.
 func (p *process) status() int {
 	p.t.Helper()
 	select {
@@ -178,7 +185,11 @@ func (p *process) status() int {
 		p.exit <- status
 		return status
 	case <-time.After(patience):
-		p.t.Fatalf("dmutex %q does not end; it wrote: %s", p.cmd.Args[1:], p.stderr.String())
+		t := p.t
+		if !p.printed.Load() {
+			t = stall.Timing(t)
+		}
+		t.Fatalf("dmutex %q does not end; it wrote: %s", p.cmd.Args[1:], p.stderr.String())
 	}
 	return 0
 }
@@ -216,9 +227,10 @@ func (p *process) line() string {
 	}()
 	select {
 	case line := <-text:
+		p.printed.Store(true)
 		return line
 	case <-time.After(patience):
-		p.t.Fatalf("dmutex %q prints nothing; it wrote: %s", p.cmd.Args[1:], p.stderr.String())
+		stall.Timing(p.t).Fatalf("dmutex %q prints nothing; it wrote: %s", p.cmd.Args[1:], p.stderr.String())
 	}
 	return ""
 }
@@ -285,7 +297,7 @@ func startMembers(t testing.TB, cfg fleet.Config) *fleet.Fleet {
 	}
 	f := fleet.NewForTest(t, cfg)
 	if err := f.StartAll(t.Context()); err != nil {
-		t.Fatal(err)
+		stall.Timing(t).Fatal(err)
 	}
 	return f
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
-	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -59,7 +58,7 @@ var endings = []ending{
 
 func TestDescendantsEndBeforeTheNextHolderStarts(t *testing.T) {
 	t.Parallel()
-	for _, e := range testsize.First(4, endings) {
+	for _, e := range endings {
 		t.Run(e.name, func(t *testing.T) {
 			if e.name == "pause-lock" && runtime.GOOS == "windows" {
 				t.Skip("Windows has no guard process; see docs/understanding/GUARANTEES.md")

@@ -9,7 +9,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
-	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // patience limits each wait for something that must happen.
@@ -20,9 +19,6 @@ func TestMain(m *testing.M) {
 	case os.Getenv(fleet.ProgramVariable) == "":
 		stall.CatchIgnored()
 		stall.FindUtilities()
-		if !testsize.Full { // The slow tests load the machine by themselves.
-			stall.RaiseParallel()
-		}
 		os.Exit(m.Run())
 	case len(os.Args) == 3 && os.Args[1] == workArgument:
 		work(os.Args[2])

@@ -20,7 +20,7 @@ import (
 )
 
 var (
-	rounds        = flag.Int("rounds", stall.Runs(), "the number of rounds of TestRandomScripts and TestCrowdedHost")
+	rounds        = flag.Int("rounds", stall.Runs, "the number of rounds of TestRandomScripts and TestCrowdedHost")
 	busyLoops     = flag.Int("busy-loops", 0, "run this many busy loops beside those rounds")
 	idleProcesses = flag.Int("idle-processes", 0, "run this many idle processes beside those rounds")
 )

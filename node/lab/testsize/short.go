@@ -1,4 +1,4 @@
-//go:build !slow && !full
+//go:build !slow && !full && !acceptance && !kubernetes
 
 package testsize
 

@@ -1,13 +1,23 @@
-// Package testsize keeps a plain "go test" fast. A test that takes more than about a second has a
-// short form, or is skipped. The build tag slow gives each test its full size, and also adds the
-// files that have this tag. The tag full does only the former, for systems on which those files do
+// Package testsize keeps a plain "go test" fast, and independent of the machine's speed. A test
+// that takes more than about a second has a short form, or is skipped. So is a test that a slow
+// machine could fail.
+//
+// The build tag slow runs those tests, gives each test its full size, and also adds the files that
+// have this tag. The tag full does the same without adding the files, for systems on which those do
 // not run.
 package testsize
 
 import (
+	"errors"
+	"fmt"
+	"os"
 	"runtime/debug"
+	"strings"
 	"testing"
 )
+
+// listVariable can name a file, in which [LeaveToCI] lists the tests that it skips.
+const listVariable = "TEST_LEFT_TO_CI"
 
 // Of returns short in a plain "go test", and full otherwise.
 func Of[T any](short, full T) T {
@@ -20,12 +30,44 @@ func Of[T any](short, full T) T {
 // First returns the first n cases in a plain "go test", and all cases otherwise.
 func First[T any](n int, cases []T) []T { return Of(cases[:n], cases) }
 
-// SkipUnlessFull skips a test that has no short form.
+// SkipUnlessFull skips a test that is too slow even for .ci/run. The script .ci/long runs it.
 func SkipUnlessFull(t testing.TB) {
 	t.Helper()
 	if !Full {
 		t.Skip("this test takes seconds: run it with -tags slow")
 	}
+}
+
+// LeaveToCI skips a test in a plain "go test", because the test depends on real time or needs much
+// processor time. The script .ci/run finds these tests by itself, and runs them at their full size.
+func LeaveToCI(t testing.TB) {
+	t.Helper()
+	if Full {
+		return
+	}
+	if list := os.Getenv(listVariable); list != "" {
+		if err := appendTest(list, t.Name()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Skip("this test needs real time or much processor time: run it with -tags slow")
+}
+
+// appendTest adds a line to a list, with the top-level name of a test, a tab, and the directory of
+// its package.
+func appendTest(list, name string) error {
+	dir, err := os.Getwd()
+	if err != nil {
+		return err
+	}
+	file, err := os.OpenFile(list, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	topLevel, _, _ := strings.Cut(name, "/")
+	// The line is a single write, so the lines of concurrent tests do not interleave.
+	_, err = fmt.Fprintf(file, "%s\t%s\n", topLevel, dir)
+	return errors.Join(err, file.Close())
 }
 
 // CollectRarely makes garbage collections less frequent. Tests in virtual time have small heaps,

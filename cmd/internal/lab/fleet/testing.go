@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // ProgramVariable is the environment variable that makes a test binary or dmutexlab behave as the
@@ -20,8 +21,10 @@ const TestTTL = 3 * time.Second
 // NewForTest is like [New], but it closes the fleet when the test ends. Unless cfg.Program is set,
 // the agents are processes of the test binary; see [ProgramVariable]. If the test fails, the
 // agents' output is logged. The agents use [TestTTL], unless cfg.Flags or cfg.Env sets another.
+// A plain "go test" skips the test; see [testsize.LeaveToCI].
 func NewForTest(t testing.TB, cfg Config) *Fleet {
 	t.Helper()
+	testsize.LeaveToCI(t)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +59,7 @@ func StartForTest(t testing.TB, cfg Config) *Fleet {
 	t.Helper()
 	f := NewForTest(t, cfg)
 	if err := f.StartAll(t.Context()); err != nil {
-		t.Fatal(err)
+		stall.Timing(t).Fatal(err)
 	}
 	f.MustBeReady(t)
 	return f
@@ -69,7 +72,7 @@ func (f *Fleet) MustBeReady(t testing.TB, names ...string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	if err := f.AwaitReady(ctx, names...); err != nil {
-		t.Fatal(err)
+		stall.Timing(t).Fatal(err)
 	}
 }
 

@@ -5,13 +5,23 @@ package poll
 import (
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
 const interval = 10 * time.Millisecond
 
 // Until calls ok repeatedly until it reports true. It fails the test if that takes longer than
-// limit. The failure message includes what, which describes the condition.
+// limit. The failure message includes what, which describes the condition. A stalled machine can
+// cause the failure, so it is marked with [stall.Timing].
 func Until(t testing.TB, limit time.Duration, what string, ok func() bool) {
+	t.Helper()
+	UntilSafe(stall.Timing(t), limit, what, ok)
+}
+
+// UntilSafe is like [Until], for a condition on which safety depends, such as the death of a
+// command. Its failure is never retried.
+func UntilSafe(t testing.TB, limit time.Duration, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.After(limit)
 	tick := time.NewTicker(interval)

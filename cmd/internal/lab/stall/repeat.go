@@ -6,13 +6,11 @@ import (
 	"strconv"
 	"sync"
 	"testing"
-
-	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
-// Runs returns how often a test repeats a scenario in which a command could outlive its lock. At
-// the full size, a bug that shows in half of the runs escapes with a probability of 1 in 4096.
-func Runs() int { return testsize.Of(2, 12) }
+// Runs is how often a test repeats a scenario in which a command could outlive its lock. A bug that
+// shows in half of the runs escapes with a probability of 1 in 4096.
+const Runs = 12
 
 // lanes is how many runs of one test overlap. More of them would stall a small machine, because
 // each run starts processes that scan all others.
@@ -26,7 +24,7 @@ func Repeat(t *testing.T, f func(t *testing.T)) {
 	var all sync.WaitGroup
 	for lane := range lanes {
 		all.Go(func() {
-			for i := lane; i < Runs() && !t.Failed(); i += lanes {
+			for i := lane; i < Runs && !t.Failed(); i += lanes {
 				t.Run(strconv.Itoa(i+1), f)
 			}
 		})
@@ -37,7 +35,6 @@ func Repeat(t *testing.T, f func(t *testing.T)) {
 // RaiseParallel raises the default of the flag -parallel, for a package whose tests mostly wait.
 // Call it from TestMain.
 func RaiseParallel() {
-	// A short test overlaps fewer runs of its own, so more tests can overlap.
-	least := testsize.Of(8, 4)
+	const least = 4
 	_ = flag.Set("test.parallel", strconv.Itoa(max(least, runtime.GOMAXPROCS(0)))) // The value is valid.
 }

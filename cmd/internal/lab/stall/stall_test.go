@@ -79,7 +79,7 @@ func TestSleepUntilReturnsWhenItsConditionHolds(t *testing.T) {
 
 func TestRepeatOverlapsItsRuns(t *testing.T) {
 	var started atomic.Int32
-	overlapping := int32(min(lanes, Runs()))
+	overlapping := int32(min(lanes, Runs))
 	all := make(chan struct{})
 	Repeat(t, func(t *testing.T) {
 		if started.Add(1) == overlapping {
@@ -91,8 +91,8 @@ func TestRepeatOverlapsItsRuns(t *testing.T) {
 			t.Errorf("%d runs have started, want %d", started.Load(), overlapping)
 		}
 	})
-	if int(started.Load()) != Runs() {
-		t.Errorf("%d runs, want %d", started.Load(), Runs())
+	if int(started.Load()) != Runs {
+		t.Errorf("%d runs, want %d", started.Load(), Runs)
 	}
 }
 
@@ -165,8 +165,9 @@ func tryStalled(t *testing.T, late lateness, f func(t testing.TB, number int)) (
 
 func TestOnlyMarkedFailuresAreRetried(t *testing.T) {
 	quiet := lateness{second: stallThreshold - 1}
-	busy := lateness{second: stallThreshold, pause: longPause - 1}
-	paused := lateness{second: time.Hour, pause: longPause}
+	busy := lateness{second: starvation - 1, pause: starvation - 1}
+	paused := lateness{second: starvation, pause: starvation}
+	starved := lateness{second: starvation, pause: tick}
 	unmarked := func(t testing.TB) { t.Error("two holders") }
 	marked := func(t testing.TB) { Timing(t).Error("too late") }
 	skip := func(t testing.TB) { t.Skip("a program is missing") }
@@ -188,9 +189,11 @@ func TestOnlyMarkedFailuresAreRetried(t *testing.T) {
 		"marked, and in a cleanup": {paused, steps{inCleanup, marked}, 1, failed, 1, 0},
 		"unmarked, then skipped":   {paused, steps{unmarked, skip}, 1, failed, 1, 0},
 		"marked without a stall":   {quiet, steps{marked}, 1, failed, 1, 0},
-		"marked during a stall":    {busy, steps{marked}, 2, passed, 3, 2},
+		"marked during a stall":    {lateness{second: stallThreshold}, steps{marked}, 2, passed, 3, 2},
 		"marked in every attempt":  {busy, steps{marked}, maxAttempts, failed, maxAttempts, maxAttempts - 1},
 		"paused in every attempt":  {paused, steps{marked}, maxAttempts, skipped, maxAttempts, maxAttempts},
+		"starved in every attempt": {starved, steps{marked}, maxAttempts, skipped, maxAttempts, maxAttempts},
+		"unmarked while starved":   {starved, steps{unmarked}, 1, failed, 1, 0},
 	} {
 		result, attempts, lines := tryStalled(t, test.late, func(t testing.TB, number int) {
 			if number > test.failing {

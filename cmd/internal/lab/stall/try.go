@@ -9,13 +9,16 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 const (
 	maxAttempts    = 8                     // The limit of attempts for one test.
 	stallThreshold = 50 * time.Millisecond // A stall of this length within one second may explain a failure.
-	// If the machine paused this long in every attempt, the test is skipped.
-	longPause = 750 * time.Millisecond
+	// A machine that stalls this long within one second is starved. One pause or many short delays
+	// can add up to this time.
+	starvation = 750 * time.Millisecond
 	// logVariable can name a file. Try appends a line to it for each retry, and for each test that
 	// ends without a verdict, because go test hides the log of a test that does not fail.
 	logVariable = "TEST_RETRY_LOG"
@@ -26,12 +29,14 @@ const (
 // have also failed in another way.
 //
 // The test fails if the last attempt fails. However, it is skipped without a verdict if no failure
-// was final and every attempt suffered a pause of most of a second.
+// was final and the machine was starved in every attempt. A plain "go test" skips it at once; see
+// [testsize.LeaveToCI].
 //
 // Each attempt has its own t, whose cleanups run when the attempt ends. The effects of t.Setenv and
 // t.TempDir last until the whole test ends. f must not use t after it has returned.
 func Try(t *testing.T, f func(t testing.TB)) {
 	t.Helper()
+	testsize.LeaveToCI(t)
 	try(t, f, func() func() lateness { return startMonitor().end })
 }
 
@@ -40,14 +45,14 @@ func Try(t *testing.T, f func(t testing.TB)) {
 func try(t testing.TB, f func(t testing.TB), measure func() (end func() lateness)) {
 	t.Helper()
 	log := os.Getenv(logVariable)
-	shortestPause := time.Duration(math.MaxInt64)
+	leastLate := time.Duration(math.MaxInt64)
 	for number := 1; ; number++ {
 		end := measure()
 		result := run(t, f)
 		late := end()
-		shortestPause = min(shortestPause, late.pause)
+		leastLate = min(leastLate, late.second)
 		summary := fmt.Sprintf("attempt %d failed with %s; %v", number, result.describe(), late)
-		switch decide(result, late.second, shortestPause, number) {
+		switch decide(result, late.second, leastLate, number) {
 		case passed:
 			t.Log(late)
 			return
@@ -57,7 +62,7 @@ func try(t testing.TB, f func(t testing.TB), measure func() (end func() lateness
 			t.SkipNow()
 		case inconclusive:
 			report(t, log, "no verdict", summary)
-			t.Skipf("the machine paused for at least %v in every attempt", shortestPause)
+			t.Skipf("the machine stalled for at least %v in every attempt", leastLate)
 		case failed:
 			t.Fatalf("attempt %d failed; %v", number, late)
 		}
@@ -96,9 +101,9 @@ const (
 )
 
 // decide returns what Try does after the attempt with the given number. late is how long the
-// machine stalled during this attempt. shortestPause is the minimum, over all attempts so far,
-// of each attempt's longest pause.
-func decide(o outcome, late, shortestPause time.Duration, number int) verdict {
+// machine stalled during this attempt. leastLate is the minimum of late over all attempts so
+// far.
+func decide(o outcome, late, leastLate time.Duration, number int) verdict {
 	switch {
 	case !o.failed() && o.skipped:
 		return skipped
@@ -110,7 +115,7 @@ func decide(o outcome, late, shortestPause time.Duration, number int) verdict {
 		return failed
 	case number < maxAttempts:
 		return retry
-	case shortestPause >= longPause:
+	case leastLate >= starvation:
 		return inconclusive
 	}
 	return failed

@@ -32,7 +32,7 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 			pid := s.number()
 			s.expireAt(deadline, pid)
 			s.stopWith(syscall.SIGSTOP)
-			poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
+			poll.UntilSafe(t, patience, "the command is dead", func() bool { return !runs(pid) })
 			s.wantNotBefore(leaseclock.Now(), deadline-2*s.grace)
 			poll.Until(t, patience, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
 			time.Sleep(deadline - leaseclock.Now())
@@ -74,7 +74,7 @@ func TestKernelKillsTheGroupIfSupervisorAndGuardAreStopped(t *testing.T) {
 			if err := unix.Kill(g.Guard, unix.SIGSTOP); err != nil {
 				t.Fatal(err)
 			}
-			poll.Until(t, patience, "the group is dead", func() bool { return !runs(child) && !runs(command) })
+			poll.UntilSafe(t, patience, "the group is dead", func() bool { return !runs(child) && !runs(command) })
 			s.wantNotBefore(leaseclock.Now(), deadline-s.grace)
 			s.signal(syscall.SIGCONT)
 			s.want(0, true)
@@ -176,7 +176,7 @@ func TestCommandDiesWithItsSupervisor(t *testing.T) {
 					s.wantLine("up")
 				}
 				s.signal(syscall.SIGKILL)
-				poll.Until(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
+				poll.UntilSafe(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
 				poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 				if text, _ := io.ReadAll(s.stdout); behind && len(text) != 0 {
 					t.Errorf("the command ran and printed %q", text)
@@ -275,7 +275,7 @@ func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 		}
 		deadline := leaseclock.Now() + time.Second
 		s.expireAt(deadline, pid)
-		poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
+		poll.UntilSafe(t, patience, "the command is dead", func() bool { return !runs(pid) })
 		s.wantNotBefore(leaseclock.Now(), deadline-2*s.grace)
 		s.want(0, true) // The supervisor has continued the guard.
 	})
@@ -291,7 +291,7 @@ func TestGuardSleepsUntilTheLastProcessExits(t *testing.T) {
 		"sh", "-c", stubbornChild)
 	g, last := s.group(), s.number()
 	s.signal(syscall.SIGKILL)
-	poll.Until(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
+	poll.UntilSafe(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
 	poll.Until(t, patience, "the guard sleeps for 200 ms", func() bool {
 		before := wakeups(g.Guard)
 		time.Sleep(200 * time.Millisecond)

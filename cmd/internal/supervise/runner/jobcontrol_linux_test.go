@@ -58,7 +58,7 @@ func wantText(t testing.TB, r *bufio.Reader, want string) {
 			t.Fatalf("got %q, want %q", line, want)
 		}
 	case <-time.After(patience):
-		t.Fatalf("got nothing, want %q", want)
+		stall.Timing(t).Fatalf("got nothing, want %q", want)
 	}
 }
 
@@ -348,7 +348,7 @@ func TestStopDuringASuspensionDoesNotSuspendTheJobAgain(t *testing.T) {
 	poll.Until(t, patience, "the guard knows of the suspension", func() bool { return countSockets(guard) > sockets })
 	_ = unix.Kill(j.command, unix.SIGCONT)
 	_ = unix.Kill(j.command, unix.SIGSTOP)
-	poll.Until(t, patience, "the command has stopped again", func() bool { return isStopped(j.command) })
+	poll.UntilSafe(t, patience, "the command has stopped again", func() bool { return isStopped(j.command) })
 	j.finish()
 }
 

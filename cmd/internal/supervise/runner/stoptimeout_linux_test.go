@@ -12,7 +12,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
-	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // lingering is a command whose child prints its own ID, and then TERM for each SIGTERM. The child
@@ -67,7 +66,7 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 	})
 	if h.suspended {
 		s.signal(syscall.SIGTSTP)
-		poll.Until(t, patience, "the job is suspended or over", func() bool { return isStopped(s.cmd.Process.Pid) || !runs(g.ID) })
+		poll.UntilSafe(t, patience, "the job is suspended or over", func() bool { return isStopped(s.cmd.Process.Pid) || !runs(g.ID) })
 	}
 	began = max(leaseclock.Now(), o.limit)
 	switch {
@@ -97,7 +96,7 @@ func hangUpOnce(t testing.TB, agent net.Listener) {
 
 func TestCommandHasTheStopTimeoutUnderAHealthyLease(t *testing.T) {
 	t.Parallel()
-	for _, h := range testsize.First(2, healthyStops()) {
+	for _, h := range healthyStops() {
 		t.Run(h.name, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
@@ -116,7 +115,7 @@ func TestCommandHasTheStopTimeoutUnderAHealthyLease(t *testing.T) {
 // one does.
 func TestDeadlineShortensTheStopTimeout(t *testing.T) {
 	t.Parallel()
-	for _, h := range testsize.First(2, healthyStops()) {
+	for _, h := range healthyStops() {
 		t.Run(h.name, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {

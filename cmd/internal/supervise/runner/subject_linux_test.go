@@ -22,6 +22,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // subject is a running supervisor.
@@ -70,6 +71,7 @@ const (
 // start runs a command under a lease in a new supervisor process.
 func start(t testing.TB, o subjectOptions, args ...string) *subject {
 	t.Helper()
+	testsize.LeaveToCI(t)
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -236,7 +238,11 @@ func (s *subject) event() string {
 		}
 		return line
 	case <-time.After(patience):
-		s.t.Fatal("the program says nothing")
+		t := s.t
+		if s.seen.Load() == 0 { // No command has started, so none can have outlived its lease.
+			t = stall.Timing(t)
+		}
+		t.Fatal("the program says nothing")
 	}
 	return ""
 }
@@ -246,7 +252,7 @@ func (s *subject) group() Group {
 	var g Group
 	line := s.event()
 	if _, err := fmt.Sscanf(line, "group %d %d %d %d", &g.ID, &g.LeaderStart, &g.Guard, &g.GuardStart); err != nil {
-		s.t.Fatalf("got %q, want a group", line)
+		s.reporter(strings.HasPrefix(line, "result ")).Fatalf("got %q, want a group", line)
 	}
 	return g
 }
@@ -306,7 +312,7 @@ func (s *subject) line() string {
 	case line := <-text:
 		return line
 	case <-time.After(patience):
-		s.t.Fatal("the command prints nothing")
+		stall.Timing(s.t).Fatal("the command prints nothing")
 	}
 	return ""
 }
