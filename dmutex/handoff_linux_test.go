@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // atCheckpoint spares the rehearsal, which ends with its second sync.
@@ -58,6 +59,7 @@ func (s *site) wantDrain(lease *Lease, reason string) {
 
 // Each fault begins at the last moment, so that the node cannot have foreseen it.
 func TestNodeThatCannotSaveItsLeasesKeepsThem(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const slow = "does not finish"
 	for name, tt := range map[string]struct {
 		fault  diskFault

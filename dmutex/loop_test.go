@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -87,6 +88,7 @@ func TestBusyCallerYields(t *testing.T) {
 }
 
 func TestPanicInAStepEndsTheProgram(t *testing.T) {
+	testsize.LeaveToCI(t)
 	if os.Getenv("TEST_PANIC") != "" {
 		defer func() { _ = recover(); os.Exit(3) }()
 		startTCP(t, 1)[0].step(func(*loop) { panic("in a step") })

@@ -13,6 +13,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
 
@@ -87,6 +88,7 @@ func TestClientKeepsItsSuffixOnlyInItsOwnDirectory(t *testing.T) {
 }
 
 func TestInitRefusesASharedName(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for ips, want := range map[string]error{
 		"127.0.0.1 192.0.2.1":               ErrInvalid,
 		"192.0.2.1 2001:db8::1 2001:db8::2": ErrInvalid,

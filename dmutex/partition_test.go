@@ -225,6 +225,7 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 // In minio/minio#5092, one machine that was powered off stalled all others for minutes.
 // https://github.com/minio/minio/issues/5092
 func TestSilentMemberCostsOneTimeout(t *testing.T) {
+	testsize.LeaveToCI(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7).startAll()
 		defer w.close()
@@ -262,6 +263,7 @@ func TestSilentMemberCostsOneTimeout(t *testing.T) {
 
 // The bound applies from two seconds after the member was partitioned.
 func TestAnySilentMemberAtMostDoublesTheLockTime(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for gone := 1; gone <= 7; gone++ {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 7).startAll()

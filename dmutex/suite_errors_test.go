@@ -15,6 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // failure provokes one error.
@@ -153,6 +154,7 @@ func (s *suite) wipeAll() {
 // times, the wording and the request ID after a cancellation, and the errors about the agent
 // itself.
 func TestErrorsAreTheSameThroughAnAgent(t *testing.T) {
+	testsize.LeaveToCI(t)
 	variable := regexp.MustCompile(`(_id":)"[^"]+"|(_ms":)[\d.]+|[\d.]+m?s\b|T[\d:]+Z`)
 	for name, f := range failures() {
 		t.Run(name, func(t *testing.T) {

@@ -289,6 +289,7 @@ func TestResultIsRecordedWhenTheDisksRecover(t *testing.T) {
 }
 
 func TestRetriesOfAResultEnd(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for name, c := range map[string]struct {
 		event func(s *suite, cancel func())
 		after time.Duration

@@ -5,6 +5,8 @@ import (
 	"hash/fnv"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // trace runs a cluster through a fixed sequence of locks, losses and crashes, and hashes all
@@ -49,6 +51,7 @@ func trace(t *testing.T, seed uint64) (sum uint64, messages, events int) {
 
 // The same inputs produce the same outputs.
 func TestSameCallsGiveTheSameOutput(t *testing.T) {
+	testsize.LeaveToCI(t)
 	var sums []uint64
 	for seed := range uint64(2) {
 		first, messages, events := trace(t, seed)

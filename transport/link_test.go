@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // hostileFrames returns byte streams that violate the wire format.
@@ -60,6 +61,7 @@ func hostileSilence(t *testing.T) map[string]string {
 // Each hostile connection is closed, at once or after its timeout. It uses little memory and does
 // not affect a legitimate connection.
 func TestHostileConnectionsAreClosed(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for kind, hostile := range map[string]map[string]string{"at once": hostileFrames(t), "after a timeout": hostileSilence(t)} {
 		t.Run(kind, func(t *testing.T) {
 			f := newFabric(t)

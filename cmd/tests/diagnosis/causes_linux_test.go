@@ -16,6 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -190,6 +191,7 @@ func (c *cluster) expectCause(name string, outputs map[string]string, want strin
 }
 
 func TestEveryOutputNamesTheCause(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for _, cause := range causes() {
 		t.Run(cause.name, func(t *testing.T) {
 			t.Parallel()

@@ -34,9 +34,10 @@ const (
 
 // An autoscaler replaces every host of a fleet, as docs/operating/FLEET.md describes.
 func TestFleetIsReplaced(t *testing.T) {
+	testsize.SkipUnlessFull(t)
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		runTrace(t, &trace{seed: seed, limit: time.Hour}, func(w *world) {
-			newAutoscaler(w).run(testsize.Of(1, 2), testsize.Of(2, 10))
+			newAutoscaler(w).run(2, 10)
 		})
 	})
 }

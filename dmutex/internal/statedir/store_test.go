@@ -13,6 +13,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	. "github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/x/checksum"
 )
@@ -271,6 +272,7 @@ func wantOneOf(t *testing.T, when string, disks []*testbed.MemoryDisk, samples .
 // A first process writes once or not at all, and a second one dies at each of its operations. A
 // third one then starts and dies at each of its operations. The power may fail after either.
 func TestCrashAtEveryOperation(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for before := range uint64(2) {
 		for second, secondDone := 0, false; !secondDone; second++ {
 			for third, thirdDone := 0, false; !thirdDone; third++ {

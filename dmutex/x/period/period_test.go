@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 	_ "time/tzdata"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func mustParse(t *testing.T, text string) Period {
@@ -67,6 +69,7 @@ func TestBounds(t *testing.T) {
 // Each instant belongs to one period. The zones change their clocks at midnight, by half an hour,
 // by two hours, and once by a whole day.
 func TestPeriodsPartitionTime(t *testing.T) {
+	testsize.LeaveToCI(t)
 	zones := []string{"Europe/Berlin", "America/Santiago", "America/Havana", "Australia/Lord_Howe", "Antarctica/Troll", "Pacific/Apia"}
 	for _, zone := range zones {
 		for _, length := range []string{"30m", "90m", "2h", "3h", "daily", "30 2 * * *", "30 23 * * *", "*/20 * * * 0,6", "weekly", "30 0 1 * *"} {

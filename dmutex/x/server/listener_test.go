@@ -17,6 +17,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // serveLimited serves a handler on a real socket, and returns a function that connects to it.
@@ -132,6 +133,7 @@ func memoryInUse() int64 {
 }
 
 func TestMemoryBeforeAuthenticationIsBounded(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const head = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n"
 	const memoryBound = 80 << 20 // It includes the peers and their network.
 	for name, text := range map[string]string{

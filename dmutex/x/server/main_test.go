@@ -8,5 +8,6 @@ import (
 
 func TestMain(m *testing.M) {
 	testsize.CollectRarely()
+	testsize.UseOneProcessor()
 	m.Run()
 }

@@ -106,6 +106,7 @@ func TestBurstWithASlowMember(t *testing.T) {
 }
 
 func TestSlotsChangeHandsInParallel(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const callers, period = 32, 10 * time.Second
 	l, o := fiveSites(t)
 	c := start(t, l, o)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -48,6 +49,7 @@ func start(t *testing.T, l Layout, o Options) *cluster {
 }
 
 func TestFreeLockIsCloseToItsBound(t *testing.T) {
+	testsize.LeaveToCI(t)
 	forLayouts(t, func(t *testing.T, l Layout) {
 		for _, target := range []struct {
 			row, bound string

@@ -9,10 +9,12 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node/lab/srcedit"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // Whoever changes a line that a mutant edits must update that mutant.
 func TestInstrumentedBuildCompiles(t *testing.T) {
+	testsize.LeaveToCI(t)
 	overlay, err := WriteOverlay(t.TempDir(), "")
 	if err != nil {
 		t.Fatal(err)

@@ -12,9 +12,11 @@ import (
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/lab/internal/sim"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func TestRunPassesAndSumsUp(t *testing.T) {
+	testsize.LeaveToCI(t)
 	var out, errOut bytes.Buffer
 	status := Main([]string{"run", "--seeds", "2", "--first", "3"}, &out, &errOut)
 	for _, want := range []string{"seeds 3 to 4", "2 seeds in", "seeds an hour", "faults:", "PASS"} {

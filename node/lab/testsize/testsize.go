@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"strings"
 	"testing"
@@ -42,7 +43,7 @@ func SkipUnlessFull(t testing.TB) {
 // processor time. The script .ci/run finds these tests by itself, and runs them at their full size.
 func LeaveToCI(t testing.TB) {
 	t.Helper()
-	if Full {
+	if _, isBenchmark := t.(*testing.B); Full || isBenchmark {
 		return
 	}
 	if list := os.Getenv(listVariable); list != "" {
@@ -68,6 +69,15 @@ func appendTest(list, name string) error {
 	// The line is a single write, so the lines of concurrent tests do not interleave.
 	_, err = fmt.Fprintf(file, "%s\t%s\n", topLevel, dir)
 	return errors.Join(err, file.Close())
+}
+
+// UseOneProcessor runs a plain "go test" on one processor, unless the flag -cpu is set. Goroutines
+// in virtual time mostly wake each other, so a further processor only spins, and adds a quarter to
+// the processor time. Call it from TestMain.
+func UseOneProcessor() {
+	if !Full {
+		runtime.GOMAXPROCS(1)
+	}
 }
 
 // CollectRarely makes garbage collections less frequent. Tests in virtual time have small heaps,

@@ -11,11 +11,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // A late renewal explains a loss only if the work had to stop before the deadline that it
 // threatened. It does not matter how long the command then took to exit.
 func TestLateRenewalIsForgotten(t *testing.T) {
+	testsize.LeaveToCI(t)
 	t.Parallel()
 	token := keygen.NewSecret()
 	cluster := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // runFake runs a fake cluster with the default workload in virtual time.
@@ -86,6 +87,7 @@ func checkSVG(t *testing.T, r *Report) {
 
 // Each check must fail for its own defect, and no other check may fail.
 func TestRunDetectsEachDefect(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for defect, want := range map[string]string{
 		"a kill frees the lock": "overlaps",
 		"tokens":                "fencing tokens",

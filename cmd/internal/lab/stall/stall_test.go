@@ -79,7 +79,7 @@ func TestSleepUntilReturnsWhenItsConditionHolds(t *testing.T) {
 
 func TestRepeatOverlapsItsRuns(t *testing.T) {
 	var started atomic.Int32
-	overlapping := int32(min(lanes, Runs))
+	const overlapping = min(lanes, Runs)
 	all := make(chan struct{})
 	Repeat(t, func(t *testing.T) {
 		if started.Add(1) == overlapping {

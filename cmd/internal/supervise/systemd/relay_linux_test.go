@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 const patience = 30 * time.Second
@@ -88,6 +89,7 @@ func (m *manager) feeds() bool {
 }
 
 func TestWatchdogPassesToTheCommandAndBack(t *testing.T) {
+	testsize.LeaveToCI(t)
 	m := startManager(t, os.Getpid())
 	m.until("STATUS=standby")
 	m.until("READY=1")

@@ -98,8 +98,9 @@ func TestRegressionsOfProfiles(t *testing.T) {
 
 // A seed determines the whole run, with or without tracing.
 func TestRunsRepeat(t *testing.T) {
+	testsize.LeaveToCI(t)
 	digests := make(map[uint64]bool)
-	for i, profile := range testsize.First(2, []string{"fixed", "membership", "membership"}) {
+	for i, profile := range []string{"fixed", "membership", "membership"} {
 		o := FromSeed(uint64(i) + 1)
 		Profiles()[profile](&o)
 		a, b := Run(o, 0), Run(o, 10)

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 var depth = flag.Int("depth", 2, "the number of disturbances in each order of events")
@@ -108,6 +110,7 @@ func (w *world) normalize() {
 // The test tries all orders of the machines' steps, the command's start and exit, the timers, and
 // a number of disturbances. spec_test.go has the properties.
 func TestAllOrdersOfEvents(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for p, name := range []string{linux: "Linux", macOS: "macOS", windows: "Windows"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -131,7 +134,7 @@ func explore(t *testing.T, p platform, request, stopSignal syscall.Signal, depth
 			for i := range worlds {
 				if x.visit(&worlds[i]); x.failure != "" {
 					t.Fatalf("with the signal %d, the stop signal %d, a limit of %v, and descendants %v: %s\n"+
-						"replay: go test ./cmd/internal/supervise/runner/machine -run %s -depth %d",
+						"replay: go test -tags slow ./cmd/internal/supervise/runner/machine -run %s -depth %d",
 						request, stopSignal, limit, worlds[i].forks, x.failure, t.Name(), budget)
 				}
 			}
