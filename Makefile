@@ -19,13 +19,17 @@ build: ## the programs, in bin/, statically linked like the release
 	CGO_ENABLED=0 go build -o bin/ ./cmd/dmutex
 	CGO_ENABLED=0 go build -C cmd/dmutex-failover -o ../../bin/
 
-test: ## the fast tests; .ci/long adds those with the build tag slow
+test: ## the fast tests; .ci/run and .ci/long add those that need the build tag slow
 	go test ./...
 	go test -C cmd/dmutex-failover
 
-race: ## the fast tests with the race detector
-	go test -race ./...
-	go test -C cmd/dmutex-failover -race
+# The option -cpu 1 avoids a crash of the race detector when timers of a synctest bubble fire in
+# parallel (go.dev/issue/78156). The tag full adds the tests on real sockets.
+RACE := go test -race -tags full -cpu 1 -timeout 20m
+
+race: ## the concurrent code with the race detector, as in .ci/run; needs a C compiler
+	$(RACE) ./transport/...
+	$(RACE) ./dmutex ./dmutex/x/server ./dmutex/dmutexhttp -run 'TCP|Close|Concurrent|Cancel|Watch|Lead|Renew'
 
 # The pattern ./... does not reach into a nested module.
 MODULES = $(patsubst %/go.mod,%,$(shell git ls-files '*/go.mod'))

@@ -29,6 +29,8 @@ jobs:
             command: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_SEED=$(.ci/seed)" .ci/long slow
           - name: slow tests of the core
             command: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_SEED=$(.ci/seed)" .ci/long slow-core
+          - name: nested modules
+            command: .ci/long modules
           - name: vet and workflows
             command: .ci/long vet
           - name: vulnerabilities

@@ -19,6 +19,7 @@ func wrappers() map[string]string {
 	const acceptance = "-C cmd/tests/acceptance -tags acceptance"
 	return map[string]string{
 		"gotest":         "-tags slow",
+		"$(RACE)":        "-tags full",
 		"acceptance":     acceptance,
 		"drives":         acceptance,
 		".ci/acceptance": acceptance,

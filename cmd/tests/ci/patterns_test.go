@@ -28,7 +28,8 @@ func TestPatternsMatchTests(t *testing.T) {
 func (c command) unmatched(t *testing.T) (patterns []string) {
 	t.Helper()
 	for flag, prefix := range map[string]string{"-run": "Test", "-skip": "Test", "-fuzz": "Fuzz", "-bench": "Benchmark"} {
-		if c.value(flag) == "" || c.value(flag) == "^$" {
+		isComputed := strings.Contains(c.value(flag), "${")
+		if c.value(flag) == "" || c.value(flag) == "^$" || isComputed {
 			continue
 		}
 		names := c.functions(t, prefix)
