@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // logOf returns the log of holders of a node, with one word for each event.
@@ -235,6 +237,7 @@ func TestR70_CleanRestartOfAMemberRepeatsNoLine(t *testing.T) {
 }
 
 func TestR70_RoutineLeasesAreLimitedAndHideNoExpiry(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const flood = 150
 	c, _ := longLeaseCluster(t, 3, CallOptions{})
 	c.lying = true // Checking all holders after each step would take many seconds.

@@ -113,7 +113,7 @@ func TestR55_RoomInTheWindowGoesToHeldLocksBeforeWaiters(t *testing.T) {
 	waiter := unrotated(locks+1, 3)
 	s.n.Lock(s.now, locks+1, waiter, CallOptions{LongHold: true})
 	if got := s.one(s.take(), "c", MsgRequest); got.Lock == waiter {
-		t.Error("the Request of a waiter has passed those of the held locks")
+		t.Error("the waiter's Request overtook the Requests of the held locks")
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // standbyCluster returns five members, and the call with which the client x holds the lock L. Each
@@ -43,6 +45,7 @@ func (c *cluster) mustAcquireWithin(name string, call CallID, d Duration) {
 
 // The cost for a member is the number of times that it is woken up.
 func TestR53_StandbyCostsWhatAnIdleNodeDoes(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for _, ttl := range []Duration{oneT, longTTL} {
 		for _, opt := range []CallOptions{{}, {Token: true, LongHold: true}, {Shared: true}, {Limit: 1}} {
 			c, _ := standbyCluster(t, ttl, opt, "y")

@@ -84,7 +84,7 @@ func (h holder) wantLost() {
 func (h holder) suspend() {
 	h.t.Helper()
 	h.signal(syscall.SIGTSTP)
-	poll.UntilSafe(h.t, patience, "the job is suspended", h.suspended)
+	poll.UntilFinal(h.t, patience, "the job is suspended", h.suspended)
 }
 
 func (h holder) suspended() bool { return stopped(h.t, h.cmd.Process.Pid) && stopped(h.t, h.pid) }
@@ -250,7 +250,7 @@ func TestStoppedNestedReaderEndsWithTheEnclosingLease(t *testing.T) {
 	for _, pid := range guards {
 		_ = syscall.Kill(pid, syscall.SIGSTOP)
 	}
-	poll.UntilSafe(t, patience, "the nested command is dead", func() bool { return !runs(worker) })
+	poll.UntilFinal(t, patience, "the nested command is dead", func() bool { return !runs(worker) })
 }
 
 // The loss of any one lock kills the command, without a grace period.

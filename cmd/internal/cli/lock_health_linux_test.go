@@ -96,7 +96,7 @@ func TestCheckLeavesNoProcessBehind(t *testing.T) {
 			if test.act != nil {
 				test.act(agent, p)
 			}
-			poll.UntilSafe(t, patience, "the processes of the check are dead", func() bool { return !slices.ContainsFunc(pids, runs) })
+			poll.UntilFinal(t, patience, "the processes of the check are dead", func() bool { return !slices.ContainsFunc(pids, runs) })
 			if test.survives && !runs(daemon) {
 				t.Error("a process of the command was killed together with the check")
 			}

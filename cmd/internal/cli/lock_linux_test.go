@@ -162,17 +162,23 @@ func TestExitStatusesOfLock(t *testing.T) {
 
 func TestLocksNeverOverlap(t *testing.T) {
 	t.Parallel()
-	_, api := startAgent(t, "--dev", "--ttl", longTTL)
-	inside := filepath.Join(t.TempDir(), "inside")
-	var all []*process
-	for range stall.Runs + 1 {
-		p := launch(t, api, "lock", "nightly", "--wait", "25s", "--", "sh", "-c",
-			`mkdir "$0" || exit 9; sleep 0.02; rmdir "$0"`, inside)
-		all = append(all, p)
-	}
-	for _, p := range all {
-		p.want(0)
-	}
+	stall.Try(t, func(t testing.TB) {
+		_, api := startAgent(t, "--dev", "--ttl", longTTL)
+		inside := filepath.Join(t.TempDir(), "inside")
+		var all []*process
+		for range stall.Runs + 1 {
+			p := launch(t, api, "lock", "nightly", "--wait", "25s", "--", "sh", "-c",
+				`mkdir "$0" || exit 9; sleep 0.02; rmdir "$0"`, inside)
+			all = append(all, p)
+		}
+		for _, p := range all {
+			if p.status() == exitBusy {
+				stall.Timing(t).Error("a caller has waited in vain") // The other callers are still checked.
+				continue
+			}
+			p.want(0)
+		}
+	})
 }
 
 func TestLockWithoutACommand(t *testing.T) {
@@ -272,7 +278,7 @@ func TestJobCleansUpUnderItsLockAtMaxHold(t *testing.T) {
 		const script = `trap 'echo stopping; sleep 3; : > "$0"; exit' TERM; while :; do sleep 600 & wait; done`
 		p := launch(t, api, "lock", "a", "--max-hold", "1s", "--", "sh", "-c", script, mark)
 		if p.line() != "stopping" {
-			stall.Timing(t).Fatal("the limit has passed before the job was ready")
+			stall.Timing(t).Fatal("--max-hold expired before the job was ready")
 		}
 		next := launch(t, api, "lock", "a", "--", "test", "-e", mark)
 		p.want(exitOverdue)
@@ -281,7 +287,7 @@ func TestJobCleansUpUnderItsLockAtMaxHold(t *testing.T) {
 		}
 		p = launch(t, api, "lock", "a", "--max-hold", "1s", "--stop-timeout", "1h", "--", "sh", "-c", `trap 'echo stopping' TERM; while :; do sleep 600 & wait; done`)
 		if p.line() != "stopping" {
-			stall.Timing(t).Fatal("the limit has passed before the job was ready")
+			stall.Timing(t).Fatal("--max-hold expired before the job was ready")
 		}
 		launch(t, api, "unlock", "--force", "--yes", "a").want(0)
 		p.want(exitOverdue)

@@ -46,7 +46,7 @@ func TestLockIsAcquiredAgainIfItWasLostBeforeTheCommandStarted(t *testing.T) {
 				}))
 				t.Cleanup(proxy.Close)
 				p := launch(t, proxy.Listener.Addr().String(), "lock", "a", "--", "echo", "ran")
-				poll.Until(t, patience, "lock has noticed the loss", func() bool { return strings.Contains(p.stderr.String(), "lost a") })
+				poll.UntilFinal(t, patience, "lock has noticed the loss", func() bool { return strings.Contains(p.stderr.String(), "lost a") })
 				if sig == syscall.SIGSTOP {
 					agent.signal(syscall.SIGCONT)
 				} else {

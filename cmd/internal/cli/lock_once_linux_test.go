@@ -83,7 +83,7 @@ func TestCallersDuringARetryDelay(t *testing.T) {
 	launch(t, api, job("--try", "--busy-status", "0")...).want(0)
 
 	waiter := launch(t, api, job("--retry-delay", "1h")...)
-	poll.Until(t, patience, "the caller is deferred", func() bool {
+	poll.UntilFinal(t, patience, "the caller is deferred", func() bool {
 		return regexp.MustCompile(`the job was deferred for (59m|1h)`).MatchString(shown(t, api, "events"))
 	})
 	launch(t, api, "lock", "a", "--wait", "10s", "--", "true").want(0)

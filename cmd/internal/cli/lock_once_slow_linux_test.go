@@ -168,7 +168,7 @@ func TestMaxHoldEndsTheJob(t *testing.T) {
 			if took := time.Since(began); took < 3*time.Second {
 				t.Errorf("the job received SIGTERM after %v, want 3 s", took)
 			}
-			poll.UntilSafe(t, patience, "the process that left the group has exited", func() bool { return !runs(pid) })
+			poll.UntilFinal(t, patience, "the process that left the group has exited", func() bool { return !runs(pid) })
 			if stop == syscall.SIGSTOP {
 				p.signal(syscall.SIGCONT)
 			}

@@ -235,7 +235,7 @@ func TestWaiterDoesNotDependOnItsPreparedGuard(t *testing.T) {
 				case !prepared || guard < 0:
 					stall.Timing(t).Fatal("the waiter has no guard") // A prepared guard soon expires.
 				case sig == 0:
-					poll.Until(t, patience, "the guard is gone", func() bool { return !runs(guard) })
+					poll.UntilFinal(t, patience, "the guard is gone", func() bool { return !runs(guard) })
 				default:
 					_ = syscall.Kill(guard, sig)
 					poll.Until(t, patience, "the guard has the signal", func() bool { return !runs(guard) || stopped(t, guard) })

@@ -78,7 +78,7 @@ type process struct {
 	stdout *bufio.Reader
 	stderr buffer
 	exit   chan int
-	// printed is set once the test has read a line of output, which may come from a running command.
+	// printed reports whether the test has read any output. If so, a command may be running.
 	printed atomic.Bool
 }
 
@@ -176,8 +176,16 @@ func statusOf(state *os.ProcessState) int {
 	return state.ExitCode()
 }
 
-// status waits for the process to exit. A timeout is final if a command may be running, because
-// that command may have outlived its lock.
+// timeoutReporter returns the t for a timeout. The failure is final if a command may be running,
+// because that command may have outlived its lock.
+func (p *process) timeoutReporter() testing.TB {
+	if p.printed.Load() {
+		return p.t
+	}
+	return stall.Timing(p.t)
+}
+
+// status waits for the process to exit.
 func (p *process) status() int {
 	p.t.Helper()
 	select {
@@ -185,11 +193,7 @@ func (p *process) status() int {
 		p.exit <- status
 		return status
 	case <-time.After(patience):
-		t := p.t
-		if !p.printed.Load() {
-			t = stall.Timing(t)
-		}
-		t.Fatalf("dmutex %q does not end; it wrote: %s", p.cmd.Args[1:], p.stderr.String())
+		p.timeoutReporter().Fatalf("dmutex %q does not end; it wrote: %s", p.cmd.Args[1:], p.stderr.String())
 	}
 	return 0
 }
@@ -230,7 +234,7 @@ func (p *process) line() string {
 		p.printed.Store(true)
 		return line
 	case <-time.After(patience):
-		stall.Timing(p.t).Fatalf("dmutex %q prints nothing; it wrote: %s", p.cmd.Args[1:], p.stderr.String())
+		p.timeoutReporter().Fatalf("dmutex %q prints nothing; it wrote: %s", p.cmd.Args[1:], p.stderr.String())
 	}
 	return ""
 }
@@ -266,11 +270,12 @@ func (p *process) signal(sig syscall.Signal) {
 	}
 }
 
-// awaitWaiters waits until n callers are waiting for the lock a.
+// awaitWaiters waits until n callers are waiting for the lock a. A timeout is final, because the
+// missing waiter may be a second holder.
 func awaitWaiters(t testing.TB, address string, n int) {
 	t.Helper()
 	client := (&option.Agent{Addr: address}).Client()
-	poll.Until(t, patience, fmt.Sprintf("%d wait for a", n), func() bool {
+	poll.UntilFinal(t, patience, fmt.Sprintf("%d wait for a", n), func() bool {
 		answer, err := client.InspectLock(context.Background(), "a")
 		return err == nil && answer.Waiting == n
 	})

@@ -56,7 +56,7 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 		first := victim.number()
 		next := launch(t, apis[1], "lock", "nightly", "--", "sh", "-c", `echo $DMUTEX_TOKEN; cat`)
 		for _, addr := range apis {
-			poll.Until(t, patience, "both are seen from "+addr, func() bool {
+			poll.UntilFinal(t, patience, "both are seen from "+addr, func() bool {
 				var answer status.Lock
 				err := json.Unmarshal([]byte(shown(t, addr, "locks", "nightly", "--json")), &answer)
 				h, w := answer.Holders, answer.Waiters

@@ -41,5 +41,5 @@ func TestWaitInCINamesTheHolder(t *testing.T) {
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	launch(t, api, "lock", "a", "--label", "deploy 7", "--", "sh", "-c", "echo in; cat").wantLine("in")
 	p := launchCommand(t, api, exec.Command("env", "CI=true", os.Args[0], "lock", "a", "--", "true"))
-	poll.Until(t, patience, "the waiter names the holder", func() bool { return strings.Contains(p.stderr.String(), "deploy 7") })
+	poll.UntilFinal(t, patience, "the waiter names the holder", func() bool { return strings.Contains(p.stderr.String(), "deploy 7") })
 }

@@ -164,7 +164,7 @@ func TestLockDoesNotWaitForTheReaderOfItsMessages(t *testing.T) {
 		waiter, out := launchBlocked(t, address, "lock", "a", "--wait", "1h", "--", "echo", "ran")
 		other, _ := launchBlocked(t, address, "lock", "a", "--wait", "1h", "--", "echo", "ran")
 		talks := launch(t, address, "lock", "a", "--wait", "1h", "--", "true")
-		poll.Until(t, patience, "waiters that began before have said so", func() bool { return strings.Contains(talks.stderr.String(), "waiting for a") })
+		poll.UntilFinal(t, patience, "waiters that began before have said so", func() bool { return strings.Contains(talks.stderr.String(), "waiting for a") })
 		if status := endWithin(t, other, patience); status != -int(syscall.SIGTERM) {
 			t.Errorf("a waiter that got SIGTERM ended with status %d", status)
 		}

@@ -299,7 +299,7 @@ func (e *election) expectStarts(mark int, want ...string) {
 // awaitStandbys waits until n candidates wait, and returns their hosts in the order of the queue.
 func (e *election) awaitStandbys(n int) (standbys []string) {
 	e.t.Helper()
-	poll.Until(e.t, patience, fmt.Sprint(n, " standbys"), func() bool {
+	poll.UntilFinal(e.t, patience, fmt.Sprint(n, " standbys"), func() bool {
 		lock, err := e.Client(h2).InspectLock(e.t.Context(), "billing")
 		standbys = nil
 		for _, w := range lock.Waiters {

@@ -318,7 +318,7 @@ func (f *failover) partitionSite(site string) {
 // awaitRecord waits until the DNS record contains exactly these addresses after an update, and
 // returns that update.
 func (f *failover) awaitRecord(addrs []string) (last update) {
-	poll.UntilSafe(f.t, patience, fmt.Sprint("the record contains exactly ", addrs), func() bool {
+	poll.UntilFinal(f.t, patience, fmt.Sprint("the record contains exactly ", addrs), func() bool {
 		if all := f.ns.forwarded(); len(all) > 0 {
 			last = all[len(all)-1]
 		}

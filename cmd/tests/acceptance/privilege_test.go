@@ -120,7 +120,7 @@ func TestLeastPrivilegeOfAForcedUnlock(t *testing.T) {
 		s.as("old", "lock", "unlock", "--force", "--yes", "billing/a").want(77)
 		// The guard of a suspended job learns of the forced unlock from a connection that uses TLS.
 		s.must(holder.Signal(syscall.SIGTSTP))
-		poll.UntilSafe(t, patience, "the job is suspended", func() bool {
+		poll.UntilFinal(t, patience, "the job is suspended", func() bool {
 			text, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(holder.PID()), "status"))
 			return strings.Contains(string(text), "State:\tT")
 		})

@@ -197,7 +197,7 @@ func (d *deployment) failOver(e programEvent) {
 	holder := d.shell("n1", strings.Replace(d.recipe, " -- ", e.flags+" -- ", 1))
 	d.awaitWrites("n1", 3)
 	d.shell("n2", d.recipe)
-	poll.Until(d.t, patience, "the standby waits", func() bool {
+	poll.UntilFinal(d.t, patience, "the standby waits", func() bool {
 		lock, _ := d.Client("n3").InspectLock(d.t.Context(), d.name)
 		return lock.Waiting > 0 || d.writes("n2") != nil
 	})

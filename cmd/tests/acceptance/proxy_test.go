@@ -103,7 +103,7 @@ func (p *proxied) awaitServed() (last int) {
 	p.t.Helper()
 	const streak = 10 // HAProxy would rotate among several servers.
 	first := len(p.repliesFrom(0))
-	poll.Until(p.t, patience, "HAProxy to use only "+p.leader, func() bool {
+	poll.UntilFinal(p.t, patience, "HAProxy to use only "+p.leader, func() bool {
 		replies := p.repliesFrom(first)
 		last = first + len(replies) - 1
 		elsewhere := func(r reply) bool { return r.host != p.leader }

@@ -63,7 +63,7 @@ func (c *cluster) pauseAgent(agent string) (resume func()) {
 // awaitCallers waits until an agent has the given numbers of holders and waiters.
 func (c *cluster) awaitCallers(agent string, holders, waiters int) {
 	c.t.Helper()
-	poll.Until(c.t, patience, fmt.Sprintf("%s has %d holders and %d waiters", agent, holders, waiters), func() bool {
+	poll.UntilFinal(c.t, patience, fmt.Sprintf("%s has %d holders and %d waiters", agent, holders, waiters), func() bool {
 		node, err := c.Status(c.t.Context(), agent)
 		return err == nil && node.Leases == holders && node.Waiting == waiters
 	})

@@ -36,7 +36,7 @@ func (c *cluster) lineUp(lock string, agents ...string) *queue {
 		script := fmt.Sprintf(`%s; trap '' TERM; say in; while sleep 0.1; [ ! -e %s.end ]; do say tick; done; say out`,
 			q.journal.writerFunc(fmt.Sprint(i)), q.journal)
 		q.programs = append(q.programs, c.lock(agent, lock, "--wait", "10m", "--", "sh", "-c", script))
-		poll.Until(c.t, patience, fmt.Sprint("place ", i, " in the queue of ", lock), func() bool {
+		poll.UntilFinal(c.t, patience, fmt.Sprint("place ", i, " in the queue of ", lock), func() bool {
 			answer, err := c.Client(agents[0]).InspectLock(c.t.Context(), lock)
 			return err == nil && answer.Waiting == i && q.journal.has("0", 0)
 		})

@@ -223,7 +223,7 @@ func TestMembersWithoutTheirMajorityAreNotToldToRunInit(t *testing.T) {
 			outputs := c.allOutputs(name)
 			delete(outputs, "log") // It has the lines from before the return of h3.
 			c.expect(name, outputs, "", "dmutex init")
-			if name != "h3" { // The calls on the surviving member refer to its status instead.
+			if name != "h3" { // The calls on h3, the surviving member, refer to its status instead.
 				c.expect(name, outputs, "dmutex recover", "comes? back")
 			}
 		}

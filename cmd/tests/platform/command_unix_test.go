@@ -54,5 +54,5 @@ func TestChildEndsWithItsCheck(t *testing.T) {
 	})
 	processes := runner.Processes{}
 	began := processes.StartTime(pid)
-	poll.UntilSafe(t, patience, "the child has exited", func() bool { return !processes.Alive(pid, began) })
+	poll.UntilFinal(t, patience, "the child has exited", func() bool { return !processes.Alive(pid, began) })
 }

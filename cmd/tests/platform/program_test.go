@@ -28,7 +28,12 @@ func TestProgramRunsACommand(t *testing.T) {
 	var output strings.Builder
 	lock.Stdout = &output
 	p := start(t, f, lock)
-	if status := exitStatus(t, p); status != 0 || !strings.Contains(output.String(), "the-test") {
+	select {
+	case <-p.Done():
+	case <-ctx.Done():
+		t.Fatal("dmutex lock is still running")
+	}
+	if status := p.Status(); status != 0 || !strings.Contains(output.String(), "the-test") {
 		t.Errorf("dmutex lock exited with %d and printed %q, want 0 and the label of its lease", status, output.String())
 	}
 }

@@ -202,7 +202,7 @@ func (r *round) startHolder() {
 
 // killAll ends the holder and all its descendants. They share its standard error.
 func (r *round) killAll(holder *fleet.Process) {
-	poll.UntilSafe(r.t, patience, "all processes of the round have ended", func() bool {
+	poll.UntilFinal(r.t, patience, "all processes of the round have ended", func() bool {
 		left := r.processes()
 		for _, p := range left {
 			_ = syscall.Kill(-p.group, syscall.SIGKILL)

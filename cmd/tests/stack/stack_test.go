@@ -20,7 +20,7 @@ import (
 )
 
 var (
-	seeds     = flag.Uint64("seeds", testsize.Of[uint64](2, 4), "the number of consecutive seeds to run")
+	seeds     = flag.Uint64("seeds", testsize.Of[uint64](1, 4), "the number of consecutive seeds to run")
 	runFor    = flag.Duration("for", 0, "start no further seed after this time (default: no limit)")
 	omit      = flag.String("omit", "", "the faults, workloads and variants to omit, separated by commas")
 	showTrace = flag.Bool("show-trace", false, "print the trace even if a run finds nothing")

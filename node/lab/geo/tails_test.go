@@ -39,6 +39,7 @@ func TestHandoffToAStandby(t *testing.T) {
 }
 
 func TestFreeLockWithLostPackets(t *testing.T) {
+	testsize.LeaveToCI(t)
 	l, o := fiveSites(t)
 	o.Loss, o.Jitter, o.Samples = 0.01, 0.2, 1000
 	atMost(t, "p99", measure(t, l, o, "free: dmutex lock").Percentile(99), 240*time.Millisecond)

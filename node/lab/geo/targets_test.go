@@ -17,6 +17,7 @@ var defaults = Options{TTL: 10 * time.Second, Samples: 200, Seed: 1}
 
 // forLayouts runs a test for each of the standard layouts.
 func forLayouts(t *testing.T, test func(*testing.T, Layout)) {
+	testsize.LeaveToCI(t)
 	for _, l := range Layouts() {
 		t.Run(l.Name, func(t *testing.T) {
 			if len(l.Sites) > 5 && !*allLayouts {
@@ -49,7 +50,6 @@ func start(t *testing.T, l Layout, o Options) *cluster {
 }
 
 func TestFreeLockIsCloseToItsBound(t *testing.T) {
-	testsize.LeaveToCI(t)
 	forLayouts(t, func(t *testing.T, l Layout) {
 		for _, target := range []struct {
 			row, bound string

@@ -14,11 +14,11 @@ import (
 
 // Whoever changes a line that a mutant edits must update that mutant.
 func TestInstrumentedBuildCompiles(t *testing.T) {
-	testsize.LeaveToCI(t)
 	overlay, err := WriteOverlay(t.TempDir(), "")
 	if err != nil {
 		t.Fatal(err)
 	}
+	testsize.LeaveToCI(t) // The fast tests only check that the edits apply.
 	if output, err := exec.CommandContext(t.Context(), "go", "build", "-overlay", overlay, srcedit.Module+"/node").CombinedOutput(); err != nil {
 		t.Errorf("go build: %v\n%s", err, output)
 	}

@@ -1,10 +1,10 @@
 // Package testsize keeps a plain "go test" fast, and independent of the machine's speed. A test
-// that takes more than about a second has a short form, or is skipped. So is a test that a slow
-// machine could fail.
+// that needs more than half a second of processor time has a short form, or is skipped. A test that
+// could fail on a slow machine is skipped too.
 //
-// The build tag slow runs those tests, gives each test its full size, and also adds the files that
-// have this tag. The tag full does the same without adding the files, for systems on which those do
-// not run.
+// The build tag slow runs the skipped tests, gives each test its full size, and adds the files that
+// have this tag. The tag full does the same without adding those files, because they do not run on
+// all systems. The tags acceptance and kubernetes imply the tag full.
 package testsize
 
 import (
@@ -31,7 +31,8 @@ func Of[T any](short, full T) T {
 // First returns the first n cases in a plain "go test", and all cases otherwise.
 func First[T any](n int, cases []T) []T { return Of(cases[:n], cases) }
 
-// SkipUnlessFull skips a test that is too slow even for .ci/run. The script .ci/long runs it.
+// SkipUnlessFull skips a test that takes seconds. Unlike with [LeaveToCI], the script .ci/run runs
+// the test only if it names the test.
 func SkipUnlessFull(t testing.TB) {
 	t.Helper()
 	if !Full {

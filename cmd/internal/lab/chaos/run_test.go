@@ -28,6 +28,7 @@ func runFake(t *testing.T, f *fakeCluster, o Options) *Report {
 }
 
 func TestRunPassesACorrectCluster(t *testing.T) {
+	testsize.LeaveToCI(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(7, "")
 		rtt := 10 * time.Millisecond

@@ -16,12 +16,12 @@ const interval = 10 * time.Millisecond
 // cause the failure, so it is marked with [stall.Timing].
 func Until(t testing.TB, limit time.Duration, what string, ok func() bool) {
 	t.Helper()
-	UntilSafe(stall.Timing(t), limit, what, ok)
+	UntilFinal(stall.Timing(t), limit, what, ok)
 }
 
-// UntilSafe is like [Until], for a condition on which safety depends, such as the death of a
-// command. Its failure is never retried.
-func UntilSafe(t testing.TB, limit time.Duration, what string, ok func() bool) {
+// UntilFinal is like [Until], but its failure is never retried. Use it if a failure of safety can
+// cause the timeout: a command does not die, or a waiter is missing because it holds the lock too.
+func UntilFinal(t testing.TB, limit time.Duration, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.After(limit)
 	tick := time.NewTicker(interval)

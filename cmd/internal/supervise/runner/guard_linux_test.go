@@ -32,9 +32,9 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 			pid := s.number()
 			s.expireAt(deadline, pid)
 			s.stopWith(syscall.SIGSTOP)
-			poll.UntilSafe(t, patience, "the command is dead", func() bool { return !runs(pid) })
+			poll.UntilFinal(t, patience, "the command is dead", func() bool { return !runs(pid) })
 			s.wantNotBefore(leaseclock.Now(), deadline-2*s.grace)
-			poll.Until(t, patience, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
+			poll.UntilFinal(t, patience, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
 			time.Sleep(deadline - leaseclock.Now())
 			s.signal(syscall.SIGCONT)
 			s.want(0, true)
@@ -74,7 +74,7 @@ func TestKernelKillsTheGroupIfSupervisorAndGuardAreStopped(t *testing.T) {
 			if err := unix.Kill(g.Guard, unix.SIGSTOP); err != nil {
 				t.Fatal(err)
 			}
-			poll.UntilSafe(t, patience, "the group is dead", func() bool { return !runs(child) && !runs(command) })
+			poll.UntilFinal(t, patience, "the group is dead", func() bool { return !runs(child) && !runs(command) })
 			s.wantNotBefore(leaseclock.Now(), deadline-s.grace)
 			s.signal(syscall.SIGCONT)
 			s.want(0, true)
@@ -176,8 +176,8 @@ func TestCommandDiesWithItsSupervisor(t *testing.T) {
 					s.wantLine("up")
 				}
 				s.signal(syscall.SIGKILL)
-				poll.UntilSafe(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
-				poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
+				poll.UntilFinal(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
+				poll.UntilFinal(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 				if text, _ := io.ReadAll(s.stdout); behind && len(text) != 0 {
 					t.Errorf("the command ran and printed %q", text)
 				}
@@ -218,7 +218,7 @@ while :; do sleep 1000 & wait $!; done`
 					t.Fatalf("process %d of %v was not given its grace", pid, pids)
 				}
 			}
-			poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
+			poll.UntilFinal(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 			s.wantDead("the guard", pids...)
 			if took := leaseclock.Now() - began; took < grace {
 				t.Errorf("all was over within %v, want the grace of %v", took, grace)
@@ -245,7 +245,7 @@ func TestGuardOutlivesSignals(t *testing.T) {
 	}
 	s.signal(syscall.SIGWINCH)
 	s.want(4, false)
-	poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
+	poll.UntilFinal(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 }
 
 // The kernel kills the command, and the supervisor kills the remaining processes.
@@ -275,7 +275,7 @@ func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 		}
 		deadline := leaseclock.Now() + time.Second
 		s.expireAt(deadline, pid)
-		poll.UntilSafe(t, patience, "the command is dead", func() bool { return !runs(pid) })
+		poll.UntilFinal(t, patience, "the command is dead", func() bool { return !runs(pid) })
 		s.wantNotBefore(leaseclock.Now(), deadline-2*s.grace)
 		s.want(0, true) // The supervisor has continued the guard.
 	})
@@ -291,7 +291,7 @@ func TestGuardSleepsUntilTheLastProcessExits(t *testing.T) {
 		"sh", "-c", stubbornChild)
 	g, last := s.group(), s.number()
 	s.signal(syscall.SIGKILL)
-	poll.UntilSafe(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
+	poll.UntilFinal(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
 	poll.Until(t, patience, "the guard sleeps for 200 ms", func() bool {
 		before := wakeups(g.Guard)
 		time.Sleep(200 * time.Millisecond)
@@ -300,7 +300,7 @@ func TestGuardSleepsUntilTheLastProcessExits(t *testing.T) {
 	if err := unix.Kill(last, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
+	poll.UntilFinal(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 }
 
 // wakeups returns how often the threads of a process have blocked.

@@ -348,7 +348,7 @@ func TestStopDuringASuspensionDoesNotSuspendTheJobAgain(t *testing.T) {
 	poll.Until(t, patience, "the guard knows of the suspension", func() bool { return countSockets(guard) > sockets })
 	_ = unix.Kill(j.command, unix.SIGCONT)
 	_ = unix.Kill(j.command, unix.SIGSTOP)
-	poll.UntilSafe(t, patience, "the command has stopped again", func() bool { return isStopped(j.command) })
+	poll.UntilFinal(t, patience, "the command has stopped again", func() bool { return isStopped(j.command) })
 	j.finish()
 }
 

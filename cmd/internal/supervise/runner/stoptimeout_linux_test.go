@@ -46,7 +46,7 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 		skipOnMacOS(t, "subreapers")
 	}
 	socket := fmt.Sprintf("@runner-test-%d-%d", os.Getpid(), leaseclock.Now())
-	agent, err := net.Listen("unix", socket)
+	agent, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 		o.limit = leaseclock.Now() + startTime
 	}
 	s = start(t, o, "sh", "-c", h.script)
-	s.expiring = h.limit // A stall can delay the command's start beyond the limit.
+	s.expiring = s.expiring || h.limit // A stall can delay the command's start beyond the limit.
 	g, child := s.group(), s.number()
 	t.Cleanup(func() {
 		if runs(child) { // The test has ended early, and the child may be outside the command's group.
@@ -66,7 +66,7 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 	})
 	if h.suspended {
 		s.signal(syscall.SIGTSTP)
-		poll.UntilSafe(t, patience, "the job is suspended or over", func() bool { return isStopped(s.cmd.Process.Pid) || !runs(g.ID) })
+		poll.UntilFinal(t, patience, "the job is suspended or over", func() bool { return isStopped(s.cmd.Process.Pid) || !runs(g.ID) })
 	}
 	began = max(leaseclock.Now(), o.limit)
 	switch {
@@ -74,8 +74,11 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 		stall.Timing(t).Fatal("the limit has passed before the test was ready")
 	case h.drain:
 		s.send("closing")
-		if h.suspended {
-			hangUpOnce(t, agent)
+		if !h.suspended {
+			break
+		}
+		if err := hangUpOnce(agent); err != nil {
+			s.reporter(!runs(child)).Fatalf("the suspended job has not connected to its agent: %v", err)
 		}
 	case !h.limit:
 		_ = syscall.Kill(g.ID, syscall.SIGKILL)
@@ -85,13 +88,15 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 }
 
 // hangUpOnce closes the connection of a suspended job, as an agent does when it begins to drain.
-func hangUpOnce(t testing.TB, agent net.Listener) {
-	t.Helper()
+func hangUpOnce(agent *net.UnixListener) error {
+	if err := agent.SetDeadline(time.Now().Add(patience)); err != nil {
+		return err
+	}
 	conn, err := agent.Accept()
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
-	_ = conn.Close()
+	return conn.Close()
 }
 
 func TestCommandHasTheStopTimeoutUnderAHealthyLease(t *testing.T) {

@@ -152,7 +152,7 @@ func (s *subject) end() {
 	}
 	if guard := int(s.guard.Load()); guard > 1 {
 		_ = unix.Kill(guard, unix.SIGCONT)
-		poll.Until(s.t, patience, "the guard is gone", func() bool { return !runs(guard) })
+		poll.UntilFinal(s.t, patience, "the guard is gone", func() bool { return !runs(guard) })
 	}
 	if s.t.Failed() {
 		s.t.Logf("standard error: %s", s.stderr.String())
@@ -229,6 +229,15 @@ func (s *subject) reporter(premature bool) testing.TB {
 	return s.t
 }
 
+// timeoutReporter returns the t for a timeout. The failure is final once a command has started,
+// because that command may have outlived its lease.
+func (s *subject) timeoutReporter() testing.TB {
+	if s.seen.Load() != 0 {
+		return s.t
+	}
+	return stall.Timing(s.t)
+}
+
 func (s *subject) event() string {
 	s.t.Helper()
 	select {
@@ -238,11 +247,7 @@ func (s *subject) event() string {
 		}
 		return line
 	case <-time.After(patience):
-		t := s.t
-		if s.seen.Load() == 0 { // No command has started, so none can have outlived its lease.
-			t = stall.Timing(t)
-		}
-		t.Fatal("the program says nothing")
+		s.timeoutReporter().Fatal("the program says nothing")
 	}
 	return ""
 }
@@ -312,7 +317,7 @@ func (s *subject) line() string {
 	case line := <-text:
 		return line
 	case <-time.After(patience):
-		stall.Timing(s.t).Fatal("the command prints nothing")
+		s.timeoutReporter().Fatal("the command prints nothing")
 	}
 	return ""
 }

@@ -147,7 +147,7 @@ func TestGrandchildIsWaitedForUnderAHealthyLease(t *testing.T) {
 			s := start(t, subjectOptions{}, "sh", "-c", stubbornChild)
 			g, child := s.group(), s.number()
 			s.send("closing")
-			poll.UntilSafe(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
+			poll.UntilFinal(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
 			stall.Sleep(100 * time.Millisecond) // A supervisor that does not wait has returned by now.
 			lost := leaseclock.Now()
 			s.send("lost")
@@ -505,7 +505,7 @@ func TestGroupOutlivesItsLeader(t *testing.T) {
 	if err := syscall.Kill(child, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	poll.UntilSafe(t, patience, "the group is dead", func() bool { return !groupRuns(group, 1) })
+	poll.UntilFinal(t, patience, "the group is dead", func() bool { return !groupRuns(group, 1) })
 }
 
 // The environment reaches the guard through a pipe, which holds only 64 KiB.
