@@ -105,15 +105,23 @@ func TestR55_BurstOfWaitersFillsOnlyTheWindowOfASpareMember(t *testing.T) {
 	}
 }
 
+// When a silent member returns, the held locks and the waiters all have Requests for it.
 func TestR55_RoomInTheWindowGoesToHeldLocksBeforeWaiters(t *testing.T) {
-	const locks = minWindow + 10
-	s, sent := holdMany(t, locks, nil)
-	// A new waiter arrives in the same step as the answer that makes room for one Request.
-	s.n.Step(s.now, s.fill("c", Message{Type: MsgGrant, Lock: sent[0].Lock, ID: sent[0].ID, Number: 1, Echo: s.now, Session: 1}))
-	waiter := unrotated(locks+1, 3)
-	s.n.Lock(s.now, locks+1, waiter, CallOptions{LongHold: true})
-	if got := s.one(s.take(), "c", MsgRequest); got.Lock == waiter {
-		t.Error("the waiter's Request overtook the Requests of the held locks")
+	const held = 3 * minWindow
+	s, _ := holdMany(t, held, nil)
+	s.waitWith(oneT/2, "a", "b")
+	for call := CallID(held + 1); call <= held+minWindow; call++ {
+		s.n.Lock(s.now, call, unrotated(call, 3), CallOptions{LongHold: true})
+	}
+	s.take()
+	sent := to(s.answer("c", Message{Type: MsgKeepAliveAck}), "c", MsgRequest)
+	if len(sent) != minWindow {
+		t.Fatalf("%d Requests went to c after its answer, want %d", len(sent), minWindow)
+	}
+	for _, m := range sent {
+		if s.n.locals[m.Lock].req.state != requestHolding {
+			t.Fatalf("the Request of the waiter for %s overtook the Requests of the held locks", m.Lock)
+		}
 	}
 }
 
