@@ -173,7 +173,7 @@ func TestLocksNeverOverlap(t *testing.T) {
 		}
 		for _, p := range all {
 			if p.status() == exitBusy {
-				stall.Timing(t).Error("a caller has waited in vain") // The other callers are still checked.
+				stall.Timing(t).Error("--wait expired before a caller acquired the lock") // The other callers are still checked.
 				continue
 			}
 			p.want(0)

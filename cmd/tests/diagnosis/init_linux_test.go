@@ -121,7 +121,7 @@ func TestEveryOutputSaysThatTheClusterWaitsForInit(t *testing.T) {
 	}
 }
 
-// No earlier call has prepared the node, and the startup wait has only begun.
+// Each call is the first one in a new cluster, and begins early in the startup wait.
 func TestFirstCallSaysThatTheClusterWaitsForInit(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		all := append(members(), edge)
