@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -163,4 +164,25 @@ func dialsOf(c *cluster, clients []*dmutex.Node) (dials []int) {
 		}
 	}
 	return dials
+}
+
+// Cron starts all commands of a minute at once, here on 0.7 cores.
+func TestBurstOfCommands(t *testing.T) {
+	const commands = 500
+	c := startMembers(t, 3)
+	const script = `read start; for i in $(seq $0); do "$@" "job-$i" --once ever -- echo ran & done; wait`
+	lock := c.On(c.Nodes()[0], "lock")
+	shell := exec.CommandContext(t.Context(), "sh", append([]string{"-c", script, fmt.Sprint(commands)}, lock.Args...)...)
+	shell.Env = lock.Env
+	var output strings.Builder
+	shell.Stdout, shell.Stderr = &output, &output
+	start, err := shell.StdinPipe()
+	c.must(errors.Join(err, shell.Start()))
+	limitCPU(t, shell.Process.Pid, 70)
+	began := time.Now()
+	c.must(errors.Join(start.Close(), shell.Wait()))
+	t.Logf("%d commands take %v", commands, time.Since(began))
+	if ran := strings.Count(output.String(), "ran\n"); ran != commands {
+		t.Errorf("%d of %d commands have run: %.2000s", ran, commands, strings.ReplaceAll(output.String(), "ran\n", ""))
+	}
 }
