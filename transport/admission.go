@@ -148,7 +148,7 @@ func (c *portConn) beginHandshake(claimsMember bool) bool {
 	if claimsMember {
 		return c.advance(stageMemberHandshake)
 	}
-	return c.advance(stageClientHandshake)
+	return c.advance(stageClientHandshake) && c.awaitTurn()
 }
 
 // establish ends the handshake of a connection. It returns false if the connection has been turned

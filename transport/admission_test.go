@@ -169,3 +169,31 @@ func TestSurplusComesFromTheAddressWithTheMost(t *testing.T) {
 		}
 	}
 }
+
+// While no turn is free, a member still connects at once. A client is turned away before its
+// handshake could time out.
+func TestClientsTakeTurnsForHandshakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		f.tls = true
+		hb, hc := newRecorder(), newRecorder()
+		f.start(t, "b", false, hb)
+		turns := f.ports["b"].turns
+		for range cap(turns) {
+			turns <- struct{}{}
+		}
+		c := f.start(t, "c1", true, hc)
+		c.Send(request("c1", "b", 1))
+		f.start(t, "a", false, newRecorder()).Send(request("a", "b", 1))
+		time.Sleep(maxTurnWait + time.Millisecond)
+		if got := hb.copy(); len(got.messages) != 1 || hc.copy().busy["b"] != 1 {
+			t.Errorf("b has %d messages, and the client was refused %d times, want 1 each", len(got.messages), hc.copy().busy["b"])
+		}
+		<-turns
+		c.Send(request("c1", "b", 2))
+		time.Sleep(5 * time.Second)
+		if len(hb.copy().messages) < 2 {
+			t.Error("the client has not connected after a turn has become free")
+		}
+	})
+}

@@ -73,7 +73,8 @@ type Limits struct {
 	Silence time.Duration
 	// BackoffMax caps the delay before a peer is dialed again (default 1 s). The delay is random.
 	// Its upper bound starts at 20 ms and doubles with each failure. A connection that stays open
-	// for BackoffMax resets the bound.
+	// for BackoffMax resets the bound. While a member answers that it is busy, the cap of a client
+	// doubles up to three times.
 	BackoffMax time.Duration
 	// IdleBackoffMin and IdleBackoffMax are the first and the highest upper bound of that delay
 	// while the node is idle (default 3 s and 30 s). See [TCP.SetIdle].

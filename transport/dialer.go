@@ -30,6 +30,8 @@ const (
 	// maxBackoffFailures is a failure count high enough that the backoff is at its maximum,
 	// whatever Limits.BackoffMax is.
 	maxBackoffFailures = 32
+	// maxBusyDoublings is how often a client doubles Limits.BackoffMax while a member is busy.
+	maxBusyDoublings = 3
 )
 
 // dialer maintains the outbound connection to one member at one address. Its goroutine dials when
@@ -53,7 +55,7 @@ type dialer struct {
 	refusal atomic.Pointer[mtls.Error] // why TLS failed in the latest attempt, or nil
 
 	idleBound time.Duration // the upper bound of the latest idle delay, or zero after a stable connection
-	busy      bool          // whether the member has answered the latest attempt with "busy"
+	refusals  int           // the consecutive attempts that the member has answered with "busy"
 	failures  int           // consecutive attempts that did not produce a lasting connection
 	tried     time.Time     // when the last attempt started
 }
@@ -103,7 +105,7 @@ func (d *dialer) run() {
 			next := make(chan *link, 1)
 			d.t.wg.Go(func() { next <- d.replacement(l) })
 			stop := context.AfterFunc(d.ctx, l.close)
-			d.busy = false
+			d.refusals = 0
 			d.refusal.Store(nil)
 			d.link.Store(l)
 			d.t.serve(l)
@@ -245,6 +247,9 @@ func (d *dialer) idleBackoff() time.Duration {
 // many nodes from reconnecting at the same time.
 func (d *dialer) backoff() time.Duration {
 	highest := d.t.limits.Load().BackoffMax
+	if d.t.cfg.Port == nil && d.refusals > 0 { // Even refusals overload a member that has many clients.
+		highest <<= min(d.refusals, maxBusyDoublings)
+	}
 	bound := backoffMin
 	for i := 1; i < d.failures && bound < highest; i++ {
 		bound *= 2
@@ -329,16 +334,20 @@ func (d *dialer) failed(err error) {
 	mismatch, isMismatch := errors.AsType[MismatchError](err)
 	refusal, tlsFailure := errors.AsType[*mtls.Error](err)
 	d.setRefusal(refusal)
-	wasBusy := d.busy
-	d.busy = errors.Is(err, mtls.ErrBusy)
-	if isMismatch || tlsFailure || d.busy { // None of these causes ends within milliseconds.
+	wasBusy := d.refusals > 0
+	busy := errors.Is(err, mtls.ErrBusy)
+	d.refusals++
+	if !busy {
+		d.refusals = 0
+	}
+	if isMismatch || tlsFailure || busy { // None of these causes ends within milliseconds.
 		d.failures = max(d.failures, maxBackoffFailures)
 	}
 	switch {
 	case isMismatch:
 		t.count.add(&t.count.Mismatches, 1)
 		t.handler.PeerMismatch(mismatch)
-	case d.busy:
+	case busy:
 		t.count.add(&t.count.DialsBusy, 1)
 		t.handler.PeerBusy(d.name)
 	case tlsFailure || wasBusy || isRefusal(err):
