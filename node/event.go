@@ -22,6 +22,9 @@ const (
 	EventToken
 	// EventWaiting reports a change of Wait to a Call that set [CallOptions].Watch.
 	EventWaiting
+	// EventQueuedBehind reports that a Call that set [CallOptions].UntilQueued waits behind another
+	// caller. For a semaphore, the event may be repeated.
+	EventQueuedBehind
 	// EventPeerMismatch reports that Peer runs with incompatible settings.
 	EventPeerMismatch
 	// EventPeers reports the Voters of the configurations in use, and the Addrs of all nodes to

@@ -21,6 +21,7 @@ type Condition struct {
 	StartupWait Duration // The rest of the startup wait (R13).
 
 	RefusesConnections bool // The member has recently had no room for a connection.
+	Overloaded         bool // The callers of the member or of a client keep waiting for admission.
 }
 
 // Connections describes the inbound connections of a member, for display.
@@ -71,5 +72,6 @@ func (mb *member) condition() Condition {
 
 		StartupWait:        mb.startupWaitLeft(),
 		RefusesConnections: mb.connections.Refusing,
+		Overloaded:         mb.overload.own || mb.now < mb.overload.clientsUntil,
 	}
 }

@@ -394,6 +394,9 @@ func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
 	if m.ToIncarnation == mb.inc {
 		s.echoed = m.Echo
 	}
+	if m.Overloaded && p == nil { // A voter reports its own condition.
+		mb.overload.clientsUntil = mb.now.Add(mb.timing.keepAliveIdle)
+	}
 	mb.reply(s, &Message{
 		Type:          MsgKeepAliveAck,
 		Rival:         mb.rival(s),

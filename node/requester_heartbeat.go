@@ -134,6 +134,7 @@ func (hb *heartbeat) sendKeepAlive(p *peer) {
 		Echo:         p.lastAckSent,
 		NeedMajority: hb.askedMajority,
 		Requests:     uint32(p.requests),
+		Overloaded:   hb.overload.own,
 	})
 }
 

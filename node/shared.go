@@ -52,6 +52,8 @@ type shared struct {
 	inbox  []Message // Messages from this node to itself, which are handled in the same step.
 	timers timers
 	stats  Stats
+
+	overload overloadReport
 }
 
 // init initializes everything but membership and values. It copies cfg.

@@ -82,6 +82,9 @@ func (v Values) Appended(now Instant, ok bool) {
 	v.n.settle(now)
 }
 
+// Saturated reports whether a further Read or Write would have to wait for other operations.
+func (v Values) Saturated() bool { return v.n.valueMachine.Saturated() }
+
 // Records returns the member's records in a new slice. A log that contains them may replace the
 // present log and the outstanding batch.
 func (v Values) Records() []*value.Record { return v.n.valueMachine.Records() }

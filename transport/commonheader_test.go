@@ -21,7 +21,7 @@ const (
 	commonKindBytes = "\xcd\x01\x00"
 	// goldenCommonHeader is the common header of a KeepAliveAck with the directory ID 57 and TTL 58.
 	goldenCommonHeader = "\x9b" + commonKindBytes + "\x01\x02\x03\x04\x05\x37\x39\x38\x3a" + goldenCondition
-	goldenCondition    = "\x9a\xa1e\xc3\xc2\xc3\xc2\xc3\xc3\xa1w\xc3\x1c"
+	goldenCondition    = "\x9b\xa1e\xc3\xc2\xc3\xc2\xc3\xc3\xa1w\xc3\x1c\xc2"
 )
 
 func TestCommonHeaderIsStable(t *testing.T) {
@@ -48,7 +48,7 @@ func TestRepeatedMessagesAreSmall(t *testing.T) {
 	full.ID.Incarnation = full.FromIncarnation
 	full.Condition.DiskWarning = "a warning that lasts"
 	full.Sent, full.Echo, full.Session, full.Wall, full.HighWater = hour, hour, 3, full.Timestamp, 1<<60
-	for typ, want := range map[node.MessageType]int{node.MsgKeepAlive: 42, node.MsgKeepAliveAck: 64, node.MsgRelease: 52, node.MsgGossip: 19} {
+	for typ, want := range map[node.MessageType]int{node.MsgKeepAlive: 43, node.MsgKeepAliveAck: 64, node.MsgRelease: 52, node.MsgGossip: 19} {
 		full.Type = typ
 		frames := framesOf(t, onlyFieldsOf(full))
 		var sent sentHeader

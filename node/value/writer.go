@@ -27,6 +27,9 @@ type writer struct {
 // the queue of a connection, so they do not displace the messages that renew the node's leases.
 const MaxStarted = 256
 
+// Saturated reports whether a further operation would have to wait for others.
+func (m *Machine) Saturated() bool { return len(m.operations) >= MaxStarted }
+
 // findWriter returns the index at which the writer of a call is, or at which it would be inserted.
 func (m *Machine) findWriter(call uint64) (int, bool) {
 	return slices.BinarySearchFunc(m.writers, call, func(w *writer, call uint64) int {

@@ -164,13 +164,27 @@ func TestInvalidJobFlags(t *testing.T) {
 	}
 }
 
-// Acquiring the lock again could use up all attempts, although the job never starts.
-func TestCallerMakesOneAttemptAtMost(t *testing.T) {
+// The first attempt is recorded, but its caller receives an error instead of the response.
+func TestJobAsksAgainUntilItHasStarted(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
-	p := launch(t, refusingJobs(t, api, `"code": "not_held", "reason": "expired"`), "lock", "job", "--once", "ever", "--", "true")
-	p.want(exitLost)
-	p.wantMessage("before the job had started")
+	for name, failure := range map[string]string{"lost": `"code": "not_held", "reason": "expired"`, "slow": `"code": "overloaded"`} {
+		var failed atomic.Bool
+		agent := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
+		agent.ErrorHandler = func(http.ResponseWriter, *http.Request, error) {} // A release cancels a renewal.
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/v1/locks/"+name+"/begin" && !failed.Swap(true) {
+				agent.ServeHTTP(httptest.NewRecorder(), r)
+				http.Error(w, "{"+failure+"}", http.StatusConflict)
+				return
+			}
+			agent.ServeHTTP(w, r)
+		}))
+		t.Cleanup(server.Close)
+		p := launch(t, server.Listener.Addr().String(), "lock", name, "--once", "ever", "--attempts", "1", "--", "echo", "ran")
+		p.wantLine("ran")
+		p.want(0)
+	}
 }
 
 func TestJobFollowsTheTimeZoneOfItsCaller(t *testing.T) {

@@ -288,6 +288,8 @@ func hostScenarios() []alertScenario {
 			s.set("a", "dmutex_state_dir_failing{}", "1")
 			s.set("abcd", `dmutex_warnings{code="disk_failing"}`, "1")
 		}, finally(`DmutexStateDirectoryFailing instance="a"`)},
+		{"overload", func(s series) { s.set("abc", `dmutex_warnings{code="overloaded"}`, "1") }, finally("DmutexOverloaded")},
+		{"burst", func(s series) { s.set("abc", `dmutex_warnings{code="overloaded"}`, "0 1 1 1 0") }, nil},
 		{"wrong clock", func(s series) { s.set("abcd", `dmutex_warnings{code="clock_wrong"}`, "1") }, finally(`DmutexStatusWarning code="clock_wrong"`)},
 	}
 }

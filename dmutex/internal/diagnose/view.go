@@ -19,6 +19,8 @@ type View struct {
 
 	// InitAdvice is set if the node finds no cluster and is not founding one.
 	InitAdvice string
+	// Congested is set if load, and not a failure, explains late replies of the members.
+	Congested bool
 
 	// joining is true until a new voter has the values and has settled. Other nodes may need all
 	// voters of the previous configuration until then, so the next one must not be replaced.

@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -117,7 +119,7 @@ func parseAddress(item string, cfg *Config, creds *credentials) (*address, error
 	if scheme == "https" {
 		a.tls = cmp.Or(cfg.TLS.Clone(), &tls.Config{MinVersion: tls.VersionTLS12})
 		a.tls.ServerName = cmp.Or(a.tls.ServerName, host)
-		a.tls.NextProtos = nil // The transport speaks only HTTP/1.1.
+		a.tls.NextProtos = []string{"http/1.1", wire.ClientProtocol} // The transport speaks only HTTP/1.1.
 	}
 	// The transport ignores the proxy settings of the environment, because a lease needs one agent.
 	a.transport = &http.Transport{

@@ -464,8 +464,8 @@ const (
 	// and expired values keep their places until every voter is up and can write, so repair or
 	// remove a failed one.
 	ValuesLow = "values_low"
-	// A node or its API has had no room for a caller. Allow the agent more open files, or see
-	// docs/understanding/LIMITS.md#overload.
+	// Calls have been waiting for admission for 5 seconds, or a node has had no room for a caller.
+	// Existing leases are normally not affected. See docs/understanding/LIMITS.md#overload.
 	Overloaded = "overloaded"
 )
 
@@ -498,9 +498,9 @@ func limits() []Kind {
 		Resolved: "$members has enough room for values again",
 	}, {
 		Code:     Overloaded,
-		Text:     "on $members, calls have failed as overloaded in the last minute",
-		Advice:   "run fewer callers at a time, or follow the advice in their errors",
-		Resolved: "on $members, calls no longer fail as overloaded",
+		Text:     "$members is overloaded: $fact",
+		Advice:   "make fewer calls, or give the members more CPU time or bandwidth",
+		Resolved: "$members is no longer overloaded",
 		Lasts:    time.Minute,
 	}}
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"container/list"
 	"crypto/tls"
 	"errors"
@@ -37,6 +38,7 @@ type conn struct {
 	handshake *tls.Conn // It is nil without TLS, and after the handshake.
 	lines     lineCounter
 
+	screening    screening
 	wasAnonymous bool // The latest request had no valid token. Only handlers use this field.
 
 	// The mutex of the limiter guards these fields.
@@ -51,8 +53,30 @@ func connOf(r *http.Request) *conn {
 	return c
 }
 
-// Read implements [net.Conn]. The first call performs the TLS handshake.
+// Read implements [net.Conn]. It screens each request while many calls wait for admission.
 func (c *conn) Read(p []byte) (int, error) {
+	screen := &c.screening
+	for len(screen.unread) == 0 {
+		n, err := c.readInput(p)
+		if err != nil || !screen.atStart {
+			return n, err
+		}
+		screen.atStart = false
+		api := c.limiter.api
+		if api == nil || api.unadmitted.waiting.Load() < screenFrom {
+			return n, nil
+		}
+		if screen.unread, err = api.screen(c, bytes.Clone(p[:n])); err != nil {
+			return 0, err
+		}
+	}
+	n := copy(p, screen.unread)
+	screen.unread = screen.unread[n:]
+	return n, nil
+}
+
+// readInput reads from the peer. The first call performs the TLS handshake.
+func (c *conn) readInput(p []byte) (int, error) {
 	if c.handshake != nil {
 		err := c.socket.handshake(c.handshake)
 		c.handshake = nil
@@ -129,15 +153,18 @@ func (lc *lineCounter) count(data []byte) {
 type meteredSocket struct {
 	net.Conn
 
-	turns   chan struct{} // See connLimiter.turns.
-	hasTurn atomic.Bool
+	turns     chan struct{} // See connLimiter.turns.
+	hasTurn   atomic.Bool
+	afterTurn atomic.Pointer[func()] // It is called when the current turn ends. It may be nil.
 	// graceEnd is the Unix time in nanoseconds from which the limiter may close the connection,
 	// unless it has been authenticated.
 	graceEnd atomic.Int64
 
 	// Only the goroutine that reads the first request changes these fields.
 	metered       bool
-	handshakeLeft int // The number of bytes that the peer may still send, or -1 outside of a handshake.
+	onFirstInput  func([]byte) error // It is called once, and may block. Its error fails the read.
+	unread        []byte             // The input that onFirstInput has read.
+	handshakeLeft int                // The number of bytes that the peer may still send, or -1 outside of a handshake.
 }
 
 // handshake performs the TLS handshake. The read deadline of the first request applies to it.
@@ -152,16 +179,24 @@ func (m *meteredSocket) handshake(secure *tls.Conn) error {
 // Read implements [net.Conn].
 func (m *meteredSocket) Read(p []byte) (int, error) {
 	if !m.metered {
-		return m.Conn.Read(p)
+		return m.read(p)
 	}
-	m.endTurn()
+	if len(m.unread) == 0 {
+		m.endTurn()
+	}
 	switch {
 	case m.handshakeLeft == 0:
 		return 0, fmt.Errorf("the handshake has more than %d bytes", maxHandshakeBytes)
 	case m.handshakeLeft > 0:
 		p = p[:min(len(p), m.handshakeLeft)]
 	}
-	n, err := m.Conn.Read(p)
+	n, err := m.read(p)
+	if f := m.onFirstInput; f != nil && err == nil {
+		m.onFirstInput = nil
+		if err := f(p[:n]); err != nil {
+			return 0, err
+		}
+	}
 	if m.handshakeLeft > 0 {
 		m.handshakeLeft -= n
 	}
@@ -169,6 +204,15 @@ func (m *meteredSocket) Read(p []byte) (int, error) {
 		m.awaitTurn()
 	}
 	return n, err
+}
+
+func (m *meteredSocket) read(p []byte) (int, error) {
+	if len(m.unread) == 0 {
+		return m.Conn.Read(p)
+	}
+	n := copy(p, m.unread)
+	m.unread = m.unread[n:]
+	return n, nil
 }
 
 // Write implements [net.Conn].
@@ -180,19 +224,31 @@ func (m *meteredSocket) Write(p []byte) (int, error) {
 // CloseWrite shuts down the sending side.
 func (m *meteredSocket) CloseWrite() error { return closeWrite(m.Conn) }
 
-// awaitTurn blocks until the connection may use the CPU. The peer does not cause that wait, so its
-// grace period is suspended meanwhile.
+// awaitTurn blocks until the connection may use the CPU.
 func (m *meteredSocket) awaitTurn() {
+	if m.hasTurn.Load() {
+		return
+	}
+	resume := m.suspendGrace()
+	m.turns <- struct{}{}
+	resume()
+	m.hasTurn.Store(true)
+}
+
+// suspendGrace stops the grace period until resume is called, for a wait that the peer does not
+// cause.
+func (m *meteredSocket) suspendGrace() (resume func()) {
 	began := time.Now()
 	m.graceEnd.Add(int64(time.Hour))
-	m.turns <- struct{}{}
-	m.graceEnd.Add(int64(time.Since(began) - time.Hour))
-	m.hasTurn.Store(true)
+	return func() { m.graceEnd.Add(int64(time.Since(began) - time.Hour)) }
 }
 
 func (m *meteredSocket) endTurn() {
 	if m.hasTurn.Swap(false) {
 		<-m.turns
+	}
+	if f := m.afterTurn.Swap(nil); f != nil {
+		(*f)()
 	}
 }
 

@@ -57,4 +57,8 @@
 //
 // listener.go and conn.go bound what a peer can use before it is authenticated. share.go divides
 // the agent's resources among the prefixes of the tokens.
+//
+// Three queues keep a flood of acquire calls cheap. A new connection waits in connqueue.go until
+// there is CPU time to parse it. A parsed call waits in admission.go until the node has room for
+// it, and screen.go lets it do so before net/http sees it. The call then waits briefly in the node.
 package server

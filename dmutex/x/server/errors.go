@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/x/advice"
@@ -40,9 +41,10 @@ func errMembersTooSlow() error {
 	return status.CodeNoQuorum.Errorf(`too few members responded in time: try again, and check "dmutex members"`)
 }
 
-// blameDisks replaces a failure with CodeNoQuorum by an error that names the members whose disks
-// have stopped all writes. If enough disks work, it returns the failure unchanged.
-func (s *Server) blameDisks(failure *status.Error) *status.Error {
+// explainNoQuorum replaces a failure with CodeNoQuorum by an error that names the members whose disks
+// have stopped all writes. If enough disks work, it blames an overload if there is one. Otherwise
+// it returns the failure unchanged.
+func (s *Server) explainNoQuorum(failure *status.Error) *status.Error {
 	if failure.Code != status.CodeNoQuorum {
 		return failure
 	}
@@ -53,7 +55,11 @@ func (s *Server) blameDisks(failure *status.Error) *status.Error {
 			broken = append(broken, m.Name)
 		}
 	}
-	if len(problem.Select(node.Warnings, problem.Outage)) == 0 || broken == nil {
+	switch disksFail := len(problem.Select(node.Warnings, problem.Outage)) > 0 && broken != nil; {
+	case disksFail:
+	case node.Backlog > 0 && node.Ready:
+		return admission.Overloaded(failure.Lock)
+	default:
 		return failure
 	}
 	return status.CodeNoStorage.Errorf(

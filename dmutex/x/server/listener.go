@@ -53,6 +53,7 @@ func newLimitedServer(handler http.Handler, maxConns func() int,
 		sources:  make(map[string]int),
 		idle:     make(map[*conn]time.Time),
 		turns:    make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		queue:    newPermits(1, cfg.Clock),
 		freed:    make(chan struct{}, 1),
 	}
 	if certificate != nil {
@@ -119,9 +120,11 @@ func authenticateConn(w http.ResponseWriter, r *http.Request, prefix string) {
 type connLimiter struct {
 	limit    func() int
 	tls      *tls.Config // It is nil without TLS.
+	api      *Server     // It screens the requests. It is nil at the monitoring listener.
 	log      logrus.FieldLogger
 	problems problem.Reporter
 	turns    chan struct{} // It has an element for each new connection that is using the CPU.
+	queue    *permits      // See connqueue.go.
 	freed    chan struct{} // Signaled when a connection ends or is authenticated.
 
 	mu            sync.Mutex
@@ -154,6 +157,7 @@ func (ll *limitedListener) Accept() (net.Conn, error) {
 	}
 	metered := &meteredSocket{Conn: socket, turns: l.turns, metered: true, handshakeLeft: -1}
 	c := &conn{Conn: metered, socket: metered, limiter: l}
+	metered.onFirstInput = c.awaitConnQueue
 	c.source, _, _ = net.SplitHostPort(socket.RemoteAddr().String()) // After an error, the source is empty.
 	if l.tls != nil {
 		c.handshake = tls.Server(metered, l.tls)
@@ -186,7 +190,7 @@ func (l *connLimiter) admit(c *conn) bool {
 	limit := l.limit()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.anonymous.Len() >= min(maxAnonymous, limit-l.authenticated.total) {
+	if l.isFull() || l.anonymous.Len() >= limit-l.authenticated.total {
 		return false
 	}
 	c.socket.graceEnd.Store(time.Now().Add(idleGrace).UnixNano())
@@ -230,7 +234,7 @@ func (l *connLimiter) makeRoom() *conn {
 // of them is closed then. A new burst begins only after a pause, so that a lasting flood gets
 // burstPatience only once. The caller must hold l.mu.
 func (l *connLimiter) isBurst(now time.Time) bool {
-	if l.anonymous.Len() < maxAnonymous {
+	if !l.isFull() {
 		return false
 	}
 	switch waited := now.Sub(l.fullAt); {
@@ -241,6 +245,12 @@ func (l *connLimiter) isBurst(now time.Time) bool {
 	}
 	l.fullAt = now
 	return now.Before(l.burstEnd)
+}
+
+// isFull reports whether the anonymous connections have reached their limit. Those in the connection
+// queue have a limit of their own. The caller must hold l.mu.
+func (l *connLimiter) isFull() bool {
+	return l.anonymous.Len() >= maxAnonymous+min(maxQueuedConns, int(l.queue.waiting.Load()))
 }
 
 // isCrowded reports whether the authenticated connections alone nearly reach the limit. Anonymous
@@ -282,6 +292,11 @@ func (l *connLimiter) track(nc net.Conn, state http.ConnState) {
 	c := nc.(*conn)
 	if state != http.StateNew {
 		c.socket.stopMetering()
+	}
+	c.screening.atStart = state == http.StateNew || state == http.StateIdle
+	if free := c.screening.permit.free; free != nil && state != http.StateActive { // The call was invalid.
+		free()
+		c.screening.permit = permit{}
 	}
 	ended := state == http.StateClosed || state == http.StateHijacked
 	l.mu.Lock()

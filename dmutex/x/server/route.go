@@ -18,7 +18,8 @@ const (
 	// usually by the name of a call, such as acquire.
 	locksPath = "/v1/locks/"
 	// lockPattern stands for the path of any lock in the table of routes.
-	lockPattern = locksPath + "{name}"
+	lockPattern    = locksPath + "{name}"
+	acquirePattern = lockPattern + "/acquire"
 )
 
 // route is one operation of the API, and the permission that it needs.
@@ -48,7 +49,7 @@ const (
 func (s *Server) newRoutes() []route {
 	const get, post, put = http.MethodGet, http.MethodPost, http.MethodPut
 	return []route{
-		{post, lockPattern + "/acquire", apitoken.Lock, oneLease, s.serveAcquire},
+		{post, acquirePattern, apitoken.Lock, oneLease, s.serveAcquire},
 		{post, lockPattern + "/renew", apitoken.Lock, oneLease, withBody(validateRenew, s.renew)},
 		{post, lockPattern + "/watch", apitoken.Lock, oneLease, withBody(validateWatch, s.watch)},
 		{post, lockPattern + "/release", apitoken.Lock, oneLease, withBody(validateRelease, s.release)},

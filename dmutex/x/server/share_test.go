@@ -118,7 +118,7 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 
 func wantEmptyPools(t *testing.T, all *pools) {
 	t.Helper()
-	for _, p := range []*pool{&all.confirmations, &all.cached, &all.pages, &all.starts, &all.slots, &all.exits, &all.updates, &all.scans, &all.inspections, &all.actions} {
+	for _, p := range []*pool{&all.confirmations, &all.cached, &all.pages, &all.slots, &all.exits, &all.updates, &all.scans, &all.inspections, &all.actions} {
 		p.mu.Lock()
 		if p.usage.total != 0 || len(p.usage.byPrefix)+len(p.claims)+len(p.waiters) != 0 {
 			t.Errorf("the pool of %s is not empty", p.resource)

@@ -40,10 +40,21 @@ type BeginRequest struct {
 	RetryDelayMS *int64 `json:"retry_delay_ms,omitempty"`
 	// Deferral is that of the caller's previous response, if there was one.
 	Deferral string `json:"deferral,omitempty"`
+	// Unused lists the IDs of the caller's earlier leases under which it has sent this request, but
+	// has not started the job. An attempt that was recorded under one of them passes to this lease.
+	Unused []string `json:"unused,omitempty"`
 	// Asked is when the run was requested, before it waited for the lock.
 	Asked time.Time `json:"asked"`
 	// Now is when the caller sent this request.
 	Now time.Time `json:"now"`
+}
+
+// MaxUnused limits [BeginRequest.Unused].
+const MaxUnused = 8
+
+// AddUnused adds a lease to Unused, and drops the oldest one if there is no room.
+func (r *BeginRequest) AddUnused(leaseID string) {
+	r.Unused = append(r.Unused[max(0, len(r.Unused)+1-MaxUnused):], leaseID)
 }
 
 // Parse validates the request, and returns its period.
@@ -53,6 +64,9 @@ func (r *BeginRequest) Parse() (period.Period, error) {
 	}
 	if r.RetryDelayMS != nil && *r.RetryDelayMS < 0 {
 		return period.Period{}, errors.New("the retry delay is negative: use 0 to retry at once, or a longer time")
+	}
+	if len(r.Unused) > MaxUnused {
+		return period.Period{}, fmt.Errorf("too many unused leases are listed: send the latest %d", MaxUnused)
 	}
 	if _, err := json.Marshal(r); err != nil { // Go parses some times that it refuses to encode.
 		return period.Period{}, errors.New(

@@ -21,3 +21,8 @@ const (
 	ReasonTTL    status.Reason = "ttl"    // The caller did not renew the lease in time.
 	ReasonExited status.Reason = "exited" // The caller and its command have exited.
 )
+
+// ClientProtocol is the protocol name that dmutex's own clients offer in the TLS handshake (ALPN),
+// after "http/1.1". An agent never selects it, but does not queue such a handshake behind those of
+// other programs.
+const ClientProtocol = "dmutex-client"

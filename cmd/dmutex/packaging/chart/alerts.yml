@@ -219,13 +219,23 @@ groups:
             {{ $labels.instance }} has not become a voter.
           runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexmembernotjoining
 
+      - alert: DmutexOverloaded
+        expr: |
+          max by (cluster, namespace, job) (dmutex_warnings{code="overloaded"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Calls arrive faster than the cluster can serve them.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexoverloaded
+
       # The codes that this alert leaves out have their own alerts, or describe a chosen setup.
       - alert: DmutexStatusWarning
         expr: |
           max by (cluster, namespace, job, code) (
             dmutex_warnings{
               code!~"member_down|no_quorum|no_cluster|unreachable|config_mismatch|writes_fail",
-              code!~"certificate_expires|api_certificate_expires|no_directories"
+              code!~"certificate_expires|api_certificate_expires|no_directories|overloaded"
             }
             unless (
               dmutex_warnings{code=~"disk_failing|behind|stuck|startup_overdue|addresses_unsaved"}

@@ -13,7 +13,10 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 	"github.com/treequorum/dmutex/transport/x/advice"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // invocation holds the state of one run of "dmutex lock".
@@ -27,7 +30,7 @@ type invocation struct {
 	messages *console.AsyncWriter // Writes to standard error without blocking.
 	service  *systemd.Relay       // It is nil unless this process reports to systemd.
 	asked    time.Time            // When the lock was first requested.
-	deferral string               // The latest deferral of a job, or empty. See wire.BeginResponse.
+	job      wire.BeginRequest    // The latest begin request. Its Deferral and Unused carry over.
 
 	ttl         time.Duration // The TTL that the leases have or will have. It is zero while it is unknown.
 	interrupted bool          // A signal has asked this process to exit.
@@ -84,6 +87,9 @@ func (r *invocation) runUntilStarted(ctx context.Context) error {
 		}
 		r.service.SetRole(systemd.Standby)
 		r.reportRetry(err)
+		if r.opts.isJob() && !async.Sleep(ctx, client.BeginAgainPause) {
+			return ctx.Err()
+		}
 	}
 }
 

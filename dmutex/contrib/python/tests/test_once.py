@@ -170,3 +170,20 @@ def test_the_record_has_no_argument_of_a_failed_command(name):
     with pytest.raises(dmutex.LockError, match="CalledProcessError") as raised:
         dmutex.once(name, "ever", pytest.fail, attempts=1)
     assert "secret" not in str(raised.value)
+
+
+def test_once_asks_again_after_a_loss_before_its_start(name, monkeypatch):
+    store = dmutex.Lease._store
+    begun = []
+
+    def lose_after_the_first_begin(lease, method, call, *args):
+        response = store(lease, method, call, *args)
+        if call == "begin" and not begun:
+            begun.append(lease.id)
+            raise dmutex.LockNotOwnedError("the lease has expired", reason="expired")
+        return response
+
+    monkeypatch.setattr(dmutex.Lease, "_store", lose_after_the_first_begin)
+    runs = []
+    assert dmutex.once(name, "ever", runs.append, attempts=1)
+    assert len(runs) == 1 and runs[0].id != begun[0]

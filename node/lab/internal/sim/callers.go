@@ -371,7 +371,8 @@ func (s *callers) handleEvent(p *process, e *node.Event) {
 		s.checkReplaced(p)
 	case node.EventDropped:
 		s.dropped(p, e)
-	case node.EventBusy, node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting,
+	case node.EventBusy, node.EventWaiting, node.EventQueuedBehind,
+		node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting,
 		node.EventPeerMismatch, node.EventPeers,
 		node.EventInspection, node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued,
 		node.EventEnded, node.EventStartupWaitOver, node.EventHoldersOmitted:

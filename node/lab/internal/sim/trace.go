@@ -198,6 +198,8 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return fmt.Sprintf("logs no contact with %s, the holder of %s", describeHolders(e.Holders), e.Lock)
 	case node.EventWaiting:
 		return fmt.Sprintf("call %d %s waits behind %d of %s", e.Call, e.Lock, e.Wait.Ahead, e.Wait.Owner)
+	case node.EventQueuedBehind:
+		return fmt.Sprintf("call %d %s is queued", e.Call, e.Lock)
 	case node.EventPeerMismatch:
 		return "peer has other settings: " + e.Peer
 	case node.EventPeers:

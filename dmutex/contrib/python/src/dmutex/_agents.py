@@ -90,6 +90,8 @@ class Agents:
         try:
             cafile = self._ca_file or None
             self._tls = ssl.create_default_context(cafile=cafile) if self._secure else None
+            if self._tls:  # A flooded agent serves such a handshake before those of other programs.
+                self._tls.set_alpn_protocols(["http/1.1", "dmutex-client"])
         except OSError as error:
             raise ValueError(f"cannot read the CA in {self._ca_file}: {error}") from None
 

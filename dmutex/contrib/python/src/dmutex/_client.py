@@ -11,7 +11,7 @@ import os
 import socket
 import subprocess
 import zoneinfo
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 from urllib.parse import quote
@@ -27,6 +27,8 @@ from ._waiting import now, sleep
 MAX_JOB_WAIT = 7 * 86400.0  # The record of a job may expire in a longer wait.
 AGENT_WAIT = 300.0  # How long a job without a timeout waits for an agent, which may be booting.
 MAX_RETRY_DELAY = 3600.0  # An agent delays no attempt for longer.
+BEGIN_AGAIN_PAUSE = 0.5
+MAX_UNUSED = 8  # The limit of the field "unused" of a begin call.
 RECORD_POLL = 5.0  # The time between two reads of a job's record during a delay.
 
 # Clients with the same settings share what they have learned about their agents.
@@ -102,10 +104,11 @@ class Client:
         the attempts of a period (3 by default) are used up, the call raises LockError. If it raises
         after the job has returned, the success may not be recorded, so the job may run again.
 
-        A call makes at most one attempt. After another call's failure, it first waits for
-        retry_delay seconds without the lock, and each further failure doubles that. 0 retries at
-        once. timeout and ttl are as in lock(), and the timeout includes the delay. Without a
-        timeout, the call waits for 5 minutes while no agent responds.
+        A call starts the job at most once. If it loses the lock before that, it waits for the lock
+        again. After another call's failure, it first waits for retry_delay seconds without the
+        lock, and each further failure doubles that. 0 retries at once. timeout and ttl are as in
+        lock(), and the timeout includes the delay. Without a timeout, the call waits for 5 minutes
+        while no agent responds.
         """
         if inspect.iscoroutinefunction(job) or not callable(job):
             raise TypeError("the job must be a plain function that takes the lease")
@@ -113,7 +116,7 @@ class Client:
             raise ValueError(f"attempts is {attempts}: allow 1 or more")
         if not retry_delay >= 0:
             raise ValueError(f"retry_delay is {retry_delay}: use 0 or more seconds")
-        request = {
+        request: dict[str, Any] = {
             "period": _with_zone(period), "attempts": attempts or 0, "asked": _wall_clock(),
             "retry_delay_ms": math.ceil(min(retry_delay, MAX_RETRY_DELAY) * 1000),
         }
@@ -122,7 +125,11 @@ class Client:
         while True:
             lock = self.lock(name, timeout=wait, ttl=ttl)
             lock._agent_wait = AGENT_WAIT if seconds(timeout) == math.inf else math.inf
-            outcome = _attempt(lock, request, job)
+            outcome = _attempt(lock, request, job, give_up_at)
+            if outcome is None:
+                sleep(BEGIN_AGAIN_PAUSE)
+                wait = max(0, give_up_at - now())
+                continue
             if isinstance(outcome, bool):
                 return outcome
             request["deferral"] = outcome.ticket
@@ -176,10 +183,14 @@ class _Deferral(NamedTuple):
 
 
 def _attempt(
-    lock: Lock, request: Mapping[str, object], job: Callable[[Lease], object]
-) -> bool | _Deferral:
-    """Run the job if it is due, and return whether it has run, or else the wait before that."""
-    deferral = None
+    lock: Lock, request: dict[str, Any], job: Callable[[Lease], object], give_up_at: float
+) -> bool | _Deferral | None:
+    """Run the job if it is due, and return whether it has run, or else the wait before that.
+
+    Return None if only slowness has kept the job from starting, so the caller should ask again.
+    """
+    deferral = lease = None
+    started = False
     try:
         with lock as lease:
             decision = lease._store("POST", "begin", dict(request, now=_wall_clock()))
@@ -190,15 +201,24 @@ def _attempt(
             if "warning" in decision:
                 log.warning("%s", decision["warning"])
             if decision["run"]:
+                lease.check()  # After a pause, another run may have succeeded.
+                started = True
                 _run_job(lease, job)
-    except LockNotOwnedError:
-        if not deferral:  # A deferred caller has done nothing, so its loss is harmless.
+    except LockError as error:
+        lost = isinstance(error, LockNotOwnedError)
+        if deferral and lost:  # A deferred caller has done nothing, so its loss is harmless.
+            return deferral
+        was_forced = getattr(error, "reason", "") == "forced"
+        was_slow = not was_forced if lost else lease and error.code in ("overloaded", "unreachable")
+        if started or not was_slow or give_up_at - now() <= BEGIN_AGAIN_PAUSE:
             raise
+        if lease:  # The next lease takes over an attempt that was recorded under this one.
+            request["unused"] = [*request.get("unused", ()), lease.id][-MAX_UNUSED:]
+        return None
     return deferral or bool(decision["run"])
 
 
 def _run_job(lease: Lease, job: Callable[[Lease], object]) -> None:
-    lease.check()  # After a pause, another run may have succeeded.
     try:
         result = job(lease)
         if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):

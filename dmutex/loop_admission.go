@@ -1,0 +1,184 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/admission"
+	"github.com/treequorum/dmutex/node"
+)
+
+// This file applies package admission to the calls of a node. A call is admitted before the core
+// sees it. It leaves when it has the lock, has failed, or waits behind another caller.
+
+const (
+	// backlogPause is how long no call must have waited for admission before a backlog is over.
+	backlogPause = 2 * time.Second
+	// overloadAfter is how long a backlog must last to count as an overload, and not as a burst.
+	overloadAfter = 5 * time.Second
+)
+
+// backlog is the latest period during which calls have waited for admission.
+type backlog struct{ since, until node.Instant }
+
+// noteBacklog records that a call waits for admission, in this node or in the caller's process.
+func (l *loop) noteBacklog() {
+	if l.now >= l.backlog.until {
+		l.backlog.since = l.now
+	}
+	l.backlog.until = l.after(backlogPause)
+}
+
+// backlogCalls returns the number of calls that wait for admission in this process.
+func (l *loop) backlogCalls() int { return l.admission.Len() + int(l.node.proxyBacklog.Waiting.Load()) }
+
+// isCongested reports whether load, and not a failure, explains late replies of the members.
+func (l *loop) isCongested() bool { return l.now < l.backlog.until && l.core.Responsive() }
+
+// uptime returns the time of the current step, in the form that package admission uses.
+func (l *loop) uptime() time.Duration { return time.Duration(l.now) }
+
+// enter starts a call now, or when it is admitted.
+func (l *loop) enter(c *call) {
+	c.admission.Lock = c.mutex.name
+	if c.mutex.opts.Backlog {
+		l.noteBacklog()
+	}
+	limit := cmp.Or(l.node.cfg.inputs().Limits.Calls, node.DefaultLimits().Calls)
+	switch {
+	case l.admission.Len() > 0 && len(l.calls)+len(l.leases) > limit: // The core counts only its own calls.
+		l.failed(&node.Event{Call: c.id, Lock: c.mutex.name, Failure: node.FailOverloaded})
+	case l.sharesRequest(c) && !l.admission.Has(c.mutex.name), l.admission.Enter(&c.admission, l.uptime()):
+		l.start(c)
+	default:
+		c.admission.Admit = func() { l.startAdmitted(c) }
+		l.noteBacklog()
+		l.followWaiting(c)
+	}
+}
+
+// sharesRequest reports whether a call adds no load to the members, because it shares an existing request.
+func (l *loop) sharesRequest(c *call) bool {
+	return c.mutex.opts.kind() == kind{} && l.core.SharesRequest(c.mutex.name)
+}
+
+// startAdmitted starts a call that has waited for its admission.
+func (l *loop) startAdmitted(c *call) {
+	if l.sharesRequest(c) {
+		l.admission.Remove(&c.admission)
+	}
+	l.start(c)
+}
+
+// answered makes room for another call, because a call has acquired its lock. A call that may write
+// keeps its place while writes wait for each other, so that slow disks also lower the limit.
+func (l *loop) answered(c *call) {
+	if c.mutex.opts.Token && l.core.Values().Saturated() {
+		l.awaitingStorage = append(l.awaitingStorage, &c.admission)
+		return
+	}
+	l.admission.Answered(&c.admission, l.uptime())
+}
+
+// endStorageWaits ends the admission of the calls in l.awaitingStorage.
+func (l *loop) endStorageWaits() {
+	for _, t := range l.awaitingStorage {
+		l.admission.Answered(t, l.uptime())
+	}
+	l.awaitingStorage = nil
+}
+
+// admitWaiting starts the calls for which there is room.
+func (l *loop) admitWaiting() {
+	if !l.core.Values().Saturated() {
+		l.endStorageWaits()
+	}
+	for l.admission.AdmitNext(l.uptime()) {
+		l.flush()
+	}
+}
+
+// failWaiting ends a call that has not been admitted.
+func (l *loop) failWaiting(c *call) {
+	e := node.Event{Call: c.id, Lock: c.mutex.name, Failure: node.FailNoQuorum}
+	if !l.core.Responsive() {
+		e.Wait = l.core.Obstacle(l.now)
+	}
+	l.failed(&e)
+}
+
+// checkAdmission is the periodic check of the calls that wait for admission or for their first
+// answer.
+func (l *loop) checkAdmission() {
+	if l.now >= l.backlog.until { // Congestion looks like distance.
+		l.admission.SetDistance(time.Duration(l.core.Distance()))
+	}
+	l.endStorageWaits()
+	if l.backlogCalls() > 0 {
+		l.noteBacklog()
+	}
+	if l.now < l.backlog.until && !l.core.Responsive() { // An outage is not an overload.
+		l.backlog.since = l.now
+	}
+	lasted := time.Duration(l.backlog.until.Sub(l.backlog.since)) - backlogPause
+	l.core.SetOverloaded(l.now < l.backlog.until && lasted >= overloadAfter)
+	if l.admission.Len() == 0 {
+		return
+	}
+	responsive := l.core.Responsive()
+	for _, c := range l.calls {
+		switch {
+		case c.admission.Waiting():
+			l.followWaiting(c)
+		// Other calls may succeed where this one cannot, for example because its TTL is too short.
+		case responsive && c.admission.AdmittedFor(l.uptime()) > l.node.ttl.pace()/3:
+			l.admission.Abandon(&c.admission, l.uptime())
+		}
+	}
+}
+
+// followWaiting does for a call that waits for admission what the core does for other calls. It
+// reports why the call waits, and bounds the time of a TryLock.
+func (l *loop) followWaiting(c *call) {
+	switch responsive := l.core.Responsive(); {
+	case c.try && !responsive: // The core soon fails the call, and contacts no member that is down.
+		l.admission.Remove(&c.admission)
+		l.start(c)
+	case c.try && l.since(c.began) > l.node.ttl.pace():
+		l.failWaiting(c)
+	case c.waiting == nil:
+	case !responsive:
+		w := c.waitingFor(&node.Event{Lock: c.mutex.name, Wait: l.core.Obstacle(l.now)})
+		c.reportChange(w)
+	case l.since(c.began) > l.node.ttl.checkInterval():
+		w := c.waitingFor(&node.Event{Lock: c.mutex.name})
+		w.Overloaded = true
+		c.reportChange(w)
+	}
+}
+
+// admitRead blocks until a read without a lock is admitted, and reports whether it was. It gives
+// up if ctx ends, or if too few members answer. After a success, the caller must call leave.
+func (n *Node) admitRead(ctx context.Context) (leave func(), ok bool) {
+	admitted := make(chan struct{})
+	t := &admission.Call{Admit: func() { close(admitted) }}
+	leave = func() { n.step(func(l *loop) { l.admission.Answered(t, l.uptime()) }) }
+	n.step(func(l *loop) { ok = l.admission.Enter(t, l.uptime()) })
+	for responsive := true; !ok && responsive; {
+		select {
+		case <-admitted:
+			ok = true
+		case <-time.After(n.ttl.pace()):
+			n.step(func(l *loop) { responsive = l.core.Responsive() })
+		case <-ctx.Done():
+			responsive = false
+		case <-n.stopped:
+			responsive = false
+		}
+	}
+	if !ok {
+		leave()
+	}
+	return leave, ok
+}

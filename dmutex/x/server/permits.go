@@ -1,0 +1,101 @@
+package server
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/admission"
+)
+
+// smoothing is the number of recent turns from which a group estimates its rate.
+const smoothing = 64
+
+// permits lets a fixed number of calls proceed in each group. The other calls wait in the order of
+// package admission. It is safe for concurrent use.
+type permits struct {
+	limit   int
+	clock   func() time.Duration
+	waiting atomic.Int64 // The number of calls that wait, in all groups.
+
+	mu     sync.Mutex
+	groups map[string]*permitGroup // The groups that use a permit.
+}
+
+type permitGroup struct {
+	admission.Queue
+
+	used     int
+	movedAt  time.Duration // When the queue last advanced, or was last empty.
+	interval time.Duration // The average time between two turns.
+	samples  int           // The number of turns in that average, up to smoothing.
+}
+
+func newPermits(limit int, clock func() time.Duration) *permits {
+	return &permits{limit: limit, clock: clock, groups: make(map[string]*permitGroup)}
+}
+
+// expectedWait returns how long the group needs to serve the calls that are waiting.
+func (p *permits) expectedWait(group string) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if g := p.groups[group]; g != nil {
+		return time.Duration(g.Len()) * g.interval
+	}
+	return 0
+}
+
+// take reports whether a call has a permit at once. Otherwise the call waits until call.Admit is called,
+// which must not block.
+//
+// In both cases, the caller must call free. That function does not block, and may be called
+// repeatedly. Once it has returned, call.Admit is not called.
+func (p *permits) take(group string, call *admission.Call) (free func(), ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	g := p.groups[group]
+	if g == nil {
+		g = new(permitGroup)
+		p.groups[group] = g
+	}
+	free = sync.OnceFunc(func() { p.free(group, call) })
+	if g.used < p.limit && !g.Has(call.Lock) {
+		g.used++
+		return free, true
+	}
+	now := p.clock()
+	if g.Len() == 0 {
+		g.movedAt = now
+	}
+	g.Push(call, now)
+	p.waiting.Add(1)
+	return free, false
+}
+
+func (p *permits) free(group string, call *admission.Call) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	g := p.groups[group]
+	if call.Waiting() {
+		p.waiting.Add(-1)
+	} else {
+		g.used--
+	}
+	g.Remove(call)
+	for g.used < p.limit && g.Len() > 0 {
+		now := p.clock()
+		next := g.Pop(now)
+		if next == nil {
+			break
+		}
+		g.used++
+		g.samples = min(g.samples+1, smoothing)
+		g.interval += (now - g.movedAt - g.interval) / time.Duration(g.samples)
+		g.movedAt = now
+		p.waiting.Add(-1)
+		next.Admit()
+	}
+	if g.used+g.Len() == 0 {
+		delete(p.groups, group)
+	}
+}
