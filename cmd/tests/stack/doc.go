@@ -9,9 +9,12 @@
 // several days. Each seed enables a random half of the faults and of the workloads, because a fault
 // that is always present hides others.
 //
+// Half of the seeds have a second run, in which load is the only fault; see overload_test.go.
+//
 // To test a new feature, add an entry to one of these tables:
 //
 //   - workloads in workloads_test.go: what callers do
+//   - callKinds in overload_test.go: what must not harm the cluster in a flood
 //   - faults in faults_test.go: what happens to them meanwhile
 //   - probes in status_test.go: what must work whenever the status is "passing"
 //   - gauges in conservation_test.go: what must return to zero

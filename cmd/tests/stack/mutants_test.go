@@ -48,7 +48,7 @@ func mutants() []mutant {
 		{"a short period shortens the life of a record", "dmutex/internal/job/decision.go", "next.Expires = stored.Expires", ""},
 		{"a job ignores its time zone", "dmutex/x/wire/job.go", "period.Parse(r.Period)", `period.Parse(func(text, _ string) string { return text }(period.Split(r.Period)))`},
 		{"a host that has failed is deferred forever", "dmutex/internal/job/delay.go", "deferrals < rank", "rank > 0"},
-		{"a deferred caller skips the job", "dmutex/job.go", `if response.Deferral == "" {`, "if true {"},
+		{"a deferred caller skips the job", "dmutex/job.go", `case response.Deferral != "":`, "case false:"},
 		{"the status ignores the bound for clocks", "dmutex/x/wallclock/wallclock.go", "m.MaxError / 5", "time.Minute"},
 		{"a job tolerates less than the bound", "dmutex/internal/job/decision.go", "d.members.Tolerance()", "d.members.Warning()"},
 		{"a slow node keeps its grants", "node/requester_detector.go", "sh.answeredWithin(p, sh.timing.grantValidity)", "!sh.suspected(p)"},
@@ -72,6 +72,7 @@ func mutants() []mutant {
 		{"Close releases the locks that it abandons", "dmutex/loop_close.go", "l.haltFor(haltAbandoned)", "l.core.Shutdown(l.now)\n\tl.flush()\n\tl.haltFor(haltAbandoned)"},
 		{"Close does not wait for the holders", "dmutex/loop_close.go", "if !l.survives(lease) {\n\t\t\treturn false", "if l.survives(lease) && false {\n\t\t\treturn false"},
 		{"Close releases the locks at an agent", "dmutex/remotelease.go", "l.held.Abandon()", "go l.held.Unlock(context.Background())"},
+		{"every call is admitted", "dmutex/internal/admission/controller.go", "return c.admitted < int(c.limit)", "return true"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }

@@ -20,17 +20,26 @@ import (
 )
 
 var (
-	seeds     = flag.Uint64("seeds", testsize.Of[uint64](1, 4), "the number of consecutive seeds to run")
-	runFor    = flag.Duration("for", 0, "start no further seed after this time (default: no limit)")
-	omit      = flag.String("omit", "", "the faults, workloads and variants to omit, separated by commas")
-	showTrace = flag.Bool("show-trace", false, "print the trace even if a run finds nothing")
+	seeds        = flag.Uint64("seeds", testsize.Of[uint64](1, 4), "the number of consecutive seeds to run")
+	runFor       = flag.Duration("for", 0, "start no further seed after this time (default: no limit)")
+	omit         = flag.String("omit", "", "the faults, workloads and variants to omit, separated by commas")
+	onlyOverload = flag.Bool("overload", false, "give each seed the run with an overload, and no other")
+	showTrace    = flag.Bool("show-trace", false, "print the trace even if a run finds nothing")
 )
 
 // realTimeLimit ends a run in which virtual time does not advance.
 const realTimeLimit = time.Minute
 
 func TestWholeStack(t *testing.T) {
-	eachSeed(t, func(t *testing.T, seed uint64) { runTrace(t, &trace{seed: seed}, (*world).run) })
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		tr := &trace{seed: seed}
+		if !*onlyOverload {
+			runTrace(t, tr, (*world).run)
+		}
+		if tr.enables("overload") || *onlyOverload {
+			runTrace(t, &trace{seed: seed}, (*world).runOverload)
+		}
+	})
 }
 
 // eachSeed runs the seeds that the flags ask for.

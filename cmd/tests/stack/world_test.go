@@ -51,6 +51,7 @@ type world struct {
 	agents     []*agent // The members, and sometimes a client node.
 	callers    []*caller
 	proxy      *httpProxy
+	apiConns   int // The limit of each agent's connections.
 
 	settings settings
 	nemesis  nemesis
@@ -111,7 +112,7 @@ func (w *world) run() {
 
 func newWorld(t *testing.T, tr *trace, dir string) *world {
 	tr.began = time.Now()
-	w := &world{trace: tr, t: t, ctx: t.Context(), dir: dir}
+	w := &world{trace: tr, t: t, ctx: t.Context(), dir: dir, apiConns: maxConns}
 	w.settings.ttl = ttl
 	w.leases.world = w
 	w.handoffs.world = w
