@@ -25,6 +25,7 @@ import (
 // A view is what a caller knows about a cluster.
 type view struct {
 	addrs    []string      // The addresses of all servers.
+	first    int           // The index of the agent that a caller of only one agent uses.
 	local    string        // The server nearest to the caller, or empty if it has none.
 	ttl      time.Duration // The lease TTL.
 	callers  int           // The number of goroutines that may use the client at once.
@@ -125,7 +126,7 @@ func dialRedsync(ctx context.Context, v view) (client, error) {
 	return func(ctx context.Context, name string) (held, error) {
 		m := locks.NewMutex(name, opts...)
 		return held{
-			unlock: func() error { return agreed(m.UnlockContext(ctx)) },
+			unlock: func() error { return agreed(m.UnlockContext(context.WithoutCancel(ctx))) },
 			renew:  func() error { return agreed(m.ExtendContext(ctx)) },
 		}, m.LockContext(ctx)
 	}, nil
@@ -181,7 +182,7 @@ func dialEtcd(ctx context.Context, v view) (client, error) {
 			case <-session.Done():
 				return concurrency.ErrSessionExpired
 			default:
-				return m.Unlock(ctx)
+				return m.Unlock(context.WithoutCancel(ctx))
 			}
 		}
 		return held{unlock: unlock}, m.Lock(ctx)

@@ -10,11 +10,12 @@ import (
 
 // These lines enclose the parts of a document that -update replaces.
 const (
-	beginResults = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -update -->\n"
-	beginFaults  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -faults all -update -->\n"
-	beginTraffic = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -traffic -update -->\n"
-	beginStress  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -stress -update -->\n"
-	endResults   = "<!-- End of the results. -->\n"
+	beginResults  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -update -->\n"
+	beginFaults   = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -faults all -update -->\n"
+	beginTraffic  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -traffic -update -->\n"
+	beginStress   = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -stress -update -->\n"
+	beginOverload = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -overload all -update -->\n"
+	endResults    = "<!-- End of the results. -->\n"
 )
 
 // updateDocuments writes the results of one run into all files that show them.

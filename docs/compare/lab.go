@@ -48,7 +48,7 @@ type cluster struct {
 
 // view returns how a caller at a site sees the servers.
 func (c *cluster) view(site int) view {
-	v := view{addrs: c.reach[site%len(c.reach)], ttl: c.ttl, callers: goroutines}
+	v := view{addrs: c.reach[site%len(c.reach)], first: site, ttl: c.ttl, callers: goroutines}
 	if c.hasSites() {
 		v.local = c.listen[site]
 	}

@@ -1,6 +1,7 @@
 // Compare measures dmutex, redsync, redislock and etcd side by side, on localhost and between
 // simulated sites. With -faults, it measures which faults a job survives under dmutex, etcd and
-// Consul. README.md says what the rows mean.
+// Consul. With -overload, it measures the goodput beyond each system's capacity. README.md says
+// what the rows mean.
 package main
 
 import (
@@ -22,11 +23,11 @@ import (
 const patience = time.Minute
 
 type options struct {
-	rounds          int
-	duration        time.Duration
-	sites, update   bool
-	traffic, stress bool
-	faults          string
+	rounds           int
+	duration         time.Duration
+	sites, update    bool
+	traffic, stress  bool
+	faults, overload string
 }
 
 func main() {
@@ -40,6 +41,8 @@ func main() {
 	flag.BoolVar(&o.update, "update", false, "write the results into the documents and chart.svg")
 	flag.StringVar(&o.faults, "faults", "",
 		"instead of the benchmark, run jobs under faults, as root; `SYSTEM` is dmutex, etcd, consul or all")
+	flag.StringVar(&o.overload, "overload", "",
+		"instead of the benchmark, offer up to ten times the capacity, as root; `SYSTEM` is dmutex or all")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	var err error
@@ -56,6 +59,8 @@ func main() {
 		err = errors.New("give -rounds and -duration above 0, and no arguments")
 	case o.faults != "":
 		err = compareFaults(ctx, o, os.Stdout, os.Stderr)
+	case o.overload != "":
+		err = compareOverload(ctx, o, os.Stdout, os.Stderr)
 	case o.traffic:
 		err = compareTraffic(ctx, o, os.Stdout, os.Stderr)
 	case o.stress:

@@ -8,8 +8,10 @@ import (
 	"io"
 )
 
-var errNeedsLinux = errors.New("-faults needs the namespaces and cgroups of Linux")
+var errNeedsLinux = errors.New("-faults and -overload need the namespaces and cgroups of Linux")
 
 func compareFaults(context.Context, options, io.Writer, io.Writer) error { return errNeedsLinux }
+
+func compareOverload(context.Context, options, io.Writer, io.Writer) error { return errNeedsLinux }
 
 func runJob(context.Context, []string) error { return errNeedsLinux }

@@ -18,6 +18,8 @@ import (
 const (
 	titleDmutex    = "dmutex"
 	titleLongHold  = "dmutex, long hold"
+	titleConnect   = "dmutex, Connect"
+	titlePlainHTTP = "dmutex, plain HTTP"
 	titleRedsync   = "redsync"
 	titleEtcd      = "etcd"
 	titleBestEtcd  = "etcd, best leader"
