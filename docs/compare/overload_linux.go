@@ -26,7 +26,9 @@ const (
 	warmUp   = 3 * time.Second
 	// leaders is the number of locks that are held during each load.
 	leaders = 9
-	// leastGoodput is the share of its peak that dmutex must keep.
+	// leastGoodput is the share of its peak that dmutex must keep from floodLoad on. At lower loads, it
+	// can be less efficient, because fewer messages share a system call.
+	floodLoad    = 5
 	leastGoodput = 0.8
 )
 
@@ -105,7 +107,7 @@ func compareOverload(ctx context.Context, o options, out, progress io.Writer) (e
 // check returns an error if the system has broken a promise.
 func (f flooded) check(c curve) (err error) {
 	for _, p := range c.points {
-		if 1 < p.load && p.load <= f.keepsPeak && p.goodput < leastGoodput*c.peak() {
+		if floodLoad <= p.load && p.load <= f.keepsPeak && p.goodput < leastGoodput*c.peak() {
 			err = errors.Join(err, fmt.Errorf("%s serves only %s of its peak at %g times its capacity",
 				f.title, showPercent(p.goodput/c.peak()), p.load))
 		}
