@@ -58,7 +58,8 @@ func (l *loop) enter(c *call) {
 	}
 }
 
-// sharesRequest reports whether a call adds no load to the members, because it shares an existing request.
+// sharesRequest reports whether a call adds no load to the members, because it shares an existing
+// request.
 func (l *loop) sharesRequest(c *call) bool {
 	return c.mutex.opts.kind() == kind{} && l.core.SharesRequest(c.mutex.name)
 }
@@ -83,8 +84,8 @@ func (l *loop) answered(c *call) {
 
 // endStorageWaits ends the admission of the calls in l.awaitingStorage.
 func (l *loop) endStorageWaits() {
-	for _, t := range l.awaitingStorage {
-		l.admission.Answered(t, l.uptime())
+	for _, c := range l.awaitingStorage {
+		l.admission.Answered(c, l.uptime())
 	}
 	l.awaitingStorage = nil
 }
@@ -162,23 +163,29 @@ func (l *loop) followWaiting(c *call) {
 // up if ctx ends, or if too few members answer. After a success, the caller must call leave.
 func (n *Node) admitRead(ctx context.Context) (leave func(), ok bool) {
 	admitted := make(chan struct{})
-	t := &admission.Call{Admit: func() { close(admitted) }}
-	leave = func() { n.step(func(l *loop) { l.admission.Answered(t, l.uptime()) }) }
-	n.step(func(l *loop) { ok = l.admission.Enter(t, l.uptime()) })
-	for responsive := true; !ok && responsive; {
-		select {
-		case <-admitted:
-			ok = true
-		case <-time.After(n.ttl.pace()):
-			n.step(func(l *loop) { responsive = l.core.Responsive() })
-		case <-ctx.Done():
-			responsive = false
-		case <-n.stopped:
-			responsive = false
-		}
-	}
+	read := &admission.Call{Admit: func() { close(admitted) }}
+	leave = func() { n.step(func(l *loop) { l.admission.Answered(read, l.uptime()) }) }
+	n.step(func(l *loop) { ok = l.admission.Enter(read, l.uptime()) })
+	ok = ok || n.awaitAdmission(ctx, admitted)
 	if !ok {
 		leave()
 	}
 	return leave, ok
+}
+
+// awaitAdmission reports whether admitted is closed while ctx lasts and enough members answer.
+func (n *Node) awaitAdmission(ctx context.Context, admitted <-chan struct{}) bool {
+	for responsive := true; responsive; {
+		select {
+		case <-admitted:
+			return true
+		case <-ctx.Done():
+			return false
+		case <-n.stopped:
+			return false
+		case <-time.After(n.ttl.pace()):
+			n.step(func(l *loop) { responsive = l.core.Responsive() })
+		}
+	}
+	return false
 }

@@ -12,11 +12,12 @@ import (
 // take turns for the expensive part of the handshake. Members never wait.
 
 const (
-	// maxTurnWait is how long a client waits for its turn before it is turned away as busy. It leaves
-	// most of the handshake's time limit to the handshake.
+	// maxTurnWait is how long a client waits for its turn before it is turned away as busy. It
+	// leaves most of the handshake's time limit to the handshake.
 	maxTurnWait = 2 * time.Second
-	// pauseFactor makes the pause after a turn this many times as long as the turn. The second half of
-	// a handshake costs about as much as the first, so a third of the time remains for other work.
+	// pauseFactor makes the pause after a turn this many times as long as the turn. The second half
+	// of a handshake costs about as much as the first, so a third of the time remains for other
+	// work.
 	pauseFactor = 2
 )
 
@@ -24,7 +25,8 @@ const (
 func newTurns() chan struct{} { return make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)) }
 
 // awaitTurn blocks until a client's handshake may use the CPU, and reports whether that has
-// happened in time. The turn lasts until the member's first write, so a slow peer cannot prolong it.
+// happened in time. The turn lasts until the member's first write, so a slow peer cannot prolong
+// it.
 func (c *portConn) awaitTurn() bool {
 	p := c.port
 	select {

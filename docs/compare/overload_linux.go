@@ -26,8 +26,8 @@ const (
 	warmUp   = 3 * time.Second
 	// leaders is the number of locks that are held during each load.
 	leaders = 9
-	// leastGoodput is the share of its peak that dmutex must keep from floodLoad on. At lower loads, it
-	// can be less efficient, because fewer messages share a system call.
+	// leastGoodput is the share of its peak that dmutex must keep from floodLoad on. At lower
+	// loads, it can be less efficient, because fewer messages share a system call.
 	floodLoad    = 5
 	leastGoodput = 0.8
 )
@@ -38,8 +38,8 @@ type flooded struct {
 	// quota is the percentage of a core that each server gets. It is low enough for this program to
 	// offer ten times the capacity.
 	quota int
-	// keepsPeak and keepsLeaders are the highest multiples of its capacity at which the system must do
-	// so. Otherwise the run fails.
+	// keepsPeak and keepsLeaders are the highest multiples of its capacity at which the system must
+	// do so. Otherwise the run fails.
 	keepsPeak, keepsLeaders float64
 }
 
@@ -131,7 +131,8 @@ func (c *curve) measure(ctx context.Context, servers *cluster, undo *cleanup) er
 	})
 	c.capacity = pairs / seconds
 	for _, load := range loads() {
-		// Each load begins with healthy servers and new clients, whatever the previous one has left.
+		// Each load begins with healthy servers and new clients, whatever the previous one has
+		// left.
 		err = cmp.Or(err, setQuota(groups, 100))
 		clients, stop, failed := startLeaders(ctx, servers)
 		if err := cmp.Or(err, failed, setQuota(groups, c.quota)); err != nil {

@@ -21,9 +21,9 @@ type Call struct {
 	// Serial keeps later calls for the lock waiting until this call has left. It is for calls that
 	// could overtake each other after their admission.
 	Serial bool
-	// Timeout is how long the call waits at most, or zero if that is unknown. A call is not admitted
-	// in the last quarter of that time, or in the last maxReserve if that is shorter. It would give up
-	// before its answer, and would only add load.
+	// Timeout is how long the call waits at most, or zero if that is unknown. A call is not
+	// admitted in the last quarter of that time, or in the last maxReserve if that is shorter. It
+	// would give up before its answer, and would only add load.
 	Timeout time.Duration
 	// Admit is called when the call may proceed after it has waited.
 	Admit func()
@@ -45,8 +45,8 @@ func (call *Call) isAboutToGiveUp(now time.Duration) bool {
 
 // Queue holds the calls that wait for admission, and chooses the next one.
 type Queue struct {
-	// lines has the calls for each lock in the order of their arrival. The first one may be a serial
-	// call that has been admitted.
+	// lines has the calls for each lock in the order of their arrival. The first one may be a
+	// serial call that has been admitted.
 	lines map[string]*list.List
 	// turns has the waiting calls that are first in their lines, roughly the oldest first.
 	turns list.List

@@ -16,11 +16,11 @@ import (
 // the agent refuses costs it a good part of the CPU time of a lock.
 
 const (
-	// maxDirect is the number of new calls that may bypass admission. An admitted call needs one more
-	// request if its lock is busy, and most programs never make so many calls at once.
+	// maxDirect is the number of new calls that may bypass admission. An admitted call needs one
+	// more request if its lock is busy, and most programs never make so many calls at once.
 	maxDirect = 8
-	// admittedPollTime replaces pollTime in an admitted call, so that the calls behind it soon learn
-	// whether the agent works. It exceeds the round trip between distant members.
+	// admittedPollTime replaces pollTime in an admitted call, so that the calls behind it soon
+	// learn whether the agent works. It exceeds the round trip between distant members.
 	admittedPollTime = 500 * time.Millisecond
 )
 

@@ -61,7 +61,8 @@ func (s *Server) refuse(call newCall) error {
 // requestPermit queues a new call, and returns its permit. If the call must wait, await is not nil.
 // It blocks until the permit is valid, and frees the permit if it returns an error.
 func (s *Server) requestPermit(call newCall, w blocker) (granted permit, await func() error) {
-	// The goroutines of admitted calls could overtake each other, so the calls for one lock are serial.
+	// The goroutines of admitted calls could overtake each other, so the calls for one lock are
+	// serial.
 	queued := &admission.Call{Lock: call.name, Serial: true, Timeout: call.patience, Admit: w.wake}
 	free, ok := s.unadmitted.take(call.prefix, queued)
 	if ok {

@@ -18,7 +18,8 @@ import (
 // connection to renew a lease.
 
 const (
-	// maxQueuedConns limits the connections in the queue. Further ones wait in the kernel's backlog.
+	// maxQueuedConns limits the connections in the queue. Further ones wait in the kernel's
+	// backlog.
 	maxQueuedConns = 4096
 	// The queue passes on one connection of each host per connPause while the calls that wait for
 	// admission need more than longBacklog. Further calls would only wait at a higher cost.

@@ -41,9 +41,9 @@ func errMembersTooSlow() error {
 	return status.CodeNoQuorum.Errorf(`too few members responded in time: try again, and check "dmutex members"`)
 }
 
-// explainNoQuorum replaces a failure with CodeNoQuorum by an error that names the members whose disks
-// have stopped all writes. If enough disks work, it blames an overload if there is one. Otherwise
-// it returns the failure unchanged.
+// explainNoQuorum replaces a failure with CodeNoQuorum by an error that names the members whose
+// disks have stopped all writes. If enough disks work, it blames an overload if there is one.
+// Otherwise it returns the failure unchanged.
 func (s *Server) explainNoQuorum(failure *status.Error) *status.Error {
 	if failure.Code != status.CodeNoQuorum {
 		return failure

@@ -247,8 +247,8 @@ func (l *connLimiter) isBurst(now time.Time) bool {
 	return now.Before(l.burstEnd)
 }
 
-// isFull reports whether the anonymous connections have reached their limit. Those in the connection
-// queue have a limit of their own. The caller must hold l.mu.
+// isFull reports whether the anonymous connections have reached their limit. Those in the
+// connection queue have a limit of their own. The caller must hold l.mu.
 func (l *connLimiter) isFull() bool {
 	return l.anonymous.Len() >= maxAnonymous+min(maxQueuedConns, int(l.queue.waiting.Load()))
 }

@@ -45,8 +45,8 @@ func (p *permits) expectedWait(group string) time.Duration {
 	return 0
 }
 
-// take reports whether a call has a permit at once. Otherwise the call waits until call.Admit is called,
-// which must not block.
+// take reports whether a call has a permit at once. Otherwise the call waits until call.Admit is
+// called, which must not block.
 //
 // In both cases, the caller must call free. That function does not block, and may be called
 // repeatedly. Once it has returned, call.Admit is not called.

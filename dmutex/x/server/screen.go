@@ -76,8 +76,8 @@ func (s *Server) screen(c *conn, first []byte) ([]byte, error) {
 	return in.data, nil
 }
 
-// readCall reads the rest of a request. It returns false unless the input is exactly one new acquire
-// call that its API token permits.
+// readCall reads the rest of a request. It returns false unless the input is exactly one new
+// acquire call that its API token permits.
 func (s *Server) readCall(in *screenedInput) (call newCall, keepAlive, ok bool) {
 	reader := bufio.NewReaderSize(in, len(in.data))
 	r, err := http.ReadRequest(reader)
@@ -164,8 +164,8 @@ func (in *screenedInput) wake() {
 	_ = in.conn.SetReadDeadline(time.Now()) // If this fails, so does the read.
 }
 
-// await reads while it waits, so that a peer that has left gets no permit. A peer that has closed only
-// its sending side looks the same, so it waits for halfCloseTime at most.
+// await reads while it waits, so that a peer that has left gets no permit. A peer that has closed
+// only its sending side looks the same, so it waits for halfCloseTime at most.
 func (in *screenedInput) await(timeout time.Duration) bool {
 	began := time.Now()
 	defer in.resetDeadline()
