@@ -13,7 +13,7 @@ import subprocess
 import zoneinfo
 from collections.abc import Callable, Iterator
 from datetime import datetime
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from ._agents import Agents, lock_path
