@@ -72,6 +72,10 @@ func floods() map[string]flood {
 			}
 		}},
 		"Connections to the API before authentication": {run: anonymous(1500, "", head+"\r\n")},
+		"New connections to the API that begin with an acquire call or a TLS handshake": {
+			run: anonymous(2500, "POST /v1/locks/a/acquire HTTP/1.1\r\n",
+				"POST /v1/locks/a/acquire HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}"),
+		},
 		"Headers and bodies": {run: anonymous(600, head+shortLines(3000), head+largestHeader(),
 			head+"a: "+strings.Repeat("a", 16<<10), head+"Content-Length: 4000\r\n\r\n{", head+"Transfer-Encoding: chunked\r\n\r\n1\r\n")},
 		"Health checks and the status page": {run: anonymous(500, strings.Repeat("GET /ui/app.js HTTP/1.1\r\nHost: localhost\r\n\r\n", 100),

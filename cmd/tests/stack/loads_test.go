@@ -102,9 +102,16 @@ func (l *load) writeToHangingDisk(ctx context.Context, name string) error {
 	return l.writeAndDelete(ctx, name)
 }
 
-// overflowQueues makes more requests at once than a send queue holds. All of them must succeed.
+// overflowQueues releases more locks at once than a send queue holds. Requests cannot do that,
+// because they wait for admission. All calls must succeed.
 func (l *load) overflowQueues(ctx context.Context, name string) error {
-	err := inBursts(2000, holdFor(0))(l, ctx, name)
+	releaseAt := time.Now().Add(1500 * time.Millisecond)
+	err := inBursts(2000, func(l *load, ctx context.Context, name string) error {
+		return l.node.Mutex(name).Do(ctx, func(context.Context, *dmutex.Lease) error {
+			time.Sleep(time.Until(releaseAt))
+			return nil
+		})
+	})(l, ctx, name)
 	if err == nil && name == loadName(0) && l.scrape()["dmutex_transport_dropped_total"] > 0 {
 		return errEvicted
 	}

@@ -90,7 +90,8 @@ func nodeTables() []boundedTable {
 	return []boundedTable{
 		{name: "calls", bounds: "Calls", limits: lab.Limits{Calls: 30}, rate: 50, operation: holdFor(time.Second), full: busy, shared: true},
 		{name: "readers", extraTrips: 1, bounds: "node.MaxShares", rate: 300, operation: (*load).read, full: busy},
-		{name: "cached locks", bounds: "node.maxCached", rate: 1, operation: inBursts(100, (*load).lockRepeatedly)},
+		// A call may wait for admission behind a burst, during which the limit doubles twice.
+		{name: "cached locks", extraTrips: 2, bounds: "node.maxCached", rate: 1, operation: inBursts(100, (*load).lockRepeatedly)},
 		{name: "watches", bounds: "node.MaxWatches", rate: 100, operation: (*load).watch, full: busy},
 		// A write may wait one more round trip behind the writes of a burst.
 		{name: "updates", extraTrips: 2, bounds: "value.MaxStarted", rate: 1, operation: inBursts(300, (*load).writeAndDelete)},
