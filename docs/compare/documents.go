@@ -14,8 +14,9 @@ const (
 	beginFaults   = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -faults all -update -->\n"
 	beginTraffic  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -traffic -update -->\n"
 	beginStress   = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -stress -update -->\n"
-	beginOverload = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -overload all -update -->\n"
-	endResults    = "<!-- End of the results. -->\n"
+	beginOverload = "<!-- Begin of the results. Update them with: " +
+		"cd docs/compare && go run . -overload all -update -->\n"
+	endResults = "<!-- End of the results. -->\n"
 )
 
 // updateDocuments writes the results of one run into all files that show them.

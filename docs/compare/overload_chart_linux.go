@@ -82,7 +82,8 @@ func overloadChart(curves []curve) string {
 	const bottom = plotTop + plotHeight
 	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" `+
 		`viewBox="0 0 %[1]d %[2]d" font-family="sans-serif" font-size="12" fill="%s">`+"\n"+
-		`<title>%[4]s</title>`+"\n"+`%[5]s<text x="%[6]d" y="%[7]d">%[4]s Red numbers are lost leaders.</text>`+"\n</svg>\n",
+		`<title>%[4]s</title>`+"\n"+
+		`%[5]s<text x="%[6]d" y="%[7]d">%[4]s Red numbers are lost leaders.</text>`+"\n</svg>\n",
 		plotLeft+len(curves)*(plotWidth+plotGap), bottom+52, textColor, caption, body.String(), plotLeft, bottom+44)
 }
 
@@ -105,7 +106,8 @@ func (c curve) panel(left int) string {
 		fmt.Fprintf(&line, "%.1f,%.1f ", x, y)
 		fmt.Fprintf(&b, `<text x="%.1f" y="%d" text-anchor="middle">%g</text>`+"\n", x, plotTop+plotHeight+16, p.load)
 		if p.lost > 0 {
-			fmt.Fprintf(&b, `<text x="%.1f" y="%.1f" font-weight="bold" fill="%s">%d</text>`+"\n", x, y-8, lossColor, p.lost)
+			fmt.Fprintf(&b, `<text x="%.1f" y="%.1f" font-weight="bold" fill="%s">%d</text>`+"\n",
+				x, y-8, lossColor, p.lost)
 		}
 	}
 	fmt.Fprintf(&b, `<polyline points="%s" fill="none" stroke="%s" stroke-width="3"/>`+"\n", line.String(), color)

@@ -200,6 +200,16 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return fmt.Sprintf("call %d %s waits behind %d of %s", e.Call, e.Lock, e.Wait.Ahead, e.Wait.Owner)
 	case node.EventQueuedBehind:
 		return fmt.Sprintf("call %d %s is queued", e.Call, e.Lock)
+	case node.EventStepDown:
+		return fmt.Sprintf("call %d is asked to step down for %q", e.Call, e.Host)
+	default:
+		return describeNodeEvent(e)
+	}
+}
+
+// describeNodeEvent formats an event that does not report the progress of a call or a lease.
+func describeNodeEvent(e *node.Event) string {
+	switch e.Type {
 	case node.EventPeerMismatch:
 		return "peer has other settings: " + e.Peer
 	case node.EventPeers:
@@ -220,12 +230,9 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return "inspection by " + e.Peer
 	case node.EventActionReply:
 		return fmt.Sprintf("action for %s: %v, says %s", e.Lock, e.Done, e.Peer)
-	case node.EventStepDown:
-		return fmt.Sprintf("call %d is asked to step down for %q", e.Call, e.Host)
-	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded,
-		node.EventStartupWaitOver:
-	} // The simulator does not enable Observe, because the trace shows the messages.
-	return "unknown event"
+	default: // The simulator does not enable Observe, because the trace shows the messages.
+		return "unknown event"
+	}
 }
 
 func describeKey(k value.Key) string {
