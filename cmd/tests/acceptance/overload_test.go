@@ -172,8 +172,10 @@ func TestBurstOfCommands(t *testing.T) {
 	c := startMembers(t, 3)
 	const script = `read start; for i in $(seq $0); do "$@" "job-$i" --once ever -- echo ran & done; wait`
 	lock := c.On(c.Nodes()[0], "lock")
-	shell := exec.CommandContext(t.Context(), "sh", append([]string{"-c", script, fmt.Sprint(commands)}, lock.Args...)...)
-	shell.Env = lock.Env
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	shell := exec.CommandContext(ctx, "sh", append([]string{"-c", script, fmt.Sprint(commands)}, lock.Args...)...)
+	shell.Env, shell.WaitDelay = lock.Env, time.Second
 	var output strings.Builder
 	shell.Stdout, shell.Stderr = &output, &output
 	start, err := shell.StdinPipe()
@@ -182,7 +184,7 @@ func TestBurstOfCommands(t *testing.T) {
 	began := time.Now()
 	c.must(errors.Join(start.Close(), shell.Wait()))
 	t.Logf("%d commands take %v", commands, time.Since(began))
-	if ran := strings.Count(output.String(), "ran\n"); ran != commands {
-		t.Errorf("%d of %d commands have run: %.2000s", ran, commands, strings.ReplaceAll(output.String(), "ran\n", ""))
+	if ran := strings.Count(output.String(), "ran\n"); ran != commands || strings.Contains(output.String(), "lost") {
+		t.Errorf("%d of %d commands have run, and none may lose its lease: %.2000s", ran, commands, strings.ReplaceAll(output.String(), "ran\n", ""))
 	}
 }

@@ -42,13 +42,14 @@ type notStartedError struct{ error }
 
 // run acquires the lock, runs the command, and releases the lock.
 func run(ctx context.Context, opts *options, files stdio) error {
+	began := time.Now()
 	_ = os.Unsetenv(agent.SecretVariable) // No child may inherit it. Only an invalid name would fail.
 	notifies := systemd.Expected() && systemd.IsMainProcess()
 	err := runner.ReserveForLocks(len(opts.names), countTrue(notifies, opts.health.enabled()))
 	if err != nil {
 		return &exit.Error{Status: exit.CannotRun, Err: err}
 	}
-	r := &invocation{opts: opts, files: files, watched: isWatched(files), asked: time.Now(), ttl: opts.ttl}
+	r := &invocation{opts: opts, files: files, watched: isWatched(files), asked: began, ttl: opts.ttl}
 	if opts.isJob() { // After a reboot, the agent may listen a few seconds later than the job starts.
 		r.lastContact = r.asked
 	}
@@ -71,6 +72,7 @@ func run(ctx context.Context, opts *options, files stdio) error {
 		}
 		defer r.service.Close()
 	}
+	r.crowdBackoff().wait(ctx, time.Since(began)) // The steps above take a few milliseconds.
 	return r.runUntilStarted(ctx)
 }
 
@@ -87,8 +89,12 @@ func (r *invocation) runUntilStarted(ctx context.Context) error {
 		}
 		r.service.SetRole(systemd.Standby)
 		r.reportRetry(err)
-		if r.opts.isJob() && !async.Sleep(ctx, client.BeginAgainPause) {
-			return ctx.Err()
+		if r.opts.isJob() {
+			began := time.Now()
+			if !async.Sleep(ctx, client.BeginAgainPause) {
+				return ctx.Err()
+			}
+			r.crowdBackoff().wait(ctx, time.Since(began)-client.BeginAgainPause)
 		}
 	}
 }
