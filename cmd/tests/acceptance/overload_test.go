@@ -166,10 +166,10 @@ func dialsOf(c *cluster, clients []*dmutex.Node) (dials []int) {
 	return dials
 }
 
-// Cron starts all commands of a minute at once, here on 0.7 cores.
+// Cron starts all commands of a minute at once, here on 0.7 cores and with the default TTL.
 func TestBurstOfCommands(t *testing.T) {
 	const commands = 500
-	c := startMembers(t, 3)
+	c := start(t, fleet.Config{Members: fleet.Names(3), Flags: func(string) []string { return []string{"--ttl", "15s"} }})
 	const script = `read start; for i in $(seq $0); do "$@" "job-$i" --once ever -- echo ran & done; wait`
 	lock := c.On(c.Nodes()[0], "lock")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -178,11 +178,11 @@ func TestBurstOfCommands(t *testing.T) {
 	shell.Env, shell.WaitDelay = lock.Env, time.Second
 	var output strings.Builder
 	shell.Stdout, shell.Stderr = &output, &output
-	start, err := shell.StdinPipe()
+	gate, err := shell.StdinPipe()
 	c.must(errors.Join(err, shell.Start()))
 	limitCPU(t, shell.Process.Pid, 70)
 	began := time.Now()
-	c.must(errors.Join(start.Close(), shell.Wait()))
+	c.must(errors.Join(gate.Close(), shell.Wait()))
 	t.Logf("%d commands take %v", commands, time.Since(began))
 	if ran := strings.Count(output.String(), "ran\n"); ran != commands || strings.Contains(output.String(), "lost") {
 		t.Errorf("%d of %d commands have run, and none may lose its lease: %.2000s", ran, commands, strings.ReplaceAll(output.String(), "ran\n", ""))
