@@ -12,6 +12,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -102,11 +103,20 @@ func (l *load) writeToHangingDisk(ctx context.Context, name string) error {
 	return l.writeAndDelete(ctx, name)
 }
 
-// overflowQueues releases more locks at once than a send queue holds. Requests cannot do that,
-// because they wait for admission. All calls must succeed.
+// overflowQueues acquires locks one after another, and then releases more of them at once than a
+// send queue holds. A burst of Requests could not do that, because calls wait for admission. All
+// calls must succeed.
 func (l *load) overflowQueues(ctx context.Context, name string) error {
-	releaseAt := time.Now().Add(1500 * time.Millisecond)
-	err := inBursts(2000, func(l *load, ctx context.Context, name string) error {
+	const locks, early = 2000, 20
+	began := time.Now()
+	var started atomic.Int64
+	err := inBursts(locks, func(l *load, ctx context.Context, name string) error {
+		i := started.Add(1)
+		releaseAt := began.Add(1500 * time.Millisecond)
+		if i <= early { // These Releases block the writers, which could otherwise keep up.
+			releaseAt = releaseAt.Add(-time.Microsecond)
+		}
+		time.Sleep(time.Duration(i) * time.Second / locks)
 		return l.node.Mutex(name).Do(ctx, func(context.Context, *dmutex.Lease) error {
 			time.Sleep(time.Until(releaseAt))
 			return nil
