@@ -34,7 +34,10 @@ func (l *loop) noteBacklog() {
 func (l *loop) backlogCalls() int { return l.admission.Len() + int(l.node.proxyBacklog.Waiting.Load()) }
 
 // isCongested reports whether load, and not a failure, explains late replies of the members.
-func (l *loop) isCongested() bool { return l.now < l.backlog.until && l.core.Responsive() }
+func (l *loop) isCongested() bool {
+	loaded := l.now < l.backlog.until || l.admission.Queuing(l.uptime())
+	return loaded && l.core.Responsive()
+}
 
 // uptime returns the time of the current step, in the form that package admission uses.
 func (l *loop) uptime() time.Duration { return time.Duration(l.now) }

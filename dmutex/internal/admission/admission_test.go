@@ -158,3 +158,22 @@ func TestRandomCallsLeaveNothingBehind(t *testing.T) {
 		t.Errorf("%d admitted calls, %d waiting ones and %d lines remain", c.admitted, c.Len(), len(c.queue.lines))
 	}
 }
+
+func TestOnlyLateAnswersToManyCallsShowQueues(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		calls   int
+		perCall time.Duration
+		want    bool
+	}{
+		{"prompt answers", 2 * minLimit, ms, false},
+		{"late answers to few calls", minLimit - 1, 100 * ms, false},
+		{"late answers to many calls", 2 * minLimit, 20 * ms, true},
+	} {
+		var c Controller
+		end, _ := link{ms, test.perCall}.drain(&c, test.calls)
+		if c.Queuing(end) != test.want || c.Queuing(end+queuingTime) {
+			t.Errorf("%s: Queuing is %t at the end, and %t later", test.name, c.Queuing(end), c.Queuing(end+queuingTime))
+		}
+	}
+}

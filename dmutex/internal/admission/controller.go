@@ -20,6 +20,8 @@ const (
 	relearnTime = 5 * time.Second
 	// maxRoundTrip is the longest answer that may be attributed to the length of the route.
 	maxRoundTrip = 400 * time.Millisecond
+	// queuingTime is how long a late answer counts as a sign of queues.
+	queuingTime = 2 * time.Second
 )
 
 // Controller limits the calls that await their first answer.
@@ -28,6 +30,8 @@ type Controller struct {
 	admitted int // The number of admitted calls that have not left.
 	limit    float64
 	wasLate  bool // An answer has been late since the last pause.
+
+	queuingUntil time.Duration // See Queuing.
 
 	distance   time.Duration // See SetDistance.
 	fastest    time.Duration // The shortest time that an answer has taken.
@@ -39,6 +43,10 @@ func (c *Controller) Len() int { return c.queue.Len() }
 
 // Full reports whether calls wait for lack of room, and not only behind a serial call.
 func (c *Controller) Full() bool { return c.queue.turns.Len() > 0 }
+
+// Queuing reports whether a recent answer was late while many calls were in progress. Load causes
+// such answers even before a call has to wait for admission. An outage causes no answers at all.
+func (c *Controller) Queuing(now time.Duration) bool { return now < c.queuingUntil }
 
 // Has reports whether a new call for the lock would have to wait behind another one.
 func (c *Controller) Has(lock string) bool { return c.queue.Has(lock) }
@@ -118,8 +126,12 @@ func (c *Controller) Answered(call *Call, now time.Duration) {
 	if c.fastest == 0 || took < c.fastest || now-c.aboveMinAt > relearnTime {
 		c.fastest = min(took, maxRoundTrip)
 	}
+	late := c.delay(call, now) > targetDelay
+	if late && c.admitted >= minLimit {
+		c.queuingUntil = now + queuingTime
+	}
 	switch {
-	case c.delay(call, now) > targetDelay, c.admitted < int(c.limit)/2:
+	case late, c.admitted < int(c.limit)/2:
 	case c.wasLate:
 		c.limit += growth / c.limit
 	default:
