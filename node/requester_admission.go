@@ -1,5 +1,7 @@
 package node
 
+import "slices"
+
 // The driver limits the new calls that await their first answer. This file has what the driver
 // needs to know for that. None of it affects the protocol.
 
@@ -45,6 +47,9 @@ type overloadReport struct {
 // member reveals nothing about the links to the others.
 func (ct *callTable) notifyQueued(r *request) {
 	l := r.local
+	if !slices.ContainsFunc(l.queue, func(c *caller) bool { return c.untilQueued }) {
+		return
+	}
 	if l.lease == nil && !r.queued() {
 		return
 	}
