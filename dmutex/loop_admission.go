@@ -22,9 +22,12 @@ const (
 // backlog is the latest period during which calls have waited for admission.
 type backlog struct{ since, until node.Instant }
 
+// inBacklog reports whether a call has waited for admission within the last backlogPause.
+func (l *loop) inBacklog() bool { return l.now < l.backlog.until }
+
 // noteBacklog records that a call waits for admission, in this node or in the caller's process.
 func (l *loop) noteBacklog() {
-	if l.now >= l.backlog.until {
+	if !l.inBacklog() {
 		l.backlog.since = l.now
 	}
 	l.backlog.until = l.after(backlogPause)
@@ -35,7 +38,7 @@ func (l *loop) backlogCalls() int { return l.admission.Len() + int(l.node.proxyB
 
 // isCongested reports whether load, and not a failure, explains late replies of the members.
 func (l *loop) isCongested() bool {
-	loaded := l.now < l.backlog.until || l.admission.Queuing(l.uptime())
+	loaded := l.inBacklog() || l.admission.Queuing(l.uptime())
 	return loaded && l.core.Responsive()
 }
 
@@ -115,18 +118,18 @@ func (l *loop) failWaiting(c *call) {
 // checkAdmission is the periodic check of the calls that wait for admission or for their first
 // answer.
 func (l *loop) checkAdmission() {
-	if l.now >= l.backlog.until { // Congestion looks like distance.
+	if !l.inBacklog() { // Congestion looks like distance.
 		l.admission.SetDistance(time.Duration(l.core.Distance()))
 	}
 	l.endStorageWaits()
 	if l.backlogCalls() > 0 {
 		l.noteBacklog()
 	}
-	if l.now < l.backlog.until && !l.core.Responsive() { // An outage is not an overload.
+	if l.inBacklog() && !l.core.Responsive() { // An outage is not an overload.
 		l.backlog.since = l.now
 	}
 	lasted := time.Duration(l.backlog.until.Sub(l.backlog.since)) - backlogPause
-	l.core.SetOverloaded(l.now < l.backlog.until && lasted >= overloadAfter)
+	l.core.SetOverloaded(l.inBacklog() && lasted >= overloadAfter)
 	if l.admission.Len() == 0 {
 		return
 	}

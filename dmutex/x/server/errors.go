@@ -55,11 +55,10 @@ func (s *Server) explainNoQuorum(failure *status.Error) *status.Error {
 			broken = append(broken, m.Name)
 		}
 	}
-	switch disksFail := len(problem.Select(node.Warnings, problem.Outage)) > 0 && broken != nil; {
-	case disksFail:
-	case node.Backlog > 0 && node.Ready:
-		return admission.Overloaded(failure.Lock)
-	default:
+	if len(problem.Select(node.Warnings, problem.Outage)) == 0 || broken == nil {
+		if node.Backlog > 0 && node.Ready {
+			return admission.Overloaded(failure.Lock)
+		}
 		return failure
 	}
 	return status.CodeNoStorage.Errorf(
