@@ -7,6 +7,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/value"
 )
 
 // This file applies package admission to the calls of a node. A call is admitted before the core
@@ -81,7 +82,7 @@ func (l *loop) startAdmitted(c *call) {
 // answered makes room for another call, because a call has acquired its lock. A call that may write
 // keeps its place while writes wait for each other, so that slow disks also lower the limit.
 func (l *loop) answered(c *call) {
-	if c.mutex.opts.Token && l.core.Values().Saturated() {
+	if c.mutex.opts.Token && l.core.Values().Operations() >= value.MaxStarted {
 		l.awaitingStorage = append(l.awaitingStorage, &c.admission)
 		return
 	}
@@ -98,7 +99,9 @@ func (l *loop) endStorageWaits() {
 
 // admitWaiting starts the calls for which there is room.
 func (l *loop) admitWaiting() {
-	if !l.core.Values().Saturated() {
+	operations := l.core.Values().Operations()
+	l.admission.SetOperations(operations)
+	if operations < value.MaxStarted {
 		l.endStorageWaits()
 	}
 	for l.admission.AdmitNext(l.uptime()) {

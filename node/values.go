@@ -82,8 +82,8 @@ func (v Values) Appended(now Instant, ok bool) {
 	v.n.settle(now)
 }
 
-// Saturated reports whether a further Read or Write would have to wait for other operations.
-func (v Values) Saturated() bool { return v.n.valueMachine.Saturated() }
+// Operations returns the number of calls of Read and Write that have no result yet.
+func (v Values) Operations() int { return v.n.valueMachine.Operations() }
 
 // Records returns the member's records in a new slice. A log that contains them may replace the
 // present log and the outstanding batch.

@@ -27,8 +27,8 @@ type writer struct {
 // the queue of a connection, so they do not displace the messages that renew the node's leases.
 const MaxStarted = 256
 
-// Saturated reports whether a further operation would have to wait for others.
-func (m *Machine) Saturated() bool { return len(m.operations) >= MaxStarted }
+// Operations returns the number of reads and writes in progress. Those beyond MaxStarted wait.
+func (m *Machine) Operations() int { return len(m.operations) }
 
 // findWriter returns the index at which the writer of a call is, or at which it would be inserted.
 func (m *Machine) findWriter(call uint64) (int, bool) {

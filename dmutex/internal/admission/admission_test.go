@@ -177,3 +177,17 @@ func TestOnlyLateAnswersToManyCallsShowQueues(t *testing.T) {
 		}
 	}
 }
+
+func TestOperationsOfLeasesTakePlacesButLeaveSome(t *testing.T) {
+	for operations, want := range map[int]int{0: initialLimit, 20: initialLimit - 20, 1000: minLimit} {
+		var c Controller
+		c.SetOperations(operations)
+		admitted := 0
+		for c.Enter(&Call{Lock: fmt.Sprint(admitted)}, 0) {
+			admitted++
+		}
+		if admitted != want {
+			t.Errorf("%d operations: got %d admitted calls, want %d", operations, admitted, want)
+		}
+	}
+}

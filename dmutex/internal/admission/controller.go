@@ -26,10 +26,11 @@ const (
 
 // Controller limits the calls that await their first answer.
 type Controller struct {
-	queue    Queue
-	admitted int // The number of admitted calls that have not left.
-	limit    float64
-	wasLate  bool // An answer has been late since the last pause.
+	queue      Queue
+	admitted   int // The number of admitted calls that have not left.
+	operations int // See SetOperations.
+	limit      float64
+	wasLate    bool // An answer has been late since the last pause.
 
 	queuingUntil time.Duration // See Queuing.
 
@@ -58,6 +59,10 @@ func (c *Controller) SetDistance(d time.Duration) {
 		c.distance = min(d, maxRoundTrip)
 	}
 }
+
+// SetOperations sets the number of reads and writes that existing leases have in progress. They
+// count toward the limit, but leave minLimit places, so that a hung disk does not stop new calls.
+func (c *Controller) SetOperations(n int) { c.operations = n }
 
 // Enter adds a new call, and reports whether it is admitted at once. Otherwise it waits until
 // [Controller.AdmitNext] calls its Admit function. In both cases, the call must leave in the end.
@@ -92,7 +97,7 @@ func (c *Controller) AdmitNext(now time.Duration) bool {
 	return true
 }
 
-func (c *Controller) hasRoom() bool { return c.admitted < int(c.limit) }
+func (c *Controller) hasRoom() bool { return c.admitted < max(minLimit, int(c.limit)-c.operations) }
 
 func (c *Controller) admit(call *Call, now time.Duration) {
 	call.since = now
@@ -131,7 +136,7 @@ func (c *Controller) Answered(call *Call, now time.Duration) {
 		c.queuingUntil = now + queuingTime
 	}
 	switch {
-	case late, c.admitted < int(c.limit)/2:
+	case late, c.admitted+c.operations < int(c.limit)/2:
 	case c.wasLate:
 		c.limit += growth / c.limit
 	default:
