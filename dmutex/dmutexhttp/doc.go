@@ -4,7 +4,7 @@
 //
 // For operators on the same machine, one line is enough:
 //
-//	go func() { log.Print(dmutexhttp.ListenAndServe("127.0.0.1:7980", node)) }()
+//	go func() { log.Print(dmutexhttp.ListenAndServe("", node)) }()
 //
 // For other machines, create a [Handler] with API tokens. Give it a listener with [Handler.Serve],
 // or mount it on the program's own server. The commands need it at the root of an address. The

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log"
@@ -37,8 +36,7 @@ func main() {
 	log.SetPrefix(node.Name() + " ")
 
 	failed := make(chan error, 2)
-	api := cmp.Or(os.Getenv("DMUTEX_API"), "127.0.0.1:7980")
-	go func() { failed <- dmutexhttp.ListenAndServe(api, node) }()
+	go func() { failed <- dmutexhttp.ListenAndServe(os.Getenv("DMUTEX_API"), node) }()
 	go func() { failed <- node.Mutex("leader").Lead(context.Background(), lead) }()
 	go reportDaily(ctx, node.Mutex("report", dmutex.WithMaxHold(time.Hour)))
 	select {

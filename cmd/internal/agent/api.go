@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"strings"
 	"syscall"
 
+	"github.com/sirupsen/logrus"
+
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/dmutex/x/access"
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/dmutex/x/server"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
@@ -45,14 +47,44 @@ func LoadTokens(file string) ([]string, error) {
 	return tokens, err
 }
 
-// resolveAPI resolves the agent's setting --api, and may block while it looks up a host name.
+// parseEndpoints sets c.endpoints.
+func (c *config) parseEndpoints() (err error) {
+	switch {
+	case c.api != "":
+		if c.endpoints, err = access.ParseEndpoints(c.api); err != nil {
+			return fmt.Errorf("--api: %w", err)
+		}
+	case !c.Host.HasSockets():
+		c.endpoints.Port = access.DefaultPort
+	case c.Dev: // Unlike a real agent, it does not create the machine's directory.
+		c.endpoints = access.Endpoints{Socket: access.DefaultSocket(), Port: access.DefaultPort}
+	default:
+		c.endpoints = access.DefaultEndpoints()
+	}
+	return nil
+}
+
+// checkDevSocket keeps --dev from becoming the machine's agent by accident. The jobs of the machine
+// would then run although other hosts hold their locks.
+func (c *config) checkDevSocket() error {
+	if !c.Dev || c.endpoints.Socket != access.SystemSocket {
+		return nil
+	}
+	if c.Flags.Changed("api") && access.HasSystemDir() { // This is a sidecar for development.
+		return nil
+	}
+	return fmt.Errorf("%s is reserved for this machine's real agent: "+
+		`to use --dev, run "export DMUTEX_API=$HOME/dmutex.sock" for it and for its callers`, access.SystemSocket)
+}
+
+// resolveAPI resolves the port of the setting --api, and may block while it looks up a host name.
 // Without a token it accepts only loopback addresses. The error is a [*ConfigError], unless this
 // process lacked the resources for the lookup.
 func resolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 	host, _, err := net.SplitHostPort(addr)
-	if err != nil || strings.ContainsAny(addr, "/,") {
-		return nil, configErrorf("--api %q: an agent listens on one address: "+
-			"write it as host:port, without http:// or https://, like %s", addr, client.DefaultAddr)
+	if err != nil {
+		return nil, configErrorf("--api %q: write the absolute path of a socket, or a host:port like %s",
+			addr, access.DefaultPort)
 	}
 	resolved, err := net.ResolveTCPAddr("tcp", addr)
 	switch lookup, isLookup := errors.AsType[*net.DNSError](err); {
@@ -60,12 +92,12 @@ func resolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 		return nil, fmt.Errorf("--api %q: %w", addr, err)
 	case isLookup && lookup.Name == host:
 		return nil, configErrorf("--api %q: cannot resolve %s: %w; use an IP address, like %s",
-			addr, host, err, client.DefaultAddr)
+			addr, host, err, access.DefaultPort)
 	case err != nil:
-		return nil, configErrorf("--api %q: %w; write the address as host:port, like %s", addr, err, client.DefaultAddr)
+		return nil, configErrorf("--api %q: %w; write the address as host:port, like %s", addr, err, access.DefaultPort)
 	case !resolved.IP.IsLoopback() && !hasToken:
 		return nil, configErrorf("--api %s is not a loopback address like %s, so the API needs an API token: "+
-			`create one with "dmutex keygen --out FILE" and pass it with --%s`, addr, client.DefaultAddr, TokenFileFlag)
+			`create one with "dmutex keygen --out FILE" and pass it with --%s`, addr, access.DefaultPort, TokenFileFlag)
 	}
 	return resolved, nil
 }
@@ -77,22 +109,38 @@ func (c *config) completeAPI(ctx context.Context) error {
 	if text, isSet := os.LookupEnv(TokenVariable); isSet && text+c.tokenFile == "" {
 		tokenErr = errors.New(TokenVariable + " is empty: set it to an API token, or unset it")
 	}
-	// An invalid token is not also reported as missing.
-	_, addrErr := resolveAPI(c.savedAPI(ctx), c.tokens != nil || tokenErr != nil)
+	addrErr := c.checkDevSocket()
+	if addrErr == nil && c.endpoints.Port != "" {
+		// An invalid token is not also reported as missing.
+		c.port, addrErr = resolveAPI(c.savedAPI(ctx), c.tokens != nil || tokenErr != nil)
+	}
 	_, monitoringErr := c.monitoringAddr()
 	return errors.Join(c.withSources(tokenErr, TokenFileFlag), c.withSources(addrErr, "api"), monitoringErr,
 		c.withSources(c.loadAPICertificate(), certFileFlag, keyFileFlag))
 }
 
-// listenAPI opens the port of the API. It waits for a slow name server only if the IP address that
+// listenAPI opens the socket and the port of the API.
+func (c *config) listenAPI(ctx context.Context) (*server.Listeners, error) {
+	listeners, err := server.Listen(c.endpoints, func() (net.Listener, error) { return c.listenPort(ctx) })
+	if advice.Is(err, syscall.EADDRINUSE) {
+		return nil, fmt.Errorf("the API address %s is taken, perhaps by another agent: "+
+			"stop that process, or choose another address with --api", c.endpoints.Port)
+	}
+	if err == nil && listeners.Port != nil {
+		c.port = listeners.Port.Addr().(*net.TCPAddr)
+	}
+	return listeners, err
+}
+
+// listenPort opens the port of the API. It waits for a slow name server only if the IP address that
 // the previous agent saved cannot be used.
-func (c *config) listenAPI(ctx context.Context) (net.Listener, error) {
-	if saved := c.savedAPI(ctx); saved != c.api {
+func (c *config) listenPort(ctx context.Context) (net.Listener, error) {
+	if saved := c.savedAPI(ctx); saved != c.endpoints.Port {
 		if listener, err := c.listenAt(saved); err == nil {
 			return listener, nil
 		}
 	}
-	return c.listenAt(c.api)
+	return c.listenAt(c.endpoints.Port)
 }
 
 func (c *config) listenAt(addr string) (net.Listener, error) {
@@ -101,23 +149,41 @@ func (c *config) listenAt(addr string) (net.Listener, error) {
 		return nil, err
 	}
 	listener, err := c.Host.Listen("tcp", resolved.String())
-	switch {
-	case advice.Is(err, syscall.EADDRINUSE):
-		return nil, fmt.Errorf("the API address %s is taken, perhaps by another agent: "+
-			"stop that process, or choose another address with --api", addr)
-	case err != nil:
+	if err != nil {
 		return nil, fmt.Errorf("cannot listen on the API address %s: %w", addr, err)
 	}
 	return listener, nil
 }
 
-// pageURL returns the URL of the status page for a program on this machine.
-func (a *agent) pageURL() string {
+// isExposed reports whether other machines can reach the API.
+func (c *config) isExposed() bool { return c.port != nil && !c.port.IP.IsLoopback() }
+
+// lacksSocket reports whether the local users can defeat a cluster that has credentials. A port is
+// safe only if API tokens identify the callers, and TLS identifies the agent.
+func (c *config) lacksSocket() bool {
+	isSecured := c.keysDir != "" || c.hasSecret
+	isProtected := c.apiCert != nil && c.tokens != nil
+	return isSecured && c.Host.HasSockets() && c.endpoints.Socket == "" && !isProtected
+}
+
+// withSocket returns the setting "api" that adds the machine's socket to the port.
+func (c *config) withSocket() string {
+	return access.Endpoints{Socket: access.SystemSocket, Port: c.endpoints.Port}.String()
+}
+
+// apiFields returns the addresses of the API and of the status page, for the log.
+func (c *config) apiFields() logrus.Fields {
+	if c.port == nil {
+		return logrus.Fields{logfield.API: c.endpoints.Socket}
+	}
 	scheme := "http://"
-	if a.config.apiCert != nil {
+	if c.apiCert != nil {
 		scheme = "https://"
 	}
-	return scheme + dialAddr(a.listener.Addr()) + server.PagePath
+	return logrus.Fields{
+		logfield.API:  access.Endpoints{Socket: c.endpoints.Socket, Port: c.port.String()}.String(),
+		logfield.Page: scheme + dialAddr(c.port) + server.PagePath,
+	}
 }
 
 // dialAddr returns the address at which a program on this machine reaches a listener.

@@ -2,9 +2,14 @@ package agent
 
 import (
 	"net"
+	"slices"
 	"testing"
 
+	"github.com/spf13/pflag"
+
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 func TestWildcardAddressIsDialedAsLoopback(t *testing.T) {
@@ -27,6 +32,25 @@ func TestTokenVariableAcceptsTheContentsOfATokenFile(t *testing.T) {
 		t.Setenv(TokenVariable, want+newline)
 		if got, err := LoadTokens(""); len(got) != 1 || got[0] != want || err != nil {
 			t.Errorf("with the suffix %q: token %q, error %v, want %q", newline, got, err, want)
+		}
+	}
+}
+
+func TestCheckWarnsOfASecuredAgentWithoutASocket(t *testing.T) {
+	if !access.HasSockets {
+		t.Skip("this system has no sockets")
+	}
+	t.Setenv(SecretVariable, keygen.NewSecret())
+	for api, want := range map[string]bool{"": false, "/s": false, "/s,127.0.0.1:1": false, "127.0.0.1:1": true} {
+		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+		DefineFlags(flags)
+		if err := flags.Parse([]string{"--peers=a=127.0.0.1:1", "--name=a", "--state=" + t.TempDir(), "--api=" + api}); err != nil {
+			t.Fatal(err)
+		}
+		report := Check(t.Context(), Options{Flags: flags})
+		warning := problem.New(problem.NoSocket, access.SystemSocket+",127.0.0.1:1").String()
+		if slices.Contains(report.Warnings, warning) != want || len(report.Errors) > 0 {
+			t.Errorf("%q: got the warnings %q and the errors %q", api, report.Warnings, report.Errors)
 		}
 	}
 }

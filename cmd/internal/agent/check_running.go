@@ -17,14 +17,17 @@ const runningTimeout = time.Second
 // runningAgent returns the status of this node's agent. It returns nil if no agent responds, or if
 // the agent that responds is another node.
 func (c *config) runningAgent(ctx context.Context) *status.Node {
-	addr, err := resolveAPI(c.savedAPI(ctx), c.tokens != nil)
-	if err != nil || c.Dev {
+	cfg := client.Config{Addr: c.endpoints.Socket, Token: cmp.Or(c.tokens...)}
+	if cfg.Addr == "" && c.port != nil {
+		cfg.Addr = dialAddr(c.port)
+		cfg.TLS = c.apiCert.selfTLS(c.port.IP == nil || c.port.IP.IsLoopback() || c.port.IP.IsUnspecified())
+	}
+	if cfg.Addr == "" || c.Dev {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, runningTimeout)
 	defer cancel()
-	verify := c.apiCert.selfTLS(addr.IP == nil || addr.IP.IsLoopback() || addr.IP.IsUnspecified())
-	running, err := client.New(client.Config{Addr: dialAddr(addr), TLS: verify, Token: cmp.Or(c.tokens...)}).Status(ctx)
+	running, err := client.New(cfg).Status(ctx)
 	if err != nil || explain.Host(running.Name) != explain.Host(c.node.Name) {
 		return nil
 	}

@@ -38,7 +38,7 @@ func (c *config) monitoringAddr() (string, error) {
 	if _, invalid := netip.ParseAddrPort(addr); invalid != nil {
 		err = fmt.Errorf("--%s %q: write one IP address and a port, like %s",
 			monitoringFlag, c.monitoring, monitoringExample)
-	} else if overlaps(addr, c.api) && !strings.HasSuffix(addr, ":0") {
+	} else if overlaps(addr, c.endpoints.Port) && !strings.HasSuffix(addr, ":0") {
 		err = fmt.Errorf("--%s %s has the port of the API: choose another port, as in %s",
 			monitoringFlag, c.monitoring, monitoringExample)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/sirupsen/logrus"
 	logtest "github.com/sirupsen/logrus/hooks/test"
 
+	"github.com/treequorum/dmutex/dmutex/x/access"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
@@ -30,6 +31,7 @@ func TestMonitoringAddress(t *testing.T) {
 		"http://0.0.0.0:7990": "one IP address and a port",
 	} {
 		c := defaultConfig()
+		c.endpoints.Port = access.DefaultPort
 		c.monitoring = setting
 		addr, err := c.monitoringAddr()
 		if got := fmt.Sprint(addr, " ", err); !strings.Contains(got, want) {

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/client"
 )
 
 // parsedFlags returns the flags of the agent command after they have parsed args.
@@ -65,7 +64,7 @@ func TestFlagsOverrideTheEnvironmentWhichOverridesTheFile(t *testing.T) {
 		{"max-clock-drift", "0.05", "0.06", "0.07", func(c *config) any { return c.node.MaxClockDrift }, [4]any{0.1, 0.05, 0.06, 0.07}},
 		{
 			"api", `"127.0.0.1:1"`, "127.0.0.1:2", "127.0.0.1:3", func(c *config) any { return c.api },
-			[4]any{client.DefaultAddr, "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"},
+			[4]any{"", "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"},
 		},
 		{"keys", `"x"`, "y", "z", func(c *config) any { return c.keysDir }, [4]any{"", "x", "y", "z"}},
 		{"state", `"x"`, "y", "z", func(c *config) any { return c.node.StateDir }, [4]any{"", "x", "y", "z"}},

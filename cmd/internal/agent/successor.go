@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/access"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -68,7 +69,7 @@ func (c *config) settingAgainstRestart(next *config) string {
 		return "name"
 	case n.StateDir != "" && filepath.Clean(n.StateDir) != filepath.Clean(c.node.StateDir):
 		return "state"
-	case !includesAddress(next.api, c.api):
+	case !c.keepsCallers(next):
 		return "api"
 	case next.tokenFile != "" && c.tokenFile == "" && c.tokens == nil:
 		return TokenFileFlag
@@ -78,6 +79,22 @@ func (c *config) settingAgainstRestart(next *config) string {
 		return "keys"
 	}
 	return ""
+}
+
+// keepsCallers reports whether the API of the next agent accepts the holders of this one.
+func (c *config) keepsCallers(next *config) bool {
+	now, later := c.endpoints, next.endpoints
+	servesLocks := func(e access.Endpoints) bool {
+		onlyShowsStatus := e.Socket != "" && c.tokens == nil
+		return e.Port != "" && !onlyShowsStatus
+	}
+	switch {
+	case now.Socket != "" && now.Socket != later.Socket:
+		return false
+	case servesLocks(now):
+		return servesLocks(later) && includesAddress(later.Port, now.Port)
+	}
+	return true
 }
 
 // includesAddress reports whether a listener on the address wide accepts the callers of narrow.

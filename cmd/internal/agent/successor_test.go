@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/dmutex/x/access"
 )
 
 func TestSettingsThatRuleOutACleanRestart(t *testing.T) {
@@ -24,7 +26,6 @@ func TestSettingsThatRuleOutACleanRestart(t *testing.T) {
 		same + `tll = "3s"`:                   "no such setting",
 		same + `log-level = "debug"`:          "<nil>",
 		same + `ttl = "15s"`:                  "<nil>",
-		same + `api = "0.0.0.0:7980"`:         "<nil>",
 		`name = "a"; state = "DIR/state/"`:    "<nil>",
 		same + `ttl = "4s"`:                   `"ttl"`,
 		unread + `ttl = "4s"`:                 `"ttl"`,
@@ -52,6 +53,28 @@ func TestSettingsThatRuleOutACleanRestart(t *testing.T) {
 		}
 		if got := c.compareWithFiles(t.Context()); !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("%s: got %v, want %s", file, got, want)
+		}
+	}
+}
+
+func TestChangesOfTheAPIThatRuleOutACleanRestart(t *testing.T) {
+	const socket, port = "/run/dmutex/api.sock", "127.0.0.1:7980"
+	for _, test := range []struct {
+		before, next access.Endpoints
+		tokens       []string
+		keeps        bool
+	}{
+		{access.Endpoints{Port: port}, access.Endpoints{Port: "0.0.0.0:7980"}, nil, true},
+		{access.Endpoints{Port: port}, access.Endpoints{Socket: socket, Port: port}, nil, false},
+		{access.Endpoints{Port: port}, access.Endpoints{Socket: socket, Port: port}, []string{"t"}, true},
+		{access.Endpoints{Socket: socket, Port: port}, access.Endpoints{Socket: socket}, nil, true},
+		{access.Endpoints{Socket: socket, Port: port}, access.Endpoints{Socket: socket}, []string{"t"}, false},
+		{access.Endpoints{Socket: socket, Port: port}, access.Endpoints{Port: port}, nil, false},
+		{access.Endpoints{Socket: socket}, access.Endpoints{Socket: socket + "2"}, nil, false},
+	} {
+		before := &config{endpoints: test.before, tokens: test.tokens}
+		if got := before.keepsCallers(&config{endpoints: test.next}); got != test.keeps {
+			t.Errorf("%+v: got %v", test, got)
 		}
 	}
 }

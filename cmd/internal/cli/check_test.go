@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/access"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
@@ -165,7 +165,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	for name, want := range map[string]string{
 		"peers": "a=127.0.0.1:1,b=127.0.0.1:2 from a.toml:2", "name": "b from --name",
 		"ttl": "10s from --ttl", "listen": "127.0.0.1:2 from peers", "log-level": "debug from DMUTEX_LOG_LEVEL",
-		"cluster": "dmutex from default", "api": client.DefaultAddr + " from default", "api-token": "(hidden) from DMUTEX_API_TOKEN",
+		"cluster": "dmutex from default", "api": access.DefaultEndpoints().String() + " from default", "api-token": "(hidden) from DMUTEX_API_TOKEN",
 	} {
 		if got[name] != want {
 			t.Errorf("%s is %q, want %q", name, got[name], want)

@@ -19,7 +19,8 @@ func testUnit(t testing.TB, bin string) {
 	for key, want := range map[string]string{
 		"[Service]Type": "notify", "[Service]NotifyAccess": "main", "[Service]ExecReload": `/bin/sh -c 'kill -HUP "$MAINPID"'`,
 		"[Service]RestartPreventExitStatus": "64", "[Service]NoNewPrivileges": "yes", "[Service]ProtectSystem": "strict",
-		"[Install]WantedBy": "multi-user.target", "[Service]StateDirectory": "dmutex",
+		"[Install]WantedBy": "multi-user.target", "[Service]StateDirectory": "dmutex", "[Service]StateDirectoryMode": "0700",
+		"[Service]Group": "dmutex-users", "[Service]RuntimeDirectory": "dmutex", "[Service]RuntimeDirectoryPreserve": "yes",
 	} {
 		if keys[key] != want {
 			t.Errorf("%s is %q, want %q", key, keys[key], want)

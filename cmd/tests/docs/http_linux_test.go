@@ -16,7 +16,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
@@ -31,8 +30,7 @@ func testClients(t *testing.T, bin string) {
 					t.Skipf("this example is not run: %v", err)
 				}
 			}
-			agents := fleet.StartForTest(t, fleet.Config{Members: fleet.Names(1), Program: []string{filepath.Join(bin, "dmutex")}})
-			example := example{info: info, bin: bin, api: agents.API("n1")}
+			example := example{info: info, bin: bin, api: startDevAgent(t, bin)}
 			if info == "sh calls" {
 				checkCalls(t, example)
 				return
@@ -40,6 +38,20 @@ func testClients(t *testing.T, bin string) {
 			stall.Try(t, func(t testing.TB) { checkLongWork(t, example) })
 		})
 	}
+}
+
+// startDevAgent starts an agent, and returns its socket once it is ready.
+func startDevAgent(t *testing.T, bin string) (socket string) {
+	t.Helper()
+	socket = filepath.Join(t.TempDir(), "s")
+	agent := exec.CommandContext(t.Context(), filepath.Join(bin, "dmutex"), "agent", "--dev", "--ttl", "3s", "--api", socket)
+	agent.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
+	if err := agent.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = agent.Wait() }) // The context has killed it.
+	run(t, root, filepath.Join(bin, "dmutex"), "lock", "ready", "--api", socket, "--wait", "1m", "--", "true")
+	return socket
 }
 
 // example is the program that consists of the blocks with one info string.
@@ -51,7 +63,7 @@ func (e example) command(t testing.TB, work string) *exec.Cmd {
 	var program strings.Builder
 	for _, b := range blocksOf("", read(t, "docs/programs/HTTP.md")) {
 		if b.info == e.info {
-			program.WriteString(strings.NewReplacer("127.0.0.1:7980", e.api, "  # your work", work).Replace(b.text))
+			program.WriteString(strings.NewReplacer("/run/dmutex/api.sock", e.api, "  # your work", work).Replace(b.text))
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), scriptTime)

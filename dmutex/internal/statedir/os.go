@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -85,6 +86,7 @@ func (d *OS) Lock() (unlock func(), err error) {
 		dir.close()
 		return nil, &fs.PathError{Op: "lock", Path: d.path, Err: ErrLocked}
 	}
+	dir.hideFromOthers()
 	// An overlay file system copies a file of a lower layer when it is opened for writing. A
 	// directory with a layer on top thus counts as a copy, so that removing the layer is safe.
 	if id, err := dir.root.OpenFile(IDFile, os.O_WRONLY, 0); err == nil {
@@ -109,7 +111,21 @@ func makeDirectory(path string) error {
 		// a new member, which is safe.
 		defer func() { _ = NewOS(parent).Sync() }()
 	}
-	return os.MkdirAll(path, 0o750)
+	return os.MkdirAll(path, 0o700)
+}
+
+// hideFromOthers keeps other users from opening the directory. Any user who can open it can also
+// lock it, and so keep the node from starting. It leaves a directory alone that has other purposes.
+func (dir *directory) hideFromOthers() {
+	info, err := dir.file.Stat()
+	if err != nil || info.Mode()&0o004 == 0 {
+		return
+	}
+	names, err := fs.Glob(dir.root.FS(), "*")
+	isOurs := len(names) == 0 || slices.Contains(names, IDFile)
+	if err == nil && isOurs && info.Mode()&fs.ModeSticky == 0 {
+		_ = dir.file.Chmod(info.Mode() &^ 0o004) // Only the owner succeeds.
+	}
 }
 
 // List implements [Disk].

@@ -3,6 +3,7 @@ package statedir_test
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -199,6 +200,27 @@ func TestOnlyAnUnsupportedStatxMeansNoBirthTime(t *testing.T) {
 	} {
 		if got := LacksStatx(errno); got != want {
 			t.Errorf("%v: got %v, want %v", errno, got, want)
+		}
+	}
+}
+
+func TestOtherUsersCannotOpenALockedDirectory(t *testing.T) {
+	for name, test := range map[string]struct {
+		files []string
+		want  fs.FileMode
+	}{"empty": {nil, 0o751}, "in use": {[]string{IDFile}, 0o751}, "with other purposes": {[]string{"notes"}, 0o755}} {
+		dir := t.TempDir()
+		err := os.Chmod(dir, 0o755)
+		for _, file := range test.files {
+			err = errors.Join(err, os.WriteFile(filepath.Join(dir, file), nil, 0o600))
+		}
+		unlock, lockErr := NewOS(dir).Lock()
+		if err = errors.Join(err, lockErr); err != nil {
+			t.Fatal(err)
+		}
+		unlock()
+		if info, _ := os.Stat(dir); info.Mode().Perm() != test.want {
+			t.Errorf("%s: the mode is %o, want %o", name, info.Mode().Perm(), test.want)
 		}
 	}
 }

@@ -10,10 +10,12 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/access"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -28,8 +30,9 @@ type address struct {
 	scheme     string // Either "http" or "https".
 	hostPort   string // The item without its scheme.
 	host, port string
-	isName     bool        // The host is a name, which needs a lookup.
-	tls        *tls.Config // The configuration that verifies the certificate, or nil without TLS.
+	socket     func() string // It returns the path of the socket, and is nil for a port.
+	isName     bool          // The host is a name, which needs a lookup.
+	tls        *tls.Config   // The configuration that verifies the certificate, or nil without TLS.
 	creds      *credentials
 	connect    func(ctx context.Context, network, addr string) (net.Conn, error)
 	transport  *http.Transport
@@ -52,7 +55,10 @@ type agent struct {
 
 // String names the agent in an error.
 func (a agent) String() string {
-	if a.isName {
+	switch {
+	case a.isSocket():
+		return a.socket()
+	case a.isName:
 		return a.hostPort + " (" + a.ip.String() + ")"
 	}
 	return a.hostPort
@@ -60,27 +66,60 @@ func (a agent) String() string {
 
 // parseAddresses parses [Config.Addr].
 func parseAddresses(cfg *Config, creds *credentials) ([]*address, error) {
-	if strings.Contains(cfg.Addr, "@") { // The other errors quote the address.
+	if cfg.Addr == "" { // Each connection chooses the path, because the machine's agent may start later.
+		return []*address{socketAddress(access.DefaultSocket, creds)}, nil
+	}
+	items := strings.Split(cfg.Addr, ",")
+	if slices.ContainsFunc(items, hasUserInfo) { // The other errors quote the address.
 		return nil, errors.New("the agent's address must not contain a user or a password: use an API token instead")
 	}
+	if len(items) > maxAgents {
+		return nil, fmt.Errorf("there are too many addresses of agents: list at most %d", maxAgents)
+	}
 	var all []*address
-	for item := range strings.SplitSeq(cfg.Addr, ",") {
+	schemes := map[string]bool{}
+	for _, item := range items {
 		a, err := parseAddress(strings.TrimSpace(item), cfg, creds)
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
-		case len(all) == maxAgents:
-			return nil, fmt.Errorf("there are too many addresses of agents: list at most %d", maxAgents)
-		case len(all) > 0 && a.scheme != all[0].scheme:
-			return nil, fmt.Errorf("only some of the addresses %q use TLS, "+
-				"so the API token would be sent unencrypted: write https:// before each one", cfg.Addr)
+		}
+		if !a.isSocket() {
+			schemes[a.scheme] = true
 		}
 		all = append(all, a)
+	}
+	if len(schemes) > 1 {
+		return nil, fmt.Errorf("only some of the addresses %q use TLS, "+
+			"so the API token would be sent unencrypted: write https:// before each one", cfg.Addr)
 	}
 	return all, nil
 }
 
+func hasUserInfo(item string) bool {
+	return strings.Contains(item, "@") && !access.IsSocket(strings.TrimSpace(item))
+}
+
 func parseAddress(item string, cfg *Config, creds *credentials) (*address, error) {
+	if !access.IsSocket(item) {
+		return portAddress(item, cfg, creds)
+	}
+	path, err := access.ParseSocket(item)
+	if err != nil {
+		return nil, err
+	}
+	return socketAddress(func() string { return path }, creds), nil
+}
+
+// socketAddress returns the address of the agent at a socket.
+func socketAddress(path func() string, creds *credentials) *address {
+	a := &address{scheme: "http", hostPort: "localhost", socket: path, creds: creds}
+	a.agents = []agent{{address: a, ip: netip.IPv6Loopback(), ipPort: a.hostPort}}
+	a.transport = a.newTransport()
+	return a
+}
+
+// portAddress parses the address of agents at a TCP port.
+func portAddress(item string, cfg *Config, creds *credentials) (*address, error) {
 	scheme, hostPort, hasScheme := strings.Cut(strings.TrimSuffix(item, "/"), "://")
 	if !hasScheme {
 		hostPort = scheme // Without a separator, Cut returns the whole text first.
@@ -93,8 +132,8 @@ func parseAddress(item string, cfg *Config, creds *credentials) (*address, error
 	_, portErr := strconv.ParseUint(port, 10, 16)
 	knownScheme := scheme == "http" || scheme == "https"
 	if portErr != nil || !knownScheme || strings.ContainsAny(host, "/?# ") {
-		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host:port, like %s",
-			item, DefaultAddr)
+		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host:port, "+
+			"or be the absolute path of a socket, like %s", item, access.SystemSocket)
 	}
 	if host == "" {
 		host = "0.0.0.0"
@@ -121,16 +160,23 @@ func parseAddress(item string, cfg *Config, creds *credentials) (*address, error
 		a.tls.ServerName = cmp.Or(a.tls.ServerName, host)
 		a.tls.NextProtos = []string{"http/1.1", wire.ClientProtocol} // The transport speaks only HTTP/1.1.
 	}
-	// The transport ignores the proxy settings of the environment, because a lease needs one agent.
-	a.transport = &http.Transport{
+	a.transport = a.newTransport()
+	return a, nil
+}
+
+// newTransport returns a transport that ignores the proxy settings of the environment, because a
+// lease needs one agent.
+func (a *address) newTransport() *http.Transport {
+	return &http.Transport{
 		DialContext:         a.dial,
 		DialTLSContext:      a.dial,
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: maxIdleConns,
 		IdleConnTimeout:     idleConnTimeout,
 	}
-	return a, nil
 }
+
+func (a *address) isSocket() bool { return a.socket != nil }
 
 func (a *address) agentAt(ip netip.Addr) agent {
 	return agent{address: a, ip: ip.Unmap(), ipPort: net.JoinHostPort(ip.Unmap().String(), a.port)}
@@ -140,7 +186,10 @@ func (a *address) agentAt(ip netip.Addr) agent {
 func (a *address) dial(ctx context.Context, network, ipPort string) (conn net.Conn, err error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	if a.tls == nil {
+	switch {
+	case a.isSocket():
+		return access.DialSocket(ctx, a.socket())
+	case a.tls == nil:
 		return a.connect(ctx, network, ipPort)
 	}
 	err = a.creds.verify(ipPort, func(roots *x509.CertPool) (err error) {

@@ -173,7 +173,7 @@ func (c *Client) await(ctx context.Context, p *permit, next func() time.Duration
 			return context.Cause(ctx)
 		case <-time.After(next()):
 		}
-		if err := check(c.admitter.obstacle(p.Lock, c.cfg.Addr)); err != nil {
+		if err := check(c.admitter.obstacle(p.Lock, c.addr())); err != nil {
 			return err
 		}
 	}

@@ -109,9 +109,19 @@ func (l *agentList) isLocal(a agent) bool {
 		l.ownAt = time.Now()
 	}
 	if _, known := l.own[a.ip]; !known {
-		l.own[a.ip] = a.ip.IsLoopback() || a.ip.IsUnspecified() || l.isOwnIP(a.ip)
+		l.own[a.ip] = l.isThisHost(a.ip)
 	}
 	return l.own[a.ip]
+}
+
+func (l *agentList) isThisHost(ip netip.Addr) bool {
+	return ip.IsLoopback() || ip.IsUnspecified() || l.isOwnIP(ip)
+}
+
+// isBesideSocket reports whether an agent is a port of this host, although a socket is listed. Any
+// local user can take that port while the agent restarts, so it must not replace the socket.
+func (l *agentList) isBesideSocket(a agent) bool {
+	return slices.ContainsFunc(l.addresses, (*address).isSocket) && !a.isSocket() && a.ip.IsValid() && l.isThisHost(a.ip)
 }
 
 // recheck looks up the names again in the background, because an agent has failed.
@@ -200,7 +210,7 @@ func (l *agentList) collect() {
 	l.all = nil
 	for _, a := range l.addresses {
 		for _, found := range a.agents {
-			if len(l.all) < maxAgents && !slices.Contains(l.all, found) {
+			if len(l.all) < maxAgents && !slices.Contains(l.all, found) && !l.isBesideSocket(found) {
 				l.all = append(l.all, found)
 			}
 		}

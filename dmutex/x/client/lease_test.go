@@ -188,10 +188,10 @@ func TestUnlockReportsWhetherTheLockWasHeld(t *testing.T) {
 			0 A x/release {secret:L} -> silent
 			1713-4813/1550 A x/watch ... -> silent
 			5000 = unreachable(A, 5s)`},
-		{"a supervised lease waits one second for an agent on its host", one, hold(Options{Process: process}, unlock), sameHost + unlocked + watching + `
+		{"a supervised lease waits one second for an agent that observes it", one, hold(Options{Process: process}, unlock), sameHost + ",observed:true" + unlocked + watching + `
 			0 A x/release {secret:L} -> silent
 			1000 = unreachable(A, 1s)`},
-		{"a supervised lease waits longer for a remote agent", one, hold(Options{Process: process}, unlock), acquired + unlocked + watching + `
+		{"a supervised lease waits longer for an agent that cannot observe it", one, hold(Options{Process: process}, unlock), sameHost + unlocked + watching + `
 			0 A x/release {secret:L} -> after 1500 ok
 			1500 = <nil>`},
 		{"another lease waits longer for an agent on its host", one, hold(Options{}, unlock), sameHost + unlocked + watching + `

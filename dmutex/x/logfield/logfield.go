@@ -38,13 +38,14 @@ const (
 	Who     = "who"     // In an audit line, the operator, in the operator's own words.
 	Outcome = "outcome" // In an audit line, the result of the request.
 	From    = "from"    // The host:port of a caller of the HTTP API.
+	UID     = "uid"     // The user ID of a caller on the API's socket, as the kernel reports it.
 
 	LinesLost = "lines_lost" // The number of earlier lines that were dropped because the log was slow.
 	Error     = "error"      // The error that caused the line.
 
 	PID      = "pid"       // The process of the caller, or of the agent when it starts.
 	Requests = "requests"  // The number of requests that were refused since the last such line.
-	API      = "api"       // The host:port of the HTTP API.
+	API      = "api"       // The socket and the host:port of the HTTP API.
 	Page     = "page"      // The URL of the status page.
 	Client   = "client"    // True if the node is a client.
 	TTL      = "ttl"       // The lease TTL, or "auto" for a client that uses the members' TTL.

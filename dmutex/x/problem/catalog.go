@@ -129,6 +129,13 @@ const (
 	// The agent cannot listen on the address in `monitoring`. Correct the address or free the port,
 	// and reload.
 	MonitoringFailed = "monitoring_failed"
+	// Another process listens on the API's port. The socket still works, and the agent opens the
+	// port once it is free. Find that process with `ss -tlnp`, because it can pose as the agent there.
+	PortTaken = "port_taken"
+	// The cluster has credentials, but this API has neither a socket nor TLS. Any user of the machine
+	// can call it, or take its port during a restart. Add the socket to `api`; see
+	// docs/operating/ACCESS.md.
+	NoSocket = "no_socket"
 )
 
 func addresses() []Kind {
@@ -170,6 +177,15 @@ func addresses() []Kind {
 		Text:     "$self cannot serve metrics and health checks, but locks are not affected",
 		Advice:   "$fact",
 		Resolved: "metrics and health checks are served as configured again",
+	}, {
+		Code:     PortTaken,
+		Text:     "$self serves its API only on its socket, because another process listens on $fact",
+		Advice:   `stop that process, or choose another port in the setting "api"`,
+		Resolved: "the API listens on its port again",
+	}, {
+		Code:   NoSocket,
+		Text:   "$self trusts every user of its machine, because its API has no socket",
+		Advice: `change its setting "api" to "$fact", and restart it`,
 	}}
 }
 

@@ -32,7 +32,8 @@ type conn struct {
 
 	socket  *meteredSocket
 	limiter *connLimiter
-	source  string // The IP address of the peer.
+	source  string // The IP address of the peer, or localSource.
+	user    caller // See userOf.
 
 	// Only Read uses these fields.
 	handshake *tls.Conn // It is nil without TLS, and after the handshake.
@@ -52,6 +53,12 @@ func connOf(r *http.Request) *conn {
 	c, _ := r.Context().Value(connKey{}).(*conn)
 	return c
 }
+
+// isLocal reports whether the connection has come through the API's socket.
+func (c *conn) isLocal() bool { return c.user.uid != "" }
+
+// usesTLS reports whether the connection uses TLS, which the API's socket never does.
+func (c *conn) usesTLS() bool { return c.limiter.tls != nil && !c.isLocal() }
 
 // Read implements [net.Conn]. It screens each request while many calls wait for admission.
 func (c *conn) Read(p []byte) (int, error) {

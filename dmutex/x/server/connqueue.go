@@ -33,9 +33,9 @@ func (c *conn) awaitConnQueue(first []byte) error {
 	l := c.limiter
 	timeout := headerTimeout // After that time, the caller must get a response.
 	switch {
-	case l.tls == nil && !isAcquire(first), l.tls != nil && bytes.Contains(first, []byte(wire.ClientProtocol)):
+	case !c.usesTLS() && !isAcquire(first), c.usesTLS() && bytes.Contains(first, []byte(wire.ClientProtocol)):
 		return nil
-	case l.tls != nil:
+	case c.usesTLS():
 		timeout = idleTimeout // A refusal would need the handshake too.
 	}
 	in := newScreenedInput(c.socket, c.socket.Conn.Read, nil)
@@ -48,7 +48,7 @@ func (c *conn) awaitConnQueue(first []byte) error {
 		_ = c.socket.SetWriteDeadline(time.Now().Add(headerTimeout)) // If this fails, so does the write.
 	}
 	switch {
-	case in.halfClosed && l.tls == nil:
+	case in.halfClosed && !c.usesTLS():
 		free()
 		return c.refuse(admission.Overloaded(""), false)
 	case in.left:

@@ -30,6 +30,8 @@ const (
 	// burstCredit prolongs a burst for each connection that authenticates. A burst thus continues only
 	// while callers make room faster than headerTimeout does.
 	burstCredit = headerTimeout / maxAnonymous
+	// localSource stands for the IP address of all connections through the API's socket.
+	localSource = "socket"
 )
 
 // limitedServer is an HTTP server whose memory is bounded, whatever unauthenticated peers send.
@@ -155,16 +157,9 @@ func (ll *limitedListener) Accept() (net.Conn, error) {
 		}
 		return nil, err
 	}
-	metered := &meteredSocket{Conn: socket, turns: l.turns, metered: true, handshakeLeft: -1}
-	c := &conn{Conn: metered, socket: metered, limiter: l}
-	metered.onFirstInput = c.awaitConnQueue
-	c.source, _, _ = net.SplitHostPort(socket.RemoteAddr().String()) // After an error, the source is empty.
-	if l.tls != nil {
-		c.handshake = tls.Server(metered, l.tls)
-		c.Conn = c.handshake
-	}
+	c := l.newConn(socket)
 	for !l.admit(c) {
-		if evicted := l.makeRoom(); evicted != nil {
+		if evicted := l.makeRoom(c); evicted != nil {
 			_ = evicted.socket.Close()
 			continue
 		}
@@ -183,6 +178,21 @@ func (ll *limitedListener) Accept() (net.Conn, error) {
 func (ll *limitedListener) Close() error {
 	ll.once.Do(func() { close(ll.closed) })
 	return ll.Listener.Close()
+}
+
+// newConn wraps a socket that has been accepted.
+func (l *connLimiter) newConn(socket net.Conn) *conn {
+	metered := &meteredSocket{Conn: socket, turns: l.turns, metered: true, handshakeLeft: -1}
+	c := &conn{Conn: metered, socket: metered, limiter: l, source: localSource, user: userOf(socket)}
+	metered.onFirstInput = c.awaitConnQueue
+	if !c.isLocal() {
+		c.source, _, _ = net.SplitHostPort(socket.RemoteAddr().String()) // After an error, the source is empty.
+	}
+	if c.usesTLS() {
+		c.handshake = tls.Server(metered, l.tls)
+		c.Conn = c.handshake
+	}
+	return c
 }
 
 // admit adds an anonymous connection, and reports whether there was room for it.
@@ -204,11 +214,14 @@ func (l *connLimiter) admit(c *conn) bool {
 // connections, so that a flood does not affect slow callers on other hosts. If authenticated
 // connections have left too little room, makeRoom also ends those that have been idle for
 // idleGrace.
-func (l *connLimiter) makeRoom() *conn {
+func (l *connLimiter) makeRoom(next *conn) *conn {
 	limit := l.limit()
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if displaced := l.displace(next); displaced != nil {
+		return displaced
+	}
 	if l.isBurst(now) {
 		return nil
 	}
@@ -228,6 +241,22 @@ func (l *connLimiter) makeRoom() *conn {
 		}
 	}
 	return nil
+}
+
+// displace makes room for a connection through the socket, which must not wait behind a flood of
+// the port. It removes and returns the port's oldest anonymous connection, unless the port has no
+// more than half of them. The caller must hold l.mu.
+func (l *connLimiter) displace(next *conn) *conn {
+	if !next.isLocal() || 2*l.sources[localSource] >= l.anonymous.Len() {
+		return nil
+	}
+	oldest := l.anonymous.Front()
+	for oldest.Value.(*conn).isLocal() {
+		oldest = oldest.Next()
+	}
+	c := oldest.Value.(*conn)
+	l.removeAnonymous(c)
+	return c
 }
 
 // isBurst reports whether maxAnonymous connections are open that probably belong to callers. None

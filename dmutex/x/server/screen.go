@@ -60,7 +60,7 @@ func (s *Server) screen(c *conn, first []byte) ([]byte, error) {
 	}
 	in := newScreenedInput(c.socket, c.readInput, first)
 	in.resetDeadline()
-	call, keepAlive, ok := s.readCall(in)
+	call, keepAlive, ok := s.readCall(c, in)
 	if !ok {
 		return in.data, nil
 	}
@@ -77,14 +77,14 @@ func (s *Server) screen(c *conn, first []byte) ([]byte, error) {
 }
 
 // readCall reads the rest of a request. It returns false unless the input is exactly one new
-// acquire call that its API token permits.
-func (s *Server) readCall(in *screenedInput) (call newCall, keepAlive, ok bool) {
+// acquire call that its caller may make.
+func (s *Server) readCall(c *conn, in *screenedInput) (call newCall, keepAlive, ok bool) {
 	reader := bufio.NewReaderSize(in, len(in.data))
 	r, err := http.ReadRequest(reader)
 	if err != nil || r.Header.Get("Expect") != "" {
 		return call, false, false
 	}
-	from := s.auth.identify(r)
+	from := s.auth.identify(r.WithContext(withConn(r.Context(), c)))
 	to, name, err := s.findRoute(r)
 	if err != nil || to.path != acquirePattern || from.retired || from.authorize(to, name) != nil {
 		return call, false, false

@@ -35,8 +35,8 @@ type Agent struct {
 // Define adds the flags.
 func (a *Agent) Define(flags *pflag.FlagSet, host agent.Host) {
 	a.Host = host
-	flags.StringVar(&a.Addr, "api", "", "the agent's `HOST:PORT` (default "+client.DefaultAddr+"); "+
-		"https://HOST:PORT selects TLS; separate several agents by commas; also DMUTEX_API")
+	flags.StringVar(&a.Addr, "api", "", "the agent's `ADDR`: the path of its socket, HOST:PORT or https://HOST:PORT; "+
+		"separate several agents by commas; also DMUTEX_API (default: /run/dmutex/api.sock)")
 	flags.StringVar(&a.TokenFile, agent.TokenFileFlag, "",
 		"`FILE` with an API token; also DMUTEX_API_TOKEN_FILE, or the API token itself in "+agent.TokenVariable)
 	flags.StringVar(&a.CAFile, agent.CAFileFlag, "", "`FILE` with the CA of the API's certificate; "+
@@ -47,7 +47,7 @@ func (a *Agent) Define(flags *pflag.FlagSet, host agent.Host) {
 // Complete takes the values that no flag has set from the environment, validates them, and looks up
 // the agents.
 func (a *Agent) Complete() error {
-	a.Addr = cmp.Or(a.Addr, os.Getenv(agent.Variable("api")), client.DefaultAddr)
+	a.Addr = cmp.Or(a.Addr, os.Getenv(agent.Variable("api")))
 	if err := a.loadCredentials(); err != nil {
 		return exit.Usagef("%w", err)
 	}
@@ -59,7 +59,7 @@ func (a *Agent) Complete() error {
 		return exit.Usagef("--api: %w", err)
 	case a.token == "" && !slices.ContainsFunc(ips, netip.Addr.IsLoopback):
 		return exit.Usagef("--api %s is not a loopback address like %s, "+
-			"so the API needs an API token: pass one with --%s", a.Addr, client.DefaultAddr, agent.TokenFileFlag)
+			"so the API needs an API token: pass one with --%s", a.Addr, access.DefaultPort, agent.TokenFileFlag)
 	}
 	return nil
 }
@@ -103,13 +103,17 @@ func (a *Agent) LoadCA() (err error) {
 func (a *Agent) Client() *client.Client {
 	if a.shared == nil {
 		host := agent.OrLocal(a.Host)
+		dial := host.Dial
+		if a.Addr == "" && host.HasSockets() {
+			dial = nil // With Dial, the default would be the port.
+		}
 		a.shared = client.New(client.Config{
 			Addr:      a.Addr,
 			TLS:       a.TLS,
 			CAFile:    a.CAFile,
 			Token:     a.token,
 			TokenFile: a.TokenFile,
-			Dial:      host.Dial,
+			Dial:      dial,
 			IsOwnIP:   host.IsOwnIP,
 			Clock:     host.Now,
 			BootID:    host.BootID(),

@@ -1,7 +1,5 @@
 // Package systemd sends notifications to the service manager; see sd_notify(3). The agent uses a
 // [Notifier]. "dmutex lock" uses a [Relay], which also passes on the notifications of its command.
-//
-// "dmutex agent --check" uses a [Unit] to run with the user and the sandbox of a service.
 package systemd
 
 import (

@@ -1,5 +1,5 @@
 # Runs a script on a workstation that can reach six machines, h1 to h6 of example.net. Each machine
-# has its own network, host name, /etc and /var/lib. All machines end when this script ends.
+# has its own network, host name, /etc, /run and /var/lib. All machines end when this script ends.
 # Usage: unshare --fork --pid --mount-proc --mount --net --kill-child bash machines.sh SCRIPT
 set -euo pipefail
 
@@ -7,11 +7,12 @@ export MACHINES=$PWD
 hosts="127.0.0.1 localhost"
 for i in {1..6}; do hosts+=$'\n'"10.0.0.$i h$i.example.net h$i"; done
 
-# isolate mounts an overlay on /etc, so that a machine's changes stay private.
+# isolate mounts an overlay on /etc and an empty /run, so that a machine's changes stay private.
 isolate() { # NAME
 	mkdir "$MACHINES/$1" && mount -t tmpfs tmpfs "$MACHINES/$1" && mkdir "$MACHINES/$1/"{upper,work}
 	mount -t overlay overlay -o "lowerdir=/etc,upperdir=$MACHINES/$1/upper,workdir=$MACHINES/$1/work" /etc
 	echo "$hosts" >/etc/hosts
+	mount -t tmpfs -o mode=755 tmpfs /run
 	ip link set lo up
 }
 

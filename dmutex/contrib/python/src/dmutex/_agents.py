@@ -16,6 +16,7 @@ from urllib.parse import quote
 
 from ._connection import MAX_RESPONSE_BYTES, Agent, Connection
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
+from ._local import HAS_SOCKETS, explain, parse_socket
 from ._loop import STEP, Limit, Task, run
 from ._waiting import now
 
@@ -32,6 +33,7 @@ POLL_SLACK = 2.0  # How late the response to a poll may be.
 POLL_TIMEOUT = SHORT_POLL + POLL_SLACK
 MAX_WAIT = 86400.0  # The longest wait that an agent accepts. Each call restarts it.
 
+DEFAULT_API = "" if HAS_SOCKETS else "127.0.0.1:7980"  # The empty string is the default socket.
 ADDRESS = re.compile(r"(?:(https?)://)?(?:\[([\w:.%]+)\]|([\w.-]*)):(\d{1,5})/?", re.ASCII)
 TEMPORARY_CODES = ("closed", "config_mismatch", "internal", "no_quorum", "overloaded")
 
@@ -52,16 +54,22 @@ class Agents:
     """The agents of one cluster. It holds no connection and no mutex, so it survives a fork."""
 
     def __init__(self, api: str, token: str, token_file: str, ca_file: str) -> None:
-        if "@" in api:  # The other errors quote the address.
+        items = [item.strip() for item in (api or DEFAULT_API).split(",")]
+        paths = [parse_socket(item) for item in items if item.startswith("/")]
+        ports = [item for item in items if not item.startswith("/")]
+        if items == [""]:
+            paths, ports = [""], []
+        if "@" in "".join(ports):  # The other errors quote the address.
             raise ValueError("the agent's address must not contain a user or a password: "
                              "use an API token instead")
+        self._sockets = {Agent(path, 0, socket.AF_UNIX, None, True) for path in paths}
         self._hosts: list[tuple[str, int]] = []
         schemes = set()
-        for item in api.split(","):
-            match = ADDRESS.fullmatch(item.strip())
+        for item in ports:
+            match = ADDRESS.fullmatch(item)
             if not match or int(match[4]) > 65535:
                 raise ValueError(f"the agent's address {item!r} must have the form host:port "
-                                 "or https://host:port, like 127.0.0.1:7980")
+                                 "or https://host:port, or be the absolute path of a socket")
             schemes.add(match[1] or ("https" if ca_file else "http"))
             self._hosts.append((match[2] or match[3] or "127.0.0.1", int(match[4])))
         if len(schemes) > 1:
@@ -74,7 +82,8 @@ class Agents:
         self._load_credentials()
         self._fixed: set[Agent] = set()  # The agents, if no name server is needed to find them.
         with contextlib.suppress(OSError):
-            self._fixed = {a for h in self._hosts for a in _resolve(*h, socket.AI_NUMERICHOST)}
+            self._fixed = self._with_sockets(
+                {a for h in self._hosts for a in _resolve(*h, socket.AI_NUMERICHOST)})
         self.responded_at = -math.inf  # When any agent last responded.
         self._failed_at: dict[Agent, float] = {}
 
@@ -100,7 +109,11 @@ class Agents:
         for host, port in self._hosts:
             with contextlib.suppress(OSError):
                 found.update(_resolve(host, port))
-        return found
+        return self._with_sockets(found)
+
+    def _with_sockets(self, ports: set[Agent]) -> set[Agent]:
+        """Add the sockets. They replace this machine's ports, which any of its users could take."""
+        return self._sockets | {a for a in ports if not (self._sockets and a.is_local)}
 
     async def _ranked(self, task: Task, seconds: float) -> list[Agent]:
         """Look up the agents. Local ones come first, and those that have failed come last."""
@@ -140,9 +153,11 @@ class Agents:
                     task.raise_if_canceled()
                     self._failed_at[agent] = now()
                     errors.append(error)
-            unresolved = UnavailableError(f"cannot resolve the agent's host {self._hosts[0][0]}: "
-                                          "check the address in DMUTEX_API", "unreachable")
-            best = min([*errors, unresolved], key=lambda error: error.code == "unreachable")
+            if not errors:
+                errors.append(UnavailableError(
+                    f"cannot resolve the agent's host {self._hosts[0][0]}: "
+                    "check the address in DMUTEX_API", "unreachable"))
+            best = min(errors, key=lambda error: error.code == "unreachable")
             may_be_wrong = math.isinf(deadline()) and math.isinf(self.responded_at)
             left = (began + STARTUP_PATIENCE if may_be_wrong else deadline()) - now()
             may_pause = left > 1.5 * TOO_SLOW_PAUSE
@@ -198,7 +213,8 @@ class Agents:
         if self._token:
             headers += f"Authorization: Bearer {self._token}\r\n"
         # With HTTP/1.0, the response is not chunked.
-        text = (f"{request} HTTP/1.0\r\nHost: {agent}\r\nConnection: keep-alive\r\n{headers}"
+        host = "localhost" if agent.is_socket else agent
+        text = (f"{request} HTTP/1.0\r\nHost: {host}\r\nConnection: keep-alive\r\n{headers}"
                 f"Content-Length: {len(content)}\r\n\r\n{content}")
         try:
             raw = await connection.exchange(self._tls, text.encode(), limit)
@@ -228,7 +244,9 @@ def _is_local(family: int, address: Any) -> bool:
     return False
 
 
-def _unavailable(agent: Agent, error: OSError) -> UnavailableError:
+def _unavailable(agent: Agent, error: OSError) -> LockError:
+    if agent.is_socket and (explained := explain(str(agent), error)):
+        return explained
     if isinstance(error, ssl.SSLCertVerificationError):
         return UnavailableError(f"cannot verify the agent at {agent} ({error.verify_message}): "
                                 "check DMUTEX_API and DMUTEX_API_CA_FILE", "tls")

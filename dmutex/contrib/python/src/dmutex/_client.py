@@ -47,9 +47,10 @@ class Holder(NamedTuple):
 class Client:
     """The agents of one cluster. It is safe for threads and across a fork, and needs no closing.
 
-    api lists addresses as host:port or https://host:port, separated by commas. The settings default
-    to DMUTEX_API (or else 127.0.0.1:7980), DMUTEX_API_TOKEN, DMUTEX_API_TOKEN_FILE and
-    DMUTEX_API_CA_FILE. An invalid setting raises ValueError or OSError at the first use.
+    api lists addresses, separated by commas: the path of a socket, host:port or https://host:port.
+    The settings default to DMUTEX_API (or else the socket of this machine's agent),
+    DMUTEX_API_TOKEN, DMUTEX_API_TOKEN_FILE and DMUTEX_API_CA_FILE. An invalid setting raises
+    ValueError or OSError at the first use.
     """
 
     def __init__(
@@ -65,7 +66,7 @@ class Client:
             return os.environ.get("DMUTEX_API" + suffix, "").strip()
 
         token = self._token if any(self._token) else (variable("_TOKEN"), variable("_TOKEN_FILE"))
-        api = self._api or variable("") or "127.0.0.1:7980"
+        api = self._api or variable("")
         return _agents_for(api, *token, self._ca_file or variable("_CA_FILE"))
 
     def lock(

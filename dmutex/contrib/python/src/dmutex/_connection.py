@@ -13,6 +13,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar
 
+from ._local import check_path, default_socket
 from ._loop import READ, WRITE, Limit, Loop
 
 T = TypeVar("T")
@@ -25,7 +26,11 @@ CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *(\d{1,9})\b", re.IGNORECASE)
 
 
 class Agent(NamedTuple):
-    """One IP address of a host. A lease keeps its agent, whatever the name server says later."""
+    """A socket, or one IP address of a host.
+
+    A lease keeps its agent, whatever the name server says later. The host of a socket is its path,
+    or is empty for the default socket, which each connection chooses anew.
+    """
 
     host: str
     port: int
@@ -33,7 +38,13 @@ class Agent(NamedTuple):
     address: Any
     is_local: bool
 
+    @property
+    def is_socket(self) -> bool:
+        return self.address is None
+
     def __str__(self) -> str:
+        if self.is_socket:
+            return self.host or default_socket()
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
@@ -84,6 +95,10 @@ class Connection:
         sock = self._socket = _socket.socket(self.agent.family)
         self._loop.sockets.add(sock)
         sock.setblocking(False)
+        if self.agent.is_socket:  # This succeeds or fails at once.
+            check_path(path := str(self.agent))
+            sock.connect(path)
+            return
         if sys.platform == "linux":
             with contextlib.suppress(OSError):
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_SIZE)

@@ -1,0 +1,78 @@
+//go:build linux || darwin
+
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/user"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/treequorum/dmutex/transport/x/async"
+)
+
+const (
+	// The pause after a full backlog doubles from the first value to the second.
+	firstBacklogPause = 10 * time.Millisecond
+	maxBacklogPause   = time.Second
+	// unmappedID is what a user namespace shows for a group that it does not know.
+	unmappedID = 65534
+)
+
+// DialSocket connects to the agent at a socket, unless another user could have put that socket
+// there. Like a TCP connection, it waits while the backlog is full, until ctx is done. The error
+// says what to do, and is a [*DeniedError] if this process lacks a permission.
+func DialSocket(ctx context.Context, path string) (conn net.Conn, err error) {
+	for pause := firstBacklogPause; ; pause = min(2*pause, maxBacklogPause) {
+		if err = checkPath(path, checkPublicDir); err == nil {
+			conn, err = new(net.Dialer).DialContext(ctx, "unix", path)
+		}
+		if !errors.Is(err, syscall.EAGAIN) || !async.Sleep(ctx, pause) {
+			return conn, explainDial(path, err)
+		}
+	}
+}
+
+// explainDial adds the remedy to the error of a connection. It returns nil if err is nil.
+func explainDial(path string, err error) error {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	switch {
+	case errno == syscall.EAFNOSUPPORT:
+		return &DeniedError{fmt.Sprintf("the sandbox of this process forbids the agent's socket %s: "+
+			"allow the address family AF_UNIX (RestrictAddressFamilies for systemd)", path)}
+	case errors.Is(err, fs.ErrPermission):
+		return &DeniedError{fmt.Sprintf("this user may not open the agent's socket %s: %s", path, howToGetAccess(path))}
+	case errno == syscall.ENOENT && path == userSocket():
+		return fmt.Errorf("%w (if the agent runs outside this container or sandbox, mount %s)", errno, SystemDir)
+	case errno == syscall.ENOENT, errno == syscall.ECONNREFUSED:
+		return fmt.Errorf(`%w (if the agent is running, add this socket to its setting "api")`, errno)
+	}
+	return err
+}
+
+// howToGetAccess returns the advice for a user who may not open a socket.
+func howToGetAccess(path string) string {
+	file, err := os.Stat(path)
+	if err != nil {
+		return "give this user access to the directories above it"
+	}
+	group := "the group of that file"
+	if id := statOf(file).Gid; id != unmappedID {
+		group = "the group " + groupName(strconv.Itoa(int(id)))
+	}
+	return "add the user to " + group + " (SupplementaryGroups for systemd, --group-add for Docker)"
+}
+
+// groupName returns the name of a group, or its ID if it has no name.
+func groupName(id string) string {
+	if group, err := user.LookupGroupId(id); err == nil {
+		return group.Name
+	}
+	return id
+}

@@ -1,0 +1,211 @@
+//go:build linux || darwin
+
+package access
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"net"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// ListenSocket listens on a socket that only root, this user and this user's group can open. It
+// creates the socket's directory if necessary, and replaces only a socket on which nobody listens.
+// The listener returns each connection as a [*Conn].
+//
+// The socket remains after Close, so that no other user can take its name. ListenSocket also leaves
+// the file PATH.lock, which excludes a second listener.
+func ListenSocket(path string) (net.Listener, error) {
+	l, err := listenSocket(path)
+	if err != nil {
+		return nil, fmt.Errorf("cannot listen on the socket %s: %w", path, err)
+	}
+	return l, nil
+}
+
+func listenSocket(path string) (*socketListener, error) {
+	// The socket gets its name last, because a caller whom its mode refuses does not try again.
+	draft := path + "~"
+	if err := makeSocketDir(path); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(checkType(path, fs.ModeSocket), checkType(draft, fs.ModeSocket)); err != nil {
+		return nil, err
+	}
+	lock, err := lockFile(path + ".lock")
+	if err != nil {
+		return nil, err
+	}
+	l := &socketListener{path: path, lock: lock}
+	if err := l.replace(draft); err != nil {
+		_ = l.unlock()
+		return nil, err
+	}
+	return l, nil
+}
+
+// makeSocketDir creates the directory of a socket, and checks that no other user controls it.
+func makeSocketDir(socket string) error {
+	dir := filepath.Dir(socket)
+	mode := fs.FileMode(0o755)
+	if socket == userSocket() { // On some systems, all users have the same group.
+		mode = 0o700
+	}
+	if err := checkPath(filepath.Dir(dir), checkOwner); err != nil && dir != SystemDir {
+		return err
+	}
+	switch err := os.Mkdir(dir, mode); {
+	case err == nil:
+		return os.Chmod(dir, mode) // The umask must not keep the group out.
+	case errors.Is(err, fs.ErrExist):
+		return checkSocketDir(dir)
+	default:
+		return err
+	}
+}
+
+// checkSocketDir fails if another user could replace a socket in an existing directory.
+func checkSocketDir(dir string) error {
+	if dir == SystemDir {
+		return nil
+	}
+	if err := checkPath(dir, checkOwner); err != nil {
+		return err
+	}
+	info, err := os.Stat(dir)
+	if err != nil {
+		return err
+	}
+	return checkSticky(dir, info)
+}
+
+// checkType fails if a file exists that has another type, or that another user has planted.
+func checkType(path string, want fs.FileMode) error {
+	file, err := os.Lstat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case file.Mode().Type() != want:
+		return fmt.Errorf("%s exists, and is another kind of file: move it away, or choose another path", path)
+	}
+	return checkPath(path, checkPublicDir)
+}
+
+// errInUse means that a socket already has a listener.
+var errInUse = errors.New("another process listens there, perhaps a second agent: stop it, or choose another path")
+
+// lockFile opens a file that no other user can open, and locks it.
+func lockFile(path string) (*os.File, error) {
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	if err == nil {
+		if dir, err := os.Stat(filepath.Dir(path)); err == nil && filepath.Dir(path) == SystemDir {
+			_ = file.Chown(int(statOf(dir).Uid), -1) // An agent that root has run must not lock out the service.
+		}
+	} else if errors.Is(err, fs.ErrExist) {
+		if err = checkType(path, 0); err == nil {
+			file, err = os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	// After another error, the file system has no locks. A listener is still detected then.
+	if errors.Is(unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
+		_ = file.Close()
+		return nil, errInUse
+	}
+	return file, nil
+}
+
+// socketListener is the listener of [ListenSocket].
+type socketListener struct {
+	*net.UnixListener
+
+	path string
+	lock *os.File
+}
+
+// replace listens under the name draft, and then renames that socket to l.path.
+func (l *socketListener) replace(draft string) (err error) {
+	if conn, err := net.Dial("unix", l.path); err == nil { //nolint:noctx // It does not block.
+		_ = conn.Close()
+		return errInUse
+	}
+	_ = os.Remove(draft) // If a socket remains there, listenPrivately fails.
+	if l.UnixListener, err = listenPrivately(draft); err != nil {
+		return err
+	}
+	if err := os.Rename(draft, l.path); err != nil {
+		_ = l.UnixListener.Close()
+		return err
+	}
+	return nil
+}
+
+// listenPrivately sets the mode of a new socket before it listens. [net.Listen] would accept
+// connections under the mode that the umask leaves.
+func listenPrivately(path string) (*net.UnixListener, error) {
+	syscall.ForkLock.RLock()
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM, 0)
+	if err == nil {
+		unix.CloseOnExec(fd)
+	}
+	syscall.ForkLock.RUnlock()
+	if err != nil {
+		return nil, os.NewSyscallError("socket", err)
+	}
+	file := os.NewFile(uintptr(fd), path)
+	defer func() { _ = file.Close() }() // The listener has its own descriptor.
+	if err := unix.Bind(fd, &unix.SockaddrUnix{Name: path}); err != nil {
+		return nil, &fs.PathError{Op: "bind", Path: path, Err: err}
+	}
+	if err := os.Chmod(path, 0o660); err != nil {
+		return nil, err
+	}
+	if err := unix.Listen(fd, math.MaxUint16); err != nil { // The kernel lowers the backlog to its limit.
+		return nil, os.NewSyscallError("listen", err)
+	}
+	listener, err := net.FileListener(file)
+	if err != nil {
+		return nil, err
+	}
+	return listener.(*net.UnixListener), nil
+}
+
+// Accept returns a [*Conn].
+func (l *socketListener) Accept() (net.Conn, error) {
+	socket, err := l.AcceptUnix()
+	if err != nil {
+		return nil, err
+	}
+	conn := &Conn{Conn: socket, UID: UnknownUID}
+	if raw, err := socket.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { conn.UID = peerUID(int(fd)) }) // It fails only after Close.
+	}
+	return conn, nil
+}
+
+// Addr returns the final name of the socket.
+func (l *socketListener) Addr() net.Addr { return &net.UnixAddr{Net: "unix", Name: l.path} }
+
+// Close stops listening, and lets the next listener start.
+func (l *socketListener) Close() error {
+	if err := l.UnixListener.Close(); err != nil {
+		return err
+	}
+	return l.unlock()
+}
+
+// unlock unlocks the file explicitly, because a child that is being started shares its descriptor.
+func (l *socketListener) unlock() error {
+	_ = unix.Flock(int(l.lock.Fd()), unix.LOCK_UN)
+	return l.lock.Close()
+}

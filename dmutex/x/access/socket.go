@@ -1,0 +1,26 @@
+package access
+
+import "net"
+
+// UnknownUID stands for a user whom the kernel does not report.
+const UnknownUID = -1
+
+// Conn is a connection that a listener of [ListenSocket] has accepted. The mode of the socket has
+// admitted its peer.
+type Conn struct {
+	net.Conn
+
+	// UID is the effective user ID that the peer had when it connected, or [UnknownUID].
+	UID int
+}
+
+// CloseWrite is like [net.UnixConn.CloseWrite].
+func (c *Conn) CloseWrite() error { return c.Conn.(interface{ CloseWrite() error }).CloseWrite() }
+
+// DeniedError means that this process may not connect to a socket. A retry cannot succeed.
+type DeniedError struct {
+	// Message names the socket, and says how to get access to it.
+	Message string
+}
+
+func (e *DeniedError) Error() string { return e.Message }

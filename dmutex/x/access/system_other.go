@@ -1,0 +1,24 @@
+//go:build !linux && !darwin
+
+package access
+
+import (
+	"context"
+	"errors"
+	"net"
+)
+
+const (
+	// HasSockets reports whether the API can use Unix sockets on this operating system.
+	HasSockets = false
+	// SystemDir appears only in messages on this operating system.
+	SystemDir = "/run/dmutex"
+)
+
+func mayCreateSystemDir() bool { return false }
+
+// ListenSocket fails on this operating system.
+func ListenSocket(string) (net.Listener, error) { return nil, errors.ErrUnsupported }
+
+// DialSocket fails on this operating system.
+func DialSocket(context.Context, string) (net.Conn, error) { return nil, errors.ErrUnsupported }
