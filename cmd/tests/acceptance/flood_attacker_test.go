@@ -58,6 +58,7 @@ func runFlood(order string) int {
 type flood struct {
 	run       func(*attack) // It starts the workers, and does not block.
 	tls       bool          // The API uses TLS.
+	socket    bool          // The API has a socket, and no API tokens.
 	overloads bool          // The agent must refuse some requests.
 	restarts  bool          // The agent restarts after the flood.
 }
@@ -80,6 +81,9 @@ func floods() map[string]flood {
 			head+"a: "+strings.Repeat("a", 16<<10), head+"Content-Length: 4000\r\n\r\n{", head+"Transfer-Encoding: chunked\r\n\r\n1\r\n")},
 		"Health checks and the status page": {run: anonymous(500, strings.Repeat("GET /ui/app.js HTTP/1.1\r\nHost: localhost\r\n\r\n", 100),
 			strings.Repeat("GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n", 100), "GET /leaderz?lock=other/held HTTP/1.1\r\nHost: localhost\r\n\r\n")},
+		"The status on the port beside a socket": {socket: true, run: anonymous(500, "",
+			"GET /v1/cluster HTTP/1.1\r\nHost: localhost\r\n\r\n", "GET /v1/jobs HTTP/1.1\r\nHost: localhost\r\n\r\n",
+			"GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n", "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")},
 		"The monitoring port": {run: func(a *attack) {
 			for _, text := range []string{"", head + largestHeader(), "GET /metrics HTTP/1.0\r\n\r\n", "GET /readyz HTTP/1.0\r\n\r\n"} {
 				a.connect(500, a.monitoring, text)

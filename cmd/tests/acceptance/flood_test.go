@@ -3,6 +3,7 @@
 package acceptance
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -104,7 +105,8 @@ type flooded struct {
 
 	monitoring string         // The address of the flooded agent's monitoring port.
 	trust      *tls.Config    // It is nil if the API does not use TLS.
-	untracked  *fleet.Process // The flooded agent, if it uses TLS.
+	socket     string         // The socket of the API, if it has one.
+	untracked  *fleet.Process // The flooded agent, if it uses TLS or a socket.
 	peak       int            // The highest resident memory of an agent so far, in MiB.
 }
 
@@ -139,18 +141,27 @@ func newFlooded(t testing.TB, f flood) *flooded {
 	if f.tls {
 		a.restartWithTLS()
 	}
+	if f.socket {
+		a.socket = filepath.Join(filepath.Dir(a.StateDir(floodedAgent)), "s")
+		a.restartWith("--api", a.socket+","+a.API(floodedAgent), "--api-token-file", "")
+	}
 	return a
 }
 
-// restartWithTLS replaces the flooded agent by one that the fleet does not track, because the fleet
-// cannot use TLS.
 func (a *flooded) restartWithTLS() {
 	ca := testca.New(a.t)
 	dir := ca.Write(a.t.TempDir(), ca.Server("127.0.0.1"))
 	a.trust = &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1", MinVersion: tls.VersionTLS12}
+	a.restartWith("--api-cert-file", filepath.Join(dir, mtls.CertFile), "--api-key-file", filepath.Join(dir, mtls.KeyFile))
+}
+
+// restartWith replaces the flooded agent by one with further flags. The fleet does not track that
+// agent, because it cannot reach its API.
+func (a *flooded) restartWith(flags ...string) {
 	a.must(a.Shutdown(a.t.Context(), floodedAgent))
 	cmd := a.AgentCommand(floodedAgent)
-	cmd.Args = append(cmd.Args, "--api-cert-file", filepath.Join(dir, mtls.CertFile), "--api-key-file", filepath.Join(dir, mtls.KeyFile))
+	cmd.Args = append(cmd.Args, flags...)
+	cmd.Env = slices.DeleteFunc(cmd.Env, func(variable string) bool { return strings.HasPrefix(variable, "DMUTEX_API_TOKEN=") })
 	a.untracked = a.daemon(floodedAgent, cmd)
 	poll.Until(a.t, patience, "the agent is ready", func() bool {
 		node, err := a.otherCaller().Status(a.t.Context())
@@ -160,7 +171,7 @@ func (a *flooded) restartWithTLS() {
 
 // otherCaller returns a client without connections, whose token has a prefix of its own.
 func (a *flooded) otherCaller() *client.Client {
-	return client.New(client.Config{Addr: a.API(floodedAgent), Token: tokenOf("lock", "other"), TLS: a.trust})
+	return client.New(client.Config{Addr: cmp.Or(a.socket, a.API(floodedAgent)), Token: tokenOf("lock", "other"), TLS: a.trust})
 }
 
 // play runs a flood and the other caller.

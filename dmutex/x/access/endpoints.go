@@ -72,9 +72,11 @@ func ParseSocket(text string) (string, error) {
 	socket := path.Clean(text)
 	switch {
 	case !HasSockets:
-		return "", fmt.Errorf("cannot use the socket %s on this operating system: use a port, like %s", text, DefaultPort)
+		return "", fmt.Errorf("cannot use the socket %s on this operating system: use a port, like %s",
+			text, DefaultPort)
 	case len(socket) > maxSocketBytes:
-		return "", fmt.Errorf("the path %s is too long for a socket: choose one of at most %d bytes", text, maxSocketBytes)
+		return "", fmt.Errorf("the path %s is too long for a socket: choose one of at most %d bytes",
+			text, maxSocketBytes)
 	}
 	return socket, nil
 }

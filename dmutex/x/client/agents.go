@@ -121,7 +121,8 @@ func (l *agentList) isThisHost(ip netip.Addr) bool {
 // isBesideSocket reports whether an agent is a port of this host, although a socket is listed. Any
 // local user can take that port while the agent restarts, so it must not replace the socket.
 func (l *agentList) isBesideSocket(a agent) bool {
-	return slices.ContainsFunc(l.addresses, (*address).isSocket) && !a.isSocket() && a.ip.IsValid() && l.isThisHost(a.ip)
+	hasSocket := slices.ContainsFunc(l.addresses, (*address).isSocket)
+	return hasSocket && !a.isSocket() && a.ip.IsValid() && l.isThisHost(a.ip)
 }
 
 // recheck looks up the names again in the background, because an agent has failed.

@@ -102,7 +102,7 @@ def test_invalid_arguments(name, options):
         dmutex.lock(name, **options)
 
 
-@pytest.mark.parametrize("address", ["unix:///run/a.sock", "/run/a.sock", "h", "a:1,https://b:1"])
+@pytest.mark.parametrize("address", ["unix:///run/a.sock", "./a.sock", "h", "a:1,https://b:1"])
 def test_invalid_addresses(address):
     with pytest.raises(ValueError, match="address"):
         dmutex.Client(address).lock("a")

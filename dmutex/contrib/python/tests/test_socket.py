@@ -19,8 +19,8 @@ def directory():
 def test_lock_through_a_socket(start_agent, directory):
     api, _ = start_agent(api=directory + "/s@1")
     client = dmutex.Client(api)
-    with client.lock("x", timeout=30):
-        assert client.holders("x")
+    with client.lock("x", timeout=30) as lease:
+        assert lease.token
     assert is_free("x", client)
 
 
