@@ -116,7 +116,7 @@ func (h *host) start(ctx context.Context, args ...string) (*daemon, error) {
 		return nil, err
 	}
 	defer func() { _ = log.Close() }()
-	cmd := h.net.command(ctx, h.cgroup.enter(args)...)
+	cmd := h.command(ctx, args...)
 	cmd.Dir = h.dir
 	cmd.Stdout = log
 	cmd.Stderr = log
@@ -134,7 +134,15 @@ func (h *host) start(ctx context.Context, args ...string) (*daemon, error) {
 
 // query runs a command on the host, and returns its output.
 func (h *host) query(ctx context.Context, args ...string) (string, error) {
-	return output(h.net.command(ctx, h.cgroup.enter(args)...))
+	return output(h.command(ctx, args...))
+}
+
+// command prepares a process on the host. The hosts share /run, so each has another socket for
+// dmutex. It lies outside the host's disk, which some faults freeze or fill.
+func (h *host) command(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := h.net.command(ctx, h.cgroup.enter(args)...)
+	cmd.Env = append(cmd.Env, "DMUTEX_API="+h.dir+".sock")
+	return cmd
 }
 
 func (h *host) restartServer(ctx context.Context) (err error) {

@@ -73,8 +73,8 @@ func (c *config) checkDevSocket() error {
 	if c.Flags.Changed("api") && access.HasSystemDir() { // This is a sidecar for development.
 		return nil
 	}
-	return fmt.Errorf("%s is reserved for this machine's real agent: "+
-		`to use --dev, run "export DMUTEX_API=$HOME/dmutex.sock" for it and for its callers`, access.SystemSocket)
+	return fmt.Errorf(`%s is reserved for this machine's real agent: run "export DMUTEX_API=$HOME/dmutex.sock" `+
+		"for --dev and its callers, or remove %s if the machine has no agent", access.SystemSocket, access.SystemDir)
 }
 
 // resolveAPI resolves the port of the setting --api, and may block while it looks up a host name.

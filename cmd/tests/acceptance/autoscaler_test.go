@@ -84,7 +84,7 @@ func (s *autoscaler) shell(host, line string) *exec.Cmd {
 	cmd := s.Exec(host, "unshare", "--uts", "sh", "-c", "hostname web && mount --bind resolv.conf /etc/resolv.conf && "+line)
 	cmd.Dir = s.keys
 	self, _ := os.Executable()
-	cmd.Env = append(cmd.Env, "no_proxy=*", "DMUTEX="+self, "PEERS="+strings.Join(s.members, " "))
+	cmd.Env = append(cmd.Env, "no_proxy=*", "DMUTEX_API="+s.API(host), "DMUTEX="+self, "PEERS="+strings.Join(s.members, " "))
 	return cmd
 }
 

@@ -42,15 +42,16 @@ func DialSocket(ctx context.Context, path string) (conn net.Conn, err error) {
 // explainDial adds the remedy to the error of a connection. It returns nil if err is nil.
 func explainDial(path string, err error) error {
 	errno, _ := errors.AsType[syscall.Errno](err)
+	noListener := errno == syscall.ENOENT || errno == syscall.ECONNREFUSED
 	switch {
 	case errno == syscall.EAFNOSUPPORT:
 		return &DeniedError{fmt.Sprintf("the sandbox of this process forbids the agent's socket %s: "+
 			"allow the address family AF_UNIX (RestrictAddressFamilies for systemd)", path)}
 	case errors.Is(err, fs.ErrPermission):
 		return &DeniedError{fmt.Sprintf("this user may not open the agent's socket %s: %s", path, howToGetAccess(path))}
-	case errno == syscall.ENOENT && path == userSocket():
+	case noListener && path == userSocket():
 		return fmt.Errorf("%w (if the agent runs outside this container or sandbox, mount %s)", errno, SystemDir)
-	case errno == syscall.ENOENT, errno == syscall.ECONNREFUSED:
+	case noListener:
 		return fmt.Errorf(`%w (if the agent is running, add this socket to its setting "api")`, errno)
 	}
 	return err

@@ -57,8 +57,10 @@ func makeSocketDir(socket string) error {
 	if socket == userSocket() { // On some systems, all users have the same group.
 		mode = 0o700
 	}
-	if err := checkPath(filepath.Dir(dir), checkOwner); err != nil && dir != SystemDir {
-		return err
+	if dir != SystemDir {
+		if err := checkSocketDir(filepath.Dir(dir)); err != nil {
+			return err
+		}
 	}
 	switch err := os.Mkdir(dir, mode); {
 	case err == nil:

@@ -25,6 +25,12 @@ func mayCreateSystemDir() bool {
 	return os.Geteuid() == 0 && unix.Access(filepath.Dir(SystemDir), unix.W_OK) == nil
 }
 
+// IsSystemDirForeign reports whether [SystemDir] belongs to another user than this one or root.
+func IsSystemDirForeign() bool {
+	dir, err := os.Stat(SystemDir)
+	return err == nil && !isMineOrRoots(dir)
+}
+
 // entry is one name that the kernel looks up while it resolves a path.
 type entry struct {
 	path      string

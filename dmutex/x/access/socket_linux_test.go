@@ -102,6 +102,7 @@ func TestBadPathIsNamedAndLeftAlone(t *testing.T) {
 		{"another user's parent", "mkdir -p p/d; ln -s p/d d; chown 1234 p", "p", false},
 		{"a public directory", "mkdir -m 777 d; touch d/s.lock", "d", true},
 		{"an empty public directory", "mkdir -m 777 d", "d", true},
+		{"a new directory in a public one", "chmod 777 .", "", false},
 		{"a public parent", "mkdir -m 777 p; mkdir p/d; ln -s p/d d", "p", true},
 		{"a planted directory", "mkdir -m 1777 p; mkdir p/d; chown 1234 p/d; ln -s p/d d", "p/d", true},
 		{"a planted link", "mkdir -m 1777 p; mkdir e; ln -s ../e p/l; chown -h 1234 p/l; ln -s p/l d", "p/l", true},
@@ -111,7 +112,7 @@ func TestBadPathIsNamedAndLeftAlone(t *testing.T) {
 			dir := prepare(t, test.script)
 			before := listing(dir)
 			_, err := ListenSocket(dir + "/d/s")
-			if _, cause, _ := strings.Cut(fmt.Sprint(err), ": "); !strings.Contains(cause, dir+"/"+test.named) {
+			if _, cause, _ := strings.Cut(fmt.Sprint(err), ": "); !strings.Contains(cause, filepath.Join(dir, test.named)) {
 				t.Errorf("got %v, want an error that names %s", err, test.named)
 			}
 			if after := listing(dir); after != before {

@@ -17,6 +17,9 @@ const (
 
 func mayCreateSystemDir() bool { return false }
 
+// IsSystemDirForeign reports false on this operating system.
+func IsSystemDirForeign() bool { return false }
+
 // ListenSocket fails on this operating system.
 func ListenSocket(string) (net.Listener, error) { return nil, errors.ErrUnsupported }
 

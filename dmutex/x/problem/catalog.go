@@ -184,7 +184,7 @@ func addresses() []Kind {
 		Resolved: "the API listens on its port again",
 	}, {
 		Code:   NoSocket,
-		Text:   "$self trusts every user of its machine, because its API has no socket",
+		Text:   "$self has no API socket, so every user of its machine can call it or pose as it",
 		Advice: `change its setting "api" to "$fact", and restart it`,
 	}}
 }

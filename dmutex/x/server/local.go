@@ -1,9 +1,7 @@
 package server
 
 import (
-	"context"
 	"net"
-	"net/http"
 	"os"
 	"strconv"
 
@@ -19,8 +17,9 @@ import (
 // admits a user, and the kernel reports who that is. A port proves nothing about its callers, so
 // beside a socket they may only see the status.
 
-// observerShare is the share of all observers. No prefix of a token has a control character.
-const observerShare = "\x00"
+// statusOnlyShare is the share of all callers that may only see the status. No prefix of a token
+// has a control character.
+const statusOnlyShare = "\x00"
 
 // userOf returns what the user at the other end of a connection may do without an API token. The
 // result permits nothing unless the connection has come through the API's socket.
@@ -36,12 +35,13 @@ func userOf(socket net.Conn) caller {
 	return user
 }
 
-// observer returns the caller on the port of an API that has a socket and no API tokens.
-func observer() caller { return caller{Scope: apitoken.Scope{Role: apitoken.Read}, observer: true} }
+func statusOnlyCaller() caller {
+	return caller{Scope: apitoken.Scope{Role: apitoken.Read}, statusOnly: true}
+}
 
-// authorizeObserver permits the metrics, and what the status page needs. It refuses each route that
-// it does not list.
-func authorizeObserver(to *route) error {
+// authorizeStatusOnly permits the metrics, and what the status page needs. It refuses each route
+// that it does not list.
+func authorizeStatusOnly(to *route) error {
 	switch to.path {
 	case "/v1/cluster", "/v1/status", "/v1/jobs", "/v1/events", metricsPath:
 		if to.role == apitoken.Read {
@@ -56,18 +56,10 @@ func errNotAdministrator() error {
 	return status.CodePermissionDenied.Errorf("only root and the agent's user may do this: use sudo")
 }
 
-// withOrigin adds the user or else the address from which a request has come to a log.
-func withOrigin(log logrus.FieldLogger, r *http.Request) logrus.FieldLogger {
-	if c := connOf(r); c != nil && c.isLocal() {
-		return log.WithField(logfield.UID, c.user.uid)
+// addTo adds the caller's user, or else its address, to a log.
+func (c caller) addTo(log logrus.FieldLogger) logrus.FieldLogger {
+	if c.uid != "" {
+		return log.WithField(logfield.UID, c.uid)
 	}
-	return log.WithField(logfield.From, r.RemoteAddr)
-}
-
-// logOf returns the log for a request, with the user of a caller on the socket.
-func (s *Server) logOf(ctx context.Context) logrus.FieldLogger {
-	if uid := callerOf(ctx).uid; uid != "" {
-		return s.cfg.Log.WithField(logfield.UID, uid)
-	}
-	return s.cfg.Log
+	return log.WithField(logfield.From, c.addr)
 }

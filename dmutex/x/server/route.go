@@ -84,7 +84,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 	from := s.auth.identify(r)
 	to, name, err := s.findRoute(r)
 	switch {
-	case err == nil && to.reach == oneValue && isDelegated(r) && !from.observer:
+	case err == nil && to.reach == oneValue && isDelegated(r) && !from.statusOnly:
 	case err == nil:
 		err = cmp.Or(from.authorize(to, name), checkQuery(r.URL))
 	case !from.isCurrent() && !ui.Serves(r.URL.Path):
@@ -94,7 +94,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 		s.auth.refuse(w, r, err)
 		return
 	}
-	if to.role != apitoken.None && from.Role != apitoken.None && !from.observer {
+	if to.role != apitoken.None && from.Role != apitoken.None && !from.statusOnly {
 		authenticateConn(w, r, from.Prefix)
 	}
 	if err := s.pools.awaitTurn(r.Context(), from.share()); err != nil {

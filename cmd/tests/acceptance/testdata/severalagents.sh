@@ -22,7 +22,7 @@ jobs_are() { on h2 dmutex locks job/ --json | jq -e "[.locks[].holders[]] | $1";
 source "$GUIDE/start.sh" >start.log
 dmutex keygen --out api.token >>start.log
 cat "$GUIDE/monitoring.toml" - >>agent.toml <<'END'
-api            = "0.0.0.0:7980"
+api            = "/run/dmutex/api.sock,0.0.0.0:7980"
 api-token-file = "/etc/dmutex/api.token"
 END
 ssh h3 ip addr add 10.0.0.33/24 dev eth0

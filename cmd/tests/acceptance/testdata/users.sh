@@ -142,7 +142,7 @@ case_sandbox() {
 	stop
 	start "${port[@]}"
 	await dmutex status "${port[@]}"
-	gives 0 'trusts every user of its machine' dmutex status "${port[@]}"
+	gives 0 'every user of its machine can call it' dmutex status "${port[@]}"
 	gives 69 'add this socket to its setting "api"' dmutex status
 }
 

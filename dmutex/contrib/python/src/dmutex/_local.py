@@ -76,12 +76,11 @@ def explain(path: str, error: OSError) -> LockError | None:
     if isinstance(error, PermissionError):
         return LockError(f"this user may not open the agent's socket {path}: "
                          + _how_to_get_access(path), "permission_denied")
-    if error.errno == errno.ENOENT and path == _user_socket():
-        advice = f"if it runs outside this container or sandbox, mount {SYSTEM_DIR}"
-    elif error.errno in (errno.ENOENT, errno.ECONNREFUSED):
-        advice = 'if it is running, add this socket to its setting "api"'
-    else:
+    if error.errno not in (errno.ENOENT, errno.ECONNREFUSED):
         return None
+    advice = 'if it is running, add this socket to its setting "api"'
+    if path == _user_socket():
+        advice = f"if it runs outside this container or sandbox, mount {SYSTEM_DIR}"
     return UnavailableError(f"no agent answers at {path} ({error.strerror}): start one; {advice}",
                             "unreachable")
 
