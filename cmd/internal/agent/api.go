@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/access"
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/dmutex/x/server"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
@@ -164,6 +165,27 @@ func (c *config) lacksSocket() bool {
 	isSecured := c.keysDir != "" || c.hasSecret
 	isProtected := c.apiCert != nil && c.tokens != nil
 	return isSecured && c.Host.HasSockets() && c.endpoints.Socket == "" && !isProtected
+}
+
+// usesOwnSocket reports whether a real agent has the default socket of its user, and not that of
+// the machine.
+func (c *config) usesOwnSocket() bool {
+	return !c.Dev && c.api == "" && c.Host.HasSockets() && c.endpoints.Socket != access.SystemSocket
+}
+
+// socketWarnings returns what --check reports about the socket. A path that this user cannot use is
+// no error, because the agent may have another user.
+func (c *config) socketWarnings() []string {
+	switch {
+	case c.lacksSocket():
+		return []string{problem.New(problem.NoSocket, c.withSocket()).String()}
+	case c.endpoints.Socket == "":
+		return nil
+	}
+	if err := access.CheckSocket(c.endpoints.Socket); err != nil {
+		return []string{"an agent of this user could not listen on " + c.endpoints.Socket + ": " + err.Error()}
+	}
+	return nil
 }
 
 // withSocket returns the setting "api" that adds the machine's socket to the port.

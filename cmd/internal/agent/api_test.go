@@ -1,8 +1,10 @@
 package agent
 
 import (
+	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/spf13/pflag"
@@ -33,6 +35,16 @@ func TestTokenVariableAcceptsTheContentsOfATokenFile(t *testing.T) {
 		if got, err := LoadTokens(""); len(got) != 1 || got[0] != want || err != nil {
 			t.Errorf("with the suffix %q: token %q, error %v, want %q", newline, got, err, want)
 		}
+	}
+}
+
+func TestCheckWarnsOfAFileInPlaceOfTheSocket(t *testing.T) {
+	if !access.HasSockets {
+		t.Skip("this system has no sockets")
+	}
+	c := &config{endpoints: access.Endpoints{Socket: "/dev/null"}, Options: Options{Host: OrLocal(nil)}}
+	if got := fmt.Sprint(c.socketWarnings()); !strings.Contains(got, "/dev/null exists") {
+		t.Errorf("got %s, want a warning about that file", got)
 	}
 }
 

@@ -184,7 +184,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	if status != exitOK || !strings.Contains(out, "the configuration is valid") || !strings.Contains(out, "a.toml:2") {
 		t.Errorf("status %d: %s", status, out)
 	}
-	if status, _, _ := checkAgent(t, "", "--dev"); status != exitOK {
+	if status, _, _ := checkAgent(t, "", "--dev", "--api", "127.0.0.1:0"); status != exitOK {
 		t.Errorf("--dev: status %d", status)
 	}
 	if status := Run(t.Context(), []string{"agent", "--dev", "--json"}, Streams{Out: new(bytes.Buffer), Err: new(bytes.Buffer)}); status != exitUsage {

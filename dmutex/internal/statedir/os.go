@@ -117,14 +117,15 @@ func makeDirectory(path string) error {
 // hideFromOthers keeps other users from opening the directory. Any user who can open it can also
 // lock it, and so keep the node from starting. It leaves a directory alone that has other purposes.
 func (dir *directory) hideFromOthers() {
+	const readByOthers = 0o044
 	info, err := dir.file.Stat()
-	if err != nil || info.Mode()&0o004 == 0 {
+	if err != nil || info.Mode()&readByOthers == 0 {
 		return
 	}
 	names, err := fs.Glob(dir.root.FS(), "*")
 	isOurs := len(names) == 0 || slices.Contains(names, IDFile)
 	if err == nil && isOurs && info.Mode()&fs.ModeSticky == 0 {
-		_ = dir.file.Chmod(info.Mode() &^ 0o004) // Only the owner succeeds.
+		_ = dir.file.Chmod(info.Mode() &^ readByOthers) // Only the owner succeeds.
 	}
 }
 

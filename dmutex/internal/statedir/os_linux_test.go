@@ -208,7 +208,7 @@ func TestOtherUsersCannotOpenALockedDirectory(t *testing.T) {
 	for name, test := range map[string]struct {
 		files []string
 		want  fs.FileMode
-	}{"empty": {nil, 0o751}, "in use": {[]string{IDFile}, 0o751}, "with other purposes": {[]string{"notes"}, 0o755}} {
+	}{"empty": {nil, 0o711}, "in use": {[]string{IDFile}, 0o711}, "with other purposes": {[]string{"notes"}, 0o755}} {
 		dir := t.TempDir()
 		err := os.Chmod(dir, 0o755)
 		for _, file := range test.files {

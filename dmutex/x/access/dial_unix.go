@@ -9,8 +9,6 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"os/user"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -63,17 +61,13 @@ func howToGetAccess(path string) string {
 	if err != nil {
 		return "give this user access to the directories above it"
 	}
-	group := "the group of that file"
-	if id := statOf(file).Gid; id != unmappedID {
-		group = "the group " + groupName(strconv.Itoa(int(id)))
+	const where = " (SupplementaryGroups for systemd, --group-add for Docker)"
+	switch gid := statOf(file).Gid; {
+	case gid == unmappedID:
+		return "add the user to the group of that file" + where
+	case gid == 0, groupName(gid) == "dmutex": // These groups give access to the cluster's secret.
+		return "use sudo, or run the agent with the group dmutex-users and add the user to that group"
+	default:
+		return "add the user to the group " + groupName(gid) + where
 	}
-	return "add the user to " + group + " (SupplementaryGroups for systemd, --group-add for Docker)"
-}
-
-// groupName returns the name of a group, or its ID if it has no name.
-func groupName(id string) string {
-	if group, err := user.LookupGroupId(id); err == nil {
-		return group.Name
-	}
-	return id
 }

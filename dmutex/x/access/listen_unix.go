@@ -3,6 +3,7 @@
 package access
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +14,13 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+)
+
+// These suffixes form the names of the files beside a socket.
+const (
+	lockSuffix = ".lock"
+	// A socket gets its final name last, because a caller whom its mode refuses does not try again.
+	draftSuffix = "~"
 )
 
 // ListenSocket listens on a socket that only root, this user and this user's group can open. It
@@ -30,43 +38,51 @@ func ListenSocket(path string) (net.Listener, error) {
 }
 
 func listenSocket(path string) (*socketListener, error) {
-	// The socket gets its name last, because a caller whom its mode refuses does not try again.
-	draft := path + "~"
+	if err := CheckSocket(path); err != nil {
+		return nil, err
+	}
 	if err := makeSocketDir(path); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(checkType(path, fs.ModeSocket), checkType(draft, fs.ModeSocket)); err != nil {
-		return nil, err
-	}
-	lock, err := lockFile(path + ".lock")
+	lock, err := lockFile(path + lockSuffix)
 	if err != nil {
 		return nil, err
 	}
 	l := &socketListener{path: path, lock: lock}
-	if err := l.replace(draft); err != nil {
+	if err := l.replace(path + draftSuffix); err != nil {
 		_ = l.unlock()
 		return nil, err
 	}
 	return l, nil
 }
 
-// makeSocketDir creates the directory of a socket, and checks that no other user controls it.
+// CheckSocket returns an error if another user controls the path of a socket, or if another kind
+// of file is in its place. It changes nothing.
+func CheckSocket(path string) error {
+	dir := filepath.Dir(path)
+	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) && dir != SystemDir {
+		return checkSocketDir(filepath.Dir(dir))
+	}
+	return cmp.Or(
+		checkSocketDir(dir),
+		checkType(path, fs.ModeSocket),
+		checkType(path+draftSuffix, fs.ModeSocket),
+		checkType(path+lockSuffix, 0),
+	)
+}
+
+// makeSocketDir creates the directory of a socket, unless it exists.
 func makeSocketDir(socket string) error {
 	dir := filepath.Dir(socket)
 	mode := fs.FileMode(0o755)
 	if socket == userSocket() { // On some systems, all users have the same group.
 		mode = 0o700
 	}
-	if dir != SystemDir {
-		if err := checkSocketDir(filepath.Dir(dir)); err != nil {
-			return err
-		}
-	}
 	switch err := os.Mkdir(dir, mode); {
 	case err == nil:
 		return os.Chmod(dir, mode) // The umask must not keep the group out.
 	case errors.Is(err, fs.ErrExist):
-		return checkSocketDir(dir)
+		return CheckSocket(socket) // Another user may have just created the directory.
 	default:
 		return err
 	}
@@ -95,6 +111,8 @@ func checkType(path string, want fs.FileMode) error {
 		return nil
 	case err != nil:
 		return err
+	case file.IsDir():
+		return fmt.Errorf("%s is a directory: choose the path of a file, such as %[1]s/%s", path, socketName)
 	case file.Mode().Type() != want:
 		return fmt.Errorf("%s exists, and is another kind of file: move it away, or choose another path", path)
 	}

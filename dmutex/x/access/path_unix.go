@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/user"
 	"path/filepath"
+	"strconv"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -114,17 +116,44 @@ func checkSticky(path string, dir fs.FileInfo) error {
 
 func isPublic(dir fs.FileInfo) bool { return dir.Mode()&0o002 != 0 }
 
-// checkOwner is like checkPublicDir, but also fails if an entry belongs to another user.
+// checkOwner is like checkPublicDir, but also fails if another user owns an entry, or can write to
+// it through a group.
 func checkOwner(e entry) error {
-	if err := checkPublicDir(e); err != nil || isMineOrRoots(e.file) {
+	if err := checkPublicDir(e); err != nil {
 		return err
 	}
-	owner := statOf(e.file).Uid
-	// In a user namespace, the files of root have another ID.
-	if top, err := os.Stat("/"); err == nil && statOf(top).Uid == owner {
-		return nil
+	file, mode := statOf(e.file), e.file.Mode()
+	switch {
+	case !isMineOrRoots(e.file) && !ownsFileSystem(file.Uid):
+		return errUnsafePath(fmt.Sprintf("%s belongs to the user %d", e.path, file.Uid), "change its owner")
+	case mode.IsDir() && mode&fs.ModeSticky == 0 && mode&0o020 != 0 && !isPrivateGroup(file.Gid):
+		return errUnsafePath("the group "+groupName(file.Gid)+" can write to "+e.path, "change its mode")
 	}
-	return errUnsafePath(fmt.Sprintf("%s belongs to the user %d", e.path, owner), "change its owner")
+	return nil
+}
+
+// ownsFileSystem reports whether a user owns "/". In a user namespace, root has another ID.
+func ownsFileSystem(uid uint32) bool {
+	top, err := os.Stat("/")
+	return err == nil && statOf(top).Uid == uid
+}
+
+// isPrivateGroup reports whether a group is that of root, or is named after this user.
+func isPrivateGroup(gid uint32) bool {
+	if gid == 0 {
+		return true
+	}
+	me, err := user.LookupId(strconv.Itoa(os.Geteuid()))
+	return err == nil && me.Username == groupName(gid)
+}
+
+// groupName returns the name of a group, or its ID if it has no name.
+func groupName(gid uint32) string {
+	id := strconv.Itoa(int(gid))
+	if group, err := user.LookupGroupId(id); err == nil {
+		return group.Name
+	}
+	return id
 }
 
 func isMineOrRoots(file fs.FileInfo) bool {

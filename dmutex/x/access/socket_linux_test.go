@@ -99,6 +99,7 @@ func TestBadPathIsNamedAndLeftAlone(t *testing.T) {
 		{"a link in the lock's place", "mkdir d; ln -s other d/s.lock", "d/s.lock", false},
 		{"a loop of links", "ln -s d d", "d", false},
 		{"another user's directory", "mkdir d; chown 1234 d", "d", false},
+		{"another group's directory", "mkdir -m 775 d; chown :1234 d", "d", false},
 		{"another user's parent", "mkdir -p p/d; ln -s p/d d; chown 1234 p", "p", false},
 		{"a public directory", "mkdir -m 777 d; touch d/s.lock", "d", true},
 		{"an empty public directory", "mkdir -m 777 d", "d", true},

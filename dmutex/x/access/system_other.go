@@ -20,6 +20,9 @@ func mayCreateSystemDir() bool { return false }
 // IsSystemDirForeign reports false on this operating system.
 func IsSystemDirForeign() bool { return false }
 
+// CheckSocket fails on this operating system.
+func CheckSocket(string) error { return errors.ErrUnsupported }
+
 // ListenSocket fails on this operating system.
 func ListenSocket(string) (net.Listener, error) { return nil, errors.ErrUnsupported }
 

@@ -151,7 +151,7 @@ func TestLogNamesTheUserOnTheSocket(t *testing.T) {
 		if err = errors.Join(err, forceErr); err != nil {
 			t.Fatal(err)
 		}
-		for message, uid := range map[string]int{"the job succeeded": memberUID, "is due again": memberUID, "forced unlock": 0} {
+		for message, uid := range map[string]int{"has begun": memberUID, "the job succeeded": memberUID, "is due again": memberUID, "forced unlock": 0} {
 			if !slices.ContainsFunc(s.log.AllEntries(), func(e *logrus.Entry) bool {
 				return strings.Contains(e.Message, message) && e.Data[logfield.UID] == fmt.Sprint(uid)
 			}) {

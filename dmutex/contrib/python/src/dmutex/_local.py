@@ -96,5 +96,8 @@ def _how_to_get_access(path: str) -> str:
         group = "of that file" if gid == UNMAPPED_ID else grp.getgrgid(gid).gr_name
     except KeyError:
         group = str(gid)
+    if gid == 0 or group == "dmutex":  # These groups give access to the cluster's secret.
+        return ("use sudo, or run the agent with the group dmutex-users "
+                "and add the user to that group")
     return (f"add the user to the group {group} "
             "(SupplementaryGroups for systemd, --group-add for Docker)")
