@@ -178,7 +178,7 @@ func (c *config) usesOwnSocket() bool {
 func (c *config) socketWarnings() []string {
 	switch {
 	case c.lacksSocket():
-		return []string{problem.New(problem.NoSocket, c.withSocket()).String()}
+		return []string{problem.New(problem.NoSocket, c.endpoints.WithSystemSocket().String()).String()}
 	case c.endpoints.Socket == "":
 		return nil
 	}
@@ -186,11 +186,6 @@ func (c *config) socketWarnings() []string {
 		return []string{"an agent of this user could not listen on " + c.endpoints.Socket + ": " + err.Error()}
 	}
 	return nil
-}
-
-// withSocket returns the setting "api" that adds the machine's socket to the port.
-func (c *config) withSocket() string {
-	return access.Endpoints{Socket: access.SystemSocket, Port: c.endpoints.Port}.String()
 }
 
 // apiFields returns the addresses of the API and of the status page, for the log.

@@ -64,6 +64,9 @@ func ParseEndpoints(list string) (e Endpoints, err error) {
 // String returns the endpoints in the form that [ParseEndpoints] accepts.
 func (e Endpoints) String() string { return strings.Trim(e.Socket+","+e.Port, ",") }
 
+// WithSystemSocket returns the endpoints with the socket of the machine's agent.
+func (e Endpoints) WithSystemSocket() Endpoints { return Endpoints{Socket: SystemSocket, Port: e.Port} }
+
 // IsSocket reports whether an address of the API is the path of a Unix socket.
 func IsSocket(addr string) bool { return strings.HasPrefix(addr, "/") }
 
