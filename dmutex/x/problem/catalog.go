@@ -678,8 +678,8 @@ const (
 	// Too many leases began or ended for the log of holders, which is therefore incomplete. Locks
 	// are not affected.
 	HoldersOmitted = "holders_omitted"
-	// The API has refused requests without a valid API token. Give the caller a token, or block its
-	// host.
+	// The API has refused requests without a valid API token or permission. The log names the user or
+	// the address of the latest caller. Give that caller access, or block it.
 	Unauthorized = "unauthorized"
 	// The API has refused a caller as overloaded. The line names the limit, at most once a minute.
 	CallerRefused = "caller_refused"
