@@ -124,15 +124,9 @@ var errInUse = errors.New("another process listens there, perhaps a second agent
 
 // lockFile opens a file that no other user can open, and locks it.
 func lockFile(path string) (*os.File, error) {
-	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
-	if err == nil {
-		if dir, err := os.Stat(filepath.Dir(path)); err == nil && filepath.Dir(path) == SystemDir {
-			_ = file.Chown(int(statOf(dir).Uid), -1) // An agent that root has run must not lock out the service.
-		}
-	} else if errors.Is(err, fs.ErrExist) {
-		if err = checkType(path, 0); err == nil {
-			file, err = os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
-		}
+	file, err := createLockFile(path)
+	if errors.Is(err, fs.ErrExist) {
+		file, err = openLockFile(path)
 	}
 	if err != nil {
 		return nil, err
@@ -143,6 +137,28 @@ func lockFile(path string) (*os.File, error) {
 		return nil, errInUse
 	}
 	return file, nil
+}
+
+// createLockFile creates a lock file. In SystemDir, it gives the file to the directory's owner, so
+// that the service can still start after root has run an agent.
+func createLockFile(path string) (*os.File, error) {
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil || filepath.Dir(path) != SystemDir {
+		return file, err
+	}
+	if dir, err := os.Stat(SystemDir); err == nil {
+		_ = file.Chown(int(statOf(dir).Uid), -1) // Only root can change the owner.
+	}
+	return file, nil
+}
+
+// openLockFile opens an existing lock file. It repeats the check of [CheckSocket], because another
+// user may have created the file since then.
+func openLockFile(path string) (*os.File, error) {
+	if err := checkType(path, 0); err != nil {
+		return nil, err
+	}
+	return os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 }
 
 // socketListener is the listener of [ListenSocket].
