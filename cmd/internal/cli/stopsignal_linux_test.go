@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/pty"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
@@ -63,6 +64,50 @@ func TestWhoReceivesASignal(t *testing.T) {
 			}
 		})
 	}
+}
+
+// An operator sends a reload on every host, without knowing which one leads.
+func TestStandbyOutlivesReloads(t *testing.T) {
+	t.Parallel()
+	for _, flags := range []string{"", "--shared", "--limit 1", "b", "--once daily", "--wait 1h"} {
+		t.Run(flags, func(t *testing.T) {
+			t.Parallel()
+			_, api := startAgent(t, "--dev", "--ttl", longTTL)
+			leader := launch(t, api, "lock", "a", "--", "sh", "-c", "echo leads; cat")
+			leader.wantLine("leads")
+			standby := launch(t, api, strings.Fields("lock a "+flags+" --stop-signal TERM -- echo leads")...)
+			awaitWaiters(t, api, 1)
+			for _, sig := range []syscall.Signal{syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2} {
+				standby.signal(sig)
+			}
+			leader.rest()
+			standby.wantLine("leads")
+			standby.want(0)
+		})
+	}
+}
+
+func TestStandbyEndsWithItsStopSignalOrItsTerminal(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	launch(t, api, "lock", "a", "--", "sh", "-c", "echo leads; cat").wantLine("leads")
+	standby := launch(t, api, "lock", "a", "--stop-signal", "HUP", "--", "true")
+	awaitWaiters(t, api, 1)
+	standby.signal(syscall.SIGHUP)
+	standby.want(-int(syscall.SIGHUP))
+	awaitWaiters(t, api, 0)
+
+	person, terminal := pty.Open(t)
+	cmd := exec.Command(os.Args[0], "lock", "a", "--stop-signal", "TERM", "--", "true")
+	cmd.ExtraFiles = []*os.File{terminal}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true, Ctty: 3}
+	standby = launchCommand(t, api, cmd)
+	awaitWaiters(t, api, 1)
+	standby.signal(syscall.SIGHUP)
+	stall.Sleep(300 * time.Millisecond)
+	awaitWaiters(t, api, 1)
+	_ = person.Close()
+	standby.want(-int(syscall.SIGHUP))
 }
 
 func TestUnknownStopSignal(t *testing.T) {

@@ -49,8 +49,9 @@ type deployment struct {
 	*cluster
 	realProgram
 
-	dir    string // It has a directory for each host.
-	recipe string
+	dir     string // It has a directory for each host.
+	recipe  string
+	standby *program // The candidate on the second host, once failOver has started it.
 }
 
 func deploy(t *testing.T, p realProgram) *deployment {
@@ -174,6 +175,22 @@ func programEvents() []programEvent {
 	}
 }
 
+// reloadOnAllHosts reloads a server as configuration management does, and then stops the leader.
+func reloadOnAllHosts() programEvent {
+	return programEvent{planned: true, apply: func(d *deployment, holder int) {
+		signal(d.t, syscall.SIGHUP, d.standby.PID())
+		d.reload(holder)
+		signal(d.t, syscall.SIGTERM, holder)
+	}}
+}
+
+// reload reloads the server on the first host, and waits until it works again.
+func (d *deployment) reload(pid int) {
+	signal(d.t, syscall.SIGHUP, pid)
+	d.step("n1", "reloaded").want(0)
+	d.awaitWrites("n1", 40) // This is more than one task.
+}
+
 func TestPrograms(t *testing.T) {
 	for _, p := range realPrograms() {
 		t.Run(p.name, func(t *testing.T) {
@@ -183,6 +200,7 @@ func TestPrograms(t *testing.T) {
 			}
 			if _, command, _ := strings.Cut(d.recipe, " -- "); p.stop != 0 {
 				t.Run("reload", func(t *testing.T) { d.fresh(t).reloadAndStop(d.recipe, syscall.SIGTERM, true) })
+				t.Run("reload-on-all-hosts", func(t *testing.T) { d.fresh(t).failOver(reloadOnAllHosts()) })
 				t.Run("control", func(t *testing.T) { d.fresh(t).reloadAndStop(command, p.stop, true) })
 				t.Run("no-flag", func(t *testing.T) {
 					d.fresh(t).reloadAndStop("dmutex lock x --stop-timeout 3s -- "+command, 0, !p.needsFlag)
@@ -196,7 +214,7 @@ func TestPrograms(t *testing.T) {
 func (d *deployment) failOver(e programEvent) {
 	holder := d.shell("n1", strings.Replace(d.recipe, " -- ", e.flags+" -- ", 1))
 	d.awaitWrites("n1", 3)
-	d.shell("n2", d.recipe)
+	d.standby = d.shell("n2", d.recipe)
 	poll.UntilFinal(d.t, patience, "the standby waits", func() bool {
 		lock, _ := d.Client("n3").InspectLock(d.t.Context(), d.name)
 		return lock.Waiting > 0 || d.writes("n2") != nil
@@ -221,9 +239,7 @@ func (d *deployment) reloadAndStop(line string, stop syscall.Signal, wantClean b
 	if stop == 0 {
 		d.dmutex("n1", "unlock", "x", "--wait", "0")
 	} else {
-		signal(d.t, syscall.SIGHUP, server.PID())
-		d.step("n1", "reloaded").want(0)
-		d.awaitWrites("n1", 40) // This is more than one task.
+		d.reload(server.PID())
 		signal(d.t, stop, server.PID())
 	}
 	server.wait()

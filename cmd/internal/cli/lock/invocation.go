@@ -129,7 +129,7 @@ func (r *invocation) acquireAndRun(ctx context.Context) error {
 	}
 	signals, stop := runner.Signals()
 	defer stop()
-	waiting, stopWaiting := cancelOnSignal(ctx, signals)
+	waiting, stopWaiting := r.cancelOnSignal(ctx, signals)
 	leases, err := r.acquireWhenDue(waiting)
 	if sig := stopWaiting(); sig != nil {
 		r.interrupted = true
@@ -147,18 +147,25 @@ func (r *invocation) acquireAndRun(ctx context.Context) error {
 	return r.runCommand(ctx, leases, command)
 }
 
-// cancelOnSignal returns a context that is canceled when a signal arrives. The function stop ends
-// the monitoring and returns that signal, or nil.
-func cancelOnSignal(ctx context.Context, signals <-chan os.Signal) (_ context.Context, stop func() os.Signal) {
+// cancelOnSignal returns a context that is canceled when a signal other than a reload arrives. The
+// function stop ends the monitoring and returns that signal, or nil.
+func (r *invocation) cancelOnSignal(
+	ctx context.Context,
+	signals <-chan os.Signal,
+) (_ context.Context, stop func() os.Signal) {
 	ctx, cancel := context.WithCancel(ctx)
 	received := make(chan os.Signal, 1)
 	go func() {
 		defer close(received)
-		select {
-		case sig := <-signals:
-			received <- sig
-			cancel()
-		case <-ctx.Done():
+		for ctx.Err() == nil {
+			select {
+			case sig := <-signals:
+				if !r.opts.isReload(sig) {
+					received <- sig
+					cancel()
+				}
+			case <-ctx.Done():
+			}
 		}
 	}()
 	return ctx, func() os.Signal {

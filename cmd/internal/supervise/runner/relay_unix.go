@@ -34,7 +34,10 @@ const (
 // guard has dmutex's name, and only the switch has the command's group and arguments. A signal that
 // both receive was therefore sent to all processes.
 type relay struct {
-	delivered map[unix.Signal]delivery  // The latest delivery of each signal.
+	// delivered has the latest delivery of each signal that the supervisor has not caused. The
+	// supervisor may receive a copy of such a signal.
+	delivered map[unix.Signal]delivery
+	forwarded map[unix.Signal]delivery  // The latest delivery of each signal from the supervisor.
 	due       map[unix.Signal]delivery  // The pending signals.
 	witnessed map[receipt]time.Duration // When only one of the witnesses has received a signal.
 }
@@ -43,7 +46,11 @@ type delivery struct {
 	at        time.Duration
 	reach     reach
 	isPartial bool // The command itself already has the pending signal.
+	isForward bool // The pending signal comes from the supervisor, and not from a termination.
 }
+
+// covers reports whether the delivery has reached the given processes after a time.
+func (d delivery) covers(to reach, since time.Duration) bool { return d.reach >= to && d.at > since }
 
 // receipt identifies a signal and the witness that has received it.
 type receipt struct {
@@ -52,7 +59,12 @@ type receipt struct {
 }
 
 func newRelay() relay {
-	return relay{make(map[unix.Signal]delivery), make(map[unix.Signal]delivery), make(map[receipt]time.Duration)}
+	return relay{
+		delivered: make(map[unix.Signal]delivery),
+		forwarded: make(map[unix.Signal]delivery),
+		due:       make(map[unix.Signal]delivery),
+		witnessed: make(map[receipt]time.Duration),
+	}
 }
 
 // witness notes that one of the witnesses has received sig.
@@ -68,7 +80,7 @@ func (r *relay) witness(sig unix.Signal, now time.Duration, byGuard bool) {
 
 // recordDelivery notes that processes have received sig, so that it is not forwarded to them.
 func (r *relay) recordDelivery(sig unix.Signal, now time.Duration, to reach) {
-	if !r.has(sig, to, now-machine.Spread) {
+	if !r.delivered[sig].covers(to, now-machine.Spread) {
 		r.delivered[sig] = delivery{at: now, reach: to}
 	}
 	if due := r.due[sig]; due.reach > to {
@@ -79,29 +91,38 @@ func (r *relay) recordDelivery(sig unix.Signal, now time.Duration, to reach) {
 	}
 }
 
-// has reports whether processes have received sig after a time.
-func (r *relay) has(sig unix.Signal, to reach, since time.Duration) bool {
-	return r.delivered[sig].reach >= to && r.delivered[sig].at > since
+// has reports whether processes have received sig so recently that a termination does not repeat
+// it. A shutdown signals both the agent and the command.
+func (r *relay) has(sig unix.Signal, to reach, now time.Duration) bool {
+	since := now - repeatWindow
+	return r.delivered[sig].covers(to, since) || r.forwarded[sig].covers(to, since)
+}
+
+// isCopy reports whether processes already have the signal that the supervisor has just received. A
+// signal that follows a forwarded one is a new signal, such as a second reload.
+func (r *relay) isCopy(sig unix.Signal, to reach, now time.Duration) bool {
+	return r.delivered[sig].covers(to, now-machine.Spread)
 }
 
 // schedule handles the actions Forward and Terminate. As in the kernel, a signal that arrives again
 // while it is pending is delivered once.
 func (r *relay) schedule(a *machine.Action, now time.Duration) {
 	sig := a.Event.Signal
-	next := delivery{at: now, reach: toGroup}
+	next := delivery{at: now, reach: toGroup, isForward: a.Kind == machine.Forward}
 	if a.Alone {
 		next.reach = toCommand
 	}
-	since := now - repeatWindow // A shutdown signals the agent and the command.
-	if a.Kind == machine.Forward {
-		since = now - machine.Spread
+	has := r.has
+	if next.isForward {
+		has = r.isCopy
 		next.at += machine.Spread
 	}
 	if due, ok := r.due[sig]; ok {
 		next.at = min(next.at, due.at)
+		next.isForward = next.isForward && due.isForward
 	}
-	if !r.has(sig, next.reach, since) {
-		next.isPartial = r.has(sig, toCommand, since)
+	if !has(sig, next.reach, now) {
+		next.isPartial = has(sig, toCommand, now)
 		r.due[sig] = next
 	}
 }
@@ -115,7 +136,12 @@ func (r *relay) next(now time.Duration) (first unix.Signal, d delivery) {
 			d = due
 		}
 	}
-	r.recordDelivery(first, now, d.reach)
+	if d.isForward {
+		r.forwarded[first] = delivery{at: now, reach: d.reach}
+		delete(r.due, first)
+	} else {
+		r.recordDelivery(first, now, d.reach)
+	}
 	return first, d
 }
 

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
 )
 
 // Signals catches the signals that terminate a program, and delivers them on the channel until stop
@@ -21,6 +23,21 @@ func Signals() (signals chan os.Signal, stop func()) {
 		}
 	}
 	return signals, func() { signal.Stop(signals) }
+}
+
+// SurviveReloads lets the standby of a server outlive the signals that reload the server, which an
+// operator sends on every host. It returns a function that recognizes these signals. The hangup of
+// a terminal is not one of them.
+func SurviveReloads(stopSignal unix.Signal) (isReload func(os.Signal) bool) {
+	hadTerminal := hasTerminal()
+	if !hadTerminal && machine.IsReload(unix.SIGHUP, stopSignal) && !signal.Ignored(unix.SIGHUP) {
+		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP) // This covers the time between calls of Signals.
+	}
+	return func(received os.Signal) bool {
+		sig, _ := received.(unix.Signal)
+		isHangup := sig == unix.SIGHUP && hadTerminal && !hasTerminal()
+		return machine.IsReload(sig, stopSignal) && !isHangup
+	}
 }
 
 // catchJobControl adds the signals that matter only while a command runs.

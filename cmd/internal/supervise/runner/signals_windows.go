@@ -14,6 +14,11 @@ func Signals() (signals chan os.Signal, stop func()) {
 	return signals, func() { signal.Stop(signals) }
 }
 
+// SurviveReloads does nothing on this system, where no signal reloads a server.
+func SurviveReloads(syscall.Signal) (isReload func(os.Signal) bool) {
+	return func(os.Signal) bool { return false }
+}
+
 // Die does nothing on this system. The exit status shows the signal instead.
 func Die(Death) {}
 

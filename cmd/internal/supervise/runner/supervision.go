@@ -43,9 +43,12 @@ func (s *supervision) post(e machine.Event) { s.pending = append(s.pending, e) }
 
 // postSignal makes the next step forward a signal that this process has received.
 func (s *supervision) postSignal(kind machine.EventKind, sig syscall.Signal) {
-	s.result.noteSignal(sig)
+	e := machine.Event{Kind: kind, Signal: sig}
+	if !s.machine.Ignores(e) {
+		s.result.noteSignal(sig)
+	}
 	s.watcher.noteSignal(sig)
-	s.post(machine.Event{Kind: kind, Signal: sig})
+	s.post(e)
 }
 
 // decide makes one step of the state machine, and returns its actions.

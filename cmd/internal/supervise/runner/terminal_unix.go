@@ -36,6 +36,16 @@ func controllingTerminal(stdin *os.File, signals chan os.Signal) *terminal {
 	return t
 }
 
+// hasTerminal reports whether this process has a controlling terminal that has not hung up.
+func hasTerminal() bool {
+	fd, err := unix.Open("/dev/tty", unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer closeAll(fd)
+	return isControllingTerminal(fd)
+}
+
 func isControllingTerminal(fd int) bool {
 	if _, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP); err != nil {
 		return false

@@ -117,6 +117,7 @@ func TestAllOrdersOfEvents(t *testing.T) {
 			explore(t, platform(p), syscall.SIGTERM, 0, *depth)
 			if platform(p) != windows {
 				explore(t, platform(p), syscall.SIGTERM, syscall.SIGINT, *depth)
+				explore(t, platform(p), syscall.SIGHUP, syscall.SIGTERM, *depth) // SIGHUP reloads this server.
 			}
 			for _, request := range []syscall.Signal{syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT} {
 				explore(t, platform(p), request, 0, 1)

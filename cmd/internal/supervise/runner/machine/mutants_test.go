@@ -28,6 +28,8 @@ func mutants() []mutant {
 		{"an orphaned guard waits", "guard.go", "PeerDied, now, g.terms.Grace", "PeerDied, now, g.terms.StopTimeout", ""},
 		{"a continued process survives", "guard.go", "case Awake:", "case Nested:", ""},
 		{"the switch's kill counts as the command's", "guard.go", "if now >= g.switchAt {", "if false {", ""},
+		{"a reload reaches a standby", "supervisor.go", "return !s.Ignores(e)", "return true", "a reload kills a standby"},
+		{"a reload misses a leader", "supervisor.go", " && !s.status.Started", "", "a reload is lost"},
 		{"the supervisor trusts the guard", "supervisor.go", "if now >= s.terms.killTime() {", "if false {", ""},
 		{"a dead guard counts as done", "supervisor.go", "s.kill(PeerDied)", "s.status.State = Done", ""},
 		{"daemons outlive a loss", "supervisor.go", "reported.State = Killing", "", ""},

@@ -177,6 +177,18 @@ func (x *explorer) checkGuardStep(w *world, before State, events []Event, action
 	x.require(slices.Equal(got, want), "the wrong signals are forwarded")
 }
 
+// checkReloads checks that a reload never reaches the process that waits to execute a server, and
+// that each later reload is passed on.
+func (x *explorer) checkReloads(w *world, before Status, events []Event, actions []Action) {
+	reload := Event{Kind: Signal, Signal: syscall.SIGHUP}
+	if x.stopSignal == 0 || !slices.Contains(events, reload) || w.supervisor.Status().State >= Killing {
+		return
+	}
+	passed := slices.Contains(actions, Action{Kind: Send, Event: reload})
+	x.require(before.Started || !passed, "a reload kills a standby")
+	x.require(!before.Started || passed, "a reload is lost")
+}
+
 func (x *explorer) checkSupervisorAction(w *world, a Action) {
 	switch {
 	case a.Kind == Finish:

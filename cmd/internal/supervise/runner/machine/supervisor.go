@@ -61,11 +61,17 @@ func (s *Supervisor) Step(now, deadline time.Duration, events ...Event) (actions
 	}
 }
 
+// Ignores reports whether an event is the reload of a server that has not started. The signal would
+// kill the process that waits to execute the command.
+func (s *Supervisor) Ignores(e Event) bool {
+	return e.Kind == Signal && !s.status.Started && IsReload(e.Signal, s.terms.StopSignal)
+}
+
 // handle changes the state, and reports whether the event must be passed to the guard.
 func (s *Supervisor) handle(now time.Duration, e Event) (isOrder bool) {
 	switch e.Kind {
 	case Signal, Hangup, Suspend, Resume:
-		return true
+		return !s.Ignores(e)
 	case Start:
 		s.status.move(Waiting, Running)
 	case Stop:

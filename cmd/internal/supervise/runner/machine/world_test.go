@@ -147,7 +147,9 @@ func (x *explorer) stepSupervisor(w *world, n int, more ...Event) {
 	add(w.parent.life == stopped, Event{Kind: PeerPause})
 	add(w.nested && w.supervisor.Status().State == Exited, Event{Kind: Nested})
 	add(w.guardGone && w.isEmpty(), Event{Kind: Empty})
+	before := w.supervisor.Status()
 	actions, next := w.supervisor.Step(w.now, w.deadline, events...)
+	x.checkReloads(w, before, events, actions)
 	x.require(next > w.now, "the supervisor's timer is not in the future")
 	w.holder.timer = w.onTick(next)
 	for _, a := range actions {
@@ -405,12 +407,19 @@ func (x *explorer) leaseMoves() []move {
 	}
 }
 
+// mayIgnore reports whether a signal reloads a server that has not been started.
+func (x *explorer) mayIgnore(w *world, sig syscall.Signal) bool {
+	return sig == syscall.SIGHUP && x.stopSignal != 0 && !w.supervisor.Status().Started
+}
+
 // commandMoves returns the signals, and the disturbances that come from the command.
 func (x *explorer) commandMoves(request syscall.Signal) []move {
 	signal := func(name string, sig syscall.Signal) move {
 		return move{name + " to the supervisor", func(w *world) bool { return w.holder.life != absent }, func(w *world) {
 			x.push(&w.holder.inbox, Event{Kind: Signal, Signal: sig})
-			w.spec.onSignal(w, sig)
+			if !x.mayIgnore(w, sig) {
+				w.spec.onSignal(w, sig)
+			}
 		}}
 	}
 	forked := func(w *world) bool { return w.runs(worker) }
