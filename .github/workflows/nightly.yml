@@ -43,7 +43,7 @@ jobs:
           go-version: 1.26.x
           check-latest: true
           cache-dependency-path: "**/go.sum"
-      - uses: mamba-org/setup-micromamba@v2 # Prometheus, Helm and Kubernetes come from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2 # Prometheus, Helm, Kubernetes and Compose come from conda-forge.
       # The step takes new seeds from the clock. If it fails, it prints the command that replays them.
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/long --for 30m "$STEP"
         env:

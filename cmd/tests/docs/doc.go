@@ -15,6 +15,7 @@
 //	sh leader                 runs in package acceptance, like "sh follower", "sh probe", "sh programs" and "haproxy"
 //	yaml playbook.yml         runs in .ci/package (only in START.md)
 //	text                      a systemd unit or the script of SYSTEMD.md runs in .ci/package
+//	sh compose NAME           runs in .ci/compose (only in COMPOSE.md)
 //	sh kubernetes             runs in package kubernetes, also with the name of a procedure
 //
 // The "sh run" blocks of a document form one bash script. The comment "# prints: TEXT" requires

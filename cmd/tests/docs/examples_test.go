@@ -23,6 +23,11 @@ func TestEveryShellBlockIsRunOrGivesAReason(t *testing.T) {
 		case b.file == "METRICS.md" && slices.Contains([]string{"sh monitoring", "yaml prometheus.yml", "yaml locks.yml"}, b.info):
 		case b.file == "KUBERNETES-OPERATING.md" && b.info == "yaml values.yaml":
 		case b.file == "START.md" && b.info == "yaml playbook.yml":
+		case b.file == "COMPOSE.md" && strings.HasPrefix(b.info, "sh compose "):
+			call := "guide " + strings.TrimPrefix(b.info, "sh compose ")
+			if !strings.Contains(read(t, ".ci/compose"), call) {
+				t.Errorf("%v: .ci/compose does not call %q", b, call)
+			}
 		case strings.Contains(b.info, excerptOf):
 		case strings.HasPrefix(b.file, "KUBERNETES") && regexp.MustCompile(`^sh kubernetes( (template|secret|recover|uninstall))?$`).MatchString(b.info):
 		case b.file == "BACKUP.md" && slices.Contains([]string{"sh kubernetes backup", "sh kubernetes restore"}, b.info):
