@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -77,3 +78,15 @@ func (l Locks[L]) attempt(ctx context.Context) (held []L, interrupted bool, err 
 
 // hasEnded does not rely on the lease's context, which may not end at its deadline.
 func hasEnded[L Lease](lease L) bool { return lease.Remaining() == 0 }
+
+// ReleaseAll calls release for all leases at the same time, so that an agent that does not respond
+// costs one timeout. It joins the errors in the order of the leases.
+func ReleaseAll[L any](leases []L, release func(L) error) error {
+	errs := make([]error, len(leases))
+	var wg sync.WaitGroup
+	for i, lease := range leases {
+		wg.Go(func() { errs[i] = release(lease) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,8 +29,10 @@ const (
 // address is one item of [Config.Addr]. Its host may be a name that stands for several agents.
 type address struct {
 	scheme     string // Either "http" or "https".
-	hostPort   string // The item without its scheme.
+	hostPort   string // The host and the port, which may be the default of the scheme.
 	host, port string
+	authority  string        // The Host header. It has a port only if the item has one.
+	prefix     string        // The escaped path under which a gateway serves the API, or "".
 	socket     func() string // It returns the path of the socket, and is nil for a port.
 	isName     bool          // The host is a name, which needs a lookup.
 	tls        *tls.Config   // The configuration that verifies the certificate, or nil without TLS.
@@ -112,52 +115,65 @@ func parseAddress(item string, cfg *Config, creds *credentials) (*address, error
 
 // socketAddress returns the address of the agent at a socket.
 func socketAddress(path func() string, creds *credentials) *address {
-	a := &address{scheme: "http", hostPort: "localhost", socket: path, creds: creds}
+	a := &address{scheme: "http", hostPort: "localhost", authority: "localhost", socket: path, creds: creds}
 	a.agents = []agent{{address: a, ip: netip.IPv6Loopback(), ipPort: a.hostPort}}
 	a.transport = a.newTransport()
 	return a
 }
 
-// portAddress parses the address of agents at a TCP port.
-func portAddress(item string, cfg *Config, creds *credentials) (*address, error) {
-	scheme, hostPort, hasScheme := strings.Cut(strings.TrimSuffix(item, "/"), "://")
+// parseURL parses an item that is not a socket. Only an item with a scheme may omit its port or
+// have a path.
+func parseURL(item, defaultScheme string) (*address, bool) {
+	hasScheme := strings.Contains(item, "://")
 	if !hasScheme {
-		hostPort = scheme // Without a separator, Cut returns the whole text first.
-		scheme = "http"
-		if cfg.TLS != nil || cfg.CAFile != "" {
-			scheme = "https"
-		}
+		item = defaultScheme + "://" + item
 	}
-	host, port, _ := net.SplitHostPort(hostPort) // After an error, the port is empty.
-	_, portErr := strconv.ParseUint(port, 10, 16)
-	knownScheme := scheme == "http" || scheme == "https"
-	if portErr != nil || !knownScheme || strings.ContainsAny(host, "/?# ") {
-		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host:port, "+
-			"or be the absolute path of a socket, like %s", item, access.SystemSocket)
+	scheme, rest, _ := strings.Cut(strings.TrimSuffix(item, "/"), "://")
+	authority, path, hasPath := strings.Cut(rest, "/")
+	defaultPort := map[string]string{"http": "80", "https": "443"}[scheme]
+	host, port, err := net.SplitHostPort(authority)
+	if err != nil && hasScheme && authority != "" {
+		host, port, _ = net.SplitHostPort(authority + ":" + defaultPort) // After an error, the port is empty.
 	}
 	if host == "" {
 		host = "0.0.0.0"
-		hostPort = host + hostPort
+		authority = host + authority
 	}
-	a := &address{
-		scheme:   scheme,
-		hostPort: hostPort,
-		host:     host,
-		port:     port,
-		creds:    creds,
-		connect:  cfg.Dial,
-		isName:   true,
+	a := &address{scheme: scheme, hostPort: net.JoinHostPort(host, port), host: host, port: port, authority: authority}
+	if hasPath {
+		a.prefix = "/" + path
 	}
-	if ip, err := netip.ParseAddr(host); err == nil {
+	_, portErr := strconv.ParseUint(port, 10, 16)
+	_, pathErr := url.PathUnescape(path)
+	wellFormed := cmp.Or(portErr, pathErr) == nil && !strings.ContainsAny(rest, "?# ")
+	mayHavePath := hasScheme || !hasPath
+	return a, wellFormed && mayHavePath && defaultPort != ""
+}
+
+// portAddress parses the address of agents at a TCP port.
+func portAddress(item string, cfg *Config, creds *credentials) (*address, error) {
+	defaultScheme := "http"
+	if cfg.TLS != nil || cfg.CAFile != "" {
+		defaultScheme = "https"
+	}
+	a, ok := parseURL(item, defaultScheme)
+	if !ok {
+		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host[:port][/path], "+
+			"or be the absolute path of a socket, like %s", item, access.SystemSocket)
+	}
+	a.creds = creds
+	a.connect = cfg.Dial
+	a.isName = true
+	if ip, err := netip.ParseAddr(a.host); err == nil {
 		a.agents = []agent{a.agentAt(ip)}
 		a.isName = false
 	} else if cfg.DialNames {
-		a.agents = []agent{{address: a, ipPort: hostPort}}
+		a.agents = []agent{{address: a, ipPort: a.hostPort}}
 		a.isName = false
 	}
-	if scheme == "https" {
+	if a.scheme == "https" {
 		a.tls = cmp.Or(cfg.TLS.Clone(), &tls.Config{MinVersion: tls.VersionTLS12})
-		a.tls.ServerName = cmp.Or(a.tls.ServerName, host)
+		a.tls.ServerName = cmp.Or(a.tls.ServerName, a.host)
 		a.tls.NextProtos = []string{"http/1.1", wire.ClientProtocol} // The transport speaks only HTTP/1.1.
 	}
 	a.transport = a.newTransport()

@@ -83,7 +83,8 @@ func errNoSuchPath() error {
 func errBadPath() error {
 	return withStatus(http.StatusNotFound,
 		badRequest("the path must be %s and the name of a lock as one escaped segment "+
-			"(write / as %%2F); in a POST, a call such as /acquire must follow, and in a PUT, /value; "+
+			"(write / as %%2F, which a proxy must not decode); "+
+			"in a POST, a call such as /acquire must follow, and in a PUT, /value; "+
 			"to list all locks, use GET /v1/cluster", locksPath))
 }
 

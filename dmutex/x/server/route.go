@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/ui"
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 const (
@@ -96,6 +97,9 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 	}
 	if to.role != apitoken.None && from.Role != apitoken.None && !from.statusOnly {
 		authenticateConn(w, r, from.Prefix)
+	}
+	if to.reach == oneLease || to.reach == oneValue {
+		w.Header().Set(wire.AgentHeader, url.PathEscape(s.cfg.Node.Name()))
 	}
 	if err := s.pools.awaitTurn(r.Context(), from.share()); err != nil {
 		writeError(w, err)

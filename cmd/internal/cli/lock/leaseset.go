@@ -114,9 +114,7 @@ func (s *leaseSet) releaseAfterStop(ctx context.Context) error {
 	case exit.Lost:
 		return s.giveUp(ctx, s.cause)
 	case exit.Unhealthy:
-		for _, lease := range slices.Backward(s.held) {
-			_ = lease.GiveUp(ctx, s.cause)
-		}
+		_ = s.held.GiveUp(ctx, s.cause)
 	default:
 		s.release(ctx, s.cause)
 	}
@@ -131,9 +129,7 @@ func (s *leaseSet) release(ctx context.Context, result error) {
 		ctx, cancel = context.WithTimeout(ctx, client.CleanupTime)
 		defer cancel()
 	}
-	for _, lease := range slices.Backward(s.held) {
-		_ = lease.UnlockAfter(ctx, result)
-	}
+	_ = s.held.UnlockAfter(ctx, result)
 }
 
 // tick returns the longest time between two checks of the deadline.
