@@ -239,6 +239,7 @@ func (l *link) flush() bool {
 		now := time.Now()
 		l.batch, frames = l.q.take(l.batch[:0], &l.header, now)
 		if frames == 0 {
+			l.q.noteWritten() // take may have dropped frames.
 			if cap(l.batch) > maxIdleBuffer {
 				l.batch = nil
 			}
@@ -256,7 +257,23 @@ func (l *link) flush() bool {
 			return false
 		}
 		count.sent(frames, len(l.batch))
+		l.q.noteWritten()
 	}
+}
+
+// awaitWritten blocks until the first n frames of the queue have been written, or the link is
+// closed. It reports false if expiry receives first.
+func (l *link) awaitWritten(n int, expiry <-chan time.Time) bool {
+	for write := l.q.nextWrite(n); write != nil; write = l.q.nextWrite(n) {
+		select {
+		case <-write:
+		case <-l.dead:
+			return true
+		case <-expiry:
+			return false
+		}
+	}
+	return true
 }
 
 // finish flushes the queue, half-closes the connection and waits for the peer to close it. A full

@@ -102,6 +102,31 @@ func (t *TCP) Send(m node.Message) {
 	q.put(&m, time.Now())
 }
 
+// Flush blocks until the requests that have been sent so far are written to their connections, for
+// timeout at most. The kernel then delivers them even if this process is frozen or killed. Flush
+// does not wait for a member that has no connection or is silent.
+func (t *TCP) Flush(timeout time.Duration) {
+	type backlog struct {
+		link   *link
+		frames int
+	}
+	var backlogs []backlog
+	t.mu.RLock()
+	for _, d := range t.dialers {
+		if l := d.link.Load(); l != nil && !l.silent() {
+			backlogs = append(backlogs, backlog{l, l.q.total()})
+		}
+	}
+	t.mu.RUnlock()
+	expiry := time.NewTimer(timeout)
+	defer expiry.Stop()
+	for _, b := range backlogs {
+		if !b.link.awaitWritten(b.frames, expiry.C) {
+			return
+		}
+	}
+}
+
 // queueFor returns the queue of the connection that carries m, or nil if there is no route.
 func (t *TCP) queueFor(m *node.Message) *queue {
 	t.mu.RLock()
