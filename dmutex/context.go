@@ -3,17 +3,28 @@ package dmutex
 import (
 	"context"
 	"errors"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// contextError returns the error of a context that has ended, joined with its cause if the cause
-// adds information.
+// contextError returns an error that matches both the error and the cause of a context. It returns
+// nil if the context has not ended.
 func contextError(ctx context.Context) error {
 	err := ctx.Err()
 	cause := context.Cause(ctx)
-	if cause != nil && !errors.Is(cause, err) {
-		return errors.Join(err, cause)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(cause, err):
+		return cause
 	}
-	return err
+	return errors.Join(err, cause)
+}
+
+// canceledError returns the error of a call whose context has ended before any obstacle was known.
+// The message says how far the call has come.
+func canceledError(ctx context.Context, format string, args ...any) error {
+	return status.CodeCanceled.Errorf(format, args...).WithCause(contextError(ctx))
 }
 
 // withEndOf returns a copy of ctx that also ends with another context, and then has its cause. The

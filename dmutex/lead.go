@@ -1,17 +1,18 @@
 package dmutex
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // campaignPause is the time between the end of a term, or a failure, and the next candidacy.
 const campaignPause = 250 * time.Millisecond
 
 // errStepDown is the cause of a term that an operator or a stopping agent has ended.
-var errStepDown = errors.New("dmutex: the leader was asked to step down")
+var errStepDown error = status.CodeCanceled.Errorf("the leader was asked to step down")
 
 // Lead takes part in a leader election. It calls f each time this caller acquires the lock, and the
 // caller is the leader until f returns. The function must not unlock the lease itself.
@@ -76,7 +77,10 @@ func (l *Locker) pause(ctx context.Context, d time.Duration) error {
 	case <-ctx.Done():
 	case <-l.closing.Done():
 	}
-	return cmp.Or(contextError(ctx), context.Cause(l.closing))
+	if ctx.Err() != nil {
+		return canceledError(ctx, "the lock was not requested again")
+	}
+	return context.Cause(l.closing)
 }
 
 // withWorkError adds the error of a function to the reason for which its context has ended, unless

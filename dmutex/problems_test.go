@@ -148,3 +148,15 @@ func TestIncidentsHaveCodes(t *testing.T) {
 		})
 	}
 }
+
+// A firewall that drops packets looks like a dead host, and an embedded node may serve no API.
+func TestErrorsOfAFirstStartNameTheCure(t *testing.T) {
+	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
+		wantError(t, s.at("a").Ready(), ErrNotReady, "Node.Init")
+		s.do("cut a, wait")
+		wantError(t, s.at("a").Ready(), ErrNotReady, "no answer on TCP port ")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		wantError(t, s.at("a").Init(ctx), ErrNoQuorum, "does not answer on TCP port ", "firewalls")
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
@@ -21,12 +22,28 @@ const quiet = 20 * oneWay
 func wantError(t *testing.T, err, sentinel error, texts ...string) {
 	t.Helper()
 	ok := errors.Is(err, sentinel)
+	if ok && !isOwnError(err, sentinel) && !hasOwnCode(err) {
+		t.Errorf("%v is no *Error, or does not match its own code", err)
+	}
 	for _, text := range texts {
 		ok = ok && strings.Contains(err.Error(), text)
 	}
 	if !ok {
 		t.Errorf("got %v, want %v with %q", err, sentinel, texts)
 	}
+}
+
+// hasOwnCode reports whether err has an Error, and matches the code of that Error.
+func hasOwnCode(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && errors.Is(err, e.Code) && status.CodeOf(err) == e.Code
+}
+
+// isOwnError reports whether err comes from the test's own function or from the configuration.
+func isOwnError(err, sentinel error) bool {
+	_, isCode := sentinel.(status.Code) //nolint:errorlint // Only a bare code is a sentinel of the API.
+	fromAPI := isCode || errors.Is(sentinel, context.Canceled) || errors.Is(sentinel, context.DeadlineExceeded)
+	return !fromAPI || errors.As(err, new(*FieldError))
 }
 
 func errorOf[T any](_ T, err error) error { return err }

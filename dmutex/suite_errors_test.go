@@ -4,11 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -200,4 +202,52 @@ func TestProgressIsPrompt(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A number without a unit is a time in nanoseconds, which the caller must be able to see.
+func TestErrorNamesTheOptionThatCausedIt(t *testing.T) {
+	withNodeAndAgent(t, func(t *testing.T, s *suite) {
+		want := func(err, target error, option string) {
+			t.Helper()
+			if s.want(err, target); !strings.Contains(fmt.Sprint(err), option) || status.CodeOf(err) == "" {
+				t.Errorf("got %v, want a code and %s", err, option)
+			}
+		}
+		s.lock(s.other.Mutex("busy"))
+		for _, wait := range []time.Duration{30, time.Second} {
+			m := s.own.Mutex("busy", dmutex.WithMaxWait(wait))
+			for _, err := range []error{
+				m.Do(s.ctx, nothing), m.Lead(s.ctx, nothing), m.Update(s.ctx, valueOf("v")),
+				second(dmutex.LockAll(s.ctx, m)), second(m.DoOnce(s.ctx, dmutex.Schedule{Period: "daily"}, nothing)),
+			} {
+				want(err, context.DeadlineExceeded, fmt.Sprintf("WithMaxWait(%v)", wait))
+			}
+		}
+		m := s.own.Mutex("free", dmutex.WithMaxHold(30))
+		want(m.Do(s.ctx, func(ctx context.Context, _ *dmutex.Lease) error { <-ctx.Done(); return nil }), dmutex.ErrLost, "WithMaxHold(30ns)")
+	})
+}
+
+func TestCallsAfterCloseOrCancelHaveACode(t *testing.T) {
+	withNodeAndAgent(t, func(t *testing.T, s *suite) {
+		check := func(ctx context.Context, want error) {
+			m := s.own.Mutex("x")
+			for i, err := range []error{
+				m.Do(ctx, nothing), m.TryDo(ctx, nothing), m.Lead(ctx, nothing), m.Update(ctx, valueOf("v")), m.ForgetJob(ctx),
+				second(m.Peek(ctx)), second(m.Job(ctx)), second(m.Inspect(ctx)), second(s.own.Inspect(ctx)),
+				second(dmutex.LockAll(ctx, m)), second(m.DoOnce(ctx, dmutex.Schedule{Period: "daily"}, nothing)),
+				firstError(s.own.Values(ctx, "")), firstError(s.own.Jobs(ctx, "")),
+				m.ForceUnlock(ctx, dmutex.UnlockRequest{By: "ann"}), m.RequestStepDown(ctx, dmutex.UnlockRequest{By: "ann"}),
+			} {
+				if !errors.Is(err, want) || !errors.Is(err, status.CodeOf(err)) {
+					t.Errorf("call %d: got %v with the code %q, want %v", i, err, string(status.CodeOf(err)), want)
+				}
+			}
+		}
+		ctx, cancel := context.WithCancel(s.ctx)
+		cancel()
+		check(ctx, context.Canceled)
+		s.want(s.own.Close(s.ctx))
+		check(s.ctx, dmutex.ErrClosed)
+	})
 }

@@ -140,6 +140,16 @@ func (m *Monitor) DialFailed(name string, cause error, delay time.Duration) {
 	m.conditions.observe(name, f, delay, status.Event{Node: name, Addr: m.addresses(name)})
 }
 
+// onPort names the port of a silent member, because a firewall that drops packets looks like a dead
+// host. The result continues a sentence, and is empty if the member has no address.
+func (m *Monitor) onPort(name string) string {
+	_, port, err := net.SplitHostPort(m.addresses(name))
+	if err != nil {
+		return ""
+	}
+	return " on TCP port " + port
+}
+
 // whyUnconnected returns why this node has recently failed to connect to a member, if it knows more
 // than that the member does not answer. It returns an empty string otherwise.
 func (m *Monitor) whyUnconnected(name string) string {

@@ -78,7 +78,7 @@ func isBusy(p *node.PeerStatus) bool { return p.Busy }
 // unansweredStep describes a step of the membership that waits for a node that the core has not
 // heard. Only the network knows why.
 func (v *View) unansweredStep(name string) string {
-	state := "does not answer"
+	state := "does not answer" + v.monitor.onPort(name)
 	if v.monitor.isRefused(name) {
 		state = "has no connection with this node"
 	} else if slices.Contains(v.names(func(p *node.PeerStatus) bool { return p.Up || p.Dialing }), name) {
@@ -100,11 +100,13 @@ func (v *View) initAdvice() string {
 	case v.names(func(p *node.PeerStatus) bool { return p.Mismatch || v.monitor.isRefused(p.Name) }) != nil:
 		return "" // Such a member may well belong to a cluster.
 	case len(silent) == 0:
-		return `the cluster waits for "dmutex init": run it on one member if this is the first start; ` +
+		return `the cluster waits for "dmutex init" (Node.Init in Go): ` +
+			`run it on one member if this is the first start; ` +
 			`if the cluster has existed before, restore a backup or use "dmutex recover" instead`
 	case v.Membership.NeedsFounding || heardByClient:
-		return "this node needs " + commas(silent) + " to find its cluster; " +
-			`only if the cluster is new, it waits for "dmutex init" once all members run`
+		return "this node needs " + commas(silent) + " to find its cluster, " +
+			"but gets no answer" + v.monitor.onPort(silent[0]) + "; " +
+			`only if the cluster is new, it waits for "dmutex init" (Node.Init in Go) once all members run`
 	}
 	return ""
 }

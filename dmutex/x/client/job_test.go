@@ -29,13 +29,13 @@ func TestFinishJobRetriesWhileTheLeaseLasts(t *testing.T) {
 			30 = bad_request`},
 		{"not at an agent that has forgotten the lease", one, finish, held + `
 			0 A x/finish ... -> after 30 not_held reason:"unknown"
-			30 = not_held ...`},
+			30 = lost ...`},
 		{"until the deadline", one, finish, held + `
 			0 A x/finish ... -> after 15000 no_quorum
 			15050 A x/finish ... -> after 15000 no_quorum
 			30150 A x/finish ... -> silent
-			40000 ended: not_held expired ErrLost
-			40000 = not_held expired ErrLost`},
+			40000 ended: lost expired ErrLost
+			40000 = lost expired ErrLost`},
 		{"briefly after the end of its context", one, finish, held + `
 			0 A x/finish ... -> closed
 			10 cancel

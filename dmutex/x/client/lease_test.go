@@ -109,38 +109,38 @@ func TestLeaseEnds(t *testing.T) {
 	play(t, []scenario{
 		{"at once if the agent reports a loss", one, idle(Options{}, 1000), acquired + ` valid_ms:32025
 			25 A x/watch {secret:L,wait_ms:188} -> after 75 not_held reason:"forced"
-			100 ended: not_held forced ErrLost
+			100 ended: lost forced ErrLost
 			1000 = 32.025s 0s`},
 		{"without leaving a renewal behind", one, idle(Options{}, 1000), acquired + ` valid_ms:100
 			25 A dial -> keepalive
 			25 A x/watch ... -> silent
 			100 A closed
-			100 ended: not_held expired ErrLost
+			100 ended: lost expired ErrLost
 			1000 = 100ms 0s`},
 		{"at the latest deadline if the agent hangs", one, idle(Options{}, 9000), acquired + ` valid_ms:1000
 			25 A x/watch ... -> after 100 lease valid_ms:2000
 			125 OnRenewal <nil>
 			125 A x/watch ... -> silent
 			1672 A x/watch ... -> silent
-			2025 ended: not_held expired ErrLost
+			2025 ended: lost expired ErrLost
 			9000 = 2.025s 0s`},
 		{"at the deadline on Config.Clock if the agent has forgotten it", slow, hold(Options{}, func(w *world, _ *Lease) { w.sleepUntil(9000) }), acquired + ` valid_ms:2000
 			25 A x/watch ... -> not_held reason:"unknown"
-			4000 ended: not_held expired ErrLost`},
+			4000 ended: lost expired ErrLost`},
 		{"not at the deadline if it is supervised", one, idle(Options{Process: process}, 9000), acquired + ` valid_ms:2000
 			25 A x/watch ... -> not_held reason:"unknown"
-			25 OnRenewal not_held unknown ErrLost
+			25 OnRenewal lost unknown ErrLost
 			9000 = 2s 0s`},
 		{"when Remaining is called after a pause", paused, idle(Options{}, 21), acquired + `
-			21 ended: not_held expired ErrLost
+			21 ended: lost expired ErrLost
 			21 = 1m0s 0s`},
 		{"when Unlock is called after a pause", paused, hold(Options{}, func(w *world, l *Lease) { w.sleepUntil(21); unlock(w, l) }), acquired + `
-			21 ended: not_held expired ErrLost
+			21 ended: lost expired ErrLost
 			21 A x/release {secret:L} -> ok
-			21 = not_held expired ErrLost`},
+			21 = lost expired ErrLost`},
 		{"when a renewal returns after a pause", paused, idle(Options{}, 100), acquired + `
 			25 A x/watch ... -> lease
-			25 ended: not_held expired ErrLost
+			25 ended: lost expired ErrLost
 			100 = ... 0s`},
 	})
 }
@@ -180,7 +180,7 @@ func TestUnlockReportsWhetherTheLockWasHeld(t *testing.T) {
 			100 = <nil>`},
 		{"it reports a loss that only the agent knows", one, hold(Options{}, unlock), resumable + unlocked + `
 			0 A x/release {secret:L} -> not_held reason:"unknown"
-			0 = not_held unknown ErrLost`},
+			0 = lost unknown ErrLost`},
 		{"it allows for a slow handshake", one, hold(Options{}, unlock), resumable + unlocked + watching + `
 			0 A x/release {secret:L} -> after 1500 ok
 			1500 = <nil>`},
@@ -229,8 +229,8 @@ func TestTokenAndRegisterWaitForTheAgent(t *testing.T) {
 			0 = 0 no_storage`},
 		{"Token ends with the lease", one, token, acquired + ` valid_ms:10
 			0 A x/watch ... -> closed
-			10 ended: not_held expired ErrLost
-			10 = 0 not_held expired ErrLost`},
+			10 ended: lost expired ErrLost
+			10 = 0 lost expired ErrLost`},
 		{"Register retries until the context is done", one, hold(Options{}, func(w *world, l *Lease) {
 			w.returns(l.Register(w.ctx, wire.Command{Group: process}))
 		}), acquired + watching + `

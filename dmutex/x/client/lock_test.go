@@ -43,6 +43,19 @@ func TestLockWaitsInTheQueue(t *testing.T) {
 			376 A x/acquire ...s1,poll_ms:2000} -> after 376 lease valid_ms:10500,ttl_ms:15000
 			752 A x/release {secret:L} -> ok
 			752 = <nil>`},
+		{"a caller that cannot wait uses its lease if the repeated call fails", one, tryLock, `
+			0 A x/acquire ... -> after 600 lease valid_ms:10500,ttl_ms:15000
+			600 A x/acquire ... -> hangup
+			600 A x/release {secret:L} -> ok
+			600 = <nil>`},
+		{"but not if too little of that lease is left", one, tryLock, `
+			0 A x/acquire ... -> after 600 lease valid_ms:10500,ttl_ms:15000
+			600 A x/acquire ... -> after 4900 hangup
+			5500 = unreachable(A...`},
+		{"a lock whose name a proxy has changed is released", one, tryLock, `
+			0 A x/acquire ... -> lease lock:"y"
+			0 A x/release {secret:s1} -> ok
+			0 = bad_request`},
 		{"a prompt grant needs one call", one, lock(Options{}), `
 			0 A x/acquire ... -> after 375 lease valid_ms:10500,ttl_ms:15000
 			375 A x/release {secret:L} -> ok
@@ -72,9 +85,9 @@ func TestLockWaitsInTheQueue(t *testing.T) {
 			350 = stop`},
 		{"a lease that was lost is requested again with a new secret, unless it was forced", one, lock(Options{}), `
 			0 A x/acquire ...s1,poll_ms:2000} -> not_held reason:"ttl"
-			0 OnRetry not_held ttl ErrLost
+			0 OnRetry lost ttl ErrLost
 			50 A x/acquire ...s2,poll_ms:2000} -> not_held reason:"forced"
-			50 = not_held forced ErrLost`},
+			50 = lost forced ErrLost`},
 	})
 }
 
@@ -179,7 +192,7 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 		{"also if each lease ends before its repetition arrives", one, lock(Options{MaxWait: 20 * time.Second}), `
 			0 A x/acquire ...s1,poll_ms:2000} -> after 4000 ` + late + `
 			4000 A x/acquire ...s1,poll_ms:2000} -> after 4000 not_held reason:"ttl"
-			8000 OnRetry not_held ttl ErrLost
+			8000 OnRetry lost ttl ErrLost
 			8050 A x/acquire ...s2,poll_ms:2000} -> after 4000 ` + late + `
 			12050 A x/acquire ...s2,poll_ms:2000} -> after 4000 not_held reason:"ttl"
 			16050 A x/release {secret:s2} -> ok
@@ -196,13 +209,13 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 			1600 = no_quorum`},
 		{"TryLock makes no third request", one, tryLock, `
 			0-50/50 A x/acquire ... -> not_held reason:"expired"
-			50 = not_held expired ErrLost`},
+			50 = lost expired ErrLost`},
 		{"TryLockAll makes no third attempt", one, func(w *world) { w.returns(w.TryLockAll(w.ctx, map[string]Options{"a": {}, "b": {}})) }, `
 			0-10/10 A a/acquire ... -> lease valid_ms:10
 			0-10/10 A b/acquire ... -> silent
 			10-20/10 A b/release ... -> ok
 			10-20/10 A a/release {secret:L} -> ok
-			20 = [] not_held expired ErrLost`},
+			20 = [] lost expired ErrLost`},
 		{"LockAll keeps no lock while the calls for the next one time out", one, lockAll(Options{}), `
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> silent
@@ -289,12 +302,12 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> silent`
 	play(t, []scenario{
-		{"it acquires in order within one MaxWait, and unlocks in reverse", one, lockAll(Options{MaxWait: time.Second}), `
+		{"it acquires in order within one MaxWait, and unlocks all at once", one, lockAll(Options{MaxWait: time.Second}), `
 			0 A a/acquire {wait_ms:1000,... -> after 5 lease
 			5 A b/acquire {wait_ms:995,... -> after 5 lease
 			10 A b/release {secret:L} -> after 5 not_held reason:"ttl"
-			15 A a/release {secret:L} -> ok
-			15 = 2 <nil> not_held ttl ErrLost`},
+			10 A a/release {secret:L} -> after 5 ok
+			15 = 2 <nil> lost ttl ErrLost`},
 		{"TryLockAll releases after an error", one, func(w *world) { w.returns(w.TryLockAll(w.ctx, map[string]Options{"a": {}, "b": {}})) }, `
 			0 A a/acquire {secret:s1,poll_ms:2000} -> lease
 			0 A b/acquire {secret:s2,poll_ms:2000} -> busy
@@ -311,17 +324,17 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			10 A a/release {secret:L} -> silent
 			25 A a/watch ... -> silent
 			1260 = 0 stop <nil>`},
-		{"each release has its own limit", one, func(w *world) { w.returns(w.LockAll(w.ctx, map[string]Options{"a": {}, "b": {}, "c": {}})) }, `
+		{"all releases share one limit", one, func(w *world) { w.returns(w.LockAll(w.ctx, map[string]Options{"a": {}, "b": {}, "c": {}})) }, `
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> lease
 			0 A c/acquire ... -> silent
 			10 cancel
 			10 A c/release {secret:s3} -> ok
-			10 A b/release {secret:L} -> after 1000 ok
+			10 A b/release {secret:L} -> silent
 			25 A a/watch ... -> silent
 			25 A b/watch ... -> silent
-			1010 A a/release {secret:L} -> after 500 ok
-			1510 = [] stop`},
+			10 A a/release {secret:L} -> silent
+			1260 = [] stop`},
 		{"a silent agent does not delay the next one for long", two, lockAll(Options{}), `
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> config_mismatch
@@ -375,6 +388,6 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> lease valid_ms:10
 			10 A a/release {secret:L} -> ok
-			10 = not_held expired ErrLost inherited <nil>`},
+			10 = lost expired ErrLost inherited <nil>`},
 	})
 }

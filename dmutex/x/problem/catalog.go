@@ -430,8 +430,8 @@ const (
 	// docs/operating/OPERATING.md#the-state-directory. Do not restart the agent before that,
 	// because it cannot save its leases.
 	DiskFailing = "disk_failing"
-	// The state directory has been moved, is in memory or on an overlay, or is mounted with
-	// nobarrier. See docs/operating/BACKUP.md#move-to-new-volumes.
+	// The state directory has been moved, is in memory or on an overlay, is mounted with
+	// nobarrier, or lacks file locks or birth times. See docs/operating/BACKUP.md#move-to-new-volumes.
 	DirectoryUnsafe = "directory_unsafe"
 	// A member cannot record its longer lease TTL. Repair its disk.
 	StartupOverdue = "startup_overdue"
@@ -447,7 +447,7 @@ func disks() []Kind {
 		Resolved: "on $members, the state directory is writable again",
 	}, {
 		Code:     DirectoryUnsafe,
-		Text:     "on $members, the state directory can be lost",
+		Text:     "on $members, the state directory is unsafe",
 		Advice:   "$fact",
 		Resolved: "on $members, the state directory is in order again",
 	}, {

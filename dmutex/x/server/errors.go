@@ -13,24 +13,33 @@ import (
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
-// ErrorOf returns the body of an error response.
+// ErrorOf returns the code and the details with which the server reports an error.
 func ErrorOf(err error) *status.Error {
-	if failure, ok := errors.AsType[*status.Error](err); ok {
+	if failure, ok := errors.AsType[*status.Error](err); ok && failure.Code != status.CodeCanceled {
 		return failure
 	}
-	code := status.CodeOf(err)
+	code := status.CodeInternal
 	if errors.Is(err, context.DeadlineExceeded) { // The lock was granted just as the wait ended.
-		code = cmp.Or(code, status.CodeBusy)
+		code = status.CodeBusy
 	}
-	return cmp.Or(code, status.CodeInternal).Errorf("%s", advice.TrimPrefixes(err.Error()))
+	return code.Errorf("%s", advice.TrimPrefixes(err.Error()))
 }
 
-// lossOf returns the body of the response about a lease that has ended.
+// bodyOf returns the body of an error response. The API reports a loss as not_held with a reason.
+func bodyOf(err error) *status.Error {
+	body := *ErrorOf(err)
+	if body.Code == status.CodeLost {
+		body.Code = status.CodeNotHeld
+	}
+	return &body
+}
+
+// lossOf returns the error for a lease that has ended.
 func lossOf(cause error) *status.Error {
 	if errors.Is(cause, status.CodeLost) {
 		return ErrorOf(cause)
 	}
-	return &status.Error{Code: status.CodeNotHeld, Reason: status.ReasonReleased, Message: "the lease was released"}
+	return &status.Error{Code: status.CodeLost, Reason: status.ReasonReleased, Message: "the lease was released"}
 }
 
 func badRequest(format string, args ...any) *status.Error {
@@ -103,5 +112,5 @@ func statusOf(err error) int {
 	if e, ok := errors.AsType[statusError](err); ok {
 		return e.status
 	}
-	return cmp.Or(ErrorOf(err).Code.HTTPStatus(), http.StatusInternalServerError)
+	return cmp.Or(bodyOf(err).Code.HTTPStatus(), http.StatusInternalServerError)
 }

@@ -200,7 +200,7 @@ func serveCall[B any](
 		w.Header().Del("Connection")
 	}
 	if err != nil {
-		writeJSON(w, statusOf(err), ErrorOf(err))
+		writeJSON(w, statusOf(err), bodyOf(err))
 		return
 	}
 	writeJSON(w, http.StatusOK, result)

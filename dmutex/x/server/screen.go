@@ -102,7 +102,7 @@ func (s *Server) readCall(c *conn, in *screenedInput) (call newCall, keepAlive, 
 
 // refuse responds to a call that net/http will not see. It returns io.EOF if the connection ends.
 func (c *conn) refuse(refusal error, keepAlive bool) error {
-	body, _ := json.Marshal(ErrorOf(refusal)) // An Error can always be encoded.
+	body, _ := json.Marshal(bodyOf(refusal)) // An Error can always be encoded.
 	connection := "close"
 	if keepAlive {
 		connection = "keep-alive"
