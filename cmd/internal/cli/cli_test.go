@@ -44,7 +44,10 @@ func TestUsageErrors(t *testing.T) {
 		args []string
 		want string // in the message
 	}{
-		{[]string{"lokc", "a"}, "unknown command"},
+		{[]string{"lokc", "a"}, "did you mean lock"},
+		{[]string{"stauts"}, "did you mean status?"},
+		{strings.Fields("lock a --once 0 3 * * * -- true"), "quote it"},
+		{strings.Fields("lock --once file1 file2 file1 file2 a -- true"), "quote it"},
 		{[]string{"state", "--help"}, "unknown command"},
 		{[]string{"help", "state"}, "unknown command"},
 		{[]string{"unlock", "a", "--to", ""}, "--to"},
@@ -92,8 +95,8 @@ func TestUsageErrors(t *testing.T) {
 		{[]string{"lock", "a", "--stop-timeout", "-1s"}, "--stop-timeout"},
 		{[]string{"lock", "a", "--stop-timeout", "30"}, "such as 90s"},
 		{[]string{"lock", "a", "--label", strings.Repeat("x", 129), "--api", "no..answer:1"}, "label"},
-		{[]string{"lock", "a", "--api", "ftp://127.0.0.1:7980"}, "host:port or https://host:port"},
-		{[]string{"lock", "a", "--api", "7980"}, "host:port or https://host:port"},
+		{[]string{"lock", "a", "--api", "ftp://127.0.0.1:7980"}, "host:port or https://host[:port]"},
+		{[]string{"lock", "a", "--api", "7980"}, "host:port or https://host[:port]"},
 		{[]string{"lock", "a", "--api", ":7980"}, "loopback"},
 		{[]string{"lock", "a", "--api", "192.0.2.1:7980"}, "loopback"},
 		{[]string{"agent", "--peers", "a=h:1", "b=h:2", "c=h:3"}, "in one argument, with commas"},

@@ -206,6 +206,19 @@ func TestRestrictedHostCausesAWarningOrAnError(t *testing.T) {
 	}
 }
 
+func TestStatusShowsWhatTheFileSystemLacks(t *testing.T) {
+	needsHost(t)
+	t.Parallel()
+	for call, want := range map[string]string{"statx": "no birth times", "flock": "cannot be locked"} {
+		socket := filepath.Join(t.TempDir(), "api.sock")
+		denying(call).launch(t, "", "agent", "--dev", "--api", socket)
+		poll.Until(t, patience, "the status warns", func() bool {
+			_, out, _ := run(t, "status", "--api", socket)
+			return strings.Contains(strings.Join(strings.Fields(out), " "), want)
+		})
+	}
+}
+
 func TestSwitchThatFiresAtItsStartIsALoss(t *testing.T) {
 	needsHost(t)
 	t.Parallel()

@@ -2,11 +2,14 @@ package cli
 
 import (
 	"io"
+	"log"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	neturl "net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -412,4 +415,83 @@ func TestBackgroundProcessMayLockAfterTheLeaseHasEnded(t *testing.T) {
 	_ = p.stdin.Close()
 	p.wantLine("again")
 	p.want(0)
+}
+
+// The next step of a workflow would run without the lock.
+func TestLockWithoutCommandAndInputIsRefused(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	exe, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, script := range []string{`"$0" lock a </dev/null`, `"$0" lock a <"$0"`, `"$0" lock a <&-`, `"$0" lock -s a & wait $!`} {
+		p := launchCommand(t, api, exec.Command("sh", "-c", script, exe))
+		p.want(exitUsage)
+		p.wantMessage("dmutex lock NAME -- ")
+	}
+	holder := launch(t, api, "lock", "a", "--", "sh", "-c", "echo in; cat")
+	holder.wantLine("in")
+	p := launch(t, api, "lock", "a")
+	_ = p.stdin.Close()
+	awaitWaiters(t, api, 1)
+	_ = holder.stdin.Close()
+	p.want(exitUsage)
+}
+
+// startGateway starts a reverse proxy that serves the agents in turn under the path /locks.
+func startGateway(t *testing.T, agents ...string) (url string) {
+	var calls atomic.Int32
+	proxy := &httputil.ReverseProxy{
+		ErrorLog: log.New(io.Discard, "", 0),
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(&neturl.URL{Scheme: "http", Host: agents[int(calls.Add(1))%len(agents)]})
+		},
+	}
+	gateway := httptest.NewServer(http.StripPrefix("/locks", proxy))
+	t.Cleanup(gateway.Close)
+	return gateway.URL + "/locks"
+}
+
+func TestLockThroughAGateway(t *testing.T) {
+	t.Parallel()
+	_, first := startAgent(t, "--dev", "--ttl", longTTL)
+	_, second := startFounder(t, "h2="+freeport.Addrs(t, 1)[0], "--name", "h2")
+	exe, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	launch(t, startGateway(t, first), "lock", "team/a", "--", exe, "value", "team/a", "--set", "v").want(0)
+
+	p := launch(t, startGateway(t, "127.0.0.1:1"), "lock", "a", "--", "true")
+	p.want(exitUnavailable)
+	p.wantMessage(`a proxy answered with "502 Bad Gateway"`)
+
+	p = launch(t, startGateway(t, first, second), "lock", "a", "--", "echo", "ran")
+	if p.wantLine(""); p.status() == 0 || strings.Count(p.stderr.String(), "\n") != 1 {
+		t.Errorf("got the status %d and %q, want one error", p.status(), p.stderr.String())
+	}
+	p.wantMessage("is a load balancer")
+}
+
+func TestUnlockReportsAKilledCommand(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	for _, test := range []struct {
+		flags, script string
+		killed        bool
+	}{
+		{"a", "trap '' TERM; echo in; cat", true},
+		{"a --once ever", "trap '' TERM; echo in; cat", true},
+		{"a", "echo in; cat", false},
+	} {
+		p := launch(t, api, append(strings.Fields("lock --stop-timeout 2100ms "+test.flags), "--", "sh", "-c", test.script)...)
+		p.wantLine("in")
+		if text := shown(t, api, "unlock", "a"); strings.Contains(text, "SIGKILL") != test.killed {
+			t.Errorf("%s: dmutex unlock prints %q", test.script, text)
+		}
+		if p.want(exitSteppedDown); strings.Contains(p.stderr.String(), "SIGKILL") != test.killed {
+			t.Errorf("%s: dmutex lock prints %q", test.script, p.stderr.String())
+		}
+	}
 }

@@ -294,3 +294,32 @@ func TestRetriesOfAResultEndOneTTLAfterTheJobMustStop(t *testing.T) {
 		p.wantMessage("may not have been recorded")
 	}
 }
+
+func TestTryIsSilentOnlyForTheRunOfItsPeriod(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	try := func(name, period string) *process {
+		return launch(t, api, "lock", name, "--once", period, "--try", "--", "sh", "-c", "echo in; cat")
+	}
+	exited := make(chan *process, 5)
+	for range cap(exited) { // All callers of one tick start together.
+		p := try("a", "@yearly")
+		go func() { p.exit <- <-p.exit; exited <- p }()
+	}
+	for range cap(exited) - 1 {
+		p := <-exited
+		if p.want(0); p.stderr.String() != "" {
+			t.Errorf("cron would mail %q", p.stderr.String())
+		}
+	}
+
+	try("earlier", "1s").wantLine("in")
+	launch(t, api, "lock", "done", "--once", "@yearly", "--", "true").want(0)
+	for _, name := range []string{"plain", "done"} {
+		launch(t, api, "lock", name, "--", "sh", "-c", "echo in; cat").wantLine("in")
+	}
+	for _, p := range []*process{try("plain", "@yearly"), try("done", "@yearly")} {
+		p.want(exitBusy)
+	}
+	try("earlier", "1s").want(exitBusy) // The calls above have taken more than a period.
+}

@@ -32,6 +32,8 @@ type invocation struct {
 	asked    time.Time            // When the lock was first requested.
 	job      wire.BeginRequest    // The latest begin request. Its Deferral and Unused carry over.
 
+	inputEnded <-chan struct{} // It is closed at the end of standard input, and nil with a command.
+
 	ttl         time.Duration // The TTL that the leases have or will have. It is zero while it is unknown.
 	interrupted bool          // A signal has asked this process to exit.
 }
@@ -53,15 +55,8 @@ func run(ctx context.Context, opts *options, files stdio) error {
 	if opts.isJob() { // After a reboot, the agent may listen a few seconds later than the job starts.
 		r.lastContact = r.asked
 	}
-	if len(opts.command) > 0 {
-		path, status, err := runner.Find(opts.command[0])
-		if err != nil {
-			return &exit.Error{Status: status, Err: err}
-		}
-		if err := cmp.Or(runner.CheckSandbox(), opts.health.checkSandbox()); err != nil {
-			return &exit.Error{Status: exit.CannotRun, Err: fmt.Errorf("cannot supervise the command: %w", err)}
-		}
-		r.program = path
+	if err := r.prepareWork(); err != nil {
+		return err
 	}
 	runner.SurviveBrokenPipes()
 	r.messages = console.NewAsyncWriter(files.err)
@@ -74,6 +69,26 @@ func run(ctx context.Context, opts *options, files stdio) error {
 	}
 	r.crowdBackoff().wait(ctx, time.Since(began)) // The steps above take a few milliseconds.
 	return r.runUntilStarted(ctx)
+}
+
+// prepareWork finds the command. Without one, it begins to read standard input.
+func (r *invocation) prepareWork() error {
+	if len(r.opts.command) == 0 {
+		if endsAtOnce(r.files.in) {
+			return errNoInput()
+		}
+		r.inputEnded = notifyEOF(r.files.in)
+		return nil
+	}
+	path, status, err := runner.Find(r.opts.command[0])
+	if err != nil {
+		return &exit.Error{Status: status, Err: err}
+	}
+	if err := cmp.Or(runner.CheckSandbox(), r.opts.health.checkSandbox()); err != nil {
+		return &exit.Error{Status: exit.CannotRun, Err: fmt.Errorf("cannot supervise the command: %w", err)}
+	}
+	r.program = path
+	return nil
 }
 
 // runUntilStarted acquires the locks until work has begun under them. After the end of --wait, or

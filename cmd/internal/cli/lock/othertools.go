@@ -196,6 +196,12 @@ func isPeriod(text string) bool {
 	return err == nil
 }
 
+// isCronField reports whether a period is only the first word of a cron expression. The shell may
+// have replaced a * by a file name, so any word that is no period counts.
+func isCronField(text string) bool {
+	return text != "" && !strings.Contains(text, " ") && !isPeriod(text)
+}
+
 func isRelativePath(word string) bool {
 	return strings.HasPrefix(word, "./") || strings.HasPrefix(word, "../")
 }
