@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"os"
-	"os/signal"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -68,8 +65,7 @@ func newDemoCommand(status *int) *cobra.Command {
 
 // run runs the demo and returns its verdict. It leaves no process behind.
 func (d *demoCommand) run(ctx context.Context, in io.Reader, out io.Writer) (err error) {
-	// A write to a closed pipe must fail instead of ending the process before its cleanup.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	surviveClosedPipes()
 	f, err := newFleet(demo.FleetConfig(d.nodes), newClusterName("demo"))
 	if err != nil {
 		return err

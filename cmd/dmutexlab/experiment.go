@@ -38,6 +38,10 @@ func runExperiment(cmd *cobra.Command, experiment func(context.Context) error) i
 	return exitFailure
 }
 
+// surviveClosedPipes makes a write to a closed pipe fail, instead of ending the process before its
+// cleanup.
+func surviveClosedPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
+
 // newClusterName returns a unique name, so that the agents of two experiments never mix.
 func newClusterName(prefix string) string { return fmt.Sprintf("%s-%016x", prefix, rand.Uint64()) }
 

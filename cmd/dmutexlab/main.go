@@ -24,11 +24,14 @@ func main() {
 	if os.Getenv(fleet.ProgramVariable) != "" {
 		os.Exit(runAgent())
 	}
+	if dir := os.Getenv(cleanerVariable); dir != "" {
+		os.Exit(runCleaner(dir))
+	}
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// runAgent makes this executable behave as the dmutex program. The demo and chaos commands start
-// their agents this way, so they need no other program to be built.
+// runAgent makes this executable behave as the dmutex program. The subcommands start their agents
+// this way, so they need no other program to be built.
 //
 // The fleet holds the agent's standard input open. The agent exits when the pipe closes, so that it
 // cannot outlive the fleet on systems that have no parent-death signal.
@@ -49,7 +52,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.AddCommand(newDemoCommand(&status), newChaosCommand(&status), newSimCommand(&status), newGeoCommand(&status))
+	root.AddCommand(newDemoCommand(&status), newClusterCommand(&status), newChaosCommand(&status))
+	root.AddCommand(newSimCommand(&status), newGeoCommand(&status))
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)

@@ -36,6 +36,7 @@ func TestUsageErrors(t *testing.T) {
 		"demo --nodes 32":                        "32 nodes",
 		"demo --nodes x":                         "--nodes",
 		"demo now":                               `"now"`,
+		"cluster now":                            `"now"`,
 		"chaos now":                              `"now"`,
 		"chaos --nodes 2":                        "2 nodes",
 		"chaos --nodes 16":                       "16 nodes",

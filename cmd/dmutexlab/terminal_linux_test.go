@@ -16,7 +16,7 @@ import (
 )
 
 // readUntil reads from a terminal until text has appeared, and returns what it has read.
-func readUntil(t *testing.T, person *os.File, text string) string {
+func readUntil(t testing.TB, person *os.File, text string) string {
 	t.Helper()
 	if err := person.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)

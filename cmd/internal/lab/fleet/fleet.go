@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,8 +22,10 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/access"
 	"github.com/treequorum/dmutex/dmutex/x/client"
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
+	"github.com/treequorum/dmutex/dmutex/x/server"
 	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
 
@@ -69,6 +72,11 @@ type Config struct {
 	HostsFile string
 	// Logs, if set, is a directory that receives the complete log of each agent.
 	Logs string
+	// Dir, if set, is an existing directory that replaces the fleet's temporary directory. Close
+	// removes it.
+	Dir string
+	// Sockets gives each agent a socket in that directory. Its port then only shows the status.
+	Sockets bool
 }
 
 // Fleet manages the agents of one cluster by name. It is safe for concurrent use, but the methods
@@ -118,7 +126,7 @@ func Build(ctx context.Context, dir string, flags ...string) (string, error) {
 // New returns a fleet without starting any agent. Each agent gets an empty state directory. The
 // caller must close the fleet.
 func New(cfg Config) (*Fleet, error) {
-	f := &Fleet{cfg: cfg, agents: make(map[string]*Process)}
+	f := &Fleet{cfg: cfg, dir: cfg.Dir, agents: make(map[string]*Process)}
 	var err error
 	if f.net, err = newNetwork(&f.cfg); err != nil {
 		return nil, err
@@ -126,8 +134,10 @@ func New(cfg Config) (*Fleet, error) {
 	if err := f.net.choose(); err != nil {
 		return nil, errors.Join(err, f.net.close())
 	}
-	if f.dir, err = os.MkdirTemp("", "dmutex-fleet-"); err != nil {
-		return nil, errors.Join(fmt.Errorf("create the state directories: %w", err), f.net.close())
+	if f.dir == "" {
+		if f.dir, err = os.MkdirTemp("", "dmutex-fleet-"); err != nil {
+			return nil, errors.Join(fmt.Errorf("create the state directories: %w", err), f.net.close())
+		}
 	}
 	f.launcher = newLauncher()
 	f.open, f.endInits = context.WithCancel(context.Background())
@@ -206,8 +216,22 @@ func (f *Fleet) command(line []string) *exec.Cmd {
 // Run starts a command and records the end of its standard error.
 func (f *Fleet) Run(cmd *exec.Cmd) (*Process, error) { return f.launcher.start(cmd, nil) }
 
-// API returns the address of an agent's HTTP API.
-func (f *Fleet) API(name string) string { return f.net.api(name) }
+// API returns the address of an agent's HTTP API: its socket if it has one, and otherwise its port.
+func (f *Fleet) API(name string) string {
+	e := f.endpoints(name)
+	return cmp.Or(e.Socket, e.Port)
+}
+
+// Page returns the URL of an agent's status page.
+func (f *Fleet) Page(name string) string { return "http://" + f.net.api(name) + server.PagePath }
+
+func (f *Fleet) endpoints(name string) access.Endpoints {
+	e := access.Endpoints{Port: f.net.api(name)}
+	if f.cfg.Sockets {
+		e.Socket = filepath.Join(f.dir, name+".sock")
+	}
+	return e
+}
 
 // StateDir returns the path of an agent's state directory. The agent creates the directory.
 func (f *Fleet) StateDir(name string) string { return filepath.Join(f.dir, name) }
@@ -219,7 +243,7 @@ func (f *Fleet) Peers(name string) []dmutex.Peer { return f.net.peers(name) }
 // Client returns the client of an agent's API. All callers share that client and its connections.
 func (f *Fleet) Client(name string) *client.Client {
 	cfg := client.Config{
-		Addr:   f.net.api(name),
+		Addr:   f.API(name),
 		Token:  f.cfg.APIToken,
 		Dial:   f.net.dial(name),
 		Clock:  leaseclock.Now,
@@ -408,7 +432,7 @@ func (f *Fleet) await(ctx context.Context, name string, a *Process, wanted func(
 		return fmt.Errorf("the agent of %s exited during its start: %w", name, a.failure())
 	}
 	return fmt.Errorf("the agent of %s, at %s, did not become ready: %w: %s",
-		name, f.net.api(name), ctx.Err(), a.Stderr())
+		name, f.API(name), ctx.Err(), a.Stderr())
 }
 
 // log opens an agent's log file. It returns nil if Config.Logs is not set.
@@ -430,7 +454,7 @@ func (f *Fleet) flags(name string) []string {
 	for _, p := range f.net.peers(name) {
 		peers = append(peers, p.Name+"="+p.Addr)
 	}
-	flags := []string{"--name", name, "--api", f.net.api(name), "--state", f.StateDir(name)}
+	flags := []string{"--name", name, "--api", f.endpoints(name).String(), "--state", f.StateDir(name)}
 	if !f.cfg.NoPeers {
 		flags = append(flags, "--peers", strings.Join(peers, ","))
 	}
