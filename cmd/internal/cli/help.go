@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 // This file prints the output of --help, which must fit a screen. The help lists only the commands
@@ -20,8 +21,8 @@ const (
 	// helpWidth is the number of columns of the help.
 	helpWidth = 80
 
-	// SourceURL turns the path of a guide into its address. No package installs the guides.
-	SourceURL    = "https://github.com/treequorum/dmutex/blob/main/"
+	// SourceURL turns the path of a guide into its address.
+	SourceURL    = problem.SourceURL
 	referenceURL = SourceURL + "docs/reference/REFERENCE.md"
 )
 

@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
@@ -62,7 +63,9 @@ func fetchJobs(ctx context.Context, agent *client.Client, name string) (view, er
 		text := line(`%s has no recorded run; "dmutex jobs" lists the jobs`, name)
 		return view{response: wire.JobList{Jobs: []status.Job{}}, text: text}, err
 	}
-	return view{response: wire.JobList{Jobs: []status.Job{job}}, text: jobText(&job, time.Now())}, nil
+	list := wire.JobList{Jobs: []status.Job{job}}
+	list.Attention = problem.OfJobs(list.Jobs)
+	return view{response: list, text: jobText(&job, time.Now())}, nil
 }
 
 // forgetJob implements "dmutex jobs --forget". It looks the job up first, to report a mistyped

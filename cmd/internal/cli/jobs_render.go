@@ -73,20 +73,13 @@ func jobSummary(j *status.Job) string {
 
 // dueCell says when a caller with the period and the attempts of the latest one would run the job.
 func dueCell(j *status.Job, now time.Time) string {
-	run := j.Latest()
-	mayRepeat := run.State != status.JobSucceeded && run.Attempt < j.Attempts
-	retriesInPeriod := j.Next.IsZero() || j.Retry.Before(j.Next)
 	switch {
-	case len(j.Runs) == 0, run.State == status.JobRunning:
+	case len(j.Runs) == 0, j.Latest().State == status.JobRunning:
 		return "-"
-	case now.Before(j.Retry) && retriesInPeriod:
-		return "in " + between(now, j.Retry)
-	case mayRepeat && !now.Before(j.Retry):
-		return "now"
-	case j.Next.IsZero():
+	case j.Due.IsZero():
 		return "never"
-	case now.Before(j.Next):
-		return "in " + between(now, j.Next)
+	case now.Before(j.Due):
+		return "in " + between(now, j.Due)
 	}
 	return "now"
 }

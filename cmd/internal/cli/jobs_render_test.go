@@ -22,15 +22,17 @@ func TestJobsText(t *testing.T) {
 		return r
 	}
 	job := func(name string, runs ...status.JobRun) status.Job {
-		return status.Job{Name: name, State: runs[0].State, Period: "daily UTC", Attempts: 2, Next: next, Runs: runs}
+		return status.Job{Name: name, State: runs[0].State, Period: "daily UTC", Attempts: 2, Due: next, Runs: runs}
 	}
 	failed := job("mail", run(status.JobFailed, 2, "exit status 1\x1b"), run(status.JobUnknown, 1, ""))
 	overdue, migration := job("report", run(status.JobSucceeded, 1, "")), job("schema", run(status.JobSucceeded, 1, ""))
-	overdue.State, overdue.Next = status.JobOverdue, began
-	migration.Period, migration.Next = "ever", time.Time{}
+	overdue.State, overdue.Due = status.JobOverdue, began
+	migration.Period, migration.Due = "ever", time.Time{}
+	prune := job("prune", run(status.JobUnknown, 1, ""))
+	prune.Due = began
 	list := wire.JobList{Omitted: 2, Jobs: []status.Job{
 		job("backup", run(status.JobSucceeded, 1, "")), job("index", run(status.JobRunning, 1, "")), failed,
-		job("prune", run(status.JobUnknown, 1, "")), overdue, migration,
+		prune, overdue, migration,
 		{Name: "x", State: status.JobUnknown},
 	}}
 	for got, want := range map[string]string{jobsText(list, "", now): `
@@ -57,19 +59,6 @@ STARTED               AGO     HOST  ATTEMPT  STATE    TOOK   DETAIL
 `} {
 		if "\n"+got != want {
 			t.Errorf("got\n%s\nwant%s", got, want)
-		}
-	}
-}
-
-func TestDueCellShowsTheNextAttempt(t *testing.T) {
-	now := time.Date(2026, 3, 4, 3, 0, 0, 0, time.UTC)
-	for _, c := range []struct {
-		retry, next time.Duration
-		want        string
-	}{{25 * time.Second, time.Hour, "in 25s"}, {-time.Second, time.Hour, "now"}, {time.Minute, 10 * time.Second, "in 10s"}, {time.Minute, -time.Second, "now"}} {
-		job := status.Job{Attempts: 3, Retry: now.Add(c.retry), Next: now.Add(c.next), Runs: []status.JobRun{{Attempt: 1, State: status.JobFailed}}}
-		if got := dueCell(&job, now); got != c.want {
-			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -112,8 +113,8 @@ func within(t testing.TB, p *tab, what, expression string) {
 func TestPageOfAgents(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}}), t}
-		p := open(t, browser, "http://"+f.API("c")+"/ui#lock=nightly", wide, high)
+		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true}), t}
+		p := open(t, browser, f.Page("c")+"#lock=nightly", wide, high)
 		p.await("it is live", isLive)
 		p.text(`location.hash = "#lock=a%07name"`)
 		p.shows("#lock-why", "has the control or invisible character U+0007: remove it")
@@ -175,12 +176,37 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 	p.await("it says for how long", `/This data is [1-9]\d*s old/.test(document.querySelector("#health-more").innerText)`)
 }
 
+// The page shows when a job is due, warns of a failed job until it succeeds, and has the advice of
+// "dmutex status".
+func TestAdviceOfAgents(t *testing.T) {
+	stall.Try(t, func(t testing.TB) {
+		browser := startBrowser(t)
+		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true}), t}
+		<-f.run("a", "report", "--once", "ever", "--retry-delay", "1h", "--try", "--", "false").Done()
+		p := open(t, browser, f.Page("c"), wide, high)
+		p.shows(`#health[data-health="warning"] h1`, "the job report has failed")
+		p.shows("#jobs td:last-child", "in 59m")
+		f.job("b", "report", "ever", "true")
+		p.shows(`#health[data-health="passing"] h1`, "All 3 members are up")
+		p.shows("#jobs td:last-child", "never")
+
+		f.must(f.Kill("b"))
+		p.shows("#notices", "To do: start the member or repair the network on b")
+		printed, err := f.On("c", "status").Output()
+		f.must(err)
+		lead, _, _ := strings.Cut(string(printed), "\n\n")
+		if shown := p.text(`document.querySelector("#health").innerText`); !slices.Equal(strings.Fields(shown), strings.Fields(lead)) {
+			stall.Timing(t).Errorf("the page shows\n%s\nbut dmutex status prints\n%s", shown, lead)
+		}
+	})
+}
+
 // The timeline of a real agent shows a failover, an outage, the results of long and short jobs on
 // other hosts, readers and slots, and the loss of the quorum. The page is opened after the events.
 func TestTimelineOfAgents(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}}), t}
+		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true}), t}
 		f.lock("a", "leader", "first").held()
 		for range 2 {
 			f.run("b", "table", "--shared", "--label", "reader", "--", "sh", "-c", "echo held; cat").held()
@@ -193,7 +219,7 @@ func TestTimelineOfAgents(t *testing.T) {
 		f.job("a", "short", "ever", "true")
 		f.must(f.Kill("a"))
 		next.held()
-		p := open(t, browser, "http://"+f.API("c")+"/ui", wide, high)
+		p := open(t, browser, f.Page("c"), wide, high)
 		p.laneMatches("lock leader", `^held by .*\(first\).*; held by .*\(second\) for \w+, so far; failover from \S+ \(expired\) to [^;]*$`)
 		p.laneMatches("lock long", `^held by [^;]*; held by [^;]*; job failed on [^;]*; job succeeded on [^;]*$`)
 		// On a busy machine, a short job may last long enough to have a bar.
@@ -218,8 +244,8 @@ func TestTimelineOfAgents(t *testing.T) {
 func TestTimelineOfAPausedAgent(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}}), t}
-		p := open(t, browser, "http://"+f.API("c")+"/ui", wide, high)
+		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true}), t}
+		p := open(t, browser, f.Page("c"), wide, high)
 		p.await("the agent observes", `[...document.querySelectorAll("#lanes .unknown")].every((e, _, all) =>
 			parseFloat(e.style.left) + parseFloat(e.style.width) < 98) && document.querySelector("#lanes .unknown") !== null`)
 		first := f.lock("a", "x", "first")
@@ -259,7 +285,7 @@ func TestTimelineWithoutARecord(t *testing.T) {
 			{"k", admin, "a client keeps no record"},
 			{"a", limited, "the agent has not sent its events"},
 		} {
-			p := open(t, browser, "http://"+f.API(visit.agent)+"/ui", wide, high)
+			p := open(t, browser, f.Page(visit.agent), wide, high)
 			p.await("it wants the API token", `document.activeElement.id === "token"`)
 			p.do(chromedp.SendKeys("#token", visit.token+kb.Enter))
 			p.laneMatches("lock team/<b>x", `^held by \S+ \(<img src=x>\) for \w+, so far$`)
@@ -277,7 +303,7 @@ func TestScreenshot(t *testing.T) {
 	}
 	browser := startBrowser(t)
 	f := playTwoMinutes(t)
-	p := open(t, browser, "http://"+f.API("paris")+"/ui", wide, high)
+	p := open(t, browser, f.Page("paris"), wide, high)
 	p.scheme("light")
 	p.await("all is well", `document.title.includes("Healthy") && document.querySelector("#notices").hidden`)
 	p.laneMatches("lock billing", "failover")
@@ -290,7 +316,7 @@ func TestScreenshot(t *testing.T) {
 func playTwoMinutes(t testing.TB) *agents {
 	t.Helper()
 	hosts := strings.Fields("berlin dublin madrid oslo paris")
-	f := &agents{fleet.StartForTest(t, fleet.Config{Members: hosts}), t}
+	f := &agents{fleet.StartForTest(t, fleet.Config{Members: hosts, Sockets: true}), t}
 	f.must(f.Shutdown(t.Context(), "paris"))
 	f.must(f.Start(t.Context(), "paris"))
 	began := time.Now()

@@ -240,6 +240,13 @@ func (p *tab) scheme(scheme string) {
 	}
 }
 
+// hide makes the page believe that it is hidden. Its long timers then run a hundred times as fast.
+func (p *tab) hide() {
+	p.t.Helper()
+	p.text(`(() => { const wait = setTimeout; window.setTimeout = (f, ms) => wait(f, ms >= 10000 ? ms / 100 : ms);
+		Object.defineProperty(document, "hidden", {value: true}); document.dispatchEvent(new Event("visibilitychange")); })()`)
+}
+
 // picture writes what the tab shows to a file of limited size.
 func (p *tab) picture(file string, limit int) {
 	p.t.Helper()

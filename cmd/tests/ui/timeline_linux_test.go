@@ -272,11 +272,10 @@ func healthStates() []healthState {
 // The title shows the health, also while the tab is in the background.
 func testTitle(t testing.TB, browser chromium) {
 	node := cluster(3)
+	node.setJobs()
 	url, stop := serveUntil(t, node, "")
 	p := open(t, browser, url, wide, high)
-	// The page believes that it is hidden, and its long timers run a hundred times as fast.
-	p.text(`(() => { const wait = setTimeout; window.setTimeout = (f, ms) => wait(f, ms >= 10000 ? ms / 100 : ms);
-		Object.defineProperty(document, "hidden", {value: true}); document.dispatchEvent(new Event("visibilitychange")); })()`)
+	p.hide()
 	for _, state := range healthStates() {
 		node.change(state.enter)
 		p.await(state.title, "document.title === "+quote(state.title+" · n1 · dmutex"))
@@ -289,6 +288,7 @@ func testTitle(t testing.TB, browser chromium) {
 func testAccessibleStates(t testing.TB, browser chromium) {
 	source := axe(t)
 	node := withTimeline(eventfulHour()...)
+	node.setJobs(node.jobs[0])
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.laneShows("lock leader", ".pin", "failover 30")
 	for _, state := range healthStates() {

@@ -20,9 +20,9 @@ const noLockUntil = "no lock can be acquired here until "
 // cluster adds the steps of Assess to the result of an inspection.
 type cluster struct{ *status.Cluster }
 
-// Assess computes the health and the summary of c from its other fields. The summary first names
-// the causes of missing members, then those members, then the consequences, and finally the other
-// problems.
+// Assess computes the health, the summary and the advice of c from its other fields. The summary
+// first names the causes of missing members, then those members, then the consequences, and finally
+// the other problems.
 func Assess(c *status.Cluster) {
 	health, locks := cluster{c}.assessLocks()
 	warnings := texts(c, Warning)
@@ -36,6 +36,7 @@ func Assess(c *status.Cluster) {
 	}
 	c.Health = health
 	c.Summary = sentence(parts)
+	c.Advice = append(actions(c), Notices(c)...)
 }
 
 // texts returns the texts of the problems of one class.

@@ -3,7 +3,7 @@
 import { make, setText, sync } from "./dom.js";
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, attemptText, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, isOnAgent, kindText, noticesText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
+import { ago, attemptText, callerText, configurationText, count, detailsText, dueText, healthText, holderName, hostOf, isOnAgent, kindText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
 import { arrange } from "./lanes.js";
 import { Timeline } from "./timeline.js";
 
@@ -125,7 +125,7 @@ function snapshot(s) {
   showHealth();
   showTimeline();
   if (changed || isBack) fetchEvents(); // Otherwise the history would lag until its next poll.
-  if (isBack) fetchJobs();
+  if (isBack || document.hidden) fetchJobs();
 }
 
 const leasesOf = (lock) => lock.holders.map((h) => h.lease_id);
@@ -360,6 +360,7 @@ function whyNoRecord() {
 // ---- Jobs
 
 let records = new Map(); // the name of a job → { runs, complete }
+let attention = ""; // the agent's phrase about the jobs that need attention
 
 // finishedRuns returns the recorded runs that have ended, with times relative to now.
 function finishedRuns() {
@@ -384,16 +385,17 @@ async function fetchRuns(jobs) {
   }
 }
 
-// fetchJobs shows the latest run of each job. The section stays hidden while there is no job.
+// fetchJobs shows the latest run of each job. The section stays hidden while there is no job. A hidden
+// page fetches the jobs with each of its rare snapshots, because its title depends on them.
 async function fetchJobs() {
-  if (feed.kind !== "live" || document.hidden) return;
+  if (feed.kind !== "live") return;
   const answer = shown?.no_quorum ? null : await feed.get("v1/jobs?limit=" + MAX_LOCKS);
   if (!answer) {
     setText($("jobs-note"), "This list may be out of date, because the members did not answer");
     return;
   }
   const update = (row, job) => {
-    const [name, state, host, began, took] = row.cells;
+    const [name, state, host, began, took, due] = row.cells;
     const run = job.runs?.[0]; // An unreadable record has no runs.
     setText(name.firstChild, printable(job.name));
     setText(state.firstChild, job.state);
@@ -403,9 +405,11 @@ async function fetchJobs() {
     if (run) setClock(began, feed.ageOf(run.began), ago);
     else setPlain(began, "-");
     setText(took, run && run.state !== "unknown" ? duration(run.took_ms) : "-");
+    if (job.due) setClock(due, feed.ageOf(job.due), dueText);
+    else setPlain(due, !run || run.state === "running" ? "-" : "never");
   };
   const fresh = () => {
-    const row = cells("th", "", "", "name", "num", "num");
+    const row = cells("th", "", "", "name", "num", "num", "num");
     row.cells[0].append(make("span", "name"));
     row.cells[1].append(make("span"), " ", make("span", "label"));
     return row;
@@ -413,10 +417,19 @@ async function fetchJobs() {
   sync($("jobs").tBodies[0], answer.jobs, (job) => job.name, fresh, update);
   $("jobs-part").hidden = answer.jobs.length === 0;
   setText($("jobs-note"), answer.omitted ? `${count(answer.omitted, "more job is", "more jobs are")} not shown; run “dmutex jobs”` : "");
+  attention = answer.attention ?? "";
+  showHealth();
   fetchRuns(answer.jobs);
 }
 
 // ---- Connection state
+
+// withJobs adds the jobs that need attention to the health and the summary of the cluster.
+function withJobs(cluster) {
+  if (!attention) return cluster;
+  const health = cluster.health === "passing" ? "warning" : cluster.health;
+  return { ...cluster, health, summary: `${cluster.summary}; ${attention}` };
+}
 
 // showHealth writes the headline, which is the health of the cluster or the reason why it is unknown.
 function showHealth() {
@@ -428,18 +441,18 @@ function showHealth() {
     return;
   }
   const problem = feed.problem(now);
-  const live = feed.kind === "live" && shown;
+  const live = feed.kind === "live" && shown && withJobs(shown);
   document.body.dataset.feed = problem?.state ?? feed.kind;
-  $("health").dataset.health = problem || !live ? "" : shown.health;
-  const text = problem?.why ?? { locked: "This agent requires an API token", invalid: feed.text }[feed.kind] ?? (live ? shown.summary : "Connecting to the agent …");
+  $("health").dataset.health = problem || !live ? "" : live.health;
+  const text = problem?.why ?? { locked: "This agent requires an API token", invalid: feed.text }[feed.kind] ?? (live ? live.summary : "Connecting to the agent …");
   setText($("health-text"), printable(text));
-  const notices = live && !problem ? noticesText(shown) : "";
+  const notices = live && !problem ? (live.advice ?? []).map(printable).join("\n") : "";
   setText($("notices"), notices);
   $("notices").hidden = !notices;
   $("health-more").hidden = !problem;
   $("retry").hidden = problem?.state !== "disconnected";
   if (problem) setText($("health-more"), staleness(problem, now));
-  const health = problem ? "? No answer" : live && healthText(shown);
+  const health = problem ? "? No answer" : live && healthText(live);
   document.title = [health, shown && printable(shown.node), "dmutex"].filter(Boolean).join(" · ");
   showLogin();
 }
@@ -525,5 +538,5 @@ new ResizeObserver(showTimeline).observe($("axis"));
 setInterval(tick, 250);
 setInterval(tickClocks, 1000);
 setInterval(fetchEvents, EVENTS_INTERVAL);
-setInterval(fetchJobs, JOBS_INTERVAL);
+setInterval(() => document.hidden || fetchJobs(), JOBS_INTERVAL);
 choose();
