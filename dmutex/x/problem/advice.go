@@ -33,7 +33,7 @@ func actions(c *status.Cluster) (lines []string) {
 	}
 	add := func(state status.MemberState, code string) {
 		if names := neededVoters(c, state); names != nil {
-			lines = append(lines, "To do: "+New(code, "", names...).Describe("").Advice)
+			lines = append(lines, "To do: "+New(code, addressRemark(c, state, names[0]), names...).Describe("").Advice)
 		}
 	}
 	hasJoined := c.Membership.Role != status.RoleLearner || c.Membership.Configuration > 0
@@ -54,6 +54,14 @@ func actions(c *status.Cluster) (lines []string) {
 		lines = append(lines, "Not ready: "+c.Reason.Message)
 	}
 	return lines
+}
+
+// addressRemark names the address of a member that is down, because a firewall may be the cause.
+func addressRemark(c *status.Cluster, state status.MemberState, name string) string {
+	if state != status.StateDown || c.Peers[name] == "" {
+		return ""
+	}
+	return ", and check that firewalls let TCP reach " + c.Peers[name]
 }
 
 // isShown reports whether the status has other lines about the problem with a code.
