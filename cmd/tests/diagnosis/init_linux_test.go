@@ -212,7 +212,7 @@ func TestMembersWithoutTheirMajorityAreNotToldToRunInit(t *testing.T) {
 		c.found()
 		c.stop("h3", os.Kill)
 		c.wipe("h1", "h2")
-		c.expectInit("h1", "--wait 30s", statusFailure, "gave up after 30s: the first start waits for h3, which does not answer$", "founded")
+		c.expectInit("h1", "--wait 30s", statusFailure, "gave up after 30s: the first start waits for h3, which does not answer on TCP port 7970$", "founded")
 		c.expectInit("h1", "--wait 30s --before 1999-12-31", statusFailure, "gave up after 30s: .* finds no existing cluster", "founded")
 		c.expect("h1", c.statusOutputs("h1"), "needs h3 to find its cluster", "the cluster waits|run it on")
 
@@ -234,7 +234,7 @@ func TestMembersWithoutTheirMajorityAreNotToldToRunInit(t *testing.T) {
 func TestInitLeavesNoPermissionBehind(t *testing.T) {
 	for name, run := range map[string]func(*cluster){
 		"it gives up": func(c *cluster) {
-			c.expectInit("h1", "--wait 30s", statusFailure, "waits for h3, which does not answer$", "founded")
+			c.expectInit("h1", "--wait 30s", statusFailure, "waits for h3, which does not answer on TCP port 7970$", "founded")
 			c.launch("h3")
 		},
 		"the date passes within a call": func(c *cluster) {
