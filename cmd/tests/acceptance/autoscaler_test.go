@@ -4,6 +4,7 @@ package acceptance
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -19,6 +20,15 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/lab"
+)
+
+const (
+	smallDisk = 2 << 20 // The size in bytes of a disk that a test fills.
+	// faultDetection is the age of a fault that "dmutex members --ok-to-stop" cannot miss, according
+	// to docs/operating/OPERATING.md.
+	faultDetection = 15 * time.Second
 )
 
 // autoscaler follows docs/operating/FLEET.md with the example agent. All hosts have the host name
@@ -29,6 +39,8 @@ type autoscaler struct {
 	spare   []string          // The hosts that have never run.
 	records map[string]string // The DNS name of each host.
 	zone    *fleet.Process
+	count   int             // The value of the counter.
+	times   []time.Duration // How long each replacement of a member took.
 }
 
 // instance is a running host.
@@ -158,47 +170,122 @@ func (s *autoscaler) destroy(in *instance) {
 	delete(s.records, in.host)
 }
 
+// ask starts the command with which the guide asks whether a member may be replaced.
+func (s *autoscaler) ask(in *instance) *program {
+	line := `dmutex() { exec "$DMUTEX" "$@"; }; ` + guideBlocks(s.t, "operating/FLEET.md", "sh ask")
+	return s.program(s.shell(in.host, line), []string{"may " + in.node + " stop"})
+}
+
+// replace replaces all[i], while the next host increments a counter.
+func (s *autoscaler) replace(all []*instance, i int) {
+	writer := all[(i+1)%len(all)].host
+	stopCounting := s.repeat(func(context.Context) {
+		want := strings.TrimPrefix(strconv.Itoa(s.count), "0")
+		s.count++
+		ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+		defer cancel()
+		if got, err := s.CompareAndSwap(ctx, writer, "counter", want, strconv.Itoa(s.count)); got != want || err != nil {
+			s.t.Errorf("FAIL the counter is %q, want %q: %v", got, want, err)
+		}
+	})
+	defer stopCounting()
+	began := time.Now()
+	s.destroy(all[i])
+	all[i] = s.boot(all[i].member)
+	s.admit(all[i])
+	if all[i].member != "" {
+		s.times = append(s.times, time.Since(began).Round(time.Second))
+	}
+}
+
+// finish checks that no leader has lost its lock while its host was running.
+func (s *autoscaler) finish(all []*instance) {
+	for _, in := range all {
+		in.stopWatching()
+	}
+	terms := s.awaitLeader()
+	for _, term := range terms[:len(terms)-1] {
+		expect(s.t, strings.HasSuffix(term.end, "was killed"), "a term ends with its host: %s", term.end)
+	}
+	s.t.Logf("the counter has all %d writes; the replacements of members took %v", s.count, s.times)
+}
+
 func TestAutoscalerReplacesEachHostTwice(t *testing.T) {
 	program := buildWANAgent(t)
 	check(t, func(t testing.TB) { newAutoscaler(t, program, 5, 45).replaceAll() })
 }
 
 func (s *autoscaler) replaceAll() {
-	t := s.t
 	all := s.found(10)
-	var count int
-	var times []time.Duration
 	for step := range 2 * len(all) {
 		i := step * 7 % len(all) // Members and clients alternate.
-		writer := all[(i+1)%len(all)].host
-		stopCounting := s.repeat(func(context.Context) {
-			want := strings.TrimPrefix(strconv.Itoa(count), "0")
-			count++
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
-			defer cancel()
-			if got, err := s.CompareAndSwap(ctx, writer, "counter", want, strconv.Itoa(count)); got != want || err != nil {
-				t.Errorf("FAIL the counter is %q, want %q: %v", got, want, err)
-			}
-		})
-		began := time.Now()
-		s.destroy(all[i])
-		all[i] = s.boot(all[i].member)
-		s.admit(all[i])
 		if all[i].member != "" {
-			times = append(times, time.Since(began).Round(time.Second))
+			s.ask(all[i]).want(0)
 		}
-		if stopCounting(); t.Failed() {
+		if s.replace(all, i); s.t.Failed() {
 			return
 		}
 	}
-	for _, in := range all {
-		in.stopWatching()
+	s.finish(all)
+}
+
+// hiddenFault leaves all three members ready, although the cluster cannot spare the second one.
+type hiddenFault struct {
+	name, reason string
+	begin        func(s *autoscaler, first, third string) (repair func())
+}
+
+func hiddenFaults() []hiddenFault {
+	return []hiddenFault{
+		{"full disk", "m1.example.net cannot write to its disk", func(s *autoscaler, first, third string) func() {
+			filler := filepath.Join(s.StateDir(first), "filler")
+			err := os.WriteFile(filler, make([]byte, smallDisk), 0o600)
+			expect(s.t, errors.Is(err, syscall.ENOSPC), "the disk is full: %v", err)
+			for i := range 12 { // These values do not fit into the last block of the log.
+				_, err = s.Client(third).SetValue(s.t.Context(), fmt.Sprint("v", i), client.Write{Data: make([]byte, 1000)}, patience)
+				s.must(err)
+			}
+			return func() { s.must(os.Remove(filler)) }
+		}},
+		{"partition", "would have no quorum", func(s *autoscaler, first, third string) func() {
+			s.Faults().Set(first, third, lab.Link{Cut: true})
+			s.Faults().Set(third, first, lab.Link{Cut: true})
+			return s.Faults().Heal
+		}},
 	}
-	terms := s.awaitLeader()
-	for _, term := range terms[:len(terms)-1] {
-		expect(t, strings.HasSuffix(term.end, "was killed"), "a term ends with its host: %s", term.end)
+}
+
+// Only a refusal leads to a repair. If the guide permits the replacement earlier, the fault remains.
+func TestAutoscalerReplacesAMemberAfterAHiddenFault(t *testing.T) {
+	t.Parallel()
+	program := buildWANAgent(t)
+	for _, fault := range hiddenFaults() {
+		t.Run(fault.name, func(t *testing.T) {
+			check(t, func(t testing.TB) { newAutoscaler(t, program, 3, 5).replaceAfter(fault) })
+		})
 	}
-	t.Logf("the counter has all %d writes; the replacements of members took %v", count, times)
+}
+
+func (s *autoscaler) replaceAfter(fault hiddenFault) {
+	disk := s.StateDir(s.spare[0])
+	s.must(os.MkdirAll(disk, 0o700))
+	s.must(syscall.Mount("tmpfs", disk, "tmpfs", 0, fmt.Sprintf("size=%d,mode=700", smallDisk)))
+	s.t.Cleanup(func() { s.must(syscall.Unmount(disk, syscall.MNT_DETACH)) })
+	all := s.found(1)
+	s.ask(all[1]).want(0)
+
+	repair := fault.begin(s, all[0].host, all[2].host)
+	time.Sleep(faultDetection)
+	question := s.ask(all[1])
+	select {
+	case <-question.over:
+	case <-time.After(faultDetection):
+		repair()
+	}
+	question.want(0)
+	expect(s.t, strings.Contains(question.output(), fault.reason), "the autoscaler has waited: %s", fault.reason)
+	s.replace(all, 1)
+	s.finish(all)
 }
 
 func TestAutoscalerMistakes(t *testing.T) {

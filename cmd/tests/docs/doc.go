@@ -12,7 +12,8 @@
 //	LANGUAGE excerpt of FILE  quotes a tested example from that file
 //	sh calls                  runs against a local agent (only in HTTP.md)
 //	LANGUAGE client           runs against a local agent (only in HTTP.md)
-//	sh leader                 runs in package acceptance, like "sh follower", "sh probe", "sh programs" and "haproxy"
+//	sh leader                 runs in package acceptance, like "sh follower", "sh programs" and "haproxy"
+//	sh ask, sh probe          run in package acceptance (only in FLEET.md)
 //	yaml playbook.yml         runs in .ci/package (only in START.md)
 //	text                      a systemd unit or the script of SYSTEMD.md runs in .ci/package
 //	sh compose NAME           runs in .ci/compose (only in COMPOSE.md)

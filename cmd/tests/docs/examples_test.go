@@ -18,7 +18,8 @@ func TestEveryShellBlockIsRunOrGivesAReason(t *testing.T) {
 		switch {
 		case b.script() != "", b.file == "HTTP.md" && clientNeeds()[b.info] != nil:
 			ran++
-		case b.file == "PROGRAMS.md" && b.info == "sh programs", b.file == "FLEET.md" && b.info == "sh probe":
+		case b.file == "PROGRAMS.md" && b.info == "sh programs":
+		case b.file == "FLEET.md" && (b.info == "sh ask" || b.info == "sh probe"):
 		case b.file == "LEADER.md" && (b.info == "sh leader" || b.info == "sh follower" || b.info == "haproxy"):
 		case b.file == "METRICS.md" && slices.Contains([]string{"sh monitoring", "yaml prometheus.yml", "yaml locks.yml"}, b.info):
 		case b.file == "KUBERNETES-OPERATING.md" && b.info == "yaml values.yaml":

@@ -50,6 +50,7 @@ type autoscaler struct {
 	draw      random
 	spare     []string
 	cacheTime time.Duration
+	fillers   []string // The names that fill the store. Most seeds have none.
 	records   sync.Map // The address of each member, by its entry in peers.
 	workers   sync.WaitGroup
 
@@ -93,7 +94,7 @@ func (s *autoscaler) run(rounds, clients int) {
 		s.admit(h)
 	}
 	s.increment(hosts[0])
-	filled := s.fillStore(hosts[0])
+	s.fillers = s.fillStore(hosts[0])
 	for range rounds {
 		for _, i := range s.draw.Perm(len(hosts)) {
 			hosts[i] = s.replace(hosts[i])
@@ -101,7 +102,7 @@ func (s *autoscaler) run(rounds, clients int) {
 	}
 	time.Sleep(time.Minute)
 	s.increment(hosts[0])
-	s.checkStore(hosts[0], filled)
+	s.checkStore(hosts[0], s.fillers)
 	if s.leader.Load() == nil {
 		s.foundf("fleet: nobody leads", "at the end")
 	}
@@ -115,6 +116,10 @@ func (s *autoscaler) run(rounds, clients int) {
 
 // replace returns the successor of a host as soon as that is ready.
 func (s *autoscaler) replace(old *fleetHost) (next *fleetHost) {
+	// No member may stop while the store is full. Hosts die all the same, and must be replaced.
+	if old.member != "" && len(s.fillers) == 0 {
+		s.awaitPermission(old)
+	}
 	way := pick(s.draw, "power failure", "power failure", "shutdown", "kept disk", "overlap")
 	s.notef("%s %s is replaced: %s", old.id, old.member, way)
 	began := time.Now()
@@ -141,6 +146,19 @@ func (s *autoscaler) replace(old *fleetHost) (next *fleetHost) {
 		time.Sleep(max(s.cacheTime, 10*time.Second))
 	}
 	return next
+}
+
+// awaitPermission waits until the cluster can spare a member. It asks as an embedded node does.
+func (s *autoscaler) awaitPermission(h *fleetHost) {
+	for began := time.Now(); ; time.Sleep(time.Second) {
+		cluster, err := h.Node().Inspect(s.ctx)
+		if err == nil && cluster.OKToStop {
+			return
+		}
+		if time.Since(began) > replacementLimit {
+			s.abort(fmt.Sprintf("%s may not stop: %s (%v)", h.id, cluster.WhyNotStop, err))
+		}
+	}
 }
 
 // launch starts a host, which takes the DNS name of its member.
