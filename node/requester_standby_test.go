@@ -138,19 +138,22 @@ func TestR53_StandbyRenewsItsVotesIfGrantsAreMissing(t *testing.T) {
 }
 
 // The grants may echo an old KeepAlive, so the lease has its usual validity only after a round trip.
+// "dmutex lock" stops its command two grace periods before the deadline.
 func TestR53_NewLeaseOfAStandbySurvivesAnOutage(t *testing.T) {
+	const outage, graces, delay = 9 * Second, 2 * longTTL / 12, 50 * Millisecond
+	least := longTTL
 	for phase := range Duration(8) {
 		c, holder := standbyCluster(t, longTTL, CallOptions{LongHold: true}, "y")
-		c.delay = 50 * Millisecond
+		c.delay = delay
+		for c.keepAlivesIn("y", Millisecond) == 0 {
+		}
+		// In phase 0, the Release arrives at most a millisecond before the next KeepAlive.
 		c.run(longTTL/4 + phase*longTTL/32 - Millisecond)
 		c.unlock("x", holder)
 		c.mustAcquireWithin("y", holder+1, 2*c.delay)
-		const outage, grace = 9 * Second, longTTL / 12
-		if left := c.validityOf("y", holder+1); left < outage-Second+grace {
-			t.Errorf("phase %d: the lease begins with %d ms, too little for a command", phase, left/Millisecond)
-		}
+		least = min(least, c.validityOf("y", holder+1)-graces)
 		c.run(2 * c.delay)
-		if left := c.validityOf("y", holder+1); left < outage+grace {
+		if left := c.validityOf("y", holder+1); left < outage+graces {
 			t.Errorf("phase %d: after a round trip, the lease has only %d ms", phase, left/Millisecond)
 		}
 		c.filter = func(m *Message) verdict { return when(m.From == "y" || m.To == "y", drop) }
@@ -161,6 +164,10 @@ func TestR53_NewLeaseOfAStandbySurvivesAnOutage(t *testing.T) {
 		if c.event("y", EventLost, holder+1) != nil {
 			t.Errorf("phase %d: the lease is lost", phase)
 		}
+	}
+	const want = 7250*Millisecond - 2*delay // See docs/reference/TIMES.md.
+	if least < want || least > want+Millisecond {
+		t.Errorf("in the worst phase, SIGTERM is due after %d ns, want %d", least, want)
 	}
 }
 
