@@ -77,9 +77,10 @@ class Client:
 
         timeout limits the wait for the lock, after which "with" raises LockTimeoutError. 0 does not
         wait. shared makes the caller a reader. limit makes the lock a semaphore with that many
-        slots. label describes the holder to others. ttl is how many seconds the lease outlasts a
-        pause of this process, and how long others wait if the process dies. The default is the
-        members' lease TTL. A shorter one also frees the lock sooner if the agent dies.
+        slots. label describes the holder to others. ttl is how many seconds others wait if this
+        process dies. The default is the members' lease TTL. A shorter one also frees the lock
+        sooner if the agent dies. The lease outlasts a pause of this process of almost ttl seconds.
+        At round trips to the agent of about 0.8 seconds or more, a shorter pause can end it.
         """
         if ttl is not None and not 0.2 <= ttl <= 3600:
             raise ValueError(f"ttl is {ttl}: use 0.2 to 3600 seconds, or None")
