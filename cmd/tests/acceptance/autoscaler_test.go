@@ -255,7 +255,7 @@ func hiddenFaults() []hiddenFault {
 	}
 }
 
-// Only a refusal leads to a repair. If the guide permits the replacement earlier, the fault remains.
+// Only a refusal leads to a repair. If the guide permits a replacement at once, the fault remains.
 func TestAutoscalerReplacesAMemberAfterAHiddenFault(t *testing.T) {
 	t.Parallel()
 	program := buildWANAgent(t)
