@@ -33,7 +33,7 @@ func actions(c *status.Cluster) (lines []string) {
 	}
 	add := func(state status.MemberState, code string) {
 		if names := neededVoters(c, state); names != nil {
-			lines = append(lines, "To do: "+New(code, addressRemark(c, state, names[0]), names...).Describe("").Advice)
+			lines = append(lines, "To do: "+New(code, addressRemark(c, state, names), names...).Describe("").Advice)
 		}
 	}
 	hasJoined := c.Membership.Role != status.RoleLearner || c.Membership.Configuration > 0
@@ -56,12 +56,18 @@ func actions(c *status.Cluster) (lines []string) {
 	return lines
 }
 
-// addressRemark names the address of a member that is down, because a firewall may be the cause.
-func addressRemark(c *status.Cluster, state status.MemberState, name string) string {
-	if state != status.StateDown || c.Peers[name] == "" {
+// addressRemark names the addresses of members that are down, because a firewall may be the cause.
+func addressRemark(c *status.Cluster, state status.MemberState, names []string) string {
+	var addresses []string
+	for _, name := range names {
+		if address := c.Peers[name]; address != "" {
+			addresses = append(addresses, address)
+		}
+	}
+	if state != status.StateDown || addresses == nil {
 		return ""
 	}
-	return ", and check that firewalls let TCP reach " + c.Peers[name]
+	return ", and check that firewalls let TCP reach " + strings.Join(addresses, ", ")
 }
 
 // isShown reports whether the status has other lines about the problem with a code.
