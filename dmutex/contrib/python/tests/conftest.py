@@ -54,11 +54,11 @@ def program(tmp_path_factory):
 def start_agent(program, tmp_path_factory):
     processes = []
 
-    def start(*flags, peers=None, api=None):
+    def start(*flags, peers=None, api=None, name="a"):
         api = api or free_address()
         env = {k: v for k, v in os.environ.items() if not k.startswith("DMUTEX_")}
         agent = subprocess.Popen(
-            [program, "agent", "--name", "a", "--peers", peers or "a=" + free_address(),
+            [program, "agent", "--name", name, "--peers", peers or f"{name}={free_address()}",
              "--state", tmp_path_factory.mktemp("agent") / "state",
              "--api", api, "--ttl", "3s", *flags], env=env)
         init = subprocess.Popen([program, "init", "--api", api], env=env)

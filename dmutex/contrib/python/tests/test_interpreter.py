@@ -307,3 +307,42 @@ def test_an_interrupt_does_not_wait_for_a_dead_agent(name, start_agent, is_job):
         with client.lock(name, timeout=60) as lease:
             work(lease)
     assert time.monotonic() - interrupted[0] < 4  # The lease is valid for over 5 s.
+
+
+RELEASES = {
+    "exit": """
+        for lock in locks:
+            lock.acquire()
+        freeze()
+    """,
+    "signal": """
+        with contextlib.ExitStack() as stack:
+            for lock in locks:
+                stack.enter_context(lock)
+            freeze()
+    """,
+    "asyncio": """
+        async def main():
+            async with contextlib.AsyncExitStack() as stack:
+                for lock in locks:
+                    await stack.enter_async_context(lock)
+                freeze()
+        asyncio.run(main())
+    """,
+}
+
+
+@pytest.mark.parametrize("kind", RELEASES)
+def test_the_releases_at_a_frozen_agent_share_one_limit(python, start_agent, kind):
+    api, agent = start_agent("--ttl", "8s")
+    process = python(f"""
+        import asyncio, contextlib, signal
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+        locks = [dmutex.Client({api!r}).lock(str(i), timeout=60) for i in range(10)]
+        def freeze():
+            os.kill({agent.pid}, signal.SIGSTOP)
+            print("frozen")
+            signal.raise_signal(signal.SIGTERM)
+    """ + RELEASES[kind])
+    assert process.stdout.readline() == "frozen\n"
+    assert process.wait(5) == 0

@@ -102,7 +102,10 @@ def test_invalid_arguments(name, options):
         dmutex.lock(name, **options)
 
 
-@pytest.mark.parametrize("address", ["unix:///run/a.sock", "./a.sock", "h", "a:1,https://b:1"])
+@pytest.mark.parametrize("address", [
+    "unix:///run/a.sock", "./a.sock", "h", "a:1,https://b:1", "h:1/locks", "http://", "http://h/a?b", "http://h/a b",
+    "http://h/%zz",
+])
 def test_invalid_addresses(address):
     with pytest.raises(ValueError, match="address"):
         dmutex.Client(address).lock("a")
@@ -112,6 +115,15 @@ def test_password_in_an_address_is_not_shown():
     with pytest.raises(ValueError, match="API token") as raised:
         dmutex.Client("https://me:hunter2@a:1").lock("a")
     assert "hunter2" not in str(raised.value)
+
+
+def test_an_error_after_the_timeout_shows_it(name):
+    for client, error in (dmutex, dmutex.LockTimeoutError), (dmutex.Client(free_address()), dmutex.UnavailableError):
+        with dmutex.lock(name):
+            with pytest.raises(error, match=r"\(timeout=0.03 s\)$"), client.lock(name, timeout=0.03):
+                pass
+            with pytest.raises(error, match=r"\(timeout=0.03 s\)$"):
+                client.once(name, "ever", pytest.fail, timeout=0.03)
 
 
 def test_no_agent():

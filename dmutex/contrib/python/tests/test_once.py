@@ -146,7 +146,7 @@ def test_another_host_gets_the_next_attempt(name, python, program, delay):
 
 def test_the_delay_counts_toward_the_timeout_and_leaves_the_lock_free(name):
     fail(name)
-    with pytest.raises(dmutex.LockTimeoutError, match=r"due in [23]\d s"):
+    with pytest.raises(dmutex.LockTimeoutError, match=r"due in [23]\d s.*\(timeout=0 s\)"):
         dmutex.once(name, "ever", pytest.fail, timeout=0)
     began = time.monotonic()
     with ThreadPoolExecutor(1) as pool:
@@ -156,6 +156,32 @@ def test_the_delay_counts_toward_the_timeout_and_leaves_the_lock_free(name):
         assert isinstance(deferred.exception(10), dmutex.LockTimeoutError)
     assert time.monotonic() - began >= 1.5
     assert dmutex.once(name, "ever", id, timeout=0, retry_delay=0)
+
+
+@pytest.mark.parametrize("period", ["ever", "0 0 1 1 * UTC", "0 0 1 1 * Asia/Kolkata"], ids=["ever", "UTC", "offset"])
+def test_a_call_that_does_not_wait_skips_a_running_job(name, period):
+    def job(_):
+        assert dmutex.once(name, period, pytest.fail, timeout=0) is False
+        for other, timeout in ("hourly", 0), (period, 0.01):
+            with pytest.raises(dmutex.LockTimeoutError):
+                dmutex.once(name, other, pytest.fail, timeout=timeout)
+
+    def expect_busy():
+        with dmutex.lock(name), pytest.raises(dmutex.LockTimeoutError):
+            dmutex.once(name, period, pytest.fail, timeout=0)
+
+    expect_busy()
+    assert dmutex.once(name, period, job)
+    expect_busy()
+
+
+def test_the_run_of_an_earlier_period_is_busy(name, monkeypatch):
+    def job(_):
+        with monkeypatch.context() as patch, pytest.raises(dmutex.LockTimeoutError):
+            patch.setattr(dmutex._client, "_wall_clock", lambda: "2999-01-01T00:00:00+00:00")
+            dmutex.once(name, "daily", pytest.fail, timeout=0)
+
+    assert dmutex.once(name, "daily", job)
 
 
 @pytest.mark.parametrize("delay", [-1, -0.0001, float("nan")])

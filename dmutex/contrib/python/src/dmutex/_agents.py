@@ -11,11 +11,13 @@ import re
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote
 
 from ._connection import MAX_RESPONSE_BYTES, Agent, Connection
-from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
+from ._errors import (
+    LoadBalancerError, LockError, LockNotOwnedError, LockTimeoutError, UnavailableError,
+)
 from ._local import HAS_SOCKETS, explain, parse_socket
 from ._loop import STEP, Limit, Task, run
 from ._waiting import now
@@ -32,9 +34,14 @@ LONG_POLL = 15.0  # How long it delays other responses. It cannot notice a froze
 POLL_SLACK = 2.0  # How late the response to a poll may be.
 POLL_TIMEOUT = SHORT_POLL + POLL_SLACK
 MAX_WAIT = 86400.0  # The longest wait that an agent accepts. Each call restarts it.
+BALANCER_PROBES = 8  # The number of calls that test whether an address has several agents.
 
 DEFAULT_API = "" if HAS_SOCKETS else "127.0.0.1:7980"  # The empty string is the default socket.
-ADDRESS = re.compile(r"(?:(https?)://)?(?:\[([\w:.%]+)\]|([\w.-]*)):(\d{1,5})/?", re.ASCII)
+ADDRESS = re.compile(
+    r"(?:(?P<scheme>https?)://)?"
+    r"(?P<authority>(?P<host>\[[\w:.%]+\]|[\w.-]*)(?::(?P<port>\d{1,5}))?)"
+    r"(?P<prefix>(?:/(?:[\w.~!$&'()*+;=:-]|%[0-9A-Fa-f]{2})+)*)/?", re.ASCII)
+DEFAULT_PORTS = {"http": 80, "https": 443}
 TEMPORARY_CODES = ("closed", "config_mismatch", "internal", "no_quorum", "overloaded")
 
 
@@ -50,6 +57,31 @@ def needs_watching(agent: Agent, several: bool) -> bool:
     return several or not agent.is_local
 
 
+class _Address(NamedTuple):
+    """An address that is not a socket. Its host may be a name that stands for several agents."""
+
+    scheme: str  # It is empty if the address has none.
+    host: str
+    port: int
+    authority: str
+    prefix: str
+
+
+def _parse_address(item: str) -> _Address:
+    """Parse an address. Only one with a scheme may omit its port or have a path."""
+    if match := ADDRESS.fullmatch(item):
+        scheme, authority, host, port, prefix = match.groups("")
+        is_complete = authority if scheme else port and not prefix
+        if is_complete and int(port or 0) <= 65535:
+            if not host:
+                host = "127.0.0.1"
+                authority = host + authority
+            number = int(port or DEFAULT_PORTS[scheme])
+            return _Address(scheme, host.strip("[]"), number, authority, prefix)
+    raise ValueError(f"the agent's address {item!r} must have the form host:port "
+                     "or https://host[:port][/path], or be the absolute path of a socket")
+
+
 class Agents:
     """The agents of one cluster. It holds no connection and no mutex, so it survives a fork."""
 
@@ -63,15 +95,8 @@ class Agents:
             raise ValueError("the agent's address must not contain a user or a password: "
                              "use an API token instead")
         self._sockets = {Agent(path, 0, socket.AF_UNIX, None, True) for path in paths}
-        self._hosts: list[tuple[str, int]] = []
-        schemes = set()
-        for item in ports:
-            match = ADDRESS.fullmatch(item)
-            if not match or int(match[4]) > 65535:
-                raise ValueError(f"the agent's address {item!r} must have the form host:port "
-                                 "or https://host:port, or be the absolute path of a socket")
-            schemes.add(match[1] or ("https" if ca_file else "http"))
-            self._hosts.append((match[2] or match[3] or "127.0.0.1", int(match[4])))
+        self._hosts = [_parse_address(item) for item in ports]
+        schemes = {h.scheme or ("https" if ca_file else "http") for h in self._hosts}
         if len(schemes) > 1:
             raise ValueError(f"only some of the addresses {api!r} use TLS, so the API token would "
                              "be sent unencrypted: write https:// before each one")
@@ -83,9 +108,10 @@ class Agents:
         self._fixed: set[Agent] = set()  # The agents, if no name server is needed to find them.
         with contextlib.suppress(OSError):
             self._fixed = self._with_sockets(
-                {a for h in self._hosts for a in _resolve(*h, socket.AI_NUMERICHOST)})
+                {a for h in self._hosts for a in _resolve(h, socket.AI_NUMERICHOST)})
         self.responded_at = -math.inf  # When any agent last responded.
         self._failed_at: dict[Agent, float] = {}
+        self._names: dict[Agent, bytes] = {}  # The node that has last responded at each address.
 
     def _load_credentials(self) -> None:
         token = self._token
@@ -106,9 +132,9 @@ class Agents:
 
     def _look_up(self) -> set[Agent]:
         found = set()
-        for host, port in self._hosts:
+        for host in self._hosts:
             with contextlib.suppress(OSError):
-                found.update(_resolve(host, port))
+                found.update(_resolve(host))
         return self._with_sockets(found)
 
     def _with_sockets(self, ports: set[Agent]) -> set[Agent]:
@@ -121,8 +147,8 @@ class Agents:
             found = self._fixed or await task.after(seconds, task.is_ending).offload(self._look_up)
         except TimeoutError:
             task.raise_if_canceled()
-            raise UnavailableError(f"the name server has not resolved {self._hosts[0][0]} in time: "
-                                   "check it, or set DMUTEX_API to an IP address",
+            raise UnavailableError(f"the name server has not resolved {self._hosts[0].host} "
+                                   "in time: check it, or set DMUTEX_API to an IP address",
                                    "unreachable") from None
         failed = {a: t for a, t in self._failed_at.items() if now() - t < FAILURE_MEMORY}
         self._failed_at = failed
@@ -155,7 +181,7 @@ class Agents:
                     errors.append(error)
             if not errors:
                 errors.append(UnavailableError(
-                    f"cannot resolve the agent's host {self._hosts[0][0]}: "
+                    f"cannot resolve the agent's host {self._hosts[0].host}: "
                     "check the address in DMUTEX_API", "unreachable"))
             best = min(errors, key=lambda error: error.code == "unreachable")
             may_be_wrong = math.isinf(deadline()) and math.isinf(self.responded_at)
@@ -188,6 +214,38 @@ class Agents:
 
         return run(main)
 
+    async def reject_balancer(self, answered: Connection, path: str, limit: Limit) -> None:
+        """Raise LoadBalancerError if the latest call for a lock reveals several agents.
+
+        A new name starts the probes, during which the name must change twice more. One change
+        proves nothing, because an agent may restart under a new name.
+        """
+        agent = answered.agent
+        name = answered.responder
+        if not name:
+            return
+        previous = self._names.pop(agent, name)
+        if len(self._names) >= 2 * MAX_AGENTS:  # Addresses leave as agents are replaced.
+            self._names.clear()
+        self._names[agent] = name
+        if name == previous:
+            return
+        changes = 0
+        for _ in range(BALANCER_PROBES):
+            # A load balancer may choose the agent once for each connection. The agent refuses a
+            # renewal without a secret, but names itself.
+            with contextlib.closing(Connection(limit.task.loop, agent)) as probe:
+                with contextlib.suppress(LockError):
+                    await self.call(probe, f"POST {path}/renew", {}, limit)
+            if not probe.responder:
+                return
+            changes += probe.responder != name
+            name = probe.responder
+            if changes == 2:
+                raise LoadBalancerError(
+                    f"{agent} is a load balancer, but a lease must stay with one agent: "
+                    "list the address of each agent instead, separated by commas", "bad_request")
+
     async def call(
         self, connection: Connection, request: str, body: object, limit: Limit, headers: str = ""
     ) -> dict[str, Any]:
@@ -213,8 +271,9 @@ class Agents:
         if self._token:
             headers += f"Authorization: Bearer {self._token}\r\n"
         # With HTTP/1.0, the response is not chunked.
-        host = "localhost" if agent.is_socket else agent
-        text = (f"{request} HTTP/1.0\r\nHost: {host}\r\nConnection: keep-alive\r\n{headers}"
+        method, _, target = request.partition(" ")
+        text = (f"{method} {agent.prefix}{target} HTTP/1.0\r\nHost: {agent.authority}\r\n"
+                f"Connection: keep-alive\r\n{headers}"
                 f"Content-Length: {len(content)}\r\n\r\n{content}")
         try:
             raw = await connection.exchange(self._tls, text.encode(), limit)
@@ -230,9 +289,10 @@ class Agents:
             raise
 
 
-def _resolve(host: str, port: int, flags: int = 0) -> list[Agent]:
-    found = _socket.getaddrinfo(host.encode(), port, 0, socket.SOCK_STREAM, 0, flags)
-    return [Agent(host, port, family, address, _is_local(family, address))
+def _resolve(at: _Address, flags: int = 0) -> list[Agent]:
+    found = _socket.getaddrinfo(at.host.encode(), at.port, 0, socket.SOCK_STREAM, 0, flags)
+    return [Agent(at.host, at.port, family, address, _is_local(family, address), at.authority,
+                  at.prefix)
             for family, *_, address in found]
 
 
@@ -260,11 +320,17 @@ def _unavailable(agent: Agent, error: OSError) -> LockError:
 
 def _parse(agent: Agent, raw: bytes) -> tuple[int, dict[str, Any]]:
     head, _, content = raw.partition(b"\r\n\r\n")
+    status = 0
+    response = None
     with contextlib.suppress(ValueError, RecursionError):
         status = int(head[9:12])
         response = json.loads(content)
-        if isinstance(response, dict) and (status == 200 or "code" in response):
-            return status, response
+    if isinstance(response, dict) and (status == 200 or isinstance(response.get("code"), str)):
+        return status, response
+    if status in (502, 504) or (status == 503 and response is None):  # An agent's 503 is JSON.
+        line = head.splitlines()[0][9:49].decode("ascii", "replace")
+        raise UnavailableError(f"no agent answers at {agent} (a proxy answered with {line!r}): "
+                               "check the agent behind it", "unreachable")
     if b"HTTPS server" in content:
         raise UnavailableError(f"the agent at {agent} requires TLS: "
                                "write its address as https://host:port", "tls")

@@ -19,7 +19,7 @@ from urllib.parse import quote
 from ._agents import Agents, lock_path
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError
 from ._lease import Lease
-from ._lock import Lock, is_interrupt, seconds
+from ._lock import Lock, is_interrupt, seconds, timeout_note
 from ._loop import STEP, log
 from ._session import CLEANUP_TIME, RESULT_PATIENCE
 from ._waiting import now, sleep
@@ -47,10 +47,10 @@ class Holder(NamedTuple):
 class Client:
     """The agents of one cluster. It is safe for threads and across a fork, and needs no closing.
 
-    api lists addresses, separated by commas: the path of a socket, host:port or https://host:port.
-    The settings default to DMUTEX_API (or else the socket of this machine's agent),
-    DMUTEX_API_TOKEN, DMUTEX_API_TOKEN_FILE and DMUTEX_API_CA_FILE. An invalid setting raises
-    ValueError or OSError at the first use.
+    api lists addresses, separated by commas: the path of a socket, host:port, or a URL such as
+    https://host:port or https://gateway/path. The settings default to DMUTEX_API (or else the
+    socket of this machine's agent), DMUTEX_API_TOKEN, DMUTEX_API_TOKEN_FILE and DMUTEX_API_CA_FILE.
+    An invalid setting raises ValueError or OSError at the first use.
     """
 
     def __init__(
@@ -110,7 +110,8 @@ class Client:
         again. After another call's failure, it first waits for retry_delay seconds without the
         lock, and each further failure doubles that. 0 retries at once. timeout and ttl are as in
         lock(), and the timeout includes the delay. Without a timeout, the call waits for 5 minutes
-        while no agent responds.
+        while no agent responds. With a timeout of 0, it also returns False while another caller is
+        running the job for this period, although that run may still fail.
         """
         if inspect.iscoroutinefunction(job) or not callable(job):
             raise TypeError("the job must be a plain function that takes the lease")
@@ -124,10 +125,16 @@ class Client:
         }
         wait = min(seconds(timeout), MAX_JOB_WAIT)
         give_up_at = now() + wait
+        note = timeout_note(seconds(timeout))
         while True:
             lock = self.lock(name, timeout=wait, ttl=ttl)
             lock._agent_wait = AGENT_WAIT if seconds(timeout) == math.inf else math.inf
+            lock._timeout_note = note
             outcome = _attempt(lock, request, job, give_up_at)
+            if isinstance(outcome, LockTimeoutError):
+                if timeout == 0 and self._is_running(name, request):
+                    return False
+                raise outcome
             if outcome is None:
                 sleep(BEGIN_AGAIN_PAUSE)
                 wait = max(0, give_up_at - now())
@@ -138,17 +145,31 @@ class Client:
             superseded = self._await_retry(name, outcome.failed_run, min(outcome.ends, give_up_at))
             if outcome.delay and outcome.ends > give_up_at and not superseded:
                 left = math.ceil(outcome.ends - give_up_at)
-                raise LockTimeoutError(f"the job {name!r} has failed, and its next attempt is due "
-                                       f"in {left} s: call again then, or wait longer", "busy")
+                raise LockTimeoutError(
+                    f"the job {name!r} has failed, and its next attempt is due in {left} s: "
+                    f"call again then, or wait longer{note}", "busy")
             wait = max(0, give_up_at - now())
+
+    def _job(self, name: str) -> dict[str, Any]:
+        """Return the record of a job, which is empty if there is none."""
+        jobs = self._agents().get("/v1/jobs?name=" + quote(name, safe=""))["jobs"]
+        return dict(jobs[0]) if jobs else {}
+
+    def _is_running(self, name: str, request: dict[str, Any]) -> bool:
+        """Report whether the holder of the lock is running the job for the period of a request."""
+        with contextlib.suppress(LockError):
+            job = self._job(name)
+            runs = job.get("runs")
+            if runs and runs[0]["state"] == "running" and job.get("period") == request["period"]:
+                return "next" not in job or _parse_time(request["asked"]) < _parse_time(job["next"])
+        return False
 
     def _await_retry(self, name: str, failed_run: str, until: float) -> bool:
         """Sleep until a reading of now(). Return True sooner if the job has another latest run."""
         while until - now() > RECORD_POLL:
             sleep(RECORD_POLL)
             with contextlib.suppress(LockError):
-                jobs = self._agents().get("/v1/jobs?name=" + quote(name, safe=""))["jobs"]
-                runs = jobs[0].get("runs") if jobs else None
+                runs = self._job(name).get("runs")
                 if not runs or runs[0]["began"] != failed_run:
                     return True
         sleep(until - now())
@@ -186,10 +207,11 @@ class _Deferral(NamedTuple):
 
 def _attempt(
     lock: Lock, request: dict[str, Any], job: Callable[[Lease], object], give_up_at: float
-) -> bool | _Deferral | None:
+) -> bool | _Deferral | LockTimeoutError | None:
     """Run the job if it is due, and return whether it has run, or else the wait before that.
 
     Return None if only slowness has kept the job from starting, so the caller should ask again.
+    Return the error if the lock is busy. The job's own errors are raised.
     """
     deferral = lease = None
     started = False
@@ -207,6 +229,10 @@ def _attempt(
                 started = True
                 _run_job(lease, job)
     except LockError as error:
+        if isinstance(error, LockTimeoutError) and not lease:
+            return error
+        if lease and lease._session.balancer and not started:
+            raise lease._session.balancer from None
         lost = isinstance(error, LockNotOwnedError)
         if deferral and lost:  # A deferred caller has done nothing, so its loss is harmless.
             return deferral
@@ -249,16 +275,24 @@ def _describe(error: BaseException) -> str:
 
 
 def _record_result(lease: Lease, result: dict[str, str], patience: float) -> None:
-    """Retry after every error, unless the lease has ended or the call is invalid."""
-    give_up_at = now() + patience
+    """Retry after every error, unless the lease has ended or the call is invalid.
+
+    A request to step down ends the retries one lease TTL later.
+    """
+    session = lease._session
+    began = now()
+
+    def time_left() -> float:
+        return min(began + patience, max(began, session.step_down_at) + session.ttl) - now()
+
     pause = STEP
     while True:
         try:
-            lease._store("POST", "finish", result, give_up_at - now())
+            lease._store("POST", "finish", result, patience, lambda: time_left() <= 0)
             return
         except LockError as error:
             final = isinstance(error, LockNotOwnedError) or error.code == "bad_request"
-            if final or now() + pause >= give_up_at:
+            if final or pause >= time_left():
                 raise
         sleep(pause)
         pause = min(2 * pause, 1.0)
@@ -266,6 +300,10 @@ def _record_result(lease: Lease, result: dict[str, str], patience: float) -> Non
 
 def _wall_clock() -> str:
     return datetime.now().astimezone().isoformat()
+
+
+def _parse_time(text: str) -> datetime:
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))  # Python 3.9 does not accept Z.
 
 
 def _with_zone(period: str) -> str:

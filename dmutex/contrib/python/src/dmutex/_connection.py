@@ -23,6 +23,7 @@ SEGMENT_SIZE = 1200  # Some tunnels silently drop larger TCP segments.
 CONNECT_STEP = 0.5  # How much of its time a call loses if the interpreter pauses while it connects.
 
 CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *(\d{1,9})\b", re.IGNORECASE)
+AGENT_NAME = re.compile(rb"\r\nagent-name: *(\S+)", re.IGNORECASE)
 
 
 class Agent(NamedTuple):
@@ -37,6 +38,8 @@ class Agent(NamedTuple):
     family: int
     address: Any
     is_local: bool
+    authority: str = "localhost"  # The Host header. It has a port only if the address has one.
+    prefix: str = ""  # The escaped path under which a gateway serves the API.
 
     @property
     def is_socket(self) -> bool:
@@ -45,7 +48,8 @@ class Agent(NamedTuple):
     def __str__(self) -> str:
         if self.is_socket:
             return self.host or default_socket()
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{host}:{self.port}{self.prefix}"
 
 
 class Connection:
@@ -56,6 +60,7 @@ class Connection:
 
     def __init__(self, loop: Loop, agent: Agent) -> None:
         self.agent = agent
+        self.responder = b""  # The name of the agent that has answered the latest call, if any.
         self._loop = loop
         self._socket: _socket.socket | None = None
         self._tls: ssl.SSLObject | None = None
@@ -69,6 +74,7 @@ class Connection:
 
     async def exchange(self, tls: ssl.SSLContext | None, request: bytes, limit: Limit) -> bytes:
         """Return the raw response to an HTTP/1.0 request. After an error, the caller must close."""
+        self.responder = b""
         if limit.is_over():
             raise socket.timeout("timed out")
         if not self._socket:
@@ -83,6 +89,8 @@ class Connection:
         while len(response) < MAX_RESPONSE_BYTES and (part := await self._read()):
             response += part
             head, separator, content = response.partition(b"\r\n\r\n")
+            if separator and (name := AGENT_NAME.search(head)):
+                self.responder = name[1]
             length = CONTENT_LENGTH.search(head)
             if separator and length and len(content) >= int(length[1]):
                 if b"\r\nconnection: keep-alive" in head.lower():

@@ -24,5 +24,9 @@ class LockNotOwnedError(LockError):
         self.reason = reason
 
 
+class LoadBalancerError(LockError):
+    """Several agents answer at one address, so the calls for a lease cannot reach its agent."""
+
+
 class UnavailableError(LockError):
     """No agent responds, or the agents cannot serve the call now. A later call may succeed."""

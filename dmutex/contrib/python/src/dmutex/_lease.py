@@ -8,11 +8,12 @@ import contextlib
 import itertools
 import math
 import threading
+from collections.abc import Callable
 from typing import Any
 
 from ._connection import Connection
 from ._errors import LockError, LockNotOwnedError
-from ._loop import STEP, Limit, Task, run
+from ._loop import STEP, Limit, Task, never, run
 from ._session import Session
 
 MAX_VALUE_BYTES = 1024
@@ -93,14 +94,16 @@ class Lease:
         self._store("PUT", "value", body)
 
     def _store(
-        self, method: str, call: str, body: object, seconds: float = STORAGE_TIMEOUT
+        self, method: str, call: str, body: object, seconds: float = STORAGE_TIMEOUT,
+        is_late: Callable[[], bool] = never,
     ) -> dict[str, Any]:
         """Make a numbered call for the value or the job. Repeating such a call is harmless."""
         session = self._session
 
         async def main(task: Task) -> dict[str, Any]:
             def is_futile() -> bool:
-                return task.is_ending() or session.is_ending() or session.loss is not None
+                has_ended = session.is_ending() or session.loss is not None
+                return task.is_ending() or has_ended or is_late()
 
             self._storing.append(task)
             try:
@@ -130,7 +133,7 @@ class Lease:
                 headers = (f"Lease-Secret: {session.grant['secret']}\r\n"
                            f"Lease-Sequence: {next(self._sequence)}\r\n")
                 try:
-                    return await session.agents.call(connection, request, body, limit, headers)
+                    return await session.send(connection, request, body, limit, headers)
                 except LockNotOwnedError as error:
                     if not session.is_ending():
                         session.lose(error)

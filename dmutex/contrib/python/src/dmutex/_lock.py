@@ -10,19 +10,20 @@ import math
 import os
 import sys
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, TypeVar, cast
 
 from ._agents import MAX_WAIT, Agents, lock_path
 from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
 from ._lease import Lease
 from ._loop import log
-from ._session import Session
-from ._waiting import current_caller
+from ._session import CLEANUP_TIME, Session
+from ._waiting import current_caller, now
 
 F = TypeVar("F")
 
 MAX_RELEASED = 64  # How many released leases a lock remembers for an __exit__ that may never come.
+WAITED = "_dmutex_waited"  # The attribute of an interrupt that sums its waits for releases.
 
 # The sessions that the current context has started.
 _started: contextvars.ContextVar[tuple[Session, ...]] = contextvars.ContextVar("dmutex", default=())
@@ -88,6 +89,7 @@ class Lock:
         self._agents = agents
         self._options = options
         self._timeout = seconds(timeout)
+        self._timeout_note = timeout_note(self._timeout)
         self._agent_wait: float | None = None  # How long a job waits while no agent responds.
         self._held: dict[Session, Lease] = {}
         # The calls of __enter__ that no lookup of __exit__ has preceded, and no __exit__ has ended.
@@ -119,7 +121,7 @@ class Lock:
         if not blocking and timeout not in (None, -1):
             raise ValueError("can't specify a timeout for a non-blocking call")
         wait = self._timeout if timeout is None else seconds(timeout)
-        session = self._prepare(wait if blocking else 0)
+        session = self._prepare(wait, timeout_note(wait)) if blocking else self._prepare(0, "")
         try:
             session.start(session.main)
             session.result()
@@ -184,7 +186,8 @@ class Lock:
     def __exit__(self, kind: object, error: object, traceback: object, block: Any = None) -> None:
         session = self._session_of(block)
         if session and _end(session, error):
-            session.finished.wait()
+            with _count_wait(error):
+                session.finished.wait()
             _report(session, error)
 
     @_ends_block
@@ -193,14 +196,15 @@ class Lock:
     ) -> None:
         session = self._session_of(block)
         if session and _end(session, error):
-            await session.finished.wait_async()
+            with _count_wait(error):
+                await session.finished.wait_async()
             _report(session, error)
 
     def _prepare_block(self, code: object) -> tuple[Session, _Block | None]:
         """Return a new session, and the lookup of __exit__ that the calling function has made."""
         block = _next_block.get()
         _next_block.set(None)
-        session = self._prepare(self._timeout)
+        session = self._prepare(self._timeout, self._timeout_note)
         session.in_block = True
         if not (block and block.code is code and block.lock in (None, self) and block.method()):
             return session, None
@@ -245,7 +249,7 @@ class Lock:
         return LockError(f"cannot determine which lease of {self.name!r} to release: "
                          "use a separate lock object for each lease")
 
-    def _prepare(self, timeout: float) -> Session:
+    def _prepare(self, timeout: float, note: str) -> Session:
         if sys.is_finalizing():
             raise LockError(f"cannot acquire {self.name!r} while the interpreter is exiting")
         caller = current_caller()
@@ -261,7 +265,7 @@ class Lock:
             if self.name in json.loads(os.environ.get("DMUTEX_LOCKS", "{}")):
                 log.warning('an enclosing "dmutex lock" holds %r, and locks are not reentrant: '
                             "remove one of the two", self.name)
-        session = Session(self._agents, self.name, self._options, timeout, self._agent_wait)
+        session = Session(self._agents, self.name, self._options, timeout, self._agent_wait, note)
         _started.set((*active, session))
         return session
 
@@ -293,11 +297,28 @@ def seconds(timeout: float | None) -> float:
     return timeout
 
 
+def timeout_note(timeout: float) -> str:
+    """Return the end of the message of an error that a timeout has caused."""
+    return "" if math.isinf(timeout) else f" (timeout={timeout:g} s)"
+
+
 def _end(session: Session, error: object) -> bool:
-    """Begin the release, and report whether the caller can wait for it."""
+    """Begin the release, and report whether the caller should wait for it.
+
+    All blocks that one interrupt ends share one time limit. After it, their releases continue in
+    the background, and the exit of the interpreter waits for them together.
+    """
     session.interrupted = is_interrupt(error)
     session.cancel()
-    return session.loop.can_wait()
+    return session.loop.can_wait() and getattr(error, WAITED, 0) < CLEANUP_TIME
+
+
+@contextlib.contextmanager
+def _count_wait(error: object) -> Iterator[None]:
+    began = now()
+    yield
+    if is_interrupt(error):
+        vars(error)[WAITED] = getattr(error, WAITED, 0) + now() - began
 
 
 def is_interrupt(error: object) -> bool:

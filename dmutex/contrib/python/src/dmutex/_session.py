@@ -20,7 +20,9 @@ from ._agents import (
     LONG_POLL, MAX_WAIT, POLL_SLACK, POLL_TIMEOUT, SHORT_POLL, Agents, lock_path, needs_watching,
 )
 from ._connection import Agent, Connection
-from ._errors import LockError, LockNotOwnedError, LockTimeoutError, UnavailableError
+from ._errors import (
+    LoadBalancerError, LockError, LockNotOwnedError, LockTimeoutError, UnavailableError,
+)
 from ._loop import STEP, Limit, Loop, Task, never
 from ._waiting import (
     Event, cooperative_gate, current_caller, current_thread, native_gate, now, sleep,
@@ -67,7 +69,7 @@ class Session(Task):
 
     def __init__(
         self, agents: Agents, name: str, options: dict[str, Any], timeout: float,
-        agent_wait: float | None,
+        agent_wait: float | None, timeout_note: str,
     ) -> None:
         super().__init__()
         self.agents = agents
@@ -81,14 +83,18 @@ class Session(Task):
         self.abandoned: Callable[[], bool] = never  # Reports that its with statement has ended.
         self.grant: dict[str, Any] = {}  # The response to acquire.
         self.loss: LockNotOwnedError | None = None
+        self.balancer: LoadBalancerError | None = None  # Set if that error has ended the lease.
         self.interrupted = False  # The caller must not wait long for the release.
         self.lost = _LossEvent(self)
         self.step_down = _LossEvent(self)
+        self.step_down_at = math.inf  # When the agent first asked the holder to step down.
         self.validity = _Validity()
         self.finished = Event()  # The request or the lease has been released.
 
         self._timeout = timeout
         self._agent_wait = agent_wait
+        self._timeout_note = timeout_note
+        self._requested_at = 0.0  # When the latest acquire call was sent.
         self._request = ""  # The secret of the request, while an agent may have it.
         self._waits_at: Agent | None = None
         self._trusts_agent = False  # If this is false, the next poll checks the agent's health.
@@ -97,6 +103,10 @@ class Session(Task):
         self._renew_at = 0.0
         self._renew_limit = CALL_TIMEOUT
         self._too_slow: UnavailableError | None = None  # Set after a late renewal of a new lease.
+
+    @property
+    def ttl(self) -> float:
+        return float(self.grant.get("ttl_ms", 0)) / 1000
 
     def is_inherited(self) -> bool:
         return self.loop.pid != os.getpid()
@@ -156,7 +166,10 @@ class Session(Task):
         try:
             await self.agents.try_each(self, self._acquire_at, self._retry_deadline)
         except Exception as error:
-            if not isinstance(error, LockTimeoutError):
+            is_busy = isinstance(error, LockTimeoutError)
+            if is_busy or (isinstance(error, UnavailableError) and not self._wait_left()):
+                error.args = (f"{error}{self._timeout_note}",)
+            if not is_busy:
                 await self._withdraw()
             await self._fail(error)
         else:
@@ -179,7 +192,29 @@ class Session(Task):
         self.settle(error=error)
 
     async def _call(self, call: str, body: object, limit: Limit) -> dict[str, Any]:
-        return await self.agents.call(self.connection, f"POST {self.path}/{call}", body, limit)
+        return await self.send(self.connection, f"POST {self.path}/{call}", body, limit)
+
+    async def send(
+        self, connection: Connection, request: str, body: object, limit: Limit, headers: str = ""
+    ) -> dict[str, Any]:
+        """Like Agents.call, for a call that must reach the same agent as the earlier ones."""
+        try:
+            response = await self.agents.call(connection, request, body, limit, headers)
+        except LockError:
+            await self._reject_balancer(connection, limit)
+            raise
+        await self._reject_balancer(connection, limit)
+        return response
+
+    async def _reject_balancer(self, connection: Connection, limit: Limit) -> None:
+        try:
+            await self.agents.reject_balancer(connection, self.path, limit)
+        except LoadBalancerError as error:
+            if self.settled:
+                self.balancer = error
+                self.lose(LockNotOwnedError(f"the lock {self.lock_name!r} was lost: {error}",
+                                            reason="expired"))
+            raise error from None
 
     async def _acquire_at(self, agent: Agent, several: bool) -> None:
         self.connection = Connection(self.loop, agent)
@@ -267,6 +302,7 @@ class Session(Task):
         body = dict(self.options, secret=self._request, wait_ms=int(wait * 1000),
                     poll_ms=int(poll * 1000))
         give_up = self.after(limit, lambda: self.is_ending() or cancel())
+        self._requested_at = now()
         return await self._call("acquire", body, give_up)
 
     def _resign(self, agent_failed: bool) -> None:
@@ -287,12 +323,20 @@ class Session(Task):
     async def _adopt(self, grant: dict[str, Any]) -> bool:
         """Renew a new lease, because only that starts its TTL. Report whether it is usable."""
         self.grant = grant
+        if grant.get("lock", self.lock_name) != self.lock_name:
+            raise LockError(f"the proxy at {self.connection.agent} has changed the lock name "
+                            f"{self.lock_name!r} to {grant['lock']!r}: "
+                            "make it pass the path without decoding it", "bad_request")
         self.urgent = True
         self.validity = _Validity()
         began = self.clock
         try:
             await self._renew(POLL_TIMEOUT, self.is_ending)
-        except (LockNotOwnedError, UnavailableError):
+        except (LockNotOwnedError, UnavailableError) as error:
+            if isinstance(error, UnavailableError) and self._settles_for_grant():
+                self._update(grant, self._requested_at, began)
+                self._note_failure(error)
+                return True
             if (took := self.clock - began) > CALL_TIMEOUT:
                 self._note_late_renewal(took)
             raise
@@ -301,6 +345,15 @@ class Session(Task):
             return now() < self.validity.deadline
         self._note_late_renewal(took)
         return False
+
+    def _settles_for_grant(self) -> bool:
+        """Report whether the caller receives a new lease, although its renewal has failed.
+
+        A caller that cannot wait out the outage would otherwise fail, and leave the lock blocked
+        until that lease expires.
+        """
+        left: float = self._requested_at + self.grant.get("valid_ms", 0) / 1000 - now()
+        return not self.is_ending() and self._wait_left() < self.ttl and left > self.ttl / 3
 
     def _note_late_renewal(self, took: float) -> None:
         """Give up at the second late renewal. The first one may be an accident."""
@@ -324,9 +377,13 @@ class Session(Task):
     async def _renew(self, seconds: float, cancel: Callable[[], bool]) -> None:
         sent = now()
         started = self.clock
-        self._held_until = sent + self.grant.get("ttl_ms", 0) / 1000
+        self._held_until = sent + self.ttl
         limit = self.after(seconds, cancel, STEP)
         response = await self._call("renew", {"secret": self.grant["secret"]}, limit)
+        self._update(response, sent, started)
+
+    def _update(self, response: dict[str, Any], sent: float, started: float) -> None:
+        """Apply a response. Its call began at these readings of now() and of the task's clock."""
         valid = response.get("valid_ms", 0) / 1000
         answer_by = min(self.clock + ANSWER_TIME, started + valid - STEP)
         if sent + valid > self.validity.deadline:
@@ -336,7 +393,13 @@ class Session(Task):
         self._renew_at = sent + min(valid / 8, RENEW_INTERVAL)
         self._renew_limit = max(CALL_TIMEOUT, min(valid / 2, POLL_TIMEOUT))
         if "step_down" in response:
+            self.step_down_at = min(self.step_down_at, now())
             self.step_down.set()
+
+    def _note_failure(self, error: Exception) -> None:
+        """Record a failed renewal. The deadline stands, whatever has failed."""
+        self._failure = str(error)
+        self.validity.answer_by = self.clock
 
     def _has_expired(self) -> bool:
         reading = now()  # Read the clock first, because a renewal may replace self.validity.
@@ -356,15 +419,14 @@ class Session(Task):
                 pause = STEP / 2
             except LockNotOwnedError as error:
                 self.lose(error)
-            except Exception as error:  # The deadline stands, whatever has failed.
-                self._failure = str(error)
-                self.validity.answer_by = self.clock
+            except Exception as error:
+                self._note_failure(error)
                 pause = STEP
         if not self.is_ending():
             self._expire(self._failure)
             self.connection.close()
         # The work may still be running, so the lock must not be released yet.
-        await self.after(self.grant.get("ttl_ms", 0) / 1000, self.is_ending, RENEW_INTERVAL).sleep()
+        await self.after(self.ttl, self.is_ending, RENEW_INTERVAL).sleep()
 
     def _expire(self, cause: object) -> None:
         self.lose(LockNotOwnedError(f"the lock {self.lock_name!r} was lost, because its lease was "
