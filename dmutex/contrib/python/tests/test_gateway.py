@@ -140,7 +140,8 @@ def test_a_load_balancer_is_a_final_error(gateway, api, other, name, balances_re
 def test_a_load_balancer_ends_a_lease(gateway, api, other, name):
     with pytest.raises(dmutex.LockNotOwnedError, match="is a load balancer"), gateway.client.lock(name) as lease:
         gateway.agents = itertools.cycle([api, other])
-        assert lease.lost.wait(5)
+        was_lost = lease.lost.wait(5)
+    assert was_lost
 
 
 def test_calls_without_a_lease_pass_a_load_balancer(gateway, api, other, name):
@@ -170,7 +171,8 @@ def test_an_unrenewed_lease_ends_at_its_deadline(gateway, name):
     gateway.pages["renew"] = OVERLOADED
     with pytest.raises(dmutex.LockNotOwnedError), gateway.client.lock(name, timeout=0, ttl=2) as lease:
         with dmutex.lock(name, timeout=10):
-            assert lease.lost.is_set()
+            was_lost = lease.lost.is_set()
+    assert was_lost  # The end of the block would hide a failed assertion.
 
 
 def test_a_caller_that_can_wait_needs_a_renewal(gateway, name):
@@ -180,9 +182,9 @@ def test_a_caller_that_can_wait_needs_a_renewal(gateway, name):
 
 
 def test_an_unrenewed_lease_needs_a_third_of_its_ttl(gateway, name):
-    gateway.pages["renew"] = b""  # The call times out after 3 s.
+    gateway.pages["renew"] = OVERLOADED  # Until its first renewal, the lease is valid for less than 15 s.
     with pytest.raises(dmutex.UnavailableError):
-        gateway.client.lock(name, ttl=4).acquire(blocking=False)
+        gateway.client.lock(name, ttl=60).acquire(blocking=False)
 
 
 @pytest.mark.parametrize("page", [DISK_FULL, OVERLOADED, b""], ids=["full", "overloaded", "silent"])
