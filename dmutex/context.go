@@ -3,6 +3,7 @@ package dmutex
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -22,9 +23,14 @@ func contextError(ctx context.Context) error {
 }
 
 // canceledError returns the error of a call whose context has ended before any obstacle was known.
-// The message says how far the call has come.
+// The message says how far the call has come. If the context's cause has a code, as after the loss
+// of a lease, the error keeps that code.
 func canceledError(ctx context.Context, format string, args ...any) error {
-	return status.CodeCanceled.Errorf(format, args...).WithCause(contextError(ctx))
+	cause := contextError(ctx)
+	if status.CodeOf(cause) != "" {
+		return fmt.Errorf("dmutex: %s: %w", fmt.Sprintf(format, args...), cause)
+	}
+	return status.CodeCanceled.Errorf(format, args...).WithCause(cause)
 }
 
 // withEndOf returns a copy of ctx that also ends with another context, and then has its cause. The

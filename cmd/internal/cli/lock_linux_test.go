@@ -7,7 +7,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	neturl "net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -440,12 +439,12 @@ func TestLockWithoutCommandAndInputIsRefused(t *testing.T) {
 }
 
 // startGateway starts a reverse proxy that serves the agents in turn under the path /locks.
-func startGateway(t *testing.T, agents ...string) (url string) {
+func startGateway(t *testing.T, agents ...string) (address string) {
 	var calls atomic.Int32
 	proxy := &httputil.ReverseProxy{
 		ErrorLog: log.New(io.Discard, "", 0),
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.SetURL(&neturl.URL{Scheme: "http", Host: agents[int(calls.Add(1))%len(agents)]})
+			r.SetURL(&url.URL{Scheme: "http", Host: agents[int(calls.Add(1))%len(agents)]})
 		},
 	}
 	gateway := httptest.NewServer(http.StripPrefix("/locks", proxy))
