@@ -45,12 +45,17 @@ func withSlowWriter(t *testing.T, test func(t *testing.T, client, member *Node, 
 
 // A serverless function is frozen as soon as it has returned.
 func TestLockIsFreeIfTheProcessFreezesAfterTheCall(t *testing.T) {
+	work := func(context.Context, *Lease) error { time.Sleep(briefLease); return nil }
 	for name, call := range map[string]func(client, member *Node) error{
-		"Do":      func(n, _ *Node) error { return n.Mutex("l").Do(context.Background(), succeed) },
-		"reader":  func(n, _ *Node) error { return n.Mutex("l", WithShared()).Do(context.Background(), succeed) },
-		"slot":    func(n, _ *Node) error { return n.Mutex("l", WithLimit(3)).Do(context.Background(), succeed) },
-		"Update":  func(n, _ *Node) error { return n.Mutex("l").Update(context.Background(), increment) },
-		"LockAll": func(n, _ *Node) error { return unlocked(LockAll(context.Background(), n.Mutex("k"), n.Mutex("l"))) },
+		"Do":     func(n, _ *Node) error { return n.Mutex("l").Do(context.Background(), work) },
+		"reader": func(n, _ *Node) error { return n.Mutex("l", WithShared()).Do(context.Background(), work) },
+		"slot":   func(n, _ *Node) error { return n.Mutex("l", WithLimit(3)).Do(context.Background(), work) },
+		"Update": func(n, _ *Node) error { return n.Mutex("l").Update(context.Background(), increment) },
+		"LockAll": func(n, _ *Node) error {
+			held, err := LockAll(context.Background(), n.Mutex("k"), n.Mutex("l"))
+			time.Sleep(briefLease)
+			return unlocked(held, err)
+		},
 		"DoOnce": func(n, _ *Node) error {
 			return errorOf(n.Mutex("l").DoOnce(context.Background(), Schedule{Period: "daily"}, succeed))
 		},
