@@ -103,8 +103,8 @@ func (t *TCP) Send(m node.Message) {
 }
 
 // Flush blocks until the requests that have been sent so far are written to their connections, for
-// timeout at most. The kernel then delivers them even if this process is frozen or killed. Flush
-// does not wait for a member that has no connection or is silent.
+// timeout at most. The kernel then delivers them even if this process is frozen. Flush does not
+// wait for a member that has no connection or is silent.
 func (t *TCP) Flush(timeout time.Duration) {
 	type backlog struct {
 		link   *link

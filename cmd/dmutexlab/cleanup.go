@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"syscall"
 	"time"
 
@@ -20,6 +21,9 @@ import (
 
 // cleanerVariable makes this executable the cleaner of the directory in its value.
 const cleanerVariable = "DMUTEXLAB_CLEAN"
+
+// scratchPrefix begins the name of each directory that the cleaner may remove.
+const scratchPrefix = "dmutexlab-"
 
 // scratchDir is a private temporary directory. A second process, the cleaner, removes it if this
 // process is killed.
@@ -34,7 +38,7 @@ func newScratchDir() (*scratchDir, error) {
 	if access.HasSockets {
 		parent = "/tmp" // $TMPDIR may be too long for the path of a socket.
 	}
-	path, err := os.MkdirTemp(parent, "dmutexlab-")
+	path, err := os.MkdirTemp(parent, scratchPrefix)
 	if err != nil {
 		return nil, fmt.Errorf("create the directory of the cluster: %w", err)
 	}
@@ -72,6 +76,9 @@ func (d *scratchDir) remove() error {
 // retries for a few seconds, because agents that are about to exit may still be writing there.
 func runCleaner(dir string) int {
 	const tries, pause = 50, 100 * time.Millisecond
+	if !strings.HasPrefix(filepath.Base(dir), scratchPrefix) {
+		return exitFailure
+	}
 	signal.Ignore(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	_, _ = io.Copy(io.Discard, os.Stdin)
 	for range tries {

@@ -196,7 +196,9 @@ func (c *cluster) kill(name string) error {
 
 // restart starts a member with its state directory. It first shuts down a member that is running.
 func (c *cluster) restart(ctx context.Context, name string) error {
+	remark := " After a crash, it grants no locks for a few seconds."
 	if c.fleet.Check(name) == nil {
+		remark = ""
 		if err := c.fleet.Shutdown(ctx, name); err != nil {
 			return err
 		}
@@ -204,6 +206,6 @@ func (c *cluster) restart(ctx context.Context, name string) error {
 	if err := c.fleet.Start(ctx, name); err != nil {
 		return err
 	}
-	fmt.Fprintf(c.out, "%s has restarted. After a crash, it grants no locks for a few seconds.\n", name)
+	fmt.Fprintf(c.out, "%s has restarted.%s\n", name, remark)
 	return nil
 }

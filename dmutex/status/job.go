@@ -37,7 +37,8 @@ type Job struct {
 	// Attempts is the number of attempts in one period that the caller of the latest run allowed.
 	Attempts int `json:"attempts,omitempty"`
 	// Due is the time from which a caller with the same period and attempts runs the job again. It
-	// is in the past if the job is due now. It is zero during a run, and if the job never runs again.
+	// is in the past if the job is due now. It is zero during a run, and if the job never runs
+	// again.
 	Due time.Time `json:"due,omitzero"`
 	// Retry is when the next attempt of the period is due, by the members' clocks and with the delay
 	// that the caller of the latest run has passed. It is zero unless that run has failed, and an

@@ -81,6 +81,7 @@ services:
       - -ec
       - |
         if [ -e /etc/dmutex/founded ]; then
+          # With a date in the past, init waits for the cluster but never founds one.
           exec /opt/dmutex/dmutex init --before 2000-01-01
         fi
         /opt/dmutex/dmutex init

@@ -45,9 +45,11 @@ func TestUsageErrors(t *testing.T) {
 		want string // in the message
 	}{
 		{[]string{"lokc", "a"}, "did you mean lock"},
+		{[]string{"lock", "--try", "--", "-x"}, "would protect nothing"},
+		{strings.Fields("lock a b --once dayly -- go"), "--once: "},
 		{[]string{"stauts"}, "did you mean status?"},
 		{strings.Fields("lock a --once 0 3 * * * -- true"), "quote it"},
-		{strings.Fields("lock --once file1 file2 file1 file2 a -- true"), "quote it"},
+		{strings.Fields("lock --once file1 file2 file1 file2 file1 a -- true"), "quote it"},
 		{[]string{"state", "--help"}, "unknown command"},
 		{[]string{"help", "state"}, "unknown command"},
 		{[]string{"unlock", "a", "--to", ""}, "--to"},
@@ -137,11 +139,10 @@ func TestGoodNamesAreNoUsageError(t *testing.T) {
 	program := os.Args[0] // It exists on every system.
 	for _, args := range [][]string{
 		{"lock", "nightly", "--try", "--", program},
-		{"lock", "dns/example.com", "--try"},
+		{"lock", "dns/example.com", "--try", "--", program},
 		{"lock", "--try", "--", "-x", "--", program},
-		{"lock", "--try", "--", "-x"},
 		{"lock", "--wait", "200ms", "ü", "--", program, "-c", "exit 3"},
-		{"lock", strings.Repeat("x", 255), "--try", "--grace", "1s", "--label", strings.Repeat("x", 128)},
+		{"lock", strings.Repeat("x", 255), "--try", "--grace", "1s", "--label", strings.Repeat("x", 128), "--", program},
 	} {
 		status, _, stderr := run(t, args...)
 		if status != exitUnavailable || !strings.Contains(stderr, "127.0.0.1:1") || !strings.Contains(stderr, "dmutex agent") {
@@ -218,7 +219,7 @@ func TestExitStatusesAreDocumented(t *testing.T) {
 		{"tree"},
 		{"status"},
 		{"unlock", "--force", "x", "--yes"},
-		{"lock", "x", "--try"},
+		{"lock", "x", "--try", "--", os.Args[0]},
 		{"unlock", "x"},
 	} {
 		if status, _, _ := run(t, append(command, "--api", "127.0.0.1:1")...); status != exitUnavailable {

@@ -21,9 +21,7 @@ const (
 	// helpWidth is the number of columns of the help.
 	helpWidth = 80
 
-	// SourceURL turns the path of a guide into its address.
-	SourceURL    = problem.SourceURL
-	referenceURL = SourceURL + "docs/reference/REFERENCE.md"
+	referenceURL = problem.SourceURL + "docs/reference/REFERENCE.md"
 )
 
 // helpGroup is a titled list of commands or flags. Each row has a name and a description.

@@ -26,8 +26,8 @@ import (
 
 const (
 	smallDisk = 2 << 20 // The size in bytes of a disk that a test fills.
-	// faultDetection is the age of a fault that "dmutex members --ok-to-stop" cannot miss, according
-	// to docs/operating/OPERATING.md.
+	// faultDetection is the age of a fault that "dmutex members --ok-to-stop" cannot miss,
+	// according to docs/operating/OPERATING.md.
 	faultDetection = 15 * time.Second
 )
 

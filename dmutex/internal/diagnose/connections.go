@@ -140,14 +140,19 @@ func (m *Monitor) DialFailed(name string, cause error, delay time.Duration) {
 	m.conditions.observe(name, f, delay, status.Event{Node: name, Addr: m.addresses(name)})
 }
 
-// onPort names the port of a silent member, because a firewall that drops packets looks like a dead
-// host. The result continues a sentence, and is empty if the member has no address.
-func (m *Monitor) onPort(name string) string {
-	_, port, err := net.SplitHostPort(m.addresses(name))
-	if err != nil {
+// onPort names the port of silent members, because a firewall that drops packets looks like a dead
+// host. The result continues a sentence, and is empty if the members have no addresses.
+func (m *Monitor) onPort(names ...string) string {
+	var ports []string
+	for _, name := range names {
+		if _, port, err := net.SplitHostPort(m.addresses(name)); err == nil && !slices.Contains(ports, port) {
+			ports = append(ports, port)
+		}
+	}
+	if ports == nil {
 		return ""
 	}
-	return " on TCP port " + port
+	return " on TCP port " + commas(ports)
 }
 
 // whyUnconnected returns why this node has recently failed to connect to a member, if it knows more

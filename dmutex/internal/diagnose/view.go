@@ -105,7 +105,7 @@ func (v *View) initAdvice() string {
 			`if the cluster has existed before, restore a backup or use "dmutex recover" instead`
 	case v.Membership.NeedsFounding || heardByClient:
 		return "this node needs " + commas(silent) + " to find its cluster, " +
-			"but gets no answer" + v.monitor.onPort(silent[0]) + "; " +
+			"but gets no answer" + v.monitor.onPort(silent...) + "; " +
 			`only if the cluster is new, it waits for "dmutex init" (Node.Init in Go) once all members run`
 	}
 	return ""

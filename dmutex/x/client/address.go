@@ -62,9 +62,9 @@ func (a agent) String() string {
 	case a.isSocket():
 		return a.socket()
 	case a.isName:
-		return a.hostPort + " (" + a.ip.String() + ")"
+		return a.hostPort + a.prefix + " (" + a.ip.String() + ")"
 	}
-	return a.hostPort
+	return a.hostPort + a.prefix
 }
 
 // parseAddresses parses [Config.Addr].

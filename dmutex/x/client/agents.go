@@ -221,6 +221,6 @@ func (l *agentList) collect() {
 
 // weight returns the sort key of an agent, which differs between clients.
 func (l *agentList) weight(a agent) []byte {
-	hash := sha256.Sum256([]byte(l.seed + " " + a.ipPort))
+	hash := sha256.Sum256([]byte(l.seed + " " + a.ipPort + a.prefix))
 	return hash[:]
 }

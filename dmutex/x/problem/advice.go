@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -31,9 +32,9 @@ func actions(c *status.Cluster) (lines []string) {
 	for _, cause := range Select(c.Warnings, Cause) {
 		lines = append(lines, "To do: "+cause.Advice)
 	}
-	add := func(state status.MemberState, code string) {
+	add := func(state status.MemberState, code, fact string) {
 		if names := neededVoters(c, state); names != nil {
-			lines = append(lines, "To do: "+New(code, addressRemark(c, state, names), names...).Describe("").Advice)
+			lines = append(lines, "To do: "+New(code, fact, names...).Describe("").Advice)
 		}
 	}
 	hasJoined := c.Membership.Role != status.RoleLearner || c.Membership.Configuration > 0
@@ -42,32 +43,34 @@ func actions(c *status.Cluster) (lines []string) {
 	if isDown && !slices.ContainsFunc(c.Members, answers) {
 		lines = append(lines, "To do: check the network of this host, because no other member answers")
 	}
-	add(status.StateDown, MemberDown)
+	add(status.StateDown, MemberDown, FirewallAdvice(addressesOf(c, neededVoters(c, status.StateDown))))
 	if isDown {
 		lines = append(lines, "If a host is lost, see "+SourceURL+"docs/operating/MEMBERS.md")
 	}
 	if names := neededVoters(c, status.StateUnreachable); names != nil {
 		lines = append(lines, "To do: repair the network between this agent and "+strings.Join(names, ", "))
 	}
-	add(status.StateMismatch, ConfigMismatch)
+	add(status.StateMismatch, ConfigMismatch, "")
 	if c.Reason != nil && !isShown(c, c.Reason.Problem) {
 		lines = append(lines, "Not ready: "+c.Reason.Message)
 	}
 	return lines
 }
 
-// addressRemark names the addresses of members that are down, because a firewall may be the cause.
-func addressRemark(c *status.Cluster, state status.MemberState, names []string) string {
+// FirewallAdvice continues the advice of [MemberDown] with the addresses of the silent members.
+func FirewallAdvice(addresses string) string {
+	return ", and check that firewalls let TCP reach " + cmp.Or(addresses, "its address")
+}
+
+// addressesOf lists the addresses that the node has for some members.
+func addressesOf(c *status.Cluster, names []string) string {
 	var addresses []string
 	for _, name := range names {
 		if address := c.Peers[name]; address != "" {
 			addresses = append(addresses, address)
 		}
 	}
-	if state != status.StateDown || addresses == nil {
-		return ""
-	}
-	return ", and check that firewalls let TCP reach " + strings.Join(addresses, ", ")
+	return strings.Join(addresses, ", ")
 }
 
 // isShown reports whether the status has other lines about the problem with a code.

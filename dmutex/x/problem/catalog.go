@@ -431,7 +431,8 @@ const (
 	// because it cannot save its leases.
 	DiskFailing = "disk_failing"
 	// The state directory has been moved, is in memory or on an overlay, is mounted with
-	// nobarrier, or lacks file locks or birth times. See docs/operating/BACKUP.md#move-to-new-volumes.
+	// nobarrier, or lacks file locks or birth times. See
+	// docs/operating/BACKUP.md#move-to-new-volumes.
 	DirectoryUnsafe = "directory_unsafe"
 	// A member cannot record its longer lease TTL. Repair its disk.
 	StartupOverdue = "startup_overdue"

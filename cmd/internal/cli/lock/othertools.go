@@ -196,6 +196,9 @@ func isPeriod(text string) bool {
 	return err == nil
 }
 
+// cronFields is the number of words in a cron expression.
+const cronFields = 5
+
 // isCronField reports whether a period is only the first word of a cron expression. The shell may
 // have replaced a * by a file name, so any word that is no period counts.
 func isCronField(text string) bool {

@@ -25,6 +25,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/cli"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 //go:embed text
@@ -71,7 +72,7 @@ func description(cmd *cobra.Command) string {
 	}
 	page += "\n## EXIT STATUS\n\n" + tablesAsLists(exitStatuses(cmd))
 	if strings.Contains(page, "docs/") {
-		page += "\n## GUIDES\n\nThe paths that begin with docs/ are relative to this address:\n\n`" + cli.SourceURL +
+		page += "\n## GUIDES\n\nThe paths that begin with docs/ are relative to this address:\n\n`" + problem.SourceURL +
 			"`\n"
 	}
 	return page

@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 var update = flag.Bool("update", false, "rewrite the references in docs")
@@ -55,7 +56,7 @@ func TestPagesHaveTheTextsAndAllFlags(t *testing.T) {
 	}
 	for _, cmd := range cli.NewCommand(cli.Streams{}).Commands() {
 		text := page("dmutex-" + cmd.Name()) // The help of each command refers to its page.
-		if strings.Contains(text, "docs/") != strings.Contains(text, cli.SourceURL) {
+		if strings.Contains(text, "docs/") != strings.Contains(text, problem.SourceURL) {
 			t.Errorf("the page of %s must say where the guides are if, and only if, it names one", cmd.Name())
 		}
 	}

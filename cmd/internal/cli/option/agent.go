@@ -36,6 +36,7 @@ type Agent struct {
 func (a *Agent) Define(flags *pflag.FlagSet, host agent.Host) {
 	a.Host = host
 	flags.StringVar(&a.Addr, "api", "", "the agent's `ADDR`: the path of its socket, HOST:PORT or https://HOST:PORT; "+
+		"a gateway needs no port, and may have a path; "+
 		"separate several agents by commas; also DMUTEX_API (default on Linux: /run/dmutex/api.sock)")
 	flags.StringVar(&a.TokenFile, agent.TokenFileFlag, "",
 		"`FILE` with an API token; also DMUTEX_API_TOKEN_FILE, or the API token itself in "+agent.TokenVariable)

@@ -69,7 +69,8 @@ func TestAllOrdersOfReloads(t *testing.T) {
 		}
 		for gap := reloadStep; gap <= 3*machine.Spread && len(series) < 4; gap += reloadStep {
 			visit(append(series, reload{at: last.at + gap, toAll: true}))
-			// Within machine.Spread, a signal to the supervisor counts as its copy of a signal to all.
+			// Within machine.Spread, a signal to the supervisor counts as its copy of a signal to
+			// all.
 			isCopy := func(r reload) bool { return r.toAll && last.at+gap < r.at+machine.Spread }
 			if !slices.ContainsFunc(series, isCopy) {
 				visit(append(series, reload{at: last.at + gap}))

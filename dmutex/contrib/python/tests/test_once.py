@@ -175,6 +175,12 @@ def test_a_call_that_does_not_wait_skips_a_running_job(name, period):
     expect_busy()
 
 
+def test_the_callers_of_one_tick_raise_nothing(name):
+    with ThreadPoolExecutor(8) as pool:
+        calls = [pool.submit(dmutex.once, name, "ever", lambda _: None, timeout=0) for _ in range(8)]
+    assert sorted(call.result() for call in calls) == [False] * 7 + [True]
+
+
 def test_the_run_of_an_earlier_period_is_busy(name, monkeypatch):
     def job(_):
         with monkeypatch.context() as patch, pytest.raises(dmutex.LockTimeoutError):

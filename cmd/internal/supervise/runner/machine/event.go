@@ -85,9 +85,9 @@ func AsksToStop(sig syscall.Signal) bool {
 	}
 }
 
-// IsReload reports whether a signal asks a server to reload. Only a command with a stop signal counts
-// as a server. A server that has not started ignores a reload, because it has yet to read its
-// configuration.
+// IsReload reports whether a signal asks a server to reload. Only a command with a stop signal
+// counts as a server. A server that has not started ignores a reload, because it has yet to read
+// its configuration.
 func IsReload(sig, stopSignal syscall.Signal) bool {
 	return stopSignal != 0 && sig != stopSignal && isForCommand(sig)
 }

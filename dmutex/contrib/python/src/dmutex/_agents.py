@@ -344,5 +344,7 @@ def _error_of(response: dict[str, Any]) -> LockError:
     if code == "not_held":
         return LockNotOwnedError(message, code, response.get("reason", ""))
     if code == "busy":
-        return LockTimeoutError(message, code)
+        busy = LockTimeoutError(message, code)
+        busy._held_for = response.get("since_ms", 0) / 1000
+        return busy
     return (UnavailableError if code in TEMPORARY_CODES else LockError)(message, code)

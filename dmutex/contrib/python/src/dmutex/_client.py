@@ -28,6 +28,8 @@ MAX_JOB_WAIT = 7 * 86400.0  # The record of a job may expire in a longer wait.
 AGENT_WAIT = 300.0  # How long a job without a timeout waits for an agent, which may be booting.
 MAX_RETRY_DELAY = 3600.0  # An agent delays no attempt for longer.
 BEGIN_AGAIN_PAUSE = 0.5
+BEGIN_TIME = 3.0  # How long the holder of a job's lock may need to record its run, or to skip it.
+BEGIN_POLL = 0.1  # The pause of a call with a timeout of 0 that waits for that record.
 MAX_UNUSED = 8  # The limit of the field "unused" of a begin call.
 RECORD_POLL = 5.0  # The time between two reads of a job's record during a delay.
 
@@ -132,9 +134,11 @@ class Client:
             lock._timeout_note = note
             outcome = _attempt(lock, request, job, give_up_at)
             if isinstance(outcome, LockTimeoutError):
-                if timeout == 0 and self._is_running(name, request):
+                if timeout != 0:
+                    raise outcome
+                if self._skips_busy_job(name, request, outcome, give_up_at + BEGIN_TIME):
                     return False
-                raise outcome
+                continue
             if outcome is None:
                 sleep(BEGIN_AGAIN_PAUSE)
                 wait = max(0, give_up_at - now())
@@ -155,14 +159,29 @@ class Client:
         jobs = self._agents().get("/v1/jobs?name=" + quote(name, safe=""))["jobs"]
         return dict(jobs[0]) if jobs else {}
 
-    def _is_running(self, name: str, request: dict[str, Any]) -> bool:
-        """Report whether the holder of the lock is running the job for the period of a request."""
+    def _skips_busy_job(
+        self, name: str, request: dict[str, Any], busy: LockTimeoutError, retry_until: float,
+    ) -> bool:
+        """Return True if this period's run holds the lock, or False to try again, or raise busy."""
+        state = self._state_in_period(name, request)
+        is_new = busy._held_for < BEGIN_TIME  # The holder may not have recorded its run yet.
+        if state == "running":
+            return True
+        if (is_new or state == "succeeded") and now() < retry_until:
+            sleep(BEGIN_POLL)
+            return False
+        if is_new and state == "succeeded":  # One caller after another skips the job.
+            return True
+        raise busy
+
+    def _state_in_period(self, name: str, request: dict[str, Any]) -> str:
+        """Return the state of the job's latest run, or "" if it belongs to another period."""
         with contextlib.suppress(LockError):
             job = self._job(name)
-            runs = job.get("runs")
-            if runs and runs[0]["state"] == "running" and job.get("period") == request["period"]:
-                return "next" not in job or _parse_time(request["asked"]) < _parse_time(job["next"])
-        return False
+            if job.get("runs") and job.get("period") == request["period"]:
+                if "next" not in job or _parse_time(request["asked"]) < _parse_time(job["next"]):
+                    return str(job["runs"][0]["state"])
+        return ""
 
     def _await_retry(self, name: str, failed_run: str, until: float) -> bool:
         """Sleep until a reading of now(). Return True sooner if the job has another latest run."""

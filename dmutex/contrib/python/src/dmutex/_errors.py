@@ -15,6 +15,8 @@ class LockError(RuntimeError):
 class LockTimeoutError(LockError):
     """Another caller held the lock until the timeout had passed."""
 
+    _held_for = 0.0  # How long that caller had held the lock, in seconds.
+
 
 class LockNotOwnedError(LockError):
     """The lease has ended, so another caller may hold the lock."""

@@ -333,7 +333,7 @@ class Session(Task):
         try:
             await self._renew(POLL_TIMEOUT, self.is_ending)
         except (LockNotOwnedError, UnavailableError) as error:
-            if isinstance(error, UnavailableError) and self._settles_for_grant():
+            if isinstance(error, UnavailableError) and self._accepts_stale_grant():
                 self._update(grant, self._requested_at, began)
                 self._note_failure(error)
                 return True
@@ -346,7 +346,7 @@ class Session(Task):
         self._note_late_renewal(took)
         return False
 
-    def _settles_for_grant(self) -> bool:
+    def _accepts_stale_grant(self) -> bool:
         """Report whether the caller receives a new lease, although its renewal has failed.
 
         A caller that cannot wait out the outage would otherwise fail, and leave the lock blocked
