@@ -247,6 +247,7 @@ func TestCallsAfterCloseOrCancelHaveACode(t *testing.T) {
 		ctx, cancel := context.WithCancel(s.ctx)
 		cancel()
 		check(ctx, context.Canceled)
+		s.want(s.own.Mutex("x").Do(ctx, nothing), status.CodeCanceled)
 		s.want(s.own.Close(s.ctx))
 		check(s.ctx, dmutex.ErrClosed)
 	})

@@ -3,6 +3,7 @@ package cli
 import (
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -452,6 +453,28 @@ func startGateway(t *testing.T, agents ...string) (address string) {
 	return gateway.URL + "/locks"
 }
 
+// startTCPBalancer starts a proxy that passes each connection to the next agent.
+func startTCPBalancer(t *testing.T, agents ...string) (address string) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = listener.Close() })
+	go func() {
+		for i := 0; ; i++ {
+			near, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			if far, err := net.Dial("tcp", agents[i%len(agents)]); err == nil {
+				go func() { _, _ = io.Copy(far, near); _ = far.Close() }()
+				go func() { _, _ = io.Copy(near, far); _ = near.Close() }()
+			}
+		}
+	}()
+	return listener.Addr().String()
+}
+
 func TestLockThroughAGateway(t *testing.T) {
 	t.Parallel()
 	_, first := startAgent(t, "--dev", "--ttl", longTTL)
@@ -471,6 +494,20 @@ func TestLockThroughAGateway(t *testing.T) {
 		t.Errorf("got the status %d and %q, want one error", p.status(), p.stderr.String())
 	}
 	p.wantMessage("is a load balancer")
+
+	// A balancer of connections shows only when the command needs a second one.
+	balancer := startTCPBalancer(t, first, second)
+	for _, args := range []string{"j --once ever --attempts 1", "m n --wait 20s"} {
+		p = launch(t, balancer, strings.Fields("lock "+args+" -- echo ran")...)
+		p.wantLine("")
+		p.status()
+		p.wantMessage("is a load balancer")
+	}
+	for _, api := range []string{first, second} {
+		if text := shown(t, api, "jobs", "j"); !strings.Contains(text, "no recorded run") {
+			t.Errorf("an attempt was used up: %s", text)
+		}
+	}
 }
 
 func TestUnlockReportsAKilledCommand(t *testing.T) {
@@ -483,6 +520,7 @@ func TestUnlockReportsAKilledCommand(t *testing.T) {
 		{"a", "trap '' TERM; echo in; cat", true},
 		{"a --once ever", "trap '' TERM; echo in; cat", true},
 		{"a", "echo in; cat", false},
+		{"a", "trap 'exit 137' TERM; echo in; cat", false},
 	} {
 		p := launch(t, api, append(strings.Fields("lock --stop-timeout 2100ms "+test.flags), "--", "sh", "-c", test.script)...)
 		p.wantLine("in")

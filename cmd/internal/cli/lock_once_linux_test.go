@@ -318,7 +318,8 @@ func TestTryIsSilentOnlyForTheRunOfItsPeriod(t *testing.T) {
 	for _, name := range []string{"plain", "done"} {
 		launch(t, api, "lock", name, "--", "sh", "-c", "echo in; cat").wantLine("in")
 	}
-	for _, p := range []*process{try("plain", "@yearly"), try("done", "@yearly")} {
+	try("import", "ever").wantLine("in")
+	for _, p := range []*process{try("plain", "@yearly"), try("done", "@yearly"), try("import", "ever"), try("earlier", "@yearly")} {
 		p.want(exitBusy)
 	}
 	try("earlier", "1s").want(exitBusy) // The calls above have taken more than a period.

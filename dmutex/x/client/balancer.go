@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"sync"
@@ -21,28 +22,36 @@ type namedResult struct {
 	agent string // It is empty if no agent has accepted the call.
 }
 
-// agentNames remembers which node has last responded at each address. It is safe for concurrent
-// use.
-type agentNames struct {
-	mu   sync.Mutex
-	last map[agent]string
+// responder is what a client knows about the agents behind one address.
+type responder struct {
+	name     string // The node that has responded last, or "" if none has.
+	balanced bool   // The latest probes have found several agents.
 }
 
-// update records a name, and reports whether it replaces another one.
-func (n *agentNames) update(at agent, name string) (changed bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	previous, known := n.last[at]
-	isFull := !known && len(n.last) >= 2*maxAgents // Addresses leave as agents are replaced.
-	if n.last == nil || isFull {
-		n.last = map[agent]string{}
+// responders records the responder of each address. It is safe for concurrent use.
+type responders struct {
+	mu  sync.Mutex
+	all map[agent]responder
+}
+
+func (r *responders) get(at agent) responder {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.all[at]
+}
+
+func (r *responders) set(at agent, latest responder) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.all == nil || len(r.all) > 2*maxAgents { // Addresses leave as agents are replaced.
+		r.all = map[agent]responder{}
 	}
-	n.last[at] = name
-	return known && previous != name
+	r.all[at] = latest
 }
 
 // sendToOneAgent is like send, for a call that must reach the same agent as the earlier calls for
-// the lock. It fails with [ErrLoadBalancer] if several agents turn out to share the address.
+// the lock. It fails with [ErrLoadBalancer] if several agents share the address. Once it knows
+// that, it probes before each call, so that no further lock is acquired in vain.
 func (c *Client) sendToOneAgent(
 	ctx context.Context,
 	to agent,
@@ -51,38 +60,77 @@ func (c *Client) sendToOneAgent(
 	result any,
 	timeout time.Duration,
 ) error {
+	if c.responders.get(to).balanced {
+		if err := c.probeBalancer(ctx, to, lock); err != nil {
+			return err
+		}
+	}
 	response := namedResult{body: result}
 	err := c.send(ctx, to, request, &response, timeout)
-	if response.agent != "" && c.names.update(to, response.agent) && c.alternates(ctx, to, lock, response.agent) {
-		return status.CodeBadRequest.Errorf("%v %w, but a lease must stay with one agent: "+
-			"list the address of each agent instead, separated by commas", to, ErrLoadBalancer)
+	previous := c.responders.get(to)
+	if response.agent == "" || response.agent == previous.name {
+		return err
 	}
-	return err
+	c.responders.set(to, responder{name: response.agent, balanced: previous.balanced})
+	if previous.name == "" {
+		return err
+	}
+	return cmp.Or(c.probeBalancer(ctx, to, lock), err)
 }
 
-// alternates reports whether the agent's name at an address changes twice in a few calls, counted
-// from the given name. One change proves nothing, because an agent may restart under a new name.
-func (c *Client) alternates(ctx context.Context, to agent, lock, name string) bool {
-	// The agent refuses a renewal without a secret, but names itself.
-	request, err := newRequest(to, http.MethodPost, lockPath(lock)+"/renew", struct{}{})
-	if err != nil {
-		return false
-	}
-	request.Close = true // A load balancer may choose the agent once for each connection.
+// probeBalancer returns an error if the agent's name at an address changes twice in a few calls.
+// One change proves nothing, because an agent may restart under a new name.
+func (c *Client) probeBalancer(ctx context.Context, to agent, lock string) error {
+	calls := []string{"renew", "watch", "release"} // A load balancer may choose the agent by the path.
+	name := c.responders.get(to).name
 	changes := 0
-	for range balancerProbes {
-		response := namedResult{body: &struct{}{}}
-		_ = c.send(ctx, to, request, &response, acquireTimeout)
-		if response.agent == "" {
-			return false
+	for i := 0; i < balancerProbes && changes < 2; i++ {
+		next := c.askName(ctx, to, lockPath(lock)+"/"+calls[i%len(calls)])
+		if next == "" {
+			return nil
 		}
-		if response.agent != name {
-			name = response.agent
+		if next != name {
+			name = next
 			changes++
 		}
-		if changes == 2 {
-			return true
-		}
 	}
-	return false
+	c.responders.set(to, responder{name: name, balanced: changes == 2})
+	if changes < 2 {
+		return nil
+	}
+	return status.CodeBadRequest.Errorf("%v %w, but a lease must stay with one agent: "+
+		"list the address of each agent instead, separated by commas", to, ErrLoadBalancer)
+}
+
+// askName makes a call without a secret, which an agent refuses. It returns the name of that agent,
+// or "" if none has responded.
+func (c *Client) askName(ctx context.Context, to agent, path string) string {
+	request, err := newRequest(to, http.MethodPost, path, struct{}{})
+	if err != nil {
+		return ""
+	}
+	request.Close = true // A load balancer may choose the agent once for each connection.
+	response := namedResult{body: &struct{}{}}
+	_ = c.send(ctx, to, request, &response, acquireTimeout)
+	return response.agent
+}
+
+// checkNewConnection fails with [ErrLoadBalancer] if a new connection reaches another agent than
+// the one that has granted the lease.
+func (l *Lease) checkNewConnection(ctx context.Context) error {
+	known := l.client.responders.get(l.agent).name
+	if known == "" || l.agent.isSocket() {
+		return nil
+	}
+	l.agent.transport.CloseIdleConnections()
+	if name := l.client.askName(ctx, l.agent, lockPath(l.name)+"/renew"); name == "" || name == known {
+		return nil
+	}
+	return l.client.probeBalancer(ctx, l.agent, l.name)
+}
+
+// renamedError returns the error for a response about another lock than the requested one.
+func renamedError(at any, name, renamed string) error {
+	return status.CodeBadRequest.Errorf("the proxy at %v has changed the lock name %q to %q: "+
+		"make it pass the path without decoding it", at, name, renamed)
 }

@@ -60,7 +60,8 @@ func (a *Agent) Complete() error {
 		return exit.Usagef("--api: %w", err)
 	case a.token == "" && !slices.ContainsFunc(ips, netip.Addr.IsLoopback):
 		return exit.Usagef("--api %s is not a loopback address like %s, "+
-			"so the API needs an API token: pass one with --%s", a.Addr, access.DefaultPort, agent.TokenFileFlag)
+			"so the API needs an API token: pass one with --%s or in %s",
+			a.Addr, access.DefaultPort, agent.TokenFileFlag, agent.TokenVariable)
 	}
 	return nil
 }

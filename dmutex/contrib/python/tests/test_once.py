@@ -158,7 +158,7 @@ def test_the_delay_counts_toward_the_timeout_and_leaves_the_lock_free(name):
     assert dmutex.once(name, "ever", id, timeout=0, retry_delay=0)
 
 
-@pytest.mark.parametrize("period", ["ever", "0 0 1 1 * UTC", "0 0 1 1 * Asia/Kolkata"], ids=["ever", "UTC", "offset"])
+@pytest.mark.parametrize("period", ["0 0 1 1 * UTC", "0 0 1 1 * Asia/Kolkata"], ids=["UTC", "offset"])
 def test_a_call_that_does_not_wait_skips_a_running_job(name, period):
     def job(_):
         assert dmutex.once(name, period, pytest.fail, timeout=0) is False
@@ -175,9 +175,17 @@ def test_a_call_that_does_not_wait_skips_a_running_job(name, period):
     expect_busy()
 
 
+def test_a_run_with_the_period_ever_is_busy(name):
+    def job(_):
+        with pytest.raises(dmutex.LockTimeoutError):
+            dmutex.once(name, "ever", pytest.fail, timeout=0)
+
+    assert dmutex.once(name, "ever", job)
+
+
 def test_the_callers_of_one_tick_raise_nothing(name):
     with ThreadPoolExecutor(8) as pool:
-        calls = [pool.submit(dmutex.once, name, "ever", lambda _: None, timeout=0) for _ in range(8)]
+        calls = [pool.submit(dmutex.once, name, "@yearly", id, timeout=0) for _ in range(8)]
     assert sorted(call.result() for call in calls) == [False] * 7 + [True]
 
 

@@ -231,12 +231,13 @@ class Agents:
         if name == previous:
             return
         changes = 0
-        for _ in range(BALANCER_PROBES):
-            # A load balancer may choose the agent once for each connection. The agent refuses a
-            # renewal without a secret, but names itself.
+        for i in range(BALANCER_PROBES):
+            # A load balancer may choose the agent by the path, or once for each connection. The
+            # agent refuses a call without a secret, but names itself.
+            call = ("renew", "watch", "release")[i % 3]
             with contextlib.closing(Connection(limit.task.loop, agent)) as probe:
                 with contextlib.suppress(LockError):
-                    await self.call(probe, f"POST {path}/renew", {}, limit)
+                    await self.call(probe, f"POST {path}/{call}", {}, limit)
             if not probe.responder:
                 return
             changes += probe.responder != name

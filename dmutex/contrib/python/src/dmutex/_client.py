@@ -113,7 +113,8 @@ class Client:
         lock, and each further failure doubles that. 0 retries at once. timeout and ttl are as in
         lock(), and the timeout includes the delay. Without a timeout, the call waits for 5 minutes
         while no agent responds. With a timeout of 0, it also returns False while another caller is
-        running the job for this period, although that run may still fail.
+        running the job for this period, although that run may still fail. The period "ever" is an
+        exception: the call raises LockTimeoutError.
         """
         if inspect.iscoroutinefunction(job) or not callable(job):
             raise TypeError("the job must be a plain function that takes the lease")
@@ -179,8 +180,11 @@ class Client:
         with contextlib.suppress(LockError):
             job = self._job(name)
             if job.get("runs") and job.get("period") == request["period"]:
-                if "next" not in job or _parse_time(request["asked"]) < _parse_time(job["next"]):
-                    return str(job["runs"][0]["state"])
+                state = str(job["runs"][0]["state"])
+                if "next" not in job:  # A program relies on the result of the period "ever".
+                    return "" if state == "running" else state
+                if _parse_time(request["asked"]) < _parse_time(job["next"]):
+                    return state
         return ""
 
     def _await_retry(self, name: str, failed_run: str, until: float) -> bool:
@@ -310,10 +314,11 @@ def _record_result(lease: Lease, result: dict[str, str], patience: float) -> Non
             lease._store("POST", "finish", result, patience, lambda: time_left() <= 0)
             return
         except LockError as error:
-            final = isinstance(error, LockNotOwnedError) or error.code == "bad_request"
-            if final or pause >= time_left():
+            if isinstance(error, LockNotOwnedError) or error.code == "bad_request":
                 raise
-        sleep(pause)
+            sleep(max(0, min(pause, time_left())))
+            if time_left() <= 0:
+                raise
         pause = min(2 * pause, 1.0)
 
 
