@@ -255,7 +255,7 @@ func (o *overload) flood(call func(context.Context) error, multiple int, canWait
 			served.Add(1)
 		case code == status.CodeOverloaded:
 			refused.Add(1)
-		case code != "" || !errors.Is(err, context.DeadlineExceeded): // Without a code, the lock came too late.
+		case code != status.CodeCanceled || !errors.Is(err, context.DeadlineExceeded): // Otherwise the lock came too late.
 			o.foundf("overload: a call blames something else", "%v", err)
 		}
 	}

@@ -72,8 +72,8 @@ func description(cmd *cobra.Command) string {
 	}
 	page += "\n## EXIT STATUS\n\n" + tablesAsLists(exitStatuses(cmd))
 	if strings.Contains(page, "docs/") {
-		page += "\n## GUIDES\n\nThe paths that begin with docs/ are relative to this address:\n\n`" + problem.SourceURL +
-			"`\n"
+		page += "\n## GUIDES\n\nThe paths that begin with docs/ are relative to this address:\n\n`" +
+			problem.SourceURL + "`\n"
 	}
 	return page
 }
