@@ -35,6 +35,7 @@ type setup struct {
 	ttl       time.Duration
 	roundTrip time.Duration
 	programs  map[string][]string // The hosts that run another program than this build.
+	apiToken  string              // Without an API token, the agents warn that they have no socket.
 	ca        *testca.CA          // The CA of the hosts' certificates, or nil if they have a secret.
 }
 
@@ -75,7 +76,7 @@ func newSite(t testing.TB, with setup) *site {
 	s := &site{setup: with, dir: t.TempDir()}
 	s.cluster = newCluster(t, fleet.Config{
 		Members: append(hosts(8), clientHost, spare), Network: fleet.Hosts, Delay: with.roundTrip / 2, HostsFile: s.path("hosts"),
-		Tokens: true, NoPeers: true, Flags: s.flags,
+		Tokens: true, NoPeers: true, APIToken: with.apiToken, Flags: s.flags,
 		ProgramOn: func(host string) []string { return s.programs[host] },
 	})
 	s.jobs = newJobs(s.cluster)

@@ -245,7 +245,8 @@ func (o *overload) offer(calls *sync.WaitGroup, call func(context.Context) error
 
 // flood offers a multiple of the capacity. If the call can wait, some callers are patient.
 func (o *overload) flood(call func(context.Context) error, multiple int, canWait bool) {
-	capacity := o.capacity(call)
+	// One short measurement can be so low that a multiple of it is hardly an overload.
+	capacity := max(o.capacity(call), o.capacity(call))
 	o.notef("%d times the capacity of %d calls per second", multiple, capacity)
 	var calls sync.WaitGroup
 	var served, refused atomic.Int64
