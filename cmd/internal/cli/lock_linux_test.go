@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -439,13 +440,17 @@ func TestLockWithoutCommandAndInputIsRefused(t *testing.T) {
 	p.want(exitUsage)
 }
 
-// startGateway starts a reverse proxy that serves the agents in turn under the path /locks.
+// startGateway starts a reverse proxy under the path /locks. It passes acquire and release to the
+// first agent, and all other calls to the last one.
 func startGateway(t *testing.T, agents ...string) (address string) {
-	var calls atomic.Int32
 	proxy := &httputil.ReverseProxy{
 		ErrorLog: log.New(io.Discard, "", 0),
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.SetURL(&url.URL{Scheme: "http", Host: agents[int(calls.Add(1))%len(agents)]})
+			agent := agents[len(agents)-1]
+			if call := path.Base(r.In.URL.Path); call == "acquire" || call == "release" {
+				agent = agents[0]
+			}
+			r.SetURL(&url.URL{Scheme: "http", Host: agent})
 		},
 	}
 	gateway := httptest.NewServer(http.StripPrefix("/locks", proxy))
@@ -453,20 +458,21 @@ func startGateway(t *testing.T, agents ...string) (address string) {
 	return gateway.URL + "/locks"
 }
 
-// startTCPBalancer starts a proxy that passes each connection to the next agent.
-func startTCPBalancer(t *testing.T, agents ...string) (address string) {
+// startTCPBalancer starts a proxy that passes its first connection to one agent, and each further
+// one to the next of the others.
+func startTCPBalancer(t *testing.T, first string, others ...string) (address string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = listener.Close() })
 	go func() {
-		for i := 0; ; i++ {
+		for i, agent := 0, first; ; i, agent = i+1, others[i%len(others)] {
 			near, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			if far, err := net.Dial("tcp", agents[i%len(agents)]); err == nil {
+			if far, err := net.Dial("tcp", agent); err == nil {
 				go func() { _, _ = io.Copy(far, near); _ = far.Close() }()
 				go func() { _, _ = io.Copy(near, far); _ = near.Close() }()
 			}
@@ -496,17 +502,13 @@ func TestLockThroughAGateway(t *testing.T) {
 	p.wantMessage("is a load balancer")
 
 	// A balancer of connections shows only when the command needs a second one.
-	balancer := startTCPBalancer(t, first, second)
-	for _, args := range []string{"j --once ever --attempts 1", "m n --wait 20s"} {
-		p = launch(t, balancer, strings.Fields("lock "+args+" -- echo ran")...)
-		p.wantLine("")
-		p.status()
-		p.wantMessage("is a load balancer")
-	}
-	for _, api := range []string{first, second} {
-		if text := shown(t, api, "jobs", "j"); !strings.Contains(text, "no recorded run") {
-			t.Errorf("an attempt was used up: %s", text)
-		}
+	_, third := startFounder(t, "h3="+freeport.Addrs(t, 1)[0], "--name", "h3")
+	p = launch(t, startTCPBalancer(t, first, second, third), "lock", "j", "--once", "ever", "--", "echo", "ran")
+	p.wantLine("")
+	p.status()
+	p.wantMessage("is a load balancer")
+	if text := shown(t, first, "jobs", "j"); !strings.Contains(text, "no recorded run") {
+		t.Errorf("an attempt was used up: %s", text)
 	}
 }
 

@@ -42,7 +42,7 @@ type monitored struct {
 
 func startMonitored(t testing.TB) *monitored {
 	t.Helper()
-	m := &monitored{site: startSite(t, setup{ttl: ttl, ca: testca.New(t), apiToken: "a-token-of-a-test-0123456789"}, hosts(3))}
+	m := &monitored{site: startSite(t, setup{ttl: ttl, ca: testca.New(t), sockets: true}, hosts(3))}
 	for _, host := range hosts(3) {
 		m.configureMonitoring(host, hosts(3), "")
 		m.hangUp(host)

@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/server"
+
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/client"
@@ -35,7 +37,7 @@ type setup struct {
 	ttl       time.Duration
 	roundTrip time.Duration
 	programs  map[string][]string // The hosts that run another program than this build.
-	apiToken  string              // Without an API token, the agents warn that they have no socket.
+	sockets   bool                // The agents have sockets, without which their status warns.
 	ca        *testca.CA          // The CA of the hosts' certificates, or nil if they have a secret.
 }
 
@@ -76,7 +78,7 @@ func newSite(t testing.TB, with setup) *site {
 	s := &site{setup: with, dir: t.TempDir()}
 	s.cluster = newCluster(t, fleet.Config{
 		Members: append(hosts(8), clientHost, spare), Network: fleet.Hosts, Delay: with.roundTrip / 2, HostsFile: s.path("hosts"),
-		Tokens: true, NoPeers: true, APIToken: with.apiToken, Flags: s.flags,
+		Tokens: true, NoPeers: true, Sockets: with.sockets, Flags: s.flags,
 		ProgramOn: func(host string) []string { return s.programs[host] },
 	})
 	s.jobs = newJobs(s.cluster)
@@ -201,7 +203,7 @@ func (s *site) await(what string, ask func() (output string, ok bool)) string {
 }
 
 func (s *site) readyz(name string) (output string, ok bool) {
-	resp, err := s.HTTP(name).Get("http://" + s.API(name) + "/readyz")
+	resp, err := s.HTTP(name).Get(strings.TrimSuffix(s.Page(name), server.PagePath) + "/readyz")
 	if err != nil {
 		return err.Error(), false
 	}
