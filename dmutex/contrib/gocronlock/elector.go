@@ -11,6 +11,7 @@ import (
 	"github.com/go-co-op/gocron/v2"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/wallclock"
 )
 
@@ -201,8 +202,8 @@ func (e *Elector) limitLead(ctx context.Context, last time.Time) (time.Time, err
 		return last, nil
 	}
 	_ = e.cfg.report("ticks may be lost or repeated", e.cfg.Name,
-		fmt.Errorf("%w: the previous leader ran a tick at %s, which lies in the future: "+
-			"synchronize the clocks of all hosts", dmutex.ErrClocksDisagree, last.Format(time.RFC3339)))
+		status.CodeClocksDisagree.Errorf("the previous leader ran a tick at %s, which lies in the future: "+
+			"synchronize the clocks of all hosts", last.Format(time.RFC3339)))
 	cluster, err := e.locks.Inspect(ctx)
 	if members := wallclock.At(cluster.Time); last.After(members.Horizon()) {
 		last = members.Latest.Add(members.Warning())
