@@ -3,6 +3,7 @@
 package acceptance
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/url"
@@ -12,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -162,6 +164,7 @@ func TestAlerts(t *testing.T) {
 		m.breakMembers()
 		m.restartAll()
 		m.breakStorage()
+		m.overload()
 		m.breakCertificates()
 		m.breakOtherNodes()
 		m.checkDashboard()
@@ -230,6 +233,31 @@ func (m *monitored) breakStorage() {
 	m.dmutex("h3", "jobs", "--forget", "missing").want(0)
 	m.sh("mv moved h3")
 	m.awaitAlerts("a success, a forgotten job and the directory in its place")
+}
+
+// overload gives h3 more waiting callers than it has file descriptors.
+func (m *monitored) overload() {
+	const files = 256
+	var usual unix.Rlimit
+	pid := m.agent("h3").PID()
+	m.must(unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &usual))
+	m.must(unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: files, Max: usual.Max}, nil))
+	ctx, cancel := context.WithCancel(m.t.Context())
+	defer cancel()
+	var callers sync.WaitGroup
+	for range files {
+		callers.Go(func() {
+			for ctx.Err() == nil {
+				_, _ = m.Acquire(ctx, "h3", "billing") // The leader keeps this lock.
+				time.Sleep(time.Second)
+			}
+		})
+	}
+	m.awaitAlerts("too many callers", "DmutexOverloaded")
+	cancel()
+	callers.Wait()
+	m.must(unix.Prlimit(pid, unix.RLIMIT_NOFILE, &usual, nil))
+	m.awaitAlerts("the callers have left")
 }
 
 func (m *monitored) breakCertificates() {
