@@ -60,29 +60,29 @@ func (c *Client) sendToOneAgent(
 	result any,
 	timeout time.Duration,
 ) error {
-	if c.responders.get(to).balanced {
-		if err := c.probeBalancer(ctx, to, lock); err != nil {
+	if known := c.responders.get(to); known.balanced {
+		if err := c.probeBalancer(ctx, to, lock, known.name); err != nil {
 			return err
 		}
 	}
 	response := namedResult{body: result}
 	err := c.send(ctx, to, request, &response, timeout)
 	previous := c.responders.get(to)
-	if response.agent == "" || response.agent == previous.name {
+	switch {
+	case response.agent == "", previous == responder{name: response.agent}:
+		return err
+	case previous.name == "":
+		c.responders.set(to, responder{name: response.agent})
 		return err
 	}
-	c.responders.set(to, responder{name: response.agent, balanced: previous.balanced})
-	if previous.name == "" {
-		return err
-	}
-	return cmp.Or(c.probeBalancer(ctx, to, lock), err)
+	return cmp.Or(c.probeBalancer(ctx, to, lock, response.agent), err)
 }
 
-// probeBalancer returns an error if the agent's name at an address changes twice in a few calls.
-// One change proves nothing, because an agent may restart under a new name.
-func (c *Client) probeBalancer(ctx context.Context, to agent, lock string) error {
+// probeBalancer returns an error if the agent's name at an address changes twice in a few calls,
+// starting from the given name. One change proves nothing, because an agent may restart under a new
+// name. The responder is recorded only after the last probe, so concurrent calls probe too.
+func (c *Client) probeBalancer(ctx context.Context, to agent, lock, name string) error {
 	calls := []string{"renew", "watch", "release"} // A load balancer may choose the agent by the path.
-	name := c.responders.get(to).name
 	changes := 0
 	for i := 0; i < balancerProbes && changes < 2; i++ {
 		next := c.askName(ctx, to, lockPath(lock)+"/"+calls[i%len(calls)])
@@ -126,7 +126,7 @@ func (l *Lease) checkNewConnection(ctx context.Context) error {
 	if name := l.client.askName(ctx, l.agent, lockPath(l.name)+"/renew"); name == "" || name == known {
 		return nil
 	}
-	return l.client.probeBalancer(ctx, l.agent, l.name)
+	return l.client.probeBalancer(ctx, l.agent, l.name, known)
 }
 
 // renamedError returns the error for a response about another lock than the requested one.
