@@ -38,12 +38,13 @@ func actions(c *status.Cluster) (lines []string) {
 		}
 	}
 	hasJoined := c.Membership.Role != status.RoleLearner || c.Membership.Configuration > 0
-	isDown := hasJoined && neededVoters(c, status.StateDown) != nil
+	down := neededVoters(c, status.StateDown)
+	isDown := hasJoined && down != nil
 	answers := func(m status.Member) bool { return !m.Self && m.State != status.StateDown }
 	if isDown && !slices.ContainsFunc(c.Members, answers) {
 		lines = append(lines, "To do: check the network of this host, because no other member answers")
 	}
-	add(status.StateDown, MemberDown, FirewallAdvice(addressesOf(c, neededVoters(c, status.StateDown))))
+	add(status.StateDown, MemberDown, FirewallAdvice(addressesOf(c, down)))
 	if isDown {
 		lines = append(lines, "If a host is lost, see "+SourceURL+"docs/operating/MEMBERS.md")
 	}
