@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// detach puts a process out of the reach of signals to this process's group.
+// detach makes cmd start in a new session, so signals to this process group do not reach it.
 func detach(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} }
 
 // fromForeground returns a reader of in that waits while this process is a background job. A plain

@@ -176,7 +176,7 @@ func (s *autoscaler) ask(in *instance) *program {
 	return s.program(s.shell(in.host, line), []string{"may " + in.node + " stop"})
 }
 
-// replace replaces all[i], while the next host increments a counter.
+// replace replaces the instance all[i]. Meanwhile, another host keeps writing a value.
 func (s *autoscaler) replace(all []*instance, i int) {
 	writer := all[(i+1)%len(all)].host
 	stopCounting := s.repeat(func(context.Context) {
