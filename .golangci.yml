@@ -63,7 +63,7 @@ linters:
             - {pkg: github.com/treequorum/dmutex/transport, desc: use package dmutex}
             - {pkg: github.com/treequorum/dmutex/quorum, desc: use package dmutex}
           allow: # more precise than what is denied
-            - github.com/treequorum/dmutex/dmutex/x/access
+            - github.com/treequorum/dmutex/dmutex/x/api/access
             - github.com/treequorum/dmutex/transport/x/addrcache
             - github.com/treequorum/dmutex/transport/x/checksum
             - github.com/treequorum/dmutex/node/lab/geo

@@ -29,7 +29,7 @@ RACE := go test -race -tags full -cpu 1 -timeout 20m
 
 race: ## the concurrent code with the race detector, as in .ci/run; needs a C compiler
 	$(RACE) ./transport/...
-	$(RACE) ./dmutex ./dmutex/x/server ./dmutex/dmutexhttp -run 'TCP|Close|Concurrent|Cancel|Watch|Lead|Renew'
+	$(RACE) ./dmutex ./dmutex/x/api/server ./dmutex/dmutexhttp -run 'TCP|Close|Concurrent|Cancel|Watch|Lead|Renew'
 
 # The pattern ./... does not reach into a nested module.
 MODULES = $(patsubst %/go.mod,%,$(shell git ls-files '*/go.mod'))
@@ -95,7 +95,7 @@ fuzz: ## each fuzz target for about a minute
 	go test ./dmutex/internal/ident -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex/internal/statedir -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex/x/period -run '^$$' -fuzz . -fuzztime 60s
-	go test ./dmutex/x/server -run '^$$' -fuzz . -fuzztime 60s
+	go test ./dmutex/x/api/server -run '^$$' -fuzz . -fuzztime 60s
 
 demo: ## seven agents share a lock while two of them are killed
 	go run ./cmd/dmutexlab demo

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/node"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 

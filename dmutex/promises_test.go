@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 )
 
 // The tests in this file check figures in the section "Availability" of LIMITS.md.

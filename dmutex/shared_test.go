@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 // threeAndTwo starts the members a, b and c, and the clients x and y.

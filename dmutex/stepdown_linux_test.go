@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 

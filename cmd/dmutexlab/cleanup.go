@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
-	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 )
 
 const clusterHelp = `cluster starts three agents on this machine, and keeps them until Ctrl-C. It

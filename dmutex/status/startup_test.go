@@ -7,8 +7,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
 )
 
 // The members restart two seconds apart, so locks work after the startup wait of the second one.

@@ -11,11 +11,11 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/server"
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
-	"github.com/treequorum/dmutex/dmutex/x/server"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
 )
 

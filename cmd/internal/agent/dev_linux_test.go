@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 )
 
 func TestDevRejectsAPlantedStateDirectory(t *testing.T) {

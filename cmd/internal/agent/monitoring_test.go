@@ -10,7 +10,7 @@ import (
 	"github.com/sirupsen/logrus"
 	logtest "github.com/sirupsen/logrus/hooks/test"
 
-	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 )
 
 func TestSettingsThatRuleOutACleanRestart(t *testing.T) {

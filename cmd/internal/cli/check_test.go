@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
-	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 

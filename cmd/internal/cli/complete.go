@@ -12,7 +12,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 )
 
 const (

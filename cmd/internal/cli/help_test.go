@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/x/history"
+	"github.com/treequorum/dmutex/dmutex/x/api/history"
 )
 
 // helpOf returns the help of a command.

@@ -13,9 +13,9 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 func newJobsCommand(streams Streams) *cobra.Command {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/period"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // jobsText renders a list of jobs. A sentence below the table explains each job that needs

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 func TestJobsText(t *testing.T) {

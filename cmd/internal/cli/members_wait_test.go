@@ -16,7 +16,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 )
 
 // TestCommandSpeed prints how long "dmutex lock x -- true" takes with three agents, and how soon

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 // floodVariable makes the test binary run a flood. A process of its own keeps its goroutines from

@@ -22,7 +22,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/lab/freeport"
 	"github.com/treequorum/dmutex/transport/lab/testca"

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/node/lab/srcedit"
 	"github.com/treequorum/dmutex/node/lab/testseed"
 )

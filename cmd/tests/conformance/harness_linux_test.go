@@ -25,8 +25,8 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
-	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 const (

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/apitoken"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // send makes a request such as "GET /healthz", or "POST acquire" for a call of the lock. The

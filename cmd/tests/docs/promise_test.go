@@ -46,7 +46,7 @@ func TestPromisedAPIHasNoFlaws(t *testing.T) {
 
 func TestFlawsOfAPI(t *testing.T) {
 	const source = `package p
-		import (core "` + self + `/node"; "` + self + `/dmutex/status"; "` + self + `/dmutex/x/wire")
+		import (core "` + self + `/node"; "` + self + `/dmutex/status"; "` + self + `/dmutex/x/api/wire")
 		type Fine struct { S status.Node; Dial func(ctx context.Context, network, addr string); hidden wire.Value }
 		func Apart(a string, n int, b string, c []string)
 		func Leak() map[string]*wire.Value

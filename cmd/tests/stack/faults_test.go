@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/period"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // twoPeriodJob is the job whose callers disagree on its period.

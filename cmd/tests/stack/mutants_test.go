@@ -22,7 +22,7 @@ var mutantSeeds = flag.String("mutant-seeds", "", "the number of seeds within wh
 type mutant struct{ name, file, right, wrong string }
 
 func mutants() []mutant {
-	const api, client, stop = "dmutex/x/server/", "dmutex/x/client/", "dmutex/internal/inspect/stop.go"
+	const api, client, stop = "dmutex/x/api/server/", "dmutex/x/api/client/", "dmutex/internal/inspect/stop.go"
 	return []mutant{
 		{"the client counts from the response", client + "renew.go", "return sent + time.Duration", "return received + time.Duration"},
 		{"the agent ignores the node's deadline", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "deadline = l.terms.Expires"},
@@ -46,7 +46,7 @@ func mutants() []mutant {
 		{"a final failure is retried", "dmutex/internal/job/record.go", "record.Attempts = run.Attempt", ""},
 		{"a job runs after its success", "dmutex/internal/job/decision.go", "if later || succeeded {", "if later || succeeded && run.Attempt == 1 {"},
 		{"a short period shortens the life of a record", "dmutex/internal/job/decision.go", "next.Expires = stored.Expires", ""},
-		{"a job ignores its time zone", "dmutex/x/wire/job.go", "period.Parse(r.Period)", `period.Parse(func(text, _ string) string { return text }(period.Split(r.Period)))`},
+		{"a job ignores its time zone", "dmutex/x/api/wire/job.go", "period.Parse(r.Period)", `period.Parse(func(text, _ string) string { return text }(period.Split(r.Period)))`},
 		{"a host that has failed is deferred forever", "dmutex/internal/job/delay.go", "deferrals < rank", "rank > 0"},
 		{"a deferred caller skips the job", "dmutex/job.go", `case response.Deferral != "":`, "case false:"},
 		{"the status ignores the bound for clocks", "dmutex/x/wallclock/wallclock.go", "m.MaxError / 5", "time.Minute"},

@@ -15,9 +15,9 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
 )
 
 // This file has the run in which load is the only fault. Virtual time has no CPU, so narrow links

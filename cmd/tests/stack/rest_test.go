@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	dmutexproxy "github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
-	dmutexproxy "github.com/treequorum/dmutex/dmutex/x/proxy"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 

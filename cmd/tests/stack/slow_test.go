@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 

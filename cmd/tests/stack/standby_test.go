@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )

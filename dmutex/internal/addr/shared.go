@@ -9,7 +9,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/treequorum/dmutex/dmutex/x/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 )
 
 // IsShared reports whether the addresses of a host name belong to several machines. One IPv4 and one

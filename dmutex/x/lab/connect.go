@@ -5,8 +5,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
-	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 )
 
 // Connect is like [dmutex.Connect], but makes its calls through c. The Locker then has the clocks,

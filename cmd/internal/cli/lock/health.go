@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/health"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 // minHealthInterval leaves a check the time to start.

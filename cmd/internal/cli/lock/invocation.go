@@ -13,8 +13,8 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
-	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/advice"
 	"github.com/treequorum/dmutex/transport/x/async"
 )

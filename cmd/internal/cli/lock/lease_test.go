@@ -9,7 +9,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )

@@ -11,9 +11,9 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
-	"github.com/treequorum/dmutex/dmutex/x/client"
-	"github.com/treequorum/dmutex/dmutex/x/proxy"
-	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 

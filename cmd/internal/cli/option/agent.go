@@ -14,8 +14,8 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
-	"github.com/treequorum/dmutex/dmutex/x/access"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
 )
 
 // TTL is the lease TTL of the agents. It makes a short lease last long enough for a person to see.

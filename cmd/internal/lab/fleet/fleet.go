@@ -22,10 +22,10 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/access"
-	"github.com/treequorum/dmutex/dmutex/x/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/server"
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
-	"github.com/treequorum/dmutex/dmutex/x/server"
 	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/dmutex/x/wire"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 // Processes reports on the processes of this machine. The zero value is ready to use.

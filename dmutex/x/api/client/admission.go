@@ -1,0 +1,264 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/admission"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+)
+
+// This file keeps a Client from sending more new calls than its agent can serve. Even a call that
+// the agent refuses costs it a good part of the CPU time of a lock.
+
+const (
+	// maxDirect is the number of new calls that may bypass admission. An admitted call needs one
+	// more request if its lock is busy, and most programs never make so many calls at once.
+	maxDirect = 8
+	// admittedPollTime replaces pollTime in an admitted call, so that the calls behind it soon
+	// learn whether the agent works. It exceeds the round trip between distant members.
+	admittedPollTime = 500 * time.Millisecond
+)
+
+// admitter applies package admission to the calls of a Client. It is safe for concurrent use.
+type admitter struct {
+	clock func() time.Duration
+
+	mu         sync.Mutex
+	controller admission.Controller
+	direct     int // The number of calls that have bypassed admission, and have no response yet.
+
+	// These fields explain why calls wait.
+	silentSince time.Duration            // When the agent last responded, or the queue was last empty.
+	outage      error                    // The latest response, if it shows an outage.
+	holders     map[string]*status.Error // The latest response for each busy lock that has waiting calls.
+}
+
+// permit is the state of one call at an admitter.
+type permit struct {
+	admission.Call
+
+	direct   bool
+	admitted chan struct{}
+}
+
+// enter adds a new call. The call may be sent when p.admitted is closed, and must leave in the end.
+func (ad *admitter) enter(t admission.Call) *permit {
+	p := &permit{Call: t, admitted: make(chan struct{})}
+	p.Admit = func() { close(p.admitted) }
+	ad.mu.Lock()
+	defer ad.mu.Unlock()
+	if ad.controller.Len() == 0 {
+		ad.silentSince = ad.clock()
+	}
+	p.direct = ad.direct < maxDirect && !ad.controller.Full() && !ad.controller.Has(p.Lock)
+	if p.direct {
+		ad.direct++
+	}
+	if p.direct || ad.controller.Enter(&p.Call, ad.clock()) {
+		p.Admit()
+	}
+	return p
+}
+
+// isFull reports whether calls wait for lack of room.
+func (ad *admitter) isFull() bool {
+	ad.mu.Lock()
+	defer ad.mu.Unlock()
+	return ad.controller.Full()
+}
+
+// leave removes a call without judging the agent's load by it. It may be called repeatedly.
+func (ad *admitter) leave(p *permit) {
+	ad.mu.Lock()
+	defer ad.mu.Unlock()
+	if p.direct {
+		p.direct = false
+		ad.direct--
+	}
+	ad.controller.Remove(&p.Call)
+	if !ad.controller.Has(p.Lock) {
+		delete(ad.holders, p.Lock)
+	}
+	for ad.controller.AdmitNext(ad.clock()) {
+	}
+}
+
+// adjustLimit judges the agent's load by the result of an acquire call. The time that the members
+// have needed does not count, because the agent's node limits that time itself.
+func (ad *admitter) adjustLimit(p *permit, response *wire.LeaseResponse, err error) {
+	ad.mu.Lock()
+	defer ad.mu.Unlock()
+	if err == nil {
+		ad.controller.Answered(&p.Call, ad.clock()-time.Duration(response.ServiceMS)*time.Millisecond)
+	} else if queued, ok := errors.AsType[*status.Error](err); !ok || queued.Holder == "" {
+		ad.controller.Abandon(&p.Call, ad.clock())
+	}
+}
+
+// noteResult records what the result of a call reveals about the calls that wait behind it.
+func (ad *admitter) noteResult(lock string, err error) {
+	ad.mu.Lock()
+	defer ad.mu.Unlock()
+	failure, responded := errors.AsType[*status.Error](err)
+	if err == nil || responded {
+		ad.silentSince = ad.clock()
+		ad.outage = nil
+	}
+	switch {
+	case !responded:
+		if errors.As(err, new(*UnreachableError)) {
+			ad.outage = err
+		}
+	case failure.NoQuorum, failure.Code == status.CodeNoQuorum:
+		ad.outage = err
+	case failure.Holder != "" && ad.controller.Has(lock):
+		ad.holders[lock] = failure
+	}
+}
+
+func (ad *admitter) restartSilence() {
+	ad.mu.Lock()
+	defer ad.mu.Unlock()
+	ad.silentSince = ad.clock()
+}
+
+// obstacle returns the error of a call that gives up before its admission.
+func (ad *admitter) obstacle(lock, addr string) error {
+	ad.mu.Lock()
+	defer ad.mu.Unlock()
+	silence := ad.clock() - ad.silentSince
+	noQuorum, responded := errors.AsType[*status.Error](ad.outage)
+	switch {
+	case responded:
+		return forLock(lock, status.CodeNoQuorum, noQuorum, "no quorum for lock %q: %s", noQuorum.Waiting.String())
+	case ad.outage != nil:
+		return ad.outage
+	case silence > admittedPollTime+responseSlack/2:
+		return &UnreachableError{Addr: addr, Timeout: silence.Round(time.Millisecond)}
+	case ad.holders[lock] != nil:
+		return forLock(lock, status.CodeBusy, ad.holders[lock], "lock %q is busy: %s", ad.holders[lock].Blocker())
+	}
+	return admission.Overloaded(lock)
+}
+
+// forLock turns the response to another call into an error of a call that was never sent.
+func forLock(lock string, code status.Code, response *status.Error, format, reason string) *status.Error {
+	e := *response
+	e.Code = code
+	e.Message = fmt.Sprintf(format, lock, reason)
+	e.Lock = lock
+	e.RequestID = ""
+	e.Promoted = false
+	return &e
+}
+
+// await blocks until a call is admitted or ctx is done. Meanwhile it passes the reason for the wait
+// to check, at the times that next returns, and gives up if check returns an error.
+func (c *Client) await(ctx context.Context, p *permit, next func() time.Duration, check func(error) error) error {
+	for {
+		select {
+		case <-p.admitted:
+			return nil
+		default: // Most calls need no timer.
+		}
+		select {
+		case <-p.admitted:
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(next()):
+		}
+		if err := check(c.admitter.obstacle(p.Lock, c.addr())); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitAdmission blocks until the next acquire call may be sent. A request that an agent has
+// accepted needs no admission.
+func (a *acquisition) awaitAdmission(ctx context.Context) error {
+	if a.accepted || a.permit != nil {
+		return nil
+	}
+	// Calls on different connections can overtake each other, which matters to exclusive waiters.
+	serial := !a.try && !a.opts.Shared && a.opts.Limit <= 1
+	a.permit = a.client.admitter.enter(admission.Call{Lock: a.name, Serial: serial, Timeout: a.remainingWait()})
+	next := func() time.Duration {
+		if a.try {
+			return admittedPollTime / 4
+		}
+		return min(pollTime, a.remainingWait())
+	}
+	return a.client.await(ctx, a.permit, next, a.checkAdmissionWait)
+}
+
+// checkAdmissionWait reports why the call waits for admission, or returns the error that ends it.
+func (a *acquisition) checkAdmissionWait(obstacle error) error {
+	a.noteSilence(obstacle)
+	response, responded := errors.AsType[*status.Error](obstacle)
+	switch {
+	case a.try && status.CodeOf(obstacle) == status.CodeOverloaded && time.Since(a.start) < maxPace:
+	case a.remainingWait() == 0, !responded && !a.mayRetry(obstacle):
+		return obstacle
+	case responded && a.opts.OnWaiting != nil:
+		response.Code = status.CodeWaiting
+		a.opts.OnWaiting(response)
+	case !responded && a.opts.OnRetry != nil:
+		a.opts.OnRetry(obstacle)
+	}
+	return nil
+}
+
+// noteResult passes the result of an acquire call to the admission control.
+func (a *acquisition) noteResult(response *wire.LeaseResponse, err error) {
+	if a.permit == nil {
+		return
+	}
+	a.client.admitter.noteResult(a.name, err)
+	waiting, _ := errors.AsType[*status.Error](err)
+	waits := status.CodeOf(err) == status.CodeWaiting
+	if waits && waiting.Overloaded { // The call keeps its place until the agent has admitted it.
+		return
+	}
+	a.accepted = err == nil || waits
+	a.client.admitter.adjustLimit(a.permit, response, err)
+	a.leaveAdmission()
+}
+
+func (a *acquisition) leaveAdmission() {
+	if a.permit != nil {
+		a.client.admitter.leave(a.permit)
+		a.permit = nil
+	}
+}
+
+// read is like call, for a read of one name without its lock. It first waits for admission.
+func read[T any](ctx context.Context, c *Client, target string) (result T, err error) {
+	p := c.admitter.enter(admission.Call{})
+	defer c.admitter.leave(p)
+	endOutage := func(obstacle error) error {
+		if status.CodeOf(obstacle) == status.CodeOverloaded {
+			return nil
+		}
+		return obstacle
+	}
+	if err := c.await(ctx, p, func() time.Duration { return pollTime }, endOutage); err != nil {
+		if ctx.Err() != nil {
+			err = admission.Overloaded("").WithCause(err)
+		}
+		return result, err
+	}
+	// A read has no polls, so its silence says nothing about the agent.
+	defer time.AfterFunc(admittedPollTime, func() {
+		c.admitter.restartSilence()
+		c.admitter.leave(p)
+	}).Stop()
+	result, err = call[T](ctx, c, target, nil)
+	c.admitter.noteResult("", err)
+	return result, err
+}

@@ -1,0 +1,57 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestFinishJobRetriesWhileTheLeaseLasts(t *testing.T) {
+	finish := hold(Options{}, func(w *world, l *Lease) { w.returns(l.FinishJob(w.ctx, errors.New("broken"))) })
+	const held = acquired + ` valid_ms:40000
+		25 A x/watch ... -> not_held reason:"unknown"`
+	play(t, []scenario{
+		{"after every error that may pass", one, finish, held + `
+			0 A x/finish ... {state:failed,detail:broken,now:2000-01-01T00:00:00Z} -> no_quorum
+			50 A x/finish ... -> no_storage
+			150 A x/finish ... -> overloaded
+			350 A x/finish ... -> closed
+			750 A x/finish ... -> out_of_order
+			1550 A x/finish ... -> silent
+			18050 A x/finish ... -> hangup
+			19050 A x/finish ... -> ok
+			19050 = <nil>`},
+		{"not after an invalid call", one, finish, held + `
+			0 A x/finish ... -> after 30 bad_request
+			30 = bad_request`},
+		{"not at an agent that has forgotten the lease", one, finish, held + `
+			0 A x/finish ... -> after 30 not_held reason:"unknown"
+			30 = lost ...`},
+		{"until the deadline", one, finish, held + `
+			0 A x/finish ... -> after 15000 no_quorum
+			15050 A x/finish ... -> after 15000 no_quorum
+			30150 A x/finish ... -> silent
+			40000 ended: lost expired ErrLost
+			40000 = lost expired ErrLost`},
+		{"briefly after the end of its context", one, finish, held + `
+			0 A x/finish ... -> closed
+			10 cancel
+			50 A x/finish ... -> silent
+			1260 = closed`},
+	})
+}
+
+func TestPythonHasTheSameLimitsForAResult(t *testing.T) {
+	source, err := os.ReadFile("../../../contrib/python/src/dmutex/_session.py")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, limit := range map[string]time.Duration{"RESULT_PATIENCE": ResultPatience, "CLEANUP_TIME": CleanupTime} {
+		if want := fmt.Sprintf("\n%s = %v  #", name, limit.Seconds()); !strings.Contains(string(source), want) {
+			t.Errorf("_session.py lacks %q", want)
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+)
+
+// Write describes a change of a lock's value. The zero Write deletes the value.
+type Write struct {
+	// Data is the new data, at most 1,024 bytes. Empty data deletes the value.
+	Data []byte
+	// TTL is the time after which the value expires, at most [wire.MaxRetention]. Zero means never.
+	TTL time.Duration
+	// Expires is the alternative to TTL. It is a time by the clocks of the members.
+	Expires time.Time
+	// Compare makes the write a compare-and-swap, which succeeds only if the present data equals If.
+	Compare bool
+	// If is the data that a compare-and-swap expects. Empty data expects that there is no value.
+	If []byte
+}
+
+func (w *Write) request() *wire.WriteRequest {
+	// The slices must not be nil, because nil means a missing field.
+	r := &wire.WriteRequest{Data: append([]byte{}, w.Data...), TTLMS: ceilMS(w.TTL), Expires: w.Expires.UTC()}
+	if w.Compare {
+		r.IfData = append([]byte{}, w.If...)
+	}
+	return r
+}
+
+// PeekValue returns the value of a lock without acquiring the lock. The result includes every write
+// that was acknowledged before the call. It may also show a failed write that later disappears, so
+// use [Client.Value] or a compare-and-swap before you act on it.
+//
+// PeekValue blocks and fails like [Client.Status].
+func (c *Client) PeekValue(ctx context.Context, name string) (status.Value, error) {
+	return read[status.Value](ctx, c, lockPath(name)+"/value")
+}
+
+// ListValues returns one page of the values whose names begin with prefix, without their data. The
+// page begins after the name after, which is empty for the first page and the previous page's Next
+// otherwise. Only an empty Next marks the last page. ListValues acquires no lock, and blocks and
+// fails like [Client.PeekValue].
+func (c *Client) ListValues(ctx context.Context, prefix, after string) (wire.ValueList, error) {
+	query := url.Values{"prefix": {prefix}, "after": {after}, "limit": {"10000"}}
+	return call[wire.ValueList](ctx, c, "/v1/values?"+query.Encode(), nil)
+}
+
+// Value acquires a lock, reads its value, and releases the lock. It waits for the lock for at most
+// wait. If wait is zero, it waits until ctx is done. The lease has a TTL of 3 seconds, so that a
+// caller that dies does not block the lock for long.
+//
+// If the agent is unavailable, Value retries for one second. Its error is a [*status.Error], an
+// [*UnreachableError], or the cause of ctx. The error matches [status.CodeBusy] if another caller
+// held the lock for the whole wait.
+func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v status.Value, err error) {
+	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
+		v, err = l.Value(ctx)
+		return err
+	})
+	return v, err
+}
+
+// SetValue acquires a lock, changes its value, and releases the lock. It returns the new value once
+// a majority of the members have stored it on disk. It waits and fails like [Client.Value].
+//
+// If a compare-and-swap finds other data, the error matches [status.CodeValueMismatch], and
+// SetValue returns the present value. After that code or [status.CodeBusy], nothing has changed.
+// After any other error the write may have happened, and a call of Value shows whether it did. That
+// outcome is final.
+func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.Duration) (v status.Value, err error) {
+	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
+		v, err = l.SetValue(ctx, w)
+		return err
+	})
+	return v, err
+}
+
+// underLock acquires a lock, calls work, and releases the lock. The lease has a short TTL, unless a
+// link is too slow for that.
+func (c *Client) underLock(ctx context.Context, name string, wait time.Duration, work func(*Lease) error) error {
+	opts := Options{Label: "value", MaxWait: wait, Brief: true, PrefetchToken: true}
+	start := time.Now()
+	acquire := func(maxTTL time.Duration) (*Lease, error) {
+		return (&acquisition{client: c, name: name, opts: opts, hurried: true, maxTTL: maxTTL, start: start}).run(ctx)
+	}
+	lease, err := acquire(maxPace)
+	if isUnusable(err) {
+		lease, err = acquire(0)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lease.discard(ctx, false) }()
+	return work(lease)
+}
+
+// Value returns the value of the lock. It blocks for 15 seconds at most and does not retry.
+// Its error is a [*status.Error], an [*UnreachableError], or the cause of ctx. The error matches
+// [status.CodeLost] if the lease has ended. For a shared lease or a slot it has
+// [status.CodeBadRequest]; use [Client.PeekValue] instead. The calls of one lease that use its
+// value or its job run one at a time.
+func (l *Lease) Value(ctx context.Context) (v status.Value, err error) {
+	err = l.callStorage(ctx, http.MethodGet, "value", nil, &v)
+	return v, err
+}
+
+// SetValue is like [Client.SetValue], but uses this lease and does not release it. It blocks and
+// fails like [Lease.Value].
+func (l *Lease) SetValue(ctx context.Context, w Write) (v status.Value, err error) {
+	err = l.callStorage(ctx, http.MethodPut, "value", w.request(), &v)
+	if e, ok := errors.AsType[*status.Error](err); ok && e.Value != nil {
+		v = *e.Value
+	}
+	return v, err
+}
+
+// callStorage makes one call that reads or writes the value or the job record. The calls of a lease
+// run one at a time and are numbered, so the agent ignores an abandoned write that arrives late.
+func (l *Lease) callStorage(ctx context.Context, method, call string, body, result any) error {
+	request, err := newRequest(l.agent, method, lockPath(l.name)+"/"+call, body)
+	if err != nil {
+		return err
+	}
+	select {
+	case l.storing <- struct{}{}:
+		defer func() { <-l.storing }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	l.sequence++
+	request.Header.Set(wire.SecretHeader, l.secret)
+	request.Header.Set(wire.SequenceHeader, strconv.FormatUint(l.sequence, 10))
+	return l.client.sendToOneAgent(ctx, l.agent, l.name, request, result, wire.StorageTimeout+responseSlack)
+}

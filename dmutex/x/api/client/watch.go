@@ -1,0 +1,66 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/transport/x/async"
+)
+
+// watchPause is the time between two polls of Watch while the holders are unknown.
+const watchPause = 200 * time.Millisecond
+
+// Watch yields the current holders of a lock, and then the holders after each change: nobody, one
+// exclusive holder, or the readers and the holders of a semaphore's slots. It lists at most 128
+// holders, and may skip a short lease. The caller owns each slice. The result is a hint, and only a
+// [Lease] gives the right to act. A holder that has crashed is shown until its lease has expired.
+//
+//	for holders, err := range agent.Watch(ctx, "leader") {
+//		if err == nil && len(holders) > 0 {
+//			log.Print("the leader is at ", holders[0].Label)
+//		}
+//	}
+//
+// If all agents are unavailable or have no quorum, Watch yields one error, keeps trying, and yields
+// the holders when they are known again. Any other error, such as an invalid name, ends the
+// sequence. Each error is a [*status.Error] or an [*UnreachableError]. The sequence ends without an
+// error when ctx is done.
+func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
+	return func(yield func([]status.Holder, error) bool) {
+		var index string // The index that the previous poll has returned.
+		var failed bool  // The previous poll has failed.
+		var at agent     // The agent that has answered the previous poll, or zero.
+		for {
+			var err error
+			var response wire.HoldersResponse
+			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d",
+				lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
+			at, err = c.tryEach(ctx, at, func(to agent) error {
+				return c.doAt(ctx, to, http.MethodGet, target, nil, &response, c.pollTimeout())
+			})
+			final := err != nil && !isTemporary(err) && status.CodeOf(err) != status.CodeNoQuorum
+			changed := response.Index != index || (err != nil) != failed
+			if ctx.Err() != nil {
+				return
+			}
+			if final {
+				yield(response.Holders, err)
+				return
+			}
+			if changed && !yield(response.Holders, err) {
+				return
+			}
+			index = response.Index
+			failed = err != nil
+			if index == "" {
+				async.Sleep(ctx, watchPause)
+			}
+		}
+	}
+}

@@ -1,0 +1,64 @@
+// Package server is the HTTP server of an agent, and of a program that uses package dmutexhttp.
+// Package dmutex/x/api/client is its client library, and docs/reference/HTTP-REFERENCE.md describes the
+// protocol.
+//
+// This package is not covered by the compatibility promise of package dmutex.
+//
+// # Leases
+//
+// POST /v1/locks/{name}/acquire, /renew, /watch and /release serve every caller, including
+// "dmutex lock". A secret identifies each lease, so a lease does not depend on a connection. It
+// lasts while it is renewed, or while its command runs.
+//
+// A call passes through these files: route.go routes it, bodies.go decodes it, leasecalls.go
+// implements it, table.go finds or admits its lease, and lease.go follows the lease from the wait
+// to its end. expiry.go decides when a lease ends without a release. When the agent stops,
+// shutdown.go waits for the leases to end or passes them to the next agent.
+//
+// # Values and jobs
+//
+// GET and PUT /v1/locks/{name}/value read and write the value of a lock (value.go).
+// POST /v1/locks/{name}/begin, /finish and /forget, and GET /v1/jobs, serve "dmutex lock --once"
+// and "dmutex jobs" (job.go). Every write needs a lease, and storage.go keeps the calls of a lease
+// in the order in which their caller made them.
+//
+// A holder can pass the value secret of its lease to other processes, such as the command of
+// "dmutex lock". That secret permits only the calls for the value, and delegation.go orders them.
+//
+// # Leader election
+//
+// GET /v1/locks/{name}/holders is a long poll for the holders of a lock (holders.go).
+// GET /leaderz reports to a load balancer whether a caller on this host holds a lock exclusively
+// (leader.go).
+//
+// # Inspecting the cluster
+//
+// GET /v1/cluster and GET /v1/locks/{name} query all members, wait for 2 s at most, and name the
+// members that did not respond. GET /v1/status describes the agent's own node, and GET /v1/events
+// lists the agent's events of the last hour. POST /v1/locks/{name}/force ends a lease without its
+// holder's consent, and POST /v1/locks/{name}/step-down asks the holder to release it. status.go
+// and action.go implement these endpoints.
+//
+// # Monitoring
+//
+// A second listener can serve /metrics, /healthz, /readyz and /leaderz without a token
+// (monitoring.go).
+//
+// # Authentication
+//
+// route.go has the table of all routes, and of the role that each one needs. auth.go checks the API
+// token of a request against that table, before the body is read. The response is 401 without a
+// valid token, and 403 if the token's role or prefix does not permit the call. A call with a
+// value secret needs no token. revocation.go ends the calls and the leases of a removed token.
+//
+// mount.go serves requests that arrive on a program's own server. Those always need a token.
+//
+// # Limits
+//
+// listener.go and conn.go bound what a peer can use before it is authenticated. share.go divides
+// the agent's resources among the prefixes of the tokens.
+//
+// Three queues keep a flood of acquire calls cheap. A new connection waits in connqueue.go until
+// there is CPU time to parse it. A parsed call waits in admission.go until the node has room for
+// it, and screen.go lets it do so before net/http sees it. The call then waits briefly in the node.
+package server

@@ -1,0 +1,80 @@
+package server
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+)
+
+const (
+	// cacheTime is how long the result of Node.Inspect is reused after it has arrived.
+	cacheTime = 400 * time.Millisecond
+	// maxCached bounds the number of different locks that status pages can show at the same time.
+	maxCached = 8
+)
+
+// inspectionCache shares the results of Node.Inspect, which queries every member, between HTTP
+// requests. However many status pages poll an agent, the members then answer only a few queries per
+// second.
+type inspectionCache struct {
+	node proxy.Queries
+
+	mu     sync.Mutex
+	byLock map[string]*inspection
+}
+
+// inspection is a call of Node.Inspect that is in progress or has finished recently.
+type inspection struct {
+	done    chan struct{} // closed when cluster and err are set
+	cluster status.Cluster
+	err     error
+	expires time.Time // zero while the inspection is in progress; guarded by the cache's mutex
+}
+
+func newInspectionCache(node proxy.Queries) *inspectionCache {
+	return &inspectionCache{node: node, byLock: make(map[string]*inspection)}
+}
+
+// inspect is like Node.Inspect, but may return a recent result. The caller must not modify it. The
+// inspection is not canceled with ctx, because other requests may be waiting for it.
+func (c *inspectionCache) inspect(ctx context.Context, lock string) (status.Cluster, error) {
+	in, isNew, err := c.find(lock)
+	if err != nil {
+		return status.Cluster{}, err
+	}
+	if isNew {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
+		defer cancel()
+		in.cluster, in.err = c.node.Inspect(ctx, lock)
+		c.mu.Lock()
+		in.expires = time.Now().Add(cacheTime)
+		c.mu.Unlock()
+		close(in.done)
+	}
+	<-in.done
+	return in.cluster, in.err
+}
+
+// find returns the current inspection for a lock. If isNew is set, the caller has to call
+// Node.Inspect and store the result.
+func (c *inspectionCache) find(lock string) (in *inspection, isNew bool, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.byLock, func(_ string, in *inspection) bool {
+		return !in.expires.IsZero() && !time.Now().Before(in.expires)
+	})
+	if in := c.byLock[lock]; in != nil {
+		return in, false, nil
+	}
+	if lock != "" && len(c.byLock) >= maxCached {
+		return nil, false, status.CodeOverloaded.Errorf(
+			"status pages already show %d different locks of this agent: choose one of those locks, or none",
+			maxCached)
+	}
+	c.byLock[lock] = &inspection{done: make(chan struct{})}
+	return c.byLock[lock], true, nil
+}

@@ -1,0 +1,158 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	logtest "github.com/sirupsen/logrus/hooks/test"
+
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
+)
+
+// withConns runs f with a server that allows 12 connections, 8 of them for blocking calls.
+func withConns(t *testing.T, f func(t *testing.T, s *site)) {
+	t.Helper()
+	atSite(t, 1, false, func(t *testing.T, s *site) {
+		synctest.Wait()
+		s.server.cfg.MaxConns = func() int { return 12 }
+		f(t, s)
+	})
+}
+
+// wantStatusQuickly checks that a new connection is served within a second.
+func (s *site) wantStatusQuickly() {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
+	defer cancel()
+	if _, err := s.client.Status(ctx); err != nil {
+		s.t.Error(err)
+	}
+}
+
+func TestHoldersAndProbesAreServedWhileOthersOccupyAllConnections(t *testing.T) {
+	for name, request := range map[string]string{
+		"silent":     "",
+		"keep-alive": "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n",
+		"waiting":    post("x/acquire", `{"wait_ms":60000}`),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withConns(t, func(t *testing.T, s *site) {
+				holder := s.lock(client.Options{})
+				for range 36 {
+					conn, err := s.dial(t.Context(), "", "")
+					if err != nil {
+						t.Fatal(err)
+					}
+					defer conn.Close()
+					go func() {
+						_, _ = io.WriteString(conn, request)
+						_, _ = io.Copy(io.Discard, conn)
+					}()
+				}
+				s.wantStatusQuickly()
+				sleep(2 * testTTL)
+				s.unlock(holder)
+			})
+		})
+	}
+}
+
+func TestHolderDoesNotQueueBehindNewConnections(t *testing.T) {
+	withConns(t, func(t *testing.T, s *site) {
+		holder := s.lock(client.Options{})
+		var flood sync.WaitGroup
+		for range 300 { // The server needs more than two TTLs to accept and evict these.
+			flood.Go(func() {
+				if conn, err := s.dial(t.Context(), "", ""); err == nil {
+					_, _ = io.Copy(io.Discard, conn)
+				}
+			})
+		}
+		flood.Wait()
+		s.unlock(holder)
+	})
+}
+
+func TestHoldersAndWaitersAreLimited(t *testing.T) {
+	atSite(t, 1, false, func(t *testing.T, s *site) {
+		synctest.Wait()
+		s.server.cfg.MaxLeases = 2
+		first := s.want("200", "x/acquire", "")
+		waiter := s.waiter(t.Context())
+		s.want("503 overloaded", "y/acquire", "")
+		s.want("200", "x/release", first.body())
+		<-waiter
+		s.want("200", "y/acquire", "")
+	})
+}
+
+func TestBusyKeepAliveClientsDoNotKeepOthersOut(t *testing.T) {
+	withConns(t, func(t *testing.T, s *site) {
+		done := make(chan struct{})
+		for range 12 {
+			busy := &http.Client{Transport: &http.Transport{DialContext: s.dial}}
+			go func() {
+				defer func() { done <- struct{}{} }()
+				defer busy.CloseIdleConnections()
+				for range 30 {
+					if response, err := busy.Get("http://localhost/healthz"); err == nil {
+						_, _ = io.Copy(io.Discard, response.Body)
+						_ = response.Body.Close()
+					}
+					time.Sleep(100 * time.Millisecond)
+				}
+			}()
+		}
+		sleep(time.Second / 2)
+		s.wantStatusQuickly()
+		for range 12 {
+			<-done
+		}
+	})
+}
+
+func TestDocumentStatesTheLimits(t *testing.T) {
+	text := strings.ReplaceAll(strings.Join(strings.Fields(document(t, "HTTP-REFERENCE.md")), " "), ",000", "000")
+	for format, limit := range map[string]any{
+		"only the last %v leases": maxEnded, "| %v holders and waiters": MaxLeases, "The default is %v.": DefaultLimit,
+		"up to %v ms ago": cacheTime.Milliseconds(), "| %v different locks": maxCached, "integer, 1 to %v |": MaxLimit,
+		"more than %v s to arrive": bodyTimeout.Seconds(), "members, for %v s at most": inspectTimeout.Seconds(),
+		"can take %v ms": blindCheckInterval.Milliseconds(), "more than %v bytes": fmt.Sprintf("%d,%03d", maxBodyBytes/1000, maxBodyBytes%1000),
+	} {
+		if phrase := fmt.Sprintf(format, limit); !strings.Contains(text, phrase) {
+			t.Errorf("HTTP-REFERENCE.md does not say %q", phrase)
+		}
+	}
+}
+
+// The message of a refusal may name the prefix of another caller, so only the log has it.
+func TestRefusalWarnsInTheLogAndInTheStatus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1}).Node("n01")
+		log, lines := logtest.NewNullLogger()
+		table := newLeaseTable(func() limits { return limits{} }, log, proxy.Of(node))
+		for range 2 {
+			if err := table.takeConn("hidden/"); status.CodeOf(err) != status.CodeOverloaded {
+				t.Fatalf("got %v, want a refusal", err)
+			}
+		}
+		if all := lines.AllEntries(); len(all) != 1 || all[0].Data[logfield.Reason] != problem.CallerRefused {
+			t.Errorf("got the lines %v, want one about the refusal", all)
+		}
+		if got := node.Status().Warnings; len(got) != 1 || got[0].Code != problem.Overloaded || strings.Contains(got[0].String(), "hidden") {
+			t.Errorf("got the warnings %q, want one about the overload", got)
+		}
+	})
+}

@@ -1,0 +1,207 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
+)
+
+// memberUID is a user in the group of the socket.
+const memberUID = 54321
+
+// fakeSocket is a simulated port that acts as the API's socket.
+type fakeSocket struct {
+	*testListener
+
+	uid atomic.Int64 // The user of the next connection.
+}
+
+func (l *fakeSocket) Accept() (net.Conn, error) {
+	conn, err := l.testListener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &access.Conn{Conn: conn, UID: int(l.uid.Load())}, nil
+}
+
+type dialFunc = func(context.Context, string, string) (net.Conn, error)
+
+func (l *fakeSocket) as(uid int) dialFunc {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		l.uid.Store(int64(uid))
+		return l.dial(ctx, network, addr)
+	}
+}
+
+// addSocket serves a socket beside the site's port. The function listenPort may be nil.
+func (s *site) addSocket(listenPort func() (net.Listener, error)) *fakeSocket {
+	s.server.cfg.History = func() wire.History { return wire.History{} }
+	s.server.cfg.Metrics = http.RedirectHandler("/", http.StatusFound)
+	socket := &fakeSocket{testListener: s.listen("n01", apiPort+1)}
+	listeners := &Listeners{Socket: socket, listenPort: listenPort}
+	if listenPort != nil {
+		listeners.endpoints.Port = access.DefaultPort
+	}
+	go func() { _ = s.server.ServeAll(listeners) }()
+	sleep(time.Millisecond)
+	return socket
+}
+
+// admits reports whether a request for a route passes the authorization.
+func (s *site) admits(dial dialFunc, to route, header ...string) bool {
+	s.t.Helper()
+	r, _ := http.NewRequest(to.method, "http://localhost"+strings.Replace(to.path, "{name}", "x", 1), nil)
+	for pair := range slices.Chunk(header, 2) {
+		r.Header.Set(pair[0], pair[1])
+	}
+	response, err := (&http.Transport{DialContext: dial, DisableKeepAlives: true}).RoundTrip(r)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer response.Body.Close()
+	_, _ = io.Copy(io.Discard, response.Body)
+	return response.StatusCode != http.StatusUnauthorized && response.StatusCode != http.StatusForbidden
+}
+
+// A new route is closed on the port until it is listed here.
+func TestPortBesideASocketOnlyShowsTheStatus(t *testing.T) {
+	open := []string{
+		"GET /", "GET /ui", "GET /healthz", "GET /readyz", "GET /leaderz", "GET /metrics",
+		"GET /v1/cluster", "GET /v1/status", "GET /v1/jobs", "GET /v1/events",
+	}
+	atSite(t, 1, true, func(t *testing.T, s *site) {
+		s.addSocket(nil)
+		for _, to := range s.server.routes {
+			for _, header := range [][]string{nil, {wire.ValueSecretHeader, "x"}, {"Authorization", "Bearer " + testToken}} {
+				request := to.method + " " + to.path
+				if got := s.admits(s.dial, to, header...); got != slices.Contains(open, request) {
+					t.Errorf("%s with the header %q: admitted is %v", request, header, got)
+				}
+			}
+		}
+	})
+}
+
+func TestRolesOnTheSocket(t *testing.T) {
+	reader := tokensOf("", "1")[0]
+	atSite(t, 1, true, func(t *testing.T, s *site) {
+		socket := s.addSocket(nil)
+		for _, test := range []struct {
+			listed []string
+			uid    int
+			header []string
+			want   apitoken.Role
+		}{
+			{nil, 0, nil, apitoken.Admin},
+			{nil, os.Geteuid(), nil, apitoken.Admin},
+			{nil, memberUID, nil, apitoken.Lock},
+			{nil, memberUID, []string{"Authorization", "Bearer " + testToken}, apitoken.Lock},
+			{[]string{reader}, 0, nil, apitoken.Admin},
+			{[]string{reader}, 0, []string{"Authorization", "Bearer " + reader}, apitoken.Read},
+			{[]string{reader}, 0, []string{"Authorization", "Bearer wrong"}, apitoken.None},
+			{[]string{reader}, memberUID, nil, apitoken.None},
+			{[]string{reader}, memberUID, []string{"Authorization", "Bearer " + reader}, apitoken.Read},
+		} {
+			s.server.SetTokens(test.listed...)
+			for _, to := range s.server.routes {
+				if got := s.admits(socket.as(test.uid), to, test.header...); got != (to.role <= test.want) {
+					t.Errorf("%+v, %s %s: admitted is %v", test, to.method, to.path, got)
+				}
+			}
+			sleep(2 * testTTL) // The leases of this round expire.
+		}
+	})
+}
+
+func TestLogNamesTheUserOnTheSocket(t *testing.T) {
+	atSite(t, 1, true, func(t *testing.T, s *site) {
+		socket := s.addSocket(nil)
+		member, root := client.New(client.Config{Dial: socket.as(memberUID)}), client.New(client.Config{Dial: socket.as(0)})
+		defer member.Close()
+		defer root.Close()
+		lease, err := member.Lock(t.Context(), "x", client.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer lease.Abandon()
+		sleep(time.Second) // The renewals have their connection now.
+		_, err = lease.BeginJob(t.Context(), wire.BeginRequest{Period: "ever", Asked: time.Now(), Now: time.Now()})
+		err = errors.Join(err, lease.FinishJob(t.Context(), nil), lease.ForgetJob(t.Context()))
+		_, forceErr := root.ForceUnlock(t.Context(), "x", lease.ID(), "somebody")
+		if err = errors.Join(err, forceErr); err != nil {
+			t.Fatal(err)
+		}
+		for message, uid := range map[string]int{"has begun": memberUID, "the job succeeded": memberUID, "is due again": memberUID, "forced unlock": 0} {
+			if !slices.ContainsFunc(s.log.AllEntries(), func(e *logrus.Entry) bool {
+				return strings.Contains(e.Message, message) && e.Data[logfield.UID] == fmt.Sprint(uid)
+			}) {
+				t.Errorf("no line has %q and the user %d", message, uid)
+			}
+		}
+	})
+}
+
+func TestPortIsOpenedOnceItIsFree(t *testing.T) {
+	atSite(t, 1, true, func(t *testing.T, s *site) {
+		port, free := s.listen("n01", apiPort+2), time.Now().Add(time.Minute)
+		s.addSocket(func() (net.Listener, error) {
+			if time.Now().Before(free) {
+				return nil, syscall.EADDRINUSE
+			}
+			return port, nil
+		})
+		for _, want := range []bool{true, false} {
+			sleep(59 * time.Second)
+			warnings := s.cluster.Node("n01").Status().Warnings
+			if got := slices.ContainsFunc(warnings, func(p status.Problem) bool { return p.Code == problem.PortTaken }); got != want {
+				t.Errorf("the warnings are %v, want %s: %v", warnings, problem.PortTaken, want)
+			}
+		}
+		if !s.admits(port.dial, route{method: http.MethodGet, path: "/v1/status"}) {
+			t.Error("the port does not show the status")
+		}
+	})
+}
+
+func TestFloodOfThePortDoesNotDelayTheSocket(t *testing.T) {
+	for _, request := range []string{"", "GET /v1/jobs HTTP/1.1\r\nHost: localhost\r\n\r\n"} {
+		atSite(t, 1, true, func(t *testing.T, s *site) {
+			socket := s.addSocket(nil)
+			for range maxAnonymous + 100 {
+				conn, err := s.dial(t.Context(), "tcp", "")
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer conn.Close()
+				_, _ = io.WriteString(conn, request)
+				sleep(time.Microsecond) // The simulated backlog is short.
+			}
+			member := client.New(client.Config{Dial: socket.as(memberUID)})
+			defer member.Close()
+			began := time.Now()
+			if _, err := member.Job(t.Context(), "x"); err != nil || time.Since(began) > 10*time.Millisecond {
+				t.Errorf("after %.12q, a call takes %v and returns %v", request, time.Since(began), err)
+			}
+		})
+	}
+}

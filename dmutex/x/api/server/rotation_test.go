@@ -1,0 +1,266 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
+	"github.com/treequorum/dmutex/transport/lab/testca"
+)
+
+const (
+	nextToken  = "the-next-token-of-a-test-0123456789"
+	readToken  = "read:*:a-secret-of-a-reader-0123456789"
+	otherToken = "admin:other/:a-secret-of-another-team-0123456789"
+)
+
+func writeFile(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (h *hosts) setTokens(tokens ...string) {
+	h.tokens = tokens
+	for _, a := range h.agents {
+		a.SetTokens(tokens...)
+	}
+}
+
+// The previous token still works. The holder shares its client with a watcher.
+func TestChangedTokenFileCostsNoLeaseAndNoPlace(t *testing.T) {
+	testsize.SkipUnlessFull(t)
+	for what, contents := range map[string][]string{
+		"a weaker role":      {readToken + "\n" + testToken},
+		"another prefix":     {otherToken + "\n" + testToken},
+		"reordered lines":    {testToken + "\n" + readToken, readToken + "\n" + testToken, otherToken, readToken},
+		"weaker and unknown": {readToken, nextToken},
+		"an overlong line":   {strings.Repeat("a", 4*maxHeaderBytes)},
+	} {
+		t.Run(what, func(t *testing.T) {
+			onHosts(t, func(t *testing.T, h *hosts) {
+				file := filepath.Join(t.TempDir(), "token")
+				writeFile(t, file, testToken)
+				h.setTokens(testToken, readToken, otherToken)
+				c := h.caller("n01", client.Config{TokenFile: file})
+				holder := h.lock(c, "x")
+				first := inBackground(func() *client.Lease { return h.lock(h.caller("n02", client.Config{TokenFile: file}), "x") })
+				sleep(time.Second)
+				second := inBackground(func() *client.Lease { return h.lock(h.caller("n03", client.Config{}), "x") })
+				_, stopWatching := follow(t, c)
+				defer stopWatching()
+				for _, text := range contents {
+					writeFile(t, file, text)
+					sleep(3 * testTTL)
+				}
+				if err := holder.Unlock(t.Context()); err != nil {
+					t.Errorf("the holder: %v", err)
+				}
+				if sleep(time.Second); h.cluster.Node("n03").Status().Waiting == 0 {
+					t.Error("the second waiter has overtaken the first")
+				}
+				for _, waiter := range []<-chan *client.Lease{first, second} {
+					if lease := <-waiter; lease != nil {
+						_ = lease.Unlock(t.Context())
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestTokensThatNeverWorkedDoNotDisplaceOneThatDid(t *testing.T) {
+	onHosts(t, func(t *testing.T, h *hosts) {
+		file := filepath.Join(t.TempDir(), "token")
+		writeFile(t, file, testToken)
+		c := h.caller("web", client.Config{Addr: h.addr("n01"), TokenFile: file})
+		_, _ = c.Status(t.Context())
+		start := h.stop("n01")
+		for i := range 10 {
+			writeFile(t, file, fmt.Sprint(nextToken, i))
+			sleep(time.Second)
+			_, _ = c.Status(t.Context())
+		}
+		start()
+		if _, err := c.Status(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// The token that an agent has accepted last may be too weak for the lease.
+func TestMonitorUsesATokenThatCanRenewTheLease(t *testing.T) {
+	onHosts(t, func(t *testing.T, h *hosts) {
+		file := filepath.Join(t.TempDir(), "token")
+		writeFile(t, file, testToken)
+		h.setTokens(testToken, otherToken)
+		c := h.caller("web", client.Config{Addr: h.addr("n01"), TokenFile: file})
+		holder := h.lock(c, "x")
+		writeFile(t, file, otherToken)
+		h.setTokens(otherToken, nextToken)
+		if _, err := c.PeekValue(t.Context(), "other/y"); err != nil {
+			t.Error(err)
+		}
+		wantMonitor(t, holder)
+		_ = holder.Unlock(t.Context())
+	})
+}
+
+// The error describes the token in the file, whichever token was tried last.
+func TestCallThatNoTokenPermitsIsDenied(t *testing.T) {
+	onHosts(t, func(t *testing.T, h *hosts) {
+		file := filepath.Join(t.TempDir(), "token")
+		writeFile(t, file, testToken)
+		c := h.caller("web", client.Config{TokenFile: file})
+		_, _ = c.Status(t.Context())
+		h.setTokens(readToken)
+		_, err := c.Status(t.Context())
+		if !errors.Is(err, client.ErrRotating) || !strings.Contains(err.Error(), "put one of the agent's API tokens into "+file) {
+			t.Errorf("before the file has changed: got %v, want ErrRotating and advice", err)
+		}
+		writeFile(t, file, readToken)
+		for range 2 {
+			if _, err := c.TryLock(t.Context(), "x", client.Options{}); status.CodeOf(err) != status.CodePermissionDenied {
+				t.Errorf("got %v, want permission_denied", err)
+			}
+		}
+	})
+}
+
+// Each step names the CAs in the file, and the CAs of the certificates of two agents.
+func TestPreviousCAIsTrustedUntilTheAgentHasLeftIt(t *testing.T) {
+	certs, cas := map[rune]*tls.Certificate{}, map[rune]string{}
+	for _, name := range "abc" {
+		ca := testca.New(t)
+		certs[name], cas[name] = ca.KeyPair(ca.Server("127.0.0.1")), string(ca.PEM)
+	}
+	ports := map[byte]string{}
+	for name, cert := range certs {
+		ports[byte(name)] = serveOnLoopback(t, cert)
+	}
+	file := filepath.Join(t.TempDir(), "ca.crt")
+	var target atomic.Value // The one agent that is up, and the port that serves it.
+	c := client.New(client.Config{
+		Addr: "127.0.0.1:1,127.0.0.1:2", CAFile: file, Token: testToken,
+		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if up := target.Load().([2]string); addr == up[0] {
+				return new(net.Dialer).DialContext(ctx, network, "127.0.0.1"+up[1])
+			}
+			return nil, syscall.ECONNREFUSED
+		},
+	})
+	for i, step := range []struct{ file, certs, want string }{
+		{"a", "aa", "YY"},
+		{"b", "aa", "YY"},
+		{"", "aa", "YY"},
+		{"c", "aa", "YY"},
+		{"b", "ba", "YY"},
+		{"b", "ba", "YY"},
+		{"b", "aa", "-Y"},
+		{"b", "bb", "YY"},
+		{"b", "ca", "--"},
+		{"cb", "cb", "YY"},
+		{"c", "cb", "YY"},
+	} {
+		var text, got string
+		for _, name := range step.file {
+			text += cas[name]
+		}
+		writeFile(t, file, text)
+		for n := range 2 {
+			target.Store([2]string{fmt.Sprint("127.0.0.1:", n+1), ports[step.certs[n]]})
+			_, err := c.Status(t.Context())
+			got += map[bool]string{true: "Y", false: "-"}[err == nil]
+			if errors.Is(err, client.ErrRotating) && !strings.Contains(err.Error(), "add the agent's CA to "+file) {
+				t.Errorf("step %d: the error has no advice: %v", i, err)
+			}
+			c.Close()
+		}
+		if got != step.want {
+			t.Errorf("step %d, %+v: got %s", i, step, got)
+		}
+	}
+}
+
+// confirmForever answers the checks at the agent of a host without having a lease.
+func (h *hosts) confirmForever(ctx context.Context, host, token string) {
+	transport := &http.Transport{DialContext: h.net.Machine(host).Start().Dial}
+	defer transport.CloseIdleConnections()
+	var check wire.Confirmation
+	for ctx.Err() == nil {
+		body := strings.NewReader(fmt.Sprintf(`{"check":%d}`, check.Check))
+		request, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+h.addr(host)+"/v1/locks/x/confirm", body)
+		request.Header.Set("Authorization", "Bearer "+token)
+		if response, err := transport.RoundTrip(request); err == nil {
+			_ = json.NewDecoder(response.Body).Decode(&check)
+			_ = response.Body.Close()
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+func TestRetiredTokenCannotPoseAsTheLeader(t *testing.T) {
+	for _, steps := range []string{"revoke confirm", "confirm revoke"} {
+		t.Run(steps, func(t *testing.T) {
+			onHosts(t, func(t *testing.T, h *hosts) {
+				h.setTokens(testToken, nextToken)
+				ctx, stop := context.WithCancel(t.Context())
+				defer stop()
+				leader := h.lock(h.caller("n03", client.Config{}), "x")
+				for step := range strings.FieldsSeq(steps) {
+					if step == "revoke" {
+						h.setTokens(testToken)
+					} else {
+						go h.confirmForever(ctx, "n01", nextToken)
+					}
+					sleep(100 * time.Millisecond)
+				}
+				for range 3 {
+					h.wantLeaders("with a leader", "n03")
+					sleep(time.Second)
+				}
+				_ = leader.Unlock(t.Context())
+				h.wantLeaders("without a leader")
+			})
+		})
+	}
+}
+
+func TestLeaderWithARemoteLeaseIsFoundDuringARotation(t *testing.T) {
+	onHosts(t, func(t *testing.T, h *hosts) {
+		file := filepath.Join(t.TempDir(), "token")
+		writeFile(t, file, testToken)
+		start := h.stop("n01")
+		leader := h.lock(h.caller("n01", client.Config{TokenFile: file}), "x")
+		start()
+		sleep(2 * testTTL)
+		for i, step := range []func(){
+			func() { h.setTokens(nextToken) },
+			func() { writeFile(t, file, nextToken) },
+			func() { h.stop("n01")(); sleep(time.Second) },
+		} {
+			step()
+			for range 20 {
+				h.wantLeaders(fmt.Sprint("after step ", i), "n01")
+				sleep(500 * time.Millisecond)
+			}
+		}
+		_ = leader.Unlock(t.Context())
+	})
+}

@@ -1,0 +1,207 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/x/api/ui"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+)
+
+const (
+	// locksPath is the URL prefix of all locks. It is followed by the escaped name of a lock, and
+	// usually by the name of a call, such as acquire.
+	locksPath = "/v1/locks/"
+	// lockPattern stands for the path of any lock in the table of routes.
+	lockPattern    = locksPath + "{name}"
+	acquirePattern = lockPattern + "/acquire"
+)
+
+// route is one operation of the API, and the permission that it needs.
+type route struct {
+	method, path string
+	role         apitoken.Role
+	reach        reach
+	serve        handler
+}
+
+// handler serves a request that has been authorized. The name is that of the lock in the path.
+type handler func(w http.ResponseWriter, r *http.Request, name string)
+
+// reach describes which locks a route can reveal or change.
+type reach int
+
+const (
+	allLocks reach = iota // The route is refused to a token with a prefix.
+	listing               // The handler omits the names that are outside the token's prefix.
+	oneLock               // The name in the path must be within the token's prefix.
+	oneLease              // Like oneLock, but a retired token is accepted for an existing lease.
+	oneValue              // Like oneLease, but a value secret replaces the token. The handler checks that secret.
+	noLocks               // The route reveals no name of a lock.
+)
+
+// newRoutes returns all routes. The server calls no handler that is not in this table.
+func (s *Server) newRoutes() []route {
+	const get, post, put = http.MethodGet, http.MethodPost, http.MethodPut
+	return []route{
+		{post, acquirePattern, apitoken.Lock, oneLease, s.serveAcquire},
+		{post, lockPattern + "/renew", apitoken.Lock, oneLease, withBody(validateRenew, s.renew)},
+		{post, lockPattern + "/watch", apitoken.Lock, oneLease, withBody(validateWatch, s.watch)},
+		{post, lockPattern + "/release", apitoken.Lock, oneLease, withBody(validateRelease, s.release)},
+		{post, lockPattern + "/confirm", apitoken.Lock, oneLease, s.serveConfirm},
+		{post, lockPattern + "/begin", apitoken.Lock, oneLease, withStorage(s, writes, validateBegin, s.begin)},
+		{post, lockPattern + "/finish", apitoken.Lock, oneLease, withStorage(s, writes, validateFinish, s.finish)},
+		{post, lockPattern + "/forget", apitoken.Lock, oneLease, withStorage(s, writes, validateNothing, s.forget)},
+		{post, lockPattern + "/force", apitoken.Admin, oneLock, s.pools.actions.serve(s.force)},
+		{post, lockPattern + "/step-down", apitoken.Admin, oneLock, s.pools.actions.serve(s.stepDown)},
+		{put, lockPattern + "/value", apitoken.Lock, oneValue, s.putValue},
+		{get, lockPattern + "/value", apitoken.Read, oneValue, s.getValue},
+		{get, lockPattern + "/holders", apitoken.Read, oneLock, s.getHolders},
+		{get, lockPattern, apitoken.Read, oneLock, s.pools.inspections.serve(serveJSON(s.getLock))},
+		{get, "/v1/values", apitoken.Read, listing, s.pools.scans.serve(serveScan(s.listValues))},
+		{get, "/v1/jobs", apitoken.Read, listing, s.pools.inspections.serve(serveScan(s.listJobs))},
+		{get, "/v1/cluster", apitoken.Read, listing, s.serveCluster},
+		{get, "/v1/status", apitoken.Read, noLocks, serveJSON(s.getStatus)},
+		{post, "/v1/init", apitoken.Admin, allLocks, s.pools.actions.serve(withBody(validateNothing, s.found))},
+		{get, "/v1/events", apitoken.Read, allLocks, serveJSON(s.getHistory)},
+		{get, metricsPath, apitoken.Read, allLocks, s.metrics},
+		{get, healthPath, apitoken.None, noLocks, s.health},
+		{get, readyPath, apitoken.None, noLocks, s.ready},
+		{get, leaderPath, apitoken.None, noLocks, s.leader},
+		{get, ui.Path, apitoken.None, noLocks, unnamed(ui.Handler())},
+		{get, rootPath, apitoken.None, noLocks, unnamed(http.HandlerFunc(ui.Redirect))},
+	}
+}
+
+// dispatch authorizes a request before its body is read, and passes it to the handler of its route.
+// A caller without a valid token does not learn which paths exist.
+func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
+	from := s.auth.identify(r)
+	to, name, err := s.findRoute(r)
+	switch {
+	case err == nil && to.reach == oneValue && isDelegated(r) && !from.statusOnly:
+	case err == nil:
+		err = cmp.Or(from.authorize(to, name), checkQuery(r.URL))
+	case !from.isCurrent() && !ui.Serves(r.URL.Path):
+		err = errUnauthorized()
+	}
+	if err != nil {
+		s.auth.refuse(w, r, err)
+		return
+	}
+	if to.role != apitoken.None && from.Role != apitoken.None && !from.statusOnly {
+		authenticateConn(w, r, from.Prefix)
+	}
+	if to.reach == oneLease || to.reach == oneValue {
+		w.Header().Set(wire.AgentHeader, url.PathEscape(s.cfg.Node.Name()))
+	}
+	if err := s.pools.awaitTurn(r.Context(), from.share()); err != nil {
+		writeError(w, err)
+		return
+	}
+	to.serve(w, from.attach(r), name)
+}
+
+// checkQuery rejects a malformed query. Ignoring a parameter such as a prefix would widen the call.
+func checkQuery(u *url.URL) error {
+	if _, err := url.ParseQuery(u.RawQuery); err != nil {
+		return badRequest("the query is malformed (%.80v): percent-encode its values", err)
+	}
+	return nil
+}
+
+// findRoute returns the route of a request, and the name of the lock in its path.
+func (s *Server) findRoute(r *http.Request) (*route, string, error) {
+	pattern, name := patternOf(r.URL)
+	method := r.Method
+	probesWithOptions := method == http.MethodOptions && isProbe(pattern) // It is the default of HAProxy.
+	if method == http.MethodHead || probesWithOptions {
+		method = http.MethodGet
+	}
+	if i := slices.IndexFunc(s.routes, func(to route) bool {
+		return to.path == pattern && to.method == method
+	}); i >= 0 {
+		return &s.routes[i], name, nil
+	}
+	other := slices.IndexFunc(s.routes, func(to route) bool { return to.path == pattern })
+	switch ofLock := strings.HasPrefix(r.URL.Path+"/", locksPath); {
+	// The call is missing.
+	case pattern == lockPattern && slices.Contains([]string{http.MethodPost, http.MethodPut}, method):
+		return nil, "", errBadPath()
+	case other >= 0:
+		return nil, "", withStatus(http.StatusMethodNotAllowed,
+			badRequest("this path does not support the method %.20s: use %s", method, s.routes[other].method))
+	case ofLock:
+		return nil, "", errBadPath()
+	}
+	return nil, "", errNoSuchPath()
+}
+
+// patternOf returns the path of a URL as the table of routes writes it, and the name of the lock in
+// that path. It parses the escaped path, because a name may contain "/" as "%2F".
+func patternOf(u *url.URL) (pattern, name string) {
+	rest, ofLock := strings.CutPrefix(u.EscapedPath(), locksPath)
+	switch {
+	case ui.Serves(u.Path):
+		return ui.Path, ""
+	case !ofLock:
+		return rest, ""
+	}
+	segment, _, _ := strings.Cut(rest, "/")
+	name, err := url.PathUnescape(segment)
+	if err != nil || name == "" {
+		return "", ""
+	}
+	return lockPattern + rest[len(segment):], name
+}
+
+func unnamed(h http.Handler) handler {
+	return func(w http.ResponseWriter, r *http.Request, _ string) {
+		limitWriteTime(w)
+		h.ServeHTTP(w, r)
+	}
+}
+
+// callFunc serves a call whose body is valid, and returns the body of the response.
+type callFunc[B any] func(ctx context.Context, name string, body *B) (any, error)
+
+// withBody returns the handler of a call whose body has no defaults.
+func withBody[B any](validate func(*B) error, call callFunc[B]) handler {
+	return func(w http.ResponseWriter, r *http.Request, name string) {
+		serveCall(w, r, name, new(B), validate, call)
+	}
+}
+
+// serveCall decodes the request into body, which holds the defaults, and responds with the result
+// of call.
+func serveCall[B any](
+	w http.ResponseWriter,
+	r *http.Request,
+	name string,
+	body *B,
+	validate func(*B) error,
+	call callFunc[B],
+) {
+	if err := readBody(w, r, body, validate); err != nil {
+		writeError(w, err)
+		return
+	}
+	began := time.Now()
+	result, err := call(r.Context(), name, body)
+	if time.Since(began) >= minPollTime {
+		// A polling caller keeps its connection even if all connections are in use. Otherwise each
+		// renewal would have to wait behind new connections.
+		w.Header().Del("Connection")
+	}
+	if err != nil {
+		writeJSON(w, statusOf(err), bodyOf(err))
+		return
+	}
+	writeJSON(w, http.StatusOK, result)
+}

@@ -1,0 +1,213 @@
+package server
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+)
+
+func adminOf(prefix string) string { return tokensOf(prefix, prefix)[2] }
+
+func (s *site) clientWith(token string) *client.Client {
+	return client.New(client.Config{Dial: s.dial, Token: token, Clock: s.clock})
+}
+
+// grab sends n requests, each on a connection that stays open. PREFIX and N in the request stand
+// for the prefix and a number. grab returns how many are not refused within a moment.
+func (s *site) grab(token, prefix string, n int, request string) (served int) {
+	s.t.Helper()
+	refusals := make(chan string, n)
+	for i := range n {
+		text := strings.NewReplacer("PREFIX", prefix, "NNNN", fmt.Sprintf("%04d", i), "\r\nConnection: close", "",
+			"\r\nHost:", "\r\nAuthorization: Bearer "+token+"\r\nHost:").Replace(request)
+		conn, err := s.dial(s.t.Context(), "", "")
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		context.AfterFunc(s.t.Context(), func() { _ = conn.Close() })
+		go func() {
+			_, _ = io.WriteString(conn, text)
+			if response, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil && response.StatusCode == 503 {
+				body, _ := io.ReadAll(response.Body)
+				refusals <- string(body)
+			}
+		}()
+	}
+	sleep(50 * time.Millisecond)
+	for served = n; len(refusals) > 0; served-- {
+		if text := <-refusals; !strings.Contains(text, `"overloaded"`) || !strings.Contains(text, `prefix \"`+prefix+`\" have used up their share`) {
+			s.t.Fatalf("the refusal does not name the share: %s", text)
+		}
+	}
+	return served
+}
+
+// useEverything checks that a caller gets a lock, a value, a job, a watch and an inspection.
+func (s *site) useEverything(token, name string) {
+	s.t.Helper()
+	c := s.clientWith(token)
+	ctx, cancel := context.WithTimeout(s.t.Context(), 100*time.Millisecond)
+	defer cancel()
+	lease, err := c.TryLock(ctx, name, client.Options{})
+	if err != nil {
+		s.t.Errorf("%s: %v", name, err)
+		return
+	}
+	defer s.unlock(lease)
+	_, writeErr := lease.SetValue(ctx, client.Write{Data: []byte("a")})
+	_, peekErr := c.PeekValue(ctx, name)
+	if err := errors.Join(writeErr, peekErr, runJob(ctx, lease)); err != nil {
+		s.t.Errorf("%s: %v", name, err)
+	}
+	for _, request := range []string{"GET /v1/locks/" + name + "/holders", "GET /v1/cluster?cached&lock=" + name} {
+		if code, text := s.send(token, request, ""); code != 200 {
+			s.t.Errorf("%s: got %d %s", request, code, text)
+		}
+	}
+}
+
+func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
+	for name, test := range map[string]struct {
+		leases, conns int // The limits of the server.
+		requests      int
+		request       string
+		want          string // What each greedy prefix gets.
+	}{
+		"leases":        {32, 600, 40, post("PREFIXNNNN/acquire", `{"ttl_ms":3600000}`), "16 8 4"},
+		"waiters":       {32, 600, 40, post("PREFIX/acquire", `{"wait_ms":1000}`), "16 8 4"},
+		"polling":       {999, 96, 40, post("PREFIXNNNN/acquire", `{"secret":"0123456789abcdef","poll_ms":9}`), "32 16 8"},
+		"long polls":    {999, 96, 40, get("/v1/locks/PREFIX/holders?index=" + indexOf(nil)), "16 8 4"},
+		"watched locks": {999, 2000, 140, get("/v1/locks/PREFIXNNNN/holders"), "128 64 32"},
+		"confirmations": {32, 600, 40, post("PREFIXNNNN/confirm", "{}"), "16 8 4"},
+		"cached":        {32, 600, 6, get("/v1/cluster?cached&lock=PREFIXNNNN"), "4 2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atSite(t, 1, true, func(t *testing.T, s *site) {
+				sleep(0)
+				s.server.cfg.MaxLeases = test.leases
+				s.server.cfg.MaxConns = func() int { return test.conns }
+				s.server.pools.confirmations.limit = test.leases
+				s.server.SetTokens(testToken, adminOf("a"), adminOf("b"), adminOf("c"), adminOf("d"), tokensOf("a", "second")[1])
+				var got []string
+				for _, prefix := range strings.Fields("a b c")[:len(strings.Fields(test.want))] {
+					got = append(got, fmt.Sprint(s.grab(adminOf(prefix), prefix, test.requests, test.request)))
+				}
+				if strings.Join(got, " ") != test.want {
+					t.Errorf("the prefixes got %v, want %s", got, test.want)
+				}
+				if more := s.grab(tokensOf("a", "second")[1], "a", 1, strings.Replace(test.request, "PREFIX", "PREFIXx", 1)); more != 0 {
+					t.Error("a second token with the same prefix has a share of its own")
+				}
+				s.useEverything(adminOf("d"), "d1")
+				s.useEverything(testToken, "e")
+				sleep(time.Minute)
+				wantEmptyPools(t, s.server.pools)
+			})
+		})
+	}
+}
+
+func wantEmptyPools(t *testing.T, all *pools) {
+	t.Helper()
+	for _, p := range []*pool{&all.confirmations, &all.cached, &all.pages, &all.slots, &all.exits, &all.updates, &all.scans, &all.inspections, &all.actions} {
+		p.mu.Lock()
+		if p.usage.total != 0 || len(p.usage.byPrefix)+len(p.claims)+len(p.waiters) != 0 {
+			t.Errorf("the pool of %s is not empty", p.resource)
+		}
+		p.mu.Unlock()
+	}
+}
+
+func TestIdleConnectionsOfAPrefixAreLimited(t *testing.T) {
+	withConns(t, func(t *testing.T, s *site) {
+		s.server.SetTokens(adminOf("a"))
+		dial := func() (net.Conn, error) { return s.dial(t.Context(), "", "") }
+		open := occupy(t, dial, 20, "GET /v1/status HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer "+adminOf("a")+"\r\n\r\n")
+		if sleep(time.Second); open.Load() != 6 {
+			t.Errorf("%d of 12 connections remain open, want 6", open.Load())
+		}
+	})
+}
+
+// The members answer 32 inspections of one node per second.
+func TestPrefixCannotUseUpTheInspectionsAtTheMembers(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		s.server.SetTokens(testToken, adminOf("a"))
+		sleep(2 * testTTL)
+		s.grab(adminOf("a"), "a", 200, get("/v1/locks/PREFIXNNNN"))
+		for range 5 {
+			began := time.Now()
+			cluster, err := s.clientWith(testToken).Inspect(t.Context(), client.Query{})
+			if err != nil || cluster.NoQuorum || time.Since(began) > 100*time.Millisecond {
+				t.Errorf("another caller got %v after %v; silent: %v", err, time.Since(began), cluster.Silent)
+			}
+			sleep(time.Second / 2)
+		}
+		sleep(time.Minute)
+		wantEmptyPools(t, s.server.pools)
+	})
+}
+
+func TestWaitersForSemaphoresCountWithAllTheirSlots(t *testing.T) {
+	atSite(t, 1, false, func(t *testing.T, s *site) {
+		s.server.SetTokens(adminOf("a"))
+		s.grab(adminOf("a"), "a", 30, post("PREFIXNNNN/acquire", "{}"))
+		if got, want := s.grab(adminOf("a"), "a", 30, post("PREFIXNNNN/acquire", `{"limit":256,"wait_ms":1000}`)), maxRequestedSlots/2/256; got != want {
+			t.Errorf("%d callers wait, want %d", got, want)
+		}
+	})
+}
+
+func TestExitIsNoticedBeyondTheShareOfExitWatches(t *testing.T) {
+	atSite(t, 1, false, func(t *testing.T, s *site) {
+		s.server.SetTokens(adminOf("a"))
+		s.server.pools.exits.limit = 8
+		s.grab(adminOf("a"), "a", 10, post("PREFIXNNNN/acquire", "{"+callerField+"}"))
+		if got := s.server.exitWatches.Load(); got != 4 {
+			t.Errorf("%d leases wait for an exit, want 4", got)
+		}
+		s.processes.kill(callerPID)
+		sleep(recheckInterval)
+		wantNothingLeft(t, s.server)
+		wantEmptyPools(t, s.server.pools)
+	})
+}
+
+func TestSharesSurviveARestart(t *testing.T) {
+	atSite(t, 1, true, func(t *testing.T, s *site) {
+		s.tokens = []string{adminOf("a")}
+		s.restart()
+		s.grab(adminOf("a"), "a", 10, post("PREFIXNNNN/acquire", "{}"))
+		s.restart()
+		sleep(0)
+		s.server.cfg.MaxLeases = 32
+		if got := s.grab(adminOf("a"), "a", 10, post("PREFIXxNNNN/acquire", "{}")); got != 6 {
+			t.Errorf("the prefix got %d more leases, want 6", got)
+		}
+	})
+}
+
+func TestStatusPagesOfAPrefixDoNotWaitForEachOther(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		s.server.SetTokens(adminOf("a"))
+		sleep(2 * testTTL)
+		began := time.Now()
+		for range 30 {
+			if code, text := s.send(adminOf("a"), "GET /v1/cluster?cached", ""); code != 200 {
+				t.Fatalf("got %d %s", code, text)
+			}
+		}
+		if took := time.Since(began); took > cacheTime {
+			t.Errorf("the pages needed %v", took)
+		}
+	})
+}
