@@ -50,7 +50,7 @@ linters:
           deny:
             - {pkg: github.com/treequorum/dmutex/quorum, desc: ask package node}
         dmutextest:
-          files: ["**/dmutex/dmutextest/**/*.go", "**/dmutex/x/lab/*.go", "!$test"]
+          files: ["**/dmutex/dmutextest/**/*.go", "**/dmutex/lab/*.go", "!$test"]
           deny:
             - {pkg: github.com/treequorum/dmutex/quorum, desc: use package dmutex}
             - {pkg: github.com/treequorum/dmutex/node, desc: use package dmutex}
@@ -85,7 +85,7 @@ linters:
           deny:
             - {pkg: github.com/treequorum/dmutex/cmd, desc: it uses only what other programs can}
             - {pkg: github.com/treequorum/dmutex/dmutex/dmutextest, desc: only tests use it}
-            - {pkg: github.com/treequorum/dmutex/dmutex/x/lab, desc: only tests use it}
+            - {pkg: github.com/treequorum/dmutex/dmutex/lab, desc: only tests use it}
             - {pkg: github.com/treequorum/dmutex/node/lab, desc: only tests use it}
             - {pkg: github.com/treequorum/dmutex/transport/lab, desc: only tests use it}
             - {pkg: charm.land, desc: only dmutexlab draws on terminals}
@@ -106,7 +106,7 @@ linters:
           files: ["!**/lab/history/*.go", "!**/lab/chaos/linearizability.go", "!$test"]
           deny:
             - {pkg: github.com/anishathalye/porcupine, desc: only tests and dmutexlab check histories}
-            - {pkg: github.com/treequorum/dmutex/dmutex/internal/lab/history, desc: only tests check histories}
+            - {pkg: github.com/treequorum/dmutex/dmutex/lab/history, desc: only tests check histories}
         browser-only: # programs must not carry it
           files: ["!$test"]
           deny:

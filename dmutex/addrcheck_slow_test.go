@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 )
 
 func TestPeersReconnectByHostNameWithoutANameServer(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 func TestWaitersForSlotsSendFewMessages(t *testing.T) {

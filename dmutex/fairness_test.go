@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 )
 
 // Readers that lock in a loop make their nodes cache more shares than one poll of a member

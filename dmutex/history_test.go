@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/history"
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+	"github.com/treequorum/dmutex/dmutex/lab/history"
+	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 )
 
 // record collects operations, together with the intervals in which they took effect.

@@ -7,7 +7,7 @@ import (
 	"net"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
 )

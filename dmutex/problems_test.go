@@ -16,8 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/dmutex/lab/testbed"
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/node"

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 )
 
 // visit uses a resource under the lock until hold has passed or the lock is lost.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 )
 
 // tcpRoundTrip is so long that a TryLock would not outlast a dial.

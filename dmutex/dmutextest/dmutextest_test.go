@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 // The tests of package lab cover the effects of the faults.

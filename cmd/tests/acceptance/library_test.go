@@ -14,7 +14,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 // startNodes starts a cluster in this process, with real sockets and a short TTL. This measures the

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // A service locks a new name for each order, so the members' tables of high-water marks turn over.

@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 // All links go down briefly, as when a switch restarts, and every holder keeps its lock. Commands

@@ -19,10 +19,10 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/server"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 

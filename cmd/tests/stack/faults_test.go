@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // faults returns all kinds of faults. Each one declares how it endangers leases.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 // fault is one kind of fault.

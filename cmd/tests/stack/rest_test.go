@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	dmutexproxy "github.com/treequorum/dmutex/dmutex/x/api/proxy"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 

@@ -9,7 +9,7 @@ import (
 	"k8s.io/client-go/tools/leaderelection"
 
 	"github.com/treequorum/dmutex/dmutex/contrib/resourcelock"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 // This example uses the elector of client-go with an embedded node. The directory example has a

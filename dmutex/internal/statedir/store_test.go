@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
 	. "github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/x/checksum"

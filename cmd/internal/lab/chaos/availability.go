@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 // never is the time since which an impaired node or link counts as healthy. It is later than any

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 // Kind is a kind of fault.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 

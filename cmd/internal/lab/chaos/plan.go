@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 // Limits of a plan.

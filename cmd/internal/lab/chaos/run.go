@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // Target is a cluster into which faults can be injected. Its methods are called concurrently, but

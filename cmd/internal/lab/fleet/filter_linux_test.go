@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 func TestLinksBecomePacketFilterRules(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/chaos"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 const (

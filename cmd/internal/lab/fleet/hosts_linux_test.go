@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 )
 
 // patience limits waits for events that take milliseconds. short is how long a test waits for a

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // These are the addresses of the agents on n01 and n02. The node n03 has no agent.

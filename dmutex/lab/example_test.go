@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 // updater is the code under test. It works for as long as it holds a lock.

@@ -1,6 +1,6 @@
 package lab
 
-import "github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+import "github.com/treequorum/dmutex/dmutex/lab/testbed"
 
 type (
 	// Machine is a host on a [TCPNetwork]. It has an IP address, a clock, a disk and processes.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testutil"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 )
 
 var (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 

@@ -12,9 +12,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
-	"github.com/treequorum/dmutex/dmutex/x/lab"
 )
 
 const ttl = 3 * time.Second // This is longer than a busy machine stalls.

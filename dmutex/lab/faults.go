@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/lab/testbed"
+	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 )
 
 // Link describes what happens to the traffic from one node to another. The zero Link delivers
